@@ -66,16 +66,10 @@ pub fn start(level: LogLevel, format: LogFormat) -> Result<LogHandle, String> {
         None => lines(format, destination, io::stderr),
     };
     let errors = RecentErrors::default();
-    let started = tracing_subscriber::registry()
-        .with(filter)
-        .with(lines)
-        .with(errors.clone())
-        .try_init();
+    let started =
+        tracing_subscriber::registry().with(filter).with(lines).with(errors.clone()).try_init();
     started.map_err(|error| format!("cannot initialize logging: {error}"))?;
-    Ok(LogHandle {
-        filter: handle,
-        errors,
-    })
+    Ok(LogHandle { filter: handle, errors })
 }
 
 /// Writes the queued lines, with a timeout. Must be called before the process exits.
@@ -94,9 +88,7 @@ impl LogHandle {
     /// Changes the log level at run time.
     pub fn set_level(&self, level: LogLevel) -> Result<(), String> {
         let filter = filter(level).map_err(|error| error.to_string())?;
-        self.filter
-            .reload(filter)
-            .map_err(|error| error.to_string())
+        self.filter.reload(filter).map_err(|error| error.to_string())
     }
 }
 
@@ -182,11 +174,7 @@ where
         }
         LogFormat::Text => layer.boxed(),
         LogFormat::Json => {
-            let layer = layer
-                .with_target(true)
-                .json()
-                .flatten_event(true)
-                .with_span_list(false);
+            let layer = layer.with_target(true).json().flatten_event(true).with_span_list(false);
             match is_journal {
                 true => layer.map_event_format(JournalFormat).boxed(),
                 false => layer.boxed(),
@@ -217,8 +205,7 @@ where
             Level::DEBUG | Level::TRACE => 7,
         };
         let mut text = String::new();
-        self.0
-            .format_event(context, Writer::new(&mut text), event)?;
+        self.0.format_event(context, Writer::new(&mut text), event)?;
         for line in text.lines() {
             writeln!(writer, "<{priority}>{}", line.trim_start())?;
         }
@@ -232,13 +219,8 @@ mod tests {
 
     use super::*;
 
-    const LEVELS: [LogLevel; 5] = [
-        LogLevel::Error,
-        LogLevel::Warn,
-        LogLevel::Info,
-        LogLevel::Debug,
-        LogLevel::Trace,
-    ];
+    const LEVELS: [LogLevel; 5] =
+        [LogLevel::Error, LogLevel::Warn, LogLevel::Info, LogLevel::Debug, LogLevel::Trace];
 
     /// Returns the lines that `write` logs in this format.
     fn written(
@@ -297,25 +279,12 @@ mod tests {
             tracing::warn!(node = "a", "no answer\nfor long");
             tracing::info!("ready");
         };
-        let journal = written(
-            LogFormat::Text,
-            LogDestination::Journal,
-            LogLevel::Info,
-            log,
-        );
+        let journal = written(LogFormat::Text, LogDestination::Journal, LogLevel::Info, log);
         let expected = "<4>WARN no answer\n<4>for long node=\"a\"\n<6>INFO ready\n";
         assert_eq!(journal, expected);
         let terminal = written(LogFormat::Text, LogDestination::Other, LogLevel::Info, log);
-        assert!(
-            terminal.starts_with("20") && terminal.contains("Z  INFO ready\n"),
-            "{terminal}"
-        );
-        let json = written(
-            LogFormat::Json,
-            LogDestination::Journal,
-            LogLevel::Info,
-            log,
-        );
+        assert!(terminal.starts_with("20") && terminal.contains("Z  INFO ready\n"), "{terminal}");
+        let json = written(LogFormat::Json, LogDestination::Journal, LogLevel::Info, log);
         assert!(json.starts_with("<4>{\"timestamp\":\""), "{json}");
         let json = written(LogFormat::Json, LogDestination::Other, LogLevel::Info, log);
         assert!(json.starts_with("{\"timestamp\":\""), "{json}");

@@ -24,13 +24,7 @@ pub fn raise_descriptors() -> u64 {
     if limit.current.is_none_or(|current| current >= wanted) {
         return limit.current.unwrap_or(u64::MAX);
     }
-    match setrlimit(
-        Resource::Nofile,
-        Rlimit {
-            current: Some(wanted),
-            maximum: limit.maximum,
-        },
-    ) {
+    match setrlimit(Resource::Nofile, Rlimit { current: Some(wanted), maximum: limit.maximum }) {
         Ok(()) => wanted,
         Err(_) => limit.current.unwrap_or(0),
     }
@@ -38,9 +32,7 @@ pub fn raise_descriptors() -> u64 {
 
 /// Sends SIGTERM to another process, which may already have exited.
 pub fn terminate(pid: u32) {
-    let pid = i32::try_from(pid)
-        .ok()
-        .and_then(rustix::process::Pid::from_raw);
+    let pid = i32::try_from(pid).ok().and_then(rustix::process::Pid::from_raw);
     if let Some(pid) = pid {
         // An error means that the process is gone.
         let _ = rustix::process::kill_process(pid, rustix::process::Signal::TERM);

@@ -30,27 +30,15 @@ pub fn run(config: Config, config_path: &Path, keep_root: bool) -> Result<(), St
         log,
         keep_root,
         // Faults are injected only in throwaway servers.
-        plant: if keep_root {
-            crate::dev::planted()?
-        } else {
-            None
-        },
-        levels: if keep_root {
-            crate::dev::levels()?
-        } else {
-            FEATURE_LEVELS
-        },
+        plant: if keep_root { crate::dev::planted()? } else { None },
+        levels: if keep_root { crate::dev::levels()? } else { FEATURE_LEVELS },
     };
     let runtime = runtime()?;
     let served = runtime.block_on(async {
         let descriptors = process::raise_descriptors();
         let mut signals = SignalHandlers::take().map_err(|error| error.to_string())?;
         let server = signals.or_started(Server::start(start)).await?;
-        info!(
-            version = env!("CARGO_PKG_VERSION"),
-            open_files_max = descriptors,
-            "ready"
-        );
+        info!(version = env!("CARGO_PKG_VERSION"), open_files_max = descriptors, "ready");
         process::notify_systemd("READY=1");
         signals.until_stopped(&server).await;
         process::notify_systemd("STOPPING=1");
@@ -154,10 +142,7 @@ fn kill_after(timeout: Duration) {
 }
 
 fn reload(server: &Server) {
-    process::notify_systemd(&format!(
-        "RELOADING=1\nMONOTONIC_USEC={}",
-        process::monotonic_us()
-    ));
+    process::notify_systemd(&format!("RELOADING=1\nMONOTONIC_USEC={}", process::monotonic_us()));
     if let Err(why) = server.running().reload() {
         error!(%why, "reload failed; nothing was changed");
     }

@@ -74,10 +74,8 @@ mod tests {
     #[test]
     fn a_server_that_orders_certificates_begins_with_its_own() {
         let config = |text: &str| Config::parse(text, Path::new("/etc/x.toml")).unwrap();
-        let certificates = load(&config(
-            "hostname = \"m.test\"\n[acme]\naccept_terms = true",
-        ))
-        .unwrap();
+        let certificates =
+            load(&config("hostname = \"m.test\"\n[acme]\naccept_terms = true")).unwrap();
         assert_eq!(certificates.expiries()[0].name, "self-signed");
         assert!(without_temporary(certificates.expiries()).is_empty());
         // Any ordered one is better.

@@ -101,10 +101,7 @@ impl SessionSweep {
     fn begin(registry: &SessionRegistry) -> SessionSweep {
         let sessions = registry.len();
         if sessions > 0 {
-            info!(
-                sessions,
-                "drain deadline reached: closing the remaining sessions in batches"
-            );
+            info!(sessions, "drain deadline reached: closing the remaining sessions in batches");
         }
         SessionSweep {
             first_later: SessionId::next(),
@@ -178,9 +175,7 @@ mod tests {
         let now = Timestamp::now();
         assert!(!is_time_up(None));
         assert!(!is_time_up(until(None)));
-        assert!(!is_time_up(until(Some(
-            now.saturating_add(READ_EVERY * 10)
-        ))));
+        assert!(!is_time_up(until(Some(now.saturating_add(READ_EVERY * 10)))));
         assert!(is_time_up(until(Some(now))));
         assert!(SessionEndMessage::parse(REASON).is_ok());
     }

@@ -114,11 +114,7 @@ impl ConnectionCountExchange {
 
     async fn withdraw(&mut self) -> Result<(), StoreError> {
         if self.has_told {
-            self.publish(&CountsRow {
-                node: self.node.0,
-                ..CountsRow::default()
-            })
-            .await?;
+            self.publish(&CountsRow { node: self.node.0, ..CountsRow::default() }).await?;
         }
         Ok(())
     }
@@ -177,9 +173,7 @@ impl ConnectionCountExchange {
         CountsRow {
             node: self.node.0,
             services: services.collect(),
-            users: self
-                .users
-                .busiest_users(from(self.users.sessions_max()), TOLD_MAX),
+            users: self.users.busiest_users(from(self.users.sessions_max()), TOLD_MAX),
         }
     }
 
@@ -232,13 +226,7 @@ mod tests {
             Arc::new(move |node| node != gone.load(Ordering::Relaxed)),
             Arc::new(process.clone()),
         );
-        Front {
-            limiter,
-            users,
-            exchange,
-            process,
-            lost,
-        }
+        Front { limiter, users, exchange, process, lost }
     }
 
     impl Front {
@@ -261,10 +249,7 @@ mod tests {
         assert_eq!((held.len(), sessions.len()), (10, 6));
         first.exchange.exchange().await.unwrap();
         second.exchange.exchange().await.unwrap();
-        assert_eq!(
-            (second.connections().len(), second.sessions().len()),
-            (0, 0)
-        );
+        assert_eq!((second.connections().len(), second.sessions().len()), (0, 0));
         let other = Some([192, 0, 2, 2].into());
         assert!(second.limiter.admit(other).is_ok());
         assert!(second.users.admit(AccountId(8), other).is_some());
@@ -277,10 +262,7 @@ mod tests {
         drop((held, sessions));
         first.exchange.exchange().await.unwrap();
         second.exchange.exchange().await.unwrap();
-        assert_eq!(
-            (second.connections().len(), second.sessions().len()),
-            (10, 6)
-        );
+        assert_eq!((second.connections().len(), second.sessions().len()), (10, 6));
     }
 
     #[tokio::test]
@@ -292,10 +274,7 @@ mod tests {
         second.exchange.exchange().await.unwrap();
         assert!(second.connections().is_empty());
         second.lost.store(1, Ordering::Relaxed);
-        assert_eq!(
-            (second.connections().len(), second.sessions().len()),
-            (10, 6)
-        );
+        assert_eq!((second.connections().len(), second.sessions().len()), (10, 6));
     }
 
     #[tokio::test]
@@ -310,10 +289,7 @@ mod tests {
         trigger.shut_down();
         first.exchange.run(shutdown).await;
         second.exchange.exchange().await.unwrap();
-        assert_eq!(
-            (second.connections().len(), second.sessions().len()),
-            (10, 6)
-        );
+        assert_eq!((second.connections().len(), second.sessions().len()), (10, 6));
     }
 
     #[tokio::test]

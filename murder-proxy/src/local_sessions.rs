@@ -26,19 +26,9 @@ impl InProcessSessionHandler {
 
 impl SessionHandler for InProcessSessionHandler {
     fn run_session(&self, session: AcceptedClient) -> SessionFuture {
-        let AcceptedClient {
-            protocol,
-            connection,
-            starttls,
-            plaintext_login,
-            registration,
-        } = session;
-        let client = MailClientConnection {
-            connection,
-            starttls,
-            plaintext_login,
-            registration,
-        };
+        let AcceptedClient { protocol, connection, starttls, plaintext_login, registration } =
+            session;
+        let client = MailClientConnection { connection, starttls, plaintext_login, registration };
         match protocol {
             MailAccessProtocol::Imap | MailAccessProtocol::Imaps => {
                 serve_imap(client, Arc::clone(&self.mail))

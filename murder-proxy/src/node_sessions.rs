@@ -44,18 +44,11 @@ impl LocalSessions {
     /// Fails if the request is invalid.
     pub fn answer(&self, ask: PeerQuestion) -> Result<PeerAnswer, String> {
         Ok(match ask {
-            PeerQuestion::List {
-                filter,
-                behind,
-                limit,
-            } => PeerAnswer::List(self.list(&filter, behind.as_deref(), limit)?),
+            PeerQuestion::List { filter, behind, limit } => {
+                PeerAnswer::List(self.list(&filter, behind.as_deref(), limit)?)
+            }
             PeerQuestion::Show { id } => PeerAnswer::Show(self.show(session_id(&id)?)),
-            PeerQuestion::End {
-                whom,
-                account,
-                password,
-                reason,
-            } => {
+            PeerQuestion::End { whom, account, password, reason } => {
                 let reason =
                     SessionEndMessage::parse(&reason).map_err(|error| error.to_string())?;
                 let (count, ids) = self.end(&whom, account, password.as_deref(), &reason)?;
@@ -66,10 +59,7 @@ impl LocalSessions {
                 PeerAnswer::Load(loads.map(|(account, load)| (account.0, load)).collect())
             }
             PeerQuestion::TicketKeys { keys } => {
-                let own = self
-                    .ticket_keys
-                    .as_ref()
-                    .ok_or("this node has no TLS certificate")?;
+                let own = self.ticket_keys.as_ref().ok_or("this node has no TLS certificate")?;
                 keys.import_into(own)?;
                 PeerAnswer::TicketKeys(ExportedTicketKeys::of(own))
             }
@@ -109,18 +99,14 @@ impl LocalSessions {
                 self.registry.end_sessions(reason, |entry| entry.id == id)
             }
             SessionTarget::User(user) => {
-                let filter = SessionFilter {
-                    user: Some(user.clone()),
-                    account,
-                    ..SessionFilter::default()
-                };
+                let filter =
+                    SessionFilter { user: Some(user.clone()), account, ..SessionFilter::default() };
                 let of_password = |entry: &SessionEntry| {
                     password.is_none_or(|name| entry.password.as_deref() == Some(name))
                 };
-                self.registry
-                    .end_sessions_within(REVOKED_SESSION_TIMEOUT, reason, |entry| {
-                        takes(&filter, entry) && of_password(entry)
-                    })
+                self.registry.end_sessions_within(REVOKED_SESSION_TIMEOUT, reason, |entry| {
+                    takes(&filter, entry) && of_password(entry)
+                })
             }
         };
         for entry in &ended {
@@ -216,6 +202,5 @@ pub fn outcome(resumed: &StalledCommand) -> &'static str {
 }
 
 fn session_id(text: &str) -> Result<SessionId, String> {
-    text.parse()
-        .map_err(|()| format!("{text:?} is not a session ID; see `mailrook session list`"))
+    text.parse().map_err(|()| format!("{text:?} is not a session ID; see `mailrook session list`"))
 }

@@ -66,10 +66,7 @@ mod tests {
         assert!(of_user.takes("imaps", user, one));
         assert!(!of_user.takes("imaps", other, one) && !of_user.takes("imaps", None, None));
         // The account decides where both sides know it.
-        let of_account = SessionFilter {
-            account: one,
-            ..of_user
-        };
+        let of_account = SessionFilter { account: one, ..of_user };
         assert!(of_account.takes("imaps", other, one) && of_account.takes("imaps", user, None));
         assert!(!of_account.takes("imaps", user, two) && !of_account.takes("imaps", None, None));
         let of_domain = SessionFilter {

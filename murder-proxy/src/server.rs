@@ -59,11 +59,7 @@ impl MailAccessServer {
         sessions: Arc<dyn SessionHandler>,
         registry: Arc<SessionRegistry>,
     ) -> MailAccessServer {
-        MailAccessServer {
-            sessions,
-            registry,
-            started: Arc::default(),
-        }
+        MailAccessServer { sessions, registry, started: Arc::default() }
     }
 
     /// List of the current sessions.

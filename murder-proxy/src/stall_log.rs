@@ -134,9 +134,7 @@ impl StallLog {
             MetricKind::Gauge,
             "sessions",
             "Open sessions.",
-            sessions
-                .iter()
-                .map(|(protocol, count)| (label(protocol), *count)),
+            sessions.iter().map(|(protocol, count)| (label(protocol), *count)),
         );
         page.add(
             MetricKind::Counter,
@@ -296,9 +294,7 @@ mod tests {
             stream: Stream::duplex(16).0,
             peer: PeerAddress::Unix,
             id: SessionId::next(),
-            permit: ConnectionLimiter::new(ConnectionLimits::default())
-                .admit(None)
-                .unwrap(),
+            permit: ConnectionLimiter::new(ConnectionLimits::default()).admit(None).unwrap(),
             shutdown: ShutdownSignal::never(),
         };
         let registration = registry.register("imaps", &connection);
@@ -357,10 +353,7 @@ mod tests {
         let lines = log.lines();
         assert_eq!(lines.len(), 101);
         let last = &lines[100];
-        assert!(
-            last.contains("sessions=19900") && last.contains("replays=39800"),
-            "{last}"
-        );
+        assert!(last.contains("sessions=19900") && last.contains("replays=39800"), "{last}");
         // The next second has its own log lines.
         stories.report_stall(&entry, &resumed(true));
         assert_eq!(log.lines().len(), 102);

@@ -25,10 +25,7 @@ pub(crate) struct RunningServer {
 
 pub(crate) fn certificate() -> CertificatePem {
     let made = rcgen::generate_simple_self_signed(vec!["mail.example.test".to_owned()]).unwrap();
-    CertificatePem {
-        chain: made.cert.pem().into(),
-        key: made.signing_key.serialize_pem().into(),
-    }
+    CertificatePem { chain: made.cert.pem().into(), key: made.signing_key.serialize_pem().into() }
 }
 
 pub(crate) fn start(
@@ -55,22 +52,13 @@ pub(crate) fn start(
         let door = door.clone();
         async move { door.serve(listener, endpoint, shutdown).await }
     });
-    RunningServer {
-        door,
-        address,
-        tls,
-        trigger,
-        task,
-    }
+    RunningServer { door, address, tls, trigger, task }
 }
 
 pub(crate) async fn line(client: &mut (impl AsyncReadExt + Unpin)) -> String {
     let mut line = vec![];
     while !line.ends_with(b"\n") {
-        match timeout(Duration::from_secs(10), client.read_u8())
-            .await
-            .expect("an answer in time")
-        {
+        match timeout(Duration::from_secs(10), client.read_u8()).await.expect("an answer in time") {
             Ok(byte) => line.push(byte),
             Err(_) => break,
         }
@@ -83,9 +71,7 @@ pub(crate) async fn connect_tls(
     trusted: &CertificatePem,
 ) -> io::Result<TlsStream<TcpStream>> {
     let mut roots = RootCertStore::empty();
-    roots
-        .add(CertificateDer::from_pem_slice(&trusted.chain).unwrap())
-        .unwrap();
+    roots.add(CertificateDer::from_pem_slice(&trusted.chain).unwrap()).unwrap();
     let name = ServerName::try_from("mail.example.test").unwrap();
     let tls = new_tls_connector(roots).unwrap();
     tls.connect(name, TcpStream::connect(address).await?).await

@@ -66,11 +66,7 @@ pub async fn share_ticket_keys(
                 // Send a new key to the other nodes immediately.
                 continue;
             }
-            let pause = if has_answer {
-                EXCHANGE_INTERVAL
-            } else {
-                EXCHANGE_RETRY
-            };
+            let pause = if has_answer { EXCHANGE_INTERVAL } else { EXCHANGE_RETRY };
             tokio::time::sleep(pause).await;
         }
     };

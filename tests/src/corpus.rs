@@ -41,11 +41,7 @@ pub struct Message {
 impl Corpus {
     /// Makes a generator: the same seed produces the same mail.
     pub fn new(seed: u64) -> Self {
-        Self {
-            random: StdRng::seed_from_u64(seed),
-            seed,
-            made: 0,
-        }
+        Self { random: StdRng::seed_from_u64(seed), seed, made: 0 }
     }
 
     /// Generates a message of realistic size.
@@ -82,19 +78,13 @@ impl Corpus {
     /// Generates the smallest mail with all headers that a client lists: for mailboxes of 100,000.
     pub fn tiny(&mut self) -> Message {
         let (id, head) = self.head("text/plain; charset=us-ascii", "7bit");
-        Message {
-            id,
-            bytes: format!("{head}\r\n{}\r\n", self.line(WORDS, 60)).into_bytes(),
-        }
+        Message { id, bytes: format!("{head}\r\n{}\r\n", self.line(WORDS, 60)).into_bytes() }
     }
 
     /// Generates a message with this ASCII body, whose lines end in CRLF.
     pub fn with_body(&mut self, body: &str) -> Message {
         let (id, head) = self.head("text/plain; charset=us-ascii", "7bit");
-        Message {
-            id,
-            bytes: format!("{head}\r\n{body}").into_bytes(),
-        }
+        Message { id, bytes: format!("{head}\r\n{body}").into_bytes() }
     }
 
     /// Draws a size: log-normal around 6.5 KB of content (headers bring the median to 8 KB), at
@@ -102,11 +92,7 @@ impl Corpus {
     fn size(&mut self) -> usize {
         let size = log_normal(&mut self.random, 6_500.0, 1.35);
         // One in 150 carries photographs or a document.
-        let size = if self.random.random_ratio(1, 150) {
-            size.max(400_000.0) * 2.5
-        } else {
-            size
-        };
+        let size = if self.random.random_ratio(1, 150) { size.max(400_000.0) * 2.5 } else { size };
         size.clamp(600.0, 6_000_000.0) as usize
     }
 
@@ -121,18 +107,13 @@ impl Corpus {
     fn text_only(&mut self, target: usize) -> Message {
         let (content_type, encoding, body) = self.text_part("plain", target);
         let (id, head) = self.head(&content_type, encoding);
-        Message {
-            id,
-            bytes: [head.as_bytes(), b"\r\n", &body].concat(),
-        }
+        Message { id, bytes: [head.as_bytes(), b"\r\n", &body].concat() }
     }
 
     fn alternative(&mut self, target: usize) -> Message {
         let boundary = format!("=_alt_{:016x}", self.random.next_u64());
-        let (id, head) = self.head(
-            &format!("multipart/alternative;\r\n boundary=\"{boundary}\""),
-            "7bit",
-        );
+        let (id, head) =
+            self.head(&format!("multipart/alternative;\r\n boundary=\"{boundary}\""), "7bit");
         let mut bytes = head.into_bytes();
         bytes.extend_from_slice(b"\r\nThis is a multi-part message in MIME format.\r\n");
         let plain = self.text_part("plain", target / 4);
@@ -163,11 +144,7 @@ impl Corpus {
         let content_type = format!(
             "{kind}{number}.bin\"\r\nContent-Disposition: attachment; filename=\"{number}.bin\""
         );
-        push_parts(
-            &mut bytes,
-            &boundary,
-            &[text, (content_type, "base64", base64_lines(&raw))],
-        );
+        push_parts(&mut bytes, &boundary, &[text, (content_type, "base64", base64_lines(&raw))]);
         Message { id, bytes }
     }
 
@@ -196,10 +173,9 @@ impl Corpus {
         }
         let bytes = match charset {
             // Every letter of the German words is in Latin-1, where code points are octets.
-            "iso-8859-1" => text
-                .chars()
-                .map(|c| u8::try_from(u32::from(c)).unwrap_or(b'?'))
-                .collect(),
+            "iso-8859-1" => {
+                text.chars().map(|c| u8::try_from(u32::from(c)).unwrap_or(b'?')).collect()
+            }
             _ => text.into_bytes(),
         };
         let body = match encoding {
@@ -214,11 +190,7 @@ impl Corpus {
         let mut line = String::with_capacity(width + 16);
         while line.len() < width {
             line.push_str(words[self.random.random_range(0..words.len())]);
-            line.push(if self.random.random_ratio(1, 11) {
-                ','
-            } else {
-                ' '
-            });
+            line.push(if self.random.random_ratio(1, 11) { ',' } else { ' ' });
         }
         line.trim_end().to_owned()
     }
@@ -226,18 +198,10 @@ impl Corpus {
     /// Header block without the empty line, and the message's ID.
     fn head(&mut self, content_type: &str, encoding: &str) -> (String, String) {
         self.made += 1;
-        let id = format!(
-            "{:x}-{:x}-{:08x}",
-            self.seed,
-            self.made,
-            self.random.next_u32()
-        );
+        let id = format!("{:x}-{:x}-{:08x}", self.seed, self.made, self.random.next_u32());
         let name = |random: &mut StdRng| NAMES[random.random_range(0..NAMES.len())];
-        let (from, to, domain) = (
-            name(&mut self.random),
-            name(&mut self.random),
-            name(&mut self.random),
-        );
+        let (from, to, domain) =
+            (name(&mut self.random), name(&mut self.random), name(&mut self.random));
         let subject = match self.random.random_range(0..6) {
             0 => format!("=?UTF-8?B?{}?=", BASE64.encode(self.line(GERMAN, 24))),
             1 => format!("Re: [list] {}", self.line(WORDS, 30)),
@@ -347,11 +311,7 @@ mod tests {
         sizes.sort_unstable();
         let at = |share: f64| sizes[(sizes.len() as f64 * share) as usize];
         assert!((6_000..10_000).contains(&at(0.5)), "median {}", at(0.5));
-        assert!(
-            (30_000..110_000).contains(&at(0.9)),
-            "90th percentile {}",
-            at(0.9)
-        );
+        assert!((30_000..110_000).contains(&at(0.9)), "90th percentile {}", at(0.9));
         assert!(sizes.iter().filter(|&&s| s > 1_000_000).count() >= 2);
         assert!(sizes[sizes.len() - 1] < 26_000_000);
     }

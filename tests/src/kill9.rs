@@ -130,10 +130,7 @@ impl fmt::Display for Report {
             self.work,
             self.violations.len()
         )?;
-        self.violations
-            .iter()
-            .take(30)
-            .try_for_each(|v| writeln!(f, "  {v}"))
+        self.violations.iter().take(30).try_for_each(|v| writeln!(f, "  {v}"))
     }
 }
 
@@ -159,9 +156,7 @@ pub fn run(victim: &mut dyn Victim, plan: &Plan) -> io::Result<Report> {
     for _ in 0..plan.rounds {
         report.rounds += 1;
         let delay = Duration::from_millis(random.random_range(30..=plan.kill_after_ms_max.max(31)));
-        report
-            .violations
-            .extend(load_and_kill(victim, &mut workers, delay)?);
+        report.violations.extend(load_and_kill(victim, &mut workers, delay)?);
         report.unanswered += workers.iter().map(Worker::unanswered).sum::<usize>();
         let begin = Instant::now();
         victim.start_again()?;
@@ -198,14 +193,7 @@ pub fn run(victim: &mut dyn Victim, plan: &Plan) -> io::Result<Report> {
 }
 
 fn workers(accounts: &[Account], plan: &Plan) -> Vec<Worker> {
-    let mut jobs = vec![
-        Job::Lmtp,
-        Job::Lmtp,
-        Job::Lmtp,
-        Job::Append,
-        Job::Append,
-        Job::Append,
-    ];
+    let mut jobs = vec![Job::Lmtp, Job::Lmtp, Job::Lmtp, Job::Append, Job::Append, Job::Append];
     jobs.extend([Job::Change, Job::Change, Job::Change, Job::Pop3, Job::Pop3]);
     jobs.extend([Job::MultiAppend, Job::MultiAppend, Job::Copy, Job::Copy]);
     if plan.smtp {
@@ -214,11 +202,7 @@ fn workers(accounts: &[Account], plan: &Plan) -> Vec<Worker> {
     let mut next = 0;
     let mut made = Vec::new();
     for (number, job) in jobs.into_iter().enumerate() {
-        let count = if matches!(job, Job::Smtp | Job::Lmtp) {
-            DELIVERY_ACCOUNTS
-        } else {
-            1
-        };
+        let count = if matches!(job, Job::Smtp | Job::Lmtp) { DELIVERY_ACCOUNTS } else { 1 };
         let own: Vec<Account> = accounts.iter().skip(next).take(count).cloned().collect();
         next += count;
         let seed = plan.seed * 1_000 + number as u64;
@@ -242,16 +226,11 @@ fn load_and_kill(
     };
     let counters: Vec<_> = workers.iter().map(Worker::counter).collect();
     thread::scope(|scope| {
-        let loads: Vec<_> = workers
-            .iter_mut()
-            .map(|worker| scope.spawn(|| load(worker)))
-            .collect();
+        let loads: Vec<_> = workers.iter_mut().map(|worker| scope.spawn(|| load(worker))).collect();
         // On a slow machine every kill could come before some job's first command. The counters
         // keep their values, so only the first round waits. The report shows a job that never works.
         let _ = wait_until(FIRST_WORK_TIMEOUT, "every worker's first command", || {
-            counters
-                .iter()
-                .all(|count| count.load(Ordering::Relaxed) > 0)
+            counters.iter().all(|count| count.load(Ordering::Relaxed) > 0)
         });
         thread::sleep(delay);
         dying.store(true, Ordering::SeqCst);

@@ -113,31 +113,23 @@ pub fn copy_name(id: &str, mailbox: &str) -> String {
 
 /// Digest of the body: servers add lines to the header.
 pub fn body_digest(message: &[u8]) -> [u8; 32] {
-    let body = message
-        .windows(4)
-        .position(|w| w == b"\r\n\r\n")
-        .map_or(message, |at| &message[at + 4..]);
+    let body =
+        message.windows(4).position(|w| w == b"\r\n\r\n").map_or(message, |at| &message[at + 4..]);
     Sha256::digest(body).into()
 }
 
 /// Value of a message's `X-Ledger-Id`.
 pub fn ledger_id(message: &[u8]) -> Option<String> {
-    let head = &message[..message
-        .windows(4)
-        .position(|w| w == b"\r\n\r\n")
-        .unwrap_or(message.len())];
+    let head =
+        &message[..message.windows(4).position(|w| w == b"\r\n\r\n").unwrap_or(message.len())];
     let head = String::from_utf8_lossy(head);
-    head.lines()
-        .find_map(|l| l.strip_prefix("X-Ledger-Id: ").map(|v| v.trim().to_owned()))
+    head.lines().find_map(|l| l.strip_prefix("X-Ledger-Id: ").map(|v| v.trim().to_owned()))
 }
 
 impl Ledger {
     /// Makes an empty ledger for this account.
     pub fn new(account: &str) -> Self {
-        Self {
-            account: account.to_owned(),
-            ..Self::default()
-        }
+        Self { account: account.to_owned(), ..Self::default() }
     }
 
     /// Records a message before it is sent to a mailbox: until [`Ledger::arrived`] it may be there
@@ -162,11 +154,7 @@ impl Ledger {
             let mailbox = entry.places.first().cloned().flatten();
             if let (Some(uid), Some(mailbox)) = (uid, mailbox) {
                 entry.known = Some((mailbox.clone(), uid));
-                self.mailboxes
-                    .entry(mailbox)
-                    .or_default()
-                    .uids
-                    .insert(uid, entry.id.clone());
+                self.mailboxes.entry(mailbox).or_default().uids.insert(uid, entry.id.clone());
             }
         }
     }
@@ -207,18 +195,15 @@ impl Ledger {
         let book = self.mailboxes.entry(mailbox.to_owned()).or_default();
         let known = *book.uid_validity.get_or_insert(told);
         if known != told {
-            self.noted.push(format!(
-                "{mailbox}: UIDVALIDITY is {known}, and an answer says {told}"
-            ));
+            self.noted
+                .push(format!("{mailbox}: UIDVALIDITY is {known}, and an answer says {told}"));
         }
     }
 
     /// True if the message is certainly nowhere, or unknown.
     pub fn is_nowhere(&self, name: &str) -> bool {
         let nowhere: BTreeSet<Place> = [None].into();
-        self.entries
-            .get(name)
-            .is_none_or(|entry| entry.places == nowhere)
+        self.entries.get(name).is_none_or(|entry| entry.places == nowhere)
     }
 
     /// Records a move to another place, or to nowhere, before the command is sent.
@@ -265,9 +250,7 @@ impl Ledger {
     pub fn certain(&self, mailbox: &str) -> Vec<(String, Option<u32>)> {
         let here: BTreeSet<Place> = [Some(mailbox.to_owned())].into();
         let entries = self.entries.iter().filter(|(_, e)| e.places == here);
-        entries
-            .map(|(id, e)| (id.clone(), e.known.as_ref().map(|(_, uid)| *uid)))
-            .collect()
+        entries.map(|(id, e)| (id.clone(), e.known.as_ref().map(|(_, uid)| *uid))).collect()
     }
 
     /// Messages of [`Ledger::certain`] without an unanswered command for their place or flags: such
@@ -299,20 +282,12 @@ impl Ledger {
 
     /// Messages whose sending was not answered.
     pub fn unanswered(&self) -> Vec<String> {
-        self.entries
-            .iter()
-            .filter(|(_, e)| e.places.len() > 1)
-            .map(|(id, _)| id.clone())
-            .collect()
+        self.entries.iter().filter(|(_, e)| e.places.len() > 1).map(|(id, _)| id.clone()).collect()
     }
 
     /// Numbers of all messages, and of those that certainly are in a mailbox.
     pub fn counts(&self) -> (usize, usize) {
-        let certain = self
-            .entries
-            .values()
-            .filter(|e| !e.places.contains(&None))
-            .count();
+        let certain = self.entries.values().filter(|e| !e.places.contains(&None)).count();
         (self.entries.len(), certain)
     }
 
@@ -324,10 +299,9 @@ impl Ledger {
             self.check_mailbox(mailbox, &mut wrong);
             for message in &mailbox.messages {
                 match self.name_of(&mailbox.name, &message.bytes) {
-                    Some(name) => found
-                        .entry(name)
-                        .or_default()
-                        .push((mailbox.name.clone(), message.clone())),
+                    Some(name) => {
+                        found.entry(name).or_default().push((mailbox.name.clone(), message.clone()))
+                    }
                     None => wrong.push(format!(
                         "{} UID {} was never sent by anybody",
                         mailbox.name, message.uid
@@ -347,16 +321,13 @@ impl Ledger {
         for (id, entry) in &mut self.entries {
             match found.remove(id).unwrap_or_default().as_slice() {
                 [] if entry.places.contains(&None) => entry.places = [None].into(),
-                [] => wrong.push(format!(
-                    "message {id} is lost; it should be in {:?}",
-                    entry.places
-                )),
+                [] => {
+                    wrong.push(format!("message {id} is lost; it should be in {:?}", entry.places))
+                }
                 [(mailbox, message)] => check_one(id, entry, mailbox, message, &mut wrong),
                 many => {
-                    let at: Vec<_> = many
-                        .iter()
-                        .map(|(m, s)| format!("{m} UID {}", s.uid))
-                        .collect();
+                    let at: Vec<_> =
+                        many.iter().map(|(m, s)| format!("{m} UID {}", s.uid)).collect();
                     wrong.push(format!(
                         "message {id} is there {} times: {}",
                         many.len(),
@@ -365,41 +336,27 @@ impl Ledger {
                 }
             }
         }
-        wrong
-            .into_iter()
-            .map(|what| Violation {
-                account: self.account.clone(),
-                what,
-            })
-            .collect()
+        wrong.into_iter().map(|what| Violation { account: self.account.clone(), what }).collect()
     }
 
     /// Entry name for a message found in a mailbox; `None` if no client sent it.
     fn name_of(&self, mailbox: &str, message: &[u8]) -> Option<String> {
         let id = ledger_id(message)?;
         let copy = copy_name(&id, mailbox);
-        [copy, id]
-            .into_iter()
-            .find(|name| self.entries.contains_key(name))
+        [copy, id].into_iter().find(|name| self.entries.contains_key(name))
     }
 
     fn check_mailbox(&mut self, seen: &SeenMailbox, wrong: &mut Vec<String>) {
         let book = self.mailboxes.entry(seen.name.clone()).or_default();
         let name = &seen.name;
-        if book
-            .uid_validity
-            .is_some_and(|known| known != seen.uid_validity)
-        {
+        if book.uid_validity.is_some_and(|known| known != seen.uid_validity) {
             wrong.push(format!(
                 "{name}: UIDVALIDITY went from {:?} to {}",
                 book.uid_validity, seen.uid_validity
             ));
         }
         if seen.uid_next < book.uid_next {
-            wrong.push(format!(
-                "{name}: UIDNEXT went from {} to {}",
-                book.uid_next, seen.uid_next
-            ));
+            wrong.push(format!("{name}: UIDNEXT went from {} to {}", book.uid_next, seen.uid_next));
         }
         if seen.highest_modseq.is_some_and(|now| now < book.modseq) {
             wrong.push(format!(
@@ -442,10 +399,7 @@ fn check_one(
     wrong: &mut Vec<String>,
 ) {
     if !entry.places.contains(&Some(mailbox.to_owned())) {
-        wrong.push(format!(
-            "message {id} is in {mailbox}; it should be in {:?}",
-            entry.places
-        ));
+        wrong.push(format!("message {id} is in {mailbox}; it should be in {:?}", entry.places));
     }
     if body_digest(&message.bytes) != entry.digest {
         wrong.push(format!("message {id}: its body changed"));
@@ -460,16 +414,10 @@ fn check_one(
     match &entry.known {
         Some((known, uid)) if known == mailbox => {
             if *uid != message.uid {
-                wrong.push(format!(
-                    "message {id}: UID went from {uid} to {}",
-                    message.uid
-                ));
+                wrong.push(format!("message {id}: UID went from {uid} to {}", message.uid));
             }
             if modseq < entry.modseq {
-                wrong.push(format!(
-                    "message {id}: MODSEQ went from {} to {modseq}",
-                    entry.modseq
-                ));
+                wrong.push(format!("message {id}: MODSEQ went from {} to {modseq}", entry.modseq));
             }
         }
         _ => {}
@@ -528,12 +476,7 @@ mod tests {
     }
 
     fn complaints(ledger: &mut Ledger, seen: &[SeenMailbox]) -> String {
-        ledger
-            .check(seen)
-            .iter()
-            .map(ToString::to_string)
-            .collect::<Vec<_>>()
-            .join("; ")
+        ledger.check(seen).iter().map(ToString::to_string).collect::<Vec<_>>().join("; ")
     }
 
     #[test]
@@ -564,11 +507,7 @@ mod tests {
     }
 
     fn in_copies(uids: &[(u32, &str)], uid_next: u32) -> SeenMailbox {
-        SeenMailbox {
-            name: "Copies".into(),
-            uid_validity: 9,
-            ..seen(uids, uid_next)
-        }
+        SeenMailbox { name: "Copies".into(), uid_validity: 9, ..seen(uids, uid_next) }
     }
 
     #[test]
@@ -579,14 +518,8 @@ mod tests {
         let copy = l.copying("x", "Copies").unwrap();
         let inbox = seen(&[(1, "x")], 2);
         // Until it is answered, the copy may be there or not, but the original is.
-        assert_eq!(
-            complaints(&mut l.clone(), &[inbox.clone(), in_copies(&[], 1)]),
-            ""
-        );
-        assert_eq!(
-            complaints(&mut l.clone(), &[inbox.clone(), in_copies(&[(4, "x")], 5)]),
-            ""
-        );
+        assert_eq!(complaints(&mut l.clone(), &[inbox.clone(), in_copies(&[], 1)]), "");
+        assert_eq!(complaints(&mut l.clone(), &[inbox.clone(), in_copies(&[(4, "x")], 5)]), "");
         let moved = complaints(&mut l.clone(), &[seen(&[], 2), in_copies(&[(4, "x")], 5)]);
         assert!(moved.contains("message x is lost"), "{moved}");
 
@@ -597,10 +530,8 @@ mod tests {
         assert!(lost.contains("x copied to Copies is lost"), "{lost}");
         let other_uid = complaints(&mut l.clone(), &[inbox.clone(), in_copies(&[(5, "x")], 6)]);
         assert!(other_uid.contains("UID went from 4 to 5"), "{other_uid}");
-        let doubled = complaints(
-            &mut l.clone(),
-            &[inbox.clone(), in_copies(&[(4, "x"), (5, "x")], 6)],
-        );
+        let doubled =
+            complaints(&mut l.clone(), &[inbox.clone(), in_copies(&[(4, "x"), (5, "x")], 6)]);
         assert!(doubled.contains("is there 2 times"), "{doubled}");
         let mut torn = both.clone();
         torn[1].messages[0].bytes.truncate(40);
@@ -632,10 +563,7 @@ mod tests {
         ["x", "y", "z"].iter().for_each(|id| l.arrived(id, None));
         l.answered();
         let text = complaints(&mut l, &[seen(&[(1, "x"), (2, "y")], 4)]);
-        assert!(
-            text.contains("z is lost") && !text.contains("a part"),
-            "{text}"
-        );
+        assert!(text.contains("z is lost") && !text.contains("a part"), "{text}");
 
         let mut l = ledger(&["x", "y"]);
         ["x", "y"].iter().for_each(|id| l.arrived(id, None));
@@ -670,10 +598,7 @@ mod tests {
         other.uid_validity = 8;
         other.highest_modseq = Some(1);
         let text = complaints(&mut l, &[other]);
-        assert!(
-            text.contains("UIDVALIDITY") && text.contains("HIGHESTMODSEQ"),
-            "{text}"
-        );
+        assert!(text.contains("UIDVALIDITY") && text.contains("HIGHESTMODSEQ"), "{text}");
     }
 
     #[test]

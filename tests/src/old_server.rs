@@ -73,11 +73,7 @@ impl OldServerOptions {
             user: format!("user{n}@example.test"),
             password: format!("secret-{n}"),
         });
-        Self {
-            software,
-            accounts: accounts.collect(),
-            more: String::new(),
-        }
+        Self { software, accounts: accounts.collect(), more: String::new() }
     }
 }
 
@@ -196,11 +192,7 @@ impl OldServer {
         // Courier takes SASL PLAIN only in TLS.
         let mut imap = Imap::connect(self.ports.imap)?;
         imap.plain_appends = self.options.software == Software::Courier;
-        imap.ok(&format!(
-            "LOGIN {} {}",
-            quoted(&account.user),
-            quoted(&account.password)
-        ))?;
+        imap.ok(&format!("LOGIN {} {}", quoted(&account.user), quoted(&account.password)))?;
         Ok(imap)
     }
 
@@ -233,8 +225,7 @@ impl OldServer {
         self.kill9()?;
         // A server would wait minutes for a lock whose owner is still a zombie.
         let mut find = Command::new("/usr/bin/find");
-        find.arg(self.folder.path())
-            .args(["-type", "f", "(", "-name", "*.lock", "-o"]);
+        find.arg(self.folder.path()).args(["-type", "f", "(", "-name", "*.lock", "-o"]);
         run_command(find.args(["-name", "master.pid", ")", "-delete"]))?;
         let mut command = match self.options.software {
             Software::Dovecot => dovecot::master(self),
@@ -256,14 +247,7 @@ impl OldServer {
 
     fn listening_ports(&self) -> impl Iterator<Item = u16> {
         let ports = self.ports;
-        let all = [
-            ports.imap,
-            ports.imaps,
-            ports.pop3,
-            ports.pop3s,
-            ports.lmtp,
-            ports.managesieve,
-        ];
+        let all = [ports.imap, ports.imaps, ports.pop3, ports.pop3s, ports.lmtp, ports.managesieve];
         all.into_iter().filter(|port| *port != 0)
     }
 

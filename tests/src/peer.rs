@@ -23,11 +23,7 @@ const ACCOUNTS: usize = 100;
 /// User ID that owns the peer's mail: `mail` on every Debian system (base-passwd: uid and gid 8).
 pub const MAIL_UID: u32 = 8;
 /// Programs that must be installed.
-const PROGRAMS: [&str; 3] = [
-    "/usr/sbin/postfix",
-    "/usr/sbin/dovecot",
-    "/usr/lib/dovecot/lmtp",
-];
+const PROGRAMS: [&str; 3] = ["/usr/sbin/postfix", "/usr/sbin/dovecot", "/usr/lib/dovecot/lmtp"];
 /// Debian packages with these programs.
 const PACKAGES: [&str; 4] = ["postfix", "dovecot-imapd", "dovecot-lmtpd", "dovecot-pop3d"];
 const START_TIMEOUT: Duration = Duration::from_secs(30);
@@ -72,11 +68,7 @@ pub fn install_packages(programs: &[&str], packages: &[&str]) -> io::Result<()> 
     }
     for arguments in [
         vec!["update", "-qq"],
-        [
-            &["install", "-y", "-q", "--no-install-recommends"],
-            packages,
-        ]
-        .concat(),
+        [&["install", "-y", "-q", "--no-install-recommends"], packages].concat(),
     ] {
         let mut command = Command::new("/usr/bin/apt-get");
         // Postfix asks questions at its installation unless told not to; the configuration that it
@@ -87,10 +79,7 @@ pub fn install_packages(programs: &[&str], packages: &[&str]) -> io::Result<()> 
             .stdin(Stdio::null())
             .stdout(Stdio::null());
         if !command.status()?.success() {
-            return Err(io::Error::other(format!(
-                "apt-get {} failed",
-                arguments.join(" ")
-            )));
+            return Err(io::Error::other(format!("apt-get {} failed", arguments.join(" "))));
         }
     }
     Ok(())
@@ -111,11 +100,7 @@ pub fn unpack_packages(programs: &Path, names: &[&str]) -> io::Result<()> {
     for package in fs::read_dir(&packages)? {
         let path = package?.path();
         if path.extension().is_some_and(|extension| extension == "deb") {
-            run_command(
-                Command::new("/usr/bin/dpkg-deb")
-                    .arg("-x")
-                    .args([&path, programs]),
-            )?;
+            run_command(Command::new("/usr/bin/dpkg-deb").arg("-x").args([&path, programs]))?;
         }
     }
     Ok(())
@@ -124,21 +109,14 @@ pub fn unpack_packages(programs: &Path, names: &[&str]) -> io::Result<()> {
 /// Versions of the peer, for the table's head.
 pub fn versions() -> String {
     let first_line = |program: &str, arguments: &[&str]| {
-        let output = Command::new(program)
-            .args(arguments)
-            .stdin(Stdio::null())
-            .output();
-        let text = output
-            .map(|o| String::from_utf8_lossy(&o.stdout).into_owned())
-            .unwrap_or_default();
+        let output = Command::new(program).args(arguments).stdin(Stdio::null()).output();
+        let text =
+            output.map(|o| String::from_utf8_lossy(&o.stdout).into_owned()).unwrap_or_default();
         text.lines().next().unwrap_or("unknown").to_owned()
     };
     let dovecot = first_line("/usr/sbin/dovecot", &["--version"]);
     let postfix = first_line("/usr/sbin/postconf", &["-d", "-h", "mail_version"]);
-    format!(
-        "Dovecot {}, Postfix {postfix}",
-        dovecot.split(' ').next().unwrap_or("unknown")
-    )
+    format!("Dovecot {}, Postfix {postfix}", dovecot.split(' ').next().unwrap_or("unknown"))
 }
 
 impl Peer {
@@ -202,11 +180,7 @@ impl Peer {
     /// Processes of both servers.
     pub fn processes(&self) -> ProcessTree {
         ProcessTree::new(
-            [&self.dovecot, &self.postfix]
-                .into_iter()
-                .flatten()
-                .map(Child::id)
-                .collect(),
+            [&self.dovecot, &self.postfix].into_iter().flatten().map(Child::id).collect(),
         )
     }
 
@@ -249,12 +223,7 @@ impl Peer {
     /// Runs a `doveadm` command that must succeed.
     pub fn doveadm(&self, arguments: &[&str]) -> io::Result<()> {
         let conf = self.folder.join("etc/dovecot.conf");
-        run_command(
-            Command::new("/usr/bin/doveadm")
-                .arg("-c")
-                .arg(conf)
-                .args(arguments),
-        )
+        run_command(Command::new("/usr/bin/doveadm").arg("-c").arg(conf).args(arguments))
     }
 
     /// Makes Dovecot check passwords by search and bind at this slapd, and cache the results.
@@ -287,10 +256,7 @@ impl Peer {
         self.guards.clear();
         // Master processes first, so that they start no others meanwhile.
         let pids = self.processes().pids();
-        for child in [self.dovecot.take(), self.postfix.take()]
-            .into_iter()
-            .flatten()
-        {
+        for child in [self.dovecot.take(), self.postfix.take()].into_iter().flatten() {
             end(child, Signal::KILL)?;
         }
         for pid in pids {
@@ -306,17 +272,12 @@ impl Peer {
         self.guards.clear();
         let processes = self.processes();
         let pids = processes.pids();
-        for child in [self.postfix.take(), self.dovecot.take()]
-            .into_iter()
-            .flatten()
-        {
+        for child in [self.postfix.take(), self.dovecot.take()].into_iter().flatten() {
             end(child, Signal::TERM)?;
         }
         // Their child processes end a moment later; the next start needs the sockets.
         let alive = |pid: &u32| Path::new(&format!("/proc/{pid}")).exists();
-        wait_until(START_TIMEOUT, "Postfix and Dovecot to end", || {
-            !pids.iter().any(alive)
-        })
+        wait_until(START_TIMEOUT, "Postfix and Dovecot to end", || !pids.iter().any(alive))
     }
 
     fn launch(&mut self) -> io::Result<()> {
@@ -352,11 +313,7 @@ impl Peer {
             )));
         }
         let mut master = Command::new("/usr/lib/postfix/sbin/master");
-        master
-            .arg("-d")
-            .arg("-c")
-            .arg(&config)
-            .env("MAIL_CONFIG", &config);
+        master.arg("-d").arg("-c").arg(&config).env("MAIL_CONFIG", &config);
         let master = master
             .process_group(0)
             .stdin(Stdio::null())
@@ -365,12 +322,7 @@ impl Peer {
             .spawn()?;
         self.guards.push(Guard::new(master.id(), None)?);
         self.postfix = Some(master);
-        for port in [
-            self.ports.imap,
-            self.ports.pop3,
-            self.ports.lmtp,
-            self.ports.smtp,
-        ] {
+        for port in [self.ports.imap, self.ports.pop3, self.ports.lmtp, self.ports.smtp] {
             wait_for_port(port, START_TIMEOUT)
                 .map_err(|e| io::Error::other(format!("{e}; logs in {}", self.folder.display())))?;
         }
@@ -386,14 +338,7 @@ impl Peer {
 
     fn dovecot_conf(&self, options: PeerOptions) -> String {
         let folder = self.folder.display();
-        let Ports {
-            imap,
-            pop3,
-            lmtp,
-            imaps,
-            pop3s,
-            ..
-        } = self.ports;
+        let Ports { imap, pop3, lmtp, imaps, pop3s, .. } = self.ports;
         let ssl = if options.tls {
             format!("ssl = yes\nssl_cert = <{folder}/etc/cert.pem\nssl_key = <{folder}/etc/key.pem")
         } else {
@@ -482,10 +427,7 @@ pub fn certificates(folder: &Path) -> io::Result<()> {
     if output.status.success() {
         Ok(())
     } else {
-        Err(io::Error::other(format!(
-            "openssl: {}",
-            String::from_utf8_lossy(&output.stderr)
-        )))
+        Err(io::Error::other(format!("openssl: {}", String::from_utf8_lossy(&output.stderr))))
     }
 }
 
@@ -514,9 +456,8 @@ pub fn end(mut child: Child, signal: Signal) -> io::Result<()> {
     if let Some(pid) = i32::try_from(child.id()).ok().and_then(Pid::from_raw) {
         let _ = kill_process(pid, signal);
     }
-    let ended = wait_until(START_TIMEOUT, "a server to end", || {
-        !matches!(child.try_wait(), Ok(None))
-    });
+    let ended =
+        wait_until(START_TIMEOUT, "a server to end", || !matches!(child.try_wait(), Ok(None)));
     if ended.is_err() {
         child.kill()?;
         child.wait()?;

@@ -60,10 +60,7 @@ impl Script {
 
     /// Makes a conversation in IMAP, where lines contain literals.
     pub fn imap(port: u16) -> Self {
-        Self {
-            imap: true,
-            ..Self::new(port)
-        }
+        Self { imap: true, ..Self::new(port) }
     }
 
     /// Sets the certificate of the authority for TLS.
@@ -98,10 +95,7 @@ impl Script {
     /// If the server's answer differs.
     pub fn play(&mut self, text: &str) -> &mut Self {
         if let Err(error) = self.try_play(text) {
-            panic!(
-                "{error}\n--- transcript ---\n{}\n",
-                self.transcript.join("\n")
-            );
+            panic!("{error}\n--- transcript ---\n{}\n", self.transcript.join("\n"));
         }
         self
     }
@@ -110,11 +104,7 @@ impl Script {
     pub fn try_play(&mut self, text: &str) -> io::Result<()> {
         let mut wanted: Vec<String> = Vec::new();
         let mut unwanted: Vec<String> = Vec::new();
-        for line in text
-            .lines()
-            .map(str::trim)
-            .filter(|l| !l.is_empty() && !l.starts_with('#'))
-        {
+        for line in text.lines().map(str::trim).filter(|l| !l.is_empty() && !l.starts_with('#')) {
             let step = Step::parse(line)?;
             match step.verb {
                 Verb::Send | Verb::SendRaw => {
@@ -135,12 +125,8 @@ impl Script {
                     self.expect(&step, skip, wanted, &unwanted)?;
                 }
                 Verb::Tls => {
-                    let ca = self
-                        .ca
-                        .clone()
-                        .ok_or_else(|| wire_error("TLS needs a CA"))?;
-                    self.connection(step.connection)?
-                        .start_tls(tls_config(&ca)?)?;
+                    let ca = self.ca.clone().ok_or_else(|| wire_error("TLS needs a CA"))?;
+                    self.connection(step.connection)?.start_tls(tls_config(&ca)?)?;
                 }
                 Verb::Deflate => self.connection(step.connection)?.start_deflate(),
                 Verb::End => self.expect_end(step.connection)?,
@@ -149,9 +135,7 @@ impl Script {
         if wanted.is_empty() && unwanted.is_empty() {
             Ok(())
         } else {
-            Err(wire_error(
-                "the text ends with `S*` or `S!` lines that no `S:` closes",
-            ))
+            Err(wire_error("the text ends with `S*` or `S!` lines that no `S:` closes"))
         }
     }
 
@@ -160,18 +144,13 @@ impl Script {
         if !self.connections.contains_key(&number) {
             let mut conn = Conn::connect(self.port)?;
             if self.tls_at_once {
-                let ca = self
-                    .ca
-                    .clone()
-                    .ok_or_else(|| wire_error("TLS needs a CA"))?;
+                let ca = self.ca.clone().ok_or_else(|| wire_error("TLS needs a CA"))?;
                 conn.start_tls(tls_config(&ca)?)?;
             }
             conn.set_read_timeout(Duration::from_secs(30))?;
             self.connections.insert(number, conn);
         }
-        self.connections
-            .get_mut(&number)
-            .ok_or_else(|| wire_error("no such connection"))
+        self.connections.get_mut(&number).ok_or_else(|| wire_error("no such connection"))
     }
 
     fn send(&mut self, step: &Step) -> io::Result<()> {
@@ -179,8 +158,7 @@ impl Script {
         for (name, value) in &self.variables {
             text = text.replace(&format!("<<{name}>>"), value);
         }
-        self.transcript
-            .push(format!("C{}: {}", step.connection, shortened(&text)));
+        self.transcript.push(format!("C{}: {}", step.connection, shortened(&text)));
         let mut bytes = unescaped(&text);
         if step.verb == Verb::Send {
             bytes.extend_from_slice(b"\r\n");
@@ -198,8 +176,7 @@ impl Script {
             line.extend_from_slice(&conn.line()?);
         }
         let text = String::from_utf8_lossy(&line).into_owned();
-        self.transcript
-            .push(format!("S{number}: {}", shortened(&text)));
+        self.transcript.push(format!("S{number}: {}", shortened(&text)));
         Ok(text)
     }
 
@@ -218,28 +195,21 @@ impl Script {
                     "expected `{last}` (and before it {missing:?}) on connection {number}: {e}"
                 ))
             })?;
-            if let Some(pattern) = unwanted
-                .iter()
-                .find(|p| matches(p, &line, &mut self.variables.clone()))
+            if let Some(pattern) =
+                unwanted.iter().find(|p| matches(p, &line, &mut self.variables.clone()))
             {
                 return Err(wire_error(format!(
                     "`{pattern}` must not come, but came: `{}`",
                     shortened(&line)
                 )));
             }
-            if let Some(at) = missing
-                .iter()
-                .position(|p| matches(p, &line, &mut self.variables))
-            {
+            if let Some(at) = missing.iter().position(|p| matches(p, &line, &mut self.variables)) {
                 missing.remove(at);
             } else if matches(last, &line, &mut self.variables) {
                 return if missing.is_empty() {
                     Ok(())
                 } else {
-                    Err(wire_error(format!(
-                        "`{}` came before {missing:?}",
-                        shortened(&line)
-                    )))
+                    Err(wire_error(format!("`{}` came before {missing:?}", shortened(&line))))
                 };
             } else if !skip || is_other_answer(last, &line) {
                 return Err(wire_error(format!(
@@ -285,11 +255,7 @@ struct Step {
 
 impl Step {
     fn parse(line: &str) -> io::Result<Self> {
-        for (word, verb) in [
-            ("TLS", Verb::Tls),
-            ("DEFLATE", Verb::Deflate),
-            ("END", Verb::End),
-        ] {
+        for (word, verb) in [("TLS", Verb::Tls), ("DEFLATE", Verb::Deflate), ("END", Verb::End)] {
             if let Some(rest) = line.strip_prefix(word).filter(|r| r.len() <= 1) {
                 return Ok(Self {
                     verb,
@@ -300,11 +266,7 @@ impl Step {
         }
         let bad = || wire_error(format!("not a line of a conversation: `{line}`"));
         let mut rest = line.get(1..).ok_or_else(bad)?;
-        let connection = rest
-            .chars()
-            .next()
-            .filter(char::is_ascii_digit)
-            .unwrap_or('1');
+        let connection = rest.chars().next().filter(char::is_ascii_digit).unwrap_or('1');
         rest = rest.trim_start_matches(|c: char| c.is_ascii_digit());
         let verb = match (line.chars().next(), rest.chars().next()) {
             (Some('C'), Some(':')) => Verb::Send,
@@ -316,11 +278,7 @@ impl Step {
             _ => return Err(bad()),
         };
         let text = rest[1..].strip_prefix(' ').unwrap_or(&rest[1..]).to_owned();
-        Ok(Self {
-            verb,
-            connection,
-            text,
-        })
+        Ok(Self { verb, connection, text })
     }
 }
 
@@ -329,10 +287,7 @@ impl Step {
 fn is_other_answer(wanted: &str, line: &str) -> bool {
     let tag = wanted.split(' ').next().unwrap_or("");
     let is_tag = !tag.is_empty() && tag.chars().all(|c| c.is_ascii_alphanumeric());
-    is_tag
-        && line
-            .strip_prefix(tag)
-            .is_some_and(|rest| rest.starts_with(' '))
+    is_tag && line.strip_prefix(tag).is_some_and(|rest| rest.starts_with(' '))
 }
 
 fn literal(line: &[u8]) -> Option<usize> {
@@ -394,9 +349,7 @@ mod tests {
                 let (mut stream, _) = listener.accept().unwrap();
                 stream.write_all(b"* OK ready\r\n").unwrap();
                 let mut line = String::new();
-                BufReader::new(stream.try_clone().unwrap())
-                    .read_line(&mut line)
-                    .unwrap();
+                BufReader::new(stream.try_clone().unwrap()).read_line(&mut line).unwrap();
                 stream
                     .write_all(
                         b"* 2 EXISTS\r\n* FLAGS ()\r\n* 1 FETCH (X {3}\r\na\r\n)\r\na1 OK done\r\n",
@@ -407,10 +360,8 @@ mod tests {
         let mut script = Script::imap(port);
         script.play("S: * OK ...\nC: a1 X\nS* * <<n>> EXISTS\nS* * 1 FETCH (X {3}\\r\\na\\r\\n)\nS! * ... EXPUNGE\nS: a1 OK ...\nEND");
         assert_eq!(script.value("n"), "2");
-        let error = script
-            .try_play("S2: * OK ...\nC2: a1 X\nS2: * 3 EXISTS")
-            .unwrap_err()
-            .to_string();
+        let error =
+            script.try_play("S2: * OK ...\nC2: a1 X\nS2: * 3 EXISTS").unwrap_err().to_string();
         assert!(error.contains("server said `* 2 EXISTS`"), "{error}");
         server.join().unwrap();
     }

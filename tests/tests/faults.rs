@@ -145,22 +145,12 @@ fn observed(cluster: &mut Cluster, fault: &Fault, observer: usize, lasts: Durati
     for (seen, service) in seen.iter().zip(["SMTP", "IMAP"]) {
         let (gap, errors) = (seen.longest_gap_since(since), seen.errors_since(since));
         println!("{fault}: {service} stood still for {gap:?}, errors {errors:?}");
-        assert!(
-            !seen.worked.is_empty(),
-            "{service} never worked: {errors:?}"
-        );
-        assert!(
-            !is_long() || gap < INTERRUPTION_MAX,
-            "{fault}: {service} {gap:?} {errors:?}"
-        );
+        assert!(!seen.worked.is_empty(), "{service} never worked: {errors:?}");
+        assert!(!is_long() || gap < INTERRUPTION_MAX, "{fault}: {service} {gap:?} {errors:?}");
         // Clients of an unaffected node wait, and see no error. The fault outlasts the probe, whose
         // last command would fail without a failover.
         assert!(errors.is_empty(), "{fault}: {service} {errors:?}");
-        assert!(
-            seen.stale.is_empty(),
-            "{fault}: stale reads: {:?}",
-            seen.stale
-        );
+        assert!(seen.stale.is_empty(), "{fault}: stale reads: {:?}", seen.stale);
     }
     seen
 }
@@ -254,12 +244,7 @@ fn takes_mail(cluster: &Cluster, node: usize) {
 #[ignore = "needs --long"]
 fn five_node_cluster_accepts_mail_while_the_leader_reaches_only_one_peer() {
     let _alone = Shared::get_none();
-    let options = ClusterOptions {
-        nodes: 5,
-        accounts: 1,
-        shards: 1,
-        ..ClusterOptions::default()
-    };
+    let options = ClusterOptions { nodes: 5, accounts: 1, shards: 1, ..ClusterOptions::default() };
     let mut cluster = Cluster::start(options).unwrap();
     let five_copies = ["cluster", "set", "--replicas", "5", "--yes"];
     cluster.anyone().unwrap().ask(&five_copies, "").unwrap();
@@ -291,15 +276,9 @@ fn five_node_cluster_accepts_mail_while_the_leader_reaches_only_one_peer() {
 #[ignore = "needs --system"]
 fn restarted_node_serves_although_the_meta_leader_accepts_no_new_connections() {
     let _alone = Shared::get_none();
-    let options = ClusterOptions {
-        accounts: 1,
-        shards: 1,
-        ..ClusterOptions::default()
-    };
+    let options = ClusterOptions { accounts: 1, shards: 1, ..ClusterOptions::default() };
     let mut cluster = Cluster::start(options).unwrap();
-    let leader = cluster
-        .leader_of_shard(&cluster.view().unwrap(), 0)
-        .unwrap();
+    let leader = cluster.leader_of_shard(&cluster.view().unwrap(), 0).unwrap();
     let restarted = (leader + 1) % 3;
     cluster.network.block_new_connections(leader).unwrap();
     Fault::Restart(restarted).begin(&mut cluster).unwrap();
@@ -313,11 +292,8 @@ fn restarted_node_serves_although_the_meta_leader_accepts_no_new_connections() {
 fn without_relays_a_node_that_cannot_reach_a_leader_is_not_ready() {
     let _alone = Shared::get_none();
     let older = ("MAILROOK_FEATURE_LEVEL_MAX".to_owned(), "12".to_owned());
-    let options = ClusterOptions {
-        accounts: 1,
-        environment: [older].into(),
-        ..ClusterOptions::default()
-    };
+    let options =
+        ClusterOptions { accounts: 1, environment: [older].into(), ..ClusterOptions::default() };
     let mut cluster = Cluster::start(options).unwrap();
     let (leader, others) = leader_and_others(&cluster);
     Fault::Cut(leader, others[0]).begin(&mut cluster).unwrap();
@@ -348,14 +324,8 @@ fn leader_with_a_slow_disk_loses_leadership() {
 #[test]
 #[ignore = "needs --long"]
 fn cluster_survives_a_one_day_clock_jump_on_the_leader() {
-    strikes_the_leader(
-        |leader| Fault::Clock(leader, 86_400),
-        Duration::from_secs(3),
-    );
-    strikes_the_leader(
-        |leader| Fault::Clock(leader, -86_400),
-        Duration::from_secs(3),
-    );
+    strikes_the_leader(|leader| Fault::Clock(leader, 86_400), Duration::from_secs(3));
+    strikes_the_leader(|leader| Fault::Clock(leader, -86_400), Duration::from_secs(3));
 }
 
 #[test]
@@ -364,12 +334,7 @@ fn cluster_survives_a_paused_follower() {
     let mut shared = Shared::get();
     under_load(shared.cluster(), |cluster| {
         let (leader, others) = leader_and_others(cluster);
-        observed(
-            cluster,
-            &Fault::Pause(others[0]),
-            leader,
-            Duration::from_secs(4),
-        );
+        observed(cluster, &Fault::Pause(others[0]), leader, Duration::from_secs(4));
     });
 }
 
@@ -384,12 +349,7 @@ fn leader_with_a_full_disk_reports_it_and_recovers() {
             let view = cluster.view();
             view.is_ok_and(|view| view.node(&name).is_some_and(|node| node.disk_full))
         };
-        observed(
-            cluster,
-            &Fault::FullDisk(leader, 16),
-            others[0],
-            Duration::from_secs(6),
-        );
+        observed(cluster, &Fault::FullDisk(leader, 16), others[0], Duration::from_secs(6));
         until(|| is_full(cluster));
         cluster.heal().unwrap();
         until(|| !is_full(cluster));
@@ -425,11 +385,7 @@ fn expunge_works_while_all_disks_are_full() {
     cluster.wait_until_whole().unwrap();
     until(|| {
         let view = cluster.view();
-        view.is_ok_and(|view| {
-            view.nodes
-                .iter()
-                .all(|node| node.reachable && !node.disk_full)
-        })
+        view.is_ok_and(|view| view.nodes.iter().all(|node| node.reachable && !node.disk_full))
     });
     assert!(imap.append("INBOX", "\\Deleted", MAIL).unwrap().is_ok());
     cluster.verify().unwrap();
@@ -442,12 +398,8 @@ fn expunge_works_while_all_disks_are_full() {
 fn node_with_a_full_disk_recovers_once_mail_is_deleted() {
     const MESSAGE_BYTES: usize = 2 << 20;
     let _alone = Shared::get_none();
-    let mut cluster = Cluster::start(ClusterOptions {
-        accounts: 1,
-        shards: 1,
-        ..options(3)
-    })
-    .unwrap();
+    let mut cluster =
+        Cluster::start(ClusterOptions { accounts: 1, shards: 1, ..options(3) }).unwrap();
     let mut imap = cluster.imap(0, OBSERVED).unwrap();
     let mut append = |count: usize| {
         for _ in 0..count {
@@ -467,10 +419,7 @@ fn node_with_a_full_disk_recovers_once_mail_is_deleted() {
     let name = cluster.member(full).name();
     let is_full = |expected: bool| {
         let view = cluster.view();
-        view.is_ok_and(|view| {
-            view.node(&name)
-                .is_some_and(|node| node.disk_full == expected)
-        })
+        view.is_ok_and(|view| view.node(&name).is_some_and(|node| node.disk_full == expected))
     };
     until(|| is_full(true));
     append(10);
@@ -487,11 +436,7 @@ fn node_with_a_full_disk_recovers_once_mail_is_deleted() {
     println!("space after {:.0?}", deleted_at.elapsed());
     cluster.wait_until_whole().unwrap();
     cluster.verify().unwrap();
-    println!(
-        "whole after {:.0?}\n{}",
-        deleted_at.elapsed(),
-        cluster.disks()
-    );
+    println!("whole after {:.0?}\n{}", deleted_at.elapsed(), cluster.disks());
     assert!(is_full(false));
     let mut imap = cluster.imap(full, OBSERVED).unwrap();
     assert_eq!(imap.ok("SELECT INBOX").unwrap().exists().unwrap(), 20);
@@ -570,12 +515,9 @@ fn catch_up_progress_of_a_new_replica_shows_in_every_status() {
 #[test]
 #[ignore = "needs --long"]
 fn node_catches_up_over_a_narrow_link() {
-    let mut cluster = Cluster::start(ClusterOptions {
-        accounts: 4,
-        shards: 4,
-        ..ClusterOptions::default()
-    })
-    .unwrap();
+    let mut cluster =
+        Cluster::start(ClusterOptions { accounts: 4, shards: 4, ..ClusterOptions::default() })
+            .unwrap();
     cluster.stop(2).unwrap();
     // Each entry of 256 KiB takes longer to arrive than the failure detector waits for a pong.
     for account in 0..4 {
@@ -620,10 +562,7 @@ fn node_behind_the_truncated_raft_log_catches_up_incrementally() {
     let received = status["node"]["catch_up_received_bytes"].as_u64().unwrap();
     println!("received {received} bytes for {missed} bytes of mail");
     // Compression takes half, so the whole shard would be about as much as the missed mail.
-    assert!(
-        (missed * 3 / 8..missed * 3 / 4).contains(&received),
-        "{received}"
-    );
+    assert!((missed * 3 / 8..missed * 3 / 4).contains(&received), "{received}");
 }
 
 /// Sends a burst of messages and kills the leader in between: none may be lost.
@@ -660,10 +599,7 @@ fn leader_killed_during_a_burst_loses_and_duplicates_no_mail() {
     cluster.heal().unwrap();
     cluster.wait_until_whole().unwrap();
     let mut at_the_old_leader = cluster.imap(leader, OBSERVED).unwrap();
-    assert_eq!(
-        burst.lost_and_doubled(&mut at_the_old_leader).unwrap(),
-        (0, 0)
-    );
+    assert_eq!(burst.lost_and_doubled(&mut at_the_old_leader).unwrap(), (0, 0));
     cluster.verify().unwrap();
     imap.ok("SELECT INBOX").unwrap();
     imap.ok("STORE 1:* +FLAGS.SILENT (\\Deleted)").unwrap();
@@ -679,9 +615,7 @@ fn reads_nothing_stale(fault: fn(usize) -> Fault) {
     let mut reader = cluster.imap(leader, OBSERVED).unwrap();
     let name = format!("Stale{}", rand::random::<u32>());
     reader.ok(&format!("CREATE {name}")).unwrap();
-    reader
-        .append(&name, "old", b"Subject: stale\r\n\r\n")
-        .unwrap();
+    reader.append(&name, "old", b"Subject: stale\r\n\r\n").unwrap();
     reader.ok(&format!("SELECT {name}")).unwrap();
     let mut writer = cluster.imap(others[0], OBSERVED).unwrap();
     writer.ok(&format!("SELECT {name}")).unwrap();
@@ -717,10 +651,7 @@ fn reads_nothing_stale(fault: fn(usize) -> Fault) {
 fn is_new(reply: &Reply) {
     let flags: Vec<_> = fetches(reply).unwrap().iter().map(Fetch::flags).collect();
     let new = |flags: &Option<Vec<String>>| *flags == Some(vec!["new".to_owned()]);
-    assert!(
-        flags.iter().all(new) && !flags.is_empty(),
-        "stale: {reply:?}"
-    );
+    assert!(flags.iter().all(new) && !flags.is_empty(), "stale: {reply:?}");
 }
 
 #[test]
@@ -755,12 +686,7 @@ fn rounds_wanted(otherwise: u64) -> u32 {
 }
 
 fn plan(count: u32) -> Rounds {
-    Rounds {
-        seed: seed(),
-        count,
-        look_every: 3,
-        fault_ms_max: 8_000,
-    }
+    Rounds { seed: seed(), count, look_every: 3, fault_ms_max: 8_000 }
 }
 
 fn at_random(nodes: usize, rounds: u32) {
@@ -774,11 +700,7 @@ fn at_random(nodes: usize, rounds: u32) {
     })
     .unwrap();
     let report = run_rounds(&mut cluster, &plan).unwrap_or_else(|error| {
-        panic!(
-            "repeat with MAILROOK_FAULT_SEED={}: {error}\n{}",
-            plan.seed,
-            cluster.state()
-        )
+        panic!("repeat with MAILROOK_FAULT_SEED={}: {error}\n{}", plan.seed, cluster.state())
     });
     println!("seed {}: {report}", plan.seed);
     assert!(
@@ -793,10 +715,7 @@ fn at_random(nodes: usize, rounds: u32) {
         "the loop did not bite; seed {}: {report}",
         plan.seed
     );
-    assert!(
-        report.work.values().all(|count| *count > 0),
-        "some work never got done: {report}"
-    );
+    assert!(report.work.values().all(|count| *count > 0), "some work never got done: {report}");
 }
 
 /// Runs the same load and checks on a cluster whose nodes acknowledge before they have written: a
@@ -844,8 +763,5 @@ fn planted_bug_that_acknowledges_before_fsync_is_detected() {
         println!("{found:#?}");
         found.iter().any(|v| v.what.contains("is lost"))
     });
-    assert!(
-        caught,
-        "the nodes acknowledged before fsync, and the ledger saw no loss"
-    );
+    assert!(caught, "the nodes acknowledged before fsync, and the ledger saw no loss");
 }

@@ -29,29 +29,14 @@ struct Release {
     feature_level: u32,
 }
 
-const FA0D0E2: Release = Release {
-    commit: "fa0d0e2",
-    feature_level: 8,
-    written_at: 1_798_075_800,
-};
+const FA0D0E2: Release = Release { commit: "fa0d0e2", feature_level: 8, written_at: 1_798_075_800 };
 
-const F856F89: Release = Release {
-    commit: "f856f89",
-    feature_level: 12,
-    written_at: 1_798_262_400,
-};
+const F856F89: Release =
+    Release { commit: "f856f89", feature_level: 12, written_at: 1_798_262_400 };
 
-const V0_2_0: Release = Release {
-    commit: "3f5eb1d",
-    feature_level: 13,
-    written_at: 1_798_608_600,
-};
+const V0_2_0: Release = Release { commit: "3f5eb1d", feature_level: 13, written_at: 1_798_608_600 };
 
-const V0_3_0: Release = Release {
-    commit: "c1f5e51",
-    feature_level: 14,
-    written_at: 1_798_761_900,
-};
+const V0_3_0: Release = Release { commit: "c1f5e51", feature_level: 14, written_at: 1_798_761_900 };
 
 impl Release {
     fn file(&self, name: &str) -> PathBuf {
@@ -135,10 +120,7 @@ struct Server {
 
 impl Server {
     fn start(release: &Release, source: Source) -> Self {
-        let folder = tempfile::Builder::new()
-            .prefix("mailrook-released-")
-            .tempdir()
-            .unwrap();
+        let folder = tempfile::Builder::new().prefix("mailrook-released-").tempdir().unwrap();
         // The user `nobody` must be able to enter it.
         fs::set_permissions(folder.path(), fs::Permissions::from_mode(0o755)).unwrap();
         let data = folder.path().join("data");
@@ -147,11 +129,7 @@ impl Server {
             Source::DataDirectory => ("store.tar.gz", data.as_path()),
             Source::Backup => ("backup.tar.gz", folder.path()),
         };
-        run(Command::new("tar")
-            .arg("-xzf")
-            .arg(release.file(archive))
-            .arg("-C")
-            .arg(into));
+        run(Command::new("tar").arg("-xzf").arg(release.file(archive)).arg("-C").arg(into));
         let mut user = "";
         if rustix::process::geteuid().is_root() {
             user = "user = \"nobody\"\n";
@@ -175,20 +153,14 @@ impl Server {
         );
         fs::write(&config, text).unwrap();
 
-        let control = Shim::build(folder.path())
-            .unwrap()
-            .control(&folder.path().join("clock"))
-            .unwrap();
+        let control =
+            Shim::build(folder.path()).unwrap().control(&folder.path().join("clock")).unwrap();
         let now = SystemTime::UNIX_EPOCH.elapsed().unwrap().as_secs();
-        control
-            .clock_off_by(release.written_at - i64::try_from(now).unwrap())
-            .unwrap();
+        control.clock_off_by(release.written_at - i64::try_from(now).unwrap()).unwrap();
         if source == Source::Backup {
             let mut restore = Command::new(mailrook_bin().unwrap());
             control.load(&mut restore);
-            restore
-                .args(["restore", "cluster", "--config"])
-                .arg(&config);
+            restore.args(["restore", "cluster", "--config"]).arg(&config);
             restore.arg("--from").arg(folder.path().join("backup"));
             run(restore.arg("--key").arg(folder.path().join("backup.key")));
         }
@@ -196,14 +168,7 @@ impl Server {
         control.load(&mut command);
         command.args(["serve", "--config"]).arg(&config);
         let child = command.stderr(Stdio::null()).spawn().unwrap();
-        let server = Self {
-            child,
-            config,
-            ports,
-            certificate,
-            source,
-            _folder: folder,
-        };
+        let server = Self { child, config, ports, certificate, source, _folder: folder };
         wait_until(Duration::from_secs(60), "the server to be ready", || {
             server.run(&["domain", "list"]).status.success()
         })
@@ -282,10 +247,7 @@ fn folder(imap: &mut Imap, name: &str) -> Folder {
             })
             .collect()
     };
-    Folder {
-        uidvalidity: selected.code("UIDVALIDITY").unwrap().remove(0),
-        messages,
-    }
+    Folder { uidvalidity: selected.code("UIDVALIDITY").unwrap().remove(0), messages }
 }
 
 /// Checks that `told` has each member of `expected` with the same value; newer programs may add
@@ -326,10 +288,7 @@ fn data_directory_of_release_f856f89_opens_intact() {
 
 #[test]
 fn rewind_time_repairs_future_timestamps_in_data_of_release_f856f89() {
-    let earlier = Release {
-        written_at: F856F89.written_at - 300 * 86_400,
-        ..F856F89
-    };
+    let earlier = Release { written_at: F856F89.written_at - 300 * 86_400, ..F856F89 };
     let server = Server::start(&earlier, Source::DataDirectory);
     let is_ahead = || {
         let status = server.run(&["status"]).stdout;
@@ -393,11 +352,7 @@ fn assert_whole_across_upgrade(server: &Server, release: &Release) {
 
 fn assert_whole(server: &Server, answers: &Answers) {
     assert_says(&server.json(&["queue", "list"]), &answers.queue, "queue");
-    assert_says(
-        &server.json(&["domain", "list"]),
-        &answers.domains,
-        "domains",
-    );
+    assert_says(&server.json(&["domain", "list"]), &answers.domains, "domains");
     // The upgrade adds the default aliases.
     let mut aliases = server.json(&["alias", "list"]);
     (aliases.as_array_mut().unwrap()).retain(|alias| alias["is_default"] != true);
@@ -421,10 +376,8 @@ fn assert_whole(server: &Server, answers: &Answers) {
     for (user, expected) in &answers.imap {
         let mut imap = server.imap(user, &expected.password);
         let subscribed = imap.ok("LSUB \"\" *").unwrap().lines();
-        let subscribed: Vec<&str> = subscribed
-            .iter()
-            .map(|line| line.trim_start_matches("* LSUB "))
-            .collect();
+        let subscribed: Vec<&str> =
+            subscribed.iter().map(|line| line.trim_start_matches("* LSUB ")).collect();
         if let Some(expected) = &expected.subscribed {
             assert_eq!(&subscribed, expected, "{user}");
         }
@@ -433,12 +386,8 @@ fn assert_whole(server: &Server, answers: &Answers) {
         }
         imap.logout().unwrap();
         let mut pop3 = Pop3::login(server.ports.base + 1, user, &expected.password).unwrap();
-        let uidl: Vec<String> = pop3
-            .uidl()
-            .unwrap()
-            .into_iter()
-            .map(|(number, id)| format!("{number} {id}"))
-            .collect();
+        let uidl: Vec<String> =
+            pop3.uidl().unwrap().into_iter().map(|(number, id)| format!("{number} {id}")).collect();
         assert_eq!(uidl, expected.uidl, "{user}");
         pop3.quit().unwrap();
         if let Some(password) = &expected.app_password {
@@ -486,10 +435,7 @@ fn assert_same_emails(jmap: &mut Jmap, expected: &Value, source: Source) {
 /// to them join it.
 fn threads_are_gained_in_use(server: &Server, answers: &Answers) {
     let (user, expected) = answers.imap.first_key_value().unwrap();
-    let old = expected
-        .folders
-        .values()
-        .map(|folder| folder.messages.len());
+    let old = expected.folders.values().map(|folder| folder.messages.len());
     let old: usize = old.sum();
     let mut imap = server.imap(user, &expected.password);
     imap.ok("SELECT INBOX").unwrap();
@@ -505,9 +451,7 @@ fn threads_are_gained_in_use(server: &Server, answers: &Answers) {
     });
     upgraded.unwrap();
     // Copies of a message are one email in several mailboxes.
-    let places = emails
-        .iter()
-        .map(|email| email["mailboxIds"].as_object().unwrap().len());
+    let places = emails.iter().map(|email| email["mailboxIds"].as_object().unwrap().len());
     assert_eq!(places.sum::<usize>(), old, "{emails:?}");
     assert!(emails.iter().all(|email| email["threadId"].is_string()));
     let question = emails.iter().find(|email| email["messageId"].is_array());
@@ -522,8 +466,5 @@ fn threads_are_gained_in_use(server: &Server, answers: &Answers) {
     let thread = json!({"ids": [question["threadId"]]});
     let thread = jmap.call(&[("Thread/get", thread)]).unwrap();
     let emails = thread[0]["list"][0]["emailIds"].as_array().unwrap();
-    assert!(
-        emails.contains(&question["id"]) && emails.len() >= 2,
-        "{emails:?}"
-    );
+    assert!(emails.contains(&question["id"]) && emails.len() >= 2, "{emails:?}");
 }

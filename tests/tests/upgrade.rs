@@ -113,8 +113,7 @@ fn single_server_keeps_its_level_and_delay_until_cluster_upgrade() {
 
     let remaining_ms = |site: &Node| upgrade_status(site)["remaining_ms"].as_u64().unwrap();
     let before = remaining_ms(&site);
-    site.restart_with_environment("", &[(0, LEVEL_MAX, "13")])
-        .unwrap();
+    site.restart_with_environment("", &[(0, LEVEL_MAX, "13")]).unwrap();
     site.restart_with("").unwrap();
     assert!(remaining_ms(&site) < before);
     run(&site, &["cluster", "upgrade"]);
@@ -154,9 +153,7 @@ fn deliver(site: &Node, label: &str) -> [String; 2] {
     let user = &site.account(0).user;
     let mut lmtp = Smtp::connect_lmtp(site.ports().lmtp).unwrap();
     [1, 8_000].map(|lines| {
-        let body: String = (0..lines)
-            .map(|line| format!("{label:A<60}{line:016}\r\n"))
-            .collect();
+        let body: String = (0..lines).map(|line| format!("{label:A<60}{line:016}\r\n")).collect();
         let message = format!(
             "Subject: {label} {lines}\r\nMIME-Version: 1.0\r\nContent-Type: application/pdf\r\n\
              Content-Transfer-Encoding: base64\r\n\r\n{body}"
@@ -203,15 +200,7 @@ fn upgrade_and_go_back(nodes: u16) {
     wait_until(Duration::from_secs(180), "the log archive", || {
         let out = tempfile::tempdir().unwrap();
         let mut export = std::process::Command::new(released_program(PREVIOUS));
-        export.args([
-            "restore",
-            "mbox",
-            &user,
-            "--from",
-            &repository,
-            "--key",
-            &key,
-        ]);
+        export.args(["restore", "mbox", &user, "--from", &repository, "--key", &key]);
         let output = export.arg("--to").arg(out.path()).output().unwrap();
         assert!(output.status.success(), "{output:?}");
         let inbox = std::fs::read_to_string(out.path().join(&user).join("INBOX.mbox")).unwrap();
@@ -226,19 +215,13 @@ fn upgrade_and_go_back(nodes: u16) {
     assert_inbox(&site, &bodies);
     bodies.extend(deliver(&site, "after"));
     run(&site, &["backup", "create"]);
-    run(
-        &site,
-        &["backup", "verify", "--restore", "5", "--key", &key],
-    );
+    run(&site, &["backup", "verify", "--restore", "5", "--key", &key]);
 
     site.restart_as(&mailrook_bin().unwrap()).unwrap();
     let is_possible = || upgrade_status(&site)["feature_level_possible"] == LEVEL_HIGHEST;
     wait_until(Duration::from_secs(60), "the new level", is_possible).unwrap();
     run(&site, &["cluster", "upgrade"]);
-    run(
-        &site,
-        &["backup", "verify", "--restore", "5", "--key", &key],
-    );
+    run(&site, &["backup", "verify", "--restore", "5", "--key", &key]);
     assert_inbox(&site, &bodies);
 }
 

@@ -14,13 +14,8 @@ use std::{
 const LIST: &str = "files.tsv";
 
 /// Inputs of the webmail's build, relative to `web/client`.
-const SOURCES: [&str; 5] = [
-    "src",
-    "build.mjs",
-    "package.json",
-    "package-lock.json",
-    "tsconfig.json",
-];
+const SOURCES: [&str; 5] =
+    ["src", "build.mjs", "package.json", "package-lock.json", "tsconfig.json"];
 
 /// Line of `files.tsv` for the placeholder page of a binary built without the client.
 const WITHOUT_CLIENT: &str = "index.html\ttext/html; charset=utf-8\twithout-client\tno-cache\tdefault-src 'none'; \

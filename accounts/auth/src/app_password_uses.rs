@@ -101,11 +101,8 @@ impl AppPasswordUses {
             }
         }
         state.recorded.insert(key.clone(), now);
-        let latest = AppPasswordUse {
-            at: Timestamp::now(),
-            protocol,
-            network: ip.map(client_prefix_of),
-        };
+        let latest =
+            AppPasswordUse { at: Timestamp::now(), protocol, network: ip.map(client_prefix_of) };
         state.pending.insert(key, latest);
         drop(state);
         self.noted.notify_one();
@@ -164,10 +161,7 @@ pub(crate) async fn last_uses(
         let key = use_key(account, password);
         async move { USES.get(tables, &key).await }
     });
-    stream::iter(reads.collect::<Vec<_>>())
-        .buffered(READ_AHEAD)
-        .try_collect()
-        .await
+    stream::iter(reads.collect::<Vec<_>>()).buffered(READ_AHEAD).try_collect().await
 }
 
 fn use_key(account: AccountId, password: &Credential) -> Vec<u8> {

@@ -22,12 +22,8 @@ use crate::{
 
 /// Default scopes of an app password: everything except the web login form, where app passwords are
 /// created.
-pub const APP_PASSWORD_SCOPES: [CredentialScope; 4] = [
-    CredentialScope::Imap,
-    CredentialScope::Pop3,
-    CredentialScope::Smtp,
-    CredentialScope::Jmap,
-];
+pub const APP_PASSWORD_SCOPES: [CredentialScope; 4] =
+    [CredentialScope::Imap, CredentialScope::Pop3, CredentialScope::Smtp, CredentialScope::Jmap];
 
 /// Message sent to mail clients whose app password has been removed.
 pub const APP_PASSWORD_REMOVED: &str = "your app password was removed";

@@ -274,9 +274,7 @@ impl BrowserLogins {
         if let Some(weakness) = password_weakness(new_password, &user.address) {
             return Err(CredentialRefusal::WeakPassword(weakness).into());
         }
-        let known = self
-            .verify_password(user, present_password, address)
-            .await?;
+        let known = self.verify_password(user, present_password, address).await?;
         let record = &known.account.record;
         let Some(old) = &known.password else {
             return Err(refused(
@@ -296,9 +294,7 @@ impl BrowserLogins {
         self.end_sessions_where(record.id, by_provider).await?;
         let tables = &*self.tables;
         let new = SessionLogin::Password(new.version);
-        let session = self
-            .sessions
-            .begin(tables, record.id, new, device, address, guard);
+        let session = self.sessions.begin(tables, record.id, new, device, address, guard);
         Ok(session.await?)
     }
 
@@ -333,10 +329,7 @@ impl BrowserLogins {
             ));
         };
         match proof.password {
-            Some(password) => self
-                .verify_password(user, password, proof.address)
-                .await
-                .map(drop),
+            Some(password) => self.verify_password(user, password, proof.address).await.map(drop),
             None if is_recent(logged_in_at) => Ok(()),
             None => Err(AccountChangeError::PasswordRequired),
         }
@@ -363,9 +356,7 @@ impl BrowserLogins {
         let Some(id) = user.session else {
             return Ok(None);
         };
-        let checked = self
-            .sessions
-            .check(&*self.tables, &*self.directory, (user.account, id));
+        let checked = self.sessions.check(&*self.tables, &*self.directory, (user.account, id));
         Ok(checked.await?.map(|(_, created)| created))
     }
 
@@ -413,10 +404,7 @@ impl BrowserLogins {
     /// # Errors
     /// Fails if the session is no longer valid or cannot be verified.
     pub async fn user_of_cookie(&self, cookie: &str) -> Result<RequestUser, BrowserLoginFailure> {
-        let user = self
-            .sessions
-            .user(&*self.tables, &*self.directory, cookie)
-            .await?;
+        let user = self.sessions.user(&*self.tables, &*self.directory, cookie).await?;
         user.ok_or(BrowserLoginFailure::Credentials)
     }
 
@@ -481,9 +469,7 @@ impl BrowserLogins {
         user: &RequestUser,
         session: BrowserSessionId,
     ) -> Result<(), StoreError> {
-        self.sessions
-            .end(&*self.tables, user.account, session)
-            .await?;
+        self.sessions.end(&*self.tables, user.account, session).await?;
         recheck_sessions(&*self.directory, user.account).await
     }
 

@@ -189,9 +189,7 @@ impl Row {
         if let SessionLogin::Console(grant) = &self.login {
             return grant.ends_at;
         }
-        let idle = self
-            .last_used
-            .saturating_add(self.lifetime(config).idle_timeout);
+        let idle = self.last_used.saturating_add(self.lifetime(config).idle_timeout);
         (self.login.grant()).map_or(idle, |grant| grant.ends_at.min(idle))
     }
 }
@@ -230,10 +228,7 @@ impl std::fmt::Display for BrowserSessionId {
 
 impl BrowserSessions {
     pub(crate) fn new(config: Arc<LoginConfig>) -> BrowserSessions {
-        BrowserSessions {
-            config,
-            trusted: Mutex::default(),
-        }
+        BrowserSessions { config, trusted: Mutex::default() }
     }
 
     /// Starts a session and returns its cookie value.
@@ -261,11 +256,7 @@ impl BrowserSessions {
         let key = row_key((account, BrowserSessionId::of_secret(&secret)));
         let put = SESSIONS.put(&key, &row, Some(row.expires(&self.config)));
         put.apply(tables).await?;
-        Ok(format!(
-            "{:x}.{}",
-            account.0,
-            URL_SAFE_NO_PAD.encode(secret)
-        ))
+        Ok(format!("{:x}.{}", account.0, URL_SAFE_NO_PAD.encode(secret)))
     }
 
     async fn make_room(
@@ -410,10 +401,7 @@ impl BrowserSessions {
             trusted.retain(|_, check| check.checked_at.elapsed() < TRUSTED_FOR);
         }
         if trusted.len() < TRUSTED_MAX {
-            let check = TrustedCheck {
-                user: user.clone(),
-                checked_at,
-            };
+            let check = TrustedCheck { user: user.clone(), checked_at };
             trusted.insert(key, check);
         }
     }
@@ -452,10 +440,7 @@ pub async fn list_browser_sessions(
         let record = records.get(&session.account)?.as_ref()?;
         allows(record, &session.login).then(|| (record.address.clone(), session))
     };
-    Ok(BrowserSessionList {
-        sessions: rows.into_iter().filter_map(valid).collect(),
-        is_truncated,
-    })
+    Ok(BrowserSessionList { sessions: rows.into_iter().filter_map(valid).collect(), is_truncated })
 }
 
 /// Terminates a browser session and its event streams on all nodes.
@@ -481,13 +466,7 @@ pub(crate) async fn scan(
     let rows = SESSIONS.scan(tables, &prefix, LISTED_MAX).await?.rows;
     let session = |(key, row): (Vec<u8>, Row)| {
         let (account, id) = key.split_first_chunk()?;
-        let Row {
-            login,
-            device,
-            address,
-            created,
-            last_used,
-        } = row;
+        let Row { login, device, address, created, last_used } = row;
         Some(BrowserSession {
             id: BrowserSessionId(id.try_into().ok()?),
             device,
@@ -537,11 +516,7 @@ async fn edit_row(tables: &dyn SharedTables, user: &RequestUser, edit: impl FnOn
     let mut row = SESSIONS.get(tables, &key).await.unwrap().unwrap();
     edit(&mut row);
     let expires = Some(Timestamp::now().saturating_add(SESSION_IDLE_MAX));
-    SESSIONS
-        .put(&key, &row, expires)
-        .apply(tables)
-        .await
-        .unwrap();
+    SESSIONS.put(&key, &row, expires).apply(tables).await.unwrap();
 }
 
 fn encode(row: &Row) -> Vec<u8> {

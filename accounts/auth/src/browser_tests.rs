@@ -28,10 +28,7 @@ use crate::{
 const CLIENT: IpAddr = IpAddr::V4(std::net::Ipv4Addr::new(192, 0, 2, 7));
 
 /// Proof by the recent login alone.
-pub(crate) const FRESH: PasswordProof<'static> = PasswordProof {
-    password: None,
-    address: None,
-};
+pub(crate) const FRESH: PasswordProof<'static> = PasswordProof { password: None, address: None };
 
 /// Front end of a cluster with the user `u@a.test`.
 pub(crate) struct Front {
@@ -66,11 +63,7 @@ pub(crate) async fn cluster() -> MemoryCluster {
     // Hashed once for all tests.
     static SECRET: LazyLock<Credential> = LazyLock::new(|| main_password("secret"));
     let cluster = MemoryCluster::new();
-    change(
-        &cluster,
-        MetaCommand::AddDomain(Domain::parse("a.test").unwrap()),
-    )
-    .await;
+    change(&cluster, MetaCommand::AddDomain(Domain::parse("a.test").unwrap())).await;
     let new = NewAccount {
         address: user(),
         credential: Some(SECRET.clone()),
@@ -103,12 +96,7 @@ impl Front {
         let revocations = Arc::<RevocationWatcher>::default();
         let (directory, tables) = (Arc::new(cluster.clone()), Arc::new(cluster.clone()));
         let logins = BrowserLogins::new(services.clone(), directory, tables, revocations.clone());
-        Front {
-            cluster,
-            services,
-            logins,
-            revocations,
-        }
+        Front { cluster, services, logins, revocations }
     }
 
     pub(crate) async fn log_in(
@@ -154,9 +142,7 @@ impl Front {
         let offered = self.logins.new_totp_key(user).unwrap();
         let key = totp::parse_key(&offered.text).unwrap();
         let code = totp::present_code(&key, Timestamp::now());
-        let codes = self
-            .logins
-            .turn_on_second_factor(user, &offered.text, &code, FRESH);
+        let codes = self.logins.turn_on_second_factor(user, &offered.text, &code, FRESH);
         (key, codes.await.unwrap())
     }
 }
@@ -206,18 +192,12 @@ async fn session_ends_with_its_password_and_with_the_account() {
     let first = front.log_in("secret", None).await.unwrap();
     change(
         &cluster,
-        MetaCommand::PutCredential {
-            address: user(),
-            credential: main_password("newer"),
-        },
+        MetaCommand::PutCredential { address: user(), credential: main_password("newer") },
     )
     .await;
     assert_eq!(front.logins.user_of_cookie(&first).await, over);
 
-    let put = |credential| MetaCommand::PutCredential {
-        address: user(),
-        credential,
-    };
+    let put = |credential| MetaCommand::PutCredential { address: user(), credential };
     let phone = Credential {
         name: "phone".to_owned(),
         scopes: vec![CredentialScope::Imap],
@@ -244,9 +224,7 @@ async fn user_changes_the_password_and_stays() {
     let user = front.user().await;
     let change = async |present, new| {
         let logins = &front.logins;
-        logins
-            .change_password(&user, present, new, "", None, None)
-            .await
+        logins.change_password(&user, present, new, "", None, None).await
     };
     let wrong = change("wrong", "long enough").await;
     assert_eq!(refusal(wrong), "the current password is incorrect");
@@ -259,10 +237,7 @@ async fn user_changes_the_password_and_stays() {
     assert!(front.logins.user_of_cookie(&cookie).await.is_ok());
     let over = Err(BrowserLoginFailure::Credentials);
     assert_eq!(front.logins.user_of_cookie(&other).await, over);
-    assert_eq!(
-        front.log_in("secret", None).await,
-        Err(BrowserLoginFailure::Credentials)
-    );
+    assert_eq!(front.log_in("secret", None).await, Err(BrowserLoginFailure::Credentials));
     assert!(front.log_in("long enough", None).await.is_ok());
 }
 
@@ -309,19 +284,11 @@ async fn app_password_opens_its_protocols_until_it_is_removed() {
     let cluster = cluster().await;
     let front = Front::new(&cluster);
     let user = front.user().await;
-    let add = async |name, scopes| {
-        front
-            .logins
-            .add_app_password(&user, name, scopes, FRESH)
-            .await
-    };
+    let add = async |name, scopes| front.logins.add_app_password(&user, name, scopes, FRESH).await;
     let phone = add("Old phone", &[Imap]).await.unwrap();
     let laptop = add("Laptop", &[]).await.unwrap();
     let twice = refusal(add("Laptop", &[]).await);
-    assert!(
-        twice.contains("already has a password named \"Laptop\""),
-        "{twice}"
-    );
+    assert!(twice.contains("already has a password named \"Laptop\""), "{twice}");
     let wrong = Some(LoginFailure::Credentials);
     for (scope, with_phone, with_laptop) in [
         (Imap, None, None),
@@ -330,26 +297,13 @@ async fn app_password_opens_its_protocols_until_it_is_removed() {
         (Jmap, wrong, None),
         (Browser, wrong, wrong),
     ] {
-        assert_eq!(
-            front.mail_login(scope, &phone).await,
-            with_phone,
-            "{scope:?}"
-        );
-        assert_eq!(
-            front.mail_login(scope, &laptop).await,
-            with_laptop,
-            "{scope:?}"
-        );
+        assert_eq!(front.mail_login(scope, &phone).await, with_phone, "{scope:?}");
+        assert_eq!(front.mail_login(scope, &laptop).await, with_laptop, "{scope:?}");
         // The main password works as before.
         assert_eq!(front.mail_login(scope, "secret").await, None, "{scope:?}");
     }
     let tables: &dyn SharedTables = &front.cluster;
-    front
-        .services
-        .app_password_uses
-        .write(tables)
-        .await
-        .unwrap();
+    front.services.app_password_uses.write(tables).await.unwrap();
     let list = front.logins.app_passwords(&user).await.unwrap();
     let names: Vec<_> = list.iter().map(|password| &*password.name).collect();
     assert_eq!(names, ["Old phone", "Laptop"]);
@@ -358,11 +312,7 @@ async fn app_password_opens_its_protocols_until_it_is_removed() {
     let last = list[0].last_use.unwrap();
     assert_eq!((last.protocol, last.network), (Imap, Some(CLIENT)));
 
-    front
-        .logins
-        .remove_app_password(&user, "Old phone")
-        .await
-        .unwrap();
+    front.logins.remove_app_password(&user, "Old phone").await.unwrap();
     assert_eq!(front.mail_login(Imap, &phone).await, wrong);
     assert_eq!(front.mail_login(Imap, &laptop).await, None);
     let main = refusal(front.logins.remove_app_password(&user, "main").await);
@@ -375,22 +325,13 @@ async fn second_factor_leaves_mail_programs_to_app_passwords() {
     let cluster = cluster().await;
     let front = Front::new(&cluster);
     let user = front.user().await;
-    let phone = front
-        .logins
-        .add_app_password(&user, "Phone", &[], FRESH)
-        .await
-        .unwrap();
+    let phone = front.logins.add_app_password(&user, "Phone", &[], FRESH).await.unwrap();
     let key = front.logins.new_totp_key(&user).unwrap();
-    let wrong = front
-        .logins
-        .turn_on_second_factor(&user, &key.text, "12345", FRESH);
+    let wrong = front.logins.turn_on_second_factor(&user, &key.text, "12345", FRESH);
     assert!(refusal(wrong.await).starts_with("the code is incorrect"));
     assert_eq!(front.logins.recovery_codes_left(&user).await.unwrap(), None);
     let (key, codes) = front.turn_on_second_factor(&user).await;
-    assert_eq!(
-        front.logins.recovery_codes_left(&user).await.unwrap(),
-        Some(codes.len())
-    );
+    assert_eq!(front.logins.recovery_codes_left(&user).await.unwrap(), Some(codes.len()));
 
     for scope in [Imap, Pop3, Smtp, Jmap] {
         let needed = Some(LoginFailure::AppPasswordNeeded);
@@ -401,10 +342,7 @@ async fn second_factor_leaves_mail_programs_to_app_passwords() {
     }
     // A new main password is no way around it.
     let (address, credential) = (user.address.clone(), main_password("newer"));
-    let command = MetaCommand::PutCredential {
-        address,
-        credential,
-    };
+    let command = MetaCommand::PutCredential { address, credential };
     change(&cluster, command).await;
     let needed = Some(LoginFailure::AppPasswordNeeded);
     assert_eq!(front.mail_login(Imap, "newer").await, needed);
@@ -427,20 +365,11 @@ async fn second_factor_leaves_mail_programs_to_app_passwords() {
     assert_eq!(left, Some(codes.len() - 1));
 
     let key = totp::key_text(&key);
-    let again = front
-        .logins
-        .turn_on_second_factor(&user, &key, &code, FRESH);
+    let again = front.logins.turn_on_second_factor(&user, &key, &code, FRESH);
     assert!(refusal(again.await).starts_with("the second factor is already on"));
     let off = front.logins.turn_off_second_factor(&user, &code).await;
-    assert_eq!(
-        refusal(off),
-        "the code is incorrect or has already been used"
-    );
-    front
-        .logins
-        .turn_off_second_factor(&user, &codes[1])
-        .await
-        .unwrap();
+    assert_eq!(refusal(off), "the code is incorrect or has already been used");
+    front.logins.turn_off_second_factor(&user, &codes[1]).await.unwrap();
     assert_eq!(front.mail_login(Imap, "newer").await, None);
     assert!(front.log_in("newer", None).await.is_ok());
 }
@@ -452,11 +381,7 @@ async fn codes_cannot_be_guessed() {
     let user = front.user().await;
     let (key, codes) = front.turn_on_second_factor(&user).await;
     let right = totp::present_code(&key, Timestamp::now());
-    let wrong = if right == "000000" {
-        "000001"
-    } else {
-        "000000"
-    };
+    let wrong = if right == "000000" { "000001" } else { "000000" };
     let mut failures = Vec::new();
     for _ in 0..11 {
         failures.push(front.log_in("secret", Some(wrong)).await.unwrap_err());
@@ -476,9 +401,7 @@ async fn code_that_turns_the_second_factor_on_is_used_up() {
     let user = front.user().await;
     let offered = front.logins.new_totp_key(&user).unwrap();
     let code = totp::present_code(&totp::parse_key(&offered.text).unwrap(), Timestamp::now());
-    let turned_on = front
-        .logins
-        .turn_on_second_factor(&user, &offered.text, &code, FRESH);
+    let turned_on = front.logins.turn_on_second_factor(&user, &offered.text, &code, FRESH);
     turned_on.await.unwrap();
     let again = front.log_in("secret", Some(&code)).await;
     assert_eq!(again, Err(BrowserLoginFailure::CodeRequired));
@@ -490,33 +413,15 @@ async fn old_session_needs_the_password_for_new_credentials() {
     let user = front.user().await;
     backdate(&front.cluster, &user).await;
     let add = async |password| {
-        let proof = PasswordProof {
-            password,
-            address: Some(CLIENT),
-        };
-        front
-            .logins
-            .add_app_password(&user, "Phone", &[], proof)
-            .await
+        let proof = PasswordProof { password, address: Some(CLIENT) };
+        front.logins.add_app_password(&user, "Phone", &[], proof).await
     };
-    assert!(matches!(
-        add(None).await,
-        Err(AccountChangeError::PasswordRequired)
-    ));
-    let factor = front
-        .logins
-        .turn_on_second_factor(&user, "", "", FRESH)
-        .await;
+    assert!(matches!(add(None).await, Err(AccountChangeError::PasswordRequired)));
+    let factor = front.logins.turn_on_second_factor(&user, "", "", FRESH).await;
     assert!(matches!(factor, Err(AccountChangeError::PasswordRequired)));
-    assert_eq!(
-        refusal(add(Some("wrong")).await),
-        "the current password is incorrect"
-    );
+    assert_eq!(refusal(add(Some("wrong")).await), "the current password is incorrect");
     let app_password = add(Some("secret")).await.unwrap();
-    assert_eq!(
-        refusal(add(Some(&app_password)).await),
-        "the current password is incorrect"
-    );
+    assert_eq!(refusal(add(Some(&app_password)).await), "the current password is incorrect");
 }
 
 #[tokio::test]

@@ -91,28 +91,16 @@ impl BrowserLogins {
         form: BrowserLogin<'_>,
     ) -> Result<ConsoleLogin, ConsoleLoginFailure> {
         let user = self.check_form_password(form).await?;
-        let password = user
-            .password
-            .as_ref()
-            .ok_or(BrowserLoginFailure::Credentials)?;
+        let password = user.password.as_ref().ok_or(BrowserLoginFailure::Credentials)?;
         let (account, address) = (user.account.record.id, user.account.record.address.clone());
         if !needs_second_factor(password) || !has_second_factor(&*self.directory, account).await? {
             let reason = "the console needs a second factor";
-            log_refused_login(
-                CredentialScope::Browser,
-                form.address,
-                Some(form.username),
-                reason,
-            );
+            log_refused_login(CredentialScope::Browser, form.address, Some(form.username), reason);
             return Err(ConsoleLoginFailure::NoSecondFactor(address));
         }
         self.check_code(&user, form).await?;
         let proof = ConsoleProof::PasswordAndCode(password.version);
-        Ok(ConsoleLogin {
-            account,
-            address,
-            proof,
-        })
+        Ok(ConsoleLogin { account, address, proof })
     }
 
     /// Starts a console session and returns its cookie value.
@@ -130,15 +118,9 @@ impl BrowserLogins {
         if let ConsoleProof::Provider(grant) = &login.proof {
             ends_at = ends_at.min(grant.ends_at);
         }
-        let grant = SessionLogin::Console(ConsoleGrant {
-            proof: login.proof,
-            assignment,
-            ends_at,
-        });
+        let grant = SessionLogin::Console(ConsoleGrant { proof: login.proof, assignment, ends_at });
         let device = format!("Admin console: {device}");
-        self.sessions
-            .begin(&*self.tables, login.account, grant, &device, client, None)
-            .await
+        self.sessions.begin(&*self.tables, login.account, grant, &device, client, None).await
     }
 
     /// Returns the user of a console cookie; `None` if it names no valid console session.
@@ -225,10 +207,7 @@ mod tests {
             address: None,
         };
         let login = logins.verify_console_login(form).await.unwrap();
-        logins
-            .begin_console_session(login, 1, "", None)
-            .await
-            .unwrap();
+        logins.begin_console_session(login, 1, "", None).await.unwrap();
 
         let sessions = browser_sessions::scan(&cluster, None).await.unwrap();
         let SessionLogin::Console(grant) = &sessions[0].login else {

@@ -65,10 +65,7 @@ impl ForeignPasswords {
     /// Adds the service that checks the passwords of synced accounts.
     #[must_use]
     pub fn with_ldap(self, ldap: LdapLogins) -> ForeignPasswords {
-        ForeignPasswords {
-            ldap: Some(Arc::new(ldap)),
-            ..self
-        }
+        ForeignPasswords { ldap: Some(Arc::new(ldap)), ..self }
     }
 
     /// Counters of LDAP logins; `None` without LDAP.
@@ -125,9 +122,7 @@ impl ForeignPasswords {
     /// unavailable.
     pub async fn refresh(&self, directory: &dyn AccountDirectory) {
         match self.read(directory).await {
-            Ok(needs_plaintext) => self
-                .needs_plaintext
-                .store(needs_plaintext, Ordering::Relaxed),
+            Ok(needs_plaintext) => self.needs_plaintext.store(needs_plaintext, Ordering::Relaxed),
             Err(error) => tracing::debug!(%error, "cannot determine whether SCRAM may be offered"),
         }
     }
@@ -140,14 +135,10 @@ impl ForeignPasswords {
             self.has_level.store(true, Ordering::Relaxed);
         }
         let was_offered = SCRAM_OFFERED.get(directory).await? == Some(true);
-        let mut is_offered = !directory
-            .read(meta_query::needs_plaintext_passwords())
-            .await?;
+        let mut is_offered = !directory.read(meta_query::needs_plaintext_passwords()).await?;
         if was_offered && !is_offered {
             let backends = directory.backends().await?;
-            is_offered = !backends
-                .iter()
-                .any(|of| of.is_in_use() && of.backend.takes_logins());
+            is_offered = !backends.iter().any(|of| of.is_in_use() && of.backend.takes_logins());
         }
         if is_offered != was_offered
             && let Err(error) = SCRAM_OFFERED.put(directory, Some(&is_offered)).await

@@ -64,9 +64,7 @@ pub(crate) async fn settled_target(
             return Ok(target);
         }
         if Instant::now() >= deadline {
-            return Err(log_unavailable(&format!(
-                "the cutover of {name} is still in progress"
-            )));
+            return Err(log_unavailable(&format!("the cutover of {name} is still in progress")));
         }
         sleep(SWITCH_POLL_INTERVAL).await;
     }
@@ -83,11 +81,9 @@ impl ForwardedLogin {
         let (address, name, account) = match target {
             LoginTarget::Backend { address, backend } => (address.to_lowercase(), backend, None),
             LoginTarget::Account(account) => match account.record.home.external() {
-                Some(home) if account.record.enabled => (
-                    account.record.address.clone(),
-                    &home.backend,
-                    Some((account, home)),
-                ),
+                Some(home) if account.record.enabled => {
+                    (account.record.address.clone(), &home.backend, Some((account, home)))
+                }
                 _ => return Ok(None),
             },
             LoginTarget::Unknown => return Ok(None),
@@ -187,11 +183,7 @@ impl ForwardedLogin {
 }
 
 fn unverified_user(account: &LoginAccount) -> Box<LoggedInUser> {
-    Box::new(LoggedInUser {
-        account: account.clone(),
-        password: None,
-        master: None,
-    })
+    Box::new(LoggedInUser { account: account.clone(), password: None, master: None })
 }
 
 async fn confirm_without_account(

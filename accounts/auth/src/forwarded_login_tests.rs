@@ -46,16 +46,10 @@ impl Site {
             quota_storage_bytes: None,
             quota_messages: None,
         };
-        let home = home(ExternalHome {
-            backend: "old".to_owned(),
-            login: None,
-        });
+        let home = home(ExternalHome { backend: "old".to_owned(), login: None });
         for command in [
             MetaCommand::AddDomain(user().domain),
-            MetaCommand::PutBackend {
-                backend,
-                epoch_before: 0,
-            },
+            MetaCommand::PutBackend { backend, epoch_before: 0 },
             MetaCommand::AddAccountWithHome { account, home },
         ] {
             let reply = cluster.command(command).await.unwrap();
@@ -92,9 +86,7 @@ async fn an_app_password_is_checked_here_and_never_passed_on() {
     let site = Site::new(AccountHome::Backend).await;
     let (hashing, scopes) = (&site.logins.hashing, [CredentialScope::Imap]);
     let added = add_app_password(&site.cluster, hashing, &user(), "phone", &scopes).await;
-    let step = site
-        .log_in(CredentialScope::Imap, added.unwrap().reveal())
-        .await;
+    let step = site.log_in(CredentialScope::Imap, added.unwrap().reveal()).await;
     assert!(matches!(step, LoginStep::Forward(login) if login.password.is_none()));
 }
 
@@ -103,10 +95,7 @@ async fn the_web_is_refused_with_a_reason_and_submission_works() {
     let site = Site::new(AccountHome::Backend).await;
     for scope in [CredentialScope::Browser, CredentialScope::Jmap] {
         let step = site.log_in(scope, "local").await;
-        assert!(matches!(
-            step,
-            LoginStep::Failed(LoginFailure::HomeElsewhere)
-        ));
+        assert!(matches!(step, LoginStep::Failed(LoginFailure::HomeElsewhere)));
     }
     let step = site.log_in(CredentialScope::Smtp, "local").await;
     assert!(matches!(step, LoginStep::Done(_)));

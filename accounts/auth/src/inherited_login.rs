@@ -85,12 +85,7 @@ pub async fn learn_password(
             return None;
         }
     }
-    let login = InheritedLogin {
-        password,
-        client,
-        logins,
-        directory,
-    };
+    let login = InheritedLogin { password, client, logins, directory };
     match login.store(record, known).await {
         Stored::Renewed(record) => Some(record),
         Stored::Unrenewed | Stored::Outdated => None,
@@ -133,9 +128,7 @@ impl InheritedLogin<'_> {
         if !is_correct && let Some(home) = authority {
             is_correct = self.is_accepted_at(home, &record.address).await?;
             if is_correct {
-                self.logins
-                    .history
-                    .record_acceptance(record.id, &home.backend);
+                self.logins.history.record_acceptance(record.id, &home.backend);
             }
         }
         if !is_correct {
@@ -179,9 +172,7 @@ impl InheritedLogin<'_> {
             // After a refusal, the lookup below decides.
             if let Ok(record) = directory.write(add).await.map_err(unavailable)? {
                 tracing::info!(account = %record.address, backend = home.backend, "added an account for a user of a back end");
-                self.logins
-                    .history
-                    .record_acceptance(record.id, &home.backend);
+                self.logins.history.record_acceptance(record.id, &home.backend);
             }
             accepted_at = Some(home);
         } else if target == LoginTarget::Unknown {
@@ -342,20 +333,13 @@ impl InheritedLogin<'_> {
     ) -> Result<PasswordVerifier, AccountChangeError> {
         let (password, salt) = (self.password.clone(), salt_of(Some(record))?);
         let hash = move || PasswordVerifier::new(&password, salt);
-        let verifier = self
-            .logins
-            .hashing
-            .for_client(self.client)
-            .run(hash)
-            .await?;
+        let verifier = self.logins.hashing.for_client(self.client).run(hash).await?;
         let passwords = AccountPasswords {
             account: record.id,
             version: record.credentials_version,
             verifiers: Vec::new(),
         };
-        self.logins
-            .cache
-            .insert(&passwords, self.password, &verifier);
+        self.logins.cache.insert(&passwords, self.password, &verifier);
         Ok(verifier)
     }
 }

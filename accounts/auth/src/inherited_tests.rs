@@ -84,17 +84,11 @@ fn address(text: &str) -> Address {
 }
 
 fn at_old() -> AccountHome {
-    AccountHome::Backend(ExternalHome {
-        backend: "old".to_owned(),
-        login: None,
-    })
+    AccountHome::Backend(ExternalHome { backend: "old".to_owned(), login: None })
 }
 
 fn set_password(user: &str, text: &str) -> MetaCommand {
-    MetaCommand::PutCredential {
-        address: address(user),
-        credential: main_password(text),
-    }
+    MetaCommand::PutCredential { address: address(user), credential: main_password(text) }
 }
 
 fn outcome(step: LoginStep) -> Result<Box<LoggedInUser>, LoginFailure> {
@@ -116,14 +110,7 @@ impl Site {
             tls: BackendTls::Implicit,
         });
         let epoch_before = 0;
-        change(
-            &cluster,
-            MetaCommand::PutBackend {
-                backend,
-                epoch_before,
-            },
-        )
-        .await;
+        change(&cluster, MetaCommand::PutBackend { backend, epoch_before }).await;
         let services = LoginServices {
             foreign_passwords: Arc::new(ForeignPasswords::new(
                 Arc::new(old.clone()),
@@ -136,11 +123,7 @@ impl Site {
             }),
             ..Front::new(&cluster).services
         };
-        let site = Site {
-            cluster,
-            services,
-            old,
-        };
+        let site = Site { cluster, services, old };
         site.set_old_password(Some("first"));
         site
     }
@@ -153,11 +136,7 @@ impl Site {
             quota_storage_bytes: None,
             quota_messages: None,
         };
-        change(
-            &site.cluster,
-            MetaCommand::AddAccountWithHome { account, home },
-        )
-        .await;
+        change(&site.cluster, MetaCommand::AddAccountWithHome { account, home }).await;
         site
     }
 
@@ -218,20 +197,13 @@ impl Site {
 async fn the_first_login_upgrades_a_hash_and_ends_no_session() {
     let site = Site::with_ann(import_hash("main", HASH).ok(), AccountHome::Here).await;
     let before = site.ann().await;
-    assert_eq!(
-        before.credentials[0].verifier,
-        format!("3 {HASH}").as_bytes()
-    );
+    assert_eq!(before.credentials[0].verifier, format!("3 {HASH}").as_bytes());
     assert_eq!(site.log_in(Imap, "wrong").await, Err(Credentials));
     assert_eq!(site.ann().await, before);
 
     assert_eq!(site.log_in(Imap, "ﬁle").await, Ok(()));
     let mut after = site.ann().await;
-    assert!(
-        after.credentials[0]
-            .verifier
-            .starts_with(b"5 1 SCRAM-SHA-256$")
-    );
+    assert!(after.credentials[0].verifier.starts_with(b"5 1 SCRAM-SHA-256$"));
     (after.credentials[0].verifier).clone_from(&before.credentials[0].verifier);
     assert_eq!(after, before, "no version may change");
     assert!(site.offers_scram().await);
@@ -255,22 +227,12 @@ async fn with_pending_conversion() -> (Site, std::sync::mpsc::Sender<()>) {
     site.services.hashing = BlockingPool::new(1, 0);
     let occupied = occupy(&site.services.hashing).await;
     let password = Password::prepare("ﬁle".as_bytes()).unwrap();
-    learn_password(
-        &*site.ann().await,
-        &password,
-        None,
-        &site.services,
-        &site.cluster,
-    )
-    .await;
+    learn_password(&*site.ann().await, &password, None, &site.services, &site.cluster).await;
     (site, occupied)
 }
 
 async fn convert_in_an_idle_pool(site: &Site) {
-    let idle = LoginServices {
-        hashing: BlockingPool::new(1, 0),
-        ..site.services.clone()
-    };
+    let idle = LoginServices { hashing: BlockingPool::new(1, 0), ..site.services.clone() };
     let conversions = &idle.foreign_passwords.conversions;
     conversions.convert_all(&idle, &site.cluster).await;
 }
@@ -279,10 +241,7 @@ async fn convert_in_an_idle_pool(site: &Site) {
 async fn in_a_login_storm_a_verified_password_is_cached_and_converted_later() {
     let (site, _occupied) = with_pending_conversion().await;
     for is_converted in [false, true] {
-        assert_eq!(
-            site.ann().await.credentials[0].foreign().is_none(),
-            is_converted
-        );
+        assert_eq!(site.ann().await.credentials[0].foreign().is_none(), is_converted);
         assert_eq!(site.log_in(Imap, "ﬁle").await, Ok(()));
         assert_eq!(site.log_in(Imap, "wrong").await, Err(Unavailable));
         convert_in_an_idle_pool(&site).await;
@@ -295,14 +254,7 @@ async fn a_pending_conversion_does_not_outlive_a_password_change() {
     for credential in [main_password("new"), other_hash] {
         let (site, _occupied) = with_pending_conversion().await;
         let address = address(ANN);
-        change(
-            &site.cluster,
-            MetaCommand::PutCredential {
-                address,
-                credential,
-            },
-        )
-        .await;
+        change(&site.cluster, MetaCommand::PutCredential { address, credential }).await;
         let changed = site.ann().await;
         assert_eq!(site.log_in(Imap, "ﬁle").await, Err(Unavailable));
         convert_in_an_idle_pool(&site).await;
@@ -346,10 +298,7 @@ async fn only_memory_hard_hashes_use_the_narrow_pool() {
 #[tokio::test]
 async fn imported_hash_logs_in_only_while_its_account_is_enabled() {
     let site = Site::with_ann(import_hash("main", HASH).ok(), AccountHome::Here).await;
-    let enable = |enabled| MetaCommand::SetEnabled {
-        address: address(ANN),
-        enabled,
-    };
+    let enable = |enabled| MetaCommand::SetEnabled { address: address(ANN), enabled };
     change(&site.cluster, enable(false)).await;
     assert_eq!(site.log_in(Imap, "ﬁle").await, Err(Credentials));
     change(&site.cluster, enable(true)).await;
@@ -367,11 +316,7 @@ async fn site_and_not_an_imported_hash_decides_about_scram() {
             quota_storage_bytes: None,
             quota_messages: None,
         };
-        change(
-            &site.cluster,
-            MetaCommand::AddAccountWithHome { account, home },
-        )
-        .await;
+        change(&site.cluster, MetaCommand::AddAccountWithHome { account, home }).await;
         assert_eq!(site.offers_scram().await, by_default);
         Arc::make_mut(&mut site.services.config).scram = Some(!by_default);
         assert_eq!(site.offers_scram().await, !by_default);
@@ -392,15 +337,7 @@ async fn upgraded_site_offers_scram_only_when_its_hashes_are_gone() {
 async fn bound_master_survives_a_rename_and_a_restore_but_has_no_successor() {
     let site = Site::with_ann(Some(main_password("own")), AccountHome::Here).await;
     let cluster = &site.cluster;
-    let id_of = async |user: &str| {
-        cluster
-            .login_account(user)
-            .await
-            .unwrap()
-            .unwrap()
-            .record
-            .id
-    };
+    let id_of = async |user: &str| cluster.login_account(user).await.unwrap().unwrap().record.id;
     let add = |user: &str| {
         MetaCommand::AddAccount(NewAccount {
             address: address(user),
@@ -410,10 +347,7 @@ async fn bound_master_survives_a_rename_and_a_restore_but_has_no_successor() {
         })
     };
     let assert_master = async |master: &str, expected: bool| {
-        for message in [
-            format!("{ANN}\0{master}\0secret"),
-            format!("\0{ANN}*{master}\0secret"),
-        ] {
+        for message in [format!("{ANN}\0{master}\0secret"), format!("\0{ANN}*{master}\0secret")] {
             let start = LoginDriver::start("PLAIN", Some(message.as_bytes()), site.context(Imap));
             assert_eq!(outcome(start.await.1).is_ok(), expected, "{message:?}");
         }
@@ -434,9 +368,7 @@ async fn bound_master_survives_a_rename_and_a_restore_but_has_no_successor() {
     assert_master("u@a.test", false).await;
     assert_master("w@a.test", false).await;
     let restored = id_of("w@a.test").await;
-    restored_accounts::link(cluster, id, restored)
-        .await
-        .unwrap();
+    restored_accounts::link(cluster, id, restored).await.unwrap();
     assert_master("w@a.test", true).await;
 }
 
@@ -468,10 +400,7 @@ async fn submission_asks_the_back_end_once_and_follows_its_changes() {
 #[tokio::test]
 async fn submission_refuses_a_stored_password_that_the_back_end_has_revoked() {
     let site = Site::with_ann(import_hash("main", HASH).ok(), at_old()).await;
-    let (ann, password) = (
-        site.ann().await,
-        Password::prepare("ﬁle".as_bytes()).unwrap(),
-    );
+    let (ann, password) = (site.ann().await, Password::prepare("ﬁle".as_bytes()).unwrap());
     learn_password(&ann, &password, None, &site.services, &site.cluster).await;
     site.services.history.write(&site.cluster).await.unwrap();
     for (at_backend, expected, checks) in [
@@ -503,10 +432,7 @@ async fn wrong_guesses_are_throttled_while_the_back_end_is_down() {
     for (credential, failures) in [(import_hash("main", HASH).ok(), 1), (None, 0)] {
         let site = Site::with_ann(credential, at_old()).await;
         site.set_old_password(None);
-        let context = LoginContext {
-            ip: Some(IpAddr::from([192, 0, 2, 1])),
-            ..site.context(Smtp)
-        };
+        let context = LoginContext { ip: Some(IpAddr::from([192, 0, 2, 1])), ..site.context(Smtp) };
         let step = LoginDriver::with_password(ANN.as_bytes(), b"wrong", context).await;
         assert_eq!(outcome(step).map(drop), Err(Unavailable));
         assert_eq!(site.services.throttle.stats().failures, failures);
@@ -532,14 +458,7 @@ async fn a_proxied_login_teaches_the_current_password() {
     let site = Site::with_ann(import_hash("main", HASH).ok(), at_old()).await;
     let learn = async |text: &str| {
         let password = Password::prepare(text.as_bytes()).unwrap();
-        learn_password(
-            &*site.ann().await,
-            &password,
-            None,
-            &site.services,
-            &site.cluster,
-        )
-        .await;
+        learn_password(&*site.ann().await, &password, None, &site.services, &site.cluster).await;
     };
     learn("first").await;
     learn("second").await;
@@ -601,14 +520,7 @@ async fn a_password_that_is_set_here_is_never_replaced() {
     assert_eq!(outcome(step).map(drop), Err(Credentials));
 
     let password = Password::prepare(b"first").unwrap();
-    learn_password(
-        &*site.ann().await,
-        &password,
-        None,
-        &site.services,
-        &site.cluster,
-    )
-    .await;
+    learn_password(&*site.ann().await, &password, None, &site.services, &site.cluster).await;
     assert_eq!(site.log_in(Smtp, "first").await, Err(Credentials));
     assert_eq!(site.log_in(Smtp, "reset").await, Ok(()));
     assert_eq!(site.checks(), 1);
@@ -643,16 +555,8 @@ async fn guesses_under_an_alias_domain_count_for_the_user() {
     site.services.throttle = crate::tests::logins().throttle;
     let [alias, primary] = ["b.test", "a.test"].map(|name| Domain::parse(name).unwrap());
     let (domain, backend) = (primary.clone(), Some("old".to_owned()));
-    change(
-        &site.cluster,
-        MetaCommand::SetDomainBackend { domain, backend },
-    )
-    .await;
-    change(
-        &site.cluster,
-        MetaCommand::AddDomainAlias { alias, primary },
-    )
-    .await;
+    change(&site.cluster, MetaCommand::SetDomainBackend { domain, backend }).await;
+    change(&site.cluster, MetaCommand::AddDomainAlias { alias, primary }).await;
     let free = LoginThrottleSettings::default().account_failures_without_delay;
     // `u` has an account; `ann` is known only to the back end.
     for (net, user) in [(1, "u"), (2, "ann")] {
@@ -693,11 +597,7 @@ async fn only_a_listed_master_acts_as_another_user_and_only_to_read_mail() {
         (Jmap, "\0ann@a.test*u@a.test\0secret", Err(Credentials)),
         (Browser, "\0ann@a.test*u@a.test\0secret", Err(Credentials)),
     ] {
-        assert_eq!(
-            plain(&site, scope, message).await,
-            expected,
-            "{scope:?} {message:?}"
-        );
+        assert_eq!(plain(&site, scope, message).await, expected, "{scope:?} {message:?}");
     }
     Arc::make_mut(&mut site.services.config).default_domain = Domain::parse("a.test").ok();
     assert_eq!(plain(&site, Imap, "\0ann*u\0secret").await, ann);
@@ -731,18 +631,8 @@ async fn a_change_of_the_masters_password_ends_its_sessions() {
     for session in registry.list() {
         assert_eq!(session.end_message.is_some(), session.master.is_some());
     }
-    assert!(
-        registry
-            .list()
-            .iter()
-            .any(|session| session.master.is_some())
-    );
-    let late = confirm_login(
-        late,
-        &registry.register("imap", &connection()),
-        &site.cluster,
-    )
-    .await;
+    assert!(registry.list().iter().any(|session| session.master.is_some()));
+    let late = confirm_login(late, &registry.register("imap", &connection()), &site.cluster).await;
     assert_eq!(outcome(late).map(drop), Err(Credentials));
 }
 

@@ -166,10 +166,8 @@ pub async fn forget_ldap_passwords(
     tables: &dyn SharedTables,
     account: AccountId,
 ) -> Result<(), StoreError> {
-    let rows = vec![
-        STATES.delete(&row_key(account)),
-        SESSION_PASSWORDS.delete(&session_key(account)),
-    ];
+    let rows =
+        vec![STATES.delete(&row_key(account)), SESSION_PASSWORDS.delete(&session_key(account))];
     Change::apply_all(tables, rows).await.map(drop)
 }
 
@@ -363,22 +361,15 @@ impl LdapLogins {
                     }
                     state.begin_bind(hash, (self.clock)());
                     if self.replace(key.account, row.stored, &state).await? {
-                        let bind = NotedBind {
-                            check,
-                            hash,
-                            state,
-                            probe,
-                            hashing: hashing.clone(),
-                        };
+                        let bind =
+                            NotedBind { check, hash, state, probe, hashing: hashing.clone() };
                         return Ok(self.await_bind(bind, is_known).await);
                     }
                 }
             }
             sleep(TURN_POLL_INTERVAL).await;
         }
-        Ok(unavailable(
-            &"timed out waiting for an earlier LDAP bind of this account",
-        ))
+        Ok(unavailable(&"timed out waiting for an earlier LDAP bind of this account"))
     }
 
     /// Computes the password's slow hash. Returns `None` if the hashing pool is overloaded.
@@ -431,9 +422,7 @@ impl LdapLogins {
         let mut renewed = None;
         if verdict == Some(BindVerdict::Accepted) {
             *self.refused_users.lock() = None;
-            let renewal = self
-                .renew_if_changed(&bind.check, hash, &bind.hashing)
-                .await;
+            let renewal = self.renew_if_changed(&bind.check, hash, &bind.hashing).await;
             renewed = renewal.unwrap_or_else(|error| {
                 tracing::warn!(%error, "cannot check whether an LDAP password has changed");
                 None

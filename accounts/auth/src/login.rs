@@ -79,11 +79,7 @@ impl LoginServices {
     ) -> Result<PasswordVerdict, LoginFailure> {
         let cache = Arc::clone(&self.cache);
         // Another connection of the same client may have been ahead in the queue.
-        let hash = move || {
-            check
-                .check_cache(&cache)
-                .unwrap_or_else(|| check.check_hash(&cache))
-        };
+        let hash = move || check.check_cache(&cache).unwrap_or_else(|| check.check_hash(&cache));
         let verdict = self.hashing.for_client(client).run(hash).await;
         verdict.map_err(|_| LoginFailure::Unavailable)
     }
@@ -210,8 +206,7 @@ impl LoginServices {
     pub fn mechanisms(&self) -> impl Iterator<Item = &'static str> + use<> {
         let takes_tokens = self.tokens.is_some();
         let all = Mechanism::ALL.into_iter();
-        all.filter(move |mechanism| takes_tokens || !mechanism.uses_token())
-            .map(Mechanism::name)
+        all.filter(move |mechanism| takes_tokens || !mechanism.uses_token()).map(Mechanism::name)
     }
 
     /// Mechanisms to advertise on a connection, in order of preference. Empty if the connection may
@@ -277,9 +272,8 @@ impl LoginDriver {
     /// Logs in by name and password without SASL: LOGIN, or USER and PASS.
     pub async fn with_password(user: &[u8], password: &[u8], place: LoginContext<'_>) -> LoginStep {
         let (logins, directory) = (place.logins, place.directory);
-        let (mut login, step) = LoginDriver::begin(place, |sasl| {
-            SaslExchange::with_password(user, password, sasl)
-        });
+        let (mut login, step) =
+            LoginDriver::begin(place, |sasl| SaslExchange::with_password(user, password, sasl));
         login.user = Some(String::from_utf8_lossy(user).into());
         login.advance(step, logins, directory).await
     }
@@ -292,12 +286,7 @@ impl LoginDriver {
             bindings: place.bindings,
             fake_salts: place.logins.fake_salts.clone(),
             tokens: place.logins.tokens.as_deref().map(token_requirements),
-            default_domain: place
-                .logins
-                .config
-                .default_domain
-                .as_ref()
-                .map(Domain::to_string),
+            default_domain: place.logins.config.default_domain.as_ref().map(Domain::to_string),
         });
         let login = LoginDriver {
             exchange,
@@ -499,10 +488,7 @@ impl LoginDriver {
         self.wait_for_throttle(logins).await;
         // The exchange still refuses another user's authorization identity.
         let verdict = PasswordVerdict::verified(0);
-        match (
-            self.exchange.provide_password_verdict(verdict),
-            self.forward.take(),
-        ) {
+        match (self.exchange.provide_password_verdict(verdict), self.forward.take()) {
             (SaslStep::Done(_), Some(mut login)) => {
                 (login.password, login.attempt) = (Some(check.password().clone()), self.attempt);
                 LoginStep::Forward(login)
@@ -612,12 +598,8 @@ impl LoginDriver {
         let Some(password) = password else {
             return Ok(verdict);
         };
-        let inherited = InheritedLogin {
-            password: &password,
-            client: self.client(),
-            logins,
-            directory,
-        };
+        let inherited =
+            InheritedLogin { password: &password, client: self.client(), logins, directory };
         if let (Some(account), Some(matched)) = (&self.account, verdict.credential())
             && let Some((index, _)) = inherited_password(&account.record, self.scope)
             && self.known_passwords.get(matched) == Some(&index)
@@ -671,12 +653,8 @@ impl LoginDriver {
         if verdict.credential().is_some() {
             return Ok(verdict);
         }
-        let inherited = InheritedLogin {
-            password: &password,
-            client: self.client(),
-            logins,
-            directory,
-        };
+        let inherited =
+            InheritedLogin { password: &password, client: self.client(), logins, directory };
         let mut index = None;
         if let Some(account) = &mut self.account {
             let checked = inherited.check(&mut account.record, self.scope).await;
@@ -787,10 +765,7 @@ impl LoginDriver {
         let index = verifier.and_then(|verifier| self.known_passwords.get(verifier));
         let password = index.and_then(|index| account.record.credentials.get(*index).cloned());
         let ip = self.attempt.map(|attempt| attempt.address);
-        if password
-            .as_ref()
-            .is_some_and(|password| !password.opens(self.scope))
-        {
+        if password.as_ref().is_some_and(|password| !password.opens(self.scope)) {
             let reason = "needs an app password";
             log_refused_login_as(self.protocol, ip, self.user.as_deref(), reason);
             (logins.history).record_failure(account.record.id, self.protocol, ip, reason);
@@ -814,11 +789,7 @@ impl LoginDriver {
             };
             (logins.history).record_login(account.record.id, self.protocol, ip, credential);
         }
-        LoginStep::Done(Box::new(LoggedInUser {
-            account: *account,
-            password,
-            master: None,
-        }))
+        LoginStep::Done(Box::new(LoggedInUser { account: *account, password, master: None }))
     }
 
     fn fail(&mut self, failure: SaslFailure, logins: &LoginServices) -> LoginStep {
@@ -890,10 +861,7 @@ pub(crate) fn passwords_for_scope(
             }
         }
     }
-    let passwords = AccountPasswords {
-        account: record.id,
-        version: record.credentials_version,
-        verifiers,
-    };
+    let passwords =
+        AccountPasswords { account: record.id, version: record.credentials_version, verifiers };
     Some((passwords, indexes))
 }

@@ -23,11 +23,7 @@ pub async fn confirm_login(
     };
     let known = &user.account.record;
     registration.set_user(&known.address.to_string(), Some(known.id));
-    registration.set_password(
-        user.password
-            .as_ref()
-            .map(|password| password.name.as_str()),
-    );
+    registration.set_password(user.password.as_ref().map(|password| password.name.as_str()));
     let master = user.master;
     registration.set_master(master.map(|master| (master.account, master.credentials_version)));
     registration.set_credentials_version(known.credentials_version);

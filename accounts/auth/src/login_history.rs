@@ -341,10 +341,7 @@ mod tests {
         }
         let failed = account_logins(&tables, ACCOUNT).await.unwrap().failed;
         assert_eq!(failed.len(), FAILURES_MAX);
-        assert_eq!(
-            (&*failed[0].detail, failed[0].count),
-            ("account disabled", 2)
-        );
+        assert_eq!((&*failed[0].detail, failed[0].count), ("account disabled", 2));
         assert_eq!(failed[1].client, client(20));
     }
 

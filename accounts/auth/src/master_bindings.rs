@@ -26,9 +26,7 @@ pub struct MasterBindings(Bindings);
 impl MasterBindings {
     /// Reads all bindings.
     pub async fn read(directory: &dyn AccountDirectory) -> Result<MasterBindings, StoreError> {
-        Ok(MasterBindings(
-            BINDINGS.get(directory).await?.unwrap_or_default(),
-        ))
+        Ok(MasterBindings(BINDINGS.get(directory).await?.unwrap_or_default()))
     }
 
     /// True if the entry is bound, even to a removed account.

@@ -60,9 +60,7 @@ pub(crate) async fn may_be_master(
     let Some(account) = directory.login_account(name).await.map_err(unavailable)? else {
         return Ok(false);
     };
-    is_master(&account.record, logins, directory)
-        .await
-        .map_err(unavailable)
+    is_master(&account.record, logins, directory).await.map_err(unavailable)
 }
 
 /// Splits `user*master` into two complete names.

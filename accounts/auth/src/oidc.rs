@@ -124,11 +124,7 @@ impl SingleSignOn {
         client: Arc<OidcClient>,
         session_lifetime: Duration,
     ) -> SingleSignOn {
-        SingleSignOn {
-            browsers,
-            client,
-            session_lifetime,
-        }
+        SingleSignOn { browsers, client, session_lifetime }
     }
 
     /// Starts a sign-in. Returns the secret that the browser must keep, and the URL to send it to.
@@ -158,11 +154,7 @@ impl SingleSignOn {
         let cookie = sessions.begin(tables, record.id, login, back.device, address, Some(&guard));
         let cookie = cookie.await?;
         tracing::info!(user = %record.address, "logged in by single sign-on");
-        Ok(SignOnSession {
-            cookie,
-            guard,
-            id_token,
-        })
+        Ok(SignOnSession { cookie, guard, id_token })
     }
 
     /// Finishes a sign-in to the admin console, without starting a session.
@@ -243,8 +235,7 @@ impl SingleSignOn {
         let verdict = check_subject(&*browsers.directory, record.id, subject, oauth).await?;
         // Bindings to another provider are reported by their number.
         if verdict != Err(BindingRefusal::OtherProvider) {
-            self.client
-                .record_binding(&identity.subject, verdict.is_ok());
+            self.client.record_binding(&identity.subject, verdict.is_ok());
         }
         if let Err(refusal) = verdict {
             self.refuse(&record, address, &refusal.to_string());

@@ -66,13 +66,7 @@ impl Rig {
         (flow, response): &(FlowSecret, AuthorizationResponse),
         replaces: Option<BrowserSessionId>,
     ) -> Result<RequestUser, SignOnFailure> {
-        let back = SignOnReturn {
-            flow,
-            response,
-            replaces,
-            device: "Firefox",
-            address: None,
-        };
+        let back = SignOnReturn { flow, response, replaces, device: "Firefox", address: None };
         let cookie = self.node().finish(back).await?.cookie;
         let user = self.front.logins.user_of_cookie(&cookie).await;
         user.map_err(|_| SignOnFailure::Invalid)

@@ -66,12 +66,8 @@ impl PendingConversions {
         directory: &dyn AccountDirectory,
     ) {
         while let Some(next) = self.first() {
-            let login = InheritedLogin {
-                password: &next.password,
-                client: next.client,
-                logins,
-                directory,
-            };
+            let login =
+                InheritedLogin { password: &next.password, client: next.client, logins, directory };
             login.replace_verifier(&next.record, &next.known).await;
             self.by_account.lock().remove(&next.record.id);
         }

@@ -35,10 +35,7 @@ pub fn log_refused_login_as(
         return;
     };
     if left_out > 0 {
-        tracing::warn!(
-            left_out,
-            "log rate limit reached; some failed logins were not logged"
-        );
+        tracing::warn!(left_out, "log rate limit reached; some failed logins were not logged");
     }
     // A unix socket has no address.
     let client = client.map_or_else(|| "-".to_owned(), |ip| ip.to_canonical().to_string());

@@ -94,9 +94,7 @@ impl RevocationWatcher {
     /// Returns a receiver that is notified whenever the account's sessions must be rechecked.
     pub(crate) fn subscribe(&self, account: AccountId) -> watch::Receiver<()> {
         let mut streams = self.streams.lock();
-        let wake = streams
-            .entry(account)
-            .or_insert_with(|| watch::Sender::new(()));
+        let wake = streams.entry(account).or_insert_with(|| watch::Sender::new(()));
         wake.subscribe()
     }
 
@@ -111,10 +109,7 @@ impl RevocationWatcher {
             let after = progress.position;
             let log = directory.read(meta_query::revocations(after)).await?;
             progress.position = Some(log.last);
-            let changed = log
-                .accounts
-                .clone()
-                .filter(|_| !progress.has_missed_accountless);
+            let changed = log.accounts.clone().filter(|_| !progress.has_missed_accountless);
             let checked = accountless_sessions::end_outdated(changed, directory, registry).await;
             progress.has_missed_accountless = checked.is_err();
             match log.accounts {
@@ -205,20 +200,13 @@ fn end_revoked(
     let revocation = |session: &SessionEntry| {
         let master = session.master.map(|(account, _)| account);
         let user = session.credentials_version.and(session.account);
-        if [user, master]
-            .iter()
-            .flatten()
-            .any(|account| suspended.contains(account))
-        {
+        if [user, master].iter().flatten().any(|account| suspended.contains(account)) {
             return Some("your domain is suspended");
         }
         if let Some((account, credentials_version)) = session.master
             && let Some(record) = records.get(&account)
         {
-            let grant = MasterGrant {
-                account,
-                credentials_version,
-            };
+            let grant = MasterGrant { account, credentials_version };
             if grant.is_revoked(record.as_deref()) {
                 return Some("the master's login is no longer valid, log in again");
             }
@@ -272,9 +260,7 @@ impl LoginGrant {
         if !account.as_deref().is_some_and(is_same)
             && let Some(renamed) = directory.account_by_id(known.id).await?
         {
-            account = directory
-                .login_account(&renamed.address.to_string())
-                .await?;
+            account = directory.login_account(&renamed.address.to_string()).await?;
         }
         let account = account.filter(|account| is_same(account));
         let revocation = self.revocation(account.as_ref().map(|account| &account.record));

@@ -73,9 +73,7 @@ impl Scene {
         let cluster = cluster().await;
         let (node, other_node) = (Front::new(&cluster), Front::new(&cluster));
         let owner = other_node.user().await;
-        let added = other_node
-            .logins
-            .add_app_password(&owner, "Phone", &[], FRESH);
+        let added = other_node.logins.add_app_password(&owner, "Phone", &[], FRESH);
         let app_password = added.await.unwrap();
         let mut scene = Scene {
             directory: Arc::new(WatchedDirectory {
@@ -111,9 +109,7 @@ impl Scene {
             stream: Stream::duplex(1).0,
             peer: PeerAddress::Unix,
             id: SessionId::next(),
-            permit: ConnectionLimiter::new(ConnectionLimits::default())
-                .admit(None)
-                .unwrap(),
+            permit: ConnectionLimiter::new(ConnectionLimits::default()).admit(None).unwrap(),
             shutdown: ShutdownSignal::never(),
         };
         let registration = self.registry.register("imap", &connection);
@@ -141,17 +137,12 @@ impl Scene {
 
     async fn set_enabled(&self, enabled: bool) {
         let address = user();
-        self.change(MetaCommand::SetEnabled { address, enabled })
-            .await;
+        self.change(MetaCommand::SetEnabled { address, enabled }).await;
     }
 
     async fn set_password(&self, password: &str) {
         let (address, credential) = (user(), main_password(password));
-        self.change(MetaCommand::PutCredential {
-            address,
-            credential,
-        })
-        .await;
+        self.change(MetaCommand::PutCredential { address, credential }).await;
     }
 
     /// Names of the logins that still have access after the promised delay. Connections, streams and cookie agree.
@@ -171,10 +162,7 @@ impl Scene {
             let signal = session.end_signal(ShutdownSignal::never());
             signal.wait_until_overdue().now_or_never().is_none()
         };
-        let open = self
-            .connections
-            .iter()
-            .filter(|(_, session)| is_open(session));
+        let open = self.connections.iter().filter(|(_, session)| is_open(session));
         open.map(|(name, _)| *name).collect()
     }
 
@@ -189,10 +177,7 @@ const NOBODY: [&str; 0] = [];
 
 #[tokio::test(start_paused = true)]
 async fn each_revocation_ends_its_sessions_and_no_others() {
-    for level in [
-        Feature::Revocations.level() - 1,
-        Feature::Revocations.level(),
-    ] {
+    for level in [Feature::Revocations.level() - 1, Feature::Revocations.level()] {
         for (action, survivors) in [
             ("remove account", &NOBODY[..]),
             ("disable", &NOBODY),
@@ -215,11 +200,9 @@ async fn each_revocation_ends_its_sessions_and_no_others() {
                     scene.set_enabled(false).await;
                     scene.set_enabled(true).await;
                 }
-                "kill sessions" => assert!(
-                    revoke_sessions(&other.cluster, owner.account)
-                        .await
-                        .unwrap()
-                ),
+                "kill sessions" => {
+                    assert!(revoke_sessions(&other.cluster, owner.account).await.unwrap())
+                }
                 "admin sets password" => scene.set_password("newer").await,
                 "user sets password" => {
                     let changed =
@@ -233,17 +216,10 @@ async fn each_revocation_ends_its_sessions_and_no_others() {
                 "remove app password" => logins.remove_app_password(owner, "Phone").await.unwrap(),
                 "log other browsers out" => logins.end_other_sessions(owner).await.unwrap(),
                 _ => {
-                    logins
-                        .add_app_password(owner, "Laptop", &[], FRESH)
-                        .await
-                        .unwrap();
+                    logins.add_app_password(owner, "Laptop", &[], FRESH).await.unwrap();
                 }
             }
-            assert_eq!(
-                scene.survivors().await,
-                survivors,
-                "{action} at level {level}"
-            );
+            assert_eq!(scene.survivors().await, survivors, "{action} at level {level}");
         }
     }
 }
@@ -266,9 +242,7 @@ async fn domain_suspension_ends_sessions_and_a_login_in_progress() {
     assert!(matches!(in_progress, LoginStep::Done(_)));
     let key = DomainSuspension::key(&user().domain);
     let suspend = policies::put(key.clone(), &DomainSuspension::default());
-    scene
-        .change(MetaCommand::ChangePolicies(vec![suspend]))
-        .await;
+    scene.change(MetaCommand::ChangePolicies(vec![suspend])).await;
     assert_eq!(scene.survivors().await, NOBODY);
     let late = confirm_login(in_progress, &scene.connections[0].1, cluster).await;
     assert!(matches!(late, LoginStep::Failed(_)));
@@ -314,12 +288,7 @@ async fn add_account(scene: &Scene) -> AccountId {
         quota_storage_bytes: None,
         quota_messages: None,
     };
-    match scene
-        .other_node
-        .cluster
-        .command(MetaCommand::AddAccount(new))
-        .await
-    {
+    match scene.other_node.cluster.command(MetaCommand::AddAccount(new)).await {
         Ok(MetaReply::Account(record)) => record.id,
         other => panic!("{other:?}"),
     }
@@ -340,8 +309,6 @@ async fn token_session_ends_when_sessions_are_revoked() {
     // The session of a token is one without a password.
     scene.connections[0].1.set_password(None);
     assert_eq!(scene.survivors().await, ALL);
-    scene
-        .change(MetaCommand::RevokeSessions(scene.owner.account))
-        .await;
+    scene.change(MetaCommand::RevokeSessions(scene.owner.account)).await;
     assert_eq!(scene.survivors().await, NOBODY);
 }

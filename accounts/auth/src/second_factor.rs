@@ -82,10 +82,8 @@ pub async fn has_second_factor(
     directory: &dyn AccountDirectory,
     account: AccountId,
 ) -> Result<bool, StoreError> {
-    Ok(
-        feature_level(directory).await? >= Feature::AppPasswords.level()
-            && second_factor(directory, account).await?.is_some(),
-    )
+    Ok(feature_level(directory).await? >= Feature::AppPasswords.level()
+        && second_factor(directory, account).await?.is_some())
 }
 
 /// Disables an account's second factor, for example after the user has lost both phone and recovery
@@ -141,9 +139,7 @@ pub(crate) async fn confirm_key(
     require_level(directory).await?;
     if second_factor(directory, account).await?.is_some() {
         // Someone using an unattended browser must not be able to replace the key.
-        return Err(refused(
-            "the second factor is already on: turn it off first",
-        ));
+        return Err(refused("the second factor is already on: turn it off first"));
     }
     // The time step may already have been used with a key that has since been disabled.
     use_step(tables, account, step).await?;
@@ -228,12 +224,7 @@ async fn use_step(
     account: AccountId,
     step: u64,
 ) -> Result<bool, StoreError> {
-    let key = [
-        b"c".as_slice(),
-        &account.0.to_be_bytes(),
-        &step.to_be_bytes(),
-    ]
-    .concat();
+    let key = [b"c".as_slice(), &account.0.to_be_bytes(), &step.to_be_bytes()].concat();
     let expires = Some(Timestamp::now().saturating_add(USED_CODE_KEPT));
     let take = USED_CODES.compare_and_put(&key, None, &vec![1], expires);
     Ok(take.apply(tables).await?.is_written())

@@ -69,9 +69,7 @@ impl BrowserLogins {
         let Some(id) = user.session else {
             return Ok(None);
         };
-        self.sessions
-            .lifetime(&*self.tables, (user.account, id))
-            .await
+        self.sessions.lifetime(&*self.tables, (user.account, id)).await
     }
 
     /// Restarts the idle time of the request's browser session, and optionally changes its kind.
@@ -87,9 +85,7 @@ impl BrowserLogins {
         let Some(id) = user.session else {
             return Ok(false);
         };
-        self.sessions
-            .renew(&*self.tables, (user.account, id), new_kind)
-            .await
+        self.sessions.renew(&*self.tables, (user.account, id), new_kind).await
     }
 }
 

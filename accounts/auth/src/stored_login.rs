@@ -20,10 +20,7 @@ pub struct StoredLogin {
 impl StoredLogin {
     /// Creates a reference to the credential that authenticated a request.
     pub fn of(user: &RequestUser) -> StoredLogin {
-        StoredLogin {
-            session: user.session,
-            grant: user.grant.clone(),
-        }
+        StoredLogin { session: user.session, grant: user.grant.clone() }
     }
 
     /// True if two logins of one account used the same session or password. All tokens count as

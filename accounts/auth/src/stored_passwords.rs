@@ -41,11 +41,7 @@ pub async fn import_password(
     password: &str,
 ) -> Result<Credential, AccountChangeError> {
     let verifier = hash(hashing, account, password).await?.to_bytes();
-    Ok(with_verifier(
-        name,
-        Vec::new(),
-        inherited_verifier(&verifier),
-    ))
+    Ok(with_verifier(name, Vec::new(), inherited_verifier(&verifier)))
 }
 
 /// Wraps the password hash of another server, `{SCHEME}hash`, for storage.
@@ -95,11 +91,8 @@ fn with_verifier(name: &str, scopes: Vec<CredentialScope>, verifier: Vec<u8>) ->
 /// passwords may still use it.
 pub(crate) fn salt_of(account: Option<&AccountRecord>) -> Result<PasswordSalt, AccountChangeError> {
     let mut passwords = account.into_iter().flat_map(|record| &record.credentials);
-    let known = passwords.find_map(|known| {
-        PasswordVerifier::from_bytes(known.own_verifier())
-            .ok()?
-            .salt()
-    });
+    let known =
+        passwords.find_map(|known| PasswordVerifier::from_bytes(known.own_verifier()).ok()?.salt());
     match known {
         Some(salt) => Ok(salt),
         None => Ok(PasswordSalt::random()?),

@@ -133,10 +133,7 @@ impl SubjectBinding {
             keys.partition(|key| key.owner == PolicySubject::Site);
         // Tombstones go last, so that no login binds a subject whose tombstone is then deleted.
         let batches = bindings.chunks(POLICY_CHANGES_MAX);
-        for batch in batches
-            .chain(tombstones.chunks(POLICY_CHANGES_MAX))
-            .collect::<Vec<_>>()
-        {
+        for batch in batches.chain(tombstones.chunks(POLICY_CHANGES_MAX)).collect::<Vec<_>>() {
             let changes = batch.iter().cloned().map(policies::delete).collect();
             if let Err(refusal) = policies::change(directory, changes).await? {
                 return Ok(Err(refusal));
@@ -181,11 +178,7 @@ impl SubjectBinding {
             issuer: oauth.issuer.as_str().to_owned(),
             claim: oauth.subject_claim_name().to_owned(),
         });
-        Ok(Some(NewBinding {
-            binding: self,
-            subject,
-            must_be_unused: !is_known && !is_admitted,
-        }))
+        Ok(Some(NewBinding { binding: self, subject, must_be_unused: !is_known && !is_admitted }))
     }
 }
 
@@ -222,10 +215,7 @@ pub(crate) async fn check_subject(
             }
         }
         let changes = vec![
-            PolicyChange {
-                version_before: Some(version),
-                ..policies::put(key, &new.binding)
-            },
+            PolicyChange { version_before: Some(version), ..policies::put(key, &new.binding) },
             PolicyChange {
                 version_before: new.must_be_unused.then_some(0),
                 ..policies::put(tombstone, &Tombstone {})

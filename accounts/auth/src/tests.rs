@@ -147,10 +147,7 @@ async fn a_right_password_is_hashed_once() {
     let step = plain(&logins, &directory, "u@a.test", "secret").await;
     assert!(matches!(step, LoginStep::Done(user) if user.account.record.id == AccountId(1)));
     // While no password can be hashed, cached ones still log in, and others are told to wait.
-    let logins = LoginServices {
-        hashing: BlockingPool::new(1, 0),
-        ..logins
-    };
+    let logins = LoginServices { hashing: BlockingPool::new(1, 0), ..logins };
     let (release, released) = mpsc::channel::<()>();
     let (begun, beginning) = oneshot::channel();
     let pool = logins.hashing.clone();
@@ -178,11 +175,7 @@ async fn who_is_not_let_in_does_not_learn_why() {
         ("u@a.test", "wrong", directory(true, &[])),
         ("x@a.test", "secret", directory(true, &[])),
         ("u@a.test", "secret", directory(false, &[])),
-        (
-            "u@a.test",
-            "secret",
-            directory(true, &[CredentialScope::Smtp]),
-        ),
+        ("u@a.test", "secret", directory(true, &[CredentialScope::Smtp])),
     ] {
         let logins = logins();
         let step = plain(&logins, &directory, user, password).await;
@@ -238,18 +231,12 @@ async fn the_operator_learns_who_failed_and_why() {
         (&smtp_only, "u@a.test"),
     ] {
         let logins = logins();
-        let place = LoginContext {
-            ip,
-            ..place(&logins, directory, CredentialScope::Imap)
-        };
+        let place = LoginContext { ip, ..place(&logins, directory, CredentialScope::Imap) };
         let step = LoginDriver::with_password(user.as_bytes(), b"sercet", place).await;
         assert_failed(step, LoginFailure::Credentials);
     }
     let start = async |mechanism, initial: &[u8]| {
-        let place = LoginContext {
-            ip,
-            ..place(&with_tokens, &open, CredentialScope::Smtp)
-        };
+        let place = LoginContext { ip, ..place(&with_tokens, &open, CredentialScope::Smtp) };
         LoginDriver::start(mechanism, Some(initial), place).await
     };
     // Answered or not, it is one failure.
@@ -302,10 +289,7 @@ async fn other_failures_do_not_count() {
     assert_failed(step, LoginFailure::NotOffered);
     let (_, step) = start("PLAIN", b"no separators").await;
     assert_failed(step, LoginFailure::Malformed);
-    assert_eq!(
-        logins.throttle.delay(LoginAttemptFacts::at(CLIENT)),
-        Duration::ZERO
-    );
+    assert_eq!(logins.throttle.delay(LoginAttemptFacts::at(CLIENT)), Duration::ZERO);
 }
 
 #[tokio::test]
@@ -317,10 +301,7 @@ async fn who_failed_waits() {
     let step = plain(&logins, &directory, "u@a.test", "secret").await;
     assert!(matches!(step, LoginStep::Done(_)));
     assert!(begin.elapsed() >= LATE);
-    assert_eq!(
-        logins.throttle.delay(LoginAttemptFacts::at(CLIENT)),
-        Duration::ZERO
-    );
+    assert_eq!(logins.throttle.delay(LoginAttemptFacts::at(CLIENT)), Duration::ZERO);
 }
 
 /// Guesses from a thousand addresses, each time with another spelling of the same name.
@@ -342,12 +323,7 @@ async fn who_guesses_gains_nothing_by_spelling() {
         let step = LoginDriver::with_password(name.as_bytes(), b"guess", place).await;
         assert_failed(step, LoginFailure::Credentials);
     }
-    assert_eq!(
-        logins
-            .throttle
-            .delay(LoginAttemptFacts::at(CLIENT).with_account(user)),
-        LATE
-    );
+    assert_eq!(logins.throttle.delay(LoginAttemptFacts::at(CLIENT).with_account(user)), LATE);
 }
 
 #[tokio::test]
@@ -365,10 +341,7 @@ async fn an_exchange_goes_step_by_step() {
 
 #[tokio::test]
 async fn a_connection_is_answered_later_and_then_closed() {
-    let limits = FailedLoginLimits {
-        delay: LATE,
-        ..FailedLoginLimits::default()
-    };
+    let limits = FailedLoginLimits { delay: LATE, ..FailedLoginLimits::default() };
     let mut attempts = ConnectionFailedLogins::default();
     let mut late = Vec::new();
     let reaction = loop {
@@ -381,9 +354,7 @@ async fn a_connection_is_answered_later_and_then_closed() {
     };
     assert_eq!(reaction, FailedLoginAction::CloseConnection);
     // People mistype twice; the tenth time is the last.
-    let expected = [
-        false, false, true, true, true, true, true, true, true, false,
-    ];
+    let expected = [false, false, true, true, true, true, true, true, true, false];
     assert_eq!(late, expected);
 }
 
@@ -417,9 +388,7 @@ async fn a_token_opens_what_no_password_does() {
     let initial = oauthbearer(&key.sign(&issuer.claims("u@a.test")));
     let login = async |directory: &One| {
         let place = place(&logins, directory, CredentialScope::Imap);
-        LoginDriver::start("OAUTHBEARER", Some(&initial), place)
-            .await
-            .1
+        LoginDriver::start("OAUTHBEARER", Some(&initial), place).await.1
     };
     // Its only password is for something else.
     let step = login(&directory(true, &[CredentialScope::Smtp])).await;
@@ -456,26 +425,17 @@ async fn a_refused_token_counts_once_and_an_unanswered_question_never() {
     logins.throttle.apply_update(&taken_back);
     let step = login.respond(b"\x01", &logins, &directory).await;
     assert_failed(step, LoginFailure::Credentials);
-    assert_eq!(
-        logins.throttle.delay(LoginAttemptFacts::at(CLIENT)),
-        Duration::ZERO
-    );
+    assert_eq!(logins.throttle.delay(LoginAttemptFacts::at(CLIENT)), Duration::ZERO);
 
     // A client that asks which token is wanted has guessed at nothing.
     let (login, step) = start(b"n,,\x01auth=\x01\x01").await;
     assert!(matches!(step, LoginStep::Challenge(_)) && login.unwrap().has_failed());
-    assert_eq!(
-        logins.throttle.delay(LoginAttemptFacts::at(CLIENT)),
-        Duration::ZERO
-    );
+    assert_eq!(logins.throttle.delay(LoginAttemptFacts::at(CLIENT)), Duration::ZERO);
     issuer.set_unreachable(true);
     let unknown = TestSigningKey::es256("b").sign(&issuer.claims("u@a.test"));
     let (_, step) = start(&oauthbearer(&unknown)).await;
     assert_failed(step, LoginFailure::Unavailable);
-    assert_eq!(
-        logins.throttle.delay(LoginAttemptFacts::at(CLIENT)),
-        Duration::ZERO
-    );
+    assert_eq!(logins.throttle.delay(LoginAttemptFacts::at(CLIENT)), Duration::ZERO);
 }
 
 #[tokio::test]
@@ -483,9 +443,7 @@ async fn who_failed_waits_with_a_token_too_and_once() {
     let key = TestSigningKey::es256("a");
     let (logins, issuer) = with_tokens(&key).await;
     let directory = directory(true, &[]);
-    logins
-        .throttle
-        .record_failure(LoginAttemptFacts::at(CLIENT));
+    logins.throttle.record_failure(LoginAttemptFacts::at(CLIENT));
     let initial = oauthbearer(&key.sign(&issuer.claims("u@a.test")));
     let place = place(&logins, &directory, CredentialScope::Imap);
     let begin = Instant::now();
@@ -542,10 +500,7 @@ async fn one_wrong_password_delays_only_who_repeats_it() {
         delay_max: LATE,
         ..LoginThrottleSettings::default()
     };
-    let logins = LoginServices {
-        throttle: Arc::new(LoginThrottle::new(throttle)),
-        ..logins()
-    };
+    let logins = LoginServices { throttle: Arc::new(LoginThrottle::new(throttle)), ..logins() };
     for _ in 0..4 {
         let step = plain(&logins, &directory, "u@a.test", "old").await;
         assert_failed(step, LoginFailure::Credentials);
@@ -553,17 +508,11 @@ async fn one_wrong_password_delays_only_who_repeats_it() {
     let delay = |attempt| logins.throttle.delay(attempt);
     let here = LoginAttemptFacts::at(CLIENT);
     assert_eq!(delay(here), Duration::ZERO);
-    assert_eq!(
-        delay(here.with_account(LoginNameHash::from_name("u@a.test"))),
-        Duration::ZERO
-    );
+    assert_eq!(delay(here.with_account(LoginNameHash::from_name("u@a.test"))), Duration::ZERO);
     let begin = Instant::now();
     let step = plain(&logins, &directory, "u@a.test", "old").await;
     assert_failed(step, LoginFailure::Credentials);
     assert!(begin.elapsed() >= LATE);
     let figures = logins.throttle.stats();
-    assert_eq!(
-        (figures.failures, figures.delays, figures.delayed_addresses),
-        (5, 3, 0)
-    );
+    assert_eq!((figures.failures, figures.delays, figures.delayed_addresses), (5, 3, 0));
 }

@@ -130,15 +130,9 @@ impl LoginThrottleSync {
             let is_known = LOCATIONS.get(&*self.shared, &key).await?.is_some();
             Ok::<_, StoreError>(is_known.then_some((account, location)))
         };
-        let queries = self
-            .throttle
-            .take_location_queries()
-            .into_iter()
-            .map(look_up);
-        let found: Vec<_> = stream::iter(queries)
-            .buffer_unordered(CONCURRENT_LOOKUPS_MAX)
-            .try_collect()
-            .await?;
+        let queries = self.throttle.take_location_queries().into_iter().map(look_up);
+        let found: Vec<_> =
+            stream::iter(queries).buffer_unordered(CONCURRENT_LOOKUPS_MAX).try_collect().await?;
         let mut update = LoginThrottleUpdate::default();
         for (account, location) in found.into_iter().flatten() {
             update.add_location(account, location);
@@ -149,8 +143,7 @@ impl LoginThrottleSync {
 
     /// Reads the known login networks of users under attack, in batches.
     async fn load_locations(&mut self) -> Result<(), StoreError> {
-        self.attacked_accounts
-            .extend(self.throttle.take_attacked_accounts());
+        self.attacked_accounts.extend(self.throttle.take_attacked_accounts());
         for _ in 0..ACCOUNTS_PER_SYNC_MAX {
             let Some(account) = self.attacked_accounts.last().copied() else {
                 break;
@@ -185,9 +178,7 @@ enum ThrottleRow {
 
 fn encode(update: &LoginThrottleUpdate) -> Vec<u8> {
     let accounts = update.accounts().map(|(account, n)| (account.0, n));
-    let places = update
-        .locations()
-        .map(|(account, location)| (account.0, location));
+    let places = update.locations().map(|(account, location)| (account.0, location));
     let row = ThrottleRow::V1 {
         addresses: update.addresses().collect(),
         accounts: accounts.collect(),
@@ -199,12 +190,7 @@ fn encode(update: &LoginThrottleUpdate) -> Vec<u8> {
 /// Decodes a row. A row written by a newer version decodes as empty.
 fn decode(row: &[u8]) -> LoginThrottleUpdate {
     let mut update = LoginThrottleUpdate::default();
-    let Ok(ThrottleRow::V1 {
-        addresses,
-        accounts,
-        places,
-    }) = postcard::from_bytes(row)
-    else {
+    let Ok(ThrottleRow::V1 { addresses, accounts, places }) = postcard::from_bytes(row) else {
         return update;
     };
     for (address, failures) in addresses {

@@ -94,35 +94,18 @@ impl Algorithm {
         let crypt_password = (password.len() <= CRYPT_PASSWORD_BYTES_MAX).then_some(password);
         let mut output = vec![0; len];
         match self {
-            Algorithm::Digest {
-                digest,
-                prefix,
-                suffix,
-            } => {
+            Algorithm::Digest { digest, prefix, suffix } => {
                 let input = Zeroizing::new([prefix.as_slice(), password, suffix].concat());
                 output = digest.compute(&input);
             }
             Algorithm::CramMd5 => output = hmac_md5_states(password),
             Algorithm::Pbkdf2 { salt, rounds } => {
-                pbkdf2::derive(
-                    pbkdf2::PBKDF2_HMAC_SHA1,
-                    *rounds,
-                    salt,
-                    password,
-                    &mut output,
-                );
+                pbkdf2::derive(pbkdf2::PBKDF2_HMAC_SHA1, *rounds, salt, password, &mut output);
             }
-            Algorithm::Scram {
-                is_sha256,
-                salt,
-                rounds,
-            } => {
+            Algorithm::Scram { is_sha256, salt, rounds } => {
                 let (kdf, mac) = match is_sha256 {
                     true => (pbkdf2::PBKDF2_HMAC_SHA256, hmac::HMAC_SHA256),
-                    false => (
-                        pbkdf2::PBKDF2_HMAC_SHA1,
-                        hmac::HMAC_SHA1_FOR_LEGACY_USE_ONLY,
-                    ),
+                    false => (pbkdf2::PBKDF2_HMAC_SHA1, hmac::HMAC_SHA1_FOR_LEGACY_USE_ONLY),
                 };
                 let mut salted = Zeroizing::new(vec![0; len]);
                 pbkdf2::derive(kdf, *rounds, salt, password, &mut salted);
@@ -152,16 +135,9 @@ impl Algorithm {
             Algorithm::Yescrypt { salt, params } => {
                 yescrypt::yescrypt(password, salt, params, &mut output).ok()?;
             }
-            Algorithm::Argon2 {
-                variant,
-                version,
-                params,
-                salt,
-            } => {
+            Algorithm::Argon2 { variant, version, params, salt } => {
                 let argon2 = argon2::Argon2::new(*variant, *version, params.clone());
-                argon2
-                    .hash_password_into(password, salt, &mut output)
-                    .ok()?;
+                argon2.hash_password_into(password, salt, &mut output).ok()?;
             }
         }
         Some(output)

@@ -71,11 +71,7 @@ fn md5(magic: &'static str, rest: &str) -> Parsed {
     let scheme = "MD5-CRYPT";
     let fields = salt_and_digest(rest, 8, &MD5_ORDER);
     let (salt, expected) = fields.ok_or(ForeignHashError::Malformed(scheme))?;
-    Ok(DecodedHash {
-        scheme,
-        algorithm: Algorithm::Md5Crypt { magic, salt },
-        expected,
-    })
+    Ok(DecodedHash { scheme, algorithm: Algorithm::Md5Crypt { magic, salt }, expected })
 }
 
 fn sha(is_512: bool, rest: &str) -> Parsed {
@@ -99,11 +95,7 @@ fn sha(is_512: bool, rest: &str) -> Parsed {
         true => Algorithm::Sha512Crypt { salt, params },
         false => Algorithm::Sha256Crypt { salt, params },
     };
-    Ok(DecodedHash {
-        scheme,
-        algorithm,
-        expected,
-    })
+    Ok(DecodedHash { scheme, algorithm, expected })
 }
 
 fn bcrypt(rest: &str) -> Parsed {
@@ -121,11 +113,7 @@ fn bcrypt(rest: &str) -> Parsed {
         let limit = "15";
         return Err(ForeignHashError::TooCostly { scheme, limit });
     }
-    Ok(DecodedHash {
-        scheme,
-        algorithm: Algorithm::Bcrypt { salt, cost },
-        expected,
-    })
+    Ok(DecodedHash { scheme, algorithm: Algorithm::Bcrypt { salt, cost }, expected })
 }
 
 fn yescrypt(rest: &str) -> Parsed {
@@ -145,11 +133,7 @@ fn yescrypt(rest: &str) -> Parsed {
         let limit = "256 MiB";
         return Err(ForeignHashError::TooCostly { scheme, limit });
     }
-    Ok(DecodedHash {
-        scheme,
-        algorithm: Algorithm::Yescrypt { salt, params },
-        expected,
-    })
+    Ok(DecodedHash { scheme, algorithm: Algorithm::Yescrypt { salt, params }, expected })
 }
 
 fn argon2(text: &str) -> Parsed {
@@ -177,11 +161,7 @@ fn argon2(text: &str) -> Parsed {
         let limit = "256 MiB and 16 passes";
         return Err(ForeignHashError::TooCostly { scheme, limit });
     }
-    Ok(DecodedHash {
-        scheme,
-        algorithm,
-        expected,
-    })
+    Ok(DecodedHash { scheme, algorithm, expected })
 }
 
 /// Splits `salt$digest`, and puts the bytes of the digest into their natural order.

@@ -93,7 +93,5 @@ fn cipher_function(right: u64, subkey: u64, swapped: u64) -> u64 {
 /// Selects bits of an input that is `width` bits wide.
 fn permute(input: u64, width: u8, table: &[u8]) -> u64 {
     let bit = |position: &u8| (input >> (width - position)) & 1;
-    table
-        .iter()
-        .fold(0, |output, position| (output << 1) | bit(position))
+    table.iter().fold(0, |output, position| (output << 1) | bit(position))
 }

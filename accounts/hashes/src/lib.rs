@@ -121,11 +121,7 @@ impl ForeignHash {
     /// Hashes `password` and compares the result in constant time. May take seconds and 256 MiB, so
     /// do not call this on an async task.
     pub fn verify(&self, password: &[u8]) -> bool {
-        let DecodedHash {
-            algorithm,
-            expected,
-            ..
-        } = &self.decoded;
+        let DecodedHash { algorithm, expected, .. } = &self.decoded;
         let computed = algorithm.compute(password, expected.len());
         computed.is_some_and(|computed| computed.ct_eq(expected).into())
     }

@@ -26,11 +26,7 @@ pub(crate) fn md5_crypt(password: &[u8], magic: &str, salt: &[u8]) -> [u8; 16] {
             _ => (password, &sum[..]),
         };
         let salt: &[u8] = if round.is_multiple_of(3) { &[] } else { salt };
-        let middle: &[u8] = if round.is_multiple_of(7) {
-            &[]
-        } else {
-            password
-        };
+        let middle: &[u8] = if round.is_multiple_of(7) { &[] } else { password };
         sum = md5(&[head, salt, middle, tail]);
     }
     sum

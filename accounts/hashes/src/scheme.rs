@@ -25,10 +25,8 @@ use crate::{
 /// Maximum PBKDF2 iterations; above OWASP's recommendation of 1,300,000 for HMAC-SHA-1.
 const PBKDF2_ROUNDS_MAX: u32 = 2_000_000;
 
-const BASE64: GeneralPurpose = GeneralPurpose::new(
-    &STANDARD,
-    PAD.with_decode_padding_mode(DecodePaddingMode::Indifferent),
-);
+const BASE64: GeneralPurpose =
+    GeneralPurpose::new(&STANDARD, PAD.with_decode_padding_mode(DecodePaddingMode::Indifferent));
 
 const SCHEMES: [(&str, Syntax); 33] = [
     ("PLAIN", Syntax::Plaintext),
@@ -106,9 +104,7 @@ pub(crate) fn parse(
     default_scheme: Option<&str>,
     user: &str,
 ) -> Result<ImportedPassword, ForeignHashError> {
-    let prefixed = field
-        .strip_prefix('{')
-        .and_then(|rest| rest.split_once('}'));
+    let prefixed = field.strip_prefix('{').and_then(|rest| rest.split_once('}'));
     let (name, value) = match (prefixed, default_scheme) {
         (Some(prefixed), _) => prefixed,
         (None, Some(name)) => (name, field),
@@ -147,11 +143,7 @@ impl Scheme {
             _ => (name.as_str(), None),
         };
         match SCHEMES.into_iter().find(|(known, _)| *known == name) {
-            Some((name, syntax)) => Ok(Scheme {
-                name,
-                syntax,
-                encoding,
-            }),
+            Some((name, syntax)) => Ok(Scheme { name, syntax, encoding }),
             None => {
                 let known = UNSUPPORTED.into_iter().find(|known| *known == name);
                 Err(ForeignHashError::Unsupported(known))
@@ -171,8 +163,7 @@ impl Scheme {
             }
             _ => Some(value.to_owned()),
         };
-        text.map(Zeroizing::new)
-            .ok_or(ForeignHashError::Malformed(self.name))
+        text.map(Zeroizing::new).ok_or(ForeignHashError::Malformed(self.name))
     }
 
     fn decode(self, value: &str) -> Result<DecodedHash, ForeignHashError> {
@@ -188,19 +179,11 @@ impl Scheme {
             let limit = "2,000,000 rounds";
             return Err(ForeignHashError::TooCostly { scheme, limit });
         }
-        Ok(DecodedHash {
-            scheme,
-            algorithm,
-            expected,
-        })
+        Ok(DecodedHash { scheme, algorithm, expected })
     }
 
     fn algorithm_and_output(self, value: &str) -> Option<(Algorithm, Vec<u8>)> {
-        let with_affixes = |digest, prefix, suffix| Algorithm::Digest {
-            digest,
-            prefix,
-            suffix,
-        };
+        let with_affixes = |digest, prefix, suffix| Algorithm::Digest { digest, prefix, suffix };
         match self.syntax {
             Syntax::Plaintext | Syntax::Crypt => None,
             Syntax::Digest(digest) => {

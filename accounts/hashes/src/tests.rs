@@ -56,26 +56,11 @@ fn long_passwords_verify() {
 fn the_value_overrides_a_wrong_prefix_or_default() {
     let apache = "$apr1$abc$mYglUR7OL8jkPND0XCTJ5/";
     for (field, default, scheme, password) in [
-        (
-            format!("{{SHA512-CRYPT}}{apache}"),
-            None,
-            "MD5-CRYPT",
-            "pencil",
-        ),
+        (format!("{{SHA512-CRYPT}}{apache}"), None, "MD5-CRYPT", "pencil"),
         (format!("{{PLAIN}}{apache}"), None, "MD5-CRYPT", "pencil"),
         (apache.to_owned(), Some("ssha"), "MD5-CRYPT", "pencil"),
-        (
-            "zzsT4g5y.2SNE".to_owned(),
-            Some("crypt"),
-            "DES-CRYPT",
-            "abc",
-        ),
-        (
-            "900150983CD24FB0D6963F7D28E17F72".to_owned(),
-            Some("MD5"),
-            "MD5",
-            "abc",
-        ),
+        ("zzsT4g5y.2SNE".to_owned(), Some("crypt"), "DES-CRYPT", "abc"),
+        ("900150983CD24FB0D6963F7D28E17F72".to_owned(), Some("MD5"), "MD5", "abc"),
     ] {
         let Ok(ImportedPassword::Hash(hash)) = ImportedPassword::parse(&field, default, "") else {
             panic!("{field}");
@@ -101,10 +86,7 @@ fn excessive_costs_are_refused() {
     ] {
         let (_, field) = samples().find(|(name, _)| name.starts_with(user)).unwrap();
         let error = error(&field.replace(from, to));
-        assert!(
-            matches!(error, ForeignHashError::TooCostly { .. }),
-            "{user}: {error}"
-        );
+        assert!(matches!(error, ForeignHashError::TooCostly { .. }), "{user}: {error}");
     }
 }
 
@@ -121,22 +103,13 @@ fn no_truncation_of_a_hash_panics_or_accepts_the_empty_password() {
         }
     }
     assert_eq!(error("{SSHA}"), ForeignHashError::Malformed("SSHA"));
-    assert_eq!(
-        error("$6$salt$short"),
-        ForeignHashError::Malformed("SHA512-CRYPT")
-    );
+    assert_eq!(error("$6$salt$short"), ForeignHashError::Malformed("SHA512-CRYPT"));
 }
 
 #[test]
 fn errors_do_not_quote_the_field() {
     assert_eq!(error("hunter2"), ForeignHashError::NoScheme);
-    assert_eq!(
-        error("{hunter}2").to_string(),
-        "unsupported password scheme"
-    );
-    assert_eq!(
-        error("{otp}x").to_string(),
-        "unsupported password scheme OTP"
-    );
+    assert_eq!(error("{hunter}2").to_string(), "unsupported password scheme");
+    assert_eq!(error("{otp}x").to_string(), "unsupported password scheme OTP");
     assert!(is_supported_scheme("sha256.hex") && !is_supported_scheme("rot13"));
 }

@@ -34,9 +34,7 @@ impl LdapClient {
         let connector = Arc::new(Connector::new(config)?);
         let server = |url| Server::new(url, Arc::clone(&schema), Arc::clone(&connector));
         let servers = config.urls.iter().cloned().map(server).map(Arc::new);
-        Ok(LdapClient {
-            servers: servers.collect(),
-        })
+        Ok(LdapClient { servers: servers.collect() })
     }
 
     /// Checks all servers at once: connects, binds as the service account, reads `base_dn` and looks

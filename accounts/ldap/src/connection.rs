@@ -50,12 +50,7 @@ pub(crate) struct Search<'a> {
 impl<'a> Search<'a> {
     /// Search for the entry with this DN.
     pub fn entry(dn: &'a str, attributes: &'a [String]) -> Search<'a> {
-        Search {
-            base: dn,
-            scope: Scope::Base,
-            filter: "(objectClass=*)".to_owned(),
-            attributes,
-        }
+        Search { base: dn, scope: Scope::Base, filter: "(objectClass=*)".to_owned(), attributes }
     }
 }
 
@@ -75,10 +70,7 @@ struct Budget {
 impl Budget {
     /// Returns the result limits of a search for all users or all groups.
     fn for_listing() -> Budget {
-        Budget {
-            entries: SEARCH_ENTRIES_MAX,
-            bytes: SEARCH_BYTES_MAX,
-        }
+        Budget { entries: SEARCH_ENTRIES_MAX, bytes: SEARCH_BYTES_MAX }
     }
 
     fn spend(&mut self, entry: &Entry) -> Result<(), Failure> {
@@ -91,11 +83,7 @@ impl Budget {
 
 impl Connection {
     pub fn new(driver: LdapConnAsync, ldap: Ldap, preset: LdapPreset) -> Connection {
-        Connection {
-            ldap,
-            driver: tokio::spawn(driver.drive()),
-            preset,
-        }
+        Connection { ldap, driver: tokio::spawn(driver.drive()), preset }
     }
 
     /// False once the server has closed the connection.
@@ -123,10 +111,7 @@ impl Connection {
 
     /// Runs a search that is expected to match a single entry.
     pub async fn lookup(&mut self, search: &Search<'_>) -> Result<Vec<Entry>, Failure> {
-        let mut budget = Budget {
-            entries: LOOKUP_ENTRIES_MAX,
-            bytes: SEARCH_BYTES_MAX,
-        };
+        let mut budget = Budget { entries: LOOKUP_ENTRIES_MAX, bytes: SEARCH_BYTES_MAX };
         Ok(self.request(search, &mut budget).await?.0)
     }
 

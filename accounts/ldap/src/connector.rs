@@ -85,10 +85,7 @@ impl Connector {
         let tcp = tcp.into_std();
         let tcp = tcp.map_err(|error| Failure::server(error.to_string()))?;
         let settings = settings.set_std_stream(StdStream::Tcp(tcp));
-        let url = LdapUrl {
-            implicit_tls,
-            ..url.clone()
-        };
+        let url = LdapUrl { implicit_tls, ..url.clone() };
         match LdapConnAsync::with_settings(settings, &url.to_string()).await {
             Ok((driver, ldap)) => Ok(Connection::new(driver, ldap, self.preset)),
             Err(error) => Err(tls_failure(&error)),
@@ -112,17 +109,15 @@ pub(crate) async fn connect(url: &LdapUrl) -> Result<TcpStream, Failure> {
         ))
     })?;
     // A loopback name is exempt from TLS, whatever DNS says about it.
-    let addresses: Vec<_> = addresses
-        .filter(|address| !url.is_loopback() || address.ip().is_loopback())
-        .collect();
+    let addresses: Vec<_> =
+        addresses.filter(|address| !url.is_loopback() || address.ip().is_loopback()).collect();
     let tcp = TcpStream::connect(addresses.as_slice()).await;
-    tcp.and_then(|tcp| tcp.set_nodelay(true).map(|()| tcp))
-        .map_err(|error| {
-            Failure::server(format!(
-                "cannot connect: {error}; check that the server runs and listens on port {}",
-                url.port
-            ))
-        })
+    tcp.and_then(|tcp| tcp.set_nodelay(true).map(|()| tcp)).map_err(|error| {
+        Failure::server(format!(
+            "cannot connect: {error}; check that the server runs and listens on port {}",
+            url.port
+        ))
+    })
 }
 
 /// Sends StartTLS and reads no further than its response, so that injected plaintext is never
@@ -179,9 +174,7 @@ fn tls_failure(error: &LdapError) -> Failure {
     let LdapError::Io { source } = error else {
         return Failure::server(format!("TLS failed: {error}"));
     };
-    let tls = source
-        .get_ref()
-        .and_then(|inner| inner.downcast_ref::<rustls::Error>());
+    let tls = source.get_ref().and_then(|inner| inner.downcast_ref::<rustls::Error>());
     let remedy = match tls {
         Some(rustls::Error::InvalidCertificate(CertificateError::UnknownIssuer)) => {
             "set ldap.ca_file to the certificate of the CA that issued the server's certificate"

@@ -30,18 +30,12 @@ impl Entry {
             let description = text(fields.next()?)?;
             let values = fields.next()?.expect_constructed()?.into_iter();
             let values = values.map(StructureTag::expect_primitive);
-            Some(Attribute {
-                description,
-                values: values.collect::<Option<_>>()?,
-            })
+            Some(Attribute { description, values: values.collect::<Option<_>>()? })
         };
         let mut fields = tag.expect_constructed()?.into_iter();
         let dn = text(fields.next()?)?;
         let attributes = fields.next()?.expect_constructed()?.into_iter();
-        Some(Entry {
-            dn,
-            attributes: attributes.map(attribute).collect::<Option<_>>()?,
-        })
+        Some(Entry { dn, attributes: attributes.map(attribute).collect::<Option<_>>()? })
     }
 
     /// Values of an attribute, including all ranges retrieved.
@@ -64,10 +58,7 @@ impl Entry {
 
     /// Approximate size in memory.
     pub fn size_bytes(&self) -> usize {
-        let values = self
-            .attributes
-            .iter()
-            .flat_map(|attribute| &attribute.values);
+        let values = self.attributes.iter().flat_map(|attribute| &attribute.values);
         let sizes = values.map(|value| value.len() + size_of::<Vec<u8>>());
         self.dn.len() + sizes.sum::<usize>()
     }
@@ -76,8 +67,7 @@ impl Entry {
 impl Attribute {
     /// Attribute description without the range option.
     pub fn name(&self) -> &str {
-        self.split_range()
-            .map_or(&self.description, |(name, _)| name)
+        self.split_range().map_or(&self.description, |(name, _)| name)
     }
 
     /// Last index of the range, if Active Directory has more values to retrieve.
@@ -102,8 +92,6 @@ impl Attribute {
 /// Truncates server-supplied text, and replaces control characters with spaces.
 pub(crate) fn printable(text: &str) -> String {
     let chars = text.chars().take(TEXT_CHARS_MAX);
-    let text: String = chars
-        .map(|c| if c.is_control() { ' ' } else { c })
-        .collect();
+    let text: String = chars.map(|c| if c.is_control() { ' ' } else { c }).collect();
     text.trim().to_owned()
 }

@@ -31,10 +31,7 @@ pub(crate) async fn explain(
 ) -> Explanation {
     let mut explanation = Explanation::default();
     for server in servers {
-        let mut explainer = Explainer {
-            server,
-            explanation: &mut explanation,
-        };
+        let mut explainer = Explainer { server, explanation: &mut explanation };
         if let Some(mut connection) = explainer.connect().await {
             explainer.log_in(&mut connection, login, password).await;
             break;
@@ -59,9 +56,7 @@ impl Explainer<'_> {
         self.record(&action, peer.map_err(|error| error.to_string()))?;
 
         let action = "start TLS";
-        let mut connection = self
-            .attempt(action, server.connector.secure(url, tcp))
-            .await?;
+        let mut connection = self.attempt(action, server.connector.secure(url, tcp)).await?;
         let outcome = match server.connector.uses_tls(url) {
             true => format!("the certificate is valid for {}", url.host),
             false => "not needed on loopback".to_owned(),
@@ -159,9 +154,8 @@ impl Explainer<'_> {
         let user = schema.user(id, entry, &mut problems);
         if user.address.is_none() {
             let name = &schema.config.address_attribute;
-            problems.push(format!(
-                "the entry has no valid address in {name}, and so gets no account"
-            ));
+            problems
+                .push(format!("the entry has no valid address in {name}, and so gets no account"));
         }
         self.record(action, Ok(describe_user(&user)));
         for problem in problems.into_iter().take(LISTED_MAX) {
@@ -263,8 +257,6 @@ fn describe_user(user: &User) -> String {
         ("quota", list(user.quota_bytes.map(ByteSize).as_slice(), "")),
     ];
     let present = fields.iter().filter(|(_, value)| !value.is_empty());
-    let present: Vec<String> = present
-        .map(|(name, value)| format!("{name} {value}"))
-        .collect();
+    let present: Vec<String> = present.map(|(name, value)| format!("{name} {value}")).collect();
     present.join("; ")
 }

@@ -130,9 +130,7 @@ pub(crate) fn check_service_bind(result: &LdapResult) -> Result<(), Failure> {
         (_, Ok(BindVerdict::TimedOut) | Err(_)) => String::new(),
     };
     let cause = describe(result);
-    Err(Failure::server(format!(
-        "the service account cannot bind: {cause}{remedy}"
-    )))
+    Err(Failure::server(format!("the service account cannot bind: {cause}{remedy}")))
 }
 
 /// Checks the result of a search. Anything but success means that entries may be missing.
@@ -249,10 +247,7 @@ mod tests {
             crit: false,
             val: Some(value.to_vec()),
         };
-        LdapResult {
-            ctrls: vec![Control(None, control)],
-            ..result(rc, "")
-        }
+        LdapResult { ctrls: vec![Control(None, control)], ..result(rc, "") }
     }
 
     #[test]
@@ -266,18 +261,12 @@ mod tests {
             (windows("775"), LOCKED),
             (policy(0, b"\x30\x00"), BindVerdict::Accepted),
             // A warning that the password expires in one second.
-            (
-                policy(0, b"\x30\x05\xa0\x03\x80\x01\x01"),
-                BindVerdict::Accepted,
-            ),
+            (policy(0, b"\x30\x05\xa0\x03\x80\x01\x01"), BindVerdict::Accepted),
             (policy(0, b"\x30\x03\x81\x01\x02"), MUST_CHANGE),
             (policy(49, b"\x30\x03\x81\x01\x00"), PASSWORD_EXPIRED),
             (policy(49, b"\x30\x03\x81\x01\x01"), LOCKED),
             (policy(49, b"\x30"), BindVerdict::WrongPassword),
-            (
-                result(53, "Account inactivated. Contact system administrator."),
-                DISABLED,
-            ),
+            (result(53, "Account inactivated. Contact system administrator."), DISABLED),
             (result(53, "Too many failed logins.\n"), LOCKED),
         ] {
             assert_eq!(verdict(&result), Ok(expected), "{result}");

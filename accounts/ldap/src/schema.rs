@@ -64,33 +64,17 @@ impl Schema {
         }
         let (of_users, of_groups): (&[&str], &[&str]) = match config.preset {
             LdapPreset::OpenLdap => (
-                &[
-                    "pwdAccountLockedTime",
-                    "pwdEndTime",
-                    "shadowExpire",
-                    "nsAccountLock",
-                ],
+                &["pwdAccountLockedTime", "pwdEndTime", "shadowExpire", "nsAccountLock"],
                 &["cn", "mail"],
             ),
             LdapPreset::ActiveDirectory => (
-                &[
-                    "userAccountControl",
-                    "accountExpires",
-                    "objectSid",
-                    "primaryGroupID",
-                ],
+                &["userAccountControl", "accountExpires", "objectSid", "primaryGroupID"],
                 &["cn", "mail", "objectSid"],
             ),
-            LdapPreset::FreeIpa => (
-                &["nsAccountLock", "krbPrincipalExpiration"],
-                &["cn", "mail"],
-            ),
+            LdapPreset::FreeIpa => (&["nsAccountLock", "krbPrincipalExpiration"], &["cn", "mail"]),
         };
         let attributes = |fixed: &[&str], configured: &[&[String]]| {
-            let mut names = vec![
-                config.id_attribute.clone(),
-                config.address_attribute.clone(),
-            ];
+            let mut names = vec![config.id_attribute.clone(), config.address_attribute.clone()];
             names.extend(config.alias_attributes.iter().cloned());
             names.extend(configured.concat());
             names.extend(fixed.iter().map(|name| (*name).to_owned()));
@@ -139,10 +123,7 @@ impl Schema {
 
     /// Search for the entry at the top of the users' subtree.
     pub fn base_entry(&self) -> Search<'_> {
-        Search::entry(
-            &self.user_base,
-            std::slice::from_ref(&self.config.id_attribute),
-        )
+        Search::entry(&self.user_base, std::slice::from_ref(&self.config.id_attribute))
     }
 
     /// Search for all groups; `None` if groups are not read.

@@ -117,10 +117,7 @@ impl Server {
         if !snapshot.users.is_empty() {
             self.mark_up();
         }
-        Ok(Snapshot {
-            server: self.url.to_string(),
-            ..snapshot
-        })
+        Ok(Snapshot { server: self.url.to_string(), ..snapshot })
     }
 
     /// Returns the disabled or expired entries among `ids`, over a dedicated connection.
@@ -203,11 +200,7 @@ impl Server {
         let failed = &mut self.state.lock().failed_checks;
         let before = failed.take().map_or(0, |(count, ..)| count);
         if let Err(failure) = &verdict {
-            *failed = Some((
-                before.saturating_add(1),
-                Instant::now(),
-                failure.text.clone(),
-            ));
+            *failed = Some((before.saturating_add(1), Instant::now(), failure.text.clone()));
         }
         verdict
     }
@@ -307,9 +300,7 @@ pub(crate) async fn find_user(
         return Ok(Err(reply::NOT_LISTED));
     };
     if !entries.is_empty() {
-        return Ok(Err(BindVerdict::Refused(
-            "several entries have the user's ID",
-        )));
+        return Ok(Err(BindVerdict::Refused("several entries have the user's ID")));
     }
     if disabling_attribute(&entry, Timestamp::now()).is_some() {
         return Ok(Err(reply::DISABLED));

@@ -27,9 +27,7 @@ pub(crate) async fn read(
 ) -> Result<Snapshot, Failure> {
     let mut builder = Builder::new(schema);
     let add_user = |entry: Entry| builder.add_user(&entry);
-    connection
-        .list(&schema.users(""), timeout, add_user)
-        .await?;
+    connection.list(&schema.users(""), timeout, add_user).await?;
     // Entries were listed, but none has an ID: that is a wrong setting, not an empty directory.
     if let ([], [problem, ..]) = (&builder.snapshot.users[..], &builder.snapshot.problems[..]) {
         let text = format!("no user has an ID: {}: {}", problem.dn, problem.text);
@@ -201,29 +199,20 @@ impl<'a> Builder<'a> {
         // Pages may repeat an entry, and a user may be its own POSIX group.
         if self.by_dn.get(&key) != Some(&id) {
             let name = &self.schema.config.id_attribute;
-            let text = format!(
-                "another entry has the same {name}, {}; it must be unique",
-                id.0
-            );
+            let text = format!("another entry has the same {name}, {}; it must be unique", id.0);
             self.report(entry, vec![text]);
         }
         None
     }
 
     fn report(&mut self, entry: &Entry, problems: Vec<String>) {
-        let problem = |text| EntryProblem {
-            dn: printable(&entry.dn),
-            text,
-        };
+        let problem = |text| EntryProblem { dn: printable(&entry.dn), text };
         let problems = problems.into_iter().map(problem);
         self.snapshot.problems.extend(problems);
     }
 
     async fn finish(mut self) -> Snapshot {
-        for (index, entry) in std::mem::take(&mut self.group_entries)
-            .into_iter()
-            .enumerate()
-        {
+        for (index, entry) in std::mem::take(&mut self.group_entries).into_iter().enumerate() {
             let (members, missing) = self.resolve(Vec::new(), Some(&entry));
             let senders = self.senders(&entry);
             let group = &mut self.snapshot.groups[index];

@@ -69,10 +69,7 @@ impl ClaimRefusals {
         };
         let user = unverified_claims(id_token).and_then(|all| all.get("sub").map(Value::to_string));
         // Without a readable subject, each token counts as a user.
-        self.add(
-            user.as_deref().unwrap_or(id_token),
-            setting.unwrap_or("the log"),
-        );
+        self.add(user.as_deref().unwrap_or(id_token), setting.unwrap_or("the log"));
     }
 
     /// Records whether an account's binding has admitted a user.

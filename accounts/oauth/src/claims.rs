@@ -153,9 +153,7 @@ pub(crate) fn is_account_verified(email_verified: Option<bool>, settings: &Oauth
 
 /// Reads `email_verified`, which some issuers encode as a string; `None` if it is missing.
 pub(crate) fn email_verified(claims: &Map<String, Value>) -> Option<bool> {
-    let value = claims
-        .get("email_verified")
-        .filter(|value| !value.is_null());
+    let value = claims.get("email_verified").filter(|value| !value.is_null());
     value.map(|value| match value {
         Value::Bool(verified) => *verified,
         Value::String(verified) => verified.eq_ignore_ascii_case("true"),
@@ -184,9 +182,7 @@ fn has_value(claim: &Value, wanted: &str) -> bool {
     match claim {
         Value::String(text) => text == wanted,
         Value::Bool(value) => wanted.parse() == Ok(*value),
-        Value::Number(value) => value
-            .as_i64()
-            .is_some_and(|value| wanted.parse() == Ok(value)),
+        Value::Number(value) => value.as_i64().is_some_and(|value| wanted.parse() == Ok(value)),
         Value::Array(items) => items.iter().any(|item| has_value(item, wanted)),
         Value::Null | Value::Object(_) => false,
     }

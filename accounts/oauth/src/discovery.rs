@@ -82,9 +82,7 @@ impl ProviderDiscovery {
         }
         let url = discovery_url(&self.issuer);
         let result = self.fetch(&url).await;
-        let result = result
-            .map(Arc::new)
-            .map_err(|error| format!("{url}: {error}"));
+        let result = result.map(Arc::new).map_err(|error| format!("{url}: {error}"));
         *self.last_fetch.lock() = Some((Instant::now(), result.clone()));
         result
     }

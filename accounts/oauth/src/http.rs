@@ -46,10 +46,7 @@ pub(crate) enum FetchRequest {
     /// GET request with a bearer token.
     GetWithToken(String),
     /// POST request with a form body, and any client credentials for the `Authorization` header.
-    Form {
-        authorization: Option<String>,
-        body: String,
-    },
+    Form { authorization: Option<String>, body: String },
 }
 
 impl HttpFetcher {
@@ -127,10 +124,7 @@ async fn send_request(
             let request = request.header(header::AUTHORIZATION, format!("Bearer {token}"));
             (request, String::new())
         }
-        FetchRequest::Form {
-            authorization,
-            body,
-        } => {
+        FetchRequest::Form { authorization, body } => {
             let mut request = Request::post(url.path())
                 .header(header::CONTENT_TYPE, "application/x-www-form-urlencoded");
             if let Some(authorization) = authorization {
@@ -143,9 +137,7 @@ async fn send_request(
     let host = url.host_header();
     let default_port = if url.is_tls() { ":443" } else { ":80" };
     let host = host.strip_suffix(default_port).unwrap_or(&host);
-    let request = request
-        .header(header::HOST, host)
-        .header(header::ACCEPT, "application/json");
+    let request = request.header(header::HOST, host).header(header::ACCEPT, "application/json");
     let answer = send_http_request(stream, request, body.into()).await?;
     let status = answer.status();
     match answer.body(BODY_BYTES_MAX).await {
@@ -157,10 +149,8 @@ async fn send_request(
 
 fn connector_from_ca_file(ca_file: Option<&Path>) -> Result<TlsConnector, TokenVerifierSetupError> {
     let roots = match ca_file {
-        Some(path) => read_ca_file(path).map_err(|error| TokenVerifierSetupError::CaFile {
-            path: path.to_owned(),
-            error,
-        })?,
+        Some(path) => read_ca_file(path)
+            .map_err(|error| TokenVerifierSetupError::CaFile { path: path.to_owned(), error })?,
         None => {
             let mut roots = RootCertStore::empty();
             // Certificates that cannot be parsed are skipped.

@@ -52,10 +52,7 @@ impl IntrospectionClient {
     ) -> Result<IntrospectionClient, TokenVerifierSetupError> {
         let (url, secret_file) = (&config.introspection_url, &config.client_secret_file);
         let secret = ClientSecret::open(secret_file).map_err(|error| {
-            TokenVerifierSetupError::SecretFile {
-                path: secret_file.clone(),
-                error,
-            }
+            TokenVerifierSetupError::SecretFile { path: secret_file.clone(), error }
         })?;
         Ok(IntrospectionClient {
             url: url.clone(),
@@ -124,18 +121,12 @@ impl IntrospectionClient {
             authorization: Some(
                 basic_authorization(&self.client_id, &self.secret.current()).to_string(),
             ),
-            body: format!(
-                "token={}&token_type_hint=access_token",
-                percent_encode(token)
-            ),
+            body: format!("token={}&token_type_hint=access_token", percent_encode(token)),
         };
         let answer = self.fetcher.fetch(url, question).await;
         let answer = answer.map_err(|error| format!("{url}: {error}"))?;
         serde_json::from_slice(&answer).map_err(|error| {
-            format!(
-                "{url}: invalid response: {}",
-                json_error::describe_json_error(&error)
-            )
+            format!("{url}: invalid response: {}", json_error::describe_json_error(&error))
         })
     }
 }
@@ -212,10 +203,7 @@ impl TokenCache {
 
     fn find(&self, digest: &TokenDigest, now: f64) -> Option<TokenIdentity> {
         let generations = self.generations.lock();
-        let entry = generations
-            .young
-            .get(digest)
-            .or_else(|| generations.old.get(digest))?;
+        let entry = generations.young.get(digest).or_else(|| generations.old.get(digest))?;
         let has_expired = |expires_at: f64| now >= expires_at + CLOCK_LEEWAY.as_secs_f64();
         let is_old = entry.asked_at.elapsed() >= self.lifetime;
         if is_old || entry.identity.expires_at.is_some_and(has_expired) {
@@ -236,9 +224,7 @@ impl TokenCache {
             generations.rotated_at = Instant::now();
         }
         let asked_at = Instant::now();
-        generations
-            .young
-            .insert(digest, CachedToken { identity, asked_at });
+        generations.young.insert(digest, CachedToken { identity, asked_at });
     }
 
     #[cfg(test)]
@@ -253,11 +239,7 @@ mod tests {
     use super::*;
 
     fn identity(account: &str, expires_at: Option<f64>) -> TokenIdentity {
-        TokenIdentity {
-            account: account.to_owned(),
-            subject: None,
-            expires_at,
-        }
+        TokenIdentity { account: account.to_owned(), subject: None, expires_at }
     }
 
     #[test]
@@ -299,10 +281,7 @@ mod tests {
             std::fs::write(&path, text).unwrap();
             ClientSecret::open(&path).map(|secret| secret.current().to_string())
         };
-        assert_eq!(
-            read("s3cret: with spaces\r\n").unwrap(),
-            "s3cret: with spaces"
-        );
+        assert_eq!(read("s3cret: with spaces\r\n").unwrap(), "s3cret: with spaces");
         for text in ["", "\n", "two\nlines\n", &"x".repeat(4_097)] {
             assert!(read(text).is_err());
         }

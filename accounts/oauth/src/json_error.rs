@@ -35,10 +35,7 @@ mod tests {
     #[test]
     fn nothing_of_the_text_is_told() {
         for (text, told) in [
-            (
-                "\"s3cret\"",
-                "missing JSON member or unexpected type (line 1, column 8)",
-            ),
+            ("\"s3cret\"", "missing JSON member or unexpected type (line 1, column 8)"),
             ("{\n s3cret", "invalid JSON (line 2, column 2)"),
             ("{\"s3cret\":", "unexpected end of JSON (line 1, column 10)"),
         ] {
@@ -46,10 +43,7 @@ mod tests {
             assert_eq!(describe_json_error(&error), told, "{text}");
         }
         let error = serde_json::from_value::<u8>(Value::from("s3cret")).unwrap_err();
-        assert!(
-            error.to_string().contains("s3cret"),
-            "why this file is there"
-        );
+        assert!(error.to_string().contains("s3cret"), "why this file is there");
         assert!(!describe_json_error(&error).contains("s3cret"));
     }
 }

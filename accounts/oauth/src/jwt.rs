@@ -85,7 +85,5 @@ pub(crate) fn unverified_claims(token: &str) -> Option<Map<String, Value>> {
 }
 
 fn decode(part: &str) -> Result<Vec<u8>, TokenRefusal> {
-    URL_SAFE_NO_PAD
-        .decode(part)
-        .map_err(|_| TokenRefusal::Malformed)
+    URL_SAFE_NO_PAD.decode(part).map_err(|_| TokenRefusal::Malformed)
 }

@@ -147,10 +147,9 @@ impl Jwk {
             return None;
         }
         let material = match (self.kty.as_str(), self.crv.as_deref()) {
-            ("RSA", _) => KeyMaterial::Rsa {
-                n: decode_integer(&self.n)?,
-                e: decode_integer(&self.e)?,
-            },
+            ("RSA", _) => {
+                KeyMaterial::Rsa { n: decode_integer(&self.n)?, e: decode_integer(&self.e)? }
+            }
             ("EC", Some("P-256")) => {
                 let (x, y) = (decode_point(&self.x)?, decode_point(&self.y)?);
                 let uncompressed = [&[4][..], &x, &y].concat();
@@ -161,16 +160,10 @@ impl Jwk {
         };
         // A key marked for one algorithm, such as RS512, must not be used with another.
         let algorithm = material.algorithm();
-        if self
-            .alg
-            .is_some_and(|alg| JwtAlgorithm::parse(&alg) != Some(algorithm))
-        {
+        if self.alg.is_some_and(|alg| JwtAlgorithm::parse(&alg) != Some(algorithm)) {
             return None;
         }
-        Some(Key {
-            id: self.kid,
-            material,
-        })
+        Some(Key { id: self.kid, material })
     }
 }
 
@@ -221,10 +214,7 @@ impl KeyMaterial {
 /// Omits the key material, which is long.
 impl fmt::Debug for JwtKeySet {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let ids = self
-            .keys
-            .iter()
-            .map(|key| (&key.id, key.material.algorithm()));
+        let ids = self.keys.iter().map(|key| (&key.id, key.material.algorithm()));
         f.debug_list().entries(ids).finish()
     }
 }

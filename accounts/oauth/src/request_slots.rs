@@ -31,10 +31,7 @@ struct AddressSlots {
 
 impl RequestSlots {
     pub(crate) fn new() -> RequestSlots {
-        RequestSlots {
-            all: Semaphore::new(SLOTS_MAX),
-            by_address: Mutex::default(),
-        }
+        RequestSlots { all: Semaphore::new(SLOTS_MAX), by_address: Mutex::default() }
     }
 
     /// Runs `what` once a slot is free. `from` is `None` for local clients, which are subject only
@@ -70,11 +67,7 @@ impl AddressSlotsGuard<'_> {
             users: 0,
         });
         of_address.users += 1;
-        AddressSlotsGuard {
-            of,
-            address,
-            slots: Arc::clone(&of_address.slots),
-        }
+        AddressSlotsGuard { of, address, slots: Arc::clone(&of_address.slots) }
     }
 }
 
@@ -141,10 +134,7 @@ mod tests {
         assert!(!gets_in(&slots, address(1)).await);
         assert!(gets_in(&slots, address(2)).await);
         assert!(gets_in(&slots, None).await);
-        assert_eq!(
-            slots.all.available_permits(),
-            SLOTS_MAX - SLOTS_PER_ADDRESS_MAX
-        );
+        assert_eq!(slots.all.available_permits(), SLOTS_MAX - SLOTS_PER_ADDRESS_MAX);
         drop(stranger);
         // Requests that were given up are forgotten.
         while !slots.by_address.lock().is_empty() {

@@ -148,9 +148,7 @@ impl TokenVerifier {
     ) -> Result<TokenIdentity, TokenVerificationError> {
         match &self.method {
             VerificationMethod::Introspection(introspection) => {
-                introspection
-                    .verify_token(token, from, &self.settings, &self.refusals)
-                    .await
+                introspection.verify_token(token, from, &self.settings, &self.refusals).await
             }
             VerificationMethod::Keys(source) => self.verify_jwt(token, source).await,
         }
@@ -170,9 +168,7 @@ impl TokenVerifier {
         // a token that could be valid here: fetches are rate limited, and foreign tokens must not
         // use up the allowance.
         let (claims, now) = (jwt.claims().map_err(refused)?, unix_now());
-        let origin = ClaimsSource::Jwt {
-            is_access_token: jwt.is_access_token,
-        };
+        let origin = ClaimsSource::Jwt { is_access_token: jwt.is_access_token };
         let validity = claims::check_validity(&claims, &self.settings, origin, now);
         // If the issuer did sign the token, the settings may be at fault.
         if matches!(validity, Err(TokenRefusal::Issuer | TokenRefusal::Audience))
@@ -191,9 +187,7 @@ impl TokenVerifier {
 
 impl fmt::Debug for TokenVerifier {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("TokenVerifier")
-            .field("settings", &self.settings)
-            .finish_non_exhaustive()
+        f.debug_struct("TokenVerifier").field("settings", &self.settings).finish_non_exhaustive()
     }
 }
 

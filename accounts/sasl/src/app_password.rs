@@ -58,10 +58,7 @@ impl AppPassword {
         let password = Password::from_ascii(&self.0);
         let scram = ScramVerifier::new(&password, salt);
         let hash = AppPasswordHash::new(&password, &scram.salt);
-        PasswordVerifier {
-            scram,
-            hash: StoredHash::App(hash),
-        }
+        PasswordVerifier { scram, hash: StoredHash::App(hash) }
     }
 }
 
@@ -103,10 +100,7 @@ mod tests {
 
     #[test]
     fn each_is_another_and_long() {
-        let (one, other) = (
-            AppPassword::random().unwrap(),
-            AppPassword::random().unwrap(),
-        );
+        let (one, other) = (AppPassword::random().unwrap(), AppPassword::random().unwrap());
         assert_ne!(one.reveal(), other.reveal());
         assert_eq!(one.reveal().len(), 23);
         assert_eq!(one.reveal().split('-').count(), 4);
@@ -121,10 +115,7 @@ mod tests {
         assert!(text.starts_with("2 SCRAM-SHA-256$50000:"), "{text}");
         assert_eq!(text.parse(), Ok(verifier));
         for bad in [&text[..text.len() - 4], text.replacen('2', "1", 1).as_str()] {
-            assert_eq!(
-                bad.parse::<PasswordVerifier>(),
-                Err(PasswordVerifierError::Malformed)
-            );
+            assert_eq!(bad.parse::<PasswordVerifier>(), Err(PasswordVerifierError::Malformed));
         }
     }
 
@@ -144,11 +135,9 @@ mod tests {
             PasswordCheck::new(password, Some(credentials.clone()), salt)
         };
         let typed = app.reveal();
-        for text in [
-            typed.to_owned(),
-            typed.replace('-', ""),
-            typed.replace('-', " ").to_uppercase(),
-        ] {
+        for text in
+            [typed.to_owned(), typed.replace('-', ""), typed.replace('-', " ").to_uppercase()]
+        {
             let verdict = check(&text).check_cache(&cache);
             assert_eq!(verdict.and_then(|found| found.credential()), Some(1));
         }

@@ -153,10 +153,7 @@ mod tests {
         assert_eq!(read("y,,^Aauth=Bearer^A^A"), Ok((None, None)));
         let short = Ok((None, Some("a.b-c_~+/9==".to_owned())));
         assert_eq!(read("y,,^Aauth=bEARER  a.b-c_~+/9==^A^A"), short);
-        assert_eq!(
-            read("n,a=a=2Cb=3Dc,^Aqs=x=y&z\r\n^Aauth=Bearer t^A^A"),
-            both("a,b=c", "t")
-        );
+        assert_eq!(read("n,a=a=2Cb=3Dc,^Aqs=x=y&z\r\n^Aauth=Bearer t^A^A"), both("a,b=c", "t"));
     }
 
     #[test]
@@ -201,11 +198,7 @@ mod tests {
             "n,,^Aauth=Bearer a=b^A^A",
             "n,,^Aauth=Bearer ==^A^A",
         ] {
-            assert_eq!(
-                read(parse_oauthbearer, text),
-                Err(SaslFailure::Malformed),
-                "{text}"
-            );
+            assert_eq!(read(parse_oauthbearer, text), Err(SaslFailure::Malformed), "{text}");
         }
         for text in [
             "",
@@ -218,11 +211,7 @@ mod tests {
             "user=u\tv^Aauth=Bearer t^A^A",
             "n,,^Aauth=Bearer t^A^A",
         ] {
-            assert_eq!(
-                read(parse_xoauth2, text),
-                Err(SaslFailure::Malformed),
-                "{text}"
-            );
+            assert_eq!(read(parse_xoauth2, text), Err(SaslFailure::Malformed), "{text}");
         }
         assert!(parse_oauthbearer(b"n,,\x01auth=Bearer \xff\x01\x01").is_err());
         assert!(parse_xoauth2(b"user=\xff\x01auth=Bearer t\x01\x01").is_err());
@@ -232,14 +221,8 @@ mod tests {
     fn names_and_tokens_have_bounds() {
         let with = |name: usize, token: usize| {
             let (name, token) = ("u".repeat(name), "t".repeat(token));
-            let one = read(
-                parse_oauthbearer,
-                &format!("n,a={name},^Aauth=Bearer {token}^A^A"),
-            );
-            let other = read(
-                parse_xoauth2,
-                &format!("user={name}^Aauth=Bearer {token}^A^A"),
-            );
+            let one = read(parse_oauthbearer, &format!("n,a={name},^Aauth=Bearer {token}^A^A"));
+            let other = read(parse_xoauth2, &format!("user={name}^Aauth=Bearer {token}^A^A"));
             assert_eq!(one, other);
             one.map(|_| ())
         };

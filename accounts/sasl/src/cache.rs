@@ -64,12 +64,7 @@ impl PasswordCache {
             old: HashMap::new(),
             rotated_at: Instant::now(),
         };
-        Ok(PasswordCache {
-            key,
-            entries_max,
-            lifetime,
-            generations: Mutex::new(generations),
-        })
+        Ok(PasswordCache { key, entries_max, lifetime, generations: Mutex::new(generations) })
     }
 
     /// Removes all entries.
@@ -109,11 +104,7 @@ impl PasswordCache {
 
     fn entry(&self, digest: &PasswordDigest) -> Option<CachedPassword> {
         let generations = self.lock();
-        generations
-            .young
-            .get(digest)
-            .or_else(|| generations.old.get(digest))
-            .copied()
+        generations.young.get(digest).or_else(|| generations.old.get(digest)).copied()
     }
 
     /// Records that the password matches `verifier`. The entry counts only while that is one of the
@@ -133,13 +124,9 @@ impl PasswordCache {
             generations.rotated_at = Instant::now();
         }
         if self.entries_max > 0 {
-            generations.young.insert(
-                digest,
-                CachedPassword {
-                    verifier,
-                    checked_at: Instant::now(),
-                },
-            );
+            generations
+                .young
+                .insert(digest, CachedPassword { verifier, checked_at: Instant::now() });
         }
     }
 
@@ -147,11 +134,7 @@ impl PasswordCache {
         let account = credentials.account.0.to_be_bytes();
         hmac_sha256(
             &*self.key,
-            &[
-                &account,
-                &credentials.version.to_be_bytes(),
-                password.as_bytes(),
-            ],
+            &[&account, &credentials.version.to_be_bytes(), password.as_bytes()],
         )
     }
 
@@ -161,9 +144,7 @@ impl PasswordCache {
 
     /// Locks the maps, ignoring poisoning: they are consistent between any two statements.
     fn lock(&self) -> MutexGuard<'_, CacheGenerations> {
-        self.generations
-            .lock()
-            .unwrap_or_else(PoisonError::into_inner)
+        self.generations.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
@@ -189,11 +170,7 @@ mod tests {
     fn credentials(account: u64, version: u64) -> AccountPasswords {
         let verifier =
             PasswordVerifier::new(&password("pencil"), PasswordSalt::from_bytes([1; 16]));
-        AccountPasswords {
-            account: AccountId(account),
-            version,
-            verifiers: vec![verifier],
-        }
+        AccountPasswords { account: AccountId(account), version, verifiers: vec![verifier] }
     }
 
     #[test]
@@ -233,9 +210,8 @@ mod tests {
         for n in 0..100 {
             cache.insert(&now, &password(&n.to_string()), &now.verifiers[0]);
         }
-        let known = (0..100)
-            .filter(|n| cache.find(&now, &password(&n.to_string())).is_some())
-            .count();
+        let known =
+            (0..100).filter(|n| cache.find(&now, &password(&n.to_string())).is_some()).count();
         assert!((5..=10).contains(&known), "{known} entries");
 
         let forgetful = PasswordCache::new(10, Duration::ZERO).unwrap();

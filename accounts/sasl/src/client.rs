@@ -73,11 +73,7 @@ impl SaslClient {
             mechanism,
             user: user.to_owned(),
             password: Zeroizing::new(password.to_owned()),
-            gs2_header: if plus {
-                format!("p={name},,")
-            } else {
-                "n,,".to_owned()
-            },
+            gs2_header: if plus { format!("p={name},,") } else { "n,,".to_owned() },
             binding_data: if plus { data } else { Vec::new() },
             nonce: STANDARD.encode(nonce),
             state: State::First,
@@ -169,21 +165,14 @@ impl SaslClient {
     ) -> Result<Vec<u8>, SaslClientError> {
         let mut attributes = server_first.split(',');
         let mut attribute = |name| {
-            attributes
-                .next()
-                .and_then(|a| a.strip_prefix(name))
-                .ok_or(SaslClientError::Unexpected)
+            attributes.next().and_then(|a| a.strip_prefix(name)).ok_or(SaslClientError::Unexpected)
         };
         let (nonce, salt, iterations) = (attribute("r=")?, attribute("s=")?, attribute("i=")?);
         if !nonce.starts_with(&self.nonce) || nonce.len() == self.nonce.len() {
             return Err(SaslClientError::Unexpected);
         }
-        let salt = STANDARD
-            .decode(salt)
-            .map_err(|_| SaslClientError::Unexpected)?;
-        let iterations = iterations
-            .parse()
-            .map_err(|_| SaslClientError::Unexpected)?;
+        let salt = STANDARD.decode(salt).map_err(|_| SaslClientError::Unexpected)?;
+        let iterations = iterations.parse().map_err(|_| SaslClientError::Unexpected)?;
         if !ITERATIONS.contains(&iterations) {
             return Err(SaslClientError::Unexpected);
         }
@@ -195,14 +184,9 @@ impl SaslClient {
         let without_proof = format!("c={},r={nonce}", STANDARD.encode(binding));
         let signed = format!("{first_bare},{server_first},{without_proof}");
         let mut proof = hmac_sha256(&keys.stored_key(), &[signed.as_bytes()]);
-        proof
-            .iter_mut()
-            .zip(*keys.client_key)
-            .for_each(|(proof, key)| *proof ^= key);
+        proof.iter_mut().zip(*keys.client_key).for_each(|(proof, key)| *proof ^= key);
         let signature = hmac_sha256(&*keys.server_key, &[signed.as_bytes()]);
-        self.state = State::ServerFinal {
-            signature: format!("v={}", STANDARD.encode(signature)),
-        };
+        self.state = State::ServerFinal { signature: format!("v={}", STANDARD.encode(signature)) };
         Ok(format!("{without_proof},p={}", STANDARD.encode(proof)).into_bytes())
     }
 }
@@ -218,11 +202,7 @@ mod tests {
             let mut client = SaslClient::new(Mechanism::ScramSha256, "ann", "dark", &bindings);
             client.initial_response();
             let first = format!("r={}x,s=QUFB,i={iterations}", client.nonce);
-            assert_eq!(
-                client.respond(first.as_bytes()).is_ok(),
-                taken,
-                "{iterations}"
-            );
+            assert_eq!(client.respond(first.as_bytes()).is_ok(), taken, "{iterations}");
             // The server's success is worth nothing before its proof.
             assert!(!client.is_finished());
         }

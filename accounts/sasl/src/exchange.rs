@@ -148,20 +148,13 @@ impl SaslIdentities {
         let read = |name: &[u8]| {
             let text = str::from_utf8(name).map_err(|_| SaslFailure::Malformed)?;
             let good = text.len() <= NAME_LEN_MAX && !text.chars().any(char::is_control);
-            if good {
-                Ok(text.to_owned())
-            } else {
-                Err(SaslFailure::Malformed)
-            }
+            if good { Ok(text.to_owned()) } else { Err(SaslFailure::Malformed) }
         };
         let authcid = read(authcid)?;
         if authcid.is_empty() {
             return Err(SaslFailure::Malformed);
         }
-        let authzid = authzid
-            .filter(|name| !name.is_empty())
-            .map(read)
-            .transpose()?;
+        let authzid = authzid.filter(|name| !name.is_empty()).map(read).transpose()?;
         Ok(SaslIdentities { authcid, authzid })
     }
 
@@ -212,10 +205,7 @@ impl SaslExchange {
         password: &[u8],
         context: SaslContext,
     ) -> (SaslExchange, SaslStep) {
-        let mut exchange = SaslExchange {
-            context,
-            state: State::Over,
-        };
+        let mut exchange = SaslExchange { context, state: State::Over };
         let step = match (SaslIdentities::new(user, None), Password::prepare(password)) {
             (Ok(names), Ok(password)) => exchange.lookup_for_password(None, names, password),
             _ => SaslStep::Failed(SaslFailure::Credentials),
@@ -228,8 +218,7 @@ impl SaslExchange {
         if response.len() > RESPONSE_BASE64_LEN_MAX {
             return self.fail(SaslFailure::Malformed);
         }
-        self.respond_in_state(response)
-            .unwrap_or_else(|failure| self.fail(failure))
+        self.respond_in_state(response).unwrap_or_else(|failure| self.fail(failure))
     }
 
     fn respond_in_state(&mut self, response: &[u8]) -> Result<SaslStep, SaslFailure> {
@@ -255,10 +244,8 @@ impl SaslExchange {
                 Ok(SaslStep::Lookup(user))
             }
             State::ScramClientFinal(server_first) => {
-                let VerifiedProof {
-                    success,
-                    server_final,
-                } = ClientFinal::parse(response)?.verify(server_first)?;
+                let VerifiedProof { success, server_final } =
+                    ClientFinal::parse(response)?.verify(server_first)?;
                 self.state = State::ScramAcknowledgement(success);
                 Ok(SaslStep::Challenge(server_final))
             }
@@ -368,10 +355,7 @@ impl SaslExchange {
 
     /// True if the pending [`SaslStep::Lookup`] is for a password, and not for a verified token.
     pub fn is_by_password(&self) -> bool {
-        matches!(
-            self.state,
-            State::PasswordCredentials(..) | State::ScramCredentials(_)
-        )
+        matches!(self.state, State::PasswordCredentials(..) | State::ScramCredentials(_))
     }
 
     /// Removes and returns the authorization identity, if the client wants to act as another user.

@@ -42,12 +42,8 @@ impl Mechanism {
     ];
 
     /// Password-based mechanisms.
-    pub const PASSWORD: [Mechanism; 4] = [
-        Mechanism::ScramSha256Plus,
-        Mechanism::ScramSha256,
-        Mechanism::Plain,
-        Mechanism::Login,
-    ];
+    pub const PASSWORD: [Mechanism; 4] =
+        [Mechanism::ScramSha256Plus, Mechanism::ScramSha256, Mechanism::Plain, Mechanism::Login];
 
     /// Returns the mechanism's IANA-registered name.
     pub const fn name(self) -> &'static str {
@@ -80,13 +76,11 @@ impl Mechanism {
         tokens: bool,
     ) -> impl Iterator<Item = Mechanism> + use<> {
         let plus = bindings.is_available();
-        Mechanism::ALL
-            .into_iter()
-            .filter(move |mechanism| match mechanism {
-                Mechanism::ScramSha256Plus => plus,
-                Mechanism::ScramSha256 | Mechanism::Plain | Mechanism::Login => true,
-                Mechanism::OAuthBearer | Mechanism::XOAuth2 => tokens,
-            })
+        Mechanism::ALL.into_iter().filter(move |mechanism| match mechanism {
+            Mechanism::ScramSha256Plus => plus,
+            Mechanism::ScramSha256 | Mechanism::Plain | Mechanism::Login => true,
+            Mechanism::OAuthBearer | Mechanism::XOAuth2 => tokens,
+        })
     }
 }
 
@@ -141,23 +135,14 @@ mod tests {
     #[test]
     fn offers_what_the_connection_permits() {
         let names_with = |bindings: &ChannelBindings, tokens| {
-            Mechanism::offered(bindings, tokens)
-                .map(Mechanism::name)
-                .collect::<Vec<_>>()
-                .join(" ")
+            Mechanism::offered(bindings, tokens).map(Mechanism::name).collect::<Vec<_>>().join(" ")
         };
         let names = |bindings: &ChannelBindings| names_with(bindings, false);
         let none = ChannelBindings::default();
-        let tls = ChannelBindings {
-            tls_exporter: Some([7; 32]),
-            tls_server_end_point: None,
-        };
+        let tls = ChannelBindings { tls_exporter: Some([7; 32]), tls_server_end_point: None };
         assert_eq!(names(&none), "SCRAM-SHA-256 PLAIN LOGIN");
         assert_eq!(names(&tls), "SCRAM-SHA-256-PLUS SCRAM-SHA-256 PLAIN LOGIN");
-        assert_eq!(
-            names_with(&none, true),
-            "SCRAM-SHA-256 PLAIN LOGIN OAUTHBEARER XOAUTH2"
-        );
+        assert_eq!(names_with(&none, true), "SCRAM-SHA-256 PLAIN LOGIN OAUTHBEARER XOAUTH2");
         assert_eq!("xoauth2".parse(), Ok(Mechanism::XOAuth2));
         assert_eq!("scram-sha-256-plus".parse(), Ok(Mechanism::ScramSha256Plus));
         assert_eq!("CRAM-MD5".parse::<Mechanism>(), Err(()));

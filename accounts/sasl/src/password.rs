@@ -107,10 +107,7 @@ impl Password {
     /// Wraps a password of ASCII letters and digits, which needs no SASLprep.
     pub(crate) fn from_ascii(text: &str) -> Password {
         let sent = Zeroizing::new(text.as_bytes().to_vec());
-        Password {
-            prepared: sent.clone(),
-            sent,
-        }
+        Password { prepared: sent.clone(), sent }
     }
 
     pub(crate) fn as_bytes(&self) -> &[u8] {
@@ -126,11 +123,7 @@ impl PasswordCheck {
         credentials: Option<AccountPasswords>,
         fake_salt: PasswordSalt,
     ) -> PasswordCheck {
-        PasswordCheck {
-            password,
-            credentials,
-            fake_salt,
-        }
+        PasswordCheck { password, credentials, fake_salt }
     }
 
     /// The password to be checked.
@@ -190,10 +183,8 @@ impl PasswordCheck {
             let StoredHash::Argon2(argon2) = &verifier.hash else {
                 continue;
             };
-            let known = computed
-                .iter()
-                .find(|(of, _)| of.same_inputs(argon2))
-                .map(|(_, hash)| *hash);
+            let known =
+                computed.iter().find(|(of, _)| of.same_inputs(argon2)).map(|(_, hash)| *hash);
             let hash = known.unwrap_or_else(|| {
                 let hash = argon2.compute(self.password.as_bytes());
                 computed.push((argon2, hash));
@@ -276,10 +267,7 @@ mod tests {
         assert_eq!(prepared("\u{ad}"), Err(PasswordError::Empty));
         assert_eq!(prepared("a\r\nb"), Err(PasswordError::ControlCharacter));
         assert_eq!(Password::prepare(b"\xff"), Err(PasswordError::NotUtf8));
-        assert_eq!(
-            Password::prepare(&[b'x'; 1_025]),
-            Err(PasswordError::TooLong)
-        );
+        assert_eq!(Password::prepare(&[b'x'; 1_025]), Err(PasswordError::TooLong));
     }
 
     #[test]
@@ -291,11 +279,7 @@ mod tests {
             PasswordVerifier::new(&password("phone"), PasswordSalt::from_bytes([1; 16])),
             PasswordVerifier::new(&password("imported"), PasswordSalt::from_bytes([2; 16])),
         ];
-        let credentials = AccountPasswords {
-            account: AccountId(1),
-            version: 1,
-            verifiers,
-        };
+        let credentials = AccountPasswords { account: AccountId(1), version: 1, verifiers };
         let check = |text| {
             PasswordCheck::new(
                 password(text),
@@ -304,17 +288,12 @@ mod tests {
             )
         };
         assert_eq!(check("phone").check_cache(&cache), None);
-        for (text, found) in [
-            ("main", Some(0)),
-            ("phone", Some(1)),
-            ("imported", Some(2)),
-            ("wrong", None),
-        ] {
+        for (text, found) in
+            [("main", Some(0)), ("phone", Some(1)), ("imported", Some(2)), ("wrong", None)]
+        {
             assert_eq!(check(text).check_hash(&cache).credential(), found, "{text}");
             assert_eq!(
-                check(text)
-                    .check_cache(&cache)
-                    .map(PasswordVerdict::credential),
+                check(text).check_cache(&cache).map(PasswordVerdict::credential),
                 found.map(Some),
                 "{text}"
             );
@@ -342,10 +321,7 @@ mod tests {
         assert_eq!(Some(check("reads", &imap).check_hash(&cache)), right);
         assert_eq!(check("reads", &imap).check_cache(&cache), right);
         assert_eq!(check("reads", &smtp).check_cache(&cache), None);
-        assert_eq!(
-            check("reads", &smtp).check_hash(&cache),
-            PasswordVerdict(None)
-        );
+        assert_eq!(check("reads", &smtp).check_hash(&cache), PasswordVerdict(None));
         assert_eq!(Some(check("sends", &smtp).check_hash(&cache)), right);
         assert_eq!(check("sends", &imap).check_cache(&cache), None);
         assert_eq!(check("reads", &imap).check_cache(&cache), right);

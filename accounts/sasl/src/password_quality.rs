@@ -103,9 +103,7 @@ pub fn is_password_hash(text: &str) -> bool {
         let is_variant = |rest: &str| {
             matches!(rest, "" | "I" | "ID" | "TEXT") || !rest.starts_with(char::is_alphabetic)
         };
-        let mut variants = HASH_SCHEMES
-            .iter()
-            .filter_map(|name| scheme.strip_prefix(name));
+        let mut variants = HASH_SCHEMES.iter().filter_map(|name| scheme.strip_prefix(name));
         return !value.is_empty() && variants.any(is_variant);
     }
     let crypt = text.strip_prefix('$').and_then(|rest| rest.split_once('$'));
@@ -134,10 +132,7 @@ fn is_pattern(text: &str) -> bool {
     let is_sequence = |sequence: &&str| sequence.contains(text) || sequence.contains(&reversed);
     let repeats = |period: usize| {
         text.chars().count() >= 2 * period
-            && text
-                .chars()
-                .zip(text.chars().skip(period))
-                .all(|(a, b)| a == b)
+            && text.chars().zip(text.chars().skip(period)).all(|(a, b)| a == b)
     };
     SEQUENCES.iter().any(is_sequence) || (1..=4).any(repeats)
 }
@@ -188,13 +183,7 @@ mod tests {
         ] {
             assert!(is_password_hash(&format!("{prefix}{digest}")), "{prefix}");
         }
-        for password in [
-            "{shadow}fax",
-            "{curly} braces",
-            "{SSHA}",
-            "$5$ for lunch",
-            "pa$$word",
-        ] {
+        for password in ["{shadow}fax", "{curly} braces", "{SSHA}", "$5$ for lunch", "pa$$word"] {
             assert!(!is_password_hash(password), "{password}");
         }
     }

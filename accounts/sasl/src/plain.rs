@@ -22,17 +22,11 @@ mod tests {
     #[test]
     fn splits_at_the_nuls() {
         let (names, password) = parse(b"\0tim\0tanstaaftanstaaf").unwrap();
-        assert_eq!(
-            (names.authcid.as_str(), names.authzid.as_deref()),
-            ("tim", None)
-        );
+        assert_eq!((names.authcid.as_str(), names.authzid.as_deref()), ("tim", None));
         assert_eq!(password.as_bytes(), b"tanstaaftanstaaf");
 
         let (names, _) = parse("Ursel\0Kurt\0xipj3plmq".as_bytes()).unwrap();
-        assert_eq!(
-            (names.authcid.as_str(), names.authzid.as_deref()),
-            ("Kurt", Some("Ursel"))
-        );
+        assert_eq!((names.authcid.as_str(), names.authzid.as_deref()), ("Kurt", Some("Ursel")));
 
         for bad in [
             &b""[..],

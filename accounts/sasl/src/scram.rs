@@ -81,17 +81,11 @@ impl ClientFirst {
 
         // `m=` would announce a mandatory extension (RFC 5802 §5.1); we support none.
         let mut attributes = bare.split(',');
-        let user = attributes
-            .next()
-            .and_then(|a| a.strip_prefix("n="))
-            .ok_or(SaslFailure::Malformed)?;
-        let nonce = attributes
-            .next()
-            .and_then(|a| a.strip_prefix("r="))
-            .ok_or(SaslFailure::Malformed)?;
-        let printable = nonce
-            .bytes()
-            .all(|byte| matches!(byte, 0x21..=0x2b | 0x2d..=0x7e));
+        let user =
+            attributes.next().and_then(|a| a.strip_prefix("n=")).ok_or(SaslFailure::Malformed)?;
+        let nonce =
+            attributes.next().and_then(|a| a.strip_prefix("r=")).ok_or(SaslFailure::Malformed)?;
+        let printable = nonce.bytes().all(|byte| matches!(byte, 0x21..=0x2b | 0x2d..=0x7e));
         if nonce.is_empty() || nonce.len() > CLIENT_NONCE_LEN_MAX || !printable {
             return Err(SaslFailure::Malformed);
         }
@@ -104,11 +98,7 @@ impl ClientFirst {
                 unescape(user)?.as_bytes(),
                 authzid.as_ref().map(String::as_bytes),
             )?,
-            mechanism: if plus {
-                Mechanism::ScramSha256Plus
-            } else {
-                Mechanism::ScramSha256
-            },
+            mechanism: if plus { Mechanism::ScramSha256Plus } else { Mechanism::ScramSha256 },
             bare: bare.to_owned(),
             nonce: nonce.to_owned(),
             expected_binding,
@@ -136,9 +126,7 @@ fn check_binding_flag<'a>(
             if !plus {
                 return Err(SaslFailure::Malformed);
             }
-            bindings
-                .binding_data(name)
-                .ok_or(SaslFailure::ChannelBinding)
+            bindings.binding_data(name).ok_or(SaslFailure::ChannelBinding)
         }
     }
 }
@@ -167,12 +155,7 @@ impl ServerFirst {
     ) -> Result<ServerFirst, SaslFailure> {
         let mut nonce = [0; SERVER_NONCE_LEN];
         getrandom::fill(&mut nonce).map_err(|_| SaslFailure::Temporary)?;
-        Ok(ServerFirst::with_nonce(
-            client,
-            credentials,
-            fake_salt,
-            &STANDARD.encode(nonce),
-        ))
+        Ok(ServerFirst::with_nonce(client, credentials, fake_salt, &STANDARD.encode(nonce)))
     }
 
     fn with_nonce(
@@ -181,9 +164,7 @@ impl ServerFirst {
         fake_salt: PasswordSalt,
         server_nonce: &str,
     ) -> ServerFirst {
-        let verifiers = credentials
-            .map(|credentials| credentials.verifiers)
-            .unwrap_or_default();
+        let verifiers = credentials.map(|credentials| credentials.verifiers).unwrap_or_default();
         let of_user = |(credential, verifier): (usize, PasswordVerifier)| Candidate {
             credential: Some(credential),
             verifier: verifier.scram,
@@ -191,26 +172,17 @@ impl ServerFirst {
         let mut candidates: Vec<Candidate> =
             verifiers.into_iter().enumerate().map(of_user).collect();
         if candidates.is_empty() {
-            candidates.push(Candidate {
-                credential: None,
-                verifier: ScramVerifier::fake(fake_salt),
-            });
+            candidates
+                .push(Candidate { credential: None, verifier: ScramVerifier::fake(fake_salt) });
         }
         // An exchange has a single salt, so only passwords that share the first one's salt are
         // candidates.
-        let (salt, iterations) = (
-            candidates[0].verifier.salt.clone(),
-            candidates[0].verifier.iterations,
-        );
+        let (salt, iterations) =
+            (candidates[0].verifier.salt.clone(), candidates[0].verifier.iterations);
         candidates.retain(|c| c.verifier.salt == salt && c.verifier.iterations == iterations);
         let nonce = format!("{}{server_nonce}", client.nonce);
         let message = format!("r={nonce},s={},i={iterations}", STANDARD.encode(salt));
-        ServerFirst {
-            message,
-            client,
-            nonce,
-            candidates,
-        }
+        ServerFirst { message, client, nonce, candidates }
     }
 }
 
@@ -220,20 +192,14 @@ impl ClientFinal<'_> {
         let text = str::from_utf8(message).map_err(|_| SaslFailure::Malformed)?;
         let (without_proof, proof) = text.rsplit_once(",p=").ok_or(SaslFailure::Malformed)?;
         let mut attributes = without_proof.split(',');
-        let binding = attributes
-            .next()
-            .and_then(|a| a.strip_prefix("c="))
-            .ok_or(SaslFailure::Malformed)?;
-        let nonce = attributes
-            .next()
-            .and_then(|a| a.strip_prefix("r="))
-            .ok_or(SaslFailure::Malformed)?;
+        let binding =
+            attributes.next().and_then(|a| a.strip_prefix("c=")).ok_or(SaslFailure::Malformed)?;
+        let nonce =
+            attributes.next().and_then(|a| a.strip_prefix("r=")).ok_or(SaslFailure::Malformed)?;
         let proof = STANDARD.decode(proof).map_err(|_| SaslFailure::Malformed)?;
         Ok(ClientFinal {
             without_proof,
-            binding: STANDARD
-                .decode(binding)
-                .map_err(|_| SaslFailure::Malformed)?,
+            binding: STANDARD.decode(binding).map_err(|_| SaslFailure::Malformed)?,
             nonce,
             proof: proof.try_into().map_err(|_| SaslFailure::Malformed)?,
         })
@@ -241,43 +207,22 @@ impl ClientFinal<'_> {
 
     /// Checks the client's proof against all candidate verifiers (RFC 5802 §3).
     pub(crate) fn verify(self, server_first: ServerFirst) -> Result<VerifiedProof, SaslFailure> {
-        let ServerFirst {
-            message,
-            client,
-            nonce,
-            candidates,
-        } = server_first;
+        let ServerFirst { message, client, nonce, candidates } = server_first;
         if self.nonce != nonce {
             return Err(SaslFailure::Malformed);
         }
         if !bool::from(self.binding.ct_eq(&client.expected_binding)) {
             return Err(SaslFailure::ChannelBinding);
         }
-        let signed = [
-            client.bare.as_bytes(),
-            b",",
-            message.as_bytes(),
-            b",",
-            self.without_proof.as_bytes(),
-        ];
+        let signed =
+            [client.bare.as_bytes(), b",", message.as_bytes(), b",", self.without_proof.as_bytes()];
         let proves = |candidate: &Candidate| {
             let mut client_key = hmac_sha256(&candidate.verifier.stored_key, &signed);
-            client_key
-                .iter_mut()
-                .zip(self.proof)
-                .for_each(|(key, proof)| *key ^= proof);
-            Sha256::digest(client_key)
-                .as_slice()
-                .ct_eq(&candidate.verifier.stored_key)
-                .into()
+            client_key.iter_mut().zip(self.proof).for_each(|(key, proof)| *key ^= proof);
+            Sha256::digest(client_key).as_slice().ct_eq(&candidate.verifier.stored_key).into()
         };
-        let Candidate {
-            credential,
-            verifier,
-        } = candidates
-            .into_iter()
-            .find(proves)
-            .ok_or(SaslFailure::Credentials)?;
+        let Candidate { credential, verifier } =
+            candidates.into_iter().find(proves).ok_or(SaslFailure::Credentials)?;
         let credential = credential.ok_or(SaslFailure::Credentials)?;
         if !client.names.is_authorized() {
             return Err(SaslFailure::AuthzidRefused);
@@ -322,11 +267,7 @@ mod tests {
             stored_key: keys.stored_key(),
             server_key: *keys.server_key,
         };
-        AccountPasswords {
-            account: AccountId(1),
-            version: 1,
-            verifiers: vec![verifier],
-        }
+        AccountPasswords { account: AccountId(1), version: 1, verifiers: vec![verifier] }
     }
 
     fn server_first(client_first: &str, credentials: Option<AccountPasswords>) -> ServerFirst {
@@ -346,12 +287,8 @@ mod tests {
     fn follows_the_example_of_rfc_7677() {
         let first = server_first(CLIENT_FIRST, Some(credentials_of_the_rfc()));
         assert_eq!(first.message, SERVER_FIRST);
-        let proven = ClientFinal::parse(CLIENT_FINAL.as_bytes())
-            .ok()
-            .unwrap()
-            .verify(first)
-            .ok()
-            .unwrap();
+        let proven =
+            ClientFinal::parse(CLIENT_FINAL.as_bytes()).ok().unwrap().verify(first).ok().unwrap();
         assert_eq!(str::from_utf8(&proven.server_final), Ok(SERVER_FINAL));
         assert_eq!(proven.success.user, "user");
     }
@@ -394,38 +331,17 @@ mod tests {
     #[test]
     fn reads_first_messages() {
         let none = ChannelBindings::default();
-        let tls = ChannelBindings {
-            tls_exporter: Some([5; 32]),
-            tls_server_end_point: None,
-        };
+        let tls = ChannelBindings { tls_exporter: Some([5; 32]), tls_server_end_point: None };
         let parse = |text: &str, plus, bindings: &ChannelBindings| {
             ClientFirst::parse(text.as_bytes(), plus, bindings).map(|first| first.names.authcid)
         };
-        assert_eq!(
-            parse("n,,n=a=2Cb=3D,r=x", false, &none).as_deref(),
-            Ok("a,b=")
-        );
+        assert_eq!(parse("n,,n=a=2Cb=3D,r=x", false, &none).as_deref(), Ok("a,b="));
         assert_eq!(parse("y,,n=user,r=x", false, &none).as_deref(), Ok("user"));
-        assert_eq!(
-            parse("y,,n=user,r=x", false, &tls),
-            Err(SaslFailure::ChannelBinding)
-        );
-        assert_eq!(
-            parse("p=tls-exporter,,n=user,r=x", true, &tls).as_deref(),
-            Ok("user")
-        );
-        assert_eq!(
-            parse("p=tls-unique,,n=user,r=x", true, &tls),
-            Err(SaslFailure::ChannelBinding)
-        );
-        assert_eq!(
-            parse("p=tls-exporter,,n=user,r=x", false, &tls),
-            Err(SaslFailure::Malformed)
-        );
-        assert_eq!(
-            parse("n,,n=user,r=x", true, &tls),
-            Err(SaslFailure::Malformed)
-        );
+        assert_eq!(parse("y,,n=user,r=x", false, &tls), Err(SaslFailure::ChannelBinding));
+        assert_eq!(parse("p=tls-exporter,,n=user,r=x", true, &tls).as_deref(), Ok("user"));
+        assert_eq!(parse("p=tls-unique,,n=user,r=x", true, &tls), Err(SaslFailure::ChannelBinding));
+        assert_eq!(parse("p=tls-exporter,,n=user,r=x", false, &tls), Err(SaslFailure::Malformed));
+        assert_eq!(parse("n,,n=user,r=x", true, &tls), Err(SaslFailure::Malformed));
         for bad in [
             "",
             "n",
@@ -442,11 +358,7 @@ mod tests {
             "n,,n=user,r=x\u{7f}",
             "n,,n=user,r=é",
         ] {
-            assert_eq!(
-                parse(bad, false, &none),
-                Err(SaslFailure::Malformed),
-                "{bad:?}"
-            );
+            assert_eq!(parse(bad, false, &none), Err(SaslFailure::Malformed), "{bad:?}");
         }
         assert!(parse(&format!("n,,n=user,r={}", "x".repeat(257)), false, &none).is_err());
     }

@@ -142,9 +142,7 @@ impl PasswordVerifier {
 
     /// Parses the output of [`PasswordVerifier::to_bytes`].
     pub fn from_bytes(bytes: &[u8]) -> Result<PasswordVerifier, PasswordVerifierError> {
-        std::str::from_utf8(bytes)
-            .map_err(|_| PasswordVerifierError::Malformed)?
-            .parse()
+        std::str::from_utf8(bytes).map_err(|_| PasswordVerifierError::Malformed)?.parse()
     }
 
     /// Salt to reuse for the account's next password; `None` for an imported verifier with a
@@ -296,10 +294,8 @@ impl FakeSaltKey {
     /// Derives the fake salt for a name. Names that the directory treats as equal must get the same
     /// fake salt, as they would a real one.
     pub(crate) fn salt(&self, user: &str) -> PasswordSalt {
-        let digest = hmac_sha256(
-            &self.0,
-            &[b"mailrook fake salt 1\0", user.to_lowercase().as_bytes()],
-        );
+        let digest =
+            hmac_sha256(&self.0, &[b"mailrook fake salt 1\0", user.to_lowercase().as_bytes()]);
         let mut salt = [0; 16];
         salt.copy_from_slice(&digest[..16]);
         PasswordSalt(salt)
@@ -359,15 +355,11 @@ impl FromStr for PasswordVerifier {
     type Err = PasswordVerifierError;
 
     fn from_str(text: &str) -> Result<PasswordVerifier, PasswordVerifierError> {
-        let (version, rest) = text
-            .split_once(' ')
-            .ok_or(PasswordVerifierError::Malformed)?;
+        let (version, rest) = text.split_once(' ').ok_or(PasswordVerifierError::Malformed)?;
         if !["1", "2"].contains(&version) {
             return Err(PasswordVerifierError::Version);
         }
-        let (scram, hash) = rest
-            .split_once(' ')
-            .ok_or(PasswordVerifierError::Malformed)?;
+        let (scram, hash) = rest.split_once(' ').ok_or(PasswordVerifierError::Malformed)?;
         let hash = match version {
             "1" => Argon2Hash::parse(hash).map(StoredHash::Argon2),
             _ => AppPasswordHash::parse(hash).map(StoredHash::App),
@@ -413,19 +405,10 @@ mod tests {
         let verifier =
             PasswordVerifier::new(&password("pencil"), PasswordSalt::from_bytes([3; 16]));
         let text = String::from(verifier.clone());
-        assert!(
-            text.starts_with("1 SCRAM-SHA-256$50000:AwMDAwMDAwMDAwMDAwMDAw==$"),
-            "{text}"
-        );
-        assert!(
-            text.contains(" $argon2id$v=19$m=19456,t=2,p=1$AwMDAwMDAwMDAwMDAwMDAw$"),
-            "{text}"
-        );
+        assert!(text.starts_with("1 SCRAM-SHA-256$50000:AwMDAwMDAwMDAwMDAwMDAw==$"), "{text}");
+        assert!(text.contains(" $argon2id$v=19$m=19456,t=2,p=1$AwMDAwMDAwMDAwMDAwMDAw$"), "{text}");
         assert_eq!(text.parse(), Ok(verifier.clone()));
-        assert_eq!(
-            PasswordVerifier::from_bytes(&verifier.to_bytes()),
-            Ok(verifier.clone())
-        );
+        assert_eq!(PasswordVerifier::from_bytes(&verifier.to_bytes()), Ok(verifier.clone()));
         assert_eq!(
             serde_json::from_str::<PasswordVerifier>(&serde_json::to_string(&verifier).unwrap())
                 .unwrap(),
@@ -479,10 +462,7 @@ mod tests {
                 "{bad}"
             );
         }
-        assert_eq!(
-            PasswordVerifier::from_bytes(b"1 \xff"),
-            Err(PasswordVerifierError::Malformed)
-        );
+        assert_eq!(PasswordVerifier::from_bytes(b"1 \xff"), Err(PasswordVerifierError::Malformed));
     }
 
     #[test]

@@ -91,11 +91,7 @@ impl Applier<'_> {
             Err(error) => return Err(error.into()),
         };
         if outcomes.len() != steps.len() {
-            let text = format!(
-                "{} outcomes for {} transactions",
-                outcomes.len(),
-                steps.len()
-            );
+            let text = format!("{} outcomes for {} transactions", outcomes.len(), steps.len());
             return Err(StoreError::Internal(text).into());
         }
         self.progress.advance(steps.len());
@@ -125,10 +121,7 @@ impl Applier<'_> {
 
 fn cost_of(transaction: &Transaction) -> usize {
     let renames = transaction.0.iter().filter(|edit| {
-        matches!(
-            edit,
-            DirectoryEdit::RenameAccount { .. } | DirectoryEdit::RenameAlias { .. }
-        )
+        matches!(edit, DirectoryEdit::RenameAccount { .. } | DirectoryEdit::RenameAlias { .. })
     });
     transaction.encoded_len() + renames.count() * RENAME_COST
 }

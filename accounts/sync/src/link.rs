@@ -48,10 +48,7 @@ impl Link {
     }
 
     pub(crate) fn to(id: &str) -> Link {
-        Link {
-            id: id.to_owned(),
-            ..Link::default()
-        }
+        Link { id: id.to_owned(), ..Link::default() }
     }
 
     pub(crate) fn encode(&self) -> Vec<u8> {

@@ -86,19 +86,11 @@ pub(crate) struct Step {
 
 impl Step {
     fn of(entry: &Entry<'_>) -> Step {
-        Step {
-            entry: entry.id.to_owned(),
-            subject: entry.subject(),
-            ..Step::default()
-        }
+        Step { entry: entry.id.to_owned(), subject: entry.subject(), ..Step::default() }
     }
 
     pub(crate) fn note(&mut self, kind: ChangeKind, subject: &Address, detail: impl Into<String>) {
-        self.changes.push(Change {
-            kind,
-            subject: subject.clone(),
-            detail: detail.into(),
-        });
+        self.changes.push(Change { kind, subject: subject.clone(), detail: detail.into() });
     }
 
     /// Adds the precondition that a link is unchanged since it was read, or still absent.
@@ -178,12 +170,8 @@ fn plan_around(
     options: &SyncOptions,
     avoided: Option<&Harm>,
 ) -> (Plan, Option<Harm>) {
-    let Entries {
-        all: mut entries,
-        skipped,
-        mut problems,
-        ..
-    } = Entries::collect(state, snapshot, options);
+    let Entries { all: mut entries, skipped, mut problems, .. } =
+        Entries::collect(state, snapshot, options);
     problems.extend((snapshot.problems.iter()).map(|one| Problem::new(&one.dn, one.text.clone())));
     let adoption = Adoption::new(state, &options.adopt);
     problems.extend(adoption.attach(state, &mut entries));
@@ -209,11 +197,7 @@ fn plan_around(
         held_accounts: held_accounts.collect(),
         report_missing_members: options.report_missing_members,
         lifts_restrictions: options.force || is_stopped,
-        plan: Plan {
-            problems,
-            skipped,
-            ..Plan::default()
-        },
+        plan: Plan { problems, skipped, ..Plan::default() },
     };
     (planner.run(), harm)
 }

@@ -27,11 +27,7 @@ impl RenameServices {
         mailstore: Arc<dyn Mailstore>,
         migrating: impl Fn() -> StoreFuture<'static, Vec<AccountId>> + Send + Sync + 'static,
     ) -> RenameServices {
-        RenameServices {
-            mailstore,
-            migrating: Arc::new(migrating),
-            guard: None,
-        }
+        RenameServices { mailstore, migrating: Arc::new(migrating), guard: None }
     }
 
     /// Creates the services for a cluster with no migrations in progress.
@@ -42,10 +38,7 @@ impl RenameServices {
     /// Adds the guard against the reuse of addresses.
     #[must_use]
     pub fn with_guard(self, guard: Arc<dyn AddressGuard>) -> RenameServices {
-        RenameServices {
-            guard: Some(guard),
-            ..self
-        }
+        RenameServices { guard: Some(guard), ..self }
     }
 
     pub(crate) async fn has_feature(&self, feature: Feature) -> Result<bool, StoreError> {

@@ -146,10 +146,7 @@ pub struct Problem {
 
 impl Problem {
     pub(crate) fn new(subject: impl ToString, text: impl Into<String>) -> Problem {
-        Problem {
-            subject: subject.to_string(),
-            text: text.into(),
-        }
+        Problem { subject: subject.to_string(), text: text.into() }
     }
 }
 

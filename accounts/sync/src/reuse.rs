@@ -59,10 +59,9 @@ pub(crate) fn claims(plan: &Plan, state: &DirectoryState) -> Vec<AddressClaim> {
                 DirectoryEdit::AddAccount { account, .. } => {
                     AddressClaim::new(&account.address, &[])
                 }
-                DirectoryEdit::RenameAccount { account, to } => AddressClaim {
-                    accounts: vec![*account],
-                    ..AddressClaim::new(to, &[])
-                },
+                DirectoryEdit::RenameAccount { account, to } => {
+                    AddressClaim { accounts: vec![*account], ..AddressClaim::new(to, &[]) }
+                }
                 DirectoryEdit::RenameAlias { from, to } => {
                     AddressClaim::new(to, std::slice::from_ref(from))
                 }
@@ -89,10 +88,7 @@ pub(crate) fn vacated(plan: &Plan, state: &DirectoryState) -> Vec<Address> {
         | DirectoryEdit::RemoveAlias { address, .. } => Some(address.clone()),
         _ => None,
     };
-    steps
-        .flat_map(|step| &step.edits)
-        .filter_map(vacated)
-        .collect()
+    steps.flat_map(|step| &step.edits).filter_map(vacated).collect()
 }
 
 /// Builds the claim of an alias. All aliases of a step have the recipients of its entry.

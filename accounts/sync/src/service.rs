@@ -126,10 +126,7 @@ impl SyncService {
     /// Adds the node's login services, with which [`SyncService::explain`] tries logins.
     #[must_use]
     pub fn with_logins(self, logins: LoginServices) -> SyncService {
-        SyncService {
-            logins: Some(logins),
-            ..self
-        }
+        SyncService { logins: Some(logins), ..self }
     }
 
     /// Runs scheduled and requested syncs until the server stops. A sync in progress is then
@@ -175,12 +172,7 @@ impl SyncService {
     fn enqueue(&self, options: AccountSyncOptions) -> Result<String, SyncServiceError> {
         let (id, progress) = (new_id(), Arc::<Progress>::default());
         let (sender, result) = watch::channel(None);
-        let job = Job {
-            id: id.clone(),
-            options,
-            progress: Arc::clone(&progress),
-            result: sender,
-        };
+        let job = Job { id: id.clone(), options, progress: Arc::clone(&progress), result: sender };
         self.jobs.try_send(job).map_err(|error| match error {
             TrySendError::Full(_) => SyncServiceError::Busy,
             TrySendError::Closed(_) => SyncServiceError::Interrupted,
@@ -189,11 +181,7 @@ impl SyncService {
         if tickets.len() == TICKETS_MAX {
             tickets.pop_front();
         }
-        tickets.push_back(Ticket {
-            id: id.clone(),
-            progress,
-            result,
-        });
+        tickets.push_back(Ticket { id: id.clone(), progress, result });
         Ok(id)
     }
 

@@ -17,11 +17,8 @@ use mailrook_types::{AccountId, Address, Domain, Feature};
 use crate::{Link, Outcome};
 
 /// Kinds of policy records that are kept when a group vanishes from LDAP, in case it returns.
-const GRANT_KINDS: [PolicyKind; 3] = [
-    PolicyKind::ALIAS_SENDERS,
-    PolicyKind::SEND_AS,
-    PolicyKind::ACCOUNT_SHARE,
-];
+const GRANT_KINDS: [PolicyKind; 3] =
+    [PolicyKind::ALIAS_SENDERS, PolicyKind::SEND_AS, PolicyKind::ACCOUNT_SHARE];
 
 /// Contents of the directory. Addresses used as map keys are in lower case.
 #[derive(Default)]
@@ -200,11 +197,7 @@ impl DirectoryState {
     async fn read_aliases(&mut self, directory: &dyn AccountDirectory) -> Result<(), StoreError> {
         let mut aliases = directory.list(meta_list::aliases(None));
         while let Some(record) = aliases.next_record().await? {
-            let alias = Alias {
-                address: record.address,
-                targets: record.targets,
-                link: None,
-            };
+            let alias = Alias { address: record.address, targets: record.targets, link: None };
             self.aliases.insert(alias.address.to_lowercase(), alias);
         }
         // The directory gives the address of a default alias to any entry that claims it.

@@ -96,17 +96,11 @@ fn team(id: &str, addresses: &str, members: &[&str]) -> Group {
 }
 
 fn disabled(user: User) -> User {
-    User {
-        disabled: true,
-        ..user
-    }
+    User { disabled: true, ..user }
 }
 
 fn forced() -> SyncOptions {
-    SyncOptions {
-        force: true,
-        ..SyncOptions::default()
-    }
+    SyncOptions { force: true, ..SyncOptions::default() }
 }
 
 /// Lists the changes as `kind local-part`.
@@ -135,11 +129,7 @@ impl Rig {
     }
 
     fn list(&self, users: Vec<User>, groups: Vec<Group>) {
-        self.source.set_snapshot(Snapshot {
-            users,
-            groups,
-            ..Snapshot::default()
-        });
+        self.source.set_snapshot(Snapshot { users, groups, ..Snapshot::default() });
     }
 
     fn renames(&self) -> RenameServices {
@@ -193,14 +183,12 @@ impl Rig {
 
     async fn add_local_alias(&self, address: &str, target: &str) {
         let (address, targets) = (at(address), vec![at(target)]);
-        self.change(MetaCommand::AddAlias { address, targets })
-            .await;
+        self.change(MetaCommand::AddAlias { address, targets }).await;
     }
 
     async fn set_enabled(&self, address: &str, enabled: bool) {
         let address = at(address);
-        self.change(MetaCommand::SetEnabled { address, enabled })
-            .await;
+        self.change(MetaCommand::SetEnabled { address, enabled }).await;
     }
 
     async fn account(&self, address: &str) -> AccountRecord {
@@ -223,9 +211,5 @@ impl Rig {
 }
 
 fn password(name: &str) -> Credential {
-    Credential {
-        name: name.to_owned(),
-        verifier: b"2 local".to_vec(),
-        ..Credential::ldap("")
-    }
+    Credential { name: name.to_owned(), verifier: b"2 local".to_vec(), ..Credential::ldap("") }
 }

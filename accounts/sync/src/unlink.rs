@@ -59,15 +59,9 @@ pub async fn unlink(
 }
 
 fn unlink_all(state: &DirectoryState) -> Vec<Step> {
-    let accounts = state
-        .accounts
-        .values()
-        .filter(|one| one.entry_id().is_some());
+    let accounts = state.accounts.values().filter(|one| one.entry_id().is_some());
     let aliases = state.aliases.values().filter(|one| one.link.is_some());
-    (accounts
-        .map(|one| unlink_account(state, one))
-        .chain(aliases.map(unlink_alias)))
-    .collect()
+    (accounts.map(|one| unlink_account(state, one)).chain(aliases.map(unlink_alias))).collect()
 }
 
 fn unlink_named(

@@ -171,11 +171,7 @@ impl TestIssuer {
         let address = listener.local_addr().expect("it is bound");
         let state = Arc::new(State::default());
         let task = tokio::spawn(serve(listener, Arc::clone(&state)));
-        let issuer = TestIssuer {
-            address,
-            state,
-            task,
-        };
+        let issuer = TestIssuer { address, state, task };
         issuer.publish(keys);
         issuer
     }
@@ -261,30 +257,15 @@ impl TestIssuer {
         vec![
             ("it has expired", with("exp", json!(unix_now() - 61.0))),
             ("it is not valid yet", with("nbf", json!(unix_now() + 90.0))),
-            (
-                "it is of another issuer",
-                with("iss", json!("https://other.test")),
-            ),
+            ("it is of another issuer", with("iss", json!("https://other.test"))),
             ("it is for somebody else", with("aud", json!("other"))),
             ("it lacks the scope", with("scope", json!("openid"))),
             ("it names nobody", with("email", Value::Null)),
-            (
-                "its address is not verified",
-                with("email_verified", Value::Null),
-            ),
+            ("its address is not verified", with("email_verified", Value::Null)),
             ("it is an ID token", key.sign_with(&id_header, &id_token)),
-            (
-                "it names nobody here",
-                with("email", json!("nobody@example.test")),
-            ),
-            (
-                "it is signed by another key",
-                TestSigningKey::es256(&key.id).sign(&good),
-            ),
-            (
-                "it is signed by an unknown key",
-                TestSigningKey::es256("unknown").sign(&good),
-            ),
+            ("it names nobody here", with("email", json!("nobody@example.test"))),
+            ("it is signed by another key", TestSigningKey::es256(&key.id).sign(&good)),
+            ("it is signed by an unknown key", TestSigningKey::es256("unknown").sign(&good)),
             ("it is not signed", format!("{unsigned}.")),
             ("it says that it is not signed", signed.clone()),
             ("it is no JWT", "opaque".to_owned()),
@@ -297,9 +278,7 @@ impl TestIssuer {
             audience: vec!["mail".to_owned()],
             scope: Some("mail".to_owned()),
             source: TokenVerificationConfig::Keys(JwksConfig {
-                source: JwksSourceConfig::Url {
-                    jwks_url: self.url("/keys"),
-                },
+                source: JwksSourceConfig::Url { jwks_url: self.url("/keys") },
                 jwks_retry: TimeSpan(Duration::ZERO),
                 ..JwksConfig::default()
             }),

@@ -54,10 +54,7 @@ fn assert_refused(got: Result<TokenIdentity, TokenVerificationError>, expected: 
 
 #[track_caller]
 fn assert_unavailable(got: Result<TokenIdentity, TokenVerificationError>) {
-    assert!(
-        matches!(got, Err(TokenVerificationError::Unavailable(_))),
-        "{got:?}"
-    );
+    assert!(matches!(got, Err(TokenVerificationError::Unavailable(_))), "{got:?}");
 }
 
 #[tokio::test]
@@ -67,10 +64,7 @@ async fn a_signed_token_names_its_account() {
     let verifier = verifier(issuer.settings());
     for key in &keys {
         let token = key.sign(&issuer.claims(USER));
-        assert_eq!(
-            verifier.verify_token(&token, None).await.unwrap().account,
-            USER
-        );
+        assert_eq!(verifier.verify_token(&token, None).await.unwrap().account, USER);
     }
     assert_eq!(issuer.requests(), 1, "the keys are kept");
     let expected = format!("{}/.well-known/openid-configuration", issuer.url(""));
@@ -86,38 +80,23 @@ async fn what_is_not_permitted_is_not_taken() {
     jwks_config(&mut settings).algorithms = vec![JwtAlgorithm::Rs256];
     let token = key.sign(&issuer.claims(USER));
     let only_rsa = verifier(settings);
-    assert_refused(
-        only_rsa.verify_token(&token, None).await,
-        TokenRefusal::Algorithm,
-    );
+    assert_refused(only_rsa.verify_token(&token, None).await, TokenRefusal::Algorithm);
 
     let verifier = verifier(issuer.settings());
     let mut claims = issuer.claims(USER);
     claims["aud"] = json!("other");
     let token = key.sign(&claims);
-    assert_refused(
-        verifier.verify_token(&token, None).await,
-        TokenRefusal::Audience,
-    );
+    assert_refused(verifier.verify_token(&token, None).await, TokenRefusal::Audience);
     // Another key of that name.
     let forged = TestSigningKey::es256("a").sign(&issuer.claims(USER));
-    assert_refused(
-        verifier.verify_token(&forged, None).await,
-        TokenRefusal::WrongSignature,
-    );
-    assert_refused(
-        verifier.verify_token("opaque", None).await,
-        TokenRefusal::Malformed,
-    );
+    assert_refused(verifier.verify_token(&forged, None).await, TokenRefusal::WrongSignature);
+    assert_refused(verifier.verify_token("opaque", None).await, TokenRefusal::Malformed);
 }
 
 #[tokio::test]
 async fn an_unknown_key_is_asked_for_once_in_a_while() {
-    let (old, new, never) = (
-        TestSigningKey::es256("old"),
-        TestSigningKey::es256("new"),
-        TestSigningKey::es256("x"),
-    );
+    let (old, new, never) =
+        (TestSigningKey::es256("old"), TestSigningKey::es256("new"), TestSigningKey::es256("x"));
     let issuer = TestIssuer::new(&[&old]).await;
     let token = |key: &TestSigningKey| key.sign(&issuer.claims(USER));
     let eager = verifier(issuer.settings());
@@ -126,10 +105,7 @@ async fn an_unknown_key_is_asked_for_once_in_a_while() {
     assert!(eager.verify_token(&token(&new), None).await.is_ok());
     assert_eq!(issuer.requests(), 2);
     // The old one is gone with that.
-    assert_refused(
-        eager.verify_token(&token(&old), None).await,
-        TokenRefusal::UnknownKey,
-    );
+    assert_refused(eager.verify_token(&token(&old), None).await, TokenRefusal::UnknownKey);
 
     let hour = Duration::from_secs(3600);
     let patient = verifier(with_times(issuer.settings(), hour, hour));
@@ -138,11 +114,7 @@ async fn an_unknown_key_is_asked_for_once_in_a_while() {
     for _ in 0..10 {
         assert_unavailable(patient.verify_token(&token(&never), None).await);
     }
-    assert_eq!(
-        issuer.requests(),
-        before + 1,
-        "strangers' tokens cost the issuer nothing"
-    );
+    assert_eq!(issuer.requests(), before + 1, "strangers' tokens cost the issuer nothing");
 }
 
 /// Checks that no keys are read for a token that would be refused with any key.
@@ -167,9 +139,7 @@ async fn no_keys_are_read_for_strangers() {
         assert_eq!(issuer.requests(), requests);
         assert_eq!(verifier.probe().await, None);
     }
-    let got = verifier
-        .verify_token(&unknown.sign(&issuer.claims(USER)), None)
-        .await;
+    let got = verifier.verify_token(&unknown.sign(&issuer.claims(USER)), None).await;
     assert_refused(got, TokenRefusal::UnknownKey);
     assert_eq!(issuer.requests(), 2);
 }
@@ -190,10 +160,7 @@ async fn keys_do_not_hold_for_ever() {
     assert_unavailable(verifier.verify_token(&token(&old), None).await);
     issuer.set_unreachable(false);
     issuer.publish(&[&new]);
-    assert_refused(
-        verifier.verify_token(&token(&old), None).await,
-        TokenRefusal::UnknownKey,
-    );
+    assert_refused(verifier.verify_token(&token(&old), None).await, TokenRefusal::UnknownKey);
     assert!(verifier.verify_token(&token(&new), None).await.is_ok());
 }
 
@@ -207,21 +174,9 @@ async fn an_id_token_is_no_access_token() {
     let by_asking = verifier(issuer.introspection_settings(dir.path()));
     let header = json!({"alg": "ES256", "typ": "JWT", "kid": "a"});
     for (name, value, refusal) in [
-        (
-            "nonce",
-            json!("n-0S6_WzA2Mj"),
-            TokenRefusal::LooksLikeIdToken,
-        ),
-        (
-            "at_hash",
-            json!("77QmUPtjPfzWtF2AnpK9RQ"),
-            TokenRefusal::LooksLikeIdToken,
-        ),
-        (
-            "c_hash",
-            json!("LDktKdoQak3Pk0cnXxCltA"),
-            TokenRefusal::WrongType,
-        ),
+        ("nonce", json!("n-0S6_WzA2Mj"), TokenRefusal::LooksLikeIdToken),
+        ("at_hash", json!("77QmUPtjPfzWtF2AnpK9RQ"), TokenRefusal::LooksLikeIdToken),
+        ("c_hash", json!("LDktKdoQak3Pk0cnXxCltA"), TokenRefusal::WrongType),
         ("typ", json!("ID"), TokenRefusal::WrongType),
         ("typ", json!("Refresh"), TokenRefusal::WrongType),
     ] {
@@ -236,10 +191,7 @@ async fn an_id_token_is_no_access_token() {
     }
     let header = json!({"alg": "ES256", "typ": "id+jwt", "kid": "a"});
     let token = key.sign_with(&header, &issuer.claims(USER));
-    assert_refused(
-        by_keys.verify_token(&token, None).await,
-        TokenRefusal::WrongType,
-    );
+    assert_refused(by_keys.verify_token(&token, None).await, TokenRefusal::WrongType);
 }
 
 #[tokio::test]
@@ -262,10 +214,7 @@ async fn old_keys_hold_while_the_issuer_is_away() {
     // An unreachable issuer may have such a key; a known key that did not sign is certain.
     assert_unavailable(verifier.verify_token(&token(&new), None).await);
     let forged = TestSigningKey::es256("old").sign(&issuer.claims(USER));
-    assert_refused(
-        verifier.verify_token(&forged, None).await,
-        TokenRefusal::WrongSignature,
-    );
+    assert_refused(verifier.verify_token(&forged, None).await, TokenRefusal::WrongSignature);
     // An answer that is nonsense settles nothing, either.
     issuer.set_unreachable(false);
     for (status, body) in [
@@ -299,11 +248,7 @@ async fn a_failure_is_not_repeated_at_once() {
 async fn keys_are_read_again_by_age() {
     let (old, new) = (TestSigningKey::es256("k"), TestSigningKey::es256("k"));
     let issuer = TestIssuer::new(&[&old]).await;
-    let verifier = verifier(with_times(
-        issuer.settings(),
-        Duration::ZERO,
-        Duration::ZERO,
-    ));
+    let verifier = verifier(with_times(issuer.settings(), Duration::ZERO, Duration::ZERO));
     let token = old.sign(&issuer.claims(USER));
     assert!(verifier.verify_token(&token, None).await.is_ok());
     issuer.publish(&[&new]);
@@ -377,9 +322,8 @@ async fn an_issuer_that_does_not_answer_is_not_waited_for() {
     let mut settings = issuer.settings();
     settings.timeout = TimeSpan(Duration::from_millis(200));
     let url = format!("http://{}/keys", silent.local_addr().unwrap());
-    jwks_config(&mut settings).source = JwksSourceConfig::Url {
-        jwks_url: HttpUrl::parse(&url).unwrap(),
-    };
+    jwks_config(&mut settings).source =
+        JwksSourceConfig::Url { jwks_url: HttpUrl::parse(&url).unwrap() };
     let token = key.sign(&issuer.claims(USER));
     let verifier = verifier(settings);
     // The issuer never answers.
@@ -395,32 +339,17 @@ async fn keys_may_stand_in_a_file() {
     let (old, new) = (TestSigningKey::es256("old"), TestSigningKey::es256("new"));
     let issuer = TestIssuer::new(&[]).await;
     let mut settings = issuer.settings();
-    jwks_config(&mut settings).source = JwksSourceConfig::File {
-        jwks_file: path.clone(),
-    };
+    jwks_config(&mut settings).source = JwksSourceConfig::File { jwks_file: path.clone() };
     let refused = TokenVerifier::new(settings.clone()).unwrap_err();
-    assert!(
-        matches!(refused, TokenVerifierSetupError::KeyFile(_)),
-        "{refused}"
-    );
+    assert!(matches!(refused, TokenVerifierSetupError::KeyFile(_)), "{refused}");
     let write = |key: &TestSigningKey| {
         std::fs::write(&path, json!({"keys": [key.jwk()]}).to_string()).unwrap();
     };
     write(&old);
     let verifier = verifier(settings);
-    assert!(
-        verifier
-            .verify_token(&old.sign(&issuer.claims(USER)), None)
-            .await
-            .is_ok()
-    );
+    assert!(verifier.verify_token(&old.sign(&issuer.claims(USER)), None).await.is_ok());
     write(&new);
-    assert!(
-        verifier
-            .verify_token(&new.sign(&issuer.claims(USER)), None)
-            .await
-            .is_ok()
-    );
+    assert!(verifier.verify_token(&new.sign(&issuer.claims(USER)), None).await.is_ok());
     assert_eq!(issuer.requests(), 0);
 }
 
@@ -431,44 +360,25 @@ async fn an_issuer_is_asked_about_each_token_once() {
     let verifier = verifier(issuer.introspection_settings(dir.path()));
     issuer.set_introspection_response("good-1.opaque", &issuer.claims(USER));
     for _ in 0..3 {
-        assert_eq!(
-            verifier
-                .verify_token("good-1.opaque", None)
-                .await
-                .unwrap()
-                .account,
-            USER
-        );
+        assert_eq!(verifier.verify_token("good-1.opaque", None).await.unwrap().account, USER);
     }
     assert_eq!(issuer.requests(), 1);
     // Invalid tokens are not cached.
-    assert_refused(
-        verifier.verify_token("later", None).await,
-        TokenRefusal::Inactive,
-    );
+    assert_refused(verifier.verify_token("later", None).await, TokenRefusal::Inactive);
     issuer.set_introspection_response("later", &issuer.claims(USER));
     assert!(verifier.verify_token("later", None).await.is_ok());
     let mut expired = issuer.claims(USER);
     expired["exp"] = json!(1_000_000_000);
     issuer.set_introspection_response("expired", &expired);
-    assert_refused(
-        verifier.verify_token("expired", None).await,
-        TokenRefusal::Expired,
-    );
+    assert_refused(verifier.verify_token("expired", None).await, TokenRefusal::Expired);
     let mut foreign = issuer.claims(USER);
     foreign["aud"] = json!("other");
     issuer.set_introspection_response("foreign", &foreign);
-    assert_refused(
-        verifier.verify_token("foreign", None).await,
-        TokenRefusal::Audience,
-    );
+    assert_refused(verifier.verify_token("foreign", None).await, TokenRefusal::Audience);
     let mut refresh = issuer.claims(USER);
     refresh["token_type"] = json!("refresh_token");
     issuer.set_introspection_response("refresh", &refresh);
-    assert_refused(
-        verifier.verify_token("refresh", None).await,
-        TokenRefusal::WrongType,
-    );
+    assert_refused(verifier.verify_token("refresh", None).await, TokenRefusal::WrongType);
     // Cached tokens are valid without the issuer; others are not.
     issuer.clear_tokens();
     issuer.set_unreachable(true);
@@ -493,10 +403,7 @@ async fn an_issuer_that_does_not_know_us_is_not_the_users_fault() {
     assert_refused(got, TokenRefusal::Inactive);
     std::fs::remove_file(dir.path().join("secret")).unwrap();
     let refused = TokenVerifier::new(settings).unwrap_err();
-    assert!(
-        matches!(refused, TokenVerifierSetupError::SecretFile { .. }),
-        "{refused}"
-    );
+    assert!(matches!(refused, TokenVerifierSetupError::SecretFile { .. }), "{refused}");
 }
 
 /// Checks that an issuer must have a certificate for its name, by the CAs that are trusted.
@@ -543,40 +450,24 @@ async fn tls_is_verified() {
     let with_ca = |ca_file: &std::path::Path| {
         let mut settings = issuer.settings();
         settings.ca_file = Some(ca_file.to_owned());
-        jwks_config(&mut settings).source = JwksSourceConfig::Url {
-            jwks_url: HttpUrl::parse(&url).unwrap(),
-        };
+        jwks_config(&mut settings).source =
+            JwksSourceConfig::Url { jwks_url: HttpUrl::parse(&url).unwrap() };
         settings
     };
     let token = key.sign(&issuer.claims(USER));
-    assert!(
-        verifier(with_ca(&ca_file))
-            .verify_token(&token, None)
-            .await
-            .is_ok()
-    );
-    assert_unavailable(
-        verifier(with_ca(&other_file))
-            .verify_token(&token, None)
-            .await,
-    );
+    assert!(verifier(with_ca(&ca_file)).verify_token(&token, None).await.is_ok());
+    assert_unavailable(verifier(with_ca(&other_file)).verify_token(&token, None).await);
     let mut system = with_ca(&ca_file);
     system.ca_file = None;
     // A machine without any CA says so; any other trusts other CAs than ours.
     match TokenVerifier::new(system) {
         Ok(verifier) => assert_unavailable(verifier.verify_token(&token, None).await),
-        Err(error) => assert!(
-            matches!(error, TokenVerifierSetupError::NoSystemCas(_)),
-            "{error}"
-        ),
+        Err(error) => assert!(matches!(error, TokenVerifierSetupError::NoSystemCas(_)), "{error}"),
     }
     for text in ["", "no certificate"] {
         std::fs::write(&ca_file, text).unwrap();
         let error = TokenVerifier::new(with_ca(&ca_file)).unwrap_err();
-        assert!(
-            matches!(error, TokenVerifierSetupError::CaFile { .. }),
-            "{error}"
-        );
+        assert!(matches!(error, TokenVerifierSetupError::CaFile { .. }), "{error}");
     }
     server.abort();
 }
@@ -587,24 +478,15 @@ async fn no_secret_is_printed() {
     let issuer = TestIssuer::new(&[]).await;
     let verifier = verifier(issuer.introspection_settings(dir.path()));
     issuer.set_fixed_response(500, "token-that-leaks");
-    let error = verifier
-        .verify_token("token-that-leaks", None)
-        .await
-        .unwrap_err();
+    let error = verifier.verify_token("token-that-leaks", None).await.unwrap_err();
     let mut printed = format!("{verifier:?} {error:?} {error}");
     // The answer quotes the token, and is no object.
     issuer.set_fixed_response(200, "\"token-that-leaks\"");
-    let error = verifier
-        .verify_token("token-that-leaks", None)
-        .await
-        .unwrap_err();
+    let error = verifier.verify_token("token-that-leaks", None).await.unwrap_err();
     printed += &format!("{error:?} {error}");
     let error = JwtKeySet::parse(b"{\"keys\":\"token-that-leaks\"}").unwrap_err();
     printed += &format!("{error:?} {error}");
-    assert!(
-        !printed.contains("leaks") && !printed.contains("s3cret"),
-        "{printed}"
-    );
+    assert!(!printed.contains("leaks") && !printed.contains("s3cret"), "{printed}");
 }
 
 #[tokio::test]
@@ -616,9 +498,7 @@ async fn required_claims_that_refuse_several_valid_tokens_are_reported() {
     let verifier = verifier(settings);
     let claims = |user: u32| issuer.claims(&format!("u{user}@example.test"));
     for user in 0..5 {
-        let forged = verifier
-            .verify_token(&foreign.sign(&claims(user)), None)
-            .await;
+        let forged = verifier.verify_token(&foreign.sign(&claims(user)), None).await;
         assert_refused(forged, TokenRefusal::WrongSignature);
     }
     for user in [0, 0, 1, 2, 3, 4] {
@@ -629,12 +509,7 @@ async fn required_claims_that_refuse_several_valid_tokens_are_reported() {
     assert!(verifier.probe().await.unwrap().contains("of 5 users"));
     let mut member = claims(5);
     member["groups"] = json!(["mail"]);
-    assert!(
-        verifier
-            .verify_token(&key.sign(&member), None)
-            .await
-            .is_ok()
-    );
+    assert!(verifier.verify_token(&key.sign(&member), None).await.is_ok());
     assert_eq!(verifier.probe().await, None);
 }
 

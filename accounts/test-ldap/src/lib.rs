@@ -174,16 +174,11 @@ impl UserSource for MemorySource {
         password: Option<&'a str>,
     ) -> BoxFuture<'a, Explanation> {
         Box::pin(async move {
-            let step = |action: &str, outcome| ExplanationStep {
-                action: action.to_owned(),
-                outcome,
-            };
+            let step =
+                |action: &str, outcome| ExplanationStep { action: action.to_owned(), outcome };
             if let Err(SourceError(error)) = self.connect().await {
                 let steps = vec![step("connect to ldap://memory", Err(error))];
-                return Explanation {
-                    steps,
-                    ..Explanation::default()
-                };
+                return Explanation { steps, ..Explanation::default() };
             }
             let mut state = self.state.lock();
             let user = state.find(login);
@@ -202,11 +197,7 @@ impl UserSource for MemorySource {
             let mut contacts = state.snapshot.contacts.iter();
             let is_contact =
                 (user.as_ref()).is_some_and(|user| contacts.any(|one| one.id == user.id));
-            Explanation {
-                steps,
-                user,
-                is_contact,
-            }
+            Explanation { steps, user, is_contact }
         })
     }
 }

@@ -125,10 +125,7 @@ mod tests {
         assert_eq!(audited(start).unwrap(), "from LDAP, forced, adopting all");
         let explain = json!({"operation": "explain", "login": "a\n", "password": "secret"});
         assert_eq!(audited(explain).unwrap(), "\"a\\n\"");
-        assert_eq!(
-            audited(json!({"operation": "start", "dry_run": true})),
-            None
-        );
+        assert_eq!(audited(json!({"operation": "start", "dry_run": true})), None);
     }
 
     #[test]

@@ -120,10 +120,6 @@ impl ApplyStep {
         request: &AdminRequest,
     ) -> serde_json::Result<ApplyStep> {
         let request = String::from_utf8_lossy(&request.to_json()?).into_owned();
-        Ok(ApplyStep {
-            declaration,
-            description,
-            request,
-        })
+        Ok(ApplyStep { declaration, description, request })
     }
 }

@@ -24,11 +24,7 @@ pub fn login_uid(process: &str) -> Option<u32> {
 
 /// Formats a truncated list, such as `a, b and 40 more`.
 pub(crate) fn some(all: &[impl Display]) -> String {
-    let named: Vec<String> = all
-        .iter()
-        .take(NAMED_MAX)
-        .map(ToString::to_string)
-        .collect();
+    let named: Vec<String> = all.iter().take(NAMED_MAX).map(ToString::to_string).collect();
     let named = named.join(", ");
     match all.len().saturating_sub(NAMED_MAX) {
         0 => named,

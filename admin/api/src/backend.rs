@@ -89,17 +89,9 @@ pub enum BackendLogin {
         format: String,
     },
     /// XOAUTH2 with the client credentials grant.
-    Microsoft {
-        token_url: String,
-        client_id: String,
-        client_secret: Secret,
-    },
+    Microsoft { token_url: String, client_id: String, client_secret: Secret },
     /// XOAUTH2 with a service account.
-    Google {
-        token_url: String,
-        client_email: String,
-        private_key: Secret,
-    },
+    Google { token_url: String, client_email: String, private_key: Secret },
 }
 
 /// Optional setting of a back end.

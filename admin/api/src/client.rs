@@ -61,25 +61,19 @@ pub enum AdminClientError {
 
 impl From<UnexpectedReply> for AdminClientError {
     fn from(error: UnexpectedReply) -> AdminClientError {
-        AdminClientError::Refused(format!(
-            "{error}; is the server running a different version?"
-        ))
+        AdminClientError::Refused(format!("{error}; is the server running a different version?"))
     }
 }
 
 impl AdminClient {
     /// Creates a client for the server at `socket`.
     pub fn new(socket: &Path) -> AdminClient {
-        AdminClient {
-            endpoint: Endpoint::Socket(socket.to_owned()),
-        }
+        AdminClient { endpoint: Endpoint::Socket(socket.to_owned()) }
     }
 
     /// Creates a client for a server on another machine.
     pub fn remote(server: RemoteServer) -> AdminClient {
-        AdminClient {
-            endpoint: Endpoint::Remote(server),
-        }
+        AdminClient { endpoint: Endpoint::Remote(server) }
     }
 
     /// True if all requests go to the server process on this machine.
@@ -206,10 +200,8 @@ impl AdminClient {
     fn failure(&self, status: StatusCode, body: &[u8]) -> AdminClientError {
         let body = serde_json::from_slice::<ErrorBody>(body);
         let is_foreign = body.is_err() && matches!(self.endpoint, Endpoint::Remote(_));
-        let text = body.map_or_else(
-            |_| format!("the server responded with {status}"),
-            |body| body.error,
-        );
+        let text =
+            body.map_or_else(|_| format!("the server responded with {status}"), |body| body.error);
         match status {
             StatusCode::TOO_MANY_REQUESTS
             | StatusCode::BAD_GATEWAY

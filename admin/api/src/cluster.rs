@@ -51,13 +51,7 @@ pub struct PeerNodeStatus {
 impl PeerNodeStatus {
     /// Formats the state, such as `n2 (10.0.0.2:7424): refused: …`.
     pub fn in_words(&self) -> String {
-        let PeerNodeStatus {
-            name,
-            address,
-            link,
-            trouble,
-            ..
-        } = self;
+        let PeerNodeStatus { name, address, link, trouble, .. } = self;
         match trouble {
             Some(trouble) => format!("{name} ({address}): {link}: {trouble}"),
             None => format!("{name} ({address}): {link}"),

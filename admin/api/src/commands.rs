@@ -1907,62 +1907,43 @@ operations! {
 #[serde(untagged)]
 pub enum AdminReply {
     /// Grants, and changes to them.
-    Delegation {
-        delegation_reply: Box<DelegationReply>,
-    },
+    Delegation { delegation_reply: Box<DelegationReply> },
     /// Default quotas, usage and autoexpunge.
     Quota { quota_reply: Box<QuotaReply> },
     /// Received DMARC and TLS reports.
     Report { report_reply: Box<ReportReply> },
     /// State of a DKIM key rotation.
-    DkimRotation {
-        dkim_rotation: Box<DkimRotationReply>,
-    },
+    DkimRotation { dkim_rotation: Box<DkimRotationReply> },
     /// Result of a request about an alias domain, a domain's rename or an offboarding.
-    Lifecycle {
-        lifecycle_reply: Box<LifecycleReply>,
-    },
+    Lifecycle { lifecycle_reply: Box<LifecycleReply> },
     /// Sending limits, holds on accounts, and relay hosts by sender.
     Sending { sending_reply: Box<SendingReply> },
     /// Message traces, logins, or a page of the audit log.
     Trace { trace_reply: Box<TraceReply> },
     /// Snapshots, or the state of a folder restore.
-    FolderRestore {
-        folder_restore_reply: FolderRestoreReply,
-    },
+    FolderRestore { folder_restore_reply: FolderRestoreReply },
     /// Administrators and API tokens.
-    Administrator {
-        administrator_reply: Box<AdministratorReply>,
-    },
+    Administrator { administrator_reply: Box<AdministratorReply> },
     /// Limits, suspension or usage of a domain.
     Hosting { hosting_reply: Box<HostingReply> },
     /// Journals.
     Journal { journal_reply: Box<JournalReply> },
     /// IMAP namespaces.
-    Namespace {
-        namespace_reply: Box<NamespaceReply>,
-    },
+    Namespace { namespace_reply: Box<NamespaceReply> },
     /// Messages that were found or removed.
     Message { message_reply: Box<MessageReply> },
     /// Access rules, or the senders of an alias.
     Rule { rule_reply: Box<RuleReply> },
     /// Progress or result of a sync from LDAP.
-    AccountSync {
-        account_sync_reply: Box<AccountSyncReply>,
-    },
+    AccountSync { account_sync_reply: Box<AccountSyncReply> },
     /// Accounts.
     Accounts { accounts: Vec<AccountInfo> },
     /// Page of the accounts that match a search. If `next` is set, it is the cursor for the next page.
-    AccountsFound {
-        found_accounts: Vec<AccountWithUsage>,
-        next: Option<Address>,
-    },
+    AccountsFound { found_accounts: Vec<AccountWithUsage>, next: Option<Address> },
     /// Changes that declarations require.
     ApplyPlan { apply_plan: ApplyPlan },
     /// Results of an import, one per account.
-    AccountsImported {
-        imported_accounts: Vec<ImportOutcome>,
-    },
+    AccountsImported { imported_accounts: Vec<ImportOutcome> },
     /// Domains.
     Domains { domains: Vec<DomainInfo> },
     /// External back ends.
@@ -1990,10 +1971,7 @@ pub enum AdminReply {
     /// A newly generated app password, which must be kept secret.
     AppPassword { app_password: Secret },
     /// Mailboxes.
-    Mailboxes {
-        user: Address,
-        mailboxes: Vec<MailboxInfo>,
-    },
+    Mailboxes { user: Address, mailboxes: Vec<MailboxInfo> },
     /// Shares of mailboxes.
     Shares { shares: Vec<MailboxShare> },
     /// Sessions.
@@ -2007,13 +1985,9 @@ pub enum AdminReply {
     /// Queued mail.
     QueuePage(QueuePage),
     /// One queued message.
-    QueuedMessage {
-        queued_message: Box<QueuedMessageInfo>,
-    },
+    QueuedMessage { queued_message: Box<QueuedMessageInfo> },
     /// Queued messages that match a log ID.
-    QueueFound {
-        found_messages: Vec<QueuedMessageName>,
-    },
+    QueueFound { found_messages: Vec<QueuedMessageName> },
     /// A chunk of a queued message.
     QueuedOctets {
         /// The chunk, in Base64.
@@ -2055,10 +2029,7 @@ pub enum AdminReply {
     MovesAsked { asked: Vec<AccountMoveRequest> },
     /// A page of accounts that are pinned to their shards. More pages follow while `next` is set,
     /// even after an empty page.
-    Pins {
-        pinned: Vec<Address>,
-        next: Option<Address>,
-    },
+    Pins { pinned: Vec<Address>, next: Option<Address> },
     /// Account moves between shards.
     Moves {
         moves: Vec<AccountMoveInfo>,
@@ -2067,9 +2038,7 @@ pub enum AdminReply {
         rate_bytes_per_second: Option<u64>,
     },
     /// Results of `migration-check`.
-    MigrationChecks {
-        migration_checks: Vec<MigrationCheck>,
-    },
+    MigrationChecks { migration_checks: Vec<MigrationCheck> },
     /// Results of a migration request, one per account.
     MigrationOutcomes {
         #[serde(rename = "migration_outcomes")]

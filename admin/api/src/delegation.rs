@@ -176,9 +176,7 @@ pub enum GrantPermission {
 
 impl fmt::Display for Grant {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let Grant {
-            address, grantee, ..
-        } = self;
+        let Grant { address, grantee, .. } = self;
         let group = if self.is_group { "the group " } else { "" };
         let permission = match self.permission {
             GrantPermission::SendAs => "may send as",

@@ -91,9 +91,6 @@ mod tests {
 
     #[test]
     fn long_texts_are_several_strings() {
-        assert_eq!(
-            quoted(&"a".repeat(256)),
-            format!("\"{}\" \"a\"", "a".repeat(255))
-        );
+        assert_eq!(quoted(&"a".repeat(256)), format!("\"{}\" \"a\"", "a".repeat(255)));
     }
 }

@@ -161,11 +161,7 @@ impl FolderSelection {
     fn describe(&self) -> String {
         let mut text = format!("{} at {}", self.account, self.at.rfc3339());
         text.extend(self.folder.iter().map(|name| format!(", folder {name:?}")));
-        text.extend(
-            self.into_folder
-                .iter()
-                .map(|name| format!(", into {name:?}")),
-        );
+        text.extend(self.into_folder.iter().map(|name| format!(", into {name:?}")));
         text
     }
 }

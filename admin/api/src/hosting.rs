@@ -83,15 +83,9 @@ pub enum HostingReply {
     /// Usage of a domain.
     Usage(DomainUsage),
     /// Limits after a change.
-    Limited {
-        limits: DomainLimitsInfo,
-        changed: bool,
-    },
+    Limited { limits: DomainLimitsInfo, changed: bool },
     /// Suspension after a change; `None` if the domain is not suspended.
-    Suspension {
-        suspension: Option<SuspensionInfo>,
-        changed: bool,
-    },
+    Suspension { suspension: Option<SuspensionInfo>, changed: bool },
 }
 
 /// Limits of a domain; `None` is unlimited.

@@ -17,10 +17,7 @@ pub struct Pages<T> {
 impl<T> Pages<T> {
     /// Starts at the page that `first` requests.
     pub fn new(first: AdminCall<T>) -> Pages<T> {
-        Pages {
-            request: Some(first.request),
-            decoder: first.decoder,
-        }
+        Pages { request: Some(first.request), decoder: first.decoder }
     }
 
     /// Returns the request for the next page; `None` after the last page.
@@ -60,10 +57,7 @@ mod tests {
         let mut pages = Pages::new(AdminRequest::alias_list(None, None, None, Some(2)));
         let page = ["a@x.test", "b@x.test"].map(|alias| json!({"alias": alias, "targets": []}));
         let next = step(&mut pages, json!({"aliases": page}));
-        assert_eq!(
-            (&next["after"], &next["limit"]),
-            (&json!("b@x.test"), &json!(2))
-        );
+        assert_eq!((&next["after"], &next["limit"]), (&json!("b@x.test"), &json!(2)));
         assert_eq!(step(&mut pages, json!({"aliases": []})), Value::Null);
     }
 
@@ -71,10 +65,7 @@ mod tests {
     fn list_with_a_cursor_continues_after_an_empty_page() {
         let mut pages = Pages::new(QuotaRequest::usage(None, None, None, None));
         let page = |next: Value| json!({"quota_reply": {"usage": {"accounts": [], "next": next}}});
-        assert_eq!(
-            step(&mut pages, page(json!("b@x.test")))["after"],
-            "b@x.test"
-        );
+        assert_eq!(step(&mut pages, page(json!("b@x.test")))["after"], "b@x.test");
         assert_eq!(step(&mut pages, page(Value::Null)), Value::Null);
     }
 

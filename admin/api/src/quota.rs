@@ -143,22 +143,13 @@ pub enum QuotaReply {
     /// Default quotas, starting with the site-wide default.
     Defaults(Vec<DefaultQuotaInfo>),
     /// Default quota after a change.
-    DefaultSet {
-        default: DefaultQuotaInfo,
-        changed: bool,
-    },
+    DefaultSet { default: DefaultQuotaInfo, changed: bool },
     /// Page of accounts with their usage. If `next` is set, it is the cursor for the next page.
-    Usage {
-        accounts: Vec<AccountWithUsage>,
-        next: Option<Address>,
-    },
+    Usage { accounts: Vec<AccountWithUsage>, next: Option<Address> },
     /// Autoexpunge settings: the site's, then those of domains, then those of accounts.
     Autoexpunge(Vec<AutoexpungeInfo>),
     /// Autoexpunge setting after a change.
-    AutoexpungeSet {
-        setting: AutoexpungeInfo,
-        changed: bool,
-    },
+    AutoexpungeSet { setting: AutoexpungeInfo, changed: bool },
 }
 
 /// Limit as set for an account, a domain or the site. In JSON: `"default"`, `"none"` or a number.

@@ -79,13 +79,10 @@ impl RemoteServer {
         let mut bearer = HeaderValue::try_from(format!("Bearer {}", self.token.reveal()))
             .map_err(|_| "the token contains control characters")?;
         bearer.set_sensitive(true);
-        let request = request
-            .header(header::HOST, url.host_header())
-            .header(header::AUTHORIZATION, bearer);
+        let request =
+            request.header(header::HOST, url.host_header()).header(header::AUTHORIZATION, bearer);
         let stream = connect(TcpStream::connect((url.host(), url.port()))).await?;
-        stream
-            .set_nodelay(true)
-            .map_err(|error| error.to_string())?;
+        stream.set_nodelay(true).map_err(|error| error.to_string())?;
         let response = if url.is_tls() {
             let name = ServerName::try_from(url.host().to_owned());
             let name = name.map_err(|error| error.to_string())?;
@@ -139,10 +136,7 @@ mod tests {
     fn urls_are_accepted_as_typed_or_pasted() {
         for (text, url) in [
             ("mail.test:8443", "https://mail.test:8443"),
-            (
-                " HTTPS://Mail.test:8443/#/queue\r",
-                "https://mail.test:8443",
-            ),
+            (" HTTPS://Mail.test:8443/#/queue\r", "https://mail.test:8443"),
             ("https://[2001:db8::1]/", "https://[2001:db8::1]"),
             ("http://localhost:8026", "http://127.0.0.1:8026"),
             ("http://[::1]:8026", "http://[::1]:8026"),

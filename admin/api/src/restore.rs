@@ -169,11 +169,7 @@ pub enum RestoredSetting {
     /// Policy record. An existing one is never replaced.
     Policy { policy: Box<RestoredPolicy> },
     /// Share of one of the user's mailboxes.
-    Share {
-        mailbox: String,
-        with: ShareGrantee,
-        rights: String,
-    },
+    Share { mailbox: String, with: ShareGrantee, rights: String },
     /// Alias that has the user as a target.
     Alias { alias: Address },
     /// Domain whose catch-all is the user.
@@ -293,21 +289,14 @@ pub enum RestoreReply {
     Unfinished(bool),
     /// Descriptions of the references that now lead to a restored account, and the cursor of the
     /// next page.
-    Rebound {
-        references: Vec<String>,
-        next: Option<Address>,
-    },
+    Rebound { references: Vec<String>, next: Option<Address> },
     /// Addresses of accounts, and remote addresses.
     Recipients(Vec<Address>),
     /// Result of comparing or adding a policy record or another setting.
     Policy(PolicyState),
     /// Counts of backed-up contact cards: those that were missing from the account, those whose
     /// content differs, and missing ones for which the account had no space.
-    Cards {
-        missing: u64,
-        changed: u64,
-        without_space: u64,
-    },
+    Cards { missing: u64, changed: u64, without_space: u64 },
 }
 
 /// Identity of a stored message, used to detect duplicates.

@@ -10,9 +10,7 @@ use crate::{
 /// Decoder for the reply of [`AdminClient::restore`](crate::AdminClient::restore): the new UIDs.
 pub const ADDED: ReplyDecoder<AdminReply, String> =
     ReplyDecoder::new("restore-messages", |reply| match reply {
-        AdminReply::Restored {
-            restored: RestoreReply::Added { uids },
-        } => Some(uids),
+        AdminReply::Restored { restored: RestoreReply::Added { uids } } => Some(uids),
         _ => None,
     });
 

@@ -55,10 +55,7 @@ pub enum InvalidRoleGrant {
 
 impl RoleGrant {
     /// The site role.
-    pub const SITE: RoleGrant = RoleGrant {
-        role: Role::Site,
-        domains: None,
-    };
+    pub const SITE: RoleGrant = RoleGrant { role: Role::Site, domains: None };
 
     /// Checks a grant before it is given to an administrator or a token.
     pub fn validate(&self) -> Result<(), InvalidRoleGrant> {

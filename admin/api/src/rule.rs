@@ -184,11 +184,7 @@ pub struct RuleTestMessage {
 #[serde(untagged)]
 pub enum RuleReply {
     /// Result of adding a rule.
-    Added {
-        change: RuleChange,
-        rule: Box<RuleInfo>,
-        warning: Option<String>,
-    },
+    Added { change: RuleChange, rule: Box<RuleInfo>, warning: Option<String> },
     /// Page of rules.
     Rules { rules: Vec<RuleInfo> },
     /// Rules that were removed.
@@ -297,11 +293,7 @@ impl RuleScope {
 impl RuleScope {
     fn targets(&self) -> Vec<Target<'_>> {
         let account = self.account.iter().map(Target::Subject);
-        self.domain
-            .iter()
-            .map(Target::Domain)
-            .chain(account)
-            .collect()
+        self.domain.iter().map(Target::Domain).chain(account).collect()
     }
 }
 

@@ -163,16 +163,9 @@ pub enum SendingReply {
     },
     /// Accounts, domains and the site, if they have their own limits. `omitted` counts the entries
     /// that do not fit in the reply.
-    LimitList {
-        owners: Vec<OwnerLimits>,
-        omitted: u64,
-    },
+    LimitList { owners: Vec<OwnerLimits>, omitted: u64 },
     /// The hold on an account's outbound mail; after a release, the hold that was lifted.
-    Hold {
-        user: Address,
-        hold: Option<HoldInfo>,
-        changed: bool,
-    },
+    Hold { user: Address, hold: Option<HoldInfo>, changed: bool },
     /// Holds on the outbound mail of accounts, oldest first.
     HoldList { holds: Vec<HoldInfo>, omitted: u64 },
     /// A relay host that was set or removed.
@@ -184,10 +177,7 @@ pub enum SendingReply {
         warning: Option<String>,
     },
     /// Relay hosts.
-    RelayList {
-        relays: Vec<RelayInfo>,
-        omitted: u64,
-    },
+    RelayList { relays: Vec<RelayInfo>, omitted: u64 },
 }
 
 /// One value for each hourly limit.
@@ -318,12 +308,7 @@ impl<T> PerLimit<T> {
 
 impl<T> From<[T; 4]> for PerLimit<T> {
     fn from([messages, recipients, hold_recipients, hold_bounces]: [T; 4]) -> PerLimit<T> {
-        PerLimit {
-            messages,
-            recipients,
-            hold_recipients,
-            hold_bounces,
-        }
+        PerLimit { messages, recipients, hold_recipients, hold_bounces }
     }
 }
 

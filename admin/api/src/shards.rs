@@ -22,11 +22,7 @@ fn ranges(numbers: &[u32]) -> String {
     let runs = numbers.chunk_by(|one, next| one + 1 == *next);
     let run = |run: &[u32]| match run {
         [first, _, .., last] => format!("{first} to {last}"),
-        few => few
-            .iter()
-            .map(u32::to_string)
-            .collect::<Vec<_>>()
-            .join(", "),
+        few => few.iter().map(u32::to_string).collect::<Vec<_>>().join(", "),
     };
     runs.map(run).collect::<Vec<_>>().join(", ")
 }
@@ -42,10 +38,7 @@ mod tests {
             (&[7], "shard 7"),
             (&[2, 1], "shards 1, 2"),
             (&[0, 1], "the meta group and shard 1"),
-            (
-                &[0, 1, 2, 3, 5, 6, 9, 8, 7, 11],
-                "the meta group and shards 1 to 3, 5 to 9, 11",
-            ),
+            (&[0, 1, 2, 3, 5, 6, 9, 8, 7, 11], "the meta group and shards 1 to 3, 5 to 9, 11"),
         ] {
             let shards: Vec<ShardId> = shards.iter().copied().map(ShardId).collect();
             assert_eq!(list_shards(&shards), words);

@@ -205,15 +205,7 @@ pub enum SecondFactorCommand {
 /// Runs the command.
 pub fn run(command: Command, context: &Context) -> Result<(), CliError> {
     match command {
-        Command::Add {
-            address,
-            name,
-            source,
-            no_password,
-            quota,
-            quota_messages,
-            if_missing,
-        } => {
+        Command::Add { address, name, source, no_password, quota, quota_messages, if_missing } => {
             let find = || {
                 let shown = found(context.send(AdminRequest::account_show(address.clone())));
                 shown.map(|shown| {
@@ -223,11 +215,8 @@ pub fn run(command: Command, context: &Context) -> Result<(), CliError> {
             // The server accepts a repeated request that has no password.
             let changed = !no_password || if_missing.is_given || find()?.is_none();
             let added = if_missing.add(&address.to_string(), context, find, || {
-                let chosen = if no_password {
-                    None
-                } else {
-                    Some(source.obtain(&address, context)?)
-                };
+                let chosen =
+                    if no_password { None } else { Some(source.obtain(&address, context)?) };
                 let password = chosen.as_ref().map(|chosen| chosen.secret.clone());
                 let quota_bytes = quota.and_then(LimitSetting::to_stored);
                 let quota_messages = quota_messages.and_then(LimitSetting::to_stored);
@@ -255,21 +244,15 @@ pub fn run(command: Command, context: &Context) -> Result<(), CliError> {
                 None => format!("{} has no display name.", account.user),
             })
         }
-        Command::Remove {
-            address,
-            alias_to,
-            yes,
-        } => remove(address, alias_to, yes, context),
+        Command::Remove { address, alias_to, yes } => remove(address, alias_to, yes, context),
         Command::Release { address } => {
             let note = context.send(LifecycleRequest::address_release(address))?;
             context.output.print(&json!({"done": true}), || note);
             Ok(())
         }
-        Command::Rename {
-            from,
-            to,
-            drop_old_address,
-        } => super::offboard::rename(&from, to, !drop_old_address, context),
+        Command::Rename { from, to, drop_old_address } => {
+            super::offboard::rename(&from, to, !drop_old_address, context)
+        }
         Command::Offboard(arguments) => super::offboard::run(arguments, context),
         Command::Enable { address } => {
             change(context, AdminRequest::account_enable(address, true), |a| {
@@ -328,9 +311,7 @@ fn login_state(account: &AccountInfo) -> String {
         Some(DisablingAuthority::Ldap) => "disabled by the LDAP sync",
         None => "disabled",
     });
-    let suspended = account
-        .domain_suspended
-        .then_some("the domain is suspended");
+    let suspended = account.domain_suspended.then_some("the domain is suspended");
     let causes = Vec::from_iter(disabled.into_iter().chain(suspended));
     match causes.is_empty() {
         true => "yes".to_owned(),
@@ -360,16 +341,12 @@ fn remove(
     }
     if !yes {
         let separator = if effects.is_empty() { " " } else { "\n" };
-        confirm(&format!(
-            "Remove {address} and all its mail?{effects}{separator}Proceed?"
-        ))?;
+        confirm(&format!("Remove {address} and all its mail?{effects}{separator}Proceed?"))?;
     }
     let postmasters = Postmasters::fetch(context);
     let account = context.send(AdminRequest::account_remove(address, alias_to))?;
     let result = json!({"account": &account, "dependents": dependents, "settings": settings});
-    context
-        .output
-        .print(&result, || format!("Removed {}.{effects}", account.user));
+    context.output.print(&result, || format!("Removed {}.{effects}", account.user));
     if let Some(postmasters) = postmasters {
         postmasters.warn_of_changes(context);
     }
@@ -391,14 +368,11 @@ fn finish_add(
     let generated = chosen.and_then(|chosen| chosen.generated());
     let text = || {
         let said = format!("{} can receive mail.", account.user);
-        generated.as_ref().map_or(said.clone(), |password| {
-            format!("{said}\nPassword: {password}")
-        })
+        generated.as_ref().map_or(said.clone(), |password| format!("{said}\nPassword: {password}"))
     };
-    context.output.print(
-        &json!({"account": account, "password": generated, "changed": changed}),
-        text,
-    );
+    context
+        .output
+        .print(&json!({"account": account, "password": generated, "changed": changed}), text);
     if changed {
         warn_of_hidden_mail(&account.user, context);
     }
@@ -428,9 +402,7 @@ fn change(
     said: impl FnOnce(&AccountInfo) -> String,
 ) -> Result<(), CliError> {
     let account = context.send(call)?;
-    context
-        .output
-        .print(&json!({"account": &account}), || said(&account));
+    context.output.print(&json!({"account": &account}), || said(&account));
     Ok(())
 }
 
@@ -447,20 +419,11 @@ fn show(address: Address, context: &Context) -> Result<(), CliError> {
             ("shard", account.shard.to_string()),
             ("login enabled", login_state(&account)),
             ("passwords", passwords(&account)),
-            (
-                "second factor",
-                if account.second_factor { "yes" } else { "no" }.to_owned(),
-            ),
+            ("second factor", if account.second_factor { "yes" } else { "no" }.to_owned()),
             ("storage used", used(|usage| human_bytes(usage.bytes))),
-            (
-                "storage quota",
-                quota::limit_with_source(limits.bytes, human_bytes),
-            ),
+            ("storage quota", quota::limit_with_source(limits.bytes, human_bytes)),
             ("messages", used(|usage| usage.messages.to_string())),
-            (
-                "message quota",
-                quota::limit_with_source(limits.messages, |n| n.to_string()),
-            ),
+            ("message quota", quota::limit_with_source(limits.messages, |n| n.to_string())),
             ("since", account.created.clone()),
         ];
         if let Some(name) = &account.name {
@@ -479,11 +442,7 @@ fn show(address: Address, context: &Context) -> Result<(), CliError> {
             if !sieve.forwarding.targets.is_empty() || !sieve.forwarding_problems.is_empty() {
                 rows.push(("forwarding", sieve.forwarding_status()));
             }
-            rows.extend(
-                sieve
-                    .active_script()
-                    .map(|name| ("Sieve script", name.to_owned())),
-            );
+            rows.extend(sieve.active_script().map(|name| ("Sieve script", name.to_owned())));
         }
         rows.extend(sso.iter().flat_map(super::sso::rows));
         rows.extend(logins.iter().flat_map(super::trace::login_rows));

@@ -98,18 +98,13 @@ pub fn run(arguments: &ListArguments, context: &Context) -> Result<(), CliError>
 
 fn why_empty(domain: &Domain, context: &Context) -> Result<String, CliError> {
     let mut known = super::domain::all(context)?.into_iter();
-    Ok(
-        match known
-            .find(|info| info.domain == *domain)
-            .map(|info| info.alias_of)
-        {
-            None => super::domain::not_found_text(domain, context) + ".",
-            Some(Some(primary)) => {
-                format!("{domain} is an alias of {primary}, which has the accounts.")
-            }
-            Some(None) => format!("There are no accounts in {domain} yet."),
-        },
-    )
+    Ok(match known.find(|info| info.domain == *domain).map(|info| info.alias_of) {
+        None => super::domain::not_found_text(domain, context) + ".",
+        Some(Some(primary)) => {
+            format!("{domain} is an alias of {primary}, which has the accounts.")
+        }
+        Some(None) => format!("There are no accounts in {domain} yet."),
+    })
 }
 
 fn row(listed: &AccountWithUsage) -> Vec<String> {

@@ -143,10 +143,7 @@ fn show(address: &Address, context: &Context) -> Result<(), CliError> {
         fields(&[
             ("alias", alias.alias.to_string()),
             ("targets", joined(&alias.targets)),
-            (
-                "senders",
-                super::rule::senders_text(alias.senders.as_deref()),
-            ),
+            ("senders", super::rule::senders_text(alias.senders.as_deref())),
         ])
     });
     Ok(())
@@ -163,17 +160,13 @@ fn add(alias: &Address, targets: Vec<Address>, context: &Context) -> Result<(), 
     let change = match added.is_empty() {
         true => "Nothing changed.".to_owned(),
         false if replaced.is_empty() => format!("Added {}.", joined(&added)),
-        false => format!(
-            "Added {}, in place of the default {}.",
-            joined(&added),
-            joined(&replaced)
-        ),
+        false => {
+            format!("Added {}, in place of the default {}.", joined(&added), joined(&replaced))
+        }
     };
     let result =
         json!({"done": true, "changed": !added.is_empty(), "added": added, "targets": after});
-    context.output.print(&result, || {
-        format!("{change}\n{alias} expands to {}.", joined(&after))
-    });
+    context.output.print(&result, || format!("{change}\n{alias} expands to {}.", joined(&after)));
     Ok(())
 }
 
@@ -185,10 +178,7 @@ fn remove(alias: &Address, targets: Vec<Address>, context: &Context) -> Result<(
         true => address_settings(vec![alias.clone()], true, context)?,
         false => DependentSettings::default(),
     };
-    context.ask(&AdminRequest::AliasRemove {
-        address: alias.clone(),
-        targets,
-    })?;
+    context.ask(&AdminRequest::AliasRemove { address: alias.clone(), targets })?;
     let remaining = find(alias, context)?;
     let is_gone = remaining.is_none();
     let after = remaining.map_or_else(Vec::new, |found| found.targets);
@@ -205,9 +195,7 @@ fn remove(alias: &Address, targets: Vec<Address>, context: &Context) -> Result<(
         )));
     }
     if !unknown.is_empty() {
-        context
-            .output
-            .warn(&format!("{alias} did not include {}", joined(&unknown)));
+        context.output.warn(&format!("{alias} did not include {}", joined(&unknown)));
     }
     let (dependents, text) = match is_gone {
         false if after.is_empty() => (
@@ -231,11 +219,7 @@ fn remove(alias: &Address, targets: Vec<Address>, context: &Context) -> Result<(
         }
         false => (
             Dependents::default(),
-            format!(
-                "Removed {}.\n{alias} expands to {}.",
-                joined(&removed),
-                joined(&after)
-            ),
+            format!("Removed {}.\n{alias} expands to {}.", joined(&removed), joined(&after)),
         ),
     };
     let result = json!({"done": true, "removed": removed, "targets": after,
@@ -288,9 +272,7 @@ fn address_before(address: &Address) -> Option<Address> {
     let text = address.local.as_str();
     let mut prefixes = text.char_indices().rev().map(|(end, _)| &text[..end]);
     let local = prefixes.find_map(|prefix| {
-        LocalPart::parse(prefix)
-            .ok()
-            .filter(|local| local.as_str() == prefix)
+        LocalPart::parse(prefix).ok().filter(|local| local.as_str() == prefix)
     })?;
     let domain = address.domain.clone();
     Some(Address { local, domain })

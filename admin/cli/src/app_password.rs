@@ -40,8 +40,7 @@ fn row(password: &AppPasswordInfo) -> Vec<String> {
         password.created.clone(),
         last.map_or_else(none, |last| last.at.clone()),
         last.map_or_else(none, |last| scopes_text(&[last.protocol])),
-        last.and_then(|last| last.network.clone())
-            .unwrap_or_else(none),
+        last.and_then(|last| last.network.clone()).unwrap_or_else(none),
     ]
 }
 

@@ -36,11 +36,7 @@ pub fn run(arguments: &Arguments, context: &Context) -> Result<(), CliError> {
     let mut all = Vec::new();
     let since_ms = arguments.since.map(|time| time.0);
     let until_ms = arguments.until.map(trace::end_of_second);
-    let mut pages = Pages::new(TraceRequest::audit(
-        arguments.text.clone(),
-        since_ms,
-        until_ms,
-    ));
+    let mut pages = Pages::new(TraceRequest::audit(arguments.text.clone(), since_ms, until_ms));
     while all.len() <= limit
         && let Some((entries, _)) = context.next_page(&mut pages)?
     {

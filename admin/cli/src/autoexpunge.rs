@@ -61,9 +61,7 @@ pub fn run(command: Command, context: &Context) -> Result<(), CliError> {
         }
         Command::Set(arguments) => {
             confirm_deletion(&arguments)?;
-            let SetArguments {
-                scope, trash, junk, ..
-            } = arguments;
+            let SetArguments { scope, trash, junk, .. } = arguments;
             let call = QuotaRequest::autoexpunge_set(scope.domain, scope.account, trash, junk);
             let (setting, changed) = context.send(call)?;
             let [owner, trash, junk] = describe(&setting);
@@ -96,10 +94,7 @@ fn confirm_deletion(arguments: &SetArguments) -> Result<(), CliError> {
     }
     confirm(&format!(
         "For {}, permanently delete mail that has been {}, starting now?",
-        owner(
-            arguments.scope.domain.as_ref(),
-            arguments.scope.account.as_ref()
-        ),
+        owner(arguments.scope.domain.as_ref(), arguments.scope.account.as_ref()),
         effects.join(", or ")
     ))
 }
@@ -158,17 +153,7 @@ mod tests {
             assert_eq!(parse_days(text), Ok(LimitSetting::Value(days)), "{text}");
         }
         assert_eq!(parse_days("Never"), Ok(LimitSetting::Unlimited));
-        for text in [
-            "",
-            "0",
-            "0d",
-            "6m",
-            "12h",
-            "-1d",
-            "1.5w",
-            "d",
-            "99999999999d",
-        ] {
+        for text in ["", "0", "0d", "6m", "12h", "-1d", "1.5w", "d", "99999999999d"] {
             assert!(parse_days(text).is_err(), "{text}");
         }
     }

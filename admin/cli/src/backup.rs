@@ -98,10 +98,7 @@ fn prune(arguments: PruneArguments, context: &Context) -> Result<(), CliError> {
     let call = AdminRequest::backup_prune(destination.transpose()?, arguments.dry_run);
     let pruned = context.send(call)?;
     context.output.print(&pruned, || {
-        let (freed, later) = (
-            human_bytes(pruned.freed_bytes),
-            human_bytes(pruned.later_bytes),
-        );
+        let (freed, later) = (human_bytes(pruned.freed_bytes), human_bytes(pruned.later_bytes));
         let (removed, kept, to) = (pruned.removed, pruned.kept, &pruned.to);
         match pruned.dry_run {
             true => format!(
@@ -144,9 +141,9 @@ fn create(arguments: CreateArguments, context: &Context) -> Result<(), CliError>
             context.output.print(&run, || done(&run, snapshot));
             match &snapshot.omission {
                 None => Ok(()),
-                Some(omission) => Err(CliError::Refused(format!(
-                    "the backup is stored, but {omission}"
-                ))),
+                Some(omission) => {
+                    Err(CliError::Refused(format!("the backup is stored, but {omission}")))
+                }
             }
         }
         Some(BackupOutcome::Failed(cause)) => Err(CliError::Refused(format!(
@@ -275,9 +272,6 @@ mod tests {
         assert_eq!(public_key("age1def").unwrap(), "age1def");
         fs::write(&file, "AGE-SECRET-KEY-1XYZ\n").unwrap();
         let error = public_key(file.to_str().unwrap()).unwrap_err().to_string();
-        assert!(
-            error.contains("backup key") && !error.contains("XYZ"),
-            "{error}"
-        );
+        assert!(error.contains("backup key") && !error.contains("XYZ"), "{error}");
     }
 }

@@ -51,12 +51,7 @@ pub enum Command {
     )]
     Train {
         /// Train the messages as spam
-        #[arg(
-            long,
-            alias = "junk",
-            required_unless_present = "ham",
-            conflicts_with = "ham"
-        )]
+        #[arg(long, alias = "junk", required_unless_present = "ham", conflicts_with = "ham")]
         spam: bool,
         /// Train the messages as ham (legitimate mail)
         #[arg(long, alias = "good")]
@@ -126,11 +121,7 @@ pub struct TrainingInput {
 pub fn run(command: Command, context: &Context) -> Result<(), CliError> {
     match command {
         Command::Train { spam, from, .. } => {
-            let label = if spam {
-                TrainingLabel::Junk
-            } else {
-                TrainingLabel::Good
-            };
+            let label = if spam { TrainingLabel::Junk } else { TrainingLabel::Good };
             learn(context, &from, Some(label))
         }
         Command::Untrain { from } => learn(context, &from, None),
@@ -147,9 +138,7 @@ pub fn run(command: Command, context: &Context) -> Result<(), CliError> {
                 )?;
             }
             let reply = context.ask(&AdminRequest::BayesForget { user })?;
-            context
-                .output
-                .print(&reply, || "Deleted the training data.".to_owned());
+            context.output.print(&reply, || "Deleted the training data.".to_owned());
             Ok(())
         }
     }
@@ -175,10 +164,8 @@ fn score(context: &Context, file: &Path, user: Option<Address>) -> Result<(), Cl
     let message = fs::read(file).map_err(|error| unreadable(file, &error))?;
     let (tokens, names) = MessageTokens::with_names(&message);
     let mut opinion = context.send(AdminRequest::bayes_score(user, tokens.to_text()))?;
-    let names: HashMap<String, String> = names
-        .into_iter()
-        .map(|(token, name)| (token.to_string(), name))
-        .collect();
+    let names: HashMap<String, String> =
+        names.into_iter().map(|(token, name)| (token.to_string(), name)).collect();
     for (token, _) in &mut opinion.clues {
         if let Some(name) = names.get(token) {
             token.clone_from(name);
@@ -194,11 +181,7 @@ fn say_opinion(opinion: &BayesClassification) -> String {
         vec![percent, one_line(name, CLUE_CHARS_MAX)]
     };
     let rows: Vec<_> = opinion.clues.iter().take(CLUES_SHOWN).map(row).collect();
-    let clues = table(
-        &["SPAM", "TOKEN"],
-        &rows,
-        "The message contains no known tokens.",
-    );
+    let clues = table(&["SPAM", "TOKEN"], &rows, "The message contains no known tokens.");
     format!("{}\n\n{clues}", opinion.summary)
 }
 
@@ -231,9 +214,7 @@ fn learn(
         Ok(learnt)
     })?;
     if learnt.read == 0 {
-        context
-            .output
-            .warn("no messages were found, so nothing has changed");
+        context.output.warn("no messages were found, so nothing has changed");
     }
     context.output.print(&learnt, || learnt.text(label));
     Ok(())
@@ -301,10 +282,7 @@ async fn learn_files(
         let found = match message_files::messages(&octets, from.ambiguous_from) {
             Ok(found) => found,
             Err(reason) if file == path => {
-                return Err(CliError::Refused(format!(
-                    "cannot read {}: {reason}",
-                    path.display()
-                )));
+                return Err(CliError::Refused(format!("cannot read {}: {reason}", path.display())));
             }
             Err(reason) => {
                 skipped.push((file, reason));
@@ -369,19 +347,13 @@ mod tests {
         };
         assert!(say_opinion(&opinion).ends_with("99.5 %  charset: [2J\n"));
         let learnt = TrainingResult { read: 1, learnt: 0 };
-        assert_eq!(
-            learnt.text(Some(TrainingLabel::Junk)),
-            "Read 1 message; 0 newly trained."
-        );
+        assert_eq!(learnt.text(Some(TrainingLabel::Junk)), "Read 1 message; 0 newly trained.");
     }
 
     #[test]
     fn a_mailbox_is_named_after_its_user() {
         let (user, mailbox) = as_mailbox("a@example.org/Lists/Rust").unwrap();
-        assert_eq!(
-            (user.to_string().as_str(), mailbox),
-            ("a@example.org", "Lists/Rust")
-        );
+        assert_eq!((user.to_string().as_str(), mailbox), ("a@example.org", "Lists/Rust"));
         assert!(as_mailbox("folder/file").is_none());
     }
 }

@@ -246,11 +246,7 @@ pub enum NodeCommand {
 /// Runs a `mailrook cluster` subcommand.
 pub fn run_cluster(command: ClusterCommand, context: &Context) -> Result<(), CliError> {
     match command {
-        ClusterCommand::Set {
-            change: arguments,
-            force,
-            yes,
-        } => {
+        ClusterCommand::Set { change: arguments, force, yes } => {
             if let Some(shards) = arguments.shards
                 && confirm::can_ask(yes)
             {
@@ -271,11 +267,7 @@ pub fn run_cluster(command: ClusterCommand, context: &Context) -> Result<(), Cli
                 upgrade_after_ms: arguments.upgrade_after.map(ms),
                 force,
             };
-            done(
-                context,
-                &request,
-                "Updated the cluster settings.".to_owned(),
-            )
+            done(context, &request, "Updated the cluster settings.".to_owned())
         }
         ClusterCommand::Move(arguments) => moves::run(arguments, context),
         ClusterCommand::Rebalance(arguments) => moves::rebalance(&arguments, context),
@@ -288,11 +280,7 @@ pub fn run_cluster(command: ClusterCommand, context: &Context) -> Result<(), Cli
         }
         ClusterCommand::RotateCa => {
             let said = "CA rotation has started; `mailrook status` shows its progress.";
-            done(
-                context,
-                &AdminRequest::ClusterRotateCa,
-                format!("{said}\n{SECRET_REVOKED}"),
-            )
+            done(context, &AdminRequest::ClusterRotateCa, format!("{said}\n{SECRET_REVOKED}"))
         }
         ClusterCommand::RewindTime => {
             let (note, reply) = context.send_with_reply(AdminRequest::cluster_rewind_time())?;
@@ -314,11 +302,7 @@ pub fn run_node(command: NodeCommand, context: &Context) -> Result<(), CliError>
     match command {
         NodeCommand::Token { lifetime } => token(context, lifetime.0),
         NodeCommand::List { all } => list(context, all),
-        NodeCommand::Drain {
-            name,
-            keep_copies,
-            end_sessions_after,
-        } => {
+        NodeCommand::Drain { name, keep_copies, end_sessions_after } => {
             let copies = match keep_copies {
                 true => "keeps its replicas",
                 false => "moves its replicas to other nodes",
@@ -485,11 +469,7 @@ fn verify(context: &Context) -> Result<(), CliError> {
             verify_complaint(&shards)
         ),
     });
-    if equal {
-        Ok(())
-    } else {
-        Err(CliError::Refused(verify_complaint(&shards)))
-    }
+    if equal { Ok(()) } else { Err(CliError::Refused(verify_complaint(&shards))) }
 }
 
 /// Formats the success message: `the replicas of all 9 shards match, on 3 nodes`.
@@ -507,10 +487,7 @@ fn all_equal(shards: &[ShardVerification]) -> String {
 fn verify_complaint(shards: &[ShardVerification]) -> String {
     let complaints = [
         (VerificationVerdict::Differ, "replicas differ"),
-        (
-            VerificationVerdict::Unreadable,
-            "replicas could not be read",
-        ),
+        (VerificationVerdict::Unreadable, "replicas could not be read"),
         (
             VerificationVerdict::NotComparable,
             "not comparable because of ongoing writes (no damage found; try again)",
@@ -527,28 +504,18 @@ fn verify_complaint(shards: &[ShardVerification]) -> String {
 /// Lists the replicas of the shards that failed verification.
 fn verify_text(shards: &[ShardVerification]) -> String {
     let mut rows = Vec::new();
-    for shard in shards
-        .iter()
-        .filter(|shard| shard.verdict != VerificationVerdict::Equal)
-    {
+    for shard in shards.iter().filter(|shard| shard.verdict != VerificationVerdict::Equal) {
         for copy in &shard.copies {
-            let digest = copy
-                .digest
-                .as_deref()
-                .map_or("-", |digest| &digest[..16.min(digest.len())]);
+            let digest =
+                copy.digest.as_deref().map_or("-", |digest| &digest[..16.min(digest.len())]);
             rows.push(vec![
                 shard_name(ShardId(shard.shard)),
                 copy.node.clone(),
-                copy.applied_index
-                    .map_or("-".to_owned(), |index| index.to_string()),
+                copy.applied_index.map_or("-".to_owned(), |index| index.to_string()),
                 digest.to_owned(),
                 copy.error.clone().unwrap_or_default(),
             ]);
         }
     }
-    table(
-        &["SHARD", "NODE", "ENTRY", "CONTENT", ""],
-        &rows,
-        "There are no shards.",
-    )
+    table(&["SHARD", "NODE", "ENTRY", "CONTENT", ""], &rows, "There are no shards.")
 }

@@ -105,9 +105,9 @@ pub enum TeamCommand {
 /// Runs the command.
 pub fn run(command: Command, context: &Context) -> Result<(), CliError> {
     match command {
-        Command::SendAs(SendAsCommand::Add {
-            account, address, ..
-        }) => change(DelegationRequest::send_as_add(account, address), context),
+        Command::SendAs(SendAsCommand::Add { account, address, .. }) => {
+            change(DelegationRequest::send_as_add(account, address), context)
+        }
         Command::SendAs(SendAsCommand::Remove { account, address }) => {
             change(DelegationRequest::send_as_remove(account, address), context)
         }
@@ -116,19 +116,15 @@ pub fn run(command: Command, context: &Context) -> Result<(), CliError> {
             let call = DelegationRequest::send_as_list(account);
             list(call, heads, "There are no send-as grants.", context)
         }
-        Command::Team(TeamCommand::Add {
-            address, members, ..
-        }) => {
+        Command::Team(TeamCommand::Add { address, members, .. }) => {
             let reply = context.send(DelegationRequest::team_add(address.clone(), members))?;
-            context
-                .output
-                .print(&change_json(&reply), || match reply.account_created {
-                    true => format!(
-                        "Created {address}. It receives mail, and cannot log in.\n{}",
-                        describe(&reply)
-                    ),
-                    false => describe(&reply),
-                });
+            context.output.print(&change_json(&reply), || match reply.account_created {
+                true => format!(
+                    "Created {address}. It receives mail, and cannot log in.\n{}",
+                    describe(&reply)
+                ),
+                false => describe(&reply),
+            });
             warn_of_passwords(&address, context);
             Ok(())
         }
@@ -146,9 +142,7 @@ fn change_json(reply: &DelegationReply) -> serde_json::Value {
 /// Sends a call that changes grants, and prints the changes.
 pub(super) fn change(call: AdminCall<DelegationReply>, context: &Context) -> Result<(), CliError> {
     let reply = context.send(call)?;
-    context
-        .output
-        .print(&change_json(&reply), || describe(&reply));
+    context.output.print(&change_json(&reply), || describe(&reply));
     Ok(())
 }
 
@@ -211,11 +205,9 @@ fn describe(reply: &DelegationReply) -> String {
     if reply.added.is_empty() && reply.removed.is_empty() {
         lines.push("Nothing changed.".to_owned());
     }
-    for (label, grants) in [
-        ("Granted", &reply.added),
-        ("Revoked", &reply.removed),
-        ("Still in effect", &reply.grants),
-    ] {
+    for (label, grants) in
+        [("Granted", &reply.added), ("Revoked", &reply.removed), ("Still in effect", &reply.grants)]
+    {
         lines.extend(grants.iter().map(|grant| format!("{label}: {grant}.")));
     }
     lines.join("\n")

@@ -20,31 +20,21 @@ pub struct Arguments {
 /// Runs the command.
 pub fn run(arguments: &Arguments, context: &Context) -> Result<(), CliError> {
     if arguments.none || arguments.characters.is_some() {
-        let text = arguments
-            .characters
-            .map(|set| String::from_iter(set.chars()));
+        let text = arguments.characters.map(|set| String::from_iter(set.chars()));
         context.send(AdminRequest::delimiter_set(text.unwrap_or_default()))?;
     }
     let now = context.send(AdminRequest::delimiter_show())?;
     let examples = Vec::from_iter(now.chars().map(|c| format!("user{c}detail")));
-    context
-        .output
-        .print(&json!({"recipient_delimiters": now}), || {
-            match examples.is_empty() {
-                true => "Subaddresses are off.".to_owned(),
-                false => format!("Subaddresses have the form {}.", examples.join(" or ")),
-            }
-        });
+    context.output.print(&json!({"recipient_delimiters": now}), || match examples.is_empty() {
+        true => "Subaddresses are off.".to_owned(),
+        false => format!("Subaddresses have the form {}.", examples.join(" or ")),
+    });
     Ok(())
 }
 
 /// Asks the server for its delimiters. A server that is too old for the request has the default.
 pub async fn fetch(client: AdminClient) -> Result<RecipientDelimiters, CliError> {
-    match client
-        .send(AdminRequest::delimiter_show())
-        .await
-        .map_err(CliError::from)
-    {
+    match client.send(AdminRequest::delimiter_show()).await.map_err(CliError::from) {
         Ok(text) => RecipientDelimiters::parse(&text).map_err(CliError::Refused),
         Err(CliError::Refused(_)) => Ok(RecipientDelimiters::default()),
         Err(error) => Err(error),

@@ -34,15 +34,11 @@ impl Dependents {
             .chain(domains.iter().flat_map(|domain| &domain.catch_all));
         let delimiters = context.ask_all(crate::delimiter::fetch)?;
         let at_most = Dependents::find(address, &aliases, &domains, &HashSet::new(), delimiters);
-        let mut registered: HashSet<Address> = (aliases.iter())
-            .map(|alias| alias.alias.to_lowercase())
-            .collect();
+        let mut registered: HashSet<Address> =
+            (aliases.iter()).map(|alias| alias.alias.to_lowercase()).collect();
         for target in targets {
             let mut removed = at_most.sole_target_of.iter().chain([address]);
-            let (target, users) = (
-                target.to_lowercase(),
-                delimiters.users(&target.to_lowercase()),
-            );
+            let (target, users) = (target.to_lowercase(), delimiters.users(&target.to_lowercase()));
             if removed.any(|base| users.contains(&base.to_lowercase())) {
                 for name in users.into_iter().chain([target]) {
                     if !registered.contains(&name) && is_account(&name, context)? {
@@ -51,13 +47,7 @@ impl Dependents {
                 }
             }
         }
-        Ok(Dependents::find(
-            address,
-            &aliases,
-            &domains,
-            &registered,
-            delimiters,
-        ))
+        Ok(Dependents::find(address, &aliases, &domains, &registered, delimiters))
     }
 
     /// Finds the dependents of `address`. A subaddress in `registered` (lower case) is itself an
@@ -79,12 +69,7 @@ impl Dependents {
         };
         let mut found = Dependents::default();
         for alias in aliases {
-            match alias
-                .targets
-                .iter()
-                .filter(|target| reaches(target, address))
-                .count()
-            {
+            match alias.targets.iter().filter(|target| reaches(target, address)).count() {
                 0 => {}
                 count if count == alias.targets.len() => {
                     found.sole_target_of.push(alias.alias.clone())
@@ -92,12 +77,8 @@ impl Dependents {
                 _ => found.aliases.push(alias.alias.clone()),
             }
         }
-        let is_emptied = |target: &Address| {
-            found
-                .sole_target_of
-                .iter()
-                .any(|alias| reaches(target, alias))
-        };
+        let is_emptied =
+            |target: &Address| found.sole_target_of.iter().any(|alias| reaches(target, alias));
         let indirect_aliases = (aliases.iter())
             .filter(|alias| alias.targets.iter().any(is_emptied))
             .map(|alias| alias.alias.clone())
@@ -107,11 +88,7 @@ impl Dependents {
             .filter(|domain| domain.catch_all.as_ref().is_some_and(is_affected))
             .map(|domain| domain.domain.clone())
             .collect();
-        Dependents {
-            indirect_aliases,
-            catch_alls,
-            ..found
-        }
+        Dependents { indirect_aliases, catch_alls, ..found }
     }
 
     /// Describes each alias and catch-all that points to the address.
@@ -146,14 +123,8 @@ impl Dependents {
     pub fn account_replacement(&self) -> String {
         [
             line("Aliases that lose this target", &self.aliases),
-            line(
-                "Aliases that are redirected too, with their grants",
-                &self.sole_target_of,
-            ),
-            line(
-                "Domains whose catch-all is redirected too",
-                &self.catch_alls,
-            ),
+            line("Aliases that are redirected too, with their grants", &self.sole_target_of),
+            line("Domains whose catch-all is redirected too", &self.catch_alls),
         ]
         .concat()
     }
@@ -162,10 +133,7 @@ impl Dependents {
     /// dependents unchanged.
     pub fn alias_removal(&self) -> String {
         [
-            line(
-                "Aliases that still point to it, and keep a dangling target",
-                &self.aliases,
-            ),
+            line("Aliases that still point to it, and keep a dangling target", &self.aliases),
             line(
                 "Aliases that have no other target, and now reject all mail",
                 &self.sole_target_of,
@@ -238,10 +206,7 @@ pub fn address_settings(
     forwardings: bool,
     context: &Context,
 ) -> Result<DependentSettings, CliError> {
-    fetch_settings(
-        LifecycleRequest::address_settings(addresses, forwardings),
-        context,
-    )
+    fetch_settings(LifecycleRequest::address_settings(addresses, forwardings), context)
 }
 
 /// Queries the server for the settings that depend on a domain.
@@ -268,10 +233,7 @@ pub fn settings_removal(settings: &DependentSettings) -> String {
         false => format!("\n{label}:\n  {}", items.join("\n  ")),
     };
     block("Grants and settings also removed", &settings.attached)
-        + &block(
-            "Settings and mail that still refer to it",
-            &settings.mentions,
-        )
+        + &block("Settings and mail that still refer to it", &settings.mentions)
 }
 
 /// Rewrites all targets in alias domains to their primary domains, and returns `address` rewritten

@@ -135,12 +135,7 @@ pub enum AlgorithmChoice {
 /// Runs the command.
 pub fn run(command: Command, context: &Context) -> Result<(), CliError> {
     match command {
-        Command::Create {
-            domain,
-            algorithm,
-            selector,
-            if_missing,
-        } => {
+        Command::Create { domain, algorithm, selector, if_missing } => {
             let algorithms = match algorithm {
                 AlgorithmChoice::Rsa => vec![DkimKeyKind::Rsa],
                 AlgorithmChoice::Ed25519 => vec![DkimKeyKind::Ed25519],
@@ -150,9 +145,9 @@ pub fn run(command: Command, context: &Context) -> Result<(), CliError> {
                 return create_missing(domain, algorithms, selector, context);
             }
             let made = context.send(AdminRequest::dkim_create(domain, algorithms, selector))?;
-            context.output.print(&made, || {
-                made.iter().map(made_text).collect::<Vec<_>>().join("\n")
-            });
+            context
+                .output
+                .print(&made, || made.iter().map(made_text).collect::<Vec<_>>().join("\n"));
             Ok(())
         }
         Command::Import(arguments) => dkim_import::run(arguments, context),
@@ -160,9 +155,7 @@ pub fn run(command: Command, context: &Context) -> Result<(), CliError> {
         Command::Rotate(arguments) => rotate(arguments, context),
         Command::Show(SelectorArguments { domain, selector }) => {
             let all = context.send(AdminRequest::dkim_list(domain))?;
-            let found = all
-                .into_iter()
-                .find(|key| key.selector.eq_ignore_ascii_case(&selector));
+            let found = all.into_iter().find(|key| key.selector.eq_ignore_ascii_case(&selector));
             let key = found.ok_or_else(|| {
                 CliError::Refused(format!("there is no key with the selector {selector}"))
             })?;
@@ -173,25 +166,14 @@ pub fn run(command: Command, context: &Context) -> Result<(), CliError> {
             let SelectorArguments { domain, selector } = key;
             let said =
                 format!("Mail from {domain} will be signed with {selector} within a minute.");
-            let request = AdminRequest::DkimActivate {
-                domain,
-                selector,
-                unseen,
-            };
+            let request = AdminRequest::DkimActivate { domain, selector, unseen };
             change(context, &request, said)
         }
         Command::Retire(SelectorArguments { domain, selector }) => {
             let said = format!("Mail from {domain} is no longer signed with {selector}.");
-            change(
-                context,
-                &AdminRequest::DkimRetire { domain, selector },
-                said,
-            )
+            change(context, &AdminRequest::DkimRetire { domain, selector }, said)
         }
-        Command::Remove {
-            key: SelectorArguments { domain, selector },
-            yes,
-        } => {
+        Command::Remove { key: SelectorArguments { domain, selector }, yes } => {
             if confirm::can_ask(yes) {
                 confirm::ask(&format!(
                     "Permanently remove the key {selector} of {domain}? Its signatures fail to \
@@ -199,22 +181,13 @@ pub fn run(command: Command, context: &Context) -> Result<(), CliError> {
                 ))?;
             }
             let said = format!("Removed the key {selector} of {domain}.");
-            change(
-                context,
-                &AdminRequest::DkimRemove { domain, selector },
-                said,
-            )
+            change(context, &AdminRequest::DkimRemove { domain, selector }, said)
         }
     }
 }
 
 fn rotate(arguments: RotateArguments, context: &Context) -> Result<(), CliError> {
-    let RotateArguments {
-        domain,
-        every,
-        now,
-        off,
-    } = arguments;
+    let RotateArguments { domain, every, now, off } = arguments;
     let request = match off {
         true => DkimRotationRequest::off(domain.clone()),
         false => {
@@ -222,25 +195,17 @@ fn rotate(arguments: RotateArguments, context: &Context) -> Result<(), CliError>
         }
     };
     let dkim_rotation = context.send(request)?;
-    context
-        .output
-        .print(&dkim_rotation, || rotation_text(&domain, &dkim_rotation));
+    context.output.print(&dkim_rotation, || rotation_text(&domain, &dkim_rotation));
     Ok(())
 }
 
 fn rotation_text(domain: &Domain, reply: &DkimRotationReply) -> String {
-    let mut text = if reply.changed {
-        ""
-    } else {
-        "Nothing changed. "
-    }
-    .to_owned();
+    let mut text = if reply.changed { "" } else { "Nothing changed. " }.to_owned();
     let is_rotating = |key: &DkimKey| key.rotation == Some(DkimRotationStep::AwaitSuccessor);
     text += &match reply.every_seconds {
-        Some(seconds) => format!(
-            "The DKIM keys of {domain} rotate every {} days.",
-            seconds / 86_400
-        ),
+        Some(seconds) => {
+            format!("The DKIM keys of {domain} rotate every {} days.", seconds / 86_400)
+        }
         None if reply.keys.iter().any(is_rotating) => {
             format!("The DKIM keys of {domain} rotate once.")
         }
@@ -261,10 +226,7 @@ fn rotation_text(domain: &Domain, reply: &DkimRotationReply) -> String {
 fn step_text(step: &DkimRotationStep) -> String {
     match step {
         DkimRotationStep::Rotate { at, every_seconds } => {
-            format!(
-                "gets a successor at {at} (every {} days)",
-                every_seconds / 86_400
-            )
+            format!("gets a successor at {at} (every {} days)", every_seconds / 86_400)
         }
         DkimRotationStep::AwaitSuccessor => "signs until its successor is active".to_owned(),
         DkimRotationStep::Publish { overdue: false } => "publish its record".to_owned(),
@@ -296,12 +258,8 @@ pub(super) fn key_table(keys: &[DkimKey], nothing: &str) -> String {
             DkimKeyKind::Rsa => "rsa",
             DkimKeyKind::Ed25519 => "ed25519",
         };
-        let mut cells = vec![
-            key.selector.clone(),
-            kind.to_owned(),
-            key.state.clone(),
-            key.since.clone(),
-        ];
+        let mut cells =
+            vec![key.selector.clone(), kind.to_owned(), key.state.clone(), key.since.clone()];
         cells.extend(key.rotation.as_ref().map(step_text));
         cells
     };
@@ -321,10 +279,7 @@ fn create_missing(
 ) -> Result<(), CliError> {
     for key in context.send(AdminRequest::dkim_list(domain.clone()))? {
         // The keys of a pair have their algorithm as a suffix.
-        let stem = key
-            .selector
-            .trim_end_matches("-rsa")
-            .trim_end_matches("-ed25519");
+        let stem = key.selector.trim_end_matches("-rsa").trim_end_matches("-ed25519");
         let is_wanted = selector.as_ref().map_or(key.state != "retired", |name| {
             name.eq_ignore_ascii_case(stem) || name.eq_ignore_ascii_case(&key.selector)
         });

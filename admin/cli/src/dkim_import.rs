@@ -33,26 +33,14 @@ pub struct Arguments {
 
 /// Runs the command.
 pub fn run(arguments: Arguments, context: &Context) -> Result<(), CliError> {
-    let Arguments {
-        domain,
-        file,
-        selector,
-        unseen,
-    } = arguments;
+    let Arguments { domain, file, selector, unseen } = arguments;
     let bytes = read(&file)
         .map_err(|error| CliError::Refused(format!("cannot read {}: {error}", file.display())))?;
     let selector = selector.split("._domainkey").next().unwrap_or_default();
     let said = format!("Mail from {domain} will be signed with {selector} within a minute.");
     let key = Secret::new(as_text(&bytes));
-    let keys = context.send(AdminRequest::dkim_import(
-        domain,
-        selector.to_owned(),
-        key,
-        unseen,
-    ))?;
-    context
-        .output
-        .print(&keys, || format!("{said}\n\n{}", key_table(&keys, "")));
+    let keys = context.send(AdminRequest::dkim_import(domain, selector.to_owned(), key, unseen))?;
+    context.output.print(&keys, || format!("{said}\n\n{}", key_table(&keys, "")));
     Ok(())
 }
 
@@ -60,9 +48,7 @@ fn read(path: &Path) -> io::Result<Vec<u8>> {
     let mut bytes = Vec::new();
     match path == Path::new("-") {
         true => io::stdin().take(FILE_BYTES_MAX).read_to_end(&mut bytes)?,
-        false => File::open(path)?
-            .take(FILE_BYTES_MAX)
-            .read_to_end(&mut bytes)?,
+        false => File::open(path)?.take(FILE_BYTES_MAX).read_to_end(&mut bytes)?,
     };
     Ok(bytes)
 }

@@ -72,9 +72,7 @@ async fn ask(
     arguments: &DoctorArguments,
 ) -> Result<Vec<Finding>, AdminClientError> {
     let mut findings = examine(client, None, arguments.try_out.clone()).await?;
-    let is_broken = findings
-        .iter()
-        .any(|finding| finding.severity == Severity::Broken);
+    let is_broken = findings.iter().any(|finding| finding.severity == Severity::Broken);
     if is_broken
         && arguments.domain.is_none()
         && let Some(unreached) = client.send(AdminRequest::status()).await?.cluster_unreached
@@ -112,13 +110,9 @@ async fn ask(
             ),
         );
     }
-    let examined = domains
-        .into_iter()
-        .map(|domain| examine_domain(client, domain));
-    let of_domains: Vec<Vec<Finding>> = stream::iter(examined)
-        .buffered(DOMAINS_AT_ONCE)
-        .try_collect()
-        .await?;
+    let examined = domains.into_iter().map(|domain| examine_domain(client, domain));
+    let of_domains: Vec<Vec<Finding>> =
+        stream::iter(examined).buffered(DOMAINS_AT_ONCE).try_collect().await?;
     findings.extend(of_domains.into_iter().flatten());
     Ok(findings)
 }
@@ -177,9 +171,7 @@ fn without_server(
     let found = Finding::new(Severity::Broken, "node", &config.hostname, found);
     let mut findings = vec![found.with_advice(advice)];
     let examined = context.ask_all(|_client| async move {
-        let site = SiteFacts::configured(&config)
-            .await
-            .map_err(CliError::Refused)?;
+        let site = SiteFacts::configured(&config).await.map_err(CliError::Refused)?;
         let mut found =
             mailrook_doctor::examine_host(&site, None, arguments.try_out.as_ref()).await;
         if let Some(domain) = &arguments.domain {
@@ -194,28 +186,15 @@ fn without_server(
 impl Diagnosis {
     fn text(&self) -> String {
         let heads = [
-            (
-                Severity::Broken,
-                "Broken: mail is not delivered, or is rejected",
-            ),
-            (
-                Severity::Warning,
-                "Warnings: delivery may suffer, or will fail later",
-            ),
+            (Severity::Broken, "Broken: mail is not delivered, or is rejected"),
+            (Severity::Warning, "Warnings: delivery may suffer, or will fail later"),
             (Severity::Unknown, "Unknown: could not be checked"),
             (Severity::Advice, "Advice"),
         ];
         let parts = heads.iter().map(|(severity, head)| {
-            let those = self
-                .findings
-                .iter()
-                .filter(|finding| finding.severity == *severity);
+            let those = self.findings.iter().filter(|finding| finding.severity == *severity);
             let lines: String = those.map(paragraph).collect();
-            if lines.is_empty() {
-                lines
-            } else {
-                format!("{head}\n{lines}\n")
-            }
+            if lines.is_empty() { lines } else { format!("{head}\n{lines}\n") }
         });
         parts.collect::<String>() + &self.good()
     }
@@ -223,11 +202,7 @@ impl Diagnosis {
     /// Lists the checks that passed, one line per domain, host or address.
     fn good(&self) -> String {
         let mut by_subject: BTreeMap<&str, Vec<&str>> = BTreeMap::new();
-        for finding in self
-            .findings
-            .iter()
-            .filter(|finding| finding.severity == Severity::Good)
-        {
+        for finding in self.findings.iter().filter(|finding| finding.severity == Severity::Good) {
             let checks = by_subject.entry(&finding.about).or_default();
             if !checks.contains(&&*finding.check) {
                 checks.push(&finding.check);
@@ -238,24 +213,16 @@ impl Diagnosis {
         }
         let line =
             |(subject, checks): (&str, Vec<&str>)| format!("  {subject}: {}\n", checks.join(", "));
-        format!(
-            "Good\n{}",
-            by_subject.into_iter().map(line).collect::<String>()
-        )
+        format!("Good\n{}", by_subject.into_iter().map(line).collect::<String>())
     }
 
     /// Derives the exit status: an error if there are problems or incomplete checks.
     fn verdict(&self) -> Result<(), CliError> {
         let count = |of: fn(Severity) -> bool| {
-            self.findings
-                .iter()
-                .filter(|finding| of(finding.severity))
-                .count() as u64
+            self.findings.iter().filter(|finding| of(finding.severity)).count() as u64
         };
-        let (troubles, unknown) = (
-            count(Severity::is_trouble),
-            count(|severity| severity == Severity::Unknown),
-        );
+        let (troubles, unknown) =
+            (count(Severity::is_trouble), count(|severity| severity == Severity::Unknown));
         match (troubles, unknown) {
             (0, 0) => Ok(()),
             (0, unknown) => {
@@ -266,11 +233,9 @@ impl Diagnosis {
                 );
                 Err(CliError::Unreachable(text))
             }
-            (troubles, _) => Err(CliError::Refused(counted(
-                troubles,
-                "problem found",
-                "problems found",
-            ))),
+            (troubles, _) => {
+                Err(CliError::Refused(counted(troubles, "problem found", "problems found")))
+            }
         }
     }
 }
@@ -315,17 +280,11 @@ mod tests {
     #[test]
     fn the_exit_status_tells_troubles_from_what_is_not_known() {
         let verdict = |severities: &[Severity]| {
-            let findings = severities
-                .iter()
-                .map(|severity| finding(*severity, "mx", ""))
-                .collect();
+            let findings = severities.iter().map(|severity| finding(*severity, "mx", "")).collect();
             Diagnosis { findings }.verdict()
         };
         assert!(verdict(&[Severity::Good, Severity::Advice]).is_ok());
-        assert!(matches!(
-            verdict(&[Severity::Unknown]),
-            Err(CliError::Unreachable(_))
-        ));
+        assert!(matches!(verdict(&[Severity::Unknown]), Err(CliError::Unreachable(_))));
         let error = verdict(&[Severity::Unknown, Severity::Warning, Severity::Broken]).unwrap_err();
         assert!(matches!(error, CliError::Refused(_)));
         assert_eq!(error.to_string(), "2 problems found");

@@ -160,10 +160,7 @@ fn add(domain: &Domain, if_missing: IfMissing, context: &Context) -> Result<(), 
     let find = || Ok(exists.then(|| json!({"done": true})));
     let added = if_missing.add(domain.as_str(), context, find, || {
         // An existing domain gets DKIM keys if it has none.
-        let changed = !exists
-            || context
-                .send(AdminRequest::dkim_list(domain.clone()))?
-                .is_empty();
+        let changed = !exists || context.send(AdminRequest::dkim_list(domain.clone()))?.is_empty();
         let (note, reply) =
             context.send_with_reply(AdminRequest::domain_add(domain.clone(), false))?;
         let result = with_changed(&reply.to_json_value().unwrap_or_default(), changed);
@@ -175,10 +172,7 @@ fn add(domain: &Domain, if_missing: IfMissing, context: &Context) -> Result<(), 
 }
 
 fn remove(domain: &Domain, yes: bool, context: &Context) -> Result<(), CliError> {
-    if all(context)?
-        .iter()
-        .any(|known| known.domain == *domain && known.alias_of.is_some())
-    {
+    if all(context)?.iter().any(|known| known.domain == *domain && known.alias_of.is_some()) {
         return domain_alias::remove(domain.clone(), yes, context);
     }
     let settings = domain_settings(domain.clone(), context)?;
@@ -191,9 +185,7 @@ fn remove(domain: &Domain, yes: bool, context: &Context) -> Result<(), CliError>
              records.{effects}{proceed}"
         ))?;
     }
-    let request = AdminRequest::DomainRemove {
-        domain: domain.clone(),
-    };
+    let request = AdminRequest::DomainRemove { domain: domain.clone() };
     let reply = context.ask(&request)?;
     let mut result = reply.to_json_value().unwrap_or_default();
     result["settings"] = json!(settings);
@@ -223,9 +215,7 @@ pub(super) fn set_catch_all(
     let is_set = |known: &DomainInfo| known.domain == domain && known.catch_all == target;
     let changed = !all(context)?.iter().any(is_set);
     context.send(AdminRequest::domain_catch_all(domain, target))?;
-    context
-        .output
-        .print(&json!({"done": true, "changed": changed}), || said);
+    context.output.print(&json!({"done": true, "changed": changed}), || said);
     Ok(())
 }
 
@@ -252,9 +242,7 @@ pub(super) fn primary_of(name: &Domain, context: &Context) -> Option<Domain> {
 /// Points from an alias domain to `command` for its primary domain; `None` for any other name.
 pub(super) fn alias_note(name: &Domain, command: &str, context: &Context) -> Option<String> {
     let primary = primary_of(name, context)?;
-    Some(format!(
-        "{name} is an alias of {primary}: see `mailrook {command} --domain {primary}`."
-    ))
+    Some(format!("{name} is an alias of {primary}: see `mailrook {command} --domain {primary}`."))
 }
 
 /// Explains why a domain is not listed. A remote caller sees only the domains of its role.
@@ -286,10 +274,7 @@ fn show(name: &Domain, context: &Context) -> Result<(), CliError> {
         rows.extend((domain.alias_of.iter()).map(|primary| ("alias of", primary.to_string())));
         rows.push(("accounts", accounts.to_string()));
         rows.push(("aliases", aliases.to_string()));
-        rows.push((
-            "catch-all",
-            catch_all.map_or("-".to_owned(), Address::to_string),
-        ));
+        rows.push(("catch-all", catch_all.map_or("-".to_owned(), Address::to_string)));
         if !alias_domains.is_empty() {
             rows.push(("alias domains", alias_domains.join(", ")));
         }
@@ -306,10 +291,7 @@ fn show(name: &Domain, context: &Context) -> Result<(), CliError> {
 fn list(context: &Context) -> Result<(), CliError> {
     let domains = all(context)?;
     let row = |domain: &DomainInfo| {
-        let catch_all = domain
-            .catch_all
-            .as_ref()
-            .map_or("-".to_owned(), Address::to_string);
+        let catch_all = domain.catch_all.as_ref().map_or("-".to_owned(), Address::to_string);
         vec![domain.domain.to_string(), catch_all, domain.created.clone()]
     };
     let text = || {
@@ -335,11 +317,7 @@ fn list(context: &Context) -> Result<(), CliError> {
                 row.push(suspension.map_or("-".to_owned(), domain_hosting::suspension_text));
             }
         }
-        table(
-            &heads,
-            &rows,
-            "There are no domains yet. Add one: mailrook domain add example.org",
-        )
+        table(&heads, &rows, "There are no domains yet. Add one: mailrook domain add example.org")
     };
     context.output.print(&domains, text);
     for domain in &domains {

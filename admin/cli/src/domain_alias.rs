@@ -119,11 +119,7 @@ fn list(context: &Context) -> Result<(), CliError> {
             Some(vec![domain.domain.to_string(), primary.to_string()])
         });
         let rows = Vec::from_iter(rows);
-        table(
-            &["DOMAIN", "ALIAS OF"],
-            &rows,
-            "There are no alias domains.",
-        )
+        table(&["DOMAIN", "ALIAS OF"], &rows, "There are no alias domains.")
     });
     Ok(())
 }

@@ -50,19 +50,13 @@ pub fn run(command: Command, context: &Context) -> Result<(), CliError> {
     let is_off = matches!(command, Command::Off { .. });
     let (user, request) = match command {
         Command::Show { address } => (address.clone(), AdminRequest::sieve_show(address)),
-        Command::Set {
-            address,
-            targets,
-            keep_copy,
-            suspend_if_disabled,
-        } => (
+        Command::Set { address, targets, keep_copy, suspend_if_disabled } => (
             address.clone(),
             AdminRequest::forward_set(address, targets, keep_copy, suspend_if_disabled),
         ),
-        Command::Off { address } => (
-            address.clone(),
-            AdminRequest::forward_set(address, Vec::new(), false, false),
-        ),
+        Command::Off { address } => {
+            (address.clone(), AdminRequest::forward_set(address, Vec::new(), false, false))
+        }
     };
     let (sieve, changed) = context.send(request)?;
     let forwarding = &sieve.forwarding;

@@ -36,13 +36,9 @@ impl IfMissing {
             },
         };
         match context.output.is_json() {
-            true => context
-                .output
-                .print(&with_changed(&existing, false), String::new),
+            true => context.output.print(&with_changed(&existing, false), String::new),
             // A script may take standard output for a token.
-            false => context
-                .output
-                .warn(&format!("nothing changed: {name} already exists")),
+            false => context.output.warn(&format!("nothing changed: {name} already exists")),
         }
         Ok(None)
     }

@@ -16,12 +16,10 @@ use super::{
 #[derive(Debug, Subcommand)]
 pub enum Command {
     /// Send a copy of all mail, with its envelope, to an archive
-    #[command(
-        after_help = "Examples:\n  mailrook journal add archive@example.org\n  \
+    #[command(after_help = "Examples:\n  mailrook journal add archive@example.org\n  \
          mailrook journal add intake@archive.example.net --domain example.org\n  \
          mailrook journal add legal@example.org --account alice@example.org\n\n\
-         Without --domain or --account, the journal covers the whole site."
-    )]
+         Without --domain or --account, the journal covers the whole site.")]
     Add {
         #[command(flatten)]
         arguments: JournalArguments,
@@ -29,11 +27,9 @@ pub enum Command {
         _if_missing: IfMissing,
     },
     /// Stop sending copies of mail to an archive
-    #[command(
-        after_help = "Examples:\n  mailrook journal remove archive@example.org\n  \
+    #[command(after_help = "Examples:\n  mailrook journal remove archive@example.org\n  \
          mailrook journal remove legal@example.org --account alice@example.org\n\n\
-         Reports that are already queued are still delivered."
-    )]
+         Reports that are already queued are still delivered.")]
     Remove(JournalArguments),
     /// List the journals, and any undeliverable journal reports
     #[command(after_help = "Examples:\n  mailrook journal list\n  mailrook journal list --json")]

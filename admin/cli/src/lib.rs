@@ -287,11 +287,7 @@ impl From<ConfigError> for CliError {
         match &error {
             ConfigError::Read { path, .. } => CliError::Usage(format!(
                 "{error}\nSpecify the file with --config FILE or MAILROOK_CONFIG; {} is the default.",
-                if path == Path::new(DEFAULT_PATH) {
-                    "this"
-                } else {
-                    DEFAULT_PATH
-                }
+                if path == Path::new(DEFAULT_PATH) { "this" } else { DEFAULT_PATH }
             )),
             ConfigError::Invalid(_) => CliError::Refused(error.to_string()),
         }
@@ -313,12 +309,7 @@ pub struct Context {
 impl Context {
     /// Creates a context for the server whose configuration file is `config`.
     pub fn new(config: PathBuf, output: Output) -> Context {
-        Context {
-            config,
-            remote: None,
-            client: OnceLock::new(),
-            output,
-        }
+        Context { config, remote: None, client: OnceLock::new(), output }
     }
 
     /// Directs all requests to a remote server, if the options or the environment select one.
@@ -439,9 +430,7 @@ impl Context {
         F: Future<Output = Result<T, CliError>>,
     {
         let client = self.client()?.clone();
-        let runtime = tokio::runtime::Builder::new_current_thread()
-            .enable_all()
-            .build();
+        let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
         let runtime = runtime.map_err(|error| CliError::Refused(error.to_string()))?;
         runtime.block_on(conversation(client))
     }

@@ -29,28 +29,19 @@ pub struct LockoutArguments {
 
 /// Runs the command.
 pub fn run(arguments: LockoutArguments, context: &Context) -> Result<(), CliError> {
-    let LockoutArguments {
-        address,
-        password_stdin,
-        yes,
-    } = arguments;
+    let LockoutArguments { address, password_stdin, yes } = arguments;
     if !yes {
         confirm(&format!(
             "Replace the password of {address}, remove its other passwords, its second factor and its API tokens, and turn off its forwarding, Sieve script and vacation reply?"
         ))?;
     }
-    let source = PasswordSource {
-        password_stdin,
-        generate: !password_stdin,
-    };
+    let source = PasswordSource { password_stdin, generate: !password_stdin };
     let chosen = source.obtain(&address, context)?;
     let password = chosen.secret.clone();
     let lockout = context.send(AdminRequest::account_lockout(address, password))?;
     let generated = chosen.generated().filter(|_| is_password_set(&lockout));
     let value = json!({"lockout": lockout, "password": generated});
-    context
-        .output
-        .print(&value, || report(&lockout, generated.as_deref()));
+    context.output.print(&value, || report(&lockout, generated.as_deref()));
     let mut failures = lockout.failures;
     failures.extend(undone(&lockout.sessions));
     match failures.is_empty() {
@@ -67,10 +58,8 @@ fn is_password_set(lockout: &AccountLockout) -> bool {
 
 fn report(lockout: &AccountLockout, generated: Option<&str>) -> String {
     let user = &lockout.account.user;
-    let mut lines = vec![format!(
-        "Ended {}.",
-        counted(lockout.sessions.ended, "session", "sessions")
-    )];
+    let mut lines =
+        vec![format!("Ended {}.", counted(lockout.sessions.ended, "session", "sessions"))];
     lines.push(match lockout.account.passwords {
         0 => "The account had no main password, so none was set. Revoke any tokens at the identity provider.".to_owned(),
         _ if lockout.account.ldap_id.is_some() => "The password is in LDAP, and was not replaced: change it there before you enable the account.".to_owned(),
@@ -104,23 +93,13 @@ fn report(lockout: &AccountLockout, generated: Option<&str>) -> String {
     if !lockout.shares.is_empty() {
         let shares = lockout.shares.iter();
         let rows: Vec<_> = shares
-            .map(|share| {
-                vec![
-                    share.mailbox.clone(),
-                    share.with.to_string(),
-                    share.rights.clone(),
-                ]
-            })
+            .map(|share| vec![share.mailbox.clone(), share.with.to_string(), share.rights.clone()])
             .collect();
         lines.push(
             "These shares were kept; use `mailrook share remove --mailbox` to remove any that the intruder added:"
                 .to_owned(),
         );
-        lines.push(
-            table(&["MAILBOX", "WITH", "RIGHTS"], &rows, "")
-                .trim_end()
-                .to_owned(),
-        );
+        lines.push(table(&["MAILBOX", "WITH", "RIGHTS"], &rows, "").trim_end().to_owned());
     }
     if !lockout.account.enabled {
         lines.push(format!(

@@ -76,15 +76,7 @@ pub fn run(command: Command, context: &Context) -> Result<(), CliError> {
             };
             let text = || {
                 let rows: Vec<_> = mailboxes.iter().map(row).collect();
-                let heads = [
-                    "MAILBOX",
-                    "MESSAGES",
-                    "UNSEEN",
-                    "SIZE",
-                    "USE",
-                    "SUBSCRIBED",
-                    "ID",
-                ];
+                let heads = ["MAILBOX", "MESSAGES", "UNSEEN", "SIZE", "USE", "SUBSCRIBED", "ID"];
                 table(&heads, &rows, &format!("{user} has no mailboxes yet."))
             };
             context.output.print(&mailboxes, text);
@@ -101,11 +93,7 @@ pub fn run(command: Command, context: &Context) -> Result<(), CliError> {
                 )
             });
         }
-        Command::SpecialUse {
-            address,
-            mailbox,
-            special_use,
-        } => {
+        Command::SpecialUse { address, mailbox, special_use } => {
             let attribute = special_use.0.map(SpecialUse::attribute);
             let done = match attribute {
                 Some(attribute) => format!("{mailbox} of {address} is now {attribute}."),

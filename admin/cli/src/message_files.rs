@@ -11,13 +11,8 @@ use mailrook_migrate_formats::mbox::{AmbiguousFrom, RawMessage, Splitter, starts
 const MBOX_FROM: &[u8] = b"From ";
 
 /// Magic numbers of gzip, bzip2, xz, zstd and zip.
-const COMPRESSED: [&[u8]; 5] = [
-    b"\x1f\x8b",
-    b"BZh",
-    b"\xfd7zXZ",
-    b"\x28\xb5\x2f\xfd",
-    b"PK\x03\x04",
-];
+const COMPRESSED: [&[u8]; 5] =
+    [b"\x1f\x8b", b"BZh", b"\xfd7zXZ", b"\x28\xb5\x2f\xfd", b"PK\x03\x04"];
 
 /// Files under a path that may contain mail.
 #[derive(Debug, Default)]
@@ -45,10 +40,9 @@ impl MessageFiles {
                 let (name, child) = (entry.file_name(), entry.path());
                 let is_hidden = name.as_encoded_bytes().starts_with(b".");
                 if (is_maildir || is_hidden) && child.join("cur").is_dir() {
-                    found.skipped.push((
-                        child,
-                        "a Maildir subfolder; specify it explicitly to include it",
-                    ));
+                    found
+                        .skipped
+                        .push((child, "a Maildir subfolder; specify it explicitly to include it"));
                 } else if is_hidden || (is_maildir && name != "cur" && name != "new") {
                     continue;
                 } else if entry.file_type()?.is_symlink() {
@@ -114,13 +108,11 @@ pub fn messages(file: &[u8], meaning: Option<AmbiguousFrom>) -> Result<Vec<&[u8]
 
 /// Fails if the file is an mbox whose messages cannot be told apart without a guess.
 pub fn check_boundaries(file: &[u8], meaning: Option<AmbiguousFrom>) -> Result<(), String> {
-    let splitter = Splitter::new(file, file.len())
-        .ok()
-        .filter(|_| meaning.is_none());
+    let splitter = Splitter::new(file, file.len()).ok().filter(|_| meaning.is_none());
     match splitter.and_then(|splitter| splitter.survey().ambiguity()) {
-        Some(ambiguity) => Err(format!(
-            "{ambiguity}; use --ambiguous-from separator or --ambiguous-from text"
-        )),
+        Some(ambiguity) => {
+            Err(format!("{ambiguity}; use --ambiguous-from separator or --ambiguous-from text"))
+        }
         None => Ok(()),
     }
 }
@@ -131,9 +123,7 @@ mod tests {
 
     fn split(file: &str) -> Vec<&str> {
         let messages = messages(file.as_bytes(), None).unwrap().into_iter();
-        messages
-            .map(|message| std::str::from_utf8(message).unwrap())
-            .collect()
+        messages.map(|message| std::str::from_utf8(message).unwrap()).collect()
     }
 
     #[test]
@@ -144,19 +134,10 @@ mod tests {
             ["A: 1\n\nb\n", "A: 2\n\nd\nFrom e\n\nFrom f\n\ng\n"]
         );
         let quoted = "Content-Length: 15\n\nx\n\nFrom b\nB: 1\n";
-        assert_eq!(
-            split(&format!("From a\n{quoted}\nFrom c\nA: 2\n")),
-            [quoted, "A: 2\n"]
-        );
+        assert_eq!(split(&format!("From a\n{quoted}\nFrom c\nA: 2\n")), [quoted, "A: 2\n"]);
         let stale = "Content-Length: 17\n\nx\n";
-        assert_eq!(
-            split(&format!("From a\n{stale}\nFrom c\nA: 2\n\nlonger text\n"))[0],
-            stale
-        );
-        assert_eq!(
-            split("\u{feff}\r\nFrom a\r\nA: 1\r\n\r\nb\r\n\r\nFrom c\r\nA: 2\r\n").len(),
-            2
-        );
+        assert_eq!(split(&format!("From a\n{stale}\nFrom c\nA: 2\n\nlonger text\n"))[0], stale);
+        assert_eq!(split("\u{feff}\r\nFrom a\r\nA: 1\r\n\r\nb\r\n\r\nFrom c\r\nA: 2\r\n").len(), 2);
         assert!(split("").is_empty());
     }
 
@@ -175,30 +156,15 @@ mod tests {
     fn files_that_are_not_mail_are_refused_with_the_cause() {
         let old_mac = b"From a\rA: 1\r\rb\r\rFrom c\rA: 2\r\rd\r";
         assert!(messages(old_mac, None).unwrap_err().contains("bare CR"));
-        assert!(
-            messages(b"\x1f\x8b\x08\0", None)
-                .unwrap_err()
-                .contains("compressed")
-        );
-        assert!(
-            messages(b"3 V1798261524 N4\n1 :a\n", None)
-                .unwrap_err()
-                .contains("neither")
-        );
+        assert!(messages(b"\x1f\x8b\x08\0", None).unwrap_err().contains("compressed"));
+        assert!(messages(b"3 V1798261524 N4\n1 :a\n", None).unwrap_err().contains("neither"));
     }
 
     #[test]
     fn a_maildir_gives_cur_and_new_and_names_its_subfolders() {
         let maildir = tempfile::tempdir().unwrap();
         let path = |name: &str| maildir.path().join(name);
-        for file in [
-            "cur/1",
-            "new/2",
-            "tmp/3",
-            "dovecot-uidlist",
-            ".Junk/cur/4",
-            ".Junk/new/5",
-        ] {
+        for file in ["cur/1", "new/2", "tmp/3", "dovecot-uidlist", ".Junk/cur/4", ".Junk/new/5"] {
             fs::create_dir_all(path(file).parent().unwrap()).unwrap();
             fs::write(path(file), "A: b\n").unwrap();
         }

@@ -154,11 +154,7 @@ impl ProgressBar {
     fn show(&mut self, arrived: usize, of: usize, messages: u64, all: u64) {
         if self.shows {
             // Errors in writing the progress line are ignored.
-            let _ = write!(
-                io::stderr(),
-                "\r\x1b[K{}",
-                bar_text(arrived, of, messages, all)
-            );
+            let _ = write!(io::stderr(), "\r\x1b[K{}", bar_text(arrived, of, messages, all));
         }
     }
 
@@ -266,10 +262,7 @@ mod tests {
         let begun = Instant::now();
         let look = async |_: &[u64]| Err(AdminClientError::Refused("no".to_owned()));
         let error = until_settled(look, &asked(1..2), false).await.unwrap_err();
-        assert_eq!(
-            (error.to_string().as_str(), begun.elapsed()),
-            ("no", Duration::ZERO)
-        );
+        assert_eq!((error.to_string().as_str(), begun.elapsed()), ("no", Duration::ZERO));
     }
 
     #[tokio::test(start_paused = true)]

@@ -155,16 +155,12 @@ pub fn run(arguments: AccountMoveArguments, context: &Context) -> Result<(), Cli
         None => ask(&arguments, context),
         Some(Command::List { all }) => list(all, context),
         Some(Command::Show { id }) => show(id, context),
-        Some(Command::Pause { ids }) => done(
-            context,
-            AdminRequest::move_pause(ids, true),
-            "Moves paused.",
-        ),
-        Some(Command::Resume { ids }) => done(
-            context,
-            AdminRequest::move_pause(ids, false),
-            "Moves resumed.",
-        ),
+        Some(Command::Pause { ids }) => {
+            done(context, AdminRequest::move_pause(ids, true), "Moves paused.")
+        }
+        Some(Command::Resume { ids }) => {
+            done(context, AdminRequest::move_pause(ids, false), "Moves resumed.")
+        }
         Some(Command::Cancel { ids }) => done(
             context,
             AdminRequest::move_cancel(ids),
@@ -200,10 +196,7 @@ fn pins(context: &Context) -> Result<(), CliError> {
 fn set_rate(rate: MoveRate, context: &Context) -> Result<(), CliError> {
     let bytes_per_second = rate.0;
     let text = match bytes_per_second {
-        Some(bytes) => format!(
-            "Moves are now limited to {} per second.",
-            human_bytes(bytes)
-        ),
+        Some(bytes) => format!("Moves are now limited to {} per second.", human_bytes(bytes)),
         None => "Moves are no longer rate-limited.".to_owned(),
     };
     done(context, AdminRequest::move_rate(bytes_per_second), &text)
@@ -214,9 +207,7 @@ impl MoveOptions {
         let Some(MoveRate(bytes_per_second)) = self.rate else {
             return Ok(());
         };
-        Ok(client
-            .send(AdminRequest::move_rate(bytes_per_second))
-            .await?)
+        Ok(client.send(AdminRequest::move_rate(bytes_per_second)).await?)
     }
 }
 
@@ -316,9 +307,8 @@ fn result_text(asked: &[AccountMoveRequest], moves: &[AccountMoveInfo]) -> Strin
 /// Fails if any account was not moved, so that the exit status reflects the failure.
 fn fail_with(asked: &[AccountMoveRequest], moves: &[AccountMoveInfo]) -> Result<(), CliError> {
     let failed = moves.iter().filter(|info| info.cause.is_some()).count();
-    let elsewhere = (asked.iter())
-        .filter(|of| of.outcome == AccountMoveRequestOutcome::MovesElsewhere)
-        .count();
+    let elsewhere =
+        (asked.iter()).filter(|of| of.outcome == AccountMoveRequestOutcome::MovesElsewhere).count();
     let problem = match (failed, elsewhere) {
         (0, 0) => return Ok(()),
         (0, _) => format!(
@@ -435,9 +425,7 @@ fn moves_table(moves: &[AccountMoveInfo]) -> String {
         ]
     };
     let rows: Vec<_> = moves.iter().map(row).collect();
-    let heads = [
-        "MOVE", "USER", "FROM", "TO", "STATE", "MESSAGES", "COPIED", "PAUSE", "SINCE", "",
-    ];
+    let heads = ["MOVE", "USER", "FROM", "TO", "STATE", "MESSAGES", "COPIED", "PAUSE", "SINCE", ""];
     table(&heads, &rows, "No account is moving.")
 }
 
@@ -456,10 +444,7 @@ fn show_text(info: &AccountMoveInfo) -> String {
     let state = match info.state.as_str() {
         "waiting" => "is queued to move".to_owned(),
         "copying" => "is being copied while in use".to_owned(),
-        "moved" => format!(
-            "has moved; its old data on shard {} is kept for an hour",
-            info.from
-        ),
+        "moved" => format!("has moved; its old data on shard {} is kept for an hour", info.from),
         "abandoned" => "was not moved; the partial copy is being removed".to_owned(),
         "done" => "has moved".to_owned(),
         _ => "was not moved".to_owned(),
@@ -548,9 +533,7 @@ fn shards_table(shards: &[ShardLoad]) -> String {
         ]
     };
     let rows: Vec<_> = shards.iter().map(row).collect();
-    let heads = [
-        "SHARD", "ACCOUNTS", "SIZE", "LOAD/H", "THEN", "SIZE", "LOAD/H",
-    ];
+    let heads = ["SHARD", "ACCOUNTS", "SIZE", "LOAD/H", "THEN", "SIZE", "LOAD/H"];
     table(&heads, &rows, "There are no shards yet.")
 }
 
@@ -570,22 +553,18 @@ fn stop(context: &Context) -> Result<(), CliError> {
         for id in ids {
             // Cancelling fails for a move that has finished in the meantime; the account stays on
             // its new shard.
-            if client
-                .call(&AdminRequest::MoveCancel { ids: vec![id] })
-                .await
-                .is_ok()
-            {
+            if client.call(&AdminRequest::MoveCancel { ids: vec![id] }).await.is_ok() {
                 stopped += 1;
             }
         }
         Ok(stopped)
     })?;
-    context
-        .output
-        .print(&json!({ "cancelled": stopped }), || match stopped {
-            0 => "No account was moving.".to_owned(),
-            _ => format!("Cancelled {stopped} moves; accounts that have already moved stay on their new shards."),
-        });
+    context.output.print(&json!({ "cancelled": stopped }), || match stopped {
+        0 => "No account was moving.".to_owned(),
+        _ => format!(
+            "Cancelled {stopped} moves; accounts that have already moved stay on their new shards."
+        ),
+    });
     Ok(())
 }
 
@@ -600,9 +579,6 @@ mod tests {
         let all: Vec<_> = all.iter().map(ToString::to_string).collect();
         assert_eq!(all, ["a@example.org", "b@example.org"]);
         let error = addresses_in("a@example.org\nnobody\n").unwrap_err();
-        assert!(
-            error.starts_with("line 2: \"nobody\" is not a valid address: "),
-            "{error}"
-        );
+        assert!(error.starts_with("line 2: \"nobody\" is not a valid address: "), "{error}");
     }
 }

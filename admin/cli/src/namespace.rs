@@ -10,12 +10,10 @@ use crate::{CliError, Context, names::parse_address, output::table, scope::Scope
 #[derive(Debug, Subcommand)]
 pub enum Command {
     /// Replace the namespaces of the site, a domain or an account
-    #[command(
-        after_help = "Examples:\n  mailrook namespace set --separator . --personal INBOX. \
+    #[command(after_help = "Examples:\n  mailrook namespace set --separator . --personal INBOX. \
          --other-users Shared.%n.\n  mailrook namespace set --public Public/ --public-owner \
          office@example.org\n\nWithout --domain or --account, the namespaces apply to the whole \
-         site.\nIMAP clients download a mailbox again if its name changes."
-    )]
+         site.\nIMAP clients download a mailbox again if its name changes.")]
     Set(SetArguments),
     /// Return to the namespaces of the domain or the site, or to the default names
     #[command(after_help = "Example:\n  mailrook namespace remove --account alice@example.org")]

@@ -58,9 +58,7 @@ pub fn run(arguments: OffboardArguments, context: &Context) -> Result<(), CliErr
     let done = context.send(request)?;
     let result = json!({"user": done.user, "dry_run": dry_run, "steps": done.steps,
         "sessions": done.sessions, "references": done.references, "dependents": dependents});
-    context
-        .output
-        .print(&result, || report(&done, &dependents, dry_run, forwards));
+    context.output.print(&result, || report(&done, &dependents, dry_run, forwards));
     let failed = (done.steps.iter()).filter(|step| step.outcome == StepOutcome::Failed);
     let mut failures = Vec::from_iter(failed.map(|step| {
         let (name, cause) = (&step.step, &step.detail);

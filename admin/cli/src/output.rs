@@ -42,11 +42,7 @@ impl Output {
             self.raw(&(with_current_names(value) + "\n"));
         } else {
             let text = escaped_lines(&text());
-            let end = if text.is_empty() || text.ends_with('\n') {
-                ""
-            } else {
-                "\n"
-            };
+            let end = if text.is_empty() || text.ends_with('\n') { "" } else { "\n" };
             self.raw(&format!("{text}{end}"));
         }
     }
@@ -54,9 +50,7 @@ impl Output {
     /// Prints `text` verbatim.
     pub fn raw(&self, text: &str) {
         let mut stdout = io::stdout().lock();
-        let written = stdout
-            .write_all(text.as_bytes())
-            .and_then(|()| stdout.flush());
+        let written = stdout.write_all(text.as_bytes()).and_then(|()| stdout.flush());
         if let Err(error) = written {
             // Keep only the first error, which is the cause.
             let _ = FAILURE.set(error);
@@ -177,20 +171,14 @@ fn escaped_except(text: &str, kept: &[char]) -> String {
 
 /// Formats the properties of one object, one per line.
 pub(crate) fn fields(rows: &[(&str, String)]) -> String {
-    let lines = rows
-        .iter()
-        .map(|(name, value)| format!("{name:<18}{value}"));
+    let lines = rows.iter().map(|(name, value)| format!("{name:<18}{value}"));
     lines.collect::<Vec<_>>().join("\n")
 }
 
 /// Formats a size for display: `1.5 MB`.
 pub fn human_bytes(bytes: u64) -> String {
-    const UNITS: [(&str, u64); 4] = [
-        ("TB", 1_000_000_000_000),
-        ("GB", 1_000_000_000),
-        ("MB", 1_000_000),
-        ("KB", 1_000),
-    ];
+    const UNITS: [(&str, u64); 4] =
+        [("TB", 1_000_000_000_000), ("GB", 1_000_000_000), ("MB", 1_000_000), ("KB", 1_000)];
     match UNITS.iter().find(|(_, factor)| bytes >= *factor) {
         Some((unit, factor)) => {
             // Compute tenths with integers, so that rounding is the same on all platforms.
@@ -228,10 +216,7 @@ mod tests {
             vec!["ä@b".to_owned(), "5".to_owned()],
             vec!["long@b".to_owned(), "1200".to_owned()],
         ];
-        assert_eq!(
-            table(&["USER", "N"], &rows, ""),
-            "USER       N\nä@b        5\nlong@b  1200\n"
-        );
+        assert_eq!(table(&["USER", "N"], &rows, ""), "USER       N\nä@b        5\nlong@b  1200\n");
         assert_eq!(table(&["USER"], &[], "nobody"), "nobody");
     }
 
@@ -283,12 +268,8 @@ mod tests {
 
     #[test]
     fn bytes_are_read_at_a_glance() {
-        for (bytes, text) in [
-            (0, "0 B"),
-            (999, "999 B"),
-            (1500, "1.5 KB"),
-            (50_000_000, "50.0 MB"),
-        ] {
+        for (bytes, text) in [(0, "0 B"), (999, "999 B"), (1500, "1.5 KB"), (50_000_000, "50.0 MB")]
+        {
             assert_eq!(human_bytes(bytes), text);
         }
     }

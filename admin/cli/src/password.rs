@@ -136,14 +136,9 @@ impl PasswordSource {
             return Err(CliError::Usage(text.to_owned()));
         };
         if let Some(weakness) = password_weakness(&text, address) {
-            context
-                .output
-                .warn(&format!("weak password for {address}: {weakness}"));
+            context.output.warn(&format!("weak password for {address}: {weakness}"));
         }
-        Ok(NewPassword {
-            secret: Secret::new(text),
-            is_generated,
-        })
+        Ok(NewPassword { secret: Secret::new(text), is_generated })
     }
 }
 
@@ -153,11 +148,7 @@ pub(crate) fn read_line(input: &mut impl BufRead) -> io::Result<String> {
     input.take(PASSWORD_BYTES_MAX).read_line(&mut text)?;
     let len = text.trim_end_matches(['\r', '\n']).len();
     text.truncate(len);
-    if text.is_empty() {
-        Err(io::Error::other("the input is empty"))
-    } else {
-        Ok(text)
-    }
+    if text.is_empty() { Err(io::Error::other("the input is empty")) } else { Ok(text) }
 }
 
 fn ask_twice(address: &Address) -> io::Result<String> {
@@ -173,14 +164,7 @@ fn ask_twice(address: &Address) -> io::Result<String> {
 /// Runs the command.
 pub fn run(command: Command, context: &Context) -> Result<(), CliError> {
     match command {
-        Command::Add {
-            address,
-            name,
-            scopes,
-            app,
-            source,
-            if_missing,
-        } => {
+        Command::Add { address, name, scopes, app, source, if_missing } => {
             let find = || -> Result<_, CliError> {
                 let all = context.send(AdminRequest::password_list(address.clone()))?;
                 let exists = all.iter().any(|known| known.name == name);
@@ -198,11 +182,7 @@ pub fn run(command: Command, context: &Context) -> Result<(), CliError> {
             });
             added.map(drop)
         }
-        Command::Set {
-            address,
-            name,
-            source,
-        } => {
+        Command::Set { address, name, source } => {
             let chosen = source.obtain(&address, context)?;
             let password = chosen.secret.clone();
             let call = AdminRequest::password_set(address, name.clone(), password);
@@ -210,15 +190,10 @@ pub fn run(command: Command, context: &Context) -> Result<(), CliError> {
         }
         Command::List { address, app: true } => app_password::list(address, context),
         Command::List { address, .. } => list(address, context),
-        Command::Remove {
-            address,
-            name,
-            app: true,
-            ..
-        } => app_password::remove(address, name, context),
-        Command::Remove {
-            address, name, yes, ..
-        } => {
+        Command::Remove { address, name, app: true, .. } => {
+            app_password::remove(address, name, context)
+        }
+        Command::Remove { address, name, yes, .. } => {
             if confirm::can_ask(yes) {
                 ask_for_last(context, &address, &name)?;
             }
@@ -258,23 +233,18 @@ fn set(
     let account = context.send(call)?;
     let generated = chosen.generated();
     if replaces && account.passwords > 1 {
-        context
-            .output
-            .warn(&other_passwords_warning(context, &account.user, name));
+        context.output.warn(&other_passwords_warning(context, &account.user, name));
     }
     let text = || {
         let mut said = format!("{} can log in with the password {name:?}.", account.user);
         if replaces {
             said += " Sessions that used the old password are being closed.";
         }
-        generated.as_ref().map_or(said.clone(), |password| {
-            format!("{said}\nPassword: {password}")
-        })
+        generated.as_ref().map_or(said.clone(), |password| format!("{said}\nPassword: {password}"))
     };
-    context.output.print(
-        &json!({"account": account, "password": generated, "changed": true}),
-        text,
-    );
+    context
+        .output
+        .print(&json!({"account": account, "password": generated, "changed": true}), text);
     Ok(())
 }
 
@@ -303,11 +273,7 @@ pub(super) fn quoted_names<'a>(names: impl Iterator<Item = &'a String>) -> Strin
 fn list(address: Address, context: &Context) -> Result<(), CliError> {
     let passwords = context.send(AdminRequest::password_list(address))?;
     let row = |password: &PasswordInfo| {
-        vec![
-            password.name.clone(),
-            scopes_text(&password.scopes),
-            password.created.clone(),
-        ]
+        vec![password.name.clone(), scopes_text(&password.scopes), password.created.clone()]
     };
     let text = || {
         let rows: Vec<_> = passwords.iter().map(row).collect();

@@ -20,10 +20,7 @@ const FORMS: &str = "use a format such as \"2026-12-22 14:00\", \"yesterday 14:0
 /// Returns a message that shows the accepted formats.
 pub fn parse_span(text: &str) -> Result<TimeSpan, String> {
     let text = text.trim().to_lowercase();
-    match text
-        .strip_suffix('y')
-        .and_then(|years| years.parse::<u32>().ok())
-    {
+    match text.strip_suffix('y').and_then(|years| years.parse::<u32>().ok()) {
         Some(years) => TimeSpan::parse(&format!("{}d", u64::from(years) * 365)),
         None => TimeSpan::parse(&text),
     }
@@ -37,9 +34,7 @@ pub fn parse_span(text: &str) -> Result<TimeSpan, String> {
 pub fn parse_past(text: &str) -> Result<Timestamp, String> {
     let now = Local::now();
     if let Ok(TimeSpan(span)) = parse_span(text) {
-        return Ok(Timestamp(
-            now.timestamp_millis().saturating_sub(millis(span)),
-        ));
+        return Ok(Timestamp(now.timestamp_millis().saturating_sub(millis(span))));
     }
     parse_time(text, &now).or_else(|error| parse_time(&format!("{text} ago"), &now).or(Err(error)))
 }
@@ -104,9 +99,7 @@ fn parse_exact(text: &str) -> Option<i64> {
 
 /// Parses a local date or time followed by `UTC`, `GMT`, `Z` or an offset such as `+01:00`.
 fn parse_zoned<Z: TimeZone>(text: &str, now: &DateTime<Z>) -> Option<i64> {
-    let utc = ["utc", "gmt", "z"]
-        .iter()
-        .find_map(|name| text.strip_suffix(name));
+    let utc = ["utc", "gmt", "z"].iter().find_map(|name| text.strip_suffix(name));
     let (local, zone) = match utc {
         Some(local) => (local, FixedOffset::east_opt(0)?),
         None => {
@@ -117,11 +110,7 @@ fn parse_zoned<Z: TimeZone>(text: &str, now: &DateTime<Z>) -> Option<i64> {
         }
     };
     let local = parse_local(local.trim_end(), &now.with_timezone(&zone).naive_local())?;
-    Some(
-        zone.from_local_datetime(&local)
-            .single()?
-            .timestamp_millis(),
-    )
+    Some(zone.from_local_datetime(&local).single()?.timestamp_millis())
 }
 
 /// Parses a relative time: `now`, `2 hours ago`, `an hour ago`, `1h ago`.
@@ -158,10 +147,7 @@ fn parse_ago<Z: TimeZone>(text: &str, now: &DateTime<Z>) -> Option<i64> {
 /// Parses a date, a time of day, or both.
 fn parse_local(text: &str, now: &NaiveDateTime) -> Option<NaiveDateTime> {
     let text = text.strip_prefix("last ").unwrap_or(text);
-    let text = text
-        .replace(" at ", " ")
-        .replace(" am", "am")
-        .replace(" pm", "pm");
+    let text = text.replace(" at ", " ").replace(" am", "am").replace(" pm", "pm");
     let words: Vec<&str> = match text.split_once('t') {
         // As in `2026-12-22T14:00`.
         Some((date, clock)) if date.ends_with(|c: char| c.is_ascii_digit()) => vec![date, clock],

@@ -52,11 +52,7 @@ pub fn run(command: Command, context: &Context) -> Result<(), CliError> {
             Some(address) => show_for_account(context, address),
             None => list_defaults(context, scope.domain),
         },
-        Command::Set {
-            scope: RequiredScope { scope },
-            size,
-            messages,
-        } => {
+        Command::Set { scope: RequiredScope { scope }, size, messages } => {
             if let Some(address) = scope.account {
                 return set_for_account(context, address, size, messages);
             }
@@ -195,11 +191,8 @@ fn set_for_account(
     // Both limits are always sent, because a server of an older release resets an omitted one.
     let quota_bytes = Some(stored(size, effective(&before).bytes));
     let quota_messages = Some(stored(messages, effective(&before).messages));
-    let account = context.send(AdminRequest::account_quota(
-        address,
-        quota_bytes,
-        quota_messages,
-    ))?;
+    let account =
+        context.send(AdminRequest::account_quota(address, quota_bytes, quota_messages))?;
     let changed = effective(&account) != effective(&before);
     let result = json!({"account": &account, "changed": changed});
     context.output.print(&result, || {
@@ -211,10 +204,8 @@ fn set_for_account(
 
 /// Returns the account's effective limits, or its own limits if the server did not report any.
 pub(super) fn effective(account: &AccountInfo) -> EffectiveQuota {
-    let own = |limit: Option<u64>| EffectiveLimit {
-        limit,
-        source: limit.map(|_| QuotaSource::Account),
-    };
+    let own =
+        |limit: Option<u64>| EffectiveLimit { limit, source: limit.map(|_| QuotaSource::Account) };
     account.effective_quota.unwrap_or(EffectiveQuota {
         bytes: own(account.quota_bytes),
         messages: own(account.quota_messages),

@@ -84,9 +84,9 @@ impl RemoteArguments {
             (None, Some(path)) => from_file(TOKEN_FILE_VARIABLE, path.as_ref()),
             (Some(token), None) => parse_token(token.as_encoded_bytes())
                 .map_err(|why| format!("invalid {TOKEN_VARIABLE}: {why}")),
-            (Some(_), Some(_)) => Err(format!(
-                "both {TOKEN_VARIABLE} and {TOKEN_FILE_VARIABLE} are set; unset one"
-            )),
+            (Some(_), Some(_)) => {
+                Err(format!("both {TOKEN_VARIABLE} and {TOKEN_FILE_VARIABLE} are set; unset one"))
+            }
             (None, None) => Err(format!(
                 "a remote server needs an API token: use --admin-token-file or {TOKEN_VARIABLE}; \
                  `mailrook admin token add` on a node creates one"

@@ -105,27 +105,16 @@ pub fn run(command: Command, context: &Context) -> Result<(), CliError> {
         Command::Tls(arguments) => {
             summarize(ReportRequest::tls(arguments.into()), tls_text, context)
         }
-        Command::Import {
-            files,
-            ambiguous_from,
-        } => report_import::run(&files, ambiguous_from, context),
+        Command::Import { files, ambiguous_from } => {
+            report_import::run(&files, ambiguous_from, context)
+        }
         Command::Mailbox(command) => run_mailbox(command, context),
     }
 }
 
 impl From<SummaryArguments> for ReportSelection {
-    fn from(
-        SummaryArguments {
-            domain,
-            since,
-            limit,
-        }: SummaryArguments,
-    ) -> ReportSelection {
-        ReportSelection {
-            domain,
-            since,
-            limit,
-        }
+    fn from(SummaryArguments { domain, since, limit }: SummaryArguments) -> ReportSelection {
+        ReportSelection { domain, since, limit }
     }
 }
 
@@ -167,9 +156,7 @@ fn summarize<T: serde::Serialize>(
 
 fn dmarc_text(summary: &DmarcSummary) -> String {
     let row = |source: &DmarcSource| {
-        let address = source
-            .source
-            .map_or("other".to_owned(), |ip| ip.to_string());
+        let address = source.source.map_or("other".to_owned(), |ip| ip.to_string());
         let counts = [
             source.messages,
             source.failed,
@@ -196,16 +183,8 @@ fn dmarc_text(summary: &DmarcSummary) -> String {
     ];
     let rows: Vec<_> = summary.sources.iter().map(row).collect();
     let messages = counted(summary.messages, "message", "messages");
-    let totals = format!(
-        "{messages}, of which {}",
-        counted(summary.failed, "failed", "failed")
-    );
-    summary_text(
-        "DMARC",
-        &summary.coverage,
-        &totals,
-        &[table(&heads, &rows, "")],
-    )
+    let totals = format!("{messages}, of which {}", counted(summary.failed, "failed", "failed"));
+    summary_text("DMARC", &summary.coverage, &totals, &[table(&heads, &rows, "")])
 }
 
 fn tls_text(summary: &TlsSummary) -> String {
@@ -232,26 +211,12 @@ fn tls_text(summary: &TlsSummary) -> String {
     let sessions: Vec<_> = summary.sessions.iter().map(session_row).collect();
     let failures: Vec<_> = summary.failures.iter().map(failure_row).collect();
     let tables = [
-        table(
-            &["DOMAIN", "REPORTER", "POLICY", "MX", "SUCCESSFUL", "FAILED"],
-            &sessions,
-            "",
-        ),
-        table(
-            &["DOMAIN", "REPORTER", "MX", "FAILURE", "SESSIONS"],
-            &failures,
-            "",
-        ),
+        table(&["DOMAIN", "REPORTER", "POLICY", "MX", "SUCCESSFUL", "FAILED"], &sessions, ""),
+        table(&["DOMAIN", "REPORTER", "MX", "FAILURE", "SESSIONS"], &failures, ""),
     ];
-    let sessions = counted(
-        summary.successful.saturating_add(summary.failed),
-        "session",
-        "sessions",
-    );
-    let totals = format!(
-        "{sessions}, of which {}",
-        counted(summary.failed, "failed", "failed")
-    );
+    let sessions =
+        counted(summary.successful.saturating_add(summary.failed), "session", "sessions");
+    let totals = format!("{sessions}, of which {}", counted(summary.failed, "failed", "failed"));
     summary_text("TLS", &summary.coverage, &totals, &tables)
 }
 
@@ -263,11 +228,7 @@ fn summary_text(kind: &str, coverage: &ReportCoverage, totals: &str, tables: &[S
              `mailrook domain report mailbox list` shows the accounts that they are read from.\n"
         ),
         reports => {
-            let reports = counted(
-                reports,
-                &format!("{kind} report"),
-                &format!("{kind} reports"),
-            );
+            let reports = counted(reports, &format!("{kind} report"), &format!("{kind} reports"));
             format!("{reports} since {since}: {totals}.\n")
         }
     }];
@@ -293,11 +254,7 @@ fn summary_text(kind: &str, coverage: &ReportCoverage, totals: &str, tables: &[S
 
 fn some_names(names: &BTreeSet<String>) -> String {
     let shown: Vec<&str> = names.iter().take(NAMES_SHOWN).map(String::as_str).collect();
-    let more = if names.len() > NAMES_SHOWN {
-        " and others"
-    } else {
-        ""
-    };
+    let more = if names.len() > NAMES_SHOWN { " and others" } else { "" };
     shown.join(", ") + more
 }
 
@@ -316,14 +273,9 @@ fn run_mailbox(command: MailboxCommand, context: &Context) -> Result<(), CliErro
     };
     let accounts = context.send(request)?;
     context.output.print(&json!({ "changed": accounts }), || {
-        let lines = accounts
-            .iter()
-            .map(|account| format!("{verb} the report mailbox {account}.\n"));
-        if accounts.is_empty() {
-            unchanged
-        } else {
-            lines.collect()
-        }
+        let lines =
+            accounts.iter().map(|account| format!("{verb} the report mailbox {account}.\n"));
+        if accounts.is_empty() { unchanged } else { lines.collect() }
     });
     Ok(())
 }
@@ -331,17 +283,9 @@ fn run_mailbox(command: MailboxCommand, context: &Context) -> Result<(), CliErro
 fn list_mailboxes(context: &Context) -> Result<(), CliError> {
     let mailboxes = context.send(ReportRequest::mailbox_list())?;
     let row = |mailbox: &ReportMailbox| {
-        let domains = mailbox
-            .postmaster_of
-            .iter()
-            .map(ToString::to_string)
-            .collect();
+        let domains = mailbox.postmaster_of.iter().map(ToString::to_string).collect();
         let added = if mailbox.added { "yes" } else { "no" };
-        vec![
-            mailbox.account.to_string(),
-            added.to_owned(),
-            some_names(&domains),
-        ]
+        vec![mailbox.account.to_string(), added.to_owned(), some_names(&domains)]
     };
     context.output.print(&mailboxes, || {
         let rows: Vec<_> = mailboxes.iter().map(row).collect();

@@ -38,9 +38,7 @@ pub(super) fn run(
     let mut outcomes = Vec::new();
     let sent =
         (paths.iter()).try_for_each(|path| import_path(path, meaning, context, &mut outcomes));
-    context
-        .output
-        .print(&outcomes, || outcomes.iter().map(line).collect());
+    context.output.print(&outcomes, || outcomes.iter().map(line).collect());
     sent?;
     let is_rejected =
         |outcome: &&Outcome| matches!(outcome.report, ImportedReport::Rejected { .. });
@@ -68,9 +66,7 @@ fn import_path(
         }
     };
     for (skipped, why) in &found.skipped {
-        context
-            .output
-            .warn(&format!("skipped {}: {why}", skipped.display()));
+        context.output.warn(&format!("skipped {}: {why}", skipped.display()));
     }
     if found.files.is_empty() {
         let cause = "the directory has no files".to_owned();
@@ -88,9 +84,7 @@ fn import_path(
             }
         };
         // The server recognises everything but an mbox.
-        let mail = messages(&content, meaning)
-            .ok()
-            .filter(|mail| !mail.is_empty());
+        let mail = messages(&content, meaning).ok().filter(|mail| !mail.is_empty());
         let inputs = mail.unwrap_or_else(|| vec![&content[..]]);
         for (number, input) in (1..).zip(&inputs) {
             let name = match inputs.len() {
@@ -105,10 +99,7 @@ fn import_path(
 
 fn read(file: &Path) -> Result<Vec<u8>, String> {
     if fs::metadata(file).is_ok_and(|metadata| metadata.len() > FILE_BYTES_MAX) {
-        return Err(format!(
-            "too large: more than {}",
-            human_bytes(FILE_BYTES_MAX)
-        ));
+        return Err(format!("too large: more than {}", human_bytes(FILE_BYTES_MAX)));
     }
     fs::read(file).map_err(|error| error.to_string())
 }
@@ -120,10 +111,7 @@ fn import(name: String, input: &[u8], context: &Context) -> Result<Vec<Outcome>,
         return Ok(vec![rejected(name, cause)]);
     };
     let request = ReportRequest::import(name.clone(), content);
-    let outcome = |report| Outcome {
-        file: name.clone(),
-        report,
-    };
+    let outcome = |report| Outcome { file: name.clone(), report };
     Ok(context.send(request)?.into_iter().map(outcome).collect())
 }
 
@@ -139,10 +127,7 @@ fn encode(input: &[u8]) -> Option<String> {
 }
 
 fn rejected(file: String, cause: String) -> Outcome {
-    Outcome {
-        file,
-        report: ImportedReport::Rejected { cause },
-    }
+    Outcome { file, report: ImportedReport::Rejected { cause } }
 }
 
 fn line(outcome: &Outcome) -> String {
@@ -155,21 +140,11 @@ fn line(outcome: &Outcome) -> String {
 }
 
 fn describe(report: &ReportDescription) -> String {
-    let ReportDescription {
-        kind,
-        domain,
-        reporter,
-        begin,
-        total,
-        failed,
-    } = report;
+    let ReportDescription { kind, domain, reporter, begin, total, failed } = report;
     let total = match kind.as_str() {
         "TLS" => counted(*total, "session", "sessions"),
         _ => counted(*total, "message", "messages"),
     };
-    let (day, failed) = (
-        begin.get(..10).unwrap_or_default(),
-        counted(*failed, "failed", "failed"),
-    );
+    let (day, failed) = (begin.get(..10).unwrap_or_default(), counted(*failed, "failed", "failed"));
     format!("the {kind} report of {reporter} for {domain} on {day}: {total}, {failed}")
 }

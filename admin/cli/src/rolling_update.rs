@@ -21,15 +21,10 @@ pub fn synced(wait: Duration, context: &Context) -> Result<(), CliError> {
         };
         match reasons.is_empty() {
             true => Ok(()),
-            false => Err(CliError::Unreachable(format!(
-                "not synced: {}",
-                reasons.join(", ")
-            ))),
+            false => Err(CliError::Unreachable(format!("not synced: {}", reasons.join(", ")))),
         }
     })?;
-    context.output.print(&json!({"synced": true}), || {
-        "The server is ready and synced.".to_owned()
-    });
+    context.output.print(&json!({"synced": true}), || "The server is ready and synced.".to_owned());
     Ok(())
 }
 
@@ -46,9 +41,9 @@ pub fn safe_to_stop(wait: Duration, context: &Context) -> Result<(), CliError> {
         };
         checked.map_err(|why| CliError::Unreachable(format!("not safe to stop a node: {why}")))
     })?;
-    context.output.print(&json!({"safe_to_stop": true}), || {
-        "It is safe to stop one node.".to_owned()
-    });
+    context
+        .output
+        .print(&json!({"safe_to_stop": true}), || "It is safe to stop one node.".to_owned());
     Ok(())
 }
 

@@ -152,21 +152,10 @@ pub(super) fn alias_senders(
     if let Some(warning) = &warning {
         context.output.warn(warning);
     }
-    let start = if is_change && !changed {
-        "Nothing changed. "
-    } else {
-        ""
-    };
-    let text = format!(
-        "{start}{alias} accepts mail from: {}",
-        senders_text(Some(senders.as_slice()))
-    );
-    let reply = RuleReply::AliasSenders {
-        alias,
-        senders,
-        changed,
-        warning,
-    };
+    let start = if is_change && !changed { "Nothing changed. " } else { "" };
+    let text =
+        format!("{start}{alias} accepts mail from: {}", senders_text(Some(senders.as_slice())));
+    let reply = RuleReply::AliasSenders { alias, senders, changed, warning };
     context.output.print(&reply, || text);
     Ok(())
 }
@@ -183,10 +172,7 @@ pub(super) fn senders_text(senders: Option<&[String]>) -> String {
 
 fn new_rule(add: AddArguments) -> NewRule {
     NewRule {
-        scope: RuleScope {
-            domain: add.scope.domain,
-            account: add.scope.account,
-        },
+        scope: RuleScope { domain: add.scope.domain, account: add.scope.account },
         conditions: RuleConditions {
             sender: add.sender,
             client: add.client,
@@ -222,11 +208,7 @@ fn add(rule: NewRule, context: &Context) -> Result<(), CliError> {
         RuleChange::Changed => format!("Changed {}.", summary(&rule)),
         RuleChange::Unchanged => format!("Nothing changed. There is {}.", summary(&rule)),
     };
-    let reply = RuleReply::Added {
-        change,
-        rule,
-        warning: warning.clone(),
-    };
+    let reply = RuleReply::Added { change, rule, warning: warning.clone() };
     let result = with_changed(&reply, change != RuleChange::Unchanged);
     context.output.print(&result, || text);
     if let Some(warning) = warning {
@@ -250,12 +232,7 @@ fn test(message: RuleTestMessage, context: &Context) -> Result<(), CliError> {
         Some(why) => format!("Rejected: {why}."),
         None => test_text(rejected_at_rcpt, &destinations, omitted),
     };
-    let reply = RuleReply::Tested {
-        alias_refusal,
-        rejected_at_rcpt,
-        destinations,
-        omitted,
-    };
+    let reply = RuleReply::Tested { alias_refusal, rejected_at_rcpt, destinations, omitted };
     context.output.print(&reply, || text);
     Ok(())
 }
@@ -300,9 +277,7 @@ fn rule_table(rules: &[RuleInfo]) -> String {
             or_dash(&rule.comment),
         ]
     };
-    let heads = [
-        "ID", "SCOPE", "ACTION", "MATCHES", "HITS", "LAST HIT", "EXPIRES", "COMMENT",
-    ];
+    let heads = ["ID", "SCOPE", "ACTION", "MATCHES", "HITS", "LAST HIT", "EXPIRES", "COMMENT"];
     let rows: Vec<Vec<String>> = rules.iter().map(row).collect();
     table(&heads, &rows, "There are no rules.")
 }

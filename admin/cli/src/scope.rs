@@ -76,11 +76,8 @@ mod tests {
     #[test]
     fn domain_option_never_selects_the_site() {
         let select = |name: &str| {
-            let scope = Scope {
-                account: None,
-                domain: Some(parse_domain(name).unwrap()),
-                site: false,
-            };
+            let scope =
+                Scope { account: None, domain: Some(parse_domain(name).unwrap()), site: false };
             scope.selected()
         };
         for name in ["site", "SITE", "@site", "site."] {

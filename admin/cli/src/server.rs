@@ -12,11 +12,7 @@ pub fn reload(context: &Context) -> Result<(), CliError> {
 }
 
 fn text(told: &ReloadResult) -> String {
-    let ReloadResult {
-        reloaded,
-        needs_restart,
-        without_effect,
-    } = told;
+    let ReloadResult { reloaded, needs_restart, without_effect } = told;
     let mut text = match reloaded.is_empty() {
         true => "Reloaded the configuration; nothing changed in the running server.".to_owned(),
         false => format!("Reloaded: {}.", reloaded.join(", ")),
@@ -41,9 +37,7 @@ fn text(told: &ReloadResult) -> String {
 /// Stops the server.
 pub fn stop(context: &Context) -> Result<(), CliError> {
     let reply = context.ask(&AdminRequest::Stop)?;
-    context
-        .output
-        .print(&reply, || "The server is stopping.".to_owned());
+    context.output.print(&reply, || "The server is stopping.".to_owned());
     Ok(())
 }
 

@@ -70,15 +70,9 @@ pub enum Command {
 /// Runs the command.
 pub fn run(command: Command, context: &Context) -> Result<(), CliError> {
     match command {
-        Command::List {
-            user,
-            domain,
-            node,
-            protocol,
-        } => list(
-            context,
-            AdminRequest::session_list(user, domain, node, protocol, None),
-        ),
+        Command::List { user, domain, node, protocol } => {
+            list(context, AdminRequest::session_list(user, domain, node, protocol, None))
+        }
         Command::Show { id } => show(id, context),
         Command::Kill { id, user, reason } => {
             kill(AdminRequest::session_kill(id, user, reason), context)
@@ -109,9 +103,7 @@ fn list(context: &Context, first: AdminCall<SessionPage>) -> Result<(), CliError
         format!("{}\n\n{}", connections.trim_end(), table(&heads, &rows, ""))
     });
     if let Some(why) = &all.browsers_incomplete {
-        context.output.warn(&format!(
-            "the list of browser sessions is incomplete: {why}"
-        ));
+        context.output.warn(&format!("the list of browser sessions is incomplete: {why}"));
     }
     if let Some(text) = missing(&all.unreached, "unreachable nodes:") {
         context.output.warn(&text);
@@ -151,9 +143,7 @@ fn missing(unreached: &[UnreachedNode], what: &str) -> Option<String> {
     if unreached.is_empty() {
         return None;
     }
-    let lines = unreached
-        .iter()
-        .map(|node| format!("\n  {}: {}", node.node, node.why));
+    let lines = unreached.iter().map(|node| format!("\n  {}: {}", node.node, node.why));
     Some(format!("{what}{}", lines.collect::<String>()))
 }
 
@@ -170,10 +160,7 @@ fn text(detail: &SessionDetail) -> String {
         (Some(shard), None) => format!("{}, leader unknown", shard_name(ShardId(shard))),
         (None, _) => "-".to_owned(),
     };
-    let resumed = format!(
-        "{} commands, {} requests retried",
-        session.resumed, session.replayed
-    );
+    let resumed = format!("{} commands, {} requests retried", session.resumed, session.replayed);
     let lines = [
         ("Session", session.id.clone()),
         ("User", session.user.clone().unwrap_or("-".to_owned())),
@@ -193,13 +180,10 @@ fn text(detail: &SessionDetail) -> String {
         ),
         ("Resumed", resumed),
     ];
-    let lines = lines
-        .iter()
-        .map(|(name, value)| format!("{name:<9}{value}\n"));
+    let lines = lines.iter().map(|(name, value)| format!("{name:<9}{value}\n"));
     let rows: Vec<_> = detail.stalls.iter().map(stall).collect();
-    let heads = [
-        "AT", "COMMAND", "CAUSE", "SHARD", "BEFORE", "AFTER", "STALLED", "REPLAYS", "OUTCOME",
-    ];
+    let heads =
+        ["AT", "COMMAND", "CAUSE", "SHARD", "BEFORE", "AFTER", "STALLED", "REPLAYS", "OUTCOME"];
     format!(
         "{}\n{}",
         lines.collect::<String>(),
@@ -299,10 +283,7 @@ mod tests {
         ] {
             assert!(text.contains(part), "{part:?} in {text}");
         }
-        let quiet = SessionDetail {
-            stalls: Vec::new(),
-            ..detail
-        };
+        let quiet = SessionDetail { stalls: Vec::new(), ..detail };
         assert!(super::text(&quiet).ends_with("The session has never stalled."));
     }
 
@@ -327,9 +308,6 @@ mod tests {
         assert!(told(&ended(&[], &unreached)).ends_with("on the reachable nodes."));
         assert_eq!(undone(&ended(&[], &[])), None);
         let text = undone(&one).unwrap();
-        assert!(
-            text.starts_with("sessions on mail3 may still be open"),
-            "{text}"
-        );
+        assert!(text.starts_with("sessions on mail3 may still be open"), "{text}");
     }
 }

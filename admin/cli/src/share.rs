@@ -73,11 +73,11 @@ pub fn run(command: Command, context: &Context) -> Result<(), CliError> {
     match command {
         Command::Add { share, access } => set(share, Some(&access), context),
         Command::Remove(share) => set(share, None, context),
-        Command::List {
-            account: Some(owner),
-            mailboxes,
-            mailbox,
-        } if mailboxes || mailbox.is_some() => list_mailbox_shares(owner, mailbox, context),
+        Command::List { account: Some(owner), mailboxes, mailbox }
+            if mailboxes || mailbox.is_some() =>
+        {
+            list_mailbox_shares(owner, mailbox, context)
+        }
         Command::List { account, .. } => {
             let heads = ["ACCOUNT", "GRANTEE", "TYPE", "ACCESS"];
             let none = "There are no shares of whole accounts.";
@@ -101,11 +101,7 @@ pub fn run(command: Command, context: &Context) -> Result<(), CliError> {
 
 /// Grants `access`, or revokes all access if it is `None`.
 fn set(share: ShareArguments, access: Option<&str>, context: &Context) -> Result<(), CliError> {
-    let ShareArguments {
-        owner,
-        grantee,
-        mailbox,
-    } = share;
+    let ShareArguments { owner, grantee, mailbox } = share;
     if let Some(mailbox) = mailbox {
         let rights = access.map_or(Ok(Rights::NONE), parse_rights)?;
         let done = match rights.is_empty() {
@@ -141,10 +137,8 @@ fn unshare_account(owner: &Address, grantee: &Address, context: &Context) -> Res
     };
     let is_granted = |share: &MailboxShare| matches!(&share.with, ShareGrantee::User(user) if user.to_lowercase() == grantee.to_lowercase());
     if let Some(share) = mailbox_shares(owner, context).into_iter().find(is_granted) {
-        refusal += &format!(
-            "; to stop sharing a single mailbox, add --mailbox {:?}",
-            share.mailbox
-        );
+        refusal +=
+            &format!("; to stop sharing a single mailbox, add --mailbox {:?}", share.mailbox);
     }
     Err(CliError::Refused(refusal))
 }
@@ -168,11 +162,7 @@ fn list_mailbox_shares(
     };
     let shares = context.send(AdminRequest::mailbox_shares(owner, mailbox))?;
     let row = |share: &MailboxShare| {
-        vec![
-            share.mailbox.clone(),
-            share.with.to_string(),
-            share.rights.clone(),
-        ]
+        vec![share.mailbox.clone(), share.with.to_string(), share.rights.clone()]
     };
     context.output.print(&shares, || {
         let rows: Vec<_> = shares.iter().map(row).collect();
@@ -211,9 +201,7 @@ fn parse_rights(access: &str) -> Result<Rights, CliError> {
                 .to_owned(),
         )),
         Ok(rights) => Ok(rights),
-        Err(error) => Err(CliError::Usage(format!(
-            "invalid access {access:?}: {error}"
-        ))),
+        Err(error) => Err(CliError::Usage(format!("invalid access {access:?}: {error}"))),
     }
 }
 

@@ -97,12 +97,9 @@ pub fn run(command: Command, context: &Context) -> Result<(), CliError> {
     match command {
         Command::List { scope } => list(&scope.selected()?, context),
         Command::Get { scope, name } => get(scope.selected()?, name, context),
-        Command::Put {
-            scope,
-            name,
-            file,
-            activate,
-        } => put(&scope.selected()?, &name, &file, activate, context),
+        Command::Put { scope, name, file, activate } => {
+            put(&scope.selected()?, &name, &file, activate, context)
+        }
         Command::Activate { address, name } => set_active(&address, Some(name), context),
         Command::Test(arguments) => sieve_test::run(&arguments, &context.output),
         Command::Deactivate { address } => set_active(&address, None, context),
@@ -160,15 +157,13 @@ fn get(owner: ScriptOwner, name: Option<String>, context: &Context) -> Result<()
     // A terminal gets escaped text, because the user's script may contain control sequences.
     if context.output.is_json() || io::IsTerminal::is_terminal(&io::stdout()) {
         let value = json!({"name": name, "text": readable, "base64": encoded});
-        context
-            .output
-            .print(&value, || readable.replace("\r\n", "\n"));
+        context.output.print(&value, || readable.replace("\r\n", "\n"));
         return Ok(());
     }
     match context.output.octets(&text) {
-        Err(error) if error.kind() != io::ErrorKind::BrokenPipe => Err(CliError::Refused(format!(
-            "cannot write the script: {error}"
-        ))),
+        Err(error) if error.kind() != io::ErrorKind::BrokenPipe => {
+            Err(CliError::Refused(format!("cannot write the script: {error}")))
+        }
         _ => Ok(()),
     }
 }

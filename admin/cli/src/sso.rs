@@ -36,12 +36,7 @@ pub enum Command {
 
 /// Runs the command.
 pub fn run(command: Command, context: &Context) -> Result<(), CliError> {
-    let Command::Rebind {
-        address,
-        subject,
-        yes,
-        ..
-    } = command;
+    let Command::Rebind { address, subject, yes, .. } = command;
     match address {
         Some(address) => rebind(&address, subject, context),
         None => rebind_all(yes, context),
@@ -62,18 +57,10 @@ pub(super) fn rows(binding: &SsoBindingInfo) -> Vec<(&'static str, String)> {
     let quoted = |subject: &String| format!("{subject:?}");
     let rows = [
         ("bound issuer", binding.issuer.clone()),
-        (
-            "sign-on subject",
-            binding.id_token_subject.as_ref().map(quoted),
-        ),
-        (
-            "token subject",
-            binding.access_token_subject.as_ref().map(quoted),
-        ),
+        ("sign-on subject", binding.id_token_subject.as_ref().map(quoted)),
+        ("token subject", binding.access_token_subject.as_ref().map(quoted)),
     ];
-    let rows = rows
-        .into_iter()
-        .filter_map(|(name, value)| Some((name, value?)));
+    let rows = rows.into_iter().filter_map(|(name, value)| Some((name, value?)));
     let admitted = binding.admitted_subjects.iter();
     let admitted = admitted.map(|subject| ("admitted subject", quoted(subject)));
     rows.chain(admitted).collect()
@@ -93,9 +80,7 @@ fn rebind(address: &Address, subjects: Vec<String>, context: &Context) -> Result
     for subject in barred {
         text += &format!("\nThe subject {subject:?} is refused, unless you pass it to --subject.");
     }
-    context
-        .output
-        .print(&json!({"previous": previous}), || text);
+    context.output.print(&json!({"previous": previous}), || text);
     Ok(())
 }
 
@@ -108,8 +93,6 @@ fn rebind_all(yes: bool, context: &Context) -> Result<(), CliError> {
     }
     let count = context.send(AdminRequest::sso_rebind_all())?;
     let text = || format!("Accounts unbound: {count}. Each is bound again at its next login.");
-    context
-        .output
-        .print(&json!({"unbound_accounts": count}), text);
+    context.output.print(&json!({"unbound_accounts": count}), text);
     Ok(())
 }

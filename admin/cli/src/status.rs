@@ -83,10 +83,7 @@ pub fn run(arguments: &StatusArguments, context: &Context) -> Result<(), CliErro
     }
     let status = context.send(AdminRequest::status())?;
     let problems = problems(&status);
-    let report = StatusReport {
-        status: &status,
-        problems: &problems,
-    };
+    let report = StatusReport { status: &status, problems: &problems };
     context.output.print(&report, || text(&status));
     if arguments.ready && !status.ready {
         return Err(CliError::Unreachable("the server is not ready".to_owned()));
@@ -122,10 +119,7 @@ fn watch(context: &Context) -> Result<(), CliError> {
 /// wrapped (ECMA-48: ED, CUP, EL).
 fn screen(text: &str) -> String {
     let mut screen = "\x1b[2J\x1b[?7l".to_owned();
-    let last = [
-        "",
-        "Press Ctrl-C to quit; `mailrook status` shows the full output.",
-    ];
+    let last = ["", "Press Ctrl-C to quit; `mailrook status` shows the full output."];
     for (row, line) in text.lines().chain(last).enumerate() {
         screen += &format!("\x1b[{};1H\x1b[K{line}", row + 1);
     }
@@ -177,11 +171,7 @@ fn trouble(finding: &Finding) -> String {
 fn own(status: &ServerStatus) -> String {
     let uptime = TimeSpan(Duration::from_secs(status.uptime_seconds));
     let groups = status.node["groups"].as_array().map_or(0, Vec::len);
-    let number = |name: &str| {
-        status.node[name]
-            .as_u64()
-            .map_or("-".to_owned(), human_bytes)
-    };
+    let number = |name: &str| status.node[name].as_u64().map_or("-".to_owned(), human_bytes);
     let attachments = attachments_line(status).unwrap_or_default();
     let memory = memory_lines(&status.memory);
     let scrub = status.scrub.as_ref().map_or(String::new(), scrub_line);
@@ -193,10 +183,7 @@ fn own(status: &ServerStatus) -> String {
     let certificates = status.certificates.iter();
     let certificates: String = certificates
         .map(|certificate| {
-            format!(
-                "certificate: expires {}, {}\n",
-                certificate.expires, certificate.name
-            )
+            format!("certificate: expires {}, {}\n", certificate.expires, certificate.name)
         })
         .collect();
     format!(
@@ -214,9 +201,7 @@ fn feature_level_line(status: &ServerStatus) -> Option<String> {
     let upgrade = status.upgrade.as_ref()?;
     let level = upgrade.feature_level;
     match downgrade_window(upgrade) {
-        Some(window) => Some(format!(
-            "feature level: {level}; {window}\n  -> {UPGRADE_ADVICE}\n"
-        )),
+        Some(window) => Some(format!("feature level: {level}; {window}\n  -> {UPGRADE_ADVICE}\n")),
         None => (status.cluster.is_none()).then(|| format!("feature level: {level}\n")),
     }
 }
@@ -227,17 +212,14 @@ fn attachments_line(status: &ServerStatus) -> Option<String> {
     let stored = status.node["attachment_stored_bytes"].as_u64()?;
     let saved = size.checked_sub(stored).filter(|saved| *saved > 0)?;
     let [size, stored, saved] = [size, stored, saved].map(human_bytes);
-    Some(format!(
-        "attachments: {size} stored in {stored}, {saved} saved\n"
-    ))
+    Some(format!("attachments: {size} stored in {stored}, {saved} saved\n"))
 }
 
 /// Counts the migrations in each state.
 fn migrations_line(summary: &MigrationSummary) -> String {
     let states = summary.states.iter();
-    let mut parts: Vec<_> = states
-        .map(|(state, count)| format!("{count} {}", state.name()))
-        .collect();
+    let mut parts: Vec<_> =
+        states.map(|(state, count)| format!("{count} {}", state.name())).collect();
     if parts.is_empty() {
         parts.push("none running".to_owned());
     }
@@ -252,16 +234,10 @@ fn scrub_line(scrub: &ScrubStatus) -> String {
         None => "scrub: no full pass yet".to_owned(),
     };
     if scrub.pending_replicas > 0 {
-        line += &format!(
-            ", {} of {} replicas pending",
-            scrub.pending_replicas, scrub.replicas
-        );
+        line += &format!(", {} of {} replicas pending", scrub.pending_replicas, scrub.replicas);
     }
     if scrub.repaired_chunks > 0 {
-        line += &format!(
-            ", {} repaired",
-            counted(scrub.repaired_chunks, "chunk", "chunks")
-        );
+        line += &format!(", {} repaired", counted(scrub.repaired_chunks, "chunk", "chunks"));
     }
     line + "\n"
 }
@@ -279,12 +255,10 @@ fn backup_line(backup: &BackupStatus) -> String {
         Some(lag) => format!(", Raft log archived up to {} ago", span(lag)),
         None => ", Raft log archive state unknown".to_owned(),
     };
-    let run = backup.run.as_ref().map(|run| {
-        format!(
-            ", in progress: {} of {} shards",
-            run.groups_done, run.groups
-        )
-    });
+    let run = backup
+        .run
+        .as_ref()
+        .map(|run| format!(", in progress: {} of {} shards", run.groups_done, run.groups));
     let verified = backup
         .verified
         .as_ref()
@@ -308,18 +282,10 @@ fn queue_lines(queue: &QueueOverview) -> String {
 
 fn listeners(status: &ServerStatus) -> String {
     let row = |listener: &ListenerInfo| {
-        vec![
-            listener.service.clone(),
-            listener.address.clone(),
-            listener.connections.to_string(),
-        ]
+        vec![listener.service.clone(), listener.address.clone(), listener.connections.to_string()]
     };
     let rows: Vec<_> = status.listeners.iter().map(row).collect();
-    table(
-        &["SERVICE", "ADDRESS", "CONNECTIONS"],
-        &rows,
-        "no listeners",
-    )
+    table(&["SERVICE", "ADDRESS", "CONNECTIONS"], &rows, "no listeners")
 }
 
 /// Describes this node's local view while the account directory is unreachable.
@@ -343,24 +309,10 @@ fn unreached(known: &LocalClusterView) -> [String; 3] {
     let nodes: Vec<_> = known.nodes.iter().map(node).collect();
     let copies: Vec<_> = known.copies.iter().map(copy).collect();
     [
-        format!(
-            "Cluster status is unavailable on this node: {}",
-            known.error
-        ),
+        format!("Cluster status is unavailable on this node: {}", known.error),
+        table(&["OTHER NODE", "LINK", "ADDRESS", ""], &nodes, "This node knows no other nodes."),
         table(
-            &["OTHER NODE", "LINK", "ADDRESS", ""],
-            &nodes,
-            "This node knows no other nodes.",
-        ),
-        table(
-            &[
-                "LOCAL REPLICA",
-                "ROLE",
-                "LEADER",
-                "TERM",
-                "ENTRIES",
-                "REPLICAS",
-            ],
+            &["LOCAL REPLICA", "ROLE", "LEADER", "TERM", "ENTRIES", "REPLICAS"],
             &copies,
             "This node has no usable replicas.",
         ),
@@ -382,10 +334,9 @@ fn cluster(cluster: &ClusterStatus) -> Vec<String> {
             healing.push(line.clone());
         }
     }
-    for (head, lines) in [
-        ("Under-replicated:", cluster.few_copies_in_words()),
-        ("Pending actions:", healing),
-    ] {
+    for (head, lines) in
+        [("Under-replicated:", cluster.few_copies_in_words()), ("Pending actions:", healing)]
+    {
         if !lines.is_empty() {
             parts.push(format!("{head}\n  {}", lines.join("\n  ")));
         }
@@ -393,28 +344,19 @@ fn cluster(cluster: &ClusterStatus) -> Vec<String> {
     if !cluster.stuck.is_empty() {
         let stuck = cluster.stuck.iter();
         let lines = stuck.map(|stuck| format!("\n  {}: {}", named(&stuck.shards), stuck.why));
-        parts.push(format!(
-            "Replicas that cannot be moved:{}",
-            lines.collect::<String>()
-        ));
+        parts.push(format!("Replicas that cannot be moved:{}", lines.collect::<String>()));
     }
     let besides = match cluster.groups.iter().any(|group| group.leader.is_none()) {
         true => ", in addition to the current outage",
         false => "",
     };
-    parts.push(format!(
-        "If a node fails now{besides}:{}",
-        losses(&cluster.losing)
-    ));
+    parts.push(format!("If a node fails now{besides}:{}", losses(&cluster.losing)));
     if !cluster.losing_zones.is_empty() {
         let lines = cluster.losing_zones.iter().map(|zone| {
             let text = consequence(&zone.without_quorum, &zone.without_room, &zone.without_copy);
             format!("\n  {}: {text}", zone.in_words())
         });
-        parts.push(format!(
-            "If a zone fails now{besides}:{}",
-            lines.collect::<String>()
-        ));
+        parts.push(format!("If a zone fails now{besides}:{}", lines.collect::<String>()));
     }
     parts.push(upkeep(cluster));
     parts.push(groups(&cluster.groups));
@@ -448,10 +390,7 @@ fn upkeep(cluster: &ClusterStatus) -> String {
     }
     if let Some(auto) = &cluster.auto_rebalance {
         let rate = human_bytes(auto.bytes_per_second);
-        text += &format!(
-            "\nAutomatic rebalancing, up to {rate} per second: {}",
-            auto.activity
-        );
+        text += &format!("\nAutomatic rebalancing, up to {rate} per second: {}", auto.activity);
     }
     if let Some(ca) = &cluster.ca {
         text += &format!("\nCA {}", &ca.fingerprint[..16.min(ca.fingerprint.len())]);
@@ -471,11 +410,7 @@ fn named(numbers: &[u32]) -> String {
 fn losses(all: &[NodeLossImpact]) -> String {
     let mut lines: Vec<(String, Vec<&str>)> = Vec::new();
     for losing in all {
-        let text = consequence(
-            &losing.without_quorum,
-            &losing.without_room,
-            &losing.without_copy,
-        );
+        let text = consequence(&losing.without_quorum, &losing.without_room, &losing.without_copy);
         match lines.iter_mut().find(|(known, _)| *known == text) {
             Some((_, nodes)) => nodes.push(&losing.node),
             None => lines.push((text, vec![&losing.node])),
@@ -497,10 +432,7 @@ fn consequence(without_quorum: &[u32], without_room: &[u32], without_copy: &[u32
         ));
     }
     if !without_copy.is_empty() {
-        parts.push(format!(
-            "no intact replica is left of {}",
-            named(without_copy)
-        ));
+        parts.push(format!("no intact replica is left of {}", named(without_copy)));
     }
     if parts.is_empty() {
         parts.push("no data loss, no outage".to_owned());
@@ -584,10 +516,7 @@ mod tests {
         let shown = text(&status);
         let first: Vec<&str> = shown.lines().take(7).collect();
         assert!(first[1].contains("n2 cannot be reached"), "{shown}");
-        assert!(
-            first.contains(&"  Losing n1 or n3 stops all mail."),
-            "{shown}"
-        );
+        assert!(first.contains(&"  Losing n1 or n3 stops all mail."), "{shown}");
         assert!(
             shown.contains("  n1, n3: quorum is lost for the meta group and shards 1 to 4"),
             "{shown}"

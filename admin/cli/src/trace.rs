@@ -70,12 +70,10 @@ pub fn run(arguments: Arguments, context: &Context) -> Result<(), CliError> {
 
 fn retention(days: Option<u32>, context: &Context) -> Result<(), CliError> {
     let retention = context.send(TraceRequest::retention(days))?;
-    context.output.print(&retention, || {
-        match (retention.retention_days, retention.changed) {
-            (0, true) => "Turned tracing off. Existing events stay until they expire.".to_owned(),
-            (days, true) => format!("New trace events are kept for {}.", days_text(days)),
-            (days, false) => retention_text(days),
-        }
+    context.output.print(&retention, || match (retention.retention_days, retention.changed) {
+        (0, true) => "Turned tracing off. Existing events stay until they expire.".to_owned(),
+        (days, true) => format!("New trace events are kept for {}.", days_text(days)),
+        (days, false) => retention_text(days),
     });
     Ok(())
 }
@@ -124,9 +122,9 @@ pub(super) fn check_order(
     until: Option<Timestamp>,
 ) -> Result<(), CliError> {
     match since.zip(until) {
-        Some((since, until)) if since > until => Err(CliError::Usage(
-            "--since must be earlier than --until".to_owned(),
-        )),
+        Some((since, until)) if since > until => {
+            Err(CliError::Usage("--since must be earlier than --until".to_owned()))
+        }
         _ => Ok(()),
     }
 }

@@ -63,13 +63,7 @@ pub fn run(command: Command, context: &Context) -> Result<(), CliError> {
     let (user, request) = match command {
         Command::Show { address } => (address.clone(), AdminRequest::sieve_show(address)),
         Command::Off { address } => (address.clone(), AdminRequest::vacation_off(address)),
-        Command::Set {
-            address,
-            subject,
-            text,
-            from,
-            until,
-        } => {
+        Command::Set { address, subject, text, from, until } => {
             let text = match text.as_str() {
                 "-" => io::read_to_string(io::stdin()).map_err(|error| {
                     CliError::Refused(format!("cannot read standard input: {error}"))
@@ -92,10 +86,7 @@ pub fn run(command: Command, context: &Context) -> Result<(), CliError> {
                 text: Some(text),
                 html: None,
             };
-            (
-                address.clone(),
-                AdminRequest::vacation_set(address, vacation, false),
-            )
+            (address.clone(), AdminRequest::vacation_set(address, vacation, false))
         }
     };
     let (sieve, changed) = context.send(request)?;
@@ -211,9 +202,7 @@ pub(crate) fn parse_time<Z: TimeZone>(
 
 fn parse_day(text: &str, today: NaiveDate, weekdays_from: NaiveDate) -> Option<NaiveDate> {
     if let Ok(weekday) = text.parse::<Weekday>() {
-        return weekdays_from
-            .iter_days()
-            .find(|day| day.weekday() == weekday);
+        return weekdays_from.iter_days().find(|day| day.weekday() == weekday);
     }
     match text {
         "today" => Some(today),
@@ -245,36 +234,12 @@ mod tests {
     #[test]
     fn until_includes_its_day_in_the_local_zone() {
         for (from, until, expected) in [
-            (
-                "2026-12-24",
-                "2027-01-06",
-                "2026-12-23T23:00:00Z 2027-01-06T23:00:00Z",
-            ),
-            (
-                "24.12.2026",
-                "24.12.2026",
-                "2026-12-23T23:00:00Z 2026-12-24T23:00:00Z",
-            ),
-            (
-                "today",
-                "Today",
-                "2026-12-21T23:00:00Z 2026-12-22T23:00:00Z",
-            ),
-            (
-                "saturday 12:00",
-                "wed",
-                "2026-12-26T11:00:00Z 2026-12-30T23:00:00Z",
-            ),
-            (
-                "tomorrow",
-                "2026-12-24T17:00",
-                "2026-12-22T23:00:00Z 2026-12-24T16:00:00Z",
-            ),
-            (
-                "today",
-                "2026-12-24T17:00:00Z",
-                "2026-12-21T23:00:00Z 2026-12-24T17:00:00Z",
-            ),
+            ("2026-12-24", "2027-01-06", "2026-12-23T23:00:00Z 2027-01-06T23:00:00Z"),
+            ("24.12.2026", "24.12.2026", "2026-12-23T23:00:00Z 2026-12-24T23:00:00Z"),
+            ("today", "Today", "2026-12-21T23:00:00Z 2026-12-22T23:00:00Z"),
+            ("saturday 12:00", "wed", "2026-12-26T11:00:00Z 2026-12-30T23:00:00Z"),
+            ("tomorrow", "2026-12-24T17:00", "2026-12-22T23:00:00Z 2026-12-24T16:00:00Z"),
+            ("today", "2026-12-24T17:00:00Z", "2026-12-21T23:00:00Z 2026-12-24T17:00:00Z"),
         ] {
             assert_eq!(period(from, until).as_deref(), Ok(expected));
         }

@@ -179,10 +179,7 @@ impl ClusterAdministration {
 
     /// Adds each node's client drain state to `status`.
     async fn add_client_drains(&self, status: &mut ClusterStatus) -> Result<(), StoreError> {
-        let members = status
-            .nodes
-            .iter_mut()
-            .filter(|node| node.state != "removed");
+        let members = status.nodes.iter_mut().filter(|node| node.state != "removed");
         let fetched = members.map(async |node| {
             let drain = ClientDrain::fetch(&*self.settings, NodeId(node.id)).await?;
             node.client_drain = drain.map(|drain| ClientDrainStatus {

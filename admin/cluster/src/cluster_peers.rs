@@ -25,11 +25,7 @@ impl ClusterPeers {
         book: Arc<MemberList>,
         tls: Arc<TlsNetwork>,
     ) -> ClusterPeers {
-        ClusterPeers {
-            own: (own, name.to_owned()),
-            book,
-            tls,
-        }
+        ClusterPeers { own: (own, name.to_owned()), book, tls }
     }
 
     /// Persists the last known state of the peers before this node stops.
@@ -77,9 +73,7 @@ impl ClusterPeers {
     /// Describes why peers are unreachable, one clause per node; empty if all are reachable.
     pub fn troubles(&self) -> String {
         let away = self.others().into_iter().filter(|node| node.link != UP);
-        away.map(|node| node.in_words())
-            .collect::<Vec<_>>()
-            .join("; ")
+        away.map(|node| node.in_words()).collect::<Vec<_>>().join("; ")
     }
 
     /// True if there are other nodes, and none of them is connected.
@@ -127,9 +121,7 @@ impl ClusterPeers {
 
     fn trouble(&self, peer: &PeerStatus) -> Option<String> {
         match self.tls.foreign_cluster_at(peer) {
-            Some(cluster) => Some(format!(
-                "that machine is in another cluster, {cluster:032x}"
-            )),
+            Some(cluster) => Some(format!("that machine is in another cluster, {cluster:032x}")),
             None => peer.unreachable_cause.clone(),
         }
     }

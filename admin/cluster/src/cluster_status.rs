@@ -36,17 +36,12 @@ pub type NodeNames = BTreeMap<NodeId, String>;
 /// Reads the nodes' names.
 pub fn names(view: &ClusterState) -> NodeNames {
     let names = view.nodes.iter();
-    names
-        .map(|record| (record.id, record.name.clone()))
-        .collect()
+    names.map(|record| (record.id, record.name.clone())).collect()
 }
 
 /// Name of a node, or its ID if it has none.
 fn name_of(names: &NodeNames, node: NodeId) -> String {
-    names
-        .get(&node)
-        .cloned()
-        .unwrap_or_else(|| node.to_string())
+    names.get(&node).cloned().unwrap_or_else(|| node.to_string())
 }
 
 /// Full status of the cluster.
@@ -83,11 +78,8 @@ pub fn status(
         under_replicated: (missing.into_iter())
             .map(|group| {
                 let name = group_name(group.shard);
-                let (have, want, why) = (
-                    group.replicas_available,
-                    group.replicas_wanted,
-                    group.reason,
-                );
+                let (have, want, why) =
+                    (group.replicas_available, group.replicas_wanted, group.reason);
                 format!("{name} has {have} of {want} replicas: {why}")
             })
             .collect(),
@@ -180,10 +172,8 @@ fn ca(
     names: &NodeNames,
 ) -> Option<ClusterCaStatus> {
     let signer = ClusterCertificate::from_pem(&trust.signer).ok()?;
-    let waits_for: Vec<String> = members_awaited(trust, papers)
-        .into_iter()
-        .map(|node| name_of(names, node))
-        .collect();
+    let waits_for: Vec<String> =
+        members_awaited(trust, papers).into_iter().map(|node| name_of(names, node)).collect();
     let doing = match (trust.is_rotating(), &trust.successor) {
         (false, _) => None,
         (true, Some(_)) => Some("step 1 of 2, distributing the new CA to all nodes"),
@@ -193,10 +183,7 @@ fn ca(
         true => doing.to_owned(),
         false => format!("{doing}: waiting for {}", waits_for.join(", ")),
     });
-    Some(ClusterCaStatus {
-        fingerprint: hex::encode(signer.fingerprint()),
-        rotation,
-    })
+    Some(ClusterCaStatus { fingerprint: hex::encode(signer.fingerprint()), rotation })
 }
 
 fn node(
@@ -264,10 +251,7 @@ fn latency(health: &NodeHealth) -> NodeLatency {
 
 /// Returns the names of a node's front end roles, as the configuration spells them.
 fn front_roles(roles: StorelessNodeRoles) -> Vec<String> {
-    let all = [
-        (roles.front, NodeRole::Front),
-        (roles.proxy, NodeRole::Proxy),
-    ];
+    let all = [(roles.front, NodeRole::Front), (roles.proxy, NodeRole::Proxy)];
     let had = all.into_iter().filter(|(has, _)| *has);
     had.map(|(_, role)| role.name().to_owned()).collect()
 }
@@ -309,13 +293,11 @@ fn groups(view: &ClusterState, names: &NodeNames) -> Vec<RaftGroupStatus> {
 fn stuck_copies(plans: &PlacementInput, names: &NodeNames) -> Vec<BlockedReplicaMoves> {
     let mut found: BTreeMap<NodeId, BlockedReplicaMoves> = BTreeMap::new();
     for stuck in stuck_replicas(plans) {
-        let copies = found
-            .entry(stuck.node)
-            .or_insert_with(|| BlockedReplicaMoves {
-                node: name_of(names, stuck.node),
-                shards: Vec::new(),
-                why: stuck.reason,
-            });
+        let copies = found.entry(stuck.node).or_insert_with(|| BlockedReplicaMoves {
+            node: name_of(names, stuck.node),
+            shards: Vec::new(),
+            why: stuck.reason,
+        });
         copies.shards.push(stuck.shard.0);
     }
     found.into_values().collect()

@@ -104,10 +104,7 @@ pub struct ErasureService {
 impl ErasureService {
     /// Creates the service, which holds only a weak reference to the node.
     pub fn new(store: &LocalNode) -> ErasureService {
-        ErasureService {
-            node: Arc::downgrade(&store.node),
-            client: store.client.clone(),
-        }
+        ErasureService { node: Arc::downgrade(&store.node), client: store.client.clone() }
     }
 
     /// Handles a request.
@@ -154,15 +151,10 @@ fn position(group: &dyn ConsensusGroup, before_ms: Option<i64>) -> Result<Replic
         if shard == ShardId::META {
             return Ok((now_ms, false, false));
         }
-        let freeable_ms = before_ms
-            .unwrap_or(now_ms)
-            .saturating_add(BODY_RETENTION.as_millis() as i64);
+        let freeable_ms =
+            before_ms.unwrap_or(now_ms).saturating_add(BODY_RETENTION.as_millis() as i64);
         // At time zero nothing has expired, so only unfinished removals count.
-        Ok((
-            now_ms,
-            has_overdue_cleanup(view, 0)?,
-            has_bodies_to_free(view, freeable_ms)?,
-        ))
+        Ok((now_ms, has_overdue_cleanup(view, 0)?, has_bodies_to_free(view, freeable_ms)?))
     };
     let (log_time_ms, is_purging, has_deleted_bodies) =
         group.read_with_time(read).map_err(text)?.map_err(text)?;
@@ -201,9 +193,7 @@ impl Survey {
             match ask::<Vec<ReplicaPosition>>(store, *node, request.clone(), REQUEST_TIMEOUT).await
             {
                 Ok(positions) => {
-                    positions
-                        .into_iter()
-                        .for_each(|position| survey.add(position));
+                    positions.into_iter().for_each(|position| survey.add(position));
                     survey.reached.push((*node, name.clone()));
                 }
                 Err(cause) => survey.unreached.push(unanswered(name, &cause)),
@@ -221,16 +211,9 @@ impl Survey {
 
     /// Returns an [`ErasureGap`] for the shards that satisfy `is_affected`, if any.
     fn gap(&self, reason: &str, is_affected: fn(&ReplicaPosition) -> bool) -> Option<ErasureGap> {
-        let affected = self
-            .newest
-            .values()
-            .filter(|position| is_affected(position));
+        let affected = self.newest.values().filter(|position| is_affected(position));
         let shards: Vec<u32> = affected.map(|position| position.shard.0).collect();
-        (!shards.is_empty()).then(|| ErasureGap {
-            node: None,
-            shards,
-            reason: reason.to_owned(),
-        })
+        (!shards.is_empty()).then(|| ErasureGap { node: None, shards, reason: reason.to_owned() })
     }
 }
 
@@ -261,32 +244,18 @@ pub async fn erase_deleted(
     let recent =
         |survey: &Survey| survey.gap(RECENTLY_DELETED, |position| position.has_deleted_bodies);
     if !no_wait && recent(&survey).is_some() {
-        let times = survey
-            .newest
-            .values()
-            .map(|position| (position.shard, position.log_time_ms));
+        let times = survey.newest.values().map(|position| (position.shard, position.log_time_ms));
         let before_ms = times.collect();
         tokio::time::sleep(BODY_RETENTION + CLOCK_MARGIN).await;
         survey = Survey::take(&store, &nodes, before_ms).await;
     }
     let mut report = ErasureReport::default();
-    report
-        .remaining
-        .extend(purging.into_iter().chain(recent(&survey)).chain(moved));
-    let Survey {
-        newest,
-        reached,
-        unreached,
-    } = survey;
+    report.remaining.extend(purging.into_iter().chain(recent(&survey)).chain(moved));
+    let Survey { newest, reached, unreached } = survey;
     report.remaining.extend(unreached);
 
-    let indexes = newest
-        .values()
-        .map(|position| (position.shard, position.applied_index));
-    let request = ErasureRequest::Poll {
-        id,
-        indexes: indexes.collect(),
-    };
+    let indexes = newest.values().map(|position| (position.shard, position.applied_index));
+    let request = ErasureRequest::Poll { id, indexes: indexes.collect() };
     for (node, name) in reached {
         let gaps = match erase_on(&store, node, &request).await {
             Ok(erasure) => gaps(&name, erasure),
@@ -362,13 +331,7 @@ async fn ask<T: DeserializeOwned>(
         let response = ErasureService::new(store).answer(request).await?;
         return serde_json::from_value(response).map_err(text);
     }
-    let response = call_peer(
-        &store.network,
-        node,
-        PeerService::Erasure,
-        &request,
-        timeout,
-    );
+    let response = call_peer(&store.network, node, PeerService::Erasure, &request, timeout);
     response.await.map_err(text)
 }
 
@@ -389,11 +352,7 @@ fn gaps(node: &str, erasure: NodeErasure) -> Vec<ErasureGap> {
     if erasure.has_quarantined_files {
         by_reason.insert(QUARANTINED.to_owned(), Vec::new());
     }
-    let gap = |(reason, shards)| ErasureGap {
-        node: Some(node.to_owned()),
-        shards,
-        reason,
-    };
+    let gap = |(reason, shards)| ErasureGap { node: Some(node.to_owned()), shards, reason };
     by_reason.into_iter().map(gap).collect()
 }
 
@@ -437,9 +396,6 @@ mod tests {
         ]);
         let shards: Vec<_> = gaps.iter().map(|gap| gap.shards.clone()).collect();
         assert_eq!(shards, [[1, 3], [5, 6]]);
-        assert!(
-            gaps[0].reason.contains("until 1970-01-01T01:01:00Z"),
-            "{gaps:?}"
-        );
+        assert!(gaps[0].reason.contains("until 1970-01-01T01:01:00Z"), "{gaps:?}");
     }
 }

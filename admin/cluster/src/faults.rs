@@ -46,18 +46,11 @@ impl NodeFaults {
         scrub: &ScrubService,
     ) -> NodeFaults {
         let is_broken = |node: &NodeId| {
-            matches!(
-                network.route(*node),
-                LinkRoute::Relayed(_) | LinkRoute::OutOfRange(_)
-            )
+            matches!(network.route(*node), LinkRoute::Relayed(_) | LinkRoute::OutOfRange(_))
         };
         let damage = scrub.status().into_iter().flat_map(|status| status.damage);
         NodeFaults {
-            broken_links: members
-                .iter()
-                .map(|(node, _)| *node)
-                .filter(is_broken)
-                .collect(),
+            broken_links: members.iter().map(|(node, _)| *node).filter(is_broken).collect(),
             unreached: (members.iter().map(|(node, _)| *node))
                 .filter(|node| network.route(*node) == LinkRoute::Unreached)
                 .collect(),
@@ -91,21 +84,11 @@ pub(crate) async fn fetch_faults(
     own: NodeFaults,
 ) -> MaskedFaults {
     let own_id = network.node_id();
-    let others: Vec<NodeId> = view
-        .reports
-        .keys()
-        .copied()
-        .filter(|node| *node != own_id)
-        .collect();
+    let others: Vec<NodeId> = view.reports.keys().copied().filter(|node| *node != own_id).collect();
     let calls = others.into_iter().map(|node| async move {
         let request = FaultsRequest::Faults;
-        let call = call_peer::<NodeFaults>(
-            network,
-            node,
-            PeerService::Faults,
-            &request,
-            REQUEST_TIMEOUT,
-        );
+        let call =
+            call_peer::<NodeFaults>(network, node, PeerService::Faults, &request, REQUEST_TIMEOUT);
         call.await.ok().map(|faults| (node, faults))
     });
     let responses = join_all(calls).await;
@@ -116,8 +99,7 @@ pub(crate) async fn fetch_faults(
         let replicas = faults.damaged_shards.into_iter().map(|shard| (shard, node));
         all.damaged_replicas.extend(replicas);
         let record = view.nodes.iter().find(|record| record.id == node);
-        all.relays
-            .extend(record.map(|record| (node, record.zone.clone())));
+        all.relays.extend(record.map(|record| (node, record.zone.clone())));
     }
     all
 }

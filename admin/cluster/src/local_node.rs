@@ -27,9 +27,6 @@ pub struct LocalNode {
 impl LocalNode {
     /// IDs and names of the other nodes.
     pub fn other_members(&self) -> Vec<(NodeId, String)> {
-        self.peers
-            .iter()
-            .flat_map(|peers| peers.members())
-            .collect()
+        self.peers.iter().flat_map(|peers| peers.members()).collect()
     }
 }

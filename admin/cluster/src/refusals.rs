@@ -111,11 +111,7 @@ mod tests {
         let report = |id: &u64| {
             let status = GroupStatus {
                 shard: ShardId(1),
-                role: if *id == 1 {
-                    RaftRole::Leader
-                } else {
-                    RaftRole::Follower
-                },
+                role: if *id == 1 { RaftRole::Leader } else { RaftRole::Follower },
                 leader: Some(1),
                 term: 1,
                 led_for_ms: None,
@@ -123,10 +119,7 @@ mod tests {
                 learners: Vec::new(),
                 changing: false,
                 progress: [1, 2, 3]
-                    .map(|node| ReplicationProgress {
-                        node,
-                        matched_index: 1,
-                    })
+                    .map(|node| ReplicationProgress { node, matched_index: 1 })
                     .to_vec(),
                 last_index: 1,
                 committed_index: 1,
@@ -145,10 +138,8 @@ mod tests {
             };
             (NodeId(*id), report)
         };
-        let (nodes, reports) = (
-            (1..=3).map(record).collect(),
-            reporting.iter().map(report).collect(),
-        );
+        let (nodes, reports) =
+            ((1..=3).map(record).collect(), reporting.iter().map(report).collect());
         ClusterState::new(
             ClusterSettings::default(),
             nodes,
@@ -170,11 +161,7 @@ mod tests {
         full.reports.get_mut(&NodeId(2)).unwrap().disk_full = true;
         for (view, reached_by, expected) in [
             (cluster(&[1, 2, 3]), None, "n3 is reachable"),
-            (
-                cluster(&[1, 2]),
-                Some("n2"),
-                "n3 is running, and n2 can reach it",
-            ),
+            (cluster(&[1, 2]), Some("n2"), "n3 is running, and n2 can reach it"),
             (full, None, "can write"),
         ] {
             let text = refusal(&view, reached_by, false).unwrap();

@@ -97,16 +97,9 @@ impl ScrubService {
     pub async fn start_everywhere(&self, store: &LocalNode) -> Result<(), String> {
         self.scrubber.start_pass();
         let peers = &NetworkScrubPeers(Arc::clone(&store.network));
-        let calls = store
-            .other_members()
-            .into_iter()
-            .map(|(node, name)| async move {
-                peers
-                    .call(node, ScrubRequest::Start)
-                    .await
-                    .is_none()
-                    .then_some(name)
-            });
+        let calls = store.other_members().into_iter().map(|(node, name)| async move {
+            peers.call(node, ScrubRequest::Start).await.is_none().then_some(name)
+        });
         let missing: Vec<String> = join_all(calls).await.into_iter().flatten().collect();
         match missing.is_empty() {
             true => Ok(()),
@@ -121,10 +114,7 @@ impl ScrubService {
     pub fn status(&self) -> Option<ScrubStatus> {
         let report = self.scrubber.report();
         let replicas = &report.replicas;
-        let unverified = replicas
-            .iter()
-            .map(|replica| replica.unverified_for)
-            .max()?;
+        let unverified = replicas.iter().map(|replica| replica.unverified_for).max()?;
         let affected = self.affected.lock();
         let damage = replicas.iter().filter_map(|replica| {
             let damage = replica.damage.as_ref()?;
@@ -188,10 +178,7 @@ impl ScrubService {
         loop {
             tokio::time::sleep(LOOKUP_INTERVAL).await;
             for replica in self.scrubber.report().replicas {
-                let chunk_keys = replica
-                    .damage
-                    .map(|damage| damage.chunk_keys)
-                    .unwrap_or_default();
+                let chunk_keys = replica.damage.map(|damage| damage.chunk_keys).unwrap_or_default();
                 let started = Instant::now();
                 let known_until = (self.affected.lock().get(&replica.shard))
                     .filter(|mail| mail.chunk_keys == chunk_keys)
@@ -208,11 +195,7 @@ impl ScrubService {
                 for owner in owners.unwrap_or_default() {
                     messages.push(with_address(store, owner).await);
                 }
-                let mail = AffectedMail {
-                    chunk_keys,
-                    messages,
-                    expires,
-                };
+                let mail = AffectedMail { chunk_keys, messages, expires };
                 self.affected.lock().insert(replica.shard, mail);
             }
         }
@@ -222,19 +205,11 @@ impl ScrubService {
 /// Returns the start time of the oldest of the replicas' last scrub passes; `None` if a replica was
 /// never scrubbed.
 fn last_full_pass(report: &ScrubReport) -> Option<Timestamp> {
-    report
-        .replicas
-        .iter()
-        .map(|replica| replica.last_pass)
-        .min()?
+    report.replicas.iter().map(|replica| replica.last_pass).min()?
 }
 
 fn pending_replicas(report: &ScrubReport) -> usize {
-    report
-        .replicas
-        .iter()
-        .filter(|replica| replica.is_pending)
-        .count()
+    report.replicas.iter().filter(|replica| replica.is_pending).count()
 }
 
 async fn chunk_owners(
@@ -242,10 +217,7 @@ async fn chunk_owners(
     shard: ShardId,
     chunk_keys: Vec<Vec<u8>>,
 ) -> Result<Vec<ChunkOwner>, String> {
-    let group = store
-        .node
-        .group(shard)
-        .ok_or("the replica no longer exists")?;
+    let group = store.node.group(shard).ok_or("the replica no longer exists")?;
     let found = tokio::task::spawn_blocking(move || {
         let mut owners = Ok(Vec::new());
         // This read bypasses the block cache, and does not stop the replica if it finds more
@@ -264,9 +236,5 @@ async fn with_address(store: &LocalNode, owner: ChunkOwner) -> DamagedMessage {
         Ok(Some(account)) => account.address.to_string(),
         _ => owner.account.to_string(),
     };
-    DamagedMessage {
-        account,
-        mailbox: owner.mailbox,
-        uid: owner.uid,
-    }
+    DamagedMessage { account, mailbox: owner.mailbox, uid: owner.uid }
 }

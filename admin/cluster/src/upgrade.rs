@@ -149,10 +149,7 @@ mod tests {
             zone: String::new(),
             state: NodeState::Active,
             joined: Timestamp(0),
-            levels: FeatureLevels {
-                lowest: 1,
-                highest: *highest,
-            },
+            levels: FeatureLevels { lowest: 1, highest: *highest },
         });
         let nodes: Vec<NodeRecord> = nodes.collect();
         let report = NodeReport {

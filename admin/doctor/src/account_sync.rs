@@ -120,25 +120,16 @@ mod tests {
     fn each_unhealthy_state_of_the_sync_is_a_problem() {
         use AccountSyncOutcome::{Completed, Failed, Stopped};
         assert!(found(&after(Completed, &[])).is_empty());
-        let stale = AccountSyncStatus {
-            is_stale: true,
-            ..after(Completed, &[])
-        };
+        let stale = AccountSyncStatus { is_stale: true, ..after(Completed, &[]) };
         for (status, expected) in [
-            (
-                AccountSyncStatus::default(),
-                "The LDAP sync has not run yet.",
-            ),
+            (AccountSyncStatus::default(), "The LDAP sync has not run yet."),
             (after(Failed, &[]), "The last LDAP sync failed on n1: why."),
             (after(Stopped, &[]), "The last LDAP sync was stopped: why."),
             (
                 after(Completed, &["cn=a\nb", "cn=c"]),
                 "The LDAP sync has 2 problems, such as cn=a b: taken.",
             ),
-            (
-                stale,
-                "The LDAP sync is stale: none has completed since noon.",
-            ),
+            (stale, "The LDAP sync is stale: none has completed since noon."),
         ] {
             assert_eq!(found(&status), [expected]);
         }

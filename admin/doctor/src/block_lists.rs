@@ -21,11 +21,7 @@ pub(super) async fn examine(site: &SiteFacts) -> Vec<Finding> {
     let addresses = site.outbound_addresses(None);
     for (zone, place) in LISTS {
         let zone = DnsName::parse(zone).expect("the zones in LISTS are valid DNS names");
-        let list = DnsList {
-            zone,
-            weights: BTreeMap::new(),
-            default_weight: Some(1),
-        };
+        let list = DnsList { zone, weights: BTreeMap::new(), default_weight: Some(1) };
         for address in &addresses {
             let said = check_address(&*site.dns, &list, *address).await;
             findings.extend(judge(&list.zone, place, *address, said));
@@ -80,26 +76,16 @@ mod tests {
         let test = Test::new();
         let severities = async || {
             let found = examine(&test.site).await;
-            found
-                .iter()
-                .map(|finding| finding.severity)
-                .collect::<Vec<_>>()
+            found.iter().map(|finding| finding.severity).collect::<Vec<_>>()
         };
         assert_eq!(severities().await, [Severity::Good, Severity::Good]);
-        test.dns.add(
-            "7.100.51.198.zen.spamhaus.org",
-            RecordData::A([127, 0, 0, 4].into()),
-        );
+        test.dns.add("7.100.51.198.zen.spamhaus.org", RecordData::A([127, 0, 0, 4].into()));
         assert_eq!(severities().await, [Severity::Broken, Severity::Good]);
         let spamhaus = "7.100.51.198.zen.spamhaus.org";
         test.dns
             .clear(spamhaus, QueryType::A)
             .add(spamhaus, RecordData::A([127, 255, 255, 254].into()));
-        test.dns.fail(
-            "7.100.51.198.bl.spamcop.net",
-            QueryType::A,
-            LookupError::Timeout,
-        );
+        test.dns.fail("7.100.51.198.bl.spamcop.net", QueryType::A, LookupError::Timeout);
         assert_eq!(severities().await, [Severity::Unknown, Severity::Unknown]);
     }
 }

@@ -59,9 +59,7 @@ pub(super) fn judge(site: &SiteFacts, now: Timestamp) -> Vec<Finding> {
     judge_name(&mut notes, site, &certificate);
     let end = end_of(&certificate);
     let begin = begin_of(&certificate);
-    let before_end = end.map_or(RENEWED_BEFORE, |end| {
-        renewed_before(end.saturating_since(begin))
-    });
+    let before_end = end.map_or(RENEWED_BEFORE, |end| renewed_before(end.saturating_since(begin)));
     let anchors = &site.roots.roots;
     let (trust_now, trust_later) = (
         verify(&certificate, anchors, above, now_at(Duration::ZERO)),
@@ -111,10 +109,7 @@ fn judge_name(notes: &mut FindingsBuilder, site: &SiteFacts, certificate: &EndEn
             "The certificate is not valid for {host}: it has no DNS name in subjectAltName, and \
              most clients ignore the common name (CN)."
         ),
-        false => format!(
-            "The certificate is valid for {}, but not for {host}.",
-            names.join(", ")
-        ),
+        false => format!("The certificate is valid for {}, but not for {host}.", names.join(", ")),
     };
     notes.add(
         Severity::Warning,
@@ -134,30 +129,23 @@ fn verify(
 ) -> Result<(), Error> {
     let algorithms = ring::default_provider().signature_verification_algorithms;
     let usage = KeyUsage::server_auth();
-    certificate
-        .verify_for_usage(algorithms.all, anchors, above, at, usage, None, None)
-        .map(drop)
+    certificate.verify_for_usage(algorithms.all, anchors, above, at, usage, None, None).map(drop)
 }
 
 /// Returns the expiry time. This works without a chain, because the validity period is checked
 /// first.
 fn end_of(certificate: &EndEntityCert<'_>) -> Option<Timestamp> {
     match verify(certificate, &[], &[], UnixTime::since_unix_epoch(FAR)) {
-        Err(Error::CertExpired { not_after, .. }) => i64::try_from(not_after.as_secs())
-            .ok()
-            .map(Timestamp::from_secs),
+        Err(Error::CertExpired { not_after, .. }) => {
+            i64::try_from(not_after.as_secs()).ok().map(Timestamp::from_secs)
+        }
         _ => None,
     }
 }
 
 /// Returns the start of the validity period, or the Unix epoch if it is unknown.
 fn begin_of(certificate: &EndEntityCert<'_>) -> Timestamp {
-    let begin = match verify(
-        certificate,
-        &[],
-        &[],
-        UnixTime::since_unix_epoch(Duration::ZERO),
-    ) {
+    let begin = match verify(certificate, &[], &[], UnixTime::since_unix_epoch(Duration::ZERO)) {
         Err(Error::CertNotValidYet { not_before, .. }) => not_before.as_secs(),
         _ => 0,
     };
@@ -174,29 +162,20 @@ mod tests {
         let at =
             |year: i32| Timestamp::from_secs(rcgen::date_time_ymd(year, 6, 1).unix_timestamp());
         let severities = |site: &SiteFacts, now| {
-            judge(site, now)
-                .iter()
-                .map(|finding| finding.severity)
-                .collect::<Vec<_>>()
+            judge(site, now).iter().map(|finding| finding.severity).collect::<Vec<_>>()
         };
         assert_eq!(severities(&test.site, at(2026)), [Severity::Good]);
         assert_eq!(severities(&test.site, at(2041)), [Severity::Broken]);
         let soon = Timestamp::from_secs(rcgen::date_time_ymd(2039, 12, 27).unix_timestamp());
         let found = judge(&test.site, soon);
         assert_eq!(found[0].severity, Severity::Warning);
-        assert!(
-            found[0].found.contains("2040-01-01T00:00:00Z, in 5 days"),
-            "{found:?}"
-        );
+        assert!(found[0].found.contains("2040-01-01T00:00:00Z, in 5 days"), "{found:?}");
 
         test.site.roots = std::sync::Arc::new(rustls::RootCertStore::empty());
         let found = judge(&test.site, at(2026));
         assert!(found[0].found.contains("not issued by a CA"), "{found:?}");
         test.site.hostname = mailrook_types::Domain::parse("other.example.test").unwrap();
-        assert_eq!(
-            severities(&test.site, at(2026)),
-            [Severity::Warning, Severity::Warning]
-        );
+        assert_eq!(severities(&test.site, at(2026)), [Severity::Warning, Severity::Warning]);
         test.site.chain.clear();
         assert_eq!(severities(&test.site, at(2026)), [Severity::Broken]);
     }
@@ -205,14 +184,9 @@ mod tests {
     fn certificate_with_only_a_common_name_is_explained() {
         let mut test = Test::new();
         let key = rcgen::KeyPair::generate().unwrap();
-        let certificate = rcgen::CertificateParams::default()
-            .self_signed(&key)
-            .unwrap();
+        let certificate = rcgen::CertificateParams::default().self_signed(&key).unwrap();
         test.site.chain = vec![certificate.der().clone()];
-        let found = format!(
-            "{:?}",
-            judge(&test.site, Timestamp::from_secs(1_800_000_000))
-        );
+        let found = format!("{:?}", judge(&test.site, Timestamp::from_secs(1_800_000_000)));
         assert!(found.contains("no DNS name in subjectAltName"), "{found}");
     }
 }

@@ -47,11 +47,7 @@ async fn examine_name(site: &SiteFacts, ordered: &OrderedName) -> Vec<Finding> {
             if !closed.is_empty() {
                 notes.add(
                     // Routers without hairpin NAT make the public address unreachable from inside.
-                    if ordered.is_covered {
-                        Severity::Advice
-                    } else {
-                        Severity::Warning
-                    },
+                    if ordered.is_covered { Severity::Advice } else { Severity::Warning },
                     format!(
                         "Port {port} of {name} is unreachable from this machine: {}. The CA \
                          connects to that port for validation.",

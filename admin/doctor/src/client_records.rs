@@ -47,9 +47,7 @@ pub(super) async fn examine(
             format!("Publish the records that `mailrook domain dns {domain}` prints."),
         );
     } else if count > 0 && notes.is_empty() {
-        notes.good(format!(
-            "Mail clients can discover the servers of {domain} automatically."
-        ));
+        notes.good(format!("Mail clients can discover the servers of {domain} automatically."));
     }
     notes.into_findings()
 }
@@ -103,11 +101,7 @@ mod tests {
         };
         let expected = [
             record("example.test", "MX", "10 mail.example.test."),
-            record(
-                "_imaps._tcp.example.test",
-                "SRV",
-                "0 1 993 mail.example.test.",
-            ),
+            record("_imaps._tcp.example.test", "SRV", "0 1 993 mail.example.test."),
             record("autoconfig.example.test", "CNAME", "mail.example.test."),
         ];
         let found = async || examine(&test.site, &domain, &expected).await;
@@ -121,14 +115,8 @@ mod tests {
             RecordData::Srv(SrvRecord { port, target })
         };
         let address = RecordData::A([198, 51, 100, 7].into());
-        test.dns
-            .add("_imaps._tcp.example.test", srv(143))
-            .add("autoconfig.example.test", address);
-        assert!(
-            found().await[0]
-                .found
-                .contains("incorrect: _imaps._tcp.example.test.")
-        );
+        test.dns.add("_imaps._tcp.example.test", srv(143)).add("autoconfig.example.test", address);
+        assert!(found().await[0].found.contains("incorrect: _imaps._tcp.example.test."));
         test.dns.add("_imaps._tcp.example.test", srv(993));
         assert_eq!(found().await[0].severity, Severity::Good);
         assert_eq!(examine(&test.site, &domain, &[]).await, []);

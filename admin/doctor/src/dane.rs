@@ -31,13 +31,7 @@ async fn examine_host(site: &SiteFacts, host: &DnsName) -> Vec<Finding> {
     match site.dns.lookup(&name, QueryType::Tlsa).await {
         Ok(answer) => {
             let records: Vec<TlsaRecord> = answer.tlsa_records().cloned().collect();
-            judge(
-                &mut notes,
-                &name,
-                &records,
-                answer.security.is_secure(),
-                &site.chain,
-            );
+            judge(&mut notes, &name, &records, answer.security.is_secure(), &site.chain);
         }
         Err(error) if error.is_not_found() => {}
         Err(error) => notes.unknown(&name, &error),
@@ -71,9 +65,7 @@ fn judge(
             "Publish a 3 1 1 record: the SHA-256 hash of the server's public key.",
         );
     } else if usable.iter().any(fits) {
-        notes.good(format!(
-            "The TLSA records at {name} match the current certificate."
-        ));
+        notes.good(format!("The TLSA records at {name} match the current certificate."));
     } else {
         notes.add(
             Severity::Broken,

@@ -67,18 +67,10 @@ pub async fn examine_key(
     let key = all.find(|key| key.selector.eq_ignore_ascii_case(selector))?;
     let key = LocalKey::read(keys.domain(), key)?;
     let mut notes = FindingsBuilder::new("dkim", keys.domain());
-    judge(
-        &mut notes,
-        &key,
-        &site.dns.lookup(&key.name, QueryType::Txt).await,
-    );
+    judge(&mut notes, &key, &site.dns.lookup(&key.name, QueryType::Txt).await);
     let mut findings = notes.into_findings().into_iter();
     let trouble = findings.find(|finding| finding.severity != Severity::Good)?;
-    Some(format!(
-        "{} {}",
-        trouble.found,
-        trouble.advice.unwrap_or_default()
-    ))
+    Some(format!("{} {}", trouble.found, trouble.advice.unwrap_or_default()))
 }
 
 /// Looks up whether verifiers would find a key. `None` if that is unknown: the lookup failed, or
@@ -127,17 +119,9 @@ pub(super) fn is_same_key(expected: &[u8], published: &[u8]) -> bool {
 }
 
 fn judge(notes: &mut FindingsBuilder, key: &LocalKey, said: &LookupResult) {
-    let LocalKey {
-        name,
-        record,
-        signs,
-    } = key;
+    let LocalKey { name, record, signs } = key;
     let advice = format!("Publish: {name}. TXT {}", quoted(record));
-    let severity = if *signs {
-        Severity::Broken
-    } else {
-        Severity::Advice
-    };
+    let severity = if *signs { Severity::Broken } else { Severity::Advice };
     match said {
         Ok(answer) if answer.txt_records().any(|text| key.matches(text)) => {
             notes.good(format!("The key at {name} is published."));
@@ -147,11 +131,9 @@ fn judge(notes: &mut FindingsBuilder, key: &LocalKey, said: &LookupResult) {
             format!("The record at {name} does not match the DKIM signing key."),
             advice,
         ),
-        Err(error) if error.is_not_found() => notes.add(
-            severity,
-            format!("The key {name} is not published."),
-            advice,
-        ),
+        Err(error) if error.is_not_found() => {
+            notes.add(severity, format!("The key {name} is not published."), advice)
+        }
         Err(error) => notes.unknown(name, error),
     }
 }
@@ -178,19 +160,10 @@ mod tests {
         let mut keys = DomainDkimKeys::from_stored(&domain, None).unwrap();
         let severity = async |keys: &DomainDkimKeys| {
             let found = examine(&test.site, &domain, &Ok(keys.clone())).await;
-            found
-                .iter()
-                .map(|finding| finding.severity)
-                .collect::<Vec<_>>()
+            found.iter().map(|finding| finding.severity).collect::<Vec<_>>()
         };
         assert_eq!(severity(&keys).await, [Severity::Warning]);
-        keys.create(
-            "s1",
-            DkimAlgorithm::Ed25519,
-            DkimKeyState::Active,
-            Timestamp(0),
-        )
-        .unwrap();
+        keys.create("s1", DkimAlgorithm::Ed25519, DkimKeyState::Active, Timestamp(0)).unwrap();
         assert_eq!(severity(&keys).await, [Severity::Broken]);
         let name = "s1._domainkey.example.test";
         test.dns.add(name, txt("v=DKIM1; k=ed25519; p=AAAA"));
@@ -198,24 +171,13 @@ mod tests {
         let record = keys.keys()[0].record().unwrap().replace("p=", "p= ");
         test.dns.clear(name, QueryType::Txt).add(name, txt(&record));
         assert_eq!(severity(&keys).await, [Severity::Good]);
-        keys.create(
-            "s2",
-            DkimAlgorithm::Ed25519,
-            DkimKeyState::Next,
-            Timestamp(0),
-        )
-        .unwrap();
+        keys.create("s2", DkimAlgorithm::Ed25519, DkimKeyState::Next, Timestamp(0)).unwrap();
         assert_eq!(severity(&keys).await, [Severity::Good, Severity::Advice]);
         let trouble = async |selector| examine_key(&test.site, &keys, selector).await;
         assert_eq!(trouble("s1").await, None);
         let missing = "The key s2._domainkey.example.test is not published. Publish: ";
-        assert!(
-            trouble("S2")
-                .await
-                .is_some_and(|text| text.starts_with(missing))
-        );
-        keys.create("s3", DkimAlgorithm::Rsa, DkimKeyState::Next, Timestamp(0))
-            .unwrap();
+        assert!(trouble("S2").await.is_some_and(|text| text.starts_with(missing)));
+        keys.create("s3", DkimAlgorithm::Rsa, DkimKeyState::Next, Timestamp(0)).unwrap();
         let found = examine(&test.site, &domain, &Ok(keys.clone())).await;
         // The record is split into strings of at most 255 octets, ready to paste into a zone.
         let record = quoted(&keys.keys()[2].record().unwrap());

@@ -14,10 +14,7 @@ use super::{SiteFacts, findings_builder::FindingsBuilder};
 const PATIENCE: Duration = Duration::from_secs(15);
 
 pub(super) async fn examine(site: &SiteFacts, domain: &DnsName) -> Vec<Finding> {
-    judge(
-        domain,
-        &DmarcTreeWalk::look_up(&*site.dns, &[domain], PATIENCE).await,
-    )
+    judge(domain, &DmarcTreeWalk::look_up(&*site.dns, &[domain], PATIENCE).await)
 }
 
 fn judge(domain: &DnsName, tree: &DmarcTreeWalk) -> Vec<Finding> {
@@ -106,18 +103,12 @@ mod tests {
         for (records, severity) in [
             (&[][..], Severity::Warning),
             (&["v=DMARC1; p=reject"], Severity::Good),
-            (
-                &["v=DMARC1; p=none; rua=mailto:a@example.com"],
-                Severity::Advice,
-            ),
+            (&["v=DMARC1; p=none; rua=mailto:a@example.com"], Severity::Advice),
             // The subdomain policy applies.
             (&["v=DMARC1; p=reject; sp=none"], Severity::Advice),
             (&["v=DMARC1; p=reject; t=y"], Severity::Advice),
             (&["v=DMARC1; p=rejct"], Severity::Broken),
-            (
-                &["v=DMARC1; p=reject", "v=DMARC1; p=none"],
-                Severity::Broken,
-            ),
+            (&["v=DMARC1; p=reject", "v=DMARC1; p=none"], Severity::Broken),
         ] {
             let test = Test::new();
             // A TXT record from a wildcard is not a DMARC record.
@@ -126,21 +117,10 @@ mod tests {
                 test.dns.add("_dmarc.example.com", txt(record));
             }
             let found = examine(&test.site, &domain).await;
-            assert_eq!(
-                (found.len(), found[0].severity),
-                (1, severity),
-                "{records:?}: {found:?}"
-            );
+            assert_eq!((found.len(), found[0].severity), (1, severity), "{records:?}: {found:?}");
         }
         let test = Test::new();
-        test.dns.fail(
-            "_dmarc.mail.example.com",
-            QueryType::Txt,
-            LookupError::Timeout,
-        );
-        assert_eq!(
-            examine(&test.site, &domain).await[0].severity,
-            Severity::Unknown
-        );
+        test.dns.fail("_dmarc.mail.example.com", QueryType::Txt, LookupError::Timeout);
+        assert_eq!(examine(&test.site, &domain).await[0].severity, Severity::Unknown);
     }
 }

@@ -14,11 +14,7 @@ pub(super) struct FindingsBuilder {
 
 impl FindingsBuilder {
     pub(super) fn new(check: &'static str, about: &dyn fmt::Display) -> FindingsBuilder {
-        FindingsBuilder {
-            check,
-            about: about.to_string(),
-            findings: Vec::new(),
-        }
+        FindingsBuilder { check, about: about.to_string(), findings: Vec::new() }
     }
 
     pub(super) fn add(
@@ -41,8 +37,7 @@ impl FindingsBuilder {
     }
 
     pub(super) fn good(&mut self, found: impl Into<String>) {
-        self.findings
-            .push(Finding::new(Severity::Good, self.check, &self.about, found));
+        self.findings.push(Finding::new(Severity::Good, self.check, &self.about, found));
     }
 
     /// Adds a finding for a lookup that failed.
@@ -60,11 +55,7 @@ impl FindingsBuilder {
             LookupError::Bogus => Severity::Broken,
             _ => Severity::Unknown,
         };
-        self.add(
-            severity,
-            format!("{name} could not be looked up: {error}."),
-            advice,
-        );
+        self.add(severity, format!("{name} could not be looked up: {error}."), advice);
     }
 
     pub(super) fn is_empty(&self) -> bool {

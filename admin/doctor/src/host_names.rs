@@ -11,9 +11,7 @@ use mailrook_dns::{
 use super::{SiteFacts, findings_builder::FindingsBuilder, site::ResolvedAddresses};
 
 pub(super) async fn examine(site: &SiteFacts) -> Vec<Finding> {
-    let name = DnsName::parse(site.hostname.as_str())
-        .ok()
-        .filter(|name| name.parent().is_some());
+    let name = DnsName::parse(site.hostname.as_str()).ok().filter(|name| name.parent().is_some());
     let Some(name) = name else {
         let mut notes = FindingsBuilder::new("hostname", &site.hostname);
         notes.add(
@@ -33,11 +31,7 @@ pub(super) async fn examine(site: &SiteFacts) -> Vec<Finding> {
             .find(|source| source.address == address)
             .and_then(|source| DnsName::parse(source.helo.as_ref()?.as_str()).ok());
         let called = check_reverse_dns(&*site.dns, address).await;
-        findings.extend(judge_reverse(
-            helo.as_ref().unwrap_or(&name),
-            address,
-            &called,
-        ));
+        findings.extend(judge_reverse(helo.as_ref().unwrap_or(&name), address, &called));
     }
     findings
 }
@@ -129,20 +123,14 @@ mod tests {
                 (Severity::Broken, "ptr 198.51.100.7")
             ])
         );
-        test.dns.add(
-            "static-7.provider.test",
-            RecordData::A([198, 51, 100, 7].into()),
-        );
+        test.dns.add("static-7.provider.test", RecordData::A([198, 51, 100, 7].into()));
         assert_eq!(found(&test).await[1].0, Severity::Advice);
-        test.dns
-            .clear(reverse, QueryType::Ptr)
-            .add(reverse, ptr("mail.example.test"));
+        test.dns.clear(reverse, QueryType::Ptr).add(reverse, ptr("mail.example.test"));
         assert_eq!(found(&test).await[1].0, Severity::Good);
 
         test.dns.fail(reverse, QueryType::Ptr, LookupError::Timeout);
         assert_eq!(found(&test).await[1].0, Severity::Unknown);
-        test.dns
-            .fail("mail.example.test", QueryType::A, LookupError::Bogus);
+        test.dns.fail("mail.example.test", QueryType::A, LookupError::Bogus);
         assert_eq!(found(&test).await[0].0, Severity::Broken);
     }
 
@@ -150,8 +138,7 @@ mod tests {
     async fn behind_a_smart_host_nobody_sees_the_address() {
         let mut test = Test::new();
         test.site.smart_host = Some("smtp.provider.test".to_owned());
-        test.dns
-            .add("mail.example.test", RecordData::A([198, 51, 100, 7].into()));
+        test.dns.add("mail.example.test", RecordData::A([198, 51, 100, 7].into()));
         let hostname = [(Severity::Good, "hostname mail.example.test")];
         assert_eq!(found(&test).await, told(&hostname));
         test.site.sources.addresses.clear();

@@ -204,10 +204,7 @@ mod tests {
             reporter: None,
             training: None,
         };
-        assert_eq!(
-            examine_host(&site, Some(&running), None).await,
-            node::judge(&status)
-        );
+        assert_eq!(examine_host(&site, Some(&running), None).await, node::judge(&status));
         let found = examine_domain(&site, &Domain::parse("example.test").unwrap(), None).await;
         assert_eq!(
             testing::short(&found),

@@ -153,10 +153,7 @@ mod tests {
 
     #[test]
     fn a_zone_with_a_majority_is_a_problem() {
-        let zones = json!([
-            loss("zone", "east", &[0, 1, 2], &[]),
-            loss("zone", "west", &[], &[])
-        ]);
+        let zones = json!([loss("zone", "east", &[0, 1, 2], &[]), loss("zone", "west", &[], &[])]);
         let cluster = cluster(&["east", "east", "west"], json!([]), zones);
         assert_eq!(warnings(&cluster), ["Losing zone east stops all mail."]);
     }
@@ -171,10 +168,7 @@ mod tests {
         let zones = json!([loss("zone", "a", &[], &[0, 1, 2])]);
         assert_eq!(
             warnings(&cluster(&["a", "b", "c"], nodes, zones)),
-            [
-                "Losing n1 or n2 stops all new mail.",
-                "Losing n3 stops mail for shard 2."
-            ]
+            ["Losing n1 or n2 stops all new mail.", "Losing n3 stops mail for shard 2."]
         );
     }
 
@@ -204,9 +198,6 @@ mod tests {
         cluster.preferred_zone = Some("c".to_owned());
         assert!(warnings(&cluster).is_empty());
         cluster.nodes[2].witness = true;
-        assert_eq!(
-            warnings(&cluster),
-            ["No node in the preferred zone, c, can become a leader."]
-        );
+        assert_eq!(warnings(&cluster), ["No node in the preferred zone, c, can become a leader."]);
     }
 }

@@ -34,9 +34,7 @@ pub(super) fn judge_versions(
     summary: &MigrationSummary,
     upgrade: &UpgradeStatus,
 ) {
-    let common_level = upgrade
-        .feature_level_possible
-        .unwrap_or(upgrade.feature_level);
+    let common_level = upgrade.feature_level_possible.unwrap_or(upgrade.feature_level);
     if common_level < Feature::Custody.level() && summary.states.values().any(|count| *count > 0) {
         notes.add(
             Severity::Warning,

@@ -68,11 +68,7 @@ fn judge(notes: &mut FindingsBuilder, domain: &DnsName, hosts: &MxLookup, text: 
             return;
         }
     };
-    let missing = hosts
-        .known()
-        .iter()
-        .map(|host| &host.name)
-        .filter(|name| !policy.matches(name));
+    let missing = hosts.known().iter().map(|host| &host.name).filter(|name| !policy.matches(name));
     let missing: Vec<String> = missing.map(ToString::to_string).collect();
     match policy.mode {
         MtaStsMode::None => notes.add(
@@ -112,10 +108,7 @@ mod tests {
             (Ok(fits.to_owned()), Severity::Good),
             (Ok(fits.replace("enforce", "testing")), Severity::Advice),
             (Ok(fits.replace("mail.", "old.")), Severity::Broken),
-            (
-                Ok(fits.replace("mail.", "old.").replace("enforce", "testing")),
-                Severity::Warning,
-            ),
+            (Ok(fits.replace("mail.", "old.").replace("enforce", "testing")), Severity::Warning),
             (Ok("nonsense".to_owned()), Severity::Warning),
         ] {
             let text = format!("{policy:?}");
@@ -126,11 +119,7 @@ mod tests {
                 .add("_mta-sts.example.test", txt("v=STSv1; id=1"));
             let hosts = mx::ask(&test.site, &domain).await;
             let found = examine(&test.site, &domain, &hosts).await;
-            assert_eq!(
-                (found.len(), found[0].severity),
-                (1, severity),
-                "{text}: {found:?}"
-            );
+            assert_eq!((found.len(), found[0].severity), (1, severity), "{text}: {found:?}");
             if severity == Severity::Advice {
                 let advice = found[0].advice.as_deref().unwrap();
                 assert!(advice.contains("web.mta_sts"), "{advice}");

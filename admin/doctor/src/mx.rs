@@ -113,11 +113,8 @@ pub(super) fn judge(site: &SiteFacts, domain: &DnsName, hosts: &MxLookup) -> Vec
 }
 
 fn judge_hosts(notes: &mut FindingsBuilder, domain: &DnsName, hosts: &[MailHost], publish: &str) {
-    let ours: Vec<&str> = hosts
-        .iter()
-        .filter(|host| host.is_ours)
-        .map(|host| host.name.as_str())
-        .collect();
+    let ours: Vec<&str> =
+        hosts.iter().filter(|host| host.is_ours).map(|host| host.name.as_str()).collect();
     let names: Vec<&str> = hosts.iter().map(|host| host.name.as_str()).collect();
     match ours.is_empty() {
         true => notes.add(
@@ -127,21 +124,11 @@ fn judge_hosts(notes: &mut FindingsBuilder, domain: &DnsName, hosts: &[MailHost]
         ),
         false => notes.good(format!("Mail for {domain} is delivered to {}.", ours.join(", "))),
     }
-    for MailHost {
-        name,
-        is_alias,
-        addresses,
-        ..
-    } in hosts
-    {
+    for MailHost { name, is_alias, addresses, .. } in hosts {
         match (addresses.found.is_empty(), &addresses.trouble) {
             (true, Some(error)) => notes.unknown(name, error),
             (true, None) => notes.add(
-                if hosts.len() == 1 {
-                    Severity::Broken
-                } else {
-                    Severity::Warning
-                },
+                if hosts.len() == 1 { Severity::Broken } else { Severity::Warning },
                 format!("The MX host {name} has no address."),
                 format!("Publish an A or AAAA record for {name}, or remove that MX record."),
             ),
@@ -175,15 +162,9 @@ mod tests {
     async fn mail_must_find_its_way_here() {
         let test = Test::new();
         assert_eq!(found(&test).await, [Severity::Broken], "no such name");
-        test.dns
-            .add("example.test", RecordData::A([203, 0, 113, 80].into()));
-        assert_eq!(
-            found(&test).await,
-            [Severity::Broken],
-            "a web server's address"
-        );
-        test.dns
-            .add("example.test", RecordData::A([198, 51, 100, 7].into()));
+        test.dns.add("example.test", RecordData::A([203, 0, 113, 80].into()));
+        assert_eq!(found(&test).await, [Severity::Broken], "a web server's address");
+        test.dns.add("example.test", RecordData::A([198, 51, 100, 7].into()));
         assert_eq!(found(&test).await, [Severity::Advice], "our address");
 
         test.dns
@@ -191,23 +172,12 @@ mod tests {
             .add("mx.else.test", RecordData::A([203, 0, 113, 1].into()));
         assert_eq!(found(&test).await, [Severity::Broken], "another system");
         test.dns.add("example.test", mx(20, "mail.example.test"));
-        assert_eq!(
-            found(&test).await,
-            [Severity::Good, Severity::Warning],
-            "ours has no address"
-        );
-        test.dns
-            .add("mail.example.test", RecordData::A([198, 51, 100, 7].into()));
+        assert_eq!(found(&test).await, [Severity::Good, Severity::Warning], "ours has no address");
+        test.dns.add("mail.example.test", RecordData::A([198, 51, 100, 7].into()));
         assert_eq!(found(&test).await, [Severity::Good]);
         let alias = RecordData::Cname(DnsName::parse("mail.example.test").unwrap());
-        test.dns
-            .add("example.test", mx(5, "mx.example.test"))
-            .add("mx.example.test", alias);
-        assert_eq!(
-            found(&test).await,
-            [Severity::Good, Severity::Warning],
-            "an alias"
-        );
+        test.dns.add("example.test", mx(5, "mx.example.test")).add("mx.example.test", alias);
+        assert_eq!(found(&test).await, [Severity::Good, Severity::Warning], "an alias");
     }
 
     #[tokio::test]
@@ -221,8 +191,7 @@ mod tests {
             }),
         );
         assert_eq!(found(&test).await, [Severity::Broken]);
-        test.dns
-            .fail("example.test", QueryType::Mx, LookupError::Timeout);
+        test.dns.fail("example.test", QueryType::Mx, LookupError::Timeout);
         assert_eq!(found(&test).await, [Severity::Unknown]);
     }
 }

@@ -65,9 +65,7 @@ pub(super) fn judge(status: &ServerStatus) -> Vec<Finding> {
         notes.subsystem(Subsystem::Replica, |notes| judge_cluster(notes, cluster));
     }
     if let Some(upgrade) = &status.upgrade {
-        notes.subsystem(Subsystem::Server, |notes| {
-            super::upgrade::judge(notes, upgrade)
-        });
+        notes.subsystem(Subsystem::Server, |notes| super::upgrade::judge(notes, upgrade));
     }
     if let Some(scrub) = &status.scrub {
         notes.subsystem(Subsystem::Disk, |notes| super::scrub::judge(notes, scrub));
@@ -89,17 +87,13 @@ pub(super) fn judge(status: &ServerStatus) -> Vec<Finding> {
         });
     }
     if let Some(sync) = &status.account_sync {
-        notes.subsystem(Subsystem::Ldap, |notes| {
-            super::account_sync::judge(notes, sync)
-        });
+        notes.subsystem(Subsystem::Ldap, |notes| super::account_sync::judge(notes, sync));
     }
     for failed in &status.failed_orders {
         notes.subsystem(Subsystem::Acme, |notes| judge_order(notes, failed));
     }
     for certificate in &status.certificates {
-        notes.subsystem(Subsystem::Certificate, |notes| {
-            judge_expiry(notes, certificate)
-        });
+        notes.subsystem(Subsystem::Certificate, |notes| judge_expiry(notes, certificate));
     }
     if status.ready && status.cluster_unreached.is_none() {
         notes.good("The server is ready.");
@@ -140,11 +134,7 @@ fn judge_cut_off(notes: &mut FindingsBuilder, view: &LocalClusterView) {
     );
     let is_absent = |node: &PeerNodeStatus| node.link != "up" && !lacks_credentials(node);
     if !view.nodes.is_empty() && view.nodes.iter().all(is_absent) {
-        notes.add(
-            Severity::Broken,
-            "No other node can be reached.",
-            SEEDS_ADVICE,
-        );
+        notes.add(Severity::Broken, "No other node can be reached.", SEEDS_ADVICE);
     }
     for node in view.nodes.iter().filter(|node| node.link != "up") {
         if lacks_credentials(node) {
@@ -163,11 +153,7 @@ fn judge_cut_off(notes: &mut FindingsBuilder, view: &LocalClusterView) {
         }
         notes.add(
             Severity::Broken,
-            format!(
-                "The node {} cannot be reached: {}.",
-                node.name,
-                node.in_words()
-            ),
+            format!("The node {} cannot be reached: {}.", node.name, node.in_words()),
             "Start it, or check the network between the nodes.",
         );
     }
@@ -229,12 +215,7 @@ fn judge_disk(notes: &mut FindingsBuilder, status: &ServerStatus) {
 }
 
 fn judge_order(notes: &mut FindingsBuilder, failed: &FailedOrderInfo) {
-    let FailedOrderInfo {
-        certificate,
-        reason,
-        next_attempt,
-        ..
-    } = failed;
+    let FailedOrderInfo { certificate, reason, next_attempt, .. } = failed;
     if let Some(advice) = &failed.advice {
         let text = format!("Certificate {certificate}: {reason}.");
         notes.add(Severity::Warning, text, advice.clone());
@@ -247,10 +228,7 @@ fn judge_order(notes: &mut FindingsBuilder, failed: &FailedOrderInfo) {
                 "The certificate for {certificate} has not been renewed, and expires at {expires}"
             ),
         ),
-        None => (
-            Severity::Broken,
-            format!("There is no certificate for {certificate}"),
-        ),
+        None => (Severity::Broken, format!("There is no certificate for {certificate}")),
     };
     notes.add(
         severity,
@@ -300,24 +278,12 @@ fn judge_backup(notes: &mut FindingsBuilder, backup: &BackupStatus) {
     match backup.last_age_seconds {
         // Do not warn while the first backup is running: it may take a day.
         None if is_running && backup.troubles.is_empty() => {}
-        None => notes.add(
-            Severity::Warning,
-            format!("There is no backup yet{because}."),
-            advice,
-        ),
+        None => notes.add(Severity::Warning, format!("There is no backup yet{because}."), advice),
         Some(age) if age > 2 * backup.every_seconds && !is_running => {
             let age = days_or_hours(age);
-            notes.add(
-                Severity::Warning,
-                format!("The last backup is {age} old{because}."),
-                advice,
-            );
+            notes.add(Severity::Warning, format!("The last backup is {age} old{because}."), advice);
         }
-        Some(_)
-            if backup
-                .lag_seconds
-                .is_some_and(|lag| lag > ARCHIVE_LAG_SECONDS) =>
-        {
+        Some(_) if backup.lag_seconds.is_some_and(|lag| lag > ARCHIVE_LAG_SECONDS) => {
             notes.add(
                 Severity::Warning,
                 format!("Recent changes have not been backed up{because}."),
@@ -335,10 +301,7 @@ fn judge_backup(notes: &mut FindingsBuilder, backup: &BackupStatus) {
                 Some(time) => format!("all backups were verified at {time}"),
                 None => "no backup has been verified yet".to_owned(),
             };
-            notes.good(format!(
-                "The last backup is {} old; {proof}.",
-                days_or_hours(age)
-            ));
+            notes.good(format!("The last backup is {} old; {proof}.", days_or_hours(age)));
         }
     }
     // The first error is already part of the finding above.
@@ -371,11 +334,7 @@ fn judge_cluster(notes: &mut FindingsBuilder, cluster: &ClusterStatus) {
                     )
                 }
             };
-            notes.add(
-                Severity::Warning,
-                format!("The node {name} cannot be reached."),
-                advice,
-            );
+            notes.add(Severity::Warning, format!("The node {name} cannot be reached."), advice);
         }
         if node.disk_full {
             let found = format!("The disk of the node {name} is full.");
@@ -414,10 +373,7 @@ fn judge_cluster(notes: &mut FindingsBuilder, cluster: &ClusterStatus) {
             .any(|node| node.name == blocked.node && node.state == "draining");
         notes.add(
             Severity::Warning,
-            format!(
-                "Replicas cannot be moved off the node {}: {}.",
-                blocked.node, blocked.why
-            ),
+            format!("Replicas cannot be moved off the node {}: {}.", blocked.node, blocked.why),
             match is_drained {
                 true => format!(
                     "To cancel the drain instead, run `mailrook node undrain {}`.",
@@ -433,19 +389,12 @@ fn judge_cluster(notes: &mut FindingsBuilder, cluster: &ClusterStatus) {
 fn judge_missing_replicas(notes: &mut FindingsBuilder, cluster: &ClusterStatus) {
     let mut by_advice: BTreeMap<Option<&str>, Vec<String>> = BTreeMap::new();
     for (at, line) in cluster.few_copies_in_words().into_iter().enumerate() {
-        let advice = cluster
-            .few_copies
-            .get(at)
-            .and_then(|few| few.advice.as_deref());
+        let advice = cluster.few_copies.get(at).and_then(|few| few.advice.as_deref());
         by_advice.entry(advice).or_default().push(line);
     }
     for (advice, lines) in by_advice {
         let found = format!("There are too few replicas: {}.", lines.join("; "));
-        notes.add(
-            Severity::Warning,
-            found,
-            advice.unwrap_or("See docs/guides/cluster/repair.md."),
-        );
+        notes.add(Severity::Warning, found, advice.unwrap_or("See docs/guides/cluster/repair.md."));
     }
 }
 
@@ -480,10 +429,7 @@ mod tests {
     fn what_the_node_tells_is_judged() {
         let mut status = status();
         let found = |status: &ServerStatus| {
-            short(&judge(status))
-                .into_iter()
-                .map(|(severity, _)| severity)
-                .collect::<Vec<_>>()
+            short(&judge(status)).into_iter().map(|(severity, _)| severity).collect::<Vec<_>>()
         };
         assert_eq!(found(&status), [Severity::Good]);
         status.node = json!({"disk_free_bytes": 700, "disk_reserve_bytes": 512});
@@ -540,23 +486,14 @@ mod tests {
         };
         let good = json!({"to": "/b", "every_seconds": 86_400, "last_age_seconds": 90_000, "lag_seconds": 20});
         let said = found(good.clone()).unwrap();
-        assert_eq!(
-            said,
-            "The last backup is 25 h old; no backup has been verified yet."
-        );
+        assert_eq!(said, "The last backup is 25 h old; no backup has been verified yet.");
         let with = |name: &str, value: serde_json::Value| {
             let mut backup = good.clone();
             backup[name] = value;
             found(backup).unwrap_or_default()
         };
-        assert_eq!(
-            with("last_age_seconds", json!(200_000)),
-            "The last backup is 2 days old."
-        );
-        assert_eq!(
-            with("last_age_seconds", json!(null)),
-            "There is no backup yet."
-        );
+        assert_eq!(with("last_age_seconds", json!(200_000)), "The last backup is 2 days old.");
+        assert_eq!(with("last_age_seconds", json!(null)), "There is no backup yet.");
         assert!(with("lag_seconds", json!(900)).starts_with("Recent changes have not"));
         assert!(
             with("verified", json!("2026-12-01T03:00:00Z"))
@@ -573,10 +510,7 @@ mod tests {
         let mut first = json!({"to": "/b", "every_seconds": 86_400, "run": run});
         assert_eq!(found(first.clone()), None);
         first["troubles"] = json!(["access denied"]);
-        assert_eq!(
-            found(first).unwrap(),
-            "There is no backup yet: access denied."
-        );
+        assert_eq!(found(first).unwrap(), "There is no backup yet: access denied.");
     }
 
     #[test]
@@ -589,10 +523,7 @@ mod tests {
         .unwrap();
         let found = judge(&status);
         let named = |name: &str| found.iter().any(|finding| finding.found.contains(name));
-        assert!(
-            named("The node n2") && named("The node n3") && !named("n1"),
-            "{found:?}"
-        );
+        assert!(named("The node n2") && named("The node n3") && !named("n1"), "{found:?}");
         let names_seeds =
             |status: &ServerStatus| format!("{:?}", problems(status)).contains("`seeds`");
         assert!(!names_seeds(&status), "n1 tells where the others are");
@@ -620,10 +551,7 @@ mod tests {
         let found = judge(&status);
         let texts: Vec<&str> = found.iter().map(|finding| finding.found.as_str()).collect();
         assert_eq!(texts.len(), 4, "{texts:?}");
-        assert_eq!(
-            texts[0],
-            "The clock of the node n1 is 9 s behind the cluster's time."
-        );
+        assert_eq!(texts[0], "The clock of the node n1 is 9 s behind the cluster's time.");
         assert_eq!(texts[1], "The node n3 cannot be reached.");
         let advises_replacement =
             |status: &ServerStatus| format!("{:?}", judge(status)).contains("node replace");

@@ -68,9 +68,8 @@ async fn greeting(addresses: &[IpAddr], port: u16) -> io::Result<bool> {
 fn judge(host: &Domain, greeted: &io::Result<bool>) -> Vec<Finding> {
     let mut notes = FindingsBuilder::new("outbound", host);
     match greeted {
-        Ok(true) => notes.good(format!(
-            "{host} responds on port 25: outbound SMTP works from this machine."
-        )),
+        Ok(true) => notes
+            .good(format!("{host} responds on port 25: outbound SMTP works from this machine.")),
         Ok(false) => notes.add(
             Severity::Warning,
             format!(
@@ -118,20 +117,13 @@ mod tests {
 
     #[tokio::test]
     async fn a_greeting_shows_that_mail_can_leave() {
-        for (said, expected) in [
-            ("220 hi\r\n", Some(true)),
-            ("554 no\r\n", Some(false)),
-            ("", None),
-        ] {
+        for (said, expected) in
+            [("220 hi\r\n", Some(true)), ("554 no\r\n", Some(false)), ("", None)]
+        {
             let listener = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
             let port = listener.local_addr().unwrap().port();
             let server = std::thread::spawn(move || {
-                listener
-                    .accept()
-                    .unwrap()
-                    .0
-                    .write_all(said.as_bytes())
-                    .unwrap()
+                listener.accept().unwrap().0.write_all(said.as_bytes()).unwrap()
             });
             let greeted = greeting(&[[127, 0, 0, 1].into()], port).await;
             server.join().unwrap();

@@ -17,27 +17,13 @@ const CONNECT_WITHIN: Duration = Duration::from_secs(3);
 
 /// Services that most sites need, and the effect of their absence.
 const NEEDED: [(&[&str], &str, Severity); 3] = [
-    (
-        &["smtp"],
-        "remote hosts cannot deliver mail",
-        Severity::Advice,
-    ),
-    (
-        &["submissions", "submission"],
-        "users cannot send mail",
-        Severity::Advice,
-    ),
-    (
-        &["imaps", "imap"],
-        "users cannot read their mail",
-        Severity::Advice,
-    ),
+    (&["smtp"], "remote hosts cannot deliver mail", Severity::Advice),
+    (&["submissions", "submission"], "users cannot send mail", Severity::Advice),
+    (&["imaps", "imap"], "users cannot read their mail", Severity::Advice),
 ];
 
 pub(super) async fn examine(listeners: &[(&'static str, Option<SocketAddr>)]) -> Vec<Finding> {
-    let bound = listeners
-        .iter()
-        .filter_map(|(service, address)| Some((*service, (*address)?)));
+    let bound = listeners.iter().filter_map(|(service, address)| Some((*service, (*address)?)));
     let tried =
         bound.map(|(service, address)| async move { (service, address, try_port(address).await) });
     let tried = join_all(tried).await;
@@ -125,24 +111,11 @@ mod tests {
     #[tokio::test]
     async fn ports_answer_or_not() {
         let open = std::net::TcpListener::bind("0.0.0.0:0").unwrap();
-        let closed = std::net::TcpListener::bind("127.0.0.1:0")
-            .unwrap()
-            .local_addr()
-            .unwrap();
-        let listeners = [
-            ("smtp", open.local_addr().ok()),
-            ("imaps", Some(closed)),
-            ("lmtp", None),
-        ];
+        let closed = std::net::TcpListener::bind("127.0.0.1:0").unwrap().local_addr().unwrap();
+        let listeners = [("smtp", open.local_addr().ok()), ("imaps", Some(closed)), ("lmtp", None)];
         let found = examine(&listeners).await;
         let severities: Vec<_> = found.iter().map(|finding| finding.severity).collect();
-        assert_eq!(
-            severities,
-            [Severity::Advice, Severity::Broken, Severity::Good]
-        );
-        assert!(
-            found[0].found.contains("users cannot send mail"),
-            "{found:?}"
-        );
+        assert_eq!(severities, [Severity::Advice, Severity::Broken, Severity::Good]);
+        assert!(found[0].found.contains("users cannot send mail"), "{found:?}");
     }
 }

@@ -19,12 +19,8 @@ const SPF_VERSION: &str = "v=spf1";
 const DKIM_VERSION: &str = "v=DKIM1";
 
 /// Version tag of each kind of TXT record, with the check that covers it.
-const TXT_CHECKS: [(&str, &str); 4] = [
-    (SPF_VERSION, "spf"),
-    ("v=DMARC1", "dmarc"),
-    ("v=TLSRPTv1", "tlsrpt"),
-    ("v=STSv1", "mta-sts"),
-];
+const TXT_CHECKS: [(&str, &str); 4] =
+    [(SPF_VERSION, "spf"), ("v=DMARC1", "dmarc"), ("v=TLSRPTv1", "tlsrpt"), ("v=STSv1", "mta-sts")];
 
 /// Looks up each expected record of a domain, and runs the domain's checks.
 pub async fn check_records(
@@ -36,17 +32,12 @@ pub async fn check_records(
     let (findings, lookups) = futures::join!(examine_domain(site, domain, Some(facts)), lookups);
     let records = facts.records.iter().zip(lookups).map(|(expected, lookup)| {
         let check = check_of(expected, domain);
-        let worst = findings
-            .iter()
-            .find(|finding| Some(finding.check.as_str()) == check);
+        let worst = findings.iter().find(|finding| Some(finding.check.as_str()) == check);
         let (verdict, note) = match &lookup {
             Ok(published) => judge(expected, published, worst),
             Err(error) => (
                 DnsVerdict::Unknown,
-                Some(format!(
-                    "{} could not be looked up: {error}.",
-                    expected.name
-                )),
+                Some(format!("{} could not be looked up: {error}.", expected.name)),
             ),
         };
         CheckedDnsRecord {
@@ -56,10 +47,7 @@ pub async fn check_records(
             note,
         }
     });
-    DnsCheck {
-        records: records.collect(),
-        findings,
-    }
+    DnsCheck { records: records.collect(), findings }
 }
 
 /// Looks up the values that DNS currently has for an expected record's name and type.
@@ -109,9 +97,8 @@ fn check_of(record: &DnsRecord, domain: &Domain) -> Option<&'static str> {
     if record.kind == "MX" {
         return Some("mx");
     }
-    let (version, check) = TXT_CHECKS
-        .into_iter()
-        .find(|(version, _)| record.value.starts_with(version))?;
+    let (version, check) =
+        TXT_CHECKS.into_iter().find(|(version, _)| record.value.starts_with(version))?;
     // The SPF check does not cover the records of hosts.
     (version != SPF_VERSION || record.name == domain.as_str()).then_some(check)
 }
@@ -119,12 +106,7 @@ fn check_of(record: &DnsRecord, domain: &Domain) -> Option<&'static str> {
 /// Compares DNS record values, ignoring priorities, weights, and DKIM tags other than the key.
 fn is_same(expected: &DnsRecord, published: &str) -> bool {
     let value = &expected.value;
-    let ends_alike = |words| {
-        value
-            .rsplit(' ')
-            .take(words)
-            .eq(published.rsplit(' ').take(words))
-    };
+    let ends_alike = |words| value.rsplit(' ').take(words).eq(published.rsplit(' ').take(words));
     match expected.kind.as_str() {
         "MX" => ends_alike(1),
         "SRV" => ends_alike(2),
@@ -152,10 +134,7 @@ fn judge(
         Some(Severity::Unknown) => DnsVerdict::Unknown,
         Some(Severity::Advice | Severity::Good) => DnsVerdict::Differs,
         None if expected.value.starts_with(DKIM_VERSION) => {
-            return explained(
-                DnsVerdict::Wrong,
-                "The record does not contain this DKIM key.",
-            );
+            return explained(DnsVerdict::Wrong, "The record does not contain this DKIM key.");
         }
         None => {
             return explained(
@@ -180,11 +159,7 @@ mod tests {
     const SPF: [&str; 3] = ["example.test", "TXT", "v=spf1 ip4:198.51.100.7 -all"];
     const DMARC: [&str; 3] = ["_dmarc.example.test", "TXT", "v=DMARC1; p=none"];
     const DKIM: [&str; 3] = ["a._domainkey.example.test", "TXT", "v=DKIM1; k=rsa; p=QUJD"];
-    const SRV: [&str; 3] = [
-        "_imaps._tcp.example.test",
-        "SRV",
-        "0 1 993 mail.example.test.",
-    ];
+    const SRV: [&str; 3] = ["_imaps._tcp.example.test", "SRV", "0 1 993 mail.example.test."];
     const CNAME: [&str; 3] = ["autoconfig.example.test", "CNAME", "mail.example.test."];
 
     async fn check(test: &Test, record: [&str; 3]) -> CheckedDnsRecord {
@@ -192,29 +167,16 @@ mod tests {
         let facts = ServerDomainFacts {
             is_ours: true,
             keys: Err(String::new()),
-            records: vec![DnsRecord {
-                name,
-                kind,
-                value,
-                purpose: String::new(),
-            }],
+            records: vec![DnsRecord { name, kind, value, purpose: String::new() }],
         };
         let domain = Domain::parse("example.test").unwrap();
-        check_records(&test.site, &domain, &facts)
-            .await
-            .records
-            .remove(0)
+        check_records(&test.site, &domain, &facts).await.records.remove(0)
     }
 
     #[tokio::test]
     async fn records_are_judged_by_their_effect() {
         let host = || DnsName::parse("mail.example.test").unwrap();
-        let srv = |port| {
-            RecordData::Srv(SrvRecord {
-                port,
-                target: host(),
-            })
-        };
+        let srv = |port| RecordData::Srv(SrvRecord { port, target: host() });
         let address = || RecordData::A([198, 51, 100, 7].into());
         for (record, published, verdict) in [
             (MX, vec![mx(5, "MAIL.example.test")], Matches),
@@ -247,8 +209,7 @@ mod tests {
     async fn failed_lookup_is_not_a_missing_record() {
         let test = Test::new();
         assert_eq!(check(&test, DMARC).await.verdict, Missing);
-        test.dns
-            .fail(DMARC[0], QueryType::Txt, LookupError::Timeout);
+        test.dns.fail(DMARC[0], QueryType::Txt, LookupError::Timeout);
         let checked = check(&test, DMARC).await;
         assert_eq!(checked.verdict, Unknown);
         assert!(checked.note.unwrap().contains("timed out"));

@@ -104,22 +104,16 @@ fn judge_deferred(notes: &mut FindingsBuilder, queue: &QueueOverview) {
             .collect();
         if let Some(error) = late.first().and_then(|to| to.last.as_ref()) {
             let age = TimeSpan(Duration::from_millis(late_after_ms));
-            let found = format!(
-                "Mail to {} has been deferred for over {age}: {error}.",
-                names(&late)
-            );
+            let found =
+                format!("Mail to {} has been deferred for over {age}: {error}.", names(&late));
             return notes.add(Severity::Warning, found, ADVICE);
         }
     }
-    let unreachable: Vec<_> = destinations()
-        .filter(|to| to.rests_until.is_some())
-        .collect();
+    let unreachable: Vec<_> = destinations().filter(|to| to.rests_until.is_some()).collect();
     let jobs: u64 = unreachable.iter().map(|to| to.jobs).sum();
     if jobs >= UNREACHABLE_JOBS_MIN {
-        let found = format!(
-            "{jobs} deliveries are deferred: {} cannot be reached.",
-            names(&unreachable)
-        );
+        let found =
+            format!("{jobs} deliveries are deferred: {} cannot be reached.", names(&unreachable));
         notes.add(Severity::Warning, found, ADVICE);
     }
 }
@@ -148,10 +142,7 @@ mod tests {
             "destinations": [destination], "unreached": unreached,
         }))
         .unwrap();
-        problems(&status)
-            .into_iter()
-            .map(|problem| problem.found)
-            .collect()
+        problems(&status).into_iter().map(|problem| problem.found).collect()
     }
 
     #[test]
@@ -167,13 +158,7 @@ mod tests {
         let overload = Finding::new(Severity::Warning, "node", &shard, "Overload.".to_owned());
         status.reported_problems = vec![overload.in_subsystem(Subsystem::Load)];
         let found = Vec::from_iter(problems(&status).into_iter().map(|problem| problem.found));
-        assert_eq!(
-            found,
-            [
-                "The queue of shard 3 cannot be read: no leader.",
-                "Overload."
-            ]
-        );
+        assert_eq!(found, ["The queue of shard 3 cannot be read: no leader.", "Overload."]);
     }
 
     #[test]
@@ -200,19 +185,14 @@ mod tests {
 
     #[test]
     fn one_held_job_is_reported_in_the_singular() {
-        for (held, text) in [
-            (1, "1 job in the queue is held"),
-            (2, "2 jobs in the queue are held"),
-        ] {
+        for (held, text) in [(1, "1 job in the queue is held"), (2, "2 jobs in the queue are held")]
+        {
             let queue = json!({"queued_messages": 1, "jobs": held, "held": held, "bytes": 1,
                                "destinations": []});
             let mut status = status();
             status.queue = serde_json::from_value(queue).unwrap();
             let advice = crate::overview(status).advice;
-            assert!(
-                advice.iter().any(|of| of.found.starts_with(text)),
-                "{advice:?}"
-            );
+            assert!(advice.iter().any(|of| of.found.starts_with(text)), "{advice:?}");
         }
     }
 
@@ -223,14 +203,8 @@ mod tests {
                    "last": last, "rests_until": last.map(|_| "2026-01-01T00:00:00Z")})
         };
         let refused = Some("connection refused");
-        assert!(
-            found(to(19, 60_000, refused), json!([])).is_empty(),
-            "routine"
-        );
-        assert!(
-            found(to(50, 9_000_000, None), json!([])).is_empty(),
-            "scheduled"
-        );
+        assert!(found(to(19, 60_000, refused), json!([])).is_empty(), "routine");
+        assert!(found(to(50, 9_000_000, None), json!([])).is_empty(), "scheduled");
         assert_eq!(
             found(to(1, 3_600_000, refused), json!([])),
             ["Mail to far.test has been deferred for over 1h: connection refused."]
@@ -240,10 +214,7 @@ mod tests {
             ["20 deliveries are deferred: far.test cannot be reached."]
         );
         assert_eq!(
-            found(
-                to(0, 0, None),
-                json!([{"shard": 2, "why": "no answer in 2 s"}])
-            ),
+            found(to(0, 0, None), json!([{"shard": 2, "why": "no answer in 2 s"}])),
             ["The queue of shard 2 cannot be read: no answer in 2 s."]
         );
     }

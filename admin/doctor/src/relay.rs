@@ -25,9 +25,8 @@ const REPLY_BYTES_MAX: u64 = 64 << 10;
 const STRANGER: &str = "relay-test@example.com";
 
 pub(super) async fn examine(listeners: &[(&'static str, Option<SocketAddr>)]) -> Vec<Finding> {
-    let address = listeners
-        .iter()
-        .find_map(|(service, address)| address.filter(|_| *service == "smtp"));
+    let address =
+        listeners.iter().find_map(|(service, address)| address.filter(|_| *service == "smtp"));
     let Some(address) = address else {
         return Vec::new();
     };
@@ -56,11 +55,7 @@ type Stream = BufReader<tokio::io::Take<TcpStream>>;
 
 async fn ask(stream: &mut Stream, command: &str) -> io::Result<Response<String>> {
     let line = format!("{command}\r\n");
-    stream
-        .get_mut()
-        .get_mut()
-        .write_all(line.as_bytes())
-        .await?;
+    stream.get_mut().get_mut().write_all(line.as_bytes()).await?;
     reply(stream).await
 }
 
@@ -82,10 +77,7 @@ async fn reply(stream: &mut Stream) -> io::Result<Response<String>> {
 fn expect_success(said: &Response<String>) -> io::Result<()> {
     match said.code / 100 {
         2 => Ok(()),
-        _ => Err(io::Error::other(format!(
-            "the server replied {}",
-            quoted(said)
-        ))),
+        _ => Err(io::Error::other(format!("the server replied {}", quoted(said)))),
     }
 }
 
@@ -110,10 +102,7 @@ fn judge(address: SocketAddr, said: &io::Result<Response<String>>) -> Vec<Findin
         Ok(said) if said.code / 100 == 5 => notes.good("This server is not an open relay."),
         Ok(said) => notes.add(
             Severity::Unknown,
-            format!(
-                "The open relay test was inconclusive: the server replied {}.",
-                quoted(said)
-            ),
+            format!("The open relay test was inconclusive: the server replied {}.", quoted(said)),
             "Try again in a minute.",
         ),
         Err(error) => notes.add(
@@ -139,10 +128,7 @@ mod tests {
             let (stream, _) = listener.accept().await.unwrap();
             let mut stream = BufReader::new(stream);
             for line in lines {
-                stream
-                    .write_all(format!("{line}\r\n").as_bytes())
-                    .await
-                    .unwrap();
+                stream.write_all(format!("{line}\r\n").as_bytes()).await.unwrap();
                 let mut command = String::new();
                 stream.read_line(&mut command).await.unwrap();
                 assert!(!command.starts_with("DATA"));
@@ -155,36 +141,17 @@ mod tests {
     async fn an_open_relay_is_found() {
         for (lines, severity) in [
             (
-                &[
-                    "220 hi",
-                    "250-hi\r\n250 PIPELINING",
-                    "250 ok",
-                    "550 no",
-                    "221 bye",
-                ][..],
+                &["220 hi", "250-hi\r\n250 PIPELINING", "250 ok", "550 no", "221 bye"][..],
                 Severity::Good,
             ),
-            (
-                &["220 hi", "250 hi", "250 ok", "250 yes", "221 bye"],
-                Severity::Broken,
-            ),
-            (
-                &["220 hi", "250 hi", "250 ok", "451 later", "221 bye"],
-                Severity::Unknown,
-            ),
+            (&["220 hi", "250 hi", "250 ok", "250 yes", "221 bye"], Severity::Broken),
+            (&["220 hi", "250 hi", "250 ok", "451 later", "221 bye"], Severity::Unknown),
             (&["554 go away"], Severity::Unknown),
             (&["220 hi"], Severity::Unknown),
-            (
-                &["220 hi", "250 hi", "250 ok", "2nd try"],
-                Severity::Unknown,
-            ),
+            (&["220 hi", "250 hi", "250 ok", "2nd try"], Severity::Unknown),
         ] {
             let found = examine(&[("imap", None), ("smtp", Some(server(lines).await))]).await;
-            assert_eq!(
-                (found.len(), found[0].severity),
-                (1, severity),
-                "{lines:?}: {found:?}"
-            );
+            assert_eq!((found.len(), found[0].severity), (1, severity), "{lines:?}: {found:?}");
         }
         assert!(examine(&[("smtp", None)]).await.is_empty());
     }

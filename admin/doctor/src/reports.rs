@@ -43,13 +43,7 @@ mod tests {
         let domain = Domain::parse("example.test").unwrap();
         let mut keys = DomainDkimKeys::from_stored(&domain, None).unwrap();
         assert_eq!(judge(&keys)[0].severity, Severity::Warning);
-        keys.create(
-            "s",
-            DkimAlgorithm::Ed25519,
-            DkimKeyState::Active,
-            Timestamp(0),
-        )
-        .unwrap();
+        keys.create("s", DkimAlgorithm::Ed25519, DkimKeyState::Active, Timestamp(0)).unwrap();
         assert_eq!(judge(&keys)[0].severity, Severity::Good);
     }
 }

@@ -12,16 +12,12 @@ use super::loss_forecast::REDUNDANT_REPLICAS_MIN;
 pub fn check_safe_to_stop(cluster: Option<&ClusterStatus>) -> Result<(), String> {
     let Some(cluster) = cluster.filter(|cluster| is_redundant(cluster)) else {
         return Err(
-            "stopping a node without an outage requires three nodes and three replicas".to_owned(),
+            "stopping a node without an outage requires three nodes and three replicas".to_owned()
         );
     };
     // The forecast omits groups that have stopped already, or that have two sets of voters.
-    check_groups(cluster, "waiting for a leader of", |group| {
-        group.leader.is_none()
-    })?;
-    check_groups(cluster, "waiting for a membership change of", |group| {
-        group.changing
-    })?;
+    check_groups(cluster, "waiting for a leader of", |group| group.leader.is_none())?;
+    check_groups(cluster, "waiting for a membership change of", |group| group.changing)?;
     for impact in &cluster.losing {
         for (shards, loss) in [
             (&impact.without_quorum, "lose the quorum of"),
@@ -45,24 +41,16 @@ pub fn check_synced(cluster: &ClusterStatus, id: u64) -> Result<(), String> {
     let Some(own) = own.filter(|_| is_redundant(cluster)) else {
         return Ok(());
     };
-    check_groups(cluster, "catching up with", |group| {
-        waits_for(cluster, group, &own.name)
-    })
+    check_groups(cluster, "catching up with", |group| waits_for(cluster, group, &own.name))
 }
 
 fn waits_for(cluster: &ClusterStatus, group: &RaftGroupStatus, own: &str) -> bool {
-    let is_member = group
-        .voters
-        .iter()
-        .chain(&group.learners)
-        .any(|name| name == own);
+    let is_member = group.voters.iter().chain(&group.learners).any(|name| name == own);
     if group.leader.is_none() || group.changing {
         return is_member;
     }
-    let impacts = cluster
-        .losing
-        .iter()
-        .filter(|impact| impact.without_quorum.contains(&group.shard));
+    let impacts =
+        cluster.losing.iter().filter(|impact| impact.without_quorum.contains(&group.shard));
     let critical: Vec<&str> = impacts.map(|impact| impact.node.as_str()).collect();
     // A node without which the quorum would be lost is already doing its part.
     if critical.is_empty() || critical.contains(&own) {
@@ -73,10 +61,7 @@ fn waits_for(cluster: &ClusterStatus, group: &RaftGroupStatus, own: &str) -> boo
 }
 
 fn stores(cluster: &ClusterStatus) -> impl Iterator<Item = &ClusterNodeStatus> {
-    cluster
-        .nodes
-        .iter()
-        .filter(|node| node.state != "removed" && node.front.is_none())
+    cluster.nodes.iter().filter(|node| node.state != "removed" && node.front.is_none())
 }
 
 fn is_redundant(cluster: &ClusterStatus) -> bool {
@@ -120,8 +105,7 @@ mod tests {
 
     fn unsynced(cluster: &ClusterStatus) -> Vec<u64> {
         let ids = cluster.nodes.iter().map(|node| node.id);
-        ids.filter(|id| check_synced(cluster, *id).is_err())
-            .collect()
+        ids.filter(|id| check_synced(cluster, *id).is_err()).collect()
     }
 
     const ALL: [&str; 3] = ["n1", "n2", "n3"];

@@ -53,14 +53,9 @@ pub(super) fn find(outgoing: &OutgoingConfig) -> Vec<RouteSource> {
 
 /// Reports the configured source addresses that this machine does not have.
 pub fn missing_source_addresses(host: &Domain, outgoing: &OutgoingConfig) -> Vec<Finding> {
-    let of_routes = outgoing
-        .route
-        .iter()
-        .flat_map(|route| &route.shaping.source_addresses);
-    let mut addresses: BTreeSet<IpAddr> = of_routes
-        .chain(&outgoing.source_addresses)
-        .copied()
-        .collect();
+    let of_routes = outgoing.route.iter().flat_map(|route| &route.shaping.source_addresses);
+    let mut addresses: BTreeSet<IpAddr> =
+        of_routes.chain(&outgoing.source_addresses).copied().collect();
     addresses.retain(|address| {
         UdpSocket::bind((*address, 0_u16))
             .is_err_and(|error| error.kind() == ErrorKind::AddrNotAvailable)
@@ -121,10 +116,7 @@ mod tests {
             [[outgoing.route]]\nsender = 'a.test'\nsource_addresses = ['203.0.113.9']";
         let config = Config::parse(text, Path::new("/etc/m.toml")).unwrap();
         let found = missing_source_addresses(&config.hostname, &config.outgoing);
-        assert!(
-            found.len() == 1 && found[0].found.contains("203.0.113.9"),
-            "{found:?}"
-        );
+        assert!(found.len() == 1 && found[0].found.contains("203.0.113.9"), "{found:?}");
     }
 
     #[tokio::test]
@@ -143,10 +135,7 @@ mod tests {
         ] {
             test.dns.add(domain, txt("v=spf1 ip4:198.51.100.7 -all"));
             let found = spf::examine(&test.site, &Domain::parse(domain).unwrap()).await;
-            assert!(
-                found.len() == 1 && found[0].found.contains(expected),
-                "{found:?}"
-            );
+            assert!(found.len() == 1 && found[0].found.contains(expected), "{found:?}");
         }
     }
 }

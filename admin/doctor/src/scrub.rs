@@ -47,12 +47,7 @@ fn describe(damage: &ReplicaDamage) -> String {
     let shard = list_shards(&[ShardId(damage.shard)]);
     let named = damage.messages.iter().take(NAMED_MESSAGES_MAX);
     let mut named: Vec<String> = named
-        .map(|message| {
-            format!(
-                "UID {} in {} of {}",
-                message.uid, message.mailbox, message.account
-            )
-        })
+        .map(|message| format!("UID {} in {} of {}", message.uid, message.mailbox, message.account))
         .collect();
     if damage.messages.len() > NAMED_MESSAGES_MAX {
         named.push("and more (see --json)".to_owned());
@@ -76,10 +71,7 @@ mod tests {
     fn found(scrub: Value) -> Vec<String> {
         let mut status = status();
         status.scrub = serde_json::from_value(scrub).unwrap();
-        problems(&status)
-            .into_iter()
-            .map(|problem| problem.found)
-            .collect()
+        problems(&status).into_iter().map(|problem| problem.found).collect()
     }
 
     #[test]

@@ -87,25 +87,16 @@ impl SourceAddresses {
             [] => chosen(),
             some => some.to_vec(),
         };
-        let addresses: Vec<IpAddr> = own
-            .into_iter()
-            .filter(|ip| is_public_address(*ip))
-            .collect();
+        let addresses: Vec<IpAddr> = own.into_iter().filter(|ip| is_public_address(*ip)).collect();
         if !addresses.is_empty() {
-            return SourceAddresses {
-                addresses,
-                translated: false,
-            };
+            return SourceAddresses { addresses, translated: false };
         }
         let found = match DnsName::parse(hostname.as_str()) {
             Ok(name) => ResolvedAddresses::of(dns, &name).await.found,
             Err(_) => Vec::new(),
         };
         SourceAddresses {
-            addresses: found
-                .into_iter()
-                .filter(|ip| is_public_address(*ip))
-                .collect(),
+            addresses: found.into_iter().filter(|ip| is_public_address(*ip)).collect(),
             translated: true,
         }
     }
@@ -116,14 +107,8 @@ impl SourceAddresses {
 fn chosen() -> Vec<IpAddr> {
     // Any non-local destination will do; these are documentation addresses (RFC 5737, RFC 3849).
     let ways: [(IpAddr, IpAddr); 2] = [
-        (
-            Ipv4Addr::UNSPECIFIED.into(),
-            Ipv4Addr::new(192, 0, 2, 1).into(),
-        ),
-        (
-            Ipv6Addr::UNSPECIFIED.into(),
-            Ipv6Addr::new(0x2001, 0xdb8, 0, 0, 0, 0, 0, 1).into(),
-        ),
+        (Ipv4Addr::UNSPECIFIED.into(), Ipv4Addr::new(192, 0, 2, 1).into()),
+        (Ipv6Addr::UNSPECIFIED.into(), Ipv6Addr::new(0x2001, 0xdb8, 0, 0, 0, 0, 0, 1).into()),
     ];
     let source = |(any, far): (IpAddr, IpAddr)| {
         let socket = UdpSocket::bind(SocketAddr::new(any, 0)).ok()?;
@@ -177,9 +162,7 @@ impl SiteFacts {
         let own = own.filter_map(|name| DnsName::parse(name).ok());
         Ok(SiteFacts {
             is_store_only: config.roles == [NodeRole::Store] && !config.listen.serves_site(),
-            names: own
-                .chain(config.outgoing.own_names.iter().cloned())
-                .collect(),
+            names: own.chain(config.outgoing.own_names.iter().cloned()).collect(),
             sources: SourceAddresses::find(&config.outgoing.source_addresses, &hostname, &*dns)
                 .await,
             route_sources: route_sources::find(&config.outgoing),
@@ -215,18 +198,13 @@ impl SiteFacts {
         };
         let is_chain_unknown = chain.is_empty() && config.acme.is_some();
         let site = SiteFacts::new(config, chain, slice::from_ref(&config.cluster.name)).await?;
-        Ok(SiteFacts {
-            is_chain_unknown,
-            ..site
-        })
+        Ok(SiteFacts { is_chain_unknown, ..site })
     }
 
     /// True if `host` is one of the site's mail servers, by name or by address.
     pub(super) fn has(&self, host: &DnsName, addresses: &[IpAddr]) -> bool {
         self.names.contains(host)
-            || addresses
-                .iter()
-                .any(|address| self.sources.addresses.contains(address))
+            || addresses.iter().any(|address| self.sources.addresses.contains(address))
     }
 }
 
@@ -243,27 +221,19 @@ mod tests {
         dns.add("mail.example.test", RecordData::A([198, 51, 100, 7].into()));
         let hostname = Domain::parse("mail.example.test").unwrap();
         let find = async |configured: &[&str]| {
-            let configured: Vec<IpAddr> = configured
-                .iter()
-                .map(|address| address.parse().unwrap())
-                .collect();
+            let configured: Vec<IpAddr> =
+                configured.iter().map(|address| address.parse().unwrap()).collect();
             SourceAddresses::find(&configured, &hostname, &dns).await
         };
         let found = find(&["10.0.0.1", "fd00::1", "100.64.3.4"]).await;
         assert_eq!(
             found,
-            SourceAddresses {
-                addresses: vec![[198, 51, 100, 7].into()],
-                translated: true
-            }
+            SourceAddresses { addresses: vec![[198, 51, 100, 7].into()], translated: true }
         );
         let found = find(&["10.0.0.1", "203.0.113.9"]).await;
         assert_eq!(
             found,
-            SourceAddresses {
-                addresses: vec![[203, 0, 113, 9].into()],
-                translated: false
-            }
+            SourceAddresses { addresses: vec![[203, 0, 113, 9].into()], translated: false }
         );
     }
 }

@@ -55,10 +55,7 @@ pub(super) fn judge(config: &Config) -> Vec<Finding> {
         if is_unsigned && entry.relay() && !entry.networks.is_empty() {
             notes.add(
                 Severity::Warning,
-                format!(
-                    "Mail from the SMTP client {} gets no DKIM signature.",
-                    entry.name()
-                ),
+                format!("Mail from the SMTP client {} gets no DKIM signature.", entry.name()),
                 "List its domains in `signing_domains`, or set `signing_domains = []` if it signs \
                  its own mail.",
             );
@@ -95,10 +92,7 @@ pub fn withheld_signature(account: &str, domain: &str) -> Finding {
     let found = format!(
         "{account} recently sent mail in the name of {domain}, without that domain's DKIM signature."
     );
-    let advice = format!(
-        "If it may write for {domain}, add {}.",
-        application(account, domain)
-    );
+    let advice = format!("If it may write for {domain}, add {}.", application(account, domain));
     Finding::new(Severity::Advice, CHECK, &account, found).with_advice(advice)
 }
 
@@ -145,12 +139,7 @@ mod tests {
     fn domains_are_named_before_any_mail_is_sent() {
         let domains = ["a.test", "b.test"].map(String::from);
         assert!(unsigned_authors(&domains[..1]).is_none());
-        assert!(
-            unsigned_authors(&domains)
-                .unwrap()
-                .found
-                .contains("a.test, b.test")
-        );
+        assert!(unsigned_authors(&domains).unwrap().found.contains("a.test, b.test"));
     }
 
     #[test]

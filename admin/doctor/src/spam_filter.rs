@@ -66,10 +66,7 @@ pub(super) fn judge_hooks(config: &Config) -> Vec<Finding> {
         if hook.kind == HookProtocolConfig::Rspamd && hook.controller.is_none() {
             notes.add(
                 Severity::Advice,
-                format!(
-                    "The rspamd filter {} does not learn from users' reports.",
-                    hook.name
-                ),
+                format!("The rspamd filter {} does not learn from users' reports.", hook.name),
                 "Add the address of rspamd's controller to its `[[hook]]` on every node, for \
                  example `controller = \"127.0.0.1:11334\"`, and restart the node.",
             );
@@ -81,10 +78,7 @@ pub(super) fn judge_hooks(config: &Config) -> Vec<Finding> {
 fn judge_training(notes: &mut FindingsBuilder, training: BayesTraining) {
     let (spam, ham, required) = (training.spam, training.ham, training.required);
     let counts = format!("{spam} spam and {ham} ham messages");
-    let lacking = [
-        (spam, "--spam ADDRESS/Junk"),
-        (ham, "--ham ADDRESS/Archive"),
-    ];
+    let lacking = [(spam, "--spam ADDRESS/Junk"), (ham, "--ham ADDRESS/Archive")];
     let commands: Vec<String> = lacking
         .iter()
         .filter(|(count, _)| *count < required)
@@ -110,10 +104,7 @@ fn judge_training(notes: &mut FindingsBuilder, training: BayesTraining) {
             "The site-wide Bayesian filter is not in use: it is trained on {counts}, and needs \
              {required} of each. Until then, most spam that passes SPF and DKIM reaches INBOX."
         ),
-        format!(
-            "Train it on mailboxes, mbox files or Maildirs: {}.",
-            commands.join(" and ")
-        ),
+        format!("Train it on mailboxes, mbox files or Maildirs: {}.", commands.join(" and ")),
     );
 }
 
@@ -134,16 +125,8 @@ mod tests {
             codes: Default::default(),
             refuse: false,
         });
-        let filter = SpamFilterConfig {
-            list: Vec::from_iter(list),
-            ..SpamFilterConfig::default()
-        };
-        let training = BayesTraining {
-            spam,
-            ham,
-            required: 200,
-            is_active: spam == ham,
-        };
+        let filter = SpamFilterConfig { list: Vec::from_iter(list), ..SpamFilterConfig::default() };
+        let training = BayesTraining { spam, ham, required: 200, is_active: spam == ham };
         let hostname = Domain::parse("mail.example.test").unwrap();
         assert!(judge(&hostname, None, Some(training)).is_empty());
         let mut findings = judge(&hostname, Some(&filter), Some(training));

@@ -31,15 +31,10 @@ pub(super) async fn examine(site: &SiteFacts, domain: &Domain) -> Vec<Finding> {
     }
     let mut findings = Vec::new();
     for address in &addresses {
-        let spf = authenticator
-            .check_spf(*address, site.hostname.as_str(), &sender)
-            .await;
+        let spf = authenticator.check_spf(*address, site.hostname.as_str(), &sender).await;
         findings.extend(judge(domain, *address, &spf));
         // The result would be the same for the remaining addresses.
-        if matches!(
-            spf.result,
-            SpfResult::None | SpfResult::PermError | SpfResult::TempError
-        ) {
+        if matches!(spf.result, SpfResult::None | SpfResult::PermError | SpfResult::TempError) {
             break;
         }
     }
@@ -49,10 +44,7 @@ pub(super) async fn examine(site: &SiteFacts, domain: &Domain) -> Vec<Finding> {
 fn judge(domain: &Domain, address: IpAddr, spf: &SpfOutcome) -> Vec<Finding> {
     let mut notes = FindingsBuilder::new("spf", domain);
     let kind = if address.is_ipv4() { "ip4" } else { "ip6" };
-    let problem = spf
-        .problem
-        .as_deref()
-        .unwrap_or("the record cannot be parsed");
+    let problem = spf.problem.as_deref().unwrap_or("the record cannot be parsed");
     match spf.result {
         SpfResult::Pass => notes.good(format!("The SPF record of {domain} authorises {address}.")),
         SpfResult::None => notes.add(
@@ -63,11 +55,7 @@ fn judge(domain: &Domain, address: IpAddr, spf: &SpfOutcome) -> Vec<Finding> {
             format!("Publish: {domain}. TXT \"v=spf1 mx {kind}:{address} ~all\""),
         ),
         SpfResult::Fail | SpfResult::SoftFail | SpfResult::Neutral => notes.add(
-            if spf.result == SpfResult::Neutral {
-                Severity::Warning
-            } else {
-                Severity::Broken
-            },
+            if spf.result == SpfResult::Neutral { Severity::Warning } else { Severity::Broken },
             format!(
                 "The SPF record of {domain} does not authorise the outbound address {address}."
             ),
@@ -126,43 +114,25 @@ mod tests {
             (Some("v=spf1 ip4:203.0.113.1 -all"), Severity::Broken),
             (Some("v=spf1 ip4:203.0.113.1 ?all"), Severity::Warning),
             (Some("v=spf1 ip4:nonsense -all"), Severity::Broken),
-            (
-                Some("v=spf1 a:a.x.test a:b.x.test a:c.x.test a:d.x.test -all"),
-                Severity::Broken,
-            ),
+            (Some("v=spf1 a:a.x.test a:b.x.test a:c.x.test a:d.x.test -all"), Severity::Broken),
         ] {
             let test = Test::new();
             if let Some(record) = record {
                 test.dns.add("example.test", txt(record));
             }
             let found = examine(&test.site, &domain).await;
-            assert_eq!(
-                (found.len(), found[0].severity),
-                (1, severity),
-                "{record:?}: {found:?}"
-            );
+            assert_eq!((found.len(), found[0].severity), (1, severity), "{record:?}: {found:?}");
         }
         let mut test = Test::new();
         test.site.smart_host = Some("smtp.provider.test".to_owned());
         let found = examine(&test.site, &domain).await;
         assert_eq!(found[0].severity, Severity::Warning);
-        assert!(
-            found[0]
-                .advice
-                .as_deref()
-                .unwrap()
-                .contains("smtp.provider.test")
-        );
-        test.dns
-            .add("example.test", txt("v=spf1 ip4:203.0.113.1 -all"));
+        assert!(found[0].advice.as_deref().unwrap().contains("smtp.provider.test"));
+        test.dns.add("example.test", txt("v=spf1 ip4:203.0.113.1 -all"));
         let found = examine(&test.site, &domain).await;
         assert_eq!(found[0].severity, Severity::Good);
         let test = Test::new();
-        test.dns
-            .fail("example.test", QueryType::Txt, LookupError::Timeout);
-        assert_eq!(
-            examine(&test.site, &domain).await[0].severity,
-            Severity::Unknown
-        );
+        test.dns.fail("example.test", QueryType::Txt, LookupError::Timeout);
+        assert_eq!(examine(&test.site, &domain).await[0].severity, Severity::Unknown);
     }
 }

@@ -41,28 +41,14 @@ impl OutboundIdentity {
         if outgoing.smart_host().is_none() {
             let mut configured = outgoing.source_addresses.clone();
             let route = outgoing.route.iter().find(|route| route.name() == "*");
-            for address in route
-                .iter()
-                .flat_map(|route| &route.shaping.source_addresses)
-            {
+            for address in route.iter().flat_map(|route| &route.shaping.source_addresses) {
                 configured.retain(|other| other.is_ipv4() != address.is_ipv4());
                 configured.push(*address);
             }
-            addresses = SourceAddresses::find(&configured, &config.hostname, dns)
-                .await
-                .addresses;
+            addresses = SourceAddresses::find(&configured, &config.hostname, dns).await.addresses;
         }
-        addresses.retain(|address| {
-            if address.is_ipv4() {
-                outgoing.ipv4
-            } else {
-                outgoing.ipv6
-            }
-        });
-        OutboundIdentity {
-            hostname: config.hostname.to_string(),
-            addresses,
-        }
+        addresses.retain(|address| if address.is_ipv4() { outgoing.ipv4 } else { outgoing.ipv6 });
+        OutboundIdentity { hostname: config.hostname.to_string(), addresses }
     }
 
     async fn results(&self, dns: &Arc<dyn Resolve>, domain: &Domain) -> Vec<(IpAddr, SpfResult)> {
@@ -73,9 +59,7 @@ impl OutboundIdentity {
         let authenticator = MessageAuthenticator::new(Arc::clone(dns), DnsName::root());
         let mut results = Vec::new();
         for address in &self.addresses {
-            let spf = authenticator
-                .check_spf(*address, &self.hostname, &sender)
-                .await;
+            let spf = authenticator.check_spf(*address, &self.hostname, &sender).await;
             results.push((*address, spf.result));
         }
         results
@@ -90,11 +74,8 @@ pub async fn check_spf_listing(
     own: &OutboundIdentity,
     others: &[OutboundIdentity],
 ) -> SpfListing {
-    let checks = Vec::from_iter(
-        domains
-            .iter()
-            .map(|domain| check_domain(dns, domain, own, others)),
-    );
+    let checks =
+        Vec::from_iter(domains.iter().map(|domain| check_domain(dns, domain, own, others)));
     let mut checks = stream::iter(checks).buffer_unordered(CONCURRENT_CHECKS);
     let mut verdict = SpfListing::Accepted;
     while let Some(listing) = checks.next().await {
@@ -133,9 +114,7 @@ async fn check_domain(
 }
 
 fn address_with(results: &[(IpAddr, SpfResult)], wanted: SpfResult) -> Option<IpAddr> {
-    results
-        .iter()
-        .find_map(|(address, result)| (*result == wanted).then_some(*address))
+    results.iter().find_map(|(address, result)| (*result == wanted).then_some(*address))
 }
 
 #[cfg(test)]
@@ -164,10 +143,8 @@ mod tests {
             ("-all", 1, SpfListing::Accepted),
         ] {
             let test = Test::new();
-            test.dns
-                .add("example.test", txt(&format!("v=spf1 {terms}")));
-            test.dns
-                .fail("down.test", QueryType::A, LookupError::Timeout);
+            test.dns.add("example.test", txt(&format!("v=spf1 {terms}")));
+            test.dns.fail("down.test", QueryType::A, LookupError::Timeout);
             let listing =
                 check_spf_listing(&test.site.dns, &domains, &own, &others[..senders]).await;
             assert_eq!(listing, expected, "{terms}");

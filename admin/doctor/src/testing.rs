@@ -76,22 +76,15 @@ fn certificates() -> (CertificateDer<'static>, CertificateDer<'static>) {
     let ca_key = KeyPair::generate().unwrap();
     let ca_certificate = ca.self_signed(&ca_key).unwrap();
     let mut leaf = CertificateParams::new(vec!["mail.example.test".to_owned()]).unwrap();
-    (leaf.not_before, leaf.not_after) = (
-        rcgen::date_time_ymd(2020, 1, 1),
-        rcgen::date_time_ymd(2040, 1, 1),
-    );
-    let leaf = leaf
-        .signed_by(&KeyPair::generate().unwrap(), &Issuer::new(ca, ca_key))
-        .unwrap();
+    (leaf.not_before, leaf.not_after) =
+        (rcgen::date_time_ymd(2020, 1, 1), rcgen::date_time_ymd(2040, 1, 1));
+    let leaf = leaf.signed_by(&KeyPair::generate().unwrap(), &Issuer::new(ca, ca_key)).unwrap();
     (ca_certificate.der().clone(), leaf.der().clone())
 }
 
 pub(super) fn mx(preference: u16, exchange: &str) -> RecordData {
     let exchange = DnsName::parse(exchange).unwrap();
-    RecordData::Mx(MxRecord {
-        preference,
-        exchange,
-    })
+    RecordData::Mx(MxRecord { preference, exchange })
 }
 
 pub(super) fn txt(text: &str) -> RecordData {
@@ -100,12 +93,7 @@ pub(super) fn txt(text: &str) -> RecordData {
 
 /// Reduces findings to their severity and check.
 pub(super) fn short(findings: &[Finding]) -> Vec<(Severity, String)> {
-    let of = |finding: &Finding| {
-        (
-            finding.severity,
-            format!("{} {}", finding.check, finding.about),
-        )
-    };
+    let of = |finding: &Finding| (finding.severity, format!("{} {}", finding.check, finding.about));
     findings.iter().map(of).collect()
 }
 

@@ -43,15 +43,9 @@ mod tests {
         let (test, domain) = (Test::new(), DnsName::parse("example.test").unwrap());
         let severity = async || examine(&test.site, &domain).await[0].severity;
         assert_eq!(severity().await, Severity::Advice);
-        test.dns.add(
-            "_smtp._tls.example.test",
-            txt("v=TLSRPTv1; rua=mailto:a@example.test"),
-        );
+        test.dns.add("_smtp._tls.example.test", txt("v=TLSRPTv1; rua=mailto:a@example.test"));
         assert_eq!(severity().await, Severity::Good);
-        test.dns.add(
-            "_smtp._tls.example.test",
-            txt("v=TLSRPTv1; rua=mailto:b@example.test"),
-        );
+        test.dns.add("_smtp._tls.example.test", txt("v=TLSRPTv1; rua=mailto:b@example.test"));
         assert_eq!(severity().await, Severity::Warning);
     }
 }

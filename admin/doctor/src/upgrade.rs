@@ -48,10 +48,7 @@ mod tests {
                 remaining_ms: Some(remaining_ms),
             });
             let found = node::judge(&status);
-            assert!(
-                found.iter().any(|one| one.found.contains(text)),
-                "{found:?}"
-            );
+            assert!(found.iter().any(|one| one.found.contains(text)), "{found:?}");
             assert_eq!(node::problems(&status), []);
         }
     }

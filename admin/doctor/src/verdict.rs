@@ -12,14 +12,7 @@ pub fn overview(status: ServerStatus) -> Overview {
         Some(outage) => (Severity::Broken, outage),
         None => running_verdict(&status, &problems),
     };
-    Overview {
-        verdict,
-        severity,
-        problems,
-        advice: advice(&status),
-        status,
-        age_ms: 0,
-    }
+    Overview { verdict, severity, problems, advice: advice(&status), status, age_ms: 0 }
 }
 
 /// Describes which mail is affected by an outage, if there is one.
@@ -63,9 +56,7 @@ fn running_verdict(status: &ServerStatus, problems: &[Finding]) -> (Severity, St
         let verdict = "Mail is flowing, is backed up, and would survive the loss of any one node.";
         return (Severity::Good, verdict.to_owned());
     }
-    let severity = problems
-        .first()
-        .map_or(Severity::Advice, |worst| worst.severity);
+    let severity = problems.first().map_or(Severity::Advice, |worst| worst.severity);
     let delays = |problem: &Finding| {
         matches!(
             problem.subsystem,
@@ -124,10 +115,7 @@ fn redundancy_risk(cluster: Option<&ClusterStatus>) -> Option<&'static str> {
 fn backup_risk(status: &ServerStatus) -> Option<&'static str> {
     match &status.backup {
         None => Some("no backup is scheduled"),
-        Some(backup) => backup
-            .last_age_seconds
-            .is_none()
-            .then_some("there is no backup yet"),
+        Some(backup) => backup.last_age_seconds.is_none().then_some("there is no backup yet"),
     }
 }
 
@@ -241,23 +229,12 @@ mod tests {
                 json!({"error": "", "nodes": [], "copies": []}),
                 "Mail is not flowing",
             ),
-            (
-                "not_ready_because",
-                json!(["stopping"]),
-                "This node is not ready",
-            ),
-            (
-                "refuses",
-                json!(["new mail is refused"]),
-                "Mail can be read, but new",
-            ),
+            ("not_ready_because", json!(["stopping"]), "This node is not ready"),
+            ("refuses", json!(["new mail is refused"]), "Mail can be read, but new"),
             ("certificates", expired, "Some mail may not be flowing"),
         ] {
             let verdict = verdict(|status| status[field] = value);
-            assert!(
-                verdict.starts_with(&format!("Broken: {start}")),
-                "{verdict}"
-            );
+            assert!(verdict.starts_with(&format!("Broken: {start}")), "{verdict}");
         }
     }
 }

@@ -107,13 +107,7 @@ mod tests {
             let [stale] = &on_day(day)[..] else {
                 panic!("one problem on day {day}");
             };
-            assert!(
-                stale
-                    .advice
-                    .as_ref()
-                    .unwrap()
-                    .contains("Remove its [[tls.certificate]]")
-            );
+            assert!(stale.advice.as_ref().unwrap().contains("Remove its [[tls.certificate]]"));
         }
     }
 }

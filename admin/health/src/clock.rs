@@ -19,10 +19,8 @@ pub fn clock_problems(host: &Domain, clock: &ClockStatus, log_lead: Duration) ->
         findings.push(finding.with_advice(advice).in_subsystem(Subsystem::Clock));
     };
     if !clock.ignored_jump.is_zero() {
-        let (off, minutes) = (
-            clock_off(millis(clock.ignored_jump)),
-            JUMP_BELIEVED_AFTER.as_secs() / 60,
-        );
+        let (off, minutes) =
+            (clock_off(millis(clock.ignored_jump)), JUMP_BELIEVED_AFTER.as_secs() / 60);
         add(
             format!(
                 "The clock of {host} has jumped, and is {off} the server's time. The jump is ignored for {minutes} minutes."
@@ -71,9 +69,6 @@ mod tests {
             clock_problems(&host, &clock, Duration::ZERO).len()
         };
         assert_eq!((count_after(59), count_after(60)), (1, 0));
-        assert_eq!(
-            clock_problems(&host, &ClockStatus::default(), CLOCK_JUMP_MIN),
-            []
-        );
+        assert_eq!(clock_problems(&host, &ClockStatus::default(), CLOCK_JUMP_MIN), []);
     }
 }

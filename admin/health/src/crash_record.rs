@@ -40,10 +40,7 @@ impl CrashRecord {
             warn!(crashes = count, "the server is starting after a crash");
         }
         write(file.as_ref(), count.saturating_add(1));
-        CrashRecord {
-            file: Arc::new(Mutex::new(file)),
-            crashes: Crashes::new(count),
-        }
+        CrashRecord { file: Arc::new(Mutex::new(file)), crashes: Crashes::new(count) }
     }
 
     /// Crashes before this run.

@@ -27,10 +27,7 @@ pub struct Crashes {
 
 impl Crashes {
     pub(crate) fn new(count: u32) -> Crashes {
-        Crashes {
-            count,
-            started_at: Instant::now(),
-        }
+        Crashes { count, started_at: Instant::now() }
     }
 
     /// Time after startup for which other nodes should lead.

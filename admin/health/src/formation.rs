@@ -5,10 +5,7 @@ use mailrook_admin_cluster::LocalNode;
 
 /// Reports the members at whose addresses a node of another cluster responds.
 pub fn foreign_cluster_problems(store: &LocalNode) -> Vec<Finding> {
-    let foreign = store
-        .peers
-        .iter()
-        .flat_map(|peers| peers.foreign_clusters());
+    let foreign = store.peers.iter().flat_map(|peers| peers.foreign_clusters());
     let problems = foreign.map(|(name, cluster)| {
         let found = format!("The machine at the address of {name} is in another cluster, {cluster:032x}.");
         let advice = format!(

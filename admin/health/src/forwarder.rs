@@ -16,11 +16,7 @@ const ROUTES_BYTES_MAX: u64 = 64 * 1_024;
 /// Reports the first suspect that the configuration does not list as an SMTP client.
 pub fn forwarder_problem(config: &Config, suspects: &[IpAddr]) -> Option<Finding> {
     let ip = suspects.iter().find(|ip| !is_listed(config, **ip))?;
-    let is_trusted = config
-        .filter
-        .trusted
-        .iter()
-        .any(|network| network.0.contains(*ip));
+    let is_trusted = config.filter.trusted.iter().any(|network| network.0.contains(*ip));
     let effect = match is_trusted {
         true => "forged mail bypasses the spam filter",
         false => "SPF, block lists and rate limits check the wrong address",
@@ -42,9 +38,7 @@ pub fn reverse_proxy_problem(config: &Config, proxy: &str) -> Finding {
     let advice = "Make it set that header and preserve Host: see \
                   docs/guides/operations/reverse-proxy.md. The warning ends ten minutes later.";
     let finding = Finding::new(Severity::Warning, "node", &config.hostname, found);
-    finding
-        .with_advice(advice)
-        .in_subsystem(Subsystem::Configuration)
+    finding.with_advice(advice).in_subsystem(Subsystem::Configuration)
 }
 
 /// Returns this host's default gateways; in a container, the addresses of the bridge.
@@ -62,12 +56,12 @@ pub fn default_gateways() -> Vec<IpAddr> {
 fn default_gateway(route: &str) -> Option<IpAddr> {
     let fields: Vec<&str> = route.split_whitespace().collect();
     match fields[..] {
-        [_, "00000000", hop, ..] => Some(IpAddr::from(
-            u32::from_str_radix(hop, 16).ok()?.to_ne_bytes(),
-        )),
-        [_, "00", _, _, hop, ..] => Some(IpAddr::from(
-            u128::from_str_radix(hop, 16).ok()?.to_be_bytes(),
-        )),
+        [_, "00000000", hop, ..] => {
+            Some(IpAddr::from(u32::from_str_radix(hop, 16).ok()?.to_ne_bytes()))
+        }
+        [_, "00", _, _, hop, ..] => {
+            Some(IpAddr::from(u128::from_str_radix(hop, 16).ok()?.to_be_bytes()))
+        }
         _ => None,
     }
 }
@@ -78,10 +72,7 @@ fn is_listed(config: &Config, ip: IpAddr) -> bool {
     let relays = config.relay.iter().flat_map(|entry| &entry.networks);
     let trusted = config.filter.trusted.iter();
     let trusted = trusted.filter(|network| !IpNetwork::loopback().contains(&network.0));
-    clients
-        .chain(relays)
-        .chain(trusted)
-        .any(|network| network.0.contains(ip))
+    clients.chain(relays).chain(trusted).any(|network| network.0.contains(ip))
 }
 
 #[cfg(test)]

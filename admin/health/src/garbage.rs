@@ -22,10 +22,7 @@ pub fn garbage_problems(host: &Domain, garbage: &GarbageStatus) -> Vec<Finding> 
     }
     for (error, shards) in errors {
         add(
-            format!(
-                "Garbage collection fails for {}: {error}.",
-                list_shards(&shards)
-            ),
+            format!("Garbage collection fails for {}: {error}.", list_shards(&shards)),
             "Deleted mail stays on the disk until the cause is fixed. Garbage collection is \
              retried automatically.",
         );
@@ -61,21 +58,15 @@ pub fn add_garbage_metrics(page: &mut MetricsPage, garbage: &GarbageStatus) {
             replicas.map(|replica| (vec![("shard", replica.shard.to_string())], value(replica)));
         page.add(MetricKind::Gauge, name, help, values);
     };
-    gauge(
-        "shard_blob_files",
-        "Number of blob files, which hold message bodies.",
-        |replica| replica.blob_files,
-    );
-    gauge(
-        "shard_blob_bytes",
-        "Size of the blob files, which hold message bodies.",
-        |replica| replica.blob_bytes,
-    );
-    gauge(
-        "shard_garbage_bytes",
-        "Bytes in blob files that are known to be deleted.",
-        |replica| replica.garbage_bytes,
-    );
+    gauge("shard_blob_files", "Number of blob files, which hold message bodies.", |replica| {
+        replica.blob_files
+    });
+    gauge("shard_blob_bytes", "Size of the blob files, which hold message bodies.", |replica| {
+        replica.blob_bytes
+    });
+    gauge("shard_garbage_bytes", "Bytes in blob files that are known to be deleted.", |replica| {
+        replica.garbage_bytes
+    });
     gauge(
         "shard_erased_timestamp_seconds",
         "Mail deleted before this time has been erased from all files of this replica.",
@@ -100,18 +91,12 @@ mod tests {
             error: error.map(str::to_owned),
         };
         let found = |replicas: Vec<ReplicaGarbage>| -> Vec<String> {
-            let garbage = GarbageStatus {
-                written_bytes: 0,
-                replicas,
-            };
+            let garbage = GarbageStatus { written_bytes: 0, replicas };
             let findings = garbage_problems(&Domain::parse("m.test").unwrap(), &garbage);
             findings.into_iter().map(|finding| finding.found).collect()
         };
         assert!(found(vec![replica(1, false, None)]).is_empty());
-        let found = found(vec![
-            replica(1, false, Some("no space")),
-            replica(2, true, None),
-        ]);
+        let found = found(vec![replica(1, false, Some("no space")), replica(2, true, None)]);
         assert_eq!(found.len(), 2, "{found:?}");
         assert_eq!(found[0], "Garbage collection fails for shard 1: no space.");
         assert!(found[1].starts_with("Erasure is overdue for shard 2: mail deleted since 1970"));

@@ -50,12 +50,7 @@ mod tests {
     use super::*;
 
     fn job(problem: Option<JobProblem>) -> JobStatus {
-        JobStatus {
-            name: "scrub",
-            crashes: 2,
-            errors: 0,
-            problem,
-        }
+        JobStatus { name: "scrub", crashes: 2, errors: 0, problem }
     }
 
     #[test]

@@ -11,10 +11,7 @@ pub fn latency_problem(name: &str, health: &NodeHealth) -> Option<Finding> {
     let (operation, found) = match (health.stalled(), health.degraded) {
         (Some((operation, ms)), _) => (
             operation,
-            format!(
-                "The storage of {name} has stalled: {operation} latency is {} s.",
-                ms / 1000
-            ),
+            format!("The storage of {name} has stalled: {operation} latency is {} s.", ms / 1000),
         ),
         (None, Some(slow)) if slow.cause == SlowOperation::Connect => (
             slow.cause,
@@ -44,18 +41,15 @@ pub fn latency_problem(name: &str, health: &NodeHealth) -> Option<Finding> {
         SlowOperation::Fsync | SlowOperation::Read => {
             (Subsystem::Disk, "disk (dmesg, iostat -x, smartctl)")
         }
-        SlowOperation::Connect => (
-            Subsystem::Replica,
-            "firewall and the address in cluster.advertise",
-        ),
-        SlowOperation::Apply => (
-            Subsystem::Disk,
-            "disk, CPU load and swapping (iostat -x, vmstat)",
-        ),
-        SlowOperation::RoundTrip | SlowOperation::ReadBarrier => (
-            Subsystem::Replica,
-            "network links and CPU load (ping, mtr, vmstat)",
-        ),
+        SlowOperation::Connect => {
+            (Subsystem::Replica, "firewall and the address in cluster.advertise")
+        }
+        SlowOperation::Apply => {
+            (Subsystem::Disk, "disk, CPU load and swapping (iostat -x, vmstat)")
+        }
+        SlowOperation::RoundTrip | SlowOperation::ReadBarrier => {
+            (Subsystem::Replica, "network links and CPU load (ping, mtr, vmstat)")
+        }
     };
     let advice = format!(
         "On {name}, check the {check}. The node recovers without a restart once the cause is fixed."
@@ -111,15 +105,9 @@ mod tests {
 
     #[test]
     fn slow_link_is_named_with_its_latency() {
-        let degraded = Some(Degradation {
-            cause: SlowOperation::RoundTrip,
-            latency_ms: 700,
-            peers_ms: 1,
-        });
-        let health = NodeHealth {
-            degraded,
-            ..NodeHealth::default()
-        };
+        let degraded =
+            Some(Degradation { cause: SlowOperation::RoundTrip, latency_ms: 700, peers_ms: 1 });
+        let health = NodeHealth { degraded, ..NodeHealth::default() };
         let problem = latency_problem("n3", &health).unwrap();
         assert_eq!(
             problem.found,
@@ -135,24 +123,16 @@ mod tests {
         assert_eq!(latency_problem("n1", &health), None);
         health.latencies.fsync_ms = 45_000;
         let problem = latency_problem("n1", &health).unwrap();
-        assert_eq!(
-            problem.found,
-            "The storage of n1 has stalled: fsync latency is 45 s."
-        );
+        assert_eq!(problem.found, "The storage of n1 has stalled: fsync latency is 45 s.");
         assert_eq!(problem.severity, Severity::Broken);
     }
 
     #[test]
     fn slow_disk_is_a_warning_even_without_faster_peers() {
-        let health = NodeHealth {
-            slow_disk: Some((SlowOperation::Fsync, 400)),
-            ..NodeHealth::default()
-        };
+        let health =
+            NodeHealth { slow_disk: Some((SlowOperation::Fsync, 400)), ..NodeHealth::default() };
         let problem = latency_problem("n1", &health).unwrap();
-        assert_eq!(
-            problem.found,
-            "The disk of n1 is persistently slow: fsync latency is 400 ms."
-        );
+        assert_eq!(problem.found, "The disk of n1 is persistently slow: fsync latency is 400 ms.");
         assert_eq!(problem.severity, Severity::Warning);
         assert_eq!(problem.subsystem, Some(Subsystem::Disk));
     }

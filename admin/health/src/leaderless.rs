@@ -36,9 +36,7 @@ impl LeaderlessGroups {
         }
         let Some(looked) = groups.get_mut(&shard) else {
             // A new replica on an operational node gets the same grace period.
-            let works = groups
-                .values()
-                .any(|known| matches!(known, Observation::Led));
+            let works = groups.values().any(|known| matches!(known, Observation::Led));
             if works {
                 groups.insert(shard, Observation::WithoutSince(now));
             }

@@ -35,15 +35,13 @@ pub struct LoginHealth(Mutex<Vec<Finding>>);
 impl LoginSettings {
     /// Returns the settings of a node; `None` if it takes no logins.
     pub fn of(config: &Config) -> Option<LoginSettings> {
-        AgreementScope::Clients
-            .includes(config)
-            .then(|| LoginSettings {
-                host: config.hostname.clone(),
-                has_ldap: config.ldap.is_some(),
-                accepts_tokens: (config.oauth.as_ref()).is_some_and(|oauth| oauth.accepts_tokens()),
-                masters: config.login.masters.clone(),
-                default_domain: config.login.default_domain.clone(),
-            })
+        AgreementScope::Clients.includes(config).then(|| LoginSettings {
+            host: config.hostname.clone(),
+            has_ldap: config.ldap.is_some(),
+            accepts_tokens: (config.oauth.as_ref()).is_some_and(|oauth| oauth.accepts_tokens()),
+            masters: config.login.masters.clone(),
+            default_domain: config.login.default_domain.clone(),
+        })
     }
 
     async fn problems(
@@ -150,10 +148,7 @@ impl LoginSettings {
         let Some(account) = directory.login_account(&name).await? else {
             return Ok(Some(match directory.has_domain(&master.domain).await? {
                 true => ("there is no such account", format!("account add {master}")),
-                false => (
-                    "its domain is not local",
-                    format!("domain add {}", master.domain),
-                ),
+                false => ("its domain is not local", format!("domain add {}", master.domain)),
             }));
         };
         let (record, address) = (&account.record, &account.record.address);
@@ -161,15 +156,9 @@ impl LoginSettings {
             known.opens(CredentialScope::Imap) || known.opens(CredentialScope::Pop3)
         };
         Ok(if !record.enabled {
-            Some((
-                "its account is disabled",
-                format!("account enable {address}"),
-            ))
+            Some(("its account is disabled", format!("account enable {address}")))
         } else if is_suspended(directory, &address.domain).await? {
-            Some((
-                "its domain is suspended",
-                format!("domain resume {}", address.domain),
-            ))
+            Some(("its domain is suspended", format!("domain resume {}", address.domain)))
         } else if !accepts_tokens && !record.credentials.iter().any(reads_mail) {
             let command = format!("account app-password add {address} --name master");
             Some(("it has no password for IMAP or POP3", command))
@@ -302,31 +291,18 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn each_obstacle_of_a_master_is_reported_until_its_step_is_taken() {
         let (cluster, masters) = (MemoryCluster::new(), "[login]\nmasters = [\"U@a.test\"]");
-        let enable = |enabled| MetaCommand::SetEnabled {
-            address: user(),
-            enabled,
-        };
-        let put_password = MetaCommand::PutCredential {
-            address: user(),
-            credential: Credential::ldap("id"),
-        };
+        let enable = |enabled| MetaCommand::SetEnabled { address: user(), enabled };
+        let put_password =
+            MetaCommand::PutCredential { address: user(), credential: Credential::ldap("id") };
         let key = DomainSuspension::key(&user().domain);
         let suspend = policies::put(key.clone(), &DomainSuspension::default());
         let policy = |change| MetaCommand::ChangePolicies(vec![change]);
         for (cause, advice, remedy) in [
-            (
-                None,
-                "domain add a.test",
-                MetaCommand::AddDomain(user().domain),
-            ),
+            (None, "domain add a.test", MetaCommand::AddDomain(user().domain)),
             (None, "account add", add_user(None)),
             (None, "app-password add u@a.test", put_password),
             (Some(enable(false)), "account enable u@a.test", enable(true)),
-            (
-                Some(policy(suspend)),
-                "domain resume a.test",
-                policy(policies::delete(key)),
-            ),
+            (Some(policy(suspend)), "domain resume a.test", policy(policies::delete(key))),
         ] {
             if let Some(cause) = cause {
                 change(&cluster, cause).await;
@@ -355,10 +331,7 @@ mod tests {
         let put = NAMES.put(&key, &(0, record.id, "id".to_owned()), None);
         Change::apply_all(&cluster, vec![put]).await.unwrap();
         assert_eq!(found(&cluster, &config).await, "");
-        let disable = MetaCommand::SetEnabled {
-            address: user(),
-            enabled: false,
-        };
+        let disable = MetaCommand::SetEnabled { address: user(), enabled: false };
         change(&cluster, disable).await;
         let text = found(&cluster, &config).await;
         assert!(text.contains("account enable u@a.test"), "{text}");
@@ -371,29 +344,13 @@ mod tests {
         change(&cluster, add_user(Some(Credential::ldap("id")))).await;
         let record = cluster.account_by_address(&user()).await.unwrap().unwrap();
         let bindings = MasterBindings::read(&cluster).await.unwrap();
-        assert!(
-            bindings
-                .replace(&user(), Some(record.id), &cluster)
-                .await
-                .unwrap()
-        );
+        assert!(bindings.replace(&user(), Some(record.id), &cluster).await.unwrap());
         assert_eq!(found(&cluster, masters).await, "");
 
         let to = Address::parse("v@a.test").unwrap();
-        change(
-            &cluster,
-            MetaCommand::RenameAccount {
-                from: user(),
-                to: to.clone(),
-            },
-        )
-        .await;
+        change(&cluster, MetaCommand::RenameAccount { from: user(), to: to.clone() }).await;
         change(&cluster, add_user(Some(Credential::ldap("other")))).await;
-        assert!(
-            found(&cluster, masters)
-                .await
-                .contains("logs in as v@a.test")
-        );
+        assert!(found(&cluster, masters).await.contains("logs in as v@a.test"));
         change(&cluster, MetaCommand::RemoveAccount(to)).await;
         assert!(found(&cluster, masters).await.contains("was removed"));
     }

@@ -41,9 +41,7 @@ impl EvictedAccounts {
 
     fn name(&self, owner: ResourceOwner) -> String {
         let addresses = self.0.lock();
-        addresses
-            .get(&owner)
-            .map_or_else(|| owner.to_string(), Address::to_string)
+        addresses.get(&owner).map_or_else(|| owner.to_string(), Address::to_string)
     }
 }
 
@@ -67,19 +65,11 @@ pub fn memory_problems(
     evicted: &EvictedAccounts,
 ) -> Vec<Finding> {
     let oversized = config.memory_warning().map(|(found, remedy)| {
-        Finding::new(
-            Severity::Warning,
-            "node",
-            &config.hostname,
-            format!("The {found}."),
-        )
-        .with_advice(format!("To keep it from running out of memory, {remedy}."))
-        .in_subsystem(Subsystem::Configuration)
+        Finding::new(Severity::Warning, "node", &config.hostname, format!("The {found}."))
+            .with_advice(format!("To keep it from running out of memory, {remedy}."))
+            .in_subsystem(Subsystem::Configuration)
     });
-    let refusals = pool
-        .uses
-        .iter()
-        .filter_map(|usage| refusal_problem(config, usage, evicted));
+    let refusals = pool.uses.iter().filter_map(|usage| refusal_problem(config, usage, evicted));
     oversized.into_iter().chain(refusals).collect()
 }
 
@@ -106,12 +96,7 @@ pub fn add_memory_metrics(page: &mut MetricsPage, config: &Config, pool: &PoolUs
     );
     let by_use = |value: fn(&UseUsage) -> u64| {
         let uses = pool.uses.iter();
-        uses.map(move |usage| {
-            (
-                vec![("use", usage.memory_use.name().to_owned())],
-                value(usage),
-            )
-        })
+        uses.map(move |usage| (vec![("use", usage.memory_use.name().to_owned())], value(usage)))
     };
     page.add(
         MetricKind::Gauge,
@@ -224,19 +209,15 @@ mod tests {
     #[test]
     fn recent_memory_refusal_is_a_problem() {
         let now = Some(Duration::ZERO);
-        for (settings, remedy) in [
-            ("", "raise memory.budget"),
-            ("web.memory_max = \"160MB\"", "raise web.memory_max"),
-        ] {
+        for (settings, remedy) in
+            [("", "raise memory.budget"), ("web.memory_max = \"160MB\"", "raise web.memory_max")]
+        {
             let problem = problems(settings, MemoryUse::Jmap, now).remove(0);
             assert!(problem.found.starts_with("JMAP requests were deferred"));
             assert!(problem.advice.unwrap().contains(remedy));
         }
         assert_eq!(problems("", MemoryUse::Jmap, None), []);
-        assert_eq!(
-            problems("", MemoryUse::Jmap, Some(REFUSAL_REPORTED_FOR)),
-            []
-        );
+        assert_eq!(problems("", MemoryUse::Jmap, Some(REFUSAL_REPORTED_FOR)), []);
         assert_eq!(problems("", MemoryUse::ReadAhead, now), []);
     }
 

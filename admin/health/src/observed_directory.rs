@@ -32,14 +32,8 @@ struct LastAnswer {
 impl ObservedDirectory {
     /// Wraps a directory that has just responded.
     pub fn new(directory: Arc<dyn AccountDirectory>) -> Arc<ObservedDirectory> {
-        let last = LastAnswer {
-            answer: Instant::now(),
-            error: None,
-        };
-        Arc::new(ObservedDirectory {
-            directory,
-            last: Mutex::new(last),
-        })
+        let last = LastAnswer { answer: Instant::now(), error: None };
+        Arc::new(ObservedDirectory { directory, last: Mutex::new(last) })
     }
 
     /// Time since the last response.
@@ -68,10 +62,7 @@ impl ObservedDirectory {
         if let Err(StoreError::Unavailable(why)) = &answer {
             last.error = Some(why.clone());
         } else {
-            *last = LastAnswer {
-                answer: Instant::now(),
-                error: None,
-            };
+            *last = LastAnswer { answer: Instant::now(), error: None };
         }
         answer
     }

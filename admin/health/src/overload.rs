@@ -27,11 +27,7 @@ impl OverloadHealth {
     pub async fn refresh(&self, loads: &[GroupLoad], directory: &dyn AccountDirectory) {
         let mut lookups = Vec::new();
         for load in loads.iter().filter(|load| load.is_overloaded) {
-            lookups.extend(
-                load.busiest
-                    .iter()
-                    .map(|work| self.look_up(work.account, directory)),
-            );
+            lookups.extend(load.busiest.iter().map(|work| self.look_up(work.account, directory)));
         }
         let addresses = join_all(lookups).await;
         *self.0.lock() = addresses.into_iter().flatten().collect();
@@ -127,11 +123,7 @@ mod tests {
         GroupLoad {
             is_overloaded: true,
             longest_wait: Duration::from_secs(7),
-            busiest: vec![AccountWork {
-                account,
-                command,
-                share_percent,
-            }],
+            busiest: vec![AccountWork { account, command, share_percent }],
             ..GroupLoad::idle(ShardId(2))
         }
     }
@@ -166,11 +158,7 @@ mod tests {
     fn stalled_disk_is_not_blamed_on_an_account() {
         let (check, mut health) = (OverloadHealth::default(), NodeHealth::default());
         let loads = [overloaded(AccountId(7), "COPY", 100)];
-        assert!(
-            check.problems(&loads, &health)[0]
-                .found
-                .contains("account a7")
-        );
+        assert!(check.problems(&loads, &health)[0].found.contains("account a7"));
         health.latencies.fsync_ms = 45_000;
         assert_eq!(check.problems(&loads, &health), []);
     }

@@ -103,10 +103,7 @@ async fn unreached_shard(
             .map_err(|error| format!("{} does not respond: {error}", group_name(shard)))
     };
     let probes = stream::iter(shards).map(Ok);
-    probes
-        .try_for_each_concurrent(PROBES_MAX, probe)
-        .await
-        .err()
+    probes.try_for_each_concurrent(PROBES_MAX, probe).await.err()
 }
 
 #[cfg(test)]
@@ -143,10 +140,7 @@ mod tests {
     async fn busy_shard_does_not_fail_readiness() {
         let (directory, slow) = (MemoryCluster::new(), AllExcept(ShardId(1)));
         let is_busy = |shard| shard == ShardId(1);
-        assert_eq!(
-            unreached_shard(Some(1), &directory, &slow, is_busy).await,
-            None
-        );
+        assert_eq!(unreached_shard(Some(1), &directory, &slow, is_busy).await, None);
     }
 
     #[tokio::test]
@@ -154,19 +148,11 @@ mod tests {
         let directory = MemoryCluster::new();
         let (broken, working) = (AllExcept(ShardId(1)), AllExcept(ShardId::META));
         let idle = |_| false;
-        let reason = unreached_shard(Some(1), &directory, &broken, idle)
-            .await
-            .unwrap();
+        let reason = unreached_shard(Some(1), &directory, &broken, idle).await.unwrap();
         assert!(reason.starts_with(&group_name(ShardId(1))), "{reason}");
         assert!(reason.contains("no route"), "{reason}");
-        assert_eq!(
-            unreached_shard(Some(1), &directory, &working, idle).await,
-            None
-        );
-        assert_eq!(
-            unreached_shard(Some(0), &directory, &broken, idle).await,
-            None
-        );
+        assert_eq!(unreached_shard(Some(1), &directory, &working, idle).await, None);
+        assert_eq!(unreached_shard(Some(0), &directory, &broken, idle).await, None);
         assert_eq!(unreached_shard(None, &directory, &broken, idle).await, None);
     }
 }

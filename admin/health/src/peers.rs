@@ -189,10 +189,7 @@ fn differing_secrets(reports: &BTreeMap<&str, &HealthReport>) -> Option<Finding>
     let mut groups = Vec::from_iter(holders.values().map(|names| names.join(", ")));
     groups.sort();
     let second = groups.get(1)?;
-    let found = format!(
-        "The cluster secret differs: one is on {}.",
-        groups.join("; another on ")
-    );
+    let found = format!("The cluster secret differs: one is on {}.", groups.join("; another on "));
     let finding = Finding::new(Severity::Warning, "node", second, found).with_advice(
         "Copy the same cluster.secret_file to all nodes, or one that loses its disk may be unable \
          to rejoin. No restart is needed.",
@@ -250,10 +247,7 @@ mod tests {
             (name.to_owned(), report)
         });
         let merged = merge_reports("N1", &report("", &[]), &others);
-        assert_eq!(
-            merged[0].found,
-            "n2, n3 cannot connect to n1 at 10.0.0.1:7424."
-        );
+        assert_eq!(merged[0].found, "n2, n3 cannot connect to n1 at 10.0.0.1:7424.");
         assert_eq!(merge_reports("n6", &report("", &[]), &others), []);
     }
 
@@ -333,16 +327,10 @@ mod tests {
         ];
         let others = others.map(|(name, report)| (name.to_owned(), report));
         let merged = merge_reports("n1", &report(rewrite, &["Shared."]), &others);
-        let found: Vec<&str> = merged
-            .iter()
-            .map(|problem| problem.found.as_str())
-            .collect();
+        let found: Vec<&str> = merged.iter().map(|problem| problem.found.as_str()).collect();
         assert_eq!(found.len(), 2, "{found:?}");
         assert_eq!(found[0], "On n2: Its own.");
-        assert!(
-            found[1].contains("n3 differs in rewrite from that of n1, n2"),
-            "{found:?}"
-        );
+        assert!(found[1].contains("n3 differs in rewrite from that of n1, n2"), "{found:?}");
     }
 
     #[test]
@@ -364,18 +352,13 @@ mod tests {
     fn every_service_needs_a_confirmed_substitute() {
         let own = ["smtp", "imaps"].map(str::to_owned);
         let peer = |services: &[String]| {
-            let report = HealthReport {
-                ready_services: services.to_vec(),
-                ..HealthReport::default()
-            };
+            let report =
+                HealthReport { ready_services: services.to_vec(), ..HealthReport::default() };
             (String::new(), report)
         };
         let others = [peer(&[]), peer(&own[..1]), peer(&own[1..])];
         for answers in 0..=3 {
-            assert_eq!(
-                has_healthy_substitute(&own, &others[..answers]),
-                answers == 3
-            );
+            assert_eq!(has_healthy_substitute(&own, &others[..answers]), answers == 3);
         }
     }
 }

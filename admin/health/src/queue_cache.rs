@@ -19,8 +19,7 @@ impl QueueOverviewCache {
     /// Returns the last overview, if it is recent.
     pub fn recent(&self) -> Option<QueueOverview> {
         let last = self.0.lock().clone();
-        last.filter(|(at, _)| at.elapsed() < REUSED_FOR)
-            .map(|(_, overview)| overview)
+        last.filter(|(at, _)| at.elapsed() < REUSED_FOR).map(|(_, overview)| overview)
     }
 
     /// Replaces the cached overview. An incomplete overview is not cached, so that a short outage
@@ -45,10 +44,7 @@ mod tests {
         tokio::time::advance(REUSED_FOR).await;
         assert!(cache.recent().is_none());
         cache.update(&overview);
-        overview.unreached.push(UnreachedShard {
-            shard: Some(1),
-            why: "timeout".to_owned(),
-        });
+        overview.unreached.push(UnreachedShard { shard: Some(1), why: "timeout".to_owned() });
         cache.update(&overview);
         assert!(cache.recent().is_none());
     }

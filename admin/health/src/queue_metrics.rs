@@ -45,10 +45,7 @@ struct LedShards {
 impl QueueMetrics {
     /// Creates the metrics for a node with the given queue runner.
     pub fn new(sender: Option<QueueRunnerHandle>) -> QueueMetrics {
-        QueueMetrics {
-            sender,
-            last: Mutex::default(),
-        }
+        QueueMetrics { sender, last: Mutex::default() }
     }
 
     /// Counters of this node's queue runner, if it has one.
@@ -59,10 +56,7 @@ impl QueueMetrics {
     /// Adds the queue metrics of the shards that this node leads, omitting shards that time out.
     pub async fn add(&self, page: &mut MetricsPage, store: &LocalNode) {
         let led = self.look(store).await;
-        let next_hops = self
-            .sender
-            .as_ref()
-            .map_or(0, QueueRunnerHandle::next_hops_in_backoff);
+        let next_hops = self.sender.as_ref().map_or(0, QueueRunnerHandle::next_hops_in_backoff);
         add_summaries(page, &led.summaries.shards, next_hops, Timestamp::now());
         add_undeliverable(page, &led.undeliverable);
         if let Some(sender) = &self.sender {
@@ -86,10 +80,7 @@ impl QueueMetrics {
             ShardQueueSummaries::of(&store.looking, shards.clone()),
             undeliverable_totals(&store.looking, &shards),
         );
-        let heard = Arc::new(LedShards {
-            summaries,
-            undeliverable,
-        });
+        let heard = Arc::new(LedShards { summaries, undeliverable });
         *last = Some((Instant::now(), Arc::clone(&heard)));
         heard
     }
@@ -107,34 +98,16 @@ fn add_summaries(
             .map(|(shard, summary)| (vec![("shard", shard.to_string())], value(summary)));
         page.add(MetricKind::Gauge, name, help, values);
     };
-    add(
-        "queue_messages",
-        "Messages in the outbound queue.",
-        &|summary| summary.messages,
-    );
-    add(
-        "queue_jobs",
-        "Jobs in the outbound queue: one per message and destination.",
-        &|summary| summary.jobs,
-    );
-    add(
-        "queue_held_jobs",
-        "Jobs on hold, for any reason.",
-        &|summary| summary.held,
-    );
-    add(
-        "queue_bytes",
-        "Size of the messages in the outbound queue.",
-        &|summary| summary.bytes,
-    );
+    add("queue_messages", "Messages in the outbound queue.", &|summary| summary.messages);
+    add("queue_jobs", "Jobs in the outbound queue: one per message and destination.", &|summary| {
+        summary.jobs
+    });
+    add("queue_held_jobs", "Jobs on hold, for any reason.", &|summary| summary.held);
+    add("queue_bytes", "Size of the messages in the outbound queue.", &|summary| summary.bytes);
     add(
         "queue_oldest_age_seconds",
         "Age of the oldest message in the outbound queue.",
-        &|summary| {
-            summary
-                .oldest
-                .map_or(0, |oldest| now.saturating_since(oldest).as_secs())
-        },
+        &|summary| summary.oldest.map_or(0, |oldest| now.saturating_since(oldest).as_secs()),
     );
     let (jobs, resting) = by_destination(shards, now);
     page.add(
@@ -164,11 +137,9 @@ fn add_undeliverable(page: &mut MetricsPage, shards: &[(ShardId, UndeliverableTo
         "Jobs that are held because they could be neither delivered nor bounced.",
         |totals| totals.jobs,
     );
-    add(
-        "queue_undeliverable_bytes",
-        "Size of the messages of the undeliverable jobs.",
-        |totals| totals.bytes,
-    );
+    add("queue_undeliverable_bytes", "Size of the messages of the undeliverable jobs.", |totals| {
+        totals.bytes
+    });
 }
 
 fn add_sender(page: &mut MetricsPage, metrics: &QueueRunnerMetrics) {
@@ -286,12 +257,7 @@ mod tests {
             destinations: (0..50).map(destination).collect(),
         };
         let mut page = MetricsPage::default();
-        add_summaries(
-            &mut page,
-            &[(ShardId(3), summary.clone()), (ShardId(4), summary)],
-            1,
-            now,
-        );
+        add_summaries(&mut page, &[(ShardId(3), summary.clone()), (ShardId(4), summary)], 1, now);
         let text = page.into_text();
         for line in [
             "mailrook_queue_messages{shard=\"3\"} 7\nmailrook_queue_messages{shard=\"4\"} 7\n",

@@ -78,15 +78,8 @@ impl<S: Subscriber> Layer<S> for RecentErrors {
         message.insert_str(0, &shard);
         let last = Timestamp::now();
         let mut errors = self.0.lock();
-        let before = errors
-            .get(&metadata.callsite())
-            .map_or(0, |error| error.count);
-        let error = LoggedError {
-            message,
-            count: before + 1,
-            last,
-            logged: Instant::now(),
-        };
+        let before = errors.get(&metadata.callsite()).map_or(0, |error| error.count);
+        let error = LoggedError { message, count: before + 1, last, logged: Instant::now() };
         errors.insert(metadata.callsite(), error);
     }
 }
@@ -151,14 +144,8 @@ mod tests {
                 tracing::error!(target: mailrook_supervisor::LOG_TARGET, "a job crashed");
             },
         );
-        let listed = errors
-            .list()
-            .into_iter()
-            .map(|error| (error.message, error.count));
-        assert_eq!(
-            listed.collect::<Vec<_>>(),
-            [("the store is damaged".to_owned(), 3)]
-        );
+        let listed = errors.list().into_iter().map(|error| (error.message, error.count));
+        assert_eq!(listed.collect::<Vec<_>>(), [("the store is damaged".to_owned(), 3)]);
         errors.clear();
         assert!(errors.list().is_empty());
     }

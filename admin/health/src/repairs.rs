@@ -62,11 +62,7 @@ mod tests {
             let advice = repair_problem("n1", &repair).advice.unwrap();
             advice.contains("automatically")
         };
-        let stages = [
-            RepairStage::Rebuilding,
-            RepairStage::NoSpace,
-            RepairStage::NoSource,
-        ];
+        let stages = [RepairStage::Rebuilding, RepairStage::NoSpace, RepairStage::NoSource];
         assert_eq!(stages.map(is_automatic), [true, false, false]);
     }
 

@@ -28,11 +28,8 @@ pub fn digests(config: &Config) -> SettingDigests {
         by_key.insert(key, blake3::hash(value.to_string().as_bytes()).to_string());
     };
     for table in SettingTable::all() {
-        let is_shared = |setting: &&Setting| {
-            setting
-                .must_agree
-                .is_some_and(|scope| scope.includes(config))
-        };
+        let is_shared =
+            |setting: &&Setting| setting.must_agree.is_some_and(|scope| scope.includes(config));
         let shared: Vec<&Setting> = table.settings.iter().filter(is_shared).collect();
         let path = table.name.split_terminator('.');
         let values = path.fold(&root, |parent, part| &parent[part]);
@@ -43,20 +40,14 @@ pub fn digests(config: &Config) -> SettingDigests {
         } else if !shared.is_empty() {
             // An array is compared as one setting, and the order of its tables matters.
             let row = |row: &Value| -> Value {
-                shared
-                    .iter()
-                    .map(|setting| canonical(row, setting))
-                    .collect()
+                shared.iter().map(|setting| canonical(row, setting)).collect()
             };
             let rows = values.as_array().into_iter().flatten();
             add(table.name.to_owned(), rows.map(row).collect());
         }
     }
     by_key.retain(|key, _| !config.cluster.may_differ.contains(key));
-    SettingDigests {
-        version: env!("CARGO_PKG_VERSION").to_owned(),
-        by_key,
-    }
+    SettingDigests { version: env!("CARGO_PKG_VERSION").to_owned(), by_key }
 }
 
 /// Returns the canonical value of a setting; null if unset. Lists are sorted unless their order
@@ -75,9 +66,7 @@ pub fn differences(nodes: &BTreeMap<&str, &SettingDigests>) -> Vec<Finding> {
     let mut holders: BTreeMap<(&str, &str), BTreeMap<&str, Vec<&str>>> = BTreeMap::new();
     for (name, settings) in nodes {
         for (key, digest) in &settings.by_key {
-            let values = holders
-                .entry((settings.version.as_str(), key.as_str()))
-                .or_default();
+            let values = holders.entry((settings.version.as_str(), key.as_str())).or_default();
             values.entry(digest.as_str()).or_default().push(*name);
         }
     }
@@ -120,10 +109,7 @@ mod tests {
 
     fn found(nodes: &[SettingDigests]) -> Vec<String> {
         let nodes = ["n1", "n2", "n3", "n4"].into_iter().zip(nodes).collect();
-        differences(&nodes)
-            .into_iter()
-            .map(|finding| finding.found)
-            .collect()
+        differences(&nodes).into_iter().map(|finding| finding.found).collect()
     }
 
     const STORE_ONLY: &str = "roles = [\"store\"]\n[cluster]\nlisten = [\"127.0.0.1:7424\"]";
@@ -161,10 +147,7 @@ mod tests {
             ]
         );
         assert_eq!(
-            found(&[
-                node(""),
-                node(&format!("{STORE_ONLY}\n[backup]\nkeep_daily = 3"))
-            ]),
+            found(&[node(""), node(&format!("{STORE_ONLY}\n[backup]\nkeep_daily = 3"))]),
             ["The configuration of n2 differs in backup.keep_daily from that of n1."]
         );
     }
@@ -177,10 +160,7 @@ mod tests {
                  [[hook]]\nkind = \"milter\"\naddress = \"unix:/run/{own}\"\n[cluster]\nname = \"{own}\""
             ))
         };
-        let newer = SettingDigests {
-            version: "99.0.0".to_owned(),
-            ..node("")
-        };
+        let newer = SettingDigests { version: "99.0.0".to_owned(), ..node("") };
         let nodes = [
             settings("20MB", "\"10.0.0.0/8\", \"::1/128\"", "a"),
             settings("20000KB", "\"::1/128\", \"10.0.0.0/8\"", "b"),

@@ -26,9 +26,8 @@ impl UnfreedMailHealth {
     pub async fn refresh(&self, node: &Node, directory: &dyn AccountDirectory) {
         let deadline = Instant::now() + LOOKUP_TIMEOUT;
         let mut addresses = BTreeMap::new();
-        for mail in reportable(node.unfreed_mail(), node.status().disk_full)
-            .into_iter()
-            .take(NAMED_MAX)
+        for mail in
+            reportable(node.unfreed_mail(), node.status().disk_full).into_iter().take(NAMED_MAX)
         {
             let lookup = directory.read(meta_query::account_by_id(mail.account));
             if let Ok(Ok(Some(record))) = timeout_at(deadline, lookup).await {
@@ -56,11 +55,8 @@ impl UnfreedMailHealth {
             if mail.bytes == 0 {
                 return format!("{name} (uploads limited until space is freed)");
             }
-            let limited = if mail.is_limited && !is_disk_full {
-                ", over its upload limit"
-            } else {
-                ""
-            };
+            let limited =
+                if mail.is_limited && !is_disk_full { ", over its upload limit" } else { "" };
             format!("{name} ({} MB{limited})", mail.bytes.div_ceil(MB))
         };
         let accounts: Vec<String> = unfreed.iter().take(NAMED_MAX).map(describe).collect();
@@ -140,10 +136,7 @@ mod tests {
             expires_in: Duration::ZERO,
             is_limited: true,
         };
-        let (health, host) = (
-            UnfreedMailHealth::default(),
-            Domain::parse("m.test").unwrap(),
-        );
+        let (health, host) = (UnfreedMailHealth::default(), Domain::parse("m.test").unwrap());
         let finding = health.problem(&host, vec![mail.clone()], false).unwrap();
         assert!(finding.found.contains("7 (uploads limited until"));
         assert!(finding.advice.unwrap().contains("erase-deleted"));

@@ -62,11 +62,7 @@ impl RequestHandler {
             }
         }
         // One search for references serves all rows, and a dry run too.
-        let claims = Vec::from_iter(
-            accounts
-                .iter()
-                .map(|of| AddressClaim::new(&of.address, &[])),
-        );
+        let claims = Vec::from_iter(accounts.iter().map(|of| AddressClaim::new(&of.address, &[])));
         let held = self.address_holds().holds(claims).await?;
         let held = &held;
         let import = |account: ImportedAccount| async move {
@@ -83,18 +79,13 @@ impl RequestHandler {
         }
         let outcomes = stream::iter(accounts).map(import).buffered(concurrency);
         let mut outcomes: Vec<ImportOutcome> = outcomes.collect().await;
-        let first = outcomes
-            .iter()
-            .zip(has_hash)
-            .position(|(outcome, has_hash)| {
-                has_hash && matches!(outcome.result, ImportResult::Added | ImportResult::Updated)
-            });
+        let first = outcomes.iter().zip(has_hash).position(|(outcome, has_hash)| {
+            has_hash && matches!(outcome.result, ImportResult::Added | ImportResult::Updated)
+        });
         if let Some(at) = first.filter(|_| self.host.offers_scram()) {
             outcomes[at].notes.push(SCRAM_NOTE.to_owned());
         }
-        Ok(AdminReply::AccountsImported {
-            imported_accounts: outcomes,
-        })
+        Ok(AdminReply::AccountsImported { imported_accounts: outcomes })
     }
 
     async fn import_account(
@@ -118,8 +109,7 @@ impl RequestHandler {
             }
         }
         let mut outcome = plan.outcome;
-        self.import_display_name(&account, dry_run, &mut outcome)
-            .await?;
+        self.import_display_name(&account, dry_run, &mut outcome).await?;
         Ok(outcome)
     }
 
@@ -196,10 +186,7 @@ impl RequestHandler {
             by.scope.is_site() && disablement.is_some_and(|of| of.by == DisabledBy::Domain);
         if account.disabled && (record.enabled || takes_over) {
             let (address, enabled) = (record.address.clone(), false);
-            plan.change(
-                "logins disabled",
-                MetaCommand::SetEnabled { address, enabled },
-            );
+            plan.change("logins disabled", MetaCommand::SetEnabled { address, enabled });
         } else if !account.disabled && !record.enabled {
             plan.note("stays disabled");
         }
@@ -213,11 +200,8 @@ impl RequestHandler {
         }
         let messages = limit(account.quota_messages, record.quota_messages);
         if (storage_bytes, messages) != (record.quota_storage_bytes, record.quota_messages) {
-            let command = MetaCommand::SetQuota {
-                address: record.address.clone(),
-                storage_bytes,
-                messages,
-            };
+            let command =
+                MetaCommand::SetQuota { address: record.address.clone(), storage_bytes, messages };
             plan.change("quota changed", command);
         }
         if let Some(password) = &account.password {
@@ -257,10 +241,7 @@ impl RequestHandler {
                 before: known.verifier.clone(),
                 verifier: credential.verifier,
             },
-            None => MetaCommand::PutCredential {
-                address: record.address.clone(),
-                credential,
-            },
+            None => MetaCommand::PutCredential { address: record.address.clone(), credential },
         };
         plan.change("password changed", command);
         Ok(())
@@ -303,16 +284,14 @@ pub(crate) fn check_import_size(accounts: &[ImportedAccount]) -> Result<(), Admi
 
 /// Describes the account's imported password, if no login has converted it yet.
 pub(super) fn foreign_password(record: &AccountRecord) -> Option<String> {
-    Some(
-        match record.credentials.iter().find_map(Credential::foreign)? {
-            ForeignPassword::AtBackend(home) => format!("at back end {}", home.backend),
-            ForeignPassword::Ldap(_) => return None,
-            ForeignPassword::Hash(hash) => {
-                let hash = mailrook_foreign_hashes::ForeignHash::parse(&hash);
-                format!("{} hash", hash.map_or("unreadable", |hash| hash.scheme()))
-            }
-        },
-    )
+    Some(match record.credentials.iter().find_map(Credential::foreign)? {
+        ForeignPassword::AtBackend(home) => format!("at back end {}", home.backend),
+        ForeignPassword::Ldap(_) => return None,
+        ForeignPassword::Hash(hash) => {
+            let hash = mailrook_foreign_hashes::ForeignHash::parse(&hash);
+            format!("{} hash", hash.map_or("unreadable", |hash| hash.scheme()))
+        }
+    })
 }
 
 /// Merges an imported quota limit, where 0 means unlimited, with the account's current limit.

@@ -124,8 +124,5 @@ pub(crate) fn named_account_info(
     record: &AccountRecord,
     name: Option<&DisplayName>,
 ) -> AccountInfo {
-    AccountInfo {
-        name: name.map(DisplayName::to_string),
-        ..account_info(record)
-    }
+    AccountInfo { name: name.map(DisplayName::to_string), ..account_info(record) }
 }

@@ -51,13 +51,7 @@ impl RequestHandler {
         scope: Option<Vec<Domain>>,
         request: AdminRequest,
     ) -> AdminResult {
-        let AdminRequest::AccountSearch {
-            text,
-            domain,
-            after,
-            limit,
-        } = request
-        else {
+        let AdminRequest::AccountSearch { text, domain, after, limit } = request else {
             return Err(no_handler(&request));
         };
         let text = SearchText::parse(&text)?;
@@ -243,12 +237,7 @@ mod tests {
         }
 
         fn query(&self, query: MetaQuery) -> StoreFuture<'_, MetaAnswer> {
-            let MetaQuery::Accounts {
-                domain,
-                after,
-                limit,
-            } = query
-            else {
+            let MetaQuery::Accounts { domain, after, limit } = query else {
                 unreachable!("a scan lists accounts");
             };
             self.queries.fetch_add(1, Ordering::Relaxed);
@@ -277,11 +266,8 @@ mod tests {
     #[tokio::test]
     async fn scan_of_50_000_accounts_is_bounded_and_returns_each_match_once() {
         let directory = LargeDirectory::new().await;
-        let expected = [
-            vec!["u09999@a.test", "u19999@a.test"],
-            vec!["u09999@c.test"],
-            vec!["u19999@c.test"],
-        ];
+        let expected =
+            [vec!["u09999@a.test", "u19999@a.test"], vec!["u09999@c.test"], vec!["u19999@c.test"]];
         assert_eq!(directory.pages(&[None], "9999@").await, expected);
         let scope = [Some("a.test"), Some("b.test"), Some("c.test")];
         assert_eq!(directory.pages(&scope, "9999@").await, expected);
@@ -298,10 +284,7 @@ mod tests {
             ("o'brien", "O’Brien"),
             ("O’Brien Søren", "Soren O'Brien"),
         ] {
-            let (words, name) = (
-                SearchText::parse(text).unwrap(),
-                DisplayName::sanitize(name),
-            );
+            let (words, name) = (SearchText::parse(text).unwrap(), DisplayName::sanitize(name));
             assert!(words.matches(&address("u@a.test"), name.as_ref()), "{text}");
         }
     }
@@ -320,9 +303,7 @@ mod tests {
             ("stone alice", false),
             ("s.*e", false),
         ] {
-            let found = SearchText::parse(text)
-                .unwrap()
-                .matches(&user, name.as_ref());
+            let found = SearchText::parse(text).unwrap().matches(&user, name.as_ref());
             assert_eq!(found, is_match, "{text}");
         }
         assert!(SearchText::parse(&"a ".repeat(200)).is_err());

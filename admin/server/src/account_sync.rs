@@ -66,19 +66,12 @@ impl RequestHandler {
                 let remedy = "stop its logins with `mailrook account disable`";
                 (address, has_password, remedy)
             }
-            AdminRequest::AccountEnable {
-                address,
-                enabled: true,
-            } => {
+            AdminRequest::AccountEnable { address, enabled: true } => {
                 let link = self.synced_account(address).await?.and_then(|of| of.1);
                 let remedy = "its entry is disabled or deleted, so enable it in LDAP";
                 (address, link.is_some_and(|link| link.disabled), remedy)
             }
-            AdminRequest::AccountQuota {
-                address,
-                quota_bytes: Some(quota_bytes),
-                ..
-            } => {
+            AdminRequest::AccountQuota { address, quota_bytes: Some(quota_bytes), .. } => {
                 let differs = |(record, link): (Box<AccountRecord>, Option<Link>)| {
                     link.is_some_and(|link| link.has_quota)
                         && record.quota_storage_bytes != *quota_bytes
@@ -110,9 +103,7 @@ impl RequestHandler {
 
     /// Adds targets to an alias. A synced alias accepts them with a warning.
     pub(super) async fn add_alias(&self, address: Address, targets: Vec<Address>) -> AdminResult {
-        let link = self
-            .ldap_link(PolicySubject::Alias(address.clone()))
-            .await?;
+        let link = self.ldap_link(PolicySubject::Alias(address.clone())).await?;
         let note = format!(
             "{address} is synced from LDAP, so the next sync removes the targets that are not \
              listed there: add them in LDAP"

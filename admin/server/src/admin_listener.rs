@@ -99,9 +99,7 @@ impl AdminListener {
             tcp.push(listener.map_err(at_fault(address.to_string()))?);
         }
         let token_path = path.with_file_name("admin.token");
-        let token = (!tcp.is_empty())
-            .then(|| make_token(&token_path))
-            .transpose();
+        let token = (!tcp.is_empty()).then(|| make_token(&token_path)).transpose();
         let token = token.map_err(at_fault(token_path.display().to_string()))?;
         Ok(AdminListener {
             path: path.to_owned(),
@@ -184,11 +182,7 @@ fn make_token(path: &Path) -> io::Result<String> {
         Err(error) if error.kind() != io::ErrorKind::NotFound => return Err(error),
         _ => {}
     }
-    let mut file = fs::OpenOptions::new()
-        .write(true)
-        .create_new(true)
-        .mode(0o600)
-        .open(path)?;
+    let mut file = fs::OpenOptions::new().write(true).create_new(true).mode(0o600).open(path)?;
     file.write_all(token.as_bytes())?;
     Ok(token)
 }

@@ -68,9 +68,7 @@ impl AdminEntryPoint {
 
     pub(super) fn authenticator(&self) -> Result<&AdminAuthenticator, AdminError> {
         let text = "the server is starting: try again, or run `mailrook status` on the node";
-        self.authenticator
-            .get()
-            .ok_or_else(|| AdminError::Unavailable(text.to_owned()))
+        self.authenticator.get().ok_or_else(|| AdminError::Unavailable(text.to_owned()))
     }
 
     /// Records a failed sign-in or a forbidden request.
@@ -130,9 +128,9 @@ impl AdminEntryPoint {
             (None, AdminRequest::Status) => {
                 Ok(AdminReply::Status(Box::new(self.starting.status())))
             }
-            (None, AdminRequest::Health) => Ok(AdminReply::Health {
-                health: self.starting.health(),
-            }),
+            (None, AdminRequest::Health) => {
+                Ok(AdminReply::Health { health: self.starting.health() })
+            }
             (None, AdminRequest::Stop) => {
                 self.starting.stop();
                 Ok(DONE)

@@ -25,11 +25,7 @@ impl RequestHandler {
     pub(super) async fn handle_app_password(&self, request: AdminRequest) -> AdminResult {
         let directory = &*self.directory;
         match request {
-            AdminRequest::AppPasswordAdd {
-                address,
-                name,
-                scopes,
-            } => {
+            AdminRequest::AppPasswordAdd { address, name, scopes } => {
                 let scopes: Vec<_> = scopes.into_iter().map(meta_scope).collect();
                 let hashing = &self.hashing;
                 let added =
@@ -41,9 +37,7 @@ impl RequestHandler {
             AdminRequest::AppPasswordList { address } => {
                 let record = self.known_account(&address).await?;
                 let list = mailrook_auth::list_app_passwords(&*self.tables, &record).await?;
-                Ok(AdminReply::AppPasswords {
-                    app_passwords: list.into_iter().map(info).collect(),
-                })
+                Ok(AdminReply::AppPasswords { app_passwords: list.into_iter().map(info).collect() })
             }
             AdminRequest::AppPasswordRemove { address, name } => {
                 let record = self.known_account(&address).await?;

@@ -51,11 +51,7 @@ pub(super) struct OpenEntry<'a> {
 
 impl Auditor {
     pub(super) fn new(log: AuditLog) -> Auditor {
-        Auditor {
-            log,
-            series: Mutex::default(),
-            refusals: Mutex::default(),
-        }
+        Auditor { log, series: Mutex::default(), refusals: Mutex::default() }
     }
 
     /// Records the start of a request. Returns `None` if an earlier entry covers it.
@@ -123,11 +119,7 @@ impl OpenEntry<'_> {
     fn duplicate(&self) -> Self {
         let (auditor, of) = (self.auditor, &self.entry);
         let entry = (auditor.log).begin(of.actor.clone(), &of.command, of.subject.clone());
-        OpenEntry {
-            auditor,
-            entry,
-            series: None,
-        }
+        OpenEntry { auditor, entry, series: None }
     }
 
     /// Adds text from the reply to the subject of the audit entry.

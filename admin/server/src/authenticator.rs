@@ -105,9 +105,7 @@ impl AdminAuthenticator {
             }),
             tokens: PolicyCache::new(|records| {
                 let tokens = assemble::<Token>(records).into_iter();
-                tokens
-                    .map(|token| (token.holder.digest.clone(), token))
-                    .collect()
+                tokens.map(|token| (token.holder.digest.clone(), token)).collect()
             }),
             recent: Mutex::default(),
         }
@@ -135,15 +133,10 @@ impl AdminAuthenticator {
         &self,
         credential: &Credential,
     ) -> Result<Verdict, AdminError> {
-        let wait = self
-            .recall(credential)
-            .map_or(VERIFY_TIMEOUT, |_| FALLBACK_AFTER);
+        let wait = self.recall(credential).map_or(VERIFY_TIMEOUT, |_| FALLBACK_AFTER);
         match timeout(wait, self.verify(credential)).await {
             Ok(Ok(identity)) => Ok(identity.map_or(Verdict::Invalid, Verdict::Valid)),
-            _ => self
-                .recall(credential)
-                .map(Verdict::RecentlyValid)
-                .ok_or_else(cannot_verify),
+            _ => self.recall(credential).map(Verdict::RecentlyValid).ok_or_else(cannot_verify),
         }
     }
 

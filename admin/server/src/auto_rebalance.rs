@@ -87,9 +87,7 @@ impl AutoRebalancer {
         };
         if activity != known.activity {
             let (name, value) = (SETTING_ACTIVITY.to_owned(), Some(activity.into_bytes()));
-            admin
-                .change(MetaCommand::PutSetting { name, value })
-                .await?;
+            admin.change(MetaCommand::PutSetting { name, value }).await?;
         }
         result.map(drop)
     }
@@ -102,8 +100,7 @@ impl AutoRebalancer {
     }
 
     fn is_plan_due(&self) -> bool {
-        self.planned_at
-            .is_none_or(|at| at.elapsed() >= PLAN_INTERVAL)
+        self.planned_at.is_none_or(|at| at.elapsed() >= PLAN_INTERVAL)
     }
 
     /// Computes a plan if one is due, and requests the next batch. Returns a description of the
@@ -122,19 +119,11 @@ impl AutoRebalancer {
                 return Ok(format!("waiting because {obstacle}"));
             }
         };
-        let healthy_for = self
-            .healthy_since
-            .get_or_insert_with(Instant::now)
-            .elapsed();
+        let healthy_for = self.healthy_since.get_or_insert_with(Instant::now).elapsed();
         if healthy_for < HEALTHY_FOR.min(Duration::from_millis(cluster.heal_after_ms)) {
             return Ok("checking that the cluster stays healthy".to_owned());
         }
-        if admin
-            .directory
-            .setting(SETTING_MOVES_PAUSED)
-            .await?
-            .is_some()
-        {
+        if admin.directory.setting(SETTING_MOVES_PAUSED).await?.is_some() {
             return Ok("waiting because moves are paused".to_owned());
         }
         if admin.moves_pending().await? {
@@ -181,17 +170,15 @@ impl AutoRebalancer {
             return Ok(());
         }
         let fixed = fixed_accounts(admin, accounts.clone(), room).await?;
-        let bytes: BTreeMap<AccountId, u64> = (accounts.iter())
-            .map(|account| (account.account, account.bytes))
-            .collect();
+        let bytes: BTreeMap<AccountId, u64> =
+            (accounts.iter()).map(|account| (account.account, account.bytes)).collect();
         let mut balancer = std::mem::take(&mut self.balancer);
         let planning = tokio::task::spawn_blocking(move || {
             let planned = balancer.plan(&shards, &accounts, &fixed, MOVES_PER_COMMAND_MAX);
             (balancer, planned)
         });
-        let (balancer, planned) = planning
-            .await
-            .map_err(|error| AdminError::Internal(error.to_string()))?;
+        let (balancer, planned) =
+            planning.await.map_err(|error| AdminError::Internal(error.to_string()))?;
         self.balancer = balancer;
         self.plan.extend(planned.into_iter().filter_map(|planned| {
             let bytes = *bytes.get(&planned.account)?;
@@ -226,9 +213,7 @@ impl AutoRebalancer {
             batch_bytes += usage.storage_bytes;
             self.last_batch = Some((Instant::now(), batch_bytes));
             tracing::info!(user = %record.address, to = %planned.to, reason = planned.reason, "rebalancing: moving an account");
-            admin
-                .place(vec![record], planned.to, PlacedBy::AutoRebalance)
-                .await?;
+            admin.place(vec![record], planned.to, PlacedBy::AutoRebalance).await?;
         }
         Ok(())
     }
@@ -255,10 +240,7 @@ pub async fn fetch_auto_rebalance(
 
 /// Builds the directory commands that set the rate limit; 0 turns automatic rebalancing off.
 pub(super) fn auto_rebalance_commands(bytes_per_second: u64) -> Vec<MetaCommand> {
-    let put = |name: &str, value| MetaCommand::PutSetting {
-        name: name.to_owned(),
-        value,
-    };
+    let put = |name: &str, value| MetaCommand::PutSetting { name: name.to_owned(), value };
     match bytes_per_second {
         0 => vec![put(SETTING_RATE, None), put(SETTING_ACTIVITY, None)],
         rate => vec![put(SETTING_RATE, Some(rate.to_string().into_bytes()))],
@@ -268,13 +250,8 @@ pub(super) fn auto_rebalance_commands(bytes_per_second: u64) -> Vec<MetaCommand>
 /// Returns the cluster status if the cluster is healthy enough to move accounts, or else the reason
 /// why not.
 fn healthy_cluster(status: &ServerStatus) -> Result<&ClusterStatus, String> {
-    let cluster = status
-        .cluster
-        .as_ref()
-        .ok_or("the cluster status is unavailable")?;
-    let common_level = cluster
-        .feature_level_possible
-        .unwrap_or(cluster.feature_level);
+    let cluster = status.cluster.as_ref().ok_or("the cluster status is unavailable")?;
+    let common_level = cluster.feature_level_possible.unwrap_or(cluster.feature_level);
     for node in cluster.nodes.iter().filter(|node| node.state != "removed") {
         let obstacle = if !node.reachable {
             "is unreachable"
@@ -324,10 +301,8 @@ async fn fixed_accounts(
         let may_move = usage.bytes <= room && admin.may_move_automatically(usage.account).await?;
         Ok::<_, AdminError>((!may_move).then_some(usage.account))
     });
-    let fixed: Vec<Option<AccountId>> = checks
-        .buffer_unordered(RECORDS_AT_ONCE)
-        .try_collect()
-        .await?;
+    let fixed: Vec<Option<AccountId>> =
+        checks.buffer_unordered(RECORDS_AT_ONCE).try_collect().await?;
     Ok(fixed.into_iter().flatten().collect())
 }
 

@@ -29,8 +29,7 @@ impl RequestHandler {
     pub(super) async fn handle_backend(&self, request: AdminRequest) -> AdminResult {
         match request {
             AdminRequest::DomainBackend { domain, backend } => {
-                self.change(MetaCommand::SetDomainBackend { domain, backend })
-                    .await
+                self.change(MetaCommand::SetDomainBackend { domain, backend }).await
             }
             AdminRequest::BackendAdd { name, settings } => {
                 self.put_backend(name, *settings, true).await
@@ -47,12 +46,9 @@ impl RequestHandler {
                 self.require_no_migration_from(&name).await?;
                 self.change(MetaCommand::RemoveBackend(name)).await
             }
-            AdminRequest::AccountHome {
-                address,
-                backend,
-                login,
-                force,
-            } => self.set_account_home(address, backend, login, force).await,
+            AdminRequest::AccountHome { address, backend, login, force } => {
+                self.set_account_home(address, backend, login, force).await
+            }
             other => Err(no_handler(&other)),
         }
     }
@@ -72,11 +68,7 @@ impl RequestHandler {
             }
         };
         apply(&mut backend, change).map_err(AdminError::Invalid)?;
-        if backend
-            .delivery
-            .as_ref()
-            .is_some_and(|to| to.endpoint.socket().is_some())
-        {
+        if backend.delivery.as_ref().is_some_and(|to| to.endpoint.socket().is_some()) {
             self.mailstore.require(Feature::LmtpSockets).await??;
         }
         BackendConnector::new(backend.clone()).map_err(AdminError::Invalid)?;
@@ -87,9 +79,7 @@ impl RequestHandler {
 
     pub(super) async fn list_backends(&self) -> AdminResult {
         let records = self.directory.backends().await?;
-        Ok(AdminReply::Backends {
-            backends: records.into_iter().map(backend_info).collect(),
-        })
+        Ok(AdminReply::Backends { backends: records.into_iter().map(backend_info).collect() })
     }
 
     pub(super) async fn show_backend(&self, name: &str) -> AdminResult {
@@ -131,9 +121,7 @@ impl RequestHandler {
             (Some(backend), login) => AccountHome::Backend(ExternalHome { backend, login }),
             (None, None) => AccountHome::Here,
             (None, Some(_)) => {
-                return Err(AdminError::Invalid(
-                    "a login name needs a back end".to_owned(),
-                ));
+                return Err(AdminError::Invalid("a login name needs a back end".to_owned()));
             }
         };
         let Some(record) = self.directory.account_by_address(&address).await? else {
@@ -147,8 +135,7 @@ impl RequestHandler {
                 quota_storage_bytes: None,
                 quota_messages: None,
             };
-            self.change(MetaCommand::AddAccountWithHome { account, home })
-                .await?;
+            self.change(MetaCommand::AddAccountWithHome { account, home }).await?;
             return Ok(AdminReply::Noted { done: true, note });
         };
         let is_leaving = !home.is_here();
@@ -213,19 +200,13 @@ impl RequestHandler {
             && migrations.is_migrating(record.id).await?
         {
             format!("{address} is being migrated: rename it after `mailrook migrate finish`")
-        } else if let Some(ExternalHome {
-            backend,
-            login: None,
-        }) = record.home.external()
-        {
+        } else if let Some(ExternalHome { backend, login: None }) = record.home.external() {
             format!(
                 "back end {backend} knows {address} by this address; first set its login name \
                  there: mailrook backend assign {backend} {address} --login NAME"
             )
-        } else if let Some(ForeignPassword::AtBackend(ExternalHome {
-            backend,
-            login: None,
-        })) = foreign
+        } else if let Some(ForeignPassword::AtBackend(ExternalHome { backend, login: None })) =
+            foreign
         {
             format!(
                 "back end {backend} checks the password of {address} under this address: wait for \
@@ -342,11 +323,7 @@ fn stored_socket(server: BackendServer) -> Result<BackendEndpoint, String> {
     if server.port != 0 || server.security != BackendSecurity::Plaintext {
         return Err("a socket has neither port nor TLS: use unix:PATH".to_owned());
     }
-    Ok(BackendEndpoint {
-        host: server.host,
-        port: 0,
-        tls: BackendTls::Plaintext,
-    })
+    Ok(BackendEndpoint { host: server.host, port: 0, tls: BackendTls::Plaintext })
 }
 
 fn stored_delivery(
@@ -378,11 +355,7 @@ fn stored_delivery(
 
 fn stored_credentials(login: BackendLogin) -> Result<BackendCredentials, String> {
     Ok(match login {
-        BackendLogin::Master {
-            user,
-            password,
-            format,
-        } => {
+        BackendLogin::Master { user, password, format } => {
             let is_valid = |text: &str| !text.is_empty() && !text.contains(char::is_control);
             if !is_valid(&user) || !is_valid(password.reveal()) {
                 let text = "the master's name and password must not be empty or contain control characters";
@@ -394,31 +367,25 @@ fn stored_credentials(login: BackendLogin) -> Result<BackendCredentials, String>
                 style: master_style(&format)?,
             }
         }
-        BackendLogin::Microsoft {
-            token_url,
-            client_id,
-            client_secret,
-        } => BackendCredentials::OAuthClient {
-            token_url,
-            client_id,
-            client_secret: BackendSecret::new(client_secret.reveal()),
-        },
-        BackendLogin::Google {
-            token_url,
-            client_email,
-            private_key,
-        } => BackendCredentials::OAuthServiceAccount {
-            token_url,
-            client_email,
-            private_key: BackendSecret::new(private_key.reveal()),
-        },
+        BackendLogin::Microsoft { token_url, client_id, client_secret } => {
+            BackendCredentials::OAuthClient {
+                token_url,
+                client_id,
+                client_secret: BackendSecret::new(client_secret.reveal()),
+            }
+        }
+        BackendLogin::Google { token_url, client_email, private_key } => {
+            BackendCredentials::OAuthServiceAccount {
+                token_url,
+                client_email,
+                private_key: BackendSecret::new(private_key.reveal()),
+            }
+        }
     })
 }
 
 fn master_style(format: &str) -> Result<MasterLoginStyle, String> {
-    let between = format
-        .strip_prefix("user")
-        .and_then(|rest| rest.strip_suffix("master"));
+    let between = format.strip_prefix("user").and_then(|rest| rest.strip_suffix("master"));
     match (format, between.map(str::parse::<char>)) {
         ("plain", _) => Ok(MasterLoginStyle::Authzid),
         ("master\\user", _) => Ok(MasterLoginStyle::MasterFirst('\\')),

@@ -33,10 +33,7 @@ impl RequestHandler {
                 backups.create(destination, init).await?
             }
             AdminRequest::BackupRun { id } => backups.run(id).await?,
-            AdminRequest::BackupPrune {
-                destination,
-                dry_run,
-            } => {
+            AdminRequest::BackupPrune { destination, dry_run } => {
                 let backup_pruned = backups.prune(destination, dry_run).await?;
                 return Ok(AdminReply::BackupPruned { backup_pruned });
             }

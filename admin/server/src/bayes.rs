@@ -18,43 +18,22 @@ const MESSAGES_AT_ONCE: u32 = 20;
 impl RequestHandler {
     pub(super) async fn handle_bayes(&self, request: AdminRequest) -> AdminResult {
         match request {
-            AdminRequest::BayesLearn {
-                user,
-                label,
-                messages,
-            } => {
+            AdminRequest::BayesLearn { user, label, messages } => {
                 let lesson = |message: &BayesTrainingMessage| lesson(message, label);
                 let lessons = messages.iter().map(lesson).collect::<Result<Vec<_>, _>>()?;
-                let contents = messages
-                    .iter()
-                    .map(content)
-                    .collect::<Result<Vec<_>, _>>()?;
+                let contents = messages.iter().map(content).collect::<Result<Vec<_>, _>>()?;
                 let account = self.account_of(user).await?;
-                let learnt = self
-                    .bayes
-                    .train_on_files(account, &lessons, contents)
-                    .await?;
+                let learnt = self.bayes.train_on_files(account, &lessons, contents).await?;
                 let read = lessons.len();
-                Ok(AdminReply::BayesLearnt {
-                    learnt,
-                    read,
-                    next: None,
-                })
+                Ok(AdminReply::BayesLearnt { learnt, read, next: None })
             }
-            AdminRequest::BayesLearnMailbox {
-                user,
-                mailbox,
-                label,
-                after,
-            } => self.learn_mailbox(&user, &mailbox, label, after).await,
+            AdminRequest::BayesLearnMailbox { user, mailbox, label, after } => {
+                self.learn_mailbox(&user, &mailbox, label, after).await
+            }
             AdminRequest::BayesSeed { user } => {
                 let account = self.known_account(&user).await?.id;
                 let learnt = self.bayes.seed(&*self.mailstore, account).await?;
-                Ok(AdminReply::BayesLearnt {
-                    learnt,
-                    read: learnt,
-                    next: None,
-                })
+                Ok(AdminReply::BayesLearnt { learnt, read: learnt, next: None })
             }
             AdminRequest::BayesStats { user } => {
                 let account = self.account_of(user).await?;
@@ -139,9 +118,7 @@ fn content(message: &BayesTrainingMessage) -> Result<Option<Arc<[u8]>>, AdminErr
     let text = message.content.as_deref().filter(|text| !text.is_empty());
     match text.map(|text| STANDARD.decode(text)).transpose() {
         Ok(content) => Ok(content.map(Arc::from)),
-        Err(error) => Err(AdminError::Invalid(format!(
-            "content must be Base64: {error}"
-        ))),
+        Err(error) => Err(AdminError::Invalid(format!("content must be Base64: {error}"))),
     }
 }
 

@@ -61,13 +61,9 @@ impl RequestHandler {
                 last_used: session.last_used.rfc3339(),
             })
         };
-        let truncated = list
-            .is_truncated
-            .then(|| "too many sessions to list; specify a user".to_owned());
-        (
-            list.sessions.into_iter().filter_map(info).collect(),
-            truncated,
-        )
+        let truncated =
+            list.is_truncated.then(|| "too many sessions to list; specify a user".to_owned());
+        (list.sessions.into_iter().filter_map(info).collect(), truncated)
     }
 
     pub(super) async fn end_browser(
@@ -76,25 +72,14 @@ impl RequestHandler {
         id: String,
     ) -> Result<SessionsEnded, AdminError> {
         let sessions = self.browser_sessions(Some(account)).await?.sessions;
-        let Some((_, session)) = sessions
-            .iter()
-            .find(|(_, session)| browser_id(session) == id)
+        let Some((_, session)) = sessions.iter().find(|(_, session)| browser_id(session) == id)
         else {
             return Err(AdminError::Refused(
                 "there is no such session; it may have ended".to_owned(),
             ));
         };
-        with_timeout(end_browser_session(
-            &*self.directory,
-            &*self.tables,
-            session,
-        ))
-        .await?;
-        Ok(SessionsEnded {
-            ended: 1,
-            ids: vec![id],
-            unreached: Vec::new(),
-        })
+        with_timeout(end_browser_session(&*self.directory, &*self.tables, session)).await?;
+        Ok(SessionsEnded { ended: 1, ids: vec![id], unreached: Vec::new() })
     }
 
     /// Revokes all sessions of an account in the store, and returns the IDs of its browser
@@ -117,21 +102,13 @@ impl RequestHandler {
                 with_timeout(end_browser_session(directory, tables, session)).await?;
             }
         }
-        Ok(sessions
-            .iter()
-            .map(|(_, session)| browser_id(session))
-            .collect())
+        Ok(sessions.iter().map(|(_, session)| browser_id(session)).collect())
     }
 
     async fn browser_sessions(
         &self,
         account: Option<AccountId>,
     ) -> Result<BrowserSessionList, AdminError> {
-        with_timeout(list_browser_sessions(
-            &*self.directory,
-            &*self.tables,
-            account,
-        ))
-        .await
+        with_timeout(list_browser_sessions(&*self.directory, &*self.tables, account)).await
     }
 }

@@ -50,14 +50,11 @@ impl RequestHandler {
             AdminRequest::NodeToken { lifetime_seconds } => {
                 let lifetime = Duration::from_secs(lifetime_seconds);
                 let (token, expires) = cluster.token(lifetime).await?;
-                Ok(AdminReply::Token {
-                    token,
-                    expires: expires.rfc3339(),
-                })
+                Ok(AdminReply::Token { token, expires: expires.rfc3339() })
             }
-            AdminRequest::NodeList => Ok(AdminReply::Nodes {
-                nodes: cluster.status().await.map_err(unreached)?.nodes,
-            }),
+            AdminRequest::NodeList => {
+                Ok(AdminReply::Nodes { nodes: cluster.status().await.map_err(unreached)?.nodes })
+            }
             AdminRequest::NodeDrain {
                 name,
                 draining: true,
@@ -66,10 +63,7 @@ impl RequestHandler {
             } => {
                 let node = self.node_named(name).await?;
                 let status = cluster.status().await.map_err(unreached)?;
-                if !status
-                    .nodes
-                    .iter()
-                    .any(|other| other.id != node.id.0 && other.takes_clients())
+                if !status.nodes.iter().any(|other| other.id != node.id.0 && other.takes_clients())
                 {
                     let text = "no other node is available for this node's clients: first start another \
                      node, or run `mailrook node undrain` on one";
@@ -122,12 +116,7 @@ impl RequestHandler {
                 upgrade_after_ms,
                 force,
             } => {
-                let asked = ClusterSettingsChange {
-                    copies,
-                    heal_after_ms,
-                    shards,
-                    force,
-                };
+                let asked = ClusterSettingsChange { copies, heal_after_ms, shards, force };
                 // Validate everything before the first change, so that the request is not half
                 // applied.
                 let now = cluster.status().await.map_err(unreached)?;
@@ -155,9 +144,7 @@ impl RequestHandler {
             AdminRequest::ClusterVerify => {
                 let shards = cluster.verify().await?;
                 Ok(AdminReply::Verified {
-                    equal: shards
-                        .iter()
-                        .all(|shard| shard.verdict == VerificationVerdict::Equal),
+                    equal: shards.iter().all(|shard| shard.verdict == VerificationVerdict::Equal),
                     shards,
                 })
             }
@@ -188,8 +175,7 @@ impl RequestHandler {
 
     async fn set_draining(&self, node: &NodeRecord, draining: bool) -> AdminResult {
         let node = node.id;
-        self.change(MetaCommand::SetNodeDraining { node, draining })
-            .await
+        self.change(MetaCommand::SetNodeDraining { node, draining }).await
     }
 
     async fn node_named(&self, name: String) -> Result<NodeRecord, AdminError> {
@@ -223,10 +209,7 @@ async fn with_stuck_copies(done: AdminReply, cluster: &dyn ClusterHost, name: &s
     };
     let mut stuck = status.stuck.into_iter();
     match stuck.find(|copies| copies.node.eq_ignore_ascii_case(name)) {
-        Some(copies) => AdminReply::Noted {
-            done: true,
-            note: copies.why,
-        },
+        Some(copies) => AdminReply::Noted { done: true, note: copies.why },
         None => done,
     }
 }
@@ -435,15 +418,8 @@ mod tests {
         heal_after_ms: Option<u64>,
         shards: Option<u32>,
     ) -> String {
-        let asked = ClusterSettingsChange {
-            copies,
-            heal_after_ms,
-            shards,
-            force: false,
-        };
-        asked
-            .check(now)
-            .map_or_else(|error| error.to_string(), |()| "ok".to_owned())
+        let asked = ClusterSettingsChange { copies, heal_after_ms, shards, force: false };
+        asked.check(now).map_or_else(|error| error.to_string(), |()| "ok".to_owned())
     }
 
     #[test]
@@ -509,11 +485,9 @@ mod tests {
     #[test]
     fn what_cannot_be_is_refused_before_anything_is_changed() {
         let three = status(3, 8);
-        for (shards, word) in [
-            (4, "added but not removed"),
-            (64, "add nodes first"),
-            (4096, "hold 63"),
-        ] {
+        for (shards, word) in
+            [(4, "added but not removed"), (64, "add nodes first"), (4096, "hold 63")]
+        {
             let said = checked(&three, None, None, Some(shards));
             assert!(said.contains(word), "{shards}: {said}");
         }

@@ -66,11 +66,7 @@ impl RequestHandler {
                 self.revoke_grants(&address, &[grantee], &[SEND_AS]).await?
             }
             DelegationRequest::SendAsList { address } => self.list_grants(SEND_AS, address).await?,
-            DelegationRequest::Share {
-                owner,
-                grantee,
-                read_only,
-            } => {
+            DelegationRequest::Share { owner, grantee, read_only } => {
                 let rights = if read_only { READ_ONLY } else { Rights::ALL };
                 self.share_whole(&owner, &grantee, rights).await?
             }
@@ -138,9 +134,7 @@ impl RequestHandler {
             });
         }
         let wanted = address.to_lowercase();
-        let mut aliases = self
-            .directory
-            .list(meta_list::aliases(Some(address.domain.clone())));
+        let mut aliases = self.directory.list(meta_list::aliases(Some(address.domain.clone())));
         while let Some(alias) = aliases.next_record().await? {
             if alias.address.to_lowercase() == wanted {
                 return Ok(Party {
@@ -188,10 +182,7 @@ impl RequestHandler {
                 home.backend
             )));
         }
-        Ok(Party {
-            subject: PolicySubject::Account(record.id),
-            address: record.address,
-        })
+        Ok(Party { subject: PolicySubject::Account(record.id), address: record.address })
     }
 
     async fn share_whole(
@@ -203,8 +194,7 @@ impl RequestHandler {
         let owner = self.shareable(owner).await?;
         let grantees = self.grantees(&owner.address, std::slice::from_ref(with));
         let grantees = grantees.await?;
-        self.add_grants(&owner, &grantees, Some(rights), false)
-            .await
+        self.add_grants(&owner, &grantees, Some(rights), false).await
     }
 
     async fn add_team(
@@ -242,13 +232,8 @@ impl RequestHandler {
             self.disable_account(by, address).await?;
         }
         let team = self.shareable(address).await?;
-        let granted = self
-            .add_grants(&team, &members, Some(Rights::ALL), true)
-            .await?;
-        Ok(DelegationReply {
-            account_created: present.is_none(),
-            ..granted
-        })
+        let granted = self.add_grants(&team, &members, Some(Rights::ALL), true).await?;
+        Ok(DelegationReply { account_created: present.is_none(), ..granted })
     }
 
     /// True if an account is disabled and has no password, and others may both open it and send as it.
@@ -258,10 +243,7 @@ impl RequestHandler {
         }
         for kind in [PolicyKind::ACCOUNT_SHARE, PolicyKind::SEND_AS] {
             let grants = PolicySelection::Owned(kind, PolicySubject::Account(record.id));
-            if policies::records(&*self.directory, grants)
-                .await?
-                .is_empty()
-            {
+            if policies::records(&*self.directory, grants).await?.is_empty() {
                 return Ok(false);
             }
         }
@@ -306,11 +288,7 @@ impl RequestHandler {
         let held = self.held_grants(owner, grantees, &kinds).await?;
         let mut grants = self.describe_grants(held).await?;
         grants.retain(|grant| !added.contains(grant));
-        Ok(DelegationReply {
-            added,
-            grants,
-            ..DelegationReply::default()
-        })
+        Ok(DelegationReply { added, grants, ..DelegationReply::default() })
     }
 
     async fn revoke_grants(
@@ -370,10 +348,7 @@ impl RequestHandler {
         }
         let mut grants = self.describe_grants(found).await?;
         grants.sort_by_cached_key(|grant| (grant.address.to_string(), grant.grantee.to_string()));
-        Ok(DelegationReply {
-            grants,
-            ..DelegationReply::default()
-        })
+        Ok(DelegationReply { grants, ..DelegationReply::default() })
     }
 
     /// Reads the grants of `owner` that apply to the grantees, directly or through a group.

@@ -13,9 +13,7 @@ use crate::request_handler::{AdminError, AdminResult, DONE, RequestHandler};
 impl RequestHandler {
     pub(super) async fn show_delimiters(&self) -> AdminResult {
         let delimiters = self.directory.recipient_delimiters().await?;
-        Ok(AdminReply::Delimiters {
-            recipient_delimiters: delimiters.chars().collect(),
-        })
+        Ok(AdminReply::Delimiters { recipient_delimiters: delimiters.chars().collect() })
     }
 
     /// Changes the delimiters, unless an alias or a catch-all would lose a recipient.
@@ -26,18 +24,12 @@ impl RequestHandler {
         if new == old {
             return Ok(DONE);
         }
-        self.mailstore
-            .require(Feature::RecipientDelimiters)
-            .await??;
+        self.mailstore.require(Feature::RecipientDelimiters).await??;
         for (source, target) in self.alias_and_catch_all_targets().await? {
             let Some(owner) = subaddress_owner_with(directory, &target, old).await? else {
                 continue;
             };
-            if subaddress_owner_with(directory, &target, new)
-                .await?
-                .as_ref()
-                != Some(&owner)
-            {
+            if subaddress_owner_with(directory, &target, new).await?.as_ref() != Some(&owner) {
                 return Err(AdminError::Refused(format!(
                     "{source} has the target {target}, which would no longer reach {owner}: keep \
                      its delimiter too, or change the target first"

@@ -148,10 +148,7 @@ impl RequestHandler {
         }
         let after = |record: &AccountRecord, stored: Option<Disablement>| {
             let stored = stored.unwrap_or(Disablement::new(Disablement::UNRECORDED.by));
-            (!record.enabled).then_some(Disablement {
-                suspends_forwarding: true,
-                ..stored
-            })
+            (!record.enabled).then_some(Disablement { suspends_forwarding: true, ..stored })
         };
         self.update_disablement(account, &after).await?;
         Ok(())
@@ -164,10 +161,7 @@ impl RequestHandler {
     pub(crate) async fn resume_forwarding(&self, account: AccountId) -> Result<bool, AdminError> {
         let after = |record: &AccountRecord, stored: Option<Disablement>| {
             let stored = stored.filter(|_| !record.enabled)?;
-            Some(Disablement {
-                suspends_forwarding: false,
-                ..stored
-            })
+            Some(Disablement { suspends_forwarding: false, ..stored })
         };
         self.update_disablement(account, &after).await
     }
@@ -177,10 +171,7 @@ impl RequestHandler {
     pub(crate) async fn resume_scripts(&self, account: AccountId) -> Result<bool, AdminError> {
         let after = |record: &AccountRecord, stored: Option<Disablement>| {
             let stored = stored.filter(|_| !record.enabled)?;
-            Some(Disablement {
-                suspends_scripts: false,
-                ..stored
-            })
+            Some(Disablement { suspends_scripts: false, ..stored })
         };
         self.update_disablement(account, &after).await
     }

@@ -93,50 +93,33 @@ impl RequestHandler {
     pub(super) async fn handle_dkim(&self, request: AdminRequest) -> AdminResult {
         let now = Timestamp::now();
         match request {
-            AdminRequest::DkimCreate {
-                domain,
-                algorithms,
-                selector,
-            } => {
+            AdminRequest::DkimCreate { domain, algorithms, selector } => {
                 self.known_domain(&domain).await?;
                 let _turn = self.dkim_lock.lock().await;
                 let before = self.keys(&domain).await?;
-                self.create_keys(before, &algorithms, selector.as_deref())
-                    .await
+                self.create_keys(before, &algorithms, selector.as_deref()).await
             }
-            AdminRequest::DkimImport {
-                domain,
-                selector,
-                private_key,
-                unseen,
-            } => Box::pin(self.import_key(&domain, &selector, private_key.reveal(), unseen)).await,
+            AdminRequest::DkimImport { domain, selector, private_key, unseen } => {
+                Box::pin(self.import_key(&domain, &selector, private_key.reveal(), unseen)).await
+            }
             AdminRequest::DkimList { domain } => {
                 self.known_domain(&domain).await?;
-                let (keys, schedule) = (
-                    self.keys(&domain).await?,
-                    self.dkim_schedule(&domain).await?,
-                );
+                let (keys, schedule) =
+                    (self.keys(&domain).await?, self.dkim_schedule(&domain).await?);
                 let dkim_keys = describe_keys(&keys, schedule.as_ref(), now)?;
                 Ok(AdminReply::DkimKeys { dkim_keys })
             }
-            AdminRequest::DkimActivate {
-                domain,
-                selector,
-                unseen,
-            } => {
+            AdminRequest::DkimActivate { domain, selector, unseen } => {
                 if !unseen {
                     self.must_be_published(&domain, &selector).await?;
                 }
-                self.change_keys(&domain, |keys| keys.activate(&selector, now))
-                    .await
+                self.change_keys(&domain, |keys| keys.activate(&selector, now)).await
             }
             AdminRequest::DkimRetire { domain, selector } => {
-                self.change_keys(&domain, |keys| keys.retire(&selector, now))
-                    .await
+                self.change_keys(&domain, |keys| keys.retire(&selector, now)).await
             }
             AdminRequest::DkimRemove { domain, selector } => {
-                self.change_keys(&domain, |keys| keys.remove(&selector))
-                    .await
+                self.change_keys(&domain, |keys| keys.remove(&selector)).await
             }
             AdminRequest::DomainDns { domain } => self.records(&domain).await,
             other => Err(no_handler(&other)),
@@ -182,9 +165,7 @@ impl RequestHandler {
         let _turn = self.dkim_lock.lock().await;
         let before = self.keys(domain).await?;
         if self.directory.has_domain(domain).await? {
-            return Err(AdminError::Refused(format!(
-                "{domain} exists, and keeps its DKIM keys"
-            )));
+            return Err(AdminError::Refused(format!("{domain} exists, and keeps its DKIM keys")));
         }
         self.store_keys(&before, &keys).await
     }
@@ -193,12 +174,9 @@ impl RequestHandler {
     pub(super) async fn remove_domain(&self, domain: Domain) -> AdminResult {
         let _turn = self.dkim_lock.lock().await;
         let had_scripts = !self.sieve.shared_scripts(Some(&domain)).await?.is_empty();
-        let removed = self
-            .change(MetaCommand::RemoveDomain(domain.clone()))
-            .await?;
+        let removed = self.change(MetaCommand::RemoveDomain(domain.clone())).await?;
         let name = DomainDkimKeys::setting_name(&domain);
-        self.change(MetaCommand::PutSetting { name, value: None })
-            .await?;
+        self.change(MetaCommand::PutSetting { name, value: None }).await?;
         if had_scripts {
             let note = "Its Sieve scripts were deleted.".to_owned();
             return Ok(AdminReply::Noted { done: true, note });
@@ -215,9 +193,7 @@ impl RequestHandler {
         selector: Option<&str>,
     ) -> AdminResult {
         if kinds.is_empty() || kinds.len() > 2 {
-            return Err(AdminError::Invalid(
-                "specify one or two key algorithms".to_owned(),
-            ));
+            return Err(AdminError::Invalid("specify one or two key algorithms".to_owned()));
         }
         let mut keys = before.clone();
         let now = Timestamp::now();
@@ -260,11 +236,7 @@ impl RequestHandler {
         let mut keys = before.clone();
         keys.import(selector, text, now)?;
         if !unseen {
-            let examined = self
-                .host
-                .examined()
-                .await
-                .map_err(AdminError::Unavailable)?;
+            let examined = self.host.examined().await.map_err(AdminError::Unavailable)?;
             confirm_import(&*examined.site.dns, domain, &mut keys, selector, now).await?;
         }
         let _turn = self.dkim_lock.lock().await;
@@ -290,15 +262,11 @@ impl RequestHandler {
     /// forged, and is rejected if the domain's DMARC policy says so.
     async fn must_be_published(&self, domain: &Domain, selector: &str) -> Result<(), AdminError> {
         let keys = self.keys(domain).await?;
-        let examined = self
-            .host
-            .examined()
-            .await
-            .map_err(AdminError::Unavailable)?;
+        let examined = self.host.examined().await.map_err(AdminError::Unavailable)?;
         match examine_key(&examined.site, &keys, selector).await {
-            Some(trouble) => Err(AdminError::Refused(format!(
-                "{trouble} To skip this check, use --unseen"
-            ))),
+            Some(trouble) => {
+                Err(AdminError::Refused(format!("{trouble} To skip this check, use --unseen")))
+            }
             None => Ok(()),
         }
     }
@@ -341,10 +309,7 @@ impl RequestHandler {
         let mut hosts = SiteHost::all(status.clone());
         let mut records = publish(&keys, &hosts)?;
         if let Some(schedule) = self.dkim_schedule(domain).await? {
-            apply_rotation(
-                &mut records,
-                &describe_keys(&keys, Some(&schedule), Timestamp::now())?,
-            );
+            apply_rotation(&mut records, &describe_keys(&keys, Some(&schedule), Timestamp::now())?);
         }
         for host in std::mem::take(&mut hosts) {
             // A hosted domain has its own SPF record, and a second one would void both (RFC 7208 §4.5).
@@ -367,12 +332,7 @@ pub(super) fn free_selector(
     algorithm: DkimAlgorithm,
     now: Timestamp,
 ) -> String {
-    let date: String = now
-        .rfc3339()
-        .chars()
-        .take(10)
-        .filter(|c| *c != '-')
-        .collect();
+    let date: String = now.rfc3339().chars().take(10).filter(|c| *c != '-').collect();
     let base = format!("{}-{date}", algorithm.key_name());
     let is_free = |name: &String| keys.keys().iter().all(|key| *key.selector != **name);
     let mut names = std::iter::once(base.clone()).chain((2..).map(|n| format!("{base}-{n}")));

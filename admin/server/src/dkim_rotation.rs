@@ -62,14 +62,8 @@ impl RequestHandler {
                 let changed = policies::change(&*self.directory, changes).await??;
                 (changed.contains(&true), Vec::new())
             }
-            DkimRotationRequest::Start {
-                every_seconds,
-                now: at_once,
-                ..
-            } => {
-                let changed = self
-                    .start_rotation(domain, every_seconds, at_once, now)
-                    .await?;
+            DkimRotationRequest::Start { every_seconds, now: at_once, .. } => {
+                let changed = self.start_rotation(domain, every_seconds, at_once, now).await?;
                 (changed, self.create_successors(domain, now).await?)
             }
         };
@@ -77,9 +71,7 @@ impl RequestHandler {
         Ok(AdminReply::DkimRotation {
             dkim_rotation: Box::new(DkimRotationReply {
                 changed: changed || !created.is_empty(),
-                every_seconds: schedule
-                    .as_ref()
-                    .and_then(|schedule| schedule.every_seconds),
+                every_seconds: schedule.as_ref().and_then(|schedule| schedule.every_seconds),
                 created,
                 keys: describe_keys(&keys, schedule.as_ref(), now)?,
             }),
@@ -91,10 +83,7 @@ impl RequestHandler {
         &self,
         domain: &Domain,
     ) -> Result<Option<DkimSchedule>, AdminError> {
-        Ok(self
-            .stored_schedule(domain)
-            .await?
-            .map(|stored| stored.value))
+        Ok(self.stored_schedule(domain).await?.map(|stored| stored.value))
     }
 
     /// Reports a rotation that is overdue, and DNS records that can be deleted.
@@ -112,9 +101,8 @@ impl RequestHandler {
         let mut findings = Vec::new();
         for key in schedule.successors(&keys, now) {
             // A record that was seen once can become unresolvable.
-            let is_progressing = schedule
-                .seen(key)
-                .is_some_and(|since| now.saturating_since(since) < 2 * DAY);
+            let is_progressing =
+                schedule.seen(key).is_some_and(|since| now.saturating_since(since) < 2 * DAY);
             if schedule.is_overdue(&keys, key, now) && !is_progressing {
                 let found = format!(
                     "The DKIM key rotation of {domain} has waited for more than a week for the record at {}; the old key still signs.",
@@ -178,17 +166,12 @@ impl RequestHandler {
         }
         if keys != before {
             self.store_keys(&before, &keys).await?;
-            let states = keys
-                .keys()
-                .iter()
-                .map(|key| format!("{} {}", key.selector, key.state.name()));
+            let states =
+                keys.keys().iter().map(|key| format!("{} {}", key.selector, key.state.name()));
             let keys = states.collect::<Vec<_>>().join(", ");
             info!(%domain, keys, "DKIM key rotation advanced");
         }
-        let schedule = DkimSchedule {
-            visible_since,
-            ..stored.value.clone()
-        };
+        let schedule = DkimSchedule { visible_since, ..stored.value.clone() };
         let change = match schedule.is_finished(&keys, now) {
             true => policies::delete(stored.key),
             false if schedule == stored.value => return Ok(()),
@@ -212,10 +195,7 @@ impl RequestHandler {
             )));
         }
         let keys = self.keys(domain).await?;
-        let active = keys
-            .keys()
-            .iter()
-            .filter(|key| key.state == DkimKeyState::Active);
+        let active = keys.keys().iter().filter(|key| key.state == DkimKeyState::Active);
         let Some(newest) = active.map(|key| key.since).max() else {
             return Err(AdminError::Refused(format!(
                 "{domain} has no active DKIM key to replace; run `mailrook domain dkim create {domain}`"
@@ -225,15 +205,10 @@ impl RequestHandler {
         let version = stored.as_ref().map_or(0, |stored| stored.version);
         let mut schedule = stored.map(|stored| stored.value).unwrap_or_default();
         schedule.every_seconds = every_seconds.or(schedule.every_seconds);
-        if at_once
-            && schedule
-                .requested
-                .is_none_or(|requested| requested < newest)
-        {
+        if at_once && schedule.requested.is_none_or(|requested| requested < newest) {
             schedule.requested = Some(now.max(newest));
         }
-        self.change_schedule(policies::put(schedule_key(domain), &schedule), version)
-            .await
+        self.change_schedule(policies::put(schedule_key(domain), &schedule), version).await
     }
 
     /// Creates missing successors for the keys that are due for rotation, and returns their
@@ -277,10 +252,7 @@ impl RequestHandler {
         change: PolicyChange,
         version: u64,
     ) -> Result<bool, AdminError> {
-        let change = PolicyChange {
-            version_before: Some(version),
-            ..change
-        };
+        let change = PolicyChange { version_before: Some(version), ..change };
         match policies::change(&*self.directory, vec![change]).await? {
             Ok(changed) => Ok(changed.contains(&true)),
             Err(MetaRefusal::EpochChanged { .. }) => Err(AdminError::Unavailable(
@@ -292,10 +264,7 @@ impl RequestHandler {
 }
 
 fn schedule_key(domain: &Domain) -> PolicyKey {
-    PolicyKey::of(
-        PolicyKind::DKIM_ROTATION,
-        PolicySubject::Domain(domain.clone()),
-    )
+    PolicyKey::of(PolicyKind::DKIM_ROTATION, PolicySubject::Domain(domain.clone()))
 }
 
 /// Generates a `next` key. If the domain has too many keys, because old records were never deleted,

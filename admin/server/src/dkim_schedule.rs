@@ -53,12 +53,8 @@ impl DkimSchedule {
 
     /// Lists the algorithms whose key is due for rotation but has no successor yet.
     pub fn missing_successors(&self, keys: &DomainDkimKeys, now: Timestamp) -> Vec<DkimAlgorithm> {
-        let due = self
-            .due_keys(keys, now)
-            .into_iter()
-            .map(|key| key.algorithm);
-        due.filter(|algorithm| newest_next(keys, *algorithm).is_none())
-            .collect()
+        let due = self.due_keys(keys, now).into_iter().map(|key| key.algorithm);
+        due.filter(|algorithm| newest_next(keys, *algorithm).is_none()).collect()
     }
 
     /// Lists the successors of the keys that are due for rotation.
@@ -68,8 +64,7 @@ impl DkimSchedule {
         now: Timestamp,
     ) -> Vec<&'a DkimSelectorKey> {
         let due = self.due_keys(keys, now).into_iter();
-        due.filter_map(|key| newest_next(keys, key.algorithm))
-            .collect()
+        due.filter_map(|key| newest_next(keys, key.algorithm)).collect()
     }
 
     /// Time since which a successor's record has been visible. An observation from before the key
@@ -81,18 +76,14 @@ impl DkimSchedule {
 
     /// True if a successor's record has been visible for long enough.
     pub fn has_propagated(&self, key: &DkimSelectorKey, now: Timestamp) -> bool {
-        self.seen(key)
-            .is_some_and(|since| certain_age(since, now) >= PROPAGATION)
+        self.seen(key).is_some_and(|since| certain_age(since, now) >= PROPAGATION)
     }
 
     /// True if the schedule has no rotation step left, now or in the future.
     pub fn is_finished(&self, keys: &DomainDkimKeys, now: Timestamp) -> bool {
         self.every_seconds.is_none()
             && self.due_keys(keys, now).is_empty()
-            && keys
-                .keys()
-                .iter()
-                .all(|key| key.state != DkimKeyState::Retired)
+            && keys.keys().iter().all(|key| key.state != DkimKeyState::Retired)
     }
 
     /// Returns a key's next rotation step; `None` if no step is planned for the key.
@@ -112,17 +103,15 @@ impl DkimSchedule {
             },
             DkimKeyState::Next if !self.successors(keys, now).contains(&key) => return None,
             DkimKeyState::Next => match self.seen(key) {
-                Some(since) => DkimRotationStep::Activate {
-                    at: since.saturating_add(PROPAGATION).rfc3339(),
-                },
-                None => DkimRotationStep::Publish {
-                    overdue: self.is_overdue(keys, key, now),
-                },
+                Some(since) => {
+                    DkimRotationStep::Activate { at: since.saturating_add(PROPAGATION).rfc3339() }
+                }
+                None => DkimRotationStep::Publish { overdue: self.is_overdue(keys, key, now) },
             },
             DkimKeyState::Retired if is_past_grace(key, now) => DkimRotationStep::DeleteRecord,
-            DkimKeyState::Retired => DkimRotationStep::KeepRecord {
-                until: key.since.saturating_add(GRACE).rfc3339(),
-            },
+            DkimKeyState::Retired => {
+                DkimRotationStep::KeepRecord { until: key.since.saturating_add(GRACE).rfc3339() }
+            }
         })
     }
 
@@ -142,9 +131,7 @@ impl DkimSchedule {
     fn due_at(&self, active: &DkimSelectorKey) -> Option<Timestamp> {
         let by_age = (self.every_seconds)
             .map(|seconds| active.since.saturating_add(Duration::from_secs(seconds)));
-        let by_request = self
-            .requested
-            .filter(|requested| active.since <= *requested);
+        let by_request = self.requested.filter(|requested| active.since <= *requested);
         by_age.into_iter().chain(by_request).min()
     }
 }
@@ -161,6 +148,5 @@ fn newest_next(keys: &DomainDkimKeys, algorithm: DkimAlgorithm) -> Option<&DkimS
 
 /// Time elapsed since `since`, not counting a recent, unconfirmed clock jump.
 fn certain_age(since: Timestamp, now: Timestamp) -> Duration {
-    now.saturating_since(since)
-        .saturating_sub(Timestamp::unconfirmed_jump())
+    now.saturating_since(since).saturating_sub(Timestamp::unconfirmed_jump())
 }

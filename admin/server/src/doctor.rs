@@ -42,11 +42,7 @@ impl RequestHandler {
         domain: Option<Domain>,
         try_out: Option<Domain>,
     ) -> AdminResult {
-        let examined = self
-            .host
-            .examined()
-            .await
-            .map_err(AdminError::Unavailable)?;
+        let examined = self.host.examined().await.map_err(AdminError::Unavailable)?;
         let findings = match domain {
             Some(domain) => match self.registered(&domain).await {
                 Ok(registered) => {
@@ -60,8 +56,7 @@ impl RequestHandler {
                     findings.extend(self.examine_recipients(&domain).await?);
                     findings.extend(self.examine_disabled_forwardings(&domain).await);
                     findings.extend(
-                        self.examine_rotation(&domain, mailrook_types::Timestamp::now())
-                            .await?,
+                        self.examine_rotation(&domain, mailrook_types::Timestamp::now()).await?,
                     );
                     findings
                 }
@@ -128,10 +123,7 @@ impl RequestHandler {
 
     /// True if a back end has the domain, which has no accounts or aliases here.
     pub(crate) async fn is_only_relayed(&self, domain: &Domain) -> Result<bool, AdminError> {
-        let record = self
-            .directory
-            .read(meta_query::domain(domain.clone()))
-            .await?;
+        let record = self.directory.read(meta_query::domain(domain.clone())).await?;
         let Some(name) = record.and_then(|record| record.backend) else {
             return Ok(false);
         };
@@ -147,14 +139,8 @@ impl RequestHandler {
     /// Warns if SCRAM is offered although some users cannot log in with it.
     async fn examine_scram(&self, hostname: &Domain) -> Result<Option<Finding>, AdminError> {
         let is_broken = self.host.offers_scram()
-            && self
-                .mailstore
-                .has_feature(Feature::ForeignPasswords)
-                .await?
-            && self
-                .directory
-                .read(meta_query::needs_plaintext_passwords())
-                .await?;
+            && self.mailstore.has_feature(Feature::ForeignPasswords).await?
+            && self.directory.read(meta_query::needs_plaintext_passwords()).await?;
         let found = "SCRAM is offered, but fails for users whose password is an imported hash, or \
                      is checked by another server.";
         let advice = "Set `login.scram = false` on every node and restart, or switch their clients \
@@ -238,10 +224,6 @@ impl RequestHandler {
             Ok(records) if is_ours => records,
             _ => Vec::new(),
         };
-        Ok(ServerDomainFacts {
-            is_ours,
-            keys,
-            records,
-        })
+        Ok(ServerDomainFacts { is_ours, keys, records })
     }
 }

@@ -41,11 +41,7 @@ impl RequestHandler {
             HostingRequest::Usage { domain } => {
                 HostingReply::Usage(self.domain_usage(&domain).await?)
             }
-            HostingRequest::Limit {
-                domain,
-                accounts,
-                storage_bytes,
-            } => {
+            HostingRequest::Limit { domain, accounts, storage_bytes } => {
                 self.mailstore.require(Feature::DomainLimits).await??;
                 let edit = move |old: DomainLimits| DomainLimits {
                     accounts: edited(old.accounts, accounts, true),
@@ -64,10 +60,7 @@ impl RequestHandler {
                 let key = DomainSuspension::key(&self.hosted_domain(domain).await?);
                 let changes = vec![policies::delete(key)];
                 let changed = policies::change(&*self.directory, changes).await??;
-                HostingReply::Suspension {
-                    suspension: None,
-                    changed: changed.contains(&true),
-                }
+                HostingReply::Suspension { suspension: None, changed: changed.contains(&true) }
             }
         };
         let hosting_reply = Box::new(reply);
@@ -129,10 +122,8 @@ impl RequestHandler {
         self.mailstore.require(Feature::DomainSuspension).await??;
         let (directory, domain) = (&*self.directory, self.hosted_domain(domain).await?);
         let before = domain_suspension(directory, &domain).await?;
-        let mut suspension = before.unwrap_or_else(|| DomainSuspension {
-            since: Timestamp::now(),
-            reason: None,
-        });
+        let mut suspension =
+            before.unwrap_or_else(|| DomainSuspension { since: Timestamp::now(), reason: None });
         if !reason.is_empty() {
             suspension.reason = Some(reason.to_owned());
         }
@@ -149,10 +140,9 @@ impl RequestHandler {
         let record = self.directory.domain_record(&domain).await?;
         let refusal: MetaRefusal = match record.map(|record| record.alias_of) {
             Some(None) => return Ok(domain),
-            Some(Some(primary)) => MetaRefusal::DomainAlias(DomainAliasRefusal::IsAlias {
-                alias: domain,
-                primary,
-            }),
+            Some(Some(primary)) => {
+                MetaRefusal::DomainAlias(DomainAliasRefusal::IsAlias { alias: domain, primary })
+            }
             None => MetaRefusal::NoSuchDomain(domain),
         };
         Err(refusal.into())
@@ -205,15 +195,9 @@ impl RequestHandler {
 }
 
 fn limits_info(limits: DomainLimits) -> DomainLimitsInfo {
-    DomainLimitsInfo {
-        accounts: limits.accounts,
-        storage_bytes: limits.storage_bytes,
-    }
+    DomainLimitsInfo { accounts: limits.accounts, storage_bytes: limits.storage_bytes }
 }
 
 fn suspension_info(suspension: DomainSuspension) -> SuspensionInfo {
-    SuspensionInfo {
-        since: suspension.since.rfc3339(),
-        reason: suspension.reason,
-    }
+    SuspensionInfo { since: suspension.since.rfc3339(), reason: suspension.reason }
 }

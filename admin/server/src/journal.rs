@@ -41,11 +41,7 @@ impl RequestHandler {
                 (false, all.into_iter().map(|(_, info)| info).collect())
             }
         };
-        let journal_reply = Box::new(JournalReply {
-            changed,
-            journals,
-            undelivered,
-        });
+        let journal_reply = Box::new(JournalReply { changed, journals, undelivered });
         Ok(AdminReply::Journal { journal_reply })
     }
 
@@ -250,9 +246,5 @@ async fn describe(
         return Ok(None);
     };
     let to = destination.address(directory).await?;
-    Ok(to.map(|to| JournalInfo {
-        to,
-        domain,
-        account,
-    }))
+    Ok(to.map(|to| JournalInfo { to, domain, account }))
 }

@@ -52,11 +52,9 @@ impl RequestHandler {
             LifecycleRequest::DomainRename { from, to } => {
                 LifecycleReply::DomainRename(self.advance_domain_rename(from, to).await?)
             }
-            LifecycleRequest::AccountRename {
-                from,
-                to,
-                keep_old_address,
-            } => return self.rename_with_alias(from, to, keep_old_address).await,
+            LifecycleRequest::AccountRename { from, to, keep_old_address } => {
+                return self.rename_with_alias(from, to, keep_old_address).await;
+            }
             LifecycleRequest::AccountOffboard(request) => {
                 LifecycleReply::Offboarding(self.offboard(by, &request).await?)
             }
@@ -71,10 +69,9 @@ impl RequestHandler {
                 let holds = self.address_holds();
                 return holds.rebind_master(&address).await;
             }
-            LifecycleRequest::AddressSettings {
-                addresses,
-                forwardings,
-            } => LifecycleReply::Settings(self.address_settings(&addresses, forwardings).await?),
+            LifecycleRequest::AddressSettings { addresses, forwardings } => {
+                LifecycleReply::Settings(self.address_settings(&addresses, forwardings).await?)
+            }
             LifecycleRequest::DomainSettings { domain } => {
                 LifecycleReply::Settings(self.domain_settings(&domain).await?)
             }
@@ -89,11 +86,8 @@ impl RequestHandler {
         domain: Domain,
     ) -> Result<DomainAliasChange, AdminError> {
         let primary = self.require_domain_record(&domain).await?;
-        self.change(MetaCommand::AddDomainAlias {
-            alias: alias.clone(),
-            primary: domain.clone(),
-        })
-        .await?;
+        self.change(MetaCommand::AddDomainAlias { alias: alias.clone(), primary: domain.clone() })
+            .await?;
         Ok(DomainAliasChange {
             changed: !primary.alias_domains.contains(&alias),
             warnings: self.ensure_dkim_keys(&alias).await?,
@@ -110,22 +104,14 @@ impl RequestHandler {
         };
         let warnings = self.retarget_forwardings(&alias).await?;
         self.remove_domain(alias.clone()).await?;
-        Ok(DomainAliasChange {
-            alias,
-            domain,
-            changed: true,
-            warnings,
-        })
+        Ok(DomainAliasChange { alias, domain, changed: true, warnings })
     }
 
     async fn rename_with_alias(&self, from: Address, to: Address, keep: bool) -> AdminResult {
         let level = self.mailstore.has_feature(Feature::DomainAliases);
         if level.await? {
-            let command = |from, to| MetaCommand::RenameAccountWithAlias {
-                from,
-                to,
-                keep_old_address: keep,
-            };
+            let command =
+                |from, to| MetaCommand::RenameAccountWithAlias { from, to, keep_old_address: keep };
             return self.rename_account(from, to, command).await;
         }
         // Until all nodes are upgraded, this takes two commands.
@@ -133,10 +119,7 @@ impl RequestHandler {
         let renamed = self.rename_account(from.clone(), to.clone(), command);
         let renamed = renamed.await?;
         if keep && from.to_lowercase() != to.to_lowercase() {
-            let alias = MetaCommand::AddAlias {
-                address: from.clone(),
-                targets: vec![to.clone()],
-            };
+            let alias = MetaCommand::AddAlias { address: from.clone(), targets: vec![to.clone()] };
             self.change(alias).await.map_err(|error| {
                 AdminError::Unavailable(format!(
                     "the account was renamed, but its old address may be rejected; run `mailrook \
@@ -183,9 +166,6 @@ async fn address_in_all_domains(
     let record = directory.domain_record(&primary).await?;
     let aliases = record.into_iter().flat_map(|record| record.alias_domains);
     let local = address.local.to_lowercase();
-    let in_domain = |domain| Address {
-        local: local.clone(),
-        domain,
-    };
+    let in_domain = |domain| Address { local: local.clone(), domain };
     Ok(aliases.chain([primary]).map(in_domain).collect())
 }

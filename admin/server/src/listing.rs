@@ -169,14 +169,9 @@ mod tests {
             let fetch = |after: Option<Address>, limit| {
                 queries.set(queries.get() + 1);
                 let start = all.partition_point(|of| Some(key(of)) <= after.as_ref().map(key));
-                ready(Ok(Vec::from_iter(
-                    all[start..].iter().take(limit as usize).cloned(),
-                )))
+                ready(Ok(Vec::from_iter(all[start..].iter().take(limit as usize).cloned())))
             };
-            let range = AddressRange {
-                prefix: Some(prefix.to_owned()),
-                ..AddressRange::default()
-            };
+            let range = AddressRange { prefix: Some(prefix.to_owned()), ..AddressRange::default() };
             let found = range.read(50, fetch, |address| address).await.unwrap();
             assert_eq!(found.len(), matches, "{prefix}: {found:?}");
             assert!(queries.get() <= 5, "{prefix}: {queries:?}");

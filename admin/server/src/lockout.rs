@@ -30,17 +30,10 @@ impl RequestHandler {
         let record = self.known_account(address).await?;
         let address = &record.address;
         // Use a new salt, since no other password is kept.
-        let hashed = hash_password(
-            &self.hashing,
-            None,
-            FIRST_PASSWORD,
-            Vec::new(),
-            password.reveal(),
-        );
+        let hashed =
+            hash_password(&self.hashing, None, FIRST_PASSWORD, Vec::new(), password.reveal());
         let credential = hashed.await?;
-        let sessions = self
-            .end_sessions_of(address.clone(), SessionEndMessage::default())
-            .await?;
+        let sessions = self.end_sessions_of(address.clone(), SessionEndMessage::default()).await?;
         self.disable_account(by, address).await?;
         let mut lockout = AccountLockout {
             account: account_info(&record),
@@ -73,9 +66,7 @@ impl RequestHandler {
         // fail.
         let reopens = record.enabled && record.ldap_id().is_none();
         if reopens && let Err(error) = self.enable_account(by, address).await {
-            lockout
-                .failures
-                .push(format!("the account may still be disabled: {error}"));
+            lockout.failures.push(format!("the account may still be disabled: {error}"));
         } else {
             lockout.account.enabled = reopens;
         }
@@ -85,15 +76,13 @@ impl RequestHandler {
             lockout.failures.push(failure);
         }
         if let Err(error) = self.hold_queued_mail(by, address, &mut lockout).await {
-            lockout
-                .failures
-                .push(format!("queued mail may not be held: {error}"));
+            lockout.failures.push(format!("queued mail may not be held: {error}"));
         }
         match self.shares(address, None).await {
             Ok(shares) => lockout.shares = shares,
-            Err(error) => lockout
-                .failures
-                .push(format!("shared mailboxes are not listed: {error}")),
+            Err(error) => {
+                lockout.failures.push(format!("shared mailboxes are not listed: {error}"))
+            }
         }
         let lockout = Box::new(lockout);
         Ok(AdminReply::Lockout { lockout })
@@ -115,10 +104,8 @@ impl RequestHandler {
         }
         for name in record.credentials.iter().map(|known| &known.name) {
             if name != FIRST_PASSWORD {
-                let command = MetaCommand::RemoveCredential {
-                    address: address.clone(),
-                    name: name.clone(),
-                };
+                let command =
+                    MetaCommand::RemoveCredential { address: address.clone(), name: name.clone() };
                 self.change(command).await?;
                 lockout.removed_passwords.push(name.clone());
             }
@@ -130,16 +117,9 @@ impl RequestHandler {
             .find(|known| known.scopes.is_empty())
             .or_else(|| passwords().find(|known| known.name == FIRST_PASSWORD));
         if let Some(model) = model.filter(|_| record.ldap_id().is_none()) {
-            let credential = Credential {
-                scopes: model.scopes.clone(),
-                ..credential
-            };
+            let credential = Credential { scopes: model.scopes.clone(), ..credential };
             let address = address.clone();
-            self.change(MetaCommand::PutCredential {
-                address,
-                credential,
-            })
-            .await?;
+            self.change(MetaCommand::PutCredential { address, credential }).await?;
         }
         lockout.account = account_info(&*self.known_account(address).await?);
         Ok(())
@@ -151,10 +131,7 @@ impl RequestHandler {
         address: &Address,
         lockout: &mut AccountLockout,
     ) -> Result<(), AdminError> {
-        let filter = QueueFilter {
-            user: Some(address.clone()),
-            ..QueueFilter::default()
-        };
+        let filter = QueueFilter { user: Some(address.clone()), ..QueueFilter::default() };
         let mut unreached: Vec<UnreachedShard> = Vec::new();
         let mut pages = Pages::new(AdminRequest::queue_list(filter, None, None));
         while let Some(request) = pages.request() {

@@ -60,13 +60,9 @@ impl RequestHandler {
         {
             return Ok(());
         }
-        let fence = MigrationFence {
-            token: fence.map_or(0, |fence| fence.token) + 1,
-            is_exclusive: true,
-        };
-        AccountMail::claim(self.stores(), account, fence)
-            .await
-            .map_err(failed)?;
+        let fence =
+            MigrationFence { token: fence.map_or(0, |fence| fence.token) + 1, is_exclusive: true };
+        AccountMail::claim(self.stores(), account, fence).await.map_err(failed)?;
         match is_empty(mail.folders().await.map_err(failed)?) {
             true => Ok(()),
             false => self.lift_migration_fence(account).await,
@@ -79,10 +75,7 @@ impl RequestHandler {
         let lift = async {
             let fence = AccountMail::open(self.stores(), account).fence().await?;
             if let Some(fence) = fence.filter(|fence| fence.is_exclusive) {
-                let lifted = MigrationFence {
-                    token: fence.token + 1,
-                    is_exclusive: false,
-                };
+                let lifted = MigrationFence { token: fence.token + 1, is_exclusive: false };
                 AccountMail::claim(self.stores(), account, lifted).await?;
             }
             Ok(())

@@ -30,18 +30,12 @@ impl RequestHandler {
             }
             NamespaceRequest::Remove { scope } => {
                 let scope = self.namespace_scope(scope).await?;
-                (
-                    self.replace_namespaces(&scope, Vec::new()).await?,
-                    Some(scope),
-                )
+                (self.replace_namespaces(&scope, Vec::new()).await?, Some(scope))
             }
             NamespaceRequest::List => (false, None),
         };
         let namespaces = self.list_namespaces(scope).await?;
-        let namespace_reply = Box::new(NamespaceReply {
-            changed,
-            namespaces,
-        });
+        let namespace_reply = Box::new(NamespaceReply { changed, namespaces });
         Ok(AdminReply::Namespace { namespace_reply })
     }
 
@@ -56,9 +50,7 @@ impl RequestHandler {
         }
         let (cache, owner) = (NamespaceCache::default(), PolicySubject::Account(account));
         let layout = cache.layout(&*self.directory, &owner).await?;
-        layout
-            .map_or(Ok(()), |layout| layout.check_new_parent(name))
-            .map_err(AdminError::Invalid)
+        layout.map_or(Ok(()), |layout| layout.check_new_parent(name)).map_err(AdminError::Invalid)
     }
 
     /// Warns of the scripts that may have filed into a public folder in release 0.3.0, and no longer do.
@@ -195,14 +187,9 @@ fn parse_prefix(prefix: &str, separator: char) -> Result<String, String> {
         return Ok(String::new());
     }
     let Some(levels) = prefix.strip_suffix(separator) else {
-        return Err(format!(
-            "the prefix {prefix:?} must end with the separator {separator:?}"
-        ));
+        return Err(format!("the prefix {prefix:?} must end with the separator {separator:?}"));
     };
-    if let Some(bad) = levels
-        .chars()
-        .find(|c| *c != separator && "*%/".contains(*c))
-    {
+    if let Some(bad) = levels.chars().find(|c| *c != separator && "*%/".contains(*c)) {
         return Err(format!("the prefix {prefix:?} must not contain {bad:?}"));
     }
     match MailboxName::parse(&levels.replace(separator, "/")) {

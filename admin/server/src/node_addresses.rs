@@ -95,11 +95,7 @@ impl RequestHandler {
         holds.bind_masters().await?;
         // Every node does this, because the leader may be the last one to be upgraded.
         BindingWindow::open(&*self.directory, &*self.mailstore, false).await?;
-        if !self
-            .mailstore
-            .has_known_feature(Feature::NodeAddresses)
-            .await?
-        {
+        if !self.mailstore.has_known_feature(Feature::NodeAddresses).await? {
             return Ok(());
         }
         let (directory, mut own) = (&*self.directory, self.host.site_addresses());

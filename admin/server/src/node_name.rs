@@ -33,10 +33,8 @@ pub fn find_node<T>(
         Some(node) if nodes.is_empty() => Ok(node),
         Some(node) => {
             nodes.push(node);
-            let text = format!(
-                "{given:?} is ambiguous and matches {}: use the full name",
-                names(&nodes)
-            );
+            let text =
+                format!("{given:?} is ambiguous and matches {}: use the full name", names(&nodes));
             Err(AdminError::Refused(text))
         }
         None => {
@@ -52,12 +50,7 @@ mod tests {
 
     #[test]
     fn a_first_label_is_enough_where_one_node_has_it() {
-        let nodes = [
-            "node1.example.org",
-            "node2.example.org",
-            "node2.example.net",
-            "node",
-        ];
+        let nodes = ["node1.example.org", "node2.example.org", "node2.example.net", "node"];
         let find = |given: &str| {
             find_node(nodes, |node| node, given).map_err(|error| match error {
                 AdminError::Refused(text) => text,

@@ -25,11 +25,8 @@ pub(crate) struct Operator<'a> {
 
 impl Operator<'_> {
     /// Unnamed caller with the site role.
-    pub(crate) const SITE: Operator<'static> = Operator {
-        name: None,
-        account: None,
-        scope: &DomainScope::SITE,
-    };
+    pub(crate) const SITE: Operator<'static> =
+        Operator { name: None, account: None, scope: &DomainScope::SITE };
 
     /// Returns "by administrator NAME", for the trace.
     pub(crate) fn attribution(&self) -> String {
@@ -56,16 +53,10 @@ impl RequestHandler {
     pub(crate) async fn handle_by(&self, by: Operator<'_>, request: AdminRequest) -> AdminResult {
         check_request(&request).map_err(AdminError::Invalid)?;
         match request {
-            AdminRequest::QueueChange {
-                jobs,
-                change,
-                recipient,
-                to,
-            } => Box::pin(self.change_queued(by, &jobs, change, recipient, to)).await,
-            AdminRequest::AccountEnable {
-                ref address,
-                enabled,
-            } => {
+            AdminRequest::QueueChange { jobs, change, recipient, to } => {
+                Box::pin(self.change_queued(by, &jobs, change, recipient, to)).await
+            }
+            AdminRequest::AccountEnable { ref address, enabled } => {
                 Box::pin(self.check_not_synced(&request)).await?;
                 Box::pin(self.set_enabled(by, address, enabled)).await
             }

@@ -84,11 +84,7 @@ impl Peer {
             Peer::Administrator(name, client) => Actor::Administrator { name, client },
             Peer::Anonymous(ip) => Actor::Anonymous(ip),
             Peer::Token(ip) => Actor::Token(ip),
-            Peer::Unix {
-                uid,
-                login_uid,
-                is_login_verified,
-            } => {
+            Peer::Unix { uid, login_uid, is_login_verified } => {
                 let login = user_name(login_uid.filter(|login| Some(*login) != uid)).await;
                 Actor::Unix {
                     user: user_name(uid).await.unwrap_or("unknown".to_owned()),

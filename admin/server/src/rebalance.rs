@@ -52,16 +52,10 @@ impl RequestHandler {
         let planning = tokio::task::spawn_blocking(move || {
             plan_account_moves(&shards, &accounts, MOVES_PER_COMMAND_MAX)
         });
-        let planned = planning
-            .await
-            .map_err(|error| AdminError::Internal(error.to_string()))?;
+        let planned = planning.await.map_err(|error| AdminError::Internal(error.to_string()))?;
         let shards = loads(&weighed, &planned, is_known);
         let moves = self.carry_out(&weighed, planned, plan_only).await?;
-        Ok(AdminReply::Balance {
-            shards,
-            moves,
-            unreached: counted.unreached,
-        })
+        Ok(AdminReply::Balance { shards, moves, unreached: counted.unreached })
     }
 
     /// Requests the planned moves, or only reports them.

@@ -42,10 +42,7 @@ impl RequestHandler {
             findings.push(finding.with_advice(format!("mailrook alias remove {alias} {target}")));
         }
         if dangling.len() > LISTED_MAX {
-            let found = format!(
-                "{} more alias targets do not exist.",
-                dangling.len() - LISTED_MAX
-            );
+            let found = format!("{} more alias targets do not exist.", dangling.len() - LISTED_MAX);
             findings.push(Finding::new(Severity::Warning, "alias", domain, found));
         }
         Ok(findings)
@@ -58,17 +55,12 @@ impl RequestHandler {
         domain: &Domain,
     ) -> Result<Vec<(Address, Address)>, AdminError> {
         let mut dangling = Vec::new();
-        let mut aliases = self
-            .directory
-            .list(meta_list::aliases(Some(domain.clone())));
+        let mut aliases = self.directory.list(meta_list::aliases(Some(domain.clone())));
         while let Some(page) = aliases.next_page().await? {
             let mut links = Vec::new();
             for alias in page {
                 links.extend(
-                    alias
-                        .targets
-                        .into_iter()
-                        .map(|target| (alias.address.clone(), target)),
+                    alias.targets.into_iter().map(|target| (alias.address.clone(), target)),
                 );
             }
             let lookups = stream::iter(links).map(|link| self.if_dangling(link));

@@ -38,10 +38,7 @@ impl SiteHost {
             let of_role = |own: &String| NodeRole::for_service(own) == Some(role);
             !own.iter().any(of_role) || own.iter().any(|own| own == service)
         };
-        let mut hosts = vec![SiteHost {
-            name: status.hostname,
-            services: own.clone(),
-        }];
+        let mut hosts = vec![SiteHost { name: status.hostname, services: own.clone() }];
         for node in status.cluster.into_iter().flat_map(|cluster| cluster.nodes) {
             // A node's name is its DNS name unless a different name was configured.
             let Ok(name) = Domain::parse(&node.name) else {
@@ -55,10 +52,7 @@ impl SiteHost {
                 NodeRole::for_service(service)
                     .is_some_and(|role| node.has_role(role) && is_offered(service, role))
             });
-            hosts.push(SiteHost {
-                name,
-                services: served.map(str::to_owned).collect(),
-            });
+            hosts.push(SiteHost { name, services: served.map(str::to_owned).collect() });
         }
         hosts
     }
@@ -170,9 +164,7 @@ fn policy_id(mode: &str, hosts: &[Domain]) -> String {
 /// SPF records for the sending hosts inside a domain. Receivers check a bounce by its HELO name (RFC 7208 §2.4).
 pub(super) fn host_spf_records(domain: &Domain, hosts: &[SiteHost]) -> Vec<DnsRecord> {
     let suffix = format!(".{domain}");
-    let inside = hosts
-        .iter()
-        .filter(|host| host.sends() && host.name.as_str().ends_with(&suffix));
+    let inside = hosts.iter().filter(|host| host.sends() && host.name.as_str().ends_with(&suffix));
     inside
         .map(|host| DnsRecord {
             name: host.name.to_string(),
@@ -206,9 +198,7 @@ pub(super) fn publish(
             "mail server for the domain (MX)",
         ));
     }
-    let others = hosts
-        .iter()
-        .filter(|host| host.sends() && !host.serves(SMTP));
+    let others = hosts.iter().filter(|host| host.sends() && !host.serves(SMTP));
     let others: String = others.map(|host| format!(" a:{}", host.name)).collect();
     let spf = format!("v=spf1 mx{others} -all");
     let purpose = "hosts allowed to send the domain's mail (SPF): only this site's servers; add others before -all";
@@ -223,12 +213,7 @@ pub(super) fn publish(
                 "retired DKIM key, kept for mail still in transit; after a week, run: mailrook domain dkim remove"
             }
         };
-        records.push(record(
-            key.record_name(domain),
-            "TXT",
-            key.record()?,
-            purpose,
-        ));
+        records.push(record(key.record_name(domain), "TXT", key.record()?, purpose));
     }
     let policy = format!("v=DMARC1; p=none; rua=mailto:postmaster@{domain}");
     let purpose = "policy for mail that passes neither SPF nor DKIM (DMARC); use p=quarantine once reports show \
@@ -236,12 +221,7 @@ pub(super) fn publish(
     records.push(record(format!("_dmarc.{domain}"), "TXT", policy, purpose));
     let reports = format!("v=TLSRPTv1; rua=mailto:postmaster@{domain}");
     let purpose = "address for reports of TLS failures (TLSRPT)";
-    records.push(record(
-        format!("_smtp._tls.{domain}"),
-        "TXT",
-        reports,
-        purpose,
-    ));
+    records.push(record(format!("_smtp._tls.{domain}"), "TXT", reports, purpose));
     for (service, priority, port) in SERVICES {
         for host in hosts.iter().filter(|host| host.serves(service)) {
             let value = format!("{priority} 1 {port} {}.", host.name);
@@ -249,12 +229,7 @@ pub(super) fn publish(
                 "managesieve" => ("sieve", "service discovery for Sieve editors (RFC 5804)"),
                 _ => (service, "service discovery for mail clients (RFC 6186)"),
             };
-            records.push(record(
-                format!("_{label}._tcp.{domain}"),
-                "SRV",
-                value,
-                purpose,
-            ));
+            records.push(record(format!("_{label}._tcp.{domain}"), "SRV", value, purpose));
         }
     }
     Ok(records)
@@ -292,13 +267,7 @@ mod tests {
     fn a_zone_to_paste() {
         let domain = Domain::parse("example.org").unwrap();
         let mut keys = DomainDkimKeys::from_stored(&domain, None).unwrap();
-        keys.create(
-            "s1",
-            DkimAlgorithm::Ed25519,
-            DkimKeyState::Active,
-            Timestamp(0),
-        )
-        .unwrap();
+        keys.create("s1", DkimAlgorithm::Ed25519, DkimKeyState::Active, Timestamp(0)).unwrap();
         let host = |name, services: &[&str]| SiteHost {
             name: Domain::parse(name).unwrap(),
             services: services.iter().map(ToString::to_string).collect(),
@@ -339,23 +308,14 @@ mod tests {
         // Nobody is sent to where nobody listens.
         let counted = |kind: &str| text.matches(kind).count();
         assert_eq!((counted(" MX "), counted(" SRV ")), (2, 6));
-        assert!(
-            text.lines()
-                .all(|line| line.starts_with([';', 'a', 'e', 'm', 's', '_']))
-        );
+        assert!(text.lines().all(|line| line.starts_with([';', 'a', 'e', 'm', 's', '_'])));
     }
 
     #[test]
     fn rotation_drops_a_record_only_after_its_grace_period() {
         let domain = Domain::parse("example.org").unwrap();
         let mut keys = DomainDkimKeys::from_stored(&domain, None).unwrap();
-        keys.create(
-            "old",
-            DkimAlgorithm::Ed25519,
-            DkimKeyState::Retired,
-            Timestamp(0),
-        )
-        .unwrap();
+        keys.create("old", DkimAlgorithm::Ed25519, DkimKeyState::Retired, Timestamp(0)).unwrap();
         let is_listed = |days: i64| {
             let now = Timestamp::from_secs(days * 86_400);
             let described = crate::dkim::describe_keys(&keys, Some(&Default::default()), now);
@@ -379,13 +339,8 @@ mod tests {
             services: vec![service.to_owned()],
         });
         let records = host_spf_records(&Domain::parse("example.org").unwrap(), &hosts);
-        let records: Vec<_> = records
-            .iter()
-            .map(|record| (&*record.name, &*record.value))
-            .collect();
-        assert_eq!(
-            records,
-            [("mail.example.org", "v=spf1 a redirect=example.org")]
-        );
+        let records: Vec<_> =
+            records.iter().map(|record| (&*record.name, &*record.value)).collect();
+        assert_eq!(records, [("mail.example.org", "v=spf1 a redirect=example.org")]);
     }
 }

@@ -32,13 +32,7 @@ pub(super) async fn summarize_dmarc(
 ) -> Result<DmarcSummary, StoreError> {
     let mut sources = BTreeMap::new();
     let add = |domain: &Domain, reporter: &str, result: &ReportedResult, count: u64| {
-        let &ReportedResult::Dmarc {
-            source,
-            spf,
-            dkim,
-            disposition,
-        } = result
-        else {
+        let &ReportedResult::Dmarc { source, spf, dkim, disposition } = result else {
             return;
         };
         let mut key = (domain.clone(), source);
@@ -62,14 +56,8 @@ pub(super) async fn summarize_dmarc(
             (&mut row.failed, !result.is_success()),
             (&mut row.spf_aligned, spf),
             (&mut row.dkim_aligned, dkim),
-            (
-                &mut row.quarantined,
-                disposition == ReportedDisposition::Quarantine,
-            ),
-            (
-                &mut row.rejected,
-                disposition == ReportedDisposition::Reject,
-            ),
+            (&mut row.quarantined, disposition == ReportedDisposition::Quarantine),
+            (&mut row.rejected, disposition == ReportedDisposition::Reject),
         ] {
             *total = total.saturating_add(if applies { count } else { 0 });
         }
@@ -83,12 +71,7 @@ pub(super) async fn summarize_dmarc(
     let messages = sum(&sources, |row| row.messages);
     let failed = sum(&sources, |row| row.failed);
     coverage.omitted_rows = truncate(&mut sources, selection);
-    Ok(DmarcSummary {
-        coverage,
-        messages,
-        failed,
-        sources,
-    })
+    Ok(DmarcSummary { coverage, messages, failed, sources })
 }
 
 pub(super) async fn summarize_tls(
@@ -108,11 +91,7 @@ pub(super) async fn summarize_tls(
     let (mut sessions, mut failures) = (BTreeMap::new(), Vec::new());
     for ((domain, reporter, result), count) in counts {
         match result {
-            ReportedResult::TlsSessions {
-                policy,
-                mx,
-                succeeded,
-            } => {
+            ReportedResult::TlsSessions { policy, mx, succeeded } => {
                 let key = (domain.clone(), reporter.clone(), policy, mx.clone());
                 let row = sessions.entry(key).or_insert(TlsSessions {
                     domain,
@@ -127,13 +106,9 @@ pub(super) async fn summarize_tls(
                     false => row.failed = count,
                 }
             }
-            ReportedResult::TlsFailure { mx, result } => failures.push(TlsFailure {
-                domain,
-                reporter,
-                mx,
-                result,
-                sessions: count,
-            }),
+            ReportedResult::TlsFailure { mx, result } => {
+                failures.push(TlsFailure { domain, reporter, mx, result, sessions: count })
+            }
             ReportedResult::Dmarc { .. } => {}
         }
     }
@@ -143,13 +118,7 @@ pub(super) async fn summarize_tls(
     let successful = sum(&sessions, |row| row.successful);
     let failed = sum(&sessions, |row| row.failed);
     coverage.omitted_rows = truncate(&mut sessions, selection) + truncate(&mut failures, selection);
-    Ok(TlsSummary {
-        coverage,
-        successful,
-        failed,
-        sessions,
-        failures,
-    })
+    Ok(TlsSummary { coverage, successful, failed, sessions, failures })
 }
 
 /// Calls `visit` with the domain, reporter, result and count of each selected row, the latest day
@@ -161,10 +130,8 @@ async fn visit_rows(
     mut visit: impl FnMut(&Domain, &str, &ReportedResult, u64),
 ) -> Result<ReportCoverage, StoreError> {
     let now = Timestamp::now();
-    let days = ReportArchive::days(
-        Timestamp::from_secs(selection.since.clamp(0, now.as_secs())),
-        now,
-    );
+    let days =
+        ReportArchive::days(Timestamp::from_secs(selection.since.clamp(0, now.as_secs())), now);
     let mut coverage = ReportCoverage {
         since: days.first().unwrap_or(&now).rfc3339(),
         ..ReportCoverage::default()
@@ -184,14 +151,12 @@ async fn visit_rows(
     while let Some(unreadable) = reads.try_next().await? {
         coverage.unreadable_count += unreadable.named.len() as u64 + unreadable.more;
         let named = unreadable.named.into_iter().rev();
-        coverage
-            .unreadable
-            .extend(named.map(|mail| UnreadableReportInfo {
-                received: mail.received.rfc3339(),
-                from: mail.from,
-                subject: mail.subject,
-                cause: mail.cause,
-            }));
+        coverage.unreadable.extend(named.map(|mail| UnreadableReportInfo {
+            received: mail.received.rfc3339(),
+            from: mail.from,
+            subject: mail.subject,
+            cause: mail.cause,
+        }));
     }
     truncate(&mut coverage.unreadable, selection);
     Ok(coverage)

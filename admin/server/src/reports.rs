@@ -87,16 +87,11 @@ impl RequestHandler {
                 ReportReply::Mailboxes(self.report_mailboxes().await?.into_values().collect())
             }
         };
-        Ok(AdminReply::Report {
-            report_reply: Box::new(reply),
-        })
+        Ok(AdminReply::Report { report_reply: Box::new(reply) })
     }
 
     fn report_archive(&self) -> ReportArchive {
-        ReportArchive {
-            directory: Arc::clone(&self.directory),
-            tables: Arc::clone(&self.tables),
-        }
+        ReportArchive { directory: Arc::clone(&self.directory), tables: Arc::clone(&self.tables) }
     }
 
     /// Reads the report mailboxes, starting at account ID `from`. Returns the ID to continue with,
@@ -120,10 +115,7 @@ impl RequestHandler {
                 Ok(true) => {}
                 Ok(false) => return Ok((Some(id.0), errors)),
                 Err(error) => {
-                    errors.push(format!(
-                        "cannot read the mail of {}: {error}",
-                        mailbox.account
-                    ));
+                    errors.push(format!("cannot read the mail of {}: {error}", mailbox.account));
                 }
             }
         }
@@ -133,11 +125,7 @@ impl RequestHandler {
     /// Lists the accounts added as report mailboxes, and those that receive mail for the address in
     /// the suggested DMARC and TLSRPT records.
     async fn report_mailboxes(&self) -> Result<BTreeMap<AccountId, ReportMailbox>, AdminError> {
-        let mailbox = |account, added| ReportMailbox {
-            account,
-            added,
-            postmaster_of: Vec::new(),
-        };
+        let mailbox = |account, added| ReportMailbox { account, added, postmaster_of: Vec::new() };
         let mut found = BTreeMap::new();
         for record in policies::list::<AddedReportMailbox>(&*self.directory, None).await? {
             if let PolicySubject::Account(id) = record.key.owner
@@ -152,13 +140,8 @@ impl RequestHandler {
             let Ok(postmaster) = Address::parse(&format!("postmaster@{domain}")) else {
                 continue;
             };
-            for LocalRecipient {
-                account, address, ..
-            } in self.recipients_of(&postmaster).await?
-            {
-                let entry = found
-                    .entry(account)
-                    .or_insert_with(|| mailbox(address, false));
+            for LocalRecipient { account, address, .. } in self.recipients_of(&postmaster).await? {
+                let entry = found.entry(account).or_insert_with(|| mailbox(address, false));
                 entry.postmaster_of.push(domain.clone());
             }
         }
@@ -180,9 +163,8 @@ impl RequestHandler {
         is_added: bool,
     ) -> Result<Vec<Address>, AdminError> {
         let recipients = self.recipients_of(address).await?.into_iter();
-        let mut accounts: BTreeMap<AccountId, Address> = recipients
-            .map(|found| (found.account, found.address))
-            .collect();
+        let mut accounts: BTreeMap<AccountId, Address> =
+            recipients.map(|found| (found.account, found.address)).collect();
         if !is_added && let Some(record) = self.directory.account_by_address(address).await? {
             // The account may no longer receive mail here.
             accounts.insert(record.id, record.address);
@@ -203,9 +185,7 @@ impl RequestHandler {
         let changed: Result<Vec<bool>, MetaRefusal> =
             policies::change(&*self.directory, changes).await?;
         let accounts = accounts.into_values().zip(changed?);
-        Ok(accounts
-            .filter_map(|(account, changed)| changed.then_some(account))
-            .collect())
+        Ok(accounts.filter_map(|(account, changed)| changed.then_some(account)).collect())
     }
 
     async fn import_reports(&self, content: &str) -> Result<Vec<ImportedReport>, AdminError> {
@@ -221,9 +201,7 @@ impl RequestHandler {
                     ArchiveOutcome::Duplicate => ImportedReport::Duplicate(describe(report)),
                     ArchiveOutcome::Refused(cause) => ImportedReport::Rejected { cause },
                 },
-                Err(error) => ImportedReport::Rejected {
-                    cause: error.to_string(),
-                },
+                Err(error) => ImportedReport::Rejected { cause: error.to_string() },
             });
         }
         Ok(outcomes)

@@ -32,9 +32,9 @@ pub(crate) fn check_request(request: &AdminRequest) -> Result<(), String> {
             new_address::check(address)?;
             targets.iter().try_for_each(new_address::check)
         }
-        AdminRequest::VacationSet {
-            vacation, force, ..
-        } if vacation.enabled && !*force => check_vacation(vacation),
+        AdminRequest::VacationSet { vacation, force, .. } if vacation.enabled && !*force => {
+            check_vacation(vacation)
+        }
         _ => Ok(()),
     }
 }
@@ -49,9 +49,7 @@ fn check_vacation(vacation: &VacationInfo) -> Result<(), String> {
         && let Ok(end) = DateTime::parse_from_rfc3339(until)
         && end.timestamp() <= Timestamp::now().as_secs()
     {
-        return Err(format!(
-            "the end, {until}, is in the past; specify a later one, or none"
-        ));
+        return Err(format!("the end, {until}, is in the past; specify a later one, or none"));
     }
     Ok(())
 }

@@ -81,9 +81,7 @@ pub trait ServerHost: Send + Sync + 'static {
         _new_key: bool,
     ) -> BoxFuture<'_, Result<String, AdminError>> {
         Box::pin(async {
-            Err(AdminError::Refused(
-                "this server does not order certificates".to_owned(),
-            ))
+            Err(AdminError::Refused("this server does not order certificates".to_owned()))
         })
     }
     /// Resets the timestamps of the Raft logs to the current time, and returns the number of Raft
@@ -97,11 +95,7 @@ pub trait ServerHost: Send + Sync + 'static {
     }
     /// Erases deleted mail from the files of all nodes.
     fn erase_deleted(&self, _no_wait: bool) -> BoxFuture<'_, Result<ErasureReport, AdminError>> {
-        Box::pin(async {
-            Err(AdminError::Refused(
-                "this server has no data files".to_owned(),
-            ))
-        })
+        Box::pin(async { Err(AdminError::Refused("this server has no data files".to_owned())) })
     }
     /// Requests a shutdown.
     fn stop(&self);
@@ -275,10 +269,9 @@ impl RequestHandler {
         Box::pin(self.keep_site_domain(&request)).await?;
         Box::pin(self.bind_names_before(&request)).await?;
         match request {
-            AdminRequest::DomainAdd {
-                domain,
-                without_keys: true,
-            } => self.change(MetaCommand::AddDomain(domain)).await,
+            AdminRequest::DomainAdd { domain, without_keys: true } => {
+                self.change(MetaCommand::AddDomain(domain)).await
+            }
             AdminRequest::DomainAdd { domain, .. } => self.add_domain(domain).await,
             AdminRequest::DomainList { after, limit } => self.domains(after, limit).await,
             AdminRequest::DomainRemove { domain } => {
@@ -286,8 +279,7 @@ impl RequestHandler {
                 self.remove_domain(domain).await
             }
             AdminRequest::DomainCatchAll { domain, target } => {
-                self.change(MetaCommand::SetCatchAll { domain, target })
-                    .await
+                self.change(MetaCommand::SetCatchAll { domain, target }).await
             }
             AdminRequest::DelimiterShow => self.show_delimiters().await,
             AdminRequest::DelimiterSet { delimiters } => {
@@ -298,21 +290,10 @@ impl RequestHandler {
                 Box::pin(self.add_alias(address, targets)).await
             }
             AdminRequest::AliasRemove { address, targets } => {
-                self.change(MetaCommand::RemoveAlias { address, targets })
-                    .await
+                self.change(MetaCommand::RemoveAlias { address, targets }).await
             }
-            AdminRequest::AliasList {
-                domain,
-                after,
-                prefix,
-                limit,
-            } => {
-                let range = AddressRange {
-                    domain,
-                    after,
-                    prefix,
-                    limit,
-                };
+            AdminRequest::AliasList { domain, after, prefix, limit } => {
+                let range = AddressRange { domain, after, prefix, limit };
                 self.aliases(range).await
             }
             AdminRequest::Lifecycle(request) => {
@@ -328,30 +309,21 @@ impl RequestHandler {
             AdminRequest::ApplyPlan { declarations } => {
                 Box::pin(self.plan_apply(declarations)).await
             }
-            AdminRequest::ApplyMark {
-                domains,
-                unfinished,
-            } => Box::pin(self.mark_domains(&domains, unfinished)).await,
+            AdminRequest::ApplyMark { domains, unfinished } => {
+                Box::pin(self.mark_domains(&domains, unfinished)).await
+            }
             AdminRequest::Rule(request) => Box::pin(self.handle_rule(request)).await,
             AdminRequest::MailboxList { address } => self.mailboxes(address).await,
             AdminRequest::MailboxWhere { address } => self.locate_account(address).await,
-            AdminRequest::MailboxShare {
-                owner,
-                mailbox,
-                with,
-                rights,
-            } => self.share(&owner, &mailbox, &with, &rights).await,
+            AdminRequest::MailboxShare { owner, mailbox, with, rights } => {
+                self.share(&owner, &mailbox, &with, &rights).await
+            }
             AdminRequest::MailboxShares { owner, mailbox } => {
                 let shares = self.shares(&owner, mailbox.as_deref()).await?;
                 Ok(AdminReply::Shares { shares })
             }
-            AdminRequest::MailboxSpecialUse {
-                address,
-                mailbox,
-                special_use,
-            } => {
-                self.set_special_use(&address, &mailbox, special_use.as_deref())
-                    .await
+            AdminRequest::MailboxSpecialUse { address, mailbox, special_use } => {
+                self.set_special_use(&address, &mailbox, special_use.as_deref()).await
             }
             AdminRequest::Report(request) => Box::pin(self.handle_report(request)).await,
             AdminRequest::DkimRotation(request) => {
@@ -361,17 +333,15 @@ impl RequestHandler {
                 Box::pin(self.handle_sending(Operator::SITE, request)).await
             }
             AdminRequest::Status => Ok(AdminReply::Status(Box::new(self.host.status().await))),
-            AdminRequest::Overview => Ok(AdminReply::Overview {
-                overview: Box::new(self.host.overview().await),
-            }),
+            AdminRequest::Overview => {
+                Ok(AdminReply::Overview { overview: Box::new(self.host.overview().await) })
+            }
             AdminRequest::MetricHistory { range } => match self.host.metric_history(range).await {
                 Some(metric_history) => Ok(AdminReply::MetricHistory { metric_history }),
                 None => Err(AdminError::Unavailable("the server is stopping".to_owned())),
             },
             AdminRequest::DomainDnsCheck { domain } => Box::pin(self.check_dns(&domain)).await,
-            AdminRequest::Health => Ok(AdminReply::Health {
-                health: self.host.health(),
-            }),
+            AdminRequest::Health => Ok(AdminReply::Health { health: self.host.health() }),
             AdminRequest::Trace(request) => Box::pin(self.handle_trace(request)).await,
             AdminRequest::Doctor { domain, try_out } => self.diagnose(domain, try_out).await,
             AdminRequest::CertificateRenew { name, new_key } => {
@@ -379,9 +349,9 @@ impl RequestHandler {
                 Ok(AdminReply::Noted { done: true, note })
             }
             AdminRequest::ClusterScrub => self.host.start_scrub().await.map(|()| DONE),
-            AdminRequest::ClusterUpgrade => Ok(AdminReply::Level {
-                feature_level: self.host.raise_feature_level().await?,
-            }),
+            AdminRequest::ClusterUpgrade => {
+                Ok(AdminReply::Level { feature_level: self.host.raise_feature_level().await? })
+            }
             AdminRequest::ClusterRewindTime => {
                 let note = match self.host.rewind_time().await? {
                     0 => "No Raft log is ahead of the clock; nothing was changed.".to_owned(),
@@ -395,9 +365,9 @@ impl RequestHandler {
                 Err(why) => Err(AdminError::Refused(why)),
             },
             AdminRequest::Restore { user, step } => self.take_restore_step(&user, step).await,
-            AdminRequest::EraseDeleted { no_wait } => Ok(AdminReply::Erasure {
-                erasure: self.host.erase_deleted(no_wait).await?,
-            }),
+            AdminRequest::EraseDeleted { no_wait } => {
+                Ok(AdminReply::Erasure { erasure: self.host.erase_deleted(no_wait).await? })
+            }
             AdminRequest::ClearErrors => {
                 self.host.clear_errors();
                 Ok(DONE)
@@ -445,12 +415,7 @@ impl RequestHandler {
 
     async fn handle_account(&self, request: AdminRequest) -> AdminResult {
         match request {
-            AdminRequest::AccountAdd {
-                address,
-                password,
-                quota_bytes,
-                quota_messages,
-            } => {
+            AdminRequest::AccountAdd { address, password, quota_bytes, quota_messages } => {
                 let credential = match password {
                     Some(password) => {
                         let (hashing, password) = (&self.hashing, password.reveal());
@@ -469,21 +434,10 @@ impl RequestHandler {
                 .await
             }
             AdminRequest::AccountImport { accounts, dry_run } => {
-                self.import_accounts(Operator::SITE, accounts, dry_run)
-                    .await
+                self.import_accounts(Operator::SITE, accounts, dry_run).await
             }
-            AdminRequest::AccountList {
-                domain,
-                after,
-                prefix,
-                limit,
-            } => {
-                let range = AddressRange {
-                    domain,
-                    after,
-                    prefix,
-                    limit,
-                };
+            AdminRequest::AccountList { domain, after, prefix, limit } => {
+                let range = AddressRange { domain, after, prefix, limit };
                 self.accounts(range).await
             }
             AdminRequest::AccountSearch { .. } => {
@@ -553,11 +507,7 @@ impl RequestHandler {
             AdminRequest::AccountLockout { address, password } => {
                 Box::pin(self.lock_out(Operator::SITE, &address, &password)).await
             }
-            AdminRequest::AccountQuota {
-                address,
-                quota_bytes,
-                quota_messages,
-            } => {
+            AdminRequest::AccountQuota { address, quota_bytes, quota_messages } => {
                 let (storage_bytes, messages) = match quota_bytes.zip(quota_messages) {
                     Some(both) => both,
                     None => {
@@ -566,11 +516,7 @@ impl RequestHandler {
                         (bytes, quota_messages.unwrap_or(current.quota_messages))
                     }
                 };
-                let command = MetaCommand::SetQuota {
-                    address,
-                    storage_bytes,
-                    messages,
-                };
+                let command = MetaCommand::SetQuota { address, storage_bytes, messages };
                 self.change(command).await
             }
             other => Err(no_handler(&other)),
@@ -579,12 +525,7 @@ impl RequestHandler {
 
     async fn handle_password(&self, request: AdminRequest) -> AdminResult {
         match request {
-            AdminRequest::PasswordAdd {
-                address,
-                name,
-                scopes,
-                password,
-            } => {
+            AdminRequest::PasswordAdd { address, name, scopes, password } => {
                 if scopes.contains(&PasswordScope::Browser) {
                     let text = "the scope \"browser\" cannot be set directly: it is assigned when a \
                          second factor is enabled";
@@ -605,11 +546,7 @@ impl RequestHandler {
                 )
                 .await
             }
-            AdminRequest::PasswordSet {
-                address,
-                name,
-                password,
-            } => {
+            AdminRequest::PasswordSet { address, name, password } => {
                 let record = self.known_account(&address).await?;
                 let known = record.credentials.iter().find(|known| known.name == name);
                 // `set` may create the first password if the account has none yet.
@@ -632,8 +569,7 @@ impl RequestHandler {
                 })
             }
             AdminRequest::PasswordRemove { address, name } => {
-                self.change(MetaCommand::RemoveCredential { address, name })
-                    .await
+                self.change(MetaCommand::RemoveCredential { address, name }).await
             }
             other => self.handle_app_password(other).await,
         }
@@ -648,30 +584,20 @@ impl RequestHandler {
     ) -> AdminResult {
         let (hashing, password) = (&self.hashing, password.reveal());
         let credential = hash_password(hashing, Some(record), name, scopes, password).await?;
-        self.change(MetaCommand::PutCredential {
-            address: record.address.clone(),
-            credential,
-        })
-        .await
+        self.change(MetaCommand::PutCredential { address: record.address.clone(), credential })
+            .await
     }
 
     async fn mailboxes(&self, address: Address) -> AdminResult {
         let record = self.known_account(&address).await?;
-        let list = self
-            .mailstore
-            .mailboxes(record.id)
-            .await?
-            .unwrap_or_default();
+        let list = self.mailstore.mailboxes(record.id).await?.unwrap_or_default();
         let info = |mailbox: &mailrook_store_api::shard::MailboxInfo| MailboxInfo {
             name: mailbox.name.to_string(),
             id: mailbox.status.id.to_string(),
             messages: mailbox.status.messages,
             unseen: mailbox.status.unseen,
             bytes: mailbox.status.size_bytes,
-            special_use: mailbox
-                .special_use
-                .map(SpecialUse::attribute)
-                .map(str::to_owned),
+            special_use: mailbox.special_use.map(SpecialUse::attribute).map(str::to_owned),
             subscribed: list.subscriptions.contains(&mailbox.name),
         };
         Ok(AdminReply::Mailboxes {
@@ -684,22 +610,14 @@ impl RequestHandler {
         let record = self.known_account(&address).await?;
         let shard = record.shard.0;
         let (leader, replicas) = self.replicas(shard).await;
-        Ok(AdminReply::Where(AccountLocation {
-            user: record.address,
-            shard,
-            leader,
-            replicas,
-        }))
+        Ok(AdminReply::Where(AccountLocation { user: record.address, shard, leader, replicas }))
     }
 
     /// Returns the names of a shard's leader and of the nodes that hold its replicas.
     async fn replicas(&self, shard: u32) -> (Option<String>, Vec<String>) {
         let status = self.host.status().await;
         if let Some(cluster) = status.cluster {
-            let group = cluster
-                .groups
-                .into_iter()
-                .find(|group| group.shard == shard);
+            let group = cluster.groups.into_iter().find(|group| group.shard == shard);
             return group.map_or_else(Default::default, |group| {
                 (group.leader, [group.voters, group.learners].concat())
             });
@@ -728,18 +646,14 @@ impl RequestHandler {
         };
         let records = range.aliases(&*self.directory, PAGE).await?;
         let aliases = records.into_iter().map(info).collect();
-        Ok(AdminReply::Aliases {
-            aliases: self.with_alias_senders(aliases).await?,
-        })
+        Ok(AdminReply::Aliases { aliases: self.with_alias_senders(aliases).await? })
     }
 
     async fn accounts(&self, range: AddressRange) -> AdminResult {
         let records = range.accounts(&*self.directory, PAGE).await?;
         let names = self.display_names.get(&*self.directory).await?;
         let info = |record: &AccountRecord| named_account_info(record, names.of(record.id));
-        Ok(AdminReply::Accounts {
-            accounts: records.iter().map(info).collect(),
-        })
+        Ok(AdminReply::Accounts { accounts: records.iter().map(info).collect() })
     }
 
     pub(super) async fn known_account(
@@ -748,9 +662,7 @@ impl RequestHandler {
     ) -> Result<Box<AccountRecord>, AdminError> {
         match self.directory.account_by_address(address).await? {
             Some(record) => Ok(record),
-            None => Err(self
-                .explain(MetaRefusal::NoSuchAccount(address.clone()))
-                .await),
+            None => Err(self.explain(MetaRefusal::NoSuchAccount(address.clone())).await),
         }
     }
 
@@ -780,11 +692,9 @@ impl RequestHandler {
         let call = meta_command::edit(command);
         match self.directory.write(call).await? {
             Ok(None) => Ok(DONE),
-            Ok(Some(record)) => Ok(AdminReply::Account {
-                account: account_info(&record),
-                usage: None,
-                sieve: None,
-            }),
+            Ok(Some(record)) => {
+                Ok(AdminReply::Account { account: account_info(&record), usage: None, sieve: None })
+            }
             Err(refusal) => Err(self.explain(refusal).await),
         }
     }

@@ -84,9 +84,7 @@ impl RequestHandler {
                 quota_storage_bytes: quota_bytes,
                 quota_messages,
             };
-            return self
-                .restore_account(new, enabled, passwords, second_factor)
-                .await;
+            return self.restore_account(new, enabled, passwords, second_factor).await;
         }
         if let RestoreStep::FindRestored { origin } = &step {
             let id = self.directory.setting(&origin_setting(origin)).await?;
@@ -95,31 +93,21 @@ impl RequestHandler {
             });
         }
         if let RestoreStep::Policy { policy, add } = step {
-            return restored(RestoreReply::Policy(
-                self.restore_policy(*policy, add).await?,
-            ));
+            return restored(RestoreReply::Policy(self.restore_policy(*policy, add).await?));
         }
         if let RestoreStep::Unfinished { object, set } = step {
             let is_marked = self.unfinished_mark(&object, set).await?;
             return restored(RestoreReply::Unfinished(is_marked));
         }
-        if let RestoreStep::Setting {
-            objects,
-            item,
-            setting,
-        } = step
-        {
+        if let RestoreStep::Setting { objects, item, setting } = step {
             let state = Box::pin(self.restore_once(user, &objects, &item, *setting)).await?;
             return restored(RestoreReply::Policy(state));
         }
         if let RestoreStep::Recipients { address } = &step {
-            return restored(RestoreReply::Recipients(
-                self.final_recipients(address).await?,
-            ));
+            return restored(RestoreReply::Recipients(self.final_recipients(address).await?));
         }
         if let RestoreStep::DkimKeys { keys } = step {
-            self.restore_keys(&user.domain, &decode_base64(keys.reveal())?)
-                .await?;
+            self.restore_keys(&user.domain, &decode_base64(keys.reveal())?).await?;
             return restored(RestoreReply::Done);
         }
         if let RestoreStep::RebindForwarding { accounts, after } = step {
@@ -149,11 +137,7 @@ impl RequestHandler {
             RestoreStep::Cards { cards, add } => {
                 restored(self.restore_cards(account.id, cards, add).await?)
             }
-            RestoreStep::Annotation {
-                mailbox,
-                entry,
-                value,
-            } => {
+            RestoreStep::Annotation { mailbox, entry, value } => {
                 let update = AnnotationUpdate {
                     entry: entry.to_ascii_lowercase(),
                     value: Some(decode_base64(&value)?),
@@ -170,32 +154,19 @@ impl RequestHandler {
                 let messages = self.stored_messages(&account, name, after).await?;
                 restored(RestoreReply::Messages(messages))
             }
-            RestoreStep::Begin {
-                mailbox,
-                special_use,
-                uid_validity,
-                highest_modseq,
-            } => {
+            RestoreStep::Begin { mailbox, special_use, uid_validity, highest_modseq } => {
                 let new = NewMailbox {
                     name: mailbox_name(&mailbox)?,
                     special_use: special_use.as_deref().and_then(SpecialUse::parse),
                     subscribed: false,
                 };
-                let numbers =
-                    UidValidity::new(uid_validity).map(|uid_validity| RestoredNumbers::Begin {
-                        uid_validity,
-                        highest_modseq: ModSeq(highest_modseq),
-                    });
+                let numbers = UidValidity::new(uid_validity).map(|uid_validity| {
+                    RestoredNumbers::Begin { uid_validity, highest_modseq: ModSeq(highest_modseq) }
+                });
                 let numbers = numbers.ok_or_else(|| zero("UIDVALIDITY"))?;
-                self.begin_mailbox(account.id, new, numbers, uid_validity)
-                    .await
+                self.begin_mailbox(account.id, new, numbers, uid_validity).await
             }
-            RestoreStep::End {
-                mailbox,
-                uid_next,
-                rename_to,
-                subscribed,
-            } => {
+            RestoreStep::End { mailbox, uid_next, rename_to, subscribed } => {
                 let uid_next = Uid::new(uid_next).ok_or_else(|| zero("UIDNEXT"))?;
                 let name = mailbox_name(&mailbox)?;
                 if self.mailstore.has_feature(Feature::RestoredUids).await? {
@@ -209,9 +180,7 @@ impl RequestHandler {
                 if subscribed {
                     let name = rename_to.as_ref().unwrap_or(&name).clone();
                     let subscribe = AccountOperation::Subscribe { name, subscribed };
-                    self.operate(account.id, subscribe)
-                        .await?
-                        .map_err(refused)?;
+                    self.operate(account.id, subscribe).await?.map_err(refused)?;
                 }
                 // Last, because a repeated restore takes a mailbox with its name for complete.
                 if let Some(to) = rename_to {
@@ -227,13 +196,8 @@ impl RequestHandler {
                     Ok(_) | Err(CommandRefusal::NoSuchMailbox) => {}
                     Err(refusal) => return Err(refused(refusal)),
                 }
-                let unsubscribe = AccountOperation::Subscribe {
-                    name,
-                    subscribed: false,
-                };
-                self.operate(account.id, unsubscribe)
-                    .await?
-                    .map_err(refused)?;
+                let unsubscribe = AccountOperation::Subscribe { name, subscribed: false };
+                self.operate(account.id, unsubscribe).await?.map_err(refused)?;
                 restored(RestoreReply::Done)
             }
             other @ (RestoreStep::Account { .. }
@@ -283,16 +247,11 @@ impl RequestHandler {
             Some(name) => {
                 let name = MailboxRef::Name(mailbox_name(&name)?);
                 let status = self.mailstore.status(account, name).await?;
-                status
-                    .ok_or_else(|| refused(CommandRefusal::NoSuchMailbox))?
-                    .id
+                status.ok_or_else(|| refused(CommandRefusal::NoSuchMailbox))?.id
             }
             None => SERVER_MAILBOX_ID,
         };
-        let annotate = AccountOperation::Annotate {
-            mailbox,
-            annotations: vec![update],
-        };
+        let annotate = AccountOperation::Annotate { mailbox, annotations: vec![update] };
         self.operate(account, annotate).await?.map_err(refused)?;
         restored(RestoreReply::Done)
     }
@@ -302,10 +261,7 @@ impl RequestHandler {
             let uidl = Uidl::try_from(uidl).map_err(|why| AdminError::Invalid(why.to_owned()))?;
             Ok(StoredUidl { uid, order, uidl })
         };
-        let uidls = uidls
-            .into_iter()
-            .map(stored)
-            .collect::<Result<_, AdminError>>()?;
+        let uidls = uidls.into_iter().map(stored).collect::<Result<_, AdminError>>()?;
         let failed = |error: MailError| match error {
             MailError::Unavailable(text) => AdminError::Unavailable(text),
             other => AdminError::Refused(other.to_string()),
@@ -324,9 +280,7 @@ impl RequestHandler {
         operation: AccountOperation,
     ) -> Result<Result<AccountOperationReply, CommandRefusal>, StoreError> {
         let mut sequence = self.mailstore.open_operation_sequence().await?;
-        let done = self
-            .mailstore
-            .execute_operation(&mut sequence, account, operation);
+        let done = self.mailstore.execute_operation(&mut sequence, account, operation);
         done.await
     }
 
@@ -401,19 +355,14 @@ impl RequestHandler {
             return Ok(Vec::new());
         };
         let uids = UidSet::from_range(first..=Uid::MAX);
-        let index = self
-            .mailstore
-            .index(account.id, status.id, uids, PAGE)
-            .await?
-            .unwrap_or_default();
+        let index =
+            self.mailstore.index(account.id, status.id, uids, PAGE).await?.unwrap_or_default();
         let mut uids: UidSet = index.iter().map(|entry| entry.uid).collect();
         let mut messages = Vec::with_capacity(index.len());
         let mut index = index.into_iter().peekable();
         // A page of details may cover fewer UIDs than requested.
         while !uids.is_empty() {
-            let details = self
-                .mailstore
-                .details(account.id, status.id, uids.clone(), PAGE);
+            let details = self.mailstore.details(account.id, status.id, uids.clone(), PAGE);
             let details = details.await?.unwrap_or_default();
             let Some(last) = details.last().map(|detail| detail.uid) else {
                 break;
@@ -436,10 +385,7 @@ impl RequestHandler {
 
     async fn find_damaged(&self, account: AccountId, asked: Vec<String>) -> AdminResult {
         if asked.len() > RestoreStep::DIGESTS_MAX {
-            let text = format!(
-                "send at most {} digests at a time",
-                RestoreStep::DIGESTS_MAX
-            );
+            let text = format!("send at most {} digests at a time", RestoreStep::DIGESTS_MAX);
             return Err(AdminError::Invalid(text));
         }
         let mut reads = Vec::new();
@@ -494,10 +440,7 @@ impl RequestHandler {
             }
         }
         if self.mailstore.has_feature(Feature::RestoredUids).await? {
-            let begin = AccountOperation::RestoreNumbers {
-                mailbox: mailbox.clone(),
-                numbers,
-            };
+            let begin = AccountOperation::RestoreNumbers { mailbox: mailbox.clone(), numbers };
             self.operate(account, begin).await?.map_err(refused)?;
         }
         let status = self.mailstore.status(account, mailbox).await?;
@@ -538,18 +481,14 @@ impl RequestHandler {
         let internal = |error: JoinError| AdminError::Internal(error.to_string());
         let parts = spawn_blocking(move || split_for_commands(&batch.uids, &octets));
         let parts = parts.await.map_err(internal)??;
-        let prepared = parts
-            .into_iter()
-            .map(|part| spawn_blocking(move || prepare(part)));
+        let prepared = parts.into_iter().map(|part| spawn_blocking(move || prepare(part)));
         // Validate the next messages while the previous ones are being committed.
         let mut prepared = stream::iter(prepared).buffered(PREPARED_AT_ONCE);
         let mut sequence = self.mailstore.open_operation_sequence().await?;
         let mut uids = UidSet::new();
         while let Some(messages) = prepared.next().await {
-            let request = RestoreRequest {
-                mailbox: mailbox.clone(),
-                messages: messages.map_err(internal)??,
-            };
+            let request =
+                RestoreRequest { mailbox: mailbox.clone(), messages: messages.map_err(internal)?? };
             let adding = self.mailstore.restore(&mut sequence, account.id, request);
             // The write must end within the lease of a folder restore.
             let added = with_busy_wait_limit(Duration::ZERO, adding).await?;
@@ -558,9 +497,7 @@ impl RequestHandler {
                 added => uids = uids.union(&added.map_err(refused)?.uids),
             }
         }
-        restored(RestoreReply::Added {
-            uids: uids.to_string(),
-        })
+        restored(RestoreReply::Added { uids: uids.to_string() })
     }
 }
 
@@ -595,11 +532,7 @@ fn split_for_commands(uids: &[u32], octets: &[u8]) -> Result<Vec<Vec<StoredMessa
     let messages = AppendBatch::decode(octets).map_err(|error| invalid(&error))?;
     let messages = messages.messages;
     if messages.len() != uids.len() {
-        let text = format!(
-            "the batch has {} messages but {} UIDs",
-            messages.len(),
-            uids.len()
-        );
+        let text = format!("the batch has {} messages but {} UIDs", messages.len(), uids.len());
         return Err(invalid(&text));
     }
     let mut parts: Vec<Vec<StoredMessage>> = Vec::new();

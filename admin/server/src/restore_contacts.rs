@@ -28,21 +28,15 @@ impl RequestHandler {
         for RestoredCard { key, content } in cards {
             match live.get(&key) {
                 Some(now) => changed += u64::from(*now != content),
-                None => writes.push(CardWrite::Create {
-                    key,
-                    token: None,
-                    content,
-                }),
+                None => writes.push(CardWrite::Create { key, token: None, content }),
             }
         }
         let (missing, mut without_space) = (writes.len() as u64, 0);
         if add && missing > 0 {
             let mut sequence = self.mailstore.open_operation_sequence().await?;
             for writes in batch_card_writes(writes) {
-                let operation = account_operation::contacts(ContactsOperation {
-                    if_in_state: None,
-                    writes,
-                });
+                let operation =
+                    account_operation::contacts(ContactsOperation { if_in_state: None, writes });
                 let reply = (self.mailstore).write_account(&mut sequence, account, operation);
                 // Without `if_in_state`, the operation cannot fail its condition.
                 let changed = reply.await?.map_err(refused)?;
@@ -52,10 +46,6 @@ impl RequestHandler {
                 without_space += full.count() as u64;
             }
         }
-        Ok(RestoreReply::Cards {
-            missing,
-            changed,
-            without_space,
-        })
+        Ok(RestoreReply::Cards { missing, changed, without_space })
     }
 }

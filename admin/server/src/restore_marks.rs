@@ -86,20 +86,16 @@ impl RequestHandler {
                 return self.restore_policy(*policy, is_due).await;
             }
             _ if !is_due => return Ok(PolicyState::Missing),
-            RestoredSetting::Share {
-                mailbox,
-                with,
-                rights,
-            } => self.share(user, &mailbox, &with, &rights).await,
+            RestoredSetting::Share { mailbox, with, rights } => {
+                self.share(user, &mailbox, &with, &rights).await
+            }
             RestoredSetting::Alias { alias } => {
                 let (address, targets) = (alias, vec![user.clone()]);
-                self.execute(MetaCommand::AddAlias { address, targets })
-                    .await
+                self.execute(MetaCommand::AddAlias { address, targets }).await
             }
             RestoredSetting::CatchAll { domain } => {
                 let target = Some(user.clone());
-                self.change(MetaCommand::SetCatchAll { domain, target })
-                    .await
+                self.change(MetaCommand::SetCatchAll { domain, target }).await
             }
             RestoredSetting::Forwarding { forwarding } => {
                 let account = self.known_account(user).await?.id;

@@ -38,11 +38,7 @@ impl RequestHandler {
             None if !add => return Ok(PolicyState::Missing),
             None => {}
         }
-        let change = PolicyChange {
-            key,
-            version_before: Some(0),
-            value: Some(value),
-        };
+        let change = PolicyChange { key, version_before: Some(0), value: Some(value) };
         policies::change(&*self.directory, vec![change]).await??;
         Ok(PolicyState::Restored)
     }

@@ -112,11 +112,7 @@ impl RequestHandler {
         address: &Address,
     ) -> Result<Vec<Address>, AdminError> {
         match self.directory.resolve(address).await? {
-            RecipientResolution::Local {
-                accounts,
-                elsewhere: mut all,
-                external,
-            } => {
+            RecipientResolution::Local { accounts, elsewhere: mut all, external } => {
                 all.extend(accounts.into_iter().map(|to| to.address));
                 for to in external {
                     let record = match to.account {
@@ -154,8 +150,7 @@ impl RequestHandler {
                 self.share(owner, name, &with, &rights).await?;
                 references.push(format!("share of {name} of {owner} for {with} ({rights})"));
             }
-            self.replace_acl_entry(owner.id, id, old, Rights::NONE)
-                .await?;
+            self.replace_acl_entry(owner.id, id, old, Rights::NONE).await?;
         }
         Ok(references)
     }

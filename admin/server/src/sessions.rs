@@ -67,23 +67,12 @@ impl RequestHandler {
     pub(super) async fn handle_sessions(&self, request: AdminRequest) -> AdminResult {
         let sessions = self.host.sessions();
         match request {
-            AdminRequest::SessionList {
-                user,
-                domain,
-                node,
-                protocol,
-                after,
-            } => {
+            AdminRequest::SessionList { user, domain, node, protocol, after } => {
                 let account = match &user {
                     Some(user) => self.account_if_known(user).await.unwrap_or_default(),
                     None => None,
                 };
-                let filter = SessionFilter {
-                    user,
-                    account,
-                    domain,
-                    protocol,
-                };
+                let filter = SessionFilter { user, account, domain, protocol };
                 let has_browsers = node.is_none() && protocol.is_none() && after.is_none();
                 let browsers = async {
                     match has_browsers {
@@ -93,11 +82,7 @@ impl RequestHandler {
                 };
                 let (page, (browsers, browsers_incomplete)) =
                     tokio::join!(sessions.list(filter.clone(), node, after), browsers);
-                Ok(AdminReply::Sessions(SessionPage {
-                    browsers,
-                    browsers_incomplete,
-                    ..page?
-                }))
+                Ok(AdminReply::Sessions(SessionPage { browsers, browsers_incomplete, ..page? }))
             }
             AdminRequest::SessionShow { id } if account_of_browser_id(&id).is_some() => {
                 let text = "no details are available for a browser session beyond those in `mailrook session list`";
@@ -144,14 +129,11 @@ impl RequestHandler {
     ) -> Result<SessionsEnded, AdminError> {
         let account = self.account_if_known(&user).await;
         let (sessions, known) = (self.host.sessions(), account.clone().unwrap_or_default());
-        let mut ended = sessions
-            .end(SessionTarget::User(user.clone()), known, reason)
-            .await?;
+        let mut ended = sessions.end(SessionTarget::User(user.clone()), known, reason).await?;
         let browsers = match account {
-            Ok(Some(account)) => self
-                .revoke_sessions(account)
-                .await
-                .map_err(|error| error.to_string()),
+            Ok(Some(account)) => {
+                self.revoke_sessions(account).await.map_err(|error| error.to_string())
+            }
             // A typo must not look like a user who is logged out.
             Ok(None) if ended.ended == 0 && ended.unreached.is_empty() => {
                 return Err(MetaRefusal::NoSuchAccount(user).into());
@@ -164,10 +146,7 @@ impl RequestHandler {
                 ended.ended += ids.len() as u64;
                 ended.ids.extend(ids);
             }
-            Err(why) => ended.unreached.push(UnreachedNode {
-                node: "the webmail".to_owned(),
-                why,
-            }),
+            Err(why) => ended.unreached.push(UnreachedNode { node: "the webmail".to_owned(), why }),
         }
         Ok(ended)
     }
@@ -181,10 +160,7 @@ impl RequestHandler {
             Ok(Err(error)) => error.to_string(),
             Err(_) => format!("the directory did not respond within {DIRECTORY_WITHIN:?}"),
         };
-        tracing::warn!(
-            error,
-            "cannot look up the account; matching sessions by user name"
-        );
+        tracing::warn!(error, "cannot look up the account; matching sessions by user name");
         Err(error)
     }
 
@@ -195,11 +171,8 @@ impl RequestHandler {
         if let Some(record) = self.directory.account_by_address(user).await? {
             return Ok(Some(record.id));
         }
-        let RecipientResolution::Local {
-            accounts,
-            elsewhere,
-            external,
-        } = self.directory.resolve(user).await?
+        let RecipientResolution::Local { accounts, elsewhere, external } =
+            self.directory.resolve(user).await?
         else {
             return Ok(None);
         };
@@ -207,10 +180,7 @@ impl RequestHandler {
             return Ok(None);
         };
         // Ignore subaddresses and the catch-all, which would also match a mistyped name.
-        let owner = self
-            .directory
-            .login_account(&target.address.to_string())
-            .await?;
+        let owner = self.directory.login_account(&target.address.to_string()).await?;
         let is_alias = owner.is_some_and(|owner| {
             let mut senders = owner.senders.iter().map(Address::to_string);
             senders.any(|sender| sender.eq_ignore_ascii_case(&user.to_string()))

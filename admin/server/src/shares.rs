@@ -42,12 +42,10 @@ impl RequestHandler {
         let grantee = self.acl_grantee(&record, party.as_ref(), !rights.is_empty());
         let grantee = grantee.await?;
         if let Some(party) = party.as_ref().filter(|_| rights.is_empty()) {
-            self.require_group_entry(record.id, id, party, grantee)
-                .await?;
+            self.require_group_entry(record.id, id, party, grantee).await?;
         }
         if let Some(grantee) = grantee {
-            self.replace_acl_entry(record.id, id, grantee, rights)
-                .await?;
+            self.replace_acl_entry(record.id, id, grantee, rights).await?;
         }
         let Some(party) = party else {
             return Ok(DONE);
@@ -77,10 +75,7 @@ impl RequestHandler {
         is_grant: bool,
     ) -> Result<Option<AclGrantee>, AdminError> {
         let (grantee, audience) = match party.map(|party| (party, &party.subject)) {
-            None => (
-                AclGrantee::Anyone,
-                ShareAudience::Domain(owner.address.domain.clone()),
-            ),
+            None => (AclGrantee::Anyone, ShareAudience::Domain(owner.address.domain.clone())),
             Some((_, PolicySubject::Account(user))) if *user == owner.id => {
                 return Err(AdminError::Refused(format!(
                     "{} owns the mailbox and always has all rights to it",
@@ -141,10 +136,7 @@ impl RequestHandler {
         let change =
             account_operation::set_acl(MailboxRef::Id(id), grantee, RightsUpdate::Replace, rights);
         let mut lane = self.mailstore.open_operation_sequence().await?;
-        let changed = self
-            .mailstore
-            .write_account(&mut lane, owner, change)
-            .await?;
+        let changed = self.mailstore.write_account(&mut lane, owner, change).await?;
         changed.map_err(|refusal| AdminError::Refused(refusal.to_string()))
     }
 
@@ -183,10 +175,7 @@ impl RequestHandler {
         let record = self.known_account(owner).await?;
         let wanted = mailbox.map(MailboxName::parse).transpose().ok().flatten();
         let prefix = wanted.as_ref().map_or("", MailboxName::as_str);
-        let list = self
-            .mailstore
-            .mailboxes_by_prefix(record.id, prefix)
-            .await?;
+        let list = self.mailstore.mailboxes_by_prefix(record.id, prefix).await?;
         let granted = AccountShares::read(&*self.directory, record.id).await?;
         let mut shares = Vec::new();
         for (grantee, rights) in &granted.whole {
@@ -203,9 +192,7 @@ impl RequestHandler {
                 continue;
             }
             is_known = true;
-            let entries = self
-                .mailstore
-                .access_list(record.id, MailboxRef::Id(info.status.id));
+            let entries = self.mailstore.access_list(record.id, MailboxRef::Id(info.status.id));
             for entry in entries.await?.unwrap_or_default() {
                 let address = match granted.subject_of(entry.grantee) {
                     Some(subject) => address_of(&*self.directory, &subject).await?,
@@ -232,9 +219,7 @@ impl RequestHandler {
             true => Ok(shares),
             false => {
                 let mailbox = mailbox.unwrap_or_default();
-                Err(AdminError::Refused(format!(
-                    "{owner} has no mailbox {mailbox}"
-                )))
+                Err(AdminError::Refused(format!("{owner} has no mailbox {mailbox}")))
             }
         }
     }

@@ -41,20 +41,16 @@ impl RequestHandler {
                 let account = self.known_account(&address).await?.id;
                 self.sieve_reply(account, false).await
             }
-            AdminRequest::SieveList { owner } => Ok(AdminReply::SieveScripts {
-                scripts: self.list_scripts(&owner).await?,
-            }),
+            AdminRequest::SieveList { owner } => {
+                Ok(AdminReply::SieveScripts { scripts: self.list_scripts(&owner).await? })
+            }
             AdminRequest::SieveGet { owner, name } => self.get_script(&owner, &name).await,
-            AdminRequest::SievePut {
-                owner,
-                name,
-                script,
-            } => self.put_script(&owner, &name, &script).await,
+            AdminRequest::SievePut { owner, name, script } => {
+                self.put_script(&owner, &name, &script).await
+            }
             AdminRequest::SieveActivate { address, name } => self.activate(address, name).await,
             AdminRequest::SieveRemove { owner, name } => self.remove_script(&owner, &name).await,
-            AdminRequest::VacationSet {
-                address, vacation, ..
-            } => {
+            AdminRequest::VacationSet { address, vacation, .. } => {
                 let account = self.known_account(&address).await?.id;
                 let vacation = parse_vacation(vacation)?;
                 let changed = self.sieve.set_vacation(account, vacation, None).await?;
@@ -65,12 +61,7 @@ impl RequestHandler {
                 let changed = self.turn_off_vacation(account).await?;
                 self.sieve_reply(account, changed).await
             }
-            AdminRequest::ForwardSet {
-                address,
-                targets,
-                keep_copy,
-                suspend,
-            } => {
+            AdminRequest::ForwardSet { address, targets, keep_copy, suspend } => {
                 let record = self.known_account(&address).await?;
                 self.check_may_forward(&record, &targets).await?;
                 let account = record.id;
@@ -78,24 +69,13 @@ impl RequestHandler {
                     Box::pin(self.suspend_forwarding(account, &targets)).await?;
                 }
                 let keep_copy = keep_copy && !targets.is_empty();
-                let was_off = self
-                    .sieve
-                    .list(account)
-                    .await?
-                    .forwarding
-                    .targets
-                    .is_empty();
+                let was_off = self.sieve.list(account).await?.forwarding.targets.is_empty();
                 let is_off = targets.is_empty();
                 let stays_off = was_off && is_off;
-                let forwarding = Forwarding {
-                    targets,
-                    keep_copy,
-                    ..Forwarding::default()
-                };
+                let forwarding = Forwarding { targets, keep_copy, ..Forwarding::default() };
                 let changed = self.sieve.set_forwarding(account, forwarding, None).await?;
                 let resumed = !is_off && !suspend && self.resume_forwarding(account).await?;
-                self.sieve_reply(account, resumed || (had_effect(changed) && !stays_off))
-                    .await
+                self.sieve_reply(account, resumed || (had_effect(changed) && !stays_off)).await
             }
             other => Err(no_handler(&other)),
         }
@@ -153,8 +133,7 @@ impl RequestHandler {
         }
         for target in &info.forwarding.targets {
             let problem = self.sieve.forwarding_obstacle(account, target).await?;
-            info.forwarding_problems
-                .extend(problem.map(|problem| problem.to_string()));
+            info.forwarding_problems.extend(problem.map(|problem| problem.to_string()));
         }
         info.forwarding_problems.dedup();
         let suspension = self.forwarding_suspension(account, &info.forwarding.targets);
@@ -206,15 +185,11 @@ impl RequestHandler {
             Scope::Shared(domain) => {
                 let mut scripts = self.sieve.shared_scripts(domain).await?.into_iter();
                 let found = scripts.find(|script| script.name == name);
-                found
-                    .map(|script| script.text)
-                    .ok_or(SieveError::NoSuchScript)
+                found.map(|script| script.text).ok_or(SieveError::NoSuchScript)
             }
         };
         let text = text.map_err(|error| script_error(error, owner, name))?;
-        Ok(AdminReply::SieveScript {
-            script: STANDARD.encode(text),
-        })
+        Ok(AdminReply::SieveScript { script: STANDARD.encode(text) })
     }
 
     async fn put_script(&self, owner: &ScriptOwner, name: &str, script: &str) -> AdminResult {
@@ -249,8 +224,7 @@ impl RequestHandler {
         let (owner, name) = (ScriptOwner::Account(address), name.unwrap_or_default());
         let changed = changed.map_err(|error| script_error(error, &owner, &name))?;
         let resumed = is_on && self.resume_scripts(account).await?;
-        self.sieve_reply(account, resumed || had_effect(changed))
-            .await
+        self.sieve_reply(account, resumed || had_effect(changed)).await
     }
 
     async fn remove_script(&self, owner: &ScriptOwner, name: &str) -> AdminResult {
@@ -297,10 +271,7 @@ fn account_sieve_info(sieve: AccountSieve) -> AccountSieveInfo {
             text: vacation.text_body,
             html: vacation.html_body,
         },
-        forwarding: ForwardingInfo {
-            targets: forwarding.targets,
-            keep_copy: forwarding.keep_copy,
-        },
+        forwarding: ForwardingInfo { targets: forwarding.targets, keep_copy: forwarding.keep_copy },
         forwarding_problems: Vec::new(),
     }
 }

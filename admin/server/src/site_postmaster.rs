@@ -16,12 +16,7 @@ impl RequestHandler {
     /// # Errors
     /// Fails if the directory is unavailable.
     pub async fn finish_postmaster_upgrade(&self) -> Result<(), AdminError> {
-        while self
-            .directory
-            .setting(SETTING_POSTMASTER_CURSOR)
-            .await?
-            .is_some()
-        {
+        while self.directory.setting(SETTING_POSTMASTER_CURSOR).await?.is_some() {
             let step = meta_command::raise_feature_level(Feature::PostmasterAliases.level());
             self.directory.write(step).await??;
         }
@@ -101,11 +96,8 @@ impl RequestHandler {
     async fn postmaster_fault(&self, postmaster: &Address) -> Result<Option<String>, AdminError> {
         let directory = &*self.directory;
         let postmaster = &directory.canonical_address(postmaster).await?;
-        let RecipientResolution::Local {
-            accounts,
-            elsewhere,
-            ..
-        } = directory.resolve(postmaster).await?
+        let RecipientResolution::Local { accounts, elsewhere, .. } =
+            directory.resolve(postmaster).await?
         else {
             return Ok(None);
         };

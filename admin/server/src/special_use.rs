@@ -28,23 +28,16 @@ impl RequestHandler {
         let account = self.known_account(address).await?.id;
         let status = self.mailstore.status(account, MailboxRef::Name(name));
         let id = status.await?.ok_or_else(no_mailbox)?.id;
-        let change = SpecialUseChange {
-            account,
-            mailbox: id,
-        };
-        change
-            .mark(&*self.mailstore, &*self.tables, special_use)
-            .await?;
+        let change = SpecialUseChange { account, mailbox: id };
+        change.mark(&*self.mailstore, &*self.tables, special_use).await?;
         let operation = account_operation::set_special_use(id, special_use);
         let mut sequence = self.mailstore.open_operation_sequence().await?;
-        let outcome = self
-            .mailstore
-            .write_account(&mut sequence, account, operation);
+        let outcome = self.mailstore.write_account(&mut sequence, account, operation);
         match outcome.await? {
             Ok(()) => Ok(DONE),
-            Err(CommandRefusal::InboxIsFixed) => Err(AdminError::Refused(
-                "INBOX cannot have a special use".to_owned(),
-            )),
+            Err(CommandRefusal::InboxIsFixed) => {
+                Err(AdminError::Refused("INBOX cannot have a special use".to_owned()))
+            }
             Err(refusal) => Err(AdminError::Refused(refusal.to_string())),
         }
     }

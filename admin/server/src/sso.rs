@@ -56,10 +56,7 @@ impl RequestHandler {
         let account = self.known_account(address).await?.id;
         let previous = self.sso_binding(account).await?;
         let key = SubjectBinding::key(account);
-        let binding = SubjectBinding {
-            admitted,
-            ..SubjectBinding::default()
-        };
+        let binding = SubjectBinding { admitted, ..SubjectBinding::default() };
         let change = match binding.admitted.is_empty() {
             true => policies::delete(key),
             false => policies::put(key, &binding),

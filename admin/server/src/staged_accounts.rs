@@ -14,10 +14,8 @@ use super::{
 
 /// Directory setting that lists the temporary addresses of restores, one per line. If an address
 /// has no account, its restore has finished.
-pub(super) const STAGED: UnfinishedList = UnfinishedList {
-    setting: "restore-staging",
-    is_unfinished: has_account,
-};
+pub(super) const STAGED: UnfinishedList =
+    UnfinishedList { setting: "restore-staging", is_unfinished: has_account };
 
 /// Reports each staging account as an unfinished restore, for `status`. Returns nothing if the
 /// directory is unreachable, which is reported separately.

@@ -161,10 +161,7 @@ const FLAKY_USER: &str = "flaky@example.test";
 static FLAKY_USER_ENDED: std::sync::atomic::AtomicBool = std::sync::atomic::AtomicBool::new(false);
 
 fn unreached() -> Vec<UnreachedNode> {
-    vec![UnreachedNode {
-        node: "m3".to_owned(),
-        why: "nothing is heard of it".to_owned(),
-    }]
+    vec![UnreachedNode { node: "m3".to_owned(), why: "nothing is heard of it".to_owned() }]
 }
 
 fn one_session() -> SessionInfo {
@@ -213,10 +210,7 @@ impl SessionHost for OneSession {
         let session = one_session();
         async move {
             match id == session.id {
-                true => Ok(SessionDetail {
-                    session,
-                    stalls: Vec::new(),
-                }),
+                true => Ok(SessionDetail { session, stalls: Vec::new() }),
                 false => Err(AdminError::Refused("there is no such session".to_owned())),
             }
         }
@@ -285,10 +279,7 @@ fn start_with(limits: ConnectionLimits) -> Server {
     let path = folder.path().join("admin.sock");
     let tcp = mailrook_config::ListenAddress::parse("127.0.0.1:0").unwrap();
     let door = AdminListener::open(&path, &[tcp]).unwrap();
-    assert_eq!(
-        std::fs::metadata(&path).unwrap().permissions().mode() & 0o777,
-        0o600
-    );
+    assert_eq!(std::fs::metadata(&path).unwrap().permissions().mode() & 0o777, 0o600);
     let address = door.tcp_addresses()[0];
     let twin = MemoryCluster::new();
     let admin = RequestHandler {
@@ -356,10 +347,7 @@ async fn a_process_that_starts_says_what_it_waits_for() {
         panic!("no status");
     };
     assert_eq!(told.not_ready_because, ["it waits"]);
-    let list = AdminRequest::DomainList {
-        after: None,
-        limit: None,
-    };
+    let list = AdminRequest::DomainList { after: None, limit: None };
     match client.call(&list).await {
         Err(AdminClientError::Unavailable(why)) => assert_eq!(why, "not ready: it waits"),
         other => panic!("{other:?}"),
@@ -382,11 +370,8 @@ async fn junk_is_taught_and_forgotten() {
         let message = json!({"digest": vec![7; 32], "tokens": tokens});
         json!({"command": "bayes-learn", "user": "a@example.test", "label": label, "messages": [message]})
     };
-    for (label, learnt, junk) in [
-        ("junk".into(), 1, 1),
-        ("junk".into(), 0, 1),
-        (Value::Null, 1, 0),
-    ] {
+    for (label, learnt, junk) in [("junk".into(), 1, 1), ("junk".into(), 0, 1), (Value::Null, 1, 0)]
+    {
         let done = server.ask(learn(label)).await;
         assert_eq!(done, json!({"learnt": learnt, "read": 1, "next": null}));
         for request in [
@@ -426,12 +411,7 @@ async fn a_file_in_the_sockets_place_is_left_alone() {
 async fn an_account_from_its_beginning_to_its_end() {
     let server = start();
     let done = json!({"done": true});
-    assert_eq!(
-        server
-            .ask(json!({"command": "domain-add", "domain": "Example.test"}))
-            .await,
-        done
-    );
+    assert_eq!(server.ask(json!({"command": "domain-add", "domain": "Example.test"})).await, done);
     let added = server
         .ask(json!({"command": "account-add", "address": "user1@example.test", "password": "correct horse"}))
         .await;
@@ -442,17 +422,11 @@ async fn an_account_from_its_beginning_to_its_end() {
             json!({"command": "account-add", "address": "user1@example.test", "password": "other"}),
         )
         .await;
-    assert_eq!(
-        again,
-        json!({"refused": "user1@example.test already exists"})
-    );
+    assert_eq!(again, json!({"refused": "user1@example.test already exists"}));
     let nowhere = server
         .ask(json!({"command": "account-add", "address": "user1@other.test", "password": null}))
         .await;
-    assert_eq!(
-        nowhere,
-        json!({"refused": "other.test is not a local domain"})
-    );
+    assert_eq!(nowhere, json!({"refused": "other.test is not a local domain"}));
 
     let renamed = server
         .ask(json!({"command": "account-rename", "from": "user1@example.test", "to": "new@example.test"}))
@@ -469,29 +443,19 @@ async fn an_account_from_its_beginning_to_its_end() {
         .ask(json!({"command": "account-enable", "address": "new@example.test", "enabled": false}))
         .await;
     assert_eq!(off["account"]["enabled"], false);
-    let found = server
-        .ask(json!({"command": "mailbox-where", "address": "new@example.test"}))
-        .await;
+    let found =
+        server.ask(json!({"command": "mailbox-where", "address": "new@example.test"})).await;
     assert_eq!(
         found,
         json!({"user": "new@example.test", "shard": 1, "leader": "m.test", "replicas": ["m.test"]})
     );
     let list = server.ask(json!({"command": "account-list"})).await;
     assert_eq!(list["accounts"].as_array().map(Vec::len), Some(1));
-    server
-        .ask(json!({"command": "account-remove", "address": "new@example.test"}))
-        .await;
-    let gone = server
-        .ask(json!({"command": "account-show", "address": "new@example.test"}))
-        .await;
+    server.ask(json!({"command": "account-remove", "address": "new@example.test"})).await;
+    let gone = server.ask(json!({"command": "account-show", "address": "new@example.test"})).await;
+    assert_eq!(gone, json!({"refused": "there is no account new@example.test"}));
     assert_eq!(
-        gone,
-        json!({"refused": "there is no account new@example.test"})
-    );
-    assert_eq!(
-        server
-            .ask(json!({"command": "domain-remove", "domain": "example.test"}))
-            .await,
+        server.ask(json!({"command": "domain-remove", "domain": "example.test"})).await,
         done
     );
 }
@@ -514,52 +478,29 @@ async fn passwords_are_kept_as_verifiers_that_share_a_salt() {
     );
     let set =
         json!({"command": "password-set", "address": one, "name": "fone", "password": "staple"});
-    assert_eq!(
-        server.ask(set).await,
-        json!({"refused": "there is no password named \"fone\""})
-    );
+    assert_eq!(server.ask(set).await, json!({"refused": "there is no password named \"fone\""}));
     let bad =
         json!({"command": "password-set", "address": one, "name": "phone", "password": "a\nb"});
     assert_eq!(
         server.ask(bad).await,
         json!({"refused": "a password must not contain control characters"})
     );
-    let list = server
-        .ask(json!({"command": "password-list", "address": one}))
-        .await;
+    let list = server.ask(json!({"command": "password-list", "address": one})).await;
     let names: Vec<_> = list["passwords"]
         .as_array()
         .unwrap()
         .iter()
         .map(|p| (p["name"].clone(), p["scopes"].clone()))
         .collect();
-    assert_eq!(
-        names,
-        [
-            (json!("main"), json!([])),
-            (json!("phone"), json!(["imap"]))
-        ]
-    );
-    assert!(
-        !list.to_string().contains("SCRAM"),
-        "verifiers are not shown: {list}"
-    );
+    assert_eq!(names, [(json!("main"), json!([])), (json!("phone"), json!(["imap"]))]);
+    assert!(!list.to_string().contains("SCRAM"), "verifiers are not shown: {list}");
 
-    let record = server
-        .twin
-        .account_by_address(&one.to_owned().try_into().unwrap())
-        .await
-        .unwrap()
-        .unwrap();
+    let record =
+        server.twin.account_by_address(&one.to_owned().try_into().unwrap()).await.unwrap().unwrap();
     let salts: Vec<_> = record
         .credentials
         .iter()
-        .map(|c| {
-            mailrook_sasl::PasswordVerifier::from_bytes(&c.verifier)
-                .unwrap()
-                .salt()
-                .unwrap()
-        })
+        .map(|c| mailrook_sasl::PasswordVerifier::from_bytes(&c.verifier).unwrap().salt().unwrap())
         .collect();
     assert_eq!(salts[0], salts[1]);
     for credential in &record.credentials {
@@ -580,9 +521,7 @@ async fn aliases_and_catch_alls() {
         .await;
     let add = json!({"command": "alias-add", "address": "all@example.test", "targets": ["one@example.test", "x@else.test"]});
     assert_eq!(server.ask(add).await, done);
-    let list = server
-        .ask(json!({"command": "alias-list", "domain": "example.test"}))
-        .await;
+    let list = server.ask(json!({"command": "alias-list", "domain": "example.test"})).await;
     assert_eq!(
         list,
         json!({"aliases": [{"alias": "all@example.test", "targets": ["one@example.test", "x@else.test"]},
@@ -610,14 +549,9 @@ async fn aliases_and_catch_alls() {
 async fn unknown_is_not_absent() {
     let server = start();
     server.twin.set_reachable(false);
-    let show = server
-        .ask(json!({"command": "account-show", "address": "one@example.test"}))
-        .await;
+    let show = server.ask(json!({"command": "account-show", "address": "one@example.test"})).await;
     assert!(
-        show["unavailable"]
-            .as_str()
-            .unwrap()
-            .contains("the mail store is unavailable"),
+        show["unavailable"].as_str().unwrap().contains("the mail store is unavailable"),
         "{show}"
     );
 }
@@ -625,23 +559,14 @@ async fn unknown_is_not_absent() {
 #[tokio::test]
 async fn a_reload_that_fails_says_why_and_the_end_removes_the_socket() {
     let server = start();
-    assert_eq!(
-        server.ask(json!({"command": "reload"})).await,
-        json!({"refused": "F:1: wrong"})
-    );
+    assert_eq!(server.ask(json!({"command": "reload"})).await, json!({"refused": "F:1: wrong"}));
     let path = server.folder.path().join("admin.sock");
-    assert!(
-        AdminListener::open(&path, &[]).is_err(),
-        "a second server must not take the socket"
-    );
+    assert!(AdminListener::open(&path, &[]).is_err(), "a second server must not take the socket");
     server.trigger.shut_down();
     server.task.await.unwrap();
     assert!(!path.exists());
     let error = server.client.call(&AdminRequest::Status).await.unwrap_err();
-    assert!(
-        error.to_string().contains("is the server running?"),
-        "{error}"
-    );
+    assert!(error.to_string().contains("is the server running?"), "{error}");
     // What a killed server leaves behind is no obstacle.
     drop(std::os::unix::net::UnixListener::bind(&path).unwrap());
     assert!(AdminListener::open(&path, &[]).is_ok());
@@ -651,9 +576,8 @@ async fn a_reload_that_fails_says_why_and_the_end_removes_the_socket() {
 async fn what_is_not_understood_is_said() {
     use tokio::io::{AsyncReadExt, AsyncWriteExt};
     let server = start();
-    let mut socket = tokio::net::UnixStream::connect(server.folder.path().join("admin.sock"))
-        .await
-        .unwrap();
+    let mut socket =
+        tokio::net::UnixStream::connect(server.folder.path().join("admin.sock")).await.unwrap();
     let body = "{\"command\":\"domain-add\",\"domain\":\"not a domain\"}";
     let request = format!(
         "POST /v1/command HTTP/1.1\r\nHost: x\r\nContent-Type: application/json\r\nConnection: close\r\nContent-Length: {}\r\n\r\n{body}",
@@ -669,10 +593,7 @@ async fn what_is_not_understood_is_said() {
 #[tokio::test]
 async fn connection_limits_apply_to_the_port_but_not_the_socket() {
     use tokio::io::AsyncReadExt;
-    let server = start_with(ConnectionLimits {
-        connections_max: 0,
-        ..ConnectionLimits::default()
-    });
+    let server = start_with(ConnectionLimits { connections_max: 0, ..ConnectionLimits::default() });
     let mut socket = tokio::net::TcpStream::connect(server.tcp).await.unwrap();
     let mut answer = String::new();
     socket.read_to_string(&mut answer).await.unwrap();
@@ -689,10 +610,7 @@ async fn the_port_wants_its_token() {
     for (header, expected) in [
         (String::new(), "401"),
         ("Authorization: Bearer \r\n".to_owned(), "401"),
-        (
-            format!("Authorization: Bearer {}x\r\n", &token[..63]),
-            "401",
-        ),
+        (format!("Authorization: Bearer {}x\r\n", &token[..63]), "401"),
         (format!("Authorization: Bearer {token}\r\n"), "200"),
     ] {
         let mut socket = tokio::net::TcpStream::connect(server.tcp).await.unwrap();
@@ -701,15 +619,10 @@ async fn the_port_wants_its_token() {
         socket.write_all(request.as_bytes()).await.unwrap();
         let mut answer = String::new();
         socket.read_to_string(&mut answer).await.unwrap();
-        assert!(
-            answer.starts_with(&format!("HTTP/1.1 {expected} ")),
-            "{header}: {answer}"
-        );
+        assert!(answer.starts_with(&format!("HTTP/1.1 {expected} ")), "{header}: {answer}");
     }
-    let mode = std::fs::metadata(server.folder.path().join("admin.token"))
-        .unwrap()
-        .permissions()
-        .mode();
+    let mode =
+        std::fs::metadata(server.folder.path().join("admin.token")).unwrap().permissions().mode();
     assert_eq!(mode & 0o777, 0o600);
 }
 
@@ -732,25 +645,14 @@ async fn each_reply_is_read_as_what_it_is() {
     server
         .ask(json!({"command": "domain-add", "domain": "example.test", "without_keys": true}))
         .await;
-    let list = AdminRequest::DomainList {
-        after: None,
-        limit: None,
-    };
-    assert!(matches!(
-        server.client.call(&list).await,
-        Ok(AdminReply::Domains { .. })
-    ));
+    let list = AdminRequest::DomainList { after: None, limit: None };
+    assert!(matches!(server.client.call(&list).await, Ok(AdminReply::Domains { .. })));
     server
         .ask(json!({"command": "account-add", "address": "one@example.test", "password": null}))
         .await;
     let address: Address = "one@example.test".to_owned().try_into().unwrap();
-    let list = AdminRequest::PasswordList {
-        address: address.clone(),
-    };
-    assert!(matches!(
-        server.client.call(&list).await,
-        Ok(AdminReply::Passwords { .. })
-    ));
+    let list = AdminRequest::PasswordList { address: address.clone() };
+    assert!(matches!(server.client.call(&list).await, Ok(AdminReply::Passwords { .. })));
     let share = |with: &str, rights: &str| AdminRequest::MailboxShare {
         owner: address.clone(),
         mailbox: "INBOX".to_owned(),
@@ -761,14 +663,9 @@ async fn each_reply_is_read_as_what_it_is() {
     assert!(matches!(reply, Ok(AdminReply::Done { .. })), "{reply:?}");
     let own = share(&address.to_string(), "lr");
     let reply = server.client.call(&own).await;
-    assert!(
-        matches!(reply, Err(AdminClientError::Refused(_))),
-        "{reply:?}"
-    );
-    let list = AdminRequest::MailboxShares {
-        owner: address.clone(),
-        mailbox: Some("INBOX".to_owned()),
-    };
+    assert!(matches!(reply, Err(AdminClientError::Refused(_))), "{reply:?}");
+    let list =
+        AdminRequest::MailboxShares { owner: address.clone(), mailbox: Some("INBOX".to_owned()) };
     let Ok(AdminReply::Shares { shares }) = server.client.call(&list).await else {
         panic!("no shares");
     };
@@ -783,22 +680,13 @@ async fn each_reply_is_read_as_what_it_is() {
         to: to.to_owned().try_into().unwrap(),
     };
     let reply = server.client.call(&rename("one@other.test")).await;
-    assert!(
-        matches!(reply, Err(AdminClientError::Refused(_))),
-        "{reply:?}"
-    );
+    assert!(matches!(reply, Err(AdminClientError::Refused(_))), "{reply:?}");
     let reply = server.client.call(&list).await;
-    assert!(
-        matches!(&reply, Ok(AdminReply::Shares { shares }) if shares.len() == 1),
-        "{reply:?}"
-    );
+    assert!(matches!(&reply, Ok(AdminReply::Shares { shares }) if shares.len() == 1), "{reply:?}");
     let reply = server.client.call(&share("anyone", "")).await;
     assert!(matches!(reply, Ok(AdminReply::Done { .. })), "{reply:?}");
     let reply = server.client.call(&list).await;
-    assert!(
-        matches!(&reply, Ok(AdminReply::Shares { shares }) if shares.is_empty()),
-        "{reply:?}"
-    );
+    assert!(matches!(&reply, Ok(AdminReply::Shares { shares }) if shares.is_empty()), "{reply:?}");
     let set_use = |mailbox: &str, attribute: &str| AdminRequest::MailboxSpecialUse {
         address: address.clone(),
         mailbox: mailbox.to_owned(),
@@ -810,15 +698,11 @@ async fn each_reply_is_read_as_what_it_is() {
     }
     let reply = server.client.call(&set_use("Archive", "\\Sent")).await;
     assert!(matches!(reply, Ok(AdminReply::Done { .. })), "{reply:?}");
-    let list = AdminRequest::MailboxList {
-        address: address.clone(),
-    };
+    let list = AdminRequest::MailboxList { address: address.clone() };
     let Ok(AdminReply::Mailboxes { mailboxes, .. }) = server.client.call(&list).await else {
         panic!("no mailboxes");
     };
-    let sent = mailboxes
-        .iter()
-        .filter(|mailbox| mailbox.special_use.as_deref() == Some("\\Sent"));
+    let sent = mailboxes.iter().filter(|mailbox| mailbox.special_use.as_deref() == Some("\\Sent"));
     let sent: Vec<&str> = sent.map(|mailbox| &*mailbox.name).collect();
     assert_eq!(sent, ["Archive"]);
     let found = AdminRequest::MailboxWhere { address };
@@ -849,28 +733,19 @@ async fn sessions_are_listed_shown_and_ended() {
         let fields = request.as_object_mut().unwrap();
         fields.extend(filter.as_object().unwrap().clone());
         let page = server.ask(request.clone()).await;
-        assert_eq!(
-            page["sessions"].as_array().unwrap().len(),
-            count,
-            "{request}"
-        );
+        assert_eq!(page["sessions"].as_array().unwrap().len(), count, "{request}");
     }
     let show = |id: &str| server.ask(json!({"command": "session-show", "id": id}));
     assert_eq!(show("m1-0123456789").await["session"]["command"], "IDLE");
     let unknown = json!({"refused": "there is no such session"});
     assert_eq!(show("m1-9876543210").await, unknown);
-    let one = server
-        .ask(json!({"command": "session-kill", "id": "m1-0123456789"}))
-        .await;
+    let one = server.ask(json!({"command": "session-kill", "id": "m1-0123456789"})).await;
     let told = "m1-0123456789: ended by an administrator";
     assert_eq!(one["ids"][0], told);
     let of_user = server
         .ask(json!({"command": "session-kill", "user": "one@example.test", "reason": "go"}))
         .await;
-    assert_eq!(
-        (&of_user["ended"], &of_user["unreached"][0]["node"]),
-        (&json!(1), &json!("m3"))
-    );
+    assert_eq!((&of_user["ended"], &of_user["unreached"][0]["node"]), (&json!(1), &json!("m3")));
     // A user is an account, by whichever name; who has none is a name alone.
     for request in [
         json!({"command": "domain-add", "domain": "example.test", "without_keys": true}),
@@ -881,10 +756,7 @@ async fn sessions_are_listed_shown_and_ended() {
         let done = server.ask(request).await;
         assert!(done.get("refused").is_none(), "{done}");
     }
-    let id = (server
-        .twin
-        .account_by_address(&Address::parse("one@example.test").unwrap())
-        .await)
+    let id = (server.twin.account_by_address(&Address::parse("one@example.test").unwrap()).await)
         .unwrap()
         .unwrap()
         .id;
@@ -896,22 +768,14 @@ async fn sessions_are_listed_shown_and_ended() {
         ("one+tag@example.test", &unknown),
         ("one@elsewhere.test", &unknown),
     ] {
-        let ended = server
-            .ask(json!({"command": "session-kill", "user": user}))
-            .await;
+        let ended = server.ask(json!({"command": "session-kill", "user": user})).await;
         let told = ended["ids"][0].to_string();
         assert!(told.contains(&format!("account {account}:")), "{told}");
     }
     for (request, word) in [
         (json!({"command": "session-kill"}), "either"),
-        (
-            json!({"command": "session-kill", "id": "x", "user": "one@example.test"}),
-            "either",
-        ),
-        (
-            json!({"command": "session-kill", "id": "x", "reason": "a\r\n* OK"}),
-            "printable",
-        ),
+        (json!({"command": "session-kill", "id": "x", "user": "one@example.test"}), "either"),
+        (json!({"command": "session-kill", "id": "x", "reason": "a\r\n* OK"}), "printable"),
     ] {
         let refused = server.ask(request).await["refused"].to_string();
         assert!(refused.contains(word), "{refused}");

@@ -42,13 +42,7 @@ impl RequestHandler {
         request: TraceRequest,
     ) -> AdminResult {
         let reply = match request {
-            TraceRequest::Search {
-                query,
-                subject,
-                since_ms,
-                until_ms,
-                limit,
-            } => {
+            TraceRequest::Search { query, subject, since_ms, until_ms, limit } => {
                 if !(1..=TRACED_MESSAGES_MAX).contains(&limit) {
                     let text = format!("the limit must be between 1 and {TRACED_MESSAGES_MAX}");
                     return Err(AdminError::Invalid(text));
@@ -70,11 +64,7 @@ impl RequestHandler {
                 TraceReply::Retention(self.set_trace_retention(days).await?)
             }
             TraceRequest::Logins { address } => TraceReply::Logins(self.logins(&address).await?),
-            TraceRequest::Audit {
-                text,
-                since_ms,
-                until_ms,
-            } => {
+            TraceRequest::Audit { text, since_ms, until_ms } => {
                 let text = text.unwrap_or_default().trim().to_lowercase();
                 let (since, until) = (since_ms.map(Timestamp), until_ms.map(Timestamp));
                 let mut texts = self.in_all_domains(&text).await;
@@ -174,10 +164,7 @@ impl RequestHandler {
             let change = policies::put(TraceSettings::key(), &TraceSettings { retention_days });
             policies::change(&*self.directory, vec![change]).await??;
         }
-        Ok(TraceRetention {
-            retention_days,
-            changed,
-        })
+        Ok(TraceRetention { retention_days, changed })
     }
 
     async fn logins(&self, address: &Address) -> Result<AccountLoginsInfo, AdminError> {
@@ -196,23 +183,16 @@ impl RequestHandler {
             cause: login.detail,
             count: login.count,
         });
-        Ok(AccountLoginsInfo {
-            last: last.collect(),
-            failed: failed.collect(),
-        })
+        Ok(AccountLoginsInfo { last: last.collect(), failed: failed.collect() })
     }
 }
 
 /// Returns the query without surrounding punctuation, followed by its canonical form if it has one.
 fn spellings(query: &str) -> Result<Vec<String>, AdminError> {
     let query = query.trim_start_matches('\u{feff}').trim();
-    let inner = query
-        .rsplit_once('<')
-        .and_then(|(_, rest)| rest.split_once('>'));
+    let inner = query.rsplit_once('<').and_then(|(_, rest)| rest.split_once('>'));
     let bare = inner.map_or(query, |(inner, _)| inner).trim();
-    let ip = bare
-        .strip_prefix('[')
-        .and_then(|rest| rest.strip_suffix(']'));
+    let ip = bare.strip_prefix('[').and_then(|rest| rest.strip_suffix(']'));
     let bare = ip.unwrap_or(bare);
     let is_pattern = bare.starts_with('*') && !bare.starts_with("*@");
     if bare.is_empty() || is_pattern || bare.len() > QUERY_BYTES_MAX || bare.contains(' ') {
@@ -226,9 +206,7 @@ fn spellings(query: &str) -> Result<Vec<String>, AdminError> {
     let canonical = match name.parse::<std::net::IpAddr>() {
         Ok(ip) => Some(ip.to_canonical().to_string()),
         Err(_) if name.contains('@') => Address::parse_lenient(name).ok().map(|to| to.to_string()),
-        Err(_) => Domain::parse_lenient(name)
-            .ok()
-            .map(|name| name.to_string()),
+        Err(_) => Domain::parse_lenient(name).ok().map(|name| name.to_string()),
     };
     Ok([bare.to_owned()].into_iter().chain(canonical).collect())
 }
@@ -282,11 +260,9 @@ fn event_info((node, event): (String, TraceEvent)) -> TraceEventInfo {
 
 fn audit_entry_info(entry: &AuditEntry) -> AuditEntryInfo {
     let (actor, login_user, login_user_verified) = match &entry.actor {
-        Actor::Unix {
-            user,
-            login,
-            is_login_verified,
-        } => (user.clone(), login.clone(), *is_login_verified),
+        Actor::Unix { user, login, is_login_verified } => {
+            (user.clone(), login.clone(), *is_login_verified)
+        }
         Actor::Token(ip) => (format!("token from {ip}"), None, false),
         Actor::Administrator { name, client } => (format!("{name} from {client}"), None, false),
         Actor::NamedToken { name, client } => (format!("token {name} from {client}"), None, false),
@@ -316,16 +292,10 @@ fn audit_entry_info(entry: &AuditEntry) -> AuditEntryInfo {
 fn contains(entry: &AuditEntryInfo, text: &str) -> bool {
     let typed = entry.command.replace('-', " ");
     let optional = [&entry.login_user, &entry.subject, &entry.error];
-    [
-        &entry.node,
-        &entry.actor,
-        &entry.command,
-        &typed,
-        &entry.outcome,
-    ]
-    .into_iter()
-    .chain(optional.into_iter().flatten())
-    .any(|field| field.to_lowercase().contains(text))
+    [&entry.node, &entry.actor, &entry.command, &typed, &entry.outcome]
+        .into_iter()
+        .chain(optional.into_iter().flatten())
+        .any(|field| field.to_lowercase().contains(text))
 }
 
 #[cfg(test)]

@@ -72,8 +72,5 @@ impl UnfinishedList {
 
 fn lines(stored: Option<Vec<u8>>) -> Vec<String> {
     let stored = stored.unwrap_or_default();
-    String::from_utf8_lossy(&stored)
-        .lines()
-        .map(str::to_owned)
-        .collect()
+    String::from_utf8_lossy(&stored).lines().map(str::to_owned).collect()
 }

@@ -43,17 +43,11 @@ pub struct InvalidAnswer {
 
 impl InvalidAnswer {
     fn new(why: impl Into<String>) -> InvalidAnswer {
-        InvalidAnswer {
-            why: why.into(),
-            meant: None,
-        }
+        InvalidAnswer { why: why.into(), meant: None }
     }
 
     fn meaning(self, meant: &str) -> InvalidAnswer {
-        InvalidAnswer {
-            meant: Some(meant.to_owned()),
-            ..self
-        }
+        InvalidAnswer { meant: Some(meant.to_owned()), ..self }
     }
 }
 
@@ -77,9 +71,7 @@ pub fn mail_domain(text: &str) -> Result<Domain, InvalidAnswer> {
 fn dns_name(text: &str, example: &str) -> Result<Domain, InvalidAnswer> {
     let text = text.trim();
     if text.is_empty() {
-        return Err(InvalidAnswer::new(format!(
-            "a name is required, such as {example}"
-        )));
+        return Err(InvalidAnswer::new(format!("a name is required, such as {example}")));
     }
     let bare = text.trim_start_matches('[').trim_end_matches(']');
     if bare.parse::<IpAddr>().is_ok() {
@@ -118,9 +110,7 @@ fn dns_name(text: &str, example: &str) -> Result<Domain, InvalidAnswer> {
 pub fn account(text: &str, domain: &Domain) -> Result<Address, InvalidAnswer> {
     let text = text.trim();
     if text.is_empty() {
-        return Err(InvalidAnswer::new(format!(
-            "an address is required, such as alice@{domain}"
-        )));
+        return Err(InvalidAnswer::new(format!("an address is required, such as alice@{domain}")));
     }
     let whole = match text.contains('@') {
         true => text.to_owned(),
@@ -196,10 +186,7 @@ impl ServiceAddress {
             .ok_or("expected SERVICE=ADDRESS, such as smtp=192.0.2.1:25 or smtp=none")?;
         let service = services.into_iter().find(|service| *service == name);
         let service = service.ok_or_else(|| {
-            format!(
-                "unknown service {name:?}; expected one of: {}",
-                services.join(", ")
-            )
+            format!("unknown service {name:?}; expected one of: {}", services.join(", "))
         })?;
         let address = match address {
             "none" => None,
@@ -228,9 +215,7 @@ impl ServiceAddress {
     pub fn are_in(all: &[ServiceAddress], listen: &ListenConfig) -> bool {
         let services = listen.services();
         ServiceAddress::gathered(all).iter().all(|(name, wanted)| {
-            services
-                .iter()
-                .any(|(service, addresses)| service == name && *addresses == wanted)
+            services.iter().any(|(service, addresses)| service == name && *addresses == wanted)
         })
     }
 }
@@ -245,24 +230,14 @@ mod tests {
 
     #[test]
     fn a_name_is_taken_as_the_dns_has_it() {
-        assert_eq!(
-            host_name(" mail.example.org ").unwrap().as_str(),
-            "mail.example.org"
-        );
-        assert_eq!(
-            mail_domain("bücher.example").unwrap().as_str(),
-            "xn--bcher-kva.example"
-        );
+        assert_eq!(host_name(" mail.example.org ").unwrap().as_str(), "mail.example.org");
+        assert_eq!(mail_domain("bücher.example").unwrap().as_str(), "xn--bcher-kva.example");
         for (text, right) in [
             ("Example.ORG", "example.org"),
             ("example.org.", "example.org"),
             ("alice@example.org", "example.org"),
         ] {
-            assert_eq!(
-                mail_domain(text).unwrap_err().meant.as_deref(),
-                Some(right),
-                "{text}"
-            );
+            assert_eq!(mail_domain(text).unwrap_err().meant.as_deref(), Some(right), "{text}");
         }
         for (text, said) in [
             ("", "a name is required"),
@@ -275,10 +250,7 @@ mod tests {
             ("a..example.org", "is not a valid DNS name"),
         ] {
             let why = why(mail_domain(text));
-            assert!(
-                why.contains(said) && why.contains("example.org"),
-                "{text}: {why}"
-            );
+            assert!(why.contains(said) && why.contains("example.org"), "{text}: {why}");
         }
         assert!(why(host_name("localhost.localdomain")).contains("is a loopback name"));
     }
@@ -286,14 +258,8 @@ mod tests {
     #[test]
     fn an_account_is_in_its_domain() {
         let domain = Domain::parse("example.org").unwrap();
-        assert_eq!(
-            account("alice", &domain).unwrap().to_string(),
-            "alice@example.org"
-        );
-        assert_eq!(
-            account("alice@example.org", &domain).unwrap().to_string(),
-            "alice@example.org"
-        );
+        assert_eq!(account("alice", &domain).unwrap().to_string(), "alice@example.org");
+        assert_eq!(account("alice@example.org", &domain).unwrap().to_string(), "alice@example.org");
         let other = account("alice@example.net", &domain).unwrap_err();
         assert_eq!(other.meant.as_deref(), Some("alice@example.org"));
         assert!(why(account("a b", &domain)).contains("is not a valid mail address"));
@@ -324,20 +290,12 @@ mod tests {
     #[test]
     fn services_are_moved_or_switched_off() {
         let read = |text| ServiceAddress::parse(text).unwrap();
-        let all = [
-            read("smtp=127.0.0.1:2525"),
-            read("smtp=[::1]:2525"),
-            read("pop3=none"),
-        ];
+        let all = [read("smtp=127.0.0.1:2525"), read("smtp=[::1]:2525"), read("pop3=none")];
         let gathered = ServiceAddress::gathered(&all);
         assert_eq!(gathered.len(), 2);
         assert_eq!((gathered[0].0, gathered[0].1.len()), ("smtp", 2));
         assert_eq!(gathered[1], ("pop3", Vec::new()));
-        assert!(
-            ServiceAddress::parse("smpt=none")
-                .unwrap_err()
-                .contains("submissions")
-        );
+        assert!(ServiceAddress::parse("smpt=none").unwrap_err().contains("submissions"));
         assert!(ServiceAddress::parse("smtp").is_err());
         assert!(ServiceAddress::parse("smtp=25").is_err());
     }

@@ -74,12 +74,7 @@ pub fn missing_tables(chosen: &[Blocklist], config: &Config) -> String {
     let mut text = String::new();
     for Provider { terms, zones, .. } in providers(chosen) {
         for (zone, settings) in *zones {
-            if !config
-                .filter
-                .list
-                .iter()
-                .any(|list| list.zone.as_str() == *zone)
-            {
+            if !config.filter.list.iter().any(|list| list.zone.as_str() == *zone) {
                 text += &format!("\n# {terms}\n[[filter.list]]\nzone = \"{zone}\"\n{settings}\n");
             }
         }
@@ -100,9 +95,7 @@ pub fn instructions(config: &Config, program: &str) -> String {
 }
 
 fn providers(chosen: &[Blocklist]) -> impl Iterator<Item = &'static Provider> {
-    PROVIDERS
-        .iter()
-        .filter(move |provider| chosen.contains(&provider.choice))
+    PROVIDERS.iter().filter(move |provider| chosen.contains(&provider.choice))
 }
 
 fn all_terms() -> String {
@@ -116,9 +109,7 @@ fn parse_answer(answer: &str) -> Option<Vec<Blocklist>> {
         "y" | "yes" | "all" => Some(PROVIDERS.iter().map(|provider| provider.choice).collect()),
         names => {
             let names = names.split([',', ' ']).filter(|name| !name.is_empty());
-            names
-                .map(|name| Blocklist::from_str(name, true).ok())
-                .collect()
+            names.map(|name| Blocklist::from_str(name, true).ok()).collect()
         }
     }
 }
@@ -144,20 +135,11 @@ mod tests {
 
     #[test]
     fn only_chosen_blocklists_are_added_once() {
-        for (answer, zones) in [
-            ("\n", 0),
-            ("no", 0),
-            ("none", 0),
-            ("SpamCop", 1),
-            ("all", 3),
-        ] {
+        for (answer, zones) in [("\n", 0), ("no", 0), ("none", 0), ("SpamCop", 1), ("all", 3)] {
             let config = configured(answer);
             assert_eq!(config.filter.list.len(), zones, "{answer}");
             assert_eq!(missing_tables(&parse_answer(answer).unwrap(), &config), "");
-            assert_eq!(
-                instructions(&config, "mailrook").contains("non-commercial"),
-                zones == 0
-            );
+            assert_eq!(instructions(&config, "mailrook").contains("non-commercial"), zones == 0);
         }
         assert_eq!(parse_answer("spamhouse"), None);
     }

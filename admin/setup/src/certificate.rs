@@ -131,18 +131,16 @@ pub fn is_made_up(folder: &Path) -> bool {
     let [Ok(authority), Ok(leaf)] = &files else {
         return false;
     };
-    let (Ok(anchor), Ok(leaf)) = (
-        anchor_from_trusted_cert(authority),
-        EndEntityCert::try_from(leaf),
-    ) else {
+    let (Ok(anchor), Ok(leaf)) =
+        (anchor_from_trusted_cert(authority), EndEntityCert::try_from(leaf))
+    else {
         return false;
     };
     let mut parts = anchor.subject.windows(AUTHORITY.len());
     let algorithms = ring::default_provider().signature_verification_algorithms;
     let verify = |at| {
         let (anchors, usage) = ([anchor.clone()], KeyUsage::server_auth());
-        leaf.verify_for_usage(algorithms.all, &anchors, &[], at, usage, None, None)
-            .map(drop)
+        leaf.verify_for_usage(algorithms.all, &anchors, &[], at, usage, None, None).map(drop)
     };
     let is_signed = match verify(UnixTime::now()) {
         // An expired certificate is still self-signed.
@@ -208,9 +206,7 @@ pub fn make_own(
 
 /// Makes the private key in the certificate directory readable by the server's user.
 pub fn give_key(folder: &Path, owner: Option<&UnixIdentity>) -> io::Result<()> {
-    owner.map_or(Ok(()), |owner| {
-        owner.give(&SelfSignedCertificateFiles::at(folder).key)
-    })
+    owner.map_or(Ok(()), |owner| owner.give(&SelfSignedCertificateFiles::at(folder).key))
 }
 
 /// Copies certbot's certificate for the server's user, and installs a hook that repeats this at
@@ -317,10 +313,7 @@ mod tests {
             let new = CertificateSource::find(&config, Path::new("/nowhere"), &node);
             (CertificateSource::of(&config, &parsed), new)
         };
-        assert_eq!(
-            sources(),
-            (CertificateSource::Missing, CertificateSource::Missing)
-        );
+        assert_eq!(sources(), (CertificateSource::Missing, CertificateSource::Missing));
         make_own(&tls, &node, &[], None).unwrap();
         assert_eq!(sources(), (CertificateSource::Own, CertificateSource::Own));
         let authority = fs::read(tls.join("ca.pem")).unwrap();
@@ -347,31 +340,19 @@ mod tests {
                 None => fs::remove_file(path).unwrap(),
             }
             assert!(!is_made_up(&tls));
-            assert_eq!(
-                sources(),
-                (CertificateSource::Configured, CertificateSource::Configured)
-            );
+            assert_eq!(sources(), (CertificateSource::Configured, CertificateSource::Configured));
         }
 
         // A certificate that a new configuration could not use is renamed, and kept.
         fs::write(tls.join("server.pem"), "half a certificate").unwrap();
-        assert_eq!(
-            sources(),
-            (CertificateSource::Configured, CertificateSource::Missing)
-        );
+        assert_eq!(sources(), (CertificateSource::Configured, CertificateSource::Missing));
         make_own(&tls, &node, &[], None).unwrap();
         assert_eq!(sources(), (CertificateSource::Own, CertificateSource::Own));
-        assert_eq!(
-            fs::read(tls.join("server.key.old")).unwrap(),
-            fs::read(&other.key).unwrap()
-        );
+        assert_eq!(fs::read(tls.join("server.key.old")).unwrap(), fs::read(&other.key).unwrap());
 
         // State after a setup that was killed before it wrote the key.
         fs::remove_file(tls.join("server.key")).unwrap();
-        assert_eq!(
-            sources(),
-            (CertificateSource::Missing, CertificateSource::Missing)
-        );
+        assert_eq!(sources(), (CertificateSource::Missing, CertificateSource::Missing));
         make_own(&tls, &node, &[], None).unwrap();
         assert_eq!(sources(), (CertificateSource::Own, CertificateSource::Own));
         assert!(!tls.join("server.pem.old2").exists());
@@ -399,15 +380,8 @@ mod tests {
         let (chain, key) = certbot_copies(&folder.path().join("mailrook/tls"));
         assert!(is_good_for(chain, key, &mail, Duration::ZERO));
         let hook = letsencrypt.join("renewal-hooks/deploy/mailrook");
-        assert_eq!(
-            fs::metadata(&hook).unwrap().permissions().mode() & 0o111,
-            0o111
-        );
-        assert!(
-            fs::read_to_string(&hook)
-                .unwrap()
-                .contains("live/example.org-0001 ]")
-        );
+        assert_eq!(fs::metadata(&hook).unwrap().permissions().mode() & 0o111, 0o111);
+        assert!(fs::read_to_string(&hook).unwrap().contains("live/example.org-0001 ]"));
 
         // The setup's hook is updated, and an incomplete one is written again.
         let written = fs::read(&hook).unwrap();
@@ -426,10 +400,7 @@ mod tests {
 
     #[test]
     fn a_shell_reads_the_paths() {
-        assert_eq!(
-            for_shell(Path::new("/etc/mailrook/tls")),
-            "/etc/mailrook/tls"
-        );
+        assert_eq!(for_shell(Path::new("/etc/mailrook/tls")), "/etc/mailrook/tls");
         assert_eq!(for_shell(Path::new("/a b/it's")), r"'/a b/it'\''s'");
     }
 }

@@ -124,9 +124,7 @@ pub fn without_store_creation(text: &str) -> Option<String> {
     let file: toml::Table = toml::from_str(text).ok()?;
     let setting =
         "# Refuse to start without the store, whose disk may not be mounted.\ncreate = false\n";
-    let is_set = file
-        .get("store")
-        .is_some_and(|store| store.get("create").is_some());
+    let is_set = file.get("store").is_some_and(|store| store.get("create").is_some());
     (!is_set).then(|| with_setting(text, "[store]", setting))
 }
 
@@ -135,11 +133,7 @@ pub fn with_setting(text: &str, header: &str, setting: &str) -> String {
     let mut at = 0;
     for line in text.split_inclusive('\n') {
         at += line.len();
-        if line
-            .split('#')
-            .next()
-            .is_some_and(|line| line.trim() == header)
-        {
+        if line.split('#').next().is_some_and(|line| line.trim() == header) {
             let end = if line.ends_with('\n') { "" } else { "\n" };
             return format!("{}{end}{setting}{}", &text[..at], &text[at..]);
         }
@@ -290,10 +284,7 @@ mod tests {
             let with = with_cluster(&text, "10.0.0.1:7424");
             let (before, config) = (parsed(&text), parsed(&with));
             assert_eq!(config.cluster.listen.len(), 1, "{with}");
-            assert_eq!(
-                (config.log, &config.cluster.zone),
-                (before.log, &before.cluster.zone)
-            );
+            assert_eq!((config.log, &config.cluster.zone), (before.log, &before.cluster.zone));
             assert!(text.lines().all(|line| with.contains(line)));
         }
     }
@@ -318,10 +309,7 @@ mod tests {
         assert_eq!(node_address("fd00::1").unwrap(), "[fd00::1]:7424");
         assert_eq!(node_address("127.0.0.1:9000").unwrap(), "127.0.0.1:9000");
         for wrong in ["", "*:7424", "0.0.0.0", "node1", "unix:/run/x"] {
-            assert!(
-                node_address(wrong).unwrap_err().contains("10.0.0.1"),
-                "{wrong}"
-            );
+            assert!(node_address(wrong).unwrap_err().contains("10.0.0.1"), "{wrong}");
         }
     }
 }

@@ -99,11 +99,7 @@ mod tests {
 
     #[test]
     fn new_site_forbids_self_enrolment() {
-        assert!(
-            !parsed(&without_self_enrolment(BASE))
-                .login
-                .admin_self_enrolment
-        );
+        assert!(!parsed(&without_self_enrolment(BASE)).login.admin_self_enrolment);
     }
 
     #[test]

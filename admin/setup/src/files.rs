@@ -59,10 +59,7 @@ mod tests {
             put_aside(&path).unwrap();
         }
         let read = |name| fs::read_to_string(folder.path().join(name)).unwrap();
-        assert_eq!(
-            [read("server.key.old"), read("server.key.old2")],
-            ["one", "two"]
-        );
+        assert_eq!([read("server.key.old"), read("server.key.old2")], ["one", "two"]);
         assert!(!path.exists());
     }
 }

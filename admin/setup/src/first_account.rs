@@ -35,9 +35,7 @@ pub async fn add_domain(client: &AdminClient, domain: &Domain) -> Result<AddOutc
         return Ok(AddOutcome::Before);
     }
     let without_keys = true;
-    client
-        .send(AdminRequest::domain_add(domain.clone(), without_keys))
-        .await?;
+    client.send(AdminRequest::domain_add(domain.clone(), without_keys)).await?;
     Ok(AddOutcome::New)
 }
 

@@ -15,9 +15,7 @@ fn typed_token() -> Result<Zeroizing<String>, CliError> {
         let _ = write!(io::stderr(), "Join token: ");
     }
     let mut line = Zeroizing::new(String::new());
-    let read = (&mut io::stdin().lock())
-        .take(TOKEN_LINE_BYTES_MAX)
-        .read_line(&mut line);
+    let read = (&mut io::stdin().lock()).take(TOKEN_LINE_BYTES_MAX).read_line(&mut line);
     read.map_err(|error| CliError::Usage(format!("cannot read the token: {error}")))?;
     Ok(line)
 }

@@ -155,22 +155,15 @@ pub struct SetupArgs {
     #[arg(long)]
     dry_run: bool,
     /// Directory of certbot's certificates
-    #[arg(
-        long,
-        value_name = "DIR",
-        default_value = "/etc/letsencrypt",
-        hide = true
-    )]
+    #[arg(long, value_name = "DIR", default_value = "/etc/letsencrypt", hide = true)]
     letsencrypt: PathBuf,
 }
 
 /// Sets this machine up, with the configuration at `path`.
 pub fn run(arguments: &SetupArgs, path: &Path, output: &Output) -> Result<(), CliError> {
     let refused = |error: io::Error| CliError::Refused(error.to_string());
-    let runtime = tokio::runtime::Builder::new_current_thread()
-        .enable_all()
-        .build()
-        .map_err(refused)?;
+    let runtime =
+        tokio::runtime::Builder::new_current_thread().enable_all().build().map_err(refused)?;
     let token = arguments.join.as_deref().map(read_token).transpose()?;
     let setup = Setup {
         arguments,
@@ -260,10 +253,8 @@ impl Setup<'_> {
         };
         if machine.runs || temporary.is_some() || machine.starter == ServerStarter::Systemd {
             let client = AdminClient::new(&planned.config.admin.socket);
-            self.runtime.block_on(temporary_server::wait_until_ready(
-                &client,
-                temporary.as_mut(),
-            ))?;
+            self.runtime
+                .block_on(temporary_server::wait_until_ready(&client, temporary.as_mut()))?;
             self.forbid_new_store(&planned.config);
             if plan::needs_reload(&steps, &machine) {
                 self.reload(&client, machine.starter)?;
@@ -299,8 +290,7 @@ impl Setup<'_> {
             let restart = SetupStep::StartService { restart: true };
             self.say(&restart.to_string());
             temporary_server::start_service(true)?;
-            self.runtime
-                .block_on(temporary_server::wait_until_ready(client, None))?;
+            self.runtime.block_on(temporary_server::wait_until_ready(client, None))?;
         }
         Ok(())
     }
@@ -329,9 +319,7 @@ impl Setup<'_> {
     /// Derives the steps, and offers to stop programs that occupy the ports.
     fn decide(&self, wanted: &SetupGoal<'_>) -> Result<(Vec<SetupStep>, MachineFacts), CliError> {
         loop {
-            let runs = self
-                .runtime
-                .block_on(temporary_server::runs(&wanted.config.admin.socket));
+            let runs = self.runtime.block_on(temporary_server::runs(&wanted.config.admin.socket));
             let machine = MachineFacts::look(wanted, runs);
             let refusal = match plan::decide(wanted, &machine) {
                 Ok(steps) => return Ok((steps, machine)),
@@ -454,10 +442,7 @@ impl Setup<'_> {
             Some(_) => None,
             None => Some(self.first_account(&host_name)?),
         };
-        let mut planned = PlannedConfiguration {
-            account,
-            ..self.planned(&host_name)?
-        };
+        let mut planned = PlannedConfiguration { account, ..self.planned(&host_name)? };
         // A joining node needs only its host name.
         let has_prompted = is_asked && (self.token.is_none() || self.arguments.host_name.is_none());
         let console = match &self.arguments.console {
@@ -578,9 +563,7 @@ impl Setup<'_> {
             host_name,
             user: mailrook_privileges::is_root()
                 .then(|| arguments.user.as_deref().unwrap_or(machine::USER)),
-            data_dir: data_dir
-                .as_deref()
-                .filter(|dir| *dir != Path::new(DEFAULT_DATA_DIR)),
+            data_dir: data_dir.as_deref().filter(|dir| *dir != Path::new(DEFAULT_DATA_DIR)),
             spool: configuration::spool(
                 &self.path,
                 data_dir.as_deref(),
@@ -614,10 +597,7 @@ impl Setup<'_> {
 
     fn host_name_argument(&self) -> Result<Option<Domain>, CliError> {
         let given = self.arguments.host_name.as_deref();
-        given
-            .map(answers::host_name)
-            .transpose()
-            .map_err(wrong("--host-name"))
+        given.map(answers::host_name).transpose().map_err(wrong("--host-name"))
     }
 
     fn host_name(&self) -> Result<Domain, CliError> {
@@ -643,10 +623,8 @@ impl Setup<'_> {
 
     fn domain_argument(&self) -> Result<Option<Domain>, CliError> {
         let given = self.arguments.domain.as_deref();
-        if let Some(domain) = given
-            .map(answers::mail_domain)
-            .transpose()
-            .map_err(wrong("--domain"))?
+        if let Some(domain) =
+            given.map(answers::mail_domain).transpose().map_err(wrong("--domain"))?
         {
             return Ok(Some(domain));
         }
@@ -693,16 +671,10 @@ impl Setup<'_> {
         };
         let Some(password) = typed else {
             let made_up = generate_password().map_err(CliError::Refused)?;
-            return Ok(ChosenPassword {
-                secret: Secret::new(made_up),
-                is_made_up: true,
-            });
+            return Ok(ChosenPassword { secret: Secret::new(made_up), is_made_up: true });
         };
         answers::password(&password, account).map_err(|wrong| CliError::Usage(wrong.why))?;
-        Ok(ChosenPassword {
-            secret: Secret::new(password.as_str().to_owned()),
-            is_made_up: false,
-        })
+        Ok(ChosenPassword { secret: Secret::new(password.as_str().to_owned()), is_made_up: false })
     }
 
     /// Address at which other nodes reach this one.
@@ -711,10 +683,9 @@ impl Setup<'_> {
             return configuration::node_address(address).map_err(CliError::Usage);
         }
         let found = match &self.token {
-            Some(token) => token
-                .addresses()
-                .iter()
-                .find_map(|member| machine::address_towards(member)),
+            Some(token) => {
+                token.addresses().iter().find_map(|member| machine::address_towards(member))
+            }
             None => (machine::addresses().into_iter().next()).or_else(machine::interface_address),
         };
         let found = found.ok_or_else(|| {
@@ -746,17 +717,14 @@ impl Setup<'_> {
             },
         };
         if let Some((FirstAccount { domain, address }, Some(password))) = first {
-            let is_new = self
-                .runtime
-                .block_on(first_account::has_account(client, &address))?
-                != Some(true);
+            let is_new =
+                self.runtime.block_on(first_account::has_account(client, &address))? != Some(true);
             if is_new && password.is_made_up {
                 // Shown before it is set, so that it is known even if the setup is interrupted.
                 self.show_password(&address, &password.secret);
             }
             self.say(&format!("Add the domain {domain}"));
-            self.runtime
-                .block_on(first_account::add_domain(client, &domain))?;
+            self.runtime.block_on(first_account::add_domain(client, &domain))?;
             self.say(&format!("Add the account {address}"));
             self.runtime.block_on(first_account::add_account(
                 client,
@@ -801,29 +769,18 @@ impl Setup<'_> {
         config: &Config,
         report: &mut SetupReport,
     ) -> Result<(), CliError> {
-        if !self
-            .runtime
-            .block_on(first_account::has_keys(client, domain))?
-        {
+        if !self.runtime.block_on(first_account::has_keys(client, domain))? {
             self.say(&format!("Generate DKIM keys for {domain}"));
-            self.runtime
-                .block_on(first_account::add_keys(client, domain))?;
+            self.runtime.block_on(first_account::add_keys(client, domain))?;
         }
         self.say("Check DNS, ports and the certificate");
-        let addresses: Vec<_> = machine::addresses()
-            .into_iter()
-            .filter(|ip| is_public_address(*ip))
-            .collect();
+        let addresses: Vec<_> =
+            machine::addresses().into_iter().filter(|ip| is_public_address(*ip)).collect();
         report.records = report::host_records(&config.hostname, &addresses);
-        report.records.extend(
-            self.runtime
-                .block_on(first_account::records(client, domain))?,
-        );
+        report.records.extend(self.runtime.block_on(first_account::records(client, domain))?);
         match self.runtime.block_on(dns_failure(config)) {
             None => {
-                report.findings = self
-                    .runtime
-                    .block_on(first_account::findings(client, domain))?
+                report.findings = self.runtime.block_on(first_account::findings(client, domain))?
             }
             why => report.not_examined = why,
         }
@@ -843,11 +800,9 @@ impl Setup<'_> {
             let list: String = steps.iter().map(|step| format!("- {step}\n")).collect();
             match planned.file {
                 FileChange::Kept => format!("Planned steps:\n{list}"),
-                _ => format!(
-                    "Planned steps:\n{list}\n{}:\n\n{}",
-                    self.path.display(),
-                    planned.text
-                ),
+                _ => {
+                    format!("Planned steps:\n{list}\n{}:\n\n{}", self.path.display(), planned.text)
+                }
             }
         });
     }
@@ -863,23 +818,16 @@ fn differing_option(arguments: &SetupArgs, config: &Config, is_root: bool) -> Op
         })
     };
     let dns_servers = arguments.dns_server.iter();
-    let dns_servers: Result<Vec<DnsServerAddress>, _> = dns_servers
-        .map(|text| DnsServerAddress::parse(text))
-        .collect();
+    let dns_servers: Result<Vec<DnsServerAddress>, _> =
+        dns_servers.map(|text| DnsServerAddress::parse(text)).collect();
     // Each option is paired with true if it is absent or agrees with the configuration.
     let options = [
         (
             "--blocklist",
             !arguments.blocklist.contains(&Blocklist::None) || config.filter.list.is_empty(),
         ),
-        (
-            "--console",
-            arguments.console.iter().all(|console| console.fits(config)),
-        ),
-        (
-            "--listen",
-            ServiceAddress::are_in(&arguments.listen, &config.listen),
-        ),
+        ("--console", arguments.console.iter().all(|console| console.fits(config))),
+        ("--listen", ServiceAddress::are_in(&arguments.listen, &config.listen)),
         (
             "--node-address",
             // A configuration without a cluster address adopts this one.
@@ -904,9 +852,7 @@ fn wrong(option: &'static str) -> impl Fn(InvalidAnswer) -> CliError {
 }
 
 fn missing(what: &str) -> CliError {
-    CliError::Usage(format!(
-        "cannot prompt for missing values without a terminal; pass {what}"
-    ))
+    CliError::Usage(format!("cannot prompt for missing values without a terminal; pass {what}"))
 }
 
 /// Derives the mail domain from a host name: `mail.example.org` gives `example.org`.
@@ -922,10 +868,7 @@ fn domain_of_host(host: &Domain) -> String {
 fn read_password(file: &Path) -> Result<Zeroizing<String>, CliError> {
     let mut line = Zeroizing::new(String::new());
     let read = match file == Path::new("-") {
-        true => io::stdin()
-            .lock()
-            .take(PASSWORD_BYTES_MAX)
-            .read_line(&mut line),
+        true => io::stdin().lock().take(PASSWORD_BYTES_MAX).read_line(&mut line),
         false => File::open(file)
             .and_then(|file| BufReader::new(file.take(PASSWORD_BYTES_MAX)).read_line(&mut line)),
     };
@@ -948,10 +891,8 @@ fn self_signed(config: &Config) -> Option<SelfSignedCertificate> {
     let leaf = certificates.chain(Some(config.hostname.as_str())).first()?;
     let folder = certificate.chain.parent()?;
     let is_own = SelfSignedCertificateFiles::at(folder).chain == certificate.chain;
-    (is_own && certificate::is_made_up(folder)).then(|| SelfSignedCertificate {
-        sha256: certificate::fingerprint(leaf),
-        ca,
-    })
+    (is_own && certificate::is_made_up(folder))
+        .then(|| SelfSignedCertificate { sha256: certificate::fingerprint(leaf), ca })
 }
 
 /// Returns a message for the user if no DNS resolver responds.
@@ -967,9 +908,7 @@ async fn dns_failure(config: &Config) -> Option<String> {
         // The `doctor` findings cover DNSSEC validation failures.
         Ok(Ok(_) | Err(LookupError::Bogus)) => None,
         Ok(Err(error)) if error.is_not_found() => None,
-        Ok(Err(error)) => Some(format!(
-            "The DNS resolver does not respond ({error}): {REMEDY}"
-        )),
+        Ok(Err(error)) => Some(format!("The DNS resolver does not respond ({error}): {REMEDY}")),
         Err(_) => Some(format!("The DNS resolver does not respond: {REMEDY}")),
     }
 }

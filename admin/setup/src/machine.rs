@@ -125,15 +125,8 @@ fn nearest(path: &Path) -> Option<&Path> {
 
 /// Entries that the server creates next to its store, or that a file system or `useradd` leaves in
 /// a new directory.
-const KNOWN: [&str; 7] = [
-    "admin.sock",
-    "admin.token",
-    "cluster",
-    "crashes",
-    "lost+found",
-    "spool",
-    "store",
-];
+const KNOWN: [&str; 7] =
+    ["admin.sock", "admin.token", "cluster", "crashes", "lost+found", "spool", "store"];
 
 fn data(config: &Config) -> DataDirectoryState {
     if let Ok(Some((cluster, node))) = Node::read_identity(&config.store_dir()) {
@@ -144,19 +137,12 @@ fn data(config: &Config) -> DataDirectoryState {
                 .unwrap_or(true),
         };
     }
-    let entries = fs::read_dir(&config.data_dir)
-        .into_iter()
-        .flatten()
-        .flatten();
+    let entries = fs::read_dir(&config.data_dir).into_iter().flatten().flatten();
     let names = entries.map(|entry| entry.file_name().to_string_lossy().into_owned());
-    let mut foreign: Vec<String> = names
-        .filter(|name| !name.starts_with('.') && !KNOWN.contains(&name.as_str()))
-        .collect();
+    let mut foreign: Vec<String> =
+        names.filter(|name| !name.starts_with('.') && !KNOWN.contains(&name.as_str())).collect();
     foreign.sort();
-    foreign
-        .into_iter()
-        .next()
-        .map_or(DataDirectoryState::Nothing, DataDirectoryState::Foreign)
+    foreign.into_iter().next().map_or(DataDirectoryState::Nothing, DataDirectoryState::Foreign)
 }
 
 fn disk(config: &Config) -> DiskSpace {
@@ -174,11 +160,7 @@ fn service() -> SystemdService {
     command.args(["show", "--property=ActiveState", "--value", UNIT]);
     let state = command.stdin(Stdio::null()).stderr(Stdio::null()).output();
     // The states are those of org.freedesktop.systemd1(5).
-    match state
-        .map(|output| output.stdout)
-        .as_deref()
-        .map(<[u8]>::trim_ascii)
-    {
+    match state.map(|output| output.stdout).as_deref().map(<[u8]>::trim_ascii) {
         Ok(b"active" | b"reloading") => SystemdService::Started,
         Ok(b"activating") => SystemdService::Starting,
         _ => SystemdService::Stopped,
@@ -192,9 +174,7 @@ pub fn own_name() -> Option<Domain> {
 
 /// User who ran `sudo`.
 pub fn login_name() -> Option<String> {
-    env::var("SUDO_USER")
-        .ok()
-        .filter(|name| !name.is_empty() && name != "root")
+    env::var("SUDO_USER").ok().filter(|name| !name.is_empty() && name != "root")
 }
 
 /// Addresses at which other hosts can reach this machine: the source addresses of its outgoing
@@ -248,10 +228,7 @@ mod tests {
 
     #[test]
     fn loopback_is_reached_from_loopback() {
-        assert_eq!(
-            address_towards("127.0.0.1:7424"),
-            Some(Ipv4Addr::LOCALHOST.into())
-        );
+        assert_eq!(address_towards("127.0.0.1:7424"), Some(Ipv4Addr::LOCALHOST.into()));
     }
 
     #[test]
@@ -267,19 +244,10 @@ mod tests {
         }
         assert_eq!(data(&config), DataDirectoryState::Nothing);
         let (cluster, _) = Node::create_first_node(&config.store_dir(), 1).unwrap();
-        assert_eq!(
-            data(&config),
-            DataDirectoryState::Mail {
-                cluster,
-                has_joined: false
-            }
-        );
+        assert_eq!(data(&config), DataDirectoryState::Mail { cluster, has_joined: false });
         fs::remove_dir_all(config.store_dir()).unwrap();
         fs::create_dir(folder.path().join("Maildir")).unwrap();
-        assert_eq!(
-            data(&config),
-            DataDirectoryState::Foreign("Maildir".to_owned())
-        );
+        assert_eq!(data(&config), DataDirectoryState::Foreign("Maildir".to_owned()));
         assert!(disk(&config).free_bytes > 0);
     }
 }

@@ -35,10 +35,8 @@ pub struct SetupGoal<'a> {
 impl SetupGoal<'_> {
     /// Returns the paths whose parent directories must be writable.
     pub fn written_paths(&self) -> Vec<PathBuf> {
-        let has_certificate = matches!(
-            self.certificate,
-            CertificateSource::Own | CertificateSource::Configured
-        );
+        let has_certificate =
+            matches!(self.certificate, CertificateSource::Own | CertificateSource::Configured);
         match self.file == FileChange::Kept && has_certificate {
             true => vec![self.config.store_dir()],
             false => vec![self.path.to_owned(), self.config.store_dir()],
@@ -150,11 +148,7 @@ pub struct TakenPorts {
 
 impl Display for TakenPorts {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let numbers: Vec<String> = self
-            .ports
-            .iter()
-            .map(|(_, port)| port.to_string())
-            .collect();
+        let numbers: Vec<String> = self.ports.iter().map(|(_, port)| port.to_string()).collect();
         let (ports, are) = match numbers.len() {
             1 => ("port", "is"),
             _ => ("ports", "are"),
@@ -170,11 +164,7 @@ impl Display for TakenPorts {
             }
         }
         let service = self.ports.first().map_or("smtp", |(service, _)| *service);
-        write!(
-            f,
-            ", or turn off this listener with {}=none",
-            listen_option(service)
-        )
+        write!(f, ", or turn off this listener with {}=none", listen_option(service))
     }
 }
 
@@ -256,12 +246,9 @@ pub fn decide(
 
 /// True if a running server must reload its configuration and certificates after the steps.
 pub fn needs_reload(steps: &[SetupStep], machine: &MachineFacts) -> bool {
-    let has_new_certificate = steps.iter().any(|step| {
-        matches!(
-            step,
-            SetupStep::MakeCertificate | SetupStep::TakeCertificate(_)
-        )
-    });
+    let has_new_certificate = steps
+        .iter()
+        .any(|step| matches!(step, SetupStep::MakeCertificate | SetupStep::TakeCertificate(_)));
     // An interrupted setup may have changed the configuration.
     let may_be_behind = machine.starter == ServerStarter::Systemd;
     machine.runs
@@ -280,9 +267,9 @@ fn check_permission(wanted: &SetupGoal<'_>, machine: &MachineFacts) -> Result<()
     }
     let mut closed = machine.closed_ports.iter();
     match closed.find(|closed| closed.cause == ClosedPortCause::Forbidden) {
-        Some(ClosedPort { port, .. }) => Err(SetupRefusal::NoRoot(format!(
-            "this user may not open port {port}"
-        ))),
+        Some(ClosedPort { port, .. }) => {
+            Err(SetupRefusal::NoRoot(format!("this user may not open port {port}")))
+        }
         None => Ok(()),
     }
 }
@@ -294,19 +281,15 @@ fn check_data(wanted: &SetupGoal<'_>, machine: &MachineFacts) -> Result<(), Setu
         (DataDirectoryState::Foreign(name), _) => refused(format!(
             "{data_dir} contains unrelated files ({name}); choose a new directory with --data-dir"
         )),
-        (
-            DataDirectoryState::Mail {
-                cluster,
-                has_joined,
-            },
-            Membership::Joins(joined),
-        ) => match *cluster == joined && *has_joined {
-            true => Ok(()),
-            false => refused(format!(
-                "{data_dir} contains another server's mail, but a joining node must start empty; \
+        (DataDirectoryState::Mail { cluster, has_joined }, Membership::Joins(joined)) => {
+            match *cluster == joined && *has_joined {
+                true => Ok(()),
+                false => refused(format!(
+                    "{data_dir} contains another server's mail, but a joining node must start empty; \
                  choose a new directory with --data-dir"
-            )),
-        },
+                )),
+            }
+        }
         (DataDirectoryState::Mail { .. }, _) if wanted.file == FileChange::Made => {
             refused(format!(
                 "{data_dir} contains a mail store, but {} is missing; restore that file, use \
@@ -357,29 +340,21 @@ fn check_data(wanted: &SetupGoal<'_>, machine: &MachineFacts) -> Result<(), Setu
 pub fn check_ports(closed: &[ClosedPort]) -> Result<(), SetupRefusal> {
     // Mailrook's own service holds the ports while it starts or waits for another node.
     let is_own = |by: &Option<PortOwner>| {
-        by.as_ref()
-            .is_some_and(|process| process.service.as_deref() == Some(USER))
+        by.as_ref().is_some_and(|process| process.service.as_deref() == Some(USER))
     };
     let mut taken = closed.iter().filter_map(|closed| match &closed.cause {
         ClosedPortCause::Taken(by) if !is_own(by) => Some((closed, by)),
         _ => None,
     });
     if let Some((first, by)) = taken.next() {
-        let others = taken
-            .filter(|(_, other)| *other == by)
-            .map(|(closed, _)| closed);
+        let others = taken.filter(|(_, other)| *other == by).map(|(closed, _)| closed);
         let ports = [first].into_iter().chain(others);
         return Err(SetupRefusal::PortsTaken(TakenPorts {
             ports: ports.map(|closed| (closed.service, closed.port)).collect(),
             by: by.clone(),
         }));
     }
-    for ClosedPort {
-        service,
-        port,
-        cause,
-    } in closed
-    {
+    for ClosedPort { service, port, cause } in closed {
         let text = match cause {
             ClosedPortCause::Taken(_) => continue,
             ClosedPortCause::Forbidden => format!(
@@ -428,10 +403,7 @@ mod tests {
             has_user: false,
             closed_ports: Vec::new(),
             data: DataDirectoryState::Nothing,
-            disk: DiskSpace {
-                free_bytes: 20 << 30,
-                needed_bytes: 1 << 30,
-            },
+            disk: DiskSpace { free_bytes: 20 << 30, needed_bytes: 1 << 30 },
             starter: ServerStarter::Systemd,
             service: SystemdService::Stopped,
             runs: false,
@@ -449,16 +421,8 @@ mod tests {
     }
 
     fn taken(port: u16, service: &'static str, name: &str) -> ClosedPort {
-        let by = PortOwner {
-            pid: 812,
-            name: name.to_owned(),
-            service: Some(name.to_owned()),
-        };
-        ClosedPort {
-            service,
-            port,
-            cause: ClosedPortCause::Taken(Some(by)),
-        }
+        let by = PortOwner { pid: 812, name: name.to_owned(), service: Some(name.to_owned()) };
+        ClosedPort { service, port, cause: ClosedPortCause::Taken(Some(by)) }
     }
 
     #[test]
@@ -495,14 +459,8 @@ mod tests {
 
         // Interrupted after the certificate.
         let certificate = CertificateSource::Own;
-        let half = MachineFacts {
-            has_user: true,
-            ..machine()
-        };
-        let goes_on = SetupGoal {
-            certificate,
-            ..wanted(&config)
-        };
+        let half = MachineFacts { has_user: true, ..machine() };
+        let goes_on = SetupGoal { certificate, ..wanted(&config) };
         assert_eq!(decide(&goes_on, &half).unwrap(), [write(), start.clone()]);
 
         let kept = SetupGoal {
@@ -510,32 +468,15 @@ mod tests {
             certificate: CertificateSource::Configured,
             ..wanted(&config)
         };
-        let data = DataDirectoryState::Mail {
-            cluster: 7,
-            has_joined: false,
-        };
-        let ready = MachineFacts {
-            has_user: true,
-            runs: true,
-            data,
-            ..machine()
-        };
+        let data = DataDirectoryState::Mail { cluster: 7, has_joined: false };
+        let ready = MachineFacts { has_user: true, runs: true, data, ..machine() };
         assert_eq!(decide(&kept, &ready).unwrap(), [start]);
-        let by_hand = MachineFacts {
-            starter: ServerStarter::Nobody,
-            ..ready.clone()
-        };
+        let by_hand = MachineFacts { starter: ServerStarter::Nobody, ..ready.clone() };
         assert!(decide(&kept, &by_hand).unwrap().is_empty());
-        let stopped = MachineFacts {
-            runs: false,
-            ..by_hand
-        };
+        let stopped = MachineFacts { runs: false, ..by_hand };
         assert_eq!(decide(&kept, &stopped).unwrap(), [SetupStep::StartForNow]);
 
-        let replaced = SetupGoal {
-            file: FileChange::Replaced,
-            ..kept
-        };
+        let replaced = SetupGoal { file: FileChange::Replaced, ..kept };
         assert_eq!(
             decide(&replaced, &ready).unwrap(),
             [write(), SetupStep::StartService { restart: true }]
@@ -545,23 +486,12 @@ mod tests {
     #[test]
     fn a_service_gets_the_configuration_that_is_there() {
         let config = config("");
-        let data = DataDirectoryState::Mail {
-            cluster: 7,
-            has_joined: false,
-        };
+        let data = DataDirectoryState::Mail { cluster: 7, has_joined: false };
         let steps = |file, service, runs| {
-            let wanted = SetupGoal {
-                file,
-                certificate: CertificateSource::Configured,
-                ..wanted(&config)
-            };
-            let machine = MachineFacts {
-                has_user: true,
-                data: data.clone(),
-                service,
-                runs,
-                ..machine()
-            };
+            let wanted =
+                SetupGoal { file, certificate: CertificateSource::Configured, ..wanted(&config) };
+            let machine =
+                MachineFacts { has_user: true, data: data.clone(), service, runs, ..machine() };
             let steps = decide(&wanted, &machine).unwrap();
             let reloads = needs_reload(&steps, &machine);
             (steps.last().cloned(), reloads)
@@ -573,27 +503,12 @@ mod tests {
             let restarted = (start(true), false);
             assert_eq!(steps(replaced, SystemdService::Started, runs), restarted);
         }
-        assert_eq!(
-            steps(replaced, SystemdService::Starting, false),
-            (start(true), false)
-        );
-        assert_eq!(
-            steps(replaced, SystemdService::Stopped, false),
-            (start(false), false)
-        );
+        assert_eq!(steps(replaced, SystemdService::Starting, false), (start(true), false));
+        assert_eq!(steps(replaced, SystemdService::Stopped, false), (start(false), false));
         // An interrupted setup wrote the file.
-        assert_eq!(
-            steps(kept, SystemdService::Started, false),
-            (start(true), false)
-        );
-        assert_eq!(
-            steps(kept, SystemdService::Started, true),
-            (start(false), true)
-        );
-        assert_eq!(
-            steps(kept, SystemdService::Starting, false),
-            (start(false), false)
-        );
+        assert_eq!(steps(kept, SystemdService::Started, false), (start(true), false));
+        assert_eq!(steps(kept, SystemdService::Started, true), (start(false), true));
+        assert_eq!(steps(kept, SystemdService::Starting, false), (start(false), false));
     }
 
     #[test]
@@ -604,10 +519,7 @@ mod tests {
             certificate: CertificateSource::Certbot(lineage.clone()),
             ..wanted(&config)
         };
-        let machine = MachineFacts {
-            has_user: true,
-            ..machine()
-        };
+        let machine = MachineFacts { has_user: true, ..machine() };
         let steps = decide(&wanted, &machine).unwrap();
         let permit = SetupStep::PermitDataDir("/srv/mail".into());
         assert_eq!(
@@ -625,34 +537,21 @@ mod tests {
     fn machines_become_a_cluster_once() {
         let config = config("[cluster]\nlisten = [\"10.0.0.1:7424\"]");
         let plain = wanted(&config);
-        let machine = MachineFacts {
-            has_user: true,
-            starter: ServerStarter::Nobody,
-            ..machine()
-        };
+        let machine = MachineFacts { has_user: true, starter: ServerStarter::Nobody, ..machine() };
         let after_writing = |membership, machine: &MachineFacts| {
-            let wanted = SetupGoal {
-                membership,
-                certificate: CertificateSource::Own,
-                ..plain.clone()
-            };
+            let wanted =
+                SetupGoal { membership, certificate: CertificateSource::Own, ..plain.clone() };
             decide(&wanted, machine).map(|steps| steps[1..].to_vec())
         };
         assert_eq!(
             after_writing(Membership::First, &machine).unwrap(),
             [SetupStep::FoundCluster, SetupStep::StartForNow]
         );
-        assert_eq!(
-            after_writing(Membership::Joins(7), &machine).unwrap(),
-            [SetupStep::Join]
-        );
+        assert_eq!(after_writing(Membership::Joins(7), &machine).unwrap(), [SetupStep::Join]);
         assert!(refusal(&plain, &machine).contains("--join TOKEN"));
 
         let member = |cluster, has_joined| MachineFacts {
-            data: DataDirectoryState::Mail {
-                cluster,
-                has_joined,
-            },
+            data: DataDirectoryState::Mail { cluster, has_joined },
             ..machine.clone()
         };
         let kept = SetupGoal {
@@ -660,33 +559,17 @@ mod tests {
             certificate: CertificateSource::Own,
             ..plain.clone()
         };
-        let again = SetupGoal {
-            membership: Membership::Joins(7),
-            ..kept.clone()
-        };
+        let again = SetupGoal { membership: Membership::Joins(7), ..kept.clone() };
         assert!(decide(&again, &member(7, true)).unwrap().is_empty());
         assert!(refusal(&again, &member(8, true)).contains("another server"));
         assert!(refusal(&again, &member(8, false)).contains("another server"));
 
         // A single server keeps its mail.
-        let first = SetupGoal {
-            membership: Membership::First,
-            file: FileChange::Amended,
-            ..kept
-        };
-        assert_eq!(
-            decide(&first, &member(7, false)).unwrap(),
-            [write(), SetupStep::StartForNow]
-        );
-        let runs = MachineFacts {
-            runs: true,
-            ..member(7, false)
-        };
+        let first = SetupGoal { membership: Membership::First, file: FileChange::Amended, ..kept };
+        assert_eq!(decide(&first, &member(7, false)).unwrap(), [write(), SetupStep::StartForNow]);
+        let runs = MachineFacts { runs: true, ..member(7, false) };
         assert!(refusal(&first, &runs).contains("mailrook stop"));
-        let by_systemd = MachineFacts {
-            starter: ServerStarter::Systemd,
-            ..runs
-        };
+        let by_systemd = MachineFacts { starter: ServerStarter::Systemd, ..runs };
         assert_eq!(
             decide(&first, &by_systemd).unwrap(),
             [write(), SetupStep::StartService { restart: true }]
@@ -697,30 +580,17 @@ mod tests {
     fn each_refusal_says_what_would_be_right() {
         let config = config("");
         let wanted = wanted(&config);
-        let nobody = MachineFacts {
-            is_root: false,
-            closed_folder: Some("/etc".into()),
-            ..machine()
-        };
+        let nobody =
+            MachineFacts { is_root: false, closed_folder: Some("/etc".into()), ..machine() };
         assert_eq!(
             refusal(&wanted, &nobody),
             "this user may not write to /etc; run setup as root: `sudo mailrook setup`"
         );
-        let closed = ClosedPort {
-            service: "smtp",
-            port: 25,
-            cause: ClosedPortCause::Forbidden,
-        };
-        let nobody = MachineFacts {
-            closed_folder: None,
-            closed_ports: vec![closed.clone()],
-            ..nobody
-        };
+        let closed = ClosedPort { service: "smtp", port: 25, cause: ClosedPortCause::Forbidden };
+        let nobody =
+            MachineFacts { closed_folder: None, closed_ports: vec![closed.clone()], ..nobody };
         assert!(refusal(&wanted, &nobody).contains("port 25; run setup as root"));
-        let powerless = MachineFacts {
-            is_root: true,
-            ..nobody
-        };
+        let powerless = MachineFacts { is_root: true, ..nobody };
         assert!(refusal(&wanted, &powerless).contains("CAP_NET_BIND_SERVICE"));
 
         let closed_ports = vec![
@@ -728,43 +598,27 @@ mod tests {
             taken(143, "imap", "dovecot"),
             taken(587, "submission", "exim4"),
         ];
-        let busy = MachineFacts {
-            closed_ports,
-            ..machine()
-        };
+        let busy = MachineFacts { closed_ports, ..machine() };
         assert_eq!(
             refusal(&wanted, &busy),
             "ports 25, 587 are in use by exim4 (process 812); stop it permanently with `systemctl disable --now exim4`, or turn off this listener with --listen smtp=none"
         );
-        let starting = MachineFacts {
-            closed_ports: vec![taken(25, "smtp", "mailrook")],
-            ..machine()
-        };
+        let starting =
+            MachineFacts { closed_ports: vec![taken(25, "smtp", "mailrook")], ..machine() };
         assert!(decide(&wanted, &starting).is_ok());
 
         let full = MachineFacts {
-            disk: DiskSpace {
-                free_bytes: 5_000_000,
-                needed_bytes: 600_000_000,
-            },
+            disk: DiskSpace { free_bytes: 5_000_000, needed_bytes: 600_000_000 },
             ..machine()
         };
         assert!(refusal(&wanted, &full).contains("has 5.0 MB free, but 600.0 MB is required"));
-        let foreign = MachineFacts {
-            data: DataDirectoryState::Foreign("Maildir".to_owned()),
-            ..machine()
-        };
+        let foreign =
+            MachineFacts { data: DataDirectoryState::Foreign("Maildir".to_owned()), ..machine() };
         assert!(refusal(&wanted, &foreign).contains("(Maildir); choose a new directory"));
-        let data = DataDirectoryState::Mail {
-            cluster: 7,
-            has_joined: false,
-        };
+        let data = DataDirectoryState::Mail { cluster: 7, has_joined: false };
         let orphaned = MachineFacts { data, ..machine() };
         assert!(refusal(&wanted, &orphaned).contains("--overwrite"));
-        let told = SetupGoal {
-            file: FileChange::Replaced,
-            ..wanted
-        };
+        let told = SetupGoal { file: FileChange::Replaced, ..wanted };
         assert!(decide(&told, &orphaned).is_ok());
     }
 }

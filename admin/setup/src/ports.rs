@@ -74,11 +74,7 @@ pub fn closed_port(service: &'static str, address: &ListenAddress) -> Option<Clo
         ErrorKind::PermissionDenied => ClosedPortCause::Forbidden,
         _ => ClosedPortCause::Other(error.to_string()),
     };
-    Some(ClosedPort {
-        service,
-        port,
-        cause,
-    })
+    Some(ClosedPort { service, port, cause })
 }
 
 fn open(address: SocketAddr) -> io::Result<()> {
@@ -88,9 +84,7 @@ fn open(address: SocketAddr) -> io::Result<()> {
 /// Finds the process that listens on a port. Only root can see other users' processes.
 fn listener(port: u16) -> Option<PortOwner> {
     let tables = ["/proc/net/tcp", "/proc/net/tcp6"];
-    let tables = tables
-        .iter()
-        .filter_map(|table| fs::read_to_string(table).ok());
+    let tables = tables.iter().filter_map(|table| fs::read_to_string(table).ok());
     let sockets: Vec<String> = tables
         .flat_map(|table| sockets_at(port, &table))
         .map(|inode| format!("socket:[{inode}]"))
@@ -127,9 +121,7 @@ fn has_any(process: &Path, sockets: &[String]) -> bool {
     let Ok(files) = fs::read_dir(process.join("fd")) else {
         return false;
     };
-    let mut links = files
-        .flatten()
-        .filter_map(|file| fs::read_link(file.path()).ok());
+    let mut links = files.flatten().filter_map(|file| fs::read_link(file.path()).ok());
     links.any(|link| sockets.iter().any(|socket| link == Path::new(socket)))
 }
 
@@ -185,23 +177,11 @@ mod tests {
     fn only_a_service_that_is_in_the_way_is_named() {
         for (cgroup, service) in [
             ("/system.slice/exim4.service", Some("exim4")),
-            (
-                "/system.slice/system-postfix.slice/postfix@-.service",
-                Some("postfix"),
-            ),
-            (
-                "/system.slice/system-dovecot.slice/dovecot@a.service",
-                Some("dovecot@a"),
-            ),
+            ("/system.slice/system-postfix.slice/postfix@-.service", Some("postfix")),
+            ("/system.slice/system-dovecot.slice/dovecot@a.service", Some("dovecot@a")),
             ("/user.slice/user-1000.slice/session-1.scope", None),
-            (
-                "/user.slice/user-1000.slice/user@1000.service/app.slice/app-mail.scope",
-                None,
-            ),
-            (
-                "/user.slice/user-1000.slice/user@1000.service/app.slice/mail.service",
-                None,
-            ),
+            ("/user.slice/user-1000.slice/user@1000.service/app.slice/app-mail.scope", None),
+            ("/user.slice/user-1000.slice/user@1000.service/app.slice/mail.service", None),
             ("/system.slice/docker.service", None),
             ("/system.slice/containerd.service", None),
             ("/system.slice/docker-4f1c.scope", None),

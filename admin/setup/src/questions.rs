@@ -36,13 +36,7 @@ pub fn ask<T>(
     proposal: Option<String>,
     check: impl Fn(&str) -> Result<T, InvalidAnswer>,
 ) -> Result<T, CliError> {
-    ask_at(
-        &mut io::stdin().lock(),
-        &mut io::stderr(),
-        question,
-        proposal,
-        check,
-    )
+    ask_at(&mut io::stdin().lock(), &mut io::stderr(), question, proposal, check)
 }
 
 fn ask_at<T>(
@@ -54,12 +48,8 @@ fn ask_at<T>(
 ) -> Result<T, CliError> {
     let unread = |error: io::Error| CliError::Refused(format!("cannot read the answer: {error}"));
     for _ in 0..ATTEMPTS_MAX {
-        let proposed = proposal
-            .as_ref()
-            .map_or(String::new(), |text| format!(" [{text}]"));
-        write!(output, "{question}{proposed}: ")
-            .and_then(|()| output.flush())
-            .map_err(unread)?;
+        let proposed = proposal.as_ref().map_or(String::new(), |text| format!(" [{text}]"));
+        write!(output, "{question}{proposed}: ").and_then(|()| output.flush()).map_err(unread)?;
         let mut line = String::new();
         let read = input.by_ref().take(ANSWER_BYTES_MAX).read_line(&mut line);
         if read.map_err(unread)? == 0 {
@@ -89,9 +79,7 @@ pub fn new_password(account: &Address) -> Result<Option<Zeroizing<String>>, CliE
         typed.map(Zeroizing::new).map_err(unread)
     };
     for _ in 0..ATTEMPTS_MAX {
-        let first = hidden(format!(
-            "Password for {account} (press Enter to generate one): "
-        ))?;
+        let first = hidden(format!("Password for {account} (press Enter to generate one): "))?;
         if first.is_empty() {
             return Ok(None);
         }
@@ -165,13 +153,8 @@ mod tests {
     fn talk(typed: &str, proposal: Option<&str>) -> (Result<String, CliError>, String) {
         let mut said = Vec::new();
         let check = |text: &str| answers::mail_domain(text).map(|domain| domain.to_string());
-        let answer = ask_at(
-            &mut typed.as_bytes(),
-            &mut said,
-            "Domain",
-            proposal.map(str::to_owned),
-            check,
-        );
+        let answer =
+            ask_at(&mut typed.as_bytes(), &mut said, "Domain", proposal.map(str::to_owned), check);
         (answer, String::from_utf8(said).unwrap())
     }
 
@@ -180,20 +163,14 @@ mod tests {
         let (answer, said) = talk("\n", Some("example.org"));
         assert_eq!(answer.unwrap(), "example.org");
         assert_eq!(said, "Domain [example.org]: ");
-        assert_eq!(
-            talk("example.net\n", Some("example.org")).0.unwrap(),
-            "example.net"
-        );
+        assert_eq!(talk("example.net\n", Some("example.org")).0.unwrap(), "example.net");
     }
 
     #[test]
     fn a_wrong_answer_is_asked_for_again() {
         let (answer, said) = talk("example\nExample.ORG\n\n", None);
         assert_eq!(answer.unwrap(), "example.org");
-        assert!(
-            said.contains("has no dot") && said.ends_with("Domain [example.org]: "),
-            "{said}"
-        );
+        assert!(said.contains("has no dot") && said.ends_with("Domain [example.org]: "), "{said}");
         assert!(talk("", Some("example.org")).0.is_err());
         assert!(talk(&"x\n".repeat(50), None).0.is_err());
     }

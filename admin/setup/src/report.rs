@@ -113,21 +113,11 @@ impl SetupReport {
             let _ = writeln!(text, "  password  {password}");
         }
         for (what, services) in [
-            (
-                "reading",
-                [("imaps", "IMAP, TLS"), ("imap", "IMAP, STARTTLS")],
-            ),
-            (
-                "sending",
-                [
-                    ("submissions", "SMTP, TLS"),
-                    ("submission", "SMTP, STARTTLS"),
-                ],
-            ),
+            ("reading", [("imaps", "IMAP, TLS"), ("imap", "IMAP, STARTTLS")]),
+            ("sending", [("submissions", "SMTP, TLS"), ("submission", "SMTP, STARTTLS")]),
         ] {
-            let found = services
-                .iter()
-                .find_map(|(service, how)| Some((place(config, service)?, how)));
+            let found =
+                services.iter().find_map(|(service, how)| Some((place(config, service)?, how)));
             if let Some(((_, port), how)) = found {
                 let _ = writeln!(text, "  {what}   {}, port {port} ({how})", self.host_name);
             }
@@ -161,11 +151,7 @@ impl SetupReport {
         };
         let trust = match &self.self_signed {
             Some(own) => format!("--cacert {}", for_shell(&own.ca)),
-            None => format!(
-                "--resolve {}:{imap_port}:{}",
-                self.host_name,
-                numeric(&imap)
-            ),
+            None => format!("--resolve {}:{imap_port}:{}", self.host_name, numeric(&imap)),
         };
         let host = match self.self_signed {
             Some(_) => &imap,
@@ -273,11 +259,7 @@ mod tests {
             sha256: "AB:CD".to_owned(),
             ca: "/etc/mailrook/tls/ca.pem".into(),
         };
-        let first = SetupReport {
-            self_signed: Some(own),
-            runs: false,
-            ..report()
-        };
+        let first = SetupReport { self_signed: Some(own), runs: false, ..report() };
         let text = first.text(&config(""));
         for line in [
             "  reading   mail.example.org, port 993 (IMAP, TLS)\n",
@@ -298,40 +280,23 @@ mod tests {
 
     #[test]
     fn a_trusted_certificate_and_other_ports_are_used() {
-        let text = report().text(&config(
-            "smtp = [\"127.0.0.1:2525\"]\nimaps = [\"*:9993\"]\n",
-        ));
+        let text = report().text(&config("smtp = [\"127.0.0.1:2525\"]\nimaps = [\"*:9993\"]\n"));
         assert!(text.contains("--server 127.0.0.1:2525 "), "{text}");
         assert!(
             text.contains("curl --resolve mail.example.org:9993:127.0.0.1 --user alice@example.org 'imaps://mail.example.org:9993/INBOX"),
             "{text}"
         );
-        assert!(
-            !text.contains("fingerprint") && !text.contains("Start the server"),
-            "{text}"
-        );
+        assert!(!text.contains("fingerprint") && !text.contains("Start the server"), "{text}");
     }
 
     #[test]
     fn nothing_is_said_twice() {
         let finding = |check: &str, found: &str| {
-            Finding::new(
-                mailrook_admin_api::Severity::Broken,
-                check,
-                &"example.org",
-                found,
-            )
+            Finding::new(mailrook_admin_api::Severity::Broken, check, &"example.org", found)
         };
         let findings = vec![finding("mx", "No MX."), finding("ptr", "No PTR.")];
-        let text = SetupReport {
-            findings,
-            ..report()
-        }
-        .text(&config(""));
-        assert!(
-            text.contains("No PTR. (ptr)") && !text.contains("No MX."),
-            "{text}"
-        );
+        let text = SetupReport { findings, ..report() }.text(&config(""));
+        assert!(text.contains("No PTR. (ptr)") && !text.contains("No MX."), "{text}");
         let text = report().text(&config(""));
         assert!(text.ends_with("It found no other problems.\n"), "{text}");
     }

@@ -91,10 +91,7 @@ fn make(
         name
     };
     let (not_before, not_after) = match subject.lifetime {
-        None => (
-            rcgen::date_time_ymd(2020, 1, 1),
-            rcgen::date_time_ymd(2049, 12, 31),
-        ),
+        None => (rcgen::date_time_ymd(2020, 1, 1), rcgen::date_time_ymd(2049, 12, 31)),
         Some(lifetime) => {
             let now = SystemTime::now().duration_since(SystemTime::UNIX_EPOCH)?;
             let now = rcgen::date_time_ymd(1970, 1, 1) + now;
@@ -109,20 +106,11 @@ fn make(
     let authority_key = KeyPair::generate()?;
     let authority_certificate = authority.self_signed(&authority_key)?;
 
-    let names: Vec<String> = subject
-        .names
-        .iter()
-        .map(|name| (*name).to_owned())
-        .collect();
+    let names: Vec<String> = subject.names.iter().map(|name| (*name).to_owned()).collect();
     let mut server = CertificateParams::new(names)?;
-    let loopback = [
-        IpAddr::V4(Ipv4Addr::LOCALHOST),
-        IpAddr::V6(Ipv6Addr::LOCALHOST),
-    ];
+    let loopback = [IpAddr::V4(Ipv4Addr::LOCALHOST), IpAddr::V6(Ipv6Addr::LOCALHOST)];
     let addresses = loopback.iter().chain(subject.addresses).copied();
-    server
-        .subject_alt_names
-        .extend(addresses.map(SanType::IpAddress));
+    server.subject_alt_names.extend(addresses.map(SanType::IpAddress));
     server.distinguished_name = name(subject.names.first().copied().unwrap_or("localhost"));
     server.key_usages = vec![KeyUsagePurpose::DigitalSignature];
     server.extended_key_usages = vec![ExtendedKeyUsagePurpose::ServerAuth];
@@ -132,10 +120,9 @@ fn make(
     let issuer = Issuer::new(authority, authority_key);
     let server_certificate = server.signed_by(&server_key, &issuer)?;
 
-    for (path, pem) in [
-        (&files.ca, authority_certificate.pem()),
-        (&files.chain, server_certificate.pem()),
-    ] {
+    for (path, pem) in
+        [(&files.ca, authority_certificate.pem()), (&files.chain, server_certificate.pem())]
+    {
         let mut file = fs::File::create(path)?;
         io::Write::write_all(&mut file, pem.as_bytes())?;
         // If the key exists, the other files must too, even after a power failure.
@@ -160,15 +147,10 @@ mod tests {
         let names = ["localhost", "mail.example.test"];
         let subject = CertificateSubject::throwaway(&names);
         let made = SelfSignedCertificateFiles::obtain(folder.path(), &subject).unwrap();
-        let files = mailrook_net::CertificateFiles {
-            chain: made.chain.clone(),
-            key: made.key.clone(),
-        };
+        let files =
+            mailrook_net::CertificateFiles { chain: made.chain.clone(), key: made.key.clone() };
         assert!(Certificates::from_files(&[files]).is_ok());
-        assert_eq!(
-            fs::metadata(&made.key).unwrap().permissions().mode() & 0o777,
-            0o600
-        );
+        assert_eq!(fs::metadata(&made.key).unwrap().permissions().mode() & 0o777, 0o600);
         let before = fs::read(&made.chain).unwrap();
         SelfSignedCertificateFiles::obtain(folder.path(), &subject).unwrap();
         assert_eq!(fs::read(&made.chain).unwrap(), before);

@@ -23,10 +23,7 @@ pub fn add(text: &mut String, path: &Path, mut shared: SharedSettings) -> Vec<St
     };
     // `--listen` takes precedence.
     let file: Table = toml::from_str(text).unwrap_or_default();
-    listen.retain(|service, _| {
-        file.get("listen")
-            .is_none_or(|own| own.get(service).is_none())
-    });
+    listen.retain(|service, _| file.get("listen").is_none_or(|own| own.get(service).is_none()));
     let with_listener = |text: &str, service: &str| match listen.get(service) {
         Some(addresses) => {
             configuration::with_setting(text, "[listen]", &format!("{service} = {addresses}\n"))
@@ -63,9 +60,7 @@ pub fn add(text: &mut String, path: &Path, mut shared: SharedSettings) -> Vec<St
 /// Describes the first file that a setting names and this machine lacks.
 fn missing_file(key: &str, value: &Value) -> Option<String> {
     match value {
-        Value::Table(table) => table
-            .iter()
-            .find_map(|(key, value)| missing_file(key, value)),
+        Value::Table(table) => table.iter().find_map(|(key, value)| missing_file(key, value)),
         Value::Array(rows) => rows.iter().find_map(|row| missing_file(key, row)),
         Value::String(file) if key.ends_with("_file") && !Path::new(file).exists() => {
             Some(format!("{file} must be copied from a member"))
@@ -80,10 +75,9 @@ fn obstacle(text: &str, path: &Path, own: &Config) -> Option<String> {
         Ok(config) => config.listen,
         Err(problems) => return Some(problems.to_string()),
     };
-    for (service, addresses, before) in [
-        ("https", &listen.https, &own.listen.https),
-        ("acme", &listen.acme, &own.listen.acme),
-    ] {
+    for (service, addresses, before) in
+        [("https", &listen.https, &own.listen.https), ("acme", &listen.acme, &own.listen.acme)]
+    {
         for address in addresses {
             if !before.contains(address) && ports::closed_port(service, address).is_some() {
                 return Some(format!("cannot listen on {address}"));

@@ -146,9 +146,7 @@ fn make_certificate(wanted: &SetupGoal<'_>, means: &StepContext<'_>) -> io::Resu
 fn make_user(name: &str, home: &Path) -> Result<(), CliError> {
     let mut command = Command::new("useradd");
     command.args(["--system", "--user-group", "--no-create-home", "--home-dir"]);
-    command
-        .arg(home)
-        .args(["--shell", "/usr/sbin/nologin", name]);
+    command.arg(home).args(["--shell", "/usr/sbin/nologin", name]);
     temporary_server::run(&mut command).map_err(|error| {
         CliError::Refused(format!(
             "the user {name} does not exist and cannot be created ({error}); create it by hand, \
@@ -169,10 +167,7 @@ fn join(wanted: &SetupGoal<'_>, means: &StepContext<'_>) -> Result<(), CliError>
     };
     // Passed on standard input, as every user of the machine can read a command's arguments.
     let mut command = mailrook(wanted, means);
-    temporary_server::run_with_input(
-        command.args(["node", "join", "-"]),
-        token.encode().as_bytes(),
-    )
+    temporary_server::run_with_input(command.args(["node", "join", "-"]), token.encode().as_bytes())
 }
 
 /// Writes the configuration atomically.
@@ -236,10 +231,7 @@ mod tests {
         assert_eq!(old("mailrook.toml.old2"), "two");
         fs::set_permissions(&path, fs::Permissions::from_mode(0o600)).unwrap();
         write(&path, "four", FileChange::Amended).unwrap();
-        assert_eq!(
-            fs::metadata(&path).unwrap().permissions().mode() & 0o777,
-            0o600
-        );
+        assert_eq!(fs::metadata(&path).unwrap().permissions().mode() & 0o777, 0o600);
         assert_eq!(fs::read_dir(path.parent().unwrap()).unwrap().count(), 3);
     }
 
@@ -256,9 +248,6 @@ mod tests {
         let drop_in = folder.path().join("mailrook.service.d/data-dir.conf");
         permit(Path::new("/srv/mail 100%"), &drop_in).unwrap();
         let text = fs::read_to_string(&drop_in).unwrap();
-        assert!(
-            text.contains("\nReadWritePaths=\"/srv/mail 100%%\"\n"),
-            "{text}"
-        );
+        assert!(text.contains("\nReadWritePaths=\"/srv/mail 100%%\"\n"), "{text}");
     }
 }

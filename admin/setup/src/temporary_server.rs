@@ -103,21 +103,14 @@ impl TemporaryServer {
         command.stdin(Stdio::piped()).stdout(Stdio::null());
         command.stderr(log.try_clone().map_err(not_started)?);
         let child = command.spawn().map_err(not_started)?;
-        Ok(TemporaryServer {
-            child,
-            log,
-            log_path,
-        })
+        Ok(TemporaryServer { child, log, log_path })
     }
 
     /// Returns the reason why the server exited, if it has.
     fn failure(&mut self) -> Option<String> {
         let status = self.child.try_wait().ok()??;
         let mut log = Vec::new();
-        let _ = self
-            .log
-            .rewind()
-            .and_then(|()| self.log.read_to_end(&mut log));
+        let _ = self.log.rewind().and_then(|()| self.log.read_to_end(&mut log));
         let log = String::from_utf8_lossy(&log);
         let last = log.lines().rfind(|line| !line.trim().is_empty());
         let last = last.map(|line| line.trim_start_matches("mailrook: ").to_owned());
@@ -183,11 +176,7 @@ pub fn run(command: &mut Command) -> Result<(), CliError> {
 /// Runs a program with this standard input, which must fit into a pipe.
 pub fn run_with_input(command: &mut Command, input: &[u8]) -> Result<(), CliError> {
     let name = PathBuf::from(command.get_program());
-    let name = name
-        .file_name()
-        .unwrap_or_default()
-        .to_string_lossy()
-        .into_owned();
+    let name = name.file_name().unwrap_or_default().to_string_lossy().into_owned();
     let pipes = command.stdin(Stdio::piped()).stdout(Stdio::null());
     let mut run = || {
         let mut child = pipes.stderr(Stdio::piped()).spawn()?;

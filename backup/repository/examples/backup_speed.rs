@@ -30,9 +30,7 @@ struct Message {
 
 fn main() {
     let folder = PathBuf::from(env::args().nth(1).expect("say: backup_speed EMPTY_FOLDER"));
-    let megabytes: usize = env::args()
-        .nth(2)
-        .map_or(1000, |text| text.parse().unwrap());
+    let megabytes: usize = env::args().nth(2).map_or(1000, |text| text.parse().unwrap());
     let maildir = folder.join("maildir/cur");
     fs::create_dir_all(&maildir).unwrap();
     let count = megabytes * 1_000_000 / 24_000;
@@ -41,12 +39,9 @@ fn main() {
 
     let target = BackupTarget::Folder(folder.join("ours"));
     let recipient = Identity::generate().unwrap().recipient();
-    let writer = BackupWriter::create(
-        &target,
-        &[recipient],
-        &RepositorySecrets::generate().unwrap(),
-    )
-    .unwrap();
+    let writer =
+        BackupWriter::create(&target, &[recipient], &RepositorySecrets::generate().unwrap())
+            .unwrap();
     let restic = |arguments: &[&str]| {
         let done = Command::new("restic")
             .args(["--quiet", "--repo"])
@@ -84,31 +79,19 @@ fn time(work: impl FnOnce()) -> Duration {
 }
 
 fn back_up(writer: &BackupWriter, messages: &[Message]) {
-    let position = GroupPosition {
-        index: 1,
-        term: 1,
-        time_ms: 1,
-    };
+    let position = GroupPosition { index: 1, term: 1, time_ms: 1 };
     let mut group = writer.begin_group(1, position).unwrap();
     for message in messages {
-        group
-            .record(KeySpace::Index, &message.key, &message.index)
-            .unwrap();
+        group.record(KeySpace::Index, &message.key, &message.index).unwrap();
     }
     for message in messages {
-        group
-            .record(KeySpace::Detail, &message.key, &message.detail)
-            .unwrap();
+        group.record(KeySpace::Detail, &message.key, &message.detail).unwrap();
     }
     for message in messages {
-        group
-            .large_value(&message.key, &mut || Ok(message.body.clone()))
-            .unwrap();
+        group.large_value(&message.key, &mut || Ok(message.body.clone())).unwrap();
     }
     let manifest = group.finish().unwrap();
-    writer
-        .commit(vec![manifest], SnapshotFacts::default())
-        .unwrap();
+    writer.commit(vec![manifest], SnapshotFacts::default()).unwrap();
 }
 
 fn name(number: usize) -> String {
@@ -141,10 +124,5 @@ fn message(number: usize, maildir: &Path) -> Message {
     fs::write(maildir.join(name(number)), &text).unwrap();
     let mut detail = vec![0; 600];
     random.fill(&mut detail);
-    Message {
-        key,
-        index: key.repeat(5),
-        detail,
-        body: lz4_flex::compress_prepend_size(&text),
-    }
+    Message { key, index: key.repeat(5), detail, body: lz4_flex::compress_prepend_size(&text) }
 }

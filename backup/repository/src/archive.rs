@@ -43,11 +43,7 @@ impl LogFile {
         let last = entries.last()?;
         Some(LogFile {
             first: entries.first()?.index,
-            last: GroupPosition {
-                index: last.index,
-                term: last.term,
-                time_ms: last.time_ms,
-            },
+            last: GroupPosition { index: last.index, term: last.term, time_ms: last.time_ms },
         })
     }
 
@@ -66,16 +62,8 @@ impl LogFile {
 
     /// File name within the group's directory. Names sort by first index.
     pub(crate) fn name(&self) -> String {
-        let GroupPosition {
-            index,
-            term,
-            time_ms,
-        } = self.last;
-        format!(
-            "{:020}-{index:020}-{term:010}-{:015}",
-            self.first,
-            time_ms.max(0)
-        )
+        let GroupPosition { index, term, time_ms } = self.last;
+        format!("{:020}-{index:020}-{term:010}-{:015}", self.first, time_ms.max(0))
     }
 }
 
@@ -117,10 +105,7 @@ impl LogEnd {
 
     pub(crate) fn decode(file: &[u8]) -> Option<LogEnd> {
         Some(match mailrook_kv::decode(file).ok()? {
-            StoredLogEnd::V1(time_ms) => LogEnd {
-                time_ms,
-                last_entries: BTreeMap::new(),
-            },
+            StoredLogEnd::V1(time_ms) => LogEnd { time_ms, last_entries: BTreeMap::new() },
             StoredLogEnd::V2(end) => end,
         })
     }
@@ -152,14 +137,12 @@ pub(crate) fn encode(entries: &[ArchivedEntry]) -> Vec<u8> {
 /// Inverse of [`encode`].
 pub(crate) fn decode(content: &[u8]) -> Option<Vec<ArchivedEntry>> {
     let Entries(entries) = Entries::decode(&records::decompress(content)?).ok()?;
-    let entries = entries
-        .into_iter()
-        .map(|(index, term, time_ms, command)| ArchivedEntry {
-            index,
-            term,
-            time_ms,
-            command: command.into_vec().into(),
-        });
+    let entries = entries.into_iter().map(|(index, term, time_ms, command)| ArchivedEntry {
+        index,
+        term,
+        time_ms,
+        command: command.into_vec().into(),
+    });
     Some(entries.collect())
 }
 
@@ -176,10 +159,7 @@ pub(crate) struct LogPart {
 impl LogPart {
     /// Raft log position at the end of this part of the file.
     pub(crate) fn end(&self) -> GroupPosition {
-        GroupPosition {
-            index: self.last,
-            ..self.file.last
-        }
+        GroupPosition { index: self.last, ..self.file.last }
     }
 }
 
@@ -217,12 +197,7 @@ impl GroupLog {
             highest = file.last.index.max(highest);
             highest
         });
-        GroupLog {
-            reached: reached.collect(),
-            files,
-            expected_last: None,
-            timeline_max,
-        }
+        GroupLog { reached: reached.collect(), files, expected_last: None, timeline_max }
     }
 
     /// All files with their lengths, sorted by first index.
@@ -354,28 +329,17 @@ mod tests {
     use super::*;
 
     fn file(first: u64, last: u64, term: u64) -> LogFile {
-        let last = GroupPosition {
-            index: last,
-            term,
-            time_ms: 1000,
-        };
+        let last = GroupPosition { index: last, term, time_ms: 1000 };
         LogFile { first, last }
     }
 
     fn at(index: u64, term: u64) -> GroupPosition {
-        GroupPosition {
-            index,
-            term,
-            time_ms: 0,
-        }
+        GroupPosition { index, term, time_ms: 0 }
     }
 
     fn log(files: &[LogFile]) -> GroupLog {
-        let stored = files.iter().map(|file| StoredFile {
-            name: file.name(),
-            bytes: 1,
-            modified_ms: 0,
-        });
+        let stored =
+            files.iter().map(|file| StoredFile { name: file.name(), bytes: 1, modified_ms: 0 });
         GroupLog::new(&stored.collect::<Vec<_>>())
     }
 

@@ -24,10 +24,7 @@ impl BackupCatalog {
     pub fn open(target: &BackupTarget) -> Result<BackupCatalog, BackupError> {
         let repository =
             Repository::open(storage::open(target)?, target).map_err(BackupError::for_reader)?;
-        Ok(BackupCatalog {
-            repository,
-            rate: new_pacer(),
-        })
+        Ok(BackupCatalog { repository, rate: new_pacer() })
     }
 
     /// Limits the average read rate of verification; 0 means unlimited.
@@ -48,11 +45,7 @@ impl BackupCatalog {
         snapshots: &[SnapshotSummary],
     ) -> Result<Vec<GroupPosition>, BackupError> {
         let log = &self.repository.log(group)?;
-        let timelines = Timelines {
-            group,
-            log,
-            snapshots,
-        };
+        let timelines = Timelines { group, log, snapshots };
         Ok(timelines.ends())
     }
 
@@ -69,11 +62,7 @@ impl BackupCatalog {
 
     /// Describes the problem if a snapshot omits data that the servers could not read.
     pub fn omission(&self, id: &SnapshotId) -> Result<Option<String>, BackupError> {
-        Ok(self
-            .repository
-            .incomplete_snapshots()?
-            .get(id)
-            .map(omission_text))
+        Ok(self.repository.incomplete_snapshots()?.get(id).map(omission_text))
     }
 
     /// Records a successful verification in the repository, so that the server that writes the

@@ -28,10 +28,7 @@ pub(crate) struct DamageMark {
 impl DamageMark {
     fn parse(name: &str) -> Option<DamageMark> {
         let (time, file) = name.strip_prefix(PREFIX)?.split_once('.')?;
-        Some(DamageMark {
-            file: file.replace('_', "/"),
-            snapshot_ms: time.parse().ok()?,
-        })
+        Some(DamageMark { file: file.replace('_', "/"), snapshot_ms: time.parse().ok()? })
     }
 
     fn name(&self) -> String {
@@ -59,9 +56,7 @@ pub(crate) struct DamageMarks(pub(crate) Vec<DamageMark>);
 impl DamageMarks {
     pub(crate) fn read(repository: &Repository) -> Result<DamageMarks, BackupError> {
         let files = repository.storage.list("removed", "")?;
-        let marks = files
-            .iter()
-            .filter_map(|file| DamageMark::parse(&file.name));
+        let marks = files.iter().filter_map(|file| DamageMark::parse(&file.name));
         Ok(DamageMarks(marks.collect()))
     }
 

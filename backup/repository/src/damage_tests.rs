@@ -21,12 +21,7 @@ use crate::{
 };
 
 const GROUPS: [u32; 3] = [0, 1, 2];
-const KEEP_NEWEST: Retention = Retention {
-    all_days: 0,
-    daily: 0,
-    weekly: 0,
-    monthly: 0,
-};
+const KEEP_NEWEST: Retention = Retention { all_days: 0, daily: 0, weekly: 0, monthly: 0 };
 
 /// Two snapshots of three groups, at entries 100 and 110, and their logs up to entry 120.
 struct Archive {
@@ -49,11 +44,7 @@ impl Archive {
         let newest = back_up(&site, &states, 110);
         archive(&writer, 111..=115);
         archive(&writer, 116..=120);
-        Archive {
-            site,
-            states,
-            newest,
-        }
+        Archive { site, states, newest }
     }
 }
 
@@ -78,9 +69,7 @@ fn archive(writer: &BackupWriter, indexes: RangeInclusive<u64>) {
     }
     let last = *indexes.end();
     let ends = GROUPS.map(|group| (group, last));
-    writer
-        .record_all_archived(last as i64, ends.into())
-        .unwrap();
+    writer.record_all_archived(last as i64, ends.into()).unwrap();
 }
 
 /// Verifies as the command does: a writer would repair the file `format` as it opens.
@@ -91,28 +80,16 @@ fn verify(site: &Site) -> Verified {
 
 /// Last entry of a group's log after entry `after`.
 fn read_log(reader: &BackupReader, group: u32, after: u64) -> Result<u64, BackupError> {
-    let position = GroupPosition {
-        index: after,
-        term: 1,
-        time_ms: after as i64,
-    };
-    let end = reader.entries(group, position, i64::MAX, &mut |_| {
-        Ok(ControlFlow::Continue(()))
-    });
+    let position = GroupPosition { index: after, term: 1, time_ms: after as i64 };
+    let end = reader.entries(group, position, i64::MAX, &mut |_| Ok(ControlFlow::Continue(())));
     Ok(end?.index)
 }
 
 /// Files below a folder, sorted.
 fn files(folder: &Path) -> Vec<PathBuf> {
-    let paths = fs::read_dir(folder)
-        .unwrap()
-        .map(|entry| entry.unwrap().path());
+    let paths = fs::read_dir(folder).unwrap().map(|entry| entry.unwrap().path());
     let below = |path: PathBuf| {
-        if path.is_dir() {
-            files(&path)
-        } else {
-            vec![path]
-        }
+        if path.is_dir() { files(&path) } else { vec![path] }
     };
     let mut files: Vec<PathBuf> = paths.flat_map(below).collect();
     files.sort();
@@ -155,11 +132,7 @@ fn damage_one_file(seed: u64) {
         "log-end",
     ];
     let mut numbers = Numbers(seed);
-    let Archive {
-        site,
-        states,
-        newest,
-    } = Archive::new(&mut numbers);
+    let Archive { site, states, newest } = Archive::new(&mut numbers);
     // It removes nothing, and writes `log-begin`.
     let pruned = site.open().unwrap().prune(&Retention::default(), 120);
     assert_eq!(pruned.unwrap().kept, 2);
@@ -174,11 +147,7 @@ fn damage_one_file(seed: u64) {
         0 => fs::remove_file(&path).unwrap(),
         1 => {
             let content = fs::read(&path).unwrap();
-            fs::write(
-                &path,
-                &content[..numbers.below(content.len() as u64) as usize],
-            )
-            .unwrap();
+            fs::write(&path, &content[..numbers.below(content.len() as u64) as usize]).unwrap();
         }
         _ => flip(&path, numbers.next()),
     }
@@ -196,20 +165,14 @@ fn damage_one_file(seed: u64) {
             read_log(&reader, *group, 110),
         ) {
             (Ok(state), Ok(last)) => {
-                assert!(
-                    state == states[*group as usize] && last == 120,
-                    "{path:?}: silent loss"
-                );
+                assert!(state == states[*group as usize] && last == 120, "{path:?}: silent loss");
                 false
             }
             _ => true,
         };
         let lost = GROUPS.into_iter().filter(is_lost).count();
         let is_present_damaged = verify(&site).damaged_time_ms == Some(i64::MAX);
-        assert!(
-            lost <= usize::from(is_present_damaged),
-            "{path:?}: {lost} groups"
-        );
+        assert!(lost <= usize::from(is_present_damaged), "{path:?}: {lost} groups");
     }
     assert_ne!(site.open().unwrap().health().unwrap().problems, [""; 0]);
 
@@ -220,11 +183,7 @@ fn damage_one_file(seed: u64) {
     writer.prune(&KEEP_NEWEST, DAY_MS).unwrap();
     archive(&writer, 121..=121);
     let verified = verify(&site);
-    assert_eq!(
-        [verified.problems, verified.losses].concat(),
-        [""; 0],
-        "{path:?}"
-    );
+    assert_eq!([verified.problems, verified.losses].concat(), [""; 0], "{path:?}");
     let reader = site.reader();
     for (group, state) in GROUPS.into_iter().zip(&states) {
         assert!(State::read(&reader, &repaired, group) == *state, "{path:?}");
@@ -232,10 +191,7 @@ fn damage_one_file(seed: u64) {
     }
 }
 
-const KEEP_DAILY: Retention = Retention {
-    daily: 3,
-    ..KEEP_NEWEST
-};
+const KEEP_DAILY: Retention = Retention { daily: 3, ..KEEP_NEWEST };
 
 /// Snapshots of five days, of which a prune has kept the last three.
 fn pruned_site() -> (Site, Vec<SnapshotId>) {
@@ -360,10 +316,7 @@ fn an_older_backup_is_read_from_the_repaired_copies() {
     // The retention alone would keep the first and the last, and drop the copies.
     let writer = site.open().unwrap();
     site.back_up(&writer, &[(1, &State::random(2, 50))], 41 * DAY_MS);
-    let keep = Retention {
-        monthly: 2,
-        ..KEEP_NEWEST
-    };
+    let keep = Retention { monthly: 2, ..KEEP_NEWEST };
     for _ in 0..2 {
         site.age_files(8 * DAY_MS);
         writer.prune(&keep, 42 * DAY_MS).unwrap();
@@ -380,10 +333,7 @@ fn records_that_are_stored_twice_outlive_any_one_pack() {
         let mut group = writer.begin_group(0, GroupPosition::default()).unwrap();
         group.store_records_twice();
         state.write(&mut group).unwrap();
-        let facts = SnapshotFacts {
-            time_ms,
-            ..SnapshotFacts::default()
-        };
+        let facts = SnapshotFacts { time_ms, ..SnapshotFacts::default() };
         writer.commit(vec![group.finish().unwrap()], facts).unwrap()
     };
     let packs = || files(&site.folder().join("packs"));
@@ -409,10 +359,7 @@ fn a_commit_refuses_a_pack_that_was_found_damaged_meanwhile() {
     flip(&files(&site.folder().join("packs"))[0], 8 * 5_000);
     verify(&site);
     let committed = writer.commit(vec![group.finish().unwrap()], SnapshotFacts::default());
-    assert!(
-        matches!(committed, Err(BackupError::TooSlow)),
-        "{committed:?}"
-    );
+    assert!(matches!(committed, Err(BackupError::TooSlow)), "{committed:?}");
 }
 
 #[test]
@@ -439,10 +386,7 @@ fn a_reader_notices_that_the_newest_snapshot_is_missing() {
     assert!(site.reader().damaged_snapshots().unwrap().is_empty());
     fs::remove_file(site.folder().join(newest.file())).unwrap();
     let damaged = site.reader().damaged_snapshots().unwrap();
-    assert!(
-        damaged[0].to_string().contains(&newest.file()),
-        "{damaged:?}"
-    );
+    assert!(damaged[0].to_string().contains(&newest.file()), "{damaged:?}");
 }
 
 /// Later releases must read these.
@@ -505,22 +449,9 @@ fn the_loss_of_all_logs_is_noticed() {
     fs::remove_dir_all(site.folder().join("logs")).unwrap();
     assert_eq!(verify(&site).problems.len(), 2 * GROUPS.len());
     let reader = site.reader();
-    assert!(matches!(
-        reader.check_recoverable(i64::MAX),
-        Err(BackupError::LogGap { .. })
-    ));
+    assert!(matches!(reader.check_recoverable(i64::MAX), Err(BackupError::LogGap { .. })));
     let read = read_log(&reader, 1, 110);
-    assert!(
-        matches!(
-            read,
-            Err(BackupError::LogGap {
-                first: 111,
-                last: 120,
-                ..
-            })
-        ),
-        "{read:?}"
-    );
+    assert!(matches!(read, Err(BackupError::LogGap { first: 111, last: 120, .. })), "{read:?}");
 }
 
 #[test]
@@ -578,10 +509,9 @@ fn the_key_that_is_needed_is_named() {
     writer.archive(1, &entries(101..=101)).unwrap();
     let id = site.back_up(&writer, &[(1, &state)], 101);
     let reader = site.reader();
-    for error in [
-        read_log(&reader, 1, 100).unwrap_err(),
-        State::try_read(&reader, &id, 1).unwrap_err(),
-    ] {
+    for error in
+        [read_log(&reader, 1, 100).unwrap_err(), State::try_read(&reader, &id, 1).unwrap_err()]
+    {
         assert!(matches!(error, BackupError::OtherKey { .. }), "{error}");
         assert!(error.to_string().contains(&wanted), "{error}");
     }
@@ -595,19 +525,12 @@ fn a_pack_that_is_mostly_unused_by_bytes_is_freed() {
         let mut group = writer.begin_group(1, GroupPosition::default()).unwrap();
         group.record(KeySpace::Index, b"key", b"value").unwrap();
         for small in 0..60 {
-            group
-                .large_value(&[small], &mut || Ok(vec![small; 1_000]))
-                .unwrap();
+            group.large_value(&[small], &mut || Ok(vec![small; 1_000])).unwrap();
         }
         if day == 0 {
-            group
-                .large_value(b"large", &mut || Ok(vec![0; 1 << 20]))
-                .unwrap();
+            group.large_value(b"large", &mut || Ok(vec![0; 1 << 20])).unwrap();
         }
-        let facts = SnapshotFacts {
-            time_ms: day * DAY_MS,
-            ..SnapshotFacts::default()
-        };
+        let facts = SnapshotFacts { time_ms: day * DAY_MS, ..SnapshotFacts::default() };
         writer.commit(vec![group.finish().unwrap()], facts).unwrap();
         writer.prune(&KEEP_NEWEST, day * DAY_MS).unwrap();
         site.age_files(DAY_MS);

@@ -80,9 +80,8 @@ impl Repository {
 
     fn marked_times(&self, prefix: &str) -> Result<Vec<i64>, BackupError> {
         let files = self.storage.list("removed", "")?;
-        let ends = files
-            .iter()
-            .filter_map(|file| file.name.strip_prefix(prefix)?.parse::<i64>().ok());
+        let ends =
+            files.iter().filter_map(|file| file.name.strip_prefix(prefix)?.parse::<i64>().ok());
         Ok(ends.collect())
     }
 
@@ -168,12 +167,7 @@ impl BackupWriter {
 
     /// True if the repository is marked as diverged, with or without a claim.
     pub fn is_diverged(&self) -> Result<bool, BackupError> {
-        Ok(self
-            .shared
-            .repository
-            .storage
-            .read(DIVERGED_FILE)?
-            .is_some())
+        Ok(self.shared.repository.storage.read(DIVERGED_FILE)?.is_some())
     }
 
     /// Removes the mark, and any claim with it.
@@ -208,11 +202,7 @@ impl BackupWriter {
     pub fn history_end_ms(&self) -> Result<i64, BackupError> {
         let repository = &self.shared.repository;
         let mut end_ms = unless_damaged(repository.log_end())?.map(|end| end.time_ms);
-        end_ms = end_ms.max(
-            self.snapshots()?
-                .last()
-                .map(SnapshotSummary::recovery_point_ms),
-        );
+        end_ms = end_ms.max(self.snapshots()?.last().map(SnapshotSummary::recovery_point_ms));
         let folders = repository.storage.list_folders("logs")?;
         for group in folders.iter().filter_map(|name| name.parse::<u32>().ok()) {
             end_ms = end_ms.max(self.archived_to(group)?.map(|last| last.time_ms));
@@ -247,27 +237,19 @@ impl BackupWriter {
         }
         let log = self.shared.repository.log(group)?;
         let known = log.files().iter().map(|(file, _)| file.last.timeline());
-        let rollback = known
-            .chain([timeline])
-            .filter(|of| follows_rollback(*of))
-            .max();
+        let rollback = known.chain([timeline]).filter(|of| follows_rollback(*of)).max();
         self.archive(group, &entries[rollback.map_or(0, before)..])
     }
 
     /// Last recorded generation; `None` if the record is missing or damaged.
     pub fn generation(&self) -> Result<Option<Generation>, BackupError> {
         let decode = |file: &[u8]| Generation::decode(file).ok();
-        unless_damaged(
-            self.shared
-                .repository
-                .read_optional(GENERATION_FILE, decode),
-        )
+        unless_damaged(self.shared.repository.read_optional(GENERATION_FILE, decode))
     }
 
     /// Records a generation that the cluster has already stored in its own state.
     pub fn record_generation(&self, generation: Generation) -> Result<(), BackupError> {
-        self.shared
-            .write_signed(GENERATION_FILE, generation.encode())
+        self.shared.write_signed(GENERATION_FILE, generation.encode())
     }
 
     /// Indexes that any writer last passed to [`BackupWriter::record_all_archived`]; `None` if the

@@ -210,9 +210,6 @@ impl BackupError {
 
     /// True if a repository file is missing or damaged, as opposed to unreachable.
     pub(crate) fn is_damage(&self) -> bool {
-        matches!(
-            self,
-            BackupError::Missing { .. } | BackupError::Damaged { .. }
-        )
+        matches!(self, BackupError::Missing { .. } | BackupError::Damaged { .. })
     }
 }

@@ -70,11 +70,7 @@ impl Format {
         let mut fingerprints: Vec<String> = recipients.iter().map(Recipient::fingerprint).collect();
         fingerprints.sort();
         let fingerprints = fingerprints.join(",");
-        if self
-            .keys
-            .iter()
-            .any(|line| line.fingerprints == fingerprints)
-        {
+        if self.keys.iter().any(|line| line.fingerprints == fingerprints) {
             return false;
         }
         let secrets = ReaderSecrets {
@@ -82,10 +78,8 @@ impl Format {
             verifier: self.verifier,
             naming_key: names.to_bytes(),
         };
-        self.keys.push(KeyLine {
-            fingerprints,
-            sealed: age::encrypt(recipients, &secrets.encode()),
-        });
+        self.keys
+            .push(KeyLine { fingerprints, sealed: age::encrypt(recipients, &secrets.encode()) });
         true
     }
 
@@ -123,11 +117,7 @@ impl Format {
         let found = title.strip_prefix(TITLE).ok_or_else(foreign)?;
         let found: u32 = found.parse().map_err(|_| foreign())?;
         if found > VERSION {
-            return Err(BackupError::TooNew {
-                target: target.to_owned(),
-                found,
-                known: VERSION,
-            });
+            return Err(BackupError::TooNew { target: target.to_owned(), found, known: VERSION });
         }
         let (mut repository, mut verifier, mut signature) = (None, None, None);
         let mut keys = Vec::new();
@@ -230,10 +220,7 @@ mod tests {
         assert_eq!(Format::parse("t", text.as_bytes()).unwrap(), format);
         assert_eq!(format.unlock("t", &identity).unwrap().len(), 1);
         let other = Identity::generate().unwrap();
-        assert!(matches!(
-            format.unlock("t", &other),
-            Err(BackupError::WrongKey { .. })
-        ));
+        assert!(matches!(format.unlock("t", &other), Err(BackupError::WrongKey { .. })));
         assert!(!text.contains(&identity.recipient().to_string()));
     }
 
@@ -241,10 +228,7 @@ mod tests {
     fn another_signing_key_is_noticed() {
         let (_, identity, format) = made();
         let thief = RepositorySecrets::generate().unwrap();
-        let forged = Format {
-            verifier: thief.signer().verifier(),
-            ..format
-        };
+        let forged = Format { verifier: thief.signer().verifier(), ..format };
         let forged = Format::parse("t", forged.to_text(&thief).as_bytes()).unwrap();
         let error = forged.unlock("t", &identity).unwrap_err().to_string();
         assert!(error.contains("do not trust"), "{error}");

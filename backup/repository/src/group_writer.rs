@@ -73,9 +73,7 @@ impl GroupWriter {
         match &mut self.last_key {
             Some((last_space, last)) if *last_space == space => {
                 if last.as_slice() >= key {
-                    return Err(BackupError::Unordered {
-                        group: self.objects.group,
-                    });
+                    return Err(BackupError::Unordered { group: self.objects.group });
                 }
                 last.clear();
                 last.extend_from_slice(key);
@@ -83,10 +81,7 @@ impl GroupWriter {
             last => *last = Some((space, key.to_vec())),
         }
         self.records += 1;
-        self.objects
-            .writer
-            .rate
-            .admit_blocking((key.len() + value.len()) as u64);
+        self.objects.writer.rate.admit_blocking((key.len() + value.len()) as u64);
         self.objects.bytes += (key.len() + value.len()) as u64;
         self.trees[space_number(space)].push(key, value, &mut self.objects)
     }
@@ -123,11 +118,7 @@ impl GroupWriter {
         value: &mut dyn FnMut() -> Result<Vec<u8>, KvError>,
     ) -> Result<(), BackupError> {
         self.large_values += 1;
-        let id = self
-            .objects
-            .writer
-            .names
-            .large_value(self.objects.group, key);
+        let id = self.objects.writer.names.large_value(self.objects.group, key);
         if self.objects.missing_copies(id, 1)? == 0 {
             return Ok(());
         }
@@ -141,19 +132,8 @@ impl GroupWriter {
             *root = tree.finish(&mut self.objects)?;
         }
         self.objects.finish()?;
-        let ObjectSink {
-            group,
-            mut uses,
-            reused,
-            bytes,
-            new_bytes,
-            ..
-        } = self.objects;
-        uses.extend(
-            reused
-                .into_values()
-                .map(|(pack, bytes)| (pack.id, pack.weight(bytes))),
-        );
+        let ObjectSink { group, mut uses, reused, bytes, new_bytes, .. } = self.objects;
+        uses.extend(reused.into_values().map(|(pack, bytes)| (pack.id, pack.weight(bytes))));
         let mut packs: Vec<(PackId, u32)> = uses.into_iter().collect();
         packs.sort_unstable();
         Ok(GroupManifest {
@@ -217,20 +197,15 @@ impl ObjectSink {
                 self.reused.entry(pack.id).or_insert((pack, 0)).1 += place.end - place.start;
             }
         }
-        if missing > 0 && self.unstored.contains(&id) {
-            Ok(0)
-        } else {
-            Ok(missing)
-        }
+        if missing > 0 && self.unstored.contains(&id) { Ok(0) } else { Ok(missing) }
     }
 
     fn store(&mut self, copy: usize, id: ObjectId, parts: [&[u8]; 2]) -> Result<(), BackupError> {
         let pack = match &mut self.packs[copy] {
             Some(pack) => pack,
-            none => none.insert(PackBuilder::new(
-                &self.writer.recipients,
-                self.writer.buffers.take(),
-            )?),
+            none => {
+                none.insert(PackBuilder::new(&self.writer.recipients, self.writer.buffers.take())?)
+            }
         };
         pack.push(id, parts);
         self.new_bytes += (parts[0].len() + parts[1].len()) as u64;
@@ -245,14 +220,8 @@ impl ObjectSink {
     fn upload(&mut self, copy: usize) -> Result<(), BackupError> {
         if let Some(pack) = self.packs[copy].take() {
             self.own.insert(pack.id());
-            let job = UploadJob {
-                writer: self.writer.clone(),
-                pack,
-                done: self.done.clone(),
-            };
-            self.uploads
-                .send(job)
-                .expect("the workers exit only after all senders are dropped");
+            let job = UploadJob { writer: self.writer.clone(), pack, done: self.done.clone() };
+            self.uploads.send(job).expect("the workers exit only after all senders are dropped");
             self.under_way += 1;
         }
         while let Ok(stored) = self.stored.try_recv() {
@@ -278,10 +247,8 @@ impl ObjectSink {
         self.upload(0)?;
         self.upload(1)?;
         while self.under_way > 0 {
-            let stored = self
-                .stored
-                .recv()
-                .expect("the writer holds a sender, so the channel is open");
+            let stored =
+                self.stored.recv().expect("the writer holds a sender, so the channel is open");
             self.note_stored(stored)?;
         }
         Ok(())

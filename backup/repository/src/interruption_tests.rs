@@ -45,10 +45,7 @@ impl MortalStorage {
 }
 
 fn killed() -> BackupError {
-    BackupError::Unreachable {
-        target: "test".to_owned(),
-        reason: "killed".to_owned(),
-    }
+    BackupError::Unreachable { target: "test".to_owned(), reason: "killed".to_owned() }
 }
 
 impl Storage for MortalStorage {
@@ -113,22 +110,12 @@ fn mortal_writer(site: &Site, changes: u64) -> Result<BackupWriter, BackupError>
 }
 
 fn writer_on(site: &Site, storage: Arc<MortalStorage>) -> Result<BackupWriter, BackupError> {
-    BackupWriter::create_in(
-        storage,
-        &site.target,
-        &[site.identity.recipient()],
-        &site.secrets,
-    )
+    BackupWriter::create_in(storage, &site.target, &[site.identity.recipient()], &site.secrets)
 }
 
 #[test]
 fn reported_loss_of_a_snapshot_does_not_keep_a_disk_full() {
-    let keep = Retention {
-        all_days: 0,
-        daily: 0,
-        weekly: 0,
-        monthly: 0,
-    };
+    let keep = Retention { all_days: 0, daily: 0, weekly: 0, monthly: 0 };
     for has_intact_snapshot in [true, false] {
         let site = Site::new();
         let storage = mortal_storage(&site, 1_000_000).unwrap();
@@ -171,16 +158,10 @@ fn run(seed: u64) {
     let site = Site::new();
     while mortal_writer(&site, numbers.below(4)).is_err() {}
     let mut writers = [site.open().unwrap(), site.open().unwrap()];
-    let mut states: BTreeMap<u32, State> = (0..3)
-        .map(|group| (group, State::random(numbers.next(), 100)))
-        .collect();
+    let mut states: BTreeMap<u32, State> =
+        (0..3).map(|group| (group, State::random(numbers.next(), 100))).collect();
     let mut committed: BTreeMap<SnapshotId, BTreeMap<u32, State>> = BTreeMap::new();
-    let keep = Retention {
-        all_days: 2,
-        daily: 3,
-        weekly: 2,
-        monthly: 0,
-    };
+    let keep = Retention { all_days: 2, daily: 3, weekly: 2, monthly: 0 };
     let mut now_ms = 400 * DAY_MS;
     for _ in 0..40 {
         let passed = (1 + numbers.below(40) as i64) * HOUR_MS;
@@ -233,10 +214,7 @@ fn run(seed: u64) {
     }
     let reader = site.reader();
     let left = reader.snapshots().unwrap();
-    assert!(
-        left.iter()
-            .any(|snapshot| committed.contains_key(&snapshot.id))
-    );
+    assert!(left.iter().any(|snapshot| committed.contains_key(&snapshot.id)));
     for snapshot in left {
         // One whose writer was killed right behind its last step has no entry.
         let Some(states) = committed.get(&snapshot.id) else {
@@ -244,11 +222,7 @@ fn run(seed: u64) {
         };
         for (group, state) in states {
             let read = State::read(&reader, &snapshot.id, *group);
-            assert!(
-                read == *state,
-                "seed {seed}: group {group} of {}",
-                snapshot.id
-            );
+            assert!(read == *state, "seed {seed}: group {group} of {}", snapshot.id);
         }
     }
 }

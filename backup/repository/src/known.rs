@@ -81,9 +81,7 @@ impl KnownObjects {
             lasting: true,
         }));
         let entries = index.objects().map(|(id, place)| encode(id, number, place));
-        self.objects
-            .insert(entries.collect())
-            .map_err(scratch_error)
+        self.objects.insert(entries.collect()).map_err(scratch_error)
     }
 
     /// Speeds up lookups after packs were added.
@@ -114,13 +112,8 @@ impl KnownObjects {
         let small = |pack: &KnownPack| {
             uses.contains_key(&pack.id) && pack.bytes < PACK_BYTES as u64 / SMALL_PART
         };
-        let small_bytes: u64 = self
-            .packs
-            .iter()
-            .flatten()
-            .filter(|pack| small(pack))
-            .map(|pack| pack.bytes)
-            .sum();
+        let small_bytes: u64 =
+            self.packs.iter().flatten().filter(|pack| small(pack)).map(|pack| pack.bytes).sum();
         let join_small = small_bytes >= PACK_BYTES as u64;
         for pack in self.packs.iter_mut().flatten() {
             let used = uses.get(&pack.id);
@@ -193,10 +186,7 @@ mod tests {
         support::{Site, synthetic::Synthetic},
     };
 
-    const SYNTHETIC: Synthetic = Synthetic {
-        packs: 40,
-        objects_per_pack: 100,
-    };
+    const SYNTHETIC: Synthetic = Synthetic { packs: 40, objects_per_pack: 100 };
 
     #[test]
     fn no_operation_keeps_all_objects_in_memory() {
@@ -209,11 +199,7 @@ mod tests {
         let reader = site.reader();
         SYNTHETIC.restore(&reader);
         assert_eq!(maintenance.shared.known.read().objects.peak_entries(), 0);
-        for known in [
-            &first.shared.known,
-            &next.shared.known,
-            &reader.objects.known,
-        ] {
+        for known in [&first.shared.known, &next.shared.known, &reader.objects.known] {
             let peak = known.read().objects.peak_entries();
             assert!(peak <= 3 * MEMORY_ENTRIES_MAX, "{peak} entries");
         }
@@ -223,19 +209,11 @@ mod tests {
     fn backup_fails_without_temporary_files_and_then_resumes() {
         let site = Site::new();
         let writer = site.create();
-        writer
-            .shared
-            .known
-            .write()
-            .set_scratch(ScratchSpace::unusable());
+        writer.shared.known.write().set_scratch(ScratchSpace::unusable());
         let error = SYNTHETIC.fill(&writer).unwrap_err();
         assert!(matches!(error, BackupError::Scratch(_)), "{error}");
 
-        writer
-            .shared
-            .known
-            .write()
-            .set_scratch(ScratchSpace::default());
+        writer.shared.known.write().set_scratch(ScratchSpace::default());
         SYNTHETIC.fill(&writer).unwrap();
         SYNTHETIC.back_up(&writer);
         SYNTHETIC.prune(&writer);
@@ -244,10 +222,7 @@ mod tests {
 
     #[test]
     fn restore_of_many_packs_reloads_no_index() {
-        let synthetic = Synthetic {
-            packs: 260,
-            objects_per_pack: 2,
-        };
+        let synthetic = Synthetic { packs: 260, objects_per_pack: 2 };
         let site = Site::new();
         let writer = site.create();
         synthetic.fill(&writer).unwrap();

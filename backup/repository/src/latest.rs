@@ -41,9 +41,9 @@ impl Repository {
     ) -> Result<Option<T>, BackupError> {
         match self.read_signed(name) {
             Err(BackupError::Missing { .. }) => Ok(None),
-            file => decode(&file?)
-                .map(Some)
-                .ok_or_else(|| self.damaged(name, "it cannot be decoded")),
+            file => {
+                decode(&file?).map(Some).ok_or_else(|| self.damaged(name, "it cannot be decoded"))
+            }
         }
     }
 

@@ -60,13 +60,7 @@ impl ObjectReader {
         let known = RwLock::new(KnownObjects::default());
         known.write().set_scratch(scratch);
         repository.refresh(&known)?;
-        Ok(ObjectReader {
-            repository,
-            identity,
-            known,
-            packs: Mutex::default(),
-            rate: new_pacer(),
-        })
+        Ok(ObjectReader { repository, identity, known, packs: Mutex::default(), rate: new_pacer() })
     }
 
     /// Returns the first of `ids` that exists in the repository.
@@ -88,12 +82,7 @@ impl ObjectReader {
         let mut places = Vec::with_capacity(ids.len());
         for (at, id) in ids.iter().enumerate() {
             let (pack, range) = self.locate(*id)?;
-            places.push(Place {
-                pack,
-                begin: range.start,
-                end: range.end,
-                at,
-            });
+            places.push(Place { pack, begin: range.start, end: range.end, at });
         }
         places.sort_unstable();
         let objects = Mutex::new(vec![Vec::new(); ids.len()]);
@@ -147,9 +136,7 @@ impl ObjectReader {
         copies.sort_by_key(|(pack, _)| pack.is_damaged);
         let mut failure: Option<BackupError> = None;
         for (pack, place) in copies {
-            let result = self
-                .open_pack(pack.id)
-                .and_then(|_| attempt(pack.id, place));
+            let result = self.open_pack(pack.id).and_then(|_| attempt(pack.id, place));
             match result {
                 Ok(found) => return Ok(found),
                 // Do not report an object as lost while one of its copies is merely unreachable.
@@ -167,16 +154,10 @@ impl ObjectReader {
             return Ok(open.clone());
         }
         let index = self.repository.read_index(pack)?;
-        let (header_len, key) =
-            age::open_header(&self.identity, &index.header).map_err(|error| {
-                self.repository
-                    .undecryptable(&pack.file(), &self.identity, error)
-            })?;
-        let open = Arc::new(OpenPack {
-            header_len: header_len as u64,
-            plain_len: index.plain_len,
-            key,
-        });
+        let (header_len, key) = age::open_header(&self.identity, &index.header)
+            .map_err(|error| self.repository.undecryptable(&pack.file(), &self.identity, error))?;
+        let open =
+            Arc::new(OpenPack { header_len: header_len as u64, plain_len: index.plain_len, key });
         let mut packs = self.packs.lock();
         if packs.len() >= OPEN_PACKS_MAX {
             packs.clear();
@@ -198,8 +179,7 @@ impl ObjectReader {
 
     pub(crate) fn damaged(&self, id: ObjectId) -> BackupError {
         let name = format!("object {}", hex::encode(id.0));
-        self.repository
-            .damaged(&name, "no pack contains an intact copy")
+        self.repository.damaged(&name, "no pack contains an intact copy")
     }
 }
 

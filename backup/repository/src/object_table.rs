@@ -155,11 +155,7 @@ mod tests {
                 }
             }
             for (id, entries) in model {
-                assert_eq!(
-                    table.find(&id).unwrap(),
-                    Vec::from_iter(entries),
-                    "seed {seed}"
-                );
+                assert_eq!(table.find(&id).unwrap(), Vec::from_iter(entries), "seed {seed}");
             }
         }
     }

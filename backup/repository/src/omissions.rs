@@ -139,25 +139,15 @@ mod tests {
         support::{DAY_MS, Site, State},
     };
 
-    const KEEP_NEWEST: Retention = Retention {
-        all_days: 0,
-        daily: 0,
-        weekly: 0,
-        monthly: 0,
-    };
+    const KEEP_NEWEST: Retention = Retention { all_days: 0, daily: 0, weekly: 0, monthly: 0 };
 
     /// Takes a snapshot that omits the values with these one-byte keys.
     fn back_up(writer: &BackupWriter, day: i64, omitted: &[u8]) -> SnapshotId {
         let mut group = writer.begin_group(1, GroupPosition::default()).unwrap();
         State::random(1, 3).write(&mut group).unwrap();
-        let facts = SnapshotFacts {
-            time_ms: day * DAY_MS,
-            ..SnapshotFacts::default()
-        };
+        let facts = SnapshotFacts { time_ms: day * DAY_MS, ..SnapshotFacts::default() };
         let omitted = Vec::from_iter(omitted.iter().map(|key| writer.omitted_value(1, &[*key])));
-        writer
-            .commit_omitting(vec![group.finish().unwrap()], facts, &omitted)
-            .unwrap()
+        writer.commit_omitting(vec![group.finish().unwrap()], facts, &omitted).unwrap()
     }
 
     #[test]
@@ -177,19 +167,9 @@ mod tests {
             site.age_files(2 * DAY_MS);
             writer.prune(&KEEP_NEWEST, day * DAY_MS + 1).unwrap();
             let kept = writer.snapshots().unwrap().into_iter();
-            assert_eq!(
-                Vec::from_iter(kept.map(|one| one.time_ms / DAY_MS)),
-                expected
-            );
+            assert_eq!(Vec::from_iter(kept.map(|one| one.time_ms / DAY_MS)), expected);
         }
-        assert!(
-            writer
-                .shared
-                .repository
-                .incomplete_snapshots()
-                .unwrap()
-                .is_empty()
-        );
+        assert!(writer.shared.repository.incomplete_snapshots().unwrap().is_empty());
     }
 
     #[test]
@@ -214,10 +194,7 @@ mod tests {
         let verify = || catalog.verify(VerifyDepth::Contents, &|_, _| ()).unwrap();
         let first = back_up(&writer, 1, b"a");
         assert_eq!(verify().losses, [""; 0]);
-        assert_eq!(
-            catalog.omission(&first).unwrap(),
-            Some(omission_text(&first))
-        );
+        assert_eq!(catalog.omission(&first).unwrap(), Some(omission_text(&first)));
         assert_eq!(writer.health().unwrap().problems, [""; 0]);
         let second = back_up(&writer, 2, b"");
         assert_eq!(catalog.omission(&second).unwrap(), None);

@@ -62,11 +62,7 @@ struct Pruning<'a> {
 
 impl Pruning<'_> {
     fn new(writer: &WriterState, is_dry: bool) -> Pruning<'_> {
-        Pruning {
-            writer,
-            is_dry,
-            pruned: Pruned::default(),
-        }
+        Pruning { writer, is_dry, pruned: Pruned::default() }
     }
 
     fn remove(&self, name: &str) -> Result<(), BackupError> {
@@ -77,9 +73,7 @@ impl Pruning<'_> {
     }
 
     fn remove_index(&self, pack: PackId) -> Result<(), BackupError> {
-        pack.index_files()
-            .iter()
-            .try_for_each(|name| self.remove(name))
+        pack.index_files().iter().try_for_each(|name| self.remove(name))
     }
 
     fn run(mut self, keep: &Retention, now_ms: i64) -> Result<Pruned, BackupError> {
@@ -94,14 +88,10 @@ impl Pruning<'_> {
         let now_ms = now_ms.min(marks.now_ms.saturating_add(REMOVAL_AFTER_MS));
         // Point-in-time recovery must reach the end of each history that a rollback has abandoned.
         let held = repository.abandoned_ends()?.into_iter();
-        let now_ms = held
-            .map(|end_ms| keep.expiry_ms(end_ms))
-            .fold(now_ms, i64::min);
+        let now_ms = held.map(|end_ms| keep.expiry_ms(end_ms)).fold(now_ms, i64::min);
         let kept = keep.choose(&snapshots, now_ms);
-        let (mut kept_snapshots, mut expired): (Vec<_>, Vec<_>) = snapshots
-            .iter()
-            .cloned()
-            .partition(|snapshot| kept.snapshots.contains(&snapshot.id));
+        let (mut kept_snapshots, mut expired): (Vec<_>, Vec<_>) =
+            snapshots.iter().cloned().partition(|snapshot| kept.snapshots.contains(&snapshot.id));
         let last_copies = repository.snapshots_before_omissions(&snapshots, &kept_snapshots)?;
         kept_snapshots.extend(expired.extract_if(.., |one| last_copies.contains(&one.id)));
         let mut needed = self.needed_packs(&kept_snapshots)?;
@@ -114,15 +104,12 @@ impl Pruning<'_> {
             .filter(is_needed)
             .filter_map(|mark| Some(&sequence::after(&snapshots, mark.snapshot_ms)?.id));
         let repairs: HashSet<&SnapshotId> = repairs.collect();
-        let repairs: Vec<_> = expired
-            .extract_if(.., |one| repairs.contains(&one.id))
-            .collect();
+        let repairs: Vec<_> = expired.extract_if(.., |one| repairs.contains(&one.id)).collect();
         needed.extend(self.needed_packs(&repairs)?);
         kept_snapshots.extend(repairs);
         self.pruned.kept = kept_snapshots.len() as u64;
-        let log_from = kept_snapshots
-            .iter()
-            .find(|snapshot| kept.log_from.as_ref() == Some(&snapshot.id));
+        let log_from =
+            kept_snapshots.iter().find(|snapshot| kept.log_from.as_ref() == Some(&snapshot.id));
         // Update `log-begin` first, so that verification does not report the pruned snapshots and
         // entries as missing.
         let is_full = removal::is_full(self.write_log_begin(log_from))? || marks.is_full;
@@ -236,15 +223,10 @@ impl Pruning<'_> {
         kept: &[SnapshotSummary],
     ) -> Result<(), BackupError> {
         let repository = &self.writer.repository;
-        let mark = |pack: &PackId| DamageMark {
-            file: pack.file(),
-            snapshot_ms: 0,
-        };
+        let mark = |pack: &PackId| DamageMark { file: pack.file(), snapshot_ms: 0 };
         let mut packs = repository.file_lengths("packs")?;
         packs.retain(|pack, _| !needed.contains(pack));
-        packs
-            .keys()
-            .try_for_each(|pack| mark(pack).write(repository))?;
+        packs.keys().try_for_each(|pack| mark(pack).write(repository))?;
         let (mut new, mut damaged) = self.writer.snapshots()?;
         if let Some((_, error)) = damaged.pop() {
             let mut marks = packs.keys().map(mark);
@@ -266,10 +248,8 @@ impl Pruning<'_> {
 
     /// Removes pack lists that belong to no snapshot.
     fn prune_lists(&self, marks: &Marks, kept: &[SnapshotSummary]) -> Result<(), BackupError> {
-        let kept: HashSet<String> = kept
-            .iter()
-            .map(|snapshot| PackUses::file(&snapshot.uses))
-            .collect();
+        let kept: HashSet<String> =
+            kept.iter().map(|snapshot| PackUses::file(&snapshot.uses)).collect();
         for file in self.writer.repository.storage.list("uses", "")? {
             let name = format!("uses/{}", file.name);
             // A recent list may belong to a snapshot that is being committed.
@@ -352,11 +332,7 @@ impl Pruning<'_> {
             let needed = match positions.is_empty() {
                 true => vec![is_recent(&log, from); log.files().len()],
                 // The group is newer than the snapshot, so its log is needed from the first entry.
-                false
-                    if positions
-                        .iter()
-                        .all(|(_, time_ms, _)| *time_ms > from.time_ms) =>
-                {
+                false if positions.iter().all(|(_, time_ms, _)| *time_ms > from.time_ms) => {
                     continue;
                 }
                 false => needed_files(&log, &positions),
@@ -372,9 +348,7 @@ impl Pruning<'_> {
 }
 
 fn blocked(cause: BackupError) -> BackupError {
-    BackupError::PruneBlocked {
-        cause: Box::new(cause),
-    }
+    BackupError::PruneBlocked { cause: Box::new(cause) }
 }
 
 /// True if a Raft group that is absent from all snapshots is new and may appear in the next one;

@@ -110,10 +110,7 @@ impl BackupReader {
     pub fn snapshots(&self) -> Result<Vec<SnapshotSummary>, BackupError> {
         let mut read = self.snapshots.lock();
         let (snapshots, _) = self.repository().snapshots(&read)?;
-        *read = snapshots
-            .iter()
-            .map(|snapshot| (snapshot.id.clone(), snapshot.clone()))
-            .collect();
+        *read = snapshots.iter().map(|snapshot| (snapshot.id.clone(), snapshot.clone())).collect();
         Ok(snapshots)
     }
 
@@ -124,10 +121,7 @@ impl BackupReader {
         let reaches = |snapshot: &&SnapshotSummary| snapshot.recovery_point_ms() <= time_ms;
         let newest = match time_ms {
             i64::MAX => snapshots.last(),
-            _ => snapshots
-                .iter()
-                .filter(reaches)
-                .max_by_key(|one| one.time_ms),
+            _ => snapshots.iter().filter(reaches).max_by_key(|one| one.time_ms),
         };
         if let Some(base) = newest {
             self.check_not_abandoned(&snapshots, base, time_ms)?;
@@ -158,23 +152,19 @@ impl BackupReader {
     pub fn private_facts(&self, snapshot: &SnapshotSummary) -> Result<Vec<u8>, BackupError> {
         age::decrypt(&self.objects.identity, &snapshot.private).map_err(|error| {
             let file = snapshot.id.file();
-            self.repository()
-                .undecryptable(&file, &self.objects.identity, error)
+            self.repository().undecryptable(&file, &self.objects.identity, error)
         })
     }
 
     /// Opens a reader for one Raft group of a snapshot.
     pub fn group(&self, snapshot: &SnapshotId, group: u32) -> Result<GroupReader, BackupError> {
         let summary = self.objects.repository.snapshot(snapshot)?;
-        let found = summary
-            .groups
-            .into_iter()
-            .find(|found| found.group == group);
+        let found = summary.groups.into_iter().find(|found| found.group == group);
         match found {
             Some(summary) => Ok(self.group_reader(summary)),
-            None => Err(BackupError::NoSnapshot(format!(
-                "the backup {snapshot} has no group {group}"
-            ))),
+            None => {
+                Err(BackupError::NoSnapshot(format!("the backup {snapshot} has no group {group}")))
+            }
         }
     }
 
@@ -238,11 +228,7 @@ impl BackupReader {
         start: GroupPosition,
         until_ms: i64,
     ) -> Result<History, BackupError> {
-        let timelines = Timelines {
-            group,
-            log,
-            snapshots,
-        };
+        let timelines = Timelines { group, log, snapshots };
         let read = |file| self.read_log_file(group, file);
         timelines.history(start, until_ms, &self.forks, &read)
     }
@@ -264,14 +250,11 @@ impl BackupReader {
         // refer to.
         let snapshots = self.snapshots()?;
         let last_entries = self.repository().last_entries(snapshots.last())?;
-        let log = self
-            .repository()
-            .expected_log(group, snapshots.last(), &last_entries)?;
+        let log = self.repository().expected_log(group, snapshots.last(), &last_entries)?;
         let History { log, .. } = self.history(group, &log, &snapshots, position, until_ms)?;
         let lacks_entries = |part: &LogPart| {
             let reason = "it lacks log entries in the range given by its name";
-            self.repository()
-                .damaged(&log_file(group, part.file), reason)
+            self.repository().damaged(&log_file(group, part.file), reason)
         };
         let parts = log.parts(position, until_ms);
         let (mut parts, mut at_once) = (&parts[..], 1);
@@ -332,9 +315,7 @@ impl BackupReader {
         let last_entries = self.repository().last_entries(snapshots.last())?;
         let (mut logs, mut starts) = (Vec::new(), Vec::new());
         for group in groups {
-            let log = self
-                .repository()
-                .expected_log(group, snapshots.last(), &last_entries)?;
+            let log = self.repository().expected_log(group, snapshots.last(), &last_entries)?;
             let base = self.find_base(group, &log, &snapshots, &from.id, until_ms)?;
             let start = recovery_points::position_in(base.unwrap_or(&from), group);
             let history = self.history(group, &log, &snapshots, start, until_ms)?;
@@ -400,9 +381,7 @@ impl BackupReader {
         let latest = unless_damaged(repository.latest())?;
         let (snapshots, mut damaged) = repository.snapshots(&self.snapshots.lock())?;
         if let Some(latest) = latest
-            && snapshots
-                .last()
-                .is_none_or(|newest| newest.time_ms < latest.time_ms)
+            && snapshots.last().is_none_or(|newest| newest.time_ms < latest.time_ms)
             && snapshots.iter().all(|other| other.id != latest.id)
             && damaged.iter().all(|(id, _)| *id != latest.id)
         {

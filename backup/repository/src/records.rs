@@ -116,9 +116,7 @@ impl RecordTree {
                 let (_, id) =
                     read_record(&mut &run.content[..]).expect("the record was just encoded");
                 return Ok(Some(RecordRoot {
-                    run: id
-                        .try_into()
-                        .expect("the value has the length of an object id"),
+                    run: id.try_into().expect("the value has the length of an object id"),
                     height: (level - 1) as u8,
                 }));
             }
@@ -154,11 +152,7 @@ pub(crate) fn visit_run(mut run: &[u8], visit: &mut RecordVisitor<'_>) -> Option
 /// Tries to compress `content`. Returns the prefix byte, and the compressed data if it is shorter.
 pub(crate) fn compress(content: &[u8]) -> (u8, Option<Vec<u8>>) {
     let compressed = lz4_flex::compress_prepend_size(content);
-    if compressed.len() < content.len() {
-        (LZ4, Some(compressed))
-    } else {
-        (PLAIN, None)
-    }
+    if compressed.len() < content.len() { (LZ4, Some(compressed)) } else { (PLAIN, None) }
 }
 
 /// Undoes [`compress`].
@@ -252,9 +246,7 @@ mod tests {
     fn records(count: u32, value_bytes: usize) -> Vec<(Vec<u8>, Vec<u8>)> {
         (0..count)
             .map(|at| {
-                let value = blake3::hash(&at.to_be_bytes())
-                    .as_bytes()
-                    .repeat(value_bytes / 32);
+                let value = blake3::hash(&at.to_be_bytes()).as_bytes().repeat(value_bytes / 32);
                 (format!("account-{at:09}").into_bytes(), value)
             })
             .collect()
@@ -267,10 +259,7 @@ mod tests {
         let root = runs.store(&records).unwrap();
         assert_eq!(root.height, 1);
         let first = runs.0.len();
-        assert!(
-            (200..800).contains(&first),
-            "{first} runs of 64 KiB for 27 MB"
-        );
+        assert!((200..800).contains(&first), "{first} runs of 64 KiB for 27 MB");
         records[50_000].1[0] ^= 1;
         records.remove(70_000);
         runs.store(&records).unwrap();

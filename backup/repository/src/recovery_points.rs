@@ -154,10 +154,7 @@ mod tests {
     #[test]
     fn recovery_points_are_shown_as_arguments() {
         let times = |before_ms, after_ms| {
-            let times = NearestRecoveryPoints {
-                before_ms,
-                after_ms,
-            };
+            let times = NearestRecoveryPoints { before_ms, after_ms };
             times.to_string()
         };
         assert!(times(Some(DAY_MS), None).ends_with("are --at 1970-01-02T00:00:00Z"));
@@ -211,13 +208,8 @@ mod tests {
             read.map(|_| count)
         };
         assert_eq!(site.reader().complete_until_ms().unwrap(), DAY_MS);
-        writer
-            .record_all_archived(DAY_MS + MINUTE_MS, [].into())
-            .unwrap();
-        assert_eq!(
-            site.reader().complete_until_ms().unwrap(),
-            DAY_MS + MINUTE_MS
-        );
+        writer.record_all_archived(DAY_MS + MINUTE_MS, [].into()).unwrap();
+        assert_eq!(site.reader().complete_until_ms().unwrap(), DAY_MS + MINUTE_MS);
         // Nothing tells that anything is missing.
         assert_eq!(read(DAY_MS + 100 * MINUTE_MS).unwrap(), 60);
         site.back_up(&writer, &[(1, &state)], 2 * DAY_MS);
@@ -232,10 +224,7 @@ mod tests {
         assert_eq!(nearest.before_ms, Some(before));
         assert_eq!(nearest.after_ms, Some(2 * DAY_MS));
         assert_eq!(read(before).unwrap(), 59);
-        assert!(
-            error.to_string().contains("--at 1970-01-03T00:00:00Z"),
-            "{error}"
-        );
+        assert!(error.to_string().contains("--at 1970-01-03T00:00:00Z"), "{error}");
 
         // A later file tells it, too, and one that reaches over the moment is none that fits.
         let late: Vec<ArchivedEntry> = (70..=80).map(entry).collect();

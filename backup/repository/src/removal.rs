@@ -47,11 +47,7 @@ pub(crate) fn marks(repository: &Repository) -> Result<Marks, BackupError> {
         .iter()
         .filter_map(|file| Some((PackId::parse(&file.name)?, now_ms - file.modified_ms)))
         .collect();
-    Ok(Marks {
-        age_ms,
-        now_ms,
-        is_full,
-    })
+    Ok(Marks { age_ms, now_ms, is_full })
 }
 
 /// True if the storage has no space for a small file. An empty one often fits on a full disk.
@@ -77,10 +73,7 @@ pub(crate) fn usable_packs(repository: &Repository) -> Result<HashSet<PackId>, B
 /// Packs that a new backup must not reference.
 pub(crate) fn marked_packs(repository: &Repository) -> Result<HashSet<PackId>, BackupError> {
     let files = repository.storage.list("removed", "")?;
-    Ok(files
-        .iter()
-        .filter_map(|file| PackId::parse(&file.name))
-        .collect())
+    Ok(files.iter().filter_map(|file| PackId::parse(&file.name)).collect())
 }
 
 /// Checks that none of a snapshot's packs can be removed before the snapshot is committed.
@@ -91,9 +84,5 @@ pub(crate) fn check_lasting(repository: &Repository, uses: &PackUses) -> Result<
         let marked_for = marks.age_ms.get(pack);
         stored.contains(pack) && marked_for.is_none_or(|age| *age < REMOVAL_AFTER_MS / 2)
     };
-    if uses.packs.iter().all(|(pack, _)| lasts(pack)) {
-        Ok(())
-    } else {
-        Err(BackupError::TooSlow)
-    }
+    if uses.packs.iter().all(|(pack, _)| lasts(pack)) { Ok(()) } else { Err(BackupError::TooSlow) }
 }

@@ -51,9 +51,7 @@ impl Repository {
         let target = target.to_string();
         let parse = |file: &Option<Vec<u8>>| match file {
             Some(file) => Format::parse(&target, file),
-            None => Err(BackupError::NoRepository {
-                target: target.clone(),
-            }),
+            None => Err(BackupError::NoRepository { target: target.clone() }),
         };
         let format_file = storage.read(FORMAT_FILE)?;
         let format = parse(&format_file).or_else(|error| {
@@ -155,9 +153,7 @@ impl Repository {
     /// Lengths of the files in `packs` or in `indexes`. A pack is written before its index, so list the indexes first.
     pub(crate) fn file_lengths(&self, folder: &str) -> Result<HashMap<PackId, u64>, BackupError> {
         let files = self.storage.list(folder, "")?;
-        let named = files
-            .iter()
-            .filter_map(|file| Some((PackId::parse(&file.name)?, file.bytes)));
+        let named = files.iter().filter_map(|file| Some((PackId::parse(&file.name)?, file.bytes)));
         Ok(named.collect())
     }
 
@@ -246,11 +242,7 @@ impl Repository {
             let Ok(id) = file.name.parse::<SnapshotId>() else {
                 continue;
             };
-            match read
-                .get(&id)
-                .cloned()
-                .map_or_else(|| self.snapshot(&id), Ok)
-            {
+            match read.get(&id).cloned().map_or_else(|| self.snapshot(&id), Ok) {
                 Ok(snapshot) => snapshots.push(snapshot),
                 // Removed by another server in the meantime.
                 Err(BackupError::NoSnapshot(_)) => {}
@@ -300,10 +292,7 @@ impl Repository {
     }
 
     pub(crate) fn missing(&self, name: &str) -> BackupError {
-        BackupError::Missing {
-            target: self.target.clone(),
-            name: name.to_owned(),
-        }
+        BackupError::Missing { target: self.target.clone(), name: name.to_owned() }
     }
 
     pub(crate) fn damaged(&self, name: &str, reason: impl Into<String>) -> BackupError {

@@ -23,12 +23,7 @@ pub struct Retention {
 
 impl Default for Retention {
     fn default() -> Retention {
-        Retention {
-            all_days: 14,
-            daily: 30,
-            weekly: 12,
-            monthly: 12,
-        }
+        Retention { all_days: 14, daily: 30, weekly: 12, monthly: 12 }
     }
 }
 
@@ -54,10 +49,7 @@ impl Retention {
         let snapshots = by_date.as_slice();
         let window = now_ms.saturating_sub(i64::from(self.all_days) * DAY_MS);
         // Restoring to the start of the window needs the last snapshot before the window.
-        let first = snapshots
-            .iter()
-            .rposition(|snapshot| snapshot.time_ms <= window)
-            .unwrap_or(0);
+        let first = snapshots.iter().rposition(|snapshot| snapshot.time_ms <= window).unwrap_or(0);
         let mut kept: HashSet<SnapshotId> = snapshots[first.min(snapshots.len())..]
             .iter()
             .map(|snapshot| snapshot.id.clone())
@@ -69,10 +61,7 @@ impl Retention {
         keep_last_of_each(snapshots, self.daily, by_day, &mut kept);
         keep_last_of_each(snapshots, self.weekly, by_week, &mut kept);
         keep_last_of_each(snapshots, self.monthly, by_month, &mut kept);
-        Kept {
-            snapshots: kept,
-            log_from: snapshots.get(first).map(|snapshot| snapshot.id.clone()),
-        }
+        Kept { snapshots: kept, log_from: snapshots.get(first).map(|snapshot| snapshot.id.clone()) }
     }
 }
 
@@ -139,28 +128,17 @@ mod tests {
         ages
     }
 
-    const NONE: Retention = Retention {
-        all_days: 0,
-        daily: 0,
-        weekly: 0,
-        monthly: 0,
-    };
+    const NONE: Retention = Retention { all_days: 0, daily: 0, weekly: 0, monthly: 0 };
 
     #[test]
     fn all_of_the_last_days_stay_with_the_one_before() {
-        let retention = Retention {
-            all_days: 1,
-            ..NONE
-        };
+        let retention = Retention { all_days: 1, ..NONE };
         assert_eq!(kept_days(retention, 10), [0, 6, 12, 18, 24]);
         // One minute later, the moments before the second need the first.
         let snapshots = snapshots(10);
         let kept = retention.choose(&snapshots, NOON_MS + 60_000);
         assert_eq!(kept.snapshots.len(), 5);
-        assert_eq!(
-            kept.log_from,
-            Some(snapshots[snapshots.len() - 5].id.clone())
-        );
+        assert_eq!(kept.log_from, Some(snapshots[snapshots.len() - 5].id.clone()));
     }
 
     #[test]

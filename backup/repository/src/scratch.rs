@@ -18,9 +18,7 @@ impl Default for ScratchSpace {
     /// Uses `TMPDIR`, or else `/var/tmp`: `/tmp` is often a tmpfs, which would save no memory.
     fn default() -> ScratchSpace {
         let configured = env::var_os("TMPDIR").filter(|path| !path.is_empty());
-        ScratchSpace(vec![PathBuf::from(
-            configured.unwrap_or_else(|| "/var/tmp".into()),
-        )])
+        ScratchSpace(vec![PathBuf::from(configured.unwrap_or_else(|| "/var/tmp".into()))])
     }
 }
 
@@ -73,9 +71,6 @@ mod tests {
         let _file = space.create(1).unwrap();
         assert_eq!(path.read_dir().unwrap().count(), 0);
         let error = space.create(u64::MAX).unwrap_err().to_string();
-        assert!(
-            error.contains("absent") && error.contains("MiB free"),
-            "{error}"
-        );
+        assert!(error.contains("absent") && error.contains("MiB free"), "{error}");
     }
 }

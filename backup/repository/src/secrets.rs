@@ -21,10 +21,7 @@ pub struct RepositorySecrets {
 impl RepositorySecrets {
     /// Generates new secrets.
     pub fn generate() -> Result<RepositorySecrets, KeyError> {
-        Ok(RepositorySecrets {
-            naming_key: age::random()?,
-            signing_seed: age::random()?,
-        })
+        Ok(RepositorySecrets { naming_key: age::random()?, signing_seed: age::random()? })
     }
 
     pub(crate) fn signer(&self) -> Signer {
@@ -82,10 +79,7 @@ impl ObjectNames {
 
     fn name(&self, kind: u8, group: u32, named: &[u8]) -> ObjectId {
         let mut hasher = blake3::Hasher::new_keyed(&self.0);
-        hasher
-            .update(&[kind])
-            .update(&group.to_be_bytes())
-            .update(named);
+        hasher.update(&[kind]).update(&group.to_be_bytes()).update(named);
         let mut id = [0; 16];
         id.copy_from_slice(&hasher.finalize().as_bytes()[..16]);
         ObjectId(id)
@@ -134,8 +128,6 @@ pub(crate) struct Verifier(pub(crate) [u8; 32]);
 
 impl Verifier {
     pub(crate) fn verifies(&self, message: &[u8; 32], signature: &[u8]) -> bool {
-        UnparsedPublicKey::new(&ED25519, self.0)
-            .verify(message, signature)
-            .is_ok()
+        UnparsedPublicKey::new(&ED25519, self.0).verify(message, signature).is_ok()
     }
 }

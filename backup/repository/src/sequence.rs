@@ -9,9 +9,8 @@ use crate::{SnapshotId, SnapshotSummary};
 
 /// Sorts snapshots in creation order.
 pub(crate) fn sort(snapshots: &mut [SnapshotSummary]) {
-    let dates: HashMap<SnapshotId, i64> = (snapshots.iter())
-        .map(|snapshot| (snapshot.id.clone(), snapshot.time_ms))
-        .collect();
+    let dates: HashMap<SnapshotId, i64> =
+        (snapshots.iter()).map(|snapshot| (snapshot.id.clone(), snapshot.time_ms)).collect();
     snapshots.sort_by_key(|snapshot| {
         let previous_ms = snapshot.previous.as_ref().and_then(|id| dates.get(id));
         match previous_ms {
@@ -51,29 +50,18 @@ mod tests {
     /// Archives entries of group 1 with these dates, one to a file.
     fn archive(writer: &BackupWriter, first: u64, days: &[i64]) {
         for (index, day) in (first..).zip(days) {
-            let entry = ArchivedEntry {
-                index,
-                term: 1,
-                time_ms: day * DAY_MS,
-                command: vec![1].into(),
-            };
+            let entry =
+                ArchivedEntry { index, term: 1, time_ms: day * DAY_MS, command: vec![1].into() };
             writer.archive(1, &[entry]).unwrap();
         }
     }
 
     fn back_up(writer: &BackupWriter, index: u64, day: i64) -> SnapshotId {
         let time_ms = day * DAY_MS;
-        let position = GroupPosition {
-            index,
-            term: 1,
-            time_ms,
-        };
+        let position = GroupPosition { index, term: 1, time_ms };
         let mut group = writer.begin_group(1, position).unwrap();
         State::random(1, 10).write(&mut group).unwrap();
-        let facts = SnapshotFacts {
-            time_ms,
-            ..SnapshotFacts::default()
-        };
+        let facts = SnapshotFacts { time_ms, ..SnapshotFacts::default() };
         writer.commit(vec![group.finish().unwrap()], facts).unwrap()
     }
 
@@ -94,16 +82,9 @@ mod tests {
         assert_eq!(writer.health().unwrap().snapshots, ids);
         assert_eq!(site.reader().complete_until_ms().unwrap(), 5 * DAY_MS);
 
-        let keep = Retention {
-            all_days: 1,
-            daily: 0,
-            weekly: 0,
-            monthly: 0,
-        };
+        let keep = Retention { all_days: 1, daily: 0, weekly: 0, monthly: 0 };
         writer.prune(&keep, 5 * DAY_MS).unwrap();
-        writer
-            .record_all_archived(5 * DAY_MS, [(1, 6)].into())
-            .unwrap();
+        writer.record_all_archived(5 * DAY_MS, [(1, 6)].into()).unwrap();
         let kept = [1, 4, 5].map(|at| ids[at].clone());
         assert_eq!(writer.health().unwrap().snapshots, kept);
         // The first entry after the misdated snapshot, and the one after the window's first.
@@ -138,18 +119,14 @@ mod tests {
         let last_index = |until_ms: i64| {
             let reader = site.reader();
             let position = reader.snapshot_before(until_ms).unwrap().groups[0].position;
-            let read = reader.entries(1, position, until_ms, &mut |_| {
-                Ok(ControlFlow::Continue(()))
-            });
+            let read =
+                reader.entries(1, position, until_ms, &mut |_| Ok(ControlFlow::Continue(())));
             assert_eq!(reader.check_recoverable(until_ms).is_ok(), read.is_ok());
             read.map(|last| last.index)
         };
         assert_eq!(last_index(2 * DAY_MS).unwrap(), 2);
         let refused = last_index(4 * DAY_MS);
-        assert!(
-            matches!(refused, Err(BackupError::MisdatedLog { group: 1 })),
-            "{refused:?}"
-        );
+        assert!(matches!(refused, Err(BackupError::MisdatedLog { group: 1 })), "{refused:?}");
         assert_eq!(last_index(5 * DAY_MS).unwrap(), 5);
         assert_eq!(last_index(i64::MAX).unwrap(), 6);
     }

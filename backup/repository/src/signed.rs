@@ -37,9 +37,7 @@ pub(crate) fn verified<'a>(
     file: &'a [u8],
 ) -> Option<&'a [u8]> {
     let (content, signature) = file.split_at_checked(file.len().checked_sub(SIGNATURE_BYTES)?)?;
-    verifier
-        .verifies(&digest(repository, name, content), signature)
-        .then_some(content)
+    verifier.verifies(&digest(repository, name, content), signature).then_some(content)
 }
 
 fn digest(repository: RepositoryId, name: &str, content: &[u8]) -> [u8; 32] {

@@ -123,9 +123,7 @@ impl FromStr for SnapshotId {
     fn from_str(text: &str) -> Result<SnapshotId, BackupError> {
         let parsed = text.split_once("Z-").filter(|(time, digest)| {
             time.len() == 15
-                && time
-                    .chars()
-                    .all(|char| char.is_ascii_digit() || char == 'T')
+                && time.chars().all(|char| char.is_ascii_digit() || char == 'T')
                 && digest.len() == DIGEST_HEX
                 && digest.chars().all(|char| char.is_ascii_hexdigit())
         });
@@ -223,10 +221,7 @@ impl PackUses {
             let sum: &mut u32 = uses.entry(*pack).or_default();
             *sum = sum.saturating_add(*objects);
         }
-        PackUses {
-            time_ms,
-            packs: uses.into_iter().collect(),
-        }
+        PackUses { time_ms, packs: uses.into_iter().collect() }
     }
 
     /// Name of the pack list file with this digest.
@@ -244,12 +239,7 @@ mod tests {
         let id = SnapshotId::new(1_798_115_696_123, b"contents");
         assert!(id.to_string().starts_with("20261224T"), "{id}");
         assert_eq!(id.to_string().parse::<SnapshotId>().unwrap(), id);
-        for text in [
-            "",
-            "yesterday",
-            "20261224T123456Z",
-            "20261224T123456Z-../../etc",
-        ] {
+        for text in ["", "yesterday", "20261224T123456Z", "20261224T123456Z-../../etc"] {
             let error = text.parse::<SnapshotId>().unwrap_err().to_string();
             assert!(error.contains("backup list"), "{error}");
         }

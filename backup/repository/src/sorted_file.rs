@@ -58,11 +58,7 @@ impl SortedFile {
             page.push(entry);
         }
         output.write_all(&encode_page(number, &page))?;
-        Ok(SortedFile {
-            file: output.into_inner()?,
-            pages: number + 1,
-            len,
-        })
+        Ok(SortedFile { file: output.into_inner()?, pages: number + 1, len })
     }
 
     /// Appends the entries of `id` to `found`.
@@ -81,11 +77,7 @@ impl SortedFile {
 
     /// Returns a cursor at the first entry.
     pub(crate) fn cursor(&self) -> EntryCursor<'_> {
-        EntryCursor {
-            file: self,
-            next_page: 0,
-            unread: Vec::new(),
-        }
+        EntryCursor { file: self, next_page: 0, unread: Vec::new() }
     }
 
     fn read_page<'a>(
@@ -93,8 +85,7 @@ impl SortedFile {
         number: u64,
         buffer: &'a mut [u8; PAGE_BYTES],
     ) -> io::Result<&'a [Entry]> {
-        self.file
-            .read_exact_at(buffer, number * PAGE_BYTES as u64)?;
+        self.file.read_exact_at(buffer, number * PAGE_BYTES as u64)?;
         let is_intact = buffer.starts_with(&checksum(number, buffer));
         let (slots, _) = buffer[HEADER_BYTES..].as_chunks();
         match slots.get(..usize::from(buffer[CHECKSUM_BYTES])) {
@@ -128,11 +119,7 @@ impl EntryCursor<'_> {
 /// Appends the entries of `id` in `sorted` to `found`.
 pub(crate) fn find_sorted(sorted: &[Entry], id: &[u8; ID_BYTES], found: &mut Vec<Entry>) {
     let first = sorted.partition_point(|entry| entry[..ID_BYTES] < id[..]);
-    found.extend(
-        sorted[first..]
-            .iter()
-            .take_while(|entry| entry.starts_with(id)),
-    );
+    found.extend(sorted[first..].iter().take_while(|entry| entry.starts_with(id)));
 }
 
 /// First page that may hold `id`, in a file of `len` entries.

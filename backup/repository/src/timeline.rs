@@ -45,11 +45,7 @@ pub fn follows_rollback(timeline: u64) -> bool {
 
 /// Position at `index` that only entries of `timeline` or a later one can follow.
 pub(crate) fn position_on(timeline: u64, index: u64) -> GroupPosition {
-    GroupPosition {
-        index,
-        term: first_term(timeline),
-        time_ms: 0,
-    }
+    GroupPosition { index, term: first_term(timeline), time_ms: 0 }
 }
 
 /// Cache of forks by group and new timeline, because locating one decrypts up to two log files.
@@ -108,10 +104,7 @@ impl Timelines<'_> {
         read: FileReader<'_>,
     ) -> Result<History, BackupError> {
         let ends = self.ends();
-        let mut history = History {
-            log: self.log.clone(),
-            unreachable: None,
-        };
+        let mut history = History { log: self.log.clone(), unreachable: None };
         // Once a timeline has begun, so have its ancestors, even those without a write.
         let mut has_begun = false;
         for pair in ends.windows(2).rev() {
@@ -145,10 +138,7 @@ impl Timelines<'_> {
     fn positions(&self) -> impl Iterator<Item = GroupPosition> {
         let in_snapshots = self.snapshots.iter().filter_map(|snapshot| {
             let found = snapshot.groups.iter().find(|of| of.group == self.group)?;
-            Some(GroupPosition {
-                time_ms: snapshot.recovery_point_ms(),
-                ..found.position
-            })
+            Some(GroupPosition { time_ms: snapshot.recovery_point_ms(), ..found.position })
         });
         let files = self.log.files().iter();
         files.map(|(file, _)| file.last).chain(in_snapshots)
@@ -168,10 +158,7 @@ impl Timelines<'_> {
         if follows_rollback(timeline) {
             let own = self.positions().filter(|at| at.timeline() == timeline);
             let times = own.map(|at| at.time_ms).filter(|ms| *ms > parent.time_ms);
-            return Ok(Fork {
-                shared: None,
-                begin_ms: times.min().unwrap_or(i64::MAX),
-            });
+            return Ok(Fork { shared: None, begin_ms: times.min().unwrap_or(i64::MAX) });
         }
         let read = |file: Option<LogFile>| match file.map(read).transpose() {
             Err(error) if error.is_damage() => Ok(Vec::new()),
@@ -217,8 +204,6 @@ fn last_shared(entries: &[ArchivedEntry], parent: GroupPosition) -> Option<Group
     }
     // A recovery starts with a membership change, which has no command.
     let first = entries.first()?;
-    (first.command.is_empty() && first.time_ms <= parent.time_ms).then(|| GroupPosition {
-        index: first.index.saturating_sub(1),
-        ..parent
-    })
+    (first.command.is_empty() && first.time_ms <= parent.time_ms)
+        .then(|| GroupPosition { index: first.index.saturating_sub(1), ..parent })
 }

@@ -35,9 +35,7 @@ impl PackLimits {
         // Every backup would rewrite smaller packs in order to merge them.
         let bytes_min = PACK_BYTES / SMALL_PART as usize;
         let bytes = (memory / (UPLOADS_MAX + FILLING)).clamp(bytes_min, PACK_BYTES);
-        let uploads = (memory / bytes)
-            .saturating_sub(FILLING)
-            .clamp(1, UPLOADS_MAX);
+        let uploads = (memory / bytes).saturating_sub(FILLING).clamp(1, UPLOADS_MAX);
         PackLimits { bytes, uploads }
     }
 }
@@ -96,10 +94,7 @@ mod tests {
         for budget in (0..200).map(|step| step << 26) {
             let memory = MemoryShare::BackupPacks.of(budget) as usize;
             let limits = PackLimits::within(memory);
-            assert!(
-                (limits.uploads + FILLING) * limits.bytes <= memory,
-                "{budget}"
-            );
+            assert!((limits.uploads + FILLING) * limits.bytes <= memory, "{budget}");
         }
         assert_eq!(PackLimits::current().bytes, PACK_BYTES);
     }

@@ -242,9 +242,8 @@ impl Verification<'_> {
         };
         let ids: BTreeSet<_> = snapshots.iter().map(|snapshot| &snapshot.id).collect();
         // A prune keeps the snapshot of `log-begin` and all later ones.
-        let unpruned = sequence::since(&snapshots, begin_ms)
-            .iter()
-            .filter(|one| one.time_ms > begin_ms);
+        let unpruned =
+            sequence::since(&snapshots, begin_ms).iter().filter(|one| one.time_ms > begin_ms);
         let previous = unpruned.filter_map(|snapshot| snapshot.previous.as_ref());
         let latest = latest.filter(|latest| latest.time_ms >= begin_ms);
         for id in previous.chain(latest.as_ref().map(|latest| &latest.id)) {
@@ -261,9 +260,7 @@ impl Verification<'_> {
     fn older_omissions(&mut self) -> Result<(), BackupError> {
         let incomplete = self.repository.incomplete_snapshots()?;
         let older = self.snapshots.iter().rev().skip(1).map(|one| &one.id);
-        let losses = older
-            .filter(|id| incomplete.contains(*id))
-            .map(omission_text);
+        let losses = older.filter(|id| incomplete.contains(*id)).map(omission_text);
         self.verified.losses.extend(losses);
         Ok(())
     }
@@ -275,9 +272,7 @@ impl Verification<'_> {
         marks: &DamageMarks,
     ) -> Result<Vec<(u32, GroupLog)>, BackupError> {
         let repository = self.repository;
-        let end = self
-            .note(LOG_END_FILE, None, repository.log_end())?
-            .flatten();
+        let end = self.note(LOG_END_FILE, None, repository.log_end())?.flatten();
         // If `log-end` is lost, assume that archiving ran until the loss was detected.
         let lost_ms = marks.by_file().get(LOG_END_FILE).copied();
         let lost_ms = (self.has_found(LOG_END_FILE)).then_some(lost_ms.unwrap_or(i64::MAX));
@@ -322,10 +317,8 @@ impl Verification<'_> {
             let last = last_entries.get(&group).copied().max(listed);
             let from = position_in(newest, group);
             if let Some(gap) = last.and_then(|last| log.gap(from, log.expected_end(from, last))) {
-                let text = format!(
-                    "{}: the latest changes cannot be restored",
-                    gap_text(group, gap)
-                );
+                let text =
+                    format!("{}: the latest changes cannot be restored", gap_text(group, gap));
                 found_gap(gap, Some(PRESENT_MS), text);
             }
             logs.push((group, log));
@@ -450,10 +443,7 @@ impl Verification<'_> {
             verified.problems.push(finding.text.clone());
             verified.damaged_time_ms = verified.damaged_time_ms.max(finding.affected_ms);
             if marked_ms != Some(newest_ms) {
-                new_marks.push(DamageMark {
-                    file: file.clone(),
-                    snapshot_ms: newest_ms,
-                });
+                new_marks.push(DamageMark { file: file.clone(), snapshot_ms: newest_ms });
             }
         }
         let written = parallel::for_each(LOG_READERS, &new_marks, |mark| mark.write(repository));

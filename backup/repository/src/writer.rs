@@ -135,10 +135,7 @@ impl BackupWriter {
         if let Err(error) = copy_format(&shared, text) {
             tracing::warn!(%error, "cannot update the copy of the backup's file \"format\"");
         }
-        Ok(BackupWriter {
-            uploads: upload::start(),
-            shared,
-        })
+        Ok(BackupWriter { uploads: upload::start(), shared })
     }
 
     /// Id of the repository.
@@ -190,12 +187,7 @@ impl BackupWriter {
         position: GroupPosition,
     ) -> Result<GroupWriter, BackupError> {
         self.shared.refresh()?;
-        Ok(GroupWriter::new(
-            self.shared.clone(),
-            self.uploads.clone(),
-            group,
-            position,
-        ))
+        Ok(GroupWriter::new(self.shared.clone(), self.uploads.clone(), group, position))
     }
 
     /// Archives consecutive entries of a group's log. Idempotent.
@@ -216,10 +208,7 @@ impl BackupWriter {
         time_ms: i64,
         last_entries: BTreeMap<u32, u64>,
     ) -> Result<(), BackupError> {
-        let end = LogEnd {
-            time_ms,
-            last_entries,
-        };
+        let end = LogEnd { time_ms, last_entries };
         self.shared.write_signed(LOG_END_FILE, end.encode())?;
         self.shared.add_to_inventory(LOG_END_FILE)
     }
@@ -304,11 +293,7 @@ impl BackupWriter {
             shared.repository.remove_snapshot(&id)?;
             return Err(BackupError::TooSlow);
         }
-        let latest = LatestSnapshot {
-            id: id.clone(),
-            time_ms: snapshot.time_ms,
-            last_entries,
-        };
+        let latest = LatestSnapshot { id: id.clone(), time_ms: snapshot.time_ms, last_entries };
         shared.write_inventory(Some(latest))?;
         Ok(id)
     }
@@ -355,9 +340,7 @@ impl WriterState {
         // A damaged pack list must not block the backup; verification reports it.
         let uses = newest.and_then(|newest| self.repository.pack_uses(&newest).ok());
         let uses = uses.map(|uses| uses.packs).unwrap_or_default();
-        self.known
-            .write()
-            .choose_lasting(&marked, &uses.into_iter().collect());
+        self.known.write().choose_lasting(&marked, &uses.into_iter().collect());
         *refreshed = Some(Instant::now());
         Ok(())
     }
@@ -366,27 +349,17 @@ impl WriterState {
     pub(crate) fn snapshots(&self) -> Result<SnapshotListing, BackupError> {
         let mut read = self.snapshots.lock();
         let (snapshots, damaged) = self.repository.snapshots(&read)?;
-        *read = snapshots
-            .iter()
-            .map(|snapshot| (snapshot.id.clone(), snapshot.clone()))
-            .collect();
+        *read = snapshots.iter().map(|snapshot| (snapshot.id.clone(), snapshot.clone())).collect();
         Ok((snapshots, damaged))
     }
 
     /// Signs a file and writes it.
     pub(crate) fn write_signed(&self, name: &str, content: Vec<u8>) -> Result<(), BackupError> {
-        self.repository
-            .storage
-            .write(name, self.sign(name, content).into())
+        self.repository.storage.write(name, self.sign(name, content).into())
     }
 
     /// Signs a file.
     pub(crate) fn sign(&self, name: &str, content: Vec<u8>) -> Vec<u8> {
-        signed::sign(
-            &self.signer,
-            self.repository.format.repository,
-            name,
-            content,
-        )
+        signed::sign(&self.signer, self.repository.format.repository, name, content)
     }
 }

@@ -157,10 +157,7 @@ impl AccountRestore<'_> {
             Some(_) => by_address.or(by_id),
             None => by_id.or(by_address),
         };
-        record.ok_or_else(|| {
-            self.directory
-                .no_account(address, &self.source.target_time_text())
-        })
+        record.ok_or_else(|| self.directory.no_account(address, &self.source.target_time_text()))
     }
 
     /// Current address of the account that receives the mail; `None` if the account must be
@@ -187,8 +184,7 @@ impl AccountRestore<'_> {
         record: &AccountRecord,
         destination: Option<&Address>,
     ) -> Result<AccountReport, RestoreError> {
-        self.observer
-            .progress(&format!("{}: reading the backup", record.address));
+        self.observer.progress(&format!("{}: reading the backup", record.address));
         let is_staged = destination.is_none() && !self.dry_run;
         if is_staged {
             self.recreated.check_server(Object::Account(record))?;
@@ -301,10 +297,7 @@ impl AccountRestore<'_> {
         staged: &Address,
         report: &mut AccountReport,
     ) -> Result<(), RestoreError> {
-        let subject = (
-            PolicySubject::Account(record.id),
-            RestoredSubject::Account(staged.clone()),
-        );
+        let subject = (PolicySubject::Account(record.id), RestoredSubject::Account(staged.clone()));
         let name = record.address.to_string();
         let object = Object::Account(record);
         let notes = restore_own_policies(self, staged, subject, object, &name, &RESTRICTIONS)?;
@@ -328,9 +321,9 @@ impl AccountRestore<'_> {
         let existed = destination.is_some() && !self.recreated.contains(Object::Account(record));
         for route in routes.iter().filter(|route| !route.exists(self.live)) {
             if existed || route.is_superseded(self.live) {
-                report.notes.push(format!(
-                    "Changed since the backup, and left unchanged: {route}."
-                ));
+                report
+                    .notes
+                    .push(format!("Changed since the backup, and left unchanged: {route}."));
             } else if self.dry_run {
                 report.notes.push(format!("Missing: {route}."));
             } else {

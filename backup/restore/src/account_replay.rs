@@ -65,9 +65,8 @@ pub(super) fn replay_account(
     };
     let mut gap = gap;
     if concerned {
-        let second = visit_until_gap(source, shard, start, &mut |entry| {
-            replay.apply(view, &entry)
-        })?;
+        let second =
+            visit_until_gap(source, shard, start, &mut |entry| replay.apply(view, &entry))?;
         gap = second.or(gap);
     }
     if let Some(gap) = &gap {
@@ -137,9 +136,7 @@ impl Replay<'_> {
                             && command.account == self.account
                             && matches!(reply, ShardReply::Account(Ok(_))) =>
                     {
-                        self.outcome
-                            .deletions
-                            .record(&*view, command, &writes, time)?;
+                        self.outcome.deletions.record(&*view, command, &writes, time)?;
                     }
                     ShardCommand::MoveAccount(command)
                         if is_watched

@@ -71,12 +71,7 @@ pub(super) struct DirectoryState<'a> {
 impl<'a> DirectoryState<'a> {
     /// Wraps a directory that is already restored.
     pub(super) fn of_view(view: &'a dyn ReadView) -> DirectoryState<'a> {
-        DirectoryState {
-            view,
-            source: None,
-            gap: None,
-            removals: Vec::new(),
-        }
+        DirectoryState { view, source: None, gap: None, removals: Vec::new() }
     }
 
     /// Rebuilds the account directory from the backup, and passes it to `read`. Fails on any
@@ -98,9 +93,8 @@ impl<'a> DirectoryState<'a> {
         source: &dyn GroupSource,
         read: impl FnOnce(&DirectoryState<'_>) -> Result<T, RestoreError>,
     ) -> Result<T, RestoreError> {
-        let (records, older) = newest_readable(source, |source| {
-            LoadedRecords::load(source, ShardId::META, &[])
-        })?;
+        let (records, older) =
+            newest_readable(source, |source| LoadedRecords::load(source, ShardId::META, &[]))?;
         DirectoryState::build(older.as_deref().unwrap_or(source), records, read)
     }
 
@@ -127,9 +121,7 @@ impl<'a> DirectoryState<'a> {
                 applied.map_err(|error| base.explain(error))?;
                 // The command may have been refused.
                 if let Some(record) = removed
-                    && DirectoryState::of_view(&view)
-                        .account(&record.address)?
-                        .is_none()
+                    && DirectoryState::of_view(&view).account(&record.address)?.is_none()
                 {
                     removals.push(RemovedAccount {
                         record: *record,
@@ -140,12 +132,7 @@ impl<'a> DirectoryState<'a> {
             }
             Ok(ControlFlow::Continue(()))
         })?;
-        read(&DirectoryState {
-            view: &view,
-            source: Some(source),
-            gap,
-            removals,
-        })
+        read(&DirectoryState { view: &view, source: Some(source), gap, removals })
     }
 
     /// True if no part of the directory is intact.
@@ -155,9 +142,7 @@ impl<'a> DirectoryState<'a> {
 
     /// Adds the lost parts of the account directory to `losses`. Fails if it is lost entirely.
     pub(super) fn report(&self, losses: &mut Losses) -> Result<(), RestoreError> {
-        self.gap
-            .as_ref()
-            .map_or(Ok(()), |gap| gap.report_for_directory(losses))
+        self.gap.as_ref().map_or(Ok(()), |gap| gap.report_for_directory(losses))
     }
 
     /// Error for an address without an account, with the time of its removal if that is known.
@@ -181,9 +166,7 @@ impl<'a> DirectoryState<'a> {
             advice += ". If `cluster recover` lost the account, use the end of the abandoned \
                        timeline instead: see `mailrook backup list`";
         }
-        RestoreError::Failed(format!(
-            "there was no account {address} {target_time}: {advice}"
-        ))
+        RestoreError::Failed(format!("there was no account {address} {target_time}: {advice}"))
     }
 
     /// Returns all accounts in the backed-up directory.
@@ -244,10 +227,7 @@ pub(super) struct PastMessage {
 
 impl PastMessage {
     pub(super) fn mark(&self) -> MessageMark {
-        MessageMark {
-            id: self.entry.message.to_string(),
-            digest: self.detail.hash.to_string(),
-        }
+        MessageMark { id: self.entry.message.to_string(), digest: self.detail.hash.to_string() }
     }
 
     /// Size of the shared message body, without the per-delivery header fields.
@@ -304,11 +284,7 @@ fn abbreviated(text: &str) -> String {
 
 fn address_text(address: &HeaderAddress) -> String {
     let part = |text: &Option<Box<[u8]>>| text.as_deref().map(decode_header).unwrap_or_default();
-    let (name, mailbox, host) = (
-        part(&address.name),
-        part(&address.mailbox),
-        part(&address.host),
-    );
+    let (name, mailbox, host) = (part(&address.name), part(&address.mailbox), part(&address.host));
     match name.is_empty() {
         true => format!("{mailbox}@{host}"),
         false => format!("{name} <{mailbox}@{host}>"),
@@ -327,12 +303,7 @@ pub(super) struct AccountState<'a> {
 impl<'a> AccountState<'a> {
     /// Reads an account in a shard's state.
     pub(super) fn of_view(view: &'a dyn ReadView, account: AccountId) -> AccountState<'a> {
-        AccountState {
-            view,
-            base: None,
-            account,
-            replay: ReplayOutcome::default(),
-        }
+        AccountState { view, base: None, account, replay: ReplayOutcome::default() }
     }
 
     /// Builds the account's state, and passes it to `read`. Fails on damage in its records or its log.
@@ -346,10 +317,9 @@ impl<'a> AccountState<'a> {
         AccountState::build(source, records, place, None, |state| {
             state.follow_move(source, record.shard, None, |state| {
                 match state.replay.problems.first() {
-                    Some(problem) => Err(RestoreError::Damaged(format!(
-                        "{}: {problem}",
-                        record.address
-                    ))),
+                    Some(problem) => {
+                        Err(RestoreError::Damaged(format!("{}: {problem}", record.address)))
+                    }
                     None => read(state),
                 }
             })
@@ -425,12 +395,7 @@ impl<'a> AccountState<'a> {
         let base = BackupView::new(source, records);
         let mut view = WriteOverlay::new(&base as &dyn ReadView);
         let replay = replay_account(source, &base, &mut view, (shard, account), deleted_since)?;
-        read(AccountState {
-            view: &view,
-            base: Some(&base),
-            account,
-            replay,
-        })
+        read(AccountState { view: &view, base: Some(&base), account, replay })
     }
 
     fn explain(&self, error: KvError) -> RestoreError {
@@ -446,8 +411,7 @@ impl<'a> AccountState<'a> {
 
     /// Runs a query about a mailbox that must exist.
     fn read_mailbox<T>(&self, call: ShardQueryCall<Option<T>>) -> Result<T, RestoreError> {
-        self.read(call)?
-            .ok_or_else(|| damaged("a mailbox is missing from the backup"))
+        self.read(call)?.ok_or_else(|| damaged("a mailbox is missing from the backup"))
     }
 
     fn ask(&self, query: &ShardQuery) -> Result<ShardAnswer, RestoreError> {
@@ -471,9 +435,7 @@ impl<'a> AccountState<'a> {
 
     /// All mailboxes. An account that was never used has none.
     pub(super) fn mailboxes(&self) -> Result<MailboxList, RestoreError> {
-        Ok(self
-            .read(shard_query::mailboxes(self.account))?
-            .unwrap_or_default())
+        Ok(self.read(shard_query::mailboxes(self.account))?.unwrap_or_default())
     }
 
     /// Returns the account's Sieve scripts with their texts, and its vacation and forwarding
@@ -491,9 +453,7 @@ impl<'a> AccountState<'a> {
 
     /// One page of the account's contact cards.
     pub(super) fn contacts(&self, query: ContactsQuery) -> Result<ContactsPage, RestoreError> {
-        Ok(self
-            .read(shard_query::contacts(self.account, query))?
-            .unwrap_or_default())
+        Ok(self.read(shard_query::contacts(self.account, query))?.unwrap_or_default())
     }
 
     /// Calls `visit` with the POP3 UIDLs that a mailbox's messages had on another server, a
@@ -531,10 +491,7 @@ impl<'a> AccountState<'a> {
 
     /// ACL of a mailbox.
     pub(super) fn acl(&self, mailbox: MailboxId) -> Result<Vec<AclEntry>, RestoreError> {
-        self.read_mailbox(shard_query::access_list(
-            self.account,
-            MailboxRef::Id(mailbox),
-        ))
+        self.read_mailbox(shard_query::access_list(self.account, MailboxRef::Id(mailbox)))
     }
 
     /// Annotations of a mailbox; none if it was deleted.

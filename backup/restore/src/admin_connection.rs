@@ -21,11 +21,7 @@ pub(super) struct AdminConnection {
 
 impl AdminConnection {
     pub(super) fn new(client: AdminClient) -> AdminConnection {
-        AdminConnection {
-            client,
-            reports_damage: OnceLock::new(),
-            feature_level: OnceLock::new(),
-        }
+        AdminConnection { client, reports_damage: OnceLock::new(), feature_level: OnceLock::new() }
     }
 
     pub(super) fn send<T>(&self, call: AdminCall<T>) -> Result<T, RestoreError> {
@@ -56,14 +52,7 @@ impl AdminConnection {
 
     /// True if the feature was enabled in the node's status at the first call.
     pub(super) fn reports_feature(&self, feature: Feature) -> bool {
-        let fetch = || {
-            Some(
-                self.send(AdminRequest::status())
-                    .ok()?
-                    .upgrade?
-                    .feature_level,
-            )
-        };
+        let fetch = || Some(self.send(AdminRequest::status()).ok()?.upgrade?.feature_level);
         *self.feature_level.get_or_init(fetch) >= Some(feature.level())
     }
 
@@ -93,9 +82,8 @@ impl AdminConnection {
             ScriptOwner::Domain(user.domain.clone()),
             ScriptOwner::Site,
         ];
-        let Some(setting) = scopes
-            .iter()
-            .find_map(|scope| settings.iter().find(|it| it.scope == *scope))
+        let Some(setting) =
+            scopes.iter().find_map(|scope| settings.iter().find(|it| it.scope == *scope))
         else {
             return Ok(());
         };

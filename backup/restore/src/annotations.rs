@@ -23,9 +23,7 @@ impl MailTransfer<'_, '_> {
         };
         let annotations = match self.state.annotations(id) {
             Err(RestoreError::Damaged(cause)) => {
-                self.report
-                    .losses
-                    .push(format!("annotations of {owner}: {cause}"));
+                self.report.losses.push(format!("annotations of {owner}: {cause}"));
                 return Ok(());
             }
             result => result?,

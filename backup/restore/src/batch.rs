@@ -81,14 +81,8 @@ impl MessageBatch {
         let head = self.head;
         let mailbox = MailboxName::parse(&head.mailbox)
             .map_err(|error| RestoreError::Refused(format!("{:?}: {error}", head.mailbox)))?;
-        let messages = AppendBatch {
-            mailbox: MailboxRef::Name(mailbox),
-            messages: self.messages,
-        };
-        Ok(EncodedBatch {
-            body: head.request_body(&messages.encode()),
-            uids: head.uids,
-        })
+        let messages = AppendBatch { mailbox: MailboxRef::Name(mailbox), messages: self.messages };
+        Ok(EncodedBatch { body: head.request_body(&messages.encode()), uids: head.uids })
     }
 }
 
@@ -107,10 +101,7 @@ impl EncodedBatch {
 
     /// Sends the messages, and returns how many got new UIDs.
     pub(super) fn send(self, server: &AdminConnection) -> Result<usize, RestoreError> {
-        let EncodedBatch {
-            body,
-            uids: original,
-        } = self;
+        let EncodedBatch { body, uids: original } = self;
         let sent = server.send_messages(body)?;
         let uids = restore_calls::ADDED.decode(sent)?;
         let kept = uids == sequence_set(&original);

@@ -22,26 +22,16 @@ impl MailTransfer<'_, '_> {
         }
         let selection = self.restore.selection;
         let mut repaired = 0;
-        for mailbox in had
-            .iter()
-            .filter(|of| selection.takes_folder(of.info.name.as_str()))
-        {
-            self.restore
-                .observer
-                .progress(&format!("{}: looking for damage", mailbox.info.name));
-            let selected = mailbox
-                .messages
-                .iter()
-                .filter(|of| selection.takes_message(of));
+        for mailbox in had.iter().filter(|of| selection.takes_folder(of.info.name.as_str())) {
+            self.restore.observer.progress(&format!("{}: looking for damage", mailbox.info.name));
+            let selected = mailbox.messages.iter().filter(|of| selection.takes_message(of));
             for message in self.find_damaged(&Vec::from_iter(selected))? {
                 self.report.creates = true;
                 if self.repair(mailbox, message)? {
                     repaired += 1;
                 } else {
                     let name = message.loss_text(&mailbox.info);
-                    self.report
-                        .losses
-                        .push(format!("{name} stays damaged: try an earlier --at"));
+                    self.report.losses.push(format!("{name} stays damaged: try an earlier --at"));
                 }
             }
         }
@@ -69,11 +59,7 @@ impl MailTransfer<'_, '_> {
             let Some(found) = self.target.server.send_if_supported(call)? else {
                 break;
             };
-            damaged.extend(
-                some.iter()
-                    .copied()
-                    .filter(|of| found.contains(&digest(of))),
-            );
+            damaged.extend(some.iter().copied().filter(|of| found.contains(&digest(of))));
         }
         Ok(damaged)
     }
@@ -81,13 +67,12 @@ impl MailTransfer<'_, '_> {
     /// Returns true if the message is readable afterwards or, in a dry run, is in the backup.
     fn repair(&self, mailbox: &PastMailbox, message: &PastMessage) -> Result<bool, RestoreError> {
         let mut batch = MessageBatch::for_repair(&self.target.address);
-        self.state
-            .visit_stored(mailbox.info.status.id, &[message], &mut |_, stored| {
-                if let Some(stored) = stored {
-                    batch.push(message.entry.uid, stored);
-                }
-                Ok(ControlFlow::Continue(()))
-            })?;
+        self.state.visit_stored(mailbox.info.status.id, &[message], &mut |_, stored| {
+            if let Some(stored) = stored {
+                batch.push(message.entry.uid, stored);
+            }
+            Ok(ControlFlow::Continue(()))
+        })?;
         if batch.is_empty() || self.restore.dry_run {
             return Ok(!batch.is_empty());
         }

@@ -38,11 +38,7 @@ impl BodySearch {
     pub(super) fn open(reader: &BackupReader) -> Result<BodySearch, RestoreError> {
         let mut groups = reader.all_groups()?;
         groups.retain(|group| group.summary().group != ShardId::META.0);
-        Ok(BodySearch {
-            groups,
-            donors: 0,
-            failed_lookups: 0,
-        })
+        Ok(BodySearch { groups, donors: 0, failed_lookups: 0 })
     }
 
     pub(super) fn find_body(
@@ -81,9 +77,7 @@ impl BodySearch {
         let mut tried = HashSet::from([shard.0]);
         for group in &self.groups {
             if tried.insert(group.summary().group)
-                && let Some(part) = skip_unreadable(group.stored_values(&[key]))?
-                    .pop()
-                    .flatten()
+                && let Some(part) = skip_unreadable(group.stored_values(&[key]))?.pop().flatten()
                 && key.ends_with(blake3::hash(&part).as_bytes())
             {
                 return Ok(Some(part));
@@ -112,11 +106,7 @@ fn find_chunk_keys(group: &GroupReader, hash: &BlobHash) -> Result<Vec<Vec<u8>>,
         keys = chunk_keys(key, record).unwrap_or_default();
         ControlFlow::Break(())
     };
-    group.records(
-        KeySpace::Index,
-        start.as_slice()..end.as_slice(),
-        &mut visit,
-    )?;
+    group.records(KeySpace::Index, start.as_slice()..end.as_slice(), &mut visit)?;
     Ok(keys)
 }
 
@@ -137,15 +127,11 @@ impl BodyValues {
         part_keys.dedup();
         let parts = read(&part_keys)?;
         let keys = keys.iter().cloned().chain(part_keys);
-        Ok(BodyValues(
-            keys.zip(chunks.into_iter().chain(parts)).collect(),
-        ))
+        Ok(BodyValues(keys.zip(chunks.into_iter().chain(parts)).collect()))
     }
 
     fn assemble(&self, keys: &[Vec<u8>], hash: &BlobHash) -> Option<IntactBody> {
-        let chunks = keys
-            .iter()
-            .map(|key| read_stored_chunk(self, key).ok().flatten());
+        let chunks = keys.iter().map(|key| read_stored_chunk(self, key).ok().flatten());
         let chunks = chunks.collect::<Option<Vec<BodyChunk>>>()?;
         let raw = copy_body_range(chunks.clone(), 0, 0, u32::MAX).ok()?;
         (*blake3::hash(&raw).as_bytes() == hash.0).then_some(IntactBody { chunks, raw })

@@ -101,17 +101,10 @@ pub(super) fn import_cluster(
     progress: Progress<'_>,
     on_damage: DamageHook<'_>,
 ) -> Result<Losses, RestoreError> {
-    let shards = || {
-        import
-            .groups()
-            .filter(|group| group.shard() != ShardId::META)
-    };
+    let shards = || import.groups().filter(|group| group.shard() != ShardId::META);
     let mut damage = BTreeMap::new();
     for group in shards() {
-        damage.insert(
-            group.shard(),
-            import_shard(group, source, progress, on_damage)?,
-        );
+        damage.insert(group.shard(), import_shard(group, source, progress, on_damage)?);
     }
     let meta = import
         .group(ShardId::META)
@@ -121,10 +114,7 @@ pub(super) fn import_cluster(
     let accounts = meta.read(|view| DirectoryState::of_view(view).accounts());
     let accounts = accounts.map_err(write_error)??;
     let backed_up = source.shards();
-    for record in accounts
-        .iter()
-        .filter(|of| backed_up.binary_search(&of.shard).is_err())
-    {
+    for record in accounts.iter().filter(|of| backed_up.binary_search(&of.shard).is_err()) {
         let loss = format!("all mail: the backup has no shard {}", record.shard);
         losses.add(&record.address, loss);
     }
@@ -153,9 +143,7 @@ pub(super) fn import_cluster(
                 damage.chunks.add_logged(view, source, shard)?;
             }
             damage.chunks.repair(view, source)?;
-            damage
-                .chunks
-                .remove_messages(view, time_ms, operations, &accounts, &mut losses)?;
+            damage.chunks.remove_messages(view, time_ms, operations, &accounts, &mut losses)?;
             for record in accounts.iter().filter(|_| damage.gap.is_some()) {
                 let revoked = meta.read(|directory| {
                     let directory = DirectoryState::of_view(directory);
@@ -238,9 +226,7 @@ fn import_directory(
     }
     let archived = is_part(import, source).then(|| ArchivedMoves::new(source));
     // All parts must reach the same directory, so none may use what only it knows.
-    let rebuilt = damage
-        .iter()
-        .filter(|(_, damage)| damage.needs_rebuild && archived.is_none());
+    let rebuilt = damage.iter().filter(|(_, damage)| damage.needs_rebuild && archived.is_none());
     let rebuilt = rebuilt.map(|(shard, _)| *shard).collect();
     let reached = ShardsReached {
         import,
@@ -249,9 +235,7 @@ fn import_directory(
         has_gaps: damage.values().any(|damage| damage.gap.is_some()),
     };
     let mut losses = Losses::default();
-    if let Some(gap) = replay(meta, source, &MetaStateMachine, Some(&reached), &mut |_| {
-        Ok(())
-    })? {
+    if let Some(gap) = replay(meta, source, &MetaStateMachine, Some(&reached), &mut |_| Ok(()))? {
         on_damage()?;
         gap.report_for_directory(&mut losses)?;
     }
@@ -333,21 +317,15 @@ fn clear_records(group: &GroupImport) -> Result<(), KvError> {
         while let Some(start) = next.take() {
             let (mut batch, mut bytes) = (KvWriteBatch::default(), 0);
             group.read(|view| {
-                view.scan(
-                    space,
-                    &start,
-                    ALL_KEYS.1,
-                    ScanDirection::Forward,
-                    &mut |key, _| {
-                        bytes += key.len();
-                        if bytes > WRITE_BYTES {
-                            next = Some(key.to_vec());
-                            return ControlFlow::Break(());
-                        }
-                        batch.delete(space, key.to_vec());
-                        ControlFlow::Continue(())
-                    },
-                )
+                view.scan(space, &start, ALL_KEYS.1, ScanDirection::Forward, &mut |key, _| {
+                    bytes += key.len();
+                    if bytes > WRITE_BYTES {
+                        next = Some(key.to_vec());
+                        return ControlFlow::Break(());
+                    }
+                    batch.delete(space, key.to_vec());
+                    ControlFlow::Continue(())
+                })
             })??;
             group.write(batch)?;
         }
@@ -433,10 +411,7 @@ fn replay(
                 && !shards.archived.as_ref().is_some_and(is_hidden)
             {
                 stopped = shards.has_gaps
-                    || shards
-                        .archived
-                        .as_ref()
-                        .is_some_and(ArchivedMoves::has_damage);
+                    || shards.archived.as_ref().is_some_and(ArchivedMoves::has_damage);
                 return Ok(ControlFlow::Break(()));
             }
         }
@@ -487,12 +462,7 @@ struct PendingEntries<'a> {
 
 impl<'a> PendingEntries<'a> {
     fn new(group: &'a GroupImport, machine: &'a dyn StateMachine) -> PendingEntries<'a> {
-        PendingEntries {
-            group,
-            machine,
-            entries: Vec::new(),
-            bytes: 0,
-        }
+        PendingEntries { group, machine, entries: Vec::new(), bytes: 0 }
     }
 
     fn push(&mut self, entry: ImportedEntry) -> Result<(), RestoreError> {
@@ -669,11 +639,7 @@ pub(super) fn list_jobs(
     time_ms: i64,
     after: Option<DeliveryJobId>,
 ) -> Result<(Vec<DeliveryJobInfo>, Option<DeliveryJobId>), KvError> {
-    read_queue(
-        view,
-        time_ms,
-        queue_query::list(after, None, JOBS_LISTED_MAX),
-    )
+    read_queue(view, time_ms, queue_query::list(after, None, JOBS_LISTED_MAX))
 }
 
 /// True if the restored cluster's feature level lets a hold record its reason.
@@ -696,10 +662,7 @@ pub(super) fn held_jobs(
         !has_reasons || (job.hold.as_ref()).is_some_and(|of| of.reason == HoldReason::Restore)
     };
     let (mut held, mut count) = (Vec::new(), 0);
-    for group in import
-        .groups()
-        .filter(|group| group.shard() != ShardId::META)
-    {
+    for group in import.groups().filter(|group| group.shard() != ShardId::META) {
         let mut after = None;
         loop {
             let page = group.read(|view| list_jobs(view, 0, after));

@@ -68,11 +68,7 @@ pub(super) fn parts_needed(sizes: &GroupSizes, free_bytes: u64) -> Option<usize>
         return None;
     }
     let (min, max) = count_limits(sizes);
-    (min..=max).find(|count| {
-        divide(sizes, *count)
-            .iter()
-            .all(|(bytes, _)| *bytes <= room)
-    })
+    (min..=max).find(|count| divide(sizes, *count).iter().all(|(bytes, _)| *bytes <= room))
 }
 
 /// Lowest and highest number of parts.

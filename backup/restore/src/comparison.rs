@@ -50,10 +50,7 @@ impl PresentMessages {
             if !is_trash {
                 *self.filed.entry(mark.digest.clone()).or_default() += 1;
             }
-            *self
-                .by_digest
-                .entry((mailbox.to_owned(), mark.digest.clone()))
-                .or_default() += 1;
+            *self.by_digest.entry((mailbox.to_owned(), mark.digest.clone())).or_default() += 1;
             *self.by_mark.entry((mailbox.to_owned(), mark)).or_default() += 1;
         }
     }
@@ -92,25 +89,18 @@ impl PresentMessages {
             take(&mut self.by_mark, &(mailbox.to_owned(), mark.clone()))
                 && self.take_from(mailbox, mark)
         });
-        pass(Presence::Here, &mut |mailbox, mark| {
-            self.take_from(mailbox, mark)
-        });
+        pass(Presence::Here, &mut |mailbox, mark| self.take_from(mailbox, mark));
         // Of two copies, the one in a deleted mailbox is less likely to be the one that was moved.
         pass(Presence::Moved, &mut |mailbox, mark| {
             self.mailboxes.contains_key(mailbox) && take(&mut self.filed, &mark.digest)
         });
-        pass(Presence::Moved, &mut |_, mark| {
-            take(&mut self.filed, &mark.digest)
-        });
+        pass(Presence::Moved, &mut |_, mark| take(&mut self.filed, &mark.digest));
         found
     }
 
     /// Marks one unmatched live copy of a message in a mailbox as matched, if there is one.
     fn take_from(&mut self, mailbox: &str, mark: &MessageMark) -> bool {
-        let is_here = take(
-            &mut self.by_digest,
-            &(mailbox.to_owned(), mark.digest.clone()),
-        );
+        let is_here = take(&mut self.by_digest, &(mailbox.to_owned(), mark.digest.clone()));
         if is_here && self.mailboxes.get(mailbox) == Some(&false) {
             take(&mut self.filed, &mark.digest);
         }
@@ -139,9 +129,7 @@ mod tests {
     /// Compares mailboxes whose messages are written as `id:digest`.
     fn compare(had: &[(&str, &str)], has: &[(&str, &str)]) -> Vec<Vec<Presence>> {
         let marks = |text: &str| -> Vec<MessageMark> {
-            let pairs = text
-                .split_whitespace()
-                .map(|mark| mark.split_once(':').unwrap());
+            let pairs = text.split_whitespace().map(|mark| mark.split_once(':').unwrap());
             let mark = |(id, digest): (&str, &str)| MessageMark {
                 id: id.to_owned(),
                 digest: digest.to_owned(),
@@ -152,21 +140,14 @@ mod tests {
         for (name, text) in has {
             present.add(name, *name == "Trash", marks(text));
         }
-        let had: Vec<_> = had
-            .iter()
-            .map(|(name, text)| (name.to_string(), marks(text)))
-            .collect();
+        let had: Vec<_> = had.iter().map(|(name, text)| (name.to_string(), marks(text))).collect();
         present.compare(&had)
     }
 
     #[test]
     fn what_was_filed_elsewhere_is_not_missing() {
         // Message 4 was restored before, and id 5 was reused.
-        let has = [
-            ("INBOX", "1:a 9:d 5:other"),
-            ("Work", "2:b"),
-            ("Trash", "3:c"),
-        ];
+        let has = [("INBOX", "1:a 9:d 5:other"), ("Work", "2:b"), ("Trash", "3:c")];
         let found = compare(&[("INBOX", "1:a 2:b 3:c 4:d 5:e")], &has);
         assert_eq!(found, [[Here, Moved, Missing, Here, Missing]]);
         assert_eq!(compare(&[("Trash", "3:c")], &has), [[Here]]);

@@ -20,11 +20,7 @@ pub(super) fn past_cards(
 ) -> Result<(Vec<Vec<CardWrite>>, Option<String>), RestoreError> {
     let (mut writes, mut next, mut loss) = (Vec::new(), Some(0), None);
     while let Some(since) = next.take() {
-        let query = ContactsQuery::Changes {
-            since,
-            limit: CARD_CHANGES_MAX,
-            with_content: true,
-        };
+        let query = ContactsQuery::Changes { since, limit: CARD_CHANGES_MAX, with_content: true };
         match state.contacts(query) {
             Ok(page) => {
                 next = page.next;
@@ -62,10 +58,7 @@ pub(super) fn restore_contacts(
             continue;
         }
         let cards = batch.into_iter().filter_map(to_restored).collect();
-        match restore
-            .server
-            .send(restore_calls::cards(user.clone(), cards, add))
-        {
+        match restore.server.send(restore_calls::cards(user.clone(), cards, add)) {
             Ok((missing, changed, without_space)) => {
                 all_missing += missing.saturating_sub(without_space);
                 all_changed += changed;

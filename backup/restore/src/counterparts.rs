@@ -48,12 +48,7 @@ impl<'a> Counterparts<'a> {
 
     /// Current address of a backed-up account; `None` if it is gone.
     pub(super) fn account(&self, id: AccountId) -> Result<Option<Address>, RestoreError> {
-        let AccountRestore {
-            directory,
-            live,
-            server,
-            ..
-        } = *self.restore;
+        let AccountRestore { directory, live, server, .. } = *self.restore;
         let Some(record) = directory.read(meta_query::account_by_id(id))? else {
             return Ok(None);
         };
@@ -69,17 +64,13 @@ impl<'a> Counterparts<'a> {
         binding: &TargetBinding,
     ) -> Result<Option<Address>, RestoreError> {
         let entered = self.names.address(&binding.target).to_lowercase();
-        let current = self
-            .account(binding.account)?
-            .map(|address| binding.address_of(address));
+        let current = self.account(binding.account)?.map(|address| binding.address_of(address));
         // The owner's spelling stays for as long as it is right.
         let is_local = self.restore.live.has_domain(&binding.target.domain);
-        Ok(current.map(
-            |current| match is_local && entered == current.to_lowercase() {
-                true => binding.target.clone(),
-                false => current,
-            },
-        ))
+        Ok(current.map(|current| match is_local && entered == current.to_lowercase() {
+            true => binding.target.clone(),
+            false => current,
+        }))
     }
 
     /// Like [`Counterparts::bound_target`], for a target that the backup knows only by address.
@@ -108,18 +99,10 @@ impl<'a> Counterparts<'a> {
     /// Compares the final recipients of an address, through all aliases and catch-alls.
     pub(super) fn recipients(&self, address: &Address) -> Result<Recipients, RestoreError> {
         let mut known = Vec::new();
-        match self
-            .restore
-            .directory
-            .read(meta_query::resolve(address.clone()))?
-        {
+        match self.restore.directory.read(meta_query::resolve(address.clone()))? {
             RecipientResolution::NotLocal => return Ok(Recipients::Known),
             RecipientResolution::NoSuchUser | RecipientResolution::TooManyTargets => {}
-            RecipientResolution::Local {
-                accounts,
-                elsewhere,
-                external,
-            } => {
+            RecipientResolution::Local { accounts, elsewhere, external } => {
                 known.extend(elsewhere.into_iter().map(Some));
                 for to in accounts {
                     known.push(self.account(to.account)?);
@@ -133,11 +116,8 @@ impl<'a> Counterparts<'a> {
             }
         }
         let had_any = !known.is_empty();
-        let known: HashSet<Address> = known
-            .iter()
-            .flatten()
-            .map(|of| self.normalized(of))
-            .collect();
+        let known: HashSet<Address> =
+            known.iter().flatten().map(|of| self.normalized(of)).collect();
         let call = restore_calls::recipients(address.clone(), address.clone());
         Ok(match self.restore.server.send_if_supported(call)? {
             Some(now) if now.is_empty() && had_any => Recipients::Gone,
@@ -165,8 +145,7 @@ impl<'a> Counterparts<'a> {
 
     /// Existing alias that an address names, with or without a subaddress.
     pub(super) fn live_alias(&self, address: &Address) -> Option<Address> {
-        self.live_name(address)
-            .filter(|name| self.restore.live.alias(name).is_some())
+        self.live_name(address).filter(|name| self.restore.live.alias(name).is_some())
     }
 
     /// Like [`Counterparts::live_alias`], but also finds accounts.
@@ -182,9 +161,7 @@ impl<'a> Counterparts<'a> {
     pub(super) fn has_only_past_targets(&self, alias: &Address) -> Result<bool, RestoreError> {
         let past = self.past_targets(alias)?;
         let is_past = |member: &Address| past.iter().any(|of| self.normalized(of) == *member);
-        Ok(self
-            .new_members(alias)?
-            .is_some_and(|new| new.iter().all(is_past)))
+        Ok(self.new_members(alias)?.is_some_and(|new| new.iter().all(is_past)))
     }
 
     fn new_members(&self, alias: &Address) -> Result<Option<HashSet<Address>>, RestoreError> {
@@ -205,16 +182,11 @@ impl<'a> Counterparts<'a> {
             Some(aliases) => aliases,
             None => {
                 let all = self.restore.directory.list(meta_list::aliases(None))?;
-                let all = all
-                    .into_iter()
-                    .map(|of| (self.normalized(&of.address), of.targets));
+                let all = all.into_iter().map(|of| (self.normalized(&of.address), of.targets));
                 self.aliases.get_or_init(|| all.collect())
             }
         };
-        Ok(aliases
-            .get(&self.normalized(alias))
-            .map(Vec::as_slice)
-            .unwrap_or_default())
+        Ok(aliases.get(&self.normalized(alias)).map(Vec::as_slice).unwrap_or_default())
     }
 
     fn past_account(&self, address: Address) -> Result<Option<Box<AccountRecord>>, RestoreError> {

@@ -37,10 +37,7 @@ impl CurrentNames {
     }
 
     pub(super) fn address(&self, address: &Address) -> Address {
-        Address {
-            local: address.local.clone(),
-            domain: self.domain(&address.domain),
-        }
+        Address { local: address.local.clone(), domain: self.domain(&address.domain) }
     }
 
     pub(super) fn subject(&self, subject: &PolicySubject) -> PolicySubject {

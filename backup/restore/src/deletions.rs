@@ -63,10 +63,7 @@ impl Deletions {
                         | AdoptionChange::ResetMailbox(..),
                     ..
                 })
-                | AccountOperation::Copy {
-                    remove_originals: true,
-                    ..
-                }
+                | AccountOperation::Copy { remove_originals: true, .. }
         );
         if !may_remove {
             return Ok(());
@@ -128,10 +125,7 @@ impl Deletions {
             })
         };
         let messages = end.iter().flat_map(|mailbox| &mailbox.messages);
-        messages
-            .filter(is_lookalike)
-            .map(PastMessage::mark)
-            .collect()
+        messages.filter(is_lookalike).map(PastMessage::mark).collect()
     }
 
     /// Returns the messages that are deleted or in the trash at the `end` of the replay, grouped by
@@ -143,10 +137,7 @@ impl Deletions {
         let mut by_mailbox: BTreeMap<MailboxId, Vec<PastMessage>> = BTreeMap::new();
         for (id, (mailbox, message)) in &self.messages {
             if !filed.contains(id) {
-                by_mailbox
-                    .entry(*mailbox)
-                    .or_default()
-                    .push(message.clone());
+                by_mailbox.entry(*mailbox).or_default().push(message.clone());
             }
         }
         let mut contents = Vec::new();
@@ -154,9 +145,7 @@ impl Deletions {
             messages.sort_by_key(|message| message.entry.uid);
             // The mailbox may have been renamed since.
             let present = end.iter().find(|mailbox| mailbox.info.status.id == id);
-            let info = present
-                .map(|mailbox| &mailbox.info)
-                .or(self.mailboxes.get(&id));
+            let info = present.map(|mailbox| &mailbox.info).or(self.mailboxes.get(&id));
             contents.extend(info.map(|info| PastMailbox {
                 info: info.clone(),
                 acl: self.acls.get(&id).cloned().unwrap_or_default(),

@@ -21,10 +21,9 @@ pub(super) fn restore_keys(
         return Ok(false);
     };
     let keys = Secret::new(STANDARD.encode(stored));
-    restore.server.send(AdminRequest::restore(
-        postmaster(domain),
-        RestoreStep::DkimKeys { keys },
-    ))?;
+    restore
+        .server
+        .send(AdminRequest::restore(postmaster(domain), RestoreStep::DkimKeys { keys }))?;
     let note = format!(
         "Restored: DKIM keys of {domain}. `mailrook doctor {domain}` checks their records."
     );
@@ -37,10 +36,7 @@ pub(super) fn restore_rotation(
     restore: &AccountRestore<'_>,
     domain: &Domain,
 ) -> Result<(), RestoreError> {
-    let subject = (
-        PolicySubject::Domain(domain.clone()),
-        RestoredSubject::Domain(domain.clone()),
-    );
+    let subject = (PolicySubject::Domain(domain.clone()), RestoredSubject::Domain(domain.clone()));
     let (user, kinds) = (postmaster(domain), [PolicyKind::DKIM_ROTATION]);
     let object = Object::Domain(domain);
     let notes = restore_own_policies(restore, &user, subject, object, domain.as_str(), &kinds)?;

@@ -77,15 +77,8 @@ pub(super) fn restore_domain(
     let records = restore.directory.accounts()?.into_iter();
     let mut records = Vec::from_iter(records.map(|record| names.record(record)));
     records.retain(|record| record.address.domain == *domain);
-    subjects.extend(
-        records
-            .iter()
-            .map(|record| PolicySubject::Account(record.id)),
-    );
-    let mut accounts = DomainAccounts {
-        routes: by_account(&others),
-        ..DomainAccounts::default()
-    };
+    subjects.extend(records.iter().map(|record| PolicySubject::Account(record.id)));
+    let mut accounts = DomainAccounts { routes: by_account(&others), ..DomainAccounts::default() };
     // Existing accounts come last, because their deleted mailboxes may be shared with the others.
     let mut existing = Vec::new();
     for record in &records {
@@ -94,9 +87,7 @@ pub(super) fn restore_domain(
             _ => live.locate(record, restore.server),
         };
         let address = destination.as_ref().ok().cloned().flatten();
-        accounts
-            .addresses
-            .insert(record.address.to_lowercase(), address);
+        accounts.addresses.insert(record.address.to_lowercase(), address);
         match destination {
             Ok(to) if restore.recreates(record, to.as_ref())? => {
                 accounts.restore(restore, record, to.as_ref(), losses)?
@@ -211,9 +202,7 @@ fn restore_names(
     } else if !restore.dry_run {
         restore.recreated.begin(Object::Domain(domain))?;
         let without_keys = !restore_keys(restore, domain)?;
-        restore
-            .server
-            .send(AdminRequest::domain_add(domain.clone(), without_keys))?;
+        restore.server.send(AdminRequest::domain_add(domain.clone(), without_keys))?;
     }
     if !restore.dry_run && restore.recreated.contains(Object::Domain(domain)) {
         restore_rotation(restore, domain)?;
@@ -266,9 +255,7 @@ fn restore_alias_domain(
         restore_rotation(restore, alias)?;
         "Restored"
     };
-    restore
-        .observer
-        .notes(domain, &[format!("{verb}: {what}.")]);
+    restore.observer.notes(domain, &[format!("{verb}: {what}.")]);
     Ok(())
 }
 
@@ -313,9 +300,7 @@ fn restore_routes(
 ) -> Result<(), RestoreError> {
     if restore.dry_run {
         for route in &routes {
-            restore
-                .observer
-                .notes(domain, &[format!("Missing: {route}.")]);
+            restore.observer.notes(domain, &[format!("Missing: {route}.")]);
         }
         return Ok(());
     }

@@ -21,19 +21,12 @@ impl AccountRestore<'_> {
         record: &AccountRecord,
         destination: &Address,
     ) -> Result<(), RestoreError> {
-        let selection = Selection {
-            deleted_since: Some(Timestamp(i64::MIN)),
-            ..self.selection.clone()
-        };
+        let selection =
+            Selection { deleted_since: Some(Timestamp(i64::MIN)), ..self.selection.clone() };
         let mut period: Option<RepositorySource> = None;
         loop {
             let source = period.as_ref().unwrap_or(self.source);
-            let search = AccountRestore {
-                source,
-                selection: &selection,
-                dry_run: true,
-                ..*self
-            };
+            let search = AccountRestore { source, selection: &selection, dry_run: true, ..*self };
             let deleted = match search.run(record, Some(destination)) {
                 // An older period may be damaged, or encrypted for another key.
                 Err(RestoreError::Damaged(_) | RestoreError::Failed(_)) if period.is_some() => {

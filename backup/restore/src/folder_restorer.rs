@@ -35,10 +35,7 @@ pub struct FolderRestorer {
 impl FolderRestorer {
     /// Creates the restorer; returns `None` if no backup repository is configured.
     pub fn new(config: &Config) -> Option<FolderRestorer> {
-        Some(FolderRestorer {
-            repository: config.backup.to.clone()?,
-            config: config.clone(),
-        })
+        Some(FolderRestorer { repository: config.backup.to.clone()?, config: config.clone() })
     }
 
     fn target(&self) -> Result<BackupTarget, SettingsError> {

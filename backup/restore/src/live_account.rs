@@ -37,12 +37,7 @@ pub(super) struct LiveAccount<'c> {
 impl<'c> LiveAccount<'c> {
     /// Creates a handle without loading any state.
     pub(super) fn new(address: Address, server: &'c AdminConnection) -> LiveAccount<'c> {
-        LiveAccount {
-            server,
-            address,
-            mailboxes: BTreeSet::new(),
-            monitor: None,
-        }
+        LiveAccount { server, address, mailboxes: BTreeSet::new(), monitor: None }
     }
 
     /// Recreates a removed account under its staging address, with login disabled.
@@ -64,14 +59,11 @@ impl<'c> LiveAccount<'c> {
             CredentialScope::Jmap => PasswordScope::Jmap,
             CredentialScope::Browser => PasswordScope::Browser,
         };
-        let passwords = record
-            .credentials
-            .iter()
-            .map(|credential| RestoredPassword {
-                name: credential.name.clone(),
-                scopes: credential.scopes.iter().map(scope).collect(),
-                verifier: Secret::new(STANDARD.encode(&credential.verifier)),
-            });
+        let passwords = record.credentials.iter().map(|credential| RestoredPassword {
+            name: credential.name.clone(),
+            scopes: credential.scopes.iter().map(scope).collect(),
+            verifier: Secret::new(STANDARD.encode(&credential.verifier)),
+        });
         account.step(RestoreStep::Account {
             enabled: false,
             // Quotas are set after the restore, because the account may have exceeded them.
@@ -93,21 +85,12 @@ impl<'c> LiveAccount<'c> {
     ) -> Result<(), RestoreError> {
         let address = || self.address.clone();
         // Both limits are sent, because an older server resets an omitted one.
-        let (bytes, messages) = (
-            Some(record.quota_storage_bytes),
-            Some(record.quota_messages),
-        );
-        self.server
-            .send(AdminRequest::account_quota(address(), bytes, messages))?;
-        self.step(RestoreStep::MarkRestored {
-            origin: origin(record),
-        })?;
+        let (bytes, messages) = (Some(record.quota_storage_bytes), Some(record.quota_messages));
+        self.server.send(AdminRequest::account_quota(address(), bytes, messages))?;
+        self.step(RestoreStep::MarkRestored { origin: origin(record) })?;
         if let Some(home) = record.home.external() {
             let (backend, login, force) = (Some(home.backend.clone()), home.login.clone(), true);
-            match self
-                .server
-                .send(AdminRequest::account_home(address(), backend, login, force))
-            {
+            match self.server.send(AdminRequest::account_home(address(), backend, login, force)) {
                 Err(RestoreError::Refused(why)) => observer.warn(&format!(
                     "{} was hosted on an external back end, but is now hosted on this cluster, \
                      with only the mail from the backup: {why}",
@@ -118,21 +101,15 @@ impl<'c> LiveAccount<'c> {
         }
         // Rename last: a restore that is retried after the rename does not touch the account's
         // settings.
-        self.server
-            .send(AdminRequest::account_enable(address(), record.enabled))?;
-        self.server.send(AdminRequest::account_rename(
-            address(),
-            record.address.clone(),
-        ))?;
+        self.server.send(AdminRequest::account_enable(address(), record.enabled))?;
+        self.server.send(AdminRequest::account_rename(address(), record.address.clone()))?;
         Ok(())
     }
 
     /// Removes a staged account.
     pub(super) fn remove(&self) -> Result<(), RestoreError> {
         let address = self.address.clone();
-        self.server
-            .send(AdminRequest::account_remove(address, Vec::new()))
-            .map(drop)
+        self.server.send(AdminRequest::account_remove(address, Vec::new())).map(drop)
     }
 
     /// Fails if this restore has lost its lease, in which case another node may have started a
@@ -154,8 +131,7 @@ impl<'c> LiveAccount<'c> {
 
     /// Sends a step that has no result.
     pub(super) fn step(&self, step: RestoreStep) -> Result<(), RestoreError> {
-        self.call(AdminRequest::restore(self.address.clone(), step))
-            .map(drop)
+        self.call(AdminRequest::restore(self.address.clone(), step)).map(drop)
     }
 
     /// Returns the shares of an existing mailbox, and those of the whole account.
@@ -169,9 +145,7 @@ impl<'c> LiveAccount<'c> {
     }
 
     fn list_mailboxes(&mut self) -> Result<Vec<MailboxInfo>, RestoreError> {
-        let (_, mailboxes) = self
-            .server
-            .send(AdminRequest::mailbox_list(self.address.clone()))?;
+        let (_, mailboxes) = self.server.send(AdminRequest::mailbox_list(self.address.clone()))?;
         self.mailboxes = mailboxes.iter().map(|info| info.name.clone()).collect();
         Ok(mailboxes)
     }
@@ -192,10 +166,10 @@ impl<'c> LiveAccount<'c> {
             self.check_lease()?;
             while let Some(page) = self.server.next_page(&mut pages)? {
                 self.check_lease()?;
-                marks.extend(page.into_iter().map(|message| MessageMark {
-                    id: message.id,
-                    digest: message.digest,
-                }));
+                marks.extend(
+                    page.into_iter()
+                        .map(|message| MessageMark { id: message.id, digest: message.digest }),
+                );
             }
             let is_trash = mailbox.special_use.as_deref() == Some("\\Trash");
             present.add(&mailbox.name, is_trash, marks);
@@ -216,11 +190,7 @@ fn past_second_factor(
     let factor = directory.read(meta_query::second_factor(record.id))?;
     let restored = |factor: Box<SecondFactor>| RestoredSecondFactor {
         totp_key: Secret::new(STANDARD.encode(factor.totp_key.reveal())),
-        recovery_codes: factor
-            .recovery_codes
-            .iter()
-            .map(|hash| STANDARD.encode(hash))
-            .collect(),
+        recovery_codes: factor.recovery_codes.iter().map(|hash| STANDARD.encode(hash)).collect(),
     };
     Ok(factor.map(restored))
 }

@@ -52,12 +52,10 @@ impl LiveDirectory {
     }
 
     fn add_account(&mut self, info: AccountInfo) {
-        self.addresses
-            .insert(info.id.clone(), info.user.to_lowercase());
+        self.addresses.insert(info.id.clone(), info.user.to_lowercase());
         let entry = info.ldap_id.clone();
         let entry = entry.filter(|_| !is_staging_address(&info.user));
-        self.synced
-            .extend(entry.map(|entry| (entry, info.id.clone())));
+        self.synced.extend(entry.map(|entry| (entry, info.id.clone())));
         self.accounts.insert(info.user.to_lowercase(), info);
     }
 
@@ -117,10 +115,7 @@ impl LiveDirectory {
             return Ok(Some(account.user.clone()));
         }
         let address = &record.address;
-        let id = server.send(restore_calls::find_restored(
-            address.clone(),
-            origin(record),
-        ))?;
+        let id = server.send(restore_calls::find_restored(address.clone(), origin(record)))?;
         if let Some(account) = id.and_then(|id| self.account_by_id(&id))
             && account.user != staging_address(record)?
         {
@@ -162,10 +157,7 @@ pub(super) fn origin(record: &AccountRecord) -> String {
 /// Temporary address under which a removed account is restored, so that no new mail arrives before
 /// the old messages.
 pub(super) fn staging_address(record: &AccountRecord) -> Result<Address, RestoreError> {
-    let address = format!(
-        "{RESTORE_STAGING_PREFIX}{}@{}",
-        record.id, record.address.domain
-    );
+    let address = format!("{RESTORE_STAGING_PREFIX}{}@{}", record.id, record.address.domain);
     Address::parse(&address).map_err(|error| RestoreError::Refused(format!("{address}: {error}")))
 }
 

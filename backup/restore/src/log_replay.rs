@@ -105,10 +105,9 @@ pub(super) fn visit_additions(
         let next_gap = visit_until_gap(source, shard, start, &mut |entry| match decode(&entry)?
             .filter(is_addition)
         {
-            Some(command) => visit(ImportedEntry {
-                command: command.into_salvage().encode().into(),
-                ..entry
-            }),
+            Some(command) => {
+                visit(ImportedEntry { command: command.into_salvage().encode().into(), ..entry })
+            }
             None => Ok(ControlFlow::Continue(())),
         })?;
         match next_gap {
@@ -122,9 +121,7 @@ pub(super) fn visit_additions(
 /// Decodes the command in a shard's log entry, if there is one.
 pub(super) fn decode(entry: &ImportedEntry) -> Result<Option<ShardCommand>, RestoreError> {
     let command = (!entry.command.is_empty()).then(|| ShardCommand::decode(&entry.command));
-    command
-        .transpose()
-        .map_err(|error| RestoreError::Damaged(error.to_string()))
+    command.transpose().map_err(|error| RestoreError::Damaged(error.to_string()))
 }
 
 /// True for commands that store mail or prepare for storing it, and modify no messages by UID.

@@ -16,10 +16,7 @@ impl Losses {
     pub(super) const DIRECTORY: &str = "directory";
 
     pub(super) fn add(&mut self, owner: impl Display, loss: impl Into<String>) {
-        self.0
-            .entry(owner.to_string())
-            .or_default()
-            .push(loss.into());
+        self.0.entry(owner.to_string()).or_default().push(loss.into());
     }
 
     pub(super) fn add_all(&mut self, owner: impl Display, losses: &[String]) {

@@ -51,10 +51,7 @@ pub(super) fn may_carry_lost_body(entry: &ImportedEntry) -> bool {
     matches!(
         ShardCommand::decode(&entry.command),
         Ok(ShardCommand::MoveAccount(_) | ShardCommand::Upload(_))
-    ) && entry
-        .command
-        .windows(marker.len())
-        .any(|bytes| bytes == marker)
+    ) && entry.command.windows(marker.len()).any(|bytes| bytes == marker)
 }
 
 impl LostChunks {
@@ -81,10 +78,8 @@ impl LostChunks {
         for key in keys {
             // A chunk in the backup may refer to parts that this shard no longer has.
             if key.starts_with(PART_KEYS)
-                && let Some(part) = source
-                    .bodies(shard, std::slice::from_ref(&key))?
-                    .pop()
-                    .flatten()
+                && let Some(part) =
+                    source.bodies(shard, std::slice::from_ref(&key))?.pop().flatten()
             {
                 batch.put(KeySpace::Body, key, part);
             } else {
@@ -129,14 +124,8 @@ impl LostChunks {
             }
             ControlFlow::Continue(())
         };
-        view.scan(
-            KeySpace::Index,
-            BODY_RECORDS,
-            &end,
-            ScanDirection::Forward,
-            &mut visit,
-        )
-        .map_err(failed)?;
+        view.scan(KeySpace::Index, BODY_RECORDS, &end, ScanDirection::Forward, &mut visit)
+            .map_err(failed)?;
         lost.into_iter().collect()
     }
 
@@ -173,10 +162,9 @@ impl LostChunks {
                         }
                     }
                 }
-                Err(error) => losses.add(
-                    &record.address,
-                    format!("some messages may be unreadable: {error}"),
-                ),
+                Err(error) => {
+                    losses.add(&record.address, format!("some messages may be unreadable: {error}"))
+                }
             }
         }
         finish_cleanup(view, earlier_ms)?;

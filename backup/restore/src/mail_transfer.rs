@@ -51,11 +51,7 @@ impl MailTransfer<'_, '_> {
             self.repair_bodies(had)?;
         }
         for (mailbox, presence) in had.iter().zip(self.compare(had, present)) {
-            if self
-                .restore
-                .selection
-                .takes_folder(mailbox.info.name.as_str())
-            {
+            if self.restore.selection.takes_folder(mailbox.info.name.as_str()) {
                 self.restore_mailbox(mailbox, &presence)?;
             }
         }
@@ -101,9 +97,7 @@ impl MailTransfer<'_, '_> {
             self.report.share_notes.extend(notes);
         } else if self.restore.dry_run && !past.acl.is_empty() {
             let shares = counted(past.acl.len() as u64, "share", "shares");
-            self.report
-                .share_notes
-                .push(format!("Missing: {shares} of {name}."));
+            self.report.share_notes.push(format!("Missing: {shares} of {name}."));
         }
         self.shares.added_readers(&past.acl, &live)
     }
@@ -116,10 +110,7 @@ impl MailTransfer<'_, '_> {
         }
         let marks: Vec<(String, Vec<MessageMark>)> = (had.iter())
             .map(|of| {
-                (
-                    self.target_name(&of.info),
-                    of.messages.iter().map(PastMessage::mark).collect(),
-                )
+                (self.target_name(&of.info), of.messages.iter().map(PastMessage::mark).collect())
             })
             .collect();
         present.compare(&marks)
@@ -220,9 +211,7 @@ impl MailTransfer<'_, '_> {
         // Keep the old UIDs only where no client has access yet. In a mailbox that is in use, mail
         // arriving meanwhile would get UIDs that clients know from other messages.
         let keeps_uids = if is_gone || self.is_staged {
-            let special_use = info
-                .special_use
-                .filter(|_| self.restore.into_folder.is_none());
+            let special_use = info.special_use.filter(|_| self.restore.into_folder.is_none());
             let (_, keeps_uids) = self.target.call(restore_calls::begin(
                 self.target.address.clone(),
                 unfinished.clone(),
@@ -236,9 +225,7 @@ impl MailTransfer<'_, '_> {
         };
         // Up to version 0.3.0, the server lets the mailbox inherit its parent's ACL.
         if is_gone && !self.is_staged && !self.target.shares(&unfinished)?.0.is_empty() {
-            self.target.step(RestoreStep::Discard {
-                mailbox: unfinished,
-            })?;
+            self.target.step(RestoreStep::Discard { mailbox: unfinished })?;
             return Err(RestoreError::Refused(format!(
                 "{name} would inherit the shares of its parent: run the restore again, on an \
                  upgraded node"
@@ -277,8 +264,7 @@ impl MailTransfer<'_, '_> {
         self.restore_annotations(Some((&past.info, unfinished)))?;
         if !past.acl.is_empty() {
             let mut granted = PolicyReport::default();
-            self.shares
-                .grant(self.target, unfinished, &past.acl, &mut granted)?;
+            self.shares.grant(self.target, unfinished, &past.acl, &mut granted)?;
             self.report.share_notes.extend(granted.notes);
             self.report.losses.extend(granted.losses);
         }
@@ -318,9 +304,7 @@ impl MailTransfer<'_, '_> {
             });
             let read = self.read(info, to, messages, &batches);
             drop(batches);
-            let sent = sending
-                .join()
-                .unwrap_or_else(|panic| std::panic::resume_unwind(panic));
+            let sent = sending.join().unwrap_or_else(|panic| std::panic::resume_unwind(panic));
             // Report a send error first, because it is what stopped the reader.
             Ok((sent?, read?))
         })
@@ -337,24 +321,23 @@ impl MailTransfer<'_, '_> {
     ) -> Result<Vec<String>, RestoreError> {
         let new_batch = || MessageBatch::new(&self.target.address, to);
         let (mut batch, mut lost, mut done) = (new_batch(), Vec::new(), 0);
-        self.state
-            .visit_stored(info.status.id, messages, &mut |message, stored| {
-                done += 1;
-                let Some(stored) = stored else {
-                    lost.push(message.loss_text(info));
-                    return Ok(ControlFlow::Continue(()));
-                };
-                if batch.is_full_with(&stored) {
-                    let full = std::mem::replace(&mut batch, new_batch());
-                    if !enqueue(batches, full.encode()?) {
-                        return Ok(ControlFlow::Break(()));
-                    }
-                    let text = format!("{}: {done} of {} messages", info.name, messages.len());
-                    self.restore.observer.progress(&text);
+        self.state.visit_stored(info.status.id, messages, &mut |message, stored| {
+            done += 1;
+            let Some(stored) = stored else {
+                lost.push(message.loss_text(info));
+                return Ok(ControlFlow::Continue(()));
+            };
+            if batch.is_full_with(&stored) {
+                let full = std::mem::replace(&mut batch, new_batch());
+                if !enqueue(batches, full.encode()?) {
+                    return Ok(ControlFlow::Break(()));
                 }
-                batch.push(message.entry.uid, stored);
-                Ok(ControlFlow::Continue(()))
-            })?;
+                let text = format!("{}: {done} of {} messages", info.name, messages.len());
+                self.restore.observer.progress(&text);
+            }
+            batch.push(message.entry.uid, stored);
+            Ok(ControlFlow::Continue(()))
+        })?;
         if !batch.is_empty() {
             // If the channel is closed, the sending thread reports the error.
             enqueue(batches, batch.encode()?);

@@ -43,13 +43,7 @@ impl<'a> MboxExport<'a> {
         selection: &'a Selection,
         root: &'a Path,
     ) -> MboxExport<'a> {
-        MboxExport {
-            source,
-            selection,
-            root,
-            files: Vec::new(),
-            losses: Losses::default(),
-        }
+        MboxExport { source, selection, root, files: Vec::new(), losses: Losses::default() }
     }
 
     /// Exports one account or all accounts. `target_time` is used in error messages.
@@ -105,10 +99,7 @@ impl<'a> MboxExport<'a> {
                 }
                 None => directory.accounts()?,
             };
-            Ok(records
-                .iter()
-                .map(|of| (of.address.to_string(), (of.shard, of.id)))
-                .collect())
+            Ok(records.iter().map(|of| (of.address.to_string(), (of.shard, of.id))).collect())
         })
     }
 
@@ -117,12 +108,7 @@ impl<'a> MboxExport<'a> {
     fn accounts_in_shards(&mut self) -> Result<Vec<ExportedAccount>, RestoreError> {
         let end = prefix_end(&account_keys(AccountId(u64::MAX)));
         let mut accounts = Vec::new();
-        for shard in self
-            .source
-            .shards()
-            .into_iter()
-            .filter(|shard| *shard != ShardId::META)
-        {
+        for shard in self.source.shards().into_iter().filter(|shard| *shard != ShardId::META) {
             let mut next = Some(0);
             while let Some(first) = next.take() {
                 let start = account_keys(AccountId(first));
@@ -160,10 +146,7 @@ impl<'a> MboxExport<'a> {
         mailbox: &PastMailbox,
     ) -> Result<(), RestoreError> {
         let info = &mailbox.info;
-        let selected = mailbox
-            .messages
-            .iter()
-            .filter(|of| self.selection.takes_message(of));
+        let selected = mailbox.messages.iter().filter(|of| self.selection.takes_message(of));
         let messages: Vec<&PastMessage> = selected.collect();
         if messages.is_empty() || !self.selection.takes_folder(info.name.as_str()) {
             return Ok(());
@@ -198,9 +181,7 @@ impl<'a> MboxExport<'a> {
 /// Fails if `path` already exists.
 fn check_free(path: &Path) -> io::Result<()> {
     match path.symlink_metadata() {
-        Ok(_) => Err(io::Error::other(
-            "the file already exists, and was not overwritten",
-        )),
+        Ok(_) => Err(io::Error::other("the file already exists, and was not overwritten")),
         Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(()),
         Err(error) => Err(error),
     }
@@ -211,10 +192,7 @@ fn check_free(path: &Path) -> io::Result<()> {
 fn create_partial(path: &Path) -> io::Result<NamedTempFile> {
     check_free(path)?;
     let parent = path.parent().unwrap_or(Path::new("."));
-    DirBuilder::new()
-        .recursive(true)
-        .mode(0o700)
-        .create(parent)?;
+    DirBuilder::new().recursive(true).mode(0o700).create(parent)?;
     NamedTempFile::with_prefix_in(".partial-", parent)
 }
 

@@ -48,17 +48,13 @@ impl LastMove {
     /// True if the shard served the account.
     pub(super) fn is_served(self) -> bool {
         self.0.is_none_or(|progress| {
-            matches!(
-                progress.stage,
-                AccountMoveStage::Served | AccountMoveStage::Copying(_)
-            )
+            matches!(progress.stage, AccountMoveStage::Served | AccountMoveStage::Copying(_))
         })
     }
 
     /// True if the shard had received all of the account, but did not serve it.
     pub(super) fn is_unopened_copy(self) -> bool {
-        self.0
-            .is_some_and(|progress| progress.stage == AccountMoveStage::Complete)
+        self.0.is_some_and(|progress| progress.stage == AccountMoveStage::Complete)
     }
 
     /// Sort key that is highest for the most recent data; `None` if the shard lacks part of it.

@@ -26,10 +26,7 @@ impl OfflineOperations {
     /// Starts a sequence of operation IDs. The log time distinguishes it from an earlier restore's
     /// sequence, whose replies may be cached.
     pub(super) fn new(time_ms: i64) -> OfflineOperations {
-        OfflineOperations {
-            sequence: time_ms.cast_unsigned(),
-            count: 0,
-        }
+        OfflineOperations { sequence: time_ms.cast_unsigned(), count: 0 }
     }
 
     pub(super) fn command(
@@ -44,11 +41,7 @@ impl OfflineOperations {
             number: self.count,
             lowest_unanswered: self.count,
         };
-        shard_command::account(AccountCommand {
-            account,
-            op,
-            operation,
-        })
+        shard_command::account(AccountCommand { account, op, operation })
     }
 }
 

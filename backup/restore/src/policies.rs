@@ -50,9 +50,7 @@ impl PolicyReport {
         restored: Result<Vec<String>, RestoreError>,
     ) -> Result<(), RestoreError> {
         match restored {
-            Ok(items) => self
-                .notes
-                .extend(items.iter().map(|item| format!("Restored: {item}."))),
+            Ok(items) => self.notes.extend(items.iter().map(|item| format!("Restored: {item}."))),
             Err(RestoreError::Refused(why)) => self.losses.push(format!("{what}: {why}")),
             Err(error) => return Err(error),
         }
@@ -147,9 +145,8 @@ pub(super) fn restore_own_policies(
     name: &str,
     kinds: &[PolicyKind],
 ) -> Result<Vec<String>, RestoreError> {
-    let mut records = restore
-        .directory
-        .list(meta_list::policies(PolicySelection::Referring(past)))?;
+    let mut records =
+        restore.directory.list(meta_list::policies(PolicySelection::Referring(past)))?;
     records.retain(|of| of.key.target.is_none() && kinds.contains(&of.key.kind));
     let mut notes = Vec::new();
     for PolicyRecord { key, value, .. } in records {
@@ -162,12 +159,8 @@ pub(super) fn restore_own_policies(
             name: key.name,
             value: Secret::new(String::from_utf8_lossy(&value).into_owned()),
         };
-        let setting = RestoredSetting::Policy {
-            policy: Box::new(policy),
-        };
-        let state = restore
-            .recreated
-            .restore_once(user, vec![object.key()], item, setting)?;
+        let setting = RestoredSetting::Policy { policy: Box::new(policy) };
+        let state = restore.recreated.restore_once(user, vec![object.key()], item, setting)?;
         if state == PolicyState::Restored {
             notes.push(format!("Restored: {what}."));
         }
@@ -216,10 +209,7 @@ impl PolicyTransfer<'_> {
             return Ok(());
         }
         if let Some(gone) = parties.iter().find(|party| party.now.is_none()) {
-            let note = format!(
-                "Not restored, because {} no longer exists: {what}.",
-                gone.name
-            );
+            let note = format!("Not restored, because {} no longer exists: {what}.", gone.name);
             self.report.notes.push(note);
             return Ok(());
         }
@@ -237,9 +227,7 @@ impl PolicyTransfer<'_> {
         let mut subjects = parties.into_iter().filter_map(|party| party.now);
         let policy = RestoredPolicy {
             kind: key.kind.0,
-            owner: subjects
-                .next()
-                .ok_or_else(|| damaged(format!("{what} has no owner")))?,
+            owner: subjects.next().ok_or_else(|| damaged(format!("{what} has no owner")))?,
             target: subjects.next(),
             name: key.name,
             value: Secret::new(String::from_utf8_lossy(&record.value).into_owned()),
@@ -249,9 +237,7 @@ impl PolicyTransfer<'_> {
             let setting = RestoredSetting::Policy { policy };
             restore.recreated.restore_once(user, objects, item, setting)
         } else {
-            restore
-                .server
-                .send(restore_calls::policy(user.clone(), policy, false))
+            restore.server.send(restore_calls::policy(user.clone(), policy, false))
         };
         self.report.record_state(&what, state)
     }

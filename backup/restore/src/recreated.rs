@@ -33,10 +33,7 @@ pub(super) struct Recreated<'a> {
 
 impl<'a> Recreated<'a> {
     pub(super) fn new(server: &'a AdminConnection) -> Recreated<'a> {
-        Recreated {
-            server,
-            marked: RefCell::default(),
-        }
+        Recreated { server, marked: RefCell::default() }
     }
 
     pub(super) fn contains(&self, object: Object<'_>) -> bool {
@@ -52,9 +49,7 @@ impl<'a> Recreated<'a> {
     pub(super) fn begin(&self, object: Object<'_>) -> Result<(), RestoreError> {
         if !self.contains(object) {
             self.mark(object, Some(true))?.ok_or_else(old_server)?;
-            self.marked
-                .borrow_mut()
-                .insert(object.key(), object.subject());
+            self.marked.borrow_mut().insert(object.key(), object.subject());
         }
         Ok(())
     }
@@ -63,9 +58,7 @@ impl<'a> Recreated<'a> {
     pub(super) fn resume(&self, object: Object<'_>) -> Result<bool, RestoreError> {
         let is_marked = self.mark(object, None)? == Some(true);
         if is_marked {
-            self.marked
-                .borrow_mut()
-                .insert(object.key(), object.subject());
+            self.marked.borrow_mut().insert(object.key(), object.subject());
         }
         Ok(is_marked)
     }
@@ -92,8 +85,7 @@ impl<'a> Recreated<'a> {
     /// Removes the marks. From then on, the objects keep their settings like any other.
     pub(super) fn finish(&self) -> Result<(), RestoreError> {
         for (key, subject) in self.marked.take() {
-            self.server
-                .send(restore_calls::unfinished(subject, key, Some(false)))?;
+            self.server.send(restore_calls::unfinished(subject, key, Some(false)))?;
         }
         Ok(())
     }

@@ -68,9 +68,7 @@ impl Redirects {
         restore: &AccountRestore<'_>,
     ) -> Result<Option<String>, RestoreError> {
         if self.is_computed {
-            return Ok(Some(
-                "a redirect or notify target has a variable".to_owned(),
-            ));
+            return Ok(Some("a redirect or notify target has a variable".to_owned()));
         }
         let mut targets = self.targets.clone();
         if targets.is_empty() {

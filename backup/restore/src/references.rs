@@ -102,9 +102,7 @@ impl References {
         let (Some(name), user) = (&self.script, &self.address) else {
             return Ok(());
         };
-        let (live, _) = restore
-            .server
-            .send(AdminRequest::sieve_show(user.clone()))?;
+        let (live, _) = restore.server.send(AdminRequest::sieve_show(user.clone()))?;
         if live.scripts.iter().any(|script| script.active) {
             return Ok(());
         }
@@ -155,10 +153,7 @@ pub(super) fn restore_references(
         linked.push(account);
     }
     for some in linked.chunks(ACCOUNTS_PER_SEARCH) {
-        report.record(
-            "forwarding of other accounts",
-            rebind_forwarding(restore, some),
-        )?;
+        report.record("forwarding of other accounts", rebind_forwarding(restore, some))?;
     }
     Ok(report)
 }
@@ -167,10 +162,8 @@ fn rebind_forwarding(
     restore: &AccountRestore<'_>,
     accounts: &[&References],
 ) -> Result<Vec<String>, RestoreError> {
-    let restored = |of: &&References| RestoredAccount {
-        removed: of.record.id.0,
-        user: of.address.clone(),
-    };
+    let restored =
+        |of: &&References| RestoredAccount { removed: of.record.id.0, user: of.address.clone() };
     let (mut all, mut after) = (Vec::new(), None);
     loop {
         let (user, accounts) = (accounts[0].address.clone(), accounts.iter().map(restored));

@@ -85,9 +85,7 @@ impl DirectoryState<'_> {
             removed: None,
             last_seen: log_end.map_or(end, |log_end| log_end.max(start)),
         });
-        Ok(remaining
-            .chain(self.removals.iter().rev().cloned())
-            .collect())
+        Ok(remaining.chain(self.removals.iter().rev().cloned()).collect())
     }
 
     /// Account removals since `since`, each with its address and a report line. Mail removed with

@@ -61,19 +61,11 @@ struct SnapshotGroup {
 }
 
 fn to_import(position: GroupPosition) -> ImportPosition {
-    ImportPosition {
-        index: position.index,
-        term: position.term,
-        time_ms: position.time_ms,
-    }
+    ImportPosition { index: position.index, term: position.term, time_ms: position.time_ms }
 }
 
 fn to_group(position: ImportPosition) -> GroupPosition {
-    GroupPosition {
-        index: position.index,
-        term: position.term,
-        time_ms: position.time_ms,
-    }
+    GroupPosition { index: position.index, term: position.term, time_ms: position.time_ms }
 }
 
 /// Time in the name of a damaged snapshot's file, truncated to seconds.
@@ -113,9 +105,7 @@ impl RepositorySource {
             complete_until: Timestamp(reader.complete_until_ms()?),
             reader: Rc::new(reader),
             search: Rc::default(),
-            damage: Rc::new(RefCell::new(
-                damaged.iter().map(ToString::to_string).collect(),
-            )),
+            damage: Rc::new(RefCell::new(damaged.iter().map(ToString::to_string).collect())),
             lost_snapshot: None,
             groups: BTreeMap::new(),
             until,
@@ -134,9 +124,7 @@ impl RepositorySource {
 
     fn start_from(&mut self, snapshot: &SnapshotSummary) {
         for summary in &snapshot.groups {
-            let group = SnapshotGroup {
-                reader: OnceCell::new(),
-            };
+            let group = SnapshotGroup { reader: OnceCell::new() };
             self.groups.insert(ShardId(summary.group), Some(group));
         }
         self.snapshot = Some(snapshot.id.clone());
@@ -174,9 +162,7 @@ impl RepositorySource {
         warn: &dyn Fn(&str),
     ) -> Result<RepositorySource, RestoreError> {
         let snapshots = self.reader.snapshots()?;
-        let before = snapshots
-            .iter()
-            .rfind(|of| of.recovery_point_ms() <= since.0);
+        let before = snapshots.iter().rfind(|of| of.recovery_point_ms() <= since.0);
         if let (None, Some(oldest)) = (before, snapshots.first()) {
             warn(&format!(
                 "the backup starts at {}: earlier deletions are not included",
@@ -273,10 +259,7 @@ impl RepositorySource {
         group: &GroupReader,
         keys: &[&[u8]],
     ) -> Result<Vec<Option<Vec<u8>>>, RestoreError> {
-        match group
-            .stored_values(keys)
-            .map_err(|error| self.record(error))
-        {
+        match group.stored_values(keys).map_err(|error| self.record(error)) {
             Err(RestoreError::Damaged(_)) if keys.len() > 1 => {
                 let (first, second) = keys.split_at(keys.len() / 2);
                 let mut bodies = self.readable_bodies(group, first)?;
@@ -355,9 +338,7 @@ impl RepositorySource {
         if let Some(reader) = group.reader.get() {
             return Ok(Some(reader));
         }
-        let base = self
-            .reader
-            .base_snapshot(snapshot, shard.0, self.until_ms());
+        let base = self.reader.base_snapshot(snapshot, shard.0, self.until_ms());
         let opened = base.and_then(|base| self.reader.group(&base, shard.0));
         let opened = opened?;
         Ok(Some(group.reader.get_or_init(|| opened)))
@@ -382,9 +363,9 @@ impl GroupSource for RepositorySource {
         visit: RecordVisitor<'_>,
     ) -> Result<(), RestoreError> {
         match self.group(shard)? {
-            Some(group) => group
-                .records(space, start..end, visit)
-                .map_err(|error| self.record(error)),
+            Some(group) => {
+                group.records(space, start..end, visit).map_err(|error| self.record(error))
+            }
             None => Ok(()),
         }
     }
@@ -421,8 +402,7 @@ impl GroupSource for RepositorySource {
         let until_ms = self.until_ms();
         let (mut failed, mut is_stopped) = (None, false);
         let mut visit = |entry: ArchivedEntry| {
-            self.reached_ms
-                .set(self.reached_ms.get().max(entry.time_ms));
+            self.reached_ms.set(self.reached_ms.get().max(entry.time_ms));
             let entry = ImportedEntry {
                 index: entry.index,
                 term: entry.term,
@@ -452,9 +432,7 @@ impl GroupSource for RepositorySource {
         shard: ShardId,
         position: ImportPosition,
     ) -> Result<Option<ImportPosition>, RestoreError> {
-        let next = self
-            .reader
-            .skip_damage(shard.0, to_group(position), self.until_ms());
+        let next = self.reader.skip_damage(shard.0, to_group(position), self.until_ms());
         Ok(next.map_err(|error| self.record(error))?.map(to_import))
     }
 
@@ -462,10 +440,7 @@ impl GroupSource for RepositorySource {
         let Some(id) = &self.snapshot else {
             return Ok(None);
         };
-        let snapshots = self
-            .reader
-            .snapshots()
-            .map_err(|error| self.record(error))?;
+        let snapshots = self.reader.snapshots().map_err(|error| self.record(error))?;
         let mut older = snapshots.iter().rev().skip_while(|of| of.id != *id);
         let (own, previous) = (older.next(), older.next());
         let [start_ms, end_ms] =

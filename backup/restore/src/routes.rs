@@ -64,9 +64,9 @@ impl Route {
         match &self.from {
             // The next target that is added would replace this one.
             RouteSource::Alias(alias) if live.is_default_alias(alias) && !self.is_default => false,
-            RouteSource::Alias(alias) => live
-                .alias(alias)
-                .is_some_and(|all| all.iter().any(is_target)),
+            RouteSource::Alias(alias) => {
+                live.alias(alias).is_some_and(|all| all.iter().any(is_target))
+            }
             RouteSource::CatchAll(domain) => live.catch_all(domain).is_some_and(is_target),
         }
     }
@@ -94,24 +94,18 @@ impl Route {
                 if restore.live.alias(alias).is_none() {
                     recreated.begin(Object::Alias(alias))?;
                 }
-                let setting = RestoredSetting::Alias {
-                    alias: alias.clone(),
-                };
+                let setting = RestoredSetting::Alias { alias: alias.clone() };
                 (Object::Alias(alias), setting)
             }
             RouteSource::CatchAll(domain) => {
-                let setting = RestoredSetting::CatchAll {
-                    domain: domain.clone(),
-                };
+                let setting = RestoredSetting::CatchAll { domain: domain.clone() };
                 (Object::Domain(domain), setting)
             }
         };
         let past = restore.directory.account(target)?;
         let account = account.or(past.as_deref()).map(Object::Account);
         // An alias vanishes with its last target, so the account's mark is the one that lasts.
-        let object = account
-            .filter(|of| recreated.contains(*of))
-            .unwrap_or(source);
+        let object = account.filter(|of| recreated.contains(*of)).unwrap_or(source);
         let added = match setting {
             RestoredSetting::CatchAll { domain } if !recreated.contains(object) => {
                 let call = AdminRequest::domain_catch_all(domain, Some(target.clone()));
@@ -132,10 +126,7 @@ impl Route {
     /// subaddress.
     pub(super) fn accounts(&self) -> Vec<Address> {
         let target = self.target.to_lowercase();
-        let base = self.user.clone().map(|local| Address {
-            local,
-            domain: target.domain.clone(),
-        });
+        let base = self.user.clone().map(|local| Address { local, domain: target.domain.clone() });
         [Some(target), base].into_iter().flatten().collect()
     }
 }
@@ -184,23 +175,15 @@ pub(super) fn past_routes(directory: &DirectoryState<'_>) -> Result<Vec<Route>, 
     for alias in directory.list(meta_list::aliases(None))? {
         aliases.insert(alias.address.to_lowercase());
         let from = RouteSource::Alias(alias.address);
-        targets.extend(
-            alias
-                .targets
-                .into_iter()
-                .map(|target| (from.clone(), target)),
-        );
+        targets.extend(alias.targets.into_iter().map(|target| (from.clone(), target)));
     }
     for record in past_domains(directory)? {
         let from = RouteSource::CatchAll(record.domain);
         targets.extend(record.catch_all.map(|target| (from, target)));
     }
     let marks = meta_list::policies(PolicySelection::Kind(PolicyKind::DEFAULT_ALIAS));
-    let defaults: HashSet<_> = directory
-        .list(marks)?
-        .into_iter()
-        .map(|mark| mark.key.owner)
-        .collect();
+    let defaults: HashSet<_> =
+        directory.list(marks)?.into_iter().map(|mark| mark.key.owner).collect();
     let (delimiters, mut routes) = (directory.delimiters()?, Vec::new());
     for (from, target) in targets {
         let (mut name, mut user) = (target.to_lowercase(), None);
@@ -213,12 +196,7 @@ pub(super) fn past_routes(directory: &DirectoryState<'_>) -> Result<Vec<Route>, 
         }
         let is_default = matches!(&from, RouteSource::Alias(alias)
             if defaults.contains(&PolicySubject::Alias(alias.clone())));
-        routes.push(Route {
-            from,
-            target,
-            user,
-            is_default,
-        });
+        routes.push(Route { from, target, user, is_default });
     }
     Ok(routes)
 }

@@ -93,8 +93,7 @@ impl AccountWriter<'_> {
         state: &AccountState<'_>,
         contents: &[PastMailbox],
     ) -> Result<(), RestoreError> {
-        self.losses
-            .add_all(&self.record.address, &state.replay.problems);
+        self.losses.add_all(&self.record.address, &state.replay.problems);
         // The server creates an account in its shard when it is first used.
         if contents.is_empty() {
             return Ok(());
@@ -129,10 +128,7 @@ impl AccountWriter<'_> {
             self.losses.add(&self.record.address, loss);
         }
         for writes in batches {
-            let operation = ContactsOperation {
-                if_in_state: None,
-                writes,
-            };
+            let operation = ContactsOperation { if_in_state: None, writes };
             self.operate("contacts", AccountOperation::Contacts(operation))?;
         }
         Ok(())
@@ -165,10 +161,7 @@ impl AccountWriter<'_> {
             SieveChange::SetForwarding(past.sieve.forwarding.clone()),
         ];
         for change in scripts.chain(settings) {
-            let operation = SieveOperation {
-                if_in_state: None,
-                change,
-            };
+            let operation = SieveOperation { if_in_state: None, change };
             self.operate(SUBJECT, AccountOperation::Sieve(operation))?;
         }
         Ok(())
@@ -193,9 +186,7 @@ impl AccountWriter<'_> {
                     bytes += u64::from(message.entry.size);
                     batch.push((message.entry.uid, stored));
                 }
-                None => self
-                    .losses
-                    .add(&self.record.address, message.loss_text(info)),
+                None => self.losses.add(&self.record.address, message.loss_text(info)),
             }
             if batch.len() >= COMMAND_MESSAGES || bytes >= COMMAND_BYTES {
                 self.append(info, std::mem::take(&mut batch))?;
@@ -207,19 +198,11 @@ impl AccountWriter<'_> {
         if info.name.is_inbox() {
             state.visit_uidls(status.id, &mut |page| {
                 let change = AdoptionChange::SetUidls(NEW_INBOX, page.to_vec());
-                let operation = AdoptionOperation {
-                    token: None,
-                    change,
-                };
+                let operation = AdoptionOperation { token: None, change };
                 self.operate("POP3 UIDLs", AccountOperation::Adopt(operation))
             })?;
         }
-        self.restore_numbers(
-            info,
-            RestoredNumbers::End {
-                uid_next: status.uid_next,
-            },
-        )
+        self.restore_numbers(info, RestoredNumbers::End { uid_next: status.uid_next })
     }
 
     fn restore_numbers(
@@ -229,10 +212,7 @@ impl AccountWriter<'_> {
     ) -> Result<(), RestoreError> {
         let mailbox = MailboxRef::Name(info.name.clone());
         let subject = format!("UIDs of {}", info.name);
-        self.operate(
-            &subject,
-            AccountOperation::RestoreNumbers { mailbox, numbers },
-        )
+        self.operate(&subject, AccountOperation::RestoreNumbers { mailbox, numbers })
     }
 
     fn append(
@@ -249,19 +229,14 @@ impl AccountWriter<'_> {
             mailbox: MailboxRef::Name(info.name.clone()),
             messages: batch.into_iter().map(|(_, message)| message).collect(),
         });
-        self.operate(
-            &subject,
-            AccountOperation::RestoreMessages { messages, uids },
-        )
+        self.operate(&subject, AccountOperation::RestoreMessages { messages, uids })
     }
 
     /// Applies an operation. If it is refused, its `subject` is reported as lost.
     fn operate(&mut self, subject: &str, operation: AccountOperation) -> Result<(), RestoreError> {
         let call = self.operations.command(self.record.id, operation);
         let command = call.request.encode();
-        let executed = self
-            .group
-            .read(|view| execute(view, self.time_ms, &command));
+        let executed = self.group.read(|view| execute(view, self.time_ms, &command));
         let (reply, writes) = executed.map_err(write_error)?.map_err(failed)?;
         let refusal = match call.decoder.decode(reply)? {
             Err(refusal) => Some(refusal.to_string()),
@@ -269,8 +244,7 @@ impl AccountWriter<'_> {
             Ok(_) => None,
         };
         if let Some(refusal) = refusal {
-            self.losses
-                .add(&self.record.address, format!("{subject}: {refusal}"));
+            self.losses.add(&self.record.address, format!("{subject}: {refusal}"));
         }
         self.group.write(writes).map_err(write_error)
     }

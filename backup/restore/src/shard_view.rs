@@ -112,18 +112,12 @@ impl<'a> BackupView<'a> {
     pub(super) fn read_ahead(&self, keys: Vec<Vec<u8>>) -> Result<Vec<bool>, RestoreError> {
         let read = self.source.bodies(self.shard, &keys)?;
         let found = read.iter().map(Option::is_some).collect();
-        let mut parts: Vec<Vec<u8>> = read
-            .iter()
-            .flatten()
-            .flat_map(|chunk| chunk_part_keys(chunk))
-            .collect();
+        let mut parts: Vec<Vec<u8>> =
+            read.iter().flatten().flat_map(|chunk| chunk_part_keys(chunk)).collect();
         parts.sort_unstable();
         parts.dedup();
         let read_parts = self.source.bodies(self.shard, &parts)?;
-        let read = keys
-            .into_iter()
-            .zip(read)
-            .chain(parts.into_iter().zip(read_parts));
+        let read = keys.into_iter().zip(read).chain(parts.into_iter().zip(read_parts));
         let read = read.filter_map(|(key, body)| Some((key, body?)));
         self.bodies.borrow_mut().extend(read);
         Ok(found)
@@ -131,9 +125,8 @@ impl<'a> BackupView<'a> {
 
     fn load_body_records(&self) -> Result<(), KvError> {
         let details = self.loaded.detail.iter();
-        let mut wanted: HashSet<Vec<u8>> = details
-            .filter_map(|(key, value)| message_body_key(key, value))
-            .collect();
+        let mut wanted: HashSet<Vec<u8>> =
+            details.filter_map(|(key, value)| message_body_key(key, value)).collect();
         let mut visit = |key: &[u8], value: &[u8]| {
             if let Some(key) = wanted.take(key) {
                 self.body_records.borrow_mut().insert(key, value.to_vec());
@@ -210,9 +203,7 @@ impl ReadView for BackupView<'_> {
             found = Some(value.to_vec());
             ControlFlow::Break(())
         };
-        let read = self
-            .source
-            .visit_records(self.shard, space, (key, &end), &mut visit);
+        let read = self.source.visit_records(self.shard, space, (key, &end), &mut visit);
         self.tolerate_damage(read)?;
         Ok(found)
     }
@@ -247,8 +238,7 @@ impl ReadView for BackupView<'_> {
         }
         let read = match direction {
             ScanDirection::Forward => {
-                self.source
-                    .visit_records(self.shard, space, (start, end), visit)
+                self.source.visit_records(self.shard, space, (start, end), visit)
             }
             ScanDirection::Backward => {
                 let mut all = Vec::new();
@@ -257,13 +247,8 @@ impl ReadView for BackupView<'_> {
                     ControlFlow::Continue(())
                 };
                 let range = (start, end);
-                let read = self
-                    .source
-                    .visit_records(self.shard, space, range, &mut collect);
-                let _ = all
-                    .iter()
-                    .rev()
-                    .try_for_each(|(key, value)| visit(key, value));
+                let read = self.source.visit_records(self.shard, space, range, &mut collect);
+                let _ = all.iter().rev().try_for_each(|(key, value)| visit(key, value));
                 read
             }
         };

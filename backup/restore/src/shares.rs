@@ -131,16 +131,12 @@ impl<'a> PastShares<'a> {
         past: &[AclEntry],
         report: &mut PolicyReport,
     ) -> Result<(), RestoreError> {
-        let (owner, name) = (
-            &self.destination,
-            mailbox.strip_suffix(UNFINISHED).unwrap_or(mailbox),
-        );
+        let (owner, name) =
+            (&self.destination, mailbox.strip_suffix(UNFINISHED).unwrap_or(mailbox));
         let (live, _) = target.shares(mailbox)?;
         for entry in past {
             let Some(with) = self.counterpart(entry.grantee)? else {
-                report
-                    .notes
-                    .extend(self.missing(name, std::slice::from_ref(entry), &live)?);
+                report.notes.extend(self.missing(name, std::slice::from_ref(entry), &live)?);
                 continue;
             };
             if live.iter().all(|share| share.with != with) {
@@ -153,15 +149,9 @@ impl<'a> PastShares<'a> {
                     target.call(call).map(|_| PolicyState::Restored)
                 } else {
                     let item = format!("share for {:?} of {name}", entry.grantee);
-                    let setting = RestoredSetting::Share {
-                        mailbox,
-                        with,
-                        rights,
-                    };
+                    let setting = RestoredSetting::Share { mailbox, with, rights };
                     let objects = vec![self.object.clone()];
-                    self.restore
-                        .recreated
-                        .restore_once(owner, objects, item, setting)
+                    self.restore.recreated.restore_once(owner, objects, item, setting)
                 };
                 report.record_state(&what, state)?;
             }
@@ -185,9 +175,7 @@ impl<'a> PastShares<'a> {
             (None, _) => return Ok(None),
         };
         let rights = entry.rights;
-        Ok(Some(format!(
-            "Share not restored: {mailbox} for {with} ({rights}), because {why}."
-        )))
+        Ok(Some(format!("Share not restored: {mailbox} for {with} ({rights}), because {why}.")))
     }
 
     /// Returns the backed-up address of a group that is gone or has new members.
@@ -208,10 +196,7 @@ impl<'a> PastShares<'a> {
         };
         let target = Some(RestoredSubject::Alias(self.names.address(&group)));
         let referring = PolicySelection::Referring(PolicySubject::Alias(group));
-        let records = self
-            .restore
-            .directory
-            .list(meta_list::policies(referring))?;
+        let records = self.restore.directory.list(meta_list::policies(referring))?;
         let Some(record) = records.into_iter().find(|of| {
             of.key.kind == PolicyKind::ACCOUNT_SHARE
                 && of.key.owner == PolicySubject::Account(self.owner)

@@ -66,10 +66,7 @@ impl SieveTransfer<'_> {
             return Ok(AccountSieveInfo::default());
         }
         let address = self.target.address.clone();
-        let (sieve, _) = self
-            .restore
-            .server
-            .send(AdminRequest::sieve_show(address))?;
+        let (sieve, _) = self.restore.server.send(AdminRequest::sieve_show(address))?;
         Ok(*sieve)
     }
 
@@ -137,9 +134,7 @@ impl SieveTransfer<'_> {
             return Ok(());
         }
         let what = format!("{:?} as the active Sieve script", info.name);
-        self.change_setting(&what, || {
-            activate_once(restore, record, &target.address, &info.name)
-        })
+        self.change_setting(&what, || activate_once(restore, record, &target.address, &info.name))
     }
 
     fn set_settings(
@@ -236,9 +231,7 @@ pub(super) fn activate_once(
 ) -> Result<PolicyState, RestoreError> {
     let (objects, name) = (vec![Object::Account(record).key()], name.to_owned());
     let setting = RestoredSetting::ActiveScript { name };
-    restore
-        .recreated
-        .restore_once(user, objects, "active script".to_owned(), setting)
+    restore.recreated.restore_once(user, objects, "active script".to_owned(), setting)
 }
 
 /// Sets the forwarding of a recreated account, unless an earlier run has done so.
@@ -250,9 +243,7 @@ pub(super) fn forward_once(
 ) -> Result<PolicyState, RestoreError> {
     let objects = vec![Object::Account(record).key()];
     let setting = RestoredSetting::Forwarding { forwarding };
-    restore
-        .recreated
-        .restore_once(user, objects, "forwarding".to_owned(), setting)
+    restore.recreated.restore_once(user, objects, "forwarding".to_owned(), setting)
 }
 
 /// Returns a backed-up forwarding with current addresses, and the targets whose accounts are gone.
@@ -290,9 +281,7 @@ pub(super) fn restore_domain_scripts(
     domain: &Domain,
     losses: &mut Losses,
 ) -> Result<Vec<SharedScript>, RestoreError> {
-    let past = restore
-        .directory
-        .read(meta_query::shared_scripts(Some(domain.clone())))?;
+    let past = restore.directory.read(meta_query::shared_scripts(Some(domain.clone())))?;
     let domain = restore.live.primary_domain(domain);
     let (server, owner) = (restore.server, ScriptOwner::Domain(domain.clone()));
     let live = match !past.is_empty() && restore.live.has_domain(domain) {
@@ -318,9 +307,7 @@ pub(super) fn restore_domain_scripts(
                 continue;
             }
         };
-        restore
-            .observer
-            .notes(domain, &[format!("{verb}: {what}.")]);
+        restore.observer.notes(domain, &[format!("{verb}: {what}.")]);
     }
     Ok(deferred)
 }
@@ -360,9 +347,7 @@ fn put_domain_script(
     let owner = ScriptOwner::Domain(domain.clone());
     let call = AdminRequest::sieve_put(owner, script.name.clone(), STANDARD.encode(&script.text));
     match restore.server.send(call) {
-        Ok(_) => restore
-            .observer
-            .notes(domain, &[format!("Restored: {what}.")]),
+        Ok(_) => restore.observer.notes(domain, &[format!("Restored: {what}.")]),
         Err(RestoreError::Refused(why)) => losses.add(domain, format!("{what}: {why}")),
         Err(error) => return Err(error),
     }
@@ -381,10 +366,7 @@ fn restored_name(
     // The same text under a new name is a rename. Under another name of the backup, it is a
     // different script, which an `include` of this one would not find.
     let is_same = |now: &str| now == name || now == suffixed || !past_names.contains(&now);
-    if live
-        .iter()
-        .any(|script| script.digest == digest && is_same(&script.name))
-    {
+    if live.iter().any(|script| script.digest == digest && is_same(&script.name)) {
         return None;
     }
     if live.iter().all(|script| script.name != name) {
@@ -420,9 +402,6 @@ mod tests {
         assert_eq!(name("rules", "aaaaaaaaaa"), None);
         assert_eq!(name("renamed", "aaaaaaaaaa"), None);
         assert_eq!(name("other", "bbbbbbbbbb").unwrap(), "other");
-        assert_eq!(
-            name("rules", "bbbbbbbbbb").unwrap(),
-            "rules-restored-bbbbbbbb"
-        );
+        assert_eq!(name("rules", "bbbbbbbbbb").unwrap(), "rules-restored-bbbbbbbb");
     }
 }

@@ -112,9 +112,7 @@ impl TestCluster {
             operations: 0,
             until_ms: i64::MAX,
         };
-        cluster.meta(MetaCommand::RaiseFeatureLevel {
-            to: Feature::RestoredUids.level(),
-        });
+        cluster.meta(MetaCommand::RaiseFeatureLevel { to: Feature::RestoredUids.level() });
         cluster.meta(MetaCommand::SetShards(vec![ONE, TWO]));
         let domain = Domain::parse("example.test").unwrap();
         cluster.meta(MetaCommand::AddDomain(domain));
@@ -145,11 +143,7 @@ impl TestCluster {
 
     fn operate(&mut self, shard: ShardId, account: AccountId, operation: AccountOperation) {
         let op = self.op();
-        let command = AccountCommand {
-            account,
-            op,
-            operation,
-        };
+        let command = AccountCommand { account, op, operation };
         let reply = self.shard(shard, &ShardCommand::Account(command));
         assert!(matches!(reply, ShardReply::Account(Ok(_))), "{reply:?}");
     }
@@ -204,13 +198,8 @@ impl TestCluster {
 
     fn mailbox_id(&self, record: &AccountRecord, name: &str) -> MailboxId {
         let snapshot = self.groups[&record.shard].store.snapshot();
-        let list = AccountState::of_view(&snapshot, record.id)
-            .mailboxes()
-            .unwrap();
-        let found = list
-            .mailboxes
-            .iter()
-            .find(|info| info.name.as_str() == name);
+        let list = AccountState::of_view(&snapshot, record.id).mailboxes().unwrap();
+        let found = list.mailboxes.iter().find(|info| info.name.as_str() == name);
         found.unwrap().status.id
     }
 
@@ -264,9 +253,7 @@ impl GroupSource for TestCluster {
         visit: RecordVisitor<'_>,
     ) -> Result<(), RestoreError> {
         let (records, _) = &self.groups[&shard].backup;
-        records
-            .scan(space, start, end, ScanDirection::Forward, visit)
-            .unwrap();
+        records.scan(space, start, end, ScanDirection::Forward, visit).unwrap();
         Ok(())
     }
 
@@ -313,15 +300,9 @@ fn subjects(source: &dyn GroupSource, record: &AccountRecord) -> Vec<String> {
         for message in &messages {
             let (_, subject) = message.sender_and_subject();
             let body = state.body(message)?;
-            assert_eq!(
-                body,
-                format!("Subject: {subject}\r\n\r\n{subject}\r\n").into_bytes()
-            );
+            assert_eq!(body, format!("Subject: {subject}\r\n\r\n{subject}\r\n").into_bytes());
         }
-        Ok(messages
-            .iter()
-            .map(|of| of.sender_and_subject().1)
-            .collect())
+        Ok(messages.iter().map(|of| of.sender_and_subject().1).collect())
     })
     .unwrap()
 }
@@ -384,11 +365,7 @@ fn a_cluster_is_restored_to_any_point_in_time() {
     drop(import);
     let import = open();
     import_cluster(&import, &cluster, &|_| {}, &|| Ok(())).unwrap();
-    assert!(
-        import
-            .groups()
-            .all(|group| group.stage() == ImportStage::Sealed)
-    );
+    assert!(import.groups().all(|group| group.stage() == ImportStage::Sealed));
     assert_eq!(held_jobs(&import, 10).unwrap().1, 0);
     let status = ShardQuery::Status {
         account: a.id,
@@ -400,15 +377,8 @@ fn a_cluster_is_restored_to_any_point_in_time() {
         panic!("no INBOX");
     };
     assert_eq!(inbox.messages, 2);
-    assert!(
-        inbox.uid_next.get() > 1_000,
-        "later UIDs may be known to clients"
-    );
-    let accounts = MetaQuery::Accounts {
-        domain: None,
-        after: None,
-        limit: 10,
-    };
+    assert!(inbox.uid_next.get() > 1_000, "later UIDs may be known to clients");
+    let accounts = MetaQuery::Accounts { domain: None, after: None, limit: 10 };
     let meta = import.group(ShardId::META).unwrap();
     let answer = meta.read(|view| answer_query(view, 0, &accounts)).unwrap();
     assert!(matches!(answer.unwrap(), MetaAnswer::Accounts(all) if all.len() == 1));
@@ -426,18 +396,9 @@ fn an_account_is_never_where_it_did_not_arrive() {
     cluster.deliver(&a, "one");
     cluster.back_up();
     let to = if a.shard == ONE { TWO } else { ONE };
-    cluster.meta(MetaCommand::MoveAccounts {
-        accounts: vec![a.id],
-        to,
-    });
-    cluster.meta(MetaCommand::ClaimMove {
-        id: 1,
-        takeover_before: 0,
-    });
-    let token = MoveFencingToken {
-        move_id: 1,
-        takeover: 1,
-    };
+    cluster.meta(MetaCommand::MoveAccounts { accounts: vec![a.id], to });
+    cluster.meta(MetaCommand::ClaimMove { id: 1, takeover_before: 0 });
+    let token = MoveFencingToken { move_id: 1, takeover: 1 };
     let step = |step| {
         ShardCommand::MoveAccount(AccountMoveCommand {
             account: a.id,
@@ -448,11 +409,7 @@ fn an_account_is_never_where_it_did_not_arrive() {
     };
     // The rest of its steps were not archived.
     cluster.shard(to, &step(AccountMoveStep::Begin));
-    let commit = MetaCommand::CommitMove {
-        id: 1,
-        takeover: 1,
-        found_open: false,
-    };
+    let commit = MetaCommand::CommitMove { id: 1, takeover: 1, found_open: false };
     let moved = cluster.meta(commit);
     assert!(matches!(moved, MetaReply::AccountMove(_)), "{moved:?}");
 
@@ -509,11 +466,8 @@ fn store_snapshot(cluster: &TestCluster, writer: &BackupWriter, time_ms: i64) {
     let mut manifests = Vec::new();
     for (shard, group) in &cluster.groups {
         let (records, position) = &group.backup;
-        let position = GroupPosition {
-            index: position.index,
-            term: position.term,
-            time_ms: position.time_ms,
-        };
+        let position =
+            GroupPosition { index: position.index, term: position.term, time_ms: position.time_ms };
         let mut part = writer.begin_group(shard.0, position).unwrap();
         for (space, key, value) in records.pairs() {
             match space {
@@ -526,10 +480,7 @@ fn store_snapshot(cluster: &TestCluster, writer: &BackupWriter, time_ms: i64) {
         }
         manifests.push(part.finish().unwrap());
     }
-    let facts = SnapshotFacts {
-        time_ms,
-        ..SnapshotFacts::default()
-    };
+    let facts = SnapshotFacts { time_ms, ..SnapshotFacts::default() };
     writer.commit(manifests, facts).unwrap();
 }
 

@@ -101,9 +101,9 @@ impl ArchiveState {
                     self.run_round(workers, replicas, job).await
                 }
                 Err(cause) if cause.is_rollback() => Err(cause),
-                Err(cause) => Err(TaskError::RolledBack(format!(
-                    "backups cannot resume yet: {cause}"
-                ))),
+                Err(cause) => {
+                    Err(TaskError::RolledBack(format!("backups cannot resume yet: {cause}")))
+                }
             };
         }
         if matches!(result, Err(TaskError::Cloned(_) | TaskError::Superseded(_)))
@@ -159,10 +159,7 @@ impl ArchiveState {
     async fn follow_repository(&mut self, guard: &RollbackGuard<'_>) -> Result<(), TaskError> {
         let repository = Some(guard.repository());
         if self.repository != repository {
-            *self = ArchiveState {
-                repository,
-                ..ArchiveState::default()
-            };
+            *self = ArchiveState { repository, ..ArchiveState::default() };
         }
         if let Some((recorded, _)) = &self.recorded
             && guard.has_other_end(recorded).await?
@@ -214,8 +211,7 @@ impl ArchiveState {
         }
         if failure.is_ok() {
             // The log of a removed group is pruned, and must not be expected.
-            self.archived
-                .retain(|shard, _| groups.iter().any(|group| group.shard == *shard));
+            self.archived.retain(|shard, _| groups.iter().any(|group| group.shard == *shard));
         }
         for group in &groups {
             // A shard can be recovered on another node while this one keeps running. Two recoveries

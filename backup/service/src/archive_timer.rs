@@ -25,11 +25,7 @@ pub(crate) struct ArchiveTimer<F> {
 
 impl<F: Fn() -> u64> ArchiveTimer<F> {
     pub(crate) fn new(written_percent: F) -> ArchiveTimer<F> {
-        ArchiveTimer {
-            written_percent,
-            last_round: None,
-            ticks: 0,
-        }
+        ArchiveTimer { written_percent, last_round: None, ticks: 0 }
     }
 
     /// Makes a round due at once.
@@ -61,9 +57,7 @@ impl<F: Fn() -> u64> ArchiveTimer<F> {
 
     /// True if a round is due, which then counts as started.
     pub(crate) fn try_begin(&mut self) -> bool {
-        let is_late = self
-            .last_round
-            .is_none_or(|(at, _)| at.elapsed() >= ARCHIVE_EVERY);
+        let is_late = self.last_round.is_none_or(|(at, _)| at.elapsed() >= ARCHIVE_EVERY);
         let is_due = is_late || self.has_log_grown();
         if is_due && !self.is_first_tick() {
             self.last_round = Some((Instant::now(), (self.written_percent)()));
@@ -73,8 +67,7 @@ impl<F: Fn() -> u64> ArchiveTimer<F> {
 
     fn has_log_grown(&self) -> bool {
         let written = (self.written_percent)();
-        self.last_round
-            .is_some_and(|(_, before)| written >= before + ARCHIVE_EVERY_PERCENT)
+        self.last_round.is_some_and(|(_, before)| written >= before + ARCHIVE_EVERY_PERCENT)
     }
 }
 

@@ -212,14 +212,8 @@ mod tests {
         let forwarded =
             |error: ServiceError| AdminError::from(ServiceError::from(PeerCallError::from(error)));
         let no_quorum = StoreError::Unavailable("no leader".into());
-        assert!(matches!(
-            forwarded(no_quorum.into()),
-            AdminError::Unavailable(_)
-        ));
-        assert!(matches!(
-            forwarded(SettingsError::NoRepository.into()),
-            AdminError::Refused(_)
-        ));
+        assert!(matches!(forwarded(no_quorum.into()), AdminError::Unavailable(_)));
+        assert!(matches!(forwarded(SettingsError::NoRepository.into()), AdminError::Refused(_)));
     }
 
     #[test]

@@ -83,15 +83,10 @@ mod tests {
         NUMBERS.put(&store, copy.as_ref()).await.unwrap();
         // Backups to another repository do not hide the rollback.
         counter("b", 1).raise().await.unwrap();
-        for (timeline, expected) in [
-            (0, Continuity::Superseded),
-            (1, Continuity::Diverged),
-            (2, Continuity::Continuous),
-        ] {
-            assert_eq!(
-                counter("a", timeline).compare(second).await.unwrap(),
-                expected
-            );
+        for (timeline, expected) in
+            [(0, Continuity::Superseded), (1, Continuity::Diverged), (2, Continuity::Continuous)]
+        {
+            assert_eq!(counter("a", timeline).compare(second).await.unwrap(), expected);
         }
     }
 }

@@ -88,11 +88,7 @@ pub fn back_up_group(
 }
 
 fn group_position(position: ExportPosition) -> GroupPosition {
-    GroupPosition {
-        index: position.index,
-        term: position.term,
-        time_ms: position.time_ms,
-    }
+    GroupPosition { index: position.index, term: position.term, time_ms: position.time_ms }
 }
 
 /// Returns the keys of the omitted values.

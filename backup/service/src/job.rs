@@ -59,11 +59,7 @@ impl BackupJob {
         config: &BackupConfig,
         secrets: &RepositorySecrets,
     ) -> Result<BackupJob, SettingsError> {
-        let BackupDestination {
-            to,
-            recipients: given,
-            s3,
-        } = destination;
+        let BackupDestination { to, recipients: given, s3 } = destination;
         let known = match to.starts_with("s3://") {
             true => configured_access(config)?,
             false => S3Access::default(),
@@ -75,16 +71,8 @@ impl BackupJob {
             s3: S3Access {
                 endpoint: s3.endpoint.or(known.endpoint),
                 region: s3.region.or(known.region),
-                access_key: if has_login {
-                    s3.access_key
-                } else {
-                    known.access_key
-                },
-                secret_key: if has_login {
-                    s3.secret_key
-                } else {
-                    known.secret_key
-                },
+                access_key: if has_login { s3.access_key } else { known.access_key },
+                secret_key: if has_login { s3.secret_key } else { known.secret_key },
                 instance_role: !has_login && (s3.instance_role || known.instance_role),
                 virtual_hosted: s3.virtual_hosted || known.virtual_hosted,
                 ca_file: s3.ca_file.or(known.ca_file),

@@ -147,14 +147,7 @@ mod tests {
     }
 
     fn archived(index: u64, term: u64, time_ms: i64) -> BackupEnd {
-        BackupEnd {
-            archive: Some(GroupPosition {
-                index,
-                term,
-                time_ms,
-            }),
-            snapshot: None,
-        }
+        BackupEnd { archive: Some(GroupPosition { index, term, time_ms }), snapshot: None }
     }
 
     #[test]

@@ -39,9 +39,7 @@ impl Omissions {
                 .map(|key| writer.omitted_value(shard.0, key))
                 .chain((keys.len() > OMITTED_MAX).then_some(OmittedValue::MORE))
                 .collect(),
-            messages: owners
-                .map(|owner| (owner.account.0, owner.mailbox, owner.uid))
-                .collect(),
+            messages: owners.map(|owner| (owner.account.0, owner.mailbox, owner.uid)).collect(),
         })
     }
 

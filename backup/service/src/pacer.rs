@@ -107,12 +107,7 @@ struct CpuBudget {
 
 impl CpuBudget {
     fn new(cores: u32, now: Instant, entries: u64) -> CpuBudget {
-        CpuBudget {
-            cores,
-            free_at: now,
-            window: (now, entries),
-            is_busy: false,
-        }
+        CpuBudget { cores, free_at: now, window: (now, entries), is_busy: false }
     }
 
     fn charge(&mut self, now: Instant, used: Duration) {

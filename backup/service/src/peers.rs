@@ -46,10 +46,7 @@ pub enum BackupRequest {
     },
     /// Announces how far the logs are archived in the repository at `to`.
     #[serde(rename = "backup-archived")]
-    Archived {
-        to: String,
-        marks: Vec<RetentionMark>,
-    },
+    Archived { to: String, marks: Vec<RetentionMark> },
     /// Compares a group's backup with its log. Only the group's leader answers.
     #[serde(rename = "backup-compare")]
     Compare { shard: u32, end: BackupEnd },

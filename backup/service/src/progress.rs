@@ -69,8 +69,7 @@ impl ReadProgress {
             return Err(Cancelled);
         }
         if read >= self.next_check.load(Ordering::Relaxed) {
-            self.next_check
-                .store(read + CHECK_EVERY_BYTES, Ordering::Relaxed);
+            self.next_check.store(read + CHECK_EVERY_BYTES, Ordering::Relaxed);
             if self.last_polled.lock().elapsed() >= POLL_TIMEOUT {
                 return Err(Cancelled);
             }

@@ -99,9 +99,7 @@ impl BackupRecords {
     pub fn unapplied_change(&self, to: &str, recipients: &[Recipient]) -> Option<String> {
         let last = self.last.as_ref()?;
         if last.to != to {
-            return Some(format!(
-                "backup.to has changed, and {to} has no snapshot yet"
-            ));
+            return Some(format!("backup.to has changed, and {to} has no snapshot yet"));
         }
         let before = match last.recipients.is_empty() {
             true => &self.repositories.get(to)?.recipients,
@@ -180,11 +178,7 @@ impl SharedRecords<'_> {
             let before = self.own_records(stored.clone());
             let mut records = before.clone();
             change(&mut records);
-            Ok::<_, StoreError>(if records == before {
-                stored
-            } else {
-                Some(records)
-            })
+            Ok::<_, StoreError>(if records == before { stored } else { Some(records) })
         };
         RECORDS.update(self.directory, edit).await?;
         Ok(())
@@ -231,18 +225,8 @@ mod tests {
         let mut records = BackupRecords::default();
         records.set_last(made("one"));
         assert_eq!(records.unapplied_change("/a", &old), None);
-        assert!(
-            records
-                .unapplied_change("/b", &old)
-                .unwrap()
-                .contains("backup.to")
-        );
-        assert!(
-            records
-                .unapplied_change("/a", &new)
-                .unwrap()
-                .contains("backup.recipients")
-        );
+        assert!(records.unapplied_change("/b", &old).unwrap().contains("backup.to"));
+        assert!(records.unapplied_change("/a", &new).unwrap().contains("backup.recipients"));
         records.verified_ms = Some(1);
         records.set_last(made("one"));
         assert_eq!(records.verified_ms, Some(1));
@@ -317,11 +301,7 @@ mod tests {
     async fn a_restored_cluster_gets_new_secrets_and_records() {
         let store = MemoryCluster::new();
         let updating = tokio::sync::Mutex::default();
-        let shared = |cluster| SharedRecords {
-            updating: &updating,
-            directory: &store,
-            cluster,
-        };
+        let shared = |cluster| SharedRecords { updating: &updating, directory: &store, cluster };
         let secrets = shared(1).secrets().await.unwrap();
         assert!(shared(1).secrets().await.unwrap() == secrets);
         let update = |records: &mut BackupRecords| records.verified_ms = Some(7);

@@ -119,10 +119,7 @@ fn seen(
         _ => None,
     });
     match (leader, stopped) {
-        (_, Some(cause)) => Err(TaskError::GroupStopped {
-            shard,
-            cause: cause.clone(),
-        }),
+        (_, Some(cause)) => Err(TaskError::GroupStopped { shard, cause: cause.clone() }),
         (None, None) => Err(TaskError::NoLeader(shard)),
         (Some((id, leader)), None) => Ok(BackedUpGroup {
             shard,
@@ -130,13 +127,7 @@ fn seen(
             timeline: timeline_of(leader.term),
             leader: id,
             nodes,
-            members: leader
-                .voters
-                .iter()
-                .chain(&leader.learners)
-                .copied()
-                .map(NodeId)
-                .collect(),
+            members: leader.voters.iter().chain(&leader.learners).copied().map(NodeId).collect(),
         }),
     }
 }

@@ -61,10 +61,7 @@ pub fn verify(job: &BackupJob) -> Result<(), TaskError> {
     }
     let mut problems = verified.problems;
     if let Some(cause) = verified.unrecorded {
-        problems.insert(
-            0,
-            format!("the damage cannot be recorded for repair: {cause}"),
-        );
+        problems.insert(0, format!("the damage cannot be recorded for repair: {cause}"));
     }
     summary(job, &problems).map_or(Ok(()), |found| Err(TaskError::Damaged(found)))
 }
@@ -89,10 +86,7 @@ pub fn check(job: &BackupJob, last: &SnapshotRecord) -> Result<RepositoryCheck, 
         health.problems.insert(0, lost);
     }
     let verified_ms = writer.last_verification(Timestamp::now().0)?;
-    Ok(RepositoryCheck {
-        damage: summary(job, &health.problems),
-        verified_ms,
-    })
+    Ok(RepositoryCheck { damage: summary(job, &health.problems), verified_ms })
 }
 
 /// One-line summary of a repository's problems; `None` if there are none.
@@ -103,8 +97,5 @@ pub fn summary(job: &BackupJob, problems: &[String]) -> Option<String> {
         count => format!("{count} problems"),
     };
     let first = problems[..problems.len().min(PROBLEMS_MAX)].join("; ");
-    Some(format!(
-        "{count} in {}: {first}. `mailrook backup verify` lists all problems",
-        job.to
-    ))
+    Some(format!("{count} in {}: {first}. `mailrook backup verify` lists all problems", job.to))
 }

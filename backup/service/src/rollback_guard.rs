@@ -57,12 +57,7 @@ impl<'a> RollbackGuard<'a> {
         let writer = spawn_blocking(move || worker.archive(&opened)).await??;
         let repository = writer.repository().to_string();
         let record = RollbackRecord::read(&replicas.directory, &repository).await?;
-        Ok(RollbackGuard {
-            replicas,
-            record,
-            job,
-            writer,
-        })
+        Ok(RollbackGuard { replicas, record, job, writer })
     }
 
     /// Checks the record of the last rollback.
@@ -169,8 +164,7 @@ impl<'a> RollbackGuard<'a> {
         let raise = async {
             let counter = self.counter(groups)?;
             let raised = counter.raise().await?;
-            self.with_writer(move |writer| writer.record_generation(raised))
-                .await
+            self.with_writer(move |writer| writer.record_generation(raised)).await
         };
         if let Err(error) = raise.await {
             warn!(%error, "cannot raise the generation of the backup repository; will retry");
@@ -205,9 +199,7 @@ impl<'a> RollbackGuard<'a> {
         if continuity == Continuity::Continuous {
             return Ok(());
         }
-        let diverged = self
-            .with_writer(|writer| Ok(writer.mark_diverged()))
-            .await?;
+        let diverged = self.with_writer(|writer| Ok(writer.mark_diverged())).await?;
         if continuity == Continuity::Superseded {
             return Err(TaskError::Superseded(self.job.to.clone()));
         }

@@ -78,9 +78,7 @@ impl RollbackRecord {
     ) -> Result<(), ServiceError> {
         let replace = |records: Option<BTreeMap<String, RollbackRecord>>| {
             let mut records = records.unwrap_or_default();
-            let stored = records
-                .insert(repository.to_owned(), next.clone())
-                .unwrap_or_default();
+            let stored = records.insert(repository.to_owned(), next.clone()).unwrap_or_default();
             match stored == *self || stored == *next {
                 true => Ok(Some(records)),
                 false => Err(StoreError::Unavailable(

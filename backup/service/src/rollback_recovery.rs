@@ -114,10 +114,7 @@ impl RollbackRecovery {
         guard: &mut RollbackGuard<'_>,
         end_ms: i64,
     ) -> Result<bool, TaskError> {
-        let own = Claim {
-            detected_ms: guard.record.detected_ms,
-            archived_ms: self.archived_ms,
-        };
+        let own = Claim { detected_ms: guard.record.detected_ms, archived_ms: self.archived_ms };
         let stored = guard.with_writer(BackupWriter::claim).await?;
         let is_lost = match stored {
             Some(other) => {
@@ -135,9 +132,7 @@ impl RollbackRecovery {
         {
             return Ok(at.elapsed() >= OBJECTION_PERIOD);
         }
-        guard
-            .with_writer(move |writer| writer.record_claim(own))
-            .await?;
+        guard.with_writer(move |writer| writer.record_claim(own)).await?;
         self.claimed = Some((Instant::now(), end_ms));
         Ok(false)
     }
@@ -154,9 +149,7 @@ impl RollbackRecovery {
 
 /// Records that this cluster is a clone, and fails with that error.
 async fn yield_repository(guard: &mut RollbackGuard<'_>) -> Result<(), TaskError> {
-    guard
-        .update_record(|record| record.stage = RollbackStage::Cloned)
-        .await?;
+    guard.update_record(|record| record.stage = RollbackStage::Cloned).await?;
     guard.check_stage()
 }
 
@@ -179,9 +172,7 @@ async fn choose_skips(
         reserved = reserved.max(own.skips.max(counts.reserved) + lost as u32 + 1);
     }
     let counts = SkipCounts { reserved, ..counts };
-    guard
-        .with_writer(move |writer| writer.record_skip_counts(counts))
-        .await?;
+    guard.with_writer(move |writer| writer.record_skip_counts(counts)).await?;
     let choose = move |record: &mut RollbackRecord| {
         record.skips = reserved;
         record.since_ms = since_ms;
@@ -225,22 +216,12 @@ async fn skip_numbers(
     if guard.record.is_skip_complete {
         return Ok(());
     }
-    let RollbackRecord {
-        skips,
-        since_ms,
-        mut skipped,
-        mut unrenewed,
-        ..
-    } = guard.record.clone();
+    let RollbackRecord { skips, since_ms, mut skipped, mut unrenewed, .. } = guard.record.clone();
     let (mut shards, mut steps) = (Vec::new(), Vec::new());
     for group in groups {
         if !skipped.contains(&group.shard.0) {
             shards.push(group.shard.0);
-            steps.push(run_step(
-                guard.replicas,
-                group,
-                RollbackStep::Skip { skips, since_ms },
-            ));
+            steps.push(run_step(guard.replicas, group, RollbackStep::Skip { skips, since_ms }));
         }
     }
     let results = join_all(steps).await;
@@ -256,9 +237,7 @@ async fn skip_numbers(
             record.unrenewed = unrenewed;
         })
         .await?;
-    results
-        .into_iter()
-        .try_for_each(|result| result.map(drop))?;
+    results.into_iter().try_for_each(|result| result.map(drop))?;
     let moved = find_moved(guard.replicas, groups, since_ms).await?;
     let complete = move |record: &mut RollbackRecord| {
         record.unrenewed.extend(moved);
@@ -304,10 +283,7 @@ pub async fn renew_moved(replicas: &Replicas) -> Result<(), TaskError> {
             let step = RollbackStep::Renew(record.unrenewed.clone());
             let unrenewed = run_step(replicas, &group, step).await?.unrenewed;
             if unrenewed != record.unrenewed {
-                let next = RollbackRecord {
-                    unrenewed,
-                    ..record.clone()
-                };
+                let next = RollbackRecord { unrenewed, ..record.clone() };
                 record.replace(directory, &repository, &next).await?;
                 record = next;
             }
@@ -326,12 +302,7 @@ async fn start_timeline(
         let abandoned = guard.backup_end(group.shard).await?.timeline();
         // The generation refers to the meta group's timeline, even before the first backup.
         if let Some(abandoned) = abandoned.or((group.shard == ShardId::META).then_some(0)) {
-            run_step(
-                guard.replicas,
-                group,
-                RollbackStep::LeaveTimeline(abandoned),
-            )
-            .await?;
+            run_step(guard.replicas, group, RollbackStep::LeaveTimeline(abandoned)).await?;
         }
     }
     let current = guard.record.skips;
@@ -344,9 +315,7 @@ async fn start_timeline(
     };
     guard.with_writer(abandon).await?;
     let stage = RollbackStage::Resumed(Timestamp::now().0);
-    guard
-        .update_record(move |record| record.stage = stage)
-        .await?;
+    guard.update_record(move |record| record.stage = stage).await?;
     warn!("backups resume on a new timeline; `mailrook status` shows how to restore the lost mail");
     Ok(())
 }
@@ -378,15 +347,8 @@ mod tests {
             ("a clone with this memory", Some((900_000, 915_000)), false),
             ("a clone with old memory", Some((0, 15_000)), false),
         ] {
-            let claim = Claim {
-                detected_ms: 1,
-                archived_ms,
-            };
-            assert_eq!(
-                writer.yields_to(claim, Timestamp(930_000)),
-                yields,
-                "{claimant}"
-            );
+            let claim = Claim { detected_ms: 1, archived_ms };
+            assert_eq!(writer.yields_to(claim, Timestamp(930_000)), yields, "{claimant}");
         }
     }
 }

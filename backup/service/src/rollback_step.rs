@@ -43,10 +43,7 @@ pub enum RollbackStep {
     /// Starts a timeline above this one.
     LeaveTimeline(u64),
     /// Reports the mailboxes of `accounts` that have assigned UIDs after `since_ms` as unrenewed.
-    Find {
-        accounts: BTreeSet<AccountId>,
-        since_ms: i64,
-    },
+    Find { accounts: BTreeSet<AccountId>, since_ms: i64 },
 }
 
 impl RollbackStep {
@@ -94,10 +91,7 @@ impl RollbackStep {
                 node.raise_term(shard, first_term(timeline)).await?;
             }
         }
-        Ok(StepReport {
-            skips: count,
-            unrenewed,
-        })
+        Ok(StepReport { skips: count, unrenewed })
     }
 }
 

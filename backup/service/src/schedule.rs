@@ -43,9 +43,7 @@ mod tests {
         let text = format!(
             "hostname = \"m.test\"\n[[tls.certificate]]\nchain = \"a\"\nkey = \"b\"\n[backup]\n{backup}"
         );
-        Config::parse(&text, Path::new("/etc/x.toml"))
-            .unwrap()
-            .backup
+        Config::parse(&text, Path::new("/etc/x.toml")).unwrap().backup
     }
 
     #[test]

@@ -271,12 +271,7 @@ impl BackupService {
     /// location is treated as an unmounted disk, unless `init` is set.
     async fn make_repository(&self, job: &BackupJob, init: bool) -> Result<(), ServiceError> {
         let _creating = self.creating.lock().await;
-        let is_known = self
-            .shared()
-            .records()
-            .await?
-            .repositories
-            .contains_key(&job.to);
+        let is_known = self.shared().records().await?.repositories.contains_key(&job.to);
         let made = job.clone();
         let repository = tokio::task::spawn_blocking(move || {
             let writer = match is_known && !init {
@@ -286,10 +281,7 @@ impl BackupService {
             Ok::<_, TaskError>(writer.repository().to_string())
         });
         let repository = repository.await.map_err(TaskError::from)??;
-        let record = RepositoryRecord {
-            repository,
-            recipients: job.recipients.clone(),
-        };
+        let record = RepositoryRecord { repository, recipients: job.recipients.clone() };
         let update = |records: &mut BackupRecords| {
             records.repositories.insert(job.to.clone(), record.clone());
         };
@@ -310,9 +302,7 @@ impl BackupService {
         let _archiving = self.archiving.lock().await;
         let mut archive = self.archive.lock().clone().unwrap_or_default();
         let before = archive.problem.take();
-        archive
-            .advance(&self.workers, &self.replicas, job, self.started)
-            .await;
+        archive.advance(&self.workers, &self.replicas, job, self.started).await;
         match (&archive.problem, &before) {
             (Some(cause), before) if before.as_ref() != Some(cause) => {
                 warn!(cause, "cannot archive the Raft log; will retry");
@@ -364,10 +354,8 @@ impl BackupService {
         if let Some(service) = self.own.upgrade() {
             let run = Arc::clone(&run);
             tokio::spawn(async move {
-                let made = catch_panic(
-                    SNAPSHOT_JOB,
-                    service.make_snapshot(&job, &run, is_configured),
-                );
+                let made =
+                    catch_panic(SNAPSHOT_JOB, service.make_snapshot(&job, &run, is_configured));
                 let made = made.await.unwrap_or(Err(TaskError::Panicked));
                 service.end_snapshot(&job, &run, is_configured, made);
             });
@@ -453,9 +441,7 @@ impl BackupService {
         if let Some(archive) = &mut *self.archive.lock() {
             archive.gaps.clear();
         }
-        self.shared()
-            .update(|records| records.set_last(made.clone()))
-            .await?;
+        self.shared().update(|records| records.set_last(made.clone())).await?;
         self.records.lock().set_last(made.clone());
         self.maintenance.lock().note_snapshot_made();
         Ok(made)
@@ -551,8 +537,7 @@ impl BackupService {
         let pruned: Result<BackupPruned, TaskError> = prune.await;
         // The archive reports a rollback. A record of it would outlast the change of repository.
         if is_recorded && !pruned.as_ref().is_err_and(TaskError::is_rollback) {
-            self.record_prune(pruned.as_ref().err().map(ToString::to_string))
-                .await;
+            self.record_prune(pruned.as_ref().err().map(ToString::to_string)).await;
         }
         Ok(pruned?)
     }
@@ -597,9 +582,7 @@ impl BackupService {
             let text = "no such backup is running: `mailrook backup list` shows completed backups";
             AdminError::Refused(text.to_owned())
         };
-        let node = id
-            .split_once('-')
-            .map(|(node, _)| u64::from_str_radix(node, 16));
+        let node = id.split_once('-').map(|(node, _)| u64::from_str_radix(node, 16));
         let node = NodeId(node.and_then(Result::ok).ok_or_else(unknown)?);
         if node == self.workers.own_id {
             return self.own_run(id).ok_or_else(unknown);
@@ -618,9 +601,7 @@ impl BackupService {
 
     fn own_run(&self, id: &str) -> Option<BackupRun> {
         let runs = self.runs.lock();
-        runs.iter()
-            .find(|run| run.id == id)
-            .map(|run| run.to_info())
+        runs.iter().find(|run| run.id == id).map(|run| run.to_info())
     }
 
     /// Registers the handler for requests from other nodes. It does not keep the service alive.
@@ -632,10 +613,7 @@ impl BackupService {
                 let stopping =
                     || PeerCallError::Unreachable(mailrook_transport::NODE_STOPPING.to_owned());
                 let service = service.ok_or_else(stopping)?;
-                service
-                    .handle_request(request)
-                    .await
-                    .map_err(PeerCallError::from)
+                service.handle_request(request).await.map_err(PeerCallError::from)
             }
         });
     }
@@ -645,12 +623,7 @@ impl BackupService {
             BackupRequest::Group { job, run, shard } => {
                 BackupResponse::Group(self.workers.own.back_up(&job, &run, ShardId(shard)))
             }
-            BackupRequest::Log {
-                job,
-                shard,
-                after,
-                until,
-            } => {
+            BackupRequest::Log { job, shard, after, until } => {
                 let archived = self.workers.archive_log(
                     self.workers.own_id,
                     &job,
@@ -721,9 +694,7 @@ impl BackupHost for BackupService {
         destination: Option<BackupDestination>,
         init: bool,
     ) -> BoxFuture<'_, Result<BackupRun, AdminError>> {
-        BackupService::create(self, destination, init)
-            .err_into()
-            .boxed()
+        BackupService::create(self, destination, init).err_into().boxed()
     }
 
     fn prune(
@@ -731,9 +702,7 @@ impl BackupHost for BackupService {
         destination: Option<BackupDestination>,
         is_dry: bool,
     ) -> BoxFuture<'_, Result<BackupPruned, AdminError>> {
-        BackupService::prune(self, destination, is_dry)
-            .err_into()
-            .boxed()
+        BackupService::prune(self, destination, is_dry).err_into().boxed()
     }
 
     fn run(&self, id: String) -> BoxFuture<'_, Result<BackupRun, AdminError>> {

@@ -132,13 +132,7 @@ impl RunState {
     fn note_position(&self, shard: ShardId, position: u64) {
         let mut logs = self.logs.lock();
         if logs.get(&shard).is_none_or(|log| log.position != position) {
-            logs.insert(
-                shard,
-                FollowedLog {
-                    position,
-                    last_archived: position,
-                },
-            );
+            logs.insert(shard, FollowedLog { position, last_archived: position });
         }
     }
 
@@ -172,14 +166,8 @@ impl SnapshotMaker<'_> {
             guard.clear_mark().await?;
         }
         guard.raise_generation(&groups).await;
-        self.run.groups.store(
-            u32::try_from(groups.len()).unwrap_or(u32::MAX),
-            Ordering::Relaxed,
-        );
-        let nodes: BTreeSet<NodeId> = groups
-            .iter()
-            .flat_map(|group| group.nodes.clone())
-            .collect();
+        self.run.groups.store(u32::try_from(groups.len()).unwrap_or(u32::MAX), Ordering::Relaxed);
+        let nodes: BTreeSet<NodeId> = groups.iter().flat_map(|group| group.nodes.clone()).collect();
         // The nodes retain their logs until the run is ended, so end it after a panic too.
         let made = catch_panic(SNAPSHOT_JOB, self.read_and_commit(groups)).await;
         self.workers.end_run(nodes.into_iter(), &self.run.id).await;
@@ -285,9 +273,7 @@ impl SnapshotMaker<'_> {
                     let read = self.read_on(node, shard).await;
                     (shard, node, read)
                 });
-                stream::iter(results)
-                    .buffer_unordered(READ_AT_ONCE)
-                    .collect::<Vec<_>>()
+                stream::iter(results).buffer_unordered(READ_AT_ONCE).collect::<Vec<_>>()
             });
             let mut causes = Vec::new();
             for (shard, node, result) in join_all(of_nodes).await.into_iter().flatten() {
@@ -316,9 +302,7 @@ impl SnapshotMaker<'_> {
                 }
             }
             let is_due = |group: &BackedUpGroup| {
-                let omitted = read
-                    .get(&group.shard)
-                    .map(|best| best.omissions.values.len());
+                let omitted = read.get(&group.shard).map(|best| best.omissions.values.len());
                 needs_another_read(group, omitted, &failed)
             };
             if causes.is_empty() && (round == ROUNDS_MAX || !groups.iter().any(is_due)) {
@@ -331,19 +315,14 @@ impl SnapshotMaker<'_> {
             groups = self.replicas.groups().await?;
             groups.retain(is_due);
         }
-        Err(TaskError::Internal(
-            "no Raft group could be backed up".to_owned(),
-        ))
+        Err(TaskError::Internal("no Raft group could be backed up".to_owned()))
     }
 
     /// Reads a group on `node`, and waits for the result.
     async fn read_on(&self, node: NodeId, shard: ShardId) -> Result<StoredGroup, TaskError> {
         let (mut unanswered, begun) = (0, Instant::now());
         loop {
-            let response = self
-                .workers
-                .back_up(node, self.job, &self.run.id, shard)
-                .await;
+            let response = self.workers.back_up(node, self.job, &self.run.id, shard).await;
             let note = |bytes, done| {
                 self.run.read.lock().insert(shard, (bytes, done));
             };
@@ -387,17 +366,12 @@ impl SnapshotMaker<'_> {
         manifest: &str,
         omissions: Omissions,
     ) -> Result<StoredGroup, TaskError> {
-        let manifest = STANDARD
-            .decode(manifest)
-            .map_err(|error| TaskError::Internal(error.to_string()))?;
+        let manifest =
+            STANDARD.decode(manifest).map_err(|error| TaskError::Internal(error.to_string()))?;
         let manifest = GroupManifest::decode(&manifest)
             .map_err(|error| TaskError::Internal(error.to_string()))?;
-        self.run
-            .note_position(shard, manifest.summary().position.index);
-        Ok(StoredGroup {
-            manifest,
-            omissions,
-        })
+        self.run.note_position(shard, manifest.summary().position.index);
+        Ok(StoredGroup { manifest, omissions })
     }
 
     /// Archives a group's log up to its commit index, and returns the last archived index.
@@ -450,11 +424,7 @@ fn assign(
         let chosen = match own.filter(|own| candidates.contains(&own)) {
             Some(own) => Some(own),
             // The leader comes last, and reads only what no follower can.
-            None => (candidates[..candidates
-                .len()
-                .saturating_sub(1)
-                .max(1)
-                .min(candidates.len())]
+            None => (candidates[..candidates.len().saturating_sub(1).max(1).min(candidates.len())]
                 .iter())
             .min_by_key(|node| load(node))
             .map(|node| **node),
@@ -495,12 +465,8 @@ mod tests {
 
     #[test]
     fn followers_share_the_work_and_a_failed_node_is_spared() {
-        let groups = [
-            group(0, &[2, 3, 1]),
-            group(1, &[2, 3, 1]),
-            group(2, &[1, 3, 2]),
-            group(3, &[1]),
-        ];
+        let groups =
+            [group(0, &[2, 3, 1]), group(1, &[2, 3, 1]), group(2, &[1, 3, 2]), group(3, &[1])];
         let none = BTreeSet::new();
         let assigned = assign(&groups, &none, None).unwrap();
         let of = |node: u64| assigned[&NodeId(node)].clone();
@@ -513,10 +479,7 @@ mod tests {
         let failed = BTreeSet::from([(ShardId(0), NodeId(1)), (ShardId(3), NodeId(1))]);
         let assigned = assign(&groups, &failed, Some(NodeId(1))).unwrap();
         assert_eq!(assigned[&NodeId(2)], [ShardId(0)]);
-        assert!(
-            assigned[&NodeId(1)].contains(&ShardId(3)),
-            "there is no other"
-        );
+        assert!(assigned[&NodeId(1)].contains(&ShardId(3)), "there is no other");
         assert!(assign(&[group(4, &[])], &none, None).is_err());
     }
 }

@@ -91,10 +91,7 @@ pub struct ArchivedLog {
 impl ArchivedLog {
     /// An archive that reaches `index` without a gap.
     pub fn up_to(index: u64) -> ArchivedLog {
-        ArchivedLog {
-            index,
-            ..ArchivedLog::default()
-        }
+        ArchivedLog { index, ..ArchivedLog::default() }
     }
 }
 
@@ -124,25 +121,15 @@ impl GroupTask {
     fn poll(&self) -> GroupProgress {
         let bytes = self.progress.poll();
         match self.result.get() {
-            None => GroupProgress::Reading {
-                bytes,
-                position: self.position.get().copied(),
-            },
-            Some(Ok(group)) if group.omissions.is_empty() => GroupProgress::Done {
-                bytes,
-                manifest: STANDARD.encode(group.manifest.encode()),
-            },
+            None => GroupProgress::Reading { bytes, position: self.position.get().copied() },
+            Some(Ok(group)) if group.omissions.is_empty() => {
+                GroupProgress::Done { bytes, manifest: STANDARD.encode(group.manifest.encode()) }
+            }
             Some(Ok(group)) => GroupProgress::Failed {
                 cause: TaskError::BodiesDamaged.to_string(),
-                partial: Some((
-                    STANDARD.encode(group.manifest.encode()),
-                    group.omissions.clone(),
-                )),
+                partial: Some((STANDARD.encode(group.manifest.encode()), group.omissions.clone())),
             },
-            Some(Err(cause)) => GroupProgress::Failed {
-                cause: cause.to_string(),
-                partial: None,
-            },
+            Some(Err(cause)) => GroupProgress::Failed { cause: cause.to_string(), partial: None },
         }
     }
 }
@@ -210,21 +197,19 @@ impl BackupWorker {
         let (worker, job, reading) = (Arc::clone(self), job.clone(), Arc::clone(&task));
         let run = run.to_owned();
         // Use a dedicated thread, because its priority cannot be raised again.
-        let spawned = std::thread::Builder::new()
-            .name("backup".to_owned())
-            .spawn(move || {
-                let read = || {
-                    let result = worker.read_group(&job, &run, shard, &reading);
-                    if let Err(cause) = &result {
-                        let cause = cause.to_string();
-                        warn!(%shard, cause, "the backup of a shard failed on this node");
-                    }
-                    reading.result.get_or_init(|| result);
-                };
-                // No restart after a panic: the coordinator retries, on another node if possible.
-                supervise_blocking("backup-read", read, |_| false);
-                reading.result.get_or_init(|| Err(TaskError::Panicked));
-            });
+        let spawned = std::thread::Builder::new().name("backup".to_owned()).spawn(move || {
+            let read = || {
+                let result = worker.read_group(&job, &run, shard, &reading);
+                if let Err(cause) = &result {
+                    let cause = cause.to_string();
+                    warn!(%shard, cause, "the backup of a shard failed on this node");
+                }
+                reading.result.get_or_init(|| result);
+            };
+            // No restart after a panic: the coordinator retries, on another node if possible.
+            supervise_blocking("backup-read", read, |_| false);
+            reading.result.get_or_init(|| Err(TaskError::Panicked));
+        });
         if let Err(error) = spawned {
             return GroupProgress::Failed {
                 cause: format!("cannot spawn a thread: {error}"),
@@ -232,10 +217,7 @@ impl BackupWorker {
             };
         }
         tasks.insert(name, task);
-        GroupProgress::Reading {
-            bytes: 0,
-            position: None,
-        }
+        GroupProgress::Reading { bytes: 0, position: None }
     }
 
     fn read_group(
@@ -254,15 +236,8 @@ impl BackupWorker {
             self.record_archived(shard, run, Some(index));
             task.position.get_or_init(|| index);
         };
-        let read = back_up_group(
-            &self.node,
-            writer,
-            pacer,
-            shard,
-            &task.progress,
-            &begins,
-            &task.runtime,
-        );
+        let read =
+            back_up_group(&self.node, writer, pacer, shard, &task.progress, &begins, &task.runtime);
         if read.is_err() {
             self.record_archived(shard, run, None);
         }
@@ -317,10 +292,7 @@ impl BackupWorker {
             std::thread::sleep(COMMIT_DELAY_MAX / 10);
         }
         loop {
-            match self
-                .node
-                .export_log(shard, archived.index, log_part_bytes())?
-            {
+            match self.node.export_log(shard, archived.index, log_part_bytes())? {
                 CommittedEntries::Purged { last_index } => {
                     let stored = writer.archived_after(shard.0, timeline, archived.index)?;
                     if stored > archived.index {
@@ -361,15 +333,9 @@ impl BackupWorker {
     /// their starting index. The archive's own mark retains the remaining entries.
     fn release_log_of_snapshots(&self, to: &str, shard: ShardId, archived: RangeInclusive<u64>) {
         let tasks = self.tasks.lock();
-        let of_place = tasks
-            .iter()
-            .filter(|((_, of), task)| *of == shard && task.to == to);
+        let of_place = tasks.iter().filter(|((_, of), task)| *of == shard && task.to == to);
         for ((run, _), task) in of_place {
-            if task
-                .position
-                .get()
-                .is_some_and(|position| archived.contains(position))
-            {
+            if task.position.get().is_some_and(|position| archived.contains(position)) {
                 self.record_archived(shard, run, None);
             }
         }
@@ -387,9 +353,7 @@ impl BackupWorker {
         last_entries: &BTreeMap<ShardId, u64>,
     ) -> Result<(), TaskError> {
         let last_entries = last_entries.iter().map(|(shard, index)| (shard.0, *index));
-        let recorded = self
-            .archive(job)?
-            .record_all_archived(until.0, last_entries.collect());
+        let recorded = self.archive(job)?.record_all_archived(until.0, last_entries.collect());
         Ok(recorded?)
     }
 
@@ -495,8 +459,7 @@ impl BackupWorker {
 
     fn apply_lowest_mark(&self, archived: &BTreeMap<(ShardId, String), u64>, shard: ShardId) {
         let all = archived.iter().filter(|((of, _), _)| *of == shard);
-        self.node
-            .keep_log_after(shard, all.map(|(_, index)| *index).min());
+        self.node.keep_log_after(shard, all.map(|(_, index)| *index).min());
     }
 
     fn open_run(&self, job: &BackupJob, run: &str) -> Result<Arc<OpenRun>, TaskError> {

@@ -187,12 +187,8 @@ impl SessionInfo {
 
 /// Formats a duration, using only the largest unit that fits.
 pub fn format_duration_ms(ms: u64) -> String {
-    const UNITS: [(&str, u64); 4] = [
-        ("d", 86_400_000),
-        ("h", 3_600_000),
-        ("m", 60_000),
-        ("s", 1_000),
-    ];
+    const UNITS: [(&str, u64); 4] =
+        [("d", 86_400_000), ("h", 3_600_000), ("m", 60_000), ("s", 1_000)];
     match UNITS.iter().find(|(_, factor)| ms >= *factor) {
         Some((unit, factor)) => format!("{}{unit}", ms / factor),
         None => format!("{ms}ms"),
@@ -205,13 +201,9 @@ mod tests {
 
     #[test]
     fn times_are_read_at_a_glance() {
-        for (ms, text) in [
-            (0, "0ms"),
-            (143, "143ms"),
-            (12_900, "12s"),
-            (61_000, "1m"),
-            (200_000_000, "2d"),
-        ] {
+        for (ms, text) in
+            [(0, "0ms"), (143, "143ms"), (12_900, "12s"), (61_000, "1m"), (200_000_000, "2d")]
+        {
             assert_eq!(format_duration_ms(ms), text);
         }
     }

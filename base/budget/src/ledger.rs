@@ -76,18 +76,11 @@ pub(crate) struct Request {
 
 impl Demand {
     pub(crate) fn exactly(bytes: u64) -> Demand {
-        Demand {
-            bytes,
-            expected: bytes,
-            claim: bytes,
-        }
+        Demand { bytes, expected: bytes, claim: bytes }
     }
 
     pub(crate) fn headroom(bytes: u64) -> Demand {
-        Demand {
-            bytes,
-            ..Demand::default()
-        }
+        Demand { bytes, ..Demand::default() }
     }
 }
 
@@ -167,11 +160,7 @@ impl Ledger {
     /// Charges memory that is already allocated to a new request.
     pub(crate) fn charge_allocated(&mut self, id: RequestId, bytes: u64) {
         let headroom = bytes.min(self.headroom_allowance(&self.requests[&id], bytes));
-        let charge = Charge {
-            headroom,
-            bulk: 0,
-            excess: bytes - headroom,
-        };
+        let charge = Charge { headroom, bulk: 0, excess: bytes - headroom };
         self.set_charge(id, charge);
     }
 
@@ -228,9 +217,7 @@ impl Ledger {
                 waiting: self.waiters.keys().filter(has_use).count() as u64,
                 refusals: of_use.refusals,
                 since_refusal: of_use.last_refusal.map(|at| at.elapsed()),
-                last_eviction: of_use
-                    .last_eviction
-                    .map(|(owner, at)| (owner, at.elapsed())),
+                last_eviction: of_use.last_eviction.map(|(owner, at)| (owner, at.elapsed())),
             }
         });
         PoolUsage {
@@ -255,10 +242,7 @@ impl Ledger {
         let fits = self.may_use_headroom(request)
             && bytes <= request.charge.headroom + self.headroom_allowance(request, bytes);
         if fits {
-            let charge = Charge {
-                headroom: bytes,
-                ..Charge::default()
-            };
+            let charge = Charge { headroom: bytes, ..Charge::default() };
             self.set_charge(id, charge);
         }
         fits

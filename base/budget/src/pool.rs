@@ -47,10 +47,7 @@ pub struct OutOfMemory;
 impl MemoryPool {
     /// Creates a pool of `total` bytes, with a staging area of the same size.
     pub fn new(total: u64) -> MemoryPool {
-        let pool = MemoryPool {
-            ledger: Arc::default(),
-            staging: Arc::default(),
-        };
+        let pool = MemoryPool { ledger: Arc::default(), staging: Arc::default() };
         for memory_use in MemoryUse::ALL {
             pool.set_cap(memory_use, u64::MAX);
             pool.staging.lock().set_cap(memory_use, u64::MAX);
@@ -106,10 +103,8 @@ impl MemoryPool {
         owner: ResourceOwner,
         bytes: u64,
     ) -> Result<Reservation, OutOfMemory> {
-        let area = MemoryPool {
-            ledger: Arc::clone(&self.staging),
-            staging: Arc::clone(&self.staging),
-        };
+        let area =
+            MemoryPool { ledger: Arc::clone(&self.staging), staging: Arc::clone(&self.staging) };
         area.reserve(memory_use, owner, bytes).await
     }
 
@@ -120,8 +115,7 @@ impl MemoryPool {
         owner: ResourceOwner,
         bytes: u64,
     ) -> Option<Reservation> {
-        self.open(memory_use, owner)
-            .try_with(Demand::exactly(bytes))
+        self.open(memory_use, owner).try_with(Demand::exactly(bytes))
     }
 
     /// Reserves memory that the caller can do without. It may be held during any wait.
@@ -131,8 +125,7 @@ impl MemoryPool {
         owner: ResourceOwner,
         bytes: u64,
     ) -> Option<Reservation> {
-        self.open(memory_use, owner)
-            .try_with(Demand::headroom(bytes))
+        self.open(memory_use, owner).try_with(Demand::headroom(bytes))
     }
 
     /// Charges memory that is already allocated. It may be held during any wait. Bytes beyond the

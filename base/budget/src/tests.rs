@@ -40,13 +40,7 @@ struct Client {
 
 impl Client {
     fn new(owner: u64, len: u64) -> Client {
-        Client {
-            memory_use: Smtp,
-            owner,
-            len,
-            announced: Some(len),
-            slow_from: (u64::MAX, HOUR),
-        }
+        Client { memory_use: Smtp, owner, len, announced: Some(len), slow_from: (u64::MAX, HOUR) }
     }
 
     fn unannounced(mut self) -> Client {
@@ -69,15 +63,8 @@ impl Client {
                 None => buffer.set_limit(SIZE_MAX, 2 * SIZE_MAX),
             }
             let is_slow = buffer.received() >= self.slow_from.0;
-            sleep(if is_slow {
-                self.slow_from.1
-            } else {
-                SECOND / 1000
-            })
-            .await;
-            buffer
-                .push(&PIECE[..(end - buffer.received()) as usize])
-                .await?;
+            sleep(if is_slow { self.slow_from.1 } else { SECOND / 1000 }).await;
+            buffer.push(&PIECE[..(end - buffer.received()) as usize]).await?;
         }
         let (bytes, (), reservation) = buffer.finish(2 * self.len).await?;
         assert_eq!(bytes.len() as u64, self.len);
@@ -215,10 +202,7 @@ async fn waiter_is_refused_when_the_pool_makes_no_progress() {
     assert!(pool.try_reserve(Imap, Account(2), SIZE_MAX).is_none());
     assert!(pool.reserve(Imap, Account(2), SIZE_MAX).await.is_err());
     let imap = pool.usage().uses[Imap as usize];
-    assert_eq!(
-        (imap.refusals, imap.since_refusal),
-        (1, Some(Duration::ZERO))
-    );
+    assert_eq!((imap.refusals, imap.since_refusal), (1, Some(Duration::ZERO)));
 }
 
 #[tokio::test(start_paused = true)]
@@ -294,20 +278,14 @@ async fn random_request(pool: MemoryPool, in_use: Arc<AtomicU64>, seed: u64, mut
         let _body = body.into_parts();
         // Only a deadlock could make this fail.
         let reserved = pool.reserve(memory_use, owner, len).await;
-        Some((
-            reserved.unwrap_or_else(|_| panic!("seed {seed}: refused")),
-            len,
-        ))
+        Some((reserved.unwrap_or_else(|_| panic!("seed {seed}: refused")), len))
     };
     let cancel_after = [random.time(5_000), 24 * HOUR, 24 * HOUR][random.below(3) as usize];
     if let Ok(Some((_reservation, bytes))) = timeout(cancel_after, reserve).await {
         let _response = (memory_use == Jmap).then(|| pool.charge(Jmap, owner, len));
         let processed = in_use.fetch_add(bytes, Ordering::Relaxed) + bytes;
         let used = pool.usage().used;
-        assert!(
-            processed <= used && used <= TOTAL,
-            "seed {seed}: {processed}, {used}"
-        );
+        assert!(processed <= used && used <= TOTAL, "seed {seed}: {processed}, {used}");
         sleep(random.time(3_000)).await;
         in_use.fetch_sub(bytes, Ordering::Relaxed);
     }

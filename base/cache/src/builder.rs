@@ -26,10 +26,7 @@ pub enum EvictionPolicy {
 
 impl<K: 'static, V: 'static> CacheBuilder<K, V> {
     pub(crate) fn new() -> Self {
-        CacheBuilder {
-            settings: Settings::default(),
-            types: PhantomData,
-        }
+        CacheBuilder { settings: Settings::default(), types: PhantomData }
     }
 
     /// Limits the total weight of the entries.
@@ -46,9 +43,8 @@ impl<K: 'static, V: 'static> CacheBuilder<K, V> {
 
     /// Sets the function that weighs an entry when it is inserted. The default weight is 1.
     pub fn weigher(mut self, weigher: impl Fn(&K, &V) -> u32 + Send + Sync + 'static) -> Self {
-        self.settings.weigher = Some(Box::new(move |key, value| {
-            weigher(downcast(key), downcast(value))
-        }));
+        self.settings.weigher =
+            Some(Box::new(move |key, value| weigher(downcast(key), downcast(value))));
         self
     }
 
@@ -78,9 +74,6 @@ impl<K: 'static, V: 'static> CacheBuilder<K, V> {
 
     /// Creates the cache.
     pub fn build(self) -> Cache<K, V> {
-        Cache {
-            erased: erased::build(self.settings),
-            types: PhantomData,
-        }
+        Cache { erased: erased::build(self.settings), types: PhantomData }
     }
 }

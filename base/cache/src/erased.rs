@@ -60,12 +60,10 @@ pub(crate) fn build(settings: Settings) -> Arc<dyn ErasedCache> {
         let capacity = u32::try_from(settings.max_capacity.unwrap_or(u64::MAX)).unwrap_or(u32::MAX);
         let max_entry_weight = settings.max_entry_weight;
         builder =
-            builder.weigher(
-                move |key: &Key, value: &Value| match weigher(&**key, &**value) {
-                    weight if u64::from(weight) <= max_entry_weight => weight.min(capacity),
-                    weight => weight,
-                },
-            );
+            builder.weigher(move |key: &Key, value: &Value| match weigher(&**key, &**value) {
+                weight if u64::from(weight) <= max_entry_weight => weight.min(capacity),
+                weight => weight,
+            });
     }
     if let Some(duration) = settings.time_to_live {
         builder = builder.time_to_live(duration);

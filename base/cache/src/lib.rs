@@ -116,10 +116,7 @@ where
 
 impl<K, V> Clone for Cache<K, V> {
     fn clone(&self) -> Self {
-        Cache {
-            erased: Arc::clone(&self.erased),
-            types: PhantomData,
-        }
+        Cache { erased: Arc::clone(&self.erased), types: PhantomData }
     }
 }
 

@@ -103,11 +103,7 @@ pub(super) fn read(section: &TableReader<'_, '_>) -> Option<AcmeConfig> {
         section.reader.report(section.line_of("accept_terms"), text);
     }
     if config.eab_key_id.is_some() != config.eab_key_file.is_some() {
-        let given = if config.eab_key_id.is_some() {
-            "eab_key_id"
-        } else {
-            "eab_key_file"
-        };
+        let given = if config.eab_key_id.is_some() { "eab_key_id" } else { "eab_key_file" };
         let text = "acme.eab_key_id and acme.eab_key_file are expected together; the CA provides both values";
         section.reader.report(section.line_of(given), text);
     }
@@ -132,10 +128,7 @@ fn update_server(text: &str) -> Result<String, String> {
         return Ok(address.to_string());
     }
     let (host, port) = text.split_once(':').unwrap_or((text, "53"));
-    match (
-        value::hostname(host.trim_end_matches('.')),
-        port.parse::<u16>(),
-    ) {
+    match (value::hostname(host.trim_end_matches('.')), port.parse::<u16>()) {
         (Ok(host), Ok(port)) => Ok(format!("{host}:{port}")),
         _ => Err(format!(
             "{text:?}: expected a name server, such as \"ns1.example.org\" or \"192.0.2.53:5353\""

@@ -68,10 +68,7 @@ impl AdminSocketConfig {
     ) -> Result<AdminSocketConfig, ConfigProblems> {
         let problems = match Config::parse_with(text, path, environment) {
             Ok(config) => {
-                return Ok(AdminSocketConfig {
-                    path: config.admin.socket,
-                    problems: None,
-                });
+                return Ok(AdminSocketConfig { path: config.admin.socket, problems: None });
             }
             Err(problems) => problems,
         };
@@ -89,10 +86,7 @@ impl AdminSocketConfig {
             (None, None) => Some(Path::new(DEFAULT_DATA_DIR).join(ADMIN_SOCKET)),
         };
         match found {
-            Some(path) => Ok(AdminSocketConfig {
-                path,
-                problems: Some(problems),
-            }),
+            Some(path) => Ok(AdminSocketConfig { path, problems: Some(problems) }),
             None => Err(problems),
         }
     }

@@ -170,21 +170,13 @@ fn target(value: &TomlValue<'_, '_>) -> Result<String, String> {
     if let Some(place) = text.strip_prefix(S3) {
         return match place.split('/').next() {
             Some(bucket) if !bucket.is_empty() => Ok(text),
-            _ => Err(format!(
-                "{text:?} has no bucket name; use \"s3://BUCKET/PREFIX\""
-            )),
+            _ => Err(format!("{text:?} has no bucket name; use \"s3://BUCKET/PREFIX\"")),
         };
     }
     if text.contains("://") {
-        return Err(format!(
-            "{text:?} is neither a directory nor \"s3://BUCKET/PREFIX\""
-        ));
+        return Err(format!("{text:?} is neither a directory nor \"s3://BUCKET/PREFIX\""));
     }
-    if text
-        .split('/')
-        .next()
-        .is_some_and(|first| first.contains(':'))
-    {
+    if text.split('/').next().is_some_and(|first| first.contains(':')) {
         return Err(format!(
             "{text:?} looks like a remote path, which is not supported: mount the share and use \
              its mount point, or use \"s3://BUCKET/PREFIX\""
@@ -205,9 +197,7 @@ fn recipient(text: &str) -> Result<String, String> {
     }
     let is_key = text.strip_prefix("age1").is_some_and(|rest| {
         rest.len() == 58
-            && rest
-                .bytes()
-                .all(|byte| byte.is_ascii_lowercase() || byte.is_ascii_digit())
+            && rest.bytes().all(|byte| byte.is_ascii_lowercase() || byte.is_ascii_digit())
     });
     match is_key {
         true => Ok(text.to_owned()),
@@ -219,9 +209,7 @@ fn recipient(text: &str) -> Result<String, String> {
 }
 
 fn endpoint(text: &str) -> Result<String, String> {
-    let host = ["https://", "http://"]
-        .iter()
-        .find_map(|scheme| text.strip_prefix(scheme));
+    let host = ["https://", "http://"].iter().find_map(|scheme| text.strip_prefix(scheme));
     match host {
         Some(host) if !host.is_empty() && !host.contains(['@', ' ']) => Ok(text.to_owned()),
         _ => Err(format!(
@@ -272,19 +260,13 @@ mod tests {
             ("to = \"/b\"", "mailrook backup key"),
             ("to = \"s3://\"", "has no bucket name"),
             ("to = \"ftp://a/b\"", "neither a directory nor"),
-            (
-                "recipients = [\"AGE-SECRET-KEY-1ABC\"]",
-                "must not be stored on a server",
-            ),
+            ("recipients = [\"AGE-SECRET-KEY-1ABC\"]", "must not be stored on a server"),
             ("recipients = [\"age1abc\"]", "62 characters"),
             ("to = \"backup@nas.example.org:/b\"", "mount the share"),
             ("at = \"1:3\"", "such as \"01:30\""),
             ("at = \"24:00\"", "such as \"01:30\""),
             ("s3_access_key = \"a\"", "must be set together"),
-            (
-                "s3_instance_role = true\ns3_access_key = \"a\"",
-                "mutually exclusive",
-            ),
+            ("s3_instance_role = true\ns3_access_key = \"a\"", "mutually exclusive"),
             ("s3_endpoint = \"s3.example.net\"", "https://"),
         ] {
             let error = parse(text).unwrap_err();

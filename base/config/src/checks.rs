@@ -69,26 +69,10 @@ fn trusted_strangers(config: &Config) -> Vec<String> {
     let clients = Vec::from_iter(clients.flat_map(|client| client.networks.iter().copied()));
     for (key, networks, effect) in [
         ("smtp_client.networks", &clients, "act as a gateway"),
-        (
-            "filter.trusted",
-            &config.filter.trusted,
-            "bypass the spam filter",
-        ),
-        (
-            "login.trusted",
-            &config.login.trusted,
-            "guess passwords without delay",
-        ),
-        (
-            "connections.proxies",
-            &config.connections.proxies,
-            "claim any client address",
-        ),
-        (
-            "connections.http_proxies",
-            &config.connections.http_proxies,
-            "claim any client address",
-        ),
+        ("filter.trusted", &config.filter.trusted, "bypass the spam filter"),
+        ("login.trusted", &config.login.trusted, "guess passwords without delay"),
+        ("connections.proxies", &config.connections.proxies, "claim any client address"),
+        ("connections.http_proxies", &config.connections.http_proxies, "claim any client address"),
     ] {
         for network in networks.iter().filter(|network| has_strangers(&network.0)) {
             warnings.push(format!(
@@ -194,10 +178,7 @@ pub fn plaintext(config: &Config, login: &TableReader<'_, '_>) {
     }
     for (name, addresses) in config.listen.services() {
         let logs_in = STARTTLS_SERVICES.contains(&name);
-        if let Some(open) = addresses
-            .iter()
-            .find(|address| logs_in && !address.is_local())
-        {
+        if let Some(open) = addresses.iter().find(|address| logs_in && !address.is_local()) {
             let text = format!(
                 "login.plaintext is allowed only with local listeners, but listen.{name} includes \
                  {open}, which other hosts can reach"
@@ -224,19 +205,11 @@ pub fn admin(config: &Config, admin: &TableReader<'_, '_>) {
 /// Checks that the console has TCP addresses, a certificate and, for single sign-on, a provider.
 fn console(config: &Config, admin: &TableReader<'_, '_>) {
     let report = |key, text: &str| {
-        admin
-            .reader
-            .report(admin.line_of(key), format!("admin.{key} {text}"));
+        admin.reader.report(admin.line_of(key), format!("admin.{key} {text}"));
     };
     let addresses = &config.admin.listen_tls;
-    if addresses
-        .iter()
-        .any(|address| matches!(address, ListenAddress::Unix(_)))
-    {
-        report(
-            "listen_tls",
-            "accepts only TCP addresses, such as \"*:8443\"",
-        );
+    if addresses.iter().any(|address| matches!(address, ListenAddress::Unix(_))) {
+        report("listen_tls", "accepts only TCP addresses, such as \"*:8443\"");
     }
     if !addresses.is_empty() && config.tls.certificate.is_empty() && config.acme.is_none() {
         let text = "needs a certificate: add [acme] to obtain one, or [[tls.certificate]] with \
@@ -327,10 +300,7 @@ pub fn addresses(
     for (section, name, list) in of_services.chain(others) {
         for address in list {
             let full = section.full_key(name);
-            match taken
-                .iter()
-                .find(|(_, other)| addresses_conflict(other, address))
-            {
+            match taken.iter().find(|(_, other)| addresses_conflict(other, address)) {
                 Some((other_name, other)) => {
                     let text = format!(
                         "{full}: {address} conflicts with {other} in {other_name}; give each \
@@ -373,28 +343,14 @@ fn addresses_conflict(one: &ListenAddress, other: &ListenAddress) -> bool {
 /// Checks that the largest message fits in `memory_max`; otherwise it would be deferred forever.
 pub fn smtp_memory(smtp: &SmtpConfig, section: &TableReader<'_, '_>) {
     let needed = smtp_memory_min(smtp.message_size_max.0);
-    check_memory(
-        section,
-        "message_size_max",
-        smtp.message_size_max,
-        1,
-        smtp.memory_max,
-        needed,
-    );
+    check_memory(section, "message_size_max", smtp.message_size_max, 1, smtp.memory_max, needed);
 }
 
 /// Checks that the largest APPEND fits in `memory_max`. One command may carry several messages.
 pub fn imap_memory(imap: &ImapConfig, section: &TableReader<'_, '_>) {
     let needed = append_memory_min(imap.append_size_max.0);
     let factor = append_memory_min(1) - append_memory_min(0);
-    check_memory(
-        section,
-        "append_size_max",
-        imap.append_size_max,
-        factor,
-        imap.memory_max,
-        needed,
-    );
+    check_memory(section, "append_size_max", imap.append_size_max, factor, imap.memory_max, needed);
 }
 
 /// Reports an error if `memory_max` is below `needed`, which grows by `factor` bytes per byte of
@@ -409,10 +365,7 @@ fn check_memory(
     needed: u64,
 ) {
     const MB: u64 = 1_000_000;
-    let Some(missing) = needed
-        .checked_sub(memory_max.0)
-        .filter(|missing| *missing > 0)
-    else {
+    let Some(missing) = needed.checked_sub(memory_max.0).filter(|missing| *missing > 0) else {
         return;
     };
     let memory_min = ByteSize(needed.div_ceil(MB) * MB);
@@ -423,9 +376,7 @@ fn check_memory(
         section.full_key(name),
         section.full_key("memory_max"),
     );
-    let line = section
-        .line_of(name)
-        .or_else(|| section.line_of("memory_max"));
+    let line = section.line_of(name).or_else(|| section.line_of("memory_max"));
     section.reader.report(line, text);
 }
 
@@ -435,10 +386,7 @@ pub fn connections(connections: &ConnectionsConfig, section: &TableReader<'_, '_
     let all = ("max", connections.max);
     let of_address = ("per_address_max", connections.per_address_max);
     let pending = ("pending_max", connections.pending_max);
-    let pending_of_address = (
-        "pending_per_address_max",
-        connections.pending_per_address_max,
-    );
+    let pending_of_address = ("pending_per_address_max", connections.pending_per_address_max);
     for (part, whole) in [
         (of_address, all),
         (pending, all),

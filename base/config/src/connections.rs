@@ -87,10 +87,7 @@ impl ConnectionsConfig {
 fn proxy_listener(name: &str) -> Result<String, String> {
     match PROXY_LISTENERS.contains(&name) {
         true => Ok(name.to_owned()),
-        false => Err(format!(
-            "{name:?} is not one of {}",
-            PROXY_LISTENERS.join(", ")
-        )),
+        false => Err(format!("{name:?} is not one of {}", PROXY_LISTENERS.join(", "))),
     }
 }
 

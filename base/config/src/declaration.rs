@@ -299,11 +299,7 @@ pub(crate) fn defaults<T>(read: fn(&TableReader<'_, '_>) -> T) -> T {
 }
 
 pub(crate) fn new_setting(key: &'static str, help: &'static str) -> Setting {
-    Setting {
-        key,
-        help,
-        ..Setting::default()
-    }
+    Setting { key, help, ..Setting::default() }
 }
 
 pub(crate) fn read_key<P: ValueParser>(
@@ -317,10 +313,7 @@ pub(crate) fn read_key<P: ValueParser>(
 pub(crate) fn parse_default<P: ValueParser>(parser: &P, text: String) -> P::Value {
     const TESTED: &str = "defaults are constants, which the tests parse";
     let value = DeValue::parse(&text).expect(TESTED);
-    let value = TomlValue {
-        value: value.get_ref(),
-        folder: Path::new("/"),
-    };
+    let value = TomlValue { value: value.get_ref(), folder: Path::new("/") };
     parser.parse(&value).expect(TESTED)
 }
 

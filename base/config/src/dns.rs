@@ -65,9 +65,7 @@ impl DnsConfig {
         let servers = match self.servers.as_slice() {
             [] => NameServers::System,
             some => NameServers::Addresses(
-                some.iter()
-                    .map(|DnsServerAddress(address)| *address)
-                    .collect(),
+                some.iter().map(|DnsServerAddress(address)| *address).collect(),
             ),
         };
         ResolverSettings {
@@ -118,11 +116,8 @@ impl Serialize for DnsServerAddress {
     }
 }
 
-const DNSSEC_MODES: &[(&str, DnssecMode)] = &[
-    ("auto", DnssecMode::Auto),
-    ("on", DnssecMode::On),
-    ("off", DnssecMode::Off),
-];
+const DNSSEC_MODES: &[(&str, DnssecMode)] =
+    &[("auto", DnssecMode::Auto), ("on", DnssecMode::On), ("off", DnssecMode::Off)];
 
 pub(super) fn read(section: &TableReader<'_, '_>) -> DnsConfig {
     let dns = DnsConfig::read(section);
@@ -147,10 +142,7 @@ mod tests {
     fn insecure_zones_reach_the_resolver() {
         let config = parse("[dns]\ninsecure_zones = [\"Corp.lan.\"]").unwrap();
         assert_shown_whole(&config);
-        assert_eq!(
-            config.dns.resolver_settings().insecure_zones[0].as_str(),
-            "corp.lan"
-        );
+        assert_eq!(config.dns.resolver_settings().insecure_zones[0].as_str(), "corp.lan");
         for wrong in [".", "*.corp.lan"] {
             let error = parse(&format!("[dns]\ninsecure_zones = [\"{wrong}\"]")).unwrap_err();
             assert!(error.contains("is not a zone name"), "{error}");

@@ -58,11 +58,7 @@ fn example() -> String {
                 text += "\n";
             }
         } else {
-            let hash = if table.kind == TableKind::Plain {
-                ""
-            } else {
-                "#"
-            };
+            let hash = if table.kind == TableKind::Plain { "" } else { "#" };
             let help = comment(table.help, table_restarts);
             text += &format!("\n{help}{hash}{}\n", table.header());
         }
@@ -187,9 +183,7 @@ fn agreement_table() -> String {
         let mut keys: BTreeMap<AgreementScope, Vec<String>> = BTreeMap::new();
         for setting in &table.settings {
             if let Some(scope) = setting.must_agree {
-                keys.entry(scope)
-                    .or_default()
-                    .push(format!("`{}`", setting.key));
+                keys.entry(scope).or_default().push(format!("`{}`", setting.key));
             }
         }
         for (scope, keys) in keys {

@@ -74,9 +74,7 @@ pub(crate) fn underscore_warning(name: &str) -> Option<String> {
     if !name.starts_with("MAILROOK_") || name.starts_with(PREFIX) {
         return None;
     }
-    let mut names = declared_paths()
-        .into_iter()
-        .map(|path| variable_name(&path));
+    let mut names = declared_paths().into_iter().map(|path| variable_name(&path));
     let meant = names.find(|known| known.replace("__", "_") == name.replace("__", "_"))?;
     Some(format!("{name} has no effect; did you mean {meant}?"))
 }
@@ -134,17 +132,12 @@ impl Variable {
             if index == count {
                 entries.push(empty_table());
             }
-            slot = entries
-                .get_mut(index)
-                .expect("the entry was just added if missing");
+            slot = entries.get_mut(index).expect("the entry was just added if missing");
             rest = behind;
         }
         if rest.is_empty() {
             let value = DeValue::parse(text).map_err(|_| {
-                format!(
-                    "expected inline TOML, or one variable per key: {}__…",
-                    self.name
-                )
+                format!("expected inline TOML, or one variable per key: {}__…", self.name)
             })?;
             *slot = located(value.into_inner(), at);
             return Ok(());
@@ -251,10 +244,7 @@ fn located(value: DeValue<'_>, at: usize) -> Spanned<DeValue<'_>> {
         DeValue::Table(entries) => {
             let mut table = DeTable::new();
             for (key, value) in entries {
-                table.insert(
-                    located_key(key.get_ref(), at),
-                    located(value.into_inner(), at),
-                );
+                table.insert(located_key(key.get_ref(), at), located(value.into_inner(), at));
             }
             DeValue::Table(table)
         }

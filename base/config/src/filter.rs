@@ -197,30 +197,21 @@ const GREYLISTED: &[(&str, GreylistScopeConfig)] = &[
     ("all", GreylistScopeConfig::All),
 ];
 
-const EARLY: &[(&str, EarlyTalkerConfig)] = &[
-    ("refuse", EarlyTalkerConfig::Refuse),
-    ("score", EarlyTalkerConfig::Score),
-];
+const EARLY: &[(&str, EarlyTalkerConfig)] =
+    &[("refuse", EarlyTalkerConfig::Refuse), ("score", EarlyTalkerConfig::Score)];
 
-const LISTED: &[(&str, DnsListSubjectConfig)] = &[
-    ("address", DnsListSubjectConfig::Address),
-    ("domain", DnsListSubjectConfig::Domain),
-];
+const LISTED: &[(&str, DnsListSubjectConfig)] =
+    &[("address", DnsListSubjectConfig::Address), ("domain", DnsListSubjectConfig::Domain)];
 
 pub(super) fn read(section: &TableReader<'_, '_>) -> SpamFilterConfig {
     let filter = SpamFilterConfig::read(section);
-    if let Some(refuse) = filter
-        .reject_threshold
-        .filter(|from| *from < filter.spam_threshold)
-    {
+    if let Some(refuse) = filter.reject_threshold.filter(|from| *from < filter.spam_threshold) {
         let text = format!(
             "filter.reject_threshold = {refuse} is below spam_threshold = {}, which would reject \
              mail that is not classified as spam; set it to {} or more",
             filter.spam_threshold, filter.spam_threshold
         );
-        section
-            .reader
-            .report(section.line_of("reject_threshold"), text);
+        section.reader.report(section.line_of("reject_threshold"), text);
     }
     filter
 }
@@ -232,19 +223,11 @@ fn read_lists(section: &TableReader<'_, '_>) -> Vec<DnsListConfig> {
         entry.reader.report(Some(*line), text);
     }
     let lists = tables.iter();
-    lists
-        .filter_map(|(entry, line)| read_list(entry, *line))
-        .collect()
+    lists.filter_map(|(entry, line)| read_list(entry, *line)).collect()
 }
 
 fn read_list(entry: &TableReader<'_, '_>, line: usize) -> Option<DnsListConfig> {
-    let DnsListKeys {
-        zone,
-        of,
-        points,
-        codes,
-        refuse,
-    } = DnsListKeys::read(entry);
+    let DnsListKeys { zone, of, points, codes, refuse } = DnsListKeys::read(entry);
     let missing = |name: &str, example: &str| {
         let text = format!("filter.list: {name} is missing; for example, {example}");
         entry.reader.report(Some(line), text);
@@ -293,9 +276,9 @@ fn parse_return_code(text: &str) -> Result<(Ipv4Addr, SpamScoreConfig), String> 
     }
     // RFC 5782 §2.1, §5. Large lists return 127.255.255.x to resolvers that they refuse to serve.
     match answer.octets() {
-        [127, 0, 0, 0 | 1] | [127, 255, 255, _] => Err(format!(
-            "{answer} is a DNS list error code and cannot have a score"
-        )),
+        [127, 0, 0, 0 | 1] | [127, 255, 255, _] => {
+            Err(format!("{answer} is a DNS list error code and cannot have a score"))
+        }
         [127, ..] => Ok((answer, SpamScoreConfig(counts))),
         _ => Err(format!(
             "{answer} is not a DNS list return code; expected an address in 127.0.0.0/8, such as \
@@ -312,10 +295,7 @@ fn parse_score(min: i32) -> Bounded<SpamScoreConfig> {
             DeValue::Integer(number) => number.as_str(),
             DeValue::Float(number) => number.as_str(),
             _ => {
-                return Err(format!(
-                    "expected a score such as 3.5, found {}",
-                    value.kind_name()
-                ));
+                return Err(format!("expected a score such as 3.5, found {}", value.kind_name()));
             }
         };
         let found = parse_tenths(text).filter(|tenths| (min..=POINTS_MAX).contains(tenths));
@@ -378,10 +358,7 @@ mod tests {
         )
         .unwrap();
         assert_eq!(config.filter.reject_threshold, Some(SpamScoreConfig(125)));
-        assert_eq!(
-            config.filter.list[0].codes[&[127, 0, 0, 10].into()],
-            SpamScoreConfig(-5)
-        );
+        assert_eq!(config.filter.list[0].codes[&[127, 0, 0, 10].into()], SpamScoreConfig(-5));
         assert_shown_whole(&config);
     }
 
@@ -423,10 +400,7 @@ mod tests {
                  address in 127.0.0.0/8, such as \"127.0.0.2=4.0\"",
             ),
         ] {
-            assert_eq!(
-                parse(&format!("[filter]\n{filter}\n")).unwrap_err(),
-                expected
-            );
+            assert_eq!(parse(&format!("[filter]\n{filter}\n")).unwrap_err(), expected);
         }
     }
 }

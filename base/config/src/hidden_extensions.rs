@@ -139,10 +139,7 @@ impl HiddenExtension<String> {
         let (name, client) = parse_entry(text, IMAP_CAPABILITIES, "QRESYNC for Thunderbird")?;
         // The log shows the name in quotes.
         let client = client.map(|client| client.trim_matches(['"', '\'']).to_owned());
-        if client
-            .as_ref()
-            .is_some_and(|client| client.is_empty() || client.contains('*'))
-        {
+        if client.as_ref().is_some_and(|client| client.is_empty() || client.contains('*')) {
             return Err(format!(
                 "{text:?}: expected a client's whole name; {name:?} alone applies to all clients"
             ));
@@ -197,11 +194,7 @@ fn parse_entry<'t>(
 
 fn parse_name(text: &str, known: Extensions) -> Result<&'static str, String> {
     let mut names: Vec<&'static str> = known.iter().map(|(name, _)| *name).collect();
-    if let Some(name) = names
-        .iter()
-        .copied()
-        .find(|name| name.eq_ignore_ascii_case(text))
-    {
+    if let Some(name) = names.iter().copied().find(|name| name.eq_ignore_ascii_case(text)) {
         return Ok(name);
     }
     let reason = match text.to_ascii_uppercase().split('=').next() {
@@ -253,21 +246,12 @@ mod tests {
             (None, "NOTIFY"),
             (Some("Mail"), "NOTIFY"),
             (Some("Microsoft Office 365"), "NOTIFY UIDONLY"),
-            (
-                Some("mail for windows"),
-                "NOTIFY ESEARCH ESORT PARTIAL SEARCHRES IMAP4rev2",
-            ),
+            (Some("mail for windows"), "NOTIFY ESEARCH ESORT PARTIAL SEARCHRES IMAP4rev2"),
         ] {
             assert_eq!(config.imap.hidden_from(client).join(" "), hidden);
         }
-        for (client, hidden) in [
-            ("192.0.2.7", "DSN 8BITMIME SMTPUTF8"),
-            ("2001:db8::1", "DSN"),
-        ] {
-            assert_eq!(
-                config.smtp.hidden_from(client.parse().unwrap()).join(" "),
-                hidden
-            );
+        for (client, hidden) in [("192.0.2.7", "DSN 8BITMIME SMTPUTF8"), ("2001:db8::1", "DSN")] {
+            assert_eq!(config.smtp.hidden_from(client.parse().unwrap()).join(" "), hidden);
         }
     }
 

@@ -135,15 +135,11 @@ impl HookAddressConfig {
         };
         if let Some(path) = text.strip_prefix("unix:") {
             let absolute = path.starts_with('/');
-            return absolute
-                .then(|| HookAddressConfig::Unix(path.into()))
-                .ok_or_else(wrong);
+            return absolute.then(|| HookAddressConfig::Unix(path.into())).ok_or_else(wrong);
         }
         let (host, port) = text.rsplit_once(':').ok_or_else(wrong)?;
         let port = port.parse().ok().filter(|port| *port > 0);
-        let bare = host
-            .strip_prefix('[')
-            .and_then(|host| host.strip_suffix(']'));
+        let bare = host.strip_prefix('[').and_then(|host| host.strip_suffix(']'));
         let is_host = match bare {
             Some(v6) => v6.parse::<Ipv6Addr>().is_ok(),
             None => {
@@ -152,10 +148,9 @@ impl HookAddressConfig {
             }
         };
         match port {
-            Some(port) if is_host => Ok(HookAddressConfig::Tcp {
-                host: bare.unwrap_or(host).to_owned(),
-                port,
-            }),
+            Some(port) if is_host => {
+                Ok(HookAddressConfig::Tcp { host: bare.unwrap_or(host).to_owned(), port })
+            }
             _ => Err(wrong()),
         }
     }
@@ -163,10 +158,7 @@ impl HookAddressConfig {
 
 impl From<SocketAddr> for HookAddressConfig {
     fn from(address: SocketAddr) -> HookAddressConfig {
-        HookAddressConfig::Tcp {
-            host: address.ip().to_string(),
-            port: address.port(),
-        }
+        HookAddressConfig::Tcp { host: address.ip().to_string(), port: address.port() }
     }
 }
 
@@ -212,15 +204,11 @@ pub(super) fn read(root: &TableReader<'_, '_>) -> Vec<HookConfig> {
     hooks
 }
 
-const KINDS: &[(&str, HookProtocolConfig)] = &[
-    ("milter", HookProtocolConfig::Milter),
-    ("rspamd", HookProtocolConfig::Rspamd),
-];
+const KINDS: &[(&str, HookProtocolConfig)] =
+    &[("milter", HookProtocolConfig::Milter), ("rspamd", HookProtocolConfig::Rspamd)];
 
-const FAILING: &[(&str, HookFailureConfig)] = &[
-    ("accept", HookFailureConfig::Accept),
-    ("defer", HookFailureConfig::Defer),
-];
+const FAILING: &[(&str, HookFailureConfig)] =
+    &[("accept", HookFailureConfig::Accept), ("defer", HookFailureConfig::Defer)];
 
 fn read_hook(entry: &TableReader<'_, '_>, line: usize) -> Option<HookConfig> {
     let HookKeys {
@@ -270,21 +258,14 @@ fn read_hook(entry: &TableReader<'_, '_>, line: usize) -> Option<HookConfig> {
 impl Config {
     /// Returns a warning for each way by which inbound mail bypasses the hooks.
     pub fn hook_bypasses(&self) -> Vec<String> {
-        let has_hook = |source: HookMailSource| {
-            self.hook
-                .iter()
-                .any(|hook| hook.applies_to.contains(&source))
-        };
+        let has_hook =
+            |source: HookMailSource| self.hook.iter().any(|hook| hook.applies_to.contains(&source));
         let mut warnings = Vec::new();
         if !has_hook(HookMailSource::Inbound) {
             return warnings;
         }
         let listed = Vec::from_iter(self.smtp_client.iter().flat_map(|entry| &entry.networks));
-        let trusted = self
-            .filter
-            .trusted
-            .iter()
-            .filter(|one| !listed.contains(one));
+        let trusted = self.filter.trusted.iter().filter(|one| !listed.contains(one));
         let trusted = Vec::from_iter(trusted.map(|one| one.0.to_string())).join(", ");
         if !trusted.is_empty() {
             warnings.push(format!(
@@ -305,9 +286,7 @@ fn judged(text: &str) -> Result<HookMailSource, String> {
         "inbound" => Ok(HookMailSource::Inbound),
         "submission" => Ok(HookMailSource::Submission),
         "lmtp" => Ok(HookMailSource::Lmtp),
-        _ => Err(format!(
-            "{text:?} is not one of \"inbound\", \"submission\", \"lmtp\""
-        )),
+        _ => Err(format!("{text:?} is not one of \"inbound\", \"submission\", \"lmtp\"")),
     }
 }
 
@@ -328,11 +307,7 @@ mod tests {
         let [first, second] = [0, 1].map(|n| &config.hook[n]);
         assert_eq!(
             (first.name.as_str(), first.kind, first.on_failure),
-            (
-                "unix:/run/a.sock",
-                HookProtocolConfig::Milter,
-                HookFailureConfig::Accept
-            )
+            ("unix:/run/a.sock", HookProtocolConfig::Milter, HookFailureConfig::Accept)
         );
         assert_eq!(first.applies_to, [HookMailSource::Inbound]);
         assert_eq!(second.kind, HookProtocolConfig::Rspamd);
@@ -356,12 +331,8 @@ mod tests {
 
     #[test]
     fn addresses_print_what_they_read() {
-        for text in [
-            "127.0.0.1:8891",
-            "[::1]:8891",
-            "filter.example.org:11333",
-            "unix:/run/x.sock",
-        ] {
+        for text in ["127.0.0.1:8891", "[::1]:8891", "filter.example.org:11333", "unix:/run/x.sock"]
+        {
             assert_eq!(HookAddressConfig::parse(text).unwrap().to_string(), text);
         }
         for text in [
@@ -413,9 +384,6 @@ mod tests {
         let many = (0..=HOOKS_MAX)
             .map(|n| format!("[[hook]]\nkind = \"milter\"\naddress = \"a:{}\"\n", n + 1));
         let many: String = many.collect();
-        assert_eq!(
-            parse(&many).unwrap_err(),
-            "53: hook: at most 16 filters are allowed"
-        );
+        assert_eq!(parse(&many).unwrap_err(), "53: hook: at most 16 filters are allowed");
     }
 }

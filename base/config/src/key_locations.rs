@@ -53,10 +53,7 @@ mod tests {
     fn the_nearest_table_comes_first() {
         let of = |key, table| describe_location(key, table).unwrap_or_default();
         assert_eq!(of("user", "outgoing"), "in [[outgoing.route]]");
-        assert_eq!(
-            of("user", "smtp"),
-            "before the first table or in [[outgoing.route]]"
-        );
+        assert_eq!(of("user", "smtp"), "before the first table or in [[outgoing.route]]");
         assert_eq!(of("shards", "listen"), "in [store]");
         assert_eq!(of("xyzzy", "smtp"), "");
         assert!(is_known("admin") && is_known("data_dir") && !is_known("data_dri"));

@@ -151,10 +151,7 @@ struct PresetDefaults {
 
 const PRESETS: &[(&str, LdapPreset)] = &[
     (LdapPreset::OpenLdap.name(), LdapPreset::OpenLdap),
-    (
-        LdapPreset::ActiveDirectory.name(),
-        LdapPreset::ActiveDirectory,
-    ),
+    (LdapPreset::ActiveDirectory.name(), LdapPreset::ActiveDirectory),
     (LdapPreset::FreeIpa.name(), LdapPreset::FreeIpa),
 ];
 
@@ -218,9 +215,7 @@ impl LdapUrl {
             return Err(wrong("has several URLs, which must be separate strings"));
         }
         if rest.contains(['/', '?', '@']) {
-            return Err(wrong(
-                "has a DN or user, which belong in base_dn and bind_dn",
-            ));
+            return Err(wrong("has a DN or user, which belong in base_dn and bind_dn"));
         }
         let (host, port) = match rest.rsplit_once(':').filter(|_| !rest.ends_with(']')) {
             Some((host, port)) => (host, port.parse().ok().filter(|port| *port != 0)),
@@ -244,11 +239,7 @@ impl LdapUrl {
                 .as_str()
                 .to_owned(),
         };
-        Ok(LdapUrl {
-            implicit_tls,
-            host,
-            port,
-        })
+        Ok(LdapUrl { implicit_tls, host, port })
     }
 
     /// True if the server is on this host.
@@ -300,26 +291,14 @@ fn strings(names: &[&str]) -> Vec<String> {
 /// Reports each missing key. An invalid value has already been reported.
 fn has_required_keys(section: &TableReader<'_, '_>) -> bool {
     const REQUIRED: [(&str, &str); 5] = [
-        (
-            "urls",
-            "list the servers, such as urls = [\"ldaps://ldap1.example.org\"]",
-        ),
-        (
-            "preset",
-            "set it to \"openldap\", \"active-directory\" or \"freeipa\"",
-        ),
+        ("urls", "list the servers, such as urls = [\"ldaps://ldap1.example.org\"]"),
+        ("preset", "set it to \"openldap\", \"active-directory\" or \"freeipa\""),
         (
             "bind_dn",
             "name the service account, such as bind_dn = \"cn=mailrook,dc=example,dc=org\"",
         ),
-        (
-            "bind_password_file",
-            "name a file that contains only the service account's password",
-        ),
-        (
-            "base_dn",
-            "name the subtree with the users, such as base_dn = \"dc=example,dc=org\"",
-        ),
+        ("bind_password_file", "name a file that contains only the service account's password"),
+        ("base_dn", "name the subtree with the users, such as base_dn = \"dc=example,dc=org\""),
     ];
     let mut complete = true;
     for (name, remedy) in REQUIRED {
@@ -359,9 +338,7 @@ fn dn(value: &TomlValue<'_, '_>) -> Result<String, String> {
     let text = single_line(value)?;
     match text.split_once('=') {
         Some((name, _)) if attribute(name).is_ok() => Ok(text.trim().to_owned()),
-        _ => Err(format!(
-            "{text:?} is not a DN; expected one such as \"dc=example,dc=org\""
-        )),
+        _ => Err(format!("{text:?} is not a DN; expected one such as \"dc=example,dc=org\"")),
     }
 }
 
@@ -371,9 +348,7 @@ fn attribute(text: &str) -> Result<String, String> {
     let fits = |byte: u8| byte.is_ascii_alphanumeric() || b"-.;".contains(&byte);
     match name.starts_with(|c: char| c.is_ascii_alphanumeric()) && name.bytes().all(fits) {
         true => Ok(name.to_owned()),
-        false => Err(format!(
-            "{text:?} is not an attribute name; expected one such as \"mail\""
-        )),
+        false => Err(format!("{text:?} is not an attribute name; expected one such as \"mail\"")),
     }
 }
 
@@ -400,10 +375,7 @@ fn search_filter(text: &str) -> Result<String, String> {
     if text.len() > FILTER_BYTES_MAX {
         return Err(format!("expected at most {FILTER_BYTES_MAX} bytes"));
     }
-    if ["=%s", "=%u", "=%n", "%{"]
-        .iter()
-        .any(|variable| text.contains(variable))
-    {
+    if ["=%s", "=%u", "=%n", "%{"].iter().any(|variable| text.contains(variable)) {
         return Err(wrong("has a variable, but must select all entries at once"));
     }
     let whole = match text.trim() {

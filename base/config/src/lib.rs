@@ -252,10 +252,7 @@ impl Config {
     }
 
     fn read(path: &Path, environment: &Environment) -> Result<(PathBuf, String), ConfigError> {
-        let at_fault = |error| ConfigError::Read {
-            path: path.to_owned(),
-            error,
-        };
+        let at_fault = |error| ConfigError::Read { path: path.to_owned(), error };
         let path = std::path::absolute(path).map_err(at_fault)?;
         let mut bytes = Vec::new();
         let file = match fs::File::open(&path) {
@@ -292,16 +289,11 @@ impl Config {
     ) -> Result<Config, ConfigProblems> {
         let folder = path.parent().unwrap_or(Path::new("/"));
         let reader = ConfigReader::new(text, folder).with_environment(environment);
-        let config = reader
-            .document()
-            .and_then(|document| read(&reader.root(&document)));
+        let config = reader.document().and_then(|document| read(&reader.root(&document)));
         let problems = reader.into_problems();
         match config {
             Some(config) if problems.is_empty() => Ok(config),
-            _ => Err(ConfigProblems {
-                file: path.display().to_string(),
-                problems,
-            }),
+            _ => Err(ConfigProblems { file: path.display().to_string(), problems }),
         }
     }
 
@@ -414,12 +406,7 @@ fn declared_tables() -> Vec<SettingTable> {
 }
 
 fn read(root: &TableReader<'_, '_>) -> Option<Config> {
-    let TopLevelKeys {
-        hostname,
-        data_dir,
-        user,
-        roles,
-    } = TopLevelKeys::read(root);
+    let TopLevelKeys { hostname, data_dir, user, roles } = TopLevelKeys::read(root);
     let hostname = hostname.or_else(|| system_hostname(root));
     let acme = acme::read(&root.table("acme"));
     let needs_port_80 = acme.as_ref().is_some_and(|acme| !acme.uses_dns());
@@ -442,9 +429,7 @@ fn read(root: &TableReader<'_, '_>) -> Option<Config> {
     let budget = memory.budget_bytes();
     let smtp_config = SmtpConfig::read(&smtp, &bounds, budget);
     let imap_config = ImapConfig::read(&imap, budget);
-    let size_max = smtp_config
-        .message_size_max
-        .max(imap_config.append_size_max);
+    let size_max = smtp_config.message_size_max.max(imap_config.append_size_max);
     let mut config = Config {
         user,
         listen: ListenConfig::read(&listen, &roles, needs_port_80),

@@ -152,11 +152,7 @@ pub(super) fn default_managesieve(config: &mut Config, section: &TableReader<'_,
         ListenAddress::Unix(_) | ListenAddress::Systemd(_) => false,
     };
     let services = config.listen.services().map(|(_, addresses)| addresses);
-    let others = [
-        &config.admin.listen,
-        &config.admin.listen_tls,
-        &config.cluster.listen,
-    ];
+    let others = [&config.admin.listen, &config.admin.listen_tls, &config.cluster.listen];
     let is_taken = services.into_iter().chain(others).flatten().any(has_port);
     if section.line_of("managesieve").is_none()
         && config.has_role(NodeRole::Proxy)

@@ -51,8 +51,7 @@ fn tolerated(limit: MemoryLimit) -> u64 {
     let room = limit.bytes / 4 * 3;
     // A machine of 512 MiB reports less, and cannot lower its budget.
     let budget_min: u64 = MemoryShare::ALL.iter().map(|share| share.of(0)).sum();
-    room.saturating_sub(spam_model_excess(limit.default_budget()))
-        .max(room.min(budget_min))
+    room.saturating_sub(spam_model_excess(limit.default_budget())).max(room.min(budget_min))
 }
 
 /// Largest size limit, in whole MB, that fits the share of `budget` for messages.
@@ -89,17 +88,13 @@ impl Config {
         let total: u64 = sizes.sum();
         let tolerated = tolerated(limit);
         let (bound, mut remedy) = match self.memory.budget {
-            AutoSize::Fixed(budget) if total > budget.0 && total <= tolerated => (
-                format!("memory.budget = \"{budget}\""),
-                "raise memory.budget".to_owned(),
-            ),
+            AutoSize::Fixed(budget) if total > budget.0 && total <= tolerated => {
+                (format!("memory.budget = \"{budget}\""), "raise memory.budget".to_owned())
+            }
             _ if total <= tolerated => return None,
             _ => (
                 format!("a node with {} MiB of memory", limit.bytes / MIB),
-                format!(
-                    "give the node {} MiB of memory",
-                    self.memory_needed(limit) / MIB
-                ),
+                format!("give the node {} MiB of memory", self.memory_needed(limit) / MIB),
             ),
         };
         let keys = self.oversized_settings(limit);
@@ -123,9 +118,7 @@ impl Config {
             if total <= tolerated(limit) {
                 return limit.bytes;
             }
-            limit.bytes = (total.div_ceil(3) * 4)
-                .max(limit.bytes + 1)
-                .next_multiple_of(128 * MIB);
+            limit.bytes = (total.div_ceil(3) * 4).max(limit.bytes + 1).next_multiple_of(128 * MIB);
         }
     }
 
@@ -164,22 +157,10 @@ impl Config {
             ("imap.append_size_max", imap.append_size_max, size_max),
             ("smtp.memory_max", smtp.memory_max, for_smtp),
             ("imap.memory_max", imap.memory_max, for_imap),
-            (
-                "web.memory_max",
-                self.web.memory_max,
-                for_smtp.max(for_imap),
-            ),
+            ("web.memory_max", self.web.memory_max, for_smtp.max(for_imap)),
             ("imap.body_cache", imap.body_cache, Bodies.of(budget)),
-            (
-                "store.block_cache",
-                store.block_cache,
-                BlockCache.of(budget),
-            ),
-            (
-                "store.write_buffer",
-                store.write_buffer,
-                WriteBuffers.of(budget),
-            ),
+            ("store.block_cache", store.block_cache, BlockCache.of(budget)),
+            ("store.write_buffer", store.write_buffer, WriteBuffers.of(budget)),
             ("store.log_cache", store.log_cache, LogCache.of(budget)),
         ];
         settings
@@ -198,10 +179,7 @@ mod tests {
     use crate::testing::{assert_shown_whole, parse};
 
     fn limit(mib: u64) -> MemoryLimit {
-        MemoryLimit {
-            bytes: mib * MIB,
-            source: LimitSource::Cgroup,
-        }
+        MemoryLimit { bytes: mib * MIB, source: LimitSource::Cgroup }
     }
 
     /// Configuration of a node with all roles, and the default budget for `mib` of memory.
@@ -233,10 +211,7 @@ mod tests {
             assert!(config.message_memory().0 >= pool_memory_min(1_000_000_000));
             let (found, remedy) = config.memory_warning_under(limit(512)).unwrap();
             assert!(found.ends_with("a node with 512 MiB of memory"), "{found}");
-            assert!(
-                remedy.ends_with(&format!("or lower {table}.{key} to 51MB")),
-                "{remedy}"
-            );
+            assert!(remedy.ends_with(&format!("or lower {table}.{key} to 51MB")), "{remedy}");
             assert!(config.warnings().iter().any(|text| text.contains(key)));
         }
     }
@@ -257,10 +232,7 @@ mod tests {
     #[test]
     fn budget_above_the_limit_is_a_warning() {
         let (_, remedy) = node(4096, "").memory_warning_under(limit(512)).unwrap();
-        assert!(
-            remedy.ends_with("or lower memory.budget to 320MiB"),
-            "{remedy}"
-        );
+        assert!(remedy.ends_with("or lower memory.budget to 320MiB"), "{remedy}");
     }
 
     #[test]
@@ -268,10 +240,7 @@ mod tests {
         let config = node(820, "");
         assert_eq!(config.memory.budget_bytes(), 512 * MIB);
         let (_, remedy) = config.memory_warning_under(limit(512)).unwrap();
-        assert_eq!(
-            remedy,
-            "give the node 768 MiB of memory, or lower memory.budget to 320MiB"
-        );
+        assert_eq!(remedy, "give the node 768 MiB of memory, or lower memory.budget to 320MiB");
         assert_eq!(config.memory_warning_under(limit(768)), None);
     }
 
@@ -279,10 +248,7 @@ mod tests {
     fn budget_must_leave_room_for_the_spam_models() {
         assert_eq!(node(512, "").memory_warning_under(limit(460)), None);
         let (_, remedy) = node(608, "").memory_warning_under(limit(512)).unwrap();
-        assert_eq!(
-            remedy,
-            "give the node 640 MiB of memory, or lower memory.budget to 320MiB"
-        );
+        assert_eq!(remedy, "give the node 640 MiB of memory, or lower memory.budget to 320MiB");
     }
 
     #[test]

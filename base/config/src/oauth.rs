@@ -206,10 +206,7 @@ settings! {
 impl WebmailSignOnConfig {
     /// Creates the default settings for a public client.
     pub fn new(client_id: String) -> WebmailSignOnConfig {
-        WebmailSignOnConfig {
-            client_id,
-            ..defaults(WebmailSignOnConfig::read)
-        }
+        WebmailSignOnConfig { client_id, ..defaults(WebmailSignOnConfig::read) }
     }
 }
 
@@ -415,13 +412,8 @@ fn require_purpose(section: &TableReader<'_, '_>, any_audience: bool) -> Option<
 fn uses_jwks(section: &TableReader<'_, '_>) -> Option<bool> {
     const SOURCES: [&str; 3] = ["introspection_url", "jwks_file", "jwks_url"];
     const OF_KEYS: [&str; 4] = ["algorithms", "jwks_refresh", "jwks_keep", "jwks_retry"];
-    const OF_INTROSPECTION: [&str; 5] = [
-        "any_audience",
-        "client_id",
-        "client_secret_file",
-        "cache_lifetime",
-        "cache_entries",
-    ];
+    const OF_INTROSPECTION: [&str; 5] =
+        ["any_audience", "client_id", "client_secret_file", "cache_lifetime", "cache_entries"];
     let is_there = |name: &&&str| section.line_of(name).is_some();
     let there: Vec<&str> = SOURCES.iter().filter(is_there).copied().collect();
     if let [_, .., last] = there[..] {
@@ -451,9 +443,7 @@ fn issuer(text: &str) -> Result<HttpUrl, String> {
     let url = HttpUrl::parse(text)?;
     match url.has_query() {
         // RFC 8414 §2
-        true => Err(format!(
-            "{text:?} has a query string, which is not allowed in an issuer URL"
-        )),
+        true => Err(format!("{text:?} has a query string, which is not allowed in an issuer URL")),
         false => Ok(url),
     }
 }
@@ -482,9 +472,9 @@ fn audience(text: &str) -> Result<String, String> {
 fn required_claim(text: &str) -> Result<String, String> {
     let (name, value) = text.split_once('=').unwrap_or_default();
     match (name.trim(), value.trim()) {
-        ("", _) | (_, "") => Err(format!(
-            "{text:?} is not a claim with its value, such as \"hd=example.org\""
-        )),
+        ("", _) | (_, "") => {
+            Err(format!("{text:?} is not a claim with its value, such as \"hd=example.org\""))
+        }
         (name, value) => Ok(format!("{name}={value}")),
     }
 }
@@ -558,10 +548,7 @@ mod tests {
         assert_eq!(oauth.required_claims, ["groups=cn=mail"]);
         for entry in ["hd", "hd=", "=a.test"] {
             let problems = with(entry).unwrap_err();
-            assert!(
-                problems.contains("not a claim with its value"),
-                "{problems}"
-            );
+            assert!(problems.contains("not a claim with its value"), "{problems}");
         }
     }
 
@@ -584,10 +571,7 @@ mod tests {
         for (tables, said) in [
             ("[oauth.webmail]", "oauth.webmail.client_id is missing"),
             ("client_id = \"w\"", "move it to [oauth.webmail]"),
-            (
-                &format!("scope = \"mail\"\n{WEBMAIL}"),
-                "oauth.audience is missing",
-            ),
+            (&format!("scope = \"mail\"\n{WEBMAIL}"), "oauth.audience is missing"),
         ] {
             let problems = parse(tables).unwrap_err();
             assert!(problems.contains(said), "{problems}");

@@ -383,10 +383,7 @@ fn read_routes(section: &TableReader<'_, '_>) -> Vec<MailRouteConfig> {
         let Some(route) = read_route(&entry, &report) else {
             continue;
         };
-        if routes
-            .iter()
-            .any(|known| known.domain == route.domain && known.sender == route.sender)
-        {
+        if routes.iter().any(|known| known.domain == route.domain && known.sender == route.sender) {
             report(format!("duplicate route for {}", route.name()));
         } else if routes.len() == ROUTES_MAX {
             report(format!("at most {ROUTES_MAX} routes are allowed"));
@@ -435,10 +432,7 @@ fn read_route(entry: &TableReader<'_, '_>, report: &dyn Fn(String)) -> Option<Ma
         (None, None) => None,
     };
     let login = match (user, password_file) {
-        (Some(user), Some(password_file)) => Some(MailRouteCredentials {
-            user,
-            password_file,
-        }),
+        (Some(user), Some(password_file)) => Some(MailRouteCredentials { user, password_file }),
         (None, None) => None,
         _ => {
             report("`user` and `password_file` must be set together".to_owned());
@@ -469,16 +463,11 @@ fn check_route(route: &MailRouteConfig, report: &dyn Fn(String)) {
     if has_two_of_a_family(&route.shaping.source_addresses) {
         report(format!("source_addresses: {ONE_SOURCE_PER_FAMILY}"));
     }
-    let by_address = matches!(
-        route.to,
-        Some(MailRouteTargetConfig::Host(MailRouteHost::Address(_)))
-    );
+    let by_address =
+        matches!(route.to, Some(MailRouteTargetConfig::Host(MailRouteHost::Address(_))));
     let is_named = !route.certificate_names.is_empty();
     if route.login.is_some()
-        && matches!(
-            route.tls,
-            MailRouteTlsConfig::Never | MailRouteTlsConfig::Policy
-        )
+        && matches!(route.tls, MailRouteTlsConfig::Never | MailRouteTlsConfig::Policy)
     {
         let text = "a password requires TLS: set tls = \"verified\", or \"encrypted\" if the network path is trusted";
         report(text.to_owned());
@@ -510,28 +499,13 @@ mod tests {
     #[test]
     fn mistakes_are_named() {
         for (text, said) in [
-            (
-                "retry = []",
-                "outgoing.retry: expected at least one duration",
-            ),
+            ("retry = []", "outgoing.retry: expected at least one duration"),
             ("retry = [\"1ms\"]", "from 1s to 7d"),
             ("ipv4 = false\nipv6 = false", "set send = false"),
-            (
-                "connections_max = 5\nconnections_per_destination = 6",
-                "exceeds connections_max = 5",
-            ),
-            (
-                "source_addresses = [\"192.0.2.1\", \"192.0.2.2\"]",
-                "one IPv4 and one IPv6 address",
-            ),
-            (
-                "[[outgoing.route]]\nhost = \"a.test\"",
-                "`domain` is missing",
-            ),
-            (
-                "[[outgoing.route]]\ndomain = \"*x\"",
-                "is not a domain pattern",
-            ),
+            ("connections_max = 5\nconnections_per_destination = 6", "exceeds connections_max = 5"),
+            ("source_addresses = [\"192.0.2.1\", \"192.0.2.2\"]", "one IPv4 and one IPv6 address"),
+            ("[[outgoing.route]]\nhost = \"a.test\"", "`domain` is missing"),
+            ("[[outgoing.route]]\ndomain = \"*x\"", "is not a domain pattern"),
             (
                 "[[outgoing.route]]\ndomain = \"*\"\nhost = \"a.test:587\"",
                 "separately, such as port = 587",
@@ -564,10 +538,7 @@ mod tests {
                 "[dns]\nservers = [\"ns.test\"]",
                 "dns.servers: \"ns.test\" is not a DNS server address",
             ),
-            (
-                "[dns]\ndnssec = \"off\"\ntrust_anchor = \"a\"",
-                "remove one of them",
-            ),
+            ("[dns]\ndnssec = \"off\"\ntrust_anchor = \"a\"", "remove one of them"),
         ] {
             let text = format!("{LEAST}[outgoing]\n{text}\n");
             let problems = Config::parse(&text, Path::new("/etc/m.toml"));

@@ -178,18 +178,13 @@ impl<'t> ConfigReader<'t> {
     pub fn into_problems(self) -> Vec<ConfigProblem> {
         let known = self.known.take();
         for (path, name, at) in self.unknown.take() {
-            self.report(
-                Some(self.line(at)),
-                describe_unknown_key(&known, &path, &name),
-            );
+            self.report(Some(self.line(at)), describe_unknown_key(&known, &path, &name));
         }
         let first_variable = self.line(self.text.len() + 1);
         let mut problems = self.problems.take();
         problems.sort_by_key(|problem| problem.line.unwrap_or(usize::MAX));
         for problem in &mut problems {
-            let index = problem
-                .line
-                .and_then(|line| line.checked_sub(first_variable));
+            let index = problem.line.and_then(|line| line.checked_sub(first_variable));
             if let Some(variable) = index.and_then(|index| self.variables.get(index)) {
                 problem.line = None;
                 problem.variable = Some(variable.name.clone());
@@ -220,10 +215,7 @@ impl<'r, 't> TableReader<'r, 't> {
         parse: impl FnOnce(&TomlValue<'_, 't>) -> Result<T, String>,
     ) -> Option<T> {
         self.requested_keys.borrow_mut().push(name);
-        self.reader
-            .known
-            .borrow_mut()
-            .push((self.path.clone(), name));
+        self.reader.known.borrow_mut().push((self.path.clone(), name));
         if let Some(former) = former_name(&self.path, name) {
             self.requested_keys.borrow_mut().push(former);
             if self.table?.contains_key(name) && self.table?.contains_key(former) {
@@ -235,15 +227,11 @@ impl<'r, 't> TableReader<'r, 't> {
         }
         let name = self.written_name(name);
         let value = self.table?.get(name)?;
-        match parse(&TomlValue {
-            value: value.get_ref(),
-            folder: self.reader.folder,
-        }) {
+        match parse(&TomlValue { value: value.get_ref(), folder: self.reader.folder }) {
             Ok(parsed) => Some(parsed),
             Err(message) => {
                 let line = self.reader.line(value.span().start);
-                self.reader
-                    .report(Some(line), format!("{}: {message}", self.full_key(name)));
+                self.reader.report(Some(line), format!("{}: {message}", self.full_key(name)));
                 None
             }
         }
@@ -252,22 +240,15 @@ impl<'r, 't> TableReader<'r, 't> {
     /// Returns a reader for a subtable.
     pub fn table(&self, name: &'static str) -> TableReader<'r, 't> {
         self.requested_keys.borrow_mut().push(name);
-        self.reader
-            .known
-            .borrow_mut()
-            .push((self.path.clone(), name));
-        let table = self
-            .table
-            .and_then(|table| table.get(name))
-            .and_then(|value| {
-                if value.get_ref().as_table().is_none() {
-                    let line = self.reader.line(value.span().start);
-                    let full = self.full_key(name);
-                    self.reader
-                        .report(Some(line), format!("{full} is a table: write [{full}]"));
-                }
-                value.get_ref().as_table()
-            });
+        self.reader.known.borrow_mut().push((self.path.clone(), name));
+        let table = self.table.and_then(|table| table.get(name)).and_then(|value| {
+            if value.get_ref().as_table().is_none() {
+                let line = self.reader.line(value.span().start);
+                let full = self.full_key(name);
+                self.reader.report(Some(line), format!("{full} is a table: write [{full}]"));
+            }
+            value.get_ref().as_table()
+        });
         TableReader {
             reader: self.reader,
             path: self.full_key(name),
@@ -279,10 +260,7 @@ impl<'r, 't> TableReader<'r, 't> {
     /// Readers of an array of tables, `[[name]]`, each with its line.
     pub fn tables(&self, name: &'static str) -> Vec<(TableReader<'r, 't>, usize)> {
         self.requested_keys.borrow_mut().push(name);
-        self.reader
-            .known
-            .borrow_mut()
-            .push((self.path.clone(), name));
+        self.reader.known.borrow_mut().push((self.path.clone(), name));
         let Some(value) = self.table.and_then(|table| table.get(name)) else {
             return Vec::new();
         };
@@ -375,28 +353,18 @@ impl TomlValue<'_, '_> {
 
 /// Appends a key to the dotted name of its table.
 pub fn join_key(path: &str, name: &str) -> String {
-    if path.is_empty() {
-        name.to_owned()
-    } else {
-        format!("{path}.{name}")
-    }
+    if path.is_empty() { name.to_owned() } else { format!("{path}.{name}") }
 }
 
 fn describe_unknown_key(known: &[(String, &'static str)], path: &str, name: &str) -> String {
-    let place = if path.is_empty() {
-        "at the top level".to_owned()
-    } else {
-        format!("in [{path}]")
-    };
+    let place =
+        if path.is_empty() { "at the top level".to_owned() } else { format!("in [{path}]") };
     let text = format!("unknown key {name:?} {place}");
     if path == "cluster" && CLUSTER_WIDE.contains(&name) {
         let option = name.replace('_', "-");
         return format!("{text}; it applies to all nodes: run `mailrook cluster set --{option}`");
     }
-    let here = known
-        .iter()
-        .filter(|(other, _)| other == path)
-        .map(|(_, name)| *name);
+    let here = known.iter().filter(|(other, _)| other == path).map(|(_, name)| *name);
     if let Some(near) = nearest_name(name, here) {
         return format!("{text}; did you mean {near:?}?");
     }

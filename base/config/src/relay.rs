@@ -90,9 +90,7 @@ pub(super) fn read(root: &TableReader<'_, '_>) -> Vec<RelayConfig> {
         entry.reader.report(Some(*line), text);
     }
     let relays = tables.iter();
-    relays
-        .map(|(entry, line)| read_relay(entry, *line))
-        .collect()
+    relays.map(|(entry, line)| read_relay(entry, *line)).collect()
 }
 
 fn read_relay(entry: &TableReader<'_, '_>, line: usize) -> RelayConfig {
@@ -103,9 +101,8 @@ fn read_relay(entry: &TableReader<'_, '_>, line: usize) -> RelayConfig {
     ] {
         let place = entry.line_of(name);
         // An invalid value has already been reported.
-        let is_named = entry.get(name, |value| {
-            Ok(value.value.as_array().map_or(1, |list| list.len()))
-        });
+        let is_named =
+            entry.get(name, |value| Ok(value.value.as_array().map_or(1, |list| list.len())));
         if is_empty && is_named.is_none_or(|len| len == 0) {
             let text = format!("relay: {name} is missing; for example, {name} = [\"{example}\"]");
             entry.reader.report(place.or(Some(line)), text);
@@ -191,14 +188,8 @@ mod tests {
 
     #[test]
     fn an_open_relay_is_refused() {
-        for network in [
-            "0.0.0.0/0",
-            "::/0",
-            "128.0.0.0/1",
-            "11.0.0.0/8",
-            "2000::/3",
-            "172.0.0.0/8",
-        ] {
+        for network in ["0.0.0.0/0", "::/0", "128.0.0.0/1", "11.0.0.0/8", "2000::/3", "172.0.0.0/8"]
+        {
             let found = parse(&format!(
                 "[[relay]]\nnetworks = [\"{network}\"]\nsenders = [\"a@b.test\"]\n"
             ));

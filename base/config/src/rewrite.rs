@@ -64,9 +64,7 @@ pub(super) fn read(root: &TableReader<'_, '_>) -> Vec<RewriteConfig> {
         entry.reader.report(Some(*line), text);
     }
     let rules = tables.iter();
-    rules
-        .filter_map(|(entry, line)| read_rule(entry, *line))
-        .collect()
+    rules.filter_map(|(entry, line)| read_rule(entry, *line)).collect()
 }
 
 fn read_rule(entry: &TableReader<'_, '_>, line: usize) -> Option<RewriteConfig> {
@@ -90,9 +88,7 @@ fn of(text: &str) -> Result<RewriteScope, String> {
     match text {
         "recipients" => Ok(RewriteScope::Recipients),
         "senders" => Ok(RewriteScope::Senders),
-        _ => Err(format!(
-            "{text:?} is not one of \"recipients\", \"senders\""
-        )),
+        _ => Err(format!("{text:?} is not one of \"recipients\", \"senders\"")),
     }
 }
 
@@ -108,10 +104,7 @@ mod tests {
              [[rewrite]]\nfrom = \"a@b.test\"\nto = \"c@d.test\"\nof = [\"senders\"]\n",
         )
         .unwrap();
-        assert_eq!(
-            config.rewrite[0].of,
-            [RewriteScope::Recipients, RewriteScope::Senders]
-        );
+        assert_eq!(config.rewrite[0].of, [RewriteScope::Recipients, RewriteScope::Senders]);
         assert_eq!(config.rewrite[1].of, [RewriteScope::Senders]);
         assert_shown_whole(&config);
     }

@@ -72,10 +72,7 @@ impl MessageRate {
         let rate = text.split_once('/').and_then(|(messages, period)| {
             let period = period.trim();
             let span = TimeSpan::parse(period).or_else(|_| TimeSpan::parse(&format!("1{period}")));
-            Some(MessageRate {
-                messages: messages.trim().parse().ok()?,
-                period: span.ok()?.0,
-            })
+            Some(MessageRate { messages: messages.trim().parse().ok()?, period: span.ok()?.0 })
         });
         rate.filter(|rate| rate.messages > 0 && (1..=86_400).contains(&rate.period.as_secs()))
             .ok_or_else(|| {

@@ -38,9 +38,7 @@ impl SharedSettings {
     /// Selects the shared settings of an effective configuration.
     pub fn of(config: &Config) -> SharedSettings {
         let defaults = Config::parse(MINIMAL, Path::new("/mailrook.toml"));
-        let defaults = defaults
-            .ok()
-            .map(|defaults| Value::Table(to_table(&defaults)));
+        let defaults = defaults.ok().map(|defaults| Value::Table(to_table(&defaults)));
         let mut shared = SharedSettings::default();
         let mut tables = to_table(config);
         shared.select(&mut tables, "", defaults.as_ref(), config);
@@ -71,12 +69,7 @@ impl SharedSettings {
             if let Some(nested) = value.as_table_mut() {
                 self.select(nested, &name, default, config);
             }
-            for row in value
-                .as_array_mut()
-                .into_iter()
-                .flatten()
-                .filter_map(Value::as_table_mut)
-            {
+            for row in value.as_array_mut().into_iter().flatten().filter_map(Value::as_table_mut) {
                 self.select(row, &name, None, config);
             }
             if !value.as_table().is_some_and(Table::is_empty) {
@@ -94,26 +87,20 @@ fn to_table(config: &Config) -> Table {
 /// True if the table or key with this dotted name is shared, at least in part.
 fn is_shared(name: &str, config: &Config) -> bool {
     let is_portable = |addresses: &[ListenAddress]| {
-        addresses
-            .iter()
-            .all(|address| matches!(address, ListenAddress::Any(_)))
+        addresses.iter().all(|address| matches!(address, ListenAddress::Any(_)))
     };
     match name {
         "listen" => true,
         "listen.https" => !config.listen.https.is_empty() && is_portable(&config.listen.https),
         "listen.acme" => config.acme.is_some() && is_portable(&config.listen.acme),
-        _ => SettingTable::all()
-            .iter()
-            .any(|table| table_shares(table, name)),
+        _ => SettingTable::all().iter().any(|table| table_shares(table, name)),
     }
 }
 
 fn table_shares(table: &SettingTable, name: &str) -> bool {
     // These tables do not work without their addresses and credentials.
     let is_whole = table.kind != TableKind::Plain || table.name == "backup";
-    let key = name
-        .strip_prefix(table.name)
-        .and_then(|rest| rest.strip_prefix('.'));
+    let key = name.strip_prefix(table.name).and_then(|rest| rest.strip_prefix('.'));
     table.settings.iter().any(|setting| {
         setting.must_agree.is_some()
             && (name == table.name || key.is_some_and(|key| is_whole || key == setting.key))
@@ -157,9 +144,6 @@ mod tests {
              [cluster]\nname = 'n1'\nmay_differ = ['smtp.recipients_max']\n",
         ));
         assert!(shared.tables.is_empty(), "{shared:?}");
-        assert_eq!(
-            Vec::from_iter(shared.withheld),
-            ["filter.list", "smtp.recipients_max"]
-        );
+        assert_eq!(Vec::from_iter(shared.withheld), ["filter.list", "smtp.recipients_max"]);
     }
 }

@@ -44,11 +44,9 @@ impl Default for SieveConfig {
 /// Parses an IANA zone name, in any case.
 pub fn parse_time_zone(text: &str) -> Result<Tz, String> {
     let mut zones = TZ_VARIANTS.iter().copied();
-    zones
-        .find(|zone| zone.name().eq_ignore_ascii_case(text))
-        .ok_or_else(|| {
-            format!("{text:?} is not a time zone; use an IANA name such as \"Europe/Berlin\"")
-        })
+    zones.find(|zone| zone.name().eq_ignore_ascii_case(text)).ok_or_else(|| {
+        format!("{text:?} is not a time zone; use an IANA name such as \"Europe/Berlin\"")
+    })
 }
 
 #[cfg(test)]

@@ -68,7 +68,5 @@ pub enum BareNewlineConfig {
     Normalise,
 }
 
-const BARE_NEWLINES: &[(&str, BareNewlineConfig)] = &[
-    ("refuse", BareNewlineConfig::Refuse),
-    ("normalise", BareNewlineConfig::Normalise),
-];
+const BARE_NEWLINES: &[(&str, BareNewlineConfig)] =
+    &[("refuse", BareNewlineConfig::Refuse), ("normalise", BareNewlineConfig::Normalise)];

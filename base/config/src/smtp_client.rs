@@ -143,11 +143,7 @@ impl SmtpClientConfig {
 
     /// Returns the domains that may sign the client's mail. A wildcard sender adds none.
     pub fn signing_domains(&self) -> Vec<SigningDomain> {
-        let named = self
-            .senders
-            .iter()
-            .flatten()
-            .filter_map(ClientPattern::named);
+        let named = self.senders.iter().flatten().filter_map(ClientPattern::named);
         let domains = self.signing_domains.clone();
         domains.unwrap_or_else(|| named.map(SigningDomain::of).collect())
     }
@@ -160,10 +156,7 @@ impl SmtpClientConfig {
             Some(ClientPreset::Application) => (1_000, 10_000),
             _ => (0, 0),
         };
-        (
-            self.messages_per_hour.unwrap_or(messages),
-            self.recipients_per_hour.unwrap_or(recipients),
-        )
+        (self.messages_per_hour.unwrap_or(messages), self.recipients_per_hour.unwrap_or(recipients))
     }
 
     /// True if the hooks run.
@@ -227,16 +220,9 @@ fn check_rights(client: &SmtpClientConfig, entry: &TableReader<'_, '_>, line: us
         entry.reader.report(place, format!("smtp_client: {text}"));
     };
     if !has("preset") {
-        report(
-            "preset",
-            "preset is missing; for example, preset = \"device\"",
-        );
+        report("preset", "preset is missing; for example, preset = \"device\"");
     }
-    let selectors = [
-        client.networks.len(),
-        client.logins.len(),
-        client.local_users.len(),
-    ];
+    let selectors = [client.networks.len(), client.logins.len(), client.local_users.len()];
     if selectors.iter().filter(|len| **len > 0).count() != 1 {
         let text = "set exactly one of networks, logins and local_users; for example, networks = \
                     [\"192.0.2.32/28\"]";
@@ -251,10 +237,7 @@ fn check_rights(client: &SmtpClientConfig, entry: &TableReader<'_, '_>, line: us
         return;
     }
     if client.preset.is_some() && has("networks") && client.senders().is_empty() {
-        report(
-            "senders",
-            "senders is missing; for example, senders = [\"@example.org\"]",
-        );
+        report("senders", "senders is missing; for example, senders = [\"@example.org\"]");
     }
     if has("local_users") && client.senders().contains(&ClientPattern::Any) {
         let text = "the sender \"*\" needs logins or networks; for local users, list the senders";
@@ -273,33 +256,20 @@ fn check_unused_keys(client: &SmtpClientConfig, entry: &TableReader<'_, '_>) {
     let refuse = |keys: &[&str], why: &str| {
         for key in keys {
             if let Some(line) = entry.line_of(key) {
-                entry
-                    .reader
-                    .report(Some(line), format!("smtp_client: remove {key}: {why}"));
+                entry.reader.report(Some(line), format!("smtp_client: remove {key}: {why}"));
             }
         }
     };
     let limits = ["messages_per_hour", "recipients_per_hour"];
     if client.is(ClientPreset::Gateway) {
-        refuse(
-            &["logins", "local_users"],
-            "a gateway is known by its networks",
-        );
+        refuse(&["logins", "local_users"], "a gateway is known by its networks");
         let why = "a gateway only delivers inbound mail; preset = \"mta\" also sends";
         refuse(&["senders", "authors", "signing_domains"], why);
         refuse(&limits, why);
     } else if !client.logins.is_empty() {
-        refuse(
-            &limits,
-            "`mailrook sending limits` sets the limits of accounts",
-        );
+        refuse(&limits, "`mailrook sending limits` sets the limits of accounts");
     } else if !client.local_users.is_empty() {
-        let keys = [
-            "spam_filter",
-            "gateway",
-            "senders_authenticated",
-            "spam_header",
-        ];
+        let keys = ["spam_filter", "gateway", "senders_authenticated", "spam_header"];
         refuse(&keys, "it does not apply to local users");
     }
     if entry.line_of("spam_header").is_none() {
@@ -312,9 +282,7 @@ fn word(text: &str) -> Result<String, String> {
     let is_allowed = |byte: u8| byte.is_ascii_graphic() && !b":*".contains(&byte);
     match !text.is_empty() && text.bytes().all(is_allowed) {
         true => Ok(text.to_owned()),
-        false => Err(format!(
-            "{text:?} must be a name without spaces, colons or wildcards"
-        )),
+        false => Err(format!("{text:?} must be a name without spaces, colons or wildcards")),
     }
 }
 

@@ -149,9 +149,7 @@ fn setting_name(text: &str) -> Result<String, String> {
 
 /// Parses a node address; the port is optional.
 fn seed(text: &str) -> Result<String, String> {
-    let unbracketed = text
-        .strip_prefix('[')
-        .and_then(|rest| rest.strip_suffix(']'));
+    let unbracketed = text.strip_prefix('[').and_then(|rest| rest.strip_suffix(']'));
     if let Ok(ip) = unbracketed.unwrap_or(text).parse::<IpAddr>() {
         return Ok(SocketAddr::new(ip, CLUSTER_PORT).to_string());
     }

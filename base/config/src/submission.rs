@@ -40,7 +40,5 @@ pub enum AuthorPolicyConfig {
     Any,
 }
 
-const AUTHORS: &[(&str, AuthorPolicyConfig)] = &[
-    ("own", AuthorPolicyConfig::Own),
-    ("any", AuthorPolicyConfig::Any),
-];
+const AUTHORS: &[(&str, AuthorPolicyConfig)] =
+    &[("own", AuthorPolicyConfig::Own), ("any", AuthorPolicyConfig::Any)];

@@ -46,9 +46,7 @@ fn unquoted(line: &str) -> Option<&str> {
     let value = line.split_once('=')?.1;
     let value = value.split('#').next()?.trim();
     let begins = value.starts_with(|c: char| c.is_alphanumeric() || "/*.".contains(c));
-    let is_number = value
-        .bytes()
-        .all(|byte| byte.is_ascii_digit() || b"_.+-".contains(&byte));
+    let is_number = value.bytes().all(|byte| byte.is_ascii_digit() || b"_.+-".contains(&byte));
     (begins && !is_number && !value.contains('"')).then_some(value)
 }
 
@@ -65,9 +63,7 @@ fn find_duplicate(lines: &[&str], line: usize, name: &str) -> String {
     let here = lines.get(line).copied().unwrap_or_default();
     let before = &lines[..line.min(lines.len())];
     if let Some(header) = table_header(here) {
-        let first = before
-            .iter()
-            .position(|other| table_header(other) == Some(header));
+        let first = before.iter().position(|other| table_header(other) == Some(header));
         return match first {
             Some(first) => format!(
                 "table {header} is already defined on line {}; merge the two tables",
@@ -77,18 +73,13 @@ fn find_duplicate(lines: &[&str], line: usize, name: &str) -> String {
         };
     }
     let key = key_of_line(here).unwrap_or(name);
-    let section = before
-        .iter()
-        .rposition(|other| table_header(other).is_some());
+    let section = before.iter().rposition(|other| table_header(other).is_some());
     let section = section.map_or(0, |at| at + 1);
-    let first = before[section..]
-        .iter()
-        .position(|other| key_of_line(other) == Some(key));
+    let first = before[section..].iter().position(|other| key_of_line(other) == Some(key));
     match first {
-        Some(first) => format!(
-            "{key} is already set on line {}; remove one of them",
-            section + first + 1
-        ),
+        Some(first) => {
+            format!("{key} is already set on line {}; remove one of them", section + first + 1)
+        }
         None => format!("{key} is already set; remove one of them"),
     }
 }
@@ -103,9 +94,7 @@ fn table_header(line: &str) -> Option<&str> {
 /// Returns the key that a line sets.
 pub fn key_of_line(line: &str) -> Option<&str> {
     let line = line.trim_start();
-    let key = (!line.starts_with(['#', '[']))
-        .then(|| line.split_once('='))??
-        .0;
+    let key = (!line.starts_with(['#', '['])).then(|| line.split_once('='))??.0;
     Some(key.trim().trim_matches('"'))
 }
 
@@ -135,12 +124,9 @@ mod tests {
 
     #[test]
     fn a_no_break_space_is_named() {
-        for text in [
-            "user\u{a0}= \"a\"",
-            "user =\u{a0}\"a\"",
-            "\u{a0}user = \"a\"",
-            "user = \"a\"\u{a0}",
-        ] {
+        for text in
+            ["user\u{a0}= \"a\"", "user =\u{a0}\"a\"", "\u{a0}user = \"a\"", "user = \"a\"\u{a0}"]
+        {
             let error = crate::Config::parse(text, "/m.toml".as_ref()).unwrap_err();
             assert!(error.to_string().contains("U+00A0"), "{text}: {error}");
         }

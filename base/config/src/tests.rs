@@ -150,10 +150,7 @@ fn tokens_are_taken_only_if_there_is_an_issuer() {
             if jwks_file == Path::new("/etc/mailrook/keys.json") && algorithms == [mailrook_types::JwtAlgorithm::Es256]
     ));
     let asked = oauth(INTROSPECTION);
-    assert_eq!(
-        (asked.audience.len(), asked.scope.as_deref()),
-        (0, Some("mail"))
-    );
+    assert_eq!((asked.audience.len(), asked.scope.as_deref()), (0, Some("mail")));
     assert!(!asked.trust_email);
     assert!(matches!(
         asked.source,
@@ -164,10 +161,7 @@ fn tokens_are_taken_only_if_there_is_an_issuer() {
     assert!(anything.trust_email);
     assert!(matches!(
         anything.source,
-        TokenVerificationConfig::Introspection(IntrospectionConfig {
-            any_audience: true,
-            ..
-        })
+        TokenVerificationConfig::Introspection(IntrospectionConfig { any_audience: true, .. })
     ));
 }
 
@@ -260,10 +254,7 @@ fn mistakes_about_tokens_are_named() {
             format!("{whole}\nalgorithms = [\"HS256\"]"),
             "F:9: oauth.algorithms: \"HS256\" is not one of \"RS256\", \"ES256\", \"EdDSA\"",
         ),
-        (
-            format!("{whole}\nalgorithms = []"),
-            "F:9: oauth.algorithms: expected at least one entry",
-        ),
+        (format!("{whole}\nalgorithms = []"), "F:9: oauth.algorithms: expected at least one entry"),
         (
             format!("{whole}\nscope = \"openid mail\""),
             "F:9: oauth.scope: \"openid mail\" is not a valid scope; use a single scope without \
@@ -292,11 +283,7 @@ fn mistakes_about_tokens_are_named() {
              in an issuer URL",
         ),
     ] {
-        assert_eq!(
-            problems(&format!("{LEAST}[oauth]\n{text}\n")),
-            said,
-            "{text}"
-        );
+        assert_eq!(problems(&format!("{LEAST}[oauth]\n{text}\n")), said, "{text}");
     }
 }
 
@@ -341,10 +328,7 @@ fn mistakes_are_named_with_line_and_remedy() {
             "F:2: this line has typographic quotation marks; use plain ones: \"…\"",
         ),
         ("[log]\nlevel = info", "F:2: info must be quoted: \"info\""),
-        (
-            "[login]\nplaintext = True",
-            "F:2: True is not a valid value; use true",
-        ),
+        ("[login]\nplaintext = True", "F:2: True is not a valid value; use true"),
         ("[smtp]\nxyzzy = 1", "F:2: unknown key \"xyzzy\" in [smtp]"),
         (
             "[smtp]\nmessage_size_max = 50000000",
@@ -425,10 +409,8 @@ fn mistakes_are_named_with_line_and_remedy() {
             Err(problems) => problems.to_string().replace(FILE, "F"),
         };
         // A file without a host name may get a second remark, depending on the system.
-        let got: Vec<&str> = got
-            .lines()
-            .filter(|line| !line.contains("hostname is missing"))
-            .collect();
+        let got: Vec<&str> =
+            got.lines().filter(|line| !line.contains("hostname is missing")).collect();
         assert_eq!(got.join("\n"), said, "{whole}");
     }
 }
@@ -446,14 +428,8 @@ fn what_cannot_work_together_is_named() {
             "F:6: smtp.message_size_max: messages of 100MB do not fit in smtp.memory_max = \
              \"64MB\": set memory_max = \"102MB\" or more, or message_size_max = \"62MB\" or less",
         ),
-        (
-            "[smtp]\nmemory_max = \"102MB\"\nmessage_size_max = \"100MB\"",
-            "",
-        ),
-        (
-            "[smtp]\nmemory_max = \"64MB\"\nmessage_size_max = \"62MB\"",
-            "",
-        ),
+        ("[smtp]\nmemory_max = \"102MB\"\nmessage_size_max = \"100MB\"", ""),
+        ("[smtp]\nmemory_max = \"64MB\"\nmessage_size_max = \"62MB\"", ""),
         (
             "[smtp]\nmessage_size_max = \"1GB\"\nmemory_max = \"1GB\"",
             "F:6: smtp.message_size_max: messages of 1GB do not fit in smtp.memory_max = \"1GB\": \
@@ -464,10 +440,7 @@ fn what_cannot_work_together_is_named() {
             "F:6: imap.append_size_max: messages of 50MB do not fit in imap.memory_max = \
              \"64MB\": set memory_max = \"102MB\" or more, or append_size_max = \"31MB\" or less",
         ),
-        (
-            "[imap]\nmemory_max = \"64MB\"\nappend_size_max = \"31MB\"",
-            "",
-        ),
+        ("[imap]\nmemory_max = \"64MB\"\nappend_size_max = \"31MB\"", ""),
         ("[imap]\nmemory_max = \"102MB\"", ""),
         // A part's default gives way to a limit for the whole that is written; a written part does not.
         ("[connections]\nmax = 50", ""),
@@ -544,35 +517,23 @@ fn a_node_serves_what_its_roles_say() {
         let open = services.filter(|(_, addresses)| !addresses.is_empty());
         open.map(|(name, _)| name).collect()
     };
-    let (mail_in, clients) = (
-        ["smtp", "submission", "submissions"],
-        ["imap", "imaps", "pop3", "pop3s", "managesieve"],
-    );
+    let (mail_in, clients) =
+        (["smtp", "submission", "submissions"], ["imap", "imaps", "pop3", "pop3s", "managesieve"]);
     for (roles, expected) in [
         ("\"front\"", mail_in.to_vec()),
         ("\"proxy\"", clients.to_vec()),
         ("\"store\"", vec![]),
-        (
-            "\"proxy\", \"front\"",
-            [&mail_in[..], &clients[..]].concat(),
-        ),
+        ("\"proxy\", \"front\"", [&mail_in[..], &clients[..]].concat()),
         ("\"store\", \"front\"", mail_in.to_vec()),
     ] {
         let config = parsed(roles);
-        assert_eq!(
-            services(&config),
-            [&expected[..], &["http"]].concat(),
-            "{roles}"
-        );
+        assert_eq!(services(&config), [&expected[..], &["http"]].concat(), "{roles}");
         assert_eq!(config.has_role(NodeRole::Store), roles.contains("store"));
         let shown = toml::to_string(&config).unwrap();
         assert_eq!(parse(&shown).unwrap(), config);
     }
     assert_eq!(parse(LEAST).unwrap().roles, NodeRole::ALL);
-    assert_eq!(
-        parsed("\"proxy\", \"front\", \"proxy\"").roles,
-        [NodeRole::Front, NodeRole::Proxy]
-    );
+    assert_eq!(parsed("\"proxy\", \"front\", \"proxy\"").roles, [NodeRole::Front, NodeRole::Proxy]);
     // Nobody logs in to a node with the store alone: it needs no certificate for clients.
     let bare = format!("hostname = \"m.test\"\nroles = [\"store\"]\n{CLUSTER}");
     assert!(parse(&bare).is_ok());
@@ -647,9 +608,7 @@ fn certificates_are_whole_and_there() {
     let plaintext = "[login]\nplaintext = true\n";
     assert!(parse(&format!("{host}{starttls}{plaintext}")).is_ok());
     assert_eq!(
-        problems(&format!(
-            "{host}[listen]\nimaps = [\"*:993\"]\nsubmissions = []\n"
-        )),
+        problems(&format!("{host}[listen]\nimaps = [\"*:993\"]\nsubmissions = []\n")),
         "F:3: listen.imaps needs a certificate: add [acme] to obtain one, add [[tls.certificate]] \
          with chain and key, or set imaps = [] to disable the listener"
     );
@@ -662,24 +621,15 @@ fn certificates_are_whole_and_there() {
 #[test]
 fn relative_paths_start_at_the_file() {
     let config = parse(LEAST).unwrap();
-    assert_eq!(
-        config.tls.certificate[0].chain,
-        Path::new("/etc/mailrook/a.pem")
-    );
-    assert_eq!(
-        config.admin.socket,
-        Path::new("/var/lib/mailrook/admin.sock")
-    );
+    assert_eq!(config.tls.certificate[0].chain, Path::new("/etc/mailrook/a.pem"));
+    assert_eq!(config.admin.socket, Path::new("/var/lib/mailrook/admin.sock"));
 }
 
 #[test]
 fn syntax_errors_have_a_line() {
     let said = problems("hostname = \"m.test\"\n[smtp\n");
     assert!(said.starts_with("F:2: "), "{said}");
-    assert!(
-        !said.contains("panicked") && said.lines().count() == 1,
-        "{said}"
-    );
+    assert!(!said.contains("panicked") && said.lines().count() == 1, "{said}");
     assert!(problems("a = 1\na = 2\n").contains("F:2: "));
 }
 
@@ -693,24 +643,15 @@ fn a_file_of_another_kind_is_bounded() {
     let keys: String = (0..60_000).map(|n| format!("k{n} = 1\n")).collect();
     // Each key is compared with the valid names of its table, of which the top level has many.
     let is_long = std::env::var_os("MAILROOK_LONG").is_some();
-    let huge = if is_long {
-        keys
-    } else {
-        format!("[log]\n{keys}")
-    };
+    let huge = if is_long { keys } else { format!("[log]\n{keys}") };
     // Time of the processor, as other programs may hold this one up.
     let used = || clock_gettime(ClockId::ThreadCPUTime).tv_sec;
     let begin = used();
     assert!(problems(&huge).contains("more problems"));
     assert!(used() - begin < 60);
-    for garbage in [
-        "\0\0\0",
-        "\u{feff}[",
-        "[[[[",
-        "= = =",
-        &"[a.".repeat(10_000),
-        &"[".repeat(100_000),
-    ] {
+    for garbage in
+        ["\0\0\0", "\u{feff}[", "[[[[", "= = =", &"[a.".repeat(10_000), &"[".repeat(100_000)]
+    {
         assert!(parse(garbage).is_err());
     }
 }
@@ -731,29 +672,14 @@ fn a_mistake_elsewhere_hides_no_socket() {
     let find =
         |text: &str| AdminSocketConfig::from_text(text, Path::new(FILE), &Environment::default());
     let found = find(LEAST).unwrap();
-    assert_eq!(
-        (found.path, found.problems),
-        ("/var/lib/mailrook/admin.sock".into(), None)
-    );
+    assert_eq!((found.path, found.problems), ("/var/lib/mailrook/admin.sock".into(), None));
     for (text, socket) in [
         ("data_dir = \"/srv/mail\"\n[smpt]\n", "/srv/mail/admin.sock"),
-        (
-            "data_dir = \"/srv/mail\"\n[log]\nlevel = info\n",
-            "/srv/mail/admin.sock",
-        ),
-        (
-            "hostname = \"m\ndata_dir = \"/srv/mail\"\n",
-            "/srv/mail/admin.sock",
-        ),
-        (
-            "data_dir = \"/srv/mail\"\n[smtp]\n[smtp]\n[admin]\nsocket = \"/run/a\"\n",
-            "/run/a",
-        ),
+        ("data_dir = \"/srv/mail\"\n[log]\nlevel = info\n", "/srv/mail/admin.sock"),
+        ("hostname = \"m\ndata_dir = \"/srv/mail\"\n", "/srv/mail/admin.sock"),
+        ("data_dir = \"/srv/mail\"\n[smtp]\n[smtp]\n[admin]\nsocket = \"/run/a\"\n", "/run/a"),
         ("data_dir = /srv/mail\n", "/srv/mail/admin.sock"),
-        (
-            "[smtp]\nrecipients_max = 1\n",
-            "/var/lib/mailrook/admin.sock",
-        ),
+        ("[smtp]\nrecipients_max = 1\n", "/var/lib/mailrook/admin.sock"),
     ] {
         let found = find(text).unwrap();
         assert_eq!(found.path, Path::new(socket), "{text}");
@@ -771,12 +697,9 @@ fn a_mistake_elsewhere_hides_no_socket() {
 
 #[test]
 fn a_name_that_nobody_can_look_up_is_doubted() {
-    for (name, is_doubted) in [
-        ("mail.example.org", false),
-        ("mail", true),
-        ("localhost", true),
-        ("192.0.2.1", true),
-    ] {
+    for (name, is_doubted) in
+        [("mail.example.org", false), ("mail", true), ("localhost", true), ("192.0.2.1", true)]
+    {
         let config = parse(&LEAST.replace("mail.example.org", name)).unwrap();
         assert_eq!(config.warnings().is_empty(), !is_doubted, "{name}");
     }
@@ -817,10 +740,7 @@ fn settings_that_trust_strangers_get_a_warning() {
     ] {
         let with = |value| warnings(&format!("[{table}]\n{key} = [\"{value}\"]"));
         let found = with(open);
-        assert!(
-            found.len() == 1 && found[0].starts_with(&format!("{table}.{key}")),
-            "{found:?}"
-        );
+        assert!(found.len() == 1 && found[0].starts_with(&format!("{table}.{key}")), "{found:?}");
         assert_eq!(with(closed), Vec::<String>::new());
     }
 }
@@ -834,10 +754,7 @@ fn another_encoding_is_named_with_its_line() {
         Config::load(&path).map_err(|error| error.to_string())
     };
     let error = load(b"hostname = \"m.test\"\n# B\xfcro\n").unwrap_err();
-    assert!(
-        error.contains("mailrook.toml:2: this line is not UTF-8"),
-        "{error}"
-    );
+    assert!(error.contains("mailrook.toml:2: this line is not UTF-8"), "{error}");
     assert!(load(b"\xff\xfeh\0").unwrap_err().contains("UTF-16"));
     assert_eq!(
         load(format!("\u{feff}{LEAST}").as_bytes()).unwrap(),
@@ -852,18 +769,9 @@ fn a_witness_serves_no_clients() {
     assert_eq!(config.roles, [NodeRole::Store]);
     assert!(config.listen.smtp.is_empty() && config.listen.imaps.is_empty());
     for (text, expected) in [
-        (
-            format!("roles = [\"store\", \"proxy\"]\n{witness}"),
-            "remove roles",
-        ),
-        (
-            format!("[listen]\nhttps = [\"*:443\"]\n{witness}"),
-            "remove listen.https",
-        ),
-        (
-            "[cluster]\nwitness = true\n".to_owned(),
-            "set cluster.listen",
-        ),
+        (format!("roles = [\"store\", \"proxy\"]\n{witness}"), "remove roles"),
+        (format!("[listen]\nhttps = [\"*:443\"]\n{witness}"), "remove listen.https"),
+        ("[cluster]\nwitness = true\n".to_owned(), "set cluster.listen"),
     ] {
         let said = problems(&format!("hostname = \"m.test\"\n{text}"));
         assert!(said.contains(expected), "{said}");
@@ -888,10 +796,7 @@ fn proxy_protocol_applies_to_the_chosen_listeners() {
 #[test]
 fn console_mistakes_are_named() {
     for (key, said) in [
-        (
-            "listen_tls = [\"*:8443\"]",
-            "listen_tls needs a certificate",
-        ),
+        ("listen_tls = [\"*:8443\"]", "listen_tls needs a certificate"),
         ("listen_tls = [\"*:8025\"]", "listen_tls: *:8025 conflicts"),
         ("listen_tls = [\"unix:/a\"]", "listen_tls accepts only TCP"),
         ("single_sign_on_url = \"https://m.test\"", "[oauth.webmail]"),

@@ -124,12 +124,8 @@ const SHORT_SIZE_UNITS: [(&str, u64); 8] = [
 const SIZE_EXAMPLES: &str = "\"50MB\" or \"64KiB\"";
 
 /// Alternative spellings accepted by [`choice`].
-const SYNONYMS: [(&str, &str); 4] = [
-    ("honor", "honour"),
-    ("normalize", "normalise"),
-    ("reject", "refuse"),
-    ("warning", "warn"),
-];
+const SYNONYMS: [(&str, &str); 4] =
+    [("honor", "honour"), ("normalize", "normalise"), ("reject", "refuse"), ("warning", "warn")];
 
 const TIME_UNITS: [(&str, u64); 6] = [
     ("w", 604_800_000),
@@ -153,9 +149,7 @@ impl ByteSize {
         if fraction.len() > 2 || whole.is_empty() {
             return Err(wrong());
         }
-        let hundredths: u128 = format!("{whole}{fraction:0<2}")
-            .parse()
-            .map_err(|_| wrong())?;
+        let hundredths: u128 = format!("{whole}{fraction:0<2}").parse().map_err(|_| wrong())?;
         let mut units = SIZE_UNITS.iter().chain(&SHORT_SIZE_UNITS);
         let known = units.find(|(name, _)| name.eq_ignore_ascii_case(unit.trim_start()));
         let (_, factor) = known.ok_or_else(wrong)?;
@@ -186,10 +180,7 @@ impl ByteSize {
 impl fmt::Display for ByteSize {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let fits = |(_, factor): &&(&str, u64)| self.0 >= *factor && self.0.is_multiple_of(*factor);
-        let fitting = SIZE_UNITS
-            .iter()
-            .filter(fits)
-            .max_by_key(|(_, factor)| *factor);
+        let fitting = SIZE_UNITS.iter().filter(fits).max_by_key(|(_, factor)| *factor);
         let (unit, factor) = fitting.unwrap_or(&("B", 1));
         write!(f, "{}{unit}", self.0 / factor)
     }
@@ -223,10 +214,8 @@ impl TimeSpan {
             let number: u64 = number.parse().map_err(|_| wrong())?;
             let letters = behind.bytes().take_while(u8::is_ascii_alphabetic).count();
             let (unit, behind) = behind.split_at(letters);
-            let (_, factor) = TIME_UNITS
-                .iter()
-                .find(|(name, _)| *name == unit)
-                .ok_or_else(wrong)?;
+            let (_, factor) =
+                TIME_UNITS.iter().find(|(name, _)| *name == unit).ok_or_else(wrong)?;
             let part = number.checked_mul(*factor).ok_or_else(wrong)?;
             total = total.checked_add(part).ok_or_else(wrong)?;
             rest = behind.trim_start();
@@ -241,13 +230,9 @@ impl fmt::Display for TimeSpan {
         if left == 0 {
             return f.write_str("0s");
         }
-        for (unit, factor) in [
-            ("d", 86_400_000),
-            ("h", 3_600_000),
-            ("m", 60_000),
-            ("s", 1_000),
-            ("ms", 1),
-        ] {
+        for (unit, factor) in
+            [("d", 86_400_000), ("h", 3_600_000), ("m", 60_000), ("s", 1_000), ("ms", 1)]
+        {
             if left >= factor {
                 write!(f, "{}{unit}", left / factor)?;
                 left %= factor;
@@ -322,8 +307,7 @@ serialize_as_text!(AutoSize, ByteSize, TimeSpan, ListenAddress);
 /// Reads a string.
 pub fn string(value: &TomlValue<'_, '_>) -> Result<String, String> {
     let text = value.value.as_str();
-    text.map(str::to_owned)
-        .ok_or_else(|| format!("expected a string, found {}", value.kind_name()))
+    text.map(str::to_owned).ok_or_else(|| format!("expected a string, found {}", value.kind_name()))
 }
 
 /// Reads a string and parses it.
@@ -354,10 +338,7 @@ pub fn string_list<T>(
             return Err("at most 64 entries are allowed".to_owned());
         }
         let parse = |item: &toml::Spanned<DeValue<'_>>| {
-            let item = TomlValue {
-                value: item.get_ref(),
-                folder: value.folder,
-            };
+            let item = TomlValue { value: item.get_ref(), folder: value.folder };
             parse(&string(&item)?)
         };
         items.iter().map(parse).collect()
@@ -367,9 +348,7 @@ pub fn string_list<T>(
 /// Reads a node's roles, sorted and deduplicated. At least one is required.
 pub fn roles(value: &TomlValue<'_, '_>) -> Result<Vec<NodeRole>, String> {
     let named = string_list(|text| {
-        let found = NodeRole::ALL
-            .into_iter()
-            .find(|role| role.name().eq_ignore_ascii_case(text));
+        let found = NodeRole::ALL.into_iter().find(|role| role.name().eq_ignore_ascii_case(text));
         found.ok_or_else(|| {
             let all = NodeRole::ALL.map(|role| format!("{:?}", role.name()));
             let hint = match nearest_name(text, NodeRole::ALL.into_iter().map(NodeRole::name)) {
@@ -408,11 +387,7 @@ pub fn number(min: u64, max: u64) -> Bounded<u64> {
             .as_integer()
             .ok_or_else(|| format!("{}, found {}", wrong(), value.kind_name()))?;
         let number = u64::from_str_radix(integer.as_str(), integer.radix()).map_err(|_| wrong())?;
-        if (min..=max).contains(&number) {
-            Ok(number)
-        } else {
-            Err(wrong())
-        }
+        if (min..=max).contains(&number) { Ok(number) } else { Err(wrong()) }
     })
 }
 
@@ -424,13 +399,12 @@ pub fn size(min: &'static str, max: &'static str) -> Bounded<ByteSize> {
 /// Reads `"auto"`, or a size from `min` to `max`.
 pub fn auto_size(min: &'static str, max: &'static str) -> Bounded<AutoSize> {
     let fixed = size(min, max);
-    Bounded::new(
-        format!("`\"auto\"`, or {min} to {max}"),
-        move |value| match value.value.as_str() {
+    Bounded::new(format!("`\"auto\"`, or {min} to {max}"), move |value| {
+        match value.value.as_str() {
             Some(text) if text.eq_ignore_ascii_case("auto") => Ok(AutoSize::Auto),
             _ => fixed.parse(value).map(AutoSize::Fixed),
-        },
-    )
+        }
+    })
 }
 
 /// Reads bytes per second, from `min` to `max`.
@@ -448,10 +422,7 @@ fn bounded_size(
         let is_valid = |text: &str| ByteSize::parse(text).is_ok_and(|size| bounds.contains(&size));
         let example = if is_valid("50MB") { "50MB" } else { min };
         let text = string(value).map_err(|_| {
-            format!(
-                "expected a quoted size such as {example:?}, found {}",
-                value.kind_name()
-            )
+            format!("expected a quoted size such as {example:?}, found {}", value.kind_name())
         })?;
         let size = parse(&text).map_err(|error| match is_valid("50MB") && is_valid("64KiB") {
             true => error,
@@ -469,10 +440,7 @@ fn bounded_size(
 pub fn span(min: &'static str, max: &'static str) -> Bounded<TimeSpan> {
     Bounded::new(format!("{min} to {max}"), move |value| {
         let span = TimeSpan::parse(&string(value).map_err(|_| {
-            format!(
-                "expected a quoted duration such as \"5m\", found {}",
-                value.kind_name()
-            )
+            format!("expected a quoted duration such as \"5m\", found {}", value.kind_name())
         })?)?;
         let bounds = TimeSpan::parse(min)?..=TimeSpan::parse(max)?;
         if bounds.contains(&span) {
@@ -567,17 +535,9 @@ mod tests {
             assert_eq!(ByteSize::parse(text), Ok(ByteSize(bytes)), "{text}");
         }
         assert_eq!(TimeSpan::parse("1w"), TimeSpan::parse("7d"));
-        for text in [
-            "",
-            "MB",
-            "5",
-            "5 parsecs",
-            "-1MB",
-            "99999999999TB",
-            "1.500MB",
-            "1,5GB",
-            "1..GB",
-        ] {
+        for text in
+            ["", "MB", "5", "5 parsecs", "-1MB", "99999999999TB", "1.500MB", "1,5GB", "1..GB"]
+        {
             assert!(ByteSize::parse(text).is_err(), "{text}");
         }
         for text in ["30s", "5m", "1h30m", "500ms", "7d", "0s"] {
@@ -590,24 +550,11 @@ mod tests {
 
     #[test]
     fn addresses() {
-        for text in [
-            "*:25",
-            "192.0.2.1:25",
-            "[::1]:25",
-            "unix:/run/x.sock",
-            "systemd:imap",
-        ] {
+        for text in ["*:25", "192.0.2.1:25", "[::1]:25", "unix:/run/x.sock", "systemd:imap"] {
             assert_eq!(ListenAddress::parse(text).unwrap().to_string(), text);
         }
-        for text in [
-            "25",
-            ":25",
-            "localhost:25",
-            "*:99999",
-            "unix:relative",
-            "systemd:",
-            "::1:25x",
-        ] {
+        for text in ["25", ":25", "localhost:25", "*:99999", "unix:relative", "systemd:", "::1:25x"]
+        {
             assert!(ListenAddress::parse(text).is_err(), "{text}");
         }
         let local = |text| ListenAddress::parse(text).unwrap().is_local();

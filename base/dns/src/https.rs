@@ -75,11 +75,7 @@ impl HttpsClient {
         roots: Arc<RootCertStore>,
         may_go_to: fn(IpAddr) -> bool,
     ) -> Result<HttpsClient, rustls::Error> {
-        Ok(HttpsClient {
-            resolver,
-            tls: new_tls_connector(roots)?,
-            is_address_allowed: may_go_to,
-        })
+        Ok(HttpsClient { resolver, tls: new_tls_connector(roots)?, is_address_allowed: may_go_to })
     }
 
     /// Sends a request to a host. The caller applies the timeout.
@@ -138,9 +134,7 @@ impl HttpsClient {
         for lookup in [v4, v6] {
             match lookup {
                 Ok(answer) => {
-                    let allowed = answer
-                        .addresses()
-                        .filter(|ip| (self.is_address_allowed)(*ip));
+                    let allowed = answer.addresses().filter(|ip| (self.is_address_allowed)(*ip));
                     addresses.extend(allowed.take(ADDRESSES_MAX));
                 }
                 Err(error) if error.is_not_found() => {}

@@ -128,12 +128,7 @@ mod tests {
     /// RFC 2181 §11: labels may have any octet.
     #[test]
     fn names_that_are_asked_for_need_not_be_hosts() {
-        for text in [
-            "[192.0.2.9]._ehlo.test",
-            "a+b=c._spf.test",
-            "*.test",
-            "a b.test",
-        ] {
+        for text in ["[192.0.2.9]._ehlo.test", "a+b=c._spf.test", "*.test", "a b.test"] {
             assert_eq!(DnsName::parse_printable(text).unwrap().as_str(), text);
             assert!(DnsName::parse(text).is_err(), "{text}");
         }
@@ -143,17 +138,7 @@ mod tests {
     fn what_cannot_be_asked_is_no_name() {
         let long = "a".repeat(64);
         let total = "a.".repeat(130);
-        for text in [
-            "",
-            ".",
-            "a..b",
-            ".a",
-            "a b",
-            "[192.0.2.1]",
-            "a\0",
-            &long,
-            &total,
-        ] {
+        for text in ["", ".", "a..b", ".a", "a b", "[192.0.2.1]", "a\0", &long, &total] {
             assert!(DnsName::parse(text).is_err(), "{text:?}");
         }
         for text in ["", ".", "a..b", ".a", "a\0", &long, &total] {

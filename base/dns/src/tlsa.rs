@@ -111,10 +111,7 @@ impl TlsaRecord {
     /// True if SMTP can use the record (RFC 7672 §3.1).
     pub fn is_usable(&self) -> bool {
         let is_known = matches!(self.usage, TlsaUsage::DaneTa | TlsaUsage::DaneEe)
-            && matches!(
-                self.selector,
-                TlsaSelector::Certificate | TlsaSelector::PublicKey
-            );
+            && matches!(self.selector, TlsaSelector::Certificate | TlsaSelector::PublicKey);
         let length_ok = match self.matching_type {
             TlsaMatchingType::Exact => (1..=DATA_BYTES_MAX).contains(&self.data.len()),
             TlsaMatchingType::Sha256 => self.data.len() == digest::SHA256_OUTPUT_LEN,
@@ -189,11 +186,7 @@ mod tests {
             (3, 0, 0, DATA_BYTES_MAX + 1, false),
         ] {
             let record = record(usage, selector, matching, length);
-            assert_eq!(
-                record.is_usable(),
-                is_usable,
-                "{usage} {selector} {matching} {length}"
-            );
+            assert_eq!(record.is_usable(), is_usable, "{usage} {selector} {matching} {length}");
         }
     }
 

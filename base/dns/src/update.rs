@@ -45,9 +45,8 @@ pub async fn update_txt(
     name: &DnsName,
     text: &str,
 ) -> Result<(), String> {
-    let addresses: Vec<SocketAddr> = (lookup_host(server.to_owned()).await)
-        .map_err(|error| error.to_string())?
-        .collect();
+    let addresses: Vec<SocketAddr> =
+        (lookup_host(server.to_owned()).await).map_err(|error| error.to_string())?.collect();
     let zone = lookup.preferring(&addresses).zone_of(name).await;
     let zone = zone.map_err(|error| format!("cannot find the zone: {error}"))?;
     let (Some(owner), Some(apex)) = (to_hickory_name(name), to_hickory_name(&zone)) else {

@@ -106,14 +106,7 @@ impl<S: LeaseStore, F: LeaseFormat> Lease<S, F> {
         let stops_in_time = terms.stop_after.is_none_or(|stop| stop < terms.duration);
         assert!(stops_in_time, "a holder must stop before its lease expires");
         let now = Instant::now();
-        Self {
-            store,
-            format,
-            terms,
-            value: None,
-            seen_at: now,
-            renewed_at: now,
-        }
+        Self { store, format, terms, value: None, seen_at: now, renewed_at: now }
     }
 
     /// Returns the value that this node last read or wrote.

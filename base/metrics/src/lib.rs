@@ -44,21 +44,13 @@ pub struct Histogram {
 impl Histogram {
     /// Creates an empty histogram.
     pub fn new(bounds: &[f64]) -> Histogram {
-        Histogram {
-            bounds: bounds.to_vec(),
-            counts: vec![0; bounds.len() + 1],
-            sum: 0.0,
-        }
+        Histogram { bounds: bounds.to_vec(), counts: vec![0; bounds.len() + 1], sum: 0.0 }
     }
 
     /// Creates a histogram from existing non-cumulative counts; the last count is for values above
     /// all bounds.
     pub fn counted(bounds: Vec<f64>, counts: Vec<u64>, sum: f64) -> Histogram {
-        Histogram {
-            bounds,
-            counts,
-            sum,
-        }
+        Histogram { bounds, counts, sum }
     }
 
     /// Records a value.
@@ -73,25 +65,17 @@ impl MetricsPage {
     /// Adds a histogram.
     pub fn histogram(&mut self, name: &str, help: &str, histogram: &Histogram) {
         // Writing to a String does not fail.
-        let _ = write!(
-            self.text,
-            "# HELP mailrook_{name} {help}\n# TYPE mailrook_{name} histogram\n"
-        );
+        let _ =
+            write!(self.text, "# HELP mailrook_{name} {help}\n# TYPE mailrook_{name} histogram\n");
         let mut total = 0;
         for (at, count) in histogram.counts.iter().enumerate() {
             total += count;
             let bound = histogram.bounds.get(at).map(f64::to_string);
             let bound = bound.unwrap_or_else(|| "+Inf".to_owned());
-            let _ = writeln!(
-                self.text,
-                "mailrook_{name}_bucket{{le=\"{bound}\"}} {total}"
-            );
+            let _ = writeln!(self.text, "mailrook_{name}_bucket{{le=\"{bound}\"}} {total}");
         }
         let sum = histogram.sum;
-        let _ = write!(
-            self.text,
-            "mailrook_{name}_sum {sum}\nmailrook_{name}_count {total}\n"
-        );
+        let _ = write!(self.text, "mailrook_{name}_sum {sum}\nmailrook_{name}_count {total}\n");
     }
 
     /// Adds a metric with a value for each set of labels: `[("service", "imap")]`.
@@ -107,18 +91,12 @@ impl MetricsPage {
             MetricKind::Counter => "counter",
         };
         // Writing to a String does not fail.
-        let _ = write!(
-            self.text,
-            "# HELP mailrook_{name} {help}\n# TYPE mailrook_{name} {kind}\n"
-        );
+        let _ = write!(self.text, "# HELP mailrook_{name} {help}\n# TYPE mailrook_{name} {kind}\n");
         for (labels, value) in values {
             let label = |(name, value): &(&str, String)| format!("{name}=\"{}\"", escaped(value));
             let labels: Vec<_> = labels.iter().map(label).collect();
-            let labels = if labels.is_empty() {
-                String::new()
-            } else {
-                format!("{{{}}}", labels.join(","))
-            };
+            let labels =
+                if labels.is_empty() { String::new() } else { format!("{{{}}}", labels.join(",")) };
             let _ = writeln!(self.text, "mailrook_{name}{labels} {value}");
         }
     }
@@ -153,10 +131,7 @@ impl MetricsPage {
 }
 
 fn escaped(value: &str) -> String {
-    value
-        .replace('\\', "\\\\")
-        .replace('"', "\\\"")
-        .replace('\n', "\\n")
+    value.replace('\\', "\\\\").replace('"', "\\\"").replace('\n', "\\n")
 }
 
 #[cfg(test)]
@@ -184,12 +159,7 @@ mod tests {
         let mut page = MetricsPage::default();
         let labels = vec![("hook", "a".to_owned())];
         page.add(MetricKind::Gauge, "open", "Open.", [(labels, 1)]);
-        page.one(
-            MetricKind::Counter,
-            "opened_total",
-            "See mailrook_open too.",
-            2,
-        );
+        page.one(MetricKind::Counter, "opened_total", "See mailrook_open too.", 2);
         let before = page.text.clone();
         page.alias("open", "old");
         page.alias("absent", "gone");
@@ -205,12 +175,7 @@ mod tests {
     fn prints_as_prometheus_reads() {
         let mut page = MetricsPage::default();
         page.one(MetricKind::Gauge, "up", "Whether it runs.", 1);
-        page.add(
-            MetricKind::Counter,
-            "x_total",
-            "X.",
-            [(vec![("a", "b\"c".to_owned())], 5)],
-        );
+        page.add(MetricKind::Counter, "x_total", "X.", [(vec![("a", "b\"c".to_owned())], 5)]);
         assert_eq!(
             page.into_text(),
             "# HELP mailrook_up Whether it runs.\n# TYPE mailrook_up gauge\nmailrook_up 1\n\

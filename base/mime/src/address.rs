@@ -25,12 +25,8 @@ pub fn parse_address_list(value: &[u8]) -> Vec<HeaderAddress> {
 
 /// Appends at most `budget` addresses from `value` to `out`, and decrements `budget` accordingly.
 pub(crate) fn parse_addresses(value: &[u8], out: &mut Vec<HeaderAddress>, budget: &mut usize) {
-    let mut list = AddressListParser {
-        cursor: FieldCursor::new(value),
-        out,
-        budget,
-        in_group: false,
-    };
+    let mut list =
+        AddressListParser { cursor: FieldCursor::new(value), out, budget, in_group: false };
     while *list.budget > 0 && list.parse_next() {}
     list.end_group();
 }
@@ -118,9 +114,7 @@ impl AddressListParser<'_, '_> {
             if self.cursor.peek() == Some(b'"') {
                 self.cursor.quoted_string(&mut phrase.text);
             } else {
-                phrase
-                    .text
-                    .extend_from_slice(self.cursor.take_until(is_phrase_end));
+                phrase.text.extend_from_slice(self.cursor.take_until(is_phrase_end));
             }
         }
         let comment = comment.map(|text| unescaped(&text));
@@ -186,15 +180,10 @@ impl AddressListParser<'_, '_> {
                 }
             }
         }
-        let host = if self.cursor.skip_byte(b'@') {
-            self.parse_domain()
-        } else {
-            Vec::new()
-        };
+        let host = if self.cursor.skip_byte(b'@') { self.parse_domain() } else { Vec::new() };
         let name = (!name.is_empty()).then_some(name);
         self.push(name, Some(without_space_at_dots(&local)), Some(host));
-        self.cursor
-            .skip_to(|byte| matches!(byte, b'>' | b',' | b';'));
+        self.cursor.skip_to(|byte| matches!(byte, b'>' | b',' | b';'));
         self.cursor.skip_byte(b'>');
         self.skip_member();
     }
@@ -218,8 +207,7 @@ impl AddressListParser<'_, '_> {
             match self.cursor.peek() {
                 Some(b'[') => {
                     host.extend(
-                        self.cursor
-                            .take_until(|byte| matches!(byte, b']' | b'\r' | b'\n' | 0)),
+                        self.cursor.take_until(|byte| matches!(byte, b']' | b'\r' | b'\n' | 0)),
                     );
                     if self.cursor.skip_byte(b']') {
                         host.push(b']');
@@ -252,9 +240,7 @@ impl AddressListParser<'_, '_> {
 
     fn push(&mut self, name: Option<Vec<u8>>, mailbox: Option<Vec<u8>>, host: Option<Vec<u8>>) {
         // The end-of-group marker is not charged to the budget, so it is never dropped.
-        *self.budget = self
-            .budget
-            .saturating_sub(usize::from(mailbox.is_some() || host.is_some()));
+        *self.budget = self.budget.saturating_sub(usize::from(mailbox.is_some() || host.is_some()));
         let or = |text: Option<Vec<u8>>, missing: &[u8]| match text {
             Some(text) if text.is_empty() => Some(missing.into()),
             text => text.map(Vec::into_boxed_slice),
@@ -272,10 +258,7 @@ impl AddressListParser<'_, '_> {
     }
 
     fn cursor_at_space(&self) -> bool {
-        matches!(
-            self.cursor.peek(),
-            Some(b' ' | b'\t' | b'\r' | b'\n' | b'(' | 0)
-        )
+        matches!(self.cursor.peek(), Some(b' ' | b'\t' | b'\r' | b'\n' | b'(' | 0))
     }
 }
 

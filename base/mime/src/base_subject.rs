@@ -34,10 +34,7 @@ pub fn extract_base_subject(subject: &[u8]) -> BaseSubject {
         rest = inner;
         is_reply = true;
     }
-    BaseSubject {
-        text: rest.to_owned(),
-        is_reply,
-    }
+    BaseSubject { text: rest.to_owned(), is_reply }
 }
 
 /// Removes `(fwd)` and white space at the end (step 2).
@@ -88,9 +85,7 @@ fn without_brackets(text: &str) -> Option<&str> {
 fn without_reply_prefix(text: &str) -> Option<&str> {
     // Try "fwd" before its prefix "fw".
     let mark = ["re", "fwd", "fw"];
-    let tail = mark
-        .iter()
-        .find_map(|mark| strip_prefix_ignore_case(text, mark))?;
+    let tail = mark.iter().find_map(|mark| strip_prefix_ignore_case(text, mark))?;
     let tail = tail.trim_start_matches(' ');
     let tail = without_brackets(tail).unwrap_or(tail);
     tail.strip_prefix(':')
@@ -99,8 +94,7 @@ fn without_reply_prefix(text: &str) -> Option<&str> {
 /// Strips the prefix `start`, case-insensitively.
 fn strip_prefix_ignore_case<'t>(text: &'t str, start: &str) -> Option<&'t str> {
     let head = text.get(..start.len())?;
-    head.eq_ignore_ascii_case(start)
-        .then(|| &text[start.len()..])
+    head.eq_ignore_ascii_case(start).then(|| &text[start.len()..])
 }
 
 #[cfg(test)]
@@ -130,23 +124,12 @@ mod tests {
             ("Re hello", "Re hello", false),
             ("fwd", "fwd", false),
             ("[a [b] Re: c", "[a [b] Re: c", false),
-            (
-                "=?utf-8?q?Re:_Gr=C3=BC=C3=9Fe?=\r\n =?utf-8?q?_aus?=",
-                "Grüße aus",
-                true,
-            ),
+            ("=?utf-8?q?Re:_Gr=C3=BC=C3=9Fe?=\r\n =?utf-8?q?_aus?=", "Grüße aus", true),
             ("Ré: é(fwd)", "Ré: é", true),
             ("ä", "ä", false),
         ] {
-            let expected = BaseSubject {
-                text: text.to_owned(),
-                is_reply,
-            };
-            assert_eq!(
-                extract_base_subject(subject.as_bytes()),
-                expected,
-                "{subject:?}"
-            );
+            let expected = BaseSubject { text: text.to_owned(), is_reply };
+            assert_eq!(extract_base_subject(subject.as_bytes()), expected, "{subject:?}");
         }
     }
 

@@ -17,10 +17,7 @@ type Folded = ([u8; 7], u8);
 
 static TABLE: LazyLock<Box<[Folded]>> = LazyLock::new(|| {
     let entry = |code: u32| {
-        let folded: String = char::from_u32(code)
-            .into_iter()
-            .flat_map(fold_char)
-            .collect();
+        let folded: String = char::from_u32(code).into_iter().flat_map(fold_char).collect();
         let mut bytes = [0; 7];
         // No folded form is longer. If one were, both the text and the needle would be truncated
         // alike.
@@ -53,14 +50,9 @@ fn fold_into(text: &str, out: &mut Vec<u8>) {
         out.extend_from_slice(head.as_bytes());
         out[start..].make_ascii_lowercase();
         // Fold the non-ASCII run one character at a time.
-        let other = tail
-            .bytes()
-            .position(|byte| byte.is_ascii())
-            .unwrap_or(tail.len());
+        let other = tail.bytes().position(|byte| byte.is_ascii()).unwrap_or(tail.len());
         let (other, tail) = tail.split_at(other);
-        other
-            .chars()
-            .for_each(|character| fold_char_into(character, out));
+        other.chars().for_each(|character| fold_char_into(character, out));
         rest = tail;
     }
 }
@@ -68,17 +60,9 @@ fn fold_into(text: &str, out: &mut Vec<u8>) {
 /// Returns the length of the ASCII prefix of `text`, scanning several bytes at a time.
 fn ascii_prefix_len(text: &[u8]) -> usize {
     const STRIDE: usize = 32;
-    let strides = text
-        .chunks_exact(STRIDE)
-        .take_while(|chunk| chunk.is_ascii())
-        .count()
-        * STRIDE;
+    let strides = text.chunks_exact(STRIDE).take_while(|chunk| chunk.is_ascii()).count() * STRIDE;
     let rest = &text[strides..];
-    strides
-        + rest
-            .iter()
-            .position(|byte| !byte.is_ascii())
-            .unwrap_or(rest.len())
+    strides + rest.iter().position(|byte| !byte.is_ascii()).unwrap_or(rest.len())
 }
 
 fn fold_char_into(character: char, out: &mut Vec<u8>) {

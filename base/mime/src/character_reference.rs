@@ -64,18 +64,9 @@ mod tests {
 
     #[test]
     fn other_text_is_no_reference() {
-        for markup in [
-            "",
-            "amp;",
-            "&",
-            "&;",
-            "&amp",
-            "&unknown;",
-            "&ä;",
-            "&#;",
-            "&#xd800;",
-            "&a b;",
-        ] {
+        for markup in
+            ["", "amp;", "&", "&;", "&amp", "&unknown;", "&ä;", "&#;", "&#xd800;", "&a b;"]
+        {
             assert_eq!(decode_character_reference(markup), None, "{markup}");
         }
     }

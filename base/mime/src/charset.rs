@@ -52,10 +52,7 @@ impl TextDecoder {
     }
 
     fn guessed() -> Self {
-        TextDecoder::Guessed {
-            carry: Vec::new(),
-            has_other_bytes: false,
-        }
+        TextDecoder::Guessed { carry: Vec::new(), has_other_bytes: false }
     }
 
     /// True if the charset was guessed because the input was not valid UTF-8.
@@ -73,9 +70,7 @@ impl TextDecoder {
     }
 
     fn for_label(label: &str) -> Option<Self> {
-        let label = label
-            .trim_matches(|c: char| !c.is_ascii_alphanumeric())
-            .to_ascii_lowercase();
+        let label = label.trim_matches(|c: char| !c.is_ascii_alphanumeric()).to_ascii_lowercase();
         Self::named(&label).or_else(|| {
             // `utf_8`, `x-utf-8`
             let label = label.replace('_', "-");
@@ -115,9 +110,7 @@ impl TextDecoder {
             return Some(Self::labelled(encoding));
         }
         let number = label.trim_start_matches(|c: char| !c.is_ascii_digit());
-        let makers = [
-            "", "cp", "ibm", "ms", "windows", "win", "dos", "oem", "cspc",
-        ];
+        let makers = ["", "cp", "ibm", "ms", "windows", "win", "dos", "oem", "cspc"];
         if !makers.contains(&label[..label.len() - number.len()].trim_matches('-')) {
             return None;
         }
@@ -177,10 +170,9 @@ impl TextDecoder {
     pub(crate) fn push(&mut self, bytes: &[u8], last: bool, out: &mut String) {
         match self {
             TextDecoder::Labelled(decoder) => decode_labelled(decoder, bytes, last, out),
-            TextDecoder::Guessed {
-                carry,
-                has_other_bytes,
-            } => *has_other_bytes |= decode_guessed(carry, bytes, last, out),
+            TextDecoder::Guessed { carry, has_other_bytes } => {
+                *has_other_bytes |= decode_guessed(carry, bytes, last, out)
+            }
             TextDecoder::Utf7(utf7) => bytes.iter().for_each(|&byte| utf7.push(byte, out)),
             TextDecoder::Iso2022(decoder) => decoder.push(bytes, last, out),
             TextDecoder::CodePage(upper) => {
@@ -229,12 +221,7 @@ fn decode_labelled(
     loop {
         // Reserve the full size up front, because encoding_rs clears the buffer's spare capacity on
         // each call.
-        out.reserve(
-            decoder
-                .max_utf8_buffer_length(bytes.len())
-                .unwrap_or(bytes.len())
-                .max(16),
-        );
+        out.reserve(decoder.max_utf8_buffer_length(bytes.len()).unwrap_or(bytes.len()).max(16));
         let (result, read, _) = decoder.decode_to_string(bytes, out, last);
         bytes = &bytes[read..];
         if result == CoderResult::InputEmpty {
@@ -265,9 +252,7 @@ fn decode_guessed(carry: &mut Vec<u8>, bytes: &[u8], last: bool, out: &mut Strin
     }
     if last {
         has_other_bytes |= !carry.is_empty();
-        carry
-            .drain(..)
-            .for_each(|byte| out.push(windows_1252(byte)));
+        carry.drain(..).for_each(|byte| out.push(windows_1252(byte)));
     }
     has_other_bytes
 }
@@ -293,9 +278,7 @@ fn decode_utf8_or_windows_1252(
                     return length - rest.len();
                 };
                 *has_other_bytes = true;
-                rest[..wrong]
-                    .iter()
-                    .for_each(|&byte| out.push(windows_1252(byte)));
+                rest[..wrong].iter().for_each(|&byte| out.push(windows_1252(byte)));
                 bytes = &rest[wrong..];
             }
         }
@@ -307,10 +290,7 @@ static WINDOWS_1252: LazyLock<[char; 256]> = LazyLock::new(|| {
     let bytes: Vec<u8> = (0..=u8::MAX).collect();
     let (text, _) = encoding_rs::WINDOWS_1252.decode_without_bom_handling(&bytes);
     let mut table = ['\u{fffd}'; 256];
-    table
-        .iter_mut()
-        .zip(text.chars())
-        .for_each(|(entry, character)| *entry = character);
+    table.iter_mut().zip(text.chars()).for_each(|(entry, character)| *entry = character);
     table
 });
 
@@ -337,13 +317,7 @@ impl Utf7 {
     fn push(&mut self, byte: u8, out: &mut String) {
         if !self.shifted {
             match byte {
-                b'+' => {
-                    *self = Utf7 {
-                        shifted: true,
-                        fresh: true,
-                        ..Utf7::default()
-                    }
-                }
+                b'+' => *self = Utf7 { shifted: true, fresh: true, ..Utf7::default() },
                 byte if byte.is_ascii() => out.push(char::from(byte)),
                 byte => out.push(windows_1252(byte)),
             }
@@ -416,14 +390,8 @@ impl Utf32 {
         self.unit.clear();
         let value = u32::from_be_bytes(unit);
         let is_first = self.is_little_endian.is_none();
-        let is_little_endian = *self
-            .is_little_endian
-            .get_or_insert(value > u32::from(char::MAX));
-        let value = if is_little_endian {
-            value.swap_bytes()
-        } else {
-            value
-        };
+        let is_little_endian = *self.is_little_endian.get_or_insert(value > u32::from(char::MAX));
+        let value = if is_little_endian { value.swap_bytes() } else { value };
         if !(is_first && value == BYTE_ORDER_MARK) {
             out.push(char::from_u32(value).unwrap_or(char::REPLACEMENT_CHARACTER));
         }
@@ -443,10 +411,7 @@ mod tests {
         assert_eq!(decode("koi8-r", b"\xf0\xd2\xc9"), "При");
         assert_eq!(decode("shift_jis", b"\x93\xfa\x96\x7b"), "日本");
         assert_eq!(decode("cp1251", b"\xcf"), "П");
-        assert_eq!(
-            decode("utf-7", b"Hi Mom -+Jjo--! +-"),
-            "Hi Mom -\u{263a}-! +"
-        ); // RFC 2152, examples
+        assert_eq!(decode("utf-7", b"Hi Mom -+Jjo--! +-"), "Hi Mom -\u{263a}-! +"); // RFC 2152, examples
         assert_eq!(decode("utf-7", b"+2D3eAA-"), "\u{1f600}");
     }
 
@@ -462,11 +427,7 @@ mod tests {
             ("cp866", b"\x8f", "П"),
             ("x-mac-ce", b"\x8a", "ä"),
             ("iso-2022-kr", b"\x1b$)C\x0eGQ\x0f!", "한!"),
-            (
-                "iso-2022-jp-2",
-                b"\x1b$AVP\x1b$(CGQ\x1b.A\x1bNd\x1b(B.",
-                "中한ä.",
-            ),
+            ("iso-2022-jp-2", b"\x1b$AVP\x1b$(CGQ\x1b.A\x1bNd\x1b(B.", "中한ä."),
             ("iso-2022-jp", b"\x1b$B\x1b$BF|\x1b(B\x1b(B", "日"),
             ("iso-2022-cn", b"\x1b$)A\x0eVP\x0fx", "中x"),
             ("hz-gb-2312", b"~{VP~}~~", "中~"),
@@ -480,21 +441,9 @@ mod tests {
             ("utf_8", "ä".as_bytes(), "ä"),
             ("cp28605", b"\xa4", "€"),
         ] {
-            assert_eq!(
-                decode_charset(label, bytes).as_deref(),
-                Some(text),
-                "{label}"
-            );
+            assert_eq!(decode_charset(label, bytes).as_deref(), Some(text), "{label}");
         }
-        for unknown in [
-            "",
-            "x-unknown",
-            "utf-9",
-            "99",
-            "cp",
-            "x-user-defined",
-            "replacement",
-        ] {
+        for unknown in ["", "x-unknown", "utf-9", "99", "cp", "x-user-defined", "replacement"] {
             assert_eq!(decode_charset(unknown, b"a"), None, "{unknown}");
         }
     }
@@ -526,9 +475,7 @@ mod tests {
             for size in 1..6 {
                 let mut decoder = TextDecoder::new(label);
                 let mut out = String::new();
-                bytes
-                    .chunks(size)
-                    .for_each(|chunk| decoder.push(chunk, false, &mut out));
+                bytes.chunks(size).for_each(|chunk| decoder.push(chunk, false, &mut out));
                 decoder.push(b"", true, &mut out);
                 assert_eq!(out, whole, "{label} in chunks of {size}");
             }

@@ -28,9 +28,7 @@ impl SentDate {
 /// Parses a `Date` value; `None` if it is invalid. Years range from 1900 to 9999. A leap second is
 /// treated as the preceding second.
 pub fn parse_date(value: &[u8]) -> Option<SentDate> {
-    let mut words = DateTokens {
-        cursor: FieldCursor::new(value),
-    };
+    let mut words = DateTokens { cursor: FieldCursor::new(value) };
     let mut word = words.next()?;
     if word.first()?.is_ascii_alphabetic() {
         word = words.next()?; // the weekday is redundant
@@ -132,10 +130,7 @@ mod tests {
 
     #[test]
     fn rfc_5322_examples() {
-        assert_eq!(
-            seconds("Fri, 21 Nov 1997 09:55:06 -0600"),
-            Some(880_127_706)
-        );
+        assert_eq!(seconds("Fri, 21 Nov 1997 09:55:06 -0600"), Some(880_127_706));
         assert_eq!(
             seconds(
                 "Thu,\r\n      13\r\n        Feb\r\n          1969\r\n      23:32\r\n               -0330 (Newfoundland Time)"
@@ -143,10 +138,7 @@ mod tests {
             Some(-27_723_480)
         );
         assert_eq!(seconds("21 Nov 97 09:55:06 GMT"), Some(880_106_106));
-        assert_eq!(
-            seconds("Fri, 21 Nov 1997 09(comment):   55  :  06 -0600"),
-            Some(880_127_706)
-        );
+        assert_eq!(seconds("Fri, 21 Nov 1997 09(comment):   55  :  06 -0600"), Some(880_127_706));
     }
 
     #[test]
@@ -170,9 +162,6 @@ mod tests {
         ] {
             assert_eq!(seconds(text), None, "{text}");
         }
-        assert_eq!(
-            seconds("29 Feb 2000 23:59:60 +9999"),
-            seconds("29 Feb 2000 23:59:59 +9999")
-        );
+        assert_eq!(seconds("29 Feb 2000 23:59:60 +9999"), seconds("29 Feb 2000 23:59:59 +9999"));
     }
 }

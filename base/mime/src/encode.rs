@@ -50,12 +50,7 @@ pub type ByteEdit = (Range<usize>, Vec<u8>);
 /// Returns the edits that a message needs for this target; usually none.
 pub fn plan_reencoding(raw: &[u8], readers: EncodingTarget) -> Vec<ByteEdit> {
     let (_, root) = parse_structure(raw);
-    let mut encoder = PartEncoder {
-        raw,
-        target: readers,
-        edits: Vec::new(),
-        binary_parts: 0,
-    };
+    let mut encoder = PartEncoder { raw, target: readers, edits: Vec::new(), binary_parts: 0 };
     encoder.encode_part(&root, true);
     encoder.edits
 }
@@ -192,10 +187,7 @@ impl PartEncoder<'_> {
         let (name, output) = match is_text {
             true => ("quoted-printable", encode_quoted_printable(&content)),
             // A message must end with a line ending.
-            false => (
-                "base64",
-                encode_base64(&content, heads_message || text.ends_with(b"\r\n")),
-            ),
+            false => ("base64", encode_base64(&content, heads_message || text.ends_with(b"\r\n"))),
         };
         self.set_encoding_field(header, name, heads_message);
         self.edits.push((body, output));
@@ -264,9 +256,7 @@ pub fn encode_quoted_printable(text: &[u8]) -> Vec<u8> {
 
 /// Encodes as base64 (RFC 2045 §6.8).
 fn encode_base64(content: &[u8], ends_line: bool) -> Vec<u8> {
-    let lines = content
-        .chunks(BASE64_GROUP)
-        .map(|line| STANDARD.encode(line));
+    let lines = content.chunks(BASE64_GROUP).map(|line| STANDARD.encode(line));
     let mut output = lines.collect::<Vec<_>>().join("\r\n").into_bytes();
     if ends_line {
         output.extend_from_slice(b"\r\n");
@@ -295,10 +285,8 @@ mod tests {
 
     #[test]
     fn binary_parts_are_encoded_and_nothing_else_changes() {
-        let expected = mixed("8bit", "base64", "AA0KAQo=").replace(
-            "Content-transfer-encoding:\r\n base64",
-            "Content-Transfer-Encoding: base64",
-        );
+        let expected = mixed("8bit", "base64", "AA0KAQo=")
+            .replace("Content-transfer-encoding:\r\n base64", "Content-Transfer-Encoding: base64");
         for readers in [EncodingTarget::MailClients, EncodingTarget::MailServers] {
             let sent = mixed("binary", "BINARY", "\0\r\n\u{1}\n");
             assert_eq!(output(&sent, readers).as_ref(), Some(&expected));
@@ -320,10 +308,8 @@ mod tests {
         for readers in [EncodingTarget::MailClients, EncodingTarget::MailServers] {
             assert_eq!(output(&sent, readers).as_ref(), Some(&expected));
         }
-        let signed = attached(
-            "binary",
-            &format!("DKIM-Signature: v=1\r\n{inner}binary\r\n\r\na\0b"),
-        );
+        let signed =
+            attached("binary", &format!("DKIM-Signature: v=1\r\n{inner}binary\r\n\r\na\0b"));
         assert_eq!(output(&signed, EncodingTarget::MailServers), None);
     }
 
@@ -346,10 +332,7 @@ mod tests {
         }
         for message in [signed("a\0b"), dkim("a\0b")] {
             let output = output(&message, EncodingTarget::MailClients).unwrap();
-            assert!(
-                !output.contains("binary") && !output.contains('\0'),
-                "{output}"
-            );
+            assert!(!output.contains("binary") && !output.contains('\0'), "{output}");
         }
     }
 

@@ -93,10 +93,7 @@ fn push_plain(text: &[u8], out: &mut String) {
 /// Never scans past the fourth `?`, so that input consisting only of `=?` takes linear time.
 fn parse_encoded_word(text: &[u8]) -> Option<(&[u8], Vec<u8>, usize)> {
     let inner = &text[2..];
-    let charset_end = inner
-        .iter()
-        .take(CHARSET_BYTES_MAX)
-        .position(|&byte| byte == b'?')?;
+    let charset_end = inner.iter().take(CHARSET_BYTES_MAX).position(|&byte| byte == b'?')?;
     let charset = inner[..charset_end].split(|&byte| byte == b'*').next()?;
     let &[encoding, b'?', ref encoded @ ..] = &inner[charset_end + 1..] else {
         return None;
@@ -146,15 +143,9 @@ mod tests {
     fn rfc_2047_examples() {
         // §8
         assert_eq!(decoded("(=?ISO-8859-1?Q?a?= =?ISO-8859-1?Q?b?=)"), "(ab)");
-        assert_eq!(
-            decoded("(=?ISO-8859-1?Q?a?=\r\n    =?ISO-8859-1?Q?b?=)"),
-            "(ab)"
-        );
+        assert_eq!(decoded("(=?ISO-8859-1?Q?a?=\r\n    =?ISO-8859-1?Q?b?=)"), "(ab)");
         assert_eq!(decoded("(=?ISO-8859-1?Q?a_b?= c)"), "(a b c)");
-        assert_eq!(
-            decoded("=?US-ASCII*EN?Q?Keith_Moore?= <m@x>"),
-            "Keith Moore <m@x>"
-        );
+        assert_eq!(decoded("=?US-ASCII*EN?Q?Keith_Moore?= <m@x>"), "Keith Moore <m@x>");
         assert_eq!(
             decoded(
                 "=?ISO-8859-1?B?SWYgeW91IGNhbiByZWFkIHRoaXMgeW8=?=\r\n =?ISO-8859-2?B?dSB1bmRlcnN0YW5kIHRoZSBleGFtcGxlLg==?="
@@ -180,23 +171,15 @@ mod tests {
         ] {
             assert_eq!(decoded(words), "日本", "{words}");
         }
-        assert_eq!(
-            decoded("=?iso-2022-jp?B?GyRCRnw=?= =?iso-2022-jp?Q?a?="),
-            "日a"
-        );
+        assert_eq!(decoded("=?iso-2022-jp?B?GyRCRnw=?= =?iso-2022-jp?Q?a?="), "日a");
         assert_eq!(decoded("=?utf-7?Q?+AOQ?= =?utf-7?Q?+AOQ-a?="), "ääa");
     }
 
     #[test]
     fn what_is_no_encoded_word_stays() {
-        for text in [
-            "=?",
-            "=?utf-8?Q?abc",
-            "=?utf-8?X?abc?=",
-            "=??Q?a?=",
-            "a =?= b",
-            "=?utf-8?Q?a?b?=",
-        ] {
+        for text in
+            ["=?", "=?utf-8?Q?abc", "=?utf-8?X?abc?=", "=??Q?a?=", "a =?= b", "=?utf-8?Q?a?b?="]
+        {
             assert_eq!(decoded(text), text);
         }
         assert_eq!(decoded("=?=?utf-8?Q?a?="), "=?a");

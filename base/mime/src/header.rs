@@ -60,11 +60,7 @@ impl<'a> Iterator for HeaderFieldIter<'a> {
                 value: &content[colon + 1..],
                 raw,
             },
-            None => HeaderField {
-                name: &[],
-                value: content,
-                raw,
-            },
+            None => HeaderField { name: &[], value: content, raw },
         })
     }
 }
@@ -113,9 +109,7 @@ pub fn select_header_fields<N: AsRef<[u8]>>(header: &[u8], names: &[N], not: boo
     wanted.sort_unstable_by(|a, b| compare_names(a, b));
     let mut out = Vec::new();
     for field in parse_header_fields(header) {
-        let listed = wanted
-            .binary_search_by(|name| compare_names(name, field.name))
-            .is_ok();
+        let listed = wanted.binary_search_by(|name| compare_names(name, field.name)).is_ok();
         if listed != not {
             out.extend_from_slice(field.raw);
         }
@@ -153,9 +147,7 @@ mod tests {
     #[test]
     fn fields_are_cut_at_unfolded_line_ends() {
         let header = b"A: 1\r\nB : two\r\n\tlines: here\r\nno colon\nC:\n\nbody: x";
-        let cut: Vec<_> = parse_header_fields(header)
-            .map(|f| (f.name, f.value))
-            .collect();
+        let cut: Vec<_> = parse_header_fields(header).map(|f| (f.name, f.value)).collect();
         assert_eq!(
             cut,
             [
@@ -181,10 +173,7 @@ mod tests {
             select_header_fields(header, &["Subject", "to"], false),
             b"To: a\r\nsubject: x\r\n y\r\nTO: c\r\n\r\n"
         );
-        assert_eq!(
-            select_header_fields(header, &["Subject", "to"], true),
-            b"Cc: b\r\n\r\n"
-        );
+        assert_eq!(select_header_fields(header, &["Subject", "to"], true), b"Cc: b\r\n\r\n");
         assert_eq!(select_header_fields(header, &["X"], false), b"\r\n");
     }
 }

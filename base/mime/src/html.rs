@@ -37,10 +37,7 @@ pub(crate) fn render_lines<B>(
 ) -> ControlFlow<B> {
     let mut give_lines = |lines: &str, depth: usize| {
         lines.split('\n').try_for_each(|line| {
-            give(RenderedLine {
-                text: Cow::Owned(line.to_owned()),
-                is_quoted: depth > 0,
-            })
+            give(RenderedLine { text: Cow::Owned(line.to_owned()), is_quoted: depth > 0 })
         })
     };
     let (mut text, mut depth) = (String::new(), 0);
@@ -104,9 +101,7 @@ pub(crate) fn rendered_text_across_markup(markup: &str, reach: usize) -> (String
     };
     let mut text = String::with_capacity(markup.len() / 2);
     let ControlFlow::<Infallible>::Continue(()) =
-        render(markup, &HIDDEN_ELEMENTS, &mut text, take, |_, _| {
-            ControlFlow::Continue(())
-        });
+        render(markup, &HIDDEN_ELEMENTS, &mut text, take, |_, _| ControlFlow::Continue(()));
     ends.push(text.len());
     (text, ends)
 }
@@ -159,22 +154,13 @@ mod tests {
     #[test]
     fn markup_breaks_up_no_phrase() {
         for (markup, text) in [
-            (
-                "Mit <b>freundlichen</b>\r\n<i>Gr</i>&uuml;&szlig;en",
-                "Mit freundlichen Grüßen",
-            ),
+            ("Mit <b>freundlichen</b>\r\n<i>Gr</i>&uuml;&szlig;en", "Mit freundlichen Grüßen"),
             ("<p>one</p><p>two<br>three", "one two three"),
             ("&Uuml; &#220; &#xDC; &omega;&Omega; &euro;", "Ü Ü Ü ωΩ €"),
             ("Dvo&rcaron;&aacute;k &rarr; &hearts;", "Dvořák → ♥"),
             ("<a title=\"x > y\" href='z'>b</a>c", "bc"),
-            (
-                "a<!-- b --><!-->c<STYLE>d { e }</Style>f<script>g</script",
-                "ac f",
-            ),
-            (
-                "1 < 2 & 3 &unknown; &; <> </ >",
-                "1 < 2 & 3 &unknown; &; <> </ >",
-            ),
+            ("a<!-- b --><!-->c<STYLE>d { e }</Style>f<script>g</script", "ac f"),
+            ("1 < 2 & 3 &unknown; &; <> </ >", "1 < 2 & 3 &unknown; &; <> </ >"),
             ("a <b title=\">c", "a c"),
         ] {
             assert_eq!(shown(markup), text, "{markup}");
@@ -188,10 +174,7 @@ mod tests {
             3,
         );
         let starts = [0].into_iter().chain(ends.iter().copied());
-        let pieces: Vec<&str> = starts
-            .zip(&ends)
-            .map(|(start, &end)| &text[start..end])
-            .collect();
+        let pieces: Vec<&str> = starts.zip(&ends).map(|(start, &end)| &text[start..end]).collect();
         assert_eq!(pieces, ["\nA lo", "out two wor", "and\u{a0}mor", "f it\n"]);
     }
 

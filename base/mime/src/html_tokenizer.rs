@@ -41,10 +41,7 @@ pub struct HtmlTokenizer<'m> {
 impl<'m> HtmlTokenizer<'m> {
     /// Starts at the beginning of `markup`.
     pub fn new(markup: &'m str) -> Self {
-        HtmlTokenizer {
-            rest: markup,
-            quoted_len_max: usize::MAX,
-        }
+        HtmlTokenizer { rest: markup, quoted_len_max: usize::MAX }
     }
 
     /// Takes everything up to the end tag of `name` as text. For use after a start tag such as `<script>`.
@@ -110,11 +107,7 @@ impl<'m> Iterator for HtmlTokenizer<'m> {
         let tag = &inner[..inner.floor_char_boundary(end.min(TAG_BYTES_MAX))];
         let name_end = tag.find(|c: char| c.is_whitespace() || c == '/');
         let (name, attributes) = tag.split_at(name_end.unwrap_or(tag.len()));
-        Some(HtmlToken::Tag(HtmlTag {
-            name,
-            attributes,
-            is_end,
-        }))
+        Some(HtmlToken::Tag(HtmlTag { name, attributes, is_end }))
     }
 }
 

@@ -106,12 +106,7 @@ fn parse_section(cursor: &mut FieldCursor<'_>) -> Option<ParameterSection> {
         Some(_) => return None,
         None => (base, None),
     };
-    (!base.is_empty()).then(|| ParameterSection {
-        name: base.into(),
-        index,
-        extended,
-        value,
-    })
+    (!base.is_empty()).then(|| ParameterSection { name: base.into(), index, extended, value })
 }
 
 /// Accepts more characters than a token allows, because `name=a/b` and 8-bit names are common.
@@ -150,13 +145,11 @@ fn join_sections(sections: Vec<ParameterSection>) -> Vec<Parameter> {
             groups.push(vec![section]);
             continue;
         }
-        let group = *continued
-            .entry(section.name.to_ascii_lowercase())
-            .or_insert_with(|| {
-                joined.push((groups.len(), section.name.clone()));
-                groups.push(Vec::new());
-                groups.len() - 1
-            });
+        let group = *continued.entry(section.name.to_ascii_lowercase()).or_insert_with(|| {
+            joined.push((groups.len(), section.name.clone()));
+            groups.push(Vec::new());
+            groups.len() - 1
+        });
         groups[group].push(section);
     }
     joined
@@ -199,10 +192,9 @@ fn join_sections_of_name(name: &str, sections: &mut [ParameterSection]) -> Optio
         return None;
     }
     Some(match charset {
-        Some(label) => (
-            format!("{name}*").into(),
-            charset::decode(&label, &bytes).into_bytes().into(),
-        ),
+        Some(label) => {
+            (format!("{name}*").into(), charset::decode(&label, &bytes).into_bytes().into())
+        }
         None => (name.into(), bytes.into()),
     })
 }
@@ -228,10 +220,7 @@ mod tests {
     fn read(value: &str) -> Vec<(String, String)> {
         let (_, _, parameters) = parse_content_type(value.as_bytes()).unwrap();
         let text = |value: &[u8]| String::from_utf8(value.to_vec()).unwrap();
-        parameters
-            .iter()
-            .map(|(name, value)| (name.to_string(), text(value)))
-            .collect()
+        parameters.iter().map(|(name, value)| (name.to_string(), text(value))).collect()
     }
 
     fn pair(name: &str, value: &str) -> (String, String) {
@@ -245,10 +234,7 @@ mod tests {
             read(
                 "message/external-body; access-type=URL;\r\n URL*0=\"ftp://\";\r\n URL*1=\"cs.utk.edu/pub/moore/\""
             ),
-            [
-                pair("access-type", "URL"),
-                pair("URL", "ftp://cs.utk.edu/pub/moore/")
-            ]
+            [pair("access-type", "URL"), pair("URL", "ftp://cs.utk.edu/pub/moore/")]
         );
         // §4
         assert_eq!(
@@ -268,10 +254,7 @@ mod tests {
 
     #[test]
     fn sections_in_disorder_twice_or_with_a_gap() {
-        assert_eq!(
-            read("a/b; n*2=c; n*0=a; n*1=b; n*1=x; n*4=e"),
-            [pair("n", "abc")]
-        );
+        assert_eq!(read("a/b; n*2=c; n*0=a; n*1=b; n*1=x; n*4=e"), [pair("n", "abc")]);
         assert_eq!(read("a/b; n*1=b"), []);
         assert_eq!(
             read("a/b; x=1; N*0*=iso-8859-1''%e4; y=2; n*1=!"),

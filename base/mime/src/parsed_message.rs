@@ -44,13 +44,7 @@ pub fn parse_message(raw: &[u8]) -> ParsedMessage {
     let sent_date = envelope.date.as_deref().and_then(parse_date);
     shrink_to_fit(&mut envelope, &mut structure);
     let preview = message_preview(raw, &structure);
-    ParsedMessage {
-        envelope,
-        structure,
-        sent_date,
-        threading,
-        preview,
-    }
+    ParsedMessage { envelope, structure, sent_date, threading, preview }
 }
 
 /// Parses only the envelope and structure, without truncation, for callers that do not store them.
@@ -69,26 +63,10 @@ struct SizeLimits {
 /// Progressively tighter limits, tried until the message's metadata fits. The first truncates
 /// nothing in real mail except huge recipient lists; the last keeps enough to distinguish messages.
 const SIZE_LIMITS: [SizeLimits; 4] = [
-    SizeLimits {
-        text_bytes: 8 << 10,
-        addresses: 1_000,
-        parameters: 64,
-    },
-    SizeLimits {
-        text_bytes: 998,
-        addresses: 200,
-        parameters: 16,
-    },
-    SizeLimits {
-        text_bytes: 256,
-        addresses: 50,
-        parameters: 8,
-    },
-    SizeLimits {
-        text_bytes: 64,
-        addresses: 4,
-        parameters: 2,
-    },
+    SizeLimits { text_bytes: 8 << 10, addresses: 1_000, parameters: 64 },
+    SizeLimits { text_bytes: 998, addresses: 200, parameters: 16 },
+    SizeLimits { text_bytes: 256, addresses: 50, parameters: 8 },
+    SizeLimits { text_bytes: 64, addresses: 4, parameters: 2 },
 ];
 
 fn shrink_to_fit(envelope: &mut Envelope, structure: &mut BodyPart) {
@@ -130,9 +108,7 @@ impl SizeLimits {
             &mut envelope.cc,
             &mut envelope.bcc,
         ];
-        lists
-            .into_iter()
-            .for_each(|list| self.truncate_addresses(list));
+        lists.into_iter().for_each(|list| self.truncate_addresses(list));
     }
 
     fn truncate_addresses(self, list: &mut Vec<HeaderAddress>) {
@@ -153,12 +129,8 @@ impl SizeLimits {
 
     fn truncate_part(self, part: &mut BodyPart) {
         let fields = &mut part.fields;
-        for text in [
-            &mut fields.id,
-            &mut fields.description,
-            &mut fields.md5,
-            &mut fields.location,
-        ] {
+        for text in [&mut fields.id, &mut fields.description, &mut fields.md5, &mut fields.location]
+        {
             self.truncate_text(text);
         }
         self.truncate_parameters(&mut fields.parameters);
@@ -167,10 +139,9 @@ impl SizeLimits {
         }
         fields.language.truncate(self.parameters);
         match &mut part.content {
-            PartContent::Multipart(multipart) => multipart
-                .parts
-                .iter_mut()
-                .for_each(|part| self.truncate_part(part)),
+            PartContent::Multipart(multipart) => {
+                multipart.parts.iter_mut().for_each(|part| self.truncate_part(part))
+            }
             PartContent::Message { envelope, body, .. } => {
                 self.truncate_envelope(envelope);
                 self.truncate_part(body);

@@ -53,10 +53,7 @@ pub(crate) struct HeaderParseBudget {
 impl HeaderParseBudget {
     /// Budget for one message with all its parts.
     pub(crate) fn new() -> Self {
-        HeaderParseBudget {
-            bytes: HEADER_BYTES_TOTAL_MAX,
-            addresses: ADDRESSES_MAX,
-        }
+        HeaderParseBudget { bytes: HEADER_BYTES_TOTAL_MAX, addresses: ADDRESSES_MAX }
     }
 }
 
@@ -163,10 +160,7 @@ impl<'a> MimeFields<'a> {
             parameters.push(("charset".into(), b"us-ascii"[..].into()));
         }
         let unfolded = |value: Option<&[u8]>| {
-            value
-                .map(unfold)
-                .filter(|text| !text.is_empty())
-                .map(Vec::into_boxed_slice)
+            value.map(unfold).filter(|text| !text.is_empty()).map(Vec::into_boxed_slice)
         };
         PartFields {
             media_type,
@@ -174,10 +168,7 @@ impl<'a> MimeFields<'a> {
             parameters,
             id: unfolded(self.id),
             description: unfolded(self.description),
-            encoding: self
-                .encoding
-                .and_then(parse_token)
-                .unwrap_or_else(|| "7BIT".into()),
+            encoding: self.encoding.and_then(parse_token).unwrap_or_else(|| "7BIT".into()),
             md5: unfolded(self.md5),
             disposition: self.disposition.and_then(parse_disposition),
             language: self.language.map(languages).unwrap_or_default(),
@@ -210,11 +201,7 @@ fn languages(value: &[u8]) -> Vec<Box<str>> {
 pub(crate) fn find_parameter<'p>(parameters: &'p [Parameter], name: &str) -> Option<&'p [u8]> {
     let found = parameters.iter().find(|(key, _)| {
         key.eq_ignore_ascii_case(name)
-            || key
-                .strip_suffix('*')
-                .is_some_and(|key| key.eq_ignore_ascii_case(name))
+            || key.strip_suffix('*').is_some_and(|key| key.eq_ignore_ascii_case(name))
     });
-    found
-        .map(|(_, value)| &value[..])
-        .filter(|value| !value.is_empty())
+    found.map(|(_, value)| &value[..]).filter(|value| !value.is_empty())
 }

@@ -58,11 +58,7 @@ pub fn read_part_text(body: &[u8], part: &BodyPart, bytes_max: usize) -> PartTex
             remove_open_tag(&mut text);
         }
     }
-    PartText {
-        text,
-        has_encoding_problem: has_unknown_label || has_wrong_bytes,
-        is_truncated,
-    }
+    PartText { text, has_encoding_problem: has_unknown_label || has_wrong_bytes, is_truncated }
 }
 
 /// Moves `piece` to `text`, converting CRLF to LF. A trailing CR is held back unless this is the
@@ -123,19 +119,9 @@ mod tests {
             ("Subject: x", "grün".as_bytes(), "grün", false),
             ("Subject: x", b"gr\xfcn", "grün", true),
             ("Content-Type: text/plain; charset=x-none", b"a", "a", true),
-            (
-                "Content-Type: text/plain; charset=utf-8",
-                b"a\xffb",
-                "a\u{fffd}b",
-                true,
-            ),
+            ("Content-Type: text/plain; charset=utf-8", b"a\xffb", "a\u{fffd}b", true),
             ("Content-Transfer-Encoding: x-none", b"a=3D", "a=3D", true),
-            (
-                "Content-Transfer-Encoding: quoted-printable",
-                b"a=3D=\r\nb",
-                "a=b",
-                false,
-            ),
+            ("Content-Transfer-Encoding: quoted-printable", b"a=3D=\r\nb", "a=b", false),
         ] {
             let read = read(header, body, usize::MAX);
             assert_eq!(read, (text.to_owned(), has_problem, false), "{header}");

@@ -65,9 +65,7 @@ pub fn part_preview(body: &[u8], part: &BodyPart) -> String {
         let mut reader = LineReader::new();
         let read = match is_html {
             true => render_lines(&text, |line| reader.push(line)),
-            false => text
-                .lines()
-                .try_for_each(|line| reader.push(plain_line(line))),
+            false => text.lines().try_for_each(|line| reader.push(plain_line(line))),
         };
         preview = match read {
             ControlFlow::Break(full) => return full,
@@ -97,11 +95,7 @@ struct LineReader<'t> {
 
 impl<'t> LineReader<'t> {
     fn new() -> Self {
-        LineReader {
-            lines: Vec::new(),
-            unquoted_bytes: 0,
-            attempt_bytes: PREVIEW_CHARS_MAX,
-        }
+        LineReader { lines: Vec::new(), unquoted_bytes: 0, attempt_bytes: PREVIEW_CHARS_MAX }
     }
 
     /// Adds a line. Returns `Break` with the preview once the preview is full and final.
@@ -229,10 +223,9 @@ fn author_lines<'l>(lines: &'l [RenderedLine<'_>]) -> Vec<&'l str> {
         // Leading blank lines are ignored.
         let says_something = !own.is_empty();
         let header_lines = match parse_pgp_armour(text) {
-            Some(PgpArmour::Signed) => following
-                .iter()
-                .take(HEADER_LINES_MAX)
-                .position(|line| line.text.trim().is_empty()),
+            Some(PgpArmour::Signed) => {
+                following.iter().take(HEADER_LINES_MAX).position(|line| line.text.trim().is_empty())
+            }
             Some(PgpArmour::Other) => break,
             // RFC 3676 §4.3
             None if text == "--" && says_something => break,
@@ -299,8 +292,7 @@ fn is_encrypted(line: &str) -> bool {
 
 /// True for a line without letters or digits, such as `=====`.
 fn has_no_words(line: &str) -> bool {
-    line.bytes()
-        .all(|byte| byte.is_ascii_punctuation() || byte == b' ')
+    line.bytes().all(|byte| byte.is_ascii_punctuation() || byte == b' ')
 }
 
 /// Returns the number of lines after `first` that belong to an inline forwarded-message header; 0
@@ -337,19 +329,13 @@ fn is_field(line: &str) -> bool {
     const NAME_CHARS_MAX: usize = 24;
     let is_of_name = |c: char| c.is_alphabetic() || matches!(c, ' ' | '\u{a0}' | '-' | '*');
     let mut start = line.chars().take(NAME_CHARS_MAX + 1).enumerate();
-    matches!(
-        start.find(|(_, c)| !is_of_name(*c)),
-        Some((1.., ':' | '：'))
-    )
+    matches!(start.find(|(_, c)| !is_of_name(*c)), Some((1.., ':' | '：')))
 }
 
 /// True if the line has a time such as `10:30`.
 fn has_time(line: &str) -> bool {
     let is_time = |bytes: &[u8]| {
-        bytes[1] == b':'
-            && [0, 2, 3]
-                .iter()
-                .all(|at: &usize| bytes[*at].is_ascii_digit())
+        bytes[1] == b':' && [0, 2, 3].iter().all(|at: &usize| bytes[*at].is_ascii_digit())
     };
     line.as_bytes().windows(4).any(is_time)
 }
@@ -400,9 +386,7 @@ mod tests {
     }
 
     fn html(markup: &str) -> String {
-        of(&format!(
-            "Content-Type: text/html; charset=utf-8\n\n{markup}"
-        ))
+        of(&format!("Content-Type: text/html; charset=utf-8\n\n{markup}"))
     }
 
     #[test]

@@ -28,29 +28,20 @@ pub fn find_part<'a>(root: &'a BodyPart, path: &[u32]) -> Option<PartRef<'a>> {
         }
         match &part.content {
             PartContent::Multipart(multipart) => {
-                part = multipart
-                    .parts
-                    .get(usize::try_from(number.checked_sub(1)?).ok()?)?;
+                part = multipart.parts.get(usize::try_from(number.checked_sub(1)?).ok()?)?;
             }
             _ if is_root && number == 1 => {}
             _ => return None,
         }
         is_root = false;
     }
-    Some(PartRef {
-        part,
-        is_whole_message: path.is_empty(),
-    })
+    Some(PartRef { part, is_whole_message: path.is_empty() })
 }
 
 impl<'a> PartRef<'a> {
     /// `BODY[]`, `BODY[1]`: the entire message, or the part's body, still transfer-encoded.
     pub fn body(&self) -> Range<usize> {
-        if self.is_whole_message {
-            0..self.part.body_end as usize
-        } else {
-            body_range(self.part)
-        }
+        if self.is_whole_message { 0..self.part.body_end as usize } else { body_range(self.part) }
     }
 
     /// `BODY[1.MIME]`: the part's MIME header, including the empty line. `None` for the entire

@@ -82,11 +82,7 @@ impl OpenBoundaries {
             // again with that.
             let below = self.sorted.partition_point(|(text, _)| text[..] <= *start);
             let (text, level) = self.sorted[..below].last()?;
-            let common = text
-                .iter()
-                .zip(start)
-                .take_while(|(one, other)| one == other)
-                .count();
+            let common = text.iter().zip(start).take_while(|(one, other)| one == other).count();
             if common == text.len() {
                 return Some((*level, common));
             }
@@ -126,14 +122,8 @@ impl StructureParser<'_> {
         self.parts_left = self.parts_left.saturating_sub(1);
         if self.parts_left == 0 {
             self.open.truncate(0);
-            let stop = PartEnd {
-                at: self.raw.len(),
-                delimiter: None,
-            };
-            return (
-                body_part(start, start, stop.at, opaque_fields(), PartContent::Basic),
-                stop,
-            );
+            let stop = PartEnd { at: self.raw.len(), delimiter: None };
+            return (body_part(start, start, stop.at, opaque_fields(), PartContent::Basic), stop);
         }
         let (body_start, header_stop) = self.header_end(start);
         let mut fields = part_header::parse_part_header(
@@ -202,10 +192,7 @@ impl StructureParser<'_> {
             }
             // A delimiter at the end of a truncated message does not start a part.
             if delimiter.after >= self.raw.len() && !parts.is_empty() {
-                stop = PartEnd {
-                    at: self.raw.len(),
-                    delimiter: None,
-                };
+                stop = PartEnd { at: self.raw.len(), delimiter: None };
                 break;
             }
             let (part, part_stop) =
@@ -243,22 +230,12 @@ impl StructureParser<'_> {
                 self.parts_left -= 1;
                 (self.whole_body_as_text(body_start, body_start), stop)
             }
-            None => self.parse_part(
-                body_start,
-                DefaultType::TextPlain,
-                Some(&mut envelope),
-                depth + 1,
-            ),
+            None => {
+                self.parse_part(body_start, DefaultType::TextPlain, Some(&mut envelope), depth + 1)
+            }
         };
         let lines = self.count_lines(body_start, stop.at);
-        (
-            PartContent::Message {
-                envelope,
-                body: Box::new(body),
-                lines,
-            },
-            stop,
-        )
+        (PartContent::Message { envelope, body: Box::new(body), lines }, stop)
     }
 
     /// Describes a part beyond a limit as opaque data, as Dovecot does, because clients expect
@@ -284,13 +261,7 @@ impl StructureParser<'_> {
             &mut self.header_budget,
         );
         let lines = self.count_lines(start, end);
-        body_part(
-            start,
-            start,
-            end,
-            fields,
-            PartContent::Text(TextPart { lines }),
-        )
+        body_part(start, start, end, fields, PartContent::Text(TextPart { lines }))
     }
 
     /// Returns the offset just past the header at `start` and its empty line, and the delimiter
@@ -303,13 +274,7 @@ impl StructureParser<'_> {
                 return (at + line_length(rest), None);
             }
             if let Some(delimiter) = self.delimiter_at(at) {
-                return (
-                    at,
-                    Some(PartEnd {
-                        at,
-                        delimiter: Some(delimiter),
-                    }),
-                );
+                return (at, Some(PartEnd { at, delimiter: Some(delimiter) }));
             }
             at += line_length(rest);
         }
@@ -318,10 +283,7 @@ impl StructureParser<'_> {
 
     /// Finds the next delimiter from the line that starts at `from`, for a part whose body starts at `body_start`.
     fn next_delimiter(&self, from: usize, body_start: usize) -> PartEnd {
-        let end = PartEnd {
-            at: self.raw.len(),
-            delimiter: None,
-        };
+        let end = PartEnd { at: self.raw.len(), delimiter: None };
         if self.open.texts.is_empty() {
             return end;
         }
@@ -354,11 +316,7 @@ impl StructureParser<'_> {
         let (level, length) = self.open.find(text)?;
         let closing = text[length..].starts_with(b"--");
         let after = line + 2 + length;
-        Some(Delimiter {
-            level,
-            closing,
-            after: after + line_length(&self.raw[after..]),
-        })
+        Some(Delimiter { level, closing, after: after + line_length(&self.raw[after..]) })
     }
 
     /// Counts the line endings from `start` to `end`, which is how Dovecot and Cyrus count lines.

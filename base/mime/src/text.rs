@@ -90,20 +90,14 @@ fn read_part_headers(
         sink.push_text(SearchScope::Header, &line)?;
         sink.end_text(SearchScope::Header);
     }
-    let disposition = part
-        .fields
-        .disposition
-        .iter()
-        .flat_map(|(_, parameters)| parameters);
+    let disposition = part.fields.disposition.iter().flat_map(|(_, parameters)| parameters);
     for (name, value) in part.fields.parameters.iter().chain(disposition) {
         if name.ends_with('*') {
             sink.push_text(SearchScope::Header, &String::from_utf8_lossy(value))?;
             sink.end_text(SearchScope::Header);
         }
     }
-    children(part)
-        .iter()
-        .try_for_each(|child| read_part_headers(raw, child, sink, bytes_left))
+    children(part).iter().try_for_each(|child| read_part_headers(raw, child, sink, bytes_left))
 }
 
 /// Length of all headers of the message and of its parts.
@@ -130,9 +124,7 @@ pub fn read_bodies(raw: &[u8], part: &BodyPart, sink: &mut impl TextSink) -> Con
     } else if is_text {
         read_body(raw, part, sink, |_| {})?;
     }
-    children(part)
-        .iter()
-        .try_for_each(|child| read_bodies(raw, child, sink))
+    children(part).iter().try_for_each(|child| read_bodies(raw, child, sink))
 }
 
 fn children(part: &BodyPart) -> &[BodyPart] {
@@ -231,10 +223,7 @@ pub fn decode_part_text(raw: &[u8], part: &BodyPart, bytes_max: usize) -> String
 
 /// Decodes a part's text from its body or a prefix of it.
 pub(crate) fn decode_body_text(body: &[u8], part: &BodyPart, bytes_max: usize) -> String {
-    let mut beginning = TextPrefix {
-        text: String::new(),
-        bytes_max,
-    };
+    let mut beginning = TextPrefix { text: String::new(), bytes_max };
     // The sink stops the decoder once it has enough.
     let _ = decode_body(body, part, &mut beginning, |_| {});
     beginning.text

@@ -22,20 +22,14 @@ pub fn header_text(text: &str) -> String {
             c if c.is_ascii_alphanumeric() => encoded.push(c),
             c => push_hex(&mut encoded, c),
         }
-        if words
-            .last()
-            .is_some_and(|word| word.len() + encoded.len() > WORD_LEN_MAX)
-        {
+        if words.last().is_some_and(|word| word.len() + encoded.len() > WORD_LEN_MAX) {
             words.push(String::new());
         }
         if let Some(word) = words.last_mut() {
             word.push_str(&encoded);
         }
     }
-    let words: Vec<String> = words
-        .iter()
-        .map(|word| format!("=?utf-8?Q?{word}?="))
-        .collect();
+    let words: Vec<String> = words.iter().map(|word| format!("=?utf-8?Q?{word}?=")).collect();
     words.join("\r\n ")
 }
 
@@ -53,13 +47,7 @@ mod tests {
     #[test]
     fn a_header_is_read_as_it_was_meant() {
         let long = "Größe und Übermut, ".repeat(20) + "x";
-        for text in [
-            "plain: (text)",
-            "Grüße, \"Jörg\" =?x?",
-            "€",
-            &long,
-            "=?utf-8?Q?a?=",
-        ] {
+        for text in ["plain: (text)", "Grüße, \"Jörg\" =?x?", "€", &long, "=?utf-8?Q?a?="] {
             let encoded = header_text(text);
             assert!(encoded.is_ascii() && encoded.lines().all(|line| line.len() <= 76));
             assert_eq!(crate::decode_header(encoded.as_bytes()), text);

@@ -76,9 +76,7 @@ struct MessageIds<'a> {
 
 impl<'a> MessageIds<'a> {
     fn new(value: &'a [u8]) -> Self {
-        MessageIds {
-            cursor: FieldCursor::new(value),
-        }
+        MessageIds { cursor: FieldCursor::new(value) }
     }
 }
 
@@ -124,14 +122,8 @@ mod tests {
         let header = b"Message-ID: <\"a b\"@x> (comment)\r\nIn-Reply-To: Your message of <1@y>\r\nReferences: <1@y>\r\n\t<2 @(c)z> <> <broken <3@z>\r\n\r\n";
         let read = parse_threading_headers(header);
         assert_eq!(read.message_id.as_deref(), Some(&b"a b@x"[..]));
-        assert_eq!(
-            read.references,
-            [b"1@y"[..].into(), b"2@z"[..].into(), Box::from(&b"3@z"[..])]
-        );
-        assert_eq!(
-            parse_references(b"In-Reply-To: <1@y> <2@y>\n"),
-            [Box::from(&b"1@y"[..])]
-        );
+        assert_eq!(read.references, [b"1@y"[..].into(), b"2@z"[..].into(), Box::from(&b"3@z"[..])]);
+        assert_eq!(parse_references(b"In-Reply-To: <1@y> <2@y>\n"), [Box::from(&b"1@y"[..])]);
     }
 
     #[test]

@@ -43,10 +43,7 @@ impl<'a> FieldCursor<'a> {
     /// Consumes bytes up to the first one for which `stop` returns true.
     pub(crate) fn take_until(&mut self, stop: impl Fn(u8) -> bool) -> &'a [u8] {
         let rest = &self.bytes[self.at..];
-        let length = rest
-            .iter()
-            .position(|&byte| stop(byte))
-            .unwrap_or(rest.len());
+        let length = rest.iter().position(|&byte| stop(byte)).unwrap_or(rest.len());
         self.at += length;
         &rest[..length]
     }
@@ -99,9 +96,8 @@ impl<'a> FieldCursor<'a> {
                 Some(b'"') => return self.advance(),
                 Some(b'\\') => {
                     self.advance();
-                    if let Some(byte) = self
-                        .peek()
-                        .filter(|byte| !matches!(byte, 0 | b'\r' | b'\n'))
+                    if let Some(byte) =
+                        self.peek().filter(|byte| !matches!(byte, 0 | b'\r' | b'\n'))
                     {
                         out.push(byte);
                         self.advance();
@@ -133,11 +129,7 @@ pub(crate) fn unescaped(text: &[u8]) -> Vec<u8> {
     let mut out = Vec::with_capacity(text.len());
     let mut bytes = text.iter().copied();
     while let Some(byte) = bytes.next() {
-        let byte = if byte == b'\\' {
-            bytes.next()
-        } else {
-            Some(byte)
-        };
+        let byte = if byte == b'\\' { bytes.next() } else { Some(byte) };
         out.extend(byte.filter(|byte| !matches!(byte, b'\r' | b'\n' | 0)));
     }
     out

@@ -30,17 +30,15 @@ impl TransferDecoder {
     /// Decoder for a value of `Content-Transfer-Encoding`.
     pub fn new(encoding: &str) -> Result<Self, UnknownTransferEncoding> {
         let is = |name: &str| encoding.eq_ignore_ascii_case(name);
-        Ok(TransferDecoder(
-            if is("7bit") || is("8bit") || is("binary") || encoding.is_empty() {
-                TransferKind::Identity
-            } else if is("base64") {
-                TransferKind::Base64 { bits: 0, count: 0 }
-            } else if is("quoted-printable") {
-                TransferKind::QuotedPrintable(QuotedPrintable::default())
-            } else {
-                return Err(UnknownTransferEncoding);
-            },
-        ))
+        Ok(TransferDecoder(if is("7bit") || is("8bit") || is("binary") || encoding.is_empty() {
+            TransferKind::Identity
+        } else if is("base64") {
+            TransferKind::Base64 { bits: 0, count: 0 }
+        } else if is("quoted-printable") {
+            TransferKind::QuotedPrintable(QuotedPrintable::default())
+        } else {
+            return Err(UnknownTransferEncoding);
+        }))
     }
 
     /// Decoder that changes nothing.
@@ -242,17 +240,13 @@ impl QuotedPrintable {
 
     /// Appends literal bytes; white space at their end is held back until it is clear that no line end follows.
     fn push_literal_run(&mut self, run: &[u8], out: &mut Vec<u8>) {
-        let text = run
-            .iter()
-            .rposition(|byte| !matches!(byte, b' ' | b'\t'))
-            .map_or(0, |at| at + 1);
+        let text =
+            run.iter().rposition(|byte| !matches!(byte, b' ' | b'\t')).map_or(0, |at| at + 1);
         if text > 0 {
             out.append(&mut self.spaces);
             out.extend_from_slice(&run[..text]);
         }
-        run[text..]
-            .iter()
-            .for_each(|&space| self.push_special_byte(space, out));
+        run[text..].iter().for_each(|&space| self.push_special_byte(space, out));
     }
 
     /// Reads a special byte outside of an escape.
@@ -361,10 +355,7 @@ mod tests {
         assert_eq!(base64("S G*V.s\0bG8"), "Hello");
         assert_eq!(base64("SGk=SGk="), "HiHi");
         assert_eq!(base64("SGVsbG8"), "Hello");
-        assert_eq!(
-            decode_transfer("x-uuencode", b""),
-            Err(UnknownTransferEncoding)
-        );
+        assert_eq!(decode_transfer("x-uuencode", b""), Err(UnknownTransferEncoding));
     }
 
     #[test]
@@ -376,8 +367,7 @@ mod tests {
             for size in 1..7 {
                 let mut decoder = TransferDecoder::new(encoding).unwrap();
                 let mut out = Vec::new();
-                text.chunks(size)
-                    .for_each(|chunk| decoder.push(chunk, &mut out));
+                text.chunks(size).for_each(|chunk| decoder.push(chunk, &mut out));
                 decoder.finish(&mut out);
                 assert_eq!(out, whole, "{encoding} in chunks of {size}");
             }
@@ -393,15 +383,9 @@ mod tests {
             for encoding in ["base64", "quoted-printable"] {
                 let (mut decoder, mut expected) =
                     (TransferDecoder::new(encoding).unwrap(), Vec::new());
-                input
-                    .bytes()
-                    .for_each(|byte| decoder.push(&[byte], &mut expected));
+                input.bytes().for_each(|byte| decoder.push(&[byte], &mut expected));
                 decoder.finish(&mut expected);
-                assert_eq!(
-                    decode_transfer(encoding, input.as_bytes()),
-                    Ok(expected),
-                    "{input:?}"
-                );
+                assert_eq!(decode_transfer(encoding, input.as_bytes()), Ok(expected), "{input:?}");
             }
         }
     }

@@ -47,10 +47,7 @@ async fn servers(count: &str) -> Result<(), Failure> {
     };
     let ca = tempfile::NamedTempFile::new()?;
     fs::write(ca.path(), &pem.chain)?;
-    let tls = TlsAcceptor::new(
-        Certificates::from_pem(&[pem])?,
-        TlsHandshakeLimits::default(),
-    )?;
+    let tls = TlsAcceptor::new(Certificates::from_pem(&[pem])?, TlsHandshakeLimits::default())?;
     for (name, implicit_tls) in [("plain", None), ("tls", Some(tls))] {
         let limiter = ConnectionLimiter::new(ConnectionLimits {
             connections_max: 100_000,
@@ -66,18 +63,12 @@ async fn servers(count: &str) -> Result<(), Failure> {
             drain_timeout: Duration::from_secs(1),
         };
         let listener = Listener::bind(&BindAddress::Tcp("127.0.0.1:0".parse()?))?;
-        let address = listener
-            .local_addr()
-            .ok_or("a TCP listener has an address")?
-            .to_string();
+        let address = listener.local_addr().ok_or("a TCP listener has an address")?.to_string();
         let (trigger, shutdown) = ShutdownTrigger::new();
         let serving = tokio::spawn(serve(listener, settings, shutdown, session));
         let before_kib = resident_kib()?;
-        let ca_argument = if implicit_tls.is_some() {
-            ca.path().display().to_string()
-        } else {
-            "-".to_owned()
-        };
+        let ca_argument =
+            if implicit_tls.is_some() { ca.path().display().to_string() } else { "-".to_owned() };
         let mut clients = Command::new(env::current_exe()?)
             .args([&address, count, &ca_argument])
             .stdout(Stdio::piped())
@@ -116,11 +107,7 @@ async fn session(mut connection: ClientConnection) {
 
 async fn clients(address: &str, count: usize, ca: &str) -> Result<(), Failure> {
     let mut held: Vec<Box<dyn std::any::Any>> = Vec::with_capacity(count);
-    let connector = if ca == "-" {
-        None
-    } else {
-        Some(connector(&fs::read(ca)?)?)
-    };
+    let connector = if ca == "-" { None } else { Some(connector(&fs::read(ca)?)?) };
     for n in 0..count {
         let socket = TcpSocket::new_v4()?;
         socket.bind(format!("127.0.0.{}:0", 1 + n / 20_000).parse()?)?;
@@ -131,9 +118,8 @@ async fn clients(address: &str, count: usize, ca: &str) -> Result<(), Failure> {
                 held.push(Box::new(tcp));
             }
             Some(connector) => {
-                let mut tls = connector
-                    .connect(ServerName::try_from("mail.example.test")?, tcp)
-                    .await?;
+                let mut tls =
+                    connector.connect(ServerName::try_from("mail.example.test")?, tcp).await?;
                 exchange(&mut tls).await?;
                 held.push(Box::new(tls));
             }
@@ -161,9 +147,6 @@ fn connector(ca: &[u8]) -> Result<TlsConnector, Failure> {
 
 fn resident_kib() -> Result<usize, Failure> {
     let status = fs::read_to_string("/proc/self/status")?;
-    let line = status
-        .lines()
-        .find_map(|line| line.strip_prefix("VmRSS:"))
-        .ok_or("no VmRSS")?;
+    let line = status.lines().find_map(|line| line.strip_prefix("VmRSS:")).ok_or("no VmRSS")?;
     Ok(line.trim().trim_end_matches(" kB").parse()?)
 }

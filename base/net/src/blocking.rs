@@ -46,10 +46,7 @@ impl BlockingPool {
     /// Returns a handle to this pool that charges tasks to `account`.
     #[must_use]
     pub fn for_account(&self, account: AccountId) -> BlockingPool {
-        BlockingPool {
-            owner: ResourceOwner::Account(account.0),
-            ..self.clone()
-        }
+        BlockingPool { owner: ResourceOwner::Account(account.0), ..self.clone() }
     }
 
     /// Returns a handle to this pool that charges tasks to a client that has not logged in.

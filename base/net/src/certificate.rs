@@ -131,15 +131,9 @@ impl Certificates {
     /// Reads certificates from files.
     pub fn from_files(files: &[CertificateFiles]) -> Result<Certificates, TlsCertificateError> {
         let read = |file: &CertificateFiles| {
-            let pem = CertificatePem {
-                chain: read_bounded(&file.chain)?,
-                key: read_bounded(&file.key)?,
-            };
-            Ok((
-                pem,
-                file.chain.display().to_string(),
-                file.key.display().to_string(),
-            ))
+            let pem =
+                CertificatePem { chain: read_bounded(&file.chain)?, key: read_bounded(&file.key)? };
+            Ok((pem, file.chain.display().to_string(), file.key.display().to_string()))
         };
         Certificates::from_named(files.iter().map(read))
     }
@@ -147,11 +141,7 @@ impl Certificates {
     /// Reads certificates from memory.
     pub fn from_pem(pems: &[CertificatePem]) -> Result<Certificates, TlsCertificateError> {
         let name = |(n, pem): (usize, &CertificatePem)| {
-            Ok((
-                pem.clone(),
-                format!("certificate {}", n + 1),
-                format!("key {}", n + 1),
-            ))
+            Ok((pem.clone(), format!("certificate {}", n + 1), format!("key {}", n + 1)))
         };
         Certificates::from_named(pems.iter().enumerate().map(name))
     }
@@ -170,15 +160,10 @@ impl Certificates {
         &self,
         files: &CertificateFiles,
     ) -> Result<Option<Certificates>, TlsCertificateError> {
-        let pem = CertificatePem {
-            chain: read_bounded(&files.chain)?,
-            key: read_bounded(&files.key)?,
-        };
-        let new = read_entry(
-            &pem,
-            files.chain.display().to_string(),
-            files.key.display().to_string(),
-        )?;
+        let pem =
+            CertificatePem { chain: read_bounded(&files.chain)?, key: read_bounded(&files.key)? };
+        let new =
+            read_entry(&pem, files.chain.display().to_string(), files.key.display().to_string())?;
         let is_outdated = |entry: &Entry| entry.name == new.name && entry.key.cert != new.key.cert;
         if !self.entries.iter().any(is_outdated) {
             return Ok(None);
@@ -211,11 +196,7 @@ impl Certificates {
             let (pem, chain_name, key_name) = pem?;
             all.add(read_entry(&pem, chain_name, key_name)?);
         }
-        if all.entries.is_empty() {
-            Err(TlsCertificateError::NoCertificates)
-        } else {
-            Ok(all)
-        }
+        if all.entries.is_empty() { Err(TlsCertificateError::NoCertificates) } else { Ok(all) }
     }
 
     /// Adds a certificate. If two cover the same DNS name, the first wins.
@@ -237,9 +218,8 @@ impl Certificates {
         if ordered.is_empty() {
             return chosen.clone();
         }
-        let (self_made, trusted): (Vec<&Entry>, Vec<&Entry>) = (chosen.entries.iter())
-            .chain(&ordered.entries)
-            .partition(|entry| entry.is_self_made);
+        let (self_made, trusted): (Vec<&Entry>, Vec<&Entry>) =
+            (chosen.entries.iter()).chain(&ordered.entries).partition(|entry| entry.is_self_made);
         let mut all = Certificates::preferring_valid(&trusted, now);
         for entry in self_made {
             // The main name comes first, before "localhost" and IP addresses.
@@ -346,11 +326,7 @@ impl Certificates {
     pub fn expiries(&self) -> Vec<CertificateExpiry> {
         let of = |entry: &Entry| {
             let (valid_from, expires) = entry.validity?;
-            Some(CertificateExpiry {
-                name: entry.name.clone(),
-                valid_from,
-                expires,
-            })
+            Some(CertificateExpiry { name: entry.name.clone(), valid_from, expires })
         };
         self.entries.iter().filter_map(of).collect()
     }
@@ -363,17 +339,13 @@ impl Certificates {
 
 impl ResolvesServerCert for Certificates {
     fn resolve(&self, hello: ClientHello<'_>) -> Option<Arc<CertifiedKey>> {
-        Some(Arc::clone(
-            &self.select_certificate(hello.server_name()).key,
-        ))
+        Some(Arc::clone(&self.select_certificate(hello.server_name()).key))
     }
 }
 
 impl fmt::Debug for Certificates {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("Certificates")
-            .field("names", &self.names.keys())
-            .finish_non_exhaustive()
+        f.debug_struct("Certificates").field("names", &self.names.keys()).finish_non_exhaustive()
     }
 }
 
@@ -409,15 +381,9 @@ fn read_entry(
         .map_err(|_| TlsCertificateError::NoKey(key_name.clone()))?;
     let unusable = |error| match error {
         rustls::Error::InconsistentKeys(rustls::InconsistentKeys::KeyMismatch) => {
-            TlsCertificateError::KeyMismatch {
-                chain: chain_name.clone(),
-                key: key_name.clone(),
-            }
+            TlsCertificateError::KeyMismatch { chain: chain_name.clone(), key: key_name.clone() }
         }
-        error => TlsCertificateError::Unusable {
-            name: chain_name.clone(),
-            error,
-        },
+        error => TlsCertificateError::Unusable { name: chain_name.clone(), error },
     };
     let key = CertifiedKey::from_der(chain, key, &ring::default_provider()).map_err(unusable)?;
     Ok(Entry {
@@ -431,10 +397,7 @@ fn read_entry(
 }
 
 fn read_bounded(path: &Path) -> Result<Vec<u8>, TlsCertificateError> {
-    let at_fault = |error| TlsCertificateError::Read {
-        path: path.to_owned(),
-        error,
-    };
+    let at_fault = |error| TlsCertificateError::Read { path: path.to_owned(), error };
     let mut bytes = Vec::new();
     let file = fs::File::open(path).map_err(at_fault)?;
     let len = io::Read::read_to_end(&mut io::Read::take(file, PEM_FILE_LEN_MAX + 1), &mut bytes)
@@ -490,10 +453,7 @@ mod tests {
     fn chosen_certificates_count_before_ordered_ones_and_self_made_ones_last() {
         let read =
             |name: &str, pem: &CertificatePem| Certificates::from_named_pem(name, pem).unwrap();
-        let mut chosen = read(
-            "self-made",
-            &self_made_certificate(&["mail.test", "localhost"]),
-        );
+        let mut chosen = read("self-made", &self_made_certificate(&["mail.test", "localhost"]));
         chosen.append(read("chosen", &certificate_for(&["imap.test"])));
         let mut ordered = read("ordered", &certificate_for(&["imap.test", "pop.test"]));
         let names = |certificates: &Certificates| {
@@ -553,33 +513,19 @@ mod tests {
         let good = certificate_for(&["a.test"]);
         let other = certificate_for(&["b.test"]);
         let error = |chain: &[u8], key: &[u8]| {
-            let pem = CertificatePem {
-                chain: chain.to_vec(),
-                key: key.to_vec(),
-            };
+            let pem = CertificatePem { chain: chain.to_vec(), key: key.to_vec() };
             Certificates::from_pem(&[pem]).unwrap_err().to_string()
         };
-        assert_eq!(
-            error(b"", &good.key),
-            "certificate 1 contains no PEM certificate"
-        );
-        assert_eq!(
-            error(&good.chain, b"nonsense"),
-            "key 1 contains no PEM private key"
-        );
+        assert_eq!(error(b"", &good.key), "certificate 1 contains no PEM certificate");
+        assert_eq!(error(&good.chain, b"nonsense"), "key 1 contains no PEM private key");
         assert_eq!(
             error(&good.chain, &other.key),
             "the key in key 1 does not match the certificate in certificate 1: both must come \
              from the same renewal"
         );
-        assert!(matches!(
-            Certificates::from_pem(&[]),
-            Err(TlsCertificateError::NoCertificates)
-        ));
-        let missing = CertificateFiles {
-            chain: "/nowhere/a.pem".into(),
-            key: "/nowhere/a.key".into(),
-        };
+        assert!(matches!(Certificates::from_pem(&[]), Err(TlsCertificateError::NoCertificates)));
+        let missing =
+            CertificateFiles { chain: "/nowhere/a.pem".into(), key: "/nowhere/a.key".into() };
         assert!(
             Certificates::from_files(&[missing])
                 .unwrap_err()
@@ -592,10 +538,7 @@ mod tests {
     fn a_byte_order_mark_is_ignored() {
         let plain = certificate_for(&["a.test"]);
         let marked = |pem: &[u8]| ["\u{feff}".as_bytes(), pem].concat();
-        let pem = CertificatePem {
-            chain: marked(&plain.chain),
-            key: marked(&plain.key),
-        };
+        let pem = CertificatePem { chain: marked(&plain.chain), key: marked(&plain.key) };
         let expiries = |pem| Certificates::from_pem(&[pem]).unwrap().expiries();
         assert_eq!(expiries(pem), expiries(plain));
     }

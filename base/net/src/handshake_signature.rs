@@ -29,10 +29,7 @@ pub fn verify_tls12_signature(
     let key = RawPublicKeyEntity::try_from(&key).map_err(|_| CertificateError::BadEncoding)?;
     // In TLS 1.2, an ECDSA scheme does not determine the curve.
     for &algorithm in *candidates {
-        if key
-            .verify_signature(algorithm, message, signed.signature())
-            .is_ok()
-        {
+        if key.verify_signature(algorithm, message, signed.signature()).is_ok() {
             return Ok(HandshakeSignatureValid::assertion());
         }
     }

@@ -50,10 +50,8 @@ pub async fn send_http_request(
         .map_err(http_error)?;
     let mut http = http1::Builder::new();
     http.max_buf_size(BUFFER_BYTES_MAX);
-    let (mut sender, connection) = http
-        .handshake(TokioIo::new(stream))
-        .await
-        .map_err(http_error)?;
+    let (mut sender, connection) =
+        http.handshake(TokioIo::new(stream)).await.map_err(http_error)?;
     let mut tasks = JoinSet::new();
     tasks.spawn(connection);
     Ok(HttpResponse {

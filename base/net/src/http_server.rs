@@ -25,8 +25,7 @@ pub async fn serve_http<S, B>(
     B::Error: Into<Box<dyn Error + Send + Sync>>,
 {
     let mut http = http1::Builder::new();
-    http.timer(TokioTimer::new())
-        .header_read_timeout(header_timeout);
+    http.timer(TokioTimer::new()).header_read_timeout(header_timeout);
     let mut serving = Box::pin(http.serve_connection(TokioIo::new(&mut stream), service));
     let ended = tokio::select! {
         ended = serving.as_mut() => ended,

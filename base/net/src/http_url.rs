@@ -40,10 +40,7 @@ impl HttpUrl {
             return Err(wrong("contains a user name"));
         }
         let host = authority.host();
-        let host = host
-            .strip_prefix('[')
-            .and_then(|host| host.strip_suffix(']'))
-            .unwrap_or(host);
+        let host = host.strip_prefix('[').and_then(|host| host.strip_suffix(']')).unwrap_or(host);
         if ServerName::try_from(host).is_err() {
             return Err(wrong("has no host"));
         }
@@ -142,10 +139,7 @@ mod tests {
             (url.is_tls(), url.host_header(), url.path().to_owned())
         };
         let (tls, host, path) = parts("https://id.test/realms/mail?x=1");
-        assert_eq!(
-            (tls, &*host, &*path),
-            (true, "id.test:443", "/realms/mail?x=1")
-        );
+        assert_eq!((tls, &*host, &*path), (true, "id.test:443", "/realms/mail?x=1"));
         let (tls, host, path) = parts("http://127.0.0.1:8080");
         assert_eq!((tls, &*host, &*path), (false, "127.0.0.1:8080", "/"));
         let (_, host, _) = parts("http://[::1]/keys");

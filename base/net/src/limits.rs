@@ -142,10 +142,7 @@ impl LoginSignal {
 impl ConnectionLimiter {
     /// Creates a limiter with these limits.
     pub fn new(limits: ConnectionLimits) -> Arc<ConnectionLimiter> {
-        Arc::new(ConnectionLimiter {
-            limits,
-            counted: Mutex::default(),
-        })
+        Arc::new(ConnectionLimiter { limits, counted: Mutex::default() })
     }
 
     /// Returns the configured limits.
@@ -160,9 +157,7 @@ impl ConnectionLimiter {
             let exempt = &self.limits.exempt;
             exempt.iter().any(|network| network.contains(*address))
         };
-        address
-            .filter(|address| !exempt(address))
-            .map(client_prefix_of)
+        address.filter(|address| !exempt(address)).map(client_prefix_of)
     }
 
     /// Current connection counts.
@@ -180,11 +175,7 @@ impl ConnectionLimiter {
     pub fn busiest_addresses(&self, from: usize, most: usize) -> Vec<(IpAddr, usize)> {
         let counted = self.counted.lock();
         let by_address = counted.by_address.iter();
-        busiest(
-            by_address.map(|(address, counts)| (*address, counts.total)),
-            from,
-            most,
-        )
+        busiest(by_address.map(|(address, counts)| (*address, counts.total)), from, most)
     }
 
     /// Replaces the counts reported by another process. They expire after ten seconds.
@@ -194,9 +185,7 @@ impl ConnectionLimiter {
         busiest: impl IntoIterator<Item = (IpAddr, usize)>,
     ) {
         let mut counted = self.counted.lock();
-        counted
-            .remote
-            .update(process, busiest.into_iter(), Instant::now());
+        counted.remote.update(process, busiest.into_iter(), Instant::now());
     }
 
     /// Sets the callback that reports whether another process is reachable. Connections of
@@ -227,11 +216,7 @@ impl ConnectionLimiter {
             Err(_) => counted.totals.refused += 1,
         }
         let address = admitted?;
-        Ok(ConnectionPermit {
-            limiter: Arc::clone(self),
-            address,
-            login: Arc::default(),
-        })
+        Ok(ConnectionPermit { limiter: Arc::clone(self), address, login: Arc::default() })
     }
 
     fn reserve(
@@ -261,17 +246,11 @@ impl ConnectionLimiter {
         let Some(address) = self.client_prefix(address) else {
             return Ok(None);
         };
-        let known = counted
-            .by_address
-            .get(&address)
-            .copied()
-            .unwrap_or_default();
-        let is_full_everywhere = limits
-            .connections_per_address_cluster_max
-            .is_some_and(|max| {
-                let elsewhere = counted.remote.count(&address, Instant::now());
-                known.total + elsewhere >= max
-            });
+        let known = counted.by_address.get(&address).copied().unwrap_or_default();
+        let is_full_everywhere = limits.connections_per_address_cluster_max.is_some_and(|max| {
+            let elsewhere = counted.remote.count(&address, Instant::now());
+            known.total + elsewhere >= max
+        });
         let is_pending_scarce = counted.all.pending >= limits.pending_max / 2;
         if known.total >= limits.connections_per_address_max
             || (is_pending_scarce && known.pending >= limits.pending_per_address_max)
@@ -309,8 +288,7 @@ impl ConnectionPermit {
     /// cancelled. Idempotent.
     pub fn mark_logged_in(&self) {
         if !self.login.is_done.swap(true, Ordering::AcqRel) {
-            self.limiter
-                .update_counts(self.address, |counts| counts.pending -= 1);
+            self.limiter.update_counts(self.address, |counts| counts.pending -= 1);
             self.login.changed.notify_waiters();
             self.login.changed.notify_one();
         }
@@ -321,10 +299,7 @@ impl ConnectionPermit {
         &mut self,
         address: Option<IpAddr>,
     ) -> Result<(), ConnectionRefusal> {
-        debug_assert!(
-            self.address.is_none(),
-            "a connection is counted for only one address"
-        );
+        debug_assert!(self.address.is_none(), "a connection is counted for only one address");
         let mut counted = self.limiter.counted.lock();
         match self.limiter.reserve_address(&mut counted, address) {
             Ok(address) => {
@@ -347,16 +322,13 @@ impl ConnectionPermit {
 impl Drop for ConnectionPermit {
     fn drop(&mut self) {
         self.mark_logged_in();
-        self.limiter
-            .update_counts(self.address, |counts| counts.total -= 1);
+        self.limiter.update_counts(self.address, |counts| counts.total -= 1);
     }
 }
 
 impl fmt::Debug for ConnectionPermit {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("Admission")
-            .field("address", &self.address)
-            .finish_non_exhaustive()
+        f.debug_struct("Admission").field("address", &self.address).finish_non_exhaustive()
     }
 }
 
@@ -416,13 +388,7 @@ mod tests {
             limiter.admit(ip("2001:db8::ffff")).err(),
             Some(ConnectionRefusal::TooManyFromAddress)
         );
-        assert_eq!(
-            limiter.counts(),
-            ConnectionCounts {
-                total: 3,
-                pending: 1
-            }
-        );
+        assert_eq!(limiter.counts(), ConnectionCounts { total: 3, pending: 1 });
         let d = limiter.admit(None).unwrap();
         assert_eq!(
             limiter.admit(ip("127.0.0.1")).err(),
@@ -465,10 +431,7 @@ mod tests {
         assert_eq!(busiest, [(busy.unwrap(), 3)]);
         second.set_remote_counts(1, busiest);
         let here = [busy, busy].map(|address| second.admit(address).unwrap());
-        assert_eq!(
-            second.admit(busy).err(),
-            Some(ConnectionRefusal::TooManyFromAddress)
-        );
+        assert_eq!(second.admit(busy).err(), Some(ConnectionRefusal::TooManyFromAddress));
         assert!(second.admit(other).is_ok());
         drop(held);
         second.set_remote_counts(1, first.busiest_addresses(2, 10));
@@ -486,14 +449,8 @@ mod tests {
         assert!(limiter.admit(ip("192.0.2.1")).is_err());
         assert_eq!(limiter.client_prefix(ip("127.0.0.1")), None);
         assert_eq!(limiter.client_prefix(None), None);
-        assert_eq!(
-            limiter.client_prefix(ip("::ffff:192.0.2.1")),
-            ip("192.0.2.1")
-        );
-        assert_eq!(
-            limiter.client_prefix(ip("2001:db8::1:2:3:4")),
-            ip("2001:db8::")
-        );
+        assert_eq!(limiter.client_prefix(ip("::ffff:192.0.2.1")), ip("192.0.2.1"));
+        assert_eq!(limiter.client_prefix(ip("2001:db8::1:2:3:4")), ip("2001:db8::"));
         assert!(limiter.counted.lock().by_address.is_empty());
     }
 }

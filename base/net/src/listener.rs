@@ -83,10 +83,7 @@ impl Listener {
                 let listener = UnixListener::bind(path)?;
                 let file = UnixPath(path.clone());
                 fs::set_permissions(&file.0, fs::Permissions::from_mode(*mode))?;
-                Ok(Listener(ListenerSocket::Unix {
-                    listener,
-                    _file: Some(file),
-                }))
+                Ok(Listener(ListenerSocket::Unix { listener, _file: Some(file) }))
             }
         }
     }
@@ -119,11 +116,7 @@ impl Listener {
 }
 
 fn bind_tcp(address: SocketAddr) -> io::Result<TcpListener> {
-    let socket = Socket::new(
-        Domain::for_address(address),
-        Type::STREAM,
-        Some(Protocol::TCP),
-    )?;
+    let socket = Socket::new(Domain::for_address(address), Type::STREAM, Some(Protocol::TCP))?;
     // Allow a restart while old connections are in TIME_WAIT.
     socket.set_reuse_address(true)?;
     if address.is_ipv6() {
@@ -203,9 +196,7 @@ fn take_fd(fds: &mut ListenFd, index: usize) -> io::Result<Option<Listener>> {
         Ok(None) => Ok(None),
         Ok(Some(tcp)) => {
             tcp.set_nonblocking(true)?;
-            Ok(Some(Listener(ListenerSocket::Tcp(TcpListener::from_std(
-                tcp,
-            )?))))
+            Ok(Some(Listener(ListenerSocket::Tcp(TcpListener::from_std(tcp)?))))
         }
         Err(_) => {
             let Some(unix) = fds.take_unix_listener(index)? else {
@@ -213,19 +204,14 @@ fn take_fd(fds: &mut ListenFd, index: usize) -> io::Result<Option<Listener>> {
             };
             unix.set_nonblocking(true)?;
             let listener = UnixListener::from_std(unix)?;
-            Ok(Some(Listener(ListenerSocket::Unix {
-                listener,
-                _file: None,
-            })))
+            Ok(Some(Listener(ListenerSocket::Unix { listener, _file: None })))
         }
     }
 }
 
 impl fmt::Debug for InheritedSockets {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("InheritedSockets")
-            .field("names", &self.names)
-            .finish_non_exhaustive()
+        f.debug_struct("InheritedSockets").field("names", &self.names).finish_non_exhaustive()
     }
 }
 
@@ -254,21 +240,13 @@ mod tests {
         let output = Command::new("sh")
             .args(["-c", script])
             .arg(env::current_exe().unwrap())
-            .args([
-                "--exact",
-                "listener::tests::as_a_service",
-                "--ignored",
-                "--nocapture",
-            ])
+            .args(["--exact", "listener::tests::as_a_service", "--ignored", "--nocapture"])
             .stdin(Stdio::from(std::os::fd::OwnedFd::from(socket)))
             .output()
             .unwrap();
         let printed = String::from_utf8_lossy(&output.stdout);
         assert!(output.status.success(), "{printed}");
-        assert!(
-            printed.contains(&format!("listens on port {port};")),
-            "{printed}"
-        );
+        assert!(printed.contains(&format!("listens on port {port};")), "{printed}");
     }
 
     #[tokio::test]

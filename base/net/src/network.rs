@@ -42,10 +42,8 @@ pub fn is_public_address(address: IpAddr) -> bool {
 pub fn is_internet_address(address: IpAddr) -> bool {
     match address.to_canonical() {
         IpAddr::V4(v4) => {
-            let is_reserved = matches!(
-                v4.octets(),
-                [0 | 224.., ..] | [192, 0, 0 | 2, _] | [198, 18 | 19, ..]
-            );
+            let is_reserved =
+                matches!(v4.octets(), [0 | 224.., ..] | [192, 0, 0 | 2, _] | [198, 18 | 19, ..]);
             is_public_address(address) && !is_reserved
         }
         // All allocated addresses are in 2000::/3. Teredo and 6to4 addresses can embed any IPv4
@@ -60,14 +58,8 @@ pub fn is_internet_address(address: IpAddr) -> bool {
 impl IpNetwork {
     /// Loopback networks: 127.0.0.0/8 and ::1.
     pub fn loopback() -> [IpNetwork; 2] {
-        let v4 = IpNetwork {
-            base: IpAddr::from([127, 0, 0, 0]),
-            prefix_len: 8,
-        };
-        let v6 = IpNetwork {
-            base: IpAddr::V6(std::net::Ipv6Addr::LOCALHOST),
-            prefix_len: 128,
-        };
+        let v4 = IpNetwork { base: IpAddr::from([127, 0, 0, 0]), prefix_len: 8 };
+        let v6 = IpNetwork { base: IpAddr::V6(std::net::Ipv6Addr::LOCALHOST), prefix_len: 128 };
         [v4, v6]
     }
 
@@ -114,9 +106,7 @@ impl FromStr for IpNetwork {
         };
         let base: IpAddr = address.parse().map_err(|_| IpNetworkError)?;
         let full = if base.is_ipv4() { 32 } else { 128 };
-        let prefix_len = prefix_len
-            .map_or(Ok(full), str::parse)
-            .map_err(|_| IpNetworkError)?;
+        let prefix_len = prefix_len.map_or(Ok(full), str::parse).map_err(|_| IpNetworkError)?;
         // Set host bits probably indicate a typo.
         if mask(base, prefix_len) == Some(base) {
             Ok(IpNetwork { base, prefix_len })
@@ -139,10 +129,7 @@ mod tests {
     #[test]
     fn contains_what_it_says() {
         let contains = |network: &str, address: &str| {
-            network
-                .parse::<IpNetwork>()
-                .unwrap()
-                .contains(address.parse().unwrap())
+            network.parse::<IpNetwork>().unwrap().contains(address.parse().unwrap())
         };
         assert!(contains("192.0.2.0/24", "192.0.2.255"));
         assert!(!contains("192.0.2.0/24", "192.0.3.0"));
@@ -178,13 +165,7 @@ mod tests {
         ] {
             assert!(!is_internet_address(ip.parse().unwrap()), "{ip}");
         }
-        for ip in [
-            "9.9.9.9",
-            "2a00:1450::1",
-            "172.32.0.1",
-            "100.128.0.1",
-            "192.0.77.2",
-        ] {
+        for ip in ["9.9.9.9", "2a00:1450::1", "172.32.0.1", "100.128.0.1", "192.0.77.2"] {
             assert!(is_internet_address(ip.parse().unwrap()), "{ip}");
         }
     }

@@ -175,13 +175,7 @@ mod tests {
 
     fn v2(version_command: u8, family: u8, rest: &[u8]) -> Vec<u8> {
         let len = (rest.len() as u16).to_be_bytes();
-        [
-            V2_SIGNATURE.as_slice(),
-            &[version_command, family],
-            &len,
-            rest,
-        ]
-        .concat()
+        [V2_SIGNATURE.as_slice(), &[version_command, family], &len, rest].concat()
     }
 
     #[tokio::test]
@@ -194,10 +188,7 @@ mod tests {
             read_all(b"PROXY TCP6 2001:db8::1 2001:db8::2 1 2\r\n").await,
             (client("[2001:db8::1]:1", "[2001:db8::2]:2"), 0)
         );
-        assert_eq!(
-            read_all(b"PROXY UNKNOWN\r\nEHLO").await,
-            (Some(ProxyHeader::Local), 4)
-        );
+        assert_eq!(read_all(b"PROXY UNKNOWN\r\nEHLO").await, (Some(ProxyHeader::Local), 4));
         assert_eq!(
             read_all(b"PROXY UNKNOWN ff:: ff:: 1 2\r\n").await,
             (Some(ProxyHeader::Local), 0)
@@ -212,10 +203,7 @@ mod tests {
             read_all(&v2(0x21, 0x11, &v4)).await,
             (client("192.0.2.1:56324", "198.51.100.1:143"), 0)
         );
-        assert_eq!(
-            read_all(&v2(0x20, 0x00, &[])).await,
-            (Some(ProxyHeader::Local), 0)
-        );
+        assert_eq!(read_all(&v2(0x20, 0x00, &[])).await, (Some(ProxyHeader::Local), 0));
         let v6 = [
             &[0x20, 1, 0xd, 0xb8][..],
             &[0; 11],
@@ -249,12 +237,7 @@ mod tests {
             &v2(0x21, 0x11, &[0; 5_000]),
             b"",
         ] {
-            assert_eq!(
-                read_all(bad).await.0,
-                None,
-                "{:?}",
-                String::from_utf8_lossy(bad)
-            );
+            assert_eq!(read_all(bad).await.0, None, "{:?}", String::from_utf8_lossy(bad));
         }
     }
 
@@ -290,33 +273,18 @@ mod tests {
         for (head, reads_max) in [
             (Vec::new(), FIRST_READ_LEN),
             (b"PROXY ".to_vec(), V1_LEN_MAX),
-            (
-                b"PROXY TCP4 192.0.2.1 198.51.100.1 1 1".to_vec(),
-                V1_LEN_MAX,
-            ),
+            (b"PROXY TCP4 192.0.2.1 198.51.100.1 1 1".to_vec(), V1_LEN_MAX),
             // A length above the limit is refused before anything is read, or allocated.
             (v2_head(u16::MAX), FIRST_READ_LEN + 1),
             (v2_head(largest + 1), FIRST_READ_LEN + 1),
             (v2_head(largest), HEADER_LEN_MAX),
         ] {
             for filler in [0, b' ', b'\r', b'\n', b'1', 0xff] {
-                let mut stream = Endless {
-                    head: head.clone(),
-                    given: 0,
-                    filler,
-                };
+                let mut stream = Endless { head: head.clone(), given: 0, filler };
                 // Only one that says how long it is ends.
                 let ends = head == v2_head(largest);
-                assert_eq!(
-                    read_header(&mut stream).await.is_ok(),
-                    ends,
-                    "{head:?} {filler}"
-                );
-                assert!(
-                    stream.given <= reads_max,
-                    "{head:?} {filler}: {}",
-                    stream.given
-                );
+                assert_eq!(read_header(&mut stream).await.is_ok(), ends, "{head:?} {filler}");
+                assert!(stream.given <= reads_max, "{head:?} {filler}: {}", stream.given);
             }
         }
     }

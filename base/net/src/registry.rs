@@ -66,13 +66,8 @@ impl SessionRegistry {
         connection: &ClientConnection,
     ) -> SessionRegistration {
         let record = Arc::new(SessionRecord::new(protocol, connection));
-        self.sessions
-            .lock()
-            .insert(record.id(), Arc::clone(&record));
-        SessionRegistration {
-            registry: Arc::clone(self),
-            record,
-        }
+        self.sessions.lock().insert(record.id(), Arc::clone(&record));
+        SessionRegistration { registry: Arc::clone(self), record }
     }
 
     /// All sessions, the oldest first.
@@ -238,15 +233,13 @@ impl SessionRegistration {
 
     /// Records completion of the current command, and reports it if it stalled.
     pub fn end_command(&self) {
-        self.registry
-            .report_stall(&self.record, self.record.end_command());
+        self.registry.report_stall(&self.record, self.record.end_command());
     }
 
     /// Reports the stall recorded so far for a long-running command, once it has sent all responses
     /// that are due.
     pub fn report_stall_so_far(&self) {
-        self.registry
-            .report_stall(&self.record, self.record.take_command_stall());
+        self.registry.report_stall(&self.record, self.record.take_command_stall());
     }
 
     /// Returns a callback that records a stalled store call for this session.
@@ -319,14 +312,7 @@ mod tests {
         assert_eq!(
             listed,
             [
-                (
-                    first.id(),
-                    "imap",
-                    text("user@example.test"),
-                    true,
-                    text("INBOX"),
-                    Some("IDLE")
-                ),
+                (first.id(), "imap", text("user@example.test"), true, text("INBOX"), Some("IDLE")),
                 (second.id(), "pop3", None, false, None, None)
             ]
         );
@@ -349,9 +335,8 @@ mod tests {
             ..ConnectionLimits::default()
         });
         let protocol = |n: usize| ["imap", "pop3"][n % 2];
-        let sessions: Vec<_> = (0..100)
-            .map(|n| registry.register(protocol(n), &connection(&limiter)))
-            .collect();
+        let sessions: Vec<_> =
+            (0..100).map(|n| registry.register(protocol(n), &connection(&limiter))).collect();
         let (mut after, mut listed) = (None, Vec::new());
         loop {
             let page = registry.list_page(after, 7, |entry| entry.protocol == "imap");
@@ -360,11 +345,8 @@ mod tests {
             after = Some(last.id);
             listed.extend(page.iter().map(|entry| entry.id));
         }
-        let mut expected: Vec<_> = sessions
-            .iter()
-            .step_by(2)
-            .map(SessionRegistration::id)
-            .collect();
+        let mut expected: Vec<_> =
+            sessions.iter().step_by(2).map(SessionRegistration::id).collect();
         expected.sort_unstable();
         assert_eq!(listed, expected);
     }
@@ -420,33 +402,21 @@ mod tests {
         let (trigger, shutdown) = ShutdownTrigger::new();
         let first = registry.register("imap", &connection(&limiter));
         let second = registry.register("imap", &connection(&limiter));
-        let (mut one, mut two) = (
-            first.end_signal(shutdown.clone()),
-            second.end_signal(shutdown),
-        );
+        let (mut one, mut two) = (first.end_signal(shutdown.clone()), second.end_signal(shutdown));
         let reason = SessionEndMessage::parse("maintenance").unwrap();
         let id = first.id();
         let begun = Instant::now();
         assert_eq!(one.reason(), None);
         let ended = registry.end_sessions(&reason, |entry| entry.id == id);
         assert_eq!(ended.len(), 1);
-        assert_eq!(
-            one.wait_for_request().await,
-            SessionEndReason::EndedByAdmin(reason.clone())
-        );
+        assert_eq!(one.wait_for_request().await, SessionEndReason::EndedByAdmin(reason.clone()));
         assert_eq!(two.reason(), None);
         one.wait_until_overdue().await;
         assert!(begun.elapsed() >= SESSION_END_TIMEOUT);
         let again = registry.end_sessions(&reason, |entry| entry.id == id);
         assert!(again.is_empty(), "it was told before");
-        assert_eq!(
-            registry.get_with_stalls(id).unwrap().0.end_message,
-            Some(reason)
-        );
+        assert_eq!(registry.get_with_stalls(id).unwrap().0.end_message, Some(reason));
         trigger.shut_down();
-        assert_eq!(
-            two.wait_for_request().await,
-            SessionEndReason::ServerShutdown
-        );
+        assert_eq!(two.wait_for_request().await, SessionEndReason::ServerShutdown);
     }
 }

@@ -42,11 +42,7 @@ impl ReverseProxies {
         networks: Vec<IpNetwork>,
         limits: ConnectionLimits,
     ) -> Arc<ReverseProxies> {
-        Arc::new(ReverseProxies {
-            listener,
-            networks,
-            requests: ConnectionLimiter::new(limits),
-        })
+        Arc::new(ReverseProxies { listener, networks, requests: ConnectionLimiter::new(limits) })
     }
 
     /// Recognizes a proxy, and lifts the pre-login limits of its connection. A Unix socket is
@@ -140,10 +136,7 @@ fn parse_hop(hop: &[u8]) -> Option<SocketAddr> {
     let text = std::str::from_utf8(hop).ok()?.trim();
     text.parse::<SocketAddr>().ok().or_else(|| {
         let ip = text.trim_matches(['[', ']']).split('%').next()?;
-        Some(SocketAddr::new(
-            ip.parse::<IpAddr>().ok()?.to_canonical(),
-            0,
-        ))
+        Some(SocketAddr::new(ip.parse::<IpAddr>().ok()?.to_canonical(), 0))
     })
 }
 
@@ -158,17 +151,12 @@ mod tests {
 
     fn peer(ip: &str) -> PeerAddress {
         let address = SocketAddr::new(ip.parse().unwrap(), 0);
-        PeerAddress::Tcp {
-            address,
-            local: address,
-        }
+        PeerAddress::Tcp { address, local: address }
     }
 
     fn connect(ip: &str) -> Option<ProxyConnection> {
-        let limits = ConnectionLimits {
-            connections_per_address_max: 1,
-            ..ConnectionLimits::default()
-        };
+        let limits =
+            ConnectionLimits { connections_per_address_max: 1, ..ConnectionLimits::default() };
         let limiter = ConnectionLimiter::new(limits.clone());
         let connection = ClientConnection {
             stream: Stream::duplex(16).0,
@@ -201,10 +189,8 @@ mod tests {
         ] {
             let mut headers = HeaderMap::new();
             for line in lines.lines() {
-                headers.append(
-                    "x-forwarded-for",
-                    HeaderValue::from_bytes(line.as_bytes()).unwrap(),
-                );
+                headers
+                    .append("x-forwarded-for", HeaderValue::from_bytes(line.as_bytes()).unwrap());
             }
             assert_eq!(proxy.client(&headers).ip(), peer(expected).ip(), "{lines}");
         }
@@ -229,10 +215,7 @@ mod tests {
             slow_request(&proxy, "192.0.2.1", false),
             slow_request(&proxy, "192.0.2.2", true),
         );
-        assert_eq!(
-            (first.min(second), first.max(second), other),
-            (408, 503, 200)
-        );
+        assert_eq!((first.min(second), first.max(second), other), (408, 503, 200));
         assert_eq!(slow_request(&proxy, "192.0.2.1", true).await, 200);
     }
 }

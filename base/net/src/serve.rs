@@ -181,9 +181,8 @@ fn admit(
     stream: Stream,
     peer: PeerAddress,
 ) -> Option<PendingConnection> {
-    let proxied = peer
-        .ip()
-        .is_some_and(|ip| settings.proxies.iter().any(|network| network.contains(ip)));
+    let proxied =
+        peer.ip().is_some_and(|ip| settings.proxies.iter().any(|network| network.contains(ip)));
     match settings.limiter.admit(peer.ip().filter(|_| !proxied)) {
         Ok(admission) => Some(PendingConnection {
             stream,
@@ -259,43 +258,20 @@ impl PendingConnection {
         if self.is_proxied {
             self = self.read_proxy_header(settings).await?;
         }
-        let PendingConnection {
-            mut stream,
-            peer,
-            permit: admission,
-            shutdown,
-            ..
-        } = self;
+        let PendingConnection { mut stream, peer, permit: admission, shutdown, .. } = self;
         if let Some(tls) = &settings.implicit_tls {
             let span = info_span!("session", %id, listener = settings.name, %peer);
             stream = stream.start_tls(tls).instrument(span).await.ok()?;
         }
-        Some(ClientConnection {
-            stream,
-            peer,
-            id,
-            permit: admission,
-            shutdown,
-        })
+        Some(ClientConnection { stream, peer, id, permit: admission, shutdown })
     }
 
     async fn read_proxy_header(mut self, settings: &ListenerSettings) -> Option<PendingConnection> {
         let balancer = self.peer;
-        match timeout(
-            PROXY_HEADER_TIMEOUT,
-            proxy_protocol::read_header(&mut self.stream),
-        )
-        .await
-        {
+        match timeout(PROXY_HEADER_TIMEOUT, proxy_protocol::read_header(&mut self.stream)).await {
             Ok(Ok(ProxyHeader::Local)) => {}
-            Ok(Ok(ProxyHeader::Client {
-                source,
-                destination,
-            })) => {
-                self.peer = PeerAddress::Tcp {
-                    address: source,
-                    local: destination,
-                };
+            Ok(Ok(ProxyHeader::Client { source, destination })) => {
+                self.peer = PeerAddress::Tcp { address: source, local: destination };
             }
             Ok(Err(error)) => {
                 warn!(listener = settings.name, %balancer, %error, "dropped a connection from a trusted load balancer");
@@ -340,9 +316,7 @@ impl fmt::Display for PeerAddress {
 
 impl fmt::Debug for ListenerSettings {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("ListenerSettings")
-            .field("name", &self.name)
-            .finish_non_exhaustive()
+        f.debug_struct("ListenerSettings").field("name", &self.name).finish_non_exhaustive()
     }
 }
 

@@ -58,11 +58,8 @@ impl Trust {
 
     fn new(roots: Option<Arc<RootCertStore>>, pinned: Vec<CertificateDer<'static>>) -> Trust {
         let provider = Arc::new(ring::default_provider());
-        let verifier = Verifier {
-            roots,
-            pinned,
-            algorithms: provider.signature_verification_algorithms,
-        };
+        let verifier =
+            Verifier { roots, pinned, algorithms: provider.signature_verification_algorithms };
         let config = ClientConfig::builder_with_details(provider, Arc::new(TlsClock))
             .with_safe_default_protocol_versions()
             .expect("ring supports TLS 1.2 and 1.3")

@@ -52,15 +52,8 @@ impl FromStr for SessionId {
         if text.len() != (BITS / 5) as usize {
             return Err(());
         }
-        let digit = |c: u8| {
-            ALPHABET
-                .iter()
-                .position(|a| *a == c.to_ascii_lowercase())
-                .ok_or(())
-        };
-        text.bytes()
-            .try_fold(0, |value, c| Ok(value << 5 | digit(c)? as u64))
-            .map(SessionId)
+        let digit = |c: u8| ALPHABET.iter().position(|a| *a == c.to_ascii_lowercase()).ok_or(());
+        text.bytes().try_fold(0, |value, c| Ok(value << 5 | digit(c)? as u64)).map(SessionId)
     }
 }
 

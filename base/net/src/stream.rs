@@ -108,9 +108,8 @@ impl Stream {
             Inner::Plain(transport) => {
                 // Boxed, because the large handshake future would otherwise inflate the session's
                 // future.
-                let CompletedHandshake { stream, end_point } = Box::pin(acceptor.accept(transport))
-                    .await
-                    .inspect_err(TlsError::log)?;
+                let CompletedHandshake { stream, end_point } =
+                    Box::pin(acceptor.accept(transport)).await.inspect_err(TlsError::log)?;
                 Ok(Stream {
                     inner: Inner::Tls(Box::new(TlsTransport { stream, end_point })),
                     byte_counters: self.byte_counters,
@@ -150,9 +149,9 @@ impl Stream {
     pub fn poll_readable(&mut self, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
         match &mut self.inner {
             // Tokio's readiness may be stale; confirm it with a peek.
-            Inner::Plain(Transport::Tcp(tcp)) => tcp
-                .poll_peek(cx, &mut ReadBuf::new(&mut [0]))
-                .map_ok(|_| ()),
+            Inner::Plain(Transport::Tcp(tcp)) => {
+                tcp.poll_peek(cx, &mut ReadBuf::new(&mut [0])).map_ok(|_| ())
+            }
             Inner::Plain(Transport::Unix(unix)) => loop {
                 ready!(unix.poll_read_ready(cx))?;
                 let look = || SockRef::from(&*unix).peek(&mut [MaybeUninit::uninit()]);
@@ -196,11 +195,7 @@ impl Stream {
             .negotiated_cipher_suite()
             .and_then(|suite| suite.suite().as_str())
             .unwrap_or("unknown");
-        Some(TlsInfo {
-            version,
-            cipher,
-            server_name: connection.server_name().map(str::to_owned),
-        })
+        Some(TlsInfo { version, cipher, server_name: connection.server_name().map(str::to_owned) })
     }
 
     /// Channel binding data for SASL; none without TLS.
@@ -216,10 +211,7 @@ impl Stream {
                     .ok()
             })
             .flatten();
-        TlsChannelBindings {
-            exporter,
-            server_end_point: tls.end_point.clone(),
-        }
+        TlsChannelBindings { exporter, server_end_point: tls.end_point.clone() }
     }
 
     /// Enables TCP keepalive, and drops the connection once the peer has acknowledged nothing for
@@ -255,9 +247,7 @@ pub(crate) fn limit_silence(
     limit: Duration,
 ) {
     let socket = SockRef::from(tcp);
-    let keepalive = TcpKeepalive::new()
-        .with_time(ask_after)
-        .with_interval(ask_every);
+    let keepalive = TcpKeepalive::new().with_time(ask_after).with_interval(ask_every);
     // If these calls fail, the kernel's defaults apply.
     let _ = socket.set_tcp_keepalive(&keepalive);
     let _ = socket.set_tcp_user_timeout(Some(limit));
@@ -265,10 +255,7 @@ pub(crate) fn limit_silence(
 
 impl From<Transport> for Stream {
     fn from(transport: Transport) -> Stream {
-        Stream {
-            inner: Inner::Plain(transport),
-            byte_counters: Arc::default(),
-        }
+        Stream { inner: Inner::Plain(transport), byte_counters: Arc::default() }
     }
 }
 
@@ -371,10 +358,7 @@ impl AsyncRead for Stream {
         cx: &mut Context<'_>,
         buf: &mut ReadBuf<'_>,
     ) -> Poll<io::Result<()>> {
-        let Stream {
-            inner,
-            byte_counters: traffic,
-        } = self.get_mut();
+        let Stream { inner, byte_counters: traffic } = self.get_mut();
         let before = buf.filled().len();
         let read = pinned_inner!(inner, stream => stream.poll_read(cx, buf));
         let count = buf.filled().len() - before;
@@ -389,10 +373,7 @@ impl AsyncWrite for Stream {
         cx: &mut Context<'_>,
         buf: &[u8],
     ) -> Poll<io::Result<usize>> {
-        let Stream {
-            inner,
-            byte_counters: traffic,
-        } = self.get_mut();
+        let Stream { inner, byte_counters: traffic } = self.get_mut();
         let written = pinned_inner!(inner, stream => stream.poll_write(cx, buf));
         traffic.count_sent(&written);
         written
@@ -403,10 +384,7 @@ impl AsyncWrite for Stream {
         cx: &mut Context<'_>,
         bufs: &[io::IoSlice<'_>],
     ) -> Poll<io::Result<usize>> {
-        let Stream {
-            inner,
-            byte_counters: traffic,
-        } = self.get_mut();
+        let Stream { inner, byte_counters: traffic } = self.get_mut();
         let written = pinned_inner!(inner, stream => stream.poll_write_vectored(cx, bufs));
         traffic.count_sent(&written);
         written

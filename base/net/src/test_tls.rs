@@ -35,9 +35,7 @@ pub(crate) fn self_made_certificate(names: &[&str]) -> CertificatePem {
 /// Client that trusts this certificate.
 pub(crate) fn connector(trusted: &CertificatePem) -> TlsConnector {
     let mut roots = RootCertStore::empty();
-    roots
-        .add(CertificateDer::from_pem_slice(&trusted.chain).unwrap())
-        .unwrap();
+    roots.add(CertificateDer::from_pem_slice(&trusted.chain).unwrap()).unwrap();
     new_tls_connector(roots).unwrap()
 }
 
@@ -47,9 +45,7 @@ pub(crate) async fn connect<IO: AsyncRead + AsyncWrite + Unpin>(
     name: &str,
     trusted: &CertificatePem,
 ) -> std::io::Result<TlsStream<IO>> {
-    connector(trusted)
-        .connect(ServerName::try_from(name.to_owned()).unwrap(), io)
-        .await
+    connector(trusted).connect(ServerName::try_from(name.to_owned()).unwrap(), io).await
 }
 
 /// Client's end of a connection, with or without TLS.

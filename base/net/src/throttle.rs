@@ -135,29 +135,19 @@ struct State {
 impl LoginAttemptFacts {
     /// Creates an attempt for which only the address is known.
     pub fn at(address: IpAddr) -> LoginAttemptFacts {
-        LoginAttemptFacts {
-            address,
-            account: None,
-            secret: None,
-        }
+        LoginAttemptFacts { address, account: None, secret: None }
     }
 
     /// Adds the user.
     #[must_use]
     pub fn with_account(self, account: LoginNameHash) -> LoginAttemptFacts {
-        LoginAttemptFacts {
-            account: Some(account),
-            ..self
-        }
+        LoginAttemptFacts { account: Some(account), ..self }
     }
 
     /// Adds the password or token.
     #[must_use]
     pub fn with_secret(self, secret: SecretDigest) -> LoginAttemptFacts {
-        LoginAttemptFacts {
-            secret: Some(secret),
-            ..self
-        }
+        LoginAttemptFacts { secret: Some(secret), ..self }
     }
 
     /// Returns the key for this user at this address, using a fixed placeholder if no user is
@@ -259,9 +249,7 @@ impl LoginThrottle {
         self.attempted.notify_one();
         let (settings, address) = (&self.settings, attempt.address);
         let mut state = self.state.lock();
-        let repeated = attempt
-            .guessed_secret()
-            .map_or(0, |guess| state.guesses.count(&guess, now));
+        let repeated = attempt.guessed_secret().map_or(0, |guess| state.guesses.count(&guess, now));
         let own = self.delay_for(repeated, settings.failures_without_delay);
         if state.is_trusted(address) {
             // On a shared address the failures cannot be attributed, so use the larger per-user
@@ -283,9 +271,7 @@ impl LoginThrottle {
             return own;
         }
         if state.location_queries.len() < LOCATION_QUERIES_MAX {
-            state
-                .location_queries
-                .insert((account, provider_prefix_of(address)));
+            state.location_queries.insert((account, provider_prefix_of(address)));
         }
         others
     }
@@ -294,10 +280,7 @@ impl LoginThrottle {
     pub fn record_delay(&self, attempt: LoginAttemptFacts) -> bool {
         let (mut state, now) = (self.state.lock(), Instant::now());
         state.totals.delays += 1;
-        state
-            .recently_delayed
-            .add(client_prefix_of(attempt.address), 1, now)
-            == 1
+        state.recently_delayed.add(client_prefix_of(attempt.address), 1, now) == 1
     }
 
     /// Returns a future that completes when a known login network is added after this call.

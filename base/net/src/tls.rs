@@ -51,10 +51,7 @@ pub struct TlsHandshakeLimits {
 
 impl Default for TlsHandshakeLimits {
     fn default() -> TlsHandshakeLimits {
-        TlsHandshakeLimits {
-            handshake_timeout: Duration::from_secs(20),
-            handshakes_max: 4_096,
-        }
+        TlsHandshakeLimits { handshake_timeout: Duration::from_secs(20), handshakes_max: 4_096 }
     }
 }
 
@@ -83,10 +80,7 @@ impl TlsError {
                     return;
                 };
                 if left_out > 0 {
-                    warn!(
-                        left_out,
-                        "suppressed log lines for some failed TLS handshakes"
-                    );
+                    warn!(left_out, "suppressed log lines for some failed TLS handshakes");
                 }
                 info!(%error, "TLS handshake failed");
             }
@@ -286,32 +280,21 @@ impl TlsAcceptor {
         IO: AsyncRead + AsyncWrite + Unpin,
     {
         let handshake = async {
-            let _place = self
-                .0
-                .handshake_slots
-                .acquire()
-                .await
-                .map_err(|_| TlsError::Timeout)?;
+            let _place = self.0.handshake_slots.acquire().await.map_err(|_| TlsError::Timeout)?;
             let handshake = LazyConfigAcceptor::new(Acceptor::default(), io).await?;
             if let Some(challenges) = self.0.challenges.get()
                 && let Some(name) = challenge::challenged_name(&handshake.client_hello())
             {
                 let config = challenge::config(&**challenges, name).await?;
                 let stream = handshake.into_stream(config).await?;
-                return Ok(CompletedHandshake {
-                    stream,
-                    end_point: None,
-                });
+                return Ok(CompletedHandshake { stream, end_point: None });
             }
             let snapshot = self.snapshot();
-            let certificate = snapshot
-                .certificates
-                .index_for(handshake.client_hello().server_name());
+            let certificate =
+                snapshot.certificates.index_for(handshake.client_hello().server_name());
             let config = Arc::clone(&snapshot.configs[certificate]);
             let stream = handshake.into_stream(config).await?;
-            let end_point = snapshot
-                .certificates
-                .end_point(stream.get_ref().1.server_name());
+            let end_point = snapshot.certificates.end_point(stream.get_ref().1.server_name());
             Ok(CompletedHandshake { stream, end_point })
         };
         timeout(self.0.settings.handshake_timeout, handshake)
@@ -327,11 +310,7 @@ impl AcceptorState {
         ordered: &Certificates,
     ) -> Result<Arc<CertificateSnapshot>, TlsCertificateError> {
         let now = unix_time();
-        CertificateSnapshot::build(
-            Certificates::join(chosen, ordered, now),
-            &self.ticket_keys,
-            now,
-        )
+        CertificateSnapshot::build(Certificates::join(chosen, ordered, now), &self.ticket_keys, now)
     }
 }
 
@@ -366,18 +345,12 @@ impl CertificateSnapshot {
             Arc::new(config)
         };
         let configs = certificates.hashes().map(config_of).collect();
-        Ok(Arc::new(CertificateSnapshot {
-            configs,
-            certificates,
-            built,
-        }))
+        Ok(Arc::new(CertificateSnapshot { configs, certificates, built }))
     }
 }
 
 impl std::fmt::Debug for TlsAcceptor {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.debug_struct("TlsAcceptor")
-            .field("files", &self.0.files)
-            .finish_non_exhaustive()
+        f.debug_struct("TlsAcceptor").field("files", &self.0.files).finish_non_exhaustive()
     }
 }

@@ -27,10 +27,9 @@ pub fn trusted_roots(ca_file: Option<&Path>) -> Result<Arc<RootCertStore>, Strin
     };
     match read_ca_file(path) {
         Ok(roots) => Ok(Arc::new(roots)),
-        Err(error) => Err(format!(
-            "cannot read the CA certificates in {}: {error}",
-            path.display()
-        )),
+        Err(error) => {
+            Err(format!("cannot read the CA certificates in {}: {error}", path.display()))
+        }
     }
 }
 

@@ -13,11 +13,7 @@ pub struct Backoff {
 impl Backoff {
     /// Creates a backoff that starts at `min`. If `max` is smaller, every delay is `max`.
     pub const fn new(min: Duration, max: Duration) -> Backoff {
-        Backoff {
-            min,
-            max,
-            retries: 0,
-        }
+        Backoff { min, max, retries: 0 }
     }
 
     /// Returns the delay after `retries` earlier retries, for callers that keep their own count.

@@ -50,10 +50,7 @@ impl BytePacer {
         let bytes_per_second = bytes_per_second.filter(|rate| *rate > 0);
         let mut budget = self.budget.lock();
         if budget.bytes_per_second != bytes_per_second {
-            *budget = Budget {
-                bytes_per_second,
-                paid_at: None,
-            };
+            *budget = Budget { bytes_per_second, paid_at: None };
             self.rate_changed.notify_waiters();
         }
     }

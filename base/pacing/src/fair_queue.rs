@@ -76,13 +76,7 @@ impl<K: Clone + Eq + Hash> FairQueue<K> {
     /// it holds the slot. Cancel safe.
     pub async fn turn(&self, key: K, estimate: Duration) -> Turn<K> {
         let (position, granted) = self.0.lock().enqueue(key.clone(), estimate);
-        let mut turn = Turn {
-            queue: self.clone(),
-            key,
-            position,
-            estimate,
-            started_at: None,
-        };
+        let mut turn = Turn { queue: self.clone(), key, position, estimate, started_at: None };
         if let Some(granted) = granted {
             // Only dropping `turn` removes the sender without a grant.
             let _ = granted.await;

@@ -25,11 +25,7 @@ impl LogLimiter {
         LogLimiter {
             lines_max,
             period,
-            window: Mutex::new(Window {
-                start: None,
-                lines: 0,
-                suppressed: 0,
-            }),
+            window: Mutex::new(Window { start: None, lines: 0, suppressed: 0 }),
         }
     }
 

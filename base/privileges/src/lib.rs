@@ -54,11 +54,7 @@ impl UnixIdentity {
     pub fn owner(data_dir: &Path) -> Option<UnixIdentity> {
         let uid = Uid::from_raw(fs::metadata(data_dir).ok()?.uid());
         let user = User::from_uid(uid).ok()??;
-        (!uid.is_root()).then_some(UnixIdentity {
-            name: user.name,
-            uid: user.uid,
-            gid: user.gid,
-        })
+        (!uid.is_root()).then_some(UnixIdentity { name: user.name, uid: user.uid, gid: user.gid })
     }
 
     /// Name of the user.
@@ -103,10 +99,7 @@ pub fn make_data_dir(path: &Path, owner: Option<&UnixIdentity>) -> io::Result<()
     if let (Some(parent), Some(_)) = (path.parent(), owner) {
         make_open_folder(parent)?;
     }
-    fs::DirBuilder::new()
-        .recursive(true)
-        .mode(0o700)
-        .create(path)?;
+    fs::DirBuilder::new().recursive(true).mode(0o700).create(path)?;
     if let Some(owner) = owner {
         owner.give(path)?;
     }
@@ -151,11 +144,7 @@ pub fn write_secret(path: &Path, content: &[u8], owner: Option<&UnixIdentity>) -
         Err(error) if error.kind() != io::ErrorKind::NotFound => return Err(error),
         _ => {}
     }
-    let mut file = fs::OpenOptions::new()
-        .write(true)
-        .create_new(true)
-        .mode(0o600)
-        .open(&new)?;
+    let mut file = fs::OpenOptions::new().write(true).create_new(true).mode(0o600).open(&new)?;
     io::Write::write_all(&mut file, content)?;
     if let Some(owner) = owner {
         owner.give(&new)?;
@@ -196,10 +185,9 @@ const DEPTH_MAX: usize = 4;
 pub fn check_is_directory(data_dir: &Path) -> Result<(), String> {
     let is_file = |path: &&Path| fs::metadata(path).is_ok_and(|found| !found.is_dir());
     match data_dir.ancestors().find(is_file) {
-        Some(file) => Err(format!(
-            "{} is not a directory; choose another data_dir",
-            file.display()
-        )),
+        Some(file) => {
+            Err(format!("{} is not a directory; choose another data_dir", file.display()))
+        }
         None => Ok(()),
     }
 }
@@ -298,11 +286,7 @@ mod tests {
     #[test]
     fn whoever_becomes_the_user_reaches_the_directory() {
         let folder = tempfile::tempdir().unwrap();
-        let own = UnixIdentity {
-            name: own_name(),
-            uid: Uid::effective(),
-            gid: Gid::effective(),
-        };
+        let own = UnixIdentity { name: own_name(), uid: Uid::effective(), gid: Gid::effective() };
         let data = folder.path().join("srv/mail/mailrook");
         make_data_dir(&data, Some(&own)).unwrap();
         let mode = |path: &Path| fs::metadata(path).unwrap().mode() & 0o777;

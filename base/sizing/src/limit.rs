@@ -116,10 +116,7 @@ mod tests {
         let mounts = format!(
             "1 0 8:1 / / rw - ext4 /dev/sda rw\n40 1 0:36 {root} /cg rw shared:9 - {version}\n"
         );
-        let process = [
-            ("/proc/self/cgroup", groups),
-            ("/proc/self/mountinfo", mounts.as_str()),
-        ];
+        let process = [("/proc/self/cgroup", groups), ("/proc/self/mountinfo", mounts.as_str())];
         let limit = detect(PHYSICAL, &|path| {
             let mut all = process.iter().chain(files);
             let (_, text) = all.find(|(name, _)| Path::new(name) == path)?;
@@ -144,25 +141,14 @@ mod tests {
 
     #[test]
     fn container_limit_is_found_with_and_without_a_namespace() {
-        for (root, path) in [
-            ("/", "/"),
-            ("/pod/a:b", "/pod/a:b"),
-            ("/a\\134x2d", "/a\\x2d"),
-        ] {
+        for (root, path) in [("/", "/"), ("/pod/a:b", "/pod/a:b"), ("/a\\134x2d", "/a\\x2d")] {
             let groups = format!("4:memory:{path}\n0::{path}");
             for (version, file) in [
                 (V2, ("/cg/memory.max", "512")),
                 (V1, ("/cg/memory.limit_in_bytes", "512")),
-                (
-                    V1,
-                    ("/cg/memory.stat", "rss 1\nhierarchical_memory_limit 512"),
-                ),
+                (V1, ("/cg/memory.stat", "rss 1\nhierarchical_memory_limit 512")),
             ] {
-                assert_eq!(
-                    limit(version, root, &groups, &[file]),
-                    512,
-                    "{root} {file:?}"
-                );
+                assert_eq!(limit(version, root, &groups, &[file]), 512, "{root} {file:?}");
             }
         }
     }
@@ -170,15 +156,9 @@ mod tests {
     #[test]
     fn machine_memory_applies_without_a_lower_limit() {
         for text in ["max", "9223372036854771712", "9000", ""] {
-            assert_eq!(
-                limit(V2, "/", "0::/", &[("/cg/memory.max", text)]),
-                PHYSICAL
-            );
+            assert_eq!(limit(V2, "/", "0::/", &[("/cg/memory.max", text)]), PHYSICAL);
         }
-        assert_eq!(
-            limit(V2, "/other", "0::/a", &[("/cg/memory.max", "1")]),
-            PHYSICAL
-        );
+        assert_eq!(limit(V2, "/other", "0::/a", &[("/cg/memory.max", "1")]), PHYSICAL);
         assert_eq!(detect(PHYSICAL, &|_| None).bytes, PHYSICAL);
         let lxc = detect(PHYSICAL, &|_| Some("MemTotal:   2 kB\n".to_owned()));
         assert_eq!(lxc.bytes, 2048);

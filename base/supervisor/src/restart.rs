@@ -62,15 +62,13 @@ pub fn supervise_blocking(
 pub async fn catch_panic<T>(name: &'static str, work: impl Future<Output = T> + Send) -> Option<T> {
     register(name);
     let mut work: Pin<&mut (dyn Future<Output = T> + Send)> = pin!(work);
-    poll_fn(
-        |context| match catch_unwind(AssertUnwindSafe(|| work.as_mut().poll(context))) {
-            Ok(poll) => poll.map(Some),
-            Err(panic) => {
-                record_panic(name, &*panic);
-                Poll::Ready(None)
-            }
-        },
-    )
+    poll_fn(|context| match catch_unwind(AssertUnwindSafe(|| work.as_mut().poll(context))) {
+        Ok(poll) => poll.map(Some),
+        Err(panic) => {
+            record_panic(name, &*panic);
+            Poll::Ready(None)
+        }
+    })
     .await
 }
 

@@ -14,19 +14,13 @@ pub struct Schedule {
 impl Schedule {
     /// Waits for `interval` before each run, including the first.
     pub fn every(interval: Duration) -> Schedule {
-        Schedule {
-            interval,
-            condition: Arc::new(|| true),
-        }
+        Schedule { interval, condition: Arc::new(|| true) }
     }
 
     /// Skips the runs at which `condition` is false, for example because another node leads.
     #[must_use]
     pub fn only_if(self, condition: impl Fn() -> bool + Send + Sync + 'static) -> Schedule {
-        Schedule {
-            condition: Arc::new(condition),
-            ..self
-        }
+        Schedule { condition: Arc::new(condition), ..self }
     }
 
     /// Waits for the next run. Returns false if it is to be skipped.

@@ -54,9 +54,7 @@ pub(crate) struct JobRecord {
 /// Lists every job that this process has started, by name.
 pub fn job_statuses() -> Vec<JobStatus> {
     let status = |(&name, job): (&&'static str, &JobRecord)| {
-        let recent_crash = job
-            .crashed_at
-            .filter(|at| at.elapsed() < CRASH_REPORTED_FOR);
+        let recent_crash = job.crashed_at.filter(|at| at.elapsed() < CRASH_REPORTED_FOR);
         JobStatus {
             name,
             crashes: job.crashes,
@@ -100,9 +98,7 @@ pub(crate) fn record_crash(name: &'static str, why: &str) {
 
 /// Ends a series of failures. A recent crash stays a problem.
 pub(crate) fn resolve(name: &'static str) {
-    update(name, |job| {
-        (job.failing_since, job.unresolved) = (None, None)
-    });
+    update(name, |job| (job.failing_since, job.unresolved) = (None, None));
 }
 
 /// Adds the job to the table, so that its counters exist before its first failure.

@@ -43,10 +43,7 @@ where
 impl Supervisor {
     /// Creates a supervisor whose jobs stop at `shutdown`.
     pub fn new(shutdown: ShutdownSignal) -> Supervisor {
-        Supervisor {
-            tasks: JoinSet::new(),
-            shutdown,
-        }
+        Supervisor { tasks: JoinSet::new(), shutdown }
     }
 
     /// Signal at which the jobs stop.
@@ -86,15 +83,10 @@ impl Supervisor {
         context: C,
         run: fn(&C) -> JobFuture<'_, Result<(), E>>,
     ) {
-        self.spawn_stateful(
-            name,
-            schedule,
-            (context, run),
-            |(context, run), (): &mut ()| {
-                let running = run(context);
-                Box::pin(async move { Some(running.await) })
-            },
-        );
+        self.spawn_stateful(name, schedule, (context, run), |(context, run), (): &mut ()| {
+            let running = run(context);
+            Box::pin(async move { Some(running.await) })
+        });
     }
 
     /// Like [`Supervisor::spawn_periodic`], with state that is kept between runs. A crash or a
@@ -110,12 +102,7 @@ impl Supervisor {
         S: Default + Send + 'static,
         E: Display + 'static,
     {
-        let job = Periodic {
-            name,
-            schedule,
-            context,
-            run,
-        };
+        let job = Periodic { name, schedule, context, run };
         self.start(name, Box::new(job), Some(JobProblem::Crashed));
     }
 

@@ -85,20 +85,9 @@ async fn shutdown_waits_only_for_graceful_jobs() {
 #[tokio::test(start_paused = true)]
 async fn lasting_errors_are_a_problem_until_a_run_succeeds() {
     let (mut jobs, fails) = (supervisor(), Arc::new(AtomicBool::new(true)));
-    jobs.spawn_periodic(
-        "errs",
-        Schedule::every(MINUTE),
-        Arc::clone(&fails),
-        |fails| {
-            Box::pin(async {
-                if fails.load(SeqCst) {
-                    Err("no leader")
-                } else {
-                    Ok(())
-                }
-            })
-        },
-    );
+    jobs.spawn_periodic("errs", Schedule::every(MINUTE), Arc::clone(&fails), |fails| {
+        Box::pin(async { if fails.load(SeqCst) { Err("no leader") } else { Ok(()) } })
+    });
     sleep(FAILING_MAX + SECOND).await;
     assert_eq!(status("errs"), (0, None));
     sleep(MINUTE).await;
@@ -127,16 +116,11 @@ async fn lost_leadership_skips_runs_and_resets_state_and_errors() {
     let leads = move || begin.elapsed() != 20 * MINUTE;
     let schedule = Schedule::every(MINUTE).only_if(leads);
     let seen = Arc::new(AtomicU32::new(0));
-    jobs.spawn_stateful(
-        "leads",
-        schedule,
-        Arc::clone(&seen),
-        |seen, runs: &mut u32| {
-            *runs += 1;
-            seen.store(*runs, SeqCst);
-            Box::pin(async { Some(Err("failed")) })
-        },
-    );
+    jobs.spawn_stateful("leads", schedule, Arc::clone(&seen), |seen, runs: &mut u32| {
+        *runs += 1;
+        seen.store(*runs, SeqCst);
+        Box::pin(async { Some(Err("failed")) })
+    });
     sleep(19 * MINUTE + SECOND).await;
     assert_eq!(status("leads").1, Some(JobProblem::Failing));
     sleep(MINUTE).await;

@@ -90,26 +90,17 @@ pub(super) fn answer(
                 is_bogus: error == Some(SimulatedDnsFault::Bogus),
                 prefers_wildcards: error == Some(SimulatedDnsFault::WildcardExpansion),
             };
-            writer.write(
-                &mut reply,
-                to_dns_name(question.name())?,
-                question.query_type(),
-                signer,
-            );
+            writer.write(&mut reply, to_dns_name(question.name())?, question.query_type(), signer);
         }
     }
     if error == Some(SimulatedDnsFault::UnprovenAliasTarget) {
         reply.metadata.response_code = ResponseCode::NXDomain;
-        reply
-            .answers
-            .retain(|record| record.name == *question.name());
+        reply.answers.retain(|record| record.name == *question.name());
         reply.authorities.clear();
     }
     if query.edns.is_some() {
         let mut edns = Edns::new();
-        edns.set_max_payload(1_232)
-            .set_dnssec_ok(true)
-            .set_version(0);
+        edns.set_max_payload(1_232).set_dnssec_ok(true).set_version(0);
         reply.set_edns(edns);
     }
     Some(reply)
@@ -255,18 +246,10 @@ impl AnswerWriter<'_> {
             let ns = NS(Name::from_ascii("ns.test.").expect("a name"));
             return vec![Record::from_rdata(owner, TTL, RData::NS(ns))];
         }
-        let here = self
-            .zone
-            .records
-            .get(name)
-            .map(Vec::as_slice)
-            .unwrap_or_default();
-        let records = here
-            .iter()
-            .map(|(data, ttl)| Record::from_rdata(owner.clone(), *ttl, wire_data(data)));
-        records
-            .filter(|record| record.record_type() == kind)
-            .collect()
+        let here = self.zone.records.get(name).map(Vec::as_slice).unwrap_or_default();
+        let records =
+            here.iter().map(|(data, ttl)| Record::from_rdata(owner.clone(), *ttl, wire_data(data)));
+        records.filter(|record| record.record_type() == kind).collect()
     }
 
     /// Start of the unsigned part of the tree, at or above a name.
@@ -299,12 +282,8 @@ impl AnswerWriter<'_> {
     /// NSEC records that prove that a name, or a type at it, does not exist (RFC 4035 §3.1.3).
     fn denial(&self, name: &DnsName, exists: bool) -> Vec<Record> {
         let chain = self.signed_names();
-        let covering = |name: &Name| {
-            chain
-                .range(..=name)
-                .next_back()
-                .map(|(owner, _)| owner.clone())
-        };
+        let covering =
+            |name: &Name| chain.range(..=name).next_back().map(|(owner, _)| owner.clone());
         let mut owners: Vec<Name> = covering(&wire_name(name)).into_iter().collect();
         if !exists {
             let mut encloser = name.parent();
@@ -317,10 +296,7 @@ impl AnswerWriter<'_> {
             owners.extend(owner.filter(|owner| !owners.contains(owner)));
         }
         let nsec = |owner: Name| {
-            let after = (
-                std::ops::Bound::Excluded(&owner),
-                std::ops::Bound::Unbounded,
-            );
+            let after = (std::ops::Bound::Excluded(&owner), std::ops::Bound::Unbounded);
             let next = chain.range::<Name, _>(after).next();
             let next = next.map_or(Name::root(), |(next, _)| next.clone());
             let types = chain.get(&owner).cloned().unwrap_or_default();
@@ -341,9 +317,7 @@ impl AnswerWriter<'_> {
         }
         for (name, records) in &self.zone.records {
             if self.zone_cut(name).is_none() {
-                let types = records
-                    .iter()
-                    .map(|(data, _)| wire_data(data).record_type());
+                let types = records.iter().map(|(data, _)| wire_data(data).record_type());
                 chain.entry(wire_name(name)).or_default().extend(types);
             }
         }
@@ -382,12 +356,7 @@ fn wire_data(data: &RecordData) -> RData {
         RecordData::Tlsa(record) => {
             let [usage, selector, matching] = record.numbers();
             let data = record.data.to_vec();
-            RData::TLSA(TLSA::new(
-                usage.into(),
-                selector.into(),
-                matching.into(),
-                data,
-            ))
+            RData::TLSA(TLSA::new(usage.into(), selector.into(), matching.into(), data))
         }
     }
 }

@@ -137,16 +137,9 @@ impl TestDnsServer {
             }
         };
         let address = udp.local_addr()?;
-        let shared = Arc::new(ServerState {
-            zone: Mutex::default(),
-            signer,
-        });
+        let shared = Arc::new(ServerState { zone: Mutex::default(), signer });
         let task = tokio::spawn(serve(udp, tcp, Arc::clone(&shared)));
-        Ok(TestDnsServer {
-            address,
-            shared,
-            task,
-        })
+        Ok(TestDnsServer { address, shared, task })
     }
 
     /// Address of both the UDP and the TCP socket.
@@ -251,9 +244,7 @@ impl TestDnsServer {
         let zone = self.shared.zone.lock();
         let count = |is_tcp| {
             let asked = zone.queries.iter();
-            asked
-                .filter(|(asked, over)| *asked == wanted && *over == is_tcp)
-                .count()
+            asked.filter(|(asked, over)| *asked == wanted && *over == is_tcp).count()
         };
         (count(false), count(true))
     }
@@ -294,10 +285,8 @@ impl TestDnsServer {
     pub fn resolver_with(&self, settings: &ResolverSettings) -> Resolver {
         let anchor = tempfile::NamedTempFile::new().expect("a temporary file");
         fs::write(&anchor, self.trust_anchor()).expect("room for a key");
-        let settings = ResolverSettings {
-            trust_anchor: Some(anchor.path().to_owned()),
-            ..settings.clone()
-        };
+        let settings =
+            ResolverSettings { trust_anchor: Some(anchor.path().to_owned()), ..settings.clone() };
         Resolver::new(settings).expect("the server's key is a valid trust anchor")
     }
 }
@@ -347,8 +336,7 @@ impl ServerState {
         let asked = query.queries.first()?;
         let name = answer::to_dns_name(asked.name())?;
         let mut zone = self.zone.lock();
-        zone.queries
-            .push((format!("{name} {}", asked.query_type()), is_tcp));
+        zone.queries.push((format!("{name} {}", asked.query_type()), is_tcp));
         let error = zone.faults.get(&name).copied().or(zone.default_fault);
         if error == Some(SimulatedDnsFault::NoAnswer)
             || error == Some(SimulatedDnsFault::NoAnswerOverUdp) && !is_tcp

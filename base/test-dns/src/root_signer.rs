@@ -61,10 +61,6 @@ impl RootSigner {
             signature[0] ^= 1;
         }
         let rrsig = DNSSECRData::RRSIG(RRSIG::from_sig(input, signature));
-        Some(Record::from_rdata(
-            first.name.clone(),
-            first.ttl,
-            RData::DNSSEC(rrsig),
-        ))
+        Some(Record::from_rdata(first.name.clone(), first.ttl, RData::DNSSEC(rrsig)))
     }
 }

@@ -60,11 +60,7 @@ async fn what_is_signed_and_what_is_not() {
         ("plain.test", QueryType::Txt, "no records Insecure"),
         ("nothing.plain.test", QueryType::A, "no name Insecure"),
     ] {
-        assert_eq!(
-            ask(&resolver, name, kind).await,
-            expected,
-            "{name} {kind:?}"
-        );
+        assert_eq!(ask(&resolver, name, kind).await, expected, "{name} {kind:?}");
     }
 }
 
@@ -72,15 +68,9 @@ async fn what_is_signed_and_what_is_not() {
 async fn without_validation_nothing_is_known_of_signatures() {
     let dns = server().await;
     dns.set_fault("example.test", Some(SimulatedDnsFault::Bogus));
-    let settings = ResolverSettings {
-        validate: false,
-        ..dns.settings()
-    };
+    let settings = ResolverSettings { validate: false, ..dns.settings() };
     let resolver = Resolver::new(settings).unwrap();
-    assert_eq!(
-        ask(&resolver, "example.test", QueryType::Mx).await,
-        "1 Indeterminate"
-    );
+    assert_eq!(ask(&resolver, "example.test", QueryType::Mx).await, "1 Indeterminate");
     let none = ask(&resolver, "nothing.test", QueryType::A).await;
     assert_eq!(none, "no name Indeterminate");
 }
@@ -89,20 +79,11 @@ async fn without_validation_nothing_is_known_of_signatures() {
 async fn another_root_key_makes_all_of_it_bogus() {
     let (dns, other) = (server().await, server().await);
     let folder = std::env::temp_dir().join(format!("mailrook-anchor-{}", dns.address().port()));
-    for (anchor, expected) in [
-        (dns.trust_anchor(), "1 Secure"),
-        (other.trust_anchor(), "bogus"),
-    ] {
+    for (anchor, expected) in [(dns.trust_anchor(), "1 Secure"), (other.trust_anchor(), "bogus")] {
         fs::write(&folder, anchor).unwrap();
-        let settings = ResolverSettings {
-            trust_anchor: Some(folder.clone()),
-            ..dns.settings()
-        };
+        let settings = ResolverSettings { trust_anchor: Some(folder.clone()), ..dns.settings() };
         let resolver = Resolver::new(settings).unwrap();
-        assert_eq!(
-            ask(&resolver, "example.test", QueryType::Mx).await,
-            expected
-        );
+        assert_eq!(ask(&resolver, "example.test", QueryType::Mx).await, expected);
     }
     fs::remove_file(&folder).unwrap();
 }
@@ -133,10 +114,7 @@ async fn a_long_answer_comes_over_tcp() {
     for i in 0..60 {
         dns.add_records(&format!("long.test TXT {i} {}", "x".repeat(200)));
     }
-    assert_eq!(
-        ask(&dns.resolver(), "long.test", QueryType::Txt).await,
-        "60 Secure"
-    );
+    assert_eq!(ask(&dns.resolver(), "long.test", QueryType::Txt).await, "60 Secure");
     assert!(dns.query_count("long.test", QueryType::Txt).1 > 0);
 }
 
@@ -147,14 +125,8 @@ async fn answers_and_their_absence_are_kept_and_forgotten() {
     dns.add_record(brief, RecordData::A([192, 0, 2, 9].into()), 1);
     let resolver = dns.resolver();
     for _ in 0..3 {
-        assert_eq!(
-            ask(&resolver, "example.test", QueryType::Mx).await,
-            "1 Secure"
-        );
-        assert_eq!(
-            ask(&resolver, "nothing.test", QueryType::A).await,
-            "no name Secure"
-        );
+        assert_eq!(ask(&resolver, "example.test", QueryType::Mx).await, "1 Secure");
+        assert_eq!(ask(&resolver, "nothing.test", QueryType::A).await, "no name Secure");
         assert_eq!(ask(&resolver, "brief.test", QueryType::A).await, "1 Secure");
     }
     for (name, kind) in [
@@ -166,20 +138,14 @@ async fn answers_and_their_absence_are_kept_and_forgotten() {
     }
     tokio::time::sleep(Duration::from_millis(1_200)).await;
     dns.remove("brief.test");
-    assert_eq!(
-        ask(&resolver, "brief.test", QueryType::A).await,
-        "no name Secure"
-    );
+    assert_eq!(ask(&resolver, "brief.test", QueryType::A).await, "no name Secure");
 }
 
 #[tokio::test]
 async fn servers_that_drop_signatures_are_asked_without() {
     let dns = server().await;
     let probing = || {
-        let plain = ResolverSettings {
-            validate: false,
-            ..dns.settings()
-        };
+        let plain = ResolverSettings { validate: false, ..dns.settings() };
         DnssecProbingResolver::from_resolvers(dns.resolver(), Resolver::new(plain).unwrap())
     };
     let name = DnsName::parse("example.test").unwrap();
@@ -189,9 +155,6 @@ async fn servers_that_drop_signatures_are_asked_without() {
     };
     assert_eq!(security(&probing()).await, (1, DnssecStatus::Secure));
     dns.drop_signatures(true);
-    assert_eq!(
-        ask(&dns.resolver(), "example.test", QueryType::Mx).await,
-        "bogus"
-    );
+    assert_eq!(ask(&dns.resolver(), "example.test", QueryType::Mx).await, "bogus");
     assert_eq!(security(&probing()).await, (1, DnssecStatus::Indeterminate));
 }

@@ -85,10 +85,7 @@ impl Domain {
         if text.len() > 4 * Domain::LEN_MAX {
             return Err(bad());
         }
-        if let Some(literal) = text
-            .strip_prefix('[')
-            .and_then(|rest| rest.strip_suffix(']'))
-        {
+        if let Some(literal) = text.strip_prefix('[').and_then(|rest| rest.strip_suffix(']')) {
             return Domain::parse_literal(literal).ok_or_else(bad);
         }
         let ascii = to_ascii(text).ok_or_else(bad)?;
@@ -96,9 +93,7 @@ impl Domain {
             let hyphen_outside = label.starts_with('-') || label.ends_with('-');
             (1..=63).contains(&label.len())
                 && !hyphen_outside
-                && label
-                    .bytes()
-                    .all(|b| b.is_ascii_alphanumeric() || b == b'-' || b == b'_')
+                && label.bytes().all(|b| b.is_ascii_alphanumeric() || b == b'-' || b == b'_')
         };
         if ascii.len() > Domain::LEN_MAX || !ascii.split('.').all(label_ok) {
             return Err(bad());
@@ -114,10 +109,9 @@ impl Domain {
                 .parse::<std::net::Ipv6Addr>()
                 .ok()
                 .map(|ip| Domain(format!("[ipv6:{ip}]").into())),
-            None => lower
-                .parse::<std::net::Ipv4Addr>()
-                .ok()
-                .map(|ip| Domain(format!("[{ip}]").into())),
+            None => {
+                lower.parse::<std::net::Ipv4Addr>().ok().map(|ip| Domain(format!("[{ip}]").into()))
+            }
         }
     }
 
@@ -250,10 +244,7 @@ impl Address {
     /// Parses `local-part@domain`, without angle brackets, with the strict grammar.
     pub fn parse(text: &str) -> Result<Address, AddressError> {
         let (local, domain) = split_at_sign(text)?;
-        Ok(Address {
-            local: LocalPart::parse(local)?,
-            domain: Domain::parse(domain)?,
-        })
+        Ok(Address { local: LocalPart::parse(local)?, domain: Domain::parse(domain)? })
     }
 
     /// Parses a remote address; see [`LocalPart::parse_lenient`] and [`Domain::parse_lenient`].
@@ -274,10 +265,7 @@ impl Address {
     /// Lowercases the local part, giving the address's key in the directory.
     #[must_use]
     pub fn to_lowercase(&self) -> Address {
-        Address {
-            local: self.local.to_lowercase(),
-            domain: self.domain.clone(),
-        }
+        Address { local: self.local.to_lowercase(), domain: self.domain.clone() }
     }
 }
 
@@ -424,11 +412,7 @@ mod tests {
             assert_eq!(address.to_string(), printed);
             assert_eq!(Address::parse_lenient(printed).as_ref(), Ok(&address));
             assert_eq!(Address::try_from(printed.to_owned()).as_ref(), Ok(&address));
-            assert_eq!(
-                address.is_strictly_valid(),
-                Address::parse(printed).is_ok(),
-                "{text}"
-            );
+            assert_eq!(address.is_strictly_valid(), Address::parse(printed).is_ok(), "{text}");
         }
         for text in [
             "",

@@ -44,9 +44,7 @@ impl AddressPattern {
             },
             // `*` is a valid local part, but was almost certainly meant as a wildcard.
             None if text.starts_with("*@") => Err(wrong()),
-            None => Address::parse(text)
-                .map(AddressPattern::Address)
-                .map_err(|_| wrong()),
+            None => Address::parse(text).map(AddressPattern::Address).map_err(|_| wrong()),
         }
     }
 
@@ -84,10 +82,9 @@ impl RewriteTarget {
     pub fn apply_to(&self, address: &Address) -> Address {
         match self {
             RewriteTarget::Address(rewritten) => rewritten.clone(),
-            RewriteTarget::Domain(domain) => Address {
-                local: address.local.clone(),
-                domain: domain.clone(),
-            },
+            RewriteTarget::Domain(domain) => {
+                Address { local: address.local.clone(), domain: domain.clone() }
+            }
         }
     }
 }
@@ -117,15 +114,7 @@ mod tests {
 
     #[test]
     fn what_names_nothing_is_refused() {
-        for text in [
-            "",
-            "@",
-            "example.org",
-            "@*",
-            "*@example.org",
-            "a@b@",
-            "@a b",
-        ] {
+        for text in ["", "@", "example.org", "@*", "*@example.org", "a@b@", "@a b"] {
             assert!(AddressPattern::parse(text).is_err(), "{text:?}");
         }
         assert!(RewriteTarget::parse("@*.example.org").is_err());

@@ -52,10 +52,7 @@ impl<Reply, T> Copy for ReplyDecoder<Reply, T> {}
 
 impl<Request: Clone, Reply, T> Clone for Call<Request, Reply, T> {
     fn clone(&self) -> Self {
-        Self {
-            request: self.request.clone(),
-            decoder: self.decoder,
-        }
+        Self { request: self.request.clone(), decoder: self.decoder }
     }
 }
 

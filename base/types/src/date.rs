@@ -12,9 +12,8 @@ pub struct Date {
 
 impl Date {
     /// Month names in mail.
-    pub const MONTHS: [&str; 12] = [
-        "Jan", "Feb", "Mar", "Apr", "May", "Jun", "Jul", "Aug", "Sep", "Oct", "Nov", "Dec",
-    ];
+    pub const MONTHS: [&str; 12] =
+        ["Jan", "Feb", "Mar", "Apr", "May", "Jun", "Jul", "Aug", "Sep", "Oct", "Nov", "Dec"];
 
     /// Builds a date, or `None` if the day does not exist. Months count from 1.
     pub fn new(year: u16, month: u8, day: u8) -> Option<Date> {
@@ -33,11 +32,7 @@ impl Date {
     /// Number of days since 1970-01-01: comparable with a timestamp's seconds divided by 86,400.
     pub fn days_since_epoch(self) -> i64 {
         // Starting the year in March puts the leap day last (the usual civil calendar formula).
-        let (year, month, day) = (
-            i64::from(self.year),
-            i64::from(self.month),
-            i64::from(self.day),
-        );
+        let (year, month, day) = (i64::from(self.year), i64::from(self.month), i64::from(self.day));
         let shifted_year = if month <= 2 { year - 1 } else { year };
         let era = shifted_year.div_euclid(400);
         let year_of_era = shifted_year.rem_euclid(400);
@@ -57,18 +52,10 @@ impl Date {
         let day_of_year = day_of_era - (365 * year_of_era + year_of_era / 4 - year_of_era / 100);
         let month_from_march = (5 * day_of_year + 2) / 153;
         let day = day_of_year - (153 * month_from_march + 2) / 5 + 1;
-        let month = if month_from_march < 10 {
-            month_from_march + 3
-        } else {
-            month_from_march - 9
-        };
+        let month = if month_from_march < 10 { month_from_march + 3 } else { month_from_march - 9 };
         let year = year_of_era + era * 400 + i64::from(month <= 2);
         // Every number is in range by the clamp above.
-        Date {
-            year: year as u16,
-            month: month as u8,
-            day: day as u8,
-        }
+        Date { year: year as u16, month: month as u8, day: day as u8 }
     }
 
     /// Year.
@@ -119,13 +106,7 @@ mod tests {
             assert_eq!(date.days_since_epoch(), days);
             assert_eq!(Date::new(date.year(), date.month(), date.day()), Some(date));
         }
-        assert_eq!(
-            Date::from_days_since_epoch(i64::MAX),
-            Date::new(9999, 12, 31).unwrap()
-        );
-        assert_eq!(
-            Date::from_days_since_epoch(i64::MIN),
-            Date::new(0, 3, 1).unwrap()
-        );
+        assert_eq!(Date::from_days_since_epoch(i64::MAX), Date::new(9999, 12, 31).unwrap());
+        assert_eq!(Date::from_days_since_epoch(i64::MIN), Date::new(0, 3, 1).unwrap());
     }
 }

@@ -38,8 +38,7 @@ impl RecipientDelimiters {
     /// Decodes the value of [`Self::SETTING`].
     pub fn from_stored(stored: Option<&[u8]>) -> RecipientDelimiters {
         let text = stored.and_then(|bytes| str::from_utf8(bytes).ok());
-        text.and_then(|text| Self::parse(text).ok())
-            .unwrap_or_default()
+        text.and_then(|text| Self::parse(text).ok()).unwrap_or_default()
     }
 
     /// The delimiters, with `+` first.
@@ -62,9 +61,7 @@ impl RecipientDelimiters {
     #[must_use]
     pub fn in_domain(self, has_backend: bool) -> RecipientDelimiters {
         match has_backend {
-            true => RecipientDelimiters {
-                bits: self.bits & Self::default().bits,
-            },
+            true => RecipientDelimiters { bits: self.bits & Self::default().bits },
             false => self,
         }
     }
@@ -91,10 +88,7 @@ impl RecipientDelimiters {
 
     /// Like [`Self::splits`], without the details.
     pub fn users(self, address: &Address) -> Vec<Address> {
-        self.splits(address)
-            .into_iter()
-            .map(|(user, _)| user)
-            .collect()
+        self.splits(address).into_iter().map(|(user, _)| user).collect()
     }
 }
 
@@ -128,9 +122,7 @@ mod tests {
         ] {
             let address = Address::parse(&format!("{local}@a.test")).unwrap();
             let splits = RecipientDelimiters::from_stored(Some(stored.as_bytes())).splits(&address);
-            let texts = splits
-                .iter()
-                .map(|(user, detail)| format!("{}/{detail}", user.local));
+            let texts = splits.iter().map(|(user, detail)| format!("{}/{detail}", user.local));
             assert_eq!(Vec::from_iter(texts).join(" "), expected, "{local}");
         }
     }

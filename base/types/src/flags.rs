@@ -37,10 +37,7 @@ impl SystemFlags {
     /// Parses a flag name, including the backslash, case-insensitively.
     pub fn parse(name: &str) -> Option<SystemFlags> {
         let matching = |(_, known): &&(SystemFlags, &str)| known.eq_ignore_ascii_case(name);
-        SystemFlags::ALL
-            .iter()
-            .find(matching)
-            .map(|(flag, _)| *flag)
+        SystemFlags::ALL.iter().find(matching).map(|(flag, _)| *flag)
     }
 
     /// Returns the raw bits, for fixed-layout records.
@@ -65,10 +62,7 @@ impl SystemFlags {
 
     /// Names on the wire of the flags that are set.
     pub fn names(self) -> impl Iterator<Item = &'static str> {
-        SystemFlags::ALL
-            .iter()
-            .filter(move |(flag, _)| self.contains(*flag))
-            .map(|(_, name)| *name)
+        SystemFlags::ALL.iter().filter(move |(flag, _)| self.contains(*flag)).map(|(_, name)| *name)
     }
 }
 
@@ -177,10 +171,7 @@ pub struct Flags {
 impl Flags {
     /// System flags without keywords.
     pub const fn system(system: SystemFlags) -> Flags {
-        Flags {
-            system,
-            keywords: Vec::new(),
-        }
+        Flags { system, keywords: Vec::new() }
     }
 
     /// Adds a keyword unless it is already present.

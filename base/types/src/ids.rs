@@ -111,17 +111,7 @@ mod tests {
             let id = MessageId(number);
             assert_eq!(MessageId::parse(&id.to_string()), Some(id));
         }
-        for text in [
-            "",
-            "e",
-            "1",
-            "m1",
-            "e01",
-            "e+1",
-            "e-1",
-            "e1 ",
-            "e18446744073709551616",
-        ] {
+        for text in ["", "e", "1", "m1", "e01", "e+1", "e-1", "e1 ", "e18446744073709551616"] {
             assert_eq!(MessageId::parse(text), None, "{text}");
         }
     }

@@ -18,11 +18,8 @@ pub enum JwtAlgorithm {
 
 impl JwtAlgorithm {
     /// All algorithms.
-    pub const ALL: [JwtAlgorithm; 3] = [
-        JwtAlgorithm::Rs256,
-        JwtAlgorithm::Es256,
-        JwtAlgorithm::EdDsa,
-    ];
+    pub const ALL: [JwtAlgorithm; 3] =
+        [JwtAlgorithm::Rs256, JwtAlgorithm::Es256, JwtAlgorithm::EdDsa];
 
     /// Registered name.
     pub const fn name(self) -> &'static str {
@@ -39,9 +36,7 @@ impl JwtAlgorithm {
         if name == "Ed25519" {
             return Some(JwtAlgorithm::EdDsa);
         }
-        JwtAlgorithm::ALL
-            .into_iter()
-            .find(|algorithm| algorithm.name() == name)
+        JwtAlgorithm::ALL.into_iter().find(|algorithm| algorithm.name() == name)
     }
 }
 

@@ -64,9 +64,8 @@ impl MailboxName {
         }
         // RFC 9051 §5.1. Names may contain LIST wildcards, although LIST then cannot match them
         // exactly.
-        if let Some(c) = name
-            .chars()
-            .find(|c| c.is_control() || matches!(c, '\u{2028}' | '\u{2029}'))
+        if let Some(c) =
+            name.chars().find(|c| c.is_control() || matches!(c, '\u{2028}' | '\u{2029}'))
         {
             return Err(MailboxNameError::BadCharacter(c));
         }
@@ -94,9 +93,7 @@ impl MailboxName {
 
     /// Returns the name of the parent mailbox, or `None` at the top level.
     pub fn parent(&self) -> Option<MailboxName> {
-        self.0
-            .rsplit_once(MailboxName::SEPARATOR)
-            .map(|(parent, _)| MailboxName(parent.into()))
+        self.0.rsplit_once(MailboxName::SEPARATOR).map(|(parent, _)| MailboxName(parent.into()))
     }
 
     /// True if this mailbox is a descendant of `ancestor`.
@@ -156,10 +153,7 @@ impl SpecialUse {
     /// Parses a special-use attribute, case-insensitively.
     pub fn parse(attribute: &str) -> Option<SpecialUse> {
         let matching = |(_, known): &&(SpecialUse, &str)| known.eq_ignore_ascii_case(attribute);
-        SpecialUse::ALL
-            .iter()
-            .find(matching)
-            .map(|(special_use, _)| *special_use)
+        SpecialUse::ALL.iter().find(matching).map(|(special_use, _)| *special_use)
     }
 
     /// Feature that the cluster must have before a mailbox gets this use.
@@ -190,10 +184,7 @@ mod tests {
     #[test]
     fn takes_what_other_servers_take() {
         for name in ["50% off", "***", "R&D", "~x", "Entwürfe/a*b%"] {
-            assert_eq!(
-                MailboxName::parse(name).map(String::from).as_deref(),
-                Ok(name)
-            );
+            assert_eq!(MailboxName::parse(name).map(String::from).as_deref(), Ok(name));
         }
         assert!(MailboxName::parse("a%").is_ok_and(|name| name.has_wildcards()));
         assert!(!MailboxName::inbox().has_wildcards());

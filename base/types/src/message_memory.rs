@@ -42,7 +42,5 @@ pub const fn smtp_memory_min(size_max: u64) -> u64 {
 
 /// Returns the minimum APPEND memory limit for messages of up to `append_limit` bytes.
 pub const fn append_memory_min(append_limit: u64) -> u64 {
-    append_limit
-        .saturating_mul(APPEND_TOTAL_FACTOR)
-        .saturating_add(APPEND_SLACK_MAX)
+    append_limit.saturating_mul(APPEND_TOTAL_FACTOR).saturating_add(APPEND_SLACK_MAX)
 }

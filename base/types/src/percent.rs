@@ -3,11 +3,7 @@
 use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, percent_decode_str, utf8_percent_encode};
 
 /// Characters to percent-encode: everything but `unreserved` (RFC 3986 §2.3).
-const ESCAPED: &AsciiSet = &NON_ALPHANUMERIC
-    .remove(b'-')
-    .remove(b'.')
-    .remove(b'_')
-    .remove(b'~');
+const ESCAPED: &AsciiSet = &NON_ALPHANUMERIC.remove(b'-').remove(b'.').remove(b'_').remove(b'~');
 
 /// Escapes all but letters, digits and `-._~`.
 pub fn percent_encode(text: &str) -> String {
@@ -18,10 +14,7 @@ pub fn percent_encode(text: &str) -> String {
 pub fn percent_decode(text: &str) -> Option<String> {
     let has_digits = |piece: &str| piece.bytes().take(2).filter(u8::is_ascii_hexdigit).count() == 2;
     let decoded = percent_decode_str(text).decode_utf8().ok()?;
-    text.split('%')
-        .skip(1)
-        .all(has_digits)
-        .then(|| decoded.into_owned())
+    text.split('%').skip(1).all(has_digits).then(|| decoded.into_owned())
 }
 
 #[cfg(test)]

@@ -42,10 +42,7 @@ impl ReplicaCapabilities {
 
     /// True if the tables must be reopened or rebuilt.
     pub fn has_failed_tables(self) -> bool {
-        matches!(
-            self.data,
-            ReplicaData::Unusable | ReplicaData::DamagedTables
-        )
+        matches!(self.data, ReplicaData::Unusable | ReplicaData::DamagedTables)
     }
 
     /// True if another replica can be rebuilt from this one.

@@ -133,9 +133,7 @@ impl Rights {
     /// for RFC 2086 clients (RFC 4314 §2.1.1).
     pub fn to_letters_with_rfc2086(self) -> String {
         let mut letters = self.to_string();
-        let some = Rights::RFC2086_LETTERS
-            .iter()
-            .filter(|(of, _)| self.has_any(*of));
+        let some = Rights::RFC2086_LETTERS.iter().filter(|(of, _)| self.has_any(*of));
         letters.extend(some.map(|(_, letter)| letter));
         letters
     }
@@ -180,14 +178,8 @@ mod tests {
     #[test]
     fn old_letters_stand_for_new_ones() {
         assert_eq!(Rights::parse("lcd"), Rights::parse("lkxte"));
-        assert_eq!(
-            Rights::parse("lrt").unwrap().to_letters_with_rfc2086(),
-            "lrtd"
-        );
-        assert_eq!(
-            Rights::parse("lrk").unwrap().to_letters_with_rfc2086(),
-            "lrkc"
-        );
+        assert_eq!(Rights::parse("lrt").unwrap().to_letters_with_rfc2086(), "lrtd");
+        assert_eq!(Rights::parse("lrk").unwrap().to_letters_with_rfc2086(), "lrkc");
         assert_eq!(Rights::parse("lr").unwrap().to_letters_with_rfc2086(), "lr");
     }
 

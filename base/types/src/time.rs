@@ -62,9 +62,7 @@ impl Timestamp {
         if known_ms != NO_CLUSTER_TIME {
             return Timestamp(known_ms.saturating_add(uptime_ms()));
         }
-        let since_epoch = SystemTime::now()
-            .duration_since(UNIX_EPOCH)
-            .unwrap_or(Duration::ZERO);
+        let since_epoch = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or(Duration::ZERO);
         Timestamp(millis(since_epoch))
     }
 
@@ -122,10 +120,7 @@ impl Timestamp {
 
     /// Splits into the UTC date and the hour, minute and second.
     fn to_date_and_clock(self) -> (Date, [i64; 3]) {
-        let (days, second) = (
-            self.as_secs().div_euclid(86_400),
-            self.as_secs().rem_euclid(86_400),
-        );
+        let (days, second) = (self.as_secs().div_euclid(86_400), self.as_secs().rem_euclid(86_400));
         let date = Date::from_days_since_epoch(days);
         (date, [second / 3600, second / 60 % 60, second % 60])
     }
@@ -166,57 +161,23 @@ mod tests {
     #[test]
     fn distance_counts_both_ways() {
         let (early, late) = (Timestamp(-2), Timestamp(5));
-        assert_eq!(
-            [early.distance(late), late.distance(early)],
-            [Duration::from_millis(7); 2]
-        );
+        assert_eq!([early.distance(late), late.distance(early)], [Duration::from_millis(7); 2]);
     }
 
     #[test]
     fn dates_are_right() {
         for (seconds, in_mail, elsewhere) in [
             (0, "Thu, 1 Jan 1970 00:00:00 +0000", "1970-01-01T00:00:00Z"),
-            (
-                951_782_399,
-                "Mon, 28 Feb 2000 23:59:59 +0000",
-                "2000-02-28T23:59:59Z",
-            ),
-            (
-                951_782_400,
-                "Tue, 29 Feb 2000 00:00:00 +0000",
-                "2000-02-29T00:00:00Z",
-            ),
-            (
-                951_868_800,
-                "Wed, 1 Mar 2000 00:00:00 +0000",
-                "2000-03-01T00:00:00Z",
-            ),
-            (
-                1_000_000_000,
-                "Sun, 9 Sep 2001 01:46:40 +0000",
-                "2001-09-09T01:46:40Z",
-            ),
-            (
-                1_704_067_199,
-                "Sun, 31 Dec 2023 23:59:59 +0000",
-                "2023-12-31T23:59:59Z",
-            ),
-            (
-                1_795_364_625,
-                "Sun, 22 Nov 2026 16:23:45 +0000",
-                "2026-11-22T16:23:45Z",
-            ),
-            (
-                4_107_542_400,
-                "Mon, 1 Mar 2100 00:00:00 +0000",
-                "2100-03-01T00:00:00Z",
-            ),
+            (951_782_399, "Mon, 28 Feb 2000 23:59:59 +0000", "2000-02-28T23:59:59Z"),
+            (951_782_400, "Tue, 29 Feb 2000 00:00:00 +0000", "2000-02-29T00:00:00Z"),
+            (951_868_800, "Wed, 1 Mar 2000 00:00:00 +0000", "2000-03-01T00:00:00Z"),
+            (1_000_000_000, "Sun, 9 Sep 2001 01:46:40 +0000", "2001-09-09T01:46:40Z"),
+            (1_704_067_199, "Sun, 31 Dec 2023 23:59:59 +0000", "2023-12-31T23:59:59Z"),
+            (1_795_364_625, "Sun, 22 Nov 2026 16:23:45 +0000", "2026-11-22T16:23:45Z"),
+            (4_107_542_400, "Mon, 1 Mar 2100 00:00:00 +0000", "2100-03-01T00:00:00Z"),
         ] {
             let time = Timestamp::from_secs(seconds);
-            assert_eq!(
-                (&*time.rfc5322_date(), &*time.rfc3339()),
-                (in_mail, elsewhere)
-            );
+            assert_eq!((&*time.rfc5322_date(), &*time.rfc3339()), (in_mail, elsewhere));
         }
     }
 }

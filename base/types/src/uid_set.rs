@@ -38,21 +38,13 @@ impl UidSet {
         if end < start {
             return;
         }
-        if self
-            .ranges
-            .last()
-            .is_none_or(|(last_start, _)| *last_start <= start)
-        {
+        if self.ranges.last().is_none_or(|(last_start, _)| *last_start <= start) {
             self.append((start, end));
             return;
         }
         // The ranges that touch or overlap the new one are `first..last`.
-        let first = self
-            .ranges
-            .partition_point(|(_, e)| e.saturating_add(1) < start);
-        let last = self
-            .ranges
-            .partition_point(|(s, _)| *s <= end.saturating_add(1));
+        let first = self.ranges.partition_point(|(_, e)| e.saturating_add(1) < start);
+        let last = self.ranges.partition_point(|(s, _)| *s <= end.saturating_add(1));
         if first < last {
             start = start.min(self.ranges[first].0);
             end = end.max(self.ranges[last - 1].1);
@@ -89,17 +81,12 @@ impl UidSet {
     /// True if `uid` is in the set.
     pub fn contains(&self, uid: Uid) -> bool {
         let at = self.ranges.partition_point(|(_, end)| *end < uid.get());
-        self.ranges
-            .get(at)
-            .is_some_and(|(start, _)| *start <= uid.get())
+        self.ranges.get(at).is_some_and(|(start, _)| *start <= uid.get())
     }
 
     /// Number of UIDs.
     pub fn len(&self) -> u64 {
-        self.ranges
-            .iter()
-            .map(|(start, end)| u64::from(end - start) + 1)
-            .sum()
+        self.ranges.iter().map(|(start, end)| u64::from(end - start) + 1).sum()
     }
 
     /// True for the empty set.
@@ -121,16 +108,12 @@ impl UidSet {
     pub fn ranges(
         &self,
     ) -> impl DoubleEndedIterator<Item = RangeInclusive<Uid>> + ExactSizeIterator + '_ {
-        self.ranges
-            .iter()
-            .map(|(start, end)| known_uid(*start)..=known_uid(*end))
+        self.ranges.iter().map(|(start, end)| known_uid(*start)..=known_uid(*end))
     }
 
     /// UIDs in ascending order.
     pub fn iter(&self) -> impl DoubleEndedIterator<Item = Uid> + '_ {
-        self.ranges
-            .iter()
-            .flat_map(|(start, end)| (*start..=*end).map(known_uid))
+        self.ranges.iter().flat_map(|(start, end)| (*start..=*end).map(known_uid))
     }
 
     /// Returns the UIDs that are in both sets.
@@ -154,14 +137,10 @@ impl UidSet {
     #[must_use]
     pub fn union(&self, other: &UidSet) -> UidSet {
         let mut either = UidSet::new();
-        let (mut a, mut b) = (
-            self.ranges.iter().peekable(),
-            other.ranges.iter().peekable(),
-        );
+        let (mut a, mut b) = (self.ranges.iter().peekable(), other.ranges.iter().peekable());
         let ascending = std::iter::from_fn(|| {
             let other = b.peek().copied();
-            a.next_if(|range| other.is_none_or(|other| range.0 <= other.0))
-                .or_else(|| b.next())
+            a.next_if(|range| other.is_none_or(|other| range.0 <= other.0)).or_else(|| b.next())
         });
         ascending.for_each(|range| either.append(*range));
         either
@@ -270,12 +249,8 @@ impl TryFrom<Vec<(u32, u32)>> for UidSet {
     type Error = &'static str;
 
     fn try_from(ranges: Vec<(u32, u32)>) -> Result<UidSet, &'static str> {
-        let in_order = |pair: &[(u32, u32)]| {
-            pair[0]
-                .1
-                .checked_add(1)
-                .is_some_and(|next| next < pair[1].0)
-        };
+        let in_order =
+            |pair: &[(u32, u32)]| pair[0].1.checked_add(1).is_some_and(|next| next < pair[1].0);
         let well_formed = ranges.iter().all(|(start, end)| 0 < *start && start <= end);
         if well_formed && ranges.windows(2).all(in_order) {
             Ok(UidSet { ranges })
@@ -304,14 +279,7 @@ mod tests {
     #[test]
     fn prints_as_a_sequence_set() {
         assert_eq!(UidSet::new().to_string(), "");
-        assert_eq!(
-            [7, 2, 3, 1]
-                .map(uid)
-                .into_iter()
-                .collect::<UidSet>()
-                .to_string(),
-            "1:3,7"
-        );
+        assert_eq!([7, 2, 3, 1].map(uid).into_iter().collect::<UidSet>().to_string(), "1:3,7");
     }
 
     #[test]

@@ -5,12 +5,7 @@ use crate::SpecialUse;
 impl SpecialUse {
     /// Usual names of folders with a special use, in lower case, the most common first.
     pub const USUAL_NAMES: [(SpecialUse, &'static [&'static str]); 5] = [
-        (
-            SpecialUse::Archive,
-            &[
-                "archive", "archives", "archiv", "archivo", "archivio", "archief",
-            ],
-        ),
+        (SpecialUse::Archive, &["archive", "archives", "archiv", "archivo", "archivio", "archief"]),
         (
             SpecialUse::Drafts,
             &[

@@ -72,10 +72,7 @@ impl ActionBatch<'_> {
             model.publish(Some(account), verdicts, RETRY_DELAYS).await?;
             retry(RETRY_DELAYS, || model.learn_from_user(account, &samples)).await?;
         }
-        retry(RETRY_DELAYS, || {
-            self.state.kept_mail.add(account, &plan.kept)
-        })
-        .await
+        retry(RETRY_DELAYS, || self.state.kept_mail.add(account, &plan.kept)).await
     }
 
     async fn plan(&self) -> Result<BatchPlan, StoreError> {
@@ -136,9 +133,7 @@ impl ActionBatch<'_> {
         if has_guesses && !self.state.model.wants_guesses(self.account).await {
             intents.retain(|(intent, _)| *intent != Intent::Keep);
         }
-        let may_skip_uploads = intents
-            .iter()
-            .any(|(intent, _)| *intent == Intent::Reupload)
+        let may_skip_uploads = intents.iter().any(|(intent, _)| *intent == Intent::Reupload)
             && intents.iter().all(|(intent, _)| *intent != Intent::Report);
         if may_skip_uploads
             && !reuploads::has_verdicts(&*self.state.model.shared, self.account).await?

@@ -101,10 +101,7 @@ impl ActionKind {
 
     /// True for actions that get only half of the queue. Verdicts need moves to find their messages.
     fn is_expendable(self) -> bool {
-        matches!(
-            self,
-            ActionKind::Appended | ActionKind::Marked(Intent::Keep)
-        )
+        matches!(self, ActionKind::Appended | ActionKind::Marked(Intent::Keep))
     }
 }
 

@@ -120,10 +120,7 @@ impl fmt::Display for JunkClassification {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let (junk, good) = self.site_messages;
         let (verdict, score, clues) = (self.verdict(), self.score, self.significant_tokens.len());
-        write!(
-            f,
-            "{verdict}, score={score:.3}, clues={clues}, learnt={junk}/{good}"
-        )?;
+        write!(f, "{verdict}, score={score:.3}, clues={clues}, learnt={junk}/{good}")?;
         if let Some((junk, good)) = self.user_messages {
             write!(f, ", own={junk}/{good}")?;
         }
@@ -138,9 +135,7 @@ impl TokenProbability {
     /// Orders the most significant token first.
     pub(crate) fn by_significance(&self, other: &TokenProbability) -> Ordering {
         let deviation = |clue: &TokenProbability| (clue.probability - 0.5).abs();
-        deviation(other)
-            .total_cmp(&deviation(self))
-            .then_with(|| self.token.cmp(&other.token))
+        deviation(other).total_cmp(&deviation(self)).then_with(|| self.token.cmp(&other.token))
     }
 }
 
@@ -168,12 +163,8 @@ pub(crate) fn classify(
     recipient: Option<AccountId>,
     tokens: &MessageTokens,
 ) -> Result<JunkClassification, ClassificationError> {
-    let by_samples = regression_estimate(
-        site.regression,
-        own.map(|own| own.regression),
-        recipient,
-        tokens,
-    );
+    let by_samples =
+        regression_estimate(site.regression, own.map(|own| own.regression), recipient, tokens);
     let own_counts = own.map(|own| own.counts);
     let outweighs_site = |own: ModelView<'_>| {
         let (junk, good) = own.counts.messages();
@@ -189,16 +180,12 @@ pub(crate) fn classify(
         (Some(only), None) | (None, Some(only)) => only,
         (None, None) => return Err(ClassificationError::TooFewMessages { junk, good }),
     };
-    estimate
-        .clues
-        .sort_unstable_by(TokenProbability::by_significance);
+    estimate.clues.sort_unstable_by(TokenProbability::by_significance);
     Ok(JunkClassification {
         score: estimate.score,
         significant_tokens: estimate.clues,
         site_messages: (junk, good),
-        user_messages: own_counts
-            .filter(|_| estimate.is_personal)
-            .map(ModelCounts::messages),
+        user_messages: own_counts.filter(|_| estimate.is_personal).map(ModelCounts::messages),
         is_stale: false,
     })
 }
@@ -234,10 +221,7 @@ fn regression_estimate(
         known.select_nth_unstable_by(CLUES_MAX, |a, b| b.1.abs().total_cmp(&a.1.abs()));
         known.truncate(CLUES_MAX);
     }
-    let clue = |(token, weight)| TokenProbability {
-        token,
-        probability: probability(weight),
-    };
+    let clue = |(token, weight)| TokenProbability { token, probability: probability(weight) };
     Some(Estimate {
         score: probability(prediction.log_odds),
         clues: known.into_iter().map(clue).collect(),

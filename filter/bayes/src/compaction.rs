@@ -100,11 +100,9 @@ impl ModelCopy {
         for (at, some) in pages.chunks(PAGES_PER_UPDATE).enumerate() {
             let first = at * PAGES_PER_UPDATE;
             let put = |(at, tokens): (usize, &&[(TokenHash, TokenCount)])| {
-                self.scope
-                    .put_page(root.snapshot, (first + at) as u32, tokens)
+                self.scope.put_page(root.snapshot, (first + at) as u32, tokens)
             };
-            self.update(|| some.iter().enumerate().map(put).collect())
-                .await?;
+            self.update(|| some.iter().enumerate().map(put).collect()).await?;
         }
         let Some(old) = self.replace_root(position, root).await? else {
             return self.delete_pages(&root).await;
@@ -121,8 +119,7 @@ impl ModelCopy {
         let pages = sample_pages(&set);
         for (number, page) in pages.iter().enumerate() {
             let key = self.scope.sample_page_key(snapshot, number as u32);
-            self.update(|| vec![SAMPLE_PAGES.put(&key, page, expiry(RETENTION))])
-                .await?;
+            self.update(|| vec![SAMPLE_PAGES.put(&key, page, expiry(RETENTION))]).await?;
         }
         Ok(SnapshotSamples {
             pages: pages.len() as u32,
@@ -166,8 +163,7 @@ impl ModelCopy {
         if root.samples.pages > 0 {
             let delete =
                 |page: u32| SAMPLE_PAGES.delete(&self.scope.sample_page_key(root.snapshot, page));
-            self.update(|| (0..root.samples.pages).map(delete).collect())
-                .await?;
+            self.update(|| (0..root.samples.pages).map(delete).collect()).await?;
         }
         Ok(())
     }

@@ -51,10 +51,7 @@ impl TokenCount {
             true => count / 2 + count % 2,
             false => count / 2,
         };
-        TokenCount {
-            junk: half(self.junk),
-            good: half(self.good),
-        }
+        TokenCount { junk: half(self.junk), good: half(self.good) }
     }
 }
 
@@ -139,11 +136,7 @@ impl ModelCounts {
 
     /// Returns the counts sorted by token.
     pub(crate) fn sorted(&self) -> Vec<(TokenHash, TokenCount)> {
-        let mut all: Vec<_> = self
-            .tokens
-            .iter()
-            .map(|(token, count)| (*token, *count))
-            .collect();
+        let mut all: Vec<_> = self.tokens.iter().map(|(token, count)| (*token, *count)).collect();
         all.sort_unstable_by_key(|(token, _)| *token);
         all
     }
@@ -167,11 +160,7 @@ impl CountsDelta {
     /// Sums the changes of relabelled messages: tokens, old label, new label.
     pub(crate) fn from_label_changes<'a>(
         relabelled: impl IntoIterator<
-            Item = (
-                &'a MessageTokens,
-                Option<TrainingLabel>,
-                Option<TrainingLabel>,
-            ),
+            Item = (&'a MessageTokens, Option<TrainingLabel>, Option<TrainingLabel>),
         >,
     ) -> CountsDelta {
         let mut messages = (0, 0);
@@ -196,14 +185,9 @@ impl CountsDelta {
                 groups.entry((by.junk, by.good)).or_default().push(token);
             }
         }
-        let group = |((junk, good), tokens)| DeltaGroup {
-            delta: TokenCount { junk, good },
-            tokens,
-        };
-        CountsDelta {
-            messages,
-            groups: groups.into_iter().map(group).collect(),
-        }
+        let group =
+            |((junk, good), tokens)| DeltaGroup { delta: TokenCount { junk, good }, tokens };
+        CountsDelta { messages, groups: groups.into_iter().map(group).collect() }
     }
 
     /// Number of token counts that this delta changes.
@@ -246,10 +230,7 @@ mod tests {
         assert_eq!((down.junk, down.good), (2, -1));
         assert_eq!((up.junk, up.good), (3, -2));
         // Many messages learnt at once, all with the same word.
-        let full = TokenCount {
-            junk: i16::MAX,
-            good: i16::MIN,
-        };
+        let full = TokenCount { junk: i16::MAX, good: i16::MIN };
         assert_eq!(full.halved(true).junk, 16_384);
     }
 }

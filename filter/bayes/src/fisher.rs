@@ -59,11 +59,7 @@ pub(crate) fn estimate(
         junk >= least && good >= least
     };
     let site_knows = has(site, MESSAGES_MIN);
-    let own_min = if site_knows {
-        USER_MESSAGES_MIN
-    } else {
-        USER_ONLY_MESSAGES_MIN
-    };
+    let own_min = if site_knows { USER_MESSAGES_MIN } else { USER_ONLY_MESSAGES_MIN };
     let own = own.filter(|own| has(own, own_min));
     if !site_knows && own.is_none() {
         return None;
@@ -92,11 +88,7 @@ pub(crate) fn estimate(
         clues.select_nth_unstable_by(SIGNIFICANT_TOKENS_MAX, TokenProbability::by_significance);
         clues.truncate(SIGNIFICANT_TOKENS_MAX);
     }
-    let threshold = if site_knows {
-        SITE_THRESHOLD
-    } else {
-        USER_ONLY_THRESHOLD
-    };
+    let threshold = if site_knows { SITE_THRESHOLD } else { USER_ONLY_THRESHOLD };
     Some(Estimate {
         score: rescale(combined_score(&clues), threshold),
         clues,
@@ -136,12 +128,7 @@ fn junk_probability(count: TokenCount, messages: (i32, i32), assumed: f64, stren
 /// Combines the token probabilities with Fisher's method for both hypotheses, and returns the
 /// midpoint.
 fn combined_score(clues: &[TokenProbability]) -> f64 {
-    let sum = |of: fn(f64) -> f64| {
-        clues
-            .iter()
-            .map(|clue| of(clue.probability).ln())
-            .sum::<f64>()
-    };
+    let sum = |of: fn(f64) -> f64| clues.iter().map(|clue| of(clue.probability).ln()).sum::<f64>();
     let good = chi_square_tail(-2.0 * sum(|probability| probability), clues.len());
     let junk = chi_square_tail(-2.0 * sum(|probability| 1.0 - probability), clues.len());
     // A low `good` means that so many spam tokens are unlikely by chance; a low `junk` means the

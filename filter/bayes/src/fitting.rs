@@ -44,9 +44,7 @@ struct FittingState {
 
 impl FittingState {
     fn debt(&self) -> Duration {
-        (self.paid_at).map_or(Duration::ZERO, |at| {
-            at.saturating_duration_since(Instant::now())
-        })
+        (self.paid_at).map_or(Duration::ZERO, |at| at.saturating_duration_since(Instant::now()))
     }
 }
 
@@ -62,10 +60,7 @@ impl Fitting {
     }
 
     pub(crate) fn has_changed_within(&self, span: Duration) -> bool {
-        self.state
-            .read()
-            .changed_at
-            .is_some_and(|at| at.elapsed() < span)
+        self.state.read().changed_at.is_some_and(|at| at.elapsed() < span)
     }
 
     fn is_due(&self) -> bool {

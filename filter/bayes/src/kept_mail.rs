@@ -239,12 +239,10 @@ impl KeptMail {
                 continue;
             };
             let is_kept = kept.contains(&candidate.location);
-            changes.push(
-                match is_kept && verdict.is_none() && now < candidate.until {
-                    true => candidate.schedule(account, message, candidate.next_check(now)),
-                    false => CANDIDATES.delete(&message_key(Some(account), message)),
-                },
-            );
+            changes.push(match is_kept && verdict.is_none() && now < candidate.until {
+                true => candidate.schedule(account, message, candidate.next_check(now)),
+                false => CANDIDATES.delete(&message_key(Some(account), message)),
+            });
             changes.push(CHECKS.delete(&key));
             match (verdict, is_kept, candidate.learnt.as_deref()) {
                 (None, true, None) => unlearnt.push((message, candidate.clone())),
@@ -386,12 +384,7 @@ fn sample(
     tokens: MessageTokens,
     label: Option<TrainingLabel>,
 ) -> TrainingSample {
-    TrainingSample {
-        message,
-        tokens,
-        label,
-        is_guess: label.is_some(),
-    }
+    TrainingSample { message, tokens, label, is_guess: label.is_some() }
 }
 
 fn time_key(time: Timestamp) -> Vec<u8> {

@@ -32,9 +32,7 @@ pub(crate) async fn read_roles(
     let declared: HashMap<MailboxName, SpecialUse> = (list.mailboxes.iter())
         .filter_map(|info| Some((info.name.clone(), info.special_use?)))
         .collect();
-    Ok((list.mailboxes.iter())
-        .map(|info| (info.status.id, role(&info.name, &declared)))
-        .collect())
+    Ok((list.mailboxes.iter()).map(|info| (info.status.id, role(&info.name, &declared))).collect())
 }
 
 fn role(name: &MailboxName, declared: &HashMap<MailboxName, SpecialUse>) -> MailboxRole {

@@ -53,15 +53,9 @@ impl JunkClassifier {
             sinks: Default::default(),
             users: Cache::builder()
                 .weigher(weight)
-                .max_capacity(
-                    MemoryShare::BayesModels
-                        .bytes()
-                        .max(PERSONAL_MODELS_BYTES_MIN),
-                )
+                .max_capacity(MemoryShare::BayesModels.bytes().max(PERSONAL_MODELS_BYTES_MIN))
                 .max_entry_weight(
-                    MemoryShare::BayesModels
-                        .entry_bytes_max()
-                        .max(PERSONAL_MODELS_BYTES_MIN),
+                    MemoryShare::BayesModels.entry_bytes_max().max(PERSONAL_MODELS_BYTES_MIN),
                 )
                 .build(),
         })
@@ -77,10 +71,7 @@ impl JunkClassifier {
         tokens: &MessageTokens,
     ) -> Result<JunkClassification, ClassificationError> {
         let deadline = Instant::now() + REFRESH_TIMEOUT;
-        let site_age = self
-            .site
-            .refresh_if_due(PROMPT_REFRESH_INTERVAL, deadline)
-            .await;
+        let site_age = self.site.refresh_if_due(PROMPT_REFRESH_INTERVAL, deadline).await;
         let site_age = site_age.ok_or(ClassificationError::Unreachable)?;
         let (mut own, mut own_age) = (None, None);
         if let Some(account) = account {
@@ -166,12 +157,7 @@ impl JunkClassifier {
         let counts = copy.counts.read();
         let (junk, good) = counts.messages();
         let count = |messages: i32| u32::try_from(messages).unwrap_or(0);
-        Ok(ModelStats {
-            junk: count(junk),
-            good: count(good),
-            tokens: counts.len(),
-            memory,
-        })
+        Ok(ModelStats { junk: count(junk), good: count(good), tokens: counts.len(), memory })
     }
 
     /// True if the mail of `account` is classified, or without one, everybody's.
@@ -182,10 +168,7 @@ impl JunkClassifier {
         let copy = self.model_copy(account);
         copy.catch_up(&mut *copy.position.lock().await).await?;
         let result = self.classify(account, &MessageTokens::default()).await;
-        Ok(!matches!(
-            result,
-            Err(ClassificationError::TooFewMessages { .. })
-        ))
+        Ok(!matches!(result, Err(ClassificationError::TooFewMessages { .. })))
     }
 
     /// Resets a user model or the site model. Resetting a user model does not affect the site
@@ -231,9 +214,5 @@ impl JunkClassifier {
 fn with_view<R>(copy: &ModelCopy, read: impl FnOnce(ModelView<'_>) -> R) -> R {
     let (needs_counts, regression) = (copy.needs_counts(), copy.fitting.regression());
     let counts = copy.counts.read();
-    read(ModelView {
-        counts: &counts,
-        regression: &regression,
-        needs_counts,
-    })
+    read(ModelView { counts: &counts, regression: &regression, needs_counts })
 }

@@ -135,15 +135,10 @@ impl ModelCopy {
         // After a quiet time the copy may be far behind, so all messages wait for its refresh.
         let joins = || {
             looked.is_refresh_due(2 * interval)
-                && looked
-                    .started
-                    .is_some_and(|at| at.elapsed() < REFRESH_TIMEOUT)
+                && looked.started.is_some_and(|at| at.elapsed() < REFRESH_TIMEOUT)
         };
         if looked.is_refresh_due(interval) && (!somebody_does || joins()) {
-            self.refresh_times
-                .lock()
-                .started
-                .get_or_insert_with(Instant::now);
+            self.refresh_times.lock().started.get_or_insert_with(Instant::now);
             let copy = Arc::clone(self);
             // Spawn a task, so that the refresh continues after the caller stops waiting.
             let refreshed = tokio::spawn(async move { copy.refresh(interval).await });
@@ -195,9 +190,7 @@ impl ModelCopy {
                         (position.root, position.root_row) = (root, root_row);
                         // The snapshot may already include an in-doubt entry. Losing it is better
                         // than counting it twice.
-                        position
-                            .unwritten
-                            .retain(|unwritten| !unwritten.may_be_written);
+                        position.unwritten.retain(|unwritten| !unwritten.may_be_written);
                     }
                     None => fruitless += 1,
                 }
@@ -210,10 +203,8 @@ impl ModelCopy {
             fruitless += 1;
             for row in rows {
                 let Some(row) = row else {
-                    *self.refresh_times.lock() = RefreshTimes {
-                        succeeded: Some(begun),
-                        ..RefreshTimes::default()
-                    };
+                    *self.refresh_times.lock() =
+                        RefreshTimes { succeeded: Some(begun), ..RefreshTimes::default() };
                     return Ok(());
                 };
                 if row.is_empty() {
@@ -285,9 +276,7 @@ impl ModelCopy {
         self.counts.write().add(&entry.change);
         position.next += 1;
         position.changed_counts += entry.change.len();
-        position
-            .unwritten
-            .retain(|unwritten| unwritten.entry.id != entry.id);
+        position.unwritten.retain(|unwritten| unwritten.entry.id != entry.id);
     }
 
     /// Appends an entry to the journal. If the store does not respond, the entry is retried later
@@ -304,11 +293,7 @@ impl ModelCopy {
         }
         let id = random();
         position.unwritten.push(UnwrittenEntry {
-            entry: JournalEntry {
-                id,
-                change,
-                samples,
-            },
+            entry: JournalEntry { id, change, samples },
             may_be_written: false,
         });
         self.write_pending(&mut position).await?;

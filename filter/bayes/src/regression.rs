@@ -137,15 +137,8 @@ impl Regression {
         let fit = |spam: &[Example], ham: &[Example]| fit_weights(spam, ham, features, &idf);
         let cross_check = |omitted: Vec<AccountId>| {
             let others = without(ham, &omitted);
-            let ham = if others.len() < SAMPLES_MIN {
-                ham
-            } else {
-                &others
-            };
-            CrossCheck {
-                weights: fit(&without(spam, &omitted), ham),
-                omitted,
-            }
+            let ham = if others.len() < SAMPLES_MIN { ham } else { &others };
+            CrossCheck { weights: fit(&without(spam, &omitted), ham), omitted }
         };
         Regression {
             weights: fit(spam, ham),
@@ -162,10 +155,7 @@ impl Regression {
     fn dissenter(&self, spam: &[Example], ham: &[Example], features: &[u32]) -> Option<AccountId> {
         let by_others = |example: &Example| {
             let user = example.contributor?;
-            let check = self
-                .cross_checks
-                .iter()
-                .find(|check| check.omitted.contains(&user))?;
+            let check = self.cross_checks.iter().find(|check| check.omitted.contains(&user))?;
             let features = &features[example.features.clone()];
             let sum: f32 = features.iter().map(|at| check.weights[*at as usize]).sum();
             Some(unit_scale(features, &self.idf) * sum)
@@ -195,10 +185,7 @@ impl Regression {
             |token: TokenHash| Some((token, self.vocabulary.binary_search(&token.number()).ok()?));
         let known: Vec<(TokenHash, usize)> = message.iter().filter_map(find).collect();
         let unknown = (message.iter().len() - known.len()).min(DILUTION_MAX * known.len());
-        let squares: f32 = known
-            .iter()
-            .map(|(_, at)| self.idf[*at] * self.idf[*at])
-            .sum();
+        let squares: f32 = known.iter().map(|(_, at)| self.idf[*at] * self.idf[*at]).sum();
         let squares = squares + unknown as f32 * self.unknown_idf * self.unknown_idf;
         let scale = 1.0 / squares.max(1.0).sqrt();
         let score = |weights: &[f32]| scale * known.iter().map(|(_, at)| weights[*at]).sum::<f32>();
@@ -210,10 +197,7 @@ impl Regression {
             .fold(score(&self.weights), f32::min);
         let log_odds = raw * SPAM_LOG_ODDS / self.threshold;
         let tokens = known.iter().map(|(token, at)| (*token, self.weights[*at]));
-        Prediction {
-            log_odds,
-            tokens: tokens.collect(),
-        }
+        Prediction { log_odds, tokens: tokens.collect() }
     }
 
     /// Memory used, in bytes.
@@ -268,11 +252,7 @@ fn inverse_frequencies(
 /// Returns the factor that scales a sample to unit length.
 fn unit_scale(features: &[u32], idf: &[f32]) -> f32 {
     let values = features.iter().map(|at| idf[*at as usize]);
-    1.0 / values
-        .map(|value| value * value)
-        .sum::<f32>()
-        .max(1.0)
-        .sqrt()
+    1.0 / values.map(|value| value * value).sum::<f32>().max(1.0).sqrt()
 }
 
 /// Orders samples by digest, and appends each token with its position to `occurrences`.
@@ -284,10 +264,7 @@ fn examples(samples: &[Sample], occurrences: &mut Vec<u64>) -> Vec<Example> {
         for token in sample.tokens.iter() {
             occurrences.push((token.number() << POSITION_BITS) | occurrences.len() as u64);
         }
-        Example {
-            contributor: sample.contributor,
-            features: start..occurrences.len(),
-        }
+        Example { contributor: sample.contributor, features: start..occurrences.len() }
     };
     samples.into_iter().map(example).collect()
 }
@@ -332,11 +309,8 @@ fn user_groups(spam: &[Example], ham: &[Example]) -> Vec<Vec<AccountId>> {
 }
 
 fn without(examples: &[Example], users: &[AccountId]) -> Vec<Example> {
-    let is_kept = |example: &&Example| {
-        example
-            .contributor
-            .is_none_or(|user| !users.contains(&user))
-    };
+    let is_kept =
+        |example: &&Example| example.contributor.is_none_or(|user| !users.contains(&user));
     examples.iter().filter(is_kept).cloned().collect()
 }
 
@@ -348,9 +322,7 @@ fn importances(examples: &[Example]) -> Vec<f32> {
         let allowed = FULL_WEIGHT_SAMPLES.max((examples.len() - own) / 2);
         own.min(allowed) as f32 / own as f32
     };
-    let capped = examples
-        .iter()
-        .map(|example| example.contributor.map_or(1.0, of_user));
+    let capped = examples.iter().map(|example| example.contributor.map_or(1.0, of_user));
     let mean = capped.clone().sum::<f32>() / examples.len() as f32;
     capped.map(|importance| importance / mean).collect()
 }
@@ -374,10 +346,7 @@ fn fit_weights(spam: &[Example], ham: &[Example], features: &[u32], idf: &[f32])
             let at = step % examples.len();
             let features = &features[examples[at].features.clone()];
             let scale = unit_scale(features, idf);
-            let sum: f32 = features
-                .iter()
-                .map(|at| coordinates[*at as usize].weight)
-                .sum();
+            let sum: f32 = features.iter().map(|at| coordinates[*at as usize].weight).sum();
             let error = (probability(scale * sum) as f32 - target) * scale * importances[at];
             for feature in features {
                 let coordinate = &mut coordinates[*feature as usize];
@@ -391,8 +360,5 @@ fn fit_weights(spam: &[Example], ham: &[Example], features: &[u32], idf: &[f32])
             }
         }
     }
-    coordinates
-        .iter()
-        .map(|coordinate| coordinate.mean)
-        .collect()
+    coordinates.iter().map(|coordinate| coordinate.mean).collect()
 }

@@ -160,17 +160,11 @@ impl ModelScope {
     }
 
     pub(crate) fn page_key(self, base: u64, page: u32) -> Vec<u8> {
-        self.key(
-            b'p',
-            &[&base.to_be_bytes()[..], &page.to_be_bytes()].concat(),
-        )
+        self.key(b'p', &[&base.to_be_bytes()[..], &page.to_be_bytes()].concat())
     }
 
     pub(crate) fn sample_page_key(self, base: u64, page: u32) -> Vec<u8> {
-        self.key(
-            b'x',
-            &[&base.to_be_bytes()[..], &page.to_be_bytes()].concat(),
-        )
+        self.key(b'x', &[&base.to_be_bytes()[..], &page.to_be_bytes()].concat())
     }
 
     /// Returns the key of a trained message's record. Half the digest suffices, because an attacker
@@ -327,11 +321,7 @@ mod tests {
 
     #[test]
     fn samples_are_a_trailer_that_older_releases_ignore() {
-        let old = JournalEntry {
-            id: 9,
-            change: CountsDelta::default(),
-            samples: Vec::new(),
-        };
+        let old = JournalEntry { id: 9, change: CountsDelta::default(), samples: Vec::new() };
         let sample = Sample {
             id: [3; 16],
             label: Some(TrainingLabel::Junk),
@@ -339,26 +329,16 @@ mod tests {
             contributor: Some(AccountId(7)),
             tokens: [TokenHash::from_number(5).unwrap()].into(),
         };
-        let new = JournalEntry {
-            samples: vec![sample],
-            ..old.clone()
-        };
-        let bytes = [
-            &[9_u8, 0, 0, 0, 1][..],
-            &[3; 16],
-            &[1, 0, 0, 1, 7, 1, 0, 0, 0, 0, 5],
-        ]
-        .concat();
+        let new = JournalEntry { samples: vec![sample], ..old.clone() };
+        let bytes =
+            [&[9_u8, 0, 0, 0, 1][..], &[3; 16], &[1, 0, 0, 1, 7, 1, 0, 0, 0, 0, 5]].concat();
         assert_eq!(encode_entry(&new), bytes);
         assert_eq!(decode_entry(&bytes).unwrap(), new);
         assert_eq!(decode_entry(&bytes[..4]).unwrap(), old);
         assert_eq!(decode::<JournalEntry>(&bytes).unwrap(), old);
 
         let old = ModelRoot::default();
-        let samples = SnapshotSamples {
-            pages: 1,
-            evicted: (2, 3),
-        };
+        let samples = SnapshotSamples { pages: 1, evicted: (2, 3) };
         let bytes = [0_u8, 0, 0, 0, 0, 0, 0, 0, 0, 1, 2, 3];
         assert_eq!(encode_root(&ModelRoot { samples, ..old }), bytes);
         assert_eq!(decode_root(&bytes).unwrap().samples, samples);

@@ -54,13 +54,8 @@ impl JunkClassifier {
         let mut ham = newest(store, account, TrainingLabel::Good).await?;
         // More ham adds nothing, as with the labels that users' actions imply.
         ham.truncate(2 * spam.len());
-        let trained = self
-            .seed_label(store, account, TrainingLabel::Junk, &spam)
-            .await?;
-        Ok(trained
-            + self
-                .seed_label(store, account, TrainingLabel::Good, &ham)
-                .await?)
+        let trained = self.seed_label(store, account, TrainingLabel::Junk, &spam).await?;
+        Ok(trained + self.seed_label(store, account, TrainingLabel::Good, &ham).await?)
     }
 
     async fn seed_label(
@@ -72,9 +67,7 @@ impl JunkClassifier {
     ) -> Result<usize, StoreError> {
         let (tables, key) = (&*self.shared, ModelScope::User(account).seeded_key(label));
         let earlier = USER_COUNTERS.get(tables, &key).await?.unwrap_or(0);
-        let mut room = messages
-            .len()
-            .saturating_sub(usize::try_from(earlier).unwrap_or(0));
+        let mut room = messages.len().saturating_sub(usize::try_from(earlier).unwrap_or(0));
         let mut trained = 0;
         for batch in messages.chunks(MESSAGES_PER_BATCH) {
             if room == 0 {
@@ -97,10 +90,9 @@ impl JunkClassifier {
             }
             room -= verdicts.len();
             let is_guess = label == TrainingLabel::Good;
-            let samples = Vec::from_iter(verdicts.iter().map(|verdict| TrainingSample {
-                is_guess,
-                ..verdict.to_sample()
-            }));
+            let samples = Vec::from_iter(
+                verdicts.iter().map(|verdict| TrainingSample { is_guess, ..verdict.to_sample() }),
+            );
             if !is_guess {
                 self.publish(Some(account), verdicts, &[]).await?;
             }
@@ -119,12 +111,7 @@ async fn newest(
     label: TrainingLabel,
 ) -> Result<Vec<(MailboxId, Uid)>, StoreError> {
     let mut found = Vec::new();
-    for info in store
-        .mailboxes(account)
-        .await?
-        .unwrap_or_default()
-        .mailboxes
-    {
+    for info in store.mailboxes(account).await?.unwrap_or_default().mailboxes {
         let is_source = match label {
             TrainingLabel::Junk => info.special_use == Some(SpecialUse::Junk),
             TrainingLabel::Good => {
@@ -139,12 +126,7 @@ async fn newest(
         let Some(first) = uids.nth(uids.len().saturating_sub(CANDIDATES_MAX.into())) else {
             continue;
         };
-        let index = store.index(
-            account,
-            id,
-            UidSet::from_range(first..=Uid::MAX),
-            CANDIDATES_MAX,
-        );
+        let index = store.index(account, id, UidSet::from_range(first..=Uid::MAX), CANDIDATES_MAX);
         for entry in index.await?.unwrap_or_default() {
             if is_example(&entry.flags, label) {
                 found.push((entry.internal_date, id, entry.uid));
@@ -204,11 +186,7 @@ mod tests {
                 messages: numbers.map(message).collect(),
             };
             let mut sequence = store.open_operation_sequence().await.unwrap();
-            store
-                .append(&mut sequence, account, request)
-                .await
-                .unwrap()
-                .unwrap();
+            store.append(&mut sequence, account, request).await.unwrap().unwrap();
         };
         let seed = async || {
             let trained = model.seed(store, account).await.unwrap();

@@ -32,10 +32,7 @@ mod samples;
 const ALICE: Option<AccountId> = Some(AccountId(7));
 
 fn message(number: u32, words: &str) -> String {
-    format!(
-        "Subject: {words}\r\n\r\n{words} number{}\r\n",
-        letters(number)
-    )
+    format!("Subject: {words}\r\n\r\n{words} number{}\r\n", letters(number))
 }
 
 /// Number written in letters, as digits are normalized.
@@ -58,28 +55,21 @@ fn lessons(numbers: Range<u32>) -> Vec<TrainingSample> {
     let both = |number| {
         let junk = message(number, "cheap pills offer without prescription click");
         let good = message(number, "minutes of our meeting with the agenda attached");
-        [
-            lesson(&junk, Some(TrainingLabel::Junk)),
-            lesson(&good, Some(TrainingLabel::Good)),
-        ]
+        [lesson(&junk, Some(TrainingLabel::Junk)), lesson(&good, Some(TrainingLabel::Good))]
     };
     numbers.flat_map(both).collect()
 }
 
 fn counted(samples: &[TrainingSample]) -> ModelCounts {
     let mut counts = ModelCounts::default();
-    let changes = samples
-        .iter()
-        .map(|sample| (&sample.tokens, None, sample.label));
+    let changes = samples.iter().map(|sample| (&sample.tokens, None, sample.label));
     counts.add(&CountsDelta::from_label_changes(changes));
     counts
 }
 
 async fn counts(shared: impl SharedTables, scope: ModelScope) -> ModelCounts {
     let copy = ModelCopy::new(scope, Arc::new(shared));
-    copy.catch_up(&mut *copy.position.lock().await)
-        .await
-        .unwrap();
+    copy.catch_up(&mut *copy.position.lock().await).await.unwrap();
     copy.counts.read().clone()
 }
 
@@ -90,10 +80,7 @@ async fn what_was_learnt_is_known_again() {
         MessageTokens::from_message(message(1000, "cheap pills without prescription").as_bytes());
     let agenda = MessageTokens::from_message(message(1000, "agenda of the meeting").as_bytes());
     let too_little = model.classify(ALICE, &pills).await.unwrap_err();
-    assert_eq!(
-        too_little,
-        ClassificationError::TooFewMessages { junk: 0, good: 0 }
-    );
+    assert_eq!(too_little, ClassificationError::TooFewMessages { junk: 0, good: 0 });
 
     assert_eq!(model.learn(None, &lessons(0..200)).await.unwrap(), 400);
     let junk = model.classify(ALICE, &pills).await.unwrap();
@@ -101,10 +88,7 @@ async fn what_was_learnt_is_known_again() {
     assert_eq!((junk.site_messages, junk.user_messages), ((200, 200), None));
     let good = model.classify(ALICE, &agenda).await.unwrap();
     assert_eq!(good.verdict(), JunkVerdict::Good, "{good}");
-    let unknown = model
-        .classify(ALICE, &MessageTokens::default())
-        .await
-        .unwrap();
+    let unknown = model.classify(ALICE, &MessageTokens::default()).await.unwrap();
     assert_eq!(unknown.verdict(), JunkVerdict::Unsure, "{unknown}");
 }
 
@@ -177,10 +161,7 @@ async fn good_mail_leaves_junk_its_share() {
     for sample in lessons(0..150) {
         match sample.label {
             Some(TrainingLabel::Junk) => junk.push(sample),
-            _ => good.push(TrainingSample {
-                is_guess: true,
-                ..sample
-            }),
+            _ => good.push(TrainingSample { is_guess: true, ..sample }),
         }
     }
     for some in good.chunks(20).chain(junk[..40].chunks(20)) {
@@ -215,15 +196,9 @@ async fn the_first_user_of_a_site_judges_nobody_elses_mail() {
     let pills =
         MessageTokens::from_message(message(1000, "cheap pills without prescription").as_bytes());
     let own = model.classify(ALICE, &pills).await.unwrap();
-    assert_eq!(
-        (own.verdict(), own.user_messages),
-        (JunkVerdict::Junk, Some((150, 150)))
-    );
+    assert_eq!((own.verdict(), own.user_messages), (JunkVerdict::Junk, Some((150, 150))));
     let others = model.classify(Some(AccountId(8)), &pills).await;
-    assert!(matches!(
-        others,
-        Err(ClassificationError::TooFewMessages { .. })
-    ));
+    assert!(matches!(others, Err(ClassificationError::TooFewMessages { .. })));
 }
 
 #[tokio::test]
@@ -246,15 +221,10 @@ async fn a_message_is_learnt_once_and_unlearnt_when_it_is_something_else() {
     let good = counted(&[lesson(&text, Some(TrainingLabel::Good))]);
     assert_eq!(counts(twin.clone(), ModelScope::Site).await, good);
     assert_eq!(here.learn(ALICE, &[lesson(&text, None)]).await.unwrap(), 1);
-    assert_eq!(
-        counts(twin.clone(), ModelScope::Site).await,
-        ModelCounts::default()
-    );
+    assert_eq!(counts(twin.clone(), ModelScope::Site).await, ModelCounts::default());
     // The same message twice in one call: the last label counts.
-    let twice = [
-        lesson(&text, Some(TrainingLabel::Junk)),
-        lesson(&text, Some(TrainingLabel::Good)),
-    ];
+    let twice =
+        [lesson(&text, Some(TrainingLabel::Junk)), lesson(&text, Some(TrainingLabel::Good))];
     here.learn(None, &twice).await.unwrap();
     assert_eq!(counts(twin, ModelScope::Site).await, good);
 }
@@ -263,15 +233,10 @@ async fn a_message_is_learnt_once_and_unlearnt_when_it_is_something_else() {
 async fn a_guess_counts_until_somebody_says_something() {
     let model = JunkClassifier::new(Arc::new(MemoryCluster::new()));
     let text = message(1, "is it?");
-    let guess = TrainingSample {
-        is_guess: true,
-        ..lesson(&text, Some(TrainingLabel::Good))
-    };
-    for (lesson, junk, good) in [
-        (guess.clone(), 0, 1),
-        (lesson(&text, Some(TrainingLabel::Junk)), 1, 0),
-        (guess, 1, 0),
-    ] {
+    let guess = TrainingSample { is_guess: true, ..lesson(&text, Some(TrainingLabel::Good)) };
+    for (lesson, junk, good) in
+        [(guess.clone(), 0, 1), (lesson(&text, Some(TrainingLabel::Junk)), 1, 0), (guess, 1, 0)]
+    {
         model.learn(None, &[lesson]).await.unwrap();
         let stats = model.stats(None).await.unwrap();
         assert_eq!((stats.junk, stats.good), (junk, good));
@@ -305,16 +270,10 @@ async fn two_front_ends_know_the_same_within_the_bound() {
     let pills =
         MessageTokens::from_message(message(1000, "cheap pills without prescription").as_bytes());
     here.learn(None, &lessons(0..200)).await.unwrap();
-    assert_eq!(
-        there.classify(ALICE, &pills).await.unwrap().site_messages,
-        (200, 200)
-    );
+    assert_eq!(there.classify(ALICE, &pills).await.unwrap().site_messages, (200, 200));
     here.learn(None, &lessons(200..210)).await.unwrap();
     advance(REFRESH_INTERVAL).await;
-    assert_eq!(
-        there.classify(ALICE, &pills).await.unwrap().site_messages,
-        (210, 210)
-    );
+    assert_eq!(there.classify(ALICE, &pills).await.unwrap().site_messages, (210, 210));
 }
 
 #[tokio::test(start_paused = true)]
@@ -333,9 +292,7 @@ async fn without_the_tables_an_old_copy_goes_on() {
     let old = model.classify(ALICE, &pills).await.unwrap();
     assert_eq!((old.verdict(), old.is_stale), (JunkVerdict::Junk, true));
     assert!(model.learn(ALICE, &lessons(200..201)).await.is_err());
-    let none = JunkClassifier::new(Arc::new(new))
-        .classify(ALICE, &pills)
-        .await;
+    let none = JunkClassifier::new(Arc::new(new)).classify(ALICE, &pills).await;
     assert_eq!(none.unwrap_err(), ClassificationError::Unreachable);
 
     used.set_reachable(true);
@@ -357,9 +314,7 @@ async fn the_journal_is_folded_and_counts_stay_what_they_are() {
     assert!(root.compacted_until >= 128 && root.pages == 1, "{root:?}");
     assert_eq!(counts(twin.clone(), scope).await, counted(&all));
     for copy in &copies {
-        copy.catch_up(&mut *copy.position.lock().await)
-            .await
-            .unwrap();
+        copy.catch_up(&mut *copy.position.lock().await).await.unwrap();
         assert_eq!(*copy.counts.read(), counted(&all));
     }
     copies[0].forget().await.unwrap();
@@ -375,23 +330,15 @@ async fn a_model_does_not_outgrow_its_bound() {
     for some in 0..60_u32 {
         let words = (0..1_400).map(|word| format!("w{}", letters(some * 10_000 + word)));
         let text = message(some, &words.collect::<Vec<_>>().join(" "));
-        copy.learn(&[lesson(&text, Some(TrainingLabel::Junk))])
-            .await
-            .unwrap();
+        copy.learn(&[lesson(&text, Some(TrainingLabel::Junk))]).await.unwrap();
         if some % 7 == 0 {
-            bystander
-                .catch_up(&mut *bystander.position.lock().await)
-                .await
-                .unwrap();
+            bystander.catch_up(&mut *bystander.position.lock().await).await.unwrap();
         }
     }
     let learnt = copy.counts.read().clone();
     assert!(copy.position.lock().await.root.rewrite_count > 0);
     assert!(learnt.len() < 2 * scope.tokens_max(), "{}", learnt.len());
-    bystander
-        .catch_up(&mut *bystander.position.lock().await)
-        .await
-        .unwrap();
+    bystander.catch_up(&mut *bystander.position.lock().await).await.unwrap();
     assert_eq!(*bystander.counts.read(), learnt);
     assert_eq!(counts(twin, scope).await, learnt);
 }
@@ -455,17 +402,11 @@ impl SharedTables for Flaky {
 }
 
 fn any_label() -> impl Strategy<Value = Option<TrainingLabel>> {
-    prop_oneof![
-        Just(Some(TrainingLabel::Junk)),
-        Just(Some(TrainingLabel::Good)),
-        Just(None)
-    ]
+    prop_oneof![Just(Some(TrainingLabel::Junk)), Just(Some(TrainingLabel::Good)), Just(None)]
 }
 
 fn run<T>(test: impl Future<Output = T>) -> T {
-    let runtime = tokio::runtime::Builder::new_current_thread()
-        .enable_all()
-        .build();
+    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
     runtime.unwrap().block_on(test)
 }
 

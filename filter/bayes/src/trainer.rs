@@ -98,10 +98,7 @@ impl JunkTrainer {
             },
             model,
             store,
-            roles: Cache::builder()
-                .max_capacity(ROLES_MAX)
-                .time_to_live(ROLES_TTL)
-                .build(),
+            roles: Cache::builder().max_capacity(ROLES_MAX).time_to_live(ROLES_TTL).build(),
             queue: Mutex::default(),
             waiting: Notify::new(),
             turn_ended: Notify::new(),
@@ -223,11 +220,7 @@ impl TrainerState {
         loop {
             let (turn, has_more, deadline) = {
                 let mut queue = self.queue.lock();
-                (
-                    queue.begin_turn(),
-                    queue.has_waiting(),
-                    queue.next_deadline(),
-                )
+                (queue.begin_turn(), queue.has_waiting(), queue.next_deadline())
             };
             match (turn, deadline) {
                 (Some(account), _) => {
@@ -249,11 +242,7 @@ impl TrainerState {
         loop {
             let account = self.next_turn().await;
             let actions = self.queue.lock().take_batch(account);
-            let batch = ActionBatch {
-                state: &self,
-                account,
-                actions,
-            };
+            let batch = ActionBatch { state: &self, account, actions };
             // After a panic only this batch is lost.
             if let Some(result) = catch_panic("junk-training", batch.apply().boxed()).await {
                 record_result("junk-training", result);

@@ -125,9 +125,7 @@ impl ModelCopy {
         };
         let mut position = self.position.lock().await;
         self.catch_up(&mut position).await?;
-        Ok(record
-            .label
-            .filter(|_| record.reset_count == position.root.reset_count))
+        Ok(record.label.filter(|_| record.reset_count == position.root.reset_count))
     }
 
     async fn learn_batch(
@@ -171,9 +169,7 @@ impl ModelCopy {
                 None => return false,
             };
             class.evicted == 0
-                && relabelled
-                    .iter()
-                    .all(|done| sample_id(done.sample.message) != sample.id)
+                && relabelled.iter().all(|done| sample_id(done.sample.message) != sample.id)
                 && set.iter().all(|held| held.id != sample.id)
         };
         samples.iter().filter(is_first).count()
@@ -195,9 +191,7 @@ impl ModelCopy {
             None => sample.label.is_some(),
         };
         let changed = samples.iter().filter(|sample| {
-            relabelled
-                .iter()
-                .any(|done| done.sample.message == sample.message)
+            relabelled.iter().any(|done| done.sample.message == sample.message)
                 || (!sample.is_guess && differs(sample))
         });
         let stored = |sample: &TrainingSample| Sample {
@@ -221,11 +215,7 @@ impl ModelCopy {
     ) -> Result<Vec<LabelChange<'a>>, StoreError> {
         let begin = |sample: &'a TrainingSample| LabelChange {
             sample,
-            record: TrainedMessage {
-                reset_count: era,
-                label: sample.label,
-                id: random(),
-            },
+            record: TrainedMessage { reset_count: era, label: sample.label, id: random() },
             current_row: None,
             previous_label: None,
         };
@@ -238,8 +228,7 @@ impl ModelCopy {
             }
             let put = |open: &LabelChange<'_>| {
                 let message = open.sample.message;
-                self.scope
-                    .put_record(message, open.current_row.clone(), &open.record)
+                self.scope.put_record(message, open.current_row.clone(), &open.record)
             };
             let replies = self.update(|| open.iter().map(put).collect()).await?;
             let tried = std::mem::take(&mut open);

@@ -152,10 +152,7 @@ impl ModelCopy {
                     && earlier == self.learnt_label(sample.message).await?
             }
         };
-        Ok(is_undo.then_some(TrainingSample {
-            label: None,
-            ..sample
-        }))
+        Ok(is_undo.then_some(TrainingSample { label: None, ..sample }))
     }
 }
 

@@ -97,8 +97,7 @@ impl CircuitBreaker {
         }
         let is_connect = matches!(error, HookError::Connect(_));
         let reason = error.to_string();
-        self.last_failure
-            .send_replace(Some(Failure { reason, is_connect }));
+        self.last_failure.send_replace(Some(Failure { reason, is_connect }));
         if is_connect && !self.awaits_connection.swap(true, Ordering::Relaxed) {
             let breaker = Arc::downgrade(self);
             let probe = move || probe_until_connected(breaker.clone());
@@ -189,11 +188,7 @@ impl CircuitBreaker {
 async fn probe_until_answered(breaker: Weak<CircuitBreaker>) {
     let mut resting_since = None;
     while let Some(breaker) = breaker.upgrade() {
-        let HookConfig {
-            name,
-            address: place,
-            ..
-        } = &breaker.settings;
+        let HookConfig { name, address: place, .. } = &breaker.settings;
         match (breaker.probe().await, resting_since) {
             (Ok(()), since) => {
                 if let Some(since) = since {

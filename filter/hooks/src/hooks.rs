@@ -79,17 +79,10 @@ impl Hooks {
                 HookProtocolConfig::Rspamd => Some(RspamdClient::new(&settings)?),
             };
             let breaker = CircuitBreaker::new(settings.clone());
-            Ok(Hook {
-                settings,
-                rspamd,
-                circuit_breaker: breaker,
-            })
+            Ok(Hook { settings, rspamd, circuit_breaker: breaker })
         };
         let hooks: Result<Vec<Hook>, HookSetupError> = settings.into_iter().map(hook).collect();
-        Ok(Hooks {
-            hooks: hooks?.into(),
-            size_max,
-        })
+        Ok(Hooks { hooks: hooks?.into(), size_max })
     }
 
     /// Starts a session for inbound mail. `None` if no hook applies.
@@ -120,9 +113,8 @@ impl Hooks {
     fn begin_session(&self, source: HookMailSource) -> Option<HookSession> {
         let concerned = self.hooks.iter().enumerate();
         let concerned = concerned.filter(|(_, hook)| hook.settings.applies_to.contains(&source));
-        let seats: Vec<HookParticipant> = concerned
-            .map(|(hook, _)| HookParticipant::new(hook))
-            .collect();
+        let seats: Vec<HookParticipant> =
+            concerned.map(|(hook, _)| HookParticipant::new(hook)).collect();
         (!seats.is_empty()).then(|| HookSession {
             hooks: Arc::clone(&self.hooks),
             size_max: self.size_max,
@@ -222,16 +214,9 @@ impl HookSession {
                 None => {}
                 Some(HookVerdict::Refuse(reply)) => return Err(reply),
                 Some(HookVerdict::Discard) => return Ok(CombinedVerdict::Discard(name.clone())),
-                Some(HookVerdict::Pass {
-                    mut changed,
-                    junk,
-                    explanation,
-                }) => {
+                Some(HookVerdict::Pass { mut changed, junk, explanation }) => {
                     for what in &changed.unsupported {
-                        warn!(
-                            hook = name,
-                            id, what, "hook requested an unsupported change"
-                        );
+                        warn!(hook = name, id, what, "hook requested an unsupported change");
                     }
                     let note = |text: String| HookNote::new(name, &text, false);
                     let quarantine = changed.quarantine.take();
@@ -305,11 +290,7 @@ impl HookSession {
 }
 
 fn too_large(text: &'static str) -> SmtpReply {
-    SmtpReply::new(
-        ReplyCode::ExceededStorage552,
-        EnhancedCode::MESSAGE_TOO_BIG,
-        text,
-    )
+    SmtpReply::new(ReplyCode::ExceededStorage552, EnhancedCode::MESSAGE_TOO_BIG, text)
 }
 
 impl HookVerdict {
@@ -320,10 +301,6 @@ impl HookVerdict {
             MilterVerdict::Pass => HookChanges::default(),
             MilterVerdict::Changed(changed) => *changed,
         };
-        HookVerdict::Pass {
-            changed,
-            junk: false,
-            explanation: None,
-        }
+        HookVerdict::Pass { changed, junk: false, explanation: None }
     }
 }

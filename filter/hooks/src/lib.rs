@@ -54,10 +54,7 @@ pub mod fuzzing {
 
     /// Applies a hook's changes to a message.
     pub fn apply(mut message: EditableMessage, changed: HookChanges) -> EditableMessage {
-        changed
-            .edits
-            .into_iter()
-            .for_each(|edit| message.apply(edit));
+        changed.edits.into_iter().for_each(|edit| message.apply(edit));
         message
     }
 }

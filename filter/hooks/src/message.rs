@@ -159,9 +159,7 @@ impl EditableMessage {
                     FieldPosition::Nth(nth) => self.position(nth, &name),
                     FieldPosition::FromEnd(nth) => {
                         let count = self.positions_named(&name).count();
-                        count
-                            .checked_sub(nth)
-                            .and_then(|before| self.position(before + 1, &name))
+                        count.checked_sub(nth).and_then(|before| self.position(before + 1, &name))
                     }
                     FieldPosition::All => {
                         let other = |field: &Field| !field.name.eq_ignore_ascii_case(&name);
@@ -205,11 +203,7 @@ impl Field {
 impl From<NewField> for Field {
     fn from(new: NewField) -> Field {
         let value = new.raw.slice(new.name.len() + 1..new.raw.len() - 2);
-        Field {
-            name: new.name,
-            value,
-            raw: new.raw,
-        }
+        Field { name: new.name, value, raw: new.raw }
     }
 }
 
@@ -243,10 +237,7 @@ impl NewField {
         raw.extend_from_slice(b"\r\n");
         (raw.len() <= FIELD_BYTES_MAX).then(|| {
             let raw = raw.freeze();
-            NewField {
-                name: raw.slice(..name.len()),
-                raw,
-            }
+            NewField { name: raw.slice(..name.len()), raw }
         })
     }
 
@@ -295,43 +286,27 @@ mod tests {
             let all = edited([MessageEdit::Insert { at, field }]);
             all.find("X: 1\r\n").unwrap()
         };
-        assert_eq!(
-            [insert(0), insert(1), insert(2), insert(3), insert(99)],
-            [0, 0, 13, 29, 42]
-        );
+        assert_eq!([insert(0), insert(1), insert(2), insert(3), insert(99)], [0, 0, 13, 29, 42]);
     }
 
     #[test]
     fn replaces_and_removes_by_name() {
-        let replace = |nth| MessageEdit::Replace {
-            nth,
-            field: new("received", "c"),
-        };
+        let replace = |nth| MessageEdit::Replace { nth, field: new("received", "c") };
         assert_eq!(
             edited([replace(2)]),
             "Received: a\r\nSubject: x\r\n y\r\nreceived: c\r\n\r\nbody\r\n"
         );
         assert!(edited([replace(3)]).contains("Received: b\r\nreceived: c\r\n\r\n"));
         let name = Bytes::from_static(b"RECEIVED");
-        let remove = |which| MessageEdit::Remove {
-            which,
-            name: name.clone(),
-        };
-        let (first, last) = (
-            remove(FieldPosition::Nth(1)),
-            remove(FieldPosition::FromEnd(1)),
-        );
+        let remove = |which| MessageEdit::Remove { which, name: name.clone() };
+        let (first, last) = (remove(FieldPosition::Nth(1)), remove(FieldPosition::FromEnd(1)));
         let bare = "Subject: x\r\n y\r\n\r\nbody\r\n";
         // After the first one is removed, the second one is the first.
         assert_eq!(edited([first.clone(), first.clone(), first.clone()]), bare);
         assert_eq!(edited([remove(FieldPosition::All)]), bare);
         assert!(edited([first]).contains("Received: b"));
         assert!(edited([last]).contains("Received: a"));
-        for none in [
-            FieldPosition::Nth(3),
-            FieldPosition::FromEnd(3),
-            FieldPosition::FromEnd(0),
-        ] {
+        for none in [FieldPosition::Nth(3), FieldPosition::FromEnd(3), FieldPosition::FromEnd(0)] {
             assert_eq!(edited([remove(none)]), LETTER);
         }
         let body = Bytes::from_static(b"new");
@@ -347,10 +322,7 @@ mod tests {
     #[test]
     fn a_value_stays_one_field() {
         let field = NewField::new(b"X", b" a\nb\r\n c\n\n \nBcc: d\r\n\r\nbody").unwrap();
-        assert_eq!(
-            field.raw,
-            &b"X: a\r\n\tb\r\n c\r\n\tBcc: d\r\n\tbody\r\n"[..]
-        );
+        assert_eq!(field.raw, &b"X: a\r\n\tb\r\n c\r\n\tBcc: d\r\n\tbody\r\n"[..]);
         for name in ["", "a b", "a:", "a\n", "\u{e9}"] {
             assert_eq!(NewField::new(name.as_bytes(), b"x"), None, "{name:?}");
         }

@@ -27,11 +27,7 @@ pub(crate) struct HookParticipant {
 
 impl HookParticipant {
     pub(crate) fn new(hook: usize) -> HookParticipant {
-        HookParticipant {
-            hook,
-            milter: None,
-            failure: None,
-        }
+        HookParticipant { hook, milter: None, failure: None }
     }
 
     /// Sends `MAIL` to a milter. Opens a new connection if there is none, or the old one has closed since the last
@@ -44,11 +40,7 @@ impl HookParticipant {
         size_max: usize,
         until: Instant,
     ) -> Result<Option<MilterVerdict>, SmtpReply> {
-        let Hook {
-            settings,
-            circuit_breaker: breaker,
-            ..
-        } = hook;
+        let Hook { settings, circuit_breaker: breaker, .. } = hook;
         if settings.kind != HookProtocolConfig::Milter {
             return Ok(None);
         }
@@ -101,11 +93,7 @@ impl HookParticipant {
         until: Instant,
         begin: impl FnOnce(&mut MilterConnection),
     ) -> Result<Option<MilterVerdict>, SmtpReply> {
-        let Hook {
-            settings,
-            circuit_breaker: breaker,
-            ..
-        } = hook;
+        let Hook { settings, circuit_breaker: breaker, .. } = hook;
         let Some(mut milter) = self.milter.take() else {
             return match &self.failure {
                 Some(_) => Ok(None),

@@ -22,11 +22,7 @@ const CODES: [ReplyCode; 9] = [
 /// Reply if a hook rejects without a text.
 pub(crate) fn rejected() -> SmtpReply {
     let text = "rejected by content filter";
-    SmtpReply::new(
-        ReplyCode::MailboxUnavailable550,
-        EnhancedCode::NOT_AUTHORISED,
-        text,
-    )
+    SmtpReply::new(ReplyCode::MailboxUnavailable550, EnhancedCode::NOT_AUTHORISED, text)
 }
 
 /// Reply if a hook asks to try again later.
@@ -96,10 +92,7 @@ mod tests {
         for (said, expected) in [
             ("550 5.7.1 no thanks", "550 5.7.1 no thanks"),
             ("451 later", "451 4.7.1 later"),
-            (
-                "554-5.7.1 first\r\n554 5.7.1 second",
-                "554-5.7.1 first\r\n554 5.7.1 second",
-            ),
+            ("554-5.7.1 first\r\n554 5.7.1 second", "554-5.7.1 first\r\n554 5.7.1 second"),
             ("421 4.3.2 go away", "451 4.3.2 go away"),
             ("571 5.7.1 x", "554 5.7.1 x"),
             // A code of another class belongs to the text.
@@ -107,21 +100,9 @@ mod tests {
             ("550 5.7.1 100%% spam\r\n", "550 5.7.1 100% spam"),
             ("550", "550 5.7.1"),
         ] {
-            assert_eq!(
-                parse(said.as_bytes()).unwrap().to_string(),
-                expected,
-                "{said}"
-            );
+            assert_eq!(parse(said.as_bytes()).unwrap().to_string(), expected, "{said}");
         }
-        for said in [
-            "",
-            "250 ok",
-            "55",
-            "hello",
-            "550 a\n450 b",
-            "5\u{e9}0 x",
-            "650 x",
-        ] {
+        for said in ["", "250 ok", "55", "hello", "550 a\n450 b", "5\u{e9}0 x", "650 x"] {
             assert_eq!(parse(said.as_bytes()), None, "{said}");
         }
     }

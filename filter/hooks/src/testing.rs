@@ -56,12 +56,7 @@ impl Filter {
                 tokio::spawn(served);
             }
         });
-        Filter {
-            place: address,
-            heard,
-            hangs,
-            task,
-        }
+        Filter { place: address, heard, hangs, task }
     }
 
     /// Starts an HTTP server on a Unix socket that sends `answer` to each request.
@@ -83,12 +78,7 @@ impl Filter {
                 let _ = stream.write_all(answer.as_bytes()).await;
             }
         });
-        Filter {
-            place: HookAddressConfig::Unix(path),
-            heard,
-            hangs,
-            task,
-        }
+        Filter { place: HookAddressConfig::Unix(path), heard, hangs, task }
     }
 
     /// Packets since the last call, as text with `|` for NUL.
@@ -151,9 +141,7 @@ async fn read_request(stream: &mut (impl AsyncReadExt + Unpin)) -> Option<Vec<u8
         let Some((header, body)) = text.split_once("\r\n\r\n") else {
             continue;
         };
-        let length = header
-            .lines()
-            .find_map(|line| line.strip_prefix("content-length: "));
+        let length = header.lines().find_map(|line| line.strip_prefix("content-length: "));
         if body.len() >= length.unwrap_or("0").parse().unwrap() {
             return Some(request);
         }
@@ -194,8 +182,5 @@ pub(crate) fn sender() -> MailFrom {
 }
 
 pub(crate) fn recipient(text: &str) -> RcptTo {
-    RcptTo {
-        address: Address::parse(text).unwrap(),
-        parameters: Vec::new(),
-    }
+    RcptTo { address: Address::parse(text).unwrap(), parameters: Vec::new() }
 }

@@ -14,10 +14,7 @@ use crate::{
 const LETTER: Bytes = Bytes::from_static(b"From: a\r\n\r\nbody\r\n");
 
 fn visit(settings: Vec<HookConfig>) -> HookSession {
-    Hooks::new(settings, 1_000)
-        .unwrap()
-        .begin_inbound_session()
-        .unwrap()
+    Hooks::new(settings, 1_000).unwrap().begin_inbound_session().unwrap()
 }
 
 /// Runs a whole transaction.
@@ -49,30 +46,18 @@ async fn each_filter_sees_what_those_before_it_left() {
         _ => vec![(b'c', b"")],
     });
     let second = Filter::milter(|command| match command {
-        b'E' => vec![
-            (b'm', b"\0\0\0\x01X-First\0seen\0"),
-            (b'q', b"b\xc3\xb6se\n\0"),
-            (b'a', b""),
-        ],
+        b'E' => vec![(b'm', b"\0\0\0\x01X-First\0seen\0"), (b'q', b"b\xc3\xb6se\n\0"), (b'a', b"")],
         _ => vec![(b'c', b"")],
     });
     let (first, second) = (first.await, second.await);
     let mut session = visit(vec![milter_at(&first.place), milter_at(&second.place)]);
-    let CombinedVerdict::Pass(changes) = send(&mut session).await else {
-        panic!()
-    };
+    let CombinedVerdict::Pass(changes) = send(&mut session).await else { panic!() };
     assert_eq!(
         changes.quarantined_by,
-        [HookNote {
-            text: "böse?".to_owned(),
-            ..HookNote::new("test", "", false)
-        }]
+        [HookNote { text: "böse?".to_owned(), ..HookNote::new("test", "", false) }]
     );
     assert!(!changes.junk);
-    assert_eq!(
-        text(CombinedVerdict::Pass(changes)),
-        "From: a\r\nX-First: seen\r\n\r\nbody\r\n"
-    );
+    assert_eq!(text(CombinedVerdict::Pass(changes)), "From: a\r\nX-First: seen\r\n\r\nbody\r\n");
     assert!(second.heard().contains(&"LX-First|yes|".to_owned()));
     // The connection is kept for the next message.
     first.heard();
@@ -109,10 +94,7 @@ async fn without_an_answer_mail_passes_marked_or_waits() {
     .await;
     // Listens, but never accepts.
     let silent = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
-    let silent = (
-        HookAddressConfig::from(silent.local_addr().unwrap()),
-        silent,
-    );
+    let silent = (HookAddressConfig::from(silent.local_addr().unwrap()), silent);
     for (place, why) in [
         (&gone, "cannot connect: "),
         (&closing.place, "the filter closed the connection"),
@@ -122,19 +104,12 @@ async fn without_an_answer_mail_passes_marked_or_waits() {
         if place == &silent.0 {
             settings.timeout.0 = Duration::from_millis(50);
         }
-        let CombinedVerdict::Pass(CombinedChanges {
-            octets: None,
-            junk: false,
-            notes,
-            ..
-        }) = send(&mut visit(vec![settings.clone()])).await
+        let CombinedVerdict::Pass(CombinedChanges { octets: None, junk: false, notes, .. }) =
+            send(&mut visit(vec![settings.clone()])).await
         else {
             panic!("{why}")
         };
-        assert!(
-            notes[0].failed && notes[0].text.starts_with(why),
-            "{notes:?}"
-        );
+        assert!(notes[0].failed && notes[0].text.starts_with(why), "{notes:?}");
         settings.on_failure = HookFailureConfig::Defer;
         assert_eq!(
             text(send(&mut visit(vec![settings])).await),
@@ -177,16 +152,9 @@ async fn a_filter_that_was_restarted_is_found_again() {
     settings.on_failure = HookFailureConfig::Defer;
     let mut session = visit(vec![settings]);
     for _ in 0..3 {
-        assert_eq!(
-            text(send(&mut session).await),
-            "From: a\r\nX: y\r\n\r\nbody\r\n"
-        );
+        assert_eq!(text(send(&mut session).await), "From: a\r\nX: y\r\n\r\nbody\r\n");
     }
-    let connected = filter
-        .heard()
-        .iter()
-        .filter(|heard| heard.starts_with('C'))
-        .count();
+    let connected = filter.heard().iter().filter(|heard| heard.starts_with('C')).count();
     assert_eq!(connected, 2);
 }
 
@@ -215,20 +183,9 @@ async fn rspamd_is_asked_with_the_envelope() {
     session.mail(&client, &sender()).await.unwrap();
     session.rcpt(&recipient("c@d.test")).await.unwrap();
     session.rcpt(&recipient("e@f.test")).await.unwrap();
-    let CombinedVerdict::Pass(changes) = session.message("id1", &LETTER).await else {
-        panic!()
-    };
-    assert_eq!(
-        changes.notes,
-        [HookNote::new("test", "add header, 8.0 of 15.0", false)]
-    );
-    assert!(
-        changes.junk
-            && changes
-                .octets
-                .unwrap()
-                .starts_with(b"From: a\r\nX-Spam: Yes\r\n")
-    );
+    let CombinedVerdict::Pass(changes) = session.message("id1", &LETTER).await else { panic!() };
+    assert_eq!(changes.notes, [HookNote::new("test", "add header, 8.0 of 15.0", false)]);
+    assert!(changes.junk && changes.octets.unwrap().starts_with(b"From: a\r\nX-Spam: Yes\r\n"));
     let heard = rspamd.heard().remove(0).to_ascii_lowercase();
     let (header, body) = heard.split_once("\r\n\r\n").unwrap();
     assert_eq!(body, "from: a\r\n\r\nbody\r\n");
@@ -267,11 +224,8 @@ async fn a_site_says_which_mail_is_judged() {
     let hooks = Hooks::new(vec![milter_at(&address)], 1_000).unwrap();
     assert!(hooks.begin_inbound_session().is_some() && hooks.begin_submission_session().is_none());
     let password_file = Some("/nowhere/password".into());
-    let settings = HookConfig {
-        kind: HookProtocolConfig::Rspamd,
-        password_file,
-        ..milter_at(&address)
-    };
+    let settings =
+        HookConfig { kind: HookProtocolConfig::Rspamd, password_file, ..milter_at(&address) };
     let error = Hooks::new(vec![settings], 1_000).unwrap_err().to_string();
     assert!(
         error.starts_with("cannot read the password of hook \"test\" from /nowhere/password: ")

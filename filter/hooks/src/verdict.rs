@@ -54,10 +54,9 @@ impl RecipientChange {
     /// Applies the change to the recipient list that later hooks see.
     pub(crate) fn apply(&self, recipients: &mut Vec<RcptTo>) {
         match self {
-            RecipientChange::Add { address, .. } => recipients.push(RcptTo {
-                address: address.clone(),
-                parameters: Vec::new(),
-            }),
+            RecipientChange::Add { address, .. } => {
+                recipients.push(RcptTo { address: address.clone(), parameters: Vec::new() })
+            }
             RecipientChange::Remove(address) => {
                 let address = address.to_lowercase();
                 recipients.retain(|recipient| recipient.address.to_lowercase() != address);

@@ -116,10 +116,7 @@ fn write(dir: &TempDir, name: &str, text: &str) {
 }
 
 fn visit(settings: Vec<HookConfig>) -> HookSession {
-    Hooks::new(settings, 1 << 20)
-        .unwrap()
-        .begin_inbound_session()
-        .unwrap()
+    Hooks::new(settings, 1 << 20).unwrap().begin_inbound_session().unwrap()
 }
 
 async fn begin(session: &mut HookSession) {
@@ -140,10 +137,7 @@ async fn begin(session: &mut HookSession) {
 }
 
 async fn rcpt(session: &mut HookSession, address: &str) -> Result<(), String> {
-    let recipient = RcptTo {
-        address: Address::parse(address).unwrap(),
-        parameters: Vec::new(),
-    };
+    let recipient = RcptTo { address: Address::parse(address).unwrap(), parameters: Vec::new() };
     let said = session.rcpt(&recipient).await;
     said.map_err(|reply| reply.to_string())
 }
@@ -166,16 +160,10 @@ fn text(changes: &CombinedChanges) -> &str {
 async fn opendkim_verifies_what_opendkim_signed() {
     let (signer, verifier) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
     let key = signer.path().join("key.pem");
-    openssl(
-        &["genrsa", "-out", &key.display().to_string(), "2048"],
-        &key,
-    );
+    openssl(&["genrsa", "-out", &key.display().to_string(), "2048"], &key);
     let public = signer.path().join("public.pem");
     let (key, public) = (key.display().to_string(), public.display().to_string());
-    openssl(
-        &["rsa", "-in", &key, "-pubout", "-out", &public],
-        Path::new(&public),
-    );
+    openssl(&["rsa", "-in", &key, "-pubout", "-out", &public], Path::new(&public));
     let pem = fs::read_to_string(&public).unwrap();
     let public: String = pem.lines().filter(|line| !line.starts_with('-')).collect();
     let common = "Socket local:@DIR@/socket\nBackground no\nSyslog no\n";
@@ -185,11 +173,7 @@ async fn opendkim_verifies_what_opendkim_signed() {
         "Mode v\nTestPublicKeys @DIR@/keys\nInternalHosts 127.0.0.9\nAuthservID verifier.test\n";
     write(&signer, "conf", &format!("{common}{signing}"));
     write(&verifier, "conf", &format!("{common}{verifying}"));
-    write(
-        &verifier,
-        "keys",
-        &format!("s1._domainkey.b.test v=DKIM1; k=rsa; p={public}\n"),
-    );
+    write(&verifier, "keys", &format!("s1._domainkey.b.test v=DKIM1; k=rsa; p={public}\n"));
     let signer = Peer::start(signer, "/usr/sbin/opendkim", &["-f", "-x", "conf"]).await;
     let verifier = Peer::start(verifier, "/usr/sbin/opendkim", &["-f", "-x", "conf"]).await;
     let settings = [&signer, &verifier].map(|peer| peer.settings(HookProtocolConfig::Milter));
@@ -251,10 +235,7 @@ async fn libmilter_hears_and_changes_everything() {
     assert_eq!(
         changes.recipients,
         [
-            RecipientChange::Add {
-                address: address("more@d.test"),
-                notify: None
-            },
+            RecipientChange::Add { address: address("more@d.test"), notify: None },
             RecipientChange::Add {
                 address: address("quiet@d.test"),
                 notify: Some(NotifyParameter::default())
@@ -272,11 +253,7 @@ async fn start_rspamd() -> Peer {
 
 async fn start_rspamd_with(more: &str) -> Peer {
     let dir = tempfile::tempdir().unwrap();
-    write(
-        &dir,
-        "conf",
-        &[include_str!("peers/rspamd.conf"), more].concat(),
-    );
+    write(&dir, "conf", &[include_str!("peers/rspamd.conf"), more].concat());
     write(&dir, "rules.lua", include_str!("peers/rules.lua"));
     write(&dir, "tld", "test\n");
     let conf = dir.path().join("conf").display().to_string();
@@ -303,10 +280,7 @@ async fn rspamd_judges_by_the_envelope() {
     );
     assert!(!changes.junk);
     let address = |text| Address::parse(text).unwrap();
-    let more = RecipientChange::Add {
-        address: address("more@d.test"),
-        notify: None,
-    };
+    let more = RecipientChange::Add { address: address("more@d.test"), notify: None };
     assert_eq!(
         (changes.recipients, changes.reverse_path),
         (
@@ -349,18 +323,12 @@ async fn rspamd_judges_by_the_envelope() {
 #[ignore = "needs --system"]
 async fn what_is_stopped_is_not_asked_until_it_goes_on() {
     let milter = tempfile::tempdir().unwrap();
-    write(
-        &milter,
-        "everything.py",
-        include_str!("peers/everything.py"),
-    );
+    write(&milter, "everything.py", include_str!("peers/everything.py"));
     let socket = milter.path().join("socket").display().to_string();
     let milter = Peer::start(milter, "/usr/bin/python3", &["everything.py", &socket]).await;
     let rspamd = start_rspamd().await;
-    for (peer, kind) in [
-        (milter, HookProtocolConfig::Milter),
-        (rspamd, HookProtocolConfig::Rspamd),
-    ] {
+    for (peer, kind) in [(milter, HookProtocolConfig::Milter), (rspamd, HookProtocolConfig::Rspamd)]
+    {
         let mut settings = peer.settings(kind);
         settings.timeout.0 = Duration::from_millis(400);
         settings.on_failure = HookFailureConfig::Accept;

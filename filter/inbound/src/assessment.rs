@@ -54,10 +54,6 @@ impl MessageAssessment {
     }
 
     pub(crate) fn reject(self, judgement: MessageVerdict, why: &'static str) -> RejectedMessage {
-        RejectedMessage {
-            verdict: judgement,
-            report: self.report,
-            reason: why,
-        }
+        RejectedMessage { verdict: judgement, report: self.report, reason: why }
     }
 }

@@ -12,10 +12,7 @@ pub(crate) struct BackgroundTask<T> {
 impl<T: Send + 'static> BackgroundTask<T> {
     /// Starts the task.
     pub(crate) fn spawn(question: impl Future<Output = T> + Send + 'static) -> BackgroundTask<T> {
-        BackgroundTask {
-            task: tokio::spawn(question),
-            answer: None,
-        }
+        BackgroundTask { task: tokio::spawn(question), answer: None }
     }
 
     /// Waits for the result. Cancel-safe. `None` if the task panicked.

@@ -48,12 +48,7 @@ impl MessageClassifications {
             .await
         else {
             let site = Err(ClassificationError::Unreachable);
-            return MessageClassifications {
-                site,
-                by_account: own,
-                text: None,
-                content: None,
-            };
+            return MessageClassifications { site, by_account: own, text: None, content: None };
         };
         let (model, tokens) = (&state.classifier, &tokens);
         let accounts = &assessment.accounts;

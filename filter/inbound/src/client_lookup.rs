@@ -80,10 +80,7 @@ impl ClientLookup {
         let is_good = listed.clone().any(|(_, points)| points < SpamScore::ZERO);
         let mut refusing =
             listed.filter(|(found, points)| found.refuses && *points > SpamScore::ZERO);
-        refusing
-            .next()
-            .filter(|_| !is_good)
-            .map(|(found, _)| &found.zone)
+        refusing.next().filter(|_| !is_good).map(|(found, _)| &found.zone)
     }
 
     /// True if the greeting should be delayed.
@@ -134,10 +131,7 @@ pub(crate) async fn query_dns_lists(
     let asked = concerned.map(async |list| {
         let (zone, dns_list) = (&list.zone, &to_dns_list(list));
         let read = |answer: Result<_, _>| {
-            to_score(
-                zone,
-                answer.unwrap_or(Err(DnsListError::LookupFailed(LookupError::Timeout))),
-            )
+            to_score(zone, answer.unwrap_or(Err(DnsListError::LookupFailed(LookupError::Timeout))))
         };
         let answer = match subject {
             DnsListQuery::Address(address) => {
@@ -164,11 +158,7 @@ pub(crate) async fn query_dns_lists(
                 worst.unwrap_or(DnsListScore::NotListed)
             }
         };
-        DnsListResult {
-            zone: zone.clone(),
-            refuses: list.refuse,
-            answer,
-        }
+        DnsListResult { zone: zone.clone(), refuses: list.refuse, answer }
     });
     join_all(asked).await
 }
@@ -253,12 +243,11 @@ mod tests {
     #[tokio::test]
     async fn lists_that_are_down_say_nothing() {
         let dns = FakeResolver::new();
-        dns.fail("7.2.0.192.bl.test", QueryType::A, LookupError::Timeout)
-            .fail(
-                "7.2.0.192.in-addr.arpa",
-                QueryType::Ptr,
-                LookupError::Timeout,
-            );
+        dns.fail("7.2.0.192.bl.test", QueryType::A, LookupError::Timeout).fail(
+            "7.2.0.192.in-addr.arpa",
+            QueryType::Ptr,
+            LookupError::Timeout,
+        );
         let found = look(&dns).await;
         assert_eq!(found.lists[0].answer, DnsListScore::Unknown);
         assert!(found.refusing_list().is_none() && !found.is_suspicious());
@@ -270,23 +259,15 @@ mod tests {
         dns.add("bank.test.ok.test", RecordData::A([127, 0, 0, 2].into()));
         let mut good = list("ok.test", -20);
         good.of = DnsListSubjectConfig::Domain;
-        let settings = SpamFilterConfig {
-            list: vec![good],
-            ..SpamFilterConfig::default()
-        };
-        for (vouches, expected) in [
-            (true, DnsListScore::Listed(SpamScore(-20))),
-            (false, DnsListScore::NotListed),
-        ] {
+        let settings = SpamFilterConfig { list: vec![good], ..SpamFilterConfig::default() };
+        for (vouches, expected) in
+            [(true, DnsListScore::Listed(SpamScore(-20))), (false, DnsListScore::NotListed)]
+        {
             let domain = DnsName::parse("bank.test").unwrap();
             let named = [NamedDomain { domain, vouches }];
-            let found = query_dns_lists(
-                &settings,
-                &dns,
-                LOOKUP_TIMEOUT,
-                DnsListQuery::Domains(&named),
-            )
-            .await;
+            let found =
+                query_dns_lists(&settings, &dns, LOOKUP_TIMEOUT, DnsListQuery::Domains(&named))
+                    .await;
             assert_eq!(found[0].answer, expected);
         }
     }
@@ -294,10 +275,8 @@ mod tests {
     #[tokio::test]
     async fn nobody_outside_is_asked_for_an_address_behind_this_network() {
         let dns = FakeResolver::new();
-        let settings = SpamFilterConfig {
-            list: vec![list("bl.test", 30)],
-            ..SpamFilterConfig::default()
-        };
+        let settings =
+            SpamFilterConfig { list: vec![list("bl.test", 30)], ..SpamFilterConfig::default() };
         for (address, asked) in [("10.0.0.7", 0), ("fd00::7", 0), ("192.0.2.7", 1)] {
             let subject = DnsListQuery::Address(address.parse().unwrap());
             let found = query_dns_lists(&settings, &dns, LOOKUP_TIMEOUT, subject).await;

@@ -79,10 +79,7 @@ mod tests {
         };
         assert_eq!(
             let_pass(&verdict, honour),
-            (
-                DmarcDisposition::None,
-                Some(PolicyOverride::TrustedForwarder)
-            )
+            (DmarcDisposition::None, Some(PolicyOverride::TrustedForwarder))
         );
         assert_eq!(
             let_pass(&verdict, DmarcEnforcementConfig::Score),
@@ -90,10 +87,9 @@ mod tests {
         );
         verdict.dmarc.requested_policy = DmarcPolicyAction::Reject;
         verdict.dmarc.record = None;
-        for (by_list, reason) in [
-            (true, PolicyOverride::MailingList),
-            (false, PolicyOverride::LocalPolicy),
-        ] {
+        for (by_list, reason) in
+            [(true, PolicyOverride::MailingList), (false, PolicyOverride::LocalPolicy)]
+        {
             assert_eq!(
                 disposition(&verdict, &DmarcConsequence::Junk, by_list, honour),
                 (DmarcDisposition::Quarantine, Some(reason))

@@ -77,10 +77,7 @@ mod tests {
                 has_other_forwards,
                 ..SpamExemption::default()
             };
-            let findings = Findings {
-                is_refused: true,
-                is_disowned: false,
-            };
+            let findings = Findings { is_refused: true, is_disowned: false };
             apply(&exemption, findings, &mut assessment);
             assert_eq!(assessment.instructions.is_junk_for_all, has_other_forwards);
             assert!(assessment.instructions.junk_accounts.is_empty());

@@ -105,11 +105,7 @@ impl Greylist {
         let swaps = Change::apply_all(&*self.shared, changes.collect()).await?;
         let (pairs, _) = swaps.as_chunks::<2>();
         // If the sender has passed for one recipient, accept the message for all.
-        let wait = pairs
-            .iter()
-            .map(read)
-            .max()
-            .unwrap_or(GreylistDecision::Defer);
+        let wait = pairs.iter().map(read).max().unwrap_or(GreylistDecision::Defer);
         if wait != GreylistDecision::Defer {
             self.remember_accepted(&keys, now).await?;
         }
@@ -118,10 +114,8 @@ impl Greylist {
 
     /// Marks the triplets as passed.
     async fn remember_accepted(&self, keys: &[[u8; 16]], now: Timestamp) -> Result<(), StoreError> {
-        let (passed, expires) = (
-            PASSED.to_vec(),
-            now.saturating_add(self.settings.greylist_keep.0),
-        );
+        let (passed, expires) =
+            (PASSED.to_vec(), now.saturating_add(self.settings.greylist_keep.0));
         let put = |key| ENTRIES.put(&entry(b't', key), &passed, Some(expires));
         Change::apply_all(&*self.shared, keys.iter().map(put).collect()).await?;
         Ok(())
@@ -175,22 +169,13 @@ mod tests {
         assert_eq!(try_at(&twin, from, to).await, GreylistDecision::Defer);
         // Repeated attempts do not extend the wait.
         twin.advance_log_time(2 * MINUTE);
-        assert_eq!(
-            try_at(&twin, "192.0.2.8", to).await,
-            GreylistDecision::RetryAccepted
-        );
+        assert_eq!(try_at(&twin, "192.0.2.8", to).await, GreylistDecision::RetryAccepted);
         assert_eq!(try_at(&twin, from, to).await, GreylistDecision::Known);
         // Another recipient beside a known one, and then alone.
         let both = ["v@b.test", "u@b.test"];
         assert_eq!(try_at(&twin, from, &both).await, GreylistDecision::Known);
-        assert_eq!(
-            try_at(&twin, from, &both[..1]).await,
-            GreylistDecision::Known
-        );
-        assert_eq!(
-            try_at(&twin, "192.0.3.7", to).await,
-            GreylistDecision::Defer
-        );
+        assert_eq!(try_at(&twin, from, &both[..1]).await, GreylistDecision::Known);
+        assert_eq!(try_at(&twin, "192.0.3.7", to).await, GreylistDecision::Defer);
     }
 
     #[tokio::test]
@@ -204,10 +189,7 @@ mod tests {
         let twin = MemoryCluster::new();
         assert_eq!(try_at(&twin, from, to).await, GreylistDecision::Defer);
         twin.advance_log_time(47 * 60 * MINUTE);
-        assert_eq!(
-            try_at(&twin, from, to).await,
-            GreylistDecision::RetryAccepted
-        );
+        assert_eq!(try_at(&twin, from, to).await, GreylistDecision::RetryAccepted);
         twin.advance_log_time(33 * 24 * 60 * MINUTE);
         assert_eq!(try_at(&twin, from, to).await, GreylistDecision::Known);
         twin.advance_log_time(2 * 24 * 60 * MINUTE);

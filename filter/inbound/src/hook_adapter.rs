@@ -52,19 +52,14 @@ impl HookAdapter {
             user: user.map(Address::to_string),
             hostname: client.hostname.clone(),
         };
-        let sender = MailFrom {
-            reverse_path: mail.reverse_path.clone(),
-            parameters: parameters(mail),
-        };
+        let sender =
+            MailFrom { reverse_path: mail.reverse_path.clone(), parameters: parameters(mail) };
         self.0.mail(&client, &sender).await
     }
 
     /// Passes RCPT to the hooks.
     pub(crate) async fn rcpt(&mut self, rcpt: &RecipientInfo<'_>) -> FilterResult {
-        let recipient = RcptTo {
-            address: rcpt.address.clone(),
-            parameters: Vec::new(),
-        };
+        let recipient = RcptTo { address: rcpt.address.clone(), parameters: Vec::new() };
         self.0.rcpt(&recipient).await
     }
 }

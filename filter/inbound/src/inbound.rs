@@ -217,10 +217,7 @@ impl InboundConnection {
         let (state, address) = (Arc::clone(state), self.address);
         let unknown = SpfOutcome::timed_out(address, &hello, &from);
         let spf = async move { state.authenticator.check_spf(address, &hello, &from).await };
-        self.spf = Some(PendingSpf {
-            answer: BackgroundTask::spawn(spf),
-            unknown,
-        });
+        self.spf = Some(PendingSpf { answer: BackgroundTask::spawn(spf), unknown });
     }
 
     /// Host name of the client, if it is confirmed.
@@ -283,23 +280,15 @@ impl InboundConnection {
         let is_disowned = consequence == DmarcConsequence::Junk;
         evidence.decide_junk(state, score_of_rules, is_disowned, &mut assessment);
         let octets = &message.octets;
-        let standings = evidence
-            .standings(state, octets, score_of_rules, is_disowned, &assessment)
-            .await;
+        let standings =
+            evidence.standings(state, octets, score_of_rules, is_disowned, &assessment).await;
         assessment.personal.standings = standings;
         assessment.personal.classifications = evidence.classification.account_reports();
         let is_refused = is_refused_by_score(state, message, assessment.report.score())
             || evidence.is_client_refused();
         let is_wanted = assessment.personal.trusting_accounts() > 0;
         if exempt.is_for_any {
-            exemption::apply(
-                &exempt,
-                Findings {
-                    is_refused,
-                    is_disowned,
-                },
-                &mut assessment,
-            );
+            exemption::apply(&exempt, Findings { is_refused, is_disowned }, &mut assessment);
         } else if is_refused && (self.is_behind_gateway || is_wanted) {
             assessment.mark_as_spam();
         } else if is_refused {
@@ -323,13 +312,7 @@ impl InboundConnection {
         }
         record_dmarc_result();
         let keeps_tags = self.is_behind_gateway;
-        add_authentication(
-            state,
-            message,
-            evidence.verdict,
-            keeps_tags,
-            &mut assessment,
-        );
+        add_authentication(state, message, evidence.verdict, keeps_tags, &mut assessment);
         Ok(assessment)
     }
 
@@ -342,11 +325,7 @@ impl InboundConnection {
         message: &ReceivedMessage<'_>,
         report: &mut SpamReport,
     ) -> DmarcConsequence {
-        let MessageEvidence {
-            verdict,
-            client_lookup: lookup,
-            ..
-        } = evidence;
+        let MessageEvidence { verdict, client_lookup: lookup, .. } = evidence;
         let unknown = ReverseDnsStatus::LookupFailed(LookupError::Timeout);
         let client = rule::client::ClientFacts {
             name: lookup.as_ref().map_or(&unknown, |lookup| &lookup.name),
@@ -355,11 +334,7 @@ impl InboundConnection {
         };
         rule::client::score_client(&client, report);
         rule::authentication::score_authentication(verdict, report);
-        rule::header::score_header(
-            &message.octets,
-            verdict.dmarc.author_domain.is_some(),
-            report,
-        );
+        rule::header::score_header(&message.octets, verdict.dmarc.author_domain.is_some(), report);
         let of_client = lookup.iter().flat_map(|lookup| &lookup.lists);
         let lists: Vec<DnsListResult> = of_client.chain(&evidence.lists).cloned().collect();
         rule::dns_lists::score_dns_lists(&lists, report);
@@ -485,9 +460,8 @@ impl InboundConnection {
         };
         let from = message.mail.reverse_path.to_string().to_lowercase();
         let to = message.recipients.iter();
-        let to: Vec<String> = to
-            .map(|recipient| recipient.address.to_lowercase().to_string())
-            .collect();
+        let to: Vec<String> =
+            to.map(|recipient| recipient.address.to_lowercase().to_string()).collect();
         match state.greylist.check(&origin, &from, &to).await {
             Ok(GreylistDecision::Defer) => {
                 count(&state.metrics.greylisted);
@@ -523,12 +497,8 @@ impl InboundConnection {
             assessment.is_forwarded && assessment.instructions.forwarding_refusal.is_some();
         let is_quarantined = assessment.instructions.quarantine.is_some();
         let counts_as_junk = is_junk || is_refused || is_quarantined;
-        let MessageAssessment {
-            report,
-            mut instructions,
-            reputation_subjects: origins,
-            ..
-        } = assessment;
+        let MessageAssessment { report, mut instructions, reputation_subjects: origins, .. } =
+            assessment;
         state.reputation.record_message(origins, counts_as_junk);
         count(match counts_as_junk {
             true => &state.metrics.junk,

@@ -60,10 +60,7 @@ struct PendingLookup<'a> {
 
 impl MonitoredResolver {
     pub(crate) fn new(dns: Arc<dyn Resolve>) -> MonitoredResolver {
-        MonitoredResolver {
-            dns,
-            health: Mutex::default(),
-        }
+        MonitoredResolver { dns, health: Mutex::default() }
     }
 
     /// Returns the current DNS lookup timeout.
@@ -93,10 +90,8 @@ impl Resolve for MonitoredResolver {
                 is_answered: false,
             };
             let answer = lookup.await;
-            question.is_answered = !matches!(
-                answer,
-                Err(LookupError::Timeout | LookupError::Unavailable(_))
-            );
+            question.is_answered =
+                !matches!(answer, Err(LookupError::Timeout | LookupError::Unavailable(_)));
             answer
         })
     }
@@ -108,14 +103,9 @@ impl Drop for PendingLookup<'_> {
         let mut health = self.health.lock();
         // If other queries were answered meanwhile, only this name is failing, and it must not
         // affect others.
-        let is_of_name = health
-            .answered
-            .is_some_and(|answered| answered > self.asked_at);
+        let is_of_name = health.answered.is_some_and(|answered| answered > self.asked_at);
         if self.is_answered {
-            *health = ResolverHealth {
-                answered: Some(now),
-                outage: None,
-            };
+            *health = ResolverHealth { answered: Some(now), outage: None };
         } else if now.duration_since(self.asked_at) >= COUNTED_WAIT_MIN && !is_of_name {
             let old = health.outage;
             let recent = old.filter(|old| now - old.last_given_up < OUTAGE_LIFETIME);

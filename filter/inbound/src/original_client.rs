@@ -78,9 +78,7 @@ impl OriginalClient {
         let (mut helo, mut addresses) = (name, Vec::new());
         // For a client without a host name, Exim puts the address where others put the HELO name.
         let is_exim = |word: &&str| {
-            ["(helo=", "(port=", "(ident="]
-                .into_iter()
-                .any(|key| word.starts_with(key))
+            ["(helo=", "(port=", "(ident="].into_iter().any(|key| word.starts_with(key))
         };
         if comments.first().is_some_and(is_exim) {
             addresses.extend(parse_address(name));
@@ -100,10 +98,7 @@ impl OriginalClient {
         }
         addresses.dedup();
         match addresses[..] {
-            [address] => Some(OriginalClient {
-                address,
-                helo: helo.to_owned(),
-            }),
+            [address] => Some(OriginalClient { address, helo: helo.to_owned() }),
             _ => None,
         }
     }

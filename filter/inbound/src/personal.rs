@@ -32,12 +32,10 @@ impl PersonalFindings {
     ) -> Option<SpamReport> {
         let mut own = None;
         if let Some((_, model)) = self.classifications.iter().find(|(of, _)| *of == account) {
-            own.get_or_insert_with(|| common.clone())
-                .replace_classification(model);
+            own.get_or_insert_with(|| common.clone()).replace_classification(model);
         }
         if (self.allowed.as_ref()).is_some_and(|all| all.binary_search(&account).is_err()) {
-            own.get_or_insert_with(|| common.clone())
-                .remove_note("rule");
+            own.get_or_insert_with(|| common.clone()).remove_note("rule");
         }
         if let Some(standing) = self.standings.by_account.get(&account) {
             standing.add_to_report(threshold, own.get_or_insert_with(|| common.clone()));
@@ -80,9 +78,7 @@ impl MessageAssessment {
             self.report.add_unknown("standing");
         }
         let instructions = &mut self.instructions;
-        let common = self
-            .report
-            .status_field(instructions.is_junk_for_all, threshold);
+        let common = self.report.status_field(instructions.is_junk_for_all, threshold);
         for account in &self.accounts {
             let is_junk = instructions.junk_accounts.binary_search(account).is_ok();
             let own = self.personal.report_for(*account, &self.report, threshold);

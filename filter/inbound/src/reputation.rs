@@ -102,10 +102,7 @@ impl Correction {
             0 => 0,
             _ => verdicts.clamp(2, 4),
         };
-        WeekCounts {
-            good: weigh(self.rescues),
-            junk: weigh(self.reports),
-        }
+        WeekCounts { good: weigh(self.rescues), junk: weigh(self.reports) }
     }
 }
 
@@ -195,11 +192,7 @@ impl ReputationStore {
                 continue;
             }
             let count = untold.entry(origin).or_default();
-            let of_its_kind = if is_junk {
-                &mut count.junk
-            } else {
-                &mut count.good
-            };
+            let of_its_kind = if is_junk { &mut count.junk } else { &mut count.good };
             *of_its_kind = of_its_kind.saturating_add(1);
         }
         if was_empty && !untold.is_empty() {
@@ -240,14 +233,8 @@ impl ReputationStore {
         let expires = Timestamp::now().saturating_add(WEEK * 3);
         let edit = |packed: Option<i64>| {
             let mut counts = WeekCounts::unpacked(packed.unwrap_or(0));
-            counts.good = counts
-                .good
-                .saturating_sub(old.good)
-                .saturating_add(new.good);
-            counts.junk = counts
-                .junk
-                .saturating_sub(old.junk)
-                .saturating_add(new.junk);
+            counts.good = counts.good.saturating_sub(old.good).saturating_add(new.good);
+            counts.junk = counts.junk.saturating_sub(old.junk).saturating_add(new.junk);
             (Edit::Put(counts.packed(), Some(expires)), ())
         };
         if let Err(error) = COUNTS.update(&*self.shared, &key, edit).await {
@@ -362,12 +349,6 @@ mod tests {
             reputation.record_message([origin("a.test")], false);
         }
         sleep(SYNC_DELAY + Duration::from_secs(1)).await;
-        assert!(
-            reputation
-                .lookup(&origin("a.test"))
-                .await
-                .unwrap()
-                .is_good()
-        );
+        assert!(reputation.lookup(&origin("a.test")).await.unwrap().is_good());
     }
 }

@@ -87,11 +87,7 @@ impl SpamFilterSession {
             Some(client) if filtering.spam_filter && state.settings.enabled => {
                 let mut inbound = InboundConnection::new(state, client.address);
                 inbound.is_behind_gateway = true;
-                inbound.start_spf(
-                    state,
-                    client.helo.clone(),
-                    message.mail.reverse_path.clone(),
-                );
+                inbound.start_spf(state, client.helo.clone(), message.mail.reverse_path.clone());
                 inbound.judge(state, None, message).await?
             }
             _ => upstream::authenticate(state, client.as_ref(), enforces_dmarc, message).await,
@@ -201,14 +197,12 @@ impl mail_filter::FilterSession for SpamFilterSession {
         count(&self.state.metrics.refused_early_talkers);
         info!(client = %inbound.address, ?moment, "rejected a client that talked too early");
         let (code, text) = match moment {
-            EarlyTalk::BeforeGreeting => (
-                ReplyCode::TransactionFailed554,
-                "protocol error: data sent before the greeting",
-            ),
-            EarlyTalk::BeforeHelloReply => (
-                ReplyCode::NoMail521,
-                "protocol error: data sent before the reply to HELO or EHLO",
-            ),
+            EarlyTalk::BeforeGreeting => {
+                (ReplyCode::TransactionFailed554, "protocol error: data sent before the greeting")
+            }
+            EarlyTalk::BeforeHelloReply => {
+                (ReplyCode::NoMail521, "protocol error: data sent before the reply to HELO or EHLO")
+            }
         };
         Err(SmtpReply::new(code, EnhancedCode::INVALID_COMMAND, text))
     }
@@ -253,11 +247,7 @@ impl mail_filter::FilterSession for SpamFilterSession {
 
     fn is_sender_authorized(&mut self) -> BoxFuture<'_, bool> {
         Box::pin(async move {
-            match self
-                .inbound
-                .as_mut()
-                .and_then(|inbound| inbound.spf.as_mut())
-            {
+            match self.inbound.as_mut().and_then(|inbound| inbound.spf.as_mut()) {
                 Some(spf) => spf.passes_within(self.state.dns.lookup_timeout()).await,
                 None => false,
             }
@@ -326,11 +316,7 @@ async fn run_hooks(
     mut assessment: MessageAssessment,
     message: &ReceivedMessage<'_>,
 ) -> Result<MessageAssessment, RejectedMessage> {
-    let octets = assessment
-        .instructions
-        .replacement
-        .as_ref()
-        .unwrap_or(&message.octets);
+    let octets = assessment.instructions.replacement.as_ref().unwrap_or(&message.octets);
     match hooks.0.message(message.id, octets).await {
         hooks::CombinedVerdict::Pass(changes) => {
             hook_adapter::add_hook_notes(&changes.notes, &mut assessment.report);
@@ -342,11 +328,8 @@ async fn run_hooks(
             if changes.octets.is_some() {
                 instructions.replacement = changes.octets;
             }
-            instructions.recipient_changes = changes
-                .recipients
-                .into_iter()
-                .map(hook_adapter::to_recipient_change)
-                .collect();
+            instructions.recipient_changes =
+                changes.recipients.into_iter().map(hook_adapter::to_recipient_change).collect();
             instructions.removed_by = changes.removed_by;
             instructions.reverse_path = changes.reverse_path;
             Ok(assessment)

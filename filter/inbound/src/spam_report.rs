@@ -105,11 +105,8 @@ impl SpamReport {
     }
 
     fn summary(&self, required: SpamScore) -> String {
-        let mut text = format!(
-            "score={} required={required} tests={}",
-            self.score(),
-            self.matched_rules()
-        );
+        let mut text =
+            format!("score={} required={required} tests={}", self.score(), self.matched_rules());
         if self.has_unknown() {
             // Writing to a String does not fail.
             let _ = write!(text, " unknown={}", self.unknown.join(","));
@@ -175,10 +172,7 @@ mod tests {
             report.add_match(format!("RULE_{n}"), SpamScore(n));
         }
         let field = String::from_utf8(report.status_field(true, SpamScore(50))).unwrap();
-        assert!(
-            field.lines().all(|line| line.len() <= LINE_CHARS),
-            "{field}"
-        );
+        assert!(field.lines().all(|line| line.len() <= LINE_CHARS), "{field}");
         assert!(field.contains("RULE_63") && !field.contains("RULE_64"));
     }
 }

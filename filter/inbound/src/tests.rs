@@ -41,10 +41,6 @@ pub(crate) fn verdict(domain: &str, spf: SpfResult) -> AuthenticationResults {
             is_nonexistent: false,
             requested_policy: DmarcPolicyAction::None,
         },
-        arc: ArcChain {
-            result: ArcResult::None,
-            sealers: Vec::new(),
-            last_results: None,
-        },
+        arc: ArcChain { result: ArcResult::None, sealers: Vec::new(), last_results: None },
     }
 }

@@ -32,18 +32,13 @@ pub(crate) async fn authenticate(
         let checked = timeout(time_limit, authenticator.check_spf(*address, helo, from)).await;
         checked.unwrap_or_else(|_| SpfOutcome::timed_out(*address, helo, from))
     };
-    let results = authenticator
-        .verify_within(time_limit, &message.octets, spf)
-        .await;
+    let results = authenticator.verify_within(time_limit, &message.octets, spf).await;
     trace_authentication(state, &results);
     let mut assessment = MessageAssessment::new(message);
     if enforces_dmarc && settings.enabled {
         let (forwarders, report) = (&settings.forwarders, &mut assessment.report);
         let consequence = apply_dmarc_policy(&results, settings.dmarc, forwarders, false, report);
-        if matches!(
-            consequence,
-            DmarcConsequence::Junk | DmarcConsequence::Refuse(_)
-        ) {
+        if matches!(consequence, DmarcConsequence::Junk | DmarcConsequence::Refuse(_)) {
             assessment.mark_as_spam();
             assessment.forbid_forwarding = responsible_domain(&results).is_none();
         }

@@ -169,12 +169,7 @@ impl Restriction {
 /// True if the sender is a member of the group. Members with a mailbox in this cluster must be
 /// logged in; other members are also matched by their address.
 fn is_member(group: &RecipientResolution, account: Option<AccountId>, address: &Address) -> bool {
-    let RecipientResolution::Local {
-        accounts,
-        elsewhere,
-        external,
-    } = group
-    else {
+    let RecipientResolution::Local { accounts, elsewhere, external } = group else {
         return false;
     };
     if account.is_some() {

@@ -20,11 +20,7 @@ pub(crate) struct CowMap<K, V> {
 impl<K, V> Default for CowMap<K, V> {
     fn default() -> CowMap<K, V> {
         let empty = Arc::new(HashMap::new());
-        CowMap {
-            buckets: vec![empty; BUCKETS],
-            hasher: RandomState::new(),
-            len: 0,
-        }
+        CowMap { buckets: vec![empty; BUCKETS], hasher: RandomState::new(), len: 0 }
     }
 }
 

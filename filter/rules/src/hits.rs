@@ -48,10 +48,7 @@ pub struct HitCounter {
 impl HitCounter {
     /// Creates a counter that writes to `tables`.
     pub fn new(tables: Arc<dyn SharedTables>) -> Arc<HitCounter> {
-        Arc::new(HitCounter {
-            tables,
-            pending: Mutex::default(),
-        })
+        Arc::new(HitCounter { tables, pending: Mutex::default() })
     }
 
     /// Counts a hit of the rule `id`, without waiting.
@@ -71,10 +68,7 @@ impl HitCounter {
         let mut changes = Vec::with_capacity(2 * pending.len());
         for (id, (delta, last)) in pending {
             let expires = Some(last.saturating_add(RETENTION));
-            changes.push(
-                HITS.add(&key(COUNT_TAG, &id), delta, expires)
-                    .ignore_result(),
-            );
+            changes.push(HITS.add(&key(COUNT_TAG, &id), delta, expires).ignore_result());
             changes.push(HITS.put(&key(LAST_TAG, &id), &last.0, expires));
         }
         // A retry could count twice.

@@ -59,10 +59,7 @@ pub struct SenderProof {
 
 impl SenderProof {
     /// Both the envelope sender and the `From` address are authenticated.
-    pub const ALL: SenderProof = SenderProof {
-        envelope: true,
-        author: true,
-    };
+    pub const ALL: SenderProof = SenderProof { envelope: true, author: true };
 }
 
 /// Rule whose patterns match.
@@ -248,12 +245,7 @@ impl<'a> RuleMatcher<'a> {
             && of.client.is_none_or(has_client)
             && (of.recipient.as_ref()).is_none_or(|one| recipients.contains(one))
             && of.header.as_ref().is_none_or(has_header);
-        is_match.then_some(RuleMatch {
-            rule,
-            scope,
-            by_envelope,
-            by_author,
-        })
+        is_match.then_some(RuleMatch { rule, scope, by_envelope, by_author })
     }
 }
 
@@ -279,10 +271,7 @@ impl RuleIndex {
         if !envelope.is_submitted {
             matcher.origin = Origin::Any;
         }
-        let forwarder = envelope
-            .login
-            .map(MailboxPattern::matching)
-            .unwrap_or_default();
+        let forwarder = envelope.login.map(MailboxPattern::matching).unwrap_or_default();
         let applies = |rule: &&Rule| {
             let of = &rule.conditions;
             // A stranger could forge the sender that an exception names.

@@ -88,10 +88,7 @@ impl Policy for Rule {
 impl Rule {
     /// Key of the rule's record. A scope has one rule for each set of conditions.
     pub fn key(&self, scope: PolicySubject) -> PolicyKey {
-        PolicyKey {
-            name: self.conditions.to_string(),
-            ..PolicyKey::of(Rule::KIND, scope)
-        }
+        PolicyKey { name: self.conditions.to_string(), ..PolicyKey::of(Rule::KIND, scope) }
     }
 
     /// True if the rule no longer applies.
@@ -104,9 +101,7 @@ impl Rule {
     /// # Errors
     /// Returns a message that names the cause.
     pub fn check(&self) -> Result<(), String> {
-        let Conditions {
-            sender, recipient, ..
-        } = &self.conditions;
+        let Conditions { sender, recipient, .. } = &self.conditions;
         let allows = self.action == Action::Allow;
         let is_printable = |text: &String| text.bytes().all(|byte| (b' '..=b'~').contains(&byte));
         let mut texts = self.comment.iter().chain(&self.message);
@@ -123,9 +118,7 @@ impl Rule {
         } else if !self.message.iter().all(is_printable) {
             "the message must be one line of ASCII text, because it is sent in an SMTP reply"
         } else if texts.any(|text| text.len() > TEXT_BYTES_MAX) {
-            return Err(format!(
-                "a comment or message must be at most {TEXT_BYTES_MAX} bytes"
-            ));
+            return Err(format!("a comment or message must be at most {TEXT_BYTES_MAX} bytes"));
         } else {
             return Ok(());
         };

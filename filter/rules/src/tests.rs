@@ -58,12 +58,7 @@ fn stored(line: &str) -> Stored<Rule> {
         "bob" => PolicySubject::Account(AccountId(2)),
         domain => PolicySubject::Domain(Domain::parse(domain).unwrap()),
     };
-    Stored {
-        key: rule.key(scope),
-        value: rule,
-        version: 1,
-        modified: NOW,
-    }
+    Stored { key: rule.key(scope), value: rule, version: 1, modified: NOW }
 }
 
 fn index(lines: &[&str]) -> RuleIndex {
@@ -210,10 +205,7 @@ fn enforced_rule_precedes_narrower_scopes_and_yields_only_to_enforced_rules() {
         "enforced site reject enforced; sender far.test",
     ];
     let rules = index(&lines);
-    assert_eq!(
-        matching_ids(&rules),
-        ["enforced", "account", "domain", "site"]
-    );
+    assert_eq!(matching_ids(&rules), ["enforced", "account", "domain", "site"]);
     let early = for_ann(|to| envelope_matcher(&rules).early_rejection(to));
     assert_eq!(early.unwrap().id, "enforced");
     let matches = for_ann(|to| matcher(&rules).matches(to));
@@ -328,11 +320,7 @@ async fn change_reads_one_rule_and_equals_a_reload() {
     let observe = |index: &RuleIndex| {
         let may_allow = index.may_allow("192.0.2.7".parse().unwrap(), NOW);
         let flags = [may_allow, index.is_empty(), index.uses_canonical_address()];
-        (
-            matching_ids(index).join(" "),
-            matcher(index).candidates.len(),
-            flags,
-        )
+        (matching_ids(index).join(" "), matcher(index).candidates.len(), flags)
     };
     let (directory, cache) = (CountingDirectory::default(), RuleIndex::cache());
     let mut random = 1_u32;
@@ -348,10 +336,7 @@ async fn change_reads_one_rule_and_equals_a_reload() {
         };
         let before = cache.get(&directory).await.unwrap();
         let observed = observe(&before);
-        policies::change(&directory, vec![change])
-            .await
-            .unwrap()
-            .unwrap();
+        policies::change(&directory, vec![change]).await.unwrap().unwrap();
 
         let after = cache.get(&directory).await.unwrap();
         assert!(directory.records.swap(0, Ordering::Relaxed) <= 1, "{id}");
@@ -367,10 +352,7 @@ async fn change_reads_one_rule_and_equals_a_reload() {
 #[test]
 fn nested_senders_keep_their_format() {
     use mailrook_store_api::meta::{PolicyKey, PolicyKind};
-    let senders = NestedSenders(AliasSenders {
-        local: true,
-        ..AliasSenders::default()
-    });
+    let senders = NestedSenders(AliasSenders { local: true, ..AliasSenders::default() });
     let key = PolicyKey::of(PolicyKind(31), PolicySubject::Alias(address("all@a.test")));
     let golden = br#"{"local":true,"members":false,"patterns":[]}"#;
     assert_eq!(policies::put(key, &senders).value.unwrap(), golden);

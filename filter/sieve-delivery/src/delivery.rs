@@ -228,19 +228,10 @@ impl SieveDelivery {
         let now = Timestamp::now();
         let mut all = Vec::with_capacity(copies.len());
         for (copy, recipient) in copies.iter().zip(recipients) {
-            let attempt = Attempt {
-                service: self,
-                mail,
-                recipient,
-                copy,
-                text: &text,
-                now,
-                version,
-            };
-            let knowledge = Knowledge {
-                scripts: self.scripts.cached(copy.account),
-                ..Knowledge::default()
-            };
+            let attempt =
+                Attempt { service: self, mail, recipient, copy, text: &text, now, version };
+            let knowledge =
+                Knowledge { scripts: self.scripts.cached(copy.account), ..Knowledge::default() };
             all.push((attempt, knowledge));
         }
         loop {
@@ -330,24 +321,15 @@ impl SieveDelivery {
             actions.push(plan.as_ref().map(|plan| plan.actions.clone()));
         }
         let confirmed_acks = mem::take(&mut request.confirmed_acks);
-        let delivery = DeliveryRequest {
-            message,
-            recipients: copies,
-            confirmed_acks,
-            ..request.clone()
-        };
+        let delivery =
+            DeliveryRequest { message, recipients: copies, confirmed_acks, ..request.clone() };
         let mailstore = &self.dependencies.mailstore;
         let outcomes = mailstore.deliver_with_sieve(sequence, delivery, actions);
         let outcomes = outcomes.await;
-        let mut outcomes = outcomes
-            .unwrap_or_else(|error| vec![Err(error); sent.len()])
-            .into_iter();
+        let mut outcomes =
+            outcomes.unwrap_or_else(|error| vec![Err(error); sent.len()]).into_iter();
         for (attempt, knowledge, plan) in sent {
-            let missing = || {
-                Err(StoreError::Internal(
-                    "a delivery result is missing".to_owned(),
-                ))
-            };
+            let missing = || Err(StoreError::Internal("a delivery result is missing".to_owned()));
             let outcome = outcomes.next().unwrap_or_else(missing);
             attempt.learn(knowledge, plan.as_deref(), outcome);
         }
@@ -468,10 +450,8 @@ impl Attempt<'_> {
             }
             count(&metrics.site_errors);
             warn!(mail, %account, script, error, "site or domain Sieve script failed");
-            let failure = SharedScriptFailure {
-                script: script.to_owned(),
-                error: error.to_owned(),
-            };
+            let failure =
+                SharedScriptFailure { script: script.to_owned(), error: error.to_owned() };
             *self.service.shared_failure.lock() = Some((failure, self.version, Instant::now()));
         }
     }

@@ -67,11 +67,7 @@ impl Attempt<'_> {
         knowledge: &mut Knowledge,
     ) -> Result<Option<Outcome>, StoreError> {
         let mut job = self.job(chain);
-        if chain
-            .scripts
-            .iter()
-            .any(|entry| entry.script.may_split_addresses())
-        {
+        if chain.scripts.iter().any(|entry| entry.script.may_split_addresses()) {
             Box::pin(self.read_delimiters(&mut job)).await?;
         }
         let job = Arc::new(job);
@@ -100,9 +96,8 @@ impl Attempt<'_> {
                         facts.set_script(script, found);
                     }
                     Need::Answer(question) => {
-                        let answer = self
-                            .answer(chain, &question, knowledge, &mut mailboxes)
-                            .await?;
+                        let answer =
+                            self.answer(chain, &question, knowledge, &mut mailboxes).await?;
                         facts.set_answer(question, answer);
                     }
                 }
@@ -142,9 +137,7 @@ impl Attempt<'_> {
                 ReversePath::Address(sender) => sender.to_string(),
             },
             to: self.recipient.envelope_to.to_string(),
-            other_to: (self.recipient.other_envelope_to.iter())
-                .map(ToString::to_string)
-                .collect(),
+            other_to: (self.recipient.other_envelope_to.iter()).map(ToString::to_string).collect(),
             delimiters: String::new(),
             recipient_user: String::new(),
             auth: self.mail.submitter.map(ToString::to_string),
@@ -243,10 +236,7 @@ impl Job {
         let Some(text) = self.text.start(needs_body)? else {
             return Ok(None);
         };
-        let limits = Limits {
-            steps_max: INLINE_STEPS_MAX,
-            ..self.limits
-        };
+        let limits = Limits { steps_max: INLINE_STEPS_MAX, ..self.limits };
         let run = self.run(&text, limits, facts);
         // Earlier runs count against the budget too, and their steps are not known here.
         let is_cut_short = match &run {
@@ -288,10 +278,8 @@ impl Job {
             trace: false,
         };
         // An uncaught panic would make the message undeliverable to all its recipients.
-        catch_unwind(AssertUnwindSafe(|| {
-            mailrook_sieve::run(&entries, &input, facts)
-        }))
-        .unwrap_or_else(|_panic| Run::Done(self.failed("internal error")))
+        catch_unwind(AssertUnwindSafe(|| mailrook_sieve::run(&entries, &input, facts)))
+            .unwrap_or_else(|_panic| Run::Done(self.failed("internal error")))
     }
 
     fn failed(&self, cause: &str) -> Outcome {
@@ -301,10 +289,7 @@ impl Job {
         let script = scripts.get(chain_index).map(|entry| entry.name.clone());
         Outcome {
             actions: vec![Action {
-                kind: ActionKind::Store(Store {
-                    keep: true,
-                    ..Store::default()
-                }),
+                kind: ActionKind::Store(Store { keep: true, ..Store::default() }),
                 chain_index,
                 line: 0,
                 header: None,

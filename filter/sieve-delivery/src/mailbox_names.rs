@@ -34,11 +34,7 @@ impl Attempt<'_> {
             return Box::pin(self.follow_owner(name, literal, chain, index)).await;
         }
         let directory = &*self.service.dependencies.directory;
-        let view = self
-            .service
-            .namespaces
-            .view(directory, self.copy.account)
-            .await?;
+        let view = self.service.namespaces.view(directory, self.copy.account).await?;
         let Some(view) = view else {
             return Ok(Some(name.to_owned()));
         };
@@ -91,10 +87,7 @@ impl Attempt<'_> {
             if names.has_bare_public && owner == recipient {
                 // The sweep after the upgrade has not reached this account yet.
                 self.record_earlier_names(&owner).await?;
-                names = namespaces
-                    .recorded_names(directory, &owner)
-                    .await?
-                    .unwrap_or(names);
+                names = namespaces.recorded_names(directory, &owner).await?.unwrap_or(names);
             }
             if !names.is_shared(name) {
                 continue;
@@ -121,10 +114,8 @@ impl Attempt<'_> {
         chain: &Chain,
         index: Option<usize>,
     ) -> Result<Option<String>, StoreError> {
-        let (directory, namespaces) = (
-            &*self.service.dependencies.directory,
-            &self.service.namespaces,
-        );
+        let (directory, namespaces) =
+            (&*self.service.dependencies.directory, &self.service.namespaces);
         let Some((address, mailbox)) = parse_shared_name(internal.as_str()) else {
             return Ok(Some(internal.to_string()));
         };
@@ -136,9 +127,7 @@ impl Attempt<'_> {
         let (mut records, mut is_recorded) = (Vec::new(), true);
         for owner in self.script_owners(chain, index) {
             let mut names = namespaces.recorded_names(directory, &owner).await?;
-            let is_bound = names
-                .as_ref()
-                .is_some_and(|it| it.owners.contains_key(written));
+            let is_bound = names.as_ref().is_some_and(|it| it.owners.contains_key(written));
             if is_doubtful && !is_bound {
                 // The sweep may not have seen this script yet.
                 is_recorded &= self.record_earlier_names(&owner).await?;
@@ -184,11 +173,7 @@ impl Attempt<'_> {
     /// Says that a personal mailbox is missing, and how to name a public folder of that name.
     pub(crate) async fn explain_missing(&self, written: &str) -> Result<String, StoreError> {
         let directory = &*self.service.dependencies.directory;
-        let view = self
-            .service
-            .namespaces
-            .view(directory, self.copy.account)
-            .await?;
+        let view = self.service.namespaces.view(directory, self.copy.account).await?;
         let shared = view.and_then(|view| MailboxName::parse(&view.to_internal(written)?).ok());
         if let Some(shared) = shared
             && self.shared_destination(&shared).await?.is_ok()
@@ -204,9 +189,7 @@ impl Attempt<'_> {
     fn script_owners(&self, chain: &Chain, index: Option<usize>) -> Vec<PolicySubject> {
         let (account, domain) = (self.copy.account, &self.recipient.owner.domain);
         let indexes = index.map_or(0..chain.scripts.len(), |index| index..index + 1);
-        indexes
-            .flat_map(|index| chain.owners(index, account, domain))
-            .collect()
+        indexes.flat_map(|index| chain.owners(index, account, domain)).collect()
     }
 
     /// Returns the current name of a webmail rule's folder.
@@ -225,10 +208,7 @@ impl Attempt<'_> {
             return Ok(None);
         }
         let list = mailstore.mailboxes(account).await?.unwrap_or_default();
-        let found = list
-            .mailboxes
-            .into_iter()
-            .find(|it| it.status.id == folder.id);
+        let found = list.mailboxes.into_iter().find(|it| it.status.id == folder.id);
         Ok(found.map(|it| it.name))
     }
 

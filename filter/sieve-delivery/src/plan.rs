@@ -141,13 +141,10 @@ impl Attempt<'_> {
                 ..chain.failure(error.chain_index, error.line, &error.message)
             });
         }
-        let rejection = outcome
-            .actions
-            .iter()
-            .find_map(|action| match &action.kind {
-                ActionKind::Reject { reason, .. } => Some(reason),
-                _ => None,
-            });
+        let rejection = outcome.actions.iter().find_map(|action| match &action.kind {
+            ActionKind::Reject { reason, .. } => Some(reason),
+            _ => None,
+        });
         let refusal = rejection.filter(|_| self.recipient.may_reject);
         let is_redirect = |action: &Action| matches!(action.kind, ActionKind::Redirect { .. });
         let failures = planner.plan.failures.clone();
@@ -159,10 +156,7 @@ impl Attempt<'_> {
         match refusal.filter(|_| !is_redirected) {
             // The message is never accepted, so nothing else happens.
             Some(reason) => {
-                planner.plan = Plan {
-                    failures,
-                    ..Plan::new(chain)
-                };
+                planner.plan = Plan { failures, ..Plan::new(chain) };
                 planner.plan.actions.rejection = Some(reject_reply_text(reason));
                 planner.plan.events.push(Event::Rejected(None));
             }
@@ -201,10 +195,7 @@ impl Planner<'_> {
         }
         self.plan = Plan::new(self.chain);
         if let Some(last) = outcome.actions.last() {
-            self.fail(
-                last,
-                "the actions are too many or too large for one delivery",
-            );
+            self.fail(last, "the actions are too many or too large for one delivery");
         }
         self.keep();
         Ok(())
@@ -276,17 +267,11 @@ impl Planner<'_> {
         let mut mailbox = store.mailbox.clone();
         if !keeps {
             let index = Some(action.chain_index);
-            let internal = self
-                .attempt
-                .internal_name(&mailbox, self.chain, index)
-                .await?;
+            let internal = self.attempt.internal_name(&mailbox, self.chain, index).await?;
             match internal {
                 Some(internal) => mailbox = internal,
                 None => {
-                    self.fail(
-                        action,
-                        &format!("the mailbox {mailbox:?} does not exist any more"),
-                    );
+                    self.fail(action, &format!("the mailbox {mailbox:?} does not exist any more"));
                     keeps = true;
                 }
             }
@@ -433,10 +418,7 @@ impl Planner<'_> {
 /// Number of different headers with which the message is stored or redirected.
 fn edited_versions(actions: &[Action]) -> usize {
     let uses_message = |action: &&Action| {
-        matches!(
-            action.kind,
-            ActionKind::Store(_) | ActionKind::Redirect { .. }
-        )
+        matches!(action.kind, ActionKind::Store(_) | ActionKind::Redirect { .. })
     };
     let actions = actions.iter().filter(uses_message);
     let mut headers: Vec<_> = actions.filter_map(|of| of.header.as_ref()).collect();

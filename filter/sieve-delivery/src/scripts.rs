@@ -192,20 +192,9 @@ impl Chain {
     /// Builds a chain of the forwarding setting alone; `None` if it has no targets.
     pub(crate) fn of_forwarding(forwarding: Forwarding) -> Option<Chain> {
         let script = compiled(forwarding_script(&forwarding)?.as_bytes());
-        let own = ScriptSet {
-            forwarding,
-            ..ScriptSet::default()
-        };
-        let mut chain = Chain {
-            own: Some(Arc::new(own)),
-            ..Chain::default()
-        };
-        chain.push(
-            "forwarding".to_owned(),
-            Some(Setting::Forwarding),
-            &script,
-            true,
-        );
+        let own = ScriptSet { forwarding, ..ScriptSet::default() };
+        let mut chain = Chain { own: Some(Arc::new(own)), ..Chain::default() };
+        chain.push("forwarding".to_owned(), Some(Setting::Forwarding), &script, true);
         if let Some(last) = chain.scripts.last_mut() {
             last.joins_next = false;
         }
@@ -251,10 +240,7 @@ impl Chain {
         let mut owners = Vec::new();
         if entry.is_users || includes.iter().any(|script| !script.global) {
             owners.push(PolicySubject::Account(account));
-            let own = self
-                .own
-                .iter()
-                .flat_map(|own| own.by_name.values().flatten());
+            let own = self.own.iter().flat_map(|own| own.by_name.values().flatten());
             includes.extend(own.flat_map(|script| script.includes()));
         }
         if !entry.is_users && !self.is_sites(index) {
@@ -271,9 +257,7 @@ impl Chain {
     pub(crate) fn rule_folder(&self, index: usize, path: &MailboxName) -> Option<&RuleFolder> {
         let is_users = self.scripts.get(index)?.is_users;
         let folders = self.own.as_ref()?.rule_folders.iter();
-        folders
-            .filter(|folder| is_users && folder.path == *path)
-            .max_by_key(|folder| folder.id)
+        folders.filter(|folder| is_users && folder.path == *path).max_by_key(|folder| folder.id)
     }
 
     /// Looks up a script for `include`.
@@ -342,11 +326,7 @@ impl ScriptSet {
             ..ScriptSet::default()
         };
         for (name, setting, text) in [
-            (
-                "forwarding",
-                Setting::Forwarding,
-                forwarding_script(&sieve.forwarding),
-            ),
+            ("forwarding", Setting::Forwarding, forwarding_script(&sieve.forwarding)),
             ("vacation", Setting::Vacation, vacation_script(sieve)),
         ] {
             let script =
@@ -365,10 +345,7 @@ impl ScriptSet {
             if sieve.active == Some(info.id) {
                 set.active.push((info.name.clone(), None, script.clone()));
             }
-            let active = set
-                .active
-                .iter()
-                .filter_map(|(.., script)| script.as_ref().ok());
+            let active = set.active.iter().filter_map(|(.., script)| script.as_ref().ok());
             let is_included = active
                 .flat_map(|script| script.includes())
                 .any(|it| !it.global && it.name == info.name);
@@ -388,10 +365,8 @@ impl ScriptSet {
         scripts.sort_by_key(|script| Arc::as_ptr(script));
         scripts.dedup_by_key(|script| Arc::as_ptr(script));
         let bytes = scripts.iter().map(|script| script.memory_bytes());
-        let folders = self
-            .rule_folders
-            .iter()
-            .map(|it| size_of::<RuleFolder>() + it.path.as_str().len());
+        let folders =
+            self.rule_folders.iter().map(|it| size_of::<RuleFolder>() + it.path.as_str().len());
         ENTRY_OVERHEAD_BYTES + bytes.chain(folders).sum::<usize>()
     }
 }

@@ -35,11 +35,9 @@ impl Attempt<'_> {
                 note_for("duplicate", owner, "an earlier transmission was delivered");
             }
             Ok(DeliveryOutcome::Refused(refusal)) => match plan.and_then(Plan::summary) {
-                Some(actions) => note_for(
-                    "not stored",
-                    owner,
-                    format_args!("{refusal}; Sieve: {actions}"),
-                ),
+                Some(actions) => {
+                    note_for("not stored", owner, format_args!("{refusal}; Sieve: {actions}"))
+                }
                 None => note_for("not stored", owner, refusal),
             },
             Err(error) => note_for("not confirmed", owner, error),
@@ -82,11 +80,7 @@ impl Attempt<'_> {
         if let Some(detail) = &plan.hold_detail {
             note_for("held", owner, format_args!("undeliverable: {detail}"));
         } else if let Some(script) = &plan.dropped_by {
-            note_for(
-                "discarded",
-                owner,
-                format_args!("by the Sieve script {script:?}"),
-            );
+            note_for("discarded", owner, format_args!("by the Sieve script {script:?}"));
         }
     }
 
@@ -107,11 +101,7 @@ impl Attempt<'_> {
             }
             Some(name) => {
                 let otherwise = "or in INBOX if there is no such mailbox";
-                note_for(
-                    "stored",
-                    owner,
-                    format_args!("{what}in {name}, {otherwise}"),
-                );
+                note_for("stored", owner, format_args!("{what}in {name}, {otherwise}"));
             }
         }
     }

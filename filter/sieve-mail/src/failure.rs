@@ -45,18 +45,14 @@ impl ScriptFailure<'_> {
         let (script, error) = (one_line(self.script), one_line(self.error));
         let field = |name| trigger.text(name).unwrap_or_else(|| "(none)".to_owned());
         let (subject, advice) = match self.setting {
-            None => (
-                format!("Your mail filter \"{script}\" failed"),
-                "correct the filter",
-            ),
+            None => (format!("Your mail filter \"{script}\" failed"), "correct the filter"),
             Some(Setting::Forwarding) => (
                 "A message to you could not be forwarded".to_owned(),
                 "check your forwarding addresses",
             ),
-            Some(Setting::Vacation) => (
-                "Your vacation reply could not be sent".to_owned(),
-                "check your vacation reply",
-            ),
+            Some(Setting::Vacation) => {
+                ("Your vacation reply could not be sent".to_owned(), "check your vacation reply")
+            }
         };
         let text = format!(
             "{subject}:\n\n  {error}\n\n\

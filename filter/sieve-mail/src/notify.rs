@@ -57,10 +57,7 @@ pub fn notification(notify: &Notify, trigger: &Trigger<'_>) -> Result<GeneratedM
         3 => header = header.raw("Importance", "low"),
         _ => {}
     }
-    let allowed = notify
-        .headers
-        .iter()
-        .filter(|(name, _)| is_safe_field(name));
+    let allowed = notify.headers.iter().filter(|(name, _)| is_safe_field(name));
     for (name, value) in allowed.take(URI_FIELDS_MAX) {
         header = header.text(name, value);
     }

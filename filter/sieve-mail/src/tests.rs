@@ -56,9 +56,7 @@ fn values(content: &[u8], name: &str) -> Vec<String> {
 fn texts(content: &[u8]) -> Vec<String> {
     let text = |part: &BodyPart| {
         let body = &content[part.body_start as usize..part.body_end as usize];
-        read_part_text(body, part, 1 << 20)
-            .text
-            .replace("\r\n", "\n")
+        read_part_text(body, part, 1 << 20).text.replace("\r\n", "\n")
     };
     let root = parse_message(content).structure;
     match &root.content {
@@ -96,10 +94,7 @@ fn vacation_skips_senders_that_are_not_people() {
 fn vacation_skips_automatic_and_bulk_mail() {
     for (field, expected) in [
         ("Auto-Submitted: (typed) No; x=y", "reply"),
-        (
-            "Auto-Submitted: no\r\nauto-submitted:\r\n auto-generated",
-            "auto_submitted",
-        ),
+        ("Auto-Submitted: no\r\nauto-submitted:\r\n auto-generated", "auto_submitted"),
         ("list-unsubscribe: <mailto:x@example.net>", "mailing_list"),
         ("Precedence: first-class", "reply"),
         ("Precedence: Bulk (x)", "precedence"),
@@ -110,11 +105,7 @@ fn vacation_skips_automatic_and_bulk_mail() {
         ("X-Auto-Response-Suppress: all", "suppressed_by_sender"),
     ] {
         let header = format!("{HEADER}{field}\r\n");
-        assert_eq!(
-            with("bob@example.net", &header, decision),
-            expected,
-            "{field}"
-        );
+        assert_eq!(with("bob@example.net", &header, decision), expected, "{field}");
     }
 }
 
@@ -123,17 +114,10 @@ fn vacation_needs_an_own_address_among_the_recipients() {
     for (header, expected) in [
         ("Cc: x@example.net, team: a@example.org;\r\n", "reply"),
         ("Resent-Bcc: OLD@example.com\r\n", "reply"),
-        (
-            "To: \"alice@example.org\" <x@example.net>\r\n",
-            "not_addressed",
-        ),
+        ("To: \"alice@example.org\" <x@example.net>\r\n", "not_addressed"),
         ("Reply-To: alice@example.org\r\n", "not_addressed"),
     ] {
-        assert_eq!(
-            with("bob@example.net", header, decision),
-            expected,
-            "{header}"
-        );
+        assert_eq!(with("bob@example.net", header, decision), expected, "{header}");
     }
 }
 
@@ -145,11 +129,7 @@ fn spam_and_forged_senders_get_no_backscatter() {
         (SenderTrust::Unknown, false, "reply", "unverified_sender"),
     ] {
         with("bob@example.net", HEADER, |trigger| {
-            let trigger = Trigger {
-                sender_trust,
-                is_spam,
-                ..trigger
-            };
+            let trigger = Trigger { sender_trust, is_spam, ..trigger };
             assert_eq!(decision(trigger), vacation);
             let refusal = reject_notice(&trigger, trigger.owner, "no").unwrap_err();
             assert_eq!(refusal.code(), notice);
@@ -168,21 +148,13 @@ fn vacation_key_depends_on_handle_and_sender() {
     assert_ne!(key("a", "bob@example.net"), key("ab", "ob@example.net"));
     // Keys are stored, so a later release must derive the same one.
     let stored = "99bb3ff1d3c5a761ecfa597114945ad7b741cdb56924b0851476d4bbd1cf0954";
-    assert_eq!(
-        blake3::Hash::from(key("a", "bob@example.net")).to_string(),
-        stored
-    );
+    assert_eq!(blake3::Hash::from(key("a", "bob@example.net")).to_string(), stored);
 }
 
 #[test]
 fn vacation_period_has_a_default_and_a_maximum() {
-    let periods = [None, Some(0), Some(90), Some(u64::MAX)].map(|period_seconds| {
-        vacation_period(&Vacation {
-            period_seconds,
-            ..away()
-        })
-        .as_secs()
-    });
+    let periods = [None, Some(0), Some(90), Some(u64::MAX)]
+        .map(|period_seconds| vacation_period(&Vacation { period_seconds, ..away() }).as_secs());
     assert_eq!(periods, [7 * 86_400, 0, 90, 60 * 86_400]);
 }
 
@@ -259,11 +231,7 @@ fn reply_has_the_name_that_the_user_chose_for_its_address() {
     for (from, to, expected) in [
         (None, "alice", "\"Alice Berg\" <alice@example.org>"),
         (None, "a", "<a@example.org>"),
-        (
-            Some("Desk <alice@example.org>"),
-            "alice",
-            "\"Desk\" <alice@example.org>",
-        ),
+        (Some("Desk <alice@example.org>"), "alice", "\"Desk\" <alice@example.org>"),
     ] {
         let from = from.map(str::to_owned);
         let (vacation, bob) = (Vacation { from, ..away() }, "bob@example.net");
@@ -278,12 +246,7 @@ fn reply_has_the_name_that_the_user_chose_for_its_address() {
 fn text_never_becomes_header_syntax() {
     let long = "ü".repeat(2_000);
     let quotes = "\\\"".repeat(2_000);
-    for text in [
-        "x\r\nBcc: e@example.com\r\n\r\ny",
-        "x\rBcc: e\0",
-        &long,
-        &quotes,
-    ] {
+    for text in ["x\r\nBcc: e@example.com\r\n\r\ny", "x\rBcc: e\0", &long, &quotes] {
         let vacation = Vacation {
             subject: Some(text.to_owned()),
             from: Some(format!("\"{text}\" <a@example.org>")),
@@ -297,40 +260,22 @@ fn text_never_becomes_header_syntax() {
         assert!(!mailrook_mime::requires_binary(&content));
     }
     let header = "Subject: =?utf-8?Q?x=0D=0ABcc:_e?=\r\n";
-    assert_eq!(
-        values(&reply(&away(), header).content, "Subject"),
-        ["Auto: x Bcc: e"]
-    );
+    assert_eq!(values(&reply(&away(), header).content, "Subject"), ["Auto: x Bcc: e"]);
 }
 
 #[test]
 fn mime_reason_sets_only_content_fields() {
     let mime = |reason: &str| {
         let reason = reason.to_owned();
-        reply(
-            &Vacation {
-                reason,
-                mime: true,
-                ..away()
-            },
-            HEADER,
-        )
-        .content
+        reply(&Vacation { reason, mime: true, ..away() }, HEADER).content
     };
     let content =
         mime("From: boss@example.org\nContent-Type: text/html; charset=utf-8\n\n<p>ü</p>");
     assert_eq!(values(&content, "From"), ["<alice@example.org>"]);
-    assert_eq!(
-        values(&content, "Content-Type"),
-        ["text/html; charset=utf-8"]
-    );
+    assert_eq!(values(&content, "Content-Type"), ["text/html; charset=utf-8"]);
     assert_eq!(values(&content, "Content-Transfer-Encoding"), ["8bit"]);
     assert_eq!(texts(&content), ["<p>ü</p>\n"]);
-    for headless in [
-        "I am away.\n\nAlice\n",
-        "Note: away\n",
-        "Note: away\n\nAlice\n",
-    ] {
+    for headless in ["I am away.\n\nAlice\n", "Note: away\n", "Note: away\n\nAlice\n"] {
         assert_eq!(texts(&mime(headless)), [headless]);
     }
     let both = vacation_mime_reason(Some("Grüße"), "<b>Grüße</b>");
@@ -343,10 +288,7 @@ fn notify() -> Notify {
     let field = |name: &str, value: &str| (name.to_owned(), value.to_owned());
     Notify {
         to: vec!["phone@example.com".to_owned()],
-        cc: vec![
-            "PHONE@example.com".to_owned(),
-            "desk@example.com".to_owned(),
-        ],
+        cc: vec!["PHONE@example.com".to_owned(), "desk@example.com".to_owned()],
         headers: vec![
             field("subject", "News"),
             field("Sender", "boss@example.org"),
@@ -363,24 +305,15 @@ fn notification_follows_the_uri() {
     let build =
         |sender, notify: &Notify| with(sender, HEADER, |t| notification(notify, &t)).unwrap();
     let mail = build("bob@example.net", &notify());
-    assert_eq!(
-        mail.sender,
-        ReversePath::Address(address("alice@example.org"))
-    );
-    assert_eq!(
-        mail.recipients,
-        ["phone@example.com", "desk@example.com"].map(address)
-    );
+    assert_eq!(mail.sender, ReversePath::Address(address("alice@example.org")));
+    assert_eq!(mail.recipients, ["phone@example.com", "desk@example.com"].map(address));
     for (name, value) in [
         ("Cc", "<desk@example.com>"),
         ("Subject", "News"),
         ("Importance", "high"),
         ("X-Tag", "a Bcc: b"),
         ("Content-Type", "text/plain; charset=utf-8"),
-        (
-            "Auto-Submitted",
-            "auto-notified; owner-email=\"alice@example.org\"",
-        ),
+        ("Auto-Submitted", "auto-notified; owner-email=\"alice@example.org\""),
     ] {
         assert_eq!(values(&mail.content, name), [value]);
     }
@@ -388,13 +321,7 @@ fn notification_follows_the_uri() {
     assert!(texts(&mail.content)[0].ends_with("Subject: Grüße\n"));
 
     let message = Some("Ring".to_owned());
-    let mail = build(
-        "",
-        &Notify {
-            message,
-            ..notify()
-        },
-    );
+    let mail = build("", &Notify { message, ..notify() });
     assert_eq!(mail.sender, ReversePath::Null);
     assert_eq!(values(&mail.content, "Subject"), ["Ring"]);
 }
@@ -405,31 +332,22 @@ fn generated_mail_causes_no_more_mail() {
         [
             reply(&away(), HEADER).content,
             notification(&notify(), &trigger).unwrap().content,
-            reject_notice(&trigger, trigger.owner, "no")
-                .unwrap()
-                .content,
+            reject_notice(&trigger, trigger.owner, "no").unwrap().content,
         ]
     });
     for content in generated {
-        with(
-            "bob@example.net",
-            &String::from_utf8(content).unwrap(),
-            |trigger| {
-                assert_eq!(decision(trigger), "auto_submitted");
-                assert!(notification(&notify(), &trigger).is_err());
-                assert!(reject_notice(&trigger, trigger.owner, "no").is_err());
-            },
-        );
+        with("bob@example.net", &String::from_utf8(content).unwrap(), |trigger| {
+            assert_eq!(decision(trigger), "auto_submitted");
+            assert!(notification(&notify(), &trigger).is_err());
+            assert!(reject_notice(&trigger, trigger.owner, "no").is_err());
+        });
     }
 }
 
 #[test]
 fn reject_notice_is_a_disposition_notification_without_the_body() {
     let alias = address("a@example.org");
-    let mail = with("bob@example.net", HEADER, |t| {
-        reject_notice(&t, &alias, "Nö.")
-    })
-    .unwrap();
+    let mail = with("bob@example.net", HEADER, |t| reject_notice(&t, &alias, "Nö.")).unwrap();
     assert_eq!(mail.sender, ReversePath::Null);
     let media_type = &values(&mail.content, "Content-Type")[0];
     assert!(media_type.starts_with("multipart/report; report-type=disposition-notification"));
@@ -450,24 +368,15 @@ fn reject_reply_is_one_line_of_ascii() {
 
 #[test]
 fn failure_notice_names_script_error_and_message() {
-    let failure = ScriptFailure {
-        script: "rules",
-        setting: None,
-        error: "line 3: too many redirects",
-    };
+    let failure =
+        ScriptFailure { script: "rules", setting: None, error: "line 3: too many redirects" };
     let notice = with("", HEADER, |trigger| failure.notice(&trigger));
-    assert_eq!(
-        values(&notice, "Subject"),
-        ["Your mail filter \"rules\" failed"]
-    );
+    assert_eq!(values(&notice, "Subject"), ["Your mail filter \"rules\" failed"]);
     let text = &texts(&notice)[0];
     assert!(text.contains(failure.error) && text.contains("Subject: Grüße"));
 
     for (setting, subject) in [
-        (
-            Setting::Forwarding,
-            "A message to you could not be forwarded",
-        ),
+        (Setting::Forwarding, "A message to you could not be forwarded"),
         (Setting::Vacation, "Your vacation reply could not be sent"),
     ] {
         let setting = Some(setting);
@@ -481,10 +390,7 @@ fn failure_notice_names_script_error_and_message() {
 
 #[test]
 fn listed_addresses_are_compared_without_case() {
-    let vacation = Vacation {
-        addresses: vec!["OLD@example.com".to_owned()],
-        ..away()
-    };
+    let vacation = Vacation { addresses: vec!["OLD@example.com".to_owned()], ..away() };
     let replies = |trigger: Trigger<'_>| check_vacation(&vacation, &trigger).is_ok();
     assert!(with("bob@example.net", "To: Old@Example.com\r\n", replies));
     assert!(!with("bob@example.net", "To: new@example.com\r\n", replies));

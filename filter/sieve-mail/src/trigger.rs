@@ -146,8 +146,6 @@ pub(crate) fn keyword(field: &HeaderField<'_>) -> String {
         }
         ' '
     });
-    let word = outside_comments
-        .skip_while(|c| *c == ' ')
-        .take_while(|c| !matches!(c, ' ' | ';'));
+    let word = outside_comments.skip_while(|c| *c == ' ').take_while(|c| !matches!(c, ' ' | ';'));
     word.take(64).collect::<String>().to_ascii_lowercase()
 }

@@ -31,10 +31,7 @@ pub fn check_vacation<'a>(
     trigger: &Trigger<'a>,
 ) -> Result<&'a Address, Suppression> {
     let sender = trigger.sender_address()?;
-    let listed = vacation
-        .addresses
-        .iter()
-        .filter_map(|text| parse_mailbox(text));
+    let listed = vacation.addresses.iter().filter_map(|text| parse_mailbox(text));
     // A script can list 100,000 addresses, and each is compared with 1,000 recipients.
     let listed: HashSet<Address> = listed.map(|(_, address)| address.to_lowercase()).collect();
     let is_own =

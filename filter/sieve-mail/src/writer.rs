@@ -94,8 +94,7 @@ impl<'a> HeaderWriter<'a> {
             self = self.raw("References", &ids.join("\r\n "));
         }
         // Exchange ignores Auto-Submitted.
-        self.raw("Auto-Submitted", "auto-replied")
-            .raw("X-Auto-Response-Suppress", "All")
+        self.raw("Auto-Submitted", "auto-replied").raw("X-Auto-Response-Suppress", "All")
     }
 
     /// Completes the message with a MIME entity: its `Content-` fields, an empty line and a body.
@@ -125,10 +124,7 @@ fn bracketed(id: &[u8]) -> Option<String> {
 
 /// Builds a 7-bit MIME entity of type `text/{subtype}`.
 pub(crate) fn text_entity(subtype: &str, text: &str) -> Vec<u8> {
-    entity(
-        &format!("text/{subtype}; charset=utf-8"),
-        with_crlf(text).as_bytes(),
-    )
+    entity(&format!("text/{subtype}; charset=utf-8"), with_crlf(text).as_bytes())
 }
 
 /// Builds a 7-bit MIME entity. The lines of `body` end with CRLF.

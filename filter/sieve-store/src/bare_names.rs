@@ -51,10 +51,7 @@ impl SieveStore {
         personal: &BTreeSet<String>,
         names: &mut ScriptNames,
     ) -> Result<(), SieveError> {
-        let found = self
-            .namespaces
-            .view_with_owner(&*self.directory, account)
-            .await?;
+        let found = self.namespaces.view_with_owner(&*self.directory, account).await?;
         let Some((view, Some(holder))) = found else {
             return Ok(());
         };
@@ -137,9 +134,7 @@ impl SieveStore {
             names.extend(shared.into_iter().map(|it| it.info.name));
         }
         let root = format!("{PUBLIC_FOLDERS}/");
-        let below = names
-            .iter()
-            .filter_map(|name| name.as_str().strip_prefix(root.as_str()));
+        let below = names.iter().filter_map(|name| name.as_str().strip_prefix(root.as_str()));
         Ok(below.map(str::to_owned).collect())
     }
 }

@@ -52,12 +52,10 @@ impl SieveStore {
             false => self.directory.canonical_address(target).await?,
         };
         // The owner's spelling stays for as long as it is right.
-        Ok(Some(
-            match canonical.to_lowercase() == current.to_lowercase() {
-                true => target.clone(),
-                false => current,
-            },
-        ))
+        Ok(Some(match canonical.to_lowercase() == current.to_lowercase() {
+            true => target.clone(),
+            false => current,
+        }))
     }
 
     /// Looks up all targets as [`SieveStore::current_target`] does.
@@ -65,10 +63,8 @@ impl SieveStore {
         &self,
         forwarding: &Forwarding,
     ) -> Result<CurrentForwarding, StoreError> {
-        let mut current = CurrentForwarding {
-            keep_copy: forwarding.keep_copy,
-            ..CurrentForwarding::default()
-        };
+        let mut current =
+            CurrentForwarding { keep_copy: forwarding.keep_copy, ..CurrentForwarding::default() };
         for target in &forwarding.targets {
             match self.current_target(forwarding, target).await? {
                 Some(address) => current.targets.push(address),
@@ -110,8 +106,7 @@ impl SieveStore {
         }
         if !targets.is_empty() {
             let change = SieveChange::SetForwarding(forwarding);
-            self.change(account, change, Some(sieve.forwarding_state))
-                .await?;
+            self.change(account, change, Some(sieve.forwarding_state)).await?;
         }
         Ok(targets)
     }

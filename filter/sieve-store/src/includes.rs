@@ -22,11 +22,7 @@ impl SieveStore {
         let snapshot = self.for_delivery(account).await?;
         let (mut roots, mut texts) = (Vec::new(), BTreeMap::new());
         for info in &snapshot.sieve.scripts {
-            texts.extend(
-                snapshot
-                    .text(info.id)
-                    .map(|text| (info.name.as_str(), text)),
-            );
+            texts.extend(snapshot.text(info.id).map(|text| (info.name.as_str(), text)));
             if snapshot.sieve.active == Some(info.id) {
                 roots.push(info.name.clone());
             }

@@ -33,10 +33,7 @@ type Lease = (u64, Timestamp);
 impl SieveStore {
     /// Records the present meaning of the names in scripts that an earlier release saved.
     pub async fn record_earlier_names(&self, owner: PolicySubject) -> Result<(), SieveError> {
-        let recorded = self
-            .namespaces
-            .recorded_names(&*self.directory, &owner)
-            .await?;
+        let recorded = self.namespaces.recorded_names(&*self.directory, &owner).await?;
         if let Some(recorded) = recorded.filter(|it| !it.has_bare_public) {
             // An earlier release may have changed the scripts since.
             let written = match self.written_names(&owner).await {
@@ -154,11 +151,7 @@ impl SieveStore {
     ) -> Result<ScriptNames, StoreError> {
         match recorded {
             Some(recorded) => Ok(recorded),
-            None => {
-                self.namespaces
-                    .inherited_names(&*self.directory, owner)
-                    .await
-            }
+            None => self.namespaces.inherited_names(&*self.directory, owner).await,
         }
     }
 
@@ -183,11 +176,7 @@ impl SieveStore {
         if let PolicySubject::Account(account) = &owner
             && (layout.is_some() || !before.names.is_empty())
         {
-            let list = self
-                .mailstore
-                .mailboxes(*account)
-                .await?
-                .unwrap_or_default();
+            let list = self.mailstore.mailboxes(*account).await?.unwrap_or_default();
             personal.extend(list.mailboxes.into_iter().map(|own| String::from(own.name)));
         }
         // Even an empty record must then be stored, so that no later public folder is pinned.
@@ -207,18 +196,12 @@ impl SieveStore {
             if name.starts_with(OTHER_USERS) || !(has_prefix || was_shared) {
                 continue;
             }
-            let is_meant = if old.contains(name) {
-                was_shared
-            } else {
-                has_prefix
-            };
+            let is_meant = if old.contains(name) { was_shared } else { has_prefix };
             let is_shared = is_meant && !personal.contains(name);
             if has_prefix && !is_shared && new.contains(name) {
                 warnings.push(stays_personal(name));
             }
-            let has_owner = layout
-                .as_ref()
-                .is_some_and(|it| name.starts_with(&it.other_users));
+            let has_owner = layout.as_ref().is_some_and(|it| name.starts_with(&it.other_users));
             let has_many_users = !matches!(owner, PolicySubject::Account(_));
             if is_shared && has_owner && has_many_users && new.contains(name) {
                 warnings.push(follows_no_rename(name));
@@ -277,9 +260,7 @@ impl SieveStore {
         let stored = policies::get::<ScriptNames>(&*self.directory, key).await?;
         Ok(stored.map_or((None, 0), |mut it| {
             let now = Timestamp::now();
-            it.value
-                .leases
-                .retain(|(_, at)| at.distance(now) < LEASE_TIME);
+            it.value.leases.retain(|(_, at)| at.distance(now) < LEASE_TIME);
             (Some(it.value), it.version)
         }))
     }
@@ -319,9 +300,7 @@ impl SieveStore {
         let (directory, mut owners) = (&*self.directory, BTreeMap::new());
         for (name, address) in self.addresses_in(owner, names).await? {
             let record = directory.account_by_address(&address).await?;
-            let is_doubtful = window
-                .as_ref()
-                .is_some_and(|it| it.is_doubtful(record.as_deref()));
+            let is_doubtful = window.as_ref().is_some_and(|it| it.is_doubtful(record.as_deref()));
             if is_doubtful && !has_variable(&address) {
                 owners.insert(name, NOBODY);
             } else if let Some(record) = record {
@@ -397,9 +376,7 @@ async fn names_in(texts: Vec<Vec<u8>>) -> Result<BTreeSet<String>, StoreError> {
     let parsing = tokio::task::spawn_blocking(move || {
         BTreeSet::from_iter(texts.iter().flat_map(|text| written_mailboxes(text)))
     });
-    parsing
-        .await
-        .map_err(|error| StoreError::Internal(error.to_string()))
+    parsing.await.map_err(|error| StoreError::Internal(error.to_string()))
 }
 
 /// Omits the owner's new address, which the user may have no right to know.
@@ -416,9 +393,7 @@ fn keeps_owner(name: &str, has_owner: bool) -> Diagnostic {
 
 fn stays_personal(name: &str) -> Diagnostic {
     let shared = format!("{OTHER_USERS}ADDRESS/FOLDER");
-    warning(format!(
-        "{name:?} stays a personal folder; for a shared one, write {shared:?}"
-    ))
+    warning(format!("{name:?} stays a personal folder; for a shared one, write {shared:?}"))
 }
 
 /// Each recipient has their own layout and domain, so such a name cannot be bound to one account.
@@ -430,9 +405,5 @@ fn follows_no_rename(name: &str) -> Diagnostic {
 }
 
 fn warning(message: String) -> Diagnostic {
-    Diagnostic {
-        line: 1,
-        column: 1,
-        message,
-    }
+    Diagnostic { line: 1, column: 1, message }
 }

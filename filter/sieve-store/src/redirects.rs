@@ -48,16 +48,13 @@ impl SieveStore {
         }
         Ok(match self.directory.resolve(target).await? {
             RecipientResolution::NoSuchUser => Some(SettingProblem::UnknownTarget(target.clone())),
-            RecipientResolution::TooManyTargets => Some(SettingProblem::Limit(format!(
-                "{target} has too many recipients"
-            ))),
-            RecipientResolution::Local {
-                accounts,
-                elsewhere,
-                external,
-            } if elsewhere.is_empty()
-                && external.iter().all(|to| to.account == Some(account))
-                && accounts.iter().all(|to| to.account == account) =>
+            RecipientResolution::TooManyTargets => {
+                Some(SettingProblem::Limit(format!("{target} has too many recipients")))
+            }
+            RecipientResolution::Local { accounts, elsewhere, external }
+                if elsewhere.is_empty()
+                    && external.iter().all(|to| to.account == Some(account))
+                    && accounts.iter().all(|to| to.account == account) =>
             {
                 Some(SettingProblem::OwnAddress(target.clone()))
             }
@@ -146,11 +143,7 @@ impl SieveStore {
             let Some(problem) = self.target_problem(account, &target).await? else {
                 continue;
             };
-            let warning = Diagnostic {
-                line,
-                column: 1,
-                message: problem.to_string(),
-            };
+            let warning = Diagnostic { line, column: 1, message: problem.to_string() };
             if bad_target == BadTarget::Refuse || self.forwarding_refusal(&target).await?.is_some()
             {
                 refusals.push((target.to_lowercase(), warning.clone(), problem));
@@ -167,10 +160,9 @@ impl SieveStore {
             }
         }
         match refusals.into_iter().next() {
-            Some((_, error, problem)) => Err(SieveError::RefusedRedirect(
-                CompileErrors(vec![error]),
-                problem,
-            )),
+            Some((_, error, problem)) => {
+                Err(SieveError::RefusedRedirect(CompileErrors(vec![error]), problem))
+            }
             None => Ok(warnings),
         }
     }

@@ -25,9 +25,7 @@ pub struct RuleFolder {
 
 /// Lists the folders of the enabled rules; none if the script is not the webmail's.
 pub fn rule_folders(text: &[u8]) -> Vec<RuleFolder> {
-    let enabled = rules(text)
-        .into_iter()
-        .filter(|rule| rule["isEnabled"] == true);
+    let enabled = rules(text).into_iter().filter(|rule| rule["isEnabled"] == true);
     enabled.flat_map(|rule| folders_of(&rule)).collect()
 }
 
@@ -41,16 +39,8 @@ impl SieveStore {
     ) -> Result<Vec<u8>, StoreError> {
         let mut folders: Vec<RuleFolder> = rules(&text).iter().flat_map(folders_of).collect();
         folders.retain(|folder| folder.account.is_none_or(|of| of == account));
-        for RuleFolder {
-            path,
-            id,
-            account: bound,
-        } in folders
-        {
-            let status = self
-                .mailstore
-                .status(account, MailboxRef::Name(path))
-                .await?;
+        for RuleFolder { path, id, account: bound } in folders {
+            let status = self.mailstore.status(account, MailboxRef::Name(path)).await?;
             if status.is_none_or(|status| status.id != id) {
                 let suffix = bound.map(|of| format!("@{of}")).unwrap_or_default();
                 let stale = format!(r#""mailboxId":"{id}{suffix}""#);
@@ -63,13 +53,8 @@ impl SieveStore {
 }
 
 pub(crate) fn rules(text: &[u8]) -> Vec<Value> {
-    let lines = text
-        .strip_prefix(HEADER)
-        .unwrap_or_default()
-        .split(|byte| *byte == b'\n');
-    lines
-        .filter_map(|line| serde_json::from_slice(line.strip_prefix(RULE_PREFIX)?).ok())
-        .collect()
+    let lines = text.strip_prefix(HEADER).unwrap_or_default().split(|byte| *byte == b'\n');
+    lines.filter_map(|line| serde_json::from_slice(line.strip_prefix(RULE_PREFIX)?).ok()).collect()
 }
 
 fn folders_of(rule: &Value) -> Vec<RuleFolder> {

@@ -98,10 +98,7 @@ fn check_vacation(vacation: &Vacation) -> Result<(), SieveError> {
             format!("the subject must be one line of at most {VACATION_SUBJECT_BYTES_MAX} bytes");
         return Err(invalid("subject", SettingProblem::Limit(reason)));
     }
-    for (property, body) in [
-        ("textBody", &vacation.text_body),
-        ("htmlBody", &vacation.html_body),
-    ] {
+    for (property, body) in [("textBody", &vacation.text_body), ("htmlBody", &vacation.html_body)] {
         let body = body.as_deref().unwrap_or_default();
         if body.len() > VACATION_BODY_BYTES_MAX || body.contains('\0') {
             let reason =
@@ -111,10 +108,7 @@ fn check_vacation(vacation: &Vacation) -> Result<(), SieveError> {
     }
     for (property, date) in [("fromDate", vacation.from), ("toDate", vacation.until)] {
         if date.is_some_and(|date| date < Timestamp(0) || date > DATE_MAX) {
-            return Err(invalid(
-                property,
-                SettingProblem::Dates("the year must be 1970 to 9999"),
-            ));
+            return Err(invalid(property, SettingProblem::Dates("the year must be 1970 to 9999")));
         }
     }
     match vacation.from.zip(vacation.until) {

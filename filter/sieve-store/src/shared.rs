@@ -43,9 +43,7 @@ impl SieveStore {
         if !self.mailstore.has_feature(Feature::Sieve).await? {
             return Ok(Vec::new());
         }
-        self.directory
-            .read(meta_query::shared_scripts(domain.cloned()))
-            .await
+        self.directory.read(meta_query::shared_scripts(domain.cloned())).await
     }
 
     /// Checks and stores a script of a domain, or of the site, and returns its warnings.
@@ -72,9 +70,7 @@ impl SieveStore {
         let script = self.compile_unrestricted(text).await?;
         let mut warnings = self.check_includes(None, &script).await?;
         warnings.extend_from_slice(script.warnings());
-        let owner = domain
-            .cloned()
-            .map_or(PolicySubject::Site, PolicySubject::Domain);
+        let owner = domain.cloned().map_or(PolicySubject::Site, PolicySubject::Domain);
         let save = Box::pin(self.write_shared(domain, name, Some(text.to_vec())));
         warnings.extend(self.save_with_names(owner, text, save).await?.1);
         Ok(warnings)

@@ -117,11 +117,7 @@ impl SieveStore {
         let SieveSnapshot { sieve, mut texts } = self.snapshot(account, selection).await?;
         let found = sieve.script(&script).zip(texts.pop());
         let (info, (_, text)) = found.ok_or(SieveError::NoSuchScript)?;
-        Ok(StoredScript {
-            info: info.clone(),
-            is_active: sieve.active == Some(info.id),
-            text,
-        })
+        Ok(StoredScript { info: info.clone(), is_active: sieve.active == Some(info.id), text })
     }
 
     /// Reads all that delivery needs in one round trip: the settings, and if a script is active,
@@ -152,8 +148,7 @@ impl SieveStore {
         account: AccountId,
         text: &[u8],
     ) -> Result<Vec<Diagnostic>, SieveError> {
-        self.check_script(account, text, ScriptSelection::All, BadTarget::Warn)
-            .await
+        self.check_script(account, text, ScriptSelection::All, BadTarget::Warn).await
     }
 
     /// Checks that a script of `size` bytes could be stored under `name` (RFC 5804 §2.5).
@@ -224,9 +219,7 @@ impl SieveStore {
         let Some(text) = text else {
             return saved(save.await?, Vec::new());
         };
-        let mut warnings = self
-            .check_script(account, text, stored, BadTarget::Refuse)
-            .await?;
+        let mut warnings = self.check_script(account, text, stored, BadTarget::Refuse).await?;
         let owner = PolicySubject::Account(account);
         let (changed, name_warnings) = self.save_with_names(owner, text, save).await?;
         warnings.extend(name_warnings);
@@ -311,13 +304,8 @@ impl SieveStore {
             return Err(SieveError::NoSuchScript);
         }
         let mut sequence = self.mailstore.open_operation_sequence().await?;
-        let operation = account_operation::sieve(SieveOperation {
-            if_in_state,
-            change,
-        });
-        let outcome = self
-            .mailstore
-            .write_account(&mut sequence, account, operation);
+        let operation = account_operation::sieve(SieveOperation { if_in_state, change });
+        let outcome = self.mailstore.write_account(&mut sequence, account, operation);
         match outcome.await? {
             Ok(outcome) => Ok(outcome?),
             Err(CommandRefusal::NoSuchAccount) => Err(SieveError::NoSuchAccount),
@@ -345,9 +333,7 @@ impl SieveStore {
     ) -> Result<Vec<Diagnostic>, SieveError> {
         self.check_size(text.len() as u64)?;
         let script = self.compile_unrestricted(text).await?;
-        let mut warnings = self
-            .check_redirects(account, &script, stored, bad_target)
-            .await?;
+        let mut warnings = self.check_redirects(account, &script, stored, bad_target).await?;
         warnings.extend(self.check_includes(Some(account), &script).await?);
         warnings.extend_from_slice(script.warnings());
         warnings.sort_by_key(|warning| warning.line);
@@ -393,9 +379,5 @@ impl SieveStore {
 fn saved(changed: SieveChanged, warnings: Vec<Diagnostic>) -> Result<SavedScript, SieveError> {
     let no_id = || StoreError::Internal("the stored Sieve script has no ID".to_owned());
     let id = changed.script.ok_or_else(no_id)?;
-    Ok(SavedScript {
-        id,
-        changed,
-        warnings,
-    })
+    Ok(SavedScript { id, changed, warnings })
 }

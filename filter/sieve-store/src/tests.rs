@@ -23,10 +23,7 @@ fn named(name: &str) -> ScriptRef {
 }
 
 fn forward_to(targets: &[&str]) -> Forwarding {
-    Forwarding {
-        targets: targets.iter().copied().map(address).collect(),
-        ..Forwarding::default()
-    }
+    Forwarding { targets: targets.iter().copied().map(address).collect(), ..Forwarding::default() }
 }
 
 /// Returns a cluster with ann@a.test and bob@a.test, its service, and Ann's account.
@@ -57,12 +54,7 @@ fn code<T: std::fmt::Debug>(result: Result<T, SieveError>) -> &'static str {
 fn actions(script: &str, now: i64) -> Vec<ActionKind> {
     let script = mailrook_sieve::compile(script.as_bytes(), &Default::default()).unwrap();
     let message = Message::parse(b"To: ann@a.test\r\n\r\n");
-    let envelope = Envelope {
-        from: "carol@b.test",
-        to: "ann@a.test",
-        other_to: &[],
-        auth: None,
-    };
+    let envelope = Envelope { from: "carol@b.test", to: "ann@a.test", other_to: &[], auth: None };
     let input = Input::new(&message, envelope, now);
     let chain = [ChainEntry::new("generated", &script)];
     let Run::Done(outcome) = mailrook_sieve::run(&chain, &input, &mut Facts::default()) else {
@@ -74,10 +66,7 @@ fn actions(script: &str, now: i64) -> Vec<ActionKind> {
 }
 
 fn reply(vacation: &Vacation, now: i64) -> Option<mailrook_sieve::Vacation> {
-    let sieve = AccountSieve {
-        vacation: vacation.clone(),
-        ..AccountSieve::default()
-    };
+    let sieve = AccountSieve { vacation: vacation.clone(), ..AccountSieve::default() };
     let mut actions = actions(&vacation_script(&sieve)?, now).into_iter();
     actions.find_map(|action| match action {
         ActionKind::Vacation(reply) => Some(reply),
@@ -112,10 +101,7 @@ async fn a_script_keeps_its_id_and_bytes_and_wakes_watchers() {
 
 #[tokio::test]
 async fn refusals_have_managesieve_codes() {
-    let config = SieveConfig {
-        scripts_max: 2,
-        ..SieveConfig::default()
-    };
+    let config = SieveConfig { scripts_max: 2, ..SieveConfig::default() };
     let (cluster, store, ann) = start(config).await;
     for name in ["a", "b"] {
         store.create(ann, name, KEEP, None).await.unwrap();
@@ -123,27 +109,12 @@ async fn refusals_have_managesieve_codes() {
     store.activate(ann, Some(named("a")), None).await.unwrap();
     assert_eq!(code(store.get(ann, named("A")).await), "NONEXISTENT");
     assert_eq!(code(store.delete(ann, named("a"), None).await), "ACTIVE");
-    assert_eq!(
-        code(store.create(ann, "a", KEEP, None).await),
-        "ALREADYEXISTS"
-    );
-    assert_eq!(
-        code(store.rename(ann, named("b"), "a", None).await),
-        "ALREADYEXISTS"
-    );
-    assert_eq!(
-        code(store.put(ann, "c", KEEP, None).await),
-        "QUOTA/MAXSCRIPTS"
-    );
-    assert_eq!(
-        code(store.have_space(ann, "c", 1).await),
-        "QUOTA/MAXSCRIPTS"
-    );
+    assert_eq!(code(store.create(ann, "a", KEEP, None).await), "ALREADYEXISTS");
+    assert_eq!(code(store.rename(ann, named("b"), "a", None).await), "ALREADYEXISTS");
+    assert_eq!(code(store.put(ann, "c", KEEP, None).await), "QUOTA/MAXSCRIPTS");
+    assert_eq!(code(store.have_space(ann, "c", 1).await), "QUOTA/MAXSCRIPTS");
     store.have_space(ann, "b", 1 << 20).await.unwrap();
-    assert_eq!(
-        code(store.have_space(ann, "b", u64::MAX).await),
-        "QUOTA/MAXSIZE"
-    );
+    assert_eq!(code(store.have_space(ann, "b", u64::MAX).await), "QUOTA/MAXSIZE");
     cluster.set_reachable(false);
     assert_eq!(code(store.list(ann).await), "TRYLATER");
 }
@@ -173,11 +144,8 @@ fn names_follow_rfc_5804() {
 
 #[tokio::test]
 async fn forwarding_obeys_the_site() {
-    let config = SieveConfig {
-        remote_forwarding: false,
-        redirects_max: 1,
-        ..SieveConfig::default()
-    };
+    let config =
+        SieveConfig { remote_forwarding: false, redirects_max: 1, ..SieveConfig::default() };
     let (_, store, ann) = start(config).await;
     for (targets, reason) in [
         (&["x@b.test"][..], "remote addresses"),
@@ -198,10 +166,7 @@ async fn forwarding_obeys_the_site() {
     store.check(ann, b"redirect \"bob@a.test\";").await.unwrap();
     let remote = store.check(ann, b"keep;\nredirect \"x@b.test\";").await;
     let error = remote.unwrap_err().to_string();
-    assert!(
-        error.starts_with("line 2") && error.contains("remote"),
-        "{error}"
-    );
+    assert!(error.starts_with("line 2") && error.contains("remote"), "{error}");
 }
 
 #[tokio::test]
@@ -320,19 +285,13 @@ async fn stored_remote_targets_may_stay_after_the_site_forbids_them() {
     store.put(ann, "a", both, None).await.unwrap();
     let forwarding = forward_to(&["x@b.test", "y@b.test"]);
     store.set_forwarding(ann, forwarding, None).await.unwrap();
-    let config = SieveConfig {
-        remote_forwarding: false,
-        ..SieveConfig::default()
-    };
+    let config = SieveConfig { remote_forwarding: false, ..SieveConfig::default() };
     let cluster = Arc::new(cluster);
     let store = SieveStore::new(cluster.clone(), cluster, config);
 
     let one = br#"redirect "X@b.test";"#;
     assert_eq!(store.check(ann, one).await.unwrap().len(), 1);
-    store
-        .update(ann, named("a"), None, Some(one), None)
-        .await
-        .unwrap();
+    store.update(ann, named("a"), None, Some(one), None).await.unwrap();
     let saved = store.put(ann, "a", one, None).await.unwrap();
     assert!(saved.warnings[0].message.contains("remote"));
     for (name, text, target) in [("a", &both[..], "y@b.test"), ("b", &one[..], "X@b.test")] {
@@ -348,10 +307,7 @@ async fn stored_remote_targets_may_stay_after_the_site_forbids_them() {
 #[tokio::test]
 async fn unreachable_redirects_warn_on_put_and_are_refused_elsewhere_if_new() {
     let (_, store, ann) = start(SieveConfig::default()).await;
-    for (target, reason) in [
-        ("bop@a.test", "does not exist"),
-        ("bob@gmail", "incomplete"),
-    ] {
+    for (target, reason) in [("bop@a.test", "does not exist"), ("bob@gmail", "incomplete")] {
         let text = format!("keep;\nredirect \"{target}\";").into_bytes();
         let error = store.create(ann, target, &text, None).await.unwrap_err();
         assert!(error.to_string().contains(reason), "{error}");
@@ -394,10 +350,7 @@ async fn a_missing_include_is_a_warning_unless_optional() {
         |warnings: Vec<Diagnostic>| Vec::from_iter(warnings.iter().map(|warning| warning.line));
     let saved = store.put(ann, "main", text, None).await.unwrap();
     assert_eq!(lines(saved.warnings), [2, 3]);
-    assert_eq!(
-        lines(store.put_shared(None, BEFORE, text).await.unwrap()),
-        [3]
-    );
+    assert_eq!(lines(store.put_shared(None, BEFORE, text).await.unwrap()), [3]);
     store.put(ann, "part", b"keep;", None).await.unwrap();
     assert_eq!(lines(store.check(ann, text).await.unwrap()), [3]);
     store.put_shared(None, "part", b"keep;").await.unwrap();
@@ -414,19 +367,10 @@ async fn includers_are_found_from_the_running_scripts() {
         store.put_shared(None, name, site.as_bytes()).await.unwrap();
     }
     assert_eq!(store.includer(ann, "b").await.unwrap(), None);
-    store
-        .activate(ann, Some(named(BEFORE)), None)
-        .await
-        .unwrap();
+    store.activate(ann, Some(named(BEFORE)), None).await.unwrap();
     for (name, expected) in [("b", Some(BEFORE)), ("c", Some("b")), ("d", None)] {
-        assert_eq!(
-            store.includer(ann, name).await.unwrap().as_deref(),
-            expected
-        );
-        assert_eq!(
-            store.site_includer(name).await.unwrap().as_deref(),
-            expected
-        );
+        assert_eq!(store.includer(ann, name).await.unwrap().as_deref(), expected);
+        assert_eq!(store.site_includer(name).await.unwrap().as_deref(), expected);
     }
 }
 

@@ -64,11 +64,7 @@ impl Address {
             true => [&local[..], b"@", &domain].concat(),
             false => [b"\"", &escape(&local, b"\"\\")[..], b"\"@", &domain].concat(),
         };
-        Self {
-            all,
-            local: Some(local),
-            domain: Some(domain),
-        }
+        Self { all, local: Some(local), domain: Some(domain) }
     }
 
     /// Returns a part, if the address has it.
@@ -98,10 +94,7 @@ impl Address {
 /// domain in lower case.
 pub(crate) fn parse_outgoing(text: &[u8]) -> Result<String, String> {
     outgoing(text).ok_or_else(|| {
-        format!(
-            "invalid address {}: expected one address such as user@example.org",
-            quoted(text)
-        )
+        format!("invalid address {}: expected one address such as user@example.org", quoted(text))
     })
 }
 
@@ -110,10 +103,7 @@ fn outgoing(text: &[u8]) -> Option<String> {
     if text.contains(char::is_control) {
         return None;
     }
-    let address = match text
-        .strip_suffix('>')
-        .and_then(|text| text.rsplit_once('<'))
-    {
+    let address = match text.strip_suffix('>').and_then(|text| text.rsplit_once('<')) {
         Some((name, _)) if name.contains('@') && unquote(name.trim_ascii()).is_none() => {
             return None;
         }
@@ -121,13 +111,9 @@ fn outgoing(text: &[u8]) -> Option<String> {
         None => text,
     };
     let (local, domain) = address.rsplit_once('@')?;
-    let literal = domain
-        .strip_prefix('[')
-        .and_then(|rest| rest.strip_suffix(']'));
+    let literal = domain.strip_prefix('[').and_then(|rest| rest.strip_suffix(']'));
     let is_domain = match literal {
-        Some(literal) => literal
-            .split(':')
-            .all(|part| part.bytes().all(is_dot_atom_byte)),
+        Some(literal) => literal.split(':').all(|part| part.bytes().all(is_dot_atom_byte)),
         None => domain.split('.').all(|label| is_dot_atom(label.as_bytes())),
     };
     let is_local = is_dot_atom(local.as_bytes()) || unquote(local).is_some();

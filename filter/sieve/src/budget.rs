@@ -26,10 +26,7 @@ pub(crate) struct Budget {
 
 impl Budget {
     pub fn new(max: u64) -> Self {
-        Self {
-            used: Cell::new(0),
-            max,
-        }
+        Self { used: Cell::new(0), max }
     }
 
     pub fn used(&self) -> u64 {
@@ -50,9 +47,6 @@ impl Budget {
 
     /// Charges for parsing or rewriting a string.
     pub fn charge_parsing(&self, len: usize) -> Fallible<()> {
-        self.charge(
-            len.saturating_mul(PARSED_BYTE_STEPS)
-                .saturating_add(OPERATION_STEPS),
-        )
+        self.charge(len.saturating_mul(PARSED_BYTE_STEPS).saturating_add(OPERATION_STEPS))
     }
 }

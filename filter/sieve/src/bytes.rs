@@ -21,9 +21,7 @@ pub(crate) fn truncated(bytes: &[u8], bytes_max: usize) -> &[u8] {
         return bytes;
     }
     let mut ends = (bytes_max.saturating_sub(3)..=bytes_max).rev();
-    &bytes[..ends
-        .find(|&end| starts_character(bytes[end]))
-        .unwrap_or(bytes_max)]
+    &bytes[..ends.find(|&end| starts_character(bytes[end])).unwrap_or(bytes_max)]
 }
 
 /// Returns at most `count` characters.

@@ -47,11 +47,8 @@ pub const NOTIFY_METHODS: &[&str] = &["mailto"];
 const DEPRECATED: &[&str] = &["imapflags", "notify"];
 
 /// Extensions that are implicitly enabled by another extension.
-const IMPLIED: &[(&str, &str)] = &[
-    ("imapflags", "imap4flags"),
-    ("spamtestplus", "spamtest"),
-    ("vacation-seconds", "vacation"),
-];
+const IMPLIED: &[(&str, &str)] =
+    &[("imapflags", "imap4flags"), ("spamtestplus", "spamtest"), ("vacation-seconds", "vacation")];
 
 /// Returns the extensions that requiring `name` enables; none if it is unknown.
 pub(crate) fn enabled_by(name: &[u8]) -> Vec<&'static str> {

@@ -18,10 +18,7 @@ pub(crate) fn parse_zone(text: &[u8]) -> Result<i32, String> {
             let minutes = digit(0) * 600 + digit(1) * 60 + digit(2) * 10 + digit(3);
             Ok(if *sign == b'-' { -minutes } else { minutes })
         }
-        _ => Err(format!(
-            "invalid time zone {}: expected one such as \"+0100\"",
-            quoted(text)
-        )),
+        _ => Err(format!("invalid time zone {}: expected one such as \"+0100\"", quoted(text))),
     }
 }
 
@@ -35,22 +32,8 @@ pub(crate) fn offset_minutes(zone: Tz, seconds: i64) -> i32 {
 pub(crate) fn format_part(part: &[u8], seconds: i64, zone_minutes: i32) -> Option<String> {
     let local_seconds = seconds.checked_add(i64::from(zone_minutes) * 60)?;
     let local = DateTime::from_timestamp(local_seconds, 0)?;
-    let date = || {
-        format!(
-            "{:04}-{:02}-{:02}",
-            local.year(),
-            local.month(),
-            local.day()
-        )
-    };
-    let time = || {
-        format!(
-            "{:02}:{:02}:{:02}",
-            local.hour(),
-            local.minute(),
-            local.second()
-        )
-    };
+    let date = || format!("{:04}-{:02}-{:02}", local.year(), local.month(), local.day());
+    let time = || format!("{:02}:{:02}:{:02}", local.hour(), local.minute(), local.second());
     let zone = |separator: &str| {
         let sign = if zone_minutes < 0 { '-' } else { '+' };
         let minutes = zone_minutes.unsigned_abs();

@@ -51,10 +51,7 @@ pub(crate) struct Problem {
 
 impl Position {
     pub fn problem(self, message: impl Into<String>) -> Problem {
-        Problem {
-            at: self,
-            message: message.into(),
-        }
+        Problem { at: self, message: message.into() }
     }
 }
 

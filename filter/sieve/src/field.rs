@@ -44,20 +44,11 @@ impl<'a> Field<'a> {
     /// Builds a field, folded and encoded as needed (RFC 5293 §4). No value can start another field.
     pub fn compose(name: &[u8], value: &[u8]) -> Self {
         let value = lossy(value).replace("\r\n ", " ").replace("\r\n\t", " ");
-        let value = value
-            .trim_ascii()
-            .replace("\r\n", " ")
-            .replace(['\r', '\n'], " ");
-        let is_plain = value
-            .bytes()
-            .all(|byte| matches!(byte, b' '..=b'~' | b'\t'))
+        let value = value.trim_ascii().replace("\r\n", " ").replace(['\r', '\n'], " ");
+        let is_plain = value.bytes().all(|byte| matches!(byte, b' '..=b'~' | b'\t'))
             && value.split(' ').all(|word| word.len() <= WORD_BYTES_MAX)
             && !value.contains(&" ".repeat(LINE_BYTES));
-        let value = if is_plain {
-            value
-        } else {
-            encode_words(&value)
-        };
+        let value = if is_plain { value } else { encode_words(&value) };
         let mut raw = [name, b":"].concat();
         let mut line_start = 0;
         for (position, word) in value.split(' ').enumerate() {
@@ -74,12 +65,7 @@ impl<'a> Field<'a> {
     }
 
     fn new(name: Cow<'a, [u8]>, raw: Cow<'a, [u8]>) -> Self {
-        Self {
-            name,
-            raw,
-            text: OnceLock::new(),
-            addresses: OnceLock::new(),
-        }
+        Self { name, raw, text: OnceLock::new(), addresses: OnceLock::new() }
     }
 
     pub fn has_name(&self, name: &[u8]) -> bool {
@@ -114,16 +100,13 @@ impl<'a> Field<'a> {
     }
 
     pub fn addresses(&self) -> &[Address] {
-        self.addresses
-            .get_or_init(|| Address::parse_field(self.value(), self.text()))
+        self.addresses.get_or_init(|| Address::parse_field(self.value(), self.text()))
     }
 }
 
 /// Checks a `field-name` (RFC 5322 §3.6.8).
 pub(crate) fn check_field_name(name: &[u8]) -> Result<(), String> {
-    let is_legal = name
-        .iter()
-        .all(|&byte| byte.is_ascii_graphic() && byte != b':');
+    let is_legal = name.iter().all(|&byte| byte.is_ascii_graphic() && byte != b':');
     if is_legal && (1..=WORD_BYTES_MAX).contains(&name.len()) {
         return Ok(());
     }

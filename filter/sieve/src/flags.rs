@@ -11,8 +11,7 @@ const SYSTEM_FLAGS: [&str; 5] = ["\\Answered", "\\Deleted", "\\Draft", "\\Flagge
 const SPECIAL_USE_BYTES_MAX: usize = 255;
 
 pub(crate) fn words(list: &[u8]) -> impl Iterator<Item = &[u8]> {
-    list.split(|&byte| byte == b' ')
-        .filter(|word| !word.is_empty())
+    list.split(|&byte| byte == b' ').filter(|word| !word.is_empty())
 }
 
 /// True for a flag that a client could store (RFC 9051 §9).
@@ -54,9 +53,7 @@ pub(crate) fn parse_special_use(text: &[u8]) -> Result<String, String> {
 }
 
 fn system_flag(flag: &[u8]) -> Option<&'static str> {
-    SYSTEM_FLAGS
-        .into_iter()
-        .find(|name| name.as_bytes().eq_ignore_ascii_case(flag))
+    SYSTEM_FLAGS.into_iter().find(|name| name.as_bytes().eq_ignore_ascii_case(flag))
 }
 
 fn is_atom(text: &[u8]) -> bool {

@@ -22,11 +22,7 @@ pub struct ChainEntry<'a> {
 impl<'a> ChainEntry<'a> {
     /// Creates an entry with `joins_next` off.
     pub fn new(name: &'a str, script: &'a Script) -> Self {
-        Self {
-            name,
-            script,
-            joins_next: false,
-        }
+        Self { name, script, joins_next: false }
     }
 }
 
@@ -55,10 +51,7 @@ impl<'a> Input<'a> {
             message,
             prefix: &[],
             envelope,
-            environment: Environment {
-                now,
-                ..Environment::default()
-            },
+            environment: Environment { now, ..Environment::default() },
             limits: Limits::default(),
             trace: false,
         }

@@ -16,12 +16,7 @@ pub struct Limits {
 
 impl Default for Limits {
     fn default() -> Self {
-        Self {
-            actions_max: 32,
-            redirects_max: 4,
-            notifications_max: 4,
-            steps_max: 500_000_000,
-        }
+        Self { actions_max: 32, redirects_max: 4, notifications_max: 4, steps_max: 500_000_000 }
     }
 }
 

@@ -9,11 +9,8 @@ use crate::field::check_field_name;
 use crate::limits::NOTIFY_RECIPIENTS_MAX;
 
 /// Everything but the unreserved characters of RFC 3986 §2.3.
-pub(crate) const RESERVED: &AsciiSet = &NON_ALPHANUMERIC
-    .remove(b'-')
-    .remove(b'.')
-    .remove(b'_')
-    .remove(b'~');
+pub(crate) const RESERVED: &AsciiSet =
+    &NON_ALPHANUMERIC.remove(b'-').remove(b'.').remove(b'_').remove(b'~');
 
 /// `:importance` when none is given (RFC 5435 §3.4).
 pub(crate) const IMPORTANCE_NORMAL: u8 = 2;
@@ -44,10 +41,7 @@ pub(crate) fn parse_method(uri: &[u8]) -> Result<Notify, String> {
 pub(crate) fn parse_importance(text: &[u8]) -> Result<u8, String> {
     match text {
         [digit @ b'1'..=b'3'] => Ok(digit - b'0'),
-        _ => Err(format!(
-            "invalid importance {}: expected \"1\", \"2\" or \"3\"",
-            quoted(text)
-        )),
+        _ => Err(format!("invalid importance {}: expected \"1\", \"2\" or \"3\"", quoted(text))),
     }
 }
 
@@ -56,23 +50,14 @@ fn parse(uri: &[u8]) -> Result<Notify, String> {
         Some((scheme, rest)) if scheme.eq_ignore_ascii_case(b"mailto:") => rest,
         _ => return Err("only mailto: is supported".into()),
     };
-    if rest
-        .iter()
-        .any(|&byte| byte == b' ' || byte.is_ascii_control())
-    {
+    if rest.iter().any(|&byte| byte == b' ' || byte.is_ascii_control()) {
         return Err("spaces and control characters must be percent-encoded".into());
     }
-    let mut notify = Notify {
-        method: lossy(uri),
-        importance: IMPORTANCE_NORMAL,
-        ..Notify::default()
-    };
+    let mut notify =
+        Notify { method: lossy(uri), importance: IMPORTANCE_NORMAL, ..Notify::default() };
     let (path, query) = split(rest, b'?').unwrap_or((rest, &[]));
     add_recipients(&mut notify, &decode(path)?, false)?;
-    for field in query
-        .split(|&byte| byte == b'&')
-        .filter(|field| !field.is_empty())
-    {
+    for field in query.split(|&byte| byte == b'&').filter(|field| !field.is_empty()) {
         let (name, value) = split(field, b'=').ok_or("expected name=value after '?' and '&'")?;
         add_field(&mut notify, decode(name)?, decode(value)?)?;
     }
@@ -86,9 +71,7 @@ fn add_field(notify: &mut Notify, name: String, value: String) -> Result<(), Str
         "cc" => add_recipients(notify, &value, true)?,
         "body" => notify.body = Some(value),
         name if IGNORED_FIELDS.contains(&name) => {}
-        name if IGNORED_PREFIXES
-            .iter()
-            .any(|prefix| name.starts_with(prefix)) => {}
+        name if IGNORED_PREFIXES.iter().any(|prefix| name.starts_with(prefix)) => {}
         _ if notify.headers.len() == HEADERS_MAX => {
             return Err(format!("more than {HEADERS_MAX} header fields"));
         }
@@ -106,12 +89,7 @@ fn add_recipients(notify: &mut Notify, list: &str, is_cc: bool) -> Result<(), St
         if notify.to.len() + notify.cc.len() == NOTIFY_RECIPIENTS_MAX {
             return Err(format!("more than {NOTIFY_RECIPIENTS_MAX} recipients"));
         }
-        if is_cc {
-            &mut notify.cc
-        } else {
-            &mut notify.to
-        }
-        .push(address);
+        if is_cc { &mut notify.cc } else { &mut notify.to }.push(address);
     }
     Ok(())
 }
@@ -122,8 +100,7 @@ fn split(text: &[u8], separator: u8) -> Option<(&[u8], &[u8])> {
 
 fn decode(text: &[u8]) -> Result<String, String> {
     let is_escape = |at: usize| {
-        text.get(at + 1..at + 3)
-            .is_some_and(|hex| hex.iter().all(u8::is_ascii_hexdigit))
+        text.get(at + 1..at + 3).is_some_and(|hex| hex.iter().all(u8::is_ascii_hexdigit))
     };
     if !memchr::memchr_iter(b'%', text).all(is_escape) {
         return Err("'%' must be followed by two hexadecimal digits".into());

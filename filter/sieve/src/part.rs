@@ -56,14 +56,10 @@ impl Part {
 
     /// Returns the strings that `body :content` tests.
     pub fn contents<'a>(&'a self, raw: &'a [u8]) -> impl Iterator<Item = &'a [u8]> {
-        self.ranges
-            .iter()
-            .map(move |range| match self.is_container {
-                true => slice_range(raw, range.clone()),
-                false => self
-                    .decoded
-                    .get_or_init(|| self.decode(slice_range(raw, range.clone()))),
-            })
+        self.ranges.iter().map(move |range| match self.is_container {
+            true => slice_range(raw, range.clone()),
+            false => self.decoded.get_or_init(|| self.decode(slice_range(raw, range.clone()))),
+        })
     }
 
     /// Returns the decoded body without HTML markup; nothing for a container.
@@ -86,10 +82,7 @@ impl Part {
     }
 
     fn is_html(&self) -> bool {
-        matches!(
-            self.content_type.as_str(),
-            "text/html" | "application/xhtml+xml"
-        )
+        matches!(self.content_type.as_str(), "text/html" | "application/xhtml+xml")
     }
 
     fn decode(&self, body: &[u8]) -> Vec<u8> {
@@ -104,20 +97,16 @@ impl Part {
 /// Appends a part and its descendants. The MIME parser bounds the depth.
 fn flatten(raw: &[u8], part: &BodyPart, parts: &mut Vec<Part>) {
     let (children, ranges) = match &part.content {
-        PartContent::Multipart(multipart) => (
-            &multipart.parts[..],
-            prologue_and_epilogue(raw, part, &multipart.parts),
-        ),
+        PartContent::Multipart(multipart) => {
+            (&multipart.parts[..], prologue_and_epilogue(raw, part, &multipart.parts))
+        }
         PartContent::Message { body, .. } => {
             (std::slice::from_ref(&**body), vec![header_range(body)])
         }
         PartContent::Text(_) | PartContent::Basic => (&[][..], vec![body_range(part)]),
     };
     let fields = &part.fields;
-    let charset = fields
-        .parameters
-        .iter()
-        .find(|(name, _)| name.eq_ignore_ascii_case("charset"));
+    let charset = fields.parameters.iter().find(|(name, _)| name.eq_ignore_ascii_case("charset"));
     let index = parts.len();
     parts.push(Part {
         end: 0,
@@ -148,8 +137,5 @@ fn prologue_and_epilogue(raw: &[u8], part: &BodyPart, children: &[BodyPart]) -> 
     let prologue = prologue.strip_suffix(b"\r").unwrap_or(prologue);
     let after = slice_range(raw, body_range(last).end..body.end).trim_ascii_start();
     let epilogue_len = memchr::memchr(b'\n', after).map_or(0, |at| after.len() - at - 1);
-    vec![
-        body.start..body.start + prologue.len(),
-        body.end - epilogue_len..body.end,
-    ]
+    vec![body.start..body.start + prologue.len(), body.end - epilogue_len..body.end]
 }

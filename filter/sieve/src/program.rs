@@ -35,31 +35,11 @@ pub(crate) enum CommandKind {
 /// Command that changes variables, flags or the header.
 #[derive(Debug)]
 pub(crate) enum Change {
-    Set {
-        variable: Variable,
-        modifiers: Vec<Modifier>,
-        value: Text,
-    },
-    ExtractText {
-        variable: Variable,
-        modifiers: Vec<Modifier>,
-        first: Option<usize>,
-    },
-    Flags {
-        operation: FlagOperation,
-        variable: Variable,
-        flags: Vec<Text>,
-    },
-    AddHeader {
-        name: Text,
-        value: Text,
-        last: bool,
-    },
-    DeleteHeader {
-        name: Text,
-        index: Option<Index>,
-        matcher: Option<Matcher>,
-    },
+    Set { variable: Variable, modifiers: Vec<Modifier>, value: Text },
+    ExtractText { variable: Variable, modifiers: Vec<Modifier>, first: Option<usize> },
+    Flags { operation: FlagOperation, variable: Variable, flags: Vec<Text> },
+    AddHeader { name: Text, value: Text, last: bool },
+    DeleteHeader { name: Text, index: Option<Index>, matcher: Option<Matcher> },
 }
 
 #[derive(Clone, Copy, Debug)]
@@ -73,21 +53,12 @@ pub(crate) enum FlagOperation {
 pub(crate) enum ActionCommand {
     Store(StoreCommand),
     Discard,
-    Redirect {
-        address: Text,
-        copy: bool,
-    },
-    Reject {
-        reason: Text,
-        extended: bool,
-    },
+    Redirect { address: Text, copy: bool },
+    Reject { reason: Text, extended: bool },
     Vacation(VacationCommand),
     Notify(NotifyCommand),
     OldNotify(OldNotifyCommand),
-    Denotify {
-        id: Option<Matcher>,
-        importance: Option<u8>,
-    },
+    Denotify { id: Option<Matcher>, importance: Option<u8> },
 }
 
 #[derive(Debug, Default)]
@@ -173,15 +144,9 @@ impl Test {
 #[derive(Debug)]
 pub(crate) enum Check {
     Exists(Fields),
-    Size {
-        over: bool,
-        limit: u64,
-    },
+    Size { over: bool, limit: u64 },
     MailboxExists(Vec<Text>),
-    SpecialUseExists {
-        mailbox: Option<Text>,
-        attributes: Vec<Text>,
-    },
+    SpecialUseExists { mailbox: Option<Text>, attributes: Vec<Text> },
     Duplicate(DuplicateTest),
     ValidNotifyMethod(Vec<Text>),
 }
@@ -242,13 +207,7 @@ pub(crate) struct Index {
 impl Index {
     /// Returns the selected position among `count` fields.
     pub fn position(self, count: usize) -> Option<usize> {
-        (self.skip < count).then(|| {
-            if self.from_end {
-                count - 1 - self.skip
-            } else {
-                self.skip
-            }
-        })
+        (self.skip < count).then(|| if self.from_end { count - 1 - self.skip } else { self.skip })
     }
 }
 

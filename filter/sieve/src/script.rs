@@ -15,10 +15,7 @@ pub struct CompileOptions {
 
 impl Default for CompileOptions {
     fn default() -> Self {
-        Self {
-            script_bytes_max: SCRIPT_BYTES_MAX,
-            disabled_extensions: Vec::new(),
-        }
+        Self { script_bytes_max: SCRIPT_BYTES_MAX, disabled_extensions: Vec::new() }
     }
 }
 

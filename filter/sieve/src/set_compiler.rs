@@ -23,10 +23,6 @@ impl SetCompiler {
         }
         let message = "the account's scripts have too many regular expressions in total; \
                        remove scripts that are not used";
-        Err(CompileErrors(vec![Diagnostic {
-            line: 1,
-            column: 1,
-            message: message.into(),
-        }]))
+        Err(CompileErrors(vec![Diagnostic { line: 1, column: 1, message: message.into() }]))
     }
 }

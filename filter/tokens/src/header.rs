@@ -25,9 +25,7 @@ pub(super) fn read_header(
     root: &BodyPart,
 ) {
     let text = |value: &Option<Box<[u8]>>| {
-        value
-            .as_deref()
-            .map(|value| word::normalize(&decode_header(value)))
+        value.as_deref().map(|value| word::normalize(&decode_header(value)))
     };
     match text(&envelope.subject) {
         Some(subject) => {

@@ -47,9 +47,8 @@ const VOID: [&str; 13] = [
 ];
 
 /// Elements whose use differs between newsletters, forgeries and personal mail.
-const CHARACTERISTIC_ELEMENTS: [&str; 9] = [
-    "font", "form", "iframe", "img", "input", "object", "script", "style", "table",
-];
+const CHARACTERISTIC_ELEMENTS: [&str; 9] =
+    ["font", "form", "iframe", "img", "input", "object", "script", "style", "table"];
 
 /// CSS declarations, without spaces, that hide an element. `0` does not match `0.8`.
 const HIDING_STYLES: [&str; 6] = [
@@ -111,10 +110,7 @@ impl<'a> HtmlReader<'a> {
     }
 
     fn open(&mut self, name: &'a str, attributes: &str) {
-        if let Some(mark) = CHARACTERISTIC_ELEMENTS
-            .into_iter()
-            .find(|telling| *telling == name)
-        {
+        if let Some(mark) = CHARACTERISTIC_ELEMENTS.into_iter().find(|telling| *telling == name) {
             self.add_trait(mark);
         }
         let mut hides = false;
@@ -270,20 +266,14 @@ mod tests {
             text("<p>v<b>ia</b><!-- x -->gra<p>fr&eacute;e &#65;&#x42; &amp;&nbsp;&unknown; 1 < 2"),
             "viagra frée AB & &unknown; 1 < 2"
         );
-        assert_eq!(
-            text("<style>a { b }</style>x<script>if (a<b) c</script>y"),
-            "x y"
-        );
+        assert_eq!(text("<style>a { b }</style>x<script>if (a<b) c</script>y"), "x y");
         assert_eq!(text("a<a title=\"x > y\" href='z'>b</a>c"), "abc");
     }
 
     #[test]
     fn all_entities_are_decoded_in_any_case() {
         let markup = "<P>DVO&Rcaron;&Aacute;K &rarr; V&ZeroWidthSpace;IA &LT;b&GT; it&rsquo;s";
-        assert_eq!(
-            text(&lowercase_markup(markup)),
-            "dvořák → v\u{200b}ia <b> it's"
-        );
+        assert_eq!(text(&lowercase_markup(markup)), "dvořák → v\u{200b}ia <b> it's");
     }
 
     #[test]
@@ -321,18 +311,9 @@ mod tests {
 
     #[test]
     fn what_has_no_end_ends() {
-        for markup in [
-            "<",
-            "</",
-            "<a",
-            "<a b=\"c",
-            "<!--",
-            "<style>x",
-            "<a b='>x",
-            "&",
-            "&#",
-            "&#x110000;",
-        ] {
+        for markup in
+            ["<", "</", "<a", "<a b=\"c", "<!--", "<style>x", "<a b='>x", "&", "&#", "&#x110000;"]
+        {
             read_html(markup);
             read_html(&markup.repeat(1000));
         }

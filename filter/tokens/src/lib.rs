@@ -78,10 +78,8 @@ impl MessageTokens {
 
     /// Like `from_message`, with the text of each token for display.
     pub fn with_names(message: &[u8]) -> (MessageTokens, HashMap<TokenHash, String>) {
-        let mut collector = TokenCollector {
-            names: Some(HashMap::new()),
-            ..TokenCollector::default()
-        };
+        let mut collector =
+            TokenCollector { names: Some(HashMap::new()), ..TokenCollector::default() };
         collector.read(message);
         let names = collector.names.take().unwrap_or_default();
         (collector.finish(), names)
@@ -164,11 +162,7 @@ impl TokenCollector {
         let (envelope, root) = parse_structure(message);
         header::read_header(self, message, &envelope, &root);
         self.add_part(message, &root);
-        MessageContent {
-            envelope,
-            root,
-            texts: std::mem::take(&mut self.texts),
-        }
+        MessageContent { envelope, root, texts: std::mem::take(&mut self.texts) }
     }
 
     fn finish(&mut self) -> MessageTokens {
@@ -179,9 +173,7 @@ impl TokenCollector {
 
     /// Adds a token with the prefix `kind`.
     fn add(&mut self, kind: &'static str, text: &str) {
-        self.insert(TextHash::EMPTY.with(kind).with(text), || {
-            format!("{kind}{text}")
-        });
+        self.insert(TextHash::EMPTY.with(kind).with(text), || format!("{kind}{text}"));
     }
 
     fn insert(&mut self, hash: TextHash, name: impl FnOnce() -> String) {
@@ -310,11 +302,8 @@ impl TokenCollector {
             for mark in page.traits {
                 self.add("html:", mark);
             }
-            let mut urls: Vec<String> = page
-                .links
-                .iter()
-                .map(|link| link::normalize_url(link))
-                .collect();
+            let mut urls: Vec<String> =
+                page.links.iter().map(|link| link::normalize_url(link)).collect();
             let links = word::normalize_numbers(&urls.join("\n"));
             for (link, label) in page.anchors {
                 anchors.push((std::mem::take(&mut urls[link]), label));

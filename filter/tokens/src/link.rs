@@ -18,14 +18,9 @@ impl Link<'_> {
             (self.has_user, "(user)"),
             (self.has_port, "(port)"),
             (is_ip_address(self.host), "(address)"),
-            (
-                self.host.split('.').any(|label| label.starts_with("xn--")),
-                "(punycode)",
-            ),
+            (self.host.split('.').any(|label| label.starts_with("xn--")), "(punycode)"),
         ];
-        marks
-            .into_iter()
-            .filter_map(|(is_so, mark)| is_so.then_some(mark))
+        marks.into_iter().filter_map(|(is_so, mark)| is_so.then_some(mark))
     }
 }
 
@@ -64,11 +59,7 @@ pub(super) fn find_links<'a>(text: &'a str, mut take: impl FnMut(Link<'a>)) {
         let host = host.trim_end_matches('.');
         // 253 octets: RFC 1035 §2.3.4, without the root.
         if host.contains('.') && host.len() <= 253 {
-            take(Link {
-                host,
-                has_user: user,
-                has_port: port,
-            });
+            take(Link { host, has_user: user, has_port: port });
         }
     }
 }
@@ -90,9 +81,7 @@ pub(super) fn host_parts(host: &str) -> impl Iterator<Item = &str> {
         [_, second, ..] => Some(&host[second + 1..]),
         _ => None,
     };
-    [Some(host), domain.filter(|domain| *domain != host), top]
-        .into_iter()
-        .flatten()
+    [Some(host), domain.filter(|domain| *domain != host), top].into_iter().flatten()
 }
 
 /// True if a normalized host is an IP address.
@@ -123,12 +112,9 @@ mod tests {
 
     #[test]
     fn an_address_may_be_written_oddly() {
-        for address in [
-            "http:/evil.test",
-            " ht\ntp:\\\\evil.test",
-            "http:evil.test",
-            "http:////evil.test",
-        ] {
+        for address in
+            ["http:/evil.test", " ht\ntp:\\\\evil.test", "http:evil.test", "http:////evil.test"]
+        {
             assert_eq!(normalize_url(address), "http://evil.test", "{address:?}");
         }
         assert_eq!(normalize_url("//evil.test/x"), "https://evil.test/x");
@@ -138,15 +124,9 @@ mod tests {
     #[test]
     fn a_host_has_a_domain_and_a_top_level_domain() {
         let parts = |host| host_parts(host).collect::<Vec<_>>();
-        assert_eq!(
-            parts("a.b.example.org"),
-            ["a.b.example.org", "example.org", ".org"]
-        );
+        assert_eq!(parts("a.b.example.org"), ["a.b.example.org", "example.org", ".org"]);
         assert_eq!(parts("example.org"), ["example.org", ".org"]);
-        assert_eq!(
-            parts("www.example.co.uk"),
-            ["www.example.co.uk", "example.co.uk", ".uk"]
-        );
+        assert_eq!(parts("www.example.co.uk"), ["www.example.co.uk", "example.co.uk", ".uk"]);
         assert_eq!(parts("example.co.uk"), ["example.co.uk", ".uk"]);
         assert_eq!(parts("0.0.0.0"), ["0.0.0.0"]);
         assert_eq!(parts("localhost"), ["localhost"]);

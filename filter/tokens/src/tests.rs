@@ -37,10 +37,7 @@ fn a_message_is_read_as_its_reader_sees_it() {
         "to(one)",
     ];
     for expected in expected {
-        assert!(
-            names.iter().any(|name| name == expected),
-            "{expected} in {names:#?}"
-        );
+        assert!(names.iter().any(|name| name == expected), "{expected} in {names:#?}");
     }
     // Hidden text is kept apart from visible text.
     let others = ["spam-status", "yes"];
@@ -56,11 +53,7 @@ fn tokens_are_read_back_from_their_text() {
     let tokens = MessageTokens::from_message(b"Subject: some words\r\n\r\nand some more");
     assert_eq!(MessageTokens::from_text(&tokens.to_text()), Ok(tokens));
     for foreign in ["", "0:", "1:0", "1:00000000zz", "1:äääää", "1:+000000001"] {
-        assert_eq!(
-            MessageTokens::from_text(foreign),
-            Err(TokenVersionError),
-            "{foreign}"
-        );
+        assert_eq!(MessageTokens::from_text(foreign), Err(TokenVersionError), "{foreign}");
     }
 }
 
@@ -71,22 +64,14 @@ fn attachments_tell_their_names() {
          Content-Disposition: attachment; filename=\"Invoice 123.pdf.exe\"\r\n\r\nx\r\n--b--\r\n",
     );
     for expected in ["type:application/zip", "file:.exe", "file:invoice"] {
-        assert!(
-            names.iter().any(|name| name == expected),
-            "{expected} in {names:#?}"
-        );
+        assert!(names.iter().any(|name| name == expected), "{expected} in {names:#?}");
     }
 }
 
 /// Padding that readers do not see.
 #[test]
 fn nothing_takes_the_room_of_what_is_read() {
-    let filling = |words: u32| {
-        (1_000..1_000 + words)
-            .map(to_letters)
-            .collect::<Vec<_>>()
-            .join(" ")
-    };
+    let filling = |words: u32| (1_000..1_000 + words).map(to_letters).collect::<Vec<_>>().join(" ");
     let (some, many) = (filling(9_000), filling(40_000));
     let html = |inner: &str| format!("Content-Type: text/html\r\n\r\n{inner}<p>viagra\r\n");
     let alternative = format!(
@@ -103,11 +88,7 @@ fn nothing_takes_the_room_of_what_is_read() {
         let (tokens, names) = MessageTokens::with_names(message.as_bytes());
         let start = &message[..60];
         assert!(names.values().any(|name| name == "viagra"), "{start}");
-        assert_eq!(
-            tokens.training_tokens().len(),
-            limits::TRAINING_TOKENS_MAX,
-            "{start}"
-        );
+        assert_eq!(tokens.training_tokens().len(), limits::TRAINING_TOKENS_MAX, "{start}");
     }
     let (_, names) = MessageTokens::with_names(html(&format!("<!-- {many} -->")).as_bytes());
     assert!(names.values().any(|name| name == "text(cut)"));
@@ -134,11 +115,7 @@ fn hostile_messages_take_a_bounded_time() {
     let mut number = 1_u32;
     let mut word = || {
         number = number.wrapping_mul(1_664_525).wrapping_add(1_013_904_223);
-        format!(
-            "{:c<6}{} ",
-            char::from(b'a' + (number >> 24) as u8 % 26),
-            to_letters(number)
-        )
+        format!("{:c<6}{} ", char::from(b'a' + (number >> 24) as u8 % 26), to_letters(number))
     };
     let mut words = String::from("\r\n");
     while words.len() < 50 << 20 {

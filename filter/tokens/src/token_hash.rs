@@ -110,11 +110,7 @@ mod tests {
 
     #[test]
     fn numbers_are_in_the_tokens_order() {
-        let tokens = [
-            TokenHash([0; 5]),
-            TokenHash([0, 0, 0, 1, 0]),
-            TokenHash([255; 5]),
-        ];
+        let tokens = [TokenHash([0; 5]), TokenHash([0, 0, 0, 1, 0]), TokenHash([255; 5])];
         assert!(tokens.is_sorted_by_key(|token| token.number()));
         for token in tokens {
             assert_eq!(TokenHash::from_number(token.number()), Some(token));

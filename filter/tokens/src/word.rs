@@ -122,17 +122,7 @@ mod tests {
     fn words_are_cut_as_people_write_them() {
         assert_eq!(
             words("Don't pay $1,999.00 -- it's 50% off at www.Example.org. A!"),
-            [
-                "don't",
-                "pay",
-                "$0",
-                "0.0",
-                "it's",
-                "0%",
-                "off",
-                "at",
-                "www.example.org"
-            ]
+            ["don't", "pay", "$0", "0.0", "it's", "0%", "off", "at", "www.example.org"]
         );
         assert_eq!(words("Grüße, ΟΔΟΣ"), ["grüsse", "οδοσ"]);
         assert_eq!(words("vi\u{200b}ag\u{ad}ra 1\u{2060}2"), ["viagra"]);
@@ -140,10 +130,7 @@ mod tests {
 
     #[test]
     fn scripts_without_spaces_are_cut_into_pairs() {
-        assert_eq!(
-            words("東京都 ok東京ok"),
-            ["東京", "京都", "ok", "東京", "ok"]
-        );
+        assert_eq!(words("東京都 ok東京ok"), ["東京", "京都", "ok", "東京", "ok"]);
     }
 
     #[test]

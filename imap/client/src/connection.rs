@@ -55,9 +55,7 @@ pub(crate) async fn establish<T>(
             }
             _ => "",
         };
-        Err(ClientError::Temporary(format!(
-            "timed out after {limit:?}{hint}"
-        )))
+        Err(ClientError::Temporary(format!("timed out after {limit:?}{hint}")))
     });
     result.map_err(|error| error.into_outage(&format!("cannot connect to {endpoint}")))
 }
@@ -80,13 +78,7 @@ impl Connection {
     }
 
     pub(crate) fn new(stream: Box<dyn Io>, timeout: Duration) -> Connection {
-        Connection {
-            stream,
-            input: Vec::new(),
-            consumed: 0,
-            output: Vec::new(),
-            timeout,
-        }
+        Connection { stream, input: Vec::new(), consumed: 0, output: Vec::new(), timeout }
     }
 
     pub(crate) async fn start_tls(self, endpoint: &Endpoint, trust: &Trust) -> Result<Connection> {
@@ -191,10 +183,7 @@ impl Connection {
     }
 
     pub(crate) fn into_raw(self) -> RawConnection {
-        RawConnection {
-            unread: self.input[self.consumed..].to_vec(),
-            stream: self.stream,
-        }
+        RawConnection { unread: self.input[self.consumed..].to_vec(), stream: self.stream }
     }
 }
 
@@ -211,9 +200,7 @@ pub(crate) fn unusable() -> ClientError {
 async fn within<T>(limit: Duration, io: impl Future<Output = io::Result<T>>) -> Result<T> {
     match timeout(limit, io).await {
         Ok(result) => result.map_err(lost),
-        Err(_) => Err(ClientError::Temporary(format!(
-            "the server did not respond for {limit:?}"
-        ))),
+        Err(_) => Err(ClientError::Temporary(format!("the server did not respond for {limit:?}"))),
     }
 }
 

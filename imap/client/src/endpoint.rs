@@ -74,10 +74,7 @@ pub struct Timeouts {
 impl Default for Timeouts {
     /// A server may need minutes to index a large mailbox when it is first opened.
     fn default() -> Timeouts {
-        Timeouts {
-            connect: Duration::from_secs(30),
-            io: Duration::from_secs(300),
-        }
+        Timeouts { connect: Duration::from_secs(30), io: Duration::from_secs(300) }
     }
 }
 

@@ -51,10 +51,7 @@ pub enum ClientError {
 impl ClientError {
     /// True if the same request may succeed later.
     pub fn is_temporary(&self) -> bool {
-        matches!(
-            self,
-            Self::Temporary(_) | Self::InvalidCertificate(_) | Self::Throttled { .. }
-        )
+        matches!(self, Self::Temporary(_) | Self::InvalidCertificate(_) | Self::Throttled { .. })
     }
 
     /// True for a refusal with this response code.
@@ -64,10 +61,7 @@ impl ClientError {
 
     /// Error for a request that cannot be sent.
     pub(crate) fn invalid(text: impl Into<String>) -> ClientError {
-        ClientError::Refused {
-            code: None,
-            text: text.into(),
-        }
+        ClientError::Refused { code: None, text: text.into() }
     }
 
     /// Error for a response that the protocol does not allow in the current state.
@@ -94,20 +88,10 @@ impl ClientError {
             let wait = wait.min(BACKOFF_MAX);
             return ClientError::Throttled { wait, text };
         }
-        let codes = [
-            "UNAVAILABLE",
-            "INUSE",
-            "SERVERBUG",
-            "SYS/TEMP",
-            "IN-USE",
-            "LOGIN-DELAY",
-            "TRYLATER",
-        ];
-        let texts = [
-            "server unavailable",
-            "user is authenticated but not connected",
-            "system error",
-        ];
+        let codes =
+            ["UNAVAILABLE", "INUSE", "SERVERBUG", "SYS/TEMP", "IN-USE", "LOGIN-DELAY", "TRYLATER"];
+        let texts =
+            ["server unavailable", "user is authenticated but not connected", "system error"];
         if code.is_some_and(|code| codes.contains(&code))
             || texts.iter().any(|start| lower.starts_with(start))
         {
@@ -175,7 +159,5 @@ pub(crate) fn decode_text(bytes: &[u8]) -> String {
 pub(crate) fn printable(bytes: &[u8]) -> String {
     let text = decode_text(bytes.trim_ascii());
     let chars = text.chars().take(TEXT_CHARS_MAX);
-    chars
-        .map(|c| if c.is_control() { ' ' } else { c })
-        .collect()
+    chars.map(|c| if c.is_control() { ' ' } else { c }).collect()
 }

@@ -96,10 +96,7 @@ pub(crate) struct Credentials {
 impl Login {
     /// Creates a [`Login::Password`].
     pub fn password(user: impl Into<String>, password: impl Into<Secret>) -> Login {
-        Login::Password {
-            user: user.into(),
-            password: password.into(),
-        }
+        Login::Password { user: user.into(), password: password.into() }
     }
 
     /// Login name of the account.
@@ -118,12 +115,7 @@ impl Login {
         }
         match self {
             Login::Password { user, password } => plain("", user, password),
-            Login::Master {
-                user,
-                master,
-                password,
-                form,
-            } => match form {
+            Login::Master { user, master, password, form } => match form {
                 MasterForm::Plain => plain(user, master, password),
                 MasterForm::Separator(c) => plain("", &format!("{user}{c}{master}"), password),
                 MasterForm::Exchange => plain("", &format!("{master}\\{user}"), password),
@@ -160,11 +152,7 @@ fn plain(authorization: &str, name: &str, password: &Secret) -> Result<Credentia
 fn xoauth2(user: &str, token: &Secret) -> Result<Credentials> {
     forbid('\x01', &[user, token.expose()])?;
     let message = format!("user={user}\x01auth=Bearer {}\x01\x01", token.expose());
-    Ok(Credentials {
-        mechanism: "XOAUTH2",
-        response: encode(message),
-        fallback: None,
-    })
+    Ok(Credentials { mechanism: "XOAUTH2", response: encode(message), fallback: None })
 }
 
 /// Refuses fields that contain their own separator.

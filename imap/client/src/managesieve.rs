@@ -55,10 +55,7 @@ impl SieveClient {
                 client.read_capabilities().await?;
             }
             if let Forwarding::Xclient(origin) = &endpoint.forwarding
-                && client
-                    .capabilities
-                    .iter()
-                    .any(|(name, _)| name == "XCLIENT")
+                && client.capabilities.iter().any(|(name, _)| name == "XCLIENT")
             {
                 client.run(origin.xclient().as_bytes(), &[]).await?;
             }
@@ -87,9 +84,7 @@ impl SieveClient {
         let scripts = lines.iter().filter_map(|words| {
             Some(ScriptEntry {
                 name: decode_text(words.first()?),
-                active: words
-                    .get(1)
-                    .is_some_and(|word| word.eq_ignore_ascii_case(b"ACTIVE")),
+                active: words.get(1).is_some_and(|word| word.eq_ignore_ascii_case(b"ACTIVE")),
             })
         });
         Ok(scripts.collect())
@@ -104,9 +99,7 @@ impl SieveClient {
 
     /// Stores a script. The server refuses one that it cannot compile.
     pub async fn put(&mut self, name: &str, script: &[u8]) -> Result<()> {
-        self.run(b"PUTSCRIPT", &[name.as_bytes(), script])
-            .await
-            .map(drop)
+        self.run(b"PUTSCRIPT", &[name.as_bytes(), script]).await.map(drop)
     }
 
     /// Activates a script, or deactivates the active script.
@@ -117,9 +110,7 @@ impl SieveClient {
 
     /// Deletes a script that is not active.
     pub async fn delete(&mut self, name: &str) -> Result<()> {
-        self.run(b"DELETESCRIPT", &[name.as_bytes()])
-            .await
-            .map(drop)
+        self.run(b"DELETESCRIPT", &[name.as_bytes()]).await.map(drop)
     }
 
     /// Logs out, ignoring errors.
@@ -133,11 +124,7 @@ impl SieveClient {
     }
 
     pub(crate) fn new(connection: Connection) -> SieveClient {
-        SieveClient {
-            connection,
-            capabilities: Vec::new(),
-            idle: true,
-        }
+        SieveClient { connection, capabilities: Vec::new(), idle: true }
     }
 
     pub(crate) async fn read_capabilities(&mut self) -> Result<()> {
@@ -161,10 +148,7 @@ impl SieveClient {
                 "the server does not offer {mechanism} on this connection; it may require TLS"
             )));
         }
-        let arguments = [
-            mechanism.as_bytes(),
-            credentials.response.expose().as_bytes(),
-        ];
+        let arguments = [mechanism.as_bytes(), credentials.response.expose().as_bytes()];
         self.send(b"AUTHENTICATE", &arguments).await?;
         let mut line = self.read_line().await?;
         // XOAUTH2 reports its failure in a challenge, and expects an empty response.
@@ -173,10 +157,7 @@ impl SieveClient {
             line = self.read_line().await?;
         }
         let Line::Completion(result) = line else {
-            return Err(ClientError::unexpected(
-                "ManageSieve",
-                b"a second challenge",
-            ));
+            return Err(ClientError::unexpected("ManageSieve", b"a second challenge"));
         };
         self.idle = true;
         result.map_err(ClientError::at_login)

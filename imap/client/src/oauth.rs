@@ -54,10 +54,7 @@ pub struct TokenSource {
 
 enum Grant {
     /// RFC 7523 §2.1, with one token for each user.
-    Google {
-        issuer: String,
-        key: Arc<RsaKeyPair>,
-    },
+    Google { issuer: String, key: Arc<RsaKeyPair> },
     /// RFC 6749 §4.4, with one token for the tenant.
     Microsoft { client_id: String, secret: Secret },
 }
@@ -102,10 +99,7 @@ impl TokenSource {
                  \"example.onmicrosoft.com\""
             ));
         }
-        let grant = Grant::Microsoft {
-            client_id: client_id.to_owned(),
-            secret: client_secret,
-        };
+        let grant = Grant::Microsoft { client_id: client_id.to_owned(), secret: client_secret };
         let url = format!("https://login.microsoftonline.com/{tenant}/oauth2/v2.0/token");
         TokenSource::new(grant, &url)
     }
@@ -194,10 +188,7 @@ impl TokenSource {
         let text = format!("no token from {}: {status} {error} {description}", self.url);
         let text = text.trim_end().to_owned();
         Err(match status.as_u16() {
-            429 => ClientError::Throttled {
-                wait: BACKOFF_DEFAULT,
-                text,
-            },
+            429 => ClientError::Throttled { wait: BACKOFF_DEFAULT, text },
             400 | 401 | 403 if !error.is_empty() && error != "temporarily_unavailable" => {
                 ClientError::LoginRefused(text)
             }
@@ -236,13 +227,8 @@ impl TokenSource {
         let message = format!("{head}.{claims}");
         let mut signature = vec![0; key.public().modulus_len()];
         let random = SystemRandom::new();
-        key.sign(
-            &RSA_PKCS1_SHA256,
-            &random,
-            message.as_bytes(),
-            &mut signature,
-        )
-        .map_err(|_| ClientError::Temporary("cannot sign the token request".to_owned()))?;
+        key.sign(&RSA_PKCS1_SHA256, &random, message.as_bytes(), &mut signature)
+            .map_err(|_| ClientError::Temporary("cannot sign the token request".to_owned()))?;
         let signature = BASE64_URL_SAFE_NO_PAD.encode(signature);
         Ok(format!("{message}.{signature}"))
     }

@@ -92,9 +92,7 @@ impl Pop3Client {
         let messages = uidls.into_iter().map(|(number, uidl)| Pop3Message {
             number,
             uidl,
-            size: sizes
-                .get(&number)
-                .and_then(|rest| rest.split(' ').next()?.parse().ok()),
+            size: sizes.get(&number).and_then(|rest| rest.split(' ').next()?.parse().ok()),
         });
         Ok(messages.collect())
     }
@@ -110,9 +108,7 @@ impl Pop3Client {
         let mut headers = Vec::new();
         for window in numbers.chunks(depth) {
             for number in window {
-                self.connection
-                    .write_line(&format!("TOP {number} 0"))
-                    .await?;
+                self.connection.write_line(&format!("TOP {number} 0")).await?;
             }
             for _ in window {
                 headers.push(match self.read_status().await? {
@@ -136,11 +132,7 @@ impl Pop3Client {
     }
 
     pub(crate) fn new(connection: Connection) -> Pop3Client {
-        Pop3Client {
-            connection,
-            capabilities: Vec::new(),
-            idle: true,
-        }
+        Pop3Client { connection, capabilities: Vec::new(), idle: true }
     }
 
     /// True if a line of CAPA starts with the first word of `wanted`, and contains its other words.
@@ -177,9 +169,8 @@ impl Pop3Client {
         let command = format!("AUTH {}", credentials.mechanism);
         let mut reply = Vec::new();
         // XOAUTH2 reports its failure in a further challenge, and expects an empty line.
-        for (round, line) in [command.as_str(), credentials.response.expose(), ""]
-            .into_iter()
-            .enumerate()
+        for (round, line) in
+            [command.as_str(), credentials.response.expose(), ""].into_iter().enumerate()
         {
             self.connection.write_line(line).await?;
             reply = self.connection.read_line(LINE_BYTES_MAX).await?;
@@ -265,12 +256,10 @@ fn parse_status(line: &[u8]) -> Result<Result<String>> {
         return Err(ClientError::unexpected("POP3", line));
     };
     // RFC 2449 §8.
-    Ok(Err(
-        match text.strip_prefix('[').and_then(|rest| rest.split_once(']')) {
-            Some((code, rest)) => {
-                ClientError::from_reply(Some(&code.to_ascii_uppercase()), rest.trim())
-            }
-            None => ClientError::from_reply(None, &text),
-        },
-    ))
+    Ok(Err(match text.strip_prefix('[').and_then(|rest| rest.split_once(']')) {
+        Some((code, rest)) => {
+            ClientError::from_reply(Some(&code.to_ascii_uppercase()), rest.trim())
+        }
+        None => ClientError::from_reply(None, &text),
+    }))
 }

@@ -27,10 +27,8 @@ pub(crate) struct LiteralLimits {
 
 impl LiteralLimits {
     /// Limits before login.
-    pub(crate) const BEFORE_LOGIN: LiteralLimits = LiteralLimits {
-        kept_bytes_max: LINE_BYTES_MAX,
-        read_bytes_max: LINE_BYTES_MAX,
-    };
+    pub(crate) const BEFORE_LOGIN: LiteralLimits =
+        LiteralLimits { kept_bytes_max: LINE_BYTES_MAX, read_bytes_max: LINE_BYTES_MAX };
 
     /// Limits after login: room for a script and its name.
     pub(crate) fn after_login(script_bytes_max: u64) -> LiteralLimits {
@@ -233,10 +231,7 @@ fn push(tokens: &mut Vec<Token>, token: Token) -> Result<(), &'static str> {
 mod tests {
     use super::*;
 
-    const LIMITS: LiteralLimits = LiteralLimits {
-        kept_bytes_max: 10,
-        read_bytes_max: 20,
-    };
+    const LIMITS: LiteralLimits = LiteralLimits { kept_bytes_max: 10, read_bytes_max: 20 };
 
     /// Frames up to the first overflow; they must not depend on how the input is cut.
     fn frames(input: &str) -> Vec<Frame> {

@@ -92,15 +92,10 @@ impl Session {
                 Ok(Response::ok("logged in"))
             }
             LoginStep::Forward(login) => {
-                let services = ForwardingServices {
-                    proxy: context.proxy.as_deref(),
-                    logins,
-                    directory,
-                };
+                let services =
+                    ForwardingServices { proxy: context.proxy.as_deref(), logins, directory };
                 let protocol = ProxiedProtocol::ManageSieve;
-                let forwarded = self
-                    .client
-                    .forward_login(login, protocol, PROXY_TTL, services);
+                let forwarded = self.client.forward_login(login, protocol, PROXY_TTL, services);
                 match forwarded.await {
                     Ok(backend) => Err(SessionEnd::Proxied(backend)),
                     Err(failure) => self.refuse_login(failure).await,

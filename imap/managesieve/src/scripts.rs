@@ -51,9 +51,7 @@ pub(crate) async fn execute(
                 Some(_) => "script activated",
                 None => "no script is active",
             };
-            store
-                .activate(account, name.map(ScriptRef::Name), None)
-                .await?;
+            store.activate(account, name.map(ScriptRef::Name), None).await?;
             Response::ok(text)
         }
         ScriptCommand::Delete(name) => {
@@ -61,9 +59,7 @@ pub(crate) async fn execute(
             Response::ok("script deleted")
         }
         ScriptCommand::Rename(old, new) => {
-            store
-                .rename(account, ScriptRef::Name(old), &new, None)
-                .await?;
+            store.rename(account, ScriptRef::Name(old), &new, None).await?;
             Response::ok("script renamed")
         }
     })

@@ -101,8 +101,7 @@ pub(crate) enum SessionEnd {
 
 impl Session {
     async fn run(&mut self) -> SessionEnd {
-        self.capabilities("Mailrook ready")
-            .write(self.stream.output());
+        self.capabilities("Mailrook ready").write(self.stream.output());
         loop {
             if let Err(end) = self.answer_request().await {
                 return end;
@@ -153,9 +152,7 @@ impl Session {
             if let Some(frame) = frame {
                 return Ok(frame);
             }
-            let input = self
-                .client
-                .await_input(&mut self.stream, max_wait, has_login);
+            let input = self.client.await_input(&mut self.stream, max_wait, has_login);
             input.await?;
         }
     }
@@ -212,10 +209,7 @@ impl Session {
         } else if self.client.starttls.is_some() && !self.stream.is_tls() {
             lines.push(("STARTTLS", None));
         }
-        lines.extend([
-            ("UNAUTHENTICATE", None),
-            ("VERSION", Some("1.0".to_owned())),
-        ]);
+        lines.extend([("UNAUTHENTICATE", None), ("VERSION", Some("1.0".to_owned()))]);
         let output = self.stream.output();
         for (name, value) in lines {
             write_string(output, name.as_bytes());

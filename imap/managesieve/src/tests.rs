@@ -45,10 +45,7 @@ impl Server {
     async fn new() -> Server {
         let cluster = MemoryCluster::new();
         let domain = Domain::parse("example.test").unwrap();
-        cluster
-            .command(MetaCommand::AddDomain(domain))
-            .await
-            .unwrap();
+        cluster.command(MetaCommand::AddDomain(domain)).await.unwrap();
         let password = Password::prepare(b"secret").unwrap();
         let verifier = PasswordVerifier::new(&password, PasswordSalt::from_bytes([3; 16]));
         for (name, scopes) in [
@@ -72,10 +69,8 @@ impl Server {
             let added = cluster.command(MetaCommand::AddAccount(account)).await;
             assert!(matches!(added, Ok(MetaReply::Account(_))));
         }
-        let throttle = LoginThrottleSettings {
-            delay_max: Duration::ZERO,
-            ..LoginThrottleSettings::default()
-        };
+        let throttle =
+            LoginThrottleSettings { delay_max: Duration::ZERO, ..LoginThrottleSettings::default() };
         let mut config = SieveConfig::default();
         (config.scripts_max, config.script_size_max.0) = (2, 1024);
         let context = ManageSieveContext {
@@ -115,10 +110,7 @@ impl Server {
         let limiter = ConnectionLimiter::new(ConnectionLimits::default());
         let connection = ClientConnection {
             stream: Stream::from(theirs),
-            peer: PeerAddress::Tcp {
-                address,
-                local: address,
-            },
+            peer: PeerAddress::Tcp { address, local: address },
             id: SessionId::next(),
             permit: limiter.admit(Some(address.ip())).unwrap(),
             shutdown: self.shutdown.clone(),
@@ -306,9 +298,7 @@ async fn an_unavailable_store_is_not_a_missing_script() {
     let (mut client, mut other) = (server.logged_in().await, server.greeted().await);
     server.cluster.set_reachable(false);
     for command in ["LISTSCRIPTS", "GETSCRIPT \"a\"", "DELETESCRIPT \"a\""] {
-        client
-            .play(&format!("C: {command}\nS: NO (TRYLATER) ..."))
-            .await;
+        client.play(&format!("C: {command}\nS: NO (TRYLATER) ...")).await;
     }
     other.login("", "bob", "secret", "NO (TRYLATER) ...").await;
     server.cluster.set_reachable(true);
@@ -337,12 +327,8 @@ async fn a_client_can_do_little_before_login() {
     server.greeted().await.play(conversation).await;
 
     let mut client = server.greeted().await;
-    client
-        .play(&"C: X\nS: NO \"unknown command\"\n".repeat(19))
-        .await;
-    client
-        .play("C: X\nS: BYE \"too many bad commands\"\nEND")
-        .await;
+    client.play(&"C: X\nS: NO \"unknown command\"\n".repeat(19)).await;
+    client.play("C: X\nS: BYE \"too many bad commands\"\nEND").await;
 }
 
 #[tokio::test]
@@ -352,15 +338,9 @@ async fn logins_follow_the_rules_of_imap() {
     let failed = "NO \"authentication failed\"";
     client.login("", "ann", "wrong", failed).await;
     client.login("", "smtp", "secret", failed).await;
-    client
-        .login("bob@example.test", "ann", "secret", "NO ...")
-        .await;
-    client
-        .login("imap@example.test", "imap", "secret", "OK ...")
-        .await;
-    client
-        .login("", "ann", "secret", "NO \"already logged in\"")
-        .await;
+    client.login("bob@example.test", "ann", "secret", "NO ...").await;
+    client.login("imap@example.test", "imap", "secret", "OK ...").await;
+    client.login("", "ann", "secret", "NO \"already logged in\"").await;
 
     let mut client = server.greeted().await;
     let conversation = r#"C: AUTHENTICATE "CRAM-MD5"
@@ -375,27 +355,16 @@ async fn logins_follow_the_rules_of_imap() {
     for _ in 0..9 {
         client.login("", "ann", "wrong", failed).await;
     }
-    client
-        .login("", "ann", "wrong", "BYE \"too many failed logins\"\nEND")
-        .await;
+    client.login("", "ann", "wrong", "BYE \"too many failed logins\"\nEND").await;
 }
 
 #[tokio::test]
 async fn unauthenticate_leaves_nothing_of_the_previous_user() {
     let server = Server::new().await;
     let mut client = server.logged_in().await;
-    client
-        .play("C: PUTSCRIPT \"a\" \"keep;\"\nS: OK ...\nC: CAPABILITY")
-        .await;
-    assert!(
-        client
-            .capabilities()
-            .await
-            .contains("\"OWNER\" \"ann@example.test\"\n")
-    );
-    client
-        .play("C: UNAUTHENTICATE\nS: OK ...\nC: LISTSCRIPTS\nS: NO ...")
-        .await;
+    client.play("C: PUTSCRIPT \"a\" \"keep;\"\nS: OK ...\nC: CAPABILITY").await;
+    assert!(client.capabilities().await.contains("\"OWNER\" \"ann@example.test\"\n"));
+    client.play("C: UNAUTHENTICATE\nS: OK ...\nC: LISTSCRIPTS\nS: NO ...").await;
     assert_eq!(server.registry.list_page(None, 9, |_| true)[0].user, None);
     client.login("", "bob", "secret", "OK ...").await;
     client.play("C: LISTSCRIPTS\nS: OK ...").await;
@@ -413,17 +382,10 @@ async fn starttls_discards_pipelined_commands_and_allows_channel_binding() {
     let server = Server::new().await;
     let mut client = server.connect(Some(acceptor));
     let before = client.capabilities().await;
-    for line in [
-        "\"SASL\" \"\"\n",
-        "\"STARTTLS\"\n",
-        "\"VERSION\" \"1.0\"\n",
-        " fileinto ",
-    ] {
+    for line in ["\"SASL\" \"\"\n", "\"STARTTLS\"\n", "\"VERSION\" \"1.0\"\n", " fileinto "] {
         assert!(before.contains(line), "{before}");
     }
-    client
-        .login("", "ann", "secret", "NO (ENCRYPT-NEEDED) ...")
-        .await;
+    client.login("", "ann", "secret", "NO (ENCRYPT-NEEDED) ...").await;
     client.send("STARTTLS\r\nLOGOUT\r\n").await;
     client.play("S: OK ...").await;
 
@@ -433,40 +395,24 @@ async fn starttls_discards_pipelined_commands_and_allows_channel_binding() {
     let connector = new_tls_connector(roots).unwrap();
     let mut client = Client(connector.connect(name, client.0).await.unwrap());
     let after = client.capabilities().await;
-    assert!(
-        after.contains("SCRAM-SHA-256-PLUS") && !after.contains("STARTTLS"),
-        "{after}"
-    );
+    assert!(after.contains("SCRAM-SHA-256-PLUS") && !after.contains("STARTTLS"), "{after}");
 
     let tls = client.0.get_ref().1;
     let exporter = tls.export_keying_material([0; 32], b"EXPORTER-Channel-Binding", None);
-    let bindings = ChannelBindings {
-        tls_exporter: exporter.ok(),
-        tls_server_end_point: None,
-    };
-    let mut sasl = SaslClient::new(
-        Mechanism::ScramSha256Plus,
-        "ann@example.test",
-        "secret",
-        &bindings,
-    );
+    let bindings = ChannelBindings { tls_exporter: exporter.ok(), tls_server_end_point: None };
+    let mut sasl =
+        SaslClient::new(Mechanism::ScramSha256Plus, "ann@example.test", "secret", &bindings);
     let literal = |bytes: Vec<u8>| {
         let text = STANDARD.encode(bytes);
         format!("{{{}+}}\r\n{text}\r\n", text.len())
     };
     let initial = literal(sasl.initial_response().unwrap());
-    client
-        .send(&format!("AUTHENTICATE \"SCRAM-SHA-256-PLUS\" {initial}"))
-        .await;
+    client.send(&format!("AUTHENTICATE \"SCRAM-SHA-256-PLUS\" {initial}")).await;
     while !sasl.is_finished() {
         let challenge = STANDARD.decode(client.line().await.unwrap().trim_matches('"'));
-        client
-            .send(&literal(sasl.respond(&challenge.unwrap()).unwrap()))
-            .await;
+        client.send(&literal(sasl.respond(&challenge.unwrap()).unwrap())).await;
     }
-    client
-        .play("S: OK \"logged in\"\nC: LISTSCRIPTS\nS: OK ...")
-        .await;
+    client.play("S: OK \"logged in\"\nC: LISTSCRIPTS\nS: OK ...").await;
     assert!(server.registry.list_page(None, 9, |_| true)[0].tls);
 }
 
@@ -475,12 +421,8 @@ async fn sessions_end_when_killed_and_at_shutdown() {
     let server = Server::new().await;
     let (mut killed, mut other) = (server.logged_in().await, server.greeted().await);
     let reason = SessionEndMessage::parse("your account was disabled").unwrap();
-    server
-        .registry
-        .end_sessions(&reason, |entry| entry.user.is_some());
-    killed
-        .play("S: BYE \"your account was disabled\"\nEND")
-        .await;
+    server.registry.end_sessions(&reason, |entry| entry.user.is_some());
+    killed.play("S: BYE \"your account was disabled\"\nEND").await;
     other.play("C: NOOP\nS: OK ...").await;
     server.trigger.shut_down();
     other.play("S: BYE (TRYLATER) ...\nEND").await;

@@ -157,14 +157,12 @@ impl ImapFramer {
     /// literal, the session must send a continuation request.
     pub fn accept_message(&mut self) {
         self.state = match self.take_state() {
-            FramerState::AppendDecision {
-                append,
-                rest: Some(text),
-                ..
-            } => FramerState::LineRemainder { append, text },
-            FramerState::AppendDecision {
-                append, size: 0, ..
-            } => FramerState::MessageEnd { append },
+            FramerState::AppendDecision { append, rest: Some(text), .. } => {
+                FramerState::LineRemainder { append, text }
+            }
+            FramerState::AppendDecision { append, size: 0, .. } => {
+                FramerState::MessageEnd { append }
+            }
             FramerState::AppendDecision { append, size, .. } => {
                 FramerState::Message { append, left: size }
             }
@@ -176,13 +174,8 @@ impl ImapFramer {
     /// command is discarded without events; the next event belongs to the next command.
     pub fn refuse_append(&mut self) {
         self.state = match self.take_state() {
-            FramerState::AppendDecision {
-                synchronising: true,
-                ..
-            } => FramerState::Command,
-            FramerState::AppendDecision {
-                rest: Some(text), ..
-            }
+            FramerState::AppendDecision { synchronising: true, .. } => FramerState::Command,
+            FramerState::AppendDecision { rest: Some(text), .. }
             | FramerState::LineRemainder { text, .. } => match LiteralHead::at_end_of(&text) {
                 Some(literal) if !literal.synchronising => {
                     ImapFramer::skip_literal(literal.size, SKIP_APPEND_MAX)
@@ -228,10 +221,7 @@ impl ImapFramer {
                 FramerState::Closing(reason) => {
                     let reason = *reason;
                     self.state = FramerState::Closed;
-                    (
-                        rest.len(),
-                        FramerStep::Event(ImapFramerEvent::Close(reason)),
-                    )
+                    (rest.len(), FramerStep::Event(ImapFramerEvent::Close(reason)))
                 }
                 FramerState::Closed => (rest.len(), FramerStep::Wait),
             };
@@ -263,11 +253,7 @@ impl ImapFramer {
     }
 
     fn literals_len_max(&self) -> usize {
-        if self.authenticated {
-            LITERALS_LEN_MAX
-        } else {
-            LITERALS_LEN_MAX_BEFORE_LOGIN
-        }
+        if self.authenticated { LITERALS_LEN_MAX } else { LITERALS_LEN_MAX_BEFORE_LOGIN }
     }
 
     /// Reads up to the end of a line.
@@ -331,9 +317,9 @@ impl ImapFramer {
                 let outcome = match parse::without_line_end(&text) {
                     b"*" => Ok(ImapFramerEvent::AuthResponse(None)),
                     line => match STANDARD.decode(line) {
-                        Ok(response) => Ok(ImapFramerEvent::AuthResponse(Some(SecretBytes::new(
-                            response,
-                        )))),
+                        Ok(response) => {
+                            Ok(ImapFramerEvent::AuthResponse(Some(SecretBytes::new(response))))
+                        }
                         Err(_) => Err(ParseError::BadBase64),
                     },
                 };
@@ -395,10 +381,7 @@ impl ImapFramer {
             return self.complete(None, Err(ParseError::NoTag), Some(literal));
         };
         let room = self.literals_len_max() - self.literals_len;
-        let Some(size) = usize::try_from(literal.size)
-            .ok()
-            .filter(|size| *size <= room)
-        else {
+        let Some(size) = usize::try_from(literal.size).ok().filter(|size| *size <= room) else {
             let error = ParseError::LiteralTooLarge(self.literals_len_max());
             return self.complete(Some(tag), Err(error), Some(literal));
         };
@@ -416,10 +399,7 @@ impl ImapFramer {
 
     /// Parses an APPEND that consists only of URL references (RFC 4469).
     fn append_without_literal<'i>(&mut self, text: &[u8]) -> Option<ImapFramerEvent<'i>> {
-        match self
-            .authenticated
-            .then(|| parse::append_start(text, self.utf8))
-        {
+        match self.authenticated.then(|| parse::append_start(text, self.utf8)) {
             Some(AppendParse::Message(head, message)) => Some(self.begin_append(head, message)),
             _ => None,
         }
@@ -498,10 +478,7 @@ impl ImapFramer {
                 left => FramerState::Message { append, left },
             };
         }
-        (
-            taken,
-            FramerStep::Event(ImapFramerEvent::AppendBytes(&rest[..taken])),
-        )
+        (taken, FramerStep::Event(ImapFramerEvent::AppendBytes(&rest[..taken])))
     }
 
     fn after_message<'i>(
@@ -517,15 +494,9 @@ impl ImapFramer {
                 Err(error) => return self.complete(Some(append.tag), Err(error), literal),
             };
             return match more {
-                ParsedToLiteral {
-                    read,
-                    open,
-                    rest: Some(text),
-                } if read.urls.is_empty() => {
-                    self.state = FramerState::LineRemainder {
-                        append: AppendState { open, ..append },
-                        text,
-                    };
+                ParsedToLiteral { read, open, rest: Some(text) } if read.urls.is_empty() => {
+                    self.state =
+                        FramerState::LineRemainder { append: AppendState { open, ..append }, text };
                     FramerStep::GoOn
                 }
                 more => {
@@ -538,18 +509,12 @@ impl ImapFramer {
             return FramerStep::Event(ImapFramerEvent::AppendEnd { tag: append.tag });
         }
         if append.messages == append.messages_max {
-            let error = ParseError::TooMany {
-                what: "messages",
-                max: append.messages_max,
-            };
+            let error = ParseError::TooMany { what: "messages", max: append.messages_max };
             return self.complete(Some(append.tag), Err(error), literal);
         }
         match parse::append_next(text, self.utf8) {
             Ok(message) => {
-                let append = AppendState {
-                    messages: append.messages + 1,
-                    ..append
-                };
+                let append = AppendState { messages: append.messages + 1, ..append };
                 let message = self.await_decision(append, message, |message| &message.piece);
                 FramerStep::Event(ImapFramerEvent::AppendNext(message))
             }

@@ -45,12 +45,7 @@ impl<'b> ImapResponseWriter<'b> {
     /// Creates a writer that appends to `out`. Names are in modified UTF-7 and quoted strings in
     /// ASCII, unless `utf8` is set (ENABLE IMAP4rev2, RFC 9051 §6.3.1).
     pub fn new(out: &'b mut Vec<u8>, utf8: bool) -> ImapResponseWriter<'b> {
-        ImapResponseWriter {
-            out,
-            utf8,
-            separator: MailboxName::SEPARATOR,
-            naming: None,
-        }
+        ImapResponseWriter { out, utf8, separator: MailboxName::SEPARATOR, naming: None }
     }
 
     /// Translates every mailbox name with `naming`, and uses its separator.
@@ -102,8 +97,7 @@ impl<'b> ImapResponseWriter<'b> {
             }
             separator = b' ';
         }
-        self.out
-            .extend_from_slice(if separator == b'(' { b"NIL" } else { b")" });
+        self.out.extend_from_slice(if separator == b'(' { b"NIL" } else { b")" });
         self.end_line();
     }
 
@@ -181,8 +175,7 @@ impl<'b> ImapResponseWriter<'b> {
             push_set(self.out, all);
         }
         if let Some((range, numbers)) = &result.partial {
-            self.out
-                .extend_from_slice(format!(" PARTIAL ({range} ").as_bytes());
+            self.out.extend_from_slice(format!(" PARTIAL ({range} ").as_bytes());
             match numbers.is_empty() {
                 true => self.out.extend_from_slice(b"NIL"),
                 false => self.sorted_numbers(numbers),
@@ -244,9 +237,7 @@ impl<'b> ImapResponseWriter<'b> {
     }
 
     fn line(&mut self, parts: &[&[u8]]) {
-        parts
-            .iter()
-            .for_each(|part| self.out.extend_from_slice(part));
+        parts.iter().for_each(|part| self.out.extend_from_slice(part));
         self.end_line();
     }
 
@@ -347,9 +338,6 @@ mod tests {
             w.id([("name", Some("Mailrook \"1\"")), ("os", None)]);
             w.id([]);
         });
-        assert_eq!(
-            seen,
-            "* ID (\"name\" \"Mailrook \\\"1\\\"\" \"os\" NIL)\r\n* ID NIL\r\n"
-        );
+        assert_eq!(seen, "* ID (\"name\" \"Mailrook \\\"1\\\"\" \"os\" NIL)\r\n* ID NIL\r\n");
     }
 }

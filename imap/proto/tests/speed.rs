@@ -19,10 +19,7 @@ fn cpu_time() -> Duration {
 }
 
 /// Fails if the work takes more CPU time than `max`.
-#[expect(
-    clippy::print_stdout,
-    reason = "the figures are what a person runs this for"
-)]
+#[expect(clippy::print_stdout, reason = "the figures are what a person runs this for")]
 fn timed(what: &str, max: Duration, run: impl FnOnce()) {
     let start = cpu_time();
     run();
@@ -56,10 +53,7 @@ fn dots_of_a_large_message() {
     timed("dot-stuffing 67 MB", Duration::from_secs(5), || {
         out.clear();
         let mut stuffer = DotStuffer::new();
-        message
-            .as_bytes()
-            .chunks(256 * 1024)
-            .for_each(|piece| stuffer.encode(piece, &mut out));
+        message.as_bytes().chunks(256 * 1024).for_each(|piece| stuffer.encode(piece, &mut out));
         stuffer.finish(&mut out);
     });
     assert_eq!(out.len(), message.len() + 3);
@@ -109,42 +103,27 @@ fn many_commands() {
 /// Checks that lines which arrive byte by byte cost no more for being long.
 #[test]
 fn a_line_byte_by_byte() {
-    timed(
-        "a line of 65,000 single bytes",
-        Duration::from_secs(2),
-        || {
-            let mut framer = ImapFramer::new();
-            framer.set_authenticated(true);
-            for _ in 0..65_000 {
-                assert_eq!(framer.next(b"x"), (1, None));
-            }
-        },
-    );
+    timed("a line of 65,000 single bytes", Duration::from_secs(2), || {
+        let mut framer = ImapFramer::new();
+        framer.set_authenticated(true);
+        for _ in 0..65_000 {
+            assert_eq!(framer.next(b"x"), (1, None));
+        }
+    });
 }
 
 #[test]
 fn a_command_of_many_literals() {
     let wire = format!("a SEARCH {}ALL\r\n", "TEXT {1+}\r\nx ".repeat(5_000));
-    timed(
-        "a command of 5,000 literals",
-        Duration::from_secs(2),
-        || {
-            let mut framer = ImapFramer::new();
-            framer.set_authenticated(true);
-            assert!(matches!(
-                framer.next(wire.as_bytes()),
-                (_, Some(ImapFramerEvent::Bad { .. }))
-            ));
-        },
-    );
+    timed("a command of 5,000 literals", Duration::from_secs(2), || {
+        let mut framer = ImapFramer::new();
+        framer.set_authenticated(true);
+        assert!(matches!(framer.next(wire.as_bytes()), (_, Some(ImapFramerEvent::Bad { .. }))));
+    });
 }
 
 /// Checks the size of the framer, of which each of 10,000 idle connections has one.
 #[test]
 fn a_framer_is_small() {
-    assert!(
-        size_of::<ImapFramer>() <= 192,
-        "{} bytes",
-        size_of::<ImapFramer>()
-    );
+    assert!(size_of::<ImapFramer>() <= 192, "{} bytes", size_of::<ImapFramer>());
 }

@@ -82,9 +82,7 @@ impl LoggedInAccount {
         let Some(notifications) = &mut self.notifications else {
             return Ok(store.execute_operation(sequence, self.id, change).await??);
         };
-        let reply = store
-            .execute_operation(sequence, self.id, change.clone())
-            .await??;
+        let reply = store.execute_operation(sequence, self.id, change.clone()).await??;
         if let AccountOperationReply::Copied(copied) = &reply {
             self.last_own_append = Some((self.id, copied.mailbox, copied.modseq));
         }
@@ -132,9 +130,7 @@ impl LoggedInAccount {
         self.has_changes = true;
         let sequence =
             LoggedInAccount::open_operation_sequence(&mut self.operation_sequence, store).await?;
-        let reply = store
-            .execute_with_readback(sequence, owner, call.request, readback)
-            .await??;
+        let reply = store.execute_with_readback(sequence, owner, call.request, readback).await??;
         Ok(call.decoder.decode(reply).map_err(StoreError::from)?)
     }
 

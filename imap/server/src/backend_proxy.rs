@@ -109,10 +109,7 @@ impl ClientInfo {
             Err(LoginFailure::Credentials) => return Err(login.reject(services.logins)),
             other => other?,
         };
-        let (user, backend) = (
-            login.address.to_string(),
-            login.backend.backend.name.clone(),
-        );
+        let (user, backend) = (login.address.to_string(), login.backend.backend.name.clone());
         let confirmed = login.confirm(services.logins, &self.registration, services.directory);
         confirmed.await?;
         self.connection_permit.mark_logged_in();

@@ -57,30 +57,19 @@ impl BadResponses {
         let suppressed = series.log.try_take(Instant::now());
         drop(all);
         if let Some(suppressed) = suppressed {
-            tracing::info!(
-                client_name = client,
-                command,
-                reason,
-                suppressed,
-                "bad IMAP command"
-            );
+            tracing::info!(client_name = client, command, reason, suppressed, "bad IMAP command");
         }
     }
 
     pub(crate) fn counts(&self) -> BTreeMap<String, u64> {
         let all = self.0.lock();
-        all.iter()
-            .map(|(label, series)| (label.clone(), series.count))
-            .collect()
+        all.iter().map(|(label, series)| (label.clone(), series.count)).collect()
     }
 }
 
 impl Default for Series {
     fn default() -> Series {
-        Series {
-            count: 0,
-            log: LogLimiter::new(LINES_PER_MINUTE, Duration::from_secs(60)),
-        }
+        Series { count: 0, log: LogLimiter::new(LINES_PER_MINUTE, Duration::from_secs(60)) }
     }
 }
 
@@ -97,9 +86,6 @@ mod tests {
         }
         let counts = responses.counts();
         assert_eq!(counts.len(), FIXED_LABELS.len() + NAMES_MAX);
-        assert_eq!(
-            ["client 0", OTHER, UNAUTHENTICATED].map(|label| counts[label]),
-            [2, 10, 61]
-        );
+        assert_eq!(["client 0", OTHER, UNAUTHENTICATED].map(|label| counts[label]), [2, 10, 61]);
     }
 }

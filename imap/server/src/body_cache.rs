@@ -131,11 +131,7 @@ mod tests {
     const CHUNK: &[u8] = &[7; 60_000];
 
     fn key(account: u64, number: u32) -> ChunkKey {
-        ChunkKey {
-            account: AccountId(account),
-            hash: BlobHash([3; 32]),
-            number,
-        }
+        ChunkKey { account: AccountId(account), hash: BlobHash([3; 32]), number }
     }
 
     /// Reads a chunk as a session does. Returns true for a hit.
@@ -153,11 +149,7 @@ mod tests {
         let hits = [(); 3].map(|()| read(&cache, key(1, 0)));
         assert_eq!(hits, [false, false, true]);
         assert!(!read(&cache, key(2, 0)) && !read(&cache, key(1, 1)));
-        let CacheStats {
-            hits,
-            misses,
-            bytes,
-        } = cache.stats();
+        let CacheStats { hits, misses, bytes } = cache.stats();
         assert_eq!((hits, misses), (1, 4));
         assert_eq!(bytes, (allocated_len(CHUNK.len()) + ENTRY_OVERHEAD) as u64);
     }

@@ -78,10 +78,7 @@ impl BufferedStream {
     /// Marks the first `count` bytes of [`BufferedStream::input`] as consumed.
     pub fn consume(&mut self, count: usize) {
         self.used += count;
-        debug_assert!(
-            self.used <= self.input.len(),
-            "consumed more bytes than were read"
-        );
+        debug_assert!(self.used <= self.input.len(), "consumed more bytes than were read");
         if self.used >= self.input.len() {
             self.input.clear();
             self.used = 0;
@@ -295,9 +292,7 @@ impl BufferedStream {
     /// Channel bindings for SCRAM-SHA-256-PLUS.
     pub fn channel_bindings(&self) -> ChannelBindings {
         let stream = self.stream.as_ref();
-        stream
-            .map(mailrook_auth::channel_bindings)
-            .unwrap_or_default()
+        stream.map(mailrook_auth::channel_bindings).unwrap_or_default()
     }
 
     /// Hands the connection over to a proxy. It is never compressed, as that requires a local

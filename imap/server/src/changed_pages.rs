@@ -41,13 +41,7 @@ impl ChangedMessagePages {
         since: ModSeq,
         uids: Option<UidSet>,
     ) -> ChangedMessagePages {
-        ChangedMessagePages {
-            account,
-            mailbox,
-            since,
-            uids,
-            position: PagePosition::Start,
-        }
+        ChangedMessagePages { account, mailbox, since, uids, position: PagePosition::Start }
     }
 
     /// Reads the next page; `None` after the last.

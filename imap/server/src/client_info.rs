@@ -57,10 +57,7 @@ impl ClientInfo {
             failed_logins: ConnectionFailedLogins::default(),
             login_deadline: Instant::now() + settings.login_timeout,
         };
-        (
-            BufferedStream::new(connection.stream, settings.write_timeout),
-            client_info,
-        )
+        (BufferedStream::new(connection.stream, settings.write_timeout), client_info)
     }
 
     /// Clears the user, and restarts the time limit for the next login.

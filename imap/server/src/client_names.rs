@@ -41,16 +41,9 @@ impl ImapSession {
     /// Reads the namespaces of the account that is logging in.
     pub(crate) async fn load_namespaces(&mut self, account: AccountId) -> Result<(), StoreError> {
         let context = &self.context;
-        let view = context
-            .namespaces
-            .view_with_owner(&*context.directory, account)
-            .await?;
+        let view = context.namespaces.view_with_owner(&*context.directory, account).await?;
         self.client_names = view.map(|(view, public_owner)| {
-            Box::new(ClientNames {
-                view,
-                user: account,
-                public_owner,
-            })
+            Box::new(ClientNames { view, user: account, public_owner })
         });
         Ok(())
     }
@@ -105,10 +98,8 @@ impl ImapSession {
         };
         *name = view.to_internal(name).ok_or_else(|| {
             let example = view.to_client("Sent");
-            TaggedResponse::no(format!(
-                "no such mailbox; personal names look like {example}"
-            ))
-            .with_code(ImapResponseCode::NonExistent)
+            TaggedResponse::no(format!("no such mailbox; personal names look like {example}"))
+                .with_code(ImapResponseCode::NonExistent)
         })?;
         Ok(())
     }

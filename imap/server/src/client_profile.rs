@@ -29,9 +29,7 @@ impl ClientProfile {
 
     /// True if the capability is hidden. A name also covers its values, as in `APPENDLIMIT=1000`.
     pub(crate) fn hides(&self, capability: &str) -> bool {
-        let base = capability
-            .split_once('=')
-            .map_or(capability, |(base, _)| base);
+        let base = capability.split_once('=').map_or(capability, |(base, _)| base);
         (self.hidden.iter())
             .any(|name| name.eq_ignore_ascii_case(capability) || name.eq_ignore_ascii_case(base))
     }

@@ -67,17 +67,8 @@ pub(crate) async fn run(
         }
         ImapCommand::Unauthenticate => unauthenticate::run(session, tag).await,
         ImapCommand::StartTls => starttls::run(session, tag).await,
-        ImapCommand::Authenticate {
-            mechanism,
-            initial_response,
-        } => {
-            Box::pin(authenticate::authenticate(
-                session,
-                tag,
-                &mechanism,
-                initial_response,
-            ))
-            .await
+        ImapCommand::Authenticate { mechanism, initial_response } => {
+            Box::pin(authenticate::authenticate(session, tag, &mechanism, initial_response)).await
         }
         ImapCommand::Login { user, password } => {
             Box::pin(authenticate::login(session, tag, &user, &password)).await
@@ -86,10 +77,9 @@ pub(crate) async fn run(
         ImapCommand::Id(fields) => id::run(session, &fields.unwrap_or_default()),
         ImapCommand::CompressDeflate => compress::run(session, tag).await,
         ImapCommand::Select(select) => Box::pin(select::run(session, &select)).await,
-        ImapCommand::Create {
-            mailbox,
-            special_uses,
-        } => mailbox::create(session, &mailbox, &special_uses).await,
+        ImapCommand::Create { mailbox, special_uses } => {
+            mailbox::create(session, &mailbox, &special_uses).await
+        }
         ImapCommand::Delete { mailbox } => mailbox::delete(session, &mailbox).await,
         ImapCommand::Rename { from, to } => mailbox::rename(session, &from, &to).await,
         ImapCommand::Subscribe { mailbox } => mailbox::subscribe(session, &mailbox, true).await,
@@ -104,21 +94,16 @@ pub(crate) async fn run(
         ImapCommand::GetQuota { root } => quota::get(session, &root).await,
         ImapCommand::GetQuotaRoot { mailbox } => quota::get_root(session, &mailbox).await,
         ImapCommand::SetQuota { .. } => quota::set(session),
-        ImapCommand::SetAcl {
-            mailbox,
-            identifier,
-            update,
-            rights,
-        } => Box::pin(acl::set(session, &mailbox, &identifier, update, rights)).await,
-        ImapCommand::DeleteAcl {
-            mailbox,
-            identifier,
-        } => Box::pin(acl::delete(session, &mailbox, &identifier)).await,
+        ImapCommand::SetAcl { mailbox, identifier, update, rights } => {
+            Box::pin(acl::set(session, &mailbox, &identifier, update, rights)).await
+        }
+        ImapCommand::DeleteAcl { mailbox, identifier } => {
+            Box::pin(acl::delete(session, &mailbox, &identifier)).await
+        }
         ImapCommand::GetAcl { mailbox } => Box::pin(acl::get(session, &mailbox)).await,
-        ImapCommand::ListRights {
-            mailbox,
-            identifier,
-        } => Box::pin(acl::list_rights(session, &mailbox, &identifier)).await,
+        ImapCommand::ListRights { mailbox, identifier } => {
+            Box::pin(acl::list_rights(session, &mailbox, &identifier)).await
+        }
         ImapCommand::MyRights { mailbox } => Box::pin(acl::my_rights(session, &mailbox)).await,
         ImapCommand::GetMetadata(get) => metadata::get(session, &get).await,
         ImapCommand::SetMetadata(set) => metadata::set(session, set).await,

@@ -91,11 +91,7 @@ impl TaggedResponse {
         code: Option<ImapResponseCode>,
         text: impl Into<Cow<'static, str>>,
     ) -> TaggedResponse {
-        TaggedResponse {
-            status,
-            code,
-            text: text.into(),
-        }
+        TaggedResponse { status, code, text: text.into() }
     }
 }
 
@@ -129,9 +125,7 @@ impl From<InputError> for CommandError {
 
 impl From<MailboxNameError> for CommandError {
     fn from(error: MailboxNameError) -> CommandError {
-        TaggedResponse::no(error.to_string())
-            .with_code(ImapResponseCode::Cannot)
-            .into()
+        TaggedResponse::no(error.to_string()).with_code(ImapResponseCode::Cannot).into()
     }
 }
 

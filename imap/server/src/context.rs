@@ -243,13 +243,7 @@ impl MailAccessContext {
         ip: Option<IpAddr>,
         bindings: ChannelBindings,
     ) -> LoginContext<'_> {
-        LoginContext {
-            logins: &self.logins,
-            directory: &*self.directory,
-            scope,
-            ip,
-            bindings,
-        }
+        LoginContext { logins: &self.logins, directory: &*self.directory, scope, ip, bindings }
     }
 
     /// Passes the client's next response to an authentication exchange.
@@ -258,9 +252,7 @@ impl MailAccessContext {
         login: &mut LoginDriver,
         response: &[u8],
     ) -> LoginStep {
-        login
-            .respond(response, &self.logins, &*self.directory)
-            .await
+        login.respond(response, &self.logins, &*self.directory).await
     }
 
     /// Limits on failed logins of a connection.

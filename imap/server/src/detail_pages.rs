@@ -28,13 +28,7 @@ impl DetailPages {
         uids: UidSet,
         page: u32,
     ) -> DetailPages {
-        DetailPages {
-            account,
-            mailbox,
-            left: uids,
-            page,
-            preloaded: None,
-        }
+        DetailPages { account, mailbox, left: uids, page, preloaded: None }
     }
 
     /// Reads the page that [`DetailPages::next`] will return.

@@ -118,10 +118,7 @@ impl ImapSession {
                         self.abort_append(&mut append, &reply);
                     }
                 }
-                ImapFramerEvent::Command(TaggedCommand {
-                    tag,
-                    command: ImapCommand::Idle,
-                }) => {
+                ImapFramerEvent::Command(TaggedCommand { tag, command: ImapCommand::Idle }) => {
                     self.stream.consume(used);
                     self.idle(&tag).await?;
                 }
@@ -265,8 +262,7 @@ impl ImapSession {
             return Ok(());
         };
         let outcome = command::append::end(self, *append).await;
-        self.finish_command(tag, "APPEND", outcome, Some(ExpungeReporting::Immediate))
-            .await?;
+        self.finish_command(tag, "APPEND", outcome, Some(ExpungeReporting::Immediate)).await?;
         self.client_info.registration.end_command();
         Ok(())
     }
@@ -316,10 +312,7 @@ impl ImapSession {
             Err(failure) => self.reply_to(failure)?,
         };
         if let Some(expunges) = expunges {
-            let has_changed = self
-                .account
-                .as_ref()
-                .is_some_and(LoggedInAccount::has_changed);
+            let has_changed = self.account.as_ref().is_some_and(LoggedInAccount::has_changed);
             let result = self.settle_mod_seq(&mut reply, expunges).await;
             match result {
                 // The command's own result stands; the remaining changes are sent with the next
@@ -366,9 +359,7 @@ impl ImapSession {
     fn report_if_bad(&self, command: Option<&'static str>, status: ResponseStatus, reason: &str) {
         if status == ResponseStatus::Bad {
             let (client, is_logged_in) = (self.profile.name(), self.account.is_some());
-            self.context
-                .bad_responses
-                .record(client, is_logged_in, command, reason);
+            self.context.bad_responses.record(client, is_logged_in, command, reason);
         }
     }
 

@@ -152,9 +152,6 @@ mod tests {
         assert_eq!(spelling(nfd, &known(&[nfc, nfd])), nfd);
         let (old, new) = (format!("{nfd}/{nfd}"), format!("{nfd}/{nfc}"));
         assert_eq!(spelling(&old, &known(&["x", nfd])), new);
-        assert_eq!(
-            spelling(&format!("{nfd}2"), &known(&[nfd])),
-            format!("{nfc}2")
-        );
+        assert_eq!(spelling(&format!("{nfd}2"), &known(&[nfd])), format!("{nfc}2"));
     }
 }

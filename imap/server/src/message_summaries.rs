@@ -154,11 +154,7 @@ async fn decoded(
             received: UNDATED,
             size: 0,
             sent: detail.sent.map_or(UNDATED, |sent| sent.at),
-            detail: Some(SummaryDetail {
-                detail,
-                hash: stored.hash,
-                body_size: stored.body_size,
-            }),
+            detail: Some(SummaryDetail { detail, hash: stored.hash, body_size: stored.body_size }),
         });
     }
     Ok(messages)
@@ -184,8 +180,7 @@ impl MessageSummary {
     ) -> bool {
         let find = |entries: &[MessageIndexEntry]| {
             let at = entries.binary_search_by_key(&self.uid, |entry| entry.uid);
-            at.ok()
-                .map(|at| (entries[at].internal_date, entries[at].size))
+            at.ok().map(|at| (entries[at].internal_date, entries[at].size))
         };
         if let Some((date, size)) = find(entries).or_else(|| find(received)) {
             (self.received, self.size) = (date, size);

@@ -44,10 +44,7 @@ impl ImapSession {
         &mut self,
         expunges: ExpungeReporting,
     ) -> Result<(), CommandError> {
-        let seen = self
-            .selected
-            .as_mut()
-            .and_then(|selected| selected.seen_write.take());
+        let seen = self.selected.as_mut().and_then(|selected| selected.seen_write.take());
         if let Some(mut write) = seen
             && !self.skip_to_own_operation(write.result.modseq, true)
         {
@@ -58,10 +55,7 @@ impl ImapSession {
         let Some(selected) = self.selected.as_deref_mut() else {
             return Ok(());
         };
-        let own = self
-            .account
-            .as_mut()
-            .is_some_and(|account| account.take_changed());
+        let own = self.account.as_mut().is_some_and(|account| account.take_changed());
         if !own && !wants_selected {
             return Ok(());
         }
@@ -149,9 +143,7 @@ impl ImapSession {
         let updates = MailboxUpdates::read(store, selected, first_page).await?;
         selected.add_recent(&updates.arrived, recent).await;
         if !updates.expunged.is_empty() {
-            selected
-                .mod_seq_before_expunges
-                .get_or_insert(selected.known_mod_seq);
+            selected.mod_seq_before_expunges.get_or_insert(selected.known_mod_seq);
             selected.unreported_expunges = selected.unreported_expunges.union(&updates.expunged);
         }
         self.send_expunges(expunges).await?;
@@ -202,9 +194,7 @@ impl ImapSession {
         let store = &*self.context.store;
         let account = self.account.as_mut();
         let mut own_arrived = UidSet::new();
-        let notifications = account
-            .as_ref()
-            .and_then(|account| account.notifications.as_deref());
+        let notifications = account.as_ref().and_then(|account| account.notifications.as_deref());
         let wants_flags = notifications.is_none_or(Notifications::wants_flags);
         // RFC 9051 §7.5.2, RFC 7162 §3.2.4, RFC 5465 §5.1
         let tells_uid = enabled.imap4rev2 || enabled.condstore || notifications.is_some();
@@ -221,16 +211,11 @@ impl ImapSession {
                 }
                 let known = selected.own_changes.binary_search(&entry.modseq).is_ok();
                 if !known && !wants_flags {
-                    selected
-                        .mod_seq_before_muted_flags
-                        .get_or_insert(selected.known_mod_seq);
+                    selected.mod_seq_before_muted_flags.get_or_insert(selected.known_mod_seq);
                 } else if !known {
                     let mut writer =
                         ImapResponseWriter::new(self.stream.output(), enabled.uses_utf8());
-                    let items = FlagResponseItems {
-                        uid: tells_uid,
-                        flags: true,
-                    };
+                    let items = FlagResponseItems { uid: tells_uid, flags: true };
                     send_flags(&mut writer, selected, entry, items, enabled);
                     self.stream.flush_if_large().await?;
                 }
@@ -293,9 +278,7 @@ pub(crate) fn later_uids(status: &MailboxStatus) -> UidSet {
 
 /// System flags that every mailbox has.
 pub(crate) fn all_system_flags() -> SystemFlags {
-    SystemFlags::ALL
-        .iter()
-        .fold(SystemFlags::NONE, |all, (flag, _)| all | *flag)
+    SystemFlags::ALL.iter().fold(SystemFlags::NONE, |all, (flag, _)| all | *flag)
 }
 
 impl SelectedMailbox {

@@ -149,11 +149,7 @@ async fn drive_session(client: MailClientConnection, context: Arc<MailAccessCont
         SessionEnd::Quit => {}
         SessionEnd::Proxied(backend) => {
             let idle_timeout = session.context.settings.pop3.idle_timeout.0;
-            let relay = Box::pin(
-                session
-                    .client_info
-                    .relay(session.stream, backend, idle_timeout),
-            );
+            let relay = Box::pin(session.client_info.relay(session.stream, backend, idle_timeout));
             return relay.await;
         }
         SessionEnd::Connection(error) => tracing::debug!(%error, "the connection failed"),
@@ -217,15 +213,13 @@ impl Pop3Session {
                     self.refuse_line(&error);
                     Ok(())
                 }
-                Pop3FramerEvent::Close => Err(SessionEnd::Refused(
-                    Pop3ResponseCode::SysPerm,
-                    "line too long",
-                )),
+                Pop3FramerEvent::Close => {
+                    Err(SessionEnd::Refused(Pop3ResponseCode::SysPerm, "line too long"))
+                }
                 // The framer returns this event only when AUTH expects it.
-                Pop3FramerEvent::AuthResponse(_) => Err(SessionEnd::Refused(
-                    Pop3ResponseCode::SysPerm,
-                    "internal error",
-                )),
+                Pop3FramerEvent::AuthResponse(_) => {
+                    Err(SessionEnd::Refused(Pop3ResponseCode::SysPerm, "internal error"))
+                }
             };
             if let Err(end) = done {
                 return end;
@@ -257,9 +251,7 @@ impl Pop3Session {
 
     async fn await_input(&mut self, max_wait: Duration) -> Result<(), SessionEnd> {
         let has_login = self.transaction.is_some();
-        let input = self
-            .client_info
-            .await_input(&mut self.stream, max_wait, has_login);
+        let input = self.client_info.await_input(&mut self.stream, max_wait, has_login);
         let input = pin!(input);
         let input = match self.transaction.as_deref_mut() {
             Some(open) => open.pipeline.wait_for(input).await,
@@ -297,13 +289,10 @@ impl Pop3Session {
             Pop3Command::Capa => self.capa(),
             Pop3Command::User(user) => self.user(user),
             Pop3Command::Pass(password) => self.pass(&password).await?,
-            Pop3Command::Auth {
-                mechanism: Some(mechanism),
-                initial_response,
-            } => self.auth(&mechanism, initial_response).await?,
-            Pop3Command::Auth {
-                mechanism: None, ..
-            } => self.mechanisms(),
+            Pop3Command::Auth { mechanism: Some(mechanism), initial_response } => {
+                self.auth(&mechanism, initial_response).await?
+            }
+            Pop3Command::Auth { mechanism: None, .. } => self.mechanisms(),
             Pop3Command::Stls => self.stls().await?,
             Pop3Command::Apop => self.writer().err(None, "APOP is not supported"),
             Pop3Command::Utf8 => self.writer().ok("UTF-8 enabled"),

@@ -55,10 +55,8 @@ impl Progress {
             if let Ok(done) = timeout(self.interval, &mut work).await {
                 return Ok(done);
             }
-            let (done, of) = (
-                self.done.load(Ordering::Relaxed),
-                self.total.load(Ordering::Relaxed),
-            );
+            let (done, of) =
+                (self.done.load(Ordering::Relaxed), self.total.load(Ordering::Relaxed));
             let code = ImapResponseCode::InProgress {
                 tag: tag.clone(),
                 // RFC 9585 §4: the finished amount must be less than the total.

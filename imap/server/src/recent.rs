@@ -47,12 +47,7 @@ pub(crate) struct RecentMessages {
 impl RecentLookup {
     fn start(account: AccountId, marks: Arc<AccountMarks>) -> RecentLookup {
         let read = marks.prefetch();
-        RecentLookup {
-            account,
-            marks,
-            read,
-            is_finished: false,
-        }
+        RecentLookup { account, marks, read, is_finished: false }
     }
 
     /// Waits for the marks of other nodes, unless all UIDs below `end` are known to be claimed. If
@@ -119,10 +114,7 @@ impl ImapSession {
         if uids.is_empty() {
             return Ok(0);
         }
-        let map = context
-            .sequence_maps
-            .read(&*context.store, account, status)
-            .await?;
+        let map = context.sequence_maps.read(&*context.store, account, status).await?;
         Ok(map.map_or(0, |map| saturating_u32(map.intersection(&uids).len())))
     }
 
@@ -130,11 +122,7 @@ impl ImapSession {
     pub(crate) async fn await_recent_write(&mut self) {
         if let Some(selected) = &mut self.selected
             && let Some(write) = selected.recent.write.take()
-            && !selected
-                .recent
-                .marks
-                .as_ref()
-                .is_some_and(|it| it.is_late())
+            && !selected.recent.marks.as_ref().is_some_and(|it| it.is_late())
         {
             let _ = Box::pin(timeout(TABLE_TIMEOUT, write)).await;
         }
@@ -169,10 +157,7 @@ impl SelectedMailbox {
 
     /// Starts the read for [`SelectedMailbox::add_recent`].
     pub(crate) fn look_up_recent(&self) -> Option<RecentLookup> {
-        Some(RecentLookup::start(
-            self.account,
-            self.recent.marks.clone()?,
-        ))
+        Some(RecentLookup::start(self.account, self.recent.marks.clone()?))
     }
 
     /// Finds the recent messages among those that have arrived during the session.
@@ -231,10 +216,7 @@ async fn estimate_mark(
         let first = store.index(account, status.id, head, 1).await?;
         entries = [first.unwrap_or_default(), entries].concat();
     }
-    let young = entries
-        .iter()
-        .rev()
-        .take_while(|entry| entry.internal_date.as_secs() >= oldest);
+    let young = entries.iter().rev().take_while(|entry| entry.internal_date.as_secs() >= oldest);
     let unread = young.filter(|entry| !entry.flags.system.contains(SystemFlags::SEEN));
     Ok(unread.map(|entry| entry.uid).min().unwrap_or(end))
 }

@@ -59,9 +59,7 @@ impl SequenceMap {
     /// Number of messages.
     pub(crate) fn len(&self) -> u32 {
         // A mailbox has at most 10,000,000 messages.
-        self.pieces
-            .last()
-            .map_or(0, |last| last.before + last.len())
+        self.pieces.last().map_or(0, |last| last.before + last.len())
     }
 
     /// Memory used by the map in bytes, including bitmaps shared with other maps.
@@ -198,10 +196,7 @@ impl SequenceMap {
         };
         let before_rest = self.pieces.get(to).map(|piece| piece.before);
         let mut changed = SequenceMap::new(&change(&uids_of(&self.pieces[from..to]), changed));
-        changed
-            .pieces
-            .iter_mut()
-            .for_each(|piece| piece.before += before);
+        changed.pieces.iter_mut().for_each(|piece| piece.before += before);
         if let Some(old) = before_rest {
             let new = match changed.pieces.last() {
                 Some(last) => last.before + last.len(),
@@ -236,12 +231,7 @@ impl SequenceMap {
             _ => {}
         }
         let bits = None;
-        self.pieces.push(Piece {
-            start,
-            end,
-            before,
-            bits,
-        });
+        self.pieces.push(Piece { start, end, before, bits });
         let first = self.pieces.len().checked_sub(RANGES_MAX + 1);
         if let Some(first) = first
             && block_of(self.pieces[first].start) == block_of(start)
@@ -260,12 +250,7 @@ impl SequenceMap {
             bits.insert(range.start, range.end.min(last));
         }
         let end = ranges[ranges.len() - 1].end;
-        self.pieces.push(Piece {
-            start,
-            end: end.min(last),
-            before,
-            bits: Some(Arc::new(bits)),
-        });
+        self.pieces.push(Piece { start, end: end.min(last), before, bits: Some(Arc::new(bits)) });
         if end > last {
             self.push(last + 1, end);
         }
@@ -290,10 +275,7 @@ impl SequenceMap {
         let pieces = self.pieces[at..].iter();
         for piece in pieces.take_while(|piece| piece.start <= last) {
             for run in piece.runs(first).take_while(|run| run.start <= last) {
-                visit(Run {
-                    end: run.end.min(last),
-                    ..run
-                });
+                visit(Run { end: run.end.min(last), ..run });
             }
         }
     }
@@ -463,16 +445,10 @@ mod tests {
         assert_eq!(view.uid(4), Uid::new(9));
         assert_eq!((view.uid(0), view.uid(7)), (None, None));
         let first_from = |uid| view.first_from(Uid::new(uid).unwrap()).map(Uid::get);
-        assert_eq!(
-            [1, 4, 6, 22].map(first_from),
-            [Some(3), Some(4), Some(9), None]
-        );
+        assert_eq!([1, 4, 6, 22].map(first_from), [Some(3), Some(4), Some(9), None]);
         assert_eq!(view.sequence_number(Uid::new(21).unwrap()), Some(6));
         assert_eq!(view.sequence_number(Uid::new(6).unwrap()), None);
-        assert_eq!(
-            numbers(&view.sequence_numbers(&set([1, 5, 6, 9, 21]))),
-            [3, 4, 6]
-        );
+        assert_eq!(numbers(&view.sequence_numbers(&set([1, 5, 6, 9, 21]))), [3, 4, 6]);
         assert_eq!(numbers(&view.uids_at(&set([2, 3, 4, 99]))), [4, 5, 9]);
         assert_eq!(view.spans_at(&set([2, 3, 4, 99])), set(4..=9));
         view.remove(&set([4, 9]));
@@ -517,16 +493,13 @@ mod tests {
     /// Sets with gaps of different density, in several blocks.
     fn uids() -> impl Strategy<Value = std::collections::BTreeSet<u32>> {
         let some = |range, count| prop::collection::btree_set(range, 0..count);
-        (
-            some(1u32..60, 40),
-            some(1_000u32..1_100, 80),
-            some(1u32..5_000, 10),
-        )
-            .prop_map(|(mut uids, dense, sparse)| {
+        (some(1u32..60, 40), some(1_000u32..1_100, 80), some(1u32..5_000, 10)).prop_map(
+            |(mut uids, dense, sparse)| {
                 uids.extend(dense);
                 uids.extend(sparse);
                 uids
-            })
+            },
+        )
     }
 
     proptest! {

@@ -41,9 +41,8 @@ impl Default for SequenceMapCache {
         let len = |_: &_, cached: &Arc<CachedMap>| {
             u32::try_from(cached.map.memory_bytes()).unwrap_or(u32::MAX)
         };
-        let cache = Cache::builder()
-            .max_capacity(MemoryShare::ImapSequenceMaps.bytes())
-            .weigher(len);
+        let cache =
+            Cache::builder().max_capacity(MemoryShare::ImapSequenceMaps.bytes()).weigher(len);
         SequenceMapCache(cache.time_to_idle(CACHE_IDLE).build())
     }
 }
@@ -81,10 +80,7 @@ impl SequenceMapCache {
         let current = match updated {
             Some(updated) => updated,
             None => match read_all().await? {
-                Some(map) => CachedMap {
-                    mod_seq: status.highest_modseq,
-                    map,
-                },
+                Some(map) => CachedMap { mod_seq: status.highest_modseq, map },
                 None => return Ok(None),
             },
         };
@@ -113,9 +109,7 @@ impl CachedMap {
         (account, mailbox): (AccountId, MailboxId),
     ) -> Result<Option<CachedMap>, StoreError> {
         let page = (None, CHANGES_MAX);
-        let changes = store
-            .changes(account, mailbox, self.mod_seq, None, page)
-            .await?;
+        let changes = store.changes(account, mailbox, self.mod_seq, None, page).await?;
         let Some(changes) = changes.filter(|changes| changes.next.is_none()) else {
             return Ok(None);
         };
@@ -125,13 +119,8 @@ impl CachedMap {
         let mut map = self.map.clone();
         map.remove(&vanished);
         let uids = changes.changed.iter().map(|entry| entry.uid);
-        let arrived: UidSet = uids
-            .filter(|uid| map.sequence_number(*uid).is_none())
-            .collect();
+        let arrived: UidSet = uids.filter(|uid| map.sequence_number(*uid).is_none()).collect();
         map.add(&arrived);
-        Ok(Some(CachedMap {
-            mod_seq: changes.status.highest_modseq,
-            map,
-        }))
+        Ok(Some(CachedMap { mod_seq: changes.status.highest_modseq, map }))
     }
 }

@@ -203,10 +203,7 @@ impl SelectedMailbox {
         writer: &mut ImapResponseWriter<'_>,
         in_use: &[Keyword],
     ) {
-        if in_use
-            .iter()
-            .all(|keyword| self.known_keywords.contains(keyword))
-        {
+        if in_use.iter().all(|keyword| self.known_keywords.contains(keyword)) {
             return;
         }
         for keyword in in_use {
@@ -222,8 +219,7 @@ impl SelectedMailbox {
     /// mailbox can have.
     pub(crate) fn forget_reclaimed_keywords(&mut self, of_mailbox: &[Keyword]) {
         if self.known_keywords.len() > KEYWORDS_MAX {
-            self.known_keywords
-                .retain(|keyword| of_mailbox.contains(keyword));
+            self.known_keywords.retain(|keyword| of_mailbox.contains(keyword));
         }
     }
 
@@ -290,9 +286,7 @@ impl ImapSession {
 
     /// Account of the session; an error before the login.
     pub(crate) fn account(&mut self) -> Result<&mut LoggedInAccount, TaggedResponse> {
-        self.account
-            .as_mut()
-            .ok_or_else(|| TaggedResponse::bad("log in first"))
+        self.account.as_mut().ok_or_else(|| TaggedResponse::bad("log in first"))
     }
 
     /// Fails as if the command were unknown when the feature level is below
@@ -307,9 +301,7 @@ impl ImapSession {
 
     /// Selected mailbox; an error if there is none.
     pub(crate) fn selected(&mut self) -> Result<&mut SelectedMailbox, TaggedResponse> {
-        self.selected
-            .as_deref_mut()
-            .ok_or_else(|| TaggedResponse::bad("select a mailbox first"))
+        self.selected.as_deref_mut().ok_or_else(|| TaggedResponse::bad("select a mailbox first"))
     }
 
     /// Executes an operation on the account of the selected mailbox, exactly once.
@@ -348,9 +340,7 @@ impl ImapSession {
     /// also applies.
     pub(crate) async fn await_input(&mut self, max_wait: Duration) -> Result<(), CommandError> {
         let has_login = self.account.is_some();
-        let input = self
-            .client_info
-            .await_input(&mut self.stream, max_wait, has_login);
+        let input = self.client_info.await_input(&mut self.stream, max_wait, has_login);
         Ok(input.await?)
     }
 
@@ -366,9 +356,7 @@ impl ImapSession {
             }
             Some(ImapFramerEvent::Bad { error, .. }) => Some(ClientLine::Bad(error)),
             Some(ImapFramerEvent::Close(_)) => {
-                return Err(CommandError::CloseSession(
-                    "rejected command is too large to discard",
-                ));
+                return Err(CommandError::CloseSession("rejected command is too large to discard"));
             }
             // The framer returns no other event while it expects DONE or a SASL response.
             Some(_) => return Err(CommandError::CloseSession("internal error")),
@@ -379,7 +367,6 @@ impl ImapSession {
 
     /// Sends the tagged response that ends a command.
     pub(crate) fn send_tagged(&mut self, tag: &Tag, reply: &TaggedResponse) {
-        self.writer()
-            .tagged(tag, reply.status, reply.code.as_ref(), &reply.text);
+        self.writer().tagged(tag, reply.status, reply.code.as_ref(), &reply.text);
     }
 }

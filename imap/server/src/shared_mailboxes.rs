@@ -55,21 +55,14 @@ pub(crate) struct MailboxTarget {
 impl MailboxTarget {
     /// Returns a target in the user's own account.
     pub(crate) fn own(owner: AccountId, name: MailboxName) -> MailboxTarget {
-        MailboxTarget {
-            owner,
-            name,
-            guest: None,
-        }
+        MailboxTarget { owner, name, guest: None }
     }
 
     /// Mailbox name with the owner's prefix, before any translation for the client.
     pub(crate) fn internal_name(&self) -> Result<MailboxName, CommandError> {
         match &self.guest {
             None => Ok(self.name.clone()),
-            Some(guest) => Ok(MailboxName::parse(&format!(
-                "{}{}",
-                guest.prefix, self.name
-            ))?),
+            Some(guest) => Ok(MailboxName::parse(&format!("{}{}", guest.prefix, self.name))?),
         }
     }
 
@@ -123,10 +116,7 @@ impl MailboxTarget {
         let Some(parent) = self.name.parent() else {
             return Err(no_permission().into());
         };
-        let parent = MailboxTarget {
-            name: parent,
-            ..self.clone()
-        };
+        let parent = MailboxTarget { name: parent, ..self.clone() };
         parent.require_rights(store, Rights::CREATE).await?;
         Ok(())
     }
@@ -174,10 +164,7 @@ impl ImapSession {
             let reply = TaggedResponse::no(RESERVED_NAME_TEXT);
             return Err(reply.with_code(ImapResponseCode::Cannot).into());
         }
-        let (context, owner) = (
-            Arc::clone(&self.context),
-            PolicySubject::Account(target.owner),
-        );
+        let (context, owner) = (Arc::clone(&self.context), PolicySubject::Account(target.owner));
         let read = Box::pin(context.namespaces.layout(&*context.directory, &owner));
         let layout = match timeout(LAYOUT_TIMEOUT, read).await {
             Ok(Ok(layout)) => layout,
@@ -186,9 +173,7 @@ impl ImapSession {
         if let Some(layout) = layout
             && let Err(text) = layout.check_new_name(&target.name)
         {
-            return Err(TaggedResponse::no(text)
-                .with_code(ImapResponseCode::Cannot)
-                .into());
+            return Err(TaggedResponse::no(text).with_code(ImapResponseCode::Cannot).into());
         }
         Ok(target)
     }
@@ -239,10 +224,7 @@ impl ImapSession {
         let Some((name, _)) = self.find_mailbox_in(target.owner, &target.name).await? else {
             return Ok(target);
         };
-        let found = MailboxTarget {
-            name,
-            ..target.clone()
-        };
+        let found = MailboxTarget { name, ..target.clone() };
         // The stored spelling would reveal that the mailbox exists.
         let rights = found.rights(&*self.context.store).await?;
         Ok(match rights.has_any(VISIBILITY_RIGHTS) {
@@ -258,12 +240,10 @@ impl ImapSession {
         name: &str,
     ) -> Result<(MailboxTarget, Option<MailboxStatus>), CommandError> {
         let target = self.resolve_target(name).await?;
-        Ok(
-            match self.find_mailbox_in(target.owner, &target.name).await? {
-                Some((name, status)) => (MailboxTarget { name, ..target }, Some(status)),
-                None => (target, None),
-            },
-        )
+        Ok(match self.find_mailbox_in(target.owner, &target.name).await? {
+            Some((name, status)) => (MailboxTarget { name, ..target }, Some(status)),
+            None => (target, None),
+        })
     }
 
     /// Lists other users' mailboxes to which the user has any right, grouped by owner and sorted
@@ -319,11 +299,7 @@ fn accessible(
     shared: Vec<SharedMailbox>,
 ) -> Vec<AccessibleMailbox> {
     let to_shared = |shared: SharedMailbox| AccessibleMailbox {
-        target: MailboxTarget {
-            owner,
-            name: shared.info.name,
-            guest: Some(guest.clone()),
-        },
+        target: MailboxTarget { owner, name: shared.info.name, guest: Some(guest.clone()) },
         rights: shared.rights,
         status: shared.info.status,
     };

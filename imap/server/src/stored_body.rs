@@ -55,11 +55,7 @@ impl StoredBody<'_> {
     }
 
     fn chunk_key(self, number: u32) -> ChunkKey {
-        ChunkKey {
-            account: self.account,
-            hash: self.hash,
-            number,
-        }
+        ChunkKey { account: self.account, hash: self.hash, number }
     }
 
     /// Reads all bytes of a range, which is not empty and lies within one chunk.
@@ -96,9 +92,7 @@ impl StoredBody<'_> {
         let begun = Instant::now();
         let (account, hash) = (self.account, self.hash);
         loop {
-            let read = self
-                .read_ahead
-                .read(&*self.context.store, account, hash, range.clone());
+            let read = self.read_ahead.read(&*self.context.store, account, hash, range.clone());
             match read.await {
                 Ok(bytes) if bytes.len() < range.len() => return Err(self.truncated_error()),
                 // Failover is quick, so a retry can hide the failure from the client.
@@ -115,9 +109,6 @@ impl StoredBody<'_> {
     }
 
     fn truncated_error(self) -> StoreError {
-        StoreError::Internal(format!(
-            "body {} is shorter than its recorded size",
-            self.hash
-        ))
+        StoreError::Internal(format!("body {} is shorter than its recorded size", self.hash))
     }
 }

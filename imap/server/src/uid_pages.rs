@@ -8,10 +8,8 @@ pub(crate) const STEP_MESSAGES: u32 = 1_000;
 
 /// Splits `uids` into ascending sets of at most `len` UIDs each.
 pub(crate) fn uid_pages(uids: &UidSet, len: u32) -> impl Iterator<Item = UidSet> + use<> {
-    let mut ranges: std::collections::VecDeque<(Uid, Uid)> = uids
-        .ranges()
-        .map(|range| (*range.start(), *range.end()))
-        .collect();
+    let mut ranges: std::collections::VecDeque<(Uid, Uid)> =
+        uids.ranges().map(|range| (*range.start(), *range.end())).collect();
     std::iter::from_fn(move || {
         let mut page = UidSet::new();
         let mut left = len;
@@ -38,10 +36,7 @@ mod tests {
 
     #[test]
     fn cuts_across_ranges() {
-        let uids: UidSet = [1, 2, 3, 7, 8, 9, 10, 20]
-            .into_iter()
-            .filter_map(Uid::new)
-            .collect();
+        let uids: UidSet = [1, 2, 3, 7, 8, 9, 10, 20].into_iter().filter_map(Uid::new).collect();
         let pages: Vec<String> = uid_pages(&uids, 3).map(|page| page.to_string()).collect();
         assert_eq!(pages, ["1:3", "7:9", "10,20"]);
         assert_eq!(uid_pages(&UidSet::new(), 3).count(), 0);

@@ -132,10 +132,7 @@ impl MockAccount {
 
     /// Names of all folders.
     pub fn folders(&self) -> Vec<String> {
-        self.folders
-            .values()
-            .map(|folder| folder.name.clone())
-            .collect()
+        self.folders.values().map(|folder| folder.name.clone()).collect()
     }
 
     /// Adds a message to these folders, which are created as needed, and returns its id. At Gmail,
@@ -160,10 +157,7 @@ impl MockAccount {
 
     /// Replaces a message's folders. It keeps its UID in those that it stays in.
     pub fn set_folders(&mut self, id: u64, folders: &[&str]) {
-        let keys = folders
-            .iter()
-            .map(|name| self.create_folder(name))
-            .collect();
+        let keys = folders.iter().map(|name| self.create_folder(name)).collect();
         self.change(id, |message| message.folders = keys);
     }
 
@@ -185,13 +179,8 @@ impl MockAccount {
 
     /// The messages of a folder, with their UIDs; none if it does not exist.
     pub fn contents(&self, folder: &str) -> Vec<(u32, MockMessage)> {
-        let entries = self
-            .find(folder)
-            .into_iter()
-            .flat_map(|key| &self.folders[&key].entries);
-        entries
-            .map(|(uid, id)| (*uid, self.messages[id].clone()))
-            .collect()
+        let entries = self.find(folder).into_iter().flat_map(|key| &self.folders[&key].entries);
+        entries.map(|(uid, id)| (*uid, self.messages[id].clone())).collect()
     }
 
     pub(super) fn find(&self, name: &str) -> Option<u32> {
@@ -204,9 +193,7 @@ impl MockAccount {
     }
 
     pub(super) fn folder_mut(&mut self, key: u32) -> &mut Folder {
-        self.folders
-            .get_mut(&key)
-            .expect("callers pass the key of a folder")
+        self.folders.get_mut(&key).expect("callers pass the key of a folder")
     }
 
     /// Adds a label, as Gmail's COPY does. Spam and Trash replace all others.
@@ -219,9 +206,7 @@ impl MockAccount {
                 return;
             }
             let is_bin = |key: u32| bins.contains(&Some(key));
-            message
-                .folders
-                .retain(|other| !is_bin(key) && !is_bin(*other));
+            message.folders.retain(|other| !is_bin(key) && !is_bin(*other));
             message.folders.insert(key);
         });
     }
@@ -252,10 +237,7 @@ impl MockAccount {
         let message = self.messages.get(&id);
         for (key, folder) in &mut self.folders {
             let belongs = message.is_some_and(|message| {
-                let discarded = bins
-                    .iter()
-                    .flatten()
-                    .any(|bin| message.folders.contains(bin));
+                let discarded = bins.iter().flatten().any(|bin| message.folders.contains(bin));
                 match folder.attribute {
                     "\\Trash" | "\\Junk" => message.folders.contains(key),
                     _ if discarded => false,
@@ -281,9 +263,7 @@ impl MockAccount {
 impl Folder {
     pub(super) fn uid_of(&self, id: u64) -> Option<u32> {
         let mut entries = self.entries.iter();
-        entries
-            .find(|(_, other)| **other == id)
-            .map(|(uid, _)| *uid)
+        entries.find(|(_, other)| **other == id).map(|(uid, _)| *uid)
     }
 
     /// Its name in X-GM-LABELS.

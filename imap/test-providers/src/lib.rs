@@ -134,10 +134,7 @@ impl MockServer {
 
     /// Creates an XOAUTH2 login with a new [`MockServer::token_source`].
     pub fn login(&self, user: &str) -> Login {
-        Login::OAuth {
-            user: user.to_owned(),
-            tokens: self.token_source(),
-        }
+        Login::OAuth { user: user.to_owned(), tokens: self.token_source() }
     }
 
     /// Reads or changes an account, which is created at the first call.
@@ -197,11 +194,7 @@ impl MockServer {
         let mut tasks = JoinSet::new();
         tasks.spawn(accept(imap, state.clone(), session::serve));
         tasks.spawn(accept(http, state.clone(), tokens::serve));
-        MockServer {
-            state,
-            port,
-            _tasks: tasks,
-        }
+        MockServer { state, port, _tasks: tasks }
     }
 }
 

@@ -52,19 +52,13 @@ pub(super) async fn serve(mut connection: Connection, state: Arc<Mutex<State>>) 
         let mut reader = Reader(&command);
         let tag = decode_text(reader.atom());
         let completion = session.execute(&mut state.lock(), &mut reader);
-        connection
-            .write(&std::mem::take(&mut session.output))
-            .await?;
+        connection.write(&std::mem::take(&mut session.output)).await?;
         if std::mem::take(&mut session.challenged) {
             connection.read_line(8192).await?;
         }
         if !session.closing {
-            let completion = completion
-                .as_deref()
-                .unwrap_or("BAD Could not parse command");
-            connection
-                .write_line(&format!("{tag} {completion}"))
-                .await?;
+            let completion = completion.as_deref().unwrap_or("BAD Could not parse command");
+            connection.write_line(&format!("{tag} {completion}")).await?;
         }
     }
     connection.flush().await
@@ -114,8 +108,7 @@ impl Session {
     }
 
     fn say(&mut self, line: &str) {
-        self.output
-            .extend_from_slice(format!("* {line}\r\n").as_bytes());
+        self.output.extend_from_slice(format!("* {line}\r\n").as_bytes());
     }
 
     fn close(&mut self, text: &str) {
@@ -184,9 +177,7 @@ impl Session {
         let until = state.throttled_until.filter(|until| now < *until)?;
         state.counters.throttled += 1;
         let wait = (until - now).as_micros().div_ceil(1000);
-        Some(format!(
-            "BAD Request is throttled. Suggested Backoff Time: {wait} milliseconds"
-        ))
+        Some(format!("BAD Request is throttled. Suggested Backoff Time: {wait} milliseconds"))
     }
 
     fn folder_command(
@@ -196,9 +187,7 @@ impl Session {
         reader: &mut Reader<'_>,
     ) -> Option<String> {
         let name = decode_text(&reader.string().unwrap_or_default());
-        let key = account
-            .find(&name)
-            .filter(|key| account.folders[key].attribute != "\\Noselect");
+        let key = account.find(&name).filter(|key| account.folders[key].attribute != "\\Noselect");
         let is_gmail = account.provider == Provider::Gmail;
         match (verb, key) {
             ("NAMESPACE", _) => self.say("NAMESPACE ((\"\" \"/\")) NIL NIL"),
@@ -212,9 +201,7 @@ impl Session {
                 }
             }
             ("CREATE", Some(_)) if is_gmail => {
-                return Some(format!(
-                    "NO [ALREADYEXISTS] Duplicate folder name {name} (Failure)"
-                ));
+                return Some(format!("NO [ALREADYEXISTS] Duplicate folder name {name} (Failure)"));
             }
             ("CREATE", Some(_)) => return Some("NO Mailbox already exists.".to_owned()),
             ("CREATE", None) => {
@@ -266,15 +253,8 @@ impl Session {
         let folders = account.folders.values();
         for folder in folders.filter(|folder| verb == "LIST" || folder.subscribed) {
             let prefix = format!("{}/", folder.name);
-            let is_parent = account
-                .folders
-                .values()
-                .any(|other| other.name.starts_with(&prefix));
-            let children = if is_parent {
-                "\\HasChildren"
-            } else {
-                "\\HasNoChildren"
-            };
+            let is_parent = account.folders.values().any(|other| other.name.starts_with(&prefix));
+            let children = if is_parent { "\\HasChildren" } else { "\\HasNoChildren" };
             let attributes = format!("{children} {}", folder.attribute);
             let (attributes, name) = (attributes.trim_end(), quoted(&folder.name));
             self.say(&format!("{verb} ({attributes}) \"/\" {name}"));
@@ -287,19 +267,12 @@ impl Session {
         let system = "\\Answered \\Flagged \\Draft \\Deleted \\Seen";
         self.say(&format!("{} EXISTS", folder.entries.len()));
         self.say(&format!("OK [UIDVALIDITY {key}] UIDs valid."));
-        self.say(&format!(
-            "OK [UIDNEXT {}] Predicted next UID.",
-            folder.uid_next
-        ));
+        self.say(&format!("OK [UIDNEXT {}] Predicted next UID.", folder.uid_next));
         if account.provider == Provider::Gmail {
-            self.say(&format!(
-                "OK [PERMANENTFLAGS ({system} \\*)] Flags permitted."
-            ));
+            self.say(&format!("OK [PERMANENTFLAGS ({system} \\*)] Flags permitted."));
             self.say(&format!("OK [HIGHESTMODSEQ {}]", account.modseq));
         } else {
-            self.say(&format!(
-                "OK [PERMANENTFLAGS ({system} $MDNSent)] Permanent flags"
-            ));
+            self.say(&format!("OK [PERMANENTFLAGS ({system} $MDNSent)] Permanent flags"));
         }
     }
 
@@ -321,9 +294,7 @@ impl Session {
         let (key, found) = self.matches(account, reader.atom())?;
         let items = reader.flags()?;
         let modifiers = reader.flags().unwrap_or_default();
-        let since = modifiers
-            .get(1)
-            .map_or(Some(0), |number| number.parse::<u64>().ok())?;
+        let since = modifiers.get(1).map_or(Some(0), |number| number.parse::<u64>().ok())?;
         let wants = |name: &str| items.iter().any(|item| item == name);
         let is_gmail = state.provider == Provider::Gmail;
         (is_gmail || (since == 0 && !wants("MODSEQ") && !wants("X-GM-MSGID"))).then_some(())?;
@@ -338,10 +309,7 @@ impl Session {
                 completion = "NO Some messages could not be FETCHed (Failure)";
                 continue;
             }
-            if let Some(left) = state
-                .download_bytes_left
-                .as_mut()
-                .filter(|_| wants("BODY.PEEK[]"))
+            if let Some(left) = state.download_bytes_left.as_mut().filter(|_| wants("BODY.PEEK[]"))
             {
                 let rest = left.checked_sub(message.body.len() as u64);
                 *left = rest.unwrap_or(0);
@@ -359,8 +327,7 @@ impl Session {
             if !is_gmail {
                 parts.rotate_left(1);
             }
-            self.output
-                .extend_from_slice(format!("* {number} FETCH (").as_bytes());
+            self.output.extend_from_slice(format!("* {number} FETCH (").as_bytes());
             let parts = parts.join(&b' ');
             if breakage == Some(Breakage::Disconnect) {
                 self.output.extend_from_slice(
@@ -383,18 +350,11 @@ impl Session {
         reader: &mut Reader<'_>,
     ) -> Option<String> {
         let is_gmail = account.provider == Provider::Gmail;
-        let set: &[u8] = if verb == "SEARCH" {
-            b"1:*"
-        } else {
-            reader.atom()
-        };
+        let set: &[u8] = if verb == "SEARCH" { b"1:*" } else { reader.atom() };
         let (key, found) = self.matches(account, set)?;
         match verb {
             "SEARCH" => {
-                let uids: UidSet = found
-                    .iter()
-                    .filter_map(|(_, uid, _)| Uid::new(*uid))
-                    .collect();
+                let uids: UidSet = found.iter().filter_map(|(_, uid, _)| Uid::new(*uid)).collect();
                 let each: Vec<_> = uids.iter().map(|uid| uid.to_string()).collect();
                 self.say(&match (reader.keyword() == "RETURN", uids.is_empty()) {
                     (true, _) if !is_gmail => return None,
@@ -409,11 +369,8 @@ impl Session {
             }
             "STORE" => {
                 let item = reader.keyword();
-                let values: Vec<_> = reader
-                    .strings()?
-                    .iter()
-                    .map(|value| decode_text(value))
-                    .collect();
+                let values: Vec<_> =
+                    reader.strings()?.iter().map(|value| decode_text(value)).collect();
                 for (_, uid, id) in found {
                     match item.contains("X-GM-LABELS") {
                         true => store_labels(account, key, id, &item, &values),
@@ -453,16 +410,8 @@ fn fetch_item(
     let value = match (item, message.breakage) {
         ("UID", _) => uid.to_string(),
         ("FLAGS", _) => {
-            let deleted = account.folders[&key]
-                .deleted
-                .contains(&uid)
-                .then_some("\\Deleted");
-            let flags: Vec<_> = message
-                .flags
-                .iter()
-                .map(String::as_str)
-                .chain(deleted)
-                .collect();
+            let deleted = account.folders[&key].deleted.contains(&uid).then_some("\\Deleted");
+            let flags: Vec<_> = message.flags.iter().map(String::as_str).chain(deleted).collect();
             format!("({})", flags.join(" "))
         }
         ("MODSEQ", _) => format!("({})", message.modseq),
@@ -496,16 +445,8 @@ fn append(
     name: &str,
     reader: &mut Reader<'_>,
 ) -> Option<String> {
-    let flags = if reader.peek()? == b'(' {
-        reader.flags()?
-    } else {
-        Vec::new()
-    };
-    let date = if reader.peek()? == b'"' {
-        reader.string()
-    } else {
-        None
-    };
+    let flags = if reader.peek()? == b'(' { reader.flags()? } else { Vec::new() };
+    let date = if reader.peek()? == b'"' { reader.string() } else { None };
     let id = account.add(&[name], &reader.string()?, &[]);
     account.add_to(id, key);
     if let Some(date) = date {
@@ -526,9 +467,7 @@ fn copy(account: &mut MockAccount, found: &[Match], name: &str) -> Option<String
         if account.provider == Provider::Microsoft {
             let original = account.messages[&id].clone();
             id = account.add(&[name], &original.body, &[]);
-            account.change(id, |copy| {
-                (copy.flags, copy.date) = (original.flags, original.date)
-            });
+            account.change(id, |copy| (copy.flags, copy.date) = (original.flags, original.date));
         }
         account.add_to(id, key);
         source.push(uid.to_string());
@@ -536,11 +475,9 @@ fn copy(account: &mut MockAccount, found: &[Match], name: &str) -> Option<String
     }
     Some(match found.is_empty() {
         true => OK.to_owned(),
-        false => format!(
-            "OK [COPYUID {key} {} {}] (Success)",
-            source.join(","),
-            destination.join(",")
-        ),
+        false => {
+            format!("OK [COPYUID {key} {} {}] (Success)", source.join(","), destination.join(","))
+        }
     })
 }
 

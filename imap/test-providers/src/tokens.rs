@@ -58,10 +58,7 @@ pub(super) async fn serve(mut connection: Connection, state: Arc<Mutex<State>>) 
     let form: Form = url::form_urlencoded::parse(&body).into_owned().collect();
     let (status, body) = issue(&mut state.lock(), &form);
     let body = body.to_string();
-    let response = format!(
-        "HTTP/1.1 {status}\r\nContent-Length: {}\r\n\r\n{body}",
-        body.len()
-    );
+    let response = format!("HTTP/1.1 {status}\r\nContent-Length: {}\r\n\r\n{body}", body.len());
     connection.write(response.as_bytes()).await?;
     connection.flush().await
 }
@@ -70,9 +67,7 @@ fn issue(state: &mut State, form: &Form) -> (&'static str, Value) {
     let has = |name: &str, value: &str| form.get(name).is_some_and(|given| given == value);
     let user = match state.provider {
         Provider::Gmail => {
-            let subject = form
-                .get("assertion")
-                .and_then(|jwt| subject(jwt, &state.token_url));
+            let subject = form.get("assertion").and_then(|jwt| subject(jwt, &state.token_url));
             let subject = subject.filter(|(user, _)| state.accounts.contains_key(user));
             if subject.is_none()
                 || !has("grant_type", "urn:ietf:params:oauth:grant-type:jwt-bearer")
@@ -118,17 +113,13 @@ fn subject(jwt: &str, audience: &str) -> Option<(String, bool)> {
     let public = UnparsedPublicKey::new(&RSA_PKCS1_2048_8192_SHA256, key.public().as_ref());
     let signature = BASE64_URL_SAFE_NO_PAD.decode(signature).ok()?;
     public.verify(message.as_bytes(), &signature).ok()?;
-    let claims = BASE64_URL_SAFE_NO_PAD
-        .decode(message.split_once('.')?.1)
-        .ok()?;
+    let claims = BASE64_URL_SAFE_NO_PAD.decode(message.split_once('.')?.1).ok()?;
     let claims: Value = serde_json::from_slice(&claims).ok()?;
     let (issued, expires) = (claims["iat"].as_i64()?, claims["exp"].as_i64()?);
     let scopes: Vec<_> = claims["scope"].as_str()?.split(' ').collect();
     let valid = claims["iss"] == SERVICE_ACCOUNT
         && claims["aud"] == audience
-        && scopes
-            .iter()
-            .all(|scope| [MAIL_SCOPE, ADMIN_SCOPE].contains(scope))
+        && scopes.iter().all(|scope| [MAIL_SCOPE, ADMIN_SCOPE].contains(scope))
         && expires - issued <= 3600
         && (issued - 60..expires).contains(&Timestamp::now().as_secs());
     let user = claims["sub"].as_str().filter(|_| valid)?;

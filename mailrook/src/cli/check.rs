@@ -115,11 +115,7 @@ fn check_files(config: &Config) -> Result<(), String> {
     if let Some(file) = &config.outgoing.ca_file {
         mailrook_net::trusted_roots(Some(file))?;
     }
-    let logins = config
-        .outgoing
-        .route
-        .iter()
-        .filter_map(|route| route.login.as_ref());
+    let logins = config.outgoing.route.iter().filter_map(|route| route.login.as_ref());
     let files = logins.map(|login| &login.password_file);
     for file in files.chain(&config.dns.trust_anchor) {
         can_read(file)?;

@@ -18,12 +18,7 @@ pub struct Arguments {
 /// Prints the script.
 pub fn run(arguments: &Arguments, output: &Output) -> Result<(), CliError> {
     let mut script = Vec::new();
-    clap_complete::generate(
-        arguments.shell,
-        &mut Cli::command(),
-        "mailrook",
-        &mut script,
-    );
+    clap_complete::generate(arguments.shell, &mut Cli::command(), "mailrook", &mut script);
     output.raw(&String::from_utf8_lossy(&script));
     Ok(())
 }

@@ -32,9 +32,7 @@ pub enum Command {
 /// Runs the command.
 pub fn run(command: &Command, context: &Context) -> Result<(), CliError> {
     let origins = Environment::of_process().origins();
-    let notes = origins
-        .iter()
-        .map(|(setting, variable)| format!("{setting} is set by {variable}"));
+    let notes = origins.iter().map(|(setting, variable)| format!("{setting} is set by {variable}"));
     match command {
         Command::Check { file } => {
             let file = file.as_deref().unwrap_or(context.config_path());
@@ -45,9 +43,7 @@ pub fn run(command: &Command, context: &Context) -> Result<(), CliError> {
             };
             check(file, &config, context)?;
             let text = notes.chain([verdict]).collect::<Vec<_>>().join("\n");
-            context
-                .output
-                .print(&with_origins(json!({"done": true}), &origins), || text);
+            context.output.print(&with_origins(json!({"done": true}), &origins), || text);
             Ok(())
         }
         Command::Example => {
@@ -58,10 +54,7 @@ pub fn run(command: &Command, context: &Context) -> Result<(), CliError> {
             let config = context.config()?;
             let text =
                 toml::to_string(&config).map_err(|error| CliError::Refused(error.to_string()))?;
-            let lines: Vec<String> = notes
-                .map(|note| format!("# {note}"))
-                .chain([text])
-                .collect();
+            let lines: Vec<String> = notes.map(|note| format!("# {note}")).chain([text]).collect();
             let shown = with_origins(with_former_keys(&config), &origins);
             context.output.print(&shown, || lines.join("\n"));
             Ok(())

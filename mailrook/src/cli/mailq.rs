@@ -30,11 +30,7 @@ pub fn run(config: PathBuf, spool: &Path) -> Result<(), String> {
     }
     let mails = own_spooled(spool);
     print_spooled(&mails);
-    match mails
-        .iter()
-        .filter(|(name, _)| !name.ends_with(FAILED_SUFFIX))
-        .count()
-    {
+    match mails.iter().filter(|(name, _)| !name.ends_with(FAILED_SUFFIX)).count() {
         0 => print(
             "You have no mail in the spool. Run mailq as root to see the whole spool and the queue.",
         ),
@@ -97,33 +93,20 @@ fn read_queue(config: PathBuf, take: impl Fn(Vec<QueuedJobInfo>)) -> Result<(), 
 fn print_spooled(mails: &[(String, u64)]) {
     for (name, bytes) in mails {
         match name.ends_with(FAILED_SUFFIX) {
-            true => print(&format!(
-                "{name}  {bytes} bytes  (rejected, kept in the spool)"
-            )),
+            true => print(&format!("{name}  {bytes} bytes  (rejected, kept in the spool)")),
             false => print(&format!("{name}  {bytes} bytes")),
         }
     }
 }
 
 fn print_job(job: &QueuedJobInfo) {
-    let sender = job
-        .sender
-        .as_ref()
-        .map_or_else(|| "MAILER-DAEMON".to_owned(), ToString::to_string);
-    print(&format!(
-        "{}  {} bytes  {}  {sender}",
-        job.id, job.bytes, job.received
-    ));
+    let sender =
+        job.sender.as_ref().map_or_else(|| "MAILER-DAEMON".to_owned(), ToString::to_string);
+    print(&format!("{}  {} bytes  {}  {sender}", job.id, job.bytes, job.received));
     for recipient in &job.recipients {
-        let last = recipient
-            .last
-            .as_ref()
-            .map(|last| format!("  ({})", one_line(last, REPLY_CHARS_MAX)));
-        print(&format!(
-            "    {}{}",
-            recipient.address,
-            last.unwrap_or_default()
-        ));
+        let last =
+            recipient.last.as_ref().map(|last| format!("  ({})", one_line(last, REPLY_CHARS_MAX)));
+        print(&format!("    {}{}", recipient.address, last.unwrap_or_default()));
     }
 }
 

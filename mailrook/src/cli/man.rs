@@ -47,10 +47,7 @@ fn write_below(command: &Command, folder: &Path) -> io::Result<usize> {
         .manual("Mailrook");
     fs::write(folder.join(man.get_filename()), page(command, &man)?)?;
     let mut pages = 1;
-    for below in command
-        .get_subcommands()
-        .filter(|below| !below.is_hide_set())
-    {
+    for below in command.get_subcommands().filter(|below| !below.is_hide_set()) {
         pages += write_below(below, folder)?;
     }
     Ok(pages)
@@ -120,10 +117,7 @@ mod tests {
         let page = |name: &str| fs::read_to_string(folder.path().join(name)).unwrap();
         assert!(page("mailrook.1").contains("mailrook\\-account(1)"));
         let add = page("mailrook-account-add.1");
-        assert!(
-            add.contains(".SH EXAMPLES\n.PP\n.nf\nmailrook account add "),
-            "{add}"
-        );
+        assert!(add.contains(".SH EXAMPLES\n.PP\n.nf\nmailrook account add "), "{add}");
     }
 
     #[test]

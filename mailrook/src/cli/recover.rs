@@ -29,12 +29,7 @@ const IDS_SKIPPED: u64 = 1_000_000;
 #[derive(Debug, Args)]
 pub struct RecoverArguments {
     /// Shards to recover; 0 is the meta group
-    #[arg(
-        long,
-        value_delimiter = ',',
-        value_name = "N,…",
-        conflicts_with = "all"
-    )]
+    #[arg(long, value_delimiter = ',', value_name = "N,…", conflicts_with = "all")]
     shards: Vec<u32>,
     /// Recover all shards that have replicas both on this machine and on other nodes
     #[arg(long)]
@@ -85,13 +80,7 @@ impl<'c> RecoverySession<'c> {
         let path = config.cluster_dir().join("nodes");
         let book = MemberList::open(path, recovery.node_id()).map_err(refused)?;
         let copies = recovery.replicas().map_err(refused)?;
-        Ok(RecoverySession {
-            context,
-            name: config.cluster.name.clone(),
-            recovery,
-            book,
-            copies,
-        })
+        Ok(RecoverySession { context, name: config.cluster.name.clone(), recovery, book, copies })
     }
 
     fn choose(&self, arguments: &RecoverArguments) -> Result<Vec<&ReplicaReport>, CliError> {
@@ -123,9 +112,7 @@ impl<'c> RecoverySession<'c> {
             true => copy.has_content() && !self.is_alone(copy),
             false => asked.contains(&copy.shard),
         });
-        wanted
-            .map(|copy| self.check_damage(copy, arguments).map(|()| copy))
-            .collect()
+        wanted.map(|copy| self.check_damage(copy, arguments).map(|()| copy)).collect()
     }
 
     /// Refuses a damaged source, because a recovery discards all other replicas, intact ones too.
@@ -197,14 +184,7 @@ impl<'c> RecoverySession<'c> {
                 ]
             };
             let rows: Vec<_> = self.copies.iter().map(row).collect();
-            let heads = [
-                "SHARD",
-                "TERM",
-                "ENTRY",
-                "AS OF",
-                "DAMAGE",
-                "OTHER REPLICAS ON",
-            ];
+            let heads = ["SHARD", "TERM", "ENTRY", "AS OF", "DAMAGE", "OTHER REPLICAS ON"];
             let table = table(&heads, &rows, "This machine has no replicas.");
             format!("Replicas on {} of cluster {cluster}:\n\n{table}", self.name)
         });
@@ -277,10 +257,7 @@ impl<'c> RecoverySession<'c> {
                 "{name} now holds the only replica of: {}. Start it before any other node: \
                  {start}\n{next}{}",
                 shards.join(", "),
-                advice
-                    .as_ref()
-                    .map(RecoveryAdvice::text)
-                    .unwrap_or_default()
+                advice.as_ref().map(RecoveryAdvice::text).unwrap_or_default()
             )
         });
         Ok(())
@@ -318,8 +295,6 @@ fn ask(question: &str, wanted: &str) -> Result<(), CliError> {
     if answer.trim() == wanted {
         Ok(())
     } else {
-        Err(CliError::Refused(
-            "the confirmation did not match, so nothing was changed".to_owned(),
-        ))
+        Err(CliError::Refused("the confirmation did not match, so nothing was changed".to_owned()))
     }
 }

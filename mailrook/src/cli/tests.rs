@@ -188,131 +188,56 @@ fn current_and_former_command_lines_are_accepted() {
 #[test]
 fn refuses_what_makes_no_sense() {
     for (line, kind) in [
-        (
-            "mailrook domain add not..a..domain",
-            ErrorKind::ValueValidation,
-        ),
-        (
-            "mailrook mailbox move a@example.org --to shard:x",
-            ErrorKind::ValueValidation,
-        ),
-        (
-            "mailrook mailbox move a@example.org",
-            ErrorKind::MissingRequiredArgument,
-        ),
-        (
-            "mailrook mailbox move --to shard:2",
-            ErrorKind::MissingRequiredArgument,
-        ),
+        ("mailrook domain add not..a..domain", ErrorKind::ValueValidation),
+        ("mailrook mailbox move a@example.org --to shard:x", ErrorKind::ValueValidation),
+        ("mailrook mailbox move a@example.org", ErrorKind::MissingRequiredArgument),
+        ("mailrook mailbox move --to shard:2", ErrorKind::MissingRequiredArgument),
         (
             "mailrook mailbox move a@example.org --domain example.org --to shard:2",
             ErrorKind::ArgumentConflict,
         ),
-        (
-            "mailrook rebalance --plan --stop",
-            ErrorKind::ArgumentConflict,
-        ),
+        ("mailrook rebalance --plan --stop", ErrorKind::ArgumentConflict),
         ("mailrook account add nobody", ErrorKind::ValueValidation),
         (
             "mailrook account add a@example.org --generate --password-stdin",
             ErrorKind::ArgumentConflict,
         ),
-        (
-            "mailrook account add a@example.org --quota much",
-            ErrorKind::ValueValidation,
-        ),
-        (
-            "mailrook account add a@example.org --password secret",
-            ErrorKind::UnknownArgument,
-        ),
-        (
-            "mailrook alias add t@example.org",
-            ErrorKind::MissingRequiredArgument,
-        ),
-        (
-            "mailrook domain catch-all example.org",
-            ErrorKind::MissingRequiredArgument,
-        ),
-        (
-            "mailrook account sync --password",
-            ErrorKind::MissingRequiredArgument,
-        ),
-        (
-            "mailrook account sync --explain a --force",
-            ErrorKind::ArgumentConflict,
-        ),
-        (
-            "mailrook account unlink",
-            ErrorKind::MissingRequiredArgument,
-        ),
+        ("mailrook account add a@example.org --quota much", ErrorKind::ValueValidation),
+        ("mailrook account add a@example.org --password secret", ErrorKind::UnknownArgument),
+        ("mailrook alias add t@example.org", ErrorKind::MissingRequiredArgument),
+        ("mailrook domain catch-all example.org", ErrorKind::MissingRequiredArgument),
+        ("mailrook account sync --password", ErrorKind::MissingRequiredArgument),
+        ("mailrook account sync --explain a --force", ErrorKind::ArgumentConflict),
+        ("mailrook account unlink", ErrorKind::MissingRequiredArgument),
         ("mailrook session kill", ErrorKind::MissingRequiredArgument),
-        (
-            "mailrook cluster set --yes",
-            ErrorKind::MissingRequiredArgument,
-        ),
-        (
-            "mailrook session kill x --user a@example.org",
-            ErrorKind::ArgumentConflict,
-        ),
-        (
-            "mailrook session list --user a@b.org --domain b.org",
-            ErrorKind::ArgumentConflict,
-        ),
-        (
-            "mailrook session list --protocol gopher",
-            ErrorKind::InvalidValue,
-        ),
+        ("mailrook cluster set --yes", ErrorKind::MissingRequiredArgument),
+        ("mailrook session kill x --user a@example.org", ErrorKind::ArgumentConflict),
+        ("mailrook session list --user a@b.org --domain b.org", ErrorKind::ArgumentConflict),
+        ("mailrook session list --protocol gopher", ErrorKind::InvalidValue),
         ("mailrook queue show 17", ErrorKind::ValueValidation),
         ("mailrook queue list --to <>", ErrorKind::ValueValidation),
         ("mailrook queue list --state sent", ErrorKind::InvalidValue),
         ("mailrook queue list --limit 0", ErrorKind::ValueValidation),
-        (
-            "mailrook queue delete --yes",
-            ErrorKind::MissingRequiredArgument,
-        ),
-        (
-            "mailrook queue hold 3-1f4a --sender example.com",
-            ErrorKind::ArgumentConflict,
-        ),
-        (
-            "mailrook queue delete --all --to example.com",
-            ErrorKind::ArgumentConflict,
-        ),
-        (
-            "mailrook vip config keepalived 127.0.0.1",
-            ErrorKind::ValueValidation,
-        ),
+        ("mailrook queue delete --yes", ErrorKind::MissingRequiredArgument),
+        ("mailrook queue hold 3-1f4a --sender example.com", ErrorKind::ArgumentConflict),
+        ("mailrook queue delete --all --to example.com", ErrorKind::ArgumentConflict),
+        ("mailrook vip config keepalived 127.0.0.1", ErrorKind::ValueValidation),
         (
             "mailrook vip config keepalived 192.0.2.10 --node 192.0.2.1",
             ErrorKind::MissingRequiredArgument,
         ),
         ("mailrook quota set 5GB", ErrorKind::MissingRequiredArgument),
-        (
-            "mailrook quota set --site --domain example.org 5GB",
-            ErrorKind::ArgumentConflict,
-        ),
+        ("mailrook quota set --site --domain example.org 5GB", ErrorKind::ArgumentConflict),
         ("mailrook sieve list", ErrorKind::MissingRequiredArgument),
-        (
-            "mailrook sending limits --messages 5",
-            ErrorKind::MissingRequiredArgument,
-        ),
-        (
-            "mailrook share list --mailboxes",
-            ErrorKind::MissingRequiredArgument,
-        ),
+        ("mailrook sending limits --messages 5", ErrorKind::MissingRequiredArgument),
+        ("mailrook share list --mailboxes", ErrorKind::MissingRequiredArgument),
         ("mailrook queue list --reason spam", ErrorKind::InvalidValue),
         (
             "mailrook queue release --account a@example.org --ongoing --reason rule",
             ErrorKind::ArgumentConflict,
         ),
-        (
-            "mailrook queue hold --all --ongoing",
-            ErrorKind::ArgumentConflict,
-        ),
-        (
-            "mailrook queue release 3-1f4a --delete",
-            ErrorKind::ArgumentConflict,
-        ),
+        ("mailrook queue hold --all --ongoing", ErrorKind::ArgumentConflict),
+        ("mailrook queue release 3-1f4a --delete", ErrorKind::ArgumentConflict),
         (
             "mailrook queue release --account a@example.org --delete",
             ErrorKind::MissingRequiredArgument,
@@ -321,16 +246,11 @@ fn refuses_what_makes_no_sense() {
             "mailrook account password add a@example.org phone --app --password-stdin",
             ErrorKind::ArgumentConflict,
         ),
-        (
-            "mailrook account app-password set a@example.org",
-            ErrorKind::InvalidSubcommand,
-        ),
+        ("mailrook account app-password set a@example.org", ErrorKind::InvalidSubcommand),
         ("mailrook acount list", ErrorKind::InvalidSubcommand),
         ("mailrook dev --base-port 65530", ErrorKind::ValueValidation),
     ] {
-        let error = parse(line)
-            .err()
-            .unwrap_or_else(|| panic!("{line} was taken"));
+        let error = parse(line).err().unwrap_or_else(|| panic!("{line} was taken"));
         assert_eq!(error.kind(), kind, "{line}");
         assert_eq!(error.exit_code(), 2, "{line}");
     }
@@ -341,43 +261,25 @@ fn refuses_what_makes_no_sense() {
 fn every_command_has_help_with_an_example() {
     fn check(command: &clap::Command, path: &str) {
         let path = format!("{path} {}", command.get_name());
-        assert!(
-            command.get_about().is_some(),
-            "{path} does not say what it does"
-        );
+        assert!(command.get_about().is_some(), "{path} does not say what it does");
         let mut leaf = true;
-        for below in command
-            .get_subcommands()
-            .filter(|below| below.get_name() != "help")
-        {
+        for below in command.get_subcommands().filter(|below| below.get_name() != "help") {
             leaf = false;
             check(below, &path);
         }
-        let example = command
-            .get_after_help()
-            .map(ToString::to_string)
-            .unwrap_or_default();
-        assert!(
-            !leaf || example.contains("mailrook"),
-            "{path} has no example"
-        );
+        let example = command.get_after_help().map(ToString::to_string).unwrap_or_default();
+        assert!(!leaf || example.contains("mailrook"), "{path} has no example");
     }
     check(&Cli::command(), "");
 }
 
 #[test]
 fn completes_in_every_shell() {
-    for shell in [
-        clap_complete::Shell::Bash,
-        clap_complete::Shell::Zsh,
-        clap_complete::Shell::Fish,
-    ] {
+    for shell in [clap_complete::Shell::Bash, clap_complete::Shell::Zsh, clap_complete::Shell::Fish]
+    {
         let mut script = Vec::new();
         clap_complete::generate(shell, &mut Cli::command(), "mailrook", &mut script);
         let script = String::from_utf8(script).unwrap();
-        assert!(
-            script.contains("catch-all") && script.contains("kill"),
-            "{shell}"
-        );
+        assert!(script.contains("catch-all") && script.contains("kill"), "{shell}");
     }
 }

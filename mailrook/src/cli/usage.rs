@@ -57,10 +57,7 @@ fn complaint(text: &str, json: bool) -> String {
         return text.to_owned();
     }
     let text = text.split("\n\nUsage:").next().unwrap_or(text);
-    let text = text
-        .split("\n\nFor more information")
-        .next()
-        .unwrap_or(text);
+    let text = text.split("\n\nFor more information").next().unwrap_or(text);
     text.split_whitespace().collect::<Vec<_>>().join(" ")
 }
 
@@ -96,10 +93,7 @@ mod tests {
         );
         let program = complaint(&text, true);
         assert!(program.starts_with("invalid value 'nobody'"), "{program}");
-        assert!(
-            !program.contains('\n') && !program.contains("--help"),
-            "{program}"
-        );
+        assert!(!program.contains('\n') && !program.contains("--help"), "{program}");
         let arguments = |line: &str| line.split(' ').map(OsString::from).collect::<Vec<_>>();
         assert!(wants_json(&arguments("mailrook status --json")));
         assert!(!wants_json(&arguments("mailrook status -- --json")));

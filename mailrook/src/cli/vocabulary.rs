@@ -8,14 +8,8 @@ use mailrook_admin_cli::syntax::{self, visible_commands};
 use super::{Cli, usage};
 
 /// Option names that no command may show.
-const RETIRED_OPTIONS: [&str; 6] = [
-    "user",
-    "before",
-    "folder",
-    "into-folder",
-    "original-to",
-    "output",
-];
+const RETIRED_OPTIONS: [&str; 6] =
+    ["user", "before", "folder", "into-folder", "original-to", "output"];
 
 /// Commands in which `--from` and `--to` name a place, not a sender or recipient.
 const COMMANDS_WITH_PLACES: [&str; 5] = ["backup", "restore", "import", "export", "cluster"];
@@ -94,10 +88,7 @@ fn no_option_has_a_retired_name() {
         for name in command.get_arguments().filter_map(clap::Arg::get_long) {
             let is_party =
                 matches!(name, "from" | "to") && !COMMANDS_WITH_PLACES.contains(&path[0]);
-            assert!(
-                !is_party && !RETIRED_OPTIONS.contains(&name),
-                "{path:?} --{name}"
-            );
+            assert!(!is_party && !RETIRED_OPTIONS.contains(&name), "{path:?} --{name}");
         }
     }
 }
@@ -138,16 +129,11 @@ fn examples_use_current_spellings() {
     for (path, command) in visible_commands(&root) {
         let notes = command.get_after_help().map(ToString::to_string);
         let notes = notes.unwrap_or_default();
-        for example in notes
-            .lines()
-            .filter_map(|line| line.strip_prefix("  mailrook "))
-        {
+        for example in notes.lines().filter_map(|line| line.strip_prefix("  mailrook ")) {
             // Two spaces introduce a comment.
             let line = words(example.split("  ").next().unwrap());
             assert_eq!(syntax::translate(&root, line.clone()), line);
-            let aliases = command
-                .get_arguments()
-                .filter_map(clap::Arg::get_all_aliases);
+            let aliases = command.get_arguments().filter_map(clap::Arg::get_all_aliases);
             for alias in aliases.flatten() {
                 let option = OsString::from(format!("--{alias}"));
                 assert!(!line.contains(&option), "{path:?}: {example}");
@@ -172,10 +158,7 @@ fn completions_omit_former_spellings() {
 fn help_fits_a_screen_and_names_every_global_option() {
     let help = usage::read(words("--help")).unwrap_err().to_string();
     assert!(help.lines().count() <= 40, "{help}");
-    assert!(
-        help.lines().all(|line| line.chars().count() <= 80),
-        "{help}"
-    );
+    assert!(help.lines().all(|line| line.chars().count() <= 80), "{help}");
     let root = Cli::command();
     for name in root.get_arguments().filter_map(clap::Arg::get_long) {
         assert!(help.contains(&format!("--{name} ")), "--{name}");
@@ -212,10 +195,7 @@ fn unknown_commands_and_options_get_a_suggestion() {
         ("queue delete --domain=x.test", "'--sender DOMAIN'"),
         ("queue delete ALL", "did you mean '--all'?"),
         ("queue flush x.test", "queue retry --recipient"),
-        (
-            "sieve activate --domain x.test s",
-            "use '--account ADDRESS'",
-        ),
+        ("sieve activate --domain x.test s", "use '--account ADDRESS'"),
         ("trace --sender a@x.test", "without an option name"),
         ("quota list", "'mailrook quota show'"),
         ("quota set a@x.test 5GB", "use '--account ADDRESS'"),
@@ -224,18 +204,9 @@ fn unknown_commands_and_options_get_a_suggestion() {
         ("restart", "'mailrook reload'"),
         ("version", "'mailrook --version'"),
         ("audit --before 2d", "did you mean '--until'?"),
-        (
-            "account show --user a@x.test",
-            "takes <ADDRESS> as an argument",
-        ),
-        (
-            "--account a@x.test session list",
-            "put '--account' after 'session list'",
-        ),
-        (
-            "queue summary --state held",
-            "an option of 'mailrook queue list'",
-        ),
+        ("account show --user a@x.test", "takes <ADDRESS> as an argument"),
+        ("--account a@x.test session list", "put '--account' after 'session list'"),
+        ("queue summary --state held", "an option of 'mailrook queue list'"),
     ] {
         let error = usage::read(words(line)).unwrap_err();
         assert_eq!(error.exit_code(), 2, "{line}");

@@ -37,9 +37,7 @@ impl RequestSender<'_> {
     /// Sends one call, and decodes its reply.
     pub async fn send<T>(&self, call: AdminCall<T>) -> Result<T, String> {
         let reply = self.ask(call.request).await?;
-        call.decoder
-            .decode(reply)
-            .map_err(|error| error.to_string())
+        call.decoder.decode(reply).map_err(|error| error.to_string())
     }
 
     async fn ask(&self, request: AdminRequest) -> Result<AdminReply, String> {
@@ -66,9 +64,7 @@ pub async fn make(
     let accounts = known_or_new(&folder.join("accounts.json"), domain, count)?;
     let domain = Domain::parse(domain).map_err(|error| error.to_string())?;
     let without_keys = false;
-    asker
-        .send(AdminRequest::domain_add(domain, without_keys))
-        .await?;
+    asker.send(AdminRequest::domain_add(domain, without_keys)).await?;
     let known = known(asker).await?;
     let mut adding = accounts
         .iter()
@@ -78,10 +74,7 @@ pub async fn make(
     if let Some(first) = adding.next() {
         first.await?;
     }
-    stream::iter(adding)
-        .buffer_unordered(AT_ONCE)
-        .try_collect::<Vec<()>>()
-        .await?;
+    stream::iter(adding).buffer_unordered(AT_ONCE).try_collect::<Vec<()>>().await?;
     Ok(accounts)
 }
 

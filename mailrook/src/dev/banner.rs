@@ -5,16 +5,8 @@ use std::path::{Path, PathBuf};
 use super::{DevArgs, ReadyLine};
 
 /// Services whose ports are shown for each node of a cluster.
-const CLUSTER_SERVICES: [&str; 8] = [
-    "smtp",
-    "submission",
-    "imaps",
-    "pop3s",
-    "managesieve",
-    "http",
-    "https",
-    "console",
-];
+const CLUSTER_SERVICES: [&str; 8] =
+    ["smtp", "submission", "imaps", "pop3s", "managesieve", "http", "https", "console"];
 
 /// Command for invoking this program: its name if it is on the `PATH`, otherwise its full path.
 pub fn program() -> PathBuf {
@@ -65,12 +57,7 @@ pub fn text(ready: &ReadyLine, program: &Path, arguments: &DevArgs, temporary: b
     for account in ready.accounts.iter().take(10) {
         text += &format!("  {:<24} {}\n", account.user, account.password);
     }
-    if let Some(more) = ready
-        .accounts
-        .len()
-        .checked_sub(10)
-        .filter(|more| *more > 0)
-    {
+    if let Some(more) = ready.accounts.len().checked_sub(10).filter(|more| *more > 0) {
         text += &format!("  and {more} more; --json lists them all\n");
     }
     text += "\nTry, in another terminal:\n";
@@ -275,12 +262,7 @@ mod tests {
                 token_file: "FILE".into(),
             }),
         };
-        let shown = text(
-            &ready,
-            Path::new("/opt/mailrook"),
-            &DevArgs::default(),
-            true,
-        );
+        let shown = text(&ready, Path::new("/opt/mailrook"), &DevArgs::default(), true);
         let of_cluster = cluster_text(&ready, Path::new("mailrook"), &DevArgs::default(), true);
         for text in [&shown, &of_cluster] {
             assert!(text.contains("Webmail: https://localhost:8443/"), "{text}");
@@ -300,11 +282,7 @@ mod tests {
     #[test]
     fn the_line_of_json_has_its_contract() {
         let ready = ReadyLine {
-            nodes: vec![NodeInfo {
-                id: 1,
-                pid: 123,
-                ports: [("smtp", 1), ("http", 9)].into(),
-            }],
+            nodes: vec![NodeInfo { id: 1, pid: 123, ports: [("smtp", 1), ("http", 9)].into() }],
             domain: "example.test".to_owned(),
             ca: "FILE".into(),
             config: vec!["FILE".into()],

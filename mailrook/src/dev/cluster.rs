@@ -203,10 +203,8 @@ fn kept_ports(folder: &Path, number: u32) -> Option<Vec<u16>> {
     let config = Config::load(&own_folder(folder, number).join(CONFIG)).ok()?;
     let services = config.listen.services();
     let list = |name: &&str| Some(services.iter().find(|(service, _)| service == name)?.1);
-    let lists = SERVICES
-        .iter()
-        .filter_map(list)
-        .chain([&config.admin.listen_tls, &config.cluster.listen]);
+    let lists =
+        SERVICES.iter().filter_map(list).chain([&config.admin.listen_tls, &config.cluster.listen]);
     let ports = lists.map(|list| match list.first() {
         Some(ListenAddress::Tcp(address)) => Some(address.port()),
         // A service that the earlier version did not have.
@@ -269,14 +267,7 @@ fn prepare(
     fs::write(&config_path, text)
         .map_err(|error| format!("cannot write {}: {error}", config_path.display()))?;
     let config = Config::load(&config_path).map_err(|error| error.to_string())?;
-    Ok(ClusterProcess {
-        number,
-        config_path,
-        config,
-        ports,
-        child: None,
-        _reserved: reserved,
-    })
+    Ok(ClusterProcess { number, config_path, config, ports, child: None, _reserved: reserved })
 }
 
 /// Initializes a node's data directory, unless an earlier run did.
@@ -294,10 +285,7 @@ async fn begin(members: &[ClusterProcess], at: usize) -> Result<(), String> {
 async fn token(first: &ClusterProcess) -> Result<JoinToken, String> {
     let begun = Instant::now();
     loop {
-        match client(first)
-            .send(AdminRequest::node_token(TOKEN_SECONDS))
-            .await
-        {
+        match client(first).send(AdminRequest::node_token(TOKEN_SECONDS)).await {
             Ok((token, _)) => {
                 return JoinToken::parse(token.reveal()).map_err(|error| error.to_string());
             }
@@ -339,10 +327,7 @@ async fn until_answering(member: &mut ClusterProcess) -> Result<(), String> {
         START_MAX
     };
     // A request that involves no other node.
-    let anything = AdminRequest::DomainList {
-        after: None,
-        limit: None,
-    };
+    let anything = AdminRequest::DomainList { after: None, limit: None };
     while begun.elapsed() < patience {
         if client(member).call(&anything).await.is_ok() {
             return Ok(());
@@ -394,9 +379,7 @@ async fn ready(
         nodes: members.iter().map(info).collect(),
         domain: DOMAIN.to_owned(),
         ca: place.folder.join("ca.pem"),
-        config: (members.iter())
-            .map(|member| member.config_path.clone())
-            .collect(),
+        config: (members.iter()).map(|member| member.config_path.clone()).collect(),
         accounts,
         administrator: administrator::obtain(&asker, &place.folder).await,
     })
@@ -413,9 +396,7 @@ async fn cluster_status(members: &[ClusterProcess]) -> Option<ClusterStatus> {
 }
 
 fn is_whole(status: &ClusterStatus, members: &[ClusterProcess]) -> bool {
-    let with_store = members
-        .iter()
-        .filter(|m| m.config.has_role(NodeRole::Store));
+    let with_store = members.iter().filter(|m| m.config.has_role(NodeRole::Store));
     let nodes = with_store.count();
     let reachable = status.nodes.iter().filter(|node| node.reachable).count();
     let all_here = reachable == members.len();
@@ -477,10 +458,7 @@ async fn start_again(member: &mut ClusterProcess, output: &Output) {
     match spawn(member) {
         Ok(child) => {
             let pid = child.id().unwrap_or(0);
-            output.raw(&format!(
-                "node{} restarted: process {pid}.\n",
-                member.number
-            ));
+            output.raw(&format!("node{} restarted: process {pid}.\n", member.number));
             member.child = Some(child);
         }
         Err(why) => output.raw(&format!("{why}\n")),
@@ -490,9 +468,7 @@ async fn start_again(member: &mut ClusterProcess, output: &Output) {
 /// Process ID of a node, even if another program started it. The kernel reports it even while the
 /// node is too busy to answer a request.
 async fn process_of(member: &ClusterProcess) -> Option<u32> {
-    let socket = UnixStream::connect(&member.config.admin.socket)
-        .await
-        .ok()?;
+    let socket = UnixStream::connect(&member.config.admin.socket).await.ok()?;
     socket.peer_cred().ok()?.pid()?.try_into().ok()
 }
 

@@ -115,10 +115,8 @@ impl DevDirectory {
         let at_fault =
             |error| CliError::Refused(format!("cannot create a data directory: {error}"));
         let Some(data) = data else {
-            let temporary = tempfile::Builder::new()
-                .prefix("mailrook-dev-")
-                .tempdir()
-                .map_err(at_fault)?;
+            let temporary =
+                tempfile::Builder::new().prefix("mailrook-dev-").tempdir().map_err(at_fault)?;
             return Ok(DevDirectory {
                 folder: temporary.path().to_owned(),
                 temporary: Some(temporary),
@@ -126,10 +124,7 @@ impl DevDirectory {
         };
         make_data_dir(data, None).map_err(at_fault)?;
         let folder = fs::canonicalize(data).map_err(at_fault)?;
-        Ok(DevDirectory {
-            folder,
-            temporary: None,
-        })
+        Ok(DevDirectory { folder, temporary: None })
     }
 }
 
@@ -139,11 +134,8 @@ pub fn run(arguments: &DevArgs, output: &Output) -> Result<(), CliError> {
     let plant = planted().map_err(CliError::Usage)?;
     let levels = levels().map_err(CliError::Usage)?;
     let place = DevDirectory::make(arguments.data.as_deref())?;
-    let (level, level_of_log) = if output.is_json() {
-        ("info", LogLevel::Info)
-    } else {
-        ("warn", LogLevel::Warn)
-    };
+    let (level, level_of_log) =
+        if output.is_json() { ("info", LogLevel::Info) } else { ("warn", LogLevel::Warn) };
     let log = logging::start(level_of_log, LogFormat::Text).map_err(CliError::Refused)?;
     process::raise_descriptors();
     let runtime = serve::runtime().map_err(CliError::Refused)?;
@@ -154,17 +146,9 @@ pub fn run(arguments: &DevArgs, output: &Output) -> Result<(), CliError> {
         let mut signals =
             serve::SignalHandlers::take().map_err(|error| CliError::Refused(error.to_string()))?;
         let starting = start(arguments, &place, level, (plant, levels), log);
-        let (server, ready) = signals
-            .or_started(starting)
-            .await
-            .map_err(CliError::Refused)?;
+        let (server, ready) = signals.or_started(starting).await.map_err(CliError::Refused)?;
         output.print(&ready, || {
-            banner::text(
-                &ready,
-                &banner::program(),
-                arguments,
-                place.temporary.is_some(),
-            )
+            banner::text(&ready, &banner::program(), arguments, place.temporary.is_some())
         });
         signals.until_stopped(&server).await;
         server.stop().await;
@@ -224,9 +208,7 @@ async fn start(
     let port = |service: &str| {
         let mut addresses = server.addresses().into_iter();
         let found = addresses.find(|(name, _)| *name == service);
-        found
-            .and_then(|(_, address)| address)
-            .map_or(0, |address| address.port())
+        found.and_then(|(_, address)| address).map_or(0, |address| address.port())
     };
     let ready = ReadyLine {
         nodes: vec![NodeInfo {
@@ -354,10 +336,7 @@ async fn wait_until_ready(server: &Server) -> Result<(), String> {
             return Ok(());
         }
         if begin.elapsed() > READY_MAX {
-            return Err(format!(
-                "not ready after {READY_MAX:?}: {}",
-                reasons.join(", ")
-            ));
+            return Err(format!("not ready after {READY_MAX:?}: {}", reasons.join(", ")));
         }
         tokio::time::sleep(Duration::from_millis(20)).await;
     }
@@ -380,22 +359,14 @@ pub fn levels() -> Result<FeatureLevels, String> {
         return Ok(FEATURE_LEVELS);
     };
     let at_fault = |why: String| format!("{LEVEL_VARIABLE}={max}: {why}");
-    let number = max
-        .parse()
-        .map_err(|_| at_fault("not a number".to_owned()))?;
+    let number = max.parse().map_err(|_| at_fault("not a number".to_owned()))?;
     feature_levels_up_to(number).map_err(|error| at_fault(error.to_string()))
 }
 
 /// Keeps a throwaway server away from the data of a real one whose environment it inherits.
 fn refuse_real_data() -> Result<(), CliError> {
     for (setting, variable) in mailrook_config::Environment::of_process().origins() {
-        let shared = [
-            "data_dir",
-            "cluster",
-            "backup",
-            "local.spool",
-            "admin.socket",
-        ];
+        let shared = ["data_dir", "cluster", "backup", "local.spool", "admin.socket"];
         if shared.iter().any(|name| setting.starts_with(name)) {
             return Err(CliError::Usage(format!(
                 "{variable} could point the throwaway server at real data; unset it"
@@ -451,12 +422,7 @@ mod tests {
             let config = Config::parse(&text, &folder.join("mailrook.toml")).unwrap();
             assert_eq!(config.login.plaintext, plaintext);
             // No mail leaves this machine, either way.
-            let routes: Vec<_> = config
-                .outgoing
-                .route
-                .iter()
-                .map(|route| route.port)
-                .collect();
+            let routes: Vec<_> = config.outgoing.route.iter().map(|route| route.port).collect();
             assert_eq!(
                 (config.outgoing.send, routes.as_slice()),
                 match plaintext {

@@ -137,17 +137,11 @@ impl<'a> MakeWriter<'a> for LogQueue {
     type Writer = EventWriter<'a>;
 
     fn make_writer(&'a self) -> EventWriter<'a> {
-        EventWriter {
-            queue: self,
-            is_error: false,
-        }
+        EventWriter { queue: self, is_error: false }
     }
 
     fn make_writer_for(&'a self, metadata: &Metadata<'_>) -> EventWriter<'a> {
-        EventWriter {
-            queue: self,
-            is_error: *metadata.level() == Level::ERROR,
-        }
+        EventWriter { queue: self, is_error: *metadata.level() == Level::ERROR }
     }
 }
 

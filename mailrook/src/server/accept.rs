@@ -195,30 +195,12 @@ pub fn count_all(
         let bound = socket.listener.local_addr();
         let address = bound.map_or(socket.configured, |address| address.to_string());
         info!(service, address, "listening");
-        listening.push(EarlyListener {
-            service,
-            address,
-            bound,
-            limiter: Arc::clone(&limiter),
-        });
-        ports.push(MailPort {
-            service,
-            listener: socket.listener,
-            limiter,
-        });
+        listening.push(EarlyListener { service, address, bound, limiter: Arc::clone(&limiter) });
+        ports.push(MailPort { service, listener: socket.listener, limiter });
     }
-    let console = ports
-        .extract_if(.., |port| port.service == CONSOLE)
-        .collect();
+    let console = ports.extract_if(.., |port| port.service == CONSOLE).collect();
     let (http, mail) = ports.into_iter().partition(|port| port.service == HTTP);
-    (
-        OpenPorts {
-            mail,
-            http,
-            console,
-        },
-        listening,
-    )
+    (OpenPorts { mail, http, console }, listening)
 }
 
 /// Returns a temporary error to mail clients while the store is slow to open.
@@ -256,12 +238,10 @@ pub fn serve_http(
             drain_timeout: config.connections.drain_timeout.0,
         };
         let health = Arc::clone(health);
-        let serving = mailrook_net::serve(
-            port.listener,
-            settings,
-            jobs.shutdown(),
-            move |connection| serve_probes(connection, Arc::clone(&health)),
-        );
+        let serving =
+            mailrook_net::serve(port.listener, settings, jobs.shutdown(), move |connection| {
+                serve_probes(connection, Arc::clone(&health))
+            });
         jobs.spawn_once(port.service, Box::pin(serving));
     }
 }
@@ -285,15 +265,11 @@ pub fn serve_console(
             drain_timeout: config.connections.drain_timeout.0,
         };
         let router = router.clone();
-        let serving = mailrook_net::serve(
-            port.listener,
-            settings,
-            jobs.shutdown(),
-            move |connection| {
+        let serving =
+            mailrook_net::serve(port.listener, settings, jobs.shutdown(), move |connection| {
                 let proxy = proxies.recognize(&connection);
                 serve_admin_connection(connection, proxy, router.clone())
-            },
-        );
+            });
         jobs.spawn_once(port.service, Box::pin(serving));
     }
 }
@@ -329,11 +305,7 @@ pub fn serve_mail(
 }
 
 fn serve_smtp(running: &Arc<RunningServer>, port: MailPort, jobs: &mut Supervisor) {
-    let MailPort {
-        service,
-        listener,
-        limiter,
-    } = port;
+    let MailPort { service, listener, limiter } = port;
     let acceptors = &running.acceptors;
     let implicit_tls = service == "submissions";
     let endpoint = Arc::new(SmtpEndpoint {
@@ -360,10 +332,7 @@ fn serve_smtp(running: &Arc<RunningServer>, port: MailPort, jobs: &mut Superviso
     };
     let running = Arc::clone(running);
     let serving = mailrook_net::serve(listener, settings, jobs.shutdown(), move |connection| {
-        running
-            .acceptors
-            .front()
-            .run_session(Arc::clone(&endpoint), connection)
+        running.acceptors.front().run_session(Arc::clone(&endpoint), connection)
     });
     jobs.spawn_once(service, Box::pin(serving));
 }
@@ -383,21 +352,14 @@ fn serve_site(running: &Arc<RunningServer>, site: &Router, port: MailPort, jobs:
         refusal_text: mailrook_web::connection_refusal_reply,
         drain_timeout: acceptors.drain_timeout,
     };
-    let (site, sessions) = (
-        site.clone(),
-        Arc::clone(acceptors.mail_access_server.registry()),
-    );
-    let serving = mailrook_net::serve(
-        port.listener,
-        settings,
-        jobs.shutdown(),
-        move |connection| {
+    let (site, sessions) = (site.clone(), Arc::clone(acceptors.mail_access_server.registry()));
+    let serving =
+        mailrook_net::serve(port.listener, settings, jobs.shutdown(), move |connection| {
             let proxy = proxies.recognize(&connection);
             let site = if proxy.is_some() { &site } else { &direct };
             let (site, sessions) = (site.clone(), Arc::clone(&sessions));
             async move { mailrook_web::serve_connection(connection, proxy, site, &sessions).await }
-        },
-    );
+        });
     jobs.spawn_once(port.service, Box::pin(serving));
 }
 

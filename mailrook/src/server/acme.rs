@@ -123,18 +123,8 @@ pub(super) fn examined_names(config: &Config, tls: Option<&TlsAcceptor>) -> Vec<
     }
     let names = own_names(config).into_iter();
     let ordered = names.filter(|name| !tls.has_chosen(name.as_str(), renewed_before));
-    let port = if config.listen.acme.is_empty() {
-        443
-    } else {
-        80
-    };
-    ordered
-        .map(|name| OrderedName {
-            is_covered: tls.covers(name.as_str()),
-            name,
-            port,
-        })
-        .collect()
+    let port = if config.listen.acme.is_empty() { 443 } else { 80 };
+    ordered.map(|name| OrderedName { is_covered: tls.covers(name.as_str()), name, port }).collect()
 }
 
 /// ACME certificates that this node needs and serves.
@@ -252,11 +242,7 @@ impl CertificateHost for OwnCertificates {
     fn served_certificate(&self, name: &Domain) -> Option<Vec<u8>> {
         let running = self.running.upgrade()?;
         let has_files = !running.config.read().tls.certificate.is_empty();
-        let leaf = self
-            .tls
-            .chain(Some(name.as_str()))
-            .first()
-            .map(|leaf| leaf.to_vec());
+        let leaf = self.tls.chain(Some(name.as_str())).first().map(|leaf| leaf.to_vec());
         leaf.filter(|_| has_files || self.tls.covers(name.as_str()))
     }
 
@@ -365,20 +351,13 @@ pub(super) async fn renew(
         return Err(AdminError::Refused(text.to_owned()));
     };
     let outcome = manager.renew(name.as_ref(), new_key).await;
-    let RenewalOutcome {
-        requested,
-        refused,
-        needs_other_node,
-    } = outcome.map_err(|error| AdminError::Unavailable(error.to_string()))?;
+    let RenewalOutcome { requested, refused, needs_other_node } =
+        outcome.map_err(|error| AdminError::Unavailable(error.to_string()))?;
     let requested = (!requested.is_empty()).then(|| requested.join(", "));
     if !refused.is_empty() {
-        let refused = refused
-            .iter()
-            .map(|(id, reason)| format!("cannot renew {id}: {reason}"));
+        let refused = refused.iter().map(|(id, reason)| format!("cannot renew {id}: {reason}"));
         let requested = requested.map(|names| format!("renewal requested for {names}"));
-        return Err(AdminError::Refused(
-            refused.chain(requested).collect::<Vec<_>>().join("; "),
-        ));
+        return Err(AdminError::Refused(refused.chain(requested).collect::<Vec<_>>().join("; ")));
     }
     let Some(names) = requested else {
         let what = name.map_or(String::new(), |name| format!(" for {name}"));
@@ -416,10 +395,7 @@ mod tests {
         let names = |more: &str| {
             let text = format!("hostname = \"mx1.b.test\"\n[acme]\naccept_terms = true\n{more}");
             let config = Config::parse(&text, Path::new("/etc/x.toml")).unwrap();
-            own_names(&config)
-                .iter()
-                .map(ToString::to_string)
-                .collect::<Vec<_>>()
+            own_names(&config).iter().map(ToString::to_string).collect::<Vec<_>>()
         };
         assert_eq!(names(""), ["mx1.b.test"]);
         let web = "[web]\nmail_host = \"mail.b.test\"";
@@ -443,10 +419,7 @@ mod tests {
         assert!(replace(None, "b", minute).await.unwrap());
         assert_eq!(entries.get("lease").await.unwrap(), Some(b"b".to_vec()));
         entries.put("x/1", Some(vec![1]), None).await.unwrap();
-        assert_eq!(
-            entries.list("x/").await.unwrap(),
-            [("x/1".to_owned(), vec![1])]
-        );
+        assert_eq!(entries.list("x/").await.unwrap(), [("x/1".to_owned(), vec![1])]);
         entries.put("x/1", None, None).await.unwrap();
         assert_eq!(entries.get("x/1").await.unwrap(), None);
     }

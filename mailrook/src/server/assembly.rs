@@ -227,14 +227,9 @@ fn cluster_sessions(
         ticket_keys: tls.map(|tls| tls.ticket_keys().clone()),
     });
     let peer_nodes = peers.map(|peers| {
-        Arc::new(NetworkPeers {
-            network: Arc::clone(&store.network),
-            neighbours: peers,
-        }) as Arc<dyn PeerNodes>
+        Arc::new(NetworkPeers { network: Arc::clone(&store.network), neighbours: peers })
+            as Arc<dyn PeerNodes>
     });
-    let sessions = ClusterSessions {
-        here: local,
-        peers: peer_nodes,
-    };
+    let sessions = ClusterSessions { here: local, peers: peer_nodes };
     (Arc::new(sessions), stall_log)
 }

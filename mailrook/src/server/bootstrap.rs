@@ -47,11 +47,8 @@ impl Bootstrap {
         keep_root: bool,
         jobs: &mut Supervisor,
     ) -> Result<Bootstrap, StartError> {
-        let PrivilegedResources {
-            tls,
-            sockets,
-            admin_listener,
-        } = open_and_drop_root(config, keep_root)?;
+        let PrivilegedResources { tls, sockets, admin_listener } =
+            open_and_drop_root(config, keep_root)?;
         let ldap = Ldap::open(config)?;
         let (ports, listening) = accept::count_all(config, sockets);
         let (listeners, stop_requested) = EarlyListeners::new(config.hostname.clone(), listening);
@@ -96,19 +93,11 @@ struct PrivilegedResources {
 
 /// Reads the certificates, binds all ports, and drops root privileges.
 fn open_and_drop_root(config: &Config, keep_root: bool) -> Result<PrivilegedResources, StartError> {
-    let identity = if keep_root {
-        None
-    } else {
-        UnixIdentity::find(config.user.as_deref())?
-    };
+    let identity = if keep_root { None } else { UnixIdentity::find(config.user.as_deref())? };
     let tls = tls::acceptor(config).map_err(|error| error.to_string())?;
     let sockets = listen::bind_all(config, identity.as_ref())?;
-    let at_fault = |error| {
-        format!(
-            "cannot create the data directory {}: {error}",
-            config.data_dir.display()
-        )
-    };
+    let at_fault =
+        |error| format!("cannot create the data directory {}: {error}", config.data_dir.display());
     privileges::make_data_dir(&config.data_dir, identity.as_ref()).map_err(at_fault)?;
     if config.has_role(NodeRole::Front) {
         let user = identity.as_ref().map(UnixIdentity::name);
@@ -129,9 +118,5 @@ fn open_and_drop_root(config: &Config, keep_root: bool) -> Result<PrivilegedReso
     for address in admin_listener.tcp_addresses() {
         info!(%address, "listening for admin commands with token authentication");
     }
-    Ok(PrivilegedResources {
-        tls,
-        sockets,
-        admin_listener,
-    })
+    Ok(PrivilegedResources { tls, sockets, admin_listener })
 }

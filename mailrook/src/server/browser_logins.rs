@@ -18,11 +18,9 @@ pub(super) fn start(
     let directory = || Arc::clone(&services.directory);
     let registry = Arc::clone(running.acceptors.mail_access_server.registry());
     let context = (Arc::clone(&watcher), directory(), registry);
-    jobs.spawn(
-        "session-revocation",
-        context,
-        |(watcher, directory, registry)| Box::pin(watcher.run(&**directory, registry)),
-    );
+    jobs.spawn("session-revocation", context, |(watcher, directory, registry)| {
+        Box::pin(watcher.run(&**directory, registry))
+    });
     let context = (Arc::clone(&services.logins.foreign_passwords), directory());
     jobs.spawn("sasl-mechanisms", context, |(passwords, directory)| {
         Box::pin(passwords.watch(&**directory))

@@ -32,12 +32,8 @@ const IDLE_MAX: Duration = Duration::from_secs(3600);
 
 /// Starts the jobs that maintain the process time and rewind Raft logs that are ahead.
 pub(super) fn start(jobs: &mut Supervisor, running: &Arc<RunningServer>) {
-    jobs.spawn("clock", Arc::clone(running), |running| {
-        Box::pin(keep_time(running))
-    });
-    jobs.spawn("clock-rewind", Arc::clone(running), |running| {
-        Box::pin(rewind_when_ahead(running))
-    });
+    jobs.spawn("clock", Arc::clone(running), |running| Box::pin(keep_time(running)));
+    jobs.spawn("clock-rewind", Arc::clone(running), |running| Box::pin(rewind_when_ahead(running)));
     jobs.spawn("idle-timestamp", Arc::clone(running), |running| {
         Box::pin(record_time_when_idle(running))
     });
@@ -72,10 +68,7 @@ pub(super) async fn rewind(running: &RunningServer) -> Result<u32, AdminError> {
         other => other?,
     };
     if logs > 0 {
-        info!(
-            logs,
-            "rewound the time of the Raft logs to the system clock"
-        );
+        info!(logs, "rewound the time of the Raft logs to the system clock");
     }
     Ok(logs)
 }
@@ -165,23 +158,15 @@ fn shard_to_tick(log_times: &[(ShardId, Timestamp)], now: Timestamp) -> Option<S
 fn leads_a_log_that_is_ahead(store: &StoreServices) -> bool {
     let now = Timestamp::now();
     most_clocks_agree(store).unwrap_or(true)
-        && store
-            .node
-            .groups()
-            .map(|group| group.status())
-            .any(|group| {
-                group.role == RaftRole::Leader
-                    && Timestamp(group.log_time_ms).saturating_since(now) > CLOCK_JUMP_MIN
-            })
+        && store.node.groups().map(|group| group.status()).any(|group| {
+            group.role == RaftRole::Leader
+                && Timestamp(group.log_time_ms).saturating_since(now) > CLOCK_JUMP_MIN
+        })
 }
 
 /// Returns whether a majority of clocks agree; `None` if no other node has reported its time.
 fn most_clocks_agree(store: &StoreServices) -> Option<bool> {
-    store
-        .cluster
-        .as_ref()?
-        .admission
-        .most_clocks_agree(CLOCK_JUMP_MIN)
+    store.cluster.as_ref()?.admission.most_clocks_agree(CLOCK_JUMP_MIN)
 }
 
 fn open_store(running: &RunningServer) -> Option<Arc<StoreServices>> {

@@ -69,21 +69,14 @@ impl ClusterLinks {
         let folder = config.cluster_dir();
         let credential_files = NodeCredentialFiles::in_folder(&folder);
         let text = |error: mailrook_control::FileError| error.to_string();
-        if !credential_files
-            .exists_for_node(cluster, node)
-            .map_err(text)?
-        {
+        if !credential_files.exists_for_node(cluster, node).map_err(text)? {
             // The node was standalone until now.
             info!("creating the cluster's certificates");
-            credential_files
-                .create_with_new_ca(cluster, node)
-                .map_err(text)?;
+            credential_files.create_with_new_ca(cluster, node).map_err(text)?;
         }
         let member_list = MemberList::open(folder.join("nodes"), node).map_err(text)?;
         let member_list = Arc::new(member_list.with_name_observer(set_node_names));
-        member_list
-            .check_level(levels.highest)
-            .map_err(|error| error.to_string())?;
+        member_list.check_level(levels.highest).map_err(|error| error.to_string())?;
         let recovered = Arc::new(QuorumRecoveredGroups::open(&folder).map_err(text)?);
         let admission = PeerAdmission::new(Arc::clone(&member_list))
             .with_time_observer(Timestamp::set_cluster_time);

@@ -37,12 +37,7 @@ impl EarlyListeners {
         listeners: Vec<EarlyListener>,
     ) -> (Arc<EarlyListeners>, ShutdownSignal) {
         let (stop, asked) = ShutdownTrigger::new();
-        let state = EarlyListeners {
-            hostname,
-            started: Instant::now(),
-            listeners,
-            stop,
-        };
+        let state = EarlyListeners { hostname, started: Instant::now(), listeners, stop };
         (Arc::new(state), asked)
     }
 
@@ -54,9 +49,7 @@ impl EarlyListeners {
     /// Address of each service; `None` for a unix socket.
     pub fn addresses(&self) -> Vec<(&'static str, Option<SocketAddr>)> {
         let listeners = self.listeners.iter();
-        listeners
-            .map(|listening| (listening.service, listening.bound))
-            .collect()
+        listeners.map(|listening| (listening.service, listening.bound)).collect()
     }
 
     /// Returns the limiter of a service, if one of its ports is open.
@@ -67,9 +60,7 @@ impl EarlyListeners {
 
     /// True if a port of this service is open.
     pub fn listens(&self, service: &str) -> bool {
-        self.listeners
-            .iter()
-            .any(|listening| listening.service == service)
+        self.listeners.iter().any(|listening| listening.service == service)
     }
 
     /// Server status without the cluster section.
@@ -113,12 +104,7 @@ impl EarlyListeners {
     /// Adds the metrics of the process and its ports.
     pub fn add_figures(&self, page: &mut MetricsPage, ready: bool) {
         let version = (vec![("version", env!("CARGO_PKG_VERSION").to_owned())], 1);
-        page.add(
-            MetricKind::Gauge,
-            "build_info",
-            "Version of the running server.",
-            [version],
-        );
+        page.add(MetricKind::Gauge, "build_info", "Version of the running server.", [version]);
         page.one(
             MetricKind::Gauge,
             "ready",
@@ -140,12 +126,7 @@ impl EarlyListeners {
             );
         }
         if let Some(open) = process::descriptors() {
-            page.one(
-                MetricKind::Gauge,
-                "open_files",
-                "Open file descriptors.",
-                open,
-            );
+            page.one(MetricKind::Gauge, "open_files", "Open file descriptors.", open);
         }
         self.add_connections(page);
     }

@@ -96,10 +96,7 @@ fn poll(config: &Config, tls: Option<&TlsAcceptor>) -> Failures {
             && !is_pipe(&path)
             && let Err(error) = load_secret(&path).map(Zeroizing::new)
         {
-            let found = format!(
-                "The secret in {} cannot be reloaded: {error}.",
-                path.display()
-            );
+            let found = format!("The secret in {} cannot be reloaded: {error}.", path.display());
             failures.push((path, problem(Subsystem::Configuration, found)));
         }
     }
@@ -214,11 +211,9 @@ mod tests {
         mount(folder.path(), "2");
         let read = |name: &str| fs::read_to_string(folder.path().join(name)).unwrap();
         let cut_chain = read("2/a.pem") + "-----BEGIN CERTIFICATE-----\nMIIB\n";
-        for (name, half) in [
-            ("2/a.key", read("1/a.key")),
-            ("2/a.pem", String::new()),
-            ("2/a.pem", cut_chain),
-        ] {
+        for (name, half) in
+            [("2/a.key", read("1/a.key")), ("2/a.pem", String::new()), ("2/a.pem", cut_chain)]
+        {
             let whole = read(name);
             fs::write(folder.path().join(name), half).unwrap();
             assert_eq!(poll(&config, Some(&tls)).len(), 1);
@@ -266,10 +261,7 @@ mod tests {
         ] {
             fs::write(&path, content).unwrap();
             let now = start + Duration::from_secs(seconds);
-            assert_eq!(
-                lasting(poll(&config, None), &mut since, now).len(),
-                problems
-            );
+            assert_eq!(lasting(poll(&config, None), &mut since, now).len(), problems);
             assert_eq!(read_secret(&path).unwrap(), secret);
         }
     }

@@ -60,12 +60,7 @@ pub(super) fn add_standing_sink(services: &Services, filter: Option<&SpamFilter>
 pub fn add_figures(page: &mut MetricsPage, filter: &SpamFilter) {
     for (name, total) in filter.metrics().snapshot() {
         let help = format!("Inbound mail filter: {}.", name.replace('_', " "));
-        page.one(
-            MetricKind::Counter,
-            &format!("filter_{name}_total"),
-            &help,
-            total,
-        );
+        page.one(MetricKind::Counter, &format!("filter_{name}_total"), &help, total);
     }
     let rests: Vec<HookStatus> = filter.hooks().statuses().collect();
     let label = |rest: &HookStatus| vec![("hook", rest.hook.clone())];
@@ -81,8 +76,6 @@ pub fn add_figures(page: &mut MetricsPage, filter: &SpamFilter) {
         MetricKind::Counter,
         "hook_circuit_opened_total",
         "Number of times the hook's circuit breaker opened because the filter hung.",
-        rests
-            .iter()
-            .map(|rest| (label(rest), rest.circuit_open_count)),
+        rests.iter().map(|rest| (label(rest), rest.circuit_open_count)),
     );
 }

@@ -50,45 +50,34 @@ pub(super) fn start(
         let running = Arc::clone(running);
         Schedule::every(interval).only_if(move || leads_meta_group(&running))
     };
-    jobs.spawn(ACCOUNT_REMOVAL, client.clone(), |client| {
-        Box::pin(complete_removals(client))
-    });
+    jobs.spawn(ACCOUNT_REMOVAL, client.clone(), |client| Box::pin(complete_removals(client)));
     jobs.spawn_periodic(
         "data-expiry",
         Schedule::every(EVERY),
         (Arc::clone(running), client.clone()),
         |(running, client)| Box::pin(remove_expired(running, client)),
     );
-    jobs.spawn_periodic(
-        "table-index",
-        Schedule::every(EVERY),
-        client.clone(),
-        |client| Box::pin(async move { client.index_tables().await.map(drop) }),
-    );
+    jobs.spawn_periodic("table-index", Schedule::every(EVERY), client.clone(), |client| {
+        Box::pin(async move { client.index_tables().await.map(drop) })
+    });
     jobs.spawn_periodic(
         "quarantine-check",
         Schedule::every(EVERY),
         Arc::clone(running),
         |running| Box::pin(check_quarantine(running)),
     );
-    jobs.spawn_periodic(
-        "undo-send",
-        undo_schedule(running, client),
-        client.clone(),
-        |client| Box::pin(complete_interrupted_undos(client, client)),
-    );
+    jobs.spawn_periodic("undo-send", undo_schedule(running, client), client.clone(), |client| {
+        Box::pin(complete_interrupted_undos(client, client))
+    });
     jobs.spawn_periodic(
         "scheduled-mail",
         on_leader(UNDO_CHECK_INTERVAL),
         ScheduledMailboxes(client.clone()),
         |mailboxes| Box::pin(mailboxes.sweep()),
     );
-    jobs.spawn_periodic(
-        "rule-expiry",
-        on_leader(RULE_EXPIRY_TICK),
-        admin.clone(),
-        |admin| Box::pin(admin.remove_expired_rules()),
-    );
+    jobs.spawn_periodic("rule-expiry", on_leader(RULE_EXPIRY_TICK), admin.clone(), |admin| {
+        Box::pin(admin.remove_expired_rules())
+    });
     jobs.spawn_periodic(
         "undeliverable-expiry",
         on_leader(UNDELIVERABLE_EXPIRY_TICK),
@@ -119,12 +108,9 @@ pub(super) fn start(
         admin.clone(),
         |admin| Box::pin(admin.collect_reports()),
     );
-    jobs.spawn_periodic(
-        "dkim-rotation",
-        on_leader(DKIM_ROTATION_TICK),
-        admin.clone(),
-        |admin| Box::pin(admin.rotate_dkim_keys()),
-    );
+    jobs.spawn_periodic("dkim-rotation", on_leader(DKIM_ROTATION_TICK), admin.clone(), |admin| {
+        Box::pin(admin.rotate_dkim_keys())
+    });
     jobs.spawn_periodic(
         "forwarding-binding",
         on_leader(FORWARDING_SWEEP_TICK),
@@ -238,9 +224,7 @@ async fn expire_undeliverable(
     let now = confirmed_now();
     // At time zero no mail is old, so only the size limit applies.
     let is_announced = is_expiry_announced(client, now).await?;
-    expiry
-        .run(if is_announced { now } else { Timestamp(0) })
-        .await
+    expiry.run(if is_announced { now } else { Timestamp(0) }).await
 }
 
 /// Returns the time without a recent jump of the clock, which must not expire mail.

@@ -272,8 +272,5 @@ impl BlobSource for EmailBlobs {
 }
 
 fn blob_content(blob: Blob) -> BlobContent {
-    BlobContent {
-        size: blob.size(),
-        pieces: blob.into_stream(),
-    }
+    BlobContent { size: blob.size(), pieces: blob.into_stream() }
 }

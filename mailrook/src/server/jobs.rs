@@ -36,15 +36,11 @@ pub(super) fn start(
     start_store_jobs(jobs, running, services);
     formation::start_jobs(jobs, &services.store, &running.scrub);
     start_tls_jobs(jobs, running);
-    jobs.spawn("file-watch", Arc::clone(running), |running| {
-        Box::pin(file_watch::run(running))
-    });
+    jobs.spawn("file-watch", Arc::clone(running), |running| Box::pin(file_watch::run(running)));
     start_login_jobs(jobs, services);
     if let Some(standby) = running.spf_standby.clone() {
         let context = (standby, Arc::clone(running));
-        jobs.spawn("spf-standby", context, |(standby, running)| {
-            Box::pin(standby.run(running))
-        });
+        jobs.spawn("spf-standby", context, |(standby, running)| Box::pin(standby.run(running)));
     }
     if running.config.read().has_role(NodeRole::Front) {
         start_spool_pickup(jobs, running, services);
@@ -60,11 +56,9 @@ fn start_store_jobs(jobs: &mut Supervisor, running: &Arc<RunningServer>, service
     if let Some(words) = &store.words {
         words.start_jobs(jobs);
     }
-    jobs.spawn_graceful(
-        "backup-schedule",
-        Arc::clone(&running.backups),
-        |backups, shutdown| Box::pin(Arc::clone(backups).run_schedule(shutdown)),
-    );
+    jobs.spawn_graceful("backup-schedule", Arc::clone(&running.backups), |backups, shutdown| {
+        Box::pin(Arc::clone(backups).run_schedule(shutdown))
+    });
     let context = (Arc::clone(&running.scrub), store.local());
     jobs.spawn_graceful("scrub", context, |(scrub, local), shutdown| {
         Box::pin(Arc::clone(scrub).run(local.clone(), shutdown))
@@ -74,24 +68,16 @@ fn start_store_jobs(jobs: &mut Supervisor, running: &Arc<RunningServer>, service
         Box::pin(probe_shards(local.clone(), Arc::clone(failure), shutdown))
     });
     if store.cluster.is_some() {
-        let context = (
-            Arc::clone(running),
-            Arc::clone(&services.directory),
-            store.node.node_id(),
-        );
-        jobs.spawn_graceful(
-            "client-drain",
-            context,
-            |(running, directory, node), shutdown| {
-                Box::pin(follow_client_drain(
-                    Arc::clone(&running.client_drain),
-                    Arc::clone(running.acceptors.mail_access_server.registry()),
-                    Arc::clone(directory),
-                    *node,
-                    shutdown,
-                ))
-            },
-        );
+        let context = (Arc::clone(running), Arc::clone(&services.directory), store.node.node_id());
+        jobs.spawn_graceful("client-drain", context, |(running, directory, node), shutdown| {
+            Box::pin(follow_client_drain(
+                Arc::clone(&running.client_drain),
+                Arc::clone(running.acceptors.mail_access_server.registry()),
+                Arc::clone(directory),
+                *node,
+                shutdown,
+            ))
+        });
     }
 }
 
@@ -142,19 +128,11 @@ fn start_spool_pickup(jobs: &mut Supervisor, running: &Arc<RunningServer>, servi
 
 fn start_backend_jobs(jobs: &mut Supervisor, running: &Arc<RunningServer>, services: &Services) {
     let hostname = running.config.read().hostname.clone();
-    let context = (
-        Arc::clone(&services.backends),
-        Arc::clone(&services.directory),
-        hostname,
-    );
-    jobs.spawn(
-        "backend-probe",
-        context,
-        |(backends, directory, hostname)| Box::pin(backends.watch(&**directory, hostname)),
-    );
-    jobs.spawn_graceful(
-        "migrations",
-        Arc::clone(&running.migrations),
-        |migrations, shutdown| Box::pin(Arc::clone(migrations).run(shutdown)),
-    );
+    let context = (Arc::clone(&services.backends), Arc::clone(&services.directory), hostname);
+    jobs.spawn("backend-probe", context, |(backends, directory, hostname)| {
+        Box::pin(backends.watch(&**directory, hostname))
+    });
+    jobs.spawn_graceful("migrations", Arc::clone(&running.migrations), |migrations, shutdown| {
+        Box::pin(Arc::clone(migrations).run(shutdown))
+    });
 }

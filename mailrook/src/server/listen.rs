@@ -72,10 +72,8 @@ fn bind(
     match address {
         ListenAddress::Tcp(address) => Ok(vec![Listener::bind(&BindAddress::Tcp(*address))?]),
         ListenAddress::Unix(path) => {
-            let listener = Listener::bind(&BindAddress::Unix {
-                path: path.clone(),
-                mode: SOCKET_MODE,
-            })?;
+            let listener =
+                Listener::bind(&BindAddress::Unix { path: path.clone(), mode: SOCKET_MODE })?;
             if let Some(owner) = owner {
                 owner.give(path)?;
             }
@@ -85,10 +83,8 @@ fn bind(
             let v4 = Listener::bind(&BindAddress::Tcp((Ipv4Addr::UNSPECIFIED, *port).into()))?;
             // For port zero, the kernel chose a port; use the same one for both address families.
             let port = v4.local_addr().map_or(*port, |address| address.port());
-            match Listener::bind(&BindAddress::Tcp(SocketAddr::from((
-                Ipv6Addr::UNSPECIFIED,
-                port,
-            )))) {
+            match Listener::bind(&BindAddress::Tcp(SocketAddr::from((Ipv6Addr::UNSPECIFIED, port))))
+            {
                 Ok(v6) => Ok(vec![v4, v6]),
                 Err(error) if lacks_ipv6(&error) => Ok(vec![v4]),
                 Err(error) => Err(error),

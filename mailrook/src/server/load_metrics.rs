@@ -5,9 +5,7 @@ use mailrook_metrics::{MetricKind, MetricsPage};
 
 pub(super) fn add_load_metrics(page: &mut MetricsPage, loads: &[GroupLoad]) {
     let by_shard = |value: fn(&GroupLoad) -> f64| {
-        loads
-            .iter()
-            .map(move |load| (vec![("shard", load.shard.to_string())], value(load)))
+        loads.iter().map(move |load| (vec![("shard", load.shard.to_string())], value(load)))
     };
     page.add(
         MetricKind::Gauge,

@@ -72,16 +72,13 @@ fn tokens(config: &Config) -> Result<Option<Arc<TokenVerifier>>, String> {
 /// Reads the cluster's key for fake SCRAM salts, or generates it at the first start.
 async fn fake_salt_key(directory: &dyn AccountDirectory) -> Result<[u8; 32], String> {
     let setting = Setting::new(SETTING_SCRAM_KEY, Codec::BYTES);
-    match setting
-        .get_or_insert(directory, random::<32>()?.to_vec())
-        .await
-    {
-        Ok(key) => key
-            .try_into()
-            .map_err(|_| format!("the setting {SETTING_SCRAM_KEY} is damaged")),
-        Err(error @ StoreError::Full(_)) => Err(format!(
-            "{error}: free disk space, or lower store.disk_reserve"
-        )),
+    match setting.get_or_insert(directory, random::<32>()?.to_vec()).await {
+        Ok(key) => {
+            key.try_into().map_err(|_| format!("the setting {SETTING_SCRAM_KEY} is damaged"))
+        }
+        Err(error @ StoreError::Full(_)) => {
+            Err(format!("{error}: free disk space, or lower store.disk_reserve"))
+        }
         Err(error) => Err(error.to_string()),
     }
 }

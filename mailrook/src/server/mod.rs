@@ -134,13 +134,7 @@ impl Server {
         let running =
             assembly::running_server(options, &bootstrap, &services, close, &mut jobs).await?;
         let admin = assembly::admin_handler(&running, &services);
-        jobs::start(
-            &mut jobs,
-            &running,
-            &services,
-            &admin,
-            &bootstrap.mail_ports,
-        );
+        jobs::start(&mut jobs, &running, &services, &admin, &bootstrap.mail_ports);
 
         let acme = start_acme(&running, &services, &mut jobs).await?;
         let logins = browser_logins::start(&running, &services, &mut jobs);
@@ -150,9 +144,7 @@ impl Server {
         let routers = accept::HttpRouters { https, acme };
         accept::serve_mail(&running, &routers, bootstrap.mail_ports, &mut jobs);
 
-        bootstrap
-            .admin_entry
-            .audit_to(services.recorder.audit_log());
+        bootstrap.admin_entry.audit_to(services.recorder.audit_log());
         bootstrap.admin_entry.authenticate_with(authenticator);
         // In this order, so that a node that is ready also accepts admin commands.
         bootstrap.admin_entry.open(admin.clone());
@@ -197,16 +189,7 @@ impl Server {
 
     /// Stops the server: refuses new connections, ends the sessions, and closes the store.
     pub async fn stop(self) {
-        let Server {
-            running,
-            admin,
-            outgoing,
-            recorder,
-            trainer,
-            jobs,
-            crash_record,
-            ..
-        } = self;
+        let Server { running, admin, outgoing, recorder, trainer, jobs, crash_record, .. } = self;
         // First, because a kill during a slow shutdown is no crash. A hung disk must not delay the
         // transfer of leaderships.
         let stop_recorded = tokio::task::spawn_blocking(|| crash_record.record_stop());
@@ -284,11 +267,7 @@ fn start_site(
     let site = NodeSite::new(Arc::clone(running), Arc::clone(&services.directory));
     let site = mailrook_web::router(site)
         .merge(mailrook_web::auth_router(Arc::clone(logins)))
-        .merge(web::outbound_router(
-            outbound.as_ref().zip(dns),
-            client,
-            logins,
-        ))
+        .merge(web::outbound_router(outbound.as_ref().zip(dns), client, logins))
         .merge(jmap::router(
             running,
             client,

@@ -46,25 +46,16 @@ impl OauthHealth {
         let Some(oauth) = config.oauth.clone().filter(|_| is_used) else {
             return;
         };
-        let context = (
-            Arc::clone(self),
-            tokens,
-            Arc::clone(&services.directory),
-            oauth,
-        );
-        jobs.spawn(
-            "oauth-probe",
-            context,
-            |(health, tokens, directory, oauth)| {
-                Box::pin(async move {
-                    loop {
-                        health.probe_provider(tokens.as_deref()).await;
-                        health.count_stale_bindings(&**directory, oauth).await;
-                        tokio::time::sleep(PROBE_INTERVAL).await;
-                    }
-                })
-            },
-        );
+        let context = (Arc::clone(self), tokens, Arc::clone(&services.directory), oauth);
+        jobs.spawn("oauth-probe", context, |(health, tokens, directory, oauth)| {
+            Box::pin(async move {
+                loop {
+                    health.probe_provider(tokens.as_deref()).await;
+                    health.count_stale_bindings(&**directory, oauth).await;
+                    tokio::time::sleep(PROBE_INTERVAL).await;
+                }
+            })
+        });
     }
 
     /// Reports each way to log in that is failing on this node.
@@ -77,10 +68,7 @@ impl OauthHealth {
             found.extend(client.problem().map(|reason| (text(reason), advice)));
         }
         if let Some(reason) = &*self.token_failure.lock() {
-            found.push((
-                format!("Logins with OAuth tokens are failing: {reason}."),
-                advice,
-            ));
+            found.push((format!("Logins with OAuth tokens are failing: {reason}."), advice));
         }
         if let Some(count @ 1..) = *self.stale_bindings.lock() {
             found.push((

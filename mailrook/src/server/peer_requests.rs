@@ -21,11 +21,7 @@ pub fn services(running: &Arc<RunningServer>, local: &LocalNode) -> PeerServices
     services.register(PeerService::Faults, move |_: FaultsRequest| {
         std::future::ready(upgrade(&server).and_then(|server| {
             let store = server.local_node().ok_or_else(stopping)?;
-            Ok(NodeFaults::local(
-                &*store.network,
-                &store.other_members(),
-                &server.scrub,
-            ))
+            Ok(NodeFaults::local(&*store.network, &store.other_members(), &server.scrub))
         }))
     });
     let server = Arc::downgrade(running);

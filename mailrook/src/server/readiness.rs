@@ -68,10 +68,7 @@ impl RunningServer {
 
     fn client_services(&self) -> Vec<String> {
         let services = CLIENT_SERVICES.split(' ');
-        services
-            .filter(|service| self.listeners.listens(service))
-            .map(str::to_owned)
-            .collect()
+        services.filter(|service| self.listeners.listens(service)).map(str::to_owned).collect()
     }
 
     /// Reasons why the server is not ready; empty if it is. A drained node still serves any client

@@ -44,8 +44,7 @@ impl RunningServer {
 
         let mut reloaded = Vec::new();
         if let (Some(tls), Some(certificates)) = (&self.tls, certificates) {
-            tls.replace(certificates)
-                .map_err(|error| error.to_string())?;
+            tls.replace(certificates).map_err(|error| error.to_string())?;
             reloaded.push("certificates".to_owned());
         } else if live.iter().any(|name| name == "tls.certificate") {
             // Adding the first certificate or removing the last one changes whether the listeners
@@ -65,8 +64,7 @@ impl RunningServer {
             }
         }
         self.acceptors.mail_access.reload(&merged.imap);
-        self.throttle
-            .set_trusted_networks(networks(&merged.login.trusted));
+        self.throttle.set_trusted_networks(networks(&merged.login.trusted));
         if live.iter().any(|name| name.starts_with("backup.")) {
             self.backups.change_config(merged.backup.clone());
         }
@@ -78,11 +76,7 @@ impl RunningServer {
             // The administrator may just have fixed the cause of a failed ACME order.
             tokio::spawn(async move { orders.retry_now().await });
         }
-        Ok(ReloadResult {
-            reloaded,
-            needs_restart,
-            without_effect,
-        })
+        Ok(ReloadResult { reloaded, needs_restart, without_effect })
     }
 }
 
@@ -129,9 +123,7 @@ fn flat(config: &Config) -> Vec<(String, Value)> {
             match value {
                 Value::Object(table) => {
                     all.extend(
-                        table
-                            .into_iter()
-                            .map(|(key, value)| (format!("{name}.{key}"), value)),
+                        table.into_iter().map(|(key, value)| (format!("{name}.{key}"), value)),
                     );
                 }
                 value => all.push((name, value)),
@@ -221,9 +213,7 @@ mod tests {
     #[test]
     fn size_limit_is_reloaded_only_within_the_derived_pool() {
         let small = |size: &str| {
-            config(&format!(
-                "[memory]\nbudget = '320MiB'\n[smtp]\nmessage_size_max = '{size}'"
-            ))
+            config(&format!("[memory]\nbudget = '320MiB'\n[smtp]\nmessage_size_max = '{size}'"))
         };
         let old = small("50MB");
         assert_eq!(in_force(&old, &small("10MB"), true), small("10MB"));
@@ -249,9 +239,8 @@ mod tests {
                     comment.clear();
                 }
                 comment += line;
-            } else if let Some((name, _)) = line
-                .strip_prefix('#')
-                .and_then(|line| line.split_once(" = "))
+            } else if let Some((name, _)) =
+                line.strip_prefix('#').and_then(|line| line.split_once(" = "))
             {
                 let full = match table.as_str() {
                     "" => name.to_owned(),
@@ -268,10 +257,7 @@ mod tests {
             }
         }
         assert!(seen > 30, "{seen}");
-        let names: Vec<String> = flat(&config(""))
-            .into_iter()
-            .map(|(name, _)| name)
-            .collect();
+        let names: Vec<String> = flat(&config("")).into_iter().map(|(name, _)| name).collect();
         for name in TakesEffect::OnCreation.setting_names() {
             assert!(names.contains(&name), "{name}");
         }

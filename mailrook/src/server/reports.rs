@@ -41,18 +41,12 @@ pub fn start(
         roots,
     );
     let reporter = reporter.map_err(|error| error.to_string())?;
-    jobs.spawn("aggregate-reports", reporter, |reporter| {
-        Box::pin(reporter.run())
-    });
+    jobs.spawn("aggregate-reports", reporter, |reporter| Box::pin(reporter.run()));
     if !wants_counts {
         return Ok(None);
     }
-    jobs.spawn_graceful(
-        "dmarc-counters",
-        collector.clone(),
-        |collector, mut shutdown| {
-            Box::pin(async move { collector.run(shutdown.wait_for_request()).await })
-        },
-    );
+    jobs.spawn_graceful("dmarc-counters", collector.clone(), |collector, mut shutdown| {
+        Box::pin(async move { collector.run(shutdown.wait_for_request()).await })
+    });
     Ok(Some(collector))
 }

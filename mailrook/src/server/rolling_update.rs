@@ -70,7 +70,5 @@ async fn cluster_status(server: &RunningServer) -> Result<Option<ClusterStatus>,
         return Ok(None);
     };
     let status = cluster.status().await;
-    status
-        .map(Some)
-        .map_err(|_| "the cluster does not respond".to_owned())
+    status.map(Some).map_err(|_| "the cluster does not respond".to_owned())
 }

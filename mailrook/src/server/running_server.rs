@@ -147,10 +147,7 @@ impl RunningServer {
     /// Closes the ports after a pause that lets load balancers see the shutdown at `/readyz`.
     pub(super) async fn close_after(&self, pause: Duration) {
         if !pause.is_zero() {
-            info!(
-                ?pause,
-                "still serving until load balancers notice the shutdown"
-            );
+            info!(?pause, "still serving until load balancers notice the shutdown");
             let us = (pause + CLOSE_MAX).as_micros();
             process::notify_systemd(&format!("EXTEND_TIMEOUT_USEC={us}"));
             tokio::time::sleep(pause).await;
@@ -160,9 +157,7 @@ impl RunningServer {
 
     /// Expiry times of the certificates in use.
     pub(super) fn expiries(&self) -> Vec<CertificateExpiry> {
-        self.tls
-            .as_ref()
-            .map_or_else(Vec::new, TlsAcceptor::expiries)
+        self.tls.as_ref().map_or_else(Vec::new, TlsAcceptor::expiries)
     }
 
     /// Handles of the store; `None` once the server stops.
@@ -200,10 +195,7 @@ impl RunningServer {
         add_order_metrics(page, self.certificate_orders.get());
         let server = &self.acceptors.mail_access_server;
         let begun = MailAccessProtocol::ALL.map(|protocol| {
-            (
-                vec![("service", protocol.name().to_owned())],
-                server.sessions_started(protocol),
-            )
+            (vec![("service", protocol.name().to_owned())], server.sessions_started(protocol))
         });
         page.add(
             MetricKind::Counter,
@@ -225,12 +217,7 @@ impl RunningServer {
                 None => (name.to_owned(), total as f64),
             };
             let help = format!("SMTP and LMTP: {}.", name.replace('_', " "));
-            page.one(
-                MetricKind::Counter,
-                &format!("smtp_{name}_total"),
-                &help,
-                total,
-            );
+            page.one(MetricKind::Counter, &format!("smtp_{name}_total"), &help, total);
         }
         let sieve = self.sieve_delivery.iter();
         for (name, total) in sieve.flat_map(|sieve| sieve.metrics().snapshot()) {
@@ -323,10 +310,7 @@ impl RunningServer {
 
     /// Adds metrics for the account moves that this node's controller carried out.
     fn add_moves(page: &mut MetricsPage, moves: &AccountMoveMetrics) {
-        let outcomes = [
-            ("moved", moves.completed_moves()),
-            ("abandoned", moves.abandoned_moves()),
-        ];
+        let outcomes = [("moved", moves.completed_moves()), ("abandoned", moves.abandoned_moves())];
         page.add(
             MetricKind::Counter,
             "moves_total",
@@ -385,12 +369,7 @@ impl RunningServer {
                 .collect::<Vec<_>>()
         };
         let leads = by_shard(|group| u64::from(matches!(group.role, RaftRole::Leader)));
-        page.add(
-            MetricKind::Gauge,
-            "shard_leader",
-            "1 if this node is the shard's leader.",
-            leads,
-        );
+        page.add(MetricKind::Gauge, "shard_leader", "1 if this node is the shard's leader.", leads);
         page.add(
             MetricKind::Gauge,
             "shard_term",
@@ -483,10 +462,7 @@ impl ServerHost for RunningServer {
     fn examined(&self) -> BoxFuture<'_, Result<ExaminationInput, String>> {
         async {
             let config = self.config.read().clone();
-            let chain = self
-                .tls
-                .as_ref()
-                .map(|tls| tls.chain(Some(config.hostname.as_str())));
+            let chain = self.tls.as_ref().map(|tls| tls.chain(Some(config.hostname.as_str())));
             let mut nodes = vec![config.cluster.name.clone()];
             if let Some(cluster) = self.cluster()
                 && let Ok(seen) = cluster.status().await
@@ -609,8 +585,7 @@ impl ServerHost for RunningServer {
     }
 
     fn offers_scram(&self) -> bool {
-        self.foreign_passwords
-            .offers_scram(self.config.read().login.scram)
+        self.foreign_passwords.offers_scram(self.config.read().login.scram)
     }
 
     fn login_domain(&self) -> Option<Domain> {

@@ -19,11 +19,7 @@ impl ScheduledMailboxes {
     }
 
     fn mail(&self) -> ScheduledMail<'_> {
-        ScheduledMail {
-            mailstore: &self.0,
-            tables: &self.0,
-            queue: &self.0,
-        }
+        ScheduledMail { mailstore: &self.0, tables: &self.0, queue: &self.0 }
     }
 }
 

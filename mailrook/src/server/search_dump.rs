@@ -30,9 +30,7 @@ pub(super) async fn save(store: &StoreServices, dir: &Path) {
     if dump.is_empty() {
         return;
     }
-    let spare_bytes = status
-        .disk_free_bytes
-        .saturating_sub(status.disk_reserve_bytes);
+    let spare_bytes = status.disk_free_bytes.saturating_sub(status.disk_reserve_bytes);
     let (path, node) = (dir.join(FILE_NAME), store.node.node_id());
     let written = run_blocking(move || {
         let mut options = File::options();

@@ -47,14 +47,9 @@ impl Services {
         let config = &options.config;
         let dns = resolver(config)?;
         let backoff = bootstrap.crash_record.crashes().leader_backoff();
-        let store = StoreServices::open(
-            config,
-            options.plant,
-            options.levels,
-            backoff,
-            &bootstrap.status,
-        )
-        .await?;
+        let store =
+            StoreServices::open(config, options.plant, options.levels, backoff, &bootstrap.status)
+                .await?;
         let client = store.client.clone();
         let backends = Arc::<ExternalBackends>::default();
         let logins = logins::open(config, &client, &backends, bootstrap.ldap.as_ref()).await?;
@@ -70,11 +65,8 @@ impl Services {
         };
         let directory: Arc<dyn AccountDirectory> = Arc::new(client.cached_directory());
         let mailstore: Arc<dyn Mailstore> = Arc::new(client.clone());
-        let sieve = SieveStore::new(
-            Arc::clone(&mailstore),
-            Arc::clone(&directory),
-            config.sieve.clone(),
-        );
+        let sieve =
+            SieveStore::new(Arc::clone(&mailstore), Arc::clone(&directory), config.sieve.clone());
         let bayes = JunkClassifier::new(Arc::new(client));
         let ham_delay = config.filter.ham_delay.map(|delay| delay.0);
         let trainer =
@@ -111,10 +103,7 @@ pub(super) fn cpu_pool() -> BlockingPool {
 pub(super) fn hashing_pool(hash_memory: u64) -> BlockingPool {
     let cores = std::thread::available_parallelism().map_or(1, usize::from);
     let fitting = mailrook_sizing::MemoryShare::PasswordHashing.bytes() / hash_memory;
-    BlockingPool::new(
-        usize::try_from(fitting).unwrap_or(cores).min(cores),
-        WAITING_MAX,
-    )
+    BlockingPool::new(usize::try_from(fitting).unwrap_or(cores).min(cores), WAITING_MAX)
 }
 
 /// DNS resolver with a cache shared by all components; `None` on nodes that accept no mail.

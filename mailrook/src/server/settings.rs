@@ -35,16 +35,10 @@ pub fn smtp_server(config: &Config) -> SmtpServerSettings {
 /// Returns this machine's host names, from which mutt and git build addresses: the kernel's node
 /// name and Debian's `/etc/mailname`.
 fn system_names() -> Vec<Domain> {
-    let node = rustix::system::uname()
-        .nodename()
-        .to_string_lossy()
-        .into_owned();
+    let node = rustix::system::uname().nodename().to_string_lossy().into_owned();
     let mailname = std::fs::read_to_string("/etc/mailname").unwrap_or_default();
     let names = [node.as_str(), mailname.lines().next().unwrap_or_default()];
-    names
-        .iter()
-        .filter_map(|name| Domain::parse(name.trim()).ok())
-        .collect()
+    names.iter().filter_map(|name| Domain::parse(name.trim()).ok()).collect()
 }
 
 /// Builds the IMAP and POP3 settings from `[imap]` and `[pop3]`.
@@ -104,11 +98,7 @@ mod tests {
         let settings = reports(&some).unwrap();
         assert_eq!(settings.sender.to_string(), "reports@b.test");
         assert_eq!(
-            (
-                settings.organization(),
-                settings.reports.dmarc,
-                settings.tls
-            ),
+            (settings.organization(), settings.reports.dmarc, settings.tls),
             ("m.test", false, true)
         );
     }

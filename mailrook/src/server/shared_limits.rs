@@ -40,25 +40,20 @@ pub fn share(
     let Some(store) = store.filter(|store| store.cluster.is_some()) else {
         return;
     };
-    let limiters: BTreeMap<_, _> = (ports.iter())
-        .map(|port| (port.service, Arc::clone(&port.limiter)))
-        .collect();
+    let limiters: BTreeMap<_, _> =
+        (ports.iter()).map(|port| (port.service, Arc::clone(&port.limiter))).collect();
     let context = (store, limiters, users);
-    jobs.spawn_graceful(
-        "connection-counts",
-        context,
-        |(store, limiters, users), shutdown| {
-            let network = Arc::clone(&store.network);
-            let counts = ConnectionCountExchange::new(
-                store.node.node_id(),
-                limiters.clone(),
-                Arc::clone(users),
-                Arc::new(move |node| network.link_state(NodeId(node)) == LinkState::Up),
-                Arc::new(store.client.clone()),
-            );
-            Box::pin(counts.run(shutdown))
-        },
-    );
+    jobs.spawn_graceful("connection-counts", context, |(store, limiters, users), shutdown| {
+        let network = Arc::clone(&store.network);
+        let counts = ConnectionCountExchange::new(
+            store.node.node_id(),
+            limiters.clone(),
+            Arc::clone(users),
+            Arc::new(move |node| network.link_state(NodeId(node)) == LinkState::Up),
+            Arc::new(store.client.clone()),
+        );
+        Box::pin(counts.run(shutdown))
+    });
     if has_rates && ports.iter().any(|port| port.service == "smtp") {
         let context = (running.acceptors.front(), client.clone());
         jobs.spawn("client-rate-sync", context, |(front, client)| {
@@ -78,8 +73,5 @@ async fn share_client_rates(front: SmtpServer, client: StoreClient) {
         }
         sleep(ASKED_AGAIN_AFTER).await;
     };
-    front
-        .client_usage_sync(process, Arc::new(client))
-        .run()
-        .await;
+    front.client_usage_sync(process, Arc::new(client)).run().await;
 }

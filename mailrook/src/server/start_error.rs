@@ -4,10 +4,7 @@
 #[derive(Debug)]
 pub enum StartError {
     /// The port of `service` cannot be bound; another port may work.
-    Listen {
-        service: &'static str,
-        message: String,
-    },
+    Listen { service: &'static str, message: String },
     /// Any other problem, which a retry does not solve.
     Other(String),
 }

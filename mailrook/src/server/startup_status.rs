@@ -31,15 +31,9 @@ struct StartupProgress {
 impl StartupStatus {
     /// Creates the status of a server that has bound its ports.
     pub fn new(listeners: Arc<EarlyListeners>) -> Arc<StartupStatus> {
-        let known = StartupProgress {
-            waits_for: OPENING.to_owned(),
-            peers: None,
-            node: Weak::new(),
-        };
-        Arc::new(StartupStatus {
-            listeners,
-            known: Mutex::new(known),
-        })
+        let known =
+            StartupProgress { waits_for: OPENING.to_owned(), peers: None, node: Weak::new() };
+        Arc::new(StartupStatus { listeners, known: Mutex::new(known) })
     }
 
     /// Sets the reason why the server is not ready yet.
@@ -93,10 +87,7 @@ pub struct ProbeTarget {
 impl ProbeTarget {
     /// Creates the probe target for a starting server.
     pub fn new(starting: Arc<StartupStatus>) -> Arc<ProbeTarget> {
-        Arc::new(ProbeTarget {
-            starting,
-            running: OnceLock::new(),
-        })
+        Arc::new(ProbeTarget { starting, running: OnceLock::new() })
     }
 
     /// Directs health probes to the running server from now on.

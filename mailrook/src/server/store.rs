@@ -153,22 +153,11 @@ impl StoreServices {
         if is_new {
             check_new(config)?;
         }
-        let at_fault = |error| {
-            format!(
-                "cannot create the store directory {}: {error}",
-                dir.display()
-            )
-        };
+        let at_fault =
+            |error| format!("cannot create the store directory {}: {error}", dir.display());
         // Keep the store private even if the data directory was created with a different mode.
         make_data_dir(&dir, None).map_err(at_fault)?;
-        let place = NodeOpenOptions {
-            config,
-            dir: &dir,
-            plant,
-            levels,
-            leader_backoff,
-            starting,
-        };
+        let place = NodeOpenOptions { config, dir: &dir, plant, levels, leader_backoff, starting };
         let (links, node) = place.open().await?;
         if let Err(why) = check_copies(config, &node) {
             node.shutdown().await;
@@ -212,9 +201,7 @@ impl StoreServices {
             store.warn_if_shard_count_differs(config.store.shards);
         }
         store.announce_first_shards().await?;
-        store
-            .finish_forming(&node_setup(config, levels), starting)
-            .await?;
+        store.finish_forming(&node_setup(config, levels), starting).await?;
         Ok(store)
     }
 
@@ -232,10 +219,7 @@ impl StoreServices {
 
     /// Access to the feature level.
     pub fn upgrade(&self) -> FeatureLevelUpgrade {
-        FeatureLevelUpgrade {
-            local: self.local(),
-            level_max: self.level_max,
-        }
+        FeatureLevelUpgrade { local: self.local(), level_max: self.level_max }
     }
 
     /// Waits for the directory, which may need other nodes.
@@ -292,10 +276,7 @@ impl StoreServices {
         if !settings.is_at_first_level() {
             return Ok(());
         }
-        let raised = self
-            .client
-            .write(meta_command::raise_feature_level(to))
-            .await;
+        let raised = self.client.write(meta_command::raise_feature_level(to)).await;
         (raised.map_err(with_remedy)?)
             .map_err(|refusal| format!("cannot raise the feature level to {to}: {refusal}"))
     }
@@ -304,9 +285,7 @@ impl StoreServices {
     /// no effect on an existing store.
     fn warn_if_shard_count_differs(&self, configured: u64) {
         let groups = self.node.groups();
-        let present = groups
-            .filter(|group| group.shard() != ShardId::META)
-            .count() as u64;
+        let present = groups.filter(|group| group.shard() != ShardId::META).count() as u64;
         if present != configured {
             warn!(
                 configured,
@@ -323,10 +302,7 @@ impl StoreServices {
         }
         let shards = self.node.groups().map(|group| group.shard());
         let shards = shards.filter(|shard| *shard != ShardId::META).collect();
-        self.client
-            .register_shards(shards)
-            .await
-            .map_err(with_remedy)
+        self.client.register_shards(shards).await.map_err(with_remedy)
     }
 
     /// Transfers leadership of this node's groups, so that no client has to wait for an election.

@@ -31,20 +31,14 @@ fn panicked_job_shows_in_status_and_runs_again() {
     }
     let folder = tempfile::tempdir().unwrap();
     let child = Command::new(env::current_exe().unwrap())
-        .args([
-            "--exact",
-            "server::tests::panicked_job_shows_in_status_and_runs_again",
-        ])
+        .args(["--exact", "server::tests::panicked_job_shows_in_status_and_runs_again"])
         .env(FOLDER_VARIABLE, folder.path())
         .output()
         .unwrap();
     let status = String::from_utf8_lossy(&child.stdout);
     let log = String::from_utf8_lossy(&child.stderr);
     assert!(child.status.success(), "{status}\n{log}");
-    assert!(
-        status.contains("The background job flaky of n1 has crashed."),
-        "{status}"
-    );
+    assert!(status.contains("The background job flaky of n1 has crashed."), "{status}");
     assert_eq!(status.matches("The background job").count(), 1, "{status}");
     assert!(!status.contains("An error was logged"), "{status}");
     assert!(log.contains("injected fault"), "{log}");
@@ -81,12 +75,7 @@ async fn crash_a_job(folder: &Path) {
         Box::pin(pending())
     });
     let restarted = run_count.wait_for(|count| *count == 2);
-    assert!(
-        timeout(Duration::from_secs(60), restarted)
-            .await
-            .unwrap()
-            .is_ok()
-    );
+    assert!(timeout(Duration::from_secs(60), restarted).await.unwrap().is_ok());
 
     let metrics = HealthSource::metrics(&**server.running()).await;
     for series in [

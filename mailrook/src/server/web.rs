@@ -50,10 +50,7 @@ pub(super) fn public_site(config: &Config) -> Option<PublicSite> {
         MtaStsConfig::Testing => Some("testing"),
         MtaStsConfig::Enforce => Some("enforce"),
     };
-    config.listen.serves_site().then(|| PublicSite {
-        host: mail_host(config).clone(),
-        mta_sts,
-    })
+    config.listen.serves_site().then(|| PublicSite { host: mail_host(config).clone(), mta_sts })
 }
 
 /// HTTP client for untrusted URLs, with the same DNS resolver and trust roots as outbound mail;
@@ -121,11 +118,7 @@ impl NodeSite {
         running: Arc<RunningServer>,
         directory: Arc<dyn AccountDirectory>,
     ) -> Arc<NodeSite> {
-        Arc::new(NodeSite {
-            running,
-            directory,
-            mx_hosts: Mutex::default(),
-        })
+        Arc::new(NodeSite { running, directory, mx_hosts: Mutex::default() })
     }
 }
 
@@ -149,12 +142,7 @@ impl Site for NodeSite {
                 Some(ListenAddress::Systemd(_)) => usual_port,
                 Some(ListenAddress::Unix(_)) | None => return None,
             };
-            Some(MailServer {
-                protocol,
-                host: mail_host(&config).clone(),
-                port,
-                security,
-            })
+            Some(MailServer { protocol, host: mail_host(&config).clone(), port, security })
         };
         MAIL_SERVICES.into_iter().filter_map(server).collect()
     }

@@ -81,21 +81,15 @@ impl NodeWordIndex {
         client.set_word_index(&index);
         let weak = Arc::downgrade(&index);
         node.set_index_eraser(Box::new(move |shard, log_index| {
-            let index = weak
-                .upgrade()
-                .ok_or_else(|| io::Error::other("the node is stopping"))?;
+            let index = weak.upgrade().ok_or_else(|| io::Error::other("the node is stopping"))?;
             index.erase(shard, log_index)
         }));
         Some(NodeWordIndex { index, host })
     }
 
     pub(super) fn start_jobs(&self, jobs: &mut Supervisor) {
-        jobs.spawn("word-index-changes", self.clone(), |words| {
-            Box::pin(words.follow_replicas())
-        });
-        jobs.spawn("word-index", self.clone(), |words| {
-            Box::pin(words.index.run(Content::Words))
-        });
+        jobs.spawn("word-index-changes", self.clone(), |words| Box::pin(words.follow_replicas()));
+        jobs.spawn("word-index", self.clone(), |words| Box::pin(words.index.run(Content::Words)));
         jobs.spawn("word-index-attachments", self.clone(), |words| {
             Box::pin(words.index.run(Content::Attachments))
         });
@@ -159,17 +153,16 @@ impl NodeWordIndex {
                     // One damaged record must not stop the indexing of the shard's new mail.
                     (retry_at, delay) = match self.index.rescan(shard).await {
                         Ok(()) => (None, RESCAN_RETRY_DELAY),
-                        Err(_) => (
-                            Some(Instant::now() + delay),
-                            (delay * 2).min(RESCAN_RETRY_DELAY_MAX),
-                        ),
+                        Err(_) => {
+                            (Some(Instant::now() + delay), (delay * 2).min(RESCAN_RETRY_DELAY_MAX))
+                        }
                     };
                 }
             }
             next = match retry_at {
-                Some(at) => timeout_at(at, watch.next())
-                    .await
-                    .unwrap_or(Some(GroupChange::Everything)),
+                Some(at) => {
+                    timeout_at(at, watch.next()).await.unwrap_or(Some(GroupChange::Everything))
+                }
                 None => watch.next().await,
             };
         }
@@ -178,10 +171,7 @@ impl NodeWordIndex {
 
 impl IndexHost for Host {
     fn visit(&self, shard: ShardId, visit: &mut dyn FnMut(&dyn ReadView)) -> Result<(), String> {
-        let group = self
-            .node
-            .group(shard)
-            .ok_or("this node has no replica of the shard")?;
+        let group = self.node.group(shard).ok_or("this node has no replica of the shard")?;
         group.read(visit).map_err(|error| error.to_string())
     }
 
@@ -210,11 +200,7 @@ impl IndexHost for Host {
             let Some(extractor) = &self.extractor else {
                 return Ok(String::new());
             };
-            match extractor
-                .extract(document)
-                .await
-                .map_err(io::Error::other)?
-            {
+            match extractor.extract(document).await.map_err(io::Error::other)? {
                 Extraction::Text(text) => Ok(text),
                 Extraction::Unreadable(reason) => {
                     tracing::debug!(%reason, "an attachment has no searchable text");
@@ -255,10 +241,7 @@ pub(super) fn add_metrics(page: &mut MetricsPage, running: &RunningServer) {
         "word_index_bytes",
         "Size of this node's word index.",
         Content::ALL.map(|content| {
-            (
-                vec![("content", content.name().to_owned())],
-                status.bytes[content as usize],
-            )
+            (vec![("content", content.name().to_owned())], status.bytes[content as usize])
         }),
     );
     page.one(

@@ -120,21 +120,11 @@ fn account_with_allow_nets_is_disabled_and_its_forwarding_suspended() {
     let dev = Dev::start(&[], &[]);
     let (code, report) = import(&dev, "ann@example.test:::::::allow_nets=192.0.2.1\n", &[]);
     assert_eq!((code, &report["items"][0]["disabled"]), (0, &json!(true)));
-    assert!(
-        report["items"][0]["notes"]
-            .to_string()
-            .contains("allow_nets")
-    );
+    assert!(report["items"][0]["notes"].to_string().contains("allow_nets"));
     for options in [&["--dry-run"][..], &[]] {
-        let (code, report) = import(
-            &dev,
-            "address,goto\nann@example.test,ann@remote.test\n",
-            options,
-        );
-        assert!(
-            code == 0 && report.to_string().contains("suspended"),
-            "{report}"
-        );
+        let (code, report) =
+            import(&dev, "address,goto\nann@example.test,ann@remote.test\n", options);
+        assert!(code == 0 && report.to_string().contains("suspended"), "{report}");
     }
     let shown = json_of(&dev, &["account", "forward", "show", "ann@example.test"]);
     assert!(shown.to_string().contains("is disabled"), "{shown}");

@@ -30,11 +30,7 @@ fn run_script(name: &str) {
         .args(["--net", "--pid", "--fork", "--kill-child", "--mount-proc"])
         .arg(clients.join("venv/bin/python"))
         .arg("-B")
-        .arg(
-            Path::new(env!("CARGO_MANIFEST_DIR"))
-                .join("tests/program/admin_api")
-                .join(name),
-        )
+        .arg(Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/program/admin_api").join(name))
         .arg(env!("CARGO_BIN_EXE_mailrook"))
         .current_dir(folder.path())
         .env("TMPDIR", folder.path())

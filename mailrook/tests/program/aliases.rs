@@ -26,35 +26,17 @@ fn alias_and_account_commands_report_their_actual_effects() {
     assert!(done("alias add all@a.test Ann@a.test").starts_with("Nothing changed."));
     let (code, _, said) = run("alias remove all@a.test anm@a.test");
     assert_eq!(code, 1);
-    assert!(
-        said.contains("it expands to ann@a.test, bob@a.test"),
-        "{said}"
-    );
+    assert!(said.contains("it expands to ann@a.test, bob@a.test"), "{said}");
     let said = done("alias remove sales@a.test");
-    assert!(
-        said.contains("now reject all mail: orders@a.test"),
-        "{said}"
-    );
+    assert!(said.contains("now reject all mail: orders@a.test"), "{said}");
     let (_, said, _) = run("doctor a.test");
-    assert!(
-        said.contains("orders@a.test points to sales@a.test, which does not exist"),
-        "{said}"
-    );
+    assert!(said.contains("orders@a.test points to sales@a.test, which does not exist"), "{said}");
 
-    assert!(
-        said.contains("[[outgoing.route]] for a.test is never used"),
-        "{said}"
-    );
+    assert!(said.contains("[[outgoing.route]] for a.test is never used"), "{said}");
     let (code, _, warned) = run("config check");
-    assert!(
-        code == 0 && warned.contains("for a.test is never used"),
-        "{warned}"
-    );
+    assert!(code == 0 && warned.contains("for a.test is never used"), "{warned}");
     let (_, said, _) = run("doctor old.test");
-    assert!(
-        said.contains("old.test") && !said.contains("is not a local domain"),
-        "{said}"
-    );
+    assert!(said.contains("old.test") && !said.contains("is not a local domain"), "{said}");
     assert!(done("domain dns old.test").contains("MX"));
 
     done("account quota ann@a.test 5G --messages 1000");
@@ -66,11 +48,9 @@ fn alias_and_account_commands_report_their_actual_effects() {
     let (code, _, asked) = run("account remove bob@a.test");
     assert_eq!(code, 2);
     for said in [asked, done("account remove bob@a.test --yes")] {
-        for effect in [
-            "lose this target: all@a.test",
-            "only target: info@a.test",
-            "stops working: a.test",
-        ] {
+        for effect in
+            ["lose this target: all@a.test", "only target: info@a.test", "stops working: a.test"]
+        {
             assert!(said.contains(effect), "{said}");
         }
     }

@@ -33,10 +33,7 @@ fn app_password_works_for_its_protocols_until_removed() {
     assert_eq!(code, 0);
     let ended = "Removed the app password \"Old phone\"; closing its session.\n";
     assert_eq!(said, ended);
-    assert_eq!(
-        imap.line().trim_end(),
-        "* BYE your app password was removed"
-    );
+    assert_eq!(imap.line().trim_end(), "* BYE your app password was removed");
     let (_, list, _) = app_password(&["list", user]);
     assert_eq!(list, "There are no app passwords.\n");
     let (code, said, _) = dev.admin(&["account", "second-factor", "off", user]);

@@ -39,9 +39,7 @@ fn start_script_can_run_early_concurrently_and_again() {
 
     let node = &machines.nodes[0];
     let json = |line: &str| {
-        let words = line
-            .split(' ')
-            .map(|word| if word == "FILE" { file } else { word });
+        let words = line.split(' ').map(|word| if word == "FILE" { file } else { word });
         node.json(&Vec::from_iter(words.chain(["--json"]))).unwrap()
     };
     // Unknown recipients were deferred during the runs, and no longer are.
@@ -76,21 +74,8 @@ fn start_script_can_run_early_concurrently_and_again() {
         assert_eq!(json(line)["changed"], true, "{line}");
         assert_eq!(json(line)["changed"], false, "{line}");
     }
-    assert_eq!(
-        node.run(&["account", "add", "bob@a.test", "--generate"]).0,
-        1
-    );
-    assert_eq!(
-        node.run(&["admin", "token", "add", "ci", "--role", "site"])
-            .0,
-        1
-    );
-    let taken = [
-        "account",
-        "add",
-        "team@a.test",
-        "--no-password",
-        "--if-missing",
-    ];
+    assert_eq!(node.run(&["account", "add", "bob@a.test", "--generate"]).0, 1);
+    assert_eq!(node.run(&["admin", "token", "add", "ci", "--role", "site"]).0, 1);
+    let taken = ["account", "add", "team@a.test", "--no-password", "--if-missing"];
     assert_eq!(node.run(&taken).0, 1);
 }

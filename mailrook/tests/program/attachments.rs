@@ -57,11 +57,7 @@ fn send(port: u16, login: &[&str], (from, to): (&str, &str), message: &str) {
         "DATA".to_owned(),
         format!("From: {from}\r\n{message}."),
     ];
-    for command in login
-        .iter()
-        .copied()
-        .chain(transaction.iter().map(String::as_str))
-    {
+    for command in login.iter().copied().chain(transaction.iter().map(String::as_str)) {
         let reply = smtp.ask(command);
         assert!(reply.starts_with(['2', '3']), "{reply}");
     }
@@ -92,10 +88,7 @@ fn jmap(dev: &Dev, login: &str, path: &str, data: Option<&str>) -> String {
         curl.args(["--header", "Content-Type: application/json"]);
         curl.args(["--data-binary", data]);
     }
-    curl.arg(format!(
-        "https://localhost:{}/jmap/{path}",
-        dev.port("https")
-    ));
+    curl.arg(format!("https://localhost:{}/jmap/{path}", dev.port("https")));
     let (code, printed, _) = outcome(&curl.output().unwrap());
     assert_eq!(code, 0, "{path}");
     printed
@@ -123,10 +116,7 @@ fn through_jmap(dev: &Dev, login: &str, message: &str) -> [String; 2] {
     let inbox = found["ids"][0].as_str().unwrap();
     let email = json!({"blobId": uploaded["blobId"], "mailboxIds": {inbox: true}});
     let imported = call("Email/import", json!({"emails": {"e": email}}));
-    let read = call(
-        "Email/get",
-        json!({"ids": [imported["created"]["e"]["id"]]}),
-    );
+    let read = call("Email/get", json!({"ids": [imported["created"]["e"]["id"]]}));
     let email = &read["list"][0];
     [email, &email["textBody"][1]].map(|entity| {
         let blob = entity["blobId"].as_str().unwrap();
@@ -167,10 +157,7 @@ fn attachment_is_stored_once_and_read_back_exactly() {
     };
     imap(&format!("LOGIN {user} {password}"));
     let appended = &messages[1];
-    imap(&format!(
-        "APPEND INBOX {{{}+}}\r\n{appended}",
-        appended.len()
-    ));
+    imap(&format!("APPEND INBOX {{{}+}}\r\n{appended}", appended.len()));
     let dir = tempfile::tempdir().unwrap();
     let maildir = |name: &str| format!("maildir:{}", dir.path().join(name).display());
     for folder in ["in/cur", "in/new", "in/tmp"] {
@@ -178,12 +165,7 @@ fn attachment_is_stored_once_and_read_back_exactly() {
     }
     fs::write(dir.path().join("in/new/1.a.host"), &messages[2]).unwrap();
     admin(&dev, &["import", user, "--from", &maildir("in")]);
-    send(
-        dev.port("lmtp"),
-        &["LHLO client.test"],
-        inbound,
-        &messages[3],
-    );
+    send(dev.port("lmtp"), &["LHLO client.test"], inbound, &messages[3]);
     let [whole, part] = through_jmap(&dev, &format!("{user}:{password}"), &messages[4]);
     assert!(whole == messages[4] && part == file);
     assert_eq!(stored_bytes(&dev), once);
@@ -197,10 +179,8 @@ fn attachment_is_stored_once_and_read_back_exactly() {
     pop3.ask(&format!("PASS {password}"));
     admin(&dev, &["export", user, "--to", &maildir("out")]);
     let read = |path| fs::read_to_string(path).unwrap().replace("\r\n", "\n");
-    let exported: Vec<String> = files_below(&dir.path().join("out"))
-        .into_iter()
-        .map(read)
-        .collect();
+    let exported: Vec<String> =
+        files_below(&dir.path().join("out")).into_iter().map(read).collect();
     for (number, message) in (1..).zip(&messages) {
         let (_, text) = message.split_once("\r\n\r\n").unwrap();
         for (item, expected) in [
@@ -209,32 +189,20 @@ fn attachment_is_stored_once_and_read_back_exactly() {
             ("BINARY[2]", file.as_str()),
         ] {
             let literal = format!("{{{}}}\r\n{expected}", expected.len());
-            assert!(
-                imap(&format!("FETCH {number} {item}")).contains(&literal),
-                "{number} {item}"
-            );
+            assert!(imap(&format!("FETCH {number} {item}")).contains(&literal), "{number} {item}");
         }
         assert!(pop3.ask(&format!("RETR {number}")).starts_with("+OK"));
         let lines = std::iter::repeat_with(|| pop3.line());
-        let retrieved: String = lines
-            .take_while(|line| !line.is_empty() && line != ".\r\n")
-            .collect();
+        let retrieved: String =
+            lines.take_while(|line| !line.is_empty() && line != ".\r\n").collect();
         assert!(retrieved.ends_with(text), "{number}");
         let text = text.replace("\r\n", "\n");
-        assert!(
-            exported.iter().any(|file| file.ends_with(&text)),
-            "{number}"
-        );
+        assert!(exported.iter().any(|file| file.ends_with(&text)), "{number}");
     }
 
     let credentials = STANDARD.encode(format!("\0{user}\0{password}"));
     let auth = format!("AUTH PLAIN {credentials}");
-    send(
-        dev.port("submission"),
-        &[ehlo, auth.as_str()],
-        (user, "you@far.test"),
-        &messages[0],
-    );
+    send(dev.port("submission"), &[ehlo, auth.as_str()], (user, "you@far.test"), &messages[0]);
     let (_, text) = messages[0].split_once("\r\n\r\n").unwrap();
     let received = relayed.recv_timeout(Duration::from_secs(120)).unwrap();
     assert!(received.ends_with(&format!("\r\n\r\n{text}.\r\n")));

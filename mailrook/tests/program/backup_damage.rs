@@ -18,12 +18,7 @@ use crate::{
     harness::files_below,
 };
 
-const USERS: [&str; 4] = [
-    "a@example.test",
-    "b@example.test",
-    "c@example.test",
-    "d@example.test",
-];
+const USERS: [&str; 4] = ["a@example.test", "b@example.test", "c@example.test", "d@example.test"];
 
 /// Folders of a repository that a seed chooses from.
 const FOLDERS: [&str; 5] = ["packs", "logs", "indexes", "snapshots", "uses"];
@@ -143,9 +138,7 @@ impl Site {
     /// Restores the cluster on the second machine. Returns the users who lack mail there.
     fn restore_cluster(&mut self) -> BTreeSet<&'static str> {
         let from = self.backup().display().to_string();
-        let restore = [
-            "restore", "cluster", "--from", &from, "--key", &self.key, "--json",
-        ];
+        let restore = ["restore", "cluster", "--from", &from, "--key", &self.key, "--json"];
         let data = self.machines.data("n2");
         let node = &mut self.machines.nodes[1];
         let (code, printed, said) = node.run(&restore);
@@ -187,9 +180,8 @@ fn is_redundant(file: &Path, files: &[PathBuf]) -> bool {
         let mut numbers = file.file_name()?.to_str()?.split('-');
         Some(numbers.next()?.parse::<u64>().ok()?..=numbers.next()?.parse().ok()?)
     };
-    let mut others = files
-        .iter()
-        .filter(|other| other.as_path() != file && other.parent() == file.parent());
+    let mut others =
+        files.iter().filter(|other| other.as_path() != file && other.parent() == file.parent());
     entries(file).is_some_and(|own| {
         others.any(|other| entries(other).is_some_and(|other| other.contains(own.end())))
     })
@@ -205,10 +197,7 @@ fn damage(backup: &Path, seed: usize) -> String {
         at @ 15.. => vec![backup.join(FILES[at - 15])],
         at => files_below(&backup.join(FOLDERS[at % FOLDERS.len()])),
     };
-    let mut files: Vec<&PathBuf> = all
-        .iter()
-        .filter(|file| !is_redundant(file, &all))
-        .collect();
+    let mut files: Vec<&PathBuf> = all.iter().filter(|file| !is_redundant(file, &all)).collect();
     // Names are random, and sizes are much the same in each run.
     files.sort_by_key(|file| fs::metadata(file).unwrap().len());
     let file = match seed {
@@ -240,10 +229,7 @@ fn damaged_backup_file_is_reported_spares_other_mail_and_is_repaired() {
     let seeds: Vec<usize> = match env::var("MAILROOK_SEED") {
         Ok(seed) => vec![seed.parse().expect("a number")],
         Err(_) if is_long => (0..90).collect(),
-        Err(_) => (0..FOLDERS.len())
-            .chain([SURE_LOSS])
-            .chain(15..20)
-            .collect(),
+        Err(_) => (0..FOLDERS.len()).chain([SURE_LOSS]).chain(15..20).collect(),
     };
     let mut site = Site::start();
     site.add_archived_mail();
@@ -293,10 +279,7 @@ fn damaged_backup_file_is_reported_spares_other_mail_and_is_repaired() {
         site.machines.nodes[0].stop();
         site.expect_complete(&site.key);
     }
-    assert!(
-        has_met_loss || !seeds.contains(&SURE_LOSS),
-        "no seed has hit any mail"
-    );
+    assert!(has_met_loss || !seeds.contains(&SURE_LOSS), "no seed has hit any mail");
 }
 
 #[test]
@@ -356,13 +339,9 @@ fn failed_backup_verification_shows_in_status_until_repaired() {
     let mut status = Value::Null;
     until("a status whose probe ends in time", || {
         status = site.status();
-        (status["probed"] == true)
-            .then_some(())
-            .ok_or(status.to_string())
+        (status["probed"] == true).then_some(()).ok_or(status.to_string())
     });
-    let is_shown = status["troubles"]
-        .to_string()
-        .contains("verification found");
+    let is_shown = status["troubles"].to_string().contains("verification found");
     assert!(is_shown || status["last"] != last, "{status}");
     site.wait_for_snapshot_after(&last);
 
@@ -372,10 +351,7 @@ fn failed_backup_verification_shows_in_status_until_repaired() {
     site.node().done(&["backup", "create"]);
     until("the successful verification in the status", || {
         let status = site.status();
-        status["verified"]
-            .as_str()
-            .map(drop)
-            .ok_or(status.to_string())
+        status["verified"].as_str().map(drop).ok_or(status.to_string())
     });
 }
 

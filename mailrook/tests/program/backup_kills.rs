@@ -65,9 +65,7 @@ impl Client {
 
     /// Sends a command, and returns the lines of its reply, which must be OK.
     pub fn ok(&mut self, command: &str) -> io::Result<Vec<String>> {
-        self.0
-            .get_mut()
-            .write_all(format!("t {command}\r\n").as_bytes())?;
+        self.0.get_mut().write_all(format!("t {command}\r\n").as_bytes())?;
         let mut lines = Vec::new();
         loop {
             let line = self.line()?;
@@ -81,8 +79,7 @@ impl Client {
 
     pub fn append(&mut self, subject: &str) -> io::Result<()> {
         let text = format!("Subject: {subject}\r\n\r\n{subject}");
-        self.ok(&format!("APPEND INBOX {{{}+}}\r\n{text}", text.len()))
-            .map(drop)
+        self.ok(&format!("APPEND INBOX {{{}+}}\r\n{text}", text.len())).map(drop)
     }
 
     /// Subjects of all messages in the inbox, each with the number of messages that have it.
@@ -128,11 +125,7 @@ fn keep_storing(ports: &[u16], user: &str, stop: &AtomicBool) -> Vec<Sent> {
         while !stop.load(Ordering::SeqCst) {
             let (subject, begun) = (format!("letter {}", ledger.len()), Utc::now());
             let stored = client.append(&subject);
-            ledger.push(Sent {
-                subject,
-                begun,
-                acknowledged: stored.is_ok().then(Utc::now),
-            });
+            ledger.push(Sent { subject, begun, acknowledged: stored.is_ok().then(Utc::now) });
             if stored.is_err() {
                 break;
             }
@@ -278,9 +271,7 @@ fn killed_backup_and_restore_complete_on_retry_without_losing_mail() {
     let made = machines.nodes[0].json(&["backup", "key", &key, "--json"]);
     let public = made.unwrap()["public_key"].clone();
     for node in &machines.nodes[..count] {
-        node.configure(&format!(
-            "[backup]\nto = \"{to}\"\nrecipients = [{public}]\n"
-        ));
+        node.configure(&format!("[backup]\nto = \"{to}\"\nrecipients = [{public}]\n"));
     }
     machines.start(count);
     machines.nodes[0].done(&["domain", "add", "example.test"]);
@@ -336,9 +327,7 @@ fn killed_backup_and_restore_complete_on_retry_without_losing_mail() {
     for node in nodes {
         node.kill();
     }
-    let filling = machines
-        .data(&format!("n{}", count + 1))
-        .join("store.restoring");
+    let filling = machines.data(&format!("n{}", count + 1)).join("store.restoring");
     let restored = &mut machines.nodes[count];
     let restore = [&["restore", "cluster"], &from[..]].concat();
     // The second time, a shard has all of its records.

@@ -103,15 +103,13 @@ impl Site {
 
     fn until_replicated(&self) {
         let names: Vec<String> = self.members.iter().copied().map(name).collect();
-        self.node()
-            .until_copies(&Vec::from_iter(names.iter().map(String::as_str)));
+        self.node().until_copies(&Vec::from_iter(names.iter().map(String::as_str)));
     }
 
     fn move_accounts(&mut self) {
         for to in ["shard:1", "shard:2"] {
-            let mut moving = self
-                .node()
-                .begin(&["cluster", "move", USERS[0], USERS[1], "--to", to]);
+            let mut moving =
+                self.node().begin(&["cluster", "move", USERS[0], USERS[1], "--to", to]);
             self.snapshot();
             assert!(moving.wait().unwrap().success());
             self.append();
@@ -141,9 +139,7 @@ impl Site {
             self.machines.nodes[*at].kill();
         }
         let failed = Utc::now();
-        let printed = self
-            .node()
-            .done(&["cluster", "recover", "--all", "--yes-lose-mail"]);
+        let printed = self.node().done(&["cluster", "recover", "--all", "--yes-lose-mail"]);
         assert!(printed.contains("The backup holds newer mail"), "{printed}");
         self.machines.nodes[survivor].serve();
         self.append();
@@ -159,13 +155,10 @@ impl Site {
 
     /// Runs the advised restore, which brings back the append that followed `kept` messages.
     fn restore_lost(&mut self, advice: &str, kept: usize, failed: DateTime<Utc>) {
-        let advice = advice
-            .replace("DOMAIN", "example.test")
-            .replace("backup.key", &self.key);
+        let advice = advice.replace("DOMAIN", "example.test").replace("backup.key", &self.key);
         self.node().done(&Vec::from_iter(advice.split_whitespace()));
         let lost = self.sent[kept..][..USERS.len()].iter();
-        self.lost
-            .extend(lost.map(|(subject, ..)| (subject.clone(), failed, Utc::now())));
+        self.lost.extend(lost.map(|(subject, ..)| (subject.clone(), failed, Utc::now())));
     }
 
     /// Compares the backup with the mail, rights and settings of the site's whole history.
@@ -194,9 +187,7 @@ impl Site {
         let at = moment.to_rfc3339_opts(SecondsFormat::Millis, true);
         let folder = tempfile::tempdir().unwrap();
         let to = folder.path().join("mbox").display().to_string();
-        let export = [
-            "restore", "mbox", "--to", &to, "--key", &self.key, "--at", &at, "--json",
-        ];
+        let export = ["restore", "mbox", "--to", &to, "--key", &self.key, "--at", &at, "--json"];
         let reply = self.node().json(&export).unwrap();
         let files = reply["files"].as_array().unwrap().iter();
         let read = files.map(|file| fs::read_to_string(file["path"].as_str().unwrap()).unwrap());
@@ -217,10 +208,7 @@ impl Site {
 #[test]
 #[ignore = "needs --long"]
 fn accounts_restore_to_every_listed_moment_after_cluster_changes() {
-    let seeds: Vec<usize> = match (
-        env::var("MAILROOK_BACKUP_SEED"),
-        env::var_os("MAILROOK_LONG"),
-    ) {
+    let seeds: Vec<usize> = match (env::var("MAILROOK_BACKUP_SEED"), env::var_os("MAILROOK_LONG")) {
         (Ok(seed), _) => vec![seed.parse().unwrap()],
         (_, Some(_)) => (0..12).collect(),
         (_, None) => vec![0],
@@ -231,11 +219,8 @@ fn accounts_restore_to_every_listed_moment_after_cluster_changes() {
         site.append();
         site.grow();
         site.until_replicated();
-        let reverts: [fn(&mut Site); 3] = [
-            Site::revert_to_different_moments,
-            Site::revert_to_one_moment,
-            Site::revert_one_node,
-        ];
+        let reverts: [fn(&mut Site); 3] =
+            [Site::revert_to_different_moments, Site::revert_to_one_moment, Site::revert_one_node];
         let (revert, position) = (reverts[seed / 4 % 3], seed % 4);
         let mut others: Vec<fn(&mut Site)> =
             vec![Site::move_accounts, Site::remove_node, Site::recover];

@@ -47,31 +47,21 @@ fn password_change_and_session_kill_end_browser_and_imap_sessions() {
     let cookie = cookie_of(&changed);
     assert!(imap.line().starts_with("* BYE"));
     let log = dev.log();
-    let line = log
-        .lines()
-        .find(|line| line.contains("password changed by its user"));
+    let line = log.lines().find(|line| line.contains("password changed by its user"));
     assert!(line.is_some_and(|line| line.contains("client=")), "{log}");
 
     let path = "/jmap/events?types=Email&closeafter=no&ping=0";
-    let mut events = curl(&dev, path, &cookie)
-        .stdout(Stdio::piped())
-        .spawn()
-        .unwrap();
+    let mut events = curl(&dev, path, &cookie).stdout(Stdio::piped()).spawn().unwrap();
     let mut lines = BufReader::new(events.stdout.take().unwrap()).lines();
     assert!(lines.any(|line| line.unwrap().starts_with("retry:")));
     let (_, list, _) = dev.admin(&["session", "list", "--user", user]);
-    let id = list
-        .split_whitespace()
-        .find(|word| word.starts_with("browser-"));
+    let id = list.split_whitespace().find(|word| word.starts_with("browser-"));
     assert_eq!(dev.admin(&["session", "kill", id.expect(&list)]).0, 0);
     assert_eq!(wait(&mut events), Some(0), "the server ends the stream");
 
     let named = ["--header", "Host: mail.example.test"];
     let refused = response(curl(&dev, "/auth/sessions", &cookie).args(named));
     assert!(refused.starts_with("HTTP/1.1 401"), "{refused}");
-    assert!(
-        refused.contains("strict-transport-security: max-age="),
-        "{refused}"
-    );
+    assert!(refused.contains("strict-transport-security: max-age="), "{refused}");
     assert_eq!(dev.end(Signal::TERM), Some(0));
 }

@@ -64,10 +64,7 @@ fn account_and_cluster_are_restored_from_an_s3_bucket() {
     };
     first.done(&["backup", "key", &key]);
     let to = "s3://mail/cluster";
-    say(
-        first,
-        &["backup", "create", "--to", to, "--recipient", &key],
-    );
+    say(first, &["backup", "create", "--to", to, "--recipient", &key]);
     let verified = say(first, &["backup", "verify", "--from", to]);
     assert!(verified.contains("All backups are intact"), "{verified}");
 

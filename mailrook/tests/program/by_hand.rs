@@ -36,15 +36,7 @@ pub fn until(what: &str, mut wanted: impl FnMut() -> Result<(), String>) {
 }
 
 /// Services of a node, each on its own port; the first one is for other nodes.
-const PORTS: [&str; 7] = [
-    "cluster",
-    "smtp",
-    "submission",
-    "imap",
-    "pop3",
-    "managesieve",
-    "http",
-];
+const PORTS: [&str; 7] = ["cluster", "smtp", "submission", "imap", "pop3", "managesieve", "http"];
 
 /// A node that is configured and started by commands.
 pub struct Node {
@@ -58,12 +50,7 @@ pub struct Node {
 impl Node {
     pub fn new(folder: &Path, name: &str, first_port: u16) -> Node {
         let config = folder.join(format!("{name}.toml"));
-        let node = Node {
-            config,
-            first_port,
-            child: None,
-            environment: Vec::new(),
-        };
+        let node = Node { config, first_port, child: None, environment: Vec::new() };
         let listen = |service| format!("[\"127.0.0.1:{}\"]", node.port(service));
         let text = format!(
             "hostname = \"{name}.example.test\"\ndata_dir = \"{}\"\nuser = \"nobody\"\n[listen]\nsmtp = {}\nsubmission = {}\n\
@@ -258,10 +245,7 @@ impl Node {
                 voters.sort_by_key(|name| name.to_string());
                 group["leader"].is_string()
                     && group["learners"] == Value::Array(Vec::new())
-                    && voters
-                        .iter()
-                        .map(|name| name.as_str().unwrap())
-                        .eq(names.iter().copied())
+                    && voters.iter().map(|name| name.as_str().unwrap()).eq(names.iter().copied())
             };
             match groups.len() >= 3 && groups.iter().all(as_wanted) {
                 true => Ok(()),
@@ -293,18 +277,8 @@ impl Machines {
         fs::set_permissions(folder.path(), open).unwrap();
         let each = PORTS.len() as u16;
         let ports = HeldPorts::take(count * each);
-        let node = |at| {
-            Node::new(
-                folder.path(),
-                &format!("n{}", at + 1),
-                ports.base + at * each,
-            )
-        };
-        Machines {
-            nodes: (0..count).map(node).collect(),
-            folder,
-            _ports: ports,
-        }
+        let node = |at| Node::new(folder.path(), &format!("n{}", at + 1), ports.base + at * each);
+        Machines { nodes: (0..count).map(node).collect(), folder, _ports: ports }
     }
 
     /// Starts the first `count` machines as a cluster, with replicas on all of them.

@@ -89,11 +89,7 @@ fn acme_certificate_is_obtained_renewed_and_kept_across_restart() {
     let names = ["mail.example.test", "imap.example.test"];
     let is_trusted = |name: &&str| issuer(imaps, name).contains("Pebble");
     // A name without a certificate of its own is served with the other's.
-    let count = || {
-        status(&config)["certificates"]
-            .as_array()
-            .map_or(0, Vec::len)
-    };
+    let count = || status(&config)["certificates"].as_array().map_or(0, Vec::len);
     while count() < names.len() || !names.iter().all(is_trusted) {
         let seen = status(&config);
         assert!(begun.elapsed() < Duration::from_secs(60), "{seen:#}");
@@ -118,11 +114,7 @@ fn acme_certificate_is_obtained_renewed_and_kept_across_restart() {
     assert!(renew(names[0]));
     let begun = Instant::now();
     while serial() == old {
-        assert!(
-            begun.elapsed() < Duration::from_secs(60),
-            "{:#}",
-            status(&config)
-        );
+        assert!(begun.elapsed() < Duration::from_secs(60), "{:#}", status(&config));
         std::thread::sleep(Duration::from_millis(100));
     }
     assert_eq!(status(&config)["failed_orders"], Value::Null);

@@ -64,9 +64,7 @@ impl Site {
             nodes => nodes.iter_mut().for_each(Node::kill),
         }
         self.set_clock(days_ahead);
-        self.machines.nodes[..count]
-            .iter_mut()
-            .for_each(Node::serve);
+        self.machines.nodes[..count].iter_mut().for_each(Node::serve);
         self.first().until_ready();
     }
 
@@ -86,9 +84,7 @@ impl Site {
             let all = nodes.as_array().into_iter().flatten();
             let expiries = all.filter_map(|node| node["certificate_expires"].as_str());
             let renewed = expiries.filter(|expires| wanted.contains(&(*expires).to_owned()));
-            (renewed.count() == count)
-                .then_some(())
-                .ok_or(nodes.to_string())
+            (renewed.count() == count).then_some(()).ok_or(nodes.to_string())
         });
     }
 
@@ -144,9 +140,7 @@ impl Site {
 fn single_server_with_wrong_clock_bounces_no_mail_and_recovers() {
     let mut site = Site::start(1);
     site.first().done(&["domain", "add", "example.test"]);
-    let added = site
-        .first()
-        .run_typing(&["account", "add", USER, "--password-stdin"], PASSWORD);
+    let added = site.first().run_typing(&["account", "add", USER, "--password-stdin"], PASSWORD);
     assert_eq!(added.0, 0, "{added:?}");
     site.submit();
     let attempts = site.until_retried(0);

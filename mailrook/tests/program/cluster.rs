@@ -92,10 +92,8 @@ fn cluster_keeps_serving_mail_after_the_leader_is_killed() {
     let dev = Dev::start(&["--plaintext", "--nodes", "3"], &[]);
     assert_eq!(dev.info["nodes"].as_array().unwrap().len(), 3);
     let account = &dev.info["accounts"][0];
-    let (user, password) = (
-        account["user"].as_str().unwrap(),
-        account["password"].as_str().unwrap(),
-    );
+    let (user, password) =
+        (account["user"].as_str().unwrap(), account["password"].as_str().unwrap());
     for node in 0..3 {
         deliver(dev.port_of(node, "smtp"), user, &format!("by {node}"));
     }
@@ -121,9 +119,7 @@ fn cluster_keeps_serving_mail_after_the_leader_is_killed() {
         assert_eq!(code, 0, "{said}");
         let status: Value = serde_json::from_str(&printed).unwrap();
         let missing = status["cluster"]["under_replicated"].as_array();
-        (missing.map(Vec::len) == Some(9))
-            .then_some(())
-            .ok_or(printed)
+        (missing.map(Vec::len) == Some(9)).then_some(()).ok_or(printed)
     });
     let dead = format!("node{}", leader + 1);
     let why = "is unreachable, and no other node can take over its replica";
@@ -139,9 +135,8 @@ fn cluster_keeps_serving_mail_after_the_leader_is_killed() {
 #[ignore = "needs --system"]
 fn cluster_verify_finds_replicas_equal_during_delivery() {
     let dev = Dev::start(&["--plaintext", "--nodes", "3"], &[]);
-    let users: Vec<_> = (0..2)
-        .map(|at| dev.info["accounts"][at]["user"].as_str().unwrap())
-        .collect();
+    let users: Vec<_> =
+        (0..2).map(|at| dev.info["accounts"][at]["user"].as_str().unwrap()).collect();
     let (done, delivered) = (AtomicBool::new(false), AtomicU32::new(0));
     std::thread::scope(|scope| {
         for (at, user) in users.iter().enumerate() {
@@ -179,11 +174,7 @@ fn cluster_verify_finds_replicas_equal_during_delivery() {
 
 /// Copies a directory's files into another one, as a restored backup.
 fn copy(from: &Path, to: &Path) {
-    let status = std::process::Command::new("cp")
-        .arg("-a")
-        .arg(from)
-        .arg(to)
-        .status();
+    let status = std::process::Command::new("cp").arg("-a").arg(from).arg(to).status();
     assert!(status.unwrap().success());
 }
 
@@ -234,11 +225,7 @@ fn node_with_rolled_back_data_directory_is_refused() {
         }
     });
     let listed = nodes[0].json(&["node", "list", "--json"]).unwrap();
-    let refused = listed
-        .as_array()
-        .unwrap()
-        .iter()
-        .find(|node| node["name"] == "n3");
+    let refused = listed.as_array().unwrap().iter().find(|node| node["name"] == "n3");
     assert_eq!(refused.unwrap()["reachable"], false);
     // The other nodes continue, and its data is left as it is.
     assert_eq!(nodes[1].run(&["domain", "add", "after.test"]).0, 0);
@@ -250,12 +237,7 @@ fn node_with_rolled_back_data_directory_is_refused() {
     nodes[2].serve();
     until("it takes part again", || {
         let listed = nodes[2].json(&["node", "list", "--json"])?;
-        match listed
-            .as_array()
-            .unwrap()
-            .iter()
-            .all(|node| node["reachable"] == true)
-        {
+        match listed.as_array().unwrap().iter().all(|node| node["reachable"] == true) {
             true => Ok(()),
             false => Err(listed.to_string()),
         }
@@ -433,18 +415,13 @@ fn nodes_join_are_drained_and_removed() {
     let (code, _, said) = nodes[3].run(&["node", "join", "mrj1.AAAA"]);
     assert_eq!(code, 2, "{said}");
     nodes[0].until_copies(&["n1", "n2", "n3"]);
-    until("equal copies", || {
-        nodes[1].json(&["cluster", "verify", "--json"]).map(drop)
-    });
+    until("equal copies", || nodes[1].json(&["cluster", "verify", "--json"]).map(drop));
     // With three nodes, none can be drained: the error says so, and a fourth node permits it.
     let why = "no other node can take over its replica: add a node";
     let said = nodes[1].done(&["node", "drain", "n1"]);
     assert!(said.contains(why), "{said}");
     let shown = nodes[1].done(&["status"]);
-    assert!(
-        shown.contains("Replicas that cannot be moved:") && shown.contains(why),
-        "{shown}"
-    );
+    assert!(shown.contains("Replicas that cannot be moved:") && shown.contains(why), "{shown}");
     let said = nodes[1].refused(&["cluster", "set", "--shards", "1"]);
     assert!(said.contains("added but not removed"), "{said}");
     let (token, unused) = (nodes[1].token(), nodes[1].token());
@@ -460,11 +437,7 @@ fn nodes_join_are_drained_and_removed() {
         if code == 0 { Ok(()) } else { Err(said) }
     });
     let listed = nodes[2].json(&["node", "list", "--json"]).unwrap();
-    let removed = listed
-        .as_array()
-        .unwrap()
-        .iter()
-        .find(|node| node["name"] == "n1");
+    let removed = listed.as_array().unwrap().iter().find(|node| node["name"] == "n1");
     assert_eq!(removed.unwrap()["state"], "removed");
     for node in &mut *nodes {
         node.kill();

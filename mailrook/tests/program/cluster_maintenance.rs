@@ -14,10 +14,7 @@ fn state_of(asked: &Node, name: &str) -> Result<String, String> {
     let nodes = asked.json(&["node", "list", "--json"])?;
     let nodes = nodes.as_array().ok_or("no list")?;
     let node = nodes.iter().find(|node| node["name"] == name);
-    Ok(node.ok_or("no such node")?["state"]
-        .as_str()
-        .unwrap_or("")
-        .to_owned())
+    Ok(node.ok_or("no such node")?["state"].as_str().unwrap_or("").to_owned())
 }
 
 fn until_unreachable(asked: &Node, name: &str) {
@@ -25,11 +22,7 @@ fn until_unreachable(asked: &Node, name: &str) {
         let nodes = asked.json(&["node", "list", "--json"])?;
         let nodes = nodes.as_array().ok_or("no list")?;
         let gone = |node: &&Value| node["name"] == name && node["reachable"] == false;
-        nodes
-            .iter()
-            .find(gone)
-            .map(drop)
-            .ok_or(format!("{nodes:?}"))
+        nodes.iter().find(gone).map(drop).ok_or(format!("{nodes:?}"))
     });
 }
 
@@ -116,11 +109,9 @@ fn cluster_ca_is_rotated_while_a_node_is_down() {
     let said = nodes[3].refused(&["node", "join", &old_token]);
     assert!(said.contains("token"), "{said}");
     machines.join(3, 1);
-    until("the new node takes part", || {
-        match state_of(&machines.nodes[0], "n4")?.as_str() {
-            "active" => Ok(()),
-            other => Err(other.to_owned()),
-        }
+    until("the new node takes part", || match state_of(&machines.nodes[0], "n4")?.as_str() {
+        "active" => Ok(()),
+        other => Err(other.to_owned()),
     });
 }
 
@@ -144,10 +135,7 @@ fn feature_level_rises_once_all_nodes_support_it_and_blocks_downgrade() {
     };
     assert_eq!(level(&nodes[1]).unwrap(), 1);
     let said = nodes[1].refused(&["cluster", "upgrade"]);
-    assert!(
-        said.contains("the version on n1 supports no feature level above 1"),
-        "{said}"
-    );
+    assert!(said.contains("the version on n1 supports no feature level above 1"), "{said}");
     let said = nodes[1].refused(&["cluster", "rotate-ca"]);
     assert!(said.contains("needs feature level 2"), "{said}");
 
@@ -157,11 +145,7 @@ fn feature_level_rises_once_all_nodes_support_it_and_blocks_downgrade() {
     nodes[0].serve();
     until("the level is raised", || {
         let (code, printed, said) = nodes[1].run(&["cluster", "upgrade"]);
-        if code == 0 {
-            Ok(())
-        } else {
-            Err(printed + &said)
-        }
+        if code == 0 { Ok(()) } else { Err(printed + &said) }
     });
     assert_eq!(level(&nodes[1]).unwrap(), 2);
     until("everybody knows", || match level(&nodes[0])? {
@@ -277,10 +261,7 @@ fn cluster_recover_restores_lost_quorum_from_one_replica() {
     // A wrong confirmation changes nothing.
     let (code, printed, said) = nodes[1].run_typing(&["cluster", "recover", "--all"], "n2\nyes\n");
     assert_eq!(code, 1, "{printed}{said}");
-    assert!(
-        printed.contains("The following data may be lost"),
-        "{printed}"
-    );
+    assert!(printed.contains("The following data may be lost"), "{printed}");
     assert!(said.contains("nothing was changed"), "{said}");
     let said = nodes[1].refused(&["cluster", "recover", "--shards", "9", "--yes-lose-mail"]);
     assert!(said.contains("no replica of shard 9"), "{said}");
@@ -294,10 +275,7 @@ fn cluster_recover_restores_lost_quorum_from_one_replica() {
     nodes[1].done(&["domain", "add", "after.test"]);
     // The lost entries may have had a million more messages.
     let uid_after = uid_next(&nodes[1]);
-    assert!(
-        uid_after > uid_before + 1_000_000,
-        "{uid_before}, {uid_after}"
-    );
+    assert!(uid_after > uid_before + 1_000_000, "{uid_before}, {uid_after}");
 
     // Another node returns: its old replicas are quarantined, and it gets new ones.
     nodes[2].serve();
@@ -313,9 +291,7 @@ fn cluster_recover_restores_lost_quorum_from_one_replica() {
     machines.join(3, 1);
     machines.nodes[1].until_copies(&["n2", "n3", "n4"]);
     let nodes = &mut machines.nodes;
-    until("equal copies", || {
-        nodes[1].json(&["cluster", "verify", "--json"]).map(drop)
-    });
+    until("equal copies", || nodes[1].json(&["cluster", "verify", "--json"]).map(drop));
     nodes[2].until_started();
     let domains = nodes[2].done(&["domain", "list"]);
     assert!(domains.contains("after.test"), "{domains}");

@@ -28,55 +28,31 @@ fn exit_status_distinguishes_refusal_usage_error_and_unreachable_server() {
     let refused = dev.admin(&["account", "add", "x@nowhere.test", "--generate"]);
     assert_eq!(
         refused,
-        (
-            1,
-            String::new(),
-            "mailrook: nowhere.test is not a local domain\n".to_owned()
-        )
+        (1, String::new(), "mailrook: nowhere.test is not a local domain\n".to_owned())
     );
     let refused = dev.admin(&["account", "show", "x@b.test", "--json"]);
     assert_eq!(
         refused,
-        (
-            1,
-            String::new(),
-            "{\"error\":\"there is no account x@b.test\"}\n".to_owned()
-        )
+        (1, String::new(), "{\"error\":\"there is no account x@b.test\"}\n".to_owned())
     );
     let usage = dev.admin(&["account", "add", "x@b.test"]);
     assert_eq!(usage.0, 2, "{usage:?}");
     assert_eq!(dev.admin(&["acount"]).0, 2);
     let (code, said, _) = dev.admin(&["status"]);
-    assert!(
-        code == 0 && said.contains("ready") && said.contains("imaps"),
-        "{said}"
-    );
+    assert!(code == 0 && said.contains("ready") && said.contains("imaps"), "{said}");
     assert_eq!(
         dev.admin(&["account", "remove", "user1@example.test"]).0,
         2,
         "it must not ask nobody"
     );
-    assert_eq!(
-        dev.admin(&["account", "remove", "user1@example.test", "--yes"])
-            .0,
-        0
-    );
+    assert_eq!(dev.admin(&["account", "remove", "user1@example.test", "--yes"]).0, 0);
 
     // A configuration without a running server.
     let folder = tempfile::tempdir().unwrap();
     let file = folder.path().join("m.toml");
     let listen = "[listen]\nsubmission = []\nsubmissions = []\nimap = []\nimaps = []\npop3 = []\npop3s = []\n";
-    fs::write(
-        &file,
-        format!("hostname = \"m.test\"\ndata_dir = \"data\"\n{listen}"),
-    )
-    .unwrap();
-    let gone = outcome(
-        &mailrook(&["status", "--config"])
-            .arg(&file)
-            .output()
-            .unwrap(),
-    );
+    fs::write(&file, format!("hostname = \"m.test\"\ndata_dir = \"data\"\n{listen}")).unwrap();
+    let gone = outcome(&mailrook(&["status", "--config"]).arg(&file).output().unwrap());
     assert_eq!(gone.0, 3, "{gone:?}");
     assert!(gone.2.contains("is the server running?"), "{gone:?}");
 }
@@ -107,16 +83,9 @@ fn config_check_reports_errors_and_config_show_prints_defaults() {
     .unwrap();
     let (code, _, said) = outcome(&mailrook(&["config", "check"]).arg(&file).output().unwrap());
     assert!(code == 1 && said.contains("a.pem"), "{said}");
-    let (code, shown, _) = outcome(
-        &mailrook(&["config", "show", "--config"])
-            .arg(&file)
-            .output()
-            .unwrap(),
-    );
-    assert!(
-        code == 0 && shown.contains("recipients_max = 1000"),
-        "{shown}"
-    );
+    let (code, shown, _) =
+        outcome(&mailrook(&["config", "show", "--config"]).arg(&file).output().unwrap());
+    assert!(code == 0 && shown.contains("recipients_max = 1000"), "{shown}");
     let (code, script, _) = outcome(&mailrook(&["completion", "bash"]).output().unwrap());
     assert!(code == 0 && script.contains("_mailrook"));
 }
@@ -200,20 +169,8 @@ fn unknown_argument_exits_with_status_2_in_the_usual_error_format() {
 fn missing_store_fails_startup_when_store_create_is_false() {
     let folder = tempfile::tempdir().unwrap();
     let file = folder.path().join("m.toml");
-    let services = [
-        "smtp",
-        "submission",
-        "submissions",
-        "imap",
-        "imaps",
-        "pop3",
-        "pop3s",
-        "http",
-    ];
-    let listen: String = services
-        .iter()
-        .map(|service| format!("{service} = []\n"))
-        .collect();
+    let services = ["smtp", "submission", "submissions", "imap", "imaps", "pop3", "pop3s", "http"];
+    let listen: String = services.iter().map(|service| format!("{service} = []\n")).collect();
     let text = format!(
         "hostname = \"m.test\"\ndata_dir = \"data\"\n[listen]\n{listen}[store]\ncreate = false\n"
     );
@@ -244,27 +201,18 @@ fn domain_show_and_alias_show_describe_one_object() {
     let domain = node.json(&["domain", "show", "a.test", "--json"]).unwrap();
     assert_eq!(domain["domain"]["catch_all"], "ann@a.test");
     assert_eq!(domain["alias_domains"], json!(["b.test"]));
-    assert_eq!(
-        (&domain["accounts"], &domain["aliases"]),
-        (&json!(1), &json!(3))
-    );
+    assert_eq!((&domain["accounts"], &domain["aliases"]), (&json!(1), &json!(3)));
     let shown = done("domain show b.test");
     assert!(shown.contains("alias of          a.test"), "{shown}");
     assert!(shown.contains("catch-all         ann@a.test"), "{shown}");
-    assert_eq!(
-        done("alias show team@b.test"),
-        done("alias show team@a.test")
-    );
+    assert_eq!(done("alias show team@b.test"), done("alias show team@a.test"));
     for command in ["alias list", "sieve list"] {
         let listed = done(&format!("{command} --domain b.test"));
         let pointer = format!("{command} --domain a.test");
         assert!(listed.contains(&pointer), "{listed}");
     }
     done("quota set --domain a.test 5GB");
-    assert_eq!(
-        done("quota show --domain b.test"),
-        done("quota show --domain a.test")
-    );
+    assert_eq!(done("quota show --domain b.test"), done("quota show --domain a.test"));
     let refusal = node.refused(&["domain", "limit", "a.test", "--storage", "1GB"]);
     assert!(refusal.contains("above its storage limit"), "{refusal}");
     done("domain limit a.test --accounts 1 --storage 8GB");
@@ -276,10 +224,7 @@ fn domain_show_and_alias_show_describe_one_object() {
     assert!(done("domain list").contains("SUSPENDED"));
     done("account forward set ann@a.test ann@far.test");
     let disabled = done("account disable ann@a.test");
-    assert!(
-        disabled.contains("remote targets get no mail"),
-        "{disabled}"
-    );
+    assert!(disabled.contains("remote targets get no mail"), "{disabled}");
     let shown = done("account show ann@a.test");
     let state = "no (disabled by the site; the domain is suspended)";
     assert!(shown.contains(state), "{shown}");
@@ -289,20 +234,14 @@ fn domain_show_and_alias_show_describe_one_object() {
     assert!(done("account enable ann@a.test").contains("sync --adopt ann@a.test"));
     done("domain limit a.test --accounts none --storage none");
     let refusal = node.refused(&["domain", "show", "c.test"]);
-    assert!(
-        refusal.contains("c.test is not a local domain"),
-        "{refusal}"
-    );
+    assert!(refusal.contains("c.test is not a local domain"), "{refusal}");
 
     assert_eq!(
         done("alias show Team@a.test"),
         "alias             team@a.test\ntargets           ann@a.test\nsenders           anyone\n"
     );
     let refusal = node.refused(&["alias", "show", "ann@a.test"]);
-    assert!(
-        refusal.contains("there is no alias ann@a.test"),
-        "{refusal}"
-    );
+    assert!(refusal.contains("there is no alias ann@a.test"), "{refusal}");
 }
 
 #[test]

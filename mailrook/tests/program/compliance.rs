@@ -77,9 +77,7 @@ fn phishing_is_journaled_found_exported_and_removed() {
     send(node, &[ANN, BOB], "password");
     send(node, &[ANN], "lunch");
     let in_archive = format!("message search --account {ARCHIVE}");
-    until("the reports", || {
-        shows(run(&in_archive), "Found 2 messages")
-    });
+    until("the reports", || shows(run(&in_archive), "Found 2 messages"));
     let said = done(&format!("{in_archive} --text {BOB}"));
     assert!(said.contains("Found 1 message "), "{said}");
 
@@ -124,27 +122,14 @@ fn phishing_is_journaled_found_exported_and_removed() {
     // The other message and both reports remain.
     assert!(done("message search").contains("Found 3 messages"));
 
-    done(&format!(
-        "backend add old --imap 127.0.0.1:{port} --lmtp 127.0.0.1:{port}"
-    ));
+    done(&format!("backend add old --imap 127.0.0.1:{port} --lmtp 127.0.0.1:{port}"));
     done("account add carl@a.test --no-password");
     done("backend assign old carl@a.test");
     let (code, said, warned) = run("message search --domain A.test.");
-    assert!(
-        code == 3 && said.contains("Found 3 messages"),
-        "{said}{warned}"
-    );
-    assert!(
-        warned.contains("carl@a.test: its mail is at the back end old"),
-        "{warned}"
-    );
+    assert!(code == 3 && said.contains("Found 3 messages"), "{said}{warned}");
+    assert!(warned.contains("carl@a.test: its mail is at the back end old"), "{warned}");
 
-    for command in [
-        "journal-add",
-        "message-search",
-        "message-export",
-        "message-remove",
-    ] {
+    for command in ["journal-add", "message-search", "message-export", "message-remove"] {
         until("the audit log", || shows(run("audit --json"), command));
     }
 }
@@ -197,16 +182,11 @@ fn rejected_journal_report_stays_queued_and_shows_in_status() {
     until("the problem", || shows(run("status"), problem));
     assert!(done("journal list").contains("550 5.1.1 contract expired"));
     let queued = done("queue list");
-    assert!(
-        queued.contains("in@archive.test") && !queued.contains("eve@"),
-        "{queued}"
-    );
+    assert!(queued.contains("in@archive.test") && !queued.contains("eve@"), "{queued}");
 
     is_open.store(true, Ordering::Relaxed);
     done("queue retry --all");
-    until("the delivery", || {
-        shows(run("queue summary"), "Nothing is queued")
-    });
+    until("the delivery", || shows(run("queue summary"), "Nothing is queued"));
     assert!(!run("status").1.contains(problem));
 }
 
@@ -222,7 +202,5 @@ fn queue_flush_delivers_deferred_mail_at_once() {
 
     is_open.store(true, Ordering::Relaxed);
     node.done(&words("queue flush"));
-    until("the delivery", || {
-        shows(run("queue summary"), "Nothing is queued")
-    });
+    until("the delivery", || shows(run("queue summary"), "Nothing is queued"));
 }

@@ -52,10 +52,7 @@ fn team_membership_changes_apply_to_open_sessions_on_other_nodes() {
     let reply = send_as_team(&mut smtp, "info@example.test");
     assert!(reply.starts_with("250"), "{reply}");
     let said = imap.tagged("c", &format!("SELECT {INBOX}"));
-    assert!(
-        said.contains("* 1 EXISTS") && said.contains("c OK [READ-WRITE]"),
-        "{said}"
-    );
+    assert!(said.contains("* 1 EXISTS") && said.contains("c OK [READ-WRITE]"), "{said}");
     let listed = admin("account send-as list user2@example.test");
     assert!(listed.contains("sales@example.test  group"), "{listed}");
     assert!(imap.ask("d IDLE").starts_with('+'));

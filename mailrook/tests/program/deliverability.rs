@@ -57,12 +57,7 @@ fn send(node: &Node, to: &str, report: &str) {
     let message = format!(
         "From: <reports@example.org>\r\nSubject: Report Domain: example.test\r\nContent-Type: text/xml\r\n\r\n{report}\r\n."
     );
-    for line in [
-        "MAIL FROM:<reports@example.org>",
-        &format!("RCPT TO:<{to}>"),
-        "DATA",
-        &message,
-    ] {
+    for line in ["MAIL FROM:<reports@example.org>", &format!("RCPT TO:<{to}>"), "DATA", &message] {
         let reply = smtp.ask(line);
         assert!(reply.starts_with(['2', '3']), "{line}: {reply}");
     }
@@ -80,68 +75,38 @@ fn received_dmarc_and_tls_reports_are_summarised_and_deduplicated() {
     let mut machines = start_server();
     let node = &mut machines.nodes[0];
     node.done(&["account", "add", "dmarc@example.test", "--generate"]);
-    assert!(
-        node.done(&["report", "dmarc"])
-            .starts_with("No DMARC reports")
-    );
+    assert!(node.done(&["report", "dmarc"]).starts_with("No DMARC reports"));
     let first = dmarc_report("example.test", "One");
     send(node, "postmaster@example.test", &first);
-    send(
-        node,
-        "postmaster@example.test",
-        &dmarc_report("foreign.test", "One"),
-    );
-    send(
-        node,
-        "dmarc@example.test",
-        &dmarc_report("example.test", "Two"),
-    );
-    assert_eq!(
-        node.json(&["report", "dmarc", "--json"]).unwrap()["messages"],
-        42
-    );
+    send(node, "postmaster@example.test", &dmarc_report("foreign.test", "One"));
+    send(node, "dmarc@example.test", &dmarc_report("example.test", "Two"));
+    assert_eq!(node.json(&["report", "dmarc", "--json"]).unwrap()["messages"], 42);
 
     let add = ["report", "mailbox", "add", "dmarc@example.test"];
     assert!(node.done(&add).starts_with("Added"));
     assert!(node.done(&add).contains("already"));
     let listed = lines(&node.done(&["report", "mailbox", "list"]));
-    assert_eq!(
-        listed[1..],
-        [
-            "alice@example.test no example.test",
-            "dmarc@example.test yes"
-        ]
-    );
+    assert_eq!(listed[1..], ["alice@example.test no example.test", "dmarc@example.test yes"]);
     node.kill();
     node.serve();
     node.until_ready();
     send(node, "dmarc@example.test", &first);
     let summary = lines(&node.done(&["report", "dmarc", "Example.test."]));
-    assert!(
-        summary[0].ends_with(": 84 messages, of which 4 failed."),
-        "{summary:#?}"
-    );
+    assert!(summary[0].ends_with(": 84 messages, of which 4 failed."), "{summary:#?}");
     let sources = [
         "example.test 203.0.113.9 4 4 0 0 0 4 One, Two",
         "example.test 192.0.2.1 80 0 0 80 0 0 One, Two",
     ];
     assert_eq!(summary[3..5], sources);
-    assert!(
-        summary[8].contains("foreign.test is not a local domain"),
-        "{summary:#?}"
-    );
-    let recent = node
-        .json(&["report", "dmarc", "--since", "1d", "--json"])
-        .unwrap();
+    assert!(summary[8].contains("foreign.test is not a local domain"), "{summary:#?}");
+    let recent = node.json(&["report", "dmarc", "--since", "1d", "--json"]).unwrap();
     assert_eq!(recent["reports"], 0);
 
     let folder = tempfile::tempdir().unwrap();
     // The padding exceeds the size of a request.
-    for (name, content) in [
-        ("a", first + &" ".repeat(3 << 20)),
-        ("b", "?".to_owned()),
-        ("c", tls_report()),
-    ] {
+    for (name, content) in
+        [("a", first + &" ".repeat(3 << 20)), ("b", "?".to_owned()), ("c", tls_report())]
+    {
         fs::write(folder.path().join(name), content).unwrap();
     }
     let (code, printed, _) = node.run(&["report", "import", folder.path().to_str().unwrap()]);
@@ -150,16 +115,10 @@ fn received_dmarc_and_tls_reports_are_summarised_and_deduplicated() {
         "b: rejected: no report found",
         "c: added the TLS report",
     ];
-    assert!(
-        code == 1 && outcomes.iter().all(|outcome| printed.contains(outcome)),
-        "{printed}"
-    );
+    assert!(code == 1 && outcomes.iter().all(|outcome| printed.contains(outcome)), "{printed}");
     let summary = lines(&node.done(&["report", "tls"]));
     assert_eq!(summary[3], "example.test Sender sts mx.example.test 9 4");
-    assert_eq!(
-        summary[6],
-        "example.test Sender mx.example.test certificate-expired 4"
-    );
+    assert_eq!(summary[6], "example.test Sender mx.example.test certificate-expired 4");
 }
 
 #[test]
@@ -177,10 +136,7 @@ fn dkim_rotation_shows_the_records_to_publish() {
     assert_eq!(list().matches("publish its record").count(), 2);
     let zone = node.done(&["domain", "dns", "example.test"]);
     assert_eq!(zone.matches("._domainkey.").count(), 4);
-    assert!(
-        zone.contains("activated automatically") && !zone.contains("dkim activate"),
-        "{zone}"
-    );
+    assert!(zone.contains("activated automatically") && !zone.contains("dkim activate"), "{zone}");
 
     assert!(rotate(&["--off"]).contains("do not rotate"));
     assert_eq!(list().matches(" active ").count(), 2);

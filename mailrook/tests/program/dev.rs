@@ -43,10 +43,7 @@ fn dev_server_prints_ports_and_accounts_and_removes_its_data_on_exit() {
             .unwrap()
             .contains("BEGIN CERTIFICATE")
     );
-    assert_eq!(
-        http(dev.port("http"), "/readyz"),
-        (200, "ready\n".to_owned())
-    );
+    assert_eq!(http(dev.port("http"), "/readyz"), (200, "ready\n".to_owned()));
     assert_eq!(http(dev.port("http"), "/livez").0, 200);
     let metrics = http(dev.port("http"), "/metrics").1;
     assert!(
@@ -58,19 +55,13 @@ fn dev_server_prints_ports_and_accounts_and_removes_its_data_on_exit() {
 
     let (code, list, _) = dev.admin(&["account", "list", "--json"]);
     assert_eq!(code, 0);
-    assert!(
-        list.contains("user1@example.test") && list.lines().count() == 1,
-        "{list}"
-    );
+    assert!(list.contains("user1@example.test") && list.lines().count() == 1, "{list}");
     let by_environment = mailrook(&["mailbox", "where", "user1@example.test", "--json"])
         .env("MAILROOK_CONFIG", dev.config())
         .output();
     let (code, found, _) = outcome(&by_environment.unwrap());
     assert_eq!(code, 0);
-    assert!(
-        found.starts_with("{\"user\":\"user1@example.test\",\"shard\":"),
-        "{found}"
-    );
+    assert!(found.starts_with("{\"user\":\"user1@example.test\",\"shard\":"), "{found}");
 
     let folder = dev.config().parent().unwrap().to_owned();
     assert!(folder.exists());
@@ -88,12 +79,7 @@ fn dev_server_keeps_accounts_and_aliases_across_a_kill() {
     let base = ports.base.to_string();
     let first = Dev::start(&["--data", data, "--base-port", &base], &[]);
     let accounts = first.info["accounts"].clone();
-    assert_eq!(
-        first
-            .admin(&["alias", "add", "all@example.test", "user1@example.test"])
-            .0,
-        0
-    );
+    assert_eq!(first.admin(&["alias", "add", "all@example.test", "user1@example.test"]).0, 0);
     let (port, managesieve) = (first.port("smtp"), first.port("managesieve"));
     assert!(!(port..port + 10).contains(&managesieve));
     assert!(!(port..port + 10).contains(&first.port("console")));
@@ -101,10 +87,7 @@ fn dev_server_keeps_accounts_and_aliases_across_a_kill() {
     assert!(token.is_string(), "{}", first.log());
     assert_eq!(first.end(Signal::KILL), None);
 
-    let second = Dev::start(
-        &["--data", data, "--accounts", "3", "--base-port", &base],
-        &[],
-    );
+    let second = Dev::start(&["--data", data, "--accounts", "3", "--base-port", &base], &[]);
     assert_eq!(second.port("smtp"), port);
     assert_eq!(second.info["administrator"]["token"], token);
     assert_eq!(second.port("http"), port + 8);
@@ -118,10 +101,7 @@ fn dev_server_keeps_accounts_and_aliases_across_a_kill() {
          {\"alias\":\"postmaster@example.test\",\"targets\":[\"user1@example.test\"],\"is_default\":true}]\n"
     );
     assert_eq!(second.end(Signal::INT), Some(0));
-    assert!(
-        Path::new(data).join("store").exists(),
-        "a folder that was given stays"
-    );
+    assert!(Path::new(data).join("store").exists(), "a folder that was given stays");
 }
 
 #[test]
@@ -135,12 +115,7 @@ fn restarted_dev_cluster_keeps_its_node_addresses_and_accounts() {
         assert_eq!(code, 0, "{said}");
         let listed: serde_json::Value = serde_json::from_str(&listed).unwrap();
         let address = |node: &serde_json::Value| node["address"].clone();
-        listed
-            .as_array()
-            .unwrap()
-            .iter()
-            .map(address)
-            .collect::<Vec<_>>()
+        listed.as_array().unwrap().iter().map(address).collect::<Vec<_>>()
     };
     let (accounts, addresses) = (first.info["accounts"].clone(), nodes(&first));
     let ports: Vec<_> = (0..3).map(|node| first.port_of(node, "imaps")).collect();
@@ -171,11 +146,7 @@ fn dev_cluster_restarts_a_killed_node() {
     let mut child = command.stdout(Stdio::piped()).spawn().unwrap();
     let printed = BufReader::new(child.stdout.take().unwrap());
     let (says, said) = mpsc::channel();
-    thread::spawn(move || {
-        printed
-            .lines()
-            .try_for_each(|line| says.send(line.unwrap()))
-    });
+    thread::spawn(move || printed.lines().try_for_each(|line| says.send(line.unwrap())));
     let line_with = |words: &str| {
         loop {
             let line = said.recv_timeout(Duration::from_secs(150)).unwrap();
@@ -228,28 +199,16 @@ fn dev_cluster_shutdown_also_stops_manually_started_nodes() {
 fn dev_rejects_too_many_nodes_unknown_fault_and_foreign_data_directory() {
     let (code, _, said) = outcome(&mailrook(&["dev", "--nodes", "10"]).output().unwrap());
     assert_eq!(code, 2);
-    assert!(
-        said.contains("a throwaway cluster has 1 to 9 nodes"),
-        "{said}"
-    );
-    let planted = mailrook(&["dev"])
-        .env("MAILROOK_PLANT", "no-such-fault")
-        .output()
-        .unwrap();
+    assert!(said.contains("a throwaway cluster has 1 to 9 nodes"), "{said}");
+    let planted = mailrook(&["dev"]).env("MAILROOK_PLANT", "no-such-fault").output().unwrap();
     assert_eq!(outcome(&planted).0, 2);
     let foreign = tempfile::tempdir().unwrap();
     std::fs::create_dir(foreign.path().join("store")).unwrap();
     std::fs::write(foreign.path().join("store/somebody's"), "x").unwrap();
-    let (code, _, said) = outcome(
-        &mailrook(&["dev", "--data", foreign.path().to_str().unwrap()])
-            .output()
-            .unwrap(),
-    );
+    let (code, _, said) =
+        outcome(&mailrook(&["dev", "--data", foreign.path().to_str().unwrap()]).output().unwrap());
     assert_eq!(code, 1);
-    assert!(
-        said.contains("neither empty nor a Mailrook data directory"),
-        "{said}"
-    );
+    assert!(said.contains("neither empty nor a Mailrook data directory"), "{said}");
 }
 
 #[test]
@@ -258,10 +217,8 @@ fn dev_server_listens_on_loopback_only() {
         let dev = Dev::start(arguments, &[]);
         let sockets = std::fs::read_to_string(format!("/proc/{}/net/tcp", dev.pid())).unwrap();
         let port = format!(":{:04X}", dev.port("imap"));
-        let listening: Vec<_> = sockets
-            .lines()
-            .filter(|line| line.contains(&port) && line.contains(" 0A "))
-            .collect();
+        let listening: Vec<_> =
+            sockets.lines().filter(|line| line.contains(&port) && line.contains(" 0A ")).collect();
         assert!(
             !listening.is_empty() && listening.iter().all(|line| line.contains("0100007F:")),
             "{listening:?}"
@@ -280,9 +237,7 @@ fn autoconfig_serves_the_imaps_port_and_dns_records_include_mta_sts() {
         format!("https://localhost:{port}/mail/config-v1.1.xml?emailaddress=user1@example.test");
     let ca = dev.info["ca"].as_str().unwrap().to_owned();
     let mut curl = Command::new("curl");
-    let output = curl
-        .args(["--silent", "--fail", "--cacert", &ca, &url])
-        .output();
+    let output = curl.args(["--silent", "--fail", "--cacert", &ca, &url]).output();
     let (code, text, said) = outcome(&output.unwrap());
     assert_eq!(code, 0, "{said}");
     let imaps = format!("<port>{}</port>", dev.port("imaps"));

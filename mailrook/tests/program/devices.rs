@@ -47,11 +47,7 @@ pub fn inbox(dev: &Dev, account: usize, count: usize) -> String {
         if selected.contains(&format!("* {count} EXISTS")) {
             return imap.tagged("c", "FETCH 1:* BODY.PEEK[]");
         }
-        assert!(
-            begun.elapsed() < Duration::from_secs(60),
-            "{selected}\n{}",
-            dev.log()
-        );
+        assert!(begun.elapsed() < Duration::from_secs(60), "{selected}\n{}", dev.log());
         std::thread::sleep(Duration::from_millis(100));
     }
 }
@@ -85,15 +81,9 @@ fn rejected_sendmail_message_is_bounced_in_full_or_kept_in_the_spool() {
     wait_for_mailq(&dev, |listed| listed.contains(".failed"));
     let rule = added["rule"]["id"].as_str().unwrap();
     assert_eq!(dev.admin(&["rule", "remove", rule]).0, 0);
-    assert_eq!(
-        dev.admin(&["alias", "add", "postmaster@example.test", admin])
-            .0,
-        0
-    );
-    let large = format!(
-        "Subject: large\n\n{}the end\n",
-        format!("{}\n", "x".repeat(900)).repeat(60_000)
-    );
+    assert_eq!(dev.admin(&["alias", "add", "postmaster@example.test", admin]).0, 0);
+    let large =
+        format!("Subject: large\n\n{}the end\n", format!("{}\n", "x".repeat(900)).repeat(60_000));
     let cases: [(&[&str], &str, &[&str]); 9] = [
         (
             &["-t"],
@@ -105,28 +95,14 @@ fn rejected_sendmail_message_is_bounced_in_full_or_kept_in_the_spool() {
             "forged text\n",
             &["553 5.7.1", "forged text"],
         ),
-        (
-            &["-f", "gone@example.test", unknown],
-            "orphan text\n",
-            &["orphan text"],
-        ),
+        (&["-f", "gone@example.test", unknown], "orphan text\n", &["orphan text"]),
         (&["-f", "<>", unknown], "null text\n", &["null text"]),
         (
-            &[
-                "-f",
-                "root@localhost",
-                "-F",
-                "M\u{fc}ller",
-                "root@localhost",
-            ],
+            &["-f", "root@localhost", "-F", "M\u{fc}ller", "root@localhost"],
             "Subject: fail2ban\n\nx\n",
             &["From: =?utf-8?Q?M=C3=BCller?= <root@example.test>\r\nSubject: fail2ban"],
         ),
-        (
-            &["-bv", admin, unknown],
-            "",
-            &[": 250 2.1.5", "Address verification"],
-        ),
+        (&["-bv", admin, unknown], "", &[": 250 2.1.5", "Address verification"]),
         (
             &["-f", "root", "-N", "success", "-V", "id=7", user],
             "x\n",
@@ -139,10 +115,7 @@ fn rejected_sendmail_message_is_bounced_in_full_or_kept_in_the_spool() {
         ),
         (&["root"], &large, &["552 5.3.4", ".failed\r\n"]),
     ];
-    assert_eq!(
-        sendmail(&dev, &["-N", "never", unknown], "silent text\n").0,
-        0
-    );
+    assert_eq!(sendmail(&dev, &["-N", "never", unknown], "silent text\n").0, 0);
     let partly = sendmail(&dev, &["-N", "never", user, unknown], "partly sent\n");
     assert_eq!(partly.0, 0);
     for (number, (arguments, input, expected)) in cases.into_iter().enumerate() {
@@ -208,10 +181,7 @@ fn bounce_to_a_local_system_sender_goes_to_postmaster() {
     let (code, _, error) = dev.admin(&["queue", "delete", "--bounce", "--to", "far.test", "--yes"]);
     assert_eq!(code, 0, "{error}");
     let mail = inbox(&dev, 0, 2);
-    assert!(
-        mail.contains("text of deploy") && mail.contains("text of postgres"),
-        "{mail}"
-    );
+    assert!(mail.contains("text of deploy") && mail.contains("text of postgres"), "{mail}");
 }
 
 #[test]
@@ -235,14 +205,9 @@ fn sendmail_message_bounced_to_a_remote_address_is_kept_and_shown_in_status() {
         loop {
             let (_, printed, _) = dev.admin(&["status", "--json"]);
             let status: serde_json::Value = serde_json::from_str(&printed).unwrap();
-            let is_listed = status["problems"]
-                .as_array()
-                .unwrap()
-                .iter()
-                .any(|problem| {
-                    problem["subsystem"] == "queue"
-                        && problem.to_string().contains("1 failed message")
-                });
+            let is_listed = status["problems"].as_array().unwrap().iter().any(|problem| {
+                problem["subsystem"] == "queue" && problem.to_string().contains("1 failed message")
+            });
             if is_listed == is_expected {
                 break;
             }
@@ -279,10 +244,7 @@ fn failed_tls_handshakes_are_logged_with_the_client() {
     }
     let failures = failures();
     let names_client = |line: &String| line.contains("peer=127.0.0.1");
-    assert!(
-        failures.len() == 2 && failures.iter().all(names_client),
-        "{failures:?}"
-    );
+    assert!(failures.len() == 2 && failures.iter().all(names_client), "{failures:?}");
 }
 
 #[test]
@@ -296,20 +258,12 @@ fn sendmail_spools_cron_and_php_mail_while_the_server_is_unresponsive() {
     // The server is paused, so that it does not answer.
     dev.signal(Signal::STOP);
     let cron = "From: root (Cron Daemon)\nTo: root\nSubject: Cron <root@host> backup\n\nit failed\n.\nfor good\n";
-    let sent = sendmail(
-        &dev,
-        &["-FCronDaemon", "-i", "-odi", "-oem", "-oi", "-t"],
-        cron,
-    );
+    let sent = sendmail(&dev, &["-FCronDaemon", "-i", "-odi", "-oem", "-oi", "-t"], cron);
     assert_eq!(sent, (0, String::new(), String::new()));
     let php = format!("To: {user}\nBcc: {user}\nSubject: form\n\nhello\n");
     assert_eq!(sendmail(&dev, &["-t", "-i"], &php).0, 0);
     let (code, listed, error) = sendmail(&dev, &["-bp"], "");
-    assert_eq!(
-        (code, listed.matches(" bytes\n").count()),
-        (69, 2),
-        "{listed}"
-    );
+    assert_eq!((code, listed.matches(" bytes\n").count()), (69, 2), "{listed}");
     assert!(error.contains("the list is incomplete"), "{error}");
     dev.signal(Signal::CONT);
 
@@ -327,15 +281,9 @@ fn sendmail_spools_cron_and_php_mail_while_the_server_is_unresponsive() {
     wait_for_mailq(&dev, |listed| listed == "Mail queue is empty\n");
 
     // Undeliverable mail comes back; wrong usage shows in the exit status.
-    assert_eq!(
-        sendmail(&dev, &["nobody-here@example.test"], "Subject: x\n\ny\n").0,
-        0
-    );
+    assert_eq!(sendmail(&dev, &["nobody-here@example.test"], "Subject: x\n\ny\n").0, 0);
     let mail = inbox(&dev, 0, 2);
-    assert!(
-        mail.contains("no such user here: nobody-here@example.test"),
-        "{mail}"
-    );
+    assert!(mail.contains("no such user here: nobody-here@example.test"), "{mail}");
     assert_eq!(sendmail(&dev, &[], "x").0, 64);
     assert_eq!(sendmail(&dev, &["-bd"], "").0, 64);
 }
@@ -350,10 +298,8 @@ impl Spooled {
         chown(&own, Some(uid), None).unwrap();
         let now = SystemTime::UNIX_EPOCH.elapsed().unwrap().as_millis();
         for number in 0..mails {
-            let (unfinished, whole) = (
-                own.join("new"),
-                own.join(format!("{now:014}-{number:016x}")),
-            );
+            let (unfinished, whole) =
+                (own.join("new"), own.join(format!("{now:014}-{number:016x}")));
             let text = format!(
                 "{{\"version\":1,\"from\":\"\",\"to\":[\"{to}\"]}}\nSubject: x\r\n\r\n{number}\r\n"
             );

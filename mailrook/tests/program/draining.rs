@@ -56,10 +56,7 @@ fn sessions_of_a_drained_node_are_closed_after_the_grace_period() {
     let drain = ["node", "drain", "n2", "--keep-replicas"];
     nodes[0].done(&[&drain[..], &["--end-sessions-after", "1s"]].concat());
     let (bye, closing) = (imap.line(), smtp.line());
-    assert!(
-        bye.starts_with("* BYE ") && bye.contains("please reconnect"),
-        "{bye}"
-    );
+    assert!(bye.starts_with("* BYE ") && bye.contains("please reconnect"), "{bye}");
     assert!(closing.starts_with("421 "), "{closing}");
     // Whoever comes all the same stays.
     let (mut imap, _smtp) = connect(&nodes[1]);

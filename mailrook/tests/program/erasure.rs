@@ -34,10 +34,7 @@ fn ok(imap: &mut Session, command: &str) -> String {
 fn append(imap: &mut Session, marker: &str) {
     // Both are long enough, also when compressed, to be stored in a blob file.
     let lines = (0..300u32).map(|line| format!("{:x}\r\n", line.wrapping_mul(2_654_435_761)));
-    let text = format!(
-        "Subject: {marker}\r\n\r\n{marker}\r\n{}",
-        lines.collect::<String>()
-    );
+    let text = format!("Subject: {marker}\r\n\r\n{marker}\r\n{}", lines.collect::<String>());
     ok(imap, &format!("APPEND INBOX {{{}+}}\r\n{text}", text.len()));
 
     let mut file = vec![0_u8; 4_000];
@@ -109,10 +106,7 @@ fn erased_mail_remains_in_no_file_on_any_node() {
     let (code, printed, said) = node.run(&["erase-deleted"]);
     assert_eq!(code, 0, "{printed}{said}");
     assert!(said.contains("waits five minutes"), "{said}");
-    assert!(
-        printed.starts_with("Deleted mail was erased on n1, n2, n3."),
-        "{printed}"
-    );
+    assert!(printed.starts_with("Deleted mail was erased on n1, n2, n3."), "{printed}");
     ok(&mut imap, "STORE 1:2 +FLAGS (\\Deleted)");
     ok(&mut imap, "EXPUNGE");
     drop(imap);
@@ -121,10 +115,7 @@ fn erased_mail_remains_in_no_file_on_any_node() {
     let (code, printed, _) = machines.nodes[0].run(&["erase-deleted", "--no-wait"]);
     assert_eq!(code, 1, "{printed}");
     assert!(printed.contains("on n3: the node is down"), "{printed}");
-    assert!(
-        printed.contains("deleted in the last five minutes"),
-        "{printed}"
-    );
+    assert!(printed.contains("deleted in the last five minutes"), "{printed}");
     for name in ["n1", "n2", "n3"] {
         let text = format!("\r\n{DELETED}\r\n");
         assert!(has_markers(&machines, name, &[text.as_str()]), "{name}");
@@ -149,10 +140,7 @@ fn erased_mail_remains_in_no_file_on_any_node() {
     for name in ["n1", "n2", "n3"] {
         assert!(!has_markers(&machines, name, &[DELETED]), "{name}");
         assert!(!has_markers(&machines, name, &[word.as_str()]), "{name}");
-        assert!(
-            has_markers(&machines, name, &[KEPT, DETAIL_TABLE]),
-            "{name}"
-        );
+        assert!(has_markers(&machines, name, &[KEPT, DETAIL_TABLE]), "{name}");
     }
     // The body cache admits the message on its second read, and answers the third.
     let mut imap = login(node);
@@ -160,10 +148,7 @@ fn erased_mail_remains_in_no_file_on_any_node() {
         assert!(ok(&mut imap, "FETCH 1 BODY[TEXT]").contains(KEPT));
     }
     let metrics = http(node.port("http"), "/metrics").1;
-    assert!(
-        metrics.contains("mailrook_shard_garbage_bytes{shard=\"1\"} 0\n"),
-        "{metrics}"
-    );
+    assert!(metrics.contains("mailrook_shard_garbage_bytes{shard=\"1\"} 0\n"), "{metrics}");
     for name in ["hits_total", "misses_total", "bytes"] {
         let value = |cache: &str| -> Option<u64> {
             let series = format!("mailrook_cache_{name}{{cache=\"{cache}\"}} ");

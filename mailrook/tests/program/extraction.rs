@@ -19,10 +19,9 @@ const PROGRAM: &str = env!("CARGO_BIN_EXE_mailrook");
 
 #[test]
 fn extraction_ends_at_its_limits_and_keeps_earlier_pages() {
-    for (name, cpu_seconds, signal) in [
-        ("bomb.pdf", "20", Signal::ABORT),
-        ("slow.pdf", "1", Signal::XCPU),
-    ] {
+    for (name, cpu_seconds, signal) in
+        [("bomb.pdf", "20", Signal::ABORT), ("slow.pdf", "1", Signal::XCPU)]
+    {
         let file = File::open(format!("../store/extract/tests/documents/{name}")).unwrap();
         let length = file.metadata().unwrap().len().to_string();
         let output = Command::new(PROGRAM)
@@ -49,10 +48,7 @@ fn extraction_yields_to_the_server_and_ends_without_it() {
     let read = |name: &str| fs::read_to_string(format!("/proc/{}/{name}", child.id())).unwrap();
     until("the process can open no files", || {
         let limits = read("limits").replace(' ', "");
-        limits
-            .contains("Maxopenfiles00")
-            .then_some(())
-            .ok_or(limits)
+        limits.contains("Maxopenfiles00").then_some(()).ok_or(limits)
     });
     let limits = read("limits").replace(' ', "");
     assert!(!limits.contains("Maxaddressspaceunlimited"), "{limits}");
@@ -66,8 +62,7 @@ fn extraction_yields_to_the_server_and_ends_without_it() {
 #[test]
 fn extraction_closes_inherited_files_before_it_reads_the_document() {
     let (mut ours, inherited) = UnixStream::pair().unwrap();
-    ours.set_read_timeout(Some(Duration::from_secs(30)))
-        .unwrap();
+    ours.set_read_timeout(Some(Duration::from_secs(30))).unwrap();
     let script = r#"exec "$0" extract-text 1 16000000 20 7>&1 >/dev/null 2>&1"#;
     let mut child = Command::new("/bin/sh")
         .args(["-c", script, PROGRAM])

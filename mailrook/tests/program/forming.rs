@@ -18,14 +18,9 @@ fn addresses(nodes: &[Node]) -> Vec<String> {
 /// Machines that share a secret, of which the first `founders` found the cluster.
 fn configured(count: u16, founders: usize) -> Machines {
     let machines = Machines::new(count);
-    let (founders, secret) = (
-        addresses(&machines.nodes[..founders]),
-        machines.data("secret"),
-    );
+    let (founders, secret) = (addresses(&machines.nodes[..founders]), machines.data("secret"));
     for node in &machines.nodes {
-        node.configure(&format!(
-            "founders = {founders:?}\nsecret_file = {secret:?}\n"
-        ));
+        node.configure(&format!("founders = {founders:?}\nsecret_file = {secret:?}\n"));
     }
     assert!(changes(&machines.nodes[0], &["cluster", "secret"]));
     machines
@@ -67,9 +62,7 @@ fn founders_wait_for_each_other_and_serve_only_with_three_voters() {
     nodes[0].until_started();
     let status = nodes[0].json(&["status", "--json"]).unwrap();
     let groups = status["cluster"]["groups"].as_array().unwrap();
-    let voters = groups
-        .iter()
-        .map(|group| group["voters"].as_array().unwrap().len());
+    let voters = groups.iter().map(|group| group["voters"].as_array().unwrap().len());
     assert_eq!(Vec::from_iter(voters), [3, 3, 3], "{status}");
 }
 

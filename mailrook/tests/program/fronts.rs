@@ -72,19 +72,15 @@ fn front_end_node_keeps_serving_mail_when_a_store_node_dies() {
     deliver(dev.port_of(FRONT, "smtp"), user, "and through it");
     until_exists(&mut imap, 5);
     // Other shards may still be electing their leaders.
-    until("ready", || {
-        match http(dev.port_of(FRONT, "http"), "/readyz") {
-            (200, _) => Ok(()),
-            (status, said) => Err(format!("{status} {said}")),
-        }
+    until("ready", || match http(dev.port_of(FRONT, "http"), "/readyz") {
+        (200, _) => Ok(()),
+        (status, said) => Err(format!("{status} {said}")),
     });
     // Without a majority the node reports that it is not ready.
     dev.kill_node(left);
-    until("balancers hear of it", || {
-        match http(dev.port_of(FRONT, "http"), "/readyz") {
-            (503, said) if said.contains("directory has not responded") => Ok(()),
-            (status, said) => Err(format!("{status} {said}")),
-        }
+    until("balancers hear of it", || match http(dev.port_of(FRONT, "http"), "/readyz") {
+        (503, said) if said.contains("directory has not responded") => Ok(()),
+        (status, said) => Err(format!("{status} {said}")),
     });
 }
 
@@ -132,10 +128,7 @@ fn node_gains_and_drops_the_store_role_without_losing_mail() {
     let data = folder.path().to_str().unwrap();
     let start = |nodes: &str, fronts: &str| {
         let of = ["--nodes", nodes, "--fronts", fronts];
-        Dev::start(
-            &[&["--plaintext", "--data", data], &of[..]].concat(),
-            &[LEVEL],
-        )
+        Dev::start(&[&["--plaintext", "--data", data], &of[..]].concat(), &[LEVEL])
     };
     let without = serde_json::json!(["front", "proxy"]);
     let dev = start("3", "1");
@@ -206,11 +199,9 @@ fn front_end_node_holds_no_replicas_and_is_removed_immediately() {
     }
     let (code, _, said) = dev.admin_of(0, &["node", "remove", "node4"]);
     assert_eq!(code, 0, "{said}");
-    until("balancers hear of it", || {
-        match http(dev.port_of(FRONT, "http"), "/readyz") {
-            (503, _) => Ok(()),
-            (status, said) => Err(format!("{status} {said}")),
-        }
+    until("balancers hear of it", || match http(dev.port_of(FRONT, "http"), "/readyz") {
+        (503, _) => Ok(()),
+        (status, said) => Err(format!("{status} {said}")),
     });
     let status = messages(dev.port_of(0, "imap"), user, password);
     assert!(status.contains("(MESSAGES 0)"), "{status}");
@@ -224,10 +215,7 @@ fn front_end_role_is_refused_for_first_node_old_cluster_or_node_with_replicas() 
     let nodes = &mut machines.nodes;
     nodes[1].configure_first(WITHOUT);
     let said = nodes[1].refused(&["cluster", "init"]);
-    assert!(
-        said.contains("the first node of a cluster must hold replicas"),
-        "{said}"
-    );
+    assert!(said.contains("the first node of a cluster must hold replicas"), "{said}");
     // As if all nodes had the version before such nodes existed.
     nodes[0].environment = vec![("MAILROOK_FEATURE_LEVEL_MAX", "4")];
     nodes[0].done(&["cluster", "init"]);
@@ -244,9 +232,6 @@ fn front_end_role_is_refused_for_first_node_old_cluster_or_node_with_replicas() 
     nodes[0].configure_first(WITHOUT);
     let (code, _, said) = nodes[0].run_with(&["serve", "--keep-root"], &[]);
     assert_eq!(code, 1, "{said}");
-    assert!(
-        said.contains("this node has replicas of 3 Raft groups"),
-        "{said}"
-    );
+    assert!(said.contains("this node has replicas of 3 Raft groups"), "{said}");
     assert!(said.contains("`mailrook node drain n1`"), "{said}");
 }

@@ -49,11 +49,7 @@ pub fn failing_dns() -> String {
 /// Exit status, standard output and standard error.
 pub fn outcome(output: &Output) -> (i32, String, String) {
     let text = |bytes: &[u8]| String::from_utf8_lossy(bytes).into_owned();
-    (
-        output.status.code().unwrap_or(-1),
-        text(&output.stdout),
-        text(&output.stderr),
-    )
+    (output.status.code().unwrap_or(-1), text(&output.stdout), text(&output.stderr))
 }
 
 /// A running `mailrook dev --json`.
@@ -78,11 +74,8 @@ impl Dev {
         let temporary = tempfile::tempdir().unwrap();
         command.env("TMPDIR", temporary.path());
         command.args(arguments).envs(environment.iter().copied());
-        let mut child = command
-            .stdout(Stdio::piped())
-            .stderr(log.reopen().unwrap())
-            .spawn()
-            .unwrap();
+        let mut child =
+            command.stdout(Stdio::piped()).stderr(log.reopen().unwrap()).spawn().unwrap();
         let mut stdout = BufReader::new(child.stdout.take().unwrap());
         let mut line = String::new();
         stdout.read_line(&mut line).unwrap();
@@ -90,13 +83,7 @@ impl Dev {
             let said = std::fs::read_to_string(log.path()).unwrap_or_default();
             panic!("{error}: {line:?}\n{said}")
         });
-        Dev {
-            child,
-            _stdout: stdout,
-            info,
-            log,
-            temporary,
-        }
+        Dev { child, _stdout: stdout, info, log, temporary }
     }
 
     /// Port of a service.
@@ -169,12 +156,7 @@ impl Dev {
             .stderr(Stdio::piped())
             .spawn()
             .unwrap();
-        child
-            .stdin
-            .take()
-            .unwrap()
-            .write_all(input.as_bytes())
-            .unwrap();
+        child.stdin.take().unwrap().write_all(input.as_bytes()).unwrap();
         outcome(&child.wait_with_output().unwrap())
     }
 
@@ -185,11 +167,7 @@ impl Dev {
 
     /// Sends a signal.
     pub fn signal(&self, signal: Signal) {
-        kill_process(
-            Pid::from_raw(self.child.id().cast_signed()).unwrap(),
-            signal,
-        )
-        .unwrap();
+        kill_process(Pid::from_raw(self.child.id().cast_signed()).unwrap(), signal).unwrap();
     }
 
     /// Stops the program with a signal, and returns its exit status.
@@ -288,10 +266,7 @@ impl Session {
 
     /// Sends a line.
     pub fn send(&mut self, line: &str) {
-        self.0
-            .get_mut()
-            .write_all(format!("{line}\r\n").as_bytes())
-            .unwrap();
+        self.0.get_mut().write_all(format!("{line}\r\n").as_bytes()).unwrap();
     }
 
     /// Sends an IMAP command, and returns all lines up to its tagged reply.
@@ -309,10 +284,7 @@ impl Session {
 
     /// Sends a line, and returns the last line of an SMTP reply.
     pub fn ask(&mut self, line: &str) -> String {
-        self.0
-            .get_mut()
-            .write_all(format!("{line}\r\n").as_bytes())
-            .unwrap();
+        self.0.get_mut().write_all(format!("{line}\r\n").as_bytes()).unwrap();
         loop {
             let line = self.line();
             if line.len() < 4 || line.as_bytes()[3] != b'-' {

@@ -19,10 +19,7 @@ use crate::{
     harness::{Session, failing_dns, http, outcome},
 };
 
-const RULES: &str = concat!(
-    env!("CARGO_MANIFEST_DIR"),
-    "/dist/prometheus/mailrook.rules.yml"
-);
+const RULES: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/dist/prometheus/mailrook.rules.yml");
 const USER: &str = "a@example.test";
 const PASSWORD: &str = "correct horse battery";
 
@@ -72,10 +69,7 @@ impl Cluster {
         let added = node.run_typing(&["account", "add", USER, "--password-stdin"], PASSWORD);
         assert_eq!(added.0, 0, "{added:?}");
         let healthy_config = fs::read_to_string(machines.nodes[2].config()).unwrap();
-        Cluster {
-            machines,
-            healthy_config,
-        }
+        Cluster { machines, healthy_config }
     }
 
     /// Node that is asked.
@@ -156,26 +150,17 @@ impl Cluster {
         });
     }
 
-    fn expect_problem(
-        &self,
-        Failure {
-            subsystem, says, ..
-        }: &Failure,
-    ) {
+    fn expect_problem(&self, Failure { subsystem, says, .. }: &Failure) {
         let node = self.observer();
         let lists_it = |findings: &Value| {
             findings.as_array().into_iter().flatten().any(|finding| {
                 finding["subsystem"] == *subsystem
-                    && finding["found"]
-                        .as_str()
-                        .is_some_and(|found| found.contains(says))
+                    && finding["found"].as_str().is_some_and(|found| found.contains(says))
             })
         };
         until(&format!("{subsystem}: status --json"), || {
             let status = node.json(&["status", "--json"])?;
-            lists_it(&status["problems"])
-                .then_some(())
-                .ok_or(status["problems"].to_string())
+            lists_it(&status["problems"]).then_some(()).ok_or(status["problems"].to_string())
         });
         // Each command asks the other nodes again, and lists a late report as missing.
         until(&format!("{subsystem}: status --check"), || {
@@ -189,9 +174,7 @@ impl Cluster {
             let (code, printed, said) = node.run(&["doctor", "--json"]);
             let diagnosis: Value = serde_json::from_str(&printed).expect(&said);
             assert_eq!(code, 1, "{subsystem}: {printed}");
-            lists_it(&diagnosis["findings"])
-                .then_some(())
-                .ok_or(printed)
+            lists_it(&diagnosis["findings"]).then_some(()).ok_or(printed)
         });
 
         let series = format!("mailrook_problems{{subsystem=\"{subsystem}\",");
@@ -199,11 +182,7 @@ impl Cluster {
         until(&format!("{subsystem}: the metric"), || {
             metrics = http(node.port("http"), "/metrics").1;
             let is_raised = |line: &str| line.starts_with(&series) && !line.ends_with(" 0");
-            metrics
-                .lines()
-                .any(is_raised)
-                .then_some(())
-                .ok_or(metrics.clone())
+            metrics.lines().any(is_raised).then_some(()).ok_or(metrics.clone())
         });
         self.expect_alert(
             &metrics,
@@ -244,10 +223,7 @@ impl Cluster {
 }
 
 fn test_rules(file: &Path) {
-    let run = Command::new("promtool")
-        .args(["test", "rules"])
-        .arg(file)
-        .output();
+    let run = Command::new("promtool").args(["test", "rules"]).arg(file).output();
     let (code, printed, said) = outcome(&run.expect("promtool, of Debian's package prometheus"));
     assert_eq!(code, 0, "{printed}{said}");
 }
@@ -268,11 +244,7 @@ fn use_expired_certificate(cluster: &mut Cluster) {
 fn use_unreachable_identity_provider(cluster: &mut Cluster, settings: &str) {
     let made = rcgen::generate_simple_self_signed(["n3.example.test".to_owned()]).unwrap();
     let file = cluster.path("webmail.pem");
-    fs::write(
-        &file,
-        made.cert.pem() + made.signing_key.serialize_pem().as_str(),
-    )
-    .unwrap();
+    fs::write(&file, made.cert.pem() + made.signing_key.serialize_pem().as_str()).unwrap();
     fs::set_permissions(&file, PermissionsExt::from_mode(0o644)).unwrap();
     cluster.restart_with(|config| {
         let config = config.replace("[listen]\n", "[listen]\nhttps = [\"127.0.0.1:0\"]\n");
@@ -303,9 +275,7 @@ fn block(cluster: &Cluster, name: &str) {
 
 fn unblock(cluster: &Cluster, name: &str) {
     let path = cluster.path("backup").join(name);
-    fs::remove_file(&path)
-        .or_else(|_| fs::remove_dir(&path))
-        .unwrap();
+    fs::remove_file(&path).or_else(|_| fs::remove_dir(&path)).unwrap();
     fs::rename(cluster.path("aside"), path).unwrap();
 }
 
@@ -394,9 +364,7 @@ fn crash_loop_shows_in_every_health_report_and_keeps_leaders_away() {
                 if leaders.contains("n3") {
                     last_led = Instant::now();
                 }
-                (last_led.elapsed() > BALANCED_WITHIN)
-                    .then_some(())
-                    .ok_or(leaders)
+                (last_led.elapsed() > BALANCED_WITHIN).then_some(()).ok_or(leaders)
             });
         },
         repair: |cluster| {
@@ -415,9 +383,8 @@ fn overload_names_the_account_and_degrades_no_node() {
     // A message may have 1,000 copies, so these 8,192 can be copied 60 times.
     let messages = (0..512).map(|number| format!(" {{17+}}\r\nSubject: {number:03}\r\n\r\nx"));
     let append = format!("APPEND INBOX{}", messages.collect::<String>());
-    for command in ["CREATE Copies", &append, "NOOP"]
-        .into_iter()
-        .chain(["COPY 1:* INBOX", "NOOP"].repeat(4))
+    for command in
+        ["CREATE Copies", &append, "NOOP"].into_iter().chain(["COPY 1:* INBOX", "NOOP"].repeat(4))
     {
         let reply = imap.tagged("a", command);
         assert!(reply.contains("a OK"), "{command}: {reply}");
@@ -445,10 +412,7 @@ fn overload_names_the_account_and_degrades_no_node() {
                     assert!(!printed.contains(blame), "{printed}");
                 }
                 assert_eq!(node.readiness().unwrap().0, 200);
-                printed
-                    .contains("Overload of shard")
-                    .then_some(())
-                    .ok_or(printed)
+                printed.contains("Overload of shard").then_some(()).ok_or(printed)
             });
         }
         cluster.expect_problem(&Failure {
@@ -692,12 +656,7 @@ fn ldap_outage_and_failed_sync_show_in_every_health_report() {
     let (code, _, said) = cluster.machines.nodes[2].run(&["account", "sync"]);
     assert!(code == 1 && said.contains("the sync failed"), "{said}");
     for says in ["n3 cannot use the LDAP server", "The last LDAP sync failed"] {
-        cluster.expect_problem(&Failure {
-            subsystem: "ldap",
-            says,
-            cause: |_| {},
-            repair: |_| {},
-        });
+        cluster.expect_problem(&Failure { subsystem: "ldap", says, cause: |_| {}, repair: |_| {} });
     }
     let metrics = http(cluster.observer().port("http"), "/metrics").1;
     assert!(metrics.contains("mailrook_ldap_server_up{"), "{metrics}");

@@ -27,10 +27,7 @@ struct Sink {
 impl Sink {
     fn start() -> Sink {
         let listener = TcpListener::bind("127.0.0.1:0").unwrap();
-        let sink = Sink {
-            port: listener.local_addr().unwrap().port(),
-            recipients: Arc::default(),
-        };
+        let sink = Sink { port: listener.local_addr().unwrap().port(), recipients: Arc::default() };
         let recipients = Arc::clone(&sink.recipients);
         thread::spawn(move || {
             for stream in listener.incoming().map_while(Result::ok) {
@@ -193,14 +190,8 @@ fn outbound_spike_is_held_and_per_sender_limits_and_relay_hosts_apply() {
     done("queue delete --reason rule --yes");
 
     let (_, _, warned) = node.run(&["sending", "relay", "set", "typo@a.test", "127.0.0.1"]);
-    assert!(
-        warned.contains("neither an account nor an alias"),
-        "{warned}"
-    );
-    assert_eq!(
-        node.run(&["sending", "limits", USER, "--messages", "0"]).0,
-        2
-    );
+    assert!(warned.contains("neither an account nor an alias"), "{warned}");
+    assert_eq!(node.run(&["sending", "limits", USER, "--messages", "0"]).0, 2);
 
     done("sending limits ann@a.test --recipients 1");
     assert!(smtp.ask("MAIL FROM:<ann@a.test>").starts_with("250"));
@@ -230,18 +221,13 @@ fn status_reports_a_full_quarantine_until_its_advice_is_followed() {
     done("rule add --origin submitted --sender @a.test --action hold");
     // Each destination is a job, which counts as 16 KiB.
     let to = Vec::from_iter((0..70).map(|number| format!("x@d{number}.test")));
-    submit(
-        &mut log_in(node),
-        &Vec::from_iter(to.iter().map(String::as_str)),
-    );
+    submit(&mut log_in(node), &Vec::from_iter(to.iter().map(String::as_str)));
     let step = "queue delete --reason rule";
     let expect_advice = |is_expected: bool| {
         until("the quarantine is measured", || {
             let status = node.run(&["status"]).1;
             let words = Vec::from_iter(status.split_whitespace()).join(" ");
-            (words.contains(step) == is_expected)
-                .then_some(())
-                .ok_or(status)
+            (words.contains(step) == is_expected).then_some(()).ok_or(status)
         });
     };
     expect_advice(true);

@@ -69,16 +69,11 @@ fn renamed_addresses_still_receive_mail_and_offboarding_forwards_it() {
     assert!(said.starts_with("2 accounts and 1 alias would"), "{said}");
     done(node, "rule add --recipient old@a.test --action reject");
     let (code, _, said) = node.run(&["domain", "rename", "a.test", "c.test"]);
-    assert!(
-        code == 2 && said.contains("rules refer to a.test"),
-        "{said}"
-    );
+    assert!(code == 2 && said.contains("rules refer to a.test"), "{said}");
     let said = done(node, "domain rename a.test c.test --yes");
     assert!(said.contains("._domainkey.c.test"), "{said}");
     assert!(done(node, "domain rename a.test c.test").starts_with("Nothing changed"));
-    let listed = log_in(node, "ann@a.test")
-        .unwrap()
-        .tagged("b", "LIST \"\" *");
+    let listed = log_in(node, "ann@a.test").unwrap().tagged("b", "LIST \"\" *");
     assert!(listed.contains("bob@c.test"), "{listed}");
     done(node, "account rename bob@c.test rob@c.test");
     submit(node, "ann@a.test", "bob@a.test");
@@ -95,9 +90,7 @@ fn renamed_addresses_still_receive_mail_and_offboarding_forwards_it() {
     await_messages(node, "rob@c.test", 3);
     await_messages(node, "eve@c.test", 1);
     await_messages(node, "ann@c.test", 1);
-    let listed = log_in(node, "ann@c.test")
-        .unwrap()
-        .tagged("b", "LIST \"\" *");
+    let listed = log_in(node, "ann@c.test").unwrap().tagged("b", "LIST \"\" *");
     assert!(listed.contains("rob@c.test/Sent"), "{listed}");
 }
 

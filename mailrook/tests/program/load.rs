@@ -33,10 +33,7 @@ fn rebalance_moves_busy_accounts_to_separate_shards() {
     let accounts = dev.info["accounts"].as_array().unwrap();
     let (one, two) = (&accounts[0], &accounts[1]);
     let users: Vec<&str> = [one, two].map(|of| of["user"].as_str().unwrap()).to_vec();
-    ask(
-        &dev,
-        &["mailbox", "move", users[0], users[1], "--to", "shard:1"],
-    );
+    ask(&dev, &["mailbox", "move", users[0], users[1], "--to", "shard:1"]);
     let plan = |dev: &Dev| ask(dev, &["rebalance", "--plan"]);
     let moves = |plan: &Value| -> Vec<Value> {
         let all = plan["moves"].as_array().unwrap().iter();

@@ -9,10 +9,8 @@ use crate::harness::{Dev, Session};
 fn mail_accepted_over_smtp_is_served_over_imap_and_pop3() {
     let dev = Dev::start(&["--plaintext"], &[]);
     let account = &dev.info["accounts"][0];
-    let (user, password) = (
-        account["user"].as_str().unwrap(),
-        account["password"].as_str().unwrap(),
-    );
+    let (user, password) =
+        (account["user"].as_str().unwrap(), account["password"].as_str().unwrap());
 
     let (mut smtp, _) = Session::open(dev.port("smtp"));
     smtp.ask("EHLO client.test");
@@ -28,15 +26,9 @@ fn mail_accepted_over_smtp_is_served_over_imap_and_pop3() {
 
     let (mut imap, greeting) = Session::open(dev.port("imap"));
     assert!(greeting.starts_with("* OK"), "{greeting}");
-    assert!(
-        imap.tagged("a", &format!("LOGIN {user} {password}"))
-            .contains("a OK")
-    );
+    assert!(imap.tagged("a", &format!("LOGIN {user} {password}")).contains("a OK"));
     assert!(imap.tagged("b", "SELECT INBOX").contains("* 1 EXISTS"));
-    assert!(
-        imap.tagged("c", "FETCH 1 BODY.PEEK[TEXT]")
-            .contains("A line.")
-    );
+    assert!(imap.tagged("c", "FETCH 1 BODY.PEEK[TEXT]").contains("A line."));
     let (code, sessions, _) = dev.admin(&["session", "list", "--json"]);
     assert_eq!(code, 0);
     let sessions: serde_json::Value = serde_json::from_str(&sessions).unwrap();
@@ -47,15 +39,8 @@ fn mail_accepted_over_smtp_is_served_over_imap_and_pop3() {
     assert_eq!(sessions[1]["service"], "imap");
     assert_eq!(sessions[1]["mailbox"], "INBOX");
     // The part after the node's name.
-    let (_, id) = sessions[1]["id"]
-        .as_str()
-        .unwrap()
-        .rsplit_once('-')
-        .unwrap();
-    assert!(
-        dev.log().contains(id),
-        "the log knows the session by the same name"
-    );
+    let (_, id) = sessions[1]["id"].as_str().unwrap().rsplit_once('-').unwrap();
+    assert!(dev.log().contains(id), "the log knows the session by the same name");
 
     let (mut pop3, _) = Session::open(dev.port("pop3"));
     pop3.ask(&format!("USER {user}"));

@@ -14,11 +14,7 @@ fn status_shows_the_budget_of_every_node() {
     let small = &machines.nodes[1];
     small.configure("[memory]\nbudget = \"320MiB\"\n");
     let config = fs::read_to_string(small.config()).unwrap();
-    fs::write(
-        small.config(),
-        config.replace("disk_reserve = \"1MiB\"\n", ""),
-    )
-    .unwrap();
+    fs::write(small.config(), config.replace("disk_reserve = \"1MiB\"\n", "")).unwrap();
     machines.start(3);
     let (large, small) = (&machines.nodes[0], &machines.nodes[1]);
 
@@ -30,10 +26,7 @@ fn status_shows_the_budget_of_every_node() {
     let status = small.json(&["status", "--json"]).unwrap();
     assert_eq!(status["memory"][0]["budget_bytes"], 320 << 20);
     assert_eq!(status["memory"][0]["pool_bytes"], 176 << 20);
-    assert!(
-        !status["problems"].to_string().contains("memory"),
-        "{status}"
-    );
+    assert!(!status["problems"].to_string().contains("memory"), "{status}");
     let environment = fs::read(format!("/proc/{}/environ", status["pid"])).unwrap();
     let environment = String::from_utf8_lossy(&environment);
     for expected in ["=narenas:1,", ",zero:false", "MALLOC_ARENA_MAX=1"] {

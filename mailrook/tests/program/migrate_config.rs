@@ -28,11 +28,7 @@ fn script_migrated_from_debian_postfix_and_dovecot_config_runs_on_a_server() {
     let dir = &folder.path().join("copy");
     fs::create_dir(dir).unwrap();
     let mut copy = Command::new("cp");
-    copy.args([
-        "-r",
-        "/usr/share/dovecot/conf.d",
-        "/usr/share/dovecot/dovecot.conf",
-    ]);
+    copy.args(["-r", "/usr/share/dovecot/conf.d", "/usr/share/dovecot/dovecot.conf"]);
     copy.arg("/usr/share/postfix/master.cf.dist").arg(dir);
     assert!(copy.status().unwrap().success());
     fs::rename(dir.join("master.cf.dist"), dir.join("master.cf")).unwrap();
@@ -48,10 +44,7 @@ fn script_migrated_from_debian_postfix_and_dovecot_config_runs_on_a_server() {
              @old.test @a.test\nboss@a.test ann@old.test\n",
         ),
         ("users", "ann@a.test:{PLAIN}a long secret::::::\n"),
-        (
-            "local.conf",
-            "passdb {\n  driver = passwd-file\n  args = /etc/dovecot/users\n}\n",
-        ),
+        ("local.conf", "passdb {\n  driver = passwd-file\n  args = /etc/dovecot/users\n}\n"),
     ] {
         fs::write(dir.join(name), text).unwrap();
     }
@@ -60,10 +53,7 @@ fn script_migrated_from_debian_postfix_and_dovecot_config_runs_on_a_server() {
     let (code, script, warning) = outcome(&mailrook(&arguments).output().unwrap());
     assert!(code == 0 && warning.contains("not translated"), "{warning}");
     assert!(script.contains("mail_location: copy the mail"), "{script}");
-    assert!(
-        !script.contains("not understood") && !script.contains("secret"),
-        "{script}"
-    );
+    assert!(!script.contains("not understood") && !script.contains("secret"), "{script}");
 
     let mut machines = Machines::new(1);
     machines.nodes[0].configure(&failing_dns());
@@ -73,22 +63,14 @@ fn script_migrated_from_debian_postfix_and_dovecot_config_runs_on_a_server() {
     let mut shell = Command::new("/bin/sh");
     shell.args(["-ec", &script]).current_dir(dir);
     shell.env("PATH", format!("{}:/usr/bin:/bin", programs.display()));
-    let (code, _, said) = outcome(
-        &shell
-            .env("MAILROOK_CONFIG", node.config())
-            .output()
-            .unwrap(),
-    );
+    let (code, _, said) = outcome(&shell.env("MAILROOK_CONFIG", node.config()).output().unwrap());
     assert_eq!(code, 0, "{said}\n{script}");
     assert!(node.done(&["alias", "list"]).contains("o'team@a.test"));
     assert!(node.done(&["domain", "alias", "list"]).contains("old.test"));
     let backends = node.done(&["backend", "list"]);
     assert!(backends.contains("backup MX for backup.test"), "{backends}");
     let settings = fs::read_to_string(dir.join("mailrook-migrated.toml")).unwrap();
-    assert!(
-        settings.contains("hostname = \"mail.a.test\""),
-        "{settings}"
-    );
+    assert!(settings.contains("hostname = \"mail.a.test\""), "{settings}");
 }
 
 /// The translator has its own copy of the limit, because it does not depend on the store.
@@ -96,9 +78,8 @@ fn script_migrated_from_debian_postfix_and_dovecot_config_runs_on_a_server() {
 fn migrated_config_adds_alias_domains_up_to_the_limit() {
     let folder = tempfile::tempdir().unwrap();
     let dir = folder.path();
-    let entries: String = (0..=DOMAIN_ALIASES_MAX)
-        .map(|n| format!("d{n}.test x\n@d{n}.test @main.test\n"))
-        .collect();
+    let entries: String =
+        (0..=DOMAIN_ALIASES_MAX).map(|n| format!("d{n}.test x\n@d{n}.test @main.test\n")).collect();
     fs::write(dir.join("virtual"), format!("main.test x\n{entries}")).unwrap();
     let settings = "virtual_alias_maps = hash:/etc/postfix/virtual\n";
     fs::write(dir.join("main.cf"), settings).unwrap();
@@ -131,10 +112,7 @@ fn migrate_aliases_adds_what_it_can_and_names_the_rest() {
     }
     let dev = Dev::start(&[], &[]);
     let users = "ann@example.test\nben@example.test\n";
-    assert_eq!(
-        dev.admin_with_input(&["account", "import", "-"], users).0,
-        0
-    );
+    assert_eq!(dev.admin_with_input(&["account", "import", "-"], users).0, 0);
     let run = |command: &[&str], status: i32| -> Value {
         let (code, printed, said) = dev.admin(&[command, &["--json"]].concat());
         assert_eq!(code, status, "{printed}{said}");
@@ -144,21 +122,14 @@ fn migrate_aliases_adds_what_it_can_and_names_the_rest() {
     let predicted = run(&["migrate", "aliases", "--postfix", dir, "--dry-run"], 1);
     let report = run(&["migrate", "aliases", "--postfix", dir], 1);
     let counts = json!({"added": 6, "updated": 0, "unchanged": 1, "skipped": 1, "failed": 2});
-    assert_eq!(
-        [&predicted["counts"], &report["counts"]],
-        [&counts; 2],
-        "{report}"
-    );
+    assert_eq!([&predicted["counts"], &report["counts"]], [&counts; 2], "{report}");
     let note = "left out gone@example.test: no such account or alias";
     assert_eq!(report["items"][8]["notes"], json!([note]));
     assert_eq!(report["items"][9]["address"], "help@example.test");
 
     let targets = |alias: &str| run(&["alias", "show", alias], 0)["targets"].clone();
     assert_eq!(targets("abuse@example.test"), json!(["ann@example.test"]));
-    assert_eq!(
-        targets("sales@old.test"),
-        json!(["ann@example.test", "ben@example.test"])
-    );
+    assert_eq!(targets("sales@old.test"), json!(["ann@example.test", "ben@example.test"]));
     let ben = run(&["account", "forward", "show", "ben@example.test"], 0);
     assert_eq!(ben["forwarding"]["targets"], json!(["ben@remote.test"]));
     let grants = run(&["account", "send-as", "list", "ann@example.test"], 0);
@@ -187,11 +158,7 @@ fn unchecked_addresses_and_hidden_mailboxes_are_reported() {
     let server = format!("plaintext://{address}");
     for (name, option, is_sent) in [("mta", "--smtp", false), ("mda", "--lmtp", true)] {
         let (code, printed, said) = dev.admin(&["backend", "add", name, option, &server]);
-        assert_eq!(
-            (code, printed.contains("xclient")),
-            (0, is_sent),
-            "{printed}{said}"
-        );
+        assert_eq!((code, printed.contains("xclient")), (0, is_sent), "{printed}{said}");
     }
     run("domain add old.test", 0);
     assert!(!run("account add --no-password ann@old.test", 0).contains("back end"));

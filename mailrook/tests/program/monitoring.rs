@@ -13,12 +13,8 @@ fn call(node: &Node, request: Value) -> Result<Value, String> {
     let config = mailrook_config::Config::parse(&text, node.config()).unwrap();
     let client = AdminClient::new(&config.admin.socket);
     let request = serde_json::from_value(request).unwrap();
-    let reply = tokio::runtime::Runtime::new()
-        .unwrap()
-        .block_on(client.call(&request));
-    reply
-        .map(|reply| json!(reply))
-        .map_err(|error| error.to_string())
+    let reply = tokio::runtime::Runtime::new().unwrap().block_on(client.call(&request));
+    reply.map(|reply| json!(reply)).map_err(|error| error.to_string())
 }
 
 fn until_verdict(node: &Node, text: &str) {
@@ -58,26 +54,13 @@ fn one_node_reports_the_traffic_and_failures_of_the_others() {
     until_verdict(n1, "Mail is flowing, but no backup is scheduled");
 
     let check = json!({"command": "domain-dns-check", "domain": "example.test"});
-    assert!(
-        call(n1, check.clone()).is_err(),
-        "the domain does not exist"
-    );
-    call(
-        n1,
-        json!({"command": "domain-add", "domain": "example.test", "without_keys": true}),
-    )
-    .unwrap();
+    assert!(call(n1, check.clone()).is_err(), "the domain does not exist");
+    call(n1, json!({"command": "domain-add", "domain": "example.test", "without_keys": true}))
+        .unwrap();
     let mx = &call(n1, check).unwrap()["dns_check"]["records"][0];
-    assert!(
-        mx["expected"]["kind"] == "MX" && mx["verdict"] == "unknown",
-        "{mx}"
-    );
+    assert!(mx["expected"]["kind"] == "MX" && mx["verdict"] == "unknown", "{mx}");
 
-    call(
-        n1,
-        json!({"command": "account-add", "address": "user@example.test"}),
-    )
-    .unwrap();
+    call(n1, json!({"command": "account-add", "address": "user@example.test"})).unwrap();
     // The write at shutdown has a short timeout, which a loaded machine can exceed.
     until("the traffic of a stopped node", || {
         send_mail(n3);
@@ -85,10 +68,7 @@ fn one_node_reports_the_traffic_and_failures_of_the_others() {
         let reply = call(n1, json!({"command": "metric-history"})).unwrap();
         let points = reply["metric_history"]["points"].as_array().unwrap();
         let is_recorded = |name| points.iter().any(|point| point[name].as_u64() > Some(0));
-        if ["received", "rejected", "accept_latency_us"]
-            .into_iter()
-            .all(is_recorded)
-        {
+        if ["received", "rejected", "accept_latency_us"].into_iter().all(is_recorded) {
             return Ok(());
         }
         n3.serve();

@@ -11,11 +11,7 @@ fn run(command: &mut Command) -> String {
     let output = command.output().unwrap();
     let text = [output.stdout, output.stderr].concat();
     let text = String::from_utf8_lossy(&text).into_owned();
-    assert!(
-        output.status.success(),
-        "{command:?}: {}\n{text}",
-        output.status
-    );
+    assert!(output.status.success(), "{command:?}: {}\n{text}", output.status);
     text
 }
 
@@ -50,10 +46,7 @@ fn log_failed_logins(node: &mut Node) -> (String, usize) {
     let log = node.log();
     assert!(log.contains(VICTIM), "{log}");
     // A name with a line break is logged as a syntax error, which the filter ignores.
-    (
-        log,
-        names.iter().filter(|name| !name.contains('\n')).count(),
-    )
+    (log, names.iter().filter(|name| !name.contains('\n')).count())
 }
 
 /// Returns the address of each line that the filter matches.
@@ -72,10 +65,7 @@ fn from_journal(output: &str) -> String {
     let now = mailrook_types::Timestamp::now().rfc3339();
     let entry = |line: &str| {
         let (priority, message) = line.split_at(3);
-        assert!(
-            priority.starts_with('<') && priority.ends_with('>'),
-            "{line}"
-        );
+        assert!(priority.starts_with('<') && priority.ends_with('>'), "{line}");
         format!("{now} mx mailrook[42]: {message}\n")
     };
     output.lines().map(entry).collect()
@@ -86,25 +76,12 @@ fn from_journal(output: &str) -> String {
 fn fail2ban_filter_matches_the_client_and_no_forged_address() {
     let folder = tempfile::tempdir().unwrap();
     let configuration = folder.path().join("fail2ban");
-    run(Command::new("cp")
-        .args(["-r", "/etc/fail2ban"])
-        .arg(&configuration));
+    run(Command::new("cp").args(["-r", "/etc/fail2ban"]).arg(&configuration));
     fs::remove_dir_all(configuration.join("jail.d")).unwrap();
-    run(Command::new("cp")
-        .args(["-r", "dist/fail2ban"])
-        .arg(folder.path()));
-    let jails = || {
-        run(Command::new("fail2ban-client")
-            .arg("-c")
-            .arg(&configuration)
-            .arg("-d"))
-    };
+    run(Command::new("cp").args(["-r", "dist/fail2ban"]).arg(folder.path()));
+    let jails = || run(Command::new("fail2ban-client").arg("-c").arg(&configuration).arg("-d"));
     assert!(!jails().contains("'mailrook'"));
-    fs::write(
-        configuration.join("jail.local"),
-        "[mailrook]\nenabled = true\n",
-    )
-    .unwrap();
+    fs::write(configuration.join("jail.local"), "[mailrook]\nenabled = true\n").unwrap();
     assert!(jails().contains("_SYSTEMD_UNIT=mailrook.service"));
 
     let mut machines = start_server();
@@ -120,12 +97,9 @@ fn fail2ban_filter_matches_the_client_and_no_forged_address() {
         // Another supervisor may pass the lines to syslog with their timestamps.
         let piped: String = file.lines().map(|line| format!("<6>{line}\n")).collect();
         let piped = from_journal(&piped);
-        for (log_type, log) in [
-            ("file", &file),
-            ("file", &piped),
-            ("file", &journal),
-            ("journal", &journal),
-        ] {
+        for (log_type, log) in
+            [("file", &file), ("file", &piped), ("file", &journal), ("journal", &journal)]
+        {
             let matches = fail2ban_matches(&configuration, log_type, log);
             assert_eq!(matches, vec!["127.0.0.1"; guesses], "{log}");
         }
@@ -138,14 +112,9 @@ fn dashboard_queries_parse_and_use_existing_metrics() {
     let dashboard = fs::read_to_string("dist/grafana/mailrook.json").unwrap();
     let panels = serde_json::from_str::<Value>(&dashboard).unwrap()["panels"].take();
     let panels = panels.as_array().unwrap().iter();
-    let targets = panels
-        .filter_map(|panel| panel["targets"].as_array())
-        .flatten();
+    let targets = panels.filter_map(|panel| panel["targets"].as_array()).flatten();
     let rule = |target: &Value| {
-        let query = target["expr"]
-            .as_str()
-            .unwrap()
-            .replace("$__rate_interval", "5m");
+        let query = target["expr"].as_str().unwrap().replace("$__rate_interval", "5m");
         json!({"record": "query", "expr": query})
     };
     let rules: Vec<Value> = targets.map(rule).collect();
@@ -154,9 +123,7 @@ fn dashboard_queries_parse_and_use_existing_metrics() {
     let file = tempfile::NamedTempFile::new().unwrap();
     let groups = json!({"groups": [{"name": "dashboard", "rules": rules}]});
     fs::write(&file, groups.to_string()).unwrap();
-    run(Command::new("promtool")
-        .args(["check", "rules", "--lint=none"])
-        .arg(file.path()));
+    run(Command::new("promtool").args(["check", "rules", "--lint=none"]).arg(file.path()));
 
     // The page is generated from a scrape.
     let documented = fs::read_to_string("../docs/reference/metrics.md").unwrap();

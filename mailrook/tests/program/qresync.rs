@@ -31,11 +31,7 @@ struct Device {
 
 impl Device {
     fn new(seed: u64) -> Device {
-        Device {
-            client: QresyncClient::default(),
-            random: Random(seed),
-            connection: None,
-        }
+        Device { client: QresyncClient::default(), random: Random(seed), connection: None }
     }
 
     /// Runs a command, and hangs up after `lines_max` responses.
@@ -59,9 +55,7 @@ impl Device {
 
     fn connect(&mut self, site: &Site) -> Option<()> {
         let stream = TcpStream::connect(("127.0.0.1", self.random.pick(&site.ports))).ok()?;
-        stream
-            .set_read_timeout(Some(Duration::from_secs(60)))
-            .ok()?;
+        stream.set_read_timeout(Some(Duration::from_secs(60))).ok()?;
         self.connection = Some(BufReader::new(stream));
         self.run(&site.login, usize::MAX)?;
         self.run("ENABLE QRESYNC", usize::MAX)?;

@@ -265,10 +265,7 @@ fn space_and_incidents(site: &mut Site) {
     const DAVE: &str = "dave@example.org";
     let quotas = ["5.0 GB", "50.0 GB"];
     site.recipe("Give everybody a quota, and one user more", &quotas);
-    site.recipe(
-        "Empty Trash and Junk after a while",
-        &["30 days", "14 days"],
-    );
+    site.recipe("Empty Trash and Junk after a while", &["30 days", "14 days"]);
     site.submit(DAVE, DAVE, "victim@spam.example", "250");
     site.await_output("mailrook trace victim@spam.example", &["deferred"]);
     let deleted = ["victim@spam.example", "Deleted 1 queued job"];
@@ -322,10 +319,7 @@ fn account_restore_recreates_only_rules_and_grants_removed_with_the_account() {
     let said = site.run(&format!("{restore} --dry-run"));
     assert!(said.contains("Missing: rule"), "{said}");
     let said = site.run(&restore);
-    assert!(
-        said.contains("carol@example.org no longer exists"),
-        "{said}"
-    );
+    assert!(said.contains("carol@example.org no longer exists"), "{said}");
     site.inbound("ad@spammer.example", BOB, "Offer", "550");
     site.submit(BOB, ALICE, BOB, "250");
     assert!(!(site.run("mailrook account send-as list")).contains("carol"));

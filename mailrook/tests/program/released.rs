@@ -42,11 +42,7 @@ fn paths(value: &Value, path: &str, all: &mut BTreeSet<String>) {
 
 fn get(dev: &Dev, route: &str) -> String {
     let mut stream = TcpStream::connect(("127.0.0.1", dev.port("http"))).unwrap();
-    write!(
-        stream,
-        "GET {route} HTTP/1.1\r\nHost: localhost\r\nConnection: close\r\n\r\n"
-    )
-    .unwrap();
+    write!(stream, "GET {route} HTTP/1.1\r\nHost: localhost\r\nConnection: close\r\n\r\n").unwrap();
     let mut answer = String::new();
     stream.read_to_string(&mut answer).unwrap();
     assert!(answer.starts_with("HTTP/1.1 200 "), "{route}: {answer}");
@@ -77,10 +73,7 @@ fn json_fields_metrics_and_routes_of_earlier_releases_still_exist() {
         let mut all = BTreeSet::new();
         paths(&answer, "", &mut all);
         for path in expected.split(' ') {
-            assert!(
-                all.contains(path),
-                "{command}: {path} is missing in {answer}"
-            );
+            assert!(all.contains(path), "{command}: {path} is missing in {answer}");
         }
     }
 

@@ -20,29 +20,20 @@ fn reload_applies_to_new_sessions_and_keeps_existing_ones() {
     let dev = Dev::start(&[], &[]);
     let (mut session, _) = Session::open(dev.port("smtp"));
     assert!(session.ask("EHLO a.test").starts_with("250 "));
-    edit(
-        &dev,
-        "[login]",
-        "[smtp]\nmessage_size_max = \"1MB\"\n[login]",
-    );
+    edit(&dev, "[login]", "[smtp]\nmessage_size_max = \"1MB\"\n[login]");
     let (code, said, _) = dev.admin(&["reload", "--json"]);
     assert_eq!(code, 0);
     assert_eq!(
         said,
         "{\"reloaded\":[\"certificates\",\"smtp.message_size_max\"],\"needs_restart\":[]}\n"
     );
-    assert!(
-        session.ask("NOOP").starts_with("250 "),
-        "the session was dropped"
-    );
+    assert!(session.ask("NOOP").starts_with("250 "), "the session was dropped");
     let (mut fresh, _) = Session::open(dev.port("smtp"));
     fresh.ask("EHLO a.test");
     let refused = fresh.ask("MAIL FROM:<a@b.test> SIZE=2000000");
     assert!(refused.starts_with("552 "), "{refused}");
     assert!(
-        session
-            .ask("MAIL FROM:<a@b.test> SIZE=2000000")
-            .starts_with("250 "),
+        session.ask("MAIL FROM:<a@b.test> SIZE=2000000").starts_with("250 "),
         "a session keeps what it was told"
     );
 
@@ -51,10 +42,7 @@ fn reload_applies_to_new_sessions_and_keeps_existing_ones() {
     for _ in 0..2 {
         let (code, said, _) = dev.admin(&["reload"]);
         assert_eq!(code, 0);
-        assert!(
-            said.contains("only after a restart: store.disk_reserve."),
-            "{said}"
-        );
+        assert!(said.contains("only after a restart: store.disk_reserve."), "{said}");
     }
 }
 
@@ -65,23 +53,13 @@ fn reload_applies_live_settings_but_not_those_that_need_a_restart() {
     let dev = Dev::start(&[], &[]);
     let (mut before, greeting) = Session::open(dev.port("smtp"));
     let text = std::fs::read_to_string(dev.config()).unwrap();
-    let hostname = text
-        .lines()
-        .find(|line| line.starts_with("hostname = "))
-        .unwrap();
+    let hostname = text.lines().find(|line| line.starts_with("hostname = ")).unwrap();
     edit(&dev, hostname, "hostname = \"renamed.test\"");
-    edit(
-        &dev,
-        "[login]",
-        "[smtp]\nmessage_size_max = \"1MB\"\nmemory_max = \"64MB\"\n[login]",
-    );
+    edit(&dev, "[login]", "[smtp]\nmessage_size_max = \"1MB\"\nmemory_max = \"64MB\"\n[login]");
     for _ in 0..2 {
         let (code, said, _) = dev.admin(&["reload"]);
         assert_eq!(code, 0);
-        assert!(
-            said.contains("only after a restart: hostname, smtp.memory_max."),
-            "{said}"
-        );
+        assert!(said.contains("only after a restart: hostname, smtp.memory_max."), "{said}");
     }
     let (mut fresh, said) = Session::open(dev.port("smtp"));
     assert_eq!(said, greeting);
@@ -95,11 +73,7 @@ fn reload_applies_live_settings_but_not_those_that_need_a_restart() {
 #[test]
 fn reload_of_invalid_config_changes_nothing() {
     let dev = Dev::start(&[], &[]);
-    edit(
-        &dev,
-        "[login]",
-        "[smtp]\nmessage_size_max = \"1MB\"\n[logn]",
-    );
+    edit(&dev, "[login]", "[smtp]\nmessage_size_max = \"1MB\"\n[logn]");
     let (code, _, said) = dev.admin(&["status"]);
     assert!(code == 0 && said.contains("did you mean"), "{said}");
     dev.signal(Signal::HUP);
@@ -111,17 +85,9 @@ fn reload_of_invalid_config_changes_nothing() {
     assert!(dev.log().contains("did you mean"), "{}", dev.log());
     let (mut session, _) = Session::open(dev.port("smtp"));
     session.ask("EHLO a.test");
-    assert!(
-        session
-            .ask("MAIL FROM:<a@b.test> SIZE=2000000")
-            .starts_with("250 ")
-    );
+    assert!(session.ask("MAIL FROM:<a@b.test> SIZE=2000000").starts_with("250 "));
     // Without its file, the certificate in use is kept.
-    edit(
-        &dev,
-        "[smtp]\nmessage_size_max = \"1MB\"\n[logn]",
-        "[login]",
-    );
+    edit(&dev, "[smtp]\nmessage_size_max = \"1MB\"\n[logn]", "[login]");
     std::fs::rename(
         dev.config().with_file_name("server.key"),
         dev.config().with_file_name("elsewhere"),
@@ -135,20 +101,14 @@ fn reload_of_invalid_config_changes_nothing() {
 fn accepts_size(dev: &Dev, size: u32) -> bool {
     let (mut session, _) = Session::open(dev.port("smtp"));
     session.ask("EHLO a.test");
-    session
-        .ask(&format!("MAIL FROM:<a@b.test> SIZE={size}"))
-        .starts_with("250 ")
+    session.ask(&format!("MAIL FROM:<a@b.test> SIZE={size}")).starts_with("250 ")
 }
 
 #[test]
 fn environment_overrides_the_file_also_after_a_reload() {
     let variable = "MAILROOK__SMTP__MESSAGE_SIZE_MAX";
     let dev = Dev::start(&[], &[(variable, "1MB")]);
-    edit(
-        &dev,
-        "[login]",
-        "[smtp]\nmessage_size_max = \"9MB\"\n[login]",
-    );
+    edit(&dev, "[login]", "[smtp]\nmessage_size_max = \"9MB\"\n[login]");
     assert_eq!(dev.admin(&["reload"]).0, 0);
     assert!(accepts_size(&dev, 900_000) && !accepts_size(&dev, 2_000_000));
 
@@ -162,11 +122,7 @@ fn environment_overrides_the_file_also_after_a_reload() {
 #[test]
 fn changed_certificate_is_loaded_without_the_edited_configuration() {
     let dev = Dev::start(&[], &[]);
-    edit(
-        &dev,
-        "[login]",
-        "[smtp]\nmessage_size_max = \"1MB\"\n[login]",
-    );
+    edit(&dev, "[login]", "[smtp]\nmessage_size_max = \"1MB\"\n[login]");
     let made = rcgen::generate_simple_self_signed(["localhost".to_owned()]).unwrap();
     let key = made.signing_key.serialize_pem();
     std::fs::write(dev.config().with_file_name("server.pem"), made.cert.pem()).unwrap();

@@ -9,10 +9,7 @@ use crate::harness::{Dev, HeldPorts, mailrook, outcome};
 fn expect(command: &mut Command, status: i32, text: &str) -> String {
     let (code, output, error) = outcome(&command.output().unwrap());
     let checked = if status == 0 { &output } else { &error };
-    assert!(
-        code == status && checked.contains(text),
-        "{command:?}: {code}: {output}{error}"
-    );
+    assert!(code == status && checked.contains(text), "{command:?}: {code}: {output}{error}");
     output
 }
 
@@ -57,22 +54,14 @@ fn admin_token_is_limited_to_its_role_until_revoked() {
     expect(&mut laptop("account list"), 1, "rejected the token");
     assert!(!dev.log().contains(token.trim()));
 
-    expect(
-        site("status").env_remove("MAILROOK_ADMIN_CA_FILE"),
-        3,
-        "not from a trusted CA",
-    );
+    expect(site("status").env_remove("MAILROOK_ADMIN_CA_FILE"), 3, "not from a trusted CA");
     let closed = HeldPorts::take(1);
     for (port, text) in [
         (dev.port("https"), "not from the admin API"),
         (dev.port("imap"), "TLS handshake failed"),
         (closed.base, "connection refused"),
     ] {
-        expect(
-            &mut site(&format!("doctor --admin-url localhost:{port}")),
-            3,
-            text,
-        );
+        expect(&mut site(&format!("doctor --admin-url localhost:{port}")), 3, text);
     }
 }
 
@@ -81,9 +70,7 @@ fn remote_commands_never_fall_back_to_the_local_server() {
     let folder = tempfile::tempdir().unwrap();
     let command = |line: &str| {
         let mut command = mailrook(&line.split(' ').collect::<Vec<_>>());
-        command
-            .current_dir(&folder)
-            .env("MAILROOK_CONFIG", "absent.toml");
+        command.current_dir(&folder).env("MAILROOK_CONFIG", "absent.toml");
         command
     };
     let closed = HeldPorts::take(1);
@@ -108,17 +95,9 @@ fn remote_commands_never_fall_back_to_the_local_server() {
         expect(command(line).env("MAILROOK_ADMIN_URL", &url), 2, text);
     }
     for name in ["MAILROOK_ADMIN_TOKEN", "MAILROOK_ADMIN_TOKEN_FILE"] {
-        expect(
-            command("account list").env(name, "a"),
-            2,
-            "needs --admin-url",
-        );
+        expect(command("account list").env(name, "a"), 2, "needs --admin-url");
     }
     expect(&mut command("sendmail -bp --admin-url="), 2, local);
     expect(&mut command("stop --admin-url="), 2, "invalid --admin-url");
-    expect(
-        &mut command("stop --admin-token-file a"),
-        2,
-        "need --admin-url",
-    );
+    expect(&mut command("stop --admin-token-file a"), 2, "need --admin-url");
 }

@@ -11,9 +11,7 @@ fn check(node: &Node, line: &str, status: i32, texts: &[&str]) -> Result<(), Str
     let (code, said, warned) = node.run(&Vec::from_iter(line.split(' ')));
     let all = said + &warned;
     let is_right = code == status && texts.iter().all(|text| all.contains(text));
-    is_right
-        .then_some(())
-        .ok_or(format!("{line}: {code}: {all}"))
+    is_right.then_some(()).ok_or(format!("{line}: {code}: {all}"))
 }
 
 fn send(node: &Node, to: &str) {
@@ -49,21 +47,11 @@ fn queue_changes_spare_the_other_recipients_of_a_job() {
     check(node, &format!("{delete} --yes"), 0, &["1 job deleted"]).unwrap();
     let (_, list, _) = node.run(&["queue", "list", "--state", "held", "--json"]);
     assert!(list.contains(both[1]) && !list.contains(both[0]), "{list}");
-    let id = list
-        .split('"')
-        .skip_while(|word| *word != "id")
-        .nth(2)
-        .unwrap();
+    let id = list.split('"').skip_while(|word| *word != "id").nth(2).unwrap();
     let release = format!("queue release {id} --recipient alice@example.test");
     check(node, &release, 1, &["not queued for alice@"]).unwrap();
     let redirect = format!("queue redirect {id} alice@example.test");
-    check(
-        node,
-        &redirect,
-        0,
-        &["1 job redirected", "stays in quarantine"],
-    )
-    .unwrap();
+    check(node, &redirect, 0, &["1 job redirected", "stays in quarantine"]).unwrap();
     check(node, "queue release --reason rule", 0, &["1 job released"]).unwrap();
     until("the redirected mail is delivered", || {
         check(node, "queue summary", 0, &["Nothing is queued"])
@@ -108,22 +96,11 @@ fn remove_commands_list_dependent_rules_grants_and_forwards() {
 
     send(node, "bob@b.test");
     for filter in ["--all", "--from <>", "--bounce --to archive.test"] {
-        says(
-            &format!("queue delete {filter} --yes"),
-            &["left out 1 journal report"],
-        );
+        says(&format!("queue delete {filter} --yes"), &["left out 1 journal report"]);
     }
-    says(
-        "queue delete --to in@archive.test --yes",
-        &["1 job deleted"],
-    );
+    says("queue delete --to in@archive.test --yes", &["1 job deleted"]);
     until("the trace", || {
-        check(
-            node,
-            "trace bob@b.test",
-            0,
-            &["by administrator ", "without a bounce"],
-        )
+        check(node, "trace bob@b.test", 0, &["by administrator ", "without a bounce"])
     });
 
     let settings = [
@@ -134,20 +111,11 @@ fn remove_commands_list_dependent_rules_grants_and_forwards() {
     ];
     check(node, "account remove bob@b.test", 2, &settings).unwrap();
     says("account remove bob@b.test --yes --json", &settings);
-    says(
-        "alias remove sales@b.test alice@example.test",
-        &["keeps its sender restriction"],
-    );
-    says(
-        "alias remove sales@b.test",
-        &["restriction on the senders of sales@b.test"],
-    );
+    says("alias remove sales@b.test alice@example.test", &["keeps its sender restriction"]);
+    says("alias remove sales@b.test", &["restriction on the senders of sales@b.test"]);
     says(
         "domain remove b.test",
-        &[
-            "in@archive.test receives the journal of b.test",
-            "the default quota of b.test",
-        ],
+        &["in@archive.test receives the journal of b.test", "the default quota of b.test"],
     );
 }
 
@@ -163,25 +131,17 @@ fn postmaster_mail_never_passes_to_the_next_account() {
         "account rename alice@example.test alice@b.test",
         &["no account gets the mail for", "postmaster@b.test"],
     );
-    let is_reported = || {
-        node.run(&["status", "--json"])
-            .1
-            .contains("Mail waits in the queue")
-    };
+    let is_reported = || node.run(&["status", "--json"]).1.contains("Mail waits in the queue");
     assert!(!is_reported());
     send(node, "abuse@b.test");
-    until("the deferral", || {
-        check(node, "queue list --json", 0, &["has no recipient"])
-    });
+    until("the deferral", || check(node, "queue list --json", 0, &["has no recipient"]));
     assert!(is_reported());
     says("alias add postmaster@example.test bob@b.test", &[]);
     says("queue flush", &[]);
     assert!(!is_reported());
     until("the delivery", || {
         let shown = node.json(&["account", "show", "bob@b.test", "--json"])?;
-        (shown["usage"]["messages"] == 1)
-            .then_some(())
-            .ok_or(shown.to_string())
+        (shown["usage"]["messages"] == 1).then_some(()).ok_or(shown.to_string())
     });
 }
 
@@ -192,19 +152,11 @@ fn rename_lists_settings_left_on_the_old_address_and_old_names_stay_searchable()
     let says = |line: &str, texts: &[&str]| check(node, line, 0, texts).unwrap();
     says("account add bob@example.test --generate", &[]);
     says("account disable bob@example.test", &[]);
-    says(
-        "account team add bob@example.test alice@example.test",
-        &["still has a password"],
-    );
+    says("account team add bob@example.test alice@example.test", &["still has a password"]);
     send(node, "bob@example.test");
     says("dkim rotate example.test --every 1y", &["365 days"]);
-    says(
-        "domain rename example.test new.test --yes",
-        &["dkim rotate new.test --every 365d"],
-    );
-    until("the trace", || {
-        check(node, "trace bob@new.test", 0, &["hello"])
-    });
+    says("domain rename example.test new.test --yes", &["dkim rotate new.test --every 365d"]);
+    until("the trace", || check(node, "trace bob@new.test", 0, &["hello"]));
     says("audit bob@new.test", &["account-disable"]);
 
     let add = "rule add --recipient bob@new.test --action junk --json";
@@ -215,10 +167,7 @@ fn rename_lists_settings_left_on_the_old_address_and_old_names_stay_searchable()
         &[id, "send-as add alice@new.test bob@new.test"],
     );
     says(&format!("rule remove {id}"), &[]);
-    says(
-        &format!("audit {id}"),
-        &["rule-add", "(site: junk recipient bob@new.test)"],
-    );
+    says(&format!("audit {id}"), &["rule-add", "(site: junk recipient bob@new.test)"]);
 
     for line in [
         "account offboard alice@new.test",
@@ -227,13 +176,7 @@ fn rename_lists_settings_left_on_the_old_address_and_old_names_stay_searchable()
     ] {
         check(node, line, 2, &["--yes"]).unwrap();
     }
-    check(
-        node,
-        "account share alice@new.test rob@new.test write",
-        2,
-        &["full"],
-    )
-    .unwrap();
+    check(node, "account share alice@new.test rob@new.test write", 2, &["full"]).unwrap();
 }
 
 #[test]
@@ -255,11 +198,6 @@ fn account_removal_lists_its_held_mail() {
         let reply = smtp.ask(line);
         assert!(reply.starts_with(['2', '3']), "{line}: {reply}");
     }
-    let texts = [
-        "1 message of the account, with 1 job on hold",
-        "queue delete",
-    ];
-    until("the hold", || {
-        check(node, "account remove ann@example.test", 2, &texts)
-    });
+    let texts = ["1 message of the account, with 1 job on hold", "queue delete"];
+    until("the hold", || check(node, "account remove ann@example.test", 2, &texts));
 }

@@ -44,10 +44,7 @@ fn append(imap: &mut Session, mailbox: &str, subject: &str) {
 fn content(imap: &mut Session, mailbox: &str) -> BTreeSet<String> {
     let selected = imap.tagged("c", &format!("SELECT {mailbox}"));
     let validity = selected.lines().find(|line| line.contains("UIDVALIDITY"));
-    let fetched = imap.tagged(
-        "d",
-        "UID FETCH 1:* (UID FLAGS BODY.PEEK[HEADER.FIELDS (SUBJECT)])",
-    );
+    let fetched = imap.tagged("d", "UID FETCH 1:* (UID FLAGS BODY.PEEK[HEADER.FIELDS (SUBJECT)])");
     // An account over its quota may be warned at any moment.
     let fetched: String = (fetched.split_inclusive("\r\n)\r\n"))
         .filter(|message| !message.contains("Subject: Your mailbox is full"))
@@ -55,11 +52,7 @@ fn content(imap: &mut Session, mailbox: &str) -> BTreeSet<String> {
     let mut lines: BTreeSet<String> = (fetched.lines())
         .filter(|line| line.contains("UID") || line.starts_with("Subject"))
         .filter(|line| !line.starts_with("d "))
-        .map(|line| {
-            line.replace("\\Recent ", "")
-                .replace(" \\Recent", "")
-                .replace("\\Recent", "")
-        })
+        .map(|line| line.replace("\\Recent ", "").replace(" \\Recent", "").replace("\\Recent", ""))
         .collect();
     lines.extend(validity.map(str::to_owned));
     lines
@@ -122,11 +115,7 @@ fn sync(node: &Node, folder: &Path) -> BTreeSet<String> {
     fs::create_dir_all(folder).unwrap();
     let file = folder.join("rc");
     fs::write(&file, settings).unwrap();
-    let synced = Command::new("mbsync")
-        .arg("-c")
-        .arg(&file)
-        .arg("all")
-        .output();
+    let synced = Command::new("mbsync").arg("-c").arg(&file).arg("all").output();
     let (code, printed, said) = outcome(&synced.unwrap());
     assert_eq!(code, 0, "{printed}{said}");
     let files = crate::harness::files_below(folder).into_iter();
@@ -166,10 +155,7 @@ fn import_and_restore_give_mail_no_new_reader() {
     let mut imap = login(node);
     append(&mut imap, "INBOX", "private");
     for folder in [".", ".Staff", ".Staff.Pay.2026"] {
-        write(
-            &format!("{folder}/cur/1.a:2,S"),
-            &format!("Subject: {folder}\n\ntext\n"),
-        );
+        write(&format!("{folder}/cur/1.a:2,S"), &format!("Subject: {folder}\n\ntext\n"));
     }
     write("dovecot-acl", "user=bob lr\n");
     write(".Staff/dovecot-acl", "user=bob lr\n");
@@ -201,20 +187,14 @@ fn import_and_restore_give_mail_no_new_reader() {
     done("share add alice@example.test bob@example.test read --mailbox Staff");
     empty_staff();
     let (code, printed, _) = node.run(&restore);
-    assert!(
-        code == 1 && printed.contains("now shared with bob@example.test, who"),
-        "{printed}"
-    );
+    assert!(code == 1 && printed.contains("now shared with bob@example.test, who"), "{printed}");
     let said = node.refused(&import);
     assert!(said.contains("shared with rob@example.test, but"), "{said}");
     assert_eq!(message_count(node, USER, "Staff"), 0);
 
     let before = shares(node);
     let printed = node.done(&[&restore[..], &["--into-mailbox", "Staff/Old"]].concat());
-    assert!(
-        printed.contains("rob@example.test lr --mailbox=Staff/Old/Staff\n"),
-        "{printed}"
-    );
+    assert!(printed.contains("rob@example.test lr --mailbox=Staff/Old/Staff\n"), "{printed}");
     node.done(&[&import[..], &["--allow-shared"]].concat());
     assert_eq!(message_count(node, USER, "Staff"), 1);
     // With nothing to add, a rerun needs no consent.
@@ -240,10 +220,7 @@ fn restored_forwarding_follows_a_renamed_target_and_skips_a_successor() {
     done("account remove cy@example.test --yes");
     done("account add cy@example.test --no-password");
     let said = node.done(&["restore", "account", USER, "--from", &backup, "--key", &key]);
-    assert!(
-        said.contains("forwarding to cy@example.test, whose"),
-        "{said}"
-    );
+    assert!(said.contains("forwarding to cy@example.test, whose"), "{said}");
     assert!(said.contains("has a new ID"), "{said}");
     assert!(!said.contains("without an alias"), "{said}");
     let targets = sieve(node)["forwarding"]["targets"].take();
@@ -304,10 +281,7 @@ fn restore_preserves_uids_and_uidls_so_clients_download_nothing_again() {
     let merged = sieve(first);
     assert_eq!(first.done(&["sieve", "get", USER]), "keep; # new");
     assert_eq!(merged["scripts"].as_array().unwrap().len(), 2, "{merged}");
-    assert_eq!(
-        merged["scripts"][1]["digest"],
-        filters["scripts"][0]["digest"]
-    );
+    assert_eq!(merged["scripts"][1]["digest"], filters["scripts"][0]["digest"]);
     assert_eq!(merged["forwarding"]["targets"], serde_json::json!([]));
 
     // The account itself is removed, and comes back with its password.
@@ -339,9 +313,7 @@ fn restore_preserves_uids_and_uidls_so_clients_download_nothing_again() {
     assert_eq!(sieve(second), filters);
     assert_eq!(second.done(&["sieve", "get", "site"]), "keep;");
     append(&mut imap, "INBOX", "new");
-    until("a token for others", || {
-        second.json(&["node", "token", "--json"]).map(drop)
-    });
+    until("a token for others", || second.json(&["node", "token", "--json"]).map(drop));
 }
 
 /// Imports messages with the UIDs 3, 5 and 8 and UIDLs in reverse order, and reads them back. The
@@ -355,22 +327,13 @@ async fn import(socket: &Path) {
         highest_modseq: ModSeq::ZERO,
     };
     let inbox = MailboxName::inbox();
-    let inbox = mail
-        .open_folder(&inbox, None, Some(numbers))
-        .await
-        .unwrap()
-        .folder;
+    let inbox = mail.open_folder(&inbox, None, Some(numbers)).await.unwrap().folder;
     let messages = uids.map(|uid| {
         let mut content = format!("Subject: {uid}\r\n\r\n").into_bytes();
         let mut noise = vec![0; if uid == uids[0] { 600_000 } else { 10 }];
         blake3::Hasher::new().finalize_xof().fill(&mut noise);
         content.extend(noise);
-        ForeignMessage {
-            uid: UidChoice::Keep(uid),
-            flags: Flags::default(),
-            date: None,
-            content,
-        }
+        ForeignMessage { uid: UidChoice::Keep(uid), flags: Flags::default(), date: None, content }
     });
     for outcome in [AddOutcome::Added, AddOutcome::Present] {
         let added = mail.add_messages(&inbox, messages.to_vec()).await.unwrap();
@@ -383,15 +346,8 @@ async fn import(socket: &Path) {
         uidl: Uidl::parse(format!("old.{uid}").as_bytes()).unwrap(),
     });
     mail.set_uidls(&inbox, uidls.into()).await.unwrap();
-    let read = mail
-        .read_messages(&inbox, uids.into_iter().collect())
-        .await
-        .unwrap();
-    assert!(
-        read.iter()
-            .map(|of| &of.content)
-            .eq(messages.iter().map(|of| &of.content))
-    );
+    let read = mail.read_messages(&inbox, uids.into_iter().collect()).await.unwrap();
+    assert!(read.iter().map(|of| &of.content).eq(messages.iter().map(|of| &of.content)));
 }
 
 #[test]
@@ -420,16 +376,9 @@ fn imported_uids_and_uidls_are_served_and_restored() {
     let node = &machines.nodes[0];
     // The data directory is named like the configuration file.
     let socket = node.config().with_extension("").join("admin.sock");
-    tokio::runtime::Runtime::new()
-        .unwrap()
-        .block_on(import(&socket));
+    tokio::runtime::Runtime::new().unwrap().block_on(import(&socket));
     append(&mut login(node), "INBOX", "new");
-    let uidls = || -> Vec<_> {
-        pop3_names(node)
-            .iter()
-            .map(|of| of.trim().to_owned())
-            .collect()
-    };
+    let uidls = || -> Vec<_> { pop3_names(node).iter().map(|of| of.trim().to_owned()).collect() };
     let expected = ["1 old.8", "2 old.5", "3 old.3", "4 0000004d0000000c"];
     assert_eq!(uidls(), expected);
 
@@ -482,10 +431,7 @@ fn domain_or_selected_messages_are_restored_and_bad_arguments_explained() {
         (&[][..], "--key backup.key"),
         (&["--key", &other_key], "cannot decrypt"),
         (&["--key", &key, "--at", "soon"], "yesterday 14:00"),
-        (
-            &["--key", &key, "--at", "2020-01-01"],
-            "can be restored is --at",
-        ),
+        (&["--key", &key, "--at", "2020-01-01"], "can be restored is --at"),
     ] {
         let (code, _, said) = node.run(&[&restore[..], mistake].concat());
         assert!(code != 0 && said.contains(advice), "{mistake:?}: {said}");
@@ -508,15 +454,10 @@ fn domain_or_selected_messages_are_restored_and_bad_arguments_explained() {
     let uses = login(node).tagged("g", r#"LIST (SPECIAL-USE) "" (Archive Sent)"#);
     let uses: Vec<&str> = uses.lines().filter(|line| line.starts_with('*')).collect();
     assert_eq!(uses, [r#"* LIST (\Sent) "/" Archive"#]);
-    let account = node
-        .done(&["account", "show", USER, "--json"])
-        .replace(' ', "");
+    let account = node.done(&["account", "show", USER, "--json"]).replace(' ', "");
     assert!(account.contains("\"quota_messages\":2"), "{account}");
     assert!(node.done(&["alias", "list"]).contains("info@example.test"));
-    assert!(
-        node.done(&["domain", "list"]).contains(USER),
-        "the catch-all"
-    );
+    assert!(node.done(&["domain", "list"]).contains(USER), "the catch-all");
 
     node.done(&["backup", "prune", "--from", &backup]);
     let kept = node.done(&["backup", "list", "--from", &backup]);
@@ -566,9 +507,7 @@ fn restore_finds_a_renamed_account_and_recreates_its_aliases() {
     assert_eq!(routes(), (3, true));
     node.done(&["backup", "key", &key]);
     node.done(&["backup", "create", "--to", &backup, "--recipient", &key]);
-    let list = node
-        .json(&["backup", "list", "--from", &backup, "--json"])
-        .unwrap();
+    let list = node.json(&["backup", "list", "--from", &backup, "--json"]).unwrap();
     let name = list["snapshots"][0]["id"].as_str().unwrap();
     let from = ["--from", &backup, "--key", &key, "--at", name];
     let restore = |what: &[&str]| node.done(&[&["restore"], what, &from].concat());
@@ -581,10 +520,7 @@ fn restore_finds_a_renamed_account_and_recreates_its_aliases() {
     assert!(said.contains("2 messages were restored"), "{said}");
     assert_eq!(message_count(node, RENAMED, "Copies"), 2);
     let said = restore(&["account", USER]);
-    assert!(
-        said.contains(&format!("none of these are missing from {RENAMED}")),
-        "{said}"
-    );
+    assert!(said.contains(&format!("none of these are missing from {RENAMED}")), "{said}");
     let said = refused(&["account", USER, "--search", "nowhere"]);
     assert!(said.contains("nothing was restored"), "{said}");
 
@@ -598,16 +534,9 @@ fn restore_finds_a_renamed_account_and_recreates_its_aliases() {
     add(USER);
     let said = refused(&["account", USER]);
     assert!(said.contains("belongs to another account"), "{said}");
-    let domain = [
-        &["restore", "domain", "example.test", "--dry-run"][..],
-        &from,
-    ]
-    .concat();
+    let domain = [&["restore", "domain", "example.test", "--dry-run"][..], &from].concat();
     let (code, printed, _) = node.run(&domain);
-    assert!(
-        code == 1 && printed.contains(BOB) && printed.contains("NOT RESTORED"),
-        "{printed}"
-    );
+    assert!(code == 1 && printed.contains(BOB) && printed.contains("NOT RESTORED"), "{printed}");
     assert_eq!(message_count(node, USER, "INBOX"), 0);
     let said = node.done(&[&domain[..], &["--by-address"]].concat());
     assert!(said.contains("lacks 4"), "{said}");
@@ -642,9 +571,7 @@ fn empty_restore_suggests_the_deleted_since_option() {
         ["backup", "backup.key"].map(|name| machines.data(name).display().to_string());
     let made = machines.nodes[0].json(&["backup", "key", &key, "--json"]);
     let public = &made.unwrap()["public_key"];
-    machines.nodes[0].configure(&format!(
-        "[backup]\nto = \"{backup}\"\nrecipients = [{public}]\n"
-    ));
+    machines.nodes[0].configure(&format!("[backup]\nto = \"{backup}\"\nrecipients = [{public}]\n"));
     start_with_user(&mut machines.nodes[0]);
     let node = &machines.nodes[0];
     until("the first snapshot", || {
@@ -707,45 +634,25 @@ fn restore_lists_removed_accounts_and_explains_wrong_repository_or_key() {
     let (_, at) = said.split_once("add --at ").expect(&said);
     let at = at.split_whitespace().next().unwrap();
     let (code, _, said) = node.run(&domain);
-    assert!(
-        code == 0 && said.contains(USER) && said.contains(at),
-        "{said}"
-    );
+    assert!(code == 0 && said.contains(USER) && said.contains(at), "{said}");
     let said = node.done(&[&account[..], &["--at", at]].concat());
     assert!(said.contains("1 message was restored"), "{said}");
     let (code, _, said) = node.run(&domain);
     assert!(code == 0 && !said.contains(USER), "{said}");
 
     let said = node.refused(&["restore", "account", USER, "--from", &typo, "--key", &key]);
-    assert!(
-        said.contains("Check the path") && !said.contains("--init"),
-        "{said}"
-    );
+    assert!(said.contains("Check the path") && !said.contains("--init"), "{said}");
 
     node.done(&["backup", "key", &new_key]);
     node.done(&["backup", "create", "--to", &backup, "--recipient", &new_key]);
     let (code, _, said) = node.run(&account);
-    assert!(
-        code == 1 && said.contains("use the matching key"),
-        "{code}: {said}"
-    );
+    assert!(code == 1 && said.contains("use the matching key"), "{code}: {said}");
 
-    let list = node
-        .json(&["backup", "list", "--from", &backup, "--json"])
-        .unwrap();
+    let list = node.json(&["backup", "list", "--from", &backup, "--json"]).unwrap();
     let ids = list["snapshots"].as_array().unwrap().iter();
     let ids: Vec<&str> = ids.map(|of| of["id"].as_str().unwrap()).collect();
     fs::write(format!("{backup}/snapshots/{}", ids[0]), "damaged").unwrap();
-    let verify = [
-        "backup",
-        "verify",
-        "--restore",
-        "1",
-        "--from",
-        &backup,
-        "--key",
-        &new_key,
-    ];
+    let verify = ["backup", "verify", "--restore", "1", "--from", &backup, "--key", &new_key];
     let (_, printed, said) = node.run(&verify);
     assert!(said.contains(ids[0]), "{said}");
     assert!(!printed.contains("Restore test passed"), "{printed}");

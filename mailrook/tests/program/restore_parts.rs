@@ -12,12 +12,7 @@ use crate::{
 /// Set in the process that has its own mount namespace.
 const UNSHARED: &str = "MAILROOK_TEST_UNSHARED";
 /// One account for each shard.
-const USERS: [&str; 4] = [
-    "a@example.test",
-    "b@example.test",
-    "c@example.test",
-    "d@example.test",
-];
+const USERS: [&str; 4] = ["a@example.test", "b@example.test", "c@example.test", "d@example.test"];
 const PASSWORD: &str = "correct horse";
 /// Messages per account, each with 1 MiB that cannot be compressed.
 const MESSAGES: usize = 10;
@@ -32,14 +27,8 @@ fn login(node: &Node, user: &str) -> Session {
 
 fn append(imap: &mut Session, subject: &str, bytes: usize) {
     let mut noise = vec![0_u8; bytes];
-    blake3::Hasher::new()
-        .update(subject.as_bytes())
-        .finalize_xof()
-        .fill(&mut noise);
-    let lines: Vec<String> = noise
-        .chunks(720)
-        .map(|line| STANDARD.encode(line))
-        .collect();
+    blake3::Hasher::new().update(subject.as_bytes()).finalize_xof().fill(&mut noise);
+    let lines: Vec<String> = noise.chunks(720).map(|line| STANDARD.encode(line)).collect();
     let text = format!("Subject: {subject}\r\n\r\n{}\r\n", lines.join("\r\n"));
     let reply = imap.tagged("b", &format!("APPEND INBOX {{{}+}}\r\n{text}", text.len()));
     assert!(reply.contains("b OK"), "{reply}");
@@ -75,10 +64,9 @@ fn start_site(node: &mut Node) -> [blake3::Hash; 4] {
 
 #[test]
 fn no_store_is_created_beside_a_restore() {
-    for (folder, advice) in [
-        ("n1/store.restoring", "run it again"),
-        ("n1/store.restored", "has restored its part"),
-    ] {
+    for (folder, advice) in
+        [("n1/store.restoring", "run it again"), ("n1/store.restored", "has restored its part")]
+    {
         let machines = Machines::new(1);
         let node = &machines.nodes[0];
         node.done(&["cluster", "init"]);
@@ -100,10 +88,7 @@ fn mount_small_disk(data_dir: &Path) {
     fs::create_dir(data_dir).unwrap();
     let script =
         format!("mount -t tmpfs -o size={DISK_MIB}m,mode=700 tmpfs \"$0\" && chown nobody: \"$0\"");
-    let status = Command::new("sh")
-        .args(["-c", &script])
-        .arg(data_dir)
-        .status();
+    let status = Command::new("sh").args(["-c", &script]).arg(data_dir).status();
     assert!(status.unwrap().success());
 }
 
@@ -149,11 +134,7 @@ fn restore_onto_small_disks() {
     assert!(said.contains("--part 1/"), "{said}");
     // The fifth machine repeats a part by mistake.
     thread::scope(|scope| {
-        for (node, part) in machines
-            .nodes
-            .iter()
-            .zip(["1/4", "2/4", "3/4", "4/4", "2/4"])
-        {
+        for (node, part) in machines.nodes.iter().zip(["1/4", "2/4", "3/4", "4/4", "2/4"]) {
             scope.spawn(move || node.done(&[&restore[..], &["--part", part]].concat()));
         }
     });
@@ -178,11 +159,7 @@ fn restore_onto_small_disks() {
     machines.nodes[..4].iter().for_each(Node::until_ready);
     until("one replica of each group, and no plan for more", || {
         let status = machines.nodes[0].json(&["status", "--json"])?;
-        let is_empty = |list: &str| {
-            status["cluster"][list]
-                .as_array()
-                .is_some_and(Vec::is_empty)
-        };
+        let is_empty = |list: &str| status["cluster"][list].as_array().is_some_and(Vec::is_empty);
         let is_settled = is_empty("under_replicated") && is_empty("healing");
         (is_settled && status["cluster"]["copies"] == 1)
             .then_some(())
@@ -223,10 +200,7 @@ fn replace_second_part(machines: &mut Machines) {
     let new = &machines.nodes[4];
     new.until_ready();
     let after = inbox_numbers(new, "UIDNEXT");
-    assert!(
-        after.iter().zip(&before).all(|(now, then)| now >= then),
-        "{before:?} {after:?}"
-    );
+    assert!(after.iter().zip(&before).all(|(now, then)| now >= then), "{before:?} {after:?}");
     let messages: usize = inbox_numbers(new, "MESSAGES").iter().sum();
     assert_eq!(messages, 4 * MESSAGES + 3);
 }

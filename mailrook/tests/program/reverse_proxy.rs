@@ -15,10 +15,8 @@ use crate::{
     harness::{HeldPorts, Session, failing_dns, outcome},
 };
 
-const MANUAL: &str = concat!(
-    env!("CARGO_MANIFEST_DIR"),
-    "/../docs/guides/operations/reverse-proxy.md"
-);
+const MANUAL: &str =
+    concat!(env!("CARGO_MANIFEST_DIR"), "/../docs/guides/operations/reverse-proxy.md");
 const USER: &str = "a@example.test";
 const PASSWORD: &str = "correct horse battery";
 
@@ -89,11 +87,7 @@ fn forward(proxy: &mut Session, client: &str, password: &str) -> String {
 }
 
 fn check_forwarder_warning(node: &Node) {
-    let warns = || {
-        node.run(&["status", "--json"])
-            .1
-            .contains("forwarder's address, 127.0.0.1")
-    };
+    let warns = || node.run(&["status", "--json"]).1.contains("forwarder's address, 127.0.0.1");
     for name in ["one.test", "two.test", "three.test"] {
         assert!(!warns());
         let (mut smtp, _) = Session::open(node.port("smtp"));
@@ -129,9 +123,7 @@ fn proxy_names_each_client_and_a_forwarder_is_reported() {
     until("the log names the client", || {
         let log = node.log();
         let is_named = log.contains("peer=192.0.2.2:0}: login failed client=192.0.2.2");
-        (is_named && !log.contains("}:session{"))
-            .then_some(())
-            .ok_or(log)
+        (is_named && !log.contains("}:session{")).then_some(()).ok_or(log)
     });
     check_forwarder_warning(node);
 }
@@ -139,28 +131,15 @@ fn proxy_names_each_client_and_a_forwarder_is_reported() {
 /// Makes the webmail's requests through the proxy on `port`, from the address `client`.
 fn use_webmail(machines: &Machines, port: u16, client: &str) {
     until("the proxy listens", || {
-        TcpStream::connect(("127.0.0.1", port))
-            .map(drop)
-            .map_err(|error| error.to_string())
+        TcpStream::connect(("127.0.0.1", port)).map(drop).map_err(|error| error.to_string())
     });
     let origin = format!("https://localhost:{port}");
     let request = |path: &str| {
         let mut curl = curl(client, &format!("{origin}{path}"));
         curl.arg("--cacert").arg(machines.data("fullchain.pem"));
         curl.arg("--cookie").arg(machines.data("cookies"));
-        curl.args([
-            "--ipv4",
-            "-H",
-            "X-Mailrook: 1",
-            "-H",
-            "Content-Type: application/json",
-        ]);
-        curl.args([
-            "-H",
-            "X-Forwarded-For: 192.0.2.66",
-            "-H",
-            &format!("Origin: {origin}"),
-        ]);
+        curl.args(["--ipv4", "-H", "X-Mailrook: 1", "-H", "Content-Type: application/json"]);
+        curl.args(["-H", "X-Forwarded-For: 192.0.2.66", "-H", &format!("Origin: {origin}")]);
         curl
     };
     assert!(response(&mut request("/")).contains("text/html"));
@@ -172,10 +151,7 @@ fn use_webmail(machines: &Machines, port: u16, client: &str) {
     );
     assert!(login.contains("; Secure"), "{login}");
     let session = response(&mut request("/jmap/session"));
-    assert!(
-        session.contains(&format!("{origin}/jmap/upload/")),
-        "{session}"
-    );
+    assert!(session.contains(&format!("{origin}/jmap/upload/")), "{session}");
 
     // More than nginx accepts by default.
     fs::write(machines.data("upload"), vec![b'x'; 2_000_000]).unwrap();
@@ -186,10 +162,8 @@ fn use_webmail(machines: &Machines, port: u16, client: &str) {
         response(request(&format!("/jmap/upload/{account}")).args(["--data-binary", &file]));
     assert!(uploaded.contains("\"size\":2000000"), "{uploaded}");
 
-    let _events = stream_until(
-        &mut request("/jmap/events?types=Email&closeafter=no&ping=0"),
-        "retry:",
-    );
+    let _events =
+        stream_until(&mut request("/jmap/events?types=Email&closeafter=no&ping=0"), "retry:");
     let mut handshake = request("/jmap/ws");
     for header in [
         "Connection: Upgrade",
@@ -200,15 +174,9 @@ fn use_webmail(machines: &Machines, port: u16, client: &str) {
     ] {
         handshake.args(["-H", header]);
     }
-    let _socket = stream_until(
-        handshake.args(["--http1.1", "--dump-header", "-"]),
-        "HTTP/1.1 101",
-    );
+    let _socket = stream_until(handshake.args(["--http1.1", "--dump-header", "-"]), "HTTP/1.1 101");
     let sessions = machines.nodes[0].done(&["session", "list", "--json"]);
-    assert!(
-        sessions.contains(client) && !sessions.contains("192.0.2.66"),
-        "{sessions}"
-    );
+    assert!(sessions.contains(client) && !sessions.contains("192.0.2.66"), "{sessions}");
 }
 
 #[test]
@@ -221,9 +189,7 @@ fn webmail_works_behind_the_manuals_nginx_and_caddy() {
     let run = |program: &str, arguments: &str| {
         let mut command = Command::new(program);
         command.args(arguments.split(' ')).current_dir(&folder);
-        command
-            .env("XDG_DATA_HOME", &folder)
-            .env("XDG_CONFIG_HOME", &folder);
+        command.env("XDG_DATA_HOME", &folder).env("XDG_CONFIG_HOME", &folder);
         Process(command.spawn().unwrap())
     };
     let certificate = "req -x509 -newkey ec -pkeyopt ec_paramgen_curve:P-256 -nodes -subj /CN=localhost \
@@ -234,9 +200,7 @@ fn webmail_works_behind_the_manuals_nginx_and_caddy() {
         .replace("/etc/letsencrypt/live/mail.example.org/", "")
         .replace("listen 443", &format!("listen 127.0.0.1:{nginx}"));
     let modules = ["client_body", "proxy", "fastcgi", "uwsgi", "scgi"];
-    let paths = modules
-        .map(|name| format!("{name}_temp_path {name};"))
-        .concat();
+    let paths = modules.map(|name| format!("{name}_temp_path {name};")).concat();
     let config = format!(
         "daemon off; master_process off; pid nginx.pid; events {{}} http {{ access_log off; {paths} {server} }}"
     );

@@ -52,11 +52,9 @@ async fn new_nodes_wait_for_spf_and_stay_synced_when_another_dies() {
     assert_eq!(nodes[0].run(&["status", "--safe-to-stop"]).0, 3);
     for node in &nodes[..2] {
         assert_eq!(http(node.port("http"), "/safe-to-stop").0, 503);
-        until("a synced survivor", || {
-            match http(node.port("http"), "/readyz/synced") {
-                (200, _) => Ok(()),
-                (_, why) => Err(why),
-            }
+        until("a synced survivor", || match http(node.port("http"), "/readyz/synced") {
+            (200, _) => Ok(()),
+            (_, why) => Err(why),
         });
         let log = node.log();
         assert!(!log.contains("ended before the shutdown"), "{log}");

@@ -34,10 +34,7 @@ impl Rspamd {
         let mut command = Command::new("/usr/bin/rspamd");
         command.args(["-f", "-i", "-c"]).arg(dir.join("conf"));
         let log = fs::File::create(dir.join("log")).unwrap();
-        command
-            .stdin(Stdio::null())
-            .stdout(log.try_clone().unwrap())
-            .stderr(log);
+        command.stdin(Stdio::null()).stdout(log.try_clone().unwrap()).stderr(log);
         let rspamd = Rspamd(command.process_group(0).spawn().unwrap());
         until("rspamd listens", || {
             let stream = TcpStream::connect(("127.0.0.1", port));

@@ -52,10 +52,7 @@ fn mail_rule_rejects_or_holds_mail_until_removed() {
     let id = added["rule"]["id"].as_str().unwrap();
     assert!(done(&dev, add).starts_with("Nothing changed."));
     let changed = done(&dev, &format!("{add} --expires 2w"));
-    assert!(
-        changed.starts_with(&format!("Changed rule {id}")),
-        "{changed}"
-    );
+    assert!(changed.starts_with(&format!("Changed rule {id}")), "{changed}");
     let reply = send(&dev, "a@mx.spam.example", user, "x");
     assert_eq!(reply.trim(), format!("550 5.7.1 Go-away (rule {id})"));
     until_output(&dev, "rule list", |rules| {
@@ -66,10 +63,7 @@ fn mail_rule_rejects_or_holds_mail_until_removed() {
     let test = format!("rule test --sender boss@spam.example --recipient {user}");
     let said = done(&dev, &test);
     assert!(said.starts_with(&format!("{user}: reject")), "{said}");
-    assert!(
-        said.contains("neither SPF nor DKIM authenticates"),
-        "{said}"
-    );
+    assert!(said.contains("neither SPF nor DKIM authenticates"), "{said}");
     let said = done(&dev, &format!("{test} --proven"));
     assert!(said.starts_with(&format!("{user}: allow")), "{said}");
 
@@ -82,10 +76,7 @@ fn mail_rule_rejects_or_holds_mail_until_removed() {
     let has_mail = |output: &Value| output.to_string().contains("\"messages\":1");
     assert!(done(&dev, "queue list --state held").contains(user));
     let listed = done(&dev, "queue list --reason rule");
-    assert!(
-        listed.contains("Your Invoice") && listed.contains("  rule ("),
-        "{listed}"
-    );
+    assert!(listed.contains("Your Invoice") && listed.contains("  rule ("), "{listed}");
     assert!(done(&dev, "queue release --reason restore").contains("No matching mail"));
     assert!(!has_mail(&json(&dev, &mailboxes)));
     done(&dev, "queue release --state held");
@@ -104,11 +95,7 @@ fn restricted_alias_accepts_only_permitted_senders_even_after_a_rename() {
     ] {
         done(&dev, line);
     }
-    assert_eq!(
-        dev.admin(&["alias", "senders", "all@a.test", "anm@a.test"])
-            .0,
-        1
-    );
+    assert_eq!(dev.admin(&["alias", "senders", "all@a.test", "anm@a.test"]).0, 1);
     let set = "alias senders all@a.test Ann@a.test @Partner.example";
     done(&dev, set);
     assert!(done(&dev, set).starts_with("Nothing changed."));

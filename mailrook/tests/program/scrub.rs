@@ -21,14 +21,10 @@ fn start_with_message(count: u16) -> Machines {
     first.done(&["domain", "add", "example.test"]);
     let add = ["account", "add", USER, "--password-stdin"];
     assert_eq!(first.run_typing(&add, PASSWORD).0, 0);
-    let noise: Vec<String> = (0..100)
-        .map(|line| blake3::hash(&[line]).to_string())
-        .collect();
+    let noise: Vec<String> = (0..100).map(|line| blake3::hash(&[line]).to_string()).collect();
     deliver(first.port("smtp"), USER, &noise.join("\r\n"));
     if count > 1 {
-        until("equal replicas", || {
-            first.json(&["cluster", "verify", "--json"]).map(drop)
-        });
+        until("equal replicas", || first.json(&["cluster", "verify", "--json"]).map(drop));
     }
     machines
 }
@@ -41,11 +37,7 @@ fn damage_message(machines: &mut Machines, number: u16) {
     node.stop();
     let mut blobs = files_below(&groups);
     blobs.retain(|path| path.extension().is_some_and(|end| end == "blob"));
-    let blob = fs::File::options()
-        .read(true)
-        .write(true)
-        .open(&blobs[0])
-        .unwrap();
+    let blob = fs::File::options().read(true).write(true).open(&blobs[0]).unwrap();
     let (mut byte, middle) = ([0], blob.metadata().unwrap().len() / 2);
     blob.read_exact_at(&mut byte, middle).unwrap();
     blob.write_all_at(&[byte[0] ^ 1], middle).unwrap();
@@ -57,9 +49,7 @@ fn start_with_damage(count: u16) -> Machines {
     let mut machines = start_with_message(count);
     damage_message(&mut machines, count);
     let last = machines.nodes.last().unwrap();
-    until("a scrub on all nodes", || {
-        last.json(&["cluster", "scrub", "--json"]).map(drop)
-    });
+    until("a scrub on all nodes", || last.json(&["cluster", "scrub", "--json"]).map(drop));
     machines
 }
 
@@ -82,13 +72,8 @@ fn scrub_repairs_a_flipped_bit_from_other_replicas() {
     until_status_says(first, "scrub: last full pass at 2");
     until_status_says(damaged, ", 1 chunk repaired");
     let metrics = http(damaged.port("http"), "/metrics").1;
-    assert!(
-        metrics.contains("\nmailrook_scrub_repaired_chunks_total 1\n"),
-        "{metrics}"
-    );
-    until("equal replicas", || {
-        first.json(&["cluster", "verify", "--json"]).map(drop)
-    });
+    assert!(metrics.contains("\nmailrook_scrub_repaired_chunks_total 1\n"), "{metrics}");
+    until("equal replicas", || first.json(&["cluster", "verify", "--json"]).map(drop));
     assert!(!damaged.log().contains("replica was stopped"));
 }
 
@@ -107,10 +92,7 @@ fn message_that_is_damaged_on_a_majority_is_read_and_repaired() {
         imap.tagged("b", "EXAMINE INBOX");
         let reply = imap.tagged("c", "FETCH 1 BODY.PEEK[]");
         let last_line = blake3::hash(&[99]).to_string();
-        assert!(
-            reply.contains(&last_line) && reply.contains("c OK"),
-            "{reply}"
-        );
+        assert!(reply.contains(&last_line) && reply.contains("c OK"), "{reply}");
     }
     for node in &machines.nodes[1..] {
         until_status_says(node, ", 1 chunk repaired");
@@ -126,14 +108,7 @@ fn scrub_of_a_single_node_names_the_damaged_message() {
     assert!(printed.contains("there is no other replica"), "{printed}");
     let status = node.json(&["status", "--json"]).unwrap();
     let is_of_disk = |problem: &Value| problem["subsystem"] == "disk";
-    assert!(
-        status["problems"]
-            .as_array()
-            .unwrap()
-            .iter()
-            .any(is_of_disk),
-        "{status}"
-    );
+    assert!(status["problems"].as_array().unwrap().iter().any(is_of_disk), "{status}");
     deliver(node.port("smtp"), USER, "The rest is still served.");
 }
 
@@ -162,10 +137,7 @@ fn backup_omits_a_damaged_message_and_a_restore_repairs_it() {
     node.until_ready();
 
     let (code, _, said) = back_up(node, &later);
-    assert!(
-        code == 1 && said.contains("UID 1 in INBOX of a@example.test"),
-        "{said}"
-    );
+    assert!(code == 1 && said.contains("UID 1 in INBOX of a@example.test"), "{said}");
     let (code, printed, _) = node.run(&["backup", "verify", "--from", &later, "--key", &key]);
     assert!(code == 1 && printed.contains("INBOX, UID 1"), "{printed}");
 
@@ -173,15 +145,9 @@ fn backup_omits_a_damaged_message_and_a_restore_repairs_it() {
     let restore =
         |from: &str| node.run(&["restore", "account", USER, "--from", from, "--key", &key]);
     let (code, printed, said) = restore(&later);
-    assert!(
-        code == 1 && printed.contains("stays damaged"),
-        "{printed}{said}"
-    );
+    assert!(code == 1 && printed.contains("stays damaged"), "{printed}{said}");
     let (code, printed, said) = restore(&intact);
-    assert!(
-        code == 0 && printed.contains("Repaired 1 damaged"),
-        "{printed}{said}"
-    );
+    assert!(code == 0 && printed.contains("Repaired 1 damaged"), "{printed}{said}");
 
     let (mut imap, _) = Session::open(node.port("imap"));
     imap.tagged("a", &format!("LOGIN {USER} \"{PASSWORD}\""));
@@ -214,14 +180,8 @@ fn copy_of_a_damaged_message_stops_nothing() {
         &[
             ("SELECT INBOX", "b OK"),
             ("COPY 1 INBOX", "b OK"),
-            (
-                "MOVE 1 \"Other Users/b@example.test/INBOX\"",
-                "b NO [CORRUPTION]",
-            ),
-            (
-                "COPY 1 \"Other Users/b@example.test/INBOX\"",
-                "b NO [CORRUPTION]",
-            ),
+            ("MOVE 1 \"Other Users/b@example.test/INBOX\"", "b NO [CORRUPTION]"),
+            ("COPY 1 \"Other Users/b@example.test/INBOX\"", "b NO [CORRUPTION]"),
             ("SELECT INBOX", "* 2 EXISTS"),
         ],
     );

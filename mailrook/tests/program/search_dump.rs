@@ -7,11 +7,7 @@ use crate::harness::{Dev, Session, files_below};
 #[test]
 fn search_index_is_saved_at_shutdown_and_loaded_at_startup() {
     let dir = tempfile::tempdir().unwrap();
-    let has_dump = || {
-        files_below(dir.path())
-            .iter()
-            .any(|file| file.ends_with("search-index"))
-    };
+    let has_dump = || files_below(dir.path()).iter().any(|file| file.ends_with("search-index"));
     for is_restart in [false, true] {
         assert_eq!(has_dump(), is_restart);
         let arguments = ["--plaintext", "--data", dir.path().to_str().unwrap()];
@@ -36,10 +32,7 @@ fn search_index_is_saved_at_shutdown_and_loaded_at_startup() {
         }
         assert!(imap("SEARCH TEXT needle").contains("* SEARCH 513"));
         imap("LOGOUT");
-        assert_eq!(
-            dev.log().contains("loaded the saved search index"),
-            is_restart
-        );
+        assert_eq!(dev.log().contains("loaded the saved search index"), is_restart);
         assert_eq!(dev.end(Signal::TERM), Some(0));
     }
 }

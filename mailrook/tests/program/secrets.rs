@@ -31,24 +31,12 @@ fn passwords_appear_in_no_log_or_data_file() {
         "--password-stdin",
         "--config",
     ]);
-    let mut waiting = command
-        .arg(dev.config())
-        .stdin(Stdio::piped())
-        .stdout(Stdio::null())
-        .spawn()
-        .unwrap();
-    waiting
-        .stdin
-        .as_mut()
-        .unwrap()
-        .write_all(PASSWORD.as_bytes())
-        .unwrap();
+    let mut waiting =
+        command.arg(dev.config()).stdin(Stdio::piped()).stdout(Stdio::null()).spawn().unwrap();
+    waiting.stdin.as_mut().unwrap().write_all(PASSWORD.as_bytes()).unwrap();
     for file in ["cmdline", "environ"] {
         let shown = std::fs::read(format!("/proc/{}/{file}", waiting.id())).unwrap();
-        assert!(
-            !String::from_utf8_lossy(&shown).contains(PASSWORD),
-            "{file}"
-        );
+        assert!(!String::from_utf8_lossy(&shown).contains(PASSWORD), "{file}");
     }
     drop(waiting.stdin.take());
     assert!(waiting.wait().unwrap().success());
@@ -70,13 +58,7 @@ fn passwords_appear_in_no_log_or_data_file() {
         &log[..log.len().min(2000)]
     );
     assert_eq!(dev.end(Signal::TERM), Some(0));
-    for secret in [
-        PASSWORD,
-        PLAIN,
-        "not-the-password",
-        "bm90LXRoZS1wYXNzd29yZ",
-        "SCRAM-SHA-256$",
-    ] {
+    for secret in [PASSWORD, PLAIN, "not-the-password", "bm90LXRoZS1wYXNzd29yZ", "SCRAM-SHA-256$"] {
         let at = log.find(secret);
         assert_eq!(
             at,
@@ -89,9 +71,7 @@ fn passwords_appear_in_no_log_or_data_file() {
     // has one.
     for file in files_below(&data) {
         let content = std::fs::read(&file).unwrap();
-        let found = content
-            .windows(PASSWORD.len())
-            .any(|window| window == PASSWORD.as_bytes());
+        let found = content.windows(PASSWORD.len()).any(|window| window == PASSWORD.as_bytes());
         assert!(!found, "{} holds the password", file.display());
     }
 }

@@ -44,23 +44,14 @@ fn serve(config: &Path) -> Command {
 fn wait_until_it_answers(child: &mut Child, config: &Path) {
     let begin = Instant::now();
     loop {
-        let (code, _, said) = outcome(
-            &mailrook(&["session", "list", "--config"])
-                .arg(config)
-                .output()
-                .unwrap(),
-        );
+        let (code, _, said) =
+            outcome(&mailrook(&["session", "list", "--config"]).arg(config).output().unwrap());
         if code == 0 {
             return;
         }
         if let Some(status) = child.try_wait().unwrap() {
             let mut log = String::new();
-            child
-                .stderr
-                .take()
-                .unwrap()
-                .read_to_string(&mut log)
-                .unwrap();
+            child.stderr.take().unwrap().read_to_string(&mut log).unwrap();
             panic!("it ended with {status}\n{log}");
         }
         assert!(begin.elapsed() < Duration::from_secs(60), "{said}");
@@ -73,28 +64,16 @@ fn wait_until_it_answers(child: &mut Child, config: &Path) {
 fn server_drops_root_privileges() {
     assert!(is_root(), "[skip: needs root]");
     // The user `nobody` must be able to enter it.
-    let folder = tempfile::Builder::new()
-        .prefix("mailrook-test-")
-        .tempdir()
+    let folder = tempfile::Builder::new().prefix("mailrook-test-").tempdir().unwrap();
+    fs::set_permissions(folder.path(), std::os::unix::fs::PermissionsExt::from_mode(0o755))
         .unwrap();
-    fs::set_permissions(
-        folder.path(),
-        std::os::unix::fs::PermissionsExt::from_mode(0o755),
-    )
-    .unwrap();
     let (config, _port) = write_config(folder.path(), "");
     let (code, _, said) = outcome(&serve(&config).output().unwrap());
-    assert!(
-        code == 1 && said.contains("started as root without `user`"),
-        "{said}"
-    );
+    assert!(code == 1 && said.contains("started as root without `user`"), "{said}");
     let (config, _port) = write_config(folder.path(), "user = \"no-such-user\"");
     let (code, _, said) = outcome(&serve(&config).output().unwrap());
     assert!(code == 1 && said.contains("there is no user"), "{said}");
-    assert!(
-        !folder.path().join("data").exists(),
-        "it began before it was sure"
-    );
+    assert!(!folder.path().join("data").exists(), "it began before it was sure");
 
     let (config, _port) = write_config(folder.path(), "user = \"nobody\"");
     let mut child = serve(&config).stderr(Stdio::piped()).spawn().unwrap();
@@ -106,29 +85,16 @@ fn server_drops_root_privileges() {
             Err(_) if !path.exists() => continue,
             status => status.unwrap(),
         };
-        let ids: Vec<&str> = status
-            .lines()
-            .filter(|l| l.starts_with("Uid:") || l.starts_with("Gid:"))
-            .collect();
-        assert!(
-            ids.iter().all(|line| !line.split('\t').any(|id| id == "0")),
-            "{ids:?}"
-        );
+        let ids: Vec<&str> =
+            status.lines().filter(|l| l.starts_with("Uid:") || l.starts_with("Gid:")).collect();
+        assert!(ids.iter().all(|line| !line.split('\t').any(|id| id == "0")), "{ids:?}");
     }
     let data = fs::metadata(folder.path().join("data")).unwrap();
     assert_eq!((data.uid(), data.mode() & 0o777), (65534, 0o700));
-    let (code, _, _) = outcome(
-        &mailrook(&["domain", "add", "a.test", "--config"])
-            .arg(&config)
-            .output()
-            .unwrap(),
-    );
+    let (code, _, _) =
+        outcome(&mailrook(&["domain", "add", "a.test", "--config"]).arg(&config).output().unwrap());
     assert_eq!(code, 0);
-    kill_process(
-        Pid::from_raw(child.id().cast_signed()).unwrap(),
-        Signal::TERM,
-    )
-    .unwrap();
+    kill_process(Pid::from_raw(child.id().cast_signed()).unwrap(), Signal::TERM).unwrap();
     assert_eq!(wait(&mut child), Some(0));
 }
 
@@ -139,11 +105,8 @@ fn server_drops_root_privileges() {
 fn unix_socket_is_owned_by_the_unprivileged_user() {
     assert!(is_root(), "[skip: needs root]");
     let folder = tempfile::tempdir().unwrap();
-    fs::set_permissions(
-        folder.path(),
-        std::os::unix::fs::PermissionsExt::from_mode(0o755),
-    )
-    .unwrap();
+    fs::set_permissions(folder.path(), std::os::unix::fs::PermissionsExt::from_mode(0o755))
+        .unwrap();
     let (config, _port) = write_config(folder.path(), "user = \"nobody\"");
     let socket = folder.path().join("lmtp.sock");
     let lmtp = format!("[listen]\nlmtp = [\"unix:{}\"]\n", socket.display());
@@ -162,15 +125,8 @@ fn unix_socket_is_owned_by_the_unprivileged_user() {
     let found = fs::symlink_metadata(&socket).unwrap();
     let data = fs::metadata(folder.path().join("data")).unwrap();
     assert_ne!((found.uid(), found.gid()), (0, 0));
-    assert_eq!(
-        (found.uid(), found.gid(), found.mode() & 0o777),
-        (data.uid(), data.gid(), 0o660)
-    );
-    kill_process(
-        Pid::from_raw(child.id().cast_signed()).unwrap(),
-        Signal::TERM,
-    )
-    .unwrap();
+    assert_eq!((found.uid(), found.gid(), found.mode() & 0o777), (data.uid(), data.gid(), 0o660));
+    kill_process(Pid::from_raw(child.id().cast_signed()).unwrap(), Signal::TERM).unwrap();
     assert_eq!(wait(&mut child), Some(0));
 }
 
@@ -178,26 +134,19 @@ fn unix_socket_is_owned_by_the_unprivileged_user() {
 #[test]
 fn sd_notify_reports_ready_reloading_and_stopping() {
     let folder = tempfile::tempdir().unwrap();
-    fs::set_permissions(
-        folder.path(),
-        std::os::unix::fs::PermissionsExt::from_mode(0o777),
-    )
-    .unwrap();
+    fs::set_permissions(folder.path(), std::os::unix::fs::PermissionsExt::from_mode(0o777))
+        .unwrap();
     let user = if is_root() { "user = \"nobody\"" } else { "" };
     let (config, _port) = write_config(folder.path(), user);
     let path = folder.path().join("notify");
     let socket = std::os::unix::net::UnixDatagram::bind(&path).unwrap();
     fs::set_permissions(&path, std::os::unix::fs::PermissionsExt::from_mode(0o666)).unwrap();
-    socket
-        .set_read_timeout(Some(Duration::from_secs(60)))
-        .unwrap();
+    socket.set_read_timeout(Some(Duration::from_secs(60))).unwrap();
     let log = folder.path().join("log");
     let told = || {
         let mut buffer = [0; 100];
         let said = || fs::read_to_string(&log).unwrap_or_default();
-        let len = socket
-            .recv(&mut buffer)
-            .unwrap_or_else(|error| panic!("{error}\n{}", said()));
+        let len = socket.recv(&mut buffer).unwrap_or_else(|error| panic!("{error}\n{}", said()));
         String::from_utf8_lossy(&buffer[..len]).into_owned()
     };
     let mut child = serve(&config)
@@ -228,9 +177,7 @@ fn with_log_socket(log: UnixStream, check: impl FnOnce(&Path)) {
     let path = folder.path().join("notify");
     let notify = std::os::unix::net::UnixDatagram::bind(&path).unwrap();
     open_to_all(&path);
-    notify
-        .set_read_timeout(Some(Duration::from_secs(60)))
-        .unwrap();
+    notify.set_read_timeout(Some(Duration::from_secs(60))).unwrap();
     let mut child = serve(&config)
         .arg("--end-with-stdin")
         .env("NOTIFY_SOCKET", &path)
@@ -284,20 +231,13 @@ fn status_reports_dropped_log_lines() {
 #[ignore = "needs --system"]
 fn systemd_socket_activation_serves_smtp() {
     let folder = tempfile::tempdir().unwrap();
-    fs::set_permissions(
-        folder.path(),
-        std::os::unix::fs::PermissionsExt::from_mode(0o777),
-    )
-    .unwrap();
+    fs::set_permissions(folder.path(), std::os::unix::fs::PermissionsExt::from_mode(0o777))
+        .unwrap();
     let user = if is_root() { "user = \"nobody\"" } else { "" };
     let (config, held) = write_config(folder.path(), user);
     let port = held.base;
     let text = fs::read_to_string(&config).unwrap();
-    fs::write(
-        &config,
-        text.replace(&format!("\"127.0.0.1:{port}\""), "\"systemd:mx\""),
-    )
-    .unwrap();
+    fs::write(&config, text.replace(&format!("\"127.0.0.1:{port}\""), "\"systemd:mx\"")).unwrap();
     let mut child = Command::new("systemd-socket-activate")
         .args([
             &format!("--listen=127.0.0.1:{port}"),
@@ -321,11 +261,7 @@ fn systemd_socket_activation_serves_smtp() {
     let (mut session, greeting) = crate::harness::Session::open(port);
     assert!(greeting.starts_with("220 m.test"), "{greeting}");
     assert!(session.ask("NOOP").starts_with("250 "));
-    kill_process(
-        Pid::from_raw(child.id().cast_signed()).unwrap(),
-        Signal::TERM,
-    )
-    .unwrap();
+    kill_process(Pid::from_raw(child.id().cast_signed()).unwrap(), Signal::TERM).unwrap();
     assert_eq!(wait(&mut child), Some(0));
 }
 
@@ -338,10 +274,7 @@ fn port_in_use_fails_startup_before_data_is_created() {
     let _taken = TcpListener::bind(("127.0.0.1", port)).unwrap();
     let (code, _, said) = outcome(&serve(&config).output().unwrap());
     assert_eq!(code, 1);
-    assert!(
-        said.contains(&format!("listen.smtp: cannot listen on 127.0.0.1:{port}")),
-        "{said}"
-    );
+    assert!(said.contains(&format!("listen.smtp: cannot listen on 127.0.0.1:{port}")), "{said}");
     assert!(said.contains("another program is listening"), "{said}");
     assert!(!folder.path().join("data").exists());
 }
@@ -364,26 +297,14 @@ fn a_taken_managesieve_port_does_not_stop_the_server() {
     let occupy = "import os, socket, sys; s = socket.create_server(('', 4190)); \
                   s.set_inheritable(True); os.execv(sys.argv[1], sys.argv[1:])";
     let mut command = Command::new("unshare");
-    command.args([
-        "--net",
-        "python3",
-        "-c",
-        occupy,
-        env!("CARGO_BIN_EXE_mailrook"),
-    ]);
+    command.args(["--net", "python3", "-c", occupy, env!("CARGO_BIN_EXE_mailrook")]);
     command.args(["serve", "--keep-root", "--end-with-stdin", "--config"]);
-    command
-        .arg(&config)
-        .stdin(Stdio::piped())
-        .stderr(Stdio::piped());
+    command.arg(&config).stdin(Stdio::piped()).stderr(Stdio::piped());
     let mut child = command.spawn().unwrap();
     wait_until_it_answers(&mut child, &config);
     let doctor = mailrook(&["doctor", "--config"]).arg(&config).output();
     let (_, found, said) = outcome(&doctor.unwrap());
-    assert!(
-        found.contains("There is no managesieve listener"),
-        "{found}{said}"
-    );
+    assert!(found.contains("There is no managesieve listener"), "{found}{said}");
     drop(child.stdin.take());
     assert_eq!(wait(&mut child), Some(0));
 }

@@ -48,10 +48,7 @@ fn logged_in(dev: &Dev, node: usize, account: &Value) -> Session {
 fn session_survives_failover_and_is_listed_and_killed_from_any_node() {
     let dev = Dev::start(&["--plaintext", "--nodes", "3", "--fronts", "1"], &[]);
     let (first, second) = (&dev.info["accounts"][0], &dev.info["accounts"][1]);
-    let (owner, other) = (
-        first["user"].as_str().unwrap(),
-        second["user"].as_str().unwrap(),
-    );
+    let (owner, other) = (first["user"].as_str().unwrap(), second["user"].as_str().unwrap());
     // The session is at the front end, which never becomes the leader that is killed.
     let (home, asked) = (3, 1);
     let name = |node: usize| format!("node{}", node + 1);
@@ -68,9 +65,7 @@ fn session_survives_failover_and_is_listed_and_killed_from_any_node() {
     listed.sort_unstable();
     let mut expected = [(Some(owner), name(home)), (Some(other), name(0))];
     expected.sort_unstable();
-    let expected: Vec<_> = (expected.iter())
-        .map(|(user, node)| (*user, node.as_str()))
-        .collect();
+    let expected: Vec<_> = (expected.iter()).map(|(user, node)| (*user, node.as_str())).collect();
     assert_eq!(listed, expected, "{list}");
     let (_, table, _) = dev.admin_of(asked, &["session", "list", "--protocol", "pop3"]);
     assert_eq!(table.trim(), "No matching clients are connected.");
@@ -102,10 +97,7 @@ fn session_survives_failover_and_is_listed_and_killed_from_any_node() {
     let (_, figures) = http(dev.port_of(home, "http"), "/metrics");
     for figure in [
         "mailrook_sessions{protocol=\"imap\"} 1",
-        &format!(
-            "mailrook_sessions_resumed_total{{protocol=\"imap\"}} {}",
-            stalls.len()
-        ),
+        &format!("mailrook_sessions_resumed_total{{protocol=\"imap\"}} {}", stalls.len()),
         &format!("mailrook_session_stall_seconds_count {}", stalls.len()),
         "mailrook_moves_in_flight 0",
     ] {
@@ -163,18 +155,7 @@ fn revoking_access_closes_sessions_on_other_nodes() {
         pop3.send(&command);
         assert!(pop3.line().starts_with("+OK"));
     }
-    ask(
-        &dev,
-        0,
-        &[
-            "account",
-            "app-password",
-            "add",
-            &user,
-            "--name",
-            "Backdoor",
-        ],
-    );
+    ask(&dev, 0, &["account", "app-password", "add", &user, "--name", "Backdoor"]);
     let (code, _, warned) = dev.admin(&["account", "password", "set", &user, "--generate"]);
     assert!(code == 0 && warned.contains("\"Backdoor\""), "{warned}");
     assert!(pop3.line().starts_with("-ERR"));
@@ -183,11 +164,7 @@ fn revoking_access_closes_sessions_on_other_nodes() {
     assert!(code == 2 && refused.contains("--yes"), "{refused}");
     let done = ask(&dev, 0, &["account", "lockout", &user, "--yes"]);
     assert_eq!(done["lockout"]["removed_passwords"][0], "Backdoor");
-    logged_in(
-        &dev,
-        2,
-        &json!({"user": user, "password": done["password"]}),
-    );
+    logged_in(&dev, 2, &json!({"user": user, "password": done["password"]}));
     assert_eq!(dev.end(Signal::TERM), Some(0));
 }
 
@@ -201,47 +178,22 @@ fn admin_commands_reject_or_warn_of_mistaken_input() {
     let says = |arguments: &[&str], expected: i32, words: &str| {
         let (code, printed, said) = node.run(arguments);
         let output = printed + said.as_str();
-        assert!(
-            code == expected && output.contains(words),
-            "{arguments:?}: {code} {output}"
-        );
+        assert!(code == expected && output.contains(words), "{arguments:?}: {code} {output}");
     };
     says(&["session", "kill", "--user", user], 0, "no such session");
-    says(
-        &["session", "kill", "--user", "typo@example.test"],
-        1,
-        "typo@example.test",
-    );
+    says(&["session", "kill", "--user", "typo@example.test"], 1, "typo@example.test");
 
-    let quota = node
-        .json(&["account", "quota", user, "--messages", "7", "--json"])
-        .unwrap();
+    let quota = node.json(&["account", "quota", user, "--messages", "7", "--json"]).unwrap();
     assert_eq!(quota["account"]["quota_bytes"], 1 << 20);
     says(&["account", "quota", user, "0"], 2, "\"none\"");
-    says(
-        &["account", "quota", user, "none"],
-        0,
-        "size unlimited, messages 7",
-    );
-    says(
-        &["account", "password", "remove", user, "main"],
-        0,
-        "the last password",
-    );
+    says(&["account", "quota", user, "none"], 0, "size unlimited, messages 7");
+    says(&["account", "password", "remove", user, "main"], 0, "the last password");
 
     let file = machines.data("empty");
     std::fs::write(&file, "").unwrap();
-    says(
-        &["bayes", "train", "--spam", file.to_str().unwrap()],
-        0,
-        "no messages were found",
-    );
+    says(&["bayes", "train", "--spam", file.to_str().unwrap()], 0, "no messages were found");
     let config = std::fs::read_to_string(node.config()).unwrap();
     let data_dir = format!("{:?}", machines.data("n1"));
-    std::fs::write(
-        node.config(),
-        config.replace(&data_dir, &format!("{file:?}")),
-    )
-    .unwrap();
+    std::fs::write(node.config(), config.replace(&data_dir, &format!("{file:?}"))).unwrap();
     says(&["config", "check"], 1, "is not a directory");
 }

@@ -22,17 +22,8 @@ const ALICE: &str = "alice@example.test";
 const PASSWORD: &str = "correct horse";
 
 /// Services of `[listen]`, and the port between nodes.
-const SERVICES: [&str; 9] = [
-    "smtp",
-    "submission",
-    "submissions",
-    "imap",
-    "imaps",
-    "pop3",
-    "pop3s",
-    "http",
-    "cluster",
-];
+const SERVICES: [&str; 9] =
+    ["smtp", "submission", "submissions", "imap", "imaps", "pop3", "pop3s", "http", "cluster"];
 
 /// A machine with its own folders and ports.
 struct Machine {
@@ -73,9 +64,7 @@ impl Machine {
     /// The setup command, with options for this machine's folders and ports.
     fn setup(&self, arguments: &[&str]) -> Command {
         let mut command = self.command(&["setup", "--user", "nobody", "--dns-server", &self.dns]);
-        command
-            .arg("--data-dir")
-            .arg(self.folder.path().join("data"));
+        command.arg("--data-dir").arg(self.folder.path().join("data"));
         command.arg("--letsencrypt").arg(self.folder.path());
         for service in &SERVICES[..8] {
             let place = format!("{service}=127.0.0.1:{}", self.port(service));
@@ -149,20 +138,11 @@ async fn setup_yields_a_working_server_and_is_idempotent() {
     let dns = TestDnsServer::start().await.unwrap();
     let machine = Machine::new(&dns);
     let planned = typed(
-        machine.setup(&[
-            "--host-name",
-            "mail.example.test",
-            "--account",
-            ALICE,
-            "--dry-run",
-        ]),
+        machine.setup(&["--host-name", "mail.example.test", "--account", ALICE, "--dry-run"]),
         "",
     );
     assert_eq!(planned.0, 0, "{planned:?}");
-    assert!(
-        planned.1.contains("hostname = \"mail.example.test\""),
-        "{planned:?}"
-    );
+    assert!(planned.1.contains("hostname = \"mail.example.test\""), "{planned:?}");
     assert!(!machine.config().exists(), "a dry run writes nothing");
 
     let (code, printed, said) = typed(machine.first(), PASSWORD);
@@ -178,10 +158,7 @@ async fn setup_yields_a_working_server_and_is_idempotent() {
     }
     assert!(!printed.contains(PASSWORD), "{printed}");
     let tls = machine.folder.path().join("etc/tls");
-    assert_eq!(
-        (mode(&tls.join("ca.pem")), mode(&tls.join("server.key"))),
-        (0o644, 0o600)
-    );
+    assert_eq!((mode(&tls.join("ca.pem")), mode(&tls.join("server.key"))), (0o644, 0o600));
     let written = fs::read_to_string(machine.config()).unwrap();
 
     let server = machine.serve();
@@ -204,25 +181,13 @@ async fn setup_yields_a_working_server_and_is_idempotent() {
         (&report["runs"], &report["domain"]),
         (&Value::Bool(true), &Value::from("example.test"))
     );
-    assert_eq!(
-        machine
-            .admin(&["dkim", "list", "example.test"])
-            .as_array()
-            .unwrap()
-            .len(),
-        2
-    );
+    assert_eq!(machine.admin(&["dkim", "list", "example.test"]).as_array().unwrap().len(), 2);
     assert_eq!(fs::read_to_string(machine.config()).unwrap(), written);
     drop(server);
 
     // An existing configuration is not overwritten.
-    let other = machine.setup(&[
-        "--host-name",
-        "mx.example.test",
-        "--account",
-        ALICE,
-        "--generate",
-    ]);
+    let other =
+        machine.setup(&["--host-name", "mx.example.test", "--account", ALICE, "--generate"]);
     let (code, _, said) = typed(other, "");
     assert!(code == 1 && said.contains("--overwrite"), "{said}");
     assert_eq!(fs::read_to_string(machine.config()).unwrap(), written);
@@ -245,12 +210,7 @@ async fn setup_yields_a_working_server_and_is_idempotent() {
     assert!(!config.store.create, "{amended}");
     fs::rename(&config.data_dir, machine.folder.path().join("unmounted")).unwrap();
     let node_address = format!("127.0.0.1:{}", machine.port("cluster"));
-    let convert = [
-        "setup",
-        "--cluster",
-        "--node-address",
-        node_address.as_str(),
-    ];
+    let convert = ["setup", "--cluster", "--node-address", node_address.as_str()];
     for arguments in [&convert[..], &["setup"], &["serve"]] {
         let (code, _, said) = typed(machine.command(arguments), "");
         assert!(code == 1 && said.contains("is its disk mounted?"), "{said}");
@@ -287,12 +247,8 @@ async fn setup_turns_a_single_server_into_a_cluster_that_a_second_node_joins() {
     let (code, printed, said) = typed(first.first(), PASSWORD);
     assert_eq!(code, 0, "{printed}{said}");
     let running = first.serve();
-    let cluster = || {
-        typed(
-            first.command(&["setup", "--cluster", "--node-address", &address(&first)]),
-            "",
-        )
-    };
+    let cluster =
+        || typed(first.command(&["setup", "--cluster", "--node-address", &address(&first)]), "");
     // A server that was started by hand is stopped by hand.
     let (code, _, said) = cluster();
     assert!(code == 1 && said.contains("mailrook stop"), "{said}");
@@ -314,13 +270,7 @@ async fn setup_turns_a_single_server_into_a_cluster_that_a_second_node_joins() {
         Ok(())
     });
     let join = || {
-        let own = [
-            "--host-name",
-            "mail2.example.test",
-            "--join",
-            "-",
-            "--node-address",
-        ];
+        let own = ["--host-name", "mail2.example.test", "--join", "-", "--node-address"];
         let mut command = second.setup(&own);
         command.arg(address(&second));
         typed(command, &token)
@@ -328,12 +278,9 @@ async fn setup_turns_a_single_server_into_a_cluster_that_a_second_node_joins() {
     // An obstacle to the certificate also keeps the machine from counting as a node.
     let obstacle = second.folder.path().join("data/cluster/node.pem");
     fs::create_dir_all(obstacle.join("in the way")).unwrap();
-    for folder in [
-        "data",
-        "data/cluster",
-        "data/cluster/node.pem",
-        "data/cluster/node.pem/in the way",
-    ] {
+    for folder in
+        ["data", "data/cluster", "data/cluster/node.pem", "data/cluster/node.pem/in the way"]
+    {
         let open = fs::Permissions::from_mode(0o777);
         fs::set_permissions(second.folder.path().join(folder), open).unwrap();
     }
@@ -344,10 +291,7 @@ async fn setup_turns_a_single_server_into_a_cluster_that_a_second_node_joins() {
     assert_eq!(code, 0, "{printed}{said}");
     assert!(printed.contains("- Join the cluster\n"), "{printed}");
     let (code, printed, said) = join();
-    assert!(
-        code == 0 && !printed.contains("Join the cluster"),
-        "{printed}{said}"
-    );
+    assert!(code == 0 && !printed.contains("Join the cluster"), "{printed}{said}");
 
     let text = fs::read_to_string(second.config()).unwrap();
     assert!(text.contains(shared), "{text}");
@@ -371,32 +315,17 @@ fn setup_explains_invalid_arguments_and_writes_nothing() {
         command.args(["--listen", "http=none"]).args(arguments);
         let (code, printed, said) = typed(command, "");
         assert!(code == 1 || code == 2, "{arguments:?}: {printed}{said}");
-        assert!(
-            said.contains(wanted) && said.lines().count() == 1,
-            "{arguments:?}: {said}"
-        );
+        assert!(said.contains(wanted) && said.lines().count() == 1, "{arguments:?}: {said}");
     };
     let host = ["--host-name", "mail.example.test"];
     let with = |more: &[&'static str]| [&host[..], more].concat();
     refused(&["--host-name", "mail"], "has no dot");
-    refused(
-        &with(&["--domain", "Example.TEST."]),
-        "as example.test, in lower case",
-    );
+    refused(&with(&["--domain", "Example.TEST."]), "as example.test, in lower case");
     refused(&with(&["--domain", "192.0.2.1"]), "is an IP address");
     refused(&with(&[]), "--account alice@example.org");
-    refused(
-        &with(&["--account", ALICE]),
-        "--password-file FILE or --generate",
-    );
-    refused(
-        &with(&["--account", ALICE, "--password-file", "-"]),
-        "is empty",
-    );
-    refused(
-        &with(&["--account", ALICE, "--password-file", "/nowhere"]),
-        "/nowhere",
-    );
+    refused(&with(&["--account", ALICE]), "--password-file FILE or --generate");
+    refused(&with(&["--account", ALICE, "--password-file", "-"]), "is empty");
+    refused(&with(&["--account", ALICE, "--password-file", "/nowhere"]), "/nowhere");
     refused(&["--join", "mrj1.x"], "token");
     assert_eq!(fs::read_dir(folder.path()).unwrap().count(), 0);
 }
@@ -407,17 +336,12 @@ async fn variable_supplies_the_host_name_but_overrides_no_option() {
     let machine = Machine::new(&dns);
     let plan = |options: &[&str]| {
         let mut setup = machine.setup(&["--account", ALICE, "--dry-run"]);
-        setup
-            .args(options)
-            .env("MAILROOK__HOSTNAME", "mx.example.test");
+        setup.args(options).env("MAILROOK__HOSTNAME", "mx.example.test");
         typed(setup, "")
     };
     let (code, printed, said) = plan(&[]);
     assert!(code == 0 && said.contains("MAILROOK__HOSTNAME"), "{said}");
     assert!(printed.contains("\"mx.example.test\""), "{printed}");
     let (code, _, said) = plan(&["--host-name", "mail.example.test"]);
-    assert!(
-        code == 1 && said.contains("conflicts with --host-name"),
-        "{said}"
-    );
+    assert!(code == 1 && said.contains("conflicts with --host-name"), "{said}");
 }

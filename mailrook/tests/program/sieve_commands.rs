@@ -40,11 +40,7 @@ fn sieve_vacation_and_forward_commands_apply_changes_or_explain_refusal() {
                "subject": "Away", "text": "Later", "html": null})
     );
     let shown = done("account show anna@a.test");
-    for part in [
-        "on, until 2999-01-0",
-        "to bob@a.test, keeping a copy",
-        "rules",
-    ] {
+    for part in ["on, until 2999-01-0", "to bob@a.test, keeping a copy", "rules"] {
         assert!(shown.contains(part), "{shown}");
     }
 
@@ -57,10 +53,7 @@ fn sieve_vacation_and_forward_commands_apply_changes_or_explain_refusal() {
         ("sieve put anna@a.test rules", "standard input is empty"),
         ("account vacation off ann@a.test", "ann@a.test"),
         ("account forward set anna@a.test x@c.test", "remote"),
-        (
-            "account forward set anna@a.test bop@a.test",
-            "does not exist",
-        ),
+        ("account forward set anna@a.test bop@a.test", "does not exist"),
     ] {
         let said = node.refused(&line.split(' ').collect::<Vec<_>>());
         assert!(said.contains(reason), "{line}: {said}");
@@ -88,10 +81,9 @@ fn broken_includes_and_forwarding_targets_are_reported() {
     done("account add ann@a.test --no-password");
     done("account add bob@a.test --no-password");
 
-    for (owner, main, place) in [
-        ("ann@a.test", "main --activate", ":personal"),
-        ("site", "before", ":global"),
-    ] {
+    for (owner, main, place) in
+        [("ann@a.test", "main --activate", ":personal"), ("site", "before", ":global")]
+    {
         let text = format!("require \"include\"; include {place} \"part\";");
         assert_eq!(run(&format!("sieve put {owner} {main}"), &text).0, 0);
         let (_, said, _) = run(&format!("sieve put {owner} part"), "keep;");

@@ -51,12 +51,7 @@ impl Files {
              --to alice@example.org {options}"
         );
         let mut command = mailrook(&Vec::from_iter(line.split_whitespace()));
-        outcome(
-            &command
-                .current_dir(self.0.path())
-                .output()
-                .expect("the program"),
-        )
+        outcome(&command.current_dir(self.0.path()).output().expect("the program"))
     }
 
     fn json(&self, options: &str) -> (i32, Value) {
@@ -78,15 +73,8 @@ fn dry_run_prints_actions_with_line_numbers_and_writes_the_messages() {
         assert!(text.contains(expected), "{text}");
     }
     let stored = files.read("out/01-fileinto.eml");
-    assert_eq!(
-        stored.replace("\r\n", "\n"),
-        format!("X-Kind: invoice\n{MESSAGE}")
-    );
-    assert!(
-        files
-            .read("out/02-vacation.eml")
-            .contains("\r\nSubject: Away\r\n")
-    );
+    assert_eq!(stored.replace("\r\n", "\n"), format!("X-Kind: invoice\n{MESSAGE}"));
+    assert!(files.read("out/02-vacation.eml").contains("\r\nSubject: Away\r\n"));
 
     files.write("out/mine.eml", "kept");
     let (_, report) = files.json("--now 2029-12-31 --out out");
@@ -119,23 +107,12 @@ fn dry_run_picks_the_same_mailbox_as_delivery() {
         ("fileinto \"A//B\"", "", "INBOX"),
         ("fileinto :specialuse \"\\\\Junk\" \"Spam\"", "", "Junk"),
         ("keep", "--mailbox A --original-to alice+a@example.org", "A"),
-        (
-            "if mailboxexists \"A\" { fileinto \"A\"; } stop",
-            "",
-            "INBOX",
-        ),
-        (
-            "if mailboxexists \"A\" { fileinto \"A\"; } stop",
-            "--mailbox A",
-            "A",
-        ),
+        ("if mailboxexists \"A\" { fileinto \"A\"; } stop", "", "INBOX"),
+        ("if mailboxexists \"A\" { fileinto \"A\"; } stop", "--mailbox A", "A"),
     ] {
         let script = format!("require [\"fileinto\", \"mailbox\", \"special-use\"]; {command};");
         let (_, report) = Files::new(script, MESSAGE).json(options);
-        assert_eq!(
-            report["actions"][0]["mailbox"], mailbox,
-            "{command} {options}"
-        );
+        assert_eq!(report["actions"][0]["mailbox"], mailbox, "{command} {options}");
     }
 }
 
@@ -144,10 +121,7 @@ fn includes_come_from_the_scripts_directory() {
     let script = "require \"include\"; include \"a\"; include :global \"a\";";
     let files = Files::new(script, MESSAGE);
     files.write("all/a.sieve", "require \"fileinto\"; fileinto \"Mine\";");
-    files.write(
-        "all/global/a.sieve",
-        "require \"fileinto\"; fileinto \"Site\";",
-    );
+    files.write("all/global/a.sieve", "require \"fileinto\"; fileinto \"Site\";");
     let (status, report) = files.json("--scripts all");
     let mailboxes = [0, 1].map(|index| report["actions"][index]["mailbox"].clone());
     assert_eq!((status, mailboxes), (0, [json!("Mine"), json!("Site")]));
@@ -173,17 +147,11 @@ fn dry_run_accepts_bom_crlf_and_mbox_input_and_rejects_utf16() {
     let expected = Files::new(RULES, MESSAGE).json("");
     let windows = |text: &str| format!("\u{feff}{}", text.replace('\n', "\r\n"));
     let mbox = format!("From bob@example.net Thu Dec 24 10:00:00 2026\n{MESSAGE}");
-    assert_eq!(
-        Files::new(windows(RULES), windows(MESSAGE)).json(""),
-        expected
-    );
+    assert_eq!(Files::new(windows(RULES), windows(MESSAGE)).json(""), expected);
     assert_eq!(Files::new(RULES, mbox).json(""), expected);
 
     let utf16 = |text| Vec::from_iter(windows(text).encode_utf16().flat_map(u16::to_le_bytes));
-    for files in [
-        Files::new(utf16(RULES), MESSAGE),
-        Files::new(RULES, utf16(MESSAGE)),
-    ] {
+    for files in [Files::new(utf16(RULES), MESSAGE), Files::new(RULES, utf16(MESSAGE))] {
         let (status, _, errors) = files.run("");
         assert!(status == 1 && errors.contains("UTF-16"), "{errors}");
     }
@@ -201,18 +169,10 @@ fn loops_and_spam_are_kept_instead_of_redirected() {
             None,
         ),
         ("Alice+x@example.org", "", Some("loop"), Some("INBOX")),
-        (
-            "c@example.net",
-            "Delivered-To: c@example.net\n",
-            Some("loop"),
-            Some("INBOX"),
-        ),
+        ("c@example.net", "Delivered-To: c@example.net\n", Some("loop"), Some("INBOX")),
         ("c@example.net", spam, Some("spam"), Some("Junk")),
     ] {
-        let files = Files::new(
-            format!("redirect \"{target}\";"),
-            format!("{field}{MESSAGE}"),
-        );
+        let files = Files::new(format!("redirect \"{target}\";"), format!("{field}{MESSAGE}"));
         let actions = &files.json("").1["actions"];
         assert_eq!(actions[0]["suppressed"].as_str(), suppressed, "{actions}");
         assert_eq!(actions[1]["mailbox"].as_str(), kept, "{actions}");

@@ -61,14 +61,7 @@ fn two_sites_with_a_witness_fail_over_and_back() {
     let refusal = west.refused(&["cluster", "set", "--preferred-zone", "far"]);
     assert!(refusal.contains("east, west"), "{refusal}");
     // The fail-back delay is no longer than heal_after.
-    west.done(&[
-        "cluster",
-        "set",
-        "--preferred-zone",
-        "east",
-        "--heal-after",
-        "1s",
-    ]);
+    west.done(&["cluster", "set", "--preferred-zone", "east", "--heal-after", "1s"]);
     west.done(&["domain", "add", "example.test"]);
     let user = "alice@example.test";
     add_account(west, user);
@@ -108,18 +101,13 @@ fn auto_rebalance_moves_accounts_unless_pinned() {
     machines.start(1);
     let node = &machines.nodes[0];
     node.done(&["domain", "add", "example.test"]);
-    let users: Vec<String> = (0..4)
-        .map(|number| format!("user{number}@example.test"))
-        .collect();
+    let users: Vec<String> = (0..4).map(|number| format!("user{number}@example.test")).collect();
     let shard_of = |user: &str| -> Value {
         node.json(&["mailbox", "where", user, "--json"]).unwrap()["shard"].clone()
     };
     users.iter().for_each(|user| add_account(node, user));
     let crowded = shard_of(&users[0]);
-    let neighbours: Vec<&String> = users
-        .iter()
-        .filter(|user| shard_of(user) == crowded)
-        .collect();
+    let neighbours: Vec<&String> = users.iter().filter(|user| shard_of(user) == crowded).collect();
     // Unpinned, the smaller account would move.
     let [small, large] = neighbours[..] else {
         panic!("{neighbours:?}");
@@ -127,13 +115,7 @@ fn auto_rebalance_moves_accounts_unless_pinned() {
     let line = "x".repeat(998) + "\r\n";
     deliver(node.port("smtp"), small, &line.repeat(600));
     deliver(node.port("smtp"), large, &line.repeat(800));
-    node.done(&[
-        "mailbox",
-        "move",
-        small,
-        "--to",
-        &format!("shard:{crowded}"),
-    ]);
+    node.done(&["mailbox", "move", small, "--to", &format!("shard:{crowded}")]);
 
     node.done(&[
         "cluster",
@@ -147,9 +129,7 @@ fn auto_rebalance_moves_accounts_unless_pinned() {
     ]);
     until("the move", || {
         let has_moved = shard_of(large) != crowded;
-        has_moved
-            .then_some(())
-            .ok_or_else(|| node.run(&["status"]).1)
+        has_moved.then_some(()).ok_or_else(|| node.run(&["status"]).1)
     });
     assert_eq!(shard_of(small), crowded);
     let inbox = messages(node.port("imap"), large, PASSWORD);

@@ -21,9 +21,7 @@ fn until_delivered_to(node: &Node, imap: &mut Session, mailbox: &str) {
         smtp.ask(&format!("RCPT TO:<{USER}>"));
         smtp.ask("DATA");
         let reply = smtp.ask(&format!("From: shop@b.test\r\n\r\n{before}{count}\r\n."));
-        (imap.tagged("s", &status) != before)
-            .then_some(())
-            .ok_or(reply)
+        (imap.tagged("s", &status) != before).then_some(()).ok_or(reply)
     });
 }
 
@@ -41,11 +39,7 @@ fn report_sends_the_next_message_to_junk_until_it_is_undone() {
     imap.tagged("a", &format!("LOGIN {USER} {PASSWORD}"));
     until_delivered_to(node, &mut imap, "INBOX");
     for (from, to) in [("INBOX", "Junk"), ("Junk", "INBOX")] {
-        for command in [
-            format!("SELECT {from}"),
-            format!("MOVE 1 {to}"),
-            "CLOSE".to_owned(),
-        ] {
+        for command in [format!("SELECT {from}"), format!("MOVE 1 {to}"), "CLOSE".to_owned()] {
             let response = imap.tagged("a", &command);
             assert!(response.contains("a OK"), "{response}");
         }

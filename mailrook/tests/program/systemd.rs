@@ -18,11 +18,9 @@ fn systemd_unit_stays_within_its_security_exposure_limit() {
     let text = String::from_utf8_lossy(&analysed.stdout);
     let complaints = String::from_utf8_lossy(&analysed.stderr);
     assert!(!complaints.contains("Failed to parse"), "{complaints}");
-    let exposure = text
-        .lines()
-        .find_map(|line| line.split_once("exposure level for mailrook.service: "));
-    let exposure: f64 = exposure
-        .and_then(|(_, rest)| rest.split(' ').next()?.parse().ok())
-        .unwrap_or(10.0);
+    let exposure =
+        text.lines().find_map(|line| line.split_once("exposure level for mailrook.service: "));
+    let exposure: f64 =
+        exposure.and_then(|(_, rest)| rest.split(' ').next()?.parse().ok()).unwrap_or(10.0);
     assert!(exposure <= EXPOSURE_MAX, "exposure {exposure}\n{text}");
 }

@@ -58,14 +58,8 @@ fn start(key: &TestSigningKey) -> Machines {
 fn messages(token: &str) -> [(&'static str, String); 2] {
     let encode = |text: String| STANDARD.encode(text);
     [
-        (
-            "OAUTHBEARER",
-            encode(format!("n,a={USER},\x01auth=Bearer {token}\x01\x01")),
-        ),
-        (
-            "XOAUTH2",
-            encode(format!("user={USER}\x01auth=Bearer {token}\x01\x01")),
-        ),
+        ("OAUTHBEARER", encode(format!("n,a={USER},\x01auth=Bearer {token}\x01\x01"))),
+        ("XOAUTH2", encode(format!("user={USER}\x01auth=Bearer {token}\x01\x01"))),
     ]
 }
 
@@ -103,10 +97,7 @@ fn conclude(session: &mut Session, command: &str, goes_on: &str) -> (Option<Valu
     };
     let error = STANDARD.decode(challenge.trim_end()).unwrap();
     session.send("AQ==");
-    (
-        Some(serde_json::from_slice(&error).unwrap()),
-        session.line(),
-    )
+    (Some(serde_json::from_slice(&error).unwrap()), session.line())
 }
 
 #[test]
@@ -132,19 +123,14 @@ fn oauth_token_logs_in_only_its_own_user() {
     // More than the tolerated difference between clocks.
     let expired = token(&key, -120);
     // Each with one mechanism, in turn: repeated failures lead to long delays.
-    for (bad, why, turn) in [
-        (&forged, "invalid token signature", 0),
-        (&expired, "token has expired", 1),
-    ] {
+    for (bad, why, turn) in
+        [(&forged, "invalid token signature", 0), (&expired, "token has expired", 1)]
+    {
         let messages = messages(bad);
         let of = |turn: usize| &messages[turn % messages.len()];
         let (one, two) = (of(turn), of(turn + 1));
         for (mechanism, end, (error, last)) in [
-            (
-                one.0,
-                "a NO [AUTHENTICATIONFAILED] ",
-                imap(node, one.0, &one.1),
-            ),
+            (one.0, "a NO [AUTHENTICATIONFAILED] ", imap(node, one.0, &one.1)),
             (two.0, "-ERR [AUTH] ", pop3(node, two.0, &two.1)),
             (one.0, "535 5.7.8 ", submission(node, one.0, &one.1)),
         ] {

@@ -70,10 +70,7 @@ fn message_trace_login_history_and_audit_log_survive_node_loss() {
         &format!("stored        {user}: in INBOX"),
         &format!("accepted      {user}: 250 "),
     ];
-    let logins = [
-        "imap from 127.0.0.1, password \"main\"",
-        "imap from 127.0.0.1: wrong password",
-    ];
+    let logins = ["imap from 127.0.0.1, password \"main\"", "imap from 127.0.0.1: wrong password"];
     until_shown(&dev, 1, &["trace", &user.to_uppercase()], &path);
     until_shown(&dev, 1, &["account", "show", user], &logins);
     dev.kill_node(0);
@@ -87,14 +84,8 @@ fn message_trace_login_history_and_audit_log_survive_node_loss() {
     let entry = |command: &str| entries.iter().find(|entry| entry["command"] == command);
     let quota = entry("account-quota").unwrap();
     assert_eq!(quota["outcome"], "done");
-    assert_eq!(
-        quota["subject"],
-        format!("{user}: bytes 5000000, messages default")
-    );
-    let me = std::process::Command::new("id")
-        .arg("-un")
-        .output()
-        .unwrap();
+    assert_eq!(quota["subject"], format!("{user}: bytes 5000000, messages default"));
+    let me = std::process::Command::new("id").arg("-un").output().unwrap();
     assert_eq!(quota["actor"], String::from_utf8_lossy(&me.stdout).trim());
     assert_eq!(entry("account-disable").unwrap()["outcome"], "refused");
     assert_eq!(entry("account-show"), None);
@@ -152,20 +143,11 @@ fn trace_follows_a_submission_to_its_bounce() {
     until_shown(&dev, 0, &["trace", queue_id], &path);
 
     let retention = |days| dev.admin(&["trace", "retention", days]);
-    assert!(
-        retention("2w")
-            .1
-            .contains("New trace events are kept for 14 days")
-    );
+    assert!(retention("2w").1.contains("New trace events are kept for 14 days"));
     assert!(retention("14").1.starts_with("Trace events are kept"));
     assert!(retention("91d").2.contains("at most 90 days"));
     assert!(retention("off").1.starts_with("Turned tracing off"));
-    until_shown(
-        &dev,
-        0,
-        &["audit", "trace retention"],
-        &["done     trace-retention off"],
-    );
+    until_shown(&dev, 0, &["audit", "trace retention"], &["done     trace-retention off"]);
 }
 
 #[test]
@@ -181,10 +163,7 @@ fn refused_forward_is_stored_for_its_owner_with_a_notice() {
         ("MAIL FROM:<noreply@shop.test>", "250 "),
         (&*format!("RCPT TO:<{user}>"), "250 "),
         ("DATA", "354 "),
-        (
-            "From: noreply@shop.test\r\nSubject: Order\r\n\r\nShipped.\r\n.",
-            "250 ",
-        ),
+        ("From: noreply@shop.test\r\nSubject: Order\r\n\r\nShipped.\r\n.", "250 "),
     ];
     converse(&dev, "smtp", &lines);
     let mail = inbox(&dev, 0, 2);

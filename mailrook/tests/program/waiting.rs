@@ -97,17 +97,11 @@ fn node_starting_without_quorum_is_live_but_not_ready() {
     assert_eq!(known["nodes"][0]["link"], "refused", "{known}");
     assert_eq!(known["copies"].as_array().unwrap().len(), 3, "{known}");
     let text = asked.done(&["status"]);
-    assert!(
-        text.contains("waiting for the cluster's directory"),
-        "{text}"
-    );
+    assert!(text.contains("waiting for the cluster's directory"), "{text}");
     assert!(text.contains("\nmeta ") && text.contains("n2"), "{text}");
     let (code, _, said) = without_timeout("domain list", || asked.run(&["domain", "list"]));
     assert_eq!(code, 3, "{said}");
-    assert!(
-        said.contains("not ready: waiting for the cluster's"),
-        "{said}"
-    );
+    assert!(said.contains("not ready: waiting for the cluster's"), "{said}");
 
     nodes[1].serve();
     nodes[0].until_ready();

@@ -57,11 +57,8 @@ fn client_that_writes_before_it_reads_gets_the_status() {
     for field in ["Host: localhost", "not a field"] {
         let mut stream = TcpStream::connect(("127.0.0.1", dev.port("http"))).unwrap();
         let len = body.len();
-        write!(
-            stream,
-            "POST /upload HTTP/1.1\r\n{field}\r\nContent-Length: {len}\r\n\r\n"
-        )
-        .unwrap();
+        write!(stream, "POST /upload HTTP/1.1\r\n{field}\r\nContent-Length: {len}\r\n\r\n")
+            .unwrap();
         stream.write_all(&body).unwrap();
         let mut response = String::new();
         stream.read_to_string(&mut response).unwrap();
@@ -78,11 +75,7 @@ fn repeated_local_time_means_its_first_occurrence() {
         command.arg("--config").arg(dev.config()).env("TZ", zone);
         outcome(&command.output().unwrap())
     };
-    for (time, offset) in [
-        ("02:00", "+02:00"),
-        ("02:30", "+02:00"),
-        ("03:00", "+01:00"),
-    ] {
+    for (time, offset) in [("02:00", "+02:00"), ("02:30", "+02:00"), ("03:00", "+01:00")] {
         let set = "account vacation set user1@example.test --text Away --since";
         let (_, shown, note) = run(&format!("{set} 2025-10-26T{time}"));
         assert!(shown.contains(&format!("{time} {offset}")), "{shown}{note}");

@@ -35,10 +35,7 @@ pub(crate) struct Setting {
 
 impl ConfigDir {
     pub(crate) fn new(dir: &Path, original: &'static str) -> ConfigDir {
-        ConfigDir {
-            dir: std::path::absolute(dir).unwrap_or_else(|_| dir.to_owned()),
-            original,
-        }
+        ConfigDir { dir: std::path::absolute(dir).unwrap_or_else(|_| dir.to_owned()), original }
     }
 
     pub(crate) fn path(&self) -> &Path {
@@ -53,8 +50,7 @@ impl ConfigDir {
         if let Some(name) = siblings.find(|name| path == Path::new("/etc").join(name)) {
             return self.dir.with_file_name(name);
         }
-        self.dir
-            .join(path.strip_prefix(self.original).unwrap_or(path))
+        self.dir.join(path.strip_prefix(self.original).unwrap_or(path))
     }
 }
 

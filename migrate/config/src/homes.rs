@@ -54,9 +54,7 @@ impl Homes {
             };
             let mut is_searched = homes.is_empty() && searched_logins.contains(name);
             for home in homes {
-                is_searched |= self
-                    .search_home(&expand(home, &login), &login, &mut found)
-                    .is_ok();
+                is_searched |= self.search_home(&expand(home, &login), &login, &mut found).is_ok();
             }
             if !is_searched {
                 found.unsearched.insert(login);
@@ -114,17 +112,12 @@ impl Homes {
             return searched;
         };
         let Ok(text) = read_text(path) else {
-            found
-                .unsearched
-                .insert(format!("the users in {}", path.display()));
+            found.unsearched.insert(format!("the users in {}", path.display()));
             return searched;
         };
         for (login, uid, home) in text.lines().filter_map(passwd_entry) {
             let is_searched = self.search_home(home, login, found).is_ok();
-            if uid
-                .parse::<u32>()
-                .is_ok_and(|uid| uid == 0 || PERSONAL_UIDS.contains(&uid))
-            {
+            if uid.parse::<u32>().is_ok_and(|uid| uid == 0 || PERSONAL_UIDS.contains(&uid)) {
                 match is_searched {
                     true => searched.insert(login.to_lowercase()),
                     false => found.unsearched.insert(login.to_owned()),
@@ -142,15 +135,9 @@ impl Homes {
                 found.forwards.insert(entry.path());
             }
         }
-        for script in self
-            .active_scripts
-            .iter()
-            .map(String::as_str)
-            .chain([ACTIVE_SCRIPT])
-        {
-            let relative = ["~/", "%h/", "%{home}/"]
-                .into_iter()
-                .find_map(|it| script.strip_prefix(it));
+        for script in self.active_scripts.iter().map(String::as_str).chain([ACTIVE_SCRIPT]) {
+            let relative =
+                ["~/", "%h/", "%{home}/"].into_iter().find_map(|it| script.strip_prefix(it));
             let path = Path::new(home).join(expand(relative.unwrap_or(script), login));
             match path.symlink_metadata() {
                 Ok(file) if file.is_file() => {
@@ -174,10 +161,7 @@ fn passwd_entry(line: &str) -> Option<(&str, &str, &str)> {
 /// Replaces Dovecot's common variables. Any other stays, and leads to no directory.
 fn expand(template: &str, login: &str) -> String {
     let (name, domain) = login.rsplit_once('@').unwrap_or((login, ""));
-    let mut path = template
-        .replace(" | ", "|")
-        .replace("|lower", "")
-        .replace("%L", "%");
+    let mut path = template.replace(" | ", "|").replace("|lower", "").replace("%L", "%");
     for (variables, value) in [
         ("%u %{user}", login),
         ("%n %{username} %{user|username}", name),

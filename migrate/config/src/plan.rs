@@ -87,17 +87,10 @@ impl Plan {
         domain: &str,
         fields: Vec<(&str, Value)>,
     ) {
-        let mut entry = Table::from_iter(
-            fields
-                .into_iter()
-                .map(|(key, value)| (key.to_owned(), value)),
-        );
+        let mut entry =
+            Table::from_iter(fields.into_iter().map(|(key, value)| (key.to_owned(), value)));
         entry.insert("domain".to_owned(), domain.into());
-        if !self.is_valid(
-            from,
-            "outgoing.route",
-            Value::Array(vec![Value::Table(entry.clone())]),
-        ) {
+        if !self.is_valid(from, "outgoing.route", Value::Array(vec![Value::Table(entry.clone())])) {
             return;
         }
         let (table, name) = parent_table(&mut self.settings, "outgoing.route");
@@ -121,11 +114,7 @@ impl Plan {
         self.commands.remove(&Step::Delimiters);
         match from.value.as_str() {
             "+" => self.not_needed(from),
-            "" => self.command(
-                Step::Delimiters,
-                &["domain", "delimiter", "--none"],
-                &[""; 0],
-            ),
+            "" => self.command(Step::Delimiters, &["domain", "delimiter", "--none"], &[""; 0]),
             text => self.command(Step::Delimiters, &["domain", "delimiter"], &[text]),
         }
     }
@@ -183,9 +172,7 @@ impl Plan {
         let words = ["domain", "alias", "add"];
         self.command(Step::AliasDomains, &words, &[alias, primary]);
         self.site.domains.remove(alias);
-        self.site
-            .alias_domains
-            .insert(alias.clone(), primary.clone());
+        self.site.alias_domains.insert(alias.clone(), primary.clone());
         Ok(())
     }
 
@@ -275,9 +262,7 @@ impl Plan {
             true => Some("the value contains a control character".to_owned()),
             false => {
                 insert(&mut config, key, value);
-                parse(&config)
-                    .err()
-                    .and_then(|errors| errors.into_iter().next())
+                parse(&config).err().and_then(|errors| errors.into_iter().next())
             }
         };
         reason.map(|reason| self.note(from, reason)).is_none()
@@ -287,9 +272,7 @@ impl Plan {
 /// True if `name` matches `pattern`, in which the first `*` stands for any text.
 pub(crate) fn matches_pattern(pattern: &str, name: &str) -> bool {
     match pattern.split_once('*') {
-        Some((start, end)) => name
-            .strip_prefix(start)
-            .is_some_and(|rest| rest.ends_with(end)),
+        Some((start, end)) => name.strip_prefix(start).is_some_and(|rest| rest.ends_with(end)),
         None => pattern == name,
     }
 }
@@ -305,13 +288,7 @@ fn has_control_character(value: &Value) -> bool {
 
 fn parse(config: &Table) -> Result<Config, Vec<String>> {
     let parsed = Config::parse(&config.to_string(), Path::new(DEFAULT_PATH));
-    parsed.map_err(|refused| {
-        refused
-            .problems
-            .into_iter()
-            .map(|one| one.message)
-            .collect()
-    })
+    parsed.map_err(|refused| refused.problems.into_iter().map(|one| one.message).collect())
 }
 
 fn insert(root: &mut Table, key: &str, value: Value) {

@@ -36,11 +36,9 @@ impl Files {
             "maildir" if !path.is_empty() => Format::Maildir,
             "mbox" if !path.is_empty() => Format::Mbox,
             "imap" | "imaps" | "sdbox" | "mdbox" | "dbox" => {
-                return Err(
-                    "mail in this format can only be copied over IMAP, with `mailrook \
+                return Err("mail in this format can only be copied over IMAP, with `mailrook \
                      migrate`"
-                        .to_owned(),
-                );
+                    .to_owned());
             }
             _ => return Err("expected maildir:PATH or mbox:PATH".to_owned()),
         };
@@ -62,9 +60,7 @@ impl Destination {
             "imaps" => (true, 993),
             "imap" => (false, 143),
             _ => {
-                return Files::parse(text)
-                    .map(Destination::Files)
-                    .map_err(|_| EXPECTED.to_owned());
+                return Files::parse(text).map(Destination::Files).map_err(|_| EXPECTED.to_owned());
             }
         };
         let rest = rest.strip_suffix('/').unwrap_or(rest);
@@ -80,9 +76,7 @@ impl Destination {
             Some((host, port)) => (host, port.parse().map_err(|_| EXPECTED)?),
             None => (server, default_port),
         };
-        let bracketed = host
-            .strip_prefix('[')
-            .and_then(|host| host.strip_suffix(']'));
+        let bracketed = host.strip_prefix('[').and_then(|host| host.strip_suffix(']'));
         if host.is_empty() || (bracketed.is_none() && host.contains([':', '/'])) {
             return Err(EXPECTED.to_owned());
         }
@@ -103,29 +97,12 @@ mod tests {
     #[test]
     fn imap_urls_are_parsed_as_people_type_them() {
         for (text, has_implicit_tls, user, host, port) in [
-            (
-                "imaps://a@b.test@mail.test",
-                true,
-                Some("a@b.test"),
-                "mail.test",
-                993,
-            ),
-            (
-                "IMAP://a%40b.test@mail.test:1143/",
-                false,
-                Some("a@b.test"),
-                "mail.test",
-                1143,
-            ),
+            ("imaps://a@b.test@mail.test", true, Some("a@b.test"), "mail.test", 993),
+            ("IMAP://a%40b.test@mail.test:1143/", false, Some("a@b.test"), "mail.test", 1143),
             ("imaps://[2001:db8::1]", true, None, "2001:db8::1", 993),
         ] {
             let (user, host) = (user.map(str::to_owned), host.to_owned());
-            let url = ImapUrl {
-                has_implicit_tls,
-                user,
-                host,
-                port,
-            };
+            let url = ImapUrl { has_implicit_tls, user, host, port };
             assert_eq!(Destination::parse(text), Ok(Destination::Imap(url)));
         }
     }
@@ -140,19 +117,10 @@ mod tests {
             "imaps://host/INBOX",
             "pop3://host",
         ] {
-            assert!(
-                Destination::parse(text)
-                    .unwrap_err()
-                    .contains("maildir:DIR"),
-                "{text}"
-            );
+            assert!(Destination::parse(text).unwrap_err().contains("maildir:DIR"), "{text}");
         }
         let error = Destination::parse("imaps://a:hunter2@host").unwrap_err();
         assert!(error.contains("--password-stdin") && !error.contains("hunter2"));
-        assert!(
-            Files::parse("mdbox:/srv/mail")
-                .unwrap_err()
-                .contains("mailrook migrate")
-        );
+        assert!(Files::parse("mdbox:/srv/mail").unwrap_err().contains("mailrook migrate"));
     }
 }

@@ -113,12 +113,8 @@ impl Report {
             return result;
         }
         if !output.is_json() {
-            self.warnings
-                .iter()
-                .for_each(|warning| output.warn(&warning.to_string()));
-            self.failures
-                .iter()
-                .for_each(|failure| output.error(&failure.to_string()));
+            self.warnings.iter().for_each(|warning| output.warn(&warning.to_string()));
+            self.failures.iter().for_each(|failure| output.error(&failure.to_string()));
         }
         output.print(self, || self.text(verb));
         match (result, self.failures.len() as u64) {
@@ -127,9 +123,9 @@ impl Report {
                 "{}; {remedy}",
                 counted(count, "failure", "failures")
             ))),
-            (Err(CliError::Unreachable(why)), _) => Err(CliError::Unreachable(format!(
-                "stopped early: {why}; {remedy}"
-            ))),
+            (Err(CliError::Unreachable(why)), _) => {
+                Err(CliError::Unreachable(format!("stopped early: {why}; {remedy}")))
+            }
             (Err(error), _) => Err(error),
         }
     }
@@ -141,31 +137,15 @@ impl Report {
             [name.to_string()].into_iter().chain(counts).collect()
         };
         let rows: Vec<Vec<String>> = self.folders.iter().map(row).collect();
-        let copied = counted(
-            self.folders.values().map(|of| of.copied).sum(),
-            "message",
-            "messages",
-        );
-        let mut text = table(
-            &["FOLDER", &verb.to_uppercase(), "PRESENT", "FAILED"],
-            &rows,
-            "",
-        );
+        let copied =
+            counted(self.folders.values().map(|of| of.copied).sum(), "message", "messages");
+        let mut text = table(&["FOLDER", &verb.to_uppercase(), "PRESENT", "FAILED"], &rows, "");
         text += &match self.dry_run {
             true => format!("Dry run: {copied} would be {verb}.\n"),
             false => format!("{copied} {verb}.\n"),
         };
-        let shared = if self.dry_run {
-            "Would share"
-        } else {
-            "Shared"
-        };
-        for Share {
-            folder,
-            with,
-            rights,
-        } in &self.shares
-        {
+        let shared = if self.dry_run { "Would share" } else { "Shared" };
+        for Share { folder, with, rights } in &self.shares {
             text += &format!("{shared} {folder} with {with} ({rights}).\n");
         }
         if self.deleted > 0 {

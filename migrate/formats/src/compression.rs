@@ -96,16 +96,12 @@ pub(crate) fn decompress(mut input: impl Read + 'static) -> io::Result<Box<dyn R
     let input = BufReader::new(Cursor::new(start).chain(input));
     Ok(match container {
         None => Box::new(input),
-        Some(Container::Gzip) => Box::new(MemberReader::new(
-            input,
-            GzDecoder::new,
-            GzDecoder::into_inner,
-        )),
-        Some(Container::Bzip2) => Box::new(MemberReader::new(
-            input,
-            BzDecoder::new,
-            BzDecoder::into_inner,
-        )),
+        Some(Container::Gzip) => {
+            Box::new(MemberReader::new(input, GzDecoder::new, GzDecoder::into_inner))
+        }
+        Some(Container::Bzip2) => {
+            Box::new(MemberReader::new(input, BzDecoder::new, BzDecoder::into_inner))
+        }
         Some(Container::Xz) => Box::new(lzma_rust2::XzReader::new(FullReads(input), true)),
         Some(Container::Zstd) => Box::new(ZstdReader::new(input)?),
         Some(Container::DovecotLz4) => Box::new(Lz4Reader::new(input)?),
@@ -128,11 +124,7 @@ struct MemberReader<R, D> {
 impl<R, D> MemberReader<R, D> {
     fn new(input: R, open: fn(R) -> D, close: fn(D) -> R) -> MemberReader<R, D> {
         let member = Some(open(input));
-        MemberReader {
-            member,
-            open,
-            close,
-        }
+        MemberReader { member, open, close }
     }
 }
 
@@ -263,8 +255,6 @@ fn read_chunk_len(input: &mut impl Read) -> io::Result<usize> {
     input.read_exact(&mut bytes)?;
     match u32::from_be_bytes(bytes) as usize {
         len @ ..=LZ4_CHUNK_BYTES_MAX => Ok(len),
-        len => Err(io::Error::other(format!(
-            "oversized LZ4 chunk of {len} bytes"
-        ))),
+        len => Err(io::Error::other(format!("oversized LZ4 chunk of {len} bytes"))),
     }
 }

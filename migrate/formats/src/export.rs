@@ -75,11 +75,8 @@ impl Export {
             Format::Mbox => Box::new(mbox::Writer::create(&path, folder)?),
         };
         let (name, folder) = (name.clone(), folder.clone());
-        let listed = self.folders.entry(relative).or_insert(ManifestFolder {
-            name,
-            messages: 0,
-            folder,
-        });
+        let listed =
+            self.folders.entry(relative).or_insert(ManifestFolder { name, messages: 0, folder });
         Ok(Box::new(CountingWriter { writer, listed }))
     }
 
@@ -115,9 +112,7 @@ impl Export {
 pub fn create_empty_directory(path: &Path) -> io::Result<()> {
     files::create_directory(path)?;
     match fs::read_dir(path)?.next() {
-        Some(_) => Err(io::Error::other(
-            "the directory is not empty; export to a new one",
-        )),
+        Some(_) => Err(io::Error::other("the directory is not empty; export to a new one")),
         None => Ok(()),
     }
 }

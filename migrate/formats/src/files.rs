@@ -66,17 +66,14 @@ pub(crate) fn open(path: &Path) -> io::Result<File> {
 /// Reads a whole file that is no larger than a message may be.
 pub(crate) fn read(file: &File) -> io::Result<Vec<u8>> {
     let mut content = Vec::with_capacity(checked_len(file)?);
-    file.take(MESSAGE_BYTES_MAX as u64)
-        .read_to_end(&mut content)?;
+    file.take(MESSAGE_BYTES_MAX as u64).read_to_end(&mut content)?;
     Ok(content)
 }
 
 /// Reads enough of a possibly compressed file to recognise mail.
 pub(crate) fn read_start(path: &Path) -> io::Result<Vec<u8>> {
     let mut start = Vec::new();
-    decompress(open(path)?)?
-        .take(LOOKAHEAD_BYTES as u64)
-        .read_to_end(&mut start)?;
+    decompress(open(path)?)?.take(LOOKAHEAD_BYTES as u64).read_to_end(&mut start)?;
     Ok(start)
 }
 
@@ -115,10 +112,7 @@ pub(crate) fn read_lines(
     let path = path.to_owned();
     Ok(Some(std::iter::from_fn(move || {
         let mut line = Vec::new();
-        match (&mut reader)
-            .take(LINE_BYTES_MAX)
-            .read_until(b'\n', &mut line)
-        {
+        match (&mut reader).take(LINE_BYTES_MAX).read_until(b'\n', &mut line) {
             Ok(0) => None,
             Ok(len) if len as u64 == LINE_BYTES_MAX => {
                 let reason = "a line is longer than 1 MiB; correct or remove the file";

@@ -98,10 +98,7 @@ impl Problem {
 
     /// Builds a problem report from a location and a reason.
     pub fn new(location: impl fmt::Display, reason: impl fmt::Display) -> Problem {
-        Problem {
-            location: location.to_string(),
-            reason: reason.to_string(),
-        }
+        Problem { location: location.to_string(), reason: reason.to_string() }
     }
 }
 

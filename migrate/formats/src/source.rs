@@ -67,10 +67,7 @@ impl Source {
         if root.is_dir() {
             manifest = Manifest::read(&root)?;
         }
-        let mut source = Source {
-            is_export: manifest.is_some(),
-            ..Source::default()
-        };
+        let mut source = Source { is_export: manifest.is_some(), ..Source::default() };
         if root.join(Manifest::INCOMPLETE_MARKER).exists() {
             let reason = "the export was interrupted, and may lack mail; export the account again";
             source.problems.push(Problem::at(&root, reason));

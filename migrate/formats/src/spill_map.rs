@@ -35,11 +35,7 @@ struct SpillFile {
 
 impl<V> Default for SpillMap<V> {
     fn default() -> Self {
-        SpillMap {
-            memory: BTreeMap::new(),
-            file: None,
-            failure: None,
-        }
+        SpillMap { memory: BTreeMap::new(), file: None, failure: None }
     }
 }
 
@@ -93,14 +89,11 @@ impl SpillFile {
     fn create(entries: &BTreeMap<Vec<u8>, impl Serialize>) -> Result<SpillFile, Problem> {
         let file = tempfile::tempfile().map_err(failed)?;
         let mut builder = Database::builder();
-        let database = builder
-            .set_cache_size(CACHE_BYTES)
-            .create_with_backend(FileBackend::new(file));
+        let database =
+            builder.set_cache_size(CACHE_BYTES).create_with_backend(FileBackend::new(file));
         let database = database.map_err(failed)?;
-        let file = SpillFile {
-            transaction: database.begin_write().map_err(failed)?,
-            _database: database,
-        };
+        let file =
+            SpillFile { transaction: database.begin_write().map_err(failed)?, _database: database };
         for (key, value) in entries {
             file.insert(key, value)?;
         }

@@ -32,32 +32,20 @@ pub struct AccountMail(Arc<Target>);
 
 enum Target {
     Local(LocalAccount),
-    Remote {
-        client: AdminClient,
-        user: Address,
-        reads_local_copy: bool,
-    },
+    Remote { client: AdminClient, user: Address, reads_local_copy: bool },
 }
 
 impl AccountMail {
     /// Opens an account through the admin API, for import and export. All calls are refused unless
     /// this cluster hosts the account.
     pub fn connect(client: AdminClient, user: Address) -> AccountMail {
-        AccountMail(Arc::new(Target::Remote {
-            client,
-            user,
-            reads_local_copy: false,
-        }))
+        AccountMail(Arc::new(Target::Remote { client, user, reads_local_copy: false }))
     }
 
     /// Like [`AccountMail::connect`], but also reads the hidden local copy of an account that an
     /// external back end hosts.
     pub fn connect_to_local_copy(client: AdminClient, user: Address) -> AccountMail {
-        AccountMail(Arc::new(Target::Remote {
-            client,
-            user,
-            reads_local_copy: true,
-        }))
+        AccountMail(Arc::new(Target::Remote { client, user, reads_local_copy: true }))
     }
 
     /// Opens an account in the store without a fencing token, for reading, or for writing
@@ -204,8 +192,7 @@ impl AccountMail {
         special_use: Option<SpecialUse>,
         numbers: Option<ForeignNumbers>,
     ) -> Result<OpenedFolder, MailError> {
-        self.call(request::open(name.clone(), special_use, numbers))
-            .await
+        self.call(request::open(name.clone(), special_use, numbers)).await
     }
 
     /// Raises UIDNEXT to the value that [`AccountMail::open_folder`] was given. Not needed under an
@@ -237,8 +224,7 @@ impl AccountMail {
 
     /// Subscribes to a name or unsubscribes from it. The folder need not exist.
     pub async fn subscribe(&self, name: &MailboxName, subscribed: bool) -> Result<(), MailError> {
-        self.call(request::subscribe(name.clone(), subscribed))
-            .await
+        self.call(request::subscribe(name.clone(), subscribed)).await
     }
 
     /// Replaces a folder's ACL. An entry for the owner is ignored. Returns the grantees that were
@@ -286,8 +272,7 @@ impl AccountMail {
         folder: &Folder,
         messages: Vec<ForeignMessage>,
     ) -> Result<AddedMessages, MailError> {
-        self.call(request::add_pipelined(position, folder.clone(), messages))
-            .await
+        self.call(request::add_pipelined(position, folder.clone(), messages)).await
     }
 
     /// Replaces the flags of messages; unknown UIDs are ignored. Returns the keywords that were
@@ -318,18 +303,9 @@ impl AccountMail {
     async fn send(&self, request: Request) -> Result<Response, MailError> {
         match &*self.0 {
             Target::Local(local) => local.execute(request).await,
-            Target::Remote {
-                client,
-                user,
-                reads_local_copy,
-            } => {
+            Target::Remote { client, user, reads_local_copy } => {
                 let (user, reads_local_copy) = (user.clone(), *reads_local_copy);
-                let body = WireRequest {
-                    user,
-                    request,
-                    reads_local_copy,
-                }
-                .encode();
+                let body = WireRequest { user, request, reads_local_copy }.encode();
                 let response = WireResponse::decode(&client.mail(body).await?);
                 response.map_err(|_| unparsable_response())?.0
             }

@@ -65,8 +65,6 @@ impl From<AdminClientError> for MailError {
 
 impl From<UnexpectedReply> for MailError {
     fn from(error: UnexpectedReply) -> MailError {
-        MailError::Refused(format!(
-            "{error}; is the server running a different version?"
-        ))
+        MailError::Refused(format!("{error}; is the server running a different version?"))
     }
 }

@@ -48,28 +48,13 @@ mod tests {
     #[test]
     fn odd_flags_become_keywords_and_are_reported() {
         let long = "x".repeat(300);
-        let foreign = [
-            "\\SEEN",
-            "\\Recent",
-            "$Junk",
-            "$junk",
-            "\\Indexed",
-            "\\$NOTJUNK",
-            "a b]ü",
-            "",
-        ];
+        let foreign =
+            ["\\SEEN", "\\Recent", "$Junk", "$junk", "\\Indexed", "\\$NOTJUNK", "a b]ü", ""];
         let mapped = map_flags(foreign.into_iter().chain([long.as_str()]));
         assert_eq!(mapped.flags.system, SystemFlags::SEEN);
         let keywords: Vec<_> = mapped.flags.keywords.iter().map(Keyword::as_str).collect();
-        assert_eq!(
-            keywords,
-            ["$Junk", "Indexed", "$NOTJUNK", "a_b__", &long[..255]]
-        );
-        let renamed: Vec<_> = mapped
-            .renamed
-            .iter()
-            .map(|(from, _)| from.as_str())
-            .collect();
+        assert_eq!(keywords, ["$Junk", "Indexed", "$NOTJUNK", "a_b__", &long[..255]]);
+        let renamed: Vec<_> = mapped.renamed.iter().map(|(from, _)| from.as_str()).collect();
         assert_eq!(renamed, ["\\Indexed", "\\$NOTJUNK", "a b]ü", long.as_str()]);
     }
 }

@@ -119,9 +119,7 @@ pub fn map_folders(
     let losers: Vec<usize> = order.iter().copied().filter(is_loser).collect();
     for at in losers {
         let suffixed = |attempt| with_suffix(&mapped[at].name, &folders[at], attempt);
-        let free = (0..=u16::MAX)
-            .filter_map(suffixed)
-            .find(|name| taken.insert(name.clone()));
+        let free = (0..=u16::MAX).filter_map(suffixed).find(|name| taken.insert(name.clone()));
         if let Some(name) = free {
             mapped[at].name = name;
             mapped[at].renamed = Some(RenameReason::Collision);
@@ -129,15 +127,13 @@ pub fn map_folders(
     }
     for (special_use, usual_names) in SpecialUse::USUAL_NAMES {
         // A special use that the source declares beats one guessed from the name.
-        let ranked = order
-            .iter()
-            .filter_map(|at| match folders[*at].special_use {
-                Some(stated) if stated == special_use && !mapped[*at].name.is_inbox() => {
-                    Some((None, *at))
-                }
-                Some(_) => None,
-                None => Some((Some(rank(&mapped[*at].name, usual_names)?), *at)),
-            });
+        let ranked = order.iter().filter_map(|at| match folders[*at].special_use {
+            Some(stated) if stated == special_use && !mapped[*at].name.is_inbox() => {
+                Some((None, *at))
+            }
+            Some(_) => None,
+            None => Some((Some(rank(&mapped[*at].name, usual_names)?), *at)),
+        });
         if let Some((_, at)) = ranked.min_by_key(|(rank, _)| *rank) {
             mapped[at].special_use = Some(special_use);
         }
@@ -153,11 +149,7 @@ pub fn foreign_name(
     delimiter: Option<u8>,
     encoding: NameEncoding,
 ) -> Vec<u8> {
-    let mut foreign = if name.is_inbox() {
-        Vec::new()
-    } else {
-        prefix.to_vec()
-    };
+    let mut foreign = if name.is_inbox() { Vec::new() } else { prefix.to_vec() };
     let delimiter = delimiter.map_or(MailboxName::SEPARATOR, char::from);
     let swap = |c: char| match c {
         MailboxName::SEPARATOR => delimiter,
@@ -252,10 +244,7 @@ mod tests {
     use super::*;
 
     fn folder(name: &[u8]) -> ForeignFolder {
-        ForeignFolder {
-            levels: split_name(name, b"INBOX.", Some(b'.')),
-            special_use: None,
-        }
+        ForeignFolder { levels: split_name(name, b"INBOX.", Some(b'.')), special_use: None }
     }
 
     fn map(folders: &[ForeignFolder]) -> Vec<MappedFolder> {
@@ -317,37 +306,22 @@ mod tests {
             explicit_inbox: false,
             public: None,
         };
-        let dotted = |name: &str| ForeignFolder {
-            levels: vec![name.into()],
-            special_use: None,
-        };
+        let dotted = |name: &str| ForeignFolder { levels: vec![name.into()], special_use: None };
         let folders = [folder(b"INBOX.Inbox"), dotted("v1.2"), dotted("v1.1")];
         let existing = [MailboxName::parse("v1.1").unwrap()];
         let mapped = map_folders(&folders, NameEncoding::Utf8, Some(&layout), &existing);
-        let names: Vec<_> = mapped
-            .iter()
-            .map(|of| (of.name.as_str(), of.renamed.is_some()))
-            .collect();
+        let names: Vec<_> =
+            mapped.iter().map(|of| (of.name.as_str(), of.renamed.is_some())).collect();
         assert_eq!(names, [("Inbox_", true), ("v1_2", true), ("v1.1", false)]);
     }
 
     #[test]
     fn a_stated_special_use_wins_over_a_guess() {
-        let names = [
-            "Sent",
-            "Raus",
-            "Papierkorb",
-            "Deleted Items",
-            "a.Drafts",
-            "spam",
-        ];
+        let names = ["Sent", "Raus", "Papierkorb", "Deleted Items", "a.Drafts", "spam"];
         let mut folders = names.map(|name| folder(name.as_bytes()));
         folders[1].special_use = Some(SpecialUse::Sent);
         let uses: Vec<_> = map(&folders).iter().map(|of| of.special_use).collect();
         let (sent, trash, junk) = (SpecialUse::Sent, SpecialUse::Trash, SpecialUse::Junk);
-        assert_eq!(
-            uses,
-            [None, Some(sent), None, Some(trash), None, Some(junk)]
-        );
+        assert_eq!(uses, [None, Some(sent), None, Some(trash), None, Some(junk)]);
     }
 }

@@ -35,14 +35,8 @@ impl MailRequest {
     }
 
     async fn execute(self, stores: Stores, pipelines: &Pipelines) -> Result<Response, MailError> {
-        let WireRequest {
-            user,
-            request,
-            reads_local_copy,
-        } = self.0.map_err(|error| {
-            MailError::Refused(format!(
-                "{error}; is the server running a different version?"
-            ))
+        let WireRequest { user, request, reads_local_copy } = self.0.map_err(|error| {
+            MailError::Refused(format!("{error}; is the server running a different version?"))
         })?;
         let account = stores.directory.account_by_address(&user).await?;
         let account = account.ok_or(MailError::NoSuchAccount)?;

@@ -69,10 +69,7 @@ impl Pipelines {
             )
         })?;
         pipeline.used = Instant::now();
-        Ok(Turn {
-            batch: position.batch,
-            next: pipeline.next.clone(),
-        })
+        Ok(Turn { batch: position.batch, next: pipeline.next.clone() })
     }
 }
 
@@ -97,14 +94,12 @@ impl Turn {
 
     /// Lets the next batch commit.
     pub(crate) fn finish(self) {
-        self.next
-            .send_modify(|next| *next = next.map(|next| next + 1));
+        self.next.send_modify(|next| *next = next.map(|next| next + 1));
     }
 }
 
 impl Drop for Turn {
     fn drop(&mut self) {
-        self.next
-            .send_modify(|next| *next = next.filter(|next| *next > self.batch));
+        self.next.send_modify(|next| *next = next.filter(|next| *next > self.batch));
     }
 }

@@ -17,10 +17,7 @@ use crate::{
     *,
 };
 
-const FENCE: MigrationFence = MigrationFence {
-    token: 1,
-    is_exclusive: true,
-};
+const FENCE: MigrationFence = MigrationFence { token: 1, is_exclusive: true };
 
 fn address(user: &str) -> Address {
     Address::parse(&format!("{user}@example.test")).unwrap()
@@ -63,10 +60,7 @@ async fn open_inbox(mail: &AccountMail) -> Result<Folder, MailError> {
 fn message(uid: u32, len: usize) -> ForeignMessage {
     let mut content = vec![0; len];
     let mut hasher = blake3::Hasher::new();
-    hasher
-        .update(&uid.to_le_bytes())
-        .finalize_xof()
-        .fill(&mut content);
+    hasher.update(&uid.to_le_bytes()).finalize_xof().fill(&mut content);
     ForeignMessage {
         uid: UidChoice::Keep(Uid::new(uid).unwrap()),
         flags: Flags::default(),
@@ -94,10 +88,7 @@ async fn a_batch_arrives_once_and_byte_for_byte_although_replies_are_lost() {
     let inbox = open_inbox(&mail).await.unwrap();
     // Two inline bodies fill a command, in which an uploaded one takes no room.
     let lens = [125_000, 0, 1_100_000, 125_000, 125_000];
-    let mut batch: Vec<_> = (1..)
-        .zip(lens)
-        .map(|(n, len)| message(n * 900, len))
-        .collect();
+    let mut batch: Vec<_> = (1..).zip(lens).map(|(n, len)| message(n * 900, len)).collect();
     for message in batch.iter_mut().filter(|of| !of.content.is_empty()) {
         let header = b"Content-Type: image/png\r\n\r\n";
         message.content[..header.len()].copy_from_slice(header);
@@ -106,23 +97,16 @@ async fn a_batch_arrives_once_and_byte_for_byte_although_replies_are_lost() {
     let lost = mail.add_messages(&inbox, batch.clone()).await;
     assert!(matches!(lost, Err(MailError::Unavailable(_))), "{lost:?}");
     cluster.set_loses_replies(false);
-    let outcomes = mail
-        .add_messages(&inbox, batch.clone())
-        .await
-        .unwrap()
-        .outcomes;
+    let outcomes = mail.add_messages(&inbox, batch.clone()).await.unwrap().outcomes;
     let is_added = |outcome: &AddOutcome| matches!(outcome, AddOutcome::Added(_));
     let added: Vec<_> = outcomes.iter().map(is_added).collect();
     assert_eq!(added, [false, false, false, false, true]);
-    let stored = read_all(&mail, &inbox)
-        .await
-        .into_iter()
-        .map(|of| ForeignMessage {
-            uid: UidChoice::Keep(of.entry.uid),
-            flags: of.entry.flags,
-            date: Some(of.entry.internal_date),
-            content: of.content,
-        });
+    let stored = read_all(&mail, &inbox).await.into_iter().map(|of| ForeignMessage {
+        uid: UidChoice::Keep(of.entry.uid),
+        flags: of.entry.flags,
+        date: Some(of.entry.internal_date),
+        content: of.content,
+    });
     assert!(stored.eq(batch));
 }
 
@@ -137,20 +121,12 @@ async fn flags_expunges_and_uidls_span_several_commands() {
     let seen = |uid: Uid| Flags::system(SystemFlags::from_bits(uid.get() as u8));
     let flags = uids().map(|uid| (uid, seen(uid))).collect();
     assert_eq!(mail.set_flags(&inbox, flags).await, Ok(Vec::new()));
-    let uidl = |uid| StoredUidl {
-        uid,
-        order: 0,
-        uidl: Uidl::derived(UidValidity::MAX, uid),
-    };
-    mail.set_uidls(&inbox, uids().map(uidl).collect())
-        .await
-        .unwrap();
+    let uidl = |uid| StoredUidl { uid, order: 0, uidl: Uidl::derived(UidValidity::MAX, uid) };
+    mail.set_uidls(&inbox, uids().map(uidl).collect()).await.unwrap();
     assert_eq!(mail.uidls(&inbox, None).await.unwrap().len(), 4);
     let index = mail.index(&inbox, uids().collect()).await.unwrap();
     assert!(index.len() == 4 && index.iter().all(|of| of.flags == seen(of.uid)));
-    mail.expunge(&inbox, uids().step_by(2).collect())
-        .await
-        .unwrap();
+    mail.expunge(&inbox, uids().step_by(2).collect()).await.unwrap();
     assert_eq!(mail.uids(&inbox).await.unwrap().to_string(), "2");
 }
 
@@ -175,13 +151,9 @@ async fn an_acl_is_replaced_and_unknown_users_are_named() {
 #[tokio::test]
 async fn a_deposed_worker_and_an_import_are_refused() {
     let (_, stores, account) = start().await;
-    let deposed = AccountMail::claim(stores.clone(), account, FENCE)
-        .await
-        .unwrap();
+    let deposed = AccountMail::claim(stores.clone(), account, FENCE).await.unwrap();
     let later = MigrationFence { token: 2, ..FENCE };
-    AccountMail::claim(stores.clone(), account, later)
-        .await
-        .unwrap();
+    AccountMail::claim(stores.clone(), account, later).await.unwrap();
     assert_eq!(open_inbox(&deposed).await, Err(MailError::Superseded));
     let import = AccountMail::open(stores, account);
     assert_eq!(import.fence().await, Ok(Some(later)));
@@ -223,10 +195,7 @@ async fn pipelined_batches_commit_in_order_and_stop_at_a_failure() {
     }
     // The last batch arrives first.
     let responses = futures::future::join_all(requests.into_iter().rev()).await;
-    let failed = responses
-        .iter()
-        .rev()
-        .map(|of| response_error(of).is_some());
+    let failed = responses.iter().rev().map(|of| response_error(of).is_some());
     assert!(failed.eq([false, false, false, false, true, true]));
     let uids = mail.uids(&inbox).await.unwrap();
     assert!(uids.iter().map(|uid| uid.get()).eq(1..=4), "{uids}");
@@ -239,9 +208,7 @@ async fn new_folders_inherit_no_acl_wherever_their_creation_is_interrupted() {
     for (step, is_migration) in (1..=8).flat_map(|step| [(step, false), (step, true)]) {
         let (cluster, stores, account) = start().await;
         let open = async || match is_migration {
-            true => AccountMail::claim(stores.clone(), account, FENCE)
-                .await
-                .unwrap(),
+            true => AccountMail::claim(stores.clone(), account, FENCE).await.unwrap(),
             false => AccountMail::open(stores.clone(), account),
         };
         let mail = open().await;
@@ -302,12 +269,7 @@ async fn recreated_folder_has_exactly_its_acl_after_any_interruption() {
                 "Staff/Pay/2026" => only(if is_new { "cy" } else { "bob" }),
                 _ => Vec::new(),
             };
-            assert_eq!(
-                mail.acl(&folder).await,
-                Ok(expected),
-                "{} at step {step}",
-                folder.name
-            );
+            assert_eq!(mail.acl(&folder).await, Ok(expected), "{} at step {step}", folder.name);
         }
     }
 }

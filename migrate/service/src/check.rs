@@ -36,11 +36,7 @@ impl MigrationService {
             user: wanted.user.to_lowercase(),
             error,
             differences: survey.findings.iter().map(ToString::to_string).collect(),
-            colleagues: survey
-                .colleagues
-                .iter()
-                .map(Address::to_lowercase)
-                .collect(),
+            colleagues: survey.colleagues.iter().map(Address::to_lowercase).collect(),
             public_folders: survey.public_folders,
             owns_public_folders: survey.owns_public_folders,
         })
@@ -66,9 +62,6 @@ impl MigrationService {
         };
         let mut source = Source::find(&*self.directory, &home, &account.address, password).await?;
         source.exceptions = self.table.exceptions(account.id).await?;
-        self.engine
-            .survey_names(account.id, &source)
-            .await
-            .map(Some)
+        self.engine.survey_names(account.id, &source).await.map(Some)
     }
 }

@@ -98,11 +98,7 @@ impl MigrationHost for MigrationService {
 impl MigrationService {
     async fn handle_request(&self, request: AdminRequest) -> Result<AdminReply, AdminError> {
         let (outcomes, dry_run) = match request {
-            AdminRequest::MigrationStart {
-                accounts,
-                dry_run,
-                force,
-            } => {
+            AdminRequest::MigrationStart { accounts, dry_run, force } => {
                 let limit = match dry_run {
                     true => MIGRATION_PREVIEW_MAX,
                     false => MIGRATION_BATCH_MAX,
@@ -115,16 +111,10 @@ impl MigrationService {
                 let outcomes = stream::iter(accounts).map(start).buffered(CONCURRENCY);
                 (outcomes.collect::<Vec<_>>().await, dry_run)
             }
-            AdminRequest::MigrationChange {
-                users,
-                action,
-                dry_run,
-            } => (self.change_all(users, action, dry_run).await?, dry_run),
-            AdminRequest::MigrationList {
-                users,
-                after,
-                limit,
-            } => {
+            AdminRequest::MigrationChange { users, action, dry_run } => {
+                (self.change_all(users, action, dry_run).await?, dry_run)
+            }
+            AdminRequest::MigrationList { users, after, limit } => {
                 check_batch(users.len(), MIGRATION_BATCH_MAX)?;
                 let (migrations, next) = if after.is_none() && limit.is_none() {
                     (self.list(users).await?, None)
@@ -222,8 +212,7 @@ impl MigrationService {
         };
         let mut info = record.info(self.table.findings(&record).await?);
         for note in std::mem::take(&mut info.notes) {
-            info.notes
-                .extend(self.refresh_note(note, record.phase).await?);
+            info.notes.extend(self.refresh_note(note, record.phase).await?);
         }
         Ok(Some(MigrationInfo { user, ..info }))
     }
@@ -326,20 +315,13 @@ impl MigrationService {
         home: &ExternalHome,
         source: &Source,
     ) -> Result<Migration, Refusal> {
-        let new = Migration::new(
-            account.id,
-            account.address.clone(),
-            home.clone(),
-            self.now(),
-        );
+        let new = Migration::new(account.id, account.address.clone(), home.clone(), self.now());
         let mut record = match record {
             None => new,
             // Keep the counters, so that no job of the earlier migration matches the new record.
-            Some(ended) if ended.has_ended() => Migration {
-                request_number: ended.request_number,
-                token: ended.token,
-                ..new
-            },
+            Some(ended) if ended.has_ended() => {
+                Migration { request_number: ended.request_number, token: ended.token, ..new }
+            }
             Some(running) if running.is_changing() => return busy(&running),
             Some(running) => running,
         };
@@ -386,9 +368,7 @@ impl MigrationService {
         };
         let (is_batch, held_back) = (users.len() > 1, &held_back);
         let change = |user: Address| async move {
-            let result = self
-                .change(&user, action, dry_run, is_batch, held_back)
-                .await;
+            let result = self.change(&user, action, dry_run, is_batch, held_back).await;
             outcome(user, result)
         };
         let outcomes = stream::iter(users).map(change).buffered(CONCURRENCY);
@@ -435,9 +415,7 @@ impl MigrationService {
                         && !record.phase.lives_here()
                         && account.home.is_here() =>
                 {
-                    return Err(Refusal::Skipped(
-                        "the account is already hosted in this cluster",
-                    ));
+                    return Err(Refusal::Skipped("the account is already hosted in this cluster"));
                 }
                 _ => self.request_for(&record, action)?,
             };
@@ -462,13 +440,9 @@ impl MigrationService {
     /// Checks that an action is valid in the migration's current phase.
     fn request_for(&self, record: &Migration, action: MigrationAction) -> Result<Request, Refusal> {
         let request = match action {
-            MigrationAction::Cutover {
-                rollback_seconds,
-                force,
-            } => Request::Cutover {
-                period: Duration::from_secs(rollback_seconds),
-                force,
-            },
+            MigrationAction::Cutover { rollback_seconds, force } => {
+                Request::Cutover { period: Duration::from_secs(rollback_seconds), force }
+            }
             MigrationAction::Rollback { force } => Request::Rollback { force },
             MigrationAction::Cancel => Request::Cancel,
             MigrationAction::Finish { force } => Request::Finish { force },
@@ -533,9 +507,9 @@ fn busy<T>(record: &Migration) -> Result<T, Refusal> {
 fn check_batch(accounts: usize, limit: usize) -> Result<(), AdminError> {
     match accounts <= limit {
         true => Ok(()),
-        false => Err(AdminError::Invalid(format!(
-            "this request can specify at most {limit} accounts"
-        ))),
+        false => {
+            Err(AdminError::Invalid(format!("this request can specify at most {limit} accounts")))
+        }
     }
 }
 
@@ -547,10 +521,5 @@ fn outcome(user: Address, result: Result<Option<MigrationPreview>, Refusal>) -> 
         Err(Refusal::Skipped(why)) => (None, Some(why.to_owned())),
         Err(Refusal::Refused(why)) => (None, Some(why)),
     };
-    MigrationOutcome {
-        user,
-        error,
-        skipped,
-        preview,
-    }
+    MigrationOutcome { user, error, skipped, preview }
 }

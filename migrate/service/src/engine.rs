@@ -154,12 +154,7 @@ impl SyncEngine {
             managesieve: endpoint(ProxiedProtocol::ManageSieve),
             login,
         });
-        Ok(AccountSync::new(
-            self.stores.clone(),
-            account,
-            server,
-            options,
-        ))
+        Ok(AccountSync::new(self.stores.clone(), account, server, options))
     }
 }
 
@@ -213,10 +208,7 @@ impl Engine for SyncEngine {
     }
 
     fn release(&self, account: AccountId, token: u64) -> BoxFuture<'_, Result<(), SyncError>> {
-        let options = SyncOptions {
-            fencing_token: token,
-            ..SyncOptions::default()
-        };
+        let options = SyncOptions { fencing_token: token, ..SyncOptions::default() };
         let no_server = Arc::new(NoServer);
         let mut sync = AccountSync::new(self.stores.clone(), account, no_server, options);
         async move { sync.release().await }.boxed()

@@ -100,13 +100,10 @@ pub(crate) async fn run(
     job.work(&group).await?;
     job.disconnect().await;
     Ok(match job.record.has_ended() {
-        true => JobOutcome::Ended {
-            leftovers: job.record.leftovers_problem(),
-        },
-        false => JobOutcome::Continues {
-            record: Box::new(job.record),
-            retry_after: job.retry_after,
-        },
+        true => JobOutcome::Ended { leftovers: job.record.leftovers_problem() },
+        false => {
+            JobOutcome::Continues { record: Box::new(job.record), retry_after: job.retry_after }
+        }
     })
 }
 
@@ -124,13 +121,7 @@ impl Job {
         let Some(record) = record.filter(|record| !record.has_ended()) else {
             return Ok(None);
         };
-        let mut job = Job {
-            service,
-            account: *account,
-            record,
-            engine: None,
-            retry_after: None,
-        };
+        let mut job = Job { service, account: *account, record, engine: None, retry_after: None };
         // Routine passes keep their token: a new one would invalidate the directory's caches.
         let is_current = own_token == Some(job.account.home_epoch)
             && own_token == Some(job.record.token)
@@ -183,8 +174,7 @@ impl Job {
             if now >= until.saturating_add(Timestamp::unconfirmed_jump()));
         let outcome = self.pass(step).await?;
         if is_over && objection(&outcome, false).is_none() {
-            self.save(|record| record.submit(Request::Finish { force: false }))
-                .await?;
+            self.save(|record| record.submit(Request::Finish { force: false })).await?;
             return self.end(Phase::Finished).await;
         }
         if self.record.request.is_some() {
@@ -215,10 +205,7 @@ impl Job {
         let (service, record) = (&self.service, &self.record);
         service.engine.forget(record.account).await?;
         service.table.clear_exceptions(record.account).await?;
-        service
-            .table
-            .put_sharing(record.account, Sharing::default())
-            .await?;
+        service.table.put_sharing(record.account, Sharing::default()).await?;
         if record.has_findings {
             let findings = service.table.findings(record).await?;
             service.table.put_findings(record, &findings).await?;
@@ -388,29 +375,19 @@ impl Job {
                 }
                 let change = |record: &mut Migration| {
                     record.error = Some(error.clone());
-                    record.progress = Counts {
-                        bytes: record.progress.bytes,
-                        ..counts
-                    };
+                    record.progress = Counts { bytes: record.progress.bytes, ..counts };
                 };
                 return self.save(change).await;
             }
         };
         if report.exceptions.accepts_removal {
             // The consent covers one pass, so that the next loss is noticed too.
-            let retained = self
-                .service
-                .engine
-                .count_retained(self.record.account)
-                .await?;
+            let retained = self.service.engine.count_retained(self.record.account).await?;
             let spend = move |mut exceptions: Exceptions| {
                 exceptions.limit_removal(retained.lost);
                 Ok::<_, StoreError>(exceptions)
             };
-            self.service
-                .table
-                .update_exceptions(self.record.account, spend)
-                .await?;
+            self.service.table.update_exceptions(self.record.account, spend).await?;
         }
         self.service.metrics.add_report(report);
         counts.bytes += report.copied_bytes;
@@ -450,10 +427,8 @@ impl Job {
         if let Some(current) = &report.shares {
             shares = current.iter().map(ToString::to_string).collect();
         }
-        let mut findings = Findings {
-            failures: report.failures.iter().map(ToString::to_string).collect(),
-            notes,
-        };
+        let mut findings =
+            Findings { failures: report.failures.iter().map(ToString::to_string).collect(), notes };
         // The note on UIDLs has a count, which would add a note with every change.
         if report.notes.iter().any(|note| note.item == SyncItem::Uidls) {
             let item = SyncItem::Uidls.to_string();

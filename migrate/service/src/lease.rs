@@ -115,10 +115,7 @@ impl Runner {
     pub fn new(service: Arc<MigrationService>) -> Runner {
         let row = LeaseRow::new(Arc::clone(&service.table.0), MIGRATIONS, KEY);
         let tally = Arc::default();
-        let format = RecordFormat {
-            node: service.node.clone(),
-            tally: Arc::clone(&tally),
-        };
+        let format = RecordFormat { node: service.node.clone(), tally: Arc::clone(&tally) };
         Runner {
             service,
             lease: Lease::new(row, format, TERMS),

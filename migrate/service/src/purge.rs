@@ -24,10 +24,7 @@ impl PurgePlan {
         let retained = service.engine.count_retained(record.account).await?;
         let exceptions = service.table.exceptions(record.account).await?;
         let needs_consent = retained.needs_consent(record.progress.messages, &exceptions);
-        Ok(PurgePlan {
-            retained,
-            needs_consent,
-        })
+        Ok(PurgePlan { retained, needs_consent })
     }
 
     /// Describes the retained mail for a dry run, if there is any.
@@ -55,11 +52,7 @@ impl Job {
         if plan.retained.messages == 0 {
             return Ok(());
         }
-        let kept = service
-            .engine
-            .count_retained(record.account)
-            .await?
-            .messages;
+        let kept = service.engine.count_retained(record.account).await?.messages;
         let deleted = messages(plan.retained.messages.saturating_sub(kept));
         let why = match plan.needs_consent {
             true => "; the old server lost much of the account, so this may be the last copy",
@@ -68,9 +61,7 @@ impl Job {
         let item = SyncItem::Folder(RETAINED.to_owned()).to_string();
         let mut findings = service.table.findings(record).await?;
         findings.notes.retain(|note| !note.contains(RETAINED));
-        findings
-            .notes
-            .push(format!("{item}: deleted {deleted}, kept {kept}{why}"));
+        findings.notes.push(format!("{item}: deleted {deleted}, kept {kept}{why}"));
         service.table.put_findings(record, &findings).await?;
         self.save(|record| record.has_findings = true).await
     }

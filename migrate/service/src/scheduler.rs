@@ -90,10 +90,7 @@ impl Entry {
     /// True if a cutover is pending, and the account's group waits for its verification.
     fn is_unverified(&self) -> bool {
         self.group == GroupCheck::Due
-            && matches!(
-                self.record.request,
-                Some(Request::Cutover { force: false, .. })
-            )
+            && matches!(self.record.request, Some(Request::Cutover { force: false, .. }))
     }
 }
 
@@ -241,14 +238,9 @@ impl Scheduler {
         for entry in ready.into_iter().take(lane.slots() - busy) {
             let (service, account) = (Arc::clone(&self.service), entry.record.account);
             let task =
-                self.jobs
-                    .spawn(job::run(service, account, entry.token, entry.group.clone()));
-            let running = Running {
-                account,
-                lane,
-                request_number: entry.record.request_number,
-                task,
-            };
+                self.jobs.spawn(job::run(service, account, entry.token, entry.group.clone()));
+            let running =
+                Running { account, lane, request_number: entry.record.request_number, task };
             self.running.insert(running.task.id(), running);
         }
     }
@@ -275,14 +267,10 @@ impl Scheduler {
         let delay = match result {
             Ok(JobOutcome::Ended { leftovers }) => {
                 self.entries.remove(&job.account);
-                self.leftovers
-                    .extend(leftovers.map(|problem| (job.account, problem)));
+                self.leftovers.extend(leftovers.map(|problem| (job.account, problem)));
                 return;
             }
-            Ok(JobOutcome::Continues {
-                record,
-                retry_after,
-            }) => {
+            Ok(JobOutcome::Continues { record, retry_after }) => {
                 entry.failures = record.error.as_ref().map_or(0, |_| entry.failures + 1);
                 (entry.token, entry.error) = (Some(record.token), None);
                 entry.record = *record;
@@ -347,11 +335,7 @@ async fn find_leftovers(
             // The problem quotes a command, and the recorded address may have a new owner.
             let mut record = record.clone();
             record.user = account.address.clone();
-            found.extend(
-                record
-                    .leftovers_problem()
-                    .map(|problem| (record.account, problem)),
-            );
+            found.extend(record.leftovers_problem().map(|problem| (record.account, problem)));
         } else {
             service.table.remove(record.account).await?;
         }

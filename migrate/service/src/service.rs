@@ -59,11 +59,7 @@ impl MigrationService {
         sessions: Arc<dyn SessionHost>,
     ) -> Arc<Self> {
         let (directory, tables) = (Arc::clone(&stores.directory), Arc::clone(&stores.tables));
-        let engine = Box::new(SyncEngine {
-            stores,
-            bayes,
-            backends,
-        });
+        let engine = Box::new(SyncEngine { stores, bayes, backends });
         let sessions = Box::new(ClusterSessionCloser(sessions));
         Arc::new(Self::with(node, directory, tables, engine, sessions))
     }

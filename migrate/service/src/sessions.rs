@@ -29,11 +29,8 @@ impl ClusterSessionCloser {
         let reason = SessionEndMessage::parse("the mailbox is moving; please log in again");
         let whom = SessionTarget::User(user.clone());
         self.0.end(whom, id, reason.unwrap_or_default()).await?;
-        let filter = SessionFilter {
-            user: Some(user.clone()),
-            account: id,
-            ..SessionFilter::default()
-        };
+        let filter =
+            SessionFilter { user: Some(user.clone()), account: id, ..SessionFilter::default() };
         loop {
             let page = self.0.list(filter.clone(), None, None).await?;
             if page.sessions.is_empty() {

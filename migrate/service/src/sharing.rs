@@ -92,9 +92,7 @@ impl MigrationService {
             let (mut group, mut pending) = (BTreeMap::new(), vec![*first]);
             while let Some(id) = pending.pop() {
                 if let Some(colleagues) = links.remove(&id)
-                    && !exceptions
-                        .get(&id)
-                        .is_some_and(Exceptions::accepts_separation)
+                    && !exceptions.get(&id).is_some_and(Exceptions::accepts_separation)
                     && let Some(user) = self.staying(id, records.get(&id)).await?
                 {
                     group.insert(id, user);
@@ -147,11 +145,7 @@ impl MigrationService {
         let find = |user: Address| async move { self.directory.account_by_address(&user).await };
         let found = stream::iter(users).map(find).buffered(CONCURRENCY);
         let found: Vec<_> = found.try_collect().await?;
-        Ok(found
-            .into_iter()
-            .flatten()
-            .map(|it| (it.id, it.address))
-            .collect())
+        Ok(found.into_iter().flatten().map(|it| (it.id, it.address)).collect())
     }
 }
 
@@ -163,18 +157,12 @@ fn link_accounts(
     records: &BTreeMap<AccountId, Migration>,
 ) -> BTreeMap<AccountId, Vec<AccountId>> {
     let mut uncopied = selected.clone();
-    uncopied.retain(|id, _| {
-        records
-            .get(id)
-            .is_none_or(|it| it.phase != Phase::Following)
-    });
+    uncopied.retain(|id, _| records.get(id).is_none_or(|it| it.phase != Phase::Following));
     let mut links: BTreeMap<AccountId, Vec<AccountId>> = BTreeMap::new();
     for (id, sharing) in shares {
         let mut colleagues = sharing.colleagues.clone();
         if let Some(owner) = records.get(id).filter(|_| sharing.with_anyone) {
-            let guests = uncopied
-                .iter()
-                .filter(|(_, user)| user.domain == owner.user.domain);
+            let guests = uncopied.iter().filter(|(_, user)| user.domain == owner.user.domain);
             colleagues.extend(guests.map(|(guest, _)| *guest));
         }
         for colleague in colleagues {

@@ -61,9 +61,7 @@ impl Job {
         }
         if !force && *group == GroupCheck::Due {
             // The request stays. Waiting in the job would deadlock a group larger than the job limit.
-            return self
-                .save(|record| record.attempts = record.attempts.saturating_sub(1))
-                .await;
+            return self.save(|record| record.attempts = record.attempts.saturating_sub(1)).await;
         }
         let at = self.service.now();
         let until = at.saturating_add(period);
@@ -121,18 +119,16 @@ impl Job {
         self.set_home(home).await?;
         let mut outcome = match timeout(limit, self.copy_last_changes(step)).await {
             Ok(outcome) => outcome?,
-            Err(_) => Err(format!(
-                "the last changes were not copied within {} seconds",
-                limit.as_secs()
-            )),
+            Err(_) => {
+                Err(format!("the last changes were not copied within {} seconds", limit.as_secs()))
+            }
         };
         let objection = objection(&outcome, force);
         if objection.is_none() {
             // Commit the failure count too: it keeps a new migration from deleting mail that a
             // forced rollback did not copy back.
             let failed = outcome.as_ref().map_or(0, |report| report.failed);
-            self.save(|record| (record.phase, record.failed) = (phase, failed))
-                .await?;
+            self.save(|record| (record.phase, record.failed) = (phase, failed)).await?;
         }
         self.settle_home().await?;
 
@@ -186,7 +182,6 @@ impl Job {
     }
 
     async fn abort(&mut self, what: &str, why: &str) -> Result<(), JobError> {
-        self.complete(Some(format!("the {what} was aborted: {why}")))
-            .await
+        self.complete(Some(format!("the {what} was aborted: {why}"))).await
     }
 }

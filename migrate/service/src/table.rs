@@ -74,10 +74,7 @@ impl MigrationTable {
     ) -> Result<Migration, E> {
         let edit = move |before: Option<Migration>| {
             let revision = before.as_ref().map_or(0, |before| before.revision) + 1;
-            let record = Migration {
-                revision,
-                ..change(before)?
-            };
+            let record = Migration { revision, ..change(before)? };
             let expires = expiry(&record).filter(|_| record.has_ended());
             Ok((Edit::Put(record.clone(), expires), record))
         };
@@ -105,10 +102,7 @@ impl MigrationTable {
 
     pub async fn exceptions(&self, account: AccountId) -> Result<Exceptions, StoreError> {
         let key = key(EXCEPTIONS, account);
-        Ok(EXCEPTIONS_ROWS
-            .get(&*self.0, &key)
-            .await?
-            .unwrap_or_default())
+        Ok(EXCEPTIONS_ROWS.get(&*self.0, &key).await?.unwrap_or_default())
     }
 
     /// Changes the exceptions by compare-and-swap. `change` may be called several times.
@@ -131,14 +125,11 @@ impl MigrationTable {
     }
 
     pub async fn clear_exceptions(&self, account: AccountId) -> Result<(), StoreError> {
-        self.update_exceptions(account, |_| Ok(Exceptions::default()))
-            .await
+        self.update_exceptions(account, |_| Ok(Exceptions::default())).await
     }
 
     pub async fn all_exceptions(&self) -> Result<BTreeMap<AccountId, Exceptions>, StoreError> {
-        let scan = EXCEPTIONS_ROWS
-            .scan(&*self.0, &[EXCEPTIONS], u32::MAX)
-            .await?;
+        let scan = EXCEPTIONS_ROWS.scan(&*self.0, &[EXCEPTIONS], u32::MAX).await?;
         Ok(by_account(scan))
     }
 

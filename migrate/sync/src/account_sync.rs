@@ -112,12 +112,7 @@ impl AccountSync {
     /// Lists what would change in the user's folder names, rights and filing. Writes nothing.
     pub async fn survey_names(&mut self) -> Result<NameSurvey, SyncError> {
         self.worker.read_local_user().await?;
-        survey_names(
-            &mut self.worker.remote,
-            &self.worker.stores,
-            self.worker.account,
-        )
-        .await
+        survey_names(&mut self.worker.remote, &self.worker.stores, self.worker.account).await
     }
 
     /// Makes the local account a mirror of the old one, including ACLs, scripts and UIDLs. A later
@@ -151,10 +146,7 @@ impl AccountSync {
     /// Adds the messages that reached the old server after the cutover, or failed before it. Each
     /// is added once, with a new UID.
     pub async fn fetch_stragglers(&mut self) -> Result<SyncReport, SyncError> {
-        let mut pass = self
-            .worker
-            .begin(Purpose::Stragglers, Pace::Limited)
-            .await?;
+        let mut pass = self.worker.begin(Purpose::Stragglers, Pace::Limited).await?;
         pass.fetch_stragglers().await?;
         pass.finish().await
     }
@@ -176,9 +168,7 @@ impl AccountSync {
     pub async fn release(&mut self) -> Result<(), SyncError> {
         let worker = &mut self.worker;
         let token = worker.options.fencing_token;
-        Claim::take(&worker.stores, worker.account, token, Purpose::Release)
-            .await
-            .map(drop)
+        Claim::take(&worker.stores, worker.account, token, Purpose::Release).await.map(drop)
     }
 
     /// Logs out. The next call connects again.
@@ -198,32 +188,18 @@ impl Worker {
         let directory = &*self.stores.directory;
         let view = self.namespaces.view(directory, self.account).await?;
         let record = directory.account_by_id(self.account).await?;
-        self.remote.local_user = record.map(|record| LocalUser {
-            address: record.address,
-            view,
-        });
+        self.remote.local_user = record.map(|record| LocalUser { address: record.address, view });
         Ok(())
     }
 
     async fn begin(&mut self, purpose: Purpose, pace: Pace) -> Result<Pass<'_>, SyncError> {
         self.read_local_user().await?;
-        let claim = Claim::take(
-            &self.stores,
-            self.account,
-            self.options.fencing_token,
-            purpose,
-        )
-        .await?;
-        self.remote.copied_names = (claim.checkpoint.links.iter())
-            .filter_map(|link| link.name.clone())
-            .collect();
+        let claim =
+            Claim::take(&self.stores, self.account, self.options.fencing_token, purpose).await?;
+        self.remote.copied_names =
+            (claim.checkpoint.links.iter()).filter_map(|link| link.name.clone()).collect();
         self.remote.mail_search = MailSearch {
-            copied: claim
-                .checkpoint
-                .links
-                .iter()
-                .map(|link| link.source.clone())
-                .collect(),
+            copied: claim.checkpoint.links.iter().map(|link| link.source.clone()).collect(),
             is_sampled: true,
         };
         Ok(Pass {

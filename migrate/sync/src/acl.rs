@@ -38,12 +38,8 @@ struct Users {
 
 impl Pass<'_> {
     pub async fn mirror_acls(&mut self) -> Result<(), SyncError> {
-        let sources: Vec<_> = self
-            .checkpoint
-            .links
-            .iter()
-            .map(|link| link.source.clone())
-            .collect();
+        let sources: Vec<_> =
+            self.checkpoint.links.iter().map(|link| link.source.clone()).collect();
         let names: Vec<_> = sources.iter().map(Vec::as_slice).collect();
         let lists = match imap!(self.remote, client => client.acls(&names)) {
             Ok(lists) => lists.into_iter().map(Result::ok).collect(),
@@ -53,9 +49,7 @@ impl Pass<'_> {
         grantees::bind(self.stores, &users.owner, self.account).await?;
         self.report.shares = Some(Vec::new());
         for (at, folder) in self.linked_folders().await? {
-            let result = self
-                .mirror_acl(at, &folder, lists[at].clone(), &mut users)
-                .await;
+            let result = self.mirror_acl(at, &folder, lists[at].clone(), &mut users).await;
             self.settle(SyncItem::Acl(readable(&sources[at])), result)?;
             let Some(shared) = &self.checkpoint.links[at].acl else {
                 // The failure may be accepted, and earlier shares must not cover the copied mail.
@@ -83,15 +77,11 @@ impl Pass<'_> {
                 continue;
             };
             let shares = self.mail.shares(folder).await?;
-            for some in [shares.acl, shares.groups]
-                .concat()
-                .chunks(GRANTEES_PER_NOTE)
-            {
+            for some in [shares.acl, shares.groups].concat().chunks(GRANTEES_PER_NOTE) {
                 let some = describe(some);
                 let reason =
                     format!("its shares here are replaced by those of the old server: {some}");
-                self.report
-                    .note(SyncItem::Acl(folder.name.to_string()), reason);
+                self.report.note(SyncItem::Acl(folder.name.to_string()), reason);
             }
         }
         Ok(())
@@ -108,10 +98,7 @@ impl Pass<'_> {
         let is_new =
             !shared.is_empty() && self.mail.recreate_folder(name, local_acl(&shared)).await?;
         let folder = self.mail.open_folder(name, None, None).await?.folder;
-        let (item, here) = (
-            SyncItem::Acl(name.to_string()),
-            self.mail.acl(&folder).await?,
-        );
+        let (item, here) = (SyncItem::Acl(name.to_string()), self.mail.acl(&folder).await?);
         let mut granted = Vec::new();
         for entry in shared {
             let (grantee, rights) = (&entry.grantee, entry.rights);
@@ -152,10 +139,7 @@ impl Pass<'_> {
         let entries = match imap!(self.remote, client => client.acl(source)) {
             Ok(entries) => entries,
             Err(fault) => {
-                let reason = format!(
-                    "the folder is taken to be private: {}",
-                    fault.into_reason()?
-                );
+                let reason = format!("the folder is taken to be private: {}", fault.into_reason()?);
                 self.report.note(item, reason);
                 return Ok(Vec::new());
             }
@@ -221,8 +205,7 @@ impl Pass<'_> {
             self.checkpoint.links[at].acl = Some(Vec::new());
         }
         let owner = self.users().await?.owner;
-        self.return_acl(at, folder, &owner, Changes::Revocations)
-            .await
+        self.return_acl(at, folder, &owner, Changes::Revocations).await
     }
 
     /// Revokes the read access that a new folder on the old server has inherited (RFC 4314 §4).
@@ -282,22 +265,15 @@ impl Pass<'_> {
         let record = self.stores.directory.account_by_id(self.account).await?;
         let record =
             record.ok_or_else(|| SyncError::Refused("there is no such account".to_owned()))?;
-        Ok(Users {
-            owner: record.address.clone(),
-            addresses: HashMap::new(),
-        })
+        Ok(Users { owner: record.address.clone(), addresses: HashMap::new() })
     }
 
     pub async fn linked_folders(&mut self) -> Result<Vec<(usize, Folder)>, SyncError> {
         let folders = self.mail.folders().await?.folders;
-        let mut folders: HashMap<_, _> = folders
-            .into_iter()
-            .map(|folder| (folder.id, folder))
-            .collect();
+        let mut folders: HashMap<_, _> =
+            folders.into_iter().map(|folder| (folder.id, folder)).collect();
         let links = self.checkpoint.links.iter().enumerate();
-        Ok(links
-            .filter_map(|(at, link)| Some((at, folders.remove(&link.mailbox?)?)))
-            .collect())
+        Ok(links.filter_map(|(at, link)| Some((at, folders.remove(&link.mailbox?)?))).collect())
     }
 
     async fn mirror_acl(
@@ -323,8 +299,7 @@ impl Pass<'_> {
         }
         let local = local_acl(&shared);
         for (grantee, reason) in self.mail.set_acl(folder, local).await? {
-            self.report
-                .note(item.clone(), format!("{grantee} is left out: {reason}"));
+            self.report.note(item.clone(), format!("{grantee} is left out: {reason}"));
             shared.retain(|entry| entry.grantee != grantee);
         }
         self.checkpoint.links[at].acl = Some(shared);
@@ -343,10 +318,9 @@ impl Pass<'_> {
         for entry in entries {
             match self.map_entry(item, entry, entries, users).await? {
                 Ok(rights) => shared.extend(rights),
-                Err(reason) => self.report.note(
-                    item.clone(),
-                    format!("{} is left out: {reason}", entry.identifier),
-                ),
+                Err(reason) => self
+                    .report
+                    .note(item.clone(), format!("{} is left out: {reason}", entry.identifier)),
             }
         }
         // Cyrus grants `p` to anyone by default. Only in a public folder is that meant for scripts.
@@ -416,11 +390,7 @@ impl Pass<'_> {
             }
         }
         let identifier = identifier.to_owned();
-        Ok(Ok((!rights.is_empty()).then_some(SharedRights {
-            identifier,
-            grantee,
-            rights,
-        })))
+        Ok(Ok((!rights.is_empty()).then_some(SharedRights { identifier, grantee, rights })))
     }
 
     /// Finds a user's account. A name without a domain is in the owner's domain.
@@ -468,10 +438,7 @@ impl Pass<'_> {
             // An empty record may stand for a SETACL that failed in an earlier rollback.
             let is_in_doubt = entry.rights.is_empty() && matches!(selected, Changes::Revocations);
             if rights != entry.rights || is_in_doubt {
-                changes.push(SharedRights {
-                    rights,
-                    ..entry.clone()
-                });
+                changes.push(SharedRights { rights, ..entry.clone() });
             }
         }
         for (grantee, rights) in here {
@@ -488,28 +455,17 @@ impl Pass<'_> {
                 Grantee::User(address) => address.to_string(),
                 Grantee::Anyone => grantee.to_string(),
             };
-            changes.push(SharedRights {
-                identifier,
-                grantee,
-                rights,
-            });
+            changes.push(SharedRights { identifier, grantee, rights });
         }
         if !changes.is_empty() && !self.remote.client().await?.has_capability("ACL") {
             let reason = "the folder is no longer shared: the old server has no ACLs";
-            self.report
-                .note(SyncItem::Acl(folder.name.to_string()), reason);
+            self.report.note(SyncItem::Acl(folder.name.to_string()), reason);
             return Ok(());
         }
         for change in changes {
             // Record the entry as out of sync until SETACL succeeds, so that a retry sends it
             // again.
-            self.record_rights(
-                at,
-                SharedRights {
-                    rights: Rights::NONE,
-                    ..change.clone()
-                },
-            );
+            self.record_rights(at, SharedRights { rights: Rights::NONE, ..change.clone() });
             self.save().await?;
             let letters = change.rights.to_string();
             imap!(self.remote, client => client.set_acl(&source, &change.identifier, &letters))?;
@@ -531,9 +487,7 @@ fn local_acl(shared: &[SharedRights]) -> Vec<(Grantee, Rights)> {
 }
 
 fn describe(acl: &[(Grantee, Rights)]) -> String {
-    let entries = acl
-        .iter()
-        .map(|(with, rights)| format!("{with} ({rights})"));
+    let entries = acl.iter().map(|(with, rights)| format!("{with} ({rights})"));
     Vec::from_iter(entries).join(", ")
 }
 
@@ -549,9 +503,7 @@ pub(crate) fn acl_differences(entries: &[AclEntry]) -> Vec<String> {
         } else if is_group(identifier) {
             "will be left out; share the folder with an alias after the cutover"
         } else if !is_anyone(identifier)
-            && !parse_rights(&entry.rights)
-                .union(Rights::POST)
-                .contains(general)
+            && !parse_rights(&entry.rights).union(Rights::POST).contains(general)
         {
             // In Dovecot, a user's entry replaces that of `anyone` (RFC 4314 §2 permits either).
             "will also have the rights of `anyone`"
@@ -580,9 +532,7 @@ fn withheld_rights(entry: &AclEntry, all: &[AclEntry]) -> Rights {
 
 fn rights_of_anyone(entries: &[AclEntry]) -> Rights {
     let general = entries.iter().filter(|entry| is_anyone(&entry.identifier));
-    general.fold(Rights::NONE, |all, entry| {
-        all.union(parse_rights(&entry.rights))
-    })
+    general.fold(Rights::NONE, |all, entry| all.union(parse_rights(&entry.rights)))
 }
 
 fn is_anyone(identifier: &str) -> bool {

@@ -182,10 +182,7 @@ impl CheckpointEntry {
     ) -> Result<(CheckpointEntry, Checkpoint), StoreError> {
         let stored = ROWS.get(tables, &key(account)).await?;
         let checkpoint = stored.as_deref().map(Checkpoint::decode).transpose()?;
-        Ok((
-            CheckpointEntry { account, stored },
-            checkpoint.unwrap_or_default(),
-        ))
+        Ok((CheckpointEntry { account, stored }, checkpoint.unwrap_or_default()))
     }
 
     /// Fails if another worker has written the entry.
@@ -252,17 +249,9 @@ mod tests {
     #[test]
     fn version_1_stays_readable() {
         let (uid, name) = (|n| Uid::new(n).unwrap(), MailboxName::parse("A").unwrap());
-        let mut link = Link::new(
-            b"INBOX.A".to_vec(),
-            UidValidity::new(7).unwrap(),
-            name,
-            Some(MailboxId(8)),
-        );
-        link.marks = Some(Marks {
-            messages: 1,
-            uid_next: uid(9),
-            modseq: Some(ModSeq(10)),
-        });
+        let mut link =
+            Link::new(b"INBOX.A".to_vec(), UidValidity::new(7).unwrap(), name, Some(MailboxId(8)));
+        link.marks = Some(Marks { messages: 1, uid_next: uid(9), modseq: Some(ModSeq(10)) });
         link.accounted.insert(uid(11));
         link.returned.push(uid(12), uid(13));
         link.sending.push((uid(14), [15; 16]));
@@ -289,11 +278,6 @@ mod tests {
             parked: 16,
         };
         let sample = Checkpoint::decode(&hex::decode(SAMPLE_V1).unwrap());
-        assert_eq!(
-            sample.ok().as_ref(),
-            Some(&checkpoint),
-            "{}",
-            hex::encode(checkpoint.encode())
-        );
+        assert_eq!(sample.ok().as_ref(), Some(&checkpoint), "{}", hex::encode(checkpoint.encode()));
     }
 }

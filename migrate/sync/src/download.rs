@@ -65,9 +65,7 @@ impl Download<'_> {
                 break;
             }
             let is_cut_off = !remote.is_connected();
-            self.todo = self
-                .todo
-                .intersection(&imap!(remote, client => client.uids())?);
+            self.todo = self.todo.intersection(&imap!(remote, client => client.uids())?);
             let suspects = match result {
                 Err(_) if is_cut_off => self.todo.first().into_iter().collect(),
                 _ => self.todo.clone(),
@@ -135,10 +133,7 @@ impl Download<'_> {
         let size = message.body.as_ref().map_or(0, Vec::len);
         if message.too_large {
             self.todo.remove(message.uid);
-            let reason = format!(
-                "the message is larger than {} MiB",
-                RESPONSE_BYTES_MAX >> 20
-            );
+            let reason = format!("the message is larger than {} MiB", RESPONSE_BYTES_MAX >> 20);
             self.batch.failures.push((message.uid, reason));
         } else if size > 0 && !message.body.as_deref().is_some_and(is_placeholder) {
             self.todo.remove(message.uid);

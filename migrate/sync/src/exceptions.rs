@@ -35,9 +35,7 @@ impl Exceptions {
     /// The folder is INBOX, or there are too many exceptions.
     pub fn exclude(&mut self, folder: &str) -> Result<(), String> {
         if folder.is_empty() || folder.eq_ignore_ascii_case("INBOX") {
-            return Err(format!(
-                "cannot exclude {folder:?}; expected a folder other than INBOX"
-            ));
+            return Err(format!("cannot exclude {folder:?}; expected a folder other than INBOX"));
         }
         self.require_room(folder)?;
         self.excluded.insert(folder.to_owned());
@@ -54,14 +52,7 @@ impl Exceptions {
             self.accepts_removal = true;
             return Ok(());
         }
-        let starts = [
-            "UID ",
-            "folder ",
-            "ACL of ",
-            "Sieve script",
-            "subscriptions",
-            "POP3 UIDLs",
-        ];
+        let starts = ["UID ", "folder ", "ACL of ", "Sieve script", "subscriptions", "POP3 UIDLs"];
         let is_word = ["quota", SHARING].contains(&item);
         if !is_word && !starts.iter().any(|start| item.starts_with(start)) {
             return Err(format!(
@@ -87,10 +78,7 @@ impl Exceptions {
     }
 
     pub(crate) fn accepted_loss(&self) -> u64 {
-        let count = self
-            .accepted
-            .iter()
-            .find_map(|item| item.strip_prefix(LOSS));
+        let count = self.accepted.iter().find_map(|item| item.strip_prefix(LOSS));
         count.and_then(|count| count.parse().ok()).unwrap_or(0)
     }
 
@@ -99,23 +87,14 @@ impl Exceptions {
     }
 
     pub(crate) fn is_excluded(&self, folder: &str, delimiter: Option<u8>) -> bool {
-        self.excluded
-            .iter()
-            .any(|top| is_within(folder, top, delimiter))
+        self.excluded.iter().any(|top| is_within(folder, top, delimiter))
     }
 
     fn require_room(&self, text: &str) -> Result<(), String> {
-        let used: usize = self
-            .excluded
-            .iter()
-            .chain(&self.accepted)
-            .map(String::len)
-            .sum();
+        let used: usize = self.excluded.iter().chain(&self.accepted).map(String::len).sum();
         match used + text.len() <= BYTES_MAX {
             true => Ok(()),
-            false => Err(format!(
-                "an account's exceptions are limited to {BYTES_MAX} bytes"
-            )),
+            false => Err(format!("an account's exceptions are limited to {BYTES_MAX} bytes")),
         }
     }
 }

@@ -26,9 +26,8 @@ const END: &str = "@filler.invalid>\r\n\r\nPlaceholder\r\n";
 
 /// True for a filler message (appended to raise UIDNEXT) left by an interrupted rollback.
 pub(crate) fn is_filler(body: &[u8]) -> bool {
-    let id = body
-        .strip_prefix(HEADER.as_bytes())
-        .and_then(|rest| rest.strip_suffix(END.as_bytes()));
+    let id =
+        body.strip_prefix(HEADER.as_bytes()).and_then(|rest| rest.strip_suffix(END.as_bytes()));
     id.is_some_and(|id| id.iter().all(|byte| byte.is_ascii_digit() || *byte == b'.'))
 }
 
@@ -52,11 +51,7 @@ impl Pass<'_> {
             let body = |n: u32| format!("{HEADER}{validity}.{}{END}", uid_next.get() + n);
             let bodies: Vec<_> = (0..count).map(body).collect();
             let messages: Vec<_> = (bodies.iter())
-                .map(|body| NewMessage {
-                    body: body.as_bytes(),
-                    flags: &flags,
-                    date: None,
-                })
+                .map(|body| NewMessage { body: body.as_bytes(), flags: &flags, date: None })
                 .collect();
             let (mut fillers, mut refusal) = (UidSet::new(), None);
             for result in self.append(&source, &messages).await? {
@@ -86,15 +81,11 @@ impl Pass<'_> {
             imap!(self.remote, client => client.expunge(&fillers))?;
             let link = &mut self.checkpoint.links[at];
             link.accounted = link.accounted.union(&fillers);
-            uid_next = after(&fillers)
-                .filter(|next| *next > uid_next)
-                .ok_or_else(|| {
-                    let reason = refusal
-                        .unwrap_or_else(|| "appended messages do not get higher UIDs".to_owned());
-                    Fault::Item(format!(
-                        "its UIDNEXT cannot be raised on the old server: {reason}"
-                    ))
-                })?;
+            uid_next = after(&fillers).filter(|next| *next > uid_next).ok_or_else(|| {
+                let reason = refusal
+                    .unwrap_or_else(|| "appended messages do not get higher UIDs".to_owned());
+                Fault::Item(format!("its UIDNEXT cannot be raised on the old server: {reason}"))
+            })?;
         }
         Ok(())
     }

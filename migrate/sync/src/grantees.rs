@@ -51,10 +51,7 @@ pub(crate) async fn bind(
         return Ok(());
     }
     let expires = Timestamp::now().saturating_add(LIFETIME);
-    BINDINGS
-        .put(&key, &account.0, Some(expires))
-        .apply(tables)
-        .await
+    BINDINGS.put(&key, &account.0, Some(expires)).apply(tables).await
 }
 
 fn key(address: &Address) -> [u8; 32] {

@@ -48,8 +48,7 @@ impl Pass<'_> {
         for _ in 0..ROUNDS_MAX {
             (self.report.failed, self.report.failures) = listed.clone();
             self.report.accepted.clear();
-            self.mirror_mail(&plan, &statuses, Depth::Changes, gmail)
-                .await?;
+            self.mirror_mail(&plan, &statuses, Depth::Changes, gmail).await?;
             before = std::mem::replace(&mut statuses, self.remote.statuses(&plan.sources()).await?);
             if before == statuses {
                 break;
@@ -72,15 +71,8 @@ impl Pass<'_> {
                           the back end see stale copies";
             self.report.note(SyncItem::FolderList, reason);
         }
-        let linked: HashSet<_> = self
-            .checkpoint
-            .links
-            .iter()
-            .map(|link| link.mailbox)
-            .collect();
-        let unlinked = folders
-            .iter()
-            .filter(|folder| !linked.contains(&Some(folder.id)));
+        let linked: HashSet<_> = self.checkpoint.links.iter().map(|link| link.mailbox).collect();
+        let unlinked = folders.iter().filter(|folder| !linked.contains(&Some(folder.id)));
         self.checkpoint.placeholders = unlinked.map(|folder| folder.id).collect();
         self.checkpoint.stage = Stage::CutOver;
         Ok(())
@@ -109,10 +101,7 @@ impl Pass<'_> {
         plan.check_reserved_name()?;
         let local = self.folders_by_name().await?;
         self.check_removal(plan, statuses, &local)?;
-        if statuses
-            .iter()
-            .all(|status| status.is_some_and(|status| status.messages == Some(0)))
-        {
+        if statuses.iter().all(|status| status.is_some_and(|status| status.messages == Some(0))) {
             self.report.note(SyncItem::FolderList, NO_MESSAGES);
         }
         self.count(plan, statuses, &local);
@@ -120,23 +109,16 @@ impl Pass<'_> {
         self.note_replaced_shares(plan, &local).await?;
         let known = self.links_by_source(plan);
         let unchanged = match depth {
-            Depth::Changes => {
-                self.unchanged_folders(plan, statuses, &known, &local)
-                    .await?
-            }
+            Depth::Changes => self.unchanged_folders(plan, statuses, &known, &local).await?,
             Depth::Everything => HashSet::new(),
         };
         for (planned, status) in plan.folders.iter().zip(statuses) {
-            let (link, folder) = (
-                known.get(&planned.source).cloned(),
-                local.get(&planned.name),
-            );
+            let (link, folder) = (known.get(&planned.source).cloned(), local.get(&planned.name));
             if folder.is_some_and(|folder| unchanged.contains(&folder.id)) {
                 continue;
             }
-            let result = self
-                .mirror_folder(plan, planned, (link, folder), *status, depth, gmail)
-                .await;
+            let result =
+                self.mirror_folder(plan, planned, (link, folder), *status, depth, gmail).await;
             let is_inbox_refused = planned.name.is_inbox()
                 && status.is_none()
                 && result.as_ref().is_err_and(Fault::is_nonexistent);
@@ -165,15 +147,13 @@ impl Pass<'_> {
             Depth::Everything => HashMap::new(),
         };
         let result = self.prune_retained(&first_new).await;
-        self.settle(SyncItem::Folder(RETAINED.to_owned()), result)
-            .map(drop)
+        self.settle(SyncItem::Folder(RETAINED.to_owned()), result).map(drop)
     }
 
     fn links_by_source(&self, plan: &Plan) -> HashMap<Vec<u8>, Link> {
         let links = self.checkpoint.links.iter();
-        let mut known: HashMap<_, _> = links
-            .map(|link| (link.source.clone(), link.clone()))
-            .collect();
+        let mut known: HashMap<_, _> =
+            links.map(|link| (link.source.clone(), link.clone())).collect();
         let has_same_folders = known.len() == plan.folders.len()
             && plan.folders.iter().all(|it| known.contains_key(&it.source));
         // Rescan Gmail's All Mail if the folder list has changed: it determines which messages
@@ -203,9 +183,7 @@ impl Pass<'_> {
         let (mut total, mut done) = (0, 0);
         for (planned, status) in plan.folders.iter().zip(statuses) {
             let here = local.get(&planned.name).map_or(0, |folder| folder.messages);
-            let there = status
-                .and_then(|status| status.messages)
-                .filter(|_| !planned.is_all_mail);
+            let there = status.and_then(|status| status.messages).filter(|_| !planned.is_all_mail);
             total += there.map_or(here, u64::from);
             done += here;
         }
@@ -217,10 +195,7 @@ impl Pass<'_> {
     /// Records which messages of a failed folder have been copied, in case the cutover is forced.
     async fn link_failed_folder(&mut self, planned: &PlannedFolder) -> Result<(), SyncError> {
         let folders = self.mail.folders().await?.folders;
-        let Some(folder) = folders
-            .into_iter()
-            .find(|folder| folder.name == planned.name)
-        else {
+        let Some(folder) = folders.into_iter().find(|folder| folder.name == planned.name) else {
             return Ok(());
         };
         let uids = self.mail.uids(&folder).await?;
@@ -252,22 +227,14 @@ impl Pass<'_> {
             .rev()
             .filter(|folder| !names.contains(&folder.name) && !is_retained(&folder.name))
         {
-            let link = self
-                .checkpoint
-                .links
-                .iter()
-                .find(|link| link.mailbox == Some(folder.id));
+            let link = self.checkpoint.links.iter().find(|link| link.mailbox == Some(folder.id));
             let is_needed = folder.special_use.is_some()
-                || folders
-                    .iter()
-                    .any(|other| other.name.is_below(&folder.name));
+                || folders.iter().any(|other| other.name.is_below(&folder.name));
             if link.is_none() && folder.messages == 0 && is_needed {
                 continue;
             }
-            let source = link.map_or_else(
-                || plan.source_name(&folder.name),
-                |link| link.source.clone(),
-            );
+            let source =
+                link.map_or_else(|| plan.source_name(&folder.name), |link| link.source.clone());
             if plan.folder(&source).is_none() && !plan.skipped.contains(&source) {
                 let reason = match self.remote.status(&source).await {
                     Err(fault) if fault.is_nonexistent() => None,
@@ -298,15 +265,11 @@ impl Pass<'_> {
             let is_default = |name: &MailboxName| name.as_str() == &special_use.attribute()[1..];
             let default = added_folders(plan).into_iter().find(is_default);
             if let Some(name) = default {
-                self.mail
-                    .open_folder(&name, Some(special_use), None)
-                    .await?;
+                self.mail.open_folder(&name, Some(special_use), None).await?;
             }
         }
         let ids: HashSet<_> = folders.iter().map(|folder| Some(folder.id)).collect();
-        self.checkpoint
-            .links
-            .retain(|link| ids.contains(&link.mailbox));
+        self.checkpoint.links.retain(|link| ids.contains(&link.mailbox));
         Ok(())
     }
 }

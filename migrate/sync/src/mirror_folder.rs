@@ -80,9 +80,7 @@ impl Pass<'_> {
         // Avoid reopening an unchanged folder: that costs a Raft commit, and verification visits
         // every folder.
         let current = known.as_ref().filter(|(link, folder)| {
-            let last = link
-                .marks
-                .map(|last| (link.validity, last.uid_next, last.modseq));
+            let last = link.marks.map(|last| (link.validity, last.uid_next, last.modseq));
             is_unchanged_here(planned, link, folder)
                 && last == Some((listing.validity, listing.uid_next, listing.modseq))
         });
@@ -105,10 +103,7 @@ impl Pass<'_> {
             gmail,
         };
         let since = last.and_then(|last| last.modseq);
-        if !self
-            .compare(&mut scan, &listing, since, last.is_none())
-            .await?
-        {
+        if !self.compare(&mut scan, &listing, since, last.is_none()).await? {
             let reason = "copied again: a UID names another message than before";
             self.report.note(folder_item(&planned.source), reason);
             self.retain_folder(&scan.folder).await?;
@@ -144,19 +139,15 @@ impl Pass<'_> {
         numbers: ForeignNumbers,
     ) -> Result<Folder, Fault> {
         for _ in 0..2 {
-            let opened = self
-                .mail
-                .open_folder(&planned.name, planned.special_use, Some(numbers))
-                .await?;
+            let opened =
+                self.mail.open_folder(&planned.name, planned.special_use, Some(numbers)).await?;
             if opened.keeps_uids {
                 return Ok(opened.folder);
             }
             self.retain_folder(&opened.folder).await?;
             self.mail.reset_folder(&opened.folder).await?;
         }
-        Err(Fault::Item(
-            "the store does not accept the folder's UIDVALIDITY".to_owned(),
-        ))
+        Err(Fault::Item("the store does not accept the folder's UIDVALIDITY".to_owned()))
     }
 
     /// Brings the flags up to date, and for All Mail finds the archived messages. Returns false if
@@ -168,11 +159,7 @@ impl Pass<'_> {
         changed_since: Option<ModSeq>,
         with_dates: bool,
     ) -> Result<bool, Fault> {
-        let items = FetchItems {
-            date: with_dates,
-            changed_since,
-            ..FetchItems::FLAGS
-        };
+        let items = FetchItems { date: with_dates, changed_since, ..FetchItems::FLAGS };
         let mut rest = listing.uids.clone();
         if !scan.planned.is_all_mail {
             rest = rest.intersection(&scan.here);
@@ -180,33 +167,22 @@ impl Pass<'_> {
             scan.wanted = rest.intersection(&scan.here);
         }
         // Few messages have changed, so a round trip can cover more.
-        let size = if changed_since.is_some() {
-            10 * WINDOW
-        } else {
-            WINDOW
-        };
+        let size = if changed_since.is_some() { 10 * WINDOW } else { WINDOW };
         while let Some(window) = take_first(&mut rest, size) {
             let range = span(&window);
             let mut fetched = imap!(self.remote, client => client.fetch_all(&range, items))?;
             fetched.retain(|message| window.contains(message.uid));
             if scan.planned.is_all_mail {
-                let (filed, archived): (Vec<_>, Vec<_>) = fetched
-                    .iter()
-                    .partition(|message| scan.plan.has_folder(message));
+                let (filed, archived): (Vec<_>, Vec<_>) =
+                    fetched.iter().partition(|message| scan.plan.has_folder(message));
                 let uids = |messages: Vec<&FetchedMessage>| {
-                    messages
-                        .iter()
-                        .map(|message| message.uid)
-                        .collect::<UidSet>()
+                    messages.iter().map(|message| message.uid).collect::<UidSet>()
                 };
                 scan.wanted = scan.wanted.union(&uids(archived)).difference(&uids(filed));
             }
             fetched.retain(|message| scan.here.contains(message.uid));
             let entries = self
-                .index(
-                    &scan.folder,
-                    fetched.iter().map(|message| message.uid).collect(),
-                )
+                .index(&scan.folder, fetched.iter().map(|message| message.uid).collect())
                 .await?;
             let mut changes = Vec::new();
             for message in &fetched {
@@ -303,10 +279,8 @@ impl Pass<'_> {
             for other in self.mail.folders().await?.folders {
                 let mut messages = known.remove(&other.id).unwrap_or_default();
                 while !messages.is_empty() {
-                    let page = self
-                        .mail
-                        .read_messages(&other, messages.keys().copied().collect())
-                        .await?;
+                    let page =
+                        self.mail.read_messages(&other, messages.keys().copied().collect()).await?;
                     if page.is_empty() {
                         break;
                     }
@@ -337,7 +311,5 @@ impl Pass<'_> {
 pub(crate) fn is_same_flags(a: &Flags, b: &Flags) -> bool {
     a.system == b.system
         && a.keywords.len() == b.keywords.len()
-        && a.keywords
-            .iter()
-            .all(|keyword| b.keywords.contains(keyword))
+        && a.keywords.iter().all(|keyword| b.keywords.contains(keyword))
 }

@@ -110,10 +110,7 @@ fn compare_names(plan: &Plan, report: &mut SyncReport) {
         let reason = format!("folder names will change; to keep them, run `{command}`");
         report.note(SyncItem::FolderList, reason);
     }
-    let added: Vec<_> = added_folders(plan)
-        .iter()
-        .map(|name| client_name(name.as_str()))
-        .collect();
+    let added: Vec<_> = added_folders(plan).iter().map(|name| client_name(name.as_str())).collect();
     if !added.is_empty() {
         let reason = format!("these default folders will be added: {}", added.join(", "));
         report.note(SyncItem::FolderList, reason);
@@ -122,14 +119,12 @@ fn compare_names(plan: &Plan, report: &mut SyncReport) {
 
 /// Returns the default folders of a new account that have no counterpart on the old server.
 pub(crate) fn added_folders(plan: &Plan) -> Vec<MailboxName> {
-    let added = SpecialUse::ALL
-        .into_iter()
-        .filter_map(|(special_use, attribute)| {
-            let name = MailboxName::parse(&attribute[1..]).ok()?;
-            let mut folders = plan.folders.iter();
-            let exists = folders.any(|it| it.special_use == Some(special_use) || it.name == name);
-            (!exists).then_some(name)
-        });
+    let added = SpecialUse::ALL.into_iter().filter_map(|(special_use, attribute)| {
+        let name = MailboxName::parse(&attribute[1..]).ok()?;
+        let mut folders = plan.folders.iter();
+        let exists = folders.any(|it| it.special_use == Some(special_use) || it.name == name);
+        (!exists).then_some(name)
+    });
     added.collect()
 }
 
@@ -194,11 +189,9 @@ async fn survey_shared(
                 if is_public
                     && record.home.is_here()
                     && let Ok(mailbox) = MailboxName::parse(mailbox)
-                    && (stores
-                        .mailstore
-                        .status(record.id, MailboxRef::Name(mailbox)))
-                    .await?
-                    .is_none()
+                    && (stores.mailstore.status(record.id, MailboxRef::Name(mailbox)))
+                        .await?
+                        .is_none()
                 {
                     let reason = format!(
                         "it will not be copied, because its owner {owner} is not at the back end"
@@ -207,16 +200,11 @@ async fn survey_shared(
                 }
                 survey.colleagues.push(record.address);
             }
-            None => report.note(
-                folder_item(source),
-                format!("its owner {owner} has no account"),
-            ),
+            None => report.note(folder_item(source), format!("its owner {owner} has no account")),
         }
         if is_public && owner.domain != old.user.domain {
-            let reason = format!(
-                "rights of `anyone` to public folders will apply only in {}",
-                owner.domain
-            );
+            let reason =
+                format!("rights of `anyone` to public folders will apply only in {}", owner.domain);
             report.note(SyncItem::FolderList, reason);
         }
     }

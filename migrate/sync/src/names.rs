@@ -46,11 +46,7 @@ impl Naming {
             user: user.address.clone(),
             public_owner: local.and_then(|view| view.public_owner.clone()),
         };
-        Naming {
-            local: local.cloned(),
-            old: Some(old),
-            listed,
-        }
+        Naming { local: local.cloned(), old: Some(old), listed }
     }
 
     /// Returns the internal name of a shared or public folder, given its decoded name there.
@@ -88,15 +84,8 @@ impl Naming {
         }
         let rest = source.strip_prefix(encoded(prefix).as_slice())?;
         let mut levels = vec![PUBLIC_FOLDERS.as_bytes().to_vec()];
-        levels.extend(split_name(
-            rest,
-            b"",
-            u8::try_from(old.layout.separator).ok(),
-        ));
-        Some(ForeignFolder {
-            levels,
-            special_use: None,
-        })
+        levels.extend(split_name(rest, b"", u8::try_from(old.layout.separator).ok()));
+        Some(ForeignFolder { levels, special_use: None })
     }
 
     /// Returns the prefix of a local public folder on the old server, and the rest of its name.
@@ -115,17 +104,13 @@ impl Naming {
 
     /// Translates a name in a local script, as delivery does; `None` for an internal name.
     pub fn script_to_internal(&self, name: &[u8]) -> Option<MailboxName> {
-        let internal = self
-            .local
-            .as_ref()?
-            .script_to_internal(str::from_utf8(name).ok()?)?;
+        let internal = self.local.as_ref()?.script_to_internal(str::from_utf8(name).ok()?)?;
         MailboxName::parse(&internal).ok()
     }
 
     fn own_public_prefix(&self) -> Option<&str> {
         let old = self.old.as_ref()?;
-        old.public_prefix()
-            .filter(|_| old.public_owner.as_ref() == Some(&old.user))
+        old.public_prefix().filter(|_| old.public_owner.as_ref() == Some(&old.user))
     }
 }
 
@@ -146,26 +131,17 @@ fn infer_layout(
     // Dovecot cannot use whole addresses if the separator is a dot.
     let mut short_owners = local.map_or(separator == '.', |local| local.short_owners);
     let mut explicit_inbox = false;
-    for name in listed
-        .iter()
-        .filter_map(|name| name.strip_prefix(&other_users))
-    {
+    for name in listed.iter().filter_map(|name| name.strip_prefix(&other_users)) {
         let (owner, mailbox) = name.split_once(separator).unwrap_or((name, ""));
         short_owners = !owner.contains('@');
         explicit_inbox |= mailbox == "INBOX";
     }
-    let mut public: Vec<_> = namespaces
-        .shared
-        .iter()
-        .map(|it| readable(&it.prefix))
-        .collect();
+    let mut public: Vec<_> = namespaces.shared.iter().map(|it| readable(&it.prefix)).collect();
     let configured = local.and_then(|local| local.public.as_ref());
     public.sort_by_key(|prefix| Some(prefix) != configured);
     let personal = personal.map(|it| readable(&it.prefix)).unwrap_or_default();
     NamespaceLayout {
-        public: public
-            .into_iter()
-            .find(|prefix| *prefix != personal && *prefix != other_users),
+        public: public.into_iter().find(|prefix| *prefix != personal && *prefix != other_users),
         separator,
         personal,
         other_users,

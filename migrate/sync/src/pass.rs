@@ -89,11 +89,7 @@ impl Claim {
         (checkpoint.lease_token, checkpoint.shard_token) = (token, wanted.token);
         entry.save(&*stores.tables, &checkpoint).await?;
         let mail = AccountMail::claim(stores.for_mail(), account, wanted).await?;
-        Ok(Claim {
-            mail,
-            checkpoint,
-            entry,
-        })
+        Ok(Claim { mail, checkpoint, entry })
     }
 }
 
@@ -107,13 +103,7 @@ async fn require_only_copies(mail: &AccountMail, checkpoint: &Checkpoint) -> Res
                 link.mailbox == Some(folder.id) && link.local_modseq == folder.highest_modseq
             })
     };
-    match mail
-        .folders()
-        .await?
-        .folders
-        .iter()
-        .find(|folder| !is_copy(folder))
-    {
+    match mail.folders().await?.folders.iter().find(|folder| !is_copy(folder)) {
         None => Ok(()),
         Some(folder) => Err(SyncError::Refused(format!(
             "the account already has mail here, in {:?}, which the migration would replace; export that mail, delete it, and import it after the cutover",
@@ -140,9 +130,7 @@ pub(crate) struct Pass<'a> {
 
 impl Pass<'_> {
     pub async fn save(&mut self) -> Result<(), SyncError> {
-        self.entry
-            .save(&*self.stores.tables, &self.checkpoint)
-            .await
+        self.entry.save(&*self.stores.tables, &self.checkpoint).await
     }
 
     /// Reports the failure of an item, unless that failure ends the whole operation.
@@ -165,10 +153,7 @@ impl Pass<'_> {
         self.save().await?;
         let folders = self.mail.folders().await?.folders;
         let is_linked = |folder: &&Folder| {
-            self.checkpoint
-                .links
-                .iter()
-                .any(|link| link.mailbox == Some(folder.id))
+            self.checkpoint.links.iter().any(|link| link.mailbox == Some(folder.id))
         };
         for folder in folders.iter().filter(is_linked) {
             self.report.folders += 1;
@@ -233,8 +218,7 @@ impl Writer<'_> {
     }
 
     pub fn fail(&mut self, uid: Uid, reason: &str) {
-        self.report
-            .fail(message_item(readable(self.source), uid), reason);
+        self.report.fail(message_item(readable(self.source), uid), reason);
     }
 }
 
@@ -247,10 +231,7 @@ pub(crate) fn message_item(folder: String, uid: Uid) -> SyncItem {
 pub(crate) fn local_flags(flags: &[String], source: &[u8], report: &mut SyncReport) -> Flags {
     let mapped = map_flags(flags);
     for (flag, keyword) in mapped.renamed {
-        report.note(
-            folder_item(source),
-            format!("the flag {flag} becomes the keyword {keyword}"),
-        );
+        report.note(folder_item(source), format!("the flag {flag} becomes the keyword {keyword}"));
     }
     mapped.flags
 }

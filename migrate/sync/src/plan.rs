@@ -89,8 +89,7 @@ impl Plan {
             false
         });
         if is_exchange {
-            plan.skipped
-                .extend(folders_without_mail(remote, &entries, report).await?);
+            plan.skipped.extend(folders_without_mail(remote, &entries, report).await?);
             entries.retain(|entry| !plan.skipped.contains(&entry.name));
         }
         drop_deleted_parents(remote, &mut entries, report).await?;
@@ -121,18 +120,12 @@ impl Plan {
     }
 
     pub fn sources(&self) -> Vec<&[u8]> {
-        self.folders
-            .iter()
-            .map(|folder| &folder.source[..])
-            .collect()
+        self.folders.iter().map(|folder| &folder.source[..]).collect()
     }
 
     /// Maps the old server's folder names to local names.
     pub fn names(&self) -> BTreeMap<Vec<u8>, MailboxName> {
-        let pairs = self
-            .folders
-            .iter()
-            .map(|folder| (folder.source.clone(), folder.name.clone()));
+        let pairs = self.folders.iter().map(|folder| (folder.source.clone(), folder.name.clone()));
         pairs.collect()
     }
 
@@ -150,10 +143,7 @@ impl Plan {
     pub fn is_personal(&self, name: &[u8]) -> bool {
         let longest = |namespaces: &[Namespace]| {
             let prefixes = namespaces.iter().map(|namespace| &namespace.prefix);
-            prefixes
-                .filter(|prefix| name.starts_with(prefix))
-                .map(Vec::len)
-                .max()
+            prefixes.filter(|prefix| name.starts_with(prefix)).map(Vec::len).max()
         };
         let foreign = longest(&self.namespaces.other_users).max(longest(&self.namespaces.shared));
         // Dovecot lists the root as a folder if it is a Maildir itself.
@@ -166,13 +156,9 @@ impl Plan {
 
     /// Maps a name that is not among the listed folders to a local name.
     pub fn local_name(&self, source: &[u8], encoding: NameEncoding) -> MailboxName {
-        let folder = ForeignFolder {
-            levels: self.levels(source, self.delimiter()),
-            special_use: None,
-        };
-        map_folders(&[folder], encoding, self.layout(), &[])
-            .remove(0)
-            .name
+        let folder =
+            ForeignFolder { levels: self.levels(source, self.delimiter()), special_use: None };
+        map_folders(&[folder], encoding, self.layout(), &[]).remove(0).name
     }
 
     /// Returns the name that a new folder gets on the old server.
@@ -202,21 +188,14 @@ impl Plan {
         let keeps_prefix = self.layout().is_some_and(|it| {
             it.personal.starts_with("INBOX") && it.personal.as_bytes() == self.prefix()
         });
-        match keeps_prefix
-            && levels
-                .first()
-                .is_some_and(|it| it.eq_ignore_ascii_case(b"INBOX"))
-        {
+        match keeps_prefix && levels.first().is_some_and(|it| it.eq_ignore_ascii_case(b"INBOX")) {
             true => split_name(source, b"", delimiter),
             false => levels,
         }
     }
 
     fn prefix(&self) -> &[u8] {
-        self.namespaces
-            .personal
-            .first()
-            .map_or(&[], |namespace| &namespace.prefix[..])
+        self.namespaces.personal.first().map_or(&[], |namespace| &namespace.prefix[..])
     }
 
     fn delimiter(&self) -> Option<u8> {
@@ -230,9 +209,7 @@ impl Plan {
         remote: &mut Remote,
         entries: &mut Vec<ListEntry>,
     ) -> Result<(), SyncError> {
-        let root = entries
-            .iter()
-            .position(|it| self.naming.is_public_root(&it.name));
+        let root = entries.iter().position(|it| self.naming.is_public_root(&it.name));
         let Some(at) = root else {
             return Ok(());
         };
@@ -285,11 +262,7 @@ impl Plan {
             },
         };
         let foreign: Vec<_> = (entries.iter())
-            .map(|entry| {
-                self.naming
-                    .public_folder(&entry.name)
-                    .unwrap_or_else(|| foreign(entry))
-            })
+            .map(|entry| self.naming.public_folder(&entry.name).unwrap_or_else(|| foreign(entry)))
             .collect();
         for (entry, mapped) in entries.iter().zip(map_folders(
             &foreign,
@@ -310,14 +283,12 @@ impl Plan {
                     _ if entry.has_attribute("\\Drafts") => &["\\Draft", "\\Drafts"],
                     _ => &[],
                 };
-                self.labels
-                    .extend(system.iter().map(|label| label.as_bytes().to_vec()));
+                self.labels.extend(system.iter().map(|label| label.as_bytes().to_vec()));
                 self.labels.insert(entry.name.clone());
             }
             let is_all_mail = self.is_all_mail(entry);
-            let is_virtual = ["\\All", "\\Flagged", "\\Important"]
-                .iter()
-                .any(|name| entry.has_attribute(name));
+            let is_virtual =
+                ["\\All", "\\Flagged", "\\Important"].iter().any(|name| entry.has_attribute(name));
             if is_virtual && !is_all_mail {
                 let reason = "it seems to be virtual, and becomes an ordinary folder with copies; hide it on the old server to avoid that";
                 report.note(folder_item(&entry.name), reason);
@@ -330,8 +301,7 @@ impl Plan {
                 is_virtual,
             });
         }
-        self.folders
-            .sort_by_key(|folder| (folder.is_all_mail, folder.special_use.is_none()));
+        self.folders.sort_by_key(|folder| (folder.is_all_mail, folder.special_use.is_none()));
     }
 }
 
@@ -381,10 +351,7 @@ async fn drop_deleted_parents(
         if let Err(ClientError::Refused { text, .. }) = status
             && text.starts_with("Mailbox doesn't exist")
         {
-            report.note(
-                folder_item(name),
-                "the folder is listed, but only its subfolders exist",
-            );
+            report.note(folder_item(name), "the folder is listed, but only its subfolders exist");
             deleted.insert(name.to_vec());
         }
     }

@@ -45,9 +45,7 @@ pub(crate) async fn folders_without_mail(
     let mut names = Vec::new();
     for entry in entries {
         let name = readable(&entry.name);
-        if EXCHANGE_NON_MAIL
-            .iter()
-            .any(|top| is_within(&name, top, entry.delimiter))
+        if EXCHANGE_NON_MAIL.iter().any(|top| is_within(&name, top, entry.delimiter))
             && !remote.mail_search.copied.contains(&entry.name)
         {
             names.push(&entry.name[..]);
@@ -80,23 +78,15 @@ async fn has_mail(remote: &mut Remote, name: &[u8]) -> Result<bool, Fault> {
     {
         uids = uids.difference(&below(first));
     }
-    let items = FetchItems {
-        header: true,
-        ..FetchItems::UID
-    };
+    let items = FetchItems { header: true, ..FetchItems::UID };
     while let Some(window) = take_first(&mut uids, HEADERS_WINDOW) {
         let range = span(&window);
         let fetched = imap!(remote, client => client.fetch_all(&range, items))?;
-        if fetched
-            .iter()
-            .any(|item| !item.header.as_deref().is_some_and(is_placeholder))
-        {
+        if fetched.iter().any(|item| !item.header.as_deref().is_some_and(is_placeholder)) {
             return Ok(true);
         }
         if (fetched.len() as u64) < window.len() {
-            return Err(Fault::Item(
-                "the old server omits some of its items".to_owned(),
-            ));
+            return Err(Fault::Item("the old server omits some of its items".to_owned()));
         }
     }
     Ok(false)

@@ -43,19 +43,15 @@ pub(crate) async fn survey_quota(
     };
     match timeout(MEASURE_TIMEOUT, Box::pin(survey(remote))).await {
         Ok(Ok(found)) => Ok(problem(limit, &found)),
-        _ => Ok(Some(
-            "the account could not be measured; `mailrook migrate start` checks its copy",
-        )),
+        _ => {
+            Ok(Some("the account could not be measured; `mailrook migrate start` checks its copy"))
+        }
     }
 }
 
 /// Describes the problem if the mail of a dry run would fill the quota.
 pub(crate) fn problem(limit: QuotaLimit, found: &Survey) -> Option<&'static str> {
-    fills(
-        limit,
-        found.folders.iter().map(|it| (it.bytes, it.messages)),
-    )
-    .then_some(FULL)
+    fills(limit, found.folders.iter().map(|it| (it.bytes, it.messages))).then_some(FULL)
 }
 
 /// Reads the quota, if there is one, from the directory: the shard may not have it yet.

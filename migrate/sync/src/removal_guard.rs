@@ -67,9 +67,7 @@ impl Pass<'_> {
         } else {
             return Ok(());
         };
-        Err(stopped(&format!(
-            "{sign} {there} messages instead of {here}"
-        )))
+        Err(stopped(&format!("{sign} {there} messages instead of {here}")))
     }
 
     /// Refuses a pass after the cutover if the old server has a new INBOX, or has lost much mail since.
@@ -81,10 +79,7 @@ impl Pass<'_> {
     ) -> Result<(), SyncError> {
         let listed: BTreeMap<_, _> = (plan.folders.iter().zip(statuses))
             .map(|(planned, status)| {
-                (
-                    &planned.source,
-                    (planned.special_use, status.unwrap_or_default()),
-                )
+                (&planned.source, (planned.special_use, status.unwrap_or_default()))
             })
             .collect();
         let (mut before, mut there, mut has_new_inbox) = (0_u64, 0_u64, false);
@@ -112,9 +107,7 @@ impl Pass<'_> {
         }
         let lost = before.saturating_sub(there);
         match is_large_loss(lost, before) || (has_new_inbox && lost > 0) {
-            true => Err(stopped(&format!(
-                "has only {there} messages instead of {before}"
-            ))),
+            true => Err(stopped(&format!("has only {there} messages instead of {before}"))),
             false => Ok(()),
         }
     }

@@ -55,10 +55,7 @@ pub struct SyncReport {
 
 impl SyncReport {
     pub(crate) fn with_exceptions(exceptions: &Exceptions) -> SyncReport {
-        SyncReport {
-            exceptions: exceptions.clone(),
-            ..SyncReport::default()
-        }
+        SyncReport { exceptions: exceptions.clone(), ..SyncReport::default() }
     }
 
     /// Number of a folder's messages whose failure was accepted.

@@ -230,14 +230,8 @@ impl Pass<'_> {
         }
         let reason =
             "mail that was deleted on the old server stays here until the migration is finished";
-        self.report
-            .note(SyncItem::Folder(RETAINED.to_owned()), reason);
-        let usage = self
-            .stores
-            .mailstore
-            .quota(self.account)
-            .await?
-            .unwrap_or_default();
+        self.report.note(SyncItem::Folder(RETAINED.to_owned()), reason);
+        let usage = self.stores.mailstore.quota(self.account).await?.unwrap_or_default();
         let bytes: u64 = folders.iter().map(|folder| folder.size_bytes).sum();
         let messages: u64 = folders.iter().map(|folder| folder.messages).sum();
         let fills = |limit: Option<u64>, used: u64, retained: u64| {
@@ -256,11 +250,7 @@ impl Pass<'_> {
 
     /// True if a rollback must leave the folder out, because the user has put nothing into it.
     pub async fn holds_only_retained(&mut self, folder: &Folder) -> Result<bool, SyncError> {
-        let is_linked = self
-            .checkpoint
-            .links
-            .iter()
-            .any(|link| link.mailbox == Some(folder.id));
+        let is_linked = self.checkpoint.links.iter().any(|link| link.mailbox == Some(folder.id));
         if is_linked || !is_retained(&folder.name) {
             return Ok(false);
         }
@@ -296,7 +286,5 @@ fn origin(uid: u32) -> MessageOrigin {
 }
 
 fn cannot_retain(reason: &str) -> Fault {
-    Fault::Item(format!(
-        "a deleted item cannot be moved to {RETAINED:?}: {reason}"
-    ))
+    Fault::Item(format!("a deleted item cannot be moved to {RETAINED:?}: {reason}"))
 }

@@ -56,17 +56,9 @@ impl Pass<'_> {
         }
         let mut notes = std::mem::take(&mut self.report.notes);
         notes.retain(|note| note.reason.contains(LATE_MAIL));
-        self.report = SyncReport {
-            notes,
-            ..SyncReport::default()
-        };
+        self.report = SyncReport { notes, ..SyncReport::default() };
         // A resumed rollback must not take its own expunges for a loss.
-        for marks in self
-            .checkpoint
-            .links
-            .iter_mut()
-            .filter_map(|link| link.marks.as_mut())
-        {
+        for marks in self.checkpoint.links.iter_mut().filter_map(|link| link.marks.as_mut()) {
             marks.messages = 0;
         }
         self.return_folders(&plan).await?;
@@ -74,10 +66,7 @@ impl Pass<'_> {
         let folders = self.mail.folders().await?.folders;
         let (mut live, mut retired) = (Vec::new(), Vec::new());
         for (at, link) in self.checkpoint.links.iter().enumerate() {
-            match folders
-                .iter()
-                .find(|folder| Some(folder.id) == link.mailbox)
-            {
+            match folders.iter().find(|folder| Some(folder.id) == link.mailbox) {
                 Some(folder) => live.push((at, folder)),
                 None => retired.push(at),
             }
@@ -107,9 +96,8 @@ impl Pass<'_> {
                     self.settle(self.item(at), result)?;
                 }
                 let removed = self.report.removed;
-                let result = self
-                    .remove_obsolete(&plan, at, folder, &refused, survivors.as_ref())
-                    .await;
+                let result =
+                    self.remove_obsolete(&plan, at, folder, &refused, survivors.as_ref()).await;
                 if self.settle(self.item(at), result)? == Some(true) {
                     cleaned.insert(folder.id);
                 }
@@ -170,11 +158,7 @@ impl Pass<'_> {
 
     /// Reads the current counters of a local folder.
     async fn current(&mut self, folder: &Folder) -> Result<Folder, Fault> {
-        Ok(self
-            .mail
-            .open_folder(&folder.name, None, None)
-            .await?
-            .folder)
+        Ok(self.mail.open_folder(&folder.name, None, None).await?.folder)
     }
 
     /// Raises the old server's UIDNEXT for one folder, and sends it the changed flags and missing
@@ -204,8 +188,7 @@ impl Pass<'_> {
             unsent = unsent.difference(&copies);
         }
         if has_changed {
-            self.return_flags(at, &folder, shared.union(&returned))
-                .await?;
+            self.return_flags(at, &folder, shared.union(&returned)).await?;
         }
         while let Some(mut batch) = take_first(&mut unsent, APPENDS_MAX) {
             while !batch.is_empty() {
@@ -230,10 +213,7 @@ impl Pass<'_> {
         let link = self.checkpoint.links[at].clone();
         let listing = self.remote.open(&link.source, Access::Write).await?;
         let here = self.mail.uids(folder).await?;
-        match expected_uids(&link, &here)
-            .difference(&listing.uids)
-            .is_empty()
-        {
+        match expected_uids(&link, &here).difference(&listing.uids).is_empty() {
             true => Ok(()),
             false => self.return_messages(plan, at, folder, refused).await,
         }
@@ -266,20 +246,16 @@ impl Pass<'_> {
                 self.fetch_quietly(plan, at, &listing).await?;
                 self.checkpoint.links[at].sending.clear();
             } else if listing.uid_next < floor {
-                self.advance_uid_next(at, listing.uid_next, floor, !plan.is_gmail)
-                    .await?;
+                self.advance_uid_next(at, listing.uid_next, floor, !plan.is_gmail).await?;
             } else {
                 for uid in in_the_way.iter() {
                     let reason = "it cannot be fetched from the old server, and clients know its UID for another message";
-                    self.report
-                        .fail(message_item(folder.name.to_string(), uid), reason);
+                    self.report.fail(message_item(folder.name.to_string(), uid), reason);
                 }
                 return Ok((listing, folder));
             }
         }
-        Err(Fault::Item(
-            "the old server keeps receiving mail for this folder".to_owned(),
-        ))
+        Err(Fault::Item("the old server keeps receiving mail for this folder".to_owned()))
     }
 
     async fn return_flags(
@@ -292,15 +268,9 @@ impl Pass<'_> {
             let entries = self.index(folder, window).await?;
             let link = &self.checkpoint.links[at];
             let mut groups: BTreeMap<Vec<String>, UidSet> = BTreeMap::new();
-            for entry in entries
-                .values()
-                .filter(|entry| entry.modseq > link.local_modseq)
-            {
+            for entry in entries.values().filter(|entry| entry.modseq > link.local_modseq) {
                 let there = link.returned.get(entry.uid).unwrap_or(entry.uid);
-                groups
-                    .entry(flag_names(&entry.flags))
-                    .or_default()
-                    .insert(there);
+                groups.entry(flag_names(&entry.flags)).or_default().insert(there);
             }
             for (flags, uids) in &groups {
                 imap!(self.remote, client => client.store(uids, StoreMode::Replace, flags))?;
@@ -319,10 +289,7 @@ impl Pass<'_> {
     ) -> Result<(), Fault> {
         let mut fail = |report: &mut SyncReport, message: &StoredMessage, reason: &str| {
             refused.insert(message.entry.internal_date.as_secs());
-            report.fail(
-                message_item(folder.name.to_string(), message.entry.uid),
-                reason,
-            );
+            report.fail(message_item(folder.name.to_string(), message.entry.uid), reason);
         };
         for message in &page {
             if let Some(damage) = &message.damage {
@@ -333,27 +300,18 @@ impl Pass<'_> {
         page.iter_mut().for_each(StoredMessage::encode_binary_parts);
         let link = &mut self.checkpoint.links[at];
         let intent = |message: &StoredMessage| {
-            (
-                message.entry.uid,
-                fingerprint(&message.content, message.entry.internal_date),
-            )
+            (message.entry.uid, fingerprint(&message.content, message.entry.internal_date))
         };
         link.sending = page.iter().map(intent).collect();
         let (source, validity) = (link.source.clone(), link.validity);
         self.save().await?;
 
-        let flags: Vec<_> = page
-            .iter()
-            .map(|message| flag_names(&message.entry.flags))
-            .collect();
+        let flags: Vec<_> = page.iter().map(|message| flag_names(&message.entry.flags)).collect();
         let messages: Vec<_> = (page.iter().zip(&flags))
             .map(|(message, flags)| NewMessage {
                 body: &message.content,
                 flags,
-                date: Some(InternalDate {
-                    time: message.entry.internal_date,
-                    zone_minutes: 0,
-                }),
+                date: Some(InternalDate { time: message.entry.internal_date, zone_minutes: 0 }),
             })
             .collect();
         let results = self.append(&source, &messages).await?;
@@ -450,9 +408,7 @@ impl Pass<'_> {
                 let messages =
                     imap!(self.remote, client => client.fetch_all(&window, FetchItems::METADATA))?;
                 let is_safe = |date: InternalDate| !refused.contains(&date.time.as_secs());
-                let safe = messages
-                    .iter()
-                    .filter(|message| message.date.is_some_and(is_safe));
+                let safe = messages.iter().filter(|message| message.date.is_some_and(is_safe));
                 window = safe.map(|message| message.uid).collect();
             }
             if let Some(survivors) = survivors {
@@ -464,9 +420,7 @@ impl Pass<'_> {
             removed = removed.union(&window);
         }
         if !removed.is_empty() {
-            let left = imap!(self.remote, client => client.uids())?
-                .intersection(&removed)
-                .len();
+            let left = imap!(self.remote, client => client.uids())?.intersection(&removed).len();
             if left > 0 {
                 return Err(Fault::Item(format!(
                     "the old server failed to expunge {left} messages"
@@ -484,9 +438,7 @@ pub(crate) const NO_UIDPLUS: &str =
 /// Returns the lowest UID that the old server may assign in this folder. Clients may have cached
 /// lower ones for local messages, under the same UIDVALIDITY.
 fn floor(plan: &Plan, link: &Link, folder: &Folder) -> Uid {
-    let is_all_mail = plan
-        .folder(&link.source)
-        .is_some_and(|planned| planned.is_all_mail);
+    let is_all_mail = plan.folder(&link.source).is_some_and(|planned| planned.is_all_mail);
     match link.validity == folder.uid_validity && !is_all_mail {
         true => folder.uid_next,
         false => Uid::MIN,
@@ -507,9 +459,7 @@ fn expected_uids(link: &Link, here: &UidSet) -> UidSet {
 
 fn flag_names(flags: &Flags) -> Vec<String> {
     let system = flags.system.names().map(str::to_owned);
-    system
-        .chain(flags.keywords.iter().map(ToString::to_string))
-        .collect()
+    system.chain(flags.keywords.iter().map(ToString::to_string)).collect()
 }
 
 /// Identifies an appended message. It ignores the bytes that servers change: CR, and NUL, which

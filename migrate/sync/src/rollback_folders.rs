@@ -96,19 +96,15 @@ impl Pass<'_> {
                 Some(folder.id) == link.mailbox && Some(&folder.name) == link.name.as_ref()
             })
         };
-        let moving: Vec<_> = links
-            .iter()
-            .filter(|link| link.name.is_some() && !is_in_place(link))
-            .collect();
+        let moving: Vec<_> =
+            links.iter().filter(|link| link.name.is_some() && !is_in_place(link)).collect();
         let must_move = |link: &Link| {
             let mut moving = moving.iter();
             moving.any(|other| {
                 other.source == link.source || plan.is_below(&link.source, &other.source)
             })
         };
-        let mut parked: Vec<_> = (0..links.len())
-            .filter(|at| must_move(&links[*at]))
-            .collect();
+        let mut parked: Vec<_> = (0..links.len()).filter(|at| must_move(&links[*at])).collect();
         parked.sort_by_key(|at| Reverse(links[*at].source.len()));
         parked
     }
@@ -121,9 +117,7 @@ impl Pass<'_> {
         stuck: &[Vec<u8>],
     ) -> Result<(), Fault> {
         let links = &self.checkpoint.links;
-        let at = links
-            .iter()
-            .position(|link| link.mailbox == Some(folder.id));
+        let at = links.iter().position(|link| link.mailbox == Some(folder.id));
         let is_directory =
             plan.forbids_inferiors && folders.iter().any(|it| it.name.is_below(&folder.name));
         let is_unused = folder.messages == 0
@@ -131,14 +125,9 @@ impl Pass<'_> {
         if at.map_or(is_unused, |at| links[at].name.is_some()) {
             return Ok(());
         }
-        let listed = plan
-            .folders
-            .iter()
-            .find(|planned| planned.name == folder.name);
-        let mut source = listed.map_or_else(
-            || plan.source_name(&folder.name),
-            |planned| planned.source.clone(),
-        );
+        let listed = plan.folders.iter().find(|planned| planned.name == folder.name);
+        let mut source =
+            listed.map_or_else(|| plan.source_name(&folder.name), |planned| planned.source.clone());
         if stuck.contains(&source) {
             let reason =
                 "its name is taken on the old server by a folder that could not be renamed";
@@ -209,9 +198,9 @@ impl Pass<'_> {
         let result = imap!(once self.remote, client => client.rename(&from, &to));
         match self.finish_renaming().await? {
             true => Ok(()),
-            false => result.and(Err(Fault::Item(
-                "the old server did not rename the folder".to_owned(),
-            ))),
+            false => {
+                result.and(Err(Fault::Item("the old server did not rename the folder".to_owned())))
+            }
         }
     }
 

@@ -30,10 +30,7 @@ impl Pass<'_> {
     pub async fn survivors(&mut self, live: &[(usize, &Folder)]) -> Result<Option<Digests>, Fault> {
         let is_restored = live.iter().any(|&(at, folder)| {
             let link = &self.checkpoint.links[at];
-            let at_cutover = link
-                .marks
-                .map_or(link.shared_below, |marks| marks.uid_next)
-                .get();
+            let at_cutover = link.marks.map_or(link.shared_below, |marks| marks.uid_next).get();
             // The skip may have started below the cutover's UIDNEXT.
             folder.uid_next.get().saturating_sub(at_cutover) >= SKIPPED_UIDS / 2
         });

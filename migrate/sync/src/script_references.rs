@@ -78,9 +78,7 @@ pub(crate) async fn check_script(
                  `mailrook sieve put --site`"
             ));
         } else if !included.global && !scripts.texts.contains_key(&name) {
-            note(format!(
-                "it includes the script {name:?}, which does not exist"
-            ));
+            note(format!("it includes the script {name:?}, which does not exist"));
         }
     }
     Ok(owners)

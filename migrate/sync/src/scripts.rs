@@ -110,10 +110,7 @@ impl Pass<'_> {
         for (name, text) in &there.texts {
             check_script(self.stores, plan, &there, name, &mut self.report).await?;
             let rename = |source: &[u8]| folders.rewrite(source);
-            if text
-                .as_ref()
-                .is_ok_and(|text| str::from_utf8(text).is_err())
-            {
+            if text.as_ref().is_ok_and(|text| str::from_utf8(text).is_err()) {
                 let reason = "it is not UTF-8, so its non-ASCII strings will not match; convert it";
                 self.report.note(SyncItem::Script(name.clone()), reason);
             }
@@ -123,34 +120,20 @@ impl Pass<'_> {
                 Err(reason) => Err(Fault::Item(reason.clone())),
             };
             let digest = self.settle(SyncItem::Script(name.clone()), result)?;
-            let kept = here
-                .scripts
-                .iter()
-                .find(|info| info.name == *name)
-                .map(|info| info.digest);
+            let kept = here.scripts.iter().find(|info| info.name == *name).map(|info| info.digest);
             copied.extend(digest.or(kept).map(|digest| (name.clone(), digest)));
         }
         let sieve = &self.stores.sieve;
-        let active = there
-            .active
-            .filter(|active| copied.iter().any(|(name, _)| name == active));
+        let active = there.active.filter(|active| copied.iter().any(|(name, _)| name == active));
         if active != active_name(&here) {
-            sieve
-                .activate(account, active.clone().map(ScriptRef::Name), None)
-                .await?;
+            sieve.activate(account, active.clone().map(ScriptRef::Name), None).await?;
         }
-        for info in here
-            .scripts
-            .iter()
-            .filter(|info| !there.texts.contains_key(&info.name))
-        {
+        for info in here.scripts.iter().filter(|info| !there.texts.contains_key(&info.name)) {
             let is_renamed = copied.iter().any(|(_, digest)| *digest == info.digest);
             if !is_renamed {
                 self.retain_script(&info.name).await?;
             }
-            sieve
-                .delete(account, ScriptRef::Name(info.name.clone()), None)
-                .await?;
+            sieve.delete(account, ScriptRef::Name(info.name.clone()), None).await?;
         }
         (self.checkpoint.scripts, self.checkpoint.active_script) = (copied, active);
         Ok(())
@@ -164,36 +147,21 @@ impl Pass<'_> {
         text: &[u8],
     ) -> Result<[u8; 32], Fault> {
         let digest = *blake3::hash(text).as_bytes();
-        if !here
-            .scripts
-            .iter()
-            .any(|info| info.name == name && info.digest == digest)
-        {
-            self.stores
-                .sieve
-                .put(self.account, name, text, None)
-                .await?;
+        if !here.scripts.iter().any(|info| info.name == name && info.digest == digest) {
+            self.stores.sieve.put(self.account, name, text, None).await?;
         }
         Ok(digest)
     }
 
     pub async fn return_scripts(&mut self, plan: &Plan) -> Result<(), Fault> {
-        let here = self
-            .stores
-            .sieve
-            .snapshot(self.account, ScriptSelection::All)
-            .await?;
+        let here = self.stores.sieve.snapshot(self.account, ScriptSelection::All).await?;
         if here.sieve.vacation.is_enabled {
             let reason = "the vacation reply that was set here does not apply on the old server";
             self.report.note(SyncItem::Sieve, reason);
         }
         let (before, active) = (self.checkpoint.scripts.clone(), active_name(&here.sieve));
-        let now: Vec<_> = here
-            .sieve
-            .scripts
-            .iter()
-            .map(|info| (info.name.clone(), info.digest))
-            .collect();
+        let now: Vec<_> =
+            here.sieve.scripts.iter().map(|info| (info.name.clone(), info.digest)).collect();
         if now == before && active == self.checkpoint.active_script {
             return Ok(());
         }
@@ -236,12 +204,7 @@ impl Pass<'_> {
         self.save().await?;
 
         let failed_before = self.report.failed;
-        for info in here
-            .sieve
-            .scripts
-            .iter()
-            .filter(|info| unsent.contains(&info.name))
-        {
+        for info in here.sieve.scripts.iter().filter(|info| unsent.contains(&info.name)) {
             let text = rename_mailboxes(here.text(info.id).unwrap_or_default(), &rename);
             let result = client.put(&info.name, &text).await.map_err(Fault::Remote);
             self.settle(SyncItem::Script(info.name.clone()), result)?;
@@ -250,10 +213,7 @@ impl Pass<'_> {
             return Ok(());
         }
         if must_activate && active != there.active {
-            client
-                .activate(active.as_deref())
-                .await
-                .map_err(Fault::Remote)?;
+            client.activate(active.as_deref()).await.map_err(Fault::Remote)?;
         }
         for (name, _) in &before {
             if there.texts.contains_key(name) && now.iter().all(|(other, _)| other != name) {
@@ -267,19 +227,14 @@ impl Pass<'_> {
 }
 
 fn active_name(sieve: &AccountSieve) -> Option<String> {
-    let active = sieve
-        .scripts
-        .iter()
-        .find(|info| Some(info.id) == sieve.active);
+    let active = sieve.scripts.iter().find(|info| Some(info.id) == sieve.active);
     active.map(|info| info.name.clone())
 }
 
 /// Looks up a folder by its name in a script. That is UTF-8, or modified UTF-7 in Cyrus without
 /// `sieve_utf8fileinto`.
 fn find_folder<'a, T>(folders: &'a BTreeMap<Vec<u8>, T>, name: &[u8]) -> Option<&'a T> {
-    folders
-        .get(name)
-        .or_else(|| folders.get(readable(name).as_bytes()))
+    folders.get(name).or_else(|| folders.get(readable(name).as_bytes()))
 }
 
 #[cfg(test)]

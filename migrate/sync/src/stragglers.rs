@@ -39,10 +39,8 @@ impl Pass<'_> {
         let statuses = self.remote.statuses(&plan.sources()).await?;
         self.check_storage(&plan, &statuses)?;
         for (planned, status) in plan.folders.iter().zip(statuses) {
-            let link = self
-                .checkpoint
-                .position(&planned.source)
-                .map(|at| &self.checkpoint.links[at]);
+            let link =
+                self.checkpoint.position(&planned.source).map(|at| &self.checkpoint.links[at]);
             let has_news = status.is_none_or(|status| match (link, status.uid_next) {
                 (Some(link), Some(uid_next)) => {
                     status.uid_validity != Some(link.validity)
@@ -114,14 +112,9 @@ impl Pass<'_> {
                 "its UIDVALIDITY has changed on the old server, so deleted messages may return";
             self.report.note(folder_item(&link.source), reason);
         }
-        link.accounted = link
-            .accounted
-            .union(&below(listing.uid_next).difference(&listing.uids));
+        link.accounted = link.accounted.union(&below(listing.uid_next).difference(&listing.uids));
         let mut new = listing.uids.difference(&link.accounted);
-        if plan
-            .folder(&link.source)
-            .is_some_and(|planned| planned.is_all_mail)
-        {
+        if plan.folder(&link.source).is_some_and(|planned| planned.is_all_mail) {
             let filed = self.filed_messages(plan, new.clone()).await?;
             new = new.difference(&filed);
             let link = &mut self.checkpoint.links[at];
@@ -163,14 +156,9 @@ impl Pass<'_> {
         let folders = self.mail.folders().await?.folders;
         let link = &self.checkpoint.links[at];
         // Like a delivery, mail for a deleted folder goes to INBOX.
-        let folder = folders
-            .iter()
-            .find(|folder| Some(folder.id) == link.mailbox);
-        let folder = folder.or_else(|| {
-            folders
-                .iter()
-                .find(|folder| Some(&folder.name) == link.name.as_ref())
-        });
+        let folder = folders.iter().find(|folder| Some(folder.id) == link.mailbox);
+        let folder = folder
+            .or_else(|| folders.iter().find(|folder| Some(&folder.name) == link.name.as_ref()));
         let folder = folder.or_else(|| folders.iter().find(|folder| folder.name.is_inbox()));
         let folder = folder.ok_or_else(|| Fault::Item("the account has no INBOX".to_owned()))?;
         let (source, validity) = (link.source.clone(), link.validity.get().to_be_bytes());
@@ -200,22 +188,15 @@ impl Pass<'_> {
             let mut receiver = receiver;
             while let Some(mut batch) = receiver.recv().await {
                 let link = &mut checkpoint.links[at];
-                batch
-                    .messages
-                    .retain(|message| !account_for_own(link, message, &present));
+                batch.messages.retain(|message| !account_for_own(link, message, &present));
                 if !batch.messages.is_empty()
                     && let Some((name, reason)) = diversion.take()
                 {
                     folder = mail.open_folder(&name, None, None).await?.folder;
                     report.note(folder_item(source), reason);
                 }
-                let mut writer = Writer {
-                    mail,
-                    folder: &folder,
-                    source,
-                    report: &mut *report,
-                    progress,
-                };
+                let mut writer =
+                    Writer { mail, folder: &folder, source, report: &mut *report, progress };
                 for (uid, reason) in &batch.failures {
                     writer.fail(*uid, reason);
                 }
@@ -271,10 +252,7 @@ impl Pass<'_> {
         let (mut digests, mut first) = (BTreeMap::new(), Some(from));
         while let Some(uid) = first {
             let uids = UidSet::from_range(uid..=Uid::MAX);
-            let page = self
-                .stores
-                .mailstore
-                .details(self.account, folder.id, uids, DETAILS_PAGE);
+            let page = self.stores.mailstore.details(self.account, folder.id, uids, DETAILS_PAGE);
             let page = page.await?.unwrap_or_default();
             first = page.last().and_then(|last| last.uid.next());
             digests.extend(page.iter().map(|detail| (detail.uid, detail.hash.0)));
@@ -289,11 +267,7 @@ fn account_for_own(link: &mut Link, message: &FetchedMessage, present: &HashSet<
     let body = message.body.as_deref().unwrap_or_default();
     let date = message.date.filter(|_| !link.sending.is_empty());
     let print = date.map(|date| fingerprint(body, date.time));
-    if let Some(at) = link
-        .sending
-        .iter()
-        .position(|(_, sent)| Some(*sent) == print)
-    {
+    if let Some(at) = link.sending.iter().position(|(_, sent)| Some(*sent) == print) {
         link.returned.push(link.sending.remove(at).0, message.uid);
     } else if !is_filler(body)
         && (present.is_empty() || !present.contains(blake3::hash(body).as_bytes()))

@@ -43,9 +43,7 @@ impl Pass<'_> {
         }
         // Dovecot refuses to subscribe to a folder that does not exist.
         for link in self.checkpoint.links.clone() {
-            if link
-                .name
-                .is_some_and(|name| list.subscriptions.contains(&name))
+            if link.name.is_some_and(|name| list.subscriptions.contains(&name))
                 && !there.contains_key(&link.source)
             {
                 imap!(self.remote, client => client.subscribe(&link.source))?;
@@ -62,9 +60,8 @@ impl Pass<'_> {
         self.remote.close().await?;
         let entries = imap!(self.remote, client => client.lsub())?;
         let links = self.checkpoint.links.iter();
-        let names: BTreeMap<_, _> = links
-            .filter_map(|link| Some((&link.source, link.name.as_ref()?)))
-            .collect();
+        let names: BTreeMap<_, _> =
+            links.filter_map(|link| Some((&link.source, link.name.as_ref()?))).collect();
         let mut subscriptions = BTreeMap::new();
         // RFC 3501 §6.3.9: `\Noselect` marks the unsubscribed parent of a subscribed folder.
         for entry in entries.into_iter().filter(ListEntry::is_selectable) {
@@ -87,17 +84,8 @@ impl Pass<'_> {
     /// may be filed there, so clients should show them.
     fn local_subscriptions(&self, list: &FolderList) -> BTreeSet<MailboxName> {
         let mut names: BTreeSet<_> = list.subscriptions.iter().cloned().collect();
-        for folder in list
-            .folders
-            .iter()
-            .filter(|folder| folder.special_use.is_some())
-        {
-            if self
-                .checkpoint
-                .links
-                .iter()
-                .all(|link| link.mailbox != Some(folder.id))
-            {
+        for folder in list.folders.iter().filter(|folder| folder.special_use.is_some()) {
+            if self.checkpoint.links.iter().all(|link| link.mailbox != Some(folder.id)) {
                 names.remove(&folder.name);
             }
         }

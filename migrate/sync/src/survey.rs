@@ -16,10 +16,8 @@ use crate::{
 };
 
 pub(crate) async fn survey(remote: &mut Remote) -> Result<Survey, SyncError> {
-    let mut survey = Survey {
-        report: SyncReport::with_exceptions(&remote.exceptions),
-        ..Survey::default()
-    };
+    let mut survey =
+        Survey { report: SyncReport::with_exceptions(&remote.exceptions), ..Survey::default() };
     let report = &mut survey.report;
     let plan = Plan::read(remote, report).await?;
     plan.check_reserved_name()?;

@@ -22,9 +22,7 @@ pub(crate) fn take_first(uids: &mut UidSet, count: u64) -> Option<UidSet> {
 /// Returns the range from the first UID to the last, which keeps a command short.
 pub(crate) fn span(uids: &UidSet) -> UidSet {
     let ends = uids.first().zip(uids.last());
-    ends.map_or_else(UidSet::new, |(first, last)| {
-        UidSet::from_range(first..=last)
-    })
+    ends.map_or_else(UidSet::new, |(first, last)| UidSet::from_range(first..=last))
 }
 
 /// Map from local UIDs to the old server's, stored as runs of consecutive UIDs.

@@ -40,10 +40,7 @@ impl Pass<'_> {
         let mut client = match self.remote.pop3().await {
             Ok(Some(client)) => client,
             Ok(None) => {
-                self.report.note(
-                    SyncItem::Uidls,
-                    "not copied: the back end has no POP3 endpoint",
-                );
+                self.report.note(SyncItem::Uidls, "not copied: the back end has no POP3 endpoint");
                 return Ok(());
             }
             Err(error @ ClientError::LoginRefused(_)) => {
@@ -59,10 +56,7 @@ impl Pass<'_> {
             count => {
                 // Messages that were expunged since the copy have no match either.
                 let now = self.remote.status(b"INBOX").await?;
-                if now
-                    .messages
-                    .is_some_and(|messages| u64::from(messages) < inbox.messages)
-                {
+                if now.messages.is_some_and(|messages| u64::from(messages) < inbox.messages) {
                     return Ok(());
                 }
                 let reason = format!(
@@ -102,24 +96,16 @@ impl Pass<'_> {
             _ => true,
         });
         let mut found = Vec::new();
-        listed.retain(
-            |message| match embedded_uid(&message.uidl, inbox.uid_validity) {
-                Some(uid) => {
-                    found.extend(lacking.remove(uid).then(|| (uid, message.clone())));
-                    false
-                }
-                None => true,
-            },
-        );
+        listed.retain(|message| match embedded_uid(&message.uidl, inbox.uid_validity) {
+            Some(uid) => {
+                found.extend(lacking.remove(uid).then(|| (uid, message.clone())));
+                false
+            }
+            None => true,
+        });
         if !listed.is_empty() && !lacking.is_empty() {
-            let by_header = self
-                .match_headers(client, inbox, &listed, lacking.clone())
-                .await?;
-            found.extend(
-                by_header
-                    .into_iter()
-                    .filter(|(uid, _)| lacking.remove(*uid)),
-            );
+            let by_header = self.match_headers(client, inbox, &listed, lacking.clone()).await?;
+            found.extend(by_header.into_iter().filter(|(uid, _)| lacking.remove(*uid)));
         }
         // Message numbers change with every session, so new messages follow the stored ones.
         let uidls = found.into_iter().filter_map(|(uid, message)| {
@@ -156,9 +142,7 @@ impl Pass<'_> {
             lacking = lacking.difference(&UidSet::from_range(Uid::MIN..=last));
             for message in page {
                 let size = u64::from(message.entry.size) + u64::from(message.entry.crlf_growth);
-                let same = candidates
-                    .entry(header_digest(&message.content))
-                    .or_default();
+                let same = candidates.entry(header_digest(&message.content)).or_default();
                 same.push((message.entry.uid, size));
             }
         }
@@ -167,13 +151,10 @@ impl Pass<'_> {
             let numbers: Vec<_> = batch.iter().map(|message| message.number).collect();
             let headers = client.headers(&numbers).await.map_err(Fault::Remote)?;
             for (message, header) in batch.iter().zip(headers) {
-                let same = header
-                    .ok()
-                    .and_then(|header| candidates.get_mut(&header_digest(&header)));
+                let same =
+                    header.ok().and_then(|header| candidates.get_mut(&header_digest(&header)));
                 if let Some(same) = same.filter(|same| !same.is_empty()) {
-                    let at = same
-                        .iter()
-                        .position(|(_, size)| Some(*size) == message.size);
+                    let at = same.iter().position(|(_, size)| Some(*size) == message.size);
                     found.push((same.remove(at.unwrap_or(0)).0, message.clone()));
                 }
             }
@@ -220,8 +201,7 @@ fn header_digest(message: &[u8]) -> [u8; 32] {
     let lines = message.split(|byte| *byte == b'\n');
     for line in lines.take_while(|line| !matches!(line, [] | [b'\r'])) {
         let is_field = |name: &&str| {
-            line.get(..name.len())
-                .is_some_and(|start| start.eq_ignore_ascii_case(name.as_bytes()))
+            line.get(..name.len()).is_some_and(|start| start.eq_ignore_ascii_case(name.as_bytes()))
         };
         if !VOLATILE_FIELDS.iter().any(is_field) {
             for piece in line.split(|byte| !byte.is_ascii_graphic()) {

@@ -45,11 +45,9 @@ impl Pass<'_> {
         let (mut unchanged, mut batches, mut batch) =
             (HashSet::new(), Vec::new(), Batch::default());
         for (planned, status) in plan.folders.iter().zip(statuses) {
-            let (Some(link), Some(folder), Some(status)) = (
-                links.get(&planned.source),
-                local.get(&planned.name),
-                *status,
-            ) else {
+            let (Some(link), Some(folder), Some(status)) =
+                (links.get(&planned.source), local.get(&planned.name), *status)
+            else {
                 continue;
             };
             let has_same_counters = is_unchanged_here(planned, link, folder)
@@ -119,8 +117,6 @@ impl Pass<'_> {
             .collect();
         Ok(there.uid_validity == Some(folder.uid_validity)
             && flags.keys().eq(here.keys())
-            && here
-                .iter()
-                .all(|(uid, entry)| is_same_flags(&flags[uid], &entry.flags)))
+            && here.iter().all(|(uid, entry)| is_same_flags(&flags[uid], &entry.flags)))
     }
 }

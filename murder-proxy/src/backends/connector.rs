@@ -44,11 +44,7 @@ impl BackendConnector {
             None => Trust::system(),
         };
         let tokens = match &backend.credentials {
-            Some(BackendCredentials::OAuthClient {
-                token_url,
-                client_id,
-                client_secret,
-            }) => {
+            Some(BackendCredentials::OAuthClient { token_url, client_id, client_secret }) => {
                 let secret = client_secret.reveal().into();
                 // The URL names the real tenant.
                 let source = TokenSource::microsoft("common", client_id, secret)?;
@@ -68,11 +64,7 @@ impl BackendConnector {
             }
             Some(BackendCredentials::Master { .. }) | None => None,
         };
-        Ok(BackendConnector {
-            backend,
-            trust,
-            tokens: tokens.map(Arc::new),
-        })
+        Ok(BackendConnector { backend, trust, tokens: tokens.map(Arc::new) })
     }
 
     /// Returns the server for a protocol, if the back end has one. `origin` is the client on whose
@@ -101,23 +93,18 @@ impl BackendConnector {
     pub fn master_login(&self, user: &str) -> Option<Login> {
         let user = user.to_owned();
         match (self.backend.credentials.as_ref()?, self.tokens.clone()) {
-            (
-                BackendCredentials::Master {
-                    user: master,
-                    password,
-                    style,
-                },
-                _,
-            ) => Some(Login::Master {
-                user,
-                master: master.clone(),
-                password: password.reveal().into(),
-                form: match *style {
-                    MasterLoginStyle::Authzid => MasterForm::Plain,
-                    MasterLoginStyle::UserFirst(separator) => MasterForm::Separator(separator),
-                    MasterLoginStyle::MasterFirst(_) => MasterForm::Exchange,
-                },
-            }),
+            (BackendCredentials::Master { user: master, password, style }, _) => {
+                Some(Login::Master {
+                    user,
+                    master: master.clone(),
+                    password: password.reveal().into(),
+                    form: match *style {
+                        MasterLoginStyle::Authzid => MasterForm::Plain,
+                        MasterLoginStyle::UserFirst(separator) => MasterForm::Separator(separator),
+                        MasterLoginStyle::MasterFirst(_) => MasterForm::Exchange,
+                    },
+                })
+            }
             (_, tokens) => tokens.map(|tokens| Login::OAuth { user, tokens }),
         }
     }
@@ -172,10 +159,5 @@ pub(super) fn name_of(protocol: ProxiedProtocol) -> &'static str {
 /// Origin of a connection without a client, for a server that requires a PROXY header.
 pub(super) fn own_origin() -> Origin {
     let loopback = SocketAddr::from((Ipv4Addr::LOCALHOST, UNKNOWN_PORT));
-    Origin {
-        client: loopback,
-        server: loopback,
-        session_id: String::new(),
-        ttl: PROXY_TTL.into(),
-    }
+    Origin { client: loopback, server: loopback, session_id: String::new(), ttl: PROXY_TTL.into() }
 }

@@ -58,10 +58,7 @@ impl BackendProxy for ExternalBackends {
     ) -> BoxFuture<'a, Result<Box<dyn BackendSession>, LoginFailure>> {
         Box::pin(async move {
             let backend = &login.backend.backend.name;
-            let source = (
-                login.address.clone(),
-                client.peer.ip().map(client_prefix_of),
-            );
+            let source = (login.address.clone(), client.peer.ip().map(client_prefix_of));
             let pending = PendingLogin::admit(self, source).filter(|_| client.ttl > 1);
             let result = match pending {
                 Some(_pending) => timeout(LOGIN_TIMEOUT, self.connect(login, client))
@@ -79,15 +76,13 @@ impl BackendProxy for ExternalBackends {
                 // Other errors are outages, which say nothing about the credentials.
                 if !has_credentials || error.is_none_or(is_refusal) {
                     let error = error.map(ToString::to_string);
-                    self.health
-                        .record_master_login(&login.backend, &login.address, error);
+                    self.health.record_master_login(&login.backend, &login.address, error);
                 }
             }
             let (outcome, result) = match result {
-                Ok(relay) => (
-                    LoginOutcome::Accepted,
-                    Ok(Box::new(relay) as Box<dyn BackendSession>),
-                ),
+                Ok(relay) => {
+                    (LoginOutcome::Accepted, Ok(Box::new(relay) as Box<dyn BackendSession>))
+                }
                 Err(ClientError::LoginRefused(_)) if login.password.is_some() => {
                     (LoginOutcome::Rejected, Err(LoginFailure::Credentials))
                 }

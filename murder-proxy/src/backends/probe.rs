@@ -32,11 +32,7 @@ const LOGOUT_TIMEOUT: Duration = Duration::from_secs(1);
 /// Probes all servers of a back end. `hostname` is this node's name, for EHLO. The primary of a
 /// backup MX is not probed: its outages are the reason for the backup.
 pub async fn check_backend(connector: &BackendConnector, hostname: &Domain) -> Vec<BackendProbe> {
-    let protocols = [
-        ProxiedProtocol::Imap,
-        ProxiedProtocol::Pop3,
-        ProxiedProtocol::ManageSieve,
-    ];
+    let protocols = [ProxiedProtocol::Imap, ProxiedProtocol::Pop3, ProxiedProtocol::ManageSieve];
     let access = join_all(protocols.map(|protocol| probe_access(connector, protocol)));
     let (access, delivery) = tokio::join!(access, probe_delivery(connector, hostname));
     access.into_iter().chain([delivery]).flatten().collect()
@@ -129,11 +125,7 @@ async fn greet(
     let text = |error: std::io::Error| error.to_string();
     let mut stream: Box<dyn Io> = match server.socket() {
         Some(path) => Box::new(connect_unix(path).await.map_err(text)?),
-        None => Box::new(
-            TcpStream::connect((&*server.host, server.port))
-                .await
-                .map_err(text)?,
-        ),
+        None => Box::new(TcpStream::connect((&*server.host, server.port)).await.map_err(text)?),
     };
     if server.socket().is_none()
         && connector.backend.client_address == ClientAddressForwarding::ProxyProtocol

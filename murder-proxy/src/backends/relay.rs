@@ -56,10 +56,7 @@ impl Relay {
         // After UNAUTHENTICATE, the next login would not be routed or throttled.
         let names = capabilities.iter().map(String::as_str);
         let names = names.filter(|name| !name.eq_ignore_ascii_case("UNAUTHENTICATE"));
-        Relay {
-            connection,
-            capabilities: names.collect::<Vec<_>>().join(" "),
-        }
+        Relay { connection, capabilities: names.collect::<Vec<_>>().join(" ") }
     }
 }
 
@@ -108,10 +105,8 @@ async fn copy(client: &mut RelayedClient, backend: &mut RawConnection) -> io::Re
             end = both => return end,
             () = &mut tick => {}
         }
-        let (has_sent, has_received) = (
-            take(&mut upstream.has_moved),
-            take(&mut downstream.has_moved),
-        );
+        let (has_sent, has_received) =
+            (take(&mut upstream.has_moved), take(&mut downstream.has_moved));
         if has_sent || has_received {
             active_at = Instant::now();
         }
@@ -137,10 +132,7 @@ async fn copy(client: &mut RelayedClient, backend: &mut RawConnection) -> io::Re
 
 impl Pipe {
     fn new(pending: Vec<u8>) -> Pipe {
-        Pipe {
-            pending,
-            ..Pipe::default()
-        }
+        Pipe { pending, ..Pipe::default() }
     }
 
     fn is_blocked(&self) -> bool {
@@ -245,10 +237,7 @@ mod tests {
             shutdown: shutdown.clone(),
         };
         let registration = SessionRegistry::new().register("imap", &connection);
-        let raw = RawConnection {
-            stream: Box::new(far),
-            unread: b"+".to_vec(),
-        };
+        let raw = RawConnection { stream: Box::new(far), unread: b"+".to_vec() };
         let relay = Box::new(Relay::new(raw, &[])).relay(RelayedClient {
             stream: connection.stream,
             unread: b"early ".to_vec(),

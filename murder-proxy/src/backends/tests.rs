@@ -51,10 +51,7 @@ fn domain() -> Domain {
 }
 
 fn old() -> ExternalHome {
-    ExternalHome {
-        backend: "old".to_owned(),
-        login: None,
-    }
+    ExternalHome { backend: "old".to_owned(), login: None }
 }
 
 impl Site {
@@ -71,10 +68,7 @@ impl Site {
             history: Arc::default(),
             foreign_passwords: Arc::default(),
         };
-        let (store, proxy) = (
-            Arc::new(cluster.clone()),
-            Arc::<ExternalBackends>::default(),
-        );
+        let (store, proxy) = (Arc::new(cluster.clone()), Arc::<ExternalBackends>::default());
         let settings = MailAccessSettings {
             failed_login_delay: Duration::ZERO,
             ..MailAccessSettings::default()
@@ -90,25 +84,12 @@ impl Site {
         let context =
             MailAccessContext::new(store.clone(), store.clone(), logins.clone(), pool, settings);
         context.set_proxy(proxy.clone());
-        let (sessions, pem) = (
-            InProcessSessionHandler::new(context, Arc::new(sieve)),
-            certificate(),
-        );
-        let server = start(
-            sessions,
-            MailAccessProtocol::Imaps,
-            ConnectionLimits::default(),
-            &pem,
-        );
+        let (sessions, pem) =
+            (InProcessSessionHandler::new(context, Arc::new(sieve)), certificate());
+        let server = start(sessions, MailAccessProtocol::Imaps, ConnectionLimits::default(), &pem);
         let registry = Arc::clone(server.door.registry());
         tokio::spawn(async move { RevocationWatcher::default().run(&*store, &registry).await });
-        let site = Site {
-            cluster,
-            logins,
-            proxy,
-            server,
-            pem,
-        };
+        let site = Site { cluster, logins, proxy, server, pem };
         site.change(MetaCommand::AddDomain(domain())).await;
         site
     }
@@ -139,17 +120,12 @@ impl Site {
             ..Backend::new("old")
         });
         let epoch_before = present.map_or(0, |record| record.epoch);
-        self.change(MetaCommand::PutBackend {
-            backend,
-            epoch_before,
-        })
-        .await;
+        self.change(MetaCommand::PutBackend { backend, epoch_before }).await;
     }
 
     async fn assign_domain(&self, backend: Option<&str>) {
         let (domain, backend) = (domain(), backend.map(str::to_owned));
-        self.change(MetaCommand::SetDomainBackend { domain, backend })
-            .await;
+        self.change(MetaCommand::SetDomainBackend { domain, backend }).await;
     }
 
     async fn add_user(&self, home: AccountHome) {
@@ -160,25 +136,13 @@ impl Site {
             quota_storage_bytes: None,
             quota_messages: None,
         };
-        self.change(MetaCommand::AddAccountWithHome { account, home })
-            .await;
+        self.change(MetaCommand::AddAccountWithHome { account, home }).await;
     }
 
     async fn set_home(&self, home: AccountHome) {
-        let record = self
-            .cluster
-            .login_account(USER)
-            .await
-            .unwrap()
-            .unwrap()
-            .record;
+        let record = self.cluster.login_account(USER).await.unwrap().unwrap().record;
         let (account, epoch_before) = (record.id, record.home_epoch);
-        self.change(MetaCommand::SetHome {
-            account,
-            epoch_before,
-            home,
-        })
-        .await;
+        self.change(MetaCommand::SetHome { account, epoch_before, home }).await;
     }
 
     async fn connect(&self) -> Client {
@@ -197,9 +161,7 @@ impl Site {
     fn sessions(&self) -> Vec<String> {
         let sessions = self.server.door.registry().list().into_iter();
         let sessions = sessions.filter(|session| session.user.is_some());
-        sessions
-            .map(|session| session.backend.unwrap_or("-".to_owned()))
-            .collect()
+        sessions.map(|session| session.backend.unwrap_or("-".to_owned())).collect()
     }
 
     async fn problems(&self) -> Vec<String> {
@@ -231,15 +193,9 @@ async fn early_input_reaches_the_back_end_after_its_capabilities() {
     let mut client = front.connect().await;
     let input = format!("{LOGIN}b CREATE Early\r\n");
     let reply = client.expect(&input, "a OK [CAPABILITY IMAP4rev1 ").await;
-    assert!(
-        reply.contains(" QRESYNC ") && !reply.contains("UNAUTHENTICATE"),
-        "{reply}"
-    );
+    assert!(reply.contains(" QRESYNC ") && !reply.contains("UNAUTHENTICATE"), "{reply}");
     client.expect("", "b OK ").await;
-    back.log_in()
-        .await
-        .expect("c DELETE Early\r\n", "c OK ")
-        .await;
+    back.log_in().await.expect("c DELETE Early\r\n", "c OK ").await;
     assert_eq!(front.sessions(), ["old"]);
 
     let registry = front.server.door.registry();
@@ -252,14 +208,10 @@ async fn a_rejected_password_is_counted_and_may_be_retried() {
     let (front, _back) = Site::pair().await;
     let mut client = front.connect().await;
     let refused = "a NO [AUTHENTICATIONFAILED] ";
-    client
-        .expect("a LOGIN user@example.test wrong\r\n", refused)
-        .await;
+    client.expect("a LOGIN user@example.test wrong\r\n", refused).await;
     assert_eq!(front.logins.throttle.stats().failures, 1);
     let for_another = STANDARD.encode(format!("boss@example.test\0{USER}\0pencil"));
-    client
-        .expect(&format!("a AUTHENTICATE PLAIN {for_another}\r\n"), refused)
-        .await;
+    client.expect(&format!("a AUTHENTICATE PLAIN {for_another}\r\n"), refused).await;
     assert!(front.sessions().is_empty());
     client.expect(LOGIN, "a OK ").await;
 }
@@ -272,18 +224,12 @@ async fn an_untrusted_back_end_is_unavailable_and_reported() {
     front.connect().await.expect(LOGIN, UNAVAILABLE).await;
     assert_eq!(front.logins.throttle.stats().failures, 0);
     let problems = front.problems().await.concat();
-    assert!(
-        problems.starts_with("Back end old (imap) is down: "),
-        "{problems}"
-    );
+    assert!(problems.starts_with("Back end old (imap) is down: "), "{problems}");
     assert!(problems.contains("certificate"), "{problems}");
     let mut page = MetricsPage::default();
     front.proxy.add_metrics(&mut page);
     let page = page.into_text();
-    assert!(
-        page.contains("mailrook_backend_up{backend=\"old\",service=\"imap\"} 0"),
-        "{page}"
-    );
+    assert!(page.contains("mailrook_backend_up{backend=\"old\",service=\"imap\"} 0"), "{page}");
     assert!(page.contains("result=\"unavailable\"} 1"), "{page}");
 
     front.point_at(back.server.address, &back.pem).await;
@@ -296,17 +242,11 @@ async fn a_back_end_that_leads_back_here_ends_with_the_ttl() {
     let (front, _back) = Site::pair().await;
     front.point_at(front.server.address, &front.pem).await;
     front.connect().await.expect(LOGIN, UNAVAILABLE).await;
-    let sessions = front
-        .server
-        .door
-        .sessions_started(MailAccessProtocol::Imaps);
+    let sessions = front.server.door.sessions_started(MailAccessProtocol::Imaps);
     assert_eq!(sessions, u64::from(mailrook_imap_server::PROXY_TTL));
     assert!(front.proxy.pending_logins.lock().is_empty());
     let problems = front.problems().await.concat();
-    assert!(
-        problems.starts_with("Back end old (imap) fails logins: "),
-        "{problems}"
-    );
+    assert!(problems.starts_with("Back end old (imap) fails logins: "), "{problems}");
 }
 
 #[tokio::test]
@@ -336,10 +276,8 @@ async fn refused_master_credentials_are_reported_although_passwords_work() {
         password: BackendSecret::new("wrong"),
         style: MasterLoginStyle::Authzid,
     });
-    let put = MetaCommand::PutBackend {
-        backend: Box::new(record.backend),
-        epoch_before: record.epoch,
-    };
+    let put =
+        MetaCommand::PutBackend { backend: Box::new(record.backend), epoch_before: record.epoch };
     front.change(put).await;
     let (user, hashing) = (Address::parse(USER).unwrap(), &front.logins.hashing);
     let added = add_app_password(&front.cluster, hashing, &user, "phone", &[]).await;
@@ -356,10 +294,7 @@ async fn refused_master_credentials_are_reported_although_passwords_work() {
     let record = front.cluster.backend("old").await.unwrap().unwrap();
     let record_login = |n: u32, error: Option<String>| {
         let user = Address::parse(&format!("user{n}@example.test")).unwrap();
-        front
-            .proxy
-            .health
-            .record_master_login(&record, &user, error);
+        front.proxy.health.record_master_login(&record, &user, error);
     };
     record_login(0, None);
     for _ in 0..5 {
@@ -420,18 +355,9 @@ async fn a_disabled_account_is_not_passed_on() {
     let (front, back) = Site::pair().await;
     front.add_user(AccountHome::Backend(old())).await;
     let (address, enabled) = (Address::parse(USER).unwrap(), false);
-    front
-        .change(MetaCommand::SetEnabled { address, enabled })
-        .await;
-    front
-        .connect()
-        .await
-        .expect(LOGIN, "a NO [AUTHENTICATIONFAILED] ")
-        .await;
-    assert_eq!(
-        back.server.door.sessions_started(MailAccessProtocol::Imaps),
-        0
-    );
+    front.change(MetaCommand::SetEnabled { address, enabled }).await;
+    front.connect().await.expect(LOGIN, "a NO [AUTHENTICATIONFAILED] ").await;
+    assert_eq!(back.server.door.sessions_started(MailAccessProtocol::Imaps), 0);
 }
 
 #[tokio::test]
@@ -445,15 +371,9 @@ async fn probe_tells_a_certificate_error_from_a_refused_connection() {
         (probe.error.is_some(), probe.certificate_error)
     };
     assert_eq!(probe(back.server.address, &back.pem).await, (false, false));
-    assert_eq!(
-        probe(back.server.address, &certificate()).await,
-        (true, true)
-    );
+    assert_eq!(probe(back.server.address, &certificate()).await, (true, true));
     // A bound socket that does not listen refuses connections.
     let closed = tokio::net::TcpSocket::new_v4().unwrap();
     closed.bind(([127, 0, 0, 1], 0).into()).unwrap();
-    assert_eq!(
-        probe(closed.local_addr().unwrap(), &back.pem).await,
-        (true, false)
-    );
+    assert_eq!(probe(closed.local_addr().unwrap(), &back.pem).await, (true, false));
 }

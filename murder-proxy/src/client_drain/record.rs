@@ -35,10 +35,7 @@ impl ClientDrain {
     /// Builds the command that stores a node's drain record, or removes it.
     pub fn command(node: NodeId, drain: Option<ClientDrain>) -> MetaCommand {
         let value = drain.map(|drain| serde_json::json!(drain).to_string().into_bytes());
-        MetaCommand::PutSetting {
-            name: name(node),
-            value,
-        }
+        MetaCommand::PutSetting { name: name(node), value }
     }
 }
 
@@ -59,9 +56,7 @@ mod tests {
         let (first, second) = (NodeId(1), NodeId(2));
         let fetch = async |node| ClientDrain::fetch(&directory, node).await.unwrap();
         assert_eq!(fetch(first).await, None);
-        let drain = ClientDrain {
-            sessions_until: Some(Timestamp(1_700_000_000_000)),
-        };
+        let drain = ClientDrain { sessions_until: Some(Timestamp(1_700_000_000_000)) };
         for (node, drain) in [(first, drain), (second, ClientDrain::default())] {
             let command = ClientDrain::command(node, Some(drain));
             directory.command(command).await.unwrap();
@@ -77,10 +72,7 @@ mod tests {
     async fn a_newer_program_s_record_is_believed() {
         let directory = MemoryCluster::new();
         for (stored, until) in [
-            (
-                "{\"reason\":\"disk\",\"sessions_until\":5}",
-                Some(Timestamp(5)),
-            ),
+            ("{\"reason\":\"disk\",\"sessions_until\":5}", Some(Timestamp(5))),
             ("\"drained\"", None),
         ] {
             let put = MetaCommand::PutSetting {

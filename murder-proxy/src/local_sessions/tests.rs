@@ -39,23 +39,14 @@ async fn sessions() -> Arc<InProcessSessionHandler> {
         version: 0,
         created: Timestamp(0),
     };
-    cluster
-        .command(MetaCommand::AddDomain(
-            Domain::parse("example.test").unwrap(),
-        ))
-        .await
-        .unwrap();
+    cluster.command(MetaCommand::AddDomain(Domain::parse("example.test").unwrap())).await.unwrap();
     let account = NewAccount {
         address: Address::parse(USER).unwrap(),
         credential: Some(credential),
         quota_storage_bytes: None,
         quota_messages: None,
     };
-    match cluster
-        .command(MetaCommand::AddAccount(account))
-        .await
-        .unwrap()
-    {
+    match cluster.command(MetaCommand::AddAccount(account)).await.unwrap() {
         MetaReply::Account(record) => cluster.create_account(&record).unwrap(),
         other => panic!("{other:?}"),
     }
@@ -90,14 +81,8 @@ async fn sessions() -> Arc<InProcessSessionHandler> {
 
 fn bindings(client: &TlsStream<TcpStream>) -> ChannelBindings {
     let exporter =
-        client
-            .get_ref()
-            .1
-            .export_keying_material([0; 32], b"EXPORTER-Channel-Binding", None);
-    ChannelBindings {
-        tls_exporter: exporter.ok(),
-        tls_server_end_point: None,
-    }
+        client.get_ref().1.export_keying_material([0; 32], b"EXPORTER-Channel-Binding", None);
+    ChannelBindings { tls_exporter: exporter.ok(), tls_server_end_point: None }
 }
 
 async fn say(client: &mut TlsStream<TcpStream>, text: &str) {
@@ -110,19 +95,13 @@ async fn scram(client: &mut TlsStream<TcpStream>, bindings: &ChannelBindings) ->
     let mut sasl =
         mailrook_sasl::SaslClient::new(Mechanism::ScramSha256Plus, USER, "pencil", bindings);
     let initial = STANDARD.encode(sasl.initial_response().unwrap());
-    say(
-        client,
-        &format!("a1 AUTHENTICATE SCRAM-SHA-256-PLUS {initial}\r\n"),
-    )
-    .await;
+    say(client, &format!("a1 AUTHENTICATE SCRAM-SHA-256-PLUS {initial}\r\n")).await;
     loop {
         let answer = line(client).await;
         let Some(challenge) = answer.strip_prefix("+ ") else {
             return answer;
         };
-        let response = sasl
-            .respond(&STANDARD.decode(challenge.trim_end()).unwrap())
-            .unwrap();
+        let response = sasl.respond(&STANDARD.decode(challenge.trim_end()).unwrap()).unwrap();
         say(client, &format!("{}\r\n", STANDARD.encode(response))).await;
     }
 }
@@ -130,34 +109,21 @@ async fn scram(client: &mut TlsStream<TcpStream>, bindings: &ChannelBindings) ->
 #[tokio::test]
 async fn a_login_bound_to_its_channel() {
     let pem = certificate();
-    let running = start(
-        sessions().await,
-        MailAccessProtocol::Imaps,
-        ConnectionLimits::default(),
-        &pem,
-    );
+    let running =
+        start(sessions().await, MailAccessProtocol::Imaps, ConnectionLimits::default(), &pem);
     let mut client = connect_tls(running.address, &pem).await.unwrap();
     assert!(line(&mut client).await.starts_with("* OK "));
     let bindings = bindings(&client);
     let answer = scram(&mut client, &bindings).await;
     assert!(answer.starts_with("a1 OK"), "{answer}");
-    assert_eq!(
-        running.door.registry().list()[0].user.as_deref(),
-        Some(USER)
-    );
+    assert_eq!(running.door.registry().list()[0].user.as_deref(), Some(USER));
 
     // Man in the middle with a certificate that the client trusts.
     let mut relayed = connect_tls(running.address, &pem).await.unwrap();
     line(&mut relayed).await;
-    let elsewhere = ChannelBindings {
-        tls_exporter: Some([0; 32]),
-        tls_server_end_point: None,
-    };
+    let elsewhere = ChannelBindings { tls_exporter: Some([0; 32]), tls_server_end_point: None };
     let answer = scram(&mut relayed, &elsewhere).await;
-    assert!(
-        answer.starts_with("a1 NO [AUTHENTICATIONFAILED]"),
-        "{answer}"
-    );
+    assert!(answer.starts_with("a1 NO [AUTHENTICATIONFAILED]"), "{answer}");
 
     running.trigger.shut_down();
     assert!(line(&mut client).await.starts_with("* BYE "));
@@ -167,12 +133,8 @@ async fn a_login_bound_to_its_channel() {
 #[tokio::test]
 async fn a_thousand_silent_clients_and_one_at_work() {
     let pem = certificate();
-    let running = start(
-        sessions().await,
-        MailAccessProtocol::Imap,
-        ConnectionLimits::default(),
-        &pem,
-    );
+    let running =
+        start(sessions().await, MailAccessProtocol::Imap, ConnectionLimits::default(), &pem);
     let mut silent = Vec::new();
     for _ in 0..1_000 {
         silent.push(TcpStream::connect(running.address).await.unwrap());
@@ -181,10 +143,7 @@ async fn a_thousand_silent_clients_and_one_at_work() {
     assert!(line(&mut client).await.starts_with("* OK "));
     client.write_all(b"a1 NOOP\r\n").await.unwrap();
     assert!(line(&mut client).await.starts_with("a1 OK"));
-    client
-        .write_all(b"a2 LOGIN user1@example.test pencil\r\n")
-        .await
-        .unwrap();
+    client.write_all(b"a2 LOGIN user1@example.test pencil\r\n").await.unwrap();
     let answer = line(&mut client).await;
     assert!(answer.starts_with("a2 NO [PRIVACYREQUIRED]"), "{answer}");
 }

@@ -16,19 +16,9 @@ struct Greeter;
 impl SessionHandler for Greeter {
     fn run_session(&self, session: AcceptedClient) -> SessionFuture {
         Box::pin(async move {
-            let AcceptedClient {
-                protocol,
-                connection,
-                plaintext_login,
-                registration,
-                ..
-            } = session;
-            let ClientConnection {
-                mut stream,
-                permit: admission,
-                mut shutdown,
-                ..
-            } = connection;
+            let AcceptedClient { protocol, connection, plaintext_login, registration, .. } =
+                session;
+            let ClientConnection { mut stream, permit: admission, mut shutdown, .. } = connection;
             let mut answer =
                 format!("* OK {protocol} plaintext={plaintext_login}\r\n").into_bytes();
             let mut buffer = vec![0; 64];
@@ -80,14 +70,8 @@ async fn lists_sessions_with_their_users() {
 #[tokio::test]
 async fn refuses_in_the_protocol() {
     for (protocol, refusal) in [
-        (
-            MailAccessProtocol::Imap,
-            "* BYE [UNAVAILABLE] Too many connections, try again later\r\n",
-        ),
-        (
-            MailAccessProtocol::Pop3,
-            "-ERR [SYS/TEMP] Too many connections, try again later\r\n",
-        ),
+        (MailAccessProtocol::Imap, "* BYE [UNAVAILABLE] Too many connections, try again later\r\n"),
+        (MailAccessProtocol::Pop3, "-ERR [SYS/TEMP] Too many connections, try again later\r\n"),
         (
             MailAccessProtocol::ManageSieve,
             "BYE (TRYLATER) \"Too many connections, try again later\"\r\n",
@@ -96,38 +80,25 @@ async fn refuses_in_the_protocol() {
         let running = start(
             Arc::new(Greeter),
             protocol,
-            ConnectionLimits {
-                connections_max: 1,
-                ..ConnectionLimits::default()
-            },
+            ConnectionLimits { connections_max: 1, ..ConnectionLimits::default() },
             &certificate(),
         );
         let mut first = TcpStream::connect(running.address).await.unwrap();
         line(&mut first).await;
-        assert_eq!(
-            line(&mut TcpStream::connect(running.address).await.unwrap()).await,
-            refusal
-        );
+        assert_eq!(line(&mut TcpStream::connect(running.address).await.unwrap()).await, refusal);
     }
 }
 
 #[tokio::test]
 async fn drains_and_reloads_under_tls() {
     let (old, new) = (certificate(), certificate());
-    let running = start(
-        Arc::new(Greeter),
-        MailAccessProtocol::Imaps,
-        ConnectionLimits::default(),
-        &old,
-    );
+    let running =
+        start(Arc::new(Greeter), MailAccessProtocol::Imaps, ConnectionLimits::default(), &old);
     let mut before = connect_tls(running.address, &old).await.unwrap();
     assert_eq!(line(&mut before).await, "* OK imaps plaintext=true\r\n");
     assert!(running.door.registry().list()[0].tls);
 
-    running
-        .tls
-        .replace(Certificates::from_pem(std::slice::from_ref(&new)).unwrap())
-        .unwrap();
+    running.tls.replace(Certificates::from_pem(std::slice::from_ref(&new)).unwrap()).unwrap();
     assert!(connect_tls(running.address, &old).await.is_err());
     let mut after = connect_tls(running.address, &new).await.unwrap();
     line(&mut after).await;
@@ -154,9 +125,6 @@ async fn needs_tls_where_the_protocol_does() {
         limiter: ConnectionLimiter::new(ConnectionLimits::default()),
         drain_timeout: Duration::ZERO,
     };
-    let error = door
-        .serve(listener, endpoint, ShutdownSignal::never())
-        .await
-        .unwrap_err();
+    let error = door.serve(listener, endpoint, ShutdownSignal::never()).await.unwrap_err();
     assert_eq!(error.to_string(), "pop3s needs a certificate");
 }

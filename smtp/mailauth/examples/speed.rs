@@ -56,9 +56,7 @@ fn main() -> Result<(), Box<dyn std::error::Error>> {
     let text = "It is a truth universally acknowledged, that a single man in possession of a good fortune\r\n";
     let header = "From: alice@example.org\r\nTo: bob@example.net\r\nSubject: Hello\r\nDate: Fri, 11 Jul 2003 21:00:37 -0700\r\nMessage-ID: <1@example.org>\r\n\r\n";
     let message = format!("{header}{}", text.repeat(4_096 / text.len()));
-    let runtime = tokio::runtime::Builder::new_current_thread()
-        .enable_time()
-        .build()?;
+    let runtime = tokio::runtime::Builder::new_current_thread().enable_time().build()?;
     for algorithm in [DkimAlgorithm::Rsa, DkimAlgorithm::Ed25519] {
         let mut keys = DomainDkimKeys::from_stored(&domain, None)?;
         keys.create("s", algorithm, DkimKeyState::Active, Timestamp::now())?;
@@ -80,9 +78,8 @@ fn main() -> Result<(), Box<dyn std::error::Error>> {
         let judging = median(|| {
             let results = runtime.block_on(async {
                 let client = [192, 0, 2, 1].into();
-                let spf: SpfOutcome = authenticator
-                    .check_spf(client, "mx.example.org", &sender)
-                    .await;
+                let spf: SpfOutcome =
+                    authenticator.check_spf(client, "mx.example.org", &sender).await;
                 authenticator.verify(&signed, spf).await
             });
             assert_eq!(results.dkim[0].result(), DkimResult::Pass);

@@ -47,12 +47,7 @@ impl MessageAuthenticator {
             ReversePath::Null => ("postmaster", helo),
             ReversePath::Address(address) => (address.local.as_str(), address.domain.as_str()),
         };
-        let arguments = CheckHostArguments {
-            client,
-            helo,
-            local_part: local,
-            domain,
-        };
+        let arguments = CheckHostArguments { client, helo, local_part: local, domain };
         let resolver = TimedResolver::new(&*self.dns, Instant::now() + SPF_TIMEOUT);
         let result = check_host(arguments, resolver).await;
         SpfOutcome {
@@ -107,12 +102,7 @@ async fn authenticate(
         spf
     );
     let dmarc = policies.evaluate(&spf, &dkim, resolver).await;
-    AuthenticationResults {
-        spf,
-        dkim,
-        dmarc,
-        arc,
-    }
+    AuthenticationResults { spf, dkim, dmarc, arc }
 }
 
 async fn verify_signatures(

@@ -151,11 +151,7 @@ impl BodyHasher {
             prefixes: Vec::new(),
         };
         sink.record_prefix();
-        BodyHasher {
-            canonicalization,
-            hasher: sink,
-            line_ends: 0,
-        }
+        BodyHasher { canonicalization, hasher: sink, line_ends: 0 }
     }
 
     /// Hashes whole lines of about `about` octets. Returns the rest.
@@ -255,9 +251,8 @@ impl BodyHasher {
 impl PrefixHasher {
     fn write(&mut self, mut octets: &[u8]) {
         while let Some(next) = self.prefix_lengths.last()
-            && let Some(before) = usize::try_from(next - self.length)
-                .ok()
-                .and_then(|until| octets.get(..until))
+            && let Some(before) =
+                usize::try_from(next - self.length).ok().and_then(|until| octets.get(..until))
         {
             octets = &octets[before.len()..];
             self.context.update(before);
@@ -271,8 +266,7 @@ impl PrefixHasher {
     fn record_prefix(&mut self) {
         if self.prefix_lengths.last() == Some(&self.length) {
             self.prefix_lengths.pop();
-            self.prefixes
-                .push((self.length, digest(self.context.clone())));
+            self.prefixes.push((self.length, digest(self.context.clone())));
         }
     }
 }
@@ -305,11 +299,7 @@ mod tests {
     fn bodies_in_both_forms() {
         // The first example is from RFC 6376 §3.4.5.
         for (body, simple, relaxed) in [
-            (
-                " C \r\nD \t E\r\n\r\n\r\n",
-                " C \r\nD \t E\r\n",
-                " C\r\nD E\r\n",
-            ),
+            (" C \r\nD \t E\r\n\r\n\r\n", " C \r\nD \t E\r\n", " C\r\nD E\r\n"),
             ("", "\r\n", ""),
             ("\r\n\r\n", "\r\n", ""),
             (" \t\r\n\r\n", " \t\r\n", ""),
@@ -318,10 +308,9 @@ mod tests {
             ("a\tb  c d\r\n", "a\tb  c d\r\n", "a b c d\r\n"),
             ("a\nb\rc\r\n", "a\nb\rc\r\n", "a\nb\rc\r\n"),
         ] {
-            for (form, expected) in [
-                (Canonicalization::Simple, simple),
-                (Canonicalization::Relaxed, relaxed),
-            ] {
+            for (form, expected) in
+                [(Canonicalization::Simple, simple), (Canonicalization::Relaxed, relaxed)]
+            {
                 let hash = BodyHash::compute(body.as_bytes(), form);
                 assert_eq!(hash.whole, sha256(expected.as_bytes()), "{body:?} {form:?}");
                 assert_eq!(hash.length, expected.len() as u64);

@@ -12,10 +12,7 @@ const LINE_MAX: usize = 78;
 
 impl FieldWriter {
     pub(crate) fn new(name: &str) -> FieldWriter {
-        FieldWriter {
-            text: format!("{name}:"),
-            column: name.len() + 1,
-        }
+        FieldWriter { text: format!("{name}:"), column: name.len() + 1 }
     }
 
     /// Adds a word after a space, or on a new line if this one is full.

@@ -18,11 +18,7 @@ impl<'a> Message<'a> {
     /// body.
     pub(crate) fn with_prepended_fields(head: &'a [u8], octets: &'a [u8]) -> Message<'a> {
         if head.ends_with(b"\r\n\r\n") {
-            return Message {
-                fields: parse_header_fields(head).collect(),
-                body: octets,
-                octets,
-            };
+            return Message { fields: parse_header_fields(head).collect(), body: octets, octets };
         }
         let mut message = Message::parse(octets);
         message.fields.splice(..0, parse_header_fields(head));
@@ -37,14 +33,8 @@ impl<'a> Message<'a> {
             (cut, header) = (Vec::new(), 0);
         }
         let rest = &octets[header..];
-        let body = rest
-            .strip_prefix(b"\r\n")
-            .or_else(|| rest.strip_prefix(b"\n"));
-        Message {
-            fields: cut,
-            body: body.unwrap_or(rest),
-            octets,
-        }
+        let body = rest.strip_prefix(b"\r\n").or_else(|| rest.strip_prefix(b"\n"));
+        Message { fields: cut, body: body.unwrap_or(rest), octets }
     }
 
     /// True if the header was too large to be parsed.
@@ -74,17 +64,13 @@ impl<'a> Message<'a> {
     ) -> impl Iterator<Item = &'m HeaderField<'a>> {
         let mut taken: Vec<(&str, usize)> = Vec::new();
         names.filter_map(move |name| {
-            let at = taken
-                .iter()
-                .position(|(known, _)| known.eq_ignore_ascii_case(name));
+            let at = taken.iter().position(|(known, _)| known.eq_ignore_ascii_case(name));
             let at = at.unwrap_or_else(|| {
                 taken.push((name, self.fields.len()));
                 taken.len() - 1
             });
             let below = taken[at].1;
-            let found = self.fields[..below]
-                .iter()
-                .rposition(|field| field.has_name(name));
+            let found = self.fields[..below].iter().rposition(|field| field.has_name(name));
             taken[at].1 = found.unwrap_or(0);
             Some(&self.fields[found?])
         })
@@ -108,10 +94,7 @@ mod tests {
     #[test]
     fn a_message_may_be_text_alone() {
         let message = Message::with_prepended_fields(b"A: 1\r\n\r\n", b"B: text\r\n\r\nmore\r\n");
-        assert_eq!(
-            (message.fields.len(), message.body),
-            (1, &b"B: text\r\n\r\nmore\r\n"[..])
-        );
+        assert_eq!((message.fields.len(), message.body), (1, &b"B: text\r\n\r\nmore\r\n"[..]));
         let message = Message::with_prepended_fields(b"A: 1\r\n", b"B: 2\r\n\r\nmore\r\n");
         assert_eq!((message.fields.len(), message.body), (2, &b"more\r\n"[..]));
     }

@@ -20,10 +20,7 @@ pub fn find_possible_addresses(value: &[u8]) -> impl Iterator<Item = PossibleAdd
         let end = behind.iter().position(|byte| !is_of_host(byte));
         let host = std::str::from_utf8(&behind[..end.unwrap_or(behind.len())]).ok()?;
         let host = host.trim_end_matches('.');
-        (!host.is_empty()).then_some(PossibleAddress {
-            before: &value[..at],
-            host,
-        })
+        (!host.is_empty()).then_some(PossibleAddress { before: &value[..at], host })
     })
 }
 
@@ -40,9 +37,8 @@ mod tests {
             ("a@b\u{fc}cher.test, @", &["b\u{fc}cher.test"]),
             ("nobody", &[]),
         ] {
-            let found: Vec<_> = find_possible_addresses(value.as_bytes())
-                .map(|it| it.host)
-                .collect();
+            let found: Vec<_> =
+                find_possible_addresses(value.as_bytes()).map(|it| it.host).collect();
             assert_eq!(found, hosts, "{value}");
         }
     }

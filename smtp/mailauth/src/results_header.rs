@@ -114,9 +114,7 @@ impl AuthenticationResults {
 
 /// Appends a reason. It may quote remote text, so only characters that are safe in a quoted string are kept.
 fn push_reason(text: &mut String, reason: &str) {
-    let safe = reason
-        .chars()
-        .filter(|c| matches!(c, ' '..='~') && !matches!(c, '"' | '\\'));
+    let safe = reason.chars().filter(|c| matches!(c, ' '..='~') && !matches!(c, '"' | '\\'));
     text.push_str(" reason=\"");
     text.extend(safe.take(160));
     text.push('"');
@@ -124,9 +122,8 @@ fn push_reason(text: &mut String, reason: &str) {
 
 /// Appends a property: a token as it is, other values quoted (RFC 8601 §2.2, `pvalue`).
 fn push_property(text: &mut String, name: &str, value: &str) {
-    let is_token = value
-        .bytes()
-        .all(|byte| byte.is_ascii_alphanumeric() || b"-._+".contains(&byte));
+    let is_token =
+        value.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"-._+".contains(&byte));
     let _ = match is_token {
         true => write!(text, " {name}={value}"),
         // A sender must not be able to end the quoted string.

@@ -31,9 +31,7 @@ impl<'a> TagList<'a> {
             let (name, value) = part.split_once('=')?;
             let name = name.trim_ascii();
             let is_name = name.starts_with(|c: char| c.is_ascii_alphabetic())
-                && name
-                    .bytes()
-                    .all(|byte| byte.is_ascii_alphanumeric() || byte == b'_');
+                && name.bytes().all(|byte| byte.is_ascii_alphanumeric() || byte == b'_');
             let is_new = tags.iter().all(|(known, _)| *known != name);
             if !is_name || !is_new || tags.len() == TAGS_MAX {
                 return None;
@@ -52,8 +50,7 @@ impl<'a> TagList<'a> {
 
     /// Value without white space around it.
     pub(crate) fn get(&self, name: &str) -> Option<&'a str> {
-        self.value_range(name)
-            .map(|range| self.text[range].trim_ascii())
+        self.value_range(name).map(|range| self.text[range].trim_ascii())
     }
 
     /// Value without any white space, for values that may be folded anywhere.
@@ -86,16 +83,7 @@ mod tests {
         assert_eq!(tags.get_without_whitespace("b").as_deref(), Some("abc="));
         assert_eq!(tags.get("x"), Some(""));
         assert_eq!(tags.get("y"), None);
-        for bad in [
-            "",
-            ";",
-            "a",
-            "a=1;;b=2",
-            "a=1;a=2",
-            "=1",
-            "1a=2",
-            "a=1; ;b=2",
-        ] {
+        for bad in ["", ";", "a", "a=1;;b=2", "a=1;a=2", "=1", "1a=2", "a=1; ;b=2"] {
             assert!(TagList::parse(bad.as_bytes()).is_none(), "{bad:?}");
         }
         assert!(TagList::parse(b"a=\xff").is_none());

@@ -90,10 +90,6 @@ impl SmtpSessionConfig {
 
     /// SASL mechanisms for a connection with or without TLS.
     pub(crate) fn mechanisms(&self, tls: bool) -> &[String] {
-        if tls {
-            &self.mechanisms_tls
-        } else {
-            &self.mechanisms_plaintext
-        }
+        if tls { &self.mechanisms_tls } else { &self.mechanisms_plaintext }
     }
 }

@@ -129,26 +129,15 @@ impl Driver {
             SmtpSessionEvent::MessageEnd { octets } => {
                 assert_eq!(octets, self.body.len() as u64);
                 let stored = SmtpReply::new(R::Ok250, E::OTHER, format!("stored {octets}"));
-                self.session
-                    .finish_message(&vec![stored; self.session.replies_due()]);
+                self.session.finish_message(&vec![stored; self.session.replies_due()]);
                 self.mails.push(std::mem::take(&mut self.body));
             }
             SmtpSessionEvent::MessageRefused(_) | SmtpSessionEvent::Reset => self.body.clear(),
-            SmtpSessionEvent::Auth {
-                initial: None,
-                mechanism,
-            } => {
+            SmtpSessionEvent::Auth { initial: None, mechanism } => {
                 self.auth_steps = u32::from(mechanism == "LOGIN");
-                self.session.challenge(if mechanism == "LOGIN" {
-                    b"Username:"
-                } else {
-                    b""
-                });
+                self.session.challenge(if mechanism == "LOGIN" { b"Username:" } else { b"" });
             }
-            SmtpSessionEvent::Auth {
-                initial: Some(bytes),
-                ..
-            }
+            SmtpSessionEvent::Auth { initial: Some(bytes), .. }
             | SmtpSessionEvent::AuthResponse(bytes) => self.on_auth(&bytes.0),
             SmtpSessionEvent::AuthCancelled => {}
             SmtpSessionEvent::StartTls => self.session.tls_started(),
@@ -201,11 +190,7 @@ fn converse_from(config: &SmtpSessionConfig, tls: bool, script: &str) -> Driver 
 
 fn hold(driver: &mut Driver, script: &str, size: usize) {
     let mut said = Vec::new();
-    for line in script
-        .lines()
-        .map(str::trim_start)
-        .filter(|line| !line.is_empty())
-    {
+    for line in script.lines().map(str::trim_start).filter(|line| !line.is_empty()) {
         match line.split_at(2.min(line.len())) {
             ("C:", rest) => {
                 said.extend_from_slice(rest.strip_prefix(' ').unwrap_or(rest).as_bytes());
@@ -214,28 +199,19 @@ fn hold(driver: &mut Driver, script: &str, size: usize) {
             ("c:", rest) => {
                 let raw = rest.strip_prefix(' ').unwrap_or(rest);
                 said.extend_from_slice(
-                    raw.replace("\\r", "\r")
-                        .replace("\\n", "\n")
-                        .replace("\\0", "\0")
-                        .as_bytes(),
+                    raw.replace("\\r", "\r").replace("\\n", "\n").replace("\\0", "\0").as_bytes(),
                 );
             }
             ("S:", rest) => {
-                std::mem::take(&mut said)
-                    .chunks(size.max(1))
-                    .for_each(|piece| driver.feed(piece));
+                std::mem::take(&mut said).chunks(size.max(1)).for_each(|piece| driver.feed(piece));
                 expect(driver, rest.strip_prefix(' ').unwrap_or(rest), script);
             }
             _ => panic!("not a line of a conversation: {line}"),
         }
     }
-    said.chunks(size.max(1))
-        .for_each(|piece| driver.feed(piece));
+    said.chunks(size.max(1)).for_each(|piece| driver.feed(piece));
     let rest = String::from_utf8_lossy(&driver.output);
-    assert!(
-        rest.is_empty(),
-        "unexpected server output: {rest}\nin {script}"
-    );
+    assert!(rest.is_empty(), "unexpected server output: {rest}\nin {script}");
 }
 
 fn expect(driver: &mut Driver, expected: &str, script: &str) {

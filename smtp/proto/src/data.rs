@@ -54,20 +54,12 @@ pub(crate) struct BodyDecoder {
 impl BodyDecoder {
     /// Creates a decoder for DATA.
     pub(crate) fn for_data(policy: BareNewlinePolicy) -> BodyDecoder {
-        BodyDecoder {
-            state: DecoderState::LineStart,
-            policy,
-            dots: true,
-        }
+        BodyDecoder { state: DecoderState::LineStart, policy, dots: true }
     }
 
     /// Creates a decoder for BDAT without BINARYMIME, which only checks line endings.
     pub(crate) fn for_bdat(policy: BareNewlinePolicy) -> BodyDecoder {
-        BodyDecoder {
-            state: DecoderState::LineStart,
-            policy,
-            dots: false,
-        }
+        BodyDecoder { state: DecoderState::LineStart, policy, dots: false }
     }
 
     /// Decodes the start of `input`. Returns the number of consumed bytes and the result; without a result, all input
@@ -141,11 +133,7 @@ impl BodyDecoder {
         while let Some(found) = memchr2(b'\r', b'\n', &input[at..]) {
             let newline = at + found;
             if input[newline] == b'\n' {
-                return if newline == 0 {
-                    (1, Some(self.bare()))
-                } else {
-                    text(newline)
-                };
+                return if newline == 0 { (1, Some(self.bare())) } else { text(newline) };
             }
             let after = newline + 2;
             match input.get(newline + 1) {
@@ -276,20 +264,15 @@ mod tests {
             for policy in [BareNewlinePolicy::Refuse, BareNewlinePolicy::Normalise] {
                 let (text, _, end) = decode(policy, &[wire.as_bytes()]);
                 assert_eq!(end, None, "{smuggled:?}");
-                assert!(
-                    text.ends_with(b"MAIL FROM:<x@example.test>"),
-                    "{smuggled:?}"
-                );
+                assert!(text.ends_with(b"MAIL FROM:<x@example.test>"), "{smuggled:?}");
             }
         }
     }
 
     #[test]
     fn normalises_to_crlf() {
-        let (text, bare, end) = decode(
-            BareNewlinePolicy::Normalise,
-            &[b"a\nb\rc\r\rd\n.\ne\r\n.\r\n"],
-        );
+        let (text, bare, end) =
+            decode(BareNewlinePolicy::Normalise, &[b"a\nb\rc\r\rd\n.\ne\r\n.\r\n"]);
         assert_eq!(text, b"a\r\nb\r\nc\r\n\r\nd\r\n.\r\ne\r\n");
         assert!(!bare && end.is_some());
     }
@@ -306,16 +289,7 @@ mod tests {
     #[test]
     fn blocks_hide_nothing_at_any_offset() {
         let tail = [&[b'y'; BLOCK_LEN][..], b"\r\n.\r\n"].concat();
-        for special in [
-            "\r\n",
-            "\r\n.",
-            "\r\n.\r\n",
-            "\r",
-            "\n",
-            "\r\r\n",
-            "\r\n\n",
-            "\n.",
-        ] {
+        for special in ["\r\n", "\r\n.", "\r\n.\r\n", "\r", "\n", "\r\r\n", "\r\n\n", "\n."] {
             for offset in 0..2 * BLOCK_LEN + 3 {
                 let wire = ["x".repeat(offset).as_bytes(), special.as_bytes(), &tail[..]].concat();
                 // Pieces shorter than a block are decoded line by line.

@@ -104,10 +104,7 @@ impl LineReader {
         if self.held.len() + self.dropped > line_max(line, auth) || self.dropped > 0 {
             return ReceivedLine::Bad(LineError::TooLong);
         }
-        if line
-            .iter()
-            .any(|byte| byte.is_ascii_control() && *byte != b'\t')
-        {
+        if line.iter().any(|byte| byte.is_ascii_control() && *byte != b'\t') {
             return ReceivedLine::Bad(LineError::Control);
         }
         let text = match std::str::from_utf8(line) {
@@ -189,10 +186,7 @@ mod tests {
     #[test]
     fn a_greeting_may_come_in_any_charset() {
         let found = lines(b"ehlo M\xdcLLER-PC\r\nMAIL M\xdc\r\n", 100);
-        let expected = [
-            whole("ehlo M\u{fffd}LLER-PC"),
-            ReceivedLine::Bad(LineError::NotUtf8),
-        ];
+        let expected = [whole("ehlo M\u{fffd}LLER-PC"), ReceivedLine::Bad(LineError::NotUtf8)];
         assert_eq!(found, expected);
     }
 
@@ -210,11 +204,7 @@ mod tests {
             for step in [1, 7, 511, 4096, 100_000] {
                 assert_eq!(
                     lines(input.as_bytes(), step),
-                    [
-                        whole(&longest),
-                        ReceivedLine::Bad(LineError::TooLong),
-                        whole("NOOP")
-                    ],
+                    [whole(&longest), ReceivedLine::Bad(LineError::TooLong), whole("NOOP")],
                     "{verb} in pieces of {step}"
                 );
             }
@@ -224,9 +214,6 @@ mod tests {
     #[test]
     fn an_endless_line_costs_little() {
         let input = vec![b'x'; limits::LINE_DISCARD_MAX + 10];
-        assert_eq!(
-            lines(&input, 1000),
-            [ReceivedLine::Bad(LineError::Unterminated)]
-        );
+        assert_eq!(lines(&input, 1000), [ReceivedLine::Bad(LineError::Unterminated)]);
     }
 }

@@ -193,20 +193,12 @@ impl SmtpReply {
         enhanced: EnhancedCode,
         text: impl Into<Cow<'static, str>>,
     ) -> SmtpReply {
-        SmtpReply {
-            code,
-            enhanced: Some(enhanced),
-            text: text.into(),
-        }
+        SmtpReply { code, enhanced: Some(enhanced), text: text.into() }
     }
 
     /// Creates a reply without an enhanced status code.
     pub fn without_enhanced_code(code: ReplyCode, text: impl Into<Cow<'static, str>>) -> SmtpReply {
-        SmtpReply {
-            code,
-            enhanced: None,
-            text: text.into(),
-        }
+        SmtpReply { code, enhanced: None, text: text.into() }
     }
 
     /// Appends the reply in wire format, with `<CR><LF>`.
@@ -227,11 +219,7 @@ impl SmtpReply {
             // RFC 5321 §4.5.3.1.5 includes the CRLF.
             let room = REPLY_LINE_MAX - 2 - (out.len() - start);
             let printable = |c: char| {
-                if matches!(c, ' '..='~') {
-                    c as u8
-                } else {
-                    b'?'
-                }
+                if matches!(c, ' '..='~') { c as u8 } else { b'?' }
             };
             out.extend(line.chars().take(room).map(printable));
             out.extend_from_slice(b"\r\n");
@@ -269,10 +257,7 @@ mod tests {
         assert_eq!(reply.to_string(), "550 5.1.1 no such user");
         let reply = SmtpReply::without_enhanced_code(ReplyCode::Ok250, "one\ntwo");
         assert_eq!(reply.to_string(), "250-one\r\n250 two");
-        let (code, status) = (
-            ReplyCode::EncryptionRequired538,
-            EnhancedCode::ENCRYPTION_REQUIRED,
-        );
+        let (code, status) = (ReplyCode::EncryptionRequired538, EnhancedCode::ENCRYPTION_REQUIRED);
         let reply = SmtpReply::new(code, status, "one\ntwo");
         assert_eq!(reply.to_string(), "538-5.7.11 one\r\n538 5.7.11 two");
     }

@@ -57,10 +57,7 @@ fn ours(line: &str) -> Option<String> {
             ];
             let flags = flags.iter().filter(|(on, _)| *on).map(|(_, name)| *name);
             let flags: Vec<&str> = flags.collect();
-            let (size, envid) = (
-                mail.size.unwrap_or_default(),
-                mail.envid.unwrap_or_default(),
-            );
+            let (size, envid) = (mail.size.unwrap_or_default(), mail.envid.unwrap_or_default());
             format!("mail {} {flags:?} {size} {envid}", address.to_lowercase())
         }
         ClientCommand::Rcpt(rcpt) => {
@@ -75,11 +72,7 @@ fn ours(line: &str) -> Option<String> {
                 format!("{} {} {}", notify.success, notify.failure, notify.delay)
             });
             let original = rcpt.original.map(|original| original.address);
-            format!(
-                "rcpt {} {notify} {}",
-                address.to_lowercase(),
-                original.unwrap_or_default()
-            )
+            format!("rcpt {} {notify} {}", address.to_lowercase(), original.unwrap_or_default())
         }
         ClientCommand::Bdat { octets, last } => format!("bdat {octets} {last}"),
         ClientCommand::Auth { mechanism, .. } => match mechanism.as_str() {
@@ -111,11 +104,7 @@ fn theirs(line: &str) -> Option<String> {
             let flags = flags.iter().filter(|(flag, _)| from.flags & flag != 0);
             let flags: Vec<&str> = flags.map(|(_, name)| *name).collect();
             let envid = from.env_id.unwrap_or_default();
-            format!(
-                "mail {} {flags:?} {} {envid}",
-                from.address.to_lowercase(),
-                from.size
-            )
+            format!("mail {} {flags:?} {} {envid}", from.address.to_lowercase(), from.size)
         }
         Request::Rcpt { to } => {
             let has = |flag: u64| to.flags & flag != 0;
@@ -133,10 +122,7 @@ fn theirs(line: &str) -> Option<String> {
             let original = to.orcpt.unwrap_or_default();
             format!("rcpt {} {notify} {original}", to.address.to_lowercase())
         }
-        Request::Bdat {
-            chunk_size,
-            is_last,
-        } => format!("bdat {chunk_size} {is_last}"),
+        Request::Bdat { chunk_size, is_last } => format!("bdat {chunk_size} {is_last}"),
         Request::Auth { mechanism, .. } => format!(
             "auth {}",
             match mechanism {
@@ -167,10 +153,7 @@ fn mailbox() -> impl Strategy<Value = String> {
         1 => r#"[a-z .,@<>:]{1,8}"#.prop_map(|text| format!("\"{text}\"")),
         1 => "[a-z]{1,4}".prop_map(|text| format!(r#""{text}\"{text}\\{text}""#)),
     ];
-    (
-        local,
-        "[a-z][a-z0-9]{0,6}(-[a-z0-9]{1,4})?(\\.[a-z]{2,5}){1,2}",
-    )
+    (local, "[a-z][a-z0-9]{0,6}(-[a-z0-9]{1,4})?(\\.[a-z]{2,5}){1,2}")
         .prop_map(|(local, domain)| format!("{local}@{domain}"))
 }
 
@@ -225,31 +208,23 @@ fn other() -> impl Strategy<Value = String> {
 
 #[test]
 fn valid_commands_have_the_same_meaning() {
-    run(
-        3000,
-        prop_oneof![3 => mail(), 3 => rcpt(), 2 => other()],
-        |line| {
-            let (ours, theirs) = (ours(line), theirs(line));
-            assert!(ours.is_some(), "{line:?} is refused");
-            assert_eq!(ours, theirs, "{line:?}");
-        },
-    );
+    run(3000, prop_oneof![3 => mail(), 3 => rcpt(), 2 => other()], |line| {
+        let (ours, theirs) = (ours(line), theirs(line));
+        assert!(ours.is_some(), "{line:?} is refused");
+        assert_eq!(ours, theirs, "{line:?}");
+    });
 }
 
 /// Changes one character of a valid command.
 fn damaged() -> impl Strategy<Value = String> {
     let line = prop_oneof![3 => mail(), 3 => rcpt(), 2 => other()];
-    (
-        line,
-        any::<proptest::sample::Index>(),
-        "[ -~]?",
-        any::<bool>(),
-    )
-        .prop_map(|(mut line, at, text, replaces)| {
+    (line, any::<proptest::sample::Index>(), "[ -~]?", any::<bool>()).prop_map(
+        |(mut line, at, text, replaces)| {
             let at = at.index(line.len());
             line.replace_range(at..at + usize::from(replaces), &text);
             line
-        })
+        },
+    )
 }
 
 #[test]

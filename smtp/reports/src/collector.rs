@@ -83,11 +83,8 @@ impl DmarcResultCollector {
         else {
             return;
         };
-        let due_report = DueReport {
-            topic: ReportTopic::Dmarc,
-            day: UtcDay::from_timestamp(now),
-            domain,
-        };
+        let due_report =
+            DueReport { topic: ReportTopic::Dmarc, day: UtcDay::from_timestamp(now), domain };
         let mut counted = self.0.pending.lock();
         let counted = &mut *counted;
         let has_room = counted.pages.len() < DOMAINS_MAX || counted.pages.contains_key(&due_report);
@@ -158,18 +155,12 @@ impl DmarcResultCollector {
         let counted = {
             let mut counted = self.0.pending.lock();
             let next_number = counted.next_number.wrapping_add(1);
-            let next = PendingCounts {
-                next_number,
-                ..PendingCounts::default()
-            };
+            let next = PendingCounts { next_number, ..PendingCounts::default() };
             std::mem::replace(&mut *counted, next)
         };
         if counted.left_out > 0 {
             let left_out = counted.left_out;
-            warn!(
-                left_out,
-                "too many messages to count: DMARC reports will be incomplete"
-            );
+            warn!(left_out, "too many messages to count: DMARC reports will be incomplete");
         }
         let expires = Some(now.saturating_add(RETENTION));
         let mut changes = Vec::with_capacity(2 * counted.pages.len());
@@ -201,9 +192,7 @@ impl UnwrittenRow {
     fn to_change(&self) -> Change<()> {
         let (key, value, expires) = (&self.key, &self.value, self.expires);
         match self.only_if_absent {
-            true => ROWS
-                .compare_and_put(key, None, value, expires)
-                .ignore_result(),
+            true => ROWS.compare_and_put(key, None, value, expires).ignore_result(),
             false => ROWS.put(key, value, expires),
         }
     }

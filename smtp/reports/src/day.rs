@@ -46,17 +46,8 @@ mod tests {
     fn days_begin_and_end() {
         let day = UtcDay::from_timestamp(Timestamp::from_secs(1_704_067_199));
         assert_eq!(day, UtcDay(19_722));
-        assert_eq!(
-            (day.start(), day.last_second()),
-            (1_703_980_800, 1_704_067_199)
-        );
-        assert_eq!(
-            day.end_plus(Duration::from_secs(1)),
-            Timestamp::from_secs(1_704_067_201)
-        );
-        assert_eq!(
-            day.preceding_days(2).collect::<Vec<_>>(),
-            [UtcDay(19_720), UtcDay(19_721)]
-        );
+        assert_eq!((day.start(), day.last_second()), (1_703_980_800, 1_704_067_199));
+        assert_eq!(day.end_plus(Duration::from_secs(1)), Timestamp::from_secs(1_704_067_201));
+        assert_eq!(day.preceding_days(2).collect::<Vec<_>>(), [UtcDay(19_720), UtcDay(19_721)]);
     }
 }

@@ -124,11 +124,7 @@ impl DueReport {
     /// Parses a key that starts with [`DueReport::slot_prefix`].
     pub(crate) fn from_key(topic: ReportTopic, day: UtcDay, key: &[u8]) -> Option<DueReport> {
         let domain = std::str::from_utf8(key.get(7..)?).ok()?;
-        Some(DueReport {
-            topic,
-            day,
-            domain: DnsName::parse(domain).ok()?,
-        })
+        Some(DueReport { topic, day, domain: DnsName::parse(domain).ok()? })
     }
 
     /// Key prefix shared by all table entries that hold this report's counts.
@@ -142,11 +138,8 @@ impl DueReport {
                 key
             }
             ReportTopic::Tls => {
-                let first = TlsResultsKey {
-                    day: self.day.0,
-                    domain: self.domain.clone(),
-                    writer: 0,
-                };
+                let first =
+                    TlsResultsKey { day: self.day.0, domain: self.domain.clone(), writer: 0 };
                 let mut key = first.encode();
                 key.truncate(key.len() - size_of::<u64>());
                 key
@@ -260,36 +253,17 @@ mod tests {
             writer: u64::MAX,
         };
         assert!(stored.encode().starts_with(&due_report.counts_prefix()));
-        let due_report = DueReport {
-            topic: ReportTopic::Dmarc,
-            ..due_report
-        };
+        let due_report = DueReport { topic: ReportTopic::Dmarc, ..due_report };
         // A domain's prefix must not match those of longer names.
-        let longer = DueReport {
-            domain: DnsName::parse("example.test.org").unwrap(),
-            ..due_report.clone()
-        };
-        assert!(
-            due_report
-                .page_key(7, 1)
-                .starts_with(&due_report.counts_prefix())
-        );
-        assert!(
-            !longer
-                .page_key(7, 1)
-                .starts_with(&due_report.counts_prefix())
-        );
-        let taken = ReportLease::Held {
-            by: 7,
-            until: Timestamp(-1),
-        };
+        let longer =
+            DueReport { domain: DnsName::parse("example.test.org").unwrap(), ..due_report.clone() };
+        assert!(due_report.page_key(7, 1).starts_with(&due_report.counts_prefix()));
+        assert!(!longer.page_key(7, 1).starts_with(&due_report.counts_prefix()));
+        let taken = ReportLease::Held { by: 7, until: Timestamp(-1) };
         for lease in [ReportLease::Free, taken] {
             assert_eq!(ReportLease::decode(&lease.encode()), Some(lease));
         }
-        assert_eq!(
-            [&[][..], b"\x02", b"\x01abc"].map(ReportLease::decode),
-            [None; 3]
-        );
+        assert_eq!([&[][..], b"\x02", b"\x01abc"].map(ReportLease::decode), [None; 3]);
     }
 
     /// An attacker who forges mail chooses much of what is counted.

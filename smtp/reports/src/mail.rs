@@ -52,9 +52,7 @@ impl ReportMail {
         let (id, hostname, sender) = (&self.id, &settings.hostname, &settings.sender);
         // The boundary cannot collide with a line of Base64 or of the text.
         let boundary = format!("report-{}", &blake3::hash(id.as_bytes()).to_hex()[..32]);
-        let ReportAttachment {
-            name, content_type, ..
-        } = &self.file;
+        let ReportAttachment { name, content_type, .. } = &self.file;
         // Formatted by hand, because mail-builder would fold the subject, which report processors
         // match against a pattern.
         let mut mail = format!(
@@ -89,9 +87,7 @@ impl ReportMail {
         let message = Bytes::from(self.render(settings, to, now));
         let prefix = match signer {
             Some(signer) => {
-                signer
-                    .signature_fields(&settings.sender.domain, message.clone())
-                    .await?
+                signer.signature_fields(&settings.sender.domain, message.clone()).await?
             }
             None => Vec::new(),
         };
@@ -99,11 +95,7 @@ impl ReportMail {
             address: to.clone(),
             original_recipient: None,
             // Request no DSNs: an undelivered report needs no bounce.
-            notify: Some(QueuedDsnNotify {
-                success: false,
-                failure: false,
-                delay: false,
-            }),
+            notify: Some(QueuedDsnNotify { success: false, failure: false, delay: false }),
             last_diagnostic: None,
             target: None,
         };
@@ -135,9 +127,7 @@ impl ReportMail {
                 hold: None,
             }],
         };
-        queue
-            .enqueue(mail, Some(self.delivery_key(to)), None)
-            .await?;
+        queue.enqueue(mail, Some(self.delivery_key(to)), None).await?;
         Ok(())
     }
 

@@ -135,10 +135,7 @@ impl AggregateReportSender {
         };
         let mut sent = 0;
         for prefix in prefixes {
-            let found = ROWS
-                .scan(&*self.shared, &prefix, DUE_REPORTS_MAX)
-                .await?
-                .rows;
+            let found = ROWS.scan(&*self.shared, &prefix, DUE_REPORTS_MAX).await?.rows;
             let subjects = found.into_iter().filter_map(|(key, claim)| {
                 let due_report = DueReport::from_key(ReportTopic::Dmarc, day, &key)?;
                 Some((due_report, Some(claim)))
@@ -161,26 +158,17 @@ impl AggregateReportSender {
                 continue;
             }
             let prefix = bucket_prefix(day, bucket);
-            let counts = ROWS
-                .scan(&*self.shared, &prefix, DUE_REPORTS_MAX)
-                .await?
-                .rows;
+            let counts = ROWS.scan(&*self.shared, &prefix, DUE_REPORTS_MAX).await?.rows;
             if counts.is_empty() {
                 let mut emptied = self.empty_buckets.lock();
                 emptied.insert((day, bucket));
                 emptied.retain(|(known, _)| known.0 + 7 > day.0);
             }
-            let keys = counts
-                .iter()
-                .filter_map(|(key, _)| TlsResultsKey::parse(key));
+            let keys = counts.iter().filter_map(|(key, _)| TlsResultsKey::parse(key));
             let domains: BTreeSet<_> = keys.map(|key| key.domain).collect();
             let mut subjects = Vec::new();
             for domain in domains {
-                let due_report = DueReport {
-                    topic: ReportTopic::Tls,
-                    day,
-                    domain,
-                };
+                let due_report = DueReport { topic: ReportTopic::Tls, day, domain };
                 let lease = ROWS.get(&*self.shared, &due_report.key()).await?;
                 subjects.push((due_report, lease));
             }
@@ -245,10 +233,8 @@ impl AggregateReportSender {
             Some(Some(ReportLease::Held { until, .. })) if until <= now => {}
             _ => return Ok(false),
         }
-        let taken = ReportLease::Held {
-            by: self.sender_id,
-            until: now.saturating_add(LEASE_DURATION),
-        };
+        let taken =
+            ReportLease::Held { by: self.sender_id, until: now.saturating_add(LEASE_DURATION) };
         let expires = Some(now.saturating_add(RETENTION));
         let take = ROWS.compare_and_put(&due_report.key(), seen, &taken.encode(), expires);
         Ok(take.apply(&*self.shared).await?.is_written())
@@ -272,8 +258,7 @@ impl AggregateReportSender {
                         .for_each(|page| total.add(page));
                     total
                 };
-                self.send_dmarc_report(due_report, run_blocking(gather).await?, now)
-                    .await?
+                self.send_dmarc_report(due_report, run_blocking(gather).await?, now).await?
             }
             ReportTopic::Tls => {
                 let gather = move || {
@@ -282,8 +267,7 @@ impl AggregateReportSender {
                         .for_each(|one| all.merge(one));
                     all
                 };
-                self.send_tls_report(due_report, run_blocking(gather).await?, now)
-                    .await?
+                self.send_tls_report(due_report, run_blocking(gather).await?, now).await?
             }
         };
         self.delete_counts(due_report).await?;

@@ -10,14 +10,9 @@ pub(crate) fn fields(text: &str) -> impl Iterator<Item = Option<(&str, &str)>> {
     let parts = parts.filter(|part| !part.is_empty());
     parts.map(|part| {
         let (name, value) = part.split_once('=')?;
-        let (name, value) = (
-            name.trim_end_matches(BLANKS),
-            value.trim_start_matches(BLANKS),
-        );
+        let (name, value) = (name.trim_end_matches(BLANKS), value.trim_start_matches(BLANKS));
         let is_name = (1..=32).contains(&name.len())
-            && name
-                .bytes()
-                .all(|b| b.is_ascii_alphanumeric() || matches!(b, b'_' | b'-' | b'.'));
+            && name.bytes().all(|b| b.is_ascii_alphanumeric() || matches!(b, b'_' | b'-' | b'.'));
         let is_value = value.bytes().all(|b| matches!(b, b'\t' | b' '..=b'~'));
         (is_name && is_value).then_some((name, value))
     })

@@ -37,45 +37,24 @@ async fn dane_from_the_domain_to_the_records() {
     let status = async |domain: &str| {
         // A new resolver each time, as answers are cached.
         let resolver = dns.resolver();
-        let found = find_destination(&resolver, domain, None, &MailRouteSettings::default())
-            .await
-            .unwrap();
+        let found =
+            find_destination(&resolver, domain, None, &MailRouteSettings::default()).await.unwrap();
         look_up_dane_status(&resolver, &found.hosts[0], found.security).await
     };
-    let DaneStatus::Records {
-        records,
-        base_domain,
-    } = status("example.test").await
-    else {
+    let DaneStatus::Records { records, base_domain } = status("example.test").await else {
         panic!("records");
     };
-    assert_eq!(
-        (records.len(), base_domain.as_str()),
-        (1, "mx.example.test")
-    );
+    assert_eq!((records.len(), base_domain.as_str()), (1, "mx.example.test"));
     assert_eq!(status("plain.test").await, DaneStatus::NotApplicable);
     dns.set_fault("_25._tcp.mx.example.test", Some(SimulatedDnsFault::Bogus));
-    assert_eq!(
-        status("example.test").await,
-        DaneStatus::LookupFailed(LookupError::Bogus)
-    );
-    dns.set_fault(
-        "_25._tcp.mx.example.test",
-        Some(SimulatedDnsFault::ServFail),
-    );
-    assert!(matches!(
-        status("example.test").await,
-        DaneStatus::LookupFailed(_)
-    ));
-    dns.set_fault("_25._tcp.mx.example.test", None)
-        .remove("_25._tcp.mx.example.test");
+    assert_eq!(status("example.test").await, DaneStatus::LookupFailed(LookupError::Bogus));
+    dns.set_fault("_25._tcp.mx.example.test", Some(SimulatedDnsFault::ServFail));
+    assert!(matches!(status("example.test").await, DaneStatus::LookupFailed(_)));
+    dns.set_fault("_25._tcp.mx.example.test", None).remove("_25._tcp.mx.example.test");
     assert_eq!(status("example.test").await, DaneStatus::NotApplicable);
     // The absence of records must be proven, too.
     dns.set_fault("_25._tcp.mx.example.test", Some(SimulatedDnsFault::Bogus));
-    assert_eq!(
-        status("example.test").await,
-        DaneStatus::LookupFailed(LookupError::Bogus)
-    );
+    assert_eq!(status("example.test").await, DaneStatus::LookupFailed(LookupError::Bogus));
 }
 
 #[tokio::test]
@@ -154,10 +133,7 @@ async fn a_relay_host_is_found_as_other_programs_find_it() {
 async fn a_signed_relay_host_is_not_taken_for_an_internal_one() {
     let dns = server().await;
     dns.add_records("relay.example.test A 10.0.0.1");
-    let resolver = dns.resolver_with(&ResolverSettings {
-        cache_bytes_max: 0,
-        ..dns.settings()
-    });
+    let resolver = dns.resolver_with(&ResolverSettings { cache_bytes_max: 0, ..dns.settings() });
     let host = DnsName::parse("relay.example.test").unwrap();
     let [v4, _] = resolver.lookup_configured_host(&host).await;
     assert_eq!(v4.unwrap().security, DnssecStatus::Secure);

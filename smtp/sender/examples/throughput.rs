@@ -87,11 +87,7 @@ async fn main() {
     }
     let sent = begun.elapsed();
     let rate = |took: Duration| all as f64 / took.as_secs_f64();
-    println!(
-        "{all} messages: queued {:.0}/s, sent {:.0}/s",
-        rate(queued),
-        rate(sent)
-    );
+    println!("{all} messages: queued {:.0}/s, sent {:.0}/s", rate(queued), rate(sent));
     runner.stop(Duration::from_secs(5)).await;
 }
 

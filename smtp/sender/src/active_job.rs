@@ -218,11 +218,7 @@ impl ActiveJob {
             undeliverable: Vec::new(),
             returned: Vec::new(),
         };
-        self.report = Some(JobReportWithDsn {
-            report,
-            dsn: None,
-            other_reports: Vec::new(),
-        });
+        self.report = Some(JobReportWithDsn { report, dsn: None, other_reports: Vec::new() });
     }
 
     /// True if this attempt delivered to any recipient. Until the result is stored, that recipient
@@ -251,10 +247,7 @@ impl ActiveJob {
         faults.fetch_add(generated.faults, Ordering::Relaxed);
         if generated.mail.is_some() {
             add(&shared.metrics.notices);
-        } else if dsn
-            .recipients
-            .iter()
-            .any(|line| line.action == DsnAction::Failed)
+        } else if dsn.recipients.iter().any(|line| line.action == DsnAction::Failed)
             && shared.queue.has_custody().await.unwrap_or(false)
         {
             let id = format!("{}-r", attempt.job.envelope.log_id);
@@ -285,10 +278,7 @@ impl Drop for ActiveJob {
         }
         if let Some(finished) = self.finished.take() {
             // The worker is gone only if the runner has stopped, or after a panic.
-            let _ = finished.send(FinishedJob {
-                claim: self.claim,
-                report: self.report.take(),
-            });
+            let _ = finished.send(FinishedJob { claim: self.claim, report: self.report.take() });
         }
     }
 }

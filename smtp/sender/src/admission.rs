@@ -42,9 +42,7 @@ pub(crate) fn admit_claimed(
 /// Reapplies the sender policies to a job if they changed while it waited for a connection.
 pub(crate) fn admit_again(shared: &Arc<RunnerState>, dispatcher: &Arc<Dispatcher>, job: ActiveJob) {
     if let Some(admission) = Admission::new(shared, dispatcher) {
-        tokio::spawn(catch_panic(JOB_NAME, async move {
-            admission.admit(vec![job]).await
-        }));
+        tokio::spawn(catch_panic(JOB_NAME, async move { admission.admit(vec![job]).await }));
     }
 }
 
@@ -71,10 +69,7 @@ impl Admission {
         let mut jobs = jobs.into_iter();
         while let Some(job) = jobs.next() {
             let (transport, routes) = (&*self.shared.transport, &self.shared.routes);
-            let disposition = self
-                .policies
-                .disposition(&job.attempt.job, transport, routes)
-                .await;
+            let disposition = self.policies.disposition(&job.attempt.job, transport, routes).await;
             match disposition {
                 Ok(Disposition::Send(route)) => self.dispatcher.accept(job, route),
                 Ok(Disposition::Hold(account)) => held.entry(account).or_default().push(job),

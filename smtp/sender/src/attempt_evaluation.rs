@@ -86,9 +86,7 @@ pub fn evaluate_attempt(
     let envelope = &job.envelope;
     let expired = now >= envelope.expires;
     let next = now.saturating_add(
-        settings
-            .retry_schedule
-            .retry_delay(job.id, job.attempts.saturating_add(1)),
+        settings.retry_schedule.retry_delay(job.id, job.attempts.saturating_add(1)),
     );
     let mut evaluation = EvaluationBuilder {
         settings,
@@ -105,11 +103,7 @@ pub fn evaluate_attempt(
             failed: Vec::new(),
             deferred: Vec::new(),
             // Schedule the last attempt for when the message expires, not earlier.
-            retry_at: next.min(
-                envelope
-                    .expires
-                    .max(now.saturating_add(LAST_ATTEMPT_SPACING)),
-            ),
+            retry_at: next.min(envelope.expires.max(now.saturating_add(LAST_ATTEMPT_SPACING))),
             delay_dsn_sent: job.delay_dsn_sent,
             dsn: None,
             destination_backoff_until: rest,
@@ -125,24 +119,12 @@ pub fn evaluate_attempt(
             evaluation.evaluate_recipient(*place, recipient, outcome, expired);
         }
     }
-    let EvaluationBuilder {
-        report,
-        lines,
-        failures,
-        ..
-    } = evaluation;
+    let EvaluationBuilder { report, lines, failures, .. } = evaluation;
     let dsn = match dsn_address(envelope) {
-        Ok(to) if !lines.is_empty() => Some(PendingDsn {
-            to: to.clone(),
-            recipients: lines,
-        }),
+        Ok(to) if !lines.is_empty() => Some(PendingDsn { to: to.clone(), recipients: lines }),
         _ => None,
     };
-    Some(AttemptEvaluation {
-        report,
-        dsn,
-        failures,
-    })
+    Some(AttemptEvaluation { report, dsn, failures })
 }
 
 /// Returns the status to store for a recipient that does not expire, because it awaits a postmaster.
@@ -195,17 +177,9 @@ impl EvaluationBuilder<'_> {
                 let text = recipient.last_diagnostic.clone().unwrap_or_default();
                 self.report.deferred.push((place, text));
             }
-            DeliveryResult::Delivered {
-                status,
-                reports,
-                is_final,
-            } => {
+            DeliveryResult::Delivered { status, reports, is_final } => {
                 self.report.delivered.push(place);
-                let action = if *is_final {
-                    DsnAction::Delivered
-                } else {
-                    DsnAction::Relayed
-                };
+                let action = if *is_final { DsnAction::Delivered } else { DsnAction::Relayed };
                 if notify.is_some_and(|notify| notify.success) && !reports {
                     self.add_to_dsn(recipient, action, status.clone());
                 }
@@ -290,21 +264,14 @@ pub(crate) fn delay_report_after(
 ) -> Option<Duration> {
     match notify {
         Some(notify) if !notify.delay => None,
-        Some(_) => Some(
-            settings
-                .delay_notice_after()
-                .unwrap_or(REQUESTED_DELAY_REPORT_AFTER),
-        ),
+        Some(_) => Some(settings.delay_notice_after().unwrap_or(REQUESTED_DELAY_REPORT_AFTER)),
         None => settings.delay_notice_after(),
     }
 }
 
 /// Shortens a status text to the length that the store keeps.
 fn status_text_for_store(text: &str) -> String {
-    let mut text: String = text
-        .chars()
-        .map(|c| if c.is_control() { ' ' } else { c })
-        .collect();
+    let mut text: String = text.chars().map(|c| if c.is_control() { ' ' } else { c }).collect();
     text.truncate(text.floor_char_boundary(limits::LAST_TEXT_MAX));
     text
 }
@@ -343,11 +310,7 @@ mod tests {
     }
 
     fn notify(success: bool, failure: bool, delay: bool) -> Option<QueuedDsnNotify> {
-        Some(QueuedDsnNotify {
-            success,
-            failure,
-            delay,
-        })
+        Some(QueuedDsnNotify { success, failure, delay })
     }
 
     /// Evaluates a job received at 0 with a recipient for each of `wishes`, attempted `hours` later.
@@ -375,51 +338,30 @@ mod tests {
 
     fn actions(evaluation: &AttemptEvaluation) -> Vec<(String, DsnAction)> {
         let lines = evaluation.dsn.iter().flat_map(|dsn| &dsn.recipients);
-        lines
-            .map(|line| (line.recipient.address.to_string(), line.action))
-            .collect()
+        lines.map(|line| (line.recipient.address.to_string(), line.action)).collect()
     }
 
     #[test]
     fn each_recipient_goes_its_own_way() {
         let evaluation = tried(&[None; 3], vec![delivered(false), refused(), deferred()], 1);
         let report = &evaluation.report;
-        assert_eq!(
-            (&report.delivered[..], &report.failed[..]),
-            (&[0][..], &[1][..])
-        );
-        assert_eq!(
-            report.deferred,
-            [(2, "no answer from mx.remote.test (4.4.1)".to_owned())]
-        );
+        assert_eq!((&report.delivered[..], &report.failed[..]), (&[0][..], &[1][..]));
+        assert_eq!(report.deferred, [(2, "no answer from mx.remote.test (4.4.1)".to_owned())]);
         // Without NOTIFY, only failures and long delays are reported.
-        assert_eq!(
-            actions(&evaluation),
-            [("r1@remote.test".to_owned(), DsnAction::Failed)]
-        );
+        assert_eq!(actions(&evaluation), [("r1@remote.test".to_owned(), DsnAction::Failed)]);
         assert_eq!(evaluation.dsn.unwrap().to, address("sender@example.test"));
     }
 
     #[test]
     fn the_sender_is_told_what_it_asked_for() {
         let never = notify(false, false, false);
-        let silent = tried(
-            &[never; 3],
-            vec![delivered(false), refused(), deferred()],
-            5,
-        );
+        let silent = tried(&[never; 3], vec![delivered(false), refused(), deferred()], 5);
         assert_eq!(silent.dsn, None);
         assert!(!silent.report.delay_dsn_sent);
         let all = notify(true, true, true);
         let told = tried(&[all; 3], vec![delivered(false), refused(), deferred()], 5);
-        let said: Vec<_> = actions(&told)
-            .into_iter()
-            .map(|(_, action)| action)
-            .collect();
-        assert_eq!(
-            said,
-            [DsnAction::Relayed, DsnAction::Failed, DsnAction::Delayed]
-        );
+        let said: Vec<_> = actions(&told).into_iter().map(|(_, action)| action).collect();
+        assert_eq!(said, [DsnAction::Relayed, DsnAction::Failed, DsnAction::Delayed]);
         assert!(told.report.delay_dsn_sent);
         // The remote reports itself.
         assert_eq!(tried(&[all], vec![delivered(true)], 0).dsn, None);
@@ -432,11 +374,7 @@ mod tests {
         let refused =
             DeliveryDiagnostic::from_remote("mx.remote.test", "5.7.1", "554 5.7.1 go away");
         for hours in [5, 120] {
-            let evaluation = tried(
-                &[None],
-                vec![DeliveryResult::Deferred(refused.clone())],
-                hours,
-            );
+            let evaluation = tried(&[None], vec![DeliveryResult::Deferred(refused.clone())], hours);
             let status = &evaluation.dsn.unwrap().recipients[0].status;
             assert_eq!(status.status, "4.7.1");
             assert_eq!(status.reply, refused.reply);
@@ -490,10 +428,7 @@ mod tests {
         let outage = DeliveryResult::Deferred(DeliveryDiagnostic::local("4.3.0", "unavailable"));
         assert_eq!(status_past_expiry(&recipient, &outage), None);
         recipient.last_diagnostic = Some(report.deferred.remove(0).1);
-        assert_eq!(
-            status_past_expiry(&recipient, &outage),
-            recipient.last_diagnostic
-        );
+        assert_eq!(status_past_expiry(&recipient, &outage), recipient.last_diagnostic);
     }
 
     #[test]
@@ -503,9 +438,7 @@ mod tests {
         let dsn = evaluation.dsn.unwrap();
         // The status of the actual problem, by RFC 3463 §3.5.
         assert_eq!(dsn.recipients[0].status.status, "4.4.1");
-        let days = dsn.recipients[0]
-            .tried_for
-            .map(|time| time.as_secs() / 86_400);
+        let days = dsn.recipients[0].tried_for.map(|time| time.as_secs() / 86_400);
         assert_eq!(days, Some(5));
         let silent = DeliveryResult::Deferred(DeliveryDiagnostic::from_remote(
             "mx.remote.test",
@@ -516,10 +449,7 @@ mod tests {
         assert_eq!(dsn.recipients[0].status.status, "4.4.7");
         // The attempt before it is moved to the end itself.
         let last = tried(&[None], vec![deferred()], 119);
-        assert_eq!(
-            last.report.retry_at,
-            Timestamp(120 * HOUR).min(last.report.retry_at)
-        );
+        assert_eq!(last.report.retry_at, Timestamp(120 * HOUR).min(last.report.retry_at));
         assert!(last.report.retry_at > Timestamp(119 * HOUR));
     }
 
@@ -537,10 +467,7 @@ mod tests {
             &LastResort::Queue,
         );
         let due = evaluation.unwrap().report.retry_at;
-        assert!(
-            due >= now.saturating_add(Duration::from_secs(50)),
-            "{due:?}"
-        );
+        assert!(due >= now.saturating_add(Duration::from_secs(50)), "{due:?}");
     }
 
     #[test]
@@ -558,10 +485,7 @@ mod tests {
             &LastResort::Queue,
         )
         .unwrap();
-        assert_eq!(
-            (evaluation.dsn, &evaluation.report.failed[..]),
-            (None, &[0][..])
-        );
+        assert_eq!((evaluation.dsn, &evaluation.report.failed[..]), (None, &[0][..]));
     }
 
     #[test]

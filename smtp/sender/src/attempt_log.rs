@@ -79,20 +79,14 @@ pub(crate) fn log_sending_hold<'a>(
         _ => "administrator",
     };
     let detail = &hold.detail;
-    info!(
-        id,
-        reason, detail, "held: the account's outbound mail is on hold"
-    );
+    info!(id, reason, detail, "held: the account's outbound mail is on hold");
     let mut text = format!("{reason}: the account's outbound mail is on hold");
     // Domain roles read the trace, and a manual hold's detail may name an administrator of the site.
     if hold.reason == HoldReason::SendingLimit {
         text += &format!(": {detail}");
     }
     let step = |to: &QueuedRecipient| TraceStep::for_address("held", &to.address, &text);
-    let event = TraceEvent {
-        steps: recipients.map(step).collect(),
-        ..TraceEvent::new(id)
-    };
+    let event = TraceEvent { steps: recipients.map(step).collect(), ..TraceEvent::new(id) };
     tracer.record(EventClass::Mail, event);
 }
 
@@ -144,13 +138,7 @@ mod tests {
 
     #[test]
     fn strangers_write_no_lines_of_their_own() {
-        assert_eq!(
-            escape_for_log("550 no\r\n\u{1b}[2Jüser"),
-            "550 no\\r\\n\\u{1b}[2Jüser"
-        );
-        assert_eq!(
-            escape_for_log(&"x".repeat(10_000)).chars().count(),
-            WORDS_MAX + 1
-        );
+        assert_eq!(escape_for_log("550 no\r\n\u{1b}[2Jüser"), "550 no\\r\\n\\u{1b}[2Jüser");
+        assert_eq!(escape_for_log(&"x".repeat(10_000)).chars().count(), WORDS_MAX + 1);
     }
 }

@@ -86,10 +86,7 @@ impl QueuedBodyReader {
         let is_it = |message: &&Arc<PreparedMessage>| {
             message.hash() == self.hash && message.stored_len() <= CACHED_LEN_MAX
         };
-        QueuedBodyReader {
-            cached: message.filter(is_it).cloned(),
-            ..self
-        }
+        QueuedBodyReader { cached: message.filter(is_it).cloned(), ..self }
     }
 
     /// Returns a reader with one more header field at the top.
@@ -223,14 +220,7 @@ mod tests {
         let reader = QueuedBodyReader::new(Arc::new(store), ShardId(1), &job);
         assert!(reader.read_message(usize::MAX).await.is_err());
         let other = Arc::new(PreparedMessage::new(b"another\r\n").unwrap());
-        assert!(
-            reader
-                .clone()
-                .with_cached(Some(&other))
-                .read_chunk(0)
-                .await
-                .is_err()
-        );
+        assert!(reader.clone().with_cached(Some(&other)).read_chunk(0).await.is_err());
         let reader = reader.with_cached(Some(&message));
         assert_eq!(reader.read_message(usize::MAX).await.unwrap(), text);
         assert_eq!(reader.read_chunk(1).await.unwrap(), None);

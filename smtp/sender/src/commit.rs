@@ -37,10 +37,7 @@ pub(crate) async fn commit_reports(
                     tracing::error!(what, "cannot store the result of a queued message");
                     continue;
                 }
-                tracing::error!(
-                    what,
-                    "dropping a DSN or remote replies to fit the store's limits"
-                );
+                tracing::error!(what, "dropping a DSN or remote replies to fit the store's limits");
             }
             Err(error) => {
                 tracing::debug!(%shard, %error, "cannot store delivery results, will retry");
@@ -140,10 +137,8 @@ mod tests {
             .await
             .expect("it comes to its end");
         let (jobs, _) = store.list_jobs(SHARD, None, None, 100).await.unwrap();
-        let mut left: Vec<String> = jobs
-            .iter()
-            .map(|job| job.recipients[0].address.to_string())
-            .collect();
+        let mut left: Vec<String> =
+            jobs.iter().map(|job| job.recipients[0].address.to_string()).collect();
         left.sort();
         let told = ["s0", "s1", "s2", "s4"].map(|name| format!("{name}@else.test"));
         assert_eq!(left, [&told[..], &["u3@one.test".to_owned()]].concat());

@@ -25,11 +25,7 @@ pub(crate) async fn report_delay(
     now: Timestamp,
 ) -> Result<(), StoreError> {
     let job = &attempt.job;
-    if let Some(shown) = shared
-        .queue
-        .queued_message(attempt.shard, job.id.message)
-        .await?
-    {
+    if let Some(shown) = shared.queue.queued_message(attempt.shard, job.id.message).await? {
         let others = shown.jobs.iter().filter(|other| other.id != job.id);
         let waited = shared.settings.time_waited(&job.envelope, now);
         dsn.recipients.extend(
@@ -41,10 +37,7 @@ pub(crate) async fn report_delay(
     let faults = &shared.metrics.notice_faults;
     faults.fetch_add(generated.faults, Ordering::Relaxed);
     if let Some(mail) = generated.mail {
-        let queued = shared
-            .queue
-            .enqueue(mail, Some(delay_report_key(attempt)), None)
-            .await?;
+        let queued = shared.queue.enqueue(mail, Some(delay_report_key(attempt)), None).await?;
         if queued.message.is_some() {
             add(&shared.metrics.notices);
         }

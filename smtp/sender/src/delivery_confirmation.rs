@@ -43,11 +43,7 @@ pub(crate) async fn confirm_deliveries(
     tables: Option<Arc<dyn SharedTables>>,
     mailstore: Arc<dyn Mailstore>,
 ) {
-    if delivered.is_empty()
-        || timeout(REPORT_TIMEOUT, lease.wait_until_finished())
-            .await
-            .is_err()
-    {
+    if delivered.is_empty() || timeout(REPORT_TIMEOUT, lease.wait_until_finished()).await.is_err() {
         return;
     }
     if let Some(tables) = tables

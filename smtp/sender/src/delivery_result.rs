@@ -79,9 +79,7 @@ impl DeliveryDiagnostic {
             let status = enhanced.unwrap_or_else(|| format!("{class}.0.0"));
             return DeliveryDiagnostic::from_remote(remote, &status, reply);
         }
-        let reason = text
-            .strip_suffix(')')
-            .and_then(|text| text.rsplit_once(" ("));
+        let reason = text.strip_suffix(')').and_then(|text| text.rsplit_once(" ("));
         match reason.filter(|(_, status)| is_status(status)) {
             Some((reason, status)) => DeliveryDiagnostic::local(status, reason),
             None => DeliveryDiagnostic::local("4.0.0", text),
@@ -116,9 +114,7 @@ pub struct AttemptResults {
 impl AttemptResults {
     /// Assigns the same delivery result to all recipients of a job.
     pub fn all(recipients: usize, outcome: &DeliveryResult) -> AttemptResults {
-        AttemptResults {
-            results: vec![outcome.clone(); recipients],
-        }
+        AttemptResults { results: vec![outcome.clone(); recipients] }
     }
 }
 

@@ -38,9 +38,7 @@ impl<'a> DisclosedRecipient<'a> {
 
     /// Address that the message was sent to.
     pub(crate) fn address(&self) -> &Address {
-        self.disclosed_address
-            .as_ref()
-            .unwrap_or(&self.recipient.address)
+        self.disclosed_address.as_ref().unwrap_or(&self.recipient.address)
     }
 
     /// True if the recipient is a forwarding target, whose address DSNs must not disclose.
@@ -63,11 +61,7 @@ impl<'a> DisclosedRecipient<'a> {
         };
         let behind = &self.recipient.address;
         let text = replace_word(text, &behind.to_string(), &known.to_string());
-        Cow::Owned(replace_word(
-            &text,
-            behind.local.as_str(),
-            known.local.as_str(),
-        ))
+        Cow::Owned(replace_word(&text, behind.local.as_str(), known.local.as_str()))
     }
 }
 
@@ -77,9 +71,7 @@ pub(crate) fn replace_word(text: &str, word: &str, by: &str) -> String {
     let mut rest = text;
     let mut before = None;
     while let Some(first) = rest.chars().next() {
-        let found = rest
-            .get(..word.len())
-            .filter(|found| found.eq_ignore_ascii_case(word));
+        let found = rest.get(..word.len()).filter(|found| found.eq_ignore_ascii_case(word));
         let is_part = |c: Option<char>| c.is_some_and(char::is_alphanumeric);
         let len = match found {
             Some(found)
@@ -116,15 +108,9 @@ mod tests {
         assert_eq!(known.address().to_string(), "carol@example.test");
         assert_eq!((known.is_forwarded(), known.domain()), (true, None));
         for (text, told) in [
-            (
-                "550 <Private.Carol@home.test>: unknown",
-                "550 <carol@example.test>: unknown",
-            ),
+            ("550 <Private.Carol@home.test>: unknown", "550 <carol@example.test>: unknown"),
             ("550 no user private.carol here", "550 no user carol here"),
-            (
-                "550 private.caroline ist unbekännt",
-                "550 private.caroline ist unbekännt",
-            ),
+            ("550 private.caroline ist unbekännt", "550 private.caroline ist unbekännt"),
         ] {
             assert_eq!(known.redact(text), told);
         }

@@ -63,9 +63,7 @@ impl DestinationQueue {
     /// True if there are more jobs than the connections can start immediately, and the limit allows
     /// another connection.
     fn wants_connection(&self, connections_max: usize) -> bool {
-        let is_enough = self
-            .no_new_connections_until
-            .is_some_and(|end| Instant::now() < end);
+        let is_enough = self.no_new_connections_until.is_some_and(|end| Instant::now() < end);
         // Slow start: begin with one connection and double, so that an unresponsive host ties up
         // only one.
         let answered = self.connections - self.connecting;
@@ -94,14 +92,9 @@ pub(crate) struct Dispatcher {
 
 impl Dispatcher {
     pub(crate) fn new(shared: Arc<RunnerState>) -> Dispatcher {
-        let connections = Arc::new(Semaphore::new(
-            shared.settings.outgoing.connections_max as usize,
-        ));
-        Dispatcher {
-            shared,
-            queues: Mutex::default(),
-            connections,
-        }
+        let connections =
+            Arc::new(Semaphore::new(shared.settings.outgoing.connections_max as usize));
+        Dispatcher { shared, queues: Mutex::default(), connections }
     }
 
     /// Accepts a job. If the runner is stopping, the job is released, because no connection would
@@ -113,11 +106,7 @@ impl Dispatcher {
     ) {
         let domain = active_job.attempt.job.destination.clone();
         let is_local = has_local_target(&active_job.attempt.job);
-        let destination = Destination {
-            domain,
-            route,
-            is_local,
-        };
+        let destination = Destination { domain, route, is_local };
         {
             let mut queues = self.queues.lock();
             // Checked under the same lock that is held when waiting jobs are released at shutdown.
@@ -140,10 +129,7 @@ impl Dispatcher {
     pub(crate) fn release_waiting(&self) {
         let waiting: Vec<ActiveJob> = {
             let mut queues = self.queues.lock();
-            queues
-                .values_mut()
-                .flat_map(|queue| queue.waiting.take_all())
-                .collect()
+            queues.values_mut().flat_map(|queue| queue.waiting.take_all()).collect()
         };
         drop(waiting);
     }
@@ -196,10 +182,7 @@ impl Dispatcher {
     }
 
     fn connections_max(&self, destination: &Destination) -> usize {
-        let of_route = destination
-            .route
-            .as_ref()
-            .and_then(|route| route.connections.as_ref());
+        let of_route = destination.route.as_ref().and_then(|route| route.connections.as_ref());
         let default = self.shared.settings.outgoing.connections_per_destination;
         of_route.map_or(default, |(limit, _)| *limit) as usize
     }
@@ -292,10 +275,7 @@ impl DestinationConnection {
     }
 
     async fn serve(&self, shared: &Arc<RunnerState>, mut connection: Box<dyn TransportConnection>) {
-        let limit = self
-            .lane
-            .as_ref()
-            .and_then(|lane| lane.connections.as_deref());
+        let limit = self.lane.as_ref().and_then(|lane| lane.connections.as_deref());
         let mut messages = 0;
         while connection.is_open() {
             let Some(mut active_job) = self.dispatcher.next_job(&self.destination, limit).await

@@ -25,10 +25,7 @@ const QUOTED_RECIPIENTS_MAX: usize = 100;
 /// Size of the message if the DSN returns it in full, or `None` if it returns only the header
 /// (RFC 3461 §4.3).
 pub(crate) fn returned_message_len(dsn: &PendingDsn, job: &ClaimedDeliveryJob) -> Option<u32> {
-    let failed = dsn
-        .recipients
-        .iter()
-        .any(|line| line.action == DsnAction::Failed);
+    let failed = dsn.recipients.iter().any(|line| line.action == DsnAction::Failed);
     let most = match job.envelope.return_full {
         // RFC 3461 §6.2: only a failure DSN returns the full message.
         _ if !failed => return None,
@@ -65,12 +62,7 @@ impl DsnWriter<'_> {
             arrival: envelope.received,
             is_global: self.needs_smtputf8(),
             text: self.words(),
-            recipients: self
-                .dsn
-                .recipients
-                .iter()
-                .map(|line| self.status(line))
-                .collect(),
+            recipients: self.dsn.recipients.iter().map(|line| self.status(line)).collect(),
             returned: self.returned,
         };
         message.write(envelope.requirements.require_tls)
@@ -146,18 +138,10 @@ impl DsnWriter<'_> {
             self.job.envelope.received,
         );
         let until = self.job.envelope.expires.rfc5322_date();
-        for action in [
-            DsnAction::Failed,
-            DsnAction::Delayed,
-            DsnAction::Relayed,
-            DsnAction::Delivered,
-        ] {
-            let lines = || {
-                self.dsn
-                    .recipients
-                    .iter()
-                    .filter(|line| line.action == action)
-            };
+        for action in
+            [DsnAction::Failed, DsnAction::Delayed, DsnAction::Relayed, DsnAction::Delivered]
+        {
+            let lines = || self.dsn.recipients.iter().filter(|line| line.action == action);
             if lines().next().is_none() {
                 continue;
             }

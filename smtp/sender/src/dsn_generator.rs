@@ -74,26 +74,13 @@ impl DsnGenerator {
                 Some(_) => ReturnedContent::Whole(head),
                 None => ReturnedContent::Header(bounded_header(head)),
             });
-            let writer = DsnWriter {
-                hostname: &self.hostname,
-                job,
-                dsn,
-                now,
-                returned,
-            };
+            let writer = DsnWriter { hostname: &self.hostname, job, dsn, now, returned };
             let (octets, mut needs) = writer.write();
             needs.smtputf8 |= !to.to_string().is_ascii();
             let message = Arc::new(PreparedMessage::new(&octets)?);
             written = octets;
             let (to, of) = (to.clone(), &job.envelope.log_id);
-            Ok(OutgoingMessage::new_dsn(
-                to,
-                message,
-                needs,
-                of,
-                now,
-                self.lifetime,
-            ))
+            Ok(OutgoingMessage::new_dsn(to, message, needs, of, now, self.lifetime))
         };
         let mut generated = generate_with_fallback(head.as_deref(), &job.envelope.log_id, write);
         if let Some(mail) = &mut generated.mail {
@@ -104,10 +91,7 @@ impl DsnGenerator {
                 .envelope
                 .custody
                 .sender_account
-                .map(|account| LocalTarget {
-                    account,
-                    filing: None,
-                });
+                .map(|account| LocalTarget { account, filing: None });
             if target.is_none() {
                 // A DSN for a remote sender takes the route of the account that caused it.
                 let recipient = job.recipients.iter().find_map(|(_, to)| to.target.as_ref());
@@ -162,14 +146,7 @@ mod tests {
             let message = Arc::new(PreparedMessage::new(b"Subject: report\r\n\r\n")?);
             let (to, hour) = (address("a@remote.test"), Duration::from_secs(3_600));
             let needs = Default::default();
-            Ok(OutgoingMessage::new_dsn(
-                to,
-                message,
-                needs,
-                "x",
-                Timestamp(0),
-                hour,
-            ))
+            Ok(OutgoingMessage::new_dsn(to, message, needs, "x", Timestamp(0), hour))
         };
         let written = generate_with_fallback(Some(b"odd"), "x", write);
         assert_eq!((written.mail.is_some(), written.faults), (true, 1));

@@ -111,17 +111,10 @@ impl DsnMessage<'_> {
             part(media_type, identity_encoding(returned.is_ascii()), returned)
         }));
         // Use a digest as the boundary, because content cannot contain its own digest.
-        let digest = blake3::Hasher::new()
-            .update(text)
-            .update(returned)
-            .finalize()
-            .to_hex();
+        let digest = blake3::Hasher::new().update(text).update(returned).finalize().to_hex();
         let boundary = &digest[..32];
         // RFC 5322 §3.4: use an empty group if the address is unknown or cannot be written in ASCII.
-        let to = self
-            .to
-            .as_ref()
-            .filter(|to| global || to.to_string().is_ascii());
+        let to = self.to.as_ref().filter(|to| global || to.to_string().is_ascii());
         let to = to.map_or("sender of the message:;".to_owned(), |to| format!("<{to}>"));
         // Formatted by hand, because the subject is already folded.
         let mut out = format!(
@@ -141,11 +134,8 @@ impl DsnMessage<'_> {
             .header("Content-Type", Raw::new(media_type))
             .header("Content-Transfer-Encoding", Raw::new(encoding))
             .write_part(&mut out);
-        let needs = TransportRequirements {
-            eight_bit: !out.is_ascii(),
-            smtputf8: global,
-            require_tls,
-        };
+        let needs =
+            TransportRequirements { eight_bit: !out.is_ascii(), smtputf8: global, require_tls };
         (out, needs)
     }
 
@@ -165,11 +155,7 @@ impl DsnMessage<'_> {
         for recipient in &self.recipients {
             out.push_str("\r\n");
             if let Some((kind, address)) = &recipient.original_recipient {
-                field(
-                    &mut out,
-                    "Original-Recipient:",
-                    &format!("{kind}; {address}"),
-                );
+                field(&mut out, "Original-Recipient:", &format!("{kind}; {address}"));
             }
             let (kind, address) = written(&recipient.final_recipient, global);
             field(&mut out, &format!("Final-Recipient: {kind};"), &address);

@@ -30,9 +30,8 @@ pub(crate) async fn sign(
         Ok(Err(error)) => {
             tracing::warn!(id, %error, "sending an unsigned DSN: cannot read the DKIM keys")
         }
-        Err(_) => tracing::warn!(
-            id,
-            "sending an unsigned DSN: timeout while reading the DKIM keys"
-        ),
+        Err(_) => {
+            tracing::warn!(id, "sending an unsigned DSN: timeout while reading the DKIM keys")
+        }
     }
 }

@@ -38,14 +38,9 @@ pub(crate) fn explain_status(
     status: &DeliveryDiagnostic,
     domain: Option<&Domain>,
 ) -> Option<String> {
-    let place = domain.map_or("for this address".to_owned(), |domain| {
-        format!("for {domain}")
-    });
+    let place = domain.map_or("for this address".to_owned(), |domain| format!("for {domain}"));
     let is_ours = status.reply.is_none();
-    let is_deferral = status
-        .reply
-        .as_ref()
-        .is_some_and(|reply| reply.starts_with('4'));
+    let is_deferral = status.reply.as_ref().is_some_and(|reply| reply.starts_with('4'));
     let sentence = match cause(status) {
         (1, 1 | 3) => "There is no such address. Please check the spelling.",
         (1, 2) => "The recipient's domain was not found. Please check the spelling after the @.",
@@ -187,25 +182,13 @@ mod tests {
         };
         assert!(by("5.1.1", "550 5.1.1 x").starts_with("There is no such address."));
         assert_eq!(by("4.2.2", "452 4.2.2 x"), "The mailbox is full.");
-        assert_eq!(
-            by("5.0.0", "554 x"),
-            "The recipient's mail server rejected this message."
-        );
+        assert_eq!(by("5.0.0", "554 x"), "The recipient's mail server rejected this message.");
         assert!(by("4.0.0", "451 x").contains("at the moment"));
         let here = |status: &str| explain(DeliveryDiagnostic::local(status, "why"));
-        assert_eq!(
-            here("4.4.1"),
-            "The mail server for remote.test could not be reached."
-        );
-        assert_eq!(
-            here("5.1.10"),
-            "The mail system for remote.test does not accept mail."
-        );
+        assert_eq!(here("4.4.1"), "The mail server for remote.test could not be reached.");
+        assert_eq!(here("5.1.10"), "The mail system for remote.test does not accept mail.");
         assert_eq!(here("5.0.0"), "");
         let hidden = explain_status(&DeliveryDiagnostic::local("4.4.1", "why"), None).unwrap();
-        assert_eq!(
-            hidden,
-            "The mail server for this address could not be reached."
-        );
+        assert_eq!(hidden, "The mail server for this address could not be reached.");
     }
 }

@@ -120,14 +120,8 @@ mod tests {
     type Edit = fn(&mut QueuedEnvelope, &mut QueuedRecipient);
 
     const NO_BOUNCE: [(Edit, NoBounceReason); 4] = [
-        (
-            |mail, _| mail.reverse_path = ReversePath::Null,
-            NoBounceReason::NullSender,
-        ),
-        (
-            |_, to| to.notify = Some(QueuedDsnNotify::default()),
-            NoBounceReason::NotRequested,
-        ),
+        (|mail, _| mail.reverse_path = ReversePath::Null, NoBounceReason::NullSender),
+        (|_, to| to.notify = Some(QueuedDsnNotify::default()), NoBounceReason::NotRequested),
         (
             |mail, _| mail.custody.sender_trust = SenderTrust::Unverified,
             NoBounceReason::UntrustedSender,
@@ -148,16 +142,10 @@ mod tests {
     #[test]
     fn accepted_mail_is_returned_bounced_or_held() {
         let (owner, origin) = (address("user@example.test"), QueuedMessageOrigin::Forward);
-        let (to_owner, returned) = (
-            LastResort::Owner(owner.clone()),
-            FailureAction::Return(owner),
-        );
+        let (to_owner, returned) = (LastResort::Owner(owner.clone()), FailureAction::Return(owner));
         assert_eq!(action(|_, _| {}, origin, &to_owner), returned);
         for last_resort in [LastResort::Queue, LastResort::Unsupported] {
-            assert_eq!(
-                action(|_, _| {}, origin, &last_resort),
-                FailureAction::Bounce
-            );
+            assert_eq!(action(|_, _| {}, origin, &last_resort), FailureAction::Bounce);
         }
         for (edit, reason) in NO_BOUNCE {
             assert_eq!(action(edit, origin, &to_owner), returned);
@@ -176,14 +164,8 @@ mod tests {
         use QueuedMessageOrigin::{Automatic, Dsn, Journal, Report};
         let (edit, reason) = NO_BOUNCE[0];
         for origin in [Automatic, Dsn, Report] {
-            assert_eq!(
-                action(edit, origin, &LastResort::Queue),
-                FailureAction::Drop(reason)
-            );
+            assert_eq!(action(edit, origin, &LastResort::Queue), FailureAction::Drop(reason));
         }
-        assert_eq!(
-            action(edit, Journal, &LastResort::Queue),
-            FailureAction::Retry
-        );
+        assert_eq!(action(edit, Journal, &LastResort::Queue), FailureAction::Retry);
     }
 }

@@ -63,11 +63,7 @@ pub(crate) struct SenderQueue<T> {
 
 impl<T> Default for SenderQueue<T> {
     fn default() -> Self {
-        SenderQueue {
-            order: VecDeque::new(),
-            items: HashMap::new(),
-            len: 0,
-        }
+        SenderQueue { order: VecDeque::new(), items: HashMap::new(), len: 0 }
     }
 }
 

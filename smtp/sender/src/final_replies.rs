@@ -41,11 +41,7 @@ impl FinalReplies {
     /// Waits until no reply is pending.
     pub(crate) async fn wait_for_all(&self) {
         // The sender lives as long as `self`.
-        let _ = self
-            .0
-            .subscribe()
-            .wait_for(|state| state.awaited == 0)
-            .await;
+        let _ = self.0.subscribe().wait_for(|state| state.awaited == 0).await;
     }
 }
 

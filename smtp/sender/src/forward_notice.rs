@@ -27,9 +27,7 @@ pub(crate) struct ForwardNotice<'a> {
 impl ForwardNotice<'_> {
     /// Generates the message.
     pub(crate) fn write(&self) -> Vec<u8> {
-        let ForwardNotice {
-            hostname, to, id, ..
-        } = self;
+        let ForwardNotice { hostname, to, id, .. } = self;
         let (prefix, verb) = match self.failed.iter().all(|line| filing(line).is_some()) {
             true => ("Not filed", "filed in"),
             false => ("Not forwarded", "forwarded to"),

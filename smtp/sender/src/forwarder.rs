@@ -97,17 +97,11 @@ impl Forwarder {
                 ..notify
             }),
             last_diagnostic: None,
-            target: account.map(|account| LocalTarget {
-                account,
-                filing: None,
-            }),
+            target: account.map(|account| LocalTarget { account, filing: None }),
         };
         for jobs in batch_jobs(to.iter().map(next).collect()) {
-            let mail = OutgoingMessage {
-                envelope: envelope.clone(),
-                message: Arc::clone(message),
-                jobs,
-            };
+            let mail =
+                OutgoingMessage { envelope: envelope.clone(), message: Arc::clone(message), jobs };
             self.queue.enqueue(mail, Some(key), None).await?;
         }
         Ok(())

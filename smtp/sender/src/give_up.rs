@@ -65,9 +65,7 @@ pub async fn give_up_jobs(
     shard: ShardId,
     jobs: &[DeliveryJobId],
 ) -> Result<GiveUpResult, StoreError> {
-    queue
-        .change_jobs(shard, jobs.to_vec(), DeliveryJobAction::Hold)
-        .await?;
+    queue.change_jobs(shard, jobs.to_vec(), DeliveryJobAction::Hold).await?;
     let mut messages: BTreeMap<QueuedMessageId, Vec<DeliveryJobId>> = BTreeMap::new();
     for job in jobs {
         messages.entry(job.message).or_default().push(*job);
@@ -79,26 +77,15 @@ pub async fn give_up_jobs(
             None => Ok(MessageResult::default()),
         }
     });
-    let dependencies: Vec<MessageResult> = stream::iter(dependencies)
-        .buffer_unordered(CONCURRENT_MESSAGES_MAX)
-        .try_collect()
-        .await?;
-    let ready: Vec<DeliveryJobId> = dependencies
-        .iter()
-        .flat_map(|part| part.ready.clone())
-        .collect();
+    let dependencies: Vec<MessageResult> =
+        stream::iter(dependencies).buffer_unordered(CONCURRENT_MESSAGES_MAX).try_collect().await?;
+    let ready: Vec<DeliveryJobId> =
+        dependencies.iter().flat_map(|part| part.ready.clone()).collect();
     let removed = match ready.is_empty() {
         true => 0,
-        false => {
-            queue
-                .change_jobs(shard, ready, DeliveryJobAction::Delete)
-                .await?
-        }
+        false => queue.change_jobs(shard, ready, DeliveryJobAction::Delete).await?,
     };
-    let queued = dependencies
-        .iter()
-        .flat_map(|part| part.queued.clone())
-        .collect();
+    let queued = dependencies.iter().flat_map(|part| part.queued.clone()).collect();
     if let Err(error) = queue.confirm_enqueue_acks(queued).await {
         // The deduplication keys of the bounces expire on their own.
         tracing::debug!(%error, "cannot remove the deduplication keys of the bounces for removed queue jobs");
@@ -130,13 +117,8 @@ async fn report(
             job.envelope.return_full = Some(false);
         }
         let body = QueuedBodyReader::new(Arc::clone(queue), shard, &job);
-        let failed = FailedJob {
-            queue: &**queue,
-            generator: reporter,
-            shard,
-            job: &job,
-            body: &body,
-        };
+        let failed =
+            FailedJob { queue: &**queue, generator: reporter, shard, job: &job, body: &body };
         let mut lines = failure_lines(reporter, listed);
         let last_resort = failed.last_resort().await?;
         let last_resort = failed.hand_over(last_resort, &lines).await?;
@@ -150,10 +132,7 @@ async fn report(
         });
         match dsn_address(&job.envelope) {
             Ok(to) if !lines.is_empty() => {
-                let dsn = PendingDsn {
-                    to: to.clone(),
-                    recipients: lines,
-                };
+                let dsn = PendingDsn { to: to.clone(), recipients: lines };
                 bounce(&failed, &dsn, &last_resort, &mut part).await?;
             }
             _ => part.ready.push(job.id),
@@ -171,9 +150,7 @@ async fn bounce(
 ) -> Result<(), StoreError> {
     let (queue, shard, job) = (failed.queue, failed.shard, failed.job);
     let id = &job.envelope.log_id;
-    let generated = failed
-        .generator
-        .generate(dsn, job, failed.body, Timestamp::now());
+    let generated = failed.generator.generate(dsn, job, failed.body, Timestamp::now());
     let mail = generated.await.mail;
     let mail =
         mail.ok_or_else(|| StoreError::Internal(format!("cannot generate a bounce for {id}")))?;
@@ -288,10 +265,7 @@ mod tests {
             jobs: vec![job],
         };
         let queued = twin.enqueue(mail, None, None).await.unwrap();
-        DeliveryJobId {
-            message: queued.message.unwrap(),
-            number: 0,
-        }
+        DeliveryJobId { message: queued.message.unwrap(), number: 0 }
     }
 
     async fn ask(twin: &MemoryCluster, jobs: &[DeliveryJobId]) -> Result<GiveUpResult, StoreError> {
@@ -304,11 +278,7 @@ mod tests {
         let store: &dyn MailQueue = twin;
         let mut all = Vec::new();
         for job in store.list_jobs(SHARD, None, None, 100).await.unwrap().0 {
-            let shown = store
-                .queued_message(SHARD, job.id.message)
-                .await
-                .unwrap()
-                .unwrap();
+            let shown = store.queued_message(SHARD, job.id.message).await.unwrap().unwrap();
             let reader =
                 QueuedBodyReader::new(Arc::new(twin.clone()), SHARD, &as_claimed(&shown, &job));
             let text = String::from_utf8(reader.read_message(1 << 20).await.unwrap()).unwrap();
@@ -325,11 +295,7 @@ mod tests {
         let mut silent = recipient("silent@remote.test");
         silent.notify = Some(QueuedDsnNotify::default());
         let job = queue(&twin, envelope(), vec![refused, silent]).await;
-        let given_up = GiveUpResult {
-            removed: 1,
-            reported: 1,
-            under_way: 0,
-        };
+        let given_up = GiveUpResult { removed: 1, reported: 1, under_way: 0 };
         assert_eq!(ask(&twin, &[job]).await.unwrap(), given_up);
         assert_eq!(ask(&twin, &[job]).await.unwrap(), GiveUpResult::default());
         let queued = queued(&twin).await;
@@ -372,15 +338,8 @@ mod tests {
         twin.set_level(Feature::Custody.level() - 1);
         let job = queue(&twin, envelope(), vec![recipient("r@remote.test")]).await;
         let store: Arc<dyn MailQueue> = Arc::new(twin.clone());
-        store
-            .change_jobs(SHARD, vec![job], DeliveryJobAction::Hold)
-            .await
-            .unwrap();
-        let shown = store
-            .queued_message(SHARD, job.message)
-            .await
-            .unwrap()
-            .unwrap();
+        store.change_jobs(SHARD, vec![job], DeliveryJobAction::Hold).await.unwrap();
+        let shown = store.queued_message(SHARD, job.message).await.unwrap().unwrap();
         let half = report(&store, &reporter(), SHARD, &shown, &[job]).await;
         assert_eq!(half.unwrap().reported, 1);
         assert_eq!(queued(&twin).await.len(), 2);
@@ -410,9 +369,7 @@ mod tests {
         assert_eq!((given_up.removed, given_up.under_way), (0, 1));
         // It was not sent after all, and is not tried again.
         let claim = claimed.claim.unwrap();
-        MailQueue::release_claims(&twin, SHARD, vec![claim])
-            .await
-            .unwrap();
+        MailQueue::release_claims(&twin, SHARD, vec![claim]).await.unwrap();
         assert_eq!(ask(&twin, &[sent]).await.unwrap().removed, 1);
     }
 }

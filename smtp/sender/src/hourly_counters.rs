@@ -95,11 +95,7 @@ struct HourlyCount {
 impl CounterName {
     /// Creates the name of a counter that has no reset time.
     pub fn new(account: AccountId, unit: CountedUnit) -> CounterName {
-        CounterName {
-            account,
-            unit,
-            reset_at: None,
-        }
+        CounterName { account, unit, reset_at: None }
     }
 
     /// Reads the cluster's count for the current hour.

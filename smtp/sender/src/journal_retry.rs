@@ -19,7 +19,5 @@ pub(crate) fn defer_failures(
         DeliveryResult::Refused(status) => DeliveryResult::Deferred(status.as_temporary()),
         other => other.clone(),
     });
-    Cow::Owned(AttemptResults {
-        results: deferred.collect(),
-    })
+    Cow::Owned(AttemptResults { results: deferred.collect() })
 }

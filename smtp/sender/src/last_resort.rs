@@ -120,14 +120,10 @@ impl FailedJob<'_> {
         };
         let to = QueuedRecipient {
             original_recipient: failed.original_recipient.clone(),
-            notify: failed.notify.map(|notify| QueuedDsnNotify {
-                success: false,
-                ..notify
-            }),
+            notify: failed.notify.map(|notify| QueuedDsnNotify { success: false, ..notify }),
             ..to
         };
-        self.enqueue(envelope, message, to, self.copy_key(owner))
-            .await
+        self.enqueue(envelope, message, to, self.copy_key(owner)).await
     }
 
     async fn queue_notice(
@@ -166,13 +162,9 @@ impl FailedJob<'_> {
             log_id: format!("{}-f", forward.log_id),
             received: now,
             expires: now.saturating_add(self.generator.lifetime),
-            custody: Custody {
-                is_journal_due: true,
-                ..Custody::default()
-            },
+            custody: Custody { is_journal_due: true, ..Custody::default() },
         };
-        self.enqueue(envelope, PreparedMessage::new(&text)?, to, key)
-            .await
+        self.enqueue(envelope, PreparedMessage::new(&text)?, to, key).await
     }
 
     async fn enqueue(

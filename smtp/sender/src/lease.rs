@@ -56,10 +56,7 @@ impl JobLease {
 
     /// Registers the claim's pending final replies with the runner's tracker.
     pub(crate) fn with_final_replies(self, final_replies: FinalReplies) -> JobLease {
-        JobLease {
-            final_replies,
-            ..self
-        }
+        JobLease { final_replies, ..self }
     }
 
     /// Marks the results of all jobs as stored.
@@ -124,9 +121,7 @@ impl JobLease {
                     return Ok(());
                 }
             }
-            tokio::time::timeout_at(deadline, renewed)
-                .await
-                .map_err(|_| LeaseLostError)?;
+            tokio::time::timeout_at(deadline, renewed).await.map_err(|_| LeaseLostError)?;
         }
     }
 }

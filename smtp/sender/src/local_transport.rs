@@ -96,37 +96,25 @@ impl LocalTransport {
         queue: Arc<dyn MailQueue>,
         srs: Arc<SrsRewriter>,
     ) -> LocalTransport {
-        LocalTransport {
-            forwarder: Some(Forwarder { queue, srs }),
-            ..self
-        }
+        LocalTransport { forwarder: Some(Forwarder { queue, srs }), ..self }
     }
 
     /// Sets the recipient of DSNs for local programs and system users, such as `root`. The default is the postmaster.
     #[must_use]
     pub fn with_system_mail_to(self, system_mail_to: Option<Address>) -> LocalTransport {
-        LocalTransport {
-            system_mail_to,
-            ..self
-        }
+        LocalTransport { system_mail_to, ..self }
     }
 
     /// Enables Sieve. Without this call, mail for accounts that have Sieve scripts is deferred.
     #[must_use]
     pub fn with_sieve(self, sieve: Arc<SieveDelivery>) -> LocalTransport {
-        LocalTransport {
-            sieve: Some(sieve),
-            ..self
-        }
+        LocalTransport { sieve: Some(sieve), ..self }
     }
 
     /// Enables delivery to users on external back ends. Otherwise their mail is deferred.
     #[must_use]
     pub fn with_backends(self, backends: BackendTransport) -> LocalTransport {
-        LocalTransport {
-            backends: Some(backends),
-            ..self
-        }
+        LocalTransport { backends: Some(backends), ..self }
     }
 
     /// True for a local domain.
@@ -161,8 +149,7 @@ impl LocalTransport {
         }
         let mut results = self.deliver_here(attempt, resolved).await;
         if let Some(backends) = backends.filter(|_| !external.is_empty()) {
-            self.deliver_external(attempt, backends, external, &mut results.results)
-                .await;
+            self.deliver_external(attempt, backends, external, &mut results.results).await;
         }
         results
     }
@@ -183,9 +170,7 @@ impl LocalTransport {
             Err(outcome) => {
                 let results = resolved.into_iter().map(|found| found.err());
                 let results = results.map(|refused| refused.unwrap_or(outcome.clone()));
-                return AttemptResults {
-                    results: results.collect(),
-                };
+                return AttemptResults { results: results.collect() };
             }
         };
         let targets = targets(&attempt.job, &resolved);
@@ -223,9 +208,7 @@ impl LocalTransport {
                 Err(outcome) => outcome.clone(),
             });
         }
-        AttemptResults {
-            results: of_recipient,
-        }
+        AttemptResults { results: of_recipient }
     }
 
     /// Requeues the message for the addresses that a recipient forwards to.
@@ -360,11 +343,7 @@ impl LocalTransport {
                 Arc::clone(&self.mailstore),
             ));
         }
-        let convert = if is_forward {
-            to_forward_result
-        } else {
-            to_delivery_result
-        };
+        let convert = if is_forward { to_forward_result } else { to_delivery_result };
         Ok(results.into_iter().map(convert).collect())
     }
 
@@ -387,22 +366,15 @@ impl LocalTransport {
         let pool = self.mailstore.memory_pool();
         let memory = pool.reserve(MemoryUse::Queue, owner, peak).await;
         let memory = memory.map_err(|error| store_error_result(&error.into()))?;
-        let whole = attempt
-            .body
-            .read_message(usize::MAX)
-            .await
-            .map_err(|error| match error {
-                BodyReadError::Store(error) => store_error_result(&error),
-                BodyReadError::Gone => unreadable_body_result(),
-            })?;
+        let whole = attempt.body.read_message(usize::MAX).await.map_err(|error| match error {
+            BodyReadError::Store(error) => store_error_result(&error),
+            BodyReadError::Gone => unreadable_body_result(),
+        })?;
         let prepared = tokio::task::spawn_blocking(move || PreparedMessage::new(&whole)).await;
         match prepared {
             Ok(Ok(message)) => Ok((Arc::new(message), memory)),
             Ok(Err(error)) => Err(store_error_result(&error)),
-            Err(_panic) => Err(deferred_result(
-                "4.3.0",
-                "the message could not be prepared",
-            )),
+            Err(_panic) => Err(deferred_result("4.3.0", "the message could not be prepared")),
         }
     }
 }
@@ -427,9 +399,7 @@ struct LocalConnection {
 
 impl TransportConnection for LocalConnection {
     fn send<'a>(&'a mut self, attempt: &'a DeliveryAttempt) -> BoxFuture<'a, AttemptResults> {
-        self.transport
-            .deliver(attempt, self.backends.as_mut())
-            .boxed()
+        self.transport.deliver(attempt, self.backends.as_mut()).boxed()
     }
 
     fn is_open(&self) -> bool {
@@ -461,10 +431,7 @@ fn targets<'a>(
     let mut targets: Vec<Target<'a>> = Vec::new();
     for ((_, recipient), found) in job.recipients.iter().zip(resolved) {
         for target in found.iter().flat_map(|found| &found.accounts) {
-            if targets
-                .iter()
-                .all(|(known, _)| known.account != target.account)
-            {
+            if targets.iter().all(|(known, _)| known.account != target.account) {
                 targets.push((target, recipient));
             }
         }

@@ -86,11 +86,7 @@ impl MessageJobs {
     async fn wait_for_others(self: Arc<MessageJobs>, shared: Arc<RunnerState>) {
         loop {
             let until = match &*self.state.lock() {
-                State {
-                    left: 1..,
-                    until: Some(until),
-                    ..
-                } => *until,
+                State { left: 1.., until: Some(until), .. } => *until,
                 _ => break,
             };
             tokio::select! {

@@ -66,11 +66,7 @@ impl RouteSelector {
                 Some(sender) => selector.by_sender.entry(sender).or_default(),
                 None => &mut selector.by_destination,
             };
-            let entry = Entry {
-                index,
-                name: config.name().into(),
-                config: config.clone(),
-            };
+            let entry = Entry { index, name: config.name().into(), config: config.clone() };
             match &config.domain {
                 MailRouteDomain::Exactly(name) => _ = table.domains.insert(name.clone(), entry),
                 MailRouteDomain::Below(name) => _ = table.subdomains.insert(name.clone(), entry),
@@ -97,10 +93,7 @@ impl RouteSelector {
         let name = DnsName::parse(destination.as_str()).ok();
         let mut route = OutboundRoute::default();
         let mut next_hop = None;
-        for table in senders
-            .iter()
-            .filter_map(|(sender, _)| self.by_sender.get(sender))
-        {
+        for table in senders.iter().filter_map(|(sender, _)| self.by_sender.get(sender)) {
             for entry in entries_naming(table, name.as_ref()) {
                 entry.fill(&mut route);
                 next_hop = next_hop.or(entry.next_hop());
@@ -114,10 +107,7 @@ impl RouteSelector {
         }
         for (sender, relay) in senders {
             next_hop = next_hop.or(relay.clone().map(NextHop::Relay));
-            if let Some(entry) = self
-                .by_sender
-                .get(sender)
-                .and_then(|table| table.default.as_ref())
+            if let Some(entry) = self.by_sender.get(sender).and_then(|table| table.default.as_ref())
             {
                 entry.fill(&mut route);
                 next_hop = next_hop.or(entry.next_hop());
@@ -143,9 +133,7 @@ fn entries_naming<'a>(table: &'a MailRouteTable<Entry>, name: Option<&DnsName>) 
 
 impl Entry {
     fn next_hop(&self) -> Option<NextHop> {
-        self.config
-            .sets_next_hop()
-            .then_some(NextHop::BySender(self.index))
+        self.config.sets_next_hop().then_some(NextHop::BySender(self.index))
     }
 
     /// Supplies the settings that no more specific route has set.

@@ -79,10 +79,7 @@ impl DestinationRecovery {
             match all.get_mut(place) {
                 Some(known) if now.saturating_since(known.last) < OUTAGE_MIN => known.last = now,
                 _ => {
-                    let reached = ReachableSince {
-                        since: now,
-                        last: now,
-                    };
+                    let reached = ReachableSince { since: now, last: now };
                     all.insert(place.to_owned(), reached);
                     is_news = true;
                 }
@@ -108,15 +105,10 @@ impl DestinationRecovery {
         let wait = schedule.retry_delay(job.id, (next_try - 1).max(1));
         let tried = job.due.0.saturating_sub(millis(wait));
         let all = self.reachable.lock();
-        let is_back = |place: &str| {
-            all.get(place)
-                .is_some_and(|reached| reached.since.0 > tried)
-        };
+        let is_back = |place: &str| all.get(place).is_some_and(|reached| reached.since.0 > tried);
         job.recipients.iter().any(|recipient| {
-            let status = recipient
-                .last_diagnostic
-                .as_ref()
-                .map(|last| DeliveryDiagnostic::parse(last));
+            let status =
+                recipient.last_diagnostic.as_ref().map(|last| DeliveryDiagnostic::parse(last));
             let host = status.as_ref().and_then(unreachable_host);
             host.is_some_and(|host| is_back(host) || is_back(job.destination.as_str()))
         })
@@ -165,15 +157,10 @@ async fn retry_waiting_jobs(shared: &RunnerState, shard: ShardId) -> Result<(), 
     let mut after = None;
     let mut freed: Vec<DeliveryJobId> = Vec::new();
     for _ in 0..PAGES_MAX {
-        let (jobs, next) = shared
-            .queue
-            .list_jobs(shard, after, None, JOBS_LISTED_MAX)
-            .await?;
+        let (jobs, next) = shared.queue.list_jobs(shard, after, None, JOBS_LISTED_MAX).await?;
         let now = Timestamp::now();
         let frees = |job: &&DeliveryJobInfo| {
-            shared
-                .recovery
-                .is_retry_due(job, &shared.settings.retry_schedule, now)
+            shared.recovery.is_retry_due(job, &shared.settings.retry_schedule, now)
         };
         freed.extend(jobs.iter().filter(frees).map(|job| job.id));
         after = next;
@@ -182,10 +169,7 @@ async fn retry_waiting_jobs(shared: &RunnerState, shard: ShardId) -> Result<(), 
         }
     }
     for some in freed.chunks(JOBS_CHANGED_MAX) {
-        let jobs = shared
-            .queue
-            .change_jobs(shard, some.to_vec(), DeliveryJobAction::Retry)
-            .await?;
+        let jobs = shared.queue.change_jobs(shard, some.to_vec(), DeliveryJobAction::Retry).await?;
         tracing::info!(%shard, jobs, "destination has recovered: retrying deferred mail");
     }
     Ok(())
@@ -203,10 +187,7 @@ mod tests {
 
     /// Job after its fifth attempt a quarter of an hour ago, due in three quarters.
     fn waiting(last: &str, schedule: &RetrySchedule, now: Timestamp) -> DeliveryJobInfo {
-        let id = DeliveryJobId {
-            message: QueuedMessageId(1),
-            number: 0,
-        };
+        let id = DeliveryJobId { message: QueuedMessageId(1), number: 0 };
         let tried = Timestamp(now.0 - HOUR / 4);
         let mut to = recipient("a@remote.test");
         to.last_diagnostic = Some(last.to_owned());
@@ -238,24 +219,12 @@ mod tests {
         // Another destination with the same relay.
         recovery.record_reachable(&domain("else.test"), Some("mx.relay.test"), now);
         assert!(frees(&recovery, dead));
-        assert!(frees(
-            &recovery,
-            "mx.relay.test said: 421 4.3.2 shutting down"
-        ));
-        assert!(!frees(
-            &recovery,
-            "mx.other.test: no connection: timed out (4.4.1)"
-        ));
+        assert!(frees(&recovery, "mx.relay.test said: 421 4.3.2 shutting down"));
+        assert!(!frees(&recovery, "mx.other.test: no connection: timed out (4.4.1)"));
         // A full mailbox does not depend on the host.
-        assert!(!frees(
-            &recovery,
-            "mx.relay.test said: 452 4.2.2 mailbox full"
-        ));
+        assert!(!frees(&recovery, "mx.relay.test said: 452 4.2.2 mailbox full"));
         recovery.record_reachable(&domain("remote.test"), None, now);
-        assert!(frees(
-            &recovery,
-            "remote.test: the DNS does not answer (4.4.3)"
-        ));
+        assert!(frees(&recovery, "remote.test: the DNS does not answer (4.4.3)"));
     }
 
     /// A message at which the host closes the connection is not tried at each success with others.
@@ -267,11 +236,7 @@ mod tests {
             let then = Timestamp(now.0 - minutes * 60_000);
             recovery.record_reachable(&domain("remote.test"), Some("mx.remote.test"), then);
         }
-        let hung_up = waiting(
-            "mx.remote.test: the connection was lost (4.4.2)",
-            &schedule,
-            now,
-        );
+        let hung_up = waiting("mx.remote.test: the connection was lost (4.4.2)", &schedule, now);
         assert!(!recovery.is_retry_due(&hung_up, &schedule, now));
     }
 }

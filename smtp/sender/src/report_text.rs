@@ -46,10 +46,7 @@ pub(crate) struct MessageTitle {
 impl MessageTitle {
     /// Title of the message with this header.
     pub(crate) fn new(header: &[u8], received: Timestamp) -> MessageTitle {
-        MessageTitle {
-            subject: subject_text(header),
-            received,
-        }
+        MessageTitle { subject: subject_text(header), received }
     }
 }
 
@@ -111,10 +108,7 @@ mod tests {
     #[test]
     fn a_report_is_called_as_its_message() {
         let subject = |header: &str| report_subject("Undelivered", header.as_bytes());
-        assert_eq!(
-            subject("A: b\r\nsubject: Hello\r\n you\r\n\r\n"),
-            "Undelivered: Hello you"
-        );
+        assert_eq!(subject("A: b\r\nsubject: Hello\r\n you\r\n\r\n"), "Undelivered: Hello you");
         assert_eq!(subject("A: b\r\n\r\n"), "Undelivered: your message");
         assert_eq!(subject("Subject: \r\n\r\n"), "Undelivered: your message");
         let encoded = subject("Subject: =?iso-8859-1?Q?Gr=FC=DFe?=\r\n\r\n");
@@ -130,10 +124,7 @@ mod tests {
         assert!(lines.ends_with(" Bcc: y [0m\r\n"), "{lines}");
         for line in lines.trim_end().split("\r\n") {
             assert!(line.starts_with("  ") && line.len() <= 2 + WORD_LEN_MAX);
-            assert!(
-                line.len() <= LINE_COLUMNS_MAX || !line.trim().contains(' '),
-                "{line}"
-            );
+            assert!(line.len() <= LINE_COLUMNS_MAX || !line.trim().contains(' '), "{line}");
         }
     }
 

@@ -29,11 +29,7 @@ impl ReturnPaths {
     ) -> Arc<ReturnPaths> {
         let srs = SrsRewriter::new(Arc::clone(&directory), tables);
         let copies = Semaphore::new(COPIES_MAX);
-        Arc::new(ReturnPaths {
-            directory,
-            srs,
-            copies,
-        })
+        Arc::new(ReturnPaths { directory, srs, copies })
     }
 
     /// Waits until another whole message may be read into memory.

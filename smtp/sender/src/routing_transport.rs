@@ -22,11 +22,7 @@ impl MailTransport for RoutingTransport {
         &'a self,
         destination: &'a Domain,
     ) -> BoxFuture<'a, Result<Box<dyn TransportConnection>, UnreachableDestination>> {
-        async move {
-            self.open_route(destination, &OutboundRoute::default())
-                .await
-        }
-        .boxed()
+        async move { self.open_route(destination, &OutboundRoute::default()).await }.boxed()
     }
 
     fn open_route<'a>(

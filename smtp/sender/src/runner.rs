@@ -71,10 +71,7 @@ impl RunnerState {
     /// Random jitter before the next claim on a shard, so that front ends do not poll in lockstep.
     /// Zero for a shard with a local replica.
     pub(crate) fn poll_spread(&self, shard: ShardId) -> Duration {
-        let extra = self
-            .remote_poll_interval
-            .lock()
-            .saturating_sub(POLL_INTERVAL);
+        let extra = self.remote_poll_interval.lock().saturating_sub(POLL_INTERVAL);
         if extra.is_zero() || self.queue.has_replica(shard) {
             return Duration::ZERO;
         }
@@ -87,9 +84,7 @@ impl RunnerState {
 
     /// Recomputes the poll interval for the current set of shards.
     fn update_poll_interval(&self, shards: &[ShardId]) {
-        let remote = shards
-            .iter()
-            .filter(|shard| !self.queue.has_replica(**shard));
+        let remote = shards.iter().filter(|shard| !self.queue.has_replica(**shard));
         let remote = remote.count();
         *self.remote_poll_interval.lock() = remote_poll_interval(remote, remote < shards.len());
     }
@@ -107,17 +102,12 @@ impl RunnerState {
         }
         let room = (ACTIVE_JOBS_MAX * factor as usize)
             .saturating_sub(self.active_jobs.load(Ordering::Relaxed));
-        let limit = u32::try_from(room)
-            .unwrap_or(u32::MAX)
-            .min(JOBS_CLAIMED_MAX);
+        let limit = u32::try_from(room).unwrap_or(u32::MAX).min(JOBS_CLAIMED_MAX);
         (limit > 0).then_some(JobClaimRequest {
             runner: self.client,
             lease_ms: LEASE_DURATION.as_millis() as u32,
             limit,
-            per_destination_max: self
-                .settings
-                .jobs_per_destination_max
-                .saturating_mul(factor),
+            per_destination_max: self.settings.jobs_per_destination_max.saturating_mul(factor),
         })
     }
 
@@ -193,11 +183,7 @@ impl QueueRunner {
             let (shared, dispatcher) = (Arc::clone(&shared), Arc::clone(&dispatcher));
             move || run_shard_workers(Arc::clone(&shared), Arc::clone(&dispatcher))
         }));
-        QueueRunner {
-            shared,
-            dispatcher,
-            task,
-        }
+        QueueRunner { shared, dispatcher, task }
     }
 
     /// Returns a handle for the components that enqueue mail.
@@ -223,10 +209,7 @@ impl QueueRunner {
                 tracing::warn!("stopping without a final reply: a message may arrive twice");
             }
         }
-        if timeout(STOP_RESULT_TIMEOUT, shared.wait_until_idle())
-            .await
-            .is_err()
-        {
+        if timeout(STOP_RESULT_TIMEOUT, shared.wait_until_idle()).await.is_err() {
             let left = shared.active_jobs.load(Ordering::Relaxed);
             tracing::warn!(
                 left,
@@ -261,14 +244,7 @@ impl QueueRunnerHandle {
     /// no earlier than `asked`. Returns false for an unknown shard or during shutdown; the lease
     /// then expires and another runner claims the jobs.
     pub fn accept_jobs(&self, shard: ShardId, claimed: ClaimedJobBatch, asked: Instant) -> bool {
-        self.send_to_worker(
-            shard,
-            GrantedJobs {
-                claimed,
-                requested_at: asked,
-                message: None,
-            },
-        )
+        self.send_to_worker(shard, GrantedJobs { claimed, requested_at: asked, message: None })
     }
 
     /// Like [`Self::accept_jobs`], with the queued message, which then need not be read from the store.
@@ -281,19 +257,13 @@ impl QueueRunnerHandle {
     ) -> bool {
         self.send_to_worker(
             shard,
-            GrantedJobs {
-                claimed,
-                requested_at: asked,
-                message: Some(message),
-            },
+            GrantedJobs { claimed, requested_at: asked, message: Some(message) },
         )
     }
 
     fn send_to_worker(&self, shard: ShardId, granted: GrantedJobs) -> bool {
         let keepers = self.0.shard_workers.lock();
-        keepers
-            .get(&shard)
-            .is_some_and(|worker| worker.send(granted).is_ok())
+        keepers.get(&shard).is_some_and(|worker| worker.send(granted).is_ok())
     }
 
     /// Counters since the start of the process.

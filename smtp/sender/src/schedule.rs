@@ -27,11 +27,7 @@ impl RetrySchedule {
     /// jitter, based on the job id, so that jobs that failed together are not retried together.
     pub fn retry_delay(&self, job: DeliveryJobId, tries: u32) -> Duration {
         let at = (tries.max(1) - 1) as usize;
-        let last = self
-            .waits
-            .last()
-            .copied()
-            .unwrap_or(Duration::from_secs(1800));
+        let last = self.waits.last().copied().unwrap_or(Duration::from_secs(1800));
         let wait = self.waits.get(at).copied().unwrap_or(last);
         let mut seed = [0; 16];
         seed[..8].copy_from_slice(&job.message.0.to_le_bytes());
@@ -64,9 +60,7 @@ impl RetrySchedule {
 impl Default for RetrySchedule {
     fn default() -> RetrySchedule {
         let retry = OutgoingConfig::default().retry;
-        RetrySchedule {
-            waits: retry.iter().map(|wait| wait.0).collect(),
-        }
+        RetrySchedule { waits: retry.iter().map(|wait| wait.0).collect() }
     }
 }
 
@@ -77,29 +71,18 @@ mod tests {
     use super::*;
 
     fn job(number: u64) -> DeliveryJobId {
-        DeliveryJobId {
-            message: QueuedMessageId(number),
-            number: 0,
-        }
+        DeliveryJobId { message: QueuedMessageId(number), number: 0 }
     }
 
     #[test]
     fn waits_grow_and_the_last_repeats() {
         let schedule = RetrySchedule::default();
         let minutes = |tries| schedule.retry_delay(job(1), tries).as_secs_f64() / 60.0;
-        for (tries, wait) in [
-            (0, 1.0),
-            (1, 1.0),
-            (2, 5.0),
-            (8, 180.0),
-            (9, 180.0),
-            (u32::MAX, 180.0),
-        ] {
+        for (tries, wait) in
+            [(0, 1.0), (1, 1.0), (2, 5.0), (8, 180.0), (9, 180.0), (u32::MAX, 180.0)]
+        {
             let minutes = minutes(tries);
-            assert!(
-                minutes <= wait && minutes >= 0.9 * wait,
-                "{tries}: {minutes}"
-            );
+            assert!(minutes <= wait && minutes >= 0.9 * wait, "{tries}: {minutes}");
         }
     }
 
@@ -129,11 +112,7 @@ mod tests {
         assert!(RetrySchedule::new(vec![Duration::ZERO]).is_none());
         assert!(RetrySchedule::new(vec![second; RetrySchedule::WAITS_MAX + 1]).is_none());
         assert_eq!(
-            RetrySchedule::new(vec![second])
-                .unwrap()
-                .retry_delay(job(0), 7)
-                .as_secs_f32()
-                .ceil(),
+            RetrySchedule::new(vec![second]).unwrap().retry_delay(job(0), 7).as_secs_f32().ceil(),
             1.0
         );
     }

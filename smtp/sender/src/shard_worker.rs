@@ -131,11 +131,7 @@ impl ShardQueueWorker {
     /// Accepts jobs that were claimed when their message was queued.
     async fn accept_granted(&self, granted: &mut mpsc::UnboundedReceiver<GrantedJobs>) {
         while let Some(granted) = granted.recv().await {
-            self.start_jobs(
-                granted.claimed,
-                granted.requested_at,
-                granted.message.as_ref(),
-            );
+            self.start_jobs(granted.claimed, granted.requested_at, granted.message.as_ref());
         }
     }
 
@@ -215,24 +211,12 @@ impl ShardQueueWorker {
         let message_jobs = MessageJobs::group_by_message(&claimed.jobs);
         let mut jobs = Vec::with_capacity(claimed.jobs.len());
         for job in claimed.jobs {
-            let message_jobs = message_jobs
-                .get(&job.id.message)
-                .cloned()
-                .unwrap_or_default();
+            let message_jobs = message_jobs.get(&job.id.message).cloned().unwrap_or_default();
             let body = QueuedBodyReader::new(Arc::clone(&self.shared.queue), self.shard, &job);
             let body = body.with_cached(message);
-            let attempt = DeliveryAttempt {
-                shard: self.shard,
-                job,
-                lease: Arc::clone(&lease),
-                body,
-            };
-            jobs.push(ActiveJob::new(
-                attempt,
-                claim,
-                self.finished.clone(),
-                message_jobs,
-            ));
+            let attempt =
+                DeliveryAttempt { shard: self.shard, job, lease: Arc::clone(&lease), body };
+            jobs.push(ActiveJob::new(attempt, claim, self.finished.clone(), message_jobs));
         }
         queue_journal::admit_claimed(&self.shared, &self.dispatcher, jobs);
     }
@@ -262,10 +246,7 @@ impl ShardQueueWorker {
         let lease_ms = lease.as_millis() as u32;
         let (queue, client) = (&self.shared.queue, self.shared.client);
         let sent = Instant::now();
-        let lost = match queue
-            .renew_claims(self.shard, client, claims.clone(), lease_ms)
-            .await
-        {
+        let lost = match queue.renew_claims(self.shard, client, claims.clone(), lease_ms).await {
             Ok(lost) => lost,
             Err(error) => {
                 tracing::debug!(shard = %self.shard, %error, "cannot renew the leases on claimed delivery jobs");
@@ -293,17 +274,12 @@ impl ShardQueueWorker {
             let mut claims = Vec::with_capacity(some.len());
             let mut reports = Vec::with_capacity(some.len());
             for FinishedJob { claim, report } in some.drain(..) {
-                let others = report
-                    .as_ref()
-                    .map_or(0, |report| report.other_reports.len());
+                let others = report.as_ref().map_or(0, |report| report.other_reports.len());
                 claims.extend(std::iter::repeat_n((claim, report.is_none()), 1 + others));
                 reports.extend(report);
             }
             commit_reports(&*self.shared.queue, self.shard, reports).await;
-            let _active = ActiveJobsGuard {
-                shared: &self.shared,
-                jobs: claims.len(),
-            };
+            let _active = ActiveJobsGuard { shared: &self.shared, jobs: claims.len() };
             self.finish_claims(claims).await;
         }
     }

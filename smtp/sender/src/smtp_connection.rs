@@ -235,10 +235,7 @@ impl SmtpConnection {
         let mut left: Vec<usize> = (0..results.len()).collect();
         while !left.is_empty() {
             let mut envelope = whole.clone();
-            envelope.recipients = left
-                .iter()
-                .map(|at| whole.recipients[*at].clone())
-                .collect();
+            envelope.recipients = left.iter().map(|at| whole.recipients[*at].clone()).collect();
             let spoken = match self.run_transaction(envelope, attempt).await {
                 Ok(spoken) => spoken,
                 Err(ended) => vec![Spoken::NotSent(ended); left.len()],
@@ -287,10 +284,9 @@ impl SmtpConnection {
                 _ => Err(self.remote_status(&reply)),
             },
             Some(Spoken::NotSent(ended)) => Err(disconnect_status(&self.remote, &ended)),
-            _ => Err(DeliveryDiagnostic::local(
-                "4.5.0",
-                "cannot send RCPT to verify the recipient",
-            )),
+            _ => {
+                Err(DeliveryDiagnostic::local("4.5.0", "cannot send RCPT to verify the recipient"))
+            }
         }
     }
 
@@ -425,10 +421,9 @@ pub(crate) fn disconnect_status(remote: &str, ended: &DisconnectReason) -> Deliv
         | DisconnectReason::ServiceClosing(reply)
         | DisconnectReason::MessageRefusedEarly(reply) => by(reply),
         // RFC 3463 §3.8, X.7.1 and X.7.8: delivery not authorised, credentials.
-        DisconnectReason::LoginRefused(reply) => DeliveryDiagnostic {
-            status: "4.7.8".to_owned(),
-            ..by(reply)
-        },
+        DisconnectReason::LoginRefused(reply) => {
+            DeliveryDiagnostic { status: "4.7.8".to_owned(), ..by(reply) }
+        }
         DisconnectReason::TlsUnavailable(_) | DisconnectReason::LoginUnavailable => {
             local_status(remote, "4.7.10", ended)
         }
@@ -487,35 +482,22 @@ pub(crate) fn envelope<'a>(
             failure: notify.failure,
             delay: notify.delay,
         }),
-        original: to
-            .original_recipient
-            .as_ref()
-            .map(|(kind, address)| OriginalRecipient {
-                address_type: kind.clone(),
-                address: address.clone(),
-            }),
+        original: to.original_recipient.as_ref().map(|(kind, address)| OriginalRecipient {
+            address_type: kind.clone(),
+            address: address.clone(),
+        }),
     };
     SmtpEnvelope {
-        body: if of.requirements.eight_bit {
-            BodyType::EightBitMime
-        } else {
-            BodyType::SevenBit
-        },
+        body: if of.requirements.eight_bit { BodyType::EightBitMime } else { BodyType::SevenBit },
         smtputf8: of.requirements.smtputf8,
         require_tls: of.requirements.require_tls,
-        ret: of.return_full.map(|full| {
-            if full {
-                RetParameter::Full
-            } else {
-                RetParameter::Headers
-            }
-        }),
+        ret: of.return_full.map(
+            |full| {
+                if full { RetParameter::Full } else { RetParameter::Headers }
+            },
+        ),
         envid: of.envid.clone(),
-        ..SmtpEnvelope::new(
-            of.reverse_path.clone(),
-            recipients.map(recipient).collect(),
-            size,
-        )
+        ..SmtpEnvelope::new(of.reverse_path.clone(), recipients.map(recipient).collect(), size)
     }
 }
 

@@ -95,10 +95,7 @@ pub(crate) fn encode_sender(
 /// Builds an SRS address with its hash. `None` if it exceeds the maximum length of a local part.
 fn signed_address(key: &SrsKey, kind: &str, rest: &str, domain: &Domain) -> Option<Address> {
     let local = format!("SRS{kind}={}={rest}", hash(key, kind, rest));
-    Some(Address {
-        local: quoted(&local)?,
-        domain: domain.clone(),
-    })
+    Some(Address { local: quoted(&local)?, domain: domain.clone() })
 }
 
 /// Decodes a local SRS address. Returns `None` if this cluster did not generate it, or if it has
@@ -150,10 +147,7 @@ pub(crate) fn claimed_sender(address: &Address) -> Option<Address> {
     // Hash, day, domain, local part.
     let mut dependencies = rest.splitn(4, '=').skip(2);
     let (domain, local) = (dependencies.next()?, dependencies.next()?);
-    Some(Address {
-        local: quoted(local)?,
-        domain: Domain::parse_lenient(domain).ok()?,
-    })
+    Some(Address { local: quoted(local)?, domain: Domain::parse_lenient(domain).ok()? })
 }
 
 /// Splits off the `SRS0` or `SRS1` prefix. The rest includes its separator, because other
@@ -178,9 +172,7 @@ fn after_hash(rest: &str) -> Option<&str> {
 fn quoted(local: &str) -> Option<LocalPart> {
     let escaped = || local.replace('\\', "\\\\").replace('"', "\\\"");
     let parsed = LocalPart::parse(local);
-    parsed
-        .or_else(|_| LocalPart::parse(&format!("\"{}\"", escaped())))
-        .ok()
+    parsed.or_else(|_| LocalPart::parse(&format!("\"{}\"", escaped()))).ok()
 }
 
 fn digest(key: &SrsKey, kind: &str, text: &str) -> blake3::Hash {
@@ -220,9 +212,7 @@ fn stamp(now: Timestamp) -> String {
 
 fn is_recent(stamp: &str, now: Timestamp) -> bool {
     let digit = |letter: u8| {
-        let at = ALPHABET
-            .iter()
-            .position(|known| *known == letter.to_ascii_lowercase());
+        let at = ALPHABET.iter().position(|known| *known == letter.to_ascii_lowercase());
         at.map(|at| at as u64)
     };
     let &[high, low] = stamp.as_bytes() else {
@@ -266,10 +256,7 @@ mod tests {
         let named = |text: &str| claimed_sender(&Address::parse(text).unwrap());
         let sender = Address::parse("joe@client.test").ok();
         assert_eq!(named("SRS0=abcdef=ab=client.test=joe@ours.test"), sender);
-        assert_eq!(
-            named("SRS1=abcdef=first.test==gggg=tt=client.test=joe@ours.test"),
-            sender
-        );
+        assert_eq!(named("SRS1=abcdef=first.test==gggg=tt=client.test=joe@ours.test"), sender);
         assert_eq!(named("SRS0=abcdef=ab==abcdefghijklmnop@ours.test"), None);
         assert_eq!(named("joe@client.test"), None);
     }
@@ -285,10 +272,7 @@ mod tests {
             "a..b@phone.test",
         ] {
             let ours = written(sender);
-            assert!(
-                is_srs_address(&ours) && ours.domain.as_str() == "example.test",
-                "{ours}"
-            );
+            assert!(is_srs_address(&ours) && ours.domain.as_str() == "example.test", "{ours}");
             let back = decode_sender(&[key(1)], &ours, NOW);
             assert_eq!(back, Some(DecodedSender::Inline(address(sender))), "{ours}");
         }
@@ -302,10 +286,7 @@ mod tests {
     fn no_address_grows_with_each_forward() {
         let first = "SRS0=gggg=tt=remote.test=a@first.test";
         let ours = written(first);
-        assert!(
-            ours.to_string()
-                .ends_with("=first.test==gggg=tt=remote.test=a@example.test")
-        );
+        assert!(ours.to_string().ends_with("=first.test==gggg=tt=remote.test=a@example.test"));
         let back = Some(DecodedSender::Inline(address(first)));
         assert_eq!(decode_sender(&[key(1)], &ours, NOW), back);
         // From a second forwarder, the report still goes to the first one.
@@ -328,11 +309,7 @@ mod tests {
             "SRS1=a=b=c@example.test".to_owned(),
             "user@example.test".to_owned(),
         ] {
-            assert_eq!(
-                decode_sender(&[key(1)], &address(&forged), NOW),
-                None,
-                "{forged}"
-            );
+            assert_eq!(decode_sender(&[key(1)], &address(&forged), NOW), None, "{forged}");
         }
     }
 

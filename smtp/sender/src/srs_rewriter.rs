@@ -45,11 +45,7 @@ pub struct SrsRewriter {
 impl SrsRewriter {
     /// Creates a rewriter that reads the local domains and the SRS keys from the directory.
     pub fn new(directory: Arc<dyn AccountDirectory>, tables: Arc<dyn SharedTables>) -> SrsRewriter {
-        SrsRewriter {
-            directory,
-            tables,
-            keys: Mutex::default(),
-        }
+        SrsRewriter { directory, tables, keys: Mutex::default() }
     }
 
     /// Returns the cluster-wide tables, which hold senders too long for an SRS address.

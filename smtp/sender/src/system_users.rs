@@ -39,9 +39,7 @@ pub fn is_program_account(account: AccountId) -> bool {
 /// True for a standard system user or role address.
 pub fn is_system_user(local: &LocalPart) -> bool {
     let local = local.as_str();
-    SYSTEM_USERS
-        .iter()
-        .any(|name| name.eq_ignore_ascii_case(local))
+    SYSTEM_USERS.iter().any(|name| name.eq_ignore_ascii_case(local))
 }
 
 /// Resolves the address that receives the mail of system users, which may be remote.

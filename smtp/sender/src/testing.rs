@@ -40,9 +40,7 @@ pub(crate) fn settings() -> QueueRunnerSettings {
 /// Parses the bodies of `[[outgoing.route]]` tables.
 pub(crate) fn routes(tables: &[&str]) -> Vec<mailrook_config::MailRouteConfig> {
     let least = "hostname = 'mx.example.test'\n[[tls.certificate]]\nchain = 'a'\nkey = 'b'";
-    let text = [&[least][..], tables]
-        .concat()
-        .join("\n[[outgoing.route]]\n");
+    let text = [&[least][..], tables].concat().join("\n[[outgoing.route]]\n");
     let config = mailrook_config::Config::parse(&text, std::path::Path::new("/etc/m.toml"));
     config.expect("a test's routes").outgoing.route
 }
@@ -78,10 +76,7 @@ pub(crate) fn recipient(text: &str) -> QueuedRecipient {
 pub(crate) fn job(recipients: u32) -> ClaimedDeliveryJob {
     let of = |n| (n, recipient(&format!("r{n}@remote.test")));
     ClaimedDeliveryJob {
-        id: DeliveryJobId {
-            message: QueuedMessageId(1),
-            number: 0,
-        },
+        id: DeliveryJobId { message: QueuedMessageId(1), number: 0 },
         destination: domain("remote.test"),
         envelope: envelope(),
         hash: BlobHash([0; 32]),

@@ -39,13 +39,7 @@ async fn what_is_queued_is_sent_and_gone() {
     let mut taken = rig.remotes.delivered.lock().clone();
     taken.sort();
     let text = b"Received: here\r\nSubject: x\r\n\r\ntext\r\n".to_vec();
-    assert_eq!(
-        taken,
-        [
-            ("a@one.test".to_owned(), text.clone()),
-            ("b@two.test".to_owned(), text)
-        ]
-    );
+    assert_eq!(taken, [("a@one.test".to_owned(), text.clone()), ("b@two.test".to_owned(), text)]);
 }
 
 #[tokio::test]
@@ -80,8 +74,7 @@ async fn what_is_queued_here_goes_at_once() {
 #[tokio::test]
 async fn a_failure_is_reported_to_the_sender_in_the_same_way() {
     let rig = Rig::new();
-    rig.remotes
-        .set_behaviour("remote.test", RemoteBehaviour::Refuses);
+    rig.remotes.set_behaviour("remote.test", RemoteBehaviour::Refuses);
     rig.queue(&["nobody@remote.test"]).await;
     let (_runner, _) = rig.runner(100);
     rig.until_empty().await;
@@ -105,10 +98,7 @@ async fn a_failure_is_reported_to_the_sender_in_the_same_way() {
 async fn failures_of_one_message_make_one_report() {
     let rig = Rig::new();
     let to: Vec<String> = (1..7).map(|n| format!("a@dead{n}.test")).collect();
-    to.iter().for_each(|to| {
-        rig.remotes
-            .set_behaviour(&to[2..], RemoteBehaviour::Refuses)
-    });
+    to.iter().for_each(|to| rig.remotes.set_behaviour(&to[2..], RemoteBehaviour::Refuses));
     let to: Vec<&str> = to.iter().map(String::as_str).collect();
     rig.queue(&to).await;
     let (runner, _) = rig.runner(100);
@@ -131,8 +121,7 @@ async fn a_lost_answer_doubles_no_report() {
     for name in ["one.test", "two.test", "three.test"] {
         rig.remotes.set_behaviour(name, RemoteBehaviour::Refuses);
     }
-    rig.queue(&["a@one.test", "b@two.test", "c@three.test"])
-        .await;
+    rig.queue(&["a@one.test", "b@two.test", "c@three.test"]).await;
     let queue = Arc::new(FaultyQueue {
         store: rig.store.connect_process(),
         fault: QueueFault::LostResponses,
@@ -148,8 +137,7 @@ async fn a_lost_answer_doubles_no_report() {
 async fn a_delay_is_told_once_for_all_destinations() {
     let rig = Rig::new();
     for name in ["one.test", "two.test"] {
-        rig.remotes
-            .set_behaviour(name, RemoteBehaviour::Unreachable);
+        rig.remotes.set_behaviour(name, RemoteBehaviour::Unreachable);
     }
     let mut mail = rig.mail(&["a@one.test", "b@two.test"]);
     let five_hours = Duration::from_secs(5 * 3_600).as_millis() as i64;
@@ -164,10 +152,7 @@ async fn a_delay_is_told_once_for_all_destinations() {
         jobs.iter().filter(|job| job.attempts == 1).count() == 2
     })
     .await;
-    rig.until("the report is delivered", async || {
-        !rig.remotes.delivered().is_empty()
-    })
-    .await;
+    rig.until("the report is delivered", async || !rig.remotes.delivered().is_empty()).await;
     sleep(Duration::from_millis(200)).await;
     let taken = rig.remotes.delivered.lock().clone();
     let [(_, report)] = &taken[..] else {
@@ -184,8 +169,7 @@ async fn a_delay_is_told_once_for_all_destinations() {
 #[tokio::test]
 async fn older_mail_goes_once_its_destination_is_back() {
     let rig = Rig::new();
-    rig.remotes
-        .set_behaviour("remote.test", RemoteBehaviour::Unreachable);
+    rig.remotes.set_behaviour("remote.test", RemoteBehaviour::Unreachable);
     rig.queue(&["old@remote.test"]).await;
     let mut settings = settings();
     settings.unreachable_retry_delay = Duration::from_millis(100);
@@ -195,29 +179,20 @@ async fn older_mail_goes_once_its_destination_is_back() {
         jobs.iter().any(|job| job.attempts == 1)
     })
     .await;
-    rig.remotes
-        .set_behaviour("remote.test", RemoteBehaviour::Accepts);
+    rig.remotes.set_behaviour("remote.test", RemoteBehaviour::Accepts);
     rig.queue(&["new@remote.test"]).await;
     rig.until_empty().await;
-    assert_eq!(
-        rig.remotes.delivered(),
-        ["new@remote.test", "old@remote.test"]
-    );
+    assert_eq!(rig.remotes.delivered(), ["new@remote.test", "old@remote.test"]);
 }
 
 #[tokio::test]
 async fn failed_bounce_is_not_reported_and_its_original_is_held() {
     let rig = Rig::new();
-    rig.remotes
-        .set_behaviour("remote.test", RemoteBehaviour::Refuses);
-    rig.remotes
-        .set_behaviour("example.test", RemoteBehaviour::Refuses);
+    rig.remotes.set_behaviour("remote.test", RemoteBehaviour::Refuses);
+    rig.remotes.set_behaviour("example.test", RemoteBehaviour::Refuses);
     rig.queue(&["nobody@remote.test"]).await;
     let (runner, _) = rig.runner(100);
-    rig.until("the original is held", async || {
-        rig.summary().await.held == 1
-    })
-    .await;
+    rig.until("the original is held", async || rig.summary().await.held == 1).await;
     let (jobs, _) = rig.store.list_jobs(SHARD, None, None, 10).await.unwrap();
     let [job] = &jobs[..] else {
         panic!("only the original: {jobs:?}");
@@ -249,10 +224,8 @@ async fn a_connection_that_was_refused_is_not_the_last() {
     let rig = Rig::new();
     let gate = Arc::new(Semaphore::new(0));
     let slow = RemoteBehaviour::Waits(Arc::clone(&gate));
-    let settings = QueueRunnerSettings {
-        unreachable_retry_delay: Duration::from_millis(200),
-        ..settings()
-    };
+    let settings =
+        QueueRunnerSettings { unreachable_retry_delay: Duration::from_millis(200), ..settings() };
     let (_runner, _) = rig.runner_with(100, settings);
     let opened = async |count| {
         rig.queue(&["a@one.test"]).await;
@@ -261,8 +234,7 @@ async fn a_connection_that_was_refused_is_not_the_last() {
     };
     rig.remotes.set_behaviour("one.test", slow.clone());
     opened(1).await;
-    rig.remotes
-        .set_behaviour("one.test", RemoteBehaviour::Unreachable);
+    rig.remotes.set_behaviour("one.test", RemoteBehaviour::Unreachable);
     opened(2).await;
     rig.remotes.set_behaviour("one.test", slow);
     sleep(Duration::from_millis(300)).await;
@@ -275,34 +247,20 @@ async fn a_connection_that_was_refused_is_not_the_last() {
 async fn another_goes_on_when_one_dies() {
     let rig = Rig::new();
     let gate = Arc::new(Semaphore::new(0));
-    rig.remotes
-        .set_behaviour("one.test", RemoteBehaviour::Waits(Arc::clone(&gate)));
+    rig.remotes.set_behaviour("one.test", RemoteBehaviour::Waits(Arc::clone(&gate)));
     let (dying, store) = rig.runner(100);
     rig.queue(&["a@one.test"]).await;
-    rig.until("it is under way", async || {
-        dying.handle().active_jobs() == 1
-    })
-    .await;
+    rig.until("it is under way", async || dying.handle().active_jobs() == 1).await;
     let (_other, _) = rig.runner(200);
     sleep(Duration::from_secs(3)).await;
-    assert_eq!(
-        rig.remotes.opened.load(Ordering::Relaxed),
-        1,
-        "it lives, and has it"
-    );
+    assert_eq!(rig.remotes.opened.load(Ordering::Relaxed), 1, "it lives, and has it");
     // The store cannot be reached, but the remote can.
     store.set_reachable(false);
-    rig.until("the other has it", async || {
-        rig.remotes.opened.load(Ordering::Relaxed) == 2
-    })
-    .await;
+    rig.until("the other has it", async || rig.remotes.opened.load(Ordering::Relaxed) == 2).await;
     // Both could send now, but only the one with the lease does.
     gate.add_permits(2);
     rig.until_empty().await;
-    rig.until("the first has looked", async || {
-        rig.remotes.lost.load(Ordering::Relaxed) == 1
-    })
-    .await;
+    rig.until("the first has looked", async || rig.remotes.lost.load(Ordering::Relaxed) == 1).await;
     assert_eq!(rig.remotes.delivered(), ["a@one.test"]);
 }
 
@@ -310,22 +268,14 @@ async fn another_goes_on_when_one_dies() {
 async fn what_a_remote_took_is_reported_until_the_store_knows() {
     let rig = Rig::new();
     let gate = Arc::new(Semaphore::new(0));
-    rig.remotes
-        .set_behaviour("one.test", RemoteBehaviour::Waits(Arc::clone(&gate)));
+    rig.remotes.set_behaviour("one.test", RemoteBehaviour::Waits(Arc::clone(&gate)));
     let (runner, store) = rig.runner(100);
     rig.queue(&["a@one.test"]).await;
-    rig.until("it is under way", async || {
-        runner.handle().active_jobs() == 1
-    })
-    .await;
+    rig.until("it is under way", async || runner.handle().active_jobs() == 1).await;
     // Disconnected before the remote has it; the lease was checked while it was valid.
-    rig.remotes
-        .disconnected_after_delivery
-        .lock()
-        .replace(store.clone());
+    rig.remotes.disconnected_after_delivery.lock().replace(store.clone());
     gate.add_permits(1);
-    rig.until("it is taken", async || !rig.remotes.delivered().is_empty())
-        .await;
+    rig.until("it is taken", async || !rig.remotes.delivered().is_empty()).await;
     sleep(Duration::from_millis(700)).await;
     store.set_reachable(true);
     rig.until_empty().await;
@@ -335,33 +285,23 @@ async fn what_a_remote_took_is_reported_until_the_store_knows() {
 #[tokio::test]
 async fn a_destination_out_of_reach_rests_with_all_its_mail() {
     let rig = Rig::new();
-    rig.remotes
-        .set_behaviour("one.test", RemoteBehaviour::Unreachable);
+    rig.remotes.set_behaviour("one.test", RemoteBehaviour::Unreachable);
     for n in 0..20 {
         rig.queue(&[&format!("u{n}@one.test")]).await;
     }
     rig.queue(&["a@two.test"]).await;
     let (runner, _) = rig.runner(100);
-    rig.until("the other is served", async || {
-        rig.remotes.delivered() == ["a@two.test"]
-    })
-    .await;
+    rig.until("the other is served", async || rig.remotes.delivered() == ["a@two.test"]).await;
     rig.until("it rests", async || {
         let summary = rig.summary().await;
-        let rests = summary
-            .destinations
-            .iter()
-            .all(|of| of.backoff_until.is_some() && of.claimed == 0);
+        let rests =
+            summary.destinations.iter().all(|of| of.backoff_until.is_some() && of.claimed == 0);
         rests && summary.jobs == 20 && runner.handle().active_jobs() == 0
     })
     .await;
     let opened = rig.remotes.opened.load(Ordering::Relaxed);
     sleep(Duration::from_secs(1)).await;
-    assert_eq!(
-        rig.remotes.opened.load(Ordering::Relaxed),
-        opened,
-        "it is left alone"
-    );
+    assert_eq!(rig.remotes.opened.load(Ordering::Relaxed), opened, "it is left alone");
     let (jobs, _) = rig.store.list_jobs(SHARD, None, None, 100).await.unwrap();
     let told = |job: &&DeliveryJobInfo| {
         job.recipients[0].last_diagnostic.as_deref() == Some("no answer (4.4.1)")
@@ -374,8 +314,7 @@ async fn a_destination_out_of_reach_rests_with_all_its_mail() {
 #[tokio::test]
 async fn a_fault_of_the_transport_costs_one_attempt() {
     let rig = Rig::new();
-    rig.remotes
-        .set_behaviour("one.test", RemoteBehaviour::Broken);
+    rig.remotes.set_behaviour("one.test", RemoteBehaviour::Broken);
     rig.queue(&["a@one.test"]).await;
     let settings = QueueRunnerSettings {
         retry_schedule: RetrySchedule::new(vec![Duration::from_secs(2)]).unwrap(),
@@ -387,8 +326,7 @@ async fn a_fault_of_the_transport_costs_one_attempt() {
         jobs[0].attempts == 1
     })
     .await;
-    rig.remotes
-        .set_behaviour("one.test", RemoteBehaviour::Accepts);
+    rig.remotes.set_behaviour("one.test", RemoteBehaviour::Accepts);
     rig.until_empty().await;
     assert_eq!(runner.handle().active_jobs(), 0);
 }
@@ -411,29 +349,21 @@ async fn shard_worker_that_panics_runs_again_and_delivers_its_mail() {
     let jobs = job_statuses();
     let worker = jobs.iter().find(|job| job.name == "queue-shard-worker");
     assert_eq!(worker.map(|job| job.crashes), Some(1));
-    rig.until("no job is active", async || {
-        runner.handle().active_jobs() == 0
-    })
-    .await;
+    rig.until("no job is active", async || runner.handle().active_jobs() == 0).await;
 }
 
 #[tokio::test]
 async fn a_runner_that_stops_gives_back_what_it_has() {
     let rig = Rig::new();
-    rig.remotes
-        .set_behaviour("one.test", RemoteBehaviour::Defers);
+    rig.remotes.set_behaviour("one.test", RemoteBehaviour::Defers);
     let gate = Arc::new(Semaphore::new(0));
-    rig.remotes
-        .set_behaviour("two.test", RemoteBehaviour::Waits(Arc::clone(&gate)));
+    rig.remotes.set_behaviour("two.test", RemoteBehaviour::Waits(Arc::clone(&gate)));
     let mut settings = settings();
     settings.outgoing.connections_per_destination = 1;
     let (runner, _) = rig.runner_with(100, settings);
     rig.queue(&["a@two.test"]).await;
     rig.queue(&["b@two.test"]).await;
-    rig.until("both are in hand", async || {
-        runner.handle().active_jobs() == 2
-    })
-    .await;
+    rig.until("both are in hand", async || runner.handle().active_jobs() == 2).await;
     let stopping = tokio::spawn(runner.stop(Duration::from_secs(10)));
     sleep(Duration::from_millis(100)).await;
     gate.add_permits(1);
@@ -447,17 +377,14 @@ async fn a_runner_that_stops_gives_back_what_it_has() {
 async fn what_comes_while_a_runner_stops_goes_back_too() {
     let rig = Rig::new();
     let gate = Arc::new(Semaphore::new(0));
-    rig.remotes
-        .set_behaviour("two.test", RemoteBehaviour::Waits(Arc::clone(&gate)));
+    rig.remotes.set_behaviour("two.test", RemoteBehaviour::Waits(Arc::clone(&gate)));
     let (runner, _) = rig.runner(100);
     let handle = runner.handle();
     rig.queue(&["a@two.test"]).await;
-    rig.until("it is under way", async || handle.active_jobs() == 1)
-        .await;
+    rig.until("it is under way", async || handle.active_jobs() == 1).await;
     let (request, asked) = (handle.claim_request(), Instant::now());
     let stopping = tokio::spawn(runner.stop(Duration::from_secs(60)));
-    rig.until("it stops", async || handle.claim_request().is_none())
-        .await;
+    rig.until("it stops", async || handle.claim_request().is_none()).await;
     // The answer to an earlier request.
     let queued = rig.store.enqueue(rig.mail(&["a@one.test"]), None, request);
     let claimed = queued.await.unwrap().claimed.unwrap();
@@ -521,8 +448,7 @@ impl crate::DsnSigner for LengthSigner {
 async fn a_bounce_is_signed_and_survives_missing_keys() {
     for has_keys in [true, false] {
         let rig = Rig::new();
-        rig.remotes
-            .set_behaviour("remote.test", RemoteBehaviour::Refuses);
+        rig.remotes.set_behaviour("remote.test", RemoteBehaviour::Refuses);
         rig.queue(&["nobody@remote.test"]).await;
         let settings = QueueRunnerSettings {
             dsn_signer: Some(Arc::new(LengthSigner { has_keys })),

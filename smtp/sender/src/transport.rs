@@ -78,9 +78,7 @@ pub enum UnreachableDestination {
 /// True if the job names a local account by ID or awaits a postmaster, which makes it local
 /// whatever its destination. A removed domain's next host must not get the site's mail.
 pub(crate) fn has_local_target(job: &ClaimedDeliveryJob) -> bool {
-    job.recipients
-        .iter()
-        .any(|(_, to)| to.target.is_some() || awaits_postmaster(to))
+    job.recipients.iter().any(|(_, to)| to.target.is_some() || awaits_postmaster(to))
 }
 
 /// Job that is being delivered.

@@ -36,12 +36,7 @@ mod tests {
     #[test]
     fn stored_vacancy_is_recognised_but_no_quotation_of_it() {
         let stored = "postmaster@a.test has no recipient, and needs an alias (4.3.5)";
-        for prefix in [
-            "",
-            "mx.test said: 451 ",
-            "mx.test said: 354 ",
-            "back end old: ",
-        ] {
+        for prefix in ["", "mx.test said: 451 ", "mx.test said: 354 ", "back end old: "] {
             let mut to = recipient("postmaster@a.test");
             to.last_diagnostic = Some(format!("{prefix}{stored}"));
             assert_eq!(awaits_postmaster(&to), prefix.is_empty(), "{prefix}");

@@ -55,10 +55,7 @@ impl SpoolNotice<'_> {
             to,
             BOUNCE_SUBJECT,
             &text,
-            Some((
-                "text/rfc822-headers",
-                truncate_to_fields(message, RETURNED_HEADER_MAX),
-            )),
+            Some(("text/rfc822-headers", truncate_to_fields(message, RETURNED_HEADER_MAX))),
         )
     }
 
@@ -88,27 +85,17 @@ impl SpoolNotice<'_> {
         text: &str,
         attachment: Option<(&str, &[u8])>,
     ) -> SpooledMail {
-        let SpoolNotice {
-            hostname,
-            domain,
-            name,
-            ..
-        } = self;
+        let SpoolNotice { hostname, domain, name, .. } = self;
         // Use a digest as the boundary, because content cannot contain its own digest.
         let mut digest = blake3::Hasher::new();
-        digest
-            .update(text.as_bytes())
-            .update(attachment.unwrap_or_default().1);
+        digest.update(text.as_bytes()).update(attachment.unwrap_or_default().1);
         let boundary = digest.finalize().to_hex();
         let part = |kind: &str, content| {
             MimePart::raw(content)
                 .header("Content-Type", Raw::new(kind.to_owned()))
                 .header("Content-Transfer-Encoding", Raw::new("8bit"))
         };
-        let mut parts = vec![part(
-            "text/plain; charset=utf-8",
-            BodyPart::from(text.as_bytes()),
-        )];
+        let mut parts = vec![part("text/plain; charset=utf-8", BodyPart::from(text.as_bytes()))];
         parts.extend(attachment.map(|(kind, content)| part(kind, content.into())));
         let mut message = format!(
             "From: Mail server <MAILER-DAEMON@{domain}>\r\nTo: {to}\r\nSubject: {subject}\r\n\
@@ -116,16 +103,10 @@ impl SpoolNotice<'_> {
             to = to.replace(char::is_control, ""),
         )
         .into_bytes();
-        part(
-            &format!("multipart/mixed; boundary=\"{boundary}\""),
-            parts.into(),
-        )
-        .write_part(&mut message);
-        let envelope = SpoolEnvelope {
-            version: 1,
-            to: vec![to.to_owned()],
-            ..SpoolEnvelope::default()
-        };
+        part(&format!("multipart/mixed; boundary=\"{boundary}\""), parts.into())
+            .write_part(&mut message);
+        let envelope =
+            SpoolEnvelope { version: 1, to: vec![to.to_owned()], ..SpoolEnvelope::default() };
         SpooledMail { envelope, message }
     }
 }

@@ -235,9 +235,7 @@ impl SpoolPickup {
             let mut folders = folders.iter();
             folders.any(|(_, mails)| mails.binary_search(name).is_ok())
         };
-        self.waiting
-            .lock()
-            .retain(|(of, name), _| *of != uid || is_there(name));
+        self.waiting.lock().retain(|(of, name), _| *of != uid || is_there(name));
         for (user, mails) in folders {
             self.take_all(&user, mails).await;
         }
@@ -298,11 +296,7 @@ impl SpoolPickup {
             Err(error) => return Err(error.to_string()),
         };
         let permit = Arc::new(self.permit(user.uid, &mail).await?);
-        let written = Timestamp(
-            name.get(..14)
-                .and_then(|ms| ms.parse().ok())
-                .unwrap_or_default(),
-        );
+        let written = Timestamp(name.get(..14).and_then(|ms| ms.parse().ok()).unwrap_or_default());
         let hostname = &self.hostname;
         let mut trace = format!(
             "Received: by {hostname} (sendmail, from uid {})\r\n\tid {name};\r\n\t{}\r\n",
@@ -333,12 +327,7 @@ impl SpoolPickup {
             ?failures,
             "sendmail message accepted"
         );
-        let notice = SpoolNotice {
-            hostname,
-            domain: &permit.domain,
-            name,
-            results: &failures,
-        };
+        let notice = SpoolNotice { hostname, domain: &permit.domain, name, results: &failures };
         let is_delivered = session.is_some();
         let (notified, is_kept) = if mail.envelope.verify_only {
             let write = |to: &str| notice.verification(to);
@@ -347,8 +336,7 @@ impl SpoolPickup {
         } else if failures.is_empty() {
             (None, false)
         } else {
-            self.bounce(&permit, &mail, user.uid, &notice, is_delivered)
-                .await?
+            self.bounce(&permit, &mail, user.uid, &notice, is_delivered).await?
         };
         if is_kept {
             let path = self.failed_path(user.uid, name);
@@ -364,9 +352,7 @@ impl SpoolPickup {
     }
 
     fn failed_path(&self, uid: u32, name: &str) -> PathBuf {
-        self.local
-            .spool
-            .join(format!("{uid}/{name}{}", spool::FAILED_SUFFIX))
+        self.local.spool.join(format!("{uid}/{name}{}", spool::FAILED_SUFFIX))
     }
 
     /// Builds the relay permission with the sender addresses that a local user may use. Only local
@@ -375,9 +361,7 @@ impl SpoolPickup {
         let domain = local_domain(&*self.directory, &self.hostname).await?;
         let authors = mailrook_mime::parse_header_fields(&mail.message)
             .filter(|field| {
-                ["From", "Sender", "Resent-From"]
-                    .iter()
-                    .any(|name| field.has_name(name))
+                ["From", "Sender", "Resent-From"].iter().any(|name| field.has_name(name))
             })
             .flat_map(|field| mailrook_mime::parse_address_list(field.value))
             .filter_map(|author| {
@@ -385,10 +369,7 @@ impl SpoolPickup {
             });
         let sender = mail.envelope.from.rsplit_once('@');
         let sender = sender.and_then(|(_, domain)| Domain::parse(domain).ok());
-        let mut named: Vec<Domain> = sender
-            .into_iter()
-            .chain(authors.take(AUTHORS_MAX))
-            .collect();
+        let mut named: Vec<Domain> = sender.into_iter().chain(authors.take(AUTHORS_MAX)).collect();
         named.sort_unstable();
         named.dedup();
         let mut senders = self.local.senders.clone();
@@ -515,10 +496,7 @@ impl SpoolPickup {
             match self.send(permit, &notice, "").await? {
                 PickupOutcome::Taken(session, _) => return Ok(Some((session, to))),
                 PickupOutcome::Refused(why) => {
-                    info!(
-                        uid,
-                        to, why, "the notification for a sendmail message was rejected"
-                    )
+                    info!(uid, to, why, "the notification for a sendmail message was rejected")
                 }
             }
         }
@@ -564,16 +542,9 @@ impl LocalSmtpClient {
         let hello = "EHLO localhost".to_owned();
         let dsn = &envelope.dsn;
         let ret = if dsn.headers_only { "HDRS" } else { "FULL" };
-        let envid = dsn
-            .envid
-            .as_ref()
-            .map(|id| format!(" ENVID={id}"))
-            .unwrap_or_default();
-        let notify = dsn
-            .notify
-            .as_ref()
-            .map(|events| format!(" NOTIFY={events}"))
-            .unwrap_or_default();
+        let envid = dsn.envid.as_ref().map(|id| format!(" ENVID={id}")).unwrap_or_default();
+        let notify =
+            dsn.notify.as_ref().map(|events| format!(" NOTIFY={events}")).unwrap_or_default();
         let from = format!(
             "MAIL FROM:<{}> SIZE={size} BODY=8BITMIME RET={ret}{envid}{extension}",
             envelope.from
@@ -602,10 +573,7 @@ impl LocalSmtpClient {
             return Ok(Ok(failures));
         }
         if failures.len() == envelope.to.len() {
-            return Ok(Err(format!(
-                "550 all recipients were rejected: {}",
-                failures.join("; ")
-            )));
+            return Ok(Err(format!("550 all recipients were rejected: {}", failures.join("; "))));
         }
         let reply = self.ask("DATA").await?;
         if !reply.starts_with('3') {
@@ -619,11 +587,7 @@ impl LocalSmtpClient {
             }
             stream.write_all(line).await?;
         }
-        let end = if message.ends_with(b"\r\n") {
-            "."
-        } else {
-            "\r\n."
-        };
+        let end = if message.ends_with(b"\r\n") { "." } else { "\r\n." };
         let reply = self.ask(end).await?;
         Ok(match reply.starts_with('2') {
             true => Ok(failures),
@@ -636,10 +600,7 @@ impl LocalSmtpClient {
         if line.trim_start_matches("\r\n").contains(char::is_control) {
             return Ok("501 5.1.3 an address contains control characters".to_owned());
         }
-        self.0
-            .get_mut()
-            .write_all(format!("{line}\r\n").as_bytes())
-            .await?;
+        self.0.get_mut().write_all(format!("{line}\r\n").as_bytes()).await?;
         read_reply(&mut self.0).await
     }
 

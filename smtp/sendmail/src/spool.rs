@@ -98,9 +98,7 @@ pub struct DsnOptions {
 impl DsnOptions {
     /// True unless the sender has turned bounces off.
     pub fn wants_bounce(&self) -> bool {
-        self.notify
-            .as_ref()
-            .is_none_or(|notify| notify.contains("FAILURE"))
+        self.notify.as_ref().is_none_or(|notify| notify.contains("FAILURE"))
     }
 }
 
@@ -177,10 +175,7 @@ fn has_only_spool_entries(spool: &File) -> io::Result<bool> {
 /// Writes a message to the spool. The message is on disk when this returns.
 pub fn put(spool: &Path, envelope: &SpoolEnvelope, message: &[&[u8]]) -> Result<(), SpoolError> {
     let folder = spool.join(geteuid().as_raw().to_string());
-    let at_fault = |error| SpoolError::Write {
-        path: folder.clone(),
-        error,
-    };
+    let at_fault = |error| SpoolError::Write { path: folder.clone(), error };
     // Without a umask, the modes below apply exactly.
     umask(Mode::empty());
     match DirBuilder::new().mode(0o770).create(&folder) {
@@ -252,11 +247,7 @@ fn write(folder: &Path, envelope: &SpoolEnvelope, message: &[&[u8]]) -> io::Resu
 
 fn write_file(path: &Path, envelope: &SpoolEnvelope, message: &[&[u8]]) -> io::Result<()> {
     let mut options = OpenOptions::new();
-    let mut file = options
-        .write(true)
-        .create_new(true)
-        .mode(0o640)
-        .open(path)?;
+    let mut file = options.write(true).create_new(true).mode(0o640).open(path)?;
     let mut line = serde_json::to_vec(envelope)?;
     line.push(b'\n');
     file.write_all(&line)?;
@@ -387,18 +378,12 @@ impl SpoolHealth {
         let is_overdue = |name: &&String| {
             let ms = name.get(..14).and_then(|ms| ms.parse().ok());
             let written = SystemTime::UNIX_EPOCH + Duration::from_millis(ms.unwrap_or_default());
-            now.duration_since(written)
-                .is_ok_and(|age| age > OVERDUE_AFTER)
+            now.duration_since(written).is_ok_and(|age| age > OVERDUE_AFTER)
         };
         for user in users(spool)? {
             // The check below reports unreadable directories.
             self.failed += user.failed_count().unwrap_or_default();
-            self.overdue += user
-                .mails()
-                .unwrap_or_default()
-                .iter()
-                .filter(is_overdue)
-                .count();
+            self.overdue += user.mails().unwrap_or_default().iter().filter(is_overdue).count();
         }
         for entry in fs::read_dir(spool)? {
             let entry = entry?;
@@ -508,9 +493,7 @@ impl UserSpoolFolder {
         let data = file.metadata()?;
         // A link to another user's file does not belong to this user.
         if !data.is_file() || data.uid() != self.uid || data.nlink() != 1 {
-            return Err(wrong(
-                "not a regular file with a single link owned by the user",
-            ));
+            return Err(wrong("not a regular file with a single link owned by the user"));
         }
         let whole_max = size_max + ENVELOPE_MAX as u64;
         let mut octets = Vec::new();
@@ -523,20 +506,12 @@ impl UserSpoolFolder {
             return Err(io::Error::other("the file was written by a newer version"));
         }
         octets.drain(..=line);
-        Ok(SpooledMail {
-            envelope,
-            message: octets,
-        })
+        Ok(SpooledMail { envelope, message: octets })
     }
 
     /// Renames a message file, so that it is kept but not picked up again.
     pub fn keep_as_failed(&self, name: &str) -> io::Result<()> {
-        renameat(
-            &self.folder,
-            name,
-            &self.folder,
-            format!("{name}{FAILED_SUFFIX}"),
-        )?;
+        renameat(&self.folder, name, &self.folder, format!("{name}{FAILED_SUFFIX}"))?;
         Ok(fsync(&self.folder)?)
     }
 
@@ -591,10 +566,7 @@ mod tests {
         let [user] = &users[..] else { panic!() };
         let mails = user.mails().unwrap();
         let read = user.read(&mails[0], 100).unwrap();
-        assert_eq!(
-            (read.envelope, &*read.message),
-            (envelope(), &b"A: 1\r\n\r\n"[..])
-        );
+        assert_eq!((read.envelope, &*read.message), (envelope(), &b"A: 1\r\n\r\n"[..]));
         user.remove(&mails[0]).unwrap();
         assert_eq!(user.mails().unwrap(), mails[1..]);
     }
@@ -609,11 +581,7 @@ mod tests {
         let name = user.mails().unwrap().remove(0);
         let own = spool.join(user.uid.to_string());
         let other = format!("{}0", &name[..30]);
-        let other = if other == name {
-            format!("{}1", &name[..30])
-        } else {
-            other
-        };
+        let other = if other == name { format!("{}1", &name[..30]) } else { other };
         fs::hard_link(own.join(&name), own.join(&other)).unwrap();
         let kind = |name: &str| user.read(name, 100).unwrap_err().kind();
         assert_eq!(kind(&name), io::ErrorKind::InvalidData);
@@ -659,10 +627,7 @@ mod tests {
     #[test]
     fn stored_envelopes_stay_readable() {
         let read = |line| serde_json::from_str::<SpoolEnvelope>(line).unwrap();
-        assert_eq!(
-            read(r#"{"version":1,"from":"root","to":["a@b.test"]}"#),
-            envelope()
-        );
+        assert_eq!(read(r#"{"version":1,"from":"root","to":["a@b.test"]}"#), envelope());
         let stored = r#"{"version":2,"from":"root","to":["a@b.test"],
             "dsn":{"notify":"NEVER","headers_only":true,"envid":"x"},"verify_only":true}"#;
         let expected = SpoolEnvelope {
@@ -708,10 +673,7 @@ mod tests {
         make(&spool, None).unwrap();
         put(&spool, &envelope(), &[b"x"]).unwrap();
         assert_eq!(SpoolHealth::read(&spool, now), SpoolHealth::default());
-        assert_eq!(
-            SpoolHealth::read(&spool, now + 2 * OVERDUE_AFTER).overdue,
-            1
-        );
+        assert_eq!(SpoolHealth::read(&spool, now + 2 * OVERDUE_AFTER).overdue, 1);
     }
 
     #[test]

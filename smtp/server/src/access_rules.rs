@@ -182,9 +182,7 @@ pub(crate) async fn check_recipient(
         for (address, account) in destinations {
             if account.is_some() && !state.domains.contains_key(&address.domain) {
                 let primary = directory.canonical_domain(&address.domain).await;
-                state
-                    .domains
-                    .insert(address.domain.clone(), primary.map_err(defer)?);
+                state.domains.insert(address.domain.clone(), primary.map_err(defer)?);
             }
         }
     }
@@ -255,11 +253,7 @@ pub(crate) fn rule_rejection(rule: &Rule) -> SmtpReply {
 
 /// Builds the reply "delivery not authorised, message refused" (RFC 3463 §3.8).
 pub(crate) fn rejection(text: String) -> SmtpReply {
-    SmtpReply::new(
-        ReplyCode::MailboxUnavailable550,
-        EnhancedCode::NOT_AUTHORISED,
-        text,
-    )
+    SmtpReply::new(ReplyCode::MailboxUnavailable550, EnhancedCode::NOT_AUTHORISED, text)
 }
 
 /// Addresses in the `From` fields of a message, as access rules match them.

@@ -107,9 +107,8 @@ impl AcknowledgementTracker {
     /// Deduplication keys of messages whose `250` the client may not have received.
     pub(crate) fn unconfirmed_keys(&self) -> Vec<DeduplicationKey> {
         let delivered = self.sent.iter().map(|confirmation| confirmation.key);
-        let mut keys: Vec<_> = delivered
-            .chain(self.sent_queued.iter().map(|confirmation| confirmation.key))
-            .collect();
+        let mut keys: Vec<_> =
+            delivered.chain(self.sent_queued.iter().map(|confirmation| confirmation.key)).collect();
         keys.sort_unstable();
         keys.dedup();
         keys
@@ -123,8 +122,7 @@ impl AcknowledgementTracker {
     /// Marks the confirmations as piggybacked on a delivery.
     pub(crate) fn mark_in_flight(&mut self) {
         if !self.confirmed.is_empty() {
-            self.in_flight
-                .push_back(std::mem::take(&mut self.confirmed));
+            self.in_flight.push_back(std::mem::take(&mut self.confirmed));
         }
         let is_much = |taken: &VecDeque<Vec<_>>| {
             taken.len() > IN_FLIGHT_DELIVERIES_MAX
@@ -184,10 +182,7 @@ impl ClosingSessions {
         for key in &keys {
             *undecided.entry(*key).or_default() += 1;
         }
-        ClosingSession {
-            of: Arc::clone(self),
-            keys,
-        }
+        ClosingSession { of: Arc::clone(self), keys }
     }
 
     /// Waits until no closing session is still checking a message with this deduplication key.
@@ -251,10 +246,7 @@ mod tests {
 
     fn queued() -> Vec<EnqueueAckConfirmation> {
         let key = DeduplicationKey([1; 32]);
-        vec![EnqueueAckConfirmation {
-            key,
-            transmission_id: 1,
-        }]
+        vec![EnqueueAckConfirmation { key, transmission_id: 1 }]
     }
 
     #[test]
@@ -279,10 +271,7 @@ mod tests {
             confirmations.mark_in_flight();
             confirmations.in_flight().len()
         };
-        assert_eq!(
-            deliver(IN_FLIGHT_RECIPIENTS_MAX + 5),
-            IN_FLIGHT_RECIPIENTS_MAX + 5
-        );
+        assert_eq!(deliver(IN_FLIGHT_RECIPIENTS_MAX + 5), IN_FLIGHT_RECIPIENTS_MAX + 5);
         assert_eq!(deliver(100), 100);
         assert_eq!(deliver(1), 101);
         for _ in 0..IN_FLIGHT_DELIVERIES_MAX {
@@ -301,10 +290,7 @@ mod tests {
         assert_eq!(confirmations.confirmed().len(), 1);
         confirmations.record_sent(one(), queued(), 7, None);
         assert_eq!(confirmations.confirm_by_lines(1_000), []);
-        assert_eq!(
-            confirmations.unconfirmed_keys(),
-            [DeduplicationKey([1; 32])]
-        );
+        assert_eq!(confirmations.unconfirmed_keys(), [DeduplicationKey([1; 32])]);
         // Everything before it was received, too.
         confirmations.record_sent(one(), queued(), 1_000, Some(b""));
         assert_eq!(confirmations.confirm_all().len(), 2);

@@ -22,10 +22,9 @@ pub(crate) fn auth_failure_reply(failure: LoginFailure) -> SmtpReply {
             (ReplyCode::AuthFailed535, EnhancedCode::BAD_CREDENTIALS)
         }
         LoginFailure::Malformed => (ReplyCode::ParameterError501, EnhancedCode::SYNTAX),
-        LoginFailure::NotOffered => (
-            ReplyCode::ParameterNotImplemented504,
-            EnhancedCode::INVALID_ARGUMENTS,
-        ),
+        LoginFailure::NotOffered => {
+            (ReplyCode::ParameterNotImplemented504, EnhancedCode::INVALID_ARGUMENTS)
+        }
         LoginFailure::Unavailable | LoginFailure::TooManySessions | LoginFailure::HomeElsewhere => {
             (ReplyCode::TemporaryAuthFailure454, EnhancedCode::SECURITY)
         }

@@ -69,11 +69,7 @@ impl ClientRights {
         ClientRights {
             name: name_for_replies(entry),
             may_relay: entry.relay(),
-            senders: senders
-                .iter()
-                .filter_map(ClientPattern::named)
-                .cloned()
-                .collect(),
+            senders: senders.iter().filter_map(ClientPattern::named).cloned().collect(),
             has_any_sender: senders.contains(&ClientPattern::Any),
             authors: entry.authors(),
             signing_domains: entry.signing_domains(),
@@ -129,10 +125,7 @@ impl ClientRights {
     pub(crate) fn may_sign(&self, address: &Address, login: Option<&LoginAccount>) -> bool {
         let mut own = login.into_iter().flat_map(|login| &login.senders);
         own.any(|own| own.domain == address.domain)
-            || self
-                .signing_domains
-                .iter()
-                .any(|domain| domain.contains(address))
+            || self.signing_domains.iter().any(|domain| domain.contains(address))
     }
 
     /// Returns the allowed addresses among the authors in a header; `None` if any author is allowed.

@@ -17,10 +17,7 @@ impl SmtpServerSettings {
     /// Returns the filtering of a client's inbound mail. A client on a Unix socket is trusted.
     pub(crate) fn inbound_filtering(&self, ip: Option<IpAddr>) -> ClientFiltering {
         match ip {
-            Some(_) => self
-                .client_by_address(ip)
-                .map(filtering)
-                .unwrap_or_default(),
+            Some(_) => self.client_by_address(ip).map(filtering).unwrap_or_default(),
             None => ClientFiltering {
                 hooks: false,
                 spam_filter: false,

@@ -112,12 +112,8 @@ impl ClientUsageSync {
 
     /// Applies another front end's row. A row of a newer version is skipped.
     fn apply_row(&self, row: &[u8]) {
-        if let Ok(UsageRow::V1 {
-            at, usage: taken, ..
-        }) = postcard::from_bytes(row)
-        {
-            self.rate
-                .apply_remote_usage(taken, Timestamp::now().saturating_since(at));
+        if let Ok(UsageRow::V1 { at, usage: taken, .. }) = postcard::from_bytes(row) {
+            self.rate.apply_remote_usage(taken, Timestamp::now().saturating_since(at));
         }
     }
 }

@@ -114,9 +114,7 @@ impl<'a> DeliveryContext<'a> {
 
     /// Account for the queued envelope: the user's, or a local program's pseudo account, which routes its bounces.
     pub(crate) fn submitting_account(&self) -> Option<AccountId> {
-        let is_device = self
-            .permission
-            .is_some_and(|permission| !permission.is_for_programs());
+        let is_device = self.permission.is_some_and(|permission| !permission.is_for_programs());
         self.user.filter(|_| !is_device).map(|user| user.record.id)
     }
 
@@ -168,9 +166,7 @@ pub(crate) async fn deliver(
         .unwrap_or_else(|refusal| DeliveryReplies::replies_only(vec![refusal; rcpts]));
     let is_taken = verdict.replies.iter().any(|reply| !reply.code.is_failure());
     if let (Some(user), Some(outgoing), true) = (context.user, &context.shared.outgoing, is_taken) {
-        outgoing
-            .sending_counters
-            .count_message(user.record.id, rcpts);
+        outgoing.sending_counters.count_message(user.record.id, rcpts);
     }
     verdict
 }
@@ -189,13 +185,7 @@ async fn try_deliver(
     let (octets, memory) = take_body(shared, transaction.body.take()).await?;
     let inbound = match context.user {
         Some(_) => {
-            Box::pin(inbound_fallback::apply(
-                context,
-                filter,
-                &mut transaction,
-                &octets,
-            ))
-            .await?
+            Box::pin(inbound_fallback::apply(context, filter, &mut transaction, &octets)).await?
         }
         None => None,
     };
@@ -228,10 +218,7 @@ async fn try_deliver(
     if let Some(direct) = context.direct {
         direct.pass_fence().await?;
     }
-    shared
-        .closing_sessions
-        .wait_until_decided(&prepared.key)
-        .await;
+    shared.closing_sessions.wait_until_decided(&prepared.key).await;
     let (fields, quarantine) = (&prepared.added_fields, prepared.quarantine.as_deref());
     let journaled = journal::write(context, entry, &prepared.rcpts, fields, quarantine).await?;
     let mut enqueued = held::enqueue_held(context, &mut prepared, &held).await?;
@@ -259,9 +246,7 @@ async fn try_deliver(
     let replies = &mut decision.replies;
     reject_larger_than_quota(mailstore, &prepared, &plan, &outcomes, replies).await;
     if queues_first {
-        decision
-            .queued
-            .retain(|part| !part.deferred_copies.is_empty());
+        decision.queued.retain(|part| !part.deferred_copies.is_empty());
     }
     match outgoing::enqueue(context, &prepared, &plan, &decision.queued, None).await {
         Ok(queued) => enqueued = enqueued.merge(queued),

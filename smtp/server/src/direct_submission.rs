@@ -145,11 +145,7 @@ impl SmtpServer {
         // not at all.
         tokio::spawn(session);
         // Close without QUIT, so that the store keeps the submission's deduplication key.
-        let answer = timeout(
-            TIMEOUT,
-            Conversation(BufReader::new(ours)).send(&submission),
-        )
-        .await;
+        let answer = timeout(TIMEOUT, Conversation(BufReader::new(ours)).send(&submission)).await;
         match answer {
             Ok(Ok(answer)) => answer,
             Ok(Err(error)) => Err(unavailable(format!("the session ended early: {error}"))),
@@ -166,12 +162,7 @@ impl Conversation {
         &mut self,
         submission: &DirectSubmission,
     ) -> io::Result<Result<String, SubmissionRefusal>> {
-        let DirectSubmission {
-            sender: (sender, parameters),
-            recipients,
-            message,
-            ..
-        } = submission;
+        let DirectSubmission { sender: (sender, parameters), recipients, message, .. } = submission;
         let greeting = read_reply(&mut self.0).await?;
         if !greeting.starts_with('2') {
             return Ok(Err(refusal(greeting, SubmissionRefusal::Message)));
@@ -203,10 +194,7 @@ impl Conversation {
             let reply = self.ask(&format!("RCPT TO:<{to}>{parameters}")).await?;
             match reply.as_bytes().first() {
                 Some(b'2') => {}
-                Some(b'5') => refused
-                    .get_or_insert_with(|| (Vec::new(), reply))
-                    .0
-                    .push(to.clone()),
+                Some(b'5') => refused.get_or_insert_with(|| (Vec::new(), reply)).0.push(to.clone()),
                 // All recipients get the message together.
                 _ => return Ok(Err(temporary_refusal(reply))),
             }

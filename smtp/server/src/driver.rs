@@ -77,14 +77,12 @@ impl SmtpSessionEnd {
     /// Final reply to the client, if one can still be sent (RFC 5321 §3.8).
     fn final_reply(&self) -> Option<SmtpReply> {
         let (status, text) = match self {
-            SmtpSessionEnd::Timeout => (
-                EnhancedCode::BAD_CONNECTION,
-                "timeout exceeded, closing the connection",
-            ),
-            SmtpSessionEnd::Stopping => (
-                EnhancedCode::SYSTEM_SHUTTING_DOWN,
-                "server shutting down, try again",
-            ),
+            SmtpSessionEnd::Timeout => {
+                (EnhancedCode::BAD_CONNECTION, "timeout exceeded, closing the connection")
+            }
+            SmtpSessionEnd::Stopping => {
+                (EnhancedCode::SYSTEM_SHUTTING_DOWN, "server shutting down, try again")
+            }
             SmtpSessionEnd::Ended(reason) => (EnhancedCode::SYSTEM_SHUTTING_DOWN, reason.as_str()),
             SmtpSessionEnd::Closed
             | SmtpSessionEnd::Broken(_)
@@ -92,11 +90,7 @@ impl SmtpSessionEnd {
             | SmtpSessionEnd::Overdue => return None,
         };
         let text = text.to_owned();
-        Some(SmtpReply::new(
-            ReplyCode::ServiceNotAvailable421,
-            status,
-            text,
-        ))
+        Some(SmtpReply::new(ReplyCode::ServiceNotAvailable421, status, text))
     }
 }
 
@@ -152,10 +146,7 @@ impl SessionDriver {
         permission: Option<Arc<RelayPermission>>,
     ) -> SessionDriver {
         let session = SmtpSession::new(config, connection.stream.is_tls());
-        let registration = shared
-            .dependencies
-            .sessions
-            .register(endpoint.name, &connection);
+        let registration = shared.dependencies.sessions.register(endpoint.name, &connection);
         let deadlines = ReadDeadlines::new(shared.settings.timeouts);
         let client = SmtpConnectionInfo {
             ip: connection.peer.ip(),
@@ -194,9 +185,7 @@ impl SessionDriver {
             hello: None,
             login: None,
             grant: None,
-            user: permission
-                .as_ref()
-                .map(|permission| Box::new(permission.pseudo_account())),
+            user: permission.as_ref().map(|permission| Box::new(permission.pseudo_account())),
             login_rights: None,
             client_permission: permission.clone(),
             relay_permission: permission,
@@ -263,10 +252,7 @@ impl SessionDriver {
     /// timeout.
     async fn drop_overdue(mut self) {
         let awaiting = self.session.waits_for();
-        info!(
-            ?awaiting,
-            "dropped a session that did not close within the grace period"
-        );
+        info!(?awaiting, "dropped a session that did not close within the grace period");
         self.stream = None;
         let stored = async {
             self.store_confirmations().await;
@@ -284,10 +270,8 @@ impl SessionDriver {
             let (taken, step) = self.session.step(self.input.unread());
             let event = match step {
                 SmtpSessionStep::Text(text) => {
-                    if let Some(body) = self
-                        .transaction
-                        .as_mut()
-                        .and_then(|transaction| transaction.body.as_mut())
+                    if let Some(body) =
+                        self.transaction.as_mut().and_then(|transaction| transaction.body.as_mut())
                     {
                         let waited = body.push(text).await;
                         self.deadlines.extend(waited);
@@ -432,8 +416,7 @@ impl SessionDriver {
                 self.session.accept();
             }
             Err(reply) => {
-                self.log()
-                    .refused_command(None, None, &format!("EHLO {name}"), &reply);
+                self.log().refused_command(None, None, &format!("EHLO {name}"), &reply);
                 self.session.reject(reply);
             }
         }
@@ -441,9 +424,7 @@ impl SessionDriver {
 
     async fn filter_hello(&mut self, name: &HelloName) -> Result<(), SmtpReply> {
         if !self.input.unread().is_empty() {
-            self.filter
-                .on_early_talk(EarlyTalk::BeforeHelloReply)
-                .await?;
+            self.filter.on_early_talk(EarlyTalk::BeforeHelloReply).await?;
         }
         let tls = self.stream.as_ref().and_then(Stream::tls_info);
         let tls = tls.as_ref();
@@ -467,9 +448,7 @@ impl SessionDriver {
 
     /// Authenticated user.
     fn logged_in(&self) -> Option<&LoginAccount> {
-        self.user
-            .as_deref()
-            .filter(|_| self.relay_permission.is_none())
+        self.user.as_deref().filter(|_| self.relay_permission.is_none())
     }
 
     /// Client address to which per-client rate limits apply; `None` if the client is exempt.

@@ -35,9 +35,7 @@ pub(crate) async fn apply_envelope_changes(
     discards: &mut Discards,
 ) -> Result<(), SmtpReply> {
     let id = context.trace.id;
-    let lookup = context
-        .shared
-        .recipient_lookup(context.may_relay(), &mail.reverse_path);
+    let lookup = context.shared.recipient_lookup(context.may_relay(), &mail.reverse_path);
     if let Some(reverse_path) = instructions.reverse_path.take() {
         info!(mail = id, from = %reverse_path, "a filter replaced the sender");
         mail.reverse_path = reverse_path;
@@ -136,14 +134,7 @@ impl RecipientAddition<'_> {
         address: &Address,
         notify: Option<NotifyParameter>,
     ) -> Result<AcceptedRecipient, SmtpReply> {
-        let RecipientAddition {
-            context,
-            mail,
-            received,
-            octets,
-            authentication,
-            ..
-        } = self;
+        let RecipientAddition { context, mail, received, octets, authentication, .. } = self;
         let (mut path, mut original) = (ForwardPath::Address(address.clone()), None);
         let shared = context.shared;
         policy::rewrite::rewrite_recipient(
@@ -158,11 +149,7 @@ impl RecipientAddition<'_> {
         let mailstore = &*shared.dependencies.mailstore;
         let (size, has_queue) = (octets.len() as u64, shared.outgoing.is_some());
         policy::quota::check_address(mailstore, &route, size, has_queue).await?;
-        let added = AcceptedRecipient {
-            resolved: route,
-            notify,
-            original,
-        };
+        let added = AcceptedRecipient { resolved: route, notify, original };
         // The client could not know that the message had to be encoded.
         let leaves = !added.resolved.is_local();
         outgoing::check_binary_relay(

@@ -80,10 +80,7 @@ impl Source {
         if !hello.contains('.') || hello.starts_with('[') {
             return;
         }
-        let known = self
-            .names
-            .iter()
-            .position(|(name, _)| name.eq_ignore_ascii_case(hello));
+        let known = self.names.iter().position(|(name, _)| name.eq_ignore_ascii_case(hello));
         let name = match known {
             Some(index) => self.names.remove(index).0,
             None => hello.to_owned(),
@@ -101,10 +98,7 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn forwarder_needs_two_signs_and_is_forgotten_after_a_day() {
-        let (many, one) = (
-            "a.test b.test c.test",
-            "a.test A.test localhost [127.0.0.1]",
-        );
+        let (many, one) = ("a.test b.test c.test", "a.test A.test localhost [127.0.0.1]");
         let gateways = [IpAddr::from([172, 17, 0, 1])];
         for (ip, names, has_public_mail, is_suspect) in [
             ("127.0.0.1", many, false, true),

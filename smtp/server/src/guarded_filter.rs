@@ -107,11 +107,7 @@ impl GuardedFilterSession {
         if self.client.service == service && self.client.filtering == filtering {
             return Ok(());
         }
-        let client = SmtpConnectionInfo {
-            service,
-            filtering,
-            ..self.client.clone()
-        };
+        let client = SmtpConnectionInfo { service, filtering, ..self.client.clone() };
         let mut next = GuardedFilterSession::new(Arc::clone(&self.shared), client);
         next.on_connect().await?;
         if let Some(hello) = hello {

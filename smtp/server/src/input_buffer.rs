@@ -44,11 +44,7 @@ impl InputBuffer {
     /// Reads more input once all bytes are consumed. Returns zero at the end of the connection. No
     /// buffer is allocated while waiting for a command.
     pub(crate) async fn read(&mut self, stream: &mut Stream, text: bool) -> io::Result<usize> {
-        let len = if text {
-            BODY_READ_LEN
-        } else {
-            COMMAND_READ_LEN
-        };
+        let len = if text { BODY_READ_LEN } else { COMMAND_READ_LEN };
         let acquire = move |buffer: &mut Vec<u8>| {
             if buffer.is_empty() && buffer.capacity() < len {
                 *buffer = Vec::with_capacity(len);

@@ -40,10 +40,7 @@ async fn find_or_create(
     let name = junk.name.clone();
     let mut sequence = mailstore.open_operation_sequence().await?;
     let change = account_operation::create_mailbox(junk);
-    match mailstore
-        .write_account(&mut sequence, account, change)
-        .await?
-    {
+    match mailstore.write_account(&mut sequence, account, change).await? {
         // Usually a mailbox of that name that the user created for the same purpose.
         Ok(_) | Err(CommandRefusal::MailboxExists) => Ok(Some(name)),
         // Another front end created the mailbox first, and the user's client has since renamed it.
@@ -61,9 +58,8 @@ async fn find(
 ) -> Result<Option<MailboxName>, StoreError> {
     let list = mailstore.mailboxes(account).await?;
     let mailboxes = list.map(|list| list.mailboxes).unwrap_or_default();
-    let mut junk = mailboxes
-        .into_iter()
-        .filter(|mailbox| mailbox.special_use == Some(SpecialUse::Junk));
+    let mut junk =
+        mailboxes.into_iter().filter(|mailbox| mailbox.special_use == Some(SpecialUse::Junk));
     Ok(junk.next().map(|mailbox| mailbox.name))
 }
 

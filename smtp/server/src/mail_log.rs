@@ -43,17 +43,12 @@ impl MessageLogEntry {
                 .find(|field| field.has_name("Message-ID"))?;
             Some(printable(String::from_utf8_lossy(id.value.trim_ascii())))
         };
-        let id = transaction
-            .body
-            .as_ref()
-            .and_then(|body| body.inspect(find_id));
+        let id = transaction.body.as_ref().and_then(|body| body.inspect(find_id));
         let recipients = &transaction.recipients;
         let named = recipients.iter().take(LOGGED_RECIPIENTS_MAX);
         MessageLogEntry {
             from: transaction.mail.reverse_path.clone(),
-            to: named
-                .map(|rcpt| rcpt.resolved.address.to_string())
-                .collect(),
+            to: named.map(|rcpt| rcpt.resolved.address.to_string()).collect(),
             rcpts: recipients.len(),
             traced: is_traced.then(|| Box::new(TracedMessage::new(transaction, size))),
             size,
@@ -88,18 +83,8 @@ impl MailLog<'_> {
         if let Some(traced) = message.traced.take() {
             traced.record(self.session, mail, replies);
         }
-        let MessageLogEntry {
-            from,
-            to,
-            rcpts,
-            size,
-            message_id,
-            traced: _,
-        } = &message;
-        for (is_retry, event) in [
-            (false, "message accepted"),
-            (true, "retry not stored again"),
-        ] {
+        let MessageLogEntry { from, to, rcpts, size, message_id, traced: _ } = &message;
+        for (is_retry, event) in [(false, "message accepted"), (true, "retry not stored again")] {
             let is_taken = |at: &usize| {
                 let reply = replies.get(*at);
                 reply.is_some_and(|reply| !reply.code.is_failure())
@@ -217,10 +202,7 @@ impl MailLog<'_> {
         match self.budget.try_take(Instant::now()) {
             Some(0) => true,
             Some(left_out) => {
-                warn!(
-                    left_out,
-                    "rate limit reached: some rejections are not logged"
-                );
+                warn!(left_out, "rate limit reached: some rejections are not logged");
                 true
             }
             None => false,
@@ -229,13 +211,11 @@ impl MailLog<'_> {
 
     /// Formats the client address as in the log lines for failed logins.
     fn client(&self) -> String {
-        self.client
-            .map_or_else(|| "-".to_owned(), |ip| ip.to_canonical().to_string())
+        self.client.map_or_else(|| "-".to_owned(), |ip| ip.to_canonical().to_string())
     }
 
     fn user(&self) -> String {
-        self.user
-            .map_or_else(|| "-".to_owned(), |user| user.record.address.to_string())
+        self.user.map_or_else(|| "-".to_owned(), |user| user.record.address.to_string())
     }
 }
 

@@ -43,12 +43,7 @@ impl MessageBuffer {
         let mut upload = Box::new(UploadBuffer::new(pool, MemoryUse::Smtp, owner));
         upload.set_progress_timeout(shared.settings.timeouts.memory);
         upload.announce(expected_size, peak(expected_size));
-        MessageBuffer {
-            upload: Ok(upload),
-            expected_size,
-            size_max,
-            peak,
-        }
+        MessageBuffer { upload: Ok(upload), expected_size, size_max, peak }
     }
 
     /// Appends message data. Returns the time that this had to wait for memory.

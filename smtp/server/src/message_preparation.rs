@@ -86,11 +86,7 @@ pub(crate) async fn check_authors(
     let header = header(octets);
     if header.len() > SUBMITTED_HEADER_MAX {
         let text = format!("the message header exceeds {SUBMITTED_HEADER_MAX} octets");
-        return Err(SmtpReply::new(
-            ReplyCode::TransactionFailed554,
-            EnhancedCode::SYSTEM,
-            text,
-        ));
+        return Err(SmtpReply::new(ReplyCode::TransactionFailed554, EnhancedCode::SYSTEM, text));
     }
     let mut own = Cow::Borrowed(&user.senders[..]);
     if let Some(rights) = context.rights {

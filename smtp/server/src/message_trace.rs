@@ -38,9 +38,7 @@ impl TracedMessage {
         let recipients = transaction.recipients.iter();
         let mut message = TracedMessage {
             sender: sender_text(&transaction.mail.reverse_path),
-            recipients: recipients
-                .map(|rcpt| rcpt.resolved.address.to_string())
-                .collect(),
+            recipients: recipients.map(|rcpt| rcpt.resolved.address.to_string()).collect(),
             author: None,
             message_id: None,
             subject: None,
@@ -120,11 +118,7 @@ pub(crate) fn record_refusal(
         Some(to) => TraceStep::for_address(topic(reply), to, text),
         None => TraceStep::new(topic(reply), text),
     });
-    let event = TraceEvent {
-        sender: from.map(sender_text),
-        steps,
-        ..session.new_event()
-    };
+    let event = TraceEvent { sender: from.map(sender_text), steps, ..session.new_event() };
     session.tracer().record(EventClass::Refusal, event);
 }
 

@@ -18,11 +18,7 @@ pub(crate) struct ReadDeadlines {
 impl ReadDeadlines {
     /// Starts with the deadline for a command.
     pub(crate) fn new(timeouts: SmtpSessionTimeouts) -> ReadDeadlines {
-        ReadDeadlines {
-            timeouts,
-            command: Instant::now() + timeouts.command,
-            message: None,
-        }
+        ReadDeadlines { timeouts, command: Instant::now() + timeouts.command, message: None }
     }
 
     /// Restarts the deadline for the next command.
@@ -52,8 +48,7 @@ impl ReadDeadlines {
         if !is_begun {
             self.message = None;
         }
-        self.message
-            .map_or(self.command, |end| end.min(self.command))
+        self.message.map_or(self.command, |end| end.min(self.command))
     }
 
     /// Deadline for further message data. It also applies to discarded data, because a client that

@@ -46,13 +46,7 @@ impl RelayPermission {
             senders: Some(senders.into_iter().map(ClientPattern::Named).collect()),
             ..SmtpClientConfig::default()
         });
-        RelayPermission {
-            name,
-            is_for_programs: true,
-            rights,
-            domain,
-            limits,
-        }
+        RelayPermission { name, is_for_programs: true, rights, domain, limits }
     }
 
     /// Returns the same permission for local recipients only.
@@ -95,14 +89,8 @@ impl RelayPermission {
             is_for_programs: true,
             domain: domain.unwrap_or(self.domain),
             limits: SendingLimits::per_hour(
-                entry
-                    .messages_per_hour
-                    .or(self.limits.messages)
-                    .unwrap_or(0),
-                entry
-                    .recipients_per_hour
-                    .or(self.limits.recipients)
-                    .unwrap_or(0),
+                entry.messages_per_hour.or(self.limits.messages).unwrap_or(0),
+                entry.recipients_per_hour.or(self.limits.recipients).unwrap_or(0),
             ),
             rights,
         }
@@ -153,12 +141,8 @@ impl RelayPermission {
     pub(crate) fn check_sender(&self, reverse_path: &ReversePath) -> Result<(), SmtpReply> {
         match reverse_path {
             ReversePath::Address(sender) if !self.is_sender_allowed(sender) => {
-                let senders: Vec<String> = self
-                    .rights
-                    .senders
-                    .iter()
-                    .map(AddressPattern::to_string)
-                    .collect();
+                let senders: Vec<String> =
+                    self.rights.senders.iter().map(AddressPattern::to_string).collect();
                 let senders = senders.iter().take(3).map(String::as_str);
                 let senders = senders.collect::<Vec<_>>().join(", ");
                 let text = format!(
@@ -251,8 +235,6 @@ mod tests {
         assert!(judged("From: door7@devices.test\r\n"));
         assert!(judged("Subject: x\r\n"));
         assert!(!judged("From: boss@example.test\r\n"));
-        assert!(!judged(
-            "From: scan@example.test\r\nSender: boss@example.test\r\n"
-        ));
+        assert!(!judged("From: scan@example.test\r\nSender: boss@example.test\r\n"));
     }
 }

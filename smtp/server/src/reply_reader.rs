@@ -28,9 +28,7 @@ pub async fn read_reply(stream: &mut (impl AsyncBufRead + Unpin)) -> io::Result<
         [class, subject, detail] => format!(" {class}.{subject}.{detail}"),
     };
     let text = reply.message.rsplit('\n').next().unwrap_or_default();
-    Ok(format!("{}{enhanced} {text}", reply.code)
-        .trim_end()
-        .to_owned())
+    Ok(format!("{}{enhanced} {text}", reply.code).trim_end().to_owned())
 }
 
 #[cfg(test)]

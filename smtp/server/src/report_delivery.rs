@@ -48,12 +48,7 @@ pub(crate) async fn send_report(
     sequence: &mut Option<OperationTracker>,
     due: &SuccessDsn<'_>,
 ) -> Result<ReportConfirmations, StoreError> {
-    let SuccessDsn {
-        mail,
-        reported,
-        header,
-        ..
-    } = *due;
+    let SuccessDsn { mail, reported, header, .. } = *due;
     let ReversePath::Address(to) = &mail.reverse_path else {
         return Ok(ReportConfirmations::default());
     };
@@ -61,9 +56,7 @@ pub(crate) async fn send_report(
     let (octets, needs) = write_report(context, mail, to, reported, header);
     let message = Arc::new(PreparedMessage::new(&octets)?);
     let key = report_key(due.message_key, reported);
-    let user = context
-        .logged_in()
-        .filter(|user| user.record.home.is_here());
+    let user = context.logged_in().filter(|user| user.record.home.is_here());
     let account = user.map(|user| user.record.id).or(due.sender_account);
     let outgoing = &context.shared.outgoing;
     let is_journaled = due.has_journals && outgoing.is_some();
@@ -80,10 +73,7 @@ pub(crate) async fn send_report(
                 OutgoingMessage::new_dsn(to, message, needs, trace.id, trace.at, lifetime);
             dsn.envelope.custody.is_journal_due = true;
             for recipient in dsn.jobs.iter_mut().flat_map(|job| &mut job.recipients) {
-                recipient.target = account.map(|account| LocalTarget {
-                    account,
-                    filing: None,
-                });
+                recipient.target = account.map(|account| LocalTarget { account, filing: None });
             }
             if let Some(signers) = &outgoing.dependencies.signers
                 && let Some(signer) = signers.signer_for(trace.hostname).await?
@@ -92,10 +82,7 @@ pub(crate) async fn send_report(
             }
             Ok(ReportConfirmations {
                 copy: None,
-                queued: outgoing
-                    .enqueue(vec![dsn], transmission)
-                    .await?
-                    .confirmations,
+                queued: outgoing.enqueue(vec![dsn], transmission).await?.confirmations,
             })
         }
         // DSN is not offered without a queue.
@@ -150,15 +137,9 @@ async fn deliver(
         ..MessageProvenance::default()
     };
     let (log_id, sender) = (format!("{}-r", context.trace.id), ReversePath::Null);
-    let mail = IncomingMail {
-        requirements,
-        ..IncomingMail::new(&log_id, &sender, provenance)
-    };
+    let mail = IncomingMail { requirements, ..IncomingMail::new(&log_id, &sender, provenance) };
     let owner = [IncomingRecipient::new(&user.record.address)];
-    match send(context.shared, sequence, delivery, &mail, &owner)
-        .await?
-        .pop()
-    {
+    match send(context.shared, sequence, delivery, &mail, &owner).await?.pop() {
         Some(Ok(DeliveryOutcome::Delivered(place) | DeliveryOutcome::Duplicate(place))) => {
             Ok(Some(DeliveryAckConfirmation {
                 account,
@@ -172,8 +153,6 @@ async fn deliver(
             Ok(None)
         }
         Some(Err(error)) => Err(error),
-        None => Err(StoreError::Internal(
-            "a delivery result is missing".to_owned(),
-        )),
+        None => Err(StoreError::Internal("a delivery result is missing".to_owned())),
     }
 }

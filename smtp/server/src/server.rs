@@ -277,13 +277,8 @@ impl SmtpServer {
             config.bare_newlines = BareNewlinePolicy::Normalise;
         }
         let config = Arc::new(config);
-        let driver = SessionDriver::new(
-            Arc::clone(&self.0),
-            endpoint,
-            config,
-            connection,
-            permission,
-        );
+        let driver =
+            SessionDriver::new(Arc::clone(&self.0), endpoint, config, connection, permission);
         Box::pin(driver.run())
     }
 
@@ -295,10 +290,7 @@ impl SmtpServer {
         user: Box<LoginAccount>,
         delivery: DirectDelivery,
     ) -> impl Future<Output = ()> + Send + use<> {
-        let config = SmtpSessionConfig {
-            auth_required: false,
-            ..self.session_config(&endpoint)
-        };
+        let config = SmtpSessionConfig { auth_required: false, ..self.session_config(&endpoint) };
         let shared = Arc::clone(&self.0);
         let driver = SessionDriver::new(shared, endpoint, Arc::new(config), connection, None);
         driver.with_user(user, delivery).run()

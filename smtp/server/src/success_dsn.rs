@@ -37,12 +37,7 @@ pub(crate) fn reportable_recipients<'a>(
         };
         (is_asked && !reply.code.is_failure()).then_some((rcpt, action))
     };
-    rcpts
-        .iter()
-        .zip(replies)
-        .enumerate()
-        .filter_map(report)
-        .collect()
+    rcpts.iter().zip(replies).enumerate().filter_map(report).collect()
 }
 
 /// Generates the DSN for a message with this header. A success DSN never returns the body

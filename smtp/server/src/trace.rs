@@ -34,8 +34,7 @@ impl TraceInfo<'_> {
     /// Formats the `Received` field. It omits the recipient if several share the same copy.
     pub(crate) fn received_field(&self, recipient: Option<&Address>) -> String {
         let mut field = String::with_capacity(FIELDS_CAPACITY);
-        self.write_received(&mut field, recipient)
-            .expect("writing to a string cannot fail");
+        self.write_received(&mut field, recipient).expect("writing to a string cannot fail");
         field
     }
 
@@ -70,16 +69,8 @@ impl TraceInfo<'_> {
             (_, false, true) => "ESMTP",
             (_, false, false) => "SMTP",
         };
-        let secure = if self.tls.is_some() && base != "SMTP" {
-            "S"
-        } else {
-            ""
-        };
-        let authenticated = if self.authenticated && base != "SMTP" {
-            "A"
-        } else {
-            ""
-        };
+        let secure = if self.tls.is_some() && base != "SMTP" { "S" } else { "" };
+        let authenticated = if self.authenticated && base != "SMTP" { "A" } else { "" };
         [base, secure, authenticated]
     }
 }
@@ -91,11 +82,8 @@ mod tests {
     #[test]
     fn received_tells_how_it_came() {
         let hostname = Domain::parse("mx.example.test").unwrap();
-        let tls = TlsInfo {
-            version: "TLSv1.3",
-            cipher: "TLS13_AES_256_GCM_SHA384",
-            server_name: None,
-        };
+        let tls =
+            TlsInfo { version: "TLSv1.3", cipher: "TLS13_AES_256_GCM_SHA384", server_name: None };
         let trace = TraceInfo {
             hostname: &hostname,
             service: SmtpServiceKind::Submission,
@@ -115,32 +103,13 @@ mod tests {
         );
         let protocol = |service, tls: bool, authenticated, extended, smtputf8| {
             let tls = tls.then_some(trace.tls).flatten();
-            TraceInfo {
-                service,
-                tls,
-                authenticated,
-                extended,
-                smtputf8,
-                ..trace
-            }
-            .protocol()
-            .concat()
+            TraceInfo { service, tls, authenticated, extended, smtputf8, ..trace }
+                .protocol()
+                .concat()
         };
-        assert_eq!(
-            protocol(SmtpServiceKind::Mx, false, false, false, false),
-            "SMTP"
-        );
-        assert_eq!(
-            protocol(SmtpServiceKind::Mx, false, false, true, false),
-            "ESMTP"
-        );
-        assert_eq!(
-            protocol(SmtpServiceKind::Mx, true, false, true, true),
-            "UTF8SMTPS"
-        );
-        assert_eq!(
-            protocol(SmtpServiceKind::Lmtp, false, false, true, false),
-            "LMTP"
-        );
+        assert_eq!(protocol(SmtpServiceKind::Mx, false, false, false, false), "SMTP");
+        assert_eq!(protocol(SmtpServiceKind::Mx, false, false, true, false), "ESMTP");
+        assert_eq!(protocol(SmtpServiceKind::Mx, true, false, true, true), "UTF8SMTPS");
+        assert_eq!(protocol(SmtpServiceKind::Lmtp, false, false, true, false), "LMTP");
     }
 }

@@ -82,11 +82,7 @@ impl AcceptedRecipient {
 
     /// Disables all DSNs (`NOTIFY=NEVER`).
     pub(crate) fn disable_reports(&mut self) {
-        self.notify = Some(NotifyParameter {
-            success: false,
-            failure: false,
-            delay: false,
-        });
+        self.notify = Some(NotifyParameter { success: false, failure: false, delay: false });
     }
 
     /// Disables all DSNs except bounces.
@@ -115,19 +111,12 @@ pub(crate) fn check_count(
     earlier: &[AcceptedRecipient],
     route: &RecipientRoute,
 ) -> Result<(), SmtpReply> {
-    let earlier: usize = earlier
-        .iter()
-        .map(|rcpt| rcpt.resolved.delivery_count())
-        .sum();
+    let earlier: usize = earlier.iter().map(|rcpt| rcpt.resolved.delivery_count()).sum();
     if earlier + route.delivery_count() <= TARGETS_MAX {
         return Ok(());
     }
     let text = "the recipients of this message expand to too many addresses";
-    Err(SmtpReply::new(
-        ReplyCode::InsufficientStorage452,
-        EnhancedCode::TOO_MANY_RECIPIENTS,
-        text,
-    ))
+    Err(SmtpReply::new(ReplyCode::InsufficientStorage452, EnhancedCode::TOO_MANY_RECIPIENTS, text))
 }
 
 impl MailTransaction {

@@ -66,8 +66,7 @@ impl dyn Mailstore {
             let status = self.status(account, MailboxRef::Name(MailboxName::inbox()));
             return Ok(status.await?.map(|status| (status, ModSeq::ZERO)));
         }
-        self.read_account(account, adoption_query::maildrop(account))
-            .await
+        self.read_account(account, adoption_query::maildrop(account)).await
     }
 
     /// Returns the next page of stored UIDLs after a UID, ascending; empty after the last page.

@@ -140,9 +140,7 @@ impl BodyReadAhead {
         }
         let needs_window = is_planned && {
             let state = &mut *self.state.lock();
-            !state
-                .prefetcher
-                .start_early(store, account, &state.plan, range.end)
+            !state.prefetcher.start_early(store, account, &state.plan, range.end)
         };
         if !needs_window {
             return read.await;
@@ -158,11 +156,7 @@ impl BodyReadAhead {
             bytes.ok().map(|bytes| Piece { hash, start, bytes })
         }));
         let (bytes, ahead) = try_join(read, async { Ok(ahead.await) }).await?;
-        let own = Piece {
-            hash,
-            start: range.start,
-            bytes: bytes.clone(),
-        };
+        let own = Piece { hash, start: range.start, bytes: bytes.clone() };
         let window = ahead.into_iter().flatten().chain([own]);
         self.state.lock().window.pieces = window.collect();
         Ok(bytes)
@@ -249,10 +243,7 @@ impl ReadAheadState {
         let Some((memory, next)) = reserved else {
             return Vec::new();
         };
-        self.window = Window {
-            pieces: Vec::new(),
-            _memory: Some(memory),
-        };
+        self.window = Window { pieces: Vec::new(), _memory: Some(memory) };
         self.prefetcher.skip_to(next.end);
         next.ranges
     }
@@ -261,20 +252,13 @@ impl ReadAheadState {
 impl Plan {
     /// Position of a byte of the range being read.
     fn position(&self, offset: u32) -> PlanPosition {
-        PlanPosition {
-            range: self.passed,
-            offset,
-        }
+        PlanPosition { range: self.passed, offset }
     }
 
     /// Returns the reads from `start` on, within both limits. `start` is not before the range being
     /// read.
     fn next_reads(&self, start: PlanPosition, reads_max: usize, kib_max: u32) -> PlannedReads {
-        let mut next = PlannedReads {
-            ranges: Vec::new(),
-            kib: 0,
-            end: start,
-        };
+        let mut next = PlannedReads { ranges: Vec::new(), kib: 0, end: start };
         let later = self.ranges.iter().skip(start.range - self.passed);
         for (number, planned) in (start.range..).zip(later) {
             let mut rest = planned.range.clone();
@@ -288,10 +272,7 @@ impl Plan {
                 let piece = first_piece(rest.clone());
                 rest.start = piece.end;
                 next.kib += planned.chunk_kib;
-                next.end = PlanPosition {
-                    range: number,
-                    offset: piece.end,
-                };
+                next.end = PlanPosition { range: number, offset: piece.end };
                 next.ranges.push((planned.hash, piece));
             }
         }

@@ -19,7 +19,5 @@ pub fn with_busy_wait_limit<F: Future>(
 
 /// Returns the earlier of `deadline` and the current task's limit.
 pub fn clamp_busy_wait(deadline: Instant) -> Instant {
-    DEADLINE
-        .try_with(|limit| deadline.min(*limit))
-        .unwrap_or(deadline)
+    DEADLINE.try_with(|limit| deadline.min(*limit)).unwrap_or(deadline)
 }

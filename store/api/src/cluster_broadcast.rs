@@ -100,19 +100,14 @@ impl ClusterBroadcast {
         let begun = self.counter.get(&*self.shared, COUNTER_KEY).await?;
         self.schedule_rows(begun.unwrap_or(0));
         let rows = self.pending_rows.iter().map(|due| self.message(due.row));
-        let rows: Vec<_> = stream::iter(rows.collect::<Vec<_>>())
-            .buffered(READ_AHEAD)
-            .try_collect()
-            .await?;
+        let rows: Vec<_> =
+            stream::iter(rows.collect::<Vec<_>>()).buffered(READ_AHEAD).try_collect().await?;
         let (mut received, mut late) = (Vec::new(), Vec::new());
         for (due, row) in self.pending_rows.drain(..).zip(rows) {
             let looks = due.reads + 1;
             match row {
                 Some(row) => received.push(row),
-                None if looks < ROW_READS_MAX => late.push(PendingRow {
-                    reads: looks,
-                    ..due
-                }),
+                None if looks < ROW_READS_MAX => late.push(PendingRow { reads: looks, ..due }),
                 None => {}
             }
         }
@@ -126,17 +121,11 @@ impl ClusterBroadcast {
         let kept = i64::try_from(self.retention.as_secs()).unwrap_or(i64::MAX);
         let oldest = begun.saturating_sub(kept.saturating_mul(ROWS_PER_SECOND_MAX));
         self.pending_rows.retain(|due| due.row > oldest);
-        let first = self
-            .last_row_read
-            .map_or(oldest, |read_to| read_to.max(oldest));
+        let first = self.last_row_read.map_or(oldest, |read_to| read_to.max(oldest));
         let new = (first.max(0) + 1..=begun).filter(|row| !self.own_rows.contains(row));
         self.pending_rows.extend(new.map(|row| PendingRow {
             row,
-            reads: if row > begun - LATE_ROWS_MAX {
-                0
-            } else {
-                ROW_READS_MAX - 1
-            },
+            reads: if row > begun - LATE_ROWS_MAX { 0 } else { ROW_READS_MAX - 1 },
         }));
         self.last_row_read = Some(begun);
         self.own_rows.retain(|row| *row > begun);
@@ -203,11 +192,7 @@ mod tests {
         part.pending_rows.clear();
         part.schedule_rows(1_000_000);
         assert_eq!(part.pending_rows.len(), 120);
-        let late = part
-            .pending_rows
-            .iter()
-            .filter(|due| due.reads == 0)
-            .count();
+        let late = part.pending_rows.iter().filter(|due| due.reads == 0).count();
         assert_eq!(late, 64);
         // They do not accumulate while the table cannot be read.
         part.schedule_rows(1_000_100);

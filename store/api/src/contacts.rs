@@ -23,8 +23,7 @@ impl dyn Mailstore {
         if !self.has_feature(Feature::Contacts).await? {
             return Ok(Some(ContactsPage::default()));
         }
-        self.read_account(account, shard_query::contacts(account, query))
-            .await
+        self.read_account(account, shard_query::contacts(account, query)).await
     }
 
     /// Returns all cards with these keys; `None` if the account does not exist. The returned state

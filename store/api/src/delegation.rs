@@ -43,10 +43,7 @@ impl Policy for Share {
 
 /// Key of a [`SendAs`] or a [`Share::Account`].
 pub fn grant_key(kind: PolicyKind, owner: &PolicySubject, grantee: &PolicySubject) -> PolicyKey {
-    PolicyKey {
-        target: Some(grantee.clone()),
-        ..PolicyKey::of(kind, owner.clone())
-    }
+    PolicyKey { target: Some(grantee.clone()), ..PolicyKey::of(kind, owner.clone()) }
 }
 
 /// Key of a [`Share::AclGroup`].

@@ -66,14 +66,7 @@ impl<'a> DetailHead<'a> {
         }
         let (in_reply_to, message_id) = take(&mut bytes)?;
         let (_header_start, body_start): (u32, u32) = take(&mut bytes)?;
-        Ok(DetailHead {
-            date,
-            subject,
-            addresses,
-            in_reply_to,
-            message_id,
-            body_start,
-        })
+        Ok(DetailHead { date, subject, addresses, in_reply_to, message_id, body_start })
     }
 }
 

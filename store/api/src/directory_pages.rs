@@ -20,11 +20,7 @@ type SendQuery<'a> = dyn Fn(MetaQuery) -> StoreFuture<'a, MetaAnswer> + Send + S
 
 impl<'a, T> DirectoryPages<'a, T> {
     pub(crate) fn new(query: Box<SendQuery<'a>>, listing: Listing<T>) -> Self {
-        DirectoryPages {
-            query,
-            listing,
-            unread: Vec::new().into_iter(),
-        }
+        DirectoryPages { query, listing, unread: Vec::new().into_iter() }
     }
 
     /// Returns the next records, at least one; `None` at the end of the list.

@@ -42,19 +42,12 @@ impl Policy for Disablement {
 
 impl Disablement {
     /// Effective state of a disabled account without a record.
-    pub const UNRECORDED: Disablement = Disablement {
-        by: DisabledBy::Site,
-        suspends_forwarding: false,
-        suspends_scripts: false,
-    };
+    pub const UNRECORDED: Disablement =
+        Disablement { by: DisabledBy::Site, suspends_forwarding: false, suspends_scripts: false };
 
     /// Returns the state of an enabled account once `by` has disabled it.
     pub fn new(by: DisabledBy) -> Disablement {
-        Disablement {
-            by,
-            suspends_forwarding: true,
-            suspends_scripts: true,
-        }
+        Disablement { by, suspends_forwarding: true, suspends_scripts: true }
     }
 
     /// Returns the state of an account once `by` has disabled it, given its `stored` record.
@@ -67,10 +60,7 @@ impl Disablement {
         match (account.enabled, stored) {
             (true, _) => Disablement::new(by),
             (false, None) => Disablement::new(Disablement::UNRECORDED.by),
-            (false, Some(stored)) => Disablement {
-                by: stored.by.max(by),
-                ..stored
-            },
+            (false, Some(stored)) => Disablement { by: stored.by.max(by), ..stored },
         }
     }
 

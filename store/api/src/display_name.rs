@@ -182,9 +182,7 @@ impl DisplayNames {
 impl NamesVersion {
     /// Reads the current version, which is local under a directory lease.
     pub async fn read(directory: &dyn AccountDirectory) -> Result<NamesVersion, StoreError> {
-        let own = directory
-            .setting(&DisplayName::KIND.version_setting())
-            .await?;
+        let own = directory.setting(&DisplayName::KIND.version_setting()).await?;
         let ldap = directory.setting(&LdapName::KIND.version_setting()).await?;
         Ok(NamesVersion([own, ldap]))
     }
@@ -210,12 +208,10 @@ pub fn fold(text: &str) -> String {
 }
 
 fn index<P>(records: Vec<Stored<P>>, name_of: fn(P) -> Option<DisplayName>) -> NamesByAccount {
-    let named = records
-        .into_iter()
-        .filter_map(|record| match record.key.owner {
-            PolicySubject::Account(account) => Some((account, name_of(record.value)?)),
-            _ => None,
-        });
+    let named = records.into_iter().filter_map(|record| match record.key.owner {
+        PolicySubject::Account(account) => Some((account, name_of(record.value)?)),
+        _ => None,
+    });
     named.collect()
 }
 
@@ -269,10 +265,7 @@ fn is_control(c: char) -> bool {
 
 /// True for joiners and directional marks, which names in Persian, Hebrew and other scripts need.
 fn is_zero_width(c: char) -> bool {
-    matches!(
-        c,
-        '\u{61c}' | '\u{200b}'..='\u{200f}' | '\u{2060}' | '\u{feff}'
-    )
+    matches!(c, '\u{61c}' | '\u{200b}'..='\u{200f}' | '\u{2060}' | '\u{feff}')
 }
 
 #[cfg(test)]
@@ -312,11 +305,9 @@ mod tests {
     #[test]
     fn sanitize_yields_a_valid_name() {
         let long = format!("{} é", "a".repeat(254));
-        for (text, name) in [
-            ("Bob\r\nBcc: x", "Bob Bcc: x"),
-            ("\u{202e}Bob", "Bob"),
-            (long.as_str(), &long[..254]),
-        ] {
+        for (text, name) in
+            [("Bob\r\nBcc: x", "Bob Bcc: x"), ("\u{202e}Bob", "Bob"), (long.as_str(), &long[..254])]
+        {
             let sanitized = DisplayName::sanitize(text);
             assert_eq!(sanitized.as_ref().map(DisplayName::as_str), Some(name));
             assert_eq!(DisplayName::parse(name), Ok(sanitized));

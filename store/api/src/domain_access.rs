@@ -24,19 +24,14 @@ impl RevokedDomainAccess {
         store: &dyn Mailstore,
         owner: AccountId,
     ) -> Result<RevokedDomainAccess, StoreError> {
-        let mut shares = RevokedDomainAccess {
-            owner,
-            rights: Vec::new(),
-        };
+        let mut shares = RevokedDomainAccess { owner, rights: Vec::new() };
         if !store.has_feature(Feature::Sharing).await? {
             return Ok(shares);
         }
         let shared = store.shared_mailboxes(owner, vec![AclGrantee::Anyone]);
         let shared = shared.await?.unwrap_or_default();
-        shares.rights = shared
-            .iter()
-            .map(|shared| (shared.info.status.id, shared.rights))
-            .collect();
+        shares.rights =
+            shared.iter().map(|shared| (shared.info.status.id, shared.rights)).collect();
         shares.set_domain_rights(store, |_| Rights::NONE).await?;
         Ok(shares)
     }
@@ -65,10 +60,7 @@ impl RevokedDomainAccess {
                 update: RightsUpdate::Replace,
                 rights: new(*rights),
             };
-            match store
-                .execute_operation(&mut sequence, self.owner, change)
-                .await?
-            {
+            match store.execute_operation(&mut sequence, self.owner, change).await? {
                 // A mailbox that was deleted in the meantime has no rights to change.
                 Ok(_) | Err(CommandRefusal::NoSuchMailbox) => {}
                 Err(refusal) => return Err(StoreError::Unavailable(refusal.to_string())),

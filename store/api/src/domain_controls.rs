@@ -85,16 +85,11 @@ mod tests {
 
     #[test]
     fn limits_and_suspensions_keep_their_format() {
-        let limits = DomainLimits {
-            accounts: Some(5),
-            storage_bytes: None,
-        };
+        let limits = DomainLimits { accounts: Some(5), storage_bytes: None };
         let golden = r#"{"accounts":5,"storage_bytes":null}"#;
         assert_eq!(serde_json::to_string(&limits).unwrap(), golden);
-        let suspension = DomainSuspension {
-            since: Timestamp(7),
-            reason: Some("unpaid".to_owned()),
-        };
+        let suspension =
+            DomainSuspension { since: Timestamp(7), reason: Some("unpaid".to_owned()) };
         let golden = r#"{"since":7,"reason":"unpaid"}"#;
         assert_eq!(serde_json::to_string(&suspension).unwrap(), golden);
     }

@@ -204,10 +204,8 @@ impl SharedByOwner {
         user: &AccountRecord,
         skips_unavailable: bool,
     ) -> Result<(Vec<SharedByOwner>, BTreeSet<AccountId>), StoreError> {
-        let (own, of_domain) = (
-            ShareAudience::Account(user.id),
-            ShareAudience::Domain(user.address.domain.clone()),
-        );
+        let (own, of_domain) =
+            (ShareAudience::Account(user.id), ShareAudience::Domain(user.address.domain.clone()));
         let (own, of_domain, mut delegated) = futures::try_join!(
             SharingOwners::read(tables, &own),
             SharingOwners::read(tables, &of_domain),
@@ -270,11 +268,7 @@ impl SharedByOwner {
         };
         let grants = GuestGrants::new(user, &record, delegated);
         let mailboxes = grants.mailboxes(store, owner).await?;
-        Ok((!mailboxes.is_empty()).then_some(SharedByOwner {
-            owner: *record,
-            grants,
-            mailboxes,
-        }))
+        Ok((!mailboxes.is_empty()).then_some(SharedByOwner { owner: *record, grants, mailboxes }))
     }
 }
 
@@ -297,12 +291,7 @@ mod tests {
         let is = |owner: &str, name: &str| Some((owner.to_owned(), name.to_owned()));
         assert_eq!(read("Other Users/bob@x.test/a/b"), is("bob@x.test", "a/b"));
         assert_eq!(read("Other Users/a/b@x.test/c"), is("a/b@x.test", "c"));
-        for own in [
-            "Other Users",
-            "Other Users/bob/x",
-            "Other Users/bob@x.test",
-            "bob@x.test/a",
-        ] {
+        for own in ["Other Users", "Other Users/bob/x", "Other Users/bob@x.test", "bob@x.test/a"] {
             assert_eq!(read(own), None);
         }
     }

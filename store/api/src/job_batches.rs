@@ -103,18 +103,11 @@ mod tests {
         let parted = split_into_batches(many(10_000, 100));
         assert!(parted.len() > 1);
         for command in &parted {
-            let len: usize = command
-                .iter()
-                .flat_map(|job| &job.recipients)
-                .map(recipient_len)
-                .sum();
+            let len: usize =
+                command.iter().flat_map(|job| &job.recipients).map(recipient_len).sum();
             assert!(len <= RECIPIENTS_BYTES_MAX);
         }
-        let left: usize = parted
-            .iter()
-            .flatten()
-            .map(|job| job.recipients.len())
-            .sum();
+        let left: usize = parted.iter().flatten().map(|job| job.recipients.len()).sum();
         assert_eq!(left, 10_000);
     }
 }

@@ -259,9 +259,7 @@ pub trait MailQueue: Send + Sync + 'static {
         let in_shard = move |shard| async move {
             let (mut found, mut after) = (Vec::new(), None);
             loop {
-                let (page, next) = self
-                    .messages_by_log_id(shard, log_id.to_owned(), after)
-                    .await?;
+                let (page, next) = self.messages_by_log_id(shard, log_id.to_owned(), after).await?;
                 found.extend(page.into_iter().map(|message| (shard, message)));
                 after = next;
                 if after.is_none() {
@@ -401,10 +399,7 @@ impl JobReportWithDsn {
         &self,
         source: &BodySource,
     ) -> Option<QueueCommandCall<Vec<JobReportOutcome>>> {
-        let dsn = self
-            .dsn
-            .as_ref()
-            .filter(|_| !self.other_reports.is_empty())?;
+        let dsn = self.dsn.as_ref().filter(|_| !self.other_reports.is_empty())?;
         let own = std::iter::once(&self.report);
         Some(queue_command::report_jointly(
             own.chain(&self.other_reports).cloned().collect(),
@@ -417,9 +412,7 @@ impl JobReportWithDsn {
     pub fn combined_outcome(outcomes: &[JobReportOutcome]) -> JobReportOutcome {
         let decisive = [JobReportOutcome::BodyMissing, JobReportOutcome::Applied];
         let found = decisive.into_iter().find(|one| outcomes.contains(one));
-        found
-            .or(outcomes.first().copied())
-            .unwrap_or(JobReportOutcome::JobNotFound)
+        found.or(outcomes.first().copied()).unwrap_or(JobReportOutcome::JobNotFound)
     }
 
     /// Converts the report to its representation in a queue command, with the body of its DSN at
@@ -441,12 +434,8 @@ impl EnqueueReceipt {
         enqueued: EnqueueResult,
     ) -> EnqueueReceipt {
         let ids = enqueued.transmission_ids.into_iter();
-        let confirmation = |transmission_id| {
-            key.map(|key| EnqueueAckConfirmation {
-                key,
-                transmission_id,
-            })
-        };
+        let confirmation =
+            |transmission_id| key.map(|key| EnqueueAckConfirmation { key, transmission_id });
         EnqueueReceipt {
             shard,
             message: enqueued.message,

@@ -96,9 +96,7 @@ impl MailboxRecreation<'_> {
         let Err(refusal) = self.execute(sequence, rename).await? else {
             return Ok(Ok(()));
         };
-        let leftover = self
-            .store
-            .status(self.account, MailboxRef::Name(staging.clone()));
+        let leftover = self.store.status(self.account, MailboxRef::Name(staging.clone()));
         if leftover.await?.is_some_and(|status| status.messages == 0) {
             let delete = self.fenced(AdoptionChange::DeleteMailbox(staging.clone(), id));
             let delete = delete.unwrap_or(AccountOperation::DeleteMailbox(staging));
@@ -114,13 +112,9 @@ impl MailboxRecreation<'_> {
             special_use: self.special_use,
             numbers: None,
         };
-        let new = NewMailbox {
-            name: name.clone(),
-            special_use: self.special_use,
-            subscribed: false,
-        };
-        self.fenced(open)
-            .unwrap_or(AccountOperation::CreateMailbox(new))
+        let new =
+            NewMailbox { name: name.clone(), special_use: self.special_use, subscribed: false };
+        self.fenced(open).unwrap_or(AccountOperation::CreateMailbox(new))
     }
 
     fn set_acl(&self, id: MailboxId, AclEntry { grantee, rights }: AclEntry) -> AccountOperation {
@@ -144,16 +138,12 @@ impl MailboxRecreation<'_> {
         sequence: &mut OperationTracker,
         operation: AccountOperation,
     ) -> Result<Result<(), CommandRefusal>, StoreError> {
-        let reply = self
-            .store
-            .execute_operation(sequence, self.account, operation);
+        let reply = self.store.execute_operation(sequence, self.account, operation);
         Ok(reply.await?.map(drop))
     }
 
     async fn find(&self, name: &MailboxName) -> Result<Option<MailboxId>, StoreError> {
-        let status = self
-            .store
-            .status(self.account, MailboxRef::Name(name.clone()));
+        let status = self.store.status(self.account, MailboxRef::Name(name.clone()));
         Ok(status.await?.map(|status| status.id))
     }
 
@@ -162,11 +152,7 @@ impl MailboxRecreation<'_> {
         let acl = match self.token {
             None => store.access_list(account, MailboxRef::Id(id)).await?,
             // An exclusive fence hides ACLs from the ordinary query.
-            Some(_) => {
-                store
-                    .read_account(account, adoption_query::acl(account, id))
-                    .await?
-            }
+            Some(_) => store.read_account(account, adoption_query::acl(account, id)).await?,
         };
         Ok(acl.unwrap_or_default())
     }

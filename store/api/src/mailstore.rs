@@ -217,17 +217,9 @@ pub fn default_mailboxes() -> Vec<NewMailbox> {
         // Each attribute is a plain word after its backslash.
         let name = MailboxName::parse(&attribute[1..])
             .expect("a special-use attribute is a valid mailbox name");
-        NewMailbox {
-            name,
-            special_use: Some(*special_use),
-            subscribed: true,
-        }
+        NewMailbox { name, special_use: Some(*special_use), subscribed: true }
     };
-    let inbox = NewMailbox {
-        name: MailboxName::inbox(),
-        special_use: None,
-        subscribed: true,
-    };
+    let inbox = NewMailbox { name: MailboxName::inbox(), special_use: None, subscribed: true };
     SpecialUse::ALL.iter().map(mailbox).chain([inbox]).collect()
 }
 
@@ -289,10 +281,7 @@ impl AppendRequest {
     /// Approximate size of a message's metadata: everything that a command carries besides the
     /// body.
     pub fn message_metadata_len(message: &PreparedMessage, flags: &Flags) -> usize {
-        let keywords = flags
-            .keywords
-            .iter()
-            .map(|keyword| keyword.as_str().len() + 2);
+        let keywords = flags.keywords.iter().map(|keyword| keyword.as_str().len() + 2);
         message.metadata_len() + keywords.sum::<usize>()
     }
 }
@@ -518,8 +507,7 @@ impl dyn Mailstore {
         limit: u32,
     ) -> Result<Option<Vec<(Uid, Flags)>>, StoreError> {
         let query = |uids, limit| shard_query::flags(account, mailbox, uids, limit);
-        self.query_in_pages(account, uids, limit, query, |(uid, _)| *uid)
-            .await
+        self.query_in_pages(account, uids, limit, query, |(uid, _)| *uid).await
     }
 
     /// Returns at most `limit` index entries, by ascending UID.
@@ -531,8 +519,7 @@ impl dyn Mailstore {
         limit: u32,
     ) -> Result<Option<Vec<MessageIndexEntry>>, StoreError> {
         let query = |uids, limit| shard_query::index(account, mailbox, uids, limit);
-        self.query_in_pages(account, uids, limit, query, |entry| entry.uid)
-            .await
+        self.query_in_pages(account, uids, limit, query, |entry| entry.uid).await
     }
 
     /// Returns one page of the changes after `since`, for about `limit` messages, starting where
@@ -572,8 +559,7 @@ impl dyn Mailstore {
         limit: u32,
     ) -> Result<Option<Vec<(Uid, Vec<u8>)>>, StoreError> {
         let query = |uids, limit| shard_query::signatures(account, mailbox, uids, limit);
-        self.query_in_pages(account, uids, limit, query, |(uid, _)| *uid)
-            .await
+        self.query_in_pages(account, uids, limit, query, |(uid, _)| *uid).await
     }
 
     /// Returns the ACL of a mailbox.

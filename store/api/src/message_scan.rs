@@ -165,10 +165,8 @@ impl MessageScan<'_> {
             let mut undecided = Vec::with_capacity(candidates.len());
             let mut rest = candidates.into_iter();
             while rest.len() > 0 {
-                let mut page: Vec<_> = rest
-                    .by_ref()
-                    .take(self.limits.signature_page as usize)
-                    .collect();
+                let mut page: Vec<_> =
+                    rest.by_ref().take(self.limits.signature_page as usize).collect();
                 self.test_signatures(&mut page).await?;
                 for candidate in page {
                     match self.query.decide(candidate.at, &candidate.results) {
@@ -275,10 +273,7 @@ impl MessageScan<'_> {
         match self.source {
             ScanSource::Mailbox(mailbox) => {
                 let uids = page.iter().map(|candidate| candidate.uid).collect();
-                let found = self
-                    .store
-                    .details(self.account, mailbox, uids, limit)
-                    .await?;
+                let found = self.store.details(self.account, mailbox, uids, limit).await?;
                 let found = found.ok_or(ScanError::MailboxGone)?;
                 // The store cuts a page short if the details are large.
                 let covered = found.last().map_or(page.len(), |last| {
@@ -302,9 +297,7 @@ impl MessageScan<'_> {
                 let found = found.unwrap_or_default().into_iter();
                 let mut found: HashMap<_, _> =
                     found.map(|email| (email.message, email.detail)).collect();
-                let details = page
-                    .iter()
-                    .map(|candidate| found.remove(&ids[candidate.at])?);
+                let details = page.iter().map(|candidate| found.remove(&ids[candidate.at])?);
                 Ok(details.collect())
             }
         }
@@ -328,10 +321,7 @@ impl MessageScan<'_> {
         let detail = match ParsedMessageDetail::decode(&stored.detail) {
             Ok(detail) => detail,
             Err(error) => {
-                let text = format!(
-                    "cannot read the details of message {}: {error}",
-                    candidate.uid
-                );
+                let text = format!("cannot read the details of message {}: {error}", candidate.uid);
                 return DetailOutcome::Decided(
                     candidate.verdict(Err(StoreError::Internal(text).into())),
                 );
@@ -371,10 +361,6 @@ impl MessageScan<'_> {
 
 impl ScanCandidate {
     fn verdict(&self, is_match: Result<bool, ScanError>) -> Verdict {
-        Verdict {
-            at: self.at,
-            is_match,
-            headers: None,
-        }
+        Verdict { at: self.at, is_match, headers: None }
     }
 }

@@ -140,10 +140,7 @@ impl NamespaceCache {
             return Ok(None);
         }
         let scopes = scopes_of(directory, subject).await?;
-        Ok(scopes
-            .iter()
-            .find_map(|scope| index.layouts.get(scope))
-            .cloned())
+        Ok(scopes.iter().find_map(|scope| index.layouts.get(scope)).cloned())
     }
 
     /// Like [`NamespaceCache::view`], with the ID of the account that holds the public folders.
@@ -164,11 +161,7 @@ impl NamespaceCache {
         for scope in [PolicySubject::Account(account), domain, PolicySubject::Site] {
             if let Some(layout) = index.layouts.get(&scope) {
                 let public_owner = index.public_owner(directory, &scope).await?;
-                let view = NamespaceView {
-                    layout: layout.clone(),
-                    user,
-                    public_owner,
-                };
+                let view = NamespaceView { layout: layout.clone(), user, public_owner };
                 return Ok(Some((view, index.public_owners.get(&scope).copied())));
             }
         }

@@ -26,13 +26,12 @@ impl OperationFingerprint {
             AccountOperation::CreateMailbox(_)
             | AccountOperation::DeleteMailbox(_)
             | AccountOperation::DestroyMailbox { .. }
-            | AccountOperation::RenameMailbox { .. } => Some(OperationFingerprint::from_value(
-                &("names", account, change),
-                true,
-            )),
-            AccountOperation::Copy { .. } | AccountOperation::CopyWithTrashRoom { .. } => Some(
-                OperationFingerprint::from_value(&("copy", account, change), false),
-            ),
+            | AccountOperation::RenameMailbox { .. } => {
+                Some(OperationFingerprint::from_value(&("names", account, change), true))
+            }
+            AccountOperation::Copy { .. } | AccountOperation::CopyWithTrashRoom { .. } => {
+                Some(OperationFingerprint::from_value(&("copy", account, change), false))
+            }
             // Appends of prepared messages use `from_append`.
             AccountOperation::Append(_)
             | AccountOperation::AppendUploaded { .. }
@@ -63,9 +62,8 @@ impl OperationFingerprint {
     /// Fingerprint of an append: mailbox, message hashes, flags and dates.
     pub fn from_append(account: AccountId, append: &AppendRequest) -> OperationFingerprint {
         let messages = append.messages.iter();
-        let messages: Vec<_> = messages
-            .map(|(message, flags, date)| (message.hash(), flags, date))
-            .collect();
+        let messages: Vec<_> =
+            messages.map(|(message, flags, date)| (message.hash(), flags, date)).collect();
         let mailbox: &MailboxRef = &append.mailbox;
         OperationFingerprint::from_value(&("append", account, mailbox, messages), false)
     }
@@ -96,9 +94,6 @@ impl OperationFingerprint {
 
     fn from_value(value: &impl Serialize, of_names: bool) -> OperationFingerprint {
         let digest = *blake3::hash(&encode(value)).as_bytes();
-        OperationFingerprint {
-            digest,
-            changes_mailbox_names: of_names,
-        }
+        OperationFingerprint { digest, changes_mailbox_names: of_names }
     }
 }

@@ -73,10 +73,7 @@ impl OperationTracker {
 
     /// ID under which this session locks a maildrop.
     pub fn maildrop_lock_holder(&self) -> MaildropLockHolder {
-        MaildropLockHolder {
-            client: self.client,
-            session: self.sequence,
-        }
+        MaildropLockHolder { client: self.client, session: self.sequence }
     }
 
     /// True if an operation has an unknown outcome, and may thus still take effect.
@@ -97,8 +94,7 @@ impl OperationTracker {
         self.next += 1;
         // The shard caches every reply from the lowest unanswered operation on, so the limit
         // applies to the range of numbers, not to the count of unanswered operations.
-        self.unanswered
-            .retain(|earlier| n - earlier < OperationTracker::UNANSWERED_MAX as u64);
+        self.unanswered.retain(|earlier| n - earlier < OperationTracker::UNANSWERED_MAX as u64);
         self.unanswered.push(n);
         self.operation_id(n)
     }
@@ -117,10 +113,7 @@ impl OperationTracker {
             .find(|operation| operation.fingerprint == fingerprint);
         if let Some(UnansweredOperation { n, .. }) = earlier {
             let op = self.operation_id(*n);
-            return StartedOperation {
-                op,
-                is_repeat: true,
-            };
+            return StartedOperation { op, is_repeat: true };
         }
         let op = self.begin_operation();
         self.unanswered_operations.push(UnansweredOperation {
@@ -128,10 +121,7 @@ impl OperationTracker {
             fingerprint,
             since: Instant::now(),
         });
-        StartedOperation {
-            op,
-            is_repeat: false,
-        }
+        StartedOperation { op, is_repeat: false }
     }
 
     fn operation_id(&self, n: u64) -> OperationId {
@@ -148,10 +138,7 @@ impl OperationTracker {
     /// created again since.
     pub fn mark_answered(&mut self, op: OperationId) {
         self.unanswered.retain(|n| *n != op.number);
-        let answered = self
-            .unanswered_operations
-            .iter()
-            .find(|operation| operation.n == op.number);
+        let answered = self.unanswered_operations.iter().find(|operation| operation.n == op.number);
         let of_names =
             answered.is_some_and(|operation| operation.fingerprint.affects_mailbox_names());
         self.unanswered_operations.retain(|operation| {
@@ -173,12 +160,7 @@ mod tests {
         let first = sequence.begin_operation();
         let second = sequence.begin_operation();
         assert_eq!(
-            (
-                first.number,
-                first.lowest_unanswered,
-                second.number,
-                second.lowest_unanswered
-            ),
+            (first.number, first.lowest_unanswered, second.number, second.lowest_unanswered),
             (1, 1, 2, 1)
         );
         sequence.mark_answered(second);

@@ -40,12 +40,7 @@ impl<P: Policy> TryFrom<PolicyRecord> for Stored<P> {
         let value = serde_json::from_slice(&record.value).map_err(|error| {
             StoreError::Internal(format!("cannot decode policy {:?}: {error}", record.key))
         })?;
-        Ok(Stored {
-            key: record.key,
-            value,
-            version: record.version,
-            modified: record.modified,
-        })
+        Ok(Stored { key: record.key, value, version: record.version, modified: record.modified })
     }
 }
 
@@ -61,11 +56,7 @@ pub fn put<P: Policy>(key: PolicyKey, value: &P) -> PolicyChange {
 
 /// Builds an unconditional change that deletes a record.
 pub fn delete(key: PolicyKey) -> PolicyChange {
-    PolicyChange {
-        key,
-        version_before: None,
-        value: None,
-    }
+    PolicyChange { key, version_before: None, value: None }
 }
 
 /// Applies all changes or none, and reports for each whether it had an effect. Every node sees the
@@ -74,9 +65,7 @@ pub async fn change(
     directory: &dyn AccountDirectory,
     changes: Vec<PolicyChange>,
 ) -> Result<Result<Vec<bool>, MetaRefusal>, StoreError> {
-    directory
-        .write(meta_command::change_policies(changes))
-        .await
+    directory.write(meta_command::change_policies(changes)).await
 }
 
 /// Reads one record.
@@ -196,10 +185,7 @@ impl<P: Policy, T: Send + Sync + 'static> PolicyCache<P, T> {
 
     fn replace(&self, version: Option<Vec<u8>>, index: T) -> Arc<T> {
         let index = Arc::new(index);
-        *self.cached.write() = Some(Versioned {
-            version,
-            index: Arc::clone(&index),
-        });
+        *self.cached.write() = Some(Versioned { version, index: Arc::clone(&index) });
         index
     }
 
@@ -242,11 +228,7 @@ mod tests {
         let read = Rights::LOOKUP.union(Rights::READ);
         assert_stored_as(Share::Account(read), r#"{"account":3}"#);
         assert_stored_as(Share::AclGroup(7), r#"{"acl_group":7}"#);
-        let quota = DefaultQuota {
-            storage_bytes: Some(UNLIMITED),
-            messages: None,
-            assigned: None,
-        };
+        let quota = DefaultQuota { storage_bytes: Some(UNLIMITED), messages: None, assigned: None };
         let golden = r#"{"storage_bytes":18446744073709551615,"messages":null}"#;
         assert_stored_as(quota, golden);
     }

@@ -229,53 +229,33 @@ impl StoredMessageDetail<'static> {
             return mailrook_kv::decode(bytes);
         };
         let (envelope, structure, sent, preview, references) = mailrook_kv::decode(rest)?;
-        Ok(StoredMessageDetail::V2 {
-            envelope,
-            structure,
-            sent,
-            preview,
-            references,
-        })
+        Ok(StoredMessageDetail::V2 { envelope, structure, sent, preview, references })
     }
 }
 
 impl ParsedMessageDetail {
     /// Encodes the parsed details in their storage format, without a summary.
     pub fn encode(&self) -> Vec<u8> {
-        let (envelope, structure) = (
-            Cow::Borrowed(&self.envelope),
-            Cow::Borrowed(&self.structure),
-        );
+        let (envelope, structure) = (Cow::Borrowed(&self.envelope), Cow::Borrowed(&self.structure));
         let sent = self.sent;
         mailrook_kv::encode(&match (&self.preview, &self.references) {
             (Some(preview), Some(references)) => {
                 let (preview, references) = (Cow::Borrowed(&**preview), references.join(&b'\n'));
                 match &self.thread_keys {
                     Some(thread_keys) => StoredMessageDetail::V3 {
-                        thread_keys: thread_keys
-                            .iter()
-                            .flat_map(|key| key.to_le_bytes())
-                            .collect(),
+                        thread_keys: thread_keys.iter().flat_map(|key| key.to_le_bytes()).collect(),
                         envelope,
                         structure,
                         sent,
                         preview,
                         references,
                     },
-                    None => StoredMessageDetail::V2 {
-                        envelope,
-                        structure,
-                        sent,
-                        preview,
-                        references,
-                    },
+                    None => {
+                        StoredMessageDetail::V2 { envelope, structure, sent, preview, references }
+                    }
                 }
             }
-            _ => StoredMessageDetail::V1 {
-                envelope,
-                structure,
-                sent,
-            },
+            _ => StoredMessageDetail::V1 { envelope, structure, sent },
         })
     }
 
@@ -303,26 +283,11 @@ impl ParsedMessageDetail {
     pub fn decode(bytes: &[u8]) -> Result<ParsedMessageDetail, RecordError> {
         let thread_keys = read_thread_keys(bytes);
         let (envelope, structure, sent, later) = match StoredMessageDetail::decode(bytes)? {
-            StoredMessageDetail::V1 {
-                envelope,
-                structure,
-                sent,
-            } => (envelope, structure, sent, None),
-            StoredMessageDetail::V2 {
-                envelope,
-                structure,
-                sent,
-                preview,
-                references,
+            StoredMessageDetail::V1 { envelope, structure, sent } => {
+                (envelope, structure, sent, None)
             }
-            | StoredMessageDetail::V3 {
-                envelope,
-                structure,
-                sent,
-                preview,
-                references,
-                ..
-            } => {
+            StoredMessageDetail::V2 { envelope, structure, sent, preview, references }
+            | StoredMessageDetail::V3 { envelope, structure, sent, preview, references, .. } => {
                 let ids = references.split(|byte| *byte == b'\n');
                 let ids = ids.filter(|id| !id.is_empty()).map(Box::from);
                 let later = (preview.into_owned(), ids.collect());
@@ -348,18 +313,13 @@ mod tests {
 
     #[test]
     fn a_body_is_read_back_in_any_range() {
-        let raw: Vec<u8> = (0..600_000u32)
-            .flat_map(|n| [(n % 251) as u8, (n / 7 % 256) as u8])
-            .collect();
+        let raw: Vec<u8> =
+            (0..600_000u32).flat_map(|n| [(n % 251) as u8, (n / 7 % 256) as u8]).collect();
         let prepared = PreparedMessage::new(&raw).unwrap();
         assert_eq!(prepared.size() as usize, raw.len());
-        for (start, end) in [
-            (0, 10),
-            (262_140, 262_150),
-            (0, 1_200_000),
-            (1_199_999, 1_200_000),
-            (5, 5),
-        ] {
+        for (start, end) in
+            [(0, 10), (262_140, 262_150), (0, 1_200_000), (1_199_999, 1_200_000), (5, 5)]
+        {
             assert_eq!(
                 copy_body_range(prepared.chunks().to_vec(), 0, start, end).unwrap(),
                 raw[start as usize..end as usize]
@@ -385,19 +345,12 @@ mod tests {
             same(stored());
             // What an older version derived is not enough.
             let older = ParsedMessageDetail::without_thread_keys(&prepared.detail).unwrap();
-            same(NewMessageBody {
-                detail: older,
-                crlf_growth: 0,
-                ..stored()
-            });
+            same(NewMessageBody { detail: older, crlf_growth: 0, ..stored() });
             let refused = |stored| match PreparedMessage::from_stored(stored) {
                 Err(StoreError::Unacceptable(_)) => {}
                 other => panic!("{other:?}"),
             };
-            refused(NewMessageBody {
-                hash: BlobHash([7; 32]),
-                ..stored()
-            });
+            refused(NewMessageBody { hash: BlobHash([7; 32]), ..stored() });
             let short = compress_chunk(b"short");
             let source = BodySource::Inline([vec![short], chunks.clone()].concat());
             refused(NewMessageBody { source, ..stored() });
@@ -409,10 +362,7 @@ mod tests {
         let raw = b"Subject: x\r\nReferences: <a@x> <\"b c\"@x>\r\nIn-Reply-To: <d@x>\r\n\r\n";
         let references = |raw: &[u8]| {
             let prepared = PreparedMessage::new(raw).unwrap();
-            ParsedMessageDetail::decode(&prepared.detail)
-                .unwrap()
-                .references
-                .unwrap()
+            ParsedMessageDetail::decode(&prepared.detail).unwrap().references.unwrap()
         };
         let expected = [Box::from(&b"a@x"[..]), Box::from(&b"b c@x"[..])];
         assert_eq!(references(raw), expected);
@@ -432,10 +382,7 @@ mod tests {
         let older = ParsedMessageDetail::without_thread_keys(&stored).unwrap();
         assert_eq!(older[0], 1);
         assert_eq!(read_thread_keys(&older), None);
-        let expected = ParsedMessageDetail {
-            thread_keys: None,
-            ..detail
-        };
+        let expected = ParsedMessageDetail { thread_keys: None, ..detail };
         assert_eq!(ParsedMessageDetail::decode(&older), Ok(expected));
     }
 

@@ -104,14 +104,7 @@ pub struct CandidateFilter<'s> {
 impl<'s> CandidateFilter<'s> {
     /// Creates the filter for a search in an account.
     pub fn new(store: &'s dyn Mailstore, account: AccountId, query: TextQuery<'s>) -> Self {
-        CandidateFilter {
-            store,
-            account,
-            query,
-            used: HashMap::new(),
-            used_bytes: 0,
-            lookups: 0,
-        }
+        CandidateFilter { store, account, query, used: HashMap::new(), used_bytes: 0, lookups: 0 }
     }
 
     /// Removes messages that cannot match, after indexing those that the segment lacks.
@@ -150,9 +143,7 @@ impl<'s> CandidateFilter<'s> {
             let len = rest.partition_point(|((mailbox, uid), _)| (*mailbox, uid.get()) <= end);
             let (of_segment, later) = rest.split_at(len);
             let mut uids = SegmentUids::empty_at(first);
-            of_segment
-                .iter()
-                .for_each(|((_, uid), _)| uids.insert(*uid));
+            of_segment.iter().for_each(|((_, uid), _)| uids.insert(*uid));
             self.narrow(mailbox, &mut uids).await?;
             for ((_, uid), at) in of_segment {
                 may_match[*at] = uids.contains(*uid);
@@ -195,10 +186,7 @@ impl<'s> CandidateFilter<'s> {
             let runs = try_join_all(reads).await?;
             let signatures: Vec<_> = runs.into_iter().flatten().collect();
             let mut segment = cached.unwrap_or_else(|| Arc::new(IndexSegment::new(uids)));
-            let len = signatures
-                .iter()
-                .map(|(_, signature)| signature.len())
-                .sum();
+            let len = signatures.iter().map(|(_, signature)| signature.len()).sum();
             let pool = self.store.bulk_pool();
             let build = pool.run(self.account, len, move || {
                 Arc::make_mut(&mut segment).add(source, &signatures);

@@ -88,17 +88,14 @@ async fn read_ranges(
     ranges: Vec<Range<u32>>,
 ) -> Result<Vec<Vec<u8>>, StoreError> {
     let mut contents = Vec::with_capacity(ranges.len());
-    let groups: Vec<&[Range<u32>]> = ranges
-        .chunk_by(|one, next| next.start.saturating_sub(one.end) <= GAP_MAX)
-        .collect();
+    let groups: Vec<&[Range<u32>]> =
+        ranges.chunk_by(|one, next| next.start.saturating_sub(one.end) <= GAP_MAX).collect();
     for group in groups {
         let start = group[0].start.min(body_size);
         let end = group[group.len() - 1].end.clamp(start, body_size);
         let (read_ahead, mut bytes) = (BodyReadAhead::default(), Vec::new());
         read_ahead.plan(hash, body_size, start..end);
-        read_ahead
-            .read_into(store, account, hash, start..end, &mut bytes)
-            .await?;
+        read_ahead.read_into(store, account, hash, start..end, &mut bytes).await?;
         let offset = |at: u32| at.saturating_sub(start) as usize;
         for range in group {
             contents.push(slice_range(&bytes, offset(range.start)..offset(range.end)).to_vec());

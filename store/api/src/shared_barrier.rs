@@ -127,8 +127,7 @@ impl SharedBarrier {
     /// True if reading the same state as the last read is linearizable, because the session has
     /// neither received input nor finished another call since.
     pub fn may_repeat_read(&self) -> bool {
-        self.last_read
-            .is_some_and(|last| last.latest_at == Some(self.events))
+        self.last_read.is_some_and(|last| last.latest_at == Some(self.events))
     }
 }
 
@@ -147,11 +146,7 @@ mod tests {
 
     #[tokio::test]
     async fn read_is_not_repeated_after_a_write_or_new_input() {
-        let leadership = Some(Leadership {
-            shard: ShardId(1),
-            leader: NodeId(1),
-            term: 1,
-        });
+        let leadership = Some(Leadership { shard: ShardId(1), leader: NodeId(1), term: 1 });
         let current = || SharedBarrier::current().unwrap();
         let end_read = |call: SharedBarrier| {
             call.record(leadership);
@@ -175,11 +170,8 @@ mod tests {
 
     #[tokio::test]
     async fn barrier_is_not_shared_after_a_concurrent_call_or_new_input() {
-        let [old, new] = [1, 2].map(|term| Leadership {
-            shard: ShardId(1),
-            leader: NodeId(term),
-            term,
-        });
+        let [old, new] =
+            [1, 2].map(|term| Leadership { shard: ShardId(1), leader: NodeId(term), term });
         assert!(SharedBarrier::current().is_none());
         let current = || SharedBarrier::current().unwrap();
         SharedBarrier::scope(async {

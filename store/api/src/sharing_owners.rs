@@ -70,11 +70,7 @@ impl SharingOwners {
     ) -> Result<SharingOwners, StoreError> {
         let key = audience.key();
         let row = INDEX.read(shared, &key).await?;
-        Ok(SharingOwners {
-            key,
-            stored: row.stored,
-            sharers: row.value.unwrap_or_default(),
-        })
+        Ok(SharingOwners { key, stored: row.stored, sharers: row.value.unwrap_or_default() })
     }
 
     /// Accounts to query for shared mailboxes.
@@ -102,10 +98,7 @@ impl SharingOwners {
                 }
                 Some(known) => known.noted_secs = now,
                 None if is_full => return (Edit::Keep, false),
-                None => sharers.push(SharingOwner {
-                    owner,
-                    noted_secs: now,
-                }),
+                None => sharers.push(SharingOwner { owner, noted_secs: now }),
             }
             (Edit::Put(sharers, None), true)
         };

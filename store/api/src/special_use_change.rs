@@ -37,10 +37,7 @@ impl SpecialUseChange {
             return Ok(());
         }
         let list = store.mailboxes(self.account).await?.unwrap_or_default();
-        let holder = list
-            .mailboxes
-            .iter()
-            .find(|it| it.special_use == special_use);
+        let holder = list.mailboxes.iter().find(|it| it.special_use == special_use);
         // A client may repeat the assignment at every login.
         if holder.is_some_and(|it| it.status.id == self.mailbox) {
             return Ok(());
@@ -60,10 +57,6 @@ impl SpecialUseChange {
     }
 
     fn key(self) -> Vec<u8> {
-        [
-            &self.account.0.to_be_bytes()[..],
-            &self.mailbox.0.to_be_bytes()[..],
-        ]
-        .concat()
+        [&self.account.0.to_be_bytes()[..], &self.mailbox.0.to_be_bytes()[..]].concat()
     }
 }

@@ -30,8 +30,6 @@ impl StaleReads {
 
     /// Returns the reads that the caller's scope allows.
     pub fn current() -> StaleReads {
-        ALLOWED
-            .try_with(|allowed| *allowed)
-            .unwrap_or(StaleReads::Never)
+        ALLOWED.try_with(|allowed| *allowed).unwrap_or(StaleReads::Never)
     }
 }

@@ -16,11 +16,7 @@ pub async fn subaddress_owner(
     directory: &dyn AccountDirectory,
     address: &Address,
 ) -> Result<Option<Address>, StoreError> {
-    if !address
-        .local
-        .as_str()
-        .contains(|c: char| RecipientDelimiters::ALL.contains(c))
-    {
+    if !address.local.as_str().contains(|c: char| RecipientDelimiters::ALL.contains(c)) {
         return Ok(None);
     }
     let delimiters = directory.recipient_delimiters().await?;
@@ -104,7 +100,5 @@ pub async fn address_exists(
         return Ok(true);
     }
     let aliases = directory.traversed_aliases(&address).await?;
-    Ok(aliases
-        .first()
-        .is_some_and(|alias| alias.to_lowercase() == address))
+    Ok(aliases.first().is_some_and(|alias| alias.to_lowercase() == address))
 }

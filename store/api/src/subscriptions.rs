@@ -146,9 +146,7 @@ impl SharedSubscriptions<'_> {
             let bindings = BINDINGS.get(self.tables, &self.key()).await?;
             for binding in bindings.unwrap_or_default() {
                 if binding.stored == *name
-                    && current_account(self.directory, binding.owner)
-                        .await?
-                        .is_some()
+                    && current_account(self.directory, binding.owner).await?.is_some()
                 {
                     return Ok(Vec::new());
                 }
@@ -208,11 +206,7 @@ impl SharedSubscriptions<'_> {
         }
         let owner = self.directory.account_by_address(&address).await?;
         let owner = owner.filter(|owner| owner.id != self.user);
-        Ok(owner.map(|owner| Binding {
-            stored: name.clone(),
-            owner: owner.id,
-            mailbox: None,
-        }))
+        Ok(owner.map(|owner| Binding { stored: name.clone(), owner: owner.id, mailbox: None }))
     }
 
     /// Completes the bindings, and returns the current name of each.

@@ -130,17 +130,7 @@ mod tests {
     fn unindexed_tables_never_change() {
         let ids = (0..=u16::MAX).map(SharedTableId);
         let unindexed: Vec<_> = ids.filter(|id| !id.is_indexed()).collect();
-        assert_eq!(
-            unindexed,
-            [
-                TRANSMISSIONS,
-                GREYLIST,
-                REPUTATION,
-                RATES,
-                BAYES,
-                TRACE_SEGMENTS
-            ]
-        );
+        assert_eq!(unindexed, [TRANSMISSIONS, GREYLIST, REPUTATION, RATES, BAYES, TRACE_SEGMENTS]);
     }
 
     #[test]

@@ -30,10 +30,7 @@ const YOUNG_MAX: Duration = Duration::from_millis(200);
 impl TransmissionBegin {
     /// The current moment.
     pub fn now() -> TransmissionBegin {
-        TransmissionBegin {
-            at: Instant::now(),
-            clock: Timestamp::now(),
-        }
+        TransmissionBegin { at: Instant::now(), clock: Timestamp::now() }
     }
 
     /// Time elapsed since the start.
@@ -74,10 +71,8 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn a_machine_that_stood_still_goes_by_the_time_of_day() {
-        let begun = TransmissionBegin {
-            at: Instant::now(),
-            clock: Timestamp(Timestamp::now().0 - 60_000),
-        };
+        let begun =
+            TransmissionBegin { at: Instant::now(), clock: Timestamp(Timestamp::now().0 - 60_000) };
         assert!(begun.elapsed() >= Duration::from_secs(60));
     }
 }

@@ -135,12 +135,7 @@ impl UploadedFiles {
         })?;
         let id = UploadId(u128::from_le_bytes(id));
         let since = Timestamp::now();
-        let file = |size, is_complete| ListedFile {
-            id,
-            size,
-            since,
-            is_complete,
-        };
+        let file = |size, is_complete| ListedFile { id, size, since, is_complete };
         self.list_file(account, file(size_max, false)).await?;
 
         let chunks = into_chunks(content).enumerate().map(|(number, chunk)| {
@@ -149,9 +144,7 @@ impl UploadedFiles {
                 let chunk = Vec::from(chunk?);
                 let size = chunk.len() as u64;
                 let owner = ResourceOwner::Account(account.0);
-                let reserving = self
-                    .memory
-                    .reserve(MemoryUse::Jmap, owner, CHUNK_COPIES * size);
+                let reserving = self.memory.reserve(MemoryUse::Jmap, owner, CHUNK_COPIES * size);
                 let _memory = reserving.await.map_err(StoreError::from)?;
                 let put = CHUNKS.put(&chunk_key(account, id, number as u64), &chunk, expires);
                 drop(chunk);
@@ -184,11 +177,7 @@ impl UploadedFiles {
     ) -> Result<Option<UploadedFile>, StoreError> {
         let files = unexpired(LISTS.get(&*self.tables, &list_key(account)).await?);
         let found = files.iter().find(|file| file.id == id && file.is_complete);
-        Ok(found.map(|file| UploadedFile {
-            account,
-            id,
-            size: file.size,
-        }))
+        Ok(found.map(|file| UploadedFile { account, id, size: file.size }))
     }
 
     /// Streams a file in chunks of at most 256 KiB, reading a few chunks ahead.

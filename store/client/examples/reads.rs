@@ -1,11 +1,7 @@
 //! Measures reads of an index, and the cost of a read on another thread, as a basis for the limits in
 //! `src/read_offload.rs`. Run it with `cargo run --release -p mailrook-store-client --example reads`.
 
-#![allow(
-    clippy::print_stdout,
-    clippy::unwrap_used,
-    reason = "a measurement prints and may panic"
-)]
+#![allow(clippy::print_stdout, clippy::unwrap_used, reason = "a measurement prints and may panic")]
 
 use std::{
     sync::Arc,
@@ -48,11 +44,7 @@ async fn fill(client: &StoreClient) -> AccountId {
             mailbox: MailboxRef::Name(MailboxName::inbox()),
             messages: vec![(message, Flags::default(), Timestamp::now()); 50],
         };
-        client
-            .append(&mut sequence, record.id, append)
-            .await
-            .unwrap()
-            .unwrap();
+        client.append(&mut sequence, record.id, append).await.unwrap().unwrap();
     }
     record.id
 }

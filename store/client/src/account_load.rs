@@ -108,16 +108,9 @@ impl AccountLoadTracker {
         if counts.len() >= ACCOUNTS_MAX && !counts.contains_key(&account) {
             forget_least(&mut counts, now);
         }
-        let count = counts.entry(account).or_insert(DecayingCount {
-            requests: 0.0,
-            at: now,
-            shard,
-        });
-        *count = DecayingCount {
-            requests: count.requests_at(now) + requests,
-            at: now,
-            shard,
-        };
+        let count =
+            counts.entry(account).or_insert(DecayingCount { requests: 0.0, at: now, shard });
+        *count = DecayingCount { requests: count.requests_at(now) + requests, at: now, shard };
     }
 
     /// Load of all accounts, unordered, omitting accounts whose load is near zero.
@@ -226,10 +219,7 @@ mod tests {
             }
         }
         let count = loads.counts.lock().len();
-        assert!(
-            (ACCOUNTS_MAX / 2..=ACCOUNTS_MAX).contains(&count),
-            "{count}"
-        );
+        assert!((ACCOUNTS_MAX / 2..=ACCOUNTS_MAX).contains(&count), "{count}");
         assert!((0..100).all(|account| rate(&loads, account).is_some()));
     }
 

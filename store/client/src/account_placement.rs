@@ -64,11 +64,7 @@ impl AccountPlacementCache {
             true => known.previous_shard,
             false => Some(known.shard),
         });
-        let entry = CachedPlacement {
-            shard,
-            is_stale: false,
-            previous_shard: before,
-        };
+        let entry = CachedPlacement { shard, is_stale: false, previous_shard: before };
         shards.insert(account, entry);
         true
     }
@@ -177,15 +173,10 @@ impl StoreClient {
         mut command: MetaCommand,
     ) -> Result<MetaCommand, StoreError> {
         let limits = match &mut command {
-            MetaCommand::SetQuota {
-                storage_bytes,
-                messages,
-                ..
-            } => [storage_bytes, messages],
-            MetaCommand::AddAccount(account) | MetaCommand::AddAccountWithHome { account, .. } => [
-                &mut account.quota_storage_bytes,
-                &mut account.quota_messages,
-            ],
+            MetaCommand::SetQuota { storage_bytes, messages, .. } => [storage_bytes, messages],
+            MetaCommand::AddAccount(account) | MetaCommand::AddAccountWithHome { account, .. } => {
+                [&mut account.quota_storage_bytes, &mut account.quota_messages]
+            }
             _ => return Ok(command),
         };
         for limit in limits {

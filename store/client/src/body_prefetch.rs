@@ -79,12 +79,7 @@ enum SequentialRead {
 
 impl Download {
     pub(crate) fn new(client: StoreClient, account: AccountId) -> Download {
-        Download {
-            slots: client.inner.prefetch_slots.of(account),
-            client,
-            account,
-            previous: None,
-        }
+        Download { slots: client.inner.prefetch_slots.of(account), client, account, previous: None }
     }
 }
 

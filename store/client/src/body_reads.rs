@@ -37,8 +37,7 @@ impl StoreClient {
         let mut chunks = self.load_chunks(shard, &wanted).await?;
         if chunks.is_none() {
             // Bodies belong to no account, so the shard cannot report that the account has moved.
-            self.wait_for_moved_account(account, &mut self.begin_move_wait())
-                .await?;
+            self.wait_for_moved_account(account, &mut self.begin_move_wait()).await?;
             shard = self.shard_of(account).await?.ok_or_else(missing)?;
             chunks = self.load_chunks(shard, &wanted).await?;
         }
@@ -85,9 +84,7 @@ impl StoreClient {
         let (groups, query) = (&self.inner.groups, &call.request);
         let here = |group| async move { answer_shard_query(groups, &group, query).await };
         let there = || wire::encode_request(shard, StoreRequestKind::Query, &query.encode());
-        let answer = groups
-            .query_leader(shard, here, there, ShardAnswer::decode)
-            .await?;
+        let answer = groups.query_leader(shard, here, there, ShardAnswer::decode).await?;
         let chunks = call.decoder.decode(answer)?;
         Ok(chunks.map(|chunks| chunks.into_iter().map(LoadedChunk::from).collect()))
     }

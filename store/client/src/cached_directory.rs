@@ -83,10 +83,7 @@ struct ReplicaWatch {
 
 impl ReplicaWatch {
     fn new(replica: &Arc<dyn ConsensusGroup>) -> ReplicaWatch {
-        ReplicaWatch {
-            replica: Arc::downgrade(replica),
-            changes: replica.watch(),
-        }
+        ReplicaWatch { replica: Arc::downgrade(replica), changes: replica.watch() }
     }
 
     /// True if `replica` is the watched one, and has applied no change since the last call. A
@@ -146,11 +143,7 @@ impl HeldLease {
     }
 
     fn stats(&self) -> CacheStats {
-        CacheStats {
-            hits: self.hits,
-            misses: self.misses,
-            bytes: self.answer_bytes as u64,
-        }
+        CacheStats { hits: self.hits, misses: self.misses, bytes: self.answer_bytes as u64 }
     }
 
     /// Returns a cached response, unless the local replica may have a newer one.
@@ -353,11 +346,7 @@ mod tests {
     use super::*;
 
     fn grant(revision: u64) -> LeaseGrant {
-        LeaseGrant {
-            revision,
-            valid_ms: 2000,
-            replicas: Vec::new(),
-        }
+        LeaseGrant { revision, valid_ms: 2000, replicas: Vec::new() }
     }
 
     #[tokio::test(start_paused = true)]

@@ -219,10 +219,7 @@ mod tests {
 
     impl TestGroup {
         fn new(has_quorum: bool) -> TestGroup {
-            TestGroup {
-                changes: broadcast::Sender::new(8),
-                has_quorum,
-            }
+            TestGroup { changes: broadcast::Sender::new(8), has_quorum }
         }
 
         fn change(&self, keys: &[(u64, u64)]) {
@@ -285,10 +282,7 @@ mod tests {
         fn new() -> (FrontEnd, NodeChannel) {
             let (to_front_end, incoming) = mpsc::channel(8);
             let (outgoing, from_front_end) = mpsc::channel(8);
-            let stream = NodeChannel {
-                outgoing: to_front_end,
-                incoming: from_front_end,
-            };
+            let stream = NodeChannel { outgoing: to_front_end, incoming: from_front_end };
             (FrontEnd { outgoing, incoming }, stream)
         }
 
@@ -354,10 +348,7 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn without_a_quorum_a_stream_ends_with_its_listener() {
-        for request in [
-            Bytes::new(),
-            encode(&ChangeStreamRequest::WatchedAccounts).into(),
-        ] {
+        for request in [Bytes::new(), encode(&ChangeStreamRequest::WatchedAccounts).into()] {
             let group = TestGroup::new(false);
             let (mut front_end, stream) = FrontEnd::new();
             let serving = serve_changes(&group, &request, stream);

@@ -51,9 +51,7 @@ pub struct StoreClientOptions {
 
 impl Default for StoreClientOptions {
     fn default() -> StoreClientOptions {
-        StoreClientOptions {
-            deadline: Duration::from_secs(20),
-        }
+        StoreClientOptions { deadline: Duration::from_secs(20) }
     }
 }
 

@@ -170,10 +170,7 @@ impl ConfirmationQueue {
         }
         // Also copy the in-flight confirmations that affect the delivery, including those sent to
         // the account's previous shard.
-        let again = shards
-            .values()
-            .flat_map(PendingConfirmations::all)
-            .filter(|c| concerns(c));
+        let again = shards.values().flat_map(PendingConfirmations::all).filter(|c| concerns(c));
         let carried: Vec<DeliveryAckConfirmation> = taken.iter().chain(again).copied().collect();
         if !taken.is_empty() {
             let pending = shards.entry(shard).or_default();
@@ -188,21 +185,14 @@ impl ConfirmationQueue {
         number: u64,
         carried: Vec<DeliveryAckConfirmation>,
     ) -> ConfirmationBatch<'_> {
-        ConfirmationBatch {
-            queue: self,
-            shard,
-            number,
-            carried,
-        }
+        ConfirmationBatch { queue: self, shard, number, carried }
     }
 
     /// Time for which a shard's queued confirmations may still wait for a delivery.
     pub(crate) fn remaining_delay(&self, shard: ShardId) -> Duration {
         let shards = self.shards.lock();
         let emptied_at = shards.get(&shard).and_then(|pending| pending.emptied_at);
-        emptied_at.map_or(Duration::ZERO, |at| {
-            BATCH_DELAY.saturating_sub(at.elapsed())
-        })
+        emptied_at.map_or(Duration::ZERO, |at| BATCH_DELAY.saturating_sub(at.elapsed()))
     }
 
     /// Returns true while confirmations are queued or in flight, since in-flight ones may be
@@ -326,20 +316,12 @@ mod tests {
         let queue = ConfirmationQueue::default();
         queue.add(SHARD, &(1..=100).map(confirmation).collect::<Vec<_>>());
         along(&queue, 200).complete();
-        assert_eq!(
-            queue.remaining_delay(SHARD),
-            Duration::ZERO,
-            "some are left"
-        );
+        assert_eq!(queue.remaining_delay(SHARD), Duration::ZERO, "some are left");
         let batch = along(&queue, 200);
         tokio::time::advance(BATCH_DELAY / 4).await;
         assert_eq!(queue.remaining_delay(SHARD), BATCH_DELAY * 3 / 4);
         batch.complete_except(&[confirmation(100)]);
-        assert_eq!(
-            queue.remaining_delay(SHARD),
-            Duration::ZERO,
-            "one came back"
-        );
+        assert_eq!(queue.remaining_delay(SHARD), Duration::ZERO, "one came back");
     }
 
     #[test]

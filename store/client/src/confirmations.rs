@@ -100,11 +100,7 @@ impl StoreClient {
         shard: ShardId,
         call: &ShardCommandCall<T>,
     ) -> Result<T, StoreError> {
-        let reply = self
-            .inner
-            .groups
-            .shard_command(shard, &call.request)
-            .await?;
+        let reply = self.inner.groups.shard_command(shard, &call.request).await?;
         let (ShardReply::ConfirmationsNotHere(back)
         | ShardReply::DeliverAndConfirmationsNotHere(_, back)) = &reply
         else {
@@ -187,9 +183,7 @@ fn send_confirmations_until_done(inner: Weak<Inner>, shard: ShardId) -> BoxFutur
                 backoff.reset();
                 continue;
             }
-            let sent = StoreClient { inner }
-                .send_waiting_confirmations(shard)
-                .await;
+            let sent = StoreClient { inner }.send_waiting_confirmations(shard).await;
             pause = match sent {
                 Ok(true) => {
                     backoff.reset();

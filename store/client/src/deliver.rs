@@ -210,9 +210,8 @@ impl StoreClient {
         part: &ShardDelivery<'_>,
         delivery: &DeliveryRequest,
     ) -> Result<Vec<DeliveryOutcome>, StoreError> {
-        let accounts: Vec<_> = (part.recipients.iter())
-            .map(|at| delivery.recipients[*at].account)
-            .collect();
+        let accounts: Vec<_> =
+            (part.recipients.iter()).map(|at| delivery.recipients[*at].account).collect();
         let detail_level = self.detail_level().await;
         // Scripts exist only at a higher level, which this process may not have noticed yet.
         let is_supported = detail_level >= Feature::LateTransmissions.level()
@@ -222,20 +221,14 @@ impl StoreClient {
         for _ in 0..REPAIR_ATTEMPTS_MAX {
             let source = self.send_body(part.shard, &delivery.message).await?;
             let mut actions = Vec::new();
-            for of_recipient in part
-                .recipients
-                .iter()
-                .filter_map(|at| part.actions.get(*at))
-            {
+            for of_recipient in part.recipients.iter().filter_map(|at| part.actions.get(*at)) {
                 actions.push(match of_recipient {
                     Some(of) => Some(self.send_sieve_bodies(part.shard, of).await?),
                     None => None,
                 });
             }
             let batch =
-                self.inner
-                    .confirmations
-                    .take_for_delivery(part.shard, &accounts, delivery.key);
+                self.inner.confirmations.take_for_delivery(part.shard, &accounts, delivery.key);
             // This process has just confirmed an identical message, so the shard would ask for the
             // transmission's start time.
             let mut carried = batch.carried.iter();
@@ -267,9 +260,7 @@ impl StoreClient {
                 None => shard_command::deliver(command),
                 Some(_) => shard_command::transmission(command, begun, actions),
             };
-            let answers = self
-                .send_with_confirmations(batch, part.shard, &call)
-                .await?;
+            let answers = self.send_with_confirmations(batch, part.shard, &call).await?;
             let answers = one_result_each(answers, part.recipients.len())?;
             let needed = DeliveryOutcome::Refused(CommandRefusal::TransmissionTimeNeeded);
             if let Some(transmission) = transmission.filter(|_| answers.contains(&needed)) {
@@ -279,9 +270,7 @@ impl StoreClient {
                 // The body is transferred once for all of them.
                 let bytes_each = delivery.message.stored_len() / accounts.len().max(1);
                 for account in &accounts {
-                    self.inner
-                        .loads
-                        .record_request(*account, part.shard, bytes_each);
+                    self.inner.loads.record_request(*account, part.shard, bytes_each);
                 }
                 return Ok(answers);
             }
@@ -307,9 +296,7 @@ impl StoreClient {
                     CommandRefusal::BodyMissing | CommandRefusal::TransmissionTimeNeeded,
                 ) => repeat = true,
                 DeliveryOutcome::Refused(CommandRefusal::NoSuchAccount) => {
-                    repeat |= self
-                        .recover_account(delivery.recipients[*at].account)
-                        .await?;
+                    repeat |= self.recover_account(delivery.recipients[*at].account).await?;
                 }
                 _ => {}
             }

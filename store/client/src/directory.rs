@@ -61,11 +61,7 @@ impl StoreClient {
                 self.inner.placement.forget(record.id);
                 // The removal has taken effect: logins and deliveries fail, and the directory
                 // records the remaining cleanup.
-                if self
-                    .complete_removal(record.id, record.shard)
-                    .await
-                    .is_err()
-                {
+                if self.complete_removal(record.id, record.shard).await.is_err() {
                     self.inner.placement.removal_incomplete.notify_one();
                 }
             }

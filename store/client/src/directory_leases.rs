@@ -99,11 +99,7 @@ type Served = Result<Result<LeaseAnswer, KvError>, GroupError>;
 
 impl DirectoryLeases {
     pub(crate) fn new(network: Arc<dyn ClusterNetwork>) -> DirectoryLeases {
-        DirectoryLeases {
-            network,
-            held: Mutex::default(),
-            granted: Mutex::default(),
-        }
+        DirectoryLeases { network, held: Mutex::default(), granted: Mutex::default() }
     }
 
     /// Sends a request to one node, without retries; `None` if the node has not answered by the
@@ -238,9 +234,7 @@ impl StoreClient {
                 (group, query)
             }
         };
-        reads
-            .query(&group, query, false, answer_with_revision)
-            .await
+        reads.query(&group, query, false, answer_with_revision).await
     }
 
     /// Sends a request to the meta group's leader, until it is answered or the deadline has passed.
@@ -251,9 +245,7 @@ impl StoreClient {
         let here = |group| async move { self.serve_lease_request(Some(group), request).await };
         let there = || request.to_wire();
         let groups = &self.inner.groups;
-        groups
-            .query_leader(ShardId::META, here, there, decode::<LeaseAnswer>)
-            .await
+        groups.query_leader(ShardId::META, here, there, decode::<LeaseAnswer>).await
     }
 
     /// Waits until a committed command is visible to reads on all nodes.
@@ -305,10 +297,7 @@ fn changes_leased_answers(command: &MetaCommand) -> bool {
             | MetaCommand::UseRecoveryCode { .. }
             | MetaCommand::RevokeSessions(_)
             | MetaCommand::RecheckSessions(_)
-    ) || matches!(
-        command.required_feature(),
-        Feature::Backends | Feature::DomainAliases
-    )
+    ) || matches!(command.required_feature(), Feature::Backends | Feature::DomainAliases)
 }
 
 fn answer_with_revision(

@@ -72,10 +72,7 @@ impl EmailIndexQueue {
 impl StoreClient {
     /// Indexes the account in the background if needed, provided that `query` reads its mail.
     pub(crate) fn index_in_background(&self, account: AccountId, query: &ShardQuery) {
-        let is_read = matches!(
-            query,
-            ShardQuery::Mailboxes { .. } | ShardQuery::Status { .. }
-        );
+        let is_read = matches!(query, ShardQuery::Mailboxes { .. } | ShardQuery::Status { .. });
         if !is_read || !self.has_reached(Feature::Emails) {
             return;
         }

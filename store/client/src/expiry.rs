@@ -21,8 +21,7 @@ impl StoreClient {
     pub async fn remove_expired(&self) -> Result<u32, StoreError> {
         // Deliveries use the cached level, so that they never wait for the directory.
         self.inner.groups.feature_level_for(LEVEL_HIGHEST).await?;
-        self.for_each_shard(|shard| self.remove_expired_of(shard))
-            .await
+        self.for_each_shard(|shard| self.remove_expired_of(shard)).await
     }
 
     /// Removes the bodies of deleted mail ahead of their expiry on all shards with a local replica,
@@ -32,8 +31,7 @@ impl StoreClient {
     /// # Errors
     /// A shard is unreachable. All other shards have still been processed.
     pub async fn remove_unused_bodies(&self) -> Result<u32, StoreError> {
-        self.for_each_shard(|shard| self.remove_unused_bodies_of(shard, true))
-            .await
+        self.for_each_shard(|shard| self.remove_unused_bodies_of(shard, true)).await
     }
 
     /// Like [`StoreClient::remove_unused_bodies`], but to be called regularly while this node's
@@ -43,8 +41,7 @@ impl StoreClient {
     /// # Errors
     /// A shard is unreachable. All other shards have still been processed.
     pub async fn free_disk_space(&self) -> Result<u32, StoreError> {
-        self.for_each_shard(|shard| self.remove_unused_bodies_of(shard, false))
-            .await
+        self.for_each_shard(|shard| self.remove_unused_bodies_of(shard, false)).await
     }
 
     /// Runs `work` for every shard, and returns the sum of the results, or the last error.
@@ -93,9 +90,7 @@ impl StoreClient {
         // An erasure rewrites the whole shard next, so it must leave no body for another call.
         let commands_max = if is_erasure { u32::MAX } else { TICKS_MAX };
         for commands in 1..=commands_max {
-            from = self
-                .write_shard(shard, shard_command::free_bodies(from))
-                .await?;
+            from = self.write_shard(shard, shard_command::free_bodies(from)).await?;
             if from.is_none() {
                 return Ok(commands);
             }
@@ -111,12 +106,7 @@ impl StoreClient {
                 return Ok(ticks);
             };
             // The replica may lag a little: then one command too many is sent.
-            let overdue = self
-                .inner
-                .groups
-                .reads
-                .read(&group, has_overdue_cleanup)
-                .await;
+            let overdue = self.inner.groups.reads.read(&group, has_overdue_cleanup).await;
             let overdue = overdue.map_err(|error| internal(&error))?;
             if !overdue.map_err(|error| internal(&error))? {
                 return Ok(ticks);

@@ -58,9 +58,7 @@ impl GroupClient {
     /// Fails temporarily unless the feature is enabled.
     pub(crate) async fn defer_without(&self, feature: Feature) -> Result<(), StoreError> {
         let level = self.feature_level_for(feature.level()).await?;
-        feature
-            .require(level)
-            .map_err(|disabled| StoreError::Unavailable(disabled.to_string()))
+        feature.require(level).map_err(|disabled| StoreError::Unavailable(disabled.to_string()))
     }
 
     /// Stops a request that older nodes cannot decode, in case its caller has not checked.

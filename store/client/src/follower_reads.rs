@@ -79,18 +79,8 @@ impl StoreClient {
 /// Returns a function that builds the query for which of the messages exist, if a follower could
 /// answer `query`.
 fn existence_query(query: &ShardQuery) -> Option<impl FnOnce() -> ShardQuery> {
-    let (ShardQuery::Details {
-        account,
-        mailbox,
-        uids,
-        limit,
-    }
-    | ShardQuery::Signatures {
-        account,
-        mailbox,
-        uids,
-        limit,
-    }) = query
+    let (ShardQuery::Details { account, mailbox, uids, limit }
+    | ShardQuery::Signatures { account, mailbox, uids, limit }) = query
     else {
         return None;
     };

@@ -130,10 +130,7 @@ impl GroupClient {
         let body = encode(&ChangeStreamRequest::WatchedAccounts);
         let request = wire::encode_request(shard, StoreRequestKind::Watch, &body);
         let opened =
-            self.routes
-                .connectivity
-                .network
-                .open_stream(node, TrafficClass::Store, request);
+            self.routes.connectivity.network.open_stream(node, TrafficClass::Store, request);
         if opened.is_err() {
             self.routes.record_leader(shard, None);
         }
@@ -215,9 +212,7 @@ impl GroupClient {
         &self,
         operation: &IdempotentMetaCommand,
     ) -> Result<MetaReply, StoreError> {
-        let reply = self
-            .propose(ShardId::META, operation.encode().into())
-            .await?;
+        let reply = self.propose(ShardId::META, operation.encode().into()).await?;
         MetaReply::decode(&reply).map_err(internal)
     }
 
@@ -225,9 +220,7 @@ impl GroupClient {
     /// internal error.
     pub(crate) async fn write_meta<T>(&self, call: &MetaCommandCall<T>) -> Result<T, StoreError> {
         self.check_sendable(call.request.required_feature()).await?;
-        let reply = self
-            .propose(ShardId::META, call.request.encode().into())
-            .await?;
+        let reply = self.propose(ShardId::META, call.request.encode().into()).await?;
         let reply = MetaReply::decode(&reply).map_err(internal)?;
         call.decoder.decode(reply)?.map_err(internal)
     }
@@ -236,8 +229,7 @@ impl GroupClient {
         let here = |group| async move { answer_meta_query(self, &group, query).await };
         let there =
             || wire::encode_request(ShardId::META, StoreRequestKind::Query, &query.encode());
-        self.query_leader(ShardId::META, here, there, MetaAnswer::decode)
-            .await
+        self.query_leader(ShardId::META, here, there, MetaAnswer::decode).await
     }
 
     async fn propose(&self, shard: ShardId, command: Bytes) -> Result<Bytes, StoreError> {
@@ -251,8 +243,7 @@ impl GroupClient {
                 }
             }
         };
-        self.retry_until_deadline(shard, CallEffect::ConfirmsLeader, attempt)
-            .await
+        self.retry_until_deadline(shard, CallEffect::ConfirmsLeader, attempt).await
     }
 
     /// Sends a query to the group's leader. Calls `here` if the local replica is the leader, and
@@ -277,9 +268,7 @@ impl GroupClient {
                 }
             }
         };
-        self.retry_until_deadline(shard, CallEffect::EndsSharing, attempt)
-            .await?
-            .map_err(internal)
+        self.retry_until_deadline(shard, CallEffect::EndsSharing, attempt).await?.map_err(internal)
     }
 
     /// Sends one request to another node. [`GroupClient::await_attempt`] provides the timeout.
@@ -327,16 +316,15 @@ impl GroupClient {
             let node = target.as_ref().map(|target| self.target_node(target));
             let failed = match target {
                 None => AttemptError::NoTarget,
-                Some(target) => match self
-                    .attempt_once(shard, effect, target, &mut deadline, &attempt)
-                    .await
-                {
-                    Ok(answer) => {
-                        self.record_answer(shard, node, leader, &mut stall);
-                        return Ok(answer);
+                Some(target) => {
+                    match self.attempt_once(shard, effect, target, &mut deadline, &attempt).await {
+                        Ok(answer) => {
+                            self.record_answer(shard, node, leader, &mut stall);
+                            return Ok(answer);
+                        }
+                        Err(failed) => failed,
                     }
-                    Err(failed) => failed,
-                },
+                }
             };
             if matches!(&failed, AttemptError::Group(failure) if failure.is_overload()) {
                 self.record_answer(shard, node, leader, &mut None);
@@ -446,9 +434,7 @@ impl GroupClient {
         match failed {
             AttemptError::Group(GroupFailure::NotLeader { leader })
                 if here
-                    && !self
-                        .routes
-                        .accept_leader_from_own_replica(shard, leader.map(NodeId)) =>
+                    && !self.routes.accept_leader_from_own_replica(shard, leader.map(NodeId)) =>
             {
                 self.routes.record_leader(shard, None)
             }
@@ -463,8 +449,7 @@ impl GroupClient {
     /// True if the local replica is the group's only voter, so that no other node could serve the
     /// request.
     fn is_only_voter(&self, shard: ShardId) -> bool {
-        self.local_replica(shard)
-            .is_some_and(|copy| copy.status().voters.len() <= 1)
+        self.local_replica(shard).is_some_and(|copy| copy.status().voters.len() <= 1)
     }
 }
 
@@ -515,20 +500,15 @@ pub(crate) async fn answer_shard_query(
     query: &ShardQuery,
 ) -> Result<Result<ShardAnswer, KvError>, GroupError> {
     // A follower must refuse, or the caller would mistake it for the leader.
-    if matches!(
-        query,
-        ShardQuery::Chunks { .. } | ShardQuery::BodyRange { .. }
-    ) && group.status().role == RaftRole::Leader
+    if matches!(query, ShardQuery::Chunks { .. } | ShardQuery::BodyRange { .. })
+        && group.status().role == RaftRole::Leader
         && let Some(answer) = read_local_chunks(calls, group.shard(), query).await
     {
         return Ok(Ok(answer));
     }
     group.read_barrier().await?;
     let execute = mailrook_mailbox::execute_query;
-    calls
-        .reads
-        .query(group, query, is_long_query(query), execute)
-        .await
+    calls.reads.query(group, query, is_long_query(query), execute).await
 }
 
 /// Answers a query to the meta group from this process's replica, which must be the leader.
@@ -550,10 +530,7 @@ async fn read_local_chunks(
     shard: ShardId,
     query: &ShardQuery,
 ) -> Option<ShardAnswer> {
-    if !matches!(
-        query,
-        ShardQuery::Chunks { .. } | ShardQuery::BodyRange { .. }
-    ) {
+    if !matches!(query, ShardQuery::Chunks { .. } | ShardQuery::BodyRange { .. }) {
         return None;
     }
     let replica = calls.local_replica(shard)?;
@@ -572,8 +549,6 @@ pub(crate) fn internal(error: impl std::fmt::Display) -> StoreError {
 pub(crate) fn one_result_each<T>(results: Vec<T>, sent: usize) -> Result<Vec<T>, StoreError> {
     match results.len() {
         count if count == sent => Ok(results),
-        count => Err(internal(format_args!(
-            "the shard returned {count} results for {sent} items"
-        ))),
+        count => Err(internal(format_args!("the shard returned {count} results for {sent} items"))),
     }
 }

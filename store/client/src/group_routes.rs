@@ -123,12 +123,7 @@ impl GroupRoutes {
             _ => self
                 .next_reachable_node()
                 .map(CallTarget::Remote)
-                .or_else(|| {
-                    self.connectivity
-                        .replicas
-                        .replica(shard)
-                        .map(CallTarget::Local)
-                }),
+                .or_else(|| self.connectivity.replicas.replica(shard).map(CallTarget::Local)),
         }
     }
 
@@ -153,9 +148,8 @@ impl GroupRoutes {
     /// Number of leader changes that were noticed, by group.
     pub(crate) fn leader_changes(&self) -> Vec<(ShardId, u64)> {
         let leaders = self.leaders.read();
-        let mut changes: Vec<_> = (leaders.iter())
-            .map(|(shard, leader)| (*shard, leader.changes))
-            .collect();
+        let mut changes: Vec<_> =
+            (leaders.iter()).map(|(shard, leader)| (*shard, leader.changes)).collect();
         changes.sort_unstable();
         changes
     }

@@ -63,10 +63,7 @@ impl StoreClient {
         {
             return Ok(());
         }
-        self.inner
-            .groups
-            .defer_without(Feature::IrregularAddresses)
-            .await
+        self.inner.groups.defer_without(Feature::IrregularAddresses).await
     }
 
     async fn enqueue_now(
@@ -83,10 +80,7 @@ impl StoreClient {
         let mut slots = self.slot_map().await?;
         loop {
             let shard = slots.shard_of(slot);
-            match self
-                .enqueue_at(shard, mail, (key, begun), mark, claim.as_ref())
-                .await?
-            {
+            match self.enqueue_at(shard, mail, (key, begun), mark, claim.as_ref()).await? {
                 Ok(queued) => return Ok(queued),
                 Err(CommandRefusal::SlotNotHere(_)) => {
                     slots = self.refresh_slot_map(&mut move_wait).await?
@@ -190,10 +184,7 @@ impl StoreClient {
             let len = report_len(report, source.as_ref());
             let is_alone = !report.other_reports.is_empty();
             if (is_alone || bytes + len > REPORT_BYTES_MAX) && !carried.is_empty() {
-                outcomes.extend(
-                    self.send_reports(shard, std::mem::take(&mut carried))
-                        .await?,
-                );
+                outcomes.extend(self.send_reports(shard, std::mem::take(&mut carried)).await?);
                 bytes = 0;
             }
             if is_alone {
@@ -216,9 +207,7 @@ impl StoreClient {
         report: &JobReportWithDsn,
         source: Option<BodySource>,
     ) -> Result<JobReportOutcome, StoreError> {
-        if let Some(call) = source
-            .as_ref()
-            .and_then(|source| report.to_joint_report(source))
+        if let Some(call) = source.as_ref().and_then(|source| report.to_joint_report(source))
             && self.is_enabled(Feature::JointReports).await?
         {
             let outcomes = self.write_queue(shard, call).await?;
@@ -280,10 +269,7 @@ fn report_len(report: &JobReportWithDsn, source: Option<&BodySource>) -> usize {
         Some(BodySource::Uploaded { digests, .. }) => 32 * digests.len(),
         None => 0,
     };
-    let notice = report
-        .dsn
-        .as_ref()
-        .map_or(0, |notice| 1024 + notice.envelope.prefix.len());
+    let notice = report.dsn.as_ref().map_or(0, |notice| 1024 + notice.envelope.prefix.len());
     256 + texts + body + notice
 }
 

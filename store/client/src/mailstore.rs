@@ -48,13 +48,9 @@ impl StoreClient {
         if let Some(reply) = self.reply_if_no_op(sequence, account, &change).await {
             return Ok(Ok(reply));
         }
-        let outcome = self
-            .attempt_change(sequence, account, &change, readback)
-            .await?;
+        let outcome = self.attempt_change(sequence, account, &change, readback).await?;
         if self.reclaim_keywords(sequence, account, &outcome).await {
-            return self
-                .attempt_change(sequence, account, &change, readback)
-                .await;
+            return self.attempt_change(sequence, account, &change, readback).await;
         }
         Ok(outcome)
     }
@@ -69,9 +65,7 @@ impl StoreClient {
     ) -> Result<Result<AccountOperationReply, CommandRefusal>, StoreError> {
         let Some(intent) = OperationFingerprint::from_operation(account, change) else {
             let op = sequence.begin_operation();
-            return self
-                .send_with_readback(sequence, op, account, change.clone(), readback)
-                .await;
+            return self.send_with_readback(sequence, op, account, change.clone(), readback).await;
         };
         loop {
             let begun = sequence.begin_or_resume(intent);
@@ -96,12 +90,7 @@ impl StoreClient {
             AccountOperation::CopyWithTrashRoom { mailbox, uids, to }
                 if disabled.0 == Feature::TrashRoom =>
             {
-                Ok(AccountOperation::Copy {
-                    mailbox,
-                    uids,
-                    to,
-                    remove_originals: false,
-                })
+                Ok(AccountOperation::Copy { mailbox, uids, to, remove_originals: false })
             }
             _ => Err(disabled.into()),
         })
@@ -115,8 +104,7 @@ impl StoreClient {
         change: AccountOperation,
     ) -> Result<Result<AccountOperationReply, CommandRefusal>, StoreError> {
         let mut readback = Readback::default();
-        self.send_with_readback(sequence, op, account, change, &mut readback)
-            .await
+        self.send_with_readback(sequence, op, account, change, &mut readback).await
     }
 
     async fn send_with_readback(
@@ -127,11 +115,7 @@ impl StoreClient {
         change: AccountOperation,
         readback: &mut Readback,
     ) -> Result<Result<AccountOperationReply, CommandRefusal>, StoreError> {
-        let call = shard_command::account(AccountCommand {
-            account,
-            op,
-            operation: change,
-        });
+        let call = shard_command::account(AccountCommand { account, op, operation: change });
         let (mut mended, mut move_wait) = (0, self.begin_move_wait());
         while mended < REPAIR_ATTEMPTS_MAX {
             let Some(shard) = self.shard_of(account).await? else {
@@ -175,11 +159,7 @@ impl StoreClient {
             Some(replaced) => OperationFingerprint::from_replacement(account, replaced, &append),
             None => OperationFingerprint::from_append(account, &append),
         };
-        let bytes = append
-            .messages
-            .iter()
-            .map(|(message, ..)| u64::from(message.size()))
-            .sum();
+        let bytes = append.messages.iter().map(|(message, ..)| u64::from(message.size())).sum();
         // A retry must get the reply of its first attempt, which may have taken effect.
         if !sequence.is_unanswered(intent)
             && let Err(refusal) = self.check_upload_now(account, bytes).await?
@@ -201,8 +181,7 @@ impl StoreClient {
             None => account_operation::append(messages),
         };
         let to = (account, &append.mailbox);
-        self.add_messages(sequence, intent, to, &messages, operation)
-            .await
+        self.add_messages(sequence, intent, to, &messages, operation).await
     }
 
     /// Sends messages to the account's shard, and adds them to the mailbox with `operation`.
@@ -227,9 +206,7 @@ impl StoreClient {
             let messages = self.send_messages(shard, mailbox, messages).await?;
             let begun = sequence.begin_or_resume(intent);
             let Call { request, decoder } = operation(messages);
-            let outcome = self
-                .send_change(sequence, begun.op, account, request)
-                .await?;
+            let outcome = self.send_change(sequence, begun.op, account, request).await?;
             let may_try_again = begun.should_retry_as_new(&outcome)
                 || attempt == 0 && self.reclaim_keywords(sequence, account, &outcome).await;
             match outcome {
@@ -243,9 +220,7 @@ impl StoreClient {
                 Err(refusal) => return Ok(Err(refusal)),
             }
         }
-        Err(StoreError::Unavailable(format!(
-            "the shard did not accept the messages: {last}"
-        )))
+        Err(StoreError::Unavailable(format!("the shard did not accept the messages: {last}")))
     }
 
     async fn restore_now(
@@ -270,8 +245,7 @@ impl StoreClient {
             false => account_operation::append(messages),
         };
         let to = (account, &restore.mailbox);
-        self.add_messages(sequence, intent, to, &messages, operation)
-            .await
+        self.add_messages(sequence, intent, to, &messages, operation).await
     }
 
     /// Adopts messages. The operation is idempotent, so each attempt is sent as a new operation.
@@ -318,8 +292,7 @@ impl StoreClient {
         if let Err(disabled) = self.require(Feature::Replace).await? {
             return Ok(Err(disabled.into()));
         }
-        self.append_now(sequence, account, Some(replaced), append)
-            .await
+        self.append_now(sequence, account, Some(replaced), append).await
     }
 
     async fn query_now(
@@ -380,8 +353,7 @@ impl Mailstore for StoreClient {
     ) -> StoreFuture<'a, Result<AccountOperationReply, CommandRefusal>> {
         async move {
             let mut readback = Readback::default();
-            self.change_now(sequence, account, change, &mut readback)
-                .await
+            self.change_now(sequence, account, change, &mut readback).await
         }
         .boxed()
     }
@@ -412,8 +384,7 @@ impl Mailstore for StoreClient {
         replaced: MessageLocation,
         append: AppendRequest,
     ) -> StoreFuture<'a, Result<AppendResult, CommandRefusal>> {
-        self.replace_now(sequence, account, replaced, append)
-            .boxed()
+        self.replace_now(sequence, account, replaced, append).boxed()
     }
 
     fn restore<'a>(
@@ -510,10 +481,8 @@ impl Mailstore for StoreClient {
         keywords: Vec<mailrook_search_text::Keyword>,
     ) -> BoxFuture<'_, WordMatches> {
         // Without a reply, the caller learns that documents were not searched.
-        let unanswered = WordMatches {
-            extracts: self.expects_word_index(),
-            ..WordMatches::default()
-        };
+        let unanswered =
+            WordMatches { extracts: self.expects_word_index(), ..WordMatches::default() };
         self.find_words_now(account, newest, keywords)
             .map(move |found| found.unwrap_or(unanswered))
             .boxed()
@@ -525,9 +494,7 @@ impl Mailstore for StoreClient {
         message: MessageId,
     ) -> BoxFuture<'_, Option<AttachmentTexts>> {
         let unanswered = (!self.expects_word_index()).then(AttachmentTexts::new);
-        self.attachment_texts_now(account, message)
-            .map(move |texts| texts.or(unanswered))
-            .boxed()
+        self.attachment_texts_now(account, message).map(move |texts| texts.or(unanswered)).boxed()
     }
 
     fn watch_account(&self, account: AccountId) -> StoreFuture<'_, AccountWatch> {

@@ -97,9 +97,6 @@ impl StoreClient {
 
 fn is_served(progress: Option<AccountMoveProgress>) -> bool {
     progress.is_none_or(|progress| {
-        matches!(
-            progress.stage,
-            AccountMoveStage::Served | AccountMoveStage::Copying(_)
-        )
+        matches!(progress.stage, AccountMoveStage::Served | AccountMoveStage::Copying(_))
     })
 }

@@ -29,11 +29,7 @@ impl StoreClient {
         }
         let replica = self.inner.groups.local_replica(shard)?;
         // After a cache miss, the operation is proposed.
-        let read = || {
-            replica
-                .try_read(|state, _| check.reply(state, account))
-                .ok()??
-        };
+        let read = || replica.try_read(|state, _| check.reply(state, account)).ok()??;
         // Check before the barrier too, so that real changes do not wait for one.
         read()?;
         let barrier = tokio::time::timeout(BARRIER_TIMEOUT, replica.read_barrier());

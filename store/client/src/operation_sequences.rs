@@ -61,10 +61,7 @@ impl Drop for PooledOperationSequence<'_> {
     fn drop(&mut self) {
         let mut idle = self.pool.0.lock();
         if idle.len() < POOLED_SEQUENCES_MAX {
-            idle.push(mem::replace(
-                &mut self.sequence,
-                OperationTracker::new(StoreClientId(0), 0),
-            ));
+            idle.push(mem::replace(&mut self.sequence, OperationTracker::new(StoreClientId(0), 0)));
         }
     }
 }

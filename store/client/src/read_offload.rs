@@ -92,9 +92,7 @@ impl ReadPool {
             self.read_from_disk(group, read).await
         };
         // Boxed, so that a cache hit does not carry this state.
-        with_follower_timeout(Arc::clone(group), offloaded)
-            .boxed()
-            .await
+        with_follower_timeout(Arc::clone(group), offloaded).boxed().await
     }
 
     /// Like [`ReadPool::query`], for a short read without a query.
@@ -103,10 +101,7 @@ impl ReadPool {
         group: &Arc<dyn ConsensusGroup>,
         read: impl Fn(&dyn ReadView, i64) -> T + Copy + Send + Sync + 'static,
     ) -> Result<T, GroupError> {
-        self.query(group, &(), false, move |state, time_ms, ()| {
-            read(state, time_ms)
-        })
-        .await
+        self.query(group, &(), false, move |state, time_ms, ()| read(state, time_ms)).await
     }
 
     /// Runs `read` once, on a thread that may wait for the disk, without a timeout.
@@ -133,9 +128,7 @@ pub(crate) async fn with_follower_timeout<T>(
         }
         let status = group.status();
         if status.role != RaftRole::Leader {
-            return Err(GroupError::NotLeader {
-                leader: status.leader,
-            });
+            return Err(GroupError::NotLeader { leader: status.leader });
         }
     }
 }
@@ -215,16 +208,10 @@ mod tests {
             let mut seen = 0;
             let result = read_within_cost(&state, |state| {
                 let end = len.to_be_bytes();
-                state.scan(
-                    KeySpace::Index,
-                    &[],
-                    &end,
-                    ScanDirection::Forward,
-                    &mut |_, _| {
-                        seen += 1;
-                        ControlFlow::Continue(())
-                    },
-                )
+                state.scan(KeySpace::Index, &[], &end, ScanDirection::Forward, &mut |_, _| {
+                    seen += 1;
+                    ControlFlow::Continue(())
+                })
             });
             (seen, result.is_some())
         };

@@ -36,11 +36,7 @@ pub(crate) async fn follow_remote_changes(
     while let Ok(Some(item)) = timeout(SILENCE_MAX, stream.incoming.recv()).await {
         match decode(&item) {
             Ok(ChangeEvent::NameAccounts) => {
-                let follower = RemoteFollower {
-                    shard,
-                    watches,
-                    stream,
-                };
+                let follower = RemoteFollower { shard, watches, stream };
                 follower.run(client, node).await;
                 watches.end_remote(shard);
                 return;
@@ -132,9 +128,7 @@ impl RemoteFollower<'_> {
     /// is waiting for this node to read.
     async fn send(&self, item: FrontEndItem) -> bool {
         let sending = self.stream.outgoing.send(encode(&item).into());
-        timeout(SILENCE_MAX, sending)
-            .await
-            .is_ok_and(|sent| sent.is_ok())
+        timeout(SILENCE_MAX, sending).await.is_ok_and(|sent| sent.is_ok())
     }
 }
 

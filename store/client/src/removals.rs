@@ -87,10 +87,7 @@ impl StoreClient {
         let shards = self.inner.groups.read_meta(&meta_query::shards()).await?;
         for (shard, _) in shards {
             if let Some(progress) = self.progress(account, shard).await?
-                && matches!(
-                    progress.stage,
-                    AccountMoveStage::Complete | AccountMoveStage::Dropping
-                )
+                && matches!(progress.stage, AccountMoveStage::Complete | AccountMoveStage::Dropping)
             {
                 self.discard_copy(account, shard, progress.token).await?;
             }

@@ -16,14 +16,11 @@ impl StoreClient {
     /// # Errors
     /// A group is unreachable or is still ahead. All other groups have been processed.
     pub async fn rewind_time(&self) -> Result<u32, StoreError> {
-        let shards = self
-            .for_each_shard(|shard| self.rewind_time_of(shard))
-            .await;
+        let shards = self.for_each_shard(|shard| self.rewind_time_of(shard)).await;
         let directory = self.rewind_time_of(ShardId::META).await;
         // Announce after a failure too: a retry may no longer find any shard that is ahead.
         let announced = if !matches!(shards, Ok(0)) && self.is_enabled(Feature::TimeRewind).await? {
-            self.for_each_shard(|shard| self.announce_rewind(shard))
-                .await
+            self.for_each_shard(|shard| self.announce_rewind(shard)).await
         } else {
             Ok(0)
         };
@@ -46,13 +43,9 @@ impl StoreClient {
         }
         self.refuse_without(Feature::TimeRewind).await?;
         if group == ShardId::META {
-            self.inner
-                .groups
-                .write_meta(&meta_command::rewind_time())
-                .await?;
+            self.inner.groups.write_meta(&meta_command::rewind_time()).await?;
         } else {
-            self.write_shard(group, shard_command::rewind_time(from))
-                .await?;
+            self.write_shard(group, shard_command::rewind_time(from)).await?;
         }
         if is_ahead(self.log_time(group).await?) {
             return Err(StoreError::Unacceptable(format!(

@@ -50,9 +50,7 @@ impl StoreClient {
         let mut slots = self.slot_map().await?;
         let mut sequence = self.borrow_operation_sequence().await?;
         loop {
-            left = self
-                .update_at_shards(&slots, &mut sequence, left, &mut replies)
-                .await?;
+            left = self.update_at_shards(&slots, &mut sequence, left, &mut replies).await?;
             if left.is_empty() {
                 return Ok(replies);
             }
@@ -130,10 +128,7 @@ impl StoreClient {
         let mut move_wait = self.begin_move_wait();
         let mut slots = self.slot_map().await?;
         while !slots.has_moved() {
-            match self
-                .scan_whole_shards(&slots, table, &prefix, limit)
-                .await?
-            {
+            match self.scan_whole_shards(&slots, table, &prefix, limit).await? {
                 Some(found) => return Ok(found),
                 None => slots = self.refresh_slot_map(&mut move_wait).await?,
             }
@@ -141,9 +136,7 @@ impl StoreClient {
         let mut found = Vec::new();
         let mut left: Vec<u16> = slots.slots().map(|(slot, _)| slot).collect();
         loop {
-            left = self
-                .scan_slots(&slots, left, table, &prefix, limit, &mut found)
-                .await?;
+            left = self.scan_slots(&slots, left, table, &prefix, limit, &mut found).await?;
             if left.is_empty() {
                 return Ok(found);
             }
@@ -220,22 +213,14 @@ impl StoreClient {
         loop {
             let mut queries = Vec::new();
             for (shard, slots) in slots_by_shard(&map, std::mem::take(&mut left)) {
-                let scan = RangeScan {
-                    client: self,
-                    shard,
-                    table,
-                    keys: keys.clone(),
-                    slots,
-                    limit,
-                };
+                let scan =
+                    RangeScan { client: self, shard, table, keys: keys.clone(), slots, limit };
                 queries.push(match has_ranges {
                     true => scan.by_range().boxed(),
                     false => scan.by_prefix().boxed(),
                 });
             }
-            let mut answers = stream::iter(queries)
-                .buffer_unordered(SHARDS_AT_ONCE)
-                .boxed();
+            let mut answers = stream::iter(queries).buffer_unordered(SHARDS_AT_ONCE).boxed();
             while let Some((page, elsewhere)) = answers.try_next().await? {
                 merged.merge(page);
                 left.extend(elsewhere);

@@ -68,9 +68,7 @@ impl StoreClient {
             return Ok(map);
         }
         let Some(map) = self.inner.groups.read_meta(&meta_query::slot_map()).await? else {
-            return Err(StoreError::Unavailable(
-                "the cluster has no shards yet".to_owned(),
-            ));
+            return Err(StoreError::Unavailable("the cluster has no shards yet".to_owned()));
         };
         let map = Arc::new(*map);
         *slots.known.lock() = Some(Arc::clone(&map));

@@ -51,12 +51,7 @@ impl StoreClient {
             }
             StoreRequestKind::Time => {
                 group.read_barrier().await?;
-                let time_ms = self
-                    .inner
-                    .groups
-                    .reads
-                    .read(&group, |_, time_ms| time_ms)
-                    .await?;
+                let time_ms = self.inner.groups.reads.read(&group, |_, time_ms| time_ms).await?;
                 Ok(encode(&time_ms).into())
             }
             StoreRequestKind::Query if shard == ShardId::META => {
@@ -66,10 +61,7 @@ impl StoreClient {
             }
             StoreRequestKind::Query => {
                 let query = ShardQuery::decode(&body).map_err(internal)?;
-                if matches!(
-                    query,
-                    ShardQuery::Chunks { .. } | ShardQuery::BodyRange { .. }
-                ) {
+                if matches!(query, ShardQuery::Chunks { .. } | ShardQuery::BodyRange { .. }) {
                     self.count_body_read();
                 }
                 let answer = answer_shard_query(&self.inner.groups, &group, &query).await?;
@@ -82,10 +74,7 @@ impl StoreClient {
                 self.inner.groups.serve_readback(&group, &body).await
             }
             StoreRequestKind::FollowerQuery => {
-                self.inner
-                    .groups
-                    .serve_follower_query(&group, from, &body)
-                    .await
+                self.inner.groups.serve_follower_query(&group, from, &body).await
             }
             StoreRequestKind::WordLookup => Box::pin(self.serve_word_lookup(shard, &body)).await,
             StoreRequestKind::InspectChunk => {

@@ -20,8 +20,7 @@ impl StoreClient {
         if !self.is_enabled(Feature::TableIndex).await? {
             return Ok(0);
         }
-        self.for_each_shard(|shard| self.index_tables_of(shard))
-            .await
+        self.for_each_shard(|shard| self.index_tables_of(shard)).await
     }
 
     async fn index_tables_of(&self, shard: ShardId) -> Result<u32, StoreError> {

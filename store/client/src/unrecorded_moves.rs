@@ -60,9 +60,7 @@ impl StoreClient {
         let Some(to) = self.likely_shard(account, shard).await? else {
             return Ok(None);
         };
-        let outcome = self
-            .write(meta_command::move_accounts(vec![account], to))
-            .await?;
+        let outcome = self.write(meta_command::move_accounts(vec![account], to)).await?;
         outcome.map_err(|refusal| StoreError::Unavailable(refusal.to_string()))?;
         Ok(Some(to))
     }
@@ -126,8 +124,5 @@ fn is_under_way(of: Option<&AccountMove>) -> bool {
 }
 
 fn is_served(stage: AccountMoveStage) -> bool {
-    matches!(
-        stage,
-        AccountMoveStage::Served | AccountMoveStage::Copying(_)
-    )
+    matches!(stage, AccountMoveStage::Served | AccountMoveStage::Copying(_))
 }

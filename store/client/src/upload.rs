@@ -141,9 +141,7 @@ impl StoreClient {
         }
         .into_iter();
         let sources = sources.into_iter();
-        sources
-            .map(|source| source.or_else(|| uploaded.next()).ok_or_else(no_source))
-            .collect()
+        sources.map(|source| source.or_else(|| uploaded.next()).ok_or_else(no_source)).collect()
     }
 
     /// Uploads the messages that Sieve scripts edited or generated, unless they are small, and
@@ -223,20 +221,12 @@ impl StoreClient {
         let turn = Mutex::new(());
         let send = async |(upload, index, chunk): (UploadId, u32, &BodyChunk)| {
             let waiting = turn.lock().await;
-            let window = self
-                .inner
-                .upload_windows
-                .for_leader(groups.known_leader(shard));
+            let window = self.inner.upload_windows.for_leader(groups.known_leader(shard));
             let permit = timeout(groups.deadline(), window.acquire(chunk.bytes.len())).await;
             let permit = permit.map_err(|_| congested())?;
             drop(waiting);
             let chunk = chunk.clone();
-            let call = shard_command::upload(UploadChunkCommand {
-                upload,
-                index,
-                expires,
-                chunk,
-            });
+            let call = shard_command::upload(UploadChunkCommand { upload, index, expires, chunk });
             let mut write = pin!(groups.write_shard(shard, &call));
             if let Ok(written) = timeout(groups.deadline(), &mut write).await {
                 written?.map_err(internal)?;
@@ -250,17 +240,9 @@ impl StoreClient {
         };
         let mut chunks = Vec::new();
         for (upload, pieces) in uploads {
-            chunks.extend(
-                (0..)
-                    .zip(*pieces)
-                    .map(|(index, chunk)| (*upload, index, chunk)),
-            );
+            chunks.extend((0..).zip(*pieces).map(|(index, chunk)| (*upload, index, chunk)));
         }
-        stream::iter(chunks)
-            .map(send)
-            .buffer_unordered(CHUNKS_UNDER_WAY)
-            .try_collect::<()>()
-            .await
+        stream::iter(chunks).map(send).buffer_unordered(CHUNKS_UNDER_WAY).try_collect::<()>().await
     }
 }
 
@@ -282,10 +264,7 @@ fn stored_len(body: &[BodyChunk]) -> usize {
 
 /// Wraps bytes in an uncompressed chunk.
 fn raw(bytes: &[u8]) -> BodyChunk {
-    BodyChunk {
-        codec: BodyChunkCodec::Raw,
-        bytes: bytes.to_vec(),
-    }
+    BodyChunk { codec: BodyChunkCodec::Raw, bytes: bytes.to_vec() }
 }
 
 fn digests(chunks: &[BodyChunk]) -> Vec<[u8; 32]> {

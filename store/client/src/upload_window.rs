@@ -48,10 +48,7 @@ struct WindowState {
 
 impl Default for WindowState {
     fn default() -> WindowState {
-        WindowState {
-            in_flight: 0,
-            limit: INITIAL_BYTES,
-        }
+        WindowState { in_flight: 0, limit: INITIAL_BYTES }
     }
 }
 

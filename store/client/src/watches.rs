@@ -84,11 +84,7 @@ impl StoreClient {
         if self.inner.watches.followed.lock().insert(shard) {
             // A subscription to a local replica starts here and misses nothing. A stream from
             // another node starts later, and reports the gap.
-            let mut first = self
-                .inner
-                .groups
-                .current_replica(shard)
-                .map(|copy| copy.watch());
+            let mut first = self.inner.groups.current_replica(shard).map(|copy| copy.watch());
             let client = Arc::downgrade(&self.inner);
             tokio::spawn(supervise("shard-changes", move || {
                 follow_shard_changes(Weak::clone(&client), shard, first.take())
@@ -194,9 +190,7 @@ impl AccountWatches {
     pub(crate) fn watch(&self, account: AccountId, shard: Option<ShardId>) -> AccountWatch {
         let mut state = self.state.lock();
         if state.accounts.len() >= state.sweep_at.max(SWEEP_AT_MIN) {
-            state
-                .accounts
-                .retain(|_, watched| watched.changes.receiver_count() > 0);
+            state.accounts.retain(|_, watched| watched.changes.receiver_count() > 0);
             state.sweep_at = state.accounts.len() * 2;
         }
         let known = state.accounts.get(&account);
@@ -204,10 +198,7 @@ impl AccountWatches {
             return AccountWatch::new(watched.changes.subscribe());
         }
         state.send_account(account, shard);
-        let fresh = || WatchedAccount {
-            shard,
-            changes: watch::channel(None).0,
-        };
+        let fresh = || WatchedAccount { shard, changes: watch::channel(None).0 };
         let watched = state.accounts.entry(account).or_insert_with(fresh);
         // An existing channel may have another shard, or none.
         watched.shard = shard;
@@ -235,10 +226,7 @@ impl AccountWatches {
         let accounts = watched.map(|(account, _)| *account).collect();
         let added = Arc::new(Notify::new());
         added.notify_one();
-        let unsent = UnsentAccounts {
-            accounts,
-            added: Arc::clone(&added),
-        };
+        let unsent = UnsentAccounts { accounts, added: Arc::clone(&added) };
         state.remote_shards.insert(shard, unsent);
         added
     }

@@ -125,9 +125,7 @@ pub(crate) fn decode_request(
     mut bytes: Bytes,
 ) -> Result<(ShardId, StoreRequestKind, Bytes), GroupFailure> {
     if bytes.len() < HEAD_BYTES {
-        return Err(GroupFailure::Internal(
-            "the store request is truncated".into(),
-        ));
+        return Err(GroupFailure::Internal("the store request is truncated".into()));
     }
     let version = bytes.get_u8();
     if version != VERSION {
@@ -139,9 +137,7 @@ pub(crate) fn decode_request(
     let kind = bytes.get_u8();
     let request_kind = StoreRequestKind::ALL.get(usize::from(kind));
     let request_kind = request_kind.ok_or_else(|| {
-        GroupFailure::Internal(format!(
-            "requests of kind {kind} are not supported by this node"
-        ))
+        GroupFailure::Internal(format!("requests of kind {kind} are not supported by this node"))
     })?;
     Ok((shard, *request_kind, bytes))
 }
@@ -193,9 +189,7 @@ impl GroupFailure {
         let GroupFailure::Stopped { cause } = self else {
             return None;
         };
-        let without_cause = GroupError::AwaitsRepair {
-            cause: String::new(),
-        };
+        let without_cause = GroupError::AwaitsRepair { cause: String::new() };
         cause.strip_prefix(without_cause.to_string().as_str())
     }
 }
@@ -204,20 +198,12 @@ impl std::fmt::Display for GroupFailure {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         let len = |bytes: u64| usize::try_from(bytes).unwrap_or(usize::MAX);
         let error = match self.clone() {
-            GroupFailure::TooLarge {
-                len_bytes,
-                max_bytes,
-            } => GroupError::TooLarge {
-                len_bytes: len(len_bytes),
-                max_bytes: len(max_bytes),
-            },
-            GroupFailure::Full {
-                free_bytes,
-                reserve_bytes,
-            } => GroupError::DiskFull {
-                free_bytes,
-                reserve_bytes,
-            },
+            GroupFailure::TooLarge { len_bytes, max_bytes } => {
+                GroupError::TooLarge { len_bytes: len(len_bytes), max_bytes: len(max_bytes) }
+            }
+            GroupFailure::Full { free_bytes, reserve_bytes } => {
+                GroupError::DiskFull { free_bytes, reserve_bytes }
+            }
             GroupFailure::NotLeader { leader } => GroupError::NotLeader { leader },
             GroupFailure::Timeout => GroupError::Timeout,
             GroupFailure::OutcomeUnknown => GroupError::OutcomeUnknown,
@@ -234,31 +220,21 @@ impl std::fmt::Display for GroupFailure {
 impl From<GroupError> for GroupFailure {
     fn from(error: GroupError) -> GroupFailure {
         match error {
-            GroupError::TooLarge {
-                len_bytes,
-                max_bytes,
-            } => GroupFailure::TooLarge {
-                len_bytes: len_bytes as u64,
-                max_bytes: max_bytes as u64,
-            },
-            GroupError::DiskFull {
-                free_bytes,
-                reserve_bytes,
-            } => GroupFailure::Full {
-                free_bytes,
-                reserve_bytes,
-            },
+            GroupError::TooLarge { len_bytes, max_bytes } => {
+                GroupFailure::TooLarge { len_bytes: len_bytes as u64, max_bytes: max_bytes as u64 }
+            }
+            GroupError::DiskFull { free_bytes, reserve_bytes } => {
+                GroupFailure::Full { free_bytes, reserve_bytes }
+            }
             GroupError::NotLeader { leader } => GroupFailure::NotLeader { leader },
             GroupError::Timeout => GroupFailure::Timeout,
             GroupError::OutcomeUnknown => GroupFailure::OutcomeUnknown,
             GroupError::Stopped { cause } => GroupFailure::Stopped { cause },
             // All versions retry a call that fails with this variant.
-            error @ GroupError::AwaitsRepair { .. } => GroupFailure::Stopped {
-                cause: error.to_string(),
-            },
-            GroupError::Overloaded => GroupFailure::Stopped {
-                cause: OVERLOADED.to_owned(),
-            },
+            error @ GroupError::AwaitsRepair { .. } => {
+                GroupFailure::Stopped { cause: error.to_string() }
+            }
+            GroupError::Overloaded => GroupFailure::Stopped { cause: OVERLOADED.to_owned() },
             GroupError::Refused { cause } => GroupFailure::Refused { cause },
             GroupError::Damaged { cause } => GroupFailure::Damaged { cause },
         }
@@ -274,18 +250,12 @@ mod tests {
         for request_kind in StoreRequestKind::ALL {
             let bytes = encode_request(ShardId(7), request_kind, b"body");
             let read = decode_request(bytes).unwrap();
-            assert_eq!(
-                read,
-                (ShardId(7), request_kind, Bytes::from_static(b"body"))
-            );
+            assert_eq!(read, (ShardId(7), request_kind, Bytes::from_static(b"body")));
         }
         let answer = Bytes::from_static(b"answer");
         assert_eq!(decode_reply(encode_reply(Ok(answer.clone()))), Ok(answer));
         let failure = GroupFailure::NotLeader { leader: Some(3) };
-        assert_eq!(
-            decode_reply(encode_reply(Err(failure.clone()))),
-            Err(failure)
-        );
+        assert_eq!(decode_reply(encode_reply(Err(failure.clone()))), Err(failure));
     }
 
     #[test]
@@ -294,15 +264,8 @@ mod tests {
         assert_eq!(decode_reply(encode_reply(Ok(longest.clone()))), Ok(longest));
         let too_long = encode_reply(Ok(vec![7; ITEM_BYTES_MAX - 1].into()));
         assert!(too_long.len() < 1000);
-        assert!(matches!(
-            decode_reply(too_long),
-            Err(GroupFailure::Internal(_))
-        ));
-        let request = encode_request(
-            ShardId(7),
-            StoreRequestKind::Query,
-            &vec![7; ITEM_BYTES_MAX],
-        );
+        assert!(matches!(decode_reply(too_long), Err(GroupFailure::Internal(_))));
+        let request = encode_request(ShardId(7), StoreRequestKind::Query, &vec![7; ITEM_BYTES_MAX]);
         let refused = check_message_size("request", &request);
         assert!(matches!(refused, Err(GroupFailure::Internal(_))));
     }

@@ -52,26 +52,15 @@ fn cpu() -> Duration {
     let stat = fs::read_to_string("/proc/self/stat").expect("Linux");
     // Fields after the process name: user and system time are the 14th and 15th field of the line, in
     // hundredths of a second.
-    let fields: Vec<&str> = stat
-        .rsplit(')')
-        .next()
-        .unwrap_or_default()
-        .split(' ')
-        .collect();
+    let fields: Vec<&str> = stat.rsplit(')').next().unwrap_or_default().split(' ').collect();
     let ticks = |at: usize| fields[at].parse::<u64>().expect("a number");
     Duration::from_millis(10 * (ticks(12) + ticks(13)))
 }
 
 fn kib_of(file: &str, name: &str) -> u64 {
     let text = fs::read_to_string(file).expect("Linux");
-    let line = text
-        .lines()
-        .find(|line| line.starts_with(name))
-        .unwrap_or_default();
-    line.split_whitespace()
-        .nth(1)
-        .and_then(|number| number.parse().ok())
-        .unwrap_or(0)
+    let line = text.lines().find(|line| line.starts_with(name)).unwrap_or_default();
+    line.split_whitespace().nth(1).and_then(|number| number.parse().ok()).unwrap_or(0)
 }
 
 fn memory_mb() -> u64 {
@@ -103,9 +92,8 @@ async fn write(
         random ^= random << 17;
         random
     };
-    let groups: Vec<Arc<dyn ConsensusGroup>> = (1..=shards)
-        .filter_map(|shard| node.group(ShardId(shard as u32)))
-        .collect();
+    let groups: Vec<Arc<dyn ConsensusGroup>> =
+        (1..=shards).filter_map(|shard| node.group(ShardId(shard as u32))).collect();
     while !stop.load(Ordering::Relaxed) {
         let mut command = vec![0; bytes + 16];
         command
@@ -113,10 +101,7 @@ async fn write(
             .for_each(|chunk| chunk.copy_from_slice(&next().to_le_bytes()[..chunk.len()]));
         let group = &groups[next() as usize % groups.len()];
         let started = Instant::now();
-        group
-            .propose(Bytes::from(command))
-            .await
-            .expect("the disk has room");
+        group.propose(Bytes::from(command)).await.expect("the disk has room");
         latencies_us.push(started.elapsed().as_micros() as u64);
     }
     latencies_us
@@ -127,13 +112,7 @@ async fn run(node: &Arc<Node>, shards: u64, load: &Load) {
     let (cpu_before, written_before, started) = (cpu(), written_bytes(), Instant::now());
     let writers: Vec<_> = (0..load.writers)
         .map(|writer| {
-            tokio::spawn(write(
-                Arc::clone(node),
-                shards,
-                writer + 1,
-                load.bytes,
-                Arc::clone(&stop),
-            ))
+            tokio::spawn(write(Arc::clone(node), shards, writer + 1, load.bytes, Arc::clone(&stop)))
         })
         .collect();
     tokio::time::sleep(load.time).await;
@@ -164,16 +143,12 @@ async fn run(node: &Arc<Node>, shards: u64, load: &Load) {
 #[tokio::main]
 async fn main() {
     let args: Vec<String> = env::args().skip(1).collect();
-    let number = |at: usize, usual: u64| {
-        args.get(at)
-            .map_or(usual, |text| text.parse().expect("a number"))
-    };
+    let number =
+        |at: usize, usual: u64| args.get(at).map_or(usual, |text| text.parse().expect("a number"));
     let (shards, writers, bytes, seconds) =
         (number(0, 8), number(1, 64), number(2, 4096), number(3, 10));
-    let dir = args.get(4).map_or_else(
-        || env::temp_dir().join("mailrook-commit-bench"),
-        PathBuf::from,
-    );
+    let dir =
+        args.get(4).map_or_else(|| env::temp_dir().join("mailrook-commit-bench"), PathBuf::from);
     // Left by an earlier run.
     let _ = fs::remove_dir_all(&dir);
     let machines: StateMachineFactory = Arc::new(|_| Arc::new(Mailbox));
@@ -181,11 +156,8 @@ async fn main() {
     options.first_shards = shards as u32;
     let before_mb = memory_mb();
     let started = Instant::now();
-    let node = Arc::new(
-        Node::open(options.clone(), Arc::clone(&machines))
-            .await
-            .expect("it opens"),
-    );
+    let node =
+        Arc::new(Node::open(options.clone(), Arc::clone(&machines)).await.expect("it opens"));
     println!(
         "{shards} shards: made in {:?}, {} MB resident ({before_mb} before)",
         started.elapsed(),
@@ -193,16 +165,9 @@ async fn main() {
     );
     let idle = cpu();
     tokio::time::sleep(Duration::from_secs(3)).await;
-    println!(
-        "idle: {:.2} % of a core",
-        (cpu() - idle).as_secs_f64() / 3.0 * 100.0
-    );
+    println!("idle: {:.2} % of a core", (cpu() - idle).as_secs_f64() / 3.0 * 100.0);
     for writers in [1, writers] {
-        let load = Load {
-            writers,
-            bytes: bytes as usize,
-            time: Duration::from_secs(seconds),
-        };
+        let load = Load { writers, bytes: bytes as usize, time: Duration::from_secs(seconds) };
         run(&node, shards, &load).await;
     }
     println!("log: {} MB", node.status().log_bytes >> 20);
@@ -211,10 +176,7 @@ async fn main() {
     for _ in 0..100_000 {
         group.read_barrier().await.expect("it leads");
     }
-    println!(
-        "read barrier: {:.2} µs",
-        reads.elapsed().as_secs_f64() * 10.0
-    );
+    println!("read barrier: {:.2} µs", reads.elapsed().as_secs_f64() * 10.0);
     drop(group);
     let node = Arc::into_inner(node).expect("nobody writes any more");
     // As after a crash: only what was flushed meanwhile is in the tables.
@@ -222,11 +184,7 @@ async fn main() {
     tokio::time::sleep(Duration::from_secs(2)).await;
     let started = Instant::now();
     let node = Node::open(options, machines).await.expect("it opens again");
-    println!(
-        "opened again in {:?}, {} MB resident",
-        started.elapsed(),
-        memory_mb()
-    );
+    println!("opened again in {:?}, {} MB resident", started.elapsed(), memory_mb());
     let started = Instant::now();
     node.shutdown().await;
     println!("shut down in {:?}", started.elapsed());

@@ -39,10 +39,7 @@ impl FreeSpaceSource for FileSystemFreeSpace {
 
 /// True if the error means that the disk or the user's quota is full.
 pub(crate) fn is_disk_full(kind: io::ErrorKind) -> bool {
-    matches!(
-        kind,
-        io::ErrorKind::StorageFull | io::ErrorKind::QuotaExceeded
-    )
+    matches!(kind, io::ErrorKind::StorageFull | io::ErrorKind::QuotaExceeded)
 }
 
 /// Initial delay before retrying a write that failed on a full disk. It backs off up to the
@@ -119,10 +116,7 @@ impl DiskSpaceWait {
 impl Drop for DiskSpaceWait {
     fn drop(&mut self) {
         self.reserve.waiting_writes.fetch_sub(1, Ordering::Relaxed);
-        tracing::info!(
-            what = self.blocked_write,
-            "the write is no longer waiting for disk space"
-        );
+        tracing::info!(what = self.blocked_write, "the write is no longer waiting for disk space");
     }
 }
 
@@ -249,9 +243,7 @@ impl DiskReserve {
     pub(crate) fn claim_for_copy(&self, bytes: u64) -> io::Result<SpaceClaim<'_>> {
         let mut claimed = self.claimed_bytes.lock();
         let kept = self.reserve_bytes.saturating_add(self.reserve_bytes / 4);
-        let lacking = kept
-            .saturating_add(*claimed + bytes)
-            .saturating_sub(self.free_bytes());
+        let lacking = kept.saturating_add(*claimed + bytes).saturating_sub(self.free_bytes());
         if bytes > 0 && lacking > 0 {
             return Err(io::Error::other(format!(
                 "the copy would fill the disk: add {} MiB of space, or drain this node",
@@ -259,10 +251,7 @@ impl DiskReserve {
             )));
         }
         *claimed += bytes;
-        Ok(SpaceClaim {
-            reserve: self,
-            bytes,
-        })
+        Ok(SpaceClaim { reserve: self, bytes })
     }
 
     /// Waits for a memory permit for `bytes` of log entries. The permit must be held for as long as
@@ -276,10 +265,7 @@ impl DiskReserve {
     }
 
     fn disk_full_error(&self, free_bytes: u64) -> GroupError {
-        GroupError::DiskFull {
-            free_bytes,
-            reserve_bytes: self.reserve_bytes,
-        }
+        GroupError::DiskFull { free_bytes, reserve_bytes: self.reserve_bytes }
     }
 
     pub(crate) fn is_full(&self) -> bool {
@@ -377,15 +363,10 @@ mod tests {
         ] {
             free.store(free_bytes, Ordering::Relaxed);
             reserve.sample_free_space().unwrap();
-            assert_eq!(
-                reserve.check_command(1, || false).is_err(),
-                full,
-                "{free_bytes} free"
-            );
-            for (bytes, ordered, taken) in [
-                (SMALL_COMMAND_BYTES + 1, 400, 200),
-                (SMALL_COMMAND_BYTES, 100, 50),
-            ] {
+            assert_eq!(reserve.check_command(1, || false).is_err(), full, "{free_bytes} free");
+            for (bytes, ordered, taken) in
+                [(SMALL_COMMAND_BYTES + 1, 400, 200), (SMALL_COMMAND_BYTES, 100, 50)]
+            {
                 let removal = reserve.check_command(bytes, || true);
                 assert_eq!(removal.is_err(), free_bytes < ordered, "{free_bytes} free");
                 let last = reserve.check_replicated_entries(bytes);
@@ -444,10 +425,7 @@ mod tests {
         reserve.sample_free_space().unwrap();
         assert!(reserve.is_full());
         let pauses: Vec<_> = (0..20).map(|_| short.next_retry_delay()).collect();
-        assert_eq!(
-            (pauses[0], pauses[19]),
-            (super::RETRY_DELAY_MIN, super::RETRY_DELAY_MAX)
-        );
+        assert_eq!((pauses[0], pauses[19]), (super::RETRY_DELAY_MIN, super::RETRY_DELAY_MAX));
         assert!(reserve.sleep_until_retry(std::time::Duration::ZERO));
         drop(short);
         reserve.check_command(1, || false).unwrap();

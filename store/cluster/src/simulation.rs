@@ -96,10 +96,7 @@ impl<R: TryRng<Error = Infallible>> TryRng for SimulatedRng<R> {
 
     fn try_next_u32(&mut self) -> Result<u32, Infallible> {
         // The upper half is as random as the lower one.
-        next_random().map_or_else(
-            || self.inner.try_next_u32(),
-            |random| Ok((random >> 32) as u32),
-        )
+        next_random().map_or_else(|| self.inner.try_next_u32(), |random| Ok((random >> 32) as u32))
     }
 
     fn try_next_u64(&mut self) -> Result<u64, Infallible> {

@@ -174,9 +174,8 @@ impl UnfreedLedger {
         let mut accounts = self.accounts.lock();
         let periods = accounts.get_mut(&key)?;
         drop_expired(periods, now_ms);
-        let last_excess = (0..periods.len())
-            .take_while(|from| churn(&periods[*from..]) > allowed)
-            .last()?;
+        let last_excess =
+            (0..periods.len()).take_while(|from| churn(&periods[*from..]) > allowed).last()?;
         Some(time_until(periods[last_excess].last_expiry_ms, now_ms))
     }
 
@@ -226,10 +225,7 @@ impl UnfreedLedger {
 fn period_for<'a>(periods: &'a mut Vec<Period>, charge: &SpaceCharge) -> &'a mut Period {
     let expires_ms = charge.expires_ms;
     let age_ms = |period: &Period| expires_ms.saturating_sub(period.first_expiry_ms);
-    if periods
-        .last()
-        .is_none_or(|last| !(0..PERIOD_MS).contains(&age_ms(last)))
-    {
+    if periods.last().is_none_or(|last| !(0..PERIOD_MS).contains(&age_ms(last))) {
         periods.retain(|period| (0..CHARGE_MS_MAX).contains(&age_ms(period)));
         periods.push(Period {
             first_expiry_ms: expires_ms,
@@ -278,18 +274,11 @@ mod tests {
     const HOUR_MS: i64 = 3_600_000;
 
     fn charge(account: u64, bytes: u64, now_ms: i64) -> SpaceCharge {
-        SpaceCharge {
-            account,
-            bytes,
-            expires_ms: now_ms + HOUR_MS,
-        }
+        SpaceCharge { account, bytes, expires_ms: now_ms + HOUR_MS }
     }
 
     fn save_and_expunge(ledger: &UnfreedLedger, charge: SpaceCharge) {
-        ledger.record(
-            SHARD,
-            &[SpaceChange::Uploaded(charge), SpaceChange::Released(charge)],
-        );
+        ledger.record(SHARD, &[SpaceChange::Uploaded(charge), SpaceChange::Released(charge)]);
     }
 
     #[test]
@@ -318,9 +307,7 @@ mod tests {
         for bytes in [100_000, MB, 9 * MB] {
             let (ledger, mut headroom) = (UnfreedLedger::default(), 200 * MB);
             let is_allowed = |account, headroom, now_ms| {
-                ledger
-                    .upload_delay(SHARD, AccountId(account), bytes, headroom, now_ms)
-                    .is_none()
+                ledger.upload_delay(SHARD, AccountId(account), bytes, headroom, now_ms).is_none()
             };
             let end_ms = 7 * 24 * HOUR_MS;
             for now_ms in (0..end_ms).step_by(10_000) {
@@ -350,10 +337,7 @@ mod tests {
         };
         assert_eq!(delay(MB, 1_000 * MB, HOUR_MS / 2), None);
         assert_eq!(delay(1_000, 200 * MB, HOUR_MS / 2), None);
-        assert_eq!(
-            delay(MB, 200 * MB, HOUR_MS / 2),
-            Some(Duration::from_secs(1_800))
-        );
+        assert_eq!(delay(MB, 200 * MB, HOUR_MS / 2), Some(Duration::from_secs(1_800)));
         assert_eq!(delay(MB, 200 * MB, HOUR_MS), None);
         assert!(ledger.list(SHARD, 200 * MB, 2 * HOUR_MS).is_empty());
         assert!(ledger.accounts.lock().is_empty());
@@ -363,10 +347,7 @@ mod tests {
     fn deleting_old_mail_limits_nothing() {
         let ledger = UnfreedLedger::default();
         ledger.record(SHARD, &[SpaceChange::Released(charge(1, 5_000 * MB, 0))]);
-        assert_eq!(
-            ledger.upload_delay(SHARD, AccountId(1), MB, 10 * MB, 0),
-            None
-        );
+        assert_eq!(ledger.upload_delay(SHARD, AccountId(1), MB, 10 * MB, 0), None);
         assert_eq!(ledger.list(SHARD, 10 * MB, 0)[0].bytes, 5_000 * MB);
     }
 
@@ -374,9 +355,7 @@ mod tests {
     fn early_freeing_lifts_the_limit() {
         let ledger = UnfreedLedger::default();
         save_and_expunge(&ledger, charge(1, 60 * MB, 0));
-        let freed = [SpaceChange::Freed {
-            expires_ms: HOUR_MS,
-        }];
+        let freed = [SpaceChange::Freed { expires_ms: HOUR_MS }];
         ledger.record(ShardId(2), &freed);
         assert!(ledger.list(SHARD, 0, 0)[0].is_limited);
         ledger.record(SHARD, &freed);

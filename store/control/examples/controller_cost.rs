@@ -43,10 +43,8 @@ fn record(id: u64) -> NodeRecord {
 fn status(shard: u32, voters: &[NodeId], leads: bool) -> GroupStatus {
     let voters: Vec<u64> = voters.iter().map(|node| node.0).collect();
     let followers = voters.iter().skip(1);
-    let progress = followers.map(|node| ReplicationProgress {
-        node: *node,
-        matched_index: 1_000_000,
-    });
+    let progress =
+        followers.map(|node| ReplicationProgress { node: *node, matched_index: 1_000_000 });
     GroupStatus {
         shard: ShardId(shard),
         role: match leads {
@@ -56,11 +54,7 @@ fn status(shard: u32, voters: &[NodeId], leads: bool) -> GroupStatus {
         leader: voters.first().copied(),
         term: 7,
         led_for_ms: leads.then_some(3_600_000),
-        progress: if leads {
-            progress.collect()
-        } else {
-            Vec::new()
-        },
+        progress: if leads { progress.collect() } else { Vec::new() },
         voters,
         learners: Vec::new(),
         changing: false,

@@ -188,10 +188,7 @@ mod tests {
     }
 
     fn claim(address: &str, generation: u64) -> AddressClaim {
-        AddressClaim {
-            address: address.to_owned(),
-            generation,
-        }
+        AddressClaim { address: address.to_owned(), generation }
     }
 
     #[test]

@@ -41,11 +41,8 @@ pub struct AddressDiscovery {
 impl AddressDiscovery {
     /// Starts the task, which ends when the network is shut down.
     pub fn start(self) {
-        let resolved = self
-            .member_list
-            .address_book()
-            .path
-            .with_file_name(resolved_addresses::FILE);
+        let resolved =
+            self.member_list.address_book().path.with_file_name(resolved_addresses::FILE);
         resolved_addresses::load(&resolved, AddressCache::global());
         tokio::spawn(async move {
             tokio::select! {
@@ -160,10 +157,7 @@ impl AddressDiscovery {
         };
         let lost = lost.iter().map(|peer| peer.node).collect();
         let call = control_call::addresses(lost);
-        match call
-            .send(&*self.network, informant, Instant::now() + ASK_TIMEOUT)
-            .await
-        {
+        match call.send(&*self.network, informant, Instant::now() + ASK_TIMEOUT).await {
             Ok(claims) => {
                 for (node, claim) in claims {
                     self.member_list.address_book().record_report(node, claim);

@@ -76,9 +76,7 @@ pub fn members_awaited(trust: &ClusterTrust, statuses: &MemberCredentialStatuses
         true => trusted.iter().all(|ca| status.trusted.contains(ca)),
         false => status.issuer == Some(signer),
     };
-    let missing = statuses
-        .iter()
-        .filter(|(_, status)| !status.as_ref().is_some_and(has_followed));
+    let missing = statuses.iter().filter(|(_, status)| !status.as_ref().is_some_and(has_followed));
     missing.map(|(node, _)| *node).collect()
 }
 
@@ -87,10 +85,7 @@ pub(crate) fn to_ca_key_pair(ca: &ClusterCa) -> CaKeyPair {
     let pem = ca.to_pem();
     let certificate = ca.certificate().pem();
     let key = pem.strip_prefix(certificate.as_str()).unwrap_or(&pem);
-    CaKeyPair {
-        key: PrivateKeyPem::new(key),
-        certificate,
-    }
+    CaKeyPair { key: PrivateKeyPem::new(key), certificate }
 }
 
 /// Starts a rotation to a new CA, in a cluster at the feature level `level`.
@@ -113,9 +108,7 @@ pub async fn begin_ca_rotation(
         ClusterCa::generate(cluster).map_err(|error| StoreError::Internal(error.to_string()))?;
     let begin = meta_command::begin_ca_rotation(trust.epoch, to_ca_key_pair(&successor));
     let begun = directory.write(begin).await?;
-    begun
-        .map(drop)
-        .map_err(|refusal| StoreError::Unacceptable(refusal.to_string()))
+    begun.map(drop).map_err(|refusal| StoreError::Unacceptable(refusal.to_string()))
 }
 
 /// Refuses a rotation that a join token would survive: its holder could get a new certificate.
@@ -153,10 +146,7 @@ mod tests {
 
     #[test]
     fn each_rotation_step_waits_for_all_members() {
-        let (old, new) = (
-            ClusterCa::generate(7).unwrap(),
-            ClusterCa::generate(7).unwrap(),
-        );
+        let (old, new) = (ClusterCa::generate(7).unwrap(), ClusterCa::generate(7).unwrap());
         let pem = |ca: &ClusterCa| ca.certificate().pem();
         let mut trust = ClusterTrust {
             epoch: 2,

@@ -149,18 +149,12 @@ impl CertificateRenewer {
         let others = self.member_list.peer_ids();
         if others.is_empty() {
             let own = self.network.node_id();
-            return Ok(self
-                .control_service
-                .renew_certificate(own, &public_key)
-                .await?);
+            return Ok(self.control_service.renew_certificate(own, &public_key).await?);
         }
         let mut failures = Vec::new();
         for node in others {
             let call = control_call::renew_certificate(public_key.clone());
-            match call
-                .send(&*self.network, node, Instant::now() + SIGN_MAX)
-                .await
-            {
+            match call.send(&*self.network, node, Instant::now() + SIGN_MAX).await {
                 Ok(certificate) => return Ok(certificate),
                 Err(error) => failures.push(error),
             }

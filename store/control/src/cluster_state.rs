@@ -88,14 +88,7 @@ impl ClusterState {
         shards_with_accounts: BTreeSet<ShardId>,
     ) -> ClusterState {
         let groups = groups(&records, &reports);
-        ClusterState {
-            settings,
-            nodes,
-            reports,
-            records,
-            shards_with_accounts,
-            groups,
-        }
+        ClusterState { settings, nodes, reports, records, shards_with_accounts, groups }
     }
 
     /// Returns the shards of a restored cluster that no node has brought yet.
@@ -173,21 +166,14 @@ impl ClusterState {
             masked_faults: MaskedFaults::default(),
             leader_preference: LeaderPreference::default(),
             nodes: self.nodes.iter().filter_map(node).collect(),
-            groups: self
-                .groups
-                .iter()
-                .filter_map(|group| self.planner_group(group))
-                .collect(),
+            groups: self.groups.iter().filter_map(|group| self.planner_group(group)).collect(),
         }
     }
 
     /// Converts a group's state for the planner. Returns `None` for a group that predates placement
     /// records and that no node reports. Such a group is not new, and must not be created.
     fn planner_group(&self, group: &ReportedGroup) -> Option<PlacementGroup> {
-        let recorded = group
-            .record
-            .as_ref()
-            .map_or(&[][..], |record| &record.replicas);
+        let recorded = group.record.as_ref().map_or(&[][..], |record| &record.replicas);
         let is_old =
             self.shards_with_accounts.contains(&group.shard) || group.shard == ShardId::META;
         if recorded.is_empty() && group.status.is_none() && is_old {
@@ -224,10 +210,7 @@ impl ClusterState {
                 .collect(),
             overdue_repairs: Vec::new(),
             learners: (learners.into_iter())
-                .map(|node| PlacementLearner {
-                    node,
-                    caught_up: caught_up.contains(&node),
-                })
+                .map(|node| PlacementLearner { node, caught_up: caught_up.contains(&node) })
                 .collect(),
             voters,
             in_joint_config: status.is_some_and(|status| status.changing),
@@ -274,9 +257,7 @@ async fn collect_cluster_state(
     let fetched = present.map(|record| report(record, node, network, members));
     let reports: BTreeMap<NodeId, NodeReport> =
         join_all(fetched).await.into_iter().flatten().collect();
-    Ok(ClusterState::new(
-        settings, nodes, reports, records, announced,
-    ))
+    Ok(ClusterState::new(settings, nodes, reports, records, announced))
 }
 
 pub(crate) async fn cluster_settings(
@@ -320,10 +301,7 @@ async fn report(
         let call = control_call::report_with_backoff(members);
         match call.send(&**network, id, deadline).await {
             Ok((mut report, health, repairs, is_in_leader_backoff)) => {
-                report.health = health.map(|health| NodeHealth {
-                    is_in_leader_backoff,
-                    ..health
-                });
+                report.health = health.map(|health| NodeHealth { is_in_leader_backoff, ..health });
                 report.repairs = repairs;
                 return Some((id, report));
             }
@@ -335,14 +313,7 @@ async fn report(
         let call = control_call::report_with_health(members);
         match call.send(&**network, id, deadline).await {
             Ok((report, health, repairs)) => {
-                return Some((
-                    id,
-                    NodeReport {
-                        health,
-                        repairs,
-                        ..report
-                    },
-                ));
+                return Some((id, NodeReport { health, repairs, ..report }));
             }
             // The node was downgraded, and has not registered again yet.
             Err(ControlCallError::Unsupported(_)) => {}
@@ -363,10 +334,8 @@ fn groups(
     reports: &BTreeMap<NodeId, NodeReport>,
 ) -> Vec<ReportedGroup> {
     // A large cluster has thousands of groups.
-    let records: BTreeMap<ShardId, &ShardPlacement> = records
-        .iter()
-        .map(|record| (record.shard, record))
-        .collect();
+    let records: BTreeMap<ShardId, &ShardPlacement> =
+        records.iter().map(|record| (record.shard, record)).collect();
     let mut best: BTreeMap<ShardId, (bool, u64, NodeId, &GroupStatus)> = BTreeMap::new();
     for (node, report) in reports {
         let named = |status: &&GroupStatus| {
@@ -435,14 +404,8 @@ mod tests {
 
     /// Nodes 1 to 3 have a store, 1 leads shard 1 as its only voter, and two nodes have none.
     fn with_fronts() -> ClusterState {
-        let levels = FeatureLevels {
-            lowest: 1,
-            highest: Feature::StorelessNodes.level(),
-        };
-        let roles = StorelessNodeRoles {
-            front: true,
-            proxy: true,
-        };
+        let levels = FeatureLevels { lowest: 1, highest: Feature::StorelessNodes.level() };
+        let roles = StorelessNodeRoles { front: true, proxy: true };
         let node = |id: u64| NodeRecord {
             id: NodeId(id),
             name: format!("node{id}"),
@@ -467,16 +430,10 @@ mod tests {
         let mut reports: BTreeMap<NodeId, NodeReport> =
             (1..=5).map(|id| (NodeId(id), idle.clone())).collect();
         reports.insert(NodeId(1), leader);
-        let records = vec![ShardPlacement {
-            shard: ShardId(1),
-            epoch: 1,
-            replicas: vec![NodeId(1)],
-        }];
+        let records =
+            vec![ShardPlacement { shard: ShardId(1), epoch: 1, replicas: vec![NodeId(1)] }];
         ClusterState {
-            settings: ClusterSettings {
-                copies: 5,
-                ..ClusterSettings::default()
-            },
+            settings: ClusterSettings { copies: 5, ..ClusterSettings::default() },
             nodes: (1..=5).map(node).collect(),
             groups: groups(&records, &reports),
             reports,
@@ -521,9 +478,7 @@ mod tests {
         let mut view = with_fronts();
         view.groups[0].status.as_mut().unwrap().voters = vec![1, 2, 3];
         let mut damaged = leads(1);
-        damaged.groups[0].role = RaftRole::Stopped {
-            cause: "a table is damaged".to_owned(),
-        };
+        damaged.groups[0].role = RaftRole::Stopped { cause: "a table is damaged".to_owned() };
         view.reports.insert(NodeId(2), damaged);
         let input = view.to_planner_view(|_| Duration::ZERO);
         assert_eq!(input.groups[0].stopped_replicas, [NodeId(2), NodeId(3)]);
@@ -546,20 +501,12 @@ mod tests {
         view.groups = groups(&view.records, &view.reports);
         let input = view.to_planner_view(|_| Duration::ZERO);
         let missing = &under_replicated_groups(&input)[0];
-        assert_eq!(
-            missing.reason,
-            "quorum is lost; stopped or missing on node1, node3"
-        );
+        assert_eq!(missing.reason, "quorum is lost; stopped or missing on node1, node3");
         assert!(
-            missing
-                .advice
-                .contains("cluster recover` with an intact one, on node2"),
+            missing.advice.contains("cluster recover` with an intact one, on node2"),
             "{missing:?}"
         );
-        assert_eq!(
-            node_loss_impacts(&input)[&NodeId(2)].without_copy,
-            [ShardId(1)]
-        );
+        assert_eq!(node_loss_impacts(&input)[&NodeId(2)].without_copy, [ShardId(1)]);
     }
 
     #[test]

@@ -102,9 +102,9 @@ impl ControlService {
             ControlRequest::CredentialStatus => {
                 Ok(wire::encode_message(&self.context()?.credentials.status()))
             }
-            ControlRequest::RenewCertificate(key) => Ok(wire::encode_message(
-                &self.renew_certificate(from, &key).await?,
-            )),
+            ControlRequest::RenewCertificate(key) => {
+                Ok(wire::encode_message(&self.renew_certificate(from, &key).await?))
+            }
             ControlRequest::Report => Ok(wire::encode_message(&NodeReport::from_node(&node))),
             ControlRequest::ReportToController(members) => {
                 self.announced_members.announce(members);
@@ -133,9 +133,9 @@ impl ControlService {
                 };
                 Ok(wire::encode_message(&response))
             }
-            ControlRequest::Digest(..) | ControlRequest::ContentDigest(..) => Err(
-                NodeRequestError::invalid("a replica digest must be requested on a stream"),
-            ),
+            ControlRequest::Digest(..) | ControlRequest::ContentDigest(..) => {
+                Err(NodeRequestError::invalid("a replica digest must be requested on a stream"))
+            }
             change => {
                 self.change_group(change).await?;
                 Ok(wire::encode_message(&()))
@@ -146,15 +146,10 @@ impl ControlService {
     /// Changes this node's replica of a group on behalf of a local or remote controller.
     pub(crate) async fn change_group(&self, request: ControlRequest) -> Result<(), ControlError> {
         let node = self.node()?;
-        self.context()?
-            .recovered_groups
-            .check_membership_change(&request)?;
+        self.context()?.recovered_groups.check_membership_change(&request)?;
         // The directory may not know this node's role yet.
         if !self.context()?.has_store
-            && matches!(
-                request,
-                ControlRequest::CreateGroup(_) | ControlRequest::AddReplica(..)
-            )
+            && matches!(request, ControlRequest::CreateGroup(_) | ControlRequest::AddReplica(..))
         {
             return Err(ControlError::NoStoreRole);
         }

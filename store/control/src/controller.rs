@@ -185,10 +185,7 @@ impl RunningController {
             } else {
                 self.step_down();
                 let announced = self.context.control_service.announced_members();
-                if tokio::time::timeout(TICK, announced.wait_for_change())
-                    .await
-                    .is_ok()
-                {
+                if tokio::time::timeout(TICK, announced.wait_for_change()).await.is_ok() {
                     self.member_list_checked = None;
                 }
             }
@@ -212,10 +209,7 @@ impl RunningController {
     async fn refresh_member_list(&mut self) -> Result<(), StoreError> {
         self.context.directory.ping().await?;
         let announced = self.context.control_service.announced_members();
-        if self
-            .known_members
-            .is_some_and(|known| announced.confirms(known))
-        {
+        if self.known_members.is_some_and(|known| announced.confirms(known)) {
             return Ok(());
         }
         let refreshed = self.context.refresh_member_list().await?;
@@ -249,13 +243,10 @@ impl RunningController {
                 since.or_insert_with(Instant::now);
             }
         }
-        self.leader_preference
-            .refresh(&*context.settings, &cluster.nodes)
-            .await?;
+        self.leader_preference.refresh(&*context.settings, &cluster.nodes).await?;
         // Remove damaged replicas first, because the plan assumes that the remaining ones are
         // healthy.
-        self.replica_steps
-            .remove_damaged_replicas(context, &cluster);
+        self.replica_steps.remove_damaged_replicas(context, &cluster);
         let absent = |node| {
             let since = self.unreachable_since.get(&node);
             since.map_or(Duration::ZERO, Instant::elapsed)
@@ -267,9 +258,7 @@ impl RunningController {
         self.replica_steps.drop_stray_replicas(context, &cluster);
         self.enable_new_shards(&cluster).await?;
         self.movers.balance_slots(context, &cluster);
-        self.movers
-            .continue_account_moves(context, &cluster)
-            .await?;
+        self.movers.continue_account_moves(context, &cluster).await?;
         self.advance_ca_rotation(&cluster, node).await
     }
 
@@ -305,9 +294,7 @@ impl RunningController {
             "advancing the CA rotation"
         );
         let epoch_before = trust.epoch;
-        let advanced = self
-            .context
-            .command(MetaCommand::AdvanceCaRotation { epoch_before });
+        let advanced = self.context.command(MetaCommand::AdvanceCaRotation { epoch_before });
         advanced.await.map(drop)
     }
 
@@ -322,28 +309,19 @@ impl RunningController {
                 && (group.status.as_ref())
                     .is_some_and(|status| status.voters.len() + status.learners.len() >= want)
         };
-        let ready: Vec<ShardId> = cluster
-            .groups
-            .iter()
-            .filter(is_ready)
-            .map(|group| group.shard)
-            .collect();
+        let ready: Vec<ShardId> =
+            cluster.groups.iter().filter(is_ready).map(|group| group.shard).collect();
         if ready.is_empty() {
             return Ok(());
         }
         tracing::info!(?ready, "the new shards are ready for accounts");
-        self.context
-            .command(MetaCommand::SetShards(ready))
-            .await
-            .map(drop)
+        self.context.command(MetaCommand::SetShards(ready)).await.map(drop)
     }
 }
 
 /// Returns the value on success. On failure, logs the error and returns `None`.
 fn log_failure<T>(attempted: &str, result: Result<T, StoreError>) -> Option<T> {
-    result
-        .inspect_err(|error| tracing::debug!(%error, "cannot {attempted}; will retry"))
-        .ok()
+    result.inspect_err(|error| tracing::debug!(%error, "cannot {attempted}; will retry")).ok()
 }
 
 /// Waits until this node is no longer the meta group's leader.

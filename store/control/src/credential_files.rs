@@ -38,9 +38,7 @@ pub struct NodeCredentialFiles {
 impl NodeCredentialFiles {
     /// Creates a handle for the files in `folder`, which need not exist yet.
     pub fn in_folder(folder: impl Into<PathBuf>) -> NodeCredentialFiles {
-        NodeCredentialFiles {
-            folder: folder.into(),
-        }
+        NodeCredentialFiles { folder: folder.into() }
     }
 
     /// True if the node has a certificate.
@@ -81,9 +79,7 @@ impl NodeCredentialFiles {
         let at_fault = |error: ClusterCertificateError| damaged(&path, error);
         let ca = ClusterCa::generate(cluster).map_err(at_fault)?;
         let key = NodePrivateKey::generate().map_err(at_fault)?;
-        let certificate = ca
-            .sign(node, &key.public_key_der(), NODE_VALIDITY)
-            .map_err(at_fault)?;
+        let certificate = ca.sign(node, &key.public_key_der(), NODE_VALIDITY).map_err(at_fault)?;
         files::make_folder(&self.folder)?;
         if self.path(JOINING_KEY_FILE).exists() {
             files::remove(&self.path(MEMBER_LIST_FILE))?;
@@ -166,9 +162,7 @@ impl NodeCredentialFiles {
     pub(crate) fn first_ca(&self) -> Result<Option<ClusterCa>, FileError> {
         let path = self.path(CA);
         match files::read_text(&path)? {
-            Some(pem) => ClusterCa::from_pem(&pem)
-                .map(Some)
-                .map_err(|error| damaged(&path, error)),
+            Some(pem) => ClusterCa::from_pem(&pem).map(Some).map_err(|error| damaged(&path, error)),
             None => Ok(None),
         }
     }
@@ -199,11 +193,7 @@ mod tests {
         assert!(files.exists_for_node(7, NodeId(3)).unwrap());
         // A data directory beside the credentials of another node is rejected when they are used.
         assert!(files.exists_for_node(8, NodeId(4)).unwrap());
-        for name in [
-            JOINING_KEY_FILE,
-            MEMBER_LIST_FILE,
-            member_list::PEER_GENERATIONS_FILE,
-        ] {
+        for name in [JOINING_KEY_FILE, MEMBER_LIST_FILE, member_list::PEER_GENERATIONS_FILE] {
             files::replace(&files.path(name), b"of the other cluster").unwrap();
         }
         assert!(files.exists_for_node(7, NodeId(3)).unwrap(), "it ended");
@@ -212,11 +202,7 @@ mod tests {
         assert!(files.exists_for_node(8, NodeId(4)).unwrap());
         let credentials = files.load().unwrap();
         assert_eq!((credentials.cluster(), credentials.node()), (8, NodeId(4)));
-        for name in [
-            JOINING_KEY_FILE,
-            MEMBER_LIST_FILE,
-            member_list::PEER_GENERATIONS_FILE,
-        ] {
+        for name in [JOINING_KEY_FILE, MEMBER_LIST_FILE, member_list::PEER_GENERATIONS_FILE] {
             assert!(!files.path(name).exists(), "{name}");
         }
     }

@@ -41,10 +41,7 @@ impl NodeCredentialStatus {
         let issuer = trusted.iter().find(|ca| certificate.is_signed_by(ca));
         let expires = certificate.expires().duration_since(UNIX_EPOCH);
         NodeCredentialStatus {
-            trusted: trusted
-                .iter()
-                .map(ClusterCertificate::fingerprint)
-                .collect(),
+            trusted: trusted.iter().map(ClusterCertificate::fingerprint).collect(),
             issuer: issuer.map(ClusterCertificate::fingerprint),
             expires_s: expires.unwrap_or_default().as_secs(),
         }
@@ -93,11 +90,7 @@ impl NodeCredentialStore {
     ) -> Result<NodeCredentialStore, FileError> {
         let in_use =
             NodeCredentialStatus::from_certificates(&files.certificate()?, &files.trusted_cas()?);
-        Ok(NodeCredentialStore {
-            files,
-            presenter,
-            status: Mutex::new(in_use),
-        })
+        Ok(NodeCredentialStore { files, presenter, status: Mutex::new(in_use) })
     }
 
     /// Returns the underlying credential files.
@@ -134,10 +127,7 @@ impl NodeCredentialStore {
         // Validate first, so that working credentials are never replaced by ones that peers would
         // reject.
         TlsCredentials::new(certificate.clone(), key, &trusted)?;
-        if NodeCredentialStatus::from_certificates(certificate, &trusted)
-            .issuer
-            .is_none()
-        {
+        if NodeCredentialStatus::from_certificates(certificate, &trusted).issuer.is_none() {
             return Err(ClusterCertificateError::NoTrustedCa.into());
         }
         self.files.replace_certificate(key, certificate)?;
@@ -207,16 +197,8 @@ mod tests {
         let later = now + NODE_VALIDITY - RENEW_BEFORE + Duration::from_secs(1);
         assert!(store.status().needs_renewal(old.fingerprint(), later));
         let hours_ago = |hours: u64| now - Duration::from_secs(hours * 3600);
-        assert!(
-            !store
-                .status()
-                .needs_renewal(old.fingerprint(), hours_ago(23))
-        );
-        assert!(
-            store
-                .status()
-                .needs_renewal(old.fingerprint(), hours_ago(25))
-        );
+        assert!(!store.status().needs_renewal(old.fingerprint(), hours_ago(23)));
+        assert!(store.status().needs_renewal(old.fingerprint(), hours_ago(25)));
 
         let key = NodePrivateKey::generate().unwrap();
         let signed = new.sign(NodeId(3), &key.public_key_der(), NODE_VALIDITY);

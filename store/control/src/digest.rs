@@ -122,10 +122,7 @@ pub(crate) async fn digest_local_replica(
     }
     .boxed();
     match started.await {
-        Ok(applied_index) => Ok(PendingDigest {
-            applied_index,
-            digest,
-        }),
+        Ok(applied_index) => Ok(PendingDigest { applied_index, digest }),
         // The read failed before it started; its result contains the cause.
         Err(_) => match digest.await {
             Err(cause) => Err(cause),
@@ -156,10 +153,7 @@ pub(crate) async fn digest_remote_replica(
             () = wait_until_unreachable(&*network, member) => Err(DigestError::Disconnected),
         }
     };
-    Ok(PendingDigest {
-        applied_index,
-        digest: digest.boxed(),
-    })
+    Ok(PendingDigest { applied_index, digest: digest.boxed() })
 }
 
 /// Maximum time for which the node may be unreachable. A stream survives an unresponsive peer,
@@ -197,10 +191,7 @@ pub(crate) async fn serve_digest(
         Ok(reading) => reading,
         Err(cause) => {
             // Here and below, a closed stream means that the requester has given up.
-            let _ = stream
-                .outgoing
-                .send(encode_item(Err::<u64, _>(cause)))
-                .await;
+            let _ = stream.outgoing.send(encode_item(Err::<u64, _>(cause))).await;
             return;
         }
     };
@@ -230,32 +221,26 @@ fn compute_digest(
     let mut missing_parts = 0_i64;
     for space in KeySpace::ALL {
         let mut read = Ok(());
-        state.scan(
-            space,
-            &[],
-            &END,
-            ScanDirection::Forward,
-            &mut |key, value| {
-                if key.starts_with(PART_KEYS) {
-                    missing_parts += if space == KeySpace::Body { -1 } else { 1 };
+        state.scan(space, &[], &END, ScanDirection::Forward, &mut |key, value| {
+            if key.starts_with(PART_KEYS) {
+                missing_parts += if space == KeySpace::Body { -1 } else { 1 };
+            }
+            let value = match compared_value(state, form, space, key, value) {
+                Ok(value) => value,
+                Err(error) => {
+                    read = Err(error);
+                    return ControlFlow::Break(());
                 }
-                let value = match compared_value(state, form, space, key, value) {
-                    Ok(value) => value,
-                    Err(error) => {
-                        read = Err(error);
-                        return ControlFlow::Break(());
-                    }
-                };
-                for bytes in [key, &value[..]] {
-                    hasher.update(&(bytes.len() as u64).to_le_bytes());
-                    hasher.update(bytes);
-                }
-                match cancelled.load(Ordering::Relaxed) {
-                    true => ControlFlow::Break(()),
-                    false => ControlFlow::Continue(()),
-                }
-            },
-        )?;
+            };
+            for bytes in [key, &value[..]] {
+                hasher.update(&(bytes.len() as u64).to_le_bytes());
+                hasher.update(bytes);
+            }
+            match cancelled.load(Ordering::Relaxed) {
+                true => ControlFlow::Break(()),
+                false => ControlFlow::Continue(()),
+            }
+        })?;
         read?;
     }
     if missing_parts != 0 {
@@ -293,13 +278,7 @@ fn read_parts(state: &dyn ReadView, cancelled: &AtomicBool) -> Result<(), KvErro
         }
     };
     let end = prefix_end(PART_KEYS);
-    state.scan(
-        KeySpace::Index,
-        PART_KEYS,
-        &end,
-        ScanDirection::Forward,
-        &mut visit,
-    )?;
+    state.scan(KeySpace::Index, PART_KEYS, &end, ScanDirection::Forward, &mut visit)?;
     read
 }
 

@@ -7,10 +7,7 @@ use thiserror::Error;
 /// Range of cluster feature levels that this version supports.
 ///
 /// [`Feature`](mailrook_types::Feature) lists the features of each level.
-pub const FEATURE_LEVELS: FeatureLevels = FeatureLevels {
-    lowest: 1,
-    highest: LEVEL_HIGHEST,
-};
+pub const FEATURE_LEVELS: FeatureLevels = FeatureLevels { lowest: 1, highest: LEVEL_HIGHEST };
 
 /// Error for a feature level that a version does not support.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Error)]
@@ -42,10 +39,7 @@ pub enum FeatureLevelError {
 pub fn feature_levels_up_to(max: u32) -> Result<FeatureLevels, FeatureLevelError> {
     let FeatureLevels { lowest, highest } = FEATURE_LEVELS;
     if (lowest..=highest).contains(&max) {
-        Ok(FeatureLevels {
-            lowest,
-            highest: max,
-        })
+        Ok(FeatureLevels { lowest, highest: max })
     } else {
         Err(FeatureLevelError::Unsupported(max))
     }

@@ -33,18 +33,11 @@ pub enum FileError {
 }
 
 pub(crate) fn damaged(path: &Path, what: impl ToString) -> FileError {
-    FileError::Damaged {
-        path: path.to_owned(),
-        what: what.to_string(),
-    }
+    FileError::Damaged { path: path.to_owned(), what: what.to_string() }
 }
 
 fn io_error(doing: &'static str, path: &Path) -> impl Fn(io::Error) -> FileError {
-    move |source| FileError::Io {
-        doing,
-        path: path.to_owned(),
-        source,
-    }
+    move |source| FileError::Io { doing, path: path.to_owned(), source }
 }
 
 /// Creates a directory that only its owner can read, including any parents.

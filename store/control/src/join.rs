@@ -72,10 +72,7 @@ impl JoinRequest {
                 let front = Some(roles);
                 Ok(JoinRequest { front, ..request })
             }
-            VersionedJoinRequest::V3(request, restored) => Ok(JoinRequest {
-                restored,
-                ..request
-            }),
+            VersionedJoinRequest::V3(request, restored) => Ok(JoinRequest { restored, ..request }),
         }
     }
 }
@@ -131,9 +128,7 @@ pub enum JoinClusterError {
 pub(crate) fn node_id_from_key(public_key: &[u8]) -> NodeId {
     let digest = blake3::hash(public_key);
     let (first, _) = digest.as_bytes().split_at(8);
-    let number = first
-        .iter()
-        .fold(0u64, |sum, byte| sum << 8 | u64::from(*byte));
+    let number = first.iter().fold(0u64, |sum, byte| sum << 8 | u64::from(*byte));
     NodeId((number >> 1).max(1))
 }
 
@@ -301,10 +296,7 @@ mod tests {
                 name: "mail5".to_owned(),
                 address: "192.0.2.5:7424".to_owned(),
                 zone: String::new(),
-                levels: FeatureLevels {
-                    lowest: 1,
-                    highest: 7,
-                },
+                levels: FeatureLevels { lowest: 1, highest: 7 },
             },
             front,
             restored: Vec::new(),
@@ -317,10 +309,7 @@ mod tests {
         let plain = sent.write();
         sent.restored = vec![ShardId(3), ShardId(8)];
         let bytes = sent.write();
-        assert_eq!(
-            bytes.to_vec(),
-            [&[2_u8][..], &plain[1..], &[2, 3, 8][..]].concat()
-        );
+        assert_eq!(bytes.to_vec(), [&[2_u8][..], &plain[1..], &[2, 3, 8][..]].concat());
         assert_eq!(JoinRequest::read(&bytes).unwrap().restored, sent.restored);
     }
 
@@ -352,10 +341,7 @@ mod tests {
         // The bytes that programs before `V2` sent.
         assert_eq!(with, wire::encode_message(&request(None)));
         assert_eq!(JoinRequest::read(&with).unwrap().front, None);
-        let roles = StorelessNodeRoles {
-            front: true,
-            proxy: false,
-        };
+        let roles = StorelessNodeRoles { front: true, proxy: false };
         let without = request(Some(roles)).write();
         let read = JoinRequest::read(&without).unwrap();
         assert_eq!(read.front, Some(roles));

@@ -35,9 +35,7 @@ impl JoinAttemptLimiter {
             .get(&client_prefix_of(from))
             .is_some_and(|(count, since)| *count >= FAILED_MAX && since.elapsed() < WITHIN);
         match too_many {
-            true => Err(ControlError::TooManyJoinAttempts {
-                retry_after_s: WITHIN.as_secs(),
-            }),
+            true => Err(ControlError::TooManyJoinAttempts { retry_after_s: WITHIN.as_secs() }),
             false => Ok(()),
         }
     }
@@ -71,13 +69,7 @@ mod tests {
             limiter.check(at("2001:db8::1")).unwrap();
             limiter.record_failure(at(&format!("2001:db8::{n:x}")));
         }
-        assert!(
-            limiter
-                .check(at("2001:db8::ffff"))
-                .unwrap_err()
-                .to_string()
-                .contains("60 s")
-        );
+        assert!(limiter.check(at("2001:db8::ffff")).unwrap_err().to_string().contains("60 s"));
         limiter.check(at("2001:db8:0:1::1")).unwrap();
         limiter.check(at("192.0.2.1")).unwrap();
         tokio::time::advance(WITHIN).await;

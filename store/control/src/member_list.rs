@@ -73,31 +73,17 @@ impl StoredMemberList {
         let storeless = nodes.iter().filter(|(_, known)| known.storeless);
         let storeless: BTreeSet<NodeId> = storeless.map(|(id, _)| *id).collect();
         if storeless.is_empty() {
-            return StoredMemberList::V2 {
-                nodes,
-                feature_level,
-            };
+            return StoredMemberList::V2 { nodes, feature_level };
         }
-        StoredMemberList::V3 {
-            nodes,
-            feature_level,
-            storeless,
-        }
+        StoredMemberList::V3 { nodes, feature_level, storeless }
     }
 
     /// Returns the nodes and the cluster's feature level.
     fn into_members(self) -> (BTreeMap<NodeId, MemberInfo>, u32) {
         match self {
             StoredMemberList::V1(known) => (known, FIRST_LEVEL),
-            StoredMemberList::V2 {
-                nodes,
-                feature_level,
-            } => (nodes, feature_level),
-            StoredMemberList::V3 {
-                mut nodes,
-                feature_level,
-                storeless,
-            } => {
+            StoredMemberList::V2 { nodes, feature_level } => (nodes, feature_level),
+            StoredMemberList::V3 { mut nodes, feature_level, storeless } => {
                 for (id, known) in &mut nodes {
                     known.storeless = storeless.contains(id);
                 }
@@ -146,10 +132,7 @@ struct MemberState {
 impl MemberState {
     fn members_from_records(&self, records: &[NodeRecord]) -> BTreeMap<NodeId, MemberInfo> {
         let known = |record: &NodeRecord| {
-            let generation = self
-                .members
-                .get(&record.id)
-                .map_or(0, |known| known.generation);
+            let generation = self.members.get(&record.id).map_or(0, |known| known.generation);
             let known = MemberInfo {
                 name: record.name.clone(),
                 address: record.address.clone(),
@@ -182,11 +165,7 @@ impl MemberList {
             path.with_file_name(PEER_GENERATIONS_FILE),
             generations,
         )?);
-        let nodes = Mutex::new(MemberState {
-            members: known,
-            feature_level,
-            is_unsaved: false,
-        });
+        let nodes = Mutex::new(MemberState { members: known, feature_level, is_unsaved: false });
         let book_path = path.with_file_name(ADDRESS_BOOK_FILE);
         let marker = files::read(&path.with_file_name(OLD_COPY_FILE))?;
         Ok(MemberList {
@@ -206,10 +185,7 @@ impl MemberList {
     /// change.
     #[must_use]
     pub fn with_name_observer(self, name_observer: fn(BTreeMap<NodeId, String>)) -> MemberList {
-        let list = MemberList {
-            name_observer,
-            ..self
-        };
+        let list = MemberList { name_observer, ..self };
         list.notify_names(&list.nodes.lock());
         list
     }
@@ -218,14 +194,7 @@ impl MemberList {
         let name = |(id, known): (&NodeId, &MemberInfo)| {
             let name = known.name.clone();
             // Another node may since have reused the name.
-            (
-                *id,
-                if known.removed {
-                    name + " (removed)"
-                } else {
-                    name
-                },
-            )
+            (*id, if known.removed { name + " (removed)" } else { name })
         };
         (self.name_observer)(nodes.members.iter().map(name).collect());
     }
@@ -310,10 +279,7 @@ impl MemberList {
     /// True if this node is known not to have the store role.
     pub(crate) fn is_storeless(&self) -> bool {
         let nodes = self.nodes.lock();
-        nodes
-            .members
-            .get(&self.own)
-            .is_some_and(|own| own.storeless)
+        nodes.members.get(&self.own).is_some_and(|own| own.storeless)
     }
 
     /// True if the node is a known member with the store role.
@@ -459,10 +425,7 @@ impl MemberList {
             link_errors::NODE_REMOVED
         );
         let code = PeerRejectionCode::Removed;
-        Err(PeerRejection {
-            code,
-            message: words,
-        })
+        Err(PeerRejection { code, message: words })
     }
 
     fn old_copy_rejection(
@@ -480,10 +443,7 @@ impl MemberList {
              stale mail. `mailrook status` on {name} and docs/guides/operations/vm-snapshots.md \
              have the remedy{list}"
         );
-        PeerRejection {
-            code,
-            message: words,
-        }
+        PeerRejection { code, message: words }
     }
 
     fn save(&self) -> Result<(), FileError> {
@@ -517,9 +477,7 @@ impl MemberList {
 impl KnownPeers for MemberList {
     fn peer_ids(&self) -> Vec<NodeId> {
         let others = self.others();
-        let present = others
-            .into_iter()
-            .filter(|(_, known)| !known.removed && !known.storeless);
+        let present = others.into_iter().filter(|(_, known)| !known.removed && !known.storeless);
         present.map(|(id, _)| id).collect()
     }
 }
@@ -539,10 +497,7 @@ mod tests {
             zone: String::new(),
             state,
             joined: Timestamp(0),
-            levels: FeatureLevels {
-                lowest: 1,
-                highest: 1,
-            },
+            levels: FeatureLevels { lowest: 1, highest: 1 },
         }
     }
 
@@ -568,14 +523,8 @@ mod tests {
         let dir = tempfile::tempdir().unwrap();
         let path = dir.path().join("nodes");
         let list = MemberList::open(path.clone(), NodeId(1)).unwrap();
-        let roles = StorelessNodeRoles {
-            front: true,
-            proxy: false,
-        };
-        let without = [
-            record(2, NodeState::Active),
-            record(3, NodeState::Storeless(roles)),
-        ];
+        let roles = StorelessNodeRoles { front: true, proxy: false };
+        let without = [record(2, NodeState::Active), record(3, NodeState::Storeless(roles))];
         assert!(list.update_from_records(&without).unwrap());
         for list in [&list, &MemberList::open(path.clone(), NodeId(1)).unwrap()] {
             assert_eq!(list.peer_ids(), [NodeId(2)]);
@@ -620,13 +569,7 @@ mod tests {
         list.save_feature_level(2).unwrap();
         list.save_feature_level(1).unwrap();
         let again = MemberList::open(path, NodeId(1)).unwrap();
-        assert!(
-            again
-                .check_level(1)
-                .unwrap_err()
-                .to_string()
-                .contains("level 2")
-        );
+        assert!(again.check_level(1).unwrap_err().to_string().contains("level 2"));
         again.check_level(2).unwrap();
     }
 
@@ -645,10 +588,7 @@ mod tests {
         let old = list.record_generation(NodeId(2), 69).unwrap_err();
         assert!(
             old.message.contains("old copy")
-                && old.code
-                    == PeerRejectionCode::StaleData {
-                        known_generation: 70
-                    }
+                && old.code == PeerRejectionCode::StaleData { known_generation: 70 }
         );
         assert_eq!(list.old_copies(), BTreeSet::from([NodeId(2)]));
         list.record_generation(NodeId(2), 70).unwrap();

@@ -125,10 +125,7 @@ mod tests {
         metrics.record_outcome(&waiting, &abandoned);
         metrics.record_outcome(&abandoned, &failed);
         metrics.record_outcome(&waiting, &at(AccountMoveState::Moved, true, 9_000));
-        assert_eq!(
-            (metrics.completed_moves(), metrics.abandoned_moves()),
-            (2, 1)
-        );
+        assert_eq!((metrics.completed_moves(), metrics.abandoned_moves()), (2, 1));
         assert_eq!(metrics.pause_buckets(), [0, 0, 1, 0, 0, 0, 0, 0, 0, 1]);
         assert_eq!(metrics.pause_sum_ms(), 9_025);
         let under_way = metrics.track_move();

@@ -56,10 +56,7 @@ impl NodeReport {
 
     /// Encodes the reply to a request for the report with its health and its leader backoff.
     pub(crate) fn encode_with_backoff(&self) -> Bytes {
-        let backoff = self
-            .health
-            .as_ref()
-            .is_some_and(|health| health.is_in_leader_backoff);
+        let backoff = self.health.as_ref().is_some_and(|health| health.is_in_leader_backoff);
         wire::encode_message(&(self, &self.health, &self.repairs, backoff))
     }
 }
@@ -72,11 +69,7 @@ mod tests {
 
     #[test]
     fn health_follows_the_released_encoding() {
-        let degraded = Degradation {
-            cause: SlowOperation::Fsync,
-            latency_ms: 100,
-            peers_ms: 2,
-        };
+        let degraded = Degradation { cause: SlowOperation::Fsync, latency_ms: 100, peers_ms: 2 };
         let report = NodeReport {
             disk_full: true,
             disk_free_bytes: 7,
@@ -92,10 +85,7 @@ mod tests {
         assert_eq!(wire::encode_message(&report)[..], [0, 1, 7, 0]);
         let with_health = [0, 1, 7, 0, 1, 0, 0, 0, 0, 0, 0, 1, 0, 100, 2, 0];
         assert_eq!(report.encode_with_health()[..], with_health);
-        assert_eq!(
-            report.encode_with_backoff()[..],
-            [&with_health[..], &[1]].concat()
-        );
+        assert_eq!(report.encode_with_backoff()[..], [&with_health[..], &[1]].concat());
         assert_eq!(report.degraded().unwrap(), "slow fsync");
     }
 }

@@ -125,10 +125,7 @@ impl PeerAdmission {
     /// peer reports its clock, and `None` once there are no peers.
     #[must_use]
     pub fn with_time_observer(self, time_observer: fn(Option<Timestamp>)) -> PeerAdmission {
-        PeerAdmission {
-            time_observer,
-            ..self
-        }
+        PeerAdmission { time_observer, ..self }
     }
 
     /// Sets the open node whose generation and clock are sent to peers. Fences a known old copy,
@@ -256,24 +253,15 @@ impl HandshakePolicy for PeerAdmission {
             .get()
             .map(|local_node| (self.reported(local_node.generation()), local_node.wall_ms()));
         let (generation, wall_ms) = local_node.unwrap_or_default();
-        self.highest_generation_sent
-            .fetch_max(generation, Ordering::AcqRel);
+        self.highest_generation_sent.fetch_max(generation, Ordering::AcqRel);
         let ignored_jump_ms = self.local_node.get().map_or(0, LocalNode::ignored_jump_ms);
         let has_unconfirmed_jump =
             (self.local_node.get()).is_some_and(LocalNode::has_unconfirmed_jump);
         let has_jumped = (ignored_jump_ms != 0 || has_unconfirmed_jump)
             && self.member_list.feature_level() >= Feature::TimeRewind.level();
         encode(&match has_jumped {
-            false => Introduction::V1 {
-                generation,
-                wall_ms,
-            },
-            true => Introduction::V2 {
-                generation,
-                wall_ms,
-                ignored_jump_ms,
-                has_unconfirmed_jump,
-            },
+            false => Introduction::V1 { generation, wall_ms },
+            true => Introduction::V2 { generation, wall_ms, ignored_jump_ms, has_unconfirmed_jump },
         })
         .into()
     }
@@ -283,11 +271,7 @@ impl HandshakePolicy for PeerAdmission {
             return Bytes::new();
         };
         let (run, generation) = (self.run_id, self.reported(local_node.generation_at_start()));
-        encode(&StartInfo::V1(NodeStart {
-            run_id: run,
-            generation,
-        }))
-        .into()
+        encode(&StartInfo::V1(NodeStart { run_id: run, generation })).into()
     }
 
     fn check_hello(
@@ -302,10 +286,7 @@ impl HandshakePolicy for PeerAdmission {
         if admitted.is_err() || start.is_empty() {
             return ready(admitted).boxed();
         }
-        self.member_list
-            .wait_until_start_saved(from)
-            .map(Ok)
-            .boxed()
+        self.member_list.wait_until_start_saved(from).map(Ok).boxed()
     }
 
     fn check_introduction(&self, from: NodeId, introduction: Bytes) -> Result<(), PeerRejection> {
@@ -313,16 +294,10 @@ impl HandshakePolicy for PeerAdmission {
             format!("malformed node information in the peer's handshake: {error}")
         })?;
         let (generation, wall_ms, ignored_jump_ms, has_unconfirmed_jump) = match introduction {
-            Introduction::V1 {
-                generation,
-                wall_ms,
-            } => (generation, wall_ms, 0, false),
-            Introduction::V2 {
-                generation,
-                wall_ms,
-                ignored_jump_ms,
-                has_unconfirmed_jump,
-            } => (generation, wall_ms, ignored_jump_ms, has_unconfirmed_jump),
+            Introduction::V1 { generation, wall_ms } => (generation, wall_ms, 0, false),
+            Introduction::V2 { generation, wall_ms, ignored_jump_ms, has_unconfirmed_jump } => {
+                (generation, wall_ms, ignored_jump_ms, has_unconfirmed_jump)
+            }
         };
         self.member_list.record_generation(from, generation)?;
         self.record_clock(from, wall_ms);
@@ -339,10 +314,7 @@ impl HandshakePolicy for PeerAdmission {
             }
             Err(_) => return,
         };
-        let claim = AddressClaim {
-            address: address.to_owned(),
-            generation,
-        };
+        let claim = AddressClaim { address: address.to_owned(), generation };
         self.member_list.address_book().record_hello(from, claim);
     }
 
@@ -425,10 +397,7 @@ mod tests {
             zone: String::new(),
             state,
             joined: Timestamp(0),
-            levels: FeatureLevels {
-                lowest: 1,
-                highest: Feature::StorelessNodes.level(),
-            },
+            levels: FeatureLevels { lowest: 1, highest: Feature::StorelessNodes.level() },
         }
     }
 
@@ -462,21 +431,13 @@ mod tests {
         introductions.set_open_node(&node);
         let rejected = |code| {
             let words = "for a reason".to_owned();
-            introductions.on_rejected(
-                NodeId(2),
-                &PeerRejection {
-                    code,
-                    message: words,
-                },
-            );
+            introductions.on_rejected(NodeId(2), &PeerRejection { code, message: words });
         };
         let told = node.generation();
         introductions.introduction();
         rejected(PeerRejectionCode::Unspecified);
         // A report that arrived late.
-        rejected(PeerRejectionCode::StaleData {
-            known_generation: told,
-        });
+        rejected(PeerRejectionCode::StaleData { known_generation: told });
         assert!(node.groups().all(|group| !group.is_stopped()));
         // The directory was opened at the generation that the others know.
         let known_generation = node.generation_at_start();
@@ -529,10 +490,7 @@ mod tests {
         let node = Arc::new(Node::open(options, state_machine_factory()).await.unwrap());
         let member_list =
             Arc::new(MemberList::open(dir.path().join("nodes"), node.node_id()).unwrap());
-        let roles = StorelessNodeRoles {
-            front: true,
-            proxy: true,
-        };
+        let roles = StorelessNodeRoles { front: true, proxy: true };
         let storeless = [2, 3].map(|id| record(id, NodeState::Storeless(roles)));
         member_list.update_from_records(&storeless).unwrap();
         let introductions = PeerAdmission::new(Arc::clone(&member_list));
@@ -558,9 +516,7 @@ mod tests {
         }
         assert_eq!(corrected(), 0);
         // Two nodes with a store are a majority.
-        member_list
-            .update_from_records(&[2, 3].map(|id| record(id, NodeState::Active)))
-            .unwrap();
+        member_list.update_from_records(&[2, 3].map(|id| record(id, NodeState::Active))).unwrap();
         let corrected = correction_ms();
         assert!((corrected - day_ms).abs() < 1000, "{corrected}");
         let agree = || introductions.most_clocks_agree(std::time::Duration::from_secs(300));
@@ -573,9 +529,7 @@ mod tests {
         // Without a store of its own this node follows the only node that has one.
         let own_id = node.node_id().0;
         let nodes = [(own_id, storeless[0].state), (2, NodeState::Active)];
-        member_list
-            .update_from_records(&nodes.map(|(id, state)| record(id, state)))
-            .unwrap();
+        member_list.update_from_records(&nodes.map(|(id, state)| record(id, state))).unwrap();
         assert!((correction_ms() - day_ms).abs() < 1000);
         let ahead = |id| introductions.clock_offset_ms(NodeId(id)).unwrap();
         assert!((ahead(own_id) + day_ms).abs() < 1000 && ahead(2).abs() < 1000);
@@ -586,20 +540,14 @@ mod tests {
     fn clocks_of_nodes_that_have_left_are_forgotten() {
         let dir = tempfile::tempdir().unwrap();
         let member_list = MemberList::open(dir.path().join("nodes"), NodeId(1)).unwrap();
-        member_list
-            .update_from_records(&[2, 3].map(|id| record(id, NodeState::Active)))
-            .unwrap();
+        member_list.update_from_records(&[2, 3].map(|id| record(id, NodeState::Active))).unwrap();
         let introductions = PeerAdmission::new(Arc::new(member_list));
         let day = 86_400_000;
         for node in [2, 3] {
             introductions.clocks.lock().others.insert(NodeId(node), day);
         }
-        let correction_ms = || {
-            introductions
-                .clocks
-                .lock()
-                .correction_ms(0, &introductions.member_list)
-        };
+        let correction_ms =
+            || introductions.clocks.lock().correction_ms(0, &introductions.member_list);
         assert_eq!(correction_ms(), day);
         introductions.on_node_removed(NodeId(2));
         introductions.on_node_removed(NodeId(3));

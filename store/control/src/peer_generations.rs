@@ -108,10 +108,7 @@ impl PeerGenerations {
             let last = current.entry(node).or_default();
             if generation > last.generation {
                 // The run ID for that generation is unknown.
-                *last = PeerGeneration {
-                    generation,
-                    run_id: None,
-                };
+                *last = PeerGeneration { generation, run_id: None };
             }
         }
         Ok(PeerGenerations {
@@ -176,9 +173,7 @@ impl PeerGenerations {
         let generations = Arc::clone(self);
         tokio::spawn(async move {
             tokio::time::sleep(SAVED_EVERY).await;
-            generations
-                .is_save_scheduled
-                .store(false, Ordering::Release);
+            generations.is_save_scheduled.store(false, Ordering::Release);
             generations.spawn_save();
         });
     }
@@ -219,10 +214,7 @@ impl PeerGenerations {
         }
         self.save_results.send_replace(written.is_ok());
         written?;
-        Ok(current
-            .into_iter()
-            .map(|(id, last)| (id, last.generation))
-            .collect())
+        Ok(current.into_iter().map(|(id, last)| (id, last.generation)).collect())
     }
 
     /// Waits until the node's run ID is on disk, for at most [`SAVED_WITHIN`].
@@ -262,10 +254,7 @@ mod tests {
     }
 
     fn start(run: u64, generation: u64) -> NodeStart {
-        NodeStart {
-            run_id: run,
-            generation,
-        }
+        NodeStart { run_id: run, generation }
     }
 
     #[tokio::test]
@@ -323,12 +312,7 @@ mod tests {
         let dir = tempfile::tempdir().unwrap();
         let generations = open(&dir);
         generations.record_start(NODE, start(1, 7)).unwrap();
-        generations
-            .current
-            .lock()
-            .entry(NODE)
-            .or_default()
-            .generation = 9;
+        generations.current.lock().entry(NODE).or_default().generation = 9;
         generations.save().unwrap();
         let path = dir.path().join("heard");
         let again = |generation| {

@@ -100,9 +100,7 @@ impl PeerServices {
             (None, Some(ask)) if ask.starts_with("backup-") => PeerService::Backup,
             (None, _) => PeerService::Sessions,
         };
-        self.handlers
-            .get(&service)
-            .ok_or(PeerCallError::UnsupportedRequest)
+        self.handlers.get(&service).ok_or(PeerCallError::UnsupportedRequest)
     }
 }
 
@@ -248,9 +246,7 @@ mod tests {
     fn level_12_node(request: &[u8]) -> Result<Bytes, NodeRequestError> {
         let reply = serde_json::from_slice::<SessionRequest>(&payload(request))
             .and_then(|request| serde_json::to_vec(&format!("{request:?}")));
-        Ok(wire::encode_message(
-            &reply.map_err(|error| error.to_string()),
-        ))
+        Ok(wire::encode_message(&reply.map_err(|error| error.to_string())))
     }
 
     fn services() -> PeerServices {
@@ -269,10 +265,7 @@ mod tests {
     }
 
     fn current_node(request: &[u8]) -> Result<Bytes, NodeRequestError> {
-        let reply = services()
-            .dispatch(payload(request))
-            .now_or_never()
-            .unwrap()?;
+        let reply = services().dispatch(payload(request)).now_or_never().unwrap()?;
         Ok(wire::encode_message(&reply))
     }
 
@@ -285,14 +278,7 @@ mod tests {
         start(&hub, 1, |_| Ok(Bytes::new()));
         start(&hub, 2, peer);
         let network: Arc<dyn ClusterNetwork> = Arc::new(hub.network_of(NodeId(1)));
-        call_peer(
-            &network,
-            NodeId(2),
-            service,
-            &request,
-            Duration::from_secs(5),
-        )
-        .await
+        call_peer(&network, NodeId(2), service, &request, Duration::from_secs(5)).await
     }
 
     #[tokio::test(start_paused = true)]
@@ -300,10 +286,7 @@ mod tests {
         let load = |service| call(current_node, service, SessionRequest::Load);
         assert_eq!(load(PeerService::Sessions).await.unwrap(), "Load");
         assert_eq!(load(PeerService::Backup).await.unwrap(), "backup");
-        assert_eq!(
-            load(PeerService::Scrub).await,
-            Err(PeerCallError::UnsupportedRequest)
-        );
+        assert_eq!(load(PeerService::Scrub).await, Err(PeerCallError::UnsupportedRequest));
     }
 
     #[tokio::test(start_paused = true)]
@@ -313,10 +296,7 @@ mod tests {
             backup("backup-start").await,
             Err(PeerCallError::Unreachable("later".to_owned()))
         );
-        assert_eq!(
-            backup("backup-end").await,
-            Err(PeerCallError::Refused("no".to_owned()))
-        );
+        assert_eq!(backup("backup-end").await, Err(PeerCallError::Refused("no".to_owned())));
     }
 
     #[tokio::test(start_paused = true)]
@@ -335,10 +315,7 @@ mod tests {
             PeerService::Health,
             json!({ "ask": "health" }),
         );
-        assert_eq!(
-            failed.await,
-            Err(PeerCallError::NotReady(texts[2].to_owned()))
-        );
+        assert_eq!(failed.await, Err(PeerCallError::NotReady(texts[2].to_owned())));
     }
 
     #[tokio::test(start_paused = true)]
@@ -348,17 +325,9 @@ mod tests {
         let show = SessionRequest::Show { id: "7".to_owned() };
         assert_eq!(session(show).await.unwrap(), r#"Show { id: "7" }"#);
         let unsupported = Err(PeerCallError::UnsupportedRequest);
-        let health = call(
-            level_12_node,
-            PeerService::Health,
-            json!({ "ask": "health" }),
-        );
+        let health = call(level_12_node, PeerService::Health, json!({ "ask": "health" }));
         assert_eq!(health.await, unsupported);
-        let scrub = call(
-            level_12_node,
-            PeerService::Scrub,
-            json!({ "scrub": "start" }),
-        );
+        let scrub = call(level_12_node, PeerService::Scrub, json!({ "scrub": "start" }));
         assert_eq!(scrub.await, unsupported);
         let oldest = call(
             |request| {

@@ -56,8 +56,7 @@ impl PlacementExecutor {
         match action {
             PlacementAction::CreateGroup { shard, node } => {
                 self.update_placement(shard, |_| vec![node]).await?;
-                self.call_node(node, ControlRequest::CreateGroup(shard))
-                    .await
+                self.call_node(node, ControlRequest::CreateGroup(shard)).await
             }
             PlacementAction::AddLearner { shard, node } => {
                 let with = |mut replicas: Vec<NodeId>| {
@@ -68,18 +67,14 @@ impl PlacementExecutor {
                 let reached = status.map(CommitPosition::from);
                 let reached = reached.ok_or(PlacementStepError::NoCommitPosition)?;
                 self.update_placement(shard, with).await?;
-                self.call_node(node, ControlRequest::AddReplica(shard, reached))
-                    .await?;
-                self.call_leader(ControlRequest::AddLearner(shard, node))
-                    .await
+                self.call_node(node, ControlRequest::AddReplica(shard, reached)).await?;
+                self.call_leader(ControlRequest::AddLearner(shard, node)).await
             }
             PlacementAction::ChangeVoters { shard, voters } => {
-                self.call_leader(ControlRequest::ChangeVoters(shard, voters))
-                    .await
+                self.call_leader(ControlRequest::ChangeVoters(shard, voters)).await
             }
             PlacementAction::RemoveLearner { shard, node } => {
-                self.call_leader(ControlRequest::RemoveLearner(shard, node))
-                    .await
+                self.call_leader(ControlRequest::RemoveLearner(shard, node)).await
             }
             PlacementAction::DropReplica { shard, node } => {
                 let without = |mut replicas: Vec<NodeId>| {
@@ -94,8 +89,7 @@ impl PlacementExecutor {
                 Ok(())
             }
             PlacementAction::TransferLeader { shard, to } => {
-                self.call_leader(ControlRequest::TransferLeader(shard, to))
-                    .await
+                self.call_leader(ControlRequest::TransferLeader(shard, to)).await
             }
         }
     }

@@ -85,9 +85,7 @@ impl QuorumRecoveredGroups {
         };
         if self.shards.lock().contains(shard) {
             let cause = "the group was recovered from this replica, and the directory has not recorded the recovery yet";
-            return Err(GroupError::Refused {
-                cause: cause.to_owned(),
-            });
+            return Err(GroupError::Refused { cause: cause.to_owned() });
         }
         Ok(())
     }

@@ -30,11 +30,7 @@ pub struct RepairService {
 impl RepairService {
     /// Creates the service for a damaged node. `directory` must send its requests to other nodes.
     pub fn new(node: Arc<DamagedNode>, directory: Arc<dyn AccountDirectory>) -> Arc<RepairService> {
-        Arc::new(RepairService {
-            node,
-            directory,
-            dropped: Notify::new(),
-        })
+        Arc::new(RepairService { node, directory, dropped: Notify::new() })
     }
 
     /// Handlers for the requests of other nodes.
@@ -62,10 +58,7 @@ impl RepairService {
             if left.is_empty() {
                 return;
             }
-            if tokio::time::timeout(WARNING_INTERVAL, dropped)
-                .await
-                .is_err()
-            {
+            if tokio::time::timeout(WARNING_INTERVAL, dropped).await.is_err() {
                 tracing::warn!(
                     ?left,
                     cause = self.node.cause(),

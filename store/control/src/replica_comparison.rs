@@ -155,10 +155,7 @@ async fn finish(readings: PendingDigests) -> ReplicaChecks {
 }
 
 fn without_digest(reading: &PendingDigest) -> ReplicaCheck {
-    ReplicaCheck {
-        applied_index: reading.applied_index,
-        digest: None,
-    }
+    ReplicaCheck { applied_index: reading.applied_index, digest: None }
 }
 
 fn compare_digests(copies: &ReplicaChecks) -> ReplicaComparison {

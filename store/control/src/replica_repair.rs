@@ -29,9 +29,7 @@ pub(crate) fn missing_replicas(view: &ClusterState) -> BTreeSet<(ShardId, NodeId
         let members = status.voters.iter().chain(&status.learners);
         members.map(move |member| (shard, NodeId(*member)))
     });
-    members
-        .filter(|(shard, node)| lacks_replica(view, *shard, *node))
-        .collect()
+    members.filter(|(shard, node)| lacks_replica(view, *shard, *node)).collect()
 }
 
 /// Returns the groups that have an initial placement record but no replica, because the controller
@@ -47,9 +45,7 @@ pub(crate) fn uncreated_groups(view: &ClusterState) -> Vec<(ShardId, NodeId)> {
             _ => None,
         }
     });
-    placed
-        .filter(|(shard, node)| lacks_replica(view, *shard, *node))
-        .collect()
+    placed.filter(|(shard, node)| lacks_replica(view, *shard, *node)).collect()
 }
 
 /// True if the node's report does not include a replica of this group.
@@ -128,15 +124,8 @@ mod tests {
         let dropped = PlacementAction::DropReplica { shard, node };
         assert_eq!(next_removal_step(&has_left, node), Some(dropped));
         assert_eq!(next_removal_step(&group(None, &[1, 2], &[]), node), None);
-        assert_eq!(
-            next_removal_step(&three, NodeId(1)),
-            None,
-            "another must lead first"
-        );
-        assert_eq!(
-            next_removal_step(&group(None, &[1, 2, 3], &[]), NodeId(3)),
-            None
-        );
+        assert_eq!(next_removal_step(&three, NodeId(1)), None, "another must lead first");
+        assert_eq!(next_removal_step(&group(None, &[1, 2, 3], &[]), NodeId(3)), None);
         let mut changing = three;
         changing.status.as_mut().unwrap().changing = true;
         assert_eq!(next_removal_step(&changing, NodeId(3)), None);

@@ -44,13 +44,10 @@ pub async fn fetch_shared_settings(token: &JoinToken) -> Result<String, SharedSe
             Err(error) => failures.push(error.to_string()),
         }
     }
-    responses
-        .into_iter()
-        .max_by_key(String::len)
-        .ok_or_else(|| match refusal {
-            Some(cause) => SharedSettingsError::NotProvided(cause),
-            None => SharedSettingsError::Failed(failures.join("; ")),
-        })
+    responses.into_iter().max_by_key(String::len).ok_or_else(|| match refusal {
+        Some(cause) => SharedSettingsError::NotProvided(cause),
+        None => SharedSettingsError::Failed(failures.join("; ")),
+    })
 }
 
 /// Returns the token's secret, if `request` asks for the settings.

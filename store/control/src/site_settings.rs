@@ -25,14 +25,9 @@ pub async fn fetch_leader_preference(
     directory: &dyn AccountDirectory,
     nodes: &[NodeRecord],
 ) -> Result<LeaderPreference, StoreError> {
-    let stores: Vec<NodeId> = (nodes.iter().filter(|node| node.has_store()))
-        .map(|node| node.id)
-        .collect();
-    let marks = try_join_all(
-        stores
-            .iter()
-            .map(|id| directory.setting(&witness_setting(*id))),
-    );
+    let stores: Vec<NodeId> =
+        (nodes.iter().filter(|node| node.has_store())).map(|node| node.id).collect();
+    let marks = try_join_all(stores.iter().map(|id| directory.setting(&witness_setting(*id))));
     let zone = directory.text_setting(SETTING_PREFERRED_ZONE);
     let (marks, zone) = futures::future::try_join(marks, zone).await?;
     Ok(LeaderPreference {
@@ -55,9 +50,7 @@ pub(crate) async fn register_witness(
         return Ok(());
     }
     let value = is_witness.then(|| b"1".to_vec());
-    let written = directory
-        .write(meta_command::put_setting(name, value))
-        .await?;
+    let written = directory.write(meta_command::put_setting(name, value)).await?;
     written.map_err(|refusal| StoreError::Internal(refusal.to_string()))
 }
 
@@ -83,10 +76,7 @@ impl LeaderPreferenceTracker {
         directory: &dyn AccountDirectory,
         nodes: &[NodeRecord],
     ) -> Result<(), StoreError> {
-        if self
-            .fetched_at
-            .is_none_or(|at| at.elapsed() >= REFRESH_INTERVAL)
-        {
+        if self.fetched_at.is_none_or(|at| at.elapsed() >= REFRESH_INTERVAL) {
             self.preference = fetch_leader_preference(directory, nodes).await?;
             self.fetched_at = Some(Instant::now());
         }
@@ -102,10 +92,7 @@ impl LeaderPreferenceTracker {
                 self.healthy_since.remove(&node.id);
                 continue;
             }
-            let since = self
-                .healthy_since
-                .entry(node.id)
-                .or_insert_with(Instant::now);
+            let since = self.healthy_since.entry(node.id).or_insert_with(Instant::now);
             if since.elapsed() < delay {
                 input.leader_preference.recently_returned.insert(node.id);
             }

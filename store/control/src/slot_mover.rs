@@ -164,11 +164,9 @@ impl SlotMover {
 
     async fn execute_move(&self, moved: &SlotMove) -> Result<(), SlotMoveInterruption> {
         if !moved.finished {
-            self.shard_step(moved.to, moved, SlotMoveStep::Begin)
-                .await?;
+            self.shard_step(moved.to, moved, SlotMoveStep::Begin).await?;
             let fenced = Instant::now();
-            self.shard_step(moved.from, moved, SlotMoveStep::Fence)
-                .await?;
+            self.shard_step(moved.from, moved, SlotMoveStep::Fence).await?;
             self.copy(moved).await?;
             self.shard_step(moved.to, moved, SlotMoveStep::Open).await?;
             let finish = meta_command::finish_slot_move(moved.id);
@@ -182,8 +180,7 @@ impl SlotMover {
                 "moved slots to another shard"
             );
         }
-        self.shard_step(moved.from, moved, SlotMoveStep::Drop)
-            .await?;
+        self.shard_step(moved.from, moved, SlotMoveStep::Drop).await?;
         let forget = meta_command::forget_slot_move(moved.id);
         Ok(self.meta_step(forget).await?)
     }
@@ -196,9 +193,7 @@ impl SlotMover {
             let query = shard_query::slot_entries(Some(moved.id), moved.slots.clone(), after);
             let Ok((entries, complete)) = self.shards.read_shard(moved.from, query).await? else {
                 let slot = moved.slots.first().copied().unwrap_or_default();
-                return Err(SlotMoveInterruption::TakenOver(
-                    CommandRefusal::SlotNotHere(slot),
-                ));
+                return Err(SlotMoveInterruption::TakenOver(CommandRefusal::SlotNotHere(slot)));
             };
             let last = entries.last();
             after = last.map(|last| (slot_of_entry(last), last.table, last.key.clone()));
@@ -236,11 +231,7 @@ impl SlotMover {
         moved: &SlotMove,
         step: SlotMoveStep,
     ) -> Result<(), SlotMoveInterruption> {
-        let command = SlotMoveCommand {
-            move_id: moved.id,
-            slots: moved.slots.clone(),
-            step,
-        };
+        let command = SlotMoveCommand { move_id: moved.id, slots: moved.slots.clone(), step };
         // The loop terminates because each batch deletes entries and none are being added.
         while self.shard_command(shard, command.clone()).await? == SlotMoveReply::More {}
         Ok(())
@@ -296,9 +287,9 @@ pub async fn describe_slot_moves(
     let left = count_misplaced_slots(&shards_by_slot(&map), all);
     Ok(match under_way {
         None if left == 0 => None,
-        None => Some(format!(
-            "{left} slots of the cluster-wide tables are being moved to other shards"
-        )),
+        None => {
+            Some(format!("{left} slots of the cluster-wide tables are being moved to other shards"))
+        }
         Some(moved) => Some(format!(
             "{left} slots of the cluster-wide tables are being moved to other shards, currently {} from \
              shard {} to shard {}",

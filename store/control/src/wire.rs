@@ -95,19 +95,15 @@ mod tests {
     #[test]
     fn other_versions_recognise_the_refusal_of_an_unknown_request() {
         // Version 1, and a request that no program knows.
-        let refusal = decode_message::<ControlRequest>(&[0, u8::MAX >> 1])
-            .unwrap_err()
-            .to_string();
+        let refusal = decode_message::<ControlRequest>(&[0, u8::MAX >> 1]).unwrap_err().to_string();
         assert!(is_unsupported_request_error(&refusal), "{refusal}");
         assert!(!is_unsupported_request_error("the group has no leader"));
     }
 
     #[test]
     fn report_requests_keep_their_encoding() {
-        let requests = [
-            ControlRequest::ReportWithHealth(None),
-            ControlRequest::ReportWithBackoff(None),
-        ];
+        let requests =
+            [ControlRequest::ReportWithHealth(None), ControlRequest::ReportWithBackoff(None)];
         assert_eq!(encode_message(&requests)[..], [0, 15, 0, 16, 0]);
     }
 

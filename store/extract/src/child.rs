@@ -85,17 +85,13 @@ fn limit_self(more_bytes: u64, cpu_seconds: u64) -> io::Result<()> {
         process::setrlimit(resource, Rlimit { current, maximum })?;
     }
     // A core dump would contain the document, and RLIMIT_CORE does not apply to a dump handler.
-    Ok(process::set_dumpable_behavior(
-        DumpableBehavior::NotDumpable,
-    )?)
+    Ok(process::set_dumpable_behavior(DumpableBehavior::NotDumpable)?)
 }
 
 /// Address space that the program, its libraries and the allocator already take.
 fn mapped_bytes() -> io::Result<u64> {
     let status = fs::read_to_string("/proc/self/status")?;
-    let mut words = status
-        .split_whitespace()
-        .skip_while(|&word| word != "VmSize:");
+    let mut words = status.split_whitespace().skip_while(|&word| word != "VmSize:");
     let kib = words.nth(1).and_then(|word| word.parse::<u64>().ok());
     Ok(kib.ok_or_else(|| io::Error::other("no VmSize in /proc/self/status"))? << 10)
 }

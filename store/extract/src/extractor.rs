@@ -87,11 +87,7 @@ impl Extractor {
 
 impl fmt::Display for ExtractorError {
     fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(
-            formatter,
-            "cannot extract text from attachments: {}",
-            self.0
-        )
+        write!(formatter, "cannot extract text from attachments: {}", self.0)
     }
 }
 
@@ -107,11 +103,7 @@ async fn communicate(child: &mut Child, document: &[u8]) -> io::Result<Output> {
         read_and_close(child.stderr.take(), STDERR_BYTES_MAX),
     )?;
     let status = child.wait().await?;
-    Ok(Output {
-        status,
-        stdout,
-        stderr,
-    })
+    Ok(Output { status, stdout, stderr })
 }
 
 async fn read_and_close(pipe: Option<impl AsyncRead + Unpin>, limit: usize) -> io::Result<Vec<u8>> {
@@ -122,21 +114,11 @@ async fn read_and_close(pipe: Option<impl AsyncRead + Unpin>, limit: usize) -> i
     Ok(bytes)
 }
 
-fn classify(
-    Output {
-        status,
-        stdout,
-        stderr,
-    }: &Output,
-) -> Result<Extraction, ExtractorError> {
+fn classify(Output { status, stdout, stderr }: &Output) -> Result<Extraction, ExtractorError> {
     let stderr = String::from_utf8_lossy(stderr);
     // The first line of a panic has its location; later ones may quote the document.
     let complaint = stderr.trim().lines().next().unwrap_or("no error message");
-    let failed = || {
-        ExtractorError(format!(
-            "the child process ended with {status}: {complaint}"
-        ))
-    };
+    let failed = || ExtractorError(format!("the child process ended with {status}: {complaint}"));
     let text = stdout.strip_prefix(READY).ok_or_else(failed)?;
     let failure = match status.signal().map(Signal::from_named_raw) {
         None => (!status.success()).then_some(complaint),
@@ -168,22 +150,10 @@ mod tests {
             ("echo ready; cat", text("document")),
             ("echo ready$HOME$CARGO_PKG_NAME", text("")),
             ("echo ready; printf 'a\\303'; kill -ABRT $$", text("a")),
-            (
-                "echo ready; echo damaged >&2; exit 1",
-                unreadable("damaged"),
-            ),
-            (
-                "echo ready; kill -XCPU $$",
-                unreadable("time limit exceeded"),
-            ),
-            (
-                "echo ready; kill -SEGV $$",
-                unreadable("memory limit exceeded"),
-            ),
-            (
-                "echo ready; yes; exit",
-                text(&"y\n".repeat(TEXT_BYTES_MAX / 2)),
-            ),
+            ("echo ready; echo damaged >&2; exit 1", unreadable("damaged")),
+            ("echo ready; kill -XCPU $$", unreadable("time limit exceeded")),
+            ("echo ready; kill -SEGV $$", unreadable("memory limit exceeded")),
+            ("echo ready; yes; exit", text(&"y\n".repeat(TEXT_BYTES_MAX / 2))),
             ("echo ready; echo a; kill -KILL $$", None),
             ("echo ready; kill -TERM $$", None),
             ("kill -ABRT $$", None),

@@ -34,10 +34,7 @@ pub(crate) struct TextOutput<'w> {
 
 impl<'w> TextOutput<'w> {
     pub(crate) fn new(writer: &'w mut dyn Write) -> Self {
-        TextOutput {
-            writer,
-            bytes_left: TEXT_BYTES_MAX,
-        }
+        TextOutput { writer, bytes_left: TEXT_BYTES_MAX }
     }
 
     /// Writes `text` as one line, without soft hyphens, control characters or repeated spaces.

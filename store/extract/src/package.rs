@@ -46,12 +46,7 @@ pub(crate) fn read(document: &[u8], output: &mut TextOutput<'_>) -> ReadResult {
             && let Ok(entry) = archive.get_entry(header.wayfinder())
         {
             // The length puts slide 9 before slide 10.
-            parts.push((
-                (rank, name.len(), name),
-                dialect,
-                header.compression_method(),
-                entry,
-            ));
+            parts.push(((rank, name.len(), name), dialect, header.compression_method(), entry));
         }
     }
     if parts.is_empty() {

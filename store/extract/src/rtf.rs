@@ -54,10 +54,7 @@ struct Parser<'d> {
 }
 
 pub(crate) fn read(document: &[u8], output: &mut TextOutput<'_>) -> ReadResult {
-    let mut parser = Parser {
-        rest: document,
-        ..Parser::default()
-    };
+    let mut parser = Parser { rest: document, ..Parser::default() };
     parser.group.fallback_length = 1;
     while let Some(&byte) = parser.rest.split_off_first() {
         match byte {
@@ -70,11 +67,7 @@ pub(crate) fn read(document: &[u8], output: &mut TextOutput<'_>) -> ReadResult {
         }
     }
     parser.end_line(0, output)?;
-    parser
-        .outer_groups
-        .is_empty()
-        .then_some(())
-        .ok_or(ReadError::Damaged)
+    parser.outer_groups.is_empty().then_some(()).ok_or(ReadError::Damaged)
 }
 
 impl<'d> Parser<'d> {
@@ -111,10 +104,8 @@ impl<'d> Parser<'d> {
             "fonttbl" | "colortbl" | "stylesheet" | "info" | "pict" | "fldinst" | "sp"
             | "shprslt" => self.group.is_hidden = true,
             "footnote" | "annotation" | "shpinst" | "header" | "footer" => {
-                self.group.is_hidden = self
-                    .outer_groups
-                    .last()
-                    .is_some_and(|outer| outer.is_hidden);
+                self.group.is_hidden =
+                    self.outer_groups.last().is_some_and(|outer| outer.is_hidden);
                 self.group.note_start = Some(self.text.len());
             }
             "line" | "tab" | "column" | "emspace" | "enspace" | "bullet" => self.push_byte(b' '),
@@ -179,12 +170,7 @@ impl<'d> Parser<'d> {
         if !self.bytes.is_empty() {
             let page = self.font_code_pages.get(&self.group.font);
             let encoding = encoding_of(*page.unwrap_or(&self.code_page));
-            self.text.extend(
-                encoding
-                    .decode_without_bom_handling(&self.bytes)
-                    .0
-                    .encode_utf16(),
-            );
+            self.text.extend(encoding.decode_without_bom_handling(&self.bytes).0.encode_utf16());
             self.bytes.clear();
         }
     }

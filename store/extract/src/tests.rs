@@ -50,9 +50,7 @@ fn zip(parts: &[(&str, &str)]) -> Vec<u8> {
     let mut output = Vec::new();
     let mut archive = rawzip::ZipArchiveWriter::new(&mut output);
     for &(name, content) in parts {
-        let file = archive
-            .new_file(name)
-            .compression_method(rawzip::CompressionMethod::DEFLATE);
+        let file = archive.new_file(name).compression_method(rawzip::CompressionMethod::DEFLATE);
         let (mut entry, config) = file.start().unwrap();
         let mut writer = config.wrap(DeflateEncoder::new(&mut entry, Compression::fast()));
         writer.write_all(content.as_bytes()).unwrap();
@@ -78,12 +76,7 @@ fn pdf(font: &str, content: &str) -> Vec<u8> {
          4 0 obj <</Subtype/Form/Filter/FlateDecode/Length {}>> stream\n",
         stream.len()
     );
-    [
-        head.as_bytes(),
-        &stream,
-        b"\nendstream endobj\ntrailer <</Root 1 0 R>>",
-    ]
-    .concat()
+    [head.as_bytes(), &stream, b"\nendstream endobj\ntrailer <</Root 1 0 R>>"].concat()
 }
 
 #[test]
@@ -106,16 +99,7 @@ fn letters_are_read_in_all_scripts() {
 #[test]
 fn spreadsheets_are_read_with_numbers_and_comments() {
     let long = "ещё ".repeat(1100) + "конец";
-    assert_found(
-        SHEETS,
-        &[
-            &long,
-            "Ledger",
-            " Running header",
-            "Left Right",
-            "4711 12.5 3.217",
-        ],
-    );
+    assert_found(SHEETS, &[&long, "Ledger", " Running header", "Left Right", "4711 12.5 3.217"]);
 }
 
 #[test]
@@ -176,10 +160,7 @@ fn truncated_documents_give_part_of_their_text_or_none() {
     }
     for name in ["letter.pdf", "letter.rtf"] {
         let document = fixture(name);
-        assert!(
-            text(&document[..document.len() - 500]).contains("García"),
-            "{name}"
-        );
+        assert!(text(&document[..document.len() - 500]).contains("García"), "{name}");
     }
 }
 
@@ -187,10 +168,7 @@ fn truncated_documents_give_part_of_their_text_or_none() {
 fn huge_or_deeply_nested_part_costs_only_its_own_text() {
     for filler in ["<r>".repeat(2000), " ".repeat(TEXT_BYTES_MAX + 1)] {
         let body = format!("<p><t>before</t>{filler}<t>after</t></p>");
-        let parts = [
-            ("word/footer1.xml", "<p><t>footer</t></p>"),
-            ("word/document.xml", &body),
-        ];
+        let parts = [("word/footer1.xml", "<p><t>footer</t></p>"), ("word/document.xml", &body)];
         assert_eq!(text(&zip(&parts)), "before footer");
     }
     let rtf = format!("{{\\rtf1 before{}after", "{".repeat(2000));

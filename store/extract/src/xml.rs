@@ -53,11 +53,7 @@ pub(crate) fn read(
     dialect: Dialect,
     output: &mut TextOutput<'_>,
 ) -> ReadResult {
-    let mut collector = Collector {
-        dialect,
-        elements: Vec::new(),
-        paragraphs: Vec::new(),
-    };
+    let mut collector = Collector { dialect, elements: Vec::new(), paragraphs: Vec::new() };
     let result = collector.read(xml, output);
     for unfinished in &collector.paragraphs {
         output.line(unfinished)?;
@@ -94,11 +90,7 @@ impl Collector {
             buffer.clear();
             // Bounds the buffer. Only the images of a flat document need more.
             let is_hidden = self.elements.last() == Some(&Role::Hidden);
-            reader.get_mut().set_limit(if is_hidden {
-                u64::MAX
-            } else {
-                TEXT_BYTES_MAX as u64
-            });
+            reader.get_mut().set_limit(if is_hidden { u64::MAX } else { TEXT_BYTES_MAX as u64 });
             match reader.read_event_into(&mut buffer) {
                 Ok(Event::Start(element)) => self.start(&element, output)?,
                 Ok(Event::End(_)) => self.end(output)?,
@@ -112,11 +104,7 @@ impl Collector {
                 Ok(Event::Eof) | Err(_) => break,
                 Ok(_) => {}
             }
-            if self
-                .paragraphs
-                .last()
-                .is_some_and(|text| text.len() > TEXT_BYTES_MAX)
-            {
+            if self.paragraphs.last().is_some_and(|text| text.len() > TEXT_BYTES_MAX) {
                 return Err(ReadError::OutputFull);
             }
         }
@@ -198,9 +186,5 @@ fn open_document_role(element: &BytesStart<'_>, parent: Option<&Role>) -> Role {
 fn attribute(element: &BytesStart<'_>, name: &[u8]) -> Option<String> {
     let mut attributes = element.attributes().map_while(Result::ok);
     let found = attributes.find(|attribute| attribute.key.local_name().as_ref() == name)?;
-    Some(
-        unescape(str::from_utf8(&found.value).ok()?)
-            .ok()?
-            .into_owned(),
-    )
+    Some(unescape(str::from_utf8(&found.value).ok()?).ok()?.into_owned())
 }

@@ -20,10 +20,9 @@ pub(crate) fn load(folder: &Path) -> Result<Option<FoundingId>, FormationError> 
     match fs::read_to_string(&path).and_then(parse) {
         Ok(id) => Ok(Some(FoundingId(id))),
         Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),
-        Err(error) => Err(FormationError::Local(format!(
-            "cannot read {}: {error}",
-            path.display()
-        ))),
+        Err(error) => {
+            Err(FormationError::Local(format!("cannot read {}: {error}", path.display())))
+        }
     }
 }
 
@@ -47,10 +46,7 @@ pub(crate) fn save(folder: &Path, founding: Option<FoundingId>) -> Result<(), Fo
             fs::remove_file(&path)?;
             return File::open(folder)?.sync_all();
         };
-        DirBuilder::new()
-            .recursive(true)
-            .mode(0o700)
-            .create(folder)?;
+        DirBuilder::new().recursive(true).mode(0o700).create(folder)?;
         File::open(folder.join(".."))?.sync_all()?;
         replace_file(&path, format!("{id:016x}\n").as_bytes())
     };

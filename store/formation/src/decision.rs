@@ -180,10 +180,7 @@ fn check_founder<'a>(
             state.founders
         ));
     }
-    if earlier
-        .iter()
-        .any(|other| other.name.eq_ignore_ascii_case(&state.name))
-    {
+    if earlier.iter().any(|other| other.name.eq_ignore_ascii_case(&state.name)) {
         return Err(format!(
             "another founder is also named {}: list each node once, and give each its own \
              cluster.name",
@@ -203,9 +200,5 @@ pub(crate) fn unreplicated_groups(input: &PlacementInput, founders: usize) -> us
         let learners = group.learners.iter().filter(|learner| learner.caught_up);
         group.voters.len() + learners.count() >= founders
     };
-    input
-        .groups
-        .iter()
-        .filter(|group| !is_replicated(group))
-        .count()
+    input.groups.iter().filter(|group| !is_replicated(group)).count()
 }

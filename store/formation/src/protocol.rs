@@ -71,11 +71,7 @@ impl VerifiedRequest {
             return Err(NodeRequestError::refused(text));
         };
         let request = serde_json::from_slice(request).map_err(NodeRequestError::invalid)?;
-        Ok(VerifiedRequest {
-            request,
-            secret,
-            binding,
-        })
+        Ok(VerifiedRequest { request, secret, binding })
     }
 
     /// Encodes the response, with this side's proof.

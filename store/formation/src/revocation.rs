@@ -52,8 +52,7 @@ impl SecretHistory {
         removals: &Removals,
     ) {
         let before = self.recent_replacements(removals);
-        self.announced
-            .retain(|_, at| at.0.abs_diff(now.0) < SETTLED_AFTER_MS);
+        self.announced.retain(|_, at| at.0.abs_diff(now.0) < SETTLED_AFTER_MS);
         self.settled += before - self.recent_replacements(removals);
         self.announced.insert(node, now);
     }

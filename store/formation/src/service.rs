@@ -178,9 +178,7 @@ impl FormationService {
         let add = meta_command::add_join_token(token.secret_hash(), expires);
         member.directory.write(add).await??;
         // A CA rotation that began since the first check may have missed this token.
-        member
-            .adopt_secret(secret, &node_records(&*member.directory).await?)
-            .await?;
+        member.adopt_secret(secret, &node_records(&*member.directory).await?).await?;
         // Last, because it cannot be undone.
         if let Some(former) = former {
             member.remove_former(former, &removals(&nodes)).await?;
@@ -197,13 +195,8 @@ impl FormationService {
         let cluster = self.cluster;
         let response = match &verified.request {
             Request::State => Response::State(MachineState::Member { cluster }),
-            Request::Token {
-                name,
-                member_address,
-            } => {
-                let token = self
-                    .issue_token(&verified.secret, name, member_address)
-                    .await;
+            Request::Token { name, member_address } => {
+                let token = self.issue_token(&verified.secret, name, member_address).await;
                 let token = token.map_err(NodeRequestError::refused)?;
                 Response::Token(token.encode().to_string())
             }

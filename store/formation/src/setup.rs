@@ -47,11 +47,7 @@ impl NodeSetup {
     /// Fails if the directory is unreadable or holds other files.
     pub fn existing(&self) -> Result<Option<SetupOutcome>, FormationError> {
         let identity = Node::read_identity(&self.store_dir)?;
-        Ok(identity.map(|(cluster, node)| SetupOutcome {
-            cluster,
-            node,
-            changed: false,
-        }))
+        Ok(identity.map(|(cluster, node)| SetupOutcome { cluster, node, changed: false }))
     }
 
     /// Creates a cluster with this machine as its only node.
@@ -96,22 +92,14 @@ impl NodeSetup {
         }
         let (store, folder) = (&self.store_dir, &self.cluster_dir);
         let (node, joined) = join_cluster(token, &self.seeds, &self.member, store, folder).await?;
-        Ok(SetupOutcome {
-            cluster: joined.cluster,
-            node,
-            changed: true,
-        })
+        Ok(SetupOutcome { cluster: joined.cluster, node, changed: true })
     }
 
     /// Creates the store, then the CA. After a crash in between, the node's start creates the CA.
     pub(crate) fn found(&self) -> Result<SetupOutcome, FormationError> {
         let (cluster, node) = Node::create_first_node(&self.store_dir, self.shards)?;
         NodeCredentialFiles::in_folder(&self.cluster_dir).create_with_new_ca(cluster, node)?;
-        Ok(SetupOutcome {
-            cluster,
-            node,
-            changed: true,
-        })
+        Ok(SetupOutcome { cluster, node, changed: true })
     }
 
     async fn check_no_cluster(&self) -> Result<(), FormationError> {

@@ -21,20 +21,14 @@ pub struct AnswerBudget {
 
 impl Default for AnswerBudget {
     fn default() -> AnswerBudget {
-        AnswerBudget {
-            bytes_left: ANSWER_BYTES_MAX,
-            is_unused: true,
-        }
+        AnswerBudget { bytes_left: ANSWER_BYTES_MAX, is_unused: true }
     }
 }
 
 impl AnswerBudget {
     /// Creates an unlimited budget, for responses that cannot be paginated.
     pub fn unbounded() -> AnswerBudget {
-        AnswerBudget {
-            bytes_left: usize::MAX,
-            ..AnswerBudget::default()
-        }
+        AnswerBudget { bytes_left: usize::MAX, ..AnswerBudget::default() }
     }
 
     /// Reserves space for a record with `bytes` of variable-length data. Returns false if the

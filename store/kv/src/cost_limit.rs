@@ -17,11 +17,7 @@ pub struct CostLimitedView<'a> {
 impl<'a> CostLimitedView<'a> {
     /// Creates a view that allows `cost_max`. `u32::MAX` is never exceeded.
     pub fn new(state: &'a dyn ReadView, cost_max: u32) -> CostLimitedView<'a> {
-        CostLimitedView {
-            state,
-            cost: Cell::new(0),
-            cost_max: Cell::new(cost_max),
-        }
+        CostLimitedView { state, cost: Cell::new(0), cost_max: Cell::new(cost_max) }
     }
 
     /// Returns the cost so far, and starts again with a new limit.
@@ -65,14 +61,13 @@ impl ReadView for CostLimitedView<'_> {
     ) -> Result<(), KvError> {
         self.charge(LOOK_UP_COST)?;
         let mut paid = Ok(());
-        self.state
-            .scan(space, start, end, direction, &mut |key, value| {
-                paid = self.charge(1);
-                match paid {
-                    Ok(()) => visit(key, value),
-                    Err(_) => ControlFlow::Break(()),
-                }
-            })?;
+        self.state.scan(space, start, end, direction, &mut |key, value| {
+            paid = self.charge(1);
+            match paid {
+                Ok(()) => visit(key, value),
+                Err(_) => ControlFlow::Break(()),
+            }
+        })?;
         paid
     }
 
@@ -96,8 +91,7 @@ impl ReadView for CostLimitedView<'_> {
                 ScanStep::Stop
             })
         };
-        self.state
-            .skip_scan(space, start, end, direction, &mut visit_within_cost)?;
+        self.state.skip_scan(space, start, end, direction, &mut visit_within_cost)?;
         paid
     }
 }

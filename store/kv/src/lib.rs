@@ -117,10 +117,7 @@ pub trait ReadView {
     fn get(&self, space: KeySpace, key: &[u8]) -> Result<Option<Vec<u8>>, KvError>;
 
     /// Calls `visit` for each key-value pair with `start <= key < end`, until it returns `Break`.
-    #[expect(
-        clippy::type_complexity,
-        reason = "an alias would hide the visitor's lifetime"
-    )]
+    #[expect(clippy::type_complexity, reason = "an alias would hide the visitor's lifetime")]
     fn scan(
         &self,
         space: KeySpace,

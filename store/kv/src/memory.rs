@@ -30,9 +30,7 @@ impl MemoryStore {
 impl MemorySnapshot {
     /// Iterates over all key-value pairs, to compare two stores.
     pub fn pairs(&self) -> impl Iterator<Item = (KeySpace, &[u8], &[u8])> {
-        self.0
-            .iter()
-            .map(|((space, key), value)| (*space, key.as_slice(), value.as_slice()))
+        self.0.iter().map(|((space, key), value)| (*space, key.as_slice(), value.as_slice()))
     }
 }
 
@@ -42,9 +40,7 @@ impl KvStore for MemoryStore {
     fn snapshot(&self) -> MemorySnapshot {
         // A panic while the lock is held leaves the map consistent: each write is one insert or
         // remove.
-        MemorySnapshot(Arc::clone(
-            &self.pairs.lock().unwrap_or_else(PoisonError::into_inner),
-        ))
+        MemorySnapshot(Arc::clone(&self.pairs.lock().unwrap_or_else(PoisonError::into_inner)))
     }
 
     fn write(&self, batch: KvWriteBatch) -> Result<(), KvError> {
@@ -79,11 +75,7 @@ impl ReadView for MemorySnapshot {
         }
         let mut range = self.0.range((space, start.to_vec())..(space, end.to_vec()));
         let mut next = || {
-            if direction == ScanDirection::Forward {
-                range.next()
-            } else {
-                range.next_back()
-            }
+            if direction == ScanDirection::Forward { range.next() } else { range.next_back() }
         };
         while let Some(((_, key), value)) = next() {
             if visit(key, value).is_break() {
@@ -114,11 +106,7 @@ mod tests {
         let mut found = Vec::new();
         view.scan(KeySpace::Index, start, end, direction, &mut |key, value| {
             found.push((key.to_vec(), value.to_vec()));
-            if found.len() < limit {
-                ControlFlow::Continue(())
-            } else {
-                ControlFlow::Break(())
-            }
+            if found.len() < limit { ControlFlow::Continue(()) } else { ControlFlow::Break(()) }
         })
         .unwrap();
         found
@@ -145,8 +133,7 @@ mod tests {
                 keys.push(key[0]);
                 step.clone()
             };
-            view.skip_scan(KeySpace::Index, &[2], &[8], direction, &mut visit)
-                .unwrap();
+            view.skip_scan(KeySpace::Index, &[2], &[8], direction, &mut visit).unwrap();
             keys
         };
         let (forward, backward) = (ScanDirection::Forward, ScanDirection::Backward);

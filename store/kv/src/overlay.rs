@@ -53,16 +53,12 @@ impl KvWriteBatch {
 
     /// Iterates over the writes in key order.
     pub fn iter(&self) -> impl Iterator<Item = (KeySpace, &[u8], &WriteOp)> {
-        self.writes
-            .iter()
-            .map(|((space, key), write)| (*space, key.as_slice(), write))
+        self.writes.iter().map(|((space, key), write)| (*space, key.as_slice(), write))
     }
 
     /// Consumes the batch and returns its writes in key order.
     pub fn into_writes(self) -> impl Iterator<Item = (KeySpace, Vec<u8>, WriteOp)> {
-        self.writes
-            .into_iter()
-            .map(|((space, key), write)| (space, key, write))
+        self.writes.into_iter().map(|((space, key), write)| (space, key, write))
     }
 }
 
@@ -75,10 +71,7 @@ pub struct WriteOverlay<'a, R: ReadView + ?Sized> {
 impl<'a, R: ReadView + ?Sized> WriteOverlay<'a, R> {
     /// Creates an empty overlay.
     pub fn new(base: &'a R) -> WriteOverlay<'a, R> {
-        WriteOverlay {
-            base,
-            batch: KvWriteBatch::default(),
-        }
+        WriteOverlay { base, batch: KvWriteBatch::default() }
     }
 
     /// Sets a key.
@@ -110,14 +103,9 @@ impl<'a, R: ReadView + ?Sized> WriteOverlay<'a, R> {
         start: &[u8],
         end: &[u8],
     ) -> impl DoubleEndedIterator<Item = (&[u8], &WriteOp)> {
-        let range = (
-            Bound::Included((space, start.to_vec())),
-            Bound::Excluded((space, end.to_vec())),
-        );
-        self.batch
-            .writes
-            .range(range)
-            .map(|((_, key), write)| (key.as_slice(), write))
+        let range =
+            (Bound::Included((space, start.to_vec())), Bound::Excluded((space, end.to_vec())));
+        self.batch.writes.range(range).map(|((_, key), write)| (key.as_slice(), write))
     }
 }
 
@@ -153,42 +141,33 @@ impl<R: ReadView + ?Sized> ReadView for WriteOverlay<'_, R> {
         let forward = direction == ScanDirection::Forward;
         let mut pending = self.pending(space, start, end);
         let mut next_pending = move || {
-            if forward {
-                pending.next()
-            } else {
-                pending.next_back()
-            }
+            if forward { pending.next() } else { pending.next_back() }
         };
         let mut waiting = next_pending();
         let mut stopped = false;
-        self.base
-            .scan(space, start, end, direction, &mut |key, value| {
-                // Pending writes that sort before the key of the base come first; one to the same
-                // key replaces it.
-                while let Some((pending_key, write)) = waiting {
-                    let before = if forward {
-                        pending_key < key
-                    } else {
-                        pending_key > key
-                    };
-                    if !before && pending_key != key {
-                        break;
-                    }
-                    waiting = next_pending();
-                    if let WriteOp::Put(pending_value) = write
-                        && visit(pending_key, pending_value).is_break()
-                    {
-                        stopped = true;
-                        return ControlFlow::Break(());
-                    }
-                    if pending_key == key {
-                        return ControlFlow::Continue(());
-                    }
+        self.base.scan(space, start, end, direction, &mut |key, value| {
+            // Pending writes that sort before the key of the base come first; one to the same
+            // key replaces it.
+            while let Some((pending_key, write)) = waiting {
+                let before = if forward { pending_key < key } else { pending_key > key };
+                if !before && pending_key != key {
+                    break;
                 }
-                let flow = visit(key, value);
-                stopped = flow.is_break();
-                flow
-            })?;
+                waiting = next_pending();
+                if let WriteOp::Put(pending_value) = write
+                    && visit(pending_key, pending_value).is_break()
+                {
+                    stopped = true;
+                    return ControlFlow::Break(());
+                }
+                if pending_key == key {
+                    return ControlFlow::Continue(());
+                }
+            }
+            let flow = visit(key, value);
+            stopped = flow.is_break();
+            flow
+        })?;
         while let (false, Some((key, write))) = (stopped, waiting) {
             if let WriteOp::Put(value) = write {
                 stopped = visit(key, value).is_break();

@@ -46,10 +46,9 @@ fn encode_with_capacity<T: Serialize>(record: &T, capacity: usize) -> Vec<u8> {
 pub fn decode<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, RecordError> {
     match decode_prefix(bytes)? {
         (record, []) => Ok(record),
-        (_, rest) => Err(error_of::<T>(
-            bytes,
-            format!("{} trailing bytes after the record", rest.len()),
-        )),
+        (_, rest) => {
+            Err(error_of::<T>(bytes, format!("{} trailing bytes after the record", rest.len())))
+        }
     }
 }
 
@@ -61,11 +60,7 @@ pub fn decode_prefix<'a, T: Deserialize<'a>>(
 }
 
 fn error_of<T>(bytes: &[u8], cause: String) -> RecordError {
-    RecordError {
-        type_name: std::any::type_name::<T>(),
-        len: bytes.len(),
-        cause,
-    }
+    RecordError { type_name: std::any::type_name::<T>(), len: bytes.len(), cause }
 }
 
 #[cfg(test)]

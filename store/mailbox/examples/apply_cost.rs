@@ -1,11 +1,7 @@
 //! Cost of commands and queries on the in-memory store: `cargo run --release -p mailrook-mailbox
 //! --example apply_cost`.
 
-#![allow(
-    clippy::unwrap_used,
-    clippy::print_stdout,
-    reason = "a measurement for people"
-)]
+#![allow(clippy::unwrap_used, clippy::print_stdout, reason = "a measurement for people")]
 
 use std::time::Instant;
 
@@ -55,20 +51,12 @@ impl Bench {
         let mut replies = Vec::new();
         for command in &commands {
             self.now += 1;
-            replies.push(
-                ShardStateMachine
-                    .apply(&mut view, self.now, command)
-                    .unwrap()
-                    .reply,
-            );
+            replies.push(ShardStateMachine.apply(&mut view, self.now, command).unwrap().reply);
         }
         let batch: KvWriteBatch = view.into_batch();
         drop(snapshot);
         self.store.write(batch).unwrap();
-        replies
-            .iter()
-            .map(|reply| ShardReply::decode(reply).unwrap())
-            .collect()
+        replies.iter().map(|reply| ShardReply::decode(reply).unwrap()).collect()
     }
 
     fn change(&mut self, label: &str, change: AccountOperation) {
@@ -77,11 +65,7 @@ impl Bench {
 
     fn change_in(&mut self, account: AccountId, label: &str, change: AccountOperation) {
         let op = self.op();
-        let command = ShardCommand::Account(AccountCommand {
-            account,
-            op,
-            operation: change,
-        });
+        let command = ShardCommand::Account(AccountCommand { account, op, operation: change });
         let start = Instant::now();
         let reply = self.apply(vec![command]).remove(0);
         assert!(matches!(reply, ShardReply::Account(Ok(_))), "{reply:?}");
@@ -140,11 +124,7 @@ impl Bench {
         let start = Instant::now();
         let told = execute_query(&snapshot, self.now, &query).unwrap();
         let took = start.elapsed().as_secs_f64();
-        println!(
-            "{label}: {:.2} ms, {:.0} ns each",
-            took * 1e3,
-            took * 1e9 / f64::from(per)
-        );
+        println!("{label}: {:.2} ms, {:.0} ns each", took * 1e3, took * 1e9 / f64::from(per));
         told
     }
 }
@@ -154,16 +134,10 @@ fn all() -> UidSet {
 }
 
 fn main() {
-    let mut bench = Bench {
-        store: MemoryStore::new(),
-        now: 1_700_000_000_000,
-        n: 0,
-    };
+    let mut bench = Bench { store: MemoryStore::new(), now: 1_700_000_000_000, n: 0 };
     for account in [ACCOUNT, OLD_ACCOUNT] {
-        let create = AccountAdminOperation::Create {
-            mailboxes: Vec::new(),
-            quota: QuotaLimit::default(),
-        };
+        let create =
+            AccountAdminOperation::Create { mailboxes: Vec::new(), quota: QuotaLimit::default() };
         let create = AccountOperation::Account(create);
         bench.change_in(account, "create an account", create);
     }
@@ -172,16 +146,10 @@ fn main() {
     run_operations(&mut bench);
     let start = Instant::now();
     bench.apply(vec![ShardCommand::Tick]);
-    println!(
-        "a tick with remains to remove: {:.1} ms",
-        start.elapsed().as_secs_f64() * 1e3
-    );
+    println!("a tick with remains to remove: {:.1} ms", start.elapsed().as_secs_f64() * 1e3);
     let start = Instant::now();
     account_digest(&bench.store.snapshot(), ACCOUNT).unwrap();
-    println!(
-        "digest of the account: {:.0} µs",
-        start.elapsed().as_secs_f64() * 1e6
-    );
+    println!("digest of the account: {:.0} µs", start.elapsed().as_secs_f64() * 1e6);
 }
 
 fn deliver_messages(bench: &mut Bench) {
@@ -190,9 +158,8 @@ fn deliver_messages(bench: &mut Bench) {
         // In turns, so that other work on the machine delays both.
         for (account, seconds) in [ACCOUNT, OLD_ACCOUNT].into_iter().zip(&mut seconds) {
             let start = Instant::now();
-            let commands = (0..BATCH)
-                .map(|at| bench.deliver(account, batch * BATCH + at))
-                .collect();
+            let commands =
+                (0..BATCH).map(|at| bench.deliver(account, batch * BATCH + at)).collect();
             bench.apply(commands);
             *seconds += start.elapsed().as_secs_f64();
         }
@@ -203,31 +170,12 @@ fn deliver_messages(bench: &mut Bench) {
 }
 
 fn index() -> ShardQuery {
-    ShardQuery::Index {
-        account: ACCOUNT,
-        mailbox: INBOX,
-        uids: all(),
-        limit: u32::MAX,
-    }
+    ShardQuery::Index { account: ACCOUNT, mailbox: INBOX, uids: all(), limit: u32::MAX }
 }
 
 fn run_queries(bench: &mut Bench) {
-    bench.ask(
-        "UIDs",
-        MESSAGES,
-        ShardQuery::Uids {
-            account: ACCOUNT,
-            mailbox: INBOX,
-        },
-    );
-    bench.ask(
-        "status",
-        1,
-        ShardQuery::Status {
-            account: ACCOUNT,
-            mailbox: MailboxRef::Id(INBOX),
-        },
-    );
+    bench.ask("UIDs", MESSAGES, ShardQuery::Uids { account: ACCOUNT, mailbox: INBOX });
+    bench.ask("status", 1, ShardQuery::Status { account: ACCOUNT, mailbox: MailboxRef::Id(INBOX) });
     bench.ask("index, FETCH 1:* (UID FLAGS)", MESSAGES, index());
     bench.ask(
         "index, nothing changed",
@@ -244,12 +192,7 @@ fn run_queries(bench: &mut Bench) {
     bench.ask(
         "signatures of 10,000",
         10_000,
-        ShardQuery::Signatures {
-            account: ACCOUNT,
-            mailbox: INBOX,
-            uids: all(),
-            limit: 10_000,
-        },
+        ShardQuery::Signatures { account: ACCOUNT, mailbox: INBOX, uids: all(), limit: 10_000 },
     );
 }
 
@@ -261,20 +204,14 @@ fn run_operations(bench: &mut Bench) {
         update,
         flags: Flags {
             system,
-            keywords: keywords
-                .iter()
-                .map(|word| Keyword::parse(word).unwrap())
-                .collect(),
+            keywords: keywords.iter().map(|word| Keyword::parse(word).unwrap()).collect(),
         },
     };
     bench.change(
         "STORE 1:* +FLAGS (\\Seen), each delivered alone",
         store(FlagUpdate::Add, SystemFlags::SEEN, &[]),
     );
-    bench.change(
-        "STORE 1:* +FLAGS (Work)",
-        store(FlagUpdate::Add, SystemFlags::NONE, &["Work"]),
-    );
+    bench.change("STORE 1:* +FLAGS (Work)", store(FlagUpdate::Add, SystemFlags::NONE, &["Work"]));
     bench.ask("index with a keyword", MESSAGES, index());
     let one = AccountOperation::StoreFlags {
         mailbox: INBOX,
@@ -294,26 +231,9 @@ fn run_operations(bench: &mut Bench) {
     let to = MailboxRef::Name(archive.clone());
     bench.change(
         "COPY of all",
-        AccountOperation::Copy {
-            mailbox: INBOX,
-            uids: all(),
-            to,
-            remove_originals: false,
-        },
+        AccountOperation::Copy { mailbox: INBOX, uids: all(), to, remove_originals: false },
     );
-    bench.change(
-        "DELETE of a full mailbox",
-        AccountOperation::DeleteMailbox(archive),
-    );
-    bench.change(
-        "STORE 1:* +FLAGS (\\Deleted)",
-        store(FlagUpdate::Add, SystemFlags::DELETED, &[]),
-    );
-    bench.change(
-        "EXPUNGE of all",
-        AccountOperation::Expunge {
-            mailbox: INBOX,
-            uids: None,
-        },
-    );
+    bench.change("DELETE of a full mailbox", AccountOperation::DeleteMailbox(archive));
+    bench.change("STORE 1:* +FLAGS (\\Deleted)", store(FlagUpdate::Add, SystemFlags::DELETED, &[]));
+    bench.change("EXPUNGE of all", AccountOperation::Expunge { mailbox: INBOX, uids: None });
 }

@@ -41,12 +41,7 @@ pub(crate) fn list(
     scan_prefix(view, KeySpace::Index, &start, |key, stored| {
         let (mailbox, entry) = parse_key(account, key)?;
         let AnnotationRecord { modseq, value } = AnnotationRecord::decode(stored)?;
-        found.push(Annotation {
-            mailbox,
-            entry: entry.to_owned(),
-            modseq,
-            value,
-        });
+        found.push(Annotation { mailbox, entry: entry.to_owned(), modseq, value });
         Ok(ControlFlow::Continue(()))
     })?;
     Ok(found)
@@ -55,9 +50,8 @@ pub(crate) fn list(
 /// Returns the mailbox and the name from an annotation's key.
 pub(crate) fn parse_key(account: AccountId, key: &[u8]) -> Result<(MailboxId, &str), Damage> {
     let own = key.get(key::account_table_prefix(account, account_table::ANNOTATION).len()..);
-    let (mailbox, entry) = own
-        .and_then(<[u8]>::split_first_chunk)
-        .ok_or(Damage("a key is truncated"))?;
+    let (mailbox, entry) =
+        own.and_then(<[u8]>::split_first_chunk).ok_or(Damage("a key is truncated"))?;
     let entry =
         std::str::from_utf8(entry).map_err(|_| Damage("an annotation's name is not UTF-8"))?;
     Ok((MailboxId(u64::from_be_bytes(*mailbox)), entry))
@@ -90,12 +84,7 @@ impl AnnotationEdit {
             Some(stored) => AnnotationUsage::decode(stored)?,
             None => AnnotationUsage::default(),
         };
-        Ok(AnnotationEdit {
-            usage,
-            stored,
-            writes: Vec::new(),
-            grows: false,
-        })
+        Ok(AnnotationEdit { usage, stored, writes: Vec::new(), grows: false })
     }
 
     /// Sets or removes an annotation. Each may be changed only once.

@@ -96,11 +96,7 @@ pub(crate) fn require_body(
             digests.len() as u64 == expected && has_digests(view, now, *upload, digests)?
         }
     };
-    if there {
-        Ok(())
-    } else {
-        Err(CommandRefusal::BodyMissing.into())
-    }
+    if there { Ok(()) } else { Err(CommandRefusal::BodyMissing.into()) }
 }
 
 /// True if the upload is open, and consists of the chunks with these digests.
@@ -120,11 +116,7 @@ pub(crate) fn has_digests(
         return Ok(false);
     }
     for (chunk, digest) in (0..).zip(digests) {
-        if view
-            .get(KeySpace::Index, &key::upload_digest(id, chunk))?
-            .as_deref()
-            != Some(digest)
-        {
+        if view.get(KeySpace::Index, &key::upload_digest(id, chunk))?.as_deref() != Some(digest) {
             return Ok(false);
         }
     }
@@ -249,10 +241,8 @@ pub(crate) fn release_reference(
 ) -> Result<Option<u32>, KvError> {
     let mut record =
         find(view.as_read_view(), hash)?.ok_or(Damage("a message's body is missing"))?;
-    record.refs = record
-        .refs
-        .checked_sub(1)
-        .ok_or(Damage("a body has fewer references than messages"))?;
+    record.refs =
+        record.refs.checked_sub(1).ok_or(Damage("a body has fewer references than messages"))?;
     if record.refs == 0 {
         let expires_ms = now.saturating_add(millis(UNREFERENCED_BODY_RETENTION));
         record.expires_ms = Some(expires_ms);
@@ -286,9 +276,7 @@ pub(crate) fn store_upload_chunk(
     sent: &UploadChunkCommand,
 ) -> HandlerResult<()> {
     if sent.index >= CHUNKS_MAX {
-        return Err(
-            CommandRefusal::Limit(format!("a body has at most {CHUNKS_MAX} chunks")).into(),
-        );
+        return Err(CommandRefusal::Limit(format!("a body has at most {CHUNKS_MAX} chunks")).into());
     }
     let id = sent.upload;
     let (known, old_expires_ms) = match find_upload(view, id)? {
@@ -309,10 +297,7 @@ pub(crate) fn store_upload_chunk(
     let asked = sent.expires.0.clamp(now.saturating_add(1), latest);
     let expires_ms = asked.max(old_expires_ms.unwrap_or(asked));
     if let Some(old) = old_expires_ms {
-        view.delete(
-            KeySpace::Index,
-            key::expiry(old, &ExpiringEntry::Upload(id)),
-        );
+        view.delete(KeySpace::Index, key::expiry(old, &ExpiringEntry::Upload(id)));
     }
     let queue_key = key::expiry(expires_ms, &ExpiringEntry::Upload(id));
     view.put(KeySpace::Index, queue_key, PRESENT.to_vec());
@@ -323,10 +308,7 @@ pub(crate) fn store_upload_chunk(
         stored_chunk::delete(view, chunk_key.clone())?;
     }
     stored_chunk::put(view, now, chunk_key, &sent.chunk)?;
-    let record = UploadRecord::Open {
-        expires_ms,
-        chunks: known + u32::from(is_new),
-    };
+    let record = UploadRecord::Open { expires_ms, chunks: known + u32::from(is_new) };
     view.put(KeySpace::Index, key::upload(id), record.encode());
     Ok(())
 }
@@ -365,10 +347,7 @@ fn forget_upload(view: &mut dyn WriteView, id: UploadId) -> Result<Vec<u32>, KvE
         }
         view.delete(KeySpace::Index, key);
     }
-    view.delete(
-        KeySpace::Index,
-        key::expiry(expires_ms, &ExpiringEntry::Upload(id)),
-    );
+    view.delete(KeySpace::Index, key::expiry(expires_ms, &ExpiringEntry::Upload(id)));
     Ok(chunks)
 }
 
@@ -386,10 +365,7 @@ mod tests {
     const UPLOAD: UploadId = UploadId(9);
 
     fn send(world: &mut World, index: u32, text: &[u8]) -> ShardReply {
-        let chunk = BodyChunk {
-            codec: BodyChunkCodec::Lz4,
-            bytes: text.to_vec(),
-        };
+        let chunk = BodyChunk { codec: BodyChunkCodec::Lz4, bytes: text.to_vec() };
         let expires = Timestamp(world.now + 60_000);
         world.apply(&ShardCommand::Upload(UploadChunkCommand {
             upload: UPLOAD,
@@ -406,40 +382,25 @@ mod tests {
         };
         let digest = |text: &[u8]| *blake3::hash(text).as_bytes();
         to.messages[0].body.size = BodyChunk::RAW_LEN as u32 + 1;
-        to.messages[0].body.source = BodySource::Uploaded {
-            upload: UPLOAD,
-            digests: vec![digest(b"one"), digest(b"two")],
-        };
+        to.messages[0].body.source =
+            BodySource::Uploaded { upload: UPLOAD, digests: vec![digest(b"one"), digest(b"two")] };
         AccountOperation::Append(to)
     }
 
     fn chunks(world: &World, first: u32) -> ShardAnswer {
-        world.ask(&ShardQuery::Chunks {
-            hash: body(0).hash,
-            first,
-            count: 5,
-        })
+        world.ask(&ShardQuery::Chunks { hash: body(0).hash, first, count: 5 })
     }
 
     #[test]
     fn an_upload_becomes_a_body_when_it_is_whole() {
         let mut world = World::new();
         send(&mut world, 0, b"one");
-        assert_eq!(
-            world.change(append_uploaded()),
-            Err(CommandRefusal::BodyMissing)
-        );
+        assert_eq!(world.change(append_uploaded()), Err(CommandRefusal::BodyMissing));
         send(&mut world, 1, b"twx");
-        assert_eq!(
-            world.change(append_uploaded()),
-            Err(CommandRefusal::BodyMissing)
-        );
+        assert_eq!(world.change(append_uploaded()), Err(CommandRefusal::BodyMissing));
         send(&mut world, 1, b"two");
         assert!(world.change(append_uploaded()).is_ok());
-        let second = BodyChunk {
-            codec: BodyChunkCodec::Lz4,
-            bytes: b"two".to_vec(),
-        };
+        let second = BodyChunk { codec: BodyChunkCodec::Lz4, bytes: b"two".to_vec() };
         assert_eq!(chunks(&world, 1), ShardAnswer::Chunks(vec![second]));
         // A repeated chunk does not change the body.
         assert_eq!(send(&mut world, 1, b"else"), ShardReply::Uploaded(Ok(())));
@@ -473,10 +434,7 @@ mod tests {
         send(&mut world, 0, b"one");
         send(&mut world, 1, b"two");
         world.now += 60_001;
-        assert_eq!(
-            world.change(append_uploaded()),
-            Err(CommandRefusal::BodyMissing)
-        );
+        assert_eq!(world.change(append_uploaded()), Err(CommandRefusal::BodyMissing));
         assert_eq!(world.pairs(), before);
     }
 
@@ -484,12 +442,7 @@ mod tests {
     fn a_body_outlives_its_last_message_by_an_hour() {
         let mut world = World::new();
         world.append(1);
-        world
-            .change(AccountOperation::Remove {
-                mailbox: INBOX,
-                uids: set("1"),
-            })
-            .unwrap();
+        world.change(AccountOperation::Remove { mailbox: INBOX, uids: set("1") }).unwrap();
         world.now += 3_590_000;
         world.apply(&ShardCommand::Tick);
         assert!(matches!(chunks(&world, 0), ShardAnswer::Chunks(_)));
@@ -503,10 +456,7 @@ mod tests {
         let mut world = World::new();
         let remove = |world: &mut World, uids: &str| {
             let uids = set(uids);
-            let removed = world.change(AccountOperation::Remove {
-                mailbox: INBOX,
-                uids,
-            });
+            let removed = world.change(AccountOperation::Remove { mailbox: INBOX, uids });
             removed.unwrap();
         };
         let free = |world: &mut World, from| {
@@ -547,9 +497,7 @@ mod tests {
             world.change(change).unwrap();
         }
         let (mailbox, uids) = (INBOX, set("1:3000"));
-        world
-            .change(AccountOperation::Remove { mailbox, uids })
-            .unwrap();
+        world.change(AccountOperation::Remove { mailbox, uids }).unwrap();
         // The messages are purged first.
         while has_overdue_cleanup(&world.store.snapshot(), world.now).unwrap() {
             world.apply(&ShardCommand::Tick);

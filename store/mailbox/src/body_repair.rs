@@ -69,12 +69,7 @@ fn repair_from_chunk(
     }
     let mut by_digest = None;
     if let Some(split) = stored_chunk::split(intact) {
-        let digests = Vec::from_iter(
-            split
-                .parts
-                .iter()
-                .map(|part| *blake3::hash(part).as_bytes()),
-        );
+        let digests = Vec::from_iter(split.parts.iter().map(|part| *blake3::hash(part).as_bytes()));
         let keys = Vec::from_iter(digests.iter().map(|digest| key::part(digest)));
         let mut has_parts = keys == part::listed_keys(view.as_read_view(), &chunk_key)?;
         for (key, bytes) in keys.iter().zip(&split.parts) {
@@ -107,11 +102,7 @@ fn repair_from_upload(
     } else if is_damaged(view, &chunk_key)
         && let Some(intact) = read_chunk(view, upload_key)
     {
-        view.put(
-            KeySpace::Body,
-            chunk_key,
-            stored_chunk::self_contained(&intact),
-        );
+        view.put(KeySpace::Body, chunk_key, stored_chunk::self_contained(&intact));
     }
     Ok(())
 }

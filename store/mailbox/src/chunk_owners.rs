@@ -77,10 +77,8 @@ fn has_left(view: &dyn ReadView, account: AccountId) -> Result<bool, KvError> {
 
 /// Returns the keys of the chunks that reference any of the parts among `keys`.
 fn chunks_with_parts(view: &dyn ReadView, keys: &[Vec<u8>]) -> Result<Vec<Vec<u8>>, KvError> {
-    let digests: BTreeSet<&[u8]> = keys
-        .iter()
-        .filter_map(|part| part.strip_prefix(&[key::PART]))
-        .collect();
+    let digests: BTreeSet<&[u8]> =
+        keys.iter().filter_map(|part| part.strip_prefix(&[key::PART])).collect();
     let mut chunks = Vec::new();
     let (start, end) = ([key::CHUNK_BY_HASH], [key::PART]);
     scan(view, KeySpace::Index, &start, &end, |chunk_key, value| {
@@ -104,12 +102,10 @@ fn body_of_chunk(view: &dyn ReadView, chunk_key: &[u8]) -> Result<Option<BlobHas
         return Ok(None);
     };
     let record = view.get(KeySpace::Index, &key::upload(UploadId(upload)))?;
-    Ok(
-        match record.as_deref().map(UploadRecord::decode).transpose()? {
-            Some(UploadRecord::Used(hash)) => Some(hash),
-            _ => None,
-        },
-    )
+    Ok(match record.as_deref().map(UploadRecord::decode).transpose()? {
+        Some(UploadRecord::Used(hash)) => Some(hash),
+        _ => None,
+    })
 }
 
 fn messages_with_bodies(
@@ -175,10 +171,7 @@ mod tests {
         world.append(3);
         let archive = MailboxRef::Id(world.create("Archive").unwrap());
         world.change(append(archive.clone(), 2)).unwrap();
-        let chunk = BodyChunk {
-            codec: BodyChunkCodec::Raw,
-            bytes: b"text".to_vec(),
-        };
+        let chunk = BodyChunk { codec: BodyChunkCodec::Raw, bytes: b"text".to_vec() };
         let upload = UploadId(7);
         world.apply(&ShardCommand::Upload(UploadChunkCommand {
             upload,
@@ -186,9 +179,7 @@ mod tests {
             expires: Timestamp(world.now + 60_000),
             chunk,
         }));
-        let AccountOperation::Append(mut uploaded) = append(archive, 1) else {
-            unreachable!()
-        };
+        let AccountOperation::Append(mut uploaded) = append(archive, 1) else { unreachable!() };
         let digests = vec![*blake3::hash(b"text").as_bytes()];
         uploaded.messages[0].body.hash = BlobHash([9; 32]);
         uploaded.messages[0].body.source = BodySource::Uploaded { upload, digests };
@@ -196,12 +187,8 @@ mod tests {
 
         let chunks = [None, Some(upload)].map(|place| key::chunk(&BlobHash([1; 32]), place, 0));
         let owners = |limit| find_chunk_owners(&world.store.snapshot(), &chunks, limit).unwrap();
-        let expected =
-            [("INBOX", 2), ("Archive", 2), ("Archive", 3)].map(|(name, uid)| ChunkOwner {
-                account: ACCOUNT,
-                mailbox: name.to_owned(),
-                uid,
-            });
+        let expected = [("INBOX", 2), ("Archive", 2), ("Archive", 3)]
+            .map(|(name, uid)| ChunkOwner { account: ACCOUNT, mailbox: name.to_owned(), uid });
         assert_eq!(owners(10), expected);
         assert_eq!(owners(1), expected[..1]);
     }
@@ -211,21 +198,12 @@ mod tests {
         let mut world = World::new();
         world.append(3);
         let chunks = [key::chunk(&BlobHash([1; 32]), None, 0)];
-        let start = AccountMoveStep::StartCopyRound {
-            round: 1,
-            noted_from: 1,
-        };
-        for (step, count) in [
-            (start, 1),
-            (AccountMoveStep::Fence, 0),
-            (AccountMoveStep::Return, 1),
-        ] {
+        let start = AccountMoveStep::StartCopyRound { round: 1, noted_from: 1 };
+        for (step, count) in [(start, 1), (AccountMoveStep::Fence, 0), (AccountMoveStep::Return, 1)]
+        {
             world.apply(&ShardCommand::MoveAccount(AccountMoveCommand {
                 account: ACCOUNT,
-                token: MoveFencingToken {
-                    move_id: 1,
-                    takeover: 0,
-                },
+                token: MoveFencingToken { move_id: 1, takeover: 0 },
                 step,
                 cursor: Vec::new(),
             }));

@@ -148,11 +148,7 @@ mod tests {
         let remains = ChunkRemains {
             base64_len: 4,
             value: Some(vec![9]),
-            parts: vec![PartRemains {
-                digest: [7; 32],
-                len: 3,
-                bytes: None,
-            }],
+            parts: vec![PartRemains { digest: [7; 32], len: 3, bytes: None }],
         };
         let mut chunk = remains.to_chunk();
         let expected: [&[u8]; 4] = [b"\xff\xff\xff\xfflost", &[4, 1, 1, 9, 1], &[7; 32], &[3, 0]];

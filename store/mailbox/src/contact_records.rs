@@ -105,40 +105,18 @@ mod tests {
 
     #[test]
     fn stored_formats_never_change() {
-        let counters = ContactsRecord {
-            version: 5,
-            floor: 1,
-            cards: 2,
-            bytes: 9,
-            destroyed: 3,
-        };
+        let counters = ContactsRecord { version: 5, floor: 1, cards: 2, bytes: 9, destroyed: 3 };
         assert_eq!(counters.encode(), [0, 5, 1, 2, 9, 3]);
-        let card = CardRecord {
-            created: 4,
-            version: 5,
-            token: Some(6),
-            content: "c".to_owned(),
-        };
+        let card = CardRecord { created: 4, version: 5, token: Some(6), content: "c".to_owned() };
         assert_eq!(card.encode(), [0, 4, 5, 1, 6, 1, b'c']);
         let id = CardId { key: 7, created: 4 };
         assert_eq!(id.encode(), [0, 7, 4]);
 
         let operation = AccountOperation::Contacts(ContactsOperation {
-            if_in_state: Some(ContactsState {
-                epoch: 2,
-                version: 5,
-            }),
+            if_in_state: Some(ContactsState { epoch: 2, version: 5 }),
             writes: vec![
-                CardWrite::Create {
-                    key: 8,
-                    token: None,
-                    content: "a".to_owned(),
-                },
-                CardWrite::Update(StoredCard {
-                    id,
-                    version: 5,
-                    content: "b".to_owned(),
-                }),
+                CardWrite::Create { key: 8, token: None, content: "a".to_owned() },
+                CardWrite::Update(StoredCard { id, version: 5, content: "b".to_owned() }),
                 CardWrite::Destroy(id),
             ],
         });

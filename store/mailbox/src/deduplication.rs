@@ -40,13 +40,7 @@ impl StoredDelivery {
     pub(crate) fn replace(&self, account: &mut AccountEdit<'_>, record: DeduplicationRecord) {
         if record != self.record {
             self.unqueue(account);
-            write(
-                account,
-                self.mailbox,
-                &self.key,
-                Some(&self.encoded),
-                record,
-            );
+            write(account, self.mailbox, &self.key, Some(&self.encoded), record);
         }
     }
 
@@ -87,9 +81,7 @@ fn write(
 ) {
     let expiring = ExpiringEntry::Delivery(account.id, mailbox, *key);
     let queue_key = key::expiry(record.expires_ms, &expiring);
-    account
-        .view
-        .put(KeySpace::Index, queue_key, PRESENT.to_vec());
+    account.view.put(KeySpace::Index, queue_key, PRESENT.to_vec());
     let key = key::delivery(account.id, mailbox, key);
     account.put(key, old, record.encode());
 }

@@ -82,22 +82,12 @@ pub fn account_digest(view: &dyn ReadView, account: AccountId) -> Result<[u8; 32
 pub fn shard_digest(view: &dyn ReadView) -> Result<[u8; 32], KvError> {
     let mut sum = PairHashSum::default();
     for space in KeySpace::ALL {
-        view.scan(
-            space,
-            &[],
-            &prefix_end(&[0xfe]),
-            ScanDirection::Forward,
-            &mut |key, value| {
-                // The key of a chunk identifies its content: it has the hash of the body, or an
-                // upload whose chunk digests are stored.
-                sum.add(
-                    space,
-                    key,
-                    if space == KeySpace::Body { &[] } else { value },
-                );
-                ControlFlow::Continue(())
-            },
-        )?;
+        view.scan(space, &[], &prefix_end(&[0xfe]), ScanDirection::Forward, &mut |key, value| {
+            // The key of a chunk identifies its content: it has the hash of the body, or an
+            // upload whose chunk digests are stored.
+            sum.add(space, key, if space == KeySpace::Body { &[] } else { value });
+            ControlFlow::Continue(())
+        })?;
     }
     Ok(sum.bytes())
 }
@@ -111,21 +101,14 @@ mod tests {
         let long = [9; 400];
         let pairs: [(&[u8], &[u8]); 3] = [(b"a", b"bc"), (b"ab", b"c"), (b"k", &long)];
         let (mut forward, mut backward) = (PairHashSum::default(), PairHashSum::default());
-        pairs
-            .iter()
-            .for_each(|(key, value)| forward.add(KeySpace::Index, key, value));
-        pairs
-            .iter()
-            .rev()
-            .for_each(|(key, value)| backward.add(KeySpace::Index, key, value));
+        pairs.iter().for_each(|(key, value)| forward.add(KeySpace::Index, key, value));
+        pairs.iter().rev().for_each(|(key, value)| backward.add(KeySpace::Index, key, value));
         assert_eq!(forward, backward);
         let (mut first, mut second) = (PairHashSum::default(), PairHashSum::default());
         first.add(KeySpace::Index, b"a", b"bc");
         second.add(KeySpace::Index, b"ab", b"c");
         assert_ne!(first, second);
-        pairs
-            .iter()
-            .for_each(|(key, value)| forward.remove(KeySpace::Index, key, value));
+        pairs.iter().for_each(|(key, value)| forward.remove(KeySpace::Index, key, value));
         assert_eq!(forward, PairHashSum::default());
     }
 }

@@ -26,11 +26,7 @@ use crate::{
 };
 
 /// Maximum number of history records of removed emails. Unit tests use a smaller limit.
-const HISTORY_MAX: u32 = if cfg!(test) {
-    16
-} else {
-    REMOVED_EMAIL_RECORDS_MAX
-};
+const HISTORY_MAX: u32 = if cfg!(test) { 16 } else { REMOVED_EMAIL_RECORDS_MAX };
 
 /// Copy of an email in a mailbox.
 #[derive(Clone, Debug)]
@@ -50,12 +46,7 @@ pub(crate) struct EmailReader<'a> {
 
 impl<'a> EmailReader<'a> {
     pub(crate) fn new(view: &'a dyn ReadView, account: AccountId) -> EmailReader<'a> {
-        EmailReader {
-            view,
-            account,
-            mailboxes: BTreeMap::new(),
-            blocks: BTreeMap::new(),
-        }
+        EmailReader { view, account, mailboxes: BTreeMap::new(), blocks: BTreeMap::new() }
     }
 
     /// Returns the fields of an email, even if it has already been expunged.
@@ -140,11 +131,7 @@ pub(crate) fn find_copies(
         let (mailbox, uid) = key::mailbox_and_uid(account, key)?;
         if wanted.contains(&entry.message) && reader.is_there(mailbox, uid)? {
             let copies = found.entry(entry.message).or_default();
-            copies.push(EmailCopy {
-                mailbox,
-                uid,
-                entry,
-            });
+            copies.push(EmailCopy { mailbox, uid, entry });
         }
         Ok(ControlFlow::Continue(()))
     })?;
@@ -162,10 +149,7 @@ pub(crate) fn uids_in(copies: &[EmailCopy], mailbox: MailboxId) -> UidSet {
 pub(crate) fn begin_if_new(account: &mut AccountEdit<'_>) {
     let record = &mut account.record;
     if record.emails.is_none() && record.next_message == 1 {
-        record.emails = Some(EmailIndex {
-            copies_after: None,
-            ..EmailIndex::new(record.modseq)
-        });
+        record.emails = Some(EmailIndex { copies_after: None, ..EmailIndex::new(record.modseq) });
     }
 }
 
@@ -177,9 +161,8 @@ pub(crate) fn mark_undeleted(
 ) -> Result<(), KvError> {
     for message in messages {
         let key = key::message(account.id, *message);
-        let stored = account
-            .get(&key)?
-            .ok_or(Damage("an index entry refers to a missing message"))?;
+        let stored =
+            account.get(&key)?.ok_or(Damage("an index entry refers to a missing message"))?;
         let mut record = MessageRecord::decode(&stored)?;
         let Some(email) = &mut record.email else {
             continue;
@@ -214,10 +197,7 @@ pub(crate) fn note_removed(
     let key = key::removed_emails(account.id, modseq, mailbox, uid);
     account.put(key, None, RemovedEmails(removed).encode());
     let start = key::removed_emails_from(account.id, history_start);
-    let end = prefix_end(&key::account_table_prefix(
-        account.id,
-        account_table::REMOVED_EMAILS,
-    ));
+    let end = prefix_end(&key::account_table_prefix(account.id, account_table::REMOVED_EMAILS));
     let oldest = first_keys(account.view.as_read_view(), &start, &end, surplus as usize)?;
     for key in oldest {
         let forgotten = ModSeq(key::modseq_of_removed(account.id, &key)?);
@@ -240,10 +220,7 @@ pub(crate) fn for_each_removed(
     mut visit: impl FnMut(u64, RemovedEmail) -> ControlFlow<()>,
 ) -> Result<(), KvError> {
     let start = key::removed_emails_from(account, since.saturating_add(1));
-    let end = prefix_end(&key::account_table_prefix(
-        account,
-        account_table::REMOVED_EMAILS,
-    ));
+    let end = prefix_end(&key::account_table_prefix(account, account_table::REMOVED_EMAILS));
     scan(view, KeySpace::Index, &start, &end, |key, stored| {
         let modseq = key::modseq_of_removed(account, key)?;
         let mut removed = RemovedEmails::decode(stored)?.0.into_iter();
@@ -259,12 +236,10 @@ pub(crate) fn deleted_mailboxes(
     view: &dyn ReadView,
     account: AccountId,
 ) -> Result<DeletedMailboxes, KvError> {
-    Ok(
-        match view.get(KeySpace::Index, &key::deleted_mailboxes(account))? {
-            Some(stored) => DeletedMailboxes::decode(&stored)?,
-            None => DeletedMailboxes::default(),
-        },
-    )
+    Ok(match view.get(KeySpace::Index, &key::deleted_mailboxes(account))? {
+        Some(stored) => DeletedMailboxes::decode(&stored)?,
+        None => DeletedMailboxes::default(),
+    })
 }
 
 /// Encodes the tombstone of a mailbox that was deleted at `modseq`. The MODSEQ is included only for
@@ -294,10 +269,7 @@ pub(crate) fn modseq_of_deletion(mark: &[u8]) -> Result<u64, Damage> {
 /// messages.
 pub(crate) fn delete_history(account: &mut AccountEdit<'_>) -> Result<(), KvError> {
     account.record.emails = None;
-    for table in [
-        account_table::REMOVED_EMAILS,
-        account_table::DELETED_MAILBOXES,
-    ] {
+    for table in [account_table::REMOVED_EMAILS, account_table::DELETED_MAILBOXES] {
         let prefix = key::account_table_prefix(account.id, table);
         for (key, stored) in all_key_values(account.view.as_read_view(), KeySpace::Index, &prefix)?
         {

@@ -26,31 +26,18 @@ use crate::{
 /// Removes up to approximately `units` expired records or chunks.
 pub(crate) fn expire_some(tx: &mut ShardTransaction<'_>, units: u32) -> Result<(), KvError> {
     if !tx.shard.has_expiry_backlog
-        && tx.now
-            < tx.shard
-                .expired_until_ms
-                .saturating_add(millis(EXPIRY_INTERVAL))
+        && tx.now < tx.shard.expired_until_ms.saturating_add(millis(EXPIRY_INTERVAL))
     {
         return Ok(());
     }
     let start = key::expiry_from(tx.shard.expired_until_ms);
     let end = key::expiry_from(tx.now.saturating_add(1));
     let mut due = Vec::new();
-    scan(
-        tx.view.as_read_view(),
-        KeySpace::Index,
-        &start,
-        &end,
-        |key, _| {
-            due.push(key.to_vec());
-            let enough = due.len() >= units as usize;
-            Ok(if enough {
-                ControlFlow::Break(())
-            } else {
-                ControlFlow::Continue(())
-            })
-        },
-    )?;
+    scan(tx.view.as_read_view(), KeySpace::Index, &start, &end, |key, _| {
+        due.push(key.to_vec());
+        let enough = due.len() >= units as usize;
+        Ok(if enough { ControlFlow::Break(()) } else { ControlFlow::Continue(()) })
+    })?;
     let mut done = 0;
     let mut behind = due.len() >= units as usize;
     for key in due {
@@ -126,29 +113,23 @@ pub(crate) fn free_bodies(
     };
     let mut bodies = Vec::new();
     let (mut entries, mut last_ms, mut next_ms) = (0, i64::MIN, None);
-    scan(
-        tx.view.as_read_view(),
-        KeySpace::Index,
-        &start,
-        &end,
-        |key, _| {
-            let (time_ms, expiring) = key::parse_expiry(key)?;
-            // Entries with the same time are processed together, as the next command continues by
-            // time. Their bodies are gone by then.
-            if bodies.len() >= FREE_BODIES_UNITS as usize
-                || entries >= FREE_BODIES_SCAN_MAX && time_ms > last_ms
-            {
-                next_ms = Some(time_ms);
-                return Ok(ControlFlow::Break(()));
-            }
-            entries += 1;
-            last_ms = time_ms;
-            if matches!(expiring, ExpiringEntry::Body(_)) {
-                bodies.push((time_ms, expiring));
-            }
-            Ok(ControlFlow::Continue(()))
-        },
-    )?;
+    scan(tx.view.as_read_view(), KeySpace::Index, &start, &end, |key, _| {
+        let (time_ms, expiring) = key::parse_expiry(key)?;
+        // Entries with the same time are processed together, as the next command continues by
+        // time. Their bodies are gone by then.
+        if bodies.len() >= FREE_BODIES_UNITS as usize
+            || entries >= FREE_BODIES_SCAN_MAX && time_ms > last_ms
+        {
+            next_ms = Some(time_ms);
+            return Ok(ControlFlow::Break(()));
+        }
+        entries += 1;
+        last_ms = time_ms;
+        if matches!(expiring, ExpiringEntry::Body(_)) {
+            bodies.push((time_ms, expiring));
+        }
+        Ok(ControlFlow::Continue(()))
+    })?;
     let (mut done, mut freed) = (0, None);
     for (time_ms, body) in bodies {
         if done >= FREE_BODIES_UNITS {
@@ -157,9 +138,7 @@ pub(crate) fn free_bodies(
         }
         tx.view.delete(KeySpace::Index, key::expiry(time_ms, &body));
         done += 1 + expire(tx, &body)?;
-        freed = Some(SpaceChange::Freed {
-            expires_ms: time_ms,
-        });
+        freed = Some(SpaceChange::Freed { expires_ms: time_ms });
     }
     tx.space_changes.extend(freed);
     Ok(next_ms)
@@ -225,10 +204,7 @@ fn expire_of_account(
         Some(last_move) if last_move.is_partial() && !last_move.is_incoming() => {}
         // An account that is being moved does not change.
         Some(last_move) if !last_move.is_served() => {
-            let later = key::expiry(
-                now.saturating_add(millis(RETRY_WHILE_MOVING_AFTER)),
-                expiring,
-            );
+            let later = key::expiry(now.saturating_add(millis(RETRY_WHILE_MOVING_AFTER)), expiring);
             tx.view.put(KeySpace::Index, later, PRESENT.to_vec());
         }
         _ => {
@@ -294,8 +270,6 @@ fn delete_or_requeue(
         return;
     };
     let queue_key = key::expiry(queued_ms, expiring);
-    account
-        .view
-        .put(KeySpace::Index, queue_key, PRESENT.to_vec());
+    account.view.put(KeySpace::Index, queue_key, PRESENT.to_vec());
     account.put(key, Some(stored), record);
 }

@@ -30,19 +30,15 @@ pub fn visit_chunk_keys(
 ) -> Result<(), KvError> {
     let mut damage: Option<KvError> = None;
     let (start, end) = ([BODY], [PART + 1]);
-    view.scan(
-        KeySpace::Index,
-        &start,
-        &end,
-        ScanDirection::Forward,
-        &mut |key, value| match chunk_keys(key, value) {
+    view.scan(KeySpace::Index, &start, &end, ScanDirection::Forward, &mut |key, value| {
+        match chunk_keys(key, value) {
             Ok(keys) => keys.into_iter().try_for_each(|key| visit(&key)),
             Err(error) => {
                 damage = Some(error);
                 ControlFlow::Break(())
             }
-        },
-    )?;
+        }
+    })?;
     damage.map_or(Ok(()), Err)
 }
 
@@ -92,19 +88,15 @@ pub fn chunk_keys(key: &[u8], value: &[u8]) -> Result<Vec<Vec<u8>>, KvError> {
     const ID_LEN: usize = size_of::<u128>();
     match key {
         [BODY, hash @ ..] => {
-            let hash = BlobHash(
-                hash.try_into()
-                    .map_err(|_| Damage("a body's key has the wrong length"))?,
-            );
+            let hash =
+                BlobHash(hash.try_into().map_err(|_| Damage("a body's key has the wrong length"))?);
             let record = BodyRecord::decode(value)?;
             let chunks = 0..record.chunks;
             Ok(chunks.map(|chunk| record.chunk_key(&hash, chunk)).collect())
         }
         // The digest of an unfinished upload's chunk. A finished one has none: its chunks belong to a body.
         [UPLOAD, rest @ ..] if rest.len() > ID_LEN => {
-            let id = rest
-                .first_chunk()
-                .ok_or(Damage("an upload key is truncated"))?;
+            let id = rest.first_chunk().ok_or(Damage("an upload key is truncated"))?;
             let upload = UploadId(u128::from_be_bytes(*id));
             let chunk = key::last_u32(key)?;
             Ok(vec![key::chunk(&BlobHash([0; 32]), Some(upload), chunk)])
@@ -130,10 +122,7 @@ mod tests {
     };
 
     fn chunk(text: &[u8]) -> BodyChunk {
-        BodyChunk {
-            codec: BodyChunkCodec::Raw,
-            bytes: text.to_vec(),
-        }
+        BodyChunk { codec: BodyChunkCodec::Raw, bytes: text.to_vec() }
     }
 
     fn upload(world: &mut World, upload: u128, chunks: &[&[u8]]) {
@@ -173,29 +162,13 @@ mod tests {
             stored.insert(key.to_vec());
             ControlFlow::Continue(())
         };
-        snapshot
-            .scan(
-                KeySpace::Body,
-                &[],
-                &[0xff],
-                ScanDirection::Forward,
-                &mut add,
-            )
-            .unwrap();
+        snapshot.scan(KeySpace::Body, &[], &[0xff], ScanDirection::Forward, &mut add).unwrap();
         let mut of_messages = BTreeSet::new();
         let mut add = |key: &[u8], value: &[u8]| {
             of_messages.extend(message_body_key(key, value));
             ControlFlow::Continue(())
         };
-        snapshot
-            .scan(
-                KeySpace::Detail,
-                &[],
-                &[0xff],
-                ScanDirection::Forward,
-                &mut add,
-            )
-            .unwrap();
+        snapshot.scan(KeySpace::Detail, &[], &[0xff], ScanDirection::Forward, &mut add).unwrap();
         let exists = |key: &Vec<u8>| snapshot.get(KeySpace::Index, key).unwrap().is_some();
         assert!(of_messages.len() > 1 && of_messages.iter().all(exists));
         let mut named = Vec::new();

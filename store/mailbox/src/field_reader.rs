@@ -31,19 +31,13 @@ impl<'a> FieldReader<'a> {
     number!(u8 u16 u32 u64 i64);
 
     pub(crate) fn array<const N: usize>(&mut self) -> Result<[u8; N], Damage> {
-        let (head, rest) = self
-            .0
-            .split_first_chunk::<N>()
-            .ok_or(Damage("a value is truncated"))?;
+        let (head, rest) = self.0.split_first_chunk::<N>().ok_or(Damage("a value is truncated"))?;
         self.0 = rest;
         Ok(*head)
     }
 
     pub(crate) fn bytes(&mut self, len: usize) -> Result<&'a [u8], Damage> {
-        let (head, rest) = self
-            .0
-            .split_at_checked(len)
-            .ok_or(Damage("a value is truncated"))?;
+        let (head, rest) = self.0.split_at_checked(len).ok_or(Damage("a value is truncated"))?;
         self.0 = rest;
         Ok(head)
     }
@@ -55,11 +49,7 @@ impl<'a> FieldReader<'a> {
 
     /// Fails if bytes remain.
     pub(crate) fn end(self) -> Result<(), Damage> {
-        if self.0.is_empty() {
-            Ok(())
-        } else {
-            Err(Damage("a value is longer than its layout"))
-        }
+        if self.0.is_empty() { Ok(()) } else { Err(Damage("a value is longer than its layout")) }
     }
 
     /// Fails unless the value has version 1, the only one so far.

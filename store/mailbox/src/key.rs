@@ -191,9 +191,7 @@ pub(crate) fn account(account: AccountId) -> Vec<u8> {
 }
 
 pub(crate) fn name(account: AccountId, name: &MailboxName) -> Vec<u8> {
-    KeyBuilder::of_account(account, account_table::NAME)
-        .with(name.as_str().as_bytes())
-        .0
+    KeyBuilder::of_account(account, account_table::NAME).with(name.as_str().as_bytes()).0
 }
 
 /// Key prefix of the names of all mailboxes below `ancestor`.
@@ -204,9 +202,7 @@ pub(crate) fn names_below(account: AccountId, ancestor: &MailboxName) -> Vec<u8>
 }
 
 pub(crate) fn subscription(account: AccountId, name: &MailboxName) -> Vec<u8> {
-    KeyBuilder::of_account(account, account_table::SUBSCRIPTION)
-        .with(name.as_str().as_bytes())
-        .0
+    KeyBuilder::of_account(account, account_table::SUBSCRIPTION).with(name.as_str().as_bytes()).0
 }
 
 /// Returns a mailbox's key in a table with one record per mailbox, or its key prefix in a table
@@ -216,17 +212,11 @@ pub(crate) fn mailbox_entry(account: AccountId, part: u8, mailbox: MailboxId) ->
 }
 
 pub(crate) fn block(account: AccountId, mailbox: MailboxId, block: u32) -> Vec<u8> {
-    KeyBuilder::of_account(account, account_table::BLOCK)
-        .u64(mailbox.0)
-        .u32(block)
-        .0
+    KeyBuilder::of_account(account, account_table::BLOCK).u64(mailbox.0).u32(block).0
 }
 
 pub(crate) fn index(account: AccountId, mailbox: MailboxId, uid: u32) -> Vec<u8> {
-    KeyBuilder::of_account(account, account_table::INDEX)
-        .u64(mailbox.0)
-        .u32(uid)
-        .0
+    KeyBuilder::of_account(account, account_table::INDEX).u64(mailbox.0).u32(uid).0
 }
 
 /// Key of a block's UID set in one of the tables ordered by MODSEQ: `CHANGED`, `EXPUNGED`, `PURGE`.
@@ -237,11 +227,7 @@ pub(crate) fn by_modseq(
     modseq: u64,
     block: u32,
 ) -> Vec<u8> {
-    KeyBuilder::of_account(account, part)
-        .u64(mailbox.0)
-        .u64(modseq)
-        .u32(block)
-        .0
+    KeyBuilder::of_account(account, part).u64(mailbox.0).u64(modseq).u32(block).0
 }
 
 /// First key for `modseq` in a table ordered by MODSEQ.
@@ -251,30 +237,19 @@ pub(crate) fn from_modseq(
     mailbox: MailboxId,
     modseq: u64,
 ) -> Vec<u8> {
-    KeyBuilder::of_account(account, part)
-        .u64(mailbox.0)
-        .u64(modseq)
-        .0
+    KeyBuilder::of_account(account, part).u64(mailbox.0).u64(modseq).0
 }
 
 pub(crate) fn message(account: AccountId, message: u64) -> Vec<u8> {
-    KeyBuilder::of_account(account, account_table::MESSAGE)
-        .u64(message)
-        .0
+    KeyBuilder::of_account(account, account_table::MESSAGE).u64(message).0
 }
 
 pub(crate) fn delivery(account: AccountId, mailbox: MailboxId, key: &DeduplicationKey) -> Vec<u8> {
-    KeyBuilder::of_account(account, account_table::DELIVERY)
-        .u64(mailbox.0)
-        .with(&key.0)
-        .0
+    KeyBuilder::of_account(account, account_table::DELIVERY).u64(mailbox.0).with(&key.0).0
 }
 
 pub(crate) fn cached_replies(account: AccountId, client: StoreClientId, sequence: u64) -> Vec<u8> {
-    KeyBuilder::of_account(account, account_table::CACHED_REPLIES)
-        .u64(client.0)
-        .u64(sequence)
-        .0
+    KeyBuilder::of_account(account, account_table::CACHED_REPLIES).u64(client.0).u64(sequence).0
 }
 
 /// Key of the maildrop lock.
@@ -297,9 +272,7 @@ pub(crate) fn annotation_usage(account: AccountId) -> Vec<u8> {
 
 /// Key of a Sieve script's text.
 pub(crate) fn sieve_script(account: AccountId, script: ScriptId) -> Vec<u8> {
-    KeyBuilder::of_account(account, account_table::SIEVE_SCRIPT)
-        .u64(script.0)
-        .0
+    KeyBuilder::of_account(account, account_table::SIEVE_SCRIPT).u64(script.0).0
 }
 
 /// Key of a contact card, or of a version in `CHANGED_CARD` or `DESTROYED_CARD`.
@@ -309,18 +282,12 @@ pub(crate) fn card_entry(account: AccountId, part: u8, number: u64) -> Vec<u8> {
 
 /// Key of a message's stored UIDL.
 pub(crate) fn uidl(account: AccountId, mailbox: MailboxId, uid: u32) -> Vec<u8> {
-    KeyBuilder::of_account(account, account_table::UIDL)
-        .u64(mailbox.0)
-        .u32(uid)
-        .0
+    KeyBuilder::of_account(account, account_table::UIDL).u64(mailbox.0).u32(uid).0
 }
 
 /// Key of the record with the new UID that was assigned to an adopted message.
 pub(crate) fn origin(account: AccountId, mailbox: MailboxId, origin: MessageOrigin) -> Vec<u8> {
-    KeyBuilder::of_account(account, account_table::ORIGIN)
-        .u64(mailbox.0)
-        .with(&origin.0)
-        .0
+    KeyBuilder::of_account(account, account_table::ORIGIN).u64(mailbox.0).with(&origin.0).0
 }
 
 /// Key of the number of access control entries.
@@ -338,16 +305,12 @@ pub(crate) fn mailbox_and_uid(account: AccountId, key: &[u8]) -> Result<(Mailbox
 
 /// Storage key of the record that maps a thread key to its thread.
 pub(crate) fn thread_key(account: AccountId, thread_key: u64) -> Vec<u8> {
-    KeyBuilder::of_account(account, account_table::THREAD_KEY)
-        .u64(thread_key)
-        .0
+    KeyBuilder::of_account(account, account_table::THREAD_KEY).u64(thread_key).0
 }
 
 /// Key of a thread's emails.
 pub(crate) fn thread(account: AccountId, thread: u64) -> Vec<u8> {
-    KeyBuilder::of_account(account, account_table::THREAD)
-        .u64(thread)
-        .0
+    KeyBuilder::of_account(account, account_table::THREAD).u64(thread).0
 }
 
 /// Key of the history record for emails that were removed at a MODSEQ. The UID belongs to the first
@@ -358,26 +321,19 @@ pub(crate) fn removed_emails(
     mailbox: MailboxId,
     uid: u32,
 ) -> Vec<u8> {
-    KeyBuilder(removed_emails_from(account, modseq))
-        .u64(mailbox.0)
-        .u32(uid)
-        .0
+    KeyBuilder(removed_emails_from(account, modseq)).u64(mailbox.0).u32(uid).0
 }
 
 /// First key of the history records for emails that were removed at or after a MODSEQ.
 pub(crate) fn removed_emails_from(account: AccountId, modseq: u64) -> Vec<u8> {
-    KeyBuilder::of_account(account, account_table::REMOVED_EMAILS)
-        .u64(modseq)
-        .0
+    KeyBuilder::of_account(account, account_table::REMOVED_EMAILS).u64(modseq).0
 }
 
 /// Returns the MODSEQ from a key of removed emails.
 pub(crate) fn modseq_of_removed(account: AccountId, key: &[u8]) -> Result<u64, Damage> {
     let start = account_table_prefix(account, account_table::REMOVED_EMAILS).len();
     let modseq = key.get(start..).and_then(<[u8]>::first_chunk);
-    Ok(u64::from_be_bytes(
-        *modseq.ok_or(Damage("a key is truncated"))?,
-    ))
+    Ok(u64::from_be_bytes(*modseq.ok_or(Damage("a key is truncated"))?))
 }
 
 /// Key of the list of deleted mailboxes.
@@ -418,26 +374,16 @@ pub(crate) fn part(digest: &[u8]) -> Vec<u8> {
 }
 
 pub(crate) fn table_entry(slot: u16, table: SharedTableId, key: &[u8]) -> Vec<u8> {
-    KeyBuilder::new(TABLE)
-        .with(&slot.to_be_bytes())
-        .with(&table.0.to_be_bytes())
-        .with(key)
-        .0
+    KeyBuilder::new(TABLE).with(&slot.to_be_bytes()).with(&table.0.to_be_bytes()).with(key).0
 }
 
 /// Key of an entry in the table index.
 pub(crate) fn table_index(table: SharedTableId, key: &[u8]) -> Vec<u8> {
-    KeyBuilder::new(TABLE_INDEX)
-        .with(&table.0.to_be_bytes())
-        .with(key)
-        .0
+    KeyBuilder::new(TABLE_INDEX).with(&table.0.to_be_bytes()).with(key).0
 }
 
 pub(crate) fn table_cached_replies(client: StoreClientId, sequence: u64) -> Vec<u8> {
-    KeyBuilder::new(TABLE_CACHED_REPLIES)
-        .u64(client.0)
-        .u64(sequence)
-        .0
+    KeyBuilder::new(TABLE_CACHED_REPLIES).u64(client.0).u64(sequence).0
 }
 
 /// Prefix of all entries in a slot.
@@ -467,11 +413,7 @@ pub(crate) fn slot_records_guard() -> Vec<u8> {
 pub(crate) fn parse_table_entry(key: &[u8]) -> Option<(u16, SharedTableId, &[u8])> {
     let (slot, rest) = key.strip_prefix(&[TABLE])?.split_first_chunk()?;
     let (table, rest) = rest.split_first_chunk()?;
-    Some((
-        u16::from_be_bytes(*slot),
-        SharedTableId(u16::from_be_bytes(*table)),
-        rest,
-    ))
+    Some((u16::from_be_bytes(*slot), SharedTableId(u16::from_be_bytes(*table)), rest))
 }
 
 /// Kinds of entries in the expiry queue.
@@ -494,18 +436,14 @@ pub(crate) fn expiry(time_ms: i64, expiring: &ExpiringEntry) -> Vec<u8> {
         ExpiringEntry::CachedReplies(account, client, sequence) => {
             key.with(&[1]).u64(account.0).u64(client.0).u64(*sequence)
         }
-        ExpiringEntry::Delivery(account, mailbox, delivery) => key
-            .with(&[2])
-            .u64(account.0)
-            .u64(mailbox.0)
-            .with(&delivery.0),
+        ExpiringEntry::Delivery(account, mailbox, delivery) => {
+            key.with(&[2]).u64(account.0).u64(mailbox.0).with(&delivery.0)
+        }
         ExpiringEntry::Body(hash) => key.with(&[3]).with(&hash.0),
         ExpiringEntry::Upload(upload) => key.with(&[4]).with(&upload.0.to_be_bytes()),
-        ExpiringEntry::Entry(slot, table, entry) => key
-            .with(&[5])
-            .with(&slot.to_be_bytes())
-            .with(&table.0.to_be_bytes())
-            .with(entry),
+        ExpiringEntry::Entry(slot, table, entry) => {
+            key.with(&[5]).with(&slot.to_be_bytes()).with(&table.0.to_be_bytes()).with(entry)
+        }
         ExpiringEntry::TableCachedReplies(client, sequence) => {
             key.with(&[6]).u64(client.0).u64(*sequence)
         }
@@ -582,20 +520,14 @@ pub(crate) fn parse_move_change(note: &[u8]) -> Result<(AccountId, u32, Vec<u8>)
         let mut parts = KeyReader(note.strip_prefix(&[MOVE_CHANGES])?);
         let account = AccountId(parts.u64()?);
         let round = u32::from_be_bytes(parts.array()?);
-        Some((
-            account,
-            round,
-            KeyBuilder(account_prefix(account)).with(parts.0).0,
-        ))
+        Some((account, round, KeyBuilder(account_prefix(account)).with(parts.0).0))
     }
     parts(note).ok_or(Damage("a change note of an account move is truncated"))
 }
 
 /// Returns the table that a key of an account belongs to.
 pub(crate) fn account_table_of(account: AccountId, key: &[u8]) -> Option<u8> {
-    key.strip_prefix(&*account_prefix(account))?
-        .first()
-        .copied()
+    key.strip_prefix(&*account_prefix(account))?.first().copied()
 }
 
 /// Returns the expiry queue entry that belongs to a key of an account, if there is one.
@@ -619,9 +551,7 @@ pub(crate) fn expiring_of(account: AccountId, key: &[u8]) -> Result<Option<Expir
             ExpiringEntry::Delivery(account, MailboxId(mailbox), DeduplicationKey(delivery))
         })
     };
-    expiring
-        .map(Some)
-        .ok_or(Damage("a key has the wrong length"))
+    expiring.map(Some).ok_or(Damage("a key has the wrong length"))
 }
 
 pub(crate) fn two_u64(bytes: &[u8]) -> Result<(u64, u64), Damage> {
@@ -691,10 +621,7 @@ mod tests {
         ] {
             assert_eq!(parse_expiry(&expiry(-10, &expiring)), Ok((-10, expiring)));
         }
-        assert_eq!(
-            parse_purge_queue(&purge_queue(account, mailbox)),
-            Ok((account, mailbox))
-        );
+        assert_eq!(parse_purge_queue(&purge_queue(account, mailbox)), Ok((account, mailbox)));
     }
 
     proptest! {

@@ -38,22 +38,12 @@ impl MailboxEdit {
         let stored = account.get(&key)?.ok_or(CommandRefusal::NoSuchMailbox)?;
         let mut record = MailboxRecord::decode(&stored)?;
         record.apply_skips(account.record.skips);
-        Ok(MailboxEdit {
-            id,
-            record,
-            stored: Some(stored),
-            keywords: None,
-        })
+        Ok(MailboxEdit { id, record, stored: Some(stored), keywords: None })
     }
 
     /// Creates a mailbox that is not stored yet.
     pub(crate) fn new(id: MailboxId, record: MailboxRecord) -> MailboxEdit {
-        MailboxEdit {
-            id,
-            record,
-            stored: None,
-            keywords: None,
-        }
+        MailboxEdit { id, record, stored: None, keywords: None }
     }
 
     /// Writes the mailbox record and the keywords if they have changed.
@@ -74,11 +64,7 @@ impl MailboxEdit {
 
     /// Returns a reader of this mailbox.
     pub(crate) fn source<'s>(&self, account: &'s AccountEdit<'_>) -> MailboxReader<'s> {
-        MailboxReader {
-            view: account.view.as_read_view(),
-            account: account.id,
-            mailbox: self.id,
-        }
+        MailboxReader { view: account.view.as_read_view(), account: account.id, mailbox: self.id }
     }
 
     /// Returns the mailbox's keywords. Those that a command adds are written on commit.
@@ -87,21 +73,15 @@ impl MailboxEdit {
         account: &AccountEdit<'_>,
     ) -> Result<&mut KeywordTable, KvError> {
         if self.keywords.is_none() {
-            let stored = account.get(&key::mailbox_entry(
-                account.id,
-                account_table::KEYWORDS,
-                self.id,
-            ))?;
+            let stored =
+                account.get(&key::mailbox_entry(account.id, account_table::KEYWORDS, self.id))?;
             let table = match &stored {
                 Some(bytes) => KeywordTable::decode(bytes)?,
                 None => KeywordTable::default(),
             };
             self.keywords = Some((table, stored));
         }
-        let (table, _) = self
-            .keywords
-            .as_mut()
-            .ok_or(Damage("a mailbox has no keywords"))?;
+        let (table, _) = self.keywords.as_mut().ok_or(Damage("a mailbox has no keywords"))?;
         Ok(table)
     }
 
@@ -156,9 +136,7 @@ impl MailboxEdit {
         }
         // UIDNEXT must be a valid UID too, so the largest one is never assigned.
         if u64::from(self.record.uid_next).saturating_add(count) > u64::from(u32::MAX) {
-            return Err(
-                CommandRefusal::Limit("the mailbox has used up its UIDs".to_owned()).into(),
-            );
+            return Err(CommandRefusal::Limit("the mailbox has used up its UIDs".to_owned()).into());
         }
         Ok(())
     }
@@ -176,9 +154,7 @@ impl MailboxEdit {
 
     /// True if `wanted` has `count` UIDs, none of which the mailbox has already assigned.
     fn can_give(&self, wanted: &UidSet, count: usize) -> bool {
-        let is_free = wanted
-            .first()
-            .is_some_and(|first| first.get() >= self.record.uid_next);
+        let is_free = wanted.first().is_some_and(|first| first.get() >= self.record.uid_next);
         let below_last = wanted.last().is_some_and(|last| last < Uid::MAX);
         is_free && below_last && wanted.len() == count as u64
     }
@@ -247,11 +223,7 @@ impl MailboxEdit {
         let modseq = account.modseq();
         let key = key::by_modseq(account.id, account_table::CHANGED, self.id, modseq.0, block);
         // A command may change a mailbox twice. Its change record may exist then.
-        let stored = if self.record.highest_modseq == modseq {
-            account.get(&key)?
-        } else {
-            None
-        };
+        let stored = if self.record.highest_modseq == modseq { account.get(&key)? } else { None };
         if let Some(stored) = &stored {
             changed = changed.or(&UidBitmap::decode(stored)?);
         }
@@ -350,21 +322,15 @@ impl MailboxEdit {
         let oldest = self.record.skips.history_start(self.record.history_floor);
         let start = key::from_modseq(account.id, account_table::EXPUNGED, self.id, oldest);
         let end = key::from_modseq(account.id, account_table::EXPUNGED, self.id, newest);
-        scan(
-            account.view.as_read_view(),
-            KeySpace::Index,
-            &start,
-            &end,
-            |key, value| {
-                let (modseq, _) = key::modseq_and_block(key)?;
-                if forgotten.len() >= surplus as usize && modseq != floor {
-                    return Ok(ControlFlow::Break(()));
-                }
-                floor = modseq;
-                forgotten.push((key.to_vec(), value.to_vec()));
-                Ok(ControlFlow::Continue(()))
-            },
-        )?;
+        scan(account.view.as_read_view(), KeySpace::Index, &start, &end, |key, value| {
+            let (modseq, _) = key::modseq_and_block(key)?;
+            if forgotten.len() >= surplus as usize && modseq != floor {
+                return Ok(ControlFlow::Break(()));
+            }
+            floor = modseq;
+            forgotten.push((key.to_vec(), value.to_vec()));
+            Ok(ControlFlow::Continue(()))
+        })?;
         self.record.history_records -= forgotten.len() as u32;
         self.record.history_floor.0 = self.record.history_floor.0.max(floor);
         for (key, value) in forgotten {
@@ -392,11 +358,7 @@ impl BlockEdit {
             Some(bytes) => BlockRecord::decode(bytes)?,
             None => BlockRecord::EMPTY,
         };
-        Ok(BlockEdit {
-            record,
-            block,
-            stored,
-        })
+        Ok(BlockEdit { record, block, stored })
     }
 
     fn add(&mut self, uid: u32, entry: &IndexRecord) {
@@ -425,9 +387,9 @@ pub(crate) fn remove_from_changed_index(
 ) -> Result<(), KvError> {
     for (modseq, bits) in by_modseq {
         let key = key::by_modseq(account.id, account_table::CHANGED, mailbox, *modseq, block);
-        let stored = account.get(&key)?.ok_or(Damage(
-            "a message's MODSEQ is missing from the mailbox's index of changes",
-        ))?;
+        let stored = account
+            .get(&key)?
+            .ok_or(Damage("a message's MODSEQ is missing from the mailbox's index of changes"))?;
         let rest = UidBitmap::decode(&stored)?.minus(bits);
         if rest.is_empty() {
             account.delete(key, &stored);
@@ -460,10 +422,7 @@ mod tests {
         world.append(HISTORY_MAX + 4);
         for uid in 1..=HISTORY_MAX + 3 {
             world
-                .change(AccountOperation::Remove {
-                    mailbox: INBOX,
-                    uids: set(&uid.to_string()),
-                })
+                .change(AccountOperation::Remove { mailbox: INBOX, uids: set(&uid.to_string()) })
                 .unwrap();
         }
         // UID n was expunged at MODSEQ n + 2; the records of 1 to 3 are pruned.

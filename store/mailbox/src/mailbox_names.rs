@@ -61,11 +61,7 @@ pub(crate) fn descendants(
     account: &AccountEdit<'_>,
     ancestor: &MailboxName,
 ) -> Result<Vec<(MailboxName, MailboxId)>, KvError> {
-    list(
-        account.view.as_read_view(),
-        account.id,
-        &key::names_below(account.id, ancestor),
-    )
+    list(account.view.as_read_view(), account.id, &key::names_below(account.id, ancestor))
 }
 
 /// Lists all mailboxes, ascending by name.
@@ -119,9 +115,7 @@ pub(crate) fn subscriptions(
 }
 
 fn parse(bytes: &[u8]) -> Result<MailboxName, KvError> {
-    let name = std::str::from_utf8(bytes)
-        .ok()
-        .and_then(|text| MailboxName::parse(text).ok());
+    let name = std::str::from_utf8(bytes).ok().and_then(|text| MailboxName::parse(text).ok());
     name.ok_or_else(|| KvError::Damaged("a stored mailbox name is invalid".to_owned()))
 }
 
@@ -146,7 +140,7 @@ pub(crate) fn missing_parents(
 pub(crate) fn require_room(account: &AccountEdit<'_>, count: usize) -> HandlerResult<()> {
     if account.record.mailboxes as usize + count > MAILBOXES_MAX as usize {
         return Err(
-            CommandRefusal::Limit(format!("{MAILBOXES_MAX} mailboxes in an account")).into(),
+            CommandRefusal::Limit(format!("{MAILBOXES_MAX} mailboxes in an account")).into()
         );
     }
     // Each mailbox gets its own UIDVALIDITY, and the clock is ahead of all earlier ones until the
@@ -165,16 +159,8 @@ pub(crate) fn require_special_use_free(
     account: &AccountEdit<'_>,
     special_use: Option<SpecialUse>,
 ) -> HandlerResult<()> {
-    let taken = account
-        .record
-        .special_uses
-        .iter()
-        .any(|(used, _)| Some(*used) == special_use);
-    if taken {
-        Err(CommandRefusal::SpecialUseTaken.into())
-    } else {
-        Ok(())
-    }
+    let taken = account.record.special_uses.iter().any(|(used, _)| Some(*used) == special_use);
+    if taken { Err(CommandRefusal::SpecialUseTaken.into()) } else { Ok(()) }
 }
 
 /// Creates an empty mailbox. The caller has checked its name and the limits.
@@ -204,17 +190,15 @@ pub(crate) fn create(
         skips: account.record.skips,
         adoption: None,
     };
-    account
-        .record
-        .special_uses
-        .extend(special_use.map(|used| (used, id)));
+    account.record.special_uses.extend(special_use.map(|used| (used, id)));
     let modseq = account.modseq().0;
     let name_record = NameRecord {
         mailbox: id,
-        history: account.record.emails.is_some().then_some(NameHistory {
-            created: modseq,
-            changed: modseq,
-        }),
+        history: account
+            .record
+            .emails
+            .is_some()
+            .then_some(NameHistory { created: modseq, changed: modseq }),
     };
     account.put(key::name(account.id, name), None, name_record.encode());
     MailboxEdit::new(id, record).commit(account);
@@ -223,9 +207,7 @@ pub(crate) fn create(
 
 /// Assigns a UIDVALIDITY above all that the account has assigned.
 pub(crate) fn next_uid_validity(account: &mut AccountEdit<'_>) -> UidValidity {
-    let clock = u32::try_from(account.time().as_secs())
-        .unwrap_or(0)
-        .min(u32::MAX - MAILBOXES_MAX);
+    let clock = u32::try_from(account.time().as_secs()).unwrap_or(0).min(u32::MAX - MAILBOXES_MAX);
     account.record.last_uid_validity =
         clock.max(account.record.last_uid_validity.saturating_add(1));
     UidValidity::new(account.record.last_uid_validity).unwrap_or(UidValidity::MIN)
@@ -242,10 +224,7 @@ pub(crate) fn delete(
     account.record.mailboxes -= 1;
     account.record.messages -= record.messages;
     account.record.storage_bytes -= record.size_bytes;
-    account
-        .record
-        .special_uses
-        .retain(|(_, used_by)| *used_by != id);
+    account.record.special_uses.retain(|(_, used_by)| *used_by != id);
     let keys = [
         key::name(account.id, name),
         key::mailbox_entry(account.id, account_table::MAILBOX, id),
@@ -304,11 +283,7 @@ pub(crate) fn changed_name(account: &mut AccountEdit<'_>, record: NameRecord) ->
     let changed = account.modseq().0;
     let created = record.history.map_or(0, |history| history.created);
     NameRecord {
-        history: account
-            .record
-            .emails
-            .is_some()
-            .then_some(NameHistory { created, changed }),
+        history: account.record.emails.is_some().then_some(NameHistory { created, changed }),
         ..record
     }
 }

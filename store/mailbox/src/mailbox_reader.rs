@@ -52,10 +52,7 @@ pub(crate) enum ChangesStart {
 
 /// Number of UIDs in a selection.
 pub(crate) fn count(selection: &UidSelection) -> u64 {
-    selection
-        .iter()
-        .map(|(_, bits)| u64::from(bits.count()))
-        .sum()
+    selection.iter().map(|(_, bits)| u64::from(bits.count())).sum()
 }
 
 /// Refuses a selection with too many messages for one command.
@@ -120,13 +117,9 @@ impl MailboxReader<'_> {
         let mut end = key::block(self.account, self.mailbox, last);
         end.push(0);
         let (range, direction) = ((&*start, &*end), ScanDirection::Backward);
-        scan_in(
-            self.view,
-            KeySpace::Index,
-            range,
-            direction,
-            |key, value| Ok(visit(key::last_u32(key)?, BlockRecord::decode(value)?)),
-        )
+        scan_in(self.view, KeySpace::Index, range, direction, |key, value| {
+            Ok(visit(key::last_u32(key)?, BlockRecord::decode(value)?))
+        })
     }
 
     /// Returns the existing messages among `uids`, or all messages if `uids` is `None`.
@@ -372,11 +365,7 @@ mod tests {
         let (store, record) = large_mailbox(unseen);
         let snapshot = store.snapshot();
         let view = CountingView::new(&snapshot);
-        let reader = MailboxReader {
-            view: &view,
-            account: ACCOUNT,
-            mailbox: INBOX,
-        };
+        let reader = MailboxReader { view: &view, account: ACCOUNT, mailbox: INBOX };
         let found = reader.first_unseen(&record).unwrap();
         (found.map(Uid::get), view.records.get())
     }
@@ -399,11 +388,7 @@ mod tests {
         let (store, _) = large_mailbox(&[]);
         let snapshot = store.snapshot();
         let view = CountingView::new(&snapshot);
-        let reader = MailboxReader {
-            view: &view,
-            account: ACCOUNT,
-            mailbox: INBOX,
-        };
+        let reader = MailboxReader { view: &view, account: ACCOUNT, mailbox: INBOX };
         let uids = [5, 7, 900 * BLOCK_LEN + 1, 1_900 * BLOCK_LEN + 3];
         let uids: UidSet = uids.into_iter().filter_map(Uid::new).collect();
         assert_eq!(uid_set(&reader.existing(Some(&uids)).unwrap()), uids);

@@ -70,8 +70,7 @@ impl MaildropLockRecord {
     }
 
     fn forgotten_ms(&self) -> i64 {
-        self.expires_ms
-            .saturating_add(millis(MAILDROP_LOCK_RETENTION))
+        self.expires_ms.saturating_add(millis(MAILDROP_LOCK_RETENTION))
     }
 
     /// Decides whether `holder` gets the lock.

@@ -53,9 +53,7 @@ pub(crate) fn create(
     let detail_key = key::message_entry(account.id, detail_table::DETAIL, id);
     account.view.put(KeySpace::Detail, detail_key, detail);
     let signature_key = key::message_entry(account.id, detail_table::SIGNATURE, id);
-    account
-        .view
-        .put(KeySpace::Detail, signature_key, body.signature.clone());
+    account.view.put(KeySpace::Detail, signature_key, body.signature.clone());
     Ok(id)
 }
 

@@ -132,10 +132,7 @@ pub(crate) fn add_list<'a>(
         view.put(KeySpace::Index, key, record.encode());
         digests.push(digest);
     }
-    let list = PartList {
-        base64_len,
-        digests,
-    };
+    let list = PartList { base64_len, digests };
     view.put(KeySpace::Index, chunk_key.to_vec(), list.encode());
     write_usage(view, usage);
     Ok(list.digests)
@@ -166,9 +163,7 @@ pub(crate) fn release_references(
         return Ok(());
     };
     let mut usage = attachment_usage(view.as_read_view())?;
-    usage.base64_bytes = usage
-        .base64_bytes
-        .saturating_sub(u64::from(list.base64_len));
+    usage.base64_bytes = usage.base64_bytes.saturating_sub(u64::from(list.base64_len));
     for digest in &list.digests {
         let key = key::part(digest);
         let mut record = find(view.as_read_view(), &key)?.ok_or(Damage("a part has no record"))?;
@@ -188,9 +183,7 @@ pub(crate) fn release_references(
 
 /// Keys of the parts that the index lists for a chunk.
 pub(crate) fn listed_keys(view: &dyn ReadView, chunk_key: &[u8]) -> Result<Vec<Vec<u8>>, KvError> {
-    let digests = find_list(view, chunk_key)?
-        .into_iter()
-        .flat_map(|list| list.digests);
+    let digests = find_list(view, chunk_key)?.into_iter().flat_map(|list| list.digests);
     Ok(digests.map(|digest| key::part(&digest)).collect())
 }
 
@@ -254,10 +247,6 @@ mod tests {
         let usage = AttachmentUsage::decode(&[0, 50, 9]).unwrap();
         assert_eq!((usage.base64_bytes, usage.stored_bytes), (50, 9));
         let record = BodyRecord::decode(b"\x01\x02\x64\x01\0\0encoding").unwrap();
-        assert!(
-            record
-                .chunk_key(&body(1).hash, 0)
-                .ends_with(b"\x01\0\0\0\0encoding")
-        );
+        assert!(record.chunk_key(&body(1).hash, 0).ends_with(b"\x01\0\0\0\0encoding"));
     }
 }

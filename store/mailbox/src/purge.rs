@@ -24,19 +24,12 @@ pub(crate) fn purge_some(tx: &mut ShardTransaction<'_>, messages: u32) -> Result
     while left > 0 && tx.shard.mailboxes_to_purge > 0 {
         let prefix = [key::PURGE_QUEUE];
         let mut first = None;
-        scan_prefix(
-            tx.view.as_read_view(),
-            KeySpace::Index,
-            &prefix,
-            |key, _| {
-                first = Some(key::parse_purge_queue(key)?);
-                Ok(ControlFlow::Break(()))
-            },
-        )?;
+        scan_prefix(tx.view.as_read_view(), KeySpace::Index, &prefix, |key, _| {
+            first = Some(key::parse_purge_queue(key)?);
+            Ok(ControlFlow::Break(()))
+        })?;
         let Some((id, mailbox)) = first else {
-            return Err(KvError::Damaged(
-                "the purge queue is shorter than its counter".to_owned(),
-            ));
+            return Err(KvError::Damaged("the purge queue is shorter than its counter".to_owned()));
         };
         let mut account = tx.account_or_new(id)?;
         left -= purge_from_mailbox(&mut account, mailbox, left, &mut cursor)?.min(left);
@@ -105,11 +98,7 @@ fn purge_messages(
     gone: &UidBitmap,
 ) -> Result<u32, KvError> {
     let mut entries = Vec::new();
-    let source = MailboxReader {
-        view: account.view.as_read_view(),
-        account: account.id,
-        mailbox,
-    };
+    let source = MailboxReader { view: account.view.as_read_view(), account: account.id, mailbox };
     let _ = source.entries(block, gone, |uid, stored, entry| {
         entries.push((uid, stored.to_vec(), entry));
         ControlFlow::Continue(())
@@ -119,10 +108,7 @@ fn purge_messages(
     let first = entries.first().map_or(0, |(uid, ..)| *uid);
     let mut removed = Vec::with_capacity(entries.len());
     for (uid, stored, entry) in entries {
-        by_modseq
-            .entry(entry.modseq)
-            .or_insert(UidBitmap::EMPTY)
-            .insert(uid);
+        by_modseq.entry(entry.modseq).or_insert(UidBitmap::EMPTY).insert(uid);
         account.delete(key::index(account.id, mailbox, uid), &stored);
         if account.record.adoption.uidls_modseq != ModSeq::ZERO {
             let key = key::uidl(account.id, mailbox, uid);
@@ -150,18 +136,12 @@ fn purge_deleted_mailbox(
     let entries = first_key_values(account.view.as_read_view(), &start, &end, messages)?;
     if !entries.is_empty() {
         let count = entries.len() as u32;
-        let first = entries
-            .first()
-            .map_or(Ok(0), |(key, _)| key::last_u32(key))?;
+        let first = entries.first().map_or(Ok(0), |(key, _)| key::last_u32(key))?;
         let mut removed = Vec::with_capacity(entries.len());
         for (key, stored) in entries {
             let (uid, message) = (key::last_u32(&key)?, IndexRecord::decode(&stored)?.message);
             account.delete(key, &stored);
-            removed.push(message::release_reference(
-                account,
-                message,
-                (mailbox, uid),
-            )?);
+            removed.push(message::release_reference(account, message, (mailbox, uid))?);
         }
         let modseq = emails::modseq_of_deletion(marker_value)?;
         emails::note_removed(account, modseq, (mailbox, first), removed)?;
@@ -217,8 +197,6 @@ fn delete_expiry(
     };
     let expiring = ExpiringEntry::Delivery(account.id, mailbox, crate::DeduplicationKey(*delivery));
     let expires_ms = DeduplicationRecord::decode(stored)?.expires_ms;
-    account
-        .view
-        .delete(KeySpace::Index, key::expiry(expires_ms, &expiring));
+    account.view.delete(KeySpace::Index, key::expiry(expires_ms, &expiring));
     Ok(())
 }

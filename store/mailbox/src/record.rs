@@ -103,13 +103,7 @@ enum StoredAccount<T, I> {
     V2(T, Skips),
     V3(T, Skips, AccountMoveRecord),
     V4(T, Skips, Option<AccountMoveRecord>, I),
-    V5(
-        T,
-        Skips,
-        Option<AccountMoveRecord>,
-        Option<I>,
-        AccountAdoption,
-    ),
+    V5(T, Skips, Option<AccountMoveRecord>, Option<I>, AccountAdoption),
 }
 
 impl AccountRecord {
@@ -128,30 +122,19 @@ impl AccountRecord {
     }
 
     pub(crate) fn decode(bytes: &[u8]) -> Result<AccountRecord, RecordError> {
-        Ok(
-            match decode::<StoredAccount<AccountRecord, EmailIndex>>(bytes)? {
-                StoredAccount::V1(record) => record,
-                StoredAccount::V2(record, skips) => AccountRecord { skips, ..record },
-                StoredAccount::V3(record, skips, last_move) => AccountRecord {
-                    skips,
-                    last_move: Some(last_move),
-                    ..record
-                },
-                StoredAccount::V4(record, skips, last_move, emails) => AccountRecord {
-                    skips,
-                    last_move,
-                    emails: Some(emails),
-                    ..record
-                },
-                StoredAccount::V5(record, skips, last_move, emails, adoption) => AccountRecord {
-                    skips,
-                    last_move,
-                    emails,
-                    adoption,
-                    ..record
-                },
-            },
-        )
+        Ok(match decode::<StoredAccount<AccountRecord, EmailIndex>>(bytes)? {
+            StoredAccount::V1(record) => record,
+            StoredAccount::V2(record, skips) => AccountRecord { skips, ..record },
+            StoredAccount::V3(record, skips, last_move) => {
+                AccountRecord { skips, last_move: Some(last_move), ..record }
+            }
+            StoredAccount::V4(record, skips, last_move, emails) => {
+                AccountRecord { skips, last_move, emails: Some(emails), ..record }
+            }
+            StoredAccount::V5(record, skips, last_move, emails, adoption) => {
+                AccountRecord { skips, last_move, emails, adoption, ..record }
+            }
+        })
     }
 
     /// True if the account exists on this shard.
@@ -162,8 +145,7 @@ impl AccountRecord {
     /// True if the account is on another shard or being moved, so that it is neither read nor
     /// changed on this shard.
     pub(crate) fn is_moved_or_moving(&self) -> bool {
-        self.last_move
-            .is_some_and(|last_move| !last_move.is_served())
+        self.last_move.is_some_and(|last_move| !last_move.is_served())
     }
 }
 
@@ -363,11 +345,7 @@ impl MailboxRecord {
 
     pub(crate) fn decode(bytes: &[u8]) -> Result<MailboxRecord, RecordError> {
         let (record, skips, adoption) = decode::<WithSkips<MailboxRecord>>(bytes)?.into_parts();
-        Ok(MailboxRecord {
-            skips,
-            adoption,
-            ..record
-        })
+        Ok(MailboxRecord { skips, adoption, ..record })
     }
 
     /// Next UID that the mailbox may assign to a new message, as opposed to an imported one. During
@@ -494,10 +472,9 @@ impl BodyRecord {
     pub(crate) fn decode(bytes: &[u8]) -> Result<BodyRecord, RecordError> {
         Ok(match decode::<StoredBodyRecord<BodyRecord>>(bytes)? {
             StoredBodyRecord::V1(record) => record,
-            StoredBodyRecord::V2(record, encoding) => BodyRecord {
-                encoding: Some(encoding),
-                ..record
-            },
+            StoredBodyRecord::V2(record, encoding) => {
+                BodyRecord { encoding: Some(encoding), ..record }
+            }
         })
     }
 

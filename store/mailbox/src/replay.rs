@@ -50,8 +50,7 @@ pub fn begin_partial_replay(view: &mut StateView<'_>) -> Result<(), KvError> {
 /// True for keys that only schedule cleanup. A partial replay must not see such keys from the
 /// snapshot.
 pub fn is_cleanup_key(key: &[u8]) -> bool {
-    key.first()
-        .is_some_and(|tag| (EXPIRY..=PURGE_QUEUE).contains(tag))
+    key.first().is_some_and(|tag| (EXPIRY..=PURGE_QUEUE).contains(tag))
 }
 
 /// Selects the commands that an account's state depends on. This takes two passes over the log,
@@ -99,10 +98,7 @@ impl AccountReplay {
         match command {
             ShardCommand::Account(command) => match &command.operation {
                 AccountOperation::Append(batch)
-                | AccountOperation::Replace {
-                    by: ReplacementMessage::Carried(batch),
-                    ..
-                }
+                | AccountOperation::Replace { by: ReplacementMessage::Carried(batch), .. }
                 | AccountOperation::RestoreMessages {
                     messages: ReplacementMessage::Carried(batch),
                     ..
@@ -110,8 +106,7 @@ impl AccountReplay {
                 | AccountOperation::Adopt(AdoptionOperation {
                     change:
                         AdoptionChange::AddMessages {
-                            messages: ReplacementMessage::Carried(batch),
-                            ..
+                            messages: ReplacementMessage::Carried(batch), ..
                         },
                     ..
                 }) => {
@@ -146,12 +141,10 @@ impl AccountReplay {
                 _ => {}
             },
             ShardCommand::Deliver(command)
-            | ShardCommand::DeliverTransmission {
-                delivery: command, ..
-            } => note_body(&command.body),
-            ShardCommand::DeliverWithSieve {
-                delivery, actions, ..
-            } => {
+            | ShardCommand::DeliverTransmission { delivery: command, .. } => {
+                note_body(&command.body)
+            }
+            ShardCommand::DeliverWithSieve { delivery, actions, .. } => {
                 let edited = actions.iter().flatten().flat_map(|of| &of.bodies);
                 edited.chain([&delivery.body]).for_each(&mut note_body);
             }
@@ -207,12 +200,8 @@ impl AccountReplay {
         match command {
             ShardCommand::Account(command) => command.account == self.account,
             ShardCommand::Deliver(command)
-            | ShardCommand::DeliverTransmission {
-                delivery: command, ..
-            }
-            | ShardCommand::DeliverWithSieve {
-                delivery: command, ..
-            } => {
+            | ShardCommand::DeliverTransmission { delivery: command, .. }
+            | ShardCommand::DeliverWithSieve { delivery: command, .. } => {
                 let mut recipients = command.recipients.iter();
                 recipients.any(|recipient| recipient.account == self.account)
             }
@@ -293,12 +282,7 @@ mod tests {
             operation: create,
         }));
         world.append(5);
-        world
-            .change(AccountOperation::Remove {
-                mailbox: INBOX,
-                uids: set("1"),
-            })
-            .unwrap();
+        world.change(AccountOperation::Remove { mailbox: INBOX, uids: set("1") }).unwrap();
         let snapshot = world.store.snapshot();
 
         // Both get the same message, one more of his own, and the other one removes his.
@@ -317,10 +301,7 @@ mod tests {
             let command = AccountCommand {
                 account,
                 op: world.op(),
-                operation: AccountOperation::Remove {
-                    mailbox: INBOX,
-                    uids: set(uids),
-                },
+                operation: AccountOperation::Remove { mailbox: INBOX, uids: set(uids) },
             };
             apply(&mut world, ShardCommand::Account(command));
         }
@@ -416,19 +397,13 @@ mod tests {
             }),
         };
         target.apply(&ShardCommand::Account(create));
-        let token = MoveFencingToken {
-            move_id: 1,
-            takeover: 0,
-        };
+        let token = MoveFencingToken { move_id: 1, takeover: 0 };
         target.moving(token, AccountMoveStep::Begin).unwrap();
         let snapshot = target.store.snapshot();
 
         let delivery = source.delivery(7);
         source.apply(&ShardCommand::Deliver(delivery));
-        let start = AccountMoveStep::StartCopyRound {
-            round: 1,
-            noted_from: 1,
-        };
+        let start = AccountMoveStep::StartCopyRound { round: 1, noted_from: 1 };
         source.moving(token, start).unwrap();
         let fenced = source.moving(token, AccountMoveStep::Fence);
         let Ok(AccountMoveReply::Fenced { record }) = fenced else {
@@ -475,18 +450,13 @@ mod tests {
         log: &[(i64, ShardCommand)],
     ) -> usize {
         let mut replay = AccountReplay::new(ACCOUNT);
-        let concerning = log
-            .iter()
-            .filter(|(_, command)| replay.note(command))
-            .count();
+        let concerning = log.iter().filter(|(_, command)| replay.note(command)).count();
         let base = WithoutCleanup(snapshot);
         let mut view = WriteOverlay::new(&base as &dyn ReadView);
         begin_partial_replay(&mut view).unwrap();
         for (time_ms, command) in log {
             if let Some(selected) = replay.select(command, &command.encode()) {
-                ShardStateMachine
-                    .apply(&mut view, *time_ms, &selected)
-                    .unwrap();
+                ShardStateMachine.apply(&mut view, *time_ms, &selected).unwrap();
             }
         }
         let entries = |view: &dyn ReadView| {

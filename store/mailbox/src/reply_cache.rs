@@ -59,12 +59,7 @@ fn look_up_in(
     op: &OperationId,
 ) -> Result<OperationLookup, KvError> {
     let queued_ms = now.saturating_add(millis(REPLY_RETENTION));
-    let mut record = ReplyCacheRecord {
-        lowest: 0,
-        last_used_ms: now,
-        queued_ms,
-        kept: Vec::new(),
-    };
+    let mut record = ReplyCacheRecord { lowest: 0, last_used_ms: now, queued_ms, kept: Vec::new() };
     if let Some(bytes) = &stored {
         let known = ReplyCacheRecord::decode(bytes)?;
         if known.last_used_ms.saturating_add(millis(REPLY_RETENTION)) > now {
@@ -86,11 +81,7 @@ fn look_up_in(
         let text = format!("{UNANSWERED_OPERATIONS_MAX} unanswered operations in a lane");
         return Ok(OperationLookup::Refused(CommandRefusal::Limit(text)));
     }
-    Ok(OperationLookup::New(ReplyCache {
-        key,
-        stored,
-        record,
-    }))
+    Ok(OperationLookup::New(ReplyCache { key, stored, record }))
 }
 
 impl ReplyCache {
@@ -154,12 +145,7 @@ mod tests {
     use crate::{CommandRefusal, MailboxRef, limits::UNANSWERED_OPERATIONS_MAX, testing::*};
 
     fn op(n: u64, lowest_unanswered: u64) -> OperationId {
-        OperationId {
-            client: StoreClientId(2),
-            sequence: 5,
-            number: n,
-            lowest_unanswered,
-        }
+        OperationId { client: StoreClientId(2), sequence: 5, number: n, lowest_unanswered }
     }
 
     #[test]
@@ -175,10 +161,7 @@ mod tests {
         // Once the client has said that it has seen the first two replies, these operations are
         // refused, not executed.
         world.change_as(op(3, 3), append.clone()).unwrap();
-        assert_eq!(
-            world.change_as(op(1, 1), append),
-            Err(CommandRefusal::StaleOperation)
-        );
+        assert_eq!(world.change_as(op(1, 1), append), Err(CommandRefusal::StaleOperation));
         assert_eq!(world.uids(INBOX), "1:3");
     }
 
@@ -186,15 +169,9 @@ mod tests {
     fn refusals_are_kept_too() {
         let mut world = World::new();
         let lost = append(MailboxRef::Name(name("later")), 1);
-        assert_eq!(
-            world.change_as(op(1, 1), lost.clone()),
-            Err(CommandRefusal::NoSuchMailbox)
-        );
+        assert_eq!(world.change_as(op(1, 1), lost.clone()), Err(CommandRefusal::NoSuchMailbox));
         world.create("later").unwrap();
-        assert_eq!(
-            world.change_as(op(1, 1), lost),
-            Err(CommandRefusal::NoSuchMailbox)
-        );
+        assert_eq!(world.change_as(op(1, 1), lost), Err(CommandRefusal::NoSuchMailbox));
     }
 
     #[test]

@@ -101,11 +101,7 @@ pub(crate) fn write_text(
 
 /// Deletes all Sieve data of an account that is being removed.
 pub(crate) fn delete_all(account: &mut AccountEdit<'_>) -> Result<(), KvError> {
-    for table in [
-        account_table::SIEVE_STATE,
-        account_table::SIEVE,
-        account_table::SIEVE_SCRIPT,
-    ] {
+    for table in [account_table::SIEVE_STATE, account_table::SIEVE, account_table::SIEVE_SCRIPT] {
         let prefix = key::account_table_prefix(account.id, table);
         for (key, old) in all_key_values(account.view.as_read_view(), KeySpace::Index, &prefix)? {
             account.delete(key, &old);
@@ -131,11 +127,7 @@ mod tests {
             forwarding: Forwarding {
                 targets: vec![target.clone()],
                 keep_copy: true,
-                bindings: vec![TargetBinding {
-                    target,
-                    account: AccountId(7),
-                    subaddress: None,
-                }],
+                bindings: vec![TargetBinding { target, account: AccountId(7), subaddress: None }],
             },
             ..AccountSieve::default()
         };
@@ -191,9 +183,6 @@ mod tests {
                 scripts_max: 100,
             },
         });
-        assert_eq!(
-            mailrook_kv::encode(&put),
-            b"\x18\x01\x05\0\x01a\0\x01k\x01\x64"
-        );
+        assert_eq!(mailrook_kv::encode(&put), b"\x18\x01\x05\0\x01a\0\x01k\x01\x64");
     }
 }

@@ -33,9 +33,7 @@ impl StateMachine for ShardStateMachine {
             return WorkEstimate::default();
         }
         let estimate = |command| crate::work_estimate::estimate(view, &command);
-        ShardCommand::decode(command)
-            .map(estimate)
-            .unwrap_or_default()
+        ShardCommand::decode(command).map(estimate).unwrap_or_default()
     }
 
     fn body_key_decoder(&self) -> Option<BodyKeyDecoder> {
@@ -43,9 +41,6 @@ impl StateMachine for ShardStateMachine {
     }
 
     fn rewinds_time(&self, command: &[u8]) -> bool {
-        matches!(
-            ShardCommand::decode(command),
-            Ok(ShardCommand::RewindTime { .. })
-        )
+        matches!(ShardCommand::decode(command), Ok(ShardCommand::RewindTime { .. }))
     }
 }

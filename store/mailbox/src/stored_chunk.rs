@@ -22,20 +22,13 @@ const SPLIT_BY_DIGEST: u8 = 5;
 
 /// Keys in [`KeySpace::Body`] of the parts that a chunk needs, given the chunk's stored value.
 pub fn chunk_part_keys(stored: &[u8]) -> Vec<Vec<u8>> {
-    let split = stored
-        .strip_suffix(&[SPLIT_BY_DIGEST])
-        .and_then(SplitChunk::decode);
-    split.map_or_else(Vec::new, |split| {
-        split.parts.into_iter().map(key::part).collect()
-    })
+    let split = stored.strip_suffix(&[SPLIT_BY_DIGEST]).and_then(SplitChunk::decode);
+    split.map_or_else(Vec::new, |split| split.parts.into_iter().map(key::part).collect())
 }
 
 /// Chunk that a move sends in place of an unreadable one. It is stored as [`LOST_BODY`].
 pub(crate) fn lost_chunk() -> BodyChunk {
-    BodyChunk {
-        codec: BodyChunkCodec::Lz4,
-        bytes: LOST_BODY[..LOST_BODY.len() - 1].to_vec(),
-    }
+    BodyChunk { codec: BodyChunkCodec::Lz4, bytes: LOST_BODY[..LOST_BODY.len() - 1].to_vec() }
 }
 
 /// Stores a chunk under a key that is not in use.

@@ -46,10 +46,8 @@ pub fn counters(
     };
     let record = AccountRecord::decode(&stored)?;
     let is_served = record.status == AccountStatus::Live && !record.is_moved_or_moving();
-    Ok(is_served.then_some(MessageCounters {
-        next_id: record.next_message,
-        copies: record.messages,
-    }))
+    Ok(is_served
+        .then_some(MessageCounters { next_id: record.next_message, copies: record.messages }))
 }
 
 /// Visits the ID and the body hash of each message from `first` on, ascending.
@@ -62,9 +60,7 @@ pub fn visit(
     let start = key::message(account, first);
     let end = prefix_end(&key::account_table_prefix(account, account_table::MESSAGE));
     scan(view, KeySpace::Index, &start, &end, |key, value| {
-        let id = key
-            .last_chunk::<8>()
-            .ok_or(Damage("a message key is truncated"))?;
+        let id = key.last_chunk::<8>().ok_or(Damage("a message key is truncated"))?;
         each(u64::from_be_bytes(*id), &MessageRecord::decode(value)?.hash);
         Ok(ControlFlow::Continue(()))
     })

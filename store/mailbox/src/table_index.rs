@@ -55,11 +55,7 @@ pub(crate) fn is_maintained(view: &dyn ReadView, table: SharedTableId) -> Result
 }
 
 pub(crate) fn insert(view: &mut dyn WriteView, table: SharedTableId, key: &[u8]) {
-    view.put(
-        KeySpace::Index,
-        key::table_index(table, key),
-        PRESENT.to_vec(),
-    );
+    view.put(KeySpace::Index, key::table_index(table, key), PRESENT.to_vec());
 }
 
 /// Deletes a table entry, and its key in the index if it has one.
@@ -81,26 +77,20 @@ pub(crate) fn backfill(view: &mut dyn WriteView) -> Result<(), KvError> {
     let (range, direction) = ((&start[..], &end[..]), ScanDirection::Forward);
     let (mut budget, mut found, mut next) = (SlotStepBudget::new(), Vec::new(), None);
     let entries = view.as_read_view();
-    skip_scan(
-        entries,
-        KeySpace::Index,
-        range,
-        direction,
-        |stored, value| {
-            if !budget.take(stored.len() + value.len()) {
-                next = Some(stored.to_vec());
-                return Ok(ScanStep::Stop);
-            }
-            let (slot, table, key) =
-                parse_table_entry(stored).ok_or(Damage("a cluster-wide table key is truncated"))?;
-            if !table.is_indexed() {
-                let skipped = key::table_entry(slot, table, &[]);
-                return Ok(ScanStep::Seek(prefix_end(&skipped)));
-            }
-            found.push((table, key.to_vec()));
-            Ok(ScanStep::Next)
-        },
-    )?;
+    skip_scan(entries, KeySpace::Index, range, direction, |stored, value| {
+        if !budget.take(stored.len() + value.len()) {
+            next = Some(stored.to_vec());
+            return Ok(ScanStep::Stop);
+        }
+        let (slot, table, key) =
+            parse_table_entry(stored).ok_or(Damage("a cluster-wide table key is truncated"))?;
+        if !table.is_indexed() {
+            let skipped = key::table_entry(slot, table, &[]);
+            return Ok(ScanStep::Seek(prefix_end(&skipped)));
+        }
+        found.push((table, key.to_vec()));
+        Ok(ScanStep::Next)
+    })?;
     for (table, key) in found {
         insert(view, table, &key);
     }
@@ -123,24 +113,18 @@ pub(crate) fn scan(
         return Ok(());
     }
     let prefix = key::table_index(table, &[]);
-    scan_in(
-        view,
-        KeySpace::Index,
-        (start, end),
-        direction,
-        |stored, _| {
-            let key = stored.strip_prefix(prefix.as_slice());
-            let key = key.ok_or(Damage("a table index key is truncated"))?;
-            let slot = slot_of_table_key(table, key);
-            // A key without an entry is harmless here; the invariant check reports it.
-            let entry = view.get(KeySpace::Index, &key::table_entry(slot, table, key))?;
-            let record = entry.map(|bytes| SharedTableRecord::decode(&bytes));
-            Ok(match record.transpose()? {
-                Some(record) if !record.has_expired(now) => visit(slot, key, record.value),
-                _ => ControlFlow::Continue(()),
-            })
-        },
-    )
+    scan_in(view, KeySpace::Index, (start, end), direction, |stored, _| {
+        let key = stored.strip_prefix(prefix.as_slice());
+        let key = key.ok_or(Damage("a table index key is truncated"))?;
+        let slot = slot_of_table_key(table, key);
+        // A key without an entry is harmless here; the invariant check reports it.
+        let entry = view.get(KeySpace::Index, &key::table_entry(slot, table, key))?;
+        let record = entry.map(|bytes| SharedTableRecord::decode(&bytes));
+        Ok(match record.transpose()? {
+            Some(record) if !record.has_expired(now) => visit(slot, key, record.value),
+            _ => ControlFlow::Continue(()),
+        })
+    })
 }
 
 #[cfg(test)]

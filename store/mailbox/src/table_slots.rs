@@ -42,9 +42,7 @@ pub(crate) fn is_here(view: &dyn ReadView, slot: u16) -> Result<bool, KvError> {
 
 /// True if any slot was ever moved to or from this shard.
 pub(crate) fn any_moved(view: &dyn ReadView) -> Result<bool, KvError> {
-    Ok(view
-        .get(KeySpace::Index, &key::slot_records_guard())?
-        .is_some())
+    Ok(view.get(KeySpace::Index, &key::slot_records_guard())?.is_some())
 }
 
 /// Returns the slots that have moved away or are being moved.
@@ -93,10 +91,7 @@ pub(crate) struct SlotStepBudget {
 
 impl SlotStepBudget {
     pub(crate) fn new() -> SlotStepBudget {
-        SlotStepBudget {
-            entries: SLOT_ENTRIES_MAX,
-            bytes: SLOT_BYTES_MAX,
-        }
+        SlotStepBudget { entries: SLOT_ENTRIES_MAX, bytes: SLOT_BYTES_MAX }
     }
 
     /// Reserves room for an entry. The first one always fits, so that every step makes progress.

@@ -32,11 +32,7 @@ pub(crate) struct CountingView<'a> {
 
 impl<'a> CountingView<'a> {
     pub(crate) fn new(view: &'a dyn ReadView) -> CountingView<'a> {
-        CountingView {
-            view,
-            records: Cell::new(0),
-            scans: Cell::new(0),
-        }
+        CountingView { view, records: Cell::new(0), scans: Cell::new(0) }
     }
 
     fn count(&self) {
@@ -59,11 +55,10 @@ impl ReadView for CountingView<'_> {
         visit: &mut dyn FnMut(&[u8], &[u8]) -> ControlFlow<()>,
     ) -> Result<(), KvError> {
         self.scans.set(self.scans.get() + 1);
-        self.view
-            .scan(space, start, end, direction, &mut |key, value| {
-                self.count();
-                visit(key, value)
-            })
+        self.view.scan(space, start, end, direction, &mut |key, value| {
+            self.count();
+            visit(key, value)
+        })
     }
 
     fn skip_scan(
@@ -75,11 +70,10 @@ impl ReadView for CountingView<'_> {
         visit: SkipVisitor<'_>,
     ) -> Result<(), KvError> {
         self.scans.set(self.scans.get() + 1);
-        self.view
-            .skip_scan(space, start, end, direction, &mut |key, value| {
-                self.count();
-                visit(key, value)
-            })
+        self.view.skip_scan(space, start, end, direction, &mut |key, value| {
+            self.count();
+            visit(key, value)
+        })
     }
 }
 
@@ -131,22 +125,15 @@ pub(crate) struct World {
 impl World {
     /// Creates an empty shard.
     pub(crate) fn empty() -> World {
-        World {
-            store: MemoryStore::new(),
-            now: 1_700_000_000_000,
-            client: StoreClientId(2),
-            n: 0,
-        }
+        World { store: MemoryStore::new(), now: 1_700_000_000_000, client: StoreClientId(2), n: 0 }
     }
 
     /// Creates a shard with one account that has only INBOX.
     pub(crate) fn new() -> World {
         let mut world = World::empty();
         world.client = StoreClientId(1);
-        let create = AccountAdminOperation::Create {
-            mailboxes: Vec::new(),
-            quota: QuotaLimit::default(),
-        };
+        let create =
+            AccountAdminOperation::Create { mailboxes: Vec::new(), quota: QuotaLimit::default() };
         world.change(AccountOperation::Account(create)).unwrap();
         world
     }
@@ -155,9 +142,7 @@ impl World {
         self.now += 1;
         let snapshot = self.store.snapshot();
         let mut view = WriteOverlay::new(&snapshot as &dyn ReadView);
-        let applied = ShardStateMachine
-            .apply(&mut view, self.now, &command.encode())
-            .unwrap();
+        let applied = ShardStateMachine.apply(&mut view, self.now, &command.encode()).unwrap();
         self.store.write(view.into_batch()).unwrap();
         assert_eq!(
             check_invariants(&self.store.snapshot()).unwrap(),
@@ -171,10 +156,8 @@ impl World {
     pub(crate) fn append_chunk(&mut self, number: u8, chunk: BodyChunk) {
         let mut operation = append(MailboxRef::Id(INBOX), 1);
         if let AccountOperation::Append(batch) = &mut operation {
-            batch.messages[0].body = NewMessageBody {
-                source: BodySource::Inline(vec![chunk]),
-                ..body(number)
-            };
+            batch.messages[0].body =
+                NewMessageBody { source: BodySource::Inline(vec![chunk]), ..body(number) };
         }
         self.change(operation).unwrap();
     }
@@ -187,11 +170,7 @@ impl World {
         step: SlotMoveStep,
     ) -> Result<SlotMoveReply, CommandRefusal> {
         let slots = slots.to_vec();
-        match self.apply(&ShardCommand::MoveSlots(SlotMoveCommand {
-            move_id,
-            slots,
-            step,
-        })) {
+        match self.apply(&ShardCommand::MoveSlots(SlotMoveCommand { move_id, slots, step })) {
             ShardReply::Slots(reply) => reply,
             other => panic!("not a slot's reply: {other:?}"),
         }
@@ -247,12 +226,7 @@ impl World {
 
     pub(crate) fn op(&mut self) -> OperationId {
         self.n += 1;
-        OperationId {
-            client: self.client,
-            sequence: 1,
-            number: self.n,
-            lowest_unanswered: self.n,
-        }
+        OperationId { client: self.client, sequence: 1, number: self.n, lowest_unanswered: self.n }
     }
 
     pub(crate) fn change(
@@ -279,11 +253,7 @@ impl World {
     }
 
     pub(crate) fn create(&mut self, text: &str) -> Result<MailboxId, CommandRefusal> {
-        let new = NewMailbox {
-            name: name(text),
-            special_use: None,
-            subscribed: false,
-        };
+        let new = NewMailbox { name: name(text), special_use: None, subscribed: false };
         match self.change(AccountOperation::CreateMailbox(new))? {
             AccountOperationReply::Created(id) => Ok(id),
             other => panic!("not a CREATE's reply: {other:?}"),
@@ -314,20 +284,14 @@ impl World {
 
     pub(crate) fn status(&self, mailbox: MailboxId) -> MailboxStatus {
         let mailbox = MailboxRef::Id(mailbox);
-        match self.ask(&ShardQuery::Status {
-            account: ACCOUNT,
-            mailbox,
-        }) {
+        match self.ask(&ShardQuery::Status { account: ACCOUNT, mailbox }) {
             ShardAnswer::Status(status) => status,
             other => panic!("not a status: {other:?}"),
         }
     }
 
     pub(crate) fn uids(&self, mailbox: MailboxId) -> String {
-        match self.ask(&ShardQuery::Uids {
-            account: ACCOUNT,
-            mailbox,
-        }) {
+        match self.ask(&ShardQuery::Uids { account: ACCOUNT, mailbox }) {
             ShardAnswer::Uids(uids) => uids.to_string(),
             other => panic!("not UIDs: {other:?}"),
         }
@@ -335,12 +299,7 @@ impl World {
 
     pub(crate) fn index(&self, mailbox: MailboxId) -> Vec<MessageIndexEntry> {
         let uids = UidSet::from_range(Uid::MIN..=Uid::MAX);
-        match self.ask(&ShardQuery::Index {
-            account: ACCOUNT,
-            mailbox,
-            uids,
-            limit: 1000,
-        }) {
+        match self.ask(&ShardQuery::Index { account: ACCOUNT, mailbox, uids, limit: 1000 }) {
             ShardAnswer::Index(entries) => entries,
             other => panic!("not an index: {other:?}"),
         }
@@ -363,11 +322,9 @@ impl World {
 
     pub(crate) fn names(&self) -> Vec<String> {
         match self.ask(&ShardQuery::Mailboxes { account: ACCOUNT }) {
-            ShardAnswer::Mailboxes(list) => list
-                .mailboxes
-                .iter()
-                .map(|info| info.name.to_string())
-                .collect(),
+            ShardAnswer::Mailboxes(list) => {
+                list.mailboxes.iter().map(|info| info.name.to_string()).collect()
+            }
             other => panic!("not a list: {other:?}"),
         }
     }
@@ -408,10 +365,7 @@ pub(crate) fn set(text: &str) -> UidSet {
 
 /// Session of a client process.
 pub(crate) fn holder(client: u64, session: u64) -> MaildropLockHolder {
-    MaildropLockHolder {
-        client: StoreClientId(client),
-        session,
-    }
+    MaildropLockHolder { client: StoreClientId(client), session }
 }
 
 pub(crate) fn split_chunk(parts: &[&str]) -> BodyChunk {
@@ -420,10 +374,7 @@ pub(crate) fn split_chunk(parts: &[&str]) -> BodyChunk {
         layout: b"text",
         parts: parts.iter().map(|part| part.as_bytes()).collect(),
     };
-    BodyChunk {
-        codec: BodyChunkCodec::Split,
-        bytes: split.encode(),
-    }
+    BodyChunk { codec: BodyChunkCodec::Split, bytes: split.encode() }
 }
 
 pub(crate) fn body(number: u8) -> NewMessageBody {
@@ -447,8 +398,5 @@ pub(crate) fn append(mailbox: MailboxRef, count: u32) -> AccountOperation {
         internal_date: Timestamp(5),
         flags: Flags::default(),
     };
-    AccountOperation::Append(AppendBatch {
-        mailbox,
-        messages: (0..count).map(message).collect(),
-    })
+    AccountOperation::Append(AppendBatch { mailbox, messages: (0..count).map(message).collect() })
 }

@@ -118,10 +118,7 @@ pub(crate) fn members(
 fn thread_record(thread: u64, stored: Option<&[u8]>) -> Result<ThreadRecord, KvError> {
     Ok(match stored {
         Some(stored) => ThreadRecord::decode(stored)?,
-        None => ThreadRecord {
-            messages: vec![thread],
-            thread_keys: Vec::new(),
-        },
+        None => ThreadRecord { messages: vec![thread], thread_keys: Vec::new() },
     })
 }
 

@@ -145,8 +145,7 @@ impl<'a> ShardTransaction<'a> {
     /// Writes the shard record. Returns the changed accounts, each once.
     pub(crate) fn commit(mut self) -> Vec<(u64, u64)> {
         if self.shard != self.shard_before {
-            self.view
-                .put(KeySpace::Index, key::shard(), self.shard.encode());
+            self.view.put(KeySpace::Index, key::shard(), self.shard.encode());
         }
         // Descending, so that the highest MODSEQ of each account comes first and is kept.
         self.touched.sort_unstable_by(|a, b| b.cmp(a));
@@ -207,11 +206,7 @@ impl AccountEdit<'_> {
 
     /// Records that a key has changed while the account is being copied to another shard.
     fn note_change_for_move(&mut self, key: &[u8]) {
-        if let Some(round) = self
-            .record
-            .last_move
-            .and_then(AccountMoveRecord::copy_round)
-        {
+        if let Some(round) = self.record.last_move.and_then(AccountMoveRecord::copy_round) {
             let note = key::move_change(self.id, round, key);
             self.view.put(KeySpace::Index, note, PRESENT.to_vec());
         }
@@ -292,16 +287,14 @@ impl AccountEdit<'_> {
 
     /// Removes a mailbox from the purge queue.
     pub(crate) fn finish_purge(&mut self, mailbox: MailboxId) {
-        self.view
-            .delete(KeySpace::Index, key::purge_queue(self.id, mailbox));
+        self.view.delete(KeySpace::Index, key::purge_queue(self.id, mailbox));
         self.shard.mailboxes_to_purge = self.shard.mailboxes_to_purge.saturating_sub(1);
     }
 
     /// Writes the account record and notifies watchers. No change takes effect without this.
     pub(crate) fn commit(self) {
         if self.record != self.before {
-            self.view
-                .put(KeySpace::Index, key::account(self.id), self.record.encode());
+            self.view.put(KeySpace::Index, key::account(self.id), self.record.encode());
         }
         if let Some(modseq) = self.new_modseq {
             self.touched.push((self.id.0, modseq.0));

@@ -73,10 +73,7 @@ impl TransmissionTime {
             (Some(known), _) if known.is_confirmed => Some(known),
             (known, TransmissionTime::Unknown) => known,
             (_, TransmissionTime::OnRequest | TransmissionTime::At(_)) => {
-                Some(AcceptedTransmission {
-                    accepted_ms: now,
-                    is_confirmed: false,
-                })
+                Some(AcceptedTransmission { accepted_ms: now, is_confirmed: false })
             }
         }
     }

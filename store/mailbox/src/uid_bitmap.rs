@@ -108,9 +108,7 @@ impl UidBitmap {
     /// Splits off the `n` smallest positions.
     pub(crate) fn split_first(&self, n: u32) -> (UidBitmap, UidBitmap) {
         let mut first = UidBitmap::EMPTY;
-        self.uids(0)
-            .take(n as usize)
-            .for_each(|position| first.insert(position));
+        self.uids(0).take(n as usize).for_each(|position| first.insert(position));
         (first, self.minus(&first))
     }
 
@@ -164,14 +162,11 @@ impl UidBitmap {
             }
             Some(_) if self.count() <= LISTED_MAX => {
                 bytes.extend_from_slice(&[2, self.count() as u8]);
-                self.uids(0)
-                    .for_each(|at| bytes.extend_from_slice(&(at as u16).to_le_bytes()));
+                self.uids(0).for_each(|at| bytes.extend_from_slice(&(at as u16).to_le_bytes()));
             }
             Some(_) => {
                 bytes.push(3);
-                self.0
-                    .iter()
-                    .for_each(|word| bytes.extend_from_slice(&word.to_le_bytes()));
+                self.0.iter().for_each(|word| bytes.extend_from_slice(&word.to_le_bytes()));
             }
         }
     }
@@ -225,10 +220,7 @@ pub(crate) struct UidSetBlocks<'a> {
 
 impl<'a> UidSetBlocks<'a> {
     pub(crate) fn of(uids: &'a UidSet) -> UidSetBlocks<'a> {
-        let mut blocks = UidSetBlocks {
-            ranges: Box::new(uids.ranges()),
-            current: None,
-        };
+        let mut blocks = UidSetBlocks { ranges: Box::new(uids.ranges()), current: None };
         blocks.step();
         blocks
     }
@@ -241,10 +233,7 @@ impl<'a> UidSetBlocks<'a> {
     /// Returns the part of the set in `block`. Blocks must be requested in ascending order.
     pub(crate) fn block(&mut self, block: u32) -> UidBitmap {
         let mut bits = UidBitmap::EMPTY;
-        let (base, last) = (
-            block << BLOCK_SHIFT,
-            (block << BLOCK_SHIFT) | (BLOCK_LEN - 1),
-        );
+        let (base, last) = (block << BLOCK_SHIFT, (block << BLOCK_SHIFT) | (BLOCK_LEN - 1));
         while let Some((start, end)) = self.current {
             if start > last {
                 break;
@@ -333,9 +322,6 @@ mod tests {
         let mut blocks = UidSetBlocks::of(&all);
         assert!(!blocks.block(0).contains(0));
         let last = blocks.block(block_of(u32::MAX));
-        assert_eq!(
-            (last.count(), last.last(block_of(u32::MAX))),
-            (1024, Some(u32::MAX))
-        );
+        assert_eq!((last.count(), last.last(block_of(u32::MAX))), (1024, Some(u32::MAX)));
     }
 }

@@ -74,11 +74,7 @@ pub(crate) fn renew_uid_validity(
     };
     let next = mailbox_names::next_uid_validity(&mut account);
     // An adopted value can be above all that the account has assigned. Each rollback has its own count.
-    let above = mailbox
-        .record
-        .uid_validity
-        .get()
-        .saturating_add(account.record.skips.0.max(1));
+    let above = mailbox.record.uid_validity.get().saturating_add(account.record.skips.0.max(1));
     mailbox.record.uid_validity = UidValidity::new(next.get().max(above)).unwrap_or(next);
     // Wakes the sessions that have selected the mailbox.
     mailbox.record.highest_modseq = account.modseq();
@@ -102,16 +98,10 @@ fn last_saved_ms(
     let start = key::mailbox_entry(account, account_table::INDEX, mailbox);
     let (end, mut saved_ms) = (prefix_end(&start), None);
     let range = (start.as_slice(), end.as_slice());
-    scan_in(
-        view,
-        KeySpace::Index,
-        range,
-        ScanDirection::Backward,
-        |_, value| {
-            saved_ms = Some(IndexRecord::decode(value)?.saved_ms);
-            Ok(ControlFlow::Break(()))
-        },
-    )?;
+    scan_in(view, KeySpace::Index, range, ScanDirection::Backward, |_, value| {
+        saved_ms = Some(IndexRecord::decode(value)?.saved_ms);
+        Ok(ControlFlow::Break(()))
+    })?;
     Ok(saved_ms)
 }
 
@@ -126,10 +116,7 @@ mod tests {
         testing::{ACCOUNT, INBOX, World},
     };
 
-    const RENEW: ShardCommand = ShardCommand::RenewUidValidity {
-        account: ACCOUNT,
-        mailbox: INBOX,
-    };
+    const RENEW: ShardCommand = ShardCommand::RenewUidValidity { account: ACCOUNT, mailbox: INBOX };
 
     #[test]
     fn only_mailboxes_with_new_messages_may_have_reused_uids() {
@@ -165,14 +152,8 @@ mod tests {
         let mut world = World::new();
         world.append(1);
         let before = world.status(INBOX).uid_validity;
-        let by = MoveFencingToken {
-            move_id: 1,
-            takeover: 0,
-        };
-        let start = AccountMoveStep::StartCopyRound {
-            round: 1,
-            noted_from: 1,
-        };
+        let by = MoveFencingToken { move_id: 1, takeover: 0 };
+        let start = AccountMoveStep::StartCopyRound { round: 1, noted_from: 1 };
         world.moving(by, start).unwrap();
         world.moving(by, AccountMoveStep::Fence).unwrap();
         let found = mailboxes_with_uids_since(&world.store.snapshot(), -1).unwrap();

@@ -33,10 +33,7 @@ pub(crate) fn estimate(view: &dyn ReadView, command: &ShardCommand) -> WorkEstim
         ShardCommand::Tick
             if ShardRecord::read(view).is_ok_and(|shard| shard.mailboxes_to_purge > 0) =>
         {
-            WorkEstimate {
-                items: PURGED_MESSAGES_PER_TICK.into(),
-                ..WorkEstimate::default()
-            }
+            WorkEstimate { items: PURGED_MESSAGES_PER_TICK.into(), ..WorkEstimate::default() }
         }
         // The server sends these in bounded batches.
         _ => WorkEstimate::default(),
@@ -44,20 +41,13 @@ pub(crate) fn estimate(view: &dyn ReadView, command: &ShardCommand) -> WorkEstim
 }
 
 fn estimate_account_command(view: &dyn ReadView, command: &AccountCommand) -> WorkEstimate {
-    let estimator = Estimator {
-        view,
-        account: command.account,
-    };
+    let estimator = Estimator { view, account: command.account };
     let (kind, items) = estimator.operation(&command.operation);
     let is_retry = items > FEW_MESSAGES && estimator.has_cached_reply(&command.op);
     WorkEstimate {
         account: Some(command.account.0),
         kind,
-        items: if is_retry {
-            1
-        } else {
-            items.min(MESSAGES_PER_COMMAND_MAX)
-        },
+        items: if is_retry { 1 } else { items.min(MESSAGES_PER_COMMAND_MAX) },
     }
 }
 
@@ -70,12 +60,9 @@ impl Estimator<'_> {
     fn operation(&self, operation: &AccountOperation) -> (&'static str, u64) {
         use AccountOperation as Op;
         match operation {
-            Op::Copy {
-                mailbox,
-                uids,
-                remove_originals: true,
-                ..
-            } => ("MOVE", self.selected(*mailbox, uids)),
+            Op::Copy { mailbox, uids, remove_originals: true, .. } => {
+                ("MOVE", self.selected(*mailbox, uids))
+            }
             Op::Copy { mailbox, uids, .. } | Op::CopyWithTrashRoom { mailbox, uids, .. } => {
                 ("COPY", self.selected(*mailbox, uids))
             }
@@ -86,11 +73,7 @@ impl Estimator<'_> {
             Op::ReclaimKeywords => ("STORE", self.account().messages),
             Op::Expunge { mailbox, uids } => {
                 let deleted = self.mailbox(*mailbox).map_or(0, |record| record.deleted);
-                (
-                    "EXPUNGE",
-                    uids.as_ref()
-                        .map_or(deleted, |uids| uids.len().min(deleted)),
-                )
+                ("EXPUNGE", uids.as_ref().map_or(deleted, |uids| uids.len().min(deleted)))
             }
             Op::Remove { mailbox, uids } => ("EXPUNGE", self.selected(*mailbox, uids)),
             Op::CloseMaildrop { mailbox, uids, .. } => ("POP3 QUIT", self.selected(*mailbox, uids)),
@@ -137,9 +120,7 @@ impl Estimator<'_> {
     fn selected(&self, mailbox: MailboxId, uids: &UidSet) -> u64 {
         match uids.len() {
             few @ ..=FEW_MESSAGES => few,
-            many => self
-                .mailbox(mailbox)
-                .map_or(0, |record| record.messages.min(many)),
+            many => self.mailbox(mailbox).map_or(0, |record| record.messages.min(many)),
         }
     }
 
@@ -148,12 +129,8 @@ impl Estimator<'_> {
         if !from.is_inbox() {
             return self.account().mailboxes.into();
         }
-        let inbox = mailbox_names::find(self.view, self.account, from)
-            .ok()
-            .flatten();
-        inbox
-            .and_then(|id| self.mailbox(id))
-            .map_or(0, |record| record.messages)
+        let inbox = mailbox_names::find(self.view, self.account, from).ok().flatten();
+        inbox.and_then(|id| self.mailbox(id)).map_or(0, |record| record.messages)
     }
 
     fn has_cached_reply(&self, op: &OperationId) -> bool {
@@ -192,26 +169,18 @@ mod tests {
         let mut world = World::new();
         world.append(50);
         world.flag("1:20", SystemFlags::DELETED);
-        let expunge = AccountOperation::Expunge {
-            mailbox: INBOX,
-            uids: None,
-        };
+        let expunge = AccountOperation::Expunge { mailbox: INBOX, uids: None };
         let copy = AccountOperation::Copy {
             mailbox: INBOX,
             uids: set("1:9000"),
             to: MailboxRef::Id(INBOX),
             remove_originals: false,
         };
-        let rename = AccountOperation::RenameMailbox {
-            from: name("INBOX"),
-            to: name("old"),
-        };
+        let rename = AccountOperation::RenameMailbox { from: name("INBOX"), to: name("old") };
         // Before the first attempt, and before a retry. Only COPY leaves its messages in place.
-        for (operation, kind, items) in [
-            (expunge, "EXPUNGE", [20, 0]),
-            (copy, "COPY", [30, 1]),
-            (rename, "RENAME", [60, 0]),
-        ] {
+        for (operation, kind, items) in
+            [(expunge, "EXPUNGE", [20, 0]), (copy, "COPY", [30, 1]), (rename, "RENAME", [60, 0])]
+        {
             let command = ShardCommand::Account(AccountCommand {
                 account: ACCOUNT,
                 op: world.op(),
@@ -220,10 +189,7 @@ mod tests {
             for items in items {
                 let work =
                     ShardStateMachine.estimate_work(&world.store.snapshot(), &command.encode());
-                assert_eq!(
-                    (work.account, work.kind, work.items),
-                    (Some(ACCOUNT.0), kind, items)
-                );
+                assert_eq!((work.account, work.kind, work.items), (Some(ACCOUNT.0), kind, items));
                 world.apply(&command);
             }
         }

@@ -115,18 +115,13 @@ impl Default for MemoryCluster {
             body_bytes_read: AtomicU64::new(0),
             watches: Mutex::default(),
         });
-        let cluster = MemoryCluster(
-            state,
-            Process::new(StoreClientId(1), SearchIndex::default()),
-        );
+        let cluster = MemoryCluster(state, Process::new(StoreClientId(1), SearchIndex::default()));
         // A fresh store accepts this command.
         cluster
             .meta_command(&MetaCommand::SetShards(vec![ShardId(1)]))
             .expect("an empty directory accepts its first shard");
         let highest = MetaCommand::RaiseFeatureLevel { to: LEVEL_HIGHEST };
-        cluster
-            .meta_command(&highest)
-            .expect("an empty directory accepts any level");
+        cluster.meta_command(&highest).expect("an empty directory accepts any level");
         cluster
     }
 }
@@ -243,29 +238,20 @@ impl MemoryCluster {
         change: AccountAdminOperation,
     ) -> Result<(), StoreError> {
         let op = self.new_sequence().begin_operation();
-        let command = AccountCommand {
-            account,
-            op,
-            operation: AccountOperation::Account(change),
-        };
+        let command = AccountCommand { account, op, operation: AccountOperation::Account(change) };
         let outcome = self.write_shard(shard_command::account(command))?;
         outcome.map(drop).map_err(internal)
     }
 
     fn new_sequence(&self) -> OperationTracker {
-        OperationTracker::new(
-            self.1.client,
-            self.0.sequences.fetch_add(1, Ordering::Relaxed),
-        )
+        OperationTracker::new(self.1.client, self.0.sequences.fetch_add(1, Ordering::Relaxed))
     }
 
     fn check_reachable(&self) -> Result<(), StoreError> {
         if self.1.reachable.load(Ordering::SeqCst) {
             Ok(())
         } else {
-            Err(StoreError::Unavailable(
-                "a test has made the store unreachable".to_owned(),
-            ))
+            Err(StoreError::Unavailable("a test has made the store unreachable".to_owned()))
         }
     }
 
@@ -304,9 +290,7 @@ impl MemoryCluster {
         self.take_step()?;
         match self.0.loses_answers.load(Ordering::SeqCst) {
             false => Ok(reply),
-            true => Err(StoreError::Unavailable(
-                "a test has dropped the reply".to_owned(),
-            )),
+            true => Err(StoreError::Unavailable("a test has dropped the reply".to_owned())),
         }
     }
 
@@ -384,18 +368,12 @@ impl MemoryCluster {
             Some(replaced) => OperationFingerprint::from_replacement(account, replaced, &append),
             None => OperationFingerprint::from_append(account, &append),
         };
-        let new_message =
-            |(message, flags, internal_date): (Arc<PreparedMessage>, _, _)| NewMessage {
-                body: self.inline(&message),
-                prefix: Vec::new(),
-                internal_date,
-                flags,
-            };
+        let new_message = |(message, flags, internal_date): (Arc<PreparedMessage>, _, _)| {
+            NewMessage { body: self.inline(&message), prefix: Vec::new(), internal_date, flags }
+        };
         let messages = append.messages.into_iter().map(new_message).collect();
-        let messages = ReplacementMessage::Carried(AppendBatch {
-            mailbox: append.mailbox,
-            messages,
-        });
+        let messages =
+            ReplacementMessage::Carried(AppendBatch { mailbox: append.mailbox, messages });
         let call = match replaced {
             Some(MessageLocation { mailbox, uid }) => {
                 account_operation::replace(mailbox, uid, messages)
@@ -466,11 +444,7 @@ impl MemoryCluster {
         account: AccountId,
         change: AccountOperation,
     ) -> Result<Result<AccountOperationReply, CommandRefusal>, StoreError> {
-        let command = AccountCommand {
-            account,
-            op,
-            operation: change,
-        };
+        let command = AccountCommand { account, op, operation: change };
         let outcome = self.write_shard(shard_command::account(command))?;
         sequence.mark_answered(op);
         Ok(outcome)
@@ -545,9 +519,7 @@ impl MemoryCluster {
         command: MaildropLockCommand,
     ) -> Result<Result<MaildropLockOutcome, CommandRefusal>, StoreError> {
         if !self.0.locks_maildrops.load(Ordering::SeqCst) {
-            return self
-                .check_reachable()
-                .map(|()| Ok(MaildropLockOutcome::NotSupportedYet));
+            return self.check_reachable().map(|()| Ok(MaildropLockOutcome::NotSupportedYet));
         }
         let outcome = self.write_shard(shard_command::maildrop_lock(command))?;
         Ok(outcome.map(|reply| match reply {
@@ -560,9 +532,7 @@ impl MemoryCluster {
         let len = u64::from(end.saturating_sub(start));
         self.0.body_bytes_read.fetch_add(len, Ordering::Relaxed);
         let first = start / BodyChunk::RAW_LEN as u32;
-        let count = end
-            .div_ceil(BodyChunk::RAW_LEN as u32)
-            .saturating_sub(first);
+        let count = end.div_ceil(BodyChunk::RAW_LEN as u32).saturating_sub(first);
         let chunks = self.read_shard(shard_query::chunks(hash, first, count))?;
         let chunks = chunks.ok_or_else(|| internal(format_args!("body {hash} does not exist")))?;
         copy_body_range(chunks, first, start, end).map(Bytes::from)
@@ -571,9 +541,7 @@ impl MemoryCluster {
     fn watch_now(&self, account: AccountId) -> Result<AccountWatch, StoreError> {
         self.check_reachable()?;
         let mut watches = self.0.watches.lock();
-        let sender = watches
-            .entry(account)
-            .or_insert_with(|| watch::channel(None).0);
+        let sender = watches.entry(account).or_insert_with(|| watch::channel(None).0);
         Ok(AccountWatch::new(sender.subscribe()))
     }
 }
@@ -588,9 +556,7 @@ fn apply(
     let (applied, batch) = {
         let snapshot = store.snapshot();
         let mut view = WriteOverlay::<dyn ReadView>::new(&snapshot);
-        let applied = machine
-            .apply(&mut view, now_ms, command)
-            .map_err(internal)?;
+        let applied = machine.apply(&mut view, now_ms, command).map_err(internal)?;
         (applied, view.into_batch())
     };
     // The snapshot was dropped above; otherwise this would copy the whole map.
@@ -684,11 +650,7 @@ impl Mailstore for MemoryCluster {
         &self,
         confirmations: Vec<DeliveryAckConfirmation>,
     ) -> StoreFuture<'_, ()> {
-        async move {
-            self.write_shard(shard_command::confirm(confirmations))
-                .map(drop)
-        }
-        .boxed()
+        async move { self.write_shard(shard_command::confirm(confirmations)).map(drop) }.boxed()
     }
 
     /// Nothing to flush: in-memory deliveries commit their confirmations immediately.

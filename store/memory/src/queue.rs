@@ -34,9 +34,7 @@ impl MemoryCluster {
     fn require_custody(&self) -> Result<(), StoreError> {
         match self.supports_custody() {
             true => Ok(()),
-            false => Err(StoreError::Unavailable(
-                FeatureDisabled(Feature::Custody).to_string(),
-            )),
+            false => Err(StoreError::Unavailable(FeatureDisabled(Feature::Custody).to_string())),
         }
     }
 
@@ -78,9 +76,7 @@ impl MemoryCluster {
         });
         let receipt = |enqueued| EnqueueReceipt::new(SHARD, key, enqueued);
         let Some(begun) = begun.filter(|_| self.recognises_late_transmissions()) else {
-            return self
-                .write_queue_now(queue_command::enqueue(enqueue))
-                .map(receipt);
+            return self.write_queue_now(queue_command::enqueue(enqueue)).map(receipt);
         };
         let call = queue_command::enqueue_transmission(enqueue.clone(), None);
         let enqueued = match self.send_queue_command(call.request)? {
@@ -157,11 +153,7 @@ impl MailQueue for MemoryCluster {
     }
 
     fn confirm_enqueue_acks(&self, confirmed: Vec<EnqueueAckConfirmation>) -> StoreFuture<'_, ()> {
-        async move {
-            self.write_queue_now(queue_command::confirm(confirmed))
-                .map(drop)
-        }
-        .boxed()
+        async move { self.write_queue_now(queue_command::confirm(confirmed)).map(drop) }.boxed()
     }
 
     fn shards(&self) -> StoreFuture<'_, Vec<ShardId>> {

@@ -48,20 +48,12 @@ pub fn answer_query(
             let rows = tables.domains(after.as_ref(), bounded(*limit))?;
             MetaAnswer::Domains(rows.into_iter().map(|row| row.record).collect())
         }
-        MetaQuery::Accounts {
-            domain,
-            after,
-            limit,
-        } => MetaAnswer::Accounts(tables.accounts(
+        MetaQuery::Accounts { domain, after, limit } => MetaAnswer::Accounts(tables.accounts(
             domain.as_ref(),
             after.as_ref(),
             bounded(*limit),
         )?),
-        MetaQuery::Aliases {
-            domain,
-            after,
-            limit,
-        } => {
+        MetaQuery::Aliases { domain, after, limit } => {
             MetaAnswer::Aliases(tables.aliases(domain.as_ref(), after.as_ref(), bounded(*limit))?)
         }
         MetaQuery::Shards => MetaAnswer::Shards(tables.shards()?),
@@ -98,16 +90,12 @@ pub fn answer_query(
             let has = row.is_some_and(|row| row.joined_with == Some(*secret_hash));
             MetaAnswer::IsJoinTokenValid(is_good || has)
         }
-        MetaQuery::AccountMoves {
-            pending: false,
-            after,
-            limit,
-        } => MetaAnswer::AccountMoves(tables.account_moves(*after, bounded(*limit))?),
-        MetaQuery::AccountMoves {
-            pending: true,
-            after,
-            limit,
-        } => MetaAnswer::AccountMoves(tables.pending_moves(*after, bounded(*limit))?),
+        MetaQuery::AccountMoves { pending: false, after, limit } => {
+            MetaAnswer::AccountMoves(tables.account_moves(*after, bounded(*limit))?)
+        }
+        MetaQuery::AccountMoves { pending: true, after, limit } => {
+            MetaAnswer::AccountMoves(tables.pending_moves(*after, bounded(*limit))?)
+        }
         MetaQuery::LastAccountMove(account) => {
             let known = tables.last_move(*account)?;
             let last = known.map(|last| tables.account_move(last.id)).transpose()?;
@@ -169,10 +157,7 @@ fn login(tables: Tables<'_>, name: &str) -> Result<MetaAnswer, KvError> {
     let mut senders = senders(tables, &record)?;
     add_delegated_senders(tables, &record, &mut senders)?;
     let senders = tables.with_alias_domains(senders)?;
-    Ok(MetaAnswer::Login(Some(Box::new(LoginAccount {
-        record,
-        senders,
-    }))))
+    Ok(MetaAnswer::Login(Some(Box::new(LoginAccount { record, senders }))))
 }
 
 /// Returns the sender addresses of an account: its own address, and aliases that resolve to this
@@ -219,10 +204,7 @@ fn account_aliases(
 
 /// True if the account is the only recipient of the alias.
 fn is_own_alias(tables: Tables<'_>, alias: &Address, id: AccountId) -> Result<bool, KvError> {
-    let rules = FallbackRules {
-        catch_all: true,
-        settings: true,
-    };
+    let rules = FallbackRules { catch_all: true, settings: true };
     match reaches_only(tables, alias, rules, id) {
         Ok(is_only) => Ok(is_only),
         // With too many recipients to count, the account is not the only one.

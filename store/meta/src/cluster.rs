@@ -29,11 +29,7 @@ impl Default for ClusterSettings {
     /// minutes is longer than a restart, and short enough that a second failure is unlikely to
     /// occur first.
     fn default() -> ClusterSettings {
-        ClusterSettings {
-            copies: 3,
-            heal_after_ms: 600_000,
-            feature_level: 1,
-        }
+        ClusterSettings { copies: 3, heal_after_ms: 600_000, feature_level: 1 }
     }
 }
 
@@ -51,9 +47,7 @@ impl ClusterSettings {
     pub fn check_copies(copies: u8) -> Result<(), MetaRefusal> {
         match copies {
             1 | 3 | 5 => Ok(()),
-            _ => Err(MetaRefusal::Invalid(
-                "a group has 1, 3 or 5 copies".to_owned(),
-            )),
+            _ => Err(MetaRefusal::Invalid("a group has 1, 3 or 5 copies".to_owned())),
         }
     }
 

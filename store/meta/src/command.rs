@@ -484,10 +484,7 @@ impl MetaCommand {
                 domain.is_strictly_valid() && target.as_ref().is_none_or(Address::is_strictly_valid)
             }
             MetaCommand::AddAccount(NewAccount { address, .. })
-            | MetaCommand::AddAccountWithHome {
-                account: NewAccount { address, .. },
-                ..
-            }
+            | MetaCommand::AddAccountWithHome { account: NewAccount { address, .. }, .. }
             | MetaCommand::RemoveAccount(address)
             | MetaCommand::SetEnabled { address, .. }
             | MetaCommand::SetQuota { address, .. }

@@ -32,11 +32,7 @@ pub(crate) struct EncodedAccount {
 enum AccountState {
     Disabled,
     Enabled,
-    WithHome {
-        enabled: bool,
-        home: AccountHome,
-        home_epoch: u64,
-    },
+    WithHome { enabled: bool, home: AccountHome, home_epoch: u64 },
 }
 
 impl From<AccountRecord> for EncodedAccount {
@@ -48,11 +44,7 @@ impl From<AccountRecord> for EncodedAccount {
             state: match (record.enabled, record.home, record.home_epoch) {
                 (false, AccountHome::Here, 0) => AccountState::Disabled,
                 (true, AccountHome::Here, 0) => AccountState::Enabled,
-                (enabled, home, home_epoch) => AccountState::WithHome {
-                    enabled,
-                    home,
-                    home_epoch,
-                },
+                (enabled, home, home_epoch) => AccountState::WithHome { enabled, home, home_epoch },
             },
             quota_storage_bytes: record.quota_storage_bytes,
             quota_messages: record.quota_messages,
@@ -68,11 +60,7 @@ impl From<EncodedAccount> for AccountRecord {
         let (enabled, home, home_epoch) = match encoded.state {
             AccountState::Disabled => (false, AccountHome::Here, 0),
             AccountState::Enabled => (true, AccountHome::Here, 0),
-            AccountState::WithHome {
-                enabled,
-                home,
-                home_epoch,
-            } => (enabled, home, home_epoch),
+            AccountState::WithHome { enabled, home, home_epoch } => (enabled, home, home_epoch),
         };
         AccountRecord {
             id: encoded.id,
@@ -187,14 +175,12 @@ pub(crate) enum EncodedResolution {
 impl From<RecipientResolution> for EncodedResolution {
     fn from(resolution: RecipientResolution) -> EncodedResolution {
         match resolution {
-            RecipientResolution::Local {
-                accounts,
-                elsewhere,
-                external,
-            } => match external.is_empty() {
-                true => EncodedResolution::Local(accounts, elsewhere),
-                false => EncodedResolution::WithExternal(accounts, elsewhere, external),
-            },
+            RecipientResolution::Local { accounts, elsewhere, external } => {
+                match external.is_empty() {
+                    true => EncodedResolution::Local(accounts, elsewhere),
+                    false => EncodedResolution::WithExternal(accounts, elsewhere, external),
+                }
+            }
             RecipientResolution::NoSuchUser => EncodedResolution::NoSuchUser,
             RecipientResolution::NotLocal => EncodedResolution::NotLocal,
             RecipientResolution::TooManyTargets => EncodedResolution::TooManyTargets,

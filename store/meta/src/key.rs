@@ -356,10 +356,7 @@ pub(crate) fn policy_log(kind: PolicyKind, number: u64) -> Vec<u8> {
 }
 
 pub(crate) fn revocation(number: u64) -> Vec<u8> {
-    tagged(
-        REVOCATION,
-        &(number % crate::REVOCATIONS_KEPT).to_be_bytes(),
-    )
+    tagged(REVOCATION, &(number % crate::REVOCATIONS_KEPT).to_be_bytes())
 }
 
 /// Key of a reference to `target`. `referrer` is the canonical address of an alias, or a domain's

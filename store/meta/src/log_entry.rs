@@ -54,33 +54,21 @@ mod tests {
     fn decodes_what_it_encodes() {
         let command = MetaCommand::GrantClient { nonce: [7; 16] };
         assert_eq!(MetaCommand::decode(&command.encode()), Ok(command));
-        assert_eq!(
-            MetaReply::decode(&MetaReply::Done.encode()),
-            Ok(MetaReply::Done)
-        );
+        assert_eq!(MetaReply::decode(&MetaReply::Done.encode()), Ok(MetaReply::Done));
     }
 
     #[test]
     fn an_entry_is_a_command_or_an_operation() {
         let command = MetaCommand::GrantClient { nonce: [7; 16] };
-        assert_eq!(
-            decode_log_entry(&command.encode()),
-            Ok((None, command.clone()))
-        );
+        assert_eq!(decode_log_entry(&command.encode()), Ok((None, command.clone())));
         let op = OperationId {
             client: mailrook_types::StoreClientId(1),
             sequence: 2,
             number: 3,
             lowest_unanswered: 3,
         };
-        let operation = IdempotentMetaCommand {
-            op,
-            command: command.clone(),
-        };
-        assert_eq!(
-            decode_log_entry(&operation.encode()),
-            Ok((Some(op), command))
-        );
+        let operation = IdempotentMetaCommand { op, command: command.clone() };
+        assert_eq!(decode_log_entry(&operation.encode()), Ok((Some(op), command)));
     }
 
     #[test]

@@ -33,11 +33,7 @@ pub struct ShardPlacement {
 
 impl ShardPlacement {
     pub(crate) fn unplaced(shard: ShardId) -> ShardPlacement {
-        ShardPlacement {
-            shard,
-            epoch: 0,
-            replicas: Vec::new(),
-        }
+        ShardPlacement { shard, epoch: 0, replicas: Vec::new() }
     }
 }
 

@@ -120,12 +120,7 @@ pub struct PolicyKey {
 impl PolicyKey {
     /// Key without a target or a name, for kinds with one record per owner.
     pub fn of(kind: PolicyKind, owner: PolicySubject) -> PolicyKey {
-        PolicyKey {
-            kind,
-            owner,
-            target: None,
-            name: String::new(),
-        }
+        PolicyKey { kind, owner, target: None, name: String::new() }
     }
 
     /// Owner and target.

@@ -246,11 +246,7 @@ fn with_current_terms(text: &str) -> String {
 
 /// Joins names as in `a, b, …`.
 fn listed<T: ToString>(names: &[T], count: u32) -> String {
-    let mut text = names
-        .iter()
-        .map(T::to_string)
-        .collect::<Vec<_>>()
-        .join(", ");
+    let mut text = names.iter().map(T::to_string).collect::<Vec<_>>().join(", ");
     if usize::try_from(count).is_ok_and(|count| count > names.len()) {
         text.push_str(", …");
     }

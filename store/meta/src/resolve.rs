@@ -112,10 +112,7 @@ pub(crate) fn domain_backend_of(
     tables: Tables<'_>,
     address: &Address,
 ) -> Result<Option<String>, KvError> {
-    let rules = FallbackRules {
-        catch_all: false,
-        settings: false,
-    };
+    let rules = FallbackRules { catch_all: false, settings: false };
     let Some(domain) = tables.primary_domain(&address.domain)? else {
         return Ok(None);
     };
@@ -159,10 +156,7 @@ fn expand_for_delivery(
     address: &Address,
 ) -> Result<ExpandedAddresses, ExpansionError> {
     let from = std::slice::from_ref(address);
-    let mut rules = FallbackRules {
-        catch_all: true,
-        settings: true,
-    };
+    let mut rules = FallbackRules { catch_all: true, settings: true };
     let found = expand(tables, from, rules)?;
     if !found.is_empty() || reserved_setting(&address.local).is_none() {
         return Ok(found);
@@ -365,9 +359,7 @@ fn onward_delimiter(
 ) -> Result<Option<char>, KvError> {
     let delimiters = tables.delimiters()?;
     let used = address.local.delimiter_before(detail.as_str());
-    Ok(used
-        .filter(|c| delimiters.contains(*c))
-        .or(delimiters.preferred()))
+    Ok(used.filter(|c| delimiters.contains(*c)).or(delimiters.preferred()))
 }
 
 /// Resolves an address of the primary domain `domain` by one step.
@@ -415,9 +407,8 @@ pub fn with_subaddress(
 ) -> Address {
     let user = address.local.as_str();
     let mailbox = mailbox.filter(|name| !name.as_str().contains(ROUTING_OPERATORS));
-    let local = delimiter
-        .zip(mailbox)
-        .map(|(delimiter, mailbox)| format!("{user}{delimiter}{mailbox}"));
+    let local =
+        delimiter.zip(mailbox).map(|(delimiter, mailbox)| format!("{user}{delimiter}{mailbox}"));
     match local.and_then(|local| LocalPart::parse(&local).ok()) {
         Some(local) => Address { local, ..address },
         None => address,
@@ -448,9 +439,7 @@ fn exact(
 /// Name of the setting for a local part that exists in every domain.
 pub(crate) fn reserved_setting(local: &LocalPart) -> Option<&'static str> {
     let local = local.as_str();
-    [SETTING_POSTMASTER, SETTING_ABUSE]
-        .into_iter()
-        .find(|name| local.eq_ignore_ascii_case(name))
+    [SETTING_POSTMASTER, SETTING_ABUSE].into_iter().find(|name| local.eq_ignore_ascii_case(name))
 }
 
 fn reserved_meaning(
@@ -461,9 +450,7 @@ fn reserved_meaning(
     rules: FallbackRules,
 ) -> Result<AddressMeaning, KvError> {
     if rules.settings
-        && let Some(target) = tables
-            .setting(setting)?
-            .and_then(|value| setting_address(&value))
+        && let Some(target) = tables.setting(setting)?.and_then(|value| setting_address(&value))
         && key::folded(&tables.primary_address(&target)?) != key::folded(address)
     {
         return Ok(AddressMeaning::Fallback(target));
@@ -486,9 +473,8 @@ fn reserved_meaning(
         }
         (None, Some(site)) => return Ok(AddressMeaning::Fallback(site)),
     };
-    Ok(oldest.map_or(AddressMeaning::Unknown, |record| {
-        AddressMeaning::Account(Box::new(record), None)
-    }))
+    Ok(oldest
+        .map_or(AddressMeaning::Unknown, |record| AddressMeaning::Account(Box::new(record), None)))
 }
 
 /// Parses a setting's value as an address.

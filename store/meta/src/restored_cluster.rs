@@ -27,11 +27,7 @@ pub fn forget_machines(view: &mut StateView<'_>) -> Result<(), KvError> {
         let unplaced = ShardPlacement::unplaced(record.shard);
         put(view, key::placement(record.shard), &unplaced);
     }
-    for prefix in [
-        key::all_nodes(),
-        key::all_node_names(),
-        key::all_join_tokens(),
-    ] {
+    for prefix in [key::all_nodes(), key::all_node_names(), key::all_join_tokens()] {
         for key in keys_below(view, &prefix)? {
             delete(view, key);
         }

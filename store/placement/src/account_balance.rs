@@ -23,11 +23,8 @@ pub enum ShardBalanceMetric {
 }
 
 impl ShardBalanceMetric {
-    const ALL: [ShardBalanceMetric; 3] = [
-        ShardBalanceMetric::Size,
-        ShardBalanceMetric::Accounts,
-        ShardBalanceMetric::Load,
-    ];
+    const ALL: [ShardBalanceMetric; 3] =
+        [ShardBalanceMetric::Size, ShardBalanceMetric::Accounts, ShardBalanceMetric::Load];
 
     /// Weight of the metric. Size matters most, because a full disk stops its node. Idle accounts
     /// are cheap, so a shard may have twice as many as others. Load varies by the hour, so being a
@@ -183,10 +180,8 @@ pub(crate) fn plan_moves_by_rules(
     moves_max: usize,
     rules: &MoveRules<'_>,
 ) -> Vec<PlannedAccountMove> {
-    let mut after: BTreeMap<AccountId, AccountUsage> = accounts
-        .iter()
-        .map(|account| (account.account, *account))
-        .collect();
+    let mut after: BTreeMap<AccountId, AccountUsage> =
+        accounts.iter().map(|account| (account.account, *account)).collect();
     let mut planned: Vec<PlannedAccountMove> = Vec::new();
     for _ in 0..PLANNING_PASSES_MAX {
         let present: Vec<AccountUsage> = after.values().copied().collect();
@@ -206,18 +201,13 @@ pub(crate) fn plan_moves_by_rules(
     let mut planned = merge_repeated_moves(planned);
     let mut ordered = Vec::new();
     while ordered.len() < moves_max {
-        let weighed = planned
-            .iter()
-            .position(|planned_move| balance.keeps_balance(planned_move, &after));
+        let weighed =
+            planned.iter().position(|planned_move| balance.keeps_balance(planned_move, &after));
         let Some(at) = weighed else {
             break;
         };
         let planned_move = planned.remove(at);
-        balance.transfer_amounts(
-            &after[&planned_move.account],
-            planned_move.from,
-            planned_move.to,
-        );
+        balance.transfer_amounts(&after[&planned_move.account], planned_move.from, planned_move.to);
         ordered.push(planned_move);
     }
     ordered
@@ -234,9 +224,7 @@ fn merge_repeated_moves(planned: Vec<PlannedAccountMove>) -> Vec<PlannedAccountM
         planned_move.to = destinations.remove(&planned_move.account)?;
         Some(planned_move)
     });
-    firsts
-        .filter(|planned_move| planned_move.from != planned_move.to)
-        .collect()
+    firsts.filter(|planned_move| planned_move.from != planned_move.to).collect()
 }
 
 /// Plans one pass, in which no account moves twice.
@@ -257,11 +245,7 @@ fn plan_pass(
             break;
         };
         let is_new = !giving.contains(&from);
-        let enough = if is_new {
-            rules.start_ratio
-        } else {
-            REBALANCE_STOP_RATIO
-        };
+        let enough = if is_new { rules.start_ratio } else { REBALANCE_STOP_RATIO };
         if load_ratio <= enough || (is_new && !balance.can_relieve(from, load_ratio, metric)) {
             settled.insert(from);
             continue;
@@ -288,10 +272,7 @@ pub fn max_load_ratio(shards: &BTreeSet<ShardId>, accounts: &[AccountUsage]) -> 
 impl ShardBalance {
     fn new(shards: &BTreeSet<ShardId>, accounts: &[AccountUsage]) -> ShardBalance {
         let mut balance = ShardBalance {
-            shard_totals: shards
-                .iter()
-                .map(|id| (*id, MetricValues::default()))
-                .collect(),
+            shard_totals: shards.iter().map(|id| (*id, MetricValues::default())).collect(),
             movable_accounts: BTreeMap::new(),
             cluster_totals: MetricValues::default(),
         };
@@ -321,9 +302,7 @@ impl ShardBalance {
         let worse = |a: (f64, ShardBalanceMetric), b: (f64, ShardBalanceMetric)| {
             if b.0 > a.0 { b } else { a }
         };
-        shares
-            .into_iter()
-            .fold((0.0, ShardBalanceMetric::Size), worse)
+        shares.into_iter().fold((0.0, ShardBalanceMetric::Size), worse)
     }
 
     /// Returns the most loaded shard that is not in `excluded`. Ties go to the first.
@@ -331,10 +310,7 @@ impl ShardBalance {
         &self,
         excluded: &BTreeSet<ShardId>,
     ) -> Option<(ShardId, f64, ShardBalanceMetric)> {
-        let others = self
-            .shard_totals
-            .iter()
-            .filter(|(shard, _)| !excluded.contains(shard));
+        let others = self.shard_totals.iter().filter(|(shard, _)| !excluded.contains(shard));
         let judged = others.map(|(shard, sums)| {
             let (load_ratio, metric) = self.load_ratio(sums);
             (*shard, load_ratio, metric)
@@ -345,9 +321,7 @@ impl ShardBalance {
     /// True if accounts other than the heaviest make up enough of the shard's excess.
     fn can_relieve(&self, shard: ShardId, load_ratio: f64, metric: ShardBalanceMetric) -> bool {
         let held = self.movable_accounts.get(&shard).into_iter().flatten();
-        let heaviest = held
-            .map(|account| account.metric_values().get(metric))
-            .max();
+        let heaviest = held.map(|account| account.metric_values().get(metric)).max();
         let rest = (self.shard_totals[&shard].get(metric)).saturating_sub(heaviest.unwrap_or(0));
         self.weighted_ratio(metric, rest) >= (load_ratio - 1.0) * MOVABLE_PART_MIN
     }
@@ -360,21 +334,13 @@ impl ShardBalance {
         load_ratio: f64,
         metric: ShardBalanceMetric,
     ) -> Option<(usize, ShardId)> {
-        let others = self
-            .shard_totals
-            .iter()
-            .filter(|(shard, _)| **shard != from);
-        let mut targets: Vec<_> = others
-            .map(|(shard, sums)| (self.load_ratio(sums).0, *shard, sums))
-            .collect();
+        let others = self.shard_totals.iter().filter(|(shard, _)| **shard != from);
+        let mut targets: Vec<_> =
+            others.map(|(shard, sums)| (self.load_ratio(sums).0, *shard, sums)).collect();
         targets.sort_by(|a, b| a.0.total_cmp(&b.0).then(a.1.cmp(&b.1)));
         let held = self.movable_accounts.get(&from)?;
         let heaviest = (held.iter()).max_by_key(|account| {
-            (
-                account.metric_values().get(metric),
-                account.bytes,
-                account.account,
-            )
+            (account.metric_values().get(metric), account.bytes, account.account)
         });
         let stays = heaviest
             .filter(|account| {
@@ -411,10 +377,7 @@ impl ShardBalance {
     ) -> PlannedAccountMove {
         let held = self.movable_accounts.entry(from).or_default();
         let account = held.swap_remove(at);
-        let (has, is) = (
-            self.shard_totals[&from].get(metric),
-            account.metric_values().get(metric),
-        );
+        let (has, is) = (self.shard_totals[&from].get(metric), account.metric_values().get(metric));
         let shards = self.shard_totals.len() as f64;
         let times = has as f64 * shards / self.cluster_totals.get(metric).max(1) as f64;
         let reason = match metric {
@@ -428,13 +391,7 @@ impl ShardBalance {
             ),
         };
         self.transfer_amounts(&account, from, to);
-        PlannedAccountMove {
-            account: account.account,
-            from,
-            to,
-            metric,
-            reason,
-        }
+        PlannedAccountMove { account: account.account, from, to, metric, reason }
     }
 
     fn transfer_amounts(&mut self, account: &AccountUsage, from: ShardId, to: ShardId) {
@@ -458,11 +415,7 @@ impl ShardBalance {
         else {
             return false;
         };
-        let sums = self
-            .shard_totals
-            .get(&planned_move.to)
-            .copied()
-            .unwrap_or_default();
+        let sums = self.shard_totals.get(&planned_move.to).copied().unwrap_or_default();
         self.load_ratio(&sums.plus(account.metric_values())).0 <= worst
     }
 }

@@ -33,10 +33,7 @@ impl AutoBalancer {
     /// recent rounds.
     pub fn smooth_loads(&mut self, accounts: &mut [AccountUsage]) {
         let busy = accounts.iter().filter(|account| account.load > 0);
-        self.loads.push_back(
-            busy.map(|account| (account.account, account.load))
-                .collect(),
-        );
+        self.loads.push_back(busy.map(|account| (account.account, account.load)).collect());
         if self.loads.len() > LOAD_ROUNDS {
             self.loads.pop_front();
         }
@@ -62,11 +59,7 @@ impl AutoBalancer {
         fixed: &BTreeSet<AccountId>,
         moves_max: usize,
     ) -> Vec<PlannedAccountMove> {
-        let rules = MoveRules {
-            start_ratio: START_RATIO,
-            resumed: &self.giving,
-            fixed,
-        };
+        let rules = MoveRules { start_ratio: START_RATIO, resumed: &self.giving, fixed };
         let planned = plan_moves_by_rules(shards, accounts, moves_max, &rules);
         self.giving = planned.iter().map(|planned| planned.from).collect();
         planned

@@ -40,11 +40,8 @@ pub(crate) struct ClusterIndex<'v> {
 
 impl<'v> ClusterIndex<'v> {
     pub(crate) fn new(input: &'v PlacementInput) -> ClusterIndex<'v> {
-        let groups: BTreeMap<_, _> = input
-            .groups
-            .iter()
-            .map(|group| (group.shard, group))
-            .collect();
+        let groups: BTreeMap<_, _> =
+            input.groups.iter().map(|group| (group.shard, group)).collect();
         let mut hosted = CountsByNode::new();
         for id in groups.values().flat_map(|group| group.possible_hosts()) {
             *hosted.entry(id).or_default() += 1;
@@ -71,8 +68,7 @@ impl<'v> ClusterIndex<'v> {
 
     /// Name of the node, or its id if the node is unknown.
     pub(crate) fn name(&self, id: NodeId) -> String {
-        self.node(id)
-            .map_or_else(|| id.to_string(), |node| node.name.clone())
+        self.node(id).map_or_else(|| id.to_string(), |node| node.name.clone())
     }
 
     pub(crate) fn zone(&self, id: NodeId) -> &'v str {
@@ -206,9 +202,7 @@ impl<'v> ClusterIndex<'v> {
         let can_commit =
             |voters: &[NodeId]| self.can_commit(group, voters, quorum_size(voters.len()));
         let has_tables = |voters: &[NodeId]| {
-            voters
-                .iter()
-                .any(|id| !self.capabilities(group, *id).has_failed_tables())
+            voters.iter().any(|id| !self.capabilities(group, *id).has_failed_tables())
         };
         (can_commit(&group.voters) && !can_commit(voters))
             || (has_tables(&group.voters) && !has_tables(voters))
@@ -236,9 +230,7 @@ impl<'v> ClusterIndex<'v> {
     /// Number of other nodes among `holders` in the node's zone.
     pub(crate) fn count_in_same_zone(&self, id: NodeId, holders: &[NodeId]) -> usize {
         let zone = self.zone(id);
-        let same_zone = holders
-            .iter()
-            .filter(|other| **other != id && self.zone(**other) == zone);
+        let same_zone = holders.iter().filter(|other| **other != id && self.zone(**other) == zone);
         same_zone.count()
     }
 }

@@ -36,9 +36,7 @@ pub(crate) fn next_backoff_transfer(
         .filter(|group| !busy.contains(&group.shard))
         .filter(|group| group.shard != ShardId::META || !has_other_transfers)
         .find_map(|group| {
-            let from = group
-                .leader
-                .filter(|id| cluster.is_backing_off(group, *id))?;
+            let from = group.leader.filter(|id| cluster.is_backing_off(group, *id))?;
             Some((group.shard, from, successor(cluster, leaders, group)?))
         })?;
     leaders.transfer(shard, to);
@@ -56,11 +54,5 @@ fn successor(
 ) -> Option<NodeId> {
     (group.voters.iter().copied())
         .filter(|id| cluster.can_transfer_leader(group) && can_take_leadership(cluster, group, *id))
-        .min_by_key(|id| {
-            (
-                !cluster.is_preferred_leader(*id),
-                count_of(&leaders.counts, *id),
-                *id,
-            )
-        })
+        .min_by_key(|id| (!cluster.is_preferred_leader(*id), count_of(&leaders.counts, *id), *id))
 }

@@ -34,9 +34,8 @@ pub(crate) struct LeaderAssignment {
 impl LeaderAssignment {
     pub(crate) fn of(cluster: &ClusterIndex<'_>) -> LeaderAssignment {
         let led = cluster.groups.iter();
-        let by_group: BTreeMap<_, _> = led
-            .filter_map(|(shard, group)| Some((*shard, group.leader?)))
-            .collect();
+        let by_group: BTreeMap<_, _> =
+            led.filter_map(|(shard, group)| Some((*shard, group.leader?))).collect();
         let mut counts = CountsByNode::new();
         for leader in by_group.values() {
             *counts.entry(*leader).or_default() += 1;
@@ -52,11 +51,7 @@ impl LeaderAssignment {
                 open.entry(*id).or_default().push(*shard);
             }
         }
-        LeaderAssignment {
-            by_group,
-            counts,
-            candidate_groups: open,
-        }
+        LeaderAssignment { by_group, counts, candidate_groups: open }
     }
 
     pub(crate) fn transfer(&mut self, shard: ShardId, to: NodeId) {
@@ -76,16 +71,10 @@ impl LeaderAssignment {
     ) -> Option<PlannedAction> {
         let most = self.counts.values().max().copied().unwrap_or(0);
         let uneven = |id: &NodeId| count_of(&self.counts, *id) + 2 <= most;
-        let mut least: Vec<NodeId> = self
-            .candidate_groups
-            .keys()
-            .copied()
-            .filter(uneven)
-            .collect();
+        let mut least: Vec<NodeId> = self.candidate_groups.keys().copied().filter(uneven).collect();
         least.sort_by_key(|id| (count_of(&self.counts, *id), *id));
-        let (shard, to) = least
-            .into_iter()
-            .find_map(|to| Some((self.find_group_to_lead(busy, to)?, to)))?;
+        let (shard, to) =
+            least.into_iter().find_map(|to| Some((self.find_group_to_lead(busy, to)?, to)))?;
         let from = self.by_group.get(&shard).copied()?;
         let reason = format!(
             "{} leads {} groups, {} leads {}",
@@ -139,10 +128,7 @@ fn is_movable(group: &PlacementGroup) -> bool {
 
 /// True if a transfer to the node neither enters nor leaves the preferred zone.
 fn keeps_preference(cluster: &ClusterIndex<'_>, group: &PlacementGroup, id: NodeId) -> bool {
-    match group
-        .leader
-        .is_some_and(|leader| cluster.is_in_preferred_zone(leader))
-    {
+    match group.leader.is_some_and(|leader| cluster.is_in_preferred_zone(leader)) {
         true => cluster.is_preferred_leader(id),
         false => !cluster.is_in_preferred_zone(id),
     }

@@ -95,9 +95,8 @@ fn loss_impacts<D: Copy + Ord>(
     domain_of: impl Fn(NodeId) -> D,
 ) -> BTreeMap<D, LossImpact> {
     let reachable = cluster.nodes().filter(|node| cluster.is_reachable(node.id));
-    let mut impacts: BTreeMap<D, LossImpact> = reachable
-        .map(|node| (domain_of(node.id), LossImpact::default()))
-        .collect();
+    let mut impacts: BTreeMap<D, LossImpact> =
+        reachable.map(|node| (domain_of(node.id), LossImpact::default())).collect();
     let faults = &cluster.input.masked_faults;
     // Iterate by group: each domain affects only a few groups, and a large cluster has thousands.
     for group in cluster.groups.values() {

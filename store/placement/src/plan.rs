@@ -40,14 +40,9 @@ pub fn plan(input: &PlacementInput) -> Vec<PlannedAction> {
         let shard = step.planned.action.shard();
         (shard != ShardId::META, step.priority, shard)
     });
-    let transfers = steps
-        .iter()
-        .filter(|step| step.priority == StepPriority::TransferLeader)
-        .count();
-    let mut busy: BTreeSet<_> = steps
-        .iter()
-        .map(|step| step.planned.action.shard())
-        .collect();
+    let transfers =
+        steps.iter().filter(|step| step.priority == StepPriority::TransferLeader).count();
+    let mut busy: BTreeSet<_> = steps.iter().map(|step| step.planned.action.shard()).collect();
     let mut actions: Vec<PlannedAction> = steps.into_iter().map(|step| step.planned).collect();
     for planned_transfers in transfers..LEADER_TRANSFERS_MAX {
         if actions.len() >= ACTIONS_MAX {
@@ -71,13 +66,9 @@ pub(crate) fn targets(
     cluster: &ClusterIndex<'_>,
     counts: &mut CountsByNode,
 ) -> BTreeMap<ShardId, TargetPlacement> {
-    let there = cluster
-        .groups
-        .iter()
-        .filter(|(_, group)| !group.voters.is_empty());
-    let mut targets: BTreeMap<_, _> = there
-        .map(|(shard, group)| (*shard, TargetPlacement::of(cluster, group, counts)))
-        .collect();
+    let there = cluster.groups.iter().filter(|(_, group)| !group.voters.is_empty());
+    let mut targets: BTreeMap<_, _> =
+        there.map(|(shard, group)| (*shard, TargetPlacement::of(cluster, group, counts))).collect();
     balance_replicas(cluster, &mut targets, counts);
     targets
 }

@@ -49,10 +49,7 @@ fn resume_moves(
 ) -> CountsByNode {
     let mut incoming = CountsByNode::new();
     for (shard, group) in &cluster.groups {
-        let Some(target) = targets
-            .get(shard)
-            .filter(|target| matches_target(group, target))
-        else {
+        let Some(target) = targets.get(shard).filter(|target| matches_target(group, target)) else {
             continue;
         };
         let holders = candidate_nodes(cluster, &target.replica_nodes, counts);
@@ -119,9 +116,7 @@ fn best_new_move(
             continue;
         }
         let holders = candidate_nodes(cluster, &target.replica_nodes, counts);
-        let open = zones
-            .iter()
-            .filter_map(|zone| zone.iter().find(|to| !target.includes(to.node)));
+        let open = zones.iter().filter_map(|zone| zone.iter().find(|to| !target.includes(to.node)));
         for to in open {
             let found = best_source(&holders, *to)
                 .map(|(gain, from, to)| (Reverse(gain), *shard, from, to));

@@ -116,9 +116,7 @@ fn replica_shortage(
 ) -> Option<Shortage> {
     let name = cluster.name(id);
     let has_spare_node = || {
-        let mut others = cluster
-            .nodes()
-            .filter(|other| !target.replica_nodes.contains(&other.id));
+        let mut others = cluster.nodes().filter(|other| !target.replica_nodes.contains(&other.id));
         others.any(|other| can_take_replica(cluster, group, other.id))
     };
     let make_room = || format!("Free up disk space on {name}.");
@@ -126,11 +124,7 @@ fn replica_shortage(
         return Some(unreachable_node(cluster, &name, has_spare_node()));
     }
     if let Some(cause) = cluster.node(id).and_then(|node| node.degraded.as_ref()) {
-        let spare = if has_spare_node() {
-            ""
-        } else {
-            "add a node and "
-        };
+        let spare = if has_spare_node() { "" } else { "add a node and " };
         return Some(shortage(
             format!("{name} is degraded ({cause})"),
             format!(
@@ -160,10 +154,7 @@ fn replica_shortage(
         ));
     }
     if sources.is_empty() && !group.voters.contains(&id) && group.members().any(has_failed) {
-        return Some(shortage(
-            format!("{name} has no intact replica to copy"),
-            NO_SOURCE,
-        ));
+        return Some(shortage(format!("{name} has no intact replica to copy"), NO_SOURCE));
     }
     let state = match group.learner(id) {
         Some(learner) if !learner.caught_up => "is catching up",
@@ -172,10 +163,7 @@ fn replica_shortage(
         _ => return None,
     };
     Some(match cluster.is_full(id) {
-        true => shortage(
-            format!("{name} is lagging because its disk is full"),
-            make_room(),
-        ),
+        true => shortage(format!("{name} is lagging because its disk is full"), make_room()),
         false => shortage(format!("{name} {state}"), IN_PROGRESS),
     })
 }

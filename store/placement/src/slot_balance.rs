@@ -43,10 +43,7 @@ pub fn plan_slot_move(
     let (from, surplus) = largest(gap(&counts, &shares))?;
     let (to, lack) = largest(gap(&shares, &counts))?;
     let slots = owners.iter().filter(|(_, shard)| **shard == from);
-    let slots: Vec<u16> = slots
-        .map(|(slot, _)| *slot)
-        .take(surplus.min(lack).min(max))
-        .collect();
+    let slots: Vec<u16> = slots.map(|(slot, _)| *slot).take(surplus.min(lack).min(max)).collect();
     (!slots.is_empty()).then_some(PlannedSlotMove { from, to, slots })
 }
 
@@ -83,13 +80,8 @@ fn target_slots_per_shard(counts: &BTreeMap<ShardId, usize>) -> BTreeMap<ShardId
         0 => return BTreeMap::new(),
         shards => (total / shards, total % shards),
     };
-    let mut by_count: Vec<_> = counts
-        .iter()
-        .map(|(shard, count)| (*shard, *count))
-        .collect();
+    let mut by_count: Vec<_> = counts.iter().map(|(shard, count)| (*shard, *count)).collect();
     by_count.sort_by_key(|(shard, count)| (std::cmp::Reverse(*count), *shard));
     let with_one_more = by_count.into_iter().enumerate();
-    with_one_more
-        .map(|(at, (shard, _))| (shard, share + usize::from(at < more)))
-        .collect()
+    with_one_more.map(|(at, (shard, _))| (shard, share + usize::from(at < more))).collect()
 }

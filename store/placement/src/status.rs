@@ -71,11 +71,7 @@ pub fn stuck_replicas(input: &PlacementInput) -> Vec<StuckReplica> {
             continue;
         };
         let is_held_up = cluster.would_stop_writes(group, &target.voters);
-        let voters = if is_held_up {
-            &group.voters
-        } else {
-            &target.voters
-        };
+        let voters = if is_held_up { &group.voters } else { &target.voters };
         let stay =
             |id: &&NodeId| !target.replica_nodes.contains(id) && !cluster.can_keep_replicas(**id);
         found.extend(voters.iter().filter(stay).map(|node| StuckReplica {

@@ -32,10 +32,7 @@ pub(crate) struct PlacementStep {
 
 fn step(urgency: StepPriority, action: PlacementAction, reason: String) -> Option<PlacementStep> {
     let planned = PlannedAction { action, reason };
-    Some(PlacementStep {
-        priority: urgency,
-        planned,
-    })
+    Some(PlacementStep { priority: urgency, planned })
 }
 
 /// Plans the group's next step. `leads` is the number of groups that each node leads, and
@@ -83,11 +80,7 @@ fn transfer_leader_if_unfit(
         _ => format!("{name} is handing over its replicas"),
     };
     let shard = group.shard;
-    step(
-        StepPriority::TransferLeader,
-        PlacementAction::TransferLeader { shard, to },
-        why,
-    )
+    step(StepPriority::TransferLeader, PlacementAction::TransferLeader { shard, to }, why)
 }
 
 /// Best new leader among `candidates`.
@@ -155,11 +148,7 @@ fn change_voters(
         // None of the remaining voters can become leader before the change.
     }
     let reason = describe_voter_change(cluster, &present, &voters);
-    step(
-        StepPriority::ChangeVoters,
-        PlacementAction::ChangeVoters { shard, voters },
-        reason,
-    )
+    step(StepPriority::ChangeVoters, PlacementAction::ChangeVoters { shard, voters }, reason)
 }
 
 /// Describes a change of voters for the operator, such as "c replaces b".
@@ -170,9 +159,7 @@ fn describe_voter_change(
 ) -> String {
     let names = |all: &[NodeId], without: &[NodeId]| {
         let left = all.iter().filter(|id| !without.contains(id));
-        left.map(|id| cluster.name(*id))
-            .collect::<Vec<_>>()
-            .join(", ")
+        left.map(|id| cluster.name(*id)).collect::<Vec<_>>().join(", ")
     };
     match (names(after, before), names(before, after)) {
         (new, old) if old.is_empty() => format!("{new} caught up and can be promoted to voter"),
@@ -251,11 +238,7 @@ fn add_learner(
     let mut missing = missing.filter(|id| !group.is_member(*id) && cluster.is_eligible(*id));
     let node = missing.find(|id| sync_budget.allows(cluster, group, *id))?;
     sync_budget.take(leader, node);
-    let urgency = if target.is_move {
-        StepPriority::Balance
-    } else {
-        StepPriority::AddReplica
-    };
+    let urgency = if target.is_move { StepPriority::Balance } else { StepPriority::AddReplica };
     let shard = group.shard;
     let reason = reason_to_add(cluster, group, target, node);
     step(urgency, PlacementAction::AddLearner { shard, node }, reason)
@@ -268,10 +251,7 @@ fn reason_to_add(
     node: NodeId,
 ) -> String {
     let name = cluster.name(node);
-    let leaves = group
-        .voters
-        .iter()
-        .find(|id| !target.replica_nodes.contains(id));
+    let leaves = group.voters.iter().find(|id| !target.replica_nodes.contains(id));
     let Some(leaves) = leaves else {
         return format!(
             "adding a replica on {name} (replication factor {})",
@@ -319,9 +299,5 @@ fn remove_leftover(
     let left_over = recorded.filter(|id| !group.is_member(*id) && !target.includes(*id));
     let node = left_over.min()?;
     let reason = format!("{} is no longer a member of the group", cluster.name(node));
-    step(
-        StepPriority::RemoveLeftover,
-        PlacementAction::DropReplica { shard, node },
-        reason,
-    )
+    step(StepPriority::RemoveLeftover, PlacementAction::DropReplica { shard, node }, reason)
 }

@@ -44,11 +44,7 @@ impl TargetPlacement {
         add_holders(cluster, group, &mut holders, counts);
         replace_failed_holders(cluster, group, &mut holders, counts);
         let voters = choose_voters(cluster, group, &holders);
-        TargetPlacement {
-            replica_nodes: holders,
-            voters,
-            is_move: false,
-        }
+        TargetPlacement { replica_nodes: holders, voters, is_move: false }
     }
 
     /// True if the node keeps its replica.
@@ -78,10 +74,7 @@ pub(crate) fn kept_replicas_per_node(cluster: &ClusterIndex<'_>) -> CountsByNode
         } else {
             group.possible_hosts()
         };
-        for id in holders
-            .into_iter()
-            .filter(|id| cluster.can_keep_replicas(*id))
-        {
+        for id in holders.into_iter().filter(|id| cluster.can_keep_replicas(*id)) {
             *counts.entry(id).or_default() += 1;
         }
     }
@@ -211,11 +204,7 @@ fn candidate_class(
 ) -> Option<CandidateClass> {
     if group.learner(id).is_some() && cluster.can_keep_replicas(id) {
         let full = cluster.node(id).is_some_and(|node| node.disk_full);
-        return Some(if full {
-            CandidateClass::FullLearner
-        } else {
-            CandidateClass::Learner
-        });
+        return Some(if full { CandidateClass::FullLearner } else { CandidateClass::Learner });
     }
     if !cluster.is_eligible(id) {
         return None;
@@ -223,9 +212,7 @@ fn candidate_class(
     if group.assigned_nodes.contains(&id) {
         return Some(CandidateClass::Recorded);
     }
-    cluster
-        .has_replica_capacity(id, &CountsByNode::new())
-        .then_some(CandidateClass::Other)
+    cluster.has_replica_capacity(id, &CountsByNode::new()).then_some(CandidateClass::Other)
 }
 
 /// True if the node can accept a replica of the group now, or has one that is only waiting to be
@@ -254,10 +241,8 @@ fn choose_voters(
     holders: &[NodeId],
 ) -> Vec<NodeId> {
     let wanted = voter_count(cluster, group, holders.len());
-    let (mut voters, mut others): (Vec<_>, Vec<_>) = holders
-        .iter()
-        .copied()
-        .partition(|id| group.voters.contains(id));
+    let (mut voters, mut others): (Vec<_>, Vec<_>) =
+        holders.iter().copied().partition(|id| group.voters.contains(id));
     while voters.len() > wanted {
         let worst = least_useful_holder(cluster, group, &voters, &CountsByNode::new());
         voters.retain(|id| Some(*id) != worst);
@@ -274,11 +259,7 @@ fn choose_voters(
         voters.push(best);
     }
     let missing = wanted.saturating_sub(voters.len());
-    voters.extend(
-        fallback_voters(cluster, group, &voters)
-            .into_iter()
-            .take(missing),
-    );
+    voters.extend(fallback_voters(cluster, group, &voters).into_iter().take(missing));
     voters.sort();
     voters
 }

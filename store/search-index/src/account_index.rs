@@ -132,8 +132,7 @@ impl AccountIndex {
             self.segments = Default::default();
         }
         self.stored.extend(new.iter().map(|(id, _)| *id));
-        self.newest
-            .extend_from_slice(&new[new.len().saturating_sub(NEWEST_MAX)..]);
+        self.newest.extend_from_slice(&new[new.len().saturating_sub(NEWEST_MAX)..]);
         let surplus = self.newest.len().saturating_sub(NEWEST_MAX);
         self.newest.drain(..surplus);
         Ok(new)
@@ -166,12 +165,7 @@ impl AccountIndex {
         let checkpoint = Checkpoint {
             newest: self.newest.clone(),
             stored: self.stored.clone(),
-            segments: self
-                .segments
-                .iter()
-                .flatten()
-                .map(Segment::summary)
-                .collect(),
+            segments: self.segments.iter().flatten().map(Segment::summary).collect(),
         };
         if checkpoint.write(&self.dir).is_ok() {
             self.saved_below = checkpoint.first_compared();
@@ -328,53 +322,38 @@ impl AccountIndex {
             has_binary_parts: !binary_parts(&structure).is_empty(),
             text_offset: None,
         };
-        Ok(Some((
-            entry,
-            SearchedText::read(&structure, &bytes),
-            memory,
-        )))
+        Ok(Some((entry, SearchedText::read(&structure, &bytes), memory)))
     }
 
     pub(crate) fn check_space(&self) -> io::Result<()> {
         if self.replica.host.spare_bytes() < SPARE_BYTES_MIN {
-            return Err(io::Error::new(
-                io::ErrorKind::StorageFull,
-                "the disk is nearly full",
-            ));
+            return Err(io::Error::new(io::ErrorKind::StorageFull, "the disk is nearly full"));
         }
         Ok(())
     }
 
     pub(crate) fn new_batch(&mut self, content: Content) -> io::Result<Batch> {
         self.check_space()?;
-        DirBuilder::new()
-            .recursive(true)
-            .mode(0o700)
-            .create(&self.dir)?;
+        DirBuilder::new().recursive(true).mode(0o700).create(&self.dir)?;
         Batch::create(self.new_path(content))
     }
 
     fn new_path(&mut self, content: Content) -> PathBuf {
         self.next_file += 1;
-        self.dir
-            .join(format!("{}.{}", self.next_file - 1, content.name()))
+        self.dir.join(format!("{}.{}", self.next_file - 1, content.name()))
     }
 
     /// Rewrites a segment that is mostly dead, or merges some of similar size. Returns false if
     /// neither is due.
     pub(crate) fn compact(&mut self, content: Content) -> io::Result<bool> {
         if self.comparison == Comparison::Due
-            || self
-                .counters
-                .is_none_or(|counters| counters.copies * 2 < self.stored.len())
+            || self.counters.is_none_or(|counters| counters.copies * 2 < self.stored.len())
         {
             self.reload()?;
         }
         let segments = &mut self.segments[content as usize];
         segments.sort_by_key(|segment| segment.bytes);
-        let sparse = segments
-            .iter()
-            .position(|one| one.live.len() * 2 < one.entry_count);
+        let sparse = segments.iter().position(|one| one.live.len() * 2 < one.entry_count);
         let similar = segments.windows(MERGE_WIDTH).position(|window| {
             let largest = window[MERGE_WIDTH - 1].bytes;
             largest < MERGED_BYTES_MAX && largest <= 4 * window[0].bytes.max(SMALL_BYTES)
@@ -398,10 +377,7 @@ impl AccountIndex {
     pub(crate) fn purge(&mut self) -> io::Result<Option<u64>> {
         for content in Content::ALL {
             let segments = &mut self.segments[content as usize];
-            if let Some(at) = segments
-                .iter()
-                .position(|one| one.live.len() < one.entry_count)
-            {
+            if let Some(at) = segments.iter().position(|one| one.live.len() < one.entry_count) {
                 let segment = segments.swap_remove(at);
                 let bytes = segment.bytes;
                 match self.replica.host.spare_bytes() < bytes {
@@ -435,9 +411,7 @@ pub(crate) fn numbered_entries(dir: &Path) -> io::Result<Vec<(u64, PathBuf)>> {
     let mut found = Vec::new();
     for entry in entries {
         let path = entry?.path();
-        let number = path
-            .file_stem()
-            .and_then(|stem| stem.to_str()?.parse::<u64>().ok());
+        let number = path.file_stem().and_then(|stem| stem.to_str()?.parse::<u64>().ok());
         found.extend(number.map(|number| (number, path)));
     }
     found.sort();

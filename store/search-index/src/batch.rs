@@ -82,9 +82,7 @@ impl Batch {
     }
 
     fn spill(&mut self) -> io::Result<()> {
-        let path = self
-            .path
-            .with_extension(format!("spill{}", self.spills.len()));
+        let path = self.path.with_extension(format!("spill{}", self.spills.len()));
         let mut writer = SegmentWriter::create(path)?;
         for entry in &self.entries {
             writer.add_entry(*entry, &Vec::new())?;
@@ -102,8 +100,7 @@ impl TermBuffer {
 
     fn push(&mut self, term: &[u8], id: u64) {
         let start = self.bytes.len() as u32;
-        self.bytes
-            .extend_from_slice(&term[..term.len().min(usize::from(u8::MAX))]);
+        self.bytes.extend_from_slice(&term[..term.len().min(usize::from(u8::MAX))]);
         let end = self.bytes.len() as u32;
         self.occurrences.push(Occurrence { start, end, id });
     }
@@ -111,10 +108,7 @@ impl TermBuffer {
     fn write(mut self, writer: &mut SegmentWriter) -> io::Result<()> {
         let bytes = self.bytes.as_slice();
         self.occurrences.sort_unstable_by_key(|one| one.term(bytes));
-        for same in self
-            .occurrences
-            .chunk_by(|one, next| one.term(bytes) == next.term(bytes))
-        {
+        for same in self.occurrences.chunk_by(|one, next| one.term(bytes) == next.term(bytes)) {
             writer.add_term(same[0].term(bytes), same.iter().map(|one| one.id).collect())?;
         }
         Ok(())

@@ -61,11 +61,8 @@ impl Checkpoint {
     pub(crate) fn write(&self, dir: &Path) -> io::Result<()> {
         Checkpoint::remove(dir)?;
         let content = encode(self);
-        let mut file = File::options()
-            .write(true)
-            .create_new(true)
-            .mode(0o600)
-            .open(dir.join(FILE_NAME))?;
+        let mut file =
+            File::options().write(true).create_new(true).mode(0o600).open(dir.join(FILE_NAME))?;
         file.write_all(&checksum(VERSIONS, &content).to_le_bytes())?;
         file.write_all(&content)
     }
@@ -154,9 +151,7 @@ mod tests {
             let mut written = Checkpoint::default();
             for _ in 0..seed % 8 {
                 let start = random.random::<u64>() >> random.random_range(1..64_u32);
-                written
-                    .stored
-                    .extend(start..start + random.random_range(1..40_u64));
+                written.stored.extend(start..start + random.random_range(1..40_u64));
                 written.newest.push((start, random.random()));
             }
             written.write(dir).unwrap();

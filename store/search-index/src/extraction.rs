@@ -59,11 +59,7 @@ impl ExtractionState {
             .weigher(|_, text| 256 + text.len() as u32)
             .time_to_live(Duration::from_secs(600))
             .build();
-        ExtractionState {
-            turn: Mutex::new(()),
-            recent,
-            failures: AtomicUsize::new(0),
-        }
+        ExtractionState { turn: Mutex::new(()), recent, failures: AtomicUsize::new(0) }
     }
 }
 
@@ -78,11 +74,7 @@ impl WordIndex {
             if !pending.is_empty() {
                 account.check_space()?;
             }
-            Ok(pending
-                .iter()
-                .rev()
-                .take(BATCH_MESSAGES_MAX)
-                .collect::<Vec<u64>>())
+            Ok(pending.iter().rev().take(BATCH_MESSAGES_MAX).collect::<Vec<u64>>())
         });
         let mut ids = pending.await?;
         if ids.is_empty() {
@@ -111,8 +103,7 @@ impl WordIndex {
                 break;
             }
         }
-        self.write(key, move |account| store(account, &results))
-            .await?;
+        self.write(key, move |account| store(account, &results)).await?;
         Ok(true)
     }
 
@@ -143,9 +134,7 @@ impl WordIndex {
         part: &BodyPart,
     ) -> io::Result<String> {
         let size = part.body_end.saturating_sub(part.body_start);
-        let start = self
-            .read_part(shard, hash, part, size.min(SNIFFED_BYTES))
-            .await?;
+        let start = self.read_part(shard, hash, part, size.min(SNIFFED_BYTES)).await?;
         if size > PART_BYTES_MAX || !self.0.host.may_be_document(&start.0) {
             return Ok(String::new());
         }
@@ -189,10 +178,7 @@ impl WordIndex {
         let (replica, encoding) = (self.replica(shard), part.fields.encoding.clone());
         let range = part.body_start..part.body_start + size;
         blocking(move || {
-            let encoded = replica
-                .body_ranges(hash, iter::once(range))?
-                .pop()
-                .unwrap_or_default();
+            let encoded = replica.body_ranges(hash, iter::once(range))?.pop().unwrap_or_default();
             let decoded = decode_transfer(&encoding, &encoded).unwrap_or(encoded);
             let digest = *blake3::hash(&decoded).as_bytes();
             Ok((decoded, digest))

@@ -12,12 +12,7 @@ pub fn write_segment(path: &Path, terms: &[(Vec<u8>, Vec<u64>)]) -> io::Result<(
     let mut writer = SegmentWriter::create(path.to_owned())?;
     let messages: BTreeSet<u64> = terms.iter().flat_map(|(_, ids)| ids).copied().collect();
     for id in messages {
-        let entry = Entry {
-            id,
-            fingerprint: [0; 8],
-            has_binary_parts: false,
-            text_offset: None,
-        };
+        let entry = Entry { id, fingerprint: [0; 8], has_binary_parts: false, text_offset: None };
         writer.add_entry(entry, &Vec::new())?;
     }
     for (term, ids) in terms {

@@ -48,9 +48,7 @@ impl Replica {
         mut read: impl FnMut(&dyn ReadView) -> Result<T, KvError>,
     ) -> io::Result<T> {
         let mut result = None;
-        let visited = self
-            .host
-            .visit(self.shard, &mut |view| result = Some(read(view)));
+        let visited = self.host.visit(self.shard, &mut |view| result = Some(read(view)));
         visited.map_err(replica_error)?;
         result.ok_or(REPLICA_ERROR)?.map_err(replica_error)
     }
@@ -97,19 +95,12 @@ impl Replica {
     }
 
     fn chunk(&self, hash: BlobHash, first: u32) -> io::Result<Vec<u8>> {
-        let query = ShardQuery::Chunks {
-            hash,
-            first,
-            count: 1,
-        };
+        let query = ShardQuery::Chunks { hash, first, count: 1 };
         let ShardAnswer::Chunks(mut chunks) = self.read(|view| execute_query(view, 0, &query))?
         else {
             return Err(replica_error("the body does not exist"));
         };
-        chunks
-            .pop()
-            .map_or(Ok(Vec::new()), decompress_chunk)
-            .map_err(replica_error)
+        chunks.pop().map_or(Ok(Vec::new()), decompress_chunk).map_err(replica_error)
     }
 }
 

@@ -44,8 +44,7 @@ impl WordIndex {
                 true => SEARCHED_PAUSE_PER_WORK,
                 false => PAUSE_PER_WORK,
             };
-            self.pause(activity, (started.elapsed() * ratio).min(PAUSE_MAX))
-                .await;
+            self.pause(activity, (started.elapsed() * ratio).min(PAUSE_MAX)).await;
             if result.is_err() {
                 sleep(QUIET_TIME).await;
             }
@@ -126,9 +125,7 @@ impl WordIndex {
         let queue = &self.0.queues[content as usize];
         let mut failures = self.0.failures[content as usize].lock();
         let is_first = failures.is_empty();
-        let since = failures
-            .remove(&key)
-            .map_or_else(Instant::now, |(since, _)| since);
+        let since = failures.remove(&key).map_or_else(Instant::now, |(since, _)| since);
         match result {
             Ok(false) => {}
             Ok(true) => queue.schedule(key, Duration::ZERO),

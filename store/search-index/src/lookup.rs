@@ -40,11 +40,7 @@ impl LocalWordIndex for WordIndex {
         let key = (shard, account);
         Box::pin(async move {
             match request {
-                WordRequest::Find {
-                    keywords,
-                    newest,
-                    catches_up,
-                } => {
+                WordRequest::Find { keywords, newest, catches_up } => {
                     if catches_up {
                         let _ = timeout(LAG_WAIT_MAX, self.wait_for_message(key, newest)).await;
                         self.catch_up(key).await;
@@ -73,10 +69,7 @@ impl WordIndex {
             return found;
         }
         self.catch_up(key).await;
-        self.with_account(key, move |index| texts(index, message.0))
-            .await
-            .ok()
-            .flatten()
+        self.with_account(key, move |index| texts(index, message.0)).await.ok().flatten()
     }
 
     async fn wait_for_message(
@@ -88,10 +81,7 @@ impl WordIndex {
             let replica = self.replica(shard);
             let read =
                 blocking(move || replica.read(|view| stored_messages::counters(view, account)));
-            if read
-                .await?
-                .is_some_and(|counters| counters.next_id > message.0)
-            {
+            if read.await?.is_some_and(|counters| counters.next_id > message.0) {
                 return Ok(());
             }
             sleep(LAG_POLL).await;
@@ -101,12 +91,7 @@ impl WordIndex {
     /// Indexes the account's backlog without pauses. The background jobs report any failure.
     async fn catch_up(&self, key: AccountKey) {
         let now = Instant::now();
-        let deadline = *self
-            .0
-            .searched
-            .lock()
-            .entry(key)
-            .or_insert(now + CATCH_UP_TIME);
+        let deadline = *self.0.searched.lock().entry(key).or_insert(now + CATCH_UP_TIME);
         for content in Content::ALL {
             while Instant::now() < deadline {
                 let step = timeout_at(deadline, self.index_step(key, content)).await;
@@ -155,10 +140,7 @@ fn find_all(index: &AccountIndex, patterns: &[TermPattern]) -> io::Result<Messag
         // The reads of all segments start first, so that they overlap on a cold page cache.
         let (prefixes, infixes, mut reads) = (pattern.prefixes(), pattern.infixes(), Vec::new());
         for segment in index.segments.iter().flatten() {
-            if common
-                .as_ref()
-                .is_none_or(|common| !common.is_disjoint(&segment.live))
-            {
+            if common.as_ref().is_none_or(|common| !common.is_disjoint(&segment.live)) {
                 reads.push((segment, segment.prefetch(&prefixes, &infixes)?));
             }
         }
@@ -193,8 +175,7 @@ fn texts(index: &AccountIndex, id: u64) -> io::Result<Option<AttachmentTexts>> {
     if let Some(segment) = attachments.iter().find(|one| one.live.contains(id)) {
         return segment.texts(id).map(Some);
     }
-    let has_none = words
-        .iter()
-        .any(|one| one.live.contains(id) && !one.with_binary_parts.contains(id));
+    let has_none =
+        words.iter().any(|one| one.live.contains(id) && !one.with_binary_parts.contains(id));
     Ok((has_none || !index.is_wanted(Content::Attachments)).then(Vec::new))
 }

@@ -194,10 +194,7 @@ impl Segment {
             let mut block = next_block();
             while let Some((start, continues)) = block {
                 block = next_block();
-                if filters
-                    .get(&start)
-                    .is_none_or(|filter| filter.may_contain(infixes))
-                {
+                if filters.get(&start).is_none_or(|filter| filter.may_contain(infixes)) {
                     extents.push((start, block.map_or(self.bytes, |(end, _)| end)));
                 }
                 if !continues {
@@ -287,10 +284,7 @@ impl Segment {
         let mut lists = postings.split(|byte| *byte == 0);
         let mut block = Vec::new();
         for_each_term(&terms, |term, _| {
-            block.push((
-                term.to_vec(),
-                self.live_ids(lists.next().unwrap_or_default()),
-            ));
+            block.push((term.to_vec(), self.live_ids(lists.next().unwrap_or_default())));
         });
         Ok(block)
     }
@@ -318,9 +312,7 @@ pub(crate) type PostingList = (Vec<u8>, Vec<u64>);
 
 /// Returns the ID before the first entry, so that no gap is zero. IDs start at 1.
 pub(crate) fn base_id(entries: &[Entry]) -> u64 {
-    entries
-        .first()
-        .map_or(0, |entry| entry.id.saturating_sub(1))
+    entries.first().map_or(0, |entry| entry.id.saturating_sub(1))
 }
 
 pub(crate) fn checksum(offset: u64, bytes: &[u8]) -> u32 {
@@ -351,19 +343,13 @@ struct SegmentFile {
 impl SegmentFile {
     fn open(path: &Path) -> io::Result<SegmentFile> {
         let file = File::open(path)?;
-        Ok(SegmentFile {
-            bytes: file.metadata()?.len(),
-            path: path.to_owned(),
-            file,
-        })
+        Ok(SegmentFile { bytes: file.metadata()?.len(), path: path.to_owned(), file })
     }
 
     /// Returns the offset of the entries, and the head of their frame.
     fn entries_head(&self) -> io::Result<(u64, u64)> {
         let trailer = self.bytes.saturating_sub(16);
-        let offset = self
-            .u64_at(trailer)
-            .filter(|_| self.u64_at(trailer + 8) == Some(VERSIONS));
+        let offset = self.u64_at(trailer).filter(|_| self.u64_at(trailer + 8) == Some(VERSIONS));
         let found = offset.and_then(|offset| Some((offset, self.u64_at(offset)?)));
         found.ok_or_else(|| self.discard())
     }

@@ -37,11 +37,7 @@ pub(crate) struct SegmentWriter {
 
 impl SegmentWriter {
     pub(crate) fn create(path: PathBuf) -> io::Result<SegmentWriter> {
-        let file = File::options()
-            .write(true)
-            .create_new(true)
-            .mode(0o600)
-            .open(&path)?;
+        let file = File::options().write(true).create_new(true).mode(0o600).open(&path)?;
         Ok(SegmentWriter {
             path,
             file: BufWriter::new(file),
@@ -77,8 +73,7 @@ impl SegmentWriter {
         }
         let pairs = term.iter().zip(&self.last_term);
         let shared = pairs.take_while(|(new, old)| new == old).count();
-        self.terms
-            .extend([shared as u8, (term.len() - shared) as u8]);
+        self.terms.extend([shared as u8, (term.len() - shared) as u8]);
         self.terms.extend_from_slice(&term[shared..]);
         term.clone_into(&mut self.last_term);
         ids.sort();
@@ -101,10 +96,8 @@ impl SegmentWriter {
 
     /// Adds the terms of the live messages of other segments.
     pub(crate) fn merge_terms(&mut self, sources: &[Segment]) -> io::Result<()> {
-        let mut offsets: Vec<_> = sources
-            .iter()
-            .map(|source| source.block_offsets().into_iter())
-            .collect();
+        let mut offsets: Vec<_> =
+            sources.iter().map(|source| source.block_offsets().into_iter()).collect();
         let mut blocks = vec![VecDeque::<PostingList>::new(); sources.len()];
         loop {
             for (at, block) in blocks.iter_mut().enumerate() {
@@ -166,8 +159,7 @@ impl SegmentWriter {
         compressed.truncate(len);
         let offset = self.offset;
         self.file.write_all(&(len as u32).to_le_bytes())?;
-        self.file
-            .write_all(&checksum(offset, &compressed).to_le_bytes())?;
+        self.file.write_all(&checksum(offset, &compressed).to_le_bytes())?;
         self.file.write_all(&compressed)?;
         self.offset += 8 + len as u64;
         Ok(offset)

@@ -208,10 +208,7 @@ impl WordIndex {
         run: &dyn Fn(&mut AccountIndex) -> io::Result<T>,
     ) -> io::Result<T> {
         let is_lost_file = |error: &io::Error| {
-            matches!(
-                error.kind(),
-                io::ErrorKind::InvalidData | io::ErrorKind::NotFound
-            )
+            matches!(error.kind(), io::ErrorKind::InvalidData | io::ErrorKind::NotFound)
         };
         let mut discards = 0;
         loop {
@@ -222,9 +219,7 @@ impl WordIndex {
                 Ok(value) => {
                     let weight = self.record_state(key, &account);
                     if let Some(epoch) = epoch {
-                        self.0
-                            .loaded
-                            .insert((key, epoch), (Arc::clone(&shared), weight));
+                        self.0.loaded.insert((key, epoch), (Arc::clone(&shared), weight));
                     }
                     return Ok(value);
                 }
@@ -244,11 +239,7 @@ impl WordIndex {
         }
         let (shard, account) = key;
         let dir = self.shard_dir(shard).join(account.0.to_string());
-        Arc::new(Mutex::new(AccountIndex::new(
-            self.replica(shard),
-            account,
-            dir,
-        )))
+        Arc::new(Mutex::new(AccountIndex::new(self.replica(shard), account, dir)))
     }
 
     /// Queues the account's remaining work and notes its size. Returns its weight in the cache.

@@ -76,9 +76,7 @@ impl State {
     /// Takes an account, or returns the time at which one is due.
     fn take(&mut self, preferred: &[AccountKey]) -> Result<AccountKey, Option<Instant>> {
         let now = Instant::now();
-        let preferred = preferred
-            .iter()
-            .filter_map(|key| Some((*self.due.get(key)?, *key)));
+        let preferred = preferred.iter().filter_map(|key| Some((*self.due.get(key)?, *key)));
         let preferred = preferred.min().filter(|(due, _)| *due <= now);
         let next = preferred.or(self.order.first().copied());
         self.is_working = next.is_some_and(|(due, _)| due <= now);

@@ -17,18 +17,11 @@ const PROSE_PUNCTUATION: &str = ".'’+-_";
 pub(crate) fn address_range(text: &str, at: usize, is_prose: bool) -> Range<usize> {
     let is_letter =
         |c: char| (c.is_alphanumeric() || is_combining_mark(c)) && !(is_prose && is_unspaced(c));
-    let punctuation = if is_prose {
-        PROSE_PUNCTUATION
-    } else {
-        LOCAL_PUNCTUATION
-    };
+    let punctuation = if is_prose { PROSE_PUNCTUATION } else { LOCAL_PUNCTUATION };
     let before = text[..at].trim_end_matches(|c| is_letter(c) || punctuation.contains(c));
     let local = text[before.len()..at].trim_start_matches(['.', '\'', '’']);
     let mut after = text[at + 1..].split(|c| !is_letter(c) && c != '.' && c != '-');
-    let domain = after
-        .next()
-        .unwrap_or_default()
-        .trim_end_matches(['.', '-']);
+    let domain = after.next().unwrap_or_default().trim_end_matches(['.', '-']);
     at - local.len()..at + 1 + domain.len()
 }
 

@@ -27,11 +27,7 @@ impl Folder {
         match c {
             '\0'..='\x7f' => {
                 self.keeps_breve = false;
-                out.push(if c == '`' {
-                    '\''
-                } else {
-                    c.to_ascii_lowercase()
-                });
+                out.push(if c == '`' { '\'' } else { c.to_ascii_lowercase() });
             }
             // These would decompose into a space, or into letters that join the adjacent word.
             '´' => out.push('\''),

@@ -19,14 +19,8 @@ const ENGLISH_ENDINGS: &[&str] = &[
 ];
 
 /// Words with such an ending that do not mean what their base does.
-const FALSE_DERIVATIVES: &[&str] = &[
-    "apartment",
-    "department",
-    "evening",
-    "internal",
-    "locale",
-    "personal",
-];
+const FALSE_DERIVATIVES: &[&str] =
+    &["apartment", "department", "evening", "internal", "locale", "personal"];
 
 /// Folded endings, and the spelling in which a stemmer recognises them.
 const ACCENTED_ENDINGS: &[(Algorithm, &str, &str)] = &[
@@ -77,10 +71,7 @@ impl WordForms {
             0x600..=0x6ff => (vec![(None, Algorithm::Arabic)], ARABIC_PROCLITICS),
             _ => (Vec::new(), &[""]),
         };
-        let word = word
-            .strip_prefix("ال")
-            .filter(|noun| has_forms(noun))
-            .unwrap_or(word);
+        let word = word.strip_prefix("ال").filter(|noun| has_forms(noun)).unwrap_or(word);
         let stems: Vec<_> = (algorithms.into_iter())
             .map(|(language, algorithm)| (language, algorithm, stem(algorithm, word)))
             .filter(|(_, _, stem)| has_forms(stem))
@@ -105,9 +96,7 @@ impl WordForms {
 
     /// Returns texts one of which starts each form.
     pub(crate) fn prefixes(&self) -> impl Iterator<Item = String> {
-        self.proclitics
-            .iter()
-            .map(|proclitic| format!("{proclitic}{}", self.root))
+        self.proclitics.iter().map(|proclitic| format!("{proclitic}{}", self.root))
     }
 
     /// True if a text contains the root. A search runs this on every compound of an account.
@@ -118,10 +107,7 @@ impl WordForms {
 
     /// True if `other`, from a text in `language`, is a form of the word.
     pub(crate) fn contains(&self, other: &str, language: Language) -> bool {
-        let mut bare = self
-            .proclitics
-            .iter()
-            .filter_map(|proclitic| other.strip_prefix(proclitic));
+        let mut bare = self.proclitics.iter().filter_map(|proclitic| other.strip_prefix(proclitic));
         bare.any(|other| {
             other.starts_with(&self.root)
                 && has_forms(other)
@@ -170,15 +156,10 @@ fn stem(algorithm: Algorithm, word: &str) -> String {
     // Snowball keeps the plural of an abbreviation without vowels: "PDFs".
     let is_abbreviation =
         |word: &&str| word.len() >= WORD_LEN_MIN && !word.contains(['a', 'e', 'i', 'o', 'u', 'y']);
-    let word = word
-        .strip_suffix('s')
-        .filter(is_abbreviation)
-        .unwrap_or(word);
-    let accented = (ACCENTED_ENDINGS.iter())
-        .filter(|(only, _, _)| *only == algorithm)
-        .find_map(|(_, folded, accented)| {
-            Some(format!("{}{accented}", word.strip_suffix(folded)?))
-        });
+    let word = word.strip_suffix('s').filter(is_abbreviation).unwrap_or(word);
+    let accented = (ACCENTED_ENDINGS.iter()).filter(|(only, _, _)| *only == algorithm).find_map(
+        |(_, folded, accented)| Some(format!("{}{accented}", word.strip_suffix(folded)?)),
+    );
     let stem = Stemmer::create(algorithm).stem(accented.as_deref().unwrap_or(word));
     fold(&stem).nfc().collect()
 }

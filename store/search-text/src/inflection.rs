@@ -98,9 +98,7 @@ const IRREGULAR_WORDS: &str = "add adds added adding, analysis analyses, bring b
 /// Returns the listed forms of a word.
 pub(crate) fn irregular_forms(word: &str) -> impl Iterator<Item = &'static str> {
     let words = IRREGULAR_WORDS.split(',').map(str::split_whitespace);
-    words
-        .filter(move |forms| forms.clone().any(|form| form == word))
-        .flatten()
+    words.filter(move |forms| forms.clone().any(|form| form == word)).flatten()
 }
 
 /// Reading of a word as a base and an ending.
@@ -117,10 +115,7 @@ impl Inflection {
             endings(paradigm)
                 .filter_map(move |ending| word.strip_suffix(ending))
                 .filter(move |base| base.chars().count() >= len_min)
-                .map(move |base| Inflection {
-                    base: base.to_owned(),
-                    paradigm,
-                })
+                .map(move |base| Inflection { base: base.to_owned(), paradigm })
         });
         readings.filter(|_| !LOOKALIKES.contains(&word)).collect()
     }

@@ -32,9 +32,8 @@ impl Keyword {
         let mut rest = text.trim_start();
         while !rest.is_empty() {
             let quoted = split_quoted(rest);
-            let (text, after) = quoted
-                .or_else(|| rest.split_once(char::is_whitespace))
-                .unwrap_or((rest, ""));
+            let (text, after) =
+                quoted.or_else(|| rest.split_once(char::is_whitespace)).unwrap_or((rest, ""));
             if !text.trim().is_empty() {
                 keywords.push(Keyword {
                     fields,
@@ -45,9 +44,7 @@ impl Keyword {
             rest = after.trim_start();
         }
         let is_searchable = |keyword: &Keyword| {
-            keyword
-                .text
-                .contains(|c: char| c.is_alphanumeric() || is_symbol(c))
+            keyword.text.contains(|c: char| c.is_alphanumeric() || is_symbol(c))
         };
         if keywords.iter().any(is_searchable) {
             keywords.retain(is_searchable);
@@ -62,11 +59,7 @@ fn split_quoted(text: &str) -> Option<(&str, &str)> {
         .into_iter()
         .find_map(|quotes| Some((quotes, text.strip_prefix(|c: char| quotes.contains(c))?)))?;
     // A phrase in plain quotation marks may contain typographic ones.
-    let closing = if text.starts_with('"') && inner.contains('"') {
-        "\""
-    } else {
-        quotes
-    };
+    let closing = if text.starts_with('"') && inner.contains('"') { "\"" } else { quotes };
     let mut chars = inner.char_indices();
     while let Some((at, c)) = chars.next() {
         let after = &inner[at + c.len_utf8()..];

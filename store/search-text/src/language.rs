@@ -40,46 +40,14 @@ const LANGUAGES: [(Algorithm, &str, &str); 14] = [
         "ãõç",
         "os de da dos das que não uma um para em é por obrigado você foi segue",
     ),
-    (
-        Algorithm::Dutch,
-        "",
-        "de het een en van ik niet voor zijn op dat die wij uw te bij naar",
-    ),
-    (
-        Algorithm::Swedish,
-        "åäö",
-        "och att det är en ett som på för inte jag har av vi med här",
-    ),
-    (
-        Algorithm::Danish,
-        "åæø",
-        "og det er en et som på ikke jeg har af til vi med",
-    ),
-    (
-        Algorithm::Norwegian,
-        "åæø",
-        "og det er en et som på ikke jeg har av til vi med å",
-    ),
-    (
-        Algorithm::Finnish,
-        "äö",
-        "ja ei että se oli ovat tämä kiitos mutta kun olen myös tässä",
-    ),
-    (
-        Algorithm::Turkish,
-        "ışğüöç",
-        "bir bu için ile çok olarak değil lütfen ekte",
-    ),
-    (
-        Algorithm::Hungarian,
-        "őűáé",
-        "az és hogy nem egy van meg vagy köszönöm",
-    ),
-    (
-        Algorithm::Romanian,
-        "ășț",
-        "și în de la cu este pentru nu pe să",
-    ),
+    (Algorithm::Dutch, "", "de het een en van ik niet voor zijn op dat die wij uw te bij naar"),
+    (Algorithm::Swedish, "åäö", "och att det är en ett som på för inte jag har av vi med här"),
+    (Algorithm::Danish, "åæø", "og det er en et som på ikke jeg har af til vi med"),
+    (Algorithm::Norwegian, "åæø", "og det er en et som på ikke jeg har av til vi med å"),
+    (Algorithm::Finnish, "äö", "ja ei että se oli ovat tämä kiitos mutta kun olen myös tässä"),
+    (Algorithm::Turkish, "ışğüöç", "bir bu için ile çok olarak değil lütfen ekte"),
+    (Algorithm::Hungarian, "őűáé", "az és hogy nem egy van meg vagy köszönöm"),
+    (Algorithm::Romanian, "ășț", "și în de la cu este pentru nu pe să"),
 ];
 
 /// Languages of each frequent word.
@@ -106,10 +74,7 @@ impl Language {
         use Algorithm::{Danish, Dutch, Finnish, German, Hungarian, Norwegian, Swedish};
         matches!(
             LANGUAGES.get(usize::from(self.0)),
-            Some((
-                Danish | Dutch | Finnish | German | Hungarian | Norwegian | Swedish,
-                ..
-            ))
+            Some((Danish | Dutch | Finnish | German | Hungarian | Norwegian | Swedish, ..))
         )
     }
 
@@ -139,7 +104,6 @@ impl Language {
     /// Returns the stemmers of the languages other than English.
     pub(crate) fn others() -> impl Iterator<Item = (Language, Algorithm)> {
         let all = (0..).zip(LANGUAGES);
-        all.skip(1)
-            .map(|(number, (algorithm, _, _))| (Language(number), algorithm))
+        all.skip(1).map(|(number, (algorithm, _, _))| (Language(number), algorithm))
     }
 }

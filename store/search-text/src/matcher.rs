@@ -30,17 +30,11 @@ impl KeywordMatcher {
         let (fields, text) = (keyword.fields, keyword.text.as_str());
         let mut tokens = Vec::new();
         for_each_token(text, &mut |token| tokens.push(token.clone()));
-        let mut matcher = KeywordMatcher {
-            fields,
-            sufficient: Vec::new(),
-            necessary: Vec::new(),
-            phrase: None,
-        };
+        let mut matcher =
+            KeywordMatcher { fields, sufficient: Vec::new(), necessary: Vec::new(), phrase: None };
         if tokens.is_empty() {
             let pattern = |symbol| TermPattern::exact(fields, TermKind::Symbol, symbol);
-            matcher
-                .sufficient
-                .extend(text.matches(is_symbol).take(PATTERNS_MAX).map(pattern));
+            matcher.sufficient.extend(text.matches(is_symbol).take(PATTERNS_MAX).map(pattern));
         } else if let Some(pattern) = address_pattern(keyword) {
             matcher.sufficient.push(pattern);
         } else if let [word] = &tokens[..]
@@ -67,10 +61,8 @@ impl KeywordMatcher {
     /// True if the keyword matches a message.
     pub fn matches(&self, text: &SearchedText) -> bool {
         let mut missing: Vec<&TermPattern> = self.sufficient.iter().collect();
-        let mut passages = text
-            .passages
-            .iter()
-            .filter(|passage| self.fields.contains(passage.field));
+        let mut passages =
+            text.passages.iter().filter(|passage| self.fields.contains(passage.field));
         passages.any(|passage| {
             let mut is_match = false;
             if !missing.is_empty() {
@@ -118,13 +110,10 @@ impl KeywordMatcher {
         // A name may be incomplete, but `example.co` is not "example.com".
         let is_name = self.fields.is_subset(Fields::ADDRESSES) && !keyword.text.contains('.');
         let is_prefix = is_prefix(keyword) || (is_name && !keyword.is_quoted);
-        let runs: Vec<&[Token]> = tokens
-            .chunk_by(|one, next| one.is_unspaced && next.continues_run())
-            .collect();
-        let mut patterns: Vec<TermPattern> = runs
-            .iter()
-            .flat_map(|run| run_patterns(self.fields, run))
-            .collect();
+        let runs: Vec<&[Token]> =
+            tokens.chunk_by(|one, next| one.is_unspaced && next.continues_run()).collect();
+        let mut patterns: Vec<TermPattern> =
+            runs.iter().flat_map(|run| run_patterns(self.fields, run)).collect();
         let grams_max = if keyword.is_quoted { 1 } else { PATTERNS_MAX };
         if runs.len() == 1 && patterns.len() <= grams_max {
             self.sufficient = patterns;
@@ -136,8 +125,7 @@ impl KeywordMatcher {
             patterns.truncate(PATTERNS_MAX);
             self.necessary = patterns;
             let joined = Chain::join(&tokens).filter(|_| !keyword.is_quoted);
-            self.sufficient
-                .extend(joined.map(|word| TermPattern::forms(self.fields, &word)));
+            self.sufficient.extend(joined.map(|word| TermPattern::forms(self.fields, &word)));
         }
         self.phrase = Some(Phrase { tokens, is_prefix });
     }
@@ -150,10 +138,7 @@ fn is_prefix(keyword: &Keyword) -> bool {
 
 /// Returns the pattern of `ann@example.org`, `@example.org` or the incomplete `ann@exa`.
 fn address_pattern(keyword: &Keyword) -> Option<TermPattern> {
-    let text = keyword
-        .text
-        .trim_start_matches("mailto:")
-        .trim_start_matches('*');
+    let text = keyword.text.trim_start_matches("mailto:").trim_start_matches('*');
     let at = text.find('@')?;
     let range = address_range(text, at, false);
     if [&text[..range.start], &text[range.end..]]

@@ -52,9 +52,7 @@ pub(crate) fn parameter(parameters: &[(Box<str>, Box<[u8]>)], name: &str) -> Opt
     let named = (parameters.iter()).filter(|(key, value)| {
         key.trim_end_matches('*').eq_ignore_ascii_case(name) && !value.is_empty()
     });
-    named
-        .min_by_key(|(key, _)| !key.ends_with('*'))
-        .map(|(_, value)| decode_header(value))
+    named.min_by_key(|(key, _)| !key.ends_with('*')).map(|(_, value)| decode_header(value))
 }
 
 /// Lists the parts in order. An attached message is followed by its own parts.
@@ -79,11 +77,7 @@ fn add_children<'m>(
         let section = [section, &[number]].concat();
         match part.content {
             PartContent::Multipart(_) => add_children(part, &section, is_nested, parts),
-            _ => parts.push(ListedPart {
-                section: section.clone(),
-                part,
-                is_nested,
-            }),
+            _ => parts.push(ListedPart { section: section.clone(), part, is_nested }),
         }
         if let PartContent::Message { body, .. } = &part.content {
             add_children(body, &section, true, parts);
@@ -113,10 +107,7 @@ pub(crate) fn text_format(part: &BodyPart) -> Option<TextFormat> {
         return None;
     }
     let media_type = part.fields.media_type.to_ascii_lowercase();
-    match (
-        &*media_type,
-        &*part.fields.media_subtype.to_ascii_lowercase(),
-    ) {
+    match (&*media_type, &*part.fields.media_subtype.to_ascii_lowercase()) {
         (_, "rtf") => None,
         (_, "html" | "x-amp-html" | "watch-html" | "xhtml+xml") => Some(TextFormat::Html),
         (_, "calendar" | "ics") => Some(TextFormat::Calendar),

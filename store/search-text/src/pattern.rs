@@ -71,10 +71,7 @@ impl TermPattern {
     }
 
     pub(crate) fn exact(fields: Fields, kind: TermKind, text: &str) -> TermPattern {
-        TermPattern {
-            fields,
-            rules: vec![(kind, Rule::exact(kind, text))],
-        }
+        TermPattern { fields, rules: vec![(kind, Rule::exact(kind, text))] }
     }
 
     pub(crate) fn prefix(fields: Fields, kind: TermKind, text: &str) -> TermPattern {
@@ -103,8 +100,7 @@ impl TermPattern {
 
     /// Adds the words that start with `start`.
     pub(crate) fn add_completions(&mut self, start: &str) {
-        self.rules
-            .extend(WORD_KINDS.map(|kind| (kind, Rule::Prefix(start.to_owned()))));
+        self.rules.extend(WORD_KINDS.map(|kind| (kind, Rule::Prefix(start.to_owned()))));
     }
 }
 

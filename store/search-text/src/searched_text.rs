@@ -61,11 +61,8 @@ impl SearchedText {
         let limited = |start: u32, end: u32, len_max: u32| {
             start..start + end.saturating_sub(start).min(len_max)
         };
-        let mut ranges = vec![limited(
-            structure.header_start,
-            structure.body_start,
-            HEADER_BYTES_MAX as u32,
-        )];
+        let mut ranges =
+            vec![limited(structure.header_start, structure.body_start, HEADER_BYTES_MAX as u32)];
         let mut budget = MESSAGE_BYTES_MAX;
         for ListedPart { part, .. } in list_parts(structure) {
             if text_format(part).is_some() {
@@ -103,16 +100,9 @@ impl SearchedText {
     /// True if a passage has `needle` as a substring. Only letter case and invisible differences are ignored.
     pub fn contains_literal(&self, needle: &str) -> bool {
         let normalize = |text: &str| -> String {
-            let spaced = text
-                .split_whitespace()
-                .flat_map(|word| word.chars().chain([' ']));
-            let lower = spaced
-                .filter(|c| !is_invisible(*c))
-                .flat_map(char::to_lowercase);
-            lower
-                .map(|c| if c == 'ς' { 'σ' } else { c })
-                .nfc()
-                .collect()
+            let spaced = text.split_whitespace().flat_map(|word| word.chars().chain([' ']));
+            let lower = spaced.filter(|c| !is_invisible(*c)).flat_map(char::to_lowercase);
+            lower.map(|c| if c == 'ς' { 'σ' } else { c }).nfc().collect()
         };
         let needle = normalize(needle);
         (self.passages.iter()).any(|passage| normalize(&passage.text).contains(needle.trim_end()))
@@ -132,11 +122,7 @@ impl SearchedText {
                 file_name(listed.part).unwrap_or_default(),
             );
             if let PartContent::Message { envelope, .. } = &listed.part.content {
-                text.add(
-                    Field::Attachment,
-                    Some(&listed.section),
-                    envelope_text(envelope),
-                );
+                text.add(Field::Attachment, Some(&listed.section), envelope_text(envelope));
             }
             if let Some(format) = text_format(listed.part)
                 && let Some(body) = bytes.next()
@@ -153,11 +139,9 @@ impl SearchedText {
                 Some((_, Field::Subject)) => {
                     self.add(Field::Subject, None, decode_header(line.value))
                 }
-                Some((_, field)) => self.add(
-                    *field,
-                    None,
-                    addresses_text(&parse_address_list(line.value)),
-                ),
+                Some((_, field)) => {
+                    self.add(*field, None, addresses_text(&parse_address_list(line.value)))
+                }
                 None => {}
             }
         }
@@ -175,10 +159,7 @@ impl SearchedText {
         {
             let (_, structure) = parse_structure(&raw);
             let nested = Self::read_nested(&structure, &mut slices(&raw, &structure), depth + 1);
-            let texts = nested
-                .passages
-                .iter()
-                .flat_map(|passage| [&passage.text, "\n"]);
+            let texts = nested.passages.iter().flat_map(|passage| [&passage.text, "\n"]);
             self.add(Field::Attachment, Some(&listed.section), texts.collect());
         }
     }
@@ -186,11 +167,7 @@ impl SearchedText {
     fn add(&mut self, field: Field, part: Option<&[u32]>, mut text: String) {
         text.truncate(text.floor_char_boundary(PART_TEXT_BYTES_MAX));
         if !text.is_empty() {
-            self.passages.push(Passage {
-                field,
-                part: part.map(<[u32]>::to_vec),
-                text,
-            });
+            self.passages.push(Passage { field, part: part.map(<[u32]>::to_vec), text });
         }
     }
 }

@@ -71,12 +71,7 @@ impl Term<'_> {
         let [kind, text @ .., 0, origin] = encoded else {
             return None;
         };
-        Some(Term {
-            kind: *kind,
-            text,
-            field: origin & 7,
-            language: Language(origin >> 3),
-        })
+        Some(Term { kind: *kind, text, field: origin & 7, language: Language(origin >> 3) })
     }
 }
 
@@ -84,11 +79,7 @@ impl Term<'_> {
 pub(crate) fn for_each_term(passage: &Passage, each: &mut dyn FnMut(&[u8], Range<usize>)) {
     let (text, field) = (passage.text.as_str(), passage.field);
     let is_prose = !Fields::ADDRESSES.contains(field);
-    let language = if is_prose {
-        Language::detect(text)
-    } else {
-        Language::ENGLISH
-    };
+    let language = if is_prose { Language::detect(text) } else { Language::ENGLISH };
     let mut encoded = Vec::new();
     let sink: &mut TermSink<'_> = &mut |kind, text, range| {
         encoded.clear();
@@ -120,11 +111,7 @@ pub(crate) fn for_each_term(passage: &Passage, each: &mut dyn FnMut(&[u8], Range
     if field == Field::FileName
         && let Some((name, extension)) = text.rsplit_once('.')
     {
-        sink(
-            TermKind::Extension,
-            &fold(extension.trim()),
-            name.len()..text.len(),
-        );
+        sink(TermKind::Extension, &fold(extension.trim()), name.len()..text.len());
     }
 }
 
@@ -143,18 +130,15 @@ pub(crate) fn shorten(kind: TermKind, text: &str) -> Cow<'_, str> {
     if !is_code && text.len() <= TEXT_BYTES_MAX {
         return Cow::Borrowed(text);
     }
-    let hash = text.bytes().fold(0x811c_9dc5_u32, |hash, byte| {
-        (hash ^ u32::from(byte)).wrapping_mul(0x0100_0193)
-    });
+    let hash = text
+        .bytes()
+        .fold(0x811c_9dc5_u32, |hash, byte| (hash ^ u32::from(byte)).wrapping_mul(0x0100_0193));
     Cow::Owned(format!("{}{hash:x}", hashed_start(text)))
 }
 
 /// Returns the part of a hashed text that precedes the hash.
 pub(crate) fn hashed_start(text: &str) -> String {
-    format!(
-        "{}#",
-        &text[..text.floor_char_boundary(HASHED_PREFIX_BYTES)]
-    )
+    format!("{}#", &text[..text.floor_char_boundary(HASHED_PREFIX_BYTES)])
 }
 
 /// True for currency signs and emoji.
@@ -210,11 +194,7 @@ fn emit_addresses(text: &str, is_prose: bool, sink: &mut TermSink<'_>) {
     for (at, _) in text.match_indices('@') {
         let Range { start, end } = address_range(text, at, is_prose);
         for range in [start..end, at..end] {
-            sink(
-                TermKind::Address,
-                &fold_address(&text[range.clone()]),
-                range,
-            );
+            sink(TermKind::Address, &fold_address(&text[range.clone()]), range);
         }
     }
 }
@@ -233,9 +213,7 @@ impl Chain {
         let (first, rest) = tokens.split_first()?;
         let mut chain = Chain::default();
         chain.restart(first);
-        rest.iter()
-            .all(|token| chain.extend(token))
-            .then_some(chain.text)
+        rest.iter().all(|token| chain.extend(token)).then_some(chain.text)
     }
 
     fn restart(&mut self, token: &Token) {
@@ -296,18 +274,10 @@ struct Grams {
 
 impl Grams {
     fn push(&mut self, token: &Token, sink: &mut TermSink<'_>) {
-        self.drain_to(
-            if token.continues_run() {
-                GRAM_LEN - 1
-            } else {
-                0
-            },
-            sink,
-        );
+        self.drain_to(if token.continues_run() { GRAM_LEN - 1 } else { 0 }, sink);
         if token.is_unspaced {
             self.text.push_str(&token.text);
-            self.characters
-                .push_back((token.text.len(), token.range.clone()));
+            self.characters.push_back((token.text.len(), token.range.clone()));
         }
     }
 

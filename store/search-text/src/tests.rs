@@ -9,11 +9,7 @@ use crate::{
 
 fn body(text: &str) -> SearchedText {
     SearchedText {
-        passages: vec![Passage {
-            field: Field::Body,
-            part: None,
-            text: text.to_owned(),
-        }],
+        passages: vec![Passage { field: Field::Body, part: None, text: text.to_owned() }],
     }
 }
 
@@ -39,11 +35,7 @@ fn finds(search: &str, fields: Fields, text: &SearchedText) -> bool {
     Keyword::parse_all(search, fields).iter().all(|keyword| {
         let matcher = KeywordMatcher::new(keyword);
         let is_match = matcher.matches(text);
-        assert_ne!(
-            look_up(&matcher, text),
-            Some(!is_match),
-            "{search} in {text:?}"
-        );
+        assert_ne!(look_up(&matcher, text), Some(!is_match), "{search} in {text:?}");
         is_match
     })
 }
@@ -90,12 +82,9 @@ fn a_word_finds_its_forms() {
 
 /// Checks pairs of the form `one/other`, each word being the whole text in turn.
 fn check_pairs(pairs: &str, relation: char) {
-    let pairs = pairs
-        .split_whitespace()
-        .map(|pair| pair.split_once('/').unwrap());
-    let cases: Vec<String> = pairs
-        .map(|(a, b)| format!("{a}{relation}{b}|{b}{relation}{a}"))
-        .collect();
+    let pairs = pairs.split_whitespace().map(|pair| pair.split_once('/').unwrap());
+    let cases: Vec<String> =
+        pairs.map(|(a, b)| format!("{a}{relation}{b}|{b}{relation}{a}")).collect();
     check(&cases.join("|"));
 }
 
@@ -202,14 +191,8 @@ fn a_complete_address_matches_only_itself() {
 
 #[test]
 fn a_word_needs_only_the_dictionary() {
-    for word in [
-        "invoices",
-        "\"vat\"",
-        "O'Brien",
-        "INV-2025-17",
-        "ann@client.example",
-        "北京大学",
-    ] {
+    for word in ["invoices", "\"vat\"", "O'Brien", "INV-2025-17", "ann@client.example", "北京大学"]
+    {
         let matcher = KeywordMatcher::new(&Keyword::parse_all(word, Fields::ALL)[0]);
         assert_eq!(look_up(&matcher, &body(word)), Some(true), "{word}");
     }
@@ -226,11 +209,7 @@ fn hidden_fields_and_markup_are_not_searched() {
     for word in "quote signature google calibri table heading teaser secret missing".split(' ') {
         assert!(!finds(word, Fields::ALL, &text), "{word}");
     }
-    assert!(finds(
-        "garcia g@x.test root lunch soup cafe tea",
-        Fields::ALL,
-        &text
-    ));
+    assert!(finds("garcia g@x.test root lunch soup cafe tea", Fields::ALL, &text));
     assert!(finds("garc", Field::From.into(), &text));
     assert!(!finds("lunch", Fields::BODY, &text));
 }
@@ -245,11 +224,7 @@ fn attached_texts_and_messages_are_searched() {
         --b\r\nContent-Type: application/octet-stream; name=a.eml\r\n\r\nX-Mailer: mutt\r\n\r\nforwarded\r\n\
         --b\r\nContent-Type: text/calendar\r\n\r\nBEGIN:VEVENT\r\nSUMMARY:pic\r\n nic\r\n--b--\r\n";
     let text = message(raw);
-    assert!(finds(
-        "walnut fig inner forwarded picnic",
-        Field::Attachment.into(),
-        &text
-    ));
+    assert!(finds("walnut fig inner forwarded picnic", Field::Attachment.into(), &text));
     for word in ["hello", "binary", "mutt", "begin"] {
         assert!(!finds(word, Field::Attachment.into(), &text), "{word}");
     }

@@ -23,14 +23,8 @@ const VOID_ELEMENTS: &[&str] = &[
 ];
 
 /// Properties of an event that a calendar shows (RFC 5545 §3.8).
-const CALENDAR_PROPERTIES: &[&str] = &[
-    "SUMMARY",
-    "DESCRIPTION",
-    "LOCATION",
-    "COMMENT",
-    "ORGANIZER",
-    "ATTENDEE",
-];
+const CALENDAR_PROPERTIES: &[&str] =
+    &["SUMMARY", "DESCRIPTION", "LOCATION", "COMMENT", "ORGANIZER", "ATTENDEE"];
 
 /// Returns the visible text of a part; `None` for a mislabelled binary file.
 pub(crate) fn visible_text(
@@ -76,10 +70,7 @@ fn remove_control_sequences(text: &str) -> String {
     let mut kept = pieces.next().unwrap_or_default().to_owned();
     for piece in pieces {
         let rest = piece.trim_start_matches(|c: char| matches!(c, '0'..='?'));
-        kept.push_str(
-            rest.strip_prefix(|c: char| c.is_ascii_alphabetic())
-                .unwrap_or(piece),
-        );
+        kept.push_str(rest.strip_prefix(|c: char| c.is_ascii_alphabetic()).unwrap_or(piece));
     }
     kept
 }
@@ -141,9 +132,7 @@ fn is_hidden(tag: &HtmlTag<'_>) -> bool {
     attributes.retain(|c| !c.is_ascii_whitespace());
     // Not `backface-visibility`.
     let has_style = |style: &str| {
-        attributes
-            .split_once(style)
-            .is_some_and(|(before, _)| !before.ends_with('-'))
+        attributes.split_once(style).is_some_and(|(before, _)| !before.ends_with('-'))
     };
     has_attribute
         || has_style("display:none")
@@ -159,11 +148,7 @@ fn calendar_text(calendar: &str) -> String {
         is_one_of(name.split(';').next()?, CALENDAR_PROPERTIES)
             .then_some([value.trim_start_matches("mailto:"), "\n"])
     });
-    values
-        .flatten()
-        .collect::<String>()
-        .replace("\\n", "\n")
-        .replace('\\', "")
+    values.flatten().collect::<String>().replace("\\n", "\n").replace('\\', "")
 }
 
 fn is_one_of(name: &str, names: &[&str]) -> bool {

@@ -19,16 +19,9 @@ mod tests {
 
     #[test]
     fn capitals_stand_among_small_letters() {
-        let mut names = [
-            "Zoe", "anna", "Özil", "_x", "Oskar", "bert", "Äsop", "Anton",
-        ];
+        let mut names = ["Zoe", "anna", "Özil", "_x", "Oskar", "bert", "Äsop", "Anton"];
         names.sort_by_key(|name| collation_key(name));
-        assert_eq!(
-            names,
-            [
-                "anna", "Anton", "Äsop", "bert", "Oskar", "Özil", "Zoe", "_x"
-            ]
-        );
+        assert_eq!(names, ["anna", "Anton", "Äsop", "bert", "Oskar", "Özil", "Zoe", "_x"]);
         assert_eq!(collation_key("GRÜSSE"), collation_key("grüße"));
     }
 }

@@ -272,13 +272,8 @@ mod tests {
         ] {
             assert_eq!(folded(one), folded(other), "{one} {other}");
         }
-        for (one, other) in [
-            ("a", "ä"),
-            ("´", " "),
-            ("日", "曰"),
-            ("a b", "ab"),
-            ("한 글", "한글"),
-        ] {
+        for (one, other) in [("a", "ä"), ("´", " "), ("日", "曰"), ("a b", "ab"), ("한 글", "한글")]
+        {
             assert_ne!(folded(one), folded(other), "{one} {other}");
         }
     }
@@ -288,11 +283,7 @@ mod tests {
         for character in '\0'..=char::MAX {
             let text = character.to_string();
             let expected = folded(&text);
-            assert_eq!(
-                folded(&text.nfd().collect::<String>()),
-                expected,
-                "{character:?}"
-            );
+            assert_eq!(folded(&text.nfd().collect::<String>()), expected, "{character:?}");
             assert_eq!(folded(&expected), expected, "{character:?}, again");
         }
     }

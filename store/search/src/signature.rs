@@ -145,11 +145,8 @@ impl NgramHashes {
 
     /// Adds the n-grams of a folded text.
     fn add(&mut self, text: &[u8]) {
-        let number = |bytes: &[u8]| {
-            bytes
-                .iter()
-                .fold(0, |number, &byte| number << 8 | u32::from(byte))
-        };
+        let number =
+            |bytes: &[u8]| bytes.iter().fold(0, |number, &byte| number << 8 | u32::from(byte));
         let tetragrams = text.windows(4).map(|bytes| tetragram_hash(number(bytes)));
         let trigrams = text.windows(3).map(|bytes| trigram_hash(number(bytes)));
         let room = SEARCH_NGRAMS_MAX - self.0.len();
@@ -406,9 +403,7 @@ impl BitmapBuilder {
             // needs to be tried.
             let sparse = self.short.len() * 2 * SPARSE_SHARE;
             self.build_from_short_text(
-                sparse
-                    .next_power_of_two()
-                    .clamp(BITMAP_BITS_MIN, BITMAP_BITS_MAX),
+                sparse.next_power_of_two().clamp(BITMAP_BITS_MIN, BITMAP_BITS_MAX),
             );
         }
         self.marks.append_to(out)
@@ -428,11 +423,7 @@ struct ByteBitmap {
 
 impl ByteBitmap {
     fn new(size: usize) -> ByteBitmap {
-        ByteBitmap {
-            marks: vec![0; size],
-            last: 0,
-            seen: 0,
-        }
+        ByteBitmap { marks: vec![0; size], last: 0, seen: 0 }
     }
 
     fn add(&mut self, text: &[u8]) {
@@ -460,9 +451,7 @@ impl ByteBitmap {
             if count_ones_of_union(low, high) * SPARSE_SHARE > low.len() {
                 break;
             }
-            low.iter_mut()
-                .zip(high)
-                .for_each(|(low, high)| *low |= *high);
+            low.iter_mut().zip(high).for_each(|(low, high)| *low |= *high);
             let half = marks.len() / 2;
             marks = &mut marks[..half];
         }

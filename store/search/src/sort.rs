@@ -106,21 +106,13 @@ impl SortKeyTable {
     /// Empty table for these criteria. Texts are compared by their first `text_len_max` bytes; letters with accents
     /// take two or more.
     pub fn new(criteria: &[SortCriterion], text_len_max: usize) -> SortKeyTable {
-        SortKeyTable {
-            criteria: criteria.into(),
-            text_len_max,
-            rows: SortKeys::default(),
-        }
+        SortKeyTable { criteria: criteria.into(), text_len_max, rows: SortKeys::default() }
     }
 
     /// Maximum memory that one message takes in a sort key table, in bytes.
     pub fn message_bytes_max(criteria: &[SortCriterion], text_len_max: usize) -> usize {
         let key = criteria.iter().map(|criterion| {
-            if criterion.field.is_text() {
-                text_len_max + 1
-            } else {
-                size_of::<u64>()
-            }
+            if criterion.field.is_text() { text_len_max + 1 } else { size_of::<u64>() }
         });
         size_of::<SortKeyEntry>() + key.sum::<usize>()
     }
@@ -160,10 +152,8 @@ impl SortIndex {
     /// Merges in the messages of `more`, which has the same criteria, and drops all that are not in `kept`.
     pub fn merge(&self, more: &SortKeyTable, kept: &UidSet) -> SortIndex {
         let mut all = SortKeys::default();
-        all.keys
-            .reserve(self.rows.keys.len() + more.rows.keys.len());
-        all.entries
-            .reserve(self.rows.entries.len() + more.rows.entries.len());
+        all.keys.reserve(self.rows.keys.len() + more.rows.keys.len());
+        all.entries.reserve(self.rows.entries.len() + more.rows.entries.len());
         for rows in [&self.rows, &more.rows] {
             for row in rows.entries.iter().filter(|row| kept.contains(row.uid)) {
                 let start = all.keys.len();
@@ -180,10 +170,7 @@ impl SortIndex {
         let mut uids: Vec<Uid> = rows.iter().map(|row| row.uid).collect();
         uids.sort_unstable();
         all.entries = rows;
-        SortIndex {
-            rows: all,
-            uids: uids.into_iter().collect(),
-        }
+        SortIndex { rows: all, uids: uids.into_iter().collect() }
     }
 
     /// Messages in the index.
@@ -295,10 +282,8 @@ mod tests {
     }
 
     fn sorted(messages: &[(i64, u32, Envelope)], criteria: &[(SortField, bool)]) -> Vec<u32> {
-        let criteria: Vec<SortCriterion> = criteria
-            .iter()
-            .map(|&(field, reverse)| SortCriterion { field, reverse })
-            .collect();
+        let criteria: Vec<SortCriterion> =
+            criteria.iter().map(|&(field, reverse)| SortCriterion { field, reverse }).collect();
         let mut table = SortKeyTable::new(&criteria, 100);
         for (uid, (sent, size, envelope)) in (1..).zip(messages) {
             table.add(&SortableMessage {
@@ -312,11 +297,7 @@ mod tests {
         let everybody = UidSet::from_range(Uid::MIN..=Uid::MAX);
         let sorted = SortIndex::default().merge(&table, &everybody);
         let wanted = sorted.uids().clone();
-        sorted
-            .sort_uids(&wanted)
-            .iter()
-            .map(|uid| uid.get())
-            .collect()
+        sorted.sort_uids(&wanted).iter().map(|uid| uid.get()).collect()
     }
 
     #[test]
@@ -325,11 +306,7 @@ mod tests {
         let messages = [
             (-5, 300, envelope("Re: Zoo", address("", "zoe"))),
             (7, 20, envelope("apple", address("Anna", "info"))),
-            (
-                6,
-                20,
-                envelope("[list] Re: APPLE pie", address("berta", "x")),
-            ),
+            (6, 20, envelope("[list] Re: APPLE pie", address("berta", "x"))),
             (6, 70_000, envelope("", address("", "Adam"))),
         ];
         for (criteria, expected) in [
@@ -355,18 +332,12 @@ mod tests {
         let messages = [by("ab c"), by("ab"), by("a"), by("=?utf-8?q?ab=00?=")];
         let criteria = [(SortField::Subject, false), (SortField::Size, false)];
         assert_eq!(sorted(&messages, &criteria), [3, 2, 4, 1]);
-        assert_eq!(
-            sorted(&messages, &[(SortField::Subject, true)]),
-            [1, 4, 2, 3]
-        );
+        assert_eq!(sorted(&messages, &[(SortField::Subject, true)]), [1, 4, 2, 3]);
     }
 
     #[test]
     fn messages_come_and_go() {
-        let criteria = [SortCriterion {
-            field: SortField::Size,
-            reverse: false,
-        }];
+        let criteria = [SortCriterion { field: SortField::Size, reverse: false }];
         let table = |sizes: &[(u32, u32)]| {
             let mut table = SortKeyTable::new(&criteria, 0);
             for &(uid, size) in sizes {
@@ -380,20 +351,13 @@ mod tests {
             }
             table
         };
-        let set = |uids: &[u32]| {
-            uids.iter()
-                .filter_map(|uid| Uid::new(*uid))
-                .collect::<UidSet>()
-        };
+        let set = |uids: &[u32]| uids.iter().filter_map(|uid| Uid::new(*uid)).collect::<UidSet>();
         let everybody = UidSet::from_range(Uid::MIN..=Uid::MAX);
         let one = SortIndex::default().merge(&table(&[(1, 9), (2, 5), (3, 7)]), &everybody);
         let two = one.merge(&table(&[(4, 6), (5, 5)]), &set(&[1, 2, 4, 5]));
         assert_eq!(*two.uids(), set(&[1, 2, 4, 5]));
         let sorted = |wanted: &[u32]| -> Vec<u32> {
-            two.sort_uids(&set(wanted))
-                .iter()
-                .map(|uid| uid.get())
-                .collect()
+            two.sort_uids(&set(wanted)).iter().map(|uid| uid.get()).collect()
         };
         assert_eq!(sorted(&[1, 2, 4, 5]), [2, 5, 4, 1]);
         assert_eq!(sorted(&[1, 3, 4, 6]), [4, 1]);
@@ -402,14 +366,8 @@ mod tests {
     #[test]
     fn the_tables_bound_holds() {
         let criteria = [
-            SortCriterion {
-                field: SortField::Subject,
-                reverse: true,
-            },
-            SortCriterion {
-                field: SortField::Date,
-                reverse: false,
-            },
+            SortCriterion { field: SortField::Subject, reverse: true },
+            SortCriterion { field: SortField::Date, reverse: false },
         ];
         let mut table = SortKeyTable::new(&criteria, 10);
         let envelope = envelope(&"x".repeat(1000), address("", "x"));

@@ -41,9 +41,7 @@ impl TextMatcher {
     pub fn matches_header_field(&self, raw_header: &[u8], name: &str) -> bool {
         let searched = truncate_to_lines(raw_header, SEARCHED_HEADER_BYTES_MAX);
         let named = parse_header_fields(searched).filter(|field| field.has_name(name));
-        named
-            .map(|field| decode_header(field.value))
-            .any(|text| self.matches_str(&text))
+        named.map(|field| decode_header(field.value)).any(|text| self.matches_str(&text))
     }
 
     /// Search key `BODY`.
@@ -75,10 +73,7 @@ impl TextMatcher {
     }
 
     fn search(&self) -> StreamingSearch<'_> {
-        StreamingSearch {
-            finder: &self.finder,
-            window: Vec::new(),
-        }
+        StreamingSearch { finder: &self.finder, window: Vec::new() }
     }
 }
 
@@ -96,12 +91,7 @@ impl TextSink for StreamingSearch<'_> {
         if self.finder.find(&self.window).is_some() {
             return ControlFlow::Break(());
         }
-        let keep = self
-            .finder
-            .needle()
-            .len()
-            .saturating_sub(1)
-            .min(self.window.len());
+        let keep = self.finder.needle().len().saturating_sub(1).min(self.window.len());
         self.window.drain(..self.window.len() - keep);
         ControlFlow::Continue(())
     }

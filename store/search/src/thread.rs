@@ -212,11 +212,7 @@ impl ThreadBuilder<'_> {
             children[*end as usize] = ThreadNode(*node);
             *end += 1;
         }
-        MessageThreads {
-            messages: self.messages.len(),
-            starts,
-            children,
-        }
+        MessageThreads { messages: self.messages.len(), starts, children }
     }
 }
 
@@ -350,11 +346,7 @@ fn merge_by_subject(forest: &mut ThreadBuilder<'_>) {
             roots.push((root, message));
         }
     }
-    let is_reply = |root: u32| {
-        messages
-            .get(root as usize)
-            .is_some_and(|root| root.is_reply)
-    };
+    let is_reply = |root: u32| messages.get(root as usize).is_some_and(|root| root.is_reply);
     let mut table: NodesByHash = HashMap::default();
     let subjects = || {
         let subject =
@@ -417,9 +409,7 @@ mod tests {
             let ids = references.split_whitespace();
             ThreadableMessage {
                 id: (!id.is_empty()).then(|| hasher.hash_message_id(id.as_bytes())),
-                references: ids
-                    .map(|id| hasher.hash_message_id(id.as_bytes()))
-                    .collect(),
+                references: ids.map(|id| hasher.hash_message_id(id.as_bytes())).collect(),
                 sent: Timestamp::from_secs(date.parse().unwrap_or(at)),
                 subject: hasher.hash_subject(&subject),
                 is_reply: subject.is_reply,
@@ -517,20 +507,14 @@ mod tests {
     #[test]
     fn subjects_join_threads() {
         for (lines, threads) in [
-            (
-                &["a::hello", "b::Re: HELLO", "c::[x] hello (fwd)"][..],
-                "(1 (2)(3))",
-            ),
+            (&["a::hello", "b::Re: HELLO", "c::[x] hello (fwd)"][..], "(1 (2)(3))"),
             // None is the others' original.
             (&["a::s", "b::s", "c::s"], "((1)(2)(3))"),
             (&["a::Re: s", "b::s"], "(2 1)"),
             (&["a::Re: s", "b::Re: s"], "((1)(2))"),
             (&["a::", "b::", "c::Re:"], "(1)(2)(3)"),
             // Two missing parents become one, and take in who has the same subject.
-            (
-                &["a:x:s", "b:x:t", "c:y:Re: s", "d:y:u", "e::s"],
-                "((1)(2)(3)(4)(5))",
-            ),
+            (&["a:x:s", "b:x:t", "c:y:Re: s", "d:y:u", "e::s"], "((1)(2)(3)(4)(5))"),
         ] {
             assert_eq!(by_references(lines), threads, "{lines:?}");
         }
@@ -538,22 +522,14 @@ mod tests {
 
     #[test]
     fn threads_and_their_branches_go_by_date() {
-        let lines = [
-            "a@9::s", "b@5::t", "c@8:b:t", "d@7:b:t", "e@6:x:u", "f@4:x:u",
-        ];
+        let lines = ["a@9::s", "b@5::t", "c@8:b:t", "d@7:b:t", "e@6:x:u", "f@4:x:u"];
         assert_eq!(by_references(&lines), "((6)(5))(2 (4)(3))(1)");
     }
 
     #[test]
     fn by_subjects_alone() {
         // RFC 5256 §3, ORDEREDSUBJECT: no answers to answers.
-        let lines = [
-            "a::one",
-            "b@9:a:two",
-            "c:a:RE: One",
-            "d::[l] one",
-            "e@0::Two",
-        ];
+        let lines = ["a::one", "b@9:a:two", "c:a:RE: One", "d::[l] one", "e@0::Two"];
         let threads = build_threads_by_subject(&each(&messages(&lines)));
         assert_eq!(printed(&threads), "(5 2)(1 (3)(4))");
         assert_eq!(printed(&build_threads_by_subject(&[])), "");
@@ -586,9 +562,8 @@ mod tests {
         assert_eq!(depth(&up), COUNT);
         let down: Vec<_> = (1..=COUNT).map(|n| message(n, &[n + 1])).collect();
         assert_eq!(depth(&down), COUNT);
-        let missing: Vec<_> = (1..=COUNT)
-            .map(|n| message(n, &[n + COUNT, n + COUNT + 1, 0]))
-            .collect();
+        let missing: Vec<_> =
+            (1..=COUNT).map(|n| message(n, &[n + COUNT, n + COUNT + 1, 0])).collect();
         assert_eq!(depth(&missing), 2);
         let alone: Vec<_> = (1..=COUNT).map(|n| message(n, &[])).collect();
         assert_eq!(depth(&alone), 2);

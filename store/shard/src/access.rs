@@ -26,8 +26,6 @@ pub struct AclEntry {
 
 /// Union of the rights that a list grants to any of `subjects`.
 pub fn effective_rights(entries: &[AclEntry], subjects: &[AclGrantee]) -> Rights {
-    let own = entries
-        .iter()
-        .filter(|entry| subjects.contains(&entry.grantee));
+    let own = entries.iter().filter(|entry| subjects.contains(&entry.grantee));
     own.fold(Rights::NONE, |rights, entry| rights | entry.rights)
 }

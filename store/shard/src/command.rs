@@ -100,12 +100,7 @@ impl ShardCommand {
     ) -> ShardCommand {
         match actions.iter().all(Option::is_none) {
             true => ShardCommand::DeliverTransmission { delivery, begun },
-            false => ShardCommand::DeliverWithSieve {
-                delivery,
-                begun,
-                actions,
-                is_salvage: false,
-            },
+            false => ShardCommand::DeliverWithSieve { delivery, begun, actions, is_salvage: false },
         }
     }
 
@@ -116,20 +111,12 @@ impl ShardCommand {
     pub fn into_salvage(self) -> ShardCommand {
         let (delivery, begun, actions) = match self {
             ShardCommand::DeliverTransmission { delivery, begun } => (delivery, begun, Vec::new()),
-            ShardCommand::DeliverWithSieve {
-                delivery,
-                begun,
-                actions,
-                ..
-            } => (delivery, begun, actions),
+            ShardCommand::DeliverWithSieve { delivery, begun, actions, .. } => {
+                (delivery, begun, actions)
+            }
             other => return other,
         };
-        ShardCommand::DeliverWithSieve {
-            delivery,
-            begun,
-            actions,
-            is_salvage: true,
-        }
+        ShardCommand::DeliverWithSieve { delivery, begun, actions, is_salvage: true }
     }
 
     /// True if the command frees disk space, or is a step that clients take towards that: marking
@@ -148,9 +135,7 @@ impl ShardCommand {
                 | AccountOperation::Expunge { .. }
                 | AccountOperation::Remove { .. }
                 | AccountOperation::CloseMaildrop { .. } => true,
-                AccountOperation::Copy {
-                    remove_originals, ..
-                } => *remove_originals,
+                AccountOperation::Copy { remove_originals, .. } => *remove_originals,
                 AccountOperation::SetAcl { update, rights, .. } => {
                     *update == RightsUpdate::Remove || rights.is_empty()
                 }
@@ -207,17 +192,13 @@ impl ShardCommand {
                 QueueCommand::Enqueue(_)
                     | QueueCommand::EnqueueTransmission { .. }
                     | QueueCommand::Hold { .. }
-                    | QueueCommand::Change {
-                        change: DeliveryJobAction::Hold,
-                        ..
-                    }
+                    | QueueCommand::Change { change: DeliveryJobAction::Hold, .. }
             ),
             // The target shard needs space for the account; all other steps end the move or free
             // space.
-            ShardCommand::MoveAccount(command) => !matches!(
-                command.step,
-                AccountMoveStep::Begin | AccountMoveStep::Install(_)
-            ),
+            ShardCommand::MoveAccount(command) => {
+                !matches!(command.step, AccountMoveStep::Begin | AccountMoveStep::Install(_))
+            }
         }
     }
 }
@@ -498,10 +479,7 @@ impl AccountOperation {
                 from.has_wildcards() || to.has_wildcards()
             }
             AccountOperation::Append(append)
-            | AccountOperation::Replace {
-                by: ReplacementMessage::Carried(append),
-                ..
-            }
+            | AccountOperation::Replace { by: ReplacementMessage::Carried(append), .. }
             | AccountOperation::RestoreMessages {
                 messages: ReplacementMessage::Carried(append),
                 ..

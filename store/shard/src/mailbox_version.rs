@@ -39,27 +39,13 @@ impl ShardQuery {
     pub fn message_source(&self) -> Option<(AccountId, MailboxId)> {
         match self {
             ShardQuery::Uids { account, mailbox }
-            | ShardQuery::Index {
-                account, mailbox, ..
-            }
-            | ShardQuery::Changes {
-                account, mailbox, ..
-            }
-            | ShardQuery::Details {
-                account, mailbox, ..
-            }
-            | ShardQuery::Signatures {
-                account, mailbox, ..
-            }
-            | ShardQuery::Flags {
-                account, mailbox, ..
-            }
-            | ShardQuery::UidsByFlags {
-                account, mailbox, ..
-            }
-            | ShardQuery::KeywordCandidates {
-                account, mailbox, ..
-            } => Some((*account, *mailbox)),
+            | ShardQuery::Index { account, mailbox, .. }
+            | ShardQuery::Changes { account, mailbox, .. }
+            | ShardQuery::Details { account, mailbox, .. }
+            | ShardQuery::Signatures { account, mailbox, .. }
+            | ShardQuery::Flags { account, mailbox, .. }
+            | ShardQuery::UidsByFlags { account, mailbox, .. }
+            | ShardQuery::KeywordCandidates { account, mailbox, .. } => Some((*account, *mailbox)),
             _ => None,
         }
     }

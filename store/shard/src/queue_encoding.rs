@@ -105,13 +105,7 @@ impl<'de> Deserialize<'de> for QueuedRecipient {
         let (address, original_recipient, notify, extended) =
             Deserialize::deserialize(deserializer)?;
         let (last_diagnostic, target) = Extended::split(extended);
-        Ok(QueuedRecipient {
-            address,
-            original_recipient,
-            notify,
-            last_diagnostic,
-            target,
-        })
+        Ok(QueuedRecipient { address, original_recipient, notify, last_diagnostic, target })
     }
 }
 
@@ -126,12 +120,7 @@ impl<'de> Deserialize<'de> for NewDeliveryJob {
     fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
         let (destination, recipients, extended) = Deserialize::deserialize(deserializer)?;
         let (due, hold) = Extended::split(extended);
-        Ok(NewDeliveryJob {
-            destination,
-            recipients,
-            due,
-            hold,
-        })
+        Ok(NewDeliveryJob { destination, recipients, due, hold })
     }
 }
 
@@ -243,10 +232,7 @@ mod tests {
         TransportRequirements,
     };
 
-    const JOB: DeliveryJobId = DeliveryJobId {
-        message: QueuedMessageId(4),
-        number: 1,
-    };
+    const JOB: DeliveryJobId = DeliveryJobId { message: QueuedMessageId(4), number: 1 };
 
     /// Asserts the encoding of `value`, and that it decodes again.
     #[track_caller]
@@ -301,12 +287,7 @@ mod tests {
     }
 
     fn job() -> NewDeliveryJob {
-        NewDeliveryJob {
-            destination: domain(),
-            recipients: Vec::new(),
-            due: None,
-            hold: None,
-        }
+        NewDeliveryJob { destination: domain(), recipients: Vec::new(), due: None, hold: None }
     }
 
     fn report() -> DeliveryJobReport {
@@ -355,10 +336,8 @@ mod tests {
         let mut recipient = recipient();
         let address = mailrook_kv::encode(&recipient.address);
         assert_bytes(&recipient, &[&address, b"\x00\x00\x01\x02no"]);
-        recipient.target = Some(LocalTarget {
-            account: AccountId(7),
-            filing: Some(DirectFiling::default()),
-        });
+        recipient.target =
+            Some(LocalTarget { account: AccountId(7), filing: Some(DirectFiling::default()) });
         let flags = mailrook_kv::encode(&DirectFiling::default().flags);
         let extended = b"\x00\x00\x02\x01\x02no\x07\x01\x00";
         assert_bytes(&recipient, &[&address, extended, &flags]);
@@ -406,18 +385,12 @@ mod tests {
     fn stripping_leaves_level_13_values_and_keeps_held_jobs_held() {
         let mail = |envelope, recipient, job| SieveMail {
             envelope,
-            jobs: vec![NewDeliveryJob {
-                recipients: vec![recipient],
-                ..job
-            }],
+            jobs: vec![NewDeliveryJob { recipients: vec![recipient], ..job }],
             body: None,
         };
         let (mut with_custody, mut with_target, mut with_hold) = (envelope(), recipient(), job());
         with_custody.custody.is_journal_due = true;
-        with_target.target = Some(LocalTarget {
-            account: AccountId(7),
-            filing: None,
-        });
+        with_target.target = Some(LocalTarget { account: AccountId(7), filing: None });
         with_hold.hold = Some(hold());
         let mut actions = SieveActions::<()>::new(1);
         actions.outgoing = vec![mail(with_custody, with_target, with_hold)];
@@ -435,10 +408,7 @@ mod tests {
         assert_eq!(command, QueueCommand::Report(vec![report()]));
 
         let (jobs, change) = (vec![JOB], DeliveryJobAction::Hold);
-        let mut command = QueueCommand::Hold {
-            jobs: jobs.clone(),
-            hold: hold(),
-        };
+        let mut command = QueueCommand::Hold { jobs: jobs.clone(), hold: hold() };
         command.strip_custody();
         assert_eq!(command, QueueCommand::Change { jobs, change });
     }

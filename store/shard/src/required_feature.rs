@@ -2,10 +2,7 @@
 //!
 //! Every match lists all variants, so that a new one does not compile until it names its feature.
 
-#![deny(
-    clippy::wildcard_enum_match_arm,
-    clippy::match_wildcard_for_single_variants
-)]
+#![deny(clippy::wildcard_enum_match_arm, clippy::match_wildcard_for_single_variants)]
 
 use mailrook_types::{Feature, FeatureDisabled, SpecialUse};
 

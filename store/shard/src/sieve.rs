@@ -134,11 +134,7 @@ impl From<EncodedForwarding> for Forwarding {
             EncodedOptions::KeepCopy => (true, Vec::new()),
             EncodedOptions::Bound(keep_copy, bindings) => (keep_copy, bindings),
         };
-        Forwarding {
-            targets,
-            keep_copy,
-            bindings,
-        }
+        Forwarding { targets, keep_copy, bindings }
     }
 }
 

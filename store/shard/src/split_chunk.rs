@@ -48,11 +48,7 @@ impl<'a> SplitChunk<'a> {
             parts.push(part);
             rest = after;
         }
-        Some(SplitChunk {
-            base64_len: u32::from_le_bytes(*base64_len),
-            layout,
-            parts,
-        })
+        Some(SplitChunk { base64_len: u32::from_le_bytes(*base64_len), layout, parts })
     }
 
     /// Returns for each part whether it overlaps `range` of the chunk's raw bytes; `None` if the
@@ -95,14 +91,8 @@ impl LoadedChunk {
 
     /// Copies the parts into the chunk.
     pub fn join(self) -> BodyChunk {
-        let joined = self
-            .parts
-            .as_ref()
-            .and_then(|_| Some(self.split()?.encode()));
-        BodyChunk {
-            codec: self.chunk.codec,
-            bytes: joined.unwrap_or(self.chunk.bytes),
-        }
+        let joined = self.parts.as_ref().and_then(|_| Some(self.split()?.encode()));
+        BodyChunk { codec: self.chunk.codec, bytes: joined.unwrap_or(self.chunk.bytes) }
     }
 }
 
@@ -127,9 +117,6 @@ mod tests {
     fn body_range_query_of_level_15_keeps_its_bytes() {
         let (hash, range) = (BlobHash([7; 32]), 1..300);
         let sample = [&[36_u8][..], &[7; 32], &[1, 0xac, 2]].concat();
-        assert_eq!(
-            mailrook_kv::encode(&ShardQuery::BodyRange { hash, range }),
-            sample
-        );
+        assert_eq!(mailrook_kv::encode(&ShardQuery::BodyRange { hash, range }), sample);
     }
 }

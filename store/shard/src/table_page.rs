@@ -81,10 +81,7 @@ impl TablePageBuilder {
 
     /// Returns the page.
     pub fn finish(self) -> TablePage {
-        TablePage {
-            entries: self.entries.into_iter().rev().collect(),
-            next_key: self.next_key,
-        }
+        TablePage { entries: self.entries.into_iter().rev().collect(), next_key: self.next_key }
     }
 
     fn remove_smallest(&mut self) -> Option<Vec<u8>> {

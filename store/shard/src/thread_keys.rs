@@ -21,9 +21,7 @@ pub fn read_thread_keys(detail: &[u8]) -> Option<Vec<u64>> {
     let (keys, []) = rest.get(..usize::from(*len))?.as_chunks::<8>() else {
         return None;
     };
-    Some(distinct_thread_keys(
-        keys.iter().map(|key| u64::from_le_bytes(*key)),
-    ))
+    Some(distinct_thread_keys(keys.iter().map(|key| u64::from_le_bytes(*key))))
 }
 
 /// Returns the first distinct thread keys, up to the limit per email.

@@ -64,9 +64,7 @@ impl TransmissionsRecord {
             StoredTransmissions::V1(all) => all,
             StoredTransmissions::V2(all) => {
                 let with_times = all.into_iter();
-                with_times
-                    .map(|(one, accepted)| Transmission { accepted, ..one })
-                    .collect()
+                with_times.map(|(one, accepted)| Transmission { accepted, ..one }).collect()
             }
         }))
     }

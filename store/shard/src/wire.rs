@@ -36,10 +36,7 @@ mod tests {
     fn reads_what_it_wrote() {
         let command = ShardCommand::Confirm(Vec::new());
         assert_eq!(ShardCommand::decode(&command.encode()), Ok(command));
-        assert_eq!(
-            ShardReply::decode(&ShardReply::Done.encode()),
-            Ok(ShardReply::Done)
-        );
+        assert_eq!(ShardReply::decode(&ShardReply::Done.encode()), Ok(ShardReply::Done));
     }
 
     #[test]

@@ -62,16 +62,9 @@ impl MemoryNetworkHub {
     /// Network as seen from `node`.
     pub fn network_of(&self, node: NodeId) -> MemoryNetwork {
         let links = broadcast::Sender::new(LINK_EVENTS_MAX);
-        let hub_node = HubNode {
-            handlers: None,
-            incarnation: 0,
-            links,
-        };
+        let hub_node = HubNode { handlers: None, incarnation: 0, links };
         self.hub.nodes.lock().entry(node).or_insert(hub_node);
-        MemoryNetwork {
-            node,
-            hub: self.clone(),
-        }
+        MemoryNetwork { node, hub: self.clone() }
     }
 
     /// Starts `node`, with `handlers` serving its requests.
@@ -129,8 +122,7 @@ impl MemoryNetworkHub {
     }
 
     fn is_running(&self, node: NodeId, start: u64) -> bool {
-        self.node_handlers(node)
-            .is_some_and(|(_, now)| now == start)
+        self.node_handlers(node).is_some_and(|(_, now)| now == start)
     }
 
     /// Waits until the link is open. Returns false if the serving node is stopped first.
@@ -190,10 +182,7 @@ pub struct MemoryNetwork {
 
 impl MemoryNetwork {
     fn find(&self, to: NodeId) -> Result<(RequestHandlers, u64), NodeCallError> {
-        let unreachable = || NodeCallError::Unreachable {
-            to,
-            cause: "the node is stopped".into(),
-        };
+        let unreachable = || NodeCallError::Unreachable { to, cause: "the node is stopped".into() };
         self.hub.node_handlers(to).ok_or_else(unreachable)
     }
 }
@@ -274,23 +263,14 @@ impl ClusterNetwork for MemoryNetwork {
         let (to_there, incoming_there) = mpsc::channel(STREAM_ITEMS_MAX);
         let (outgoing_there, from_there) = mpsc::channel(STREAM_ITEMS_MAX);
         let (to_here, incoming) = mpsc::channel(STREAM_ITEMS_MAX);
-        let remote_stream = NodeChannel {
-            outgoing: outgoing_there,
-            incoming: incoming_there,
-        };
+        let remote_stream = NodeChannel { outgoing: outgoing_there, incoming: incoming_there };
         tokio::spawn(async move {
             if !hub.wait_until_open(node, to, (to, start)).await {
                 return;
             }
-            let serving = handlers
-                .for_class(class)
-                .handle_stream(node, request, remote_stream);
-            let outbound = hub
-                .clone()
-                .forward_items((node, to), (to, start), from_here, to_there);
-            let inbound = hub
-                .clone()
-                .forward_items((to, node), (to, start), from_there, to_here);
+            let serving = handlers.for_class(class).handle_stream(node, request, remote_stream);
+            let outbound = hub.clone().forward_items((node, to), (to, start), from_here, to_there);
+            let inbound = hub.clone().forward_items((to, node), (to, start), from_there, to_here);
             let transfer = async { tokio::join!(serving, outbound, inbound) };
             tokio::select! {
                 _ = transfer => {}

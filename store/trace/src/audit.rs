@@ -307,9 +307,7 @@ pub async fn read_audit(
     let mut limit = FIRST_SCAN_ENTRIES;
     while let Some(found) = scan.next_page(limit).await? {
         if !found.undecodable.is_empty() {
-            return Err(StoreError::Internal(
-                "cannot decode an audit entry".to_owned(),
-            ));
+            return Err(StoreError::Internal("cannot decode an audit entry".to_owned()));
         }
         let entries = found.rows.into_iter().map(|(_, entry)| entry);
         page.entries.extend(entries.filter(&select));
@@ -322,8 +320,7 @@ pub async fn read_audit(
         }
         limit = PAGE_ENTRIES_MAX;
     }
-    page.entries
-        .sort_by_key(|entry| std::cmp::Reverse((entry.at, entry.serial)));
+    page.entries.sort_by_key(|entry| std::cmp::Reverse((entry.at, entry.serial)));
     Ok(page)
 }
 

@@ -73,11 +73,7 @@ impl TraceStep {
     pub fn new(topic: &'static str, text: impl Display) -> TraceStep {
         let mut text = text.to_string();
         shorten(&mut text, TEXT_BYTES_MAX);
-        TraceStep {
-            topic: Cow::Borrowed(topic),
-            address: None,
-            text,
-        }
+        TraceStep { topic: Cow::Borrowed(topic), address: None, text }
     }
 
     /// Creates a step that concerns one recipient.
@@ -88,20 +84,14 @@ impl TraceStep {
     ) -> TraceStep {
         let mut address = address.to_string();
         shorten(&mut address, FIELD_BYTES_MAX);
-        TraceStep {
-            address: Some(address),
-            ..TraceStep::new(topic, text)
-        }
+        TraceStep { address: Some(address), ..TraceStep::new(topic, text) }
     }
 }
 
 impl TraceEvent {
     /// Creates an event without steps for the message with this log id.
     pub fn new(id: impl Into<String>) -> TraceEvent {
-        TraceEvent {
-            id: id.into(),
-            ..TraceEvent::default()
-        }
+        TraceEvent { id: id.into(), ..TraceEvent::default() }
     }
 
     /// Log id of the message that caused this one. A bounce or an automatic reply has the
@@ -114,15 +104,8 @@ impl TraceEvent {
     /// takes.
     pub(crate) fn bound(&mut self) -> usize {
         let client = self.client.iter_mut();
-        let fields = [
-            &mut self.sender,
-            &mut self.author,
-            &mut self.message_id,
-            &mut self.subject,
-        ];
-        let fields = client
-            .flat_map(|client| [&mut client.helo, &mut client.user])
-            .chain(fields);
+        let fields = [&mut self.sender, &mut self.author, &mut self.message_id, &mut self.subject];
+        let fields = client.flat_map(|client| [&mut client.helo, &mut client.user]).chain(fields);
         let mut bytes = 3 * OVERHEAD_BYTES + self.id.len();
         for field in fields.flatten() {
             shorten(field, FIELD_BYTES_MAX);
@@ -184,10 +167,7 @@ pub(crate) fn shorten(text: &mut String, bytes_max: usize) {
 }
 
 fn lower_case(text: &str) -> Cow<'_, str> {
-    match text
-        .bytes()
-        .all(|b| b.is_ascii() && !b.is_ascii_uppercase())
-    {
+    match text.bytes().all(|b| b.is_ascii() && !b.is_ascii_uppercase()) {
         true => Cow::Borrowed(text),
         false => Cow::Owned(text.to_lowercase()),
     }

@@ -72,10 +72,7 @@ pub(crate) struct SegmentId {
 
 #[derive(Serialize, Deserialize)]
 pub(crate) enum Segment {
-    V1 {
-        node: String,
-        events: Vec<TraceEvent>,
-    },
+    V1 { node: String, events: Vec<TraceEvent> },
 }
 
 #[derive(Serialize, Deserialize)]
@@ -187,10 +184,7 @@ mod tests {
     use super::*;
     use crate::{Client, TraceSettings, TraceStep};
 
-    const SEGMENT: SegmentId = SegmentId {
-        at: Timestamp(0x21),
-        node: NodeHash(*b"nodehash"),
-    };
+    const SEGMENT: SegmentId = SegmentId { at: Timestamp(0x21), node: NodeHash(*b"nodehash") };
 
     #[test]
     fn segments_keep_their_format() {
@@ -218,10 +212,7 @@ mod tests {
             \x01\x01S\x01\x01W\x01\x01M\x01\x01J\x01\xac\x02\x01\x04rule\x01\x01R\x01X";
         let (node, events) = ("one".to_owned(), vec![event.clone()]);
         let stored = Segment::V1 { node, events }.compress();
-        assert_eq!(
-            lz4_flex::decompress_size_prepended(&stored).unwrap(),
-            golden
-        );
+        assert_eq!(lz4_flex::decompress_size_prepended(&stored).unwrap(), golden);
         let Segment::V1 { events, .. } = Segment::decompress(&stored).unwrap();
         assert_eq!(events, [event]);
     }
@@ -229,19 +220,9 @@ mod tests {
     #[test]
     fn index_entries_keep_their_format() {
         let term = TermHash(*b"term");
-        let pending = Pending::V1 {
-            segment: SEGMENT,
-            expires: Timestamp(5),
-            terms: vec![term],
-        };
-        assert_eq!(
-            PENDING_ROWS.encode(&pending),
-            b"\x00\x42nodehash\x0a\x01term"
-        );
-        let postings = Postings::V1 {
-            node: SEGMENT.node,
-            postings: vec![(term, Timestamp(5))],
-        };
+        let pending = Pending::V1 { segment: SEGMENT, expires: Timestamp(5), terms: vec![term] };
+        assert_eq!(PENDING_ROWS.encode(&pending), b"\x00\x42nodehash\x0a\x01term");
+        let postings = Postings::V1 { node: SEGMENT.node, postings: vec![(term, Timestamp(5))] };
         assert_eq!(POSTINGS_ROWS.encode(&postings), b"\x00nodehash\x01term\x0a");
     }
 
@@ -258,10 +239,7 @@ mod tests {
             SEGMENT.postings_key(0x1af, 3),
             b"\x01\x01\xaf\0\0\0\0\0\0\0\0\0\x02\x01nodehash3"
         );
-        assert_eq!(
-            drops_key(1, Timestamp(2 * HOUR_MS)),
-            b"\0\x01\x01\0\0\0\0\0\0\0\x02"
-        );
+        assert_eq!(drops_key(1, Timestamp(2 * HOUR_MS)), b"\0\x01\x01\0\0\0\0\0\0\0\x02");
     }
 
     #[test]

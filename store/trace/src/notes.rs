@@ -32,9 +32,7 @@ pub fn note_for(topic: &'static str, address: &Address, text: impl Display) {
 
 /// Removes and returns the current task's notes.
 pub fn take_notes() -> Vec<TraceStep> {
-    NOTES
-        .try_with(|notes| notes.steps.take())
-        .unwrap_or_default()
+    NOTES.try_with(|notes| notes.steps.take()).unwrap_or_default()
 }
 
 fn add(step: impl FnOnce() -> TraceStep) {
@@ -50,10 +48,7 @@ fn add(step: impl FnOnce() -> TraceStep) {
 impl Tracer {
     /// Runs `work`, which may call [`note`] and [`take_notes`]. Tasks that it spawns may not.
     pub fn collect_notes<F: Future>(&self, work: F) -> impl Future<Output = F::Output> + use<F> {
-        let notes = Notes {
-            tracer: self.clone(),
-            steps: RefCell::default(),
-        };
+        let notes = Notes { tracer: self.clone(), steps: RefCell::default() };
         NOTES.scope(notes, work)
     }
 

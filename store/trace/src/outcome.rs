@@ -153,11 +153,7 @@ impl Outcomes {
                 Some(at) => (self.list[at].state, self.list[at].detail) = (state, detail),
                 None => {
                     self.index.insert(address.to_lowercase(), self.list.len());
-                    self.list.push(RecipientOutcome {
-                        recipient: address.clone(),
-                        state,
-                        detail,
-                    });
+                    self.list.push(RecipientOutcome { recipient: address.clone(), state, detail });
                 }
             }
         }
@@ -256,10 +252,7 @@ mod tests {
             ("not stored:a, deferred:a", "a refused"),
             ("not stored:a, queued:a, accepted:a", "a queued"),
             ("queued:a+x | stored:a | delivered:a+x", "a+x stored"),
-            (
-                "forwarded:a | stored:b | delivered:b+x",
-                "a forwarded, b stored",
-            ),
+            ("forwarded:a | stored:b | delivered:b+x", "a forwarded, b stored"),
             ("queued:r | deferred:r | delivered:r", "r accepted"),
             ("discarded, accepted:a", "a discarded"),
             ("queued:a | discarded:a | delivered:a", "a discarded"),
@@ -268,18 +261,9 @@ mod tests {
             ("held:a | deleted:a", "a discarded"),
             ("queued:r | rejected:r", "r failed"),
             ("queued:r | expired:r, held:r | hold expired:r", "r expired"),
-            (
-                "stored:a, forwarded:a | delivered:r",
-                "a stored, r accepted",
-            ),
-            (
-                "forwarded:a | rejected:r, returned:r",
-                "a forwarded, r returned",
-            ),
-            (
-                "forwarded:a | returned:r | stored:a",
-                "a stored, r returned",
-            ),
+            ("stored:a, forwarded:a | delivered:r", "a stored, r accepted"),
+            ("forwarded:a | rejected:r, returned:r", "a forwarded, r returned"),
+            ("forwarded:a | returned:r | stored:a", "a stored, r returned"),
         ] {
             assert_eq!(outcomes(trace), expected, "{trace}");
         }
@@ -287,15 +271,8 @@ mod tests {
 
     /// Returns the states after a session whose client the caller may not see.
     fn session_states(steps: Vec<TraceStep>) -> Vec<CopyState> {
-        let event = TraceEvent {
-            sender: Some("s@x".to_owned()),
-            steps,
-            ..TraceEvent::new("s.1")
-        };
-        let message = TracedMessage {
-            id: "s.1".to_owned(),
-            events: vec![(String::new(), event)],
-        };
+        let event = TraceEvent { sender: Some("s@x".to_owned()), steps, ..TraceEvent::new("s.1") };
+        let message = TracedMessage { id: "s.1".to_owned(), events: vec![(String::new(), event)] };
         message.outcomes().iter().map(|to| to.state).collect()
     }
 
@@ -316,19 +293,10 @@ mod tests {
         for (trace, expected) in [
             ("queued:r | rejected:r, bounce:s", "r bouncing"),
             ("queued:r | rejected:r, bounce:s, no bounce:r", "r failed"),
-            (
-                "queued:r | -r stored:s | rejected:r, bounce:s",
-                "r bouncing",
-            ),
-            (
-                "queued:r | rejected:r, bounce:s | -r deferred:s",
-                "r bouncing",
-            ),
+            ("queued:r | -r stored:s | rejected:r, bounce:s", "r bouncing"),
+            ("queued:r | rejected:r, bounce:s | -r deferred:s", "r bouncing"),
             ("queued:r | rejected:r, bounce:s | -r stored:s", "r bounced"),
-            (
-                "queued:r | rejected:r, bounce:s | -r rejected:s, held:s",
-                "r held",
-            ),
+            ("queued:r | rejected:r, bounce:s | -r rejected:s, held:s", "r held"),
             (
                 "queued:r, queued:n | rejected:r, rejected:n, bounce:s, held:n | -r delivered:s",
                 "r bounced, n held",

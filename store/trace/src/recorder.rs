@@ -34,12 +34,8 @@ impl Recorder {
         let (tracer, audit) = (Tracer::default(), AuditLog::new(node));
         // The writer reads the setting before it stores the first event.
         tracer.set_enabled(true);
-        let writer = TraceWriter::new(
-            tracer.clone(),
-            node.to_owned(),
-            Arc::clone(&tables),
-            directory,
-        );
+        let writer =
+            TraceWriter::new(tracer.clone(), node.to_owned(), Arc::clone(&tables), directory);
         let (stop, stopped) = oneshot::channel();
         let (mut task, log) = (JoinSet::new(), audit.clone());
         task.spawn(async move {
@@ -66,12 +62,7 @@ impl Recorder {
                 );
             }
         });
-        Recorder {
-            tracer,
-            audit,
-            stop,
-            task,
-        }
+        Recorder { tracer, audit, stop, task }
     }
 
     /// Handle for recording trace events.

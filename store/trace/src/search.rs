@@ -112,10 +112,7 @@ pub async fn search_visible(
         tables,
         visible,
         pending: Vec::new(),
-        oldest: before(
-            now,
-            Duration::from_secs(86_400) * RETENTION_DAYS_MAX + TIME_MARGIN,
-        ),
+        oldest: before(now, Duration::from_secs(86_400) * RETENTION_DAYS_MAX + TIME_MARGIN),
         newest: now.saturating_add(TIME_MARGIN),
         result: SearchResult::default(),
     };
@@ -167,9 +164,7 @@ impl Search<'_> {
             true => subject.terms().collect(),
             false => terms.iter().cloned().collect(),
         };
-        let lookups: Vec<_> = (keys.iter())
-            .map(|term| self.look_up(term, since, last))
-            .collect();
+        let lookups: Vec<_> = (keys.iter()).map(|term| self.look_up(term, since, last)).collect();
         let mut lookups = try_join_all(lookups).await?;
         if terms.is_empty() {
             // The rarest word is enough. One that is not found may be beyond a subject's indexed words.
@@ -209,9 +204,8 @@ impl Search<'_> {
 
     /// Reads all events of these messages into the result.
     async fn gather(&mut self, ids: &BTreeMap<String, Timestamp>) -> Result<(), StoreError> {
-        let lookups: Vec<_> = (ids.iter())
-            .map(|(id, begin)| self.look_up(id, *begin, self.newest))
-            .collect();
+        let lookups: Vec<_> =
+            (ids.iter()).map(|(id, begin)| self.look_up(id, *begin, self.newest)).collect();
         let found = stream::iter(lookups).buffered(READ_AHEAD).try_collect();
         let (segments, is_cut) = merge(found.await?);
         self.result.is_incomplete |= is_cut;

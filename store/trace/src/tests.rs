@@ -76,19 +76,12 @@ fn tables() -> Arc<Counted> {
 }
 
 fn start(node: &str, tables: &Arc<Counted>) -> Recorder {
-    Recorder::start(
-        node,
-        Arc::clone(tables) as _,
-        Arc::new(tables.store.clone()),
-    )
+    Recorder::start(node, Arc::clone(tables) as _, Arc::new(tables.store.clone()))
 }
 
 fn received(id: &str, to: &str) -> TraceEvent {
     TraceEvent {
-        client: Some(Client {
-            ip: Some("::ffff:192.0.2.1".parse().unwrap()),
-            ..Client::default()
-        }),
+        client: Some(Client { ip: Some("::ffff:192.0.2.1".parse().unwrap()), ..Client::default() }),
         sender: Some("Billing@supplier.test".to_owned()),
         message_id: Some(format!("Of-{id}@supplier.test")),
         steps: vec![TraceStep::for_address("accepted", to, "250")],
@@ -102,11 +95,7 @@ async fn settle() {
 }
 
 fn query(term: &str) -> TraceQuery {
-    TraceQuery {
-        terms: vec![term.to_owned()],
-        limit: 20,
-        ..TraceQuery::default()
-    }
+    TraceQuery { terms: vec![term.to_owned()], limit: 20, ..TraceQuery::default() }
 }
 
 async fn ids(tables: &Counted, term: &str) -> Vec<String> {
@@ -119,8 +108,7 @@ async fn ids(tables: &Counted, term: &str) -> Vec<String> {
 async fn every_term_finds_the_whole_path_after_the_nodes_died() {
     let tables = tables();
     let (one, two) = (start("one", &tables), start("two", &tables));
-    one.tracer()
-        .record(EventClass::Mail, received("s.1", "ann+bills@example.test"));
+    one.tracer().record(EventClass::Mail, received("s.1", "ann+bills@example.test"));
     let bounce = TraceEvent {
         queue_id: Some("3-1f".to_owned()),
         steps: vec![TraceStep::for_address("delivered", "x@far.test", "250")],
@@ -156,16 +144,9 @@ async fn subject_search_finds_messages_with_all_words() {
         ("s.1", "ann@example.test", "Re: Invoice #1234 für März"),
         ("s.2", "bob@example.test", "Invoice 99"),
         ("s.3", "bob@example.test", "2026年請求書の件"),
-        (
-            "s.4",
-            "bob@example.test",
-            "a b c d e f g h i j k l afterwards",
-        ),
+        ("s.4", "bob@example.test", "a b c d e f g h i j k l afterwards"),
     ] {
-        let event = TraceEvent {
-            subject: Some(subject.to_owned()),
-            ..received(id, to)
-        };
+        let event = TraceEvent { subject: Some(subject.to_owned()), ..received(id, to) };
         recorder.tracer().record(EventClass::Mail, event);
         settle().await;
     }
@@ -300,14 +281,9 @@ async fn setting_turns_tracing_off_and_on_and_events_expire() {
         settle().await;
     }
     assert_eq!(ids(&tables, "ann@example.test").await, ["s.2"]);
-    let later = TraceQuery {
-        since: Some(Timestamp(Timestamp::now().0 + 1)),
-        ..query("s.2")
-    };
+    let later = TraceQuery { since: Some(Timestamp(Timestamp::now().0 + 1)), ..query("s.2") };
     assert!(search(&*tables, &later).await.unwrap().messages.is_empty());
-    tables
-        .store
-        .advance_log_time(Duration::from_secs(25 * 3_600));
+    tables.store.advance_log_time(Duration::from_secs(25 * 3_600));
     let any_write = layout::INDEX_ROWS.put(&[9], &Vec::new(), Some(Timestamp(0)));
     any_write.apply(&*tables).await.unwrap();
     assert!(ids(&tables, "ann@example.test").await.is_empty());
@@ -351,15 +327,10 @@ async fn audit_entry_outlasts_an_outage_and_an_unfinished_command_is_listed() {
     tables.store.set_reachable(true);
     settle().await;
     assert!(!log.is_overdue());
-    let page = read_audit(&*tables, None, None, 10, |_| true)
-        .await
-        .unwrap();
+    let page = read_audit(&*tables, None, None, 10, |_| true).await.unwrap();
     let entries = page.entries.iter();
     let listed: Vec<_> = entries.map(|one| (&*one.command, &one.outcome)).collect();
-    let expected = [
-        ("stop", &AuditOutcome::Started),
-        ("reload", &AuditOutcome::Done),
-    ];
+    let expected = [("stop", &AuditOutcome::Started), ("reload", &AuditOutcome::Done)];
     assert_eq!(listed, expected);
 }
 
@@ -378,9 +349,7 @@ async fn audit_pages_list_more_than_a_scan_returns_once_each() {
     recorder.stop().await;
     let (mut listed, mut until, mut pages) = (Vec::new(), None, 0);
     while pages == 0 || until.is_some() {
-        let page = read_audit(&*tables, None, until, 1, |_| true)
-            .await
-            .unwrap();
+        let page = read_audit(&*tables, None, until, 1, |_| true).await.unwrap();
         listed.extend(page.entries.into_iter().filter_map(|entry| entry.subject));
         (until, pages) = (page.unread_until, pages + 1);
     }

@@ -204,29 +204,16 @@ impl TraceWriter {
         terms.sort_unstable();
         terms.dedup();
         let expires = at.saturating_add(retention);
-        let pending = Pending::V1 {
-            segment,
-            expires,
-            terms,
-        };
+        let pending = Pending::V1 { segment, expires, terms };
         let node = self.node.clone();
         let compressed = Segment::V1 { node, events }.compress();
         let encoded = PENDING_ROWS.encode(&pending);
         self.add_changes([
-            (
-                segment.key(),
-                Operation::Put(SEGMENT_ROWS, compressed, expires),
-            ),
-            (
-                segment.pending_key(),
-                Operation::Put(INDEX_ROWS, encoded, expires),
-            ),
+            (segment.key(), Operation::Put(SEGMENT_ROWS, compressed, expires)),
+            (segment.pending_key(), Operation::Put(INDEX_ROWS, encoded, expires)),
         ]);
         self.pending.push(pending);
-        let counts = self
-            .pending
-            .iter()
-            .map(|Pending::V1 { terms, .. }| terms.len());
+        let counts = self.pending.iter().map(|Pending::V1 { terms, .. }| terms.len());
         if self.pending.len() >= PENDING_SEGMENTS_MAX || counts.sum::<usize>() >= PENDING_TERMS_MAX
         {
             self.index_pending();
@@ -238,11 +225,7 @@ impl TraceWriter {
         let mut buckets: BTreeMap<u16, Vec<(TermHash, Timestamp)>> = BTreeMap::new();
         let (mut deletions, mut last_expiry) = (Vec::new(), Timestamp(0));
         for pending in mem::take(&mut self.pending) {
-            let Pending::V1 {
-                segment,
-                expires,
-                terms,
-            } = pending;
+            let Pending::V1 { segment, expires, terms } = pending;
             for term in terms {
                 let bucket = buckets.entry(term.bucket()).or_default();
                 bucket.push((term, segment.at));
@@ -254,10 +237,8 @@ impl TraceWriter {
         let mut entries = Vec::with_capacity(buckets.len());
         for (bucket, postings) in buckets {
             for (part, postings) in postings.chunks(POSTINGS_PER_ENTRY_MAX).enumerate() {
-                let value = POSTINGS_ROWS.encode(&Postings::V1 {
-                    node: last.node,
-                    postings: postings.to_vec(),
-                });
+                let value = POSTINGS_ROWS
+                    .encode(&Postings::V1 { node: last.node, postings: postings.to_vec() });
                 let key = last.postings_key(bucket, part);
                 entries.push((key, Operation::Put(INDEX_ROWS, value, last_expiry)));
             }
@@ -268,10 +249,7 @@ impl TraceWriter {
     }
 
     fn latest_segment(&self) -> SegmentId {
-        SegmentId {
-            at: self.latest,
-            node: NodeHash::of(&self.node),
-        }
+        SegmentId { at: self.latest, node: NodeHash::of(&self.node) }
     }
 
     /// Queues changes in new requests.

@@ -53,10 +53,7 @@ impl NodeRequestHandler for Echo {
             while let Some(item) = stream.incoming.recv().await {
                 bytes += item.len() as u64;
             }
-            let _ = stream
-                .outgoing
-                .send(bytes.to_be_bytes().to_vec().into())
-                .await;
+            let _ = stream.outgoing.send(bytes.to_be_bytes().to_vec().into()).await;
         }
         .boxed()
     }
@@ -115,9 +112,7 @@ async fn calls(network: &TlsNetwork, callers: usize, bytes: usize, each: usize) 
         async move {
             for _ in 0..each {
                 let deadline = tokio::time::Instant::now() + Duration::from_secs(10);
-                network
-                    .call(THERE, TrafficClass::Consensus, request.clone(), deadline)
-                    .await?;
+                network.call(THERE, TrafficClass::Consensus, request.clone(), deadline).await?;
             }
             Outcome::Ok(())
         }
@@ -136,10 +131,8 @@ async fn calls(network: &TlsNetwork, callers: usize, bytes: usize, each: usize) 
 async fn stream(network: &TlsNetwork, bytes: usize, items: usize) -> Outcome<()> {
     let (began, cpu_before) = (Instant::now(), cpu());
     let item = Bytes::from(vec![7; bytes]);
-    let NodeChannel {
-        outgoing,
-        mut incoming,
-    } = network.open_stream(THERE, TrafficClass::Bulk, Bytes::new())?;
+    let NodeChannel { outgoing, mut incoming } =
+        network.open_stream(THERE, TrafficClass::Bulk, Bytes::new())?;
     for _ in 0..items {
         outgoing.send(item.clone()).await?;
     }
@@ -170,12 +163,7 @@ async fn main() -> Outcome<()> {
         calls(&here, callers, 100, 100_000 / callers.max(4)).await?;
     }
     calls(&here, 16, 16 << 10, 2_000).await?;
-    for (bytes, items) in [
-        (100, 200_000),
-        (16 << 10, 50_000),
-        (1 << 20, 1_000),
-        (8 << 20, 125),
-    ] {
+    for (bytes, items) in [(100, 200_000), (16 << 10, 50_000), (1 << 20, 1_000), (8 << 20, 125)] {
         stream(&here, bytes, items).await?;
     }
     Ok(())

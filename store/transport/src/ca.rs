@@ -162,17 +162,11 @@ impl ClusterCa {
     pub fn from_pem(pem: &str) -> Result<ClusterCa, ClusterCertificateError> {
         let certificate = ClusterCertificate::from_pem(pem)?;
         let key = NodePrivateKey::from_pem(pem)?;
-        let cluster = certificate
-            .ca_cluster()
-            .ok_or(ClusterCertificateError::NotACa)?;
+        let cluster = certificate.ca_cluster().ok_or(ClusterCertificateError::NotACa)?;
         if !matches_key(&certificate, &key)? {
             return Err(ClusterCertificateError::KeyMismatch);
         }
-        Ok(ClusterCa {
-            cluster,
-            certificate,
-            key,
-        })
+        Ok(ClusterCa { cluster, certificate, key })
     }
 
     /// Id of the cluster.
@@ -219,17 +213,13 @@ impl ClusterCa {
         params.is_ca = IsCa::ExplicitNoCa;
         params.key_usages = vec![KeyUsagePurpose::DigitalSignature];
         // Each node is both client and server.
-        params.extended_key_usages = vec![
-            ExtendedKeyUsagePurpose::ServerAuth,
-            ExtendedKeyUsagePurpose::ClientAuth,
-        ];
+        params.extended_key_usages =
+            vec![ExtendedKeyUsagePurpose::ServerAuth, ExtendedKeyUsagePurpose::ClientAuth];
         params.use_authority_key_identifier_extension = true;
         params.serial_number = Some(serial_number());
         set_validity(&mut params, now, validity);
         let issuer = Issuer::new(ca_params(self.cluster, &self.key)?, &self.key.pair);
-        let signed = params
-            .signed_by(&public_key, &issuer)
-            .map_err(creation_error)?;
+        let signed = params.signed_by(&public_key, &issuer).map_err(creation_error)?;
         ClusterCertificate::from_der(signed.der().to_vec())
     }
 }
@@ -237,9 +227,7 @@ impl ClusterCa {
 impl fmt::Debug for ClusterCa {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let fingerprint = hex::encode(self.fingerprint());
-        f.debug_struct("ClusterCa")
-            .field("fingerprint", &fingerprint)
-            .finish_non_exhaustive()
+        f.debug_struct("ClusterCa").field("fingerprint", &fingerprint).finish_non_exhaustive()
     }
 }
 
@@ -312,15 +300,9 @@ mod tests {
 
     #[test]
     fn ca_needs_its_own_key() {
-        let (one, other) = (
-            ClusterCa::generate(7).unwrap(),
-            ClusterCa::generate(7).unwrap(),
-        );
+        let (one, other) = (ClusterCa::generate(7).unwrap(), ClusterCa::generate(7).unwrap());
         let mixed = one.certificate().pem() + &other.key.pem();
-        assert_eq!(
-            ClusterCa::from_pem(&mixed).unwrap_err(),
-            ClusterCertificateError::KeyMismatch
-        );
+        assert_eq!(ClusterCa::from_pem(&mixed).unwrap_err(), ClusterCertificateError::KeyMismatch);
         let key = NodePrivateKey::generate().unwrap();
         let node = one.sign(NodeId(1), &key.public_key_der(), DAY).unwrap();
         assert_eq!(
@@ -333,32 +315,20 @@ mod tests {
     fn node_certificate_has_name_and_validity() {
         let ca = ClusterCa::generate(7).unwrap();
         let key = NodePrivateKey::generate().unwrap();
-        let signed = ca
-            .sign(NodeId(3), &key.public_key_der(), NODE_VALIDITY)
-            .unwrap();
+        let signed = ca.sign(NodeId(3), &key.public_key_der(), NODE_VALIDITY).unwrap();
         assert_eq!(signed.node(), Some((7, NodeId(3))));
         assert!(matches_key(&signed, &key).unwrap());
         assert_eq!(ClusterCertificate::from_pem(&signed.pem()).unwrap(), signed);
         let left = signed.expires().duration_since(SystemTime::now()).unwrap();
-        assert!(
-            left <= NODE_VALIDITY && left > NODE_VALIDITY - DAY,
-            "{left:?}"
-        );
-        let left = ca
-            .certificate()
-            .expires()
-            .duration_since(SystemTime::now())
-            .unwrap();
+        assert!(left <= NODE_VALIDITY && left > NODE_VALIDITY - DAY, "{left:?}");
+        let left = ca.certificate().expires().duration_since(SystemTime::now()).unwrap();
         assert!(left <= CA_VALIDITY && left > CA_VALIDITY - DAY, "{left:?}");
         assert_eq!(ca.certificate().node(), None);
     }
 
     #[test]
     fn certificate_names_its_ca() {
-        let (one, other) = (
-            ClusterCa::generate(7).unwrap(),
-            ClusterCa::generate(7).unwrap(),
-        );
+        let (one, other) = (ClusterCa::generate(7).unwrap(), ClusterCa::generate(7).unwrap());
         let key = NodePrivateKey::generate().unwrap();
         let signed = one.sign(NodeId(3), &key.public_key_der(), DAY).unwrap();
         assert!(signed.is_signed_by(one.certificate()));
@@ -369,12 +339,7 @@ mod tests {
     fn only_public_keys_are_signed() {
         let ca = ClusterCa::generate(7).unwrap();
         let good = NodePrivateKey::generate().unwrap().public_key_der();
-        for wrong in [
-            &[][..],
-            &good[1..],
-            &good[..90],
-            &[good.clone(), vec![0]].concat(),
-        ] {
+        for wrong in [&[][..], &good[1..], &good[..90], &[good.clone(), vec![0]].concat()] {
             assert_eq!(
                 ca.sign(NodeId(3), wrong, DAY).unwrap_err(),
                 ClusterCertificateError::NoPublicKey

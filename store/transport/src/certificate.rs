@@ -97,9 +97,7 @@ pub(crate) fn parse_node_name(name: &str) -> Option<(u128, NodeId)> {
 /// Parses exactly `digits` lowercase hex digits, so that each number has a single representation.
 fn parse_hex(text: &str, digits: usize) -> Option<u128> {
     let fits = text.len() == digits
-        && text
-            .bytes()
-            .all(|digit| matches!(digit, b'0'..=b'9' | b'a'..=b'f'));
+        && text.bytes().all(|digit| matches!(digit, b'0'..=b'9' | b'a'..=b'f'));
     fits.then(|| u128::from_str_radix(text, 16).ok())?
 }
 
@@ -164,9 +162,7 @@ impl ClusterCertificate {
         };
         let anchors = [anchor];
         let verified = certificate.verify_for_usage(
-            ring::default_provider()
-                .signature_verification_algorithms
-                .all,
+            ring::default_provider().signature_verification_algorithms.all,
             &anchors,
             // No intermediate certificates: the CA signs nodes directly.
             &[],
@@ -280,9 +276,7 @@ fn read_der_element(der: &[u8], tag: u8) -> Option<(&[u8], &[u8])> {
 
 /// Parses `YYMMDDHHMMSSZ` or `YYYYMMDDHHMMSSZ` (RFC 5280 §4.1.2.5) into Unix seconds.
 fn parse_der_time(tag: u8, time: &str) -> Option<u64> {
-    let digits = time
-        .strip_suffix('Z')
-        .filter(|time| time.bytes().all(|b| b.is_ascii_digit()))?;
+    let digits = time.strip_suffix('Z').filter(|time| time.bytes().all(|b| b.is_ascii_digit()))?;
     let (year, rest) = match tag {
         UTC_TIME => digits.split_at_checked(2)?,
         GENERALIZED_TIME => digits.split_at_checked(4)?,
@@ -309,10 +303,7 @@ mod tests {
     #[test]
     fn certificate_name_contains_node_and_cluster() {
         let name = certificate_node_name(0xabc, NodeId(255));
-        assert_eq!(
-            name,
-            "n00000000000000ff.00000000000000000000000000000abc.mailrook.internal"
-        );
+        assert_eq!(name, "n00000000000000ff.00000000000000000000000000000abc.mailrook.internal");
         assert_eq!(parse_node_name(&name), Some((0xabc, NodeId(255))));
         for wrong in [
             "",
@@ -329,15 +320,9 @@ mod tests {
     #[test]
     fn end_of_validity_is_parsed() {
         assert_eq!(parse_der_time(UTC_TIME, "700101000000Z"), Some(0));
-        assert_eq!(
-            parse_der_time(UTC_TIME, "260301120000Z"),
-            Some(1_772_366_400)
-        );
+        assert_eq!(parse_der_time(UTC_TIME, "260301120000Z"), Some(1_772_366_400));
         assert_eq!(parse_der_time(GENERALIZED_TIME, "20500229000000Z"), None);
-        assert_eq!(
-            parse_der_time(GENERALIZED_TIME, "20991231235959Z"),
-            Some(4_102_444_799)
-        );
+        assert_eq!(parse_der_time(GENERALIZED_TIME, "20991231235959Z"), Some(4_102_444_799));
         assert_eq!(parse_der_time(UTC_TIME, "261301000000Z"), None);
         assert_eq!(parse_der_time(UTC_TIME, "2613010000Z"), None);
         assert_eq!(parse_der_time(GENERALIZED_TIME, "-001010100000Z"), None);

@@ -81,12 +81,7 @@ impl JoinToken {
         }
         let mut secret = Zeroizing::new([0; SECRET_BYTES]);
         rand::rng().fill_bytes(secret.as_mut());
-        Ok(JoinToken {
-            ca_fingerprint,
-            cluster,
-            secret,
-            addresses,
-        })
+        Ok(JoinToken { ca_fingerprint, cluster, secret, addresses })
     }
 
     /// Parses the output of [`JoinToken::encode`].
@@ -96,13 +91,10 @@ impl JoinToken {
         let Some(body) = text.strip_prefix(PREFIX) else {
             return Err(unknown_version_error(&text));
         };
-        let bytes = URL_SAFE_NO_PAD
-            .decode(body)
-            .map_err(|_| JoinTokenError::Damaged)?;
+        let bytes = URL_SAFE_NO_PAD.decode(body).map_err(|_| JoinTokenError::Damaged)?;
         let bytes = Zeroizing::new(bytes);
-        let (content, check) = bytes
-            .split_last_chunk::<CHECK_BYTES>()
-            .ok_or(JoinTokenError::Damaged)?;
+        let (content, check) =
+            bytes.split_last_chunk::<CHECK_BYTES>().ok_or(JoinTokenError::Damaged)?;
         if *check != checksum(content) {
             return Err(JoinTokenError::Damaged);
         }
@@ -200,9 +192,7 @@ fn is_address(address: &str) -> bool {
 }
 
 fn unknown_version_error(text: &str) -> JoinTokenError {
-    let version = text
-        .strip_prefix(KIND)
-        .and_then(|rest| rest.split_once('.'));
+    let version = text.strip_prefix(KIND).and_then(|rest| rest.split_once('.'));
     match version {
         Some((version, _))
             if !version.is_empty()
@@ -216,10 +206,7 @@ fn unknown_version_error(text: &str) -> JoinTokenError {
 }
 
 fn checksum(content: &[u8]) -> [u8; CHECK_BYTES] {
-    let hash = Sha256::new()
-        .chain_update(PREFIX)
-        .chain_update(content)
-        .finalize();
+    let hash = Sha256::new().chain_update(PREFIX).chain_update(content).finalize();
     [hash[0], hash[1], hash[2], hash[3]]
 }
 
@@ -235,9 +222,7 @@ fn decode_content(content: &[u8]) -> Option<JoinToken> {
     for _ in 0..count {
         let (&length, after) = rest.split_first()?;
         let (address, after) = after.split_at_checked(usize::from(length))?;
-        let address = std::str::from_utf8(address)
-            .ok()
-            .filter(|address| is_address(address))?;
+        let address = std::str::from_utf8(address).ok().filter(|address| is_address(address))?;
         addresses.push(address.to_owned());
         rest = after;
     }
@@ -282,10 +267,7 @@ mod tests {
         let token = token();
         let text = token.to_string();
         let (start, end) = text.split_at(50);
-        assert_eq!(
-            JoinToken::parse(&format!(" {start}\r\n  {end}\n")),
-            Ok(token)
-        );
+        assert_eq!(JoinToken::parse(&format!(" {start}\r\n  {end}\n")), Ok(token));
     }
 
     #[test]

@@ -41,12 +41,8 @@ pub enum TrafficClass {
 
 impl TrafficClass {
     /// All classes, in the order of their numbers on the wire.
-    pub const ALL: [TrafficClass; 4] = [
-        TrafficClass::Consensus,
-        TrafficClass::Store,
-        TrafficClass::Control,
-        TrafficClass::Bulk,
-    ];
+    pub const ALL: [TrafficClass; 4] =
+        [TrafficClass::Consensus, TrafficClass::Store, TrafficClass::Control, TrafficClass::Bulk];
 }
 
 impl fmt::Display for TrafficClass {

@@ -41,19 +41,10 @@ mod tests {
 
     #[test]
     fn errors_use_node_names() {
-        let error = |to| NodeCallError::Unreachable {
-            to,
-            cause: "it is off".into(),
-        };
+        let error = |to| NodeCallError::Unreachable { to, cause: "it is off".into() };
         let [known, unknown] = [1 << 60, 7].map(NodeId);
         set_node_names([(known, "mail1".to_owned())].into());
-        assert_eq!(
-            error(known).to_string(),
-            "mail1 cannot be reached: it is off"
-        );
-        assert_eq!(
-            error(unknown).to_string(),
-            "n7 cannot be reached: it is off"
-        );
+        assert_eq!(error(known).to_string(), "mail1 cannot be reached: it is off");
+        assert_eq!(error(unknown).to_string(), "n7 cannot be reached: it is off");
     }
 }

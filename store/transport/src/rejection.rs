@@ -96,26 +96,13 @@ mod tests {
     fn codes_are_stable() {
         for (number, code) in [
             (0, PeerRejectionCode::Unspecified),
-            (
-                0x0012_3401,
-                PeerRejectionCode::StaleData {
-                    known_generation: 0x1234,
-                },
-            ),
+            (0x0012_3401, PeerRejectionCode::StaleData { known_generation: 0x1234 }),
             (2, PeerRejectionCode::Removed),
-            (
-                0x0012_3403,
-                PeerRejectionCode::OpenedStaleData {
-                    known_generation: 0x1234,
-                },
-            ),
+            (0x0012_3403, PeerRejectionCode::OpenedStaleData { known_generation: 0x1234 }),
         ] {
             assert_eq!(code.to_wire(), number);
             assert_eq!(PeerRejectionCode::from_wire(number), code);
         }
-        assert_eq!(
-            PeerRejectionCode::from_wire(4),
-            PeerRejectionCode::Unspecified
-        );
+        assert_eq!(PeerRejectionCode::from_wire(4), PeerRejectionCode::Unspecified);
     }
 }

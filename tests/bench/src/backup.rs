@@ -77,12 +77,7 @@ struct Row {
 pub fn measure_backups(options: &BackupOptions, progress: &mut dyn Write) -> io::Result<String> {
     install()?;
     install_packages(&["/usr/bin/restic"], &["restic"])?;
-    let mut bench = BackupBench {
-        options,
-        progress,
-        begun: Instant::now(),
-        rows: Vec::new(),
-    };
+    let mut bench = BackupBench { options, progress, begun: Instant::now(), rows: Vec::new() };
     bench.run()?;
     Ok(table(&bench.rows, options))
 }
@@ -182,11 +177,8 @@ impl BackupBench<'_> {
             theirs: Vec::new(),
             goal: "≥ 2",
         };
-        let mut next = Row {
-            load: "next backup after 1 % changed",
-            goal: "≥ 5",
-            ..first.empty()
-        };
+        let mut next =
+            Row { load: "next backup after 1 % changed", goal: "≥ 5", ..first.empty() };
         let mut round = 0;
         while self.goes_on(round, 0) {
             restic.begin()?;
@@ -211,9 +203,7 @@ impl BackupBench<'_> {
             let theirs = time(|| restic.back_up())?;
             settle(node)?;
             let ours = time(|| place.back_up(node))?;
-            self.note(&format!(
-                "after 1 %: restic {theirs:.2} s, Mailrook {ours:.2} s"
-            ))?;
+            self.note(&format!("after 1 %: restic {theirs:.2} s, Mailrook {ours:.2} s"))?;
             next.add(ours, theirs);
             round += 1;
         }
@@ -247,10 +237,7 @@ impl BackupBench<'_> {
             let mut theirs = f64::INFINITY;
             for peer in &peers {
                 let seconds = peer.restore(messages)?;
-                self.note(&format!(
-                    "an account: doveadm, {}, {seconds:.2} s",
-                    peer.format
-                ))?;
+                self.note(&format!("an account: doveadm, {}, {seconds:.2} s", peer.format))?;
                 theirs = theirs.min(seconds);
             }
             say(node, &["account", "remove", &account.user, "--yes"])?;
@@ -364,11 +351,7 @@ impl Row {
     }
 
     fn empty(&self) -> Row {
-        Row {
-            ours: Vec::new(),
-            theirs: Vec::new(),
-            ..*self
-        }
+        Row { ours: Vec::new(), theirs: Vec::new(), ..*self }
     }
 }
 
@@ -465,16 +448,9 @@ impl LostAccount {
         let mut imap = Imap::login(peer.ports().imap, &account.user, &account.password)?;
         fill_account(&mut imap, messages)?;
         imap.logout()?;
-        let lost = LostAccount {
-            peer,
-            account,
-            format,
-            folder,
-        };
+        let lost = LostAccount { peer, account, format, folder };
         let mut copy = Command::new("/bin/cp");
-        copy.arg("-a")
-            .arg(lost.home().join(format))
-            .arg(lost.copy());
+        copy.arg("-a").arg(lost.home().join(format)).arg(lost.copy());
         run(&mut copy)?;
         Ok(lost)
     }
@@ -501,10 +477,7 @@ impl LostAccount {
             .arg(format!("{}:{}", self.format, self.copy().display()));
         let took = time(|| run(&mut restore))?;
         let (port, account) = (self.peer.ports().imap, &self.account);
-        expect(
-            &mut Imap::login(port, &account.user, &account.password)?,
-            messages,
-        )?;
+        expect(&mut Imap::login(port, &account.user, &account.password)?, messages)?;
         Ok(took)
     }
 }
@@ -512,11 +485,7 @@ impl LostAccount {
 fn start_peer(folder: &Path, mdbox: bool) -> io::Result<Peer> {
     fs::create_dir_all(folder)?;
     fs::set_permissions(folder, fs::Permissions::from_mode(0o755))?;
-    let options = PeerOptions {
-        mdbox,
-        reuse: false,
-        tls: false,
-    };
+    let options = PeerOptions { mdbox, reuse: false, tls: false };
     Peer::start(folder, options)
 }
 
@@ -543,9 +512,7 @@ pub(super) fn expect(imap: &mut Imap, messages: usize) -> io::Result<()> {
     if exists == u32::try_from(messages).ok() {
         return Ok(());
     }
-    Err(io::Error::other(format!(
-        "{exists:?} of {messages} messages arrived"
-    )))
+    Err(io::Error::other(format!("{exists:?} of {messages} messages arrived")))
 }
 
 /// Completes the purge of removed accounts. An idle server purges only once a minute, and leaves the
@@ -566,9 +533,7 @@ fn purge(node: &Node) -> io::Result<()> {
             return Ok(());
         }
     }
-    Err(io::Error::other(format!(
-        "the purge is incomplete: {report}"
-    )))
+    Err(io::Error::other(format!("the purge is incomplete: {report}")))
 }
 
 /// Waits until the server has tidied up what it got, and until the disk has all of it.

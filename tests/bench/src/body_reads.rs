@@ -22,10 +22,7 @@ impl BodyReads {
         let folder = tempfile::tempdir()?;
         let control = Shim::build(folder.path())?.control(&folder.path().join("control"))?;
         system.restart_with_shim(&control)?;
-        Ok(Self {
-            control,
-            _folder: folder,
-        })
+        Ok(Self { control, _folder: folder })
     }
 
     /// Delays each read from now on.

@@ -32,10 +32,9 @@ type Figure = (&'static str, f64, Option<[f64; 2]>);
 pub fn check_corpus(out: &mut dyn Write) -> io::Result<()> {
     install_packages(&["/usr/bin/lz4", "/usr/bin/zstd"], &["lz4", "zstd"])?;
     let mut misses = Vec::new();
-    for (set, title) in [
-        (MailSet::Attachments, "mail with attachments"),
-        (MailSet::ShortText, "short text"),
-    ] {
+    for (set, title) in
+        [(MailSet::Attachments, "mail with attachments"), (MailSet::ShortText, "short text")]
+    {
         writeln!(out, "\n| {title} | generated | real |\n|---|---|---|")?;
         for (name, value, real) in figures(set)? {
             let real = real.map(|real| real[set as usize]);
@@ -50,9 +49,7 @@ pub fn check_corpus(out: &mut dyn Write) -> io::Result<()> {
         return Ok(());
     }
     let (percent, misses) = (TOLERANCE * 100.0, misses.join("; "));
-    Err(io::Error::other(format!(
-        "more than {percent} % from real mail: {misses}"
-    )))
+    Err(io::Error::other(format!("more than {percent} % from real mail: {misses}")))
 }
 
 fn figures(set: MailSet) -> io::Result<Vec<Figure>> {
@@ -72,51 +69,27 @@ fn figures(set: MailSet) -> io::Result<Vec<Figure>> {
     let decoded =
         |codec| io::Result::Ok((texts.output_len(codec)? + all_parts.output_len(codec)?) / total);
     let shared = |shard_of: fn(usize, usize) -> usize| {
-        let stored = parts
-            .iter()
-            .map(|(serial, account, part)| (shard_of(*serial, *account), part));
+        let stored =
+            parts.iter().map(|(serial, account, part)| (shard_of(*serial, *account), part));
         let stored: HashSet<_> = stored.collect();
         let stored = Files::new(stored.iter().map(|(_, part)| part))?;
         io::Result::Ok((texts.output_len(ZSTD)? + stored.output_len(ZSTD)?) / total)
     };
     let training = Files::new(messages().take(mail.len() / 10))?;
     training.output_len(&["zstd", "--train", "-o", "dictionary"])?;
-    fs::copy(
-        training.folder.path().join("dictionary"),
-        whole.folder.path().join("dictionary"),
-    )?;
+    fs::copy(training.folder.path().join("dictionary"), whole.folder.path().join("dictionary"))?;
     let trained = whole.output_len(&[ZSTD, &["-D", "dictionary"]].concat())?;
     let mean_kb = |bytes: f64| bytes / mail.len() as f64 / 1e3;
     Ok(vec![
         ("message, KB", mean_kb(total), Some([74.7, 5.1])),
-        (
-            "search signature, KB",
-            mean_kb(signatures as f64),
-            Some([2.895, 0.974]),
-        ),
+        ("search signature, KB", mean_kb(signatures as f64), Some([2.895, 0.974])),
         ("LZ4", whole.output_len(LZ4)? / total, Some([0.84, 0.56])),
-        (
-            "zstd 3",
-            whole.output_len(ZSTD)? / total,
-            Some([0.62, 0.40]),
-        ),
-        (
-            "with a trained dictionary",
-            trained / total,
-            Some([0.60, 0.28]),
-        ),
+        ("zstd 3", whole.output_len(ZSTD)? / total, Some([0.62, 0.40])),
+        ("with a trained dictionary", trained / total, Some([0.60, 0.28])),
         ("base64 decoded, LZ4", decoded(LZ4)?, Some([0.64, 0.56])),
         ("base64 decoded, zstd 3", decoded(ZSTD)?, Some([0.60, 0.40])),
-        (
-            "and identical parts once",
-            shared(|_, _| 0)?,
-            Some([0.32, 0.40]),
-        ),
-        (
-            "once per shard, as in the disk loads",
-            shared(|_, account| account % SHARDS)?,
-            None,
-        ),
+        ("and identical parts once", shared(|_, _| 0)?, Some([0.32, 0.40])),
+        ("once per shard, as in the disk loads", shared(|_, account| account % SHARDS)?, None),
         (
             "the same if replies went to unrelated accounts",
             shared(|serial, _| serial % SHARDS)?,

@@ -54,9 +54,7 @@ struct Window {
 /// Fails if valgrind cannot be run.
 pub(crate) fn check_installed() -> io::Result<()> {
     run_command(Command::new("valgrind").args(["--tool=callgrind", "--version"])).map_err(|error| {
-        io::Error::other(format!(
-            "cannot run valgrind (apt-get install valgrind): {error}"
-        ))
+        io::Error::other(format!("cannot run valgrind (apt-get install valgrind): {error}"))
     })
 }
 
@@ -71,11 +69,7 @@ impl Callgrind {
         node.restart_under(&wrapper(folder.path()))?;
         search_index::await_node(node)?;
         let pid = node.info().nodes[0].pid;
-        Ok(Self {
-            pid,
-            folder,
-            server: None,
-        })
+        Ok(Self { pid, folder, server: None })
     }
 
     /// Like [`Callgrind::restart`], for a server that was restarted with further settings, which
@@ -95,14 +89,8 @@ impl Callgrind {
             .stdout(Stdio::null())
             .stderr(fs::File::options().append(true).open(node.log())?)
             .spawn()?;
-        let callgrind = Self {
-            pid: server.id(),
-            folder,
-            server: Some(server),
-        };
-        wait_until(START_TIMEOUT, "the server under valgrind", || {
-            node.is_ready(0)
-        })?;
+        let callgrind = Self { pid: server.id(), folder, server: Some(server) };
+        wait_until(START_TIMEOUT, "the server under valgrind", || node.is_ready(0))?;
         Ok(callgrind)
     }
 
@@ -143,10 +131,7 @@ impl Callgrind {
         let instructions = fs::read(path)
             .and_then(|dump| parse_instructions(&String::from_utf8_lossy(&dump)))
             .map_err(|error| io::Error::other(format!("unusable callgrind dump: {error}")))?;
-        Ok(Window {
-            instructions,
-            elapsed,
-        })
+        Ok(Window { instructions, elapsed })
     }
 
     /// Runs a monitor command, and returns the time at which it was sent: vgdb exits up to a second
@@ -155,10 +140,7 @@ impl Callgrind {
         let sent = Instant::now();
         run_command(
             Command::new("vgdb")
-                .arg(path_option(
-                    "--vgdb-prefix=",
-                    &self.folder.path().join("vgdb"),
-                ))
+                .arg(path_option("--vgdb-prefix=", &self.folder.path().join("vgdb")))
                 .arg(format!("--pid={}", self.pid))
                 // Waits for valgrind's poll instead of using ptrace, which may be forbidden.
                 .args(["--max-invoke-ms=0", "--cmd-time-out=120"])
@@ -240,35 +222,20 @@ mod tests {
         summary: 12000128\n\nfn=(1) main\n0 12000014\n\n";
 
     fn window(instructions: u64, seconds: u64) -> Window {
-        Window {
-            instructions,
-            elapsed: Duration::from_secs(seconds),
-        }
+        Window { instructions, elapsed: Duration::from_secs(seconds) }
     }
 
     #[test]
     fn callgrind_parser_reads_the_instruction_total() {
         let dump = format!("{HEAD}totals: 12000129\n");
         assert_eq!(parse_instructions(&dump).unwrap(), 12_000_129);
-        assert_eq!(
-            parse_instructions("events: Dr Ir\ntotals: 5 7\n").unwrap(),
-            7
-        );
+        assert_eq!(parse_instructions("events: Dr Ir\ntotals: 5 7\n").unwrap(), 7);
     }
 
     #[test]
     fn callgrind_parser_rejects_truncated_empty_and_malformed_dumps() {
-        for end in [
-            "",
-            "totals: 120",
-            "totals:\n",
-            "totals: 0\n",
-            "totals: many\n",
-        ] {
-            assert!(
-                parse_instructions(&format!("{HEAD}{end}")).is_err(),
-                "{end}"
-            );
+        for end in ["", "totals: 120", "totals:\n", "totals: 0\n", "totals: many\n"] {
+            assert!(parse_instructions(&format!("{HEAD}{end}")).is_err(), "{end}");
         }
         assert!(parse_instructions("").is_err());
         assert!(parse_instructions("events: Dr\ntotals: 5\n").is_err());

@@ -34,11 +34,7 @@ pub fn measure_catch_up(bytes: u64, rounds: usize, progress: &mut dyn Write) -> 
         store_settings: "log_max = \"64MiB\"".to_owned(),
         ..ClusterOptions::default()
     };
-    writeln!(
-        progress,
-        "filling three nodes with {} MB",
-        bytes / 1_000_000
-    )?;
+    writeln!(progress, "filling three nodes with {} MB", bytes / 1_000_000)?;
     let mut filled = FilledCluster::start(options, bytes)?;
     search_index::await_cluster(&filled.cluster)?;
     let mut table = String::from("| load | figure | to reach |\n|---|---|---|\n");
@@ -99,10 +95,7 @@ fn come_back(cluster: &mut Cluster) -> io::Result<()> {
             return Ok(());
         }
     }
-    Err(io::Error::other(format!(
-        "no catch-up: {}",
-        cluster.state()
-    )))
+    Err(io::Error::other(format!("no catch-up: {}", cluster.state())))
 }
 
 fn node_status(cluster: &Cluster, node: usize) -> io::Result<Value> {
@@ -117,9 +110,7 @@ pub(crate) fn has_applied(node: &Value, wanted: &[u64]) -> bool {
 
 pub(crate) fn applied_indexes(node: &Value) -> Vec<u64> {
     let groups = node["groups"].as_array().into_iter().flatten();
-    groups
-        .filter_map(|group| group["applied_index"].as_u64())
-        .collect()
+    groups.filter_map(|group| group["applied_index"].as_u64()).collect()
 }
 
 /// Bytes that a node has received from the others (proc_net(5)).

@@ -37,10 +37,7 @@ pub struct Bursts {
 
 /// Sends this many bursts to an account, and kills its leader in each.
 pub fn measure_bursts(times: usize) -> io::Result<Bursts> {
-    let mut cluster = Cluster::start(ClusterOptions {
-        accounts: 1,
-        ..ClusterOptions::default()
-    })?;
+    let mut cluster = Cluster::start(ClusterOptions { accounts: 1, ..ClusterOptions::default() })?;
     let mut bursts = Bursts::default();
     for _ in 0..times {
         let leader = cluster.leader_of(0)?;

@@ -54,22 +54,10 @@ const PROGRAMS: [MailProgram; 8] = [
         Interpreter::PythonPackages,
         "comes_back_thunderbird.py",
     ),
-    program(
-        "imapflow, in IDLE",
-        Interpreter::Node,
-        "comes_back_imapflow.mjs",
-    ),
-    program(
-        "IMAPClient, timeout 30 s",
-        Interpreter::PythonPackages,
-        "comes_back_imapclient.py",
-    ),
+    program("imapflow, in IDLE", Interpreter::Node, "comes_back_imapflow.mjs"),
+    program("IMAPClient, timeout 30 s", Interpreter::PythonPackages, "comes_back_imapclient.py"),
     program("mbsync", Interpreter::RepeatedShell, "mbsync.sh"),
-    program(
-        "curl, IMAP",
-        Interpreter::RepeatedShell,
-        "comes_back_curl.sh",
-    ),
+    program("curl, IMAP", Interpreter::RepeatedShell, "comes_back_curl.sh"),
     program("msmtp, submission", Interpreter::RepeatedShell, "msmtp.sh"),
     pop3("fetchmail, POP3", "fetchmail.sh"),
     pop3("mpop, POP3", "mpop.sh"),
@@ -80,19 +68,11 @@ const fn program(
     interpreter: Interpreter,
     script: &'static str,
 ) -> MailProgram {
-    MailProgram {
-        name,
-        interpreter,
-        script,
-        protocol: "IMAP",
-    }
+    MailProgram { name, interpreter, script, protocol: "IMAP" }
 }
 
 const fn pop3(name: &'static str, script: &'static str) -> MailProgram {
-    MailProgram {
-        protocol: "POP3",
-        ..program(name, Interpreter::RepeatedShell, script)
-    }
+    MailProgram { protocol: "POP3", ..program(name, Interpreter::RepeatedShell, script) }
 }
 
 /// Ways in which a front end is lost.
@@ -162,12 +142,8 @@ pub fn measure_come_back(
     ))?;
     let postfix = outside.postfix(cluster.certificate())?;
     let names = PROGRAMS.iter().map(|program| program.name).chain([MTA]);
-    let mut measured: Vec<StandStill> = names
-        .map(|program| StandStill {
-            program,
-            seconds: Vec::new(),
-        })
-        .collect();
+    let mut measured: Vec<StandStill> =
+        names.map(|program| StandStill { program, seconds: Vec::new() }).collect();
     for &loss in losses {
         for time in 1..=times {
             let seconds = once(&mut cluster, &outside, &postfix, loss)?;
@@ -236,9 +212,7 @@ fn observe(
 ) -> io::Result<(SystemTime, SystemTime)> {
     for program in running {
         let what = format!("{} to work", program.name());
-        wait_until(START_TIMEOUT, &what, || {
-            program.successes().len() >= SUCCESSES_WHEN_BACK
-        })?;
+        wait_until(START_TIMEOUT, &what, || program.successes().len() >= SUCCESSES_WHEN_BACK)?;
     }
     thread::sleep(BEFORE);
     let (since, begun) = (SystemTime::now(), Instant::now());
@@ -260,11 +234,8 @@ fn observe(
 
 /// Longest time without a success, in seconds; `None` if there was none at the end.
 fn longest_gap(successes: &[SystemTime], since: SystemTime, until: SystemTime) -> Option<f64> {
-    let after: Vec<SystemTime> = successes
-        .iter()
-        .copied()
-        .filter(|at| *at > since && *at <= until)
-        .collect();
+    let after: Vec<SystemTime> =
+        successes.iter().copied().filter(|at| *at > since && *at <= until).collect();
     if after.len() < SUCCESSES_WHEN_BACK {
         return None;
     }
@@ -279,10 +250,7 @@ fn longest_gap(successes: &[SystemTime], since: SystemTime, until: SystemTime) -
 
 /// Delivers messages to all accounts at a node that stays.
 fn deliver(stays: &Space, accounts: &[Account], stop: &AtomicBool) {
-    let users: Vec<&str> = accounts
-        .iter()
-        .map(|account| account.user.as_str())
-        .collect();
+    let users: Vec<&str> = accounts.iter().map(|account| account.user.as_str()).collect();
     let message = dot_stuffed(b"Subject: news\r\n\r\nnews\r\n");
     let send =
         || Smtp::connect(PORTS.smtp)?.send_stuffed("sender@client.example", &users, &message);
@@ -344,17 +312,13 @@ pub fn come_back_table(measured: &[StandStill], losses: &[FrontEndLoss]) -> Stri
         FrontEndLoss::Silence => "machine falls silent",
     });
     let heads: Vec<&str> = heads.collect();
-    let mut text = format!(
-        "| program | {} |\n|---|{}\n",
-        heads.join(" | "),
-        "---|".repeat(heads.len())
-    );
+    let mut text =
+        format!("| program | {} |\n|---|{}\n", heads.join(" | "), "---|".repeat(heads.len()));
     for one in measured {
         let cells = losses.iter().map(|loss| {
             let of_loss = one.seconds.iter().filter(|(of, _)| of == loss);
-            let mut seconds: Vec<f64> = of_loss
-                .map(|(_, seconds)| seconds.unwrap_or(f64::INFINITY))
-                .collect();
+            let mut seconds: Vec<f64> =
+                of_loss.map(|(_, seconds)| seconds.unwrap_or(f64::INFINITY)).collect();
             seconds.sort_by(f64::total_cmp);
             cell(&seconds)
         });
@@ -402,14 +366,8 @@ mod tests {
             (FrontEndLoss::Kill, Some(2.0)),
             (FrontEndLoss::Silence, None),
         ];
-        let one = StandStill {
-            program: "one",
-            seconds,
-        };
+        let one = StandStill { program: "one", seconds };
         let table = come_back_table(&[one], &[FrontEndLoss::Kill, FrontEndLoss::Silence]);
-        assert!(
-            table.ends_with("| one | 0.8 s (0.5–2.0) | more than 400 s |\n"),
-            "{table}"
-        );
+        assert!(table.ends_with("| one | 0.8 s (0.5–2.0) | more than 400 s |\n"), "{table}");
     }
 }

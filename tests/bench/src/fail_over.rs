@@ -94,25 +94,14 @@ pub struct Interruptions {
 
 impl Interruptions {
     fn new(event: Event, service: Service) -> Self {
-        Self {
-            event,
-            service,
-            gaps_ms: Vec::new(),
-            errors: 0,
-            example: None,
-            stale: 0,
-        }
+        Self { event, service, gaps_ms: Vec::new(), errors: 0, example: None, stale: 0 }
     }
 
     fn add(&mut self, seen: &Seen, since: Instant) {
-        self.gaps_ms
-            .push(seen.longest_gap_since(since).as_secs_f64() * 1_000.0);
+        self.gaps_ms.push(seen.longest_gap_since(since).as_secs_f64() * 1_000.0);
         let errors = seen.errors_since(since);
         self.errors += errors.len();
-        self.example = self
-            .example
-            .take()
-            .or(errors.first().map(|e| (*e).to_owned()));
+        self.example = self.example.take().or(errors.first().map(|e| (*e).to_owned()));
         self.stale += seen.stale.len();
     }
 
@@ -132,19 +121,15 @@ pub fn measure_fail_over(
     events: &[Event],
     progress: &mut dyn Write,
 ) -> io::Result<Vec<Interruptions>> {
-    let mut cluster = Cluster::start(ClusterOptions {
-        accounts: 1,
-        shards: 8,
-        ..ClusterOptions::default()
-    })?;
+    let mut cluster =
+        Cluster::start(ClusterOptions { accounts: 1, shards: 8, ..ClusterOptions::default() })?;
     let mut measured = Vec::new();
     for &event in events {
         let mut both = [Service::Smtp, Service::Imap].map(|s| Interruptions::new(event, s));
         for time in 1..=times {
             once(&mut cluster, event, &mut both)?;
-            let [smtp, imap] = both
-                .each_ref()
-                .map(|one| one.gaps_ms.last().copied().unwrap_or(f64::NAN));
+            let [smtp, imap] =
+                both.each_ref().map(|one| one.gaps_ms.last().copied().unwrap_or(f64::NAN));
             writeln!(
                 progress,
                 "{}, {time} of {times}: SMTP {smtp:.0} ms, IMAP {imap:.0} ms",
@@ -158,11 +143,7 @@ pub fn measure_fail_over(
 
 fn once(cluster: &mut Cluster, event: Event, both: &mut [Interruptions; 2]) -> io::Result<()> {
     let leader = cluster.leader_of(ACCOUNT)?;
-    let survivors: Vec<usize> = cluster
-        .numbers()
-        .into_iter()
-        .filter(|n| *n != leader)
-        .collect();
+    let survivors: Vec<usize> = cluster.numbers().into_iter().filter(|n| *n != leader).collect();
     let account = &cluster.accounts()[ACCOUNT];
     let probes: Vec<Probe> = both
         .iter()
@@ -197,9 +178,7 @@ pub fn fail_over_table(measured: &[Interruptions]) -> String {
             one.service,
             one.gaps_ms.len(),
             one.errors,
-            one.example
-                .as_ref()
-                .map_or(String::new(), |e| format!(" ({e})")),
+            one.example.as_ref().map_or(String::new(), |e| format!(" ({e})")),
             one.stale,
             one.event.target(),
         );

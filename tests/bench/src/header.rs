@@ -23,13 +23,6 @@ pub(crate) fn name(field: &[u8]) -> String {
 
 /// Value of the first field with this lower-case name.
 pub(crate) fn value(text: &[u8], wanted: &str) -> Option<String> {
-    let field = split(text)
-        .0
-        .into_iter()
-        .find(|field| name(field) == wanted)?;
-    Some(
-        String::from_utf8_lossy(field.get(wanted.len() + 1..)?)
-            .trim()
-            .to_owned(),
-    )
+    let field = split(text).0.into_iter().find(|field| name(field) == wanted)?;
+    Some(String::from_utf8_lossy(field.get(wanted.len() + 1..)?).trim().to_owned())
 }

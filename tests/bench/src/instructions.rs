@@ -14,11 +14,7 @@ use super::{Options, check_baseline, folder_of};
 /// Counts the chosen loads, and returns their table.
 pub fn measure_instructions(options: &Options, progress: &mut dyn Write) -> io::Result<String> {
     let names: Vec<&str> = COUNTED.iter().map(|load| load.name).collect();
-    if let Some(unknown) = options
-        .only
-        .iter()
-        .find(|name| !names.contains(&name.as_str()))
-    {
+    if let Some(unknown) = options.only.iter().find(|name| !names.contains(&name.as_str())) {
         return Err(io::Error::other(format!(
             "no instruction count for `{unknown}`; choose from {}",
             names.join(", ")
@@ -56,9 +52,7 @@ fn count(
 ) -> io::Result<Count> {
     let (begin, folder) = (Instant::now(), folder_of(options, kind));
     let title = format!("{} on {}", load.name, kind.name());
-    let profile = options
-        .folder
-        .join(format!("callgrind.out.{}.{}", load.name, kind.name()));
+    let profile = options.folder.join(format!("callgrind.out.{}.{}", load.name, kind.name()));
     let binary = options.baseline.clone().filter(|_| kind == Kind::Baseline);
     let mut system = System::start(kind, &folder, ACCOUNTS, binary)?;
     let counted = (load.count)(&mut system, options.quick, &profile);
@@ -77,9 +71,5 @@ fn count(
 }
 
 fn cells(count: Count) -> String {
-    format!(
-        "{:.0} | {:.1} %",
-        count.per_operation,
-        count.idle_share * 100.0
-    )
+    format!("{:.0} | {:.1} %", count.per_operation, count.idle_share * 100.0)
 }

@@ -27,18 +27,12 @@ pub fn measure_latency(
     rounds: usize,
     progress: &mut dyn Write,
 ) -> io::Result<String> {
-    let mut cluster = Cluster::start(ClusterOptions {
-        nodes: 4,
-        accounts: 1,
-        ..ClusterOptions::default()
-    })?;
+    let mut cluster =
+        Cluster::start(ClusterOptions { nodes: 4, accounts: 1, ..ClusterOptions::default() })?;
     fill(&cluster, messages)?;
     cluster.add_latency(ROUND_TRIP)?;
     search_index::await_cluster(&cluster)?;
-    writeln!(
-        progress,
-        "{messages} messages, {ROUND_TRIP:?} between nodes"
-    )?;
+    writeln!(progress, "{messages} messages, {ROUND_TRIP:?} between nodes")?;
     let (small, large) = (format!("1:{messages}"), (messages + 1).to_string());
     let loads = [
         ("small messages", &small, "BODY.PEEK[]", messages),
@@ -53,10 +47,7 @@ pub fn measure_latency(
             medians.push(round_trips(&cluster, node, &command, count, rounds)?);
         }
         let worst = medians.iter().copied().fold(0.0, f64::max);
-        let _ = writeln!(
-            table,
-            "| {count} {name} | {medians:.1?} | {worst:.1} | ≤ 20 |"
-        );
+        let _ = writeln!(table, "| {count} {name} | {medians:.1?} | {worst:.1} | ≤ 20 |");
     }
     Ok(table)
 }

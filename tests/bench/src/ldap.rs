@@ -184,17 +184,11 @@ fn anonymous_kib(pid: u32) -> io::Result<u64> {
 fn login_table(rounds: usize, folder: &Path, progress: &mut dyn Write) -> io::Result<String> {
     let slapd = start_slapd(LOGIN_USERS)?;
     let (node, _) = start_node(&slapd, LOGIN_USERS)?;
-    let options = PeerOptions {
-        mdbox: false,
-        reuse: true,
-        tls: false,
-    };
+    let options = PeerOptions { mdbox: false, reuse: true, tls: false };
     let mut peer = Peer::start(folder, options)?;
     peer.use_ldap(&slapd)?;
-    let account = |n| Account {
-        user: format!("user{n}@example.test"),
-        password: format!("user{n}-secret"),
-    };
+    let account =
+        |n| Account { user: format!("user{n}@example.test"), password: format!("user{n}-secret") };
     let accounts: Vec<Account> = (0..LOGIN_USERS).map(account).collect();
     let servers = [
         (Kind::MaildirReused, peer.ports().imap, peer.processes()),

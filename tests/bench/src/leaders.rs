@@ -20,9 +20,7 @@ pub(crate) enum Role {
 pub(crate) fn is_balanced(view: &View, nodes: usize) -> bool {
     let led_by = |name: &String| {
         let groups = view.groups.iter();
-        groups
-            .filter(|group| group.leader.as_ref() == Some(name))
-            .count()
+        groups.filter(|group| group.leader.as_ref() == Some(name)).count()
     };
     let share = view.groups.len().div_ceil(nodes);
     view.missing(nodes).is_none() && view.nodes.iter().all(|node| led_by(&node.name) <= share)
@@ -32,15 +30,10 @@ pub(crate) fn is_balanced(view: &View, nodes: usize) -> bool {
 /// balanced, because the controller transfers them until then.
 pub(crate) fn imap_ports(cluster: &Node, role: Role) -> io::Result<Vec<u16>> {
     let (nodes, mut view) = (&cluster.info().nodes, View::default());
-    let names: Vec<_> = nodes
-        .iter()
-        .map(|node| format!("node{}", node.id))
-        .collect();
+    let names: Vec<_> = nodes.iter().map(|node| format!("node{}", node.id)).collect();
     wait_until(BALANCE_TIMEOUT, "balanced leaderships", || {
         let status = cluster.json_at(0, &["status"]);
-        view = status
-            .and_then(|status| View::of(&status))
-            .unwrap_or_default();
+        view = status.and_then(|status| View::of(&status)).unwrap_or_default();
         is_balanced(&view, nodes.len())
     })?;
     let listed = cluster.json_at(0, &["account", "list"])?;

@@ -126,10 +126,7 @@ pub struct Options {
 /// Name and description of every load.
 pub fn list_loads() -> impl Iterator<Item = (&'static str, &'static str)> {
     let migrations = migration::ALL.iter().map(|load| (load.name, load.what));
-    loads::ALL
-        .iter()
-        .map(|load| (load.name, load.what))
-        .chain(migrations)
+    loads::ALL.iter().map(|load| (load.name, load.what)).chain(migrations)
 }
 
 /// Runs the loads, and adds their results to `rows`. A failed load does not stop the others, and
@@ -173,10 +170,7 @@ pub fn run(options: &Options, rows: &mut Vec<Row>, progress: &mut dyn Write) -> 
         }
     }
     if !failures.is_empty() {
-        return Err(io::Error::other(format!(
-            "failed loads: {}",
-            failures.join(", ")
-        )));
+        return Err(io::Error::other(format!("failed loads: {}", failures.join(", "))));
     }
     Ok(())
 }
@@ -188,10 +182,8 @@ fn run_load(
     progress: &mut dyn Write,
 ) -> io::Result<()> {
     let is_single = options.only.is_empty() && loads::LONG.contains(&name);
-    let options = &Options {
-        rounds: if is_single { 1 } else { options.rounds },
-        ..options.clone()
-    };
+    let options =
+        &Options { rounds: if is_single { 1 } else { options.rounds }, ..options.clone() };
     if let Some(load) = loads::ALL.iter().find(|load| load.name == name) {
         let kinds = kinds_of(load, options);
         let samples = match load.fresh {
@@ -208,10 +200,7 @@ fn run_load(
 
 fn check_baseline(options: &Options) -> io::Result<()> {
     if let Some(missing) = options.baseline.as_ref().filter(|path| !path.is_file()) {
-        return Err(io::Error::other(format!(
-            "no baseline binary at {}",
-            missing.display()
-        )));
+        return Err(io::Error::other(format!("no baseline binary at {}", missing.display())));
     }
     Ok(())
 }
@@ -257,15 +246,7 @@ fn fresh_each_round(
             }
             let folder = folder_of(options, kind);
             let mut system = start(load, kind, options)?;
-            measure(
-                load,
-                kind,
-                round,
-                &mut system,
-                options,
-                progress,
-                &mut measured,
-            )?;
+            measure(load, kind, round, &mut system, options, progress, &mut measured)?;
             drop(system);
             fs::remove_dir_all(&folder)?;
         }
@@ -282,12 +263,7 @@ fn prepared_once(
     let mut measured = Vec::new();
     let mut systems = Vec::new();
     for &kind in kinds {
-        writeln!(
-            progress,
-            "{}: filling the mailboxes of {}",
-            load.name,
-            kind.name()
-        )?;
+        writeln!(progress, "{}: filling the mailboxes of {}", load.name, kind.name())?;
         let mut system = start(load, kind, options)?;
         (load.prepare)(&mut system, options.quick).map_err(|e| said(load, kind, e))?;
         systems.push((kind, system));
@@ -342,10 +318,7 @@ fn folder_of(options: &Options, kind: Kind) -> PathBuf {
 }
 
 fn said(load: &Load, kind: Kind, error: io::Error) -> io::Error {
-    io::Error::new(
-        error.kind(),
-        format!("{} on {}: {error}", load.name, kind.name()),
-    )
+    io::Error::new(error.kind(), format!("{} on {}: {error}", load.name, kind.name()))
 }
 
 #[cfg(test)]
@@ -368,9 +341,7 @@ mod tests {
         // Dovecot's unprivileged processes must be able to enter it.
         fs::set_permissions(folder.path(), fs::Permissions::from_mode(0o755)).unwrap();
         let options = Options {
-            only: ["single-reads", "slow-disk", "tls", "idle", "disk"]
-                .map(String::from)
-                .into(),
+            only: ["single-reads", "slow-disk", "tls", "idle", "disk"].map(String::from).into(),
             quick: true,
             peer_only: false,
             mailrook_only: false,

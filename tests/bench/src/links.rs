@@ -50,9 +50,7 @@ pub fn measure_links(repeats: usize, folder: &Path) -> io::Result<String> {
             columns.push((format!("{ms} ms, {role}"), medians));
         }
         if cluster.leader_of(0)? != leader {
-            return Err(io::Error::other(
-                "the leader changed during the measurement",
-            ));
+            return Err(io::Error::other("the leader changed during the measurement"));
         }
     }
     let names: Vec<_> = columns.iter().map(|(name, _)| name.as_str()).collect();
@@ -63,26 +61,18 @@ pub fn measure_links(repeats: usize, folder: &Path) -> io::Result<String> {
         "---|".repeat(names.len())
     );
     for (row, (name, _)) in COMMANDS.iter().enumerate() {
-        let cells: Vec<_> = columns
-            .iter()
-            .map(|(_, ms)| format!("{:.2}", ms[row]))
-            .collect();
+        let cells: Vec<_> = columns.iter().map(|(_, ms)| format!("{:.2}", ms[row])).collect();
         let _ = writeln!(table, "| {name} | {} |", cells.join(" | "));
     }
     Ok(table)
 }
 
 fn start(mail: &[Message], round_trip: Duration) -> io::Result<Cluster> {
-    let mut cluster = Cluster::start(ClusterOptions {
-        accounts: 1,
-        ..ClusterOptions::default()
-    })?;
+    let mut cluster = Cluster::start(ClusterOptions { accounts: 1, ..ClusterOptions::default() })?;
     append_all(&mut cluster.imap(0, 0)?, "INBOX", mail)?;
     cluster.add_latency(round_trip)?;
     wait_until(BALANCE_TIMEOUT, "balanced leaderships", || {
-        cluster
-            .view()
-            .is_ok_and(|view| is_balanced(&view, cluster.copies()))
+        cluster.view().is_ok_and(|view| is_balanced(&view, cluster.copies()))
     })?;
     search_index::await_cluster(&cluster)?;
     Ok(cluster)

@@ -1,9 +1,5 @@
 //! `mailrook-bench`: the benchmark of `./mailrook-dev bench`. See `benchmark`.
-#![allow(
-    clippy::print_stdout,
-    clippy::print_stderr,
-    reason = "a command-line program"
-)]
+#![allow(clippy::print_stdout, clippy::print_stderr, reason = "a command-line program")]
 
 use std::env;
 use std::fs;
@@ -156,9 +152,7 @@ fn fail_over(arguments: &[String]) -> io::Result<()> {
 fn come_back(arguments: &[String]) -> io::Result<()> {
     let (mut times, mut losses) = (3, Vec::new());
     for argument in arguments {
-        let loss = FrontEndLoss::ALL
-            .into_iter()
-            .find(|loss| loss.name() == argument);
+        let loss = FrontEndLoss::ALL.into_iter().find(|loss| loss.name() == argument);
         match loss {
             Some(loss) => losses.push(loss),
             None => times = argument.parse().map_err(io::Error::other)?,
@@ -260,11 +254,7 @@ fn growth(arguments: &[String]) -> io::Result<()> {
     let mut arguments = arguments.iter();
     while let Some(argument) = arguments.next() {
         let is_windows = argument == "--windows";
-        let number = if is_windows {
-            arguments.next()
-        } else {
-            Some(argument)
-        };
+        let number = if is_windows { arguments.next() } else { Some(argument) };
         let number = number.and_then(|number| number.parse::<usize>().ok());
         match number.filter(|number| *number > 0) {
             Some(number) if is_windows => windows = number,
@@ -342,12 +332,7 @@ fn outgoing(arguments: &[String]) -> io::Result<()> {
 fn overload(arguments: &[String]) -> io::Result<()> {
     let options = OverloadOptions::parse(arguments)?;
     raise_file_limit()?;
-    measure_overload(
-        &options,
-        folder()?.path(),
-        &mut io::stdout(),
-        &mut io::stderr(),
-    )
+    measure_overload(&options, folder()?.path(), &mut io::stdout(), &mut io::stderr())
 }
 
 fn trace(arguments: &[String]) -> io::Result<()> {
@@ -366,11 +351,8 @@ fn scrub(arguments: &[String]) -> io::Result<()> {
 
 fn size(arguments: &[String]) -> io::Result<()> {
     let own_folder = folder()?;
-    let mut options = SizeOptions {
-        parts: Vec::new(),
-        divisor: 1,
-        folder: own_folder.path().to_owned(),
-    };
+    let mut options =
+        SizeOptions { parts: Vec::new(), divisor: 1, folder: own_folder.path().to_owned() };
     let mut arguments = arguments.iter();
     while let Some(argument) = arguments.next() {
         match SIZE_PARTS.iter().find(|part| *part == argument) {
@@ -378,14 +360,11 @@ fn size(arguments: &[String]) -> io::Result<()> {
             None if argument == "--quick" => options.divisor = 10,
             None if argument == "--dir" => {
                 let folder = arguments.next();
-                options.folder = folder
-                    .ok_or_else(|| io::Error::other("--dir wants a value"))?
-                    .into();
+                options.folder =
+                    folder.ok_or_else(|| io::Error::other("--dir wants a value"))?.into();
             }
             None => {
-                return Err(io::Error::other(format!(
-                    "unknown part {argument}; see --help"
-                )));
+                return Err(io::Error::other(format!("unknown part {argument}; see --help")));
             }
         }
     }
@@ -427,20 +406,14 @@ fn garbage_collection(arguments: &[String]) -> io::Result<()> {
 fn start_up(arguments: &[String]) -> io::Result<()> {
     let [megabytes] = positive_numbers(arguments, [5_000])?;
     raise_file_limit()?;
-    println!(
-        "{}",
-        measure_start_up(megabytes * 1_000_000, &mut io::stderr())?
-    );
+    println!("{}", measure_start_up(megabytes * 1_000_000, &mut io::stderr())?);
     Ok(())
 }
 
 fn jmap(arguments: &[String]) -> io::Result<()> {
     let own_folder = folder()?;
-    let mut options = JmapOptions {
-        rounds: 3,
-        messages: 100_000,
-        folder: own_folder.path().to_owned(),
-    };
+    let mut options =
+        JmapOptions { rounds: 3, messages: 100_000, folder: own_folder.path().to_owned() };
     let mut arguments = arguments.iter();
     while let Some(argument) = arguments.next() {
         let mut value = || {
@@ -449,18 +422,14 @@ fn jmap(arguments: &[String]) -> io::Result<()> {
         };
         let number = |text: &String| match text.parse() {
             Ok(number @ 1..) => Ok(number),
-            _ => Err(io::Error::other(format!(
-                "{argument} wants a number from 1"
-            ))),
+            _ => Err(io::Error::other(format!("{argument} wants a number from 1"))),
         };
         match argument.as_str() {
             "--rounds" => options.rounds = number(value()?)?,
             "--messages" => options.messages = number(value()?)?,
             "--dir" => options.folder = value()?.into(),
             _ => {
-                return Err(io::Error::other(format!(
-                    "unknown option {argument}; see --help"
-                )));
+                return Err(io::Error::other(format!("unknown option {argument}; see --help")));
             }
         }
     }
@@ -484,9 +453,8 @@ fn backup(arguments: &[String]) -> io::Result<()> {
             None if argument == "--quick" => (options.divisor, options.rounds) = (10, 1),
             None if argument == "--dir" => {
                 let folder = arguments.next();
-                options.folder = folder
-                    .ok_or_else(|| io::Error::other("--dir wants a value"))?
-                    .into();
+                options.folder =
+                    folder.ok_or_else(|| io::Error::other("--dir wants a value"))?.into();
             }
             None => {
                 let rounds = argument.parse().ok().filter(|rounds| *rounds > 0);
@@ -507,9 +475,7 @@ fn backup(arguments: &[String]) -> io::Result<()> {
 /// A temporary folder for mail.
 fn folder() -> io::Result<tempfile::TempDir> {
     use std::os::unix::fs::PermissionsExt;
-    let folder = tempfile::Builder::new()
-        .prefix("mailrook-bench-")
-        .tempdir()?;
+    let folder = tempfile::Builder::new().prefix("mailrook-bench-").tempdir()?;
     // The peer's unprivileged processes must be able to enter it.
     fs::set_permissions(folder.path(), fs::Permissions::from_mode(0o755))?;
     Ok(folder)
@@ -517,10 +483,7 @@ fn folder() -> io::Result<tempfile::TempDir> {
 
 fn bench() -> io::Result<()> {
     let words: Vec<String> = env::args().skip(1).collect();
-    match words
-        .split_first()
-        .map(|(first, rest)| (first.as_str(), rest))
-    {
+    match words.split_first().map(|(first, rest)| (first.as_str(), rest)) {
         Some(("fail-over", rest)) => return fail_over(rest),
         Some(("come-back", rest)) => return come_back(rest),
         Some(("cluster", rest)) => return cluster(rest),
@@ -564,9 +527,7 @@ fn bench() -> io::Result<()> {
     let mut arguments = env::args().skip(1);
     while let Some(argument) = arguments.next() {
         let mut value = || {
-            arguments
-                .next()
-                .ok_or_else(|| io::Error::other(format!("{argument} wants a value")))
+            arguments.next().ok_or_else(|| io::Error::other(format!("{argument} wants a value")))
         };
         match argument.as_str() {
             "--only" => options.only.extend(value()?.split(',').map(String::from)),
@@ -582,11 +543,7 @@ fn bench() -> io::Result<()> {
             "--dir" => options.folder = PathBuf::from(value()?),
             "--list" => {
                 for (name, what) in list_loads() {
-                    let mark = if loads::MAIN.contains(&name) {
-                        '*'
-                    } else {
-                        ' '
-                    };
+                    let mark = if loads::MAIN.contains(&name) { '*' } else { ' ' };
                     println!("{mark} {name:17} {what}");
                 }
                 return Ok(());
@@ -596,9 +553,7 @@ fn bench() -> io::Result<()> {
                 return Ok(());
             }
             other => {
-                return Err(io::Error::other(format!(
-                    "unknown option {other}; see --help"
-                )));
+                return Err(io::Error::other(format!("unknown option {other}; see --help")));
             }
         }
     }
@@ -613,10 +568,7 @@ fn bench() -> io::Result<()> {
         return result;
     }
     println!("{}", markdown(&rows, options.rounds));
-    fs::write(
-        &json_file,
-        serde_json::to_string_pretty(&json(&rows, options.rounds))?,
-    )?;
+    fs::write(&json_file, serde_json::to_string_pretty(&json(&rows, options.rounds))?)?;
     eprintln!("figures of every round: {}", json_file.display());
     result
 }

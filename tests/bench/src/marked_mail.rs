@@ -66,26 +66,19 @@ impl WordClass {
 impl Word {
     /// UIDs of the messages with the word, among the first `messages`.
     pub(crate) fn uids(self, messages: usize) -> Vec<u32> {
-        (self.first_uid..=messages as u32)
-            .step_by(self.period as usize)
-            .collect()
+        (self.first_uid..=messages as u32).step_by(self.period as usize).collect()
     }
 }
 
 /// Endless mail, in the order of its UIDs from 1.
 pub(crate) fn marked_mail() -> impl Iterator<Item = Message> {
     let words = [RARE.words(), COMMON.words()].concat();
-    (1_u32..)
-        .zip(realistic_mail(SEED))
-        .map(move |(uid, mut message)| {
-            for word in words
-                .iter()
-                .filter(|word| uid % word.period == word.first_uid)
-            {
-                message.bytes.extend(format!("{}\r\n", word.text).bytes());
-            }
-            message
-        })
+    (1_u32..).zip(realistic_mail(SEED)).map(move |(uid, mut message)| {
+        for word in words.iter().filter(|word| uid % word.period == word.first_uid) {
+            message.bytes.extend(format!("{}\r\n", word.text).bytes());
+        }
+        message
+    })
 }
 
 #[cfg(test)]
@@ -94,14 +87,10 @@ mod tests {
 
     #[test]
     fn words_are_in_exactly_the_expected_plain_text_messages() {
-        let texts = marked_mail()
-            .take(70)
-            .map(|message| String::from_utf8(message.bytes).unwrap());
+        let texts = marked_mail().take(70).map(|message| String::from_utf8(message.bytes).unwrap());
         let texts: Vec<_> = texts.collect();
         for word in [RARE.words(), COMMON.words()].concat() {
-            let found = (1..)
-                .zip(&texts)
-                .filter(|(_, text)| text.contains(word.text));
+            let found = (1..).zip(&texts).filter(|(_, text)| text.contains(word.text));
             let (uids, found): (Vec<u32>, Vec<&String>) = found.unzip();
             assert_eq!(uids, word.uids(texts.len()), "{}", word.text);
             assert!(found.iter().all(|text| !text.contains("multipart/")));

@@ -213,10 +213,7 @@ fn through(
 }
 
 fn account() -> Account {
-    Account {
-        user: "old@example.test".to_owned(),
-        password: "old-secret".to_owned(),
-    }
+    Account { user: "old@example.test".to_owned(), password: "old-secret".to_owned() }
 }
 
 fn dovecot(settings: &str) -> io::Result<OldServer> {
@@ -238,22 +235,13 @@ fn binaries(options: &Options) -> Vec<(Kind, Option<PathBuf>)> {
     let mut binaries = Vec::new();
     if !options.peer_only {
         binaries.push((Kind::Mailrook, None));
-        binaries.extend(
-            options
-                .baseline
-                .clone()
-                .map(|path| (Kind::Baseline, Some(path))),
-        );
+        binaries.extend(options.baseline.clone().map(|path| (Kind::Baseline, Some(path))));
     }
     binaries
 }
 
 fn start(binary: Option<PathBuf>) -> io::Result<Node> {
-    Node::start_with(NodeOptions {
-        accounts: 1,
-        binary,
-        ..NodeOptions::default()
-    })
+    Node::start_with(NodeOptions { accounts: 1, binary, ..NodeOptions::default() })
 }
 
 /// Starts a node at which the account lives at `backend`.

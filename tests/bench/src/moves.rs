@@ -120,9 +120,7 @@ fn move_ours(folder: &Path, moves: &mut Moves) -> io::Result<f64> {
         let took = begun.elapsed().as_secs_f64();
         let cpu = node.processes().usage().cpu_ms - cpu_before;
         stop.store(true, Ordering::SeqCst);
-        let stalls = client
-            .join()
-            .map_err(|_panic| io::Error::other("the client ended"))??;
+        let stalls = client.join().map_err(|_panic| io::Error::other("the client ended"))??;
         Ok((took, cpu, moved?, stalls))
     })?;
     if moved.messages < MESSAGES as u64 || moved.bytes < (MESSAGES * MESSAGE_BYTES / 4) as u64 {
@@ -162,14 +160,8 @@ fn use_mailbox(mut imap: Imap, stop: &AtomicBool) -> io::Result<Vec<Duration>> {
 
 /// Backs a mailbox up into another Dovecot, over a pipe.
 fn move_peer(mdbox: bool) -> io::Result<f64> {
-    let options = PeerOptions {
-        mdbox,
-        reuse: false,
-        tls: false,
-    };
-    let folder = tempfile::Builder::new()
-        .prefix("mailrook-bench-")
-        .tempdir()?;
+    let options = PeerOptions { mdbox, reuse: false, tls: false };
+    let folder = tempfile::Builder::new().prefix("mailrook-bench-").tempdir()?;
     use std::os::unix::fs::PermissionsExt;
     fs::set_permissions(folder.path(), fs::Permissions::from_mode(0o755))?;
     let (from, to) = (folder.path().join("from"), folder.path().join("to"));
@@ -202,9 +194,7 @@ fn move_peer(mdbox: bool) -> io::Result<f64> {
     let mut imap = Imap::login(target.ports().imap, &account.user, &account.password)?;
     let exists = imap.ok("SELECT INBOX")?.exists();
     if exists != Some(MESSAGES as u32) {
-        return Err(io::Error::other(format!(
-            "doveadm brought {exists:?} messages"
-        )));
+        return Err(io::Error::other(format!("doveadm brought {exists:?} messages")));
     }
     Ok(took)
 }

@@ -90,24 +90,14 @@ pub struct Ways {
 
 /// Measures both positions in turn, this many rounds.
 pub fn measure_ways(rounds: usize, progress: &mut dyn Write) -> io::Result<Ways> {
-    let cluster = Cluster::start(ClusterOptions {
-        accounts: 1,
-        ..ClusterOptions::default()
-    })?;
+    let cluster = Cluster::start(ClusterOptions { accounts: 1, ..ClusterOptions::default() })?;
     let messages = fill(cluster.imap(0, 0)?)?;
     search_index::await_cluster(&cluster)?;
     let mut ways = Ways::default();
     for round in 1..=rounds {
         let measured = one_round(&cluster, messages)?;
-        for Figure {
-            place, what, rate, ..
-        } in &measured
-        {
-            writeln!(
-                progress,
-                "{}, {place:?}, round {round}: {rate:.0}",
-                what.name()
-            )?;
+        for Figure { place, what, rate, .. } in &measured {
+            writeln!(progress, "{}, {place:?}, round {round}: {rate:.0}", what.name())?;
         }
         ways.figures.extend(measured);
     }
@@ -169,9 +159,7 @@ fn measure(
     let (cpu_ms, own_cpu_ms) = (processes.usage().cpu_ms, cpu_of_self_ms());
     let begun = Instant::now();
     let done = in_parallel(clients, |client| {
-        let mut imap = sessions[client]
-            .lock()
-            .map_err(|_| io::Error::other("poisoned"))?;
+        let mut imap = sessions[client].lock().map_err(|_| io::Error::other("poisoned"))?;
         match what {
             What::ShortCommands => ask(&mut imap, client, messages),
             What::OneReads | What::EightRead => read(&mut imap),
@@ -179,10 +167,7 @@ fn measure(
     })?;
     let elapsed = begun.elapsed().as_secs_f64();
     let done: f64 = done.into_iter().sum();
-    let (cpu_ms, own_cpu_ms) = (
-        processes.usage().cpu_ms - cpu_ms,
-        cpu_of_self_ms() - own_cpu_ms,
-    );
+    let (cpu_ms, own_cpu_ms) = (processes.usage().cpu_ms - cpu_ms, cpu_of_self_ms() - own_cpu_ms);
     Ok(Figure {
         place,
         what,
@@ -240,9 +225,7 @@ pub fn measure_idle_connections(progress: &mut dyn Write) -> io::Result<IdleConn
     })?;
     let (node, config) = (0, tls_config(cluster.certificate())?);
     let member = cluster.member(node);
-    let pid = member
-        .pid()
-        .ok_or_else(|| io::Error::other("the node is down"))?;
+    let pid = member.pid().ok_or_else(|| io::Error::other("the node is down"))?;
     let memory = || pss_kib(pid).ok_or_else(|| io::Error::other("the node has ended"));
     // One login of each account first, so that the memory of a first login is not counted for a
     // connection.
@@ -272,11 +255,7 @@ pub fn measure_idle_connections(progress: &mut dyn Write) -> io::Result<IdleConn
     thread::sleep(SETTLES);
     let during_kib = memory()?;
     let connections = opened.iter().map(Vec::len).sum();
-    Ok(IdleConnections {
-        connections,
-        before_kib,
-        during_kib,
-    })
+    Ok(IdleConnections { connections, before_kib, during_kib })
 }
 
 impl Ways {
@@ -339,18 +318,11 @@ mod tests {
             cpu_ms: 2.0,
             own_cpu_ms: 1.0,
         };
-        let figures = vec![
-            figure(Place::AtTheLeader, 400.0),
-            figure(Place::Elsewhere, 300.0),
-        ];
+        let figures = vec![figure(Place::AtTheLeader, 400.0), figure(Place::Elsewhere, 300.0)];
         let table = ways_table(&Ways { figures });
         let row = "| 400 (400–400) | 2.00 | 300 (300–300) | 2.00 | 1.00 | 75 % |";
         assert!(table.contains(row), "{table}");
-        let idle = IdleConnections {
-            connections: 100,
-            before_kib: 10_240,
-            during_kib: 13_240,
-        };
+        let idle = IdleConnections { connections: 100, before_kib: 10_240, during_kib: 13_240 };
         let table = idle_connections_table(&idle);
         assert!(table.contains("| 10 | 12 | 30.0 | 586 |"), "{table}");
     }

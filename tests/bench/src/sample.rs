@@ -37,20 +37,12 @@ pub struct Metric {
 impl Metric {
     /// A metric whose higher values are better.
     pub const fn rate(name: &'static str, unit: &'static str) -> Self {
-        Self {
-            name,
-            unit,
-            better: Better::Higher,
-            target: None,
-        }
+        Self { name, unit, better: Better::Higher, target: None }
     }
 
     /// A metric whose lower values are better.
     pub const fn cost(name: &'static str, unit: &'static str) -> Self {
-        Self {
-            better: Better::Lower,
-            ..Self::rate(name, unit)
-        }
+        Self { better: Better::Lower, ..Self::rate(name, unit) }
     }
 
     /// Sets the target ratio.
@@ -144,16 +136,8 @@ impl Meter {
         let elapsed = self.begin.elapsed();
         let own_cpu_ms = cpu_of_self_ms() - self.own_cpu_ms;
         drop(self.profile);
-        let server_cpu_ms = self
-            .processes
-            .usage()
-            .cpu_ms
-            .saturating_sub(self.server_cpu_ms);
-        Reading {
-            elapsed,
-            server_cpu_ms,
-            own_cpu_ms,
-        }
+        let server_cpu_ms = self.processes.usage().cpu_ms.saturating_sub(self.server_cpu_ms);
+        Reading { elapsed, server_cpu_ms, own_cpu_ms }
     }
 }
 
@@ -167,10 +151,7 @@ impl Stopwatch {
     /// Watches the processes that the server has now.
     pub fn new(system: &System) -> Self {
         let processes = system.processes();
-        Self {
-            pids: processes.pids(),
-            _profile: profile(&processes),
-        }
+        Self { pids: processes.pids(), _profile: profile(&processes) }
     }
 
     /// Runs a command; returns its result, and its time in ms.
@@ -219,15 +200,7 @@ fn profile(processes: &ProcessTree) -> Option<Profile> {
     let file = env::var_os(PROFILE)?;
     let pids: Vec<_> = processes.pids().iter().map(u32::to_string).collect();
     let started = Command::new("perf")
-        .args([
-            "record",
-            "-q",
-            "--call-graph",
-            "dwarf,8192",
-            "-F",
-            "999",
-            "-p",
-        ])
+        .args(["record", "-q", "--call-graph", "dwarf,8192", "-F", "999", "-p"])
         .arg(pids.join(","))
         .arg("-o")
         .arg(file)
@@ -241,11 +214,7 @@ fn profile(processes: &ProcessTree) -> Option<Profile> {
 impl Reading {
     /// Operations per second.
     pub fn rate(&self, metric: Metric, operations: usize) -> Sample {
-        self.sample(
-            metric,
-            operations as f64 / self.elapsed.as_secs_f64(),
-            operations,
-        )
+        self.sample(metric, operations as f64 / self.elapsed.as_secs_f64(), operations)
     }
 
     /// A value with the costs of this many operations.

@@ -17,13 +17,8 @@ const POLL_INTERVAL: Duration = Duration::from_secs(2);
 pub fn measure_scrub(megabytes: u64, rounds: usize) -> io::Result<String> {
     let options = ClusterOptions::default();
     let mut filled = FilledCluster::start(options, megabytes * 1_000_000)?;
-    let rates = DeliveryRates::measure(
-        &mut filled,
-        rounds,
-        WINDOW,
-        |_| Ok(()),
-        |cluster| scrub(cluster),
-    )?;
+    let rates =
+        DeliveryRates::measure(&mut filled, rounds, WINDOW, |_| Ok(()), |cluster| scrub(cluster))?;
     Ok(rates.row("a scrub"))
 }
 

@@ -15,10 +15,7 @@ const TIMEOUT: Duration = Duration::from_secs(4 * 3600);
 
 /// Waits for every node of `mailrook dev`.
 pub(crate) fn await_node(node: &Node) -> io::Result<()> {
-    node.info()
-        .nodes
-        .iter()
-        .try_for_each(|node| await_port(node.ports.http))
+    node.info().nodes.iter().try_for_each(|node| await_port(node.ports.http))
 }
 
 /// Waits for every running node.
@@ -44,9 +41,7 @@ fn await_port(port: u16) -> io::Result<()> {
         }
         thread::sleep(POLL_INTERVAL);
     }
-    Err(io::Error::other(format!(
-        "{BACKLOG} is not 0 after {TIMEOUT:?}"
-    )))
+    Err(io::Error::other(format!("{BACKLOG} is not 0 after {TIMEOUT:?}")))
 }
 
 fn has_backlog(metrics: &str) -> Option<bool> {

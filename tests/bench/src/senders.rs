@@ -51,13 +51,9 @@ impl Senders {
             "{} PTR {name}\n{name} AAAA {address}\n{domain} TXT v=spf1 ip6:2001:db8::/32 -all",
             reverse_name(address.into())
         ))?;
-        let mut smtp = Smtp {
-            conn: Conn::connect_from(PROXY, port)?,
-            capabilities: Vec::new(),
-        };
+        let mut smtp = Smtp { conn: Conn::connect_from(PROXY, port)?, capabilities: Vec::new() };
         // The reply is the greeting.
-        smtp.command(&format!("PROXY TCP6 {address} ::1 1024 25"))?
-            .expect(220)?;
+        smtp.command(&format!("PROXY TCP6 {address} ::1 1024 25"))?.expect(220)?;
         smtp.command(&format!("EHLO {name}"))?.expect(250)?;
         smtp.send_stuffed(from, &[to], &dot_stuffed(text))?;
         smtp.quit()

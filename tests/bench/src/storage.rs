@@ -17,9 +17,7 @@ const SEARCH_INDEX: &str = "store/words";
 /// Allocated bytes below a directory, except for Mailrook's Raft log and search index.
 pub(crate) fn bytes_of_mail(folder: &Path) -> io::Result<u64> {
     let excluded = [RAFT_LOG, SEARCH_INDEX].map(|name| folder.join(name));
-    allocated_bytes(folder, |path| {
-        !excluded.iter().any(|it| path.starts_with(it))
-    })
+    allocated_bytes(folder, |path| !excluded.iter().any(|it| path.starts_with(it)))
 }
 
 /// Allocated bytes of Mailrook's search index, if it has one.
@@ -43,15 +41,9 @@ pub(crate) fn allocated_bytes(
     folder: &Path,
     is_counted: impl Fn(&Path) -> bool,
 ) -> io::Result<u64> {
-    let counted = entries(folder)?
-        .into_iter()
-        .filter(|(path, _)| is_counted(path));
+    let counted = entries(folder)?.into_iter().filter(|(path, _)| is_counted(path));
     let bytes = counted.map(|(_, data)| {
-        let links = if data.is_dir() {
-            1
-        } else {
-            data.nlink().max(1)
-        };
+        let links = if data.is_dir() { 1 } else { data.nlink().max(1) };
         // `st_blocks` counts units of 512 bytes (stat(2)).
         data.blocks() * 512 / links
     });

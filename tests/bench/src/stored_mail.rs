@@ -30,11 +30,7 @@ pub fn measure_garbage_collection(
     rounds: usize,
     progress: &mut dyn Write,
 ) -> io::Result<String> {
-    writeln!(
-        progress,
-        "filling three nodes with {} MB",
-        bytes / 1_000_000
-    )?;
+    writeln!(progress, "filling three nodes with {} MB", bytes / 1_000_000)?;
     let mut filled = FilledCluster::start(ClusterOptions::default(), bytes)?;
     let (mut rates, mut notes) = (DeliveryRates::default(), String::new());
     for round in 1..=rounds as u32 {
@@ -58,9 +54,7 @@ pub fn measure_garbage_collection(
         );
     }
     let row = rates.row("garbage collection");
-    Ok(format!(
-        "| load | figure | target |\n|---|---|---|\n{row}\n{notes}"
-    ))
+    Ok(format!("| load | figure | target |\n|---|---|---|\n{row}\n{notes}"))
 }
 
 /// Has every node rewrite its bodies. A wait for recent deletions would count idle minutes as garbage collection,
@@ -92,10 +86,7 @@ pub(crate) fn delete_a_tenth(cluster: &Cluster) -> io::Result<()> {
         let messages = imap.ok("SELECT INBOX")?.exists().unwrap_or(0);
         let numbers: Vec<String> = (1..=messages).step_by(10).map(|n| n.to_string()).collect();
         for numbers in numbers.chunks(500) {
-            imap.ok(&format!(
-                "STORE {} +FLAGS.SILENT (\\Deleted)",
-                numbers.join(",")
-            ))?;
+            imap.ok(&format!("STORE {} +FLAGS.SILENT (\\Deleted)", numbers.join(",")))?;
         }
         imap.ok("CLOSE")?;
         imap.logout()?;
@@ -105,10 +96,7 @@ pub(crate) fn delete_a_tenth(cluster: &Cluster) -> io::Result<()> {
 
 /// Measures the start of a node with a tenth of `bytes` of mail and with all of it, and returns the table.
 pub fn measure_start_up(bytes: u64, progress: &mut dyn Write) -> io::Result<String> {
-    let options = ClusterOptions {
-        nodes: 1,
-        ..ClusterOptions::default()
-    };
+    let options = ClusterOptions { nodes: 1, ..ClusterOptions::default() };
     writeln!(progress, "filling a node with {} MB", bytes / 10_000_000)?;
     let mut filled = FilledCluster::start(options, bytes / 10)?;
     search_index::await_cluster(&filled.cluster)?;

@@ -108,11 +108,7 @@ struct Seen {
 impl Seen {
     /// Longest wait after the event, less the usual interval of notifications.
     fn stall(&self, since: Instant, until: Instant) -> Duration {
-        let pace = if self.work == Work::Idles {
-            PACE
-        } else {
-            Duration::ZERO
-        };
+        let pace = if self.work == Work::Idles { PACE } else { Duration::ZERO };
         let waits = self.waits.iter();
         let of_event = waits.filter(|(begun, ended)| *ended > since && *begun < until);
         let longest = of_event.map(|(begun, ended)| *ended - (*begun).max(since));
@@ -137,9 +133,7 @@ impl Gate {
     fn wait(&self, most: Duration) {
         let opened = self.opened.lock().unwrap_or_else(PoisonError::into_inner);
         let before = *opened;
-        let waited = self
-            .told
-            .wait_timeout_while(opened, most, |now| *now == before);
+        let waited = self.told.wait_timeout_while(opened, most, |now| *now == before);
         drop(waited);
     }
 }
@@ -171,10 +165,9 @@ pub fn measure_survival(times: usize, progress: &mut dyn Write) -> io::Result<Ve
                 Blow::HandOverFew => Blow::NoneFew,
                 _ => Blow::None,
             };
-            for (blow, since, until) in [
-                (nothing, seen.begun, seen.struck),
-                (blow, seen.struck, seen.ended),
-            ] {
+            for (blow, since, until) in
+                [(nothing, seen.begun, seen.struck), (blow, seen.struck, seen.ended)]
+            {
                 for work in WORKS {
                     collect(&mut measured, &seen.sessions, blow, work, (since, until));
                 }
@@ -182,10 +175,7 @@ pub fn measure_survival(times: usize, progress: &mut dyn Write) -> io::Result<Ve
             let kinds = measured.iter().filter(|stalls| stalls.blow == blow);
             let worst = kinds.map(|stalls| stalls.percentile_ms(100));
             let worst = worst.fold(0.0, f64::max);
-            writeln!(
-                progress,
-                "{blow:?}, {time} of {times}: up to {worst:.0} ms so far"
-            )?;
+            writeln!(progress, "{blow:?}, {time} of {times}: up to {worst:.0} ms so far")?;
         }
     }
     Ok(measured)
@@ -201,16 +191,8 @@ struct Round {
 /// Measures one round; `None` if leaders moved before the event, as they do until they are spread
 /// evenly.
 fn once(cluster: &mut Cluster, blow: Blow) -> io::Result<Option<Round>> {
-    let Victim {
-        node: victim,
-        accounts,
-        shards,
-    } = victim(cluster)?;
-    let survivors: Vec<usize> = cluster
-        .numbers()
-        .into_iter()
-        .filter(|n| *n != victim)
-        .collect();
+    let Victim { node: victim, accounts, shards } = victim(cluster)?;
+    let survivors: Vec<usize> = cluster.numbers().into_iter().filter(|n| *n != victim).collect();
     let config = tls_config(cluster.certificate())?;
     let sessions = open(cluster, &survivors, &accounts, &config, blow.sessions())?;
     let (stop, idle_accounts) = (AtomicBool::new(false), of_work(&accounts, 0));
@@ -257,14 +239,7 @@ fn once(cluster: &mut Cluster, blow: Blow) -> io::Result<Option<Round>> {
             Err(panic) => std::panic::resume_unwind(panic),
         });
         let sessions = seen.collect();
-        done.map(|()| {
-            Some(Round {
-                sessions,
-                begun,
-                struck,
-                ended,
-            })
-        })
+        done.map(|()| Some(Round { sessions, begun, struck, ended }))
     })?;
     cluster.heal()?;
     cluster.wait_until_whole()?;
@@ -292,21 +267,14 @@ fn victim(cluster: &Cluster) -> io::Result<Victim> {
         victim.shards.insert(shard);
         victim.accounts.push(account.clone());
     }
-    let most = nodes
-        .into_values()
-        .max_by_key(|victim| victim.accounts.len());
+    let most = nodes.into_values().max_by_key(|victim| victim.accounts.len());
     most.filter(|victim| victim.accounts.len() >= WORKS.len())
         .ok_or_else(|| io::Error::other("no node leads enough accounts"))
 }
 
 /// Accounts whose sessions do the same work.
 fn of_work(accounts: &[Account], work: usize) -> Vec<Account> {
-    accounts
-        .iter()
-        .skip(work)
-        .step_by(WORKS.len())
-        .cloned()
-        .collect()
+    accounts.iter().skip(work).step_by(WORKS.len()).cloned().collect()
 }
 
 type Opened = (Work, Imap, usize);
@@ -339,11 +307,7 @@ fn open(
 }
 
 fn run(work: Work, imap: Imap, number: usize, (stop, gate): (&AtomicBool, &Gate)) -> Seen {
-    let mut seen = Seen {
-        work,
-        waits: Vec::new(),
-        failed: None,
-    };
+    let mut seen = Seen { work, waits: Vec::new(), failed: None };
     let ended = match work {
         Work::Idles => idle(imap, stop, &mut seen.waits),
         Work::Fetches | Work::Stores => ask(work, imap, number, (stop, gate), &mut seen.waits),
@@ -367,11 +331,7 @@ fn idle(mut imap: Imap, stop: &AtomicBool, waits: &mut Vec<(Instant, Instant)>) 
                 return Err(wire_error(String::from_utf8_lossy(&line)));
             }
             Ok(_) => {}
-            Err(e)
-                if matches!(
-                    e.kind(),
-                    io::ErrorKind::WouldBlock | io::ErrorKind::TimedOut
-                ) => {}
+            Err(e) if matches!(e.kind(), io::ErrorKind::WouldBlock | io::ErrorKind::TimedOut) => {}
             Err(error) => return Err(error),
         }
         if stop.load(Ordering::Relaxed) {
@@ -454,9 +414,7 @@ fn collect(
     work: Work,
     (since, until): (Instant, Instant),
 ) {
-    let known = measured
-        .iter()
-        .position(|s| s.blow == blow && s.work == work);
+    let known = measured.iter().position(|s| s.blow == blow && s.work == work);
     let at = known.unwrap_or_else(|| {
         measured.push(Stalls::new(blow, work));
         measured.len() - 1
@@ -474,13 +432,7 @@ fn collect(
 
 impl Stalls {
     fn new(blow: Blow, work: Work) -> Self {
-        Self {
-            blow,
-            work,
-            stalls_ms: Vec::new(),
-            dropped: 0,
-            example: None,
-        }
+        Self { blow, work, stalls_ms: Vec::new(), dropped: 0, example: None }
     }
 
     /// Stall that this percentage of sessions does not exceed.
@@ -535,10 +487,7 @@ pub fn survival_table(measured: &[Stalls]) -> String {
         (Blow::None, Blow::HandOver),
         (Blow::NoneFew, Blow::HandOverFew),
     ];
-    for blow in blows
-        .into_iter()
-        .flat_map(|(nothing, blow)| [nothing, blow])
-    {
+    for blow in blows.into_iter().flat_map(|(nothing, blow)| [nothing, blow]) {
         for stalls in measured.iter().filter(|stalls| stalls.blow == blow) {
             let [p50, p99, max] = [50, 99, 100].map(|percent| stalls.percentile_ms(percent));
             let example = stalls.example.as_ref();
@@ -594,13 +543,7 @@ mod tests {
         collect(&mut measured, &sessions, Blow::None, Work::Idles, times);
         collect(&mut measured, &sessions, Blow::Kill, Work::Idles, times);
         let table = survival_table(&measured);
-        assert!(
-            table.contains("| 2 × Idles | 100 | 100 | 100 | 1 (closed) |"),
-            "{table}"
-        );
-        assert!(
-            table.contains("| nothing | 2 × Idles | 100 | 100 | 100 | 0 |"),
-            "{table}"
-        );
+        assert!(table.contains("| 2 × Idles | 100 | 100 | 100 | 1 (closed) |"), "{table}");
+        assert!(table.contains("| nothing | 2 × Idles | 100 | 100 | 100 | 0 |"), "{table}");
     }
 }

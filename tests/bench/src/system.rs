@@ -158,14 +158,7 @@ impl System {
             Server::Peer(peer) => peer.accounts().into_iter().take(accounts).collect(),
             Server::Mailrook(node) => node.info().accounts.clone(),
         };
-        Ok(Self {
-            kind,
-            is_baseline,
-            server,
-            accounts,
-            imap_ports: Vec::new(),
-            tls: None,
-        })
+        Ok(Self { kind, is_baseline, server, accounts, imap_ports: Vec::new(), tls: None })
     }
 
     /// The peer, if it has a full-text index.
@@ -331,9 +324,8 @@ impl System {
 
     /// Restarts the server so that `control` injects faults into the processes that serve IMAP.
     pub(super) fn restart_with_shim(&mut self, control: &Control) -> io::Result<()> {
-        let [library, file, allocator] = control
-            .environment()
-            .map(|(name, value)| format!("{name}={value}"));
+        let [library, file, allocator] =
+            control.environment().map(|(name, value)| format!("{name}={value}"));
         let wrapper = ["/usr/bin/env".to_owned(), library, file, allocator];
         match &mut self.server {
             Server::Peer(peer) => peer.add_settings(&format!(

@@ -45,12 +45,7 @@ pub fn collect(load: &'static str, own: Kind, samples: Vec<(Kind, Sample)>, rows
             .iter()
             .position(|r| r.load == load && r.metric == sample.metric)
             .unwrap_or_else(|| {
-                rows.push(Row {
-                    load,
-                    metric: sample.metric,
-                    own,
-                    samples: BTreeMap::new(),
-                });
+                rows.push(Row { load, metric: sample.metric, own, samples: BTreeMap::new() });
                 rows.len() - 1
             });
         rows[at].samples.entry(kind).or_default().push(sample);
@@ -59,41 +54,24 @@ pub fn collect(load: &'static str, own: Kind, samples: Vec<(Kind, Sample)>, rows
 
 impl Row {
     fn values(&self, kind: Kind) -> (f64, f64, f64) {
-        let values: Vec<f64> = self
-            .samples
-            .get(&kind)
-            .into_iter()
-            .flatten()
-            .map(|s| s.value)
-            .collect();
+        let values: Vec<f64> =
+            self.samples.get(&kind).into_iter().flatten().map(|s| s.value).collect();
         median(&values)
     }
 
     fn cost(&self, kind: Kind, of: fn(&Sample) -> Option<f64>) -> f64 {
-        let costs: Vec<f64> = self
-            .samples
-            .get(&kind)
-            .into_iter()
-            .flatten()
-            .filter_map(of)
-            .collect();
+        let costs: Vec<f64> =
+            self.samples.get(&kind).into_iter().flatten().filter_map(of).collect();
         median(&costs).0
     }
 
     fn peers(&self) -> impl Iterator<Item = Kind> {
-        self.samples
-            .keys()
-            .copied()
-            .filter(|kind| ![self.own, Kind::Baseline].contains(kind))
+        self.samples.keys().copied().filter(|kind| ![self.own, Kind::Baseline].contains(kind))
     }
 
     /// The better variant of the peer, which counts.
     pub fn best_peer(&self) -> Option<Kind> {
-        let sign = if self.metric.better == Better::Higher {
-            1.0
-        } else {
-            -1.0
-        };
+        let sign = if self.metric.better == Better::Higher { 1.0 } else { -1.0 };
         self.peers()
             .max_by(|a, b| (sign * self.values(*a).0).total_cmp(&(sign * self.values(*b).0)))
     }
@@ -109,15 +87,8 @@ impl Row {
 
     fn ratio_to(&self, kind: Kind, peer: Kind) -> Option<f64> {
         let peer = self.values(peer).0;
-        let own = self
-            .samples
-            .contains_key(&kind)
-            .then(|| self.values(kind).0)?;
-        Some(if self.metric.better == Better::Higher {
-            own / peer
-        } else {
-            peer / own
-        })
+        let own = self.samples.contains_key(&kind).then(|| self.values(kind).0)?;
+        Some(if self.metric.better == Better::Higher { own / peer } else { peer / own })
     }
 }
 
@@ -143,27 +114,15 @@ pub fn markdown(rows: &[Row], rounds: usize) -> String {
                 peer_cells(row, kind, counts)
             };
             let has_own = counts && row.samples.contains_key(&row.own);
-            let own_figure = if has_own {
-                spread(row, row.own)
-            } else {
-                String::new()
-            };
-            let own_cost = if has_own {
-                costs(row, row.own)
-            } else {
-                String::new()
-            };
+            let own_figure = if has_own { spread(row, row.own) } else { String::new() };
+            let own_cost = if has_own { costs(row, row.own) } else { String::new() };
             let ratio = match best.and_then(|_| row.ratio_to(row.own, kind)) {
                 Some(ratio) if counts => format!("{ratio:.2} ×"),
                 Some(ratio) => format!("({ratio:.2} ×)"),
                 None => String::new(),
             };
-            let wanted = row
-                .metric
-                .target
-                .filter(|_| counts)
-                .map(|t| format!("{t} ×"))
-                .unwrap_or_default();
+            let wanted =
+                row.metric.target.filter(|_| counts).map(|t| format!("{t} ×")).unwrap_or_default();
             let _ = writeln!(
                 out,
                 "| `{}`: {} | {} | {} | {} | {} | {own_figure} | {own_cost} | {ratio} | {wanted} |",
@@ -190,19 +149,13 @@ fn baseline_line(row: &Row) -> String {
         row.metric.unit,
         spread(row, kind),
         costs(row, kind),
-        row.ratio_of(kind)
-            .map(|r| format!("{r:.2} ×"))
-            .unwrap_or_default()
+        row.ratio_of(kind).map(|r| format!("{r:.2} ×")).unwrap_or_default()
     )
 }
 
 fn peer_cells(row: &Row, kind: Kind, counts: bool) -> [String; 3] {
     let bold = |text: String| if counts { format!("**{text}**") } else { text };
-    [
-        kind.name().to_owned(),
-        bold(spread(row, kind)),
-        costs(row, kind),
-    ]
+    [kind.name().to_owned(), bold(spread(row, kind)), costs(row, kind)]
 }
 
 fn spread(row: &Row, kind: Kind) -> String {
@@ -228,17 +181,9 @@ fn costs(row: &Row, kind: Kind) -> String {
     let server = row.cost(kind, |s| s.server_cpu_ms_per_operation);
     let client = row.cost(kind, |s| s.load_cpu_ms_per_operation);
     let cell = |ms: f64| {
-        if ms.is_nan() {
-            "–".to_owned()
-        } else {
-            figure(ms)
-        }
+        if ms.is_nan() { "–".to_owned() } else { figure(ms) }
     };
-    if client.is_nan() {
-        cell(server)
-    } else {
-        format!("{} + {}", cell(server), cell(client))
-    }
+    if client.is_nan() { cell(server) } else { format!("{} + {}", cell(server), cell(client)) }
 }
 
 /// The machine, and versions of the peer.
@@ -250,13 +195,8 @@ pub fn machine() -> String {
 pub(super) fn hardware() -> String {
     let read = |path: &str| fs::read_to_string(path).unwrap_or_default();
     let field = |text: &str, name: &str| {
-        let line = text
-            .lines()
-            .find(|l| l.starts_with(name))
-            .unwrap_or_default();
-        line.split_once(':')
-            .map(|(_, v)| v.trim().to_owned())
-            .unwrap_or_default()
+        let line = text.lines().find(|l| l.starts_with(name)).unwrap_or_default();
+        line.split_once(':').map(|(_, v)| v.trim().to_owned()).unwrap_or_default()
     };
     let model = field(&read("/proc/cpuinfo"), "model name");
     let memory_kib: u64 = field(&read("/proc/meminfo"), "MemTotal")
@@ -331,17 +271,8 @@ mod tests {
 
     #[test]
     fn baseline_is_compared_with_the_peer_but_is_not_itself_a_peer() {
-        let metric = Metric {
-            name: "SELECT",
-            unit: "ms",
-            better: Better::Lower,
-            target: None,
-        };
-        let samples = [
-            (Kind::Mdbox, 6.0),
-            (Kind::Baseline, 3.0),
-            (Kind::Mailrook, 2.0),
-        ];
+        let metric = Metric { name: "SELECT", unit: "ms", better: Better::Lower, target: None };
+        let samples = [(Kind::Mdbox, 6.0), (Kind::Baseline, 3.0), (Kind::Mailrook, 2.0)];
         let samples = samples.map(|(kind, ms)| (kind, Sample::plain(metric, ms)));
         let mut rows = Vec::new();
         collect("listing", Kind::Mailrook, samples.into(), &mut rows);

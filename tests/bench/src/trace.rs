@@ -88,9 +88,7 @@ fn searches(events: usize, progress: &mut dyn Write) -> io::Result<String> {
     let kinds: [(&str, &dyn Fn(usize) -> String); 3] = [
         ("Message-ID", &|serial| format!("<{serial}@bulk.example>")),
         ("sender", &sender),
-        ("recipient", &|serial| {
-            node.account(serial % ACCOUNTS).user.clone()
-        }),
+        ("recipient", &|serial| node.account(serial % ACCOUNTS).user.clone()),
     ];
     let mut columns = Vec::new();
     for serials in [0..events / 10, events / 10..events] {
@@ -116,10 +114,7 @@ fn searches(events: usize, progress: &mut dyn Write) -> io::Result<String> {
     for (at, (name, _)) in kinds.iter().enumerate() {
         let (few, many) = (columns[0][at], columns[1][at]);
         let ratio = many / few;
-        let _ = writeln!(
-            table,
-            "| {name} | {few:.1} ms | {many:.1} ms | {ratio:.2} |"
-        );
+        let _ = writeln!(table, "| {name} | {few:.1} ms | {many:.1} ms | {ratio:.2} |");
     }
     Ok(table)
 }

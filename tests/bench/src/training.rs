@@ -17,9 +17,7 @@ const SETTLE_ROUNDS_MAX: usize = 20;
 
 /// Writes each message to a file in a new folder.
 pub(crate) fn message_files(texts: impl Iterator<Item = impl AsRef<[u8]>>) -> io::Result<TempDir> {
-    let folder = tempfile::Builder::new()
-        .prefix("mailrook-bench-")
-        .tempdir()?;
+    let folder = tempfile::Builder::new().prefix("mailrook-bench-").tempdir()?;
     for (number, text) in texts.enumerate() {
         fs::write(folder.path().join(format!("{number:05}.eml")), text)?;
     }
@@ -42,9 +40,7 @@ pub(crate) fn check_untrained(system: &System) -> io::Result<()> {
     if system.is_baseline {
         return Ok(());
     }
-    let stats = system
-        .mailrook()
-        .and_then(|node| node.json_at(0, &["bayes", "stats"]).ok());
+    let stats = system.mailrook().and_then(|node| node.json_at(0, &["bayes", "stats"]).ok());
     match stats.and_then(|stats| stats["ham"].as_u64()) {
         None | Some(0) => Ok(()),
         Some(ham) => Err(io::Error::other(format!(

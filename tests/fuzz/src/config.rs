@@ -70,14 +70,7 @@ pub(crate) const ENVIRONMENT: Target = Target {
             b"TLS=1\nTLS__CERTIFICATE__7__KEY=d\nHOSTNAM=x".to_vec(),
         ]
     },
-    dictionary: &[
-        b"__",
-        b"__0",
-        b"\nSMTP=",
-        b"\nTLS__CERTIFICATE=",
-        b"[{}]",
-        b"[\"a\"]",
-    ],
+    dictionary: &[b"__", b"__0", b"\nSMTP=", b"\nTLS__CERTIFICATE=", b"[{}]", b"[\"a\"]"],
     len_max: 600,
     rounds: 4_000,
 };
@@ -111,12 +104,7 @@ fn environment(input: &[u8]) {
     // Names that differ only in case are one setting.
     let variables: BTreeMap<OsString, OsString> = (text.lines())
         .filter_map(|line| line.split_once('='))
-        .map(|(name, value)| {
-            (
-                format!("MAILROOK__{}", name.to_lowercase()).into(),
-                value.into(),
-            )
-        })
+        .map(|(name, value)| (format!("MAILROOK__{}", name.to_lowercase()).into(), value.into()))
         .collect();
     let parse = |overrides: Environment| Config::parse_with(LEAST, path, &overrides);
     let parsed = parse(Environment::new(variables.clone().into_iter()));
@@ -126,10 +114,7 @@ fn environment(input: &[u8]) {
         Err(problems) => {
             assert!(!problems.problems.is_empty());
             let mut places = problems.problems.iter().filter_map(|problem| problem.line);
-            assert!(
-                places.all(|line| line <= LEAST.lines().count()),
-                "{problems}"
-            );
+            assert!(places.all(|line| line <= LEAST.lines().count()), "{problems}");
         }
     }
 }

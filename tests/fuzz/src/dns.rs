@@ -15,10 +15,7 @@ pub(crate) const DNS_TEXTS: Target = Target {
         let policy = "version: STSv1\r\nmode: enforce\r\nmx: mail.example.com\r\nmx: *.example.net\r\nmax_age: 604800\r\n";
         vec![
             policy.as_bytes().to_vec(),
-            policy
-                .replace("enforce", "testing")
-                .replace("\r\n", "\n")
-                .into_bytes(),
+            policy.replace("enforce", "testing").replace("\r\n", "\n").into_bytes(),
             b"version: STSv1\nmode: none\nmax_age: 1\n".to_vec(),
             b"v=STSv1; id=20160831085700Z;".to_vec(),
             b"v=TLSRPTv1; rua=mailto:reports@example.com,https://r.example.com/v1/tlsrpt;".to_vec(),
@@ -55,11 +52,7 @@ pub fn dns_texts(input: &[u8]) {
     if let Ok(policy) = MtaStsPolicy::parse(input) {
         assert!(policy.mx.len() <= MX_PATTERNS_MAX && policy.max_age <= mta_sts::MAX_AGE_MAX);
         let printed = policy.to_string();
-        assert_eq!(
-            MtaStsPolicy::parse(printed.as_bytes()).as_ref(),
-            Ok(&policy),
-            "{printed}"
-        );
+        assert_eq!(MtaStsPolicy::parse(printed.as_bytes()).as_ref(), Ok(&policy), "{printed}");
         for pattern in &policy.mx {
             // A pattern matches no host outside its domain.
             let domain = pattern.to_string();

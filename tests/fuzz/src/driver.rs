@@ -77,10 +77,7 @@ fn attempt(target: &Target, input: &[u8], origin: &str) {
     }
 }
 
-#[expect(
-    clippy::print_stderr,
-    reason = "the one thing that a fuzzer has to say"
-)]
+#[expect(clippy::print_stderr, reason = "the one thing that a fuzzer has to say")]
 fn tell(name: &str, input: &[u8], origin: &str) {
     let shown = &input[..input.len().min(SHOWN_BYTES_MAX)];
     eprintln!(
@@ -177,11 +174,7 @@ mod tests {
 
     const NOTING: Target = Target {
         name: "noting",
-        run: |input| {
-            SEEN.lock()
-                .expect("no test panics with it")
-                .push(input.to_vec())
-        },
+        run: |input| SEEN.lock().expect("no test panics with it").push(input.to_vec()),
         seeds: || vec![b"one two three".to_vec(), b"four".to_vec()],
         dictionary: &[b"five"],
         len_max: 100,
@@ -193,9 +186,7 @@ mod tests {
         let mut runs = Vec::new();
         for seed in [1, 1, 2] {
             run(&NOTING, seed, 300);
-            runs.push(std::mem::take(
-                &mut *SEEN.lock().expect("no test panics with it"),
-            ));
+            runs.push(std::mem::take(&mut *SEEN.lock().expect("no test panics with it")));
         }
         assert_eq!(runs[0].len(), 302);
         assert_eq!(runs[0], runs[1]);

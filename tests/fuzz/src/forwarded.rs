@@ -31,14 +31,7 @@ pub(crate) const GATEWAY_RECEIVED: Target = Target {
         b"a.test\nReceived: from a (a [10.0.0.2]) by b\r\nReceived: from c ([IPv6:2001:db8::1]) by a\r\n".to_vec(),
     ]
     },
-    dictionary: &[
-        b" by ",
-        b" (HELO ",
-        b" (helo=",
-        b" [10.0.0.2] ",
-        b"::ffff:",
-        b"\\\"",
-    ],
+    dictionary: &[b" by ", b" (HELO ", b" (helo=", b" [10.0.0.2] ", b"::ffff:", b"\\\""],
     len_max: 1_000,
     rounds: 40_000,
 };
@@ -46,12 +39,7 @@ pub(crate) const GATEWAY_RECEIVED: Target = Target {
 pub(crate) const FORWARDED_FOR: Target = Target {
     name: "forwarded_for",
     run: forwarded_for,
-    seeds: || {
-        vec![
-            b"203.0.113.6:1, 10.0.0.2".to_vec(),
-            b"unknown, [fe80::1%eth0]".to_vec(),
-        ]
-    },
+    seeds: || vec![b"203.0.113.6:1, 10.0.0.2".to_vec(), b"unknown, [fe80::1%eth0]".to_vec()],
     dictionary: &[b", ", b"10.0.0.3", b"::ffff:", b"]:65536"],
     len_max: 300,
     rounds: 40_000,
@@ -105,10 +93,7 @@ fn proxy_connection() -> ProxyConnection {
     let limiter = ConnectionLimiter::new(ConnectionLimits::default());
     let connection = ClientConnection {
         stream: Stream::duplex(1).0,
-        peer: PeerAddress::Tcp {
-            address,
-            local: address,
-        },
+        peer: PeerAddress::Tcp { address, local: address },
         id: SessionId::next(),
         permit: limiter.admit(None).expect("it is the only connection"),
         shutdown: ShutdownSignal::never(),

@@ -116,14 +116,8 @@ fn converse(said: &[u8], cut: Option<u8>) -> (Vec<String>, usize) {
         user: None,
         hostname: Domain::parse("mx.test").expect("a domain's name"),
     };
-    let sender = MailFrom {
-        reverse_path: ReversePath::Null,
-        parameters: Vec::new(),
-    };
-    let recipient = RcptTo {
-        address,
-        parameters: Vec::new(),
-    };
+    let sender = MailFrom { reverse_path: ReversePath::Null, parameters: Vec::new() };
+    let recipient = RcptTo { address, parameters: Vec::new() };
     let mut session = MilterSession::new(client.clone(), 100);
     let mut said = match cut {
         Some(seed) => pieces(said, seed),

@@ -231,10 +231,7 @@ fn hear(bytes: &[u8], pieces: &[&[u8]], switches: u8) -> Vec<String> {
             act(&mut framer, next, switches);
         }
     }
-    heard.push(format!(
-        "{message:?}, between: {}",
-        framer.is_between_commands()
-    ));
+    heard.push(format!("{message:?}, between: {}", framer.is_between_commands()));
     heard
 }
 
@@ -259,10 +256,7 @@ fn listen(event: framing::ImapFramerEvent<'_>, message: &mut Vec<u8>) -> Option<
             print_again(&tagged.command);
             match &tagged.command {
                 ImapCommand::Idle => Next::Done,
-                ImapCommand::Authenticate {
-                    initial_response: Ok(None),
-                    ..
-                } => Next::AuthResponse,
+                ImapCommand::Authenticate { initial_response: Ok(None), .. } => Next::AuthResponse,
                 ImapCommand::Enable(_) => Next::Utf8,
                 _ => Next::Nothing,
             }
@@ -273,12 +267,7 @@ fn listen(event: framing::ImapFramerEvent<'_>, message: &mut Vec<u8>) -> Option<
         ImapFramerEvent::Bad { tag, error } => {
             let mut out = Vec::new();
             ImapResponseWriter::new(&mut out, true).parse_error(tag.as_ref(), error);
-            assert_eq!(
-                response_len(&out),
-                Some(out.len()),
-                "{}",
-                out.escape_ascii()
-            );
+            assert_eq!(response_len(&out), Some(out.len()), "{}", out.escape_ascii());
             assert!(out.len() < 2_000);
             Next::Nothing
         }
@@ -368,10 +357,7 @@ pub fn pop3_framing(input: &[u8]) {
     let stuffed = stuff(&[bytes]);
     assert_eq!(stuff(&cut), stuffed);
     assert!(stuffed.len() <= 2 * bytes.len() + 5);
-    let end = stuffed
-        .windows(5)
-        .position(|window| window == b"\r\n.\r\n")
-        .map_or(3, |at| at + 5);
+    let end = stuffed.windows(5).position(|window| window == b"\r\n.\r\n").map_or(3, |at| at + 5);
     assert_eq!(end, stuffed.len(), "{}", stuffed.escape_ascii());
 
     let mut limit = pop3::TopLineLimiter::new(lines);
@@ -408,9 +394,7 @@ fn hear_pop3(pieces: &[&[u8]]) -> Vec<String> {
 fn stuff(pieces: &[&[u8]]) -> Vec<u8> {
     let mut stuffer = pop3::DotStuffer::new();
     let mut out = Vec::new();
-    pieces
-        .iter()
-        .for_each(|piece| stuffer.encode(piece, &mut out));
+    pieces.iter().for_each(|piece| stuffer.encode(piece, &mut out));
     stuffer.finish(&mut out);
     out
 }

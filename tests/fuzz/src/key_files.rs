@@ -29,13 +29,7 @@ pub(crate) const DKIM_KEY_FILE: Target = Target {
             ed25519.into_bytes(),
         ]
     },
-    dictionary: &[
-        b"PRIVATE KEY-----",
-        b"PUBLIC KEY",
-        b",ENCRYPTED",
-        b"\\n",
-        b"AAAA",
-    ],
+    dictionary: &[b"PRIVATE KEY-----", b"PUBLIC KEY", b",ENCRYPTED", b"\\n", b"AAAA"],
     len_max: 4_000,
     rounds: 4_000,
 };
@@ -49,14 +43,7 @@ pub(crate) const TSIG_KEY_FILE: Target = Target {
         seeds.push(vec![0xff; 32]);
         seeds
     },
-    dictionary: &[
-        b"key ",
-        b"secret ",
-        b"hmac-sha384",
-        b" # ",
-        b" // ",
-        b" /* ",
-    ],
+    dictionary: &[b"key ", b"secret ", b"hmac-sha384", b" # ", b" // ", b" /* "],
     len_max: 600,
     rounds: 40_000,
 };
@@ -73,10 +60,7 @@ fn dkim_key_file(input: &[u8]) {
     let keys = import(&text);
     assert_eq!(import(&saved_on_windows(&text)), keys);
     if let Some(keys) = keys {
-        block_on(assert_signature_passes(
-            &keys,
-            b"From: a@ours.test\r\n\r\nHi.\r\n",
-        ));
+        block_on(assert_signature_passes(&keys, b"From: a@ours.test\r\n\r\nHi.\r\n"));
     }
 }
 

@@ -97,12 +97,7 @@ type Outcome = Result<(Vec<u8>, Vec<(u64, u64)>), String>;
 
 impl<M: StateMachine> Copies<M> {
     fn new(machine: M) -> Copies<M> {
-        Copies {
-            machine,
-            one: MemoryStore::new(),
-            other: MemoryStore::new(),
-            waiting: Vec::new(),
-        }
+        Copies { machine, one: MemoryStore::new(), other: MemoryStore::new(), waiting: Vec::new() }
     }
 
     fn apply(&mut self, now: i64, command: Vec<u8>, group: usize) -> Outcome {
@@ -148,9 +143,7 @@ fn outcome(applied: Result<mailrook_kv::ApplyResult, ApplyError>) -> Outcome {
 }
 
 fn write(store: &MemoryStore, view: WriteOverlay<'_, dyn ReadView + '_>) {
-    store
-        .write(view.into_batch())
-        .expect("a map takes everything");
+    store.write(view.into_batch()).expect("a map takes everything");
 }
 
 /// Applies commands to a shard that the input chooses.
@@ -169,9 +162,7 @@ pub fn shard_commands(input: &[u8]) {
             quota: QuotaLimit::default(),
         });
         let create = account_command(account, records::op(n), change);
-        copies
-            .apply(now, create.encode(), 0)
-            .expect("it is well formed");
+        copies.apply(now, create.encode(), 0).expect("it is well formed");
     }
     while !choices.is_empty() {
         // Usually soon after, sometimes days later, when everything has expired.
@@ -183,15 +174,10 @@ pub fn shard_commands(input: &[u8]) {
         let command = shard_command(&mut choices, now, n);
         let bytes = command.encode();
         let group = choices.below(4);
-        let reply = copies
-            .apply(now, bytes.clone(), group)
-            .expect("it is well formed");
+        let reply = copies.apply(now, bytes.clone(), group).expect("it is well formed");
         if matches!(command, ShardCommand::Account(_)) && choices.flag() {
             let again = copies.apply(now, bytes, group).expect("it is well formed");
-            assert_eq!(
-                again.0, reply.0,
-                "said again, {command:?} answers differently"
-            );
+            assert_eq!(again.0, reply.0, "said again, {command:?} answers differently");
         }
         if choices.byte() & 3 == 0 {
             let question = query(&mut choices);
@@ -209,11 +195,7 @@ pub fn shard_commands(input: &[u8]) {
 
 fn account_command(account: u64, op: OperationId, change: AccountOperation) -> ShardCommand {
     let account = AccountId(account);
-    ShardCommand::Account(AccountCommand {
-        account,
-        op,
-        operation: change,
-    })
+    ShardCommand::Account(AccountCommand { account, op, operation: change })
 }
 
 fn shard_command(choices: &mut Choices<'_>, now: i64, n: u64) -> ShardCommand {
@@ -229,12 +211,8 @@ fn shard_command(choices: &mut Choices<'_>, now: i64, n: u64) -> ShardCommand {
             account: AccountId(account),
             holder: maildrop_holder(choices),
             step: match choices.below(4) {
-                0 | 1 => MaildropLockAction::Take {
-                    lease_ms: choices.size() as u32,
-                },
-                2 => MaildropLockAction::Renew {
-                    lease_ms: choices.size() as u32,
-                },
+                0 | 1 => MaildropLockAction::Take { lease_ms: choices.size() as u32 },
+                2 => MaildropLockAction::Renew { lease_ms: choices.size() as u32 },
                 _ => MaildropLockAction::Release,
             },
         }),
@@ -243,10 +221,7 @@ fn shard_command(choices: &mut Choices<'_>, now: i64, n: u64) -> ShardCommand {
             let delivery = deliver(choices, op, now);
             match choices.below(4) {
                 0 => ShardCommand::Deliver(delivery),
-                1 => ShardCommand::DeliverTransmission {
-                    delivery,
-                    begun: None,
-                },
+                1 => ShardCommand::DeliverTransmission { delivery, begun: None },
                 _ => ShardCommand::DeliverTransmission {
                     delivery,
                     begun: Some(Timestamp(now.saturating_sub(choices.size() as i64))),
@@ -262,16 +237,10 @@ fn shard_command(choices: &mut Choices<'_>, now: i64, n: u64) -> ShardCommand {
                 chunk: message.chunks()[0].clone(),
             })
         }
-        13 => ShardCommand::Confirm(
-            (0..choices.below(3))
-                .map(|_| confirmation(choices))
-                .collect(),
-        ),
+        13 => ShardCommand::Confirm((0..choices.below(3)).map(|_| confirmation(choices)).collect()),
         14 => ShardCommand::Table(SharedTableCommand {
             op,
-            ops: (0..choices.below(4))
-                .map(|_| table_op(choices, now))
-                .collect(),
+            ops: (0..choices.below(4)).map(|_| table_op(choices, now)).collect(),
         }),
         15 => ShardCommand::MoveSlots(slots(choices, now)),
         16 if choices.below(4) == 0 => ShardCommand::IndexTables,
@@ -295,12 +264,7 @@ fn maildrop_holder(choices: &mut Choices<'_>) -> MaildropLockHolder {
 /// Step in moving slots, which may have keys in the tables or not.
 fn slots(choices: &mut Choices<'_>, now: i64) -> SlotMoveCommand {
     let mut slots: Vec<u16> = (0..choices.below(3))
-        .map(|_| {
-            slot_of_table_key(
-                SharedTableId(choices.below(2) as u16),
-                &[choices.byte() & 3],
-            )
-        })
+        .map(|_| slot_of_table_key(SharedTableId(choices.below(2) as u16), &[choices.byte() & 3]))
         .collect();
     if choices.below(8) == 0 {
         slots.push(choices.size() as u16);
@@ -310,9 +274,7 @@ fn slots(choices: &mut Choices<'_>, now: i64) -> SlotMoveCommand {
         table: SharedTableId(choices.below(2) as u16),
         key: vec![choices.byte() & 3],
         value: choices.bytes(9).to_vec(),
-        expires: choices
-            .flag()
-            .then(|| Timestamp(now.saturating_add(choices.size() as i64))),
+        expires: choices.flag().then(|| Timestamp(now.saturating_add(choices.size() as i64))),
     };
     SlotMoveCommand {
         move_id: choices.below(4) as u64,
@@ -333,9 +295,7 @@ fn email_update(choices: &mut Choices<'_>) -> EmailUpdate {
     };
     EmailUpdate {
         message: MessageId(choices.below(9) as u64),
-        flags: choices
-            .flag()
-            .then(|| vec![(FlagUpdate::Add, flags(choices))]),
+        flags: choices.flag().then(|| vec![(FlagUpdate::Add, flags(choices))]),
         mailboxes: match choices.below(3) {
             0 => None,
             1 => Some(MailboxesUpdate::Set(mailboxes(choices))),
@@ -371,9 +331,7 @@ fn change(choices: &mut Choices<'_>, now: i64) -> AccountOperation {
                 .collect(),
         ),
         17 => AccountOperation::UpdateEmails(
-            (0..choices.below(3))
-                .map(|_| email_update(choices))
-                .collect(),
+            (0..choices.below(3)).map(|_| email_update(choices)).collect(),
         ),
         16 => AccountOperation::Annotate {
             mailbox: mailbox_id(choices),
@@ -392,14 +350,8 @@ fn change(choices: &mut Choices<'_>, now: i64) -> AccountOperation {
         0 => AccountOperation::Account(AccountAdminOperation::SetQuota(quota(choices))),
         1 => AccountOperation::CreateMailbox(new_mailbox(choices)),
         2 => AccountOperation::DeleteMailbox(name(choices)),
-        3 => AccountOperation::RenameMailbox {
-            from: name(choices),
-            to: name(choices),
-        },
-        4 => AccountOperation::Subscribe {
-            name: name(choices),
-            subscribed: choices.flag(),
-        },
+        3 => AccountOperation::RenameMailbox { from: name(choices), to: name(choices) },
+        4 => AccountOperation::Subscribe { name: name(choices), subscribed: choices.flag() },
         5..=7 => AccountOperation::Append(AppendBatch {
             mailbox: mailbox_ref(choices),
             messages: (0..=choices.below(3))
@@ -428,10 +380,7 @@ fn change(choices: &mut Choices<'_>, now: i64) -> AccountOperation {
             mailbox: mailbox_id(choices),
             uids: choices.flag().then(|| uids(choices)),
         },
-        12 => AccountOperation::Remove {
-            mailbox: mailbox_id(choices),
-            uids: uids(choices),
-        },
+        12 => AccountOperation::Remove { mailbox: mailbox_id(choices), uids: uids(choices) },
         13 => AccountOperation::AppendUploaded {
             upload: UploadId(choices.below(3).try_into().expect("a small number")),
             digests: vec![[choices.byte(); 32]; choices.below(60)],
@@ -439,10 +388,7 @@ fn change(choices: &mut Choices<'_>, now: i64) -> AccountOperation {
         _ if choices.below(8) == 0 => AccountOperation::Account(AccountAdminOperation::Delete),
         _ => AccountOperation::Account(AccountAdminOperation::Create {
             mailboxes: vec![new_mailbox(choices)],
-            quota: QuotaLimit {
-                storage_bytes: Some(now as u64),
-                messages: None,
-            },
+            quota: QuotaLimit { storage_bytes: Some(now as u64), messages: None },
         }),
     }
 }
@@ -452,9 +398,7 @@ fn deliver(choices: &mut Choices<'_>, op: OperationId, now: i64) -> DeliverComma
         op,
         body: body(choices),
         received: Timestamp(now),
-        key: choices
-            .flag()
-            .then(|| DeduplicationKey([choices.byte() & 3; 32])),
+        key: choices.flag().then(|| DeduplicationKey([choices.byte() & 3; 32])),
         recipients: (0..=choices.below(3))
             .map(|_| DeliverCommandRecipient {
                 account: account_id(choices),
@@ -464,9 +408,7 @@ fn deliver(choices: &mut Choices<'_>, op: OperationId, now: i64) -> DeliverComma
                 flags: flags(choices),
             })
             .collect(),
-        confirmed_acks: (0..choices.below(3))
-            .map(|_| confirmation(choices))
-            .collect(),
+        confirmed_acks: (0..choices.below(3)).map(|_| confirmation(choices)).collect(),
     }
 }
 
@@ -482,9 +424,7 @@ fn confirmation(choices: &mut Choices<'_>) -> DeliveryAckConfirmation {
 fn table_op(choices: &mut Choices<'_>, now: i64) -> (SharedTableId, Vec<u8>, SharedTableOp) {
     let key = vec![choices.byte() & 3];
     let value = choices.bytes(9).to_vec();
-    let expires = choices
-        .flag()
-        .then(|| Timestamp(now.saturating_add(choices.size() as i64)));
+    let expires = choices.flag().then(|| Timestamp(now.saturating_add(choices.size() as i64)));
     let op = match choices.below(4) {
         0 => SharedTableOp::Put { value, expires },
         1 => SharedTableOp::CompareAndPut {
@@ -492,10 +432,7 @@ fn table_op(choices: &mut Choices<'_>, now: i64) -> (SharedTableId, Vec<u8>, Sha
             value,
             expires,
         },
-        2 => SharedTableOp::Add {
-            delta: choices.size() as i64,
-            expires,
-        },
+        2 => SharedTableOp::Add { delta: choices.size() as i64, expires },
         _ => SharedTableOp::Delete,
     };
     (SharedTableId(choices.below(2) as u16), key, op)
@@ -517,17 +454,8 @@ fn new_mailbox(choices: &mut Choices<'_>) -> NewMailbox {
 }
 
 fn name(choices: &mut Choices<'_>) -> MailboxName {
-    let text = choices.pick(&[
-        "INBOX",
-        "INBOX",
-        "A",
-        "A/B",
-        "A/B/C",
-        "INBOX/X",
-        "Z",
-        "A/B/C/D/E",
-        "ü",
-    ]);
+    let text =
+        choices.pick(&["INBOX", "INBOX", "A", "A/B", "A/B/C", "INBOX/X", "Z", "A/B/C/D/E", "ü"]);
     MailboxName::parse(text).expect("these are names")
 }
 
@@ -591,12 +519,8 @@ fn body(choices: &mut Choices<'_>) -> NewMessageBody {
 fn messages() -> &'static [PreparedMessage; 3] {
     static MESSAGES: OnceLock<[PreparedMessage; 3]> = OnceLock::new();
     MESSAGES.get_or_init(|| {
-        [
-            &b"Subject: a\r\n\r\na\r\n"[..],
-            b"b",
-            b"From: c@d.test\r\n\r\n",
-        ]
-        .map(|raw| PreparedMessage::new(raw).expect("they are small"))
+        [&b"Subject: a\r\n\r\na\r\n"[..], b"b", b"From: c@d.test\r\n\r\n"]
+            .map(|raw| PreparedMessage::new(raw).expect("they are small"))
     })
 }
 
@@ -606,17 +530,9 @@ fn query(choices: &mut Choices<'_>) -> ShardQuery {
     let limit = choices.size() as u32;
     match choices.below(21) {
         0 => ShardQuery::Mailboxes { account },
-        1 => ShardQuery::Status {
-            account,
-            mailbox: mailbox_ref(choices),
-        },
+        1 => ShardQuery::Status { account, mailbox: mailbox_ref(choices) },
         2 => ShardQuery::Uids { account, mailbox },
-        3 => ShardQuery::Index {
-            account,
-            mailbox,
-            uids: uids(choices),
-            limit,
-        },
+        3 => ShardQuery::Index { account, mailbox, uids: uids(choices), limit },
         4 => {
             let since = ModSeq(choices.size());
             ShardQuery::Changes {
@@ -631,25 +547,11 @@ fn query(choices: &mut Choices<'_>) -> ShardQuery {
                 limit,
             }
         }
-        5 => ShardQuery::Details {
-            account,
-            mailbox,
-            uids: uids(choices),
-            limit,
-        },
-        6 => ShardQuery::Signatures {
-            account,
-            mailbox,
-            uids: uids(choices),
-            limit,
-        },
+        5 => ShardQuery::Details { account, mailbox, uids: uids(choices), limit },
+        6 => ShardQuery::Signatures { account, mailbox, uids: uids(choices), limit },
         7 => {
             let hash = messages()[choices.below(3)].hash();
-            ShardQuery::Chunks {
-                hash,
-                first: choices.size() as u32,
-                count: limit,
-            }
+            ShardQuery::Chunks { hash, first: choices.size() as u32, count: limit }
         }
         8 => ShardQuery::Quota { account },
         12 => ShardQuery::Annotations {
@@ -657,28 +559,15 @@ fn query(choices: &mut Choices<'_>) -> ShardQuery {
             mailbox: choices.flag().then_some(mailbox),
             with_values: choices.flag(),
         },
-        13 => ShardQuery::AccountChanges {
-            account,
-            since: ModSeq(choices.size()),
-        },
+        13 => ShardQuery::AccountChanges { account, since: ModSeq(choices.size()) },
         17 => ShardQuery::Emails {
             account,
             messages: (1..9).map(MessageId).collect(),
             with_details: choices.flag(),
         },
-        18 => ShardQuery::Threads {
-            account,
-            threads: (0..9).map(ThreadId).collect(),
-        },
-        19 => ShardQuery::EmailChanges {
-            account,
-            since: ModSeq(choices.size()),
-            limit,
-        },
-        20 => ShardQuery::MailboxListChanges {
-            account,
-            since: ModSeq(choices.size()),
-        },
+        18 => ShardQuery::Threads { account, threads: (0..9).map(ThreadId).collect() },
+        19 => ShardQuery::EmailChanges { account, since: ModSeq(choices.size()), limit },
+        20 => ShardQuery::MailboxListChanges { account, since: ModSeq(choices.size()) },
         15 => ShardQuery::MailboxesByPrefix {
             account,
             prefix: ["", "I", "INBOX/"][choices.below(3)].to_owned(),
@@ -690,10 +579,7 @@ fn query(choices: &mut Choices<'_>) -> ShardQuery {
             with: SystemFlags::from_bits(choices.byte()),
             without: SystemFlags::from_bits(choices.byte()),
         },
-        9 => ShardQuery::TableGet {
-            table: SharedTableId(0),
-            key: vec![choices.byte() & 3],
-        },
+        9 => ShardQuery::TableGet { table: SharedTableId(0), key: vec![choices.byte() & 3] },
         10 if choices.flag() => ShardQuery::TableRange {
             table: SharedTableId(choices.below(2) as u16),
             keys: choices.bytes(1).to_vec()..choices.bytes(2).to_vec(),
@@ -712,20 +598,14 @@ fn query(choices: &mut Choices<'_>) -> ShardQuery {
             slots: (0..choices.below(4))
                 .map(|_| slot_of_table_key(SharedTableId(0), &[choices.byte() & 3]))
                 .collect(),
-            after: choices.flag().then(|| {
-                (
-                    choices.size() as u16,
-                    SharedTableId(0),
-                    choices.bytes(2).to_vec(),
-                )
-            }),
+            after: choices
+                .flag()
+                .then(|| (choices.size() as u16, SharedTableId(0), choices.bytes(2).to_vec())),
         },
         _ => ShardQuery::TableScan {
             table: SharedTableId(choices.below(2) as u16),
             prefix: choices.bytes(1).to_vec(),
-            after: choices
-                .flag()
-                .then(|| (choices.size() as u16, choices.bytes(2).to_vec())),
+            after: choices.flag().then(|| (choices.size() as u16, choices.bytes(2).to_vec())),
             limit,
         },
     }
@@ -741,9 +621,7 @@ pub fn raw_commands(input: &[u8]) {
     let before = BEFORE.get_or_init(|| records::seeds().into_iter().take(2).collect());
     let mut shard = Copies::new(ShardStateMachine);
     for command in before {
-        shard
-            .apply(1_700_000_000_000, command.clone(), 0)
-            .expect("it is well formed");
+        shard.apply(1_700_000_000_000, command.clone(), 0).expect("it is well formed");
     }
     let applied = shard.apply(1_700_000_100_000, input.to_vec(), 0);
     let _ = shard.apply(1_700_000_200_000, ShardCommand::Tick.encode(), 0);
@@ -756,8 +634,7 @@ pub fn raw_commands(input: &[u8]) {
     }
     let mut meta = Copies::new(MetaStateMachine);
     for command in setup() {
-        meta.apply(1_700_000_000_000, command.encode(), 0)
-            .expect("it is well formed");
+        meta.apply(1_700_000_000_000, command.encode(), 0).expect("it is well formed");
     }
     let _ = meta.apply(1_700_000_100_000, input.to_vec(), 0);
     if let Ok(question) = MetaQuery::decode(input) {
@@ -777,10 +654,7 @@ fn setup() -> Vec<MetaCommand> {
         MetaCommand::SetShards(vec![ShardId(1), ShardId(2)]),
         MetaCommand::AddDomain(domain_of(0)),
         MetaCommand::AddAccount(account),
-        MetaCommand::AddAlias {
-            address: address_of(1),
-            targets: vec![address_of(0)],
-        },
+        MetaCommand::AddAlias { address: address_of(1), targets: vec![address_of(0)] },
     ]
 }
 
@@ -803,17 +677,13 @@ pub fn meta_commands(input: &[u8]) {
     let mut copies = Copies::new(MetaStateMachine);
     let mut now = 1_700_000_000_000;
     for command in setup() {
-        copies
-            .apply(now, command.encode(), 0)
-            .expect("it is well formed");
+        copies.apply(now, command.encode(), 0).expect("it is well formed");
     }
     while !choices.is_empty() {
         now += 1;
         let command = meta_command(&mut choices);
         let group = choices.below(4);
-        copies
-            .apply(now, command.encode(), group)
-            .expect("it is well formed");
+        copies.apply(now, command.encode(), group).expect("it is well formed");
         let address = address_of(choices.below(21));
         let snapshot = copies.one.snapshot();
         for question in [
@@ -829,10 +699,7 @@ pub fn meta_commands(input: &[u8]) {
                 after: choices.flag().then_some(address),
                 limit: u32::MAX,
             },
-            MetaQuery::Domains {
-                after: None,
-                limit: 1,
-            },
+            MetaQuery::Domains { after: None, limit: 1 },
             MetaQuery::Shards,
             MetaQuery::SlotMap,
             MetaQuery::SlotMove,
@@ -847,16 +714,11 @@ fn meta_command(choices: &mut Choices<'_>) -> MetaCommand {
     let address = address_of(choices.below(21));
     let domain = domain_of(choices.below(3));
     match choices.below(19) {
-        0 => MetaCommand::GrantClient {
-            nonce: [choices.byte() & 3; 16],
-        },
+        0 => MetaCommand::GrantClient { nonce: [choices.byte() & 3; 16] },
         1 => MetaCommand::SetShards((0..choices.below(4) as u32).map(ShardId).collect()),
         2 => MetaCommand::AddDomain(domain),
         3 => MetaCommand::RemoveDomain(domain),
-        4 => MetaCommand::SetCatchAll {
-            domain,
-            target: choices.flag().then_some(address),
-        },
+        4 => MetaCommand::SetCatchAll { domain, target: choices.flag().then_some(address) },
         5 => MetaCommand::AddAccount(NewAccount {
             address,
             credential: choices.flag().then(|| credential(choices)),
@@ -864,35 +726,15 @@ fn meta_command(choices: &mut Choices<'_>) -> MetaCommand {
             quota_messages: choices.flag().then(|| choices.size()),
         }),
         6 => MetaCommand::RemoveAccount(address),
-        7 => MetaCommand::RenameAccount {
-            from: address,
-            to: address_of(choices.below(21)),
-        },
-        8 => MetaCommand::SetEnabled {
-            address,
-            enabled: choices.flag(),
-        },
-        9 => MetaCommand::SetQuota {
-            address,
-            storage_bytes: Some(choices.size()),
-            messages: None,
-        },
-        10 => MetaCommand::PutCredential {
-            address,
-            credential: credential(choices),
-        },
-        11 => MetaCommand::RemoveCredential {
-            address,
-            name: choices.pick(&["main", "x"]).to_owned(),
-        },
-        12 => MetaCommand::AddAlias {
-            address,
-            targets: targets(choices),
-        },
-        13 => MetaCommand::RemoveAlias {
-            address,
-            targets: targets(choices),
-        },
+        7 => MetaCommand::RenameAccount { from: address, to: address_of(choices.below(21)) },
+        8 => MetaCommand::SetEnabled { address, enabled: choices.flag() },
+        9 => MetaCommand::SetQuota { address, storage_bytes: Some(choices.size()), messages: None },
+        10 => MetaCommand::PutCredential { address, credential: credential(choices) },
+        11 => {
+            MetaCommand::RemoveCredential { address, name: choices.pick(&["main", "x"]).to_owned() }
+        }
+        12 => MetaCommand::AddAlias { address, targets: targets(choices) },
+        13 => MetaCommand::RemoveAlias { address, targets: targets(choices) },
         14 => MetaCommand::BeginSlotMove {
             epoch_before: choices.below(6) as u64,
             slots: (0..choices.below(4) as u16)
@@ -902,16 +744,11 @@ fn meta_command(choices: &mut Choices<'_>) -> MetaCommand {
             from: ShardId(choices.below(4) as u32),
             to: ShardId(choices.below(4) as u32),
         },
-        15 => MetaCommand::FinishSlotMove {
-            id: choices.below(4) as u64,
-        },
-        16 => MetaCommand::ForgetSlotMove {
-            id: choices.below(4) as u64,
-        },
-        17 => MetaCommand::PutSetting {
-            name: setting_name(choices),
-            value: setting_value(choices),
-        },
+        15 => MetaCommand::FinishSlotMove { id: choices.below(4) as u64 },
+        16 => MetaCommand::ForgetSlotMove { id: choices.below(4) as u64 },
+        17 => {
+            MetaCommand::PutSetting { name: setting_name(choices), value: setting_value(choices) }
+        }
         _ => MetaCommand::CompareAndPutSetting {
             name: setting_name(choices),
             expected: setting_value(choices),
@@ -929,9 +766,7 @@ fn setting_value(choices: &mut Choices<'_>) -> Option<Vec<u8>> {
 }
 
 fn targets(choices: &mut Choices<'_>) -> Vec<Address> {
-    (0..choices.below(4))
-        .map(|_| address_of(choices.below(21)))
-        .collect()
+    (0..choices.below(4)).map(|_| address_of(choices.below(21))).collect()
 }
 
 fn credential(choices: &mut Choices<'_>) -> Credential {

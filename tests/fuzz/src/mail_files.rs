@@ -16,11 +16,7 @@ pub(crate) const MBOX: Target = Target {
     run: mbox,
     seeds: || {
         let compressed = COMPRESSED.iter().filter_map(|file| hex::decode(file).ok());
-        [DOVECOT, OTHERS]
-            .map(<[u8]>::to_vec)
-            .into_iter()
-            .chain(compressed)
-            .collect()
+        [DOVECOT, OTHERS].map(<[u8]>::to_vec).into_iter().chain(compressed).collect()
     },
     dictionary: &[
         b"\n\n",
@@ -43,17 +39,7 @@ pub(crate) const MAILDIR: Target = Target {
     name: "maildir",
     run: maildir,
     seeds: || vec![DOVECOT_METADATA.to_vec(), COURIER_METADATA.to_vec()],
-    dictionary: &[
-        b"|",
-        b"\n",
-        b" :",
-        b"4294967295",
-        b" P",
-        b"\\2e",
-        b"&-",
-        b"\t",
-        b"-user=",
-    ],
+    dictionary: &[b"|", b"\n", b" :", b"4294967295", b" P", b"\\2e", b"&-", b"\t", b"-user="],
     len_max: 1_000,
     rounds: 1_000,
 };
@@ -105,18 +91,12 @@ pub fn mbox(input: &[u8]) {
     for raw in splitter {
         let raw = raw.expect("no message is larger than the file");
         let start = raw.offset as usize;
-        assert!(matches!(
-            &file[end.unwrap_or(start)..start],
-            b"" | b"\n" | b"\r\n"
-        ));
+        assert!(matches!(&file[end.unwrap_or(start)..start], b"" | b"\n" | b"\r\n"));
         let bytes = [raw.separator, raw.content].concat();
         assert!(file[start..].starts_with(&bytes));
         (end, count) = (Some(start + bytes.len()), count + 1);
     }
-    assert!(matches!(
-        &file[end.unwrap_or(file.len())..],
-        b"" | b"\n" | b"\r\n"
-    ));
+    assert!(matches!(&file[end.unwrap_or(file.len())..], b"" | b"\n" | b"\r\n"));
     // A first message may be bookkeeping.
     let entries = read(Cursor::new(file), "input").map_or(0, check_entries);
     assert!((entries..=entries + 1).contains(&count));
@@ -129,22 +109,14 @@ pub fn mbox(input: &[u8]) {
 pub fn maildir(input: &[u8]) {
     let root = tempfile::tempdir().expect("a temporary directory");
     let messages = ["cur/a:2,Sa", "cur/b:2,z"].map(|name| (name, &b"A: b\n"[..]));
-    let metadata = METADATA_FILES
-        .into_iter()
-        .zip(input.split(|byte| *byte == b'|'));
-    for (name, content) in metadata
-        .chain(messages)
-        .filter(|(_, content)| !content.is_empty())
-    {
+    let metadata = METADATA_FILES.into_iter().zip(input.split(|byte| *byte == b'|'));
+    for (name, content) in metadata.chain(messages).filter(|(_, content)| !content.is_empty()) {
         let path = root.path().join(name);
         fs::create_dir_all(path.parent().unwrap_or(&path)).expect("a writable directory");
         fs::write(path, content).expect("a writable directory");
     }
     let source = Source::open(Format::Maildir, root.path()).expect("it has `cur`");
-    assert_eq!(
-        check_entries(source.folders[0].open().expect("its files are readable")),
-        2
-    );
+    assert_eq!(check_entries(source.folders[0].open().expect("its files are readable")), 2);
 }
 
 /// Checks the UIDs, and returns the number of messages, whether readable or not.

@@ -73,12 +73,7 @@ pub(crate) const RECORDED_RESULTS: Target = Target {
             b"DKIM-Signature: v=1; a=rsa-sha256; d=b.test; s=s; h=from; bh=AAAA; b=/gCr\r\nFrom: a@b.test\r\n\r\n".to_vec(),
         ]
     },
-    dictionary: &[
-        b"; dkim=pass header.d=bank.test ",
-        b" smtp.helo=",
-        b"\\\"",
-        b"\r\n\t",
-    ],
+    dictionary: &[b"; dkim=pass header.d=bank.test ", b" smtp.helo=", b"\\\"", b"\r\n\t"],
     len_max: 600,
     rounds: 20_000,
 };
@@ -90,17 +85,12 @@ impl Resolve for Texts {
     fn lookup<'a>(&'a self, name: &'a DnsName, kind: QueryType) -> BoxFuture<'a, LookupResult> {
         let sum = name.as_str().bytes().map(usize::from).sum::<usize>();
         let data = match kind {
-            QueryType::Txt => self
-                .0
-                .get(sum % self.0.len().max(1))
-                .cloned()
-                .map(RecordData::Txt),
+            QueryType::Txt => self.0.get(sum % self.0.len().max(1)).cloned().map(RecordData::Txt),
             QueryType::A => Some(RecordData::A(Ipv4Addr::new(192, 0, 2, 1))),
             QueryType::Ptr => Some(RecordData::Ptr(name.clone())),
-            QueryType::Mx => Some(RecordData::Mx(MxRecord {
-                preference: 0,
-                exchange: name.clone(),
-            })),
+            QueryType::Mx => {
+                Some(RecordData::Mx(MxRecord { preference: 0, exchange: name.clone() }))
+            }
             _ => None,
         };
         let security = DnssecStatus::Insecure;
@@ -119,13 +109,7 @@ impl Resolve for Texts {
 static KEYS: LazyLock<DomainDkimKeys> = LazyLock::new(|| {
     let domain = Domain::parse("ours.test").expect("a domain");
     let mut keys = DomainDkimKeys::from_stored(&domain, None).expect("no keys");
-    keys.create(
-        "s",
-        DkimAlgorithm::Ed25519,
-        DkimKeyState::Active,
-        Timestamp(0),
-    )
-    .expect("a key");
+    keys.create("s", DkimAlgorithm::Ed25519, DkimKeyState::Active, Timestamp(0)).expect("a key");
     keys
 });
 
@@ -144,9 +128,7 @@ async fn judge(records: Vec<Box<[u8]>>, message: &[u8]) {
     let authenticator = authenticator_with(records);
     let sender = Address::parse("strong-bad@mail.a.test").expect("an address");
     let client = IpAddr::from([192, 0, 2, 77]);
-    let spf = authenticator
-        .check_spf(client, "helo.test", &ReversePath::Address(sender))
-        .await;
+    let spf = authenticator.check_spf(client, "helo.test", &ReversePath::Address(sender)).await;
     let verdict = authenticator.verify(message, spf).await;
     let field = authenticator.results_header(&verdict);
     let lines = field.strip_suffix(b"\r\n").expect("a line end");
@@ -163,9 +145,7 @@ async fn judge(records: Vec<Box<[u8]>>, message: &[u8]) {
     let is_apart = !matches!(without.first(), Some(b' ' | b'\t'));
     assert!(!is_apart || again.as_deref() == Some(without));
 
-    let fields = mailrook_mime::parse_header_fields(message)
-        .take(FIELDS_MAX)
-        .count();
+    let fields = mailrook_mime::parse_header_fields(message).take(FIELDS_MAX).count();
     if is_apart && fields < FIELDS_MAX {
         assert_signature_passes(&KEYS, without).await;
     }
@@ -208,9 +188,7 @@ fn authenticator_with(records: Vec<Box<[u8]>>) -> MessageAuthenticator {
 }
 
 pub(crate) fn block_on<T>(future: impl Future<Output = T>) -> T {
-    let runtime = tokio::runtime::Builder::new_current_thread()
-        .enable_time()
-        .build();
+    let runtime = tokio::runtime::Builder::new_current_thread().enable_time().build();
     let runtime = runtime.expect("a runtime without sockets");
     runtime.block_on(future)
 }

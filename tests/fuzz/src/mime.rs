@@ -154,15 +154,10 @@ fn check_detail(detail: &ParsedMessageDetail) {
     let stored = detail.encode();
     assert_eq!(ParsedMessageDetail::decode(&stored).as_ref(), Ok(detail));
     let size = mailrook_kv::encode(&(&detail.envelope, &detail.structure)).len();
-    assert!(
-        size <= limits::STRUCTURE_BYTES_MAX,
-        "{size} bytes are stored"
-    );
-    for (revision, utf8) in [
-        (ImapRevision::Rev1, false),
-        (ImapRevision::Rev1, true),
-        (ImapRevision::Rev2, true),
-    ] {
+    assert!(size <= limits::STRUCTURE_BYTES_MAX, "{size} bytes are stored");
+    for (revision, utf8) in
+        [(ImapRevision::Rev1, false), (ImapRevision::Rev1, true), (ImapRevision::Rev2, true)]
+    {
         let mut out = Vec::new();
         let mut writer = ImapResponseWriter::new(&mut out, utf8);
         let mut fetch = writer.fetch(1);
@@ -171,12 +166,7 @@ fn check_detail(detail: &ParsedMessageDetail) {
         fetch.body(&detail.structure, revision);
         fetch.body_structure(&detail.structure, revision);
         fetch.finish();
-        assert_eq!(
-            response_len(&out),
-            Some(out.len()),
-            "{}",
-            out.escape_ascii()
-        );
+        assert_eq!(response_len(&out), Some(out.len()), "{}", out.escape_ascii());
     }
 }
 
@@ -190,20 +180,14 @@ fn check_sections(raw: &[u8], root: &BodyPart) {
         };
         found += 1;
         assert!(found <= 3 * limits::PARTS_MAX);
-        let ranges = [
-            Some(section.body()),
-            section.mime(),
-            section.header(),
-            section.text(),
-        ];
+        let ranges = [Some(section.body()), section.mime(), section.header(), section.text()];
         for range in ranges.into_iter().flatten() {
             assert!(range.start <= range.end && range.end <= raw.len());
         }
         let body = slice_range(raw, section.body());
-        if let (Ok(decoded), Ok(size)) = (
-            decode_transfer(section.encoding(), body),
-            decoded_size(section.encoding(), body),
-        ) {
+        if let (Ok(decoded), Ok(size)) =
+            (decode_transfer(section.encoding(), body), decoded_size(section.encoding(), body))
+        {
             assert_eq!(decoded.len() as u64, size);
             assert!(decoded.len() <= body.len() + 1024);
         }
@@ -248,10 +232,7 @@ fn check_search(
         };
         assert_eq!(by_search, in_texts, "{needle:?} in {scope:?}");
         let excluded = !signature.may_contain(scope, matcher.ngrams());
-        assert!(
-            !(by_search && excluded),
-            "{needle:?} is missed in {scope:?}"
-        );
+        assert!(!(by_search && excluded), "{needle:?} is missed in {scope:?}");
     }
     let matcher = TextMatcher::new(&needles[needles.len() - 1]);
     let header = slice_range(raw, header_range(root));
@@ -281,19 +262,14 @@ fn check_transfer(raw: &[u8], seed: u8) {
 fn check_header(raw: &[u8]) {
     let root = parse_message(raw).structure;
     let header = slice_range(raw, header_range(&root));
-    let all: usize = parse_header_fields(header)
-        .map(|field| field.raw.len())
-        .sum();
+    let all: usize = parse_header_fields(header).map(|field| field.raw.len()).sum();
     assert!(all <= header.len());
     let chosen = select_header_fields(header, &["Subject", "to", ""], false).len();
     let others = select_header_fields(header, &["Subject", "to", ""], true).len();
     // Each ends with an empty line, and perhaps with the line end that the header lacks.
     assert!((all + 4..=all + 8).contains(&(chosen + others)));
     for field in parse_header_fields(header) {
-        let _ = (
-            parse_date(field.value),
-            encode_extended_parameter(field.value),
-        );
+        let _ = (parse_date(field.value), encode_extended_parameter(field.value));
         let decoded = decode_header(field.value);
         assert!(decoded.len() <= 3 * field.value.len() + 3, "it grows");
     }

@@ -97,9 +97,7 @@ fn checker() -> &'static Checker {
             }),
             ..OauthConfig::new(HttpUrl::parse("https://id.test").expect("a URL"))
         });
-        let runtime = tokio::runtime::Builder::new_current_thread()
-            .enable_all()
-            .build();
+        let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
         let checker = Checker {
             verifier: verifier.expect("the keys are there"),
             runtime: runtime.expect("a runtime"),

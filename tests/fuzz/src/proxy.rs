@@ -22,11 +22,7 @@ pub(crate) const PROXY_HEADER: Target = Target {
             b"\x02PROXY TCP6 2001:db8::1 ::ffff:192.0.2.1 1 65535\r\n".to_vec(),
             b"\x03PROXY UNKNOWN\r\nEHLO".to_vec(),
             b"\x04PROXY UNKNOWN ff:: ff:: 1 2\r\n".to_vec(),
-            [
-                V2,
-                b"\x21\x11\0\x0c\xc0\0\x02\x01\xc6\x33\x64\x01\xdc\x04\0\x8frest",
-            ]
-            .concat(),
+            [V2, b"\x21\x11\0\x0c\xc0\0\x02\x01\xc6\x33\x64\x01\xdc\x04\0\x8frest"].concat(),
             [V2, b"\x21\x21\0\x24", &[7; 36], b"rest"].concat(),
             [V2, b"\x20\0\0\0rest"].concat(),
             [V2, b"\x21\x31\0\xd8", &[1; 216]].concat(),
@@ -70,11 +66,7 @@ pub fn proxy_header(input: &[u8]) {
     assert_eq!(whole, cut);
     let (proxied, taken) = whole;
     assert!(taken <= HEADER_LEN_MAX);
-    if let Ok(ProxyHeader::Client {
-        source,
-        destination,
-    }) = proxied
-    {
+    if let Ok(ProxyHeader::Client { source, destination }) = proxied {
         let family = if source.is_ipv4() { "TCP4" } else { "TCP6" };
         assert_eq!(source.is_ipv4(), destination.is_ipv4());
         let (from, to) = (source.ip(), destination.ip());
@@ -89,10 +81,7 @@ fn read(pieces: Vec<&[u8]>) -> (Result<ProxyHeader, bool>, usize) {
     let mut stream = Pieces { pieces, taken: 0 };
     let proxied = {
         let mut reading = Box::pin(proxy_protocol::read_header(&mut stream));
-        match reading
-            .as_mut()
-            .poll(&mut Context::from_waker(Waker::noop()))
-        {
+        match reading.as_mut().poll(&mut Context::from_waker(Waker::noop())) {
             Poll::Ready(proxied) => proxied,
             Poll::Pending => panic!("there is nothing to wait for"),
         }

@@ -54,11 +54,7 @@ pub fn stored_records(input: &[u8]) {
     check(input, MetaReply::decode, MetaReply::encode);
     check(input, MetaQuery::decode, MetaQuery::encode);
     check(input, MetaAnswer::decode, MetaAnswer::encode);
-    check(
-        input,
-        ParsedMessageDetail::decode,
-        ParsedMessageDetail::encode,
-    );
+    check(input, ParsedMessageDetail::decode, ParsedMessageDetail::encode);
 }
 
 fn check<T: Debug + PartialEq>(
@@ -74,12 +70,7 @@ fn check<T: Debug + PartialEq>(
 }
 
 pub(crate) fn op(n: u64) -> OperationId {
-    OperationId {
-        client: StoreClientId(1),
-        sequence: 1,
-        number: n,
-        lowest_unanswered: n,
-    }
+    OperationId { client: StoreClientId(1), sequence: 1, number: n, lowest_unanswered: n }
 }
 
 /// A record of every format.
@@ -95,17 +86,9 @@ pub(crate) fn seeds() -> Vec<Vec<u8>> {
     };
     let account = |n, change| {
         let account = AccountId(1);
-        ShardCommand::Account(AccountCommand {
-            account,
-            op: op(n),
-            operation: change,
-        })
-        .encode()
+        ShardCommand::Account(AccountCommand { account, op: op(n), operation: change }).encode()
     };
-    let holder = MaildropLockHolder {
-        client: StoreClientId(1),
-        session: 1,
-    };
+    let holder = MaildropLockHolder { client: StoreClientId(1), session: 1 };
     let inbox = || MailboxRef::Name(MailboxName::inbox());
     let uids = UidSet::from_range(Uid::MIN..=Uid::MIN);
     let domain = Domain::parse("example.test").expect("a domain");
@@ -124,10 +107,7 @@ pub(crate) fn seeds() -> Vec<Vec<u8>> {
         ),
         account(
             2,
-            AccountOperation::Append(AppendBatch {
-                mailbox: inbox(),
-                messages: vec![new_message],
-            }),
+            AccountOperation::Append(AppendBatch { mailbox: inbox(), messages: vec![new_message] }),
         ),
         account(
             3,
@@ -138,13 +118,7 @@ pub(crate) fn seeds() -> Vec<Vec<u8>> {
                 remove_originals: true,
             },
         ),
-        account(
-            4,
-            AccountOperation::Expunge {
-                mailbox: MailboxId(1),
-                uids: Some(uids.clone()),
-            },
-        ),
+        account(4, AccountOperation::Expunge { mailbox: MailboxId(1), uids: Some(uids.clone()) }),
         ShardCommand::MaildropLock(MaildropLockCommand {
             account: AccountId(1),
             holder,
@@ -153,11 +127,7 @@ pub(crate) fn seeds() -> Vec<Vec<u8>> {
         .encode(),
         account(
             5,
-            AccountOperation::CloseMaildrop {
-                holder,
-                mailbox: MailboxId(1),
-                uids: uids.clone(),
-            },
+            AccountOperation::CloseMaildrop { holder, mailbox: MailboxId(1), uids: uids.clone() },
         ),
         account(
             6,
@@ -172,36 +142,22 @@ pub(crate) fn seeds() -> Vec<Vec<u8>> {
         ShardCommand::Tick.encode(),
         ShardCommand::SkipNumbers.encode(),
         ShardCommand::FreeBodies(Some(Timestamp(5))).encode(),
-        ShardCommand::RenewUidValidity {
-            account: AccountId(1),
-            mailbox: MailboxId(1),
-        }
-        .encode(),
+        ShardCommand::RenewUidValidity { account: AccountId(1), mailbox: MailboxId(1) }.encode(),
         ShardCommand::Queue(QueueCommand::Edit {
             jobs: vec![JobSelection {
-                job: DeliveryJobId {
-                    message: QueuedMessageId(1),
-                    number: 0,
-                },
+                job: DeliveryJobId { message: QueuedMessageId(1), number: 0 },
                 recipients: Some(vec![address.clone()]),
             }],
             edit: Box::new(JobEdit::Release),
         })
         .encode(),
-        ShardQuery::BodyRange {
-            hash: message.hash(),
-            range: 1..9,
-        }
-        .encode(),
+        ShardQuery::BodyRange { hash: message.hash(), range: 1..9 }.encode(),
         ShardQuery::Changes {
             account: AccountId(1),
             mailbox: MailboxId(1),
             since: ModSeq(1),
             uids: Some(uids),
-            after: Some(MailboxChangeCursor {
-                modseq: ModSeq(2),
-                block: 0,
-            }),
+            after: Some(MailboxChangeCursor { modseq: ModSeq(2), block: 0 }),
             limit: 100,
         }
         .encode(),

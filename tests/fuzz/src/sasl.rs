@@ -83,10 +83,7 @@ fn cache() -> &'static Arc<PasswordCache> {
         match exchange.provide_credentials(Some(credentials())) {
             SaslStep::Check(check) => {
                 let verdict = check.check_hash(&cache);
-                assert!(matches!(
-                    exchange.provide_password_verdict(verdict),
-                    SaslStep::Done(_)
-                ));
+                assert!(matches!(exchange.provide_password_verdict(verdict), SaslStep::Done(_)));
             }
             other => panic!("{other:?}"),
         }
@@ -95,11 +92,7 @@ fn cache() -> &'static Arc<PasswordCache> {
 }
 
 fn credentials() -> AccountPasswords {
-    AccountPasswords {
-        account: AccountId(1),
-        version: 1,
-        verifiers: vec![verifier().clone()],
-    }
+    AccountPasswords { account: AccountId(1), version: 1, verifiers: vec![verifier().clone()] }
 }
 
 fn context(switches: u8) -> SaslContext {
@@ -160,11 +153,7 @@ fn wire(bytes: &[u8]) {
 fn exchange(switches: u8, lines: &[&[u8]], user_exists: bool) -> Vec<String> {
     let mechanism = Mechanism::PASSWORD[usize::from(switches & 3)];
     let mut lines = lines.iter();
-    let initial = if switches & 16 == 0 {
-        lines.next()
-    } else {
-        None
-    };
+    let initial = if switches & 16 == 0 { lines.next() } else { None };
     let (mut exchange, mut step) =
         SaslExchange::start(mechanism, initial.copied(), context(switches));
     let mut steps = Vec::new();
@@ -175,11 +164,7 @@ fn exchange(switches: u8, lines: &[&[u8]], user_exists: bool) -> Vec<String> {
             SaslStep::Challenge(challenge) => {
                 steps.push(format!("challenge of {}", challenge.len()));
                 if let Some(sent) = challenge.strip_prefix(b"r=") {
-                    nonce = sent
-                        .split(|byte| *byte == b',')
-                        .next()
-                        .unwrap_or_default()
-                        .to_vec();
+                    nonce = sent.split(|byte| *byte == b',').next().unwrap_or_default().to_vec();
                 }
                 let Some(line) = lines.next() else {
                     return steps;
@@ -278,11 +263,7 @@ pub fn sasl_token(input: &[u8]) {
         ..context(0)
     };
     let mut lines = bytes.split(|byte| *byte == b'\n');
-    let initial = if switches & 2 == 0 {
-        lines.next()
-    } else {
-        None
-    };
+    let initial = if switches & 2 == 0 { lines.next() } else { None };
     let (mut exchange, mut step) = SaslExchange::start(mechanism, initial, context);
     // The longest exchange has an empty challenge, a token, a user and an error.
     for _ in 0..6 {

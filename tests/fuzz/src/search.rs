@@ -61,20 +61,14 @@ fn searched_text(input: &[u8]) {
     let has_all = |patterns: &[TermPattern]| {
         !patterns.is_empty() && patterns.iter().all(|pattern| has_term(&terms, pattern))
     };
-    for keyword in Keyword::parse_all(&search, fields)
-        .iter()
-        .take(KEYWORDS_MAX)
-    {
+    for keyword in Keyword::parse_all(&search, fields).iter().take(KEYWORDS_MAX) {
         assert!(!keyword.text.is_empty() && search.contains(keyword.text.as_str()));
         let matcher = KeywordMatcher::new(keyword);
         let is_match = matcher.matches(&text);
         if has_all(matcher.sufficient()) {
             assert!(is_match, "only an index finds {keyword:?}");
         } else if is_match {
-            assert!(
-                has_all(matcher.necessary()),
-                "only a scan finds {keyword:?}"
-            );
+            assert!(has_all(matcher.necessary()), "only a scan finds {keyword:?}");
         }
         for passage in &text.passages {
             for range in matcher.find(passage, usize::MAX) {
@@ -89,9 +83,7 @@ fn has_term(terms: &BTreeSet<Vec<u8>>, pattern: &TermPattern) -> bool {
     let (prefixes, infixes) = (pattern.prefixes(), pattern.infixes());
     terms.iter().any(|term| {
         prefixes.iter().any(|prefix| term.starts_with(prefix))
-            && infixes
-                .iter()
-                .any(|infix| (0..term.len()).any(|at| term[at..].starts_with(infix)))
+            && infixes.iter().any(|infix| (0..term.len()).any(|at| term[at..].starts_with(infix)))
             && pattern.matches(term)
     })
 }

@@ -18,9 +18,7 @@ pub(crate) const INDEX_SEGMENT: Target = Target {
             b"\0\x14\x01\0\x04mail\x01\x04mail\xf0\x07mailbox\xfd\0\xff".to_vec(),
             b"\0\x30\0\x01\x01a\x01".to_vec(),
             // Fills more than one block.
-            (150..250_u8)
-                .flat_map(|len| vec![len; usize::from(len) + 2])
-                .collect(),
+            (150..250_u8).flat_map(|len| vec![len; usize::from(len) + 2]).collect(),
         ]
     },
     dictionary: &[b"\x04mail\x81", b"\x05mails\xfe"],
@@ -38,10 +36,8 @@ fn index_segment(input: &[u8]) {
         let ids = terms.entry(choices.bytes(255).to_vec()).or_default();
         ids.insert(choices.size().max(1));
     }
-    let terms: Vec<(Vec<u8>, Vec<u64>)> = terms
-        .into_iter()
-        .map(|(term, ids)| (term, Vec::from_iter(ids)))
-        .collect();
+    let terms: Vec<(Vec<u8>, Vec<u64>)> =
+        terms.into_iter().map(|(term, ids)| (term, Vec::from_iter(ids))).collect();
     let directory = tempfile::tempdir().expect("a temporary directory");
     let path = directory.path().join("1.words");
     write_segment(&path, &terms).expect("the terms are sorted");

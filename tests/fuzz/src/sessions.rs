@@ -157,18 +157,10 @@ pub fn imap_session(input: &[u8]) {
     cut.extend(pieces(bytes, seed));
     let in_pieces = converse(Protocol::Imap, &cut);
     // With DEFLATE the output is compressed.
-    if bytes
-        .to_ascii_uppercase()
-        .windows(8)
-        .any(|window| window == b"COMPRESS")
-    {
+    if bytes.to_ascii_uppercase().windows(8).any(|window| window == b"COMPRESS") {
         return;
     }
-    assert_eq!(
-        imap_answers(&whole),
-        imap_answers(&in_pieces),
-        "the cuts matter"
-    );
+    assert_eq!(imap_answers(&whole), imap_answers(&in_pieces), "the cuts matter");
 }
 
 /// Tagged answers with their status; the form of all other output is checked.
@@ -186,11 +178,7 @@ fn imap_answers(mut output: &[u8]) -> Vec<String> {
             continue;
         }
         let status = words.next().unwrap_or_default();
-        assert!(
-            matches!(status, b"OK" | b"NO" | b"BAD"),
-            "{}",
-            response.escape_ascii()
-        );
+        assert!(matches!(status, b"OK" | b"NO" | b"BAD"), "{}", response.escape_ascii());
         answers.push(format!("{} {}", tag.escape_ascii(), status.escape_ascii()));
     }
     answers
@@ -212,10 +200,7 @@ pub fn pop3_session(input: &[u8]) {
     let mut cut = vec![prelude.as_bytes()];
     cut.extend(pieces(bytes, seed));
     let in_pieces = converse(Protocol::Pop3, &cut);
-    let scram = bytes
-        .to_ascii_uppercase()
-        .windows(5)
-        .any(|window| window == b"SCRAM");
+    let scram = bytes.to_ascii_uppercase().windows(5).any(|window| window == b"SCRAM");
     if !scram {
         let (whole, in_pieces) = (without_uids(&whole), without_uids(&in_pieces));
         assert_eq!(whole, in_pieces, "the cuts matter");
@@ -232,10 +217,7 @@ fn without_uids(output: &[u8]) -> String {
     let text = output.escape_ascii().to_string();
     let lines = text.replace("\\r\\n", " \n ");
     let words = lines.split(' ');
-    words
-        .map(|word| if is_uid(&word) { "uid" } else { word })
-        .collect::<Vec<_>>()
-        .join(" ")
+    words.map(|word| if is_uid(&word) { "uid" } else { word }).collect::<Vec<_>>().join(" ")
 }
 
 /// Runs a ManageSieve session, before login or after it.
@@ -303,15 +285,9 @@ fn converse(protocol: Protocol, pieces: &[&[u8]]) -> Vec<u8> {
     RUNTIME.with(|runtime| {
         let output = runtime.block_on(async {
             let conversation = hold(protocol, pieces);
-            tokio::time::timeout(PATIENCE, conversation)
-                .await
-                .expect("the session hangs")
+            tokio::time::timeout(PATIENCE, conversation).await.expect("the session hangs")
         });
-        assert!(
-            output.len() <= OUTPUT_PER_BYTE_MAX * (length + 1),
-            "{} bytes",
-            output.len()
-        );
+        assert!(output.len() <= OUTPUT_PER_BYTE_MAX * (length + 1), "{} bytes", output.len());
         output
     })
 }
@@ -323,23 +299,14 @@ async fn hold(protocol: Protocol, pieces: &[&[u8]]) -> Vec<u8> {
     let limiter = ConnectionLimiter::new(ConnectionLimits::default());
     let connection = ClientConnection {
         stream: Stream::from(theirs),
-        peer: PeerAddress::Tcp {
-            address,
-            local: address,
-        },
+        peer: PeerAddress::Tcp { address, local: address },
         id: SessionId::next(),
-        permit: limiter
-            .admit(Some(address.ip()))
-            .expect("it is the only one"),
+        permit: limiter.admit(Some(address.ip())).expect("it is the only one"),
         shutdown: ShutdownSignal::never(),
     };
     let registration = SessionRegistry::new().register("fuzz", &connection);
-    let client = MailClientConnection {
-        connection,
-        starttls: None,
-        plaintext_login: true,
-        registration,
-    };
+    let client =
+        MailClientConnection { connection, starttls: None, plaintext_login: true, registration };
     let session = match protocol {
         Protocol::Imap => tokio::spawn(serve_imap(client, context)),
         Protocol::Pop3 => tokio::spawn(serve_pop3(client, context)),
@@ -395,24 +362,15 @@ async fn cluster() -> MemoryCluster {
         MESSAGES.iter().map(prepare).map(Arc::new).collect()
     });
     let stored = |message: &Arc<PreparedMessage>| {
-        (
-            Arc::clone(message),
-            Flags::default(),
-            Timestamp(1_000_000_000_000),
-        )
+        (Arc::clone(message), Flags::default(), Timestamp(1_000_000_000_000))
     };
     let append = AppendRequest {
         mailbox: MailboxRef::Name(MailboxName::inbox()),
         messages: prepared.iter().map(stored).collect(),
     };
-    let mut lane = cluster
-        .open_operation_sequence()
-        .await
-        .expect("the twin is in reach");
+    let mut lane = cluster.open_operation_sequence().await.expect("the twin is in reach");
     let appended = cluster.append(&mut lane, record.id, append).await;
-    appended
-        .expect("the twin is in reach")
-        .expect("there is room");
+    appended.expect("the twin is in reach").expect("there is room");
     cluster
 }
 
@@ -423,10 +381,8 @@ fn contexts(cluster: MemoryCluster) -> (Arc<MailAccessContext>, Arc<ManageSieveC
         let cache = PasswordCache::new(100, Duration::from_secs(86_400));
         Arc::new(cache.expect("there are random bytes"))
     });
-    let throttle = LoginThrottleSettings {
-        delay_max: Duration::ZERO,
-        ..LoginThrottleSettings::default()
-    };
+    let throttle =
+        LoginThrottleSettings { delay_max: Duration::ZERO, ..LoginThrottleSettings::default() };
     let logins = LoginServices {
         cache: Arc::clone(cache),
         fake_salts: FakeSaltKey::new([7; 32]),

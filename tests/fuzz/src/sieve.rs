@@ -109,12 +109,8 @@ pub fn sieve_script(input: &[u8]) {
 
 fn evaluate(script: &Arc<Script>, raw: &[u8]) -> Outcome {
     let message = Message::parse(raw);
-    let envelope = Envelope {
-        from: "bob@example.net",
-        to: "alice+x@example.org",
-        other_to: &[],
-        auth: None,
-    };
+    let envelope =
+        Envelope { from: "bob@example.net", to: "alice+x@example.org", other_to: &[], auth: None };
     let mut input = Input::new(&message, envelope, 1_798_070_400);
     input.trace = true;
     input.limits.steps_max = 1_000_000;
@@ -162,9 +158,6 @@ fn check_mail(kind: &ActionKind, raw: &[u8]) {
     assert!(fields().all(|field| !field.name.is_empty() && !field.has_name("Bcc")));
     for name in ["From", "Subject", "Auto-Submitted", "Content-Type"] {
         let count = fields().filter(|field| field.has_name(name)).count();
-        assert!(
-            count == 1 || (count > 1 && name == "Content-Type"),
-            "{name}"
-        );
+        assert!(count == 1 || (count > 1 && name == "Content-Type"), "{name}");
     }
 }

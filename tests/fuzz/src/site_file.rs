@@ -50,9 +50,7 @@ fn site_file(input: &[u8]) {
         && let Ok(mut document) = text.parse::<toml::Table>()
     {
         document.remove("site");
-        let tables = document
-            .values()
-            .map(|value| value.as_array().map_or(1, Vec::len));
+        let tables = document.values().map(|value| value.as_array().map_or(1, Vec::len));
         assert_eq!(declared, tables.sum::<usize>(), "a table was left out");
     }
 }

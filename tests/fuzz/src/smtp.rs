@@ -160,12 +160,7 @@ struct Driver {
 fn hold(switches: u8, decisions: u8, pieces: &[&[u8]]) -> Held {
     let mut driver = Driver {
         session: SmtpSession::new(Arc::new(config(switches)), switches & 32 != 0),
-        held: Held {
-            events: Vec::new(),
-            mails: Vec::new(),
-            output: Vec::new(),
-            closed: false,
-        },
+        held: Held { events: Vec::new(), mails: Vec::new(), output: Vec::new(), closed: false },
         body: Vec::new(),
         decisions: u32::from(decisions),
     };
@@ -194,11 +189,7 @@ impl Driver {
                 SmtpSessionStep::Closed => break,
             }
             let out = self.session.output();
-            assert!(
-                out.len() <= 2 * limits::OUTPUT_MAX,
-                "{} bytes wait",
-                out.len()
-            );
+            assert!(out.len() <= 2 * limits::OUTPUT_MAX, "{} bytes wait", out.len());
             self.held.output.extend_from_slice(out);
             self.session.output_sent(self.session.output().len());
         }
@@ -207,20 +198,13 @@ impl Driver {
     /// Decides on a refusal: rarely, depending on the input's first byte.
     fn refuses(&mut self) -> bool {
         let state = self.decisions.wrapping_mul(1_664_525);
-        self.decisions = if self.decisions == 0 {
-            0
-        } else {
-            state.wrapping_add(1_013_904_223)
-        };
+        self.decisions = if self.decisions == 0 { 0 } else { state.wrapping_add(1_013_904_223) };
         self.decisions >> 29 == 1
     }
 
     fn decide(&mut self, event: SmtpSessionEvent) {
-        let refused = SmtpReply::new(
-            ReplyCode::MailboxUnavailable550,
-            EnhancedCode::NO_SUCH_MAILBOX,
-            "no",
-        );
+        let refused =
+            SmtpReply::new(ReplyCode::MailboxUnavailable550, EnhancedCode::NO_SUCH_MAILBOX, "no");
         let refuses = self.refuses();
         match event {
             SmtpSessionEvent::MessageEnd { octets } => {
@@ -230,8 +214,7 @@ impl Driver {
                 } else {
                     SmtpReply::new(ReplyCode::Ok250, EnhancedCode::OTHER, "stored")
                 };
-                self.session
-                    .finish_message(&vec![reply; self.session.replies_due()]);
+                self.session.finish_message(&vec![reply; self.session.replies_due()]);
                 self.held.mails.push(std::mem::take(&mut self.body));
             }
             SmtpSessionEvent::MessageRefused(_) | SmtpSessionEvent::Reset => self.body.clear(),
@@ -241,10 +224,7 @@ impl Driver {
             SmtpSessionEvent::Auth { initial: None, .. } => self.session.challenge(b"Username:"),
             question => {
                 check_paths(&question);
-                if matches!(
-                    question,
-                    SmtpSessionEvent::MessageStart | SmtpSessionEvent::Mail(_)
-                ) {
+                if matches!(question, SmtpSessionEvent::MessageStart | SmtpSessionEvent::Mail(_)) {
                     self.body.clear();
                 }
                 if refuses {
@@ -270,10 +250,7 @@ fn check_paths(event: &SmtpSessionEvent) {
         },
         _ => return,
     };
-    assert_eq!(
-        Address::parse_lenient(&address.to_string()).as_ref(),
-        Ok(address)
-    );
+    assert_eq!(Address::parse_lenient(&address.to_string()).as_ref(), Ok(address));
 }
 
 /// Checks replies as in RFC 5321 §4.2: lines of at most 512 octets that begin with a code, in
@@ -286,11 +263,7 @@ fn check_replies(output: &[u8]) {
         let text = &line[..line.len() - 2];
         assert!(text.len() >= 3 && text[..3].iter().all(u8::is_ascii_digit));
         assert!(matches!(text.get(3), None | Some(b' ' | b'-')));
-        assert!(
-            text.iter().all(|byte| matches!(byte, b' '..=b'~')),
-            "{}",
-            line.escape_ascii()
-        );
+        assert!(text.iter().all(|byte| matches!(byte, b' '..=b'~')), "{}", line.escape_ascii());
     }
 }
 
@@ -302,26 +275,18 @@ fn check_mails(held: &Held, switches: u8, bytes: &[u8]) {
     if !has(b"BINARYMIME") {
         for mail in &held.mails {
             let without = |text: &[u8]| {
-                text.split(|byte| *byte == b'\n')
-                    .map(<[u8]>::to_vec)
-                    .collect::<Vec<_>>()
+                text.split(|byte| *byte == b'\n').map(<[u8]>::to_vec).collect::<Vec<_>>()
             };
             let lines = without(mail);
             let (last, ended) = lines.split_last().expect("split gives one at least");
             assert!(!last.contains(&b'\r'), "{}", mail.escape_ascii());
             for line in ended {
-                assert_eq!(
-                    line.iter().position(|byte| *byte == b'\r'),
-                    Some(line.len() - 1)
-                );
+                assert_eq!(line.iter().position(|byte| *byte == b'\r'), Some(line.len() - 1));
             }
         }
     }
     if !has(b"BDAT") {
-        let ends = bytes
-            .windows(5)
-            .filter(|window| window == b"\r\n.\r\n")
-            .count();
+        let ends = bytes.windows(5).filter(|window| window == b"\r\n.\r\n").count();
         assert!(held.mails.len() <= ends, "a message ended elsewhere");
     }
     let size_max = config(switches).size_max;

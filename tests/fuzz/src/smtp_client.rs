@@ -29,11 +29,7 @@ pub(crate) const SMTP_CLIENT: Target = Target {
         let tls = "220 x\r\n250-x\r\n250 STARTTLS\r\n220 go\r\n250-x\r\n250 AUTH LOGIN SCRAM-SHA-256\r\n334 QQ==\r\n334 QQ==\r\n235 ok\r\n";
         let old = "220 x\r\n500 what\r\n250 x\r\n250 ok\r\n250 ok\r\n354 go\r\n421 4.3.2 bye\r\n";
         vec![
-            [
-                &[0, 5, 3],
-                format!("{hello}{mail}{text}{mail}554 no\r\n").as_bytes(),
-            ]
-            .concat(),
+            [&[0, 5, 3], format!("{hello}{mail}{text}{mail}554 no\r\n").as_bytes()].concat(),
             [
                 &[1, 5, 2],
                 format!("{hello}250 a\r\n250 b\r\n250 c\r\n354 go\r\n250 x\r\n450 y\r\n")
@@ -113,10 +109,8 @@ fn config(switches: u8) -> SmtpClientConfig {
     SmtpClientConfig {
         starttls: [StartTlsPolicy::Opportunistic, StartTlsPolicy::Required]
             [usize::from(switches >> 1 & 1)],
-        credentials: (switches & 8 != 0).then(|| SmtpCredentials {
-            user: "ann".into(),
-            password: PASSWORD.to_owned().into(),
-        }),
+        credentials: (switches & 8 != 0)
+            .then(|| SmtpCredentials { user: "ann".into(), password: PASSWORD.to_owned().into() }),
         tls: [ConnectionSecurity::Off, ConnectionSecurity::Verified]
             [usize::from(switches >> 4 & 1)],
         ..SmtpClientConfig::new(protocol, hostname)
@@ -125,13 +119,7 @@ fn config(switches: u8) -> SmtpClientConfig {
 
 fn envelope(switches: u8, recipients: usize) -> SmtpEnvelope {
     let address = |text: &str| Address::parse(text).expect("an address");
-    let to = [
-        "c@d.test",
-        "e@d.test",
-        "j\u{fc}@f.test",
-        "\"a>b\"@g.test",
-        "h@i.test",
-    ];
+    let to = ["c@d.test", "e@d.test", "j\u{fc}@f.test", "\"a>b\"@g.test", "h@i.test"];
     let to = to[..=recipients]
         .iter()
         .map(|to| EnvelopeRecipient::new(ForwardPath::Address(address(to))));
@@ -172,12 +160,7 @@ fn hold(switches: u8, recipients: usize, bytes: &[u8], cut: Option<u8>) -> Held 
         let parts = cut.map_or_else(|| vec![line], |seed| pieces(line, seed));
         for part in parts {
             caller.client.receive(part, now);
-            assert!(
-                caller
-                    .client
-                    .deadline()
-                    .is_none_or(|deadline| deadline > now)
-            );
+            assert!(caller.client.deadline().is_none_or(|deadline| deadline > now));
         }
     }
     caller.pump();
@@ -246,10 +229,7 @@ impl Caller {
                 | RecipientOutcome::Unsupported(_)
                 | RecipientOutcome::NextTransaction => (None, None),
             };
-            assert!(
-                committed.is_none_or(|committed| committed == self.committed),
-                "{outcome:?}"
-            );
+            assert!(committed.is_none_or(|committed| committed == self.committed), "{outcome:?}");
             if let Some((reply, class)) = reply {
                 assert_eq!(reply.code / 100, class);
                 assert!(reply.text.len() <= limits::REMOTE_TEXT_LEN_MAX);
@@ -257,16 +237,10 @@ impl Caller {
             }
         }
         let not_sent = |outcome: &RecipientOutcome| matches!(outcome, RecipientOutcome::NotSent(_));
-        assert!(
-            !outcomes.iter().all(not_sent) || !self.committed,
-            "it may have been"
-        );
+        assert!(!outcomes.iter().all(not_sent) || !self.committed, "it may have been");
         let next =
             |outcome: &&RecipientOutcome| matches!(outcome, RecipientOutcome::NextTransaction);
-        assert!(
-            outcomes.iter().filter(next).count() < outcomes.len(),
-            "no progress"
-        );
+        assert!(outcomes.iter().filter(next).count() < outcomes.len(), "no progress");
         self.held.outcomes.push(outcomes);
     }
 
@@ -274,10 +248,7 @@ impl Caller {
     fn check(&mut self, heard: &[u8]) {
         self.held.written = self.written.len();
         let count = |bytes: &[u8], word: &[u8]| {
-            bytes
-                .windows(word.len())
-                .filter(|window| *window == word)
-                .count()
+            bytes.windows(word.len()).filter(|window| *window == word).count()
         };
         if self.client.tls() == ConnectionSecurity::Off {
             assert_eq!(count(&self.written, b"AUTH"), 0, "credentials in the clear");

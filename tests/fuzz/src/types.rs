@@ -194,11 +194,7 @@ pub fn uid_set(input: &[u8]) {
 /// Chooses a UID near the smallest or the largest one.
 fn uid(choices: &mut Choices<'_>) -> Uid {
     let near = u32::from(choices.byte());
-    let number = if near >= 200 {
-        u32::MAX - (near - 200)
-    } else {
-        near + 1
-    };
+    let number = if near >= 200 { u32::MAX - (near - 200) } else { near + 1 };
     Uid::new(number).expect("both ends are above zero")
 }
 

@@ -69,12 +69,7 @@ mod tests {
         ] {
             assert_eq!(response_len(whole.as_bytes()), Some(whole.len()), "{whole}");
         }
-        for broken in [
-            "* 1 FETCH (\r\n",
-            "* LIST () \"a\r\n",
-            "* X {9}\r\nabc\r\n",
-            "* X",
-        ] {
+        for broken in ["* 1 FETCH (\r\n", "* LIST () \"a\r\n", "* X {9}\r\nabc\r\n", "* X"] {
             assert_eq!(response_len(broken.as_bytes()), None, "{broken}");
         }
     }

@@ -77,11 +77,7 @@ pub fn tls_config(ca_pem_file: &Path) -> io::Result<Arc<ClientConfig>> {
             certificate.map_err(|e| wire_error(format!("{}: {e:?}", ca_pem_file.display())))?;
         roots.add(certificate).map_err(io::Error::other)?;
     }
-    Ok(Arc::new(
-        ClientConfig::builder()
-            .with_root_certificates(roots)
-            .with_no_client_auth(),
-    ))
+    Ok(Arc::new(ClientConfig::builder().with_root_certificates(roots).with_no_client_auth()))
 }
 
 impl Conn {
@@ -102,11 +98,7 @@ impl Conn {
 
     /// Connects to another host of the network.
     pub fn connect_to(target: SocketAddr) -> io::Result<Self> {
-        let socket = Socket::new(
-            Domain::for_address(target),
-            Type::STREAM,
-            Some(Protocol::TCP),
-        )?;
+        let socket = Socket::new(Domain::for_address(target), Type::STREAM, Some(Protocol::TCP))?;
         Self::over(socket, target)
     }
 
@@ -154,11 +146,9 @@ impl Conn {
     /// Certificate of the server, which `tls-server-end-point` (RFC 5929) needs.
     pub fn server_certificate(&self) -> Option<Vec<u8>> {
         match &self.stream {
-            Stream::Tls(tls) => tls
-                .conn
-                .peer_certificates()
-                .and_then(|c| c.first())
-                .map(|c| c.to_vec()),
+            Stream::Tls(tls) => {
+                tls.conn.peer_certificates().and_then(|c| c.first()).map(|c| c.to_vec())
+            }
             _ => None,
         }
     }
@@ -236,9 +226,7 @@ impl Conn {
         };
         // More than DEFLATE can expand its input, so that one call completes the flush.
         let mut out = Vec::with_capacity(2 * bytes.len() + 1024);
-        zip.deflate
-            .compress_vec(bytes, &mut out, FlushCompress::Sync)
-            .map_err(io::Error::other)?;
+        zip.deflate.compress_vec(bytes, &mut out, FlushCompress::Sync).map_err(io::Error::other)?;
         assert!(out.len() < out.capacity(), "the flush is incomplete");
         self.stream_write(&out)
     }

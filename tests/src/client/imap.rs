@@ -30,11 +30,7 @@ impl Reply {
 
     /// Status of the tagged line: OK, NO or BAD.
     pub fn status(&self) -> String {
-        self.text()
-            .split(' ')
-            .nth(1)
-            .unwrap_or("")
-            .to_ascii_uppercase()
+        self.text().split(' ').nth(1).unwrap_or("").to_ascii_uppercase()
     }
 
     /// Tagged line as text.
@@ -44,25 +40,19 @@ impl Reply {
 
     /// Untagged lines as text.
     pub fn lines(&self) -> Vec<String> {
-        self.untagged
-            .iter()
-            .map(|l| String::from_utf8_lossy(l).into_owned())
-            .collect()
+        self.untagged.iter().map(|l| String::from_utf8_lossy(l).into_owned()).collect()
     }
 
     /// Arguments of a response code, tagged or untagged: `code("APPENDUID")` returns `["38505",
     /// "3955"]`.
     pub fn code(&self, name: &str) -> Option<Vec<String>> {
         let begin = format!("[{name}");
-        self.lines()
-            .into_iter()
-            .chain([self.text()])
-            .find_map(|line| {
-                let (_, rest) = line.split_once(&begin)?;
-                let inside = rest.split_once(']')?.0;
-                (inside.is_empty() || inside.starts_with(' '))
-                    .then(|| inside.split_whitespace().map(str::to_owned).collect())
-            })
+        self.lines().into_iter().chain([self.text()]).find_map(|line| {
+            let (_, rest) = line.split_once(&begin)?;
+            let inside = rest.split_once(']')?.0;
+            (inside.is_empty() || inside.starts_with(' '))
+                .then(|| inside.split_whitespace().map(str::to_owned).collect())
+        })
     }
 
     /// Number of the last `* n EXISTS`.
@@ -75,29 +65,19 @@ impl Reply {
 
     /// Attribute of `* STATUS mailbox (…)`.
     pub fn status_item(&self, name: &str) -> Option<u64> {
-        self.untagged
-            .iter()
-            .filter(|l| l.starts_with(b"* STATUS"))
-            .find_map(|line| {
-                let values = parse_values(&line[2..]).ok()?;
-                let list = values.last()?.list();
-                list.chunks(2)
-                    .find(|p| p[0].text().eq_ignore_ascii_case(name))
-                    .and_then(|p| p.get(1)?.number())
-            })
+        self.untagged.iter().filter(|l| l.starts_with(b"* STATUS")).find_map(|line| {
+            let values = parse_values(&line[2..]).ok()?;
+            let list = values.last()?.list();
+            list.chunks(2)
+                .find(|p| p[0].text().eq_ignore_ascii_case(name))
+                .and_then(|p| p.get(1)?.number())
+        })
     }
 
     /// Numbers of `* SEARCH …`.
     pub fn search(&self) -> Vec<u32> {
-        let line = self
-            .lines()
-            .into_iter()
-            .find(|l| l.starts_with("* SEARCH"))
-            .unwrap_or_default();
-        line.split(' ')
-            .skip(2)
-            .filter_map(|w| w.parse().ok())
-            .collect()
+        let line = self.lines().into_iter().find(|l| l.starts_with("* SEARCH")).unwrap_or_default();
+        line.split(' ').skip(2).filter_map(|w| w.parse().ok()).collect()
     }
 }
 
@@ -118,11 +98,7 @@ impl Imap {
         if !greeting.starts_with(b"* OK") && !greeting.starts_with(b"* PREAUTH") {
             return Err(wire_error(String::from_utf8_lossy(&greeting)));
         }
-        Ok(Self {
-            conn,
-            plain_appends: false,
-            last_tag: 0,
-        })
+        Ok(Self { conn, plain_appends: false, last_tag: 0 })
     }
 
     /// Connects and reads the greeting.
@@ -188,10 +164,7 @@ impl Imap {
                 None => e,
             })?;
             if line.starts_with(tag.as_bytes()) && line.get(tag.len()) == Some(&b' ') {
-                return Ok(Reply {
-                    untagged,
-                    tagged: line,
-                });
+                return Ok(Reply { untagged, tagged: line });
             }
             untagged.push(line);
         }
@@ -237,11 +210,7 @@ impl Imap {
         let tag = self.tag();
         let mut bytes = format!("{tag} APPEND {mailbox}").into_bytes();
         for (flags, message) in messages {
-            let flags = if flags.is_empty() {
-                String::new()
-            } else {
-                format!(" ({flags})")
-            };
+            let flags = if flags.is_empty() { String::new() } else { format!(" ({flags})") };
             let plus = if self.plain_appends { "" } else { "+" };
             bytes.extend_from_slice(format!("{flags} {{{}{plus}}}\r\n", message.len()).as_bytes());
             if self.plain_appends {
@@ -256,11 +225,7 @@ impl Imap {
         bytes.extend_from_slice(b"\r\n");
         self.conn.send(&bytes)?;
         let reply = self.finish(&tag)?;
-        if reply.is_ok() {
-            Ok(reply)
-        } else {
-            Err(wire_error(format!("APPEND: {}", reply.text())))
-        }
+        if reply.is_ok() { Ok(reply) } else { Err(wire_error(format!("APPEND: {}", reply.text()))) }
     }
 
     /// Begins IDLE and waits for the continuation (RFC 2177); returns the tag for
@@ -303,15 +268,8 @@ impl Imap {
         loop {
             let line = self.conn.borrowed_line()?;
             if line.starts_with(tag.as_bytes()) {
-                let reply = Reply {
-                    untagged: Vec::new(),
-                    tagged: line.to_vec(),
-                };
-                return if reply.is_ok() {
-                    Ok(())
-                } else {
-                    Err(wire_error(reply.text()))
-                };
+                let reply = Reply { untagged: Vec::new(), tagged: line.to_vec() };
+                return if reply.is_ok() { Ok(()) } else { Err(wire_error(reply.text())) };
             }
             visit(line);
             if let Some(count) = literal_at_end(line) {
@@ -331,10 +289,7 @@ impl Imap {
 pub fn literal_at_end(line: &[u8]) -> Option<usize> {
     let inside = line.strip_suffix(b"}")?;
     let open = inside.iter().rposition(|&b| b == b'{')?;
-    String::from_utf8_lossy(&inside[open + 1..])
-        .trim_end_matches('+')
-        .parse()
-        .ok()
+    String::from_utf8_lossy(&inside[open + 1..]).trim_end_matches('+').parse().ok()
 }
 
 /// Client side of SCRAM-SHA-256 (RFC 5802, RFC 7677): `exchange` sends a message and returns the
@@ -348,41 +303,27 @@ pub fn scram_sha_256(
     mut exchange: impl FnMut(&str) -> io::Result<String>,
 ) -> io::Result<()> {
     let nonce: String = format!("{:032x}", rand::random::<u128>());
-    let first_bare = format!(
-        "n={},r={nonce}",
-        user.replace('=', "=3D").replace(',', "=2C")
-    );
+    let first_bare = format!("n={},r={nonce}", user.replace('=', "=3D").replace(',', "=2C"));
     let server_first = exchange(&format!("{gs2}{first_bare}"))?;
     let field = |from: &str, key: &str| {
         from.split(',')
             .find_map(|f| f.strip_prefix(key).map(str::to_owned))
             .ok_or_else(|| wire_error(format!("SCRAM: no {key} in {from}")))
     };
-    let (full_nonce, salt, rounds) = (
-        field(&server_first, "r=")?,
-        field(&server_first, "s=")?,
-        field(&server_first, "i=")?,
-    );
+    let (full_nonce, salt, rounds) =
+        (field(&server_first, "r=")?, field(&server_first, "s=")?, field(&server_first, "i=")?);
     if !full_nonce.starts_with(&nonce) {
         return Err(wire_error("SCRAM: the server changed our nonce"));
     }
     let salt = BASE64.decode(salt).map_err(io::Error::other)?;
-    let salted = pbkdf2(
-        password.as_bytes(),
-        &salt,
-        rounds.parse().map_err(io::Error::other)?,
-    )?;
+    let salted = pbkdf2(password.as_bytes(), &salt, rounds.parse().map_err(io::Error::other)?)?;
     let client_key = mac(&salted, b"Client Key")?;
     let mut channel = gs2.as_bytes().to_vec();
     channel.extend_from_slice(binding);
     let without_proof = format!("c={},r={full_nonce}", BASE64.encode(channel));
     let signed = format!("{first_bare},{server_first},{without_proof}");
     let signature = mac(&Sha256::digest(&client_key), signed.as_bytes())?;
-    let proof: Vec<u8> = client_key
-        .iter()
-        .zip(&signature)
-        .map(|(a, b)| a ^ b)
-        .collect();
+    let proof: Vec<u8> = client_key.iter().zip(&signature).map(|(a, b)| a ^ b).collect();
     let server_final = exchange(&format!("{without_proof},p={}", BASE64.encode(proof)))?;
     let expected = BASE64.encode(mac(&mac(&salted, b"Server Key")?, signed.as_bytes())?);
     if field(&server_final, "v=")? == expected {
@@ -434,12 +375,7 @@ impl Imap {
         let reply = self.ok("LIST \"\" *")?;
         let lines = reply.untagged.iter().filter(|l| l.starts_with(b"* LIST"));
         lines
-            .map(|l| {
-                Ok(parse_values(&l[6..])?
-                    .last()
-                    .map(Value::text)
-                    .unwrap_or_default())
-            })
+            .map(|l| Ok(parse_values(&l[6..])?.last().map(Value::text).unwrap_or_default()))
             .collect()
     }
 }

@@ -69,14 +69,11 @@ impl Jmap {
     /// Calls methods on the user's account; returns the arguments of each response. The same calls
     /// are the same bytes, whichever node they are sent to.
     pub fn call(&mut self, calls: &[(&str, Value)]) -> io::Result<Vec<Value>> {
-        let calls = calls
-            .iter()
-            .enumerate()
-            .map(|(number, (method, arguments))| {
-                let mut arguments = arguments.clone();
-                arguments["accountId"] = json!(self.account);
-                json!([method, arguments, number.to_string()])
-            });
+        let calls = calls.iter().enumerate().map(|(number, (method, arguments))| {
+            let mut arguments = arguments.clone();
+            arguments["accountId"] = json!(self.account);
+            json!([method, arguments, number.to_string()])
+        });
         let request = json!({"using": self.using, "methodCalls": calls.collect::<Vec<_>>()});
         let body = request.to_string();
         let mut answer = self.ask("POST /jmap/api", "application/json", body.as_bytes())?;
@@ -138,8 +135,7 @@ impl Jmap {
         if !media_type.is_empty() {
             request += &format!("Content-Type: {media_type}\r\n");
         }
-        self.conn
-            .send(&[request.as_bytes(), b"\r\n", body].concat())
+        self.conn.send(&[request.as_bytes(), b"\r\n", body].concat())
     }
 
     /// Status of an answer, and the length of its body if that is told.

@@ -13,9 +13,7 @@ pub struct Pop3 {
 impl Pop3 {
     /// Connects and reads the greeting.
     pub fn connect(port: u16) -> io::Result<Self> {
-        let mut pop3 = Self {
-            conn: Conn::connect(port)?,
-        };
+        let mut pop3 = Self { conn: Conn::connect(port)? };
         pop3.status()?;
         Ok(pop3)
     }
@@ -31,11 +29,7 @@ impl Pop3 {
     /// Reads a status line; `-ERR` is an error that quotes it.
     pub fn status(&mut self) -> io::Result<String> {
         let line = String::from_utf8_lossy(&self.conn.line()?).into_owned();
-        if line.starts_with("+OK") {
-            Ok(line)
-        } else {
-            Err(wire_error(line))
-        }
+        if line.starts_with("+OK") { Ok(line) } else { Err(wire_error(line)) }
     }
 
     /// Sends a command with a one-line answer.
@@ -53,11 +47,7 @@ impl Pop3 {
             if line == b"." {
                 return Ok(lines);
             }
-            lines.push(if line.first() == Some(&b'.') {
-                line[1..].to_vec()
-            } else {
-                line
-            });
+            lines.push(if line.first() == Some(&b'.') { line[1..].to_vec() } else { line });
         }
     }
 
@@ -88,9 +78,7 @@ impl Pop3 {
     pub fn uidl(&mut self) -> io::Result<Vec<(u32, String)>> {
         let parse = |line: Vec<u8>| {
             let text = String::from_utf8_lossy(&line).into_owned();
-            let (number, id) = text
-                .split_once(' ')
-                .ok_or_else(|| wire_error(text.clone()))?;
+            let (number, id) = text.split_once(' ').ok_or_else(|| wire_error(text.clone()))?;
             Ok((number.parse().map_err(io::Error::other)?, id.to_owned()))
         };
         self.lines("UIDL")?.into_iter().map(parse).collect()

@@ -89,8 +89,7 @@ impl Smtp {
     pub fn login(port: u16, user: &str, password: &str) -> io::Result<Self> {
         let mut smtp = Self::connect(port)?;
         let response = BASE64.encode(format!("\0{user}\0{password}"));
-        smtp.command(&format!("AUTH PLAIN {response}"))?
-            .expect(235)?;
+        smtp.command(&format!("AUTH PLAIN {response}"))?.expect(235)?;
         Ok(smtp)
     }
 
@@ -99,10 +98,7 @@ impl Smtp {
     }
 
     fn greet(conn: Conn, hello: &str) -> io::Result<Self> {
-        let mut smtp = Self {
-            conn,
-            capabilities: Vec::new(),
-        };
+        let mut smtp = Self { conn, capabilities: Vec::new() };
         smtp.reply()?.expect(220)?;
         smtp.capabilities = smtp.command(hello)?.expect(250)?.lines;
         Ok(smtp)
@@ -201,10 +197,7 @@ mod tests {
 
     #[test]
     fn dot_stuffing_doubles_only_leading_dots() {
-        assert_eq!(
-            dot_stuffed(b".a\r\nb.c\r\n..d"),
-            b"..a\r\nb.c\r\n...d\r\n.\r\n"
-        );
+        assert_eq!(dot_stuffed(b".a\r\nb.c\r\n..d"), b"..a\r\nb.c\r\n...d\r\n.\r\n");
         assert_eq!(dot_stuffed(b""), b"\r\n.\r\n");
     }
 }

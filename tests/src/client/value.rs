@@ -115,20 +115,11 @@ fn quoted(input: &[u8], at: &mut usize) -> io::Result<Value> {
 
 fn literal(input: &[u8], at: &mut usize) -> io::Result<Value> {
     let rest = &input[*at..];
-    let close = rest
-        .iter()
-        .position(|&b| b == b'}')
-        .ok_or_else(|| wire_error("bad literal"))?;
-    let count = String::from_utf8_lossy(&rest[1..close])
-        .trim_end_matches('+')
-        .to_owned();
-    let count: usize = count
-        .parse()
-        .map_err(|_| wire_error(format!("bad literal {{{count}}}")))?;
-    let text = rest
-        .get(close + 3..close + 3 + count)
-        .ok_or_else(|| wire_error("short literal"))?
-        .to_vec();
+    let close = rest.iter().position(|&b| b == b'}').ok_or_else(|| wire_error("bad literal"))?;
+    let count = String::from_utf8_lossy(&rest[1..close]).trim_end_matches('+').to_owned();
+    let count: usize = count.parse().map_err(|_| wire_error(format!("bad literal {{{count}}}")))?;
+    let text =
+        rest.get(close + 3..close + 3 + count).ok_or_else(|| wire_error("short literal"))?.to_vec();
     *at += close + 3 + count;
     Ok(Value::Text(text))
 }
@@ -147,11 +138,7 @@ fn atom(input: &[u8], at: &mut usize) -> Value {
         *at += 1;
     }
     let text = String::from_utf8_lossy(&input[begin..*at]).into_owned();
-    if text.eq_ignore_ascii_case("NIL") {
-        Value::Nil
-    } else {
-        Value::Atom(text)
-    }
+    if text.eq_ignore_ascii_case("NIL") { Value::Nil } else { Value::Atom(text) }
 }
 
 /// A FETCH response: its items by upper-case name.
@@ -166,36 +153,26 @@ pub struct Fetch {
 impl Fetch {
     /// Item with this name.
     pub fn get(&self, name: &str) -> Option<&Value> {
-        self.items
-            .iter()
-            .find(|(n, _)| n.eq_ignore_ascii_case(name))
-            .map(|(_, v)| v)
+        self.items.iter().find(|(n, _)| n.eq_ignore_ascii_case(name)).map(|(_, v)| v)
     }
 
     /// UID of the message.
     pub fn uid(&self) -> Option<u32> {
-        self.get("UID")
-            .and_then(Value::number)
-            .and_then(|n| u32::try_from(n).ok())
+        self.get("UID").and_then(Value::number).and_then(|n| u32::try_from(n).ok())
     }
 
     /// Sorted flags without `\Recent`, as no client can rely on it (RFC 3501 §2.3.2).
     pub fn flags(&self) -> Option<Vec<String>> {
         let list = self.get("FLAGS")?.list();
-        let mut flags: Vec<String> = list
-            .iter()
-            .map(Value::text)
-            .filter(|f| f != "\\Recent")
-            .collect();
+        let mut flags: Vec<String> =
+            list.iter().map(Value::text).filter(|f| f != "\\Recent").collect();
         flags.sort();
         Some(flags)
     }
 
     /// MODSEQ of the message (RFC 7162 §3.1.4.2: in parentheses).
     pub fn modseq(&self) -> Option<u64> {
-        self.get("MODSEQ")
-            .and_then(|v| v.list().first())
-            .and_then(Value::number)
+        self.get("MODSEQ").and_then(|v| v.list().first()).and_then(Value::number)
     }
 }
 
@@ -233,19 +210,10 @@ mod tests {
     #[test]
     fn test_client_parses_a_fetch_with_a_literal_and_a_section() {
         let line = b"* 3 FETCH (UID 7 FLAGS (\\Seen $x) BODY[HEADER.FIELDS (A B)] {4}\r\na)\"b MODSEQ (12))".to_vec();
-        let reply = Reply {
-            untagged: vec![line],
-            tagged: b"a OK".to_vec(),
-        };
+        let reply = Reply { untagged: vec![line], tagged: b"a OK".to_vec() };
         let fetch = fetches(&reply).unwrap().remove(0);
-        assert_eq!(
-            (fetch.sequence, fetch.uid(), fetch.modseq()),
-            (3, Some(7), Some(12))
-        );
+        assert_eq!((fetch.sequence, fetch.uid(), fetch.modseq()), (3, Some(7), Some(12)));
         assert_eq!(fetch.flags().unwrap(), ["$x", "\\Seen"]);
-        assert_eq!(
-            fetch.get("BODY[HEADER.FIELDS (A B)]").unwrap().bytes(),
-            b"a)\"b"
-        );
+        assert_eq!(fetch.get("BODY[HEADER.FIELDS (A B)]").unwrap().bytes(), b"a)\"b");
     }
 }

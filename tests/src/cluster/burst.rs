@@ -44,11 +44,7 @@ impl Burst {
     /// sends one again that is not answered in time.
     pub fn endless(recipient: &str, pause: Duration, patience: Duration) -> Self {
         let burst = Self::new(recipient, STOPPED);
-        Self {
-            pause,
-            patience,
-            ..burst
-        }
+        Self { pause, patience, ..burst }
     }
 
     /// Has the senders end with the message that they are at.
@@ -100,8 +96,7 @@ impl Burst {
             }
         };
         let (to, bytes) = ([self.recipient.as_str()], dot_stuffed(message.as_bytes()));
-        smtp.send_stuffed("burst@client.example", &to, &bytes)
-            .map(drop)
+        smtp.send_stuffed("burst@client.example", &to, &bytes).map(drop)
     }
 
     /// Numbers of missing and of duplicated messages.

@@ -21,10 +21,7 @@ pub struct ServerCertificate {
 impl ServerCertificate {
     /// Makes a certificate in this folder.
     pub fn make(folder: &Path) -> io::Result<Self> {
-        let made = Self {
-            chain: folder.join("server.pem"),
-            key: folder.join("server.key"),
-        };
+        let made = Self { chain: folder.join("server.pem"), key: folder.join("server.key") };
         let key = KeyPair::generate().map_err(io::Error::other)?;
         let mut params =
             CertificateParams::new(NAMES.map(String::from)).map_err(io::Error::other)?;

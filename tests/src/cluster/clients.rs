@@ -69,16 +69,8 @@ pub struct Begun(Vec<(Arc<AtomicUsize>, usize)>);
 impl Begun {
     /// Waits until every client has had a command acknowledged since [`Clients::begun`].
     pub fn wait(&self) -> io::Result<()> {
-        let begun = || {
-            self.0
-                .iter()
-                .all(|(count, before)| count.load(Ordering::Relaxed) > *before)
-        };
-        wait_until(
-            READABLE_WITHIN,
-            "every client to have done something",
-            begun,
-        )
+        let begun = || self.0.iter().all(|(count, before)| count.load(Ordering::Relaxed) > *before);
+        wait_until(READABLE_WITHIN, "every client to have done something", begun)
     }
 }
 
@@ -135,8 +127,7 @@ impl Clients {
     /// Reads everything through every node and compares; then repeats each unanswered delivery,
     /// which must be there exactly once.
     pub fn look(&mut self, spaces: &[Arc<Space>]) -> io::Result<Vec<Violation>> {
-        self.each(spaces, Client::look)
-            .map(|found| found.into_iter().flatten().collect())
+        self.each(spaces, Client::look).map(|found| found.into_iter().flatten().collect())
     }
 
     /// Removes all mail, for the next users of the accounts.
@@ -199,9 +190,7 @@ impl Clients {
         thread::scope(|scope| {
             let threads: Vec<_> = self.0.iter_mut().map(|c| scope.spawn(|| run(c))).collect();
             let ended = threads.into_iter().map(|thread| thread.join());
-            ended
-                .map(|ended| ended.unwrap_or_else(|e| std::panic::resume_unwind(e)))
-                .collect()
+            ended.map(|ended| ended.unwrap_or_else(|e| std::panic::resume_unwind(e))).collect()
         })
     }
 }

@@ -32,15 +32,11 @@ impl SmallDisk {
         let (image, at_text) = (image.display().to_string(), at.display().to_string());
         // Without blocks reserved for root (-m 0), as the nodes may run as root.
         space.run(&["mkfs.ext4", "-q", "-F", "-m", "0", &image])?;
-        space
-            .run(&["mount", "-o", "loop", &image, &at_text])
-            .map_err(|e| {
-                let text = format!("{e} (the fault tests need loop devices and ext4)");
-                io::Error::new(e.kind(), text)
-            })?;
-        Ok(Self {
-            seen_at: space.path(at),
-        })
+        space.run(&["mount", "-o", "loop", &image, &at_text]).map_err(|e| {
+            let text = format!("{e} (the fault tests need loop devices and ext4)");
+            io::Error::new(e.kind(), text)
+        })?;
+        Ok(Self { seen_at: space.path(at) })
     }
 
     /// Fills the disk until this much space is left, despite the node's own writes.
@@ -73,10 +69,7 @@ impl SmallDisk {
         let large = folders.into_iter().filter(|(_, bytes)| *bytes >= 1 << 20);
         let text = large.map(|(name, bytes)| format!("{name} {} MiB", bytes >> 20));
         let free = self.free_bytes()? >> 20;
-        Ok(format!(
-            "{}, free {free} MiB",
-            text.collect::<Vec<_>>().join(", ")
-        ))
+        Ok(format!("{}, free {free} MiB", text.collect::<Vec<_>>().join(", ")))
     }
 
     /// Free space.
@@ -125,21 +118,13 @@ mod tests {
         let seen = space.path(&at);
         fs::write(seen.join("mail"), vec![b'x'; 1 << 20]).unwrap();
         disk.fill_to(100_000).unwrap();
-        let full = File::create(seen.join("more"))
-            .unwrap()
-            .write_all(&vec![b'x'; 1 << 20]);
+        let full = File::create(seen.join("more")).unwrap().write_all(&vec![b'x'; 1 << 20]);
         assert_eq!(full.unwrap_err().kind(), io::ErrorKind::StorageFull);
         let used = disk.used().unwrap();
-        assert!(
-            used.starts_with(" ") && used.ends_with("free 0 MiB"),
-            "{used}"
-        );
+        assert!(used.starts_with(" ") && used.ends_with("free 0 MiB"), "{used}");
         disk.empty().unwrap();
         fs::write(seen.join("more"), vec![b'x'; 1 << 20]).unwrap();
-        assert!(
-            !at.join("mail").exists(),
-            "the mount is the namespace's own"
-        );
+        assert!(!at.join("mail").exists(), "the mount is the namespace's own");
         drop(space);
         assert!(image.exists() && disk.free_bytes().is_err());
     }

@@ -27,9 +27,8 @@ pub fn is_excused(error: &Error) -> bool {
 
 fn is_not_now(said: &str) -> bool {
     // RFC 5321 §4.2.1: 4yz is transient.
-    let transient = said
-        .split_once("server said ")
-        .is_some_and(|(_, reply)| reply.starts_with('4'));
+    let transient =
+        said.split_once("server said ").is_some_and(|(_, reply)| reply.starts_with('4'));
     transient
         || NOT_NOW.iter().any(|code| said.contains(code))
         // A node that stops announces it before it closes the connection.

@@ -73,23 +73,16 @@ impl Fault {
     /// Draws a fault that begins at once, so that it can follow another.
     pub fn draw_sudden(random: &mut StdRng, cluster: &Cluster) -> Self {
         let node = pick(random, cluster);
-        let others: Vec<usize> = cluster
-            .numbers()
-            .into_iter()
-            .filter(|n| *n != node)
-            .collect();
+        let others: Vec<usize> = cluster.numbers().into_iter().filter(|n| *n != node).collect();
         match random.random_range(0..13) {
             0..=2 => Self::Kill(node),
             3..=4 => Self::Pause(node),
             5 => Self::Isolate(node),
             6 if random.random_bool(0.5) => {
                 let nodes = cluster.numbers();
-                let all = nodes
-                    .iter()
-                    .flat_map(|from| nodes.iter().map(|to| (*from, *to)));
+                let all = nodes.iter().flat_map(|from| nodes.iter().map(|to| (*from, *to)));
                 Self::CutOneWay(
-                    all.filter(|(from, to)| from != to && random.random_bool(0.3))
-                        .collect(),
+                    all.filter(|(from, to)| from != to && random.random_bool(0.3)).collect(),
                 )
             }
             6 => Self::Cut(node, others.choose(random).copied().unwrap_or(node)),

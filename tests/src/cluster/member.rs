@@ -112,12 +112,7 @@ impl Member {
         let (folder, mount) = (options.folder, options.folder.join("disk"));
         fs::create_dir_all(&mount)?;
         let disk = match options.disk_mebibytes {
-            Some(size) => Some(SmallDisk::mount(
-                &space,
-                &folder.join("image"),
-                &mount,
-                size,
-            )?),
+            Some(size) => Some(SmallDisk::mount(&space, &folder.join("image"), &mount, size)?),
             None => None,
         };
         let config = folder.join("mailrook.toml");
@@ -211,10 +206,7 @@ impl Member {
         // The disk may be mounted only in the node's namespace.
         let crashes = self.data().join("crashes");
         self.space.command("rm").arg("-f").arg(crashes).output()?;
-        let log = OpenOptions::new()
-            .create(true)
-            .append(true)
-            .open(&self.log)?;
+        let log = OpenOptions::new().create(true).append(true).open(&self.log)?;
         let mut command = self.command();
         if let Some(cgroups) = &self.cgroups {
             command = cgroups.wrap(self.number, &command);
@@ -273,15 +265,12 @@ impl Member {
 
     /// True if the process lives.
     pub fn is_running(&mut self) -> bool {
-        self.child
-            .as_mut()
-            .is_some_and(|child| matches!(child.try_wait(), Ok(None)))
+        self.child.as_mut().is_some_and(|child| matches!(child.try_wait(), Ok(None)))
     }
 
     /// Reason in `/readyz` why the node is not ready; `None` if it is.
     pub fn not_ready_because(&self) -> Option<String> {
-        self.check_readiness()
-            .unwrap_or_else(|error| Some(error.to_string()))
+        self.check_readiness().unwrap_or_else(|error| Some(error.to_string()))
     }
 
     /// Like [`Member::not_ready_because`], but fails if the node does not answer.
@@ -346,9 +335,7 @@ fn config_text(options: &MemberOptions, data: &Path) -> String {
     }
     for (service, own, port) in tls_services {
         let loopback = (own > 0).then(|| format!("\"{host}:{own}\""));
-        let network = options
-            .serves_network
-            .then(|| format!("\"{address}:{port}\""));
+        let network = options.serves_network.then(|| format!("\"{address}:{port}\""));
         // Mail programs are told the first port.
         let addresses: Vec<String> = network.into_iter().chain(loopback).collect();
         listen += &format!("{service} = [{}]\n", addresses.join(", "));

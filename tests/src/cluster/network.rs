@@ -43,10 +43,7 @@ impl Network {
         let bridge = Space::new()?;
         bridge.run(&["ip", "link", "add", "bridge", "type", "bridge"])?;
         bridge.run(&["ip", "link", "set", "bridge", "up"])?;
-        let mut network = Self {
-            bridge,
-            nodes: Vec::new(),
-        };
+        let mut network = Self { bridge, nodes: Vec::new() };
         for _ in 0..nodes {
             network.add_node()?;
         }
@@ -65,8 +62,7 @@ impl Network {
     /// Adds a host for other systems, which is no node. Only faults of a node's whole network
     /// affect it.
     pub fn add_outside(&self) -> io::Result<Arc<Space>> {
-        self.connect("outside", &Self::DNS.to_string())
-            .map(Arc::new)
+        self.connect("outside", &Self::DNS.to_string()).map(Arc::new)
     }
 
     /// Adds a host for clients, which is no node. `number` is above [`Self::DNS`]'s; its clients use
@@ -83,8 +79,7 @@ impl Network {
         self.bridge.run(&[
             "ip", "link", "add", port, "type", "veth", "peer", "name", "eth0", "netns", &pid,
         ])?;
-        self.bridge
-            .run(&["ip", "link", "set", port, "master", "bridge", "up"])?;
+        self.bridge.run(&["ip", "link", "set", port, "master", "bridge", "up"])?;
         let address = format!("{address}/24");
         space.run(&["ip", "address", "add", &address, "dev", "eth0"])?;
         space.run(&["ip", "link", "set", "eth0", "up"])?;
@@ -112,10 +107,7 @@ impl Network {
     /// Drops all packets from `from` to `to`.
     pub fn cut_one_way(&self, from: usize, to: usize) -> io::Result<()> {
         let address = Self::address(from);
-        self.rules(
-            to,
-            &format!("add element inet faults deaf_to {{ {address} }}\n"),
-        )
+        self.rules(to, &format!("add element inet faults deaf_to {{ {address} }}\n"))
     }
 
     /// Cuts two nodes off from each other.
@@ -126,14 +118,12 @@ impl Network {
 
     /// Drops all packets that arrive at the node.
     pub fn deafen(&self, node: usize) -> io::Result<()> {
-        self.others(node)
-            .try_for_each(|other| self.cut_one_way(other, node))
+        self.others(node).try_for_each(|other| self.cut_one_way(other, node))
     }
 
     /// Drops all packets that come from the node.
     pub fn mute(&self, node: usize) -> io::Result<()> {
-        self.others(node)
-            .try_for_each(|other| self.cut_one_way(node, other))
+        self.others(node).try_for_each(|other| self.cut_one_way(node, other))
     }
 
     /// Cuts the node off in both directions.
@@ -232,9 +222,8 @@ mod tests {
         to: usize,
     ) -> io::Result<TcpStream> {
         let target: SocketAddr = format!("{}:7", Network::address(to)).parse().unwrap();
-        let stream = network
-            .space(from)
-            .within(|| TcpStream::connect_timeout(&target, patience))??;
+        let stream =
+            network.space(from).within(|| TcpStream::connect_timeout(&target, patience))??;
         stream.set_read_timeout(Some(patience))?;
         stream.set_nodelay(true)?;
         Ok(stream)

@@ -107,18 +107,12 @@ impl Probe {
             seen.ended = Some(Instant::now());
             seen
         });
-        Self {
-            stop,
-            works,
-            thread,
-        }
+        Self { stop, works, thread }
     }
 
     /// Waits for the first success: an earlier fault would test nothing.
     pub fn wait_until_it_works(&self) -> io::Result<()> {
-        wait_until(BEGINS_WITHIN, "the probe to begin", || {
-            self.works.load(Ordering::Relaxed)
-        })
+        wait_until(BEGINS_WITHIN, "the probe to begin", || self.works.load(Ordering::Relaxed))
     }
 
     /// Stops the probe.
@@ -183,8 +177,7 @@ fn change_and_read(
             .and_then(|fetch| fetch.flags())
             .ok_or_else(|| wire_error("a FETCH without flags"))?;
         if flags != [flag.clone()] {
-            seen.stale
-                .push(format!("{flags:?} after {flag} was acknowledged"));
+            seen.stale.push(format!("{flags:?} after {flag} was acknowledged"));
         }
         thread::sleep(pause);
     }
@@ -205,14 +198,8 @@ mod tests {
             ..Seen::default()
         };
         let gap = |since: u64| seen.longest_gap_since(at(since)).as_millis();
-        assert_eq!(
-            (gap(0), gap(950), gap(1_300), gap(1_550)),
-            (900, 400, 100, 50)
-        );
-        let dead = Seen {
-            ended: Some(at(3_000)),
-            ..Seen::default()
-        };
+        assert_eq!((gap(0), gap(950), gap(1_300), gap(1_550)), (900, 400, 100, 50));
+        let dead = Seen { ended: Some(at(3_000)), ..Seen::default() };
         assert_eq!(dead.longest_gap_since(begin).as_millis(), 3_000);
     }
 }

@@ -108,10 +108,7 @@ pub struct Cluster {
 impl Cluster {
     /// Starts a cluster and waits until every group has all its replicas.
     pub fn start(options: ClusterOptions) -> io::Result<Self> {
-        let folder = tempfile::Builder::new()
-            .prefix("mailrook-cluster-")
-            .tempdir()?
-            .keep();
+        let folder = tempfile::Builder::new().prefix("mailrook-cluster-").tempdir()?.keep();
         let sweeper = Sweeper::new(&folder)?;
         // The nodes change to an ordinary user.
         fs::set_permissions(&folder, fs::Permissions::from_mode(0o755))?;
@@ -234,17 +231,12 @@ impl Cluster {
 
     /// Indices of the cluster's nodes, whether they run or not.
     pub fn numbers(&self) -> Vec<usize> {
-        (0..self.members.len())
-            .filter(|number| !self.removed.contains(number))
-            .collect()
+        (0..self.members.len()).filter(|number| !self.removed.contains(number)).collect()
     }
 
     /// Namespaces of the cluster's nodes: clients enter one and use its loopback.
     pub fn spaces(&self) -> Vec<Arc<Space>> {
-        self.numbers()
-            .into_iter()
-            .map(|number| Arc::clone(self.members[number].space()))
-            .collect()
+        self.numbers().into_iter().map(|number| Arc::clone(self.members[number].space())).collect()
     }
 
     /// Node with this index.
@@ -266,9 +258,7 @@ impl Cluster {
     /// Logs in to IMAP at a node.
     pub fn imap(&self, node: usize, account: usize) -> io::Result<Imap> {
         let Account { user, password } = &self.accounts[account];
-        self.members[node]
-            .space()
-            .within(|| Imap::login(PORTS.imap, user, password))?
+        self.members[node].space().within(|| Imap::login(PORTS.imap, user, password))?
     }
 
     /// Has a process group of the test killed with the nodes, however the test ends.
@@ -388,9 +378,7 @@ impl Cluster {
     pub fn leader_of(&self, account: usize) -> io::Result<usize> {
         let mut leader = Err(io::Error::other("no node was asked"));
         let _ = wait_until(RECOVERED_WITHIN, "a leader", || {
-            leader = self
-                .anyone()
-                .and_then(|asked| self.leader_of_in(asked, account));
+            leader = self.anyone().and_then(|asked| self.leader_of_in(asked, account));
             leader.is_ok()
         });
         leader
@@ -410,9 +398,7 @@ impl Cluster {
     fn shard_of(&self, asked: &Member, account: usize) -> io::Result<u32> {
         let user = &self.accounts[account].user;
         let shown = asked.ask(&["account", "show", user], "")?;
-        let shard = shown["account"]["shard"]
-            .as_u64()
-            .and_then(|s| u32::try_from(s).ok());
+        let shard = shown["account"]["shard"].as_u64().and_then(|s| u32::try_from(s).ok());
         shard.ok_or_else(|| io::Error::other(format!("no shard in {shown}")))
     }
 
@@ -434,10 +420,8 @@ impl Cluster {
     pub fn wait_until_ready(&self, number: usize) -> io::Result<()> {
         let member = &self.members[number];
         let what = format!("{} to be ready", member.name());
-        wait_until(READY_TIMEOUT, &what, || {
-            member.not_ready_because().is_none()
-        })
-        .map_err(|e| io::Error::new(e.kind(), format!("{e}: {}", self.state())))
+        wait_until(READY_TIMEOUT, &what, || member.not_ready_because().is_none())
+            .map_err(|e| io::Error::new(e.kind(), format!("{e}: {}", self.state())))
     }
 
     /// Waits until all nodes are ready and every group has its leader and its replicas.
@@ -445,10 +429,7 @@ impl Cluster {
         for number in self.numbers() {
             self.wait_until_ready(number)?;
         }
-        let whole = || {
-            self.view()
-                .is_ok_and(|v| v.missing(self.copies()).is_none())
-        };
+        let whole = || self.view().is_ok_and(|v| v.missing(self.copies()).is_none());
         wait_until(READY_TIMEOUT, "every group to have its copies", whole)
             .map_err(|e| io::Error::new(e.kind(), format!("{e}: {}", self.state())))
     }
@@ -458,9 +439,7 @@ impl Cluster {
     pub fn verify(&self) -> io::Result<()> {
         let mut said = Ok(());
         let equal = || {
-            said = self
-                .anyone()
-                .and_then(|node| node.ask(&["cluster", "verify"], "").map(drop));
+            said = self.anyone().and_then(|node| node.ask(&["cluster", "verify"], "").map(drop));
             said.is_ok()
         };
         match wait_until(EQUAL_WITHIN, "the copies to be equal", equal) {
@@ -476,10 +455,7 @@ impl Cluster {
             let used = used.map(|used| used.unwrap_or_else(|e| e.to_string()));
             format!("{}: {}\n", member.name(), used.unwrap_or_default())
         };
-        self.numbers()
-            .into_iter()
-            .map(|n| of(self.member(n)))
-            .collect()
+        self.numbers().into_iter().map(|n| of(self.member(n))).collect()
     }
 
     /// Status, disks and logs, to explain a failure.

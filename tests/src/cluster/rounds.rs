@@ -147,12 +147,7 @@ fn tell(cluster: &Cluster, report: &RoundsReport, plan: &Rounds) {
     if report.rounds % ROUNDS_TOLD < plan.look_every {
         #[expect(clippy::print_stderr, reason = "the run takes an hour")]
         {
-            eprintln!(
-                "{} of {} rounds of faults\n{}",
-                report.rounds,
-                plan.count,
-                cluster.disks()
-            );
+            eprintln!("{} of {} rounds of faults\n{}", report.rounds, plan.count, cluster.disks());
         }
     }
 }
@@ -227,10 +222,9 @@ fn fallen(cluster: &mut Cluster) -> Vec<Violation> {
 fn look(cluster: &mut Cluster, clients: &mut Clients, report: &mut RoundsReport) -> io::Result<()> {
     report.violations.extend(clients.look(&cluster.spaces())?);
     if let Err(error) = cluster.verify() {
-        report.violations.push(Violation {
-            account: "the copies".to_owned(),
-            what: error.to_string(),
-        });
+        report
+            .violations
+            .push(Violation { account: "the copies".to_owned(), what: error.to_string() });
     }
     Ok(())
 }

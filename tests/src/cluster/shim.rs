@@ -66,9 +66,7 @@ impl Shim {
             io::Error::new(e.kind(), format!("the fault tests need a C compiler: {e}"))
         })?;
         if !told.status.success() {
-            return Err(io::Error::other(
-                String::from_utf8_lossy(&told.stderr).into_owned(),
-            ));
+            return Err(io::Error::other(String::from_utf8_lossy(&told.stderr).into_owned()));
         }
         Ok(Self { library })
     }
@@ -78,12 +76,7 @@ impl Shim {
         let control = Control {
             library: self.library.clone(),
             path: file.to_owned(),
-            file: File::options()
-                .read(true)
-                .write(true)
-                .create(true)
-                .truncate(false)
-                .open(file)?,
+            file: File::options().read(true).write(true).create(true).truncate(false).open(file)?,
         };
         control.file.set_len(END * 8)?;
         control.calm()?;
@@ -177,12 +170,7 @@ mod tests {
         let folder = tempfile::tempdir().unwrap();
         let shim = Shim::build(folder.path()).unwrap();
         let control = shim.control(&folder.path().join("control")).unwrap();
-        let now = || {
-            run(&control, "date", &["+%s"])
-                .trim()
-                .parse::<i64>()
-                .unwrap()
-        };
+        let now = || run(&control, "date", &["+%s"]).trim().parse::<i64>().unwrap();
         let before = now();
         control.clock_off_by(-86_400).unwrap();
         assert!((before - 86_400 - now()).abs() < 60);

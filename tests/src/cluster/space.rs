@@ -48,11 +48,7 @@ impl Space {
             return Err(refused(String::from_utf8_lossy(&said).trim()));
         }
         let network = File::open(format!("/proc/{}/ns/net", holder.id()))?;
-        Ok(Self {
-            holder,
-            network,
-            server: Ipv4Addr::LOCALHOST,
-        })
+        Ok(Self { holder, network, server: Ipv4Addr::LOCALHOST })
     }
 
     /// Sets the server of the clients that enter it, in place of the one at its loopback address.
@@ -78,23 +74,14 @@ impl Space {
 
     /// Runs a command to its end; the error of a failed one quotes its output.
     pub fn run(&self, words: &[&str]) -> io::Result<String> {
-        let (program, arguments) = words
-            .split_first()
-            .ok_or_else(|| io::Error::other("no command"))?;
-        let output = self
-            .command(program)
-            .args(arguments)
-            .stdin(Stdio::null())
-            .output()?;
+        let (program, arguments) =
+            words.split_first().ok_or_else(|| io::Error::other("no command"))?;
+        let output = self.command(program).args(arguments).stdin(Stdio::null()).output()?;
         if output.status.success() {
             return Ok(String::from_utf8_lossy(&output.stdout).into_owned());
         }
         let said = String::from_utf8_lossy(&output.stderr);
-        Err(io::Error::other(format!(
-            "`{}`: {}",
-            words.join(" "),
-            said.trim()
-        )))
+        Err(io::Error::other(format!("`{}`: {}", words.join(" "), said.trim())))
     }
 
     /// Path of a file inside, as seen from other namespaces.

@@ -31,11 +31,7 @@ impl Sweeper {
         shell.args(["-c", SCRIPT, "sweeper"]).arg(folder);
         // Its own process group: an interrupt from the keyboard must not end it before its work is
         // done.
-        shell
-            .process_group(0)
-            .stdin(Stdio::piped())
-            .stdout(Stdio::null())
-            .stderr(Stdio::null());
+        shell.process_group(0).stdin(Stdio::piped()).stdout(Stdio::null()).stderr(Stdio::null());
         Ok(Self(shell.spawn()?))
     }
 

@@ -68,10 +68,7 @@ impl View {
         let is_alone = copies == 1;
         let words = self.under_replicated.iter().chain(&self.healing);
         let mut words = words.filter(|_| !is_alone);
-        words
-            .next()
-            .cloned()
-            .or_else(|| self.groups.is_empty().then(|| "no groups".to_owned()))
+        words.next().cloned().or_else(|| self.groups.is_empty().then(|| "no groups".to_owned()))
     }
 
     /// Name of the node that leads this shard.

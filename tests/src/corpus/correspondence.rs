@@ -11,14 +11,7 @@ use rand::{Rng, RngCore, SeedableRng};
 use super::headers::{list_fields, provider_fields};
 use super::{BASE64, Message, Vocabulary, base64_lines, log_normal, quoted_printable};
 
-const NAMES: [&str; 6] = [
-    "Ann Lee",
-    "Jörg Weiß",
-    "Zoé Petit",
-    "Ольга Ким",
-    "佐藤 花子",
-    "Sam Roy",
-];
+const NAMES: [&str; 6] = ["Ann Lee", "Jörg Weiß", "Zoé Petit", "Ольга Ким", "佐藤 花子", "Sam Roy"];
 const FILE_STEMS: [&str; 5] = ["Minutes", "Rechnung März", "l'été", "Отчёт", "見積書"];
 /// Number of threads that go on side by side.
 const OPEN_THREADS: usize = 4;
@@ -97,10 +90,7 @@ impl Correspondence {
         let text = self.text(1_700);
         thread.plain = format!("{text}\r\n{}\r\n{}", name(author), quote(&thread.plain));
         self.extend_html(&mut thread, author, &text);
-        let texts = [
-            text_part("plain", &thread.plain),
-            text_part("html", &thread.html),
-        ];
+        let texts = [text_part("plain", &thread.plain), text_part("html", &thread.html)];
         let mut content = self.multipart("alternative", &texts);
         for (subtype, parts) in [("related", &thread.images), ("mixed", &attachments)] {
             if !parts.is_empty() {
@@ -124,15 +114,9 @@ impl Correspondence {
         if self.random.random() {
             for _ in 0..self.random.random_range(1..4) {
                 let id = format!("{:016x}", self.random.next_u64());
-                thread
-                    .message_ids
-                    .push(message_id(&id, &self.domain(other)));
+                thread.message_ids.push(message_id(&id, &self.domain(other)));
             }
-            text = format!(
-                "{} wrote:\r\n{}\r\n{text}",
-                name(other),
-                quote(&self.text(300))
-            );
+            text = format!("{} wrote:\r\n{}\r\n{text}", name(other), quote(&self.text(300)));
         }
         let mut message = self.header(&mut thread, author);
         message.bytes.extend(text_part("plain", &text));
@@ -144,11 +128,7 @@ impl Correspondence {
         Thread {
             number: self.threads_started,
             authors: std::array::from_fn(|_| self.random.random_range(0..AUTHORS)),
-            subject: self
-                .vocabulary
-                .prose(&mut self.random, 35)
-                .trim_end()
-                .replace("\r\n", " "),
+            subject: self.vocabulary.prose(&mut self.random, 35).trim_end().replace("\r\n", " "),
             ..Thread::default()
         }
     }
@@ -171,9 +151,7 @@ impl Correspondence {
         if self.random.random_ratio(1, 7) {
             let id = format!("{:016x}", self.random.next_u64());
             html += &format!("<img src=\"cid:{id}@example.org\">\r\n");
-            thread
-                .images
-                .push(inline_image(&id, &noise(&mut self.random, 37_000)));
+            thread.images.push(inline_image(&id, &noise(&mut self.random, 37_000)));
         }
         if let Some(logo) = self.logos.get(author) {
             html += &format!("<img src=\"cid:logo{author}@example.org\">\r\n");
@@ -201,16 +179,10 @@ impl Correspondence {
         let [hour, minute, second] = [24, 60, 60].map(|end| self.random.random_range(0..end));
         let day = 1 + thread.number % 20 + thread.message_ids.len();
         let date = format!("{day} Jun 2026 {hour:02}:{minute:02}:{second:02} +0200");
-        let (id, domain) = (
-            format!("{:016x}", self.random.next_u64()),
-            self.domain(author),
-        );
+        let (id, domain) = (format!("{:016x}", self.random.next_u64()), self.domain(author));
         let list = self.vocabulary.nth(50 + thread.number % LISTS);
         let address = |author| {
-            let (name, user) = (
-                encoded_word(name(author)),
-                self.vocabulary.nth(2_000 + author),
-            );
+            let (name, user) = (encoded_word(name(author)), self.vocabulary.nth(2_000 + author));
             format!("{name} <{user}@{}>", self.domain(author))
         };
         let copied = thread.authors.iter().take(1 + thread.message_ids.len());
@@ -223,10 +195,7 @@ impl Correspondence {
             list_fields(&mut self.random, &domain, list, &date)
         );
         thread.message_ids.push(message_id);
-        Message {
-            id,
-            bytes: header.into_bytes(),
-        }
+        Message { id, bytes: header.into_bytes() }
     }
 
     /// Returns a recent attachment again, or a new picture or document.

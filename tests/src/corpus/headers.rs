@@ -26,10 +26,7 @@ pub(super) fn list_fields(random: &mut StdRng, domain: &str, list: &str, date: &
             random.random::<u32>()
         );
     }
-    let (host, page) = (
-        &hosts[2],
-        format!("https://{}/mailman/listinfo/{list}", hosts[2]),
-    );
+    let (host, page) = (&hosts[2], format!("https://{}/mailman/listinfo/{list}", hosts[2]));
     fields += &format!(
         "Sender: {list}-bounces@{host}\r\nErrors-To: {list}-bounces@{host}\r\n\
          X-Mailman-Version: 2.1.39\r\nPrecedence: bulk\r\n\
@@ -42,12 +39,7 @@ pub(super) fn list_fields(random: &mut StdRng, domain: &str, list: &str, date: &
 
 /// Fields of a modern provider: RSA-2048 signatures, which do not verify, and opaque filter data.
 pub(super) fn provider_fields(random: &mut StdRng, domain: &str) -> String {
-    let names = [
-        "DKIM-Signature",
-        "X-Google-DKIM-Signature",
-        "ARC-Message-Signature",
-        "ARC-Seal",
-    ];
+    let names = ["DKIM-Signature", "X-Google-DKIM-Signature", "ARC-Message-Signature", "ARC-Seal"];
     let body_hash = BASE64.encode(random.random::<[u8; 32]>());
     let mut fields = String::new();
     for name in &names[..random.random_range(2..=names.len())] {
@@ -59,10 +51,8 @@ pub(super) fn provider_fields(random: &mut StdRng, domain: &str) -> String {
         );
     }
     if random.random_ratio(2, 5) {
-        fields += &format!(
-            "X-Microsoft-Antispam-Message-Info:\r\n\t{}\r\n",
-            folded_noise(random, 2_000)
-        );
+        fields +=
+            &format!("X-Microsoft-Antispam-Message-Info:\r\n\t{}\r\n", folded_noise(random, 2_000));
     }
     fields
 }

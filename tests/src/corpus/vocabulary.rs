@@ -24,9 +24,7 @@ impl Vocabulary {
     pub fn new(random: &mut StdRng) -> Self {
         let mut words: Vec<String> = WORDS.iter().map(|&word| word.to_owned()).collect();
         words.resize_with(SIZE, || {
-            (0..random.random_range(2..=3))
-                .map(|_| fragment(random))
-                .collect()
+            (0..random.random_range(2..=3)).map(|_| fragment(random)).collect()
         });
         Self(words)
     }
@@ -36,11 +34,7 @@ impl Vocabulary {
         let mut text = String::new();
         for position in 1..=lines * WORDS_PER_LINE {
             text += self.word(random);
-            text += if position.is_multiple_of(WORDS_PER_LINE) {
-                "\r\n"
-            } else {
-                " "
-            };
+            text += if position.is_multiple_of(WORDS_PER_LINE) { "\r\n" } else { " " };
         }
         text
     }

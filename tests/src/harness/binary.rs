@@ -37,10 +37,7 @@ fn build() -> io::Result<PathBuf> {
         .stderr(Stdio::inherit())
         .output()?;
     if !output.status.success() {
-        return Err(io::Error::other(format!(
-            "cargo failed ({})",
-            output.status
-        )));
+        return Err(io::Error::other(format!("cargo failed ({})", output.status)));
     }
     String::from_utf8_lossy(&output.stdout)
         .lines()
@@ -61,11 +58,7 @@ fn build_command(cargo: &Path, caller: &Path) -> Option<Command> {
     };
     let mut command = Command::new(cargo);
     command
-        .args([
-            "build",
-            "--locked",
-            "--message-format=json-render-diagnostics",
-        ])
+        .args(["build", "--locked", "--message-format=json-render-diagnostics"])
         .args(["--profile", profile, "--target-dir"])
         .arg(directory.parent()?)
         .args(["--bin", "mailrook", "-p", "mailrook"]);
@@ -75,10 +68,7 @@ fn build_command(cargo: &Path, caller: &Path) -> Option<Command> {
     }
     for (name, _) in env::vars_os() {
         let text = name.to_string_lossy();
-        if PACKAGE_VARIABLES
-            .iter()
-            .any(|prefix| text.starts_with(prefix))
-        {
+        if PACKAGE_VARIABLES.iter().any(|prefix| text.starts_with(prefix)) {
             command.env_remove(&name);
         }
     }
@@ -94,21 +84,9 @@ mod tests {
     #[test]
     fn program_is_built_with_the_profile_and_target_directory_of_its_caller() {
         for (caller, options, has_test_features) in [
-            (
-                "/t/debug/deps/wire-1",
-                "--profile dev --target-dir /t ",
-                true,
-            ),
-            (
-                "/debug/long/deps/wire-1",
-                "--profile long --target-dir /debug ",
-                true,
-            ),
-            (
-                "/t/release/mailrook-bench",
-                "--profile release --target-dir /t ",
-                false,
-            ),
+            ("/t/debug/deps/wire-1", "--profile dev --target-dir /t ", true),
+            ("/debug/long/deps/wire-1", "--profile long --target-dir /debug ", true),
+            ("/t/release/mailrook-bench", "--profile release --target-dir /t ", false),
         ] {
             let command = build_command(Path::new("cargo"), Path::new(caller)).unwrap();
             let words: Vec<_> = command.get_args().map(OsStr::to_string_lossy).collect();

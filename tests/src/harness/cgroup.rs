@@ -65,9 +65,7 @@ impl MemoryCgroups {
             .ok_or_else(|| io::Error::other("no memory controller is mounted"))?;
         let name = format!("mailrook-test-{:08x}", rand::random::<u32>());
         let mut cgroups = Self {
-            groups: (0..count)
-                .map(|n| parent.join(format!("{name}-{n}")))
-                .collect(),
+            groups: (0..count).map(|n| parent.join(format!("{name}-{n}"))).collect(),
             parent,
             own_leaf: None,
             remover: None,
@@ -83,11 +81,7 @@ impl MemoryCgroups {
             }
             ("memory.max", "memory.swap.max", "0")
         } else {
-            (
-                "memory.limit_in_bytes",
-                "memory.memsw.limit_in_bytes",
-                limit.as_str(),
-            )
+            ("memory.limit_in_bytes", "memory.memsw.limit_in_bytes", limit.as_str())
         };
         // Its own process group: an interrupt from the keyboard must not end it.
         let remover = Command::new("/bin/sh")
@@ -136,11 +130,7 @@ fn own_cgroup(memberships: &str, mounts: &str) -> Option<PathBuf> {
         let (controllers, path) = line.split_once(':')?.1.split_once(':')?;
         has_memory(controllers).then_some(path)
     });
-    let path = v1.or_else(|| {
-        memberships
-            .lines()
-            .find_map(|line| line.strip_prefix("0::"))
-    })?;
+    let path = v1.or_else(|| memberships.lines().find_map(|line| line.strip_prefix("0::")))?;
     mounts.lines().find_map(|line| {
         let (mount, filesystem) = line.split_once(" - ")?;
         let is_wanted = match v1 {

@@ -33,13 +33,9 @@ pub fn is_long() -> bool {
 
 /// Finds different ports that are free. They are held until the last is known.
 pub fn free_ports(count: usize) -> io::Result<Vec<u16>> {
-    let listeners: io::Result<Vec<_>> = (0..count)
-        .map(|_| TcpListener::bind((Ipv4Addr::LOCALHOST, 0)))
-        .collect();
-    listeners?
-        .iter()
-        .map(|l| Ok(l.local_addr()?.port()))
-        .collect()
+    let listeners: io::Result<Vec<_>> =
+        (0..count).map(|_| TcpListener::bind((Ipv4Addr::LOCALHOST, 0))).collect();
+    listeners?.iter().map(|l| Ok(l.local_addr()?.port())).collect()
 }
 
 /// Consecutive ports, reserved while this value lives, for servers that take a base port: a port
@@ -137,10 +133,7 @@ pub fn in_parallel<T: Send>(
             .collect();
         handles
             .into_iter()
-            .map(|h| {
-                h.join()
-                    .unwrap_or_else(|_| Err(io::Error::other("a load thread panicked")))
-            })
+            .map(|h| h.join().unwrap_or_else(|_| Err(io::Error::other("a load thread panicked"))))
             .collect()
     })
 }

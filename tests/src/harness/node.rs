@@ -112,10 +112,7 @@ pub struct NodeOptions {
 
 impl NodeOptions {
     fn command(&self) -> io::Result<Command> {
-        self.binary
-            .clone()
-            .map_or_else(mailrook_bin, Ok)
-            .map(Command::new)
+        self.binary.clone().map_or_else(mailrook_bin, Ok).map(Command::new)
     }
 }
 
@@ -169,11 +166,7 @@ impl Guard {
             .arg(folder.unwrap_or(Path::new("")));
         // Its own process group: an interrupt from the keyboard must not end it before its work is
         // done.
-        shell
-            .process_group(0)
-            .stdin(Stdio::piped())
-            .stdout(Stdio::null())
-            .stderr(Stdio::null());
+        shell.process_group(0).stdin(Stdio::piped()).stdout(Stdio::null()).stderr(Stdio::null());
         Ok(Self(shell.spawn()?))
     }
 
@@ -192,27 +185,18 @@ impl Drop for Guard {
 impl Node {
     /// Starts a node with `accounts` accounts that accepts passwords without TLS.
     pub fn start(accounts: u32) -> io::Result<Self> {
-        Self::start_with(NodeOptions {
-            accounts,
-            ..NodeOptions::default()
-        })
+        Self::start_with(NodeOptions { accounts, ..NodeOptions::default() })
     }
 
     /// Starts a node and waits until it is ready.
     pub fn start_with(mut options: NodeOptions) -> io::Result<Self> {
         let own_data = if options.data.is_none() {
-            Some(
-                tempfile::Builder::new()
-                    .prefix("mailrook-test-")
-                    .tempdir()?,
-            )
+            Some(tempfile::Builder::new().prefix("mailrook-test-").tempdir()?)
         } else {
             None
         };
-        let folder = options
-            .data
-            .clone()
-            .or_else(|| own_data.as_ref().map(|d| d.path().to_owned()));
+        let folder =
+            options.data.clone().or_else(|| own_data.as_ref().map(|d| d.path().to_owned()));
         let folder = folder.ok_or_else(|| io::Error::other("no data directory"))?;
         fs::create_dir_all(&folder)?;
         // The log is beside the data folder, as `dev` may require an empty one.
@@ -395,10 +379,7 @@ impl Node {
             None => {
                 let pid = i32::try_from(self.info.nodes[index].pid).ok();
                 let pid = pid.and_then(Pid::from_raw);
-                kill_process(
-                    pid.ok_or_else(|| io::Error::other("no process"))?,
-                    Signal::KILL,
-                )?;
+                kill_process(pid.ok_or_else(|| io::Error::other("no process"))?, Signal::KILL)?;
                 // It is the child of another process. Its ports and its lock are free once its last thread has ended.
                 let status = format!("/proc/{}/status", self.info.nodes[index].pid);
                 let is_dead = |status: String| {
@@ -475,10 +456,7 @@ impl Node {
     /// Sends a signal to the node's process.
     pub fn signal(&self, signal: Signal) -> io::Result<()> {
         let pid = i32::try_from(self.child.id()).ok().and_then(Pid::from_raw);
-        Ok(kill_process(
-            pid.ok_or_else(|| io::Error::other("no process"))?,
-            signal,
-        )?)
+        Ok(kill_process(pid.ok_or_else(|| io::Error::other("no process"))?, signal)?)
     }
 
     /// Adds an account with a random password to the node's domain.
@@ -568,17 +546,10 @@ fn launch(
     if options.plaintext {
         command.arg("--plaintext");
     }
-    command
-        .envs(&options.environment)
-        .stdin(Stdio::null())
-        .stdout(Stdio::piped())
-        .stderr(log_file);
+    command.envs(&options.environment).stdin(Stdio::null()).stdout(Stdio::piped()).stderr(log_file);
     // Its own process group, so that all its child processes can be ended with it.
     let mut child = command.process_group(0).spawn()?;
-    let stdout = child
-        .stdout
-        .take()
-        .ok_or_else(|| io::Error::other("no stdout"))?;
+    let stdout = child.stdout.take().ok_or_else(|| io::Error::other("no stdout"))?;
     let (sender, receiver) = mpsc::channel();
     thread::spawn(move || {
         let mut lines = BufReader::new(stdout).lines();
@@ -589,9 +560,8 @@ fn launch(
     let fail = |mut child: Child, why: String| {
         let _ = child.kill();
         let _ = child.wait();
-        let said = fs::read(log)
-            .map(|l| String::from_utf8_lossy(&l).into_owned())
-            .unwrap_or_default();
+        let said =
+            fs::read(log).map(|l| String::from_utf8_lossy(&l).into_owned()).unwrap_or_default();
         let said: Vec<&str> = said.lines().collect();
         let said = said[said.len().saturating_sub(20)..].join("\n");
         Err(io::Error::other(format!("`mailrook dev` {why}\n{said}")))
@@ -600,10 +570,7 @@ fn launch(
         Ok(Some(Ok(line))) => match serde_json::from_str::<DevInfo>(&line) {
             Ok(info) if !info.nodes.is_empty() => Ok((child, info)),
             Ok(_) => fail(child, "named no node".to_owned()),
-            Err(error) => fail(
-                child,
-                format!("said no valid line of JSON ({error}): {line}"),
-            ),
+            Err(error) => fail(child, format!("said no valid line of JSON ({error}): {line}")),
         },
         Ok(_) => fail(child, "ended before it was ready".to_owned()),
         Err(_) => fail(child, format!("was not ready within {READY_TIMEOUT:?}")),

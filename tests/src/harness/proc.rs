@@ -37,24 +37,14 @@ impl ProcessTree {
         let Ok(entries) = fs::read_dir("/proc") else {
             return Vec::new();
         };
-        for pid in entries
-            .flatten()
-            .filter_map(|e| e.file_name().to_str()?.parse::<u32>().ok())
-        {
+        for pid in entries.flatten().filter_map(|e| e.file_name().to_str()?.parse::<u32>().ok()) {
             if let Some(fields) = stat_fields(pid) {
-                children
-                    .entry(number(&fields, 1) as u32)
-                    .or_default()
-                    .push(pid);
+                children.entry(number(&fields, 1) as u32).or_default().push(pid);
             }
         }
         let mut found = BTreeSet::new();
-        let mut open: Vec<u32> = self
-            .roots
-            .iter()
-            .copied()
-            .filter(|pid| stat_fields(*pid).is_some())
-            .collect();
+        let mut open: Vec<u32> =
+            self.roots.iter().copied().filter(|pid| stat_fields(*pid).is_some()).collect();
         while let Some(pid) = open.pop() {
             if found.insert(pid) {
                 open.extend(children.get(&pid).into_iter().flatten());
@@ -132,14 +122,7 @@ fn memory_kib(pid: u32, kind: &str) -> Option<u64> {
 }
 
 fn field_kib(text: &str, kind: &str) -> Option<u64> {
-    text.lines().find_map(|l| {
-        l.strip_prefix(kind)?
-            .trim()
-            .strip_suffix("kB")?
-            .trim()
-            .parse()
-            .ok()
-    })
+    text.lines().find_map(|l| l.strip_prefix(kind)?.trim().strip_suffix("kB")?.trim().parse().ok())
 }
 
 /// Processor time of this process, in ms: the cost of the load generator itself.
@@ -167,15 +150,7 @@ pub fn raise_file_limit() -> io::Result<u64> {
     let now = getrlimit(Resource::Nofile);
     for wanted in [Some(65_536), now.maximum] {
         let maximum = now.maximum.max(wanted);
-        if setrlimit(
-            Resource::Nofile,
-            Rlimit {
-                current: wanted,
-                maximum,
-            },
-        )
-        .is_ok()
-        {
+        if setrlimit(Resource::Nofile, Rlimit { current: wanted, maximum }).is_ok() {
             break;
         }
     }

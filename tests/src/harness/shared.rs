@@ -49,26 +49,18 @@ impl Shared {
     fn start() -> io::Result<Self> {
         let server = if std::env::var_os("MAILROOK_WIRE_PEER").is_some() {
             install()?;
-            let folder = tempfile::Builder::new()
-                .prefix("mailrook-wire-")
-                .tempdir()?;
+            let folder = tempfile::Builder::new().prefix("mailrook-wire-").tempdir()?;
             std::fs::set_permissions(
                 folder.path(),
                 std::os::unix::fs::PermissionsExt::from_mode(0o755),
             )?;
-            let options = PeerOptions {
-                tls: true,
-                ..PeerOptions::default()
-            };
+            let options = PeerOptions { tls: true, ..PeerOptions::default() };
             let peer = Peer::start(&folder.path().join("peer"), options)?;
             Server::Peer(Box::new(peer), folder)
         } else {
             Server::Node(Box::new(Node::start(1)?))
         };
-        Ok(Self {
-            server,
-            next: AtomicUsize::new(0),
-        })
+        Ok(Self { server, next: AtomicUsize::new(0) })
     }
 
     /// True if this is the peer and not Mailrook.
@@ -133,11 +125,7 @@ impl Shared {
 impl Fixture {
     /// Logs in to IMAP.
     pub fn client(&self) -> io::Result<Imap> {
-        Imap::login(
-            self.server.ports().imap,
-            &self.account.user,
-            &self.account.password,
-        )
+        Imap::login(self.server.ports().imap, &self.account.user, &self.account.password)
     }
 
     /// Fills INBOX with `count` messages; see [`mail`].
@@ -159,10 +147,7 @@ impl Fixture {
             .with("user", user)
             .with("pass", password)
             .with("plain", BASE64.encode(format!("\0{user}\0{password}")))
-            .with(
-                "wrong",
-                BASE64.encode(format!("\0{user}\0not-the-password")),
-            )
+            .with("wrong", BASE64.encode(format!("\0{user}\0not-the-password")))
             .with("user64", BASE64.encode(user))
             .with("pass64", BASE64.encode(password))
             .with("domain", user.split_once('@').map_or("", |(_, d)| d))

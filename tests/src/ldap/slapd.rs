@@ -231,12 +231,7 @@ impl Slapd {
         let slapd = Self {
             _guard: Guard::new(child.id(), Some(folder.path()))?,
             child,
-            tools: LdapTools {
-                url,
-                ca,
-                admin: ADMIN,
-                password: ADMIN_PASSWORD,
-            },
+            tools: LdapTools { url, ca, admin: ADMIN, password: ADMIN_PASSWORD },
             certificate,
             global: options.global.to_owned(),
             database: options.database.to_owned(),

@@ -16,24 +16,14 @@ pub(super) fn configure(server: &OldServer) -> io::Result<()> {
     let programs = programs("courier", &PACKAGES)?;
     let mut users = String::new();
     for account in server.accounts() {
-        let (home, maildir) = (
-            server.path("mail").join(&account.user),
-            server.maildir(account),
-        );
+        let (home, maildir) = (server.path("mail").join(&account.user), server.maildir(account));
         create_owned(&home)?;
         for name in ["", "cur", "new", "tmp"] {
             create_owned(&maildir.join(name))?;
         }
         let mut openssl = Command::new("openssl");
-        let hash = openssl
-            .args(["passwd", "-1", &account.password])
-            .output()?
-            .stdout;
-        let (user, home, hash) = (
-            &account.user,
-            home.display(),
-            String::from_utf8_lossy(&hash),
-        );
+        let hash = openssl.args(["passwd", "-1", &account.password]).output()?.stdout;
+        let (user, home, hash) = (&account.user, home.display(), String::from_utf8_lossy(&hash));
         let hash = hash.trim();
         users += &format!("{user}\tuid={MAIL_UID}|gid={MAIL_UID}|home={home}|systempw={hash}\n");
     }

@@ -14,16 +14,7 @@ const PACKAGES: [&str; 3] = ["cyrus-imapd", "cyrus-pop3d", "sasl2-bin"];
 
 pub(super) fn configure(server: &OldServer) -> io::Result<()> {
     let programs = programs("cyrus", &PACKAGES)?;
-    for name in [
-        "lib",
-        "lib/db",
-        "lib/log",
-        "lib/socket",
-        "proc",
-        "lock",
-        "tmp",
-        "sieve",
-    ] {
+    for name in ["lib", "lib/db", "lib/log", "lib/socket", "proc", "lock", "tmp", "sieve"] {
         create_owned(&server.path(name))?;
     }
     fs::write(server.path("etc/imapd.conf"), imapd_conf(server))?;
@@ -44,19 +35,12 @@ pub(super) fn configure(server: &OldServer) -> io::Result<()> {
         }
     }
     let mut chown = Command::new("/bin/chown");
-    run_command(
-        chown
-            .args(["-R", &MAIL_UID.to_string()])
-            .arg(server.path("etc")),
-    )
+    run_command(chown.args(["-R", &MAIL_UID.to_string()]).arg(server.path("etc")))
 }
 
 pub(super) fn master(server: &OldServer) -> io::Result<Command> {
     let mut master = command(&programs("cyrus", &PACKAGES)?, "usr/lib/cyrus/bin/master");
-    master
-        .arg("-D")
-        .arg("-C")
-        .arg(server.path("etc/imapd.conf"));
+    master.arg("-D").arg("-C").arg(server.path("etc/imapd.conf"));
     master.arg("-M").arg(server.path("etc/cyrus.conf"));
     master.arg("-p").arg(server.path("master.pid"));
     Ok(master)
@@ -65,11 +49,7 @@ pub(super) fn master(server: &OldServer) -> io::Result<Command> {
 pub(super) fn create_inboxes(server: &OldServer) -> io::Result<()> {
     let mut admin = Imap::login(server.ports.imap, MASTER_USER, MASTER_PASSWORD)?;
     let namespace = admin.ok("NAMESPACE")?.lines().concat();
-    let delimiter = if namespace.contains("\"/\"") {
-        '/'
-    } else {
-        '.'
-    };
+    let delimiter = if namespace.contains("\"/\"") { '/' } else { '.' };
     for account in server.accounts() {
         let inbox = quoted(&format!("user{delimiter}{}", account.user));
         admin.ok(&format!("CREATE {inbox}"))?;
@@ -81,9 +61,7 @@ fn command(programs: &Path, program: &str) -> Command {
     let libraries =
         ["usr/lib", "lib"].map(|lib| format!("{}/{lib}/{ARCH}-linux-gnu", programs.display()));
     let mut command = Command::new(programs.join(program));
-    command
-        .env("LD_LIBRARY_PATH", libraries.join(":"))
-        .env("CYRUS_USER", "mail");
+    command.env("LD_LIBRARY_PATH", libraries.join(":")).env("CYRUS_USER", "mail");
     command
 }
 
@@ -115,19 +93,12 @@ tls_server_key: {folder}/etc/key.pem"
     );
     // Cyrus refuses an option that is given twice.
     let key = |line: &str| line.split(':').next().map(str::to_owned);
-    let kept = own
-        .lines()
-        .filter(|line| more.lines().all(|other| key(other) != key(line)));
-    kept.chain(more.lines())
-        .flat_map(|line| [line, "\n"])
-        .collect()
+    let kept = own.lines().filter(|line| more.lines().all(|other| key(other) != key(line)));
+    kept.chain(more.lines()).flat_map(|line| [line, "\n"]).collect()
 }
 
 fn cyrus_conf(server: &OldServer, programs: &Path) -> String {
-    let (bin, config) = (
-        programs.join("usr/lib/cyrus/bin"),
-        server.path("etc/imapd.conf"),
-    );
+    let (bin, config) = (programs.join("usr/lib/cyrus/bin"), server.path("etc/imapd.conf"));
     let (bin, config, ports) = (bin.display(), config.display(), server.ports);
     let mut text =
         format!("START {{\n recover cmd=\"{bin}/ctl_cyrusdb -C {config} -r\"\n}}\nSERVICES {{\n");

@@ -10,12 +10,8 @@ use crate::peer::MAIL_UID;
 
 pub(super) fn configure(server: &mut OldServer) -> io::Result<()> {
     let last = server.ports.managesieve;
-    server.proxy_protocol_ports = Ports {
-        imap: last + 1,
-        pop3: last + 2,
-        managesieve: last + 3,
-        ..Ports::default()
-    };
+    server.proxy_protocol_ports =
+        Ports { imap: last + 1, pop3: last + 2, managesieve: last + 3, ..Ports::default() };
     let users = server.accounts().iter();
     let users =
         users.map(|account| format!("{}:{{PLAIN}}{}::::::\n", account.user, account.password));
@@ -33,21 +29,9 @@ pub(super) fn master(server: &OldServer) -> Command {
 
 fn configuration(server: &OldServer) -> String {
     let (folder, more) = (server.folder.path().display(), &server.options.more);
-    let Ports {
-        imap,
-        imaps,
-        pop3,
-        pop3s,
-        lmtp,
-        managesieve,
-        ..
-    } = server.ports;
-    let Ports {
-        imap: proxied_imap,
-        pop3: proxied_pop3,
-        managesieve: proxied_sieve,
-        ..
-    } = server.proxy_protocol_ports;
+    let Ports { imap, imaps, pop3, pop3s, lmtp, managesieve, .. } = server.ports;
+    let Ports { imap: proxied_imap, pop3: proxied_pop3, managesieve: proxied_sieve, .. } =
+        server.proxy_protocol_ports;
     format!(
         r"base_dir = {folder}/run
 state_dir = {folder}/state

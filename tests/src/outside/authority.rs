@@ -31,9 +31,7 @@ impl Authority {
     pub fn make(folder: &Path) -> io::Result<Self> {
         fs::create_dir_all(folder)?;
         run(MAKE, folder, &[])?;
-        Ok(Self {
-            folder: folder.to_owned(),
-        })
+        Ok(Self { folder: folder.to_owned() })
     }
 
     /// Certificate that clients must trust.
@@ -48,10 +46,7 @@ impl Authority {
         let key = self.folder.join(format!("{first}.key"));
         // Servers that gave up root may load the key again.
         fs::set_permissions(&key, fs::Permissions::from_mode(0o644))?;
-        Ok(ServerCertificate {
-            chain: self.folder.join(format!("{first}.pem")),
-            key,
-        })
+        Ok(ServerCertificate { chain: self.folder.join(format!("{first}.pem")), key })
     }
 }
 

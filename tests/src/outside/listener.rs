@@ -34,10 +34,7 @@ impl Listener {
         let socket = TcpListener::from(socket);
         let accepting = socket.try_clone()?;
         let accepts = thread::spawn(move || accept(&accepting, &Arc::new(serve)));
-        Ok(Self {
-            socket,
-            accepts: Some(accepts),
-        })
+        Ok(Self { socket, accepts: Some(accepts) })
     }
 
     /// Address of the port.

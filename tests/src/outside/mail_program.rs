@@ -113,11 +113,7 @@ impl Outside {
             .stderr(said)
             .process_group(0)
             .spawn()?;
-        Ok(RunningProgram {
-            name: program.name,
-            child,
-            folder,
-        })
+        Ok(RunningProgram { name: program.name, child, folder })
     }
 }
 
@@ -155,9 +151,7 @@ impl RunningProgram {
     pub fn wait(&mut self) -> io::Result<()> {
         let what = format!("{} to end", self.name);
         let child = &mut self.child;
-        let waited = wait_until(STOP_TIMEOUT, &what, || {
-            !matches!(child.try_wait(), Ok(None))
-        });
+        let waited = wait_until(STOP_TIMEOUT, &what, || !matches!(child.try_wait(), Ok(None)));
         waited.map_err(|error| io::Error::new(error.kind(), format!("{error}: {}", self.said())))
     }
 
@@ -201,9 +195,8 @@ pub fn subjects_in(folder: &Path) -> Vec<String> {
         return found;
     };
     for path in entries.flatten().map(|entry| entry.path()) {
-        let is_hidden = path
-            .file_name()
-            .is_some_and(|name| name.as_encoded_bytes().starts_with(b"."));
+        let is_hidden =
+            path.file_name().is_some_and(|name| name.as_encoded_bytes().starts_with(b"."));
         match path.is_dir() {
             true => found.extend(subjects_in(&path)),
             false if is_hidden => {}
@@ -218,9 +211,7 @@ pub fn subjects_in(folder: &Path) -> Vec<String> {
 fn scripts() -> io::Result<PathBuf> {
     let here = env::current_dir()?;
     let folders = [here.join("clients"), here.join("tests/clients")];
-    let found = folders
-        .into_iter()
-        .find(|folder| folder.join("comes_back.sh").is_file());
+    let found = folders.into_iter().find(|folder| folder.join("comes_back.sh").is_file());
     found
         .ok_or_else(|| io::Error::other("run this in the project's folder: it needs tests/clients"))
 }

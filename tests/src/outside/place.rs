@@ -52,14 +52,7 @@ impl Outside {
         let [a, b, c, first] = Network::DNS.octets();
         let address = Ipv4Addr::new(a, b, c, first + self.next);
         self.next += 1;
-        let words = [
-            "ip",
-            "address",
-            "add",
-            &format!("{address}/24"),
-            "dev",
-            "eth0",
-        ];
+        let words = ["ip", "address", "add", &format!("{address}/24"), "dev", "eth0"];
         self.space.run(&words)?;
         let reverse = super::reverse_name(address.into());
         self.dns.add(&format!(
@@ -137,10 +130,7 @@ mod tests {
             smtp.send_stuffed("a@other.example", &[FRIEND], &dot_stuffed(&there.text))
         };
         outside.space.within(back).unwrap().unwrap();
-        wait_until(LONG, "it to come back", || {
-            !postfix.mail().unwrap().is_empty()
-        })
-        .unwrap();
+        wait_until(LONG, "it to come back", || !postfix.mail().unwrap().is_empty()).unwrap();
         let mail = &postfix.mail().unwrap()[0];
         assert!(mail.contains("dkim=pass"), "{mail}\n{}", postfix.log_tail());
     }

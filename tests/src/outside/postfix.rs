@@ -24,10 +24,8 @@ const MAIL_UID: u32 = 8;
 const SIGNER_PORT: u16 = 8891;
 /// DKIM selector.
 const SELECTOR: &str = "outside";
-const PROGRAMS: [(&str, &str); 2] = [
-    ("/usr/sbin/postfix", "postfix"),
-    ("/usr/sbin/opendkim", "opendkim"),
-];
+const PROGRAMS: [(&str, &str); 2] =
+    [("/usr/sbin/postfix", "postfix"), ("/usr/sbin/opendkim", "opendkim")];
 
 /// Options of a Postfix server.
 pub struct PostfixOptions<'a> {
@@ -61,17 +59,12 @@ pub struct Postfix {
 
 /// Fails with the names of missing packages.
 fn installed() -> io::Result<()> {
-    let missing = PROGRAMS
-        .iter()
-        .filter(|(path, _)| !Path::new(path).exists());
+    let missing = PROGRAMS.iter().filter(|(path, _)| !Path::new(path).exists());
     let packages: Vec<&str> = missing.map(|(_, package)| *package).collect();
     if packages.is_empty() {
         return Ok(());
     }
-    Err(io::Error::other(format!(
-        "missing; as root: apt-get install {}",
-        packages.join(" ")
-    )))
+    Err(io::Error::other(format!("missing; as root: apt-get install {}", packages.join(" "))))
 }
 
 impl Postfix {
@@ -90,10 +83,7 @@ impl Postfix {
         chown(folder.join("mail"), Some(MAIL_UID), Some(MAIL_UID))?;
         chown(folder.join("lib"), Some(uid_of("postfix")?), None)?;
         fs::write(folder.join("etc/main.cf"), main_cf(options))?;
-        fs::write(
-            folder.join("etc/master.cf"),
-            master_cf(options.listen.port()),
-        )?;
+        fs::write(folder.join("etc/master.cf"), master_cf(options.listen.port()))?;
         let domain = options.hostname.split_once('.').map_or("", |(_, d)| d);
         let mut postfix = Self {
             folder: folder.to_owned(),
@@ -134,10 +124,7 @@ impl Postfix {
         let text = config.to_string_lossy().into_owned();
         self.space.run(&["postfix", "-c", &text, "check"])?;
         let mut master = self.space.command("/usr/lib/postfix/sbin/master");
-        master
-            .args(["-d", "-c"])
-            .arg(&config)
-            .env("MAIL_CONFIG", &config);
+        master.args(["-d", "-c"]).arg(&config).env("MAIL_CONFIG", &config);
         self.services.launch(master)?;
         self.services.wait_for(options.listen)
     }

@@ -83,12 +83,7 @@ impl Rspamd {
 
     /// Result for a message, in JSON. The request comes from the calling thread's network.
     pub fn check(envelope: &Envelope, message: &[u8]) -> io::Result<String> {
-        let Envelope {
-            address,
-            hello,
-            from,
-            to,
-        } = envelope;
+        let Envelope { address, hello, from, to } = envelope;
         let more = format!("IP: {address}\r\nHelo: {hello}\r\nFrom: {from}\r\nRcpt: {to}\r\n");
         post(CHECK_PORT, "/checkv2", &more, message)
     }

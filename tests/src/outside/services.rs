@@ -41,10 +41,7 @@ impl Services {
     pub(super) fn launch(&mut self, mut command: Command) -> io::Result<()> {
         let mut log = OpenOptions::new();
         let log = log.create(true).append(true).open(&self.log)?;
-        command
-            .stdin(Stdio::null())
-            .stdout(log.try_clone()?)
-            .stderr(log);
+        command.stdin(Stdio::null()).stdout(log.try_clone()?).stderr(log);
         let child = command.process_group(0).spawn()?;
         self.guards.push(Guard::new(child.id(), None)?);
         self.children.push(child);
@@ -56,9 +53,7 @@ impl Services {
         let what = format!("{address} to answer");
         let answers = || {
             let connect = || TcpStream::connect_timeout(&address, START_TIMEOUT);
-            self.space
-                .within(connect)
-                .is_ok_and(|stream| stream.is_ok())
+            self.space.within(connect).is_ok_and(|stream| stream.is_ok())
         };
         wait_until(START_TIMEOUT, &what, answers)
             .map_err(|e| io::Error::new(e.kind(), format!("{e}: {}", self.said())))
@@ -94,9 +89,7 @@ impl Drop for Services {
             }
         }
         let alive = |pid: &u32| Path::new(&format!("/proc/{pid}")).exists();
-        let ended = wait_until(START_TIMEOUT, "their children to end", || {
-            !pids.iter().any(alive)
-        });
+        let ended = wait_until(START_TIMEOUT, "their children to end", || !pids.iter().any(alive));
         if let Err(error) = ended {
             let _ = writeln!(io::stderr(), "{error}");
         }

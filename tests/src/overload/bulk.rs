@@ -114,9 +114,7 @@ impl Load for Bulk {
     fn run(&mut self, _site: &Site) -> io::Result<Tally> {
         let sessions = std::mem::take(&mut self.sessions);
         self.answers = in_parallel(sessions.len(), |index| {
-            let mut imap = sessions[index]
-                .lock()
-                .unwrap_or_else(PoisonError::into_inner);
+            let mut imap = sessions[index].lock().unwrap_or_else(PoisonError::into_inner);
             let command = self.command_line(index % self.sessions_per_user);
             Ok(Tally::of(|| imap.for_each_line(&command, |_| {})))
         })?;
@@ -125,11 +123,7 @@ impl Load for Bulk {
 
     fn verify(&self, site: &Site) -> io::Result<Mismatches> {
         let mut found = Mismatches::default();
-        for (user, answers) in self
-            .users
-            .iter()
-            .zip(self.answers.chunks(self.sessions_per_user))
-        {
+        for (user, answers) in self.users.iter().zip(self.answers.chunks(self.sessions_per_user)) {
             let mut imap = site.settled_imap(user)?;
             let mut total = imap.ok("EXAMINE Source")?.exists().unwrap_or(0) as usize;
             for (session, answer) in answers.iter().enumerate() {
@@ -143,9 +137,7 @@ impl Load for Bulk {
             // An unanswered MOVE may still be running.
             let expected = self.source_messages();
             if total != expected && answers.iter().all(|answer| answer.unanswered == 0) {
-                return Err(io::Error::other(format!(
-                    "found {total} of {expected} messages"
-                )));
+                return Err(io::Error::other(format!("found {total} of {expected} messages")));
             }
         }
         Ok(found)

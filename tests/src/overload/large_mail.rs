@@ -31,10 +31,7 @@ impl LargeMail {
             BASE64.encode(data) + "\r\n"
         };
         let blocks = (0..BLOCKS).map(|_| (0..BLOCK_LINES).map(|_| line()).collect::<String>());
-        Self {
-            blocks: blocks.collect(),
-            size_bytes,
-        }
+        Self { blocks: blocks.collect(), size_bytes }
     }
 
     /// The message with this number. No line begins with a dot.

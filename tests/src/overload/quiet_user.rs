@@ -21,9 +21,7 @@ pub fn quiet_user<'a>(site: &'a Site, account: &'a Account) -> io::Result<[Check
     Ok([
         in_session(site, account, |imap| imap.ok("NOOP").map(drop))?,
         in_session(site, account, append)?,
-        in_session(site, account, move |imap| {
-            receive(site, account, imap, &mut received)
-        })?,
+        in_session(site, account, move |imap| receive(site, account, imap, &mut received))?,
     ])
 }
 

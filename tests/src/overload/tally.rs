@@ -75,11 +75,7 @@ mod tests {
 
     #[test]
     fn only_an_unanswered_command_may_have_either_outcome() {
-        let outcomes = [
-            Ok(()),
-            Err(wire_error("NO")),
-            Err(io::ErrorKind::WouldBlock.into()),
-        ];
+        let outcomes = [Ok(()), Err(wire_error("NO")), Err(io::ErrorKind::WouldBlock.into())];
         let answers: Tally = outcomes.map(|outcome| Tally::of(|| outcome)).iter().sum();
         assert_eq!(answers.first_error.as_deref(), Some("NO"));
         let found = [0, 1, 2, 3].map(|stored| Mismatches::of(&answers, stored));

@@ -55,11 +55,7 @@ impl Uploads {
             user: users[number % users.len()].clone(),
             message: mail.message(number),
         });
-        Self {
-            users: users.to_vec(),
-            uploads: uploads.collect(),
-            outcomes: Vec::new(),
-        }
+        Self { users: users.to_vec(), uploads: uploads.collect(), outcomes: Vec::new() }
     }
 
     /// Number of attempts after each client's first.
@@ -126,11 +122,7 @@ impl Upload {
     fn send(&self, site: &Site) -> Outcome {
         let (started, mut outcome) = (Instant::now(), Outcome::default());
         loop {
-            set_patience(
-                site.timeout
-                    .saturating_sub(started.elapsed())
-                    .max(RETRY_PAUSE),
-            );
+            set_patience(site.timeout.saturating_sub(started.elapsed()).max(RETRY_PAUSE));
             match outcome.attempts.record(|| self.attempt(site)) {
                 Ok(blob) => return Outcome { blob, ..outcome },
                 // Nothing restarts a server that has died.
@@ -163,10 +155,7 @@ impl Upload {
                 let mut imap = Imap::login(site.ports.imap, user, password)?;
                 imap.append("INBOX", "", &self.message).map(|_| None)
             }
-            Protocol::Jmap => self
-                .jmap(site)?
-                .upload("message/rfc822", &self.message)
-                .map(Some),
+            Protocol::Jmap => self.jmap(site)?.upload("message/rfc822", &self.message).map(Some),
         }
     }
 

@@ -32,14 +32,11 @@ fn tokens(mut pattern: &str) -> Vec<Token> {
         let token = if pattern.starts_with("...") {
             Some((Token::Any, 3))
         } else if pattern.starts_with("<<") {
-            pattern
-                .find(">>")
-                .map(|end| (Token::Name(pattern[2..end].to_owned()), end + 2))
+            pattern.find(">>").map(|end| (Token::Name(pattern[2..end].to_owned()), end + 2))
         } else if pattern.starts_with("(~") {
             closing(pattern).map(|end| {
-                let (open, members): (Vec<_>, Vec<_>) = members(&pattern[2..end])
-                    .into_iter()
-                    .partition(|m| m == "...");
+                let (open, members): (Vec<_>, Vec<_>) =
+                    members(&pattern[2..end]).into_iter().partition(|m| m == "...");
                 (Token::Unordered(members, !open.is_empty()), end + 1)
             })
         } else {
@@ -121,29 +118,24 @@ fn rest_matches(tokens: &[Token], line: &str, variables: &mut HashMap<String, St
         Token::Any if rest.is_empty() => true,
         Token::Any => {
             let ends = line.char_indices().map(|(at, _)| at).chain([line.len()]);
-            ends.into_iter()
-                .any(|at| try_rest(rest, &line[at..], variables))
+            ends.into_iter().any(|at| try_rest(rest, &line[at..], variables))
         }
         Token::Name(name) => match variables.get(name).cloned() {
             Some(value) => line
                 .strip_prefix(value.as_str())
                 .is_some_and(|line| rest_matches(rest, line, variables)),
             None => {
-                let longest = line
-                    .find([' ', '(', ')', '[', ']', '\r', '\n'])
-                    .unwrap_or(line.len());
-                (1..=longest)
-                    .rev()
-                    .filter(|&at| line.is_char_boundary(at))
-                    .any(|at| {
-                        let mut taken = variables.clone();
-                        taken.insert(name.clone(), line[..at].to_owned());
-                        let matched = rest_matches(rest, &line[at..], &mut taken);
-                        if matched {
-                            *variables = taken;
-                        }
-                        matched
-                    })
+                let longest =
+                    line.find([' ', '(', ')', '[', ']', '\r', '\n']).unwrap_or(line.len());
+                (1..=longest).rev().filter(|&at| line.is_char_boundary(at)).any(|at| {
+                    let mut taken = variables.clone();
+                    taken.insert(name.clone(), line[..at].to_owned());
+                    let matched = rest_matches(rest, &line[at..], &mut taken);
+                    if matched {
+                        *variables = taken;
+                    }
+                    matched
+                })
             }
         },
         Token::Unordered(wanted, open) => {
@@ -195,8 +187,7 @@ fn members_match(
 
 fn strip_prefix_ignoring_case<'a>(line: &'a str, prefix: &str) -> Option<&'a str> {
     let head = line.get(..prefix.len())?;
-    head.eq_ignore_ascii_case(prefix)
-        .then(|| &line[prefix.len()..])
+    head.eq_ignore_ascii_case(prefix).then(|| &line[prefix.len()..])
 }
 
 #[cfg(test)]
@@ -209,10 +200,7 @@ mod tests {
 
     #[test]
     fn pattern_matches_wildcards_variables_and_unordered_lists() {
-        assert!(fits(
-            "* OK [UIDVALIDITY <<v>>] ...",
-            "* OK [UIDVALIDITY 17] fine"
-        ));
+        assert!(fits("* OK [UIDVALIDITY <<v>>] ...", "* OK [UIDVALIDITY 17] fine"));
         assert!(fits("a ok ... done", "A OK well done"));
         assert!(!fits("* 1 FETCH (FLAGS ())", "* 1 FETCH (FLAGS (\\Seen))"));
         assert!(fits(

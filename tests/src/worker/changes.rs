@@ -44,11 +44,8 @@ impl Worker {
         for (message, flags) in messages.iter().zip(&flags) {
             self.ledgers[0].sending(&message.id, &message.bytes, mailbox, flags.clone());
         }
-        let arguments: Vec<(&str, &[u8])> = messages
-            .iter()
-            .zip(&joined)
-            .map(|(m, f)| (f.as_str(), m.bytes.as_slice()))
-            .collect();
+        let arguments: Vec<(&str, &[u8])> =
+            messages.iter().zip(&joined).map(|(m, f)| (f.as_str(), m.bytes.as_slice())).collect();
         self.together(messages.iter().map(|m| m.id.clone()).collect());
         let reply = imap.append_many(mailbox, &arguments)?;
         self.answered();
@@ -95,18 +92,14 @@ impl Worker {
             None => ledger.note(format!("{mailbox}: {what} tells no UIDVALIDITY: {code:?}")),
         }
         if uids.len() != count || !uids.is_sorted_by(|a, b| a < b) {
-            ledger.note(format!(
-                "{mailbox}: {what} for {count} messages is {code:?}"
-            ));
+            ledger.note(format!("{mailbox}: {what} for {count} messages is {code:?}"));
         }
     }
 
     fn flags(&mut self) -> FlagSet {
         let all = ["$Later", "\\Answered", "\\Flagged", "\\Seen", "label1"];
-        let mut flags: FlagSet = all
-            .choose_multiple(&mut self.random, 2)
-            .map(|f| (*f).to_owned())
-            .collect();
+        let mut flags: FlagSet =
+            all.choose_multiple(&mut self.random, 2).map(|f| (*f).to_owned()).collect();
         flags.truncate(self.random.random_range(0..=2));
         flags.sort();
         flags
@@ -126,10 +119,8 @@ impl Worker {
                 self.append_some(&mut imap, "INBOX", TOGETHER_MAX)?;
             }
             let count = self.random.random_range(1..=TOGETHER_MAX);
-            let mut some: Vec<(String, u32)> = fresh
-                .choose_multiple(&mut self.random, count)
-                .cloned()
-                .collect();
+            let mut some: Vec<(String, u32)> =
+                fresh.choose_multiple(&mut self.random, count).cloned().collect();
             if some.is_empty() {
                 continue;
             }
@@ -158,9 +149,7 @@ impl Worker {
 
     /// Copies messages, sorted by UID, with one command.
     fn copy_some(&mut self, imap: &mut Imap, some: &[(String, u32)]) -> io::Result<()> {
-        let names = some
-            .iter()
-            .map(|(id, _)| self.ledgers[0].copying(id, COPIES));
+        let names = some.iter().map(|(id, _)| self.ledgers[0].copying(id, COPIES));
         let names: Vec<String> = names.collect::<Option<_>>().unwrap_or_default();
         self.together(names.clone());
         let from: Vec<u32> = some.iter().map(|(_, uid)| *uid).collect();
@@ -195,10 +184,7 @@ impl Worker {
             false => {
                 let flags = self.flags();
                 self.ledgers[0].flagging(name, flags.clone());
-                imap.ok(&format!(
-                    "UID STORE {uid} FLAGS.SILENT ({})",
-                    flags.join(" ")
-                ))?;
+                imap.ok(&format!("UID STORE {uid} FLAGS.SILENT ({})", flags.join(" ")))?;
                 self.ledgers[0].flagged(name, flags, None);
             }
         }
@@ -302,9 +288,7 @@ impl Worker {
                     }
                 }
             }
-            chosen
-                .iter()
-                .for_each(|id| self.ledgers[0].moving(id, None));
+            chosen.iter().for_each(|id| self.ledgers[0].moving(id, None));
             pop3.quit()?;
             chosen.iter().for_each(|id| self.ledgers[0].moved(id, None));
             self.acknowledge();

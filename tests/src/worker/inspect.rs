@@ -15,9 +15,8 @@ impl Worker {
         for index in 0..self.accounts.len() {
             let mut imap = self.imap(ports, index)?;
             let there = imap.list()?;
-            let (here, gone): (Vec<&str>, Vec<&str>) = MAILBOXES
-                .into_iter()
-                .partition(|name| there.iter().any(|listed| listed == name));
+            let (here, gone): (Vec<&str>, Vec<&str>) =
+                MAILBOXES.into_iter().partition(|name| there.iter().any(|listed| listed == name));
             for name in gone {
                 self.ledgers[index].note(format!("mailbox {name} is lost"));
             }
@@ -58,8 +57,7 @@ impl Worker {
                 imap.ok(&format!("SELECT {mailbox}"))?;
                 imap.ok("UID STORE 1:* +FLAGS.SILENT (\\Deleted)")?;
                 imap.ok("EXPUNGE")?;
-                here.iter()
-                    .for_each(|(id, _)| self.ledgers[index].moved(id, None));
+                here.iter().for_each(|(id, _)| self.ledgers[index].moved(id, None));
                 imap.logout()?;
             }
         }
@@ -70,11 +68,7 @@ impl Worker {
 /// Downloads a mailbox, for comparison with a ledger.
 pub fn read_mailbox(imap: &mut Imap, name: &str) -> io::Result<SeenMailbox> {
     let reply = imap.ok(&format!("SELECT {name} (CONDSTORE)"))?;
-    let number = |code: &str| {
-        reply
-            .code(code)
-            .and_then(|c| c.first()?.parse::<u64>().ok())
-    };
+    let number = |code: &str| reply.code(code).and_then(|c| c.first()?.parse::<u64>().ok());
     let uid = |code: &str| {
         let value = number(code).and_then(|n| u32::try_from(n).ok());
         value.ok_or_else(|| wire_error(format!("SELECT {name} told no {code}")))
@@ -107,11 +101,5 @@ pub fn read_mailbox(imap: &mut Imap, name: &str) -> io::Result<SeenMailbox> {
             messages.len()
         )));
     }
-    Ok(SeenMailbox {
-        name: name.to_owned(),
-        uid_validity,
-        uid_next,
-        highest_modseq,
-        messages,
-    })
+    Ok(SeenMailbox { name: name.to_owned(), uid_validity, uid_next, highest_modseq, messages })
 }

@@ -174,18 +174,11 @@ impl Worker {
 
     /// Numbers of messages sent, and of those kept in their expected place.
     pub fn counts(&self) -> (usize, usize) {
-        self.ledgers
-            .iter()
-            .map(Ledger::counts)
-            .fold((0, 0), |(a, b), (c, d)| (a + c, b + d))
+        self.ledgers.iter().map(Ledger::counts).fold((0, 0), |(a, b), (c, d)| (a + c, b + d))
     }
 
     fn imap(&self, ports: Ports, index: usize) -> io::Result<Imap> {
-        Imap::login(
-            ports.imap,
-            &self.accounts[index].user,
-            &self.accounts[index].password,
-        )
+        Imap::login(ports.imap, &self.accounts[index].user, &self.accounts[index].password)
     }
 
     /// Generates a new message, usually of ordinary size.
@@ -215,13 +208,7 @@ impl Worker {
                 self.ledgers[recipient].sending(&message.id, &message.bytes, "INBOX", Vec::new());
             }
             let id = message.id.clone();
-            self.pending.insert(
-                id.clone(),
-                Pending {
-                    recipients,
-                    message,
-                },
-            );
+            self.pending.insert(id.clone(), Pending { recipients, message });
             self.send_pending(&mut session, &id)?;
         }
         // The kill may also come while no command is under way.
@@ -242,11 +229,8 @@ impl Worker {
         let Some(pending) = self.pending.get_mut(id) else {
             return Ok(());
         };
-        let names: Vec<&str> = pending
-            .recipients
-            .iter()
-            .map(|r| self.accounts[*r].user.as_str())
-            .collect();
+        let names: Vec<&str> =
+            pending.recipients.iter().map(|r| self.accounts[*r].user.as_str()).collect();
         let stuffed = dot_stuffed(&pending.message.bytes);
         if self.job == Job::Smtp {
             session.send_stuffed(SENDER, &names, &stuffed)?;

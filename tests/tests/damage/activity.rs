@@ -94,10 +94,8 @@ pub fn check_caught_up(site: &Site, shard: u32) -> io::Result<()> {
 
 fn back_up(site: &Site, lost: Option<u32>) -> io::Result<()> {
     let repository = format!("backup-{}", rand::random::<u32>());
-    let output = site.output(
-        0,
-        &format!("backup create --to {repository} --recipient backup.key"),
-    )?;
+    let output =
+        site.output(0, &format!("backup create --to {repository} --recipient backup.key"))?;
     let text = printed(&output);
     match lost {
         None => ensure(output.status.success(), text)?,
@@ -108,11 +106,6 @@ fn back_up(site: &Site, lost: Option<u32>) -> io::Result<()> {
     }
     let verify = format!("backup verify --from {repository} --key backup.key");
     let verified = site.output(0, &verify)?;
-    assert_eq!(
-        verified.status.success(),
-        lost.is_none(),
-        "{}",
-        printed(&verified)
-    );
+    assert_eq!(verified.status.success(), lost.is_none(), "{}", printed(&verified));
     Ok(())
 }

@@ -100,9 +100,7 @@ fn large_blobs(file: &[u8], tag: u8) -> Vec<usize> {
 
 /// Returns the middle of the first block that holds only index entries.
 fn index_block(file: &[u8]) -> Option<usize> {
-    let is_index = file
-        .windows(INDEX_FAMILY.len())
-        .any(|run| run == INDEX_FAMILY);
+    let is_index = file.windows(INDEX_FAMILY.len()).any(|run| run == INDEX_FAMILY);
     if !is_index || !file.ends_with(&TABLE_MAGIC) {
         return None;
     }
@@ -150,9 +148,7 @@ fn decompress(input: &mut &[u8]) -> Option<Vec<u8>> {
         if output.len() >= size {
             return (output.len() == size).then_some(output);
         }
-        let start = output
-            .len()
-            .checked_sub(little_endian(input.split_off(..2)?))?;
+        let start = output.len().checked_sub(little_endian(input.split_off(..2)?))?;
         for at in start..start + 4 + lz4_length(token & 15, input)? {
             output.push(*output.get(at)?);
         }

@@ -81,9 +81,7 @@ fn run_on(site: &mut Site, nodes: usize, damage: Damage, activity: Activity) -> 
     };
     site.until("the activity", || activity.attempt(site, &mut mail, lost));
     check_delivery(site, &mut mail, &[STRANGER, NEIGHBOUR], "during");
-    site.until("the mail that has an intact copy", || {
-        mail.check_owner(site, 0, lost)
-    });
+    site.until("the mail that has an intact copy", || mail.check_owner(site, 0, lost));
 
     // The scrub finds the damage that nothing has met yet.
     site.until("a scrub", || site.run("cluster scrub"));
@@ -99,10 +97,7 @@ fn run_on(site: &mut Site, nodes: usize, damage: Damage, activity: Activity) -> 
     // The shard that an account has left keeps the damaged body for over an hour.
     let has_left_damage = lost.is_some() && activity == Activity::Move;
     check_repaired(site, &mut mail, has_left_damage);
-    ensure(
-        is_redelivered || site.log(0).contains("Corruption"),
-        "RocksDB never met the bit",
-    )
+    ensure(is_redelivered || site.log(0).contains("Corruption"), "RocksDB never met the bit")
 }
 
 /// Checks a site whose only copy of a table is damaged, and restores it. The activity may fail
@@ -114,9 +109,7 @@ fn check_lost_table(
     activity: Activity,
 ) -> io::Result<()> {
     if activity == Activity::CatchUp {
-        site.until("a replica of the other shard", || {
-            check_caught_up(site, OTHER_SHARD)
-        });
+        site.until("a replica of the other shard", || check_caught_up(site, OTHER_SHARD));
     }
     let outcome = activity.attempt(site, mail, None);
     site.note(&format!("the activity: {outcome:?}"));
@@ -133,16 +126,11 @@ fn check_lost_table(
     site.until("a scrub", || site.run("cluster scrub"));
     await_advice(site, &[format!("shard {SHARD}")], RESTORE_SITE_ADVICE);
     if activity == Activity::CatchUp {
-        assert!(
-            check_caught_up(site, SHARD).is_err(),
-            "the damage was inherited"
-        );
+        assert!(check_caught_up(site, SHARD).is_err(), "the damage was inherited");
     }
     site.restore()?;
     site.until("the restored mail", || mail.check_owner(site, 0, None));
-    site.until("the restored deliveries", || {
-        mail.check_delivered(site, NEIGHBOUR)
-    });
+    site.until("the restored deliveries", || mail.check_delivered(site, NEIGHBOUR));
     activity.prepare(site)
 }
 
@@ -209,9 +197,7 @@ fn check_delivery(site: &Site, mail: &mut Mail, users: &[&'static str], subject:
         site.until(&format!("a delivery to {user}"), || {
             mail.deliver(site, user, short_text(subject))
         });
-        site.until(&format!("the mail of {user}"), || {
-            mail.check_delivered(site, user)
-        });
+        site.until(&format!("the mail of {user}"), || mail.check_delivered(site, user));
     }
 }
 
@@ -236,9 +222,7 @@ fn check_repaired(site: &Site, mail: &mut Mail, has_left_damage: bool) {
             }
             ensure(problems.is_empty(), format!("{problems:?}"))
         });
-        site.until(&format!("all mail on n{node}"), || {
-            mail.check_owner(site, node, None)
-        });
+        site.until(&format!("all mail on n{node}"), || mail.check_owner(site, node, None));
     }
     check_delivery(site, mail, &[STRANGER, NEIGHBOUR], "after");
     if site.nodes() > 1 {

@@ -129,15 +129,8 @@ fn header(subject: &str) -> String {
 
 /// About 16 KB of random lines, which are base64 unless they are indented.
 fn noise(seed: u64, indent: &str) -> String {
-    let mut letters = StdRng::seed_from_u64(seed)
-        .sample_iter(Alphanumeric)
-        .map(char::from);
-    let line = |_| {
-        format!(
-            "{indent}{}\r\n",
-            String::from_iter(letters.by_ref().take(76))
-        )
-    };
+    let mut letters = StdRng::seed_from_u64(seed).sample_iter(Alphanumeric).map(char::from);
+    let line = |_| format!("{indent}{}\r\n", String::from_iter(letters.by_ref().take(76)));
     (0..200).map(line).collect()
 }
 

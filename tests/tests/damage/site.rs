@@ -110,8 +110,7 @@ impl Site {
             let log = self.path(&format!("n{node}.log"));
             let log = OpenOptions::new().create(true).append(true).open(log)?;
             let mut command = self.command(node, "serve --end-with-stdin")?;
-            self.servers
-                .push(command.stdout(Stdio::null()).stderr(log).spawn()?);
+            self.servers.push(command.stdout(Stdio::null()).stderr(log).spawn()?);
         }
         // `/readyz` would also wait for the damaged shard.
         for (node, before) in awaited {
@@ -131,9 +130,7 @@ impl Site {
             kill_process(Pid::from_child(server), Signal::TERM)?;
         }
         for server in &mut self.servers {
-            wait_until(TIMEOUT, "shutdown", || {
-                !matches!(server.try_wait(), Ok(None))
-            })?;
+            wait_until(TIMEOUT, "shutdown", || !matches!(server.try_wait(), Ok(None)))?;
         }
         self.servers.clear();
         Ok(())
@@ -170,9 +167,7 @@ impl Site {
         // Files, since a full pipe would block the command.
         let (stdout, stderr) = (self.path("stdout"), self.path("stderr"));
         let mut command = self.command(node, line)?;
-        command
-            .stdout(fs::File::create(&stdout)?)
-            .stderr(fs::File::create(&stderr)?);
+        command.stdout(fs::File::create(&stdout)?).stderr(fs::File::create(&stderr)?);
         let mut child = command.spawn()?;
         if let Some(mut stdin) = child.stdin.take() {
             // A command that reads nothing may have ended already.
@@ -182,11 +177,7 @@ impl Site {
         child.kill()?;
         let status = child.wait()?;
         ended?;
-        Ok(Output {
-            status,
-            stdout: fs::read(stdout)?,
-            stderr: fs::read(stderr)?,
-        })
+        Ok(Output { status, stdout: fs::read(stdout)?, stderr: fs::read(stderr)? })
     }
 
     /// Members and leaders of the cluster's groups.
@@ -251,9 +242,7 @@ impl Site {
     fn command(&self, node: usize, line: &str) -> io::Result<Command> {
         let mut command = Command::new(mailrook_bin()?.canonicalize()?);
         command.current_dir(&self.directory).stdin(Stdio::piped());
-        command
-            .arg("--config")
-            .arg(self.path(&format!("n{node}.toml")));
+        command.arg("--config").arg(self.path(&format!("n{node}.toml")));
         command.args(line.split_whitespace());
         Ok(command)
     }
@@ -294,9 +283,7 @@ impl Drop for Site {
 
 /// Fails with `found` unless the condition holds.
 pub fn ensure(condition: bool, found: impl ToString) -> io::Result<()> {
-    condition
-        .then_some(())
-        .ok_or_else(|| io::Error::other(found.to_string()))
+    condition.then_some(()).ok_or_else(|| io::Error::other(found.to_string()))
 }
 
 /// Standard output and standard error of a command.

@@ -23,10 +23,7 @@ const CLIENT: Ipv4Addr = Ipv4Addr::new(127, 0, 0, 77);
 fn run(node: &Node, line: &str) -> (i32, String) {
     let output = node.command(&line.split(' ').collect::<Vec<_>>()).unwrap();
     let text = [output.stdout, output.stderr].concat();
-    (
-        output.status.code().unwrap(),
-        String::from_utf8(text).unwrap(),
-    )
+    (output.status.code().unwrap(), String::from_utf8(text).unwrap())
 }
 
 fn ok(node: &Node, line: &str) -> String {
@@ -38,27 +35,12 @@ fn ok(node: &Node, line: &str) -> String {
 fn set_master(node: &Node) {
     let mut command = Command::new(mailrook_bin().unwrap());
     command.arg("--config").arg(&node.info().config[0]);
-    command.args([
-        "backend",
-        "set",
-        "old",
-        "--password-stdin",
-        "--master-user",
-        MASTER_USER,
-    ]);
-    let mut child = command
-        .stdin(Stdio::piped())
-        .stdout(Stdio::piped())
-        .spawn()
-        .unwrap();
+    command.args(["backend", "set", "old", "--password-stdin", "--master-user", MASTER_USER]);
+    let mut child = command.stdin(Stdio::piped()).stdout(Stdio::piped()).spawn().unwrap();
     writeln!(child.stdin.take().unwrap(), "{MASTER_PASSWORD}").unwrap();
     let output = child.wait_with_output().unwrap();
     assert!(output.status.success());
-    assert!(
-        !String::from_utf8(output.stdout)
-            .unwrap()
-            .contains(MASTER_PASSWORD)
-    );
+    assert!(!String::from_utf8(output.stdout).unwrap().contains(MASTER_PASSWORD));
 }
 
 /// Sends all of `input` at once from [`CLIENT`], and returns what the server sends until it closes.
@@ -73,9 +55,7 @@ fn await_logins(old: &OldServer, service: &str, count: usize) {
         line.contains(&format!("{service}-login: Info: Login"))
             && line.contains(&format!("rip={CLIENT},"))
     };
-    let logged = wait_until(LONG, service, || {
-        old.log().lines().filter(is_login).count() == count
-    });
+    let logged = wait_until(LONG, service, || old.log().lines().filter(is_login).count() == count);
     assert!(logged.is_ok(), "{service}: {}", old.log());
 }
 
@@ -83,10 +63,7 @@ fn await_logins(old: &OldServer, service: &str, count: usize) {
 #[ignore = "needs --system"]
 fn users_on_a_dovecot_backend_are_served_through_the_proxy() {
     let (user, password) = ("ann@old.test", "secret-1");
-    let account = Account {
-        user: user.to_owned(),
-        password: password.to_owned(),
-    };
+    let account = Account { user: user.to_owned(), password: password.to_owned() };
     let mut old = OldServer::start(OldServerOptions {
         accounts: vec![account.clone()],
         ..OldServerOptions::new(Software::Dovecot, 0)
@@ -105,10 +82,7 @@ fn users_on_a_dovecot_backend_are_served_through_the_proxy() {
         status == 1 && text.contains("3 of 4 checks failed") && text.contains("--ca-file"),
         "{text}"
     );
-    ok(
-        &node,
-        &format!("backend set old --ca-file {}", old.ca_file().display()),
-    );
+    ok(&node, &format!("backend set old --ca-file {}", old.ca_file().display()));
     set_master(&node);
     ok(&node, &format!("backend check old --user {user}"));
     ok(&node, "domain add old.test");
@@ -120,14 +94,8 @@ fn users_on_a_dovecot_backend_are_served_through_the_proxy() {
     let mut pop3 = Pop3::login(here.pop3, user, password).unwrap();
     assert!(pop3.retrieve(1).unwrap() == message.as_bytes());
     pop3.quit().unwrap();
-    let stat = pipeline(
-        here.pop3,
-        &format!("USER {user}\r\nPASS {password}\r\nSTAT\r\nQUIT\r\n"),
-    );
-    assert!(
-        stat.contains(&format!("+OK 1 {}\r\n", message.len())),
-        "{stat}"
-    );
+    let stat = pipeline(here.pop3, &format!("USER {user}\r\nPASS {password}\r\nSTAT\r\nQUIT\r\n"));
+    assert!(stat.contains(&format!("+OK 1 {}\r\n", message.len())), "{stat}");
     let plain = STANDARD.encode(format!("\0{user}\0{password}"));
     let input = format!("AUTHENTICATE \"PLAIN\" \"{plain}\"\r\nCAPABILITY\r\nLOGOUT\r\n");
     let sieve = pipeline(here.managesieve, &input);
@@ -145,10 +113,7 @@ fn users_on_a_dovecot_backend_are_served_through_the_proxy() {
 
     let port = old.proxy_protocol_ports().imap;
     let only_imap = "--unset pop3,managesieve,delivery --client-address proxy-protocol";
-    ok(
-        &node,
-        &format!("backend set old --imap 127.0.0.1:{port} {only_imap}"),
-    );
+    ok(&node, &format!("backend set old --imap 127.0.0.1:{port} {only_imap}"));
     ok(&node, "backend check old");
     ok(&node, &format!("backend assign old {user}"));
     let login = format!("a LOGIN {user} {password}\r\nb EXAMINE INBOX\r\nc LOGOUT\r\n");
@@ -159,17 +124,10 @@ fn users_on_a_dovecot_backend_are_served_through_the_proxy() {
     old.kill9().unwrap();
     let refused = pipeline(here.imap, &login);
     assert!(refused.contains("a NO [UNAVAILABLE]"), "{refused}");
-    let is_reported = || {
-        run(&node, "status")
-            .1
-            .contains("Back end old (imap) is down")
-    };
+    let is_reported = || run(&node, "status").1.contains("Back end old (imap) is down");
     wait_until(LONG, "the problem in the status", is_reported).unwrap();
     let (status, text) = run(&node, "backend remove old");
-    assert!(
-        status == 1 && text.contains("1 account and 1 domain"),
-        "{text}"
-    );
+    assert!(status == 1 && text.contains("1 account and 1 domain"), "{text}");
 }
 
 #[test]
@@ -190,10 +148,7 @@ fn passwords_verified_by_dovecot_still_log_in_when_it_is_down() {
         pipeline(here.imap, &input)
     };
     let (port, ca) = (old.ports().imaps, old.ca_file());
-    let add = format!(
-        "backend add old --imap tls://127.0.0.1:{port} --ca-file {}",
-        ca.display()
-    );
+    let add = format!("backend add old --imap tls://127.0.0.1:{port} --ca-file {}", ca.display());
     ok(&node, &add);
     ok(&node, "domain add old.test");
     let mut list = tempfile::NamedTempFile::new().unwrap();
@@ -207,16 +162,9 @@ fn passwords_verified_by_dovecot_still_log_in_when_it_is_down() {
     let refusal = submit("wrong").err().unwrap().to_string();
     assert!(refusal.contains("535"), "{refusal}");
     let (mut smtp, message) = (submit("secret-max").unwrap(), b"Subject: hi\r\n\r\n.\r\n");
-    smtp.send_stuffed("max@old.test", &[&node.info().accounts[0].user], message)
-        .unwrap();
+    smtp.send_stuffed("max@old.test", &[&node.info().accounts[0].user], message).unwrap();
 
-    for users in [
-        "old.test",
-        "ann@old.test",
-        "bob@old.test",
-        "eve@old.test",
-        "max@old.test",
-    ] {
+    for users in ["old.test", "ann@old.test", "bob@old.test", "eve@old.test", "max@old.test"] {
         ok(&node, &format!("backend unassign {users}"));
     }
     assert!(log_in("bob", "wrong").contains("a NO [AUTHENTICATIONFAILED]"));
@@ -225,21 +173,11 @@ fn passwords_verified_by_dovecot_still_log_in_when_it_is_down() {
 
     old.kill9().unwrap();
     for name in ["ann", "bob", "max"] {
-        assert!(
-            log_in(name, &format!("secret-{name}")).contains("a OK"),
-            "{name}"
-        );
+        assert!(log_in(name, &format!("secret-{name}")).contains("a OK"), "{name}");
     }
     assert!(log_in("eve", "secret-eve").contains("a NO [UNAVAILABLE]"));
-    let is_reported = || {
-        run(&node, "status")
-            .1
-            .contains("Back end old (imap) is down")
-    };
+    let is_reported = || run(&node, "status").1.contains("Back end old (imap) is down");
     wait_until(LONG, "the problem in the status", is_reported).unwrap();
     let (status, text) = run(&node, "backend remove old");
-    assert!(
-        status == 1 && text.contains("password of eve@old.test"),
-        "{text}"
-    );
+    assert!(status == 1 && text.contains("password of eve@old.test"), "{text}");
 }

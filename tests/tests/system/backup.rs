@@ -25,22 +25,14 @@ const PACE: Duration = Duration::from_millis(50);
 
 fn text_of(output: &Output) -> String {
     let (out, error) = (&output.stdout, &output.stderr);
-    format!(
-        "{}{}",
-        String::from_utf8_lossy(out),
-        String::from_utf8_lossy(error)
-    )
+    format!("{}{}", String::from_utf8_lossy(out), String::from_utf8_lossy(error))
 }
 
 /// Output of a command that must succeed.
 fn said(node: &Node, arguments: &[&str]) -> String {
     let output = node.command(arguments).unwrap();
     let text = text_of(&output);
-    assert!(
-        output.status.success(),
-        "{arguments:?}: {text}\n{}",
-        node.log_tail()
-    );
+    assert!(output.status.success(), "{arguments:?}: {text}\n{}", node.log_tail());
     text
 }
 
@@ -58,13 +50,7 @@ fn refused(node: &Node, arguments: &[&str]) -> String {
 /// Appends messages that take 4 KB when compressed.
 fn fill(port: u16, account: &Account, messages: std::ops::Range<usize>) {
     let mut imap = Imap::login(port, &account.user, &account.password).unwrap();
-    let noise = |_| {
-        format!(
-            "{:032x}{:032x}\r\n",
-            rand::random::<u128>(),
-            rand::random::<u128>()
-        )
-    };
+    let noise = |_| format!("{:032x}{:032x}\r\n", rand::random::<u128>(), rand::random::<u128>());
     let body = || (0..115).map(noise).collect::<String>();
     let made: Vec<String> = messages.map(|number| mail(number) + &body()).collect();
     let messages: Vec<(&str, &[u8])> = made.iter().map(|m| ("", m.as_bytes())).collect();
@@ -107,10 +93,7 @@ fn documented_first_backup_is_created_listed_and_verified() {
     let path = |name: &str| folder.path().join(name).to_str().unwrap().to_owned();
     let (key, to) = (path("backup.key"), path("backup"));
     let made = said(&node, &["backup", "key", &key]);
-    assert!(
-        made.contains("WITHOUT IT NOTHING CAN BE RESTORED"),
-        "{made}"
-    );
+    assert!(made.contains("WITHOUT IT NOTHING CAN BE RESTORED"), "{made}");
     let create = ["backup", "create", "--to", &to, "--recipient", &key];
 
     let (count, stop) = (AtomicUsize::new(0), AtomicBool::new(false));
@@ -129,24 +112,11 @@ fn documented_first_backup_is_created_listed_and_verified() {
     let second = json(&node, &["backup", "create", "--to", &to]);
     let new_bytes = |run: &Value| run["outcome"]["done"]["new_bytes"].as_u64().unwrap();
     println!("{sent} sent; {first}; {second}");
-    assert!(
-        new_bytes(&second) < new_bytes(&first) / 2,
-        "{first}, {second}"
-    );
+    assert!(new_bytes(&second) < new_bytes(&first) / 2, "{first}, {second}");
     let list = json(&node, &["backup", "list", "--from", &to]);
-    let names: Vec<&Value> = list["snapshots"]
-        .as_array()
-        .unwrap()
-        .iter()
-        .map(|one| &one["id"])
-        .collect();
-    assert_eq!(
-        names,
-        [
-            &first["outcome"]["done"]["id"],
-            &second["outcome"]["done"]["id"]
-        ]
-    );
+    let names: Vec<&Value> =
+        list["snapshots"].as_array().unwrap().iter().map(|one| &one["id"]).collect();
+    assert_eq!(names, [&first["outcome"]["done"]["id"], &second["outcome"]["done"]["id"]]);
 
     // A bit that changes in the place is noticed.
     let packs = fs::read_dir(folder.path().join("backup/packs")).unwrap();
@@ -167,49 +137,17 @@ fn backup_commands_explain_bad_arguments_without_leaking_the_secret_key() {
     let (key, to) = (path("backup.key"), path("backup"));
     said(&node, &["backup", "key", &key]);
     let secret = fs::read_to_string(&key).unwrap();
-    let secret = secret
-        .lines()
-        .find(|line| line.starts_with("AGE-SECRET-KEY"))
-        .unwrap();
+    let secret = secret.lines().find(|line| line.starts_with("AGE-SECRET-KEY")).unwrap();
     fs::create_dir(path("full")).unwrap();
     fs::write(path("full/other"), "x").unwrap();
     for (arguments, words) in [
         (&["backup", "create"][..], "--to /mnt/backup"),
         (&["backup", "create", "--to", &to], "mailrook backup key"),
-        (
-            &["backup", "create", "--to", &to, "--recipient", secret],
-            "secret key",
-        ),
-        (
-            &["backup", "create", "--to", &to, "--recipient", "age1abc"],
-            "62 characters",
-        ),
-        (
-            &["backup", "create", "--to", "ftp://a/b", "--recipient", &key],
-            "s3://BUCKET",
-        ),
-        (
-            &[
-                "backup",
-                "create",
-                "--to",
-                &path("no/where"),
-                "--recipient",
-                &key,
-            ],
-            "does not exist",
-        ),
-        (
-            &[
-                "backup",
-                "create",
-                "--to",
-                &path("full"),
-                "--recipient",
-                &key,
-            ],
-            "other files",
-        ),
+        (&["backup", "create", "--to", &to, "--recipient", secret], "secret key"),
+        (&["backup", "create", "--to", &to, "--recipient", "age1abc"], "62 characters"),
+        (&["backup", "create", "--to", "ftp://a/b", "--recipient", &key], "s3://BUCKET"),
+        (&["backup", "create", "--to", &path("no/where"), "--recipient", &key], "does not exist"),
+        (&["backup", "create", "--to", &path("full"), "--recipient", &key], "other files"),
         (&["backup", "list"], "--from /mnt/backup"),
         (&["backup", "list", "--from", &to], "holds no backups"),
         (&["backup", "key", &key], "already exists"),
@@ -218,10 +156,7 @@ fn backup_commands_explain_bad_arguments_without_leaking_the_secret_key() {
         assert!(text.contains(words), "{arguments:?}: {text}");
         assert!(!text.contains(secret), "{text}");
     }
-    assert!(
-        !node.log_tail().contains("AGE-SECRET"),
-        "a secret key in the log"
-    );
+    assert!(!node.log_tail().contains("AGE-SECRET"), "a secret key in the log");
 }
 
 /// Sends and counts numbered messages until told to stop. Returns the time of each acknowledgement.
@@ -257,21 +192,16 @@ fn serve_restored(node: &mut Node, folder: &Path, from: &str, key: &str) -> Rest
     let config = fs::read_to_string(&node.info().config[0]).unwrap();
     node.stop().unwrap();
     let data = folder.join("new-disk");
-    let of_new_disk = config
-        .lines()
-        .map(|line| match line.starts_with("data_dir = ") {
-            true => format!("data_dir = {data:?}\n"),
-            false => format!("{line}\n"),
-        });
+    let of_new_disk = config.lines().map(|line| match line.starts_with("data_dir = ") {
+        true => format!("data_dir = {data:?}\n"),
+        false => format!("{line}\n"),
+    });
     let text: String = of_new_disk.collect();
     let (served, restored) = (folder.join("serve.toml"), folder.join("restore.toml"));
     fs::write(&served, &text).unwrap();
     // Root becomes an ordinary user for it.
     fs::write(&restored, format!("user = \"nobody\"\n{text}")).unwrap();
-    let made = say(
-        &restored,
-        &["restore", "cluster", "--from", from, "--key", key],
-    );
+    let made = say(&restored, &["restore", "cluster", "--from", from, "--key", key]);
     assert!(made.status.success(), "{}", text_of(&made));
     let server = Command::new(mailrook_bin().unwrap())
         .arg("--config")
@@ -309,10 +239,7 @@ fn restored_server_has_all_mail_acknowledged_before_the_backup() {
         let sending =
             scope.spawn(|| send_numbered(node.ports().smtp, &account.user, &count, &stop));
         wait_for_more(&count, 50, &stop);
-        let made = json(
-            &node,
-            &["backup", "create", "--to", &to, "--recipient", &key],
-        );
+        let made = json(&node, &["backup", "create", "--to", &to, "--recipient", &key]);
         wait_for_more(&count, 50, &stop);
         stop.store(true, Ordering::SeqCst);
         (made, sending.join().unwrap())
@@ -328,28 +255,20 @@ fn restored_server_has_all_mail_acknowledged_before_the_backup() {
     let mut imap = Imap::login(node.ports().imap, &account.user, &account.password).unwrap();
     imap.ok("SELECT INBOX").unwrap();
     let first = MESSAGES + 1;
-    let fetched = imap.ok(&format!(
-        "UID FETCH {first}:* BODY.PEEK[HEADER.FIELDS (SUBJECT)]"
-    ));
+    let fetched = imap.ok(&format!("UID FETCH {first}:* BODY.PEEK[HEADER.FIELDS (SUBJECT)]"));
     let fetched = fetched.unwrap();
     let text = format!("{}\n{}", fetched.lines().join("\n"), fetched.text());
-    let letters: Vec<&str> = (text.lines())
-        .filter_map(|line| line.strip_prefix("Subject: letter "))
-        .collect();
+    let letters: Vec<&str> =
+        (text.lines()).filter_map(|line| line.strip_prefix("Subject: letter ")).collect();
     println!(
         "{made}; {} acknowledged, {by_then} by the moment, {} restored",
         acknowledged.len(),
         letters.len()
     );
-    assert!(
-        by_then > 0 && letters.len() >= by_then,
-        "mail that was acknowledged is missing"
-    );
+    assert!(by_then > 0 && letters.len() >= by_then, "mail that was acknowledged is missing");
     assert!(letters.len() <= acknowledged.len() + 1);
     // Each once, in its order, without a gap.
-    let expected: Vec<String> = (0..letters.len())
-        .map(|number| number.to_string())
-        .collect();
+    let expected: Vec<String> = (0..letters.len()).map(|number| number.to_string()).collect();
     assert_eq!(letters, expected);
     drop(server);
 }
@@ -357,12 +276,7 @@ fn restored_server_has_all_mail_acknowledged_before_the_backup() {
 /// Says a command to one of the nodes.
 fn say(config: &Path, arguments: &[&str]) -> Output {
     let mut command = Command::new(mailrook_bin().unwrap());
-    command
-        .arg("--config")
-        .arg(config)
-        .args(arguments)
-        .output()
-        .unwrap()
+    command.arg("--config").arg(config).args(arguments).output().unwrap()
 }
 
 /// The status that any node tells of backups.
@@ -381,12 +295,8 @@ fn backup_status(node: &Node) -> Value {
 #[test]
 #[ignore = "needs --long"]
 fn cluster_backups_continue_after_a_node_kill_and_a_missing_backup_disk() {
-    let node = Node::start_with(NodeOptions {
-        nodes: 3,
-        accounts: 2,
-        ..NodeOptions::default()
-    })
-    .unwrap();
+    let node =
+        Node::start_with(NodeOptions { nodes: 3, accounts: 2, ..NodeOptions::default() }).unwrap();
     let account = node.account(0).clone();
     fill(node.ports().imap, &account, 0..MESSAGES);
     let folder = tempfile::tempdir().unwrap();
@@ -436,18 +346,10 @@ fn cluster_backups_continue_after_a_node_kill_and_a_missing_backup_disk() {
     fs::rename(path("backup"), path("away")).unwrap();
     fill(port, &account, 2 * MESSAGES..2 * MESSAGES + 10);
     let away = wait("the trouble to show", &|status| {
-        status["troubles"]
-            .as_array()
-            .is_some_and(|all| !all.is_empty())
+        status["troubles"].as_array().is_some_and(|all| !all.is_empty())
     });
-    assert!(
-        away["troubles"][0].as_str().unwrap().contains("mount it"),
-        "{away}"
-    );
-    assert!(
-        !Path::new(&path("backup")).exists(),
-        "an unmounted disk is not written under"
-    );
+    assert!(away["troubles"][0].as_str().unwrap().contains("mount it"), "{away}");
+    assert!(!Path::new(&path("backup")).exists(), "an unmounted disk is not written under");
     fs::rename(path("away"), path("backup")).unwrap();
     wait("the archive to go on", &|status| {
         status["troubles"].as_array().is_some_and(Vec::is_empty) && is_current(status)

@@ -34,9 +34,7 @@ struct Watch {
 
 impl Watch {
     fn begin() -> Self {
-        let turn = ONE_AT_A_TIME
-            .lock()
-            .unwrap_or_else(std::sync::PoisonError::into_inner);
+        let turn = ONE_AT_A_TIME.lock().unwrap_or_else(std::sync::PoisonError::into_inner);
         let fixture = Shared::get().fixture();
         // One login first, so that the cost of a first login is not counted.
         fixture.client().unwrap().logout().unwrap();
@@ -58,11 +56,7 @@ impl Watch {
     }
 
     fn grown_kib(&self) -> u64 {
-        self.fixture
-            .server
-            .processes()
-            .allocated_kib()
-            .saturating_sub(self.allocated_kib)
+        self.fixture.server.processes().allocated_kib().saturating_sub(self.allocated_kib)
     }
 
     fn cheap(&self, what: &str, cpu_ms_max: u64, kib_max: u64) {
@@ -72,10 +66,7 @@ impl Watch {
             cpu <= cpu_ms_max,
             "{what} cost {cpu} ms of processor time, allowed are {cpu_ms_max}"
         );
-        assert!(
-            kib <= kib_max,
-            "{what} cost {kib} KiB of memory, allowed are {kib_max}"
-        );
+        assert!(kib <= kib_max, "{what} cost {kib} KiB of memory, allowed are {kib_max}");
     }
 
     /// Removes the mail, whose indexing would otherwise count against a later input.
@@ -94,17 +85,10 @@ impl Watch {
         let mut imap = self.fixture.client().unwrap();
         imap.ok("SELECT INBOX").unwrap();
         imap.logout().unwrap();
-        Pop3::login(self.ports().pop3, &account.user, &account.password)
-            .unwrap()
-            .quit()
-            .unwrap();
+        Pop3::login(self.ports().pop3, &account.user, &account.password).unwrap().quit().unwrap();
         let mut smtp = Smtp::connect(self.ports().smtp).unwrap();
-        smtp.send_stuffed(
-            "a@x.example",
-            &[&account.user],
-            &dot_stuffed(mail(1).as_bytes()),
-        )
-        .unwrap();
+        smtp.send_stuffed("a@x.example", &[&account.user], &dot_stuffed(mail(1).as_bytes()))
+            .unwrap();
     }
 }
 
@@ -153,23 +137,14 @@ fn text_ports(ports: Ports) -> [(&'static str, u16); 5] {
 
 #[test]
 fn overlong_line_before_login_costs_bounded_cpu_and_memory() {
-    for (name, port) in text_ports(Shared::get().ports())
-        .into_iter()
-        .filter(|(_, port)| *port != 0)
+    for (name, port) in text_ports(Shared::get().ports()).into_iter().filter(|(_, port)| *port != 0)
     {
         let watch = Watch::begin();
         let said =
             String::from_utf8_lossy(&throw(port, &vec![b'A'; 10 << 20]).unwrap()).into_owned();
         let answered = said.lines().count() <= 4;
-        assert!(
-            answered,
-            "{name}: a line of 10 MiB got many answers: {said:.500}"
-        );
-        watch.cheap(
-            &format!("{name}: a line of 10 MiB"),
-            CPU_MS_MAX,
-            2 * KIB_PER_CONNECTION_MAX,
-        );
+        assert!(answered, "{name}: a line of 10 MiB got many answers: {said:.500}");
+        watch.cheap(&format!("{name}: a line of 10 MiB"), CPU_MS_MAX, 2 * KIB_PER_CONNECTION_MAX);
         watch.others_unharmed();
     }
 }
@@ -189,11 +164,8 @@ fn overlong_line_is_refused_by_imap_smtp_and_pop3() {
     assert!(imap.contains("BAD") || imap.contains("BYE"), "{imap}");
     // RFC 9051 §3.4: a server that does not answer the next command says BYE before it closes.
     assert!(imap.contains("\na2 OK") || imap.contains("* BYE"), "{imap}");
-    let smtp = throw_refused(
-        watch.ports().smtp,
-        &[line.clone(), b"QUIT\r\n".to_vec()].concat(),
-    )
-    .unwrap();
+    let smtp =
+        throw_refused(watch.ports().smtp, &[line.clone(), b"QUIT\r\n".to_vec()].concat()).unwrap();
     assert!(
         String::from_utf8_lossy(&smtp).contains("\n500 ")
             || String::from_utf8_lossy(&smtp).contains("\n421 ")
@@ -203,11 +175,7 @@ fn overlong_line_is_refused_by_imap_smtp_and_pop3() {
         String::from_utf8_lossy(&pop3).contains("-ERR")
             || pop3.iter().filter(|b| **b == b'\n').count() == 1
     );
-    watch.cheap(
-        "lines of 100,000 octets",
-        CPU_MS_MAX,
-        2 * KIB_PER_CONNECTION_MAX,
-    );
+    watch.cheap("lines of 100,000 octets", CPU_MS_MAX, 2 * KIB_PER_CONNECTION_MAX);
 }
 
 #[test]
@@ -247,25 +215,16 @@ fn huge_imap_literals_are_refused() {
             said.contains("BAD") || said.contains("NO") || said.contains("BYE"),
             "{command}: {said}"
         );
-        assert!(
-            !said.lines().any(|l| l.starts_with('+')),
-            "{command} was invited: {said}"
-        );
+        assert!(!said.lines().any(|l| l.starts_with('+')), "{command} was invited: {said}");
     }
     // A non-synchronising literal that continues.
     let flood = [b"a1 LOGIN {1073741824+}\r\n".to_vec(), vec![b'x'; 16 << 20]].concat();
     throw(watch.ports().imap, &flood).unwrap();
-    watch.cheap(
-        "literals of 1 GiB before login",
-        CPU_MS_MAX,
-        4 * KIB_PER_CONNECTION_MAX,
-    );
+    watch.cheap("literals of 1 GiB before login", CPU_MS_MAX, 4 * KIB_PER_CONNECTION_MAX);
     let mut imap = watch.fixture.client().unwrap();
-    for command in [
-        "SELECT {1073741824}",
-        "SEARCH TEXT {1073741824}",
-        "APPEND INBOX {1099511627776}",
-    ] {
+    for command in
+        ["SELECT {1073741824}", "SEARCH TEXT {1073741824}", "APPEND INBOX {1099511627776}"]
+    {
         let reply = imap.command(command);
         assert!(reply.map_or(true, |r| !r.is_ok()), "{command}");
         imap = watch.fixture.client().unwrap();
@@ -349,8 +308,7 @@ fn a_list_pattern_does_not_backtrack_forever() {
     let mut imap = watch.fixture.client().unwrap();
     imap.ok(&format!("CREATE {}", "a".repeat(200))).unwrap();
     let before = watch.used_cpu_ms();
-    imap.command(&format!("LIST \"\" {}b", "*a".repeat(100)))
-        .unwrap();
+    imap.command(&format!("LIST \"\" {}b", "*a".repeat(100))).unwrap();
     assert!(watch.used_cpu_ms() - before < CPU_MS_MAX);
 }
 
@@ -362,38 +320,24 @@ fn mime_and_header_bombs_cost_bounded_cpu_and_memory() {
         "{head}Content-Type: multipart/mixed; boundary=b\r\n\r\n{}--b--\r\n",
         "--b\r\n\r\nx\r\n".repeat(100_000)
     );
-    let addresses = format!(
-        "{head}To: {}z@x.example\r\n\r\ntext\r\n",
-        "a@x.example,\r\n ".repeat(100_000)
-    );
-    let headers = format!(
-        "{head}{}\r\ntext\r\n",
-        "To: a@x.example\r\n".repeat(100_000)
-    );
-    let nested = format!(
-        "{}\r\ntext\r\n",
-        "Content-Type: message/rfc822\r\n\r\n".repeat(10_000)
-    );
+    let addresses =
+        format!("{head}To: {}z@x.example\r\n\r\ntext\r\n", "a@x.example,\r\n ".repeat(100_000));
+    let headers = format!("{head}{}\r\ntext\r\n", "To: a@x.example\r\n".repeat(100_000));
+    let nested = format!("{}\r\ntext\r\n", "Content-Type: message/rfc822\r\n\r\n".repeat(10_000));
     let multipart: String = (0..5_000)
         .map(|n| format!("Content-Type: multipart/mixed; boundary=b{n}\r\n\r\n--b{n}\r\n"))
         .collect();
-    let parameters: String = (0..10_000)
-        .map(|n| format!(";\r\n name*{n}*=utf-8''%41"))
-        .collect();
+    let parameters: String = (0..10_000).map(|n| format!(";\r\n name*{n}*=utf-8''%41")).collect();
     let parameters = format!("{head}Content-Type: text/plain{parameters}\r\n\r\ntext\r\n");
     let comments = format!(
         "{head}To: {}a@x.example{}\r\n\r\ntext\r\n",
         "(".repeat(50_000),
         ")".repeat(50_000)
     );
-    let encoded = format!(
-        "{head}Subject: {}\r\n\r\ntext\r\n",
-        "=?utf-8?q?=41?=\r\n ".repeat(100_000)
-    );
-    let references = format!(
-        "{head}References: {}\r\n\r\ntext\r\n",
-        "<a@x.example>\r\n ".repeat(100_000)
-    );
+    let encoded =
+        format!("{head}Subject: {}\r\n\r\ntext\r\n", "=?utf-8?q?=41?=\r\n ".repeat(100_000));
+    let references =
+        format!("{head}References: {}\r\n\r\ntext\r\n", "<a@x.example>\r\n ".repeat(100_000));
     let bombs = [
         ("100,000 parts", parts),
         ("100,000 addresses", addresses),
@@ -419,8 +363,7 @@ fn mime_and_header_bombs_cost_bounded_cpu_and_memory() {
             let mut imap = watch.fixture.client().unwrap();
             imap.ok("SELECT INBOX").unwrap();
             imap.ok("FETCH 1:* (ENVELOPE BODYSTRUCTURE BODY.PEEK[1.1.1] BODY.PEEK[HEADER.FIELDS (TO SUBJECT)])").unwrap();
-            imap.ok("SEARCH TEXT nowhere SUBJECT x TO y BODY z")
-                .unwrap();
+            imap.ok("SEARCH TEXT nowhere SUBJECT x TO y BODY z").unwrap();
             watch.cheap(&format!("{name}, listed"), 2 * CPU_MS_MAX, 128 << 10);
         }
         watch.others_unharmed();
@@ -431,11 +374,7 @@ fn mime_and_header_bombs_cost_bounded_cpu_and_memory() {
 #[test]
 fn client_that_stops_reading_costs_bounded_memory() {
     let watch = Watch::begin();
-    let big = format!(
-        "{}{}",
-        mail(1),
-        "0123456789abcdef0123456789abcdef\r\n".repeat(150_000)
-    );
+    let big = format!("{}{}", mail(1), "0123456789abcdef0123456789abcdef\r\n".repeat(150_000));
     let mut imap = watch.fixture.client().unwrap();
     for _ in 0..4 {
         imap.append("INBOX", "", big.as_bytes()).unwrap();
@@ -453,10 +392,7 @@ fn client_that_stops_reading_costs_bounded_memory() {
     std::thread::sleep(Duration::from_secs(3));
     let grown = watch.grown_kib().saturating_sub(before);
     println!("20 clients that do not read: {grown} KiB");
-    assert!(
-        grown < 20 * 8 * 1_024,
-        "20 clients that do not read cost {grown} KiB"
-    );
+    assert!(grown < 20 * 8 * 1_024, "20 clients that do not read cost {grown} KiB");
     watch.others_unharmed();
     watch.remove_mail();
     // Its indexing may have begun already.
@@ -490,11 +426,7 @@ fn thousand_bad_connections_do_not_disturb_other_clients() {
         open.push(conn);
     }
     std::thread::sleep(Duration::from_secs(1));
-    watch.cheap(
-        "1,000 bad connections",
-        3 * CPU_MS_MAX,
-        1_000 * KIB_PER_CONNECTION_MAX,
-    );
+    watch.cheap("1,000 bad connections", 3 * CPU_MS_MAX, 1_000 * KIB_PER_CONNECTION_MAX);
     watch.others_unharmed();
     drop(open);
     std::thread::sleep(Duration::from_secs(2));
@@ -505,10 +437,7 @@ fn thousand_bad_connections_do_not_disturb_other_clients() {
 fn client_that_pipelines_garbage_is_disconnected() {
     // A client with repeated errors is disconnected: RFC 5321 §3.8 allows 421, and IMAP a BYE.
     let watch = Watch::begin();
-    for (name, port) in text_ports(watch.ports())
-        .into_iter()
-        .filter(|(_, port)| *port != 0)
-    {
+    for (name, port) in text_ports(watch.ports()).into_iter().filter(|(_, port)| *port != 0) {
         let said = throw(port, &b"NONSENSE HERE\r\n".repeat(100_000)).unwrap();
         let lines = said.iter().filter(|b| **b == b'\n').count();
         assert!(lines < 100_000, "{name} answered {lines} errors");
@@ -523,11 +452,9 @@ fn eof_in_the_middle_of_a_command_closes_the_connection() {
     let ports = watch.ports();
     let imap = b"a1 LOGIN {5}\r\nab";
     let smtp = b"EHLO x\r\nMAIL FROM:<a@x.example>\r\nRCPT";
-    for (port, bytes) in [
-        (ports.imap, &imap[..]),
-        (ports.smtp, &smtp[..]),
-        (ports.pop3, b"USER a\r\nPA"),
-    ] {
+    for (port, bytes) in
+        [(ports.imap, &imap[..]), (ports.smtp, &smtp[..]), (ports.pop3, b"USER a\r\nPA")]
+    {
         for end in 0..bytes.len() {
             let mut conn = Conn::connect(port).unwrap();
             conn.send(&bytes[..end]).unwrap();

@@ -15,22 +15,13 @@ use rustix::process::geteuid;
 
 fn folder(name: &str) -> tempfile::TempDir {
     let folder = tempfile::Builder::new().prefix(name).tempdir().unwrap();
-    fs::set_permissions(
-        folder.path(),
-        std::os::unix::fs::PermissionsExt::from_mode(0o755),
-    )
-    .unwrap();
+    fs::set_permissions(folder.path(), std::os::unix::fs::PermissionsExt::from_mode(0o755))
+        .unwrap();
     folder
 }
 
 fn plan() -> Plan {
-    Plan {
-        rounds: 5,
-        smtp: false,
-        retry: false,
-        whole: false,
-        ..Plan::default()
-    }
+    Plan { rounds: 5, smtp: false, retry: false, whole: false, ..Plan::default() }
 }
 
 #[test]
@@ -70,22 +61,15 @@ impl Victim for Careless {
 }
 
 fn first_message(folder: &Path) -> Option<PathBuf> {
-    let entries: Vec<PathBuf> = fs::read_dir(folder)
-        .ok()?
-        .flatten()
-        .map(|e| e.path())
-        .collect();
+    let entries: Vec<PathBuf> = fs::read_dir(folder).ok()?.flatten().map(|e| e.path()).collect();
     let is_message = |p: &&PathBuf| {
-        p.is_file()
-            && p.parent()
-                .is_some_and(|d| d.ends_with("cur") || d.ends_with("new"))
+        p.is_file() && p.parent().is_some_and(|d| d.ends_with("cur") || d.ends_with("new"))
     };
-    entries.iter().find(is_message).cloned().or_else(|| {
-        entries
-            .iter()
-            .filter(|p| p.is_dir())
-            .find_map(|p| first_message(p))
-    })
+    entries
+        .iter()
+        .find(is_message)
+        .cloned()
+        .or_else(|| entries.iter().filter(|p| p.is_dir()).find_map(|p| first_message(p)))
 }
 
 #[test]
@@ -98,8 +82,5 @@ fn durability_checker_detects_one_lost_message() {
         Careless(Peer::start(&folder.path().join("d"), PeerOptions::default()).unwrap());
     let report = run(&mut victim, &plan()).unwrap();
     println!("{report}");
-    assert!(
-        report.violations.iter().any(|v| v.what.contains("is lost")),
-        "{report}"
-    );
+    assert!(report.violations.iter().any(|v| v.what.contains("is lost")), "{report}");
 }

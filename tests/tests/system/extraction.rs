@@ -24,11 +24,7 @@ fn append(node: &Node, documents: &[Vec<u8>]) {
     for document in documents {
         message += "--b\r\nContent-Type: application/octet-stream\r\n\
                     Content-Transfer-Encoding: base64\r\n\r\n";
-        message.extend(
-            document
-                .chunks(57)
-                .map(|line| STANDARD.encode(line) + "\r\n"),
-        );
+        message.extend(document.chunks(57).map(|line| STANDARD.encode(line) + "\r\n"));
     }
     message += "--b--\r\n";
     set_patience(TIMEOUT);
@@ -72,11 +68,8 @@ fn attachments_are_found_after_the_binary_is_replaced() {
     let folder = tempfile::tempdir_in(original.parent().unwrap()).unwrap();
     let binary = folder.path().join("mailrook");
     fs::hard_link(original, &binary).unwrap();
-    let options = NodeOptions {
-        accounts: 1,
-        binary: Some(binary.clone()),
-        ..NodeOptions::default()
-    };
+    let options =
+        NodeOptions { accounts: 1, binary: Some(binary.clone()), ..NodeOptions::default() };
     let node = Node::start_with(options).unwrap();
     fs::remove_file(&binary).unwrap();
     fs::write(&binary, "another version").unwrap();
@@ -94,8 +87,7 @@ fn attachments_are_found_after_the_binary_is_replaced() {
 #[ignore = "needs --system"]
 fn extraction_can_be_turned_off() {
     let mut node = Node::start(1).unwrap();
-    node.restart_with("[search]\nattachments = false\n")
-        .unwrap();
+    node.restart_with("[search]\nattachments = false\n").unwrap();
     append(&node, &[fixture("letter.pdf")]);
     assert_eq!((hits(&node, "parcel"), hits(&node, "garcia")), (1, 0));
 }
@@ -106,11 +98,8 @@ fn extraction_works_in_the_sandbox_of_the_systemd_unit() {
     assert!(rustix::process::geteuid().is_root(), "[skip: needs root]");
     let mut node = Node::start(1).unwrap();
     node.stop().unwrap();
-    let sandbox = [
-        "/usr/bin/python3",
-        "tests/system/unit_sandbox.py",
-        "../mailrook/dist/mailrook.service",
-    ];
+    let sandbox =
+        ["/usr/bin/python3", "tests/system/unit_sandbox.py", "../mailrook/dist/mailrook.service"];
     node.restart_under(&sandbox.map(Into::into)).unwrap();
     assert_bad_files_cost_only_their_own_text(&node);
 }

@@ -13,11 +13,7 @@ const TIMEOUT: Duration = Duration::from_secs(90);
 #[test]
 #[ignore = "needs --system"]
 fn mail_flows_during_the_fault_and_replicas_are_reopened_after_it() {
-    let options = NodeOptions {
-        nodes: 3,
-        accounts: 1,
-        ..NodeOptions::default()
-    };
+    let options = NodeOptions { nodes: 3, accounts: 1, ..NodeOptions::default() };
     let mut cluster = Node::start_with(options).unwrap();
     let folder = tempfile::tempdir().unwrap();
     let shim = Shim::build(folder.path()).unwrap();
@@ -35,8 +31,7 @@ fn mail_flows_during_the_fault_and_replicas_are_reopened_after_it() {
     let mut append = || {
         let lines = (0..30_000).map(|_| format!("{:032x}\r\n", rand::random::<u128>()));
         let message = format!("Subject: test\r\n\r\n{}", lines.collect::<String>());
-        imap.append_many("INBOX", &[("", message.as_bytes())])
-            .unwrap();
+        imap.append_many("INBOX", &[("", message.as_bytes())]).unwrap();
     };
     let status = || String::from_utf8(cluster.command(&["status"]).unwrap().stdout).unwrap();
 
@@ -51,17 +46,8 @@ fn mail_flows_during_the_fault_and_replicas_are_reopened_after_it() {
     append();
 
     disk.calm().unwrap();
-    let are_equal = || {
-        cluster
-            .command(&["cluster", "verify"])
-            .unwrap()
-            .status
-            .success()
-    };
-    wait_until(TIMEOUT, "the repair", || {
-        !status().contains("has failed") && are_equal()
-    })
-    .unwrap();
+    let are_equal = || cluster.command(&["cluster", "verify"]).unwrap().status.success();
+    wait_until(TIMEOUT, "the repair", || !status().contains("has failed") && are_equal()).unwrap();
     let status = status();
     assert!(!status.contains("was rebuilt"), "{status}");
 }

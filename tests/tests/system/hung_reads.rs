@@ -40,11 +40,7 @@ fn leader(cluster: &Node) -> Option<(usize, String)> {
 #[test]
 #[ignore = "needs --system"]
 fn other_nodes_take_over_from_a_leader_whose_reads_hang() {
-    let options = NodeOptions {
-        nodes: 3,
-        accounts: 1,
-        ..NodeOptions::default()
-    };
+    let options = NodeOptions { nodes: 3, accounts: 1, ..NodeOptions::default() };
     let mut cluster = Node::start_with(options).unwrap();
     let messages: Vec<_> = (0..MESSAGES).map(|_| message()).collect();
     let batch: Vec<_> = messages.iter().map(|text| ("", text.as_bytes())).collect();
@@ -58,11 +54,8 @@ fn other_nodes_take_over_from_a_leader_whose_reads_hang() {
     let folder = tempfile::tempdir().unwrap();
     let shim = Shim::build(folder.path()).unwrap();
     let disks = ["a", "b", "c"].map(|name| shim.control(&folder.path().join(name)).unwrap());
-    let environment = |index: usize| {
-        disks[index]
-            .environment()
-            .map(|(name, value)| (index, name, value))
-    };
+    let environment =
+        |index: usize| disks[index].environment().map(|(name, value)| (index, name, value));
     let environment: Vec<_> = (0..3).flat_map(environment).collect();
     cluster.restart_with_environment("", &environment).unwrap();
     let mut found = None;
@@ -76,21 +69,15 @@ fn other_nodes_take_over_from_a_leader_whose_reads_hang() {
 
     let nodes = [sick; SESSIONS].into_iter().chain(others);
     let mut sessions: Vec<_> = nodes.map(|index| inbox(&cluster, index)).collect();
-    disks[sick]
-        .inject(DiskOp::TableRead, DiskFault::Hang)
-        .unwrap();
-    let fetch = |imap: &mut Imap| {
-        imap.begin(&format!("FETCH 1:{MESSAGES} BODY.PEEK[]"))
-            .unwrap()
-    };
+    disks[sick].inject(DiskOp::TableRead, DiskFault::Hang).unwrap();
+    let fetch = |imap: &mut Imap| imap.begin(&format!("FETCH 1:{MESSAGES} BODY.PEEK[]")).unwrap();
     let tags: Vec<_> = sessions.iter_mut().map(fetch).collect();
 
     // No client has to retry, not even on the sick node.
     for index in others {
         let mut smtp = Smtp::connect(cluster.info().nodes[index].ports.smtp).unwrap();
         let (to, text) = (&cluster.account(0).user, dot_stuffed(message().as_bytes()));
-        smtp.send_stuffed("sender@example.org", &[to], &text)
-            .unwrap();
+        smtp.send_stuffed("sender@example.org", &[to], &text).unwrap();
     }
     for (imap, tag) in sessions.iter_mut().zip(tags) {
         let reply = imap.finish(&tag).unwrap();
@@ -101,10 +88,7 @@ fn other_nodes_take_over_from_a_leader_whose_reads_hang() {
     for index in others {
         let mut imap = inbox(&cluster, index);
         imap.ok("STORE 1:* +FLAGS (\\Flagged)").unwrap();
-        assert_eq!(
-            imap.ok("SEARCH FLAGGED").unwrap().search().len(),
-            MESSAGES + 2
-        );
+        assert_eq!(imap.ok("SEARCH FLAGGED").unwrap().search().len(), MESSAGES + 2);
     }
 
     let port = cluster.info().nodes[sick].ports.http;
@@ -115,9 +99,7 @@ fn other_nodes_take_over_from_a_leader_whose_reads_hang() {
         let is_named = || {
             let status = cluster.command_at(index, &["status"]).unwrap().stdout;
             let status = String::from_utf8_lossy(&status);
-            status
-                .lines()
-                .any(|line| line.contains(&name) && line.contains("degraded"))
+            status.lines().any(|line| line.contains(&name) && line.contains("degraded"))
         };
         wait_until(TIMEOUT, "status to name the node", is_named).unwrap();
     }

@@ -34,18 +34,13 @@ fn wait_for_output(
 fn hung_writes_on_the_meta_leader_reach_status_readiness_and_drain() -> io::Result<()> {
     let dir = tempfile::tempdir()?;
     let shim = Shim::build(dir.path())?;
-    let disks = NAMES
-        .iter()
-        .map(|name| shim.control(&dir.path().join(name)));
+    let disks = NAMES.iter().map(|name| shim.control(&dir.path().join(name)));
     let disks = disks.collect::<io::Result<Vec<_>>>()?;
     let environment: Vec<_> = (disks.iter().enumerate())
         .flat_map(|(at, disk)| disk.environment().map(|(name, value)| (at, name, value)))
         .collect();
-    let mut cluster = Node::start_with(NodeOptions {
-        nodes: 3,
-        accounts: 1,
-        ..NodeOptions::default()
-    })?;
+    let mut cluster =
+        Node::start_with(NodeOptions { nodes: 3, accounts: 1, ..NodeOptions::default() })?;
     cluster.restart_with_environment("", &environment)?;
     wait_for_output(&cluster, 0, "status --check", 0, &["FSYNC"])?;
 
@@ -57,10 +52,7 @@ fn hung_writes_on_the_meta_leader_reach_status_readiness_and_drain() -> io::Resu
         disks[hung].inject(operation, DiskFault::Hang)?;
     }
     let verdict = format!("{} is degraded", NAMES[hung]);
-    let forecast = format!(
-        "Losing {} or {} stops all mail",
-        NAMES[healthy[0]], NAMES[healthy[1]]
-    );
+    let forecast = format!("Losing {} or {} stops all mail", NAMES[healthy[0]], NAMES[healthy[1]]);
     for at in [healthy[0], hung] {
         wait_for_output(
             &cluster,
@@ -72,11 +64,9 @@ fn hung_writes_on_the_meta_leader_reach_status_readiness_and_drain() -> io::Resu
     }
     let wait_for_page = |at: usize, path: &str, text: &str| {
         let port = cluster.info().nodes[at].ports.http;
-        wait_until(
-            TIMEOUT,
-            &format!("{text} at {path} of {}", NAMES[at]),
-            || http_get(port, path).is_ok_and(|page| page.contains(text)),
-        )
+        wait_until(TIMEOUT, &format!("{text} at {path} of {}", NAMES[at]), || {
+            http_get(port, path).is_ok_and(|page| page.contains(text))
+        })
     };
     wait_for_page(hung, "/readyz", "not ready: degraded")?;
     wait_for_page(hung, "/metrics", "\nmailrook_degraded 1")?;

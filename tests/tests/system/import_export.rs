@@ -40,22 +40,13 @@ fn login(node: &Node, account: &Account) -> Imap {
 fn folders(imap: &mut Imap) -> BTreeMap<String, Folder> {
     let mut folders = BTreeMap::new();
     for name in imap.list().unwrap() {
-        let status = imap
-            .ok(&format!("STATUS {} (UIDVALIDITY UIDNEXT)", quoted(&name)))
-            .unwrap();
+        let status = imap.ok(&format!("STATUS {} (UIDVALIDITY UIDNEXT)", quoted(&name))).unwrap();
         imap.ok(&format!("EXAMINE {}", quoted(&name))).unwrap();
-        let fetched = imap
-            .uid_fetch("1:*", "FLAGS INTERNALDATE BODY.PEEK[]")
-            .unwrap();
+        let fetched = imap.uid_fetch("1:*", "FLAGS INTERNALDATE BODY.PEEK[]").unwrap();
         imap.ok("UNSELECT").unwrap();
         let messages = fetched.iter().map(|fetch| Message {
             uid: fetch.uid().unwrap(),
-            flags: fetch
-                .flags()
-                .unwrap()
-                .into_iter()
-                .filter(|flag| flag != "\\Recent")
-                .collect(),
+            flags: fetch.flags().unwrap().into_iter().filter(|flag| flag != "\\Recent").collect(),
             date: fetch.get("INTERNALDATE").unwrap().text(),
             content: fetch.get("BODY[]").unwrap().text(),
         });
@@ -72,10 +63,7 @@ fn folders(imap: &mut Imap) -> BTreeMap<String, Folder> {
 /// Responses to a LIST command, sorted.
 fn list(imap: &mut Imap, command: &str) -> BTreeSet<String> {
     let lines = imap.ok(command).unwrap().lines();
-    lines
-        .into_iter()
-        .filter(|line| line.starts_with("* L"))
-        .collect()
+    lines.into_iter().filter(|line| line.starts_with("* L")).collect()
 }
 
 fn uidls(port: u16, account: &Account) -> Vec<String> {
@@ -88,26 +76,13 @@ fn uidls(port: u16, account: &Account) -> Vec<String> {
 /// Runs a command with `--json`, and returns its exit status, its report and its standard error.
 fn run(node: &Node, arguments: &[&str], input: &str) -> (i32, Value, String) {
     let mut command = Command::new(mailrook_bin().unwrap());
-    command
-        .arg("--config")
-        .arg(&node.info().config[0])
-        .arg("--json")
-        .args(arguments);
+    command.arg("--config").arg(&node.info().config[0]).arg("--json").args(arguments);
     let command = command.stdin(Stdio::piped()).stdout(Stdio::piped());
     let mut child = command.stderr(Stdio::piped()).spawn().unwrap();
-    child
-        .stdin
-        .take()
-        .unwrap()
-        .write_all(input.as_bytes())
-        .unwrap();
+    child.stdin.take().unwrap().write_all(input.as_bytes()).unwrap();
     let output = child.wait_with_output().unwrap();
     let report = serde_json::from_slice(&output.stdout).unwrap_or_default();
-    (
-        output.status.code().unwrap(),
-        report,
-        String::from_utf8_lossy(&output.stderr).into_owned(),
-    )
+    (output.status.code().unwrap(), report, String::from_utf8_lossy(&output.stderr).into_owned())
 }
 
 fn succeed(node: &Node, arguments: &[&str]) -> Value {
@@ -118,20 +93,12 @@ fn succeed(node: &Node, arguments: &[&str]) -> Value {
 
 fn total(report: &Value, count: &str) -> u64 {
     let folders = report["folders"].as_array().unwrap();
-    folders
-        .iter()
-        .map(|folder| folder[count].as_u64().unwrap())
-        .sum()
+    folders.iter().map(|folder| folder[count].as_u64().unwrap()).sum()
 }
 
 fn unpack(sample: &str, into: &Path) -> String {
     let mut tar = Command::new("tar");
-    tar.args([
-        "--no-same-owner",
-        "-xzf",
-        &format!("{SAMPLES}/{sample}-maildir.tar.gz"),
-        "-C",
-    ]);
+    tar.args(["--no-same-owner", "-xzf", &format!("{SAMPLES}/{sample}-maildir.tar.gz"), "-C"]);
     assert!(tar.arg(into).status().unwrap().success());
     format!("maildir:{}/Maildir", into.display())
 }
@@ -145,30 +112,14 @@ fn imap_export_gives_mail_no_new_reader() {
     };
     let home = tempfile::tempdir().unwrap();
     let mbox = home.path().join("mbox");
-    fs::write(
-        &mbox,
-        "From a Thu Jan  1 00:00:00 2015\nSubject: pay\n\ntext\n",
-    )
-    .unwrap();
+    fs::write(&mbox, "From a Thu Jan  1 00:00:00 2015\nSubject: pay\n\ntext\n").unwrap();
     let source = format!("mbox:{}", mbox.display());
     for folder in ["Staff", "Staff/Pay"] {
-        succeed(
-            &node,
-            &[
-                "import",
-                &account.user,
-                "--from",
-                &source,
-                "--into-mailbox",
-                folder,
-            ],
-        );
+        succeed(&node, &["import", &account.user, "--from", &source, "--into-mailbox", folder]);
     }
     let mut there = old.imap(owner).unwrap();
     there.ok("CREATE Staff").unwrap();
-    there
-        .ok(&format!("SETACL Staff {} lr", guest.user))
-        .unwrap();
+    there.ok(&format!("SETACL Staff {} lr", guest.user)).unwrap();
     let url = format!("imaps://{}@localhost:{}", owner.user, old.ports().imaps);
     let (ca, password) = (old.ca_file(), format!("{}\n", owner.password));
     let export = [
@@ -183,11 +134,7 @@ fn imap_export_gives_mail_no_new_reader() {
     ];
     for (arguments, expected) in [(&export[..7], 1), (&export[..], 0)] {
         let (status, report, _) = run(&node, arguments, &password);
-        assert_eq!(
-            (status, total(&report, "copied")),
-            (expected, 1),
-            "{report}"
-        );
+        assert_eq!((status, total(&report, "copied")), (expected, 1), "{report}");
     }
     let acl = there.ok("GETACL Staff/Pay").unwrap().lines().concat();
     assert!(!acl.contains(&guest.user), "{acl}");
@@ -198,11 +145,7 @@ fn import_reports_failures_and_rerun_adds_only_missing_messages() {
     let (node, home) = (Node::start(1).unwrap(), tempfile::tempdir().unwrap());
     let (account, other) = (node.account(0), node.add_account("other").unwrap());
     let source = unpack("dovecot", home.path());
-    fs::write(
-        home.path().join("Maildir/dovecot-acl"),
-        "user=other lrs\nuser=nobody lr\n",
-    )
-    .unwrap();
+    fs::write(home.path().join("Maildir/dovecot-acl"), "user=other lrs\nuser=nobody lr\n").unwrap();
     let import = ["import", &account.user, "--from", &source];
     let dry_run = [&import[..], &["--dry-run"]].concat();
     let mut imap = login(&node, account);
@@ -222,39 +165,18 @@ fn import_reports_failures_and_rerun_adds_only_missing_messages() {
     for field in ["folders", "failures", "warnings"] {
         assert_eq!(predicted[field], report[field], "{field}");
     }
-    assert!(
-        report["failures"][0]["reason"]
-            .as_str()
-            .unwrap()
-            .contains("encrypted")
-    );
-    assert!(
-        report["warnings"]
-            .to_string()
-            .contains("not shared with nobody@")
-    );
+    assert!(report["failures"][0]["reason"].as_str().unwrap().contains("encrypted"));
+    assert!(report["warnings"].to_string().contains("not shared with nobody@"));
     let after = folders(&mut imap);
     let inbox = &after["INBOX"];
     assert_eq!((inbox.uid_validity, inbox.uid_next), (1_798_261_500, 10));
-    assert!(
-        inbox
-            .messages
-            .iter()
-            .map(|of| of.uid)
-            .eq([1, 3, 4, 5, 6, 7, 8])
-    );
+    assert!(inbox.messages.iter().map(|of| of.uid).eq([1, 3, 4, 5, 6, 7, 8]));
     assert!(inbox.messages[0].flags.iter().eq(["$Label1", "\\Seen"]));
     assert!(inbox.messages[0].date.contains("3-Mar-2015"));
     assert_eq!(after["Entw&APw-rfe/2015"].uid_validity, 1_798_261_501);
     assert_eq!(list(&mut imap, "LSUB \"\" Entw*").len(), 1);
     assert_eq!(uidls(node.ports().pop3, account)[0], "000000016b2f4afc");
-    assert!(
-        imap.ok("GETACL INBOX")
-            .unwrap()
-            .lines()
-            .concat()
-            .contains(&other.user)
-    );
+    assert!(imap.ok("GETACL INBOX").unwrap().lines().concat().contains(&other.user));
 
     // The failed message is repaired, and two identical ones arrive. A copy has spoiled their dates.
     let failed = report["failures"][0]["location"].as_str().unwrap();
@@ -263,31 +185,18 @@ fn import_reports_failures_and_rerun_adds_only_missing_messages() {
         let message = "Received: by x; 1 Jan 2014 00:00:00 +0000\n\ntwin\n";
         fs::write(home.path().join("Maildir/new").join(name), message).unwrap();
     }
-    for (arguments, copied) in [
-        (&dry_run[..], 3),
-        (&import[..], 3),
-        (&import[..], 0),
-        (&dry_run[..], 0),
-    ] {
+    for (arguments, copied) in
+        [(&dry_run[..], 3), (&import[..], 3), (&import[..], 0), (&dry_run[..], 0)]
+    {
         let report = succeed(&node, arguments);
-        assert_eq!(
-            (total(&report, "copied"), total(&report, "present")),
-            (copied, 10 - copied)
-        );
+        assert_eq!((total(&report, "copied"), total(&report, "present")), (copied, 10 - copied));
     }
     let messages = &folders(&mut imap)["INBOX"].messages;
     assert_eq!((messages.len(), &messages[..7]), (10, &inbox.messages[..]));
     assert!(messages[9].date.contains("1-Jan-2014"));
 
-    let (status, _, errors) = run(
-        &node,
-        &["import", "nobody@example.test", "--from", &source],
-        "",
-    );
-    assert!(
-        status == 1 && errors.contains("no account nobody@example.test"),
-        "{errors}"
-    );
+    let (status, _, errors) = run(&node, &["import", "nobody@example.test", "--from", &source], "");
+    assert!(status == 1 && errors.contains("no account nobody@example.test"), "{errors}");
 }
 
 #[test]
@@ -299,39 +208,22 @@ fn mbox_import_maps_files_and_gmail_labels_to_folders_and_skips_bad_files() {
     });
     fs::write(directory.path().join("All mail.mbox"), takeout.concat()).unwrap();
     fs::write(directory.path().join("Broken"), "no mail").unwrap();
-    fs::copy(
-        format!("{SAMPLES}/dovecot.mbox"),
-        directory.path().join("Old"),
-    )
-    .unwrap();
+    fs::copy(format!("{SAMPLES}/dovecot.mbox"), directory.path().join("Old")).unwrap();
     let source = format!("mbox:{}", directory.path().display());
     for copied in [7, 0] {
         let (status, report, _) = run(&node, &["import", &account.user, "--from", &source], "");
         assert_eq!((status, total(&report, "copied")), (1, copied), "{report}");
-        assert!(
-            report["failures"][0]["location"]
-                .as_str()
-                .unwrap()
-                .ends_with("Broken")
-        );
+        assert!(report["failures"][0]["location"].as_str().unwrap().ends_with("Broken"));
     }
     // INBOX is in use by now, so only the new folder keeps the UIDs.
     let source = format!("mbox:{SAMPLES}/dovecot.mbox");
     let report = succeed(&node, &["import", &account.user, "--from", &source]);
-    assert!(
-        report["warnings"].to_string().contains("new UIDs"),
-        "{report}"
-    );
-    succeed(
-        &node,
-        &["import", &account.user, "--from", &source, "--into", "Work"],
-    );
+    assert!(report["warnings"].to_string().contains("new UIDs"), "{report}");
+    succeed(&node, &["import", &account.user, "--from", &source, "--into", "Work"]);
 
     let mut imap = login(&node, account);
     let found = folders(&mut imap);
-    let used = found
-        .iter()
-        .filter(|(_, folder)| !folder.messages.is_empty());
+    let used = found.iter().filter(|(_, folder)| !folder.messages.is_empty());
     let uids = |folder: &Folder| folder.messages.iter().map(|of| of.uid).collect::<Vec<_>>();
     let used: BTreeMap<_, _> = used.map(|(name, folder)| (name, uids(folder))).collect();
     let expected = json!({
@@ -343,19 +235,12 @@ fn mbox_import_maps_files_and_gmail_labels_to_folders_and_skips_bad_files() {
 
     // An ambiguous file adds nothing until the option settles it.
     let file = directory.path().join("Odd");
-    fs::write(
-        &file,
-        "From a Tue Mar  3 09:00:00 2015\nTo: a\n\nFrom b\nTo: b\n",
-    )
-    .unwrap();
+    fs::write(&file, "From a Tue Mar  3 09:00:00 2015\nTo: a\n\nFrom b\nTo: b\n").unwrap();
     let source = format!("mbox:{}", file.display());
     let import = ["import", &account.user, "--from", &source];
     let (status, report, _) = run(&node, &import, "");
     assert_eq!((status, total(&report, "copied")), (1, 0));
-    assert!(
-        report["failures"].to_string().contains("line 4"),
-        "{report}"
-    );
+    assert!(report["failures"].to_string().contains("line 4"), "{report}");
     let settled = [&import[..], &["--ambiguous-from", "separator"]].concat();
     for copied in [2, 0] {
         assert_eq!(total(&succeed(&node, &settled), "copied"), copied);
@@ -376,21 +261,13 @@ fn import_of_several_batches_keeps_order_and_uids_as_its_dry_run_predicts() {
         )
     };
     // A large message is a batch of its own, which the small one behind it would overtake.
-    let large = [
-        message(2, 3_600),
-        message(4, 1),
-        message(6, 3_600),
-        message(8, 1),
-    ];
+    let large = [message(2, 3_600), message(4, 1), message(6, 3_600), message(8, 1)];
     let changed = [message(4, 1), message(8, 2)];
     for (mbox, counts) in [(large.concat(), (4, 0)), (changed.concat(), (1, 1))] {
         fs::write(&file, mbox).unwrap();
         let mut predicted = succeed(&node, &[&import[..], &["--dry-run"]].concat());
         let report = succeed(&node, &import);
-        assert_eq!(
-            (total(&report, "copied"), total(&report, "present")),
-            counts
-        );
+        assert_eq!((total(&report, "copied"), total(&report, "present")), counts);
         assert_eq!(total(&report, "failed"), 0);
         assert!(report["warnings"].to_string().contains("was renamed"));
         predicted["dry_run"] = json!(false);
@@ -399,12 +276,7 @@ fn import_of_several_batches_keeps_order_and_uids_as_its_dry_run_predicts() {
     let mut imap = login(&node, account);
     imap.ok("EXAMINE INBOX").unwrap();
     let fetched = imap.uid_fetch("1:*", "FLAGS").unwrap();
-    assert!(
-        fetched
-            .iter()
-            .map(|of| of.uid().unwrap())
-            .eq([2, 4, 6, 8, 21])
-    );
+    assert!(fetched.iter().map(|of| of.uid().unwrap()).eq([2, 4, 6, 8, 21]));
 }
 
 #[test]
@@ -448,10 +320,8 @@ fn create_escaping_mailbox(node: &Node, user: &str) {
 fn fill(imap: &mut Imap, seed: u64, names: &[&str], keywords: usize, pieces: &[&str]) {
     let mut rng = StdRng::seed_from_u64(seed);
     let system = ["\\Seen", "\\Answered", "\\Flagged", "\\Draft"].map(str::to_owned);
-    let flags: Vec<String> = system
-        .into_iter()
-        .chain((0..keywords).map(|n| format!("k{n}")))
-        .collect();
+    let flags: Vec<String> =
+        system.into_iter().chain((0..keywords).map(|n| format!("k{n}"))).collect();
     for name in names {
         if !["INBOX", ESCAPING_NAME].contains(name) {
             imap.ok(&format!("CREATE {}", quoted(name))).unwrap();
@@ -460,15 +330,11 @@ fn fill(imap: &mut Imap, seed: u64, names: &[&str], keywords: usize, pieces: &[&
             imap.ok(&format!("SUBSCRIBE {}", quoted(name))).unwrap();
         }
         for number in 0..rng.random_range(4..8) {
-            let mut set: Vec<&str> = flags
-                .iter()
-                .filter(|_| number == 1 || rng.random())
-                .map(String::as_str)
-                .collect();
+            let mut set: Vec<&str> =
+                flags.iter().filter(|_| number == 1 || rng.random()).map(String::as_str).collect();
             set.extend((number % 3 == 0).then_some("\\Deleted"));
-            let body: String = (0..rng.random_range(0..9))
-                .map(|_| *pieces.choose(&mut rng).unwrap())
-                .collect();
+            let body: String =
+                (0..rng.random_range(0..9)).map(|_| *pieces.choose(&mut rng).unwrap()).collect();
             let content = format!("Subject: {}\r\n{body}", rng.random_range(0..3));
             let (day, year) = (rng.random_range(10..29), rng.random_range(1980..2025));
             let date = format!("\"{day}-Feb-{year} 12:34:56 +0000\"");
@@ -503,24 +369,12 @@ const PIECES: [&str; 6] = [
 #[test]
 fn export_then_import_changes_nothing() {
     let (node, directory) = (Node::start(1).unwrap(), tempfile::tempdir().unwrap());
-    let seeds = if std::env::var_os("MAILROOK_LONG").is_some() {
-        10
-    } else {
-        1
-    };
+    let seeds = if std::env::var_os("MAILROOK_LONG").is_some() { 10 } else { 1 };
     let grantee = node.add_account("grantee").unwrap();
     for seed in 0..seeds {
         let original = node.add_account(&format!("original{seed}")).unwrap();
         // Its INBOX then has both stored and derived UIDLs.
-        succeed(
-            &node,
-            &[
-                "import",
-                &original.user,
-                "--from",
-                &unpack("courier", directory.path()),
-            ],
-        );
+        succeed(&node, &["import", &original.user, "--from", &unpack("courier", directory.path())]);
         let mut imap = login(&node, &original);
         for command in [
             "RENAME Sent Postausgang",
@@ -532,52 +386,27 @@ fn export_then_import_changes_nothing() {
         }
         create_escaping_mailbox(&node, &original.user);
         let names = ["INBOX", "INBOX/a.b", ESCAPING_NAME, "&AOk-/cur", "Spam"];
-        fill(
-            &mut imap,
-            seed,
-            &names,
-            40,
-            &[&PIECES[..], &["\n", "\r", "end"]].concat(),
-        );
+        fill(&mut imap, seed, &names, 40, &[&PIECES[..], &["\n", "\r", "end"]].concat());
         let state = |account: &Account| {
             let mut imap = login(&node, account);
             let lists = ["LIST \"\" * RETURN (SPECIAL-USE)", "LSUB \"\" *"]
                 .map(|command| list(&mut imap, command));
-            let is_shared = imap
-                .ok("GETACL Trash")
-                .unwrap()
-                .lines()
-                .concat()
-                .contains(&grantee.user);
-            (
-                folders(&mut imap),
-                lists,
-                is_shared,
-                uidls(node.ports().pop3, account),
-            )
+            let is_shared =
+                imap.ok("GETACL Trash").unwrap().lines().concat().contains(&grantee.user);
+            (folders(&mut imap), lists, is_shared, uidls(node.ports().pop3, account))
         };
         let expected = state(&original);
-        assert!(
-            expected.0["INBOX"]
-                .messages
-                .iter()
-                .any(|of| of.flags.len() > 40)
-        );
+        assert!(expected.0["INBOX"].messages.iter().any(|of| of.flags.len() > 40));
         for format in ["maildir", "mbox"] {
             let place = format!("{format}:{}/{format}{seed}", directory.path().display());
-            let exported = total(
-                &succeed(&node, &["export", &original.user, "--to", &place]),
-                "copied",
-            );
+            let exported =
+                total(&succeed(&node, &["export", &original.user, "--to", &place]), "copied");
             let (status, _, errors) = run(&node, &["export", &original.user, "--to", &place], "");
             assert!(status == 1 && errors.contains("not empty"), "{errors}");
             let copy = node.add_account(&format!("{format}{seed}")).unwrap();
             for (account, copied) in [(&copy, exported), (&original, 0)] {
                 let report = succeed(&node, &["import", &account.user, "--from", &place]);
-                assert_eq!(
-                    (total(&report, "copied"), &report["warnings"]),
-                    (copied, &json!([]))
-                );
+                assert_eq!((total(&report, "copied"), &report["warnings"]), (copied, &json!([])));
                 assert_eq!(state(account), expected, "{format}, seed {seed}");
             }
         }
@@ -594,46 +423,22 @@ fn export_to_maildir_or_over_imap_is_readable_in_dovecot() {
         panic!("two accounts");
     };
     let mut imap = login(&node, account);
-    fill(
-        &mut imap,
-        1,
-        &["INBOX", "INBOX/a", "Entw&APw-rfe", "R&-D"],
-        26,
-        &PIECES,
-    );
+    fill(&mut imap, 1, &["INBOX", "INBOX/a", "Entw&APw-rfe", "R&-D"], 26, &PIECES);
     let mut expected = folders(&mut imap);
 
     let maildir = old.maildir(by_files);
-    succeed(
-        &node,
-        &[
-            "export",
-            &account.user,
-            "--to",
-            &format!("maildir:{}", maildir.display()),
-        ],
-    );
-    let chown = Command::new("chown")
-        .args(["-R", "mail:mail"])
-        .arg(maildir.parent().unwrap())
-        .status();
+    succeed(&node, &["export", &account.user, "--to", &format!("maildir:{}", maildir.display())]);
+    let chown =
+        Command::new("chown").args(["-R", "mail:mail"]).arg(maildir.parent().unwrap()).status();
     assert!(chown.unwrap().success());
     let mut there = old.imap(by_files).unwrap();
     assert_eq!(folders(&mut there), expected);
-    assert_eq!(
-        list(&mut there, "LSUB \"\" *").len(),
-        list(&mut imap, "LSUB \"\" *").len()
-    );
-    assert_eq!(
-        uidls(old.ports().pop3, by_files),
-        uidls(node.ports().pop3, account)
-    );
+    assert_eq!(list(&mut there, "LSUB \"\" *").len(), list(&mut imap, "LSUB \"\" *").len());
+    assert_eq!(uidls(old.ports().pop3, by_files), uidls(node.ports().pop3, account));
     assert!(!old.log().contains("Error"), "{}", old.log());
 
-    let (url, ca) = (
-        format!("imaps://{}@localhost:{}", by_imap.user, old.ports().imaps),
-        old.ca_file(),
-    );
+    let (url, ca) =
+        (format!("imaps://{}@localhost:{}", by_imap.user, old.ports().imaps), old.ca_file());
     let export = [
         "export",
         &account.user,
@@ -657,10 +462,7 @@ fn export_to_maildir_or_over_imap_is_readable_in_dovecot() {
     let mut found = folders(&mut old.imap(by_imap).unwrap());
     for folder in found.values_mut().chain(expected.values_mut()) {
         (folder.uid_validity, folder.uid_next) = (0, 0);
-        folder
-            .messages
-            .iter_mut()
-            .for_each(|message| message.uid = 0);
+        folder.messages.iter_mut().for_each(|message| message.uid = 0);
     }
     assert_eq!(found, expected);
 

@@ -11,10 +11,9 @@ use mailrook_tests::harness::{Node, NodeOptions};
 use mailrook_tests::kill9::{Plan, run};
 
 fn number_from_environment(name: &str) -> Option<u64> {
-    std::env::var(name).ok().map(|v| {
-        v.parse()
-            .unwrap_or_else(|_| panic!("{name} is no number: {v}"))
-    })
+    std::env::var(name)
+        .ok()
+        .map(|v| v.parse().unwrap_or_else(|_| panic!("{name} is no number: {v}")))
 }
 
 fn plan(rounds: u64) -> Plan {
@@ -40,10 +39,7 @@ fn acknowledged_mail_is_neither_lost_nor_duplicated_by_kill_9() {
         "the loop did not bite; seed {}: {report}",
         plan.seed
     );
-    assert!(
-        report.work.values().all(|count| *count > 0),
-        "some work never got done: {report}"
-    );
+    assert!(report.work.values().all(|count| *count > 0), "some work never got done: {report}");
     assert!(
         report.violations.is_empty(),
         "repeat with MAILROOK_KILL9_SEED={}: {report}",
@@ -55,13 +51,8 @@ fn acknowledged_mail_is_neither_lost_nor_duplicated_by_kill_9() {
 #[ignore = "needs --long"]
 fn planted_bug_that_acknowledges_before_fsync_is_detected() {
     const NODES_MAX: u64 = 5;
-    let mut options = NodeOptions {
-        accounts: 30,
-        ..NodeOptions::default()
-    };
-    options
-        .environment
-        .insert("MAILROOK_PLANT".to_owned(), "ack-before-fsync".to_owned());
+    let mut options = NodeOptions { accounts: 30, ..NodeOptions::default() };
+    options.environment.insert("MAILROOK_PLANT".to_owned(), "ack-before-fsync".to_owned());
     // A loop ends at its first violation, which may be a lost flag or expunge. It takes a new node
     // to go on until a message is lost.
     let mut reports = String::new();
@@ -78,11 +69,7 @@ fn planted_bug_that_acknowledges_before_fsync_is_detected() {
             Ok(report) => reports += &format!("seed {seed}: {report}"),
             // The node may notice it before the ledger does, as its log ends before its recorded
             // position.
-            Err(_)
-                if node
-                    .log_tail()
-                    .contains("but is known to have reached entry") =>
-            {
+            Err(_) if node.log_tail().contains("but is known to have reached entry") => {
                 return;
             }
             Err(error) => panic!("seed {seed}: {error}\n{}", node.log_tail()),

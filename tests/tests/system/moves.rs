@@ -19,24 +19,15 @@ const MESSAGES: usize = 300;
 const MOVES: usize = 4;
 
 fn cluster() -> Node {
-    let node = Node::start_with(NodeOptions {
-        nodes: 3,
-        accounts: 3,
-        ..NodeOptions::default()
-    })
-    .unwrap();
+    let node =
+        Node::start_with(NodeOptions { nodes: 3, accounts: 3, ..NodeOptions::default() }).unwrap();
     // In the first seconds, the leaders are still where they began.
     let spread = || {
         let list = json(&node, &["node", "list"]);
         let nodes = list.as_array().unwrap();
         nodes.iter().all(|node| node["leads"].as_u64() > Some(0))
     };
-    wait_until(
-        Duration::from_secs(60),
-        "each node to lead something",
-        spread,
-    )
-    .unwrap();
+    wait_until(Duration::from_secs(60), "each node to lead something", spread).unwrap();
     node
 }
 
@@ -71,18 +62,13 @@ fn imap(node: &Node, account: &Account) -> Imap {
 }
 
 fn shard_of(node: &Node, user: &str) -> u64 {
-    json(node, &["mailbox", "where", user])["shard"]
-        .as_u64()
-        .unwrap()
+    json(node, &["mailbox", "where", user])["shard"].as_u64().unwrap()
 }
 
 /// Data that must never change: UIDVALIDITY, UIDs with flags and sizes, subscriptions, UIDLs.
 fn identity(node: &Node, account: &Account) -> Vec<String> {
     let mut imap = imap(node, account);
-    let mut all = imap
-        .ok("STATUS INBOX (UIDVALIDITY MAILBOXID)")
-        .unwrap()
-        .lines();
+    let mut all = imap.ok("STATUS INBOX (UIDVALIDITY MAILBOXID)").unwrap().lines();
     imap.ok("SELECT INBOX").unwrap();
     // No message is recent in a second selection.
     imap.ok("SELECT INBOX").unwrap();
@@ -111,27 +97,18 @@ fn work(mut imap: Imap, begun: &AtomicUsize, stop: &AtomicBool) -> BTreeSet<Stri
     while !stop.load(Ordering::SeqCst) {
         number += 1;
         let subject = format!("work-{number}");
-        let message = format!(
-            "Subject: {subject}\r\n\r\n{}\r\n",
-            "x".repeat(number * 97 % 9_000)
-        );
+        let message = format!("Subject: {subject}\r\n\r\n{}\r\n", "x".repeat(number * 97 % 9_000));
         imap.append("Work", "", message.as_bytes()).unwrap();
-        let found = imap
-            .ok(&format!("UID SEARCH SUBJECT \"{subject}\""))
-            .unwrap();
+        let found = imap.ok(&format!("UID SEARCH SUBJECT \"{subject}\"")).unwrap();
         let [uid] = found.search()[..] else {
             panic!("{subject} was found {:?} times", found.search());
         };
-        imap.ok(&format!("UID STORE {uid} +FLAGS (\\Flagged)"))
-            .unwrap();
-        let read = imap
-            .ok(&format!("UID FETCH {uid} (FLAGS BODY.PEEK[])"))
-            .unwrap();
+        imap.ok(&format!("UID STORE {uid} +FLAGS (\\Flagged)")).unwrap();
+        let read = imap.ok(&format!("UID FETCH {uid} (FLAGS BODY.PEEK[])")).unwrap();
         assert!(all_of(&read).contains("\\Flagged"), "{}", all_of(&read));
         assert!(all_of(&read).contains(&subject), "{}", all_of(&read));
         if number % 3 == 0 {
-            imap.ok(&format!("UID STORE {uid} +FLAGS.SILENT (\\Deleted)"))
-                .unwrap();
+            imap.ok(&format!("UID STORE {uid} +FLAGS.SILENT (\\Deleted)")).unwrap();
             imap.ok("EXPUNGE").unwrap();
         } else {
             stay.insert(subject);
@@ -146,16 +123,11 @@ fn work(mut imap: Imap, begun: &AtomicUsize, stop: &AtomicBool) -> BTreeSet<Stri
 /// `begun` after the first.
 fn send(node: &Node, user: &str, begun: &AtomicUsize, stop: &AtomicBool) -> usize {
     let mut smtp = Smtp::connect(node.ports().smtp).unwrap();
-    smtp.command("EHLO sender.example")
-        .unwrap()
-        .expect(250)
-        .unwrap();
+    smtp.command("EHLO sender.example").unwrap().expect(250).unwrap();
     let mut sent = 0;
     while !stop.load(Ordering::SeqCst) {
         let message = dot_stuffed(mail(1_000_000 + sent).as_bytes());
-        let reply = smtp
-            .send_stuffed("a@example.org", &[user], &message)
-            .unwrap();
+        let reply = smtp.send_stuffed("a@example.org", &[user], &message).unwrap();
         reply.expect(250).unwrap();
         sent += 1;
         begun.fetch_add(usize::from(sent == 1), Ordering::SeqCst);
@@ -174,9 +146,7 @@ fn mailbox_move_between_shards_keeps_sessions_uids_and_mail() {
     let messages: Vec<(&str, &[u8])> = made.iter().map(|m| ("", m.as_bytes())).collect();
     first.append_many("INBOX", &messages).unwrap();
     first.ok("SELECT INBOX").unwrap();
-    first
-        .ok("UID STORE 3:9 +FLAGS.SILENT (\\Answered $Label1)")
-        .unwrap();
+    first.ok("UID STORE 3:9 +FLAGS.SILENT (\\Answered $Label1)").unwrap();
     let (before, before_uidl) = (identity(&node, &account), uidl(&node, &account));
     assert!(before.len() > MESSAGES, "{}", before.len());
     let (begun, stop) = (AtomicUsize::new(0), AtomicBool::new(false));
@@ -193,19 +163,10 @@ fn mailbox_move_between_shards_keeps_sessions_uids_and_mail() {
         for _ in 0..MOVES {
             let from = shard_of(&node, user);
             let to = from % 8 + 1;
-            let moved = json(
-                &node,
-                &["mailbox", "move", user, "--to", &format!("shard:{to}")],
-            );
+            let moved = json(&node, &["mailbox", "move", user, "--to", &format!("shard:{to}")]);
             assert_eq!(moved["user"], user, "{moved}");
-            assert_eq!(
-                (moved["from"].as_u64(), moved["to"].as_u64()),
-                (Some(from), Some(to))
-            );
-            assert!(
-                moved["messages"].as_u64().unwrap() >= MESSAGES as u64,
-                "{moved}"
-            );
+            assert_eq!((moved["from"].as_u64(), moved["to"].as_u64()), (Some(from), Some(to)));
+            assert!(moved["messages"].as_u64().unwrap() >= MESSAGES as u64, "{moved}");
             assert!(moved["bytes"].as_u64().unwrap() > 0, "{moved}");
             pauses.push(moved["pause_ms"].as_u64().unwrap());
             assert_eq!(shard_of(&node, user), to);
@@ -218,30 +179,19 @@ fn mailbox_move_between_shards_keeps_sessions_uids_and_mail() {
     // The earlier session continues, and is notified of all deliveries.
     let all = MESSAGES + sent;
     assert_eq!(first.ok("NOOP").unwrap().exists(), Some(all as u32));
-    let texts = first.ok(&format!(
-        "UID FETCH {}:* BODY.PEEK[HEADER.FIELDS (SUBJECT)]",
-        MESSAGES + 1
-    ));
+    let texts =
+        first.ok(&format!("UID FETCH {}:* BODY.PEEK[HEADER.FIELDS (SUBJECT)]", MESSAGES + 1));
     assert_eq!(all_of(&texts.unwrap()).matches("BODY[HEADER").count(), sent);
     assert_eq!(identity(&node, &account), before);
     assert_eq!(uidl(&node, &account)[..MESSAGES], before_uidl);
     let mut after = imap(&node, &account);
     after.ok("SELECT Work").unwrap();
-    let subjects = after
-        .ok("FETCH 1:* BODY.PEEK[HEADER.FIELDS (SUBJECT)]")
-        .unwrap();
+    let subjects = after.ok("FETCH 1:* BODY.PEEK[HEADER.FIELDS (SUBJECT)]").unwrap();
     let subjects = all_of(&subjects);
-    let found: Vec<&str> = (subjects.lines())
-        .filter_map(|line| line.strip_prefix("Subject: "))
-        .collect();
+    let found: Vec<&str> =
+        (subjects.lines()).filter_map(|line| line.strip_prefix("Subject: ")).collect();
     assert_eq!(found.len(), stay.len());
-    assert_eq!(
-        found
-            .into_iter()
-            .map(str::to_owned)
-            .collect::<BTreeSet<_>>(),
-        stay
-    );
+    assert_eq!(found.into_iter().map(str::to_owned).collect::<BTreeSet<_>>(), stay);
 }
 
 #[test]
@@ -258,19 +208,8 @@ fn idle_and_notify_report_mail_after_a_move() {
     notified.ok(events).unwrap();
     for number in 1..=2_u32 {
         let to = shard_of(&node, &account.user) % 8 + 1;
-        said(
-            &node,
-            &[
-                "mailbox",
-                "move",
-                &account.user,
-                "--to",
-                &format!("shard:{to}"),
-            ],
-        );
-        imap(&node, &account)
-            .append("INBOX", "", mail(7).as_bytes())
-            .unwrap();
+        said(&node, &["mailbox", "move", &account.user, "--to", &format!("shard:{to}")]);
+        imap(&node, &account).append("INBOX", "", mail(7).as_bytes()).unwrap();
         for session in [&mut idle, &mut notified] {
             let told = loop {
                 let told = String::from_utf8(session.response().unwrap()).unwrap();
@@ -295,18 +234,12 @@ fn moves_are_planned_paused_shown_and_cancelled() {
     let to = shard_of(&node, one) % 8 + 1;
     let target = format!("shard:{to}");
     // A plan alone changes nothing.
-    let plan = json(
-        &node,
-        &["mailbox", "move", one, "--to", &target, "--dry-run"],
-    );
+    let plan = json(&node, &["mailbox", "move", one, "--to", &target, "--dry-run"]);
     assert_eq!(plan[0]["outcome"], "would-move", "{plan}");
     assert_ne!(shard_of(&node, one), to);
     // With all moves paused, a requested one waits, and can be cancelled.
     said(&node, &["mailbox", "move", "pause"]);
-    let asked = json(
-        &node,
-        &["mailbox", "move", one, "--to", &target, "--no-wait"],
-    );
+    let asked = json(&node, &["mailbox", "move", one, "--to", &target, "--no-wait"]);
     let id = asked[0]["id"].as_u64().unwrap().to_string();
     thread::sleep(Duration::from_millis(2_500));
     let list = json(&node, &["mailbox", "move", "list"]);
@@ -318,10 +251,7 @@ fn moves_are_planned_paused_shown_and_cancelled() {
     said(&node, &["mailbox", "move", "cancel", &id]);
     said(&node, &["mailbox", "move", "resume"]);
     let state = || json(&node, &["mailbox", "move", "show", &id])["state"].clone();
-    wait_until(Duration::from_secs(90), "the move to end", || {
-        state() == "failed"
-    })
-    .unwrap();
+    wait_until(Duration::from_secs(90), "the move to end", || state() == "failed").unwrap();
     assert_ne!(shard_of(&node, one), to);
     let pins = || json(&node, &["mailbox", "move", "pins"]);
     assert_eq!(pins(), serde_json::json!([]));
@@ -332,16 +262,12 @@ fn moves_are_planned_paused_shown_and_cancelled() {
     let path = file.path().to_str().unwrap();
     said(&node, &["sieve", "put", one, "large", path, "--activate"]);
     // So does the record of who has had a vacation reply.
-    said(
-        &node,
-        &["account", "vacation", "set", one, "--text", "Soon."],
-    );
+    said(&node, &["account", "vacation", "set", one, "--text", "Soon."]);
     let replies_after = |subject: &str| {
         let sender = node.account(1);
         let text = format!("From: <{two}>\r\nTo: <{one}>\r\nSubject: {subject}\r\n\r\ntext\r\n");
         let mut smtp = Smtp::login(node.ports().submission, two, &sender.password).unwrap();
-        smtp.send_stuffed(two, &[one.as_str()], &dot_stuffed(text.as_bytes()))
-            .unwrap();
+        smtp.send_stuffed(two, &[one.as_str()], &dot_stuffed(text.as_bytes())).unwrap();
         let is_sent = || {
             let queue = json(&node, &["queue", "list"]);
             queue["total"] == 0 && queue["unreached"].as_array().is_none_or(Vec::is_empty)
@@ -361,21 +287,14 @@ fn moves_are_planned_paused_shown_and_cancelled() {
     let file = tempfile::NamedTempFile::new().unwrap();
     fs::write(file.path(), format!("# two of them\n{one}\n{two}\n")).unwrap();
     let path = file.path().to_str().unwrap();
-    let moved = json(
-        &node,
-        &[
-            "mailbox", "move", "--file", path, "--to", "node2", "--rate", "50MB",
-        ],
-    );
+    let moved =
+        json(&node, &["mailbox", "move", "--file", path, "--to", "node2", "--rate", "50MB"]);
     assert_eq!(moved.as_array().unwrap().len(), 2, "{moved}");
     for user in [one, two] {
         let found = json(&node, &["mailbox", "where", user]);
         assert_eq!(found["leader"], "node2", "{found}");
     }
-    assert_eq!(
-        json(&node, &["mailbox", "move", "list"])["rate_bytes_per_second"],
-        50_000_000
-    );
+    assert_eq!(json(&node, &["mailbox", "move", "list"])["rate_bytes_per_second"], 50_000_000);
     said(&node, &["mailbox", "move", "rate", "none"]);
     // Three empty accounts are balanced, unless all are at one place.
     let balance = json(&node, &["rebalance", "--plan"]);
@@ -394,34 +313,16 @@ fn invalid_move_requests_are_refused_with_a_reason() {
     fs::write(file.path(), "nobody\n").unwrap();
     let path = file.path().to_str().unwrap();
     for (arguments, words) in [
-        (
-            &["mailbox", "move", &user, "--to", "shard:99"][..],
-            "shard 99 does not exist",
-        ),
-        (
-            &["mailbox", "move", &user, "--to", "nowhere"],
-            "there is no node \"nowhere\"",
-        ),
-        (
-            &["mailbox", "move", "x@example.test", "--to", "shard:1"],
-            "x@example.test",
-        ),
+        (&["mailbox", "move", &user, "--to", "shard:99"][..], "shard 99 does not exist"),
+        (&["mailbox", "move", &user, "--to", "nowhere"], "there is no node \"nowhere\""),
+        (&["mailbox", "move", "x@example.test", "--to", "shard:1"], "x@example.test"),
         (
             &["mailbox", "move", "--file", path, "--to", "shard:1"],
             "line 1: \"nobody\" is not a valid address",
         ),
-        (
-            &["mailbox", "move", "--file", "/nowhere", "--to", "shard:1"],
-            "/nowhere",
-        ),
-        (
-            &["mailbox", "move", "show", "7777"],
-            "there is no move 7777",
-        ),
-        (
-            &["mailbox", "move", "cancel", "7777"],
-            "there is no move 7777",
-        ),
+        (&["mailbox", "move", "--file", "/nowhere", "--to", "shard:1"], "/nowhere"),
+        (&["mailbox", "move", "show", "7777"], "there is no move 7777"),
+        (&["mailbox", "move", "cancel", "7777"], "there is no move 7777"),
     ] {
         let text = refused(&node, arguments);
         assert!(text.contains(words), "{arguments:?}: {text}");

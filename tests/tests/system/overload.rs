@@ -16,11 +16,7 @@ const TIMEOUT: Duration = Duration::from_secs(240);
 const PAUSE: Duration = Duration::from_millis(200);
 
 fn start_cluster(accounts: u32) -> Node {
-    let options = NodeOptions {
-        nodes: 3,
-        accounts,
-        ..NodeOptions::default()
-    };
+    let options = NodeOptions { nodes: 3, accounts, ..NodeOptions::default() };
     Node::start_with(options).unwrap()
 }
 
@@ -32,11 +28,7 @@ fn assert_uploads_arrive(node: &Node, clients: [usize; 3], size_bytes: usize, ti
     assert_eq!(answers.ok, clients.iter().sum::<usize>(), "{answers:?}");
     assert_eq!(uploads.verify(&site).unwrap(), Mismatches::default());
     for info in &node.info().nodes {
-        assert!(
-            ResidentMemory::of(info.pid).is_some(),
-            "node {} died",
-            info.id
-        );
+        assert!(ResidentMemory::of(info.pid).is_some(), "node {} died", info.id);
     }
 }
 
@@ -49,10 +41,7 @@ fn concurrent_copies_match_their_answers_and_fail_no_quiet_user() {
     let users = Users::by_shard(&cluster.info().accounts, &listed).unwrap();
     let mut copies = Bulk::new(BulkCommand::Copy, &users.busy[..1], 10, 4_000);
     copies.prepare(&site).unwrap();
-    let checks = users
-        .quiet
-        .iter()
-        .flat_map(|user| quiet_user(&site, user).unwrap());
+    let checks = users.quiet.iter().flat_map(|user| quiet_user(&site, user).unwrap());
 
     let (answers, quiet) = watch(checks, PAUSE, || copies.run(&site).unwrap());
 
@@ -66,8 +55,7 @@ fn concurrent_copies_match_their_answers_and_fail_no_quiet_user() {
 fn concurrent_large_messages_of_all_protocols_arrive_on_a_small_node() {
     let mut node = Node::start(2).unwrap();
     // The budget of a machine with 512 MiB. The SMTP senders exceed their cap, so some must wait.
-    node.restart_with("[memory]\nbudget = \"320MiB\"\n[smtp]\nmemory_max = \"64MB\"\n")
-        .unwrap();
+    node.restart_with("[memory]\nbudget = \"320MiB\"\n[smtp]\nmemory_max = \"64MB\"\n").unwrap();
     assert_uploads_arrive(&node, [8, 2, 2], 10_000_000, TIMEOUT);
 }
 

@@ -40,21 +40,15 @@ fn headers(mut imap: Imap, count: u32) -> Vec<String> {
     wait_until(LONG, "the messages", has_all).unwrap();
     let fetched = imap.uid_fetch("1:*", "BODY.PEEK[HEADER]").unwrap();
     assert_eq!(fetched.len(), count as usize);
-    let headers = fetched
-        .iter()
-        .map(|fetch| fetch.get("BODY[HEADER]").unwrap().bytes());
-    headers
-        .map(|header| String::from_utf8_lossy(header).into_owned())
-        .collect()
+    let headers = fetched.iter().map(|fetch| fetch.get("BODY[HEADER]").unwrap().bytes());
+    headers.map(|header| String::from_utf8_lossy(header).into_owned()).collect()
 }
 
 #[test]
 #[ignore = "needs --system"]
 fn mail_from_every_source_reaches_dovecot_and_queued_mail_follows_reassignment() {
-    let accounts = [ANN, BOB].map(|user| Account {
-        user: user.to_owned(),
-        password: "old-secret".to_owned(),
-    });
+    let accounts =
+        [ANN, BOB].map(|user| Account { user: user.to_owned(), password: "old-secret".to_owned() });
     let mut old = OldServer::start(OldServerOptions {
         accounts: accounts.to_vec(),
         ..OldServerOptions::new(Software::Dovecot, 0)
@@ -64,18 +58,10 @@ fn mail_from_every_source_reaches_dovecot_and_queued_mail_follows_reassignment()
     let (ports, user) = (node.ports(), node.account(0));
     let (lmtp, ca) = (old.ports().lmtp, old.ca_file());
     let alias = format!("team@{}", node.info().domain);
-    run(
-        &node,
-        &format!(
-            "backend add old --lmtp 127.0.0.1:{lmtp} --ca-file {}",
-            ca.display()
-        ),
-    );
+    run(&node, &format!("backend add old --lmtp 127.0.0.1:{lmtp} --ca-file {}", ca.display()));
     run(&node, "domain add old.test");
     run(&node, "backend add mute --imap 127.0.0.1:1");
-    let assigned = node
-        .command(&["backend", "assign", "mute", "old.test"])
-        .unwrap();
+    let assigned = node.command(&["backend", "assign", "mute", "old.test"]).unwrap();
     assert!(String::from_utf8_lossy(&assigned.stderr).contains("no server for new mail"));
     run(&node, "backend assign old old.test");
     run(&node, &format!("backend assign old {BOB}"));
@@ -86,14 +72,10 @@ fn mail_from_every_source_reaches_dovecot_and_queued_mail_follows_reassignment()
     smtp.command(&format!("MAIL FROM:<{far}>")).unwrap();
     assert_eq!(smtp.command("RCPT TO:<nobody@old.test>").unwrap().code, 550);
     smtp.command("RSET").unwrap();
-    smtp.send_stuffed(far, &[ANN, BOB], &message(far, "smtp"))
-        .unwrap();
-    smtp.send_stuffed(far, &[&alias], &message(far, "alias"))
-        .unwrap();
+    smtp.send_stuffed(far, &[ANN, BOB], &message(far, "smtp")).unwrap();
+    smtp.send_stuffed(far, &[&alias], &message(far, "alias")).unwrap();
     let mut local = Smtp::connect_lmtp(ports.lmtp).unwrap();
-    let replies = local
-        .lmtp_stuffed(far, &[ANN], &message(far, "lmtp"))
-        .unwrap();
+    let replies = local.lmtp_stuffed(far, &[ANN], &message(far, "lmtp")).unwrap();
     assert!(replies[0].is_positive(), "{replies:?}");
     let mut submission = Smtp::login(ports.submission, &user.user, &user.password).unwrap();
     let text = message(&user.user, "submission");
@@ -103,27 +85,14 @@ fn mail_from_every_source_reaches_dovecot_and_queued_mail_follows_reassignment()
     let arrived = headers(old.imap(&accounts[0]).unwrap(), 5);
     let with = |subject: &str| {
         let field = format!("Subject: {subject}\r\n");
-        arrived
-            .iter()
-            .find(|header| header.contains(&field))
-            .unwrap()
+        arrived.iter().find(|header| header.contains(&field)).unwrap()
     };
     for subject in ["smtp", "alias", "lmtp"] {
-        assert!(
-            with(subject).starts_with("Return-Path: <far@remote.test>"),
-            "{arrived:?}"
-        );
+        assert!(with(subject).starts_with("Return-Path: <far@remote.test>"), "{arrived:?}");
     }
     // Dovecot's Received field names the client, as ours does.
-    assert_eq!(
-        with("smtp").matches("[127.0.0.7]").count(),
-        2,
-        "{arrived:?}"
-    );
-    assert!(
-        with("submission").contains("DKIM-Signature:"),
-        "{arrived:?}"
-    );
+    assert_eq!(with("smtp").matches("[127.0.0.7]").count(), 2, "{arrived:?}");
+    assert!(with("submission").contains("DKIM-Signature:"), "{arrived:?}");
     wait_for_empty_queue(&node);
 
     // During an outage, mail for known users is queued. One message is bounced to a user at the back
@@ -133,12 +102,10 @@ fn mail_from_every_source_reaches_dovecot_and_queued_mail_follows_reassignment()
     assert_eq!(smtp.command("RCPT TO:<unseen@old.test>").unwrap().code, 451);
     smtp.command("RSET").unwrap();
     let is_deferred = || run(&node, "queue list").contains("no connection");
-    smtp.send_stuffed(ANN, &[BOB], &message(ANN, "bounced"))
-        .unwrap();
+    smtp.send_stuffed(ANN, &[BOB], &message(ANN, "bounced")).unwrap();
     wait_until(LONG, "a deferral", is_deferred).unwrap();
     run(&node, &format!("queue delete --from {ANN} --bounce --yes"));
-    smtp.send_stuffed(far, &[BOB], &message(far, "queued"))
-        .unwrap();
+    smtp.send_stuffed(far, &[BOB], &message(far, "queued")).unwrap();
     run(&node, &format!("backend unassign {BOB}"));
     old.restart().unwrap();
     let is_empty = || {

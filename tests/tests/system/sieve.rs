@@ -90,8 +90,7 @@ impl Load {
         // Concurrent sessions have the same sender, so they race for its reply.
         let from = format!("sender{}@far.example", number * SENDERS / message_count());
         let text = message(&from, &self.recipient, &number.to_string());
-        smtp.send_stuffed(&from, &[&self.recipient], &text)
-            .map(drop)
+        smtp.send_stuffed(&from, &[&self.recipient], &text).map(drop)
     }
 }
 
@@ -146,16 +145,7 @@ fn node_kills_neither_lose_nor_repeat_fileinto_redirect_or_vacation() {
     admin.ask(&put, RULES).unwrap();
     let forward = ["account", "forward", "set", &user, target, &colleague];
     admin.ask(&forward, "").unwrap();
-    let away = [
-        "account",
-        "vacation",
-        "set",
-        &user,
-        "--subject",
-        "Away",
-        "--text",
-        "Soon.",
-    ];
+    let away = ["account", "vacation", "set", &user, "--subject", "Away", "--text", "Soon."];
     admin.ask(&away, "").unwrap();
 
     let load = Load {
@@ -192,14 +182,10 @@ fn node_kills_neither_lose_nor_repeat_fileinto_redirect_or_vacation() {
     if let Err(error) = wait_until(LONG, "the queue to be empty", has_all) {
         panic!("{error}: {} arrivals, {:?}", far.count(), queue());
     }
-    let mut all: Vec<String> = (0..message_count())
-        .map(|number| number.to_string())
-        .collect();
+    let mut all: Vec<String> = (0..message_count()).map(|number| number.to_string()).collect();
     all.sort();
     let mut imap = cluster.imap(0, 0).unwrap();
-    let mut filed = ["Even", "Odd"]
-        .map(|name| subjects(&mut imap, name))
-        .concat();
+    let mut filed = ["Even", "Odd"].map(|name| subjects(&mut imap, name)).concat();
     filed.sort();
     assert_eq!(filed, all);
     for other in ["INBOX", "Trash"] {
@@ -212,11 +198,7 @@ fn node_kills_neither_lose_nor_repeat_fileinto_redirect_or_vacation() {
     let mut forwarded: Vec<String> = forwards.iter().map(|of| of.field("Subject")).collect();
     forwarded.sort();
     assert_eq!(forwarded, all);
-    assert!(
-        forwards
-            .iter()
-            .all(|of| of.reverse_path.starts_with("SRS0="))
-    );
+    assert!(forwards.iter().all(|of| of.reverse_path.starts_with("SRS0=")));
     let answered: BTreeSet<_> = replies.iter().map(|of| &of.recipients).collect();
     assert_eq!((replies.len(), answered.len()), (SENDERS, SENDERS));
 }
@@ -232,16 +214,7 @@ fn mutual_vacation_replies_and_forwards_do_not_loop() {
     };
     let [a, b, c, d] = [0, 1, 2, 3].map(|at| node.account(at).user.as_str());
     for user in [a, b] {
-        admin(&[
-            "account",
-            "vacation",
-            "set",
-            user,
-            "--subject",
-            "Away",
-            "--text",
-            "Soon.",
-        ]);
+        admin(&["account", "vacation", "set", user, "--subject", "Away", "--text", "Soon."]);
     }
     admin(&["account", "forward", "set", c, d, "--keep-copy"]);
     admin(&["account", "forward", "set", d, c]);
@@ -250,8 +223,7 @@ fn mutual_vacation_replies_and_forwards_do_not_loop() {
     let mut smtp = Smtp::login(node.ports().submission, a, password).unwrap();
     for to in [b, c, d] {
         let subject = if to == d { "second" } else { "first" };
-        smtp.send_stuffed(a, &[to], &message(a, to, subject))
-            .unwrap();
+        smtp.send_stuffed(a, &[to], &message(a, to, subject)).unwrap();
     }
     smtp.quit().unwrap();
     let inbox = |at: usize| {
@@ -280,8 +252,7 @@ fn mutual_vacation_replies_and_forwards_do_not_loop() {
     let body: String = (0..20_000).map(line).collect();
     let large = format!("From: <{a}>\r\nTo: <{b}>\r\nSubject: third\r\n\r\n{body}");
     let mut smtp = Smtp::login(node.ports().submission, a, password).unwrap();
-    smtp.send_stuffed(a, &[b], &dot_stuffed(large.as_bytes()))
-        .unwrap();
+    smtp.send_stuffed(a, &[b], &dot_stuffed(large.as_bytes())).unwrap();
     wait_until(LONG, "the queue to be empty", has_settled).unwrap();
     assert_eq!(inbox(0), ["Away"]);
     assert_eq!(inbox(1), ["first", "large"]);

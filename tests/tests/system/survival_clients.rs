@@ -52,46 +52,20 @@ struct Program {
 }
 
 const PROGRAMS: [Program; 6] = [
-    Program {
-        name: "mbsync",
-        run: mbsync,
-        mailboxes: &["INBOX"],
-    },
-    Program {
-        name: "imapflow",
-        run: imapflow,
-        mailboxes: &["INBOX"],
-    },
-    Program {
-        name: "imapclient",
-        run: imapclient,
-        mailboxes: &["INBOX", "Archive"],
-    },
-    Program {
-        name: "thunderbird",
-        run: thunderbird,
-        mailboxes: &["INBOX"],
-    },
-    Program {
-        name: "fetchmail",
-        run: fetchmail,
-        mailboxes: &[],
-    },
-    Program {
-        name: "mpop",
-        run: mpop,
-        mailboxes: &[],
-    },
+    Program { name: "mbsync", run: mbsync, mailboxes: &["INBOX"] },
+    Program { name: "imapflow", run: imapflow, mailboxes: &["INBOX"] },
+    Program { name: "imapclient", run: imapclient, mailboxes: &["INBOX", "Archive"] },
+    Program { name: "thunderbird", run: thunderbird, mailboxes: &["INBOX"] },
+    Program { name: "fetchmail", run: fetchmail, mailboxes: &[] },
+    Program { name: "mpop", run: mpop, mailboxes: &[] },
 ];
 
 #[test]
 #[ignore = "needs --system"]
 fn real_clients_see_no_errors_while_back_ends_are_killed() {
-    let mut cluster = Cluster::start(ClusterOptions {
-        accounts: PROGRAMS.len(),
-        ..ClusterOptions::default()
-    })
-    .unwrap();
+    let mut cluster =
+        Cluster::start(ClusterOptions { accounts: PROGRAMS.len(), ..ClusterOptions::default() })
+            .unwrap();
     let accounts = cluster.accounts().to_vec();
     let space = cluster.spaces().swap_remove(STAYS);
     let certificate = cluster.certificate().to_owned();
@@ -139,27 +113,11 @@ fn real_clients_see_no_errors_while_back_ends_are_killed() {
         assert!(sent.len() > 20, "only {} messages were sent", sent.len());
         assert_eq!(counted(&taken), counted(&sent), "what {} has", program.name);
         let mut imap = cluster.imap(STAYS, number).unwrap();
-        let kept = program
-            .mailboxes
-            .iter()
-            .flat_map(|name| subjects(&mut imap, name));
-        let expected = if program.mailboxes.is_empty() {
-            vec![]
-        } else {
-            sent
-        };
-        assert_eq!(
-            counted(&kept.collect::<Vec<_>>()),
-            counted(&expected),
-            "{}",
-            program.name
-        );
+        let kept = program.mailboxes.iter().flat_map(|name| subjects(&mut imap, name));
+        let expected = if program.mailboxes.is_empty() { vec![] } else { sent };
+        assert_eq!(counted(&kept.collect::<Vec<_>>()), counted(&expected), "{}", program.name);
         if program.mailboxes.is_empty() {
-            assert!(
-                subjects(&mut imap, "INBOX").is_empty(),
-                "{} left mail",
-                program.name
-            );
+            assert!(subjects(&mut imap, "INBOX").is_empty(), "{} left mail", program.name);
         }
     }
     cluster.verify().unwrap();
@@ -237,9 +195,7 @@ fn subjects(imap: &mut Imap, mailbox: &str) -> Vec<String> {
     imap.ok(&format!("EXAMINE {mailbox}")).unwrap();
     let fetched = imap.uid_fetch("1:*", "BODY.PEEK[]").unwrap_or_default();
     let messages = fetched.iter().map(|fetch| fetch.get("BODY[]").unwrap());
-    messages
-        .map(|message| subject_of(message.bytes()))
-        .collect()
+    messages.map(|message| subject_of(message.bytes())).collect()
 }
 
 fn lines(file: &Path) -> Vec<String> {
@@ -292,9 +248,7 @@ impl Work<'_> {
         ] {
             command.env(name, port.to_string());
         }
-        command
-            .status()
-            .unwrap_or_else(|e| panic!("{}: {e}", self.name))
+        command.status().unwrap_or_else(|e| panic!("{}: {e}", self.name))
     }
 
     /// Repeats a script, with a last run after the mail has stopped. `fine` lists its permitted
@@ -320,12 +274,7 @@ impl Work<'_> {
         thread::scope(|scope| {
             let running = scope.spawn(|| self.run(interpreter, script, "IMAP"));
             while !stop.load(Ordering::Relaxed) {
-                assert!(
-                    !running.is_finished(),
-                    "{} has ended: {}",
-                    self.name,
-                    self.said()
-                );
+                assert!(!running.is_finished(), "{} has ended: {}", self.name, self.said());
                 thread::sleep(PACE);
             }
             File::create(self.path("stop")).unwrap();
@@ -333,19 +282,9 @@ impl Work<'_> {
             while !running.is_finished() && begun.elapsed() < ENDS_WITHIN {
                 thread::sleep(PACE);
             }
-            assert!(
-                running.is_finished(),
-                "{} does not end: {}",
-                self.name,
-                self.said()
-            );
+            assert!(running.is_finished(), "{} does not end: {}", self.name, self.said());
             let ended = running.join().unwrap();
-            assert!(
-                ended.success(),
-                "{} ended with {ended}: {}",
-                self.name,
-                self.said()
-            );
+            assert!(ended.success(), "{} ended with {ended}: {}", self.name, self.said());
         });
     }
 
@@ -377,11 +316,7 @@ fn imapflow(work: &Work, stop: &AtomicBool) -> Vec<String> {
     let paths = env::var_os("PATH").unwrap_or_default();
     let mut nodes = env::split_paths(&paths).map(|path| path.join("node"));
     let node = nodes.find(|path| path.is_file());
-    work.all_the_time(
-        &node.expect("node is installed"),
-        "survives_imapflow.mjs",
-        stop,
-    );
+    work.all_the_time(&node.expect("node is installed"), "survives_imapflow.mjs", stop);
     // The messages that it filed are there once, too.
     let login = || Imap::login(PORTS.imap, &work.account.user, &work.account.password);
     let mut imap = work.space.within(login).unwrap().unwrap();
@@ -399,10 +334,7 @@ fn thunderbird(work: &Work, stop: &AtomicBool) -> Vec<String> {
 
 fn imapclient(work: &Work, stop: &AtomicBool) -> Vec<String> {
     let python = work.clients().join("venv/bin/python");
-    assert!(
-        python.is_file(),
-        "IMAPClient is not installed: run tests/clients/install.sh"
-    );
+    assert!(python.is_file(), "IMAPClient is not installed: run tests/clients/install.sh");
     work.all_the_time(&python, "survives_imapclient.py", stop);
     lines(&work.path("seen"))
 }

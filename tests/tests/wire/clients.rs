@@ -40,11 +40,7 @@ fn installed(program: &str) -> bool {
 impl Work {
     fn new(tls: bool) -> Self {
         let fixture = Shared::get().fixture();
-        Self {
-            fixture,
-            folder: tempfile::tempdir().unwrap(),
-            tls,
-        }
+        Self { fixture, folder: tempfile::tempdir().unwrap(), tls }
     }
 
     fn with_mail(tls: bool, count: usize) -> Self {
@@ -69,15 +65,9 @@ impl Work {
         );
         let ports = self.fixture.server.ports();
         let peer = self.fixture.server.is_peer();
-        let submission = if ports.submission == 0 {
-            ports.smtp
-        } else {
-            ports.submission
-        };
+        let submission = if ports.submission == 0 { ports.smtp } else { ports.submission };
         let mut command = Command::new(interpreter);
-        command
-            .arg(folder_of_scripts().join(script))
-            .stdin(Stdio::null());
+        command.arg(folder_of_scripts().join(script)).stdin(Stdio::null());
         command
             .env("HOST", "localhost")
             .env("WORK", self.folder.path())
@@ -120,50 +110,29 @@ impl Work {
         let mut imap = self.fixture.client().unwrap();
         imap.ok(&format!("EXAMINE {mailbox}")).unwrap();
         let fetched = imap.uid_fetch("1:*", "BODY.PEEK[]").unwrap_or_default();
-        fetched
-            .iter()
-            .map(|f| body(f.get("BODY[]").unwrap().bytes()))
-            .collect()
+        fetched.iter().map(|f| body(f.get("BODY[]").unwrap().bytes())).collect()
     }
 
     /// Bodies of all files below a folder.
     fn on_disk(&self, folder: &str) -> BTreeSet<String> {
-        files(&self.path(folder))
-            .iter()
-            .map(|f| body(&fs::read(f).unwrap()))
-            .collect()
+        files(&self.path(folder)).iter().map(|f| body(&fs::read(f).unwrap())).collect()
     }
 }
 
 /// Body with LF as line end, without the last ones: maildirs store LF, and some clients add one.
 fn body(message: &[u8]) -> String {
     let text = String::from_utf8_lossy(message).replace("\r\n", "\n");
-    text.split_once("\n\n")
-        .map_or("", |(_, body)| body)
-        .trim_end()
-        .to_owned()
+    text.split_once("\n\n").map_or("", |(_, body)| body).trim_end().to_owned()
 }
 
 fn files(folder: &Path) -> Vec<PathBuf> {
-    let entries = fs::read_dir(folder)
-        .map(|e| e.flatten().collect::<Vec<_>>())
-        .unwrap_or_default();
+    let entries = fs::read_dir(folder).map(|e| e.flatten().collect::<Vec<_>>()).unwrap_or_default();
     let below = |path: PathBuf| {
-        if path.is_dir() {
-            files(&path)
-        } else {
-            vec![path]
-        }
+        if path.is_dir() { files(&path) } else { vec![path] }
     };
-    let hidden = |path: &PathBuf| {
-        path.file_name()
-            .is_some_and(|n| n.to_string_lossy().starts_with('.'))
-    };
-    entries
-        .into_iter()
-        .flat_map(|e| below(e.path()))
-        .filter(|p| !hidden(p))
-        .collect()
+    let hidden =
+        |path: &PathBuf| path.file_name().is_some_and(|n| n.to_string_lossy().starts_with('.'));
+    entries.into_iter().flat_map(|e| below(e.path())).filter(|p| !hidden(p)).collect()
 }
 
 /// Fills INBOX with realistic mail; returns the bodies.
@@ -214,10 +183,7 @@ fn sieve_connect_client_works_over_managesieve() {
 #[ignore = "needs --long"]
 fn javamail_and_libetpan_read_what_python_reads() {
     let work = Work::new(false);
-    assert!(
-        !work.fixture.server.is_peer(),
-        "[skip: the peer has no UTF8=ACCEPT]"
-    );
+    assert!(!work.fixture.server.is_peer(), "[skip: the peer has no UTF8=ACCEPT]");
     // With this seed, the first messages include a forward and both encodings of file names.
     let (mut corpus, mut correspondence) = (Corpus::new(4), Correspondence::new(5));
     let count = match env::var_os("MAILROOK_LONG") {
@@ -249,37 +215,22 @@ fn mbsync(tls: bool) {
     fs::rename(seen, work.path("mail/INBOX/cur").join(renamed)).unwrap();
     let gone = body(&fs::read(&near[1]).unwrap());
     fs::remove_file(&near[1]).unwrap();
-    fs::write(
-        work.path("mail/INBOX/new/1234.new.client"),
-        mail(77).replace("\r\n", "\n"),
-    )
-    .unwrap();
+    fs::write(work.path("mail/INBOX/new/1234.new.client"), mail(77).replace("\r\n", "\n")).unwrap();
     for sub in ["cur", "new", "tmp"] {
         fs::create_dir_all(work.path("mail/Projects").join(sub)).unwrap();
     }
-    fs::write(
-        work.path("mail/Projects/new/1235.new.client"),
-        mail(78).replace("\r\n", "\n"),
-    )
-    .unwrap();
+    fs::write(work.path("mail/Projects/new/1235.new.client"), mail(78).replace("\r\n", "\n"))
+        .unwrap();
     let mut imap = work.fixture.client().unwrap();
     imap.ok("SELECT INBOX").unwrap();
     let kept_near = body(&fs::read(&near[5]).unwrap());
-    let far_victim = imap
-        .uid_fetch("1:*", "UID BODY.PEEK[]")
-        .unwrap()
-        .into_iter()
-        .find(|f| {
-            let text = body(f.get("BODY[]").unwrap().bytes());
-            text != gone && text != kept_near
-        });
+    let far_victim = imap.uid_fetch("1:*", "UID BODY.PEEK[]").unwrap().into_iter().find(|f| {
+        let text = body(f.get("BODY[]").unwrap().bytes());
+        text != gone && text != kept_near
+    });
     let far_victim = far_victim.unwrap();
     let far_gone = body(far_victim.get("BODY[]").unwrap().bytes());
-    imap.ok(&format!(
-        "UID STORE {} +FLAGS (\\Deleted)",
-        far_victim.uid().unwrap()
-    ))
-    .unwrap();
+    imap.ok(&format!("UID STORE {} +FLAGS (\\Deleted)", far_victim.uid().unwrap())).unwrap();
     imap.ok("EXPUNGE").unwrap();
     work.run("mbsync", "mbsync.sh");
     let mut expected = bodies;
@@ -288,15 +239,9 @@ fn mbsync(tls: bool) {
     expected.insert(body(mail(77).as_bytes()));
     assert_eq!(work.on_disk("mail/INBOX"), expected, "second sync, near");
     assert_eq!(work.on_server("INBOX"), expected, "second sync, far");
-    assert_eq!(
-        work.on_server("Projects"),
-        [body(mail(78).as_bytes())].into()
-    );
+    assert_eq!(work.on_server("Projects"), [body(mail(78).as_bytes())].into());
     imap.ok("SELECT INBOX").unwrap();
-    assert!(
-        imap.ok("SEARCH SEEN").unwrap().search().len() <= 1,
-        "a flag went astray"
-    );
+    assert!(imap.ok("SEARCH SEEN").unwrap().search().len() <= 1, "a flag went astray");
     // A third run has nothing to do.
     work.run("mbsync", "mbsync.sh");
     assert_eq!(work.on_server("INBOX"), expected, "third sync");
@@ -310,18 +255,12 @@ fn take_everything(tls: bool, program: &str, script: &str, protocol: &str, folde
     let scripts = folder_of_scripts();
     fs::write(
         &script_file,
-        format!(
-            "PROTOCOL={protocol} exec /bin/sh {}/{script}\n",
-            scripts.display()
-        ),
+        format!("PROTOCOL={protocol} exec /bin/sh {}/{script}\n", scripts.display()),
     )
     .unwrap();
     work.run(program, script_file.to_str().unwrap());
     assert_eq!(work.on_disk(folder), bodies);
-    assert!(
-        work.on_server("INBOX").is_empty(),
-        "mail was left on the server"
-    );
+    assert!(work.on_server("INBOX").is_empty(), "mail was left on the server");
 }
 
 fn fetchmail_pop3(tls: bool) {
@@ -373,16 +312,9 @@ fn curl(tls: bool) {
     }
     work.run("curl", "curl.sh");
     for name in ["fetched.imap", "fetched.pop3", "fetched.append"] {
-        assert_eq!(
-            body(&fs::read(work.path(name)).unwrap()),
-            body(mail(1).as_bytes()),
-            "{name}"
-        );
+        assert_eq!(body(&fs::read(work.path(name)).unwrap()), body(mail(1).as_bytes()), "{name}");
     }
-    assert_eq!(
-        fs::read(work.path("fetched.append")).unwrap(),
-        mail(1).as_bytes()
-    );
+    assert_eq!(fs::read(work.path("fetched.append")).unwrap(), mail(1).as_bytes());
 }
 
 fn swaks(tls: bool) {
@@ -460,17 +392,8 @@ fn jmap_jam_client_works_over_jmap() {
 
 fn run_in_node(work: &Work, package: &str, script: &str) {
     let there = folder_of_clients().join("node_modules").join(package);
-    assert!(
-        there.is_dir(),
-        "{package} is not installed: run tests/clients/install.sh"
-    );
+    assert!(there.is_dir(), "{package} is not installed: run tests/clients/install.sh");
     let paths = env::var_os("PATH").unwrap_or_default();
-    let node = env::split_paths(&paths)
-        .map(|p| p.join("node"))
-        .find(|p| p.is_file());
-    work.run_as(
-        &node.unwrap_or_else(|| panic!("node is not installed")),
-        "node",
-        script,
-    );
+    let node = env::split_paths(&paths).map(|p| p.join("node")).find(|p| p.is_file());
+    work.run_as(&node.unwrap_or_else(|| panic!("node is not installed")), "node", script);
 }

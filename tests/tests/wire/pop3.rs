@@ -46,10 +46,7 @@ fn capa_lists_all_supported_capabilities() {
         "IMPLEMENTATION",
     ];
     for word in words {
-        assert!(
-            lines.iter().any(|l| l.split(' ').next() == Some(word)),
-            "{word} not in {lines:?}"
-        );
+        assert!(lines.iter().any(|l| l.split(' ').next() == Some(word)), "{word} not in {lines:?}");
     }
 }
 
@@ -102,11 +99,7 @@ fn dele_takes_effect_only_at_quit() {
     script.play("C: DELE 2\nS: +OK...");
     drop(script);
     let mut pop3 = login_when_free(&fixture);
-    assert_eq!(
-        pop3.stat().unwrap().0,
-        3,
-        "a connection that breaks deletes nothing"
-    );
+    assert_eq!(pop3.stat().unwrap().0, 3, "a connection that breaks deletes nothing");
     pop3.command("DELE 2").unwrap();
     pop3.quit().unwrap();
     let mut imap = fixture.client().unwrap();
@@ -150,10 +143,7 @@ fn uidl_is_stable_across_sessions_and_deletions() {
     );
     let mut pop3 = login_when_free(&fixture);
     pop3.command("DELE 1").unwrap();
-    assert_eq!(
-        pop3.command("UIDL 2").unwrap().split(' ').nth(2),
-        Some(before[1].1.as_str())
-    );
+    assert_eq!(pop3.command("UIDL 2").unwrap().split(' ').nth(2), Some(before[1].1.as_str()));
     pop3.command("UIDL 9").unwrap_err();
     pop3.quit().unwrap();
     let after: Vec<String> = list().into_iter().map(|(_, id)| id).collect();

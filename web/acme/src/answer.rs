@@ -37,9 +37,7 @@ pub(crate) async fn tls_answer(
 
 fn challenge_certificate(name: &str, digest: [u8; 32]) -> Result<CertificatePem, rcgen::Error> {
     let mut parameters = CertificateParams::new([name.to_owned()])?;
-    parameters
-        .custom_extensions
-        .push(CustomExtension::new_acme_identifier(&digest));
+    parameters.custom_extensions.push(CustomExtension::new_acme_identifier(&digest));
     let key = KeyPair::generate()?;
     Ok(CertificatePem {
         chain: parameters.self_signed(&key)?.pem().into_bytes(),

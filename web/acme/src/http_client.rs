@@ -52,23 +52,14 @@ impl AuthorityClient {
     /// Fetches a public resource: its body, and its `Retry-After`.
     pub(crate) async fn get(&self, url: &str) -> Result<(Bytes, Option<Duration>), String> {
         let request = Request::get(url).body(BodyWrapper::default());
-        let response = self
-            .request(request.map_err(|error| error.to_string())?)
-            .await;
+        let response = self.request(request.map_err(|error| error.to_string())?).await;
         let mut response = response.map_err(|error| error.to_string())?;
         if !response.parts.status.is_success() {
             return Err(format!("{url}: {}", response.parts.status));
         }
         let retry_at = retry_after(&response.parts.headers);
-        let body = response
-            .body
-            .into_bytes()
-            .await
-            .map_err(|error| error.to_string())?;
-        Ok((
-            body,
-            retry_at.and_then(|at| at.duration_since(SystemTime::now()).ok()),
-        ))
+        let body = response.body.into_bytes().await.map_err(|error| error.to_string())?;
+        Ok((body, retry_at.and_then(|at| at.duration_since(SystemTime::now()).ok())))
     }
 
     async fn send(&self, request: Request<BodyWrapper<Bytes>>) -> Result<BytesResponse, String> {
@@ -79,9 +70,7 @@ impl AuthorityClient {
         if uri.scheme() != Some(&Scheme::HTTPS) {
             return Err(format!("{uri} is not an https URL"));
         }
-        let authority = uri
-            .authority()
-            .ok_or_else(|| format!("{uri} has no host"))?;
+        let authority = uri.authority().ok_or_else(|| format!("{uri} has no host"))?;
         let host = authority.host().trim_matches(['[', ']']).to_owned();
         let port = authority.port_u16().unwrap_or(443);
         let server = |what: &str, error: &dyn std::fmt::Display| format!("{what} {host}: {error}");

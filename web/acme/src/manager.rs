@@ -249,8 +249,7 @@ impl CertificateManager {
             failed.map(|(id, _)| id.clone()).collect()
         };
         for id in failed {
-            self.change_record(&id, CertificateRecord::clear_backoff)
-                .await?;
+            self.change_record(&id, CertificateRecord::clear_backoff).await?;
         }
         self.wake.notify_one();
         Ok(())
@@ -458,12 +457,7 @@ impl CertificateManager {
     }
 
     fn is_due(&self, record: Option<&CertificateRecord>, names: &[Domain]) -> bool {
-        schedule::is_due(
-            record,
-            names,
-            &self.settings.acme.directory,
-            Timestamp::now(),
-        )
+        schedule::is_due(record, names, &self.settings.acme.directory, Timestamp::now())
     }
 
     /// Orders each certificate, continuing after individual failures.
@@ -543,12 +537,8 @@ impl CertificateManager {
         let directory = &settings.acme.directory;
         let names = &schedule::names_to_order(&record, names, Timestamp::now());
         let attempts = (record.failure_at(directory)).map_or(0, |failure| failure.attempts);
-        let dns = DnsSolver {
-            acme: &settings.acme,
-            lookup: &settings.dns,
-            state: &*self.state,
-            id,
-        };
+        let dns =
+            DnsSolver { acme: &settings.acme, lookup: &settings.dns, state: &*self.state, id };
         let contact = settings.acme.email.as_ref().map(ToString::to_string);
         let request = OrderRequest {
             state: &*self.state,
@@ -578,10 +568,7 @@ impl CertificateManager {
             (self.known.lock().cleanup_errors).insert(id.to_owned(), error);
         }
         match result {
-            Ok(issued) => {
-                self.keep_issued(id, names, &issued, record.request.as_ref())
-                    .await
-            }
+            Ok(issued) => self.keep_issued(id, names, &issued, record.request.as_ref()).await,
             Err(error) => self.keep_failure(id, attempts + 1, error).await,
         }
     }
@@ -608,21 +595,12 @@ impl CertificateManager {
             expires: seconds(expires),
             renewal: seconds(renewal),
         };
-        let record = CertificateRecord {
-            issued: Some(facts),
-            ..CertificateRecord::default()
-        };
+        let record = CertificateRecord { issued: Some(facts), ..CertificateRecord::default() };
         let lifetime = Some(record.lifetime(Timestamp::now()));
         record::write(&*self.state, &format!("{ISSUED}{id}"), issued, lifetime).await?;
         self.change_record(id, |stored| {
-            let request = stored
-                .request
-                .take()
-                .filter(|request| Some(request) != fulfilled);
-            *stored = CertificateRecord {
-                request,
-                ..record.clone()
-            };
+            let request = stored.request.take().filter(|request| Some(request) != fulfilled);
+            *stored = CertificateRecord { request, ..record.clone() };
         })
         .await?;
         self.state.put(&format!("{ORDER}{id}"), None, None).await?;
@@ -658,8 +636,7 @@ impl CertificateManager {
             not_before: pause.map_or(0, |pause| now.saturating_add(pause).as_secs()),
             directory: Some(self.settings.acme.directory.clone()),
         };
-        self.change_record(id, |record| record.add_failure(failure.clone()))
-            .await
+        self.change_record(id, |record| record.add_failure(failure.clone())).await
     }
 
     /// Changes a record by compare-and-swap, since nodes without the lease write to it, too.
@@ -680,9 +657,7 @@ impl CertificateManager {
                 return self.announce().await;
             }
         }
-        Err(StateError(format!(
-            "too many concurrent updates to the record of {id}"
-        )))
+        Err(StateError(format!("too many concurrent updates to the record of {id}")))
     }
 
     /// Notifies all nodes to reread the certificate records.

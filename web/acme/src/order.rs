@@ -40,10 +40,8 @@ const PASSES_MAX: usize = 3;
 
 const BAD_NONCE: &str = "urn:ietf:params:acme:error:badNonce";
 const BINDING_REQUIRED: &str = "urn:ietf:params:acme:error:externalAccountRequired";
-const BAD_KEY: [&str; 2] = [
-    "urn:ietf:params:acme:error:badCSR",
-    "urn:ietf:params:acme:error:badPublicKey",
-];
+const BAD_KEY: [&str; 2] =
+    ["urn:ietf:params:acme:error:badCSR", "urn:ietf:params:acme:error:badPublicKey"];
 const RATE_LIMITED: &str = "urn:ietf:params:acme:error:rateLimited";
 const NO_ACCOUNT: &str = "urn:ietf:params:acme:error:accountDoesNotExist";
 
@@ -69,15 +67,8 @@ pub struct ExternalAccount {
 impl ExternalAccount {
     /// Accepts the HMAC key in standard or URL-safe Base64; `None` if it is invalid.
     pub fn new(key_id: &str, key: &str) -> Option<ExternalAccount> {
-        let key = key
-            .trim()
-            .trim_end_matches('=')
-            .replace('+', "-")
-            .replace('/', "_");
-        let key = URL_SAFE_NO_PAD
-            .decode(key)
-            .ok()
-            .filter(|key| !key.is_empty())?;
+        let key = key.trim().trim_end_matches('=').replace('+', "-").replace('/', "_");
+        let key = URL_SAFE_NO_PAD.decode(key).ok().filter(|key| !key.is_empty())?;
         Some(ExternalAccount {
             key_id: key_id.to_owned(),
             key: Arc::new(ExternalAccountKey::new(key_id.to_owned(), &key)),
@@ -117,11 +108,7 @@ impl From<StateError> for OrderError {
 
 impl OrderError {
     pub(crate) fn new(reason: impl Into<String>) -> OrderError {
-        OrderError {
-            reason: reason.into(),
-            pause: None,
-            is_transient: false,
-        }
+        OrderError { reason: reason.into(), pause: None, is_transient: false }
     }
 }
 
@@ -226,12 +213,7 @@ impl OrderClient<'_> {
 
     /// Returns the site's ACME account, creating it for the first order.
     async fn account(&self) -> Result<Account, OrderError> {
-        let OrderRequest {
-            state,
-            directory,
-            contact,
-            ..
-        } = *self.request;
+        let OrderRequest { state, directory, contact, .. } = *self.request;
         let key = record::account_key(directory);
         let own_contact = contact.map(|address| format!("mailto:{address}"));
         let contacts: Vec<&str> = own_contact.as_deref().into_iter().collect();
@@ -242,10 +224,7 @@ impl OrderClient<'_> {
                 terms_of_service_agreed: true,
                 only_return_existing: false,
             };
-            let binding = self
-                .request
-                .external_account
-                .map(ExternalAccount::current_key);
+            let binding = self.request.external_account.map(ExternalAccount::current_key);
             let binding = binding.as_deref();
             let made = builder.create(&new, directory.to_owned(), binding).await;
             let (account, credentials) = match made {
@@ -279,10 +258,8 @@ impl OrderClient<'_> {
         key: &str,
         credentials: instant_acme::AccountCredentials,
     ) -> Result<(), StateError> {
-        let account = AccountRecord {
-            contact: self.request.contact.map(str::to_owned),
-            credentials,
-        };
+        let account =
+            AccountRecord { contact: self.request.contact.map(str::to_owned), credentials };
         record::write(self.request.state, key, &account, None).await
     }
 
@@ -293,20 +270,13 @@ impl OrderClient<'_> {
         account: &Account,
         order_key: &str,
     ) -> Result<(Order, String), OrderError> {
-        let OrderRequest {
-            state,
-            directory,
-            names,
-            ..
-        } = *self.request;
+        let OrderRequest { state, directory, names, .. } = *self.request;
         let names: Vec<String> = names.iter().map(ToString::to_string).collect();
         let begun = record::read::<OrderRecord>(state, order_key).await?;
         let current = format!("{ISSUED}{}", self.request.id);
         let current = record::read::<IssuedRecord>(state, &current).await?;
-        let (old_key, reuse_key) = (
-            current.as_ref().map(|issued| &issued.key),
-            self.request.reuse_key,
-        );
+        let (old_key, reuse_key) =
+            (current.as_ref().map(|issued| &issued.key), self.request.reuse_key);
         let is_same = |order: &OrderRecord| {
             order.directory == directory
                 && order.names == names
@@ -436,10 +406,7 @@ impl OrderClient<'_> {
                 let text = format!("the CA offers no {kind} challenge for {name}");
                 return Err(OrderError::new(text));
             };
-            if !matches!(
-                challenge.status,
-                ChallengeStatus::Pending | ChallengeStatus::Processing
-            ) {
+            if !matches!(challenge.status, ChallengeStatus::Pending | ChallengeStatus::Processing) {
                 continue;
             }
             let answer = challenge.key_authorization();
@@ -448,10 +415,9 @@ impl OrderClient<'_> {
                     format!("{HTTP_ANSWER}{}", challenge.token),
                     answer.as_str().as_bytes().to_vec(),
                 )),
-                ChallengeKind::TlsAlpn => Some((
-                    format!("{TLS_ANSWER}{name}"),
-                    answer.digest().as_ref().to_vec(),
-                )),
+                ChallengeKind::TlsAlpn => {
+                    Some((format!("{TLS_ANSWER}{name}"), answer.digest().as_ref().to_vec()))
+                }
                 // The records of all names are already published.
                 ChallengeKind::Dns => None,
             };
@@ -482,9 +448,9 @@ impl OrderClient<'_> {
         let certificate = certificate.map_err(|error| OrderError::new(error.to_string()))?;
         let mut names = self.request.names.iter();
         match names.find(|name| !certificate.covers(name.as_str())) {
-            Some(name) => Err(OrderError::new(format!(
-                "the certificate from the CA does not include {name}"
-            ))),
+            Some(name) => {
+                Err(OrderError::new(format!("the certificate from the CA does not include {name}")))
+            }
             None => Ok(()),
         }
     }
@@ -580,10 +546,8 @@ async fn refusal_reason(account: &Account, order_url: &str) -> Option<String> {
     let mut authorizations = order.authorizations();
     while let Some(authorization) = authorizations.next().await {
         let authorization = authorization.ok()?;
-        let mut errors = authorization
-            .challenges
-            .iter()
-            .filter_map(|challenge| challenge.error.as_ref());
+        let mut errors =
+            authorization.challenges.iter().filter_map(|challenge| challenge.error.as_ref());
         if let Some(problem) = errors.next() {
             let name = authorization.identifier();
             return Some(format!("{name}: {}", problem_text(problem)));

@@ -176,8 +176,7 @@ impl CertificateRecord {
     /// Records the latest failure.
     pub(crate) fn add_failure(&mut self, failure: FailureRecord) {
         let (directory, now) = (failure.directory.clone().unwrap_or_default(), failure.at);
-        self.failures_elsewhere
-            .extend(self.failure.replace(failure));
+        self.failures_elsewhere.extend(self.failure.replace(failure));
         (self.failures_elsewhere).retain(|old| !old.is_at(&directory) && now < old.retry_at());
     }
 
@@ -222,10 +221,7 @@ pub(crate) fn decode<T: DeserializeOwned>(key: &str, value: &[u8]) -> Option<T> 
     // Do not log the error: it would quote parts of the value, which may contain a private key.
     let decoded = serde_json::from_slice(value);
     if decoded.is_err() {
-        tracing::warn!(
-            key,
-            "a certificate record is unreadable, and will be recreated"
-        );
+        tracing::warn!(key, "a certificate record is unreadable, and will be recreated");
     }
     decoded.ok()
 }

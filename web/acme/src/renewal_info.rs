@@ -46,10 +46,7 @@ fn parse_window(body: &[u8]) -> Option<RenewalWindow> {
     let time =
         |key: &str| DateTime::parse_from_rfc3339(info["suggestedWindow"][key].as_str()?).ok();
     let (start, end) = (time("start")?, time("end")?);
-    (start < end).then(|| RenewalWindow {
-        start: start.timestamp(),
-        end: end.timestamp(),
-    })
+    (start < end).then(|| RenewalWindow { start: start.timestamp(), end: end.timestamp() })
 }
 
 /// Identifier of a DER certificate: its authority key identifier and serial number (RFC 9773 §4.1).
@@ -69,10 +66,7 @@ pub(crate) fn identifier(certificate: &[u8]) -> Option<CertificateIdentifier<'st
     let extensions = find(find(to_be_signed, EXTENSIONS)?, SEQUENCE)?;
     let (_, extension) = der_values(extensions)
         .find(|(_, extension)| find(extension, OID) == Some(AUTHORITY_KEY_IDENTIFIER))?;
-    let key = find(
-        find(find(extension, OCTET_STRING)?, SEQUENCE)?,
-        KEY_IDENTIFIER,
-    )?;
+    let key = find(find(find(extension, OCTET_STRING)?, SEQUENCE)?, KEY_IDENTIFIER)?;
     Some(CertificateIdentifier::new(Der::from_slice(key), Der::from_slice(serial)).into_owned())
 }
 
@@ -114,14 +108,9 @@ mod tests {
         parameters.use_authority_key_identifier_extension = true;
         let key = hex::decode("69885b6b87464041e1b37b847ba0ae2cde01c8d4").unwrap();
         parameters.key_identifier_method = KeyIdMethod::PreSpecified(key);
-        let certificate = parameters
-            .self_signed(&KeyPair::generate().unwrap())
-            .unwrap();
+        let certificate = parameters.self_signed(&KeyPair::generate().unwrap()).unwrap();
         let der: &[u8] = certificate.der();
-        assert_eq!(
-            identifier(der).unwrap().to_string(),
-            "aYhba4dGQEHhs3uEe6CuLN4ByNQ.AIdlQyE"
-        );
+        assert_eq!(identifier(der).unwrap().to_string(), "aYhba4dGQEHhs3uEe6CuLN4ByNQ.AIdlQyE");
         assert!((0..der.len()).all(|length| identifier(&der[..length]).is_none()));
     }
 
@@ -132,13 +121,7 @@ mod tests {
             parse_window(info.to_string().as_bytes())
         };
         let (early, late) = ("1970-01-01T00:01:00Z", "1970-01-01T01:02:00.5+01:00");
-        assert_eq!(
-            window(early, late),
-            Some(RenewalWindow {
-                start: 60,
-                end: 120
-            })
-        );
+        assert_eq!(window(early, late), Some(RenewalWindow { start: 60, end: 120 }));
         assert_eq!(window(late, early), None);
         assert_eq!(window(early, "soon"), None);
         assert_eq!(parse_window(b"[]"), None);

@@ -96,10 +96,7 @@ pub(crate) fn names_to_order(
         && now.as_secs() < issued.renewal
         && record.failure.is_none()
     {
-        let old = issued
-            .names
-            .iter()
-            .filter_map(|name| Domain::parse(name).ok());
+        let old = issued.names.iter().filter_map(|name| Domain::parse(name).ok());
         all.extend(old.filter(|name| !names.contains(name)));
     }
     all
@@ -177,12 +174,7 @@ mod tests {
             directory: None,
         });
         assert!(!is_due(Some(&record), &names, ca, later));
-        assert!(is_due(
-            Some(&record),
-            &names,
-            ca,
-            Timestamp::from_secs(1_100)
-        ));
+        assert!(is_due(Some(&record), &names, ca, Timestamp::from_secs(1_100)));
         let misdated = record.failure.as_mut().unwrap();
         (misdated.at, misdated.next_attempt) = (900_000, 900_100);
         assert!(is_due(Some(&record), &names, ca, later));
@@ -223,14 +215,8 @@ mod tests {
     fn nodes_that_want_different_names_agree_after_one_order() {
         let [a, b] = ["a.test", "b.test"].map(|name| Domain::parse(name).unwrap());
         let (record, wanted) = (issued_by(PRODUCTION), [b.clone()]);
-        assert_eq!(
-            names_to_order(&record, &wanted, Timestamp::from_secs(0)),
-            [b, a]
-        );
-        assert_eq!(
-            names_to_order(&record, &wanted, Timestamp::from_secs(1_000)),
-            wanted
-        );
+        assert_eq!(names_to_order(&record, &wanted, Timestamp::from_secs(0)), [b, a]);
+        assert_eq!(names_to_order(&record, &wanted, Timestamp::from_secs(1_000)), wanted);
     }
 
     #[test]

@@ -75,21 +75,14 @@ async fn drive_connection(
 ) {
     let address = ClientAddress(connection.peer.ip());
     let registration = sessions.register("https", &connection);
-    let ClientConnection {
-        stream,
-        permit,
-        shutdown,
-        ..
-    } = connection;
+    let ClientConnection { stream, permit, shutdown, .. } = connection;
     let mut end = registration.end_signal(shutdown);
     let connection = RequestConnection::new(registration, permit, end.clone());
     let shared = connection.clone();
     let site = TowerToHyperService::new(site);
     // A proxy terminates TLS.
     let is_tls = stream.is_tls() || proxy.is_some();
-    let header_timeout = proxy
-        .as_ref()
-        .map_or(HEADER_TIMEOUT, |_| PROXY_HEADER_TIMEOUT);
+    let header_timeout = proxy.as_ref().map_or(HEADER_TIMEOUT, |_| PROXY_HEADER_TIMEOUT);
     let service = service_fn(move |mut request: Request<Incoming>| {
         request.extensions_mut().insert(address);
         request.extensions_mut().insert(shared.clone());
@@ -100,17 +93,14 @@ async fn drive_connection(
         };
         let response = response.map_ok(|mut response| {
             if let Some(policy) = hsts {
-                response
-                    .headers_mut()
-                    .insert(header::STRICT_TRANSPORT_SECURITY, policy);
+                response.headers_mut().insert(header::STRICT_TRANSPORT_SECURITY, policy);
             }
             response
         });
         response.boxed()
     });
     let mut http = http1::Builder::new();
-    http.timer(TokioTimer::new())
-        .header_read_timeout(header_timeout);
+    http.timer(TokioTimer::new()).header_read_timeout(header_timeout);
     let mut serving = http.serve_connection(TokioIo::new(stream), service);
     let mut ended = tokio::select! {
         ended = poll_fn(|context| serving.poll_without_shutdown(context)) => Some(ended),

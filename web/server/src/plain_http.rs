@@ -29,11 +29,7 @@ pub fn plain_http_router(answers: Arc<dyn ChallengeAnswers>, has_https: bool) ->
             Some(host) => {
                 let path = uri.path_and_query().map_or("/", |path| path.as_str());
                 let location = format!("https://{host}{path}");
-                (
-                    StatusCode::PERMANENT_REDIRECT,
-                    [(header::LOCATION, location)],
-                )
-                    .into_response()
+                (StatusCode::PERMANENT_REDIRECT, [(header::LOCATION, location)]).into_response()
             }
             None => (StatusCode::NOT_FOUND, "not found\n").into_response(),
         }

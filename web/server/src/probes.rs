@@ -75,31 +75,21 @@ pub async fn serve_probes(connection: ClientConnection, health: Arc<dyn HealthSo
             Ok::<_, Infallible>(respond(request.method(), request.uri().path(), &*health).await)
         }
     });
-    mailrook_net::serve_http(
-        connection.stream,
-        connection.shutdown,
-        service,
-        HEADER_TIMEOUT,
-    )
-    .await;
+    mailrook_net::serve_http(connection.stream, connection.shutdown, service, HEADER_TIMEOUT).await;
 }
 
 async fn respond(method: &Method, path: &str, health: &dyn HealthSource) -> Response<Full<Bytes>> {
     const TEXT: &str = "text/plain; charset=utf-8";
     let (status, kind, body) = match path {
-        _ if method != Method::GET && method != Method::HEAD => (
-            StatusCode::METHOD_NOT_ALLOWED,
-            TEXT,
-            "only GET and HEAD are allowed\n".to_owned(),
-        ),
+        _ if method != Method::GET && method != Method::HEAD => {
+            (StatusCode::METHOD_NOT_ALLOWED, TEXT, "only GET and HEAD are allowed\n".to_owned())
+        }
         "/livez" => (StatusCode::OK, TEXT, "live\n".to_owned()),
         "/safe-to-stop" => match health.stop_obstacle().await {
             None => (StatusCode::OK, TEXT, "safe to stop one node\n".to_owned()),
-            Some(why) => (
-                StatusCode::SERVICE_UNAVAILABLE,
-                TEXT,
-                format!("not safe to stop a node: {why}\n"),
-            ),
+            Some(why) => {
+                (StatusCode::SERVICE_UNAVAILABLE, TEXT, format!("not safe to stop a node: {why}\n"))
+            }
         },
         "/readyz" | SYNCED_PATH => match readiness(path, health) {
             Readiness::Ready => {
@@ -108,11 +98,9 @@ async fn respond(method: &Method, path: &str, health: &dyn HealthSource) -> Resp
                 let refused: String = refused.map(|what| format!("{what}\n")).collect();
                 (StatusCode::OK, TEXT, format!("ready\n{refused}"))
             }
-            Readiness::Leaving(why) => (
-                StatusCode::SERVICE_UNAVAILABLE,
-                TEXT,
-                format!("not ready: {why}\n"),
-            ),
+            Readiness::Leaving(why) => {
+                (StatusCode::SERVICE_UNAVAILABLE, TEXT, format!("not ready: {why}\n"))
+            }
             Readiness::NotReady(reasons) => (
                 StatusCode::SERVICE_UNAVAILABLE,
                 TEXT,
@@ -120,11 +108,9 @@ async fn respond(method: &Method, path: &str, health: &dyn HealthSource) -> Resp
             ),
         },
         // https://prometheus.io/docs/instrumenting/exposition_formats/
-        "/metrics" => (
-            StatusCode::OK,
-            "text/plain; version=0.0.4; charset=utf-8",
-            health.metrics().await,
-        ),
+        "/metrics" => {
+            (StatusCode::OK, "text/plain; version=0.0.4; charset=utf-8", health.metrics().await)
+        }
         path => match path.strip_prefix("/readyz/") {
             Some(service) => {
                 let (status, text) = service_readiness(service, health);
@@ -141,9 +127,7 @@ async fn respond(method: &Method, path: &str, health: &dyn HealthSource) -> Resp
     };
     let mut response = Response::new(Full::new(Bytes::from(body)));
     *response.status_mut() = status;
-    response
-        .headers_mut()
-        .insert(header::CONTENT_TYPE, header::HeaderValue::from_static(kind));
+    response.headers_mut().insert(header::CONTENT_TYPE, header::HeaderValue::from_static(kind));
     response
 }
 
@@ -269,30 +253,15 @@ mod tests {
             (&Full, "synced", (503, "not ready: catching up")),
             (&Waiting(false), "synced", (200, "ready")),
             (&Full, "smtp", (503, "not ready: new mail is refused")),
-            (
-                &Full,
-                "submissions",
-                (503, "not ready: new mail is refused"),
-            ),
-            (
-                &Full,
-                "pop3s",
-                (503, "not ready: this node has no listener for pop3s"),
-            ),
+            (&Full, "submissions", (503, "not ready: new mail is refused")),
+            (&Full, "pop3s", (503, "not ready: this node has no listener for pop3s")),
             (&Drained, "imaps", (404, "not ready: draining")),
-            (
-                &Waiting(true),
-                "imaps",
-                (503, "not ready: shard 3 has no leader"),
-            ),
+            (&Waiting(true), "imaps", (503, "not ready: shard 3 has no leader")),
         ] {
             let (status, text) = answers(health, &format!("/readyz/{path}")).await;
             assert_eq!((status, text.as_str()), expected, "{path}");
         }
-        assert_eq!(
-            answers(&Drained, "/readyz").await,
-            (503, "not ready: draining".to_owned())
-        );
+        assert_eq!(answers(&Drained, "/readyz").await, (503, "not ready: draining".to_owned()));
         for unknown in ["", "http", "imaps/", "IMAP"] {
             let (status, text) = answers(&Waiting(false), &format!("/readyz/{unknown}")).await;
             assert_eq!(status, 404);

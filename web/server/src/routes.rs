@@ -30,10 +30,7 @@ const TEXT: &str = "text/plain; charset=utf-8";
 pub fn router(site: Arc<dyn Site>) -> Router {
     Router::new()
         .route("/mail/config-v1.1.xml", get(thunderbird_settings))
-        .route(
-            "/.well-known/autoconfig/mail/config-v1.1.xml",
-            get(thunderbird_settings),
-        )
+        .route("/.well-known/autoconfig/mail/config-v1.1.xml", get(thunderbird_settings))
         .route("/apple.mobileconfig", get(apple_settings))
         .route("/.well-known/mta-sts.txt", get(mta_sts_policy))
         .fallback(match_ignoring_case)
@@ -55,10 +52,9 @@ enum Refusal {
 impl IntoResponse for Refusal {
     fn into_response(self) -> Response {
         match self {
-            Refusal::UnknownUser => (
-                StatusCode::NOT_FOUND,
-                "this server does not host mail for that domain\n",
-            ),
+            Refusal::UnknownUser => {
+                (StatusCode::NOT_FOUND, "this server does not host mail for that domain\n")
+            }
             Refusal::NotOffered => (StatusCode::NOT_FOUND, "not found\n"),
             Refusal::Unavailable => (StatusCode::SERVICE_UNAVAILABLE, "try again later\n"),
         }
@@ -102,9 +98,7 @@ async fn thunderbird_settings(
     tokens: Option<Extension<Arc<BearerTokenMetadata>>>,
     headers: HeaderMap,
 ) -> Result<Response, Refusal> {
-    let address = query
-        .emailaddress
-        .and_then(|text| Address::parse(&text).ok());
+    let address = query.emailaddress.and_then(|text| Address::parse(&text).ok());
     let domain = address
         .map(|address| address.domain)
         .or_else(|| domain_behind(&headers, "autoconfig."))
@@ -115,10 +109,7 @@ async fn thunderbird_settings(
         Some(tokens) => tokens.autoconfig().await,
         None => None,
     };
-    Ok(document(
-        XML,
-        autoconfig::document(&domain, &site.mail_servers(), oauth.as_ref()),
-    ))
+    Ok(document(XML, autoconfig::document(&domain, &site.mail_servers(), oauth.as_ref())))
 }
 
 /// Serves Autodiscover. Clients spell its path in any letter case, as Exchange allows, and a route
@@ -137,10 +128,7 @@ async fn match_ignoring_case(State(site): SharedSite, request: Request) -> Respo
 async fn outlook_settings(State(site): SharedSite, request: String) -> Result<Response, Refusal> {
     let address = autodiscover::requested_address(&request).ok_or(Refusal::UnknownUser)?;
     require_domain(&*site, &address.domain).await?;
-    Ok(document(
-        XML,
-        autodiscover::document(&address, &site.mail_servers()),
-    ))
+    Ok(document(XML, autodiscover::document(&address, &site.mail_servers())))
 }
 
 #[derive(Deserialize)]
@@ -157,13 +145,7 @@ async fn apple_settings(
     let profile = apple_profile::document(&address, &site.mail_servers());
     let profile = profile.ok_or(Refusal::NotOffered)?;
     let name = "attachment; filename=\"mail.mobileconfig\"";
-    Ok((
-        [
-            (header::CONTENT_TYPE, APPLE_PROFILE),
-            (header::CONTENT_DISPOSITION, name),
-        ],
-        profile,
-    )
+    Ok(([(header::CONTENT_TYPE, APPLE_PROFILE), (header::CONTENT_DISPOSITION, name)], profile)
         .into_response())
 }
 

@@ -73,10 +73,7 @@ impl UserUsage {
             return Err(RequestError::Limit { limit, detail });
         }
         *count += 1;
-        Ok(UsagePermit {
-            usage: Arc::clone(self),
-            counted,
-        })
+        Ok(UsagePermit { usage: Arc::clone(self), counted })
     }
 }
 

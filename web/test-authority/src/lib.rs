@@ -145,9 +145,7 @@ fn wait_for_dns(port: u16) {
     // Query for the A record of `test.` (RFC 1035 §4.1).
     const QUERY: &[u8] = b"\0\x01\x01\0\0\x01\0\0\0\0\0\0\x04test\0\0\x01\0\x01";
     let socket = UdpSocket::bind("127.0.0.1:0").unwrap();
-    socket
-        .set_read_timeout(Some(Duration::from_millis(50)))
-        .unwrap();
+    socket.set_read_timeout(Some(Duration::from_millis(50))).unwrap();
     for _ in 0..600 {
         socket.send_to(QUERY, ("127.0.0.1", port)).unwrap();
         if socket.recv(&mut [0; 512]).is_ok() {

@@ -63,9 +63,7 @@ impl LdapLogins {
             return Ok(None);
         }
         let (account, version, now) = (check.key.account, check.key.version, (self.clock)());
-        let stored = SESSION_PASSWORDS
-            .read(&*self.tables, &session_key(account))
-            .await?;
+        let stored = SESSION_PASSWORDS.read(&*self.tables, &session_key(account)).await?;
         // The sessions of other versions have ended.
         let stored = stored.value.filter(|row| row.version == version);
         let mut row = SessionPassword {

@@ -124,10 +124,7 @@ fn wanted_rows(
     }
     let rows = owners.into_iter().filter_map(|(key, (_, owner))| {
         let user = owner?;
-        let row = NameRow::V1 {
-            account: account_of(&user.id)?,
-            entry: user.id.0.clone(),
-        };
+        let row = NameRow::V1 { account: account_of(&user.id)?, entry: user.id.0.clone() };
         Some((key, row))
     });
     rows.collect()
@@ -135,10 +132,7 @@ fn wanted_rows(
 
 impl LoginNames {
     pub(super) fn new(tables: Arc<dyn SharedTables>) -> LoginNames {
-        LoginNames {
-            tables,
-            cache: Mutex::default(),
-        }
+        LoginNames { tables, cache: Mutex::default() }
     }
 
     /// Finds the account of a login name to which the default domain may have been appended.

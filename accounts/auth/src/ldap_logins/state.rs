@@ -81,10 +81,7 @@ impl PasswordState {
     ) -> PasswordState {
         let mut state = match stored {
             Some(state) if state.version == version => state,
-            _ => PasswordState {
-                version,
-                ..PasswordState::default()
-            },
+            _ => PasswordState { version, ..PasswordState::default() },
         };
         if let Some(bind) = state.pending
             && now.distance(bind.at) >= BIND_ABANDONED_AFTER
@@ -183,10 +180,7 @@ impl PasswordState {
                 }
                 self.failed_at = at;
                 let wrong = earlier.filter(|earlier| earlier.reason.is_none());
-                (
-                    wrong.map_or(0, |wrong| wrong.repeats.saturating_add(1)),
-                    None,
-                )
+                (wrong.map_or(0, |wrong| wrong.repeats.saturating_add(1)), None)
             }
             BindVerdict::TimedOut => {
                 self.failures += 1;
@@ -205,11 +199,7 @@ impl PasswordState {
         if self.refusals.len() >= REFUSALS_MAX {
             self.refusals.remove(0);
         }
-        self.refusals.push(Refusal {
-            bind,
-            repeats,
-            reason,
-        });
+        self.refusals.push(Refusal { bind, repeats, reason });
     }
 }
 
@@ -263,10 +253,7 @@ mod tests {
                 |now| PasswordState::read(STATES.decode(Some(&row)).unwrap(), 1, now, settings);
             let plan = |now| read(now).plan(&[9; 32], false, now, settings);
             let later = start.saturating_add(BIND_ABANDONED_AFTER);
-            assert!(matches!(
-                (plan(start), plan(later)),
-                (Plan::Wait, Plan::Bind)
-            ));
+            assert!(matches!((plan(start), plan(later)), (Plan::Wait, Plan::Bind)));
             assert_eq!(read(later).failures, failures);
             assert!(read(later).is_last_good(&[7; 32]));
         }

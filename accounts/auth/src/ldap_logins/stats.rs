@@ -4,15 +4,8 @@ use mailrook_ldap::BindVerdict;
 use mailrook_store_api::meta::AccountRecord;
 
 const BIND_LABELS: [&str; 4] = ["accepted", "wrong_password", "refused", "error"];
-const LOGIN_LABELS: [&str; 7] = [
-    "accepted",
-    "cached",
-    "outage",
-    "refused",
-    "remembered",
-    "limited",
-    "deferred",
-];
+const LOGIN_LABELS: [&str; 7] =
+    ["accepted", "cached", "outage", "refused", "remembered", "limited", "deferred"];
 
 /// Result of checking a synced account's password.
 #[derive(Clone, Debug, PartialEq, Eq)]

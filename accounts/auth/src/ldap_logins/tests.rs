@@ -91,11 +91,7 @@ impl Site {
             foreign_passwords: Arc::new(ForeignPasswords::default().with_ldap(ldap)),
             ..front.services
         };
-        Node {
-            cluster: front.cluster,
-            tables,
-            services,
-        }
+        Node { cluster: front.cluster, tables, services }
     }
 
     async fn record(&self, user: &str) -> Box<AccountRecord> {
@@ -221,12 +217,7 @@ async fn last_good_password_works_in_an_outage_at_a_new_node() {
     assert_eq!(node.logins("outage"), 1);
     assert!(node.open("u@a.test", "secret").await.is_ok());
     // All failures look alike, and are throttled.
-    for (user, text) in [
-        (ANN, "a"),
-        (BOB, "first"),
-        ("u@a.test", "a"),
-        ("x@a.test", "a"),
-    ] {
+    for (user, text) in [(ANN, "a"), (BOB, "first"), ("u@a.test", "a"), ("x@a.test", "a")] {
         assert_eq!(node.open(user, text).await, Err(Unavailable), "{user}");
     }
     assert_eq!(node.services.throttle.stats().failures, 4);
@@ -254,11 +245,7 @@ async fn refused_or_replaced_password_stays_out_in_an_outage() {
         }
         site.source.set_outage(true);
         sleep(60 * MINUTE).await;
-        assert_eq!(
-            site.node().log_in("first").await,
-            Err(Unavailable),
-            "{case}"
-        );
+        assert_eq!(site.node().log_in("first").await, Err(Unavailable), "{case}");
     }
 }
 
@@ -283,14 +270,8 @@ async fn hanging_server_delays_only_the_first_logins() {
 
 #[tokio::test(start_paused = true)]
 async fn cached_passwords_do_not_outlive_a_disable_or_an_unlink() {
-    let enable = |enabled| MetaCommand::SetEnabled {
-        address: address(ANN),
-        enabled,
-    };
-    let unlink = MetaCommand::RemoveCredential {
-        address: address(ANN),
-        name: "main".to_owned(),
-    };
+    let enable = |enabled| MetaCommand::SetEnabled { address: address(ANN), enabled };
+    let unlink = MetaCommand::RemoveCredential { address: address(ANN), name: "main".to_owned() };
     let link = MetaCommand::PutCredential {
         address: address(ANN),
         credential: Credential::ldap("id-ann"),
@@ -310,10 +291,7 @@ async fn cached_passwords_do_not_outlive_a_disable_or_an_unlink() {
         site.source.set_outage(false);
         assert_eq!(node.log_in("first").await, Ok(()));
         forget_ldap_passwords(&site.cluster, ann).await.unwrap();
-        let row = site
-            .cluster
-            .get(LDAP_PASSWORDS, row_key(ann).to_vec())
-            .await;
+        let row = site.cluster.get(LDAP_PASSWORDS, row_key(ann).to_vec()).await;
         assert_eq!(row.unwrap(), None);
     }
 }
@@ -334,18 +312,9 @@ async fn failures_take_equally_long_and_the_history_has_their_causes() {
     assert_eq!(node.log_in("other").await, Err(Unavailable));
     node.services.history.write(&site.cluster).await.unwrap();
     let logins = account_logins(&site.cluster, site.record(ANN).await.id).await;
-    let mut causes: Vec<_> = logins
-        .unwrap()
-        .failed
-        .into_iter()
-        .map(|f| f.detail)
-        .collect();
+    let mut causes: Vec<_> = logins.unwrap().failed.into_iter().map(|f| f.detail).collect();
     causes.sort();
-    let expected = [
-        "LDAP is unavailable",
-        "refused by LDAP: locked",
-        "wrong password",
-    ];
+    let expected = ["LDAP is unavailable", "refused by LDAP: locked", "wrong password"];
     assert_eq!(causes, expected);
     let stats = node.services.foreign_passwords.ldap_stats().unwrap();
     assert_eq!(stats.binds().map(|(_, count)| count), [0, 1, 1, 1]);

@@ -150,10 +150,7 @@ impl LoginDriver {
             })
         });
         match check {
-            Some(check) => {
-                ldap.check(check, &logins.hashing.for_client(self.client()))
-                    .await
-            }
+            Some(check) => ldap.check(check, &logins.hashing.for_client(self.client())).await,
             None => LdapVerdict::Unavailable,
         }
     }

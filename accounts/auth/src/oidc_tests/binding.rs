@@ -51,10 +51,8 @@ impl Rig {
         claims["sub"] = json!(subject);
         let token = self.key.sign(&claims);
         let verifier = TokenVerifier::new(self.issuer.settings()).unwrap();
-        let logins = LoginServices {
-            tokens: Some(Arc::new(verifier)),
-            ..self.front.services.clone()
-        };
+        let logins =
+            LoginServices { tokens: Some(Arc::new(verifier)), ..self.front.services.clone() };
         let context = LoginContext {
             logins: &logins,
             directory: &self.front.cluster,
@@ -152,10 +150,7 @@ async fn token_without_subject_is_refused_once_one_is_bound() {
 #[tokio::test]
 async fn configured_subject_claim_binds_both_kinds_of_token() {
     let rig = Rig::new().await;
-    let oauth = OauthConfig {
-        subject_claim: Some("sub".to_owned()),
-        ..rig.issuer.settings()
-    };
+    let oauth = OauthConfig { subject_claim: Some("sub".to_owned()), ..rig.issuer.settings() };
     assert_eq!(rig.sign_in_as(USER, "s").await, None);
     let other = rig.check(USER, TokenSubject::AccessToken(Some("t")), &oauth);
     assert_eq!(other.await, Err(BindingRefusal::OtherSubject("t".into())));
@@ -168,10 +163,7 @@ async fn change_of_provider_is_counted_and_refused_until_all_are_unbound() {
     let rig = Rig::new().await;
     let (store, old) = (&rig.front.cluster, rig.issuer.settings());
     let other_issuer = OauthConfig::new(HttpUrl::parse("https://new.test").unwrap());
-    let other_claim = OauthConfig {
-        subject_claim: Some("oid".to_owned()),
-        ..old.clone()
-    };
+    let other_claim = OauthConfig { subject_claim: Some("oid".to_owned()), ..old.clone() };
     for new in [other_issuer, other_claim] {
         assert_eq!(rig.sign_in_as(USER, "s").await, None);
         assert_eq!(SubjectBinding::count_stale(store, &old).await.unwrap(), 0);
@@ -189,10 +181,8 @@ async fn admitted_subject_binds_despite_its_tombstone_and_excludes_others() {
     let rig = Rig::new().await;
     assert_eq!(rig.sign_in_as(GUEST, "returning").await, None);
     rig.replace_guest().await;
-    let binding = SubjectBinding {
-        admitted: vec!["returning".to_owned()],
-        ..SubjectBinding::default()
-    };
+    let binding =
+        SubjectBinding { admitted: vec!["returning".to_owned()], ..SubjectBinding::default() };
     let put = policies::put(SubjectBinding::key(rig.id_of(GUEST).await), &binding);
     let changed = policies::change(&rig.front.cluster, vec![put]).await;
     changed.unwrap().unwrap();
@@ -238,10 +228,7 @@ async fn binding_records_keep_their_format() {
     stored.sort();
     let binding = r#"{"provider":{"issuer":"https://id.test","claim":"sub"},"id_token":"s","access_token":null,"admitted":[]}"#;
     let hash = blake3::hash(b"https://id.test\nsub\ns").to_string();
-    assert_eq!(
-        stored,
-        [(String::new(), binding.to_owned()), (hash, "{}".to_owned())]
-    );
+    assert_eq!(stored, [(String::new(), binding.to_owned()), (hash, "{}".to_owned())]);
 }
 
 #[tokio::test]
@@ -249,17 +236,11 @@ async fn five_refused_subjects_are_reported_until_one_is_admitted() {
     let rig = Rig::new().await;
     let client = Arc::new(OidcClient::new(rig.issuer.client_settings()).unwrap());
     let verifier = Arc::new(TokenVerifier::new(rig.issuer.settings()).unwrap());
-    let logins = LoginServices {
-        tokens: Some(Arc::clone(&verifier)),
-        ..rig.front.services.clone()
-    };
+    let logins =
+        LoginServices { tokens: Some(Arc::clone(&verifier)), ..rig.front.services.clone() };
     let store = Arc::new(rig.front.cluster.clone());
     let web = BrowserLogins::new(logins, store.clone(), store, Arc::default());
-    let node = SingleSignOn::new(
-        Arc::clone(&rig.front.logins),
-        Arc::clone(&client),
-        rig.lifetime,
-    );
+    let node = SingleSignOn::new(Arc::clone(&rig.front.logins), Arc::clone(&client), rig.lifetime);
     for subject in ["own", "a", "a", "b", "c", "d", "fifth", "own"] {
         let (flow, response) = rig.authorize(json!({"sub": subject})).await;
         let back = SignOnReturn {

@@ -55,21 +55,14 @@ fn names_cannot_change_a_filter() {
 #[test]
 fn an_invalid_filter_is_refused_by_name() {
     let error = try_schema("openldap", "group_filter = '(cn=a\\,b)'").err();
-    assert!(
-        error
-            .unwrap()
-            .starts_with("ldap.group_filter is not a valid filter")
-    );
+    assert!(error.unwrap().starts_with("ldap.group_filter is not a valid filter"));
 }
 
 #[test]
 fn freeipa_is_searched_below_accounts() {
     assert_eq!(schema("freeipa", "").users("").base, "cn=accounts,dc=test");
     let schema = schema("freeipa", "group_base_dn = 'cn=groups,cn=accounts,dc=test'");
-    assert_eq!(
-        schema.groups().unwrap().base,
-        "cn=groups,cn=accounts,dc=test"
-    );
+    assert_eq!(schema.groups().unwrap().base, "cn=groups,cn=accounts,dc=test");
 }
 
 #[test]
@@ -108,10 +101,7 @@ fn proxy_addresses_name_the_primary_address_and_aliases() {
     assert_eq!(user.name.as_deref(), Some("Ann  Lee"));
     assert!(matches!(&problems[..], [problem] if problem.contains("not an address")));
 
-    let by_upn = schema(
-        "active-directory",
-        "address_attribute = 'userPrincipalName'",
-    );
+    let by_upn = schema("active-directory", "address_attribute = 'userPrincipalName'");
     let (user, _) = read(&by_upn, &entry);
     assert_eq!(addresses(&user)[0], "ALee@ad.example.org");
 }
@@ -132,11 +122,7 @@ fn quotas_are_bytes_or_sizes() {
         ("plenty", None, 1),
     ] {
         let (user, problems) = read(&schema, &entry("cn=a", &[("mailquota", text)]));
-        assert_eq!(
-            (user.quota_bytes, problems.len()),
-            (bytes, problem_count),
-            "{text}"
-        );
+        assert_eq!((user.quota_bytes, problems.len()), (bytes, problem_count), "{text}");
     }
 }
 

@@ -95,11 +95,7 @@ impl FakeServer {
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let scheme = if implicit_tls { "ldaps" } else { "ldap" };
         let url = format!("{scheme}://{}", listener.local_addr().unwrap());
-        let shared = Arc::new(Shared {
-            answer: Box::new(answer),
-            requests: Mutex::default(),
-            tls,
-        });
+        let shared = Arc::new(Shared { answer: Box::new(answer), requests: Mutex::default(), tls });
         let server = Arc::clone(&shared);
         tokio::spawn(async move {
             for connection in 0..usize::MAX {
@@ -122,10 +118,7 @@ impl FakeServer {
     }
 
     pub fn user_binds(&self) -> usize {
-        self.requests()
-            .iter()
-            .filter(|it| it.is_user_bind())
-            .count()
+        self.requests().iter().filter(|it| it.is_user_bind()).count()
     }
 }
 
@@ -151,12 +144,8 @@ impl Shared {
                 let code = if self.tls.is_some() { 0 } else { 2 };
                 return stream.write_all(&wrap(&result(0x78, code))).await.ok();
             }
-            let request = Request {
-                connection,
-                bound_as: bound_as.clone(),
-                is_encrypted,
-                ..decode(&parts)?
-            };
+            let request =
+                Request { connection, bound_as: bound_as.clone(), is_encrypted, ..decode(&parts)? };
             self.requests.lock().push(request.clone());
             let mut done = 0x65;
             if request.password.is_some() {
@@ -228,10 +217,7 @@ fn result(operation: u8, code: u8) -> Vec<u8> {
 }
 
 fn paging(cookie: &str) -> Vec<u8> {
-    let value = tlv(
-        0x30,
-        &[tlv(0x02, &[0]), tlv(0x04, cookie.as_bytes())].concat(),
-    );
+    let value = tlv(0x30, &[tlv(0x02, &[0]), tlv(0x04, cookie.as_bytes())].concat());
     let control = [tlv(0x04, b"1.2.840.113556.1.4.319"), tlv(0x04, &value)];
     tlv(0xa0, &tlv(0x30, &control.concat()))
 }
@@ -239,19 +225,9 @@ fn paging(cookie: &str) -> Vec<u8> {
 fn encode(entry: &Entry) -> Vec<u8> {
     let mut attributes = Vec::new();
     for attribute in &entry.attributes {
-        let values: Vec<u8> = attribute
-            .values
-            .iter()
-            .flat_map(|it| tlv(0x04, it))
-            .collect();
-        let fields = [
-            tlv(0x04, attribute.description.as_bytes()),
-            tlv(0x31, &values),
-        ];
+        let values: Vec<u8> = attribute.values.iter().flat_map(|it| tlv(0x04, it)).collect();
+        let fields = [tlv(0x04, attribute.description.as_bytes()), tlv(0x31, &values)];
         attributes.extend(tlv(0x30, &fields.concat()));
     }
-    tlv(
-        0x64,
-        &[tlv(0x04, entry.dn.as_bytes()), tlv(0x30, &attributes)].concat(),
-    )
+    tlv(0x64, &[tlv(0x04, entry.dn.as_bytes()), tlv(0x30, &attributes)].concat())
 }

@@ -53,12 +53,7 @@ async fn unsafe_passwords_are_never_sent() {
         assert_eq!(log_in(&client, password).await, WRONG);
     }
     assert!(server.requests().is_empty());
-    assert!(
-        explain(&client, "ann", "")
-            .await
-            .unwrap()
-            .contains("not sent")
-    );
+    assert!(explain(&client, "ann", "").await.unwrap().contains("not sent"));
     assert_eq!(server.user_binds(), 0);
 }
 
@@ -76,22 +71,14 @@ async fn unlisted_ambiguous_and_disabled_users_are_refused_without_a_bind() {
     let (client, _folder) = client(&[&server.url], "openldap", "disabled_filter = '(a=b)'");
     for (user, verdict) in [
         ("nobody", reply::NOT_LISTED),
-        (
-            "twin",
-            BindVerdict::Refused("several entries have the user's ID"),
-        ),
+        ("twin", BindVerdict::Refused("several entries have the user's ID")),
         ("locked", reply::DISABLED),
         ("ann", reply::DISABLED),
     ] {
         assert_eq!(client.authenticate(&id(user), "right").await, Ok(verdict));
     }
     for (user, cause) in [("locked", "nsAccountLock"), ("ann", "ldap.disabled_filter")] {
-        assert!(
-            explain(&client, user, "right")
-                .await
-                .unwrap()
-                .ends_with(cause)
-        );
+        assert!(explain(&client, user, "right").await.unwrap().ends_with(cause));
     }
     assert_eq!(server.user_binds(), 0);
 }
@@ -203,10 +190,7 @@ async fn a_busy_server_defers_logins_until_it_recovers() {
     let server = server.await;
     let (client, _folder) = client(&[&server.url], "openldap", "");
     let error = log_in(&client, "right").await.unwrap_err().0;
-    assert!(
-        error.starts_with(&server.url) && error.contains("busy"),
-        "{error}"
-    );
+    assert!(error.starts_with(&server.url) && error.contains("busy"), "{error}");
     assert_eq!(server.user_binds(), 1);
     busy.store(false, Relaxed);
     let recovered = async {
@@ -214,9 +198,7 @@ async fn a_busy_server_defers_logins_until_it_recovers() {
             tokio::time::sleep(Duration::from_millis(10)).await;
         }
     };
-    tokio::time::timeout(Duration::from_secs(15), recovered)
-        .await
-        .unwrap();
+    tokio::time::timeout(Duration::from_secs(15), recovered).await.unwrap();
 }
 
 #[tokio::test]
@@ -245,13 +227,7 @@ async fn a_malformed_bind_result_is_a_temporary_error() {
     });
     let server = server.await;
     let (client, _folder) = client(&[&server.url], "openldap", "");
-    assert!(
-        log_in(&client, "right")
-            .await
-            .unwrap_err()
-            .0
-            .contains("malformed")
-    );
+    assert!(log_in(&client, "right").await.unwrap_err().0.contains("malformed"));
 }
 
 #[tokio::test]
@@ -273,9 +249,9 @@ async fn the_service_password_can_be_replaced_without_a_restart() {
 #[tokio::test]
 async fn explanations_end_at_the_failing_step() {
     let server = FakeServer::start(|request| match request {
-        _ if request.mentions("groupOfNames") => Reply::Entries(Vec::from_iter(
-            request.mentions("sales").then(|| person("sales")),
-        )),
+        _ if request.mentions("groupOfNames") => {
+            Reply::Entries(Vec::from_iter(request.mentions("sales").then(|| person("sales"))))
+        }
         _ if request.mentions("bob") && !request.mentions("inetOrgPerson") => {
             Reply::Entries(vec![person("bob")])
         }
@@ -289,10 +265,7 @@ async fn explanations_end_at_the_failing_step() {
     assert!(explanation.steps.iter().all(|step| step.outcome.is_ok()));
     for (login, cause) in [
         ("ann", "the password is wrong"),
-        (
-            "bob",
-            "found uid=bob,dc=test, but ldap.user_filter excludes it",
-        ),
+        ("bob", "found uid=bob,dc=test, but ldap.user_filter excludes it"),
         ("sales", "is a group"),
         ("eve", "no entry has this name"),
         ("", "no entry has this name"),

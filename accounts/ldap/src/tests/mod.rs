@@ -43,19 +43,13 @@ fn client(urls: &[&str], preset: &str, more: &str) -> (LdapClient, TempDir) {
 }
 
 fn entry(dn: &str, attributes: &[(&str, &str)]) -> Entry {
-    let empty = Entry {
-        dn: dn.to_owned(),
-        attributes: Vec::new(),
-    };
+    let empty = Entry { dn: dn.to_owned(), attributes: Vec::new() };
     let add = |entry, (name, value): &(&str, &str)| with_bytes(entry, name, value.as_bytes());
     attributes.iter().fold(empty, add)
 }
 
 fn with_bytes(mut entry: Entry, name: &str, value: &[u8]) -> Entry {
-    entry.attributes.push(Attribute {
-        description: name.to_owned(),
-        values: vec![value.to_vec()],
-    });
+    entry.attributes.push(Attribute { description: name.to_owned(), values: vec![value.to_vec()] });
     entry
 }
 

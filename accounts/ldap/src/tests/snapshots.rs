@@ -26,11 +26,7 @@ async fn snapshot(
 }
 
 fn users(snapshot: &Snapshot) -> Vec<&str> {
-    snapshot
-        .users
-        .iter()
-        .map(|user| user.id.0.as_str())
-        .collect()
+    snapshot.users.iter().map(|user| user.id.0.as_str()).collect()
 }
 
 #[tokio::test]
@@ -40,9 +36,7 @@ async fn pages_are_joined_even_if_empty_or_overlapping() {
         "2" => Reply::Page(Vec::new(), "3"),
         _ => Reply::Page(vec![person("b"), person("c")], ""),
     };
-    let snapshot = snapshot("openldap", "group_filter = ''", pages)
-        .await
-        .unwrap();
+    let snapshot = snapshot("openldap", "group_filter = ''", pages).await.unwrap();
     assert_eq!(users(&snapshot), ["a", "b", "c"]);
     assert!(snapshot.problems.is_empty());
 }
@@ -59,25 +53,13 @@ async fn an_incomplete_list_is_an_error() {
     let cases: [(Answer, &str); 9] = [
         (|it| second_page(it, Reply::Code(4)), "olcLimits"),
         (|it| second_page(it, Reply::Code(52)), "unavailable"),
-        (
-            |it| second_page(it, Reply::CutOff(vec![person("b")])),
-            "connection ended",
-        ),
-        (
-            |it| second_page(it, Reply::Entries(Vec::new())),
-            "stopped paging",
-        ),
+        (|it| second_page(it, Reply::CutOff(vec![person("b")])), "connection ended"),
+        (|it| second_page(it, Reply::Entries(Vec::new())), "stopped paging"),
         (|it| second_page(it, Reply::Raw(b"\x64\x00")), "malformed"),
-        (
-            |it| second_page(it, Reply::Raw(b"\x65\x00")),
-            "connection ended",
-        ),
+        (|it| second_page(it, Reply::Raw(b"\x65\x00")), "connection ended"),
         (|_| Reply::Code(10), "referrals are not followed"),
         (|_| Reply::Code(32), "ldap.base_dn"),
-        (
-            |_| Reply::Entries(vec![entry("cn=a", &[])]),
-            "no user has an ID",
-        ),
+        (|_| Reply::Entries(vec![entry("cn=a", &[])]), "no user has an ID"),
     ];
     for (answer, cause) in cases {
         let error = snapshot("openldap", "", answer).await.unwrap_err().0;
@@ -125,13 +107,7 @@ async fn members_are_resolved_by_dn_and_login_name() {
     let answer = |request: &Request| match request.mentions("inetOrgPerson") {
         true => {
             let namesake = entry("cn=other", &[("entryUUID", "other"), ("uid", "d")]);
-            Reply::Entries(vec![
-                person("a"),
-                person("b"),
-                person("c"),
-                person("d"),
-                namesake,
-            ])
+            Reply::Entries(vec![person("a"), person("b"), person("c"), person("d"), namesake])
         }
         false => Reply::Entries(vec![
             entry(
@@ -148,10 +124,7 @@ async fn members_are_resolved_by_dn_and_login_name() {
                     ("memberUid", "d"),
                 ],
             ),
-            entry(
-                "cn=inner,dc=test",
-                &[("entryUUID", "inner"), ("member", "cn=outer,dc=test")],
-            ),
+            entry("cn=inner,dc=test", &[("entryUUID", "inner"), ("member", "cn=outer,dc=test")]),
         ]),
     };
     let groups = snapshot("openldap", "", answer).await.unwrap().groups;
@@ -172,11 +145,7 @@ fn ranges(request: &Request) -> Reply {
         }
         _ => {
             let primary = |uid, sid: &[u8]| {
-                with_bytes(
-                    with_bytes(person(uid), "primaryGroupID", b"513"),
-                    "objectSid",
-                    sid,
-                )
+                with_bytes(with_bytes(person(uid), "primaryGroupID", b"513"), "objectSid", sid)
             };
             let (own, foreign) = (primary("d", b"domain1234"), primary("e", b"other_1234"));
             vec![person("a"), person("b"), person("c"), own, foreign]
@@ -188,20 +157,14 @@ fn ranges(request: &Request) -> Reply {
 #[tokio::test]
 async fn ranges_and_primary_groups_complete_the_members() {
     let more = "id_attribute = 'entryUUID'";
-    let groups = snapshot("active-directory", more, ranges)
-        .await
-        .unwrap()
-        .groups;
+    let groups = snapshot("active-directory", more, ranges).await.unwrap().groups;
     assert_eq!(groups[0].members, ["a", "b", "c", "d"].map(id));
 
     let shrunk = |request: &Request| match request.attributes[0].as_str() {
         "member;range=2-*" => Reply::Entries(vec![entry("cn=all,dc=test", &[])]),
         _ => ranges(request),
     };
-    let error = snapshot("active-directory", more, shrunk)
-        .await
-        .unwrap_err()
-        .0;
+    let error = snapshot("active-directory", more, shrunk).await.unwrap_err().0;
     assert!(error.contains("changed while it was read"), "{error}");
 }
 
@@ -212,10 +175,7 @@ fn built_in_groups_and_contacts(request: &Request) -> Reply {
         with_bytes(entry, "entryUUID", name.as_bytes())
     };
     let entries = if request.mentions("contact") {
-        let far = [
-            ("mail", "far@example.org"),
-            ("targetAddress", "SMTP:far@remote.test"),
-        ];
+        let far = [("mail", "far@example.org"), ("targetAddress", "SMTP:far@remote.test")];
         let gone = [("mail", "gone@remote.test"), ("userAccountControl", "514")];
         vec![named("far", &far), named("gone", &gone)]
     } else if request.mentions("person") {

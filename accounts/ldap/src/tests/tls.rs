@@ -23,10 +23,7 @@ fn certificate(name: &str) -> (TlsAcceptor, String) {
         .unwrap()
         .with_no_client_auth()
         .with_single_cert(vec![made.cert.der().clone()], key);
-    (
-        TlsAcceptor::from(Arc::new(config.unwrap())),
-        made.cert.pem(),
-    )
+    (TlsAcceptor::from(Arc::new(config.unwrap())), made.cert.pem())
 }
 
 async fn log_in(url: &str, ca: &str) -> Result<BindVerdict, SourceError> {
@@ -59,10 +56,7 @@ async fn passwords_go_only_to_a_verified_server() {
 #[tokio::test]
 async fn a_refused_starttls_does_not_fall_back_to_plaintext() {
     let server = FakeServer::start(normal).await;
-    let error = log_in(&server.url, &certificate("127.0.0.1").1)
-        .await
-        .unwrap_err()
-        .0;
+    let error = log_in(&server.url, &certificate("127.0.0.1").1).await.unwrap_err().0;
     assert!(error.contains("refuses StartTLS"), "{error}");
     assert!(server.requests().is_empty());
 }
@@ -94,10 +88,6 @@ fn only_loopback_is_exempt_from_tls() {
         ("ldap://192.0.2.1", true),
         ("ldap://ldap.test", true),
     ] {
-        assert_eq!(
-            connector.uses_tls(&LdapUrl::parse(url).unwrap()),
-            uses_tls,
-            "{url}"
-        );
+        assert_eq!(connector.uses_tls(&LdapUrl::parse(url).unwrap()), uses_tls, "{url}");
     }
 }

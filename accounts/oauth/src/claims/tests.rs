@@ -55,10 +55,7 @@ fn issuer_audience_and_time_must_fit() {
     for (changes, expected) in [
         (json!({}), good.clone()),
         (json!({"iss": "https://id.test"}), Err(TokenRefusal::Issuer)),
-        (
-            json!({"iss": ["https://id.test/"]}),
-            Err(TokenRefusal::Issuer),
-        ),
+        (json!({"iss": ["https://id.test/"]}), Err(TokenRefusal::Issuer)),
         (json!({"aud": "https://mail.test"}), good.clone()),
         (json!({"aud": ["x", 5, "mail"]}), good.clone()),
         (json!({"aud": ["x"]}), Err(TokenRefusal::Audience)),
@@ -75,28 +72,13 @@ fn issuer_audience_and_time_must_fit() {
         (json!({"email": 5}), Err(TokenRefusal::NoAccount)),
         (json!({"email": ""}), Err(TokenRefusal::NoAccount)),
         // There is nothing to fall back to.
-        (
-            json!({"email": null, "sub": "u@a.test"}),
-            Err(TokenRefusal::NoAccount),
-        ),
+        (json!({"email": null, "sub": "u@a.test"}), Err(TokenRefusal::NoAccount)),
         (json!({"email_verified": true}), good.clone()),
         (json!({"email_verified": "true"}), good.clone()),
-        (
-            json!({"email_verified": false}),
-            Err(TokenRefusal::UnverifiedEmail),
-        ),
-        (
-            json!({"email_verified": "false"}),
-            Err(TokenRefusal::UnverifiedEmail),
-        ),
-        (
-            json!({"email_verified": 1}),
-            Err(TokenRefusal::UnverifiedEmail),
-        ),
-        (
-            json!({"email_verified": null}),
-            Err(TokenRefusal::UnverifiedEmail),
-        ),
+        (json!({"email_verified": false}), Err(TokenRefusal::UnverifiedEmail)),
+        (json!({"email_verified": "false"}), Err(TokenRefusal::UnverifiedEmail)),
+        (json!({"email_verified": 1}), Err(TokenRefusal::UnverifiedEmail)),
+        (json!({"email_verified": null}), Err(TokenRefusal::UnverifiedEmail)),
         (json!({"typ": "Bearer"}), good.clone()),
         (json!({"typ": "Offline"}), Err(TokenRefusal::WrongType)),
         (json!({"nonce": ""}), Err(TokenRefusal::LooksLikeIdToken)),
@@ -115,35 +97,21 @@ fn access_tokens_of_common_providers_are_told_from_id_tokens() {
     for (claims, expected) in [
         // Keycloak before 25, and with "Nonce backwards compatible".
         (json!({"typ": "Bearer", "nonce": "n"}), good.clone()),
-        (
-            json!({"typ": "ID", "nonce": "n", "at_hash": "h"}),
-            Err(TokenRefusal::WrongType),
-        ),
+        (json!({"typ": "ID", "nonce": "n", "at_hash": "h"}), Err(TokenRefusal::WrongType)),
         // authentik: the access token has the claims of the ID token and two more.
-        (
-            json!({"nonce": "n", "azp": "mail", "uid": uid}),
-            good.clone(),
-        ),
-        (
-            json!({"nonce": "n", "azp": "mail", "uid": "alice"}),
-            Err(TokenRefusal::LooksLikeIdToken),
-        ),
+        (json!({"nonce": "n", "azp": "mail", "uid": uid}), good.clone()),
+        (json!({"nonce": "n", "azp": "mail", "uid": "alice"}), Err(TokenRefusal::LooksLikeIdToken)),
         (json!({"nonce": "n"}), Err(TokenRefusal::LooksLikeIdToken)),
         // RFC 9068, and those near it.
         (json!({"nonce": "n", "scope": "openid mail"}), good.clone()),
         (json!({"at_hash": "h", "scp": ["mail"]}), good.clone()),
         // Amazon Cognito.
         (json!({"token_use": "id"}), Err(TokenRefusal::WrongType)),
-        (
-            json!({"c_hash": "h", "scope": "mail"}),
-            Err(TokenRefusal::WrongType),
-        ),
+        (json!({"c_hash": "h", "scope": "mail"}), Err(TokenRefusal::WrongType)),
     ] {
         assert_eq!(jwt(&settings, claims.clone()), expected, "{claims}");
     }
-    let origin = ClaimsSource::Jwt {
-        is_access_token: true,
-    };
+    let origin = ClaimsSource::Jwt { is_access_token: true };
     let named = check_claims(&with(json!({"nonce": "n"})), &settings, origin, NOW);
     assert_eq!(named.map(|identity| identity.account), good);
 }
@@ -152,20 +120,10 @@ fn access_tokens_of_common_providers_are_told_from_id_tokens() {
 #[test]
 fn tokens_of_dex_need_a_word_of_the_operator() {
     let dex = json!({"at_hash": "h", "nonce": "n", "aud": ["mail", "x"], "azp": "x"});
-    assert_eq!(
-        jwt(&settings(), dex.clone()),
-        Err(TokenRefusal::LooksLikeIdToken)
-    );
-    let settings = OauthConfig {
-        accept_id_token_claims: true,
-        ..settings()
-    };
+    assert_eq!(jwt(&settings(), dex.clone()), Err(TokenRefusal::LooksLikeIdToken));
+    let settings = OauthConfig { accept_id_token_claims: true, ..settings() };
     assert!(jwt(&settings, dex).is_ok());
-    for other in [
-        json!({"typ": "ID"}),
-        json!({"c_hash": "h"}),
-        json!({"aud": "x"}),
-    ] {
+    for other in [json!({"typ": "ID"}), json!({"c_hash": "h"}), json!({"aud": "x"})] {
         assert!(jwt(&settings, other).is_err());
     }
 }
@@ -174,35 +132,17 @@ fn tokens_of_dex_need_a_word_of_the_operator() {
 #[test]
 fn an_answer_may_leave_out_what_a_token_may_not() {
     let settings = settings();
-    assert_eq!(
-        jwt(&settings, json!({"iss": null})),
-        Err(TokenRefusal::Issuer)
-    );
-    assert_eq!(
-        jwt(&settings, json!({"aud": null})),
-        Err(TokenRefusal::Audience)
-    );
-    assert_eq!(
-        jwt(&settings, json!({"exp": null})),
-        Err(TokenRefusal::Expired)
-    );
+    assert_eq!(jwt(&settings, json!({"iss": null})), Err(TokenRefusal::Issuer));
+    assert_eq!(jwt(&settings, json!({"aud": null})), Err(TokenRefusal::Audience));
+    assert_eq!(jwt(&settings, json!({"exp": null})), Err(TokenRefusal::Expired));
     assert!(answer(&settings, json!({"iss": null, "exp": null})).is_ok());
     // The audience is required, if one is configured.
-    assert_eq!(
-        answer(&settings, json!({"aud": null})),
-        Err(TokenRefusal::Audience)
-    );
-    let nothing = OauthConfig {
-        audience: Vec::new(),
-        ..settings
-    };
+    assert_eq!(answer(&settings, json!({"aud": null})), Err(TokenRefusal::Audience));
+    let nothing = OauthConfig { audience: Vec::new(), ..settings };
     for changes in [json!({}), json!({"aud": null})] {
         assert_eq!(answer(&nothing, changes), Err(TokenRefusal::Audience));
     }
-    let scoped = OauthConfig {
-        scope: Some("mail".to_owned()),
-        ..nothing.clone()
-    };
+    let scoped = OauthConfig { scope: Some("mail".to_owned()), ..nothing.clone() };
     let with_scope = json!({"aud": null, "scope": "mail"});
     assert!(answer(&scoped, with_scope).is_ok());
     assert_eq!(answer(&scoped, json!({})), Err(TokenRefusal::Scope));
@@ -235,20 +175,13 @@ fn an_answer_about_another_kind_of_token_names_nobody() {
         (json!(["Bearer"]), false),
     ] {
         let got = answer(&settings, json!({"token_type": kind}));
-        assert_eq!(
-            got.err(),
-            (!is_good).then_some(TokenRefusal::WrongType),
-            "{kind}"
-        );
+        assert_eq!(got.err(), (!is_good).then_some(TokenRefusal::WrongType), "{kind}");
     }
 }
 
 #[test]
 fn a_scope_is_one_of_a_list() {
-    let settings = OauthConfig {
-        scope: Some("mail".to_owned()),
-        ..settings()
-    };
+    let settings = OauthConfig { scope: Some("mail".to_owned()), ..settings() };
     for (changes, has) in [
         (json!({"scope": "mail"}), true),
         (json!({"scope": "openid mail profile"}), true),
@@ -262,20 +195,13 @@ fn a_scope_is_one_of_a_list() {
         (json!({}), false),
     ] {
         let got = jwt(&settings, changes.clone());
-        assert_eq!(
-            got.err(),
-            (!has).then_some(TokenRefusal::Scope),
-            "{changes}"
-        );
+        assert_eq!(got.err(), (!has).then_some(TokenRefusal::Scope), "{changes}");
     }
 }
 
 #[test]
 fn another_claim_can_name_the_account() {
-    let settings = OauthConfig {
-        account_claim: "preferred_username".to_owned(),
-        ..settings()
-    };
+    let settings = OauthConfig { account_claim: "preferred_username".to_owned(), ..settings() };
     assert_eq!(jwt(&settings, json!({})), Err(TokenRefusal::NoAccount));
     let named = json!({"preferred_username": "v@a.test", "email_verified": false});
     assert_eq!(jwt(&settings, named), Ok("v@a.test".to_owned()));
@@ -283,10 +209,7 @@ fn another_claim_can_name_the_account() {
 
 #[test]
 fn an_issuer_may_be_trusted_with_addresses() {
-    let settings = OauthConfig {
-        trust_email: true,
-        ..settings()
-    };
+    let settings = OauthConfig { trust_email: true, ..settings() };
     for verified in [Value::Null, json!(true)] {
         let got = jwt(&settings, json!({"email_verified": verified}));
         assert_eq!(got, Ok("u@a.test".to_owned()), "{verified}");
@@ -300,10 +223,8 @@ fn an_issuer_may_be_trusted_with_addresses() {
 #[test]
 fn each_required_claim_needs_one_of_its_values() {
     let required = ["hd=a.test", "xms_edov=true", "hd=b.test", "acct=0"];
-    let settings = OauthConfig {
-        required_claims: required.map(str::to_owned).to_vec(),
-        ..settings()
-    };
+    let settings =
+        OauthConfig { required_claims: required.map(str::to_owned).to_vec(), ..settings() };
     for (name, value, is_accepted) in [
         ("hd", json!("b.test"), true),
         ("hd", json!(["c.test", "a.test"]), true),
@@ -318,20 +239,13 @@ fn each_required_claim_needs_one_of_its_values() {
         claims[name] = value;
         let expected = (!is_accepted).then_some(TokenRefusal::RequiredClaim);
         assert_eq!(jwt(&settings, claims.clone()).err(), expected, "{claims}");
-        assert_eq!(
-            answer(&settings, claims.clone()).err(),
-            expected,
-            "{claims}"
-        );
+        assert_eq!(answer(&settings, claims.clone()).err(), expected, "{claims}");
     }
 }
 
 #[test]
 fn subject_is_optional_unless_its_claim_is_configured() {
-    let by_oid = OauthConfig {
-        subject_claim: Some("oid".to_owned()),
-        ..settings()
-    };
+    let by_oid = OauthConfig { subject_claim: Some("oid".to_owned()), ..settings() };
     let (long, refused) = ("x".repeat(SUBJECT_BYTES_MAX + 1), TokenRefusal::NoSubject);
     for (settings, claims, expected) in [
         (&settings(), json!({}), Ok(None)),
@@ -343,10 +257,6 @@ fn subject_is_optional_unless_its_claim_is_configured() {
         (&by_oid, json!({"sub": "s"}), Err(refused)),
     ] {
         let expected = expected.map(|subject: Option<&str>| subject.map(str::to_owned));
-        assert_eq!(
-            subject(&with(claims.clone()), settings),
-            expected,
-            "{claims}"
-        );
+        assert_eq!(subject(&with(claims.clone()), settings), expected, "{claims}");
     }
 }

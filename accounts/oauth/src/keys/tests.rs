@@ -57,10 +57,7 @@ fn the_rfcs_examples_are_verified() {
     }
     let claims = UnverifiedJwt::parse(&tokens()[0]).map(|jwt| jwt.claims());
     assert_eq!(claims.ok().unwrap().unwrap()["iss"], "joe");
-    assert_eq!(
-        verify(&set(&[rsa_jwk()]).unwrap(), &tokens()[1]),
-        Err(TokenRefusal::UnknownKey)
-    );
+    assert_eq!(verify(&set(&[rsa_jwk()]).unwrap(), &tokens()[1]), Err(TokenRefusal::UnknownKey));
 }
 
 /// Changes each character of each part, but for the last of a part, which may hold bits that mean nothing.
@@ -117,11 +114,7 @@ fn keys_for_other_things_are_passed_over() {
         with(p256_jwk(), "x", json!("AAAA")),
     ];
     for jwk in &other {
-        assert_eq!(
-            set(std::slice::from_ref(jwk)).err(),
-            Some(JwtKeySetError::NoKey),
-            "{jwk}"
-        );
+        assert_eq!(set(std::slice::from_ref(jwk)).err(), Some(JwtKeySetError::NoKey), "{jwk}");
     }
     let mut keys = other.to_vec();
     keys.push(with(rsa_jwk(), "key_ops", json!(["verify"])));
@@ -137,10 +130,7 @@ fn a_set_has_bounds() {
     assert_eq!(set(&many).err(), Some(JwtKeySetError::TooLarge));
     for garbage in ["", "[]", "{}", "null", "{\"keys\":5}", "{\"keys\":{}}"] {
         let error = JwtKeySet::parse(garbage.as_bytes()).unwrap_err();
-        assert!(
-            matches!(error, JwtKeySetError::Malformed(_)),
-            "{garbage}: {error}"
-        );
+        assert!(matches!(error, JwtKeySetError::Malformed(_)), "{garbage}: {error}");
     }
     assert_eq!(set(&[]).err(), Some(JwtKeySetError::NoKey));
     // Too short for RS256: it is read, and verifies nothing.
@@ -172,18 +162,9 @@ fn other_tokens_are_no_tokens() {
         (r#"{"alg":"HS256"}"#, TokenRefusal::Algorithm),
         (r#"{"alg":"rs256"}"#, TokenRefusal::Algorithm),
         (r#"{"alg":"RS512"}"#, TokenRefusal::Algorithm),
-        (
-            r#"{"alg":"RS256","typ":"logout+jwt"}"#,
-            TokenRefusal::WrongType,
-        ),
-        (
-            r#"{"alg":"RS256","typ":"dpop+jwt"}"#,
-            TokenRefusal::WrongType,
-        ),
-        (
-            r#"{"alg":"RS256","crit":["b64"],"b64":false}"#,
-            TokenRefusal::Malformed,
-        ),
+        (r#"{"alg":"RS256","typ":"logout+jwt"}"#, TokenRefusal::WrongType),
+        (r#"{"alg":"RS256","typ":"dpop+jwt"}"#, TokenRefusal::WrongType),
+        (r#"{"alg":"RS256","crit":["b64"],"b64":false}"#, TokenRefusal::Malformed),
         (r#"{"alg":"none","alg":"RS256"}"#, TokenRefusal::Malformed),
         (r#"{"kid":"a"}"#, TokenRefusal::Malformed),
         (r#"["RS256"]"#, TokenRefusal::Malformed),
@@ -191,28 +172,12 @@ fn other_tokens_are_no_tokens() {
     ] {
         assert_eq!(token(header), Some(refusal), "{header}");
     }
-    for text in [
-        "",
-        ".",
-        "..",
-        "...",
-        "a.b",
-        "a.b.c.d.e",
-        "eyJhbGciOiJSUzI1NiJ9",
-        "é.é.é",
-    ] {
-        assert_eq!(
-            UnverifiedJwt::parse(text).err(),
-            Some(TokenRefusal::Malformed),
-            "{text}"
-        );
+    for text in ["", ".", "..", "...", "a.b", "a.b.c.d.e", "eyJhbGciOiJSUzI1NiJ9", "é.é.é"] {
+        assert_eq!(UnverifiedJwt::parse(text).err(), Some(TokenRefusal::Malformed), "{text}");
     }
     // An unsigned token has an empty signature.
     let unsigned = format!("{}.{PAYLOAD}.", URL_SAFE_NO_PAD.encode(r#"{"alg":"none"}"#));
-    assert_eq!(
-        UnverifiedJwt::parse(&unsigned).err(),
-        Some(TokenRefusal::Algorithm)
-    );
+    assert_eq!(UnverifiedJwt::parse(&unsigned).err(), Some(TokenRefusal::Algorithm));
 }
 
 /// Checks the name that says which curve it is (RFC 9864 §2.2).

@@ -220,10 +220,8 @@ impl OidcClient {
         reauthenticate: bool,
     ) -> Result<String, OidcError> {
         let metadata = self.metadata().await?;
-        let (scope, challenge) = (
-            self.settings.webmail.scopes.join(" "),
-            code_challenge(&flow.code_verifier()),
-        );
+        let (scope, challenge) =
+            (self.settings.webmail.scopes.join(" "), code_challenge(&flow.code_verifier()));
         let (state, nonce) = (flow.state(), flow.nonce());
         let mut fields = vec![
             ("response_type", "code"),
@@ -257,11 +255,8 @@ impl OidcClient {
         let code = self.code_of(response, &metadata)?;
         let redeemed = self.request_slots.run(from, async {
             let (id_token, access_token) = self.redeem(code, flow, &metadata).await?;
-            let identity = self
-                .verify_id_token(&id_token, access_token, flow, &metadata)
-                .await;
-            self.refusals
-                .record_sign_in(&id_token, identity.as_ref().err());
+            let identity = self.verify_id_token(&id_token, access_token, flow, &metadata).await;
+            self.refusals.record_sign_in(&id_token, identity.as_ref().err());
             identity
         });
         // The wait for a slot, and the requests for tokens, keys and claims.
@@ -333,10 +328,8 @@ impl OidcClient {
         flow: &FlowSecret,
         metadata: &ProviderMetadata,
     ) -> Result<(String, Option<String>), OidcError> {
-        let (client_id, verifier) = (
-            self.settings.webmail.client_id.as_str(),
-            flow.code_verifier(),
-        );
+        let (client_id, verifier) =
+            (self.settings.webmail.client_id.as_str(), flow.code_verifier());
         let mut fields = vec![
             ("grant_type", "authorization_code"),
             ("code", code),
@@ -357,14 +350,10 @@ impl OidcClient {
         }
         let (url, body) = (&metadata.token_endpoint, form(&fields));
         let unavailable = |why: String| {
-            self.has_token_endpoint_failed
-                .store(true, Ordering::Relaxed);
+            self.has_token_endpoint_failed.store(true, Ordering::Relaxed);
             OidcError::Unavailable(format!("{url}: {why}"))
         };
-        let request = FetchRequest::Form {
-            authorization,
-            body,
-        };
+        let request = FetchRequest::Form { authorization, body };
         let answer = self.discovery.fetcher.exchange(url, request).await;
         let (status, body) = answer.map_err(|error| unavailable(error.to_string()))?;
         let answer: TokenResponse = serde_json::from_slice(&body).unwrap_or_default();
@@ -382,8 +371,7 @@ impl OidcClient {
         match (status, answer.id_token) {
             (StatusCode::OK, Some(id_token)) => {
                 *self.rejection.lock() = None;
-                self.has_token_endpoint_failed
-                    .store(false, Ordering::Relaxed);
+                self.has_token_endpoint_failed.store(false, Ordering::Relaxed);
                 Ok((id_token, answer.access_token))
             }
             (StatusCode::BAD_REQUEST | StatusCode::FORBIDDEN, _) => {
@@ -396,10 +384,7 @@ impl OidcClient {
     /// Confirms a failure of the token endpoint with a made-up code, which it should refuse. A failed
     /// sign-in proves nothing, because anybody can choose its code.
     async fn probe_token_endpoint(&self, metadata: &ProviderMetadata) -> Option<String> {
-        if !self
-            .has_token_endpoint_failed
-            .swap(false, Ordering::Relaxed)
-        {
+        if !self.has_token_endpoint_failed.swap(false, Ordering::Relaxed) {
             return None;
         }
         let flow = FlowSecret::random()?;

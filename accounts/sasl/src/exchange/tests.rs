@@ -14,10 +14,7 @@ static CACHE: LazyLock<PasswordCache> =
 /// Passwords of `user@example.test`: `pencil` and `rubber`.
 static KNOWN: LazyLock<AccountPasswords> = LazyLock::new(|| {
     let verifier = |text: &[u8]| {
-        PasswordVerifier::new(
-            &Password::prepare(text).unwrap(),
-            PasswordSalt::from_bytes([4; 16]),
-        )
+        PasswordVerifier::new(&Password::prepare(text).unwrap(), PasswordSalt::from_bytes([4; 16]))
     };
     AccountPasswords {
         account: AccountId(1),
@@ -36,10 +33,7 @@ fn context(bindings: &ChannelBindings) -> SaslContext {
 }
 
 fn tls() -> ChannelBindings {
-    ChannelBindings {
-        tls_exporter: Some([5; 32]),
-        tls_server_end_point: Some(vec![6; 32]),
-    }
+    ChannelBindings { tls_exporter: Some([5; 32]), tls_server_end_point: Some(vec![6; 32]) }
 }
 
 /// Does what the exchange asks of its driver, until it asks the client something, or ends.
@@ -61,11 +55,7 @@ fn converse(
     early: bool,
     bindings: &ChannelBindings,
 ) -> Result<SaslSuccess, SaslFailure> {
-    let initial = if early {
-        client.initial_response()
-    } else {
-        None
-    };
+    let initial = if early { client.initial_response() } else { None };
     let (mut exchange, mut step) =
         SaslExchange::start(mechanism, initial.as_deref(), context(bindings));
     loop {
@@ -130,10 +120,7 @@ fn a_password_without_sasl() {
         }
     };
     assert_eq!(login(b"user@example.test", b"pencil"), Ok((Some(0), None)));
-    assert_eq!(
-        login(b"user@example.test", b""),
-        Err(SaslFailure::Credentials)
-    );
+    assert_eq!(login(b"user@example.test", b""), Err(SaslFailure::Credentials));
     assert_eq!(login(b"", b"pencil"), Err(SaslFailure::Credentials));
     assert_eq!(login(b"us\0er", b"pencil"), Err(SaslFailure::Credentials));
 }
@@ -142,11 +129,7 @@ fn a_password_without_sasl() {
 fn an_account_without_passwords_is_no_account() {
     let (mut exchange, _) =
         SaslExchange::start(Mechanism::Plain, Some(b"\0user\0pencil"), context(&tls()));
-    let none = AccountPasswords {
-        account: AccountId(1),
-        version: 1,
-        verifiers: vec![],
-    };
+    let none = AccountPasswords { account: AccountId(1), version: 1, verifiers: vec![] };
     let SaslStep::Check(check) = exchange.provide_credentials(Some(none)) else {
         panic!("no check")
     };
@@ -159,12 +142,8 @@ fn an_account_without_passwords_is_no_account() {
 #[test]
 fn an_unknown_user_is_asked_with_a_salt_that_stays() {
     let ask = |user: &str| {
-        let mut client = SaslClient::new(
-            Mechanism::ScramSha256,
-            user,
-            "pencil",
-            &ChannelBindings::default(),
-        );
+        let mut client =
+            SaslClient::new(Mechanism::ScramSha256, user, "pencil", &ChannelBindings::default());
         let (mut exchange, step) = SaslExchange::start(
             Mechanism::ScramSha256,
             client.initial_response().as_deref(),
@@ -197,30 +176,16 @@ fn a_downgrade_and_a_foreign_channel_are_noticed() {
     );
     // We did not announce it: fine.
     let honest = client(Mechanism::ScramSha256, &tls()).with_gs2_header("y,,");
-    assert!(
-        converse(
-            honest,
-            Mechanism::ScramSha256,
-            true,
-            &ChannelBindings::default()
-        )
-        .is_ok()
-    );
+    assert!(converse(honest, Mechanism::ScramSha256, true, &ChannelBindings::default()).is_ok());
     // The client's TLS connection ends elsewhere.
-    let elsewhere = ChannelBindings {
-        tls_exporter: Some([7; 32]),
-        tls_server_end_point: None,
-    };
+    let elsewhere = ChannelBindings { tls_exporter: Some([7; 32]), tls_server_end_point: None };
     let relayed = client(Mechanism::ScramSha256Plus, &elsewhere);
     assert_eq!(
         converse(relayed, Mechanism::ScramSha256Plus, true, &tls()),
         Err(SaslFailure::ChannelBinding)
     );
     // The second kind of binding.
-    let by_certificate = ChannelBindings {
-        tls_exporter: None,
-        ..tls()
-    };
+    let by_certificate = ChannelBindings { tls_exporter: None, ..tls() };
     let bound = client(Mechanism::ScramSha256Plus, &by_certificate);
     assert!(converse(bound, Mechanism::ScramSha256Plus, true, &tls()).is_ok());
     // A binding that we have not.
@@ -254,25 +219,11 @@ fn nobody_acts_for_somebody_else() {
     );
 
     let scram = |header: &str| {
-        let client = SaslClient::new(
-            Mechanism::ScramSha256,
-            "user@example.test",
-            "pencil",
-            &tls(),
-        );
-        converse(
-            client.with_gs2_header(header),
-            Mechanism::ScramSha256,
-            true,
-            &tls(),
-        )
-        .map(|_| ())
+        let client = SaslClient::new(Mechanism::ScramSha256, "user@example.test", "pencil", &tls());
+        converse(client.with_gs2_header(header), Mechanism::ScramSha256, true, &tls()).map(|_| ())
     };
     assert_eq!(scram("n,a=user@example.test,"), Ok(()));
-    assert_eq!(
-        scram("n,a=boss@example.test,"),
-        Err(SaslFailure::AuthzidRefused)
-    );
+    assert_eq!(scram("n,a=boss@example.test,"), Err(SaslFailure::AuthzidRefused));
 }
 
 #[test]
@@ -294,10 +245,7 @@ fn ends_once_and_stays_ended() {
         context(&tls()),
     );
     assert!(matches!(step, SaslStep::Lookup(_)));
-    assert!(matches!(
-        exchange.respond(b""),
-        SaslStep::Failed(SaslFailure::OutOfOrder)
-    ));
+    assert!(matches!(exchange.respond(b""), SaslStep::Failed(SaslFailure::OutOfOrder)));
     assert!(matches!(
         exchange.provide_credentials(Some(KNOWN.clone())),
         SaslStep::Failed(SaslFailure::OutOfOrder)
@@ -321,10 +269,7 @@ fn no_secret_is_printed() {
         SaslExchange::with_password(b"user@example.test", b"pencil", context(&tls()));
     let step = exchange.provide_credentials(Some(KNOWN.clone()));
     let printed = format!("{exchange:?} {step:?} {:?}", *KNOWN);
-    assert!(
-        !printed.contains("pencil") && !printed.contains("SCRAM-SHA-256$"),
-        "{printed}"
-    );
+    assert!(!printed.contains("pencil") && !printed.contains("SCRAM-SHA-256$"), "{printed}");
 }
 
 proptest! {

@@ -57,11 +57,7 @@ fn login(
     exists: bool,
 ) -> (String, Result<SaslSuccess, SaslFailure>) {
     let mut client = SaslClient::new(mechanism, user, token, &ChannelBindings::default());
-    let initial = if early {
-        client.initial_response()
-    } else {
-        None
-    };
+    let initial = if early { client.initial_response() } else { None };
     let (mut exchange, mut step) =
         SaslExchange::start(mechanism, initial.as_deref(), context(Some("mail")));
     let mut challenges = String::new();
@@ -90,10 +86,7 @@ fn a_good_token_lets_its_user_in() {
             let (challenges, end) = login(mechanism, USER, GOOD, early, true);
             let success = end.unwrap();
             assert_eq!(challenges, "");
-            assert_eq!(
-                (success.credential, success.mechanism),
-                (None, Some(mechanism))
-            );
+            assert_eq!((success.credential, success.mechanism), (None, Some(mechanism)));
             assert_eq!(success.user, "User@example.test");
         }
     }
@@ -107,25 +100,19 @@ fn a_good_token_lets_its_user_in() {
 fn any_other_hears_what_is_wanted_and_no_more() {
     let oauthbearer = r#"{"openid-configuration":"https://id.test/.well-known/openid-configuration","scope":"mail","status":"invalid_token"}"#;
     let xoauth2 = r#"{"schemes":"bearer","scope":"mail","status":"401"}"#;
-    for (mechanism, expected) in [
-        (Mechanism::OAuthBearer, oauthbearer),
-        (Mechanism::XOAuth2, xoauth2),
-    ] {
-        for (user, token, exists) in [
-            (USER, "bad.token", true),
-            ("boss@example.test", GOOD, true),
-            (USER, GOOD, false),
-        ] {
+    for (mechanism, expected) in
+        [(Mechanism::OAuthBearer, oauthbearer), (Mechanism::XOAuth2, xoauth2)]
+    {
+        for (user, token, exists) in
+            [(USER, "bad.token", true), ("boss@example.test", GOOD, true), (USER, GOOD, false)]
+        {
             let (challenges, end) = login(mechanism, user, token, true, exists);
             assert_eq!(challenges, expected, "{user} {token}");
             assert_eq!(end, Err(SaslFailure::Credentials));
         }
     }
     let (challenges, end) = login(Mechanism::OAuthBearer, USER, NARROW, true, true);
-    assert!(
-        challenges.contains(r#""status":"insufficient_scope""#),
-        "{challenges}"
-    );
+    assert!(challenges.contains(r#""status":"insufficient_scope""#), "{challenges}");
     assert_eq!(end, Err(SaslFailure::Credentials));
     let (challenges, _) = login(Mechanism::XOAuth2, USER, NARROW, true, true);
     assert!(challenges.contains(r#""status":"403""#), "{challenges}");
@@ -167,34 +154,19 @@ fn what_is_not_due_ends_it() {
     let (mut exchange, step) = start();
     assert!(matches!(step, SaslStep::Token(_)));
     assert!(failed(exchange.respond(b""), SaslFailure::OutOfOrder));
-    assert!(failed(
-        exchange.provide_token_verdict(of(USER)),
-        SaslFailure::OutOfOrder
-    ));
+    assert!(failed(exchange.provide_token_verdict(of(USER)), SaslFailure::OutOfOrder));
     let (mut exchange, _) = start();
-    assert!(failed(
-        exchange.provide_credentials(account(true)),
-        SaslFailure::OutOfOrder
-    ));
+    assert!(failed(exchange.provide_credentials(account(true)), SaslFailure::OutOfOrder));
     let (mut exchange, _) = SaslExchange::start(Mechanism::Plain, None, context(None));
-    assert!(failed(
-        exchange.provide_token_verdict(of(USER)),
-        SaslFailure::OutOfOrder
-    ));
+    assert!(failed(exchange.provide_token_verdict(of(USER)), SaslFailure::OutOfOrder));
     // Claims that cannot be a user's name.
     for name in ["", "a\0b", &"u".repeat(NAME_LEN_MAX + 1)] {
         let (mut exchange, _) = start();
-        assert!(matches!(
-            exchange.provide_token_verdict(of(name)),
-            SaslStep::Challenge(_)
-        ));
+        assert!(matches!(exchange.provide_token_verdict(of(name)), SaslStep::Challenge(_)));
         assert_eq!(exchange.pending_failure(), Some(SaslFailure::Credentials));
     }
     // Without a token service there are no requirements to send.
-    let nobody = SaslContext {
-        tokens: None,
-        ..context(None)
-    };
+    let nobody = SaslContext { tokens: None, ..context(None) };
     let (mut exchange, _) = SaslExchange::start(Mechanism::OAuthBearer, Some(initial), nobody);
     assert!(failed(
         exchange.provide_token_verdict(TokenVerdict::Invalid),

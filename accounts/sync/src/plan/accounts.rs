@@ -111,10 +111,7 @@ impl<'a> Planner<'a> {
             && self.mains[at].as_ref() != Some(to)
         {
             self.make_room(to, at, &mut step);
-            step.edits.push(DirectoryEdit::RenameAccount {
-                account: record.id,
-                to: to.clone(),
-            });
+            step.edits.push(DirectoryEdit::RenameAccount { account: record.id, to: to.clone() });
             self.set_main(at, Some(to.clone()));
             let mut detail = format!("was {}", record.address);
             if to.domain != record.address.domain {
@@ -138,15 +135,11 @@ impl<'a> Planner<'a> {
             let Some(link) = link.filter(|link| changes_quota(user, record, link)) else {
                 continue;
             };
-            let link = Link {
-                has_quota: user.quota_bytes.is_some(),
-                ..link.clone()
-            };
+            let link = Link { has_quota: user.quota_bytes.is_some(), ..link.clone() };
             let mut step = Step::of(entry);
             self.expect_account(account, &mut step);
             let (account, bytes) = (record.id, quota_of(user));
-            step.edits
-                .push(DirectoryEdit::SetStorageQuota { account, bytes });
+            step.edits.push(DirectoryEdit::SetStorageQuota { account, bytes });
             step.put_link(PolicySubject::Account(account), &link);
             let detail = match bytes {
                 None => "default quota".to_owned(),
@@ -173,10 +166,7 @@ impl<'a> Planner<'a> {
         details.extend(backend.as_ref().map(|name| format!("at back end {name}")));
         let login = None;
         let home = backend.map(|backend| AccountHome::Backend(ExternalHome { backend, login }));
-        let link = Link {
-            disabled: user.disabled,
-            ..link_of(user)
-        };
+        let link = Link { disabled: user.disabled, ..link_of(user) };
         let mut policies = vec![(Link::KIND, link.encode())];
         if user.disabled && self.state.has_extended_sync {
             policies.push(Disablement::initial_policy(DisabledBy::Ldap));
@@ -225,8 +215,7 @@ fn lock_out(entry: &Entry<'_>, record: &AccountRecord, has_level: bool, step: &m
     let local = Vec::from_iter(passwords.filter(|password| password.ldap_id().is_none()));
     for password in &local {
         let name = password.name.clone();
-        step.edits
-            .push(DirectoryEdit::RemoveCredential { account, name });
+        step.edits.push(DirectoryEdit::RemoveCredential { account, name });
     }
     if !local.is_empty() {
         details.push(format!("app passwords removed: {}", local.len()));

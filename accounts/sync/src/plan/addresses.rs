@@ -41,10 +41,7 @@ impl Planner<'_> {
                 let to = self.spare_address(from, 1);
                 let link = entry.list.and_then(|list| list.link.as_ref());
                 step.expect_link(PolicySubject::Alias(from.clone()), link);
-                step.edits.push(DirectoryEdit::RenameAlias {
-                    from: from.clone(),
-                    to: to.clone(),
-                });
+                step.edits.push(DirectoryEdit::RenameAlias { from: from.clone(), to: to.clone() });
                 to
             }
         };
@@ -105,15 +102,13 @@ impl Planner<'_> {
                     };
                     step.expect_link(owner.clone(), alias.link.as_ref());
                     let address = address.clone();
-                    step.edits
-                        .push(DirectoryEdit::SetTargets { address, targets });
+                    step.edits.push(DirectoryEdit::SetTargets { address, targets });
                     kind
                 }
                 _ => {
                     self.make_room(address, at, step);
                     let address = address.clone();
-                    step.edits
-                        .push(DirectoryEdit::AddAlias { address, targets });
+                    step.edits.push(DirectoryEdit::AddAlias { address, targets });
                     // No later step of this plan may move it.
                     self.holders.insert(key, Holder::Local);
                     ChangeKind::AliasAdded
@@ -139,10 +134,7 @@ impl Planner<'_> {
             None => main.clone().map(AliasTarget::Address),
         };
         step.expect_link(PolicySubject::Alias(address.clone()), alias.link.as_ref());
-        step.edits.push(DirectoryEdit::RemoveAlias {
-            address: address.clone(),
-            successor,
-        });
+        step.edits.push(DirectoryEdit::RemoveAlias { address: address.clone(), successor });
         // The alias is not lost if it becomes the main address.
         let wanted = self.entries[at].wanted.as_ref();
         if !wanted.is_some_and(|wanted| same(wanted, address)) {
@@ -162,16 +154,8 @@ impl Planner<'_> {
         }
         if let Some(names) = self.state.referrers.get(&key) {
             let named = &names[..names.len().min(REFERRERS_NAMED_MAX)];
-            let more = if named.len() < names.len() {
-                ", …"
-            } else {
-                ""
-            };
-            let verb = if has_successor {
-                "replaced in"
-            } else {
-                "removed from"
-            };
+            let more = if named.len() < names.len() { ", …" } else { "" };
+            let verb = if has_successor { "replaced in" } else { "removed from" };
             details.push(format!("{verb} {}{more}", named.join(", ")));
         }
         details

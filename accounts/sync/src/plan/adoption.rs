@@ -59,12 +59,7 @@ impl Adoption {
             // The alias for a secondary address is adopted only if that does not change its
             // target.
             let present = entry.present();
-            for key in entry
-                .further
-                .iter()
-                .map(Address::to_lowercase)
-                .chain([main])
-            {
+            for key in entry.further.iter().map(Address::to_lowercase).chain([main]) {
                 if (unmatched.remove(&key) || is_selected)
                     && let Some(alias) = state.aliases.get(&key)
                     && alias.link.is_none()

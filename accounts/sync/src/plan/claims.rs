@@ -226,9 +226,7 @@ impl Claims<'_, '_, '_> {
             }
             None => return None,
         };
-        Some(Err(format!(
-            "{key} is the account of an entry that is no longer in LDAP, {obstacle}"
-        )))
+        Some(Err(format!("{key} is the account of an entry that is no longer in LDAP, {obstacle}")))
     }
 
     /// Grants an entry's claim to an address unless it is held back, or another entry has an equal

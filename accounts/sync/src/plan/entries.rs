@@ -152,10 +152,7 @@ impl<'a> Entries<'a> {
 
     fn index_of(&mut self, id: &'a str) -> usize {
         *self.by_id.entry(id).or_insert_with(|| {
-            self.all.push(Entry {
-                id,
-                ..Entry::default()
-            });
+            self.all.push(Entry { id, ..Entry::default() });
             self.all.len() - 1
         })
     }

@@ -61,8 +61,7 @@ impl Planner<'_> {
             None => {
                 self.make_room(main, at, &mut step);
                 let (address, targets) = (main.clone(), Vec::new());
-                step.edits
-                    .push(DirectoryEdit::AddAlias { address, targets });
+                step.edits.push(DirectoryEdit::AddAlias { address, targets });
                 self.set_main(at, Some(main.clone()));
             }
         }
@@ -185,11 +184,7 @@ impl Planner<'_> {
         }
         let count = names.len();
         let named = Vec::from_iter(names.into_iter().take(MISSING_NAMED_MAX)).join("; ");
-        let more = if count > MISSING_NAMED_MAX {
-            "; …"
-        } else {
-            ""
-        };
+        let more = if count > MISSING_NAMED_MAX { "; …" } else { "" };
         let text = format!(
             "mail for {main} does not reach {count} of its members: {named}{more}. Give them a \
              local address, match them with ldap.user_filter, ldap.group_filter or \
@@ -219,15 +214,13 @@ impl Planner<'_> {
             if dependents.is_empty() || self.granted.contains(&key) || is_reserved(&address) {
                 step.note(ChangeKind::GroupRemoved, &address, dependents.join("; "));
                 let successor = None;
-                step.edits
-                    .push(DirectoryEdit::RemoveAlias { address, successor });
+                step.edits.push(DirectoryEdit::RemoveAlias { address, successor });
                 self.set_main(at, None);
             } else if !list.targets.is_empty() {
                 let detail = "no longer in LDAP; kept because other settings refer to it";
                 step.note(ChangeKind::GroupEmptied, &address, detail);
                 let targets = Vec::new();
-                step.edits
-                    .push(DirectoryEdit::SetTargets { address, targets });
+                step.edits.push(DirectoryEdit::SetTargets { address, targets });
             }
         }
         step.finish(&mut self.plan.accounts);

@@ -54,10 +54,7 @@ impl<'a> Membership<'a> {
         let contacts = (snapshot.contacts.iter())
             .filter(|contact| state.has_extended_sync && state.localize(&contact.address).is_none())
             .filter_map(|contact| Some((index_of(&contact.id)?, &contact.address)));
-        Membership {
-            groups: groups.collect(),
-            contacts: contacts.collect(),
-        }
+        Membership { groups: groups.collect(), contacts: contacts.collect() }
     }
 
     /// Expands the entries with these indexes. Each group is visited once, so cycles are harmless.

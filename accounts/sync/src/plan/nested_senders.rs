@@ -25,10 +25,7 @@ impl Planner<'_> {
         let count = step.edits.len() + step.new_senders.len();
         let key = |id: &str| PolicyKey {
             name: id.to_owned(),
-            ..PolicyKey::of(
-                PolicyKind::NESTED_SENDERS,
-                PolicySubject::Alias(main.clone()),
-            )
+            ..PolicyKey::of(PolicyKind::NESTED_SENDERS, PolicySubject::Alias(main.clone()))
         };
         let list = entries[at].list.map(|list| list.address.to_lowercase());
         let stored = list.and_then(|address| state.nested_restrictions.get(&address));
@@ -59,11 +56,7 @@ impl Planner<'_> {
         let is_restricted = self.entries[inner].list.is_some_and(|list| {
             let is_from_ldap = list.link.as_ref().is_some_and(|of| of.value.has_senders);
             let is_lifted = is_from_ldap && self.lifts_restrictions;
-            !is_lifted
-                && self
-                    .state
-                    .restrictions
-                    .contains_key(&list.address.to_lowercase())
+            !is_lifted && self.state.restrictions.contains_key(&list.address.to_lowercase())
         });
         let alias = self.mains[inner].clone().filter(|_| is_restricted);
         let value = encode(&AliasSenders::default());
@@ -73,14 +66,12 @@ impl Planner<'_> {
     /// Updates a stored reference to a group's alias, which an earlier step may have renamed.
     fn follow_rename(&self, inner: Option<usize>, stored: Restriction) -> Restriction {
         let current = inner.and_then(|at| self.mains[at].as_ref());
-        let records = stored
-            .into_iter()
-            .map(|(target, value)| match (target, current) {
-                (Some(PolicySubject::Alias(_)), Some(now)) => {
-                    (Some(PolicySubject::Alias(now.clone())), value)
-                }
-                (target, _) => (target, value),
-            });
+        let records = stored.into_iter().map(|(target, value)| match (target, current) {
+            (Some(PolicySubject::Alias(_)), Some(now)) => {
+                (Some(PolicySubject::Alias(now.clone())), value)
+            }
+            (target, _) => (target, value),
+        });
         records.collect()
     }
 }

@@ -39,10 +39,7 @@ pub(super) fn record_edit(
     value: Option<Vec<u8>>,
 ) -> DirectoryEdit {
     DirectoryEdit::ChangePolicy(PolicyChange {
-        key: PolicyKey {
-            target,
-            ..restriction.clone()
-        },
+        key: PolicyKey { target, ..restriction.clone() },
         version_before: None,
         value,
     })

@@ -64,10 +64,8 @@ impl SyncService {
         }
         steps.extend(trial.steps);
         if let Some(id) = id {
-            let options = self.options(&AccountSyncOptions {
-                dry_run: true,
-                ..AccountSyncOptions::default()
-            });
+            let options = self
+                .options(&AccountSyncOptions { dry_run: true, ..AccountSyncOptions::default() });
             let (directory, source) = (&*self.directory, &*self.source);
             let report = preview_entry(directory, &self.renames, source, &options, &id).await;
             let verdicts = preview(&report.into()).into_iter();
@@ -82,11 +80,7 @@ impl SyncService {
         let Some(logins) = &self.logins else {
             return trial;
         };
-        let login = TrialLogin {
-            logins,
-            directory: &*self.directory,
-            name,
-        };
+        let login = TrialLogin { logins, directory: &*self.directory, name };
         match login.account().await {
             Ok(account) => trial.account = account,
             Err(failure) => (trial.steps).push(step(LOOK_UP, Err(failure.text().to_owned()))),
@@ -179,9 +173,7 @@ async fn check_limits(
 ) -> Result<Verdict, StoreError> {
     let (address, domain) = (&record.address, &record.address.domain);
     Ok(if is_suspended(login.directory, domain).await? {
-        Err(format!(
-            "the domain is suspended; run `mailrook domain resume {domain}`"
-        ))
+        Err(format!("the domain is suspended; run `mailrook domain resume {domain}`"))
     } else if login.is_limited(record).await? {
         Err(format!(
             "after wrong passwords, ldap.failed_binds_max defers logins with a new password; wait \
@@ -212,9 +204,7 @@ fn describe(record: &AccountRecord) -> Verdict {
     let address = &record.address;
     match (record.ldap_id(), record.enabled) {
         (Some(_), true) => Ok(format!("{address} is synced and enabled")),
-        (None, true) => Ok(format!(
-            "{address} is local: LDAP does not check its password"
-        )),
+        (None, true) => Ok(format!("{address} is local: LDAP does not check its password")),
         (_, false) => Err(format!(
             "{address} is disabled; unless its entry is disabled or gone, run `mailrook account \
              enable {address}`"
@@ -245,9 +235,5 @@ fn preview(report: &AccountSyncReport) -> Vec<Verdict> {
 
 fn step(action: &str, verdict: Verdict) -> AccountSyncStep {
     let (Ok(result) | Err(result)) = &verdict;
-    AccountSyncStep {
-        action: clipped(action),
-        ok: verdict.is_ok(),
-        result: clipped(result),
-    }
+    AccountSyncStep { action: clipped(action), ok: verdict.is_ok(), result: clipped(result) }
 }

@@ -39,11 +39,7 @@ pub(super) struct Runner<'a> {
 
 impl<'a> Runner<'a> {
     pub fn new(service: &'a SyncService) -> Runner<'a> {
-        Runner {
-            service,
-            lease: new_lease(service),
-            since: Instant::now(),
-        }
+        Runner { service, lease: new_lease(service), since: Instant::now() }
     }
 
     /// Runs scheduled and requested syncs. Never returns.

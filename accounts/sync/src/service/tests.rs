@@ -70,11 +70,7 @@ impl Site {
         service.clock = Box::new(move || base.saturating_add(since.elapsed()));
         let service = Arc::new(service);
         let task = tokio::spawn(Arc::clone(&service).run(ShutdownSignal::never()));
-        Node {
-            service,
-            source,
-            task,
-        }
+        Node { service, source, task }
     }
 
     async fn status(&self) -> AccountSyncStatus {
@@ -111,10 +107,7 @@ impl Node {
 async fn the_schedule_begins_with_the_first_requested_sync_and_stays_on_its_node() {
     let site = Site::new().await;
     let nodes = ["n1", "n2"].map(|name| site.start(name, "a", &["ann"]));
-    let preview = AccountSyncOptions {
-        dry_run: true,
-        ..AccountSyncOptions::default()
-    };
+    let preview = AccountSyncOptions { dry_run: true, ..AccountSyncOptions::default() };
     let preview = nodes[1].sync_with(preview).await;
     assert_eq!(preview.report.counts["account_added"], 1);
     sleep(INTERVAL * 2).await;
@@ -257,8 +250,7 @@ async fn the_explanation_names_the_local_obstacle() {
     node.sync_with(adopt).await;
     expect("bob", true, "bob@example.org is synced and enabled").await;
     expect("bob", true, "nothing would change").await;
-    node.source
-        .update(|snapshot| drop(snapshot.users.remove(0)));
+    node.source.update(|snapshot| drop(snapshot.users.remove(0)));
     expect("ann@example.org", true, "account disabled ann@").await;
     node.sync().await;
     expect("ann@example.org", false, "ann@example.org is disabled").await;

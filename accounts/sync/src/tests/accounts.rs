@@ -18,21 +18,12 @@ async fn a_dry_run_reports_what_the_run_then_does() {
     let users = vec![person("1", "Ann ann.lee"), disabled(person("2", "bob"))];
     rig.list(users, vec![team("g", "all", &["1", "2"])]);
     let dry_run = true;
-    let preview = rig
-        .run(&SyncOptions {
-            dry_run,
-            ..forced()
-        })
-        .await;
+    let preview = rig.run(&SyncOptions { dry_run, ..forced() }).await;
     assert_eq!(rig.commands.load(Ordering::SeqCst), 0);
     let report = rig.settle(&forced()).await;
     assert_eq!(preview, report);
-    let expected = [
-        "account_added Ann",
-        "alias_added ann.lee",
-        "account_added bob",
-        "group_added all",
-    ];
+    let expected =
+        ["account_added Ann", "alias_added ann.lee", "account_added bob", "group_added all"];
     assert_eq!(changes(&report), expected);
     let ann = rig.account("ann").await;
     assert_eq!((ann.ldap_id().as_deref(), ann.enabled), (Some("1"), true));
@@ -54,12 +45,7 @@ async fn swaps_and_chains_of_addresses_keep_each_account() {
     for address in ["a", "b", "c"] {
         ids.push(rig.account(address).await.id);
     }
-    for addresses in [
-        ["b", "a", "c"],
-        ["a", "c", "d"],
-        ["e a", "d", "c"],
-        ["a e", "d", "C"],
-    ] {
+    for addresses in [["b", "a", "c"], ["a", "c", "d"], ["e a", "d", "c"], ["a e", "d", "C"]] {
         let report = rig.sync(users(addresses), Vec::new()).await;
         assert_eq!(report.problems, []);
         assert!(!report.counts.contains_key(&ChangeKind::AccountDisplaced));
@@ -76,8 +62,7 @@ async fn swaps_and_chains_of_addresses_keep_each_account() {
 #[tokio::test]
 async fn a_newcomer_gets_an_old_address_and_nothing_else() {
     let rig = Rig::new().await;
-    rig.sync(vec![person("1", "ann boss spare")], Vec::new())
-        .await;
+    rig.sync(vec![person("1", "ann boss spare")], Vec::new()).await;
     let old = rig.account("ann").await.id;
     rig.add_local_alias("finance", "ann").await;
     rig.add_local_alias("board", "boss").await;
@@ -91,11 +76,7 @@ async fn a_newcomer_gets_an_old_address_and_nothing_else() {
         "alias_added boss",
     ];
     assert_eq!(changes(&report), expected);
-    assert!(
-        report.changes[3]
-            .detail
-            .ends_with("replaced in board@x.test")
-    );
+    assert!(report.changes[3].detail.ends_with("replaced in board@x.test"));
     let new = rig.account("ann").await;
     assert!(new.enabled && new.id != old);
     assert_eq!(rig.recipients("boss").await, [new.id]);
@@ -113,25 +94,15 @@ async fn a_newcomer_gets_an_old_address_and_nothing_else() {
 
 #[tokio::test]
 async fn disabling_ends_sessions_and_app_passwords_until_the_entry_returns() {
-    for gone in [
-        Vec::new(),
-        vec![disabled(person("1", "ann"))],
-        vec![person("1", "ann@else.test")],
-    ] {
+    for gone in [Vec::new(), vec![disabled(person("1", "ann"))], vec![person("1", "ann@else.test")]]
+    {
         let rig = Rig::new().await;
         rig.sync(vec![person("1", "ann")], Vec::new()).await;
         let (address, credential) = (at("ann"), password("phone"));
-        rig.change(MetaCommand::PutCredential {
-            address,
-            credential,
-        })
-        .await;
+        rig.change(MetaCommand::PutCredential { address, credential }).await;
         let before = last_revocation(&rig).await;
 
-        assert_eq!(
-            changes(&rig.sync(gone, Vec::new()).await),
-            ["account_disabled ann"]
-        );
+        assert_eq!(changes(&rig.sync(gone, Vec::new()).await), ["account_disabled ann"]);
         let ann = rig.account("ann").await;
         assert_eq!((ann.enabled, ann.credentials.len()), (false, 1));
         assert!(last_revocation(&rig).await > before);
@@ -153,38 +124,23 @@ async fn last_revocation(rig: &Rig) -> u64 {
 #[tokio::test]
 async fn an_account_that_was_disabled_by_hand_stays_disabled() {
     let rig = Rig::new().await;
-    let users = || {
-        vec![
-            person("1", "before"),
-            person("2", "after"),
-            person("3", "offboarded"),
-        ]
-    };
+    let users = || vec![person("1", "before"), person("2", "after"), person("3", "offboarded")];
     rig.sync(users(), Vec::new()).await;
     rig.set_enabled("before", false).await;
     rig.sync(Vec::new(), Vec::new()).await;
-    keep_disabled(&*rig, rig.account("after").await.id)
-        .await
-        .unwrap();
+    keep_disabled(&*rig, rig.account("after").await.id).await.unwrap();
     let (address, name) = (at("offboarded"), "main".to_owned());
-    rig.change(MetaCommand::RemoveCredential { address, name })
-        .await;
+    rig.change(MetaCommand::RemoveCredential { address, name }).await;
 
     rig.list(users(), Vec::new());
-    let mut options = SyncOptions {
-        adopt: Selection::All,
-        ..forced()
-    };
+    let mut options = SyncOptions { adopt: Selection::All, ..forced() };
     assert_eq!(rig.settle(&options).await.problems, []);
     for address in ["before", "after", "offboarded"] {
         assert!(!rig.account(address).await.enabled, "{address}");
     }
     assert_eq!(rig.account("offboarded").await.credentials, []);
     options.adopt = Selection::Only(vec![at("offboarded")]);
-    assert_eq!(
-        changes(&rig.settle(&options).await),
-        ["account_adopted offboarded"]
-    );
+    assert_eq!(changes(&rig.settle(&options).await), ["account_adopted offboarded"]);
 }
 
 #[tokio::test]
@@ -192,32 +148,17 @@ async fn the_quota_of_an_entry_wins_and_a_local_one_stays_otherwise() {
     let rig = Rig::new().await;
     let ann = |quota_bytes| {
         let name = Some(" Ann\r\n Lee".to_owned());
-        vec![User {
-            quota_bytes,
-            name,
-            ..person("1", "ann")
-        }]
+        vec![User { quota_bytes, name, ..person("1", "ann") }]
     };
     rig.sync(ann(None), Vec::new()).await;
     let (address, storage_bytes, messages) = (at("ann"), Some(7), Some(9));
-    rig.change(MetaCommand::SetQuota {
-        address,
-        storage_bytes,
-        messages,
-    })
-    .await;
-    for (listed, stored) in [
-        (None, Some(7)),
-        (Some(500), Some(500)),
-        (Some(0), Some(u64::MAX)),
-        (None, None),
-    ] {
+    rig.change(MetaCommand::SetQuota { address, storage_bytes, messages }).await;
+    for (listed, stored) in
+        [(None, Some(7)), (Some(500), Some(500)), (Some(0), Some(u64::MAX)), (None, None)]
+    {
         rig.sync(ann(listed), Vec::new()).await;
         let record = rig.account("ann").await;
-        assert_eq!(
-            (record.quota_storage_bytes, record.quota_messages),
-            (stored, Some(9))
-        );
+        assert_eq!((record.quota_storage_bytes, record.quota_messages), (stored, Some(9)));
     }
     let key = Link::key(PolicySubject::Account(rig.account("ann").await.id));
     let link = policies::get::<Link>(&*rig, key).await.unwrap().unwrap();
@@ -239,10 +180,7 @@ fn links_keep_their_format() {
     assert_eq!(link.encode(), golden.as_bytes());
     assert_eq!(serde_json::from_str::<Link>(golden).unwrap(), link);
     assert_eq!(Link::to("1").encode(), br#"{"id":"1"}"#);
-    let restricted = Link {
-        has_senders: true,
-        ..Link::to("1")
-    };
+    let restricted = Link { has_senders: true, ..Link::to("1") };
     assert_eq!(restricted.encode(), br#"{"id":"1","has_senders":true}"#);
 }
 
@@ -263,16 +201,10 @@ async fn many_losses_stop_the_run_before_any_change_at_level_13() {
     ] {
         rig.list(users, groups);
         let outcome = rig.run(&SyncOptions::default()).await.outcome;
-        assert!(
-            matches!(&outcome, Outcome::Stopped(why) if why.contains(expected)),
-            "{outcome:?}"
-        );
+        assert!(matches!(&outcome, Outcome::Stopped(why) if why.contains(expected)), "{outcome:?}");
     }
     rig.source.set_outage(true);
-    assert!(matches!(
-        rig.run(&forced()).await.outcome,
-        Outcome::Failed(_)
-    ));
+    assert!(matches!(rig.run(&forced()).await.outcome, Outcome::Failed(_)));
     assert_eq!(rig.commands.load(Ordering::SeqCst), commands);
 
     rig.source.set_outage(false);
@@ -280,28 +212,18 @@ async fn many_losses_stop_the_run_before_any_change_at_level_13() {
     let report = rig.settle(&SyncOptions::default()).await;
     assert_eq!(report.counts[&ChangeKind::AccountDisabled], 5);
     rig.list(Vec::new(), Vec::new());
-    let never_stops = SyncOptions {
-        disable_percent_max: 100,
-        ..SyncOptions::default()
-    };
-    assert_eq!(
-        rig.settle(&never_stops).await.counts[&ChangeKind::AccountDisabled],
-        15
-    );
+    let never_stops = SyncOptions { disable_percent_max: 100, ..SyncOptions::default() };
+    assert_eq!(rig.settle(&never_stops).await.counts[&ChangeKind::AccountDisabled], 15);
 }
 
 #[tokio::test]
 async fn the_loss_of_many_aliases_stops_the_run() {
     let rig = Rig::new().await;
-    rig.sync(vec![person("1", "ann a b c d e f")], Vec::new())
-        .await;
+    rig.sync(vec![person("1", "ann a b c d e f")], Vec::new()).await;
     rig.list(vec![person("1", "ann")], Vec::new());
     let outcome = rig.run(&SyncOptions::default()).await.outcome;
     let expected = "remove 6 of 6 synced aliases";
-    assert!(
-        matches!(&outcome, Outcome::Stopped(why) if why.contains(expected)),
-        "{outcome:?}"
-    );
+    assert!(matches!(&outcome, Outcome::Stopped(why) if why.contains(expected)), "{outcome:?}");
     assert_eq!(rig.recipients("a").await, [rig.account("ann").await.id]);
     for (addresses, removed) in [("ann a b", 4), ("ann", 2)] {
         rig.list(vec![person("1", addresses)], Vec::new());
@@ -313,8 +235,7 @@ async fn the_loss_of_many_aliases_stops_the_run() {
 #[tokio::test]
 async fn a_leaver_whose_address_resembles_that_of_a_restore_is_disabled() {
     let rig = Rig::new().await;
-    rig.sync(vec![person("1", "restoring-team")], Vec::new())
-        .await;
+    rig.sync(vec![person("1", "restoring-team")], Vec::new()).await;
     let report = rig.sync(Vec::new(), Vec::new()).await;
     assert_eq!(changes(&report), ["account_disabled restoring-team"]);
 }
@@ -322,8 +243,7 @@ async fn a_leaver_whose_address_resembles_that_of_a_restore_is_disabled() {
 #[tokio::test]
 async fn a_filter_that_cannot_be_evaluated_enables_nobody() {
     let rig = Rig::new().await;
-    rig.sync(vec![disabled(person("1", "former"))], Vec::new())
-        .await;
+    rig.sync(vec![disabled(person("1", "former"))], Vec::new()).await;
     rig.source.set_snapshot(Snapshot {
         users: vec![person("1", "former")],
         may_miss_disabled: true,
@@ -339,11 +259,7 @@ async fn a_filter_that_cannot_be_evaluated_enables_nobody() {
 #[tokio::test]
 async fn conflicts_are_named_and_the_rest_is_synced() {
     let rig = Rig::new().await;
-    rig.sync(
-        vec![person("1", "a"), person("2", "b"), person("3", "c")],
-        Vec::new(),
-    )
-    .await;
+    rig.sync(vec![person("1", "a"), person("2", "b"), person("3", "c")], Vec::new()).await;
     let users = vec![
         person("1", "a shared"),
         person("2", "a"),
@@ -352,10 +268,7 @@ async fn conflicts_are_named_and_the_rest_is_synced() {
         person("5", "tie"),
         person("6", "f shared"),
         disabled(person("7", "f")),
-        User {
-            dn: "uid=8".to_owned(),
-            ..person("6", "twin")
-        },
+        User { dn: "uid=8".to_owned(), ..person("6", "twin") },
     ];
     let report = rig.sync(users, Vec::new()).await;
     assert_eq!(changes(&report), ["account_added f"]);
@@ -374,23 +287,15 @@ async fn conflicts_are_named_and_the_rest_is_synced() {
     );
     let id = mailrook_ldap::EntryId("4".to_owned());
     let preview = preview_entry(&*rig, &rig.renames(), &rig.source, &forced(), &id).await;
-    assert_eq!(
-        problems(&preview),
-        ["uid=4 gets no account: uid=5 has tie@x.test too"]
-    );
+    assert_eq!(problems(&preview), ["uid=4 gets no account: uid=5 has tie@x.test too"]);
 }
 
 #[tokio::test]
 async fn a_refused_step_is_reported_and_leaves_nothing_behind() {
     let rig = Rig::new().await;
     let long = "9".repeat(2000);
-    let users = vec![
-        person("1", "ann"),
-        User {
-            dn: "uid=9".to_owned(),
-            ..person(&long, "bob rob")
-        },
-    ];
+    let users =
+        vec![person("1", "ann"), User { dn: "uid=9".to_owned(), ..person(&long, "bob rob") }];
     rig.list(users, vec![team("g", "all", &["1", &long])]);
     let report = rig.run(&forced()).await;
     assert_eq!(changes(&report), ["account_added ann", "group_added all"]);
@@ -404,8 +309,7 @@ async fn a_refused_step_is_reported_and_leaves_nothing_behind() {
 async fn alias_domains_are_understood_and_other_domains_are_skipped() {
     let rig = Rig::new().await;
     let (alias, primary) = (domain("y.test"), domain("x.test"));
-    rig.change(MetaCommand::AddDomainAlias { alias, primary })
-        .await;
+    rig.change(MetaCommand::AddDomainAlias { alias, primary }).await;
     let ann = person("1", "ann@y.test ann lee@y.test ann@else.test");
     let users = vec![ann, person("2", "bob@else.test bob@more.test")];
     let report = rig.sync(users.clone(), Vec::new()).await;
@@ -442,10 +346,7 @@ async fn a_run_that_another_has_overtaken_changes_nothing() {
         reconcile(&*rig, &rig.cluster, &renames, &newer, &options, &progress)
     );
     assert_eq!((fast.outcome, progress.get()), (Outcome::Completed, (1, 1)));
-    assert_eq!(
-        (slow.outcome, slow.changes),
-        (Outcome::Superseded, Vec::new())
-    );
+    assert_eq!((slow.outcome, slow.changes), (Outcome::Superseded, Vec::new()));
     assert_eq!(rig.account("new").await.ldap_id().as_deref(), Some("1"));
 }
 
@@ -478,8 +379,7 @@ async fn disabling_suspends_forwarding_from_level_14_on() {
 async fn disablement_by_an_administrator_outranks_ldap() {
     for by in [DisabledBy::Domain, DisabledBy::Site] {
         let rig = Rig::new().await;
-        rig.sync(vec![disabled(person("1", "ann"))], Vec::new())
-            .await;
+        rig.sync(vec![disabled(person("1", "ann"))], Vec::new()).await;
         let key = Disablement::key(rig.account("ann").await.id);
         let change = policies::put(key, &Disablement::new(by));
         rig.change(MetaCommand::ChangePolicies(vec![change])).await;
@@ -492,27 +392,17 @@ async fn disablement_by_an_administrator_outranks_ldap() {
 #[tokio::test]
 async fn domain_limits_refuse_accounts_and_quotas_but_no_disable() {
     let rig = Rig::new().await;
-    let with_quota = |bytes, user| User {
-        quota_bytes: Some(bytes),
-        ..user
-    };
-    rig.sync(vec![with_quota(100, person("1", "ann"))], Vec::new())
-        .await;
+    let with_quota = |bytes, user| User { quota_bytes: Some(bytes), ..user };
+    rig.sync(vec![with_quota(100, person("1", "ann"))], Vec::new()).await;
     let owner = PolicySubject::Domain(domain("x.test"));
-    let limits = DomainLimits {
-        accounts: Some(1),
-        storage_bytes: Some(1_000),
-    };
+    let limits = DomainLimits { accounts: Some(1), storage_bytes: Some(1_000) };
     let change = policies::put(PolicyKey::of(PolicyKind::DOMAIN_LIMITS, owner), &limits);
     rig.change(MetaCommand::ChangePolicies(vec![change])).await;
 
     let ann = with_quota(5_000, disabled(person("1", "ann lee")));
     rig.list(vec![ann, with_quota(1, person("2", "bob"))], Vec::new());
     let report = rig.run(&SyncOptions::default()).await;
-    assert_eq!(
-        changes(&report),
-        ["account_disabled ann", "alias_added lee"]
-    );
+    assert_eq!(changes(&report), ["account_disabled ann", "alias_added lee"]);
     let problems = problems(&report);
     assert!(problems[0].starts_with("uid=1 was not updated: limit"));
     assert!(problems[1].starts_with("uid=2 was not updated: limit"));
@@ -523,15 +413,10 @@ async fn domain_limits_refuse_accounts_and_quotas_but_no_disable() {
 #[tokio::test]
 async fn account_disabled_by_an_earlier_release_needs_a_main_address_to_return() {
     let rig = Rig::new().await;
-    rig.sync(vec![disabled(person("1", "ann"))], Vec::new())
-        .await;
+    rig.sync(vec![disabled(person("1", "ann"))], Vec::new()).await;
     let record = policies::delete(Disablement::key(rig.account("ann").await.id));
     rig.change(MetaCommand::ChangePolicies(vec![record])).await;
-    let without_main = User {
-        address: None,
-        aliases: vec![at("ann")],
-        ..person("1", "ann")
-    };
+    let without_main = User { address: None, aliases: vec![at("ann")], ..person("1", "ann") };
     rig.sync(vec![without_main], Vec::new()).await;
     assert!(!rig.account("ann").await.enabled);
     rig.sync(vec![person("1", "ann")], Vec::new()).await;
@@ -542,11 +427,7 @@ async fn account_disabled_by_an_earlier_release_needs_a_main_address_to_return()
 async fn user_without_a_main_address_gets_its_first_local_one() {
     let rig = Rig::new().await;
     let users = |addresses: [&str; 3]| {
-        vec![User {
-            address: None,
-            aliases: addresses.map(at).to_vec(),
-            ..person("1", "unused")
-        }]
+        vec![User { address: None, aliases: addresses.map(at).to_vec(), ..person("1", "unused") }]
     };
     let first = users(["zoe@else.test", "zoe", "ann"]);
     let report = rig.sync(first, Vec::new()).await;

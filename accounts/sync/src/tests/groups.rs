@@ -15,11 +15,7 @@ fn users() -> Vec<User> {
 /// Lets the members of a group send as `ceo`.
 async fn grant(rig: &Rig, group: &str) {
     let owner = PolicySubject::Account(rig.add_local_account("ceo").await);
-    let key = grant_key(
-        PolicyKind::SEND_AS,
-        &owner,
-        &PolicySubject::Alias(at(group)),
-    );
+    let key = grant_key(PolicyKind::SEND_AS, &owner, &PolicySubject::Alias(at(group)));
     let change = policies::put(key, &SendAs {});
     rig.change(MetaCommand::ChangePolicies(vec![change])).await;
 }
@@ -48,30 +44,18 @@ async fn nested_groups_and_cycles_reach_all_their_users() {
         assert_eq!(rig.recipients(address).await, both, "{address}");
     }
     let group_domain = Some(domain("x.test"));
-    let report = rig
-        .settle(&SyncOptions {
-            group_domain,
-            ..forced()
-        })
-        .await;
-    assert_eq!(
-        changes(&report),
-        ["group_added sales-support", "group_added hidden"]
-    );
+    let report = rig.settle(&SyncOptions { group_domain, ..forced() }).await;
+    assert_eq!(changes(&report), ["group_added sales-support", "group_added hidden"]);
 }
 
 #[tokio::test]
 async fn grants_follow_the_group_and_its_members() {
     let rig = Rig::new().await;
     let other = |address| team("h", address, &["3"]);
-    rig.sync(users(), vec![team("g", "a", &["1", "2"]), other("b")])
-        .await;
+    rig.sync(users(), vec![team("g", "a", &["1", "2"]), other("b")]).await;
     grant(&rig, "a").await;
     for (groups, expected) in [
-        (
-            vec![team("g", "b", &["1", "2"]), other("a")],
-            &["ann", "bob"][..],
-        ),
+        (vec![team("g", "b", &["1", "2"]), other("a")], &["ann", "bob"][..]),
         (vec![team("g", "c b", &["1"]), other("a")], &["ann"]),
         (vec![team("g", "b c", &["1"])], &["ann"]),
         (vec![team("g", "b", &[])], &[]),
@@ -94,15 +78,9 @@ async fn a_new_group_is_not_a_member_where_its_predecessor_was() {
     rig.add_local_alias("outer", "cid").await;
     grant(&rig, "outer").await;
     assert_eq!(grantees(&rig).await, ["ann", "cid"]);
-    assert_eq!(
-        changes(&rig.sync(users(), Vec::new()).await),
-        ["group_emptied inner"]
-    );
+    assert_eq!(changes(&rig.sync(users(), Vec::new()).await), ["group_emptied inner"]);
     let report = rig.sync(users(), vec![team("h", "inner", &["2"])]).await;
-    assert_eq!(
-        changes(&report),
-        ["group_removed inner", "group_added inner"]
-    );
+    assert_eq!(changes(&report), ["group_removed inner", "group_added inner"]);
     assert_eq!(report.changes[0].detail, "removed from outer@x.test");
     assert_eq!(grantees(&rig).await, ["cid"]);
 }
@@ -110,12 +88,8 @@ async fn a_new_group_is_not_a_member_where_its_predecessor_was() {
 #[tokio::test]
 async fn an_empty_group_does_not_make_postmaster_unknown() {
     let rig = Rig::new().await;
-    rig.sync(users(), vec![team("g", "postmaster", &["2"])])
-        .await;
-    assert_eq!(
-        rig.recipients("postmaster").await,
-        [rig.account("bob").await.id]
-    );
+    rig.sync(users(), vec![team("g", "postmaster", &["2"])]).await;
+    assert_eq!(rig.recipients("postmaster").await, [rig.account("bob").await.id]);
     grant(&rig, "postmaster").await;
     rig.sync(users(), vec![team("g", "postmaster", &[])]).await;
     let waiting = RecipientResolution::Local {
@@ -132,16 +106,10 @@ async fn the_largest_group_takes_few_requests_and_a_larger_one_only_shrinks() {
     let ids = Vec::from_iter((0..GROUP_MEMBERS_MAX + 2).map(|n| n.to_string()));
     let ids = Vec::from_iter(ids.iter().map(String::as_str));
     let users = Vec::from_iter(ids.iter().map(|id| person(id, &format!("u{id}"))));
-    rig.list(
-        users.clone(),
-        vec![team("g", "all", &ids[..GROUP_MEMBERS_MAX])],
-    );
+    rig.list(users.clone(), vec![team("g", "all", &ids[..GROUP_MEMBERS_MAX])]);
     let report = rig.run(&forced()).await;
     assert_eq!(report.counts[&ChangeKind::AccountAdded], ids.len() as u64);
-    assert_eq!(
-        (report.changes.len(), report.problem_count),
-        (CHANGES_LISTED_MAX, 0)
-    );
+    assert_eq!((report.changes.len(), report.problem_count), (CHANGES_LISTED_MAX, 0));
     assert!(rig.commands.load(Ordering::SeqCst) < 30);
     assert_eq!(rig.recipients("all").await.len(), GROUP_MEMBERS_MAX);
 

@@ -13,10 +13,7 @@ fn people(ids: Range<u32>, template: &str) -> Vec<User> {
 /// Runs a sync that stops for this reason, and returns the changes that it applied. A dry run
 /// before it must report the same, and another run must apply nothing.
 pub(super) async fn stopped(rig: &Rig, reason: &str) -> Vec<String> {
-    let dry_run = SyncOptions {
-        dry_run: true,
-        ..SyncOptions::default()
-    };
+    let dry_run = SyncOptions { dry_run: true, ..SyncOptions::default() };
     let preview = rig.run(&dry_run).await;
     let report = rig.run(&SyncOptions::default()).await;
     let is_stopped = matches!(&report.outcome, Outcome::Stopped(why) if why.contains(reason));
@@ -26,10 +23,7 @@ pub(super) async fn stopped(rig: &Rig, reason: &str) -> Vec<String> {
     let again = rig.run(&SyncOptions::default()).await;
     assert!(matches!(again.outcome, Outcome::Stopped(_)), "{again:#?}");
     assert_eq!(again.applied, []);
-    changes(&SyncReport {
-        changes: report.applied,
-        ..SyncReport::default()
-    })
+    changes(&SyncReport { changes: report.applied, ..SyncReport::default() })
 }
 
 #[tokio::test]
@@ -58,11 +52,7 @@ async fn vanished_users_are_held_back_and_the_rest_applies() {
     rig.list(users, all(&["6", "new"]));
 
     let applied = stopped(&rig, "disable 6 of 9 synced accounts").await;
-    let expected = [
-        "account_disabled u8",
-        "account_added new",
-        "group_updated all",
-    ];
+    let expected = ["account_disabled u8", "account_added new", "group_updated all"];
     assert_eq!(applied, expected);
     let cause = "uid=successor gets no account: u0@x.test belongs to a vanished entry";
     let found = problems(&rig.run(&SyncOptions::default()).await);
@@ -81,8 +71,7 @@ async fn vanished_users_are_held_back_and_the_rest_applies() {
 #[tokio::test]
 async fn group_that_vanishes_with_many_users_is_held_back() {
     let rig = Rig::new().await;
-    rig.sync(people(0..8, "u#"), vec![team("g", "all", &["0"])])
-        .await;
+    rig.sync(people(0..8, "u#"), vec![team("g", "all", &["0"])]).await;
     // The directory was loaded again, which gave all entries new IDs.
     let users = (0..8).map(|n| person(&format!("new{n}"), &format!("u{n}")));
     rig.list(users.collect(), vec![team("newg", "all", &["new0"])]);

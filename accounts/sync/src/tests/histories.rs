@@ -7,21 +7,8 @@ use rand::{Rng, SeedableRng, rngs::StdRng, seq::IndexedRandom};
 use super::*;
 
 /// Few addresses, so that entries often compete. `root` is a local account.
-const ADDRESSES: [&str; 13] = [
-    "a",
-    "b",
-    "c",
-    "d",
-    "e",
-    "f",
-    "g",
-    "h",
-    "i",
-    "j",
-    "A",
-    "root",
-    "z@else.test",
-];
+const ADDRESSES: [&str; 13] =
+    ["a", "b", "c", "d", "e", "f", "g", "h", "i", "j", "A", "root", "z@else.test"];
 const USERS: [&str; 6] = ["1", "2", "3", "4", "5", "6"];
 const GROUPS: [&str; 3] = ["7", "8", "9"];
 const ROUNDS: usize = 20;
@@ -39,11 +26,7 @@ struct History {
 
 #[tokio::test]
 async fn interrupted_runs_converge_and_no_entry_gets_the_account_of_another() {
-    let seeds = if std::env::var_os("MAILROOK_LONG").is_some() {
-        2000
-    } else {
-        40
-    };
+    let seeds = if std::env::var_os("MAILROOK_LONG").is_some() { 2000 } else { 40 };
     let mut interrupted = 0;
     for seed in 0..seeds {
         println!("seed {seed}");
@@ -76,8 +59,7 @@ impl History {
         rig.list(users, self.groups.values().cloned().collect());
         let mut was_cut_off = false;
         if self.random.random_bool(0.6) {
-            rig.budget
-                .store(self.random.random_range(0..4), Ordering::SeqCst);
+            rig.budget.store(self.random.random_range(0..4), Ordering::SeqCst);
             was_cut_off = rig.run(&forced()).await.outcome != Outcome::Completed;
             rig.budget.store(usize::MAX, Ordering::SeqCst);
             self.check_identities().await;
@@ -95,10 +77,7 @@ impl History {
         let random = &mut self.random;
         let count = random.random_range(1..4);
         let addresses = Vec::from_iter(ADDRESSES.choose_multiple(random, count).copied()).join(" ");
-        let (user, group) = (
-            *USERS.choose(random).unwrap(),
-            *GROUPS.choose(random).unwrap(),
-        );
+        let (user, group) = (*USERS.choose(random).unwrap(), *GROUPS.choose(random).unwrap());
         match random.random_range(0..10) {
             0 => drop(self.users.remove(user)),
             1 => drop(self.groups.remove(group)),
@@ -108,9 +87,7 @@ impl History {
                 all.extend(self.groups.values_mut().map(|one| &mut one.address));
                 let mut mains = Vec::from_iter(all.iter().map(|main| (**main).clone()));
                 mains.rotate_left(usize::from(!all.is_empty()));
-                all.into_iter()
-                    .zip(mains)
-                    .for_each(|(main, next)| *main = next);
+                all.into_iter().zip(mains).for_each(|(main, next)| *main = next);
             }
             4 | 5 => {
                 let ids = USERS.into_iter().chain(GROUPS);
@@ -123,21 +100,14 @@ impl History {
 
     /// Checks what must hold at any time, and returns the accounts by entry ID.
     async fn check_identities(&mut self) -> BTreeMap<String, AccountRecord> {
-        let query = MetaQuery::Accounts {
-            domain: None,
-            after: None,
-            limit: 100,
-        };
+        let query = MetaQuery::Accounts { domain: None, after: None, limit: 100 };
         let Ok(MetaAnswer::Accounts(all)) = self.rig.query(query).await else {
             panic!("the accounts cannot be listed");
         };
         let mut records = BTreeMap::new();
         for record in all {
             let Some(id) = record.ldap_id() else { continue };
-            assert_eq!(
-                *self.accounts.entry(id.clone()).or_insert(record.id),
-                record.id
-            );
+            assert_eq!(*self.accounts.entry(id.clone()).or_insert(record.id), record.id);
             records.insert(id, record);
         }
         assert_eq!(records.len(), self.accounts.len());
@@ -152,37 +122,21 @@ impl History {
         report: &SyncReport,
         records: &BTreeMap<String, AccountRecord>,
     ) {
-        let refused = problems(report)
-            .iter()
-            .any(|text| text.contains("was not updated"));
+        let refused = problems(report).iter().any(|text| text.contains("was not updated"));
         assert!(!refused, "{report:#?}");
         // A group with members who get no mail must still reach the others.
         let is_conflict = |one: &&Problem| !one.text.contains("does not reach");
         let conflicts = Vec::from_iter(report.problems.iter().filter(is_conflict));
         let is_clean = |dn: &str| conflicts.iter().all(|one| one.subject != dn);
         let is_local = |address: &&Address| address.domain == domain("x.test");
-        let main_of = |user: &User| {
-            user.address
-                .iter()
-                .chain(&user.aliases)
-                .find(is_local)
-                .cloned()
-        };
+        let main_of =
+            |user: &User| user.address.iter().chain(&user.aliases).find(is_local).cloned();
         let is_listed = |user: &&User| main_of(user).is_some();
         for (id, record) in records {
             let user = self.users.get(id.as_str()).filter(is_listed);
-            assert_eq!(
-                record.enabled,
-                user.is_some_and(|user| !user.disabled),
-                "{id}"
-            );
+            assert_eq!(record.enabled, user.is_some_and(|user| !user.disabled), "{id}");
         }
-        for user in self
-            .users
-            .values()
-            .filter(is_listed)
-            .filter(|user| is_clean(&user.dn))
-        {
+        for user in self.users.values().filter(is_listed).filter(|user| is_clean(&user.dn)) {
             let record = &records[&user.id.0];
             assert_eq!(Some(&record.address), main_of(user).as_ref());
             for address in user.address.iter().chain(&user.aliases).filter(is_local) {

@@ -21,16 +21,10 @@ async fn local_objects_are_linked_only_on_request() {
     assert_eq!((report.changes.len(), report.problem_count), (0, 3));
     assert!(problems(&report)[1].ends_with("`mailrook account sync --adopt ann@x.test`"));
 
-    let report = rig
-        .settle(&adopting(Selection::Only(vec![at("ANN"), at("typo")])))
-        .await;
+    let report = rig.settle(&adopting(Selection::Only(vec![at("ANN"), at("typo")]))).await;
     assert_eq!(
         changes(&report),
-        [
-            "account_adopted ann",
-            "account_updated ann",
-            "alias_adopted lee"
-        ]
+        ["account_adopted ann", "account_updated ann", "alias_adopted lee"]
     );
     let typo = "typo@x.test cannot be adopted: no entry has this address".to_owned();
     assert!(problems(&report).contains(&typo));
@@ -39,11 +33,7 @@ async fn local_objects_are_linked_only_on_request() {
     let report = rig.settle(&adopting(Selection::All)).await;
     assert_eq!(
         changes(&report),
-        [
-            "account_adopted bob",
-            "account_updated bob",
-            "group_adopted all"
-        ]
+        ["account_adopted bob", "account_updated bob", "group_adopted all"]
     );
     assert_eq!(rig.account("ann").await.ldap_id().as_deref(), Some("1"));
     assert_eq!(rig.recipients("all").await, [ann, bob]);
@@ -61,16 +51,10 @@ async fn unlinked_objects_are_left_alone() {
     assert!(rig.account("ann").await.ldap_id().is_some());
     let report = unlink(&*rig, &rig.cluster, &named, false).await;
     assert_eq!(report, preview);
-    assert_eq!(
-        changes(&report),
-        ["unlinked all", "unlinked ann", "unlinked lee"]
-    );
+    assert_eq!(changes(&report), ["unlinked all", "unlinked ann", "unlinked lee"]);
     assert_eq!(problems(&report), ["typo@x.test is not synced from LDAP"]);
 
-    assert_eq!(
-        changes(&rig.sync(Vec::new(), Vec::new()).await),
-        ["account_disabled bob"]
-    );
+    assert_eq!(changes(&rig.sync(Vec::new(), Vec::new()).await), ["account_disabled bob"]);
     let ann = rig.account("ann").await;
     assert!(ann.enabled && ann.credentials.is_empty());
     assert_eq!(rig.recipients("all").await, [ann.id]);
@@ -79,17 +63,10 @@ async fn unlinked_objects_are_left_alone() {
 #[tokio::test]
 async fn a_rebuilt_directory_is_linked_to_the_old_accounts() {
     let rig = Rig::new().await;
-    rig.sync(
-        vec![person("1", "ann lee")],
-        vec![team("g", "all list", &["1"])],
-    )
-    .await;
+    rig.sync(vec![person("1", "ann lee")], vec![team("g", "all list", &["1"])]).await;
     let ann = rig.account("ann").await.id;
     unlink(&*rig, &rig.cluster, &Selection::All, false).await;
-    rig.list(
-        vec![person("9", "ann lee")],
-        vec![team("h", "all list", &["9"])],
-    );
+    rig.list(vec![person("9", "ann lee")], vec![team("h", "all list", &["9"])]);
     assert_eq!(rig.settle(&adopting(Selection::All)).await.problems, []);
     assert_eq!(rig.account("ann").await.ldap_id().as_deref(), Some("9"));
     for address in ["ann", "lee", "all", "list"] {
@@ -102,11 +79,7 @@ async fn a_restored_account_is_linked_again_once_the_restore_ends() {
     let rig = Rig::new().await;
     rig.add_local_account("restoring-1").await;
     let (address, credential) = (at("restoring-1"), Credential::ldap("1"));
-    rig.change(MetaCommand::PutCredential {
-        address,
-        credential,
-    })
-    .await;
+    rig.change(MetaCommand::PutCredential { address, credential }).await;
     let users = || vec![person("1", "ann lee")];
     assert_eq!(rig.sync(users(), Vec::new()).await.changes, []);
     let (from, to) = (at("restoring-1"), at("ann"));
@@ -119,8 +92,7 @@ async fn a_restored_account_is_linked_again_once_the_restore_ends() {
 async fn targets_that_were_added_by_hand_are_removed() {
     let rig = Rig::new().await;
     rig.add_local_account("bob").await;
-    rig.sync(vec![person("1", "ann lee")], vec![team("g", "all", &["1"])])
-        .await;
+    rig.sync(vec![person("1", "ann lee")], vec![team("g", "all", &["1"])]).await;
     rig.add_local_alias("lee", "bob").await;
     rig.add_local_alias("all", "bob@else.test").await;
     let report = rig.settle(&forced()).await;
@@ -131,10 +103,7 @@ async fn targets_that_were_added_by_hand_are_removed() {
 #[tokio::test]
 async fn display_name_comes_from_ldap_and_survives_unlinking() {
     let rig = Rig::new().await;
-    let ann = User {
-        name: Some("Ann Lee".to_owned()),
-        ..person("1", "ann")
-    };
+    let ann = User { name: Some("Ann Lee".to_owned()), ..person("1", "ann") };
     rig.sync(vec![ann], Vec::new()).await;
     let id = rig.account("ann").await.id;
     for is_from_ldap in [true, false] {

@@ -11,11 +11,7 @@ use mailrook_types::{Feature, ReversePath};
 use super::*;
 
 fn contact(id: &str, address: &str) -> Contact {
-    Contact {
-        id: EntryId(id.to_owned()),
-        dn: format!("cn={id}"),
-        address: at(address),
-    }
+    Contact { id: EntryId(id.to_owned()), dn: format!("cn={id}"), address: at(address) }
 }
 
 async fn sync_with(
@@ -40,15 +36,9 @@ async fn remote_recipients(rig: &Rig, address: &str) -> Vec<Address> {
 async fn members_who_get_no_mail_are_reported() {
     let rig = Rig::new().await;
     rig.add_local_account("taken").await;
-    let users = vec![
-        person("1", "ann"),
-        person("2", "bob@else.test"),
-        person("3", "taken"),
-    ];
-    let inner = Group {
-        missing_members: vec!["cn=printer".to_owned()],
-        ..team("inner", "", &["2", "3"])
-    };
+    let users = vec![person("1", "ann"), person("2", "bob@else.test"), person("3", "taken")];
+    let inner =
+        Group { missing_members: vec!["cn=printer".to_owned()], ..team("inner", "", &["2", "3"]) };
     let groups = vec![team("g", "all", &["1", "inner"]), inner];
     let report = rig.sync(users, groups).await;
     let expected = "mail for all@x.test does not reach 3 of its members: cn=printer; uid=2; uid=3.";
@@ -57,10 +47,7 @@ async fn members_who_get_no_mail_are_reported() {
     assert!(report.problems[0].text.contains("ldap.login_attributes"));
     assert_eq!(remote_recipients(&rig, "all").await, []);
 
-    let silent = SyncOptions {
-        report_missing_members: false,
-        ..forced()
-    };
+    let silent = SyncOptions { report_missing_members: false, ..forced() };
     assert_eq!(rig.settle(&silent).await.problem_count, 1);
 }
 
@@ -111,10 +98,7 @@ fn listed(ids: &[&str]) -> Option<Senders> {
 /// Syncs a group with Ann as its member and `list` as an alias, and a group `board` with Bob.
 async fn sync_senders(rig: &Rig, address: &str, senders: Option<Senders>) -> SyncReport {
     let users = vec![person("1", "ann"), person("2", "bob"), person("3", "cid")];
-    let group = Group {
-        senders,
-        ..team("g", &format!("{address} list"), &["1"])
-    };
+    let group = Group { senders, ..team("g", &format!("{address} list"), &["1"]) };
     let groups = vec![group, team("board", "", &["2"])];
     sync_with(rig, users, groups, vec![contact("far", "far@else.test")]).await
 }
@@ -160,10 +144,7 @@ async fn local_restriction_stays_until_the_entry_has_one_at_level_14() {
     let rig = Rig::new().await;
     sync_senders(&rig, "all", None).await;
     let key = PolicyKey::of(PolicyKind::ALIAS_SENDERS, PolicySubject::Alias(at("all")));
-    let members = AliasSenders {
-        members: true,
-        ..AliasSenders::default()
-    };
+    let members = AliasSenders { members: true, ..AliasSenders::default() };
     let change = policies::put(key, &members);
     rig.change(MetaCommand::ChangePolicies(vec![change])).await;
     assert_eq!(sync_senders(&rig, "all", None).await.changes, []);
@@ -206,15 +187,11 @@ async fn held_back_senders_and_members_are_not_reported_as_lost() {
 
 #[tokio::test]
 async fn unreadable_restriction_keeps_its_last_value() {
-    let unguarded = SyncOptions {
-        disable_percent_max: 100,
-        ..SyncOptions::default()
-    };
+    let unguarded = SyncOptions { disable_percent_max: 100, ..SyncOptions::default() };
     for visible in [None, Some(Senders::Authenticated)] {
         let rig = Rig::new().await;
         sync_senders(&rig, "all", listed(&["3"])).await;
-        rig.source
-            .update(|snapshot| snapshot.groups[0].senders = visible);
+        rig.source.update(|snapshot| snapshot.groups[0].senders = visible);
         let report = rig.settle(&unguarded).await;
         assert_eq!(permitted(&rig).await, "cid");
         assert!(problems(&report)[0].contains("keeps its last sender restriction"));
@@ -226,10 +203,7 @@ async fn restriction_of_a_nested_group_applies_to_the_outer_one() {
     let rig = Rig::new().await;
     let users = || vec![person("1", "ann"), person("2", "bob"), person("3", "cid")];
     let groups = |address, senders| {
-        let inner = Group {
-            senders,
-            ..team("board", address, &["2"])
-        };
+        let inner = Group { senders, ..team("board", address, &["2"]) };
         vec![team("g", "list", &["1", "board"]), inner]
     };
     rig.sync(users(), groups("", listed(&["3", "board"]))).await;
@@ -241,14 +215,8 @@ async fn restriction_of_a_nested_group_applies_to_the_outer_one() {
     assert_eq!(permitted(&rig).await, "ann bob cid far stranger");
 
     let key = PolicyKey::of(PolicyKind::ALIAS_SENDERS, PolicySubject::Alias(at("board")));
-    let members = AliasSenders {
-        members: true,
-        ..AliasSenders::default()
-    };
-    rig.change(MetaCommand::ChangePolicies(vec![policies::put(
-        key, &members,
-    )]))
-    .await;
+    let members = AliasSenders { members: true, ..AliasSenders::default() };
+    rig.change(MetaCommand::ChangePolicies(vec![policies::put(key, &members)])).await;
     for address in ["board", "renamed"] {
         rig.sync(users(), groups(address, None)).await;
         assert_eq!(permitted(&rig).await, "bob");

@@ -13,24 +13,16 @@ use super::*;
 async fn with_backend() -> Arc<Rig> {
     let rig = Rig::new().await;
     let mut backend = Box::new(Backend::new("old"));
-    backend.imap = Some(BackendEndpoint {
-        host: "old.test".to_owned(),
-        port: 993,
-        tls: BackendTls::Implicit,
-    });
+    backend.imap =
+        Some(BackendEndpoint { host: "old.test".to_owned(), port: 993, tls: BackendTls::Implicit });
     let epoch_before = 0;
-    rig.change(MetaCommand::PutBackend {
-        backend,
-        epoch_before,
-    })
-    .await;
+    rig.change(MetaCommand::PutBackend { backend, epoch_before }).await;
     rig.change(MetaCommand::SetDomainBackend {
         domain: domain("x.test"),
         backend: Some("old".to_owned()),
     })
     .await;
-    rig.sync(vec![person("1", "ann"), person("2", "bob")], Vec::new())
-        .await;
+    rig.sync(vec![person("1", "ann"), person("2", "bob")], Vec::new()).await;
     rig
 }
 
@@ -43,12 +35,8 @@ fn at_backend(login: Option<&str>) -> AccountHome {
 
 async fn set_home(rig: &Rig, address: &str, home: AccountHome) -> AccountId {
     let record = rig.account(address).await;
-    rig.change(MetaCommand::SetHome {
-        account: record.id,
-        epoch_before: record.home_epoch,
-        home,
-    })
-    .await;
+    rig.change(MetaCommand::SetHome { account: record.id, epoch_before: record.home_epoch, home })
+        .await;
     record.id
 }
 
@@ -67,16 +55,11 @@ async fn shares_with_anyone_end_when_their_owner_moves_to_another_domain() {
     let mut sequence = store.open_operation_sequence().await.unwrap();
     let shared = store.execute_operation(&mut sequence, ann, share).await;
     shared.unwrap().unwrap();
-    for (address, dry_run, count) in [
-        ("lee", false, 1),
-        ("lee@y.test", true, 1),
-        ("lee@y.test", false, 0),
-    ] {
+    for (address, dry_run, count) in
+        [("lee", false, 1), ("lee@y.test", true, 1), ("lee@y.test", false, 0)]
+    {
         rig.list(vec![person("1", address)], Vec::new());
-        let options = SyncOptions {
-            dry_run,
-            ..forced()
-        };
+        let options = SyncOptions { dry_run, ..forced() };
         assert_eq!(changes(&rig.run(&options).await), ["account_renamed lee"]);
         let shared = store.shared_mailboxes(ann, vec![AclGrantee::Anyone]).await;
         assert_eq!(shared.unwrap().unwrap().len(), count, "{address}");
@@ -108,10 +91,7 @@ async fn an_account_keeps_its_address_until_its_migration_ends() {
     *rig.migrating.lock() = vec![ann, bob];
     let users = || vec![person("1", "lee"), person("3", "bob")];
     let report = rig.sync(users(), Vec::new()).await;
-    assert_eq!(
-        changes(&report),
-        ["account_disabled bob", "alias_added lee"]
-    );
+    assert_eq!(changes(&report), ["account_disabled bob", "alias_added lee"]);
     assert_eq!(report.problem_count, 2);
 
     rig.migrating.lock().clear();

@@ -21,11 +21,7 @@ impl Rig {
         let key = TestSigningKey::es256("k");
         let issuer = TestIssuer::new(&[&key]).await;
         let client = OidcClient::new(issuer.client_settings()).unwrap();
-        Rig {
-            issuer,
-            key,
-            client,
-        }
+        Rig { issuer, key, client }
     }
 
     fn reconfigure(&mut self, change: impl FnOnce(&mut OidcClientSettings)) {
@@ -112,10 +108,7 @@ async fn oidc_response_is_bound_to_its_browser_and_issuer() {
     let result = rig.finish(&other_flow, &other).await;
     assert_eq!(result, Err(OidcError::CodeRefused("invalid_grant".into())));
     for iss in [None, Some("https://other.test".to_owned())] {
-        let changed = AuthorizationResponse {
-            iss,
-            ..response.clone()
-        };
+        let changed = AuthorizationResponse { iss, ..response.clone() };
         let result = rig.finish(&flow, &changed).await;
         assert_eq!(result, Err(TokenRefusal::ResponseIssuer.into()));
     }
@@ -150,8 +143,7 @@ async fn oidc_userinfo_supplies_a_missing_claim() {
     rig.reconfigure(|settings| settings.oauth.trust_email = true);
     let result = rig.sign_in(without()).await;
     assert_eq!(result, Err(OidcError::Unverified("i@a.test".to_owned())));
-    rig.issuer
-        .set_userinfo(json!({"sub": "4711", "email": "i@a.test"}));
+    rig.issuer.set_userinfo(json!({"sub": "4711", "email": "i@a.test"}));
     assert_eq!(rig.sign_in(without()).await.unwrap(), "i@a.test");
 }
 
@@ -159,8 +151,7 @@ async fn oidc_userinfo_supplies_a_missing_claim() {
 async fn oidc_trust_email_refuses_an_explicit_false() {
     let mut rig = Rig::new().await;
     rig.reconfigure(|settings| settings.oauth.trust_email = true);
-    rig.issuer
-        .set_userinfo(json!({"sub": "4711", "email": "u@a.test"}));
+    rig.issuer.set_userinfo(json!({"sub": "4711", "email": "u@a.test"}));
     assert!(rig.sign_in(json!({"email_verified": null})).await.is_ok());
     let result = rig.sign_in(json!({"email_verified": false})).await;
     assert_eq!(result, Err(OidcError::Unverified("u@a.test".to_owned())));
@@ -197,11 +188,7 @@ async fn oidc_id_token_needs_the_required_and_subject_claims() {
     // The user above is the first of five.
     for user in 1..5 {
         assert_eq!(rig.client.problem(), None);
-        assert!(
-            rig.sign_in(json!({"sub": format!("s{user}")}))
-                .await
-                .is_err()
-        );
+        assert!(rig.sign_in(json!({"sub": format!("s{user}")})).await.is_err());
     }
     assert!(rig.client.problem().unwrap().contains("required_claims"));
     let (flow, response) = rig.authorize(json!({"xms_edov": true, "oid": "o"})).await;
@@ -281,10 +268,9 @@ async fn oidc_discovery_finds_the_keys_for_bearer_tokens() {
 #[tokio::test]
 async fn oidc_unusable_id_tokens_of_five_users_are_reported() {
     let mut rig = Rig::new().await;
-    for (algorithm, age, step) in [
-        (JwtAlgorithm::Rs256, 0.0, "oauth.algorithms"),
-        (JwtAlgorithm::Es256, 900.0, "clocks"),
-    ] {
+    for (algorithm, age, step) in
+        [(JwtAlgorithm::Rs256, 0.0, "oauth.algorithms"), (JwtAlgorithm::Es256, 900.0, "clocks")]
+    {
         rig.reconfigure(|settings| jwks_config(&mut settings.oauth).algorithms = vec![algorithm]);
         for user in ["a", "a", "b", "c", "d", "e"] {
             assert_eq!(rig.client.problem(), None);
@@ -301,8 +287,7 @@ async fn oidc_unusable_id_tokens_of_five_users_are_reported() {
 async fn oidc_failing_token_endpoint_is_reported_once_a_probe_confirms_it() {
     let rig = Rig::new().await;
     let url = rig.issuer.url("/missing");
-    rig.issuer
-        .change_metadata(json!({"token_endpoint": url.as_str()}));
+    rig.issuer.change_metadata(json!({"token_endpoint": url.as_str()}));
     rig.client.probe().await;
     assert!(rig.sign_in(json!({})).await.is_err());
     assert_eq!(rig.client.problem(), None);

@@ -17,21 +17,13 @@ const ROWS: [(&str, Permission); 4] = [
 
 #[test]
 fn table_of_roles_is_current() {
-    let path = Path::new(env!("CARGO_MANIFEST_DIR"))
-        .join("../..")
-        .join(FILE);
+    let path = Path::new(env!("CARGO_MANIFEST_DIR")).join("../..").join(FILE);
     let committed = fs::read_to_string(&path).unwrap();
-    let generated: String = committed
-        .lines()
-        .map(|line| regenerate(line) + "\n")
-        .collect();
+    let generated: String = committed.lines().map(|line| regenerate(line) + "\n").collect();
     if env::var_os("MAILROOK_UPDATE_API_TYPES").is_some() {
         fs::write(&path, generated).unwrap();
     } else {
-        assert!(
-            committed == generated,
-            "{FILE} is stale; run: {UPDATE_COMMAND}"
-        );
+        assert!(committed == generated, "{FILE} is stale; run: {UPDATE_COMMAND}");
     }
 }
 

@@ -41,14 +41,9 @@ fn command_routes(schemas: &Schemas) -> impl Iterator<Item = Route> {
     let mut requests = schemas.requests();
     OPERATIONS.iter().filter_map(move |operation| {
         let request = requests.remove(operation.id)?;
-        let route = Route::new(
-            "post",
-            &operation.path(),
-            &tag(operation.section),
-            operation.id,
-        )
-        .description(request["description"].as_str()?)
-        .with("x-read-only", operation.is_read_only.into());
+        let route = Route::new("post", &operation.path(), &tag(operation.section), operation.id)
+            .description(request["description"].as_str()?)
+            .with("x-read-only", operation.is_read_only.into());
         Some(route.request(request).reply(schemas.replies(operation)?))
     })
 }
@@ -121,20 +116,14 @@ fn single_sign_on_routes() -> [Route; 2] {
         Route::new("get", path, "Sign-in", id)
             .public()
             .response("303", redirect.clone())
-            .response(
-                "404",
-                json_body("Single sign-on is off.", reference("ErrorBody")),
-            )
+            .response("404", json_body("Single sign-on is off.", reference("ErrorBody")))
     };
     [
         route("/v1/single-sign-on", "start-single-sign-on")
             .description("Redirects the browser to the identity provider."),
         route("/v1/single-sign-on/callback", "finish-single-sign-on")
             .description("Completes single sign-on, and redirects the browser to the console.")
-            .with(
-                "parameters",
-                json!(["code", "state", "error"].map(parameter)),
-            ),
+            .with("parameters", json!(["code", "state", "error"].map(parameter))),
     ]
 }
 
@@ -152,19 +141,14 @@ impl Route {
             let target = format!("#/components/responses/{name}");
             definition["responses"][status] = json!({"$ref": target});
         }
-        Route {
-            method,
-            path: path.to_owned(),
-            definition,
-        }
+        Route { method, path: path.to_owned(), definition }
     }
 
     /// Sets the description, and its first sentence as the summary.
     fn description(self, text: &str) -> Route {
         let line = text.replace('\n', " ");
         let summary = line.split(". ").next().unwrap_or_default();
-        self.with("summary", summary.trim_end_matches('.').into())
-            .with("description", text.into())
+        self.with("summary", summary.trim_end_matches('.').into()).with("description", text.into())
     }
 
     /// Marks a route that needs no credentials.

@@ -41,10 +41,7 @@ impl Schemas {
         all.extend(requests);
         for_each_field(&mut all, "description", &|description| {
             if let Value::String(text) = description {
-                *text = text
-                    .replace("`None`", "`null`")
-                    .replace("[`", "`")
-                    .replace("`]", "`");
+                *text = text.replace("`None`", "`null`").replace("[`", "`").replace("`]", "`");
             }
         });
         all.values_mut().for_each(merge_constants);
@@ -130,9 +127,7 @@ pub(super) fn variants(schema: &Value) -> &[Value] {
 /// Finds a variant by its Rust name: the title if the enum is untagged, or else the only field.
 fn find_variant(schema: &Value, name: &str) -> Option<Value> {
     let found = variants(schema).iter().find(|variant| {
-        let label = variant["title"]
-            .as_str()
-            .or(variant["required"][0].as_str());
+        let label = variant["title"].as_str().or(variant["required"][0].as_str());
         label.is_some_and(|label| label.replace(['_', '-'], "").eq_ignore_ascii_case(name))
     });
     found.cloned()
@@ -163,10 +158,7 @@ fn merge_constants(schema: &mut Value) {
     if values.is_empty() {
         return;
     }
-    let description = format!(
-        "{}\n{list}",
-        schema["description"].as_str().unwrap_or_default()
-    );
+    let description = format!("{}\n{list}", schema["description"].as_str().unwrap_or_default());
     *schema = json!({"type": "string", "enum": values});
     if !others.is_empty() {
         others.insert(0, schema.take());
@@ -186,9 +178,7 @@ fn name_variant_bodies(schemas: &mut Map<String, Value>) {
             .flatten();
         for (tag, body) in fields.filter(|(_, body)| body.get("properties").is_some()) {
             let words = tag.split(['_', '-']);
-            let variant: String = words
-                .map(|word| word[..1].to_uppercase() + &word[1..])
-                .collect();
+            let variant: String = words.map(|word| word[..1].to_uppercase() + &word[1..]).collect();
             let name = format!("{name}{variant}");
             bodies.push((mem::replace(body, reference(&name)), name));
         }

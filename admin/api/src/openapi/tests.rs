@@ -7,10 +7,7 @@ use crate::{OPERATIONS, Operation, openapi};
 fn every_request_has_one_row_in_the_operation_table() {
     let mut requests = Schemas::generate().requests();
     for Operation { id, .. } in OPERATIONS {
-        assert!(
-            requests.remove(*id).is_some(),
-            "{id} is unknown or listed twice"
-        );
+        assert!(requests.remove(*id).is_some(), "{id} is unknown or listed twice");
     }
     let missing = Vec::from_iter(requests.keys());
     assert!(missing.is_empty(), "{missing:?} have another id in JSON");
@@ -21,10 +18,7 @@ fn every_reply_belongs_to_an_operation() {
     for variant in variants(&Schemas::generate().0["AdminReply"]) {
         let name = variant["title"].as_str();
         let mut replies = OPERATIONS.iter().flat_map(|operation| operation.replies);
-        assert!(
-            replies.any(|reply| reply.split("::").next() == name),
-            "{name:?}"
-        );
+        assert!(replies.any(|reply| reply.split("::").next() == name), "{name:?}");
     }
 }
 
@@ -32,11 +26,7 @@ fn every_reply_belongs_to_an_operation() {
 fn every_operation_has_schemas_and_a_description() {
     for operation in OPERATIONS {
         assert!(operation.reply_schema().is_object(), "{operation:?}");
-        assert_ne!(
-            operation.request_schema()["description"],
-            "",
-            "{operation:?}"
-        );
+        assert_ne!(operation.request_schema()["description"], "", "{operation:?}");
     }
 }
 
@@ -64,8 +54,5 @@ fn string_variants_are_an_enum_and_not_constants() {
         let is_constant = |variant: &serde_json::Value| variant.get("const").is_some();
         assert!(!variants(schema).iter().any(is_constant), "{name}");
     }
-    assert_eq!(
-        schemas["TrainingLabel"]["enum"].as_array().unwrap().len(),
-        2
-    );
+    assert_eq!(schemas["TrainingLabel"]["enum"].as_array().unwrap().len(), 2);
 }

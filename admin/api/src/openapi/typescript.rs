@@ -14,9 +14,7 @@ const FILE: &str = "web/client/src/console/api-types.ts";
 
 #[test]
 fn the_committed_types_are_current() {
-    let path = Path::new(env!("CARGO_MANIFEST_DIR"))
-        .join("../..")
-        .join(FILE);
+    let path = Path::new(env!("CARGO_MANIFEST_DIR")).join("../..").join(FILE);
     if env::var_os("MAILROOK_UPDATE_API_TYPES").is_some() {
         fs::write(&path, module()).unwrap();
     }
@@ -85,10 +83,7 @@ fn basic_type(kind: &Value, schema: &Value) -> String {
 }
 
 fn object_type(schema: &Value) -> String {
-    let Some(properties) = schema["properties"]
-        .as_object()
-        .filter(|all| !all.is_empty())
-    else {
+    let Some(properties) = schema["properties"].as_object().filter(|all| !all.is_empty()) else {
         let patterns = schema["patternProperties"].as_object();
         let values = patterns.and_then(|patterns| patterns.values().next());
         return match values.unwrap_or(&schema["additionalProperties"]) {
@@ -98,11 +93,7 @@ fn object_type(schema: &Value) -> String {
     };
     let field = |(name, field): (&String, &Value)| {
         let mut required = schema["required"].as_array().into_iter().flatten();
-        let mark = if required.any(|other| other == name) {
-            ""
-        } else {
-            "?"
-        };
+        let mark = if required.any(|other| other == name) { "" } else { "?" };
         match name.contains('-') {
             true => format!("{name:?}{mark}: {}", type_of(field)),
             false => format!("{name}{mark}: {}", type_of(field)),

@@ -14,10 +14,7 @@ fn an_operation_parses_like_the_tagged_request() {
     let request = AdminRequest::from_operation("rule/remove", br#"{"ids": ["r1"]}"#).unwrap();
     assert_eq!(request, serde_json::from_value(tagged).unwrap());
     assert_eq!(request.operation_id(), "rule/remove");
-    assert_eq!(
-        AdminRequest::from_operation("status", b""),
-        Ok(AdminRequest::Status)
-    );
+    assert_eq!(AdminRequest::from_operation("status", b""), Ok(AdminRequest::Status));
 }
 
 #[test]
@@ -52,10 +49,7 @@ fn released_requests_parse_on_both_routes() {
             body.as_object_mut().unwrap().remove(field);
         }
         let (id, body) = (request.operation_id(), body.to_string());
-        assert_eq!(
-            AdminRequest::from_operation(id, body.as_bytes()),
-            Ok(request)
-        );
+        assert_eq!(AdminRequest::from_operation(id, body.as_bytes()), Ok(request));
     }
 }
 
@@ -72,10 +66,7 @@ fn every_operation_refuses_an_unknown_field_at_any_depth_on_both_routes() {
             }
             let by_field = AdminRequest::from_command(body.to_string().as_bytes());
             for parsed in [by_path, by_field] {
-                if !parsed
-                    .as_ref()
-                    .is_err_and(|error| error.to_string().contains("surprise"))
-                {
+                if !parsed.as_ref().is_err_and(|error| error.to_string().contains("surprise")) {
                     accepted.push(format!("{body}: {parsed:?}"));
                 }
             }
@@ -108,11 +99,7 @@ fn with_unknown_field(schema: &Value) -> Vec<Value> {
         if let Some(tag) = field.get("const") {
             tags[name] = tag.clone();
         }
-        changes.extend(
-            with_unknown_field(field)
-                .into_iter()
-                .map(|value| (&**name, value)),
-        );
+        changes.extend(with_unknown_field(field).into_iter().map(|value| (&**name, value)));
     }
     let object = |(name, value): (&str, Value)| {
         let mut object = tags.clone();
@@ -127,9 +114,6 @@ fn account_quota_tells_an_omitted_limit_from_null() {
     let json = r#"{"command":"account-quota","address":"a@b.test","quota_bytes":null}"#;
     let request = AdminRequest::from_command(json.as_bytes()).unwrap();
     let address = mailrook_types::Address::parse("a@b.test").unwrap();
-    assert_eq!(
-        request,
-        AdminRequest::account_quota(address, Some(None), None).request
-    );
+    assert_eq!(request, AdminRequest::account_quota(address, Some(None), None).request);
     assert_eq!(request.to_json().unwrap(), json.as_bytes());
 }

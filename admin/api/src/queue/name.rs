@@ -85,10 +85,7 @@ pub struct InvalidQueueName(String);
 impl QueuedJobName {
     /// ID of the message that the job belongs to.
     pub fn message(self) -> QueuedMessageName {
-        QueuedMessageName {
-            shard: self.shard,
-            id: self.id.message,
-        }
+        QueuedMessageName { shard: self.shard, id: self.id.message }
     }
 }
 
@@ -119,10 +116,7 @@ fn parse(text: &str) -> Option<QueueEntryName> {
         None => QueueEntryName::Message(QueuedMessageName { shard, id }),
         Some(number) => QueueEntryName::Job(QueuedJobName {
             shard,
-            id: DeliveryJobId {
-                message: id,
-                number: u32::try_from(number).ok()?,
-            },
+            id: DeliveryJobId { message: id, number: u32::try_from(number).ok()? },
         }),
     })
 }
@@ -205,15 +199,9 @@ mod tests {
     #[test]
     fn names_of_the_log_are_taken_too() {
         for text in ["5kx0c2m9rt.1", "5kx0c2m9rt.12-r"] {
-            assert_eq!(
-                QueueOrLogName::parse(text),
-                Ok(QueueOrLogName::Logged(text.to_owned()))
-            );
+            assert_eq!(QueueOrLogName::parse(text), Ok(QueueOrLogName::Logged(text.to_owned())));
         }
-        assert!(matches!(
-            QueueOrLogName::parse("3-1f4a.0"),
-            Ok(QueueOrLogName::Queued(_))
-        ));
+        assert!(matches!(QueueOrLogName::parse("3-1f4a.0"), Ok(QueueOrLogName::Queued(_))));
         for text in ["5kx0c2m9rt", "5kx0c2m9rt.", "5kx0.1", "1f4a.0", ""] {
             assert!(QueueOrLogName::parse(text).is_err(), "{text}");
         }
@@ -239,10 +227,7 @@ mod tests {
             "mail1-5kx0c2m9rt",
         ] {
             let error = QueueEntryName::parse(text).unwrap_err().to_string();
-            assert!(
-                error.contains("use 3-1f4a for a message,"),
-                "{text}: {error}"
-            );
+            assert!(error.contains("use 3-1f4a for a message,"), "{text}: {error}");
         }
         assert!(QueuedJobName::try_from("3-1f4a".to_owned()).is_err());
         assert!(QueuedMessageName::try_from("3-1f4a.0".to_owned()).is_err());

@@ -123,11 +123,7 @@ impl fmt::Display for QueueCursor {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self.after {
             None => self.shard.fmt(f),
-            Some(id) => QueuedJobName {
-                shard: self.shard,
-                id,
-            }
-            .fmt(f),
+            Some(id) => QueuedJobName { shard: self.shard, id }.fmt(f),
         }
     }
 }
@@ -143,15 +139,9 @@ impl TryFrom<String> for QueueCursor {
 
     fn try_from(text: String) -> Result<QueueCursor, String> {
         if let Ok(shard) = text.parse() {
-            return Ok(QueueCursor {
-                shard: ShardId(shard),
-                after: None,
-            });
+            return Ok(QueueCursor { shard: ShardId(shard), after: None });
         }
         let job = QueuedJobName::try_from(text).map_err(|error| error.to_string())?;
-        Ok(QueueCursor {
-            shard: job.shard,
-            after: Some(job.id),
-        })
+        Ok(QueueCursor { shard: job.shard, after: Some(job.id) })
     }
 }

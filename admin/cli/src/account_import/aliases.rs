@@ -107,16 +107,12 @@ async fn carry_out(
             Some(primary) => LifecycleRequest::domain_alias_add(domain, primary).request,
             None => AdminRequest::domain_add(domain, false).request,
         },
-        Change::Forwarding {
-            address,
-            targets,
-            keep_copy,
-            suspend,
-        } => AdminRequest::forward_set(address, targets, keep_copy, suspend).request,
-        Change::CatchAll { domain, target } => AdminRequest::DomainCatchAll {
-            domain,
-            target: Some(target),
-        },
+        Change::Forwarding { address, targets, keep_copy, suspend } => {
+            AdminRequest::forward_set(address, targets, keep_copy, suspend).request
+        }
+        Change::CatchAll { domain, target } => {
+            AdminRequest::DomainCatchAll { domain, target: Some(target) }
+        }
         Change::SendAs { address, grantee } => {
             DelegationRequest::send_as_add(grantee, address).request
         }
@@ -133,13 +129,7 @@ async fn existing_forwarding(
     change: &Change,
     client: &AdminClient,
 ) -> Result<Option<ImportOutcome>, CliError> {
-    let Change::Forwarding {
-        address,
-        targets,
-        keep_copy,
-        ..
-    } = change
-    else {
+    let Change::Forwarding { address, targets, keep_copy, .. } = change else {
         return Ok(None);
     };
     let present = match client.send(AdminRequest::sieve_show(address.clone())).await {

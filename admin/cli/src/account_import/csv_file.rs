@@ -14,10 +14,7 @@ use super::{
 const NAMES: Names = &[
     (Column::Address, ADDRESS_NAMES),
     (Column::Domain, "domain"),
-    (
-        Column::Name,
-        "displayname fullname realname anzeigename name nom",
-    ),
+    (Column::Name, "displayname fullname realname anzeigename name nom"),
     (Column::GivenName, "firstname givenname vorname prénom"),
     (Column::Surname, "lastname surname familyname nachname"),
     (
@@ -26,21 +23,12 @@ const NAMES: Names = &[
     ),
     (Column::Quota, "quota storagequota quotasize kontingent"),
     (Column::Messages, "quotamessages messagequota maxmessages"),
-    (
-        Column::Active,
-        "active enabled status aktiv accountenabled isactive actif activo",
-    ),
-    (
-        Column::Disabled,
-        "disabled locked suspended gesperrt blockcredential",
-    ),
+    (Column::Active, "active enabled status aktiv accountenabled isactive actif activo"),
+    (Column::Disabled, "disabled locked suspended gesperrt blockcredential"),
     (Column::Networks, "allownets allowrealnets"),
     (Column::Aliases, "aliases alias aliase"),
     (Column::ProxyAddresses, "proxyaddresses"),
-    (
-        Column::Targets,
-        "goto destination targets target forwarding",
-    ),
+    (Column::Targets, "goto destination targets target forwarding"),
     (Column::Backend, "backend"),
     (Column::BackendLogin, "backendlogin"),
 ];
@@ -99,13 +87,8 @@ pub(super) fn parse(text: &str, defaults: &Defaults) -> Result<Option<AccountFil
 fn is_used(header: &Header, index: usize) -> bool {
     let lists = [Column::Aliases, Column::Targets, Column::Networks];
     let further = (header.alternatives.iter()).filter(|(column, _)| lists.contains(column));
-    let of_alias = [
-        Column::Address,
-        Column::Domain,
-        Column::Active,
-        Column::Disabled,
-        Column::Targets,
-    ];
+    let of_alias =
+        [Column::Address, Column::Domain, Column::Active, Column::Disabled, Column::Targets];
     let has_accounts = header.index(Column::Targets).is_none();
     let mut columns = header.columns.iter().chain(further);
     columns.any(|(column, at)| *at == index && (has_accounts || of_alias.contains(column)))
@@ -187,9 +170,7 @@ impl Cells<'_> {
         let password = self.record.password(self.defaults.is_plaintext())?;
         let scheme = self.defaults.scheme.as_deref();
         account.password = values::password(password, scheme, user)?;
-        let quota = self
-            .get(Column::Quota)
-            .map(|text| values::quota(text, self.quota_unit));
+        let quota = self.get(Column::Quota).map(|text| values::quota(text, self.quota_unit));
         account.quota_bytes = quota.transpose()?;
         account.quota_messages = self.get(Column::Messages).map(values::count).transpose()?;
         account.disabled = self.is_disabled()?;
@@ -197,11 +178,9 @@ impl Cells<'_> {
         account.backend = backend.or_else(|| self.defaults.backend.clone());
         account.backend_login = self.get(Column::BackendLogin).map(str::to_owned);
         if account.backend.is_none() && account.backend_login.is_some() {
-            return Err(
-                "the row has a back end login, but no back end is set; specify one with \
+            return Err("the row has a back end login, but no back end is set; specify one with \
                  --backend"
-                    .to_owned(),
-            );
+                .to_owned());
         }
         let aliases = self.list(Column::Aliases)?;
         if !self.record.all(Column::Networks).is_empty() {
@@ -217,11 +196,8 @@ impl Cells<'_> {
                     file.skip(self.line, alias, "the domain belongs to Microsoft");
                 }
                 Ok(address) => {
-                    let alias = Entry::Alias {
-                        address,
-                        targets: vec![owner.clone()],
-                        may_forward: false,
-                    };
+                    let alias =
+                        Entry::Alias { address, targets: vec![owner.clone()], may_forward: false };
                     file.push(self.line, alias);
                 }
                 Err(why) => file.fail(self.line, Some(&owner), format!("alias {alias:?}: {why}")),
@@ -270,11 +246,7 @@ impl Cells<'_> {
                      addresses, and use it as the target"
                 ));
             }
-            (None, _) => Entry::Alias {
-                address: self.address()?,
-                targets,
-                may_forward: true,
-            },
+            (None, _) => Entry::Alias { address: self.address()?, targets, may_forward: true },
         };
         file.push(self.line, entry);
         Ok(())

@@ -38,10 +38,7 @@ pub(crate) fn read(mut text: &str, separator: char) -> Result<(Vec<Cell>, &str),
                 (cell.to_owned(), false, rest)
             }
         };
-        cells.push(Cell {
-            text: cell,
-            is_quoted,
-        });
+        cells.push(Cell { text: cell, is_quoted });
         match rest.strip_prefix(separator) {
             Some(next) => text = next,
             None => return Ok((cells, rest.strip_prefix('\n').unwrap_or(rest))),
@@ -80,14 +77,9 @@ mod tests {
     fn every_quoted_cell_reads_back_unchanged() {
         let pieces = ["", "ä", "\"", ",", "\n", " "];
         for number in 0..6_usize.pow(4) {
-            let cell = [1, 6, 36, 216]
-                .map(|unit| pieces[number / unit % 6])
-                .concat();
+            let cell = [1, 6, 36, 216].map(|unit| pieces[number / unit % 6]).concat();
             let text = format!("\"{0}\", \"{0}\" \nnext", cell.replace('"', "\"\""));
-            let cell = Cell {
-                text: cell,
-                is_quoted: true,
-            };
+            let cell = Cell { text: cell, is_quoted: true };
             assert_eq!(read(&text, ','), Ok((vec![cell; 2], "next")));
         }
     }

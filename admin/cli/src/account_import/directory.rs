@@ -51,28 +51,11 @@ pub(super) struct Decision {
 
 /// Change to request from the server.
 pub(super) enum Change {
-    Domain {
-        domain: Domain,
-        alias_of: Option<Domain>,
-    },
-    Alias {
-        address: Address,
-        targets: Vec<Address>,
-    },
-    Forwarding {
-        address: Address,
-        targets: Vec<Address>,
-        keep_copy: bool,
-        suspend: bool,
-    },
-    CatchAll {
-        domain: Domain,
-        target: Address,
-    },
-    SendAs {
-        address: Address,
-        grantee: Address,
-    },
+    Domain { domain: Domain, alias_of: Option<Domain> },
+    Alias { address: Address, targets: Vec<Address> },
+    Forwarding { address: Address, targets: Vec<Address>, keep_copy: bool, suspend: bool },
+    CatchAll { domain: Domain, target: Address },
+    SendAs { address: Address, grantee: Address },
 }
 
 /// Targets that are left out, by reason.
@@ -92,15 +75,8 @@ impl Directory {
     pub(super) fn decide(&mut self, entry: &Entry) -> Decision {
         let decision = match entry {
             Entry::Domain { domain, alias_of } => self.add_domain(domain, alias_of.as_ref()),
-            Entry::Alias {
-                address,
-                targets,
-                may_forward,
-            } => {
-                match (
-                    self.accounts.contains(&address.to_lowercase()),
-                    *may_forward,
-                ) {
+            Entry::Alias { address, targets, may_forward } => {
+                match (self.accounts.contains(&address.to_lowercase()), *may_forward) {
                     (false, _) => self.add_alias(address, targets),
                     (true, true) => self.forward(address, targets),
                     (true, false) => Err(failed("an account with this address already exists")),
@@ -110,10 +86,7 @@ impl Directory {
             Entry::SendAs { address, grantee } => self.grant(address, grantee),
             Entry::Account(_) | Entry::Other(_) => Err(failed("the server gave no result")),
         };
-        decision.unwrap_or_else(|outcome| Decision {
-            change: None,
-            outcome,
-        })
+        decision.unwrap_or_else(|outcome| Decision { change: None, outcome })
     }
 
     /// Returns the addresses under which a target is looked up: in lowercase and in its primary
@@ -124,10 +97,7 @@ impl Directory {
         if let Some(primary) = domain.and_then(|known| known.alias_of.clone()) {
             exact.domain = primary;
         }
-        let has_backend = self
-            .domains
-            .get(&exact.domain)
-            .is_some_and(|of| of.has_backend);
+        let has_backend = self.domains.get(&exact.domain).is_some_and(|of| of.has_backend);
         let mut user = exact.clone();
         for shorter in self.delimiters.in_domain(has_backend).users(&exact) {
             if !self.exists(&user) {
@@ -154,9 +124,7 @@ impl Directory {
             }
             let mut addresses = self.accounts.iter().chain(self.aliases.keys());
             if *known != DomainState::default() || addresses.any(|one| one.domain == *domain) {
-                return Err(failed(
-                    "the domain is in use, so it cannot become an alias domain",
-                ));
+                return Err(failed("the domain is in use, so it cannot become an alias domain"));
             }
         }
         if let Some(primary) = alias_of {
@@ -175,16 +143,11 @@ impl Directory {
         let key = address.to_lowercase();
         let [in_primary, _] = self.lookup_keys(address);
         if in_primary != key && wanted.iter().all(|to| to.to_lowercase() == in_primary) {
-            return Err(ImportOutcome::noted(
-                Unchanged,
-                "its alias domain does this",
-            ));
+            return Err(ImportOutcome::noted(Unchanged, "its alias domain does this"));
         }
         self.primary_domain(&address.domain)?;
         if wanted.iter().any(|target| target.to_lowercase() == key) {
-            return Err(failed(
-                "there is no such account; import the accounts first",
-            ));
+            return Err(failed("there is no such account; import the accounts first"));
         }
         let mut all = self.aliases.get(&key).cloned().unwrap_or_default();
         let result = if all.is_empty() { Added } else { Updated };
@@ -256,9 +219,7 @@ impl Directory {
         let suspend = self.disabled.contains(&address.to_lowercase());
         let is_remote = |target: &Address| {
             let recipients = self.expand(target).recipients;
-            recipients
-                .iter()
-                .any(|one| !self.domains.contains_key(&one.domain))
+            recipients.iter().any(|one| !self.domains.contains_key(&one.domain))
         };
         if suspend && targets.iter().any(is_remote) {
             let note = "remote targets are suspended while the account is disabled";
@@ -266,12 +227,7 @@ impl Directory {
         }
         let address = address.clone();
         Ok(Decision {
-            change: Some(Change::Forwarding {
-                address,
-                targets,
-                keep_copy,
-                suspend,
-            }),
+            change: Some(Change::Forwarding { address, targets, keep_copy, suspend }),
             outcome: omissions.report(outcome),
         })
     }
@@ -328,9 +284,7 @@ impl Directory {
             )));
         };
         match &known.alias_of {
-            Some(primary) => Err(failed(format!(
-                "{domain} is an alias domain; use {primary}"
-            ))),
+            Some(primary) => Err(failed(format!("{domain} is an alias domain; use {primary}"))),
             None => Ok(known),
         }
     }
@@ -383,8 +337,5 @@ impl Omissions {
 }
 
 fn added(change: Change) -> Decision {
-    Decision {
-        change: Some(change),
-        outcome: ImportOutcome::new(Added),
-    }
+    Decision { change: Some(change), outcome: ImportOutcome::new(Added) }
 }

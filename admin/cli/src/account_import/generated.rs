@@ -58,12 +58,7 @@ impl Sheet {
         let mut rows = vec![writer.pick(&TITLES).map(str::to_owned).to_vec()];
         for one in &people {
             let remark = writer.remark();
-            rows.push(vec![
-                one.address.clone(),
-                one.password.clone(),
-                one.name.clone(),
-                remark,
-            ]);
+            rows.push(vec![one.address.clone(), one.password.clone(), one.name.clone(), remark]);
         }
         (people, writer.table(&rows))
     }
@@ -78,10 +73,9 @@ impl Sheet {
         assert_eq!(lines, self.lines, "{context}");
         for (row, expected) in rows.iter().zip(expected) {
             match &row.outcome {
-                Some(of) => assert!(
-                    may_fail && of.result == ImportResult::Failed,
-                    "{row:?}, {context}"
-                ),
+                Some(of) => {
+                    assert!(may_fail && of.result == ImportResult::Failed, "{row:?}, {context}")
+                }
                 None => assert_eq!(shown(&row.entry), *expected, "{context}"),
             }
         }
@@ -102,11 +96,7 @@ impl Person {
 }
 
 fn plaintext_defaults(format: FormatOptions) -> Defaults {
-    Defaults {
-        scheme: Some("PLAIN".to_owned()),
-        format,
-        ..Defaults::default()
-    }
+    Defaults { scheme: Some("PLAIN".to_owned()), format, ..Defaults::default() }
 }
 
 impl Writer {
@@ -121,12 +111,7 @@ impl Writer {
         ];
         let count = if is_ordinary { 2 } else { locales.len() };
         let (encoding, word) = locales[random.random_range(0..count)];
-        Writer {
-            random,
-            encoding,
-            word,
-            is_ordinary,
-        }
+        Writer { random, encoding, word, is_ordinary }
     }
 
     fn pick<T: Copy>(&mut self, items: &[T]) -> T {
@@ -194,11 +179,7 @@ impl Writer {
             commented_rows: Some(CommentedRows::Read),
             ..FormatOptions::default()
         };
-        Sheet {
-            bytes,
-            lines,
-            options,
-        }
+        Sheet { bytes, lines, options }
     }
 }
 
@@ -212,9 +193,7 @@ fn shown(entry: &Entry) -> String {
             let name = account.name.as_deref().unwrap_or_default();
             format!("{} {password} {name}", account.address)
         }
-        Entry::Alias {
-            address, targets, ..
-        } => {
+        Entry::Alias { address, targets, .. } => {
             let targets = Vec::from_iter(targets.iter().map(ToString::to_string));
             format!("{address} {}", targets.join(" "))
         }
@@ -235,10 +214,7 @@ fn generated_account_tables_are_read_exactly_or_name_the_line() {
 fn generated_alias_tables_are_read_exactly_or_name_the_line() {
     for seed in 0..SEEDS {
         let mut writer = Writer::new(seed);
-        let titles = writer.pick(&[
-            ["address", "goto", "notes"],
-            ["Source", "Destination", "id"],
-        ]);
+        let titles = writer.pick(&[["address", "goto", "notes"], ["Source", "Destination", "id"]]);
         let (mut rows, mut expected) = (vec![titles.map(str::to_owned).to_vec()], Vec::new());
         for alias in writer.people() {
             let targets = Vec::from_iter(writer.people().into_iter().map(|one| one.address));
@@ -246,9 +222,7 @@ fn generated_alias_tables_are_read_exactly_or_name_the_line() {
             let targets = targets.join(writer.pick(&[",", ", ", ";", " "]));
             rows.push(vec![alias.address, targets, writer.content()]);
         }
-        writer
-            .table(&rows)
-            .check_with_and_without_options(seed, &expected);
+        writer.table(&rows).check_with_and_without_options(seed, &expected);
     }
 }
 
@@ -266,15 +240,10 @@ fn generated_passwd_files_are_read_exactly_or_name_the_line() {
             let prefix = writer.pick(&["", "{PLAIN}"]);
             let ids = writer.pick(&[":", "5000:5000", "vmail:vmail"]);
             let end = writer.pick(&["", ":::", ",,,:/srv/u::userdb_mail=maildir:~/mail"]);
-            text += &format!(
-                "{}:{prefix}{}:{ids}:{}{end}\n",
-                one.address, one.password, one.name
-            );
+            text += &format!("{}:{prefix}{}:{ids}:{}{end}\n", one.address, one.password, one.name);
             expected.push(one.shown());
         }
-        writer
-            .save(&text, lines)
-            .check_with_and_without_options(seed, &expected);
+        writer.save(&text, lines).check_with_and_without_options(seed, &expected);
     }
 }
 
@@ -282,12 +251,7 @@ fn generated_passwd_files_are_read_exactly_or_name_the_line() {
 fn damaged_files_yield_rows_at_their_lines_and_no_account_twice() {
     let mut imported = 0;
     for seed in 0..SEEDS * 3 {
-        let (
-            _,
-            Sheet {
-                mut bytes, options, ..
-            },
-        ) = Sheet::of_people(seed / 3);
+        let (_, Sheet { mut bytes, options, .. }) = Sheet::of_people(seed / 3);
         let mut random = StdRng::seed_from_u64(seed);
         if seed.is_multiple_of(10) {
             bytes.fill_with(|| random.random_range(1..=u8::MAX));
@@ -309,16 +273,10 @@ fn damaged_files_yield_rows_at_their_lines_and_no_account_twice() {
             };
             let lines = Vec::from_iter(text.content.lines());
             let mut accounts = HashSet::new();
-            for row in parse(&text, &plaintext_defaults(format))
-                .unwrap_or_default()
-                .rows
-            {
+            for row in parse(&text, &plaintext_defaults(format)).unwrap_or_default().rows {
                 assert!(!lines[row.line - 1].is_empty(), "seed {seed}: {row:?}");
                 if let (Entry::Account(account), None) = (&row.entry, &row.outcome) {
-                    assert!(
-                        accounts.insert(account.address.to_lowercase()),
-                        "seed {seed}"
-                    );
+                    assert!(accounts.insert(account.address.to_lowercase()), "seed {seed}");
                     imported += 1;
                 }
             }

@@ -159,12 +159,8 @@ fn finish(
     dry_run: bool,
     context: &Context,
 ) -> Result<(), CliError> {
-    let has_succeeded = |row: &Row| {
-        !matches!(
-            report::result(row),
-            ImportResult::Failed | ImportResult::Skipped
-        )
-    };
+    let has_succeeded =
+        |row: &Row| !matches!(report::result(row), ImportResult::Failed | ImportResult::Skipped);
     // If the server refused to begin, its reason says it all.
     if stopped.is_ok() || file.rows.iter().any(has_succeeded) {
         report::print(file, dry_run, context);
@@ -192,9 +188,7 @@ pub(crate) fn read(path: &Path) -> io::Result<Vec<u8>> {
     let mut bytes = Vec::new();
     source.take(FILE_BYTES_MAX + 1).read_to_end(&mut bytes)?;
     match bytes.len() as u64 > FILE_BYTES_MAX {
-        true => Err(io::Error::other(
-            "the file is larger than 256 MiB; split it",
-        )),
+        true => Err(io::Error::other("the file is larger than 256 MiB; split it")),
         false => Ok(bytes),
     }
 }
@@ -202,10 +196,7 @@ pub(crate) fn read(path: &Path) -> io::Result<Vec<u8>> {
 fn parse(decoded: &Text, defaults: &Defaults) -> Result<AccountFile, String> {
     let text = decoded.content.as_str();
     let is_dn = |line: &str| line.starts_with("dn: ") || line.starts_with("dn:: ");
-    let mut file = match (
-        csv_file::parse(text, defaults)?,
-        text.lines().position(is_dn),
-    ) {
+    let mut file = match (csv_file::parse(text, defaults)?, text.lines().position(is_dn)) {
         (Some(file), _) => file,
         (None, Some(at)) => {
             return Err(format!(
@@ -283,9 +274,7 @@ fn mark_duplicates(rows: &mut [Row]) {
         };
         row.outcome = Some(match known == account {
             true => ImportOutcome::noted(ImportResult::Skipped, format!("repeats line {line}")),
-            false => failed(format!(
-                "line {line} has the same address with different values"
-            )),
+            false => failed(format!("line {line} has the same address with different values")),
         });
     }
 }
@@ -297,11 +286,7 @@ fn merge_targets(rows: &mut [Row]) {
     let mut catch_alls = HashMap::new();
     for row in rows {
         match &mut row.entry {
-            Entry::Alias {
-                address,
-                targets,
-                may_forward: true,
-            } => {
+            Entry::Alias { address, targets, may_forward: true } => {
                 let Some((line, merged)) = aliases.get_mut(&address.to_lowercase()) else {
                     aliases.insert(address.to_lowercase(), (row.line, targets));
                     continue;
@@ -332,10 +317,7 @@ fn merge_targets(rows: &mut [Row]) {
 /// Imports each row and records its outcome. Stops if the server becomes unavailable.
 fn import(rows: &mut [Row], dry_run: bool, context: &Context) -> Result<(), CliError> {
     let aliases = alias::chosen(context)?;
-    let taken: HashSet<Address> = aliases
-        .iter()
-        .map(|known| known.alias.to_lowercase())
-        .collect();
+    let taken: HashSet<Address> = aliases.iter().map(|known| known.alias.to_lowercase()).collect();
     let mut pending = Vec::new();
     for row in rows.iter_mut().filter(|row| row.outcome.is_none()) {
         match &row.entry {
@@ -406,11 +388,7 @@ impl Defaults {
 impl AccountFile {
     fn push(&mut self, line: usize, entry: Entry) {
         let outcome = None;
-        self.rows.push(Row {
-            line,
-            entry,
-            outcome,
-        });
+        self.rows.push(Row { line, entry, outcome });
     }
 
     fn skip(&mut self, line: usize, name: &str, reason: &str) {

@@ -31,30 +31,20 @@ pub(super) fn print(file: &AccountFile, dry_run: bool, context: &Context) {
     context.output.print(&value, || {
         let first = usize::from(file.rows.iter().all(|row| row.line == NO_LINE));
         let rows = Vec::from_iter(file.rows.iter().map(|row| to_cells(row).split_off(first)));
-        let mut text = table(
-            &["LINE", "ADDRESS", "RESULT", "DETAILS"][first..],
-            &rows,
-            "",
-        ) + "\n";
+        let mut text = table(&["LINE", "ADDRESS", "RESULT", "DETAILS"][first..], &rows, "") + "\n";
         if !file.ignored.is_empty() {
             let names: Vec<&str> = file.ignored.iter().map(String::as_str).collect();
             text += &format!("Ignored fields: {}.\n", names.join(", "));
         }
         let counts = counts.map(|(name, count)| format!("{count} {name}"));
-        let lead = if dry_run {
-            "Dry run, nothing was changed"
-        } else {
-            "Imported"
-        };
+        let lead = if dry_run { "Dry run, nothing was changed" } else { "Imported" };
         format!("{text}{lead}: {}.", counts.join(", "))
     });
 }
 
 /// Result of a row. A row that the import did not reach counts as failed.
 pub(super) fn result(row: &Row) -> ImportResult {
-    row.outcome
-        .as_ref()
-        .map_or(Failed, |outcome| outcome.result)
+    row.outcome.as_ref().map_or(Failed, |outcome| outcome.result)
 }
 
 /// Describes the parsed values of a row.
@@ -92,14 +82,8 @@ pub(super) fn describe(entry: &Entry) -> Vec<String> {
         limit(account.quota_bytes).map(|bytes| format!("quota {}", human_bytes(bytes))),
         limit(account.quota_messages).map(|count| format!("{count} messages")),
         account.disabled.then(|| "disabled".to_owned()),
-        account
-            .backend
-            .as_ref()
-            .map(|name| format!("back end {name}")),
-        account
-            .backend_login
-            .as_ref()
-            .map(|name| format!("login {name}")),
+        account.backend.as_ref().map(|name| format!("back end {name}")),
+        account.backend_login.as_ref().map(|name| format!("login {name}")),
     ];
     parts.into_iter().flatten().collect()
 }

@@ -34,10 +34,7 @@ fn rows(site: &Site, directory: &Directory) -> AccountFile {
         let reason = "first add this domain, and import its accounts or assign it to a back end";
         file.rows.push(Row {
             line: NO_LINE,
-            entry: Entry::Domain {
-                domain: domain.clone(),
-                alias_of: None,
-            },
+            entry: Entry::Domain { domain: domain.clone(), alias_of: None },
             outcome: lacks_users.then(|| failed(reason)),
         });
     }
@@ -46,11 +43,7 @@ fn rows(site: &Site, directory: &Directory) -> AccountFile {
         file.push(NO_LINE, Entry::Domain { domain, alias_of });
     }
     for (address, targets) in site.aliases.clone() {
-        let alias = Entry::Alias {
-            address,
-            targets,
-            may_forward: true,
-        };
+        let alias = Entry::Alias { address, targets, may_forward: true };
         file.push(NO_LINE, alias);
     }
     for (domain, target) in site.catch_alls.clone() {

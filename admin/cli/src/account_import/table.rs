@@ -246,11 +246,7 @@ impl<'a> Record<'a> {
                        right, specify --dialect csv";
             return Err(why.to_owned());
         }
-        let is_missing = |column| {
-            header
-                .index(column)
-                .is_some_and(|at| at >= self.cells.len())
-        };
+        let is_missing = |column| header.index(column).is_some_and(|at| at >= self.cells.len());
         if self.filled() > 1 && (is_missing(Column::Password) || is_missing(Column::Disabled)) {
             return Err(
                 "the row has fewer cells than the header; if its last ones are empty, specify \
@@ -313,9 +309,7 @@ impl<'a> Record<'a> {
     /// True if `mysql --batch` and a spreadsheet write this cell for different values.
     fn depends_on_dialect(&self, cell: &Cell) -> bool {
         let text = cell.text.as_str();
-        let has_escape = ["\\\\", "\\t", "\\n"]
-            .into_iter()
-            .any(|escape| text.contains(escape));
+        let has_escape = ["\\\\", "\\t", "\\n"].into_iter().any(|escape| text.contains(escape));
         // A program that adds needless quotes also quotes the address.
         let user = self.cell(Column::Address);
         let may_be_batch =
@@ -328,9 +322,7 @@ impl<'a> Record<'a> {
         let titles = self.table.header.titles.iter().map(String::as_str);
         // Files that were joined have a byte order mark before each header.
         let cells = self.cells.iter().map(Cell::trimmed);
-        cells
-            .map(|cell| cell.trim_start_matches('\u{feff}'))
-            .eq(titles)
+        cells.map(|cell| cell.trim_start_matches('\u{feff}')).eq(titles)
     }
 
     fn cell(&self, column: Column) -> Option<&Cell> {

@@ -7,10 +7,7 @@ use super::*;
 const HASH: &str = "$1$saltsalt$15VxDvBX85yzTFrHby9gS/";
 
 fn plaintext() -> Defaults {
-    Defaults {
-        scheme: Some("PLAIN".to_owned()),
-        ..Defaults::default()
-    }
+    Defaults { scheme: Some("PLAIN".to_owned()), ..Defaults::default() }
 }
 
 fn file(bytes: &[u8], defaults: &Defaults) -> Result<AccountFile, String> {
@@ -73,11 +70,7 @@ fn shadow_leaves_out_system_accounts_and_keeps_locks() {
         ..Defaults::default()
     };
     let found = lines(&text, &defaults);
-    assert!(
-        found[..3]
-            .iter()
-            .all(|line| line.contains("Skipped: a system account"))
-    );
+    assert!(found[..3].iter().all(|line| line.contains("Skipped: a system account")));
     let expected = [
         "4 ann@a.test password DES-CRYPT; back end old; login ann",
         "5 bob@a.test password MD5-CRYPT; disabled; back end old; login bob",
@@ -127,18 +120,12 @@ fn a_spreadsheet_reads_the_same_however_it_is_saved() {
         [0xff, 0xfe].into_iter().chain(utf16).collect(),
     ] {
         let rows = file(&bytes, &plaintext()).unwrap().rows;
-        let names: Vec<_> = rows
-            .iter()
-            .filter_map(|row| report::name(&row.entry))
-            .collect();
+        let names: Vec<_> = rows.iter().filter_map(|row| report::name(&row.entry)).collect();
         assert_eq!(names, ["a@a.test", "info@a.test", "sales@b.test"]);
         let Entry::Account(account) = &rows[0].entry else {
             panic!("{rows:?}");
         };
-        assert_eq!(
-            (rows[0].line, account.quota_bytes),
-            (5, Some(1_500_000_000))
-        );
+        assert_eq!((rows[0].line, account.quota_bytes), (5, Some(1_500_000_000)));
         let password = account.password.as_ref();
         assert!(
             matches!(password, Some(ImportedSecret::Plaintext(text)) if text.reveal() == "grün;1")
@@ -168,10 +155,7 @@ fn a_damaged_row_fails_alone_and_shows_no_password() {
     ];
     assert_eq!(found.len(), expected.len());
     for (line, start) in found.iter().zip(expected) {
-        assert!(
-            line.starts_with(start) && !line.contains("hunter"),
-            "{line}"
-        );
+        assert!(line.starts_with(start) && !line.contains("hunter"), "{line}");
     }
 }
 
@@ -224,10 +208,7 @@ fn rows_of_one_address_are_merged() {
 #[test]
 fn iredmail_tables_give_mebibytes_and_aliases() {
     let mailbox = "username,storagenode,maildir,quota\na@a.test,vmail1,a/,2048\n";
-    assert_eq!(
-        lines(mailbox, &plaintext()),
-        ["2 a@a.test no password; quota 2.1 GB"]
-    );
+    assert_eq!(lines(mailbox, &plaintext()), ["2 a@a.test no password; quota 2.1 GB"]);
     let forwardings = "address,forwarding,domain,dest_domain\nb@a.test,a@a.test,a.test,a.test\na.test,a@a.test,a.test,a.test\n";
     assert_eq!(
         lines(forwardings, &plaintext()),
@@ -249,20 +230,11 @@ fn a_mask_is_not_a_password() {
 fn names_come_from_one_column_from_two_or_from_gecos() {
     for (text, name) in [
         ("Email,Name\na@a.test,\"Berg, Ann\"\n", "Berg, Ann"),
-        (
-            "First Name,Last Name,Email\nAnn,Berg,a@a.test\n",
-            "Ann Berg",
-        ),
+        ("First Name,Last Name,Email\nAnn,Berg,a@a.test\n", "Ann Berg"),
         ("Vorname;Name;E-Mail\nAnn;Berg;a@a.test\n", "Ann Berg"),
         ("First name,Name,Email\nAnn,Ann Berg,a@a.test\n", "Ann Berg"),
-        (
-            "email,name,display_name\na@a.test,ann,Dr. Berg\n",
-            "Dr. Berg",
-        ),
-        (
-            "a@a.test::5000:5000:Ann Berg,Room 4,,:/srv/a::\n",
-            "Ann Berg",
-        ),
+        ("email,name,display_name\na@a.test,ann,Dr. Berg\n", "Dr. Berg"),
+        ("a@a.test::5000:5000:Ann Berg,Room 4,,:/srv/a::\n", "Ann Berg"),
     ] {
         let expected = format!("a@a.test name {name}; no password");
         assert_eq!(lines(text, &plaintext())[0][2..], expected, "{text}");
@@ -274,17 +246,8 @@ fn names_come_from_one_column_from_two_or_from_gecos() {
 
 #[test]
 fn every_line_with_data_is_in_the_report() {
-    let defaults = Defaults {
-        domain: Domain::parse("a.test").ok(),
-        ..plaintext()
-    };
-    let rows = [
-        "#N/A;ben;pw",
-        "#Sales;eve;pw",
-        "x;ann;\"open",
-        "x;bob",
-        "\"x\";joe;\"pw\"",
-    ];
+    let defaults = Defaults { domain: Domain::parse("a.test").ok(), ..plaintext() };
+    let rows = ["#N/A;ben;pw", "#Sales;eve;pw", "x;ann;\"open", "x;bob", "\"x\";joe;\"pw\""];
     for number in 0..125 {
         let body = [1, 5, 25].map(|unit| rows[number / unit % 5]).join("\n");
         let text = format!("department;user;password\n{body}");
@@ -374,12 +337,8 @@ fn aliases_keep_their_valid_targets_and_name_the_others() {
 fn with_options(words: &str) -> Defaults {
     let command = ImportArguments::augment_args(clap::Command::new("import"));
     let line = format!("import - --scheme PLAIN --domain a.test {words}");
-    let matches = command
-        .try_get_matches_from(line.split_whitespace())
-        .unwrap();
-    ImportArguments::from_arg_matches(&matches)
-        .unwrap()
-        .defaults
+    let matches = command.try_get_matches_from(line.split_whitespace()).unwrap();
+    ImportArguments::from_arg_matches(&matches).unwrap().defaults
 }
 
 fn first_password(text: &str, defaults: &Defaults) -> String {
@@ -405,11 +364,7 @@ fn password_in_the_first_column_may_begin_with_a_hash_sign() {
 fn each_ambiguity_names_its_line_and_the_option_that_settles_it() {
     let cases: [(&[u8], usize, &str); 17] = [
         (b"email,pw\na@a.test,1.23457E+11\n", 2, "--dialect csv"),
-        (
-            b"email,pw\na@a.test,ko\xe8ka\n",
-            2,
-            "--encoding windows-1250",
-        ),
+        (b"email,pw\na@a.test,ko\xe8ka\n", 2, "--encoding windows-1250"),
         (b"email,pw\n#a@a.test,p\n", 2, "--commented-rows skip"),
         (b"name,email\n#1 Fan,a@a.test\n", 2, "--commented-rows read"),
         (b"email,pw\na@a.test,NULL\n", 2, "--dialect csv"),
@@ -418,29 +373,19 @@ fn each_ambiguity_names_its_line_and_the_option_that_settles_it() {
         (b"email,name,pw\na@a.test,p\n", 2, "--dialect csv"),
         (b"user,name,pw\na,\"A,p\nb,B\",q\n", 2, "--dialect csv"),
         (b"user,size\na,1\nTotal,1\n", 3, "--dialect csv"),
-        (
-            b"user,email\na@a.test,b@a.test\n",
-            2,
-            "--column address=user",
-        ),
+        (b"user,email\na@a.test,b@a.test\n", 2, "--column address=user"),
         (b"user,pw,pw\na,p,q\n", 2, "--column pw=3"),
         (b"user,pw,target\na,p,b\n", 1, "--column goto="),
         (b"Konto,Raum\na,1\n", 1, "--column address=konto"),
         (b"user,x\na,A\nmail,Name\nb,B\n", 1, "--header-line 1"),
-        (
-            b"email,name\na@a.test,A\nname,email\n",
-            3,
-            "--header-line 1",
-        ),
+        (b"email,name\na@a.test,A\nname,email\n", 3, "--header-line 1"),
         (b"email\nj\xf8rg@a.test\n", 2, "--encoding windows-1250"),
     ];
     for (bytes, line, option) in cases {
         let failure = |words: &str| match file(bytes, &with_options(words)) {
             Ok(file) => file.rows.iter().find_map(|row| {
-                let outcome = row
-                    .outcome
-                    .as_ref()
-                    .filter(|of| of.result == ImportResult::Failed)?;
+                let outcome =
+                    row.outcome.as_ref().filter(|of| of.result == ImportResult::Failed)?;
                 Some(format!("line {}: {}", row.line, outcome.notes[0]))
             }),
             Err(error) => Some(error),
@@ -458,29 +403,17 @@ fn each_ambiguity_names_its_line_and_the_option_that_settles_it() {
 #[test]
 fn dialect_decides_what_quotes_and_backslashes_mean() {
     let text = "email\tpw\na@a.test\t\"p\\\\n\"\n";
-    assert_eq!(
-        first_password(text, &with_options("--dialect sql")),
-        "\"p\\n\""
-    );
-    assert_eq!(
-        first_password(text, &with_options("--dialect csv")),
-        "p\\\\n"
-    );
+    assert_eq!(first_password(text, &with_options("--dialect sql")), "\"p\\n\"");
+    assert_eq!(first_password(text, &with_options("--dialect csv")), "p\\\\n");
 }
 
 #[test]
 fn parts_of_a_value_do_not_become_records() {
-    for text in [
-        "address,goto\nall@a.test,Ann Berg <x@b.test>\n",
-        "a@a.test:pass:word\n",
-    ] {
+    for text in ["address,goto\nall@a.test,Ann Berg <x@b.test>\n", "a@a.test:pass:word\n"] {
         let found = lines(text, &plaintext());
         assert!(found.len() == 1 && found[0].contains("Failed"), "{found:?}");
     }
-    let found = lines(
-        "email,aliases\na@a.test,Ann Berg <x@a.test>\n",
-        &plaintext(),
-    );
+    let found = lines("email,aliases\na@a.test,Ann Berg <x@a.test>\n", &plaintext());
     assert!(found.concat().contains("plain addresses"), "{found:?}");
     let found = lines("email,Alias 1,Alias 2\na@a.test,-,b\n", &plaintext());
     assert_eq!(found[1..], ["2 b@a.test to a@a.test"]);

@@ -27,18 +27,10 @@ const YES: [&str; 16] = [
     "verdadero",
     "1.0",
 ];
-const NO: [&str; 13] = [
-    "0", "n", "no", "f", "false", "off", "nein", "falsch", "non", "faux", "falso", "0.0", "-",
-];
+const NO: [&str; 13] =
+    ["0", "n", "no", "f", "false", "off", "nein", "falsch", "non", "faux", "falso", "0.0", "-"];
 const ENABLED: [&str; 3] = ["active", "enabled", "aktiv"];
-const DISABLED: [&str; 6] = [
-    "inactive",
-    "disabled",
-    "locked",
-    "suspended",
-    "inaktiv",
-    "gesperrt",
-];
+const DISABLED: [&str; 6] = ["inactive", "disabled", "locked", "suspended", "inaktiv", "gesperrt"];
 
 /// Parses `--scheme`.
 pub(super) fn scheme(text: &str) -> Result<String, String> {
@@ -99,13 +91,9 @@ pub(super) fn proxy_addresses(mut list: &str) -> Vec<&str> {
     let separators = ['+', ';', ',', ' ', '\n', '"'];
     let mut addresses = Vec::new();
     while let Some(at) = list.find('@') {
-        let end = list[at..]
-            .find(separators)
-            .map_or(list.len(), |len| at + len);
+        let end = list[at..].find(separators).map_or(list.len(), |len| at + len);
         // Items without an `@`, such as X.500 names, may precede the type.
-        let (kind, address) = list[..end]
-            .rsplit_once(':')
-            .unwrap_or(("smtp", &list[..end]));
+        let (kind, address) = list[..end].rsplit_once(':').unwrap_or(("smtp", &list[..end]));
         if kind.to_ascii_lowercase().ends_with("smtp") {
             addresses.push(address.trim_start_matches(separators));
         }
@@ -124,13 +112,11 @@ pub(crate) fn is_formula_error(cell: &str) -> bool {
 
 /// True for a long number as a spreadsheet shortens it, such as `1.23457E+11`.
 pub(super) fn is_rounded_number(cell: &str) -> bool {
-    cell.trim()
-        .split_once("E+")
-        .is_some_and(|(digits, exponent)| {
-            digits.replace(',', ".").parse::<f64>().is_ok()
-                && exponent.len() == 2
-                && exponent.parse::<u8>().is_ok()
-        })
+    cell.trim().split_once("E+").is_some_and(|(digits, exponent)| {
+        digits.replace(',', ".").parse::<f64>().is_ok()
+            && exponent.len() == 2
+            && exponent.parse::<u8>().is_ok()
+    })
 }
 
 /// Parses a password field. `user` is the login name as it appears in the file.
@@ -205,9 +191,8 @@ pub(super) fn count(text: &str) -> Result<u64, String> {
 /// Removes thousands separators, and turns a decimal comma into a point. Returns `None` for the
 /// ambiguous `1,024` and `1.024`, unless `is_whole` requires an integer.
 fn plain_number(text: &str, is_whole: bool) -> Option<String> {
-    let text: String = (text.chars())
-        .filter(|c| !c.is_whitespace() && !matches!(c, '\'' | '’'))
-        .collect();
+    let text: String =
+        (text.chars()).filter(|c| !c.is_whitespace() && !matches!(c, '\'' | '’')).collect();
     let mut groups: Vec<&str> = text.split(['.', ',']).collect();
     let fraction = match groups[..] {
         [_, .., last] if last.len() < 3 => groups.pop(),

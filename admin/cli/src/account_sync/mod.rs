@@ -110,9 +110,7 @@ pub fn unlink(arguments: UnlinkArguments, context: &Context) -> Result<(), CliEr
     let unlinked = context.send(AccountSyncRequest::unlink(select, dry_run))?;
     let mut value = json!(unlinked);
     value["dry_run"] = json!(dry_run);
-    context
-        .output
-        .print(&value, || report::unlink_text(&unlinked, dry_run));
+    context.output.print(&value, || report::unlink_text(&unlinked, dry_run));
     report::verdict(&unlinked, "unlinking")
 }
 
@@ -152,9 +150,7 @@ async fn start_and_wait(
 
 fn show_status(context: &Context) -> Result<(), CliError> {
     let status = context.send(AccountSyncRequest::status())?;
-    context
-        .output
-        .print(&status, || report::status_text(&status));
+    context.output.print(&status, || report::status_text(&status));
     Ok(())
 }
 
@@ -175,14 +171,9 @@ fn explain(login: &str, arguments: &SyncArguments, context: &Context) -> Result<
         password.transpose().map_err(unreadable)?.map(Secret::new),
     );
     let steps = context.send(request)?;
-    context
-        .output
-        .print(&json!({"steps": steps}), || report::steps_text(&steps));
+    context.output.print(&json!({"steps": steps}), || report::steps_text(&steps));
     match steps.iter().filter(|step| !step.ok).count() {
         0 => Ok(()),
-        failed => Err(CliError::Refused(format!(
-            "{failed} of {} steps failed",
-            steps.len()
-        ))),
+        failed => Err(CliError::Refused(format!("{failed} of {} steps failed", steps.len()))),
     }
 }

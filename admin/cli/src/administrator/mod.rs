@@ -44,10 +44,8 @@ pub enum Command {
         address: Address,
     },
     /// Turn on an administrator's second factor, and print its key and recovery codes
-    #[command(
-        after_help = "Example:\n  mailrook admin second-factor alice@example.org\n\n\
-         The account's mail clients then need app passwords."
-    )]
+    #[command(after_help = "Example:\n  mailrook admin second-factor alice@example.org\n\n\
+         The account's mail clients then need app passwords.")]
     SecondFactor {
         /// Account of the administrator
         #[arg(value_parser = parse_address)]
@@ -122,19 +120,14 @@ pub fn run(command: Command, context: &Context) -> Result<(), CliError> {
                      Turn it on?"
                 ))?;
             }
-            (
-                AdministratorRequest::second_factor(address),
-                second_factor_text,
-            )
+            (AdministratorRequest::second_factor(address), second_factor_text)
         }
         Command::Postmaster { domain } => {
             (AdministratorRequest::postmaster(domain), postmaster_text)
         }
         Command::Master { address } => {
             let note = context.send(LifecycleRequest::master_bind(address))?;
-            context
-                .output
-                .print(&serde_json::json!({"done": true}), || note);
+            context.output.print(&serde_json::json!({"done": true}), || note);
             return Ok(());
         }
         Command::Token(command) => return token::run(command, context),
@@ -148,10 +141,7 @@ pub fn run(command: Command, context: &Context) -> Result<(), CliError> {
 fn whoami(context: &Context) -> Result<(), CliError> {
     let session = context.session()?;
     context.output.print(&session, || {
-        format!(
-            "Name: {}\nRole: {}\nNode: {}",
-            session.name, session.grant, session.node
-        )
+        format!("Name: {}\nRole: {}\nNode: {}", session.name, session.grant, session.node)
     });
     Ok(())
 }
@@ -159,11 +149,7 @@ fn whoami(context: &Context) -> Result<(), CliError> {
 fn list_text(reply: &AdministratorReply) -> String {
     let row = |info: &AdministratorInfo| {
         let second_factor = if info.has_second_factor { "on" } else { "off" };
-        vec![
-            info.address.to_string(),
-            info.grant.to_string(),
-            second_factor.to_owned(),
-        ]
+        vec![info.address.to_string(), info.grant.to_string(), second_factor.to_owned()]
     };
     let rows: Vec<_> = reply.administrators.iter().map(row).collect();
     let empty = "There are no administrators. Add one: mailrook admin set ADDRESS --role site";
@@ -173,10 +159,7 @@ fn list_text(reply: &AdministratorReply) -> String {
 fn set_text(reply: &AdministratorReply) -> String {
     let text = |info: &AdministratorInfo| match reply.changed {
         true => format!("{} now has the role {}.", info.address, info.grant),
-        false => format!(
-            "Nothing changed: {} already has the role {}.",
-            info.address, info.grant
-        ),
+        false => format!("Nothing changed: {} already has the role {}.", info.address, info.grant),
     };
     reply.administrators.iter().map(text).collect::<String>()
         + &token::consequences(reply)
@@ -209,12 +192,7 @@ fn sign_in_problems(reply: &AdministratorReply) -> String {
 }
 
 fn second_factor_text(reply: &AdministratorReply) -> String {
-    let Some(NewSecondFactor {
-        key,
-        uri,
-        recovery_codes,
-    }) = &reply.second_factor
-    else {
+    let Some(NewSecondFactor { key, uri, recovery_codes }) = &reply.second_factor else {
         return "Nothing changed.".to_owned();
     };
     let codes: Vec<&str> = recovery_codes.iter().map(Secret::reveal).collect();

@@ -39,10 +39,7 @@ pub enum Command {
     )]
     List,
     /// Revoke an API token
-    #[command(
-        alias = "revoke",
-        after_help = "Example:\n  mailrook admin token remove laptop"
-    )]
+    #[command(alias = "revoke", after_help = "Example:\n  mailrook admin token remove laptop")]
     Remove {
         /// Name of the token
         name: String,
@@ -52,12 +49,7 @@ pub enum Command {
 /// Runs the command.
 pub fn run(command: Command, context: &Context) -> Result<(), CliError> {
     let (request, text): (_, fn(&AdministratorReply) -> String) = match command {
-        Command::Add {
-            name,
-            grant,
-            expires,
-            if_missing,
-        } => {
+        Command::Add { name, grant, expires, if_missing } => {
             let request = AdministratorRequest::token_add(
                 name.clone(),
                 grant.into_grant()?,
@@ -66,9 +58,7 @@ pub fn run(command: Command, context: &Context) -> Result<(), CliError> {
             let find = || -> Result<_, CliError> {
                 let mut reply = context.send(AdministratorRequest::token_list())?;
                 // An expired token is no success, so the server's refusal stands.
-                reply
-                    .tokens
-                    .retain(|info| info.name == name && !info.expired);
+                reply.tokens.retain(|info| info.name == name && !info.expired);
                 Ok((!reply.tokens.is_empty()).then(|| json!(reply)))
             };
             let token = format!("the token {name}");
@@ -134,20 +124,10 @@ fn list_text(reply: &AdministratorReply) -> String {
             (None, true) => "(removed: the token is refused)".to_owned(),
             (None, false) => "-".to_owned(),
         };
-        vec![
-            info.name.clone(),
-            role_text(info),
-            info.created.clone(),
-            expires.to_owned(),
-            owner,
-        ]
+        vec![info.name.clone(), role_text(info), info.created.clone(), expires.to_owned(), owner]
     };
     let rows: Vec<_> = reply.tokens.iter().map(row).collect();
-    table(
-        &["NAME", "ROLE", "CREATED", "EXPIRES", "OWNER"],
-        &rows,
-        "There are no API tokens.",
-    )
+    table(&["NAME", "ROLE", "CREATED", "EXPIRES", "OWNER"], &rows, "There are no API tokens.")
 }
 
 fn remove_text(reply: &AdministratorReply) -> String {

@@ -41,10 +41,7 @@ impl SiteFile {
         let name = path.display().to_string();
         let text = read_text(path)
             .map_err(|why| CliError::Refused(format!("cannot read {name}: {why}")))?;
-        let mut file = SiteFile {
-            name,
-            entries: Vec::new(),
-        };
+        let mut file = SiteFile { name, entries: Vec::new() };
         let directory = path.parent().unwrap_or(path);
         let problems = file.parse(&text, &|name| read_password(&directory.join(name)));
         file.refuse(problems)?;
@@ -69,9 +66,7 @@ impl SiteFile {
     /// Returns the entry that a plan refers to.
     pub(super) fn entry(&self, index: usize) -> Result<&Entry, CliError> {
         let text = "the server's plan does not belong to this file";
-        self.entries
-            .get(index)
-            .ok_or_else(|| CliError::Refused(text.to_owned()))
+        self.entries.get(index).ok_or_else(|| CliError::Refused(text.to_owned()))
     }
 
     /// Fails with all problems, if there are any.
@@ -137,13 +132,9 @@ impl Entry {
 /// Entry point for `mailrook-fuzz`, which opens no password file. Returns the number of domains,
 /// accounts, aliases and rules, and the line of each problem.
 pub fn check_site_file(text: &str) -> (usize, Vec<usize>) {
-    let mut file = SiteFile {
-        name: String::new(),
-        entries: Vec::new(),
-    };
+    let mut file = SiteFile { name: String::new(), entries: Vec::new() };
     let problems = file.parse(text, &|name| Ok(Secret::new(name.to_owned())));
-    file.entries
-        .retain(|entry| !matches!(entry.declaration, Declaration::Site(_)));
+    file.entries.retain(|entry| !matches!(entry.declaration, Declaration::Site(_)));
     let lines = problems.into_iter().map(|(line, _)| line);
     (file.entries.len(), lines.collect())
 }
@@ -163,12 +154,8 @@ fn read_text(path: &Path) -> io::Result<String> {
     if text.is_guessed
         && let Err(error) = str::from_utf8(&bytes)
     {
-        let line = bytes[..error.valid_up_to()]
-            .split(|byte| *byte == b'\n')
-            .count();
-        return Err(io::Error::other(format!(
-            "line {line}: the text is not UTF-8"
-        )));
+        let line = bytes[..error.valid_up_to()].split(|byte| *byte == b'\n').count();
+        return Err(io::Error::other(format!("line {line}: the text is not UTF-8")));
     }
     Ok(text.content)
 }
@@ -191,20 +178,17 @@ fn read_password(path: &Path) -> Result<Secret, String> {
 fn read_quota(table: &mut Table<'_>) -> Option<DeclaredQuota> {
     let bytes = table.get("quota", quota::parse_size);
     let messages = table.get("quota_messages", quota::parse_count);
-    bytes
-        .or(messages)
-        .map(|_| DeclaredQuota { bytes, messages })
+    bytes.or(messages).map(|_| DeclaredQuota { bytes, messages })
 }
 
 fn read_domain(table: &mut Table<'_>) -> Option<Declaration> {
     table.require("name");
     let name = table.get("name", parse_domain);
-    let catch_all = table.get("catch_all", |text| {
-        match text.is_empty() || text.eq_ignore_ascii_case("none") {
+    let catch_all =
+        table.get("catch_all", |text| match text.is_empty() || text.eq_ignore_ascii_case("none") {
             true => Ok(None),
             false => parse_address(text).map(Some),
-        }
-    });
+        });
     Some(Declaration::Domain(DeclaredDomain {
         alias_of: table.get("alias_of", parse_domain),
         without_catch_all: catch_all == Some(None),
@@ -242,9 +226,7 @@ fn read_rule(table: &mut Table<'_>) -> Option<Declaration> {
             client: table.get("client", parse_text),
             recipient: table.get("recipient", parse_text),
             header: table.get("header", parse_text),
-            origin: table
-                .get("origin", parse_choice::<RuleOrigin>)
-                .unwrap_or_default(),
+            origin: table.get("origin", parse_choice::<RuleOrigin>).unwrap_or_default(),
         },
         scope: RuleScope {
             domain: table.get("domain", parse_domain),
@@ -270,8 +252,7 @@ fn parse_text(text: &str) -> Result<String, String> {
 }
 
 fn parse_flag(text: &str) -> Result<bool, String> {
-    text.parse()
-        .map_err(|_| "expected true or false".to_owned())
+    text.parse().map_err(|_| "expected true or false".to_owned())
 }
 
 fn parse_choice<T: ValueEnum>(text: &str) -> Result<T, String> {

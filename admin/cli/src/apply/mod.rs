@@ -63,12 +63,7 @@ pub fn run(arguments: &Arguments, context: &Context) -> Result<(), CliError> {
     for warning in file.warnings() {
         context.output.warn(&warning);
     }
-    let mut run = Run {
-        context,
-        file: &file,
-        dry_run: arguments.dry_run,
-        changes: Vec::new(),
-    };
+    let mut run = Run { context, file: &file, dry_run: arguments.dry_run, changes: Vec::new() };
     let wait = arguments.wait.map_or(Duration::ZERO, |TimeSpan(time)| time);
     let (start, mut last_reason) = (Instant::now(), String::new());
     let outcome = loop {
@@ -115,9 +110,7 @@ impl Run<'_> {
 
     fn plan(&self) -> Result<ApplyPlan, CliError> {
         let declarations = self.file.entries.iter().map(|of| of.declaration.clone());
-        let plan = self
-            .context
-            .send(AdminRequest::apply_plan(declarations.collect()))?;
+        let plan = self.context.send(AdminRequest::apply_plan(declarations.collect()))?;
         let mut problems = Vec::new();
         for problem in &plan.problems {
             let entry = self.file.entry(problem.declaration)?;
@@ -161,11 +154,7 @@ impl Run<'_> {
                 return Err(CliError::Refused(note));
             }
             (AdminReply::Rule { rule_reply }, _) => {
-                if let RuleReply::Added {
-                    warning: Some(warning),
-                    ..
-                } = *rule_reply
-                {
+                if let RuleReply::Added { warning: Some(warning), .. } = *rule_reply {
                     let line = entry.line_of(None);
                     self.context.output.warn(&format!("line {line}: {warning}"));
                 }
@@ -185,15 +174,11 @@ impl Run<'_> {
             return;
         };
         let address = match request {
-            AdminRequest::AccountAdd {
-                address, password, ..
-            } => {
+            AdminRequest::AccountAdd { address, password, .. } => {
                 *password = Some(secret.clone());
                 address
             }
-            AdminRequest::PasswordAdd {
-                address, password, ..
-            } => {
+            AdminRequest::PasswordAdd { address, password, .. } => {
                 password.clone_from(secret);
                 address
             }

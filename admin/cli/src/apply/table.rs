@@ -35,20 +35,13 @@ impl Lines {
 
 impl<'a> Table<'a> {
     pub(super) fn new(values: &'a DeTable<'a>, lines: &'a Lines, offset: usize) -> Table<'a> {
-        Table {
-            values,
-            lines,
-            line: lines.at(offset),
-            keys: Vec::new(),
-            problems: Vec::new(),
-        }
+        Table { values, lines, line: lines.at(offset), keys: Vec::new(), problems: Vec::new() }
     }
 
     /// Reports a key that is missing.
     pub(super) fn require(&mut self, key: &str) {
         if self.find(key).is_none() {
-            self.problems
-                .push((self.line, format!("`{key}` is missing")));
+            self.problems.push((self.line, format!("`{key}` is missing")));
         }
     }
 
@@ -69,9 +62,7 @@ impl<'a> Table<'a> {
         parse: impl Fn(&str) -> Result<T, String>,
     ) -> Vec<T> {
         let items = self.items(key).iter();
-        items
-            .filter_map(|item| self.scalar(key, item, &parse))
-            .collect()
+        items.filter_map(|item| self.scalar(key, item, &parse)).collect()
     }
 
     /// Reads an array of tables, or a single one.
@@ -82,10 +73,7 @@ impl<'a> Table<'a> {
                 DeValue::Table(values) => {
                     tables.push(Table::new(values, self.lines, item.span().start))
                 }
-                _ => self.report(
-                    item,
-                    format!("expected a table, which starts with [[{key}]]"),
-                ),
+                _ => self.report(item, format!("expected a table, which starts with [[{key}]]")),
             }
         }
         tables
@@ -144,7 +132,6 @@ impl<'a> Table<'a> {
     }
 
     fn report(&mut self, value: &Spanned<DeValue<'_>>, text: String) {
-        self.problems
-            .push((self.lines.at(value.span().start), text));
+        self.problems.push((self.lines.at(value.span().start), text));
     }
 }

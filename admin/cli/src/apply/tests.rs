@@ -21,10 +21,7 @@ fn example_of_the_manual_is_read_with_a_bom_and_crlf() {
     for bytes in [text.into_bytes(), utf16] {
         let entries = read(&bytes).unwrap().entries;
         assert_eq!(entries.len(), 4);
-        assert_eq!(
-            entries[1].password.as_ref().unwrap().reveal(),
-            "# pass word "
-        );
+        assert_eq!(entries[1].password.as_ref().unwrap().reveal(), "# pass word ");
     }
 }
 
@@ -34,37 +31,20 @@ fn problem_in_the_file_names_its_line() {
         ("quota = 5GB", "line 3: "),
         ("quota = 5", "line 3: invalid `quota`"),
         ("password = 'hunter2'", "line 3: unknown key `password`"),
-        (
-            "password_file = 'missing'",
-            "line 3: invalid `password_file`",
-        ),
+        ("password_file = 'missing'", "line 3: invalid `password_file`"),
         ("password_file = 'hash'", "line 3: invalid `password_file`"),
         ("[[acount]]", "line 3: unknown key `acount`"),
         ("\n[[account]]\nname = 'B'", "line 4: `address` is missing"),
-        (
-            "[[alias]]\naddress = 'b@a.test'\ntargets = [\n'x',\n]",
-            "line 6: invalid `targets`",
-        ),
-        (
-            "[[alias]]\naddress = '*@a.test'\ntargets = 'a@a.test'",
-            "line 4: invalid `address`",
-        ),
-        (
-            "[[rule]]\norigin = 'ANY'\naction = 'deny'",
-            "line 5: invalid `action`",
-        ),
+        ("[[alias]]\naddress = 'b@a.test'\ntargets = [\n'x',\n]", "line 6: invalid `targets`"),
+        ("[[alias]]\naddress = '*@a.test'\ntargets = 'a@a.test'", "line 4: invalid `address`"),
+        ("[[rule]]\norigin = 'ANY'\naction = 'deny'", "line 5: invalid `action`"),
     ] {
         let text = format!("[[account]]\r\naddress = 'a@a.test'\n{rest}\n");
         let error = read(text.as_bytes()).err().unwrap().to_string();
-        assert!(
-            error.contains(expected) && !error.contains("hunter2"),
-            "{error}"
-        );
+        assert!(error.contains(expected) && !error.contains("hunter2"), "{error}");
         assert_eq!(error.matches(", line ").count(), 1, "{error}");
     }
-    let error = read(b"[[account]]\naddress = 'j\xf6rg@a.test'")
-        .err()
-        .unwrap();
+    let error = read(b"[[account]]\naddress = 'j\xf6rg@a.test'").err().unwrap();
     assert!(error.to_string().contains("line 2"), "{error}");
 }
 

@@ -134,11 +134,7 @@ impl Users {
 /// Runs the command.
 pub fn run(command: Command, context: &Context) -> Result<(), CliError> {
     match command {
-        Command::Add {
-            name,
-            settings,
-            if_missing,
-        } => {
+        Command::Add { name, settings, if_missing } => {
             let next = format!("Check it: mailrook backend check {name}\n");
             let find = || {
                 let shown = context.send(AdminRequest::backend_show(name.clone()));
@@ -146,23 +142,12 @@ pub fn run(command: Command, context: &Context) -> Result<(), CliError> {
             };
             let added = if_missing.add(&format!("the back end {name}"), context, find, || {
                 let settings = Box::new(settings.into_change()?);
-                show(
-                    AdminRequest::backend_add(name.clone(), settings),
-                    &next,
-                    context,
-                )
+                show(AdminRequest::backend_add(name.clone(), settings), &next, context)
             });
             added.map(drop)
         }
-        Command::Set {
-            name,
-            settings,
-            unset,
-        } => {
-            let settings = Box::new(BackendChange {
-                unset,
-                ..settings.into_change()?
-            });
+        Command::Set { name, settings, unset } => {
+            let settings = Box::new(BackendChange { unset, ..settings.into_change()? });
             if *settings == BackendChange::default() {
                 let text = "specify a setting to change: see `mailrook backend set --help`";
                 return Err(CliError::Usage(text.to_owned()));
@@ -172,12 +157,9 @@ pub fn run(command: Command, context: &Context) -> Result<(), CliError> {
         Command::List => list(context),
         Command::Show { name } => show(AdminRequest::backend_show(name), "", context),
         Command::Check { name, user } => check(name, user, context),
-        Command::Assign {
-            name,
-            users,
-            login,
-            force,
-        } => assign(users, Some(name), login, force, context),
+        Command::Assign { name, users, login, force } => {
+            assign(users, Some(name), login, force, context)
+        }
         Command::Unassign { users, force } => assign(users, None, None, force, context),
         Command::Remove { name } => {
             let said = format!("Removed back end {name}.");
@@ -210,12 +192,7 @@ fn assign(
     };
     let assigned = backend.clone();
     let request = match users {
-        Users::Account(address) => AdminRequest::AccountHome {
-            address,
-            backend,
-            login,
-            force,
-        },
+        Users::Account(address) => AdminRequest::AccountHome { address, backend, login, force },
         Users::Domain(_) if login.is_some() => {
             let text =
                 "--login is for one account; for a domain, set the back end's --login-format";
@@ -286,16 +263,8 @@ fn show(
         ClientAddressMethod::ProxyProtocol => "proxy-protocol",
         ClientAddressMethod::Off => "off",
     };
-    let verifies = if backend.verify_recipients {
-        "yes"
-    } else {
-        "no"
-    };
-    let trusted = if backend.own_ca {
-        "its own"
-    } else {
-        "the system's"
-    };
+    let verifies = if backend.verify_recipients { "yes" } else { "no" };
+    let trusted = if backend.own_ca { "its own" } else { "the system's" };
     let rows = [
         ("name", backend.name.clone()),
         ("IMAP", server_text(backend.imap.as_ref())),
@@ -339,10 +308,9 @@ fn check(name: String, user: Option<Address>, context: &Context) -> Result<(), C
     };
     match errors().count() {
         0 => Ok(()),
-        failed => Err(CliError::Refused(format!(
-            "{failed} of {} checks failed{hint}",
-            probes.len()
-        ))),
+        failed => {
+            Err(CliError::Refused(format!("{failed} of {} checks failed{hint}", probes.len())))
+        }
     }
 }
 

@@ -61,12 +61,7 @@ pub struct Settings {
     #[arg(long, value_name = "FORMAT", requires = "master_user")]
     master_format: Option<String>,
     /// Microsoft 365 tenant, for XOAUTH2; asks for the client secret
-    #[arg(
-        long,
-        group = "credentials",
-        value_name = "TENANT",
-        requires = "client_id"
-    )]
+    #[arg(long, group = "credentials", value_name = "TENANT", requires = "client_id")]
     microsoft_tenant: Option<String>,
     /// ID of the Microsoft Entra application
     #[arg(long, value_name = "ID", requires = "microsoft_tenant")]
@@ -187,12 +182,7 @@ fn read_file(path: &Path) -> Result<String, CliError> {
 
 impl Service {
     const fn new(scheme: &'static str, port: u16, tls_port: u16, prefers_tls: bool) -> Service {
-        Service {
-            scheme,
-            port,
-            tls_port,
-            prefers_implicit_tls: prefers_tls,
-        }
+        Service { scheme, port, tls_port, prefers_implicit_tls: prefers_tls }
     }
 
     fn socket(&self, path: &str) -> Result<BackendServer, String> {
@@ -211,9 +201,7 @@ impl Service {
 
     /// Parses `[SCHEME://]HOST[:PORT]` or `[unix:]PATH`. The server checks the host.
     fn parse(&self, text: &str) -> Result<BackendServer, String> {
-        let path = text
-            .trim_start_matches("lmtp:unix:")
-            .trim_start_matches("unix:");
+        let path = text.trim_start_matches("lmtp:unix:").trim_start_matches("unix:");
         if path != text || path.starts_with('/') {
             return self.socket(path);
         }
@@ -231,10 +219,7 @@ impl Service {
         let (host, port) = match rest.rsplit_once(':') {
             Some((host, port)) if !rest.ends_with(']') && rest.parse::<Ipv6Addr>().is_err() => {
                 let port = port.parse::<u16>().ok().filter(|port| *port > 0);
-                (
-                    host,
-                    Some(port.ok_or("a port is a number from 1 to 65535")?),
-                )
+                (host, Some(port.ok_or("a port is a number from 1 to 65535")?))
             }
             _ => (rest, None),
         };
@@ -245,10 +230,7 @@ impl Service {
                 false => BackendSecurity::StartTls,
             });
         Ok(BackendServer {
-            host: host
-                .trim_start_matches('[')
-                .trim_end_matches(']')
-                .to_owned(),
+            host: host.trim_start_matches('[').trim_end_matches(']').to_owned(),
             port: port.unwrap_or(match security {
                 BackendSecurity::Tls => self.tls_port,
                 _ => self.port,
@@ -287,12 +269,7 @@ mod tests {
         ] {
             assert_eq!(service.parse(text).unwrap().to_string(), expected);
         }
-        for bad in [
-            "pop3://a.test",
-            "a.test:0",
-            "a.test:imap",
-            "/run/dovecot/lmtp",
-        ] {
+        for bad in ["pop3://a.test", "a.test:0", "a.test:imap", "/run/dovecot/lmtp"] {
             assert!(IMAP.parse(bad).is_err(), "{bad}");
         }
     }

@@ -87,10 +87,7 @@ impl SearchArguments {
 fn parse_before(text: &str) -> Result<Timestamp, String> {
     let lower = text.trim().to_lowercase();
     let span = lower.strip_suffix(" ago").unwrap_or(&lower);
-    match span
-        .strip_suffix('m')
-        .map(|count| count.trim().parse::<u32>())
-    {
+    match span.strip_suffix('m').map(|count| count.trim().parse::<u32>()) {
         Some(Ok(count)) => Err(format!("write \"{count} months\" or \"{count} minutes\"")),
         _ => parse_past(text),
     }
@@ -176,9 +173,7 @@ fn results_text(found: &MessagePage) -> String {
         ]
     };
     let rows: Vec<Vec<String>> = found.messages.iter().map(row).collect();
-    let heads = [
-        "ACCOUNT", "MAILBOX", "UID", "DATE", "READ", "FROM", "SUBJECT",
-    ];
+    let heads = ["ACCOUNT", "MAILBOX", "UID", "DATE", "READ", "FROM", "SUBJECT"];
     let read = found.messages.iter().filter(|message| message.read).count();
     format!(
         "{}Found {} ({read} read). Searched {} in {}.\n",

@@ -60,12 +60,8 @@ pub fn run_remove(arguments: &RemoveArguments, context: &Context) -> Result<(), 
         output.print(&found, || results_text(&found));
     }
     let total = counted(found.messages.len() as u64, "message", "messages");
-    let mut removal = Removal {
-        dry_run: arguments.dry_run,
-        found: &found,
-        removed: 0,
-        not_removed: Vec::new(),
-    };
+    let mut removal =
+        Removal { dry_run: arguments.dry_run, found: &found, removed: 0, not_removed: Vec::new() };
     if !arguments.dry_run && !found.messages.is_empty() {
         if !arguments.yes {
             confirm(&format!("Permanently remove {total}?"))?;
@@ -74,19 +70,12 @@ pub fn run_remove(arguments: &RemoveArguments, context: &Context) -> Result<(), 
     }
     output.print(&removal, || match removal.dry_run {
         true => format!("Dry run: {total} would be removed."),
-        false => format!(
-            "Removed {}.",
-            counted(removal.removed, "message", "messages")
-        ),
+        false => format!("Removed {}.", counted(removal.removed, "message", "messages")),
     });
     if !removal.not_removed.is_empty() {
         return Err(CliError::Refused(format!(
             "{} not removed; run the command again to find what is left",
-            counted(
-                removal.not_removed.len() as u64,
-                "message was",
-                "messages were"
-            )
+            counted(removal.not_removed.len() as u64, "message was", "messages were")
         )));
     }
     check_complete(&found)
@@ -119,9 +108,7 @@ fn remove_all(removal: &mut Removal<'_>, context: &Context) {
         let failure = match remove_from(location, uids, context) {
             Err(error) => Some(error.to_string()),
             Ok(()) if uids.is_empty() => None,
-            Ok(()) => Some(format!(
-                "UIDs {uids} were moved or deleted after the search"
-            )),
+            Ok(()) => Some(format!("UIDs {uids} were moved or deleted after the search")),
         };
         removal.removed += before - uids.len();
         if let Some(why) = failure {

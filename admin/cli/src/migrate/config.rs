@@ -34,9 +34,7 @@ pub(super) fn run(arguments: &Arguments, context: &Context) -> Result<(), CliErr
     let left = translation.not_translated.len() as u64;
     if left > 0 && !output.is_json() {
         let settings = counted(left, "setting", "settings");
-        output.warn(&format!(
-            "not translated: {settings}; see the end of the script"
-        ));
+        output.warn(&format!("not translated: {settings}; see the end of the script"));
     }
     Ok(())
 }

@@ -52,10 +52,7 @@ pub(super) fn read(
     let list = bytes.and_then(|bytes| parse(&bytes, options));
     let list = list.map_err(|why| CliError::Refused(format!("{}: {why}", path.display())))?;
     for (line, reason) in list.skipped {
-        output.warn(&format!(
-            "{}: skipped line {line}: {reason}",
-            path.display()
-        ));
+        output.warn(&format!("{}: skipped line {line}: {reason}", path.display()));
     }
     Ok(list.accounts)
 }
@@ -80,7 +77,7 @@ fn parse(bytes: &[u8], options: &FormatOptions) -> Result<List, String> {
                 }
                 Some(_) => {
                     return Err(
-                        "the address is listed earlier with another login or password".to_owned(),
+                        "the address is listed earlier with another login or password".to_owned()
                     );
                 }
             }
@@ -110,11 +107,7 @@ fn rows(
 ) -> Result<Vec<(usize, Parsed)>, String> {
     let mut rows = Vec::new();
     if let Some(header) = Header::find(text, NAMES, options, false)? {
-        let table = Table {
-            header: &header,
-            options,
-            has_domain: false,
-        };
+        let table = Table { header: &header, options, has_domain: false };
         table.read(text, |number, item| match item {
             Item::Record(record) => rows.push((number, from_record(&record, options))),
             Item::Skipped(reason) => skipped.push((number, reason)),
@@ -125,9 +118,7 @@ fn rows(
     let is_padded = is_padded(text);
     for (number, line) in (1..).zip(text.lines()) {
         let first = line.trim().split(SEPARATORS).next().unwrap_or_default();
-        let is_empty = line
-            .chars()
-            .all(|c| c.is_whitespace() || SEPARATORS.contains(&c));
+        let is_empty = line.chars().all(|c| c.is_whitespace() || SEPARATORS.contains(&c));
         match first.starts_with('#') && !is_formula_error(first) {
             true if !line.contains('@') => {}
             true if options.commented_rows != Some(CommentedRows::Read) => {
@@ -185,7 +176,7 @@ fn from_line(line: &str, is_padded: bool, options: &FormatOptions) -> Parsed {
     }
     if Address::parse(password).is_ok_and(|other| other.domain.as_str().contains('.')) {
         return Err(
-            "expected one address per line, or a header row such as address,password".to_owned(),
+            "expected one address per line, or a header row such as address,password".to_owned()
         );
     }
     Ok(account)
@@ -240,10 +231,7 @@ mod tests {
         let plain = b"# first wave\r\na@x.org\r\n\r\n  b@x.org  \r\nA@x.org";
         assert_eq!(parsed(plain), ["a@x.org//", "b@x.org//"]);
         let pairs = b"a@x.org\tp,w;1\nb@x.org,\"p,w\"\nc@x.org,\n";
-        assert_eq!(
-            parsed(pairs),
-            ["a@x.org//p,w;1", "b@x.org//p,w", "c@x.org//"]
-        );
+        assert_eq!(parsed(pairs), ["a@x.org//p,w;1", "b@x.org//p,w", "c@x.org//"]);
         let sheet = "\u{feff}sep=;\nName;E-Mail;Login;Password\nJö;a@x.org;jo;pä,ss\n;;;\n";
         assert_eq!(parsed(sheet.as_bytes()), ["a@x.org/jo/pä,ss"]);
         let titled = b"Staff, first wave;\n;\naddress;password\na@x.org;pw\n";
@@ -256,10 +244,8 @@ mod tests {
     fn a_spreadsheets_error_value_is_not_a_comment() {
         let file = b"team;address\n#N/A;a@x.org\n# later;b@x.org\n";
         assert!(accounts(file).unwrap_err().contains("line 3"));
-        let options = FormatOptions {
-            commented_rows: Some(CommentedRows::Skip),
-            ..FormatOptions::default()
-        };
+        let options =
+            FormatOptions { commented_rows: Some(CommentedRows::Skip), ..FormatOptions::default() };
         let list = parse(file, &options).unwrap();
         assert_eq!((list.accounts.len(), list.skipped), (1, vec![(3, COMMENT)]));
     }
@@ -268,31 +254,23 @@ mod tests {
     fn generated_lists_are_read_exactly_or_name_the_line() {
         for seed in 0..generated::SEEDS {
             let (people, sheet) = Sheet::of_people(seed);
-            let expected = people
-                .iter()
-                .map(|one| format!("{} {}", one.address, one.password));
+            let expected = people.iter().map(|one| format!("{} {}", one.address, one.password));
             let expected = Vec::from_iter(expected);
             let shown = |account: &MigrationAccount| {
                 let password = account.password.as_ref().map_or("", Secret::reveal);
                 format!("{} {password}", account.user)
             };
             match accounts(&sheet.bytes) {
-                Ok(found) => assert_eq!(
-                    Vec::from_iter(found.iter().map(shown)),
-                    expected,
-                    "seed {seed}"
-                ),
+                Ok(found) => {
+                    assert_eq!(Vec::from_iter(found.iter().map(shown)), expected, "seed {seed}")
+                }
                 Err(error) => {
                     let is_named = |line: &usize| error.contains(&format!("line {line}:"));
                     assert!(sheet.lines.iter().any(is_named), "seed {seed}: {error}");
                 }
             }
             let found = parse(&sheet.bytes, &sheet.options).unwrap().accounts;
-            assert_eq!(
-                Vec::from_iter(found.iter().map(shown)),
-                expected,
-                "seed {seed}"
-            );
+            assert_eq!(Vec::from_iter(found.iter().map(shown)), expected, "seed {seed}");
         }
     }
 

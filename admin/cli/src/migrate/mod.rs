@@ -41,10 +41,8 @@ pub enum Command {
     )]
     Start(start::Arguments),
     /// Show the progress and the problems of migrations
-    #[command(
-        after_help = "Examples:\n  mailrook migrate status\n  mailrook migrate status \
-         alice@example.org\n\nExits with status 1 if a migration has a problem."
-    )]
+    #[command(after_help = "Examples:\n  mailrook migrate status\n  mailrook migrate status \
+         alice@example.org\n\nExits with status 1 if a migration has a problem.")]
     Status(selection::Selection),
     /// Switch copied accounts over from their back end to this cluster
     #[command(
@@ -115,15 +113,9 @@ pub fn run(command: Command, context: &Context) -> Result<(), CliError> {
         Command::Check(arguments) => check::run(&arguments, context),
         Command::Start(arguments) => start::run(&arguments, context),
         Command::Status(selection) => status::run(&selection, context),
-        Command::Cutover {
-            arguments,
-            rollback_period,
-            force,
-        } => {
-            let action = MigrationAction::Cutover {
-                rollback_seconds: rollback_period.0.as_secs(),
-                force,
-            };
+        Command::Cutover { arguments, rollback_period, force } => {
+            let action =
+                MigrationAction::Cutover { rollback_seconds: rollback_period.0.as_secs(), force };
             change::run(action, &arguments, context)
         }
         Command::Rollback { arguments, force } => {

@@ -178,11 +178,8 @@ mod tests {
     #[test]
     fn forced_finish_succeeds_if_it_dismisses_the_leftovers_of_a_rollback() {
         let succeeds = |force, failed| {
-            let reached = MigrationInfo {
-                state: MigrationState::RolledBack,
-                failed,
-                ..migration("a")
-            };
+            let reached =
+                MigrationInfo { state: MigrationState::RolledBack, failed, ..migration("a") };
             let finish = Some(MigrationAction::Finish { force });
             report(finish, Some(reached)).result().is_ok()
         };
@@ -192,18 +189,9 @@ mod tests {
 
     #[test]
     fn exit_status_follows_the_state_that_was_reached() {
-        let cutover = Some(MigrationAction::Cutover {
-            rollback_seconds: 60,
-            force: false,
-        });
-        let cut_over = MigrationInfo {
-            state: MigrationState::CutOver,
-            ..migration("a")
-        };
-        let incomplete = MigrationInfo {
-            failed: 1,
-            ..migration("a")
-        };
+        let cutover = Some(MigrationAction::Cutover { rollback_seconds: 60, force: false });
+        let cut_over = MigrationInfo { state: MigrationState::CutOver, ..migration("a") };
+        let incomplete = MigrationInfo { failed: 1, ..migration("a") };
         for (action, reached, failed) in [
             (None, Some(migration("a")), 0),
             (None, Some(incomplete), 1),

@@ -126,14 +126,9 @@ pub(super) fn run(arguments: &Arguments, context: &Context) -> Result<(), CliErr
 /// Runs `mailrook migrate rate`.
 pub(super) fn set_rate(rate: Rate, context: &Context) -> Result<(), CliError> {
     context.ask_all(|client| async move { rate.set(&client).await })?;
-    context
-        .output
-        .print(&json!({"done": true}), || match rate.0 {
-            Some(bytes) => format!(
-                "Migrations are now limited to {} per second.",
-                human_bytes(bytes)
-            ),
-            None => "Migrations are no longer rate-limited.".to_owned(),
-        });
+    context.output.print(&json!({"done": true}), || match rate.0 {
+        Some(bytes) => format!("Migrations are now limited to {} per second.", human_bytes(bytes)),
+        None => "Migrations are no longer rate-limited.".to_owned(),
+    });
     Ok(())
 }

@@ -40,10 +40,7 @@ pub(super) fn run(selection: &Selection, context: &Context) -> Result<(), CliErr
             text += &format!("\n{}\n", progress_line(&migrations));
         }
         if let Some(rate) = rate {
-            text += &format!(
-                "Migrations are limited to {} per second.\n",
-                human_bytes(rate)
-            );
+            text += &format!("Migrations are limited to {} per second.\n", human_bytes(rate));
         }
         text
     });
@@ -110,9 +107,7 @@ pub(super) fn migration_table(migrations: &[MigrationInfo], empty: &str) -> Stri
         ]
     };
     let rows: Vec<_> = migrations.iter().map(row).collect();
-    let heads = [
-        "USER", "BACK END", "STATE", "MESSAGES", "COPIED", "FAILED", "",
-    ];
+    let heads = ["USER", "BACK END", "STATE", "MESSAGES", "COPIED", "FAILED", ""];
     let mut details = notes::grouped(migrations.iter().map(|it| (&it.user, &it.notes)));
     details.extend(migrations.iter().map(problems));
     let gap = if details.is_empty() { "" } else { "\n" };
@@ -151,10 +146,7 @@ fn problems(migration: &MigrationInfo) -> String {
         lines.push(text.to_owned());
     }
     let user = &migration.user;
-    lines
-        .iter()
-        .map(|line| format!("{user}: {line}\n"))
-        .collect()
+    lines.iter().map(|line| format!("{user}: {line}\n")).collect()
 }
 
 fn time_left(seconds: u64) -> String {
@@ -249,10 +241,8 @@ pub(super) mod tests {
 
     #[test]
     fn repeated_note_is_printed_once_and_before_the_problems() {
-        let mut all = ["a", "b", "c"].map(|name| MigrationInfo {
-            notes: vec!["common".to_owned()],
-            ..migration(name)
-        });
+        let mut all = ["a", "b", "c"]
+            .map(|name| MigrationInfo { notes: vec!["common".to_owned()], ..migration(name) });
         all[0].error = Some("down".to_owned());
         all[1].notes.push("own".to_owned());
         let text = migration_table(&all, "");

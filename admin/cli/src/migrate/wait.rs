@@ -105,10 +105,7 @@ mod tests {
         let polls = Cell::new(0);
         let poll = async |users: &[Address]| {
             polls.set(polls.get() + 1);
-            let slow = |pending| MigrationInfo {
-                pending,
-                ..migration("b")
-            };
+            let slow = |pending| MigrationInfo { pending, ..migration("b") };
             match (polls.get(), users.len()) {
                 (1, 2) => Ok(vec![migration("a"), slow(true)]),
                 (2..=9, 1) => Err(CliError::Unreachable("restarting".to_owned())),

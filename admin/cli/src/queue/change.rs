@@ -91,9 +91,7 @@ pub(super) fn run(
         warn_of_held_senders(&messages, context);
     }
     let changed = confirm_and_apply(chosen, change, sure, context)?;
-    context.output.print(&changed, || {
-        told(&changed, change) + &changed.other_holds.text()
-    });
+    context.output.print(&changed, || told(&changed, change) + &changed.other_holds.text());
     if change == QueueAction::Hold
         && let Some(user) = which.filter.asked().user
     {
@@ -136,10 +134,7 @@ pub(super) fn change_matching(
     context: &Context,
 ) -> Result<ChangeResult, CliError> {
     let chosen = context.ask_all(|client| async move {
-        let mut chosen = SelectedJobs {
-            spared,
-            ..SelectedJobs::default()
-        };
+        let mut chosen = SelectedJobs { spared, ..SelectedJobs::default() };
         for filter in filters {
             chosen.add_matching(&client, filter.clone()).await?;
         }
@@ -174,10 +169,8 @@ impl ChangeResult {
 
     /// Fails if a shard could not be reached.
     pub(crate) fn require_all_shards(&self) -> Result<(), CliError> {
-        let undone = missing(
-            &self.unreached,
-            "more jobs may match in shards that are unreachable:",
-        );
+        let undone =
+            missing(&self.unreached, "more jobs may match in shards that are unreachable:");
         undone.map_or(Ok(()), |text| Err(CliError::Unreachable(text)))
     }
 }
@@ -218,9 +211,7 @@ impl SelectedJobs {
                 }
                 _ => true,
             });
-            let reports = page
-                .iter()
-                .filter(|job| is_journal_report(job) && !is_meant(job));
+            let reports = page.iter().filter(|job| is_journal_report(job) && !is_meant(job));
             self.reports.extend(reports.map(|job| job.id));
             (self.jobs).extend(page.into_iter().map(|job| (job.id, job.state)));
         };
@@ -248,11 +239,7 @@ fn confirm_and_apply(
 ) -> Result<ChangeResult, CliError> {
     if !sure && !chosen.jobs.is_empty() {
         let only = (chosen.recipient.as_ref()).map(|to| format!(" This applies only to {to}."));
-        confirm(&format!(
-            "{}{}",
-            question(&chosen.jobs, change),
-            only.unwrap_or_default()
-        ))?;
+        confirm(&format!("{}{}", question(&chosen.jobs, change), only.unwrap_or_default()))?;
     }
     context.ask_all(|client| async move { carry_out(&client, chosen, change).await })
 }
@@ -263,10 +250,7 @@ async fn choose(
     change: QueueAction,
 ) -> Result<SelectedJobs, CliError> {
     let wanted = which.filter.to.as_ref();
-    let mut chosen = SelectedJobs {
-        recipient: wanted.cloned(),
-        ..SelectedJobs::default()
-    };
+    let mut chosen = SelectedJobs { recipient: wanted.cloned(), ..SelectedJobs::default() };
     if which.ids.is_empty() {
         let filter = which.filter.asked();
         if change == QueueAction::Release {
@@ -279,9 +263,7 @@ async fn choose(
         all.extend(find(client, name).await?);
     }
     for named in all {
-        let message = client
-            .send(AdminRequest::queue_show(named.message()))
-            .await?;
+        let message = client.send(AdminRequest::queue_show(named.message())).await?;
         let before = chosen.jobs.len();
         let meant = |id: &QueuedJobName| {
             matches!(named, QueueEntryName::Message(_)) || named == QueueEntryName::Job(*id)
@@ -340,13 +322,7 @@ async fn carry_out(
     chosen: SelectedJobs,
     change: QueueAction,
 ) -> Result<ChangeResult, CliError> {
-    let are = |state| {
-        chosen
-            .jobs
-            .values()
-            .filter(|known| **known == state)
-            .count() as u64
-    };
+    let are = |state| chosen.jobs.values().filter(|known| **known == state).count() as u64;
     let (held_jobs, sending_jobs) = (are(DeliveryState::Held), are(DeliveryState::Sending));
     let ids: Vec<QueuedJobName> = chosen.jobs.into_keys().collect();
     let mut changed = ChangeResult {
@@ -377,22 +353,15 @@ async fn carry_out(
             chosen.recipient.clone(),
             chosen.to.clone(),
         );
-        let QueueChanges {
-            changed_jobs,
-            reported_jobs,
-            under_way_jobs,
-            denied_jobs,
-            unreached,
-        } = client.send(request).await?;
+        let QueueChanges { changed_jobs, reported_jobs, under_way_jobs, denied_jobs, unreached } =
+            client.send(request).await?;
         changed.changed_jobs += changed_jobs;
         changed.reported_jobs += reported_jobs;
         changed.under_way_jobs += under_way_jobs;
         changed.denied_jobs += denied_jobs;
         let known = changed.unreached.clone();
         let is_new = |shard: &UnreachedShard| !known.iter().any(|known| known.shard == shard.shard);
-        changed
-            .unreached
-            .extend(unreached.into_iter().filter(is_new));
+        changed.unreached.extend(unreached.into_iter().filter(is_new));
     }
     if shows {
         let _ = write!(io::stderr(), "\r\x1b[K");
@@ -434,10 +403,7 @@ fn told(changed: &ChangeResult, change: QueueAction) -> String {
                 text += &format!(" {held} and skipped: use `mailrook queue release`.");
             }
             if sending > 0 {
-                text += &format!(
-                    " {} sent already.",
-                    counted(sending, "is being", "are being")
-                );
+                text += &format!(" {} sent already.", counted(sending, "is being", "are being"));
             }
         }
         QueueAction::Hold | QueueAction::Delete if sending > 0 => {
@@ -453,10 +419,7 @@ fn told(changed: &ChangeResult, change: QueueAction) -> String {
             QueueAction::Delete | QueueAction::Bounce => "kept to journal quarantined mail",
             _ => "already in that state",
         };
-        text += &format!(
-            " {} {why}, or no longer queued.",
-            counted(left, "was", "were")
-        );
+        text += &format!(" {} {why}, or no longer queued.", counted(left, "was", "were"));
     }
     text
 }
@@ -489,35 +452,17 @@ mod tests {
             sending_jobs: 0,
             unreached: Vec::new(),
         };
-        let held = ChangeResult {
-            held_jobs: 1,
-            ..changed(1, 0)
-        };
-        let sending = ChangeResult {
-            sending_jobs: 1,
-            ..changed(2, 2)
-        };
-        let given_up = ChangeResult {
-            reported_jobs: 2,
-            under_way_jobs: 1,
-            ..changed(4, 3)
-        };
+        let held = ChangeResult { held_jobs: 1, ..changed(1, 0) };
+        let sending = ChangeResult { sending_jobs: 1, ..changed(2, 2) };
+        let given_up = ChangeResult { reported_jobs: 2, under_way_jobs: 1, ..changed(4, 3) };
         assert_eq!(
             told(&given_up, QueueAction::Bounce),
             "3 jobs deleted, 2 bounces generated. 1 is being sent right now: if delivery \
              fails, run the command again to bounce the rest."
         );
         for (changed, change, text) in [
-            (
-                changed(0, 0),
-                QueueAction::Delete,
-                "No matching mail is queued.",
-            ),
-            (
-                changed(1, 1),
-                QueueAction::Retry,
-                "1 job will be retried now.",
-            ),
+            (changed(0, 0), QueueAction::Delete, "No matching mail is queued."),
+            (changed(1, 1), QueueAction::Retry, "1 job will be retried now."),
             (
                 changed(2, 1),
                 QueueAction::Retry,
@@ -534,10 +479,7 @@ mod tests {
                 "2 jobs deleted. 1 was being sent at the time, and may still be delivered.",
             ),
             (
-                ChangeResult {
-                    denied_jobs: 1,
-                    ..changed(3, 2)
-                },
+                ChangeResult { denied_jobs: 1, ..changed(3, 2) },
                 QueueAction::Release,
                 "2 jobs released. 1 job stays held: only the site role can release or delete mail that your domains did not hold.",
             ),

@@ -62,18 +62,12 @@ pub(super) fn release(
     let before = ask_for_hold(context, SendingRequest::hold_show(address))?;
     let user = &before.user;
     let held = |redirected: bool| {
-        let held = QueueFilter {
-            state: Some(DeliveryState::Held),
-            ..all_of(user)
-        };
+        let held = QueueFilter { state: Some(DeliveryState::Held), ..all_of(user) };
         // Under a hold, outbound jobs that are not marked yet count as held too.
         let unmarked = before.hold.as_ref().map(|_| outbound_of(user));
         let filters = [held].into_iter().chain(unmarked);
         let redirected = Some(redirected);
-        Vec::from_iter(filters.map(|filter| QueueFilter {
-            redirected,
-            ..filter
-        }))
+        Vec::from_iter(filters.map(|filter| QueueFilter { redirected, ..filter }))
     };
     let change = |filters: &[QueueFilter], action, sure| {
         change_matching(filters, SparedHolds::NotOngoing, action, sure, context)
@@ -92,10 +86,7 @@ pub(super) fn release(
     let address = user.clone();
     let ended = ask_for_hold(context, SendingRequest::release(address))?;
     // A job that a queue runner is holding right now is still listed as being sent.
-    let rest = QueueFilter {
-        redirected: (kept_jobs > 0).then_some(false),
-        ..all_of(user)
-    };
+    let rest = QueueFilter { redirected: (kept_jobs > 0).then_some(false), ..all_of(user) };
     let released = change(&[rest], QueueAction::Release, true)?;
     let released_jobs = released.changed_jobs;
     let value = json!({"user": user, "hold": ended.hold, "changed": ended.changed,
@@ -131,13 +122,7 @@ text += &released.other_holds.text();
 pub(super) fn list(context: &Context) -> Result<(), CliError> {
     let (holds, omitted) = context.send(SendingRequest::hold_list())?;
     let row = |hold: &HoldInfo| {
-        let HoldInfo {
-            user,
-            cause,
-            reason,
-            since,
-            domain,
-        } = hold.clone();
+        let HoldInfo { user, cause, reason, since, domain } = hold.clone();
         let owner = domain.map_or("site".to_owned(), |domain| domain.to_string());
         vec![user.to_string(), since, cause, owner, reason]
     };
@@ -196,25 +181,15 @@ fn ask_for_hold(
     call: AdminCall<(Address, Option<HoldInfo>, bool)>,
 ) -> Result<HoldState, CliError> {
     let (user, hold, changed) = context.send(call)?;
-    Ok(HoldState {
-        user,
-        hold,
-        changed,
-    })
+    Ok(HoldState { user, hold, changed })
 }
 
 fn all_of(user: &Address) -> QueueFilter {
-    QueueFilter {
-        user: Some(user.clone()),
-        ..QueueFilter::default()
-    }
+    QueueFilter { user: Some(user.clone()), ..QueueFilter::default() }
 }
 
 fn outbound_of(user: &Address) -> QueueFilter {
-    QueueFilter {
-        outbound: true,
-        ..all_of(user)
-    }
+    QueueFilter { outbound: true, ..all_of(user) }
 }
 
 fn queued_jobs(count: u64) -> String {

@@ -155,10 +155,8 @@ impl QueueListing {
         let mut text = table(&heads, &rows, empty);
         if self.total > self.queued.len() as u64 {
             let shown = self.queued.len() as u64;
-            text += &format!(
-                "\nShowing {shown} of {}; raise --limit to see more.",
-                jobs(self.total)
-            );
+            text +=
+                &format!("\nShowing {shown} of {}; raise --limit to see more.", jobs(self.total));
         }
         text
     }
@@ -177,10 +175,7 @@ pub(super) fn run(arguments: &QueueListArguments, context: &Context) -> Result<(
         Ok(found)
     })?;
     context.output.print(&found.json(), || found.text());
-    if let Some(text) = missing(
-        &found.unreached,
-        "the list omits mail in unreachable shards:",
-    ) {
+    if let Some(text) = missing(&found.unreached, "the list omits mail in unreachable shards:") {
         context.output.warn(&text);
     }
     Ok(())
@@ -207,17 +202,13 @@ fn row(job: &QueuedJobInfo, subject: Option<&String>) -> Vec<String> {
         [one] => one.address.to_string(),
         [first, more @ ..] => format!("{} +{}", first.address, more.len()),
     };
-    let last = job
-        .last()
-        .map_or("-".to_owned(), |last| one_line(last, ANSWER_CHARS_MAX));
+    let last = job.last().map_or("-".to_owned(), |last| one_line(last, ANSWER_CHARS_MAX));
     vec![
         job.id.to_string(),
         job.log_id.clone().unwrap_or_default(),
         format_duration_ms(job.age_ms),
         human_bytes(job.bytes),
-        job.sender
-            .as_ref()
-            .map_or("<>".to_owned(), ToString::to_string),
+        job.sender.as_ref().map_or("<>".to_owned(), ToString::to_string),
         to,
         subject.map_or_else(String::new, |text| one_line(text, SUBJECT_CHARS_MAX)),
         next_try(job),
@@ -228,20 +219,16 @@ fn row(job: &QueuedJobInfo, subject: Option<&String>) -> Vec<String> {
 
 /// Describes a hold: its reason, its owner, and its detail or, for undeliverable mail, its expiry.
 pub(super) fn hold_text(hold: &QueuedHoldInfo, detail_chars_max: usize) -> String {
-    let owner = hold
-        .domain
-        .as_ref()
-        .map_or("site", |domain| domain.as_str());
+    let owner = hold.domain.as_ref().map_or("site", |domain| domain.as_str());
     let text = format!("{} ({owner})", hold.reason);
     match &hold.expires {
         // The detail repeats the last response.
         Some(expires) if hold.reason == HoldReason::Undeliverable || hold.detail.is_empty() => {
             format!("{text}, expires {expires}")
         }
-        Some(expires) => format!(
-            "{text}: {}, expires {expires}",
-            one_line(&hold.detail, detail_chars_max)
-        ),
+        Some(expires) => {
+            format!("{text}: {}, expires {expires}", one_line(&hold.detail, detail_chars_max))
+        }
         None if hold.detail.is_empty() => text,
         None => format!("{text}: {}", one_line(&hold.detail, detail_chars_max)),
     }
@@ -301,12 +288,7 @@ pub(super) mod tests {
         found.add(
             vec![
                 held,
-                job(
-                    "3-1f4a.0",
-                    7_200_000,
-                    &["bob@remote.test", "eve@remote.test"],
-                    Some(last),
-                ),
+                job("3-1f4a.0", 7_200_000, &["bob@remote.test", "eve@remote.test"], Some(last)),
             ],
             SortOrder::Age,
             10,
@@ -354,10 +336,7 @@ pub(super) mod tests {
         for part in ["SUBJECT", "New bank details", "rule (example.org): rule r1"] {
             assert!(text.contains(part), "{text}");
         }
-        assert!(
-            !text.contains(['\x1b', '\x07', '\r', '\u{202e}']),
-            "{text:?}"
-        );
+        assert!(!text.contains(['\x1b', '\x07', '\r', '\u{202e}']), "{text:?}");
         let listed = &found.json()["queued"][0];
         assert_eq!(listed["subject"], subject);
         assert_eq!(listed["hold"]["reason"], "rule");
@@ -367,37 +346,20 @@ pub(super) mod tests {
     fn only_so_many_are_kept_and_all_are_counted() {
         let mut found = QueueListing::default();
         for age in 0..100 {
-            found.add(
-                vec![job("1-1.0", age, &["a@b.test"], None)],
-                SortOrder::Age,
-                3,
-            );
+            found.add(vec![job("1-1.0", age, &["a@b.test"], None)], SortOrder::Age, 3);
             assert!(found.queued.len() <= 6);
         }
         found.cut(SortOrder::Age, 3);
         let ages: Vec<u64> = found.queued.iter().map(|job| job.age_ms).collect();
         assert_eq!(ages, [99, 98, 97]);
-        assert!(
-            found
-                .text()
-                .ends_with("Showing 3 of 100 jobs; raise --limit to see more.")
-        );
+        assert!(found.text().ends_with("Showing 3 of 100 jobs; raise --limit to see more."));
     }
 
     #[test]
     fn what_was_not_reached_is_not_empty() {
-        let unreached = vec![UnreachedShard {
-            shard: Some(1),
-            why: "no leader".to_owned(),
-        }];
-        let found = QueueListing {
-            unreached,
-            ..QueueListing::default()
-        };
+        let unreached = vec![UnreachedShard { shard: Some(1), why: "no leader".to_owned() }];
+        let found = QueueListing { unreached, ..QueueListing::default() };
         assert!(found.text().contains("in the reachable shards"));
-        assert_eq!(
-            QueueListing::default().text(),
-            "No matching mail is queued."
-        );
+        assert_eq!(QueueListing::default().text(), "No matching mail is queued.");
     }
 }

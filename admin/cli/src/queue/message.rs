@@ -103,13 +103,7 @@ pub(super) fn show(arguments: &QueueShowArguments, context: &Context) -> Result<
 fn text(message: &QueuedMessageInfo) -> String {
     let mut lines = vec![
         ("Message", message.id.to_string()),
-        (
-            "From",
-            message
-                .sender
-                .as_ref()
-                .map_or("<>".to_owned(), ToString::to_string),
-        ),
+        ("From", message.sender.as_ref().map_or("<>".to_owned(), ToString::to_string)),
     ];
     lines.extend(message.user.clone().map(|user| ("User", user)));
     let subject = message.subject.as_ref().filter(|text| !text.is_empty());
@@ -118,30 +112,16 @@ fn text(message: &QueuedMessageInfo) -> String {
         ("Origin", message.origin.clone()),
         ("Log ID", message.log_id.clone()),
         ("Size", human_bytes(message.bytes)),
-        (
-            "Received",
-            format!(
-                "{}, {} ago",
-                message.received,
-                format_duration_ms(message.age_ms)
-            ),
-        ),
+        ("Received", format!("{}, {} ago", message.received, format_duration_ms(message.age_ms))),
     ]);
     if (message.jobs.iter()).any(|job| job.state != DeliveryState::Held) {
         lines.push(("Expires", message.expires.clone()));
     }
-    lines.extend(
-        message
-            .envid
-            .as_ref()
-            .map(|envid| ("ENVID", one_line(envid, ANSWER_CHARS_MAX))),
-    );
+    lines.extend(message.envid.as_ref().map(|envid| ("ENVID", one_line(envid, ANSWER_CHARS_MAX))));
     if !message.needs.is_empty() {
         lines.push(("Requires", message.needs.join(", ")));
     }
-    let lines = lines
-        .iter()
-        .map(|(name, value)| format!("{name:<12}{value}\n"));
+    let lines = lines.iter().map(|(name, value)| format!("{name:<12}{value}\n"));
     lines.chain(message.jobs.iter().map(job_text)).collect()
 }
 
@@ -182,9 +162,7 @@ async fn header(client: &AdminClient, id: QueuedMessageName) -> Result<String, C
         Ok(header_len(&octets).is_none() && octets.len() < HEADER_BYTES_MAX)
     })
     .await?;
-    let len = header_len(&octets)
-        .unwrap_or(octets.len())
-        .min(HEADER_BYTES_MAX);
+    let len = header_len(&octets).unwrap_or(octets.len()).min(HEADER_BYTES_MAX);
     Ok(String::from_utf8_lossy(&octets[..len]).into_owned())
 }
 
@@ -192,17 +170,10 @@ async fn header(client: &AdminClient, id: QueuedMessageName) -> Result<String, C
 fn header_len(octets: &[u8]) -> Option<usize> {
     let is_end =
         |at: &usize| octets[..=*at].ends_with(b"\n\r\n") || octets[..=*at].ends_with(b"\n\n");
-    let mut ends = octets
-        .iter()
-        .enumerate()
-        .filter(|(_, octet)| **octet == b'\n')
-        .map(|(at, _)| at);
+    let mut ends =
+        octets.iter().enumerate().filter(|(_, octet)| **octet == b'\n').map(|(at, _)| at);
     let end = ends.find(is_end)?;
-    let blank = if octets[..=end].ends_with(b"\r\n") {
-        2
-    } else {
-        1
-    };
+    let blank = if octets[..=end].ends_with(b"\r\n") { 2 } else { 1 };
     Some(end + 1 - blank)
 }
 
@@ -230,12 +201,7 @@ pub(super) fn export(arguments: &QueueExportArguments, context: &Context) -> Res
     let ids = context.ask_all(|client| async move {
         let mut ids = Vec::new();
         for name in &arguments.ids {
-            ids.extend(
-                find(&client, name)
-                    .await?
-                    .into_iter()
-                    .map(QueueEntryName::message),
-            );
+            ids.extend(find(&client, name).await?.into_iter().map(QueueEntryName::message));
         }
         Ok(ids)
     })?;
@@ -260,9 +226,7 @@ pub(super) fn export(arguments: &QueueExportArguments, context: &Context) -> Res
         context.ask_all(|client| write(client, id, &path))?;
         written.push(path.display().to_string());
     }
-    context
-        .output
-        .print(&json!({ "written": written }), || written.join("\n"));
+    context.output.print(&json!({ "written": written }), || written.join("\n"));
     Ok(())
 }
 
@@ -270,9 +234,7 @@ pub(super) fn export(arguments: &QueueExportArguments, context: &Context) -> Res
 async fn write(client: AdminClient, id: QueuedMessageName, path: &Path) -> Result<(), CliError> {
     let mut file = create(path).map_err(|error| at_fault(path, &error))?;
     let store = |octets: &[u8]| {
-        file.write_all(octets)
-            .map(|()| true)
-            .map_err(|error| at_fault(path, &error))
+        file.write_all(octets).map(|()| true).map_err(|error| at_fault(path, &error))
     };
     let result = read(&client, id, store).await;
     if result.is_err() {
@@ -284,11 +246,7 @@ async fn write(client: AdminClient, id: QueuedMessageName, path: &Path) -> Resul
 
 /// Creates a new file that only its owner can read, because mail is private.
 fn create(path: &Path) -> io::Result<File> {
-    OpenOptions::new()
-        .write(true)
-        .create_new(true)
-        .mode(0o600)
-        .open(path)
+    OpenOptions::new().write(true).create_new(true).mode(0o600).open(path)
 }
 
 fn at_fault(path: &Path, error: &io::Error) -> CliError {
@@ -341,10 +299,7 @@ mod tests {
         assert!(by_rule.contains("rule (site): rule r1"), "{by_rule}");
         assert!(!by_rule.contains("xpires"), "{by_rule}");
         let undeliverable = shown(HoldReason::Undeliverable);
-        assert!(
-            undeliverable.contains("expires 2026-03-31"),
-            "{undeliverable}"
-        );
+        assert!(undeliverable.contains("expires 2026-03-31"), "{undeliverable}");
         assert!(!undeliverable.contains("2026-03-06"), "{undeliverable}");
     }
 

@@ -215,10 +215,7 @@ const OTHER_THAN_ACCOUNT: [&str; 6] = ["ids", "to", "from", "state", "older_than
 pub(super) fn leftover_mail(user: &Address, context: &Context) -> String {
     /// Number of messages whose IDs are shown.
     const NAMED_MAX: usize = 20;
-    let filter = QueueFilter {
-        user: Some(user.clone()),
-        ..QueueFilter::default()
-    };
+    let filter = QueueFilter { user: Some(user.clone()), ..QueueFilter::default() };
     let (mut messages, mut held) = (std::collections::BTreeSet::new(), 0);
     let take = |page: Vec<mailrook_admin_api::QueuedJobInfo>| {
         for job in page {
@@ -270,32 +267,19 @@ pub fn run(command: Command, context: &Context) -> Result<(), CliError> {
             _ => change::run(&which, QueueAction::Hold, true, context),
         },
         Command::Holds => holds::list(context),
-        Command::Release {
-            which,
-            ongoing,
-            delete,
-            yes,
-        } => match &which.filter.user {
+        Command::Release { which, ongoing, delete, yes } => match &which.filter.user {
             Some(user) if ongoing => holds::release(user.clone(), delete, yes, context),
             user => {
                 holds::check_queue_release(user.as_ref(), context)?;
                 change::run(&which, QueueAction::Release, true, context)
             }
         },
-        Command::Redirect {
-            id,
-            address,
-            recipient,
-        } => {
+        Command::Redirect { id, address, recipient } => {
             let filter = FilterArguments {
                 to: recipient.map(QueueAddressFilter::Address),
                 ..FilterArguments::default()
             };
-            let which = SelectionArguments {
-                ids: vec![id],
-                filter,
-                all: false,
-            };
+            let which = SelectionArguments { ids: vec![id], filter, all: false };
             change::redirect(&which, address, context)
         }
         Command::Delete { which, bounce, yes } => {
@@ -320,9 +304,7 @@ async fn find(
         QueueOrLogName::Queued(named) => return Ok(vec![*named]),
         QueueOrLogName::Logged(log_id) => log_id.clone(),
     };
-    let found = client
-        .send(AdminRequest::queue_find(log_id.clone()))
-        .await?;
+    let found = client.send(AdminRequest::queue_find(log_id.clone())).await?;
     if found.is_empty() {
         return Err(CliError::Refused(format!(
             "{log_id} is not in the queue: it was delivered, bounced or deleted, or was never queued"
@@ -342,26 +324,17 @@ pub(super) fn missing(unreached: &[UnreachedShard], what: &str) -> Option<String
     }
     let mut by_cause: Vec<(&str, Vec<String>)> = Vec::new();
     for shard in unreached {
-        let name = shard
-            .shard
-            .map_or("all".to_owned(), |shard| shard.to_string());
+        let name = shard.shard.map_or("all".to_owned(), |shard| shard.to_string());
         match by_cause.iter_mut().find(|(why, _)| *why == shard.why) {
             Some((_, names)) => names.push(name),
             None => by_cause.push((&shard.why, vec![name])),
         }
     }
     let line = |(why, names): (&str, Vec<String>)| {
-        let word = if names.len() == 1 && names[0] != "all" {
-            "shard"
-        } else {
-            "shards"
-        };
+        let word = if names.len() == 1 && names[0] != "all" { "shard" } else { "shards" };
         format!("\n  {word} {}: {why}", names.join(", "))
     };
-    Some(format!(
-        "{what}{}",
-        by_cause.into_iter().map(line).collect::<String>()
-    ))
+    Some(format!("{what}{}", by_cause.into_iter().map(line).collect::<String>()))
 }
 
 #[cfg(test)]
@@ -370,21 +343,12 @@ mod tests {
 
     #[test]
     fn shards_with_the_same_trouble_stand_together() {
-        let shard = |shard, why: &str| UnreachedShard {
-            shard,
-            why: why.to_owned(),
-        };
-        let unreached = [
-            shard(Some(1), "no leader"),
-            shard(Some(2), "slow"),
-            shard(Some(4), "no leader"),
-        ];
+        let shard = |shard, why: &str| UnreachedShard { shard, why: why.to_owned() };
+        let unreached =
+            [shard(Some(1), "no leader"), shard(Some(2), "slow"), shard(Some(4), "no leader")];
         let text = "missing:\n  shards 1, 4: no leader\n  shard 2: slow";
         assert_eq!(missing(&unreached, "missing:").as_deref(), Some(text));
-        assert_eq!(
-            missing(&[shard(None, "x")], "").as_deref(),
-            Some("\n  shards all: x")
-        );
+        assert_eq!(missing(&[shard(None, "x")], "").as_deref(), Some("\n  shards all: x"));
         assert_eq!(missing(&[], "missing:"), None);
     }
 }

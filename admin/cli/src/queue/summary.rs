@@ -18,10 +18,9 @@ const ANSWER_CHARS_MAX: usize = 80;
 pub(super) fn run(context: &Context) -> Result<(), CliError> {
     let overview = context.send(AdminRequest::queue_summary(None))?;
     context.output.print(&overview, || text(&overview));
-    if let Some(text) = missing(
-        &overview.unreached,
-        "the summary omits mail in unreachable shards:",
-    ) {
+    if let Some(text) =
+        missing(&overview.unreached, "the summary omits mail in unreachable shards:")
+    {
         context.output.warn(&text);
     }
     Ok(())
@@ -39,20 +38,11 @@ fn text(overview: &QueueOverview) -> String {
             of.sending.to_string(),
             time(of.oldest_age_ms),
             time(of.rests_ms),
-            of.last
-                .as_ref()
-                .map_or("-".to_owned(), |last| one_line(last, ANSWER_CHARS_MAX)),
+            of.last.as_ref().map_or("-".to_owned(), |last| one_line(last, ANSWER_CHARS_MAX)),
         ]
     };
     let rows: Vec<_> = overview.destinations.iter().map(row).collect();
-    let heads = [
-        "DESTINATION",
-        "JOBS",
-        "SENDING",
-        "OLDEST",
-        "BACKOFF",
-        "LAST RESPONSE",
-    ];
+    let heads = ["DESTINATION", "JOBS", "SENDING", "OLDEST", "BACKOFF", "LAST RESPONSE"];
     let senders = overview.senders.as_ref();
     let senders = senders.map(|senders| senders_text(senders, overview.jobs));
     format!(
@@ -79,16 +69,11 @@ fn senders_text(senders: &QueueSenders, queued_jobs: u64) -> String {
     let mut text = format!("\n{}", table(&heads, &rows, ""));
     let unlisted = senders.distinct.saturating_sub(rows.len() as u64);
     if unlisted > 0 {
-        text += &format!(
-            "{} not listed.\n",
-            counted(unlisted, "more sender is", "more senders are")
-        );
+        text +=
+            &format!("{} not listed.\n", counted(unlisted, "more sender is", "more senders are"));
     }
     if senders.counted_jobs < queued_jobs {
-        text += &format!(
-            "The senders of {} were counted.\n",
-            jobs(senders.counted_jobs)
-        );
+        text += &format!("The senders of {} were counted.\n", jobs(senders.counted_jobs));
     }
     text
 }
@@ -106,14 +91,8 @@ pub(crate) fn one_line_overview(overview: &QueueOverview) -> String {
     if overview.held > 0 {
         parts.push(format!("{} held", overview.held));
     }
-    let oldest = overview
-        .oldest_age_ms
-        .map(|ms| format!(", oldest {}", format_duration_ms(ms)));
-    format!(
-        "{messages} queued ({}){}",
-        parts.join(", "),
-        oldest.unwrap_or_default()
-    )
+    let oldest = overview.oldest_age_ms.map(|ms| format!(", oldest {}", format_duration_ms(ms)));
+    format!("{messages} queued ({}){}", parts.join(", "), oldest.unwrap_or_default())
 }
 
 #[cfg(test)]

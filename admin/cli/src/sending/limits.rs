@@ -49,12 +49,7 @@ pub(super) fn run(arguments: LimitsArguments, context: &Context) -> Result<(), C
         .map(|hold| format!("\nOutbound mail is on hold: {}.", hold.reason))
         .unwrap_or_default();
     let text = format!("{heading}{}{footer}", limits_table(&limits));
-    let reply = SendingReply::Limits {
-        owner,
-        limits,
-        hold,
-        changed,
-    };
+    let reply = SendingReply::Limits { owner, limits, hold, changed };
     context.output.print(&reply, || text);
     Ok(())
 }
@@ -89,13 +84,7 @@ fn owners_table(owners: &[OwnerLimits]) -> String {
         [of.owner.to_string()].into_iter().chain(cells).collect()
     };
     let rows: Vec<Vec<String>> = owners.iter().map(row).collect();
-    let heads = [
-        "OWNER",
-        "MESSAGES",
-        "RECIPIENTS",
-        "HOLD RECIPIENTS",
-        "HOLD BOUNCES",
-    ];
+    let heads = ["OWNER", "MESSAGES", "RECIPIENTS", "HOLD RECIPIENTS", "HOLD BOUNCES"];
     let empty = "No limits are set; `mailrook sending limits --site` shows the defaults.";
     table(&heads, &rows, empty)
 }

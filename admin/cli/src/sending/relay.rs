@@ -66,19 +66,10 @@ pub struct SenderArguments {
 
 pub(super) fn run(command: Command, context: &Context) -> Result<(), CliError> {
     let (verb, call) = match command {
-        Command::Set {
-            sender,
-            host: (host, port),
-            tls,
-            user,
-            password_stdin,
-        } => {
+        Command::Set { sender, host: (host, port), tls, user, password_stdin } => {
             let sender = sender.resolve()?;
             let login = user.map(|user| login(user, password_stdin)).transpose()?;
-            (
-                "Set",
-                SendingRequest::relay_set(sender, host, port, tls, login),
-            )
+            ("Set", SendingRequest::relay_set(sender, host, port, tls, login))
         }
         Command::List => return list(context),
         Command::Remove(sender) => ("Removed", SendingRequest::relay_remove(sender.resolve()?)),
@@ -95,11 +86,7 @@ pub(super) fn run(command: Command, context: &Context) -> Result<(), CliError> {
     if let Some(warning) = &warning {
         context.output.warn(warning);
     }
-    let reply = SendingReply::Relay {
-        relay,
-        changed,
-        warning,
-    };
+    let reply = SendingReply::Relay { relay, changed, warning };
     context.output.print(&reply, || text);
     Ok(())
 }

@@ -29,10 +29,7 @@ pub(super) struct Target {
 
 impl<'a> AssumedAccount<'a> {
     pub(super) fn new(arguments: &'a Arguments, recipient: &'a Address, spam: SpamStatus) -> Self {
-        let (owner, splits) = (
-            arguments.to.to_lowercase(),
-            arguments.delimiter.splits(recipient),
-        );
+        let (owner, splits) = (arguments.to.to_lowercase(), arguments.delimiter.splits(recipient));
         let own = splits.iter().find(|(user, _)| user.to_lowercase() == owner);
         AssumedAccount {
             listed: &arguments.mailbox,
@@ -55,11 +52,8 @@ impl<'a> AssumedAccount<'a> {
     }
 
     pub(super) fn target(&self, store: &Store) -> Target {
-        let existing = |mailbox: &str, note| Target {
-            mailbox: mailbox.to_owned(),
-            is_created: false,
-            note,
-        };
+        let existing =
+            |mailbox: &str, note| Target { mailbox: mailbox.to_owned(), is_created: false, note };
         let default = self.default_mailbox();
         if store.keep {
             return existing(default, None);

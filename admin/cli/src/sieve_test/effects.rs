@@ -23,18 +23,12 @@ pub(super) fn describe(
         let mailbox = store(request, account).mailbox;
         mailbox.is_some_and(|name| name == "Junk" || name.starts_with("Junk/"))
     };
-    let filed = Trigger {
-        is_spam: trigger.is_spam || actions.iter().any(is_junk),
-        ..*trigger
-    };
+    let filed = Trigger { is_spam: trigger.is_spam || actions.iter().any(is_junk), ..*trigger };
     let describe = |action: &Action| {
         let header = action.header.as_deref().unwrap_or(message.header());
         let content = || Some([header, message.body()].concat());
         let effect = match &action.kind {
-            ActionKind::Store(request) => Effect {
-                content: content(),
-                ..store(request, account)
-            },
+            ActionKind::Store(request) => Effect { content: content(), ..store(request, account) },
             ActionKind::Redirect { address } => {
                 let obstacle = redirect_obstacle(address, trigger, account.delimiters);
                 Effect {
@@ -57,24 +51,15 @@ pub(super) fn describe(
                     notification(request, trigger)
                 })
             }
-            ActionKind::Discard => Effect {
-                action: "discard",
-                ..Effect::default()
-            },
+            ActionKind::Discard => Effect { action: "discard", ..Effect::default() },
         };
-        Effect {
-            line: (action.line > 0).then_some(action.line),
-            ..effect
-        }
+        Effect { line: (action.line > 0).then_some(action.line), ..effect }
     };
     let mut effects: Vec<Effect> = actions.iter().map(describe).collect();
     if let Some(why) = reason_to_keep(&effects, trigger)
         && effects.iter().all(|effect| effect.mailbox.is_none())
     {
-        let keep = Store {
-            keep: true,
-            ..Store::default()
-        };
+        let keep = Store { keep: true, ..Store::default() };
         effects.push(Effect {
             notes: vec![format!("kept because {why}")],
             content: Some(trigger.message.to_vec()),
@@ -152,9 +137,7 @@ fn vacation(request: &Vacation, trigger: &Trigger<'_>) -> Effect {
             0 => crate::counted(seconds / 86_400, "day", "days"),
             _ => crate::counted(seconds, "second", "seconds"),
         };
-        effect
-            .notes
-            .push(format!("at most one reply to this sender in {period}"));
+        effect.notes.push(format!("at most one reply to this sender in {period}"));
     }
     effect
 }
@@ -170,10 +153,7 @@ fn with_author(
     let author = from.and_then(parse_mailbox).map(|(_, address)| address);
     let assumed = author.filter(|author| !trigger.is_own(author));
     let aliases = [trigger.aliases, assumed.as_slice()].concat();
-    let trigger = Trigger {
-        aliases: &aliases,
-        ..*trigger
-    };
+    let trigger = Trigger { aliases: &aliases, ..*trigger };
     let mut effect = mail(action, build(&trigger));
     if let Some(author) = assumed.filter(|_| effect.sent == Some(true)) {
         let note = format!("from {author} only if that is an address of the account");

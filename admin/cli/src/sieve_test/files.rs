@@ -13,9 +13,8 @@ use super::report::{Effect, Problem};
 use crate::message_files;
 
 /// Keywords that appear in the names of the files written to the `--out` directory.
-const FILE_KINDS: [&str; 7] = [
-    "keep", "fileinto", "redirect", "reject", "ereject", "vacation", "notify",
-];
+const FILE_KINDS: [&str; 7] =
+    ["keep", "fileinto", "redirect", "reject", "ereject", "vacation", "notify"];
 
 /// Result of compiling a script.
 type Compiled = Result<Arc<Script>, CompileErrors>;
@@ -95,9 +94,7 @@ pub(super) fn write_messages(directory: &Path, effects: &mut [Effect]) -> Result
 }
 
 fn is_result_file(name: &str) -> bool {
-    let parts = name
-        .strip_suffix(".eml")
-        .and_then(|stem| stem.split_once('-'));
+    let parts = name.strip_suffix(".eml").and_then(|stem| stem.split_once('-'));
     parts.is_some_and(|(number, kind)| {
         number.len() == 2 && number.parse::<u8>().is_ok() && FILE_KINDS.contains(&kind)
     })

@@ -115,9 +115,7 @@ fn test(
     if let Some(directory) = &arguments.out {
         files::write_messages(directory, &mut report.actions).map_err(run_failure)?;
     }
-    outcome
-        .error
-        .map_or(Ok(()), |error| Err(run_failure(error.into())))
+    outcome.error.map_or(Ok(()), |error| Err(run_failure(error.into())))
 }
 
 fn evaluate(
@@ -131,12 +129,8 @@ fn evaluate(
         ReversePath::Null => String::new(),
         ReversePath::Address(address) => address.to_string(),
     };
-    let envelope = Envelope {
-        from: &from,
-        to: &account.recipient.to_string(),
-        other_to: &[],
-        auth: None,
-    };
+    let envelope =
+        Envelope { from: &from, to: &account.recipient.to_string(), other_to: &[], auth: None };
     let domain = trigger.owner.domain.as_str();
     let items = [("domain", domain), ("host", domain)];
     let delimiters = String::from_iter(arguments.delimiter.chars());
@@ -229,10 +223,7 @@ mod tests {
     fn senders_may_be_null_or_in_brackets() {
         assert_eq!(parse_sender(""), Ok(ReversePath::Null));
         assert_eq!(parse_sender("<>"), Ok(ReversePath::Null));
-        assert_eq!(
-            parse_sender("Bob <b@example.net>"),
-            parse_sender("b@example.net")
-        );
+        assert_eq!(parse_sender("Bob <b@example.net>"), parse_sender("b@example.net"));
         assert!(parse_sender("bob").is_err());
     }
 }

@@ -122,10 +122,7 @@ impl Effect {
         if !self.to.is_empty() {
             words.push(format!("to {}", self.to.join(", ")));
         }
-        words.push(
-            self.line
-                .map_or("(implicit)".to_owned(), |line| format!("(line {line})")),
-        );
+        words.push(self.line.map_or("(implicit)".to_owned(), |line| format!("(line {line})")));
         let reason = self.reason.iter().flat_map(|reason| reason.lines());
         let details = (reason.map(|line| format!("> {line}")))
             .chain(self.notes.iter().cloned())
@@ -151,12 +148,7 @@ impl Step {
 
 impl From<TraceEntry> for Step {
     fn from(entry: TraceEntry) -> Step {
-        Step {
-            script: entry.script,
-            line: entry.line,
-            matched: entry.matched,
-            text: entry.text,
-        }
+        Step { script: entry.script, line: entry.line, matched: entry.matched, text: entry.text }
     }
 }
 
@@ -183,12 +175,7 @@ impl Problem {
 
 impl From<RuntimeError> for Problem {
     fn from(error: RuntimeError) -> Problem {
-        Problem {
-            file: error.script,
-            line: Some(error.line),
-            column: None,
-            message: error.message,
-        }
+        Problem { file: error.script, line: Some(error.line), column: None, message: error.message }
     }
 }
 

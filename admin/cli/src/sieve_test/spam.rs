@@ -16,15 +16,9 @@ impl SpamStatus {
         let field = parse_header_fields(message).find(|field| field.has_name("X-Spam-Status"));
         let text = field.map(|field| String::from_utf8_lossy(field.value).to_ascii_lowercase());
         let text = text.unwrap_or_default();
-        let words = || {
-            text.split([' ', '\t', '\r', '\n', ','])
-                .filter(|word| !word.is_empty())
-        };
+        let words = || text.split([' ', '\t', '\r', '\n', ',']).filter(|word| !word.is_empty());
         let tenths = |key: &str| -> Option<f64> {
-            let value: f64 = words()
-                .find_map(|word| word.strip_prefix(key))?
-                .parse()
-                .ok()?;
+            let value: f64 = words().find_map(|word| word.strip_prefix(key))?.parse().ok()?;
             Some((value * 10.0).round())
         };
         let is_spam = words().next() == Some("yes");
@@ -52,10 +46,7 @@ mod tests {
             ("Unknown, not scored because the filter failed", false, None),
         ] {
             let message = format!("X-Spam-Status: {value}\r\n\r\n");
-            assert_eq!(
-                SpamStatus::of(message.as_bytes()),
-                SpamStatus { is_spam, percent }
-            );
+            assert_eq!(SpamStatus::of(message.as_bytes()), SpamStatus { is_spam, percent });
         }
     }
 }

@@ -36,11 +36,7 @@ const FORMER_COMMANDS: &[Former] = &[
     Former::new("mailbox shares", "share list --mailboxes").with(ACCOUNT),
     Former::new("account app-password add", "account password add --app").with(NAME),
     Former::new("account app-password list", "account password list --app"),
-    Former::new(
-        "account app-password remove",
-        "account password remove --app",
-    )
-    .with(NAME),
+    Former::new("account app-password remove", "account password remove --app").with(NAME),
     // Only for its help: `app-password set` must not replace the main password.
     Former::new("account app-password", "account password")
         .when(|given| given.operands.first().is_none_or(|word| word == "help")),
@@ -110,12 +106,7 @@ enum Change {
 
 impl Former {
     const fn new(old: &'static str, new: &'static str) -> Former {
-        Former {
-            old,
-            new,
-            changes: &[],
-            applies: |_| true,
-        }
+        Former { old, new, changes: &[], applies: |_| true }
     }
 
     /// Declares a command that still exists, but took its scope as the first operand.
@@ -192,10 +183,7 @@ struct GivenOption {
 impl GivenOption {
     fn is(&self, name: &str) -> bool {
         let word = self.word.to_string_lossy();
-        word.split('=')
-            .next()
-            .and_then(|one| one.strip_prefix("--"))
-            == Some(name)
+        word.split('=').next().and_then(|one| one.strip_prefix("--")) == Some(name)
     }
 
     fn value(&self) -> Option<OsString> {

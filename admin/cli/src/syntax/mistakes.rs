@@ -36,21 +36,9 @@ const MISTAKES: &[(&[&str], &[&str], &str)] = &[
         &[ANY_OPERAND, "--domain"],
         "to retry some of the mail, use 'mailrook queue retry --recipient DOMAIN' or 'mailrook queue retry ID'",
     ),
-    (
-        &["quota"],
-        &["list", "ls"],
-        "did you mean 'mailrook quota show'?",
-    ),
-    (
-        &["quota set", "share list"],
-        &[ANY_ADDRESS],
-        "use '--account ADDRESS'",
-    ),
-    (
-        &["quota show"],
-        &[ANY_OPERAND],
-        "use '--account ADDRESS', '--domain DOMAIN' or '--site'",
-    ),
+    (&["quota"], &["list", "ls"], "did you mean 'mailrook quota show'?"),
+    (&["quota set", "share list"], &[ANY_ADDRESS], "use '--account ADDRESS'"),
+    (&["quota show"], &[ANY_OPERAND], "use '--account ADDRESS', '--domain DOMAIN' or '--site'"),
     (
         &["sieve activate", "sieve deactivate"],
         &["--domain", "--site"],

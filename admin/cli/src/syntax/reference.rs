@@ -22,9 +22,7 @@ pub fn reference(root: Command) -> String {
     let all = visible_commands(&root);
     let mut text = INTRODUCTION.to_owned() + "\n| Topic | Commands |\n|---|---|\n";
     for (heading, names) in commands_by_topic() {
-        let links = names
-            .iter()
-            .map(|name| format!("[`{name}`](#mailrook-{name})"));
+        let links = names.iter().map(|name| format!("[`{name}`](#mailrook-{name})"));
         text += &format!("| {heading} | {} |\n", Vec::from_iter(links).join(", "));
     }
     text += "\n## Global options\n";

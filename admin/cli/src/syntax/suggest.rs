@@ -26,17 +26,11 @@ const FOREIGN_SCORE: u32 = 4;
 const FOREIGN_COMMANDS: &[(&[&str], &[&str])] = &[
     (&["mailq"], &["queue list"]),
     (&["postqueue"], &["queue list", "queue flush"]),
-    (
-        &["postsuper"],
-        &["queue delete", "queue hold", "queue release"],
-    ),
+    (&["postsuper"], &["queue delete", "queue hold", "queue release"]),
     (&["postcat"], &["queue show"]),
     (&["qshape"], &["queue summary"]),
     (&["postconf", "doveconf"], &["config show"]),
-    (
-        &["postalias", "postmap", "newaliases", "virtual"],
-        &["alias add"],
-    ),
+    (&["postalias", "postmap", "newaliases", "virtual"], &["alias add"]),
     (&["transport", "relayhost"], &["sending relay set"]),
     (&["who"], &["session list"]),
     (&["kick"], &["session kill"]),
@@ -97,10 +91,7 @@ pub(super) fn add_tips(mut error: clap::Error, root: &Command, line: &[OsString]
         Some(ContextValue::String(text)) => text.clone(),
         _ => String::new(),
     };
-    let (unknown, typo_of) = (
-        text(ContextKind::InvalidArg),
-        text(ContextKind::SuggestedArg),
-    );
+    let (unknown, typo_of) = (text(ContextKind::InvalidArg), text(ContextKind::SuggestedArg));
     let unknown = unknown.split('=').next().unwrap_or_default();
     let name = unknown.trim_start_matches('-');
     let typo_of = typo_of.trim_start_matches('-');
@@ -151,9 +142,7 @@ fn command_tips(root: &Command, path: &[&str], rest: &[&str]) -> Vec<String> {
     let Some(unknown) = rest.first() else {
         return Vec::new();
     };
-    let foreign = FOREIGN_COMMANDS
-        .iter()
-        .find(|(names, _)| names.contains(unknown));
+    let foreign = FOREIGN_COMMANDS.iter().find(|(names, _)| names.contains(unknown));
     let foreign: &[&str] = foreign.map_or(&[], |(_, commands)| *commands);
     let mut ranked = Vec::new();
     for (candidate, _) in visible_commands(root) {
@@ -169,11 +158,7 @@ fn command_tips(root: &Command, path: &[&str], rest: &[&str]) -> Vec<String> {
         };
         if own_score > 0 {
             let others: u32 = path.iter().chain(&rest[1..]).map(score).sum();
-            let depth = if own_score == FOREIGN_SCORE {
-                0
-            } else {
-                candidate.len()
-            };
+            let depth = if own_score == FOREIGN_SCORE { 0 } else { candidate.len() };
             ranked.push(((own_score + others, Reverse(depth)), name));
         }
     }
@@ -197,9 +182,7 @@ fn likeness(word: &str, name: &str) -> u32 {
 }
 
 fn similar_option(command: &Command, name: &str) -> Option<&'static str> {
-    let similar = SIMILAR_OPTIONS
-        .iter()
-        .filter(|(_, names)| names.contains(&name));
+    let similar = SIMILAR_OPTIONS.iter().filter(|(_, names)| names.contains(&name));
     (similar.map(|(option, _)| *option))
         .find(|option| (command.get_arguments()).any(|known| known.get_long() == Some(*option)))
 }

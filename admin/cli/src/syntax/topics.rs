@@ -8,90 +8,39 @@ const TOPICS: &[(&str, &[Row])] = &[
     (
         "Domains and accounts",
         &[
-            (
-                "domain, alias, apply",
-                "Domains, DNS, DKIM; aliases; a whole site from a file",
-            ),
-            (
-                "account, session",
-                "Accounts, passwords, forwarding; client sessions",
-            ),
-            (
-                "mailbox, share",
-                "Mailboxes; access to them for other users",
-            ),
-            (
-                "quota, autoexpunge",
-                "Storage limits; cleanup of Trash and Junk",
-            ),
+            ("domain, alias, apply", "Domains, DNS, DKIM; aliases; a whole site from a file"),
+            ("account, session", "Accounts, passwords, forwarding; client sessions"),
+            ("mailbox, share", "Mailboxes; access to them for other users"),
+            ("quota, autoexpunge", "Storage limits; cleanup of Trash and Junk"),
         ],
     ),
     (
         "Mail flow",
         &[
-            (
-                "queue, sending",
-                "Outbound queue and holds; limits and relay hosts",
-            ),
-            (
-                "rule, sieve, bayes",
-                "Access rules; Sieve scripts; spam filter training",
-            ),
-            (
-                "trace, message",
-                "Follow a delivery; search or remove stored mail",
-            ),
-            (
-                "journal, sendmail",
-                "Copy all mail to an archive; send a message",
-            ),
+            ("queue, sending", "Outbound queue and holds; limits and relay hosts"),
+            ("rule, sieve, bayes", "Access rules; Sieve scripts; spam filter training"),
+            ("trace, message", "Follow a delivery; search or remove stored mail"),
+            ("journal, sendmail", "Copy all mail to an archive; send a message"),
         ],
     ),
     (
         "Backup and migration",
         &[
-            (
-                "backup, restore",
-                "Create and verify backups; restore from them",
-            ),
-            (
-                "import, export",
-                "Copy an account's mail from or to Maildir and mbox",
-            ),
-            (
-                "migrate, backend",
-                "Move accounts from, or proxy to, other servers",
-            ),
+            ("backup, restore", "Create and verify backups; restore from them"),
+            ("import, export", "Copy an account's mail from or to Maildir and mbox"),
+            ("migrate, backend", "Move accounts from, or proxy to, other servers"),
             ("namespace", "Keep another server's folder names"),
         ],
     ),
     (
         "Server and cluster",
         &[
-            (
-                "setup, dev",
-                "Set up this machine; run a throwaway test server",
-            ),
-            (
-                "serve, reload, stop",
-                "Run the server; reload its settings; stop it",
-            ),
-            (
-                "status, doctor",
-                "Show server status; check DNS, ports and health",
-            ),
-            (
-                "config, certificate",
-                "Check the configuration; renew ACME certificates",
-            ),
-            (
-                "cluster, node",
-                "Settings, account moves, virtual IPs; membership",
-            ),
-            (
-                "admin, audit",
-                "Administrators and API tokens; the audit log",
-            ),
+            ("setup, dev", "Set up this machine; run a throwaway test server"),
+            ("serve, reload, stop", "Run the server; reload its settings; stop it"),
+            ("status, doctor", "Show server status; check DNS, ports and health"),
+            ("config, certificate", "Check the configuration; renew ACME certificates"),
+            ("cluster, node", "Settings, account moves, virtual IPs; membership"),
+            ("admin, audit", "Administrators and API tokens; the audit log"),
             ("completion, man", "Shell completion scripts; man pages"),
         ],
     ),
@@ -126,7 +75,5 @@ pub fn help_template() -> String {
 pub fn commands_by_topic() -> Vec<(&'static str, Vec<&'static str>)> {
     let commands = |rows: &[Row]| rows.iter().flat_map(|row| row.0.split(", ")).collect();
     let topics = TOPICS.iter();
-    topics
-        .map(|(heading, rows)| (*heading, commands(rows)))
-        .collect()
+    topics.map(|(heading, rows)| (*heading, commands(rows))).collect()
 }

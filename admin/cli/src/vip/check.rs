@@ -41,9 +41,7 @@ fn judge(health: &ServerHealth, must_be_ready: bool) -> Result<String, String> {
             Err(format!("this node should not hold a virtual IP: {why}"))
         }
         _ if must_be_ready => Err(format!("the server is not ready: {why}")),
-        _ => Ok(format!(
-            "This node may hold a virtual IP only if no other node is ready: {why}."
-        )),
+        _ => Ok(format!("This node may hold a virtual IP only if no other node is ready: {why}.")),
     }
 }
 
@@ -52,17 +50,9 @@ mod tests {
     use super::*;
 
     fn verdicts(ready: bool, usable: bool) -> [bool; 2] {
-        let why = if ready {
-            Vec::new()
-        } else {
-            vec!["draining".to_owned()]
-        };
-        let health = ServerHealth {
-            ready,
-            usable,
-            not_ready_because: why,
-            not_synced_because: None,
-        };
+        let why = if ready { Vec::new() } else { vec!["draining".to_owned()] };
+        let health =
+            ServerHealth { ready, usable, not_ready_because: why, not_synced_because: None };
         [false, true].map(|must_be_ready| judge(&health, must_be_ready).is_ok())
     }
 

@@ -34,19 +34,11 @@ pub fn interface_for(ip: IpAddr) -> Option<String> {
     let (routes, bits, address) = match ip {
         IpAddr::V4(ip) => {
             let text = fs::read_to_string(ROUTES_IPV4).ok()?;
-            (
-                text.lines().filter_map(ipv4_route).collect(),
-                32,
-                u32::from(ip).into(),
-            )
+            (text.lines().filter_map(ipv4_route).collect(), 32, u32::from(ip).into())
         }
         IpAddr::V6(ip) => {
             let text = fs::read_to_string(ROUTES_IPV6).ok()?;
-            (
-                text.lines().filter_map(ipv6_route).collect(),
-                128,
-                u128::from(ip),
-            )
+            (text.lines().filter_map(ipv6_route).collect(), 128, u128::from(ip))
         }
     };
     best(routes, bits, address)
@@ -60,13 +52,7 @@ fn best(routes: Vec<Route>, bits: u32, address: u128) -> Option<String> {
     });
     // Skip `lo`: it routes this machine's own addresses, which may include a virtual IP.
     let fitting = fitting.filter(|route| route.interface != "lo");
-    let best = fitting.reduce(|best, route| {
-        if route.prefix > best.prefix {
-            route
-        } else {
-            best
-        }
-    });
+    let best = fitting.reduce(|best, route| if route.prefix > best.prefix { route } else { best });
     Some(best?.interface)
 }
 
@@ -129,11 +115,7 @@ fd000000000000000000000000000050 80 00000000000000000000000000000000 00 00000000
     fn ipv6_has_routes_of_its_own() {
         let find = |ip: &str| {
             let ip: Ipv6Addr = ip.parse().unwrap();
-            best(
-                IPV6.lines().filter_map(ipv6_route).collect(),
-                128,
-                ip.into(),
-            )
+            best(IPV6.lines().filter_map(ipv6_route).collect(), 128, ip.into())
         };
         assert_eq!(find("fd00::50").as_deref(), Some("eth0"));
         assert_eq!(find("2001:db8::1"), None);

@@ -78,21 +78,13 @@ fn priority(rank: usize, nodes: usize) -> usize {
 fn instance(plan: &AddressPlan, group: &AddressGroup, interfaces: &Interfaces) -> String {
     let Interfaces { clients, nodes } = interfaces;
     // Accept only packets from the local network: routers decrement the TTL.
-    let peers = plan
-        .peers()
-        .map(|peer| format!("{} min_ttl 255 max_ttl 255", peer.ip));
+    let peers = plan.peers().map(|peer| format!("{} min_ttl 255 max_ttl 255", peer.ip));
     let on_interface = |address: &VirtualAddress| format!("{address} dev {clients}");
     let mut blocks: Vec<(&str, Vec<String>)> = vec![
         ("unicast_peer", peers.collect()),
         ("virtual_ipaddress", vec![on_interface(&group.main)]),
-        (
-            "virtual_ipaddress_excluded",
-            group.others.iter().map(on_interface).collect(),
-        ),
-        (
-            "track_script",
-            vec!["mailrook_answers".to_owned(), "mailrook_ready".to_owned()],
-        ),
+        ("virtual_ipaddress_excluded", group.others.iter().map(on_interface).collect()),
+        ("track_script", vec!["mailrook_answers".to_owned(), "mailrook_ready".to_owned()]),
     ];
     if clients != nodes {
         blocks.push(("track_interface", vec![clients.clone()]));
@@ -115,10 +107,7 @@ vrrp_instance mailrook_{name} {{
         own = plan.own_node().ip,
     );
     for (name, lines) in blocks.iter().filter(|(_, lines)| !lines.is_empty()) {
-        let lines: String = lines
-            .iter()
-            .map(|line| format!("        {line}\n"))
-            .collect();
+        let lines: String = lines.iter().map(|line| format!("        {line}\n")).collect();
         // Writing to a string does not fail.
         let _ = write!(text, "    {name} {{\n{lines}    }}\n");
     }

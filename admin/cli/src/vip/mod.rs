@@ -27,16 +27,8 @@ use self::{
 use crate::{CliError, Context};
 
 /// Services that clients reach through a virtual IP.
-const FOR_CLIENTS: [&str; 8] = [
-    "smtp",
-    "submission",
-    "submissions",
-    "imap",
-    "imaps",
-    "pop3",
-    "pop3s",
-    "managesieve",
-];
+const FOR_CLIENTS: [&str; 8] =
+    ["smtp", "submission", "submissions", "imap", "imaps", "pop3", "pop3s", "managesieve"];
 /// Time for keepalived to detect a stopping server, and for the next node to take over.
 const NOTICED_WITHIN: Duration = Duration::from_secs(2);
 
@@ -140,9 +132,7 @@ fn write_config(arguments: &ConfigArguments, context: &Context) -> Result<(), Cl
             let text = "this node has no client listeners, so it must not hold a virtual IP";
             return Err(CliError::Refused(text.to_owned()));
         }
-        warnings(&config, addresses)
-            .iter()
-            .for_each(|warning| context.output.warn(warning));
+        warnings(&config, addresses).iter().for_each(|warning| context.output.warn(warning));
     }
     if arguments.program == MovedBy::Keepalived
         && let Some(warning) = check.replaceable()
@@ -160,10 +150,7 @@ fn for_keepalived(plan: &AddressPlan, interfaces: &Interfaces, check: &HealthChe
         text: format!("{}\n{text}", about(plan, START)),
         is_program: false,
     };
-    OutputFiles {
-        files: vec![file],
-        start: START,
-    }
+    OutputFiles { files: vec![file], start: START }
 }
 
 fn for_ucarp(
@@ -184,10 +171,7 @@ fn for_ucarp(
         text: format!("{about}\n{}", ucarp::unit()),
         is_program: false,
     };
-    Ok(OutputFiles {
-        files: vec![script, unit],
-        start: START,
-    })
+    Ok(OutputFiles { files: vec![script, unit], start: START })
 }
 
 fn interfaces(arguments: &ConfigArguments, plan: &AddressPlan) -> Result<Interfaces, CliError> {
@@ -205,18 +189,13 @@ fn interfaces(arguments: &ConfigArguments, plan: &AddressPlan) -> Result<Interfa
     };
     let peer = plan.peers().next().map(|peer| peer.ip);
     let nodes = peer.and_then(interface::interface_for);
-    Ok(Interfaces {
-        nodes: nodes.unwrap_or_else(|| clients.clone()),
-        clients,
-    })
+    Ok(Interfaces { nodes: nodes.unwrap_or_else(|| clients.clone()), clients })
 }
 
 fn health_check(arguments: &ConfigArguments, context: &Context) -> Result<HealthCheck, CliError> {
     let program = env::current_exe();
     let program = program.map_err(|error| {
-        CliError::Refused(format!(
-            "cannot determine the path of this executable: {error}"
-        ))
+        CliError::Refused(format!("cannot determine the path of this executable: {error}"))
     })?;
     let config = std::path::absolute(context.config_path());
     let config = config.unwrap_or_else(|_| context.config_path().to_owned());

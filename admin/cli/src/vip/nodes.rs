@@ -54,10 +54,7 @@ fn front_ends(status: ServerStatus) -> Result<Vec<FrontEnd>, CliError> {
             )));
         }
     };
-    let present = cluster
-        .nodes
-        .iter()
-        .filter(|node| node.state != "removed" && !node.witness);
+    let present = cluster.nodes.iter().filter(|node| node.state != "removed" && !node.witness);
     present.map(front_end).collect()
 }
 
@@ -75,22 +72,16 @@ fn front_end(node: &ClusterNodeStatus) -> Result<FrontEnd, CliError> {
     // Pick the lowest address, so that all nodes choose the same one.
     match found.min() {
         // Debian maps a machine's own name to a loopback address, which peers cannot use.
-        Some(ip) if ip.is_loopback() => refuse(format!(
-            "resolves to the loopback address {ip} on this machine"
-        )),
-        Some(ip) => Ok(FrontEnd {
-            ip,
-            name: Some(node.name.clone()),
-        }),
+        Some(ip) if ip.is_loopback() => {
+            refuse(format!("resolves to the loopback address {ip} on this machine"))
+        }
+        Some(ip) => Ok(FrontEnd { ip, name: Some(node.name.clone()) }),
         None => refuse("resolves to no IP address".to_owned()),
     }
 }
 
 /// Returns the nodes specified on the command line.
 pub fn by_hand(own: IpAddr, peers: &[IpAddr]) -> (FrontEnd, Vec<FrontEnd>) {
-    let nameless = |ip: &IpAddr| FrontEnd {
-        ip: *ip,
-        name: None,
-    };
+    let nameless = |ip: &IpAddr| FrontEnd { ip: *ip, name: None };
     (nameless(&own), peers.iter().map(nameless).collect())
 }

@@ -43,12 +43,7 @@ pub fn about(plan: &AddressPlan, start: &str) -> String {
         let nodes = group.order.iter().map(|node| plan.nodes[*node].in_words());
         let nodes: Vec<String> = nodes.collect();
         // Writing to a string does not fail.
-        let _ = writeln!(
-            text,
-            "#   {}: {}",
-            addresses.join(" and "),
-            nodes.join(", ")
-        );
+        let _ = writeln!(text, "#   {}: {}", addresses.join(" and "), nodes.join(", "));
     }
     let _ = writeln!(
         text,
@@ -67,30 +62,19 @@ pub fn write(output: &OutputFiles, to: Option<&Path>, context: &Context) -> Resu
     let mut written = Vec::new();
     for file in &output.files {
         let name = Path::new(file.path).file_name().unwrap_or_default();
-        let path = if is_folder {
-            to.join(name)
-        } else {
-            to.to_owned()
-        };
+        let path = if is_folder { to.join(name) } else { to.to_owned() };
         save(file, &path).map_err(CliError::Refused)?;
         written.push(path.display().to_string());
     }
-    context.output.print(
-        &serde_json::json!({ "written": written, "start": output.start }),
-        || {
-            let lines = output.files.iter().zip(&written).map(|(file, path)| {
-                match Path::new(path) == Path::new(file.path) {
-                    true => format!("Wrote {path}\n"),
-                    false => format!("Wrote {path}; install it as {}\n", file.path),
-                }
-            });
-            format!(
-                "{}To start the service: {}",
-                lines.collect::<String>(),
-                output.start
-            )
-        },
-    );
+    context.output.print(&serde_json::json!({ "written": written, "start": output.start }), || {
+        let lines = output.files.iter().zip(&written).map(|(file, path)| {
+            match Path::new(path) == Path::new(file.path) {
+                true => format!("Wrote {path}\n"),
+                false => format!("Wrote {path}; install it as {}\n", file.path),
+            }
+        });
+        format!("{}To start the service: {}", lines.collect::<String>(), output.start)
+    });
     Ok(())
 }
 
@@ -103,10 +87,7 @@ fn save(file: &OutputFile, path: &Path) -> Result<(), String> {
             path.display()
         ));
     }
-    if let Some(folder) = path
-        .parent()
-        .filter(|folder| !folder.as_os_str().is_empty())
-    {
+    if let Some(folder) = path.parent().filter(|folder| !folder.as_os_str().is_empty()) {
         fs::create_dir_all(folder).map_err(failed)?;
     }
     fs::write(path, &file.text).map_err(failed)?;
@@ -139,11 +120,7 @@ mod tests {
     use super::*;
 
     fn file(text: &str) -> OutputFile {
-        OutputFile {
-            path: "/etc/x.conf",
-            text: format!("# {MARK}\n{text}"),
-            is_program: true,
-        }
+        OutputFile { path: "/etc/x.conf", text: format!("# {MARK}\n{text}"), is_program: true }
     }
 
     #[test]
@@ -155,21 +132,14 @@ mod tests {
         assert!(fs::read_to_string(&path).unwrap().ends_with("two"));
         assert_eq!(fs::metadata(&path).unwrap().mode() & 0o777, 0o755);
         fs::write(&path, "of somebody else").unwrap();
-        assert!(
-            save(&file("three"), &path)
-                .unwrap_err()
-                .contains("already exists")
-        );
+        assert!(save(&file("three"), &path).unwrap_err().contains("already exists"));
         assert_eq!(fs::read_to_string(&path).unwrap(), "of somebody else");
     }
 
     #[test]
     fn several_files_make_a_script() {
         let text = printed(&[file("one\n"), file("two\n")]);
-        assert_eq!(
-            text.matches("cat > /etc/x.conf <<'END OF FILE'\n").count(),
-            2
-        );
+        assert_eq!(text.matches("cat > /etc/x.conf <<'END OF FILE'\n").count(), 2);
         assert_eq!(printed(&[file("one\n")]), format!("# {MARK}\none\n"));
     }
 }

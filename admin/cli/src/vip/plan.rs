@@ -119,17 +119,14 @@ impl AddressPlan {
     /// The other nodes.
     pub fn peers(&self) -> impl Iterator<Item = &FrontEnd> {
         let all = self.nodes.iter().enumerate();
-        all.filter(|(index, _)| *index != self.own)
-            .map(|(_, node)| node)
+        all.filter(|(index, _)| *index != self.own).map(|(_, node)| node)
     }
 }
 
 fn check_nodes(nodes: &[FrontEnd]) -> Result<(), String> {
     if nodes.len() < 2 {
-        return Err(
-            "there is no other node to fail over to; specify the other nodes with --peer"
-                .to_owned(),
-        );
+        return Err("there is no other node to fail over to; specify the other nodes with --peer"
+            .to_owned());
     }
     if nodes.len() > NODES_MAX {
         return Err(format!(
@@ -144,10 +141,7 @@ fn check_nodes(nodes: &[FrontEnd]) -> Result<(), String> {
         }
     }
     let first = &nodes[0].ip;
-    match nodes
-        .iter()
-        .find(|node| node.ip.is_ipv4() != first.is_ipv4())
-    {
+    match nodes.iter().find(|node| node.ip.is_ipv4() != first.is_ipv4()) {
         Some(other) => Err(format!(
             "{first} and {} are in different address families: use only IPv4 or only IPv6 \
              addresses with --node and --peer",
@@ -200,9 +194,7 @@ fn router_ids(addresses: &[VirtualAddress], first: Option<u8>) -> Vec<u8> {
         IpAddr::V4(ip) => ip.octets()[3],
         IpAddr::V6(ip) => ip.octets()[15],
     };
-    let ids = addresses
-        .iter()
-        .map(|address| next(first.unwrap_or_else(|| last_byte(address.ip))));
+    let ids = addresses.iter().map(|address| next(first.unwrap_or_else(|| last_byte(address.ip))));
     ids.collect()
 }
 
@@ -211,10 +203,7 @@ mod tests {
     use super::*;
 
     fn node(ip: &str) -> FrontEnd {
-        FrontEnd {
-            ip: ip.parse().unwrap(),
-            name: None,
-        }
+        FrontEnd { ip: ip.parse().unwrap(), name: None }
     }
 
     fn plan(own: &str, others: &[&str], addresses: &[&str]) -> Result<AddressPlan, String> {
@@ -259,11 +248,7 @@ mod tests {
             (&[][..], &["10.0.0.50"][..], "--peer"),
             (&["10.0.0.1"], &["10.0.0.50"], "two nodes have the address"),
             (&["fd00::1"], &["10.0.0.50"], "different address families"),
-            (
-                &["10.0.0.2"],
-                &["10.0.0.50", "10.0.0.50/24"],
-                "specified twice",
-            ),
+            (&["10.0.0.2"], &["10.0.0.50", "10.0.0.50/24"], "specified twice"),
             (&["10.0.0.2"], &["10.0.0.2"], "node's own address"),
             (&["10.0.0.2"], &["fd00::50"], "communicate over IPv4"),
         ] {

@@ -36,11 +36,7 @@ impl HealthCheck {
                 path.display()
             ));
         }
-        Ok(HealthCheck {
-            program,
-            config,
-            return_after_seconds,
-        })
+        Ok(HealthCheck { program, config, return_after_seconds })
     }
 
     /// Returns the command line, for a shell or for keepalived.
@@ -90,10 +86,7 @@ mod tests {
             let check = HealthCheck::new("/usr/bin/mailrook".into(), config.into(), 30);
             check.map(|check| check.command(&["--ready"]))
         };
-        assert_eq!(
-            command(DEFAULT_PATH).unwrap(),
-            "/usr/bin/mailrook vip check --ready"
-        );
+        assert_eq!(command(DEFAULT_PATH).unwrap(), "/usr/bin/mailrook vip check --ready");
         assert_eq!(
             command("/srv/my mail/m.toml").unwrap(),
             "/usr/bin/mailrook --config '/srv/my mail/m.toml' vip check --ready"

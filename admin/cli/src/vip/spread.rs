@@ -88,8 +88,7 @@ impl Spread {
     /// Returns the first candidate with the lowest cost.
     fn cheapest(&self) -> usize {
         let all = 0..self.candidates.len();
-        all.min_by_key(|candidate| self.cost(*candidate))
-            .unwrap_or(0)
+        all.min_by_key(|candidate| self.cost(*candidate)).unwrap_or(0)
     }
 
     fn put(&mut self, candidate: usize) {

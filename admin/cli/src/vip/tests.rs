@@ -16,10 +16,7 @@ fn plan(own: usize, nodes: &[&str], addresses: &[&str]) -> AddressPlan {
 }
 
 fn interfaces() -> Interfaces {
-    Interfaces {
-        clients: "eth0".to_owned(),
-        nodes: "eth1".to_owned(),
-    }
+    Interfaces { clients: "eth0".to_owned(), nodes: "eth1".to_owned() }
 }
 
 fn check() -> HealthCheck {
@@ -34,10 +31,7 @@ fn in_a_network(command: &str) -> (bool, String) {
     let script = format!(
         "for name in eth0 eth1; do ip link add $name type bridge && ip link set $name up || exit 9; done; {command} 2>&1"
     );
-    let output = Command::new("unshare")
-        .args(["--net", "sh", "-c", &script])
-        .output()
-        .unwrap();
+    let output = Command::new("unshare").args(["--net", "sh", "-c", &script]).output().unwrap();
     let said = String::from_utf8_lossy(&output.stdout).into_owned();
     (output.status.success(), said)
 }
@@ -50,10 +44,7 @@ fn keepalived_takes_what_is_written_for_it() {
     for (nodes, addresses) in [
         (&NODES[..2], &["10.0.0.50"][..]),
         (&NODES[..3], &["10.0.0.50/24", "10.0.0.51/24", "fd00::50"]),
-        (
-            &NODES,
-            &["10.0.0.50", "10.0.1.50", "192.0.2.1", "192.0.2.2"],
-        ),
+        (&NODES, &["10.0.0.50", "10.0.1.50", "192.0.2.1", "192.0.2.2"]),
         (&["fd00::1", "fd00::2"], &["fd00::50/64", "10.0.0.50"]),
     ] {
         for own in 0..nodes.len() {
@@ -62,11 +53,7 @@ fn keepalived_takes_what_is_written_for_it() {
             fs::write(&path, &files.files[0].text).unwrap();
             let test = format!("keepalived --config-test --use-file {}", path.display());
             let (is_taken, said) = in_a_network(&test);
-            assert!(
-                is_taken && said.trim().is_empty(),
-                "{said}\n{}",
-                files.files[0].text
-            );
+            assert!(is_taken && said.trim().is_empty(), "{said}\n{}", files.files[0].text);
         }
     }
 }
@@ -80,9 +67,7 @@ fn the_best_rank_is_at_one_node_for_each_address() {
             &check(),
         );
         let text = text.files[0].text.clone();
-        let lines = text
-            .lines()
-            .filter_map(|line| line.trim().strip_prefix("priority "));
+        let lines = text.lines().filter_map(|line| line.trim().strip_prefix("priority "));
         lines.map(str::to_owned).collect::<Vec<_>>()
     };
     let all: Vec<Vec<String>> = (0..3).map(ranks).collect();
@@ -105,21 +90,14 @@ fn the_script_for_ucarp_is_one() {
     let output = Command::new("sh").args(["-n", "-c", &script.text]).output();
     let said = output.unwrap().stderr;
     assert!(said.is_empty(), "{}", String::from_utf8_lossy(&said));
-    assert!(
-        script.text.contains("\naddresses='10.0.0.50,50,"),
-        "{}",
-        script.text
-    );
+    assert!(script.text.contains("\naddresses='10.0.0.50,50,"), "{}", script.text);
 }
 
 #[test]
 fn ucarp_is_not_asked_for_what_it_cannot_do() {
     let plan = plan(0, &NODES[..2], &["10.0.0.50", "fd00::50"]);
     let error = for_ucarp(&plan, &interfaces(), &check()).unwrap_err();
-    assert!(
-        error.to_string().contains("keepalived supports both"),
-        "{error}"
-    );
+    assert!(error.to_string().contains("keepalived supports both"), "{error}");
 }
 
 #[test]

@@ -46,10 +46,7 @@ impl SessionNode {
     }
 
     fn unreached(&self, why: &PeerCallError) -> UnreachedNode {
-        UnreachedNode {
-            node: self.name.clone(),
-            why: why.to_string(),
-        }
+        UnreachedNode { node: self.name.clone(), why: why.to_string() }
     }
 }
 
@@ -57,14 +54,9 @@ impl ClusterSessions {
     /// Returns all nodes, sorted by name.
     fn members(&self) -> Vec<SessionNode> {
         let others = self.peers.as_ref().map(|peers| peers.others());
-        let others = others
-            .into_iter()
-            .flatten()
-            .map(|(id, name)| SessionNode { id: Some(id), name });
-        let own = SessionNode {
-            id: None,
-            name: self.here.node.clone(),
-        };
+        let others =
+            others.into_iter().flatten().map(|(id, name)| SessionNode { id: Some(id), name });
+        let own = SessionNode { id: None, name: self.here.node.clone() };
         let mut members: Vec<SessionNode> = others.chain([own]).collect();
         members.sort_by(|a, b| a.name.cmp(&b.name));
         members
@@ -81,10 +73,7 @@ impl ClusterSessions {
     ) -> Result<T, PeerCallError> {
         let answer = match (member.id, &self.peers) {
             (Some(id), Some(peers)) => peers.ask(id, &call.request).await,
-            _ => self
-                .here
-                .answer(call.request.clone())
-                .map_err(PeerCallError::Refused),
+            _ => self.here.answer(call.request.clone()).map_err(PeerCallError::Refused),
         };
         Ok(call.decoder.decode(answer?)?)
     }
@@ -225,9 +214,8 @@ impl ClusterSessions {
         members: &'m [SessionNode],
         call: &Call<PeerQuestion, PeerAnswer, T>,
     ) -> Vec<(&'m SessionNode, Result<T, PeerCallError>)> {
-        let asked = members
-            .iter()
-            .map(|member| async move { (member, self.ask(member, call).await) });
+        let asked =
+            members.iter().map(|member| async move { (member, self.ask(member, call).await) });
         join_all(asked).await
     }
 }

@@ -36,9 +36,7 @@ impl PeerNodes for NetworkPeers {
         let request = ask.clone();
         async move {
             if network.link_state(node) == LinkState::Silent {
-                return Err(PeerCallError::Unreachable(
-                    "the node is not connected".to_owned(),
-                ));
+                return Err(PeerCallError::Unreachable("the node is not connected".to_owned()));
             }
             call_peer(&network, node, PeerService::Sessions, &request, ANSWER_MAX).await
         }

@@ -55,9 +55,7 @@ impl PeerNodes for Others {
             Other::Hangs => {
                 return async {
                     tokio::time::sleep(network::ANSWER_MAX).await;
-                    Err(PeerCallError::Unreachable(
-                        "no response: timed out".to_owned(),
-                    ))
+                    Err(PeerCallError::Unreachable("no response: timed out".to_owned()))
                 }
                 .boxed();
             }
@@ -108,10 +106,7 @@ fn connect(
 fn sessions(own: &Arc<LocalSessions>, others: Vec<(&str, Other)>) -> ClusterSessions {
     let others = (2..).zip(others);
     let others = others.map(|(id, (name, other))| (NodeId(id), name.to_owned(), other));
-    ClusterSessions {
-        here: Arc::clone(own),
-        peers: Some(Arc::new(Others(others.collect()))),
-    }
+    ClusterSessions { here: Arc::clone(own), peers: Some(Arc::new(Others(others.collect()))) }
 }
 
 fn alice() -> Address {
@@ -136,34 +131,25 @@ async fn the_sessions_of_all_nodes_are_gathered_and_who_is_silent_is_named() {
     let listed: Vec<_> = (page.sessions.iter())
         .map(|session| (session.node.as_str(), session.service.as_str()))
         .collect();
-    assert_eq!(
-        listed,
-        [("mail-1", "imaps"), ("mail-1", "imaps"), ("mail-2", "pop3")]
-    );
+    assert_eq!(listed, [("mail-1", "imaps"), ("mail-1", "imaps"), ("mail-2", "pop3")]);
     let first = &page.sessions[0];
     assert!(first.id.starts_with("mail-1-"), "{}", first.id);
     assert_eq!(first.shard, Some(3));
     assert_eq!(first.leader.as_deref(), Some("mail-2"));
-    let silent: Vec<_> = (page.unreached.iter())
-        .map(|node| (node.node.as_str(), node.why.as_str()))
-        .collect();
+    let silent: Vec<_> =
+        (page.unreached.iter()).map(|node| (node.node.as_str(), node.why.as_str())).collect();
     assert_eq!(
         silent,
         [
-            (
-                "mail-3",
-                "the node runs an older version that does not support this request"
-            ),
+            ("mail-3", "the node runs an older version that does not support this request"),
             ("mail-4", "no response: timed out")
         ]
     );
     assert_eq!(page.next, None);
 
     // Nodes excluded by the filter are not reported as unreachable.
-    let filter = SessionFilter {
-        protocol: Some(SessionProtocol::Pop3),
-        ..SessionFilter::default()
-    };
+    let filter =
+        SessionFilter { protocol: Some(SessionProtocol::Pop3), ..SessionFilter::default() };
     let page = sessions.list(filter, Some("MAIL-2".to_owned()), None);
     let page = page.await.unwrap();
     assert_eq!((page.sessions.len(), page.unreached.len()), (1, 0));
@@ -180,11 +166,7 @@ async fn what_all_nodes_counted_is_added_up_and_who_did_not_is_named() {
     assert_eq!(loads.by_account[&AccountId(7)], 200);
     assert_eq!(loads.by_account[&AccountId(8)], 10);
     assert_eq!(loads.unreached, []);
-    let others = vec![
-        ("mail-2", lives()),
-        ("mail-3", Other::IsOlder),
-        ("mail-4", Other::Hangs),
-    ];
+    let others = vec![("mail-2", lives()), ("mail-3", Other::IsOlder), ("mail-4", Other::Hangs)];
     let loads = sessions(&here("mail-1"), others).loads().await;
     let silent: Vec<_> = loads.unreached.iter().map(|of| of.node.as_str()).collect();
     assert_eq!(silent, ["mail-3", "mail-4"]);
@@ -234,10 +216,7 @@ async fn a_session_is_found_by_either_of_its_names() {
     let theirs = connect(&two, "imap", "alice@example.test", 1);
     let sessions = sessions(
         &one,
-        vec![
-            ("mail-2", Other::Lives(Arc::clone(&two))),
-            ("mail-3", Other::IsOlder),
-        ],
+        vec![("mail-2", Other::Lives(Arc::clone(&two))), ("mail-3", Other::IsOlder)],
     );
     let id = theirs[0].id();
     for name in [id.to_string(), format!("mail-2-{id}")] {
@@ -253,10 +232,7 @@ async fn a_session_is_found_by_either_of_its_names() {
     );
     let asked = sessions.show(format!("mail-2-{unknown}")).await;
     assert!(matches!(asked, Err(AdminError::Refused(_))));
-    assert!(matches!(
-        sessions.show("what".to_owned()).await,
-        Err(AdminError::Invalid(_))
-    ));
+    assert!(matches!(sessions.show("what".to_owned()).await, Err(AdminError::Invalid(_))));
 }
 
 #[tokio::test]
@@ -267,21 +243,14 @@ async fn a_users_sessions_end_on_all_nodes() {
     let others = connect(&two, "imap", "bob@example.test", 1);
     let sessions = sessions(
         &one,
-        vec![
-            ("mail-2", Other::Lives(Arc::clone(&two))),
-            ("mail-3", Other::IsOlder),
-        ],
+        vec![("mail-2", Other::Lives(Arc::clone(&two))), ("mail-3", Other::IsOlder)],
     );
     let reason = SessionEndMessage::parse("come back tomorrow").unwrap();
     // Matched by account, whatever its current name, or by name if the account is unknown.
     let alias = Address::parse("sales@example.test").unwrap();
     let unknown = sessions.end(SessionTarget::User(alias.clone()), None, reason.clone());
     assert_eq!(unknown.await.unwrap().ended, 0);
-    let other = sessions.end(
-        SessionTarget::User(alice()),
-        Some(AccountId(9)),
-        reason.clone(),
-    );
+    let other = sessions.end(SessionTarget::User(alice()), Some(AccountId(9)), reason.clone());
     assert_eq!(other.await.unwrap().ended, 0, "the name is another's now");
     let filter = SessionFilter {
         user: Some(alias.clone()),
@@ -290,11 +259,7 @@ async fn a_users_sessions_end_on_all_nodes() {
     };
     let listed = sessions.list(filter, None, None).await.unwrap();
     assert_eq!(listed.sessions.len(), 3);
-    let ended = sessions.end(
-        SessionTarget::User(alias),
-        Some(AccountId(7)),
-        reason.clone(),
-    );
+    let ended = sessions.end(SessionTarget::User(alias), Some(AccountId(7)), reason.clone());
     let ended = ended.await.unwrap();
     assert_eq!((ended.ended, ended.ids.len()), (3, 3));
     assert_eq!(ended.unreached[0].node, "mail-3");
@@ -302,22 +267,11 @@ async fn a_users_sessions_end_on_all_nodes() {
         let leave = session.end_signal(ShutdownSignal::never());
         assert!(leave.reason().is_some());
     }
-    assert!(
-        others[0]
-            .end_signal(ShutdownSignal::never())
-            .reason()
-            .is_none()
-    );
+    assert!(others[0].end_signal(ShutdownSignal::never()).reason().is_none());
     let one_more = SessionTarget::Session(format!("mail-2-{}", others[0].id()));
-    let ended = sessions
-        .end(one_more.clone(), None, reason.clone())
-        .await
-        .unwrap();
+    let ended = sessions.end(one_more.clone(), None, reason.clone()).await.unwrap();
     assert_eq!((ended.ended, ended.unreached.len()), (1, 0));
-    assert!(matches!(
-        sessions.end(one_more, None, reason).await,
-        Err(AdminError::Refused(_))
-    ));
+    assert!(matches!(sessions.end(one_more, None, reason).await, Err(AdminError::Refused(_))));
 }
 
 #[tokio::test]
@@ -334,12 +288,9 @@ async fn sessions_of_one_password_end_on_all_nodes() {
     let password = "Old phone".to_owned();
     let ended = sessions.end_of_password(alice(), AccountId(7), password, reason);
     assert_eq!(ended.await.unwrap().ended, 2);
-    for (session, is_ended) in [
-        (&ours[0], true),
-        (&ours[1], false),
-        (&theirs[0], false),
-        (&theirs[1], true),
-    ] {
+    for (session, is_ended) in
+        [(&ours[0], true), (&ours[1], false), (&theirs[0], false), (&theirs[1], true)]
+    {
         let signal = session.end_signal(ShutdownSignal::never());
         assert_eq!(signal.reason().is_some(), is_ended);
     }

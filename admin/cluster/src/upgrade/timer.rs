@@ -74,12 +74,7 @@ impl UpgradeTimer {
         let stored = Progress::read(directory, to).await?;
         let elapsed = (stored.as_ref()).map_or(Duration::ZERO, |stored| stored.elapsed_at(now));
         if stored.is_none_or(|stored| stored.saved.distance(now) >= SAVE_INTERVAL) {
-            let progress = Progress {
-                level: to,
-                version: VERSION.to_owned(),
-                elapsed,
-                saved: now,
-            };
+            let progress = Progress { level: to, version: VERSION.to_owned(), elapsed, saved: now };
             PROGRESS.put(directory, Some(&progress)).await?;
         }
         let is_stable = (self.healthy_since).is_some_and(|since| since.elapsed() >= HEALTHY_MIN);
@@ -101,9 +96,7 @@ pub(super) async fn remaining(
     now: Timestamp,
 ) -> Result<Duration, StoreError> {
     let progress = Progress::read(directory, to).await?;
-    Ok(progress.map_or(delay, |progress| {
-        delay.saturating_sub(progress.elapsed_at(now))
-    }))
+    Ok(progress.map_or(delay, |progress| delay.saturating_sub(progress.elapsed_at(now))))
 }
 
 /// Discards the progress, because a node runs the previous version.
@@ -171,10 +164,7 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn level_needs_ten_healthy_minutes_after_any_delay() {
         let mut site = Site::new();
-        UPGRADE_AFTER_MS
-            .put(&site.directory, Some(&0))
-            .await
-            .unwrap();
+        UPGRADE_AFTER_MS.put(&site.directory, Some(&0)).await.unwrap();
         assert_eq!(site.run(9).await, None);
         site.is_healthy = false;
         assert_eq!(site.run(30).await, None);
@@ -189,10 +179,7 @@ mod tests {
             assert_eq!(site.run(61).await, None);
             site.now = Timestamp::from_secs(site.now.as_secs() + hours * 3600);
             assert_eq!(site.run(60).await, None);
-            assert_eq!(
-                site.remaining_minutes(LEVEL).await,
-                3 * DAY_MINUTES - counted_minutes
-            );
+            assert_eq!(site.remaining_minutes(LEVEL).await, 3 * DAY_MINUTES - counted_minutes);
         }
     }
 
@@ -207,10 +194,7 @@ mod tests {
         site.run(60).await;
         let mut progress = PROGRESS.get(&site.directory).await.unwrap().unwrap();
         progress.version = "0.0.1".to_owned();
-        PROGRESS
-            .put(&site.directory, Some(&progress))
-            .await
-            .unwrap();
+        PROGRESS.put(&site.directory, Some(&progress)).await.unwrap();
         assert_eq!(site.remaining_minutes(LEVEL).await, 3 * DAY_MINUTES);
     }
 }

@@ -29,14 +29,8 @@ pub(super) struct Resolution {
 }
 
 impl Resolution {
-    pub const DAY: Resolution = Resolution {
-        step_seconds: 300,
-        steps: 288,
-    };
-    pub const MONTH: Resolution = Resolution {
-        step_seconds: 7_200,
-        steps: 360,
-    };
+    pub const DAY: Resolution = Resolution { step_seconds: 300, steps: 288 };
+    pub const MONTH: Resolution = Resolution { step_seconds: 7_200, steps: 360 };
 
     pub fn of(range: HistoryRange) -> Resolution {
         match range {
@@ -132,16 +126,11 @@ impl Block {
     pub fn point(&self, resolution: Resolution, step: i64) -> MetricPoint {
         let time = resolution.start_of(step).rfc3339();
         let writers = self.writers.values();
-        let nodes = writers
-            .map(|writer| (writer.offsets >> offset(step)) & 1)
-            .sum();
+        let nodes = writers.map(|writer| (writer.offsets >> offset(step)) & 1).sum();
         let outcomes = self.outcomes.get(&offset(step)).copied();
         match self.steps.get(&offset(step)) {
             Some(sample) => sample.to_point(time, nodes, outcomes),
-            None => MetricPoint {
-                time,
-                ..MetricPoint::default()
-            },
+            None => MetricPoint { time, ..MetricPoint::default() },
         }
     }
 }

@@ -32,14 +32,9 @@ pub async fn read_history(
     let resolution = Resolution::of(range);
     let current = resolution.step_at(now);
     let steps: Vec<i64> = (current - resolution.steps..=current).collect();
-    let blocks: Vec<&[i64]> = steps
-        .chunk_by(|a, b| block_number(*a) == block_number(*b))
-        .collect();
-    let reads = join_all(
-        blocks
-            .iter()
-            .map(|steps| tables.get(METRIC_HISTORY, resolution.key(steps[0]))),
-    );
+    let blocks: Vec<&[i64]> = steps.chunk_by(|a, b| block_number(*a) == block_number(*b)).collect();
+    let reads =
+        join_all(blocks.iter().map(|steps| tables.get(METRIC_HISTORY, resolution.key(steps[0]))));
     let (mut points, mut errors) = (Vec::new(), BTreeSet::new());
     for (stored, steps) in reads.await.into_iter().zip(blocks) {
         let block = stored.and_then(|stored| Block::decode(stored.as_deref()));

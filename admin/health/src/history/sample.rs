@@ -28,9 +28,7 @@ pub struct MailCounters {
 impl MailCounters {
     /// Increase since `earlier`. A counter that has decreased was restarted from zero.
     pub(super) fn since(self, earlier: MailCounters) -> MailCounters {
-        self.zip(earlier, |now, before| {
-            now.checked_sub(before).unwrap_or(now)
-        })
+        self.zip(earlier, |now, before| now.checked_sub(before).unwrap_or(now))
     }
 
     fn zip(self, other: MailCounters, combine: fn(u64, u64) -> u64) -> MailCounters {

@@ -35,9 +35,7 @@ pub async fn record_history(
     shutdown: ShutdownSignal,
 ) {
     let sampler = Sampler::new(store.node.node_id(), &Timestamp::now, &counters);
-    sampler
-        .run(&store.looking, || read_gauges(&store), health, shutdown)
-        .await;
+    sampler.run(&store.looking, || read_gauges(&store), health, shutdown).await;
 }
 
 /// Reads this node's free disk space. The leader of the meta group also reads the queue, for all

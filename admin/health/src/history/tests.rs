@@ -60,10 +60,7 @@ impl Site {
     /// Points from the first recorded one, as read at `minute`.
     async fn points(&self, range: HistoryRange, minute: u32) -> Vec<MetricPoint> {
         let points = read_history(self, range, self.at(minute)).await.points;
-        points
-            .into_iter()
-            .skip_while(|point| point.nodes == 0)
-            .collect()
+        points.into_iter().skip_while(|point| point.nodes == 0).collect()
     }
 
     async fn received(&self, range: HistoryRange, minute: u32) -> Vec<Option<u64>> {
@@ -117,17 +114,10 @@ fn sample(value: u64) -> Sample {
         counters: MailCounters {
             received: value,
             accept_us: 600,
-            outcomes: SpamOutcomes {
-                caught: 3 * value,
-                reported: 2 * value,
-                rescued: value,
-            },
+            outcomes: SpamOutcomes { caught: 3 * value, reported: 2 * value, rescued: value },
             ..MailCounters::default()
         },
-        gauges: Gauges {
-            queued: Some(value),
-            disk_free_bytes: Some(value),
-        },
+        gauges: Gauges { queued: Some(value), disk_free_bytes: Some(value) },
     }
 }
 
@@ -141,16 +131,9 @@ fn stored_format_is_stable() {
         rejected: 5,
         spam: 6,
         accept_us: 7,
-        outcomes: SpamOutcomes {
-            caught: 11,
-            reported: 12,
-            rescued: 13,
-        },
+        outcomes: SpamOutcomes { caught: 11, reported: 12, rescued: 13 },
     };
-    let gauges = Gauges {
-        queued: None,
-        disk_free_bytes: Some(300),
-    };
+    let gauges = Gauges { queued: None, disk_free_bytes: Some(300) };
     let mut block = Block::default();
     block.add(NodeId(9), 10, 50, Sample { counters, gauges });
     let released: [u8; 19] = [1, 1, 2, 1, 2, 3, 4, 5, 6, 7, 0, 1, 172, 2, 1, 9, 1, 20, 4];
@@ -161,10 +144,7 @@ fn stored_format_is_stable() {
     let point = earlier.point(Resolution::DAY, 50);
     assert_eq!((point.spam, point.spam_caught), (Some(6), None));
     // Release 0.3.0 decodes a block in this way.
-    assert_eq!(
-        postcard::from_bytes::<Block>(&stored[1..]).unwrap(),
-        earlier
-    );
+    assert_eq!(postcard::from_bytes::<Block>(&stored[1..]).unwrap(), earlier);
     assert_eq!(Block::decode(Some(&stored)).unwrap(), block);
     assert_eq!(Resolution::DAY.key(50), b"300/2");
     assert_eq!(Resolution::MONTH.key(50), b"7200/2");
@@ -187,10 +167,7 @@ async fn concurrent_nodes_add_counters_but_not_gauges() {
         let point = site.points(range, 5).await.pop().unwrap();
         assert_eq!(site.reads.load(Relaxed), reads);
         assert_eq!((point.time, point.nodes), (site.start.rfc3339(), 3));
-        assert_eq!(
-            (point.received, point.accept_latency_us),
-            (Some(6), Some(300))
-        );
+        assert_eq!((point.received, point.accept_latency_us), (Some(6), Some(300)));
         assert_eq!(
             [point.spam_caught, point.spam_reported, point.spam_rescued],
             [Some(18), Some(12), Some(6)]
@@ -221,17 +198,11 @@ async fn unreachable_shard_is_reported_and_filled_in_later() {
     writer.push(site.at(121), sample(2));
     writer.flush(&site).await.unwrap_err();
     let history = read_history(&site, HistoryRange::Day, site.at(125)).await;
-    assert_eq!(
-        history.incomplete,
-        ["the mail store is unavailable: shard 2"]
-    );
+    assert_eq!(history.incomplete, ["the mail store is unavailable: shard 2"]);
     assert_eq!(site.received(HistoryRange::Day, 125).await, [Some(2)]);
     site.unreachable.lock().clear();
     writer.flush(&site).await.unwrap();
-    assert_eq!(
-        site.received(HistoryRange::Day, 125).await,
-        [Some(1), Some(2)]
-    );
+    assert_eq!(site.received(HistoryRange::Day, 125).await, [Some(1), Some(2)]);
 }
 
 #[tokio::test]
@@ -268,10 +239,7 @@ async fn counts_survive_resets_clock_jumps_and_shutdown() {
         stop.shut_down();
     };
     let health = HistoryHealth::default();
-    tokio::join!(
-        sampler.run(&site, || async { Gauges::default() }, &health, shutdown),
-        script
-    );
+    tokio::join!(sampler.run(&site, || async { Gauges::default() }, &health, shutdown), script);
     assert_eq!(
         site.received(HistoryRange::Day, 30).await,
         [Some(7), Some(0), Some(2), None, Some(4), Some(3)]

@@ -36,11 +36,7 @@ struct PendingWrite {
 impl HistoryWriter {
     /// Creates a writer. Its sample IDs count up from `started`, so a restart does not repeat them.
     pub fn new(node: NodeId, started: Timestamp) -> HistoryWriter {
-        HistoryWriter {
-            node,
-            last_id: started.0,
-            pending: VecDeque::new(),
-        }
+        HistoryWriter { node, last_id: started.0, pending: VecDeque::new() }
     }
 
     /// Queues a sample for the steps that contain `time`.
@@ -51,12 +47,7 @@ impl HistoryWriter {
                 self.pending.pop_front();
             }
             let step = resolution.step_at(time);
-            self.pending.push_back(PendingWrite {
-                id: self.last_id,
-                resolution,
-                step,
-                sample,
-            });
+            self.pending.push_back(PendingWrite { id: self.last_id, resolution, step, sample });
         }
     }
 

@@ -73,10 +73,8 @@ impl OverviewCache {
         let Some((status, age)) = last else {
             return without_verdict(mailrook_doctor::overview(source.own_status()));
         };
-        let overview = Overview {
-            age_ms: age.as_millis() as u64,
-            ..mailrook_doctor::overview(status)
-        };
+        let overview =
+            Overview { age_ms: age.as_millis() as u64, ..mailrook_doctor::overview(status) };
         match age < VERDICT_AGE_MAX {
             true => overview,
             false => without_verdict(overview),
@@ -108,8 +106,7 @@ impl OverviewCache {
 
     fn is_stale(&self, topology: &LocalTopology) -> bool {
         let last = self.last.borrow();
-        last.as_ref()
-            .is_none_or(|last| last.collected_at.elapsed() >= last.lifetime(topology))
+        last.as_ref().is_none_or(|last| last.collected_at.elapsed() >= last.lifetime(topology))
     }
 }
 

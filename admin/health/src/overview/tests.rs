@@ -31,9 +31,7 @@ impl Server {
 
     async fn poll(&self) -> Overview {
         sleep(Duration::from_secs(2)).await;
-        timeout(Duration::from_secs(1), self.cache.get(self))
-            .await
-            .unwrap()
+        timeout(Duration::from_secs(1), self.cache.get(self)).await.unwrap()
     }
 }
 
@@ -53,10 +51,7 @@ impl StatusSource for Server {
                 "learners": [], "changing": false, "last_index": 1});
             let cluster = json!({"copies": 3, "heal_after_ms": 1, "feature_level": 13, "nodes": nodes,
                 "groups": [group], "healing": [], "losing": [], "under_replicated": []});
-            ServerStatus {
-                cluster: serde_json::from_value(cluster).unwrap(),
-                ..self.own_status()
-            }
+            ServerStatus { cluster: serde_json::from_value(cluster).unwrap(), ..self.own_status() }
         })
     }
 
@@ -98,10 +93,7 @@ async fn failures_show_in_the_next_reply_while_the_collection_hangs() {
     server.hangs.store(true, Relaxed);
     server.topology.lock().down.insert("n3".to_owned());
     let verdict = server.poll().await.verdict;
-    assert!(
-        verdict.contains("all mail is paused: n3 is unreachable"),
-        "{verdict}"
-    );
+    assert!(verdict.contains("all mail is paused: n3 is unreachable"), "{verdict}");
     server.topology.lock().leaders.insert(0, "n1".to_owned());
     assert_eq!(server.poll().await.severity, Severity::Warning);
     server.topology.lock().down.insert("n2".to_owned());
@@ -111,11 +103,9 @@ async fn failures_show_in_the_next_reply_while_the_collection_hangs() {
 #[tokio::test(start_paused = true)]
 async fn missing_or_old_status_gives_no_verdict() {
     let server = Server::start();
-    for (hangs, severity) in [
-        (true, Severity::Unknown),
-        (false, Severity::Advice),
-        (true, Severity::Unknown),
-    ] {
+    for (hangs, severity) in
+        [(true, Severity::Unknown), (false, Severity::Advice), (true, Severity::Unknown)]
+    {
         server.hangs.store(hangs, Relaxed);
         assert_eq!(server.poll().await.severity, severity);
         sleep(VERDICT_AGE_MAX).await;

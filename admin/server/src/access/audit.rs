@@ -94,9 +94,6 @@ impl DomainScope {
         let unescaped = subject.replace("\\\\", "").replace("\\\"", "");
         let unquoted: String = unescaped.split('"').step_by(2).collect();
         let is_site_rule = unquoted.split([' ', '(']).any(|word| word == "site:");
-        !is_site_rule
-            && domains_in(&unquoted)
-                .first()
-                .is_some_and(|domain| self.contains(domain))
+        !is_site_rule && domains_in(&unquoted).first().is_some_and(|domain| self.contains(domain))
     }
 }

@@ -29,9 +29,7 @@ impl ScopedHandler<'_> {
             let quota = [account.quota_bytes, account.quota_messages].map(|of| limit(of, None));
             let mut denial = self.denial_of(Target::Subject(&account.address)).await?;
             if denial.is_none() {
-                denial = self
-                    .denial_of(Target::Quota(&account.address, quota))
-                    .await?;
+                denial = self.denial_of(Target::Quota(&account.address, quota)).await?;
             }
             if denial.is_none() {
                 allowed.push(account);

@@ -50,11 +50,7 @@ impl ScopedHandler<'_> {
     /// whether an address exists there, and an alias's targets may send from the alias and inherit
     /// its grants.
     async fn check_own_or_remote(&self, domain: &Domain) -> CheckResult {
-        match self
-            .scope
-            .is_foreign(&*self.handler.directory, domain)
-            .await?
-        {
+        match self.scope.is_foreign(&*self.handler.directory, domain).await? {
             true => Err(outside_scope(domain)),
             false => Ok(()),
         }
@@ -121,9 +117,7 @@ impl ScopedHandler<'_> {
 }
 
 fn outside_scope(domain: &Domain) -> AdminError {
-    AdminError::Forbidden(format!(
-        "your role does not cover {domain}: ask a site administrator"
-    ))
+    AdminError::Forbidden(format!("your role does not cover {domain}: ask a site administrator"))
 }
 
 /// Error for an id that is unknown or in another domain; the two must be indistinguishable.

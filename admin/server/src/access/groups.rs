@@ -46,10 +46,7 @@ impl ScopedHandler<'_> {
         let mut groups = Memberships::new();
         let domains = Vec::from_iter(self.scope.records().map(|of| of.domain.clone()));
         for domain in domains {
-            let mut aliases = self
-                .handler
-                .directory
-                .list(meta_list::aliases(Some(domain)));
+            let mut aliases = self.handler.directory.list(meta_list::aliases(Some(domain)));
             while let Some(page) = aliases.next_page().await? {
                 for alias in &page {
                     for target in &alias.targets {
@@ -64,11 +61,8 @@ impl ScopedHandler<'_> {
 
     fn member(&self, address: &Address, delimiters: RecipientDelimiters) -> Member {
         let local = address.local.to_lowercase();
-        let user = local
-            .as_str()
-            .split(|c: char| delimiters.contains(c))
-            .next()
-            .unwrap_or_default();
+        let user =
+            local.as_str().split(|c: char| delimiters.contains(c)).next().unwrap_or_default();
         (user.to_owned(), self.scope.primary_domain(&address.domain))
     }
 }

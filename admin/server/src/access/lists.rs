@@ -29,36 +29,17 @@ impl ScopedHandler<'_> {
     /// Lists accounts, aliases or usage.
     pub(super) async fn list_addresses(&self, request: AdminRequest) -> AdminResult {
         match request {
-            AdminRequest::AccountList {
-                domain,
-                after,
-                prefix,
-                limit,
-            } => {
+            AdminRequest::AccountList { domain, after, prefix, limit } => {
                 let call = AdminRequest::account_list(domain, after, prefix, limit);
-                let (accounts, _) = self
-                    .read_domains(call, |page| page, |row| &row.user)
-                    .await?;
+                let (accounts, _) = self.read_domains(call, |page| page, |row| &row.user).await?;
                 Ok(AdminReply::Accounts { accounts })
             }
-            AdminRequest::AliasList {
-                domain,
-                after,
-                prefix,
-                limit,
-            } => {
+            AdminRequest::AliasList { domain, after, prefix, limit } => {
                 let call = AdminRequest::alias_list(domain, after, prefix, limit);
-                let (aliases, _) = self
-                    .read_domains(call, |page| page, |row| &row.alias)
-                    .await?;
+                let (aliases, _) = self.read_domains(call, |page| page, |row| &row.alias).await?;
                 Ok(AdminReply::Aliases { aliases })
             }
-            AdminRequest::Quota(QuotaRequest::Usage {
-                domain,
-                after,
-                prefix,
-                limit,
-            }) => {
+            AdminRequest::Quota(QuotaRequest::Usage { domain, after, prefix, limit }) => {
                 let call = QuotaRequest::usage(domain, after, prefix, limit);
                 let page = self.read_domains(call, |(rows, _)| rows, |row| &row.account.user);
                 let (accounts, next) = page.await?;
@@ -116,8 +97,7 @@ impl ScopedHandler<'_> {
             let reply = self.pass_on(request.clone()).await?;
             let mut page = pages.accept(reply)?;
             let is_own = |user: &str| self.scope.contains_address(user);
-            page.sessions
-                .retain(|of| of.user.as_deref().is_some_and(is_own));
+            page.sessions.retain(|of| of.user.as_deref().is_some_and(is_own));
             page.browsers.retain(|of| is_own(&of.user));
             page.unreached.retain(|node| !own.unreached.contains(node));
             own.sessions = page.sessions;
@@ -146,10 +126,7 @@ impl ScopedHandler<'_> {
     ) -> Result<Vec<RuleInfo>, AdminError> {
         let mut own = Vec::new();
         loop {
-            let mut rules = self
-                .handler
-                .list_rules(&RuleScope::default(), after)
-                .await?;
+            let mut rules = self.handler.list_rules(&RuleScope::default(), after).await?;
             let is_last = rules.len() < PAGE as usize;
             after = rules.last().map(|last| last.id.clone());
             rules.retain(|rule| self.owns_rule(rule));
@@ -162,8 +139,7 @@ impl ScopedHandler<'_> {
     }
 
     pub(super) fn owns_rule(&self, rule: &RuleInfo) -> bool {
-        self.scope
-            .contains_owner(&rule.scope.account, &rule.scope.domain)
+        self.scope.contains_owner(&rule.scope.account, &rule.scope.domain)
     }
 }
 
@@ -177,28 +153,11 @@ struct Paging<'a> {
 impl Paging<'_> {
     fn of(request: &mut AdminRequest) -> Result<Paging<'_>, AdminError> {
         match request {
-            AdminRequest::AccountList {
-                domain,
-                after,
-                limit,
-                ..
+            AdminRequest::AccountList { domain, after, limit, .. }
+            | AdminRequest::AliasList { domain, after, limit, .. }
+            | AdminRequest::Quota(QuotaRequest::Usage { domain, after, limit, .. }) => {
+                Ok(Paging { domain, after, limit })
             }
-            | AdminRequest::AliasList {
-                domain,
-                after,
-                limit,
-                ..
-            }
-            | AdminRequest::Quota(QuotaRequest::Usage {
-                domain,
-                after,
-                limit,
-                ..
-            }) => Ok(Paging {
-                domain,
-                after,
-                limit,
-            }),
             _ => Err(AdminError::Internal("not a list of addresses".to_owned())),
         }
     }

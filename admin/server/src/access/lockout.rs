@@ -37,9 +37,7 @@ impl ScopedHandler<'_> {
             && !lockout.revoked_tokens.is_empty()
         {
             let count = std::mem::take(&mut lockout.revoked_tokens).len();
-            lockout
-                .turned_off
-                .push(format!("API tokens ({count} revoked)"));
+            lockout.turned_off.push(format!("API tokens ({count} revoked)"));
         }
         Ok(reply)
     }

@@ -68,17 +68,7 @@ impl RequestHandler {
     ) -> AdminResult {
         let scope = Operator::SITE.scope;
         match grant.is_site() {
-            true => {
-                Box::pin(self.handle_by(
-                    Operator {
-                        name,
-                        account,
-                        scope,
-                    },
-                    request,
-                ))
-                .await
-            }
+            true => Box::pin(self.handle_by(Operator { name, account, scope }, request)).await,
             false => Box::pin(self.handle_restricted(name, grant, request)).await,
         }
     }
@@ -149,13 +139,7 @@ impl ScopedHandler<'_> {
                 let domains = self.scope.records().map(|of| of.domain.clone()).collect();
                 Box::pin(self.handler.search_accounts(Some(domains), request)).await
             }
-            AdminRequest::SessionList {
-                user,
-                domain,
-                node,
-                protocol,
-                after,
-            } => {
+            AdminRequest::SessionList { user, domain, node, protocol, after } => {
                 let first = AdminRequest::session_list(user, domain, node, protocol, after);
                 self.list_sessions(first).await
             }
@@ -169,11 +153,9 @@ impl ScopedHandler<'_> {
                 let rule_reply = Box::new(reply);
                 Ok(AdminReply::Rule { rule_reply })
             }
-            AdminRequest::QueueList {
-                filter,
-                after,
-                limit,
-            } => self.list_queue(filter, after, limit).await,
+            AdminRequest::QueueList { filter, after, limit } => {
+                self.list_queue(filter, after, limit).await
+            }
             AdminRequest::QueueSummary { limit } => self.summarize_queue(limit).await,
             AdminRequest::QueueShow { id } => self.show_queued(id).await,
             AdminRequest::QueueSubjects { ids } => self.queued_subjects(ids).await,
@@ -182,18 +164,11 @@ impl ScopedHandler<'_> {
                 self.pass_on(request).await
             }
             AdminRequest::QueueFind { log_id } => self.find_queued(&log_id).await,
-            AdminRequest::Trace(TraceRequest::Audit {
-                text,
-                since_ms,
-                until_ms,
-            }) => {
+            AdminRequest::Trace(TraceRequest::Audit { text, since_ms, until_ms }) => {
                 // No entry from before the oldest domain is visible.
                 let oldest_ms = self.scope.records().map(|of| of.created.0).min();
-                let request = TraceRequest::Audit {
-                    text,
-                    since_ms: since_ms.max(oldest_ms),
-                    until_ms,
-                };
+                let request =
+                    TraceRequest::Audit { text, since_ms: since_ms.max(oldest_ms), until_ms };
                 Box::pin(self.handler.handle_trace_in(&self.scope, request)).await
             }
             AdminRequest::Trace(request @ TraceRequest::Search { .. }) => {
@@ -212,11 +187,7 @@ impl ScopedHandler<'_> {
     /// sending keep to the scope themselves.
     async fn pass_on(&self, request: AdminRequest) -> AdminResult {
         let (name, scope) = (self.name, &self.scope);
-        let by = Operator {
-            name,
-            scope,
-            ..Operator::SITE
-        };
+        let by = Operator { name, scope, ..Operator::SITE };
         Box::pin(self.handler.handle_by(by, request)).await
     }
 }

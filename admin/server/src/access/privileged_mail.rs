@@ -141,11 +141,7 @@ impl PathSearch<'_> {
         if let Some(targets) = aliases.targets.get(&address) {
             return Ok(targets.clone());
         }
-        let users = handler
-            .directory
-            .recipient_delimiters()
-            .await?
-            .users(&address);
+        let users = handler.directory.recipient_delimiters().await?.users(&address);
         if !users.is_empty() {
             return Ok(users);
         }
@@ -169,24 +165,16 @@ impl PathSearch<'_> {
         let directory = &*self.scoped.handler.directory;
         let mut hops = directory.traversed_aliases(&address).await?;
         let mut recipients = Vec::new();
-        if let RecipientResolution::Local {
-            accounts, external, ..
-        } = directory.resolve(&address).await?
+        if let RecipientResolution::Local { accounts, external, .. } =
+            directory.resolve(&address).await?
         {
-            recipients.extend(
-                accounts
-                    .into_iter()
-                    .map(|to| (to.address, Some(to.account))),
-            );
+            recipients.extend(accounts.into_iter().map(|to| (to.address, Some(to.account))));
             recipients.extend(external.into_iter().map(|to| (to.address, to.account)));
         }
         // From this level on, only a site's first account gets the mail without an alias.
         let mailstore = &self.scoped.handler.mailstore;
         let goes_by_age = !mailstore.has_feature(Feature::PostmasterAliases).await?
-            || directory
-                .read(meta_query::accounts(None, None, 1))
-                .await?
-                .is_empty();
+            || directory.read(meta_query::accounts(None, None, 1)).await?.is_empty();
         if address.local.as_str() == SETTING_ABUSE {
             hops.extend(Address::parse(&format!("postmaster@{}", address.domain)).ok());
         } else if goes_by_age {

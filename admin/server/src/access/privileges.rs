@@ -34,10 +34,7 @@ pub(super) enum Privilege {
 impl Privilege {
     /// True if the site depends on the account's logins, so that only the site role may stop them.
     pub(super) fn is_essential(self) -> bool {
-        matches!(
-            self,
-            Privilege::Administrator | Privilege::Master | Privilege::Journal
-        )
+        matches!(self, Privilege::Administrator | Privilege::Master | Privilege::Journal)
     }
 }
 

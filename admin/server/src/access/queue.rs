@@ -96,19 +96,14 @@ impl ScopedHandler<'_> {
         for job in &mut queued_message.jobs {
             self.narrow_hold(job);
         }
-        queued_message
-            .user
-            .take_if(|user| !self.scope.contains_address(user));
+        queued_message.user.take_if(|user| !self.scope.contains_address(user));
         Ok(AdminReply::QueuedMessage { queued_message })
     }
 
     pub(super) async fn find_queued(&self, log_id: &str) -> AdminResult {
         let found = self.handler.queue.find_by_log_id(log_id).await?;
-        let mut found_messages = Vec::from_iter(
-            found
-                .into_iter()
-                .map(|(shard, id)| QueuedMessageName { shard, id }),
-        );
+        let mut found_messages =
+            Vec::from_iter(found.into_iter().map(|(shard, id)| QueuedMessageName { shard, id }));
         let own = self.own_jobs(found_messages.clone()).await?;
         found_messages.retain(|message| own.iter().any(|job| job.message() == *message));
         Ok(AdminReply::QueueFound { found_messages })
@@ -184,17 +179,13 @@ impl ScopedHandler<'_> {
         limits: ScanLimits,
     ) -> Result<QueuePage, AdminError> {
         let limit = limits.jobs as usize;
-        let mut own = QueuePage {
-            next,
-            ..QueuePage::default()
-        };
+        let mut own = QueuePage { next, ..QueuePage::default() };
         for pages in 1..=limits.pages {
             let page_limit = limits.is_quick.then_some(JOBS_LISTED_MAX);
             let call = AdminRequest::queue_list(filter.clone(), own.next, page_limit);
             let page = self.call(call).await?;
             (own.next, own.unreached) = (page.next, page.unreached);
-            self.add_own_jobs(page.queued, &mut own.queued, limit)
-                .await?;
+            self.add_own_jobs(page.queued, &mut own.queued, limit).await?;
             own.queued.truncate(limit);
             // Each unreachable shard costs a timeout, so the next request continues.
             let is_last = own.next.is_none() || !own.unreached.is_empty();
@@ -283,10 +274,7 @@ fn summarize(page: QueuePage, senders: QueueSenders) -> QueueOverview {
     QueueOverview {
         queued_messages: sizes.len() as u64,
         jobs: jobs.len() as u64,
-        held: jobs
-            .iter()
-            .filter(|job| job.state == DeliveryState::Held)
-            .count() as u64,
+        held: jobs.iter().filter(|job| job.state == DeliveryState::Held).count() as u64,
         bytes: sizes.values().sum(),
         oldest: jobs.first().map(|job| job.received.clone()),
         oldest_age_ms: jobs.first().map(|job| job.age_ms),
@@ -302,17 +290,15 @@ fn summarize(page: QueuePage, senders: QueueSenders) -> QueueOverview {
 fn by_destination(oldest_first: &[QueuedJobInfo]) -> Vec<DestinationBacklog> {
     let mut rows = BTreeMap::new();
     for job in oldest_first {
-        let row = rows
-            .entry(&job.destination)
-            .or_insert_with(|| DestinationBacklog {
-                destination: job.destination.clone(),
-                jobs: 0,
-                sending: 0,
-                rests_until: None,
-                rests_ms: None,
-                oldest_age_ms: Some(job.age_ms),
-                last: None,
-            });
+        let row = rows.entry(&job.destination).or_insert_with(|| DestinationBacklog {
+            destination: job.destination.clone(),
+            jobs: 0,
+            sending: 0,
+            rests_until: None,
+            rests_ms: None,
+            oldest_age_ms: Some(job.age_ms),
+            last: None,
+        });
         row.jobs += 1;
         row.sending += u64::from(job.state == DeliveryState::Sending);
         row.last = row.last.take().or_else(|| job.last().map(str::to_owned));

@@ -60,9 +60,7 @@ pub(super) struct ReachCache {
 impl Reach {
     /// Returns the denial of a change to `subject`.
     pub(super) fn denial(self, subject: impl fmt::Display) -> AdminError {
-        AdminError::Forbidden(format!(
-            "{subject} {self}, so only the site role can manage it"
-        ))
+        AdminError::Forbidden(format!("{subject} {self}, so only the site role can manage it"))
     }
 
     /// Returns the reach of a delegate of the address that has this one.

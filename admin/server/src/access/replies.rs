@@ -24,9 +24,7 @@ impl ScopedHandler<'_> {
         };
         match &mut reply {
             AdminReply::Delegation { delegation_reply } => {
-                delegation_reply
-                    .grants
-                    .retain(|grant| self.scope.contains(&grant.address.domain));
+                delegation_reply.grants.retain(|grant| self.scope.contains(&grant.address.domain));
             }
             AdminReply::Account { account, .. } => {
                 for aliases in [&mut account.aliases, &mut account.groups] {
@@ -50,9 +48,7 @@ impl ScopedHandler<'_> {
             },
             AdminReply::Trace { trace_reply } => {
                 if let TraceReply::Audit { entries, .. } = &mut **trace_reply {
-                    self.scope
-                        .retain_own_entries(&*self.handler.directory, entries)
-                        .await?;
+                    self.scope.retain_own_entries(&*self.handler.directory, entries).await?;
                 }
             }
             _ => {}
@@ -73,18 +69,11 @@ impl ScopedHandler<'_> {
     }
 
     async fn narrow_rule_test(&self, reply: &mut RuleReply) -> Result<(), AdminError> {
-        let RuleReply::Tested {
-            alias_refusal,
-            destinations,
-            ..
-        } = reply
-        else {
+        let RuleReply::Tested { alias_refusal, destinations, .. } = reply else {
             return Ok(());
         };
         for destination in destinations {
-            destination
-                .matches
-                .retain(|found| self.owns_rule(&found.rule));
+            destination.matches.retain(|found| self.owns_rule(&found.rule));
         }
         if let Some(text) = alias_refusal
             && self.mentions_foreign(text).await?
@@ -112,10 +101,7 @@ impl ScopedHandler<'_> {
     }
 
     async fn mentions_foreign(&self, text: &str) -> Result<bool, AdminError> {
-        Ok(self
-            .scope
-            .mentions_foreign(&*self.handler.directory, text)
-            .await?)
+        Ok(self.scope.mentions_foreign(&*self.handler.directory, text).await?)
     }
 }
 

@@ -113,8 +113,7 @@ pub(super) fn domains_in(text: &str) -> Vec<Domain> {
     let domain_of = |word: &str| {
         let word = word.trim_matches(['.', '*']);
         let name = word.rsplit('@').next()?;
-        word.contains(['.', '@'])
-            .then(|| Domain::parse(name).ok())?
+        word.contains(['.', '@']).then(|| Domain::parse(name).ok())?
     };
     text.split(is_separator).filter_map(domain_of).collect()
 }

@@ -90,10 +90,7 @@ impl ScopedHandler<'_> {
         let record = self.handler.directory.account_by_address(address).await?;
         let current = record.map_or([None; 2], |of| [of.quota_storage_bytes, of.quota_messages]);
         let ceilings = self.quota_ceilings(&address.domain).await?;
-        check_limits(
-            wanted,
-            [0, 1].map(|at| ceilings[at].max(current[at].unwrap_or(0))),
-        )
+        check_limits(wanted, [0, 1].map(|at| ceilings[at].max(current[at].unwrap_or(0))))
     }
 
     /// Sets the default quota of one of the caller's domains, up to its ceilings.
@@ -103,10 +100,7 @@ impl ScopedHandler<'_> {
         settings: [Option<LimitSetting>; 2],
     ) -> AdminResult {
         let handler = self.handler;
-        handler
-            .mailstore
-            .require(Feature::DomainRoleQuotas)
-            .await??;
+        handler.mailstore.require(Feature::DomainRoleQuotas).await??;
         let wanted = settings.map(|setting| setting.and_then(LimitSetting::to_stored));
         check_limits(wanted, self.quota_ceilings(&domain).await?)?;
         let reply = handler.set_default_quota(Some(domain), settings, false);
@@ -175,18 +169,10 @@ impl ScopedHandler<'_> {
 /// Returns the account whose mail or address a request makes available without a login.
 fn opened_account(request: &AdminRequest) -> Option<&Address> {
     match request {
-        AdminRequest::ForwardSet {
-            address, targets, ..
-        } if !targets.is_empty() => Some(address),
+        AdminRequest::ForwardSet { address, targets, .. } if !targets.is_empty() => Some(address),
         AdminRequest::MailboxShare { owner, rights, .. } if !rights.is_empty() => Some(owner),
-        AdminRequest::SievePut {
-            owner: ScriptOwner::Account(address),
-            ..
-        }
-        | AdminRequest::SieveActivate {
-            address,
-            name: Some(_),
-        }
+        AdminRequest::SievePut { owner: ScriptOwner::Account(address), .. }
+        | AdminRequest::SieveActivate { address, name: Some(_) }
         | AdminRequest::Delegation(
             DelegationRequest::SendAsAdd { address, .. }
             | DelegationRequest::Share { owner: address, .. }

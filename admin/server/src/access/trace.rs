@@ -36,8 +36,7 @@ impl DomainScope {
             return;
         }
         if let Some(begun) = events.iter().map(|(_, event)| event.at).min() {
-            self.past(|created| created <= begun)
-                .retain_own_events(events);
+            self.past(|created| created <= begun).retain_own_events(events);
         }
     }
 
@@ -49,21 +48,17 @@ impl DomainScope {
         let is_exclusive = recipients.peek().is_some() && recipients.all(is_followed);
         events.retain_mut(|(_, event)| {
             let is_submitter = self.is_submitter(event);
-            event
-                .steps
-                .retain(|step| match (&step.address, &*step.topic) {
-                    (_, "journal") => false,
-                    (_, topic) if is_submitter && REPLY_TOPICS.contains(&topic) => true,
-                    (Some(address), _) => is_followed(address),
-                    (None, topic) => is_exclusive || SHARED_TOPICS.contains(&topic),
-                });
+            event.steps.retain(|step| match (&step.address, &*step.topic) {
+                (_, "journal") => false,
+                (_, topic) if is_submitter && REPLY_TOPICS.contains(&topic) => true,
+                (Some(address), _) => is_followed(address),
+                (None, topic) => is_exclusive || SHARED_TOPICS.contains(&topic),
+            });
             for step in &mut event.steps {
                 self.hide_foreign_administrator(step);
             }
             // The login and IP address of another domain's user.
-            event
-                .client
-                .take_if(|client| client.user.is_some() && !is_submitter);
+            event.client.take_if(|client| client.user.is_some() && !is_submitter);
             let concerns_scope = |step: &TraceStep| is_exclusive || step.address.is_some();
             is_submitter || event.steps.iter().any(concerns_scope)
         });

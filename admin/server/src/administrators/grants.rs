@@ -59,10 +59,7 @@ pub(crate) fn assemble<H>(records: Vec<Stored<GrantRecord<H>>>) -> Vec<StoredGra
     let mut domains: HashMap<u64, Vec<_>> = HashMap::new();
     for record in &records {
         if let Some(PolicySubject::Domain(domain)) = &record.key.target {
-            domains
-                .entry(record.value.revision)
-                .or_default()
-                .push(domain.clone());
+            domains.entry(record.value.revision).or_default().push(domain.clone());
         }
     }
     let join = |record: Stored<GrantRecord<H>>| {
@@ -71,10 +68,7 @@ pub(crate) fn assemble<H>(records: Vec<Stored<GrantRecord<H>>>) -> Vec<StoredGra
         domains.sort();
         Some(StoredGrant {
             key: record.key,
-            grant: RoleGrant {
-                role: head.role,
-                domains: (!head.is_site_wide).then_some(domains),
-            },
+            grant: RoleGrant { role: head.role, domains: (!head.is_site_wide).then_some(domains) },
             holder: head.holder,
             version: record.version,
         })
@@ -103,19 +97,12 @@ pub(super) async fn put<H: Holder>(
     let mut dropped = old.map_or_else(Vec::new, |old| domain_keys(&key, &old.grant));
     dropped.retain(|key| !kept.contains(key));
 
-    let head = Some(Head {
-        role: grant.role,
-        is_site_wide: grant.domains.is_none(),
-        holder,
-    });
+    let head = Some(Head { role: grant.role, is_site_wide: grant.domains.is_none(), holder });
     let mut changes = vec![PolicyChange {
         version_before: Some(old.map_or(0, |old| old.version)),
         ..policies::put(key, &GrantRecord { revision, head })
     }];
-    let of_domain = GrantRecord::<H> {
-        revision,
-        head: None,
-    };
+    let of_domain = GrantRecord::<H> { revision, head: None };
     changes.extend(kept.into_iter().map(|key| policies::put(key, &of_domain)));
     changes.extend(dropped.into_iter().map(policies::delete));
     apply(directory, changes).await
@@ -130,11 +117,7 @@ pub(super) async fn delete<H: Holder>(
         version_before: Some(old.version),
         ..policies::delete(old.key.clone())
     }];
-    changes.extend(
-        domain_keys(&old.key, &old.grant)
-            .into_iter()
-            .map(policies::delete),
-    );
+    changes.extend(domain_keys(&old.key, &old.grant).into_iter().map(policies::delete));
     apply(directory, changes).await
 }
 
@@ -146,10 +129,7 @@ pub(crate) fn random<const N: usize>() -> Result<[u8; N], AdminError> {
 }
 
 pub(super) fn domain_key(head: &PolicyKey, domain: &Domain) -> PolicyKey {
-    PolicyKey {
-        target: Some(PolicySubject::Domain(domain.clone())),
-        ..head.clone()
-    }
+    PolicyKey { target: Some(PolicySubject::Domain(domain.clone())), ..head.clone() }
 }
 
 fn domain_keys(head: &PolicyKey, grant: &RoleGrant) -> Vec<PolicyKey> {

@@ -80,20 +80,13 @@ impl RequestHandler {
                 self.add_second_factor(&address).await
             }
             AdministratorRequest::Postmaster { domain } => self.site_postmaster(domain).await,
-            AdministratorRequest::TokenAdd {
-                name,
-                grant,
-                lifetime_seconds,
-            } => {
-                self.add_token(by.account, name, grant, lifetime_seconds)
-                    .await
+            AdministratorRequest::TokenAdd { name, grant, lifetime_seconds } => {
+                self.add_token(by.account, name, grant, lifetime_seconds).await
             }
             AdministratorRequest::TokenList => self.list_tokens(None).await,
             AdministratorRequest::TokenRemove { name } => self.remove_token(name).await,
         };
-        Ok(AdminReply::Administrator {
-            administrator_reply: Box::new(reply?),
-        })
+        Ok(AdminReply::Administrator { administrator_reply: Box::new(reply?) })
     }
 
     /// Removes an account's role, if it has one, and returns it.
@@ -120,9 +113,7 @@ impl RequestHandler {
         let roles = roles.into_iter().map(|role| (role.key, role.grant));
         let all = roles.chain(tokens.into_iter().map(|token| (token.key, token.grant)));
         let widened = all.filter(|(_, grant)| grant.covers(to) && !grant.covers(from));
-        Ok(widened
-            .map(|(key, _)| grants::domain_key(&key, to))
-            .collect())
+        Ok(widened.map(|(key, _)| grants::domain_key(&key, to)).collect())
     }
 
     async fn list_administrators(&self) -> Result<AdministratorReply, AdminError> {
@@ -135,10 +126,7 @@ impl RequestHandler {
             }
         }
         administrators.sort_by_cached_key(|info| info.address.to_string());
-        Ok(AdministratorReply {
-            administrators,
-            ..AdministratorReply::default()
-        })
+        Ok(AdministratorReply { administrators, ..AdministratorReply::default() })
     }
 
     async fn set_role(
@@ -161,14 +149,7 @@ impl RequestHandler {
                 None => u64::from_le_bytes(grants::random()?),
             };
             let key = PolicyKey::of(Assignment::KIND, PolicySubject::Account(record.id));
-            grants::put(
-                &*self.directory,
-                key,
-                old.as_ref(),
-                &grant,
-                Assignment { id },
-            )
-            .await?;
+            grants::put(&*self.directory, key, old.as_ref(), &grant, Assignment { id }).await?;
         }
         let info = self.administrator_info(&record, grant).await?;
         Ok(AdministratorReply {
@@ -185,21 +166,15 @@ impl RequestHandler {
         let record = self.known_account(address).await?;
         let grant = self.revoke_role(record.id, false).await?;
         let grant = grant.ok_or_else(|| not_an_administrator(address))?;
-        let revoked_tokens = self
-            .revoke_tokens(record.id, false)
-            .await
-            .map_err(|error| {
-                AdminError::Unavailable(format!(
-                    "{address} has lost its role, but not all of its API tokens were deleted; see \
+        let revoked_tokens = self.revoke_tokens(record.id, false).await.map_err(|error| {
+            AdminError::Unavailable(format!(
+                "{address} has lost its role, but not all of its API tokens were deleted; see \
                  `mailrook admin token list`: {error}"
-                ))
-            })?;
+            ))
+        })?;
         let mut info = self.administrator_info(&record, grant).await?;
         info.sign_in_problem = None;
-        Ok(AdministratorReply {
-            revoked_tokens,
-            ..reply_about(info, true)
-        })
+        Ok(AdministratorReply { revoked_tokens, ..reply_about(info, true) })
     }
 
     async fn add_second_factor(&self, address: &Address) -> Result<AdministratorReply, AdminError> {
@@ -227,9 +202,7 @@ impl RequestHandler {
 
     /// Validates a new grant, and sorts its domains.
     async fn checked_grant(&self, mut grant: RoleGrant) -> Result<RoleGrant, AdminError> {
-        grant
-            .validate()
-            .map_err(|error| AdminError::Invalid(error.to_string()))?;
+        grant.validate().map_err(|error| AdminError::Invalid(error.to_string()))?;
         let Some(domains) = &mut grant.domains else {
             return Ok(grant);
         };
@@ -281,9 +254,7 @@ fn describe(
              otherwise run `mailrook account enable {address}`"
         ))
     } else if !record.enabled {
-        Some(format!(
-            "{address} is disabled: run `mailrook account enable {address}`"
-        ))
+        Some(format!("{address} is disabled: run `mailrook account enable {address}`"))
     } else if !record.home.is_here() {
         Some(format!(
             "{address} is hosted on an external back end and cannot sign in: give the role to a \

@@ -99,10 +99,7 @@ impl RequestHandler {
                 "the token {name} exists: choose another name, or remove it first"
             )));
         }
-        let text = format!(
-            "{ADMIN_TOKEN_PREFIX}{}",
-            hex::encode(grants::random::<32>()?)
-        );
+        let text = format!("{ADMIN_TOKEN_PREFIX}{}", hex::encode(grants::random::<32>()?));
         // Nodes of the previous release would ignore the owner.
         let has_level = self.mailstore.has_feature(Feature::TokenOwners).await?;
         let created = Timestamp::now();
@@ -112,10 +109,8 @@ impl RequestHandler {
             expires: lifetime.map(|lifetime| created.saturating_add(lifetime)),
             owner: creator.filter(|_| has_level),
         };
-        let key = PolicyKey {
-            name: name.clone(),
-            ..PolicyKey::of(Token::KIND, PolicySubject::Site)
-        };
+        let key =
+            PolicyKey { name: name.clone(), ..PolicyKey::of(Token::KIND, PolicySubject::Site) };
         // First, because no failure may come between storing the token and returning it.
         let info = token.info(&*self.directory, name, grant).await?;
         // The request may have been authenticated before a lockout or the loss of the role.
@@ -143,10 +138,7 @@ impl RequestHandler {
             let info = token.holder.info(directory, token.key.name, token.grant);
             tokens.push(info.await?);
         }
-        Ok(AdministratorReply {
-            tokens,
-            ..AdministratorReply::default()
-        })
+        Ok(AdministratorReply { tokens, ..AdministratorReply::default() })
     }
 
     pub(super) async fn remove_token(
@@ -162,12 +154,7 @@ impl RequestHandler {
         grants::delete(&*self.directory, &token).await?;
         Ok(AdministratorReply {
             changed: true,
-            tokens: vec![
-                token
-                    .holder
-                    .info(&*self.directory, name, token.grant)
-                    .await?,
-            ],
+            tokens: vec![token.holder.info(&*self.directory, name, token.grant).await?],
             ..AdministratorReply::default()
         })
     }

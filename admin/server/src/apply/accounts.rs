@@ -35,10 +35,7 @@ impl Planner {
             self.refuse_synced(PolicySubject::Account(record.id), |_| true)?;
             let (name, blank) = (FIRST_PASSWORD.to_owned(), Secret::new(String::new()));
             let call = AdminRequest::password_add(address.clone(), name, Vec::new(), blank);
-            self.add_step(
-                format!("set the first password of {address}"),
-                &call.request,
-            )?;
+            self.add_step(format!("set the first password of {address}"), &call.request)?;
         }
         Ok(())
     }
@@ -89,11 +86,7 @@ impl Planner {
         } else if messages == record.quota_messages {
             return Ok(());
         }
-        self.execute(MetaCommand::SetQuota {
-            address: address.clone(),
-            storage_bytes,
-            messages,
-        })?;
+        self.execute(MetaCommand::SetQuota { address: address.clone(), storage_bytes, messages })?;
         let text = format!("set the quota of {address}: {}", describe_quota(quota));
         let call = AdminRequest::account_quota(address.clone(), bytes, count);
         self.add_step(text, &call.request)
@@ -112,10 +105,7 @@ impl Planner {
         Feature::DisplayNames.require(self.feature_level)?;
         self.change_policy(DisplayName::change(record.id, wanted.as_ref()))?;
         let call = AdminRequest::account_name(address.clone(), text.to_owned());
-        self.add_step(
-            format!("set the name of {address} to {text:?}"),
-            &call.request,
-        )
+        self.add_step(format!("set the name of {address} to {text:?}"), &call.request)
     }
 }
 

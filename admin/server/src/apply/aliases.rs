@@ -23,10 +23,7 @@ impl Planner {
         if alias.targets.is_empty() {
             return Err("an alias needs a target; `mailrook alias remove` removes one".into());
         }
-        let present = self
-            .draft
-            .alias(address)?
-            .map_or_else(Vec::new, |of| of.targets);
+        let present = self.draft.alias(address)?.map_or_else(Vec::new, |of| of.targets);
         let mut missing = difference(&alias.targets, &present);
         let mut surplus = difference(&present, &alias.targets);
         if missing.is_empty() && surplus.is_empty() {
@@ -104,9 +101,7 @@ pub(super) fn explain_loops(problems: &mut [ApplyProblem], declarations: &[Decla
 /// Returns the distinct addresses of `all` that are not in `except`, ignoring case.
 fn difference(all: &[Address], except: &[Address]) -> Vec<Address> {
     let mut seen: HashSet<Address> = except.iter().map(Address::to_lowercase).collect();
-    let new = all
-        .iter()
-        .filter(|address| seen.insert(address.to_lowercase()));
+    let new = all.iter().filter(|address| seen.insert(address.to_lowercase()));
     new.cloned().collect()
 }
 

@@ -36,9 +36,7 @@ impl Planner {
         let lacks_keys = self.without_keys.remove(name) && !domain.without_keys;
         let add = AdminRequest::domain_add(name.clone(), domain.without_keys).request;
         if let Some(primary) = &domain.alias_of
-            && present
-                .as_ref()
-                .is_none_or(|of| of.alias_of != domain.alias_of)
+            && present.as_ref().is_none_or(|of| of.alias_of != domain.alias_of)
         {
             self.key = Some("alias_of");
             if domain.without_keys {
@@ -69,7 +67,7 @@ impl Planner {
             self.key = Some(key);
             if limit == Some(LimitSetting::Value(0)) {
                 return Err(
-                    "a default of 0 would defer all mail; \"none\" removes the limit".into(),
+                    "a default of 0 would defer all mail; \"none\" removes the limit".into()
                 );
             }
         }
@@ -86,10 +84,7 @@ impl Planner {
         }
         self.change_policy(policies::put(key, &wanted))?;
         let owner = domain.as_ref().map_or("the site", Domain::as_str);
-        let text = format!(
-            "set the default quota of {owner}: {}",
-            describe_quota(quota)
-        );
+        let text = format!("set the default quota of {owner}: {}", describe_quota(quota));
         let call = QuotaRequest::default_set(domain, quota.bytes, quota.messages);
         self.add_step(text, &call.request)
     }
@@ -103,10 +98,7 @@ impl Planner {
         if !self.plans_catch_alls {
             return Err("the catch-all waits for the other changes".into());
         }
-        self.execute(MetaCommand::SetCatchAll {
-            domain: name.clone(),
-            target: target.cloned(),
-        })?;
+        self.execute(MetaCommand::SetCatchAll { domain: name.clone(), target: target.cloned() })?;
         let text = match target {
             Some(target) => format!("set the catch-all of {name} to {target}"),
             None => format!("remove the catch-all of {name}"),

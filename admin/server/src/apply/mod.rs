@@ -115,11 +115,7 @@ impl RequestHandler {
                 contents.policies.extend(records);
             }
         }
-        for name in [
-            SETTING_POSTMASTER,
-            SETTING_ABUSE,
-            RecipientDelimiters::SETTING,
-        ] {
+        for name in [SETTING_POSTMASTER, SETTING_ABUSE, RecipientDelimiters::SETTING] {
             if let Some(value) = directory.setting(name).await? {
                 contents.settings.push((name, value));
             }

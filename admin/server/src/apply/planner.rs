@@ -90,18 +90,12 @@ impl Planner {
             let attempt = |at: usize| self.attempt(at, &declarations[at]).err();
             let mut problems = Vec::from_iter(pending.into_iter().filter_map(attempt));
             if problems.is_empty() {
-                return ApplyPlan {
-                    steps: self.steps,
-                    ..ApplyPlan::default()
-                };
+                return ApplyPlan { steps: self.steps, ..ApplyPlan::default() };
             }
             let is_stalled = self.steps.len() == planned;
             if is_stalled && self.plans_catch_alls {
                 explain_loops(&mut problems, declarations);
-                return ApplyPlan {
-                    problems,
-                    ..ApplyPlan::default()
-                };
+                return ApplyPlan { problems, ..ApplyPlan::default() };
             }
             self.plans_catch_alls |= is_stalled;
             pending = problems.iter().map(|problem| problem.declaration).collect();
@@ -133,8 +127,7 @@ impl Planner {
         request: &AdminRequest,
     ) -> Result<(), Refusal> {
         crate::request_checks::check_request(request)?;
-        self.steps
-            .push(ApplyStep::new(self.current, description, request)?);
+        self.steps.push(ApplyStep::new(self.current, description, request)?);
         Ok(())
     }
 
@@ -150,10 +143,7 @@ impl Planner {
         is_synced: fn(Link) -> bool,
     ) -> Result<(), Refusal> {
         let text = "this is synced from LDAP: change it there, or run `mailrook account unlink`";
-        match self
-            .policy::<Link>(&Link::key(owner))?
-            .is_some_and(is_synced)
-        {
+        match self.policy::<Link>(&Link::key(owner))?.is_some_and(is_synced) {
             true => Err(text.into()),
             false => Ok(()),
         }
@@ -162,9 +152,9 @@ impl Planner {
     fn attempt(&mut self, at: usize, declaration: &Declaration) -> Result<(), ApplyProblem> {
         (self.current, self.key) = (at, None);
         let outcome = match declaration {
-            Declaration::Site(quota) => self
-                .claim("the site")
-                .and_then(|()| self.plan_default_quota(None, *quota)),
+            Declaration::Site(quota) => {
+                self.claim("the site").and_then(|()| self.plan_default_quota(None, *quota))
+            }
             Declaration::Domain(domain) => self.plan_domain(domain),
             Declaration::Account(account) => self.plan_account(account),
             Declaration::Alias(alias) => self.plan_alias(alias),

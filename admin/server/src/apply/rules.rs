@@ -63,10 +63,7 @@ impl Planner {
                 let (local, domain) =
                     (address.local.clone(), self.primary_domain(&address.domain)?);
                 let record = self.known_account(&Address { local, domain })?;
-                Ok((
-                    PolicySubject::Account(record.id),
-                    record.address.to_string(),
-                ))
+                Ok((PolicySubject::Account(record.id), record.address.to_string()))
             }
             _ => Err("a rule belongs to a domain or to an account, not to both".into()),
         }

@@ -34,9 +34,7 @@ async fn unknown_names(
         let domain = signer.domain();
         let is_exact = signer == SigningDomain::of(&AddressPattern::Domain(domain.clone()));
         if is_exact && !directory.has_domain(domain).await? {
-            unknown.push(format!(
-                "{domain} in `signing_domains`, which is not a local domain"
-            ));
+            unknown.push(format!("{domain} in `signing_domains`, which is not a local domain"));
         }
     }
     for login in &entry.logins {
@@ -49,9 +47,8 @@ async fn unknown_names(
             Some(AddressPattern::Subdomains(_)) | None => true,
         };
         if !exists {
-            unknown.push(format!(
-                "{login} in `logins`, which matches no account's primary address"
-            ));
+            unknown
+                .push(format!("{login} in `logins`, which matches no account's primary address"));
         }
     }
     Ok(unknown)

@@ -196,10 +196,7 @@ impl Supervisor {
     }
 
     async fn save(&self) -> Result<(), AdminError> {
-        let stored = StoredJob {
-            job: self.job.clone(),
-            updated: Timestamp::now(),
-        };
+        let stored = StoredJob { job: self.job.clone(), updated: Timestamp::now() };
         let put = JOBS.put(&job_key(&self.job.id), &stored, Some(from_now(RETENTION)));
         Ok(put.apply(&*self.tables).await?)
     }

@@ -66,9 +66,7 @@ impl RequestHandler {
                 FolderRestoreReply::Job(Box::new(job))
             }
         };
-        Ok(AdminReply::FolderRestore {
-            folder_restore_reply: reply,
-        })
+        Ok(AdminReply::FolderRestore { folder_restore_reply: reply })
     }
 
     fn folder_restore_host(&self) -> Result<Arc<dyn FolderRestoreHost>, AdminError> {

@@ -24,20 +24,14 @@ pub(super) struct BodyLimit {
 }
 
 /// Limit for a sign-in, the only body that is read from an unauthenticated client.
-pub(super) const SIGN_IN: BodyLimit = BodyLimit {
-    bytes_max: 8 << 10,
-    timeout: Duration::from_secs(10),
-};
+pub(super) const SIGN_IN: BodyLimit =
+    BodyLimit { bytes_max: 8 << 10, timeout: Duration::from_secs(10) };
 /// Limit for a command. A Sieve script of 1 MiB takes 1.4 MB in Base64.
-pub(super) const COMMAND: BodyLimit = BodyLimit {
-    bytes_max: 2 << 20,
-    timeout: Duration::from_secs(60),
-};
+pub(super) const COMMAND: BodyLimit =
+    BodyLimit { bytes_max: 2 << 20, timeout: Duration::from_secs(60) };
 /// Limit for a batch of messages. The largest message arrives in time at 2.5 Mbit/s.
-pub(super) const MESSAGES: BodyLimit = BodyLimit {
-    bytes_max: RESTORE_BYTES_MAX,
-    timeout: Duration::from_secs(3600),
-};
+pub(super) const MESSAGES: BodyLimit =
+    BodyLimit { bytes_max: RESTORE_BYTES_MAX, timeout: Duration::from_secs(3600) };
 
 /// Maximum memory reserved for a body before it has arrived; enough for a batch of messages.
 const RESERVED_BYTES_MAX: u64 = 4 << 20;
@@ -57,9 +51,9 @@ pub(super) async fn read(request: Request, limit: BodyLimit) -> Result<Bytes, Ht
     match timeout(limit.timeout, collect(request.into_body(), limit.bytes_max)).await {
         Ok(Ok(body)) => Ok(body),
         Ok(Err(error)) if error.is::<LengthLimitError>() => Err(too_large()),
-        Ok(Err(error)) => Err(HttpError::bad_request(format!(
-            "cannot read the request body: {error}"
-        ))),
+        Ok(Err(error)) => {
+            Err(HttpError::bad_request(format!("cannot read the request body: {error}")))
+        }
         Err(_) => {
             let text = format!("the request body did not arrive within {:?}", limit.timeout);
             Err(HttpError::new(StatusCode::REQUEST_TIMEOUT, text))
@@ -83,16 +77,14 @@ async fn collect(body: Body, bytes_max: usize) -> Result<Bytes, BoxError> {
 /// Reads a body that is empty or declared as JSON.
 pub(super) async fn read_json(request: Request, limit: BodyLimit) -> Result<Bytes, HttpError> {
     let declared = super::browser::header_text(request.headers(), "content-type");
-    let media_type = declared
-        .and_then(|value| value.split(';').next())
-        .unwrap_or_default();
+    let media_type = declared.and_then(|value| value.split(';').next()).unwrap_or_default();
     let media_type = media_type.trim().to_ascii_lowercase();
     let body = read(request, limit).await?;
     match body.is_empty() || media_type == "application/json" || media_type.ends_with("+json") {
         true => Ok(body),
-        false => Err(HttpError::bad_request(
-            "expected a request with `Content-Type: application/json`",
-        )),
+        false => {
+            Err(HttpError::bad_request("expected a request with `Content-Type: application/json`"))
+        }
     }
 }
 
@@ -114,11 +106,8 @@ mod tests {
 
     #[tokio::test]
     async fn frames_are_joined_up_to_the_limit() {
-        let body = || {
-            Body::from_stream(futures::stream::iter(
-                ["ab", "c", "de"].map(Ok::<_, Infallible>),
-            ))
-        };
+        let body =
+            || Body::from_stream(futures::stream::iter(["ab", "c", "de"].map(Ok::<_, Infallible>)));
         assert_eq!(collect(body(), 5).await.unwrap(), "abcde");
         let error = collect(body(), 4).await.unwrap_err();
         assert!(error.is::<LengthLimitError>());

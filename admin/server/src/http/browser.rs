@@ -54,9 +54,7 @@ pub(super) fn user_agent(headers: &HeaderMap) -> &str {
 
 pub(super) fn cookie<'h>(headers: &'h HeaderMap, name: &str) -> Option<&'h str> {
     let lines = headers.get_all(header::COOKIE).into_iter();
-    let mut pairs = lines
-        .filter_map(|line| line.to_str().ok())
-        .flat_map(|line| line.split(';'));
+    let mut pairs = lines.filter_map(|line| line.to_str().ok()).flat_map(|line| line.split(';'));
     pairs.find_map(|pair| pair.trim().strip_prefix(name)?.strip_prefix('='))
 }
 
@@ -75,10 +73,7 @@ fn is_cross_origin(headers: &HeaderMap, host: &str) -> bool {
         return site != "same-origin" && site != "none";
     }
     headers.get(header::ORIGIN).is_some_and(|origin| {
-        let parts = origin
-            .to_str()
-            .ok()
-            .and_then(|origin| origin.split_once("://"));
+        let parts = origin.to_str().ok().and_then(|origin| origin.split_once("://"));
         parts.is_none_or(|(_, authority)| !authority.eq_ignore_ascii_case(host))
     })
 }

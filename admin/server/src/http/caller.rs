@@ -86,11 +86,7 @@ impl Authentication {
 
     fn local(peer: Peer) -> Authentication {
         Authentication {
-            caller: Caller {
-                peer,
-                account: None,
-                grant: RoleGrant::SITE,
-            },
+            caller: Caller { peer, account: None, grant: RoleGrant::SITE },
             unconfirmed: None,
         }
     }
@@ -104,12 +100,7 @@ impl Authentication {
             Credential::Token(token) if !token.reveal().starts_with(ADMIN_TOKEN_PREFIX) => {
                 Verdict::Invalid
             }
-            _ => {
-                entry_point
-                    .authenticator()?
-                    .verify_or_recall(&credential)
-                    .await?
-            }
+            _ => entry_point.authenticator()?.verify_or_recall(&credential).await?,
         };
         let (identity, is_confirmed) = match verdict {
             Verdict::Valid(identity) => (identity, true),
@@ -128,11 +119,7 @@ impl Authentication {
             Credential::Cookie(_) => Peer::Administrator(identity.name, client.ip),
         };
         Ok(Authentication {
-            caller: Caller {
-                peer,
-                account: identity.account,
-                grant: identity.grant,
-            },
+            caller: Caller { peer, account: identity.account, grant: identity.grant },
             unconfirmed: (!is_confirmed).then_some(credential),
         })
     }

@@ -34,14 +34,8 @@ impl IntoResponse for JsonReply {
 }
 
 /// Read-only requests that local tools poll every few seconds.
-const POLLED: [&str; 6] = [
-    "health",
-    "overview",
-    "metric-history",
-    "account-sync-poll",
-    "backup-run",
-    "migration-list",
-];
+const POLLED: [&str; 6] =
+    ["health", "overview", "metric-history", "account-sync-poll", "backup-run", "migration-list"];
 
 pub(super) async fn command(
     State(entry_point): EntryPoint,
@@ -99,11 +93,7 @@ pub(super) async fn restore(
     let (batch, messages_at) =
         batch.ok_or_else(|| HttpError::bad_request("invalid message batch"))?;
     let about = format!("{}/{}", batch.user, batch.mailbox);
-    let audited = AuditedRequest {
-        name,
-        subject: Some(about.clone()),
-        is_part_of_series: true,
-    };
+    let audited = AuditedRequest { name, subject: Some(about.clone()), is_part_of_series: true };
     let entry = entry_point.begin_audit(&peer, Some(audited)).await;
     let outcome = entry_point.restore(batch, body.slice(messages_at..)).await;
     if let Some(entry) = entry {
@@ -134,9 +124,7 @@ pub(super) async fn mail(
             MailError::Unavailable(why) => AdminError::Unavailable(why),
             other => AdminError::Refused(other.to_string()),
         });
-        entry
-            .finish(outcome.as_ref().err().or(inner.as_ref()))
-            .await;
+        entry.finish(outcome.as_ref().err().or(inner.as_ref())).await;
     }
     Ok(outcome.inspect_err(|error| log("mail", None, &peer, Some(error)))?)
 }
@@ -187,11 +175,7 @@ async fn run_audited(
     if let Err(denial) = check_role(&caller.grant, &request) {
         return Err(forbid(entry_point, caller, name, subject, denial.to_string()).await);
     }
-    let audited = AuditedRequest {
-        name,
-        subject,
-        is_part_of_series: request.is_part_of_series(),
-    };
+    let audited = AuditedRequest { name, subject, is_part_of_series: request.is_part_of_series() };
     let entry = entry_point.begin_audit(&caller.peer, Some(audited)).await;
     let person = caller.peer.person().await;
     let outcome = run(entry_point, caller, Some(&person), request).await;
@@ -247,9 +231,7 @@ async fn forbid(
 ) -> HttpError {
     let error = AdminError::Forbidden(why.clone());
     log(name, subject.as_deref(), &caller.peer, Some(&error));
-    entry_point
-        .audit_refusal(&caller.peer, name, subject, &why)
-        .await;
+    entry_point.audit_refusal(&caller.peer, name, subject, &why).await;
     error.into()
 }
 

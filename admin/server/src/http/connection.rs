@@ -67,18 +67,10 @@ async fn drive_connection(
         let (ip, is_tls) = (peer.ip().unwrap_or(client.ip), client.is_tls);
         let router = router.clone();
         let response = proxy.serve(peer, move |permit| {
-            request
-                .extensions_mut()
-                .insert(TcpClient { ip, is_tls, permit });
+            request.extensions_mut().insert(TcpClient { ip, is_tls, permit });
             router.call(request).boxed()
         });
         response.boxed()
     });
-    serve_http(
-        connection.stream,
-        connection.shutdown,
-        service,
-        HEADER_TIMEOUT,
-    )
-    .await;
+    serve_http(connection.stream, connection.shutdown, service, HEADER_TIMEOUT).await;
 }

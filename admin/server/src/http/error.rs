@@ -19,11 +19,7 @@ pub(crate) struct HttpError {
 
 impl HttpError {
     pub(super) fn new(status: StatusCode, text: impl Into<String>) -> HttpError {
-        HttpError {
-            status,
-            text: text.into(),
-            needs_code: false,
-        }
+        HttpError { status, text: text.into(), needs_code: false }
     }
 
     pub(super) fn unauthorized(text: impl Into<String>) -> HttpError {
@@ -50,11 +46,7 @@ impl From<AdminError> for HttpError {
 
 impl IntoResponse for HttpError {
     fn into_response(self) -> Response {
-        let HttpError {
-            status,
-            text: error,
-            needs_code,
-        } = self;
+        let HttpError { status, text: error, needs_code } = self;
         // RFC 9110 §15.5.2
         let challenge =
             (status == StatusCode::UNAUTHORIZED).then_some([(header::WWW_AUTHENTICATE, "Bearer")]);
@@ -63,12 +55,7 @@ impl IntoResponse for HttpError {
         let close = matches!(status.as_u16(), 401 | 403..=405 | 408 | 413 | 503)
             .then_some([(header::CONNECTION, "close")]);
         match needs_code {
-            true => (
-                status,
-                challenge,
-                close,
-                Json(SignInRefusal { error, needs_code }),
-            )
+            true => (status, challenge, close, Json(SignInRefusal { error, needs_code }))
                 .into_response(),
             false => (status, challenge, close, Json(ErrorBody { error })).into_response(),
         }

@@ -34,16 +34,8 @@ pub fn admin_router(entry_point: Arc<AdminEntryPoint>, console: Router) -> Route
         .route("/v1/status", get(commands::status))
         .route("/v1/restore", post(commands::restore))
         .route("/v1/mail", post(commands::mail))
-        .route(
-            "/v1/openapi.json",
-            get(async || Json(mailrook_admin_api::openapi())),
-        )
-        .route(
-            "/v1/session",
-            get(session::show)
-                .post(session::sign_in)
-                .delete(session::sign_out),
-        )
+        .route("/v1/openapi.json", get(async || Json(mailrook_admin_api::openapi())))
+        .route("/v1/session", get(session::show).post(session::sign_in).delete(session::sign_out))
         .route("/v1/sign-in", get(session::options))
         .route(single_sign_on::START_PATH, get(single_sign_on::start))
         .route(CONSOLE_SIGN_ON_CALLBACK_PATH, get(single_sign_on::callback))
@@ -55,10 +47,7 @@ pub fn admin_router(entry_point: Arc<AdminEntryPoint>, console: Router) -> Route
 }
 
 async fn not_found() -> HttpError {
-    HttpError::new(
-        StatusCode::NOT_FOUND,
-        "no such route; /v1/openapi.json lists the routes",
-    )
+    HttpError::new(StatusCode::NOT_FOUND, "no such route; /v1/openapi.json lists the routes")
 }
 
 async fn method_not_allowed() -> HttpError {
@@ -80,10 +69,7 @@ async fn add_default_headers(mut response: Response) -> Response {
         (header::X_FRAME_OPTIONS, "DENY"),
         (header::REFERRER_POLICY, "no-referrer"),
     ] {
-        response
-            .headers_mut()
-            .entry(name)
-            .or_insert(HeaderValue::from_static(value));
+        response.headers_mut().entry(name).or_insert(HeaderValue::from_static(value));
     }
     response
 }

@@ -51,11 +51,7 @@ pub(super) async fn show(
 ) -> Result<Json<ConsoleSession>, HttpError> {
     let caller = authentication.for_monitoring();
     let name = caller.peer.name().await;
-    Ok(Json(describe(
-        entry_point.authenticator()?,
-        name,
-        caller.grant,
-    )))
+    Ok(Json(describe(entry_point.authenticator()?, name, caller.grant)))
 }
 
 pub(super) async fn sign_in(
@@ -118,12 +114,7 @@ pub(super) async fn begin(
     let (authenticator, name) = (entry_point.authenticator()?, login.address.to_string());
     let role = authenticator.role(login.account).await;
     let Some((assignment, grant)) = role.map_err(|_| cannot_verify())? else {
-        log_refused_login_as(
-            "admin",
-            Some(client.ip),
-            Some(&name),
-            "not an administrator",
-        );
+        log_refused_login_as("admin", Some(client.ip), Some(&name), "not an administrator");
         let error = not_an_administrator();
         audit_failure(entry_point, client, Some(login.address), &error.text).await;
         return Err(error);
@@ -135,17 +126,8 @@ pub(super) async fn begin(
     client.permit.mark_logged_in();
     let peer = Peer::Administrator(name.clone(), client.ip);
     tracing::info!(actor = %peer, method, "administrator signed in");
-    audit_success(
-        entry_point,
-        &peer,
-        SIGN_IN,
-        Some(format!("{grant}, by {method}")),
-    )
-    .await;
-    Ok((
-        session_cookie(&cookie, CONSOLE_SESSION_LIFETIME),
-        describe(authenticator, name, grant),
-    ))
+    audit_success(entry_point, &peer, SIGN_IN, Some(format!("{grant}, by {method}"))).await;
+    Ok((session_cookie(&cookie, CONSOLE_SESSION_LIFETIME), describe(authenticator, name, grant)))
 }
 
 /// Records a failed sign-in. A site without administrators records none: it may still have nodes
@@ -159,13 +141,9 @@ pub(super) async fn audit_failure(
     if let Ok(authenticator) = entry_point.authenticator()
         && authenticator.has_administrators().await
     {
-        let (peer, subject) = (
-            Peer::Anonymous(client.ip),
-            address.as_ref().map(Address::to_string),
-        );
-        entry_point
-            .audit_refusal(&peer, SIGN_IN, subject, why)
-            .await;
+        let (peer, subject) =
+            (Peer::Anonymous(client.ip), address.as_ref().map(Address::to_string));
+        entry_point.audit_refusal(&peer, SIGN_IN, subject, why).await;
     }
 }
 
@@ -190,11 +168,7 @@ async fn audit_success(
     name: &'static str,
     subject: Option<String>,
 ) {
-    let request = AuditedRequest {
-        name,
-        subject,
-        is_part_of_series: false,
-    };
+    let request = AuditedRequest { name, subject, is_part_of_series: false };
     if let Some(entry) = entry_point.begin_audit(peer, Some(request)).await {
         entry.finish(None).await;
     }
@@ -205,10 +179,7 @@ async fn explain(
     failure: ConsoleLoginFailure,
     has_code: bool,
 ) -> HttpError {
-    let needs_code = |text: &str| HttpError {
-        needs_code: true,
-        ..HttpError::unauthorized(text)
-    };
+    let needs_code = |text: &str| HttpError { needs_code: true, ..HttpError::unauthorized(text) };
     match failure {
         ConsoleLoginFailure::NoSecondFactor(address) => {
             match grant_of(&*authenticator.directory, &address).await {

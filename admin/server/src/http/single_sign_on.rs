@@ -42,10 +42,7 @@ pub(super) async fn start(
     // The cookie must be set for the host that the provider returns to. The query prevents a loop
     // behind a proxy that rewrites `Host`.
     if query.is_none() && header_text(&headers, "host") != origin.strip_prefix("https://") {
-        return Ok(redirect(
-            format!("{origin}{START_PATH}?redirected"),
-            Vec::new(),
-        ));
+        return Ok(redirect(format!("{origin}{START_PATH}?redirected"), Vec::new()));
     }
     let has_signed_out = cookie(&headers, SIGNED_OUT_COOKIE).is_some_and(|value| !value.is_empty());
     Ok(match service.start(has_signed_out).await {
@@ -129,13 +126,7 @@ fn failure_name(failure: SignOnFailure) -> &'static str {
 
 fn redirect(location: String, cookies: Vec<String>) -> Response {
     let cookies = AppendHeaders(cookies.into_iter().map(|text| (header::SET_COOKIE, text)));
-    (
-        StatusCode::SEE_OTHER,
-        [(header::LOCATION, location)],
-        cookies,
-        (),
-    )
-        .into_response()
+    (StatusCode::SEE_OTHER, [(header::LOCATION, location)], cookies, ()).into_response()
 }
 
 fn flow_cookie(value: &str, lifetime: Duration) -> String {

@@ -30,19 +30,13 @@ impl RequestHandler {
     pub(crate) async fn guard_addresses(&self, command: &MetaCommand) -> Result<(), AdminError> {
         let vacated = match command {
             MetaCommand::AddAccount(account) | MetaCommand::AddAccountWithHome { account, .. } => {
-                return self
-                    .refuse_held(vec![AddressClaim::new(&account.address, &[])])
-                    .await;
+                return self.refuse_held(vec![AddressClaim::new(&account.address, &[])]).await;
             }
             MetaCommand::AddAlias { address, targets } => {
-                return self
-                    .refuse_held(vec![AddressClaim::new(address, targets)])
-                    .await;
+                return self.refuse_held(vec![AddressClaim::new(address, targets)]).await;
             }
             MetaCommand::AddDomainAlias { alias, primary } => {
-                return self
-                    .refuse_held(self.domain_claims(primary, alias).await?)
-                    .await;
+                return self.refuse_held(self.domain_claims(primary, alias).await?).await;
             }
             // A restore brings back the former owner.
             MetaCommand::RenameAccount { from, .. } | MetaCommand::RemoveAccount(from)
@@ -52,15 +46,12 @@ impl RequestHandler {
             }
             MetaCommand::RenameAccount { from, to }
             | MetaCommand::RenameAccountWithAlias { from, to, .. } => {
-                self.refuse_held(vec![AddressClaim::new(to, slice::from_ref(from))])
-                    .await?;
+                self.refuse_held(vec![AddressClaim::new(to, slice::from_ref(from))]).await?;
                 vec![from.clone()]
             }
             MetaCommand::ReplaceAccount { address, targets } => {
-                let claim = AddressClaim {
-                    takes_over: true,
-                    ..AddressClaim::new(address, targets)
-                };
+                let claim =
+                    AddressClaim { takes_over: true, ..AddressClaim::new(address, targets) };
                 self.refuse_held(vec![claim]).await?;
                 self.with_own_aliases(address).await?
             }
@@ -97,11 +88,7 @@ impl RequestHandler {
         }
         let mut held = self.address_holds().holds(claims).await?;
         let problem = |(declaration, address): (usize, Address)| {
-            Some(ApplyProblem {
-                declaration,
-                key: None,
-                message: held.remove(&address)?,
-            })
+            Some(ApplyProblem { declaration, key: None, message: held.remove(&address)? })
         };
         Ok(origins.into_iter().filter_map(problem).collect())
     }
@@ -124,9 +111,7 @@ impl RequestHandler {
         let held = self.address_holds().holds(claims).await?;
         match held.is_empty() {
             true => Ok(()),
-            false => Err(AdminError::Refused(
-                Vec::from_iter(held.into_values()).join("\n"),
-            )),
+            false => Err(AdminError::Refused(Vec::from_iter(held.into_values()).join("\n"))),
         }
     }
 
@@ -156,24 +141,13 @@ impl RequestHandler {
 
     async fn addresses_in(&self, domain: &Domain) -> Result<Vec<Address>, AdminError> {
         let directory = &*self.directory;
-        let accounts = directory
-            .list(meta_list::accounts(Some(domain.clone())))
-            .all()
-            .await?;
-        let aliases = directory
-            .list(meta_list::aliases(Some(domain.clone())))
-            .all()
-            .await?;
+        let accounts = directory.list(meta_list::accounts(Some(domain.clone()))).all().await?;
+        let aliases = directory.list(meta_list::aliases(Some(domain.clone()))).all().await?;
         let accounts = accounts.into_iter().map(|record| record.address);
-        Ok(accounts
-            .chain(aliases.into_iter().map(|record| record.address))
-            .collect())
+        Ok(accounts.chain(aliases.into_iter().map(|record| record.address)).collect())
     }
 }
 
 fn in_domain(address: &Address, domain: &Domain) -> Address {
-    Address {
-        local: address.local.clone(),
-        domain: domain.clone(),
-    }
+    Address { local: address.local.clone(), domain: domain.clone() }
 }

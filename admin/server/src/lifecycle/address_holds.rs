@@ -111,10 +111,7 @@ impl AddressHolds {
     /// Lets the next owner have an address, whatever names it.
     pub(super) async fn release(&self, address: &Address) -> Result<(), StoreError> {
         let is_taken = self.is_taken(address).await?;
-        let released = Owner {
-            is_released: true,
-            ..Owner::default()
-        };
+        let released = Owner { is_released: true, ..Owner::default() };
         let names = address_in_all_domains(&*self.directory, address).await?;
         let mut changes = self.former_deletions(&names).await?;
         for name in names {
@@ -130,10 +127,7 @@ impl AddressHolds {
         &self,
         mut claims: Vec<AddressClaim>,
     ) -> Result<BTreeMap<Address, String>, StoreError> {
-        let version = self
-            .directory
-            .setting(&Owner::KIND.version_setting())
-            .await?;
+        let version = self.directory.setting(&Owner::KIND.version_setting()).await?;
         claims.retain(|claim| claim.takes_over || version.is_some());
         let mut reused = Vec::new();
         for batch in claims.chunks(BATCH) {
@@ -206,11 +200,7 @@ impl AddressHolds {
     }
 
     pub(super) async fn is_taken(&self, address: &Address) -> Result<bool, StoreError> {
-        let address = self
-            .directory
-            .canonical_address(address)
-            .await?
-            .to_lowercase();
+        let address = self.directory.canonical_address(address).await?.to_lowercase();
         if self.directory.account_by_address(&address).await?.is_some() {
             return Ok(true);
         }
@@ -222,11 +212,7 @@ impl AddressHolds {
         let (mut ids, mut others) = (BTreeSet::new(), Vec::new());
         for address in addresses {
             match self.directory.resolve(address).await? {
-                RecipientResolution::Local {
-                    accounts,
-                    elsewhere,
-                    external,
-                } => {
+                RecipientResolution::Local { accounts, elsewhere, external } => {
                     ids.extend(accounts.iter().map(|to| to.account));
                     others.extend(elsewhere);
                     for to in external {
@@ -238,11 +224,7 @@ impl AddressHolds {
                 RecipientResolution::NoSuchUser | RecipientResolution::TooManyTargets => {}
             }
         }
-        Ok(Owner {
-            accounts: ids,
-            others: others.iter().map(digest).collect(),
-            is_released: false,
-        })
+        Ok(Owner { accounts: ids, others: others.iter().map(digest).collect(), is_released: false })
     }
 
     /// Changes records. If the directory has no room for more, the oldest ones go.
@@ -267,10 +249,7 @@ impl AddressHolds {
 }
 
 fn key(address: &Address) -> PolicyKey {
-    PolicyKey {
-        name: digest(address),
-        ..PolicyKey::of(Owner::KIND, PolicySubject::Site)
-    }
+    PolicyKey { name: digest(address), ..PolicyKey::of(Owner::KIND, PolicySubject::Site) }
 }
 
 pub(super) fn digest(address: &Address) -> String {

@@ -92,10 +92,7 @@ impl RequestHandler {
             self.record_rename(&to).await?;
         }
         let mut warnings = self.ensure_dkim_keys(&to).await?;
-        if let Some(seconds) = self
-            .dkim_schedule(&from)
-            .await?
-            .and_then(|old| old.every_seconds)
+        if let Some(seconds) = self.dkim_schedule(&from).await?.and_then(|old| old.every_seconds)
             && self.dkim_schedule(&to).await?.is_none()
         {
             warnings.push(format!(
@@ -245,11 +242,7 @@ impl Planner<'_> {
         let (from, to) = (self.from, self.to);
         for (kind, what, list) in [
             (PolicyKind::RULE, "rules", "rule list"),
-            (
-                PolicyKind::SENDER_RELAY,
-                "relay hosts",
-                "sending relay list",
-            ),
+            (PolicyKind::SENDER_RELAY, "relay hosts", "sending relay list"),
         ] {
             let selection = PolicySelection::Kind(kind);
             let records = policies::records(&*self.handler.directory, selection).await?;

@@ -61,10 +61,6 @@ impl AddressHolds {
     ) -> Result<Vec<PolicyChange>, StoreError> {
         let mut records = self.former_addresses().await?;
         records.retain(|record| names.contains(&record.value.address));
-        Ok(Vec::from_iter(
-            records
-                .into_iter()
-                .map(|record| policies::delete(record.key)),
-        ))
+        Ok(Vec::from_iter(records.into_iter().map(|record| policies::delete(record.key))))
     }
 }

@@ -86,9 +86,7 @@ impl Forwardings {
     ) -> Result<Forwardings, StoreError> {
         let (mut all, mut after) = (Forwardings::default(), None);
         loop {
-            let records = directory
-                .read(meta_query::accounts(None, after, PAGE))
-                .await?;
+            let records = directory.read(meta_query::accounts(None, after, PAGE)).await?;
             if records.is_empty() {
                 return Ok(all);
             }
@@ -128,9 +126,7 @@ impl RequestHandler {
         let is_in_alias = |target: &Address| target.domain == *alias;
         let search = Forwardings::find(&*self.directory, &self.sieve, &is_in_alias).await?;
         if let Some(failure) = search.failure {
-            return Err(AdminError::Unavailable(format!(
-                "{alias} was not removed: {failure}"
-            )));
+            return Err(AdminError::Unavailable(format!("{alias} was not removed: {failure}")));
         }
         let mut redirects = self.shared_redirects_into(alias).await?;
         for (record, onward) in &search.found {

@@ -60,10 +60,7 @@ impl AddressHolds {
         let note = match former.filter(|former| former.id != record.id) {
             Some(former) => {
                 revoke_sessions(directory, former.id).await?;
-                format!(
-                    "{} is a master, in place of {}.",
-                    record.address, former.address
-                )
+                format!("{} is a master, in place of {}.", record.address, former.address)
             }
             None => format!("{} is a master.", record.address),
         };
@@ -89,16 +86,7 @@ impl AddressHolds {
         }
         // The names are on shards, whose outage must not keep the sync from disabling anyone.
         let domain = self.login_domain.as_ref();
-        let by_name = Box::pin(account_of_ldap_master(
-            entry,
-            domain,
-            &*self.tables,
-            directory,
-        ));
-        Ok(timeout(READ_TIMEOUT, by_name)
-            .await
-            .ok()
-            .and_then(Result::ok)
-            .flatten())
+        let by_name = Box::pin(account_of_ldap_master(entry, domain, &*self.tables, directory));
+        Ok(timeout(READ_TIMEOUT, by_name).await.ok().and_then(Result::ok).flatten())
     }
 }

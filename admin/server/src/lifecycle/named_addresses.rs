@@ -47,21 +47,16 @@ impl AddressHolds {
         let names = Vec::from_iter(spellings.keys().cloned());
         self.add_folder_owners(&names, &mut references).await?;
         let is_meant = |named: &Address| meant_by(named).is_some();
-        self.add_dangling_targets(&meant_by, &mut references)
-            .await?;
+        self.add_dangling_targets(&meant_by, &mut references).await?;
         let failure = self.add_redirects(&is_meant, &mut references).await?;
         for (named, by) in references {
             if let Some(address) = meant_by(&named) {
-                found
-                    .entry(address)
-                    .or_insert_with(|| format!("{by} names it"));
+                found.entry(address).or_insert_with(|| format!("{by} names it"));
             }
         }
         if let Some(failure) = failure {
             for address in addresses {
-                found
-                    .entry(address.clone())
-                    .or_insert_with(|| failure.clone());
+                found.entry(address.clone()).or_insert_with(|| failure.clone());
             }
         }
         Ok(found)
@@ -79,12 +74,7 @@ impl AddressHolds {
         }
         for senders in policies::list::<AliasSenders>(directory, None).await? {
             if let PolicySubject::Alias(alias) = &senders.key.owner {
-                for address in senders
-                    .value
-                    .patterns
-                    .iter()
-                    .filter_map(MailboxPattern::address)
-                {
+                for address in senders.value.patterns.iter().filter_map(MailboxPattern::address) {
                     found.push((address, format!("the sender restriction of {alias}")));
                 }
             }
@@ -95,10 +85,7 @@ impl AddressHolds {
             }
         }
         for node in self.node.with_published(directory).await? {
-            found.extend(
-                node.local_mail_to
-                    .map(|to| (to, "local.mail_to".to_owned())),
-            );
+            found.extend(node.local_mail_to.map(|to| (to, "local.mail_to".to_owned())));
         }
         // This node's own record counts too: the LDAP sync does not see a reloaded configuration.
         let mut rewritten = self.node.rewritten.clone();
@@ -162,9 +149,7 @@ impl AddressHolds {
             return Ok(());
         }
         for (domain, by) in self.shared_script_owners().await? {
-            let owner = domain
-                .clone()
-                .map_or(PolicySubject::Site, PolicySubject::Domain);
+            let owner = domain.clone().map_or(PolicySubject::Site, PolicySubject::Domain);
             let names = self.sieve.written_names(&owner).await;
             let names = names
                 .map_err(|error| StoreError::Internal(format!("cannot read {by}: {error}")))?;
@@ -180,10 +165,7 @@ impl AddressHolds {
                         user: user.clone(),
                         public_owner: None,
                     };
-                    for name in names
-                        .iter()
-                        .filter_map(|name| view.script_to_internal(name))
-                    {
+                    for name in names.iter().filter_map(|name| view.script_to_internal(name)) {
                         found
                             .extend(parse_shared_name(&name).map(|(named, _)| (named, by.clone())));
                     }

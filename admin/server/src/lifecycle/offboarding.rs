@@ -71,12 +71,7 @@ impl RequestHandler {
             ))
         })?;
         let mut results = vec![("login", Ok(login))];
-        results.extend(
-            run.remove_role()
-                .await
-                .transpose()
-                .map(|result| ("role", result)),
-        );
+        results.extend(run.remove_role().await.transpose().map(|result| ("role", result)));
         let tokens = run.revoke_tokens().await.transpose();
         results.extend(tokens.map(|result| ("tokens", result)));
         if record.home.is_here() {
@@ -115,10 +110,7 @@ impl Offboarder<'_> {
                     record.address, home.backend
                 )));
             }
-            self.handler
-                .mailstore
-                .require(Feature::Offboarding)
-                .await??;
+            self.handler.mailstore.require(Feature::Offboarding).await??;
         }
         if (request.auto_reply.as_ref()).is_some_and(|text| text.trim().is_empty()) {
             return Err(AdminError::Invalid("the auto-reply is empty".to_owned()));
@@ -190,9 +182,7 @@ impl Offboarder<'_> {
 
     /// Removes the account's administrative role; `None` if it has none.
     async fn remove_role(&self) -> Result<Option<StepResult>, AdminError> {
-        let grant = self
-            .handler
-            .revoke_role(self.record.id, self.request.dry_run);
+        let grant = self.handler.revoke_role(self.record.id, self.request.dry_run);
         Ok(grant.await?.map(|grant| StepResult {
             differs: true,
             detail: format!("not an administrator (before: {grant})"),
@@ -260,14 +250,8 @@ impl Offboarder<'_> {
         };
         if differs && !self.request.dry_run {
             let targets = after.targets;
-            let forwarding = Forwarding {
-                targets,
-                keep_copy,
-                ..Forwarding::default()
-            };
-            sieve
-                .set_forwarding(self.record.id, forwarding, None)
-                .await?;
+            let forwarding = Forwarding { targets, keep_copy, ..Forwarding::default() };
+            sieve.set_forwarding(self.record.id, forwarding, None).await?;
         }
         if is_given && !self.request.dry_run {
             self.handler.resume_forwarding(self.record.id).await?;
@@ -332,11 +316,7 @@ impl Offboarder<'_> {
             Ok(result) => (StepOutcome::Changed, result.detail),
             Err(error) => (StepOutcome::Failed, error.to_string()),
         };
-        OffboardingStep {
-            step: name.to_owned(),
-            outcome,
-            detail,
-        }
+        OffboardingStep { step: name.to_owned(), outcome, detail }
     }
 
     /// Describes the grants, shares and settings that name the account.

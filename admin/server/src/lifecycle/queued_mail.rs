@@ -41,10 +41,7 @@ impl RequestHandler {
     ) -> QueuedMail {
         let shards = timeout(READ_TIMEOUT, self.queue.shards()).await;
         let shards = shards.ok().and_then(Result::ok);
-        let mut all = QueuedMail {
-            jobs: Vec::new(),
-            is_complete: shards.is_some(),
-        };
+        let mut all = QueuedMail { jobs: Vec::new(), is_complete: shards.is_some() };
         let search = |shard| async move {
             let mut jobs = Vec::new();
             let scan = self.scan_shard(shard, destination, selects, &mut jobs);

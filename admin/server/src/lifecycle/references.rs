@@ -86,10 +86,7 @@ impl RequestHandler {
         for rule in policies::list::<Rule>(&*self.directory, None).await? {
             let (id, conditions) = (&rule.value.id, &rule.value.conditions);
             let patterns = conditions.sender.iter().chain(&conditions.recipient);
-            if patterns
-                .filter_map(MailboxPattern::address)
-                .any(|address| is_named(&address))
-            {
+            if patterns.filter_map(MailboxPattern::address).any(|address| is_named(&address)) {
                 found.push(format!("rule {id}: {conditions}"));
             }
         }
@@ -101,10 +98,7 @@ impl RequestHandler {
             }
         }
         shorten(&mut found);
-        let mut found = DependentSettings {
-            mentions: found,
-            ..DependentSettings::default()
-        };
+        let mut found = DependentSettings { mentions: found, ..DependentSettings::default() };
         if with_forwardings {
             self.add_forwardings(&is_named, &mut found).await?;
         }
@@ -279,11 +273,7 @@ pub(super) fn is_acl_group(key: &PolicyKey) -> bool {
 /// True for one of the lower-case `names`, with or without a subaddress.
 fn is_among(names: &HashSet<Address>, address: &Address, delimiters: RecipientDelimiters) -> bool {
     let address = address.to_lowercase();
-    names.contains(&address)
-        || delimiters
-            .users(&address)
-            .iter()
-            .any(|user| names.contains(user))
+    names.contains(&address) || delimiters.users(&address).iter().any(|user| names.contains(user))
 }
 
 fn shorten(lines: &mut Vec<String>) {

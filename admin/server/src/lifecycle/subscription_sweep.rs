@@ -81,11 +81,7 @@ impl RequestHandler {
         if is_mixed || IS_DONE.get(&*self.directory).await? == Some(false) {
             // A timeout would leave the last accounts of a large site unbound.
             let _ = self.sweep_names(!is_mixed).await;
-        } else if !self
-            .mailstore
-            .has_feature(Feature::AccountReplacement)
-            .await?
-        {
+        } else if !self.mailstore.has_feature(Feature::AccountReplacement).await? {
             let _ = tokio::time::timeout(READ_TIMEOUT, self.bind_subscriptions()).await;
         }
         Ok(())
@@ -107,10 +103,7 @@ impl AddressHolds {
         let (mut after, mut failure, mut pages) = (None, None, 0);
         let mut scopes = HashSet::from([PolicySubject::Site]);
         loop {
-            let range = AddressRange {
-                after,
-                ..AddressRange::default()
-            };
+            let range = AddressRange { after, ..AddressRange::default() };
             let records = range.accounts(&*self.directory, PAGE).await?;
             let Some(last) = records.last() else { break };
             after = Some(last.address.clone());
@@ -118,10 +111,7 @@ impl AddressHolds {
             let mut tasks: Vec<ShardTask<'_, ()>> = Vec::new();
             for record in &records {
                 scopes.insert(PolicySubject::Domain(record.address.domain.clone()));
-                tasks.push((
-                    record.shard,
-                    Box::pin(self.bind_subscriptions_of(record.id)),
-                ));
+                tasks.push((record.shard, Box::pin(self.bind_subscriptions_of(record.id))));
             }
             let results = run_on_shards(tasks, READ_TIMEOUT).await;
             failure = failure.or(results.into_iter().find_map(Result::err));
@@ -134,9 +124,7 @@ impl AddressHolds {
     }
 
     async fn bind_subscriptions_of(&self, user: AccountId) -> Result<(), AdminError> {
-        self.sieve
-            .record_earlier_names(PolicySubject::Account(user))
-            .await?;
+        self.sieve.record_earlier_names(PolicySubject::Account(user)).await?;
         let subscriptions = SharedSubscriptions {
             directory: &*self.directory,
             store: &*self.mailstore,

@@ -13,10 +13,8 @@ use crate::{
 
 /// Directory setting that lists the new names of renamed domains, one per line. Each domain's
 /// record says whether its rename is complete.
-pub(crate) const RENAMES: UnfinishedList = UnfinishedList {
-    setting: "domain-renames",
-    is_unfinished: is_renaming,
-};
+pub(crate) const RENAMES: UnfinishedList =
+    UnfinishedList { setting: "domain-renames", is_unfinished: is_renaming };
 
 /// Reports each incomplete rename, for `status`. Returns nothing if the directory is unreachable,
 /// which is reported separately.
@@ -26,9 +24,7 @@ pub async fn unfinished_renames(directory: &dyn AccountDirectory) -> Vec<Finding
         let advice =
             format!("If it was interrupted, complete it: mailrook domain rename {old} {new}");
         let finding = Finding::new(Severity::Warning, "domain", new, found);
-        finding
-            .with_advice(advice)
-            .in_subsystem(Subsystem::Configuration)
+        finding.with_advice(advice).in_subsystem(Subsystem::Configuration)
     };
     let renames = renames(directory).await.unwrap_or_default();
     renames.iter().map(problem).collect()

@@ -118,9 +118,7 @@ impl ScanQuery for Criteria {
     ) -> bool {
         self.texts.iter().all(|any| {
             results[any.clone()].contains(&MatchResult::Yes)
-                || any
-                    .clone()
-                    .any(|test| results[test] == MatchResult::Unknown && run(test))
+                || any.clone().any(|test| results[test] == MatchResult::Unknown && run(test))
         })
     }
 }
@@ -142,9 +140,7 @@ fn bare_id(value: &[u8]) -> String {
 /// Strips blanks, a byte-order mark, and angle brackets around the whole text.
 fn unbracketed(text: &str) -> &str {
     let text = text.trim_matches(|c: char| c.is_whitespace() || c == '\u{feff}');
-    let inner = text
-        .strip_prefix('<')
-        .and_then(|rest| rest.strip_suffix('>'));
+    let inner = text.strip_prefix('<').and_then(|rest| rest.strip_suffix('>'));
     inner.map_or(text, str::trim)
 }
 
@@ -160,10 +156,7 @@ fn address_matchers(fields: &[EnvelopeField], text: &str) -> Vec<MessageMatcher>
     let is_international = !bare.is_ascii() && bare.contains('.');
     let domain = Domain::parse(bare).ok().filter(|_| is_international);
     let mut matchers = Vec::new();
-    for form in [text]
-        .into_iter()
-        .chain(domain.as_ref().map(Domain::as_str))
-    {
+    for form in [text].into_iter().chain(domain.as_ref().map(Domain::as_str)) {
         matchers.extend((fields.iter()).map(|field| MessageMatcher::for_envelope(*field, form)));
     }
     matchers

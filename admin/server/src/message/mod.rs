@@ -28,11 +28,9 @@ impl RequestHandler {
                 let none = HashSet::new();
                 MessageReply::Found(self.search_messages(&search, &accounts, &none).await?)
             }
-            MessageRequest::Read {
-                location,
-                uid,
-                offset,
-            } => MessageReply::Chunk(self.read_message(&location, uid, offset).await?),
+            MessageRequest::Read { location, uid, offset } => {
+                MessageReply::Chunk(self.read_message(&location, uid, offset).await?)
+            }
             MessageRequest::Remove { location, uids } => {
                 MessageReply::Removed(self.remove_messages(&location, uids).await?)
             }
@@ -68,10 +66,7 @@ impl RequestHandler {
         page.unsearched.extend(unsearched);
         // An empty last page would be a second entry in the audit log.
         if let Some(next) = &page.next
-            && self
-                .accounts_to_search(search, &next.account)
-                .await?
-                .is_empty()
+            && self.accounts_to_search(search, &next.account).await?.is_empty()
         {
             page.next = None;
         }
@@ -179,10 +174,7 @@ impl RequestHandler {
         if octets.len() != (end - offset) as usize {
             return Err(AdminError::Internal("the body is incomplete".to_owned()));
         }
-        Ok(MessageChunk {
-            octets: STANDARD.encode(octets),
-            next: (end < size).then_some(end),
-        })
+        Ok(MessageChunk { octets: STANDARD.encode(octets), next: (end < size).then_some(end) })
     }
 
     /// Expunges messages, and returns those that were still there.
@@ -199,10 +191,7 @@ impl RequestHandler {
         let (store, mailbox) = (&*self.mailstore, location.mailbox_id);
         let mut sequence = store.open_operation_sequence().await?;
         let remove = account_operation::remove(mailbox, uids);
-        match store
-            .write_account(&mut sequence, location.account_id, remove)
-            .await?
-        {
+        match store.write_account(&mut sequence, location.account_id, remove).await? {
             Ok(expunged) => Ok(expunged.uids),
             Err(refusal) => Err(AdminError::Refused(refusal.to_string())),
         }

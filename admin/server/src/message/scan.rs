@@ -75,20 +75,17 @@ impl<'a> Scan<'a> {
             match searched {
                 Ok(true) => self.page.searched_accounts += 1,
                 Ok(false) => break,
-                Err(reason) => self.page.unsearched.push(UnsearchedMail {
-                    account: record.address.to_string(),
-                    reason,
-                }),
+                Err(reason) => self
+                    .page
+                    .unsearched
+                    .push(UnsearchedMail { account: record.address.to_string(), reason }),
             }
             self.cursor.account = Some(record.address.clone());
             if self.is_full() {
                 break;
             }
         }
-        MessagePage {
-            next: (!accounts.is_empty()).then_some(self.cursor),
-            ..self.page
-        }
+        MessagePage { next: (!accounts.is_empty()).then_some(self.cursor), ..self.page }
     }
 
     fn is_full(&self) -> bool {
@@ -217,12 +214,9 @@ impl<'a> Scan<'a> {
         match verdict.is_match {
             Ok(false) => {}
             Ok(true) => {
-                let (prefix, envelope) = verdict
-                    .headers
-                    .expect("the criteria decode the details of every match");
-                self.page
-                    .messages
-                    .push(found(location, entry, &prefix, &envelope));
+                let (prefix, envelope) =
+                    verdict.headers.expect("the criteria decode the details of every match");
+                self.page.messages.push(found(location, entry, &prefix, &envelope));
             }
             Err(ScanError::Store(error @ (StoreError::Damaged(_) | StoreError::Internal(_)))) => {
                 self.page.unsearched.push(UnsearchedMail {

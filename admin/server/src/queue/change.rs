@@ -168,12 +168,7 @@ impl RequestHandler {
                     FeatureDisabled(Feature::JobEdits)
                 )));
             }
-            addresses.extend(
-                job.info
-                    .recipients
-                    .iter()
-                    .map(|to| to.address.to_lowercase()),
-            );
+            addresses.extend(job.info.recipients.iter().map(|to| to.address.to_lowercase()));
         }
         if change.action == QueueAction::Redirect && addresses.len() > 1 {
             return Err(AdminError::Refused(format!(
@@ -192,10 +187,9 @@ impl RequestHandler {
         let mut tally = ChangeTally::default();
         for (shard, names) in by_shard {
             if let Err(error) = self.change_in(change, shard, &names, &mut tally).await {
-                tally.unreached.push(UnreachedShard {
-                    shard: Some(shard.0),
-                    why: error.to_string(),
-                });
+                tally
+                    .unreached
+                    .push(UnreachedShard { shard: Some(shard.0), why: error.to_string() });
             }
         }
         tally
@@ -218,10 +212,8 @@ impl RequestHandler {
         if change.action == QueueAction::Redirect {
             jobs.retain(is_independent);
         }
-        let keeps_quarantine = matches!(
-            change.action,
-            QueueAction::Hold | QueueAction::Retry | QueueAction::Redirect
-        );
+        let keeps_quarantine =
+            matches!(change.action, QueueAction::Hold | QueueAction::Retry | QueueAction::Redirect);
         if keeps_quarantine || !change.by.scope.is_site() {
             return self.change_admitted(change, shard, jobs, tally).await;
         }
@@ -234,10 +226,7 @@ impl RequestHandler {
             return self.change_admitted(change, shard, jobs, tally).await;
         }
         self.change_admitted(change, shard, jobs, tally).await?;
-        let delete = Change {
-            action: QueueAction::Delete,
-            ..change
-        };
+        let delete = Change { action: QueueAction::Delete, ..change };
         for (shard, reports) in self.quarantined_reports(&ids, true).await? {
             self.change_admitted(delete, shard, reports, tally).await?;
         }
@@ -363,10 +352,7 @@ impl RequestHandler {
                 return give_up_jobs(queue, &self.host.reporter(), shard, &ids).await;
             }
         };
-        Ok(GiveUpResult {
-            removed: changed.await?,
-            ..GiveUpResult::default()
-        })
+        Ok(GiveUpResult { removed: changed.await?, ..GiveUpResult::default() })
     }
 }
 
@@ -410,11 +396,7 @@ impl Change<'_> {
         // A job keeps its destination if only some of its recipients are renamed into other domains.
         let has_left = |of: &Domain| *of != job.info.destination && !scope.contains(of);
         let has_foreign_copy = *domain == job.info.destination
-            && job
-                .info
-                .recipients
-                .iter()
-                .any(|to| has_left(&to.address.domain));
+            && job.info.recipients.iter().any(|to| has_left(&to.address.domain));
         match self.action {
             QueueAction::Delete | QueueAction::Bounce if has_foreign_copy => None,
             QueueAction::Hold if job.is_held() => None,

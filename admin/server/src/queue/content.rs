@@ -135,9 +135,5 @@ fn preview(message: &[u8]) -> QueuedPreview {
     let (mut text, is_cut) = found.unwrap_or_default();
     let is_truncated = is_cut || text.len() > TEXT_BYTES_MAX;
     text.truncate(text.floor_char_boundary(TEXT_BYTES_MAX));
-    QueuedPreview {
-        fields: fields.collect(),
-        text,
-        is_truncated,
-    }
+    QueuedPreview { fields: fields.collect(), text, is_truncated }
 }

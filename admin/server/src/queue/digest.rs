@@ -69,9 +69,7 @@ impl RequestHandler {
             digest.expiring.jobs,
             now.rfc5322_date(),
         );
-        let expiring = digest
-            .expiring
-            .text("This held mail will be deleted within a week");
+        let expiring = digest.expiring.text("This held mail will be deleted within a week");
         let new = digest.new.text("This mail was newly put on hold");
         let text = encode_quoted_printable(format!("{expiring}{new}{ADVICE}").as_bytes());
         let octets = [header.into_bytes(), text].concat();
@@ -82,15 +80,10 @@ impl RequestHandler {
         if let Some(signer) = &reporter.signer {
             mail.envelope.prefix = signer.sign_dsn(hostname, &octets).await?;
         }
-        let key = DeduplicationKey(blake3::derive_key(
-            "mailrook held mail digest 1",
-            id.as_bytes(),
-        ));
+        let key =
+            DeduplicationKey(blake3::derive_key("mailrook held mail digest 1", id.as_bytes()));
         mail.envelope.log_id = id;
-        self.queue
-            .enqueue(mail, Some(key), None)
-            .await
-            .map(|_| true)
+        self.queue.enqueue(mail, Some(key), None).await.map(|_| true)
     }
 }
 

@@ -69,9 +69,7 @@ impl Selection {
         let held_for = job.hold.as_ref().map(|hold| reason_of(hold.reason));
         reason.is_none_or(|wanted| held_for == Some(wanted))
             && from.as_ref().is_none_or(from_party)
-            && self
-                .account
-                .is_none_or(|account| job.account == Some(account))
+            && self.account.is_none_or(|account| job.account == Some(account))
             && state.is_none_or(|wanted| state_of(job.state) == wanted)
             && older_than_ms.as_ref().is_none_or(is_old)
     }

@@ -88,10 +88,7 @@ pub async fn expiring_hold_problems(directory: &dyn AccountDirectory) -> Vec<Fin
         return Vec::new();
     };
     let by_age = state.first_expiry.map(|first| {
-        format!(
-            "Held mail expires soon, and will be deleted from {}.",
-            first.rfc3339()
-        )
+        format!("Held mail expires soon, and will be deleted from {}.", first.rfc3339())
     });
     let by_size = state.is_nearly_full.then(|| {
         "Undeliverable mail takes most of `outgoing.undeliverable_size_max`, above which \
@@ -164,11 +161,7 @@ impl RequestHandler {
         let may_expire = self.mailstore.has_feature(Feature::JobEdits).await?;
         let mut state = ReviewState::resume(stored, may_expire, now);
         let is_digest_due = now >= state.next_digest;
-        let shards = if is_digest_due {
-            &occupied
-        } else {
-            &with_old_mail
-        };
+        let shards = if is_digest_due { &occupied } else { &with_old_mail };
         let mut scan = self.scan_holds(shards, &state, now).await;
         scan.is_partial |= !is_complete;
         if scan.is_partial {
@@ -209,11 +202,7 @@ impl RequestHandler {
             return Grace::default();
         }
         let state = with_timeout(STATE.get(&*self.directory)).await;
-        let mut grace = state
-            .ok()
-            .flatten()
-            .map(ReviewState::grace)
-            .unwrap_or_default();
+        let mut grace = state.ok().flatten().map(ReviewState::grace).unwrap_or_default();
         if grace.quarantine.is_none() && self.can_edit_jobs().await {
             grace.quarantine = Some(Timestamp::now());
         }
@@ -248,12 +237,7 @@ impl RequestHandler {
     }
 
     async fn expire_quarantine(&self, scan: HoldScan, now: Timestamp) -> Result<(), StoreError> {
-        let HoldScan {
-            mut expired,
-            staying,
-            is_partial,
-            ..
-        } = scan;
+        let HoldScan { mut expired, staying, is_partial, .. } = scan;
         // A report's message may be in the missing shard.
         expired.retain(|(_, job)| {
             !(is_journal_report(job)
@@ -278,10 +262,7 @@ impl RequestHandler {
         let (mut messages, mut selections) = (Vec::new(), Vec::new());
         for (_, job) in jobs {
             messages.push(job.id.message);
-            selections.push(JobSelection {
-                job: job.id,
-                recipients: None,
-            });
+            selections.push(JobSelection { job: job.id, recipients: None });
         }
         let log_ids = self.queue.log_ids(shard, messages).await?;
         let edit = JobEdit::ExpireQuarantine(Timestamp(now.0 - millis(RETENTION)));
@@ -294,9 +275,7 @@ impl RequestHandler {
             let mut event = TraceEvent::new(id);
             for to in &job.recipients {
                 let why = "in quarantine for 30 days";
-                event
-                    .steps
-                    .push(TraceStep::for_address("hold expired", &to.address, why));
+                event.steps.push(TraceStep::for_address("hold expired", &to.address, why));
             }
             self.host.tracer().record(EventClass::Mail, event);
         }
@@ -306,10 +285,7 @@ impl RequestHandler {
 
 impl ReviewState {
     fn grace(self) -> Grace {
-        Grace {
-            quarantine: self.grace_ends,
-            notice_ends: Some(self.notice_ends),
-        }
+        Grace { quarantine: self.grace_ends, notice_ends: Some(self.notice_ends) }
     }
 
     /// Continues from the stored state, with a grace period if nobody can have been warned.

@@ -22,9 +22,7 @@ impl RequestHandler {
     ) -> BTreeSet<DeliveryJobId> {
         let mut covered = BTreeSet::new();
         if !is_lockout {
-            covered = with_timeout(self.under_ongoing_hold(jobs))
-                .await
-                .unwrap_or_default();
+            covered = with_timeout(self.under_ongoing_hold(jobs)).await.unwrap_or_default();
         }
         let is_individual = |job: &&NamedJob| match &job.info.hold {
             Some(hold) if hold.detail.ends_with(QueuedHoldInfo::INDIVIDUAL_SUFFIX) => true,
@@ -32,10 +30,7 @@ impl RequestHandler {
             _ => !is_lockout && !covered.contains(&job.info.id),
         };
         let of_accounts = jobs.iter().filter(|job| job.info.account.is_some());
-        of_accounts
-            .filter(is_individual)
-            .map(|job| job.info.id)
-            .collect()
+        of_accounts.filter(is_individual).map(|job| job.info.id).collect()
     }
 
     async fn under_ongoing_hold(

@@ -75,22 +75,17 @@ const CHUNKS_PER_PIECE: u32 = 4;
 impl RequestHandler {
     pub(super) async fn handle_queue(&self, request: AdminRequest) -> AdminResult {
         match request {
-            AdminRequest::QueueList {
-                filter,
-                after,
-                limit,
-            } => self.queue_page(filter, after, limit).await,
+            AdminRequest::QueueList { filter, after, limit } => {
+                self.queue_page(filter, after, limit).await
+            }
             AdminRequest::QueueShow { id } => self.show_queued(id).await,
             AdminRequest::QueueFind { log_id } => self.find_queued(&log_id).await,
             AdminRequest::QueueRead { id, piece } => self.read_queued(id, piece).await,
             AdminRequest::QueueSubjects { ids } => Box::pin(self.queued_subjects(ids)).await,
             AdminRequest::QueuePreview { id } => Box::pin(self.preview_queued(id)).await,
-            AdminRequest::QueueChange {
-                jobs,
-                change,
-                recipient,
-                to,
-            } => Box::pin(self.change_queued(Operator::SITE, &jobs, change, recipient, to)).await,
+            AdminRequest::QueueChange { jobs, change, recipient, to } => {
+                Box::pin(self.change_queued(Operator::SITE, &jobs, change, recipient, to)).await
+            }
             AdminRequest::QueueSummary { limit } => {
                 let (queue, now) = (&*self.queue, Timestamp::now());
                 let summaries = ShardQueueSummaries::of_all(queue).await;
@@ -120,12 +115,8 @@ impl RequestHandler {
             Some(user) => Some(self.known_account(user).await?.id),
             None => None,
         };
-        let mut selection = Selection {
-            filter,
-            account,
-            is_to_local: false,
-            now: Timestamp::now(),
-        };
+        let mut selection =
+            Selection { filter, account, is_to_local: false, now: Timestamp::now() };
         if let Some(domain) = selection.destination() {
             let is_local = with_timeout(self.directory.has_domain(&domain)).await;
             selection.is_to_local = is_local == Ok(true);
@@ -137,9 +128,7 @@ impl RequestHandler {
         let mut page = QueuePage::default();
         let (mut reads, mut full_reads) = (0, 0);
         for shard in shards {
-            let mut after = from
-                .filter(|place| place.shard == shard)
-                .and_then(|place| place.after);
+            let mut after = from.filter(|place| place.shard == shard).and_then(|place| place.after);
             loop {
                 let has_enough = full_reads >= full_reads_max && !page.queued.is_empty();
                 if has_enough || reads >= READS_PER_PAGE || page.queued.len() >= limit as usize {
@@ -149,14 +138,8 @@ impl RequestHandler {
                 reads += 1;
                 let room = limit - page.queued.len() as u32;
                 // A filter may discard most jobs, so small reads would not get far.
-                let batch = if selection.discards_jobs() {
-                    JOBS_LISTED_MAX
-                } else {
-                    room
-                };
-                let list = self
-                    .queue
-                    .list_jobs(shard, after, selection.destination(), batch);
+                let batch = if selection.discards_jobs() { JOBS_LISTED_MAX } else { room };
+                let list = self.queue.list_jobs(shard, after, selection.destination(), batch);
                 match with_timeout(list).await {
                     Ok((mut jobs, mut next)) => {
                         full_reads += usize::from(next.is_some());
@@ -176,15 +159,11 @@ impl RequestHandler {
                         let grace = self.expiry_grace(&jobs).await;
                         let meant = jobs.into_iter();
                         let meant = meant.map(|job| queued_job(shard, job, grace, selection.now));
-                        page.queued
-                            .extend(self.with_log_ids(shard, meant.collect()).await);
+                        page.queued.extend(self.with_log_ids(shard, meant.collect()).await);
                         after = next;
                     }
                     Err(why) => {
-                        page.unreached.push(UnreachedShard {
-                            shard: Some(shard.0),
-                            why,
-                        });
+                        page.unreached.push(UnreachedShard { shard: Some(shard.0), why });
                         // Other shards may time out too, so leave them to the next page, which has
                         // its own deadline.
                         reads = READS_PER_PAGE;
@@ -228,12 +207,8 @@ impl RequestHandler {
     /// Finds the messages with this log ID in all shards.
     async fn find_queued(&self, log_id: &str) -> AdminResult {
         let found = self.queue.find_by_log_id(log_id).await?.into_iter();
-        let messages = found
-            .map(|(shard, id)| QueuedMessageName { shard, id })
-            .collect();
-        Ok(AdminReply::QueueFound {
-            found_messages: messages,
-        })
+        let messages = found.map(|(shard, id)| QueuedMessageName { shard, id }).collect();
+        Ok(AdminReply::QueueFound { found_messages: messages })
     }
 
     async fn show_queued(&self, id: QueuedMessageName) -> AdminResult {
@@ -248,9 +223,7 @@ impl RequestHandler {
         };
         let grace = self.expiry_grace(&shown.jobs).await;
         let queued = queued_message(id, shown, user, subject, grace, Timestamp::now());
-        Ok(AdminReply::QueuedMessage {
-            queued_message: Box::new(queued),
-        })
+        Ok(AdminReply::QueuedMessage { queued_message: Box::new(queued) })
     }
 
     async fn queued(&self, id: QueuedMessageName) -> Result<QueuedMessageInfo, AdminError> {
@@ -289,10 +262,8 @@ impl RequestHandler {
             });
         };
         let first = number.saturating_mul(CHUNKS_PER_PIECE);
-        let chunks = self
-            .queue
-            .read_body_chunks(id.shard, shown.hash, first, CHUNKS_PER_PIECE)
-            .await?;
+        let chunks =
+            self.queue.read_body_chunks(id.shard, shown.hash, first, CHUNKS_PER_PIECE).await?;
         let gone = || AdminError::Refused(format!("{id} left the queue while it was being read"));
         let chunks = chunks.ok_or_else(gone)?;
         let ends = chunks.len() < CHUNKS_PER_PIECE as usize;
@@ -300,9 +271,6 @@ impl RequestHandler {
         for chunk in chunks {
             octets.extend(decompress_chunk(chunk)?);
         }
-        Ok(AdminReply::QueuedOctets {
-            octets: STANDARD.encode(octets),
-            ends,
-        })
+        Ok(AdminReply::QueuedOctets { octets: STANDARD.encode(octets), ends })
     }
 }

@@ -110,22 +110,14 @@ impl NamedJob {
             }
             _ => false,
         });
-        let owners = [
-            hold_domain(&self.info),
-            Some(&self.info.destination),
-            sender,
-        ];
+        let owners = [hold_domain(&self.info), Some(&self.info.destination), sender];
         owners.into_iter().flatten().find(|of| is_candidate(of))
     }
 
     /// Returns all domains that own the job, remote ones included.
     pub(super) fn owners(&self) -> BTreeSet<&Domain> {
         let sender = self.sender().map(|sender| &sender.domain);
-        let named = [
-            hold_domain(&self.info),
-            Some(&self.info.destination),
-            sender,
-        ];
+        let named = [hold_domain(&self.info), Some(&self.info.destination), sender];
         let owns = |domain: &&Domain| self.owner_among(|of| of == *domain).is_some();
         named.into_iter().flatten().filter(owns).collect()
     }

@@ -50,17 +50,12 @@ impl ShardQueueSummaries {
 
     /// Queries these shards concurrently.
     pub async fn of(queue: &dyn MailQueue, shards: Vec<ShardId>) -> ShardQueueSummaries {
-        let asked = shards
-            .iter()
-            .map(|shard| with_timeout(queue.summary(*shard)));
+        let asked = shards.iter().map(|shard| with_timeout(queue.summary(*shard)));
         let mut all = ShardQueueSummaries::default();
         for (shard, answer) in shards.iter().zip(join_all(asked).await) {
             match answer {
                 Ok(summary) => all.shards.push((*shard, summary)),
-                Err(why) => all.unreached.push(UnreachedShard {
-                    shard: Some(shard.0),
-                    why,
-                }),
+                Err(why) => all.unreached.push(UnreachedShard { shard: Some(shard.0), why }),
             }
         }
         all
@@ -82,10 +77,7 @@ pub(super) fn queue_overview(summaries: ShardQueueSummaries, now: Timestamp) -> 
     let ShardQueueSummaries { shards, unreached } = summaries;
     let sum =
         |value: fn(&QueueSummary) -> u64| shards.iter().map(|(_, summary)| value(summary)).sum();
-    let oldest = shards
-        .iter()
-        .filter_map(|(_, summary)| summary.oldest)
-        .min();
+    let oldest = shards.iter().filter_map(|(_, summary)| summary.oldest).min();
     QueueOverview {
         queued_messages: sum(|summary| summary.messages),
         jobs: sum(|summary| summary.jobs),
@@ -136,13 +128,9 @@ pub(super) async fn add_oldest_failures(
         let looks = stream::iter(shards.iter().map(first)).buffered(LOOKED_AT_ONCE);
         let mut jobs = looks.concat().await;
         jobs.sort_by_key(|job| job.received);
-        told.oldest_age_ms = jobs
-            .first()
-            .map(|job| millis(now.saturating_since(job.received)));
+        told.oldest_age_ms = jobs.first().map(|job| millis(now.saturating_since(job.received)));
         let recipients = jobs.into_iter().flat_map(|job| job.recipients);
-        told.last = recipients
-            .filter_map(|recipient| recipient.last_diagnostic)
-            .next();
+        told.last = recipients.filter_map(|recipient| recipient.last_diagnostic).next();
     }
 }
 
@@ -150,36 +138,26 @@ pub(super) async fn add_oldest_failures(
 fn destinations(shards: &[(ShardId, QueueSummary)], now: Timestamp) -> Vec<DestinationBacklog> {
     let mut all: BTreeMap<&Domain, DestinationSummary> = BTreeMap::new();
     for told in shards.iter().flat_map(|(_, summary)| &summary.destinations) {
-        let sum = all
-            .entry(&told.destination)
-            .or_insert_with(|| DestinationSummary {
-                destination: told.destination.clone(),
-                jobs: 0,
-                claimed: 0,
-                backoff_until: None,
-            });
+        let sum = all.entry(&told.destination).or_insert_with(|| DestinationSummary {
+            destination: told.destination.clone(),
+            jobs: 0,
+            claimed: 0,
+            backoff_until: None,
+        });
         sum.jobs += told.jobs;
         sum.claimed += told.claimed;
         // Each shard tracks its own backoff for the destination.
-        sum.backoff_until = sum
-            .backoff_until
-            .max(told.backoff_until.filter(|until| *until > now));
+        sum.backoff_until = sum.backoff_until.max(told.backoff_until.filter(|until| *until > now));
     }
     let mut all: Vec<_> = all.into_values().filter(|sum| sum.jobs > 0).collect();
-    all.sort_by(|a, b| {
-        b.jobs
-            .cmp(&a.jobs)
-            .then_with(|| a.destination.cmp(&b.destination))
-    });
+    all.sort_by(|a, b| b.jobs.cmp(&a.jobs).then_with(|| a.destination.cmp(&b.destination)));
     all.truncate(SUMMARY_DESTINATIONS_MAX);
     let told = |sum: DestinationSummary| DestinationBacklog {
         destination: sum.destination,
         jobs: sum.jobs,
         sending: sum.claimed,
         rests_until: sum.backoff_until.map(Timestamp::rfc3339),
-        rests_ms: sum
-            .backoff_until
-            .map(|until| millis(until.saturating_since(now))),
+        rests_ms: sum.backoff_until.map(|until| millis(until.saturating_since(now))),
         oldest_age_ms: None,
         last: None,
     };
@@ -225,9 +203,6 @@ mod tests {
             panic!("{overview:?}");
         };
         // Whose time to rest is over rests no more.
-        assert_eq!(
-            (told.jobs, told.sending, told.rests_ms),
-            (5, 2, Some(60_000))
-        );
+        assert_eq!((told.jobs, told.sending, told.rests_ms), (5, 2, Some(60_000)));
     }
 }

@@ -49,20 +49,13 @@ async fn awaited_postmaster(
             if !directory.has_domain(&backlog.destination).await? {
                 continue;
             }
-            let own = Address {
-                domain: backlog.destination.clone(),
-                ..site.postmaster()
-            };
+            let own = Address { domain: backlog.destination.clone(), ..site.postmaster() };
             let Some(postmaster) = vacancy(directory, &own).await? else {
                 continue;
             };
-            let (jobs, _) = queue
-                .list_jobs(shard, None, Some(backlog.destination), OLDEST_JOBS)
-                .await?;
-            if jobs
-                .iter()
-                .any(|job| job.recipients.iter().any(awaits_postmaster))
-            {
+            let (jobs, _) =
+                queue.list_jobs(shard, None, Some(backlog.destination), OLDEST_JOBS).await?;
+            if jobs.iter().any(|job| job.recipients.iter().any(awaits_postmaster)) {
                 return Ok(Some(postmaster));
             }
         }
@@ -83,13 +76,8 @@ pub(super) async fn is_awaited(
         let mut after = None;
         loop {
             let domain = Some(postmaster.domain.clone());
-            let (jobs, next) = queue
-                .list_jobs(shard, after, domain, JOBS_LISTED_MAX)
-                .await?;
-            if jobs
-                .iter()
-                .any(|job| job.recipients.iter().any(awaits_postmaster))
-            {
+            let (jobs, next) = queue.list_jobs(shard, after, domain, JOBS_LISTED_MAX).await?;
+            if jobs.iter().any(|job| job.recipients.iter().any(awaits_postmaster)) {
                 return Ok(true);
             }
             after = next;

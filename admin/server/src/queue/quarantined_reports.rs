@@ -57,9 +57,8 @@ impl RequestHandler {
         }
         let times = BTreeSet::from_iter(ids.iter().map(|id| id.since));
         let jobs = self.jobs_of(self.quarantined_at(&times).await?).await?;
-        let (reports, copies): (Vec<_>, Vec<_>) = jobs
-            .into_iter()
-            .partition(|job| is_journal_report(&job.info));
+        let (reports, copies): (Vec<_>, Vec<_>) =
+            jobs.into_iter().partition(|job| is_journal_report(&job.info));
         let still_held = BTreeSet::from_iter(copies.iter().filter_map(QuarantineId::of));
         for report in reports {
             if let Some(id) = QuarantineId::of(&report)

@@ -41,10 +41,7 @@ fn needs(needs: TransportRequirements) -> Vec<String> {
         (needs.smtputf8, "SMTPUTF8"),
         (needs.require_tls, "REQUIRETLS"),
     ];
-    all.iter()
-        .filter(|(needed, _)| *needed)
-        .map(|(_, name)| (*name).to_owned())
-        .collect()
+    all.iter().filter(|(needed, _)| *needed).map(|(_, name)| (*name).to_owned()).collect()
 }
 
 /// The state of a job.

@@ -33,40 +33,25 @@ impl RequestHandler {
         to: &Address,
     ) -> Result<Vec<RedirectTarget>, AdminError> {
         self.mailstore.require(Feature::JobEdits).await??;
-        let local = |address, account| RedirectTarget {
-            address,
-            account,
-            is_remote: false,
-        };
-        let remote = |address| RedirectTarget {
-            address,
-            account: None,
-            is_remote: true,
-        };
+        let local = |address, account| RedirectTarget { address, account, is_remote: false };
+        let remote = |address| RedirectTarget { address, account: None, is_remote: true };
         match self.directory.resolve(to).await? {
             RecipientResolution::NotLocal => Ok(vec![remote(to.clone())]),
-            RecipientResolution::Local {
-                accounts,
-                elsewhere,
-                external,
-            } => {
+            RecipientResolution::Local { accounts, elsewhere, external } => {
                 let mut targets = Vec::from_iter(elsewhere.into_iter().map(remote));
                 targets.extend(external.into_iter().map(|of| local(of.address, of.account)));
                 let is_single = targets.is_empty() && accounts.len() == 1;
                 for of in accounts {
                     // Only the address as given has the subaddress that names the mailbox.
-                    let address = if is_single && of.mailbox.is_some() {
-                        to.clone()
-                    } else {
-                        of.address
-                    };
+                    let address =
+                        if is_single && of.mailbox.is_some() { to.clone() } else { of.address };
                     targets.push(local(address, Some(of.account)));
                 }
                 Ok(targets)
             }
-            RecipientResolution::NoSuchUser => Err(AdminError::Refused(format!(
-                "there is no account or alias {to}"
-            ))),
+            RecipientResolution::NoSuchUser => {
+                Err(AdminError::Refused(format!("there is no account or alias {to}")))
+            }
             RecipientResolution::TooManyTargets => Err(AdminError::Refused(format!(
                 "{to} expands to too many recipients for one message"
             ))),
@@ -94,15 +79,12 @@ impl RequestHandler {
             // The original sender would fail SPF at the next hop.
             let srs = SrsRewriter::new(Arc::clone(&self.directory), Arc::clone(&self.tables));
             let sender = &job.envelope.reverse_path;
-            new.reverse_path = srs
-                .reverse_path(sender, &old.address.domain, Timestamp::now())
-                .await?;
+            new.reverse_path =
+                srs.reverse_path(sender, &old.address.domain, Timestamp::now()).await?;
             new.origin = QueuedMessageOrigin::Forward;
         }
         let (shard, selections) = (job.name.shard, vec![job.selection()]);
-        self.queue
-            .edit_jobs(shard, selections, JobEdit::Redirect(new))
-            .await
+        self.queue.edit_jobs(shard, selections, JobEdit::Redirect(new)).await
     }
 }
 
@@ -117,16 +99,10 @@ fn new_jobs(old: &QueuedRecipient, targets: &[RedirectTarget]) -> Vec<NewDeliver
             address: to.address.clone(),
             original_recipient: Some(original.clone()),
             last_diagnostic: None,
-            target: to.account.map(|account| LocalTarget {
-                account,
-                filing: None,
-            }),
+            target: to.account.map(|account| LocalTarget { account, filing: None }),
             ..old.clone()
         };
-        by_domain
-            .entry(to.address.domain.clone())
-            .or_default()
-            .push(recipient);
+        by_domain.entry(to.address.domain.clone()).or_default().push(recipient);
     }
     let mut jobs = Vec::new();
     for (destination, recipients) in by_domain {

@@ -61,9 +61,7 @@ impl RequestHandler {
     async fn check_queue_of_account(&self, address: &Address) -> Result<(), AdminError> {
         if is_suspended(&*self.directory, &address.domain).await?
             && let Some(record) = self.directory.account_by_address(address).await?
-            && let Some(job) = self
-                .find_released(ReleasedMail::OfAccount(record.id))
-                .await?
+            && let Some(job) = self.find_released(ReleasedMail::OfAccount(record.id)).await?
         {
             return Err(ends_suspension(job, &format!("--account {address}")));
         }
@@ -82,8 +80,7 @@ impl RequestHandler {
             let mut after = None;
             loop {
                 let page =
-                    self.queue
-                        .list_jobs(shard, after, destination.cloned(), JOBS_LISTED_MAX);
+                    self.queue.list_jobs(shard, after, destination.cloned(), JOBS_LISTED_MAX);
                 let (jobs, next) = page.await?;
                 if let Some(job) = self.first_released(mail, shard, jobs).await? {
                     return Ok(Some(job));
@@ -124,9 +121,7 @@ impl RequestHandler {
 }
 
 fn stays_local(job: &DeliveryJobInfo) -> bool {
-    job.recipients
-        .iter()
-        .any(|to| to.target.is_some() || awaits_postmaster(to))
+    job.recipients.iter().any(|to| to.target.is_some() || awaits_postmaster(to))
 }
 
 fn ends_suspension(job: QueuedJobName, filter: &str) -> AdminError {

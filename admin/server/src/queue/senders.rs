@@ -100,21 +100,12 @@ async fn merge_subaddresses(
     directory: &dyn AccountDirectory,
     tallies: &mut BTreeMap<Sender, Tally>,
 ) {
-    let senders = Vec::from_iter(
-        tallies
-            .keys()
-            .filter_map(|key| key.0.clone())
-            .take(LOOKUPS_MAX),
-    );
+    let senders = Vec::from_iter(tallies.keys().filter_map(|key| key.0.clone()).take(LOOKUPS_MAX));
     let owners = with_timeout(subaddress_owners(directory, senders)).await;
     for (address, owner) in owners.unwrap_or_default() {
         let part = tallies.remove(&(Some(address), None)).unwrap_or_default();
         let tally = tallies.entry((Some(owner.clone()), None)).or_default();
-        tally.sender = if tally.jobs == 0 {
-            part.sender
-        } else {
-            Some(owner)
-        };
+        tally.sender = if tally.jobs == 0 { part.sender } else { Some(owner) };
         tally.jobs += part.jobs;
         tally.recipients += part.recipients;
         tally.held += part.held;
@@ -136,11 +127,7 @@ async fn rank(
     for ((_, account), tally) in tallies {
         described.push(backlog(directory, account, tally));
     }
-    QueueSenders {
-        top: join_all(described).await,
-        distinct,
-        counted_jobs,
-    }
+    QueueSenders { top: join_all(described).await, distinct, counted_jobs }
 }
 
 fn add(tallies: &mut BTreeMap<Sender, Tally>, jobs: Vec<DeliveryJobInfo>, now: Timestamp) {
@@ -166,10 +153,7 @@ fn add(tallies: &mut BTreeMap<Sender, Tally>, jobs: Vec<DeliveryJobInfo>, now: T
 fn without_subaddress(address: Address) -> Address {
     let parts = address.local.as_str().split_once('+');
     let base = parts.and_then(|(base, _)| LocalPart::parse(base).ok());
-    Address {
-        local: base.unwrap_or(address.local),
-        domain: address.domain,
-    }
+    Address { local: base.unwrap_or(address.local), domain: address.domain }
 }
 
 async fn backlog(

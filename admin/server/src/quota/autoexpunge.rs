@@ -76,9 +76,8 @@ impl ExpiryRules {
 impl RequestHandler {
     pub(super) async fn list_autoexpunge(&self) -> Result<QuotaReply, AdminError> {
         let records = policies::list::<Autoexpunge>(&*self.directory, None).await?;
-        let reads: Vec<_> = (records.into_iter())
-            .map(|stored| self.describe_autoexpunge(stored))
-            .collect();
+        let reads: Vec<_> =
+            (records.into_iter()).map(|stored| self.describe_autoexpunge(stored)).collect();
         let found: Vec<_> = (stream::iter(reads).buffered(CONCURRENCY).try_collect()).await?;
         let mut settings: Vec<AutoexpungeInfo> = found.into_iter().flatten().collect();
         settings.sort_by(|a, b| (&a.account, &a.domain).cmp(&(&b.account, &b.domain)));
@@ -221,9 +220,9 @@ impl RequestHandler {
         match outcome.await? {
             Ok(expunged) => Ok(expunged.uids.len()),
             Err(CommandRefusal::NoSuchAccount | CommandRefusal::NoSuchMailbox) => Ok(0),
-            Err(refusal) => Err(AdminError::Refused(format!(
-                "cannot expunge expired mail: {refusal}"
-            ))),
+            Err(refusal) => {
+                Err(AdminError::Refused(format!("cannot expunge expired mail: {refusal}")))
+            }
         }
     }
 }

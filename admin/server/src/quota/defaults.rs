@@ -100,11 +100,7 @@ pub(super) fn effective_quota(defaults: &QuotaDefaults, record: &AccountRecord) 
     let domain = defaults.of_domain(&record.address.domain);
     let site = defaults.of_site();
     EffectiveQuota {
-        bytes: first([
-            record.quota_storage_bytes,
-            domain.storage_bytes,
-            site.storage_bytes,
-        ]),
+        bytes: first([record.quota_storage_bytes, domain.storage_bytes, site.storage_bytes]),
         messages: first([record.quota_messages, domain.messages, site.messages]),
     }
 }

@@ -42,10 +42,7 @@ impl ExpiryClock {
         let mut clock = match CLOCK.get(tables, KEY).await? {
             Some(clock) if now.distance(clock.seen) < RECORD_INTERVAL => return Ok(clock),
             Some(clock) => clock,
-            None => ExpiryClock {
-                seen: now,
-                gaps: Vec::new(),
-            },
+            None => ExpiryClock { seen: now, gaps: Vec::new() },
         };
         clock.observe(now);
         CLOCK.put(KEY, &clock, None).apply(tables).await?;
@@ -114,10 +111,7 @@ mod tests {
 
     #[test]
     fn jumps_do_not_count_whether_or_not_they_are_corrected() {
-        let mut clock = ExpiryClock {
-            seen: day(100),
-            gaps: Vec::new(),
-        };
+        let mut clock = ExpiryClock { seen: day(100), gaps: Vec::new() };
         assert_eq!(clock.cutoff(DAY * 30), day(70));
         clock.observe(day(500));
         assert_eq!(clock.cutoff(DAY * 30), day(70));
@@ -136,10 +130,7 @@ mod tests {
 
     #[test]
     fn gaps_are_bounded_and_stay_excluded() {
-        let mut clock = ExpiryClock {
-            seen: day(100),
-            gaps: Vec::new(),
-        };
+        let mut clock = ExpiryClock { seen: day(100), gaps: Vec::new() };
         (101..1000).for_each(|number| clock.observe(day(number)));
         assert_eq!(clock.gaps.len(), GAPS_MAX);
         assert_eq!(clock.cutoff(DAY), day(99));

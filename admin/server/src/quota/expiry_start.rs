@@ -23,16 +23,8 @@ const RECORD_RENEWAL: Duration = Duration::from_secs(30 * 86_400);
 
 /// Holders in an account without a record: the default mailboxes, numbered by name after INBOX.
 const DEFAULTS: [Holder; 2] = [
-    Holder {
-        special_use: SpecialUse::Junk,
-        mailbox: Some(MailboxId(4)),
-        since: Timestamp(0),
-    },
-    Holder {
-        special_use: SpecialUse::Trash,
-        mailbox: Some(MailboxId(6)),
-        since: Timestamp(0),
-    },
+    Holder { special_use: SpecialUse::Junk, mailbox: Some(MailboxId(4)), since: Timestamp(0) },
+    Holder { special_use: SpecialUse::Trash, mailbox: Some(MailboxId(6)), since: Timestamp(0) },
 ];
 
 /// Trash and Junk of one account.
@@ -58,19 +50,14 @@ impl ExpiryStarts {
         now: Timestamp,
     ) -> Result<ExpiryStarts, AdminError> {
         let key = account.0.to_be_bytes();
-        let before = STARTS.get(tables, &key).await?.unwrap_or(ExpiryStarts {
-            holders: DEFAULTS,
-            written: now,
-        });
-        let mut starts = ExpiryStarts {
-            written: now,
-            ..before
-        };
+        let before = STARTS
+            .get(tables, &key)
+            .await?
+            .unwrap_or(ExpiryStarts { holders: DEFAULTS, written: now });
+        let mut starts = ExpiryStarts { written: now, ..before };
         let mut marked = Vec::new();
         for holder in &mut starts.holders {
-            let current = mailboxes
-                .iter()
-                .find(|of| of.special_use == Some(holder.special_use));
+            let current = mailboxes.iter().find(|of| of.special_use == Some(holder.special_use));
             let current = current.map(|mailbox| mailbox.status.id);
             if let Some(mailbox) = current {
                 let change = SpecialUseChange { account, mailbox };
@@ -96,8 +83,6 @@ impl ExpiryStarts {
 
     /// True if the mailbox got its special use before `cutoff`.
     pub(super) fn is_before(&self, mailbox: MailboxId, cutoff: Timestamp) -> bool {
-        self.holders
-            .iter()
-            .any(|of| of.mailbox == Some(mailbox) && of.since < cutoff)
+        self.holders.iter().any(|of| of.mailbox == Some(mailbox) && of.since < cutoff)
     }
 }

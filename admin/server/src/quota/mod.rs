@@ -36,45 +36,20 @@ impl RequestHandler {
     pub(super) async fn handle_quota(&self, request: QuotaRequest) -> AdminResult {
         let reply = match request {
             QuotaRequest::DefaultList { domain } => self.list_default_quotas(domain).await?,
-            QuotaRequest::DefaultSet {
-                domain,
-                bytes,
-                messages,
-            } => {
-                self.set_default_quota(domain, [bytes, messages], true)
-                    .await?
+            QuotaRequest::DefaultSet { domain, bytes, messages } => {
+                self.set_default_quota(domain, [bytes, messages], true).await?
             }
-            QuotaRequest::Usage {
-                domain,
-                after,
-                prefix,
-                limit,
-            } => {
-                let range = AddressRange {
-                    domain,
-                    after,
-                    prefix,
-                    limit,
-                };
+            QuotaRequest::Usage { domain, after, prefix, limit } => {
+                let range = AddressRange { domain, after, prefix, limit };
                 self.usage_page(range, false).await?
             }
             QuotaRequest::Apply { domain, after } => {
-                let range = AddressRange {
-                    domain,
-                    after,
-                    ..AddressRange::default()
-                };
+                let range = AddressRange { domain, after, ..AddressRange::default() };
                 self.usage_page(range, true).await?
             }
             QuotaRequest::AutoexpungeList => self.list_autoexpunge().await?,
-            QuotaRequest::AutoexpungeSet {
-                domain,
-                account,
-                trash_days,
-                junk_days,
-            } => {
-                self.set_autoexpunge(domain, account, trash_days, junk_days)
-                    .await?
+            QuotaRequest::AutoexpungeSet { domain, account, trash_days, junk_days } => {
+                self.set_autoexpunge(domain, account, trash_days, junk_days).await?
             }
         };
         let quota_reply = Box::new(reply);
@@ -100,10 +75,7 @@ impl RequestHandler {
                 true => policies::delete(key.clone()),
                 false => policies::put(key.clone(), &value),
             };
-            let change = PolicyChange {
-                version_before,
-                ..change
-            };
+            let change = PolicyChange { version_before, ..change };
             match policies::change(&*self.directory, vec![change]).await? {
                 Ok(changed) => return Ok((value, changed.contains(&true))),
                 Err(MetaRefusal::EpochChanged { .. }) => {}

@@ -192,10 +192,7 @@ impl QuotaSweeper {
         now: Timestamp,
     ) -> Result<(), AdminError> {
         // In this order: rules from before a rename would miss the accounts under the new name.
-        let range = AddressRange {
-            after: pass.after.clone(),
-            ..AddressRange::default()
-        };
+        let range = AddressRange { after: pass.after.clone(), ..AddressRange::default() };
         let page = admin.quota_page(range).await?;
         let rules = self.rules.get(&*admin.directory).await?;
         let clock = match rules.is_empty() {
@@ -268,9 +265,8 @@ impl QuotaSummary {
 
     /// Returns advice for `doctor`, if any account is short of space.
     pub(crate) fn finding(&self, host: &Domain) -> Option<Finding> {
-        let named: Vec<String> = (self.fullest.iter())
-            .map(|(percent, user)| format!("{user} ({percent}%)"))
-            .collect();
+        let named: Vec<String> =
+            (self.fullest.iter()).map(|(percent, user)| format!("{user} ({percent}%)")).collect();
         let named = named.join(", ");
         let found = match self.full + self.nearly_full {
             0 => return None,

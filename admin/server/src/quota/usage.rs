@@ -113,11 +113,7 @@ impl RequestHandler {
         after: Option<Address>,
         limit: u32,
     ) -> Result<Vec<AccountRecord>, AdminError> {
-        let range = AddressRange {
-            domain,
-            after,
-            ..AddressRange::default()
-        };
+        let range = AddressRange { domain, after, ..AddressRange::default() };
         range.accounts(&*self.directory, limit).await
     }
 
@@ -208,10 +204,8 @@ fn listed(
     let limit = defaults.limit(record);
     AccountWithUsage {
         account,
-        usage: usage.map(|usage| AccountUsage {
-            bytes: usage.storage_bytes,
-            messages: usage.messages,
-        }),
+        usage: usage
+            .map(|usage| AccountUsage { bytes: usage.storage_bytes, messages: usage.messages }),
         used_percent: usage.and_then(|usage| used_percent(&QuotaUsage { limit, ..usage })),
         usage_error,
     }

@@ -89,10 +89,7 @@ impl RequestHandler {
         }
         if state.is_pending {
             self.store_warning(record, usage, state).await?;
-            let done = Warned {
-                is_pending: false,
-                ..state
-            };
+            let done = Warned { is_pending: false, ..state };
             self.swap_warned(record.id, stored, done, now).await?;
         }
         Ok(())
@@ -143,9 +140,7 @@ impl RequestHandler {
             Ok(_) => "INBOX has no UID left".to_owned(),
             Err(refusal) => refusal.to_string(),
         };
-        Err(AdminError::Refused(format!(
-            "cannot store a quota warning: {why}"
-        )))
+        Err(AdminError::Refused(format!("cannot store a quota warning: {why}")))
     }
 }
 

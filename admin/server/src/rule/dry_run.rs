@@ -41,9 +41,9 @@ impl RequestHandler {
         let aliases = AliasRestrictions::default();
         let alias_refusal = match aliases.check(directory, recipient, writer).await? {
             AliasAccess::Denied(alias) => Some(format!("{alias} does not permit this sender")),
-            AliasAccess::NeedsProof(alias) if !test.proven => Some(format!(
-                "{alias} permits this sender only if SPF or DKIM authenticates it"
-            )),
+            AliasAccess::NeedsProof(alias) if !test.proven => {
+                Some(format!("{alias} permits this sender only if SPF or DKIM authenticates it"))
+            }
             AliasAccess::NeedsProof(_) | AliasAccess::Permitted => None,
         };
         let index = RuleIndex::new(policies::list(directory, None).await?);
@@ -108,11 +108,7 @@ impl RequestHandler {
         may_relay: bool,
     ) -> Result<Vec<(Address, Option<AccountId>)>, AdminError> {
         let why = match self.directory.resolve(recipient).await? {
-            RecipientResolution::Local {
-                accounts,
-                elsewhere,
-                external,
-            } => {
+            RecipientResolution::Local { accounts, elsewhere, external } => {
                 let here = (accounts.into_iter()).map(|to| (to.address, Some(to.account)));
                 let external = external.into_iter().map(|to| (to.address, to.account));
                 let remote = elsewhere.into_iter().map(|to| (to, None));

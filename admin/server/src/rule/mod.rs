@@ -36,18 +36,16 @@ impl RequestHandler {
     pub(super) async fn handle_rule(&self, request: RuleRequest) -> AdminResult {
         let reply = match request {
             RuleRequest::Add { rule } => self.add_rule(*rule).await?,
-            RuleRequest::List { scope, after } => RuleReply::Rules {
-                rules: self.list_rules(&scope, after).await?,
-            },
+            RuleRequest::List { scope, after } => {
+                RuleReply::Rules { rules: self.list_rules(&scope, after).await? }
+            }
             RuleRequest::Remove { ids } => self.remove_rules(&ids).await?,
             RuleRequest::Test { message } => self.test_rules(&DomainScope::SITE, *message).await?,
             RuleRequest::AliasSenders { alias, senders } => {
                 self.alias_senders(&alias, &senders).await?
             }
         };
-        Ok(AdminReply::Rule {
-            rule_reply: Box::new(reply),
-        })
+        Ok(AdminReply::Rule { rule_reply: Box::new(reply) })
     }
 
     /// Deletes the rules that have expired.
@@ -170,8 +168,7 @@ impl RequestHandler {
     }
 
     async fn delete_rules(&self, rules: &[Stored<Rule>]) -> Result<(), AdminError> {
-        self.change_rule_records(rules.iter().map(deletion).collect())
-            .await?;
+        self.change_rule_records(rules.iter().map(deletion).collect()).await?;
         let ids: Vec<String> = rules.iter().map(|rule| rule.value.id.clone()).collect();
         // Leftover counts expire by themselves.
         let _ = forget_hits(&*self.tables, &ids).await;
@@ -251,10 +248,7 @@ pub(crate) fn checked_rule(new: &NewRule) -> Result<Rule, AdminError> {
 
 /// Deletes a record unless it has changed since it was read.
 fn deletion<P>(record: &Stored<P>) -> PolicyChange {
-    PolicyChange {
-        version_before: Some(record.version),
-        ..policies::delete(record.key.clone())
-    }
+    PolicyChange { version_before: Some(record.version), ..policies::delete(record.key.clone()) }
 }
 
 fn new_id() -> Result<String, AdminError> {

@@ -17,9 +17,8 @@ const REPORTED_MAX: usize = 10;
 /// Reports each hold as a problem, for `status`. Returns nothing if the directory is unreachable,
 /// which is reported separately.
 pub async fn sending_problems(directory: &dyn AccountDirectory) -> Vec<Finding> {
-    let (holds, omitted) = holds(directory, &DomainScope::SITE, REPORTED_MAX)
-        .await
-        .unwrap_or_default();
+    let (holds, omitted) =
+        holds(directory, &DomainScope::SITE, REPORTED_MAX).await.unwrap_or_default();
     let problem = |hold: &HoldInfo| {
         let HoldInfo { user, reason, .. } = hold;
         let found = format!("Outbound mail of {user} is on hold: {reason}.");
@@ -135,11 +134,7 @@ async fn holds(
 }
 
 fn hold_reply(user: Address, hold: Option<SendingHold>, changed: bool) -> SendingReply {
-    SendingReply::Hold {
-        hold: hold.map(|hold| hold_info(&user, hold)),
-        user,
-        changed,
-    }
+    SendingReply::Hold { hold: hold.map(|hold| hold_info(&user, hold)), user, changed }
 }
 
 pub(super) fn hold_info(user: &Address, hold: SendingHold) -> HoldInfo {

@@ -61,12 +61,7 @@ impl RequestHandler {
             }
             hold = record.hold.map(|hold| hold_info(&account.address, hold));
         }
-        Ok(SendingReply::Limits {
-            owner,
-            limits: Box::new(limits.into()),
-            hold,
-            changed,
-        })
+        Ok(SendingReply::Limits { owner, limits: Box::new(limits.into()), hold, changed })
     }
 
     pub(super) async fn list_sending_limits(
@@ -115,10 +110,7 @@ impl RequestHandler {
             true => policies::delete(key),
             false => policies::put(key, &after),
         };
-        let change = PolicyChange {
-            version_before: Some(version),
-            ..change
-        };
+        let change = PolicyChange { version_before: Some(version), ..change };
         self.change_sending_policy(change).await?;
         Ok(true)
     }
@@ -158,9 +150,5 @@ fn counter_of(
         SendingLimit::HoldRecipients => (CountedUnit::RemoteRecipients, released_at),
         SendingLimit::HoldBounces => (CountedUnit::Bounces, released_at),
     };
-    CounterName {
-        account,
-        unit,
-        reset_at,
-    }
+    CounterName { account, unit, reset_at }
 }

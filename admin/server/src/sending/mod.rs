@@ -46,13 +46,7 @@ impl RequestHandler {
             SendingRequest::HoldShow { address } => self.show_hold(&address).await,
             SendingRequest::HoldList => self.list_holds(scope).await,
             SendingRequest::Release { address } => self.end_hold(scope, &address).await,
-            SendingRequest::RelaySet {
-                sender,
-                host,
-                port,
-                tls,
-                login,
-            } => {
+            SendingRequest::RelaySet { sender, host, port, tls, login } => {
                 let relay = relays::checked_relay(host, port, tls, login)?;
                 self.set_relay(sender, relay).await
             }
@@ -88,9 +82,9 @@ async fn retain_visible<P: Send + Sync>(
     records.retain(|record| match &record.key.owner {
         PolicySubject::Site => true,
         PolicySubject::Domain(domain) => scope.contains(domain),
-        PolicySubject::Account(id) => addresses
-            .get(id)
-            .is_some_and(|of| scope.contains(&of.domain)),
+        PolicySubject::Account(id) => {
+            addresses.get(id).is_some_and(|of| scope.contains(&of.domain))
+        }
         PolicySubject::Alias(address) => scope.contains(&address.domain),
     });
     Ok(())

@@ -37,12 +37,7 @@ pub(super) fn checked_relay(
     };
     let has_bad_login =
         (login.as_ref()).is_some_and(|login| !is_line(&login.user) || !is_line(&login.password));
-    let relay = SenderRelay {
-        host,
-        port,
-        tls,
-        login,
-    };
+    let relay = SenderRelay { host, port, tls, login };
     let problem = match tls {
         _ if port == 0 => "the port must be between 1 and 65535",
         _ if has_bad_login => "the user name and the password must each be one non-empty line",

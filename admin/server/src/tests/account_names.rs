@@ -103,10 +103,7 @@ async fn names_are_not_stored_below_the_feature_level() {
     assert!(refused["refused"].as_str().unwrap().contains("level 14"));
     let import = json!({"command": "account-import",
         "accounts": [{"address": "ann@a.test", "name": "Ann"}]});
-    let note = format!(
-        "the name is not imported: {}",
-        FeatureDisabled(Feature::DisplayNames)
-    );
+    let note = format!("the name is not imported: {}", FeatureDisabled(Feature::DisplayNames));
     let expected = json!([{"result": "added", "notes": [note]}]);
     assert_eq!(server.ask(import).await["imported_accounts"], expected);
     assert_eq!(show(&server, "ann@a.test").await["name"], Value::Null);

@@ -31,10 +31,7 @@ async fn apply(server: &Server, declarations: &[Value]) {
     assert!(first.problems.is_empty(), "{first:?}");
     take(server, &first.steps).await;
     let second = plan(server, declarations).await;
-    assert!(
-        second.steps.is_empty() && second.problems.is_empty(),
-        "{second:?}"
-    );
+    assert!(second.steps.is_empty() && second.problems.is_empty(), "{second:?}");
 }
 
 fn account(local: &str, bytes: u64) -> Value {
@@ -53,15 +50,7 @@ fn rule(sender: &str, action: &str) -> Value {
 async fn site() -> Server {
     let server = start();
     let domain = json!({"domain": {"name": "a.test", "without_keys": true}});
-    apply(
-        &server,
-        &[
-            alias("team", json!(["ann@a.test"])),
-            account("ann", 10),
-            domain,
-        ],
-    )
-    .await;
+    apply(&server, &[alias("team", json!(["ann@a.test"])), account("ann", 10), domain]).await;
     let limit = json!({"command": "hosting", "operation": "limit", "domain": "a.test", "storage_bytes": 100});
     send(&server, &limit.to_string()).await;
     server
@@ -129,19 +118,13 @@ async fn conflict_with_the_site_yields_no_steps() {
     let server = site().await;
     let key = Link::key(PolicySubject::Alias(Address::parse("team@a.test").unwrap()));
     let link = vec![policies::put(key, &Link::default())];
-    policies::change(&*server.handler.directory, link)
-        .await
-        .unwrap()
-        .unwrap();
+    policies::change(&*server.handler.directory, link).await.unwrap().unwrap();
     for (declaration, key) in [
         (account("ann", 91), "quota"),
         (account("team", 1), "address"),
         (account("BOB", 10), "address"),
         (json!({"account": {"address": "ann@b.test"}}), "address"),
-        (
-            json!({"account": {"address": "ann@a.test", "name": "a\u{1b}b"}}),
-            "name",
-        ),
+        (json!({"account": {"address": "ann@a.test", "name": "a\u{1b}b"}}), "name"),
         (alias("ann", json!(["bob@a.test"])), "address"),
         (alias("x", json!(["nobody@a.test"])), "targets"),
         (alias("x", json!(["x@a.test"])), "targets"),
@@ -150,10 +133,7 @@ async fn conflict_with_the_site_yields_no_steps() {
         (json!({"site": {"messages": 0}}), "quota_messages"),
     ] {
         let plan = plan(&server, &[account("bob", 10), declaration.clone()]).await;
-        let found = plan
-            .problems
-            .iter()
-            .map(|of| (of.declaration, of.key.as_deref()));
+        let found = plan.problems.iter().map(|of| (of.declaration, of.key.as_deref()));
         assert_eq!(Vec::from_iter(found), [(1, Some(key))], "{declaration}");
         assert!(plan.steps.is_empty());
     }
@@ -189,13 +169,9 @@ async fn alias_keeps_its_senders_when_all_targets_are_replaced() {
 #[tokio::test]
 async fn concurrent_plans_create_one_set_of_dkim_keys() {
     let server = site().await;
-    let steps = plan(&server, &[json!({"domain": {"name": "a.test"}})])
-        .await
-        .steps;
+    let steps = plan(&server, &[json!({"domain": {"name": "a.test"}})]).await.steps;
     tokio::join!(take(&server, &steps), take(&server, &steps));
-    let listed = server
-        .ask(json!({"command": "dkim-list", "domain": "a.test"}))
-        .await;
+    let listed = server.ask(json!({"command": "dkim-list", "domain": "a.test"})).await;
     assert_eq!(listed["dkim_keys"].as_array().unwrap().len(), 2);
 }
 

@@ -31,12 +31,7 @@ async fn uneven_cluster() -> (RequestHandler, Vec<AccountId>) {
         bayes: mailrook_bayes::JunkClassifier::new(Arc::new(twin)),
         host: Arc::new(StillHost),
     };
-    let ask = async |request| {
-        admin
-            .handle(serde_json::from_value(request).unwrap())
-            .await
-            .unwrap()
-    };
+    let ask = async |request| admin.handle(serde_json::from_value(request).unwrap()).await.unwrap();
     ask(json!({"command": "domain-add", "domain": "example.test", "without_keys": true})).await;
     let mut accounts = Vec::new();
     for number in 0..8 {
@@ -63,11 +58,7 @@ fn healthy() -> ServerStatus {
 }
 
 async fn moves(admin: &RequestHandler) -> Vec<AccountMove> {
-    let query = MetaQuery::AccountMoves {
-        pending: false,
-        after: 0,
-        limit: 100,
-    };
+    let query = MetaQuery::AccountMoves { pending: false, after: 0, limit: 100 };
     match admin.directory.query(query).await.unwrap() {
         MetaAnswer::AccountMoves(moves) => moves,
         other => panic!("{other:?}"),
@@ -79,31 +70,13 @@ async fn nothing_moves_during_a_failure_or_an_upgrade() {
     let (admin, _) = uneven_cluster().await;
     type Fault = fn(&mut ClusterStatus);
     let faults: [(Fault, &str); 9] = [
-        (
-            |cluster| cluster.nodes[0].reachable = false,
-            "n1 is unreachable",
-        ),
-        (
-            |cluster| cluster.nodes[0].disk_full = true,
-            "n1 has a full disk",
-        ),
-        (
-            |cluster| cluster.nodes[0].state = "draining".to_owned(),
-            "n1 is drained",
-        ),
+        (|cluster| cluster.nodes[0].reachable = false, "n1 is unreachable"),
+        (|cluster| cluster.nodes[0].disk_full = true, "n1 has a full disk"),
+        (|cluster| cluster.nodes[0].state = "draining".to_owned(), "n1 is drained"),
         (|cluster| cluster.feature_level = 12, "n1 is being upgraded"),
-        (
-            |cluster| cluster.groups[0].leader = None,
-            "missing or moving",
-        ),
-        (
-            |cluster| cluster.groups[0].learners.push("n2".to_owned()),
-            "missing or moving",
-        ),
-        (
-            |cluster| cluster.under_replicated.push("shard 1".to_owned()),
-            "missing or moving",
-        ),
+        (|cluster| cluster.groups[0].leader = None, "missing or moving"),
+        (|cluster| cluster.groups[0].learners.push("n2".to_owned()), "missing or moving"),
+        (|cluster| cluster.under_replicated.push("shard 1".to_owned()), "missing or moving"),
         (
             |cluster| {
                 (cluster.feature_level, cluster.feature_level_possible) = (12, Some(13));
@@ -135,16 +108,8 @@ async fn nothing_moves_during_a_failure_or_an_upgrade() {
 async fn pinned_accounts_and_cancelled_moves_are_left_alone() {
     let (admin, accounts) = uneven_cluster().await;
     let (pinned, free) = accounts.split_at(6);
-    admin
-        .record_placed_by(pinned.to_vec(), PlacedBy::Administrator)
-        .await
-        .unwrap();
-    let step = async || {
-        AutoRebalancer::default()
-            .step(&admin, &healthy(), RATE)
-            .await
-            .unwrap()
-    };
+    admin.record_placed_by(pinned.to_vec(), PlacedBy::Administrator).await.unwrap();
+    let step = async || AutoRebalancer::default().step(&admin, &healthy(), RATE).await.unwrap();
     step().await;
     let asked = moves(&admin).await;
     let moving: BTreeSet<AccountId> = asked.iter().map(|asked| asked.account).collect();
@@ -175,10 +140,7 @@ async fn the_stored_pin_is_read_and_goes_with_its_account() {
         assert_eq!(may_move.unwrap(), expected);
     }
     let remove = json!({"command": "account-remove", "address": "user0@example.test"});
-    admin
-        .handle(serde_json::from_value(remove).unwrap())
-        .await
-        .unwrap();
+    admin.handle(serde_json::from_value(remove).unwrap()).await.unwrap();
     for name in &names {
         assert_eq!(admin.directory.setting(name).await.unwrap(), None);
     }
@@ -215,10 +177,7 @@ async fn stored_rate_and_activity_are_read() {
     put(&admin, "auto-rebalance-activity", "planned 3 moves").await;
     let status = fetch_auto_rebalance(&*admin.directory).await.unwrap();
     let status = status.unwrap();
-    assert_eq!(
-        (status.bytes_per_second, &*status.activity),
-        (10_000_000, "planned 3 moves")
-    );
+    assert_eq!((status.bytes_per_second, &*status.activity), (10_000_000, "planned 3 moves"));
 }
 
 #[tokio::test]
@@ -245,10 +204,7 @@ async fn cancelled_move_removes_only_its_own_pin() {
             put(&admin, &name, "1").await;
         }
         let record = *admin.known_account(&address).await.unwrap();
-        admin
-            .place(vec![record], ShardId(2), PlacedBy::Administrator)
-            .await
-            .unwrap();
+        admin.place(vec![record], ShardId(2), PlacedBy::Administrator).await.unwrap();
         let id = moves(&admin).await.pop().unwrap().id;
         admin.cancel_move(id).await.unwrap();
         let pin = admin.directory.setting(&name).await.unwrap();

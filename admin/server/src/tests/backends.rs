@@ -79,31 +79,14 @@ async fn a_home_is_set_and_shown() {
     let import = AccountMail::connect(AdminClient::new(&socket), user.clone());
     server.ask(home(Some("old"))).await;
     let refused = import.folders().await.unwrap_err().to_string();
-    assert!(
-        refused.contains("is hosted on an external back end"),
-        "{refused}"
-    );
+    assert!(refused.contains("is hosted on an external back end"), "{refused}");
     let copy = AccountMail::connect_to_local_copy(AdminClient::new(&socket), user.clone());
     let inbox = &copy.folders().await.unwrap().folders[0];
     let refused = copy.subscribe(&inbox.name, false).await.unwrap_err();
-    assert!(
-        refused
-            .to_string()
-            .contains("is hosted on an external back end"),
-        "{refused}"
-    );
-    let id = server
-        .twin
-        .account_by_address(&user)
-        .await
-        .unwrap()
-        .unwrap()
-        .id;
+    assert!(refused.to_string().contains("is hosted on an external back end"), "{refused}");
+    let id = server.twin.account_by_address(&user).await.unwrap().unwrap().id;
     let store: &dyn Mailstore = &server.twin;
-    let fence = store
-        .read_account(id, adoption_query::fence(id))
-        .await
-        .unwrap();
+    let fence = store.read_account(id, adoption_query::fence(id)).await.unwrap();
     assert!(matches!(fence, Some(Some(fence)) if fence.is_exclusive));
     server.ask(home(None)).await;
     assert!(!import.fence().await.unwrap().unwrap().is_exclusive);
@@ -168,23 +151,12 @@ async fn an_import_reports_an_account_that_stays_here() {
 #[tokio::test]
 async fn relay_domain_sends_nothing_until_it_has_an_account() {
     let server = start();
-    server
-        .ask(add(json!({"delivery": {"smtp": imap("old.test")}})))
-        .await;
+    server.ask(add(json!({"delivery": {"smtp": imap("old.test")}}))).await;
     let domain = mailrook_types::Domain::parse("a.test").unwrap();
     for (request, expected) in [
-        (
-            json!({"command": "domain-add", "domain": "a.test", "without_keys": true}),
-            false,
-        ),
-        (
-            json!({"command": "domain-backend", "domain": "a.test", "backend": "old"}),
-            true,
-        ),
-        (
-            json!({"command": "account-add", "address": "u@a.test"}),
-            false,
-        ),
+        (json!({"command": "domain-add", "domain": "a.test", "without_keys": true}), false),
+        (json!({"command": "domain-backend", "domain": "a.test", "backend": "old"}), true),
+        (json!({"command": "account-add", "address": "u@a.test"}), false),
     ] {
         let reply = server.ask(request).await;
         let is_relayed = server.handler.is_only_relayed(&domain).await.unwrap();

@@ -45,9 +45,7 @@ async fn send_as(server: &Server, operation: &str, grantee: &str, address: &str)
 async fn senders(server: &Server, name: &str) -> Vec<String> {
     let login = server.twin.login_account(&at(name).to_string()).await;
     let senders = login.unwrap().unwrap().senders;
-    let locals = senders
-        .iter()
-        .map(|sender| sender.local.as_str().to_owned());
+    let locals = senders.iter().map(|sender| sender.local.as_str().to_owned());
     locals.collect()
 }
 
@@ -115,10 +113,7 @@ async fn send_as_covers_one_address_through_its_rename_and_removal() {
     assert_eq!(listed["grants"], json!([]));
 
     let unknown = send_as(&server, "send-as-add", "bob", "typo").await;
-    assert_eq!(
-        refusal(&unknown),
-        "there is no account or alias typo@a.test"
-    );
+    assert_eq!(refusal(&unknown), "there is no account or alias typo@a.test");
     let own = send_as(&server, "send-as-add", "bob", "Bob").await;
     assert!(refusal(&own).contains("its own address"));
     let absent = send_as(&server, "send-as-remove", "bob", "ann").await;
@@ -146,18 +141,13 @@ async fn a_team_mailbox_has_no_login_and_is_shared_with_its_members() {
     assert_eq!(senders(&server, "ann").await, ["ann", "info"]);
     let usage = json!({"command": "quota", "operation": "usage", "domain": "a.test"});
     let usage = server.ask(usage).await;
-    let rows = usage["quota_reply"]["usage"]["accounts"]
-        .as_array()
-        .unwrap();
+    let rows = usage["quota_reply"]["usage"]["accounts"].as_array().unwrap();
     assert!(rows.iter().any(|row| row["team"] == true));
     for row in rows {
         assert_eq!(row["team"] == true, row["user"] == "info@a.test");
     }
     let again = team("team-add", "info", &["cy"]).await;
-    assert_eq!(
-        (&again["account_created"], &again["added"]),
-        (&json!(false), &json!([]))
-    );
+    assert_eq!((&again["account_created"], &again["added"]), (&json!(false), &json!([])));
 
     let reply = team("team-remove", "info", &["cy"]).await;
     assert_eq!(reply["removed"].as_array().unwrap().len(), 2);

@@ -11,9 +11,7 @@ fn at(local: &str) -> Address {
 }
 
 async fn set(server: &Server, delimiters: &str) -> Value {
-    server
-        .ask(json!({"command": "delimiter-set", "delimiters": delimiters}))
-        .await
+    server.ask(json!({"command": "delimiter-set", "delimiters": delimiters})).await
 }
 
 /// Starts a site with the delimiter `-`, whose alias `team` has a subaddress of each account.
@@ -64,9 +62,7 @@ async fn existing_address_beats_a_subaddress() {
 #[tokio::test]
 async fn subaddress_targets_follow_a_rename_and_keep_their_delimiter() {
     let server = site().await;
-    server
-        .ask(json!({"command": "account-rename", "from": at("ann"), "to": at("bea")}))
-        .await;
+    server.ask(json!({"command": "account-rename", "from": at("ann"), "to": at("bea")})).await;
     assert_eq!(reached(&server, "team").await, "ann-marie/y bea/x");
     let refusal = set(&server, "+").await.to_string();
     assert!(refusal.contains("the alias team@a.test"), "{refusal}");

@@ -9,8 +9,7 @@ async fn keys(server: &Server) -> Vec<(String, String)> {
     let list = server.ask(list).await;
     let text = |key: &Value, name: &str| key[name].as_str().unwrap().to_owned();
     let keys = list["dkim_keys"].as_array().unwrap().iter();
-    keys.map(|key| (text(key, "selector"), text(key, "state")))
-        .collect()
+    keys.map(|key| (text(key, "selector"), text(key, "state"))).collect()
 }
 
 #[tokio::test]
@@ -19,10 +18,7 @@ async fn a_domain_has_keys_from_its_beginning_to_its_end() {
     let done = json!({"done": true});
     let domain = |command: &str| json!({"command": command, "domain": "example.test"});
     let none = server.ask(domain("dkim-list")).await;
-    assert_eq!(
-        none,
-        json!({"refused": "example.test is not a local domain"})
-    );
+    assert_eq!(none, json!({"refused": "example.test is not a local domain"}));
     assert_eq!(server.ask(domain("domain-add")).await, done);
     let first = keys(&server).await;
     assert!(first.len() == 2 && first.iter().all(|(_, state)| state == "active"));
@@ -36,10 +32,7 @@ async fn a_domain_has_keys_from_its_beginning_to_its_end() {
     assert_eq!(made["dkim_keys"][0]["state"], "next");
     assert_eq!(made["dkim_keys"][0]["name"], "next._domainkey.example.test");
     let again = server.ask(make).await;
-    assert_eq!(
-        again,
-        json!({"refused": "a key with selector next already exists"})
-    );
+    assert_eq!(again, json!({"refused": "a key with selector next already exists"}));
     let change = |command: &str, selector: &str| json!({"command": command, "domain": "example.test", "selector": selector});
     // Nobody knows whether it is.
     let unseen = server.ask(change("dkim-activate", "next")).await;
@@ -85,8 +78,5 @@ async fn imported_key_signs_under_its_published_record() {
     }
     let other = server.ask(import(&"A".repeat(43), true)).await;
     assert!(other["refused"].is_string(), "{other}");
-    assert_eq!(
-        keys(&server).await,
-        [("mail_1".to_owned(), "active".to_owned())]
-    );
+    assert_eq!(keys(&server).await, [("mail_1".to_owned(), "active".to_owned())]);
 }

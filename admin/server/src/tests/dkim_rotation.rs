@@ -30,9 +30,7 @@ impl Site {
             domain: Domain::parse("example.test").unwrap(),
             start: Timestamp(0),
         };
-        site.ask(json!({"command": "domain-add", "without_keys": true}))
-            .await
-            .unwrap();
+        site.ask(json!({"command": "domain-add", "without_keys": true})).await.unwrap();
         site.create("first").await;
         site.start = Timestamp::now();
         site
@@ -74,17 +72,13 @@ impl Site {
     }
 
     fn hour(&self, hours: u64) -> Timestamp {
-        self.start
-            .saturating_add(Duration::from_secs(hours * 3_600))
+        self.start.saturating_add(Duration::from_secs(hours * 3_600))
     }
 
     /// Advances the rotation at a time, and returns the states of the keys.
     async fn advance(&self, hours: u64) -> String {
         let handler = self.handler();
-        handler
-            .advance_rotation(&self.domain, &self.dns, self.hour(hours))
-            .await
-            .unwrap();
+        handler.advance_rotation(&self.domain, &self.dns, self.hour(hours)).await.unwrap();
         let keys = handler.keys(&self.domain).await.unwrap();
         let states: Vec<_> = keys.keys().iter().map(|key| key.state.name()).collect();
         states.join(" ")
@@ -98,8 +92,7 @@ impl Site {
         let name = key.record_name(&self.domain);
         self.dns.clear(&name, QueryType::Txt);
         for record in records {
-            self.dns
-                .add(&name, RecordData::Txt(record.as_bytes().into()));
+            self.dns.add(&name, RecordData::Txt(record.as_bytes().into()));
         }
     }
 
@@ -109,14 +102,8 @@ impl Site {
 
     async fn findings(&self, hours: u64) -> Vec<Severity> {
         let handler = self.handler();
-        let findings = handler
-            .examine_rotation(&self.domain, self.hour(hours))
-            .await;
-        findings
-            .unwrap()
-            .iter()
-            .map(|finding| finding.severity)
-            .collect()
+        let findings = handler.examine_rotation(&self.domain, self.hour(hours)).await;
+        findings.unwrap().iter().map(|finding| finding.severity).collect()
     }
 }
 
@@ -176,10 +163,7 @@ async fn wrong_missing_or_unresolvable_record_never_activates() {
     assert_eq!(site.advance(hour + 61).await, "retired active");
     // Without a schedule, the rotation ends with the old key.
     assert_eq!(site.advance(hour + 61 + 168).await, "active");
-    assert_eq!(
-        site.handler().dkim_schedule(&site.domain).await.unwrap(),
-        None
-    );
+    assert_eq!(site.handler().dkim_schedule(&site.domain).await.unwrap(), None);
 }
 
 #[tokio::test]
@@ -193,9 +177,7 @@ async fn manual_commands_take_part_in_a_rotation() {
     assert_eq!(listed["dkim_keys"][1]["rotation"], publish);
     assert_eq!(site.advance(1).await, "active next");
 
-    site.ask(json!({"command": "dkim-remove", "selector": "manual"}))
-        .await
-        .unwrap();
+    site.ask(json!({"command": "dkim-remove", "selector": "manual"})).await.unwrap();
     assert_eq!(site.advance(2).await, "active next");
     let next = site.key(1).await;
     site.publish(&next);
@@ -211,38 +193,24 @@ async fn manual_commands_take_part_in_a_rotation() {
     site.ask(activate).await.unwrap();
     assert_eq!(site.advance(101).await, "retired active");
 
-    site.ask(json!({"command": "dkim-retire", "selector": next.selector}))
-        .await
-        .unwrap();
+    site.ask(json!({"command": "dkim-retire", "selector": next.selector})).await.unwrap();
     let refused = site.rotate("start", json!({"now": true})).await;
-    assert!(
-        matches!(refused, Err(AdminError::Refused(_))),
-        "{refused:?}"
-    );
+    assert!(matches!(refused, Err(AdminError::Refused(_))), "{refused:?}");
     let invalid = site.rotate("start", json!({"every_seconds": 180})).await;
-    assert!(
-        matches!(invalid, Err(AdminError::Invalid(_))),
-        "{invalid:?}"
-    );
+    assert!(matches!(invalid, Err(AdminError::Invalid(_))), "{invalid:?}");
 }
 
 #[tokio::test]
 async fn records_that_are_never_deleted_do_not_stop_the_schedule() {
     let site = Site::new().await;
-    site.rotate("start", json!({"every_seconds": 7 * 86_400}))
-        .await
-        .unwrap();
+    site.rotate("start", json!({"every_seconds": 7 * 86_400})).await.unwrap();
     site.publish(&site.key(0).await);
     for round in 1..=20 {
         let states = site.advance(round * 200).await;
         assert!(states.ends_with("active next"), "{states}");
         site.publish(&site.key(states.split(' ').count() - 1).await);
         site.advance(round * 200 + 1).await;
-        assert!(
-            site.advance(round * 200 + 25)
-                .await
-                .ends_with("retired active")
-        );
+        assert!(site.advance(round * 200 + 25).await.ends_with("retired active"));
     }
 }
 
@@ -253,10 +221,7 @@ async fn keys_that_changed_since_they_were_read_are_not_overwritten() {
     let stale = handler.keys(&site.domain).await.unwrap();
     site.create("second").await;
     let stored = handler.store_keys(&stale, &stale).await;
-    assert!(
-        matches!(stored, Err(AdminError::Unavailable(_))),
-        "{stored:?}"
-    );
+    assert!(matches!(stored, Err(AdminError::Unavailable(_))), "{stored:?}");
     assert_eq!(site.advance(0).await, "active next");
 }
 

@@ -19,12 +19,7 @@ const SHARD: ShardId = ShardId(1);
 const DAY_MS: i64 = 86_400_000;
 
 async fn queued(server: &Server) -> Vec<DeliveryJobInfo> {
-    server
-        .twin
-        .list_jobs(SHARD, None, None, 100)
-        .await
-        .unwrap()
-        .0
+    server.twin.list_jobs(SHARD, None, None, 100).await.unwrap().0
 }
 
 /// Lists the queued recipients, each with a `!` if it is held.
@@ -32,11 +27,7 @@ async fn recipients(server: &Server) -> String {
     let mut all = Vec::new();
     for job in queued(server).await {
         let mark = if job.hold.is_some() { "!" } else { "" };
-        all.extend(
-            job.recipients
-                .iter()
-                .map(|to| format!("{}{mark}", to.address)),
-        );
+        all.extend(job.recipients.iter().map(|to| format!("{}{mark}", to.address)));
     }
     all.join(" ")
 }
@@ -50,12 +41,8 @@ async fn hold(server: &Server, reason: HoldReason, since: Timestamp) -> QueuedJo
     let mut ann = job.recipients[0].clone();
     (ann.address, ann.target) = (Address::parse("ann@a.test").unwrap(), None);
     job.recipients.push(ann);
-    job.hold = Some(JobHold {
-        reason,
-        owner: HoldOwner::Site,
-        detail: "hook scanner".to_owned(),
-        since,
-    });
+    job.hold =
+        Some(JobHold { reason, owner: HoldOwner::Site, detail: "hook scanner".to_owned(), since });
     server.twin.enqueue(mail, None, None).await.unwrap();
     let id = queued(server).await.last().unwrap().id;
     QueuedJobName { shard: SHARD, id }
@@ -65,26 +52,11 @@ async fn hold(server: &Server, reason: HoldReason, since: Timestamp) -> QueuedJo
 async fn review(server: &Server, start: Timestamp, day: i64) -> [usize; 3] {
     for _ in 0..2 {
         let now = Timestamp(start.0 + day * DAY_MS);
-        server
-            .handler
-            .review_held_mail(now, u64::MAX)
-            .await
-            .unwrap();
+        server.handler.review_held_mail(now, u64::MAX).await.unwrap();
     }
-    let held = queued(server)
-        .await
-        .iter()
-        .filter(|job| job.hold.is_some())
-        .count();
-    let digests = recipients(server)
-        .await
-        .matches("postmaster@a.test")
-        .count();
-    [
-        held,
-        digests,
-        expiring_hold_problems(&server.twin).await.len(),
-    ]
+    let held = queued(server).await.iter().filter(|job| job.hold.is_some()).count();
+    let digests = recipients(server).await.matches("postmaster@a.test").count();
+    [held, digests, expiring_hold_problems(&server.twin).await.len()]
 }
 
 #[tokio::test]
@@ -93,11 +65,7 @@ async fn change_reaches_only_the_named_recipient_or_is_refused() {
         ("release", None, "bob@a.test! ann@a.test"),
         ("delete", None, "bob@a.test!"),
         ("bounce", None, "bob@a.test! s@far.test"),
-        (
-            "redirect",
-            Some("new@far.test"),
-            "bob@a.test! new@far.test!",
-        ),
+        ("redirect", Some("new@far.test"), "bob@a.test! new@far.test!"),
     ] {
         let server = server_with_users().await;
         let job = hold(&server, HoldReason::Rule, Timestamp::now()).await;
@@ -135,11 +103,7 @@ async fn redirect_checks_both_addresses_and_rewrites_a_remote_sender() {
 #[tokio::test]
 async fn digests_pause_while_mail_awaits_a_vacant_postmaster() {
     let (server, start) = (server_with_users().await, Timestamp::now());
-    done(
-        &server,
-        json!({"command": "account-remove", "address": "ann@a.test"}),
-    )
-    .await;
+    done(&server, json!({"command": "account-remove", "address": "ann@a.test"})).await;
     hold(&server, HoldReason::Rule, start).await;
     let mut earlier = held_for_bob(&server, Duration::from_secs(86_400)).await;
     earlier.jobs[0].due = None;
@@ -163,11 +127,7 @@ async fn old_quarantine_expires_only_after_notice_and_unless_it_is_kept() {
     hold(&server, HoldReason::Rule, Timestamp(1)).await;
     hold(&server, HoldReason::Restore, Timestamp(1)).await;
     let kept = hold(&server, HoldReason::Rule, Timestamp(1)).await;
-    done(
-        &server,
-        json!({"command": "queue-change", "jobs": [kept], "change": "hold"}),
-    )
-    .await;
+    done(&server, json!({"command": "queue-change", "jobs": [kept], "change": "hold"})).await;
     // From here on, the queued mail is old enough to be scanned in each review.
     let start = Timestamp(start.0 + 40 * DAY_MS);
     for day in 0..=31 {
@@ -197,20 +157,12 @@ async fn quarantine_outlasts_a_low_feature_level_and_a_long_outage() {
 async fn undeliverable_mail_is_announced_before_it_expires() {
     let (server, start) = (server_with_users().await, Timestamp::now());
     let job = hold(&server, HoldReason::Undeliverable, start).await;
-    server
-        .handler
-        .review_held_mail(start, 20_000)
-        .await
-        .unwrap();
+    server.handler.review_held_mail(start, 20_000).await.unwrap();
     let problems = expiring_hold_problems(&server.twin).await;
     assert!(problems[0].found.contains("expires early"));
     assert_eq!(review(&server, start, 1).await, [1, 1, 0]);
     assert_eq!(review(&server, start, 24).await, [1, 2, 1]);
-    done(
-        &server,
-        json!({"command": "queue-change", "jobs": [job], "change": "delete"}),
-    )
-    .await;
+    done(&server, json!({"command": "queue-change", "jobs": [job], "change": "delete"})).await;
     assert_eq!(review(&server, start, 24).await, [0, 2, 0]);
 }
 
@@ -284,11 +236,7 @@ async fn hold_is_individual_unless_the_account_is_on_hold() {
 #[tokio::test]
 async fn list_and_summary_know_the_sites_delimiter() {
     let server = server_with_users().await;
-    done(
-        &server,
-        json!({"command": "delimiter-set", "delimiters": "+-"}),
-    )
-    .await;
+    done(&server, json!({"command": "delimiter-set", "delimiters": "+-"})).await;
     for sender in ["ann-1@a.test", "ann-2@a.test", "no-reply@a.test"] {
         let mut mail = held_for_bob(&server, Duration::from_secs(60)).await;
         mail.envelope.reverse_path = ReversePath::Address(Address::parse(sender).unwrap());
@@ -300,8 +248,5 @@ async fn list_and_summary_know_the_sites_delimiter() {
     assert_eq!(summary["senders"]["distinct"], 2);
     assert_eq!(summary["senders"]["top"][0]["sender"], "ann@a.test");
     let list = done(&server, json!({"command": "queue-list", "filter": {}})).await;
-    assert_eq!(
-        list["queued"][0]["recipients"][0]["address"],
-        "bob-news@a.test"
-    );
+    assert_eq!(list["queued"][0]["recipients"][0]["address"], "bob-news@a.test");
 }

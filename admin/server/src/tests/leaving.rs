@@ -96,10 +96,7 @@ struct Access {
 }
 
 fn domain_role() -> RoleGrant {
-    RoleGrant {
-        role: Role::Domain,
-        domains: Some(vec![Domain::parse("a.test").unwrap()]),
-    }
+    RoleGrant { role: Role::Domain, domains: Some(vec![Domain::parse("a.test").unwrap()]) }
 }
 
 fn set_enabled(enabled: bool) -> Value {
@@ -125,13 +122,7 @@ impl Site {
     async fn new(is_synced: bool) -> Site {
         let (cluster, hosts) = (MemoryCluster::new(), SharedHosts::default());
         let site = Site {
-            node: Node::start(
-                &cluster,
-                StoreClientId(1_000),
-                &hosts,
-                &Tracer::default(),
-                false,
-            ),
+            node: Node::start(&cluster, StoreClientId(1_000), &hosts, &Tracer::default(), false),
             cluster,
             hosts,
             source: Arc::new(MemorySource::new()),
@@ -141,16 +132,14 @@ impl Site {
             site.run(json!({"command": "domain-add", "domain": domain, "without_keys": true}))
                 .await;
         }
-        site.run(json!({"command": "account-add", "address": "operator@site.test"}))
-            .await;
+        site.run(json!({"command": "account-add", "address": "operator@site.test"})).await;
         if is_synced {
             let users = vec![user("1", ANN), user("2", "bob@a.test")];
             site.source.update(|snapshot| snapshot.users = users);
             site.source.set_password("1", PASSWORD);
             site.sync().await;
         } else {
-            site.run(json!({"command": "account-add", "address": ANN, "password": PASSWORD}))
-                .await;
+            site.run(json!({"command": "account-add", "address": ANN, "password": PASSWORD})).await;
         }
         let script = STANDARD.encode(SCRIPT);
         for request in [
@@ -178,10 +167,7 @@ impl Site {
     async fn sync(&self) {
         let store = &self.cluster;
         let renames = RenameServices::without_migrations(Arc::new(store.clone()));
-        let options = SyncOptions {
-            force: true,
-            ..SyncOptions::default()
-        };
+        let options = SyncOptions { force: true, ..SyncOptions::default() };
         let progress = Progress::default();
         let sync = reconcile(store, store, &renames, &*self.source, &options, &progress);
         assert!(matches!(Box::pin(sync).await.outcome, Outcome::Completed));
@@ -223,11 +209,7 @@ impl Site {
 
     /// Schedules a message from Ann that is due when the queue next runs.
     async fn schedule(&self) {
-        let sender = Sender::User {
-            account: 0,
-            envelope: ANN.to_owned(),
-            author: ANN.to_owned(),
-        };
+        let sender = Sender::User { account: 0, envelope: ANN.to_owned(), author: ANN.to_owned() };
         let message = message(0, sender, "scheduled@far.test");
         let text = message_text(&message);
         let sent = (self.node).submit_at(ANN, &message, &text, Some(Timestamp::now()));
@@ -267,12 +249,8 @@ impl Access {
     async fn open(site: &Site, tokens: &Arc<TokenVerifier>, token: String) -> Access {
         let store = Arc::new(site.cluster.clone());
         let source = Arc::clone(&site.source);
-        let ldap = LdapLogins::new(
-            source,
-            store.clone(),
-            store.clone(),
-            LdapLoginSettings::default(),
-        );
+        let ldap =
+            LdapLogins::new(source, store.clone(), store.clone(), LdapLoginSettings::default());
         let services = LoginServices {
             cache: Arc::new(PasswordCache::new(10, Duration::from_secs(60)).unwrap()),
             tokens: Some(Arc::clone(tokens)),
@@ -280,12 +258,8 @@ impl Access {
             ..login_services()
         };
         let (watcher, registry) = (Arc::<RevocationWatcher>::default(), SessionRegistry::new());
-        let browsers = BrowserLogins::new(
-            services.clone(),
-            store.clone(),
-            store.clone(),
-            watcher.clone(),
-        );
+        let browsers =
+            BrowserLogins::new(services.clone(), store.clone(), store.clone(), watcher.clone());
         let add = json!({"command": "app-password-add", "address": ANN, "name": "Phone"});
         let added = site.run(add).await;
         let app_password = added["app_password"].as_str().unwrap().to_owned();
@@ -313,11 +287,7 @@ impl Access {
             cookie,
             subscriber,
         };
-        assert!(
-            access
-                .log_in(CredentialScope::Imap, &access.connection)
-                .await
-        );
+        assert!(access.log_in(CredentialScope::Imap, &access.connection).await);
         sleep(REVOCATION_DELAY_MAX).await;
         access
     }
@@ -332,12 +302,7 @@ impl Access {
             bindings: ChannelBindings::default(),
         };
         let password = self.app_password.as_bytes();
-        let step = Box::pin(LoginDriver::with_password(
-            ANN.as_bytes(),
-            password,
-            context,
-        ))
-        .await;
+        let step = Box::pin(LoginDriver::with_password(ANN.as_bytes(), password, context)).await;
         let step = confirm_login(step, connection, &self.cluster).await;
         matches!(step, LoginStep::Done(_))
     }
@@ -357,9 +322,7 @@ impl Access {
         let works = [
             by_password(PASSWORD).await,
             by_password(&self.app_password).await,
-            Box::pin(browsers.user_of_token(&self.token, None))
-                .await
-                .is_ok(),
+            Box::pin(browsers.user_of_token(&self.token, None)).await.is_ok(),
             connects(CredentialScope::Imap).await,
             connects(CredentialScope::Pop3).await,
             connects(CredentialScope::Smtp).await,
@@ -369,9 +332,7 @@ impl Access {
             push.await.unwrap().is_some(),
         ];
         let named = ALL_ACCESS.iter().zip(works);
-        named
-            .filter_map(|(name, works)| works.then_some(*name))
-            .collect()
+        named.filter_map(|(name, works)| works.then_some(*name)).collect()
     }
 }
 
@@ -436,9 +397,7 @@ async fn each_ending_stops_access_and_keeps_the_mail() {
         assert_eq!(Box::pin(sessions.remaining()).await, access, "{ending:?}");
         assert_eq!(site.exits(1).await, exits, "{ending:?}");
         assert_eq!(site.inbox(ANN).await, inbox, "{ending:?}");
-        let queue = site
-            .run(json!({"command": "queue-list", "filter": {}}))
-            .await;
+        let queue = site.run(json!({"command": "queue-list", "filter": {}})).await;
         let is_kept = queue["queued"].to_string().contains("scheduled@far.test");
         assert_eq!(is_kept, ending != Ending::Nothing, "{ending:?}: {queue}");
     }
@@ -453,14 +412,7 @@ async fn enabling_restores_logins_and_forwarding_but_no_session() {
     site.schedule().await;
     site.run(set_enabled(false)).await;
     site.run(set_enabled(true)).await;
-    let logins = [
-        "password",
-        "app password",
-        "token",
-        "IMAP",
-        "POP3",
-        "submission",
-    ];
+    let logins = ["password", "app password", "token", "IMAP", "POP3", "submission"];
     assert_eq!(Box::pin(sessions.remaining()).await, logins);
     assert_eq!(site.exits(1).await, ALL_EXITS);
 }

@@ -42,9 +42,7 @@ async fn show_ann(server: &Server) -> Value {
 fn outcomes(reply: &Value) -> Vec<&str> {
     let steps = reply["lifecycle_reply"]["offboarding"]["steps"].as_array();
     let steps = steps.unwrap().iter();
-    steps
-        .map(|step| step["outcome"].as_str().unwrap())
-        .collect()
+    steps.map(|step| step["outcome"].as_str().unwrap()).collect()
 }
 
 #[tokio::test]
@@ -161,11 +159,9 @@ async fn offboarding_replaces_the_users_rules_and_can_be_repeated() {
     for dry_run in [true, false] {
         assert_eq!(outcomes(&offboard(dry_run).await), ["unchanged"; 5]);
     }
-    for mut fields in [
-        json!({}),
-        json!({"forward_to": ["bob@a.test"]}),
-        json!({"auto_reply": "Gone."}),
-    ] {
+    for mut fields in
+        [json!({}), json!({"forward_to": ["bob@a.test"]}), json!({"auto_reply": "Gone."})]
+    {
         fields["address"] = "ann@a.test".into();
         let reply = done(&server, lifecycle("account-offboard", fields)).await;
         assert_eq!(outcomes(&reply), ["unchanged"; 4]);
@@ -184,10 +180,7 @@ async fn unsharing_by_a_former_address_is_no_success() {
     let rename = json!({"from": "bob@a.test", "to": "rob@a.test", "keep_old_address": true});
     done(&server, lifecycle("account-rename", rename)).await;
     let reply = server.ask(share("bob@a.test", "")).await;
-    assert!(
-        reply["refused"].to_string().contains("is an alias"),
-        "{reply}"
-    );
+    assert!(reply["refused"].to_string().contains("is an alias"), "{reply}");
     done(&server, share("rob@a.test", "")).await;
 }
 
@@ -202,11 +195,7 @@ async fn commands_lead_from_an_alias_domain_to_its_primary() {
         assert!(refused.contains("so use ann@a.test"), "{refused}");
     }
     let limits = |owner: &str, changes: Value| json!({"command": "sending", "operation": "limits", "owner": owner, "changes": changes});
-    done(
-        &server,
-        limits("a.test", json!({"messages": {"per_hour": 7}})),
-    )
-    .await;
+    done(&server, limits("a.test", json!({"messages": {"per_hour": 7}}))).await;
     let shown = done(&server, limits("b.test", json!({}))).await;
     assert_eq!(shown["sending_reply"]["limits"]["messages"]["per_hour"], 7);
 }
@@ -240,10 +229,7 @@ async fn removing_an_alias_domain_keeps_forwarded_mail_in_the_cluster() {
         lifecycle("domain-alias-remove", json!({"alias": "b.test"})),
         json!({"command": "domain-remove", "domain": "b.test"}),
     ] {
-        let (alias, primary) = (
-            Domain::parse("b.test").unwrap(),
-            Domain::parse("a.test").unwrap(),
-        );
+        let (alias, primary) = (Domain::parse("b.test").unwrap(), Domain::parse("a.test").unwrap());
         let add = mailrook_store_api::meta::MetaCommand::AddDomainAlias { alias, primary };
         server.twin.command(add).await.unwrap();
         done(&server, forward("ann@a.test", "bob+x@b.test")).await;
@@ -255,10 +241,7 @@ async fn removing_an_alias_domain_keeps_forwarded_mail_in_the_cluster() {
         );
         done(&server, removal).await;
         let shown = show_ann(&server).await;
-        assert_eq!(
-            shown["sieve"]["forwarding"]["targets"],
-            json!(["bob+x@a.test"])
-        );
+        assert_eq!(shown["sieve"]["forwarding"]["targets"], json!(["bob+x@a.test"]));
     }
 }
 
@@ -286,12 +269,7 @@ async fn offboarding_refuses_a_forwarding_that_reaches_nobody() {
         assert!(reply["refused"].to_string().contains(cause), "{reply}");
     }
     let reply = done(&server, offboard("cy@far.test")).await;
-    assert!(
-        reply
-            .to_string()
-            .contains("bob@a.test forwards to ann@a.test"),
-        "{reply}"
-    );
+    assert!(reply.to_string().contains("bob@a.test forwards to ann@a.test"), "{reply}");
 }
 
 /// Renames Bob to Rob, and gives his address to a new account.
@@ -313,10 +291,7 @@ pub(super) async fn held_for_bob(server: &Server, lifetime: Duration) -> Outgoin
     let now = mailrook_types::Timestamp::now();
     let mut mail = OutgoingMessage::new_dsn(bob, message, Default::default(), "1", now, lifetime);
     mail.jobs[0].due = Some(NewDeliveryJob::ON_HOLD);
-    mail.jobs[0].recipients[0].target = Some(LocalTarget {
-        account: record.id,
-        filing: None,
-    });
+    mail.jobs[0].recipients[0].target = Some(LocalTarget { account: record.id, filing: None });
     mail
 }
 
@@ -361,10 +336,8 @@ async fn removal_names_forwarding_redirects_and_held_mail_by_account() {
         reply["lifecycle_reply"]["settings"].clone()
     };
     let of = |address: &str| json!({"addresses": [address], "forwardings": true});
-    let name = mailrook_admin_api::QueuedMessageName {
-        shard: queued.shard,
-        id: queued.message.unwrap(),
-    };
+    let name =
+        mailrook_admin_api::QueuedMessageName { shard: queued.shard, id: queued.message.unwrap() };
     let rob = settings("address-settings", of("rob@a.test")).await;
     let held = format!("1 queued message for rob@a.test, 1 on hold: {name}");
     let expected = json!(["ann@a.test forwards to rob@a.test", held]);
@@ -394,9 +367,7 @@ async fn removal_names_mail_that_was_queued_before_a_restore() {
             done(&server, request).await;
         }
         let restored = server.twin.account_by_address(&bob).await.unwrap().unwrap();
-        restored_accounts::link(&server.twin, original.id, restored.id)
-            .await
-            .unwrap();
+        restored_accounts::link(&server.twin, original.id, restored.id).await.unwrap();
         let fields = json!({"addresses": [bob], "forwardings": true});
         let reply = done(&server, lifecycle("address-settings", fields)).await;
         let text = reply.to_string();
@@ -442,10 +413,7 @@ async fn account_renamed_before_the_last_sweep_is_a_doubtful_owner() {
         let record = directory.account_by_address(address).await.unwrap();
         assert_eq!(window.is_doubtful(record.as_deref()), is_doubtful);
     }
-    assert!(matches!(
-        server.handler.bind_subscriptions().await,
-        Ok(true)
-    ));
+    assert!(matches!(server.handler.bind_subscriptions().await, Ok(true)));
     holds.record_owners(vec![ann]).await.unwrap();
     assert!(BindingWindow::read(directory).await.unwrap().is_none());
 }
@@ -479,9 +447,7 @@ async fn any_node_opens_the_binding_window_which_doubts_a_renamed_domain() {
     server.twin.set_level(Feature::Custody.level());
     server.handler.publish_site_addresses().await.unwrap();
     let ann = Address::parse("ann@a.test").unwrap();
-    BindingWindow::record_domain_rename(directory, &ann.domain)
-        .await
-        .unwrap();
+    BindingWindow::record_domain_rename(directory, &ann.domain).await.unwrap();
     let window = BindingWindow::read(directory).await.unwrap().unwrap();
     let record = directory.account_by_address(&ann).await.unwrap();
     assert!(window.is_doubtful(record.as_deref()));
@@ -494,17 +460,9 @@ async fn rename_binds_names_stored_after_a_sweep_in_a_mixed_cluster() {
     let server = server_with_users().await;
     let (directory, sieve) = (&server.handler.directory, &server.handler.sieve);
     let address = |local: &str| Address::parse(&format!("{local}@a.test")).unwrap();
-    let rename = |from: &str, to: &str| MetaCommand::RenameAccount {
-        from: address(from),
-        to: address(to),
-    };
-    let ann = server
-        .twin
-        .account_by_address(&address("ann"))
-        .await
-        .unwrap()
-        .unwrap()
-        .id;
+    let rename =
+        |from: &str, to: &str| MetaCommand::RenameAccount { from: address(from), to: address(to) };
+    let ann = server.twin.account_by_address(&address("ann")).await.unwrap().unwrap().id;
     let script = br#"require "fileinto";
         fileinto "Other Users/ann@a.test/A"; fileinto "Other Users/bob@a.test/B";"#;
     // Bob's name stays unbound, as if an earlier release had added it.
@@ -512,14 +470,8 @@ async fn rename_binds_names_stored_after_a_sweep_in_a_mixed_cluster() {
     sieve.put(ann, "s", script, None).await.unwrap();
     directory.command(rename("away", "bob")).await.unwrap();
     let (name, value) = ("subscription-sweep".to_owned(), Some(b"false".to_vec()));
-    directory
-        .command(MetaCommand::PutSetting { name, value })
-        .await
-        .unwrap();
+    directory.command(MetaCommand::PutSetting { name, value }).await.unwrap();
     replace_bob(&server).await;
-    let warnings = sieve
-        .record_names(PolicySubject::Account(ann), script)
-        .await
-        .unwrap();
+    let warnings = sieve.record_names(PolicySubject::Account(ann), script).await.unwrap();
     assert!(format!("{warnings:?}").contains("still means the account"));
 }

@@ -21,16 +21,10 @@ async fn a_search_is_paged_across_domains() {
     }
     let mut list = json!({"command": "account-list", "prefix": "U15", "limit": 2});
     let page = server.ask(list.clone()).await;
-    assert_eq!(
-        column(&page["accounts"], "user"),
-        ["u150@a.test", "u151@a.test"]
-    );
+    assert_eq!(column(&page["accounts"], "user"), ["u150@a.test", "u151@a.test"]);
     list["after"] = json!("u158@a.test");
     let page = server.ask(list).await;
-    assert_eq!(
-        column(&page["accounts"], "user"),
-        ["u159@a.test", "u150@b.test"]
-    );
+    assert_eq!(column(&page["accounts"], "user"), ["u159@a.test", "u150@b.test"]);
     let list = json!({"command": "alias-list", "prefix": "x170", "domain": "a.test"});
     let page = server.ask(list).await;
     assert_eq!(column(&page["aliases"], "alias"), ["x170@a.test"]);

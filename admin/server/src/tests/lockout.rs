@@ -15,9 +15,7 @@ async fn server_with_user() -> Server {
     server
         .ask(json!({"command": "domain-add", "domain": "example.test", "without_keys": true}))
         .await;
-    server
-        .ask(json!({"command": "account-add", "address": USER, "password": "stolen"}))
-        .await;
+    server.ask(json!({"command": "account-add", "address": USER, "password": "stolen"})).await;
     server
 }
 
@@ -43,13 +41,8 @@ pub(super) fn browser_logins(store: &MemoryCluster) -> Arc<BrowserLogins> {
 }
 
 async fn log_in(server: &Server, password: &str) -> Option<String> {
-    let form = BrowserLogin {
-        username: USER,
-        password,
-        code: None,
-        device: "Firefox",
-        address: None,
-    };
+    let form =
+        BrowserLogin { username: USER, password, code: None, device: "Firefox", address: None };
     site(server).log_in(form).await.ok()
 }
 
@@ -62,22 +55,12 @@ async fn browser_sessions_are_listed_and_killed() {
     let server = server_with_user().await;
     let browsers = async |mut request: Value| {
         request["command"] = "session-list".into();
-        server.ask(request).await["browsers"]
-            .as_array()
-            .unwrap()
-            .clone()
+        server.ask(request).await["browsers"].as_array().unwrap().clone()
     };
     let first = log_in(&server, "stolen").await.unwrap();
     let listed = browsers(json!({})).await;
-    assert_eq!(
-        (&listed[0]["user"], &listed[0]["device"]),
-        (&json!(USER), &json!("Firefox"))
-    );
-    assert!(
-        browsers(json!({"user": "two@example.test"}))
-            .await
-            .is_empty()
-    );
+    assert_eq!((&listed[0]["user"], &listed[0]["device"]), (&json!(USER), &json!("Firefox")));
+    assert!(browsers(json!({"user": "two@example.test"})).await.is_empty());
     assert!(browsers(json!({"protocol": "imap"})).await.is_empty());
 
     let second = log_in(&server, "stolen").await.unwrap();
@@ -86,9 +69,7 @@ async fn browser_sessions_are_listed_and_killed() {
     assert!(server.ask(kill).await["refused"].is_string());
     assert!(!is_valid(&server, &first).await && is_valid(&server, &second).await);
 
-    let ended = server
-        .ask(json!({"command": "session-kill", "user": USER}))
-        .await;
+    let ended = server.ask(json!({"command": "session-kill", "user": USER})).await;
     assert_eq!(ended["ended"], 2, "the connection and the browser");
     assert!(browsers(json!({"user": USER})).await.is_empty());
     assert!(!is_valid(&server, &second).await);
@@ -99,9 +80,7 @@ async fn browser_sessions_are_listed_and_killed() {
 async fn session_kill_reports_browsers_that_it_cannot_end() {
     let server = server_with_user().await;
     server.twin.set_reachable(false);
-    let ended = server
-        .ask(json!({"command": "session-kill", "user": USER}))
-        .await;
+    let ended = server.ask(json!({"command": "session-kill", "user": USER})).await;
     assert_eq!(ended["unreached"][1]["node"], "the webmail", "{ended}");
     let list = server.ask(json!({"command": "session-list"})).await;
     assert!(list["browsers_incomplete"].is_string(), "{list}");
@@ -164,27 +143,18 @@ async fn lockout_leaves_the_intruder_nothing() {
             "vacation reply"
         ])
     );
-    let shown = server
-        .ask(json!({"command": "sieve-show", "address": USER}))
-        .await;
+    let shown = server.ask(json!({"command": "sieve-show", "address": USER})).await;
     assert_eq!(shown["sieve"]["forwarding"]["targets"], json!([]));
     assert_eq!(shown["sieve"]["scripts"][0]["active"], false);
     assert_eq!(shown["sieve"]["vacation"]["enabled"], false);
-    let held = server
-        .ask(json!({"command": "queue-list", "filter": {"state": "held"}}))
-        .await;
+    let held = server.ask(json!({"command": "queue-list", "filter": {"state": "held"}})).await;
     assert_eq!(held["queued"].as_array().unwrap().len(), 1);
     assert_eq!(held["queued"][0]["hold"]["reason"], "administrator");
 
     assert!(!is_valid(&server, &cookie).await);
     assert_eq!(log_in(&server, "stolen").await, None);
     let app_password = added["app_password"].as_str().unwrap();
-    assert!(
-        site(&server)
-            .user_of_password(USER, app_password, None)
-            .await
-            .is_err()
-    );
+    assert!(site(&server).user_of_password(USER, app_password, None).await.is_err());
     assert!(log_in(&server, "brand new").await.is_some());
 }
 
@@ -200,10 +170,7 @@ async fn lockout_widens_no_access() {
             created: Timestamp(0),
         };
         let address = Address::parse(USER).unwrap();
-        let command = MetaCommand::PutCredential {
-            address,
-            credential,
-        };
+        let command = MetaCommand::PutCredential { address, credential };
         server.twin.command(command).await.unwrap();
     };
     let passwords_after_lockout = async || {
@@ -215,16 +182,11 @@ async fn lockout_widens_no_access() {
         server.ask(list).await["passwords"].clone()
     };
     restrict("main").await;
-    assert_eq!(
-        passwords_after_lockout().await[0]["scopes"],
-        json!(["smtp"])
-    );
+    assert_eq!(passwords_after_lockout().await[0]["scopes"], json!(["smtp"]));
     assert_eq!(log_in(&server, "brand new").await, None);
 
     restrict("Printer").await;
-    server
-        .ask(json!({"command": "password-remove", "address": USER, "name": "main"}))
-        .await;
+    server.ask(json!({"command": "password-remove", "address": USER, "name": "main"})).await;
     assert_eq!(passwords_after_lockout().await, json!([]));
 }
 
@@ -237,8 +199,5 @@ async fn interrupted_lockout_says_that_the_account_is_disabled() {
     let request =
         json!({"command": "account-lockout", "address": FLAKY_USER, "password": "brand new"});
     let reply = server.ask(request).await.to_string();
-    assert!(
-        reply.contains("is disabled") && reply.contains("account enable"),
-        "{reply}"
-    );
+    assert!(reply.contains("is disabled") && reply.contains("account enable"), "{reply}");
 }

@@ -157,11 +157,7 @@ async fn visible_text_is_literal_and_ignores_markup() {
 async fn pages_cover_each_message_once() {
     let server = site().await;
     let text = "Subject: x\r\n\r\ntext\r\n";
-    for (place, count) in [
-        ((ANN, "INBOX"), 1100),
-        ((ANN, "Junk"), 2),
-        ((BOB, "INBOX"), 3),
-    ] {
+    for (place, count) in [((ANN, "INBOX"), 1100), ((ANN, "Junk"), 2), ((BOB, "INBOX"), 3)] {
         for _ in 0..count {
             deliver(&server, place, 100, "", text).await;
         }
@@ -199,10 +195,7 @@ async fn accounts_on_an_unreachable_shard_are_named() {
     let page = &reply["message_reply"]["found"];
     assert_eq!(page["searched_accounts"], 0);
     assert_eq!(page["unsearched"][0]["account"], ANN);
-    assert_eq!(
-        page["unsearched"][1],
-        json!({"account": BOB, "reason": "shard 1 is unreachable"})
-    );
+    assert_eq!(page["unsearched"][1], json!({"account": BOB, "reason": "shard 1 is unreachable"}));
 }
 
 #[tokio::test]
@@ -212,14 +205,8 @@ async fn a_found_message_is_read_in_chunks() {
     let server = site().await;
     let text = format!("Subject: big\r\n\r\n{}", "a line\r\n".repeat(140_000));
     deliver(&server, (ANN, "INBOX"), 100, "X-Added: 1\r\n", &text).await;
-    let FoundMessage {
-        mut location, uid, ..
-    } = found(&server, json!({})).await.remove(0);
-    let read = |location, offset| MessageRequest::Read {
-        location,
-        uid,
-        offset,
-    };
+    let FoundMessage { mut location, uid, .. } = found(&server, json!({})).await.remove(0);
+    let read = |location, offset| MessageRequest::Read { location, uid, offset };
     let (mut chunks, mut next) = (Vec::new(), Some(0));
     while let Some(offset) = next {
         let reply = call(&server, read(location.clone(), offset)).await;
@@ -246,10 +233,8 @@ async fn removal_takes_only_the_messages_that_were_found() {
     deliver(&server, (ANN, "INBOX"), 100, "", text).await;
     let message = found(&server, json!({})).await.remove(0);
     deliver(&server, (ANN, "INBOX"), 200, "", text).await;
-    let remove = |location| MessageRequest::Remove {
-        location,
-        uids: [message.uid].into_iter().collect(),
-    };
+    let remove =
+        |location| MessageRequest::Remove { location, uids: [message.uid].into_iter().collect() };
     let mut stale = message.location.clone();
     stale.uid_validity = UidValidity::MAX;
     let refusal = call(&server, remove(stale)).await.unwrap_err();
@@ -271,32 +256,21 @@ async fn a_journal_follows_its_account_and_keeps_it_from_removal() {
         server.ask(request).await
     };
     assert_eq!(journal("add", BOB).await["journal_reply"]["changed"], true);
-    assert_eq!(
-        journal("add", "BOB@b.test").await["journal_reply"]["changed"],
-        false
-    );
+    assert_eq!(journal("add", "BOB@b.test").await["journal_reply"]["changed"], false);
     assert!(journal("add", "typo@b.test").await["refused"].is_string());
     assert!(journal("remove", "in@archive.test").await["refused"].is_string());
 
     let new = "archive@b.test";
     (server.ask(json!({"command": "account-rename", "from": BOB, "to": new}))).await;
-    let list = server
-        .ask(json!({"command": "journal", "operation": "list"}))
-        .await;
+    let list = server.ask(json!({"command": "journal", "operation": "list"})).await;
     assert_eq!(
         list["journal_reply"]["journals"],
         json!([{"to": new, "domain": "a.test", "account": null}])
     );
     let remove = json!({"command": "account-remove", "address": new});
     let refusal = server.ask(remove.clone()).await["refused"].to_string();
-    assert!(
-        refusal.contains("receives the journal of a.test"),
-        "{refusal}"
-    );
-    assert_eq!(
-        journal("remove", new).await["journal_reply"]["changed"],
-        true
-    );
+    assert!(refusal.contains("receives the journal of a.test"), "{refusal}");
+    assert_eq!(journal("remove", new).await["journal_reply"]["changed"], true);
     assert!(server.ask(remove).await["refused"].is_null());
 }
 

@@ -37,10 +37,7 @@ async fn namespaces_are_validated_and_replaced_as_a_whole() {
         let mut request = set.clone();
         request[field] = json!(value);
         let reply = server.ask(request).await.to_string();
-        assert!(
-            reply.contains(error) && !reply.contains("namespace_reply"),
-            "{reply}"
-        );
+        assert!(reply.contains(error) && !reply.contains("namespace_reply"), "{reply}");
     }
 
     set["public"] = json!(null);
@@ -56,9 +53,7 @@ async fn namespaces_are_validated_and_replaced_as_a_whole() {
 #[tokio::test]
 async fn existing_scripts_do_not_inherit_a_new_prefix() {
     let server = start();
-    server
-        .ask(json!({"command": "domain-add", "domain": "a.test", "without_keys": true}))
-        .await;
+    server.ask(json!({"command": "domain-add", "domain": "a.test", "without_keys": true})).await;
     let set = json!({
         "command": "namespace", "operation": "set", "scope": "a.test", "separator": "/",
         "other_users": "Shared/%n/",
@@ -66,9 +61,7 @@ async fn existing_scripts_do_not_inherit_a_new_prefix() {
     assert_eq!(server.ask(set).await["namespace_reply"]["changed"], true);
     let scope = PolicySubject::Domain(Domain::parse("a.test").unwrap());
     let cache = NamespaceCache::default();
-    let names = cache
-        .inherited_names(&*server.handler.directory, &scope)
-        .await;
+    let names = cache.inherited_names(&*server.handler.directory, &scope).await;
     assert!(!names.unwrap().is_shared("Shared/bob"));
 }
 

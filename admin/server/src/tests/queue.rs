@@ -68,24 +68,14 @@ pub(super) async fn enqueue(
         jobs: to.iter().map(job).collect(),
     };
     let queued = queue.enqueue(mail, None, None).await.unwrap();
-    QueuedMessageName {
-        shard: queued.shard,
-        id: queued.message.unwrap(),
-    }
+    QueuedMessageName { shard: queued.shard, id: queued.message.unwrap() }
 }
 
 /// The ids of what is listed.
 async fn ids(server: &Server, filter: Value) -> Vec<String> {
-    let page = server
-        .ask(json!({"command": "queue-list", "filter": filter}))
-        .await;
-    let queued = page["queued"]
-        .as_array()
-        .unwrap_or_else(|| panic!("{page}"));
-    queued
-        .iter()
-        .map(|job| job["id"].as_str().unwrap().to_owned())
-        .collect()
+    let page = server.ask(json!({"command": "queue-list", "filter": filter})).await;
+    let queued = page["queued"].as_array().unwrap_or_else(|| panic!("{page}"));
+    queued.iter().map(|job| job["id"].as_str().unwrap().to_owned()).collect()
 }
 
 #[tokio::test]
@@ -106,29 +96,16 @@ async fn what_is_queued_is_found_by_what_is_known_of_it() {
     )
     .await;
     let second = enqueue(&server.twin, "<>", &["c@x.test"], 60, b"B: 1\r\n\r\n").await;
-    let (x, y, report) = (
-        format!("{first}.0"),
-        format!("{first}.1"),
-        format!("{second}.0"),
-    );
+    let (x, y, report) = (format!("{first}.0"), format!("{first}.1"), format!("{second}.0"));
     let both = vec![x.clone(), report.clone()];
     for (filter, found) in [
         (json!({}), vec![x.clone(), y.clone(), report.clone()]),
         (json!({"to": "x.test"}), both),
         (json!({"to": "C@X.test"}), vec![report.clone()]),
         (json!({"from": "<>"}), vec![report.clone()]),
-        (
-            json!({"from": "example.test", "to": "y.test"}),
-            vec![y.clone()],
-        ),
-        (
-            json!({"user": "one@example.test"}),
-            vec![x.clone(), y.clone()],
-        ),
-        (
-            json!({"older_than_ms": 3_600_000}),
-            vec![x.clone(), y.clone()],
-        ),
+        (json!({"from": "example.test", "to": "y.test"}), vec![y.clone()]),
+        (json!({"user": "one@example.test"}), vec![x.clone(), y.clone()]),
+        (json!({"older_than_ms": 3_600_000}), vec![x.clone(), y.clone()]),
         (json!({"state": "held"}), vec![]),
         (json!({"to": "nowhere.test"}), vec![]),
     ] {
@@ -136,10 +113,7 @@ async fn what_is_queued_is_found_by_what_is_known_of_it() {
     }
     let nobody = json!({"command": "queue-list", "filter": {"user": "two@example.test"}});
     let said = server.ask(nobody).await;
-    assert_eq!(
-        said,
-        json!({"refused": "there is no account two@example.test"})
-    );
+    assert_eq!(said, json!({"refused": "there is no account two@example.test"}));
 
     let found = json!({"command": "queue-find", "log_id": "abc"});
     let found = server.ask(found).await;
@@ -147,9 +121,7 @@ async fn what_is_queued_is_found_by_what_is_known_of_it() {
     let page = server.ask(json!({"command": "queue-list"})).await;
     assert_eq!(page["queued"][0]["log_id"], "abc");
 
-    let shown = server
-        .ask(json!({"command": "queue-show", "id": first}))
-        .await;
+    let shown = server.ask(json!({"command": "queue-show", "id": first})).await;
     let shown = &shown["queued_message"];
     assert_eq!(
         (&shown["user"], &shown["needs"]),
@@ -164,30 +136,18 @@ async fn what_is_queued_is_found_by_what_is_known_of_it() {
 #[tokio::test]
 async fn what_is_queued_is_held_released_tried_and_deleted() {
     let server = start();
-    let message = enqueue(
-        &server.twin,
-        "s@else.test",
-        &["a@x.test", "b@y.test"],
-        1,
-        b"A: 1\r\n\r\n",
-    )
-    .await;
+    let message =
+        enqueue(&server.twin, "s@else.test", &["a@x.test", "b@y.test"], 1, b"A: 1\r\n\r\n").await;
     let (x, y) = (format!("{message}.0"), format!("{message}.1"));
     let change = async |change: &str, jobs: &[&String]| {
-        let changed = server
-            .ask(json!({"command": "queue-change", "jobs": jobs, "change": change}))
-            .await;
-        changed["changed_jobs"]
-            .as_u64()
-            .unwrap_or_else(|| panic!("{changed}"))
+        let changed =
+            server.ask(json!({"command": "queue-change", "jobs": jobs, "change": change})).await;
+        changed["changed_jobs"].as_u64().unwrap_or_else(|| panic!("{changed}"))
     };
     assert_eq!(change("hold", &[&x]).await, 1);
     // It is so already.
     assert_eq!(change("hold", &[&x]).await, 0);
-    assert_eq!(
-        ids(&server, json!({"state": "held"})).await,
-        std::slice::from_ref(&x)
-    );
+    assert_eq!(ids(&server, json!({"state": "held"})).await, std::slice::from_ref(&x));
     assert_eq!(change("retry", &[&x]).await, 0);
     assert_eq!(change("release", &[&x, &y]).await, 1);
     assert_eq!(change("retry", &[&x, &y]).await, 2);
@@ -201,9 +161,7 @@ async fn what_is_queued_is_held_released_tried_and_deleted() {
     );
     assert_eq!(summary["destinations"][0]["last"], "mx.test: 451 later");
     assert_eq!(change("delete", &[&x, &y]).await, 1);
-    let gone = server
-        .ask(json!({"command": "queue-show", "id": message}))
-        .await;
+    let gone = server.ask(json!({"command": "queue-show", "id": message})).await;
     let said = gone["refused"].as_str().unwrap_or_default();
     assert!(said.contains("is not in the queue"), "{gone}");
 }
@@ -211,28 +169,12 @@ async fn what_is_queued_is_held_released_tried_and_deleted() {
 #[tokio::test]
 async fn what_is_given_up_is_reported() {
     let server = start();
-    let message = enqueue(
-        &server.twin,
-        "s@else.test",
-        &["a@x.test"],
-        1,
-        b"A: 1\r\n\r\n",
-    )
-    .await;
+    let message = enqueue(&server.twin, "s@else.test", &["a@x.test"], 1, b"A: 1\r\n\r\n").await;
     let job = format!("{message}.0");
     let bounce = json!({"command": "queue-change", "jobs": [job], "change": "bounce"});
     let said = server.ask(bounce).await;
-    assert_eq!(
-        (&said["changed_jobs"], &said["reported_jobs"]),
-        (&json!(1), &json!(1)),
-        "{said}"
-    );
-    assert_eq!(
-        ids(&server, json!({"from": "<>", "to": "s@else.test"}))
-            .await
-            .len(),
-        1
-    );
+    assert_eq!((&said["changed_jobs"], &said["reported_jobs"]), (&json!(1), &json!(1)), "{said}");
+    assert_eq!(ids(&server, json!({"from": "<>", "to": "s@else.test"})).await.len(), 1);
     assert_eq!(ids(&server, json!({"to": "x.test"})).await.len(), 0);
 }
 
@@ -243,9 +185,8 @@ async fn a_large_message_is_read_in_pieces() {
     let message = enqueue(&server.twin, "s@else.test", &["a@x.test"], 1, &body).await;
     let (mut all, mut pieces) = (Vec::new(), 0);
     loop {
-        let read = server
-            .ask(json!({"command": "queue-read", "id": message, "piece": pieces}))
-            .await;
+        let read =
+            server.ask(json!({"command": "queue-read", "id": message, "piece": pieces})).await;
         let piece = STANDARD.decode(read["octets"].as_str().unwrap()).unwrap();
         assert!(piece.len() <= 1 << 20);
         all.extend(piece);
@@ -261,9 +202,7 @@ async fn a_large_message_is_read_in_pieces() {
 #[tokio::test]
 async fn what_cannot_be_meant_is_refused_with_what_can() {
     let server = start();
-    let nowhere = server
-        .ask(json!({"command": "queue-show", "id": "9-1"}))
-        .await;
+    let nowhere = server.ask(json!({"command": "queue-show", "id": "9-1"})).await;
     assert_eq!(
         nowhere,
         json!({"refused": "9-1 refers to shard 9, but the existing shards are: 1"})
@@ -273,22 +212,11 @@ async fn what_cannot_be_meant_is_refused_with_what_can() {
         json!({"command": "queue-change", "jobs": ["1-1"], "change": "hold"}),
         json!({"command": "queue-list", "filter": {"too": "x.test"}}),
     ] {
-        assert!(
-            serde_json::from_value::<AdminRequest>(bad.clone()).is_err(),
-            "{bad}"
-        );
+        assert!(serde_json::from_value::<AdminRequest>(bad.clone()).is_err(), "{bad}");
     }
     let many = vec!["1-1.0"; 1_001];
-    let said = server
-        .ask(json!({"command": "queue-change", "jobs": many, "change": "hold"}))
-        .await;
-    assert!(
-        said["refused"]
-            .as_str()
-            .unwrap()
-            .contains("the maximum is 1000"),
-        "{said}"
-    );
+    let said = server.ask(json!({"command": "queue-change", "jobs": many, "change": "hold"})).await;
+    assert!(said["refused"].as_str().unwrap().contains("the maximum is 1000"), "{said}");
     server.twin.set_reachable(false);
     let away = server.ask(json!({"command": "queue-list"})).await;
     assert!(away["unavailable"].is_string(), "{away}");
@@ -323,11 +251,7 @@ async fn a_shard_that_does_not_answer_is_named_and_the_others_are_shown() {
         bayes: mailrook_bayes::JunkClassifier::new(Arc::new(twin)),
         host,
     };
-    let list = AdminRequest::QueueList {
-        filter: QueueFilter::default(),
-        after: None,
-        limit: None,
-    };
+    let list = AdminRequest::QueueList { filter: QueueFilter::default(), after: None, limit: None };
     let Ok(AdminReply::QueuePage(page)) = admin.handle(list).await else {
         panic!("no page");
     };
@@ -339,20 +263,9 @@ async fn a_shard_that_does_not_answer_is_named_and_the_others_are_shown() {
     let mut jobs = vec![format!("{message}.0").try_into().unwrap()];
     jobs.push("2-1.0".to_owned().try_into().unwrap());
     let change = mailrook_admin_api::QueueAction::Hold;
-    let changed = admin
-        .handle(AdminRequest::QueueChange {
-            jobs,
-            change,
-            recipient: None,
-            to: None,
-        })
-        .await;
-    let Ok(AdminReply::QueueChanged {
-        changed_jobs: 1,
-        unreached,
-        ..
-    }) = changed
-    else {
+    let changed =
+        admin.handle(AdminRequest::QueueChange { jobs, change, recipient: None, to: None }).await;
+    let Ok(AdminReply::QueueChanged { changed_jobs: 1, unreached, .. }) = changed else {
         panic!("{changed:?}");
     };
     assert_eq!(unreached[0].shard, Some(2));

@@ -285,10 +285,8 @@ async fn age_counts_from_a_change_of_special_use_but_not_of_name() {
         site.append(ANN, mailbox, 1).await;
     }
     site.run_hours(30).await;
-    let (archive, trash) = (
-        site.status(ANN, "Archive").await.id,
-        site.status(ANN, "Trash").await.id,
-    );
+    let (archive, trash) =
+        (site.status(ANN, "Archive").await.id, site.status(ANN, "Trash").await.id);
     let make_trash = |mailbox| AccountOperation::SetSpecialUse {
         mailbox,
         special_use: Some(mailrook_types::SpecialUse::Trash),
@@ -296,11 +294,9 @@ async fn age_counts_from_a_change_of_special_use_but_not_of_name() {
     site.change(ANN, make_trash(archive)).await;
     for (from, to) in [("Trash", "Old"), ("Archive", "Trash"), ("Junk", "Spam")] {
         let [from, to] = [from, to].map(|name| MailboxName::parse(name).unwrap());
-        site.change(ANN, AccountOperation::RenameMailbox { from, to })
-            .await;
+        site.change(ANN, AccountOperation::RenameMailbox { from, to }).await;
     }
-    site.set("autoexpunge-set", json!({"trash_days": 1, "junk_days": 1}))
-        .await;
+    site.set("autoexpunge-set", json!({"trash_days": 1, "junk_days": 1})).await;
     site.run_hours(1).await;
     assert_eq!(site.count(ANN, "Spam").await, 0);
     for (id, name) in [(archive, "Trash"), (trash, "Old")] {
@@ -323,19 +319,13 @@ async fn regained_special_use_restarts_the_age_but_a_repeated_one_does_not() {
         }
         site.run_hours(30).await;
         for name in ["Archive", "Trash"] {
-            site.admin
-                .set_special_use(&ann, name, Some("\\Trash"))
-                .await
-                .unwrap();
+            site.admin.set_special_use(&ann, name, Some("\\Trash")).await.unwrap();
         }
         site.set("autoexpunge-set", json!({"trash_days": 1})).await;
         for (hours, count) in [(22, 1), (5, 0)] {
             site.run_hours(hours).await;
             assert_eq!(site.count(ANN, "Trash").await, count);
-            site.admin
-                .set_special_use(&ann, "Trash", Some("\\Trash"))
-                .await
-                .unwrap();
+            site.admin.set_special_use(&ann, "Trash", Some("\\Trash")).await.unwrap();
         }
     }
 }
@@ -345,10 +335,8 @@ async fn a_failing_account_is_named_and_does_not_stop_the_others() {
     let mut site = Site::new().await;
     site.append(ANN, "Trash", 1).await;
     site.append(BOB, "Trash", 1).await;
-    let fence = AdoptionOperation {
-        token: Some(1),
-        change: AdoptionChange::Claim { is_exclusive: true },
-    };
+    let fence =
+        AdoptionOperation { token: Some(1), change: AdoptionChange::Claim { is_exclusive: true } };
     site.change(ANN, AccountOperation::Adopt(fence)).await;
     site.run_hours(25).await;
     assert_eq!(site.count(BOB, "Trash").await, 1, "off by default");
@@ -398,10 +386,7 @@ async fn an_interrupted_domain_rename_is_reported_and_expires_no_exempt_mail() {
     let progress = &reply["lifecycle_reply"]["domain_rename"];
     assert_eq!(progress["moved"]["accounts"], 0, "{reply}");
     let problems = unfinished_renames(&site.store).await;
-    assert!(
-        problems[0].found.contains("a.test to c.test"),
-        "{problems:?}"
-    );
+    assert!(problems[0].found.contains("a.test to c.test"), "{problems:?}");
 
     site.run_hours(26).await;
     assert_eq!(site.count(ANN, "Trash").await, 1);
@@ -427,19 +412,13 @@ fn the_audit_log_tells_an_unlimited_quota_from_the_default() {
 async fn account_quota_keeps_an_omitted_limit_and_clears_a_null_one() {
     let site = Site::new().await;
     for (mut request, expected) in [
-        (
-            json!({"quota_bytes": 5, "quota_messages": 7}),
-            json!([5, 7]),
-        ),
+        (json!({"quota_bytes": 5, "quota_messages": 7}), json!([5, 7])),
         (json!({"quota_bytes": 6}), json!([6, 7])),
         (json!({"quota_messages": 8}), json!([6, 8])),
         (json!({"quota_bytes": null}), json!([null, 8])),
     ] {
         (request["command"], request["address"]) = ("account-quota".into(), ANN.into());
         let account = site.ask(request).await["account"].take();
-        assert_eq!(
-            json!([account["quota_bytes"], account["quota_messages"]]),
-            expected
-        );
+        assert_eq!(json!([account["quota_bytes"], account["quota_messages"]]), expected);
     }
 }

@@ -37,11 +37,7 @@ fn domain(name: &str) -> Domain {
 }
 
 async fn add_domain(directory: &SlowWrites, name: &str) {
-    directory
-        .write(meta_command::add_domain(domain(name)))
-        .await
-        .unwrap()
-        .unwrap();
+    directory.write(meta_command::add_domain(domain(name))).await.unwrap().unwrap();
 }
 
 async fn add_account(directory: &SlowWrites, address: &str) {
@@ -51,11 +47,7 @@ async fn add_account(directory: &SlowWrites, address: &str) {
         quota_storage_bytes: None,
         quota_messages: None,
     };
-    directory
-        .write(meta_command::add_account(account))
-        .await
-        .unwrap()
-        .unwrap();
+    directory.write(meta_command::add_account(account)).await.unwrap().unwrap();
 }
 
 /// Records two names concurrently, and returns the sorted list.
@@ -73,13 +65,7 @@ async fn one_of_two_racing_dkim_changes_is_refused() {
     let no_keys = || DomainDkimKeys::from_stored(&domain, None).unwrap();
     let [first, second] = ["one", "two"].map(|selector| {
         let mut keys = no_keys();
-        keys.create(
-            selector,
-            DkimAlgorithm::Ed25519,
-            DkimKeyState::Active,
-            Timestamp(1),
-        )
-        .unwrap();
+        keys.create(selector, DkimAlgorithm::Ed25519, DkimKeyState::Active, Timestamp(1)).unwrap();
         keys
     });
     let before = no_keys();
@@ -91,13 +77,8 @@ async fn one_of_two_racing_dkim_changes_is_refused() {
         (Err(AdminError::Unavailable(_)), Ok(())) => second,
         other => panic!("{other:?}"),
     };
-    let stored = directory
-        .setting(&DomainDkimKeys::setting_name(&domain))
-        .await;
-    assert_eq!(
-        stored.unwrap(),
-        winner.to_stored().map(|bytes| bytes.to_vec())
-    );
+    let stored = directory.setting(&DomainDkimKeys::setting_name(&domain)).await;
+    assert_eq!(stored.unwrap(), winner.to_stored().map(|bytes| bytes.to_vec()));
 }
 
 #[tokio::test(start_paused = true)]
@@ -115,18 +96,12 @@ async fn racing_restores_are_both_listed() {
 async fn restore_that_begins_while_it_is_pruned_stays_listed() {
     let directory = SlowWrites(MemoryCluster::new());
     add_domain(&directory, "a.test").await;
-    STAGED
-        .record(&directory, "one@a.test".to_owned())
-        .await
-        .unwrap();
+    STAGED.record(&directory, "one@a.test".to_owned()).await.unwrap();
     // The second restore finds no account for the first, which is created before it writes.
     let second = STAGED.record(&directory, "two@a.test".to_owned());
     let ((), recorded) = tokio::join!(biased; add_account(&directory, "one@a.test"), second);
     recorded.unwrap();
-    assert_eq!(
-        STAGED.names(&directory).await.unwrap(),
-        ["two@a.test", "one@a.test"]
-    );
+    assert_eq!(STAGED.names(&directory).await.unwrap(), ["two@a.test", "one@a.test"]);
 }
 
 #[tokio::test(start_paused = true)]

@@ -28,10 +28,7 @@ async fn wildcard_alias_is_refused() {
     let server = server_with_users().await;
     let request = json!({"command": "alias-add", "address": "*@a.test", "targets": ["ann@a.test"]});
     let reply = server.ask(request).await;
-    assert!(
-        reply["refused"].to_string().contains("catch-all"),
-        "{reply}"
-    );
+    assert!(reply["refused"].to_string().contains("catch-all"), "{reply}");
 }
 
 #[tokio::test]

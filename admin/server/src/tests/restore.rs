@@ -21,11 +21,7 @@ const MESSAGE: &[u8] = b"Subject: hello\r\n\r\nworld\r\n";
 
 async fn step(server: &Server, step: RestoreStep) -> RestoreReply {
     let user = Address::parse(USER).unwrap();
-    match server
-        .client
-        .call(&AdminRequest::Restore { user, step })
-        .await
-    {
+    match server.client.call(&AdminRequest::Restore { user, step }).await {
         Ok(AdminReply::Restored { restored }) => restored,
         other => panic!("{other:?}"),
     }
@@ -41,9 +37,7 @@ async fn send(server: &Server, mailbox: &str, uids: &[u32]) -> String {
         flags: Flags::system(SystemFlags::SEEN),
     };
     match restore(server, mailbox, uids, vec![message; uids.len()]).await {
-        Ok(AdminReply::Restored {
-            restored: RestoreReply::Added { uids },
-        }) => uids,
+        Ok(AdminReply::Restored { restored: RestoreReply::Added { uids } }) => uids,
         other => panic!("{other:?}"),
     }
 }
@@ -60,10 +54,7 @@ async fn restore(
         uids: uids.to_vec(),
         repair: false,
     };
-    let messages = AppendBatch {
-        mailbox: MailboxRef::Name(MailboxName::inbox()),
-        messages,
-    };
+    let messages = AppendBatch { mailbox: MailboxRef::Name(MailboxName::inbox()), messages };
     let body = batch.request_body(&messages.encode());
     server.client.restore(body).await
 }
@@ -88,15 +79,9 @@ async fn a_mailbox_that_was_gone_comes_back_with_its_numbers() {
         uid_validity: 77,
         highest_modseq: 9,
     };
-    let ready = RestoreReply::Mailbox {
-        uid_validity: 77,
-        keeps_uids: true,
-    };
+    let ready = RestoreReply::Mailbox { uid_validity: 77, keeps_uids: true };
     assert_eq!(step(&server, begin).await, ready);
-    assert_eq!(
-        send(&server, "Old (being restored)", &[3, 4, 9]).await,
-        "3:4,9"
-    );
+    assert_eq!(send(&server, "Old (being restored)", &[3, 4, 9]).await, "3:4,9");
     let end = RestoreStep::End {
         mailbox: "Old (being restored)".to_owned(),
         uid_next: 12,
@@ -104,10 +89,7 @@ async fn a_mailbox_that_was_gone_comes_back_with_its_numbers() {
         subscribed: true,
     };
     assert_eq!(step(&server, end).await, RestoreReply::Done);
-    let list = |after| RestoreStep::List {
-        mailbox: "Old".to_owned(),
-        after,
-    };
+    let list = |after| RestoreStep::List { mailbox: "Old".to_owned(), after };
     let RestoreReply::Messages(messages) = step(&server, list(Some(3))).await else {
         panic!("no messages");
     };
@@ -116,18 +98,12 @@ async fn a_mailbox_that_was_gone_comes_back_with_its_numbers() {
     // The digest is that of the message as it was received.
     let digest = PreparedMessage::new(MESSAGE).unwrap().hash();
     assert_eq!(messages[0].digest, digest.to_string());
-    assert_eq!(
-        step(&server, list(Some(9))).await,
-        RestoreReply::Messages(Vec::new())
-    );
+    assert_eq!(step(&server, list(Some(9))).await, RestoreReply::Messages(Vec::new()));
     let mailboxes = json!({"command": "mailbox-list", "address": USER});
     let mailboxes = server.ask(mailboxes).await;
     let old = mailboxes["mailboxes"].as_array().unwrap();
     let old = old.iter().find(|mailbox| mailbox["name"] == "Old").unwrap();
-    assert_eq!(
-        (&old["subscribed"], &old["messages"]),
-        (&json!(true), &json!(3))
-    );
+    assert_eq!((&old["subscribed"], &old["messages"]), (&json!(true), &json!(3)));
     assert_eq!(old["unseen"], 0);
 }
 
@@ -142,13 +118,7 @@ async fn a_mailbox_in_use_gives_new_uids() {
         uid_validity: 77,
         highest_modseq: 9,
     };
-    assert!(matches!(
-        step(&server, begin).await,
-        RestoreReply::Mailbox {
-            keeps_uids: false,
-            ..
-        }
-    ));
+    assert!(matches!(step(&server, begin).await, RestoreReply::Mailbox { keeps_uids: false, .. }));
 }
 
 #[tokio::test]
@@ -207,10 +177,7 @@ fn disabled_account() -> RestoreStep {
 async fn restored_account_is_disabled_and_found_by_its_origin() {
     let server = start();
     let domain = mailrook_types::Domain::parse("example.test").unwrap();
-    let add = AdminRequest::DomainAdd {
-        domain,
-        without_keys: true,
-    };
+    let add = AdminRequest::DomainAdd { domain, without_keys: true };
     server.client.call(&add).await.unwrap();
     let origin = || "a5-1000".to_owned();
     let found = step(&server, RestoreStep::FindRestored { origin: origin() }).await;
@@ -237,13 +204,8 @@ async fn staged_account_is_a_problem_until_it_is_renamed() {
         .await;
     step(&server, disabled_account()).await;
     let problems = crate::unfinished_restores(&server.twin).await;
-    assert!(
-        matches!(&problems[..], [problem] if problem.about == USER),
-        "{problems:?}"
-    );
-    server
-        .ask(json!({"command": "account-rename", "from": USER, "to": "b@example.test"}))
-        .await;
+    assert!(matches!(&problems[..], [problem] if problem.about == USER), "{problems:?}");
+    server.ask(json!({"command": "account-rename", "from": USER, "to": "b@example.test"})).await;
     assert_eq!(crate::unfinished_restores(&server.twin).await, []);
 }
 
@@ -254,9 +216,7 @@ async fn setting_returns_once_for_each_recreated_object() {
     let add = RestoreStep::Setting {
         objects: vec!["owner".to_owned(), "target".to_owned()],
         item: "team".to_owned(),
-        setting: Box::new(RestoredSetting::Alias {
-            alias: alias.clone(),
-        }),
+        setting: Box::new(RestoredSetting::Alias { alias: alias.clone() }),
     };
     for object in ["owner", "target"] {
         let (object, set) = (object.to_owned(), Some(true));
@@ -277,12 +237,7 @@ async fn setting_returns_once_for_each_recreated_object() {
 async fn restored_account_takes_over_the_id_but_resumes_no_script() {
     let server = with_account().await;
     let user = Address::parse(USER).unwrap();
-    let record = server
-        .twin
-        .account_by_address(&user)
-        .await
-        .unwrap()
-        .unwrap();
+    let record = server.twin.account_by_address(&user).await.unwrap().unwrap();
     let old = record.id;
     for request in [
         json!({"command": "account-remove", "address": USER}),
@@ -304,18 +259,11 @@ async fn restored_account_takes_over_the_id_but_resumes_no_script() {
     let origin = format!("{old}-{}", record.created.0);
     step(&server, RestoreStep::MarkRestored { origin }).await;
     step(&server, RestoreStep::RebindShares { removed: old.0 }).await;
-    let new = current_account(&server.twin, old)
-        .await
-        .unwrap()
-        .unwrap()
-        .id;
+    let new = current_account(&server.twin, old).await.unwrap().unwrap().id;
 
     let name = "rules".to_owned();
     // The script is `keep;`.
-    let add = RestoreStep::Script {
-        name: name.clone(),
-        script: "a2VlcDs=".to_owned(),
-    };
+    let add = RestoreStep::Script { name: name.clone(), script: "a2VlcDs=".to_owned() };
     step(&server, add).await;
     let activate = RestoreStep::Setting {
         objects: Vec::new(),

@@ -29,11 +29,7 @@ async fn each_limit_comes_from_the_most_specific_owner() {
         ask(&server, "limits", request).await
     };
     let per_hour = |limit: u64| json!({"per_hour": limit});
-    set(
-        "site",
-        json!({"hold_bounces": per_hour(50), "messages": per_hour(9)}),
-    )
-    .await;
+    set("site", json!({"hold_bounces": per_hour(50), "messages": per_hour(9)})).await;
     set("example.test", json!({"messages": per_hour(7)})).await;
     let shown = set("One@example.test", json!({"hold_bounces": per_hour(0)})).await;
     let limit =
@@ -49,10 +45,7 @@ async fn each_limit_comes_from_the_most_specific_owner() {
     let again = set(USER, json!({"hold_bounces": per_hour(0)})).await;
     assert_eq!(again["changed"], false);
     let inherited = set(USER, json!({"hold_bounces": "inherit"})).await;
-    assert_eq!(
-        inherited["limits"]["hold_bounces"],
-        limit(json!(50), "site")
-    );
+    assert_eq!(inherited["limits"]["hold_bounces"], limit(json!(50), "site"));
     let listed = ask(&server, "limit-list", json!({})).await;
     assert_eq!(listed["owners"].as_array().unwrap().len(), 2, "{listed}");
     assert!(set("typo.test", json!({})).await["refused"].is_string());
@@ -64,10 +57,7 @@ async fn a_hold_is_a_problem_until_it_is_released() {
     let problems = async || crate::sending_problems(&server.twin).await;
     let hold = |reason: &str| json!({"address": USER, "reason": reason});
     assert!(ask(&server, "hold", hold("two\nlines")).await["refused"].is_string());
-    assert_eq!(
-        ask(&server, "hold", hold("phishing")).await["changed"],
-        true
-    );
+    assert_eq!(ask(&server, "hold", hold("phishing")).await["changed"], true);
     assert_eq!(ask(&server, "hold", hold("other")).await["changed"], false);
     assert_eq!(
         problems().await[0].found,
@@ -122,9 +112,7 @@ async fn the_queue_is_summarized_by_sender() {
     enqueue(&server.twin, "<>", &["c@x.test"], 0, b"bounce").await;
     enqueue(&server.twin, USER, &["a@x.test", "b@example.test"], 0, b"x").await;
     let filter = json!({"user": USER, "outbound": true});
-    let page = server
-        .ask(json!({"command": "queue-list", "filter": filter}))
-        .await;
+    let page = server.ask(json!({"command": "queue-list", "filter": filter})).await;
     let [job] = &page["queued"].as_array().unwrap()[..] else {
         panic!("{page}");
     };
@@ -133,9 +121,8 @@ async fn the_queue_is_summarized_by_sender() {
     server.ask(hold).await;
     let summary = server.ask(json!({"command": "queue-summary"})).await;
     let top = summary["senders"]["top"].as_array().unwrap().iter();
-    let rows: Vec<_> = top
-        .map(|of| json!([of["sender"], of["user"], of["jobs"], of["held"]]))
-        .collect();
+    let rows: Vec<_> =
+        top.map(|of| json!([of["sender"], of["user"], of["jobs"], of["held"]])).collect();
     assert_eq!(rows, [json!([USER, USER, 2, 1]), json!([null, null, 1, 0])]);
     assert_eq!(summary["senders"]["counted_jobs"], 3);
 }

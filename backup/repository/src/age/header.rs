@@ -62,9 +62,7 @@ pub(crate) fn open_header(
         let begin = header.len() - lines.rest.len();
         let line = lines.next().ok_or(AgeError::Malformed)?;
         if let Some(mac) = line.strip_prefix(b"--- ") {
-            let mac = STANDARD_NO_PAD
-                .decode(mac)
-                .map_err(|_| AgeError::Malformed)?;
+            let mac = STANDARD_NO_PAD.decode(mac).map_err(|_| AgeError::Malformed)?;
             let file_key: Zeroizing<[u8; 16]> = file_key.ok_or(AgeError::WrongKey)?;
             hmac::verify(&header_key(&file_key), &header[..begin + 3], &mac)
                 .map_err(|_| AgeError::Damaged)?;
@@ -96,11 +94,7 @@ fn unwrap_file_key(
     share: &[u8],
     body: &[u8],
 ) -> Result<Option<Zeroizing<[u8; 16]>>, AgeError> {
-    let decode = |text| {
-        STANDARD_NO_PAD
-            .decode(text)
-            .map_err(|_| AgeError::Malformed)
-    };
+    let decode = |text| STANDARD_NO_PAD.decode(text).map_err(|_| AgeError::Malformed);
     let share: [u8; 32] = decode(share)?.try_into().map_err(|_| AgeError::Malformed)?;
     let wrapped = decode(body)?;
     for (secret, public) in identity.keys() {

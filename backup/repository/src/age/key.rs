@@ -126,16 +126,12 @@ impl Identity {
 
     /// Fingerprints of all keys in this identity.
     pub fn fingerprints(&self) -> Vec<String> {
-        self.keys()
-            .map(|(_, public)| Recipient(public).fingerprint())
-            .collect()
+        self.keys().map(|(_, public)| Recipient(public).fingerprint()).collect()
     }
 
     /// Each secret key with its public key.
     pub(super) fn keys(&self) -> impl Iterator<Item = (&[u8; 32], [u8; 32])> {
-        self.0
-            .iter()
-            .map(|secret| (&**secret, x25519(**secret, X25519_BASEPOINT_BYTES)))
+        self.0.iter().map(|secret| (&**secret, x25519(**secret, X25519_BASEPOINT_BYTES)))
     }
 }
 
@@ -193,10 +189,7 @@ mod tests {
     #[test]
     fn mistakes_are_named_without_the_secret() {
         assert_eq!(SECRET.parse::<Recipient>(), Err(KeyError::SecretForPublic));
-        assert!(matches!(
-            "age1abc".parse::<Recipient>(),
-            Err(KeyError::Recipient(_))
-        ));
+        assert!(matches!("age1abc".parse::<Recipient>(), Err(KeyError::Recipient(_))));
         for text in ["", "# nothing", "age1abc", &SECRET[..70]] {
             let error = Identity::parse(text).unwrap_err();
             assert_eq!(error, KeyError::Identity, "{text:?}");

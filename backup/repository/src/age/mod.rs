@@ -48,34 +48,16 @@ mod tests {
         let identity = Identity::generate().unwrap();
         let other = Identity::generate().unwrap();
         let recipients = [other.recipient(), identity.recipient()];
-        for len in [
-            0,
-            1,
-            CHUNK_BYTES - 1,
-            CHUNK_BYTES,
-            CHUNK_BYTES + 1,
-            3 * CHUNK_BYTES,
-        ] {
+        for len in [0, 1, CHUNK_BYTES - 1, CHUNK_BYTES, CHUNK_BYTES + 1, 3 * CHUNK_BYTES] {
             let content: Vec<u8> = (0..len).map(|at| (at * 7 % 251) as u8).collect();
             let mut file = SealedFile::new(&recipients, len);
             for part in content.chunks(10_000) {
                 file.push(part);
             }
             let file = file.seal();
-            assert_eq!(
-                decrypt(&identity, &file).as_deref(),
-                Ok(&content[..]),
-                "{len} bytes"
-            );
-            assert_eq!(
-                decrypt(&other, &file).as_deref(),
-                Ok(&content[..]),
-                "{len} bytes"
-            );
-            assert_eq!(
-                decrypt(&Identity::generate().unwrap(), &file),
-                Err(AgeError::WrongKey)
-            );
+            assert_eq!(decrypt(&identity, &file).as_deref(), Ok(&content[..]), "{len} bytes");
+            assert_eq!(decrypt(&other, &file).as_deref(), Ok(&content[..]), "{len} bytes");
+            assert_eq!(decrypt(&Identity::generate().unwrap(), &file), Err(AgeError::WrongKey));
             assert!(decrypt(&identity, &file[..file.len() - 1]).is_err());
         }
     }
@@ -87,43 +69,18 @@ mod tests {
         let folder = tempfile::tempdir().unwrap();
         let path = |name: &str| folder.path().join(name).to_str().unwrap().to_owned();
         let run = |program: &str, arguments: &[&str]| {
-            let done = std::process::Command::new(program)
-                .args(arguments)
-                .output()
-                .unwrap();
+            let done = std::process::Command::new(program).args(arguments).output().unwrap();
             assert!(done.status.success(), "{done:?}");
         };
         let content: Vec<u8> = (0..200_000_u32).flat_map(u32::to_le_bytes).collect();
         run("age-keygen", &["--output", &path("key")]);
         let identity = Identity::parse(&std::fs::read_to_string(path("key")).unwrap()).unwrap();
-        let recipients = [
-            Identity::generate().unwrap().recipient(),
-            identity.recipient(),
-        ];
+        let recipients = [Identity::generate().unwrap().recipient(), identity.recipient()];
         std::fs::write(path("ours"), encrypt(&recipients, &content)).unwrap();
-        run(
-            "age",
-            &[
-                "--decrypt",
-                "-i",
-                &path("key"),
-                "-o",
-                &path("plain"),
-                &path("ours"),
-            ],
-        );
+        run("age", &["--decrypt", "-i", &path("key"), "-o", &path("plain"), &path("ours")]);
         assert!(std::fs::read(path("plain")).unwrap() == content);
         let recipient = recipients[1].to_string();
-        run(
-            "age",
-            &[
-                "--recipient",
-                &recipient,
-                "-o",
-                &path("theirs"),
-                &path("plain"),
-            ],
-        );
+        run("age", &["--recipient", &recipient, "-o", &path("theirs"), &path("plain")]);
         let opened = decrypt(&identity, &std::fs::read(path("theirs")).unwrap()).unwrap();
         assert!(opened == content);
     }
@@ -148,10 +105,7 @@ mod tests {
             let (first, sealed, to_end) = sealed_range(plain.clone(), len as u64);
             let mut sealed = payload[sealed.start as usize..sealed.end as usize].to_vec();
             let chunks = key.open_range(first, sealed.clone(), to_end).unwrap();
-            assert!(
-                chunks.copy_range(plain) == content[range.clone()],
-                "{range:?}"
-            );
+            assert!(chunks.copy_range(plain) == content[range.clone()], "{range:?}");
             assert!(key.open_range(first, sealed.clone(), !to_end).is_err());
             sealed[0] ^= 1;
             assert!(key.open_range(first, sealed, to_end).is_err());

@@ -51,10 +51,7 @@ impl PayloadKey {
 
     /// Decrypts a chunk in place, and returns the length of its plaintext.
     fn open_chunk(&self, number: u64, last: bool, chunk: &mut [u8]) -> Result<usize, AgeError> {
-        match self
-            .0
-            .open_in_place(nonce(number, last), Aad::empty(), chunk)
-        {
+        match self.0.open_in_place(nonce(number, last), Aad::empty(), chunk) {
             Ok(plain) => Ok(plain.len()),
             Err(_) => Err(AgeError::Damaged),
         }
@@ -100,11 +97,7 @@ pub(crate) fn sealed_range(plain: Range<u64>, plain_len: u64) -> (u64, Range<u64
     let first = plain.start / chunk;
     let end = plain.end.max(plain.start + 1).div_ceil(chunk);
     let to_end = end * chunk >= plain_len;
-    let sealed_end = if to_end {
-        sealed_len(plain_len)
-    } else {
-        end * SEALED_CHUNK_BYTES as u64
-    };
+    let sealed_end = if to_end { sealed_len(plain_len) } else { end * SEALED_CHUNK_BYTES as u64 };
     (first, first * SEALED_CHUNK_BYTES as u64..sealed_end, to_end)
 }
 
@@ -133,12 +126,7 @@ impl SealedFile {
     pub(crate) fn in_buffer(recipients: &[Recipient], mut buffer: Vec<u8>) -> SealedFile {
         let (header, key) = new_header(recipients);
         buffer.extend_from_slice(&header);
-        SealedFile {
-            header_len: header.len(),
-            buffer,
-            plain_len: 0,
-            key,
-        }
+        SealedFile { header_len: header.len(), buffer, plain_len: 0, key }
     }
 
     /// Header of the file, with the nonce.

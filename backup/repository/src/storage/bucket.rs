@@ -44,10 +44,7 @@ pub(super) struct BucketStorage {
 impl BucketStorage {
     pub(super) fn new(target: &BucketTarget) -> Result<BucketStorage, BackupError> {
         let name = BackupTarget::Bucket(target.clone()).to_string();
-        let wrong = |reason: String| BackupError::Refused {
-            target: name.clone(),
-            reason,
-        };
+        let wrong = |reason: String| BackupError::Refused { target: name.clone(), reason };
         let retry = RetryConfig {
             backoff: BackoffConfig::default(),
             max_retries: usize::MAX,
@@ -71,10 +68,7 @@ impl BucketStorage {
         if let Some(region) = region.or_else(|| set("AWS_DEFAULT_REGION")) {
             store = store.with_region(region);
         }
-        let endpoint = target
-            .endpoint
-            .clone()
-            .or_else(|| set("AWS_ENDPOINT_URL_S3"));
+        let endpoint = target.endpoint.clone().or_else(|| set("AWS_ENDPOINT_URL_S3"));
         if let Some(endpoint) = endpoint.or_else(|| set("AWS_ENDPOINT_URL")) {
             if !endpoint.starts_with("https://") && !endpoint.starts_with("http://") {
                 return Err(BackupError::Target(format!(
@@ -111,9 +105,7 @@ impl BucketStorage {
     ) -> Result<T, BackupError> {
         let runtime = self.runtime.as_ref();
         let runtime = runtime.expect("the runtime is only taken on drop");
-        runtime
-            .block_on(request)
-            .map_err(|error| self.explain(name, &error))
+        runtime.block_on(request).map_err(|error| self.explain(name, &error))
     }
 
     /// Converts `error` into an actionable error, based on the S3 error code (Amazon S3 API
@@ -136,11 +128,7 @@ impl BucketStorage {
         if says(&["RequestTimeTooSkewed", "RequestExpired"]) {
             return refused("this machine's clock is wrong: synchronize it, for example with NTP");
         }
-        if says(&[
-            "InvalidAccessKeyId",
-            "SignatureDoesNotMatch",
-            "InvalidToken",
-        ]) {
+        if says(&["InvalidAccessKeyId", "SignatureDoesNotMatch", "InvalidToken"]) {
             return refused("the access key or its secret is wrong");
         }
         if says(&["InvalidObjectState"]) {
@@ -160,18 +148,12 @@ impl BucketStorage {
             return BackupError::Full { target };
         }
         match error {
-            Error::NotFound { .. } => BackupError::Missing {
-                target,
-                name: name.to_owned(),
-            },
+            Error::NotFound { .. } => BackupError::Missing { target, name: name.to_owned() },
             Error::PermissionDenied { .. } | Error::Unauthenticated { .. } => refused(
                 "access denied. The access key needs permission to list the bucket, and to read, \
                  write and delete objects in it",
             ),
-            _ => BackupError::Unreachable {
-                target,
-                reason: without_retry_limits(&text),
-            },
+            _ => BackupError::Unreachable { target, reason: without_retry_limits(&text) },
         }
     }
 
@@ -201,10 +183,7 @@ impl ErrorResponse {
         causes(error).find_map(|cause| {
             // S3 redirects in this way to a bucket in another region.
             if cause.starts_with("Received redirect without LOCATION") {
-                return Some(ErrorResponse {
-                    status: 301,
-                    code: "PermanentRedirect".to_owned(),
-                });
+                return Some(ErrorResponse { status: 301, code: "PermanentRedirect".to_owned() });
             }
             let response = cause.strip_prefix("Server returned non-2xx status code: ")?;
             let (status, rest) = response.split_once(' ')?;
@@ -253,11 +232,7 @@ fn set(name: &str) -> Option<String> {
 /// the environment. Returns `None` if none are available.
 fn with_login(store: AmazonS3Builder, target: &BucketTarget) -> Option<AmazonS3Builder> {
     if let Some((key, secret)) = &target.credentials {
-        return Some(
-            store
-                .with_access_key_id(key)
-                .with_secret_access_key(secret.as_str()),
-        );
+        return Some(store.with_access_key_id(key).with_secret_access_key(secret.as_str()));
     }
     if let Some(endpoint) = &target.metadata_endpoint {
         return Some(store.with_metadata_endpoint(endpoint.trim_end_matches('/')));
@@ -386,10 +361,7 @@ mod tests {
     #[test]
     fn errors_omit_the_retry_limits() {
         let text = "GET in 121s, after 1 retries, max_retries: 18446744073709551615, retry_timeout: 120s  - timeout";
-        assert_eq!(
-            without_retry_limits(text),
-            "GET in 121s, after 1 retries: timeout"
-        );
+        assert_eq!(without_retry_limits(text), "GET in 121s, after 1 retries: timeout");
         assert_eq!(without_retry_limits("GET - refused"), "GET - refused");
     }
 
@@ -401,9 +373,6 @@ mod tests {
         let endpoint = "https://s3.example.net/";
         assert_eq!(bucket_endpoint(endpoint, &target), "https://s3.example.net");
         target.virtual_hosted = true;
-        assert_eq!(
-            bucket_endpoint(endpoint, &target),
-            "https://mail.s3.example.net"
-        );
+        assert_eq!(bucket_endpoint(endpoint, &target), "https://mail.s3.example.net");
     }
 }

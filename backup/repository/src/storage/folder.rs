@@ -44,9 +44,7 @@ impl FolderStorage {
     }
 
     fn has_repository(&self) -> bool {
-        [FORMAT_FILE, FORMAT_COPY_FILE]
-            .iter()
-            .any(|name| self.root.join(name).exists())
+        [FORMAT_FILE, FORMAT_COPY_FILE].iter().any(|name| self.root.join(name).exists())
     }
 
     /// Lists a subdirectory. A missing subdirectory is empty.
@@ -92,19 +90,13 @@ impl FolderStorage {
                 target,
             },
             ErrorKind::NotFound if !self.has_repository() => BackupError::NoRepository { target },
-            ErrorKind::NotFound => BackupError::Missing {
-                target,
-                name: name.to_owned(),
-            },
+            ErrorKind::NotFound => BackupError::Missing { target, name: name.to_owned() },
             ErrorKind::UnexpectedEof => BackupError::Damaged {
                 target,
                 name: name.to_owned(),
                 reason: "the object is truncated".to_owned(),
             },
-            _ => BackupError::Unreachable {
-                target,
-                reason: format!("{name}: {error}"),
-            },
+            _ => BackupError::Unreachable { target, reason: format!("{name}: {error}") },
         }
     }
 
@@ -185,8 +177,7 @@ impl Storage for FolderStorage {
     }
 
     fn write(&self, name: &str, content: Bytes) -> Result<(), BackupError> {
-        self.write_whole(name, &content)
-            .map_err(|error| self.explain(name, error))
+        self.write_whole(name, &content).map_err(|error| self.explain(name, error))
     }
 
     fn list(&self, folder: &str, after: &str) -> Result<Vec<StoredFile>, BackupError> {
@@ -259,9 +250,8 @@ impl Storage for FolderStorage {
             for entry in fs::read_dir(&self.root)? {
                 let name = entry?.file_name();
                 // Ignore the file system's own directories, and ours from an interrupted attempt.
-                let known = name
-                    .to_str()
-                    .is_some_and(|name| is_hidden(name) || FOLDERS.contains(&name));
+                let known =
+                    name.to_str().is_some_and(|name| is_hidden(name) || FOLDERS.contains(&name));
                 if !known {
                     return Ok(Some(name));
                 }
@@ -302,10 +292,7 @@ impl Storage for FolderStorage {
                         .file_name()
                         .as_encoded_bytes()
                         .starts_with(UNFINISHED.as_bytes())
-                        && about
-                            .modified()?
-                            .elapsed()
-                            .is_ok_and(|age| age > UNFINISHED_FOR)
+                        && about.modified()?.elapsed().is_ok_and(|age| age > UNFINISHED_FOR)
                     {
                         fs::remove_file(entry.path())?;
                     }
@@ -353,10 +340,7 @@ mod tests {
                     for file in 0..10 {
                         let name = format!("packs/{node}-{file}");
                         storage.write(&name, content(*node).into()).unwrap();
-                        assert!(
-                            storage.read(&name).unwrap() == Some(content(*node)),
-                            "{name}"
-                        );
+                        assert!(storage.read(&name).unwrap() == Some(content(*node)), "{name}");
                     }
                 });
             }

@@ -52,9 +52,7 @@ impl BucketConnector {
         tcp.set_connect_timeout(Some(CONNECT_TIMEOUT));
         tcp.set_nodelay(true);
         let connector = HttpsConnector::from((tcp, Arc::clone(tls.config())));
-        Ok(BucketConnector(
-            Client::builder(TokioExecutor::new()).build(connector),
-        ))
+        Ok(BucketConnector(Client::builder(TokioExecutor::new()).build(connector)))
     }
 }
 
@@ -88,10 +86,7 @@ impl HttpService for BucketConnector {
             .await
             .map_err(late)?
             .map_err(|error| HttpError::new_boxed(HttpErrorKind::Interrupted, error))?;
-        Ok(HttpResponse::from_parts(
-            head,
-            HttpResponseBody::from(body.to_bytes()),
-        ))
+        Ok(HttpResponse::from_parts(head, HttpResponseBody::from(body.to_bytes())))
     }
 }
 

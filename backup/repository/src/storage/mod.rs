@@ -58,15 +58,8 @@ pub(crate) trait Storage: Send + Sync {
 }
 
 /// Directories of a repository. Each group's log has its own subdirectory of `logs`.
-pub(crate) const FOLDERS: [&str; 7] = [
-    "packs",
-    "indexes",
-    "index-copies",
-    "snapshots",
-    "uses",
-    "removed",
-    "logs",
-];
+pub(crate) const FOLDERS: [&str; 7] =
+    ["packs", "indexes", "index-copies", "snapshots", "uses", "removed", "logs"];
 
 /// True for names reserved by file systems and file servers, such as `.snapshot`, `@eaDir` and
 /// `#recycle`.

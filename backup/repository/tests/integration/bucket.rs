@@ -34,12 +34,7 @@ fn site(target: BucketTarget) -> Site {
 }
 
 fn entry(index: u64) -> ArchivedEntry {
-    ArchivedEntry {
-        index,
-        term: 1,
-        time_ms: index as i64,
-        command: vec![7; 100].into(),
-    }
+    ArchivedEntry { index, term: 1, time_ms: index as i64, command: vec![7; 100].into() }
 }
 
 /// One server for all, as it takes seconds to start.
@@ -59,10 +54,7 @@ fn a_real_store_keeps_backups() {
     other.bucket = "other".to_owned();
     refused(other, "no such bucket");
     refused(bucket(&server.endpoint, "nobody", "secret"), "access key");
-    refused(
-        bucket(&server.endpoint, SeaweedFs::KEY, "wrong"),
-        "access key",
-    );
+    refused(bucket(&server.endpoint, SeaweedFs::KEY, "wrong"), "access key");
     let mut without_key = good;
     without_key.credentials = None;
     refused(without_key, "AWS_ACCESS_KEY_ID");
@@ -93,12 +85,7 @@ fn a_real_store_keeps_backups() {
     assert_eq!(archived.unwrap().index, 1_100);
     assert_eq!(writer.archived_to(1).unwrap(), archived);
 
-    let keep = Retention {
-        all_days: 0,
-        daily: 0,
-        weekly: 0,
-        monthly: 0,
-    };
+    let keep = Retention { all_days: 0, daily: 0, weekly: 0, monthly: 0 };
     assert_eq!(writer.prune(&keep, 3 * DAY_MS).unwrap().snapshots, 1);
     let verified = writer.verify(VerifyDepth::Contents, &|_, _| ()).unwrap();
     assert_eq!((verified.snapshots, verified.problems), (1, Vec::new()));
@@ -107,10 +94,7 @@ fn a_real_store_keeps_backups() {
     // The store goes away in the middle.
     drop(server);
     let error = site.try_back_up(&writer, &[(1, &State::random(3, 100))], 3 * DAY_MS);
-    assert!(
-        matches!(error, Err(BackupError::Unreachable { .. })),
-        "{error:?}"
-    );
+    assert!(matches!(error, Err(BackupError::Unreachable { .. })), "{error:?}");
 }
 
 /// A server that answers each request with what `answer` makes of its number and its head, in lower case.

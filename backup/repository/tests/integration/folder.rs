@@ -73,16 +73,9 @@ fn the_log_recovers_any_point_in_time() {
         writer.archive(4, &entries[part]).unwrap();
     }
     assert_eq!(writer.archived_to(4).unwrap().unwrap().index, 100);
-    assert_eq!(
-        site.open().unwrap().archived_to(4).unwrap().unwrap().index,
-        100
-    );
+    assert_eq!(site.open().unwrap().archived_to(4).unwrap().unwrap().index, 100);
     let read = |after: u64, until_ms: i64| {
-        let position = GroupPosition {
-            index: after,
-            term: 1,
-            time_ms: 0,
-        };
+        let position = GroupPosition { index: after, term: 1, time_ms: 0 };
         let mut read = Vec::new();
         site.reader()
             .entries(4, position, until_ms, &mut |entry| {
@@ -97,9 +90,7 @@ fn the_log_recovers_any_point_in_time() {
     assert_eq!([0, 45, 100].map(archived_after), [100; 3]);
     let gap = fs::read_dir(site.folder().join("logs/4")).unwrap();
     let mut gap = gap.map(|file| file.unwrap().path());
-    let gap = gap
-        .find(|path| path.to_str().unwrap().contains("61-0000"))
-        .unwrap();
+    let gap = gap.find(|path| path.to_str().unwrap().contains("61-0000")).unwrap();
     fs::remove_file(gap).unwrap();
     assert_eq!(read(0, 59_000).unwrap(), entries[..59]);
     assert_eq!([0, 60, 61].map(archived_after), [60, 60, 100]);
@@ -117,38 +108,23 @@ fn each_mistake_is_told_with_its_remedy() {
         assert!(error.contains(part), "{error}");
     };
     told(site.open(), "mount it");
-    let below: BackupTarget = site
-        .folder()
-        .join("no/such")
-        .to_str()
-        .unwrap()
-        .parse()
-        .unwrap();
+    let below: BackupTarget = site.folder().join("no/such").to_str().unwrap().parse().unwrap();
     let recipients = [site.identity.recipient()];
     told(
         BackupWriter::create(&below, &recipients, &site.secrets),
         "Mount the disk, or create the directory",
     );
-    told(
-        BackupWriter::create(&site.target, &[], &site.secrets),
-        "mailrook backup key",
-    );
+    told(BackupWriter::create(&site.target, &[], &site.secrets), "mailrook backup key");
     fs::create_dir(site.folder()).unwrap();
     fs::write(site.folder().join("holiday.jpg"), "").unwrap();
     told(site.try_create(), "other files, such as holiday.jpg");
     fs::remove_file(site.folder().join("holiday.jpg")).unwrap();
     site.create();
     let other = RepositorySecrets::generate().unwrap();
-    told(
-        BackupWriter::create(&site.target, &recipients, &other),
-        "another cluster",
-    );
+    told(BackupWriter::create(&site.target, &recipients, &other), "another cluster");
     let error = BackupReader::open(&site.target, &Identity::generate().unwrap());
     let error = error.err().unwrap().to_string();
-    assert!(
-        error.contains(&site.identity.recipient().fingerprint()),
-        "{error}"
-    );
+    assert!(error.contains(&site.identity.recipient().fingerprint()), "{error}");
 }
 
 #[test]
@@ -158,16 +134,10 @@ fn a_disk_that_vanishes_is_not_taken_for_an_empty_one() {
     let state = State::random(3, 100);
     fs::rename(site.folder(), site.folder().with_extension("elsewhere")).unwrap();
     fs::create_dir(site.folder()).unwrap();
-    let entry = ArchivedEntry {
-        index: 1,
-        term: 1,
-        time_ms: 1,
-        command: Default::default(),
-    };
+    let entry = ArchivedEntry { index: 1, term: 1, time_ms: 1, command: Default::default() };
     for error in [
         writer.archive(1, &[entry]).unwrap_err(),
-        site.try_back_up(&writer, &[(1, &state)], 1_000)
-            .unwrap_err(),
+        site.try_back_up(&writer, &[(1, &state)], 1_000).unwrap_err(),
         site.open().err().unwrap(),
     ] {
         assert!(matches!(error, BackupError::NoRepository { .. }), "{error}");
@@ -184,12 +154,7 @@ fn damage_is_found_and_named() {
     let verified = verify(VerifyDepth::Contents);
     assert_eq!(verified.problems, [""; 0]);
     assert!(verified.bytes > 100_000 && verified.snapshots == 1);
-    let pack = fs::read_dir(site.folder().join("packs"))
-        .unwrap()
-        .next()
-        .unwrap()
-        .unwrap()
-        .path();
+    let pack = fs::read_dir(site.folder().join("packs")).unwrap().next().unwrap().unwrap().path();
     let whole = fs::read(&pack).unwrap();
     let mut changed = whole.clone();
     changed[whole.len() / 2] ^= 1;
@@ -221,20 +186,11 @@ fn what_is_kept_outlives_all_that_is_pruned() {
         let id = site.back_up(&writer, &[(1, &state)], day * DAY_MS);
         states.push((id, state));
     }
-    let keep = Retention {
-        all_days: 1,
-        daily: 0,
-        weekly: 0,
-        monthly: 0,
-    };
+    let keep = Retention { all_days: 1, daily: 0, weekly: 0, monthly: 0 };
     let before = site.stored_bytes();
     // The log of a group that no snapshot has: it was removed long ago.
-    let entry = |time_ms: i64| ArchivedEntry {
-        index: 1,
-        term: 1,
-        time_ms,
-        command: vec![1].into(),
-    };
+    let entry =
+        |time_ms: i64| ArchivedEntry { index: 1, term: 1, time_ms, command: vec![1].into() };
     writer.archive(8, &[entry(DAY_MS)]).unwrap();
     writer.archive(9, &[entry(5 * DAY_MS)]).unwrap();
     site.age_files(8 * DAY_MS);
@@ -251,17 +207,8 @@ fn what_is_kept_outlives_all_that_is_pruned() {
     site.age_files(DAY_MS);
     let again = site.back_up(&site.open().unwrap(), &[(1, &states[5].1)], 6 * DAY_MS);
     let pruned = writer.prune(&keep, 5 * DAY_MS).unwrap();
-    assert!(
-        pruned.bytes > 0 && site.stored_bytes() < before,
-        "{pruned:?}"
-    );
-    assert_eq!(
-        writer
-            .verify(VerifyDepth::Contents, &|_, _| ())
-            .unwrap()
-            .problems,
-        [""; 0]
-    );
+    assert!(pruned.bytes > 0 && site.stored_bytes() < before, "{pruned:?}");
+    assert_eq!(writer.verify(VerifyDepth::Contents, &|_, _| ()).unwrap().problems, [""; 0]);
     let reader = site.reader();
     assert_eq!(State::read(&reader, &again, 1), states[5].1);
     for (id, state) in &states[4..] {
@@ -284,33 +231,20 @@ fn an_old_backup_keeps_the_log_up_to_its_own_time() {
     let day = DAY_MS as u64;
     for at in 1..=6 {
         let index = at * day;
-        let begun = GroupPosition {
-            index,
-            term: 1,
-            time_ms: index as i64,
-        };
+        let begun = GroupPosition { index, term: 1, time_ms: index as i64 };
         let mut group = writer.begin_group(1, begun).unwrap();
         state.write(&mut group).unwrap();
         let group = group.finish().unwrap();
         // The log goes on while the snapshot is written, and until the next one.
         for part in 0..4 {
-            let entries: Vec<ArchivedEntry> = (1..=10)
-                .map(|next| entry(index + part * 10 + next))
-                .collect();
+            let entries: Vec<ArchivedEntry> =
+                (1..=10).map(|next| entry(index + part * 10 + next)).collect();
             writer.archive(1, &entries).unwrap();
         }
-        let facts = SnapshotFacts {
-            time_ms: index as i64 + 15,
-            ..SnapshotFacts::default()
-        };
+        let facts = SnapshotFacts { time_ms: index as i64 + 15, ..SnapshotFacts::default() };
         writer.commit(vec![group], facts).unwrap();
     }
-    let keep = Retention {
-        all_days: 1,
-        daily: 4,
-        weekly: 0,
-        monthly: 0,
-    };
+    let keep = Retention { all_days: 1, daily: 4, weekly: 0, monthly: 0 };
     let pruned = writer.prune(&keep, 6 * DAY_MS + 50).unwrap();
     assert_eq!(pruned.snapshots, 2);
     let reader = site.reader();
@@ -322,9 +256,7 @@ fn an_old_backup_keeps_the_log_up_to_its_own_time() {
             last = entry.index;
             Ok(ControlFlow::Continue(()))
         };
-        reader
-            .entries(1, position, snapshot.time_ms, &mut visit)
-            .unwrap();
+        reader.entries(1, position, snapshot.time_ms, &mut visit).unwrap();
         assert_eq!(last, position.index + 15, "backup {at}");
     }
     // Of the two older ones, the files behind their time have gone. The newest lack the time between them.
@@ -346,10 +278,7 @@ fn diverged_repository_is_reported_until_the_mark_is_cleared() {
         assert!(matches!(refused, Err(BackupError::Diverged { .. })));
     }
     assert_eq!(writer.claim().unwrap(), None);
-    let claim = Claim {
-        detected_ms: 1,
-        archived_ms: Some((2, 3)),
-    };
+    let claim = Claim { detected_ms: 1, archived_ms: Some((2, 3)) };
     writer.record_claim(claim).unwrap();
     drop(writer.mark_diverged());
     // A clone's mark must not lock out the original.
@@ -365,10 +294,7 @@ fn damaged_generation_counts_as_absent() {
     let site = Site::new();
     let writer = site.create();
     assert_eq!(writer.generation().unwrap(), None);
-    let generation = Generation {
-        timeline: 1,
-        number: 7,
-    };
+    let generation = Generation { timeline: 1, number: 7 };
     writer.record_generation(generation).unwrap();
     assert_eq!(writer.generation().unwrap(), Some(generation));
     fs::write(site.folder().join("removed/generation"), [0xff; 80]).unwrap();
@@ -377,14 +303,8 @@ fn damaged_generation_counts_as_absent() {
 
 #[test]
 fn rollback_records_keep_their_encoding() {
-    let claim = Claim {
-        detected_ms: 1,
-        archived_ms: Some((2, 3)),
-    };
+    let claim = Claim { detected_ms: 1, archived_ms: Some((2, 3)) };
     assert_eq!(claim.encode(), [0, 2, 1, 4, 6]);
-    let counts = SkipCounts {
-        reserved: 2,
-        current: 1,
-    };
+    let counts = SkipCounts { reserved: 2, current: 1 };
     assert_eq!(counts.encode(), [0, 2, 1]);
 }

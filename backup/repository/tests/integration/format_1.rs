@@ -65,18 +65,10 @@ fn make(kept: &Path) {
     let target = BackupTarget::Folder(kept.join("repository"));
     let site = Site::at(tempfile::tempdir().unwrap(), target);
     fs::write(kept.join("key"), &*site.identity.secret_text()).unwrap();
-    fs::write(
-        kept.join("secrets"),
-        hex::encode(mailrook_kv::encode(&site.secrets)),
-    )
-    .unwrap();
+    fs::write(kept.join("secrets"), hex::encode(mailrook_kv::encode(&site.secrets))).unwrap();
     let writer = site.create();
     site.back_up(&writer, &[(3, &State::random(1, 30))], DAY_MS);
-    let position = GroupPosition {
-        index: DAY_MS as u64,
-        term: 1,
-        time_ms: DAY_MS,
-    };
+    let position = GroupPosition { index: DAY_MS as u64, term: 1, time_ms: DAY_MS };
     writer.archive(3, &entries(position)).unwrap();
 }
 

@@ -40,16 +40,8 @@ fn peak_memory_grows_at_most_by_half() {
 
 fn peak_kib(operation: &str, objects: u64, directory: &Path) -> f64 {
     let done = Command::new(env::current_exe().unwrap())
-        .args([
-            "--ignored",
-            "--exact",
-            "--nocapture",
-            "memory::run_operation",
-        ])
-        .env(
-            TASK,
-            format!("{operation} {objects} {}", directory.display()),
-        )
+        .args(["--ignored", "--exact", "--nocapture", "memory::run_operation"])
+        .env(TASK, format!("{operation} {objects} {}", directory.display()))
         .output()
         .unwrap();
     assert!(done.status.success(), "{operation}: {done:?}");

@@ -33,24 +33,13 @@ fn a_full_disk_is_told_and_keeps_what_it_has() {
 #[ignore = "subprocess of the test above"]
 fn fill() {
     let folder = PathBuf::from(env::var_os(DISK).unwrap()).join("backup");
-    let site = Site::at(
-        tempfile::tempdir().unwrap(),
-        BackupTarget::Folder(folder.clone()),
-    );
+    let site = Site::at(tempfile::tempdir().unwrap(), BackupTarget::Folder(folder.clone()));
     let writer = site.create();
     let mut state = State::random(1, 3_000);
     let first = site.back_up(&writer, &[(1, &state)], DAY_MS);
-    for (round, large) in [State::random(2, 20_000), State::random(3, 20_000)]
-        .iter()
-        .enumerate()
-    {
-        let error = site
-            .try_back_up(&writer, &[(1, large)], 2 * DAY_MS)
-            .unwrap_err();
-        assert!(
-            matches!(error, BackupError::Full { .. }),
-            "{round}: {error}"
-        );
+    for (round, large) in [State::random(2, 20_000), State::random(3, 20_000)].iter().enumerate() {
+        let error = site.try_back_up(&writer, &[(1, large)], 2 * DAY_MS).unwrap_err();
+        assert!(matches!(error, BackupError::Full { .. }), "{round}: {error}");
     }
     let unfinished = fs::read_dir(folder.join("packs")).unwrap();
     let mut unfinished = unfinished.map(|file| file.unwrap().file_name());
@@ -58,13 +47,7 @@ fn fill() {
     let before = state.clone();
     state.change(4, 20);
     let second = site.back_up(&writer, &[(1, &state)], 3 * DAY_MS);
-    assert_eq!(
-        writer
-            .verify(VerifyDepth::Contents, &|_, _| ())
-            .unwrap()
-            .problems,
-        [""; 0]
-    );
+    assert_eq!(writer.verify(VerifyDepth::Contents, &|_, _| ()).unwrap().problems, [""; 0]);
     assert!(State::read(&site.reader(), &first, 1) == before);
     assert!(State::read(&site.reader(), &second, 1) == state);
 
@@ -72,23 +55,11 @@ fn fill() {
     let last = State::random(5, 10);
     let third = site.back_up(&site.open().unwrap(), &[(1, &last)], 4 * DAY_MS);
     fs::write(folder.with_file_name("ballast"), vec![1; 24 << 20]).unwrap_err();
-    let keep = Retention {
-        all_days: 0,
-        daily: 0,
-        weekly: 0,
-        monthly: 0,
-    };
+    let keep = Retention { all_days: 0, daily: 0, weekly: 0, monthly: 0 };
     let pruned = site.open().unwrap().prune(&keep, 4 * DAY_MS).unwrap();
-    assert!(
-        pruned.snapshots == 2 && pruned.bytes > 3 << 20,
-        "{pruned:?}"
-    );
+    assert!(pruned.snapshots == 2 && pruned.bytes > 3 << 20, "{pruned:?}");
     assert!(State::read(&site.reader(), &third, 1) == last);
     let verified = writer.verify(VerifyDepth::Contents, &|_, _| ()).unwrap();
     assert_eq!(verified.problems, [""; 0]);
-    site.back_up(
-        &site.open().unwrap(),
-        &[(1, &State::random(6, 500))],
-        5 * DAY_MS,
-    );
+    site.back_up(&site.open().unwrap(), &[(1, &State::random(6, 500))], 5 * DAY_MS);
 }

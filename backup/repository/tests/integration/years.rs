@@ -19,18 +19,11 @@ const ENTRIES: i64 = 4;
 
 /// Makes the backup of a day, and archives the log of the next `log_days`.
 fn back_up(writer: &BackupWriter, state: &State, day: i64, log_days: i64) -> SnapshotId {
-    let position = GroupPosition {
-        index: (day * ENTRIES) as u64,
-        term: 1,
-        time_ms: day * DAY_MS,
-    };
+    let position = GroupPosition { index: (day * ENTRIES) as u64, term: 1, time_ms: day * DAY_MS };
     let mut group = writer.begin_group(1, position).unwrap();
     state.write(&mut group).unwrap();
     let group = group.finish().unwrap();
-    let facts = SnapshotFacts {
-        time_ms: position.time_ms,
-        ..SnapshotFacts::default()
-    };
+    let facts = SnapshotFacts { time_ms: position.time_ms, ..SnapshotFacts::default() };
     let id = writer.commit(vec![group], facts).unwrap();
     let entry = |number: i64| ArchivedEntry {
         index: position.index + number as u64,
@@ -104,27 +97,16 @@ fn old_backups_thin_out_and_the_rest_comes_back() {
 }
 
 fn count_files(folder: &Path) -> usize {
-    let paths = fs::read_dir(folder)
-        .unwrap()
-        .map(|entry| entry.unwrap().path());
-    paths
-        .map(|path| if path.is_dir() { count_files(&path) } else { 1 })
-        .sum()
+    let paths = fs::read_dir(folder).unwrap().map(|entry| entry.unwrap().path());
+    paths.map(|path| if path.is_dir() { count_files(&path) } else { 1 }).sum()
 }
 
 #[test]
 #[ignore = "needs --long"]
 fn ten_years_of_backups_leave_no_more_files_than_two() {
     const STEP_DAYS: i64 = 20;
-    const FOLDERS: [&str; 7] = [
-        "packs",
-        "indexes",
-        "index-copies",
-        "uses",
-        "snapshots",
-        "logs",
-        "removed",
-    ];
+    const FOLDERS: [&str; 7] =
+        ["packs", "indexes", "index-copies", "uses", "snapshots", "logs", "removed"];
     let site = Site::new();
     site.create();
     // The most files that each folder had in the first two years, and in the others.
@@ -141,9 +123,6 @@ fn ten_years_of_backups_leave_no_more_files_than_two() {
         }
     }
     // The lengths of months shift what is kept by a snapshot or two.
-    let is_level = early
-        .iter()
-        .zip(late)
-        .all(|(early, late)| late <= early + 2);
+    let is_level = early.iter().zip(late).all(|(early, late)| late <= early + 2);
     assert!(is_level, "{FOLDERS:?}: first {early:?}, then {late:?}");
 }

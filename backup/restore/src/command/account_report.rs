@@ -43,12 +43,7 @@ impl AccountReport {
         };
         let row = |of: &MailboxResult| {
             let restored = of.missing - of.lost;
-            let counts = [
-                of.had,
-                of.moved,
-                restored,
-                restored.saturating_sub(of.renumbered),
-            ];
+            let counts = [of.had, of.moved, restored, restored.saturating_sub(of.renumbered)];
             let cells =
                 std::iter::once(of.name.clone()).chain(counts.map(|count| count.to_string()));
             cells.take(heads.len()).collect()

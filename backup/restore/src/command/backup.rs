@@ -52,15 +52,13 @@ pub enum BackupCommand {
     )]
     List(RepositoryArguments),
     /// Check all backups in a repository for missing or corrupt data
-    #[command(
-        after_help = "Examples:\n  mailrook backup verify\n  mailrook backup verify --from \
+    #[command(after_help = "Examples:\n  mailrook backup verify\n  mailrook backup verify --from \
          s3://mail-backup/example.org --max-age 2d\n  mailrook backup verify --restore 20 --key \
          backup.key\n\nReads the entire repository, and needs neither a server nor the key. \
          Damage is recorded, and the next backup repairs it;\nwith --key, the affected accounts \
          are listed. With --restore and the key, a sample of accounts is restored into \
          memory\ninstead, and compared with the digests that the servers recorded. Exits with \
-         status 1 if a problem is found."
-    )]
+         status 1 if a problem is found.")]
     Verify(VerifyArguments),
     /// List the accounts, mailboxes or messages in a backup
     #[command(
@@ -102,9 +100,7 @@ fn dismiss_rollback(arguments: &RepositoryArguments, context: &Context) -> Resul
         0 => "There is no rollback to dismiss.",
         _ => "The abandoned history now expires like any backup. The warning ends within a minute.",
     };
-    context
-        .output
-        .print(&json!({ "dismissed": count }), || text.to_owned());
+    context.output.print(&json!({ "dismissed": count }), || text.to_owned());
     Ok(())
 }
 
@@ -122,11 +118,7 @@ fn make_key(path: PathBuf, context: &Context) -> Result<(), CliError> {
         *identity.secret_text()
     ));
     // Never overwrite a key file: old backups still need the old key.
-    let created = OpenOptions::new()
-        .write(true)
-        .create_new(true)
-        .mode(0o600)
-        .open(&path);
+    let created = OpenOptions::new().write(true).create_new(true).mode(0o600).open(&path);
     let mut file = created.map_err(|error| match error.kind() {
         std::io::ErrorKind::AlreadyExists => refused(format!(
             "{} already exists, and may be the key of other backups: specify a new file",
@@ -169,10 +161,7 @@ pub(super) fn target(from: Option<&str>, context: &Context) -> Result<BackupTarg
             let access = access.transpose().map_err(refused)?;
             let from = match from.contains("://") {
                 true => from.to_owned(),
-                false => std::path::absolute(from)
-                    .map_err(refused)?
-                    .display()
-                    .to_string(),
+                false => std::path::absolute(from).map_err(refused)?.display().to_string(),
             };
             (from, access.unwrap_or_default())
         }
@@ -271,9 +260,7 @@ fn abandoned_timelines(
     }
     let mut abandoned = Vec::new();
     for (group, _) in timelines.iter().filter(|(_, all)| all.len() > 1) {
-        let mut ends = repository
-            .timeline_ends(*group, snapshots)
-            .map_err(refused)?;
+        let mut ends = repository.timeline_ends(*group, snapshots).map_err(refused)?;
         ends.pop();
         abandoned.extend(ends.iter().map(|end| (end.time_ms, ShardId(*group))));
     }

@@ -42,13 +42,7 @@ pub fn run(arguments: &BrowseArguments, context: &Context) -> Result<(), CliErro
         let record = directory.account(address)?;
         let record =
             record.ok_or_else(|| directory.no_account(address, &source.target_time_text()))?;
-        list_account(
-            &source,
-            &record,
-            arguments.mailbox.as_deref(),
-            &mut losses,
-            context,
-        )
+        list_account(&source, &record, arguments.mailbox.as_deref(), &mut losses, context)
     });
     source.warn_of_damage(context);
     result?;

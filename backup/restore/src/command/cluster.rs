@@ -118,9 +118,8 @@ fn restore(
     let resumable = source.plan() + &fs::read_to_string(&marker).unwrap_or_default();
     let import = plan.open_import(config, source, &resumable, context)?;
     let progress = Progress::new(context);
-    let losses = import_cluster(&import, source, &|text| progress.show(text), &|| {
-        mark_damaged(&marker)
-    })?;
+    let losses =
+        import_cluster(&import, source, &|text| progress.show(text), &|| mark_damaged(&marker))?;
     drop(progress);
     plan.check_unchanged(source)?;
     source.warn_if_short(context);
@@ -153,11 +152,7 @@ fn restore(
             "{} is restored as it was {}{}. {}{}{}",
             plan.subject(),
             source.target_time_text(),
-            if losses.is_empty() {
-                ""
-            } else {
-                ", except for the losses below"
-            },
+            if losses.is_empty() { "" } else { ", except for the losses below" },
             plan.next_steps(config, context),
             held_text(&held, held_count, has_reasons),
             losses.text()
@@ -206,19 +201,14 @@ pub(crate) fn held_text(held: &[HeldJob], count: usize, has_reasons: bool) -> St
         return String::new();
     }
     let row = |held: &HeldJob| {
-        let mut to: Vec<String> = (held.job.recipients.iter())
-            .map(|to| to.address.to_string())
-            .collect();
+        let mut to: Vec<String> =
+            (held.job.recipients.iter()).map(|to| to.address.to_string()).collect();
         let more = to.len().saturating_sub(3);
         to.truncate(3);
         if more > 0 {
             to.push(format!("{more} more"));
         }
-        vec![
-            held.job.received.rfc3339(),
-            held.job.reverse_path.to_string(),
-            to.join(", "),
-        ]
+        vec![held.job.received.rfc3339(), held.job.reverse_path.to_string(), to.join(", ")]
     };
     let rows: Vec<_> = held.iter().map(row).collect();
     let (selection, caveat) = match has_reasons {

@@ -73,12 +73,7 @@ impl ClusterPlan {
         let Some(ClusterPart { number, count }) = self.part else {
             return DataDirImport::open(&folder, &self.groups, resumable).map_err(refused);
         };
-        let shared = format!(
-            "{} {:?} {count} {:?}",
-            source.plan(),
-            self.open_end,
-            self.sizes
-        );
+        let shared = format!("{} {:?} {count} {:?}", source.plan(), self.open_end, self.sizes);
         let mut digest = [0_u8; 8];
         digest.copy_from_slice(&blake3::hash(shared.as_bytes()).as_bytes()[..8]);
         let restore_id = u64::from_be_bytes(digest);
@@ -87,15 +82,10 @@ impl ClusterPlan {
             "check that all {count} machines show the restore ID {restore_id:016x}; otherwise give \
              them the same --from, and the same --at with a time zone"
         ));
-        let node = self
-            .is_joining()
-            .then(|| joining_node_id(&config.cluster_dir()));
+        let node = self.is_joining().then(|| joining_node_id(&config.cluster_dir()));
         let joining_node = node.transpose().map_err(refused)?;
         let plan = format!("{resumable} {restore_id} {number} {joining_node:?}");
-        let identity = PartIdentity {
-            restore_id,
-            joining_node,
-        };
+        let identity = PartIdentity { restore_id, joining_node };
         DataDirImport::open_part(&folder, &self.groups, &plan, Some(identity)).map_err(refused)
     }
 
@@ -113,10 +103,9 @@ impl ClusterPlan {
     /// Names what is restored, at the start of a sentence.
     pub(super) fn subject(&self) -> String {
         match self.part {
-            Some(ClusterPart { number, count }) => format!(
-                "Part {number} of {count} ({})",
-                list_shards(&self.groups[1..])
-            ),
+            Some(ClusterPart { number, count }) => {
+                format!("Part {number} of {count} ({})", list_shards(&self.groups[1..]))
+            }
             None => "The cluster".to_owned(),
         }
     }

@@ -70,11 +70,7 @@ pub(super) fn run(arguments: &DomainArguments, context: &Context) -> Result<(), 
         let restored = result?;
         if !context.output.is_json() {
             let messages = counted(restored as u64, "message", "messages");
-            let state = if arguments.dry_run {
-                "to restore"
-            } else {
-                "restored"
-            };
+            let state = if arguments.dry_run { "to restore" } else { "restored" };
             let total = format!("\nTotal for {domain}: {messages} {state}.\n");
             context.output.raw(&total);
         }

@@ -87,12 +87,7 @@ pub(crate) struct SourceArguments {
     #[arg(long, value_name = "DIR|s3://…")]
     from: Option<String>,
     /// Secret key file created by `mailrook backup key`; use - for standard input
-    #[arg(
-        long,
-        value_name = "FILE",
-        env = "MAILROOK_BACKUP_KEY",
-        hide_env_values = true
-    )]
+    #[arg(long, value_name = "FILE", env = "MAILROOK_BACKUP_KEY", hide_env_values = true)]
     key: Option<PathBuf>,
     /// Point in time, such as "yesterday 14:00", or a backup name (default: the latest recovery
     /// point)
@@ -122,9 +117,7 @@ impl SourceArguments {
     fn open(&self, context: &Context) -> Result<RepositorySource, CliError> {
         let (target, identity) = (self.target(context)?, self.identity()?);
         let until = self.target_time(context)?;
-        Ok(RepositorySource::open_beside_server(
-            &target, &identity, until, context,
-        )?)
+        Ok(RepositorySource::open_beside_server(&target, &identity, until, context)?)
     }
 
     /// Parses `--at` in the local time zone.
@@ -165,17 +158,12 @@ impl SourceArguments {
         };
         let mut text = Zeroizing::new(String::new());
         let read = match path.to_str() {
-            Some("-") => io::stdin()
-                .take(KEY_FILE_BYTES_MAX)
-                .read_to_string(&mut text),
+            Some("-") => io::stdin().take(KEY_FILE_BYTES_MAX).read_to_string(&mut text),
             _ => fs::File::open(path)
                 .and_then(|file| file.take(KEY_FILE_BYTES_MAX).read_to_string(&mut text)),
         };
         read.map_err(|error| {
-            CliError::Refused(format!(
-                "cannot read the key in {}: {error}",
-                path.display()
-            ))
+            CliError::Refused(format!("cannot read the key in {}: {error}", path.display()))
         })?;
         Identity::parse(&text).map_err(|error| CliError::Refused(error.to_string()))
     }

@@ -37,9 +37,7 @@ impl SelectionArguments {
         let deleted_since = since.transpose()?;
         if deleted_since.is_some() {
             let now = Timestamp::now();
-            let until = arguments
-                .target_time(context)?
-                .map_or(now, |at| at.min(now));
+            let until = arguments.target_time(context)?.map_or(now, |at| at.min(now));
             wait_for_archive(arguments, until, context);
         }
         let mut source = arguments.open(context)?;

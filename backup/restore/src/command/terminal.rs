@@ -19,11 +19,7 @@ pub(super) struct Terminal<'a> {
 
 impl<'a> Terminal<'a> {
     pub(super) fn new(source: &'a RepositorySource, context: &'a Context) -> Terminal<'a> {
-        Terminal {
-            source,
-            context,
-            progress: Progress::new(context),
-        }
+        Terminal { source, context, progress: Progress::new(context) }
     }
 }
 

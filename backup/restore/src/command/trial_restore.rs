@@ -34,11 +34,7 @@ pub fn run(
     let gap = source.check_recoverable().err();
     compared.problems.extend(gap.map(|gap| gap.to_string()));
     for (done, record) in accounts.iter().enumerate() {
-        progress.show(&format!(
-            "{done} of {} accounts: {}",
-            accounts.len(),
-            record.address
-        ));
+        progress.show(&format!("{done} of {} accounts: {}", accounts.len(), record.address));
         match compare(&source, record, &mut compared) {
             Err(RestoreError::Damaged(why)) => {
                 let name = format!("{}: ", record.address);
@@ -87,9 +83,7 @@ pub fn run(
 fn random_below(end: usize) -> Result<usize, CliError> {
     let mut bytes = [0; 8];
     getrandom::fill(&mut bytes).map_err(|error| {
-        CliError::Refused(format!(
-            "the system random number generator failed: {error}"
-        ))
+        CliError::Refused(format!("the system random number generator failed: {error}"))
     })?;
     let number = u64::from_be_bytes(bytes) % (end as u64).max(1);
     usize::try_from(number).map_err(|error| CliError::Refused(error.to_string()))

@@ -177,9 +177,7 @@ fn verify_files(catalog: &BackupCatalog, context: &Context) -> Result<Verified, 
 /// Latest point in time that the damage affects; `None` means the latest recovery point.
 fn damaged_time(verified: &Verified, snapshots: &[SnapshotSummary]) -> Option<Timestamp> {
     let affected_ms = verified.damaged_time_ms.filter(|ms| *ms != i64::MAX)?;
-    Some(Timestamp(
-        affected_ms.max(snapshots.first()?.recovery_point_ms()),
-    ))
+    Some(Timestamp(affected_ms.max(snapshots.first()?.recovery_point_ms())))
 }
 
 fn success_text(verified: &Verified, newest: Timestamp) -> String {

@@ -81,13 +81,9 @@ impl GroupSource for DamagedBackup {
         }
         if self.damage == Damage::OtherKey && shard != ShardId::META {
             let [target, name, wanted, found] = ["backup", "pack", "a", "b"].map(str::to_owned);
-            return Err(mailrook_backup::BackupError::OtherKey {
-                target,
-                name,
-                wanted,
-                found,
-            }
-            .into());
+            return Err(
+                mailrook_backup::BackupError::OtherKey { target, name, wanted, found }.into()
+            );
         }
         if self.damage == Damage::Snapshot(shard) {
             return Err(damaged());
@@ -101,11 +97,10 @@ impl GroupSource for DamagedBackup {
             let mut is_hit = false;
             let overlap = (range.0.max(&prefix[..]), range.1.min(&end[..]));
             if overlap.0 < overlap.1 {
-                self.cluster
-                    .visit_records(shard, space, overlap, &mut |_, _| {
-                        is_hit = true;
-                        ControlFlow::Break(())
-                    })?;
+                self.cluster.visit_records(shard, space, overlap, &mut |_, _| {
+                    is_hit = true;
+                    ControlFlow::Break(())
+                })?;
             }
             if is_hit {
                 return Err(damaged());
@@ -125,9 +120,7 @@ impl GroupSource for DamagedBackup {
         let bodies = keys.iter().zip(self.cluster.bodies(shard, keys)?);
         let is_intact =
             |key: &Vec<u8>| self.has_snapshot && self.damage != Damage::Body(key.clone());
-        Ok(bodies
-            .map(|(key, body)| body.filter(|_| is_intact(key)))
-            .collect())
+        Ok(bodies.map(|(key, body)| body.filter(|_| is_intact(key))).collect())
     }
 
     fn visit_entries(
@@ -168,9 +161,7 @@ impl GroupSource for DamagedBackup {
     fn older(&self) -> Result<Option<Box<dyn GroupSource>>, RestoreError> {
         let mut older = self.clone();
         older.has_snapshot = false;
-        Ok(self
-            .has_snapshot
-            .then(|| Box::new(older) as Box<dyn GroupSource>))
+        Ok(self.has_snapshot.then(|| Box::new(older) as Box<dyn GroupSource>))
     }
 }
 
@@ -192,11 +183,7 @@ fn two_accounts() -> (TestCluster, [AccountRecord; 2]) {
 }
 
 fn with_damage(cluster: TestCluster, damage: Damage) -> DamagedBackup {
-    DamagedBackup {
-        cluster: Rc::new(cluster),
-        damage,
-        has_snapshot: true,
-    }
+    DamagedBackup { cluster: Rc::new(cluster), damage, has_snapshot: true }
 }
 
 fn body_key(text: &str) -> Vec<u8> {
@@ -257,11 +244,7 @@ fn restore_cluster(source: &DamagedBackup, accounts: &[AccountRecord; 2]) -> ([S
     assert_eq!(violations, Vec::<String>::new());
     if let Damage::Body(key) = &source.damage {
         let left = shard.read(|view| view.get(KeySpace::Body, key).unwrap());
-        assert_eq!(
-            left.unwrap(),
-            None,
-            "the same mail would get the placeholder"
-        );
+        assert_eq!(left.unwrap(), None, "the same mail would get the placeholder");
     }
     let listings = accounts.each_ref().map(|record| {
         let read = shard.read(|view| listing(&AccountState::of_view(view, record.id)));
@@ -278,10 +261,7 @@ fn damaged_body_costs_one_message() {
     assert_eq!(restore_account(&source, &accounts[0]).0, "a1 a2! a3 a4");
     let (listings, losses) = restore_cluster(&source, &accounts);
     assert_eq!(listings, ["a1 a3 a4", "b1 b2 b3 b4"]);
-    assert!(
-        losses.contains("  a@example.test\n    message in INBOX, UID 2"),
-        "{losses}"
-    );
+    assert!(losses.contains("  a@example.test\n    message in INBOX, UID 2"), "{losses}");
     assert_eq!(losses.matches("message in").count(), 1, "{losses}");
 }
 
@@ -301,9 +281,7 @@ fn damaged_part_costs_its_messages_unless_the_log_has_it_again() {
             cluster.deliver_chunks(&accounts[0], &message, message.chunks().to_vec());
         }
         let snapshot = &cluster.groups[&accounts[0].shard].backup.0;
-        let part = body_part_keys(snapshot, &prepare("a5").hash())
-            .unwrap()
-            .remove(0);
+        let part = body_part_keys(snapshot, &prepare("a5").hash()).unwrap().remove(0);
         let source = with_damage(cluster, Damage::Body(part));
 
         let dir = tempfile::tempdir().unwrap();
@@ -325,10 +303,8 @@ fn damaged_part_costs_its_messages_unless_the_log_has_it_again() {
 #[test]
 fn damaged_body_is_removed_from_an_account_that_is_being_migrated() {
     let (mut cluster, accounts) = two_accounts();
-    let claim = AdoptionOperation {
-        token: Some(7),
-        change: AdoptionChange::Claim { is_exclusive: true },
-    };
+    let claim =
+        AdoptionOperation { token: Some(7), change: AdoptionChange::Claim { is_exclusive: true } };
     let a = &accounts[0];
     cluster.operate(a.shard, a.id, AccountOperation::Adopt(claim));
     let source = with_damage(cluster, Damage::Body(body_key("a2")));
@@ -341,46 +317,26 @@ fn damaged_body_is_removed_from_an_account_that_is_being_migrated() {
 fn damaged_records_cost_only_their_account() {
     let (cluster, accounts) = two_accounts();
     let source = with_damage(cluster, Damage::Records(accounts[0].id));
-    assert_eq!(
-        restore_account(&source, &accounts[0]),
-        ("a3 a4".to_owned(), true)
-    );
-    assert_eq!(
-        restore_account(&source, &accounts[1]),
-        ("b1 b2 b3 b4".to_owned(), false)
-    );
+    assert_eq!(restore_account(&source, &accounts[0]), ("a3 a4".to_owned(), true));
+    assert_eq!(restore_account(&source, &accounts[1]), ("b1 b2 b3 b4".to_owned(), false));
     let (listings, losses) = restore_cluster(&source, &accounts);
     assert_eq!(listings, ["a3 a4", "b1 b2 b3 b4"]);
     assert!(losses.contains("a@example.test"), "{losses}");
     assert!(losses.contains("such as those of migrations"), "{losses}");
-    assert!(
-        !losses.contains(&accounts[1].address.to_string()),
-        "{losses}"
-    );
+    assert!(!losses.contains(&accounts[1].address.to_string()), "{losses}");
 }
 
 #[test]
 fn a_rebuilt_shard_keeps_stored_uidls_contacts_and_sieve() {
     let (mut cluster, accounts) = two_accounts();
     let b = &accounts[1];
-    let uidl = StoredUidl {
-        uid: Uid::MIN,
-        order: 0,
-        uidl: Uidl::parse(b"old").unwrap(),
-    };
+    let uidl = StoredUidl { uid: Uid::MIN, order: 0, uidl: Uidl::parse(b"old").unwrap() };
     let change = AdoptionChange::SetUidls(cluster.mailbox_id(b, "INBOX"), vec![uidl]);
-    let operation = AdoptionOperation {
-        token: None,
-        change,
-    };
+    let operation = AdoptionOperation { token: None, change };
     cluster.operate(b.shard, b.id, AccountOperation::Adopt(operation));
     let operation = ContactsOperation {
         if_in_state: None,
-        writes: vec![CardWrite::Create {
-            key: 1,
-            token: None,
-            content: "{}".to_owned(),
-        }],
+        writes: vec![CardWrite::Create { key: 1, token: None, content: "{}".to_owned() }],
     };
     cluster.operate(b.shard, b.id, AccountOperation::Contacts(operation));
     for change in [
@@ -401,10 +357,7 @@ fn a_rebuilt_shard_keeps_stored_uidls_contacts_and_sieve() {
             bindings: Vec::new(),
         }),
     ] {
-        let operation = SieveOperation {
-            if_in_state: None,
-            change,
-        };
+        let operation = SieveOperation { if_in_state: None, change };
         cluster.operate(b.shard, b.id, AccountOperation::Sieve(operation));
     }
     let source = with_damage(cluster, Damage::Records(accounts[0].id));
@@ -425,10 +378,7 @@ fn mail_after_a_log_gap_returns_and_no_deletion_hits_it() {
     assert_eq!(restore_account(&source, a), ("a1 a2 a4".to_owned(), true));
     let (listings, losses) = restore_cluster(&source, &accounts);
     assert_eq!(listings, ["a1 a2 a4", "b1 b2 b3 b4"]);
-    assert!(
-        losses.contains("a@example.test\n    mail that arrived after"),
-        "{losses}"
-    );
+    assert!(losses.contains("a@example.test\n    mail that arrived after"), "{losses}");
 }
 
 #[test]
@@ -461,10 +411,7 @@ fn gap_in_the_directory_log_keeps_earlier_accounts() {
     let source = with_damage(cluster, Damage::Entry(ShardId::META, late));
     let (listings, losses) = restore_cluster(&source, &accounts);
     assert_eq!(listings, ["a1 a2 a3 a4", "b1 b2 b3 b4"]);
-    assert!(
-        losses.contains("directory\n    accounts, passwords"),
-        "{losses}"
-    );
+    assert!(losses.contains("directory\n    accounts, passwords"), "{losses}");
 }
 
 #[test]
@@ -480,10 +427,8 @@ fn mbox_export_skips_a_damaged_body_and_overwrites_nothing() {
     assert!(export().contains("subject \"a2\""));
     assert!(export().contains("cannot write"));
     let mbox = fs::read_to_string(dir.path().join("a@example.test/INBOX.mbox")).unwrap();
-    let subjects: Vec<&str> = mbox
-        .lines()
-        .filter_map(|line| line.strip_prefix("Subject: "))
-        .collect();
+    let subjects: Vec<&str> =
+        mbox.lines().filter_map(|line| line.strip_prefix("Subject: ")).collect();
     assert_eq!(subjects, ["a1", "a3", "a4"]);
 }
 
@@ -518,10 +463,7 @@ fn incomplete_restore_ends_with_counts() {
     let mut losses = Losses::default();
     losses.add("a@example.test", "all mail");
     let error = losses.check(0, false).unwrap_err().to_string();
-    assert!(
-        error.ends_with("0 messages were restored, and the report lists 1 loss"),
-        "{error}"
-    );
+    assert!(error.ends_with("0 messages were restored, and the report lists 1 loss"), "{error}");
 }
 
 #[test]
@@ -533,10 +475,7 @@ fn deleted_since_reports_a_removal_of_the_account() {
     cluster.add("a@example.test");
     let dir = tempfile::tempdir().unwrap();
     let losses = |since| {
-        let selection = Selection {
-            deleted_since: Some(since),
-            ..Selection::default()
-        };
+        let selection = Selection { deleted_since: Some(since), ..Selection::default() };
         let mut export = MboxExport::new(&cluster, &selection, dir.path());
         export.run(Some(&a.address), "").unwrap();
         export.losses.text()
@@ -547,9 +486,7 @@ fn deleted_since_reports_a_removal_of_the_account() {
 }
 
 fn files_below(folder: &Path) -> Vec<std::path::PathBuf> {
-    let paths = fs::read_dir(folder)
-        .unwrap()
-        .map(|entry| entry.unwrap().path());
+    let paths = fs::read_dir(folder).unwrap().map(|entry| entry.unwrap().path());
     let below = |path: std::path::PathBuf| match path.is_dir() {
         true => files_below(&path),
         false => vec![path],
@@ -628,16 +565,11 @@ fn new_shard_whose_log_is_lost_is_reported() {
     let target = BackupTarget::Folder(dir.path().join("backup"));
     let writer = store_backup(&cluster, &target, &identity);
     let (losses, _) = import_repository(&target, &identity);
-    assert!(
-        losses.contains(&format!("{address}\n    all mail")),
-        "{losses}"
-    );
+    assert!(losses.contains(&format!("{address}\n    all mail")), "{losses}");
 
     // With a record of its log, the shard is restored, empty.
     let last_entries = [(TWO.0, entries)].into();
-    writer
-        .record_all_archived(cluster.time_ms, last_entries)
-        .unwrap();
+    writer.record_all_archived(cluster.time_ms, last_entries).unwrap();
     let (losses, _) = import_repository(&target, &identity);
     assert!(losses.contains(&format!("  shard {TWO}\n")), "{losses}");
     assert!(losses.contains(&address.to_string()), "{losses}");
@@ -692,11 +624,7 @@ fn damage_is_reported_by_the_part_that_has_the_shard() {
         let source = with_damage(cluster, damage);
         for shard in [ONE, TWO] {
             let (losses, _) = restore_part(&source, shard, a.id);
-            assert_eq!(
-                losses.contains("a@example.test"),
-                shard == a.shard,
-                "{kind}: {losses}"
-            );
+            assert_eq!(losses.contains("a@example.test"), shard == a.shard, "{kind}: {losses}");
         }
     }
 }
@@ -710,11 +638,7 @@ fn damaged_snapshot_of_another_part_does_not_undo_a_move() {
     cluster.back_up();
     let directory = &cluster.groups[&ShardId::META];
     let earlier = (directory.store.snapshot(), directory.backup.1);
-    cluster.meta(MetaCommand::CommitMove {
-        id: 1,
-        takeover: 1,
-        found_open: false,
-    });
+    cluster.meta(MetaCommand::CommitMove { id: 1, takeover: 1, found_open: false });
     cluster.shard(to, &ShardCommand::Tick);
     cluster.back_up();
     cluster.groups.get_mut(&ShardId::META).unwrap().backup = earlier;

@@ -11,21 +11,14 @@ use crate::{account_state::AccountState, selection::Selection};
 
 /// Messages deleted from `since_ms` on, as `MAILBOX:SUBJECT`. Their bodies must be readable.
 fn deleted(cluster: &TestCluster, record: &AccountRecord, since_ms: i64) -> Vec<String> {
-    let selection = Selection {
-        deleted_since: Some(Timestamp(since_ms)),
-        ..Selection::default()
-    };
+    let selection = Selection { deleted_since: Some(Timestamp(since_ms)), ..Selection::default() };
     let place = (record.shard, record.id);
     let listed = AccountState::salvage(cluster, place, selection.deleted_since, |state| {
         let mut found = Vec::new();
         for mailbox in selection.candidates(state)? {
             for message in &mailbox.messages {
                 let (_, subject) = message.sender_and_subject();
-                assert!(
-                    state
-                        .body(message)?
-                        .ends_with(format!("{subject}\r\n").as_bytes())
-                );
+                assert!(state.body(message)?.ends_with(format!("{subject}\r\n").as_bytes()));
                 found.push(format!("{}:{subject}", mailbox.info.name));
             }
         }
@@ -62,10 +55,7 @@ fn mail_that_arrived_and_was_deleted_between_two_times_is_found() {
     cluster.deliver(&a, "kept");
     cluster.until_ms = cluster.time_ms;
     cluster.remove(&a, "INBOX", 3);
-    assert_eq!(
-        deleted(&cluster, &a, since_ms),
-        ["INBOX:old", "INBOX:brief"]
-    );
+    assert_eq!(deleted(&cluster, &a, since_ms), ["INBOX:old", "INBOX:brief"]);
 }
 
 #[test]
@@ -74,11 +64,7 @@ fn trash_and_deleted_mailboxes_count_and_filing_does_not() {
     let a = cluster.add("a@example.test");
     cluster.back_up();
     let name = MailboxName::parse("Project").unwrap();
-    let new = NewMailbox {
-        name: name.clone(),
-        special_use: None,
-        subscribed: true,
-    };
+    let new = NewMailbox { name: name.clone(), special_use: None, subscribed: true };
     cluster.operate(a.shard, a.id, AccountOperation::CreateMailbox(new));
     for (uid, (subject, to)) in (1..).zip([
         ("emptied", "Trash"),
@@ -91,10 +77,7 @@ fn trash_and_deleted_mailboxes_count_and_filing_does_not() {
     }
     cluster.remove(&a, "Trash", 1);
     cluster.operate(a.shard, a.id, AccountOperation::DeleteMailbox(name));
-    assert_eq!(
-        deleted(&cluster, &a, 0),
-        ["INBOX:emptied", "INBOX:trashed", "Project:plan"]
-    );
+    assert_eq!(deleted(&cluster, &a, 0), ["INBOX:emptied", "INBOX:trashed", "Project:plan"]);
 }
 
 #[test]

@@ -62,9 +62,7 @@ fn shared_part_is_restored_for_messages_of_the_snapshot_and_of_the_log() {
     let mut cluster = TestCluster::new();
     let account = cluster.add("a@example.test");
     // Enough for the body records to be loaded in one scan.
-    let all: Vec<_> = (0..80)
-        .map(|number: u32| with_attachment(&number.to_string()))
-        .collect();
+    let all: Vec<_> = (0..80).map(|number: u32| with_attachment(&number.to_string())).collect();
     for (number, raw) in all.iter().enumerate() {
         let message = PreparedMessage::new(raw).unwrap();
         cluster.deliver_chunks(&account, &message, message.chunks().to_vec());

@@ -25,10 +25,7 @@ fn restore_queue(level: u32) -> (Vec<Option<HoldReason>>, String) {
     for (to, is_held) in [("waiting@remote.test", false), ("held@example.test", true)] {
         let body = PreparedMessage::new(b"Subject: s\r\n\r\n").unwrap();
         let source = BodySource::Inline(body.chunks().to_vec());
-        let (to, needs) = (
-            Address::parse(to).unwrap(),
-            TransportRequirements::default(),
-        );
+        let (to, needs) = (Address::parse(to).unwrap(), TransportRequirements::default());
         let (now, lifetime) = (Timestamp(cluster.time_ms), Duration::from_secs(3600));
         let mut mail = OutgoingMessage::new_dsn(to, body.into(), needs, "id", now, lifetime);
         mail.jobs[0].due = is_held.then_some(NewDeliveryJob::ON_HOLD);
@@ -57,10 +54,7 @@ fn restore_queue(level: u32) -> (Vec<Option<HoldReason>>, String) {
     let import = DataDirImport::open(&folder, &cluster.shards(), "").unwrap();
     import_cluster(&import, &cluster, &|_| {}, &|| Ok(())).unwrap();
     let shard = import.group(ONE).unwrap();
-    let (jobs, _) = shard
-        .read(|view| list_jobs(view, 0, None))
-        .unwrap()
-        .unwrap();
+    let (jobs, _) = shard.read(|view| list_jobs(view, 0, None)).unwrap().unwrap();
     let reasons = jobs.into_iter().map(|job| job.hold.map(|of| of.reason));
     let (held, count) = held_jobs(&import, 10).unwrap();
     let text = held_text(&held, count, records_hold_reasons(&import).unwrap());
@@ -72,10 +66,7 @@ fn hint_after_a_restore_selects_only_the_restores_holds() {
     let (reasons, text) = restore_queue(Feature::Custody.level());
     assert_eq!(reasons, [HoldReason::Restore, HoldReason::Rule].map(Some));
     assert!(text.contains("queue release --reason restore"), "{text}");
-    assert!(
-        text.contains("waiting@") && !text.contains("held@"),
-        "{text}"
-    );
+    assert!(text.contains("waiting@") && !text.contains("held@"), "{text}");
 }
 
 #[test]

@@ -13,11 +13,7 @@ fn bodies(state: &AccountState<'_>) -> Result<Vec<Option<Vec<u8>>>, RestoreError
 #[test]
 fn placeholder_in_the_log_is_filled_from_another_shard_or_reported() {
     let text = b"Subject: a\r\n\r\na\r\n".to_vec();
-    for (raw, has_copy) in [
-        (text.clone(), true),
-        (with_attachment("a"), true),
-        (text, false),
-    ] {
+    for (raw, has_copy) in [(text.clone(), true), (with_attachment("a"), true), (text, false)] {
         let mut cluster = TestCluster::new();
         cluster.time_ms = 1_800_000_000_000;
         let a = cluster.add("a@example.test");

@@ -76,40 +76,18 @@ pub(super) fn move_account(cluster: &mut TestCluster, record: &AccountRecord, to
     let (account, from) = (record.id, record.shard);
     let accounts = vec![account];
     cluster.meta(MetaCommand::MoveAccounts { accounts, to });
-    cluster.meta(MetaCommand::ClaimMove {
-        id: 1,
-        takeover_before: 0,
-    });
-    let token = MoveFencingToken {
-        move_id: 1,
-        takeover: 1,
-    };
+    cluster.meta(MetaCommand::ClaimMove { id: 1, takeover_before: 0 });
+    let token = MoveFencingToken { move_id: 1, takeover: 1 };
     let step = |step| {
-        ShardCommand::MoveAccount(AccountMoveCommand {
-            account,
-            token,
-            step,
-            cursor: Vec::new(),
-        })
+        ShardCommand::MoveAccount(AccountMoveCommand { account, token, step, cursor: Vec::new() })
     };
     cluster.shard(to, &step(AccountMoveStep::Begin));
-    cluster.shard(
-        from,
-        &step(AccountMoveStep::StartCopyRound {
-            round: 1,
-            noted_from: 1,
-        }),
-    );
+    cluster.shard(from, &step(AccountMoveStep::StartCopyRound { round: 1, noted_from: 1 }));
     let fenced = cluster.shard(from, &step(AccountMoveStep::Fence));
     let ShardReply::Move(Ok(AccountMoveReply::Fenced { record })) = fenced else {
         panic!("{fenced:?}");
     };
-    let query = ShardQuery::MovedKeyValues {
-        account,
-        by: token,
-        round: None,
-        after: None,
-    };
+    let query = ShardQuery::MovedKeyValues { account, by: token, round: None, after: None };
     let answer = execute_query(&cluster.groups[&from].store.snapshot(), 0, &query);
     let ShardAnswer::MovedKeyValues { pairs, next: None } = answer.unwrap() else {
         panic!("expected a single page of pairs");
@@ -133,11 +111,7 @@ fn every_part_places_a_moving_account_as_a_whole_restore_does() {
             cluster.groups.get_mut(&to).unwrap().log.pop();
             expected = a.shard;
         }
-        cluster.meta(MetaCommand::CommitMove {
-            id: 1,
-            takeover: 1,
-            found_open: false,
-        });
+        cluster.meta(MetaCommand::CommitMove { id: 1, takeover: 1, found_open: false });
         for (mut groups, copies) in [(vec![ONE, TWO], 3), (vec![ONE], 1), (vec![TWO], 1)] {
             groups.push(ShardId::META);
             let dir = tempfile::tempdir().unwrap();
@@ -157,9 +131,7 @@ fn every_part_places_a_moving_account_as_a_whole_restore_does() {
 fn shard_that_was_being_added_does_not_count_as_new() {
     let mut cluster = TestCluster::new();
     cluster.meta(MetaCommand::AddShards { to: 3 });
-    cluster
-        .groups
-        .insert(ShardId(3), TestGroup::new(ShardStateMachine));
+    cluster.groups.insert(ShardId(3), TestGroup::new(ShardStateMachine));
     cluster.back_up();
     let dir = tempfile::tempdir().unwrap();
     let import = DataDirImport::open(&dir.path().join("store"), &[ShardId::META, ONE], "").unwrap();
@@ -174,10 +146,7 @@ fn part_joins_only_when_finished_and_only_its_own_restore() {
     cluster.back_up();
     let dir = tempfile::tempdir().unwrap();
     let (store, node) = (dir.path().join("store"), NodeId(9));
-    let identity = Some(PartIdentity {
-        restore_id: 7,
-        joining_node: Some(node),
-    });
+    let identity = Some(PartIdentity { restore_id: 7, joining_node: Some(node) });
     let run = || {
         let (folder, groups) = (import_folder(&store), [ShardId::META, TWO]);
         let import = DataDirImport::open_part(&folder, &groups, "", identity).unwrap();
@@ -196,15 +165,11 @@ fn part_joins_only_when_finished_and_only_its_own_restore() {
     assert!(part.check_belongs_to(cluster_id, NodeId(8)).is_err());
     part.check_belongs_to(cluster_id, node).unwrap();
     let skip = Bytes::from(ShardCommand::SkipNumbers.encode());
-    part.install(&store, cluster_id, &[skip.clone(), skip])
-        .unwrap();
+    part.install(&store, cluster_id, &[skip.clone(), skip]).unwrap();
     let installed = QuorumRecovery::open(&store).unwrap();
     assert_eq!(installed.replicas().unwrap()[0].last_term >> 32, 3);
     installed.close();
-    assert_eq!(
-        Node::read_identity(&store).unwrap(),
-        Some((cluster_id, node))
-    );
+    assert_eq!(Node::read_identity(&store).unwrap(), Some((cluster_id, node)));
 }
 
 #[test]
@@ -224,13 +189,8 @@ fn every_part_finishes_a_slot_move_only_if_the_target_has_opened() {
             from: ONE,
             to: TWO,
         });
-        let step = |step| {
-            ShardCommand::MoveSlots(SlotMoveCommand {
-                move_id: 1,
-                slots: vec![slot],
-                step,
-            })
-        };
+        let step =
+            |step| ShardCommand::MoveSlots(SlotMoveCommand { move_id: 1, slots: vec![slot], step });
         cluster.shard(TWO, &step(SlotMoveStep::Begin));
         cluster.shard(ONE, &step(SlotMoveStep::Fence));
         if is_open {

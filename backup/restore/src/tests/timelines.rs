@@ -36,9 +36,7 @@ impl Scenario {
         let secrets = RepositorySecrets::generate().unwrap();
         let mut scenario = Scenario {
             writer: BackupWriter::create(&target, &[identity.recipient()], &secrets).unwrap(),
-            random: blake3::Hasher::new()
-                .update(&seed.to_le_bytes())
-                .finalize_xof(),
+            random: blake3::Hasher::new().update(&seed.to_le_bytes()).finalize_xof(),
             cluster,
             accounts,
             dir,
@@ -176,10 +174,7 @@ impl Scenario {
     }
 
     fn token(&self) -> MoveFencingToken {
-        MoveFencingToken {
-            move_id: self.moves,
-            takeover: 1,
-        }
+        MoveFencingToken { move_id: self.moves, takeover: 1 }
     }
 
     fn move_step(
@@ -205,16 +200,10 @@ impl Scenario {
     /// Builds the step that copies an entire account.
     fn install_step(&self, from: ShardId, account: AccountId) -> AccountMoveStep {
         let view = self.cluster.groups[&from].store.snapshot();
-        let query = ShardQuery::MovedKeyValues {
-            account,
-            by: self.token(),
-            round: None,
-            after: None,
-        };
-        let Ok(ShardAnswer::MovedKeyValues {
-            mut pairs,
-            next: None,
-        }) = execute_query(&view, 0, &query)
+        let query =
+            ShardQuery::MovedKeyValues { account, by: self.token(), round: None, after: None };
+        let Ok(ShardAnswer::MovedKeyValues { mut pairs, next: None }) =
+            execute_query(&view, 0, &query)
         else {
             panic!("expected a single page of pairs");
         };
@@ -233,30 +222,18 @@ impl Scenario {
         let (move_id, takeover, position) = (self.moves, 1, self.below(3));
         let cut_over_at = |scenario: &mut Scenario, at: usize| {
             if at == position {
-                let commit = MetaCommand::CommitMove {
-                    id: move_id,
-                    takeover,
-                    found_open: false,
-                };
+                let commit = MetaCommand::CommitMove { id: move_id, takeover, found_open: false };
                 let reply = scenario.cluster.meta(commit);
                 assert!(matches!(reply, MetaReply::AccountMove(_)), "{reply:?}");
                 scenario.observe(to);
             }
         };
         let accounts = vec![id];
-        self.cluster
-            .meta(MetaCommand::MoveAccounts { accounts, to });
-        self.cluster.meta(MetaCommand::ClaimMove {
-            id: move_id,
-            takeover_before: 0,
-        });
+        self.cluster.meta(MetaCommand::MoveAccounts { accounts, to });
+        self.cluster.meta(MetaCommand::ClaimMove { id: move_id, takeover_before: 0 });
         self.move_step(to, id, AccountMoveStep::Begin);
         let (round, noted_from) = (1, 1);
-        self.move_step(
-            from,
-            id,
-            AccountMoveStep::StartCopyRound { round, noted_from },
-        );
+        self.move_step(from, id, AccountMoveStep::StartCopyRound { round, noted_from });
         cut_over_at(self, 0);
         self.deliver(account);
         let AccountMoveReply::Fenced { record } = self.move_step(from, id, AccountMoveStep::Fence)
@@ -271,10 +248,7 @@ impl Scenario {
         self.deliver(account);
         cut_over_at(self, 2);
         self.move_step(from, id, AccountMoveStep::Drop);
-        self.cluster.meta(MetaCommand::EndMove {
-            id: move_id,
-            takeover,
-        });
+        self.cluster.meta(MetaCommand::EndMove { id: move_id, takeover });
         self.replicate();
     }
 
@@ -345,19 +319,11 @@ impl Scenario {
     }
 }
 
-const NEWEST_ONLY: Retention = Retention {
-    all_days: 0,
-    daily: 0,
-    weekly: 0,
-    monthly: 0,
-};
+const NEWEST_ONLY: Retention = Retention { all_days: 0, daily: 0, weekly: 0, monthly: 0 };
 
 #[test]
 fn accounts_restore_to_every_moment_across_moves_and_recoveries() {
-    let seeds = match (
-        env::var("MAILROOK_BACKUP_SEED"),
-        env::var_os("MAILROOK_LONG"),
-    ) {
+    let seeds = match (env::var("MAILROOK_BACKUP_SEED"), env::var_os("MAILROOK_LONG")) {
         (Ok(seed), _) => vec![seed.parse().unwrap()],
         (_, Some(_)) => (0..200).collect(),
         (_, None) => (0..3).collect(),
@@ -458,10 +424,7 @@ fn time_between_a_rollback_and_its_snapshot_is_refused() {
     let at = Some(Timestamp(end_ms + 30_000));
     let opened = RepositorySource::open(&scenario.target, &scenario.identity, at);
     let error = opened.err().unwrap().to_string();
-    assert!(
-        error.contains(&mailrook_backup::exact_time(end_ms)),
-        "{error}"
-    );
+    assert!(error.contains(&mailrook_backup::exact_time(end_ms)), "{error}");
 }
 
 #[test]
@@ -493,11 +456,7 @@ fn kept_copy_has_the_mail_that_a_rolled_back_source_lost() {
     scenario.moves += 1;
     scenario.move_step(to, id, AccountMoveStep::Begin);
     let (round, noted_from) = (1, 1);
-    scenario.move_step(
-        from,
-        id,
-        AccountMoveStep::StartCopyRound { round, noted_from },
-    );
+    scenario.move_step(from, id, AccountMoveStep::StartCopyRound { round, noted_from });
     let kept = scenario.cluster.groups[&from].log.len();
     scenario.deliver(0);
     let AccountMoveReply::Fenced { record } = scenario.move_step(from, id, AccountMoveStep::Fence)
@@ -510,14 +469,9 @@ fn kept_copy_has_the_mail_that_a_rolled_back_source_lost() {
     scenario.snapshot();
     let source = scenario.open(scenario.cluster.time_ms);
     let count = |kept_copy: Option<ShardId>| {
-        let selection = crate::selection::Selection {
-            kept_copy,
-            ..Default::default()
-        };
+        let selection = crate::selection::Selection { kept_copy, ..Default::default() };
         let contents = selection.read_account(&source, (from, id), |state| state.contents());
-        contents
-            .ok()
-            .map(|all| all.iter().map(|of| of.messages.len()).sum::<usize>())
+        contents.ok().map(|all| all.iter().map(|of| of.messages.len()).sum::<usize>())
     };
     assert_eq!(count(Some(to)), Some(count(None).unwrap() + 1));
     for wrong in [from, ShardId::META, ShardId(9)] {

@@ -74,11 +74,7 @@ impl Task {
     }
 
     fn end(&mut self, problem: Option<String>, pause: Duration) {
-        *self = Task {
-            is_running: false,
-            not_before: Some(Instant::now() + pause),
-            problem,
-        };
+        *self = Task { is_running: false, not_before: Some(Instant::now() + pause), problem };
     }
 }
 
@@ -99,10 +95,7 @@ impl MaintenanceState {
 
     /// True if a snapshot should be taken now to repair damage.
     pub fn is_repair_due(&self) -> bool {
-        self.needs_repair
-            && self
-                .repaired_at
-                .is_none_or(|at| at.elapsed() >= REPAIR_EVERY)
+        self.needs_repair && self.repaired_at.is_none_or(|at| at.elapsed() >= REPAIR_EVERY)
     }
 
     /// Counts a scheduled snapshot that has started as the repair snapshot, if one is needed.
@@ -185,11 +178,7 @@ impl BackupService {
             return;
         }
         let update = |records: &mut BackupRecords| {
-            if records
-                .last
-                .as_ref()
-                .is_some_and(|last| last.id == snapshot)
-            {
+            if records.last.as_ref().is_some_and(|last| last.id == snapshot) {
                 records.manually_verified_ms = Some(time_ms);
             }
         };
@@ -239,13 +228,7 @@ impl BackupService {
     }
 
     async fn verify(&self, job: BackupJob) {
-        let last_id = || {
-            self.records
-                .lock()
-                .last
-                .as_ref()
-                .map(|last| last.id.clone())
-        };
+        let last_id = || self.records.lock().last.as_ref().map(|last| last.id.clone());
         let before = last_id();
         let (ended, end) = oneshot::channel();
         // Use a dedicated thread, because its priority cannot be raised again.
@@ -270,11 +253,7 @@ impl BackupService {
             Err(error) => {
                 let problems = error.to_string();
                 warn!(problems, "the backups are damaged or could not be read");
-                let pause = if has_new_snapshot {
-                    ARCHIVE_EVERY
-                } else {
-                    VERIFY_RETRY
-                };
+                let pause = if has_new_snapshot { ARCHIVE_EVERY } else { VERIFY_RETRY };
                 state.verify.end(Some(problems), pause);
                 // The check will find the recorded damage and trigger a repair.
                 state.check.not_before = None;
@@ -307,10 +286,7 @@ mod tests {
         let work = async { panic!("bug") };
         run_task("backup-check", &state, |state| &mut state.check, work).await;
         let mut state = state.into_inner();
-        assert_eq!(
-            state.problems(),
-            ["backup-check: the task ended without a result"]
-        );
+        assert_eq!(state.problems(), ["backup-check: the task ended without a result"]);
         assert!(!state.check.try_begin());
         state.note_snapshot_made();
         assert!(state.check.try_begin());

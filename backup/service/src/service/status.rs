@@ -41,10 +41,7 @@ impl BackupService {
     pub(super) async fn leader_status(&self, cached: bool) -> Option<BackupStatus> {
         let to = self.config.read().to.clone()?;
         let probed = !cached && self.probe().await;
-        Some(BackupStatus {
-            probed,
-            ..self.own_status(to)
-        })
+        Some(BackupStatus { probed, ..self.own_status(to) })
     }
 
     /// Adds metrics, if backups are configured.
@@ -92,10 +89,7 @@ impl BackupService {
             .map(|(work, cause)| format!("{work}{cause}"))
             .collect();
         let runs = self.runs.lock();
-        let run = runs
-            .iter()
-            .rev()
-            .find(|run| run.to() == to && !run.has_ended());
+        let run = runs.iter().rev().find(|run| run.to() == to && !run.has_ended());
         BackupStatus {
             node: Some(self.name.clone()),
             last_age_seconds: last.as_ref().map(|last| since(last.time_ms)),

@@ -9,10 +9,7 @@ const LEAST: &str = "hostname = 'm.test'\n[[tls.certificate]]\nchain = 'a'\nkey 
 fn environment(lines: &str) -> Environment {
     Environment::new(lines.lines().map(|line| {
         let (name, value) = line.split_once('=').unwrap();
-        (
-            OsString::from(format!("{PREFIX}{name}")),
-            OsString::from(value),
-        )
+        (OsString::from(format!("{PREFIX}{name}")), OsString::from(value))
     }))
 }
 
@@ -127,10 +124,7 @@ fn errors_name_the_variable_and_no_secret() {
         ("SMTP__RECIPIENTS_MAX=many", "expected a number"),
         ("ROLES=['front'", "invalid list"),
         ("ROLES=front,stor", "did you mean \"store\"?"),
-        (
-            "TLS__CERTIFICATE__2__KEY=k",
-            "MAILROOK__TLS__CERTIFICATE__1",
-        ),
+        ("TLS__CERTIFICATE__2__KEY=k", "MAILROOK__TLS__CERTIFICATE__1"),
         ("TLS__CERTIFICATE__KEY=k", "numbered from 0"),
         ("CLUSTER__ADVERTISE=a b", "advertise"),
     ] {
@@ -138,10 +132,7 @@ fn errors_name_the_variable_and_no_secret() {
         let name = variable.split('=').next().unwrap();
         assert!(error.starts_with(&format!("{PREFIX}{name}: ")), "{error}");
         assert!(error.contains(expected), "{error}");
-        assert!(
-            !error.contains("s3cret") && !error.contains('\n'),
-            "{error}"
-        );
+        assert!(!error.contains("s3cret") && !error.contains('\n'), "{error}");
     }
     let error = parse(&format!("{LEAST}x = 1"), "CLUSTER__NAME=a").unwrap_err();
     assert!(error.starts_with("/F:5: "), "{error}");
@@ -168,9 +159,6 @@ fn only_the_default_file_is_optional() {
 fn admin_socket_follows_the_environment_despite_errors() {
     let find =
         |set: &str| AdminSocketConfig::from_text("x = 1", Path::new("/F"), &environment(set));
-    assert_eq!(
-        find("DATA_DIR=/d").unwrap().path,
-        Path::new("/d/admin.sock")
-    );
+    assert_eq!(find("DATA_DIR=/d").unwrap().path, Path::new("/d/admin.sock"));
     assert!(find("DATA_DRI=/d").is_err());
 }

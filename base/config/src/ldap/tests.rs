@@ -12,11 +12,9 @@ fn table(preset: &str, more: &str) -> String {
 #[test]
 fn presets_fill_in_what_is_not_overridden() {
     assert_eq!(parse("").unwrap().ldap, None);
-    for (preset, id) in [
-        ("openldap", "entryUUID"),
-        ("Active-Directory", "objectGUID"),
-        ("freeipa", "ipaUniqueID"),
-    ] {
+    for (preset, id) in
+        [("openldap", "entryUUID"), ("Active-Directory", "objectGUID"), ("freeipa", "ipaUniqueID")]
+    {
         let more =
             "login_attributes = \"cn\"\ngroup_filter = \"\"\ngroup_domain = \"Lists.Test\"\n";
         let config = parse(&table(preset, more)).unwrap();
@@ -46,10 +44,7 @@ fn the_example_shows_the_openldap_defaults() {
 fn every_missing_key_is_named() {
     let errors = parse("[ldap]\n").unwrap_err();
     for key in ["urls", "preset", "bind_dn", "bind_password_file", "base_dn"] {
-        assert!(
-            errors.contains(&format!("ldap.{key} is missing")),
-            "{errors}"
-        );
+        assert!(errors.contains(&format!("ldap.{key} is missing")), "{errors}");
     }
 }
 
@@ -66,22 +61,15 @@ fn invalid_values_are_reported_with_their_line() {
         ("user_filtr = \"(a=b)\"", "did you mean \"user_filter\""),
     ] {
         let error = parse(&table("openldap", line)).unwrap_err();
-        assert!(
-            error.starts_with("11: ") && error.contains(cause),
-            "{error}"
-        );
+        assert!(error.starts_with("11: ") && error.contains(cause), "{error}");
     }
 }
 
 #[test]
 fn filters_may_be_written_as_for_ldapsearch() {
-    for (typed, filter) in [
-        ("mail=*", "(mail=*)"),
-        (
-            "(&\n  (cn=R & D )\n  (! (a=b))\n)\n",
-            "(&(cn=R & D )(!(a=b)))",
-        ),
-    ] {
+    for (typed, filter) in
+        [("mail=*", "(mail=*)"), ("(&\n  (cn=R & D )\n  (! (a=b))\n)\n", "(&(cn=R & D )(!(a=b)))")]
+    {
         assert_eq!(search_filter(typed).unwrap(), filter);
     }
 }
@@ -89,27 +77,16 @@ fn filters_may_be_written_as_for_ldapsearch() {
 #[test]
 fn urls_are_normalised() {
     for (typed, shown, is_loopback) in [
-        (
-            " LDAPS://DC1.Example.org.:636/",
-            "ldaps://dc1.example.org",
-            false,
-        ),
+        (" LDAPS://DC1.Example.org.:636/", "ldaps://dc1.example.org", false),
         ("ldap://192.0.2.1:3268", "ldap://192.0.2.1:3268", false),
-        (
-            "ldap://localhost.example.org",
-            "ldap://localhost.example.org",
-            false,
-        ),
+        ("ldap://localhost.example.org", "ldap://localhost.example.org", false),
         ("ldap://localhost", "ldap://localhost", true),
         ("ldap://127.0.0.1:636", "ldap://127.0.0.1:636", true),
         ("ldap://[::1]", "ldap://[::1]", true),
         ("ldap://[::1]:1389", "ldap://[::1]:1389", true),
     ] {
         let url = LdapUrl::parse(typed).unwrap();
-        assert_eq!(
-            (url.to_string().as_str(), url.is_loopback()),
-            (shown, is_loopback)
-        );
+        assert_eq!((url.to_string().as_str(), url.is_loopback()), (shown, is_loopback));
     }
     for (typed, cause) in [
         ("dc1.example.org", "neither ldaps:// nor ldap://"),

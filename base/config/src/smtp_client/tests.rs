@@ -9,35 +9,14 @@ fn unsafe_and_ineffective_entries_are_refused() {
         ("networks = ['10.0.0.1']", "preset is missing"),
         ("preset = 'mta'", "exactly one of"),
         ("preset = 'mta'; networks = []", "exactly one of"),
-        (
-            "preset = 'mta'; networks = ['::1']; logins = ['*']",
-            "exactly one of",
-        ),
+        ("preset = 'mta'; networks = ['::1']; logins = ['*']", "exactly one of"),
         ("preset = 'mta'; networks = ['0.0.0.0/0']", "an open relay"),
-        (
-            "preset = 'mta'; local_users = ['www']",
-            "needs logins or networks",
-        ),
-        (
-            "preset = 'mta'; logins = ['*']; signing_domains = ['*']",
-            "not a domain",
-        ),
-        (
-            "preset = 'mta'; logins = ['*']; messages_per_hour = 1",
-            "sending limits",
-        ),
-        (
-            "preset = 'device'; networks = ['::1']",
-            "senders is missing",
-        ),
-        (
-            "preset = 'gateway'; networks = ['::1']; relay = true",
-            "never relays",
-        ),
-        (
-            "preset = 'gateway'; networks = ['::1']; senders = ['*']",
-            "remove senders",
-        ),
+        ("preset = 'mta'; local_users = ['www']", "needs logins or networks"),
+        ("preset = 'mta'; logins = ['*']; signing_domains = ['*']", "not a domain"),
+        ("preset = 'mta'; logins = ['*']; messages_per_hour = 1", "sending limits"),
+        ("preset = 'device'; networks = ['::1']", "senders is missing"),
+        ("preset = 'gateway'; networks = ['::1']; relay = true", "never relays"),
+        ("preset = 'gateway'; networks = ['::1']; senders = ['*']", "remove senders"),
     ] {
         let found = parse(&format!("[[smtp_client]]\n{}", keys.replace("; ", "\n")));
         assert!(found.unwrap_err().contains(error), "{keys}");
@@ -54,19 +33,11 @@ fn translated_settings_are_valid_entries() {
     .unwrap();
     assert_shown_whole(&config);
     let clients = config.smtp_clients();
-    let rights = clients
-        .iter()
-        .map(|it| (it.relay(), it.hooks(), it.spam_filter()));
+    let rights = clients.iter().map(|it| (it.relay(), it.hooks(), it.spam_filter()));
     let (unfiltered, filtered) = ((true, true, false), (true, true, true));
     assert_eq!(
         Vec::from_iter(rights),
-        [
-            unfiltered,
-            unfiltered,
-            filtered,
-            (false, false, false),
-            filtered
-        ]
+        [unfiltered, unfiltered, filtered, (false, false, false), filtered]
     );
     assert_eq!(clients[1].networks, config.filter.trusted[..1]);
     assert_eq!(clients[1].name(), "relay 10.1.0.0/16");

@@ -82,18 +82,13 @@ impl SmtpClientConfig {
         };
         // Nodes of all versions count the hourly limits under this name.
         device.name = Some(format!("relay {}", device.name()));
-        let mut both = SmtpClientConfig {
-            networks: Vec::new(),
-            spam_filter: Some(false),
-            ..device.clone()
-        };
+        let mut both =
+            SmtpClientConfig { networks: Vec::new(), spam_filter: Some(false), ..device.clone() };
         for network in &relay.networks {
             let shared = trusted.iter().filter_map(|other| overlap(*network, *other));
             both.networks.extend(shared);
         }
-        device
-            .networks
-            .retain(|network| !both.networks.contains(network));
+        device.networks.retain(|network| !both.networks.contains(network));
         let mut entries = vec![both, device];
         entries.retain(|entry| !entry.networks.is_empty());
         entries
@@ -121,11 +116,7 @@ impl SmtpClientConfig {
     fn clients_taken_by(&self, first: &SmtpClientConfig) -> Vec<String> {
         let mut taken = Vec::new();
         for network in &self.networks {
-            if first
-                .networks
-                .iter()
-                .any(|wide| overlap(*wide, *network) == Some(*network))
-            {
+            if first.networks.iter().any(|wide| overlap(*wide, *network) == Some(*network)) {
                 taken.push(network.0.to_string());
             }
         }
@@ -135,11 +126,7 @@ impl SmtpClientConfig {
             }
         }
         let users = self.local_users.iter();
-        taken.extend(
-            users
-                .filter(|user| first.local_users.contains(user))
-                .cloned(),
-        );
+        taken.extend(users.filter(|user| first.local_users.contains(user)).cloned());
         taken
     }
 }

@@ -64,12 +64,7 @@ pub async fn check_address(
     list: &DnsList,
     address: IpAddr,
 ) -> Result<DnsListStatus, DnsListError> {
-    look_up(
-        resolver,
-        list,
-        &reverse_query_name(address, list.zone.as_str()),
-    )
-    .await
+    look_up(resolver, list, &reverse_query_name(address, list.zone.as_str())).await
 }
 
 /// Queries a list for a domain (RFC 5782 §3).
@@ -154,11 +149,7 @@ mod tests {
             ),
             (vec![[127, 0, 0, 9]], None, Ok(DnsListStatus::NotListed)),
             (vec![[127, 0, 0, 9]], Some(1), listed(1, &[[127, 0, 0, 9]])),
-            (
-                vec![[127, 0, 1, 2]],
-                Some(-5),
-                listed(-5, &[[127, 0, 1, 2]]),
-            ),
+            (vec![[127, 0, 1, 2]], Some(-5), listed(-5, &[[127, 0, 1, 2]])),
             (vec![[127, 0, 0, 2], [127, 255, 255, 254]], Some(1), refused),
             (vec![[127, 0, 0, 1]], Some(1), no_list([127, 0, 0, 1])),
             (vec![[203, 0, 113, 9]], Some(1), no_list([203, 0, 113, 9])),

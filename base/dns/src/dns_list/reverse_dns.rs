@@ -54,11 +54,7 @@ pub async fn check_reverse_dns(resolver: &dyn Resolve, address: IpAddr) -> Rever
         Err(error) => return ReverseDnsStatus::LookupFailed(error),
     };
     let mut unknown = None;
-    for name in answer
-        .names()
-        .take(NAMES_MAX)
-        .filter(|name| !name.is_root())
-    {
+    for name in answer.names().take(NAMES_MAX).filter(|name| !name.is_root()) {
         match resolver.lookup(name, kind).await {
             Ok(found) if found.addresses().any(|ip| ip == address) => {
                 return ReverseDnsStatus::Confirmed(name.clone());
@@ -81,10 +77,8 @@ mod tests {
     #[test]
     fn addresses_reversed() {
         // RFC 5782 §2.4
-        let query = reverse_query_name(
-            "2001:db8:1:2:3:4:567:89ab".parse().unwrap(),
-            "ugly.example.com",
-        );
+        let query =
+            reverse_query_name("2001:db8:1:2:3:4:567:89ab".parse().unwrap(), "ugly.example.com");
         let nibbles = "b.a.9.8.7.6.5.0.4.0.0.0.3.0.0.0.2.0.0.0.1.0.0.0.8.b.d.0.1.0.0.2";
         assert_eq!(query, format!("{nibbles}.ugly.example.com"));
     }

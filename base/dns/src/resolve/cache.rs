@@ -66,15 +66,14 @@ impl AnswerCache {
     ) {
         let holds = match lookup {
             Ok(answer) => answer.ttl.min(POSITIVE_TTL_MAX),
-            Err(error) if error.is_not_found() => negative
-                .unwrap_or_default()
-                .clamp(NEGATIVE_TTL_MIN, NEGATIVE_TTL_MAX),
+            Err(error) if error.is_not_found() => {
+                negative.unwrap_or_default().clamp(NEGATIVE_TTL_MIN, NEGATIVE_TTL_MAX)
+            }
             Err(_) => FAILURE_TTL,
         };
         if !holds.is_zero() {
             let lookup = lookup.clone();
-            self.entries
-                .insert((name.clone(), kind), CachedLookup { lookup, ttl: holds });
+            self.entries.insert((name.clone(), kind), CachedLookup { lookup, ttl: holds });
         }
     }
 

@@ -86,10 +86,7 @@ fn hosts_entries(hosts: &str, name: &DnsName) -> Vec<IpAddr> {
     let entry = |line: &str| {
         let mut words = line.split('#').next()?.split_whitespace();
         let address = words.next()?;
-        let is_name = |word: &str| {
-            word.trim_end_matches('.')
-                .eq_ignore_ascii_case(name.as_str())
-        };
+        let is_name = |word: &str| word.trim_end_matches('.').eq_ignore_ascii_case(name.as_str());
         words.any(is_name).then(|| address.parse().ok())?
     };
     hosts.lines().filter_map(entry).collect()
@@ -103,9 +100,8 @@ fn candidates(name: &DnsName, resolv_conf: &str) -> Vec<DnsName> {
         matches!(words.next()?, "search" | "domain").then_some(words)
     });
     let domains = line.into_iter().flatten().take(SEARCH_DOMAINS_MAX);
-    let mut names: Vec<DnsName> = domains
-        .filter_map(|domain| DnsName::parse(&format!("{name}.{domain}")).ok())
-        .collect();
+    let mut names: Vec<DnsName> =
+        domains.filter_map(|domain| DnsName::parse(&format!("{name}.{domain}")).ok()).collect();
     match name.as_str().contains('.') || name.as_str() == "localhost" {
         true => names.insert(0, name.clone()),
         false => names.push(name.clone()),

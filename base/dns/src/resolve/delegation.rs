@@ -89,11 +89,7 @@ impl<'a> Nsec3Chain<'a> {
             let hash = BASE32_DNSSEC.decode(owner.iter().next()?).ok()?;
             records.push((hash, nsec3));
         }
-        Some(Nsec3Chain {
-            zone,
-            parameters,
-            records,
-        })
+        Some(Nsec3Chain { zone, parameters, records })
     }
 
     /// True if the NSEC3 records prove that the name has no DS: by a matching record without DS, or

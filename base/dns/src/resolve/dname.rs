@@ -21,9 +21,7 @@ pub(super) fn reduce_to_dname(query: &Query, message: &mut Message) -> bool {
     if !above.any(|record| is_own_signature(record) == Some(true)) {
         return false;
     }
-    message
-        .answers
-        .retain(|record| is_above(record) && is_own_signature(record) != Some(false));
+    message.answers.retain(|record| is_above(record) && is_own_signature(record) != Some(false));
     for record in &mut message.answers {
         if let RData::Unknown { rdata, .. } = &mut record.data {
             // Canonical form for the signature (RFC 4034 §6.2). Label length bytes are below 'A',

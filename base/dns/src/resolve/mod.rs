@@ -57,10 +57,9 @@ pub fn open_resolver(
     let validate = validation == Validation::On;
     Ok(match validation {
         Validation::Auto => Arc::new(DnssecProbingResolver::new(settings)?),
-        Validation::On | Validation::Off => Arc::new(Resolver::new(ResolverSettings {
-            validate,
-            ..settings
-        })?),
+        Validation::On | Validation::Off => {
+            Arc::new(Resolver::new(ResolverSettings { validate, ..settings })?)
+        }
     })
 }
 
@@ -185,10 +184,7 @@ pub enum LookupError {
 impl LookupError {
     /// True if the name or records do not exist, as opposed to a failed lookup.
     pub fn is_not_found(&self) -> bool {
-        matches!(
-            self,
-            LookupError::NxDomain { .. } | LookupError::NoData { .. }
-        )
+        matches!(self, LookupError::NxDomain { .. } | LookupError::NoData { .. })
     }
 }
 
@@ -215,10 +211,8 @@ pub async fn lookup_addresses(
     resolver: &(impl Resolve + ?Sized),
     name: &DnsName,
 ) -> AddressLookups {
-    let (v4, v6) = tokio::join!(
-        resolver.lookup(name, QueryType::A),
-        resolver.lookup(name, QueryType::Aaaa)
-    );
+    let (v4, v6) =
+        tokio::join!(resolver.lookup(name, QueryType::A), resolver.lookup(name, QueryType::Aaaa));
     [v4, v6]
 }
 

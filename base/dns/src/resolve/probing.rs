@@ -51,16 +51,10 @@ impl DnssecProbingResolver {
     pub fn new(settings: ResolverSettings) -> Result<DnssecProbingResolver, ResolverError> {
         let upstream = Upstream::new(&settings);
         let with = |validate| {
-            let settings = ResolverSettings {
-                validate,
-                ..settings.clone()
-            };
+            let settings = ResolverSettings { validate, ..settings.clone() };
             Resolver::with_upstream(upstream.clone(), &settings)
         };
-        Ok(DnssecProbingResolver::from_resolvers(
-            with(true)?,
-            with(false)?,
-        ))
+        Ok(DnssecProbingResolver::from_resolvers(with(true)?, with(false)?))
     }
 
     /// Combines a validating resolver and a non-validating one for the same servers.
@@ -69,11 +63,7 @@ impl DnssecProbingResolver {
             generation: validating.generation(),
             signatures: SignatureSupport::Unknown,
         };
-        DnssecProbingResolver {
-            validating,
-            non_validating: plain,
-            state: Mutex::new(state),
-        }
+        DnssecProbingResolver { validating, non_validating: plain, state: Mutex::new(state) }
     }
 
     /// Chooses the resolver for the next lookup, probing the servers if needed.
@@ -102,10 +92,7 @@ impl DnssecProbingResolver {
             // No server responded; the lookup itself will report the failure.
             None => finding,
         };
-        *self.state.lock() = ProbeState {
-            generation,
-            signatures: found,
-        };
+        *self.state.lock() = ProbeState { generation, signatures: found };
         match found {
             SignatureSupport::Missing(_) => &self.non_validating,
             SignatureSupport::Unknown | SignatureSupport::Present(_) => &self.validating,
@@ -115,11 +102,7 @@ impl DnssecProbingResolver {
     /// Probes the servers by looking up the signed root zone. True if they strip its signatures;
     /// `None` if no server answers.
     async fn are_signatures_missing(&self) -> Option<bool> {
-        match self
-            .validating
-            .lookup_uncached(&DnsName::root(), QueryType::A)
-            .await
-        {
+        match self.validating.lookup_uncached(&DnsName::root(), QueryType::A).await {
             Err(LookupError::Bogus) => Some(true),
             Ok(_) => Some(false),
             Err(error) => error.is_not_found().then_some(false),
@@ -162,11 +145,7 @@ impl Resolve for DnssecProbingResolver {
 
     fn lookup_configured_host<'a>(&'a self, name: &'a DnsName) -> BoxFuture<'a, AddressLookups> {
         Box::pin(async move {
-            let lookups = self
-                .choose_resolver()
-                .await
-                .lookup_configured_host(name)
-                .await;
+            let lookups = self.choose_resolver().await.lookup_configured_host(name).await;
             if lookups.contains(&Err(LookupError::Bogus)) {
                 self.warn_if_signatures_missing().await;
             }

@@ -38,10 +38,7 @@ pub(super) fn to_dns_name(name: &Name) -> Option<DnsName> {
     }
     let labels: Vec<&[u8]> = name.iter().collect();
     // As text, such a label would be split or IDNA-mapped into a different name.
-    if labels
-        .iter()
-        .any(|label| label.contains(&b'.') || !label.is_ascii())
-    {
+    if labels.iter().any(|label| label.contains(&b'.') || !label.is_ascii()) {
         return None;
     }
     DnsName::parse(std::str::from_utf8(&labels.join(&b'.')).ok()?).ok()
@@ -59,10 +56,9 @@ pub(super) fn to_record_data(data: &RData) -> Option<RecordData> {
         RData::TLSA(tlsa) => RecordData::Tlsa(tlsa_record(tlsa)),
         RData::PTR(name) => RecordData::Ptr(to_dns_name(&name.0)?),
         RData::CNAME(name) => RecordData::Cname(to_dns_name(&name.0)?),
-        RData::SRV(srv) => RecordData::Srv(SrvRecord {
-            port: srv.port,
-            target: to_dns_name(&srv.target)?,
-        }),
+        RData::SRV(srv) => {
+            RecordData::Srv(SrvRecord { port: srv.port, target: to_dns_name(&srv.target)? })
+        }
         _ => return None,
     })
 }

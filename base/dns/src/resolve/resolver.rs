@@ -158,10 +158,8 @@ impl Resolver {
         settings: &ResolverSettings,
     ) -> Result<Resolver, ResolverError> {
         let anchors = match &settings.trust_anchor {
-            Some(path) => Anchors::from_file(path).map_err(|error| ResolverError::TrustAnchor {
-                path: path.clone(),
-                error,
-            })?,
+            Some(path) => Anchors::from_file(path)
+                .map_err(|error| ResolverError::TrustAnchor { path: path.clone(), error })?,
             None => Anchors::default(),
         };
         let insecure_zones = settings.insecure_zones.iter().filter_map(to_hickory_name);
@@ -199,11 +197,7 @@ impl Resolver {
 
     /// Looks up without validation. Bypasses the cache, which holds only validated answers.
     pub(super) async fn lookup_unvalidated(&self, name: &DnsName, kind: QueryType) -> LookupResult {
-        let resolved = timeout(
-            self.timeout,
-            self.lookup_following_aliases(name, kind, None),
-        )
-        .await;
+        let resolved = timeout(self.timeout, self.lookup_following_aliases(name, kind, None)).await;
         resolved.map_or(Err(LookupError::Timeout), |(lookup, _)| lookup)
     }
 
@@ -225,16 +219,11 @@ impl Resolver {
         };
         for _ in 0..=ALIASES_MAX {
             // The target of an alias may be a special-use name.
-            let known = chain
-                .queried_name
-                .clone()
-                .or_else(|| to_dns_name(&chain.end));
+            let known = chain.queried_name.clone().or_else(|| to_dns_name(&chain.end));
             if let Some(special) = known.and_then(|name| special_use_answer(&name, kind)) {
                 return (special, None);
             }
-            let response = match self
-                .fetch_response(&chain.end, record_type(kind), validator)
-                .await
+            let response = match self.fetch_response(&chain.end, record_type(kind), validator).await
             {
                 Ok(response) => response,
                 Err(error) => return (Err(error), None),
@@ -244,10 +233,7 @@ impl Resolver {
                 ChainStep::Follow(further) => chain = further,
             }
         }
-        (
-            Err(LookupError::Unavailable("too many CNAME records".into())),
-            None,
-        )
+        (Err(LookupError::Unavailable("too many CNAME records".into())), None)
     }
 
     async fn fetch_response(
@@ -259,15 +245,9 @@ impl Resolver {
         let query = Query::query(name.clone(), kind);
         let is_exempt = self.insecure_zones.iter().any(|zone| zone.zone_of(name));
         let (mut message, security) = match validator {
-            _ if is_exempt => (
-                self.query_upstream(query, true).await?,
-                DnssecStatus::Insecure,
-            ),
+            _ if is_exempt => (self.query_upstream(query, true).await?, DnssecStatus::Insecure),
             Some(validator) => validator.query(query).await?,
-            None => (
-                self.query_upstream(query, false).await?,
-                DnssecStatus::Indeterminate,
-            ),
+            None => (self.query_upstream(query, false).await?, DnssecStatus::Indeterminate),
         };
         add_alias(name, &mut message).map_err(|NoAlias| LookupError::Bogus)?;
         Ok(ValidatedResponse { message, security })
@@ -315,13 +295,10 @@ impl AliasChain {
         let wanted = record_type(kind);
         let mut is_alias = false;
         for _ in 0..ALIASES_MAX {
-            let alias = message
-                .answers
-                .iter()
-                .find_map(|record| match &record.data {
-                    RData::CNAME(to) if record.name == self.end => Some((record, &to.0)),
-                    _ => None,
-                });
+            let alias = message.answers.iter().find_map(|record| match &record.data {
+                RData::CNAME(to) if record.name == self.end => Some((record, &to.0)),
+                _ => None,
+            });
             let Some((record, to)) = alias.filter(|_| kind != QueryType::Cname) else {
                 break;
             };
@@ -331,19 +308,12 @@ impl AliasChain {
             self.queried_name = None;
         }
         let is_found = |record: &&Record| record.name == self.end && record.record_type() == wanted;
-        let found: Vec<&Record> = message
-            .answers
-            .iter()
-            .filter(is_found)
-            .take(RECORDS_MAX)
-            .collect();
-        let soa = message
-            .authorities
-            .iter()
-            .find_map(|record| match &record.data {
-                RData::SOA(soa) => Some(record.ttl.min(soa.minimum)),
-                _ => None,
-            });
+        let found: Vec<&Record> =
+            message.answers.iter().filter(is_found).take(RECORDS_MAX).collect();
+        let soa = message.authorities.iter().find_map(|record| match &record.data {
+            RData::SOA(soa) => Some(record.ttl.min(soa.minimum)),
+            _ => None,
+        });
         let is_name = message.response_code != ResponseCode::NXDomain;
         match found.is_empty() {
             true if is_alias && is_name && soa.is_none() => ChainStep::Follow(self),
@@ -374,9 +344,7 @@ impl AliasChain {
             let why = "a CNAME target is not a valid host name".into();
             return Err(LookupError::Unavailable(why));
         };
-        let records = found
-            .iter()
-            .filter_map(|record| to_record_data(&record.data));
+        let records = found.iter().filter_map(|record| to_record_data(&record.data));
         Ok(Arc::new(DnsAnswer {
             records: records.collect(),
             canonical_name: canonical,

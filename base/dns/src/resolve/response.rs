@@ -37,9 +37,7 @@ fn alias_signer(query: &Query, message: &Message) -> Option<Option<Name>> {
     let is_own = |record: &&Record| record.name == *query.name();
     let mut own = message.answers.iter().filter(is_own);
     let is_alias = query.query_type() != RecordType::CNAME
-        && own
-            .clone()
-            .any(|record| record.record_type() == RecordType::CNAME);
+        && own.clone().any(|record| record.record_type() == RecordType::CNAME);
     let expanded = own.find_map(|record| {
         let input = rrsig(record)?.input();
         let is_expanded = input.num_labels < record.name.num_labels();
@@ -55,12 +53,8 @@ fn keep_alias(query: &Query, message: &mut Message, wildcard_signer: Option<&Nam
         is_alias && record.name == *query.name()
     });
     // The response must prove that no closer name than the wildcard exists (RFC 4035 §5.3.4).
-    keep_denials(message, |signer| {
-        wildcard_signer.is_some_and(|own| own == signer)
-    });
-    message
-        .authorities
-        .retain(|record| covered_type(record) != RecordType::SOA);
+    keep_denials(message, |signer| wildcard_signer.is_some_and(|own| own == signer));
+    message.authorities.retain(|record| covered_type(record) != RecordType::SOA);
 }
 
 fn keep_own_records(query: &Query, message: &mut Message) {
@@ -87,9 +81,9 @@ fn keep_denials(message: &mut Message, is_trusted: impl Fn(&Name) -> bool) {
         let kind = covered_type(record);
         match kind {
             RecordType::SOA => true,
-            RecordType::NSEC | RecordType::NSEC3 => signed
-                .iter()
-                .any(|(name, covered)| *name == record.name && *covered == kind),
+            RecordType::NSEC | RecordType::NSEC3 => {
+                signed.iter().any(|(name, covered)| *name == record.name && *covered == kind)
+            }
             _ => false,
         }
     });
@@ -104,9 +98,7 @@ pub(super) fn rrsig(record: &Record) -> Option<&RRSIG> {
 
 /// Type of a record; for a signature, the type that it covers.
 pub(super) fn covered_type(record: &Record) -> RecordType {
-    rrsig(record).map_or(record.record_type(), |signature| {
-        signature.input().type_covered
-    })
+    rrsig(record).map_or(record.record_type(), |signature| signature.input().type_covered)
 }
 
 /// True if the records of `name` were expanded from a wildcard.

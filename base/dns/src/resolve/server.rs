@@ -191,10 +191,7 @@ impl NameServer {
     }
 
     async fn query_over_udp(&self, request: &DnsRequest) -> Result<DnsResponse, NetError> {
-        let QueryTimeouts {
-            attempt_timeout: attempt,
-            retries,
-        } = self.timeouts;
+        let QueryTimeouts { attempt_timeout: attempt, retries } = self.timeouts;
         let times = u8::try_from(retries).unwrap_or(u8::MAX).saturating_add(1);
         let mut request = request.clone();
         request.options_mut().retry_interval = attempt / u32::from(times);
@@ -222,9 +219,7 @@ impl NameServer {
         let runtime = self.runtime.clone();
         let connecting =
             TcpClientStream::exchange(self.address, None, attempt, Some(TCP_QUERIES_MAX), runtime);
-        let connection = timeout(attempt, connecting)
-            .await
-            .map_err(|_| NetError::Timeout)??;
+        let connection = timeout(attempt, connecting).await.map_err(|_| NetError::Timeout)??;
         *self.connection.lock().await = Some(connection.clone());
         connection.send(request.clone()).first_answer().await
     }

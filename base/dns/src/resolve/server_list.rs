@@ -65,11 +65,7 @@ impl ServerList {
             file_version: version,
             checked_at: Instant::now(),
         };
-        ServerList {
-            file,
-            timeouts: patience,
-            current: Mutex::new(current),
-        }
+        ServerList { file, timeouts: patience, current: Mutex::new(current) }
     }
 
     /// Returns the current servers and the version of the list.
@@ -98,10 +94,7 @@ impl ServerList {
         let server = |address: SocketAddr| {
             let mut known = current.servers.iter();
             let known = known.find(|server| server.address() == address);
-            known.map_or_else(
-                || Arc::new(NameServer::new(address, self.timeouts)),
-                Arc::clone,
-            )
+            known.map_or_else(|| Arc::new(NameServer::new(address, self.timeouts)), Arc::clone)
         };
         current.servers = addresses.into_iter().map(server).collect();
         current.generation += 1;
@@ -122,11 +115,8 @@ fn read_servers(file: &Path) -> Vec<SocketAddr> {
             String::new()
         }
     };
-    let servers: Vec<SocketAddr> = text
-        .lines()
-        .filter_map(parse_nameserver)
-        .take(SERVERS_MAX)
-        .collect();
+    let servers: Vec<SocketAddr> =
+        text.lines().filter_map(parse_nameserver).take(SERVERS_MAX).collect();
     match servers.is_empty() {
         true => vec![LOCAL_SERVER],
         false => servers,
@@ -139,9 +129,7 @@ fn parse_nameserver(line: &str) -> Option<SocketAddr> {
     let address = words.next().filter(|word| *word == "nameserver");
     let address = address.and(words.next())?;
     // BSD's form: `[192.0.2.53]:5353`.
-    if let Some((address, port)) = address
-        .strip_prefix('[')
-        .and_then(|rest| rest.split_once("]:"))
+    if let Some((address, port)) = address.strip_prefix('[').and_then(|rest| rest.split_once("]:"))
     {
         return Some(SocketAddr::new(address.parse().ok()?, port.parse().ok()?));
     }
@@ -169,10 +157,7 @@ mod tests {
     fn lines_of_the_systems_file() {
         for (line, address) in [
             ("nameserver 192.0.2.53", Some("192.0.2.53:53")),
-            (
-                "nameserver\t2001:db8::53   # home",
-                Some("[2001:db8::53]:53"),
-            ),
+            ("nameserver\t2001:db8::53   # home", Some("[2001:db8::53]:53")),
             ("nameserver [127.0.0.1]:5353", Some("127.0.0.1:5353")),
             ("nameserver fe80::1%7", Some("[fe80::1%7]:53")),
             ("nameserver fe80::1%lo", Some("[fe80::1%1]:53")),

@@ -36,9 +36,7 @@ pub(super) fn special_use_answer(name: &DnsName, kind: QueryType) -> Option<Look
 
 fn is_loopback(name: &DnsName) -> bool {
     let name = name.as_str();
-    let v6 = name
-        .strip_prefix("1.0.0.")
-        .and_then(|rest| rest.strip_suffix(".ip6.arpa"));
+    let v6 = name.strip_prefix("1.0.0.").and_then(|rest| rest.strip_suffix(".ip6.arpa"));
     name.ends_with(".127.in-addr.arpa")
         || v6.is_some_and(|rest| rest.len() == 57 && rest.bytes().all(|b| matches!(b, b'0' | b'.')))
 }
@@ -56,11 +54,7 @@ mod tests {
             ("localhost", QueryType::Mx, "none"),
             ("a.invalid", QueryType::Mx, "none"),
             ("a.onion", QueryType::A, "none"),
-            (
-                "1.0.0.127.in-addr.arpa",
-                QueryType::Ptr,
-                "Ptr(DnsName(\"localhost\"))",
-            ),
+            ("1.0.0.127.in-addr.arpa", QueryType::Ptr, "Ptr(DnsName(\"localhost\"))"),
             (&v6, QueryType::Ptr, "Ptr(DnsName(\"localhost\"))"),
             ("2.0.0.192.in-addr.arpa", QueryType::Ptr, "asked"),
             ("example.test", QueryType::A, "asked"),

@@ -104,10 +104,8 @@ struct CachedAnswer {
 
 impl Upstream {
     pub(super) fn new(settings: &ResolverSettings) -> Upstream {
-        let timeouts = QueryTimeouts {
-            attempt_timeout: settings.attempt_timeout,
-            retries: settings.retries,
-        };
+        let timeouts =
+            QueryTimeouts { attempt_timeout: settings.attempt_timeout, retries: settings.retries };
         let weight = |_: &Query, kept: &CachedAnswer| {
             let bytes = kept.answer.as_buffer().len() + CHAIN_ENTRY_BYTES;
             u32::try_from(bytes).unwrap_or(u32::MAX)
@@ -208,11 +206,7 @@ impl Upstream {
                 asking
             })
         };
-        let waiting = InFlightQuery {
-            upstream: self,
-            question,
-            asking: Some(asking.clone()),
-        };
+        let waiting = InFlightQuery { upstream: self, question, asking: Some(asking.clone()) };
         let answer = asking.await;
         drop(waiting);
         answer
@@ -286,10 +280,7 @@ pub(super) async fn track_lookup<T>(lookup: impl Future<Output = T>) -> TrackedL
 fn record_failure(error: &NetError) {
     // Outside of a tracked lookup there is nothing to record.
     let _ = PROGRESS.try_with(|progress| {
-        _ = progress
-            .failure
-            .borrow_mut()
-            .get_or_insert_with(|| error.clone());
+        _ = progress.failure.borrow_mut().get_or_insert_with(|| error.clone());
     });
 }
 
@@ -322,10 +313,8 @@ async fn query_with_edns_fallback(
     request: &DnsRequest,
 ) -> Result<DnsResponse, NetError> {
     let response = server.query(request).await?;
-    let is_rejected = matches!(
-        response.response_code,
-        ResponseCode::FormErr | ResponseCode::NotImp
-    );
+    let is_rejected =
+        matches!(response.response_code, ResponseCode::FormErr | ResponseCode::NotImp);
     if !is_rejected || request.edns.is_none() {
         return Ok(response);
     }
@@ -349,7 +338,6 @@ pub(super) fn to_lookup_error(error: NetError) -> LookupError {
 fn ttl(answer: &DnsResponse) -> Duration {
     let ttl = answer.answers.iter().map(|record| record.ttl).min();
     let seconds = ttl.or_else(|| answer.negative_ttl());
-    seconds.map_or(CHAIN_TTL_DEFAULT, |seconds| {
-        Duration::from_secs(seconds.into()).min(CHAIN_TTL_MAX)
-    })
+    seconds
+        .map_or(CHAIN_TTL_DEFAULT, |seconds| Duration::from_secs(seconds.into()).min(CHAIN_TTL_MAX))
 }

@@ -100,9 +100,9 @@ impl Validator {
         options.edns_set_dnssec_ok = true;
         match self.handle.lookup(query, options).first_answer().await {
             Ok(response) => Ok((response.into_message(), Proof::Secure)),
-            Err(NetError::Dns(DnsError::Nsec {
-                response, proof, ..
-            })) => Ok((response.into_message(), proof)),
+            Err(NetError::Dns(DnsError::Nsec { response, proof, .. })) => {
+                Ok((response.into_message(), proof))
+            }
             Err(error) => Err(error),
         }
     }

@@ -16,10 +16,8 @@ use super::{
 };
 use crate::{DnsName, tlsa::TlsaRecord};
 
-const TIMEOUTS: QueryTimeouts = QueryTimeouts {
-    attempt_timeout: Duration::from_secs(3),
-    retries: 2,
-};
+const TIMEOUTS: QueryTimeouts =
+    QueryTimeouts { attempt_timeout: Duration::from_secs(3), retries: 2 };
 
 /// Maximum length of a CNAME chain.
 const ALIASES_MAX: usize = 8;

@@ -32,11 +32,7 @@ impl BodyDecoder {
     /// Creates a decoder for a charset label, which may be empty, unknown or wrong.
     pub(crate) fn new(label: &str) -> BodyDecoder {
         let decoder = TextDecoder::new(label);
-        BodyDecoder {
-            needs_check: decoder.preserves_ascii(),
-            decoder,
-            is_detected: false,
-        }
+        BodyDecoder { needs_check: decoder.preserves_ascii(), decoder, is_detected: false }
     }
 
     /// True if a text of only ASCII bytes decodes to itself.
@@ -108,9 +104,7 @@ fn is_legacy_text(bytes: &[u8]) -> bool {
 
 /// True if a chunk is invalid UTF-8 in several places, and has no valid multi-byte character.
 fn has_only_legacy_bytes(bytes: &[u8]) -> bool {
-    let mut errors = bytes
-        .utf8_chunks()
-        .filter(|chunk| !chunk.invalid().is_empty());
+    let mut errors = bytes.utf8_chunks().filter(|chunk| !chunk.invalid().is_empty());
     bytes.utf8_chunks().all(|chunk| chunk.valid().is_ascii()) && errors.nth(1).is_some()
 }
 
@@ -138,10 +132,7 @@ mod tests {
     const JAPANESE: &str = "いつもお世話になっております。請求書をお送りします。";
 
     const TEXTS: [(&str, &str); 9] = [
-        (
-            "windows-1250",
-            "Dzień dobry, proszę o fakturę, dziękuję. Łódź",
-        ),
+        ("windows-1250", "Dzień dobry, proszę o fakturę, dziękuję. Łódź"),
         ("windows-1252", "Viele Grüße an Frau Müller"),
         ("koi8-r", RUSSIAN),
         ("windows-1251", RUSSIAN),
@@ -171,11 +162,7 @@ mod tests {
     fn missing_and_wrong_charsets_are_detected() {
         for (charset, text) in TEXTS {
             for label in ["", "us-ascii", "unknown-8bit", "utf-8", charset] {
-                assert_eq!(
-                    read(label, &encode(charset, text)),
-                    text,
-                    "{charset} as {label}"
-                );
+                assert_eq!(read(label, &encode(charset, text)), text, "{charset} as {label}");
                 assert_eq!(read(label, text.as_bytes()), text, "UTF-8 as {label}");
             }
         }
@@ -187,11 +174,8 @@ mod tests {
     #[test]
     fn weak_evidence_does_not_change_the_charset() {
         // These are also valid UTF-8.
-        for (charset, text) in [
-            ("windows-1252", "Spaß…"),
-            ("windows-1251", "Ні"),
-            ("gbk", "谢谢"),
-        ] {
+        for (charset, text) in [("windows-1252", "Spaß…"), ("windows-1251", "Ні"), ("gbk", "谢谢")]
+        {
             assert_eq!(read(charset, &encode(charset, text)), text);
         }
         for text in ["It’s “only” £5 – £6 … £7 £8 £9", "·········· x"] {

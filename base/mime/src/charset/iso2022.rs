@@ -254,17 +254,14 @@ impl Iso2022Decoder {
             }
             self.sequence.clear();
         } else if sequence.len() >= ESCAPE_BYTES_MAX
-            || !ESCAPES
-                .iter()
-                .any(|(known, ..)| known.starts_with(sequence))
+            || !ESCAPES.iter().any(|(known, ..)| known.starts_with(sequence))
         {
             // Unknown sequence: emit a replacement character for the ESC, and the other bytes
             // literally.
             self.flush(out);
             out.push(char::REPLACEMENT_CHARACTER);
             let bytes = std::mem::take(&mut self.sequence);
-            self.pending
-                .extend(bytes.iter().skip(1).filter(|byte| byte.is_ascii()));
+            self.pending.extend(bytes.iter().skip(1).filter(|byte| byte.is_ascii()));
         }
     }
 
@@ -278,9 +275,7 @@ impl Iso2022Decoder {
 
     fn flush(&mut self, out: &mut String) {
         if !self.pending.is_empty() {
-            let (text, _) = self
-                .pending_encoding
-                .decode_without_bom_handling(&self.pending);
+            let (text, _) = self.pending_encoding.decode_without_bom_handling(&self.pending);
             out.push_str(&text);
             self.pending.clear();
         }

@@ -5,11 +5,7 @@ use mailrook_mime::parse_message;
 
 /// Addresses of a `To` field with this body.
 fn to(value: &str) -> String {
-    addresses(
-        &parse_message(&crlf(&format!("To: {value}\n\n")))
-            .envelope
-            .to,
-    )
+    addresses(&parse_message(&crlf(&format!("To: {value}\n\n"))).envelope.to)
 }
 
 #[test]
@@ -64,17 +60,11 @@ fn addresses_as_they_come() {
             "user@[192.0.2.1], user@[IPv6:2001:db8::1]",
             "<user@[192.0.2.1]>, <user@[IPv6:2001:db8::1]>",
         ),
-        (
-            "=?utf-8?Q?J=C3=BCrgen?= <j@x>",
-            "=?utf-8?Q?J=C3=BCrgen?= <j@x>",
-        ),
+        ("=?utf-8?Q?J=C3=BCrgen?= <j@x>", "=?utf-8?Q?J=C3=BCrgen?= <j@x>"),
         ("root", "<root@MISSING_DOMAIN>"),
         ("root (Cron Daemon)", "Cron Daemon <root@MISSING_DOMAIN>"),
         ("root ()", "<root@MISSING_DOMAIN>"),
-        (
-            "Mail Delivery Subsystem",
-            "Mail Delivery Subsystem <MISSING_MAILBOX@MISSING_DOMAIN>",
-        ),
+        ("Mail Delivery Subsystem", "Mail Delivery Subsystem <MISSING_MAILBOX@MISSING_DOMAIN>"),
         ("Nobody <>", "Nobody <MISSING_MAILBOX@MISSING_DOMAIN>"),
         ("<<a@b>>", "<a@b>"),
         ("<a@b", "<a@b>"),
@@ -100,10 +90,7 @@ fn fields_are_told_raw_and_unfolded() {
     let raw = b"DATE : Fri, 21 Nov 1997\r\n 09:55:06 -0600 (x)\r\nsubject:  =?utf-8?Q?a?=\r\n\t b \r\nSubject: second\r\nMessage-ID: <a@b>\r\nIn-Reply-To:\r\n\r\n";
     let derived = parse_message(raw);
     let envelope = &derived.envelope;
-    assert_eq!(
-        envelope.date.as_deref(),
-        Some(&b"Fri, 21 Nov 1997 09:55:06 -0600 (x)"[..])
-    );
+    assert_eq!(envelope.date.as_deref(), Some(&b"Fri, 21 Nov 1997 09:55:06 -0600 (x)"[..]));
     assert_eq!(envelope.subject.as_deref(), Some(&b"=?utf-8?Q?a?=\t b"[..]));
     assert_eq!(envelope.message_id.as_deref(), Some(&b"<a@b>"[..]));
     assert_eq!(envelope.in_reply_to.as_deref(), Some(&b""[..]));
@@ -114,10 +101,7 @@ fn fields_are_told_raw_and_unfolded() {
 #[test]
 fn eight_bit_and_nul() {
     let envelope = parse_message(b"Subject: gr\xfc\xdf \0 \xc3\xa4\r\n\r\n").envelope;
-    assert_eq!(
-        envelope.subject.as_deref(),
-        Some(&b"gr\xfc\xdf \xef\xbf\xbd \xc3\xa4"[..])
-    );
+    assert_eq!(envelope.subject.as_deref(), Some(&b"gr\xfc\xdf \xef\xbf\xbd \xc3\xa4"[..]));
 }
 
 #[test]

@@ -16,14 +16,9 @@ fn check_places(raw: &[u8], part: &BodyPart, depth: usize) -> usize {
     assert!(part.body_end as usize <= raw.len());
     let header = slice_range(raw, header_range(part));
     // The fields and the empty line are the header, byte for byte.
-    let joined: Vec<u8> = parse_header_fields(header)
-        .flat_map(|field| field.raw.iter().copied())
-        .collect();
-    assert!(
-        [&b""[..], b"\n", b"\r\n"]
-            .iter()
-            .any(|end| [&joined[..], end].concat() == header)
-    );
+    let joined: Vec<u8> =
+        parse_header_fields(header).flat_map(|field| field.raw.iter().copied()).collect();
+    assert!([&b""[..], b"\n", b"\r\n"].iter().any(|end| [&joined[..], end].concat() == header));
     match &part.content {
         PartContent::Multipart(multipart) => {
             assert!(!multipart.parts.is_empty());
@@ -37,17 +32,12 @@ fn check_places(raw: &[u8], part: &BodyPart, depth: usize) -> usize {
             count
         }
         PartContent::Message { body, .. } => {
-            assert_eq!(
-                (body.header_start, body.body_end),
-                (part.body_start, part.body_end)
-            );
+            assert_eq!((body.header_start, body.body_end), (part.body_start, part.body_end));
             1 + check_places(raw, body, depth + 1)
         }
         PartContent::Text(text) => {
-            let newlines = slice_range(raw, body_range(part))
-                .iter()
-                .filter(|&&byte| byte == b'\n')
-                .count();
+            let newlines =
+                slice_range(raw, body_range(part)).iter().filter(|&&byte| byte == b'\n').count();
             assert_eq!(text.lines as usize, newlines);
             1
         }
@@ -63,10 +53,7 @@ fn check_sections(raw: &[u8], root: &BodyPart) {
         };
         let body = slice_range(raw, found.body());
         if let (Some(header), Some(text)) = (found.header(), found.text()) {
-            assert_eq!(
-                [slice_range(raw, header), slice_range(raw, text)].concat(),
-                body
-            );
+            assert_eq!([slice_range(raw, header), slice_range(raw, text)].concat(), body);
         }
         let _ = decode_transfer(found.encoding(), body);
         if path.len() < 6 {

@@ -14,18 +14,10 @@ use proptest::{prelude::*, sample::select, test_runner::TestRunner};
 /// Generated part of a message, from which its text is written.
 #[derive(Clone, Debug)]
 enum Part {
-    Text {
-        subtype: &'static str,
-        charset: &'static str,
-        encoding: &'static str,
-        text: String,
-    },
+    Text { subtype: &'static str, charset: &'static str, encoding: &'static str, text: String },
     Image(Vec<u8>),
     Message(Box<Mail>),
-    Multipart {
-        subtype: &'static str,
-        parts: Vec<Part>,
-    },
+    Multipart { subtype: &'static str, parts: Vec<Part> },
 }
 
 #[derive(Clone, Debug)]
@@ -46,12 +38,7 @@ impl Mail {
 impl Part {
     fn write(&self, boundaries: &mut usize, out: &mut Vec<u8>) {
         match self {
-            Part::Text {
-                subtype,
-                charset,
-                encoding,
-                text,
-            } => {
+            Part::Text { subtype, charset, encoding, text } => {
                 let header = format!(
                     "Content-Type: text/{subtype}; charset={charset}\r\nContent-Transfer-Encoding: {encoding}\r\n\r\n"
                 );
@@ -138,12 +125,7 @@ fn part() -> impl Strategy<Value = Part> {
     let text_of = |charset: &'static str, words, encodings: &'static [&'static str]| {
         let subtypes = select(&["plain", "html", "calendar"][..]);
         (subtypes, select(encodings), text(words)).prop_map(move |(subtype, encoding, text)| {
-            Part::Text {
-                subtype,
-                charset,
-                encoding,
-                text,
-            }
+            Part::Text { subtype, charset, encoding, text }
         })
     };
     let leaf = prop_oneof![
@@ -188,9 +170,8 @@ const SUBJECTS: &[&str] = &[
 ];
 
 fn date() -> impl Strategy<Value = String> {
-    const MONTHS: [&str; 12] = [
-        "Jan", "Feb", "Mar", "Apr", "May", "Jun", "Jul", "Aug", "Sep", "Oct", "Nov", "Dec",
-    ];
+    const MONTHS: [&str; 12] =
+        ["Jan", "Feb", "Mar", "Apr", "May", "Jun", "Jul", "Aug", "Sep", "Oct", "Nov", "Dec"];
     let zones = select(&["+0000", "-0600", "+0530", "-0000", "GMT", "EST", "PDT"][..]);
     let day = (1..=28, select(&MONTHS[..]), 1970..2100);
     (day, 0..24, 0..60, 0..60, zones).prop_map(
@@ -211,28 +192,23 @@ fn fields() -> impl Strategy<Value = String> {
 /// Addresses as `name <address>`, groups as `name:` … `;`.
 fn our_addresses(list: &[HeaderAddress]) -> Vec<String> {
     let decoded = |text: &Option<Box<[u8]>>| decode_header(text.as_deref().unwrap_or_default());
-    let shown = list
-        .iter()
-        .map(|address| match (&address.mailbox, &address.host) {
-            (Some(_), Some(_)) => format!(
-                "{} <{}@{}>",
-                decoded(&address.name),
-                decoded(&address.mailbox),
-                decoded(&address.host)
-            ),
-            (Some(_), None) => format!("{}:", decoded(&address.mailbox)),
-            (None, _) => ";".to_owned(),
-        });
+    let shown = list.iter().map(|address| match (&address.mailbox, &address.host) {
+        (Some(_), Some(_)) => format!(
+            "{} <{}@{}>",
+            decoded(&address.name),
+            decoded(&address.mailbox),
+            decoded(&address.host)
+        ),
+        (Some(_), None) => format!("{}:", decoded(&address.mailbox)),
+        (None, _) => ";".to_owned(),
+    });
     shown.collect()
 }
 
 fn their_addresses(list: Option<&Address<'_>>) -> Vec<String> {
     let one = |address: &mail_parser::Addr<'_>| {
         let name = address.name.as_deref().unwrap_or_default();
-        format!(
-            "{name} <{}>",
-            address.address.as_deref().unwrap_or_default()
-        )
+        format!("{name} <{}>", address.address.as_deref().unwrap_or_default())
     };
     match list {
         None => Vec::new(),
@@ -262,19 +238,9 @@ fn compare_parts(raw: &[u8], ours: &BodyPart, message: &Message<'_>, id: u32) {
     let theirs = message.part(id).unwrap();
     let kind = format!("{}/{}", ours.fields.media_type, ours.fields.media_subtype);
     let their_kind = theirs.content_type().unwrap();
-    let their_kind = format!(
-        "{}/{}",
-        their_kind.c_type,
-        their_kind.c_subtype.as_deref().unwrap()
-    );
-    assert!(
-        kind.eq_ignore_ascii_case(&their_kind),
-        "{kind} {their_kind}"
-    );
-    assert_eq!(
-        (ours.header_start, ours.body_start),
-        (theirs.offset_header, theirs.offset_body)
-    );
+    let their_kind = format!("{}/{}", their_kind.c_type, their_kind.c_subtype.as_deref().unwrap());
+    assert!(kind.eq_ignore_ascii_case(&their_kind), "{kind} {their_kind}");
+    assert_eq!((ours.header_start, ours.body_start), (theirs.offset_header, theirs.offset_body));
     let body = slice_range(raw, body_range(ours));
     match (&ours.content, &theirs.body) {
         (PartContent::Multipart(multipart), PartType::Multipart(ids)) => {
@@ -293,10 +259,7 @@ fn compare_parts(raw: &[u8], ours: &BodyPart, message: &Message<'_>, id: u32) {
         }
         (PartContent::Basic, PartType::Binary(bytes) | PartType::InlineBinary(bytes)) => {
             assert_eq!(ours.body_end, theirs.offset_end);
-            assert_eq!(
-                decode_transfer(&ours.fields.encoding, body).unwrap(),
-                **bytes
-            );
+            assert_eq!(decode_transfer(&ours.fields.encoding, body).unwrap(), **bytes);
         }
         (ours, theirs) => panic!("{ours:?} is not {theirs:?}"),
     }
@@ -325,8 +288,5 @@ fn mail_parser_differs_on_html_and_thread_subjects() {
     assert_eq!(html_to_text("<div>one</div><div>two</div>"), "onetwo");
     assert!(html_to_text("<a title='x > y'>z</a>").contains('y'));
     assert_eq!(thread_name("SV: plan"), "plan");
-    assert_eq!(
-        mailrook_mime::extract_base_subject(b"SV: plan").text,
-        "SV: plan"
-    );
+    assert_eq!(mailrook_mime::extract_base_subject(b"SV: plan").text, "SV: plan");
 }

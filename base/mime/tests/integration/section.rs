@@ -30,23 +30,11 @@ fn bodies_of_all_parts() {
         (&[4, 2, 2, 2], "body 4.2.2.2"),
     ] {
         let found = find_part(&structure, path).unwrap_or_else(|| panic!("{path:?}"));
-        assert_eq!(
-            slice_range(&raw, found.body()).escape_ascii().to_string(),
-            body,
-            "{path:?}"
-        );
+        assert_eq!(slice_range(&raw, found.body()).escape_ascii().to_string(), body, "{path:?}");
         assert_eq!(found.header(), None, "{path:?}");
         assert_eq!(found.text(), None, "{path:?}");
     }
-    for path in [
-        &[0][..],
-        &[5],
-        &[1, 1],
-        &[3, 3],
-        &[4, 2, 2, 1, 1],
-        &[u32::MAX],
-        &[1; 100],
-    ] {
+    for path in [&[0][..], &[5], &[1, 1], &[3, 3], &[4, 2, 2, 1, 1], &[u32::MAX], &[1; 100]] {
         assert_eq!(find_part(&structure, path), None, "{path:?}");
     }
     assert_eq!(find_part(&structure, &[2]).unwrap().encoding(), "base64");
@@ -67,28 +55,16 @@ fn the_message_and_the_messages_within() {
     assert_eq!(whole.text().unwrap().end, raw.len());
 
     let inner = find_part(&structure, &[4, 2]).unwrap();
-    assert_eq!(
-        slice_range(&raw, inner.mime().unwrap()),
-        b"Content-Type: message/rfc822\r\n\r\n"
-    );
+    assert_eq!(slice_range(&raw, inner.mime().unwrap()), b"Content-Type: message/rfc822\r\n\r\n");
     let header = slice_range(&raw, inner.header().unwrap());
-    assert_eq!(
-        header,
-        b"Subject: four two\r\nContent-Type: multipart/mixed; boundary=d\r\n\r\n"
-    );
+    assert_eq!(header, b"Subject: four two\r\nContent-Type: multipart/mixed; boundary=d\r\n\r\n");
     assert_eq!(
         [header, slice_range(&raw, inner.text().unwrap())].concat(),
         slice_range(&raw, inner.body())
     );
     assert!(slice_range(&raw, inner.body()).ends_with(b"--d--"));
     assert_eq!(
-        slice_range(
-            &raw,
-            find_part(&structure, &[4, 2, 2, 2])
-                .unwrap()
-                .mime()
-                .unwrap()
-        ),
+        slice_range(&raw, find_part(&structure, &[4, 2, 2, 2]).unwrap().mime().unwrap()),
         b"Content-Type: text/richtext\r\n\r\n"
     );
 }
@@ -114,18 +90,12 @@ fn a_message_that_is_a_message() {
         slice_range(&raw, find_part(&structure, &[1]).unwrap().header().unwrap()),
         b"Subject: in\r\n\r\n"
     );
-    assert_eq!(
-        slice_range(&raw, find_part(&structure, &[1, 1]).unwrap().body()),
-        b"text"
-    );
+    assert_eq!(slice_range(&raw, find_part(&structure, &[1, 1]).unwrap().body()), b"text");
     assert_eq!(find_part(&structure, &[1, 1, 1]), None);
     // A message's numbers are those of the message within; a multipart there is not a number of its own.
     let raw = crlf(
         "Content-Type: message/rfc822\n\nContent-Type: multipart/mixed; boundary=b\n\n--b\n\ntext\n--b--",
     );
     let structure = parse_message(&raw).structure;
-    assert_eq!(
-        slice_range(&raw, find_part(&structure, &[1, 1]).unwrap().body()),
-        b"text"
-    );
+    assert_eq!(slice_range(&raw, find_part(&structure, &[1, 1]).unwrap().body()), b"text");
 }

@@ -7,35 +7,17 @@ use mailrook_mime::{find_part, parse_message, slice_range};
 fn a_message_without_mime_is_plain_text() {
     // RFC 2045 §5.2
     let raw = crlf("Subject: x\n\nHello\nWorld\n");
-    assert_eq!(
-        structure(&raw),
-        r#"text/plain;charset=us-ascii 7BIT 2 "Hello\r\nWorld\r\n""#
-    );
+    assert_eq!(structure(&raw), r#"text/plain;charset=us-ascii 7BIT 2 "Hello\r\nWorld\r\n""#);
 }
 
 #[test]
 fn no_message_is_refused() {
     assert_eq!(structure(b""), r#"text/plain;charset=us-ascii 7BIT 0 """#);
-    assert_eq!(
-        structure(b"\r\n"),
-        r#"text/plain;charset=us-ascii 7BIT 0 """#
-    );
-    assert_eq!(
-        structure(b"\nbody"),
-        r#"text/plain;charset=us-ascii 7BIT 0 "body""#
-    );
-    assert_eq!(
-        structure(b"no header at all"),
-        r#"text/plain;charset=us-ascii 7BIT 0 """#
-    );
-    assert_eq!(
-        structure(b"A: b\r\nC: d"),
-        r#"text/plain;charset=us-ascii 7BIT 0 """#
-    );
-    assert_eq!(
-        structure(b"\0\0\n\n\0"),
-        r#"text/plain;charset=us-ascii 7BIT 0 "\x00""#
-    );
+    assert_eq!(structure(b"\r\n"), r#"text/plain;charset=us-ascii 7BIT 0 """#);
+    assert_eq!(structure(b"\nbody"), r#"text/plain;charset=us-ascii 7BIT 0 "body""#);
+    assert_eq!(structure(b"no header at all"), r#"text/plain;charset=us-ascii 7BIT 0 """#);
+    assert_eq!(structure(b"A: b\r\nC: d"), r#"text/plain;charset=us-ascii 7BIT 0 """#);
+    assert_eq!(structure(b"\0\0\n\n\0"), r#"text/plain;charset=us-ascii 7BIT 0 "\x00""#);
 }
 
 #[test]
@@ -128,9 +110,7 @@ fn delimiters_may_have_space_behind_and_boundaries_odd_characters() {
 fn a_multipart_without_boundary_or_delimiters_shows_its_body() {
     let text = r#"[text/plain;charset=us-ascii 7BIT 1 "hidden?\r\n"]"#;
     for parameters in ["", ";boundary=", ";boundary=b"] {
-        let raw = crlf(&format!(
-            "Content-Type: multipart/mixed{parameters}\n\nhidden?\n"
-        ));
+        let raw = crlf(&format!("Content-Type: multipart/mixed{parameters}\n\nhidden?\n"));
         let shown = structure(&raw);
         assert!(shown.ends_with(text), "{shown}");
     }
@@ -148,10 +128,7 @@ fn empty_parts() {
     );
     let structure = parse_message(&raw).structure;
     let cut_off = find_part(&structure, &[3]).unwrap();
-    assert_eq!(
-        slice_range(&raw, cut_off.mime().unwrap()),
-        b"Content-Type: image/png\r\n"
-    );
+    assert_eq!(slice_range(&raw, cut_off.mime().unwrap()), b"Content-Type: image/png\r\n");
 }
 
 #[test]
@@ -197,11 +174,7 @@ fn broken_content_types_fall_back_to_plain_text() {
     // RFC 2045 §5.2
     for value in ["", "text", "/", "te xt/plain", "\"text\"/plain", "text/"] {
         let raw = crlf(&format!("Content-Type: {value}\n\nx"));
-        assert_eq!(
-            structure(&raw),
-            r#"text/plain;charset=us-ascii 7BIT 0 "x""#,
-            "{value}"
-        );
+        assert_eq!(structure(&raw), r#"text/plain;charset=us-ascii 7BIT 0 "x""#, "{value}");
     }
     let raw = crlf("Content-Type: image/png\nContent-Type: text/html\n\nx");
     assert_eq!(structure(&raw), r#"image/png 7BIT "x""#);
@@ -216,32 +189,17 @@ fn all_fields_of_a_part() {
     );
     let structure = parse_message(&raw).structure;
     let fields = &structure.fields;
-    assert_eq!(
-        fields.parameters,
-        [("name".into(), b"long name.pdf"[..].into())]
-    );
+    assert_eq!(fields.parameters, [("name".into(), b"long name.pdf"[..].into())]);
     assert_eq!(fields.id.as_deref(), Some(&b"<1@x>"[..]));
-    assert_eq!(
-        fields.description.as_deref(),
-        Some(&b"=?utf-8?Q?=C3=A4?= d"[..])
-    );
+    assert_eq!(fields.description.as_deref(), Some(&b"=?utf-8?Q?=C3=A4?= d"[..]));
     assert_eq!(&*fields.encoding, "base64");
-    assert_eq!(
-        fields.md5.as_deref(),
-        Some(&b"Q2hlY2sgSW50ZWdyaXR5IQ=="[..])
-    );
+    assert_eq!(fields.md5.as_deref(), Some(&b"Q2hlY2sgSW50ZWdyaXR5IQ=="[..]));
     let (disposition, parameters) = fields.disposition.as_ref().unwrap();
     assert_eq!(&**disposition, "attachment");
-    assert_eq!(
-        parameters[0],
-        ("filename*".into(), "ä.pdf".as_bytes().into())
-    );
+    assert_eq!(parameters[0], ("filename*".into(), "ä.pdf".as_bytes().into()));
     assert_eq!(parameters[1], ("size".into(), b"3"[..].into()));
     assert_eq!(fields.language, ["de".into(), Box::from("en-US")]);
-    assert_eq!(
-        fields.location.as_deref(),
-        Some(&b"http://example.test/a"[..])
-    );
+    assert_eq!(fields.location.as_deref(), Some(&b"http://example.test/a"[..]));
 }
 
 #[test]

@@ -13,10 +13,7 @@ use super::SELF_MADE_ISSUER;
 /// Returns the DNS names in lower case, including wildcards such as `*.example.org`.
 pub(super) fn dns_names(leaf: &CertificateDer<'_>) -> Vec<String> {
     match webpki::EndEntityCert::try_from(leaf) {
-        Ok(cert) => cert
-            .valid_dns_names()
-            .map(str::to_ascii_lowercase)
-            .collect(),
+        Ok(cert) => cert.valid_dns_names().map(str::to_ascii_lowercase).collect(),
         Err(_) => Vec::new(),
     }
 }
@@ -30,9 +27,7 @@ pub(super) fn validity(leaf: &CertificateDer<'_>) -> Option<(Duration, Duration)
     // The validity period is checked before the chain, and the error contains the violated bound.
     let checked_at = |time| {
         certificate.verify_for_usage(
-            ring::default_provider()
-                .signature_verification_algorithms
-                .all,
+            ring::default_provider().signature_verification_algorithms.all,
             &[],
             &[],
             UnixTime::since_unix_epoch(time),
@@ -46,10 +41,9 @@ pub(super) fn validity(leaf: &CertificateDer<'_>) -> Option<(Duration, Duration)
         _ => 0,
     };
     match checked_at(NO_EXPIRATION) {
-        Err(webpki::Error::CertExpired { not_after, .. }) => Some((
-            Duration::from_secs(from),
-            Duration::from_secs(not_after.as_secs()),
-        )),
+        Err(webpki::Error::CertExpired { not_after, .. }) => {
+            Some((Duration::from_secs(from), Duration::from_secs(not_after.as_secs())))
+        }
         _ => None,
     }
 }
@@ -101,11 +95,7 @@ fn der_value(bytes: &[u8], tag: u8) -> Option<(&[u8], &[u8])> {
         0..=0x7f => (usize::from(first), rest),
         0x81..=0x84 => {
             let (len, rest) = rest.split_at_checked(usize::from(first & 0x7f))?;
-            (
-                len.iter()
-                    .fold(0, |len, byte| len << 8 | usize::from(*byte)),
-                rest,
-            )
+            (len.iter().fold(0, |len, byte| len << 8 | usize::from(*byte)), rest)
         }
         _ => return None,
     };
@@ -119,10 +109,7 @@ mod tests {
     #[test]
     fn reads_der_of_any_kind() {
         assert_eq!(signature_algorithm(&[]), None);
-        assert_eq!(
-            signature_algorithm(&[0x30, 0x84, 0xff, 0xff, 0xff, 0xff]),
-            None
-        );
+        assert_eq!(signature_algorithm(&[0x30, 0x84, 0xff, 0xff, 0xff, 0xff]), None);
         assert_eq!(signature_algorithm(&[0x30, 0x80, 0, 0]), None);
         let mut certificate = Vec::new();
         for n in 0..200u8 {

@@ -39,10 +39,7 @@ impl<K: Eq + Hash> RemoteCounts<K> {
         if connections.is_empty() {
             self.reports.remove(&process);
         } else {
-            let report = ConnectionReport {
-                at: now,
-                connections,
-            };
+            let report = ConnectionReport { at: now, connections };
             self.reports.insert(process, report);
         }
     }
@@ -73,10 +70,7 @@ impl<K> ConnectionReport<K> {
 
 impl<K> Default for RemoteCounts<K> {
     fn default() -> RemoteCounts<K> {
-        RemoteCounts {
-            reports: HashMap::new(),
-            is_reached: None,
-        }
+        RemoteCounts { reports: HashMap::new(), is_reached: None }
     }
 }
 

@@ -38,11 +38,7 @@ impl UserSessionLimiter {
     /// Creates a limiter that allows `sessions_max` sessions per user. Sessions from `exempt`
     /// networks are not counted, because a webmail server opens one per click.
     pub fn new(sessions_max: usize, exempt: Vec<IpNetwork>) -> Arc<UserSessionLimiter> {
-        Arc::new(UserSessionLimiter {
-            sessions_max,
-            exempt,
-            counted: Mutex::default(),
-        })
+        Arc::new(UserSessionLimiter { sessions_max, exempt, counted: Mutex::default() })
     }
 
     /// Maximum sessions per user.
@@ -78,10 +74,7 @@ impl UserSessionLimiter {
     /// other processes.
     pub fn busiest_users(&self, from: usize, most: usize) -> Vec<(AccountId, usize)> {
         let counted = self.counted.lock();
-        let counts = counted
-            .here
-            .iter()
-            .map(|(account, count)| (*account, *count));
+        let counts = counted.here.iter().map(|(account, count)| (*account, *count));
         busiest(counts, from, most)
     }
 

@@ -99,9 +99,7 @@ pub struct SessionEntry {
 
 impl SessionRecord {
     pub(super) fn new(protocol: &'static str, connection: &ClientConnection) -> SessionRecord {
-        let ClientConnection {
-            stream, peer, id, ..
-        } = connection;
+        let ClientConnection { stream, peer, id, .. } = connection;
         let state = State {
             peer: *peer,
             tls: stream.is_tls(),
@@ -204,10 +202,7 @@ impl SessionRecord {
     pub(super) fn record_stall(&self, stall: StalledCall) {
         let now = Instant::now();
         let mut state = self.state.lock();
-        state
-            .stalls
-            .get_or_insert_default()
-            .record_stall(stall, now);
+        state.stalls.get_or_insert_default().record_stall(stall, now);
     }
 
     /// Takes the stall recorded so far for the running command.
@@ -221,9 +216,7 @@ impl SessionRecord {
     pub(super) fn recent_stalls(&self) -> Vec<StalledCommand> {
         let state = self.state.lock();
         let history = state.stalls.iter();
-        history
-            .flat_map(|history| history.last.iter().cloned())
-            .collect()
+        history.flat_map(|history| history.last.iter().cloned()).collect()
     }
 
     /// Requests termination of the session. Returns false if it was already requested.

@@ -124,19 +124,8 @@ mod tests {
         for good in ["a", "moved to another machine", &"x".repeat(200)] {
             assert_eq!(SessionEndMessage::parse(good).unwrap().as_str(), good);
         }
-        for bad in [
-            "",
-            "a\r\n* OK",
-            "tab\t",
-            "[ALERT] x",
-            "grün",
-            &"x".repeat(201),
-        ] {
-            assert_eq!(
-                SessionEndMessage::parse(bad),
-                Err(SessionEndMessageError),
-                "{bad:?}"
-            );
+        for bad in ["", "a\r\n* OK", "tab\t", "[ALERT] x", "grün", &"x".repeat(201)] {
+            assert_eq!(SessionEndMessage::parse(bad), Err(SessionEndMessageError), "{bad:?}");
         }
         assert!(SessionEndMessage::parse(SessionEndMessage::default().as_str()).is_ok());
     }

@@ -108,9 +108,8 @@ impl StallHistory {
             retries: held.replays,
             is_answered: held.done,
         };
-        self.stalled_commands = self
-            .stalled_commands
-            .saturating_add(u32::from(resumed.is_answered));
+        self.stalled_commands =
+            self.stalled_commands.saturating_add(u32::from(resumed.is_answered));
         self.retried_calls = self.retried_calls.saturating_add(resumed.retries);
         if self.last.len() >= STALLED_COMMANDS_KEPT_MAX {
             self.last.pop_front();
@@ -171,10 +170,7 @@ mod tests {
             history.record_stall(stall(n, 1, true), Instant::now());
             history.finish_command(None);
         }
-        assert_eq!(
-            (history.stalled_commands, history.last.len()),
-            (20, STALLED_COMMANDS_KEPT_MAX)
-        );
+        assert_eq!((history.stalled_commands, history.last.len()), (20, STALLED_COMMANDS_KEPT_MAX));
         assert_eq!(history.last[0].duration, Duration::from_millis(13));
     }
 }

@@ -71,9 +71,7 @@ fn start_with(
     change: impl FnOnce(&mut ListenerSettings),
 ) -> Server {
     let listener = Listener::bind(bind).unwrap();
-    let address = listener
-        .local_addr()
-        .unwrap_or("0.0.0.0:0".parse().unwrap());
+    let address = listener.local_addr().unwrap_or("0.0.0.0:0".parse().unwrap());
     let limiter = ConnectionLimiter::new(limits);
     let mut settings = ListenerSettings {
         name: "test",
@@ -86,20 +84,11 @@ fn start_with(
     change(&mut settings);
     let (trigger, shutdown) = ShutdownTrigger::new();
     let task = tokio::spawn(serve(listener, settings, shutdown, session));
-    Server {
-        address,
-        limiter,
-        trigger,
-        task,
-    }
+    Server { address, limiter, trigger, task }
 }
 
 fn start(limits: ConnectionLimits, change: impl FnOnce(&mut ListenerSettings)) -> Server {
-    start_with(
-        &BindAddress::Tcp("127.0.0.1:0".parse().unwrap()),
-        limits,
-        change,
-    )
+    start_with(&BindAddress::Tcp("127.0.0.1:0".parse().unwrap()), limits, change)
 }
 
 impl Server {
@@ -111,11 +100,7 @@ impl Server {
     async fn until_total(&self, total: usize) {
         let deadline = Instant::now() + Duration::from_secs(30);
         while self.limiter.counts().total != total {
-            assert!(
-                Instant::now() < deadline,
-                "{:?}, not {total}",
-                self.limiter.counts()
-            );
+            assert!(Instant::now() < deadline, "{:?}, not {total}", self.limiter.counts());
             sleep(Duration::from_millis(2)).await;
         }
     }
@@ -140,13 +125,7 @@ async fn serves_and_counts() {
     assert_eq!(server.limiter.counts().pending, 1);
     client.write_all(b"login\r\n").await.unwrap();
     assert_eq!(line(&mut client).await, "login\r\n");
-    assert_eq!(
-        (
-            server.limiter.counts().total,
-            server.limiter.counts().pending
-        ),
-        (1, 0)
-    );
+    assert_eq!((server.limiter.counts().total, server.limiter.counts().pending), (1, 0));
     drop(client);
     server.until_total(0).await;
 }
@@ -161,10 +140,7 @@ async fn refuses_politely_what_is_too_much() {
     let server = start(limits, |_| {});
     let mut first = server.client().await;
     line(&mut first).await;
-    assert_eq!(
-        line(&mut server.client().await).await,
-        "421 too many connections from you\r\n"
-    );
+    assert_eq!(line(&mut server.client().await).await, "421 too many connections from you\r\n");
     drop(first);
     server.until_total(0).await;
     assert_eq!(line(&mut server.client().await).await, "220 127.0.0.1\r\n");
@@ -189,10 +165,7 @@ async fn a_thousand_silent_connections_harm_nobody() {
     for _ in 0..1_000 {
         silent.push(server.client().await);
     }
-    assert_eq!(
-        line(&mut server.client().await).await,
-        "421 too many connections\r\n"
-    );
+    assert_eq!(line(&mut server.client().await).await, "421 too many connections\r\n");
     assert_eq!(server.limiter.counts().pending, 500);
     regular.write_all(b"still here\r\n").await.unwrap();
     assert_eq!(line(&mut regular).await, "still here\r\n");
@@ -250,9 +223,7 @@ async fn implicit_tls_and_its_slow_clients() {
         ..TlsHandshakeLimits::default()
     };
     let tls = TlsAcceptor::new(certificates, tls_settings).unwrap();
-    let server = start(ConnectionLimits::default(), |settings| {
-        settings.implicit_tls = Some(tls)
-    });
+    let server = start(ConnectionLimits::default(), |settings| settings.implicit_tls = Some(tls));
 
     // The complete handshake must not time out.
     let clock = SlowClock::start();
@@ -262,9 +233,7 @@ async fn implicit_tls_and_its_slow_clients() {
         client.write_all(&[0x16, 3, 1]).await.unwrap();
         slow.push(client);
     }
-    let mut client = connect(server.client().await, "mail.example.test", &pem)
-        .await
-        .unwrap();
+    let mut client = connect(server.client().await, "mail.example.test", &pem).await.unwrap();
     assert_eq!(line(&mut client).await, "220 127.0.0.1\r\n");
     drop(clock);
     // The slow ones are gone.
@@ -293,15 +262,9 @@ async fn believes_a_proxy_header_of_who_may_send_one() {
     // The client counts, not the balancer.
     let mut second = from("127.0.0.2").await;
     second.write_all(HEADER).await.unwrap();
-    assert_eq!(
-        line(&mut second).await,
-        "421 too many connections from you\r\n"
-    );
+    assert_eq!(line(&mut second).await, "421 too many connections from you\r\n");
     let mut other = from("127.0.0.2").await;
-    other
-        .write_all(b"PROXY TCP4 192.0.2.2 198.51.100.1 56324 143\r\n")
-        .await
-        .unwrap();
+    other.write_all(b"PROXY TCP4 192.0.2.2 198.51.100.1 56324 143\r\n").await.unwrap();
     assert_eq!(line(&mut other).await, "220 192.0.2.2\r\n");
 
     // From elsewhere it is what the session reads, and the address is the real one.
@@ -312,10 +275,7 @@ async fn believes_a_proxy_header_of_who_may_send_one() {
 
     // A balancer that sends no header, or nonsense, is disconnected.
     let mut silent = from("127.0.0.2").await;
-    silent
-        .write_all(b"a1 CAPABILITY, and more of it\r\n")
-        .await
-        .unwrap();
+    silent.write_all(b"a1 CAPABILITY, and more of it\r\n").await.unwrap();
     assert_eq!(line(&mut silent).await, "");
 }
 
@@ -324,33 +284,21 @@ async fn a_unix_socket_with_its_mode() {
     use std::os::unix::fs::PermissionsExt;
     let folder = tempfile::tempdir().unwrap();
     let path = folder.path().join("lmtp");
-    let bind = BindAddress::Unix {
-        path: path.clone(),
-        mode: 0o660,
-    };
+    let bind = BindAddress::Unix { path: path.clone(), mode: 0o660 };
     let server = start_with(&bind, ConnectionLimits::default(), |_| {});
-    assert_eq!(
-        std::fs::metadata(&path).unwrap().permissions().mode() & 0o777,
-        0o660
-    );
+    assert_eq!(std::fs::metadata(&path).unwrap().permissions().mode() & 0o777, 0o660);
     let mut client = UnixStream::connect(&path).await.unwrap();
     assert_eq!(line(&mut client).await, "220 local\r\n");
 
     // The path is taken until its owner is gone; a leftover is replaced; an ordinary file is not.
-    assert_eq!(
-        Listener::bind(&bind).unwrap_err().kind(),
-        io::ErrorKind::AddrInUse
-    );
+    assert_eq!(Listener::bind(&bind).unwrap_err().kind(), io::ErrorKind::AddrInUse);
     server.trigger.shut_down();
     server.task.await.unwrap();
     assert!(!path.exists());
     drop(std::os::unix::net::UnixListener::bind(&path).unwrap());
     assert!(Listener::bind(&bind).is_ok());
     std::fs::write(&path, "precious").unwrap();
-    assert_eq!(
-        Listener::bind(&bind).unwrap_err().kind(),
-        io::ErrorKind::AlreadyExists
-    );
+    assert_eq!(Listener::bind(&bind).unwrap_err().kind(), io::ErrorKind::AlreadyExists);
 }
 
 #[tokio::test]

@@ -31,19 +31,14 @@ fn impatient_acceptor(pem: &crate::CertificatePem, handshake_timeout: Duration) 
     let certificates = Certificates::from_pem(std::slice::from_ref(pem)).unwrap();
     TlsAcceptor::new(
         certificates,
-        TlsHandshakeLimits {
-            handshake_timeout,
-            ..TlsHandshakeLimits::default()
-        },
+        TlsHandshakeLimits { handshake_timeout, ..TlsHandshakeLimits::default() },
     )
     .unwrap()
 }
 
 async fn tcp_pair() -> (Stream, TcpStream) {
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
-    let client = TcpStream::connect(listener.local_addr().unwrap())
-        .await
-        .unwrap();
+    let client = TcpStream::connect(listener.local_addr().unwrap()).await.unwrap();
     (listener.accept().await.unwrap().0.into(), client)
 }
 
@@ -73,10 +68,7 @@ async fn starts_tls_in_the_middle() {
     assert_eq!(&line, b"250 hello\r\n");
 
     let info = server.tls_info().unwrap();
-    assert_eq!(
-        (info.version, info.server_name.as_deref()),
-        ("TLSv1.3", Some("mail.example.test"))
-    );
+    assert_eq!((info.version, info.server_name.as_deref()), ("TLSv1.3", Some("mail.example.test")));
     // Both ends bind to the same.
     let exported = client
         .get_ref()
@@ -86,23 +78,15 @@ async fn starts_tls_in_the_middle() {
     assert_eq!(server.tls_channel_bindings().exporter, Some(exported));
     let certificate = CertificateDer::from_pem_slice(&pem.chain).unwrap();
     let hashed = <sha2::Sha256 as sha2::Digest>::digest(&certificate);
-    assert_eq!(
-        server.tls_channel_bindings().server_end_point.as_deref(),
-        Some(hashed.as_slice())
-    );
-    assert!(matches!(
-        server.start_tls(&acceptor).await,
-        Err(TlsError::AlreadyActive)
-    ));
+    assert_eq!(server.tls_channel_bindings().server_end_point.as_deref(), Some(hashed.as_slice()));
+    assert!(matches!(server.start_tls(&acceptor).await, Err(TlsError::AlreadyActive)));
 }
 
 #[tokio::test]
 async fn tls_1_2_binds_to_the_certificate_alone() {
     let pem = certificate_for(&["mail.example.test"]);
     let mut roots = RootCertStore::empty();
-    roots
-        .add(CertificateDer::from_pem_slice(&pem.chain).unwrap())
-        .unwrap();
+    roots.add(CertificateDer::from_pem_slice(&pem.chain).unwrap()).unwrap();
     let config = ClientConfig::builder_with_provider(Arc::new(ring::default_provider()))
         .with_protocol_versions(&[&rustls::version::TLS12])
         .unwrap()
@@ -136,32 +120,20 @@ async fn waits_without_a_buffer() {
         } else {
             Box::new(client)
         };
-        assert!(
-            timeout(SOON, server.wait_readable()).await.is_err(),
-            "nothing was sent"
-        );
+        assert!(timeout(SOON, server.wait_readable()).await.is_err(), "nothing was sent");
         client.write_all(b"NOOP\r\nNOOP\r\n").await.unwrap();
         client.flush().await.unwrap();
         server.wait_readable().await.unwrap();
         let mut line = [0; 6];
         server.read_exact(&mut line).await.unwrap();
         // Bytes left inside count as readable.
-        timeout(LONG, server.wait_readable())
-            .await
-            .unwrap()
-            .unwrap();
+        timeout(LONG, server.wait_readable()).await.unwrap().unwrap();
         server.read_exact(&mut line).await.unwrap();
         assert_eq!(&line, b"NOOP\r\n");
-        assert!(
-            timeout(SOON, server.wait_readable()).await.is_err(),
-            "all is read"
-        );
+        assert!(timeout(SOON, server.wait_readable()).await.is_err(), "all is read");
 
         client.shutdown().await.unwrap();
-        timeout(LONG, server.wait_readable())
-            .await
-            .unwrap()
-            .unwrap();
+        timeout(LONG, server.wait_readable()).await.unwrap().unwrap();
         assert_eq!(server.read(&mut line).await.unwrap(), 0);
     }
 }
@@ -173,15 +145,9 @@ async fn waits_on_a_unix_socket() {
     client.write_all(b"QUIT\r\n").await.unwrap();
     server.wait_readable().await.unwrap();
     server.read_exact(&mut [0; 6]).await.unwrap();
-    assert!(
-        timeout(SOON, server.wait_readable()).await.is_err(),
-        "all is read"
-    );
+    assert!(timeout(SOON, server.wait_readable()).await.is_err(), "all is read");
     drop(client);
-    timeout(LONG, server.wait_readable())
-        .await
-        .unwrap()
-        .unwrap();
+    timeout(LONG, server.wait_readable()).await.unwrap().unwrap();
 }
 
 #[tokio::test]
@@ -190,26 +156,18 @@ async fn a_slow_handshake_ends() {
     let acceptor = impatient_acceptor(&pem, SOON);
     let (server, mut client) = tcp_pair().await;
     client.write_all(&[0x16, 0x03]).await.unwrap();
-    assert!(matches!(
-        server.start_tls(&acceptor).await,
-        Err(TlsError::Timeout)
-    ));
+    assert!(matches!(server.start_tls(&acceptor).await, Err(TlsError::Timeout)));
 
     let acceptor = self::acceptor(&pem);
     let (server, mut client) = tcp_pair().await;
     client.write_all(b"a1 LOGIN user pencil\r\n").await.unwrap();
-    assert!(matches!(
-        server.start_tls(&acceptor).await,
-        Err(TlsError::Handshake(_))
-    ));
+    assert!(matches!(server.start_tls(&acceptor).await, Err(TlsError::Handshake(_))));
 }
 
 #[tokio::test]
 async fn a_reload_shows_the_new_certificate_and_keeps_connections() {
-    let (old, new) = (
-        certificate_for(&["mail.example.test"]),
-        certificate_for(&["mail.example.test"]),
-    );
+    let (old, new) =
+        (certificate_for(&["mail.example.test"]), certificate_for(&["mail.example.test"]));
     let folder = tempfile::tempdir().unwrap();
     let files = CertificateFiles {
         chain: folder.path().join("chain.pem"),
@@ -276,10 +234,8 @@ async fn a_silent_peer_is_given_up_also_under_tls() {
     let pem = certificate_for(&["mail.example.test"]);
     let acceptor = acceptor(&pem);
     let (server, client) = tcp_pair().await;
-    let (server, _client) = tokio::join!(
-        server.start_tls(&acceptor),
-        connect(client, "mail.example.test", &pem)
-    );
+    let (server, _client) =
+        tokio::join!(server.start_tls(&acceptor), connect(client, "mail.example.test", &pem));
     let server = server.unwrap();
     server.give_up_silent_peer_after(Duration::from_secs(60));
     let Inner::Tls(tls) = &server.inner else {

@@ -24,11 +24,7 @@ struct FailureCount {
 
 impl<K: Copy + Eq + Hash> FailureCounts<K> {
     pub(super) fn new(entries_max: usize, forget_after: Duration) -> FailureCounts<K> {
-        FailureCounts {
-            by_key: HashMap::new(),
-            entries_max,
-            forget_after,
-        }
+        FailureCounts { by_key: HashMap::new(), entries_max, forget_after }
     }
 
     /// Adds `failures`, which may be negative, and returns the new count. An expired count restarts
@@ -40,11 +36,7 @@ impl<K: Copy + Eq + Hash> FailureCounts<K> {
         if self.by_key.len() >= self.entries_max && !self.by_key.contains_key(&key) {
             self.evict_oldest(now);
         }
-        let fresh = FailureCount {
-            count: 0,
-            last_at: now,
-            is_taken: false,
-        };
+        let fresh = FailureCount { count: 0, last_at: now, is_taken: false };
         let failed = self.by_key.entry(key).or_insert(fresh);
         if now.duration_since(failed.last_at) >= self.forget_after {
             *failed = fresh;
@@ -98,8 +90,7 @@ impl<K: Copy + Eq + Hash> FailureCounts<K> {
         let keep = ages.len() - ages.len().div_ceil(4);
         let (_, limit, _) = ages.select_nth_unstable(keep.min(self.entries_max.saturating_sub(1)));
         let limit = *limit;
-        self.by_key
-            .retain(|_, f| now.duration_since(f.last_at) < limit);
+        self.by_key.retain(|_, f| now.duration_since(f.last_at) < limit);
     }
 }
 

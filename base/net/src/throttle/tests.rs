@@ -79,11 +79,7 @@ fn one_wrong_password_is_one_mistake() {
     }
     // The client that sends it waits, and no other, whichever user it names.
     assert_eq!(seconds(&throttle, phone), 20);
-    for other in [
-        phone.with_secret([2; 16]),
-        phone.with_account(user("v")),
-        at(ip(1)),
-    ] {
+    for other in [phone.with_secret([2; 16]), phone.with_account(user("v")), at(ip(1))] {
         assert_eq!(seconds(&throttle, other), 0);
     }
     // Once it is right, it was no mistake.
@@ -108,16 +104,10 @@ fn a_trusted_network_is_held_to_each_user_alone() {
 
     throttle.set_trusted_networks(vec!["10.0.0.0/24".parse().unwrap()]);
     guess();
-    assert_eq!(
-        (seconds(&throttle, webmail), seconds(&throttle, new)),
-        (0, 0)
-    );
+    assert_eq!((seconds(&throttle, webmail), seconds(&throttle, new)), (0, 0));
     assert_eq!(seconds(&throttle, guessed), 1);
     // Such guesses count elsewhere, as any others.
-    assert_eq!(
-        seconds(&throttle, at(ip(7)).with_account(user("guessed"))),
-        1
-    );
+    assert_eq!(seconds(&throttle, at(ip(7)).with_account(user("guessed"))), 1);
     throttle.record_success(guessed);
     assert_eq!(seconds(&throttle, guessed), 0);
 }
@@ -135,10 +125,7 @@ fn a_user_under_attack_from_everywhere_is_slowed_and_not_locked_out() {
     assert_eq!(seconds(&throttle, stranger.with_account(user("v"))), 0);
     // Neither the owner waits, nor a neighbour.
     assert_eq!(seconds(&throttle, at(home).with_account(name)), 0);
-    assert_eq!(
-        seconds(&throttle, at(ip(0x0a00_0002)).with_account(name)),
-        0
-    );
+    assert_eq!(seconds(&throttle, at(ip(0x0a00_0002)).with_account(name)), 0);
     assert_eq!(throttle.take_attacked_accounts(), [name]);
     assert!(throttle.take_attacked_accounts().is_empty());
 }
@@ -201,10 +188,6 @@ fn says_who_is_slowed_down() {
     }
     assert!(throttle.record_delay(at(ip(2))));
     assert!(!throttle.record_delay(at(ip(2))));
-    let figures = LoginThrottleStats {
-        failures: 19,
-        delays: 2,
-        delayed_addresses: 2,
-    };
+    let figures = LoginThrottleStats { failures: 19, delays: 2, delayed_addresses: 2 };
     assert_eq!(throttle.stats(), figures);
 }

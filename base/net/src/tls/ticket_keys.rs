@@ -76,12 +76,7 @@ impl TicketKey {
         let mut secret = Zeroizing::new([0; SECRET_LEN]);
         random.fill(&mut name).ok()?;
         random.fill(secret.as_mut()).ok()?;
-        Some(TicketKey {
-            name,
-            secret,
-            expires: now + LIFETIME,
-            is_shared: false,
-        })
+        Some(TicketKey { name, secret, expires: now + LIFETIME, is_shared: false })
     }
 
     fn remaining(&self, now: Instant) -> Duration {
@@ -179,10 +174,7 @@ impl TicketKeys {
     /// A resuming client keeps the certificate of its first handshake. If it binds its login to
     /// that certificate (RFC 5929 §4), the login would fail on a server with a different one.
     pub(super) fn for_certificate(&self, certificate_hash: [u8; 32]) -> Arc<dyn ProducesTickets> {
-        Arc::new(CertificateTickets {
-            keys: self.clone(),
-            certificate_hash,
-        })
+        Arc::new(CertificateTickets { keys: self.clone(), certificate_hash })
     }
 
     /// Calls `use_key` with the key that issues new tickets, generating one if necessary.
@@ -217,9 +209,7 @@ impl fmt::Debug for TicketKeys {
 
 /// Returns the oldest key that still issues tickets, preferring one shared with other nodes.
 fn issuing_key(keys: &[TicketKey], now: Instant) -> Option<&TicketKey> {
-    let issuing = keys
-        .iter()
-        .filter(|key| key.issues_for(Duration::ZERO, now));
+    let issuing = keys.iter().filter(|key| key.issues_for(Duration::ZERO, now));
     issuing.min_by_key(|key| (!key.is_shared, key.expires))
 }
 
@@ -266,9 +256,7 @@ impl ProducesTickets for CertificateTickets {
     }
 
     fn lifetime(&self) -> u32 {
-        let remaining = self
-            .keys
-            .with_issuing_key(|key| Some(key.remaining(Instant::now())));
+        let remaining = self.keys.with_issuing_key(|key| Some(key.remaining(Instant::now())));
         u32::try_from(remaining.unwrap_or_default().as_secs()).unwrap_or(u32::MAX)
     }
 
@@ -297,16 +285,11 @@ impl ProducesTickets for CertificateTickets {
         let now = Instant::now();
         let keys = self.keys.0.keys.read();
         // Key names are not secret: each ticket contains one.
-        let key = keys
-            .iter()
-            .find(|key| key.name == *name && !key.remaining(now).is_zero())?;
+        let key = keys.iter().find(|key| key.name == *name && !key.remaining(now).is_zero())?;
         let mut session = encrypted.to_vec();
         let nonce = Nonce::assume_unique_for_key(*nonce);
-        let len = key
-            .cipher()?
-            .open_in_place(nonce, self.associated_data(key), &mut session)
-            .ok()?
-            .len();
+        let len =
+            key.cipher()?.open_in_place(nonce, self.associated_data(key), &mut session).ok()?.len();
         session.truncate(len);
         Some(session)
     }
@@ -314,9 +297,7 @@ impl ProducesTickets for CertificateTickets {
 
 impl fmt::Debug for CertificateTickets {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_tuple("CertificateTickets")
-            .field(&self.keys)
-            .finish()
+        f.debug_tuple("CertificateTickets").field(&self.keys).finish()
     }
 }
 

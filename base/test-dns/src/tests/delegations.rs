@@ -25,13 +25,7 @@ fn ds(owner: &str, algorithm: Algorithm) -> Record {
 /// Complete NSEC3 chain of a root zone with these names.
 fn nsec3_chain(names: &[(&str, &[RecordType])], opt_out: bool) -> Vec<Record> {
     let algorithm = Nsec3HashAlgorithm::SHA1;
-    let hash = |owner: &str| {
-        algorithm
-            .hash(&[], &name(owner), 0)
-            .unwrap()
-            .as_ref()
-            .to_vec()
-    };
+    let hash = |owner: &str| algorithm.hash(&[], &name(owner), 0).unwrap().as_ref().to_vec();
     let apex: &[RecordType] = &[RecordType::SOA, RecordType::NS];
     let all = names.iter().copied().chain([("", apex)]);
     let mut hashed: Vec<_> = all.map(|(owner, types)| (hash(owner), types)).collect();
@@ -65,8 +59,7 @@ fn set_response(dns: &TestDnsServer, owner: &str, kind: RecordType, records: Vec
 /// Server with `mx.sub.empty.zone`, which has no signature; only `proof` tells about its delegations.
 async fn unsigned_host(proof: impl Fn(&TestDnsServer) -> Vec<Record>) -> String {
     let dns = TestDnsServer::start().await.unwrap();
-    dns.add_records("mx.sub.empty.zone A 192.0.2.1")
-        .mark_unsigned("sub.empty.zone");
+    dns.add_records("mx.sub.empty.zone A 192.0.2.1").mark_unsigned("sub.empty.zone");
     for owner in ["zone", "empty.zone", "sub.empty.zone", "mx.sub.empty.zone"] {
         set_ds_response(&dns, owner, proof(&dns));
     }
@@ -103,45 +96,19 @@ async fn nsec3_proves_insecure_delegations_only_within_its_zone() {
     let mut host = with_cut(&[]);
     host.push(("mx.sub.empty.zone", &[A]));
     let cases: [(&str, Names, bool, bool, &str); 8] = [
-        (
-            "opt-out below an empty name",
-            &[("zone", &[A])],
-            true,
-            false,
-            "1 Insecure",
-        ),
-        (
-            "opt-out below a listed one",
-            empty,
-            true,
-            false,
-            "1 Insecure",
-        ),
-        (
-            "matching record",
-            &with_cut(&[NS]),
-            false,
-            false,
-            "1 Insecure",
-        ),
+        ("opt-out below an empty name", &[("zone", &[A])], true, false, "1 Insecure"),
+        ("opt-out below a listed one", empty, true, false, "1 Insecure"),
+        ("matching record", &with_cut(&[NS]), false, false, "1 Insecure"),
         ("no opt-out", empty, false, false, "bogus"),
         ("invalid signatures", empty, true, true, "bogus"),
         ("signed child", &with_cut(&[NS, DS]), true, false, "bogus"),
-        (
-            "below a signed child",
-            &[("zone", &[NS, DS])],
-            true,
-            false,
-            "bogus",
-        ),
+        ("below a signed child", &[("zone", &[NS, DS])], true, false, "bogus"),
         ("host of the signed zone", &host, true, false, "bogus"),
     ];
     for (case, names, opt_out, is_bogus, expected) in cases {
         let proof = |dns: &TestDnsServer| {
             let chain = nsec3_chain(names, opt_out).into_iter();
-            chain
-                .flat_map(|record| signed(dns, vec![record], is_bogus))
-                .collect()
+            chain.flat_map(|record| signed(dns, vec![record], is_bogus)).collect()
         };
         assert_eq!(unsigned_host(proof).await, expected, "{case}");
     }
@@ -176,8 +143,7 @@ async fn a_wildcard_signature_without_data_denies_nothing() {
 #[tokio::test]
 async fn a_ds_in_an_unsigned_parent_is_insecure() {
     let dns = server().await;
-    dns.mark_unsigned("island.plain.test")
-        .add_records("mx.island.plain.test A 192.0.2.3");
+    dns.mark_unsigned("island.plain.test").add_records("mx.island.plain.test A 192.0.2.3");
     let island = "island.plain.test";
     set_ds_response(&dns, island, vec![ds(island, Algorithm::ED25519)]);
     let result = ask(&dns.resolver(), "mx.island.plain.test", QueryType::A).await;
@@ -241,15 +207,10 @@ async fn a_trust_anchor_outranks_an_insecure_delegation_above_it() {
     let file = std::env::temp_dir().join(format!("mailrook-anchors-{}", dns.address().port()));
     let root = dns.trust_anchor();
     fs::write(&file, format!("{root}mx.plain.test{root}")).unwrap();
-    let resolver = Resolver::new(ResolverSettings {
-        trust_anchor: Some(file.clone()),
-        ..dns.settings()
-    });
+    let resolver =
+        Resolver::new(ResolverSettings { trust_anchor: Some(file.clone()), ..dns.settings() });
     fs::remove_file(&file).unwrap();
     let resolver = resolver.unwrap();
     assert_eq!(ask(&resolver, "mx.plain.test", QueryType::A).await, "bogus");
-    assert_eq!(
-        ask(&resolver, "plain.test", QueryType::Mx).await,
-        "1 Insecure"
-    );
+    assert_eq!(ask(&resolver, "plain.test", QueryType::Mx).await, "1 Insecure");
 }

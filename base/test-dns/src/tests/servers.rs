@@ -6,9 +6,7 @@ use super::*;
 async fn two() -> (TestDnsServer, TestDnsServer) {
     let first = server().await;
     let second = first.start_with_same_key().await.unwrap();
-    second
-        .add_records("example.test MX 10 mx.example.test")
-        .add_records("second.test A 192.0.2.2");
+    second.add_records("example.test MX 10 mx.example.test").add_records("second.test A 192.0.2.2");
     (first, second)
 }
 
@@ -25,10 +23,7 @@ async fn the_first_servers_word_counts_whatever_it_is() {
     let (first, second) = two().await;
     for _ in 0..10 {
         let there = resolver([&first, &second]);
-        assert_eq!(
-            ask(&there, "second.test", QueryType::A).await,
-            "no name Secure"
-        );
+        assert_eq!(ask(&there, "second.test", QueryType::A).await, "no name Secure");
         let back = resolver([&second, &first]);
         assert_eq!(ask(&back, "second.test", QueryType::A).await, "1 Secure");
     }
@@ -36,20 +31,14 @@ async fn the_first_servers_word_counts_whatever_it_is() {
 
 #[tokio::test]
 async fn the_next_server_is_asked_where_one_has_no_answer() {
-    for error in [
-        SimulatedDnsFault::Refused,
-        SimulatedDnsFault::ServFail,
-        SimulatedDnsFault::NoAnswer,
-    ] {
+    for error in
+        [SimulatedDnsFault::Refused, SimulatedDnsFault::ServFail, SimulatedDnsFault::NoAnswer]
+    {
         let (first, second) = two().await;
         first.set_default_fault(Some(error));
         let resolver = resolver([&first, &second]);
         for name in ["example.test", "second.test"] {
-            let kind = if name == "second.test" {
-                QueryType::A
-            } else {
-                QueryType::Mx
-            };
+            let kind = if name == "second.test" { QueryType::A } else { QueryType::Mx };
             assert_eq!(ask(&resolver, name, kind).await, "1 Secure", "{error:?}");
         }
         second.set_default_fault(Some(SimulatedDnsFault::Refused));
@@ -63,14 +52,8 @@ async fn a_silent_server_is_waited_for_once() {
     let (first, second) = two().await;
     first.set_default_fault(Some(SimulatedDnsFault::NoAnswer));
     let resolver = resolver([&first, &second]);
-    assert_eq!(
-        ask(&resolver, "second.test", QueryType::A).await,
-        "1 Secure"
-    );
-    assert_eq!(
-        ask(&resolver, "example.test", QueryType::Mx).await,
-        "1 Secure"
-    );
+    assert_eq!(ask(&resolver, "second.test", QueryType::A).await, "1 Secure");
+    assert_eq!(ask(&resolver, "example.test", QueryType::Mx).await, "1 Secure");
     assert_eq!(first.query_count("example.test", QueryType::Mx), (0, 0));
 }
 
@@ -95,10 +78,7 @@ async fn long_answers_come_over_tcp_from_each_of_two_servers() {
         first.add_records(&format!("long.test TXT {i} {}", "x".repeat(200)));
     }
     let resolver = resolver([&first, &second]);
-    assert_eq!(
-        ask(&resolver, "long.test", QueryType::Txt).await,
-        "60 Secure"
-    );
+    assert_eq!(ask(&resolver, "long.test", QueryType::Txt).await, "60 Secure");
     assert_eq!(second.query_count("long.test", QueryType::Txt), (0, 0));
 }
 
@@ -110,17 +90,11 @@ async fn the_roots_keys_may_be_long() {
         first.set_unused_keys(keys);
         second.set_unused_keys(keys);
         let resolver = resolver([&first, &second]);
-        assert_eq!(
-            ask(&resolver, "example.test", QueryType::Mx).await,
-            "1 Secure"
-        );
+        assert_eq!(ask(&resolver, "example.test", QueryType::Mx).await, "1 Secure");
         assert_eq!(first.tcp_query_count() > 0, is_long, "{keys}");
         // The keys are fetched once.
         let asked = first.tcp_query_count();
-        assert_eq!(
-            ask(&resolver, "mx.example.test", QueryType::A).await,
-            "1 Secure"
-        );
+        assert_eq!(ask(&resolver, "mx.example.test", QueryType::A).await, "1 Secure");
         assert_eq!(first.tcp_query_count(), asked);
     }
 }
@@ -130,14 +104,8 @@ async fn where_udp_is_blocked_tcp_is_used() {
     let dns = server().await;
     dns.set_default_fault(Some(SimulatedDnsFault::NoAnswerOverUdp));
     let resolver = dns.resolver();
-    assert_eq!(
-        ask(&resolver, "example.test", QueryType::Mx).await,
-        "1 Secure"
-    );
-    assert_eq!(
-        ask(&resolver, "plain.test", QueryType::Mx).await,
-        "1 Insecure"
-    );
+    assert_eq!(ask(&resolver, "example.test", QueryType::Mx).await, "1 Secure");
+    assert_eq!(ask(&resolver, "plain.test", QueryType::Mx).await, "1 Insecure");
     assert_eq!(dns.query_count("plain.test", QueryType::Mx), (0, 1));
 }
 
@@ -151,21 +119,13 @@ async fn the_systems_servers_are_read_again_when_they_change() {
         fs::write(&file, line).unwrap();
     };
     name_server(&first);
-    let settings = ResolverSettings {
-        servers: NameServers::File(file.clone()),
-        ..first.settings()
-    };
+    let settings =
+        ResolverSettings { servers: NameServers::File(file.clone()), ..first.settings() };
     let resolver = first.resolver_with(&settings);
-    assert_eq!(
-        ask(&resolver, "second.test", QueryType::A).await,
-        "no name Secure"
-    );
+    assert_eq!(ask(&resolver, "second.test", QueryType::A).await, "no name Secure");
     name_server(&second);
     tokio::time::sleep(Duration::from_millis(2_100)).await;
-    assert_eq!(
-        ask(&resolver, "second.test", QueryType::A).await,
-        "1 Secure"
-    );
+    assert_eq!(ask(&resolver, "second.test", QueryType::A).await, "1 Secure");
     fs::remove_file(&file).unwrap();
 }
 
@@ -184,20 +144,11 @@ async fn what_is_asked_at_the_same_time_is_asked_once() {
 async fn a_server_without_edns_is_queried_without_it() {
     let dns = server().await;
     dns.set_default_fault(Some(SimulatedDnsFault::NoEdns));
-    let plain = dns.resolver_with(&ResolverSettings {
-        validate: false,
-        ..dns.settings()
-    });
+    let plain = dns.resolver_with(&ResolverSettings { validate: false, ..dns.settings() });
     let resolver = DnssecProbingResolver::from_resolvers(dns.resolver(), plain);
     let name = DnsName::parse("example.test").unwrap();
     let answer = resolver.lookup(&name, QueryType::Mx).await.unwrap();
-    assert_eq!(
-        (answer.records.len(), answer.security),
-        (1, DnssecStatus::Indeterminate)
-    );
+    assert_eq!((answer.records.len(), answer.security), (1, DnssecStatus::Indeterminate));
     // Required validation is not given up.
-    assert_eq!(
-        ask(&dns.resolver(), "example.test", QueryType::Mx).await,
-        "bogus"
-    );
+    assert_eq!(ask(&dns.resolver(), "example.test", QueryType::Mx).await, "bogus");
 }

@@ -21,11 +21,7 @@ async fn names_that_a_wildcard_stands_for() {
         ("real.wild.test", QueryType::Mx, "no records Secure"),
         ("a.real.wild.test", QueryType::Mx, "no name Secure"),
     ] {
-        assert_eq!(
-            ask(&resolver, name, kind).await,
-            expected,
-            "{name} {kind:?}"
-        );
+        assert_eq!(ask(&resolver, name, kind).await, expected, "{name} {kind:?}");
     }
 }
 
@@ -38,14 +34,8 @@ async fn a_wildcard_does_not_stand_for_names_that_exist() {
          real.wild.test A 192.0.2.1",
     );
     dns.set_fault("real.wild.test", Some(SimulatedDnsFault::WildcardExpansion));
-    assert_eq!(
-        ask(&dns.resolver(), "real.wild.test", QueryType::A).await,
-        "bogus"
-    );
-    assert_eq!(
-        ask(&dns.resolver(), "a.wild.test", QueryType::A).await,
-        "1 Secure"
-    );
+    assert_eq!(ask(&dns.resolver(), "real.wild.test", QueryType::A).await, "bogus");
+    assert_eq!(ask(&dns.resolver(), "a.wild.test", QueryType::A).await, "1 Secure");
 }
 
 /// Otherwise an attacker could deny TLSA records.
@@ -55,10 +45,7 @@ async fn an_unsigned_zone_says_nothing_of_others() {
     let tlsa = "_25._tcp.mx.example.test";
     dns.set_fault(tlsa, Some(SimulatedDnsFault::DenialFromUnsignedZone));
     assert_eq!(ask(&dns.resolver(), tlsa, QueryType::Tlsa).await, "bogus");
-    dns.set_fault(
-        "nothing.plain.test",
-        Some(SimulatedDnsFault::DenialFromUnsignedZone),
-    );
+    dns.set_fault("nothing.plain.test", Some(SimulatedDnsFault::DenialFromUnsignedZone));
     let own = ask(&dns.resolver(), "nothing.plain.test", QueryType::A).await;
     assert_eq!(own, "no name Insecure");
 }
@@ -70,10 +57,7 @@ async fn where_an_alias_leads_is_proven_by_itself() {
     let alias = "_25._tcp.other.example.test";
     dns.add_records(&format!("{alias} CNAME _25._tcp.mx.example.test"));
     dns.set_fault(alias, Some(SimulatedDnsFault::UnprovenAliasTarget));
-    assert_eq!(
-        ask(&dns.resolver(), alias, QueryType::Tlsa).await,
-        "1 Secure"
-    );
+    assert_eq!(ask(&dns.resolver(), alias, QueryType::Tlsa).await, "1 Secure");
 }
 
 #[tokio::test]
@@ -90,11 +74,7 @@ async fn unsigned_zones_below_unsigned_ones() {
             ("nothing.l.plain.test", QueryType::A, "no name Insecure"),
             ("mx.plain.test", QueryType::A, "1 Insecure"),
         ] {
-            assert_eq!(
-                ask(&resolver, name, kind).await,
-                expected,
-                "{name} {below_cut}"
-            );
+            assert_eq!(ask(&resolver, name, kind).await, expected, "{name} {below_cut}");
         }
     }
 }
@@ -111,17 +91,11 @@ async fn what_could_not_be_asked_is_not_forged() {
 #[tokio::test]
 async fn validation_that_has_worked_is_insisted_on() {
     let dns = server().await;
-    let plain = dns.resolver_with(&ResolverSettings {
-        validate: false,
-        ..dns.settings()
-    });
+    let plain = dns.resolver_with(&ResolverSettings { validate: false, ..dns.settings() });
     let resolver = DnssecProbingResolver::from_resolvers(dns.resolver(), plain);
     let lookup = async |name: &str| {
         let name = DnsName::parse(name).unwrap();
-        resolver
-            .lookup(&name, QueryType::Mx)
-            .await
-            .map(|answer| answer.security)
+        resolver.lookup(&name, QueryType::Mx).await.map(|answer| answer.security)
     };
     assert_eq!(lookup("example.test").await, Ok(DnssecStatus::Secure));
     dns.drop_signatures(true);
@@ -184,10 +158,7 @@ async fn forged_answers_cost_no_keys() {
         let asked = zone.queries.iter();
         asked.filter(|(asked, _)| asked.ends_with("DNSKEY")).count()
     };
-    assert_eq!(
-        ask(&resolver, "example.test", QueryType::Mx).await,
-        "1 Secure"
-    );
+    assert_eq!(ask(&resolver, "example.test", QueryType::Mx).await, "1 Secure");
     let before = asked();
     for number in 0..20 {
         let name = format!("forged{number}.test");

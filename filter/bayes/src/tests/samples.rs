@@ -13,9 +13,7 @@ const PILLS: &str = "cheap pills offer without prescription click";
 const MEETING: &str = "minutes of our meeting with the agenda attached";
 
 fn labelled(numbers: Range<u32>, words: &str, label: Option<TrainingLabel>) -> Vec<TrainingSample> {
-    numbers
-        .map(|number| lesson(&message(number, words), label))
-        .collect()
+    numbers.map(|number| lesson(&message(number, words), label)).collect()
 }
 
 fn front_end(cluster: &MemoryCluster) -> Arc<JunkClassifier> {
@@ -81,11 +79,7 @@ async fn user_who_calls_spam_ham_is_left_out() {
 async fn small_personal_model_does_not_mask_the_site() {
     let model = front_end(&MemoryCluster::new());
     model.learn(None, &lessons(0..200)).await.unwrap();
-    let own = [
-        labelled(0..30, "lottery winner", SPAM),
-        labelled(0..30, "job offer", HAM),
-    ]
-    .concat();
+    let own = [labelled(0..30, "lottery winner", SPAM), labelled(0..30, "job offer", HAM)].concat();
     model.learn_from_user(AccountId(7), &own).await.unwrap();
     assert_eq!(classify(&model, PILLS).await.verdict(), JunkVerdict::Junk);
 }
@@ -102,10 +96,7 @@ async fn undo_works_without_allowance_and_only_on_own_labels() {
         (7, 300..310, HAM, (0, 10)),
     ] {
         let samples = labelled(numbers, MEETING, label);
-        model
-            .learn_from_user(AccountId(user), &samples)
-            .await
-            .unwrap();
+        model.learn_from_user(AccountId(user), &samples).await.unwrap();
         assert_eq!(site_messages(&model).await, expected);
     }
 }
@@ -129,11 +120,7 @@ async fn counts_of_an_older_release_classify_until_they_are_retrained() {
     // An older release writes a snapshot without samples.
     {
         let mut position = copy.position.lock().await;
-        let root = ModelRoot {
-            snapshot: 1,
-            samples: SnapshotSamples::default(),
-            ..position.root
-        };
+        let root = ModelRoot { snapshot: 1, samples: SnapshotSamples::default(), ..position.root };
         let page = copy.scope.put_page(1, 0, &copy.counts.read().sorted());
         page.apply(&cluster).await.unwrap();
         let put = copy.scope.put_root(position.root_row.clone(), &root);
@@ -142,11 +129,8 @@ async fn counts_of_an_older_release_classify_until_they_are_retrained() {
     }
     assert!(copy.needs_counts());
     let model = front_end(&cluster);
-    let newer = [
-        labelled(0..30, "lottery winner", SPAM),
-        labelled(0..30, "holiday photos", HAM),
-    ]
-    .concat();
+    let newer =
+        [labelled(0..30, "lottery winner", SPAM), labelled(0..30, "holiday photos", HAM)].concat();
     model.learn(None, &newer).await.unwrap();
     assert_eq!(classify(&model, PILLS).await.verdict(), JunkVerdict::Junk);
     assert_eq!(classify(&model, MEETING).await.verdict(), JunkVerdict::Good);
@@ -177,13 +161,8 @@ fn flooding_user_evicts_their_own_samples() {
 fn late_guess_does_not_replace_a_report() {
     let mut set = SampleSet::default();
     for (label, is_guess) in [(SPAM, false), (HAM, true)] {
-        let sample = Sample {
-            id: [1; 16],
-            label,
-            is_guess,
-            contributor: ALICE,
-            tokens: Arc::default(),
-        };
+        let sample =
+            Sample { id: [1; 16], label, is_guess, contributor: ALICE, tokens: Arc::default() };
         set.apply(&sample, 2_000);
     }
     assert_eq!((set.spam.samples.len(), set.ham.samples.len()), (1, 0));

@@ -333,8 +333,6 @@ async fn expunge_waits_for_a_report_whose_message_has_moved_on() {
     let deleted = rig.move_unrecorded(&spam, "Trash").await;
     rig.mark(&spam, FlagUpdate::Add, "$Junk");
     rig.record_move(&spam, &deleted);
-    rig.trainer
-        .before_expunge(rig.account, Some(deleted.0))
-        .await;
+    rig.trainer.before_expunge(rig.account, Some(deleted.0)).await;
     assert_eq!(*rig.sink.heard.lock(), [(USER, None, JUNK)]);
 }

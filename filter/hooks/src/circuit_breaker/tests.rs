@@ -75,10 +75,7 @@ async fn hangs_and_comes_back(filter: &Filter, mut settings: HookConfig) {
     for _ in 0..100 {
         assert_eq!(send(&hooks).await, RESTS);
     }
-    assert!(
-        began.elapsed() < settings.timeout.0,
-        "a hundred messages cost less than one"
-    );
+    assert!(began.elapsed() < settings.timeout.0, "a hundred messages cost less than one");
     tokio::time::resume();
     filter.hangs.send_replace(false);
     until_resting(&hooks, false).await;
@@ -98,10 +95,7 @@ async fn an_rspamd_that_hangs_costs_some_messages_and_not_all() {
     let answer = "HTTP/1.1 200 OK\r\nContent-Length: 23\r\nConnection: close\r\n\r\n{\"action\": \"no action\"}";
     let filter = Filter::http(dir.path().join("rspamd"), answer);
     let kind = HookProtocolConfig::Rspamd;
-    let settings = HookConfig {
-        kind,
-        ..milter_at(&filter.place)
-    };
+    let settings = HookConfig { kind, ..milter_at(&filter.place) };
     hangs_and_comes_back(&filter, settings).await;
 }
 
@@ -132,10 +126,8 @@ async fn a_message_on_which_a_filter_hangs_switches_off_nothing() {
     let mut settings = milter_at(&filter.place);
     settings.timeout.0 = Duration::from_secs(2);
     let hooks = hooks(settings);
-    let (mut other, mut state) = (
-        hooks.begin_inbound_session().unwrap(),
-        hooks.hooks[0].circuit_breaker.state.subscribe(),
-    );
+    let (mut other, mut state) =
+        (hooks.begin_inbound_session().unwrap(), hooks.hooks[0].circuit_breaker.state.subscribe());
     // The probe and the other message must finish before the first message times out.
     let clock = SlowClock::start();
     let examined = async {

@@ -22,9 +22,7 @@ const QUIT: &[u8] = b"\0\0\0\x01Q";
 
 /// Connects and negotiates options, which tests responsiveness without involving a message.
 pub(crate) async fn probe(address: &HookAddressConfig) -> Result<(), HookError> {
-    let mut stream = crate::address::connect(address)
-        .await
-        .map_err(HookError::Connect)?;
+    let mut stream = crate::address::connect(address).await.map_err(HookError::Connect)?;
     let mut offer = Vec::new();
     packet::write(&mut offer, b'O', &[&negotiation::offer()]);
     stream.write_all(&offer).await?;
@@ -86,9 +84,7 @@ impl MilterConnection {
             match self.session.step()? {
                 MilterStep::Write => {
                     let written = self.stream.write_all(self.session.output());
-                    timeout(self.timeout, written)
-                        .await
-                        .map_err(|_| HookError::Timeout)??;
+                    timeout(self.timeout, written).await.map_err(|_| HookError::Timeout)??;
                     self.session.output().clear();
                 }
                 MilterStep::Read => {

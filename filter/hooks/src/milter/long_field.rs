@@ -25,10 +25,7 @@ pub(crate) fn may_truncate_fields(message: &EditableMessage) -> bool {
         name.starts_with(b"content-") || matches!(&name[..], b"from" | b"sender" | b"mime-version")
     };
     let is_long = |field: &&Field| field.name().len() + field.value().len() + 2 > DATA_BYTES_MAX;
-    !message
-        .fields()
-        .filter(is_long)
-        .any(|field| must_be_whole(&field))
+    !message.fields().filter(is_long).any(|field| must_be_whole(&field))
 }
 
 #[cfg(test)]
@@ -55,9 +52,6 @@ mod tests {
             let (name, value) = truncate_field(name, value);
             assert!(name.len() + value.len() + 2 <= DATA_BYTES_MAX);
         }
-        assert_eq!(
-            truncate_field(b"To", b"a@b.test"),
-            (&b"To"[..], &b"a@b.test"[..])
-        );
+        assert_eq!(truncate_field(b"To", b"a@b.test"), (&b"To"[..], &b"a@b.test"[..]));
     }
 }

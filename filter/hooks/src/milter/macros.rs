@@ -22,23 +22,13 @@ pub(super) enum MacroStage {
 impl MacroStage {
     fn defaults(self) -> &'static [&'static str] {
         match self {
-            MacroStage::Connect => &[
-                "j",
-                "{daemon_name}",
-                "v",
-                "_",
-                "{client_addr}",
-                "{client_name}",
-                "{client_port}",
-            ],
+            MacroStage::Connect => {
+                &["j", "{daemon_name}", "v", "_", "{client_addr}", "{client_name}", "{client_port}"]
+            }
             MacroStage::Hello => &["{tls_version}", "{cipher}"],
-            MacroStage::Mail => &[
-                "{auth_type}",
-                "{auth_authen}",
-                "{mail_addr}",
-                "{mail_host}",
-                "{mail_mailer}",
-            ],
+            MacroStage::Mail => {
+                &["{auth_type}", "{auth_authen}", "{mail_addr}", "{mail_host}", "{mail_mailer}"]
+            }
             MacroStage::Rcpt => &["{rcpt_addr}", "{rcpt_host}", "{rcpt_mailer}"],
             MacroStage::Data | MacroStage::EndOfHeader | MacroStage::EndOfMessage => &["i"],
         }

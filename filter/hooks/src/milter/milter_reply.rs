@@ -78,16 +78,14 @@ impl MilterReply {
             }
             b'h' => {
                 let (name, value) = field(&mut data)?;
-                new(&name, &value).map_or(no_field, |field| {
-                    MilterReply::Edit(MessageEdit::Append(field))
-                })
+                new(&name, &value)
+                    .map_or(no_field, |field| MilterReply::Edit(MessageEdit::Append(field)))
             }
             b'i' => {
                 let at = packet::number(&mut data).ok_or_else(malformed)? as usize;
                 let (name, value) = field(&mut data)?;
-                new(&name, &value).map_or(no_field, |field| {
-                    MilterReply::Edit(MessageEdit::Insert { at, field })
-                })
+                new(&name, &value)
+                    .map_or(no_field, |field| MilterReply::Edit(MessageEdit::Insert { at, field }))
             }
             b'm' => {
                 let nth = packet::number(&mut data).ok_or_else(malformed)? as usize;
@@ -123,9 +121,7 @@ impl MilterReply {
 fn parse_envelope_change(letter: u8, address: &[u8], parameters: &[u8]) -> MilterReply {
     let text = String::from_utf8_lossy(address);
     let text = text.trim();
-    let bare = text
-        .strip_prefix('<')
-        .and_then(|text| text.strip_suffix('>'));
+    let bare = text.strip_prefix('<').and_then(|text| text.strip_suffix('>'));
     let text = bare.unwrap_or(text);
     let address = Address::parse_lenient(text);
     match (letter, address) {
@@ -133,10 +129,9 @@ fn parse_envelope_change(letter: u8, address: &[u8], parameters: &[u8]) -> Milte
         (b'e', Ok(address)) => MilterReply::Sender(ReversePath::Address(address)),
         (b'e', Err(_)) => MilterReply::UnsupportedChange("a sender"),
         (b'-', Ok(address)) => MilterReply::Recipient(RecipientChange::Remove(address)),
-        (_, Ok(address)) => MilterReply::Recipient(RecipientChange::Add {
-            address,
-            notify: notify(parameters),
-        }),
+        (_, Ok(address)) => {
+            MilterReply::Recipient(RecipientChange::Add { address, notify: notify(parameters) })
+        }
         (_, Err(_)) => MilterReply::UnsupportedChange("a recipient"),
     }
 }

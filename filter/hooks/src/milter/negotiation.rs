@@ -49,10 +49,7 @@ const LEADING_SPACE: u32 = 0x10_0000;
 const SETS_MACROS: u32 = 0x100;
 
 const fn step_flags(unwanted: u32, unanswered: u32) -> StepFlags {
-    StepFlags {
-        not_wanted: unwanted,
-        no_reply: unanswered,
-    }
+    StepFlags { not_wanted: unwanted, no_reply: unanswered }
 }
 
 /// Result of the negotiation.
@@ -127,9 +124,7 @@ impl NegotiatedOptions {
 /// Splits macro names, which may be in braces, and separated by spaces or commas.
 fn macro_names(names: &[u8]) -> Vec<String> {
     let names = String::from_utf8_lossy(names);
-    let names = names
-        .split([' ', ',', '\t'])
-        .filter(|name| !name.is_empty());
+    let names = names.split([' ', ',', '\t']).filter(|name| !name.is_empty());
     names.take(MACROS_MAX).map(str::to_owned).collect()
 }
 
@@ -138,10 +133,8 @@ mod tests {
     use super::*;
 
     fn answer(version: u32, actions: u32, steps: u32, rest: &[u8]) -> Bytes {
-        let mut data: Vec<u8> = [version, actions, steps]
-            .into_iter()
-            .flat_map(u32::to_be_bytes)
-            .collect();
+        let mut data: Vec<u8> =
+            [version, actions, steps].into_iter().flat_map(u32::to_be_bytes).collect();
         data.extend_from_slice(rest);
         data.into()
     }
@@ -168,19 +161,10 @@ mod tests {
         let parse = |answer| NegotiatedOptions::parse(answer).unwrap_err();
         assert_eq!(parse(answer(7, 0, 0, b"")), MilterProtocolError::Version(7));
         assert_eq!(parse(answer(1, 0, 0, b"")), MilterProtocolError::Version(1));
-        assert_eq!(
-            parse(answer(6, 0x201, 0, b"")),
-            MilterProtocolError::Actions(0x200)
-        );
+        assert_eq!(parse(answer(6, 0x201, 0, b"")), MilterProtocolError::Actions(0x200));
         for rest in [&b"\0\0"[..], b"\0\0\0\x07i\0", b"\0\0\0\x01i"] {
-            assert_eq!(
-                parse(answer(6, 0x100, 0, rest)),
-                MilterProtocolError::Malformed('O')
-            );
+            assert_eq!(parse(answer(6, 0x100, 0, rest)), MilterProtocolError::Malformed('O'));
         }
-        assert_eq!(
-            parse(Bytes::from_static(b"\0\0\0\x06")),
-            MilterProtocolError::Malformed('O')
-        );
+        assert_eq!(parse(Bytes::from_static(b"\0\0\0\x06")), MilterProtocolError::Malformed('O'));
     }
 }

@@ -129,10 +129,7 @@ impl MilterSession {
     pub fn new(client: HookClientInfo, body_max: usize) -> MilterSession {
         MilterSession {
             client,
-            sender: MailFrom {
-                reverse_path: ReversePath::Null,
-                parameters: Vec::new(),
-            },
+            sender: MailFrom { reverse_path: ReversePath::Null, parameters: Vec::new() },
             id: String::new(),
             options: None,
             interest: FilterInterest::All,
@@ -155,10 +152,7 @@ impl MilterSession {
         let greeted_anew = (&client.helo, &client.tls) != (&self.client.helo, &self.client.tls);
         self.client = client.clone();
         self.sender = sender;
-        if matches!(
-            self.interest,
-            FilterInterest::NextMessage | FilterInterest::Discarded
-        ) {
+        if matches!(self.interest, FilterInterest::NextMessage | FilterInterest::Discarded) {
             self.interest = FilterInterest::All;
         }
         self.begin_command(match self.options {
@@ -282,29 +276,19 @@ impl MilterSession {
             MilterCommand::Hello => packet::write(out, letter, &[&text(&self.client.helo), &[0]]),
             MilterCommand::Mail => {
                 let path = self.sender.reverse_path.to_string();
-                packet::write(
-                    out,
-                    letter,
-                    &[&path_and_parameters(&path, &self.sender.parameters)],
-                );
+                packet::write(out, letter, &[&path_and_parameters(&path, &self.sender.parameters)]);
             }
             MilterCommand::Rcpt(recipient) => {
                 let path = format!("<{}>", recipient.address);
-                packet::write(
-                    out,
-                    letter,
-                    &[&path_and_parameters(&path, &recipient.parameters)],
-                );
+                packet::write(out, letter, &[&path_and_parameters(&path, &recipient.parameters)]);
             }
             MilterCommand::Field(n) => {
                 let field = self.message.as_ref().and_then(|message| message.field(*n));
                 let Some(field) = field.filter(|field| !field.name().is_empty()) else {
                     return false;
                 };
-                let spaced = self
-                    .options
-                    .as_ref()
-                    .is_some_and(NegotiatedOptions::keeps_leading_space);
+                let spaced =
+                    self.options.as_ref().is_some_and(NegotiatedOptions::keeps_leading_space);
                 let value = header_value(field.value(), spaced);
                 let (name, value) = long_field::truncate_field(field.name(), &value);
                 packet::write(out, letter, &[name, &[0], value, &[0]]);
@@ -439,11 +423,7 @@ impl MilterSession {
                 }
                 self.body.extend_from_slice(&chunk);
                 // All body chunks form one edit, at the position of the first chunk.
-                if !changed
-                    .edits
-                    .iter()
-                    .any(|edit| matches!(edit, MessageEdit::Body(_)))
-                {
+                if !changed.edits.iter().any(|edit| matches!(edit, MessageEdit::Body(_))) {
                     changed.edits.push(MessageEdit::Body(Bytes::new()));
                 }
             }

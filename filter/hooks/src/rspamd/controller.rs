@@ -141,11 +141,7 @@ impl RspamdController {
                 self.last_failure.send_replace(None);
                 return;
             };
-            if self
-                .last_failure
-                .send_replace(Some(error.to_string()))
-                .is_none()
-            {
+            if self.last_failure.send_replace(Some(error.to_string())).is_none() {
                 warn!(hook = %self.hook, %error, "cannot train rspamd");
             }
             // These would fail for any message.
@@ -208,12 +204,7 @@ mod tests {
         // There is no room for this one, so the call returns at the first failure.
         let large = Bytes::from(vec![0; QUEUE_BYTES_MAX]);
         controller.learn(TrainingLabel::Junk, large).await;
-        assert!(
-            controller
-                .last_failure()
-                .unwrap()
-                .starts_with("cannot connect")
-        );
+        assert!(controller.last_failure().unwrap().starts_with("cannot connect"));
 
         // A shutdown cancels the job, and then sends the rest.
         job.abort();
@@ -228,10 +219,7 @@ mod tests {
         let heard = rspamd.heard();
         assert_eq!(heard.len(), 2);
         for (request, path) in heard.iter().zip(["/learnspam ", "/learnham "]) {
-            assert!(
-                request.contains(path) && request.contains(": secret\r\n"),
-                "{request}"
-            );
+            assert!(request.contains(path) && request.contains(": secret\r\n"), "{request}");
         }
     }
 }

@@ -36,9 +36,7 @@ const MESSAGE_OFFSET: &str = "Message-Offset";
 
 /// Checks whether rspamd responds.
 pub(crate) async fn ping(address: &HookAddressConfig) -> Result<(), HookError> {
-    exchange(address, Request::get("/ping"), Bytes::new(), 0)
-        .await
-        .map(drop)
+    exchange(address, Request::get("/ping"), Bytes::new(), 0).await.map(drop)
 }
 
 /// Client of one rspamd server.
@@ -90,9 +88,7 @@ impl RspamdClient {
         {
             // As in rspamd's proxy, only the body is taken. Header changes come from the reply itself.
             match EditableMessage::parse(&message) {
-                Some(message) => changed
-                    .edits
-                    .push(MessageEdit::Body(message.body().clone())),
+                Some(message) => changed.edits.push(MessageEdit::Body(message.body().clone())),
                 None => changed.unsupported.push("a body"),
             }
         }
@@ -151,9 +147,7 @@ async fn exchange(
     body: Bytes,
     size_max: usize,
 ) -> Result<(Bytes, Option<Bytes>), HookError> {
-    let stream = crate::address::connect(address)
-        .await
-        .map_err(HookError::Connect)?;
+    let stream = crate::address::connect(address).await.map_err(HookError::Connect)?;
     let answer = send_http_request(stream, request.header(header::HOST, "rspamd"), body).await?;
     if answer.status() != StatusCode::OK {
         return Err(HookError::Status(answer.status().as_u16()));

@@ -114,12 +114,10 @@ fn value_list(value: Value) -> Vec<Value> {
 }
 
 fn text_list(value: Value) -> impl Iterator<Item = String> {
-    value_list(value)
-        .into_iter()
-        .filter_map(|value| match value {
-            Value::String(text) => Some(text),
-            _ => None,
-        })
+    value_list(value).into_iter().filter_map(|value| match value {
+        Value::String(text) => Some(text),
+        _ => None,
+    })
 }
 
 /// Parses a reply.
@@ -169,11 +167,7 @@ pub fn parse_reply(octets: &[u8]) -> Result<HookVerdict, String> {
         // themselves. Other actions are site-defined.
         _ => {}
     }
-    Ok(HookVerdict::Pass {
-        changed: edits.changed,
-        junk,
-        explanation: Some(explanation),
-    })
+    Ok(HookVerdict::Pass { changed: edits.changed, junk, explanation: Some(explanation) })
 }
 
 fn refusal(message: Option<String>) -> SmtpReply {
@@ -192,15 +186,9 @@ fn temporary_refusal(message: Option<String>) -> SmtpReply {
 impl RspamdReply {
     /// Describes the result: `add header, 7.5 of 15: BAYES_SPAM 5.1, HFILTER_HOSTNAME 2.5`.
     fn explanation(&self) -> String {
-        let mut said = format!(
-            "{}, {:.1} of {:.1}",
-            self.action, self.score, self.required_score
-        );
+        let mut said = format!("{}, {:.1} of {:.1}", self.action, self.score, self.required_score);
         let weight = |symbol: &Symbol| symbol.score.abs();
-        let telling = self
-            .symbols
-            .iter()
-            .filter(|(_, symbol)| weight(symbol) >= 0.05);
+        let telling = self.symbols.iter().filter(|(_, symbol)| weight(symbol) >= 0.05);
         let mut telling: Vec<_> = telling.collect();
         telling.sort_by(|(_, a), (_, b)| weight(b).total_cmp(&weight(a)));
         for (n, (name, symbol)) in telling.iter().take(EXPLAINED_SYMBOLS_MAX).enumerate() {
@@ -266,12 +254,9 @@ impl ChangeCollector {
         match order.map(|order| (order, usize::try_from(order.unsigned_abs()))) {
             None => self.push_field_edit(name, value, MessageEdit::Append),
             Some((0.., at)) => self.insert(at.unwrap_or(usize::MAX), name, value),
-            Some((_, nth)) => {
-                self.push_field_edit(name, value, |field| MessageEdit::InsertFromEnd {
-                    nth: nth.unwrap_or(usize::MAX),
-                    field,
-                })
-            }
+            Some((_, nth)) => self.push_field_edit(name, value, |field| {
+                MessageEdit::InsertFromEnd { nth: nth.unwrap_or(usize::MAX), field }
+            }),
         }
     }
 
@@ -302,10 +287,7 @@ impl ChangeCollector {
     fn replace(&mut self, name: &str, value: &str) {
         let which = FieldPosition::All;
         let removed = Bytes::copy_from_slice(name.as_bytes());
-        self.push(MessageEdit::Remove {
-            which,
-            name: removed,
-        });
+        self.push(MessageEdit::Remove { which, name: removed });
         self.push_field_edit(name, value, MessageEdit::Append);
     }
 
@@ -358,9 +340,7 @@ fn strip_angle_brackets(address: &str) -> &str {
 
 /// Converts to an integer. Lua has a single number type, so integers may arrive as floats.
 fn to_integer(value: &Value) -> Option<i64> {
-    value
-        .as_i64()
-        .or_else(|| value.as_f64().map(|number| number as i64))
+    value.as_i64().or_else(|| value.as_f64().map(|number| number as i64))
 }
 
 /// Parses positions of fields, sorted so that no removal changes the position of a later one.

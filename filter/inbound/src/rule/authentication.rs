@@ -22,12 +22,7 @@ const DOMAINS_MAX: usize = 5;
 
 /// Scores the results of SPF and DKIM. An invalid signature counts as none (RFC 6376 §6.1).
 pub(crate) fn score_authentication(verdict: &AuthenticationResults, report: &mut SpamReport) {
-    let signed = |result| {
-        verdict
-            .dkim
-            .iter()
-            .any(|signature| signature.result() == result)
-    };
+    let signed = |result| verdict.dkim.iter().any(|signature| signature.result() == result);
     let is_signed = signed(DkimResult::Pass);
     match verdict.spf.result {
         SpfResult::Fail if !is_signed => report.add_match("SPF_FAIL", SPF_FAIL),
@@ -63,10 +58,7 @@ pub(crate) fn sending_domain(verdict: &AuthenticationResults) -> Option<&DnsName
 }
 
 fn signing_domains(verdict: &AuthenticationResults) -> impl Iterator<Item = &DnsName> {
-    let passed = verdict
-        .dkim
-        .iter()
-        .filter(|signature| signature.result() == DkimResult::Pass);
+    let passed = verdict.dkim.iter().filter(|signature| signature.result() == DkimResult::Pass);
     passed.filter_map(|signature| Some(&signature.signer.as_ref()?.domain))
 }
 
@@ -80,11 +72,7 @@ pub(crate) struct NamedDomain {
 
 /// Returns the authenticated domains and the From domains, without duplicates.
 pub(crate) fn named_domains(verdict: &AuthenticationResults) -> Vec<NamedDomain> {
-    let author = verdict
-        .dmarc
-        .author_domain
-        .iter()
-        .map(|author| (author, false));
+    let author = verdict.dmarc.author_domain.iter().map(|author| (author, false));
     let vouching = signing_domains(verdict).chain(sending_domain(verdict));
     let mut domains: Vec<NamedDomain> = Vec::new();
     for (domain, vouches) in author.chain(vouching.map(|domain| (domain, true))) {
@@ -124,15 +112,10 @@ mod tests {
     fn made_up_names_are_one_domain() {
         let mut found = verdict("x1.a.test", SpfResult::Pass);
         found.dmarc.author_domain = Some(DnsName::parse("x2.a.test").unwrap());
-        let named = |domain, vouches| NamedDomain {
-            domain: DnsName::parse(domain).unwrap(),
-            vouches,
-        };
+        let named =
+            |domain, vouches| NamedDomain { domain: DnsName::parse(domain).unwrap(), vouches };
         assert_eq!(named_domains(&found), [named("a.test", true)]);
         found.dmarc.author_domain = Some(DnsName::parse("b.test").unwrap());
-        assert_eq!(
-            named_domains(&found),
-            [named("b.test", false), named("a.test", true)]
-        );
+        assert_eq!(named_domains(&found), [named("b.test", false), named("a.test", true)]);
     }
 }

@@ -34,14 +34,12 @@ pub(crate) fn score_classification(
     };
     let (name, points) = match opinion.verdict() {
         JunkVerdict::Junk => ("BAYES_JUNK", JUNK),
-        JunkVerdict::Unsure if opinion.score > LIKELY_SCORE_MIN => (
-            "BAYES_LIKELY_JUNK",
-            graded(LIKELY_JUNK, LIKELY_SCORE_MIN, JUNK_SCORE_MIN),
-        ),
-        JunkVerdict::Unsure | JunkVerdict::Good => (
-            "BAYES_GOOD",
-            graded(GOOD, 2.0 * GOOD_SCORE_MAX, GOOD_SCORE_MAX),
-        ),
+        JunkVerdict::Unsure if opinion.score > LIKELY_SCORE_MIN => {
+            ("BAYES_LIKELY_JUNK", graded(LIKELY_JUNK, LIKELY_SCORE_MIN, JUNK_SCORE_MIN))
+        }
+        JunkVerdict::Unsure | JunkVerdict::Good => {
+            ("BAYES_GOOD", graded(GOOD, 2.0 * GOOD_SCORE_MAX, GOOD_SCORE_MAX))
+        }
     };
     (points != SpamScore::ZERO).then_some((name, points))
 }
@@ -50,9 +48,7 @@ pub(crate) fn score_classification(
 pub(crate) fn forwarding_score(
     opinion: &Result<JunkClassification, ClassificationError>,
 ) -> SpamScore {
-    let is_certain = opinion
-        .as_ref()
-        .is_ok_and(|one| one.score >= CERTAIN_SCORE_MIN);
+    let is_certain = opinion.as_ref().is_ok_and(|one| one.score >= CERTAIN_SCORE_MIN);
     match score_classification(opinion) {
         Some((_, points)) if is_certain || points < SpamScore::ZERO => points,
         _ => SpamScore::ZERO,
@@ -96,9 +92,6 @@ mod tests {
         assert_eq!(points(0.3), Some(SpamScore(-10)));
         assert_eq!(points(0.5), None);
         assert_eq!(points(0.01), Some(GOOD));
-        assert_eq!(
-            score_classification(&Err(ClassificationError::Unreachable)),
-            None
-        );
+        assert_eq!(score_classification(&Err(ClassificationError::Unreachable)), None);
     }
 }

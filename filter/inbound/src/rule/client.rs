@@ -54,23 +54,13 @@ mod tests {
     fn mail_servers_have_names() {
         let judged = |name: ReverseDnsStatus, hello_is_name, spoke_early| {
             let mut report = SpamReport::default();
-            let client = ClientFacts {
-                name: &name,
-                hello_is_name,
-                spoke_early,
-            };
+            let client = ClientFacts { name: &name, hello_is_name, spoke_early };
             score_client(&client, &mut report);
             (report.score().0, report.has_unknown())
         };
         let name = || DnsName::parse("mx.a.test").unwrap();
-        assert_eq!(
-            judged(ReverseDnsStatus::Confirmed(name()), true, false),
-            (0, false)
-        );
-        assert_eq!(
-            judged(ReverseDnsStatus::Unconfirmed(name()), true, false),
-            (8, false)
-        );
+        assert_eq!(judged(ReverseDnsStatus::Confirmed(name()), true, false), (0, false));
+        assert_eq!(judged(ReverseDnsStatus::Unconfirmed(name()), true, false), (8, false));
         assert_eq!(judged(ReverseDnsStatus::NoName, false, true), (55, false));
         let unknown = ReverseDnsStatus::LookupFailed(LookupError::Timeout);
         assert_eq!(judged(unknown, true, false), (0, true));

@@ -47,10 +47,7 @@ pub(crate) fn apply_dmarc_policy(
     never_rejects: bool,
     report: &mut SpamReport,
 ) -> DmarcConsequence {
-    if !matches!(
-        verdict.dmarc.result,
-        DmarcResult::Fail | DmarcResult::TempError
-    ) {
+    if !matches!(verdict.dmarc.result, DmarcResult::Fail | DmarcResult::TempError) {
         return DmarcConsequence::Nothing;
     }
     if let Some(forwarder) = trusted_forwarder(verdict, forwarders) {
@@ -90,19 +87,12 @@ pub(crate) fn trusted_forwarder<'v>(
     forwarders: &[DnsName],
 ) -> Option<&'v DnsName> {
     let is_trusted = |domain: &&DnsName| forwarders.iter().any(|trusted| domain.is_within(trusted));
-    let good = verdict
-        .dkim
-        .iter()
-        .filter(|signature| signature.result() == DkimResult::Pass);
+    let good = verdict.dkim.iter().filter(|signature| signature.result() == DkimResult::Pass);
     let signers = good.filter_map(|signature| Some(&signature.signer.as_ref()?.domain));
     let sealed = verdict.arc.result == ArcResult::Pass
         && verdict.arc.last_results.as_deref().is_some_and(has_passed);
     let sealer = verdict.arc.sealers.last().filter(|_| sealed);
-    sending_domain(verdict)
-        .into_iter()
-        .chain(signers)
-        .chain(sealer)
-        .find(is_trusted)
+    sending_domain(verdict).into_iter().chain(signers).chain(sealer).find(is_trusted)
 }
 
 /// True if `Authentication-Results` contains a DMARC pass. The sender controls parts of the field,
@@ -130,11 +120,7 @@ fn dmarc_deferral(verdict: &AuthenticationResults) -> SmtpReply {
 fn dmarc_refusal(verdict: &AuthenticationResults) -> SmtpReply {
     let from = author(verdict);
     let text = format!("rejected by the DMARC policy of {from}: no aligned SPF or DKIM pass");
-    SmtpReply::new(
-        ReplyCode::MailboxUnavailable550,
-        EnhancedCode::NOT_AUTHORISED,
-        text,
-    )
+    SmtpReply::new(ReplyCode::MailboxUnavailable550, EnhancedCode::NOT_AUTHORISED, text)
 }
 
 #[cfg(test)]
@@ -165,36 +151,19 @@ mod tests {
     #[test]
     fn a_domains_wish_is_honoured() {
         let honour = |wish| judged(&disowned(wish), DmarcEnforcementConfig::Honour);
-        assert_eq!(
-            honour(DmarcPolicyAction::None),
-            (DmarcConsequence::Nothing, 10)
-        );
-        assert_eq!(
-            honour(DmarcPolicyAction::Quarantine),
-            (DmarcConsequence::Junk, 30)
-        );
+        assert_eq!(honour(DmarcPolicyAction::None), (DmarcConsequence::Nothing, 10));
+        assert_eq!(honour(DmarcPolicyAction::Quarantine), (DmarcConsequence::Junk, 30));
         // RFC 9989 §7.4: the reply names the policy.
-        assert_eq!(
-            honour(DmarcPolicyAction::Reject),
-            (DmarcConsequence::Junk, 40)
-        );
+        assert_eq!(honour(DmarcPolicyAction::Reject), (DmarcConsequence::Junk, 40));
         let refuse = |wish| judged(&disowned(wish), DmarcEnforcementConfig::Refuse);
-        assert_eq!(
-            refuse(DmarcPolicyAction::Quarantine),
-            (DmarcConsequence::Junk, 30)
-        );
+        assert_eq!(refuse(DmarcPolicyAction::Quarantine), (DmarcConsequence::Junk, 30));
         let (DmarcConsequence::Refuse(reply), 40) = refuse(DmarcPolicyAction::Reject) else {
             panic!("it was not refused");
         };
         assert!(
-            reply
-                .to_string()
-                .starts_with("550 5.7.1 rejected by the DMARC policy of bank.test")
+            reply.to_string().starts_with("550 5.7.1 rejected by the DMARC policy of bank.test")
         );
-        let score = judged(
-            &disowned(DmarcPolicyAction::Reject),
-            DmarcEnforcementConfig::Score,
-        );
+        let score = judged(&disowned(DmarcPolicyAction::Reject), DmarcEnforcementConfig::Score);
         assert_eq!(score, (DmarcConsequence::Nothing, 40));
     }
 
@@ -234,18 +203,9 @@ mod tests {
     #[test]
     fn a_senders_address_is_no_result() {
         for (results, passed) in [
-            (
-                "i=1; list.test; DMARC=pass (p=reject) header.from=bank.test",
-                true,
-            ),
-            (
-                "list.test; spf=pass smtp.mailfrom=dmarc=pass@evil.test; dmarc=fail",
-                false,
-            ),
-            (
-                "list.test; spf=pass smtp.mailfrom=\"a; dmarc=pass \"@evil.test",
-                false,
-            ),
+            ("i=1; list.test; DMARC=pass (p=reject) header.from=bank.test", true),
+            ("list.test; spf=pass smtp.mailfrom=dmarc=pass@evil.test; dmarc=fail", false),
+            ("list.test; spf=pass smtp.mailfrom=\"a; dmarc=pass \"@evil.test", false),
             ("list.test; spf=pass (of x; dmarc=pass ); dmarc=fail", false),
             ("list.test; dmarc=passed", false),
         ] {
@@ -258,10 +218,7 @@ mod tests {
         let name = |text| DnsName::parse(text).unwrap();
         let mut by_spf = disowned(DmarcPolicyAction::Reject);
         by_spf.spf.domain = Some(name("bounces.list.test"));
-        assert_eq!(
-            judged(&by_spf, DmarcEnforcementConfig::Honour),
-            (DmarcConsequence::Nothing, 0)
-        );
+        assert_eq!(judged(&by_spf, DmarcEnforcementConfig::Honour), (DmarcConsequence::Nothing, 0));
         by_spf.spf.domain = Some(name("evil-list.test"));
         assert_eq!(judged(&by_spf, DmarcEnforcementConfig::Honour).1, 40);
 

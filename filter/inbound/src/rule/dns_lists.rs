@@ -11,11 +11,7 @@ pub(crate) fn score_dns_lists(found: &[DnsListResult], report: &mut SpamReport) 
     for one in found {
         match one.answer {
             DnsListScore::Listed(points) => {
-                let zone = one
-                    .zone
-                    .as_str()
-                    .to_ascii_uppercase()
-                    .replace(['.', '-'], "_");
+                let zone = one.zone.as_str().to_ascii_uppercase().replace(['.', '-'], "_");
                 report.add_match(format!("LISTED_{zone}"), points);
             }
             DnsListScore::NotListed => {}
@@ -40,10 +36,7 @@ mod tests {
         };
         let mut report = SpamReport::default();
         score_dns_lists(
-            &[
-                found(DnsListScore::Listed(SpamScore(25))),
-                found(DnsListScore::NotListed),
-            ],
+            &[found(DnsListScore::Listed(SpamScore(25))), found(DnsListScore::NotListed)],
             &mut report,
         );
         assert_eq!(report.matched_rules(), "LISTED_BL_A_B_TEST=2.5");

@@ -32,9 +32,7 @@ pub(crate) fn score_impersonation<'a>(
 ) {
     let claim = ClaimedAuthors::from_message(octets);
     let domains: BTreeSet<&Domain> = recipients.collect();
-    let mut names = domains
-        .into_iter()
-        .filter_map(|domain| DnsName::parse(domain.as_str()).ok());
+    let mut names = domains.into_iter().filter_map(|domain| DnsName::parse(domain.as_str()).ok());
     let is_impostor = names.any(|name| {
         claim.includes_domain(&name)
             && verdict.domain_authentication(&name) == DomainAuthentication::NotAuthenticated

@@ -58,10 +58,7 @@ impl ContactIndex {
         let weigh = |_: &AccountId, book: &Arc<AddressBook>| {
             u32::try_from(256 + 16 * book.addresses.len()).unwrap_or(u32::MAX)
         };
-        let books = Cache::builder()
-            .weigher(weigh)
-            .max_capacity(cache_bytes())
-            .build();
+        let books = Cache::builder().weigher(weigh).max_capacity(cache_bytes()).build();
         ContactIndex { mailstore, books }
     }
 
@@ -110,23 +107,14 @@ impl AddressBook {
     fn apply(&mut self, account: AccountId, page: &ContactsPage) {
         self.start.get_or_insert(page.state);
         self.version = page.next.unwrap_or(page.state.version);
-        let changed = page
-            .cards
-            .iter()
-            .map(|card| &card.id)
-            .chain(&page.destroyed);
+        let changed = page.cards.iter().map(|card| &card.id).chain(&page.destroyed);
         let changed: HashSet<u64> = changed.map(|id| id.key).collect();
         self.addresses.retain(|(card, _)| !changed.contains(card));
         for stored in &page.cards {
             let card: Card = serde_json::from_str(&stored.content).unwrap_or_default();
-            for email in card
-                .emails
-                .values()
-                .take(ADDRESSES_MAX - self.addresses.len())
-            {
+            for email in card.emails.values().take(ADDRESSES_MAX - self.addresses.len()) {
                 if let Ok(address) = Address::parse_lenient(email.address.trim()) {
-                    self.addresses
-                        .push((stored.id.key, address_key(account, &address)));
+                    self.addresses.push((stored.id.key, address_key(account, &address)));
                 }
             }
         }

@@ -39,11 +39,7 @@ impl CorrespondentRecorder {
         histories: Arc<HistoryCache>,
     ) -> Arc<CorrespondentRecorder> {
         let pending = Mutex::default();
-        Arc::new(CorrespondentRecorder {
-            tables,
-            histories,
-            pending,
-        })
+        Arc::new(CorrespondentRecorder { tables, histories, pending })
     }
 
     pub(crate) fn record(self: &Arc<Self>, account: AccountId, addresses: &[Address]) {
@@ -51,12 +47,7 @@ impl CorrespondentRecorder {
         let is_running = pending.contains_key(&account);
         let keys = pending.entry(account).or_default();
         let room = PENDING_MAX - keys.len();
-        keys.extend(
-            addresses
-                .iter()
-                .take(room)
-                .map(|to| address_key(account, to)),
-        );
+        keys.extend(addresses.iter().take(room).map(|to| address_key(account, to)));
         drop(pending);
         if !is_running {
             let recorder = Arc::clone(self);

@@ -75,11 +75,7 @@ impl SenderHistory {
         origin: impl FnOnce() -> TextOrigin,
     ) -> Option<Standing> {
         let mut rescued = Vec::new();
-        for verdict in self
-            .verdicts
-            .iter()
-            .filter(|verdict| verdict.is_about(author))
-        {
+        for verdict in self.verdicts.iter().filter(|verdict| verdict.is_about(author)) {
             if !verdict.is_report {
                 rescued.push(verdict.proof);
                 continue;
@@ -199,12 +195,7 @@ impl StoredVerdict {
     }
 
     fn covers_text(&self, author: &AuthorKeys, proof: AuthorProof, text: &TextSketch) -> bool {
-        let Some(VerdictDetails {
-            text: Some(known),
-            list,
-            ..
-        }) = self.details.as_deref()
-        else {
+        let Some(VerdictDetails { text: Some(known), list, .. }) = self.details.as_deref() else {
             return false;
         };
         // Phishing copies the text of its victim's mail.
@@ -266,10 +257,7 @@ mod tests {
         let detailed = history.verdicts.iter().filter(|one| one.details.is_some());
         assert_eq!(detailed.count(), DETAILS_MAX);
         history.add_correspondents(&Vec::from_iter(1..2_100), Timestamp(1));
-        assert_eq!(
-            history.add_correspondents(&[0], Timestamp(2)),
-            CORRESPONDENTS_MAX
-        );
+        assert_eq!(history.add_correspondents(&[0], Timestamp(2)), CORRESPONDENTS_MAX);
         assert!(history.correspondents.contains_key(&0));
     }
 

@@ -98,10 +98,8 @@ pub(crate) struct Standings {
 impl StandingQuery<'_> {
     /// Finds the standings. Reads an address book only if it could change the outcome.
     pub(crate) async fn run(self, state: &FilterState) -> Standings {
-        let mut standings = Standings {
-            is_incomplete: self.histories.is_incomplete,
-            ..Standings::default()
-        };
+        let mut standings =
+            Standings { is_incomplete: self.histories.is_incomplete, ..Standings::default() };
         if self.histories.found.is_empty() && self.suspecting.is_empty() {
             return standings;
         }
@@ -114,12 +112,9 @@ impl StandingQuery<'_> {
             let origin = || TextOrigin {
                 domain: author.domain_key(*account),
                 is_owner: proof == AuthorProof::Passed
-                    && self
-                        .content
-                        .zip(author.address.as_ref())
-                        .is_some_and(|(content, from)| {
-                            speaks_for(content, from.domain.as_str(), self.is_reputable)
-                        }),
+                    && self.content.zip(author.address.as_ref()).is_some_and(|(content, from)| {
+                        speaks_for(content, from.domain.as_str(), self.is_reputable)
+                    }),
             };
             let keys = author.keys(*account);
             if let Some(standing) = history.standing(&keys, proof, self.text, origin) {

@@ -33,12 +33,8 @@ impl RecordedResults {
     pub(super) fn of_upload(message: &[u8]) -> RecordedResults {
         let mut fields =
             parse_header_fields(message).skip_while(|field| !field.has_name("Received"));
-        let results = fields
-            .nth(1)
-            .filter(|field| field.has_name("Authentication-Results"));
-        let has_status = fields
-            .next()
-            .is_some_and(|field| field.has_name(STATUS_FIELD));
+        let results = fields.nth(1).filter(|field| field.has_name("Authentication-Results"));
+        let has_status = fields.next().is_some_and(|field| field.has_name(STATUS_FIELD));
         let results = results.filter(|_| has_status);
         RecordedResults::from_value(results.map_or(&b""[..], |field| field.value))
     }
@@ -73,9 +69,7 @@ impl RecordedResults {
     /// Returns the domain for whose reputation the message was counted.
     pub fn responsible_domain(&self) -> Option<DnsName> {
         let find = |wanted: &str| self.0.iter().find(|(result, _)| result == wanted);
-        let found = ["dmarc=pass", "dkim=pass", "spf=pass"]
-            .into_iter()
-            .find_map(find);
+        let found = ["dmarc=pass", "dkim=pass", "spf=pass"].into_iter().find_map(find);
         found.map(|(_, domain)| domain.clone())
     }
 }
@@ -104,14 +98,8 @@ mod tests {
             ("dkim=pass header.d=other.test", Failed),
             ("dkim=temperror header.d=other.test", Failed),
             ("dkim=temperror header.d=bank.test", Unknown),
-            (
-                "dkim=pass header.d=x.bank.test; dmarc=fail header.from=bank.test",
-                Failed,
-            ),
-            (
-                "spf=fail reason=\"; dkim=pass header.d=bank.test \" smtp.helo=x.test",
-                Failed,
-            ),
+            ("dkim=pass header.d=x.bank.test; dmarc=fail header.from=bank.test", Failed),
+            ("spf=fail reason=\"; dkim=pass header.d=bank.test \" smtp.helo=x.test", Failed),
         ] {
             let field = format!("Authentication-Results: mx.test; {results}\r\n");
             let found = RecordedResults::parse(field.as_bytes()).proof_of(&author);

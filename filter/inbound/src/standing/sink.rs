@@ -109,9 +109,7 @@ fn to_stored(
     Some(StoredVerdict {
         message: truncate(&verdict.message.0),
         is_report,
-        sender: keys
-            .person
-            .filter(|_| !(is_report && author.is_list_itself)),
+        sender: keys.person.filter(|_| !(is_report && author.is_list_itself)),
         proof: results.proof_of(&author),
         is_superseded: false,
         details: Some(Box::new(VerdictDetails {

@@ -46,10 +46,7 @@ impl HistoryCache {
         let weigh = |_: &AccountId, known: &(i64, Arc<SenderHistory>)| {
             u32::try_from(known.1.memory()).unwrap_or(u32::MAX)
         };
-        let known = Cache::builder()
-            .weigher(weigh)
-            .max_capacity(cache_bytes())
-            .build();
+        let known = Cache::builder().weigher(weigh).max_capacity(cache_bytes()).build();
         HistoryCache { tables, known }
     }
 
@@ -114,9 +111,7 @@ pub(super) async fn edit_history<R>(
         true => (Edit::Keep, ()),
         false => (Edit::Put(revision, expires), ()),
     };
-    REVISIONS
-        .update(tables, &key(account, b'r'), publish)
-        .await?;
+    REVISIONS.update(tables, &key(account, b'r'), publish).await?;
     Ok(result)
 }
 
@@ -139,10 +134,7 @@ pub async fn remove_sender_history(
     tables: &dyn SharedTables,
     account: AccountId,
 ) -> Result<(), StoreError> {
-    let rows = vec![
-        HISTORIES.delete(&key(account, b'h')),
-        REVISIONS.delete(&key(account, b'r')),
-    ];
+    let rows = vec![HISTORIES.delete(&key(account, b'h')), REVISIONS.delete(&key(account, b'r'))];
     Change::apply_all(tables, rows).await.map(drop)
 }
 

@@ -77,10 +77,7 @@ async fn a_proven_sender_passes_block_list_greylist_and_score() {
     let reply = front.send(ODD, "a@odd.test", &message("a@good.test")).await;
     assert!(reply.starts_with("554"), "{reply}");
     let mail = front.mail("INBOX").await;
-    assert!(
-        mail.len() == 1 && mail[0].contains("rule=allow"),
-        "{mail:?}"
-    );
+    assert!(mail.len() == 1 && mail[0].contains("rule=allow"), "{mail:?}");
 }
 
 #[tokio::test]
@@ -101,9 +98,7 @@ async fn a_dns_failure_does_not_turn_an_exception_into_a_rejection() {
     add(&rig, Action::Allow, "a@good.test").await;
     (rig.dns).fail("good.test", QueryType::Txt, LookupError::Timeout);
     let front = rig.front_with(|settings| settings.greylist = GreylistScopeConfig::Never);
-    let reply = front
-        .send(GOOD, "a@good.test", &message("a@good.test"))
-        .await;
+    let reply = front.send(GOOD, "a@good.test", &message("a@good.test")).await;
     assert!(reply.starts_with("451 4.7.1 the sender cannot"), "{reply}");
 }
 
@@ -116,10 +111,8 @@ async fn a_dns_failure_defers_an_allowed_sender_on_a_block_list() {
     let front = rig.front_with(|settings| {
         with_list(settings);
     });
-    for (from, expected) in [
-        ("a@good.test", "451 4.7.1 the sender cannot"),
-        ("b@good.test", "554"),
-    ] {
+    for (from, expected) in [("a@good.test", "451 4.7.1 the sender cannot"), ("b@good.test", "554")]
+    {
         let reply = front.send(GOOD, from, &message(from)).await;
         assert!(reply.starts_with(expected), "{from}: {reply}");
     }
@@ -135,10 +128,7 @@ async fn a_remote_member_needs_a_proof() {
         targets: vec![address(TO), address(member)],
     };
     rig.twin.command(alias).await.unwrap();
-    let senders = AliasSenders {
-        members: true,
-        ..AliasSenders::default()
-    };
+    let senders = AliasSenders { members: true, ..AliasSenders::default() };
     let owner = PolicySubject::Alias(address(list));
     let change = policies::put(PolicyKey::of(PolicyKind::ALIAS_SENDERS, owner), &senders);
     let changed = policies::change(&rig.twin, vec![change]).await;
@@ -175,10 +165,7 @@ async fn an_accounts_allow_rule_does_not_open_other_inboxes() {
             quota_storage_bytes: None,
             quota_messages: None,
         }),
-        MetaCommand::AddAlias {
-            address: address(both),
-            targets: vec![address(TO), ann.clone()],
-        },
+        MetaCommand::AddAlias { address: address(both), targets: vec![address(TO), ann.clone()] },
     ] {
         rig.twin.command(command).await.unwrap();
     }

@@ -25,10 +25,7 @@ async fn unverified_recipient_needs_a_sender_that_passes_spf() {
         verify_recipients: true,
     };
     let put = MetaCommand::PutBackend {
-        backend: Box::new(Backend {
-            delivery: Some(delivery),
-            ..Backend::new("primary")
-        }),
+        backend: Box::new(Backend { delivery: Some(delivery), ..Backend::new("primary") }),
         epoch_before: 0,
     };
     let assign = MetaCommand::SetDomainBackend {

@@ -22,11 +22,9 @@ const FREEMAIL: &str = "Reply-To: b@gmail.com";
 /// Delivers a message, adding the usual fields that `header` lacks. Returns its mailbox and rules.
 async fn deliver(front: &Front, header: &str, body: &str) -> String {
     let mut fields: Vec<&str> = header.lines().collect();
-    for usual in [
-        "From: a@good.test",
-        "To: user@example.test",
-        "Date: Fri, 18 Dec 2026 12:00:00 +0000",
-    ] {
+    for usual in
+        ["From: a@good.test", "To: user@example.test", "Date: Fri, 18 Dec 2026 12:00:00 +0000"]
+    {
         if !fields.iter().any(|field| field.starts_with(&usual[..3])) {
             fields.push(usual);
         }
@@ -46,11 +44,7 @@ async fn deliver(front: &Front, header: &str, body: &str) -> String {
 async fn check(header: &str, body: &str, expected: &str) {
     let rig = Rig::new().await;
     let front = rig.front_with(|settings| settings.greylist = GreylistScopeConfig::Never);
-    assert_eq!(
-        deliver(&front, header, body).await,
-        expected,
-        "{header}\n{body}"
-    );
+    assert_eq!(deliver(&front, header, body).await, expected, "{header}\n{body}");
 }
 
 async fn add_person(rig: &Rig, address: &str, name: &str) {
@@ -65,10 +59,7 @@ async fn add_person(rig: &Rig, address: &str, name: &str) {
     directory.command(add).await.unwrap();
     let account = directory.account_by_address(&address).await.unwrap();
     let change = DisplayName::change(account.unwrap().id, DisplayName::sanitize(name).as_ref());
-    policies::change(directory, vec![change])
-        .await
-        .unwrap()
-        .unwrap();
+    policies::change(directory, vec![change]).await.unwrap().unwrap();
 }
 
 #[tokio::test]
@@ -89,12 +80,7 @@ async fn recipient_in_a_fragment_is_found_in_any_encoding() {
         let url = format!("https://evil.test/a#{fragment}");
         let expected = "INBOX LINK_HAS_RECIPIENT=4.5";
         check("", &url, expected).await;
-        check(
-            HTML,
-            &format!("<img src=x><a href='{url}'>Go</a>"),
-            expected,
-        )
-        .await;
+        check(HTML, &format!("<img src=x><a href='{url}'>Go</a>"), expected).await;
     }
 }
 
@@ -134,12 +120,7 @@ async fn imitations_of_our_domain_score() {
         "xn--xample-2of.test",
         "example.test.evil.test",
     ] {
-        check(
-            &format!("From: a@{domain}"),
-            "x",
-            "INBOX FROM_LOOKALIKE_DOMAIN=1.5",
-        )
-        .await;
+        check(&format!("From: a@{domain}"), "x", "INBOX FROM_LOOKALIKE_DOMAIN=1.5").await;
     }
 }
 
@@ -147,29 +128,18 @@ async fn imitations_of_our_domain_score() {
 async fn corroborated_match_is_spam() {
     check(FREEMAIL, "x", "INBOX REPLY_TO_FREEMAIL=3.0").await;
     for (field, body, rule) in [
-        (
-            "To: undisclosed-recipients:;",
-            "x",
-            "UNDISCLOSED_RECIPIENTS",
-        ),
+        ("To: undisclosed-recipients:;", "x", "UNDISCLOSED_RECIPIENTS"),
         ("Subject: Hello", "You get $4,500,000", "LARGE_SUM"),
         ("X-Priority: 1", "x", "URGENT"),
         ("Subject: Business Proposal", "x", "FRAUD_PHRASE"),
-        (
-            "List-Id: <l.good.test>\nTo: friends:;",
-            "x",
-            "UNDISCLOSED_RECIPIENTS",
-        ),
+        ("List-Id: <l.good.test>\nTo: friends:;", "x", "UNDISCLOSED_RECIPIENTS"),
     ] {
         check(field, body, "INBOX none").await;
         let expected = format!("Junk REPLY_TO_FREEMAIL=3.0,{rule}=2.0");
         check(&format!("{FREEMAIL}\n{field}"), body, &expected).await;
     }
     for (start, rule) in [
-        (
-            "Dear user@example.test, see https://evil.test",
-            "RECIPIENT_QUOTED",
-        ),
+        ("Dear user@example.test, see https://evil.test", "RECIPIENT_QUOTED"),
         ("https://x.pages.dev", "LINK_SHARED_HOSTING"),
     ] {
         let expected = format!("Junk LINK_HAS_RECIPIENT=4.5,{rule}=2.0");
@@ -181,16 +151,8 @@ async fn corroborated_match_is_spam() {
 async fn lists_forms_and_trackers_score_little() {
     let tracked = "<a href='https://esp.test/click/1'>example.test</a>";
     for (header, body, rules) in [
-        (
-            "List-Id: <l.good.test>\nReply-To: b@gmail.com",
-            "a million",
-            "REPLY_TO_FREEMAIL=1.0",
-        ),
-        (
-            "From: \"b@example.test via Docs\" <a@good.test>",
-            "x",
-            "none",
-        ),
+        ("List-Id: <l.good.test>\nReply-To: b@gmail.com", "a million", "REPLY_TO_FREEMAIL=1.0"),
+        ("From: \"b@example.test via Docs\" <a@good.test>", "x", "none"),
         ("From: \"myexample.test\" <a@good.test>", "x", "none"),
         ("Reply-To: A@gmail.com", "x", "none"),
         ("", "https://esp.test/?to=user@example.test#top", "none"),
@@ -232,11 +194,7 @@ async fn colleague_is_a_person_in_the_recipients_domain() {
         ("Bob Miller", false),
     ] {
         let result = deliver(&front, &format!("From: {name} <a@good.test>"), "x").await;
-        assert_eq!(
-            result.contains("FROM_NAME_COLLEAGUE"),
-            is_colleague,
-            "{name}"
-        );
+        assert_eq!(result.contains("FROM_NAME_COLLEAGUE"), is_colleague, "{name}");
     }
 }
 
@@ -255,9 +213,7 @@ async fn gtube_to_the_postmaster_is_spam() {
     let rig = Rig::new().await;
     let front = rig.front_with(|settings| settings.greylist = GreylistScopeConfig::Never);
     let message = format!("From: a@good.test\n\n{GTUBE}");
-    front
-        .send_to(GOOD, "a@good.test", "postmaster@example.test", &message)
-        .await;
+    front.send_to(GOOD, "a@good.test", "postmaster@example.test", &message).await;
     assert_eq!(front.mail("Junk").await.len(), 1);
 }
 
@@ -273,18 +229,12 @@ async fn reputation_excuses_a_list_but_no_fraud() {
     add_person(&rig, "zoe@example.test", "Zoe Stone").await;
     let front = rig.front();
     let post = "From: Zoe Stone <a@good.test>\nList-Id: <l.good.test>";
-    assert_eq!(
-        deliver(&front, post, "x").await,
-        "INBOX FROM_NAME_COLLEAGUE=1.5"
-    );
+    assert_eq!(deliver(&front, post, "x").await, "INBOX FROM_NAME_COLLEAGUE=1.5");
     let reputation = front.filter.reputation();
     let domain = ReputationSubject::Domain(DnsName::parse("good.test").unwrap());
     reputation.record_message(vec![domain; 10], false);
     reputation.sync().await;
-    assert_eq!(
-        deliver(&front, post, "y").await,
-        "INBOX GOOD_REPUTATION=-1.0"
-    );
+    assert_eq!(deliver(&front, post, "y").await, "INBOX GOOD_REPUTATION=-1.0");
     let expected = "Junk REPLY_TO_FREEMAIL=3.0,LARGE_SUM=2.0";
     assert_eq!(deliver(&front, FREEMAIL, "a million").await, expected);
 }
@@ -303,9 +253,7 @@ async fn new_alias_domain_has_colleagues_within_seconds() {
     directory.command(add).await.unwrap();
     tokio::time::advance(Duration::from_secs(3)).await;
     let message = "From: Zoe Stone <a@good.test>\n\nx";
-    front
-        .send_to(GOOD, "a@good.test", "user@other.test", message)
-        .await;
+    front.send_to(GOOD, "a@good.test", "user@other.test", message).await;
     assert!(front.mail("INBOX").await[1].contains("FROM_NAME_COLLEAGUE"));
 }
 
@@ -322,21 +270,9 @@ async fn link_to_the_senders_own_domain_is_no_excuse() {
             "Mail for user@example.test",
             "Junk LINK_HAS_RECIPIENT=4.5,RECIPIENT_QUOTED=2.0",
         ),
-        (
-            "#email=user@example.test",
-            "Confirm user@example.test",
-            "INBOX LINK_HAS_RECIPIENT=4.5",
-        ),
-        (
-            "#/reset?email=user@example.test",
-            "Reset",
-            "INBOX LINK_HAS_RECIPIENT=1.0",
-        ),
-        (
-            "monitor",
-            "https://example.test/",
-            "INBOX LINK_SHOWS_OUR_DOMAIN=1.0",
-        ),
+        ("#email=user@example.test", "Confirm user@example.test", "INBOX LINK_HAS_RECIPIENT=4.5"),
+        ("#/reset?email=user@example.test", "Reset", "INBOX LINK_HAS_RECIPIENT=1.0"),
+        ("monitor", "https://example.test/", "INBOX LINK_SHOWS_OUR_DOMAIN=1.0"),
     ] {
         let body = format!("<a href='https://good.test/{path}'>{label}</a>");
         check(HTML, &body, expected).await;
@@ -346,10 +282,7 @@ async fn link_to_the_senders_own_domain_is_no_excuse() {
 #[tokio::test]
 async fn form_may_name_the_site_only_in_its_header() {
     for (field, more) in [
-        (
-            "From: \"example.test\" <a@good.test>",
-            ",FROM_NAME_OUR_DOMAIN=1.0",
-        ),
+        ("From: \"example.test\" <a@good.test>", ",FROM_NAME_OUR_DOMAIN=1.0"),
         ("Subject: [example.test] Enquiry", ""),
     ] {
         let expected = format!("INBOX REPLY_TO_FREEMAIL=1.0{more}");
@@ -368,11 +301,7 @@ async fn only_an_authenticated_service_may_name_a_colleague() {
         (via, "good", "INBOX none"),
         ("Zoe Stone", "plain", "INBOX FROM_NAME_COLLEAGUE=1.5"),
         (via, "plain", "INBOX FROM_WITHIN_UNPROVEN=2.5"),
-        (
-            "Zoe Stone",
-            "examp1e",
-            "Junk FROM_LOOKALIKE_DOMAIN=3.5,FROM_NAME_COLLEAGUE=1.5",
-        ),
+        ("Zoe Stone", "examp1e", "Junk FROM_LOOKALIKE_DOMAIN=3.5,FROM_NAME_COLLEAGUE=1.5"),
     ] {
         let header = format!("From: {name} <notifications@{domain}.test>\nList-Id: <l.test>");
         assert_eq!(deliver(&front, &header, "x").await, expected, "{header}");

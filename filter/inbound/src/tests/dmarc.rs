@@ -35,29 +35,17 @@ async fn a_site_may_refuse_it() {
     let rig = Rig::new().await;
     let front = rig.front_with(refuse);
     let reply = front.send(GOOD, "a@good.test", &from("a@bank.test")).await;
-    assert!(
-        reply.starts_with("550 5.7.1") && reply.contains("bank.test"),
-        "{reply}"
-    );
+    assert!(reply.starts_with("550 5.7.1") && reply.contains("bank.test"), "{reply}");
     // Suspicious for this reason alone, so that it is also greylisted.
     let shop = from("a@shop.test");
     let reply = front.send(GOOD, "a@good.test", &shop).await;
     assert!(reply.starts_with("451"), "{reply}");
-    rig.twin
-        .advance_log_time(std::time::Duration::from_secs(301));
-    assert!(
-        front
-            .send(GOOD, "a@good.test", &shop)
-            .await
-            .starts_with("250")
-    );
+    rig.twin.advance_log_time(std::time::Duration::from_secs(301));
+    assert!(front.send(GOOD, "a@good.test", &shop).await.starts_with("250"));
     assert!(front.mail("INBOX").await.is_empty());
     let junk = front.mail("Junk").await;
     assert!(junk[0].contains("X-Spam-Status: Yes,") && junk[0].contains("DMARC_QUARANTINE"));
-    assert_eq!(
-        (front.metric("refused_by_dmarc"), front.metric("junk")),
-        (1, 1)
-    );
+    assert_eq!((front.metric("refused_by_dmarc"), front.metric("junk")), (1, 1));
 }
 
 /// The list would unsubscribe the recipient, who is one of our users.
@@ -70,10 +58,7 @@ async fn a_list_that_is_known_to_be_good_is_not_refused() {
     assert!(reply.starts_with("550"), "{reply}");
     let list = ReputationSubject::Domain(DnsName::parse("good.test").unwrap());
     for _ in 0..10 {
-        front
-            .filter
-            .reputation()
-            .record_message([list.clone()], false);
+        front.filter.reputation().record_message([list.clone()], false);
     }
     front.filter.reputation().sync().await;
     let reply = front.send(GOOD, "talk@good.test", &post).await;
@@ -98,9 +83,7 @@ async fn the_domain_is_told_if_it_wants_to_know() {
     front.reports.flush(Timestamp::now()).await.unwrap();
     let stored = rig.twin.scan(table_ids::REPORTS, b"p".to_vec(), 10).await;
     let stored = stored.unwrap();
-    let [(key, page)] = &stored[..] else {
-        panic!("{stored:?}")
-    };
+    let [(key, page)] = &stored[..] else { panic!("{stored:?}") };
     let (key, page) = (String::from_utf8_lossy(key), String::from_utf8_lossy(page));
     assert!(key.contains("curious.test"));
     assert!(
@@ -125,16 +108,9 @@ async fn a_site_may_only_count_it() {
 async fn who_claims_to_have_been_authenticated_here_is_not_believed() {
     let rig = Rig::new().await;
     let front = rig.front();
-    let forged = format!(
-        "Authentication-Results: mx.example.test; dmarc=pass\n{}",
-        from("a@good.test")
-    );
-    assert!(
-        front
-            .send(GOOD, "a@good.test", &forged)
-            .await
-            .starts_with("250")
-    );
+    let forged =
+        format!("Authentication-Results: mx.example.test; dmarc=pass\n{}", from("a@good.test"));
+    assert!(front.send(GOOD, "a@good.test", &forged).await.starts_with("250"));
     let fields = &front.mail("INBOX").await[0];
     assert_eq!(fields.matches("Authentication-Results:").count(), 1);
 }

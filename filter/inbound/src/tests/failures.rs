@@ -44,20 +44,14 @@ async fn a_list_that_is_down_refuses_nobody() {
     let front = rig.front_with(with_list);
     let entry = "7.2.0.192.bl.test";
     rig.dns.fail(entry, QueryType::A, LookupError::Timeout);
-    assert!(
-        front
-            .send(GOOD, "a@good.test", MESSAGE)
-            .await
-            .starts_with("250")
-    );
+    assert!(front.send(GOOD, "a@good.test", MESSAGE).await.starts_with("250"));
     assert!(front.mail("INBOX").await[0].contains(" unknown=lists"));
 }
 
 #[tokio::test]
 async fn who_is_listed_is_not_greeted() {
     let rig = Rig::new().await;
-    rig.dns
-        .add("7.2.0.192.bl.test", RecordData::A([127, 0, 0, 2].into()));
+    rig.dns.add("7.2.0.192.bl.test", RecordData::A([127, 0, 0, 2].into()));
     let front = rig.front_with(with_list);
     let (_, greeting) = front.knock(GOOD).await;
     assert_eq!(greeting, "554 5.7.1 192.0.2.7 is listed at bl.test\r\n");
@@ -100,10 +94,7 @@ async fn a_dns_that_does_not_answer_costs_seconds_once() {
     assert!(took[0] < 8.0 && took[1] < 2.0 && took[2] < 2.0, "{took:?}");
     let mails = front.mail("INBOX").await;
     let fields = mails[0].replace("\r\n\t", "");
-    assert!(
-        fields.contains(" unknown=reverse-name,authentication,lists"),
-        "{fields}"
-    );
+    assert!(fields.contains(" unknown=reverse-name,authentication,lists"), "{fields}");
     // It answers again, and all lookups work as before.
     *rig.quiet.silent.lock() = None;
     front.send(GOOD, "a@good.test", MESSAGE).await;
@@ -118,10 +109,7 @@ async fn a_sender_with_a_slow_dns_hides_no_forgery() {
     *rig.quiet.silent.lock() = Some("slow.test");
     let forged = MESSAGE.replace("a@good.test", "a@bank.test");
     let reply = front.send(GOOD, "a@slow.test", &forged).await;
-    assert!(
-        reply.starts_with("550 5.7.1 rejected by the DMARC policy"),
-        "{reply}"
-    );
+    assert!(reply.starts_with("550 5.7.1 rejected by the DMARC policy"), "{reply}");
 }
 
 /// Every large domain has subdomains whose name servers no longer answer.
@@ -142,10 +130,7 @@ async fn a_name_that_nobody_answers_for_hides_no_forgery() {
         ("a@good.test", signed),
     ] {
         let reply = front.send(GOOD, sender, &message).await;
-        assert!(
-            reply.starts_with("451 4.7.1 temporary DNS failure"),
-            "{message}: {reply}"
-        );
+        assert!(reply.starts_with("451 4.7.1 temporary DNS failure"), "{message}: {reply}");
     }
     assert_eq!(front.metric("deferred_by_dmarc"), 3);
 }
@@ -176,10 +161,7 @@ async fn who_is_named_as_sender_by_others_gets_no_reports() {
             &format!("MAIL FROM:<{TO}>"),
             &format!("RCPT TO:<{TO}> NOTIFY=SUCCESS"),
             "DATA",
-            &format!(
-                "Subject: {reports}\r\n{}\r\n.",
-                MESSAGE.replace('\n', "\r\n")
-            ),
+            &format!("Subject: {reports}\r\n{}\r\n.", MESSAGE.replace('\n', "\r\n")),
         ] {
             let reply = client.say(line).await;
             assert!(reply.starts_with(['2', '3']), "{line}: {reply}");

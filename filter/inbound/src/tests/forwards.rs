@@ -41,14 +41,10 @@ const SECOND: &str = "away@second.test";
 const OURS: &str = "203.0.113.25";
 
 static KEYS: LazyLock<[DomainDkimKeys; 2]> = LazyLock::new(|| {
-    let keys = [
-        ("example.test", DkimAlgorithm::Rsa),
-        ("good.test", DkimAlgorithm::Rsa),
-    ];
+    let keys = [("example.test", DkimAlgorithm::Rsa), ("good.test", DkimAlgorithm::Rsa)];
     keys.map(|(domain, algorithm)| {
         let mut keys = DomainDkimKeys::from_stored(&Domain::parse(domain).unwrap(), None).unwrap();
-        keys.create("k", algorithm, DkimKeyState::Active, Timestamp(0))
-            .unwrap();
+        keys.create("k", algorithm, DkimKeyState::Active, Timestamp(0)).unwrap();
         keys
     })
 });
@@ -164,14 +160,8 @@ async fn last(rig: &Rig) -> Arrived {
     let (jobs, _) = twin.list_jobs(shard, None, None, 100).await.unwrap();
     let id = jobs.last().unwrap().id.message;
     let message = twin.queued_message(shard, id).await.unwrap().unwrap();
-    let chunks = twin
-        .read_body_chunks(shard, message.hash, 0, 100)
-        .await
-        .unwrap();
-    let body = chunks
-        .unwrap()
-        .into_iter()
-        .map(|it| decompress_chunk(it).unwrap());
+    let chunks = twin.read_body_chunks(shard, message.hash, 0, 100).await.unwrap();
+    let body = chunks.unwrap().into_iter().map(|it| decompress_chunk(it).unwrap());
     let body: Vec<_> = body.collect();
     let octets = [message.envelope.prefix.clone(), body.concat()].concat();
     let host = DnsName::parse("mx.elsewhere.test").unwrap();
@@ -179,11 +169,7 @@ async fn last(rig: &Rig) -> Arrived {
     let client: IpAddr = OURS.parse().unwrap();
     let from = &message.envelope.reverse_path;
     let spf = next.check_spf(client, "mx.example.test", from).await;
-    Arrived {
-        found: next.verify(&octets, spf).await,
-        envelope: message.envelope,
-        octets,
-    }
+    Arrived { found: next.verify(&octets, spf).await, envelope: message.envelope, octets }
 }
 
 /// Text of the last queued message.
@@ -213,10 +199,7 @@ fn by_others(message: &str) -> Value {
         (key.record_name(keys.domain()), record)
     });
     let zone: serde_json::Map<_, _> = keys.collect();
-    let script = concat!(
-        env!("CARGO_MANIFEST_DIR"),
-        "/../../smtp/mailauth/src/tests/peers.py"
-    );
+    let script = concat!(env!("CARGO_MANIFEST_DIR"), "/../../smtp/mailauth/src/tests/peers.py");
     let mut child = Command::new("/usr/bin/python3")
         .args([script, "verify"])
         .stdin(Stdio::piped())
@@ -270,10 +253,7 @@ async fn what_goes_on_is_sealed_and_its_signature_holds() {
     assert_eq!((dkim.len(), dkim[0].result()), (1, DkimResult::Pass));
     assert_eq!(first.found.dmarc.result, DmarcResult::Pass);
     let others = by_others(first.text());
-    assert_eq!(
-        (&others["arc"], &others["dkimpy"]),
-        (&json!("pass"), &json!([true]))
-    );
+    assert_eq!((&others["arc"], &others["dkimpy"]), (&json!("pass"), &json!([true])));
     assert_eq!(others["opendkim"].as_array().unwrap().len(), 1);
 
     // Forwarded once more: the chain continues, and fails after a change of the text.
@@ -330,18 +310,10 @@ async fn whoever_writes_to_all_domains_does_not_have_all_seal() {
     client.say("DATA").await;
     let text = mail("a@good.test").replace('\n', "\r\n");
     assert!(client.say(&format!("{text}.")).await.starts_with("250"));
-    let (jobs, _) = rig
-        .twin
-        .list_jobs(ShardId(1), None, None, 100)
-        .await
-        .unwrap();
+    let (jobs, _) = rig.twin.list_jobs(ShardId(1), None, None, 100).await.unwrap();
     let mut sealed = 0;
     for job in &jobs {
-        let message = rig
-            .twin
-            .queued_message(ShardId(1), job.id.message)
-            .await
-            .unwrap();
+        let message = rig.twin.queued_message(ShardId(1), job.id.message).await.unwrap();
         let prefix = String::from_utf8(message.unwrap().envelope.prefix).unwrap();
         sealed += usize::from(prefix.contains("ARC-Seal: "));
     }
@@ -385,12 +357,7 @@ async fn no_stranger_becomes_our_boss_by_passing_through() {
         (GOOD, "", AWAY, "550 5.7.1"),
         // A host that may send for our domain may also do so through us.
         (&ours, boss, AWAY, "<boss@example.test> dmarc=pass"),
-        (
-            "127.0.0.1:1234",
-            boss,
-            AWAY,
-            "<boss@example.test> dmarc=pass",
-        ),
+        ("127.0.0.1:1234", boss, AWAY, "<boss@example.test> dmarc=pass"),
     ] {
         let said = as_boss(&rig, &front, client, from, to).await;
         assert!(said.starts_with(found), "{client} {from} {to}: {said}");
@@ -455,11 +422,7 @@ async fn who_has_not_sent_it_hears_of_failure_alone() {
         client.say("DATA").await;
         let text = mail("a@none.test").replace('\n', "\r\n");
         assert!(client.say(&format!("{text}.")).await.starts_with("250"));
-        let (jobs, _) = rig
-            .twin
-            .list_jobs(ShardId(1), None, None, 100)
-            .await
-            .unwrap();
+        let (jobs, _) = rig.twin.list_jobs(ShardId(1), None, None, 100).await.unwrap();
         let is_proven = reports == unproven.len();
         assert_eq!(jobs.len(), reports + 1 + usize::from(is_proven), "{from}");
         // Nor does the next system report it, except for failures.
@@ -539,10 +502,7 @@ async fn spam_is_rejected_only_if_every_copy_would_be_forwarded() {
     teach(&rig, None, 200).await;
     let front = rig.front_with(never_twice);
     let from = "a@good.test";
-    for (number, (to, code)) in [(AWAY, "550 5.7.1"), (GROUP, "250")]
-        .into_iter()
-        .enumerate()
-    {
+    for (number, (to, code)) in [(AWAY, "550 5.7.1"), (GROUP, "250")].into_iter().enumerate() {
         let reply = front.send_to(GOOD, from, to, &junk(1_000 + number)).await;
         assert!(reply.starts_with(code), "{to}: {reply}");
     }
@@ -565,14 +525,10 @@ async fn spam_is_rejected_only_if_every_copy_would_be_forwarded() {
 async fn what_is_junk_for_one_member_goes_on_to_the_others() {
     let rig = rig_with_group().await;
     let directory: &dyn AccountDirectory = &rig.twin;
-    let member = directory
-        .account_by_address(&Address::parse(TO).unwrap())
-        .await;
+    let member = directory.account_by_address(&Address::parse(TO).unwrap()).await;
     teach(&rig, member.unwrap().map(|member| member.id), 100).await;
     let front = rig.front_with(never_twice);
-    let reply = front
-        .send_to(GOOD, "a@good.test", GROUP, &junk(1_000))
-        .await;
+    let reply = front.send_to(GOOD, "a@good.test", GROUP, &junk(1_000)).await;
     assert!(reply.starts_with("250"), "{reply}");
     assert_eq!((rig.queued().await, front.mail("Junk").await.len()), (1, 1));
     assert!(last(&rig).await.text().contains("X-Spam-Status: No,"));

@@ -131,10 +131,7 @@ async fn hook_quarantines_mail_from_gateways_and_lmtp_at_level_14() {
         let reply = front.send(GATEWAY, SENDER, &message(GENUINE, SENDER)).await;
         assert!(reply.starts_with("250"), "{reply}");
         assert!(front.mail("INBOX").await.is_empty());
-        assert_eq!(
-            last_job(&rig).await.hold.unwrap().detail,
-            "hook guard (Eicar)"
-        );
+        assert_eq!(last_job(&rig).await.hold.unwrap().detail, "hook guard (Eicar)");
     }
 }
 
@@ -149,19 +146,12 @@ async fn restricted_alias_accepts_a_listed_sender_from_a_gateway_or_mta() {
     };
     let owner = PolicySubject::Alias(Address::parse(AWAY).unwrap());
     let change = policies::put(PolicyKey::of(PolicyKind::ALIAS_SENDERS, owner), &senders);
-    policies::change(&rig.twin, vec![change])
-        .await
-        .unwrap()
-        .unwrap();
+    policies::change(&rig.twin, vec![change]).await.unwrap().unwrap();
     let front = rig.front();
-    for (client, fields, code) in [
-        (GATEWAY, GENUINE, "250"),
-        (GATEWAY, FORGED, "550"),
-        ("10.0.0.2:1234", "", "250"),
-    ] {
-        let reply = front
-            .send_to(client, SENDER, AWAY, &message(fields, SENDER))
-            .await;
+    for (client, fields, code) in
+        [(GATEWAY, GENUINE, "250"), (GATEWAY, FORGED, "550"), ("10.0.0.2:1234", "", "250")]
+    {
+        let reply = front.send_to(client, SENDER, AWAY, &message(fields, SENDER)).await;
         assert!(reply.starts_with(code), "{client} {fields}: {reply}");
     }
 }
@@ -169,10 +159,7 @@ async fn restricted_alias_accepts_a_listed_sender_from_a_gateway_or_mta() {
 #[tokio::test]
 async fn client_rules_match_the_original_client() {
     let rig = rig("").await;
-    for (action, network) in [
-        (Action::Reject, "10.0.0.0/8"),
-        (Action::Junk, "198.51.100.7"),
-    ] {
+    for (action, network) in [(Action::Reject, "10.0.0.0/8"), (Action::Junk, "198.51.100.7")] {
         let conditions = Conditions {
             client: Some(ClientPattern::parse(network).unwrap()),
             ..Conditions::default()

@@ -20,19 +20,13 @@ async fn ordinary_mail_does_not_wait() {
     let [fields] = mail.as_slice() else {
         panic!("{mail:?}");
     };
-    assert!(
-        fields.contains("\r\nAuthentication-Results: mx.example.test;"),
-        "{fields}"
-    );
+    assert!(fields.contains("\r\nAuthentication-Results: mx.example.test;"), "{fields}");
     assert!(fields.contains("spf=pass"), "{fields}");
     assert!(
         fields.ends_with("\r\nX-Spam-Status: No, score=0.0 required=5.0 tests=none\r\n"),
         "{fields}"
     );
-    assert_eq!(
-        (front.metric("accepted"), front.metric("failed_open")),
-        (1, 0)
-    );
+    assert_eq!((front.metric("accepted"), front.metric("failed_open")), (1, 0));
 }
 
 #[tokio::test]
@@ -47,12 +41,7 @@ async fn a_retry_at_another_front_end_passes() {
     assert!(second.send(ODD, from, MESSAGE).await.starts_with("250"));
     // From another address in the same network, at once.
     let neighbour = "198.51.100.8:1234";
-    assert!(
-        first
-            .send(neighbour, from, MESSAGE)
-            .await
-            .starts_with("250")
-    );
+    assert!(first.send(neighbour, from, MESSAGE).await.starts_with("250"));
     let mail = first.mail("INBOX").await;
     let told: Vec<bool> = ["greylist=passed", "greylist=known"]
         .iter()
@@ -60,10 +49,7 @@ async fn a_retry_at_another_front_end_passes() {
         .map(|(word, fields)| fields.contains(word))
         .collect();
     assert_eq!(told, [true, true], "{mail:?}");
-    assert_eq!(
-        (first.metric("greylisted"), second.metric("greylist_passed")),
-        (1, 1)
-    );
+    assert_eq!((first.metric("greylisted"), second.metric("greylist_passed")), (1, 1));
 }
 
 /// Otherwise such names would bypass greylisting.
@@ -89,10 +75,7 @@ async fn a_domain_that_is_known_to_be_good_does_not_wait_any_more() {
     assert!(first.send(ODD, from, MESSAGE).await.starts_with("451"));
     let domain = ReputationSubject::Domain(mailrook_dns::DnsName::parse("odd.test").unwrap());
     for _ in 0..5 {
-        first
-            .filter
-            .reputation()
-            .record_message([domain.clone()], false);
+        first.filter.reputation().record_message([domain.clone()], false);
     }
     first.filter.reputation().sync().await;
     let reply = second.send(ODD, from, MESSAGE).await;
@@ -104,28 +87,14 @@ async fn a_domain_that_is_known_to_be_good_does_not_wait_any_more() {
 async fn a_site_may_greylist_all_or_nobody() {
     let rig = Rig::new().await;
     let all = rig.front_with(|settings| settings.greylist = GreylistScopeConfig::All);
-    assert!(
-        all.send(GOOD, "a@good.test", MESSAGE)
-            .await
-            .starts_with("451")
-    );
+    assert!(all.send(GOOD, "a@good.test", MESSAGE).await.starts_with("451"));
     let never = rig.front_with(|settings| settings.greylist = GreylistScopeConfig::Never);
-    assert!(
-        never
-            .send(ODD, "a@nobody.test", MESSAGE)
-            .await
-            .starts_with("250")
-    );
+    assert!(never.send(ODD, "a@nobody.test", MESSAGE).await.starts_with("250"));
     let trusted = rig.front_with(|settings| {
         settings.greylist = GreylistScopeConfig::All;
         settings.trusted = vec![NetworkSetting("192.0.2.0/24".parse().unwrap())];
     });
-    assert!(
-        trusted
-            .send(GOOD, "a@good.test", MESSAGE)
-            .await
-            .starts_with("250")
-    );
+    assert!(trusted.send(GOOD, "a@good.test", MESSAGE).await.starts_with("250"));
     let mail = trusted.mail("INBOX").await;
     assert!(!mail[1].contains("X-Spam-Status"));
 }

@@ -62,19 +62,12 @@ async fn serve(mut stream: TcpStream, answers: Answers) {
 #[tokio::test]
 async fn a_milter_changes_what_is_delivered() {
     let rig = Rig::new().await;
-    let answers: Answers = &[
-        (b'h', b"X-Guard\0clean\0"),
-        (b'b', b"new text\r\n"),
-        (b'a', b""),
-    ];
+    let answers: Answers = &[(b'h', b"X-Guard\0clean\0"), (b'b', b"new text\r\n"), (b'a', b"")];
     let front = rig.front_hooked(vec![milter(answers).await], |_| {});
     let reply = front.send(GOOD, "a@good.test", LETTER).await;
     assert!(reply.starts_with("250"), "{reply}");
     let (_, message) = &front.texts("INBOX").await[0];
-    assert!(
-        message.ends_with("X-Guard: clean\r\n\r\nnew text\r\n"),
-        "{message}"
-    );
+    assert!(message.ends_with("X-Guard: clean\r\n\r\nnew text\r\n"), "{message}");
 }
 
 #[tokio::test]
@@ -98,11 +91,7 @@ async fn a_milter_refuses_or_wants_it_in_quarantine() {
     let away = front.send_to(GOOD, "a@good.test", "away@example.test", LETTER);
     assert!(away.await.starts_with("250"));
     let listed = rig.twin.list_jobs(ShardId(1), None, None, 10).await;
-    let holds = listed
-        .unwrap()
-        .0
-        .into_iter()
-        .map(|job| job.hold.unwrap().detail);
+    let holds = listed.unwrap().0.into_iter().map(|job| job.hold.unwrap().detail);
     assert_eq!(Vec::from_iter(holds), ["hook guard (odd)"; 2]);
 }
 

@@ -117,17 +117,14 @@ impl Rig {
         let dns = FakeResolver::new();
         let name = |text| DnsName::parse(text).unwrap();
         let text = |text: &str| RecordData::Txt(text.as_bytes().into());
-        dns.add(
-            "7.2.0.192.in-addr.arpa",
-            RecordData::Ptr(name("mx.good.test")),
-        )
-        .add("mx.good.test", RecordData::A([192, 0, 2, 7].into()))
-        .add("good.test", text("v=spf1 ip4:192.0.2.7 -all"))
-        .add("odd.test", text("v=spf1 ip4:198.51.100.7 -all"))
-        .add("bank.test", text("v=spf1 -all"))
-        .add("_dmarc.bank.test", text("v=DMARC1; p=reject"))
-        .add("shop.test", text("v=spf1 -all"))
-        .add("_dmarc.shop.test", text("v=DMARC1; p=quarantine"));
+        dns.add("7.2.0.192.in-addr.arpa", RecordData::Ptr(name("mx.good.test")))
+            .add("mx.good.test", RecordData::A([192, 0, 2, 7].into()))
+            .add("good.test", text("v=spf1 ip4:192.0.2.7 -all"))
+            .add("odd.test", text("v=spf1 ip4:198.51.100.7 -all"))
+            .add("bank.test", text("v=spf1 -all"))
+            .add("_dmarc.bank.test", text("v=DMARC1; p=reject"))
+            .add("shop.test", text("v=spf1 -all"))
+            .add("_dmarc.shop.test", text("v=DMARC1; p=quarantine"));
         let dns = Arc::new(dns);
         Rig {
             twin,
@@ -264,10 +261,7 @@ impl Front {
         });
         let connection = ClientConnection {
             stream: Stream::from(theirs),
-            peer: PeerAddress::Tcp {
-                address,
-                local: address,
-            },
+            peer: PeerAddress::Tcp { address, local: address },
             id: SessionId::next(),
             permit: limiter.admit(Some(address.ip())).unwrap(),
             shutdown: self.shutdown.clone(),
@@ -302,11 +296,7 @@ impl Front {
         message: &str,
     ) -> String {
         let mut client = self.connect(client).await;
-        let hello = if from.ends_with("good.test") {
-            "mx.good.test"
-        } else {
-            "somebody"
-        };
+        let hello = if from.ends_with("good.test") { "mx.good.test" } else { "somebody" };
         let message = message.replace('\n', "\r\n");
         let mut reply = String::new();
         for line in [
@@ -339,12 +329,7 @@ impl Front {
     pub(crate) async fn texts(&self, mailbox: &str) -> Vec<(String, String)> {
         let directory: &dyn mailrook_store_api::AccountDirectory = &self.twin;
         let address = Address::parse(TO).unwrap();
-        let account = directory
-            .account_by_address(&address)
-            .await
-            .unwrap()
-            .unwrap()
-            .id;
+        let account = directory.account_by_address(&address).await.unwrap().unwrap().id;
         let store: &dyn Mailstore = &self.twin;
         let name = MailboxRef::Name(MailboxName::parse(mailbox).unwrap());
         let status = store.status(account, name).await.unwrap().unwrap();
@@ -352,9 +337,7 @@ impl Front {
         let details = store.details(account, status.id, all, 100).await.unwrap();
         let mut mails = Vec::new();
         for detail in details.unwrap() {
-            let body = store
-                .read_body(account, detail.hash, 0, detail.body_size)
-                .await;
+            let body = store.read_body(account, detail.hash, 0, detail.body_size).await;
             let text = |octets: &[u8]| String::from_utf8(octets.to_vec()).unwrap();
             mails.push((text(&detail.prefix), text(&body.unwrap())));
         }

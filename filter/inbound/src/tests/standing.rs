@@ -54,11 +54,7 @@ impl Site {
             adjust(settings);
         });
         let account = rig.twin.login_account(TO).await.unwrap().unwrap().record.id;
-        Site {
-            rig,
-            front,
-            account,
-        }
+        Site { rig, front, account }
     }
 
     /// Site at which no score makes a message spam.
@@ -104,10 +100,7 @@ impl Site {
         let key = DeduplicationKey(*blake3::hash(field.as_bytes()).as_bytes());
         let submission = DirectSubmission {
             user: self.rig.twin.login_account(TO).await.unwrap().unwrap(),
-            sender: (
-                ReversePath::Address(Address::parse(TO).unwrap()),
-                Vec::new(),
-            ),
+            sender: (ReversePath::Address(Address::parse(TO).unwrap()), Vec::new()),
             recipients: vec![(Address::parse("A@good.test").unwrap(), Vec::new())],
             message: format!("From: {TO}\r\n{field}\r\n\r\ntext\r\n").into(),
             key,
@@ -131,9 +124,7 @@ impl Site {
     async fn activate(&self, script: &str) -> SieveStore {
         let twin = Arc::new(self.rig.twin.clone());
         let store = SieveStore::new(twin.clone(), twin, SieveConfig::default());
-        let saved = store
-            .put(self.account, "rules", script.as_bytes(), None)
-            .await;
+        let saved = store.put(self.account, "rules", script.as_bytes(), None).await;
         let script = Some(ScriptRef::Id(saved.unwrap().id));
         store.activate(self.account, script, None).await.unwrap();
         store
@@ -146,11 +137,7 @@ impl Site {
             if_in_state: None,
             writes: vec![write],
         });
-        store
-            .write_account(&mut sequence, self.account, change)
-            .await
-            .unwrap()
-            .unwrap();
+        store.write_account(&mut sequence, self.account, change).await.unwrap().unwrap();
     }
 }
 
@@ -166,9 +153,7 @@ async fn report_junks_the_sender_until_it_is_undone() {
         site.label(&first, undo).await;
         site.arrives("INBOX", GOOD, SENDER, "three").await;
     }
-    remove_sender_history(&site.rig.twin, site.account)
-        .await
-        .unwrap();
+    remove_sender_history(&site.rig.twin, site.account).await.unwrap();
     let rows = SharedTables::scan(&site.rig.twin, SENDER_HISTORY, Vec::new(), 10);
     assert!(rows.await.unwrap().is_empty());
 }
@@ -208,8 +193,7 @@ async fn report_never_blocks_a_list() {
         let post = site.arrives("INBOX", GOOD, &from(name), &text).await;
         site.label(&post, Some(Junk)).await;
     }
-    site.arrives("Junk", GOOD, &from("Mallory via Talk"), "more")
-        .await;
+    site.arrives("Junk", GOOD, &from("Mallory via Talk"), "more").await;
     for name in ["Alice via Talk", "Talk"] {
         let text = format!("thanks, that works\n{OFFER}");
         site.arrives("INBOX", GOOD, &from(name), &text).await;
@@ -251,21 +235,14 @@ async fn rescue_counts_only_between_authenticated_messages() {
     assert!(next.0.contains("RESCUED_SENDER=-"), "{next:?}");
     site.arrives("Junk", ODD, SENDER, "four").await;
     allow_rules::add(&site.rig, Action::Junk, SENDER).await;
-    let site = Site {
-        front: site.rig.front(),
-        ..site
-    };
+    let site = Site { front: site.rig.front(), ..site };
     site.arrives("Junk", GOOD, SENDER, "five").await;
 }
 
 #[tokio::test]
 async fn only_personal_mail_makes_a_correspondent() {
     let site = Site::strict().await;
-    for field in [
-        "Auto-Submitted: auto-replied",
-        "Subject: Unsubscribe",
-        "Precedence: bulk",
-    ] {
+    for field in ["Auto-Submitted: auto-replied", "Subject: Unsubscribe", "Precedence: bulk"] {
         site.write(field).await;
     }
     site.arrives("Junk", GOOD, SENDER, "one").await;
@@ -287,33 +264,15 @@ async fn contact_is_not_rejected_while_its_card_exists() {
     })
     .await;
     let content = r#"{"emails":{"e":{"address":"A@good.test"}}}"#.to_owned();
-    site.change_card(CardWrite::Create {
-        key: 1,
-        token: None,
-        content,
-    })
-    .await;
+    site.change_card(CardWrite::Create { key: 1, token: None, content }).await;
     let mail = site.arrives("INBOX", GOOD, SENDER, "one").await;
     assert!(mail.0.contains("CONTACT="), "{mail:?}");
     let message = format!("From: {SENDER}\n\ntext");
-    assert!(
-        site.front
-            .send(ODD, "x@odd.test", &message)
-            .await
-            .starts_with("550")
-    );
+    assert!(site.front.send(ODD, "x@odd.test", &message).await.starts_with("550"));
     let store: &dyn Mailstore = &site.rig.twin;
-    let page = store
-        .contacts(site.account, ContactsQuery::Cards(vec![1]))
-        .await;
-    site.change_card(CardWrite::Destroy(page.unwrap().unwrap().cards[0].id))
-        .await;
-    assert!(
-        site.front
-            .send(GOOD, SENDER, &message)
-            .await
-            .starts_with("550")
-    );
+    let page = store.contacts(site.account, ContactsQuery::Cards(vec![1])).await;
+    site.change_card(CardWrite::Destroy(page.unwrap().unwrap().cards[0].id)).await;
+    assert!(site.front.send(GOOD, SENDER, &message).await.starts_with("550"));
 }
 
 #[tokio::test]
@@ -326,21 +285,11 @@ async fn each_copy_shows_only_its_own_standing() {
         quota_storage_bytes: None,
         quota_messages: None,
     });
-    AccountDirectory::command(&site.rig.twin, add)
-        .await
-        .unwrap();
+    AccountDirectory::command(&site.rig.twin, add).await.unwrap();
     let first = site.arrives("INBOX", GOOD, SENDER, "one").await;
     for (reporter, mailbox, count) in [(OTHER, "INBOX", 2), (TO, "Junk", 1)] {
         site.label(&first, None).await;
-        site.account = site
-            .rig
-            .twin
-            .login_account(reporter)
-            .await
-            .unwrap()
-            .unwrap()
-            .record
-            .id;
+        site.account = site.rig.twin.login_account(reporter).await.unwrap().unwrap().record.id;
         site.label(&first, Some(Junk)).await;
         let mut client = site.front.connect(GOOD).await;
         let lines = format!(
@@ -376,28 +325,21 @@ async fn trust_applies_behind_an_alias_that_also_forwards() {
         address: address("team@example.test"),
         targets: vec![address(TO), address("x@elsewhere.test")],
     };
-    AccountDirectory::command(&site.rig.twin, add)
-        .await
-        .unwrap();
+    AccountDirectory::command(&site.rig.twin, add).await.unwrap();
     let message = format!("From: {SENDER}\n\ntext");
-    site.front
-        .send_to(GOOD, SENDER, "team@example.test", &message)
-        .await;
+    site.front.send_to(GOOD, SENDER, "team@example.test", &message).await;
     assert!(site.front.mail("INBOX").await[0].contains("RESCUED_SENDER"));
 }
 
 #[tokio::test]
 async fn scripts_and_hooks_override_trust() {
     let site = Site::trusting().await;
-    site.activate(r#"require "fileinto"; fileinto "Junk";"#)
-        .await;
+    site.activate(r#"require "fileinto"; fileinto "Junk";"#).await;
     let filed = site.arrives("Junk", GOOD, SENDER, "one").await;
     assert!(filed.0.contains("RESCUED_SENDER"), "{filed:?}");
     let hook = milter(&[(b'y', b"550 5.7.1 a virus\0")]).await;
     let front = site.rig.front_hooked(vec![hook], |_| {});
-    let reply = front
-        .send(GOOD, SENDER, &format!("From: {SENDER}\n\ntwo"))
-        .await;
+    let reply = front.send(GOOD, SENDER, &format!("From: {SENDER}\n\ntwo")).await;
     assert_eq!(reply.trim_end(), "550 5.7.1 a virus");
 }
 
@@ -416,10 +358,7 @@ async fn redirect_hides_the_standing() {
     site.activate(r#"redirect "x@elsewhere.test"; keep;"#).await;
     site.arrives("INBOX", GOOD, SENDER, "one").await;
     let sent = last_text(&site.rig).await;
-    assert!(
-        sent.contains("spf=pass") && !sent.contains("RESCUED_SENDER"),
-        "{sent}"
-    );
+    assert!(sent.contains("spf=pass") && !sent.contains("RESCUED_SENDER"), "{sent}");
 }
 
 #[tokio::test]
@@ -436,10 +375,7 @@ if address :is "from" "a@good.test" { fileinto "Junk"; }
         keep_copy: true,
         ..Forwarding::default()
     };
-    store
-        .set_forwarding(site.account, forwarding, None)
-        .await
-        .unwrap();
+    store.set_forwarding(site.account, forwarding, None).await.unwrap();
     site.arrives("Junk", GOOD, "Ann <A@good.test>", "one").await;
     assert_eq!(site.rig.queued().await, 0);
     site.arrives("INBOX", GOOD, "b@good.test", "two").await;
@@ -468,9 +404,7 @@ async fn reported_imitation_spares_only_the_original() {
     ] {
         let site = Site::lenient().await;
         let text = |host: &str| format!("{OFFER}\nThe {team} team https://{host}/a");
-        let first = site
-            .arrives("INBOX", ODD, "x@odd.test", &text("odd.test"))
-            .await;
+        let first = site.arrives("INBOX", ODD, "x@odd.test", &text("odd.test")).await;
         site.label(&first, Some(Junk)).await;
         site.arrives(mailbox, client, SENDER, &text(host)).await;
     }

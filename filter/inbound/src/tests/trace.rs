@@ -17,11 +17,7 @@ const MESSAGE: &str =
 
 /// Steps of the messages that a term finds, one per line.
 async fn steps(rig: &Rig, term: &str) -> String {
-    let query = TraceQuery {
-        terms: vec![term.to_owned()],
-        limit: 10,
-        ..TraceQuery::default()
-    };
+    let query = TraceQuery { terms: vec![term.to_owned()], limit: 10, ..TraceQuery::default() };
     let found = search(&rig.twin, &query).await.unwrap();
     let events = found.messages.iter().flat_map(|message| &message.events);
     let steps = events.flat_map(|(_, event)| &event.steps);
@@ -59,10 +55,7 @@ async fn trace_has_checks_score_sieve_greylisting_and_refused_clients() {
     }
     assert!(!accepted.contains("stored: "), "{accepted}");
     let greylisted = steps(&rig, "a@nobody.test").await;
-    for step in [
-        "filter: greylisted: score=",
-        "deferred: 451 4.7.1 greylisted",
-    ] {
+    for step in ["filter: greylisted: score=", "deferred: 451 4.7.1 greylisted"] {
         assert!(greylisted.contains(step), "no {step} in {greylisted}");
     }
     assert_eq!(

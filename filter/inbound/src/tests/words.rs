@@ -9,11 +9,7 @@ use mailrook_types::{AccountId, BlobHash, TrainingLabel};
 use super::rig::{GOOD, Rig, TO};
 
 fn message(number: usize, words: &str) -> String {
-    let id: String = number
-        .to_string()
-        .bytes()
-        .map(|digit| char::from(digit + 49))
-        .collect();
+    let id: String = number.to_string().bytes().map(|digit| char::from(digit + 49)).collect();
     format!(
         "From: a@good.test\r\nDate: Fri, 18 Dec 2026 12:00:00 +0000\r\nSubject: {words}\r\n\r\n{words} {id}\r\n"
     )
@@ -37,16 +33,8 @@ pub(crate) async fn teach(rig: &Rig, by: Option<AccountId>, each: usize) {
     };
     let both = |number| {
         [
-            lesson(
-                number,
-                "cheap pills without prescription, click now",
-                TrainingLabel::Junk,
-            ),
-            lesson(
-                number,
-                "minutes of our meeting with the agenda attached",
-                TrainingLabel::Good,
-            ),
+            lesson(number, "cheap pills without prescription, click now", TrainingLabel::Junk),
+            lesson(number, "minutes of our meeting with the agenda attached", TrainingLabel::Good),
         ]
     };
     let lessons: Vec<_> = (0..each).flat_map(both).collect();
@@ -64,11 +52,9 @@ async fn who_hears_of_trouble_hears_of_junk() {
     teach(&rig, None, 200).await;
     let front = rig.front_with(|settings| settings.reject_threshold = Some(SpamScoreConfig(50)));
     let junk = junk(1_000).replace('\n', "\r\n");
-    for (to, code) in [
-        (TO, "550"),
-        ("Abuse@example.test", "250"),
-        ("postmaster@example.test", "250"),
-    ] {
+    for (to, code) in
+        [(TO, "550"), ("Abuse@example.test", "250"), ("postmaster@example.test", "250")]
+    {
         let mut client = front.connect(GOOD).await;
         let mut reply = String::new();
         for line in [

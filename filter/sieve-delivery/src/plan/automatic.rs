@@ -197,10 +197,8 @@ impl Planner<'_> {
         if attempt.mail.custody.generated_by.is_some() || !attempt.has_custody().await? {
             return Ok(());
         }
-        let provenance = MessageProvenance {
-            is_junk: attempt.recipient.is_junk,
-            ..attempt.mail.provenance
-        };
+        let provenance =
+            MessageProvenance { is_junk: attempt.recipient.is_junk, ..attempt.mail.provenance };
         let mut envelope = self.local_envelope(provenance, false);
         envelope.prefix = split_delivery_fields(&attempt.copy.prefix).1.to_vec();
         envelope.custody.is_journal_due = false;
@@ -218,11 +216,7 @@ impl Planner<'_> {
                 since: attempt.now,
             });
         }
-        self.plan.actions.outgoing.push(SieveMail {
-            envelope,
-            jobs,
-            body: None,
-        });
+        self.plan.actions.outgoing.push(SieveMail { envelope, jobs, body: None });
         self.plan.hold_detail = Some(detail);
         Ok(())
     }
@@ -234,11 +228,8 @@ impl Planner<'_> {
         let Some(first) = failures.find(|failure| failure.is_users).cloned() else {
             return Ok(());
         };
-        let failure = ScriptFailure {
-            script: &first.script,
-            setting: first.setting,
-            error: &first.error,
-        };
+        let failure =
+            ScriptFailure { script: &first.script, setting: first.setting, error: &first.error };
         let id = TrackingId(failure.tracking_key());
         if attempt.is_tracked(id, self.knowledge) {
             return Ok(());
@@ -327,11 +318,8 @@ impl Attempt<'_> {
                 continue;
             }
             let directory = &self.service.dependencies.directory;
-            if let RecipientResolution::Local {
-                accounts,
-                elsewhere,
-                external,
-            } = directory.resolve(&address).await?
+            if let RecipientResolution::Local { accounts, elsewhere, external } =
+                directory.resolve(&address).await?
                 && elsewhere.is_empty()
                 && external.is_empty()
                 && accounts.iter().all(|to| to.account == self.copy.account)

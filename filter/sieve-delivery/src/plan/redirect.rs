@@ -76,13 +76,7 @@ impl Planner<'_> {
         let mut groups: Vec<Vec<Redirect<'_>>> = Vec::new();
         // The engine limits only each script, not the chain. `site_refusal` explains a limit of
         // zero.
-        let max = self
-            .attempt
-            .service
-            .dependencies
-            .store
-            .run_limits()
-            .redirects_max;
+        let max = self.attempt.service.dependencies.store.run_limits().redirects_max;
         let mut own_count = 0;
         for (action, address) in asked {
             own_count += usize::from(self.is_users(action));
@@ -174,11 +168,7 @@ impl Planner<'_> {
         let directory = &*service.dependencies.directory;
         match service.aliases.check(directory, target, user).await? {
             AliasAccess::Permitted => {
-                let refusal = service
-                    .dependencies
-                    .store
-                    .forwarding_refusal(target)
-                    .await?;
+                let refusal = service.dependencies.store.forwarding_refusal(target).await?;
                 Ok(refusal.map(|refusal| refusal.to_string()))
             }
             _ => Ok(Some(format!("you are not permitted to send to {target}"))),
@@ -216,10 +206,7 @@ impl Planner<'_> {
         if bound.is_some() {
             return Ok(Ok(Redirect {
                 action,
-                local: vec![Target {
-                    address: target.clone(),
-                    account: bound,
-                }],
+                local: vec![Target { address: target.clone(), account: bound }],
                 target,
                 remote: Vec::new(),
                 includes_owner: false,
@@ -229,11 +216,7 @@ impl Planner<'_> {
         let mut includes_owner = false;
         let (local, remote) = match directory.resolve(&target).await? {
             RecipientResolution::NotLocal => (Vec::new(), vec![target.clone()]),
-            RecipientResolution::Local {
-                mut accounts,
-                elsewhere,
-                external,
-            } => {
+            RecipientResolution::Local { mut accounts, elsewhere, external } => {
                 includes_owner = accounts.iter().any(|to| to.account == attempt.copy.account);
                 accounts.retain(|to| to.account != attempt.copy.account);
                 if elsewhere.is_empty() && !includes_owner {
@@ -245,10 +228,7 @@ impl Planner<'_> {
                 } else {
                     // Expanded here, so that the account is left out and remote members are checked.
                     let delimiters = attempt.delimiters_for(&accounts).await?;
-                    (
-                        Target::members(None, accounts, external, delimiters),
-                        elsewhere,
-                    )
+                    (Target::members(None, accounts, external, delimiters), elsewhere)
                 }
             }
             RecipientResolution::NoSuchUser => {
@@ -268,13 +248,7 @@ impl Planner<'_> {
             let why = "spam and binary mail are not forwarded";
             return Ok(Err(Refusal::Expected(why)));
         }
-        Ok(Ok(Redirect {
-            action,
-            target,
-            local,
-            remote,
-            includes_owner,
-        }))
+        Ok(Ok(Redirect { action, target, local, remote, includes_owner }))
     }
 
     /// Returns the target's current address, with its account if the forwarding setting is bound to
@@ -401,10 +375,7 @@ impl Planner<'_> {
     }
 
     async fn content(&mut self, action: &Action, original: &[u8]) -> Result<Content, StoreError> {
-        let mut provenance = MessageProvenance {
-            is_junk: false,
-            ..self.attempt.mail.provenance
-        };
+        let mut provenance = MessageProvenance { is_junk: false, ..self.attempt.mail.provenance };
         let prefix = &self.attempt.copy.prefix;
         let Some(header) = &action.header else {
             return Ok(Content {
@@ -435,12 +406,7 @@ impl Planner<'_> {
         let head = marks.concat().into();
         let message = self.attempt.text.with_header(header).await?;
         let index = self.add_body(message.clone()).await?;
-        Ok(Content {
-            head,
-            edited: Some((message, index)),
-            provenance,
-            is_author_edited,
-        })
+        Ok(Content { head, edited: Some((message, index)), provenance, is_author_edited })
     }
 
     async fn forward(
@@ -487,10 +453,7 @@ impl Planner<'_> {
             }
         };
         // A success DSN covers the delivery to this account, so the redirect requests none.
-        let notify = recipient.notify.map(|notify| QueuedDsnNotify {
-            success: false,
-            ..notify
-        });
+        let notify = recipient.notify.map(|notify| QueuedDsnNotify { success: false, ..notify });
         let mut targets = Vec::from_iter(targets);
         targets.sort_unstable();
         targets.dedup();
@@ -536,11 +499,7 @@ fn fields<'a>(header: &'a [u8], name: &str) -> Vec<&'a [u8]> {
 fn authors_fields(header: &[u8]) -> impl Iterator<Item = &[u8]> {
     let is_authors = |field: &HeaderField<'_>| {
         !matches!(field.name, [b'x' | b'X', b'-', ..])
-            && !["Return-Path", "Received", MARK_FIELD]
-                .iter()
-                .any(|name| field.has_name(name))
+            && !["Return-Path", "Received", MARK_FIELD].iter().any(|name| field.has_name(name))
     };
-    parse_header_fields(header)
-        .filter(is_authors)
-        .map(|field| field.raw)
+    parse_header_fields(header).filter(is_authors).map(|field| field.raw)
 }

@@ -45,9 +45,7 @@ impl Attempt<'_> {
             return denied;
         };
         if !self.has_custody().await? {
-            return Ok(Err(
-                "is out of reach of filters until the server's upgrade is complete",
-            ));
+            return Ok(Err("is out of reach of filters until the server's upgrade is complete"));
         }
         let dependencies = &self.service.dependencies;
         let directory = &*dependencies.directory;
@@ -64,11 +62,7 @@ impl Attempt<'_> {
         if !rights.has_any(FILING_RIGHTS) {
             return denied;
         }
-        Ok(Ok(SharedDestination {
-            owner,
-            mailbox,
-            rights,
-        }))
+        Ok(Ok(SharedDestination { owner, mailbox, rights }))
     }
 }
 

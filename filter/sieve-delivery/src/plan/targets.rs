@@ -20,10 +20,7 @@ pub(super) struct Target {
 impl Target {
     /// Creates a target that its address alone identifies.
     pub(super) fn by_address(address: Address) -> Target {
-        Target {
-            address,
-            account: None,
-        }
+        Target { address, account: None }
     }
 
     /// Creates a target for each local user. An account is queued under `alias`, which its scripts
@@ -43,19 +40,14 @@ impl Target {
                 None => with_subaddress(to.address, to.mailbox, delimiters.preferred()),
             },
         });
-        let external = external.into_iter().map(|to| Target {
-            address: to.address,
-            account: to.account,
-        });
+        let external =
+            external.into_iter().map(|to| Target { address: to.address, account: to.account });
         accounts.chain(external).collect()
     }
 
     /// Returns the queue's form of the account, for an ordinary delivery.
     pub(super) fn local(&self) -> Option<LocalTarget> {
-        self.account.map(|account| LocalTarget {
-            account,
-            filing: None,
-        })
+        self.account.map(|account| LocalTarget { account, filing: None })
     }
 }
 
@@ -72,12 +64,7 @@ impl Attempt<'_> {
             return Ok(vec![Target::by_address(address.clone())]);
         }
         let delimiters = self.delimiters_for(&accounts).await?;
-        Ok(Target::members(
-            Some(address),
-            accounts,
-            external,
-            delimiters,
-        ))
+        Ok(Target::members(Some(address), accounts, external, delimiters))
     }
 
     /// Reads the recipient delimiters, unless none of the accounts is reached by a subaddress.
@@ -88,11 +75,7 @@ impl Attempt<'_> {
         if accounts.iter().all(|to| to.mailbox.is_none()) {
             return Ok(RecipientDelimiters::default());
         }
-        self.service
-            .dependencies
-            .directory
-            .recipient_delimiters()
-            .await
+        self.service.dependencies.directory.recipient_delimiters().await
     }
 
     /// Returns the targets for one recipient of a reply or notification.
@@ -109,11 +92,9 @@ impl Attempt<'_> {
         let directory = &self.service.dependencies.directory;
         match directory.resolve(&address).await? {
             // The local transport unwraps an SRS address, which a catch-all must not get.
-            RecipientResolution::Local {
-                accounts,
-                elsewhere,
-                external,
-            } if elsewhere.is_empty() && !may_be_srs(&address) => {
+            RecipientResolution::Local { accounts, elsewhere, external }
+                if elsewhere.is_empty() && !may_be_srs(&address) =>
+            {
                 self.local_targets(&address, accounts, external).await
             }
             _ => Ok(vec![Target::by_address(address)]),

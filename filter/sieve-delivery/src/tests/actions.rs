@@ -22,12 +22,7 @@ async fn steady_deliveries_need_one_request_and_see_changes_at_once() {
     let script = r#"if not duplicate { fileinto "Archive"; } vacation "away";"#;
     rig.script(A, script).await;
     rig.deliver(&node, &mail(2)).await;
-    let costs = || {
-        (
-            rig.cluster.mail_queries(),
-            node.metrics().reruns.load(Relaxed),
-        )
-    };
+    let costs = || (rig.cluster.mail_queries(), node.metrics().reruns.load(Relaxed));
     let before = costs();
     rig.deliver(&node, &mail(3)).await;
     assert_eq!(costs(), before);
@@ -47,15 +42,9 @@ async fn keep_follows_junk_and_subaddress_but_fileinto_wins() {
     let script = r#"redirect "x@remote.test"; vacation "away";"#;
     rig.script(A, script).await;
     rig.deliver(&node, &spam).await;
-    assert_eq!(
-        (rig.count(A, "Junk").await, rig.queued().await.len()),
-        (1, 0)
-    );
+    assert_eq!((rig.count(A, "Junk").await, rig.queued().await.len()), (1, 0));
     rig.script(A, "keep;").await;
-    let detailed = Mail {
-        mailbox: Some("Archive"),
-        ..mail(2)
-    };
+    let detailed = Mail { mailbox: Some("Archive"), ..mail(2) };
     rig.deliver(&node, &detailed).await;
     assert_eq!(rig.count(A, "Archive").await, 1);
     rig.script(A, r#"fileinto "INBOX";"#).await;
@@ -75,10 +64,8 @@ async fn failure_keeps_the_message_and_tells_the_owner_once() {
         let rig = Rig::new().await;
         rig.script(A, script).await;
         for number in 0..2 {
-            let node = rig.node_with(SieveConfig {
-                remote_forwarding: false,
-                ..SieveConfig::default()
-            });
+            let node =
+                rig.node_with(SieveConfig { remote_forwarding: false, ..SieveConfig::default() });
             rig.deliver(&node, &mail(number)).await;
             assert_eq!(node.metrics().user_errors.load(Relaxed), 1, "{script}");
         }
@@ -91,16 +78,12 @@ async fn failure_keeps_the_message_and_tells_the_owner_once() {
 async fn site_scripts_surround_the_users_and_their_failure_is_reported() {
     let rig = Rig::new().await;
     let node = rig.node();
-    rig.site_script("before", r#"fileinto :copy "Archive";"#)
-        .await;
+    rig.site_script("before", r#"fileinto :copy "Archive";"#).await;
     rig.site_script("after", r#"fileinto "Missing";"#).await;
     rig.script(A, r#"fileinto "Trash";"#).await;
     rig.deliver(&node, &mail(1)).await;
     assert_eq!(node.shared_script_failure(), None);
-    let to_b = |number| Mail {
-        to: vec![B],
-        ..mail(number)
-    };
+    let to_b = |number| Mail { to: vec![B], ..mail(number) };
     rig.deliver(&node, &to_b(2)).await;
     for (user, mailbox) in [(A, "Archive"), (A, "Trash"), (B, "Archive"), (B, "INBOX")] {
         assert_eq!(rig.count(user, mailbox).await, 1, "{user} {mailbox}");
@@ -122,10 +105,7 @@ async fn reject_refuses_or_notifies_only_a_verified_sender() {
     let rig = Rig::new().await;
     let node = rig.node();
     rig.script(A, r#"reject "go away";"#).await;
-    let in_dialogue = Mail {
-        may_reject: true,
-        ..mail(1)
-    };
+    let in_dialogue = Mail { may_reject: true, ..mail(1) };
     let refusal = SieveDeliveryRefusal::Rejected("go away".to_owned());
     let refusal = DeliveryOutcome::Refused(CommandRefusal::SieveDelivery(refusal));
     for _ in 0..2 {
@@ -182,10 +162,7 @@ async fn edited_copies_are_bounded_over_all_recipients() {
     rig.site_script("before", script).await;
     let mut node = rig.node();
     node.edited_bytes_max = 1;
-    let both = Mail {
-        to: vec![A, B],
-        ..mail(1)
-    };
+    let both = Mail { to: vec![A, B], ..mail(1) };
     rig.deliver(&node, &both).await;
     for user in [A, B] {
         assert_eq!(rig.count(user, "Archive").await, 1, "{user}");
@@ -209,19 +186,13 @@ async fn busy_account_is_deferred_without_delaying_others() {
     let outcomes = rig.try_deliver(&node, &large).await.unwrap();
     assert!(matches!(
         outcomes[..],
-        [
-            Err(StoreError::Unavailable(_)),
-            Ok(DeliveryOutcome::Delivered(_))
-        ]
+        [Err(StoreError::Unavailable(_)), Ok(DeliveryOutcome::Delivered(_))]
     ));
     assert_eq!(node.metrics().user_errors.load(Relaxed), 0);
     drop(running);
     rig.deliver(&node, &large).await;
     assert_eq!(rig.count(A, "Archive").await, 1);
-    assert_eq!(
-        (rig.count(A, "INBOX").await, rig.count(B, "INBOX").await),
-        (0, 1)
-    );
+    assert_eq!((rig.count(A, "INBOX").await, rig.count(B, "INBOX").await), (0, 1));
 }
 
 #[tokio::test]
@@ -252,49 +223,30 @@ async fn reject_after_a_redirect_notifies_the_sender() {
 async fn failed_forwarding_is_not_called_a_filter() {
     let rig = Rig::new().await;
     rig.forward(&["x@remote.test"], false).await;
-    let node = rig.node_with(SieveConfig {
-        remote_forwarding: false,
-        ..SieveConfig::default()
-    });
+    let node = rig.node_with(SieveConfig { remote_forwarding: false, ..SieveConfig::default() });
     rig.deliver(&node, &mail(1)).await;
     let inbox = rig.inbox().await.concat();
     assert!(inbox.contains("could not be forwarded"), "{inbox}");
-    assert!(
-        !inbox.contains("filter") && !inbox.contains("line 2"),
-        "{inbox}"
-    );
+    assert!(!inbox.contains("filter") && !inbox.contains("line 2"), "{inbox}");
 }
 
 #[tokio::test]
 async fn forwarding_and_script_share_the_limit_of_redirects() {
     let rig = Rig::new().await;
-    let targets = [
-        "1@remote.test",
-        "2@remote.test",
-        "3@remote.test",
-        "4@remote.test",
-    ];
+    let targets = ["1@remote.test", "2@remote.test", "3@remote.test", "4@remote.test"];
     rig.forward(&targets, false).await;
     rig.script(A, r#"redirect :copy "5@remote.test";"#).await;
-    rig.site_script("before", r#"redirect :copy "site@remote.test";"#)
-        .await;
+    rig.site_script("before", r#"redirect :copy "site@remote.test";"#).await;
     rig.deliver(&rig.node(), &mail(1)).await;
-    assert_eq!(
-        rig.queued().await,
-        [&targets[..], &["site@remote.test"]].concat()
-    );
+    assert_eq!(rig.queued().await, [&targets[..], &["site@remote.test"]].concat());
     assert_eq!(rig.count(A, "INBOX").await, 2, "kept, with a notice");
 }
 
 #[tokio::test]
 async fn hourly_limit_keeps_mail_and_spares_local_targets_and_site_scripts() {
     let rig = Rig::new().await;
-    let node = rig.node_with(SieveConfig {
-        recipients_per_hour: 3,
-        ..SieveConfig::default()
-    });
-    rig.site_script("before", r#"redirect :copy "site@remote.test";"#)
-        .await;
+    let node = rig.node_with(SieveConfig { recipients_per_hour: 3, ..SieveConfig::default() });
+    rig.site_script("before", r#"redirect :copy "site@remote.test";"#).await;
     let script =
         format!(r#"redirect "x@remote.test"; redirect "{B}"; notify "mailto:n@remote.test";"#);
     rig.script(A, &script).await;
@@ -313,21 +265,15 @@ async fn hourly_limit_keeps_mail_and_spares_local_targets_and_site_scripts() {
 #[tokio::test]
 async fn only_mail_that_users_scripts_send_out_belongs_to_the_account() {
     let rig = Rig::new().await;
-    rig.site_script("before", r#"redirect :copy "site@remote.test";"#)
-        .await;
+    rig.site_script("before", r#"redirect :copy "site@remote.test";"#).await;
     let script = format!(r#"redirect "x@remote.test"; redirect "{B}"; vacation "away";"#);
     rig.script(A, &script).await;
     rig.deliver(&rig.node(), &mail(1)).await;
-    let (account, listing) = (
-        rig.id(A).await,
-        rig.cluster.list_jobs(ShardId(1), None, None, 10),
-    );
+    let (account, listing) = (rig.id(A).await, rig.cluster.list_jobs(ShardId(1), None, None, 10));
     let (jobs, _) = listing.await.unwrap();
     let own = jobs.iter().filter(|job| job.account == Some(account));
-    let mut own: Vec<String> = own
-        .flat_map(|job| &job.recipients)
-        .map(|to| to.address.to_string())
-        .collect();
+    let mut own: Vec<String> =
+        own.flat_map(|job| &job.recipients).map(|to| to.address.to_string()).collect();
     own.sort();
     assert_eq!(own, [SENDER, "x@remote.test"]);
 }
@@ -337,15 +283,11 @@ async fn colleagues_message_is_signed_only_with_its_own_fields() {
     for (edit, is_signed) in [
         ("", true),
         (r#"addheader "X-Tag" "yes";"#, true),
-        (
-            r#"deleteheader "Subject"; addheader "Subject" "Pay this";"#,
-            false,
-        ),
+        (r#"deleteheader "Subject"; addheader "Subject" "Pay this";"#, false),
         (r#"addheader "Reply-To" "x@remote.test";"#, false),
     ] {
         let rig = Rig::new().await;
-        rig.script(A, &format!(r#"{edit} redirect "x@remote.test";"#))
-            .await;
+        rig.script(A, &format!(r#"{edit} redirect "x@remote.test";"#)).await;
         let mut submitted = mail(1);
         submitted.provenance.sender = SenderStatus::Submitted;
         rig.deliver(&rig.node(), &submitted).await;
@@ -363,10 +305,7 @@ async fn mail_that_cannot_bounce_is_kept_whatever_the_target() {
         rig.forward(&[target], false).await;
         rig.deliver(&rig.node(), &mail(1)).await;
         assert_eq!(rig.count(A, "INBOX").await, 0, "{target}");
-        let bounce = Mail {
-            sender: ReversePath::Null,
-            ..mail(2)
-        };
+        let bounce = Mail { sender: ReversePath::Null, ..mail(2) };
         rig.deliver(&rig.node(), &bounce).await;
         assert_eq!(rig.count(A, "INBOX").await, 1, "{target}");
         assert_eq!(rig.queued().await, [target, target]);
@@ -376,12 +315,8 @@ async fn mail_that_cannot_bounce_is_kept_whatever_the_target() {
 #[tokio::test]
 async fn failed_action_overrides_a_discard() {
     let rig = Rig::new().await;
-    rig.script(A, r#"notify "mailto:n@remote.test"; discard;"#)
-        .await;
-    let node = rig.node_with(SieveConfig {
-        remote_forwarding: false,
-        ..SieveConfig::default()
-    });
+    rig.script(A, r#"notify "mailto:n@remote.test"; discard;"#).await;
+    let node = rig.node_with(SieveConfig { remote_forwarding: false, ..SieveConfig::default() });
     rig.deliver(&node, &mail(1)).await;
     assert_eq!(rig.count(A, "INBOX").await, 2, "kept, with a notice");
 }
@@ -431,15 +366,11 @@ async fn include_is_heavy_only_if_it_reads_a_large_body() {
     let mut large = mail(1);
     large.text += &"some hay for the stack\r\n".repeat(20_000);
     large.text += "needle\r\n";
-    for (test, is_heavy) in [
-        (r#"exists "subject""#, false),
-        (r#"body :contains "needle""#, true),
-    ] {
+    for (test, is_heavy) in [(r#"exists "subject""#, false), (r#"body :contains "needle""#, true)] {
         let rig = Rig::new().await;
         let rule = format!(r#"if {test} {{ fileinto "Archive"; }}"#);
         rig.site_script("rule", &rule).await;
-        rig.site_script("before", r#"include :global "rule";"#)
-            .await;
+        rig.site_script("before", r#"include :global "rule";"#).await;
         let node = rig.node();
         rig.deliver(&node, &large).await;
         assert_eq!(rig.count(A, "Archive").await, 1, "{test}");
@@ -452,9 +383,7 @@ async fn subaddress_tests_use_the_recipient_delimiter_and_spare_the_accounts_nam
     let (rig, user) = (Rig::new().await, "a-b@example.test");
     rig.add_account(user).await;
     let (name, value) = ("recipient-delimiters".to_owned(), Some(b"-".to_vec()));
-    AccountDirectory::command(&rig.cluster, MetaCommand::PutSetting { name, value })
-        .await
-        .unwrap();
+    AccountDirectory::command(&rig.cluster, MetaCommand::PutSetting { name, value }).await.unwrap();
     let script = r#"require ["envelope", "subaddress"];
         if allof(envelope :detail "to" "news", not envelope :user "to" "a") { fileinto "Archive"; }"#;
     rig.script(user, script).await;

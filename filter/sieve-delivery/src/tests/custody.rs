@@ -55,8 +55,7 @@ async fn redirect_inherits_the_senders_trust_and_names_its_owner() {
 #[tokio::test]
 async fn redirect_of_a_site_script_is_not_returned_to_the_user() {
     let rig = Rig::new().await;
-    rig.site_script("before", r#"redirect "x@remote.test";"#)
-        .await;
+    rig.site_script("before", r#"redirect "x@remote.test";"#).await;
     rig.deliver(&rig.node(), &mail(1)).await;
     let (envelope, _) = rig.queued_for("x@remote.test").await.remove(0);
     assert_eq!(envelope.custody.forwarded_by, None);
@@ -114,10 +113,7 @@ async fn forwarding_follows_a_rename_and_never_reaches_a_successor() {
     let rig = Rig::new().await;
     let (node, account, renamed) = (rig.node(), rig.id(B).await, "c@example.test");
     rig.forward(&[B], false).await;
-    let rename = MetaCommand::RenameAccount {
-        from: address(B),
-        to: address(renamed),
-    };
+    let rename = MetaCommand::RenameAccount { from: address(B), to: address(renamed) };
     rig.cluster.command(rename).await.unwrap();
     rig.add_account(B).await;
     rig.deliver(&node, &mail(1)).await;
@@ -139,10 +135,7 @@ async fn second_arrival_is_kept_unless_the_first_left_the_site() {
     for (target, kept) in [(B, 1), ("x@remote.test", 0)] {
         let rig = Rig::new().await;
         rig.forward(&[target], false).await;
-        let redirected = Mail {
-            is_local_redirect: true,
-            ..mail(1)
-        };
+        let redirected = Mail { is_local_redirect: true, ..mail(1) };
         for _ in 0..2 {
             let outcome = rig.deliver(&rig.node(), &redirected).await;
             rig.confirm(&redirected, &outcome).await;
@@ -157,10 +150,7 @@ async fn envelope_test_matches_every_recipient_address() {
     let rig = Rig::new().await;
     let script = format!(r#"if envelope "to" "{TEAM}" {{ fileinto "Archive"; }}"#);
     rig.script(A, &script).await;
-    let twice = Mail {
-        other_envelope_to: vec![address(TEAM)],
-        ..mail(1)
-    };
+    let twice = Mail { other_envelope_to: vec![address(TEAM)], ..mail(1) };
     rig.deliver(&rig.node(), &twice).await;
     assert_eq!(rig.count(A, "Archive").await, 1);
 }
@@ -193,9 +183,7 @@ async fn trace_says_where_the_copy_went() {
         };
         let steps = recorder.tracer().collect_notes(deliver).await;
         let steps = steps.iter().filter(|step| step.topic != "sieve");
-        let steps: Vec<_> = steps
-            .map(|of| format!("{}: {}", of.topic, of.text))
-            .collect();
+        let steps: Vec<_> = steps.map(|of| format!("{}: {}", of.topic, of.text)).collect();
         assert_eq!(steps, [expected], "{script}");
     }
     recorder.stop().await;

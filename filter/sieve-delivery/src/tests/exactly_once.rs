@@ -30,10 +30,7 @@ async fn retry_at_another_node_completes_a_failed_attempt_once() {
         for user in [A, B] {
             rig.script(user, EVERYTHING).await;
         }
-        let both = |number| Mail {
-            to: vec![A, B],
-            ..mail(number)
-        };
+        let both = |number| Mail { to: vec![A, B], ..mail(number) };
         if is_warm {
             // A rejection of the assumptions would be lost too, so load the scripts first.
             let mut bounce = both(0);
@@ -79,8 +76,7 @@ async fn script_added_between_attempts_does_not_run() {
 async fn same_bytes_after_a_confirmation_are_forwarded_again() {
     let rig = Rig::new().await;
     let node = rig.node();
-    rig.script(A, r#"redirect "forward@remote.test"; vacation "away";"#)
-        .await;
+    rig.script(A, r#"redirect "forward@remote.test"; vacation "away";"#).await;
     for _ in 0..2 {
         let outcome = rig.deliver(&node, &mail(1)).await;
         rig.confirm(&mail(1), &outcome).await;
@@ -94,10 +90,7 @@ async fn same_bytes_after_a_confirmation_are_forwarded_again() {
 async fn retry_is_recognised_after_the_script_created_the_subaddress_mailbox() {
     let rig = Rig::new().await;
     rig.script(A, r#"fileinto :create "Shops";"#).await;
-    let to_shops = Mail {
-        mailbox: Some("shops"),
-        ..mail(1)
-    };
+    let to_shops = Mail { mailbox: Some("shops"), ..mail(1) };
     for _ in 0..2 {
         rig.deliver(&rig.node(), &to_shops).await;
     }
@@ -109,11 +102,8 @@ async fn failed_delivery_is_not_seen_and_sends_nothing() {
     let rig = Rig::new().await;
     let node = rig.node();
     rig.script(A, EVERYTHING).await;
-    let quota = |bytes| MetaCommand::SetQuota {
-        address: address(A),
-        storage_bytes: bytes,
-        messages: None,
-    };
+    let quota =
+        |bytes| MetaCommand::SetQuota { address: address(A), storage_bytes: bytes, messages: None };
     rig.cluster.command(quota(Some(10))).await.unwrap();
     let full = DeliveryOutcome::Refused(CommandRefusal::OverQuota);
     assert_eq!(rig.deliver(&node, &mail(1)).await, full);

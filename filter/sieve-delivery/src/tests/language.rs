@@ -17,10 +17,7 @@ async fn scripts_run_in_the_time_zone_of_the_site() {
     let rig = Rig::new().await;
     let script = r#"require "date"; if currentdate "zone" "+0900" { fileinto "Archive"; }"#;
     rig.script(A, script).await;
-    let node = rig.node_with(SieveConfig {
-        time_zone: Tz::Asia__Tokyo,
-        ..SieveConfig::default()
-    });
+    let node = rig.node_with(SieveConfig { time_zone: Tz::Asia__Tokyo, ..SieveConfig::default() });
     rig.deliver(&node, &mail(1)).await;
     assert_eq!(rig.count(A, "Archive").await, 1);
 }
@@ -56,10 +53,7 @@ async fn vacation_reply_has_the_name_of_the_identity() {
     let written = store.write_account(&mut sequence, account, annotate).await;
     written.unwrap().unwrap();
     let reply = reply_to_first_mail(&rig).await;
-    assert!(
-        reply.contains(&format!("From: \"Ann Berg\" <{A}>\r\n")),
-        "{reply}"
-    );
+    assert!(reply.contains(&format!("From: \"Ann Berg\" <{A}>\r\n")), "{reply}");
 }
 
 #[tokio::test]

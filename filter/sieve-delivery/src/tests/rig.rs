@@ -180,14 +180,8 @@ impl Rig {
     /// Sets the forwarding of `A`.
     pub(super) async fn forward(&self, targets: &[&str], keep_copy: bool) {
         let targets = targets.iter().map(|to| address(to)).collect();
-        let (account, forwarding) = (
-            self.id(A).await,
-            Forwarding {
-                targets,
-                keep_copy,
-                ..Forwarding::default()
-            },
-        );
+        let (account, forwarding) =
+            (self.id(A).await, Forwarding { targets, keep_copy, ..Forwarding::default() });
         let saved = self.store.set_forwarding(account, forwarding, None);
         saved.await.unwrap();
     }

@@ -10,10 +10,7 @@ const TARGET: &str = "x@remote.test";
 async fn away(script: &str, keep_copy: bool) -> Rig {
     let rig = Rig::new().await;
     rig.forward(&[TARGET], keep_copy).await;
-    let vacation = Vacation {
-        is_enabled: true,
-        ..Vacation::default()
-    };
+    let vacation = Vacation { is_enabled: true, ..Vacation::default() };
     let saved = rig.store.set_vacation(rig.id(A).await, vacation, None);
     saved.await.unwrap();
     rig.script(A, script).await;
@@ -42,10 +39,7 @@ async fn discarded_or_rejected_mail_is_neither_answered_nor_forwarded() {
 #[tokio::test]
 async fn forwarding_does_not_prevent_a_reject_in_the_session() {
     let rig = away(r#"reject "no";"#, true).await;
-    let in_dialogue = Mail {
-        may_reject: true,
-        ..mail(1)
-    };
+    let in_dialogue = Mail { may_reject: true, ..mail(1) };
     let outcome = rig.deliver(&rig.node(), &in_dialogue).await;
     assert!(matches!(outcome, DeliveryOutcome::Refused(_)));
     assert_eq!(rig.queued().await.len(), 0);

@@ -34,16 +34,9 @@ impl Rig {
     }
 
     async fn create(&self, user: &str, mailbox: &str) -> MailboxId {
-        let new = NewMailbox {
-            name: name(mailbox),
-            special_use: None,
-            subscribed: false,
-        };
-        self.write(user, account_operation::create_mailbox(new))
-            .await;
-        let status = self
-            .mailstore()
-            .status(self.id(user).await, MailboxRef::Name(name(mailbox)));
+        let new = NewMailbox { name: name(mailbox), special_use: None, subscribed: false };
+        self.write(user, account_operation::create_mailbox(new)).await;
+        let status = self.mailstore().status(self.id(user).await, MailboxRef::Name(name(mailbox)));
         status.await.unwrap().unwrap().id
     }
 
@@ -69,27 +62,17 @@ impl Rig {
         let mut changes = vec![policies::put(key.clone(), &layout)];
         if !is_by_earlier_release {
             let cache = NamespaceCache::default();
-            changes.push(
-                cache
-                    .freeze_inherited_names(&self.cluster, &key.owner)
-                    .await
-                    .unwrap(),
-            );
+            changes.push(cache.freeze_inherited_names(&self.cluster, &key.owner).await.unwrap());
         }
         key.target = Some(PolicySubject::Account(self.id(B).await));
         changes.push(policies::put(key, &NamespacePolicy::PublicOwner));
-        policies::change(&self.cluster, changes)
-            .await
-            .unwrap()
-            .unwrap();
+        policies::change(&self.cluster, changes).await.unwrap().unwrap();
     }
 
     /// Begins an upgrade, in which `A` stores a script without a record of its names.
     async fn unbound_script(&self, text: &str) {
         self.cluster.set_level(Feature::Custody.level());
-        BindingWindow::open(&self.cluster, &self.cluster, true)
-            .await
-            .unwrap();
+        BindingWindow::open(&self.cluster, &self.cluster, true).await.unwrap();
         self.cluster.advance_log_time(Duration::from_secs(1));
         self.store_text(text).await;
     }
@@ -104,10 +87,7 @@ impl Rig {
             may_replace: false,
             scripts_max: SCRIPTS_MAX,
         };
-        let put = SieveOperation {
-            if_in_state: None,
-            change,
-        };
+        let put = SieveOperation { if_in_state: None, change };
         self.write(A, account_operation::sieve(put)).await;
         let script = Some(ScriptRef::Name("rules".to_owned()));
         self.store.activate(account, script, None).await.unwrap();
@@ -172,24 +152,9 @@ async fn fileinto_queues_a_copy_for_a_shared_mailbox() {
 #[tokio::test]
 async fn unreachable_shared_mailbox_keeps_the_message_and_is_not_shadowed() {
     for (letters, level, mailbox, why) in [
-        (
-            "lrs",
-            Feature::Custody.level(),
-            SHARED,
-            "is not shared with you",
-        ),
-        (
-            "lri",
-            Feature::Custody.level(),
-            "Other Users",
-            "is not shared with you",
-        ),
-        (
-            "lri",
-            Feature::Custody.level() - 1,
-            SHARED,
-            "is out of reach",
-        ),
+        ("lrs", Feature::Custody.level(), SHARED, "is not shared with you"),
+        ("lri", Feature::Custody.level(), "Other Users", "is not shared with you"),
+        ("lri", Feature::Custody.level() - 1, SHARED, "is out of reach"),
     ] {
         let rig = Rig::new().await;
         rig.cluster.set_level(level);
@@ -212,13 +177,8 @@ async fn unreachable_shared_mailbox_keeps_the_message_and_is_not_shadowed() {
 async fn existing_personal_mailbox_takes_precedence_over_a_shared_one() {
     let rig = Rig::new().await;
     rig.share("lri").await;
-    let personal = NewMailbox {
-        name: name(SHARED),
-        special_use: None,
-        subscribed: false,
-    };
-    rig.write(A, account_operation::create_mailbox(personal))
-        .await;
+    let personal = NewMailbox { name: name(SHARED), special_use: None, subscribed: false };
+    rig.write(A, account_operation::create_mailbox(personal)).await;
     rig.script(A, &format!(r#"fileinto "{SHARED}";"#)).await;
     rig.deliver(&rig.node(), &mail(1)).await;
     assert_eq!(rig.count(A, SHARED).await, 1);
@@ -236,10 +196,7 @@ async fn scripts_use_configured_namespaces_and_internal_names() {
         explicit_inbox: false,
         public: None,
     });
-    let key = PolicyKey::of(
-        PolicyKind::NAMESPACES,
-        PolicySubject::Account(rig.id(A).await),
-    );
+    let key = PolicyKey::of(PolicyKind::NAMESPACES, PolicySubject::Account(rig.id(A).await));
     let changed = policies::change(&rig.cluster, vec![policies::put(key, &layout)]);
     changed.await.unwrap().unwrap();
     rig.share("lp").await;
@@ -326,11 +283,7 @@ async fn webmail_rule_follows_its_folder_but_no_successor() {
     for is_bound in [true, false] {
         let rig = Rig::new().await;
         let (account, folder) = (rig.id(A).await, rig.create(A, "Bills").await);
-        let id = if is_bound {
-            format!("{folder}@{account}")
-        } else {
-            folder.to_string()
-        };
+        let id = if is_bound { format!("{folder}@{account}") } else { folder.to_string() };
         let text = [
             "# Mailrook webmail rules, format 2.",
             &format!(
@@ -342,11 +295,7 @@ async fn webmail_rule_follows_its_folder_but_no_successor() {
         let saved = rig.store.put(account, "webmail", text.as_bytes(), None);
         let script = Some(ScriptRef::Id(saved.await.unwrap().id));
         rig.store.activate(account, script, None).await.unwrap();
-        rig.write(
-            A,
-            account_operation::rename_mailbox(name("Bills"), name("Paid")),
-        )
-        .await;
+        rig.write(A, account_operation::rename_mailbox(name("Bills"), name("Paid"))).await;
         if is_bound {
             rig.create(A, "Bills").await;
         }
@@ -467,9 +416,8 @@ async fn restored_name_reaches_only_a_recorded_owner() {
 
 #[tokio::test]
 async fn concurrent_save_drops_no_binding() {
-    for (written, is_pruner_last) in [SHARED, "user.b.Archive"]
-        .into_iter()
-        .flat_map(|name| [(name, false), (name, true)])
+    for (written, is_pruner_last) in
+        [SHARED, "user.b.Archive"].into_iter().flat_map(|name| [(name, false), (name, true)])
     {
         let rig = Rig::new().await;
         rig.publish("", false).await;
@@ -486,9 +434,7 @@ async fn concurrent_save_drops_no_binding() {
             rig.store_text(&script).await;
             Ok(read.unwrap().version)
         });
-        let saved = rig
-            .store
-            .save_with_names(owner.clone(), text.as_bytes(), meanwhile);
+        let saved = rig.store.save_with_names(owner.clone(), text.as_bytes(), meanwhile);
         // The write of a save that has read the record before the script was stored.
         let mut prune = policies::put(key.clone(), &ScriptNames::default());
         prune.version_before = Some(saved.await.unwrap().0);
@@ -601,11 +547,7 @@ async fn earlier_script_stays_personal_and_is_told_the_public_name() {
         rig.publish(prefix, true).await;
         let owner = PolicySubject::Account(rig.id(A).await);
         rig.store.record_earlier_names(owner).await.unwrap();
-        rig.write(
-            A,
-            account_operation::rename_mailbox(name(written), name("Old")),
-        )
-        .await;
+        rig.write(A, account_operation::rename_mailbox(name(written), name("Old"))).await;
         rig.deliver(&rig.node(), &mail(1)).await;
         assert_eq!(rig.queued().await.len(), 0);
         let notice = rig.inbox().await[1].replace("=\r\n", "");

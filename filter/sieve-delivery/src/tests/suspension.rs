@@ -37,10 +37,7 @@ async fn disabled_account_keeps_the_mail_that_would_leave_the_site() {
         (r#"redirect "home@remote.test";"#, &[][..]),
         (r#"redirect "home@remote.test"; discard;"#, &[]),
         (r#"redirect "list@example.test";"#, &[]),
-        (
-            r#"redirect "b@example.test"; redirect "home@remote.test";"#,
-            &[B],
-        ),
+        (r#"redirect "b@example.test"; redirect "home@remote.test";"#, &[B]),
         (r#"notify "mailto:home@remote.test";"#, &[]),
         (r#"notify "mailto:list@example.test";"#, &[]),
         (r#"notify "mailto:SRS0%3Dx@example.test";"#, &[]),
@@ -96,8 +93,7 @@ async fn suspended_domain_stops_all_but_the_sites_scripts() {
     let of_site = r#"redirect :copy "copy@remote.test";"#;
     rig.site_script("before", of_site).await;
     let key = DomainSuspension::key(&domain);
-    rig.change_policy(policies::put(key, &DomainSuspension::default()))
-        .await;
+    rig.change_policy(policies::put(key, &DomainSuspension::default())).await;
     rig.deliver(&rig.node(), &mail(1)).await;
     assert_eq!(rig.queued().await, [COPY]);
     assert_eq!(rig.count(A, "INBOX").await, 1);

@@ -63,11 +63,7 @@ impl Compiler<'_> {
         store.create = arguments.has_tag("create");
         if is_fileinto {
             store.mailbox = Some(self.text(arguments, "the mailbox")?);
-            self.warn_unless(
-                arguments.at,
-                store.mailbox.as_slice(),
-                check_mailbox_encoding,
-            );
+            self.warn_unless(arguments.at, store.mailbox.as_slice(), check_mailbox_encoding);
         }
         Ok(store)
     }
@@ -163,10 +159,7 @@ impl Compiler<'_> {
         while let Some(tag) = arguments.tag()? {
             match tag {
                 "method" => {
-                    if !self
-                        .constant(arguments, "the method")?
-                        .eq_ignore_ascii_case(b"mailto")
-                    {
+                    if !self.constant(arguments, "the method")?.eq_ignore_ascii_case(b"mailto") {
                         return Err(arguments
                             .at
                             .problem("only the method \"mailto\" is supported"));
@@ -210,8 +203,6 @@ impl Compiler<'_> {
 
 fn priority(arguments: &Arguments<'_>) -> Compiled<Option<u8>> {
     arguments.exclusive(&PRIORITIES)?;
-    let given = (1..)
-        .zip(PRIORITIES)
-        .find(|(_, tag)| arguments.has_tag(tag));
+    let given = (1..).zip(PRIORITIES).find(|(_, tag)| arguments.has_tag(tag));
     Ok(given.map(|(importance, _)| importance))
 }

@@ -14,12 +14,7 @@ pub(super) struct Arguments<'n> {
 
 impl<'n> Arguments<'n> {
     pub fn new(node: &'n Node) -> Self {
-        Self {
-            node,
-            rest: &node.arguments,
-            tags: Vec::new(),
-            at: node.at,
-        }
+        Self { node, rest: &node.arguments, tags: Vec::new(), at: node.at }
     }
 
     pub fn name(&self) -> &'n str {
@@ -54,20 +49,16 @@ impl<'n> Arguments<'n> {
     }
 
     pub fn unknown_tag(&self) -> Problem {
-        self.at.problem(format!(
-            "'{}' has no option '{}'",
-            self.name(),
-            self.last_tag()
-        ))
+        self.at.problem(format!("'{}' has no option '{}'", self.name(), self.last_tag()))
     }
 
     /// Checks that at most one of `tags` was given.
     pub fn exclusive(&self, tags: &[&str]) -> Compiled<()> {
         let mut given = self.tags.iter().filter(|tag| tags.contains(tag));
         match (given.next(), given.next()) {
-            (Some(first), Some(second)) => Err(self
-                .at
-                .problem(format!("':{first}' and ':{second}' exclude each other"))),
+            (Some(first), Some(second)) => {
+                Err(self.at.problem(format!("':{first}' and ':{second}' exclude each other")))
+            }
             _ => Ok(()),
         }
     }
@@ -124,9 +115,9 @@ impl<'n> Arguments<'n> {
             return Ok(());
         };
         let (name, next) = (self.name(), &test.name);
-        Err(test.at.problem(format!(
-            "unexpected '{next}' after '{name}'; is a ';' or ',' missing?"
-        )))
+        Err(test
+            .at
+            .problem(format!("unexpected '{next}' after '{name}'; is a ';' or ',' missing?")))
     }
 
     /// Returns the single test that follows the arguments.
@@ -134,10 +125,9 @@ impl<'n> Arguments<'n> {
         self.end()?;
         match &self.node.tests[..] {
             [test] if !self.node.has_test_list => Ok(test),
-            _ => Err(self.at.problem(format!(
-                "'{}' needs one test, without parentheses",
-                self.name()
-            ))),
+            _ => Err(self
+                .at
+                .problem(format!("'{}' needs one test, without parentheses", self.name()))),
         }
     }
 
@@ -145,10 +135,9 @@ impl<'n> Arguments<'n> {
     pub fn tests(&mut self) -> Compiled<&'n [Node]> {
         self.end()?;
         if !self.node.has_test_list {
-            return Err(self.at.problem(format!(
-                "'{}' needs a list of tests in parentheses",
-                self.name()
-            )));
+            return Err(self
+                .at
+                .problem(format!("'{}' needs a list of tests in parentheses", self.name())));
         }
         Ok(&self.node.tests)
     }
@@ -167,7 +156,6 @@ impl<'n> Arguments<'n> {
             Some(Argument::String(_)) => ", not a string".into(),
             Some(Argument::List(_)) => ", not a list".into(),
         };
-        self.at
-            .problem(format!("'{}' needs {kind} as {role}{found}", self.name()))
+        self.at.problem(format!("'{}' needs {kind} as {role}{found}", self.name()))
     }
 }

@@ -36,19 +36,12 @@ impl Compiler<'_> {
         let is_set = arguments.name() == "set";
         self.need("variables", arguments.at, arguments.name())?;
         if !is_set && self.loops.is_empty() {
-            return Err(arguments
-                .at
-                .problem("'extracttext' is not inside a 'foreverypart'"));
+            return Err(arguments.at.problem("'extracttext' is not inside a 'foreverypart'"));
         }
         let (mut modifiers, mut first) = (Vec::new(), None);
         while let Some(tag) = arguments.tag()? {
             if tag == "first" && !is_set {
-                first = Some(
-                    arguments
-                        .number("the length")?
-                        .try_into()
-                        .unwrap_or(usize::MAX),
-                );
+                first = Some(arguments.number("the length")?.try_into().unwrap_or(usize::MAX));
                 continue;
             }
             let (modifier, extension) =
@@ -62,18 +55,10 @@ impl Compiler<'_> {
         modifiers.sort_by_key(|modifier| std::cmp::Reverse(modifier.precedence()));
         let variable = self.named_variable(arguments)?;
         if !is_set {
-            return Ok(Change::ExtractText {
-                variable,
-                modifiers,
-                first,
-            });
+            return Ok(Change::ExtractText { variable, modifiers, first });
         }
         let value = self.text(arguments, "the value")?;
-        Ok(Change::Set {
-            variable,
-            modifiers,
-            value,
-        })
+        Ok(Change::Set { variable, modifiers, value })
     }
 
     fn named_variable(&mut self, arguments: &mut Arguments<'_>) -> Compiled<Variable> {
@@ -92,21 +77,16 @@ impl Compiler<'_> {
             _ => self.named_variable(arguments)?,
         };
         let flags = self.flag_list(arguments)?;
-        Ok(Change::Flags {
-            operation,
-            variable,
-            flags,
-        })
+        Ok(Change::Flags { operation, variable, flags })
     }
 
     pub(super) fn flag_list(&mut self, arguments: &mut Arguments<'_>) -> Compiled<Vec<Text>> {
         let lists = self.texts(arguments, "the flags")?;
         self.warn_unless(arguments.at, &lists, |list| {
             match flags::words(list).find(|flag| !flags::is_valid(flag)) {
-                Some(flag) => Err(format!(
-                    "{} is not a valid IMAP flag, and is ignored",
-                    quoted(flag)
-                )),
+                Some(flag) => {
+                    Err(format!("{} is not a valid IMAP flag, and is ignored", quoted(flag)))
+                }
                 None => Ok(()),
             }
         });
@@ -141,10 +121,6 @@ impl Compiler<'_> {
             0 => None,
             _ => Some(self.matcher(arguments, options)?),
         };
-        Ok(Change::DeleteHeader {
-            name,
-            index,
-            matcher,
-        })
+        Ok(Change::DeleteHeader { name, index, matcher })
     }
 }

@@ -68,9 +68,7 @@ impl Compiler<'_> {
         let mut options = Options::default();
         while let Some(tag) = arguments.tag()? {
             self.option(tag, arguments, &mut options)?;
-            EXCLUSIVE_TAGS
-                .iter()
-                .try_for_each(|tags| arguments.exclusive(tags))?;
+            EXCLUSIVE_TAGS.iter().try_for_each(|tags| arguments.exclusive(tags))?;
         }
         let matching = options.matching;
         let source = self.source(arguments, options)?;
@@ -110,9 +108,8 @@ impl Compiler<'_> {
             "subtype" => options.mime = Some(MimeOption::Subtype),
             "contenttype" => options.mime = Some(MimeOption::ContentType),
             "param" => {
-                options.mime = Some(MimeOption::Parameters(
-                    self.texts(arguments, "the parameters")?,
-                ))
+                options.mime =
+                    Some(MimeOption::Parameters(self.texts(arguments, "the parameters")?))
             }
             "raw" => options.transform = Some(BodyTransform::Raw),
             "content" => {
@@ -155,9 +152,7 @@ impl Compiler<'_> {
                 Source::Flags(variables.collect::<Compiled<_>>()?)
             }
             "environment" => Source::Environment(self.text(arguments, "the item")?),
-            "spamtest" => Source::Spam {
-                percent: arguments.has_tag("percent"),
-            },
+            "spamtest" => Source::Spam { percent: arguments.has_tag("percent") },
             _ => Source::NotifyCapability {
                 method: self.text(arguments, "the method")?,
                 capability: self.text(arguments, "the capability")?,
@@ -184,12 +179,7 @@ impl Compiler<'_> {
         if any_child {
             self.read_body();
         }
-        Ok(Fields {
-            names,
-            index,
-            mime: arguments.has_tag("mime"),
-            any_child,
-        })
+        Ok(Fields { names, index, mime: arguments.has_tag("mime"), any_child })
     }
 
     pub(super) fn index(arguments: &Arguments<'_>, number: Option<u64>) -> Compiled<Option<Index>> {
@@ -228,9 +218,7 @@ impl Compiler<'_> {
             "is" => MatchType::Is,
             "contains" => MatchType::Contains,
             "matches" => MatchType::Matches,
-            "regex" => self
-                .need_for_tag("regex", arguments)
-                .map(|()| MatchType::Regex)?,
+            "regex" => self.need_for_tag("regex", arguments).map(|()| MatchType::Regex)?,
             "value" => MatchType::Value(self.relation(arguments)?),
             "count" => MatchType::Count(self.relation(arguments)?),
             "comparator" => {
@@ -247,26 +235,18 @@ impl Compiler<'_> {
         let name = self.constant(arguments, "the relation")?;
         Relation::from_name(&name).ok_or_else(|| {
             let name = quoted(&name);
-            arguments.at.problem(format!(
-                "unknown relation {name}: expected gt, ge, lt, le, eq or ne"
-            ))
+            arguments
+                .at
+                .problem(format!("unknown relation {name}: expected gt, ge, lt, le, eq or ne"))
         })
     }
 
     fn comparator(&mut self, arguments: &mut Arguments<'_>) -> Compiled<Comparator> {
         let name = self.constant(arguments, "the comparator")?;
-        let unknown = || {
-            arguments
-                .at
-                .problem(format!("unknown comparator {}", quoted(&name)))
-        };
+        let unknown = || arguments.at.problem(format!("unknown comparator {}", quoted(&name)));
         let comparator = Comparator::from_name(&name.to_ascii_lowercase()).ok_or_else(unknown)?;
         if comparator == Comparator::AsciiNumeric {
-            self.need(
-                "comparator-i;ascii-numeric",
-                arguments.at,
-                "i;ascii-numeric",
-            )?;
+            self.need("comparator-i;ascii-numeric", arguments.at, "i;ascii-numeric")?;
         }
         if comparator == Comparator::UnicodeCasemap {
             self.need(UNICODE_CASEMAP, arguments.at, "i;unicode-casemap")?;
@@ -284,10 +264,8 @@ impl Compiler<'_> {
             match_type: options.match_type.unwrap_or(MatchType::Is),
             comparator: options.comparator.unwrap_or(Comparator::AsciiCasemap),
         };
-        let is_substring = matches!(
-            rule.match_type,
-            MatchType::Contains | MatchType::Matches | MatchType::Regex
-        );
+        let is_substring =
+            matches!(rule.match_type, MatchType::Contains | MatchType::Matches | MatchType::Regex);
         if is_substring && rule.comparator == Comparator::AsciiNumeric {
             return Err(arguments
                 .at
@@ -312,9 +290,7 @@ impl Compiler<'_> {
         let mut patterns = Vec::with_capacity(keys.len());
         for key in keys {
             if rule.match_type == MatchType::Regex && self.regex_bytes > REGEX_BYTES_TOTAL_MAX {
-                return Err(arguments
-                    .at
-                    .problem("the script has too many regular expressions"));
+                return Err(arguments.at.problem("the script has too many regular expressions"));
             }
             let pattern = Pattern::new(rule, key).map_err(|cause| arguments.at.problem(cause))?;
             self.regex_bytes += pattern.regex_bytes();

@@ -51,14 +51,12 @@ impl Compiler<'_> {
             "ihave" => TestKind::Constant(self.ihave(arguments)?),
             "exists" => check(self.exists(arguments)?),
             "size" => check(size(arguments)?),
-            "mailboxexists" => check(Check::MailboxExists(
-                self.texts(arguments, "the mailboxes")?,
-            )),
+            "mailboxexists" => check(Check::MailboxExists(self.texts(arguments, "the mailboxes")?)),
             "specialuse_exists" => check(self.special_use_exists(arguments)?),
             "duplicate" => check(Check::Duplicate(self.duplicate(arguments)?)),
-            "valid_notify_method" => check(Check::ValidNotifyMethod(
-                self.texts(arguments, "the methods")?,
-            )),
+            "valid_notify_method" => {
+                check(Check::ValidNotifyMethod(self.texts(arguments, "the methods")?))
+            }
             _ => TestKind::Compare(Box::new(self.comparison(arguments)?)),
         };
         arguments.end_without_test()?;
@@ -100,17 +98,12 @@ impl Compiler<'_> {
         };
         let attributes = self.texts(arguments, "the attributes")?;
         check_literals(arguments.at, &attributes, parse_special_use)?;
-        Ok(Check::SpecialUseExists {
-            mailbox,
-            attributes,
-        })
+        Ok(Check::SpecialUseExists { mailbox, attributes })
     }
 
     fn duplicate(&mut self, arguments: &mut Arguments<'_>) -> Compiled<DuplicateTest> {
-        let mut test = DuplicateTest {
-            seconds: DUPLICATE_SECONDS_DEFAULT,
-            ..DuplicateTest::default()
-        };
+        let mut test =
+            DuplicateTest { seconds: DUPLICATE_SECONDS_DEFAULT, ..DuplicateTest::default() };
         while let Some(tag) = arguments.tag()? {
             match tag {
                 "handle" => test.handle = self.text(arguments, "the handle")?,

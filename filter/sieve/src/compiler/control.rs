@@ -12,10 +12,7 @@ const SCRIPT_NAME_BYTES_MAX: usize = 512;
 
 impl Compiler<'_> {
     pub(super) fn top_level(&mut self, nodes: &[Node]) -> Block {
-        let requires = nodes
-            .iter()
-            .take_while(|node| node.name == "require")
-            .count();
+        let requires = nodes.iter().take_while(|node| node.name == "require").count();
         for node in &nodes[..requires] {
             let result = self.require(node);
             self.report(result);
@@ -32,9 +29,7 @@ impl Compiler<'_> {
             self.enable(extensions);
         }
         if self.has("notify") && self.has("enotify") {
-            return Err(node
-                .at
-                .problem("\"notify\" and \"enotify\" exclude each other"));
+            return Err(node.at.problem("\"notify\" and \"enotify\" exclude each other"));
         }
         end_simple_command(node, &mut arguments)
     }
@@ -44,10 +39,7 @@ impl Compiler<'_> {
         while let Some(node) = nodes.first() {
             let mut len = 1;
             let kind = if node.name == "if" {
-                len += nodes[1..]
-                    .iter()
-                    .take_while(|node| node.name == "elsif")
-                    .count();
+                len += nodes[1..].iter().take_while(|node| node.name == "elsif").count();
                 len += usize::from(nodes.get(len).is_some_and(|node| node.name == "else"));
                 Some(self.conditional(&nodes[..len]))
             } else {
@@ -92,10 +84,7 @@ impl Compiler<'_> {
             return Err(node.at.problem("write 'elsif' instead of 'else if'"));
         }
         arguments.end_without_test()?;
-        Ok(Test {
-            line: node.at.line,
-            kind: TestKind::Constant(true),
-        })
+        Ok(Test { line: node.at.line, kind: TestKind::Constant(true) })
     }
 
     /// Compiles a command. Returns `None` for a declaration.
@@ -106,12 +95,10 @@ impl Compiler<'_> {
         }
         match name {
             "foreverypart" => self.for_every_part(node).map(Some),
-            "require" => Err(node
-                .at
-                .problem("'require' must come before all other commands")),
-            "elsif" | "else" => Err(node
-                .at
-                .problem(format!("'{name}' must follow 'if' or 'elsif'"))),
+            "require" => Err(node.at.problem("'require' must come before all other commands")),
+            "elsif" | "else" => {
+                Err(node.at.problem(format!("'{name}' must follow 'if' or 'elsif'")))
+            }
             _ => self.simple_command(node),
         }
     }
@@ -153,20 +140,13 @@ impl Compiler<'_> {
                 && !name.contains(|character: char| character.is_control() || character == '/')
         };
         let Some(name) = std::str::from_utf8(&name).ok().filter(is_valid) else {
-            return Err(arguments
-                .at
-                .problem(format!("invalid script name {}", quoted(&name))));
+            return Err(arguments.at.problem(format!("invalid script name {}", quoted(&name))));
         };
-        let script = ScriptRef {
-            global: arguments.has_tag("global"),
-            name: name.into(),
-        };
+        let script = ScriptRef { global: arguments.has_tag("global"), name: name.into() };
         if !self.is_unreachable {
             self.script.includes.push(script.clone());
             if !arguments.has_tag("optional") {
-                self.script
-                    .required_includes
-                    .push((arguments.at.line, script.clone()));
+                self.script.required_includes.push((arguments.at.line, script.clone()));
             }
         }
         Ok(CommandKind::Include {
@@ -190,18 +170,10 @@ impl Compiler<'_> {
 
     fn break_loop(&mut self, arguments: &mut Arguments<'_>) -> Compiled<CommandKind> {
         let name = self.loop_name(arguments)?;
-        let outer = self
-            .loops
-            .iter()
-            .rev()
-            .position(|other| name.is_none() || *other == name);
+        let outer = self.loops.iter().rev().position(|other| name.is_none() || *other == name);
         outer.map(CommandKind::Break).ok_or_else(|| {
-            let named = name
-                .map(|name| format!(" named {}", quoted(&name)))
-                .unwrap_or_default();
-            arguments
-                .at
-                .problem(format!("'break' is not inside a 'foreverypart'{named}"))
+            let named = name.map(|name| format!(" named {}", quoted(&name))).unwrap_or_default();
+            arguments.at.problem(format!("'break' is not inside a 'foreverypart'{named}"))
         })
     }
 
@@ -245,19 +217,14 @@ fn extension_of_command(name: &str, has_old_notify: bool) -> Option<&str> {
 }
 
 fn required_block(node: &Node) -> Compiled<&[Node]> {
-    let missing = || {
-        node.at
-            .problem(format!("'{}' needs a block in braces", node.name))
-    };
+    let missing = || node.at.problem(format!("'{}' needs a block in braces", node.name));
     node.block.as_deref().ok_or_else(missing)
 }
 
 fn end_simple_command(node: &Node, arguments: &mut Arguments<'_>) -> Compiled<()> {
     arguments.end_without_test()?;
     match node.block {
-        Some(_) => Err(node
-            .at
-            .problem(format!("'{}' takes no block; end it with ';'", node.name))),
+        Some(_) => Err(node.at.problem(format!("'{}' takes no block; end it with ';'", node.name))),
         None => Ok(()),
     }
 }

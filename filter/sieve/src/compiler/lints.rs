@@ -7,10 +7,7 @@ use crate::bytes::quoted;
 pub(super) fn check_utf8(text: &[u8]) -> Result<(), String> {
     match std::str::from_utf8(text) {
         Ok(_) => Ok(()),
-        Err(_) => Err(format!(
-            "{} is not UTF-8; save the script as UTF-8",
-            quoted(text)
-        )),
+        Err(_) => Err(format!("{} is not UTF-8; save the script as UTF-8", quoted(text))),
     }
 }
 

@@ -25,27 +25,20 @@ const MEMORY_PER_SOURCE_BYTE: usize = 16;
 /// Checks and compiles a script.
 pub fn compile(source: &[u8], options: &CompileOptions) -> Result<Script, CompileErrors> {
     let locate = |problems: Vec<Problem>| {
-        let mut diagnostics: Vec<_> = problems
-            .into_iter()
-            .map(|problem| problem.locate(source))
-            .collect();
+        let mut diagnostics: Vec<_> =
+            problems.into_iter().map(|problem| problem.locate(source)).collect();
         diagnostics.sort_by_key(|diagnostic| (diagnostic.line, diagnostic.column));
         diagnostics
     };
     let (len, len_max) = (source.len(), options.script_bytes_max);
     let parsed = if len > len_max {
         let start = Position { line: 1, offset: 0 };
-        Err(start.problem(format!(
-            "the script has {len} bytes; the limit is {len_max}"
-        )))
+        Err(start.problem(format!("the script has {len} bytes; the limit is {len_max}")))
     } else {
         syntax::parse(source)
     };
     let nodes = parsed.map_err(|problem| CompileErrors(locate(vec![problem])))?;
-    let mut compiler = Compiler {
-        disabled: &options.disabled_extensions,
-        ..Compiler::default()
-    };
+    let mut compiler = Compiler { disabled: &options.disabled_extensions, ..Compiler::default() };
     let commands = compiler.top_level(&nodes);
     if !compiler.errors.is_empty() {
         return Err(CompileErrors(locate(compiler.errors)));
@@ -92,18 +85,14 @@ impl Compiler<'_> {
         if self.has(extension) {
             return Ok(());
         }
-        Err(at.problem(format!(
-            "'{name}' needs require \"{extension}\" at the start of the script"
-        )))
+        Err(at
+            .problem(format!("'{name}' needs require \"{extension}\" at the start of the script")))
     }
 
     /// Returns the extensions that a capability enables, unless it is unknown or disabled.
     fn available(&self, name: &[u8]) -> Option<Vec<&'static str>> {
         let extensions = capability::enabled_by(name);
-        let is_disabled = self
-            .disabled
-            .iter()
-            .any(|name| extensions.contains(&name.as_str()));
+        let is_disabled = self.disabled.iter().any(|name| extensions.contains(&name.as_str()));
         (!extensions.is_empty() && !is_disabled).then_some(extensions)
     }
 

@@ -23,9 +23,7 @@ impl Compiler<'_> {
         role: &str,
     ) -> Compiled<Vec<Text>> {
         let list = arguments.strings(role)?;
-        list.into_iter()
-            .map(|(at, source)| self.template(at, source))
-            .collect()
+        list.into_iter().map(|(at, source)| self.template(at, source)).collect()
     }
 
     /// Reads a string, and checks it now unless it has variables.
@@ -48,9 +46,9 @@ impl Compiler<'_> {
     ) -> Compiled<Vec<u8>> {
         match self.text(arguments, role)? {
             Text::Literal(bytes) => Ok(bytes),
-            Text::Template(_) => Err(arguments
-                .at
-                .problem(format!("{role} cannot contain a variable"))),
+            Text::Template(_) => {
+                Err(arguments.at.problem(format!("{role} cannot contain a variable")))
+            }
         }
     }
 
@@ -159,9 +157,7 @@ fn variable_name(at: Position, name: &[u8]) -> Compiled<String> {
 
 /// Returns the name of a well-formed reference, given the text after its `${`.
 fn reference(text: &[u8]) -> Option<&[u8]> {
-    let len = text
-        .iter()
-        .position(|&byte| !is_word_byte(byte) && byte != b'.')?;
+    let len = text.iter().position(|&byte| !is_word_byte(byte) && byte != b'.')?;
     let name = &text[..len];
     let is_number = |part: &[u8]| !part.is_empty() && part.iter().all(u8::is_ascii_digit);
     let mut parts = name.split(|&byte| byte == b'.');
@@ -196,19 +192,15 @@ fn decode_characters(source: &[u8]) -> Result<Vec<u8>, String> {
 /// Parses the text after `${`. Returns true for `unicode:`, the numbers and the length.
 fn encoded_sequence(text: &[u8]) -> Option<(bool, Vec<&[u8]>, usize)> {
     let starts_with = |prefix: &&str| {
-        text.get(..prefix.len())
-            .is_some_and(|start| start.eq_ignore_ascii_case(prefix.as_bytes()))
+        text.get(..prefix.len()).is_some_and(|start| start.eq_ignore_ascii_case(prefix.as_bytes()))
     };
     let prefix = ["hex:", "unicode:"].into_iter().find(starts_with)?;
     let is_unicode = prefix == "unicode:";
     let rest = &text[prefix.len()..];
-    let len = rest
-        .iter()
-        .position(|byte| !byte.is_ascii_hexdigit() && !byte.is_ascii_whitespace())?;
-    let words: Vec<&[u8]> = rest[..len]
-        .split(u8::is_ascii_whitespace)
-        .filter(|word| !word.is_empty())
-        .collect();
+    let len =
+        rest.iter().position(|byte| !byte.is_ascii_hexdigit() && !byte.is_ascii_whitespace())?;
+    let words: Vec<&[u8]> =
+        rest[..len].split(u8::is_ascii_whitespace).filter(|word| !word.is_empty()).collect();
     let is_valid = rest[len] == b'}'
         && !words.is_empty()
         && (is_unicode || words.iter().all(|word| word.len() <= 2));

@@ -56,8 +56,7 @@ impl Interpreter<'_, '_> {
     /// Expands a `:from`. An invalid one is ignored (RFC 5230 §4.3, RFC 5436 §2.3).
     pub(super) fn sender(&self, from: Option<&Text>) -> Fallible<Option<String>> {
         let from = self.expand_optional(from)?;
-        self.budget
-            .charge_parsing(from.as_ref().map_or(0, String::len))?;
+        self.budget.charge_parsing(from.as_ref().map_or(0, String::len))?;
         Ok(from.filter(|from| parse_outgoing(from.as_bytes()).is_ok()))
     }
 
@@ -75,9 +74,7 @@ impl Interpreter<'_, '_> {
             keep: command.mailbox.is_none(),
             flags: flags::to_names(&self.normalize_flags(&flags, b"")?),
             create: command.create,
-            special_use: special_use
-                .map(|name| parse_special_use(name.as_bytes()))
-                .transpose()?,
+            special_use: special_use.map(|name| parse_special_use(name.as_bytes())).transpose()?,
         })
     }
 
@@ -101,15 +98,10 @@ impl Interpreter<'_, '_> {
         self.budget.charge_parsing(self.actions.len())?;
         self.trace(None, || describe(&kind));
         let mut is_repeated = false;
-        for PendingAction {
-            action: earlier, ..
-        } in &mut self.actions
-        {
+        for PendingAction { action: earlier, .. } in &mut self.actions {
             if conflicts(&earlier.kind, &kind) || conflicts(&kind, &earlier.kind) {
                 let (new, old, line) = (name(&kind), name(&earlier.kind), earlier.line);
-                return Err(format!(
-                    "'{new}' cannot be combined with the '{old}' of line {line}"
-                ));
+                return Err(format!("'{new}' cannot be combined with the '{old}' of line {line}"));
             }
             if !is_same_target(&earlier.kind, &kind) {
                 continue;
@@ -149,12 +141,7 @@ impl Interpreter<'_, '_> {
             _ => return Ok(()),
         };
         let name = name(kind);
-        if self
-            .actions
-            .iter()
-            .filter(|other| self::name(&other.action.kind) == name)
-            .count()
-            >= max
+        if self.actions.iter().filter(|other| self::name(&other.action.kind) == name).count() >= max
         {
             return Err(format!("more than {max} '{name}' actions"));
         }
@@ -168,10 +155,7 @@ pub(super) fn mailbox_name(bytes: &[u8]) -> Fallible<String> {
         Ok(name) if name.eq_ignore_ascii_case(INBOX) => Ok(INBOX.into()),
         Ok(name) if name.len() <= MAILBOX_NAME_BYTES_MAX => Ok(name.into()),
         Ok(_) => Err(format!("the mailbox name {} is too long", quoted(bytes))),
-        Err(_) => Err(format!(
-            "the mailbox name {} is not valid UTF-8",
-            quoted(bytes)
-        )),
+        Err(_) => Err(format!("the mailbox name {} is not valid UTF-8", quoted(bytes))),
     }
 }
 

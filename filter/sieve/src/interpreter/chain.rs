@@ -32,11 +32,7 @@ pub fn run(chain: &[ChainEntry<'_>], input: &Input<'_>, facts: &mut Facts) -> Ru
     outcome.trace = round.trace;
     let needs = round.needs;
     facts.steps = facts.steps.saturating_add(outcome.steps);
-    if needs.is_empty() {
-        Run::Done(outcome)
-    } else {
-        Run::Needs(needs)
-    }
+    if needs.is_empty() { Run::Done(outcome) } else { Run::Needs(needs) }
 }
 
 /// Effects of the scripts that have ended without an error.
@@ -110,19 +106,9 @@ impl Chain {
         if drops_message(&interpreter.actions) {
             self.withdraw_joined_mail();
         }
-        self.outcome.actions.extend(
-            interpreter
-                .actions
-                .into_iter()
-                .map(|pending| pending.action),
-        );
+        self.outcome.actions.extend(interpreter.actions.into_iter().map(|pending| pending.action));
         for record in interpreter.duplicates {
-            if !self
-                .outcome
-                .duplicates
-                .iter()
-                .any(|other| other.id == record.id)
-            {
+            if !self.outcome.duplicates.iter().any(|other| other.id == record.id) {
                 self.outcome.duplicates.push(record);
             }
         }
@@ -133,10 +119,7 @@ impl Chain {
     fn withdraw_joined_mail(&mut self) {
         self.outcome.actions.retain(|action| {
             action.chain_index < self.joined_from
-                || !matches!(
-                    action.kind,
-                    ActionKind::Redirect { .. } | ActionKind::Vacation(_)
-                )
+                || !matches!(action.kind, ActionKind::Redirect { .. } | ActionKind::Vacation(_))
         });
     }
 
@@ -144,8 +127,7 @@ impl Chain {
     fn defer_keep(&mut self) -> bool {
         self.outcome.actions.retain(|action| match &action.kind {
             ActionKind::Store(store) if store.keep => {
-                self.deferred_flags
-                    .extend(format!(" {}", store.flags.join(" ")).bytes());
+                self.deferred_flags.extend(format!(" {}", store.flags.join(" ")).bytes());
                 self.is_keep_cancelled = false;
                 false
             }
@@ -161,13 +143,9 @@ impl Chain {
             all.push(self.implicit_keep());
         }
         // A message that was stored cannot be refused, and one that is refused gets no reply.
-        let is_stored = all
-            .iter()
-            .any(|action| matches!(action.kind, ActionKind::Store(_)));
-        let is_rejected = !is_stored
-            && all
-                .iter()
-                .any(|action| matches!(action.kind, ActionKind::Reject { .. }));
+        let is_stored = all.iter().any(|action| matches!(action.kind, ActionKind::Store(_)));
+        let is_rejected =
+            !is_stored && all.iter().any(|action| matches!(action.kind, ActionKind::Reject { .. }));
         let actions = &mut self.outcome.actions;
         for action in all {
             match action.kind {
@@ -175,9 +153,7 @@ impl Chain {
                 ActionKind::Vacation(_) if is_rejected => continue,
                 _ => {}
             }
-            let first = actions
-                .iter_mut()
-                .find(|first| is_same_target(&first.kind, &action.kind));
+            let first = actions.iter_mut().find(|first| is_same_target(&first.kind, &action.kind));
             match (first.map(|first| &mut first.kind), &action.kind) {
                 // `fileinto "INBOX"` names its mailbox, so it wins over a keep.
                 (Some(ActionKind::Store(first)), ActionKind::Store(store)) => {

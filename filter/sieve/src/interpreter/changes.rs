@@ -15,19 +15,11 @@ const PROTECTED_FIELDS: [&[u8]; 2] = [b"received", b"auto-submitted"];
 impl Interpreter<'_, '_> {
     pub(super) fn change(&mut self, change: &Change) -> Fallible<()> {
         match change {
-            Change::Set {
-                variable,
-                modifiers,
-                value,
-            } => {
+            Change::Set { variable, modifiers, value } => {
                 let value = self.expand(value)?;
                 self.assign(variable, modifiers, value.into_owned())
             }
-            Change::ExtractText {
-                variable,
-                modifiers,
-                first,
-            } => {
+            Change::ExtractText { variable, modifiers, first } => {
                 let message = self.round.input.message;
                 let text = message.parts()[self.part.unwrap_or(0)].text(message.raw);
                 let text = truncated(text, VARIABLE_BYTES_MAX);
@@ -37,17 +29,13 @@ impl Interpreter<'_, '_> {
                     first_characters(text, first.unwrap_or(usize::MAX)).to_vec(),
                 )
             }
-            Change::Flags {
-                operation,
-                variable,
-                flags,
-            } => self.change_flags(*operation, variable, flags),
+            Change::Flags { operation, variable, flags } => {
+                self.change_flags(*operation, variable, flags)
+            }
             Change::AddHeader { name, value, last } => self.add_header(name, value, *last),
-            Change::DeleteHeader {
-                name,
-                index,
-                matcher,
-            } => self.delete_header(name, *index, matcher.as_ref()),
+            Change::DeleteHeader { name, index, matcher } => {
+                self.delete_header(name, *index, matcher.as_ref())
+            }
         }
     }
 
@@ -57,8 +45,7 @@ impl Interpreter<'_, '_> {
         modifiers: &[Modifier],
         mut value: Vec<u8>,
     ) -> Fallible<()> {
-        self.budget
-            .charge_parsing(value.len() * (1 + modifiers.len()))?;
+        self.budget.charge_parsing(value.len() * (1 + modifiers.len()))?;
         for modifier in modifiers {
             modifier.apply(&mut value);
         }
@@ -72,10 +59,7 @@ impl Interpreter<'_, '_> {
         variable: &Variable,
         lists: &[Text],
     ) -> Fallible<()> {
-        let (old, given) = (
-            self.variables.get(variable),
-            self.expand_list(lists)?.join(&b' '),
-        );
+        let (old, given) = (self.variables.get(variable), self.expand_list(lists)?.join(&b' '));
         let new = match operation {
             FlagOperation::Set => self.normalize_flags(&given, b""),
             FlagOperation::Add => self.normalize_flags(&[old, &given].join(&b' '), b""),
@@ -87,8 +71,7 @@ impl Interpreter<'_, '_> {
 
     pub(super) fn normalize_flags(&self, list: &[u8], without: &[u8]) -> Fallible<Vec<u8>> {
         // Each flag, which may have two bytes, is copied and looked up.
-        self.budget
-            .charge_parsing((list.len() + without.len()) * 4)?;
+        self.budget.charge_parsing((list.len() + without.len()) * 4)?;
         Ok(flags::normalize(list, without))
     }
 
@@ -101,9 +84,7 @@ impl Interpreter<'_, '_> {
                 quoted(&name)
             ));
         }
-        self.trace(None, || {
-            format!("addheader {}: {}", lossy(&name), quoted(&value))
-        });
+        self.trace(None, || format!("addheader {}: {}", lossy(&name), quoted(&value)));
         self.round.header.add(Field::compose(&name, &value), last)
     }
 
@@ -115,10 +96,7 @@ impl Interpreter<'_, '_> {
     ) -> Fallible<()> {
         let name = self.expand(name)?;
         check_field_name(&name)?;
-        if PROTECTED_FIELDS
-            .iter()
-            .any(|protected| name.eq_ignore_ascii_case(protected))
-        {
+        if PROTECTED_FIELDS.iter().any(|protected| name.eq_ignore_ascii_case(protected)) {
             self.trace(None, || {
                 format!("deleteheader {}: ignored, as it is protected", lossy(&name))
             });
@@ -128,21 +106,14 @@ impl Interpreter<'_, '_> {
         if let Some(index) = index {
             fields = Vec::from_iter(index.position(fields.len()).map(|at| fields[at]));
         }
-        let mut search = matcher
-            .map(|matcher| self.search(matcher, false))
-            .transpose()?;
+        let mut search = matcher.map(|matcher| self.search(matcher, false)).transpose()?;
         let mut positions = Vec::new();
         for (position, field) in fields {
-            if search
-                .as_mut()
-                .map_or(Ok(true), |search| search.matches(field.text()))?
-            {
+            if search.as_mut().map_or(Ok(true), |search| search.matches(field.text()))? {
                 positions.push(position);
             }
         }
-        self.trace(None, || {
-            format!("deleteheader {}: {} deleted", lossy(&name), positions.len())
-        });
+        self.trace(None, || format!("deleteheader {}: {} deleted", lossy(&name), positions.len()));
         self.round.header.delete(&positions);
         Ok(())
     }

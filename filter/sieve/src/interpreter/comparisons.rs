@@ -33,17 +33,12 @@ impl<'i> Interpreter<'i, '_> {
         search.explain = self.is_tracing();
         let verdict = match self.offer_values(source, &mut search)? {
             true => search.finish()?,
-            false => Verdict {
-                reason: "unknown item".into(),
-                ..Verdict::default()
-            },
+            false => Verdict { reason: "unknown item".into(), ..Verdict::default() },
         };
         if !verdict.captures.is_empty() {
             self.variables.scope.captures = verdict.captures;
         }
-        self.trace(Some(verdict.matched), || {
-            format!("{}: {}", describe(source), verdict.reason)
-        });
+        self.trace(Some(verdict.matched), || format!("{}: {}", describe(source), verdict.reason));
         Ok(verdict.matched)
     }
 
@@ -66,8 +61,7 @@ impl<'i> Interpreter<'i, '_> {
         for key in keys {
             self.budget.charge_parsing(key.len())?;
             let pattern = Pattern::new(matcher.rule, key)?;
-            self.budget
-                .charge(pattern.regex_bytes() * REGEX_BYTE_STEPS)?;
+            self.budget.charge(pattern.regex_bytes() * REGEX_BYTE_STEPS)?;
             regex_bytes += pattern.regex_bytes();
             if regex_bytes > REGEX_BYTES_TOTAL_MAX {
                 return Err("the test has too many regular expressions".into());
@@ -116,15 +110,14 @@ impl<'i> Interpreter<'i, '_> {
                 }
             }
             // RFC 5235 §3.1, §3.2: an untested message has the value 0 and the count 0.
-            Source::Spam { percent } => match environment
-                .spam_percent
-                .map(|value| u32::from(value.min(100)))
-            {
-                None if search.is_counting() => {}
-                None => search.offer(b"0")?,
-                Some(value) if *percent => search.offer(value.to_string().as_bytes())?,
-                Some(value) => search.offer((1 + value * 9 / 100).to_string().as_bytes())?,
-            },
+            Source::Spam { percent } => {
+                match environment.spam_percent.map(|value| u32::from(value.min(100))) {
+                    None if search.is_counting() => {}
+                    None => search.offer(b"0")?,
+                    Some(value) if *percent => search.offer(value.to_string().as_bytes())?,
+                    Some(value) => search.offer((1 + value * 9 / 100).to_string().as_bytes())?,
+                }
+            }
             // RFC 5436 §2.2.
             Source::NotifyCapability { method, capability } => {
                 let method = self.expand(method)?;
@@ -149,11 +142,7 @@ impl<'i> Interpreter<'i, '_> {
     ) -> Fallible<()> {
         let message = self.round.input.message;
         let first = self.part.filter(|_| selection.mime).unwrap_or(0);
-        let end = if selection.any_child {
-            message.parts()[first].end
-        } else {
-            first + 1
-        };
+        let end = if selection.any_child { message.parts()[first].end } else { first + 1 };
         for index in first..end {
             let is_done = if index == 0 {
                 self.visit_header(|| self.round.header.fields(), selection, names, &mut visit)?
@@ -182,15 +171,10 @@ impl<'i> Interpreter<'i, '_> {
             self.budget.charge(lookup_steps(fields().len() + 1, name))?;
         }
         // RFC 5260 §6: fields are counted name by name, in the order of the list.
-        let named = || {
-            names
-                .iter()
-                .flat_map(|name| fields().filter(move |field| field.has_name(name)))
-        };
+        let named =
+            || names.iter().flat_map(|name| fields().filter(move |field| field.has_name(name)));
         if let Some(index) = selection.index {
-            let field = index
-                .position(named().count())
-                .and_then(|at| named().nth(at));
+            let field = index.position(named().count()).and_then(|at| named().nth(at));
             return field.map_or(Ok(false), visit);
         }
         for field in named() {
@@ -223,8 +207,7 @@ impl<'i> Interpreter<'i, '_> {
         option: &MimeOption,
         search: &mut Search<'_>,
     ) -> Fallible<()> {
-        self.budget
-            .charge_parsing(field.raw().len().saturating_mul(2))?;
+        self.budget.charge_parsing(field.raw().len().saturating_mul(2))?;
         let (token, parameters) = parse_disposition(field.value()).unwrap_or_default();
         let content_type =
             parse_content_type(field.value()).filter(|_| field.has_name(b"content-type"));
@@ -264,20 +247,10 @@ impl<'i> Interpreter<'i, '_> {
     ) -> Fallible<()> {
         let len = |part| address.part(part, "", "").map_or(0, <[u8]>::len);
         let is_split = matches!(part, AddressPart::User | AddressPart::Detail);
-        self.budget.charge(
-            OPERATION_STEPS / 10
-                + if is_split {
-                    len(AddressPart::All) * 4
-                } else {
-                    0
-                },
-        )?;
+        self.budget
+            .charge(OPERATION_STEPS / 10 + if is_split { len(AddressPart::All) * 4 } else { 0 })?;
         let environment = &self.round.input.environment;
-        match address.part(
-            part,
-            environment.subaddress_separators,
-            environment.recipient_user,
-        ) {
+        match address.part(part, environment.subaddress_separators, environment.recipient_user) {
             Some(value) => search.offer(value),
             None => Ok(()),
         }
@@ -317,14 +290,12 @@ impl<'i> Interpreter<'i, '_> {
             BodyTransform::Content(types) => Some(self.expand_list(types)?),
         };
         for part in message.parts() {
-            self.budget
-                .charge(OPERATION_STEPS * types.as_ref().map_or(1, Vec::len))?;
+            self.budget.charge(OPERATION_STEPS * types.as_ref().map_or(1, Vec::len))?;
             match &types {
                 _ if search.is_done() => break,
                 None if part.is_text() => search.offer(part.text(message.raw))?,
                 Some(types) if types.iter().any(|wanted| part.has_type(wanted)) => {
-                    part.contents(message.raw)
-                        .try_for_each(|content| search.offer(content))?;
+                    part.contents(message.raw).try_for_each(|content| search.offer(content))?;
                 }
                 _ => {}
             }
@@ -362,10 +333,7 @@ impl<'i> Interpreter<'i, '_> {
             self.budget.charge_parsing(field.raw().len())?;
             // In `Received`, the date follows the last semicolon.
             let last = field.value().rsplit(|&byte| byte == b';').next();
-            if let Some(date) = last
-                .and_then(parse_date)
-                .or_else(|| parse_date(field.value()))
-            {
+            if let Some(date) = last.and_then(parse_date).or_else(|| parse_date(field.value())) {
                 offer(date.at.as_secs(), Some(date.zone_minutes.into()))?;
             }
             Ok(true)
@@ -379,10 +347,7 @@ fn describe(source: &Source) -> String {
         Source::Header(fields, _) => ("header", &fields.names[..]),
         Source::Address(fields, _) => ("address", &fields.names[..]),
         Source::Envelope(names, _) => ("envelope", &names[..]),
-        Source::Date {
-            fields: Some(fields),
-            ..
-        } => ("date", &fields.names[..]),
+        Source::Date { fields: Some(fields), .. } => ("date", &fields.names[..]),
         Source::Environment(name) => ("environment", std::slice::from_ref(name)),
         Source::Date { .. } => return "currentdate".into(),
         Source::Body(_) => return "body".into(),
@@ -391,11 +356,6 @@ fn describe(source: &Source) -> String {
         Source::Spam { .. } => return "spamtest".into(),
         Source::NotifyCapability { .. } => return "notify_method_capability".into(),
     };
-    let names: Vec<String> = names
-        .iter()
-        .filter_map(Text::literal)
-        .take(8)
-        .map(quoted)
-        .collect();
+    let names: Vec<String> = names.iter().filter_map(Text::literal).take(8).map(quoted).collect();
     format!("{test} {}", names.join(", ")).trim_end().into()
 }

@@ -41,51 +41,37 @@ impl Interpreter<'_, '_> {
                 let size = self.round.header.message_size(self.budget)?;
                 let matched = if *over { size > *limit } else { size < *limit };
                 self.trace(Some(matched), || {
-                    let (not, side) = (
-                        if matched { "" } else { "not " },
-                        if *over { "over" } else { "under" },
-                    );
+                    let (not, side) =
+                        (if matched { "" } else { "not " }, if *over { "over" } else { "under" });
                     format!("size: {size} is {not}{side} {limit}")
                 });
                 Ok(matched)
             }
-            Check::MailboxExists(names) => self.all(
-                "mailboxexists",
-                "exists",
-                names,
-                |this, name| match mailbox_name(name) {
+            Check::MailboxExists(names) => {
+                self.all("mailboxexists", "exists", names, |this, name| match mailbox_name(name) {
                     Ok(name) => this.ask(Question::MailboxExists(name)),
                     Err(_) => Ok(false),
-                },
-            ),
-            Check::SpecialUseExists {
-                mailbox,
-                attributes,
-            } => {
+                })
+            }
+            Check::SpecialUseExists { mailbox, attributes } => {
                 let mailbox = mailbox.as_ref().map(|name| self.expand(name)).transpose()?;
                 let mailbox = mailbox.map(|name| mailbox_name(&name)).transpose();
-                self.all(
-                    "specialuse_exists",
-                    "exists",
-                    attributes,
-                    |this, attribute| match (mailbox.clone(), parse_special_use(attribute)) {
+                self.all("specialuse_exists", "exists", attributes, |this, attribute| {
+                    match (mailbox.clone(), parse_special_use(attribute)) {
                         (Ok(mailbox), Ok(attribute)) => {
                             this.ask(Question::SpecialUseExists { mailbox, attribute })
                         }
                         _ => Ok(false),
-                    },
-                )
+                    }
+                })
             }
             Check::Duplicate(test) => self.duplicate(test),
-            Check::ValidNotifyMethod(methods) => self.all(
-                "valid_notify_method",
-                "is valid",
-                methods,
-                |this, method| {
+            Check::ValidNotifyMethod(methods) => {
+                self.all("valid_notify_method", "is valid", methods, |this, method| {
                     this.budget.charge_parsing(method.len())?;
                     Ok(parse_method(method).is_ok())
-                },
-            ),
+                })
+            }
         }
     }
 
@@ -133,14 +119,11 @@ impl Interpreter<'_, '_> {
                 let name = self.expand_optional(test.header.as_ref())?;
                 let name = name.as_deref().unwrap_or("message-id").as_bytes();
                 let field = self.round.header.find(name, self.budget)?.next();
-                field
-                    .map(|(_, field)| lossy(field.text()))
-                    .unwrap_or_default()
+                field.map(|(_, field)| lossy(field.text())).unwrap_or_default()
             }
         };
         let handle = self.expand_string(&test.handle)?;
-        self.budget
-            .charge_parsing(id.len() + handle.len() + self.duplicates.len())?;
+        self.budget.charge_parsing(id.len() + handle.len() + self.duplicates.len())?;
         // A shortened id could make different messages equal.
         if id.is_empty() || test.seconds == 0 || id.len().max(handle.len()) > VARIABLE_BYTES_MAX {
             self.trace(Some(false), || "duplicate: no id to track".into());
@@ -149,11 +132,7 @@ impl Interpreter<'_, '_> {
         let id = DuplicateId { handle, id };
         let is_duplicate = self.ask(Question::Duplicate(id.clone()))?;
         self.trace(Some(is_duplicate), || {
-            let state = if is_duplicate {
-                "was seen before"
-            } else {
-                "is new"
-            };
+            let state = if is_duplicate { "was seen before" } else { "is new" };
             format!("duplicate: {} {state}", quoted(id.id.as_bytes()))
         });
         if (test.last || !is_duplicate) && !self.duplicates.iter().any(|record| record.id == id) {

@@ -25,11 +25,9 @@ impl<'r> Interpreter<'_, 'r> {
             let flow = match &command.kind {
                 CommandKind::If(branches) => self.conditional(branches),
                 CommandKind::ForEveryPart(block) => self.for_every_part(block),
-                CommandKind::Include {
-                    script,
-                    once,
-                    optional,
-                } => self.include(script, *once, *optional),
+                CommandKind::Include { script, once, optional } => {
+                    self.include(script, *once, *optional)
+                }
                 CommandKind::Break(outer) => Ok(Flow::Break(*outer)),
                 CommandKind::Return => Ok(Flow::Return),
                 CommandKind::Stop => {
@@ -57,10 +55,7 @@ impl<'r> Interpreter<'_, 'r> {
     }
 
     fn fail(&self, message: &Text) -> Fallible<Flow> {
-        Err(format!(
-            "the script reports the error {}",
-            quoted(&self.expand(message)?)
-        ))
+        Err(format!("the script reports the error {}", quoted(&self.expand(message)?)))
     }
 
     /// Iterates over all parts of the message or, in a nested loop, over the descendants of the
@@ -115,27 +110,16 @@ impl<'r> Interpreter<'_, 'r> {
         if self.include_count > INCLUDES_MAX {
             return Err(format!("more than {INCLUDES_MAX} includes"));
         }
-        let location = if reference.global {
-            "global"
-        } else {
-            "personal"
-        };
+        let location = if reference.global { "global" } else { "personal" };
         let failure = |cause: &str| {
-            Err(format!(
-                "the included {location} script {:?} {cause}",
-                reference.name
-            ))
+            Err(format!("the included {location} script {:?} {cause}", reference.name))
         };
         let script = match self.round.facts.scripts.get(reference) {
             None => return self.request(Need::Script(reference.clone())).map(|()| None),
             Some(None) if optional => return Ok(None),
             Some(None) => return failure("does not exist"),
             Some(Some(Err(errors))) => {
-                let first = errors
-                    .0
-                    .first()
-                    .map(ToString::to_string)
-                    .unwrap_or_default();
+                let first = errors.0.first().map(ToString::to_string).unwrap_or_default();
                 return failure(&format!("has an error: {first}"));
             }
             Some(Some(Ok(script))) => script,

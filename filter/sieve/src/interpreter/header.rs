@@ -25,11 +25,7 @@ impl<'r> Header<'r> {
     pub fn new(prefix: &'r [Field<'r>], message: &'r Message<'r>) -> Self {
         Self {
             message,
-            entries: prefix
-                .iter()
-                .chain(&message.fields)
-                .map(Entry::Original)
-                .collect(),
+            entries: prefix.iter().chain(&message.fields).map(Entry::Original).collect(),
             added: 0,
             is_edited: false,
             rendered: None,
@@ -50,28 +46,20 @@ impl<'r> Header<'r> {
         budget: &Budget,
     ) -> Fallible<impl Iterator<Item = (usize, &'a Field<'r>)>> {
         budget.charge(lookup_steps(self.entries.len(), name))?;
-        Ok(self
-            .fields()
-            .enumerate()
-            .filter(move |(_, field)| field.has_name(name)))
+        Ok(self.fields().enumerate().filter(move |(_, field)| field.has_name(name)))
     }
 
     /// Returns the size of the message with this header.
     pub fn message_size(&self, budget: &Budget) -> Fallible<u64> {
         budget.charge(lookup_steps(self.entries.len(), b""))?;
         let fields: usize = self.fields().map(|field| field.raw().len()).sum();
-        let body = self
-            .message
-            .size()
-            .saturating_sub(self.message.header().len() as u64);
+        let body = self.message.size().saturating_sub(self.message.header().len() as u64);
         Ok(body.saturating_add((fields + self.message.header_tail().len()) as u64))
     }
 
     pub fn add(&mut self, field: Field<'r>, last: bool) -> Fallible<()> {
         if self.added == ADDED_FIELDS_MAX {
-            return Err(format!(
-                "more than {ADDED_FIELDS_MAX} header fields are added"
-            ));
+            return Err(format!("more than {ADDED_FIELDS_MAX} header fields are added"));
         }
         self.added += 1;
         // A first line that starts with white space would continue the added field.

@@ -78,9 +78,7 @@ impl Interpreter<'_, '_> {
         let is_question = |need: &&Need| matches!(need, Need::Answer(_));
         let asked = round.facts.answers.len() + round.needs.iter().filter(is_question).count();
         if is_question(&&need) && asked >= QUESTIONS_MAX {
-            return Err(format!(
-                "more than {QUESTIONS_MAX} lookups of mailboxes and duplicates"
-            ));
+            return Err(format!("more than {QUESTIONS_MAX} lookups of mailboxes and duplicates"));
         }
         round.needs.push(need);
         Ok(())

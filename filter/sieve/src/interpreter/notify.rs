@@ -61,9 +61,7 @@ impl Interpreter<'_, '_> {
                 ActionKind::Notify(notify)
                     if importance.is_none_or(|wanted| wanted == notify.importance) =>
                 {
-                    search
-                        .as_mut()
-                        .map_or(Ok(true), |search| search.matches(&pending.notify_id))?
+                    search.as_mut().map_or(Ok(true), |search| search.matches(&pending.notify_id))?
                 }
                 _ => false,
             };
@@ -123,9 +121,7 @@ impl Interpreter<'_, '_> {
                 return Ok(Some(field.map_or(&[], |(_, field)| field.text())));
             }
             "text" => Some(usize::MAX),
-            _ => name
-                .strip_prefix("text[")
-                .and_then(|rest| rest.strip_suffix(']')?.parse().ok()),
+            _ => name.strip_prefix("text[").and_then(|rest| rest.strip_suffix(']')?.parse().ok()),
         };
         let Some(characters) = characters else {
             return Ok(None);
@@ -136,9 +132,6 @@ impl Interpreter<'_, '_> {
             .iter()
             .find(|part| part.is_text())
             .map_or(&[][..], |part| part.text(input.message.raw));
-        Ok(Some(first_characters(
-            truncated(text, VARIABLE_BYTES_MAX),
-            characters,
-        )))
+        Ok(Some(first_characters(truncated(text, VARIABLE_BYTES_MAX), characters)))
     }
 }

@@ -28,10 +28,7 @@ pub(super) struct Scope {
 
 impl Variables {
     pub fn new(flags: Vec<u8>) -> Self {
-        Self {
-            flags,
-            ..Self::default()
-        }
+        Self { flags, ..Self::default() }
     }
 
     pub fn get(&self, variable: &Variable) -> &[u8] {
@@ -78,12 +75,9 @@ impl Interpreter<'_, '_> {
             let bytes = match piece {
                 Piece::Literal(bytes) => bytes,
                 Piece::Variable(variable) => self.variables.get(variable),
-                Piece::Capture(index) => self
-                    .variables
-                    .scope
-                    .captures
-                    .get(*index)
-                    .map_or(&[][..], Vec::as_slice),
+                Piece::Capture(index) => {
+                    self.variables.scope.captures.get(*index).map_or(&[][..], Vec::as_slice)
+                }
             };
             self.budget.charge(LOOKUP_STEPS + bytes.len())?;
             check_expanded_len(expanded.len() + bytes.len())?;
@@ -116,9 +110,7 @@ impl Interpreter<'_, '_> {
 
 pub(super) fn check_expanded_len(len: usize) -> Fallible<()> {
     if len > EXPANDED_BYTES_MAX {
-        return Err(format!(
-            "an argument expands to more than {EXPANDED_BYTES_MAX} bytes"
-        ));
+        return Err(format!("an argument expands to more than {EXPANDED_BYTES_MAX} bytes"));
     }
     Ok(())
 }

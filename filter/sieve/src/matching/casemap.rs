@@ -181,9 +181,7 @@ pub(super) fn unfold_ranges(
     budget: &Budget,
 ) -> Fallible<()> {
     budget.charge_parsing(value.len() * 2)?;
-    let ends = ranges
-        .iter_mut()
-        .flat_map(|range| [&mut range.start, &mut range.end]);
+    let ends = ranges.iter_mut().flat_map(|range| [&mut range.start, &mut range.end]);
     let mut offsets: Vec<&mut usize> = ends.collect();
     offsets.sort_unstable();
     let (mut position, mut folded) = (0, Vec::new());

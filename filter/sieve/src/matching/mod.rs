@@ -77,10 +77,7 @@ impl Pattern {
                 })?)
             }
         };
-        Ok(Self {
-            key: key.to_vec(),
-            form,
-        })
+        Ok(Self { key: key.to_vec(), form })
     }
 
     /// Estimates the memory of a regular expression; 0 for other keys.

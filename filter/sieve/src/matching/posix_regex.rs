@@ -48,11 +48,7 @@ pub(super) struct PosixRegex {
 
 impl PosixRegex {
     pub fn new(pattern: &[u8], ignore_case: bool) -> Result<Self, String> {
-        let mut translator = Translator {
-            rest: pattern,
-            output: String::new(),
-            groups: 0,
-        };
+        let mut translator = Translator { rest: pattern, output: String::new(), groups: 0 };
         let atoms = translator.alternatives(0)?;
         let regex = RegexBuilder::new(&translator.output)
             .unicode(false)
@@ -63,11 +59,7 @@ impl PosixRegex {
             .dfa_size_limit(cache_bytes_max(atoms))
             .build()
             .map_err(|_| TOO_COMPLEX)?;
-        Ok(Self {
-            regex,
-            ignore_case,
-            atoms,
-        })
+        Ok(Self { regex, ignore_case, atoms })
     }
 
     /// Estimates the memory held, with full caches for both directions of search.
@@ -103,10 +95,7 @@ impl PosixRegex {
         }
         budget.charge(steps.saturating_mul(self.regex.captures_len()))?;
         Ok(regex.captures(value).map(|groups| {
-            groups
-                .iter()
-                .map(|group| group.map_or(0..0, |group| group.range()))
-                .collect()
+            groups.iter().map(|group| group.map_or(0..0, |group| group.range())).collect()
         }))
     }
 
@@ -147,12 +136,9 @@ impl PosixRegex {
             .case_insensitive(self.ignore_case)
             .dot_matches_new_line(true)
             .nest_limit(NEST_LIMIT);
-        let nfa = thompson::Config::new()
-            .utf8(false)
-            .which_captures(thompson::WhichCaptures::None);
-        let cache = DFA::config()
-            .cache_capacity(METERED_CACHE_BYTES_MAX)
-            .skip_cache_capacity_check(true);
+        let nfa = thompson::Config::new().utf8(false).which_captures(thompson::WhichCaptures::None);
+        let cache =
+            DFA::config().cache_capacity(METERED_CACHE_BYTES_MAX).skip_cache_capacity_check(true);
         DFA::builder()
             .syntax(syntax)
             .thompson(nfa)
@@ -186,11 +172,7 @@ impl Translator<'_> {
     /// Translates up to the end, or to the `)` of a group.
     fn alternatives(&mut self, depth: usize) -> Result<usize, String> {
         let mut atoms = 0;
-        while let Some(&byte) = self
-            .rest
-            .first()
-            .filter(|&&byte| byte != b')' || depth == 0)
-        {
+        while let Some(&byte) = self.rest.first().filter(|&&byte| byte != b')' || depth == 0) {
             self.rest = &self.rest[1..];
             let start = self.output.len();
             let size = self.atom(byte, depth)?;
@@ -225,11 +207,7 @@ impl Translator<'_> {
             return Err(TOO_COMPLEX.into());
         }
         self.groups += 1;
-        self.output.push_str(if self.groups < CAPTURES_MAX {
-            "("
-        } else {
-            "(?:"
-        });
+        self.output.push_str(if self.groups < CAPTURES_MAX { "(" } else { "(?:" });
         let atoms = self.alternatives(depth)?;
         if !self.skip(b")") {
             return Err("'(' has no closing ')'".into());
@@ -300,9 +278,7 @@ impl Translator<'_> {
         while items == 0 || !self.skip(b"]") {
             items += 1;
             if self.skip(b"[:") {
-                let class = CLASSES
-                    .iter()
-                    .find(|class| self.skip(format!("{class}:]").as_bytes()));
+                let class = CLASSES.iter().find(|class| self.skip(format!("{class}:]").as_bytes()));
                 let class =
                     class.ok_or("unknown character class; expected one such as [:digit:]")?;
                 self.output.push_str(&format!("[:{class}:]"));
@@ -347,9 +323,6 @@ impl Translator<'_> {
     }
 
     fn skip(&mut self, prefix: &[u8]) -> bool {
-        self.rest
-            .strip_prefix(prefix)
-            .map(|rest| self.rest = rest)
-            .is_some()
+        self.rest.strip_prefix(prefix).map(|rest| self.rest = rest).is_some()
     }
 }

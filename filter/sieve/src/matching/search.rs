@@ -101,10 +101,7 @@ impl<'a> Search<'a> {
 
     fn compare(&mut self, value: &[u8]) -> Fallible<()> {
         let comparator = self.rule.comparator;
-        let is_substring = matches!(
-            self.rule.match_type,
-            MatchType::Contains | MatchType::Matches
-        );
+        let is_substring = matches!(self.rule.match_type, MatchType::Contains | MatchType::Matches);
         let mut subject = value;
         if is_substring && comparator == Comparator::AsciiCasemap {
             self.budget.charge(value.len() / 4)?;
@@ -123,15 +120,14 @@ impl<'a> Search<'a> {
             _ => 0,
         };
         for pattern in self.patterns.iter() {
-            self.budget
-                .charge(COMPARISON_STEPS + pattern.key.len() + value_steps)?;
+            self.budget.charge(COMPARISON_STEPS + pattern.key.len() + value_steps)?;
             let found = match &pattern.form {
-                Form::Ordered(relation) => relation
-                    .holds(comparator.compare(value, &pattern.key))
-                    .then(Vec::new),
-                Form::UnicodeOrdered(relation, key) => relation
-                    .holds(comparator.compare(subject, key))
-                    .then(Vec::new),
+                Form::Ordered(relation) => {
+                    relation.holds(comparator.compare(value, &pattern.key)).then(Vec::new)
+                }
+                Form::UnicodeOrdered(relation, key) => {
+                    relation.holds(comparator.compare(subject, key)).then(Vec::new)
+                }
                 Form::Substring(key) => memchr::memmem::find(subject, key).map(|_| Vec::new()),
                 Form::Wildcard(wildcard) => wildcard.find(subject, self.budget)?,
                 Form::UnicodeWildcard(wildcard) => wildcard.find(subject, self.budget)?,
@@ -143,12 +139,10 @@ impl<'a> Search<'a> {
                 if matches!(pattern.form, Form::UnicodeWildcard(_)) {
                     casemap::unfold_ranges(value, &mut ranges, self.budget)?;
                 }
-                let texts = ranges
-                    .into_iter()
-                    .map(|range| truncated(&value[range], VARIABLE_BYTES_MAX));
+                let texts =
+                    ranges.into_iter().map(|range| truncated(&value[range], VARIABLE_BYTES_MAX));
                 self.verdict.captures = texts.map(<[u8]>::to_vec).collect();
-                self.budget
-                    .charge(self.verdict.captures.iter().map(Vec::len).sum())?;
+                self.budget.charge(self.verdict.captures.iter().map(Vec::len).sum())?;
             }
             if self.explain {
                 let (value, key) = (self.show(value), quoted(&pattern.key));
@@ -179,15 +173,8 @@ impl<'a> Search<'a> {
             }
             items.join(separator)
         };
-        let keys = self
-            .patterns
-            .iter()
-            .take(LISTED_MAX + 1)
-            .map(|pattern| quoted(&pattern.key));
-        let (values, keys) = (
-            list(self.values.clone(), ", "),
-            list(keys.collect(), " or "),
-        );
+        let keys = self.patterns.iter().take(LISTED_MAX + 1).map(|pattern| quoted(&pattern.key));
+        let (values, keys) = (list(self.values.clone(), ", "), list(keys.collect(), " or "));
         format!("{values} {} {keys}", self.verbs().1)
     }
 

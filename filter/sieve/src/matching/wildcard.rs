@@ -29,17 +29,9 @@ impl Wildcard {
                 continue;
             }
             is_any.push(byte == b'?');
-            bytes.push(if byte == b'\\' {
-                rest.next().unwrap_or(byte)
-            } else {
-                byte
-            });
+            bytes.push(if byte == b'\\' { rest.next().unwrap_or(byte) } else { byte });
         }
-        Self {
-            bytes,
-            is_any,
-            stars,
-        }
+        Self { bytes, is_any, stars }
     }
 
     /// Matches a whole value. Returns the ranges of the value and of its first wildcards.
@@ -62,20 +54,14 @@ impl Wildcard {
                 self.fits(&segment, &value[latest..]).then_some(latest)
             } else {
                 let window = &value[position..latest + segment.len()];
-                self.leftmost(&segment, window, budget)?
-                    .map(|at| position + at)
+                self.leftmost(&segment, window, budget)?.map(|at| position + at)
             };
             let Some(start) = found else {
                 return Ok(None);
             };
-            let star = if number == 0 {
-                0..value.len()
-            } else {
-                position..start
-            };
-            let singles = (start..)
-                .zip(&self.is_any[segment.clone()])
-                .filter(|(_, is_any)| **is_any);
+            let star = if number == 0 { 0..value.len() } else { position..start };
+            let singles =
+                (start..).zip(&self.is_any[segment.clone()]).filter(|(_, is_any)| **is_any);
             let ranges = std::iter::once(star).chain(singles.map(|(at, _)| at..at + 1));
             captures.extend(ranges.take(CAPTURES_MAX - captures.len()));
             (position, segment_start) = (start + segment.len(), end);
@@ -85,10 +71,7 @@ impl Wildcard {
 
     /// True if `value`, which is long enough, starts with the segment.
     fn fits(&self, segment: &Range<usize>, value: &[u8]) -> bool {
-        segment
-            .clone()
-            .zip(value)
-            .all(|(at, &byte)| self.is_any[at] || self.bytes[at] == byte)
+        segment.clone().zip(value).all(|(at, &byte)| self.is_any[at] || self.bytes[at] == byte)
     }
 
     fn leftmost(

@@ -38,15 +38,8 @@ pub(super) struct Lexer<'s> {
 impl<'s> Lexer<'s> {
     pub fn new(source: &'s [u8]) -> Self {
         // Editors on Windows write a byte order mark.
-        let offset = if source.starts_with("\u{feff}".as_bytes()) {
-            3
-        } else {
-            0
-        };
-        Self {
-            source,
-            at: Position { line: 1, offset },
-        }
+        let offset = if source.starts_with("\u{feff}".as_bytes()) { 3 } else { 0 };
+        Self { source, at: Position { line: 1, offset } }
     }
 
     /// Reports an encoding or line ending that Sieve does not allow.

@@ -10,12 +10,7 @@ pub(crate) fn parse(source: &[u8]) -> Result<Vec<Node>, Problem> {
     let mut lexer = Lexer::new(source);
     lexer.check_text_format()?;
     let (at, token) = lexer.next_token()?;
-    let mut parser = Parser {
-        lexer,
-        at,
-        token,
-        nodes: 0,
-    };
+    let mut parser = Parser { lexer, at, token, nodes: 0 };
     let commands = parser.commands(0)?;
     match parser.token {
         Token::End => Ok(commands),
@@ -44,10 +39,7 @@ impl Parser<'_> {
                 }
                 command.block = Some(self.commands(depth + 1)?);
                 let line = open.line;
-                self.expect(
-                    b'}',
-                    &format!("a command, or '}}' for the '{{' of line {line}"),
-                )?;
+                self.expect(b'}', &format!("a command, or '}}' for the '{{' of line {line}"))?;
             } else if !self.skip(b';')? {
                 return Err(self.expected(&format!("';' or '{{' after '{}'", command.name)));
             }
@@ -83,14 +75,7 @@ impl Parser<'_> {
         } else if matches!(self.token, Token::Identifier(_)) {
             tests = vec![self.node(depth + 1)?];
         }
-        Ok(Node {
-            name,
-            at,
-            arguments,
-            tests,
-            has_test_list,
-            block: None,
-        })
+        Ok(Node { name, at, arguments, tests, has_test_list, block: None })
     }
 
     fn arguments(&mut self) -> Result<Vec<(Position, Argument)>, Problem> {
@@ -149,7 +134,6 @@ impl Parser<'_> {
 
     fn expected(&self, expected: &str) -> Problem {
         let found = self.token.describe();
-        self.at
-            .problem(format!("expected {expected}, found {found}"))
+        self.at.problem(format!("expected {expected}, found {found}"))
     }
 }

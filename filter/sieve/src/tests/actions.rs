@@ -12,20 +12,11 @@ fn implicit_keep_survives_only_harmless_actions() {
         ("stop; discard;", "keep"),
         ("discard; keep;", "discard, keep"),
         (r#"fileinto "A";"#, "A"),
-        (
-            r#"fileinto :copy "A"; redirect :copy "a@b.c";"#,
-            "A, redirect a@b.c, keep",
-        ),
+        (r#"fileinto :copy "A"; redirect :copy "a@b.c";"#, "A, redirect a@b.c, keep"),
         (r#"redirect "a@b.c";"#, "redirect a@b.c"),
-        (
-            r#"ereject "no"; notify "mailto:a@b.c";"#,
-            "reject no, notify a@b.c",
-        ),
+        (r#"ereject "no"; notify "mailto:a@b.c";"#, "reject no, notify a@b.c"),
         (r#"vacation "away";"#, "vacation away, keep"),
-        (
-            r#"if false { stop; } elsif true { discard; } else { keep; }"#,
-            "discard",
-        ),
+        (r#"if false { stop; } elsif true { discard; } else { keep; }"#, "discard"),
     ] {
         assert_actions(source, actions);
     }
@@ -33,10 +24,7 @@ fn implicit_keep_survives_only_harmless_actions() {
 
 #[test]
 fn repeated_actions_are_merged() {
-    assert_actions(
-        r#"fileinto "A"; fileinto "A"; fileinto "a"; keep; keep;"#,
-        "A, a, keep",
-    );
+    assert_actions(r#"fileinto "A"; fileinto "A"; fileinto "a"; keep; keep;"#, "A, a, keep");
     assert_actions(r#"keep; fileinto :flags "x" "inbox";"#, "INBOX +x");
     assert_actions(r#"fileinto :copy "Inbox";"#, "INBOX");
     assert_actions(
@@ -51,55 +39,29 @@ fn repeated_actions_are_merged() {
 
 #[test]
 fn conflict_undoes_the_script_and_keeps_the_message() {
-    for other in [
-        "keep",
-        r#"fileinto "A""#,
-        r#"redirect "a@b.c""#,
-        r#"vacation "a""#,
-        r#"ereject "a""#,
-    ] {
-        assert_failed(
-            &outcome(&format!("reject \"a\"; {other};")),
-            "cannot be combined",
-        );
-        assert_failed(
-            &outcome(&format!("{other}; reject \"a\";")),
-            "cannot be combined",
-        );
+    for other in
+        ["keep", r#"fileinto "A""#, r#"redirect "a@b.c""#, r#"vacation "a""#, r#"ereject "a""#]
+    {
+        assert_failed(&outcome(&format!("reject \"a\"; {other};")), "cannot be combined");
+        assert_failed(&outcome(&format!("{other}; reject \"a\";")), "cannot be combined");
     }
     let outcome = outcome("addflag \"a\"; addheader \"A\" \"b\"; vacation \"a\";\nvacation \"b\";");
     assert_failed(&outcome, "'vacation' of line 1");
-    assert_eq!(
-        (outcome.error.unwrap().line, &outcome.actions[0].header),
-        (2, &None)
-    );
+    assert_eq!((outcome.error.unwrap().line, &outcome.actions[0].header), (2, &None));
 }
 
 #[test]
 fn redirect_takes_one_valid_address() {
-    for address in [
-        "a",
-        "a@",
-        "@b",
-        "a b@c.d",
-        "a@b..c",
-        "a@b.c, d@e.f",
-        "a@b.c, D <d@e.f>",
-        "a@b.c\r\nRSET",
-    ] {
-        assert_refused(
-            try_script(&format!("redirect \"{address}\";")),
-            "invalid address",
-        );
+    for address in
+        ["a", "a@", "@b", "a b@c.d", "a@b..c", "a@b.c, d@e.f", "a@b.c, D <d@e.f>", "a@b.c\r\nRSET"]
+    {
+        assert_refused(try_script(&format!("redirect \"{address}\";")), "invalid address");
         assert_failed(
             &outcome(&format!("set \"a\" \"{address}\"; redirect \"${{a}}\";")),
             "invalid address",
         );
     }
-    assert_actions(
-        r#"redirect "\"a@b\" <\"é x\"@[192.0.2.1]>";"#,
-        "redirect \"é x\"@[192.0.2.1]",
-    );
+    assert_actions(r#"redirect "\"a@b\" <\"é x\"@[192.0.2.1]>";"#, "redirect \"é x\"@[192.0.2.1]");
 }
 
 #[test]
@@ -114,10 +76,7 @@ fn fileinto_passes_its_options() {
         first(r#"fileinto :create :specialuse "\\Junk" "Spam";"#),
         ActionKind::Store(expected)
     );
-    assert_refused(
-        try_script(r#"fileinto :specialuse "Junk" "Spam";"#),
-        "invalid special-use",
-    );
+    assert_refused(try_script(r#"fileinto :specialuse "Junk" "Spam";"#), "invalid special-use");
     assert_failed(&outcome(r#"fileinto "${hex:ff}";"#), "not valid UTF-8");
 }
 
@@ -151,10 +110,7 @@ fn default_vacation_handle_ignores_the_values_of_variables() {
         handle("1", r#":subject "${a}" "r""#),
         handle("2", r#":days 3 :subject "${a}" "r""#)
     );
-    assert_ne!(
-        handle("1", r#":subject "a" "bc""#),
-        handle("1", r#":subject "ab" "c""#)
-    );
+    assert_ne!(handle("1", r#":subject "a" "bc""#), handle("1", r#":subject "ab" "c""#));
 }
 
 #[test]
@@ -171,15 +127,10 @@ fn notify_decodes_its_uri() {
         message: Some("m".into()),
     };
     assert_eq!(
-        first(&format!(
-            r#"notify :importance "1" :message "m" "{method}";"#
-        )),
+        first(&format!(r#"notify :importance "1" :message "m" "{method}";"#)),
         ActionKind::Notify(expected)
     );
-    assert_refused(
-        try_script(r#"notify :importance "4" "mailto:a@b.c";"#),
-        "invalid importance",
-    );
+    assert_refused(try_script(r#"notify :importance "4" "mailto:a@b.c";"#), "invalid importance");
     assert_all(
         MESSAGE,
         r#"valid_notify_method ["mailto:", "mailto:a@b.c"]
@@ -202,8 +153,6 @@ fn old_notify_substitutes_and_can_be_cancelled() {
     let outcome = outcome_with(&script.unwrap(), MESSAGE, |_| {});
     assert_eq!(summary(&outcome), "notify a+b@b.c, keep");
     let body = "$5 coyote@desert.example [acme] Café for you Look";
-    assert!(
-        matches!(&outcome.actions[0].kind, ActionKind::Notify(notify)
-        if notify.importance == 3 && notify.body.as_deref() == Some(body))
-    );
+    assert!(matches!(&outcome.actions[0].kind, ActionKind::Notify(notify)
+        if notify.importance == 3 && notify.body.as_deref() == Some(body)));
 }

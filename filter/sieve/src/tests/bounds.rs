@@ -3,42 +3,21 @@
 use super::*;
 
 fn numbered(count: usize, command: &str) -> String {
-    (0..count)
-        .map(|n| command.replace('#', &n.to_string()))
-        .collect()
+    (0..count).map(|n| command.replace('#', &n.to_string())).collect()
 }
 
 #[test]
 fn oversized_scripts_are_refused() {
     assert_refused(bare(&" ".repeat((1 << 20) + 1)), "the limit is 1048576");
     assert_refused(bare(&"if true {".repeat(100_000)), "blocks nest");
-    assert_refused(
-        bare(&format!("if {} true {{}}", "not ".repeat(100_000))),
-        "tests nest",
-    );
-    assert_refused(
-        bare(&format!("if {}", "anyof(".repeat(100_000))),
-        "tests nest",
-    );
+    assert_refused(bare(&format!("if {} true {{}}", "not ".repeat(100_000))), "tests nest");
+    assert_refused(bare(&format!("if {}", "anyof(".repeat(100_000))), "tests nest");
     assert_refused(bare(&"a;".repeat(100_001)), "commands and tests");
-    assert_refused(
-        try_script(&numbered(256, r#"set "v#" "";"#)),
-        "255 variables",
-    );
-    for pattern in [
-        "(".repeat(100_000),
-        format!("a{}", "*".repeat(100_000)),
-        "a".repeat(100_000),
-    ] {
-        assert_refused(
-            try_script(&format!("if body :regex \"{pattern}\" {{}}")),
-            "too large",
-        );
+    assert_refused(try_script(&numbered(256, r#"set "v#" "";"#)), "255 variables");
+    for pattern in ["(".repeat(100_000), format!("a{}", "*".repeat(100_000)), "a".repeat(100_000)] {
+        assert_refused(try_script(&format!("if body :regex \"{pattern}\" {{}}")), "too large");
     }
-    assert_refused(
-        try_script(&r#"if body :regex "a{9000}" {}"#.repeat(20)),
-        "too many regular",
-    );
+    assert_refused(try_script(&r#"if body :regex "a{9000}" {}"#.repeat(20)), "too many regular");
     assert_eq!(bare(&"frob;".repeat(100)).unwrap_err().0.len(), 10);
 }
 
@@ -59,23 +38,15 @@ fn actions_are_limited() {
 fn expansion_is_limited() {
     let set = format!("set \"a\" \"{}\";", "x".repeat(4096));
     let (long, list) = ("${a}".repeat(300), ["\"${a}\""; 300].join(","));
-    assert_failed(
-        &outcome(&format!("{set} reject \"{long}\";")),
-        "expands to more",
-    );
-    assert_failed(
-        &outcome(&format!("{set} if string [{list}] \"\" {{}}")),
-        "expands to more",
-    );
+    assert_failed(&outcome(&format!("{set} reject \"{long}\";")), "expands to more");
+    assert_failed(&outcome(&format!("{set} if string [{list}] \"\" {{}}")), "expands to more");
 }
 
 #[test]
 fn wildcards_do_not_backtrack() {
     let raw = format!("A: {}\r\n\r\n", "a".repeat(100_000));
-    let script = script(&format!(
-        "if header :matches \"a\" \"{}b*\" {{ discard; }}",
-        "*a".repeat(50)
-    ));
+    let script =
+        script(&format!("if header :matches \"a\" \"{}b*\" {{ discard; }}", "*a".repeat(50)));
     let outcome = outcome_with(&script, &raw, |_| {});
     assert_eq!((summary(&outcome), outcome.error), ("keep".into(), None));
     assert!(outcome.steps < 100_000, "{}", outcome.steps);
@@ -83,43 +54,25 @@ fn wildcards_do_not_backtrack() {
 
 #[test]
 fn expensive_scripts_run_out_of_steps() {
-    let nested = numbered(
-        40,
-        "Content-Type: multipart/mixed; boundary=b#x\r\n\r\n--b#x\r\n",
-    );
-    let raw = format!(
-        "A: {}\r\n{nested}\r\n{}",
-        "a".repeat(10_000),
-        "a".repeat(100_000)
-    );
+    let nested = numbered(40, "Content-Type: multipart/mixed; boundary=b#x\r\n\r\n--b#x\r\n");
+    let raw = format!("A: {}\r\n{nested}\r\n{}", "a".repeat(10_000), "a".repeat(100_000));
     for source in [
         format!("{}{}", "foreverypart {".repeat(20), "}".repeat(20)),
         format!("if header :matches \"a\" \"*{}b*\" {{}}", "a?".repeat(200)),
         r#"if body :regex "(a|b){100}c" {}"#.into(),
         r#"if body :contains "b" {}"#.repeat(50),
     ] {
-        let outcome = outcome_with(&script(&source), &raw, |input| {
-            input.limits.steps_max = 1_000_000
-        });
+        let outcome =
+            outcome_with(&script(&source), &raw, |input| input.limits.steps_max = 1_000_000);
         assert_failed(&outcome, "more than 1000000 steps");
     }
 }
 
 #[test]
 fn fields_beyond_the_limit_survive_an_edit() {
-    let raw = format!(
-        "{}Last: 1\r\n\r\nbody",
-        "A: 1\r\n".repeat(limits::FIELDS_MAX)
-    );
-    let outcome = outcome_with(
-        &script(r#"deleteheader "a"; deleteheader "last";"#),
-        &raw,
-        |_| {},
-    );
-    assert_eq!(
-        outcome.actions[0].header.as_deref(),
-        Some(&b"Last: 1\r\n\r\n"[..])
-    );
+    let raw = format!("{}Last: 1\r\n\r\nbody", "A: 1\r\n".repeat(limits::FIELDS_MAX));
+    let outcome = outcome_with(&script(r#"deleteheader "a"; deleteheader "last";"#), &raw, |_| {});
+    assert_eq!(outcome.actions[0].header.as_deref(), Some(&b"Last: 1\r\n\r\n"[..]));
     assert_eq!(Message::parse(raw.as_bytes()).body(), b"body");
 }
 
@@ -193,10 +146,7 @@ fn unicode_casemap_is_charged_for_expansion_and_wildcards() {
     let comparator = r#":comparator "i;unicode-casemap""#;
     for (body, test) in [
         ("\u{fdfa}".repeat(5_000), r#":contains "b""#.to_owned()),
-        (
-            "a".repeat(5_000),
-            format!(":matches \"*{}b*\"", "a".repeat(200)),
-        ),
+        ("a".repeat(5_000), format!(":matches \"*{}b*\"", "a".repeat(200))),
     ] {
         let script = script(&format!("if body :raw {comparator} {test} {{}}"));
         let raw = format!("A: b\r\n\r\n{body}");

@@ -61,36 +61,23 @@ fn envelope_has_subaddresses_and_a_null_sender() {
         r#"envelope "from" """#,
         r#"envelope :count "eq" "from" "0""#,
     ] {
-        assert!(
-            holds_with(test, MESSAGE, |input| input.envelope.from = ""),
-            "{test}"
-        );
+        assert!(holds_with(test, MESSAGE, |input| input.envelope.from = ""), "{test}");
     }
-    assert!(holds_with(
-        r#"envelope :user "to" "run""#,
-        MESSAGE,
-        |input| {
-            input.envelope.to = "run-x@example.org";
-            input.environment.subaddress_separators = "+-";
-        }
-    ));
+    assert!(holds_with(r#"envelope :user "to" "run""#, MESSAGE, |input| {
+        input.envelope.to = "run-x@example.org";
+        input.environment.subaddress_separators = "+-";
+    }));
 }
 
 #[test]
 fn size_is_strict_and_counts_the_prefix() {
     let len = MESSAGE.len();
-    assert_all(
-        MESSAGE,
-        &format!("not anyof(size :over {len}, size :under {len})"),
-    );
+    assert_all(MESSAGE, &format!("not anyof(size :over {len}, size :under {len})"));
     let test = format!("allof(size :over {len}, header :index 1 \"x-n\" \"0\")");
     assert!(holds_with(&test, MESSAGE, |input| input.prefix = b"X-N: 0\r\n"));
     let message = Message::parse(b"A: b\r\n\r\n").with_size(2000);
     let script = script("if allof(size :over 1999, size :under 2001) { discard; }");
-    let outcome = done(
-        &[ChainEntry::new("main", &script)],
-        &Input::new(&message, ENVELOPE, NOW),
-    );
+    let outcome = done(&[ChainEntry::new("main", &script)], &Input::new(&message, ENVELOPE, NOW));
     assert_eq!(summary(&outcome), "discard");
 }
 
@@ -125,30 +112,22 @@ fn environment_items_have_defaults() {
         MESSAGE,
         "environment \"location\" \"MDA\"\nnot environment :count \"eq\" \"frob\" \"0\"",
     );
-    assert!(holds_with(
-        r#"environment "remote-ip" "192.0.2.1""#,
-        MESSAGE,
-        |input| {
-            input.environment.items = &[("remote-ip", "192.0.2.1")];
-        }
-    ));
+    assert!(holds_with(r#"environment "remote-ip" "192.0.2.1""#, MESSAGE, |input| {
+        input.environment.items = &[("remote-ip", "192.0.2.1")];
+    }));
 }
 
 #[test]
 fn spamtest_scales_the_score() {
-    for (percent, value, count) in [
-        (None, 0, 0),
-        (Some(0), 1, 1),
-        (Some(50), 5, 1),
-        (Some(100), 10, 1),
-    ] {
+    for (percent, value, count) in
+        [(None, 0, 0), (Some(0), 1, 1), (Some(50), 5, 1), (Some(100), 10, 1)]
+    {
         let test = format!(
             r#"allof(spamtest "{value}", spamtest :percent "{}", spamtest :count "eq" "{count}")"#,
             percent.unwrap_or(0)
         );
         assert!(
-            holds_with(&test, MESSAGE, |input| input.environment.spam_percent =
-                percent),
+            holds_with(&test, MESSAGE, |input| input.environment.spam_percent = percent),
             "{test}"
         );
     }
@@ -158,10 +137,7 @@ fn headers(source: &str, raw: &str) -> Vec<Option<String>> {
     let outcome = outcome_with(&script(source), raw, |input| input.prefix = b"P: 1\r\n");
     assert_eq!(outcome.error, None);
     let text = |action: &Action| {
-        action
-            .header
-            .as_deref()
-            .map(|header| String::from_utf8_lossy(header).into_owned())
+        action.header.as_deref().map(|header| String::from_utf8_lossy(header).into_owned())
     };
     outcome.actions.iter().map(text).collect()
 }
@@ -194,28 +170,17 @@ fn deleteheader_selects_by_index_and_value_and_spares_trace_fields() {
         (r#""RECEIVED""#, None),
     ] {
         let expected = left.map(|left| format!("P: 1\r\n{left}Received: r\r\n\r\n"));
-        assert_eq!(
-            headers(&format!("deleteheader {arguments};"), raw),
-            [expected]
-        );
+        assert_eq!(headers(&format!("deleteheader {arguments};"), raw), [expected]);
     }
 }
 
 #[test]
 fn added_values_are_encoded_folded_and_cannot_inject_fields() {
-    for value in [
-        "é ".repeat(100),
-        "word ".repeat(100),
-        "x".repeat(1500),
-        "a\r\nBcc: b\r\n\r\nc".into(),
-    ] {
-        let header = headers(&format!("addheader \"A\" \"{value}\";"), "\r\n")
-            .remove(0)
-            .unwrap();
-        assert!(
-            header.is_ascii() && header.lines().all(|line| line.len() <= 78),
-            "{header}"
-        );
+    for value in
+        ["é ".repeat(100), "word ".repeat(100), "x".repeat(1500), "a\r\nBcc: b\r\n\r\nc".into()]
+    {
+        let header = headers(&format!("addheader \"A\" \"{value}\";"), "\r\n").remove(0).unwrap();
+        assert!(header.is_ascii() && header.lines().all(|line| line.len() <= 78), "{header}");
         let fields: Vec<_> = mailrook_mime::parse_header_fields(header.as_bytes()).collect();
         assert_eq!(fields.len(), 2);
         assert_eq!(
@@ -224,10 +189,7 @@ fn added_values_are_encoded_folded_and_cannot_inject_fields() {
         );
     }
     assert_refused(try_script(r#"addheader "a:b" "c";"#), "invalid header name");
-    assert_failed(
-        &outcome(r#"addheader "${none}" "c";"#),
-        "invalid header name",
-    );
+    assert_failed(&outcome(r#"addheader "${none}" "c";"#), "invalid header name");
 }
 
 #[test]
@@ -256,10 +218,7 @@ fn envelope_to_tests_every_recipient_of_the_account() {
             envelope :count "eq" "to" "2", not envelope "from" "sales@example.org") { discard; }"#,
     );
     let message = Message::parse(MESSAGE.as_bytes());
-    let envelope = Envelope {
-        other_to: &["sales@example.org".to_owned()],
-        ..ENVELOPE
-    };
+    let envelope = Envelope { other_to: &["sales@example.org".to_owned()], ..ENVELOPE };
     let input = Input::new(&message, envelope, NOW);
     let outcome = done(&[ChainEntry::new("main", &script)], &input);
     assert_eq!(summary(&outcome), "discard");

@@ -69,15 +69,9 @@ fn regular_expressions_are_posix() {
         ("(a)\\\\1", "back references"),
         ("((a{255}){255}){255}", "too large"),
     ] {
-        assert_refused(
-            try_script(&format!("if string :regex \"a\" \"{pattern}\" {{}}")),
-            cause,
-        );
+        assert_refused(try_script(&format!("if string :regex \"a\" \"{pattern}\" {{}}")), cause);
     }
-    assert_failed(
-        &outcome(r#"set "p" "("; if string :regex "a" "${p}" {}"#),
-        "invalid regular",
-    );
+    assert_failed(&outcome(r#"set "p" "("; if string :regex "a" "${p}" {}"#), "invalid regular");
 }
 
 #[test]
@@ -115,10 +109,7 @@ fn unicode_casemap_follows_rfc_5051() {
         try_script(&format!(r#"if string {comparator} :regex "a" "a" {{}}"#)),
         "works only with",
     );
-    assert_refused(
-        bare(&format!(r#"if header {comparator} "a" "a" {{}}"#)),
-        "needs require",
-    );
+    assert_refused(bare(&format!(r#"if header {comparator} "a" "a" {{}}"#)), "needs require");
 }
 
 /// The webmail writes this, so that its rules also run on nodes without the comparator.

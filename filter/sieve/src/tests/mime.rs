@@ -54,10 +54,7 @@ fn body_transforms_select_and_decode() {
 
 #[test]
 fn missing_body_differs_from_an_empty_one() {
-    assert_all(
-        "A: b\r\n",
-        r#"not anyof(body :contains "", body :raw :contains "")"#,
-    );
+    assert_all("A: b\r\n", r#"not anyof(body :contains "", body :raw :contains "")"#);
     assert_all("A: b\n\n", r#"allof(body "", body :raw "")"#);
 }
 
@@ -85,34 +82,14 @@ fn loops_visit_parts_depth_first() {
             r#"if header :mime :subtype :matches "content-type" "*" { set "a" "${a} ${1}"; }"#,
             " mixed plain html rfc822 pdf",
         ),
-        (
-            r#"set "a" "${a}("; foreverypart { set "a" "${a}x"; }"#,
-            "(xxxxx(((x((",
-        ),
-        (
-            r#"set "a" "${a}("; foreverypart { set "a" "${a}x"; break; }"#,
-            "(x(((x((",
-        ),
-        (
-            r#"set "a" "${a}("; foreverypart { set "a" "${a}x"; break :name "outer"; }"#,
-            "(x",
-        ),
-        (
-            r#"if exists "content-disposition" { set "a" "top-level only"; }"#,
-            "",
-        ),
-        (
-            r#"extracttext :upperfirst :first 4 "t"; set "a" "${a}${t}|";"#,
-            "|Café|Two ||Inne|Secr|",
-        ),
+        (r#"set "a" "${a}("; foreverypart { set "a" "${a}x"; }"#, "(xxxxx(((x(("),
+        (r#"set "a" "${a}("; foreverypart { set "a" "${a}x"; break; }"#, "(x(((x(("),
+        (r#"set "a" "${a}("; foreverypart { set "a" "${a}x"; break :name "outer"; }"#, "(x"),
+        (r#"if exists "content-disposition" { set "a" "top-level only"; }"#, ""),
+        (r#"extracttext :upperfirst :first 4 "t"; set "a" "${a}${t}|";"#, "|Café|Two ||Inne|Secr|"),
     ] {
-        let script = script(&format!(
-            r#"foreverypart :name "outer" {{ {body} }} fileinto "${{a}}";"#
-        ));
-        assert_eq!(
-            summary(&outcome_with(&script, MULTIPART, |_| {})),
-            visited,
-            "{body}"
-        );
+        let script =
+            script(&format!(r#"foreverypart :name "outer" {{ {body} }} fileinto "${{a}}";"#));
+        assert_eq!(summary(&outcome_with(&script, MULTIPART, |_| {})), visited, "{body}");
     }
 }

@@ -75,10 +75,7 @@ fn summary(outcome: &Outcome) -> String {
     let describe = |action: &Action| match &action.kind {
         ActionKind::Store(store) => {
             let name = if store.keep { "keep" } else { &store.mailbox };
-            store
-                .flags
-                .iter()
-                .fold(name.to_owned(), |text, flag| format!("{text} +{flag}"))
+            store.flags.iter().fold(name.to_owned(), |text, flag| format!("{text} +{flag}"))
         }
         ActionKind::Redirect { address } => format!("redirect {address}"),
         ActionKind::Reject { reason, .. } => format!("reject {reason}"),
@@ -86,12 +83,7 @@ fn summary(outcome: &Outcome) -> String {
         ActionKind::Notify(notify) => format!("notify {}", notify.to.join(" ")),
         ActionKind::Discard => "discard".into(),
     };
-    outcome
-        .actions
-        .iter()
-        .map(describe)
-        .collect::<Vec<_>>()
-        .join(", ")
+    outcome.actions.iter().map(describe).collect::<Vec<_>>().join(", ")
 }
 
 #[track_caller]
@@ -104,19 +96,14 @@ fn assert_actions(source: &str, expected: &str) {
 /// Asserts that a run failed for this cause, and kept the message.
 #[track_caller]
 fn assert_failed(outcome: &Outcome, cause: &str) {
-    let message = outcome
-        .error
-        .as_ref()
-        .map_or("no error", |error| &error.message);
+    let message = outcome.error.as_ref().map_or("no error", |error| &error.message);
     assert!(message.contains(cause), "{message}");
     assert_eq!(summary(outcome), "keep");
 }
 
 #[track_caller]
 fn assert_refused(result: Result<Script, CompileErrors>, cause: &str) {
-    let message = result
-        .err()
-        .map_or("no error".into(), |errors| errors.to_string());
+    let message = result.err().map_or("no error".into(), |errors| errors.to_string());
     assert!(message.contains(cause), "expected {cause}, got {message}");
 }
 
@@ -136,15 +123,10 @@ fn assert_all(raw: &str, tests: &str) {
 
 #[test]
 fn scripts_and_messages_can_be_shared_between_threads() {
-    let (script, message) = (
-        script("if body :contains \"anvil\" { discard; }"),
-        Message::parse(MESSAGE.as_bytes()),
-    );
+    let (script, message) =
+        (script("if body :contains \"anvil\" { discard; }"), Message::parse(MESSAGE.as_bytes()));
     let deliver = || {
-        summary(&done(
-            &[ChainEntry::new("main", &script)],
-            &Input::new(&message, ENVELOPE, NOW),
-        ))
+        summary(&done(&[ChainEntry::new("main", &script)], &Input::new(&message, ENVELOPE, NOW)))
     };
     std::thread::scope(|scope| {
         for thread in [scope.spawn(deliver), scope.spawn(deliver)] {
@@ -158,24 +140,13 @@ fn trace_explains_tests_and_is_empty_when_off() {
     let source = "if header :is \"x-n\" [\"3\", \"4\"] { stop; }\n\
                   elsif address :domain :contains \"from\" \"desert\" {\nfileinto \"A\"; }";
     let traced = outcome_with(&script(source), MESSAGE, |input| input.trace = true);
-    let entries: Vec<_> = traced
-        .trace
-        .iter()
-        .map(|entry| (entry.line, entry.matched, &entry.text[..]))
-        .collect();
+    let entries: Vec<_> =
+        traced.trace.iter().map(|entry| (entry.line, entry.matched, &entry.text[..])).collect();
     assert_eq!(
         entries,
         [
-            (
-                1,
-                Some(false),
-                r#"header "x-n": "1", "02" is not "3" or "4""#
-            ),
-            (
-                2,
-                Some(true),
-                r#"address "from": "Desert.example" contains "desert""#
-            ),
+            (1, Some(false), r#"header "x-n": "1", "02" is not "3" or "4""#),
+            (2, Some(true), r#"address "from": "Desert.example" contains "desert""#),
             (3, None, r#"fileinto "A""#),
         ]
     );

@@ -56,9 +56,7 @@ const MESSAGE_PIECES: &[&[u8]] = &[
 fn sources() -> impl Strategy<Value = String> {
     let string = || r"(a|b|é|\*|\?|\\\\|\(|\[| |\n|\$\{a\}|\$\{1\}){0,5}";
     let command = (select(COMMANDS), string(), string()).prop_map(|(command, first, second)| {
-        command
-            .replacen('%', &format!("\"{first}\""), 1)
-            .replacen('%', &format!("\"{second}\""), 1)
+        command.replacen('%', &format!("\"{first}\""), 1).replacen('%', &format!("\"{second}\""), 1)
     });
     prop::collection::vec(command, 0..8).prop_map(|commands| commands.join("\n"))
 }

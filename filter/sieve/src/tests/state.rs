@@ -17,11 +17,8 @@ fn resolve(scripts: &[(&str, &str)], answer: impl Fn(&Question) -> bool) -> (Out
             match need {
                 Need::Answer(question) => facts.set_answer(question.clone(), answer(&question)),
                 Need::Script(wanted) => {
-                    let name = format!(
-                        "{}{}",
-                        if wanted.global { "site/" } else { "" },
-                        wanted.name
-                    );
+                    let name =
+                        format!("{}{}", if wanted.global { "site/" } else { "" }, wanted.name);
                     let found = scripts.iter().find(|(other, _)| *other == name);
                     facts.set_script(
                         wanted,
@@ -46,10 +43,7 @@ fn independent_questions_take_one_extra_round() {
         &[("main", source)],
         |question| matches!(question, Question::MailboxExists(name) if name == "lists" || name == "INBOX"),
     );
-    assert_eq!(
-        (summary(&outcome), outcome.error, rounds),
-        ("lists".into(), None, 2)
-    );
+    assert_eq!((summary(&outcome), outcome.error, rounds), ("lists".into(), None, 2));
 }
 
 #[test]
@@ -65,20 +59,11 @@ fn special_use_is_asked_with_its_mailbox() {
 
 #[test]
 fn rounds_and_questions_are_bounded() {
-    let dependent: String = (0..30)
-        .map(|n| format!("if not mailboxexists \"{n}\" {{ stop; }}"))
-        .collect();
-    assert_failed(
-        &resolve(&[("main", &dependent)], |_| true).0,
-        "too many lookups",
-    );
-    let many: String = (0..300)
-        .map(|n| format!("if mailboxexists \"{n}\" {{}}"))
-        .collect();
-    assert_failed(
-        &resolve(&[("main", &many)], |_| false).0,
-        "more than 256 lookups",
-    );
+    let dependent: String =
+        (0..30).map(|n| format!("if not mailboxexists \"{n}\" {{ stop; }}")).collect();
+    assert_failed(&resolve(&[("main", &dependent)], |_| true).0, "too many lookups");
+    let many: String = (0..300).map(|n| format!("if mailboxexists \"{n}\" {{}}")).collect();
+    assert_failed(&resolve(&[("main", &many)], |_| false).0, "more than 256 lookups");
 }
 
 #[test]
@@ -86,18 +71,8 @@ fn duplicate_records_new_ids_and_renews_with_last() {
     for (arguments, is_known, actions, recorded) in [
         ("", false, "keep", Some(("", "<1@desert.example>", 43_200))),
         ("", true, "discard", None),
-        (
-            ":last :seconds 9999999",
-            true,
-            "discard",
-            Some(("", "<1@desert.example>", 172_800)),
-        ),
-        (
-            r#":handle "h" :header "x-n" :seconds 5"#,
-            false,
-            "keep",
-            Some(("h", "1", 5)),
-        ),
+        (":last :seconds 9999999", true, "discard", Some(("", "<1@desert.example>", 172_800))),
+        (r#":handle "h" :header "x-n" :seconds 5"#, false, "keep", Some(("h", "1", 5))),
         (r#":uniqueid "u""#, false, "keep", Some(("", "u", 43_200))),
         (r#":header "x-none""#, true, "keep", None),
         (r#":header "x-empty""#, true, "keep", None),
@@ -110,11 +85,7 @@ fn duplicate_records_new_ids_and_renews_with_last() {
             .duplicates
             .iter()
             .map(|record| (&record.id.handle[..], &record.id.id[..], record.seconds));
-        assert_eq!(
-            records.collect::<Vec<_>>(),
-            Vec::from_iter(recorded),
-            "{arguments}"
-        );
+        assert_eq!(records.collect::<Vec<_>>(), Vec::from_iter(recorded), "{arguments}");
     }
     let failed = include(&[("main", r#"if duplicate { discard; } error "e";"#)]);
     assert_eq!(failed.duplicates, []);
@@ -127,16 +98,10 @@ fn return_ends_the_included_script_and_stop_ends_all() {
             "main",
             r#"include "a"; include :once "a"; include :optional "none"; include :global "a"; keep;"#,
         ),
-        (
-            "a",
-            r#"vacation "once"; include :once "main"; return; discard;"#,
-        ),
+        ("a", r#"vacation "once"; include :once "main"; return; discard;"#),
         ("site/a", r#"fileinto "site"; stop;"#),
     ]);
-    assert_eq!(
-        (summary(&outcome), outcome.error),
-        ("vacation once, site".into(), None)
-    );
+    assert_eq!((summary(&outcome), outcome.error), ("vacation once, site".into(), None));
 }
 
 #[test]
@@ -152,10 +117,7 @@ fn only_global_variables_are_shared() {
         ),
     ]);
     assert_eq!(summary(&outcome), "121");
-    assert_refused(
-        try_script(r#"set "a" "1"; global "a";"#),
-        "before it is declared",
-    );
+    assert_refused(try_script(r#"set "a" "1"; global "a";"#), "before it is declared");
 }
 
 #[test]
@@ -163,16 +125,10 @@ fn failed_include_names_its_script() {
     let main = ("main", r#"discard; include "a";"#);
     assert_failed(&include(&[main]), "personal script \"a\" does not exist");
     assert_failed(&include(&[main, ("a", "frob;")]), "has an error: line 1");
-    assert_failed(
-        &include(&[main, ("a", r#"include "a";"#)]),
-        "includes itself",
-    );
+    assert_failed(&include(&[main, ("a", r#"include "a";"#)]), "includes itself");
     let error = include(&[main, ("a", "\nerror \"e\";")]).error.unwrap();
     assert_eq!((&error.script[..], error.line), ("a", 2));
-    assert_failed(
-        &include(&[("main", &r#"include "a";"#.repeat(256)), ("a", "")]),
-        "255 includes",
-    );
+    assert_failed(&include(&[("main", &r#"include "a";"#.repeat(256)), ("a", "")]), "255 includes");
 }
 
 #[test]
@@ -190,12 +146,7 @@ fn deepest_includes_and_blocks_fit_the_stack() {
             false => format!("{open} include \"{}\"; {close}", n + 1),
         };
         let scripts: Vec<_> = (0..=depth).map(|n| (n.to_string(), source(n))).collect();
-        include(
-            &scripts
-                .iter()
-                .map(|(name, source)| (&name[..], &source[..]))
-                .collect::<Vec<_>>(),
-        )
+        include(&scripts.iter().map(|(name, source)| (&name[..], &source[..])).collect::<Vec<_>>())
     };
     assert_eq!(summary(&nested(10)), "discard");
     assert_failed(&nested(11), "more than 10 deep");

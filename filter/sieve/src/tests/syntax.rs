@@ -4,14 +4,8 @@ use super::*;
 
 #[test]
 fn comments_case_and_units_are_understood() {
-    assert_actions(
-        "# a\n/* b\n*/ IF Size :UNDER 1k { DISCARD; } # end",
-        "discard",
-    );
-    assert_eq!(
-        summary(&outcome_with(&bare("").unwrap(), MESSAGE, |_| {})),
-        "keep"
-    );
+    assert_actions("# a\n/* b\n*/ IF Size :UNDER 1k { DISCARD; } # end", "discard");
+    assert_eq!(summary(&outcome_with(&bare("").unwrap(), MESSAGE, |_| {})), "keep");
     assert!(bare("\u{feff}keep;").is_ok());
 }
 
@@ -27,10 +21,7 @@ fn utf16_and_bare_cr_are_named_as_the_cause() {
 fn strings_are_unescaped_and_get_crlf() {
     assert_actions(r#"reject "a\"b\\c\d";"#, "reject a\"b\\cd");
     assert_actions("reject \"a\nb\r\nc\";", "reject a\r\nb\r\nc");
-    assert_actions(
-        "reject TEXT: # c\n..a\n.b\r\n\\\n.\n;",
-        "reject .a\r\n.b\r\n\\\r\n",
-    );
+    assert_actions("reject TEXT: # c\n..a\n.b\r\n\\\n.\n;", "reject .a\r\n.b\r\n\\\r\n");
 }
 
 #[test]
@@ -48,19 +39,10 @@ fn encoded_characters_follow_the_rfc_examples() {
     ] {
         assert_actions(&format!("fileinto \"{source}\";"), decoded);
     }
-    assert_refused(
-        try_script(r#"fileinto "${unicode:200000}";"#),
-        "not a Unicode",
-    );
-    assert_refused(
-        try_script(r#"fileinto "${unicode:DF01}";"#),
-        "not a Unicode",
-    );
+    assert_refused(try_script(r#"fileinto "${unicode:200000}";"#), "not a Unicode");
+    assert_refused(try_script(r#"fileinto "${unicode:DF01}";"#), "not a Unicode");
     let plain = bare(r#"require "fileinto"; fileinto "${hex:40}${a}";"#).unwrap();
-    assert_eq!(
-        summary(&outcome_with(&plain, MESSAGE, |_| {})),
-        "${hex:40}${a}"
-    );
+    assert_eq!(summary(&outcome_with(&plain, MESSAGE, |_| {})), "${hex:40}${a}");
 }
 
 #[test]
@@ -106,31 +88,16 @@ fn invalid_scripts_are_refused() {
         ("require \"frob\";", "\"frob\" is not supported"),
         ("keep :copy;", "no option ':copy'"),
         ("fileinto :copy :copy \"a\";", "twice"),
-        (
-            "fileinto [\"a\"];",
-            "needs a string as the mailbox, not a list",
-        ),
-        (
-            "if header :is :contains \"a\" \"b\" {}",
-            "exclude each other",
-        ),
+        ("fileinto [\"a\"];", "needs a string as the mailbox, not a list"),
+        ("if header :is :contains \"a\" \"b\" {}", "exclude each other"),
         ("if header \"a\" :is \"b\" {}", "not ':is'"),
-        (
-            "if header :comparator \"x\" \"a\" \"b\" {}",
-            "unknown comparator",
-        ),
+        ("if header :comparator \"x\" \"a\" \"b\" {}", "unknown comparator"),
         ("if header :value \"x\" \"a\" \"b\" {}", "unknown relation"),
         ("if header :last \"a\" \"b\" {}", "':last' needs ':index'"),
-        (
-            "if date :last \"date\" \"year\" \"b\" {}",
-            "':last' needs ':index'",
-        ),
+        ("if date :last \"date\" \"year\" \"b\" {}", "':last' needs ':index'"),
         ("if header :index 0 \"a\" \"b\" {}", "counts from 1"),
         ("if header :anychild \"a\" \"b\" {}", "needs ':mime'"),
-        (
-            "if header :contains :comparator \"i;ascii-numeric\" \"a\" \"b\" {}",
-            "works only",
-        ),
+        ("if header :contains :comparator \"i;ascii-numeric\" \"a\" \"b\" {}", "works only"),
         ("if envelope \"cc\" \"b\" {}", "unknown envelope part"),
         ("break;", "not inside"),
         ("foreverypart { break :name \"a\"; }", "named \"a\""),
@@ -152,10 +119,7 @@ fn each_extension_must_be_required() {
         ("subaddress", "if address :user \"to\" \"b\" {}"),
         ("index", "if header :index 1 \"a\" \"b\" {}"),
         ("mime", "if exists :mime \"a\" {}"),
-        (
-            "comparator-i;ascii-numeric",
-            "if header :comparator \"i;ascii-numeric\" \"a\" \"1\" {}",
-        ),
+        ("comparator-i;ascii-numeric", "if header :comparator \"i;ascii-numeric\" \"a\" \"1\" {}"),
         ("date", "if currentdate \"year\" \"1\" {}"),
         ("editheader", "deleteheader \"a\";"),
         ("enotify", "notify \"mailto:a@b.c\";"),
@@ -163,10 +127,7 @@ fn each_extension_must_be_required() {
         ("variables", "set \"a\" \"b\";"),
     ] {
         assert_refused(bare(source), &format!("needs require \"{extension}\""));
-        assert!(
-            bare(&format!("require \"{extension}\"; {source}")).is_ok(),
-            "{source}"
-        );
+        assert!(bare(&format!("require \"{extension}\"; {source}")).is_ok(), "{source}");
     }
     assert!(bare("require \"vacation-seconds\"; vacation :seconds 1 \"a\";").is_ok());
 }
@@ -178,28 +139,17 @@ fn disabled_extension_cannot_be_reached_by_another_name() {
         ..CompileOptions::default()
     };
     assert_refused(compile(b"require \"vacation\";", &options), "not supported");
-    assert_refused(
-        compile(b"require \"vacation-seconds\";", &options),
-        "not supported",
-    );
-    let guarded = compile(
-        b"require \"ihave\"; if ihave \"vacation\" { vacation \"a\"; }",
-        &options,
-    );
-    assert_eq!(
-        summary(&outcome_with(&guarded.unwrap(), MESSAGE, |_| {})),
-        "keep"
-    );
+    assert_refused(compile(b"require \"vacation-seconds\";", &options), "not supported");
+    let guarded =
+        compile(b"require \"ihave\"; if ihave \"vacation\" { vacation \"a\"; }", &options);
+    assert_eq!(summary(&outcome_with(&guarded.unwrap(), MESSAGE, |_| {})), "keep");
 }
 
 #[test]
 fn latin1_is_a_warning_in_strings_but_not_in_comments() {
     let source = b"# B\xfcro\nif header \"subject\" \"B\xfcro\" {}";
     let script = compile(source, &CompileOptions::default()).unwrap();
-    assert_eq!(
-        Vec::from_iter(script.warnings().iter().map(|warning| warning.line)),
-        [2]
-    );
+    assert_eq!(Vec::from_iter(script.warnings().iter().map(|warning| warning.line)), [2]);
 }
 
 #[test]
@@ -240,18 +190,11 @@ fn ihave_enables_extensions_and_skips_unknown_ones() {
 #[test]
 fn script_tells_what_it_needs() {
     assert!(!script("if header :mime :type \"content-type\" \"a\" {}").needs_body());
-    for source in [
-        "if body \"a\" {}",
-        "foreverypart {}",
-        "if exists :mime :anychild \"a\" {}",
-    ] {
+    for source in ["if body \"a\" {}", "foreverypart {}", "if exists :mime :anychild \"a\" {}"] {
         assert!(script(source).needs_body(), "{source}");
     }
     assert!(!script("include \"a\";").needs_body());
     let script = script("include :global \"a\";\nredirect \"A <a@B.c>\"; redirect \"${x}\";");
-    assert_eq!(
-        (script.includes()[0].global, &script.includes()[0].name[..]),
-        (true, "a")
-    );
+    assert_eq!((script.includes()[0].global, &script.includes()[0].name[..]), (true, "a"));
     assert_eq!(script.redirects(), [(2, "a@b.c".to_owned())]);
 }

@@ -19,11 +19,7 @@ fn references_expand_as_in_the_rfc() {
             expanded,
         );
     }
-    for source in [
-        r#"set "1" "a";"#,
-        r#"set "a b" "a";"#,
-        r#"fileinto "${a.b}";"#,
-    ] {
+    for source in [r#"set "1" "a";"#, r#"set "a b" "a";"#, r#"fileinto "${a.b}";"#] {
         assert_refused(try_script(source), "invalid variable name");
     }
 }
@@ -38,24 +34,15 @@ fn modifiers_apply_by_precedence() {
         (":quoteregex", "a.(b)", "a\\.\\(b\\)"),
         (":encodeurl", "a é&~", "a%20%C3%A9%26~"),
     ] {
-        assert_actions(
-            &format!(r#"set {modifiers} "a" "{value}"; fileinto "${{a}}";"#),
-            result,
-        );
+        assert_actions(&format!(r#"set {modifiers} "a" "{value}"; fileinto "${{a}}";"#), result);
     }
-    assert_refused(
-        try_script(r#"set :lower :upper "a" "b";"#),
-        "exclude each other",
-    );
+    assert_refused(try_script(r#"set :lower :upper "a" "b";"#), "exclude each other");
 }
 
 #[test]
 fn match_variables_come_from_the_last_successful_match() {
     for (test, captured) in [
-        (
-            r#"header :matches "subject" "[*] *""#,
-            "[acme] Café for you|acme|Café for you|",
-        ),
+        (r#"header :matches "subject" "[*] *""#, "[acme] Café for you|acme|Café for you|"),
         (r#"string :matches "abCabc" "*?b*""#, "abCabc||a|Cabc"),
         (r#"string :matches "a.b.c" "*.*""#, "a.b.c|a|b.c|"),
         (r#"string :regex "xabc" "(a)(q)?(b)""#, "ab|a||b"),
@@ -63,10 +50,7 @@ fn match_variables_come_from_the_last_successful_match() {
             r#"allof(string :matches "a" "*", not string :matches "b" "x*", string "c" "c")"#,
             "a|a||",
         ),
-        (
-            r#"anyof(string :matches "a" "*", string :matches "b" "*")"#,
-            "a|a||",
-        ),
+        (r#"anyof(string :matches "a" "*", string :matches "b" "*")"#, "a|a||"),
         (r#"body :matches "*""#, "|||"),
     ] {
         assert_actions(
@@ -78,10 +62,8 @@ fn match_variables_come_from_the_last_successful_match() {
 
 #[test]
 fn long_values_are_cut_between_characters() {
-    let source = format!(
-        r#"set "a" "x{}"; set :length "n" "${{a}}"; fileinto "${{n}}";"#,
-        "é".repeat(3000)
-    );
+    let source =
+        format!(r#"set "a" "x{}"; set :length "n" "${{a}}"; fileinto "${{n}}";"#, "é".repeat(3000));
     assert_actions(&source, "2048");
 }
 
@@ -93,14 +75,8 @@ fn flags_are_a_set_taken_at_each_action() {
         "X +\\Seen +a, Y +z, keep +a +b",
     );
     assert_actions(r#"addflag "a"; setflag "b"; keep; addflag "c";"#, "keep +b");
-    assert_actions(
-        r#"fileinto :flags "a" "X"; fileinto :flags "b" "X";"#,
-        "X +b",
-    );
-    assert_actions(
-        r#"addflag "v" "a b"; removeflag "v" "a"; fileinto "${v}";"#,
-        "b",
-    );
+    assert_actions(r#"fileinto :flags "a" "X"; fileinto :flags "b" "X";"#, "X +b");
+    assert_actions(r#"addflag "v" "a b"; removeflag "v" "a"; fileinto "${v}";"#, "b");
     assert_eq!(script(r#"addflag "\\Recent";"#).warnings().len(), 1);
 }
 

@@ -18,10 +18,7 @@ pub(super) struct Command<'a> {
 
 impl<'a> Command<'a> {
     pub(super) fn new(text: &str) -> Command<'a> {
-        Command {
-            literals: Vec::new(),
-            tail: text.into(),
-        }
+        Command { literals: Vec::new(), tail: text.into() }
     }
 
     /// Appends text as it is.

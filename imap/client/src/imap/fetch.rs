@@ -48,10 +48,7 @@ impl ImapClient {
             (items.flags && self.has_modseq, "MODSEQ"),
             (items.date, "INTERNALDATE"),
             (items.size, "RFC822.SIZE"),
-            (
-                items.gmail && self.is_gmail(),
-                "X-GM-MSGID X-GM-THRID X-GM-LABELS",
-            ),
+            (items.gmail && self.is_gmail(), "X-GM-MSGID X-GM-THRID X-GM-LABELS"),
             (items.header, "BODY.PEEK[HEADER]"),
             (items.body, "BODY.PEEK[]"),
         ];
@@ -115,8 +112,7 @@ impl Fetch<'_> {
             return Err(error);
         }
         let message = self.incomplete.pop_first().map(|(_, message)| message);
-        self.returned
-            .extend(message.as_ref().map(|message| message.uid));
+        self.returned.extend(message.as_ref().map(|message| message.uid));
         Ok(message)
     }
 

@@ -32,12 +32,8 @@ impl ImapClient {
         (self.read_ahead, self.has_modseq) = (true, false);
         let mut tags = Vec::new();
         for mailbox in mailboxes {
-            let examine = self
-                .send(&Command::new("EXAMINE").argument(mailbox))
-                .await?;
-            let fetch = self
-                .send(&Command::new("UID FETCH 1:* (UID FLAGS)"))
-                .await?;
+            let examine = self.send(&Command::new("EXAMINE").argument(mailbox)).await?;
+            let fetch = self.send(&Command::new("UID FETCH 1:* (UID FLAGS)")).await?;
             tags.push((mailbox.to_vec(), examine, fetch));
         }
         let mut results = Vec::new();
@@ -67,10 +63,9 @@ impl ImapClient {
                     let text = "the server completed commands out of order";
                     return Err(ClientError::Temporary(text.to_owned()));
                 }
-                Response::Status(Status {
-                    code: Some(Code::UidValidity(validity)),
-                    ..
-                }) => flags.uid_validity = Some(validity),
+                Response::Status(Status { code: Some(Code::UidValidity(validity)), .. }) => {
+                    flags.uid_validity = Some(validity)
+                }
                 Response::Fetch(message) => flags.messages.push(*message),
                 _ => {}
             }

@@ -79,10 +79,9 @@ fn known_code(name: &str, reader: &mut Reader<'_>) -> Option<Code> {
         "UIDNEXT" => Code::UidNext(Uid::new(reader.number()?)?),
         "UIDVALIDITY" => Code::UidValidity(UidValidity::new(reader.number()?)?),
         "HIGHESTMODSEQ" => Code::HighestModSeq(modseq(reader.number()?)?),
-        "APPENDUID" => Code::AppendUid(
-            UidValidity::new(reader.number()?)?,
-            Uid::new(reader.number()?)?,
-        ),
+        "APPENDUID" => {
+            Code::AppendUid(UidValidity::new(reader.number()?)?, Uid::new(reader.number()?)?)
+        }
         "COPYUID" => Code::CopyUid(CopyUid {
             uid_validity: UidValidity::new(reader.number()?)?,
             source: uid_set(reader.atom())?,
@@ -143,11 +142,7 @@ fn list_entry(reader: &mut Reader<'_>) -> Option<ListEntry> {
         b'"' | b'{' => reader.mailbox()?,
         _ => normalize_inbox(reader.0.to_vec()),
     };
-    Some(ListEntry {
-        name,
-        delimiter,
-        attributes,
-    })
+    Some(ListEntry { name, delimiter, attributes })
 }
 
 fn namespaces(reader: &mut Reader<'_>) -> Option<Vec<Namespace>> {
@@ -219,19 +214,14 @@ pub(crate) fn date(text: &[u8]) -> Option<InternalDate> {
     let mut fields = str::from_utf8(text).ok()?.split_whitespace();
     let mut day = fields.next()?.split('-');
     let (day, month, year) = (day.next()?.parse().ok()?, day.next()?, day.next()?);
-    let month = (1..)
-        .zip(Date::MONTHS)
-        .find(|(_, name)| name.eq_ignore_ascii_case(month))?
-        .0;
+    let month = (1..).zip(Date::MONTHS).find(|(_, name)| name.eq_ignore_ascii_case(month))?.0;
     let days = Date::new(year.parse().ok()?, month, day)?.days_since_epoch();
     let mut seconds = days * 86_400;
     for (part, unit) in fields.next()?.split(':').zip([3600, 60, 1]) {
         seconds += i64::from(part.parse::<u8>().ok().filter(|part| *part <= 60)?) * unit;
     }
     let zone = fields.next().and_then(|zone| zone.parse::<i16>().ok());
-    let zone = zone
-        .filter(|zone| (-2359..=2359).contains(zone))
-        .unwrap_or(0);
+    let zone = zone.filter(|zone| (-2359..=2359).contains(zone)).unwrap_or(0);
     let zone_minutes = zone / 100 * 60 + zone % 100;
     Some(InternalDate {
         time: Timestamp::from_secs(seconds - i64::from(zone_minutes) * 60),
@@ -278,10 +268,7 @@ pub(super) fn normalize_inbox(mut name: Vec<u8>) -> Vec<u8> {
 
 fn words(bytes: &[u8]) -> Vec<String> {
     let words = bytes.split(u8::is_ascii_whitespace);
-    words
-        .filter(|word| !word.is_empty())
-        .map(decode_text)
-        .collect()
+    words.filter(|word| !word.is_empty()).map(decode_text).collect()
 }
 
 /// The unread rest of a response. Every method skips leading spaces.
@@ -384,10 +371,7 @@ impl<'a> Reader<'a> {
         let line = self.take(memchr::memchr(b'\n', self.0)? + 1);
         let digits = str::from_utf8(line).ok()?;
         let digits = digits.trim_matches(['~', '{', '+', '}', '\r', '\n']);
-        let length = digits
-            .parse::<usize>()
-            .ok()
-            .filter(|length| *length <= self.0.len())?;
+        let length = digits.parse::<usize>().ok().filter(|length| *length <= self.0.len())?;
         Some(self.take(length).to_vec())
     }
 

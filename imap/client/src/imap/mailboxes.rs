@@ -39,10 +39,7 @@ impl ImapClient {
         // RFC 6154 §2: a plain LIST need not show special uses. Gmail's always does.
         let extended = self.has_capability("SPECIAL-USE") && self.has_capability("LIST-EXTENDED");
         match extended && !self.is_gmail() {
-            true => {
-                self.list_entries("LIST \"\" \"*\" RETURN (SPECIAL-USE)")
-                    .await
-            }
+            true => self.list_entries("LIST \"\" \"*\" RETURN (SPECIAL-USE)").await,
             false => self.list_entries("LIST \"\" \"*\"").await,
         }
     }
@@ -154,9 +151,7 @@ impl ImapClient {
         for response in responses {
             match response {
                 Response::Exists(count) => status.messages = Some(count),
-                Response::Status(Status {
-                    code: Some(code), ..
-                }) => match code {
+                Response::Status(Status { code: Some(code), .. }) => match code {
                     Code::UidValidity(number) => status.uid_validity = Some(number),
                     Code::UidNext(uid) => status.uid_next = Some(uid),
                     Code::HighestModSeq(modseq) if condstore => {

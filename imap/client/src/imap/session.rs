@@ -131,10 +131,7 @@ impl ImapClient {
     pub async fn noop(&mut self) -> Result<bool> {
         let (untagged, _) = self.run(Command::new("NOOP")).await?;
         Ok(untagged.iter().any(|response| {
-            matches!(
-                response,
-                Response::Exists(_) | Response::Fetch(_) | Response::Changed
-            )
+            matches!(response, Response::Exists(_) | Response::Fetch(_) | Response::Changed)
         }))
     }
 
@@ -176,9 +173,9 @@ impl ImapClient {
                 Ok(())
             }
             // It would bypass STARTTLS, and open an account that we did not choose.
-            Response::Status(status) if status.kind == StatusKind::PreAuth => Err(
-                ClientError::Temporary("unexpected PREAUTH greeting".to_owned()),
-            ),
+            Response::Status(status) if status.kind == StatusKind::PreAuth => {
+                Err(ClientError::Temporary("unexpected PREAUTH greeting".to_owned()))
+            }
             Response::Status(status) => Err(status.error()),
             Response::Unreadable(start) => Err(ClientError::unexpected("IMAP", start.as_bytes())),
             _ => Err(ClientError::Temporary("not an IMAP server".to_owned())),
@@ -281,10 +278,7 @@ impl ImapClient {
             completions.extend(pending.into_iter().filter_map(|(_, completion)| completion));
         }
         self.idle = true;
-        Ok(Replies {
-            untagged,
-            completions,
-        })
+        Ok(Replies { untagged, completions })
     }
 
     pub(super) fn begin(&mut self) -> Result<()> {
@@ -370,9 +364,7 @@ impl ImapClient {
         };
         match &response {
             Response::Status(status) if status.kind == StatusKind::Bye => {
-                return Err(status
-                    .error()
-                    .into_outage("the server closed the connection"));
+                return Err(status.error().into_outage("the server closed the connection"));
             }
             // Microsoft 365 answers every further command of this connection in the same way.
             Response::Status(status)
@@ -381,10 +373,9 @@ impl ImapClient {
                 return Err(ClientError::Temporary(status.text.clone()));
             }
             Response::Capability(list)
-            | Response::Status(Status {
-                code: Some(Code::Capability(list)),
-                ..
-            }) => self.capabilities.clone_from(list),
+            | Response::Status(Status { code: Some(Code::Capability(list)), .. }) => {
+                self.capabilities.clone_from(list)
+            }
             _ => {}
         }
         Ok(response)

@@ -45,25 +45,13 @@ pub(super) fn status(status: response::Status<'_>) -> Response {
 pub(super) fn data(data: Data<'_>) -> Response {
     match data {
         Data::Capability(list) => Response::Capability(capabilities(list)),
-        Data::List {
-            items,
-            delimiter: separator,
-            mailbox,
-        }
-        | Data::Lsub {
-            items,
-            delimiter: separator,
-            mailbox,
-        } => Response::List(ListEntry {
+        Data::List { items, delimiter: separator, mailbox }
+        | Data::Lsub { items, delimiter: separator, mailbox } => Response::List(ListEntry {
             name: name(&mailbox),
             delimiter: delimiter(separator),
             attributes: items.iter().map(ToString::to_string).collect(),
         }),
-        Data::Namespace {
-            personal,
-            other,
-            shared,
-        } => Response::Namespaces(Namespaces {
+        Data::Namespace { personal, other, shared } => Response::Namespaces(Namespaces {
             personal: namespaces(personal),
             other_users: namespaces(other),
             shared: namespaces(shared),
@@ -96,15 +84,10 @@ fn code(code: response::Code<'_>) -> Option<Code> {
         response::Code::UidNext(number) => Code::UidNext(uid(number)?),
         response::Code::UidValidity(number) => Code::UidValidity(UidValidity::new(number.get())?),
         response::Code::HighestModSeq(number) => Code::HighestModSeq(ModSeq(number.get())),
-        response::Code::AppendUid {
-            uid_validity,
-            uid: number,
-        } => Code::AppendUid(UidValidity::new(uid_validity.get())?, uid(number)?),
-        response::Code::CopyUid {
-            uid_validity,
-            source,
-            destination,
-        } => Code::CopyUid(CopyUid {
+        response::Code::AppendUid { uid_validity, uid: number } => {
+            Code::AppendUid(UidValidity::new(uid_validity.get())?, uid(number)?)
+        }
+        response::Code::CopyUid { uid_validity, source, destination } => Code::CopyUid(CopyUid {
             uid_validity: UidValidity::new(uid_validity.get())?,
             source: uid_set(source)?,
             destination: uid_set(destination)?,
@@ -174,14 +157,11 @@ fn mailbox_status(items: &[StatusDataItem]) -> MailboxStatus {
 }
 
 fn capabilities(list: Vec1<Capability<'_>>) -> Vec<String> {
-    let names = list
-        .into_inner()
-        .into_iter()
-        .map(|capability| match capability {
-            // A proxy passes the list on, and some clients compare this one by case.
-            Capability::Imap4Rev1 => "IMAP4rev1".to_owned(),
-            other => other.to_string(),
-        });
+    let names = list.into_inner().into_iter().map(|capability| match capability {
+        // A proxy passes the list on, and some clients compare this one by case.
+        Capability::Imap4Rev1 => "IMAP4rev1".to_owned(),
+        other => other.to_string(),
+    });
     names.collect()
 }
 

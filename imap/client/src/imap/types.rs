@@ -106,23 +106,11 @@ impl FetchItems {
         changed_since: None,
     };
     /// All mutable items.
-    pub const FLAGS: FetchItems = FetchItems {
-        flags: true,
-        gmail: true,
-        ..FetchItems::UID
-    };
+    pub const FLAGS: FetchItems = FetchItems { flags: true, gmail: true, ..FetchItems::UID };
     /// Everything but the content.
-    pub const METADATA: FetchItems = FetchItems {
-        date: true,
-        size: true,
-        ..FetchItems::FLAGS
-    };
+    pub const METADATA: FetchItems = FetchItems { date: true, size: true, ..FetchItems::FLAGS };
     /// Everything needed for a copy. The size is the body's length.
-    pub const MESSAGE: FetchItems = FetchItems {
-        date: true,
-        body: true,
-        ..FetchItems::FLAGS
-    };
+    pub const MESSAGE: FetchItems = FetchItems { date: true, body: true, ..FetchItems::FLAGS };
 }
 
 /// A message in a FETCH response.

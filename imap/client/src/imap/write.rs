@@ -60,14 +60,8 @@ impl ImapClient {
 
     /// Replaces an identifier's rights (RFC 4314 §3.1). Empty rights remove its entry.
     pub async fn set_acl(&mut self, mailbox: &[u8], identifier: &str, rights: &str) -> Result<()> {
-        let verb = if rights.is_empty() {
-            "DELETEACL"
-        } else {
-            "SETACL"
-        };
-        let mut command = Command::new(verb)
-            .argument(mailbox)
-            .argument(identifier.as_bytes());
+        let verb = if rights.is_empty() { "DELETEACL" } else { "SETACL" };
+        let mut command = Command::new(verb).argument(mailbox).argument(identifier.as_bytes());
         if !rights.is_empty() {
             command = command.argument(rights.as_bytes());
         }

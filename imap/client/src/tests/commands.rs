@@ -33,15 +33,9 @@ async fn statuses_are_pipelined_and_fail_alone() {
         ],
     )
     .await;
-    let statuses = client
-        .statuses(&[b"inbox", b"a\"b", b"inbox/c"])
-        .await
-        .unwrap();
+    let statuses = client.statuses(&[b"inbox", b"a\"b", b"inbox/c"]).await.unwrap();
     let inbox = statuses[0].as_ref().unwrap();
-    assert_eq!(
-        (inbox.messages, inbox.uid_next, inbox.highest_modseq),
-        (Some(1), None, None)
-    );
+    assert_eq!((inbox.messages, inbox.uid_next, inbox.highest_modseq), (Some(1), None, None));
     assert!(!statuses[1].as_ref().unwrap_err().is_temporary());
     assert_eq!(statuses[2].as_ref().unwrap().messages, Some(3));
     script.finish().await;
@@ -62,65 +56,33 @@ async fn refused_appends_do_not_stop_the_others() {
     )
     .await;
     let (bad, seen) = (strings(&["a)\r\nm9 LOGOUT"]), strings(&["\\Seen"]));
-    let message = |body, flags| NewMessage {
-        body,
-        flags,
-        date: None,
-    };
-    let messages = [
-        message(&b"large"[..], &[][..]),
-        message(b"x", &bad),
-        message(b"x", &seen),
-    ];
+    let message = |body, flags| NewMessage { body, flags, date: None };
+    let messages = [message(&b"large"[..], &[][..]), message(b"x", &bad), message(b"x", &seen)];
     let results = client.append_all(b"a", &messages).await.unwrap();
     assert!(results[0].as_ref().unwrap_err().has_code("TOOBIG"));
-    assert!(
-        results[1]
-            .as_ref()
-            .unwrap_err()
-            .to_string()
-            .starts_with("invalid flag")
-    );
+    assert!(results[1].as_ref().unwrap_err().to_string().starts_with("invalid flag"));
     assert_eq!(results[2].clone().unwrap().unwrap().1.get(), 9);
     script.finish().await;
 }
 
 #[tokio::test]
 async fn changes_never_touch_other_messages() {
-    let steps: [&[u8]; 2] = [
-        b"C: m1 UID STORE 9:4294967295 -FLAGS.SILENT (a)",
-        b"S: m1 OK done",
-    ];
+    let steps: [&[u8]; 2] = [b"C: m1 UID STORE 9:4294967295 -FLAGS.SILENT (a)", b"S: m1 OK done"];
     let (mut client, script) = Script::imap("ID", &steps).await;
     let error = client.expunge(&uids("1")).await.unwrap_err();
     assert!(error.to_string().contains("UIDPLUS"));
     let flags = strings(&["a"]);
-    client
-        .store(&UidSet::new(), StoreMode::Add, &flags)
-        .await
-        .unwrap();
-    client
-        .store(&uids("9:*"), StoreMode::Remove, &flags)
-        .await
-        .unwrap();
+    client.store(&UidSet::new(), StoreMode::Add, &flags).await.unwrap();
+    client.store(&uids("9:*"), StoreMode::Remove, &flags).await.unwrap();
     script.finish().await;
 }
 
 #[tokio::test]
 async fn open_range_does_not_return_the_last_older_message() {
-    let steps: [&[u8]; 3] = [
-        b"C: m1 UID FETCH 9:* (UID)",
-        b"S: * 1 FETCH (UID 4)",
-        b"S: m1 OK done",
-    ];
+    let steps: [&[u8]; 3] =
+        [b"C: m1 UID FETCH 9:* (UID)", b"S: * 1 FETCH (UID 4)", b"S: m1 OK done"];
     let (mut client, script) = Script::imap("ID", &steps).await;
-    assert_eq!(
-        client
-            .fetch_all(&uids("9:*"), FetchItems::UID)
-            .await
-            .unwrap(),
-        []
-    );
+    assert_eq!(client.fetch_all(&uids("9:*"), FetchItems::UID).await.unwrap(), []);
     script.finish().await;
 }
 
@@ -145,10 +107,7 @@ async fn fetch_reads_no_further_than_its_caller() {
     let opened = b"* 99 EXISTS\r\n* OK [UIDVALIDITY 1] a\r\n* OK [UIDNEXT 100] a\r\nm1 OK done\r\n";
     theirs.write_all(opened).await.unwrap();
     client.examine(b"INBOX").await.unwrap();
-    let mut fetch = client
-        .fetch(&all_uids(), FetchItems::MESSAGE)
-        .await
-        .unwrap();
+    let mut fetch = client.fetch(&all_uids(), FetchItems::MESSAGE).await.unwrap();
     let (mut sent, body) = (0, "x".repeat(10_000));
     let server = async {
         for uid in 1..100 {

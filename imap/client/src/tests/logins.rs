@@ -42,35 +42,19 @@ async fn only_a_wrong_password_is_a_refused_login() {
     for (reply, refused) in [
         ("m1 NO [AUTHENTICATIONFAILED] Authentication failed.", true),
         ("m1 NO Login failed.", true),
-        (
-            "m1 NO [UNAVAILABLE] Maximum number of connections exceeded",
-            false,
-        ),
+        ("m1 NO [UNAVAILABLE] Maximum number of connections exceeded", false),
         ("m1 NO [PRIVACYREQUIRED] Use TLS", false),
-        (
-            "m1 NO [ALERT] Too many simultaneous connections. (Failure)",
-            false,
-        ),
+        ("m1 NO [ALERT] Too many simultaneous connections. (Failure)", false),
         ("m1 NO Server Unavailable. 15", false),
         ("m1 BAD Error in command", false),
         ("* BYE Temporary problem, please try again later", false),
         ("* OK and then it closes", false),
     ] {
         let reply = format!("S: {reply}");
-        let steps: [&[u8]; 2] = [
-            b"C: m1 LOGIN \"admin\\\\alice\" \"hunter2\"",
-            reply.as_bytes(),
-        ];
+        let steps: [&[u8]; 2] = [b"C: m1 LOGIN \"admin\\\\alice\" \"hunter2\"", reply.as_bytes()];
         let (mut client, script) = Script::imap("ID", &steps).await;
-        let error = client
-            .login(&master(MasterForm::Exchange))
-            .await
-            .unwrap_err();
-        assert_eq!(
-            matches!(error, ClientError::LoginRefused(_)),
-            refused,
-            "{reply}"
-        );
+        let error = client.login(&master(MasterForm::Exchange)).await.unwrap_err();
+        assert_eq!(matches!(error, ClientError::LoginRefused(_)), refused, "{reply}");
         assert_eq!(error.is_temporary(), !refused, "{reply}");
         script.finish().await;
     }
@@ -82,10 +66,7 @@ async fn credentials_that_would_mean_something_else_are_not_sent() {
     let error = client.login(&Login::password("a", "b")).await.unwrap_err();
     assert!(error.is_temporary() && error.to_string().contains("TLS"));
     for login in [Login::password("a\0admin", "b"), Login::password("", "b")] {
-        assert!(matches!(
-            client.login(&login).await,
-            Err(ClientError::LoginRefused(_))
-        ));
+        assert!(matches!(client.login(&login).await, Err(ClientError::LoginRefused(_))));
     }
     assert!(client.is_usable());
     script.finish().await;
@@ -100,28 +81,16 @@ async fn credentials_that_would_mean_something_else_are_not_sent() {
 async fn starttls_never_falls_back_to_plaintext() {
     let (greeting, command) = (b"S: * OK ready", b"C: m1 STARTTLS");
     let cases: [(&[&[u8]], &str); 4] = [
-        (
-            &[greeting, command, b"S: m1 BAD unknown"],
-            "STARTTLS refused",
-        ),
-        (
-            &[greeting, command, b"S: m1 OK go\r\n* CAPABILITY IMAP4rev1"],
-            "plaintext after",
-        ),
+        (&[greeting, command, b"S: m1 BAD unknown"], "STARTTLS refused"),
+        (&[greeting, command, b"S: m1 OK go\r\n* CAPABILITY IMAP4rev1"], "plaintext after"),
         (&[b"S: * PREAUTH welcome"], "PREAUTH"),
-        (
-            &[b"S: 220 mail.example.org ESMTP"],
-            "unexpected IMAP response: 220",
-        ),
+        (&[b"S: 220 mail.example.org ESMTP"], "unexpected IMAP response: 220"),
     ];
     for (steps, text) in cases {
         let mut script = Script::start(steps).await;
         script.endpoint.security = Security::StartTls(Trust::unverified());
         let error = ImapClient::connect(&script.endpoint).await.unwrap_err();
-        assert!(
-            error.is_temporary() && error.to_string().contains(text),
-            "{error}"
-        );
+        assert!(error.is_temporary() && error.to_string().contains(text), "{error}");
         script.finish().await;
     }
 }
@@ -161,11 +130,7 @@ async fn pop3_and_managesieve_tell_outages_from_wrong_passwords() {
         ])
         .await;
         let mut client = Pop3Client::connect(&script.endpoint).await.unwrap();
-        assert_eq!(
-            client.login(&login).await.unwrap_err().is_temporary(),
-            !refused,
-            "{reply}"
-        );
+        assert_eq!(client.login(&login).await.unwrap_err().is_temporary(), !refused, "{reply}");
         script.finish().await;
     }
     for (reply, refused) in [
@@ -177,11 +142,7 @@ async fn pop3_and_managesieve_tell_outages_from_wrong_passwords() {
         let command = b"C: AUTHENTICATE \"PLAIN\" \"AGEAYg==\"";
         let script = Script::start(&[greeting, command, reply.as_bytes()]).await;
         let mut client = SieveClient::connect(&script.endpoint).await.unwrap();
-        assert_eq!(
-            client.login(&login).await.unwrap_err().is_temporary(),
-            !refused,
-            "{reply}"
-        );
+        assert_eq!(client.login(&login).await.unwrap_err().is_temporary(), !refused, "{reply}");
         script.finish().await;
     }
 }

@@ -45,10 +45,7 @@ async fn odd_mailbox_names_are_listed_and_opened_byte_for_byte() {
     )
     .await;
     let namespaces = client.namespaces().await.unwrap();
-    let namespace = |prefix: &[u8]| Namespace {
-        prefix: prefix.to_vec(),
-        delimiter: Some(b'.'),
-    };
+    let namespace = |prefix: &[u8]| Namespace { prefix: prefix.to_vec(), delimiter: Some(b'.') };
     assert_eq!(namespaces.personal, [namespace(b"INBOX.")]);
     assert_eq!(namespaces.other_users, [namespace(b"B\xfcro.")]);
     let list = client.list().await.unwrap();
@@ -74,24 +71,15 @@ async fn odd_mailbox_names_are_listed_and_opened_byte_for_byte() {
 #[tokio::test]
 async fn odd_flags_do_not_cost_the_message() {
     let many: Vec<_> = (0..600).map(|n| format!("k{n}")).collect();
-    let third = format!(
-        "S: * 3 FETCH (UID 3 FLAGS ({}) BODY[] \"c\")",
-        many.join(" ")
-    );
+    let third = format!("S: * 3 FETCH (UID 3 FLAGS ({}) BODY[] \"c\")", many.join(" "));
     let messages = fetched(&[
         b"S: * 1 FETCH (UID 1 FLAGS (\\Indexed \\$NOTJUNK \\Recent) BODY[] \"a\")",
         b"S: * 2 FETCH (UID 2 FLAGS (\\Recent [x] 50% b\xfcro a(b)  \"q) BODY[] \"b\")",
         third.as_bytes(),
     ])
     .await;
-    assert_eq!(
-        messages[0].flags,
-        Some(strings(&["\\Indexed", "\\$NOTJUNK"]))
-    );
-    assert_eq!(
-        messages[1].flags,
-        Some(strings(&["[x]", "50%", "büro", "a(b)", "\"q"]))
-    );
+    assert_eq!(messages[0].flags, Some(strings(&["\\Indexed", "\\$NOTJUNK"])));
+    assert_eq!(messages[1].flags, Some(strings(&["[x]", "50%", "büro", "a(b)", "\"q"])));
     assert_eq!(messages[1].body.as_deref(), Some(&b"b"[..]));
     assert_eq!(messages[2].flags, Some(many));
 }
@@ -107,10 +95,7 @@ async fn bodies_arrive_unchanged_whatever_their_size_claims() {
         b"S: * 6 FETCH (UID 6 BODY[] NIL)",
     ])
     .await;
-    let found: Vec<_> = messages
-        .iter()
-        .map(|m| (m.size, m.body.as_deref()))
-        .collect();
+    let found: Vec<_> = messages.iter().map(|m| (m.size, m.body.as_deref())).collect();
     let expected: [(Option<u64>, Option<&[u8]>); 6] = [
         (Some(900), Some(b"a\0b")),
         (Some(0), Some(b"a\x80\nb\n)")),
@@ -133,19 +118,12 @@ async fn message_of_more_than_50_mb_arrives() {
 
 #[tokio::test]
 async fn message_beyond_the_limit_is_named_and_the_next_arrives() {
-    let large = [
-        &b"S: * 1 FETCH (UID 1 FLAGS (a) BODY[] {500}\r\n"[..],
-        &[b'x'; 500],
-        b")",
-    ]
-    .concat();
+    let large =
+        [&b"S: * 1 FETCH (UID 1 FLAGS (a) BODY[] {500}\r\n"[..], &[b'x'; 500], b")"].concat();
     let next = b"S: * 2 FETCH (UID 2 BODY[] \"b\")";
     let script = Script::start(&[FETCH, &large, next, b"S: m1 OK done"]).await;
     let mut client = ImapClient::new(Connection::open(&script.endpoint).await.unwrap(), 200);
-    let messages = client
-        .fetch_all(&all_uids(), FetchItems::MESSAGE)
-        .await
-        .unwrap();
+    let messages = client.fetch_all(&all_uids(), FetchItems::MESSAGE).await.unwrap();
     assert!(messages[0].too_large && messages[0].body.is_none());
     assert_eq!(messages[0].flags, Some(strings(&["a"])));
     assert!(!messages[1].too_large && messages[1].body.is_some());
@@ -169,10 +147,7 @@ async fn odd_dates_are_read_or_left_out() {
     };
     let dates: Vec<_> = messages.iter().map(|message| message.date).collect();
     let (day, early) = (date(86_400, 90), date(-2_209_161_600, 0));
-    assert_eq!(
-        dates,
-        [day, day, early, date(86_400, -90), None, None, None]
-    );
+    assert_eq!(dates, [day, day, early, date(86_400, -90), None, None, None]);
 }
 
 #[tokio::test]
@@ -211,19 +186,13 @@ async fn incomplete_results_are_errors() {
     )
     .await;
     let mut fetch = client.fetch(&uids("1:3"), FetchItems::FLAGS).await.unwrap();
-    assert_eq!(
-        fetch.next().await.unwrap().unwrap().uid,
-        Uid::new(2).unwrap()
-    );
+    assert_eq!(fetch.next().await.unwrap().unwrap().uid, Uid::new(2).unwrap());
     assert!(matches!(fetch.next().await, Err(ClientError::Temporary(_))));
     assert_eq!(fetch.missing(), uids("1,3"));
     assert!(client.list().await.unwrap_err().is_temporary());
     assert!(client.uids().await.unwrap_err().is_temporary());
     assert!(client.is_usable());
-    let error = client
-        .fetch_all(&uids("1"), FetchItems::UID)
-        .await
-        .unwrap_err();
+    let error = client.fetch_all(&uids("1"), FetchItems::UID).await.unwrap_err();
     assert_eq!(error.to_string(), "the server closed the connection");
     assert!(!client.is_usable());
     script.finish().await;
@@ -269,10 +238,7 @@ async fn gmail_marks_throttling_at_the_end_of_a_reply() {
     ];
     let (mut client, script) = Script::imap("UIDPLUS", &steps).await;
     let result = client.fetch_all(&all_uids(), FetchItems::MESSAGE).await;
-    assert!(
-        matches!(result, Err(ClientError::Throttled { .. })),
-        "{result:?}"
-    );
+    assert!(matches!(result, Err(ClientError::Throttled { .. })), "{result:?}");
     client.noop().await.unwrap();
     script.finish().await;
 }

@@ -46,11 +46,7 @@ async fn imap(server: &OldServer, login: &Login) -> Result<ImapClient, ClientErr
 }
 
 async fn append(client: &mut ImapClient, body: &[u8]) {
-    let message = NewMessage {
-        body,
-        flags: &[],
-        date: None,
-    };
+    let message = NewMessage { body, flags: &[], date: None };
     client.append(b"INBOX", message).await.unwrap();
 }
 
@@ -58,10 +54,7 @@ async fn append(client: &mut ImapClient, body: &[u8]) {
 async fn reads_and_writes(server: &mut OldServer, login: &Login, prefix: &str) {
     let other = "user2@example.test";
     let mut client = imap(server, login).await.unwrap();
-    assert_eq!(
-        client.namespaces().await.unwrap().personal[0].prefix,
-        prefix.as_bytes()
-    );
+    assert_eq!(client.namespaces().await.unwrap().personal[0].prefix, prefix.as_bytes());
     let (old, new) = (format!("{prefix}Old"), format!("{prefix}Entw&APw-rfe 2"));
     let (old, new) = (old.as_bytes(), new.as_bytes());
     client.create(old, Some("\\Drafts")).await.unwrap();
@@ -69,20 +62,10 @@ async fn reads_and_writes(server: &mut OldServer, login: &Login, prefix: &str) {
     client.examine(old).await.unwrap();
     client.rename(old, new).await.unwrap();
     client.subscribe(new).await.unwrap();
-    assert!(
-        client
-            .lsub()
-            .await
-            .unwrap()
-            .iter()
-            .any(|entry| entry.name == new)
-    );
+    assert!(client.lsub().await.unwrap().iter().any(|entry| entry.name == new));
     let list = client.list().await.unwrap();
     let listed = list.iter().find(|entry| entry.name == new).unwrap();
-    assert_eq!(
-        listed.has_attribute("\\Drafts"),
-        client.has_capability("CREATE-SPECIAL-USE")
-    );
+    assert_eq!(listed.has_attribute("\\Drafts"), client.has_capability("CREATE-SPECIAL-USE"));
 
     for rights in ["lr", ""] {
         client.set_acl(new, other, rights).await.unwrap();
@@ -93,15 +76,8 @@ async fn reads_and_writes(server: &mut OldServer, login: &Login, prefix: &str) {
 
     let time = Timestamp::from_secs(1_000_000_000);
     let flags = strings(&["\\Answered", "$Label1"]);
-    let date = Some(InternalDate {
-        time,
-        zone_minutes: -90,
-    });
-    let message = NewMessage {
-        body: BODY,
-        flags: &flags,
-        date,
-    };
+    let date = Some(InternalDate { time, zone_minutes: -90 });
+    let message = NewMessage { body: BODY, flags: &flags, date };
     let appended = client.append_all(b"INBOX", &[message; 3]).await.unwrap();
     let (uid_validity, uid) = appended[2].clone().unwrap().unwrap();
     let statuses = client.statuses(&[b"INBOX", old, new]).await.unwrap();
@@ -110,30 +86,18 @@ async fn reads_and_writes(server: &mut OldServer, login: &Login, prefix: &str) {
     assert_eq!(statuses[2].as_ref().unwrap().messages, Some(0));
 
     let selected = client.select(b"INBOX").await.unwrap();
-    assert_eq!(
-        (selected.uid_validity, selected.uid_next),
-        (uid_validity, uid.next())
-    );
+    assert_eq!((selected.uid_validity, selected.uid_next), (uid_validity, uid.next()));
     assert_eq!(selected.highest_modseq.is_some(), client.has_condstore());
     for _ in 0..2 {
-        let mut fetched = client
-            .fetch_all(&all_uids(), FetchItems::MESSAGE)
-            .await
-            .unwrap()
-            .remove(2);
+        let mut fetched =
+            client.fetch_all(&all_uids(), FetchItems::MESSAGE).await.unwrap().remove(2);
         assert_eq!(fetched.body.as_deref(), Some(BODY));
         assert_eq!(fetched.date.unwrap().time, time);
         fetched.flags.as_mut().unwrap().sort();
         assert_eq!(fetched.flags, Some(strings(&["$Label1", "\\Answered"])));
     }
-    client
-        .store(&uids("3"), StoreMode::Replace, &strings(&["\\Deleted"]))
-        .await
-        .unwrap();
-    let items = FetchItems {
-        changed_since: selected.highest_modseq,
-        ..FetchItems::FLAGS
-    };
+    client.store(&uids("3"), StoreMode::Replace, &strings(&["\\Deleted"])).await.unwrap();
+    let items = FetchItems { changed_since: selected.highest_modseq, ..FetchItems::FLAGS };
     let changed = client.fetch_all(&all_uids(), items).await.unwrap();
     assert_eq!(changed.len(), if client.has_condstore() { 1 } else { 3 });
     let copied = client.copy(&uids("1:2"), new).await.unwrap().unwrap();
@@ -144,14 +108,7 @@ async fn reads_and_writes(server: &mut OldServer, login: &Login, prefix: &str) {
     client.select(new).await.unwrap();
     client.unsubscribe(new).await.unwrap();
     client.delete(new).await.unwrap();
-    assert!(
-        client
-            .list()
-            .await
-            .unwrap()
-            .iter()
-            .all(|entry| entry.name != new)
-    );
+    assert!(client.list().await.unwrap().iter().all(|entry| entry.name != new));
 
     server.kill9().unwrap();
     assert!(client.noop().await.unwrap_err().is_temporary());
@@ -160,10 +117,7 @@ async fn reads_and_writes(server: &mut OldServer, login: &Login, prefix: &str) {
     let implicit = endpoint(server.ports().imaps, Security::Tls(trust(server)));
     let mut client = ImapClient::connect(&implicit).await.unwrap();
     client.login(login).await.unwrap();
-    assert_eq!(
-        client.examine(b"INBOX").await.unwrap().uid_validity,
-        uid_validity
-    );
+    assert_eq!(client.examine(b"INBOX").await.unwrap().uid_validity, uid_validity);
     assert_eq!(client.uids().await.unwrap(), uids("1,3"));
     client.logout().await;
 }
@@ -182,34 +136,22 @@ async fn last_uidl(server: &OldServer, login: &Login) -> String {
     assert!(headers[0].is_err());
     // Cyrus replaces 8-bit characters when it stores a header.
     let header = String::from_utf8(headers[1].clone().unwrap()).unwrap();
-    assert!(
-        ["Subject: ä\r\n\r\n", "Subject: XX\r\n\r\n"].contains(&&*header),
-        "{header}"
-    );
+    assert!(["Subject: ä\r\n\r\n", "Subject: XX\r\n\r\n"].contains(&&*header), "{header}");
     client.quit().await;
     last.uidl
 }
 
 async fn manages_scripts(server: &OldServer, login: &Login, name: &str) {
-    let endpoint = endpoint(
-        server.ports().managesieve,
-        Security::StartTls(trust(server)),
-    );
+    let endpoint = endpoint(server.ports().managesieve, Security::StartTls(trust(server)));
     let mut client = SieveClient::connect(&endpoint).await.unwrap();
     client.login(login).await.unwrap();
     let script = "# ü {3}\r\nkeep;\r\n".as_bytes();
     client.put(name, script).await.unwrap();
     let invalid = client.put("bad", b"nonsense;\r\nmore;\r\n").await;
-    assert!(
-        matches!(invalid, Err(ClientError::Refused { .. })),
-        "{invalid:?}"
-    );
+    assert!(matches!(invalid, Err(ClientError::Refused { .. })), "{invalid:?}");
     client.activate(Some(name)).await.unwrap();
     let list = client.list().await.unwrap();
-    assert!(
-        list.len() == 1 && list[0].name == name && list[0].active,
-        "{list:?}"
-    );
+    assert!(list.len() == 1 && list[0].name == name && list[0].active, "{list:?}");
     assert_eq!(client.get(name).await.unwrap(), script);
     client.activate(None).await.unwrap();
     client.delete(name).await.unwrap();
@@ -249,17 +191,10 @@ async fn courier_is_read_and_written_by_the_user() {
     assert!(last_uidl(&server, &own()).await.starts_with("UID"));
 
     let body = b"Subject: nul\r\n\r\na\0b\r\n";
-    server
-        .imap(&server.accounts()[0])
-        .unwrap()
-        .append("INBOX", "", body)
-        .unwrap();
+    server.imap(&server.accounts()[0]).unwrap().append("INBOX", "", body).unwrap();
     let mut client = imap(&server, &own()).await.unwrap();
     client.examine(b"INBOX").await.unwrap();
-    let messages = client
-        .fetch_all(&uids("5"), FetchItems::MESSAGE)
-        .await
-        .unwrap();
+    let messages = client.fetch_all(&uids("5"), FetchItems::MESSAGE).await.unwrap();
     assert_eq!(messages[0].body.as_deref(), Some(&body[..]));
 }
 
@@ -274,11 +209,7 @@ async fn certificate_must_be_trusted_and_have_the_name() {
         (trust(&server), "other.example", Some("not valid for name")),
         (other, "localhost", Some("invalid peer certificate")),
         (Trust::system(), "localhost", Some("UnknownIssuer")),
-        (
-            Trust::from_pem(&file("cert.pem")).unwrap(),
-            "other.example",
-            None,
-        ),
+        (Trust::from_pem(&file("cert.pem")).unwrap(), "other.example", None),
         (Trust::unverified(), "other.example", None),
     ] {
         let mut endpoint = endpoint(server.ports().imaps, Security::Tls(trust));
@@ -293,10 +224,7 @@ async fn certificate_must_be_trusted_and_have_the_name() {
     assert!(Trust::from_pem(&file("key.pem")).is_err());
     let wrong_port = endpoint(server.ports().imap, Security::Tls(trust(&server)));
     let error = ImapClient::connect(&wrong_port).await.unwrap_err();
-    assert!(
-        error.to_string().ends_with("the port may expect STARTTLS"),
-        "{error}"
-    );
+    assert!(error.to_string().ends_with("the port may expect STARTTLS"), "{error}");
 }
 
 #[tokio::test]
@@ -311,35 +239,16 @@ async fn dovecot_learns_the_address_of_a_proxied_client() {
     };
     let by_header = Forwarding::ProxyProtocol(origin("[2001:db8::2]:5000"));
     for (ports, forwarding, address) in [
-        (
-            server.ports(),
-            Forwarding::Xclient(origin("[::ffff:192.0.2.1]:5000")),
-            "rip=192.0.2.1,",
-        ),
+        (server.ports(), Forwarding::Xclient(origin("[::ffff:192.0.2.1]:5000")), "rip=192.0.2.1,"),
         (server.proxy_protocol_ports(), by_header, "rip=2001:db8::2,"),
     ] {
         let at = |port| Endpoint {
             forwarding: forwarding.clone(),
             ..endpoint(port, Security::StartTls(trust(&server)))
         };
-        ImapClient::connect(&at(ports.imap))
-            .await
-            .unwrap()
-            .login(&own())
-            .await
-            .unwrap();
-        Pop3Client::connect(&at(ports.pop3))
-            .await
-            .unwrap()
-            .login(&own())
-            .await
-            .unwrap();
-        SieveClient::connect(&at(ports.managesieve))
-            .await
-            .unwrap()
-            .login(&own())
-            .await
-            .unwrap();
+        ImapClient::connect(&at(ports.imap)).await.unwrap().login(&own()).await.unwrap();
+        Pop3Client::connect(&at(ports.pop3)).await.unwrap().login(&own()).await.unwrap();
+        SieveClient::connect(&at(ports.managesieve)).await.unwrap().login(&own()).await.unwrap();
         let is_login = |line: &&str| line.contains("Login: ") && line.contains(address);
         let logged = || server.log().lines().filter(is_login).count() == 3;
         let waited = wait_until(Duration::from_secs(30), address, logged);
@@ -354,10 +263,7 @@ async fn dovecot_without_acl_user_hides_the_inbox_from_the_master() {
     options.more = "plugin {\n acl_user = master\n}\nmail_max_userip_connections = 2".to_owned();
     let server = OldServer::start(options).unwrap();
     let mut client = imap(&server, &master(MasterForm::Plain)).await.unwrap();
-    assert!(matches!(
-        client.examine(b"INBOX").await,
-        Err(ClientError::Refused { .. })
-    ));
+    assert!(matches!(client.examine(b"INBOX").await, Err(ClientError::Refused { .. })));
 
     // Its limit of connections is no wrong password either.
     let _second = imap(&server, &own()).await.unwrap();
@@ -369,10 +275,7 @@ async fn dovecot_without_acl_user_hides_the_inbox_from_the_master() {
             Err(error) => break error,
         }
     };
-    assert!(
-        error.is_temporary() && error.to_string().contains("Maximum number"),
-        "{error}"
-    );
+    assert!(error.is_temporary() && error.to_string().contains("Maximum number"), "{error}");
 }
 
 #[tokio::test]
@@ -382,35 +285,16 @@ async fn dovecot_drops_the_connection_at_a_file_with_a_wrong_size() {
     let mut client = imap(&server, &own()).await.unwrap();
     append(&mut client, b"Subject: nul\r\n\r\na\0b\r\n").await;
     let new = server.maildir(&server.accounts()[0]).join("new");
-    fs::write(
-        new.join("1700000000.M1P1.old,S=900,W=903"),
-        "Subject: short\n\ntext\n",
-    )
-    .unwrap();
+    fs::write(new.join("1700000000.M1P1.old,S=900,W=903"), "Subject: short\n\ntext\n").unwrap();
     client.examine(b"INBOX").await.unwrap();
     append(&mut client, BODY).await;
-    let mut fetch = client
-        .fetch(&uids("1:3"), FetchItems::MESSAGE)
-        .await
-        .unwrap();
-    assert!(
-        fetch
-            .next()
-            .await
-            .unwrap()
-            .unwrap()
-            .body
-            .unwrap()
-            .ends_with(b"a\x80b\r\n")
-    );
+    let mut fetch = client.fetch(&uids("1:3"), FetchItems::MESSAGE).await.unwrap();
+    assert!(fetch.next().await.unwrap().unwrap().body.unwrap().ends_with(b"a\x80b\r\n"));
     assert!(fetch.next().await.unwrap_err().is_temporary());
     assert_eq!(fetch.missing(), uids("2:3"));
 
     let mut client = imap(&server, &own()).await.unwrap();
     client.examine(b"INBOX").await.unwrap();
-    let last = client
-        .fetch_all(&uids("3"), FetchItems::MESSAGE)
-        .await
-        .unwrap();
+    let last = client.fetch_all(&uids("3"), FetchItems::MESSAGE).await.unwrap();
     assert_eq!(last[0].body.as_deref(), Some(BODY));
 }

@@ -89,11 +89,7 @@ mod tests {
 
     #[test]
     fn names_are_below_private_or_shared() {
-        for name in [
-            "/private",
-            "/Shared/Comment",
-            "/private/vendor/kolab/folder-type",
-        ] {
+        for name in ["/private", "/Shared/Comment", "/private/vendor/kolab/folder-type"] {
             assert_eq!(MetadataEntryName::parse(name).unwrap().as_str(), name);
         }
         let long = format!("/private/{}", "x".repeat(MetadataEntryName::LEN_MAX));

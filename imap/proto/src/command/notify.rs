@@ -80,23 +80,14 @@ impl NotifyEventSet {
         (NotifyEventSet::FLAG_CHANGE, "FlagChange"),
         (NotifyEventSet::MAILBOX_NAME, "MailboxName"),
         (NotifyEventSet::SUBSCRIPTION_CHANGE, "SubscriptionChange"),
-        (
-            NotifyEventSet::MAILBOX_METADATA_CHANGE,
-            "MailboxMetadataChange",
-        ),
-        (
-            NotifyEventSet::SERVER_METADATA_CHANGE,
-            "ServerMetadataChange",
-        ),
+        (NotifyEventSet::MAILBOX_METADATA_CHANGE, "MailboxMetadataChange"),
+        (NotifyEventSet::SERVER_METADATA_CHANGE, "ServerMetadataChange"),
     ];
 
     /// Parses an event name, ignoring case.
     pub fn parse(name: &str) -> Option<NotifyEventSet> {
         let matching = |(_, known): &&(NotifyEventSet, &str)| known.eq_ignore_ascii_case(name);
-        NotifyEventSet::ALL
-            .iter()
-            .find(matching)
-            .map(|(event, _)| *event)
+        NotifyEventSet::ALL.iter().find(matching).map(|(event, _)| *event)
     }
 
     /// True if the sets have an event in common.

@@ -81,9 +81,9 @@ impl SequenceSet {
         };
         match self {
             SequenceSet::Saved => false,
-            SequenceSet::Ranges(ranges) => ranges
-                .iter()
-                .any(|range| above(range.start) || above(range.end)),
+            SequenceSet::Ranges(ranges) => {
+                ranges.iter().any(|range| above(range.start) || above(range.end))
+            }
         }
     }
 
@@ -92,9 +92,9 @@ impl SequenceSet {
         let number = |bound: SequenceBound| matches!(bound, SequenceBound::Number(_));
         match self {
             SequenceSet::Saved => false,
-            SequenceSet::Ranges(ranges) => ranges
-                .iter()
-                .all(|range| number(range.start) && number(range.end)),
+            SequenceSet::Ranges(ranges) => {
+                ranges.iter().all(|range| number(range.start) && number(range.end))
+            }
         }
     }
 }
@@ -132,10 +132,7 @@ mod tests {
     fn set(ranges: &[(u32, u32)]) -> SequenceSet {
         let bound =
             |number| NonZeroU32::new(number).map_or(SequenceBound::Largest, SequenceBound::Number);
-        let range = |&(start, end)| SequenceRange {
-            start: bound(start),
-            end: bound(end),
-        };
+        let range = |&(start, end)| SequenceRange { start: bound(start), end: bound(end) };
         SequenceSet::Ranges(ranges.iter().map(range).collect())
     }
 
@@ -145,13 +142,7 @@ mod tests {
         assert_eq!(set(&[(0, 0)]).resolve(0).unwrap().to_string(), "");
         // RFC 9051 §9: with three messages 4:* is 3:4, and so contains the last one.
         assert_eq!(set(&[(4, 0)]).resolve(3).unwrap().to_string(), "3:4");
-        assert_eq!(
-            set(&[(9, 8), (1, 2), (2, 3)])
-                .resolve(3)
-                .unwrap()
-                .to_string(),
-            "1:3,8:9"
-        );
+        assert_eq!(set(&[(9, 8), (1, 2), (2, 3)]).resolve(3).unwrap().to_string(), "1:3,8:9");
         assert_eq!(SequenceSet::Saved.resolve(3), None);
     }
 

@@ -73,10 +73,7 @@ fn partial(range: &str) -> Option<ByteRange> {
         Some((start, length)) => (start, length.parse().ok().filter(|length| *length > 0)?),
         None => (range, u64::MAX),
     };
-    Some(ByteRange {
-        start: start.parse().ok()?,
-        length,
-    })
+    Some(ByteRange { start: start.parse().ok()?, length })
 }
 
 #[cfg(test)]
@@ -94,18 +91,12 @@ mod tests {
                 mailbox: Some("Drafts".to_owned()),
                 uid_validity: NonZeroU32::new(385_759_045),
                 uid: Uid::new(20).unwrap(),
-                section: BodySection {
-                    part: vec![one],
-                    text: SectionText::Mime,
-                },
+                section: BodySection { part: vec![one], text: SectionText::Mime },
                 partial: None,
             })
         );
         let url = MessageUrl::parse("/a/Entw%C3%BCrfe/;uid=3/;partial=5.7").unwrap();
-        let cut = ByteRange {
-            start: 5,
-            length: 7,
-        };
+        let cut = ByteRange { start: 5, length: 7 };
         assert_eq!(
             (url.mailbox.as_deref(), url.section, url.partial),
             (Some("a/Entw\u{fc}rfe"), BodySection::default(), Some(cut))

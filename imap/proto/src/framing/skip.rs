@@ -29,22 +29,13 @@ impl SkipState {
     /// Skips a literal and the text after it; `None` if the literal alone exceeds the budget.
     pub(super) fn literal(size: u64, budget: u64) -> Option<SkipState> {
         let budget = budget.checked_sub(size)?;
-        Some(SkipState {
-            literal_left: size,
-            tail: [0; LITERAL_HEAD_LEN_MAX],
-            tail_len: 0,
-            budget,
-        })
+        Some(SkipState { literal_left: size, tail: [0; LITERAL_HEAD_LEN_MAX], tail_len: 0, budget })
     }
 
     /// Skips the rest of a line that begins with `start`.
     pub(super) fn line(start: &[u8], budget: u64) -> SkipState {
-        let mut skip = SkipState {
-            literal_left: 0,
-            tail: [0; LITERAL_HEAD_LEN_MAX],
-            tail_len: 0,
-            budget,
-        };
+        let mut skip =
+            SkipState { literal_left: 0, tail: [0; LITERAL_HEAD_LEN_MAX], tail_len: 0, budget };
         skip.keep_tail(start);
         skip
     }
@@ -98,8 +89,7 @@ impl SkipState {
             return;
         }
         let kept = self.tail_len.min(max - line.len());
-        self.tail
-            .copy_within(self.tail_len - kept..self.tail_len, 0);
+        self.tail.copy_within(self.tail_len - kept..self.tail_len, 0);
         self.tail[kept..kept + line.len()].copy_from_slice(line);
         self.tail_len = kept + line.len();
     }

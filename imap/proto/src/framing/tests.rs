@@ -20,12 +20,7 @@ impl Session {
     fn new(authenticated: bool) -> Session {
         let mut framer = ImapFramer::new();
         framer.set_authenticated(authenticated);
-        Session {
-            framer,
-            heard: Vec::new(),
-            unused: Vec::new(),
-            message: Vec::new(),
-        }
+        Session { framer, heard: Vec::new(), unused: Vec::new(), message: Vec::new() }
     }
 
     /// Sends bytes in one piece (`C:`).
@@ -53,18 +48,16 @@ impl Session {
         }
         if !self.message.is_empty() {
             let message = std::mem::take(&mut self.message);
-            self.heard
-                .push(format!("bytes {}", String::from_utf8_lossy(&message)));
+            self.heard.push(format!("bytes {}", String::from_utf8_lossy(&message)));
         }
         let mut refuse = false;
         let line = match event {
             ImapFramerEvent::Command(tagged) => {
                 match tagged.command {
                     ImapCommand::Idle => self.framer.expect_done(),
-                    ImapCommand::Authenticate {
-                        initial_response: Ok(None),
-                        ..
-                    } => self.framer.expect_auth_response(),
+                    ImapCommand::Authenticate { initial_response: Ok(None), .. } => {
+                        self.framer.expect_auth_response()
+                    }
                     _ => {}
                 }
                 format!("{} {}", tagged.tag, tagged.command.name())
@@ -79,10 +72,7 @@ impl Session {
                     self.framer.accept_message()
                 }
                 let name = head.name();
-                format!(
-                    "{} {name} {} {}",
-                    head.tag, head.mailbox, message.piece.size
-                )
+                format!("{} {name} {} {}", head.tag, head.mailbox, message.piece.size)
             }
             ImapFramerEvent::AppendNext(message) => {
                 // The third message of 7 bytes exceeds the limit.
@@ -159,9 +149,7 @@ fn literals_are_asked_for_or_not() {
         .c("b LOGIN {4+}\r\nfred {0+}\r\n\r\nc NOOP\r\n")
         .s(&["b LOGIN", "c NOOP"]);
     // A line end inside a literal does not end the command.
-    Session::new(true)
-        .c("a SEARCH TEXT {8+}\r\nx\r\nb NOO\r\n")
-        .s(&["a SEARCH"]);
+    Session::new(true).c("a SEARCH TEXT {8+}\r\nx\r\nb NOO\r\n").s(&["a SEARCH"]);
 }
 
 #[test]
@@ -169,13 +157,7 @@ fn what_a_command_changes_holds_for_the_next() {
     let wire = "a DELETE \"A & B\"\r\n".repeat(2);
     let mut framer = ImapFramer::new();
     let (used, event) = framer.next(wire.as_bytes());
-    assert!(matches!(
-        event,
-        Some(ImapFramerEvent::Bad {
-            error: ParseError::MailboxEncoding,
-            ..
-        })
-    ));
+    assert!(matches!(event, Some(ImapFramerEvent::Bad { error: ParseError::MailboxEncoding, .. })));
     framer.set_utf8(true);
     let (_, event) = framer.next(&wire.as_bytes()[used..]);
     assert!(matches!(event, Some(ImapFramerEvent::Command(_))));
@@ -184,9 +166,7 @@ fn what_a_command_changes_holds_for_the_next() {
 #[test]
 fn nothing_is_kept_between_commands() {
     let mut session = Session::new(true);
-    session
-        .c("a SEARCH TEXT {50000+}\r\n")
-        .c("x".repeat(40_000));
+    session.c("a SEARCH TEXT {50000+}\r\n").c("x".repeat(40_000));
     assert!(session.buffered() >= 40_000 && !session.framer.is_between_commands());
     session.c("x".repeat(10_000)).c("\r\n").s(&["a SEARCH"]);
     assert_eq!(session.buffered(), 0);
@@ -218,11 +198,7 @@ fn authentication_goes_to_and_fro() {
         .c("e AUTHENTICATE PLAIN\r\n")
         .c("A".repeat(20_000))
         .c("\r\nf NOOP\r\n")
-        .s(&[
-            "e AUTHENTICATE",
-            "None bad: the command line is longer than 12288 bytes",
-            "f NOOP",
-        ]);
+        .s(&["e AUTHENTICATE", "None bad: the command line is longer than 12288 bytes", "f NOOP"]);
 }
 
 #[test]
@@ -322,10 +298,7 @@ fn a_message_may_have_pieces() {
 #[test]
 fn few_urls_come_as_literals() {
     let urls = |count: usize| {
-        format!(
-            "a APPEND x CATENATE (URL {{0+}}{}",
-            "\r\n URL {0+}".repeat(count - 1)
-        )
+        format!("a APPEND x CATENATE (URL {{0+}}{}", "\r\n URL {0+}".repeat(count - 1))
     };
     Session::new(true)
         .c(format!("{}\r\n)\r\n", urls(100)))
@@ -337,9 +310,7 @@ fn few_urls_come_as_literals() {
 #[test]
 fn a_message_may_be_large() {
     let mut session = Session::new(true);
-    session
-        .c("a APPEND x {99999999}\r\n")
-        .s(&["a APPEND x 99999999"]);
+    session.c("a APPEND x {99999999}\r\n").s(&["a APPEND x 99999999"]);
     for _ in 0..100 {
         session.c(vec![b'x'; 900_000]);
         session.message.clear();
@@ -350,9 +321,11 @@ fn a_message_may_be_large() {
 #[test]
 fn a_refused_message_leaves_the_stream_in_step() {
     // The client waits, gets NO, and continues.
-    Session::new(true)
-        .c("a APPEND Full {10}\r\nb NOOP\r\n")
-        .s(&["a APPEND Full 10", "refused", "b NOOP"]);
+    Session::new(true).c("a APPEND Full {10}\r\nb NOOP\r\n").s(&[
+        "a APPEND Full 10",
+        "refused",
+        "b NOOP",
+    ]);
     // The client does not wait.
     Session::new(true)
         .c("a APPEND Full {11+}\r\n1\r\nx NOOP\r\n\r\nb NOOP\r\n")
@@ -408,10 +381,7 @@ fn a_bad_append_is_skipped() {
     assert!(session.heard[0].starts_with("Some(\"a\") bad"));
     session.heard.clear();
     session.c("a APPEND x {10000000}\r\nb NOOP\r\n");
-    session.s(&[
-        "Some(\"a\") bad: literal exceeds the limit of 8192 bytes",
-        "b NOOP",
-    ]);
+    session.s(&["Some(\"a\") bad: literal exceeds the limit of 8192 bytes", "b NOOP"]);
 }
 
 #[test]
@@ -454,17 +424,12 @@ fn long_lines_are_refused_in_step() {
         .c("}\r\na NOO\r\nb NOOP\r\n")
         .s(&["b NOOP"]);
     let mut session = Session::new(false);
-    session
-        .c("x".repeat(100_000))
-        .s(&["None bad: the command line is longer than 32768 bytes"]);
+    session.c("x".repeat(100_000)).s(&["None bad: the command line is longer than 32768 bytes"]);
     assert_eq!(session.buffered(), 0);
     for _ in 0..20 {
         session.c("x".repeat(100_000));
     }
-    session
-        .s(&["close: rejected command is too large to discard"])
-        .c("\r\na NOOP\r\n")
-        .s(&[]);
+    session.s(&["close: rejected command is too large to discard"]).c("\r\na NOOP\r\n").s(&[]);
     // The longest line that is accepted.
     let fitting = format!("a SEARCH TEXT \"{}\"\r\n", "x".repeat(LINE_LEN_MAX - 18));
     assert_eq!(fitting.len(), LINE_LEN_MAX);
@@ -480,10 +445,9 @@ fn one_append_has_so_many_messages() {
     }
     session.heard.clear();
     session.message.clear();
-    session.c(" {1+}\r\nc\r\nb NOOP\r\n").s(&[
-        "Some(\"a\") bad: more than 1024 messages in one command",
-        "b NOOP",
-    ]);
+    session
+        .c(" {1+}\r\nc\r\nb NOOP\r\n")
+        .s(&["Some(\"a\") bad: more than 1024 messages in one command", "b NOOP"]);
 }
 
 fn piece() -> impl Strategy<Value = &'static str> {

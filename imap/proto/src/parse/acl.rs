@@ -27,32 +27,22 @@ pub(super) fn set(input: &mut Input<'_>) -> ParseResult<ImapCommand> {
 
 // RFC 4314 §3.2
 pub(super) fn delete(input: &mut Input<'_>) -> ParseResult<ImapCommand> {
-    Ok(ImapCommand::DeleteAcl {
-        mailbox: mailbox(input)?,
-        identifier: identifier(input)?,
-    })
+    Ok(ImapCommand::DeleteAcl { mailbox: mailbox(input)?, identifier: identifier(input)? })
 }
 
 // RFC 4314 §3.3
 pub(super) fn get(input: &mut Input<'_>) -> ParseResult<ImapCommand> {
-    Ok(ImapCommand::GetAcl {
-        mailbox: mailbox(input)?,
-    })
+    Ok(ImapCommand::GetAcl { mailbox: mailbox(input)? })
 }
 
 // RFC 4314 §3.4
 pub(super) fn list_rights(input: &mut Input<'_>) -> ParseResult<ImapCommand> {
-    Ok(ImapCommand::ListRights {
-        mailbox: mailbox(input)?,
-        identifier: identifier(input)?,
-    })
+    Ok(ImapCommand::ListRights { mailbox: mailbox(input)?, identifier: identifier(input)? })
 }
 
 // RFC 4314 §3.5
 pub(super) fn my_rights(input: &mut Input<'_>) -> ParseResult<ImapCommand> {
-    Ok(ImapCommand::MyRights {
-        mailbox: mailbox(input)?,
-    })
+    Ok(ImapCommand::MyRights { mailbox: mailbox(input)? })
 }
 
 fn mailbox(input: &mut Input<'_>) -> ParseResult<String> {

@@ -73,11 +73,7 @@ pub(crate) fn append_start(bytes: &[u8], utf8: bool) -> AppendParse {
     }
     match mailbox_and_message(&mut input) {
         Ok((mailbox, message)) => {
-            let head = AppendCommandHead {
-                tag,
-                mailbox,
-                replaced,
-            };
+            let head = AppendCommandHead { tag, mailbox, replaced };
             AppendParse::Message(head, message)
         }
         Err(URL_AS_LITERAL) => AppendParse::NotYetAppend,
@@ -165,12 +161,7 @@ fn message(input: &mut Input<'_>) -> ParseResult<ParsedToLiteral<AppendMessage>>
         false => literal(input, false)?,
     };
     Ok(ParsedToLiteral {
-        read: AppendMessage {
-            flags,
-            internal_date,
-            is_catenated,
-            piece: read,
-        },
+        read: AppendMessage { flags, internal_date, is_catenated, piece: read },
         open,
         rest,
     })
@@ -185,10 +176,7 @@ fn piece(input: &mut Input<'_>) -> ParseResult<ParsedToLiteral<AppendPiece>> {
     loop {
         if input.eat(b')') {
             return Ok(ParsedToLiteral {
-                read: AppendPiece {
-                    urls,
-                    ..AppendPiece::default()
-                },
+                read: AppendPiece { urls, ..AppendPiece::default() },
                 open: OpenGroups::default(),
                 rest: Some(input.left().to_vec()),
             });

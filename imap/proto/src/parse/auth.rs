@@ -24,10 +24,7 @@ pub(super) fn authenticate(input: &mut Input<'_>) -> ParseResult<ImapCommand> {
         input.expect_space("an initial response")?;
         initial_response = initial_response_of(input)?.map(Some);
     }
-    Ok(ImapCommand::Authenticate {
-        mechanism,
-        initial_response,
-    })
+    Ok(ImapCommand::Authenticate { mechanism, initial_response })
 }
 
 /// Parses and decodes an initial response, which may be syntactically valid but not valid base64.
@@ -35,10 +32,9 @@ fn initial_response_of(input: &mut Input<'_>) -> ParseResult<Result<SecretBytes,
     // RFC 4959 §3: a single `=` is the empty response.
     Ok(match input.atom("an initial response in base64")? {
         "=" => Ok(SecretBytes::new([])),
-        encoded => STANDARD
-            .decode(encoded)
-            .map(SecretBytes::new)
-            .map_err(|_| ParseError::BadBase64),
+        encoded => {
+            STANDARD.decode(encoded).map(SecretBytes::new).map_err(|_| ParseError::BadBase64)
+        }
     })
 }
 
@@ -57,10 +53,7 @@ pub(super) fn enable(input: &mut Input<'_>) -> ParseResult<ImapCommand> {
     while !input.is_at_end() || names.is_empty() {
         input.expect_space("a capability")?;
         if names.len() == ENABLE_MAX {
-            return Err(ParseError::TooMany {
-                what: "capabilities",
-                max: ENABLE_MAX,
-            });
+            return Err(ParseError::TooMany { what: "capabilities", max: ENABLE_MAX });
         }
         names.push(input.atom("a capability")?.to_ascii_uppercase());
     }
@@ -77,19 +70,13 @@ pub(super) fn id(input: &mut Input<'_>) -> ParseResult<ImapCommand> {
     let fields = input.list("NIL or a list of fields", true, |input| {
         count += 1;
         if count > ID_FIELDS_MAX {
-            return Err(ParseError::TooMany {
-                what: "fields",
-                max: ID_FIELDS_MAX,
-            });
+            return Err(ParseError::TooMany { what: "fields", max: ID_FIELDS_MAX });
         }
         let name = input.text("a field name")?;
         // The grammar has no commas, but some clients send them.
         input.eat(b',');
         input.expect_space("a field's value")?;
-        let value = input
-            .nstring("a field's value")?
-            .map(into_text)
-            .transpose()?;
+        let value = input.nstring("a field's value")?.map(into_text).transpose()?;
         input.eat(b',');
         if name.len().max(value.as_ref().map_or(0, String::len)) > ID_VALUE_LEN_MAX {
             return Err(ParseError::OutOfRange("field length"));

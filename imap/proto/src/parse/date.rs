@@ -38,18 +38,14 @@ impl Input<'_> {
         self.expect_byte(b'"', "the end of a date and time")?;
         let of_day = i64::from(hours * 3600 + minutes * 60 + seconds);
         let offset = sign * i64::from(zone_minutes) * 60;
-        Ok(Timestamp::from_secs(
-            date.days_since_epoch() * 86_400 + of_day - offset,
-        ))
+        Ok(Timestamp::from_secs(date.days_since_epoch() * 86_400 + of_day - offset))
     }
 
     fn date_text(&mut self) -> ParseResult<Date> {
         const EXPECTED: &str = "a date such as 1-Feb-1994";
         let day = u8::try_from(self.number64(EXPECTED)?).map_err(|_| ParseError::NoSuchDate)?;
         self.expect_byte(b'-', EXPECTED)?;
-        let month = (1..)
-            .zip(Date::MONTHS)
-            .find(|(_, name)| self.eat_word(name));
+        let month = (1..).zip(Date::MONTHS).find(|(_, name)| self.eat_word(name));
         let (month, _) = month.ok_or(ParseError::Expected(EXPECTED))?;
         self.expect_byte(b'-', EXPECTED)?;
         let year = self.digits(4, 9999)?;
@@ -69,11 +65,7 @@ impl Input<'_> {
             }
             self.skip_one();
         }
-        if number > max {
-            Err(ParseError::NoSuchDate)
-        } else {
-            Ok(number)
-        }
+        if number > max { Err(ParseError::NoSuchDate) } else { Ok(number) }
     }
 
     fn skip_one(&mut self) {

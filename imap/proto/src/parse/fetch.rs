@@ -61,10 +61,7 @@ fn add(items: &mut Vec<FetchItem>, item: FetchItem) -> ParseResult<()> {
         return Ok(());
     }
     if items.len() == ITEMS_MAX {
-        return Err(ParseError::TooMany {
-            what: "fetch items",
-            max: ITEMS_MAX,
-        });
+        return Err(ParseError::TooMany { what: "fetch items", max: ITEMS_MAX });
     }
     items.push(item);
     Ok(())
@@ -85,9 +82,7 @@ fn modifiers(input: &mut Input<'_>, fetch: &mut FetchCommand) -> ParseResult<()>
     })?;
     // RFC 7162 §3.2.6
     if fetch.vanished && !(fetch.by_uid && fetch.changed_since.is_some()) {
-        return Err(ParseError::Combination(
-            "VANISHED needs UID FETCH and CHANGEDSINCE",
-        ));
+        return Err(ParseError::Combination("VANISHED needs UID FETCH and CHANGEDSINCE"));
     }
     if fetch.partial.is_some() && !fetch.by_uid {
         return Err(ParseError::Combination("PARTIAL needs UID FETCH"));
@@ -119,9 +114,7 @@ fn item(input: &mut Input<'_>) -> ParseResult<FetchItem> {
         ("INTERNALDATE", false) => FetchItem::InternalDate,
         ("RFC822.SIZE", false) => FetchItem::Size,
         ("SAVEDATE", false) => FetchItem::SaveDate,
-        ("PREVIEW", false) => FetchItem::Preview {
-            lazy: preview_is_lazy(input)?,
-        },
+        ("PREVIEW", false) => FetchItem::Preview { lazy: preview_is_lazy(input)? },
         ("ENVELOPE", false) => FetchItem::Envelope,
         ("BODY", false) => FetchItem::Body,
         ("BODYSTRUCTURE", false) => FetchItem::BodyStructure,
@@ -140,9 +133,7 @@ fn item(input: &mut Input<'_>) -> ParseResult<FetchItem> {
             partial: partial(input)?,
             peek: name.len() > "BINARY".len(),
         },
-        ("BINARY.SIZE", true) => FetchItem::BinarySize {
-            part: binary_part(input)?,
-        },
+        ("BINARY.SIZE", true) => FetchItem::BinarySize { part: binary_part(input)? },
         ("BODY.PEEK" | "BINARY" | "BINARY.PEEK" | "BINARY.SIZE", false) => {
             return Err(ParseError::Expected("a section in brackets"));
         }
@@ -158,11 +149,9 @@ fn preview_is_lazy(input: &mut Input<'_>) -> ParseResult<bool> {
         return Ok(false);
     }
     input.eat_spaces();
-    input.list("LAZY in parentheses", false, |input| {
-        match input.word("LAZY")?.as_str() {
-            "LAZY" => Ok(()),
-            _ => Err(ParseError::Unknown("modifier")),
-        }
+    input.list("LAZY in parentheses", false, |input| match input.word("LAZY")?.as_str() {
+        "LAZY" => Ok(()),
+        _ => Err(ParseError::Unknown("modifier")),
     })?;
     Ok(true)
 }
@@ -210,10 +199,7 @@ fn header_fields(input: &mut Input<'_>) -> ParseResult<Vec<String>> {
     input.list("header fields in parentheses", false, |input| {
         count += 1;
         if count > HEADER_FIELDS_MAX {
-            return Err(ParseError::TooMany {
-                what: "header fields",
-                max: HEADER_FIELDS_MAX,
-            });
+            return Err(ParseError::TooMany { what: "header fields", max: HEADER_FIELDS_MAX });
         }
         let field = into_text(input.astring("a header field name")?)?;
         // The response echoes the name in a position where some clients do not accept a literal.
@@ -239,10 +225,7 @@ fn part_numbers(input: &mut Input<'_>) -> ParseResult<(Vec<NonZeroU32>, bool)> {
     let mut part = Vec::new();
     while input.peek().is_some_and(|b| b.is_ascii_digit()) {
         if part.len() == PART_DEPTH_MAX {
-            return Err(ParseError::TooMany {
-                what: "levels of MIME parts",
-                max: PART_DEPTH_MAX,
-            });
+            return Err(ParseError::TooMany { what: "levels of MIME parts", max: PART_DEPTH_MAX });
         }
         part.push(input.nz_number("part number")?);
         if !input.eat(b'.') {

@@ -30,10 +30,7 @@ impl Input<'_> {
             return Ok(());
         }
         if flags.keywords.len() == KEYWORDS_MAX {
-            return Err(ParseError::TooMany {
-                what: "keywords",
-                max: KEYWORDS_MAX,
-            });
+            return Err(ParseError::TooMany { what: "keywords", max: KEYWORDS_MAX });
         }
         flags.insert_keyword(self.keyword()?);
         Ok(())

@@ -44,11 +44,7 @@ impl LiteralHead {
         let (before, digits) = line.split_at(line.len() - digits_len);
         let before = before.strip_suffix(b"{")?;
         let size = literal_size(digits)?;
-        Some(LiteralHead {
-            size,
-            synchronising,
-            binary: before.ends_with(b"~"),
-        })
+        Some(LiteralHead { size, synchronising, binary: before.ends_with(b"~") })
     }
 }
 
@@ -56,10 +52,7 @@ fn literal_size(digits: &[u8]) -> Option<u64> {
     if digits.is_empty() || digits.len() > LITERAL_DIGITS_MAX {
         return None;
     }
-    let add = |sum: u64, digit: &u8| {
-        sum.saturating_mul(10)
-            .saturating_add(u64::from(digit - b'0'))
-    };
+    let add = |sum: u64, digit: &u8| sum.saturating_mul(10).saturating_add(u64::from(digit - b'0'));
     Some(digits.iter().fold(0, add))
 }
 
@@ -75,10 +68,7 @@ fn is_atom_char(b: u8) -> bool {
 
 impl<'i> Input<'i> {
     pub(super) fn new(command: &'i [u8], utf8: bool) -> Input<'i> {
-        Input {
-            rest: without_line_end(command),
-            utf8,
-        }
+        Input { rest: without_line_end(command), utf8 }
     }
 
     /// Parses the tag, if there is a valid one.
@@ -115,21 +105,13 @@ impl<'i> Input<'i> {
 
     /// Consumes `byte`, or fails if another one is next.
     pub(super) fn expect_byte(&mut self, byte: u8, expected: &'static str) -> ParseResult<()> {
-        if self.eat(byte) {
-            Ok(())
-        } else {
-            Err(ParseError::Expected(expected))
-        }
+        if self.eat(byte) { Ok(()) } else { Err(ParseError::Expected(expected)) }
     }
 
     /// Consumes one or more spaces, which must precede `expected`. Some clients send more than one,
     /// and Dovecot accepts them.
     pub(super) fn expect_space(&mut self, expected: &'static str) -> ParseResult<()> {
-        if self.eat_spaces() {
-            Ok(())
-        } else {
-            Err(ParseError::Expected(expected))
-        }
+        if self.eat_spaces() { Ok(()) } else { Err(ParseError::Expected(expected)) }
     }
 
     /// Consumes spaces, and returns whether there were any.
@@ -159,11 +141,7 @@ impl<'i> Input<'i> {
 
     /// Fails unless the whole command is parsed.
     pub(super) fn expect_end(&self) -> ParseResult<()> {
-        if self.is_at_end() {
-            Ok(())
-        } else {
-            Err(ParseError::TrailingArguments)
-        }
+        if self.is_at_end() { Ok(()) } else { Err(ParseError::TrailingArguments) }
     }
 
     /// True if only spaces remain. Some clients send trailing spaces.
@@ -172,11 +150,7 @@ impl<'i> Input<'i> {
     }
 
     fn take_while(&mut self, wanted: impl Fn(u8) -> bool) -> &'i [u8] {
-        let len = self
-            .rest
-            .iter()
-            .position(|b| !wanted(*b))
-            .unwrap_or(self.rest.len());
+        let len = self.rest.iter().position(|b| !wanted(*b)).unwrap_or(self.rest.len());
         let (taken, rest) = self.rest.split_at(len);
         self.rest = rest;
         taken
@@ -189,10 +163,7 @@ impl<'i> Input<'i> {
         if word.is_empty() {
             return Err(ParseError::Expected(expected));
         }
-        Ok(word
-            .iter()
-            .map(|b| char::from(b.to_ascii_uppercase()))
-            .collect())
+        Ok(word.iter().map(|b| char::from(b.to_ascii_uppercase())).collect())
     }
 
     /// Parses an `atom`.
@@ -211,18 +182,13 @@ impl<'i> Input<'i> {
             return Err(ParseError::Expected(what));
         }
         let add = |sum: u64, digit: &u8| sum.checked_mul(10)?.checked_add(u64::from(digit - b'0'));
-        digits
-            .iter()
-            .try_fold(0, add)
-            .ok_or(ParseError::OutOfRange(what))
+        digits.iter().try_fold(0, add).ok_or(ParseError::OutOfRange(what))
     }
 
     /// Parses an `nz-number`.
     pub(super) fn nz_number(&mut self, what: &'static str) -> ParseResult<NonZeroU32> {
         let number = u32::try_from(self.number64(what)?).ok();
-        number
-            .and_then(NonZeroU32::new)
-            .ok_or(ParseError::OutOfRange(what))
+        number.and_then(NonZeroU32::new).ok_or(ParseError::OutOfRange(what))
     }
 
     /// An `astring`: an atom (which may contain `]`), a quoted string or a literal.
@@ -344,11 +310,7 @@ impl<'i> Input<'i> {
             self.eat(b'\r');
             self.expect_byte(b'\n', EXPECTED)?;
         }
-        Ok(LiteralHead {
-            size,
-            synchronising,
-            binary,
-        })
+        Ok(LiteralHead { size, synchronising, binary })
     }
 
     /// Parses an `astring` that must be UTF-8.
@@ -432,13 +394,7 @@ mod tests {
 
     #[test]
     fn sees_the_literal_at_the_end_of_a_line() {
-        let head = |size, synchronising, binary| {
-            Some(LiteralHead {
-                size,
-                synchronising,
-                binary,
-            })
-        };
+        let head = |size, synchronising, binary| Some(LiteralHead { size, synchronising, binary });
         for (line, seen) in [
             ("a LOGIN {5}\r\n", head(5, true, false)),
             ("a LOGIN {5+}\n", head(5, false, false)),
@@ -468,10 +424,7 @@ mod tests {
             ("~{0}\r\n", ""),
             ("\"\"", ""),
         ] {
-            let mut input = Input {
-                rest: wire.as_bytes(),
-                utf8: false,
-            };
+            let mut input = Input { rest: wire.as_bytes(), utf8: false };
             assert_eq!(input.text("a string").as_deref(), Ok(value), "{wire}");
             assert!(input.is_empty());
         }
@@ -488,10 +441,7 @@ mod tests {
             "\\a",
             "{3}ab",
         ] {
-            let mut input = Input {
-                rest: wire.as_bytes(),
-                utf8: false,
-            };
+            let mut input = Input { rest: wire.as_bytes(), utf8: false };
             assert!(input.text("a string").is_err(), "{wire:?}");
         }
     }

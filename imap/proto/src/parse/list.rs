@@ -29,10 +29,7 @@ pub(super) fn list(input: &mut Input<'_>) -> ParseResult<ImapCommand> {
         list.patterns = input.list("mailbox patterns", false, |input| {
             count += 1;
             if count > PATTERNS_MAX {
-                return Err(ParseError::TooMany {
-                    what: "patterns",
-                    max: PATTERNS_MAX,
-                });
+                return Err(ParseError::TooMany { what: "patterns", max: PATTERNS_MAX });
             }
             pattern(input)
         })?;
@@ -54,10 +51,7 @@ pub(super) fn lsub(input: &mut Input<'_>) -> ParseResult<ImapCommand> {
     input.expect_space("a reference name")?;
     let reference = input.mailbox_pattern("a reference name")?;
     input.expect_space("a mailbox pattern")?;
-    Ok(ImapCommand::Lsub {
-        reference,
-        pattern: pattern(input)?,
-    })
+    Ok(ImapCommand::Lsub { reference, pattern: pattern(input)? })
 }
 
 fn pattern(input: &mut Input<'_>) -> ParseResult<String> {
@@ -78,9 +72,7 @@ fn selection(input: &mut Input<'_>) -> ParseResult<ListSelectionOptions> {
     })?;
     // RFC 5258 §3.1: RECURSIVEMATCH modifies the other options and is meaningless by itself.
     if select.recursive_match && !select.subscribed && !select.special_use {
-        return Err(ParseError::Combination(
-            "RECURSIVEMATCH needs another selection option",
-        ));
+        return Err(ParseError::Combination("RECURSIVEMATCH needs another selection option"));
     }
     Ok(select)
 }

@@ -20,12 +20,7 @@ fn mailbox_argument(input: &mut Input<'_>) -> ParseResult<String> {
 // RFC 9051 §6.3.2, RFC 7162 §3.1.8
 pub(super) fn select(input: &mut Input<'_>, read_only: bool) -> ParseResult<ImapCommand> {
     let mailbox = mailbox_argument(input)?;
-    let mut select = SelectCommand {
-        mailbox,
-        read_only,
-        condstore: false,
-        qresync: None,
-    };
+    let mut select = SelectCommand { mailbox, read_only, condstore: false, qresync: None };
     if !input.is_at_end() {
         input.expect_space("parameters in parentheses")?;
         input.list("parameters in parentheses", false, |input| {
@@ -64,12 +59,7 @@ fn qresync(input: &mut Input<'_>) -> ParseResult<QresyncParameters> {
         input.eat_spaces();
     }
     input.expect_byte(b')', "')'")?;
-    Ok(QresyncParameters {
-        uid_validity,
-        mod_seq,
-        known_uids,
-        match_data,
-    })
+    Ok(QresyncParameters { uid_validity, mod_seq, known_uids, match_data })
 }
 
 // RFC 9051 §6.3.4, RFC 6154 §3
@@ -87,10 +77,7 @@ pub(super) fn create(input: &mut Input<'_>) -> ParseResult<ImapCommand> {
             })
         })?;
     }
-    Ok(ImapCommand::Create {
-        mailbox,
-        special_uses,
-    })
+    Ok(ImapCommand::Create { mailbox, special_uses })
 }
 
 fn special_use(input: &mut Input<'_>, special_uses: &mut Vec<SpecialUse>) -> ParseResult<()> {
@@ -105,41 +92,29 @@ fn special_use(input: &mut Input<'_>, special_uses: &mut Vec<SpecialUse>) -> Par
 
 // RFC 9051 §6.3.5
 pub(super) fn delete(input: &mut Input<'_>) -> ParseResult<ImapCommand> {
-    Ok(ImapCommand::Delete {
-        mailbox: mailbox_argument(input)?,
-    })
+    Ok(ImapCommand::Delete { mailbox: mailbox_argument(input)? })
 }
 
 // RFC 9051 §6.3.6
 pub(super) fn rename(input: &mut Input<'_>) -> ParseResult<ImapCommand> {
-    Ok(ImapCommand::Rename {
-        from: mailbox_argument(input)?,
-        to: mailbox_argument(input)?,
-    })
+    Ok(ImapCommand::Rename { from: mailbox_argument(input)?, to: mailbox_argument(input)? })
 }
 
 // RFC 9051 §6.3.7
 pub(super) fn subscribe(input: &mut Input<'_>) -> ParseResult<ImapCommand> {
-    Ok(ImapCommand::Subscribe {
-        mailbox: mailbox_argument(input)?,
-    })
+    Ok(ImapCommand::Subscribe { mailbox: mailbox_argument(input)? })
 }
 
 // RFC 9051 §6.3.8
 pub(super) fn unsubscribe(input: &mut Input<'_>) -> ParseResult<ImapCommand> {
-    Ok(ImapCommand::Unsubscribe {
-        mailbox: mailbox_argument(input)?,
-    })
+    Ok(ImapCommand::Unsubscribe { mailbox: mailbox_argument(input)? })
 }
 
 // RFC 9051 §6.3.11
 pub(super) fn status(input: &mut Input<'_>) -> ParseResult<ImapCommand> {
     let mailbox = mailbox_argument(input)?;
     input.expect_space("status items in parentheses")?;
-    Ok(ImapCommand::Status {
-        mailbox,
-        items: status_items(input)?,
-    })
+    Ok(ImapCommand::Status { mailbox, items: status_items(input)? })
 }
 
 /// Parses status items in parentheses, and removes duplicates.
@@ -163,16 +138,12 @@ fn quota_root(input: &mut Input<'_>) -> ParseResult<String> {
 
 // RFC 9208 §4.1.1
 pub(super) fn get_quota(input: &mut Input<'_>) -> ParseResult<ImapCommand> {
-    Ok(ImapCommand::GetQuota {
-        root: quota_root(input)?,
-    })
+    Ok(ImapCommand::GetQuota { root: quota_root(input)? })
 }
 
 // RFC 9208 §4.1.2
 pub(super) fn get_quota_root(input: &mut Input<'_>) -> ParseResult<ImapCommand> {
-    Ok(ImapCommand::GetQuotaRoot {
-        mailbox: mailbox_argument(input)?,
-    })
+    Ok(ImapCommand::GetQuotaRoot { mailbox: mailbox_argument(input)? })
 }
 
 // RFC 9208 §4.1.3
@@ -183,10 +154,7 @@ pub(super) fn set_quota(input: &mut Input<'_>) -> ParseResult<ImapCommand> {
     let limits = input.list("limits in parentheses", true, |input| {
         count += 1;
         if count > QUOTA_RESOURCES_MAX {
-            return Err(ParseError::TooMany {
-                what: "resources",
-                max: QUOTA_RESOURCES_MAX,
-            });
+            return Err(ParseError::TooMany { what: "resources", max: QUOTA_RESOURCES_MAX });
         }
         let resource = input.atom("a resource")?.to_ascii_uppercase();
         input.expect_space("a limit")?;

@@ -50,10 +50,7 @@ pub(super) fn set(input: &mut Input<'_>) -> ParseResult<ImapCommand> {
         input.expect_space("a value")?;
         Ok((name, input.nstring8("a value")?))
     })?;
-    Ok(ImapCommand::SetMetadata(SetMetadataCommand {
-        mailbox,
-        values,
-    }))
+    Ok(ImapCommand::SetMetadata(SetMetadataCommand { mailbox, values }))
 }
 
 /// Parses entry names in parentheses, and removes duplicates.
@@ -87,19 +84,15 @@ fn bare_entries(input: &mut Input<'_>) -> ParseResult<Vec<MetadataEntryName>> {
 fn count_entry(count: &mut usize) -> ParseResult<()> {
     *count += 1;
     if *count > ENTRIES_MAX {
-        return Err(ParseError::TooMany {
-            what: "entries",
-            max: ENTRIES_MAX,
-        });
+        return Err(ParseError::TooMany { what: "entries", max: ENTRIES_MAX });
     }
     Ok(())
 }
 
 fn entry(input: &mut Input<'_>) -> ParseResult<MetadataEntryName> {
     let name = into_text(input.astring(ENTRY)?)?;
-    MetadataEntryName::parse(&name).ok_or(ParseError::Expected(
-        "an entry name under /private or /shared",
-    ))
+    MetadataEntryName::parse(&name)
+        .ok_or(ParseError::Expected("an entry name under /private or /shared"))
 }
 
 /// True if options follow. Options start with a letter, whereas entries start with `/` or are

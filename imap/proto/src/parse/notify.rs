@@ -56,9 +56,7 @@ fn group(input: &mut Input<'_>, set: &mut NotifySetCommand) -> ParseResult<()> {
             let selected = selected(input, filter.len() > "SELECTED".len())?;
             // RFC 5465 §6.1
             if set.selected.replace(selected).is_some() {
-                return Err(ParseError::Combination(
-                    "the selected mailbox is specified twice",
-                ));
+                return Err(ParseError::Combination("the selected mailbox is specified twice"));
             }
             return end_of_group(input);
         }
@@ -106,11 +104,7 @@ fn selected(input: &mut Input<'_>, delayed: bool) -> ParseResult<SelectedMailbox
             "only message events are allowed for the selected mailbox",
         ));
     }
-    Ok(SelectedMailboxEvents {
-        delayed,
-        events,
-        fetch,
-    })
+    Ok(SelectedMailboxEvents { delayed, events, fetch })
 }
 
 /// Parses one mailbox name, or several in parentheses, and the space after them.

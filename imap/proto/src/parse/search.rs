@@ -23,13 +23,8 @@ const OPEN_MAX: usize = 2 * KEYS_MAX;
 
 pub(super) fn search(input: &mut Input<'_>, by_uid: bool) -> ParseResult<ImapCommand> {
     let returns = returns(input, "search keys")?;
-    unsaved(returns, keys_or_charset(input)).map(|key| {
-        ImapCommand::Search(SearchCommand {
-            by_uid,
-            returns,
-            key,
-        })
-    })
+    unsaved(returns, keys_or_charset(input))
+        .map(|key| ImapCommand::Search(SearchCommand { by_uid, returns, key }))
 }
 
 pub(super) fn sort(input: &mut Input<'_>, by_uid: bool) -> ParseResult<ImapCommand> {
@@ -40,11 +35,7 @@ pub(super) fn sort(input: &mut Input<'_>, by_uid: bool) -> ParseResult<ImapComma
         Ok((criteria, keys_in_charset(input)?))
     };
     unsaved(returns, arguments(input)).map(|(criteria, key)| {
-        let search = SearchCommand {
-            by_uid,
-            returns,
-            key,
-        };
+        let search = SearchCommand { by_uid, returns, key };
         ImapCommand::Sort(SortCommand { search, criteria })
     })
 }
@@ -57,11 +48,7 @@ pub(super) fn thread(input: &mut Input<'_>, by_uid: bool) -> ParseResult<ImapCom
         _ => return Err(ParseError::Unknown("threading algorithm")),
     };
     input.expect_space("a charset")?;
-    let search = SearchCommand {
-        by_uid,
-        returns: None,
-        key: keys_in_charset(input)?,
-    };
+    let search = SearchCommand { by_uid, returns: None, key: keys_in_charset(input)? };
     Ok(ImapCommand::Thread(ThreadCommand { search, algorithm }))
 }
 
@@ -137,11 +124,7 @@ fn keys_in_charset(input: &mut Input<'_>) -> ParseResult<SearchKey> {
 
 /// Parses search keys. `charset` is that of their strings, if it is not UTF-8.
 fn keys(input: &mut Input<'_>, charset: Option<String>) -> ParseResult<SearchKey> {
-    let mut keys = KeyParser {
-        input,
-        charset,
-        count: 0,
-    };
+    let mut keys = KeyParser { input, charset, count: 0 };
     let mut all = vec![keys.key()?];
     while keys.input.expect_end().is_err() {
         keys.input.expect_space("another search key")?;
@@ -168,9 +151,7 @@ fn result_options(input: &mut Input<'_>) -> ParseResult<SearchReturnOptions> {
     })?;
     // RFC 9394 §3.1
     if returns.all && returns.partial.is_some() {
-        return Err(ParseError::Combination(
-            "ALL and PARTIAL are mutually exclusive",
-        ));
+        return Err(ParseError::Combination("ALL and PARTIAL are mutually exclusive"));
     }
     // RFC 9051 §6.4.4: an empty list means ALL.
     if returns == SearchReturnOptions::default() {
@@ -187,15 +168,9 @@ pub(super) fn result_range(input: &mut Input<'_>) -> ParseResult<ResultRange> {
     let start = input.nz_number(EXPECTED)?;
     input.expect_byte(b':', EXPECTED)?;
     if input.eat(b'-') != from_last {
-        return Err(ParseError::Expected(
-            "the same sign on both ends of the range",
-        ));
+        return Err(ParseError::Expected("the same sign on both ends of the range"));
     }
-    Ok(ResultRange {
-        start,
-        end: input.nz_number(EXPECTED)?,
-        from_last,
-    })
+    Ok(ResultRange { start, end: input.nz_number(EXPECTED)?, from_last })
 }
 
 /// Complete search key, and the depth of the keys nested in it.
@@ -212,11 +187,7 @@ enum PendingOperator {
     /// `NOT`
     Not,
     /// `OR`, with nested ORs flattened into one list.
-    Or {
-        keys: Vec<SearchKey>,
-        depth: usize,
-        missing: usize,
-    },
+    Or { keys: Vec<SearchKey>, depth: usize, missing: usize },
 }
 
 /// Combines keys with AND; a single key stays as it is.
@@ -271,10 +242,7 @@ impl KeyParser<'_, '_> {
             }
             Some(b'0'..=b'9' | b'*' | b'$') => {
                 self.count_key()?;
-                return self
-                    .input
-                    .sequence_set()
-                    .map(|set| Some(SearchKey::Sequence(set)));
+                return self.input.sequence_set().map(|set| Some(SearchKey::Sequence(set)));
             }
             _ => {}
         }
@@ -284,11 +252,7 @@ impl KeyParser<'_, '_> {
             "OR" => match open.last_mut() {
                 // A nested OR replaces one missing key with two.
                 Some(PendingOperator::Or { missing, .. }) => *missing += 1,
-                _ => open.push(PendingOperator::Or {
-                    keys: Vec::new(),
-                    depth: 0,
-                    missing: 2,
-                }),
+                _ => open.push(PendingOperator::Or { keys: Vec::new(), depth: 0, missing: 2 }),
             },
             _ => {
                 self.count_key()?;
@@ -305,10 +269,7 @@ impl KeyParser<'_, '_> {
     fn count_key(&mut self) -> ParseResult<()> {
         self.count += 1;
         if self.count > KEYS_MAX {
-            return Err(ParseError::TooMany {
-                what: "search keys",
-                max: KEYS_MAX,
-            });
+            return Err(ParseError::TooMany { what: "search keys", max: KEYS_MAX });
         }
         Ok(())
     }
@@ -326,15 +287,10 @@ impl KeyParser<'_, '_> {
             }
             built = match open.pop() {
                 None => return Ok(Some(built)),
-                Some(PendingOperator::Not) => ParsedKey {
-                    key: SearchKey::Not(Box::new(built.key)),
-                    depth: built.depth + 1,
-                },
-                Some(PendingOperator::Or {
-                    mut keys,
-                    depth,
-                    missing,
-                }) => {
+                Some(PendingOperator::Not) => {
+                    ParsedKey { key: SearchKey::Not(Box::new(built.key)), depth: built.depth + 1 }
+                }
+                Some(PendingOperator::Or { mut keys, depth, missing }) => {
                     let below = match built.key {
                         SearchKey::Or(more) => {
                             keys.extend(more);
@@ -347,18 +303,11 @@ impl KeyParser<'_, '_> {
                     };
                     let depth = depth.max(below);
                     if missing > 1 {
-                        open.push(PendingOperator::Or {
-                            keys,
-                            depth,
-                            missing: missing - 1,
-                        });
+                        open.push(PendingOperator::Or { keys, depth, missing: missing - 1 });
                         self.input.expect_space("another search key")?;
                         return Ok(None);
                     }
-                    ParsedKey {
-                        key: SearchKey::Or(keys),
-                        depth,
-                    }
+                    ParsedKey { key: SearchKey::Or(keys), depth }
                 }
                 Some(PendingOperator::Group(mut keys)) => {
                     keys.push(built);

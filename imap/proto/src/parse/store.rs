@@ -39,14 +39,7 @@ pub(super) fn store(input: &mut Input<'_>, by_uid: bool) -> ParseResult<ImapComm
     };
     input.expect_space("flags")?;
     let flags = store_flags(input)?;
-    Ok(ImapCommand::Store(StoreCommand {
-        set,
-        by_uid,
-        unchanged_since,
-        update,
-        silent,
-        flags,
-    }))
+    Ok(ImapCommand::Store(StoreCommand { set, by_uid, unchanged_since, update, silent, flags }))
 }
 
 /// Parses a parenthesized flag list, or one or more bare flags.
@@ -69,17 +62,11 @@ pub(super) fn transfer(input: &mut Input<'_>, by_uid: bool) -> ParseResult<CopyO
     input.expect_space("a set of message numbers")?;
     let set = input.sequence_set()?;
     input.expect_space("a mailbox's name")?;
-    Ok(CopyOrMoveCommand {
-        set,
-        by_uid,
-        mailbox: input.mailbox()?,
-    })
+    Ok(CopyOrMoveCommand { set, by_uid, mailbox: input.mailbox()? })
 }
 
 // RFC 9051 §6.4.9
 pub(super) fn uid_expunge(input: &mut Input<'_>) -> ParseResult<ImapCommand> {
     input.expect_space("a set of UIDs")?;
-    Ok(ImapCommand::Expunge {
-        uids: Some(input.sequence_set()?),
-    })
+    Ok(ImapCommand::Expunge { uids: Some(input.sequence_set()?) })
 }

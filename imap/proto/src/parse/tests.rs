@@ -57,10 +57,7 @@ fn fetch_items(line: &str) -> Vec<FetchItem> {
 
 fn set(ranges: &[(u32, u32)]) -> SequenceSet {
     let bound = |n| NonZeroU32::new(n).map_or(SequenceBound::Largest, SequenceBound::Number);
-    let range = |&(start, end)| SequenceRange {
-        start: bound(start),
-        end: bound(end),
-    };
+    let range = |&(start, end)| SequenceRange { start: bound(start), end: bound(end) };
     SequenceSet::Ranges(ranges.iter().map(range).collect())
 }
 

@@ -148,9 +148,7 @@ impl Pop3Command {
 
 fn with_numbers(name: &[u8], argument: &[u8]) -> Result<Pop3Command, Pop3ParseError> {
     const MESSAGE: &str = "a message number";
-    let mut words = argument
-        .split(|b| *b == b' ')
-        .filter(|word| !word.is_empty());
+    let mut words = argument.split(|b| *b == b' ').filter(|word| !word.is_empty());
     let command = match name {
         b"STLS" => Pop3Command::Stls,
         b"CAPA" => Pop3Command::Capa,
@@ -161,12 +159,12 @@ fn with_numbers(name: &[u8], argument: &[u8]) -> Result<Pop3Command, Pop3ParseEr
         b"UTF8" => Pop3Command::Utf8,
         b"LIST" => Pop3Command::List(words.next().map(message).transpose()?),
         b"UIDL" => Pop3Command::Uidl(words.next().map(message).transpose()?),
-        b"RETR" => Pop3Command::Retr(message(
-            words.next().ok_or(Pop3ParseError::Expected(MESSAGE))?,
-        )?),
-        b"DELE" => Pop3Command::Dele(message(
-            words.next().ok_or(Pop3ParseError::Expected(MESSAGE))?,
-        )?),
+        b"RETR" => {
+            Pop3Command::Retr(message(words.next().ok_or(Pop3ParseError::Expected(MESSAGE))?)?)
+        }
+        b"DELE" => {
+            Pop3Command::Dele(message(words.next().ok_or(Pop3ParseError::Expected(MESSAGE))?)?)
+        }
         b"TOP" => Pop3Command::Top {
             message: message(words.next().ok_or(Pop3ParseError::Expected(MESSAGE))?)?,
             lines: lines(words.next().unwrap_or_default())?,
@@ -180,23 +178,12 @@ fn with_numbers(name: &[u8], argument: &[u8]) -> Result<Pop3Command, Pop3ParseEr
 }
 
 fn auth(argument: &[u8]) -> Result<Pop3Command, Pop3ParseError> {
-    let mut words = argument
-        .split(|b| *b == b' ')
-        .filter(|word| !word.is_empty());
-    let mechanism = words
-        .next()
-        .map(text)
-        .transpose()?
-        .map(|name| name.to_ascii_uppercase());
+    let mut words = argument.split(|b| *b == b' ').filter(|word| !word.is_empty());
+    let mechanism = words.next().map(text).transpose()?.map(|name| name.to_ascii_uppercase());
     let initial_response = words.next().map(initial_response).transpose()?;
     match words.next() {
-        Some(_) => Err(Pop3ParseError::Expected(
-            "a mechanism and an initial response",
-        )),
-        None => Ok(Pop3Command::Auth {
-            mechanism,
-            initial_response,
-        }),
+        Some(_) => Err(Pop3ParseError::Expected("a mechanism and an initial response")),
+        None => Ok(Pop3Command::Auth { mechanism, initial_response }),
     }
 }
 
@@ -210,16 +197,11 @@ fn initial_response(encoded: &[u8]) -> Result<SecretBytes, Pop3ParseError> {
 
 /// Decodes a SASL response.
 pub(super) fn auth_response(encoded: &[u8]) -> Result<SecretBytes, Pop3ParseError> {
-    STANDARD
-        .decode(encoded)
-        .map(SecretBytes::new)
-        .map_err(|_| Pop3ParseError::BadBase64)
+    STANDARD.decode(encoded).map(SecretBytes::new).map_err(|_| Pop3ParseError::BadBase64)
 }
 
 fn text(bytes: &[u8]) -> Result<String, Pop3ParseError> {
-    std::str::from_utf8(bytes)
-        .map(str::to_owned)
-        .map_err(|_| Pop3ParseError::NotUtf8)
+    std::str::from_utf8(bytes).map(str::to_owned).map_err(|_| Pop3ParseError::NotUtf8)
 }
 
 fn message(word: &[u8]) -> Result<NonZeroU32, Pop3ParseError> {
@@ -234,9 +216,7 @@ fn lines(word: &[u8]) -> Result<u32, Pop3ParseError> {
 /// Parses an unsigned decimal number.
 fn number(word: &[u8]) -> Option<u32> {
     let digits = word.iter().all(u8::is_ascii_digit);
-    digits
-        .then(|| std::str::from_utf8(word).ok()?.parse().ok())
-        .flatten()
+    digits.then(|| std::str::from_utf8(word).ok()?.parse().ok()).flatten()
 }
 
 #[cfg(test)]
@@ -261,14 +241,8 @@ mod tests {
         };
         for (line, command) in [
             ("USER fred", Pop3Command::User("fred".into())),
-            (
-                "user jürgen@example.test ",
-                Pop3Command::User("jürgen@example.test".into()),
-            ),
-            (
-                "PASS  two  spaces ",
-                Pop3Command::Pass(SecretBytes::new(*b" two  spaces ")),
-            ),
+            ("user jürgen@example.test ", Pop3Command::User("jürgen@example.test".into())),
+            ("PASS  two  spaces ", Pop3Command::Pass(SecretBytes::new(*b" two  spaces "))),
             ("PASS ", Pop3Command::Pass(SecretBytes::new([]))),
             ("APOP fred c4c9", Pop3Command::Apop),
             ("STLS", Pop3Command::Stls),
@@ -283,13 +257,7 @@ mod tests {
             ("UIDL", Pop3Command::Uidl(None)),
             ("UIDL 4294967295", Pop3Command::Uidl(Some(n(u32::MAX)))),
             ("RETR 1", Pop3Command::Retr(n(1))),
-            (
-                "TOP 1 0",
-                Pop3Command::Top {
-                    message: n(1),
-                    lines: 0,
-                },
-            ),
+            ("TOP 1 0", Pop3Command::Top { message: n(1), lines: 0 }),
             ("DELE 1", Pop3Command::Dele(n(1))),
             ("NOOP", Pop3Command::Noop),
             ("rset", Pop3Command::Rset),
@@ -328,19 +296,12 @@ mod tests {
         ] {
             assert!(c(line).is_err(), "{line:?} was accepted: {:?}", c(line));
         }
-        assert_eq!(
-            Pop3Command::parse(b"USER \xff"),
-            Err(Pop3ParseError::NotUtf8)
-        );
+        assert_eq!(Pop3Command::parse(b"USER \xff"), Err(Pop3ParseError::NotUtf8));
     }
 
     #[test]
     fn knows_the_states() {
-        assert!(
-            c("USER x")
-                .unwrap()
-                .is_permitted_in(Pop3State::Authorization)
-        );
+        assert!(c("USER x").unwrap().is_permitted_in(Pop3State::Authorization));
         assert!(!c("UTF8").unwrap().is_permitted_in(Pop3State::Transaction));
         assert!(!c("STAT").unwrap().is_permitted_in(Pop3State::Authorization));
         assert!(c("CAPA").unwrap().is_permitted_in(Pop3State::Transaction));

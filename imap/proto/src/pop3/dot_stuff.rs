@@ -139,9 +139,7 @@ mod tests {
 
     fn stuffed(pieces: &[&[u8]]) -> String {
         let (mut stuffer, mut out) = (DotStuffer::new(), Vec::new());
-        pieces
-            .iter()
-            .for_each(|piece| stuffer.encode(piece, &mut out));
+        pieces.iter().for_each(|piece| stuffer.encode(piece, &mut out));
         stuffer.finish(&mut out);
         String::from_utf8(out).unwrap()
     }
@@ -182,10 +180,7 @@ mod tests {
             let line = "a".repeat(len);
             for (end, wire) in [("\r\n.b", "\r\n..b"), ("\nb", "\r\nb"), ("\r\nb", "\r\nb")] {
                 let message = format!("{line}{end}");
-                assert_eq!(
-                    stuffed(&[message.as_bytes()]),
-                    format!("{line}{wire}\r\n.\r\n")
-                );
+                assert_eq!(stuffed(&[message.as_bytes()]), format!("{line}{wire}\r\n.\r\n"));
             }
         }
     }

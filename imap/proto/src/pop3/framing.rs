@@ -44,10 +44,7 @@ pub enum Pop3FramerEvent {
 impl Pop3Framer {
     /// Returns a framer for a new connection.
     pub const fn new() -> Pop3Framer {
-        Pop3Framer {
-            buffer: Vec::new(),
-            state: Expect::Command,
-        }
+        Pop3Framer { buffer: Vec::new(), state: Expect::Command }
     }
 
     /// Expects a SASL response as the next line.
@@ -98,10 +95,7 @@ impl Pop3Framer {
             let max = self.buffer.len() + room;
             self.buffer = Vec::new();
             self.state = Expect::LineEnd(SKIP_MAX);
-            return (
-                window.len(),
-                Some(Pop3FramerEvent::Bad(Pop3ParseError::LineTooLong(max))),
-            );
+            return (window.len(), Some(Pop3FramerEvent::Bad(Pop3ParseError::LineTooLong(max))));
         };
         let event = if self.buffer.is_empty() {
             self.whole_line(&window[..end])
@@ -116,12 +110,7 @@ impl Pop3Framer {
     /// Length limit for the current line, whose start may be in the buffer, in `rest`, or split
     /// across both.
     fn len_max(&self, rest: &[u8]) -> usize {
-        let start = self
-            .buffer
-            .iter()
-            .chain(rest)
-            .take(5)
-            .map(u8::to_ascii_uppercase);
+        let start = self.buffer.iter().chain(rest).take(5).map(u8::to_ascii_uppercase);
         if self.state == Expect::AuthResponse || start.eq(*b"AUTH ") {
             AUTH_LINE_LEN_MAX
         } else {
@@ -165,13 +154,7 @@ mod tests {
                 at += used;
                 heard.push(match event {
                     Some(Pop3FramerEvent::Command(command)) => {
-                        if matches!(
-                            command,
-                            Pop3Command::Auth {
-                                initial_response: None,
-                                ..
-                            }
-                        ) {
+                        if matches!(command, Pop3Command::Auth { initial_response: None, .. }) {
                             framer.expect_auth_response();
                         }
                         command.name().to_owned()

@@ -86,8 +86,7 @@ impl<'b> Pop3ReplyWriter<'b> {
     /// `+ base64`: a SASL challenge, which may be empty.
     pub fn challenge(&mut self, challenge: &[u8]) {
         self.out.extend_from_slice(b"+ ");
-        self.out
-            .extend_from_slice(STANDARD.encode(challenge).as_bytes());
+        self.out.extend_from_slice(STANDARD.encode(challenge).as_bytes());
         self.end_line();
     }
 
@@ -208,20 +207,12 @@ mod tests {
     #[test]
     fn prints_capabilities() {
         let sasl: &[&str] = &["PLAIN", "SCRAM-SHA-256"];
-        let all = Pop3Capabilities {
-            user: true,
-            stls: true,
-            sasl,
-            implementation: "Mailrook",
-        };
+        let all = Pop3Capabilities { user: true, stls: true, sasl, implementation: "Mailrook" };
         let seen = printed(|w| w.capabilities(&all));
         let always =
             "TOP\r\nUIDL\r\nRESP-CODES\r\nAUTH-RESP-CODE\r\nPIPELINING\r\nEXPIRE NEVER\r\nUTF8\r\n";
         let rest = "USER\r\nSTLS\r\nSASL PLAIN SCRAM-SHA-256\r\nIMPLEMENTATION Mailrook\r\n.\r\n";
-        assert_eq!(
-            seen,
-            format!("+OK Capability list follows\r\n{always}{rest}")
-        );
+        assert_eq!(seen, format!("+OK Capability list follows\r\n{always}{rest}"));
         let few = printed(|w| w.capabilities(&Pop3Capabilities::default()));
         assert_eq!(few, format!("+OK Capability list follows\r\n{always}.\r\n"));
     }

@@ -133,10 +133,7 @@ fn message_data_is_read_as_meant() {
         fetch.mod_seq(ModSeq(65_402));
         fetch.size(4286);
         fetch.internal_date(Timestamp::from_secs(837_571_465));
-        let section = BodySection {
-            part: part.clone(),
-            text: fields,
-        };
+        let section = BodySection { part: part.clone(), text: fields };
         fetch.section(&section, Some(3), 2);
         fetch.buffer().extend_from_slice(b"\r\n");
         fetch.section_nil(&BodySection::default(), None);
@@ -145,20 +142,8 @@ fn message_data_is_read_as_meant() {
         fetch.binary_size(&part, 9);
         fetch.finish();
     });
-    let Data::Fetch { items, .. } = data else {
-        panic!("{data:?}")
-    };
-    let [
-        flags,
-        uid,
-        mod_seq,
-        size,
-        date,
-        fields,
-        missing,
-        binary,
-        binary_size,
-    ] = items.as_ref()
+    let Data::Fetch { items, .. } = data else { panic!("{data:?}") };
+    let [flags, uid, mod_seq, size, date, fields, missing, binary, binary_size] = items.as_ref()
     else {
         panic!("{items:?}")
     };
@@ -169,9 +154,7 @@ fn message_data_is_read_as_meant() {
     let expected = NonZeroU64::new(65_402).unwrap();
     assert_eq!(*mod_seq, MessageDataItem::ModSeq(expected));
     assert_eq!(*size, MessageDataItem::Rfc822Size(4286));
-    let MessageDataItem::InternalDate(date) = date else {
-        panic!("{date:?}")
-    };
+    let MessageDataItem::InternalDate(date) = date else { panic!("{date:?}") };
     assert_eq!(date.as_ref().timestamp(), 837_571_465);
     let MessageDataItem::BodyExt {
         section: Some(Section::HeaderFields(Some(Part(numbers)), names)),
@@ -184,24 +167,13 @@ fn message_data_is_read_as_meant() {
     assert_eq!(numbers.as_ref(), part);
     assert_eq!(names.as_ref()[1].as_ref(), b"a b");
     assert_eq!(bytes(data).as_deref(), Some(&b"\r\n"[..]));
-    let expected = MessageDataItem::BodyExt {
-        section: None,
-        origin: None,
-        data: NString(None),
-    };
+    let expected = MessageDataItem::BodyExt { section: None, origin: None, data: NString(None) };
     assert_eq!(*missing, expected);
-    let MessageDataItem::Binary {
-        value: NString8::Literal8(value),
-        ..
-    } = binary
-    else {
+    let MessageDataItem::Binary { value: NString8::Literal8(value), .. } = binary else {
         panic!("{binary:?}")
     };
     assert_eq!(*value.data, *b"\0)");
-    let expected = MessageDataItem::BinarySize {
-        section: part,
-        size: 9,
-    };
+    let expected = MessageDataItem::BinarySize { section: part, size: 9 };
     assert_eq!(*binary_size, expected);
 }
 
@@ -213,21 +185,12 @@ fn mailbox_data_is_read_as_meant() {
         (StatusValue::Messages(0), StatusDataItem::Messages(0)),
         (StatusValue::Recent(1), StatusDataItem::Recent(1)),
         (StatusValue::UidNext(2), StatusDataItem::UidNext(nz(2))),
-        (
-            StatusValue::UidValidity(3),
-            StatusDataItem::UidValidity(nz(3)),
-        ),
+        (StatusValue::UidValidity(3), StatusDataItem::UidValidity(nz(3))),
         (StatusValue::Unseen(4), StatusDataItem::Unseen(4)),
         (StatusValue::Deleted(5), StatusDataItem::Deleted(5)),
         (StatusValue::Size(6), StatusDataItem::Size(6)),
-        (
-            StatusValue::HighestModSeq(ModSeq(7)),
-            StatusDataItem::HighestModSeq(7),
-        ),
-        (
-            StatusValue::DeletedStorage(8),
-            StatusDataItem::DeletedStorage(8),
-        ),
+        (StatusValue::HighestModSeq(ModSeq(7)), StatusDataItem::HighestModSeq(7)),
+        (StatusValue::DeletedStorage(8), StatusDataItem::DeletedStorage(8)),
     ];
     let (values, expected): (Vec<_>, Vec<_>) = status.into_iter().unzip();
     let data = read_data(|writer| writer.mailbox_status("a", &values));
@@ -238,48 +201,29 @@ fn mailbox_data_is_read_as_meant() {
         (read_data(|writer| writer.exists(0)), Data::Exists(0)),
         (read_data(|writer| writer.recent(0)), Data::Recent(0)),
         (read_data(|writer| writer.expunge(1)), Data::Expunge(nz(1))),
-        (
-            read_data(|writer| writer.search([], None)),
-            Data::Search(Vec::new(), None),
-        ),
+        (read_data(|writer| writer.search([], None)), Data::Search(Vec::new(), None)),
         (
             read_data(|writer| writer.search([5, 6], Some(ModSeq(8)))),
             Data::Search(numbers, highest),
         ),
         (
             read_data(|writer| writer.vanished(true, &uids)),
-            Data::Vanished {
-                earlier: true,
-                known_uids: set.clone(),
-            },
+            Data::Vanished { earlier: true, known_uids: set.clone() },
         ),
         (
             read_data(|writer| writer.vanished(false, &uids)),
-            Data::Vanished {
-                earlier: false,
-                known_uids: set,
-            },
+            Data::Vanished { earlier: false, known_uids: set },
         ),
         (
             read_data(|writer| writer.flags(SystemFlags::SEEN, ["Work"])),
             Data::Flags(vec![Flag::Seen, Flag::try_from("Work").unwrap()]),
         ),
-        (
-            read_data(|writer| writer.id([])),
-            Data::Id { parameters: None },
-        ),
+        (read_data(|writer| writer.id([])), Data::Id { parameters: None }),
     ] {
         assert_eq!(data, expected);
     }
     let data = read_data(|writer| writer.namespace(&[""], &["Other Users/"], &[]));
-    let Data::Namespace {
-        personal,
-        other,
-        shared,
-    } = data
-    else {
-        panic!("{data:?}")
-    };
+    let Data::Namespace { personal, other, shared } = data else { panic!("{data:?}") };
     assert_eq!(personal[0].prefix.as_ref(), b"");
     assert_eq!(other[0].prefix.as_ref(), b"Other Users/");
     assert!(shared.is_empty());
@@ -291,11 +235,8 @@ fn response_codes_are_read_as_meant() {
     let set = |uids: &[u32]| uids.iter().filter_map(|uid| Uid::new(*uid)).collect();
     let mut flags = Flags::system(SystemFlags::SEEN);
     flags.insert_keyword(Keyword::parse("Work").unwrap());
-    let permanent = vec![
-        Flag::Seen.into(),
-        Flag::try_from("Work").unwrap().into(),
-        FlagPerm::Asterisk,
-    ];
+    let permanent =
+        vec![Flag::Seen.into(), Flag::try_from("Work").unwrap().into(), FlagPerm::Asterisk];
     for (code, expected) in [
         (ImapResponseCode::Alert, Code::Alert),
         (ImapResponseCode::ReadOnly, Code::ReadOnly),
@@ -303,10 +244,7 @@ fn response_codes_are_read_as_meant() {
         (ImapResponseCode::TryCreate, Code::TryCreate),
         (ImapResponseCode::UidNext(2), Code::UidNext(nz(2))),
         (ImapResponseCode::Unseen(3), Code::Unseen(nz(3))),
-        (
-            ImapResponseCode::UidValidity(validity),
-            Code::UidValidity(nz(38_505)),
-        ),
+        (ImapResponseCode::UidValidity(validity), Code::UidValidity(nz(38_505))),
         (ImapResponseCode::CompressionActive, Code::CompressionActive),
         (ImapResponseCode::OverQuota, Code::OverQuota),
         (ImapResponseCode::TooBig, Code::TooBig),
@@ -320,56 +258,33 @@ fn response_codes_are_read_as_meant() {
             ImapResponseCode::Modified(set(&[7, 9])),
             Code::Modified(SequenceSet::try_from("7,9").unwrap()),
         ),
+        (ImapResponseCode::MetadataLongEntries(5), Code::Metadata(MetadataCode::LongEntries(5))),
+        (ImapResponseCode::MetadataMaxSize(6), Code::Metadata(MetadataCode::MaxSize(6))),
+        (ImapResponseCode::MetadataTooMany, Code::Metadata(MetadataCode::TooMany)),
+        (ImapResponseCode::MetadataNoPrivate, Code::Metadata(MetadataCode::NoPrivate)),
         (
-            ImapResponseCode::MetadataLongEntries(5),
-            Code::Metadata(MetadataCode::LongEntries(5)),
-        ),
-        (
-            ImapResponseCode::MetadataMaxSize(6),
-            Code::Metadata(MetadataCode::MaxSize(6)),
-        ),
-        (
-            ImapResponseCode::MetadataTooMany,
-            Code::Metadata(MetadataCode::TooMany),
-        ),
-        (
-            ImapResponseCode::MetadataNoPrivate,
-            Code::Metadata(MetadataCode::NoPrivate),
-        ),
-        (
-            ImapResponseCode::PermanentFlags {
-                flags,
-                new_keywords: true,
-            },
+            ImapResponseCode::PermanentFlags { flags, new_keywords: true },
             Code::PermanentFlags(permanent),
         ),
         (
             ImapResponseCode::AppendUid(validity, set(&[3955])),
-            Code::AppendUid {
-                uid_validity: nz(38_505),
-                uid: nz(3955),
-            },
+            Code::AppendUid { uid_validity: nz(38_505), uid: nz(3955) },
         ),
         (
             ImapResponseCode::CopyUid(validity, set(&[304, 319, 320]), set(&[3956, 3957, 3958])),
             Code::CopyUid {
                 uid_validity: nz(38_505),
                 source: ReadUidSet(
-                    vec![
-                        UidElement::Single(nz(304)),
-                        UidElement::Range(nz(319), nz(320)),
-                    ]
-                    .try_into()
-                    .unwrap(),
+                    vec![UidElement::Single(nz(304)), UidElement::Range(nz(319), nz(320))]
+                        .try_into()
+                        .unwrap(),
                 ),
                 destination: ReadUidSet(UidElement::Range(nz(3956), nz(3958)).into()),
             },
         ),
     ] {
         let response = read(|writer| writer.untagged(ResponseStatus::No, Some(&code), "text"));
-        let Response::Status(Status::Untagged(body)) = response else {
-            panic!("{response:?}")
-        };
+        let Response::Status(Status::Untagged(body)) = response else { panic!("{response:?}") };
         assert_eq!((body.code, body.text.inner()), (Some(expected), "text"));
     }
 }
@@ -378,22 +293,12 @@ fn response_codes_are_read_as_meant() {
 fn unknown_response_codes_are_left_whole() {
     for (code, expected) in [
         (ImapResponseCode::NonExistent, "NONEXISTENT"),
-        (
-            ImapResponseCode::MailboxId(MailboxId(5).into()),
-            "MAILBOXID (m5)",
-        ),
-        (
-            ImapResponseCode::BadUrl("imap://a/[b]".to_owned()),
-            "BADURL imap://a/[b%5D",
-        ),
+        (ImapResponseCode::MailboxId(MailboxId(5).into()), "MAILBOXID (m5)"),
+        (ImapResponseCode::BadUrl("imap://a/[b]".to_owned()), "BADURL imap://a/[b%5D"),
     ] {
         let response = read(|writer| writer.untagged(ResponseStatus::Bye, Some(&code), "text"));
-        let Response::Status(Status::Bye(bye)) = response else {
-            panic!("{response:?}")
-        };
-        let Some(Code::Other(other)) = bye.code else {
-            panic!("{:?}", bye.code)
-        };
+        let Response::Status(Status::Bye(bye)) = response else { panic!("{response:?}") };
+        let Some(Code::Other(other)) = bye.code else { panic!("{:?}", bye.code) };
         assert_eq!(other.inner(), expected.as_bytes());
     }
 }

@@ -56,11 +56,7 @@ impl<'b> FetchResponseWriter<'b> {
         out.extend_from_slice(b"* ");
         push_number(out, u64::from(number));
         out.extend_from_slice(response);
-        FetchResponseWriter {
-            out,
-            utf8,
-            any: false,
-        }
+        FetchResponseWriter { out, utf8, any: false }
     }
 
     /// Output buffer, to which literal data is appended.
@@ -304,11 +300,8 @@ pub(crate) fn push_date_time(out: &mut Vec<u8>, moment: Timestamp) {
     let year = u64::from(date.year());
     push_two_digits(out, year / 100);
     push_two_digits(out, year % 100);
-    for (separator, value) in [
-        (b' ', of_day / 3600),
-        (b':', of_day / 60 % 60),
-        (b':', of_day % 60),
-    ] {
+    for (separator, value) in [(b' ', of_day / 3600), (b':', of_day / 60 % 60), (b':', of_day % 60)]
+    {
         out.push(separator);
         push_two_digits(out, value);
     }
@@ -359,22 +352,9 @@ mod tests {
             fetch.section(&BodySection::default(), None, 3);
             fetch.buffer().extend_from_slice(b"a\r\n");
             let text = SectionText::HeaderFields(fields);
-            fetch.section(
-                &BodySection {
-                    part: numbers(&[4, 1]),
-                    text,
-                },
-                Some(0),
-                2,
-            );
+            fetch.section(&BodySection { part: numbers(&[4, 1]), text }, Some(0), 2);
             fetch.buffer().extend_from_slice(b"\r\n");
-            fetch.section_nil(
-                &BodySection {
-                    part: numbers(&[9]),
-                    text: SectionText::Mime,
-                },
-                None,
-            );
+            fetch.section_nil(&BodySection { part: numbers(&[9]), text: SectionText::Mime }, None);
             fetch.binary(&numbers(&[1]), Some(5), 1, true);
             fetch.buffer().extend_from_slice(b"\0");
             fetch.binary_nil(&[], None);

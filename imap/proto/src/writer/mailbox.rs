@@ -19,12 +19,7 @@ impl ImapResponseWriter<'_> {
 
     /// `* LSUB (…) "/" name` (RFC 3501 §7.2.3), without extended data.
     pub fn lsub(&mut self, attributes: ListAttributes, special_uses: &[SpecialUse], name: &str) {
-        let entry = ListResponse {
-            attributes,
-            special_uses,
-            name,
-            ..ListResponse::default()
-        };
+        let entry = ListResponse { attributes, special_uses, name, ..ListResponse::default() };
         self.list_entry(b"* LSUB (", &entry);
     }
 
@@ -188,8 +183,7 @@ impl ImapResponseWriter<'_> {
         if entry.child_subscribed || entry.old_name.is_some() {
             self.out.extend_from_slice(b" (");
             if entry.child_subscribed {
-                self.out
-                    .extend_from_slice(b"\"CHILDINFO\" (\"SUBSCRIBED\")");
+                self.out.extend_from_slice(b"\"CHILDINFO\" (\"SUBSCRIBED\")");
             }
             if let Some(old_name) = entry.old_name {
                 if entry.child_subscribed {
@@ -206,13 +200,8 @@ impl ImapResponseWriter<'_> {
 
     fn list_attributes(&mut self, attributes: ListAttributes, special_uses: &[SpecialUse]) {
         let is_set = |(bit, _): &&(u16, &str)| attributes.bits() & bit != 0;
-        let names = ListAttributes::NAMES
-            .iter()
-            .filter(is_set)
-            .map(|(_, name)| *name);
-        let uses = special_uses
-            .iter()
-            .map(|special_use| special_use.attribute());
+        let names = ListAttributes::NAMES.iter().filter(is_set).map(|(_, name)| *name);
+        let uses = special_uses.iter().map(|special_use| special_use.attribute());
         for (index, name) in names.chain(uses).enumerate() {
             if index > 0 {
                 self.out.push(b' ');
@@ -237,9 +226,7 @@ impl ImapResponseWriter<'_> {
                 return self.out.extend_from_slice(b"APPENDLIMIT NIL");
             }
             StatusValue::MailboxId(id) => {
-                return self
-                    .out
-                    .extend_from_slice(format!("MAILBOXID ({id})").as_bytes());
+                return self.out.extend_from_slice(format!("MAILBOXID ({id})").as_bytes());
             }
         };
         self.out.extend_from_slice(name);
@@ -291,10 +278,7 @@ mod tests {
 
     #[test]
     fn lists_mailboxes() {
-        let entry = |name| ListResponse {
-            name,
-            ..ListResponse::default()
-        };
+        let entry = |name| ListResponse { name, ..ListResponse::default() };
         let seen = printed(false, |w| {
             w.list(&entry("INBOX"));
             w.list(&entry(""));
@@ -397,24 +381,10 @@ mod tests {
 
     #[test]
     fn tells_quota_and_namespaces() {
-        let storage = QuotaResource {
-            name: "STORAGE",
-            usage: 10,
-            limit: 512,
-        };
+        let storage = QuotaResource { name: "STORAGE", usage: 10, limit: 512 };
         let seen = printed(false, |w| {
             w.namespace(&[""], &[], &["Shared/"]);
-            w.quota(
-                "",
-                &[
-                    storage,
-                    QuotaResource {
-                        name: "MESSAGE",
-                        usage: 1,
-                        limit: 2,
-                    },
-                ],
-            );
+            w.quota("", &[storage, QuotaResource { name: "MESSAGE", usage: 1, limit: 2 }]);
             w.quota_root("INBOX", &["", "other"]);
         });
         let lines = [

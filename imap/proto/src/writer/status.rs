@@ -40,12 +40,9 @@ impl ImapResponseWriter<'_> {
     pub fn parse_error(&mut self, tag: Option<&Tag>, error: &ParseError) {
         let text = error.to_string();
         match tag {
-            Some(tag) => self.tagged(
-                tag,
-                error.response_status(),
-                error.response_code().as_ref(),
-                &text,
-            ),
+            Some(tag) => {
+                self.tagged(tag, error.response_status(), error.response_code().as_ref(), &text)
+            }
             // An untagged NO is only a warning, whereas an untagged BAD reports a command that was
             // not understood.
             None => self.untagged(ResponseStatus::Bad, error.response_code().as_ref(), &text),
@@ -62,8 +59,7 @@ impl ImapResponseWriter<'_> {
     /// `+ base64`: a SASL challenge, which may be empty.
     pub fn challenge(&mut self, challenge: &[u8]) {
         self.out.extend_from_slice(b"+ ");
-        self.out
-            .extend_from_slice(STANDARD.encode(challenge).as_bytes());
+        self.out.extend_from_slice(STANDARD.encode(challenge).as_bytes());
         self.end_line();
     }
 
@@ -147,18 +143,10 @@ impl ImapResponseWriter<'_> {
                 out.push(b')');
             }
             ImapResponseCode::MailboxId(id) => out.extend_from_slice(format!(" ({id})").as_bytes()),
-            ImapResponseCode::PermanentFlags {
-                flags,
-                new_keywords,
-            } => {
+            ImapResponseCode::PermanentFlags { flags, new_keywords } => {
                 out.push(b' ');
                 let keywords = flags.keywords.iter().map(|keyword| keyword.as_str());
-                push_flags(
-                    out,
-                    flags.system,
-                    false,
-                    keywords.chain(new_keywords.then_some("\\*")),
-                );
+                push_flags(out, flags.system, false, keywords.chain(new_keywords.then_some("\\*")));
             }
             ImapResponseCode::UidNext(number) | ImapResponseCode::Unseen(number) => {
                 push_argument(out, u64::from(*number))
@@ -191,10 +179,7 @@ mod tests {
     fn prints_every_code_with_arguments() {
         let validity = UidValidity::new(38505).unwrap();
         for (code, wire) in [
-            (
-                ImapResponseCode::AppendUid(validity, set(&[3955])),
-                "[APPENDUID 38505 3955] ",
-            ),
+            (ImapResponseCode::AppendUid(validity, set(&[3955])), "[APPENDUID 38505 3955] "),
             (ImapResponseCode::AppendUid(validity, set(&[])), ""),
             (
                 ImapResponseCode::CopyUid(
@@ -205,22 +190,13 @@ mod tests {
                 "[COPYUID 38505 304,319:320 3956:3958] ",
             ),
             (ImapResponseCode::Modified(set(&[7, 9])), "[MODIFIED 7,9] "),
-            (
-                ImapResponseCode::BadCharset,
-                "[BADCHARSET (US-ASCII UTF-8)] ",
-            ),
-            (
-                ImapResponseCode::Capability("IMAP4rev2 IDLE".into()),
-                "[CAPABILITY IMAP4rev2 IDLE] ",
-            ),
+            (ImapResponseCode::BadCharset, "[BADCHARSET (US-ASCII UTF-8)] "),
+            (ImapResponseCode::Capability("IMAP4rev2 IDLE".into()), "[CAPABILITY IMAP4rev2 IDLE] "),
             (
                 ImapResponseCode::HighestModSeq(ModSeq(715_194_045_007)),
                 "[HIGHESTMODSEQ 715194045007] ",
             ),
-            (
-                ImapResponseCode::MailboxId(MailboxId(12).into()),
-                "[MAILBOXID (m12)] ",
-            ),
+            (ImapResponseCode::MailboxId(MailboxId(12).into()), "[MAILBOXID (m12)] "),
             (
                 ImapResponseCode::PermanentFlags {
                     flags: Flags::system(SystemFlags::SEEN),
@@ -229,18 +205,12 @@ mod tests {
                 "[PERMANENTFLAGS (\\Seen \\*)] ",
             ),
             (
-                ImapResponseCode::PermanentFlags {
-                    flags: Flags::default(),
-                    new_keywords: false,
-                },
+                ImapResponseCode::PermanentFlags { flags: Flags::default(), new_keywords: false },
                 "[PERMANENTFLAGS ()] ",
             ),
             (ImapResponseCode::UidNext(4392), "[UIDNEXT 4392] "),
             (ImapResponseCode::Unseen(17), "[UNSEEN 17] "),
-            (
-                ImapResponseCode::UidValidity(validity),
-                "[UIDVALIDITY 38505] ",
-            ),
+            (ImapResponseCode::UidValidity(validity), "[UIDVALIDITY 38505] "),
             (
                 ImapResponseCode::InProgress {
                     tag: Tag::parse(b"A001").unwrap(),
@@ -249,21 +219,12 @@ mod tests {
                 "[INPROGRESS (\"A001\" 454 1000)] ",
             ),
             (
-                ImapResponseCode::InProgress {
-                    tag: Tag::parse(b"A001").unwrap(),
-                    progress: None,
-                },
+                ImapResponseCode::InProgress { tag: Tag::parse(b"A001").unwrap(), progress: None },
                 "[INPROGRESS (\"A001\" NIL NIL)] ",
             ),
-            (
-                ImapResponseCode::BadUrl("/a]/;UID=1".into()),
-                "[BADURL /a%5D/;UID=1] ",
-            ),
+            (ImapResponseCode::BadUrl("/a]/;UID=1".into()), "[BADURL /a%5D/;UID=1] "),
             (ImapResponseCode::ReadOnly, "[READ-ONLY] "),
-            (
-                ImapResponseCode::MetadataLongEntries(2199),
-                "[METADATA LONGENTRIES 2199] ",
-            ),
+            (ImapResponseCode::MetadataLongEntries(2199), "[METADATA LONGENTRIES 2199] "),
             (ImapResponseCode::MetadataTooMany, "[METADATA TOOMANY] "),
             (
                 ImapResponseCode::BadEvent,
@@ -272,9 +233,7 @@ mod tests {
             ),
             (ImapResponseCode::UnknownCte, "[UNKNOWN-CTE] "),
         ] {
-            let line = printed(false, |w| {
-                w.untagged(ResponseStatus::Ok, Some(&code), "done")
-            });
+            let line = printed(false, |w| w.untagged(ResponseStatus::Ok, Some(&code), "done"));
             assert_eq!(line, format!("* OK {wire}done\r\n"));
         }
     }
@@ -289,10 +248,7 @@ mod tests {
         });
         let lines: Vec<&str> = line.split("\r\n").collect();
         assert_eq!(lines[0], "a1 BAD unknown command");
-        assert_eq!(
-            lines[1],
-            "a1 NO [TOOBIG] literal exceeds the limit of 8192 bytes"
-        );
+        assert_eq!(lines[1], "a1 NO [TOOBIG] literal exceeds the limit of 8192 bytes");
         assert!(lines[2].starts_with("* BAD expected a tag of at most"));
     }
 

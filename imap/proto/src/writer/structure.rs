@@ -83,21 +83,11 @@ pub(crate) fn push_body(
     utf8: bool,
     extended: bool,
 ) {
-    StructurePrinter {
-        out,
-        revision,
-        utf8,
-        extended,
-    }
-    .part(root, 0);
+    StructurePrinter { out, revision, utf8, extended }.part(root, 0);
 }
 
 fn address_fields(address: &HeaderAddress) -> [Option<&[u8]>; 3] {
-    [
-        address.name.as_deref(),
-        address.mailbox.as_deref(),
-        address.host.as_deref(),
-    ]
+    [address.name.as_deref(), address.mailbox.as_deref(), address.host.as_deref()]
 }
 
 fn push_addresses<'a>(
@@ -138,14 +128,10 @@ impl StructurePrinter<'_> {
         self.out.push(b'(');
         match &part.content {
             PartContent::Multipart(multipart) => {
-                multipart
-                    .parts
-                    .iter()
-                    .for_each(|inner| self.part(inner, depth + 1));
+                multipart.parts.iter().for_each(|inner| self.part(inner, depth + 1));
                 if multipart.parts.is_empty() {
                     // The grammar requires at least one part.
-                    self.out
-                        .extend_from_slice(b"(\"TEXT\" \"PLAIN\" NIL NIL NIL \"7BIT\" 0 0)");
+                    self.out.extend_from_slice(b"(\"TEXT\" \"PLAIN\" NIL NIL NIL \"7BIT\" 0 0)");
                 }
                 self.out.push(b' ');
                 self.string(part.fields.media_subtype.as_bytes());
@@ -164,11 +150,7 @@ impl StructurePrinter<'_> {
                     PartContent::Message { .. }
                         if self.revision == ImapRevision::Rev1
                             && !part.fields.media_subtype.eq_ignore_ascii_case("rfc822") => {}
-                    PartContent::Message {
-                        envelope,
-                        body,
-                        lines,
-                    } => {
+                    PartContent::Message { envelope, body, lines } => {
                         self.out.push(b' ');
                         push_envelope(self.out, envelope, self.utf8);
                         self.out.push(b' ');
@@ -249,8 +231,7 @@ impl StructurePrinter<'_> {
     }
 
     fn opaque(&mut self, part: &BodyPart) {
-        self.out
-            .extend_from_slice(b"(\"APPLICATION\" \"OCTET-STREAM\" NIL NIL NIL \"BINARY\"");
+        self.out.extend_from_slice(b"(\"APPLICATION\" \"OCTET-STREAM\" NIL NIL NIL \"BINARY\"");
         self.number(u64::from(part.body_end.saturating_sub(part.body_start)));
         self.out.push(b')');
     }
@@ -287,13 +268,7 @@ mod tests {
             encoding: "7BIT".into(),
             ..PartFields::default()
         };
-        BodyPart {
-            header_start: 0,
-            body_start: 100,
-            body_end: 1252,
-            fields,
-            content,
-        }
+        BodyPart { header_start: 0, body_start: 100, body_end: 1252, fields, content }
     }
 
     fn text_part() -> BodyPart {
@@ -315,10 +290,7 @@ mod tests {
             mailbox: Some(bytes("gray")),
             host: Some(bytes("cac.washington.example")),
         };
-        let group = HeaderAddress {
-            mailbox: Some(bytes("undisclosed")),
-            ..Default::default()
-        };
+        let group = HeaderAddress { mailbox: Some(bytes("undisclosed")), ..Default::default() };
         let envelope = Envelope {
             date: Some(bytes("Wed, 17 Jul 1996 02:23:25 -0700")),
             subject: Some(bytes("Grüße")),
@@ -344,10 +316,8 @@ mod tests {
         assert_eq!(printed(&text, false), format!("{short})"));
         assert_eq!(printed(&text, true), format!("{short} NIL NIL NIL NIL)"));
         let mut image = part("IMAGE", "PNG", PartContent::Basic);
-        image.fields.disposition = Some((
-            "attachment".into(),
-            vec![("filename".into(), bytes("a.png"))],
-        ));
+        image.fields.disposition =
+            Some(("attachment".into(), vec![("filename".into(), bytes("a.png"))]));
         image.fields.language = vec!["en".into(), "de".into()];
         assert_eq!(
             printed(&image, true),
@@ -381,11 +351,7 @@ mod tests {
             lines: 5,
         };
         let parts = vec![text_part(), part("MESSAGE", "RFC822", message)];
-        let mixed = part(
-            "MULTIPART",
-            "MIXED",
-            PartContent::Multipart(MultipartBody { parts }),
-        );
+        let mixed = part("MULTIPART", "MIXED", PartContent::Multipart(MultipartBody { parts }));
         assert_eq!(
             printed(&mixed, false),
             "((\"TEXT\" \"PLAIN\" (\"CHARSET\" \"US-ASCII\") NIL NIL \"7BIT\" 1152 23)\
@@ -400,11 +366,7 @@ mod tests {
         let mut deep = text_part();
         for _ in 0..1000 {
             let parts = vec![deep];
-            deep = part(
-                "MULTIPART",
-                "MIXED",
-                PartContent::Multipart(MultipartBody { parts }),
-            );
+            deep = part("MULTIPART", "MIXED", PartContent::Multipart(MultipartBody { parts }));
         }
         let text = printed(&deep, true);
         assert_eq!(text.matches("OCTET-STREAM").count(), 1);

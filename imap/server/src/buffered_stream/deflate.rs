@@ -78,9 +78,8 @@ impl Deflate {
     /// Compresses `output`. If `last` is set, flushes so that the client can decompress everything
     /// sent so far.
     pub(super) fn deflate(&mut self, output: &[u8], last: bool) -> io::Result<Vec<u8>> {
-        let compressor = self
-            .compressor
-            .get_or_insert_with(|| Compress::new(Compression::fast(), false));
+        let compressor =
+            self.compressor.get_or_insert_with(|| Compress::new(Compression::fast(), false));
         let mut compressed = Vec::with_capacity(output.len() / 2 + 64);
         consume(compressor, output, &mut compressed)?;
         while last && !sync_flush(compressor, &mut compressed)? {
@@ -122,9 +121,7 @@ fn consume(compressor: &mut Compress, plain: &[u8], compressed: &mut Vec<u8>) ->
 /// Must follow [`consume`]. While miniz_oxide holds part of a finished block, a call only hands out
 /// that part and ignores the flush, so spare capacity would prove nothing.
 fn sync_flush(compressor: &mut Compress, compressed: &mut Vec<u8>) -> io::Result<bool> {
-    compressor
-        .compress_vec(&[], compressed, FlushCompress::Sync)
-        .map_err(|_| damaged())?;
+    compressor.compress_vec(&[], compressed, FlushCompress::Sync).map_err(|_| damaged())?;
     Ok(compressed.len() < compressed.capacity())
 }
 

@@ -109,18 +109,8 @@ pub(crate) async fn delete(
             return Err(granted_for_the_account(always).into());
         }
         AclIdentifier::Other { grantee: None, .. } => {}
-        AclIdentifier::Other {
-            grantee: Some(subject),
-            ..
-        } => {
-            change(
-                session,
-                target,
-                subject,
-                RightsUpdate::Replace,
-                Rights::NONE,
-            )
-            .await?;
+        AclIdentifier::Other { grantee: Some(subject), .. } => {
+            change(session, target, subject, RightsUpdate::Replace, Rights::NONE).await?;
         }
     }
     Ok(TaggedResponse::ok("DELETEACL completed"))
@@ -129,9 +119,7 @@ pub(crate) async fn delete(
 pub(crate) async fn get(session: &mut ImapSession, mailbox: &str) -> CommandResult {
     let target = find_administered_mailbox(session, mailbox).await?;
     let context = Arc::clone(&session.context);
-    let list = context
-        .store
-        .access_list(target.owner, MailboxRef::Name(target.name.clone()));
+    let list = context.store.access_list(target.owner, MailboxRef::Name(target.name.clone()));
     let list = list.await?.ok_or_else(no_such_mailbox)?;
     let mut entries = Vec::with_capacity(list.len() + 1);
     if let Some(owner) = context.directory.account_by_id(target.owner).await? {
@@ -159,9 +147,7 @@ pub(crate) async fn get(session: &mut ImapSession, mailbox: &str) -> CommandResu
     }
     entries.extend(anyone);
     let shown = target.internal_name()?;
-    let entries = entries
-        .iter()
-        .map(|(name, rights)| (name.as_str(), *rights));
+    let entries = entries.iter().map(|(name, rights)| (name.as_str(), *rights));
     session.writer().acl(shown.as_str(), entries);
     Ok(TaggedResponse::ok("GETACL completed"))
 }
@@ -174,13 +160,9 @@ pub(crate) async fn list_rights(
     let target = find_administered_mailbox(session, mailbox).await?;
     let (required, optional) = match resolve_identifier(session, &target, identifier).await? {
         AclIdentifier::Owner => (Rights::ALL, Rights::NONE),
-        AclIdentifier::Other {
-            grantee: Some(AclGrantee::Account(_)),
-            always,
-        } => (
-            always,
-            Rights::ALL.with_update(RightsUpdate::Remove, always),
-        ),
+        AclIdentifier::Other { grantee: Some(AclGrantee::Account(_)), always } => {
+            (always, Rights::ALL.with_update(RightsUpdate::Remove, always))
+        }
         // Only the administrator can grant rights to `anyone` and to groups.
         AclIdentifier::Other { always, .. } => (always, Rights::NONE),
     };
@@ -239,9 +221,7 @@ async fn change(
     };
     let store = Arc::clone(&session.context.store);
     let account = session.account()?;
-    account
-        .apply_operation_to(&*store, target.owner, change)
-        .await?;
+    account.apply_operation_to(&*store, target.owner, change).await?;
     Ok(())
 }
 
@@ -252,10 +232,7 @@ async fn resolve_identifier(
     target: &MailboxTarget,
     identifier: &str,
 ) -> Result<AclIdentifier, CommandError> {
-    if ANYONE
-        .iter()
-        .any(|name| name.eq_ignore_ascii_case(identifier))
-    {
+    if ANYONE.iter().any(|name| name.eq_ignore_ascii_case(identifier)) {
         return Ok(AclIdentifier::Other {
             grantee: Some(AclGrantee::Anyone),
             always: Rights::NONE,
@@ -297,10 +274,9 @@ async fn resolve_identifier(
     });
     match (account.map(AclGrantee::Account).or(group), always) {
         (None, None) => Err(no_such_user().into()),
-        (grantee, always) => Ok(AclIdentifier::Other {
-            grantee,
-            always: always.unwrap_or_default(),
-        }),
+        (grantee, always) => {
+            Ok(AclIdentifier::Other { grantee, always: always.unwrap_or_default() })
+        }
     }
 }
 

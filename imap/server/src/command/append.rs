@@ -147,9 +147,7 @@ impl AppendInProgress {
             return Err(TaggedResponse::no(text).with_code(ImapResponseCode::TooBig));
         }
         message.announced = of_message;
-        message
-            .upload
-            .announce(of_message, message_peak(of_message));
+        message.upload.announce(of_message, message_peak(of_message));
         Ok(())
     }
 
@@ -270,21 +268,14 @@ pub(crate) async fn end(session: &mut ImapSession, mut append: AppendInProgress)
     let now = session.account()?.append_date();
     let to_append = |ready: &CompleteMessage| {
         let internal_date = ready.internal_date.unwrap_or(now);
-        (
-            Arc::clone(&ready.message),
-            permitted_flags(rights, &ready.flags),
-            internal_date,
-        )
+        (Arc::clone(&ready.message), permitted_flags(rights, &ready.flags), internal_date)
     };
     let append = AppendRequest {
         mailbox: MailboxRef::Name(to.name.clone()),
         messages: ready.iter().map(to_append).collect(),
     };
     let is_one_step = session.has_sharing
-        && session
-            .selected
-            .as_deref()
-            .is_none_or(|selected| selected.account == to.owner);
+        && session.selected.as_deref().is_none_or(|selected| selected.account == to.owner);
     let appended = match replaced {
         Some(replaced) if !is_one_step => {
             replace::append_then_remove(session, replaced, &to, append).await
@@ -302,12 +293,7 @@ pub(crate) async fn end(session: &mut ImapSession, mut append: AppendInProgress)
         other => other?,
     };
     if let Some(trainer) = session.context.trainer().filter(|_| is_new) {
-        trainer.record_action(
-            to.owner,
-            appended.mailbox,
-            &appended.uids,
-            UserMailAction::Appended,
-        );
+        trainer.record_action(to.owner, appended.mailbox, &appended.uids, UserMailAction::Appended);
     }
     let target = (appended.mailbox, appended.uid_validity);
     session.note_added(to.owner, target, appended.uids.first());
@@ -366,12 +352,9 @@ mod tests {
 
     #[test]
     fn bare_line_feeds_become_crlf() {
-        for (raw, normal) in [
-            ("", ""),
-            ("\n", "\r\n"),
-            ("a\r\nb\r", "a\r\nb\r"),
-            ("a\r\n\n", "a\r\n\r\n"),
-        ] {
+        for (raw, normal) in
+            [("", ""), ("\n", "\r\n"), ("a\r\nb\r", "a\r\nb\r"), ("a\r\n\n", "a\r\n\r\n")]
+        {
             let prepared = prepare_normalized(raw.into(), false).unwrap();
             let expected = PreparedMessage::new(normal.as_bytes()).unwrap();
             assert_eq!(prepared.hash(), expected.hash(), "{raw:?}");

@@ -101,12 +101,7 @@ fn require_permission(session: &ImapSession, user: Option<&str>) -> Result<(), T
         return Err(TaggedResponse::bad("already logged in"));
     }
     if !password_permitted(session) {
-        auth::log_refused_login(
-            CredentialScope::Imap,
-            session.client_info.ip,
-            user,
-            "needs TLS",
-        );
+        auth::log_refused_login(CredentialScope::Imap, session.client_info.ip, user, "needs TLS");
         // RFC 9051 §6.2.3, RFC 5530
         return Err(TaggedResponse::no("authentication requires TLS")
             .with_code(ImapResponseCode::PrivacyRequired));
@@ -158,9 +153,7 @@ async fn finish_login(session: &mut ImapSession, tag: &Tag, mut step: LoginStep)
             // Count the failure even if the client is not at fault, because it cost a request to
             // another service.
             count_failure(session).await?;
-            Err(TaggedResponse::no(failure.text())
-                .with_code(ImapResponseCode::Unavailable)
-                .into())
+            Err(TaggedResponse::no(failure.text()).with_code(ImapResponseCode::Unavailable).into())
         }
         LoginStep::Failed(LoginFailure::Malformed) => {
             count_failure(session).await?;
@@ -195,21 +188,12 @@ fn enter(session: &mut ImapSession, account: &LoginAccount, address: &str) {
     session.account = Some(LoggedInAccount::new(&account.record));
     session.framer.set_authenticated(true);
     session.client_info.connection_permit.mark_logged_in();
-    tracing::info!(
-        user = address,
-        client_name = session.profile.name(),
-        "logged in"
-    );
+    tracing::info!(user = address, client_name = session.profile.name(), "logged in");
 }
 
 async fn count_failure(session: &mut ImapSession) -> Result<(), CommandError> {
     let limits = session.context.failed_login_limits();
-    match session
-        .client_info
-        .failed_logins
-        .record_failure(limits)
-        .await
-    {
+    match session.client_info.failed_logins.record_failure(limits).await {
         FailedLoginAction::AllowRetry => Ok(()),
         FailedLoginAction::CloseConnection => {
             Err(CommandError::CloseSession("too many failed logins"))

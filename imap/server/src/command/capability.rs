@@ -36,9 +36,7 @@ pub(crate) fn greet(session: &mut ImapSession) {
 /// Capabilities to advertise in the session's current state.
 pub(crate) fn capabilities(session: &ImapSession) -> String {
     let supported = supported(session);
-    let visible = supported
-        .split(' ')
-        .filter(|name| !session.profile.hides(name));
+    let visible = supported.split(' ').filter(|name| !session.profile.hides(name));
     visible.collect::<Vec<_>>().join(" ")
 }
 

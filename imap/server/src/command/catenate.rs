@@ -89,8 +89,6 @@ async fn mailbox_of(
             }
         }
     };
-    let is_match = url
-        .uid_validity
-        .is_none_or(|wanted| wanted.get() == uid_validity.get());
+    let is_match = url.uid_validity.is_none_or(|wanted| wanted.get() == uid_validity.get());
     Ok(is_match.then_some((account, id)))
 }

@@ -24,9 +24,7 @@ use crate::{
 };
 
 /// Rights that are needed to copy messages with all their flags.
-const ALL_FLAGS_RIGHTS: Rights = Rights::SEEN
-    .union(Rights::WRITE)
-    .union(Rights::DELETE_MESSAGES);
+const ALL_FLAGS_RIGHTS: Rights = Rights::SEEN.union(Rights::WRITE).union(Rights::DELETE_MESSAGES);
 
 pub(crate) async fn run(
     session: &mut ImapSession,
@@ -61,10 +59,7 @@ pub(crate) async fn run(
     let copied = copied.map_err(suggest_create)?;
     if let Some(trainer) = session.context.trainer() {
         let action = match is_within {
-            true => UserMailAction::Copied {
-                from: mailbox,
-                uids: &copied.from,
-            },
+            true => UserMailAction::Copied { from: mailbox, uids: &copied.from },
             false => UserMailAction::Appended,
         };
         trainer.record_action(to.owner, copied.mailbox, &copied.to, action);
@@ -111,12 +106,8 @@ async fn copy_across_accounts(
     else {
         return Err(TaggedResponse::bad("select a mailbox first").into());
     };
-    let mut copier = CrossAccountCopier {
-        context: &context,
-        account,
-        selected,
-        progress: &progress,
-    };
+    let mut copier =
+        CrossAccountCopier { context: &context, account, selected, progress: &progress };
     let work = async {
         match is_move {
             true => copier.move_messages(uids, to).await,
@@ -124,10 +115,7 @@ async fn copy_across_accounts(
         }
     };
     let mut work = pin!(work);
-    match progress
-        .report_while(&mut session.stream, tag, work.as_mut())
-        .await
-    {
+    match progress.report_while(&mut session.stream, tag, work.as_mut()).await {
         Ok(copied) => copied,
         // The connection is broken. RFC 9051 §6.4.7: all messages are copied, or none.
         Err(failure) => {
@@ -178,9 +166,7 @@ async fn move_within_account(
         }
         Ok::<_, CommandError>(moved)
     };
-    progress
-        .report_while(&mut session.stream, tag, work)
-        .await?
+    progress.report_while(&mut session.stream, tag, work).await?
 }
 
 /// Copies messages within an account, as a single store operation.
@@ -201,7 +187,5 @@ async fn copy_within_account(
     };
     // The store applies the operation atomically.
     let change = own.call(&*store, account, copy);
-    progress
-        .report_while(&mut session.stream, tag, change)
-        .await?
+    progress.report_while(&mut session.stream, tag, change).await?
 }

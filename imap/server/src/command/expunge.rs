@@ -49,18 +49,14 @@ pub(super) async fn expunge_in_steps(
     let selected = session.selected()?;
     let mailbox = selected.id;
     if let Some(trainer) = context.trainer() {
-        trainer
-            .before_expunge(selected.account, Some(mailbox))
-            .await;
+        trainer.before_expunge(selected.account, Some(mailbox)).await;
     }
     let is_large = |messages: u64| messages > u64::from(STEP_MESSAGES);
     let mut steps: Vec<Option<UidSet>> = Vec::new();
     if let Some(uids) = &uids {
         steps.extend(uid_pages(uids, STEP_MESSAGES).map(Some));
     } else if is_large(selected.sequence_map.len().into()) {
-        let status = store
-            .status(selected.account, MailboxRef::Id(mailbox))
-            .await?;
+        let status = store.status(selected.account, MailboxRef::Id(mailbox)).await?;
         if status.is_some_and(|status| is_large(status.deleted)) {
             // A single range keeps the command small enough for a full disk.
             let span = |page: UidSet| Some(UidSet::from_range(page.first()?..=page.last()?));

@@ -71,12 +71,8 @@ pub(crate) async fn run(session: &mut ImapSession, fetch: &FetchCommand) -> Comm
         Some(selected) => staleness::stale_reads(selected, fetch),
         None => StaleReads::Never,
     };
-    let mut pipeline = allowed
-        .scope(FetchPipeline::begin_command(session, fetch))
-        .await?;
-    let result = allowed
-        .scope(send(session, fetch, pipeline.as_deref_mut()))
-        .await;
+    let mut pipeline = allowed.scope(FetchPipeline::begin_command(session, fetch)).await?;
+    let result = allowed.scope(send(session, fetch, pipeline.as_deref_mut())).await;
     if let Some(selected) = &mut session.selected {
         selected.fetch_pipeline = pipeline;
         if result.is_ok() && staleness::has_open_range(selected, fetch) {
@@ -323,12 +319,7 @@ impl<'s> Fetcher<'s> {
         }
         let mut pages = uid_pages(uids, self.page_len());
         let mut next = reader.read(pages.next()).await?;
-        let planner = DownloadPlanner {
-            context: self.context,
-            reader,
-            plan: self.plan,
-            bodies,
-        };
+        let planner = DownloadPlanner { context: self.context, reader, plan: self.plan, bodies };
         let is_long =
             uids.len() > u64::from(SEEN_PAGE) || next.as_ref().is_some_and(Page::is_large);
         let plans_ahead = is_long && self.marks_seen();
@@ -460,11 +451,7 @@ impl<'s> Fetcher<'s> {
             true => self.mark_seen(&mut entries).await?,
             false => None,
         };
-        let highest = entries
-            .iter()
-            .map(|entry| entry.modseq)
-            .max()
-            .unwrap_or_default();
+        let highest = entries.iter().map(|entry| entry.modseq).max().unwrap_or_default();
         if self.condstore {
             self.selected.note_sent_mod_seq(highest);
         }
@@ -477,9 +464,7 @@ impl<'s> Fetcher<'s> {
         if let Some(mut write) = marked.filter(|_| self.problem.is_none()) {
             self.selected.own_changes.push(write.result.modseq);
             // Older flags must not follow those that were just sent.
-            write
-                .changes
-                .take_if(|changes| changes.status.highest_modseq < highest);
+            write.changes.take_if(|changes| changes.status.highest_modseq < highest);
             self.selected.seen_write = Some(Box::new(write));
         }
         Ok(found < page.requested)
@@ -540,8 +525,7 @@ impl<'s> Fetcher<'s> {
             let read_ahead = self.planned_bodies.unwrap_or(&own);
             let (context, account) = (self.context, self.selected.account);
             if self.planned_bodies.is_none() {
-                self.plan
-                    .plan_bodies(context, read_ahead, account, details.iter());
+                self.plan.plan_bodies(context, read_ahead, account, details.iter());
             }
             for detail in &details {
                 let entry = entry_of(detail.uid);
@@ -549,8 +533,7 @@ impl<'s> Fetcher<'s> {
                 // A page of large messages can take a long time, so recheck the rights.
                 self.selected.refresh_rights(self.store).await?;
                 let marked = marked.is_some_and(|marked| marked.changed.contains(detail.uid));
-                self.print_detail_response(detail.uid, entry, message, marked)
-                    .await?;
+                self.print_detail_response(detail.uid, entry, message, marked).await?;
                 self.flush_if_large().await?;
             }
         }
@@ -578,9 +561,7 @@ impl<'s> Fetcher<'s> {
             FlagUpdate::Add,
             Flags::system(SystemFlags::SEEN),
         );
-        let writing = self
-            .selected
-            .write_flags(self.store, self.account, change, unseen.clone());
+        let writing = self.selected.write_flags(self.store, self.account, change, unseen.clone());
         let mut write = match writing.await {
             Ok(write) => write,
             // It is unknown whether the flags were set; a retry of the command will show.
@@ -611,9 +592,7 @@ impl<'s> Fetcher<'s> {
             Some(current) => current,
             None => {
                 let (account, mailbox) = (self.selected.account, self.selected.id);
-                let index = self
-                    .store
-                    .index(account, mailbox, unseen.clone(), SEEN_PAGE);
+                let index = self.store.index(account, mailbox, unseen.clone(), SEEN_PAGE);
                 index.await?.ok_or(MAILBOX_GONE)?
             }
         };
@@ -628,8 +607,7 @@ impl<'s> Fetcher<'s> {
     fn send_new_keywords(&mut self, flags: &Flags) {
         if !flags.keywords.is_empty() {
             let mut writer = ImapResponseWriter::new(&mut self.out, self.utf8);
-            self.selected
-                .send_new_keywords(&mut writer, &flags.keywords);
+            self.selected.send_new_keywords(&mut writer, &flags.keywords);
         }
     }
 

@@ -38,10 +38,7 @@ pub(crate) async fn run(session: &mut ImapSession) -> CommandResult {
             WakeReason::Input => {}
             WakeReason::Change => send_changes(session).await?,
             WakeReason::Silence => {
-                session
-                    .stream
-                    .output()
-                    .extend_from_slice(b"* OK still here\r\n");
+                session.stream.output().extend_from_slice(b"* OK still here\r\n");
                 next_keepalive = Instant::now() + KEEPALIVE_INTERVAL;
             }
         }
@@ -73,16 +70,8 @@ async fn wait(
     session: &mut ImapSession,
     next_keepalive: Instant,
 ) -> Result<WakeReason, CommandError> {
-    let ImapSession {
-        client_info: client,
-        stream,
-        account,
-        selected,
-        ..
-    } = session;
-    let notifications = account
-        .as_mut()
-        .and_then(|account| account.notifications.as_deref_mut());
+    let ImapSession { client_info: client, stream, account, selected, .. } = session;
+    let notifications = account.as_mut().and_then(|account| account.notifications.as_deref_mut());
     tokio::select! {
         biased;
         end_reason = client.end_signal.wait_for_request() => Err(CommandError::Terminated(end_reason)),

@@ -63,14 +63,8 @@ pub(crate) async fn list(session: &mut ImapSession, list: &ListCommand) -> Comma
     let own = session.account()?.id;
     let mut recent = status::look_up_recent(session, own, &list.returns.status);
     let with_subscriptions = list.select.subscribed || list.returns.subscribed;
-    let (patterns, listed) = read(
-        session,
-        &list.reference,
-        &list.patterns,
-        true,
-        with_subscriptions,
-    )
-    .await?;
+    let (patterns, listed) =
+        read(session, &list.reference, &list.patterns, true, with_subscriptions).await?;
     let tree = MailboxTree::new(&listed.mailboxes, &listed.paths);
     let chosen = choose(&tree, &patterns, list.select).await;
     let mut annotations = metadata::ListAnnotations::new(&list.returns.metadata);
@@ -85,19 +79,10 @@ pub(crate) async fn list(session: &mut ImapSession, list: &ListCommand) -> Comma
             let items = &list.returns.status;
             if !items.is_empty() && rights.contains(Rights::READ) {
                 // RFC 5819: the status follows each mailbox.
-                status::send_status(
-                    session,
-                    account,
-                    &info.name,
-                    &info.status,
-                    items,
-                    &mut recent,
-                )
-                .await?;
+                status::send_status(session, account, &info.name, &info.status, items, &mut recent)
+                    .await?;
             }
-            annotations
-                .send_for_mailbox(session, account, rights, info)
-                .await?;
+            annotations.send_for_mailbox(session, account, rights, info).await?;
         }
         session.stream.flush_if_large().await?;
     }
@@ -134,10 +119,7 @@ pub(crate) async fn lsub(
         let uses = node.info.and_then(|info| info.special_use);
         let uses = uses.filter(|_| node.subscribed && session.namespaces().is_some());
         let name = swap_separator(session.namespaces(), node.name);
-        session
-            .writer()
-            .verbatim()
-            .lsub(attributes, uses.as_slice(), &name);
+        session.writer().verbatim().lsub(attributes, uses.as_slice(), &name);
         session.stream.flush_if_large().await?;
     }
     Ok(TaggedResponse::ok("LSUB completed"))
@@ -153,10 +135,7 @@ async fn read(
 ) -> Result<(Vec<ListPattern>, ListableMailboxes), CommandError> {
     let view = session.namespaces();
     let reference = swap_separator(view, reference);
-    let texts: Vec<_> = texts
-        .iter()
-        .map(|text| swap_separator(view, text))
-        .collect();
+    let texts: Vec<_> = texts.iter().map(|text| swap_separator(view, text)).collect();
     let patterns = patterns(&reference, &texts)?;
     let may_match =
         |prefix: &str| may_match_below(&swap_separator(view, prefix), &reference, &texts);
@@ -215,9 +194,8 @@ fn patterns(reference: &str, patterns: &[String]) -> Result<Vec<ListPattern>, Ta
 
 /// Common prefix of all mailbox names that can match any of the patterns.
 fn common_prefix(reference: &str, patterns: &[String]) -> String {
-    let prefixes = patterns
-        .iter()
-        .map(|pattern| name_prefix(&to_nfc(&format!("{reference}{pattern}"))));
+    let prefixes =
+        patterns.iter().map(|pattern| name_prefix(&to_nfc(&format!("{reference}{pattern}"))));
     let common = prefixes.reduce(|one, other| {
         let pairs = one.bytes().zip(other.bytes());
         // Both strings are ASCII.
@@ -230,10 +208,7 @@ fn common_prefix(reference: &str, patterns: &[String]) -> String {
 /// Common prefix of all mailbox names that can match the pattern.
 fn name_prefix(pattern: &str) -> String {
     let literal = pattern.split(['*', '%']).next().unwrap_or_default();
-    let level = literal
-        .split(MailboxName::SEPARATOR)
-        .next()
-        .unwrap_or_default();
+    let level = literal.split(MailboxName::SEPARATOR).next().unwrap_or_default();
     let is_whole_level = literal.len() > level.len() || literal.len() == pattern.len();
     // INBOX is case-insensitive.
     match is_whole_level {
@@ -354,12 +329,7 @@ async fn mailboxes(
             others.insert(name, (other.target.owner, other.rights));
         }
     }
-    Ok(ListableMailboxes {
-        mailboxes,
-        own,
-        others,
-        paths: BTreeMap::new(),
-    })
+    Ok(ListableMailboxes { mailboxes, own, others, paths: BTreeMap::new() })
 }
 
 /// Selects the mailbox tree nodes to list, each with a flag that is true if it has a selected
@@ -412,12 +382,7 @@ fn send_list_response(
     selected_below: bool,
     list: &ListCommand,
 ) {
-    let ListReturnOptions {
-        subscribed,
-        children,
-        special_use,
-        ..
-    } = list.returns;
+    let ListReturnOptions { subscribed, children, special_use, .. } = list.returns;
     let ListSelectionOptions {
         subscribed: select_subscribed,
         special_use: select_special_use,

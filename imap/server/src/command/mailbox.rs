@@ -23,9 +23,7 @@ pub(crate) async fn create(
     session.account()?;
     // RFC 9051 §6.3.4: a trailing separator only declares that the client intends to create child
     // mailboxes.
-    let name = mailbox
-        .strip_suffix(MailboxName::SEPARATOR)
-        .unwrap_or(mailbox);
+    let name = mailbox.strip_suffix(MailboxName::SEPARATOR).unwrap_or(mailbox);
     let special_use = match special_uses {
         [] => None,
         [only] => Some(*only),
@@ -43,17 +41,12 @@ pub(crate) async fn create(
         return Err(no_permission().into());
     }
     let new = NewMailbox {
-        name: session
-            .normalize_new_name(target.owner, target.name)
-            .await?,
+        name: session.normalize_new_name(target.owner, target.name).await?,
         special_use,
         subscribed: false,
     };
     let create = account_operation::create_mailbox(new);
-    let id = session
-        .account()?
-        .call(&*store, target.owner, create)
-        .await?;
+    let id = session.account()?.call(&*store, target.owner, create).await?;
     let owner = target.guest.is_some().then_some(target.owner);
     let id = ObjectId { owner, id };
     Ok(TaggedResponse::ok("CREATE completed").with_code(ImapResponseCode::MailboxId(id)))
@@ -63,15 +56,8 @@ pub(crate) async fn delete(session: &mut ImapSession, mailbox: &str) -> CommandR
     session.account()?;
     let target = session.resolve_existing_target(mailbox).await?;
     let store = Arc::clone(&session.context.store);
-    target
-        .require_rights(&*store, Rights::DELETE_MAILBOX)
-        .await?;
-    change(
-        session,
-        target.owner,
-        AccountOperation::DeleteMailbox(target.name),
-    )
-    .await?;
+    target.require_rights(&*store, Rights::DELETE_MAILBOX).await?;
+    change(session, target.owner, AccountOperation::DeleteMailbox(target.name)).await?;
     match close_if_gone(session).await {
         // The DELETE has succeeded; the next command will detect whether it removed the selected
         // mailbox.
@@ -89,9 +75,7 @@ async fn close_if_gone(session: &mut ImapSession) -> Result<(), CommandError> {
         return Ok(());
     };
     let store = Arc::clone(&session.context.store);
-    let found = store
-        .status(selected.account, MailboxRef::Id(selected.id))
-        .await?;
+    let found = store.status(selected.account, MailboxRef::Id(selected.id)).await?;
     if found.is_none() {
         session.set_selected(None);
         session.send_untagged(
@@ -111,9 +95,7 @@ pub(crate) async fn rename(session: &mut ImapSession, from: &str, to: &str) -> C
     let store = Arc::clone(&session.context.store);
     // RFC 9051 §6.3.6: renaming INBOX moves its messages, and INBOX stays.
     let needed = match from.name.is_inbox() {
-        true => Rights::DELETE_MAILBOX
-            .union(Rights::READ)
-            .union(REMOVAL_RIGHTS),
+        true => Rights::DELETE_MAILBOX.union(Rights::READ).union(REMOVAL_RIGHTS),
         false => Rights::DELETE_MAILBOX,
     };
     from.require_rights(&*store, needed).await?;
@@ -127,11 +109,7 @@ pub(crate) async fn rename(session: &mut ImapSession, from: &str, to: &str) -> C
     let owner = from.owner;
     let to = match is_same_in_nfc(&from.name, &to.name) {
         // Source and destination are the same mailbox; the rename normalises its name.
-        true => {
-            session
-                .normalize_new_name_except(owner, to.name, &from.name)
-                .await?
-        }
+        true => session.normalize_new_name_except(owner, to.name, &from.name).await?,
         false => session.normalize_new_name(owner, to.name).await?,
     };
     let from = from.name;
@@ -145,10 +123,7 @@ pub(crate) async fn subscribe(
     subscribed: bool,
 ) -> CommandResult {
     session.account()?;
-    let name = session
-        .resolve_existing_target(mailbox)
-        .await?
-        .internal_name()?;
+    let name = session.resolve_existing_target(mailbox).await?.internal_name()?;
     // Subscriptions belong to the user, even if the mailbox does not.
     let account = session.account()?.id;
     let context = Arc::clone(&session.context);
@@ -157,12 +132,7 @@ pub(crate) async fn subscribe(
         None => vec![name],
     };
     for name in names {
-        change(
-            session,
-            account,
-            AccountOperation::Subscribe { name, subscribed },
-        )
-        .await?;
+        change(session, account, AccountOperation::Subscribe { name, subscribed }).await?;
     }
     Ok(TaggedResponse::ok(match subscribed {
         true => "SUBSCRIBE completed",
@@ -176,8 +146,5 @@ async fn change(
     change: AccountOperation,
 ) -> Result<AccountOperationReply, CommandError> {
     let store = Arc::clone(&session.context.store);
-    session
-        .account()?
-        .apply_operation_to(&*store, owner, change)
-        .await
+    session.account()?.apply_operation_to(&*store, owner, change).await
 }

@@ -59,9 +59,7 @@ pub(crate) async fn set(session: &mut ImapSession, set: SetMetadataCommand) -> C
         if of.mailbox == SERVER_MAILBOX_ID && !name.is_private() {
             // RFC 5464 §3.3: a server may restrict changes to server annotations.
             let text = "only the administrator can set shared server annotations";
-            return Err(TaggedResponse::no(text)
-                .with_code(ImapResponseCode::NoPerm)
-                .into());
+            return Err(TaggedResponse::no(text).with_code(ImapResponseCode::NoPerm).into());
         }
         if of.is_others && name.is_private() {
             let text = "private annotations are not supported on other users' mailboxes";
@@ -71,9 +69,7 @@ pub(crate) async fn set(session: &mut ImapSession, set: SetMetadataCommand) -> C
         }
         if value.as_ref().map_or(0, Vec::len) > ANNOTATION_LEN_MAX {
             let code = ImapResponseCode::MetadataMaxSize(ANNOTATION_LEN_MAX as u64);
-            return Err(TaggedResponse::no("annotation value is too long")
-                .with_code(code)
-                .into());
+            return Err(TaggedResponse::no("annotation value is too long").with_code(code).into());
         }
         let entry = name.to_lowercase();
         if entry == special_use::ENTRY {
@@ -88,15 +84,10 @@ pub(crate) async fn set(session: &mut ImapSession, set: SetMetadataCommand) -> C
     // Shared annotations are visible to all users of the mailbox, so changing them requires the
     // write right.
     require_rights(of.rights, Rights::WRITE)?;
-    let change = AccountOperation::Annotate {
-        mailbox: of.mailbox,
-        annotations,
-    };
+    let change = AccountOperation::Annotate { mailbox: of.mailbox, annotations };
     let store = Arc::clone(&session.context.store);
     let account = session.account()?;
-    account
-        .apply_operation_to(&*store, of.owner, change)
-        .await?;
+    account.apply_operation_to(&*store, of.owner, change).await?;
     if let Some(change) = use_change {
         account.apply_operation(&*store, change).await?;
     }
@@ -119,10 +110,7 @@ impl ListAnnotations {
     /// Creates a reader for these metadata entries. With no entries, it reads and sends nothing.
     pub(super) fn new(entries: &[MetadataEntryName]) -> ListAnnotations {
         ListAnnotations {
-            get: GetMetadataCommand {
-                entries: entries.to_vec(),
-                ..GetMetadataCommand::default()
-            },
+            get: GetMetadataCommand { entries: entries.to_vec(), ..GetMetadataCommand::default() },
             account: None,
             by_mailbox: HashMap::new(),
         }
@@ -245,10 +233,7 @@ struct MetadataValues<'a> {
 
 impl<'a> MetadataValues<'a> {
     fn new(get: &'a GetMetadataCommand, annotations: &'a [Annotation]) -> MetadataValues<'a> {
-        let mut values = MetadataValues {
-            values: Vec::new(),
-            left_out: None,
-        };
+        let mut values = MetadataValues { values: Vec::new(), left_out: None };
         let mut seen = BTreeSet::new();
         for name in &get.entries {
             let wanted = name.to_lowercase();

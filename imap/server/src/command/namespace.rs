@@ -10,11 +10,7 @@ pub(crate) fn run(session: &mut ImapSession) -> CommandResult {
     session.account()?;
     let view = session.namespaces().cloned();
     let (personal, others, public) = match &view {
-        Some(view) => (
-            &*view.layout.personal,
-            &*view.layout.other_users,
-            view.public_prefix(),
-        ),
+        Some(view) => (&*view.layout.personal, &*view.layout.other_users, view.public_prefix()),
         None => ("", OTHER_USERS, None),
     };
     let others = session.has_sharing.then_some(others);

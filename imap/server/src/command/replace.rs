@@ -57,10 +57,7 @@ pub(super) fn locate_replaced(
     }
     let uids = selected.resolve(&replaced.set, replaced.by_uid)?;
     match uids.difference(&selected.unreported_expunges).first() {
-        Some(uid) => Ok(MessageLocation {
-            mailbox: selected.id,
-            uid,
-        }),
+        Some(uid) => Ok(MessageLocation { mailbox: selected.id, uid }),
         None => Err(message_gone()),
     }
 }
@@ -97,20 +94,15 @@ pub(super) async fn append_then_remove(
             if existing.ok_or(MAILBOX_GONE)?.is_empty() {
                 return Err(message_gone().into());
             }
-            let append = session
-                .account()?
-                .append_to(&*store, to.owner, None, append);
+            let append = session.account()?.append_to(&*store, to.owner, None, append);
             (append.await?, true)
         }
     };
     match remove(session, replaced, uids).await {
         Ok(modseq) => Ok((AppendResult { modseq, ..appended }, is_new)),
         Err(failure) => {
-            session.account()?.unfinished_replacement = Some(Box::new(UnfinishedReplacement {
-                request,
-                appended,
-                since: Instant::now(),
-            }));
+            session.account()?.unfinished_replacement =
+                Some(Box::new(UnfinishedReplacement { request, appended, since: Instant::now() }));
             Err(failure)
         }
     }

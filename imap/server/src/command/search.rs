@@ -110,9 +110,7 @@ impl PreparedSearch {
         self.bounds.apply_keyword(store, selected).await?;
         let work = self.scan.run(selected, &self.bounds);
         let progress = &self.scan.progress;
-        let found = progress
-            .report_while(&mut session.stream, tag, work)
-            .await??;
+        let found = progress.report_while(&mut session.stream, tag, work).await??;
         selected.note_sent_mod_seq(found.mod_seq.unwrap_or_default());
         selected.check_for_new_messages();
         Ok(found)
@@ -191,10 +189,7 @@ pub(crate) async fn returned_mod_seq(
     for page in uid_pages(returned, INDEX_PAGE) {
         let store = &session.context.store;
         let entries = store.index(account, mailbox, page, INDEX_PAGE).await?;
-        let mod_seqs = entries
-            .ok_or(MAILBOX_GONE)?
-            .into_iter()
-            .map(|entry| entry.modseq);
+        let mod_seqs = entries.ok_or(MAILBOX_GONE)?.into_iter().map(|entry| entry.modseq);
         highest = highest.max(mod_seqs.max());
     }
     // Messages may have changed since they were found.
@@ -217,10 +212,7 @@ async fn respond(
             return send_number_list(session, "SEARCH", numbers, found.mod_seq).await;
         }
         // RFC 9051 §6.4.4: no options mean RETURN (ALL).
-        None => SearchReturnOptions {
-            all: true,
-            ..SearchReturnOptions::default()
-        },
+        None => SearchReturnOptions { all: true, ..SearchReturnOptions::default() },
         Some(returns) => returns,
     };
     if returns.has_no_response() {
@@ -234,9 +226,7 @@ async fn respond(
         by_uid: search.by_uid,
         min: numbers.first().filter(|_| returns.min).map(Uid::get),
         max: numbers.last().filter(|_| returns.max).map(Uid::get),
-        count: returns
-            .count
-            .then(|| u32::try_from(numbers.len()).unwrap_or(u32::MAX)),
+        count: returns.count.then(|| u32::try_from(numbers.len()).unwrap_or(u32::MAX)),
         partial: returns.partial.map(some),
         mod_seq: found.mod_seq,
         all: returns.all.then_some(numbers),

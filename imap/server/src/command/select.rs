@@ -127,20 +127,14 @@ fn send_mailbox_state(
     status: &MailboxStatus,
     defers_mod_seq: bool,
 ) {
-    let EnabledExtensions {
-        imap4rev2,
-        uid_only,
-        ..
-    } = session.enabled;
+    let EnabledExtensions { imap4rev2, uid_only, .. } = session.enabled;
     let mut writer = session.writer();
     let keywords = status.keywords.iter().map(|keyword| keyword.as_str());
     writer.flags(all_system_flags(), keywords);
     writer.exists(selected.sequence_map.len());
     if !imap4rev2 {
         writer.recent(selected.recent_count());
-        let unseen = status
-            .first_unseen
-            .and_then(|uid| selected.sequence_map.sequence_number(uid));
+        let unseen = status.first_unseen.and_then(|uid| selected.sequence_map.sequence_number(uid));
         if let Some(sequence) = unseen.filter(|_| !uid_only) {
             writer.untagged(
                 ResponseStatus::Ok,
@@ -165,24 +159,12 @@ fn send_mailbox_state(
     };
     for (code, text) in [
         (permanent, "permanent flags"),
-        (
-            ImapResponseCode::UidValidity(status.uid_validity),
-            "UIDs are valid",
-        ),
-        (
-            ImapResponseCode::UidNext(selected.uid_next.get()),
-            "next UID",
-        ),
+        (ImapResponseCode::UidValidity(status.uid_validity), "UIDs are valid"),
+        (ImapResponseCode::UidNext(selected.uid_next.get()), "next UID"),
         // RFC 7162 §7: never zero.
+        (ImapResponseCode::HighestModSeq(status.highest_modseq.max(ModSeq(1))), "highest MODSEQ"),
         (
-            ImapResponseCode::HighestModSeq(status.highest_modseq.max(ModSeq(1))),
-            "highest MODSEQ",
-        ),
-        (
-            ImapResponseCode::MailboxId(ObjectId {
-                owner: selected.other_owner(),
-                id: status.id,
-            }),
+            ImapResponseCode::MailboxId(ObjectId { owner: selected.other_owner(), id: status.id }),
             "mailbox id",
         ),
     ] {

@@ -76,10 +76,7 @@ async fn find(
         // The requested result options do not depend on the order.
         false => found.uids.iter().collect(),
     };
-    let mut sorted = SortResult {
-        uids,
-        mod_seq: None,
-    };
+    let mut sorted = SortResult { uids, mod_seq: None };
     if found.mod_seq.is_some() {
         let returned = sorted.returned_uids(returns);
         sorted.mod_seq = returned_mod_seq(session, &found, &returned).await?;

@@ -60,8 +60,5 @@ pub(super) async fn operation(
         let change = SpecialUseChange { account, mailbox };
         change.mark(&*store, tables, special_use).await?;
     }
-    Ok(AccountOperation::SetSpecialUse {
-        mailbox,
-        special_use,
-    })
+    Ok(AccountOperation::SetSpecialUse { mailbox, special_use })
 }

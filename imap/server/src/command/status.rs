@@ -31,15 +31,8 @@ pub(crate) async fn run(
     let target = MailboxTarget { name, ..target };
     let store = Arc::clone(&session.context.store);
     target.require_rights(&*store, Rights::READ).await?;
-    send_status(
-        session,
-        target.owner,
-        &target.internal_name()?,
-        &status,
-        items,
-        &mut recent,
-    )
-    .await?;
+    send_status(session, target.owner, &target.internal_name()?, &status, items, &mut recent)
+        .await?;
     Ok(TaggedResponse::ok("STATUS completed"))
 }
 
@@ -49,9 +42,7 @@ pub(super) fn look_up_recent(
     account: AccountId,
     items: &[StatusItem],
 ) -> Option<RecentLookup> {
-    items
-        .contains(&StatusItem::Recent)
-        .then(|| session.look_up_recent(account))?
+    items.contains(&StatusItem::Recent).then(|| session.look_up_recent(account))?
 }
 
 /// Writes a STATUS response. `recent` is reused for the mailboxes of one account.
@@ -96,10 +87,7 @@ pub(super) async fn send_status(
             }
             StatusItem::MailboxId => {
                 let owner = (account != session.account()?.id).then_some(account);
-                StatusValue::MailboxId(ObjectId {
-                    owner,
-                    id: status.id,
-                })
+                StatusValue::MailboxId(ObjectId { owner, id: status.id })
             }
             StatusItem::DeletedStorage => {
                 StatusValue::DeletedStorage(deleted_bytes(&*store, account, status).await?)
@@ -121,13 +109,8 @@ async fn deleted_bytes(
     let mut from = Some(Uid::MIN).filter(|_| status.deleted > 0);
     while let Some(first) = from {
         let rest = UidSet::from_range(first..=Uid::MAX);
-        let page = store
-            .index(account, status.id, rest, INDEX_PAGE)
-            .await?
-            .unwrap_or_default();
-        let deleted = page
-            .iter()
-            .filter(|entry| entry.flags.system.contains(SystemFlags::DELETED));
+        let page = store.index(account, status.id, rest, INDEX_PAGE).await?.unwrap_or_default();
+        let deleted = page.iter().filter(|entry| entry.flags.system.contains(SystemFlags::DELETED));
         bytes += deleted.map(|entry| u64::from(entry.size)).sum::<u64>();
         from = page.last().and_then(|last| last.uid.next());
     }

@@ -24,9 +24,7 @@ use crate::{
 };
 
 /// Rights that are needed to set and clear all flags.
-const ALL_FLAGS_RIGHTS: Rights = Rights::SEEN
-    .union(Rights::WRITE)
-    .union(Rights::DELETE_MESSAGES);
+const ALL_FLAGS_RIGHTS: Rights = Rights::SEEN.union(Rights::WRITE).union(Rights::DELETE_MESSAGES);
 
 /// Combined result of the completed steps.
 #[derive(Default)]
@@ -82,19 +80,11 @@ pub(crate) async fn run(session: &mut ImapSession, store: &StoreCommand) -> Comm
         let action = UserMailAction::Flagged { update, flags };
         if flags.keywords.iter().any(is_junk_keyword) {
             // A keyword that merely stays is no new report.
-            trainer.record_action(
-                owner,
-                mailbox,
-                &stored.changed.difference(&reported),
-                action,
-            );
+            trainer.record_action(owner, mailbox, &stored.changed.difference(&reported), action);
         } else {
             // `FLAGS (\Deleted)` follows a COPY to Junk, and undoes nothing.
             if !reported.is_empty() && !flags.system.contains(SystemFlags::DELETED) {
-                let removal = UserMailAction::Flagged {
-                    update: FlagUpdate::Remove,
-                    flags: &junk,
-                };
+                let removal = UserMailAction::Flagged { update: FlagUpdate::Remove, flags: &junk };
                 trainer.record_action(
                     owner,
                     mailbox,
@@ -115,15 +105,10 @@ pub(crate) async fn run(session: &mut ImapSession, store: &StoreCommand) -> Comm
     }
     let modified = match store.by_uid {
         true => stored.modified,
-        false => session
-            .selected()?
-            .sequence_map
-            .sequence_numbers(&stored.modified),
+        false => session.selected()?.sequence_map.sequence_numbers(&stored.modified),
     };
-    Ok(
-        TaggedResponse::ok("conditional STORE failed for some messages")
-            .with_code(ImapResponseCode::Modified(modified)),
-    )
+    Ok(TaggedResponse::ok("conditional STORE failed for some messages")
+        .with_code(ImapResponseCode::Modified(modified)))
 }
 
 /// Returns the command's messages that have a keyword such as `$Junk`, and those keywords. Reads
@@ -134,10 +119,7 @@ async fn reported_messages(
 ) -> Result<(UidSet, Flags), CommandError> {
     let mailstore = Arc::clone(&session.context.store);
     let selected = session.selected()?;
-    let mut junk = Flags {
-        system: SystemFlags::NONE,
-        keywords: selected.known_keywords.clone(),
-    };
+    let mut junk = Flags { system: SystemFlags::NONE, keywords: selected.known_keywords.clone() };
     junk.keywords.retain(is_junk_keyword);
     let mut reported = UidSet::new();
     if junk.keywords.is_empty() || !selected.rights.contains(Rights::WRITE) {
@@ -177,9 +159,7 @@ fn names_unknown_messages(selected: &SelectedMailbox, store: &StoreCommand) -> b
         SequenceBound::Largest => false,
     };
     if let SequenceSet::Ranges(ranges) = &store.set
-        && ranges
-            .iter()
-            .any(|range| is_new(range.start) || is_new(range.end))
+        && ranges.iter().any(|range| is_new(range.start) || is_new(range.end))
     {
         return true;
     }
@@ -271,11 +251,8 @@ async fn write(
     };
     let mailstore = Arc::clone(&session.context.store);
     // STORE must not block on the meta group to learn the feature level.
-    let tracks_undelete = may_undelete
-        && mailstore
-            .has_known_feature(Feature::Undelete)
-            .await
-            .unwrap_or(false);
+    let tracks_undelete =
+        may_undelete && mailstore.has_known_feature(Feature::Undelete).await.unwrap_or(false);
     let change = match tracks_undelete {
         true => account_operation::store_flags_with_undelete(
             mailbox,
@@ -286,17 +263,12 @@ async fn write(
         ),
         false => account_operation::store_flags(mailbox, uids, unchanged_since, update, flags),
     };
-    let write = selected
-        .write_flags(&*mailstore, user, change, returned)
-        .await?;
+    let write = selected.write_flags(&*mailstore, user, change, returned).await?;
     let result = write.result.clone();
     Ok(StoreStep {
         write,
         mod_seqs: Vec::from_iter((!result.changed.is_empty()).then_some(result.modseq)),
-        outcome: StoreOutcome {
-            changed: result.changed,
-            modified: result.modified,
-        },
+        outcome: StoreOutcome { changed: result.changed, modified: result.modified },
         contended: UidSet::new(),
     })
 }
@@ -316,29 +288,17 @@ async fn change_permitted(
     if !rights.has_any(ALL_FLAGS_RIGHTS) || names_others {
         return Err(no_permission().into());
     }
-    let mut permitted = StoreCommand {
-        flags,
-        ..store.clone()
-    };
+    let mut permitted = StoreCommand { flags, ..store.clone() };
     if store.update != FlagUpdate::Replace {
         return change(session, uids, &permitted, known).await;
     }
     let mut cleared = permitted_flags(
         rights,
-        &Flags {
-            system: all_system_flags(),
-            keywords: selected.known_keywords.clone(),
-        },
+        &Flags { system: all_system_flags(), keywords: selected.known_keywords.clone() },
     );
     cleared.system = cleared.system - permitted.flags.system;
-    cleared
-        .keywords
-        .retain(|keyword| !permitted.flags.keywords.contains(keyword));
-    let clearing = StoreCommand {
-        update: FlagUpdate::Remove,
-        flags: cleared,
-        ..store.clone()
-    };
+    cleared.keywords.retain(|keyword| !permitted.flags.keywords.contains(keyword));
+    let clearing = StoreCommand { update: FlagUpdate::Remove, flags: cleared, ..store.clone() };
     let first = change(session, uids, &clearing, known).await?;
     permitted.update = FlagUpdate::Add;
     // Messages that failed UNCHANGEDSINCE are already excluded, and the first step has modified the
@@ -364,9 +324,7 @@ async fn send_changes(
             true => ExpungeReporting::Immediate,
             false => ExpungeReporting::Deferred,
         };
-        session
-            .send_changes_after(&mut step.write, expunges)
-            .await?;
+        session.send_changes_after(&mut step.write, expunges).await?;
     }
     send_fetch_responses(session, store, uids, step).await
 }
@@ -385,23 +343,15 @@ async fn send_fetch_responses(
         true if enabled.condstore => step.outcome.changed.clone(),
         true => step.contended.clone(),
     };
-    let Some(selected) = session
-        .selected
-        .as_deref_mut()
-        .filter(|_| !reported.is_empty())
-    else {
+    let Some(selected) = session.selected.as_deref_mut().filter(|_| !reported.is_empty()) else {
         return Ok(());
     };
     let entries = match step.write.entries.take() {
         Some(entries) => entries,
         None => {
             let mailstore = &session.context.store;
-            let index = mailstore.index(
-                selected.account,
-                selected.id,
-                reported.clone(),
-                STEP_MESSAGES,
-            );
+            let index =
+                mailstore.index(selected.account, selected.id, reported.clone(), STEP_MESSAGES);
             index.await?.unwrap_or_default()
         }
     };

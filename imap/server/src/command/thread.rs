@@ -66,11 +66,7 @@ async fn build_threads(
     let references = known.references().min(count.saturating_mul(REFERENCES_MAX));
     let len = len.saturating_add(references * BYTES_PER_REFERENCE);
     let _memory = reserve_search_memory(&*context.store, account, len).await?;
-    let work = ThreadingInput {
-        known,
-        found,
-        algorithm,
-    };
+    let work = ThreadingInput { known, found, algorithm };
     match work.found.len() <= INLINE_MAX {
         true => Ok(work.run()),
         false => run_on_blocking_pool(&context, account, len, work, ThreadingInput::run).await,
@@ -124,12 +120,9 @@ async fn print(
     let number = |session: &mut ImapSession, uid: Uid| match by_uid {
         true => Ok(uid.get()),
         // The result contains only messages that the client knows.
-        false => session.selected().map(|selected| {
-            selected
-                .sequence_map
-                .sequence_number(uid)
-                .unwrap_or_default()
-        }),
+        false => session
+            .selected()
+            .map(|selected| selected.sequence_map.sequence_number(uid).unwrap_or_default()),
     };
     session.stream.output().extend_from_slice(b"* THREAD");
     if !threads.roots().is_empty() {
@@ -148,10 +141,7 @@ async fn print(
         session.stream.output().push(b'(');
         loop {
             let children = threads.children(node);
-            if let Some(uid) = threads
-                .message_index(node)
-                .and_then(|message| uids.get(message))
-            {
+            if let Some(uid) = threads.message_index(node).and_then(|message| uids.get(message)) {
                 let number = number(session, *uid)?;
                 session.writer().sorted_numbers(&[number]);
                 if !children.is_empty() {

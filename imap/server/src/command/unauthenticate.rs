@@ -16,9 +16,7 @@ pub(crate) async fn run(session: &mut ImapSession, tag: &Tag) -> CommandResult {
     session.enabled = EnabledExtensions::default();
     session.framer.set_utf8(false);
     session.framer.set_authenticated(false);
-    session
-        .client_info
-        .log_out(session.context.settings.login_timeout);
+    session.client_info.log_out(session.context.settings.login_timeout);
     let done = TaggedResponse::ok("UNAUTHENTICATE completed");
     if !session.stream.is_compressed() {
         return Ok(done);

@@ -53,9 +53,7 @@ impl SelectedMailbox {
             self.take_notice();
         }
         let mut write = FlagWrite {
-            result: user
-                .store_flags(store, account, call, &mut readback)
-                .await?,
+            result: user.store_flags(store, account, call, &mut readback).await?,
             changes: None,
             entries: None,
         };

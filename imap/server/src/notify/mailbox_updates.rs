@@ -56,10 +56,7 @@ impl MailboxUpdates {
             // sets. UIDs are read after the counters, so a change between the two reads is reported
             // later rather than missed.
             (_, next) => {
-                let uids = store
-                    .uids(account, selected.id)
-                    .await?
-                    .ok_or(MAILBOX_GONE)?;
+                let uids = store.uids(account, selected.id).await?.ok_or(MAILBOX_GONE)?;
                 let known = view.uids();
                 let arrived = match next {
                     Some(_) => uids.difference(&known.union(&later_uids(&changes.status))),
@@ -92,6 +89,5 @@ impl MailboxUpdates {
 /// Returns the changed messages that are not in the sequence map.
 fn unknown(view: &SequenceMap, changed: &[MessageIndexEntry]) -> UidSet {
     let uids = changed.iter().map(|entry| entry.uid);
-    uids.filter(|uid| view.sequence_number(*uid).is_none())
-        .collect()
+    uids.filter(|uid| view.sequence_number(*uid).is_none()).collect()
 }

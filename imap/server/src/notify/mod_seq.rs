@@ -21,14 +21,8 @@ impl SelectedMailbox {
 
     /// MODSEQ up to which all changes were reported. Never zero (RFC 7162 §7).
     fn reported_mod_seq(&self) -> ModSeq {
-        let held = [
-            self.mod_seq_before_expunges,
-            self.mod_seq_before_muted_flags,
-        ];
-        let lowest = held
-            .into_iter()
-            .flatten()
-            .fold(self.known_mod_seq, ModSeq::min);
+        let held = [self.mod_seq_before_expunges, self.mod_seq_before_muted_flags];
+        let lowest = held.into_iter().flatten().fold(self.known_mod_seq, ModSeq::min);
         lowest.max(ModSeq(1))
     }
 }

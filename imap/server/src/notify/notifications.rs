@@ -57,19 +57,13 @@ struct WatchState {
 impl Notifications {
     /// Returns the state after NOTIFY NONE.
     pub(crate) fn none() -> Notifications {
-        Notifications {
-            selected: None,
-            unfetched: UidSet::new(),
-            watch_state: None,
-        }
+        Notifications { selected: None, unfetched: UidSet::new(), watch_state: None }
     }
 
     /// The client's known state of the watched mailboxes, which is updated with the client's own
     /// changes.
     pub(crate) fn watched(&mut self) -> Option<&mut WatchedMailboxes> {
-        self.watch_state
-            .as_mut()
-            .map(|others| &mut others.mailboxes)
+        self.watch_state.as_mut().map(|others| &mut others.mailboxes)
     }
 
     /// Adds new messages of the selected mailbox.
@@ -188,11 +182,8 @@ impl ImapSession {
             false => None,
         };
         let selected = self.selected_of(account);
-        let by_id: BTreeMap<_, _> = list
-            .mailboxes
-            .iter()
-            .map(|info| (info.status.id, info.clone()))
-            .collect();
+        let by_id: BTreeMap<_, _> =
+            list.mailboxes.iter().map(|info| (info.status.id, info.clone())).collect();
         mailboxes.begin(&changes, list, &annotations.unwrap_or_default());
         let watched = mailboxes.with_messages();
         let watched: Vec<_> = watched.filter(|(id, _)| Some(*id) != selected).collect();
@@ -229,10 +220,8 @@ impl ImapSession {
 
     /// Sends changes of the watched mailboxes, if a check is due.
     pub(crate) async fn send_watched_changes(&mut self) -> Result<(), CommandError> {
-        let notifications = self
-            .account
-            .as_mut()
-            .and_then(|account| account.notifications.as_deref_mut());
+        let notifications =
+            self.account.as_mut().and_then(|account| account.notifications.as_deref_mut());
         let Some(notifications) = notifications else {
             return Ok(());
         };
@@ -348,17 +337,12 @@ impl ImapSession {
     /// For new messages in the selected mailbox, sends the fetch items that the client requested
     /// with `MessageNew`.
     pub(super) async fn fetch_new_messages(&mut self) -> Result<(), CommandError> {
-        let notifications = self
-            .account
-            .as_mut()
-            .and_then(|account| account.notifications.as_deref_mut());
+        let notifications =
+            self.account.as_mut().and_then(|account| account.notifications.as_deref_mut());
         let Some(notifications) = notifications.filter(|known| !known.unfetched.is_empty()) else {
             return Ok(());
         };
-        let items = notifications
-            .selected
-            .as_ref()
-            .map(|selected| selected.fetch.clone());
+        let items = notifications.selected.as_ref().map(|selected| selected.fetch.clone());
         let fetch = fetch_of(&notifications.unfetched, items.unwrap_or_default());
         match Box::pin(fetch::send(self, &fetch, None)).await {
             // Do not retry because of an unreadable message.
@@ -406,16 +390,9 @@ impl ImapSession {
 
     /// Waits for input or a change. Returns whether there is input.
     async fn await_input_or_change(&mut self, max_wait: Duration) -> Result<bool, CommandError> {
-        let ImapSession {
-            client_info: client,
-            stream,
-            account,
-            selected,
-            ..
-        } = self;
-        let notifications = account
-            .as_mut()
-            .and_then(|account| account.notifications.as_deref_mut());
+        let ImapSession { client_info: client, stream, account, selected, .. } = self;
+        let notifications =
+            account.as_mut().and_then(|account| account.notifications.as_deref_mut());
         tokio::select! {
             biased;
             input = client.await_input(stream, max_wait, true) => input.map(|()| true).map_err(CommandError::from),
@@ -429,9 +406,8 @@ pub(crate) async fn wait_for_changes(
     selected: Option<&mut SelectedMailbox>,
     notifications: Option<&mut Notifications>,
 ) {
-    let wants_selected = notifications
-        .as_ref()
-        .is_none_or(|notifications| notifications.wants_selected());
+    let wants_selected =
+        notifications.as_ref().is_none_or(|notifications| notifications.wants_selected());
     let selected = async {
         match selected.filter(|_| wants_selected) {
             Some(selected) => selected.wait_for_change().await,
@@ -476,10 +452,7 @@ fn numbers(
 fn fetch_of(uids: &UidSet, items: Vec<FetchItem>) -> FetchCommand {
     let bound = |uid: u32| NonZeroU32::new(uid).map(SequenceBound::Number);
     let ranges = uids.ranges().filter_map(|range| {
-        Some(SequenceRange {
-            start: bound(range.start().get())?,
-            end: bound(range.end().get())?,
-        })
+        Some(SequenceRange { start: bound(range.start().get())?, end: bound(range.end().get())? })
     });
     FetchCommand {
         set: SequenceSet::Ranges(ranges.collect()),

@@ -134,11 +134,8 @@ impl WatchedMailboxes {
         names: MailboxList,
         annotations: &[Annotation],
     ) {
-        (self.seen, self.names, self.annotated) = (
-            changes.modseq,
-            changes.names_digest,
-            changes.annotations_modseq,
-        );
+        (self.seen, self.names, self.annotated) =
+            (changes.modseq, changes.names_digest, changes.annotations_modseq);
         let numbers: Vec<_> = names
             .mailboxes
             .iter()
@@ -180,11 +177,8 @@ impl WatchedMailboxes {
         selected: Option<MailboxId>,
         condstore: bool,
     ) -> Vec<StatusUpdate> {
-        (self.seen, self.names, self.annotated) = (
-            changes.modseq,
-            changes.names_digest,
-            changes.annotations_modseq,
-        );
+        (self.seen, self.names, self.annotated) =
+            (changes.modseq, changes.names_digest, changes.annotations_modseq);
         let mut updates = Vec::new();
         for status in changes.changed {
             // The mailbox has been created or deleted in the meantime.
@@ -211,16 +205,12 @@ impl WatchedMailboxes {
             .flat_map(|known| std::iter::successors(known.name.parent(), MailboxName::parent))
             .collect();
         let (renamed, mut affected) = self.replace_mailboxes(list.mailboxes);
-        let names: BTreeMap<&str, Option<SpecialUse>> = self
-            .mailboxes
-            .values()
-            .map(|known| (known.name.as_str(), known.special_use))
-            .collect();
+        let names: BTreeMap<&str, Option<SpecialUse>> =
+            self.mailboxes.values().map(|known| (known.name.as_str(), known.special_use)).collect();
         let has_children = |name: &MailboxName| {
             let below = format!("{name}{}", MailboxName::SEPARATOR);
             let mut from = names.range::<str, _>((Included(&*below), Unbounded));
-            from.next()
-                .is_some_and(|(name, _)| name.starts_with(&below))
+            from.next().is_some_and(|(name, _)| name.starts_with(&below))
         };
         // RFC 5465 §5.4: creating or deleting a mailbox affects its parent if the parent gains its
         // first child or loses its last.
@@ -235,11 +225,7 @@ impl WatchedMailboxes {
         }
         for name in subscribed_before.symmetric_difference(&self.subscriptions) {
             // The mailbox is or was subscribed.
-            if self
-                .wanted
-                .events_for(name, true)
-                .has_any(NotifyEventSet::SUBSCRIPTION_CHANGE)
-            {
+            if self.wanted.events_for(name, true).has_any(NotifyEventSet::SUBSCRIPTION_CHANGE) {
                 reported.entry(name.clone()).or_default();
             }
         }
@@ -264,11 +250,7 @@ impl WatchedMailboxes {
         let mut renamed = BTreeMap::new();
         let mut affected = BTreeSet::new();
         for info in mailboxes {
-            let MailboxInfo {
-                name,
-                special_use,
-                status,
-            } = info;
+            let MailboxInfo { name, special_use, status } = info;
             let numbers = match before.remove(&status.id) {
                 Some(known) => {
                     if known.name != name {
@@ -283,12 +265,7 @@ impl WatchedMailboxes {
             };
             let is_subscribed = self.subscriptions.contains(&name);
             let events = self.wanted.events_for(&name, is_subscribed);
-            let known = KnownMailbox {
-                name,
-                special_use,
-                events,
-                numbers,
-            };
+            let known = KnownMailbox { name, special_use, events, numbers };
             self.mailboxes.insert(status.id, known);
         }
         affected.extend(before.into_values().map(|known| known.name));
@@ -322,10 +299,8 @@ impl WatchedMailboxes {
         &mut self,
         annotations: &[Annotation],
     ) -> BTreeMap<String, BTreeSet<String>> {
-        let now: BTreeMap<_, _> = annotations
-            .iter()
-            .map(|one| ((one.mailbox, one.entry.clone()), one.modseq))
-            .collect();
+        let now: BTreeMap<_, _> =
+            annotations.iter().map(|one| ((one.mailbox, one.entry.clone()), one.modseq)).collect();
         let before = std::mem::replace(&mut self.annotations, now);
         let now = &self.annotations;
         let changed = now.iter().filter(|(key, at)| before.get(*key) != Some(at));
@@ -333,16 +308,12 @@ impl WatchedMailboxes {
         let mut updates: BTreeMap<String, BTreeSet<String>> = BTreeMap::new();
         for (mailbox, entry) in changed.map(|(key, _)| key).chain(removed) {
             let (name, event, events) = match self.mailboxes.get(mailbox) {
-                Some(known) => (
-                    known.name.as_str(),
-                    NotifyEventSet::MAILBOX_METADATA_CHANGE,
-                    known.events,
-                ),
-                None if *mailbox == SERVER_MAILBOX_ID => (
-                    "",
-                    NotifyEventSet::SERVER_METADATA_CHANGE,
-                    self.wanted.anywhere,
-                ),
+                Some(known) => {
+                    (known.name.as_str(), NotifyEventSet::MAILBOX_METADATA_CHANGE, known.events)
+                }
+                None if *mailbox == SERVER_MAILBOX_ID => {
+                    ("", NotifyEventSet::SERVER_METADATA_CHANGE, self.wanted.anywhere)
+                }
                 None => continue,
             };
             if events.has_any(event) {
@@ -386,10 +357,7 @@ impl WatchedMailboxes {
                 };
             }
             (
-                AccountOperation::Annotate {
-                    mailbox,
-                    annotations,
-                },
+                AccountOperation::Annotate { mailbox, annotations },
                 AccountOperationReply::Annotated(modseq),
             ) => {
                 for new in annotations {
@@ -491,18 +459,13 @@ impl WantedEvents {
         let subtrees = levels
             .take_while(|_| !self.of_subtrees.is_empty())
             .filter_map(|level| self.of_subtrees.get(level));
-        named
-            .into_iter()
-            .chain(subtrees)
-            .fold(events, |all, own| all | *own)
+        named.into_iter().chain(subtrees).fold(events, |all, own| all | *own)
     }
 }
 
 fn add(wanted: &mut BTreeMap<String, NotifyEventSet>, names: &[String], events: NotifyEventSet) {
     // Invalid names match no mailbox (RFC 5465 §3.1).
-    let names = names
-        .iter()
-        .filter_map(|name| MailboxName::parse(name).ok());
+    let names = names.iter().filter_map(|name| MailboxName::parse(name).ok());
     for name in names {
         let name = to_nfc(name.as_str()).into_owned();
         *wanted.entry(name).or_default() |= events;
@@ -511,8 +474,7 @@ fn add(wanted: &mut BTreeMap<String, NotifyEventSet>, names: &[String], events: 
 
 /// Ancestors of a mailbox name.
 fn ancestor_names(name: &str) -> impl Iterator<Item = &str> {
-    name.match_indices(MailboxName::SEPARATOR)
-        .map(|(at, _)| &name[..at])
+    name.match_indices(MailboxName::SEPARATOR).map(|(at, _)| &name[..at])
 }
 
 #[cfg(test)]
@@ -538,14 +500,8 @@ mod tests {
         let wanted = WantedEvents::new(&[
             group(NotifyMailboxFilter::Subtree(names(&["a", "b"])), new),
             group(NotifyMailboxFilter::Subtree(names(&["a/b"])), expunged),
-            group(
-                NotifyMailboxFilter::Mailboxes(names(&["a/b", "", "c"])),
-                flags,
-            ),
-            group(
-                NotifyMailboxFilter::Subscribed,
-                NotifyEventSet::MAILBOX_NAME,
-            ),
+            group(NotifyMailboxFilter::Mailboxes(names(&["a/b", "", "c"])), flags),
+            group(NotifyMailboxFilter::Subscribed, NotifyEventSet::MAILBOX_NAME),
         ]);
         let of = |text| wanted.events_for(&name(text), false);
         assert_eq!(of("a"), new);
@@ -554,20 +510,14 @@ mod tests {
         assert_eq!(of("ab"), NotifyEventSet::NONE);
         assert_eq!(of("c"), flags);
         assert_eq!(of("c/d"), NotifyEventSet::NONE);
-        assert_eq!(
-            wanted.events_for(&name("d"), true),
-            NotifyEventSet::MAILBOX_NAME
-        );
+        assert_eq!(wanted.events_for(&name("d"), true), NotifyEventSet::MAILBOX_NAME);
         let all = group(NotifyMailboxFilter::Subtree(names(&["x", ""])), new);
         assert_eq!(WantedEvents::new(&[all]).events_for(&name("a"), false), new);
     }
 
     #[test]
     fn subscriptions_count_for_the_pause() {
-        let groups = [group(
-            NotifyMailboxFilter::Personal,
-            NotifyEventSet::MESSAGE_NEW,
-        )];
+        let groups = [group(NotifyMailboxFilter::Personal, NotifyEventSet::MESSAGE_NEW)];
         let mut watched = WatchedMailboxes::new(&groups).unwrap();
         let list = MailboxList {
             subscriptions: (0..100).map(|n| name(&format!("gone{n}"))).collect(),

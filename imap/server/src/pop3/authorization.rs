@@ -30,18 +30,12 @@ impl Pop3Session {
 
     fn offered_mechanisms(&self) -> Vec<&'static str> {
         let (logins, bindings) = (&self.context.logins, self.stream.channel_bindings());
-        logins
-            .offered(&bindings, self.password_permitted())
-            .collect()
+        logins.offered(&bindings, self.password_permitted()).collect()
     }
 
     pub(super) fn capa(&mut self) {
         let before_login = self.state() == Pop3State::Authorization;
-        let mechanisms = if before_login {
-            self.offered_mechanisms()
-        } else {
-            Vec::new()
-        };
+        let mechanisms = if before_login { self.offered_mechanisms() } else { Vec::new() };
         let capabilities = Pop3Capabilities {
             user: before_login && self.password_permitted(),
             stls: self.may_start_tls(),
@@ -140,10 +134,7 @@ impl Pop3Session {
                     return Ok(());
                 }
                 Pop3FramerEvent::Command(_) | Pop3FramerEvent::Close => {
-                    return Err(SessionEnd::Refused(
-                        Pop3ResponseCode::SysPerm,
-                        "line too long",
-                    ));
+                    return Err(SessionEnd::Refused(Pop3ResponseCode::SysPerm, "line too long"));
                 }
             };
         }
@@ -154,12 +145,7 @@ impl Pop3Session {
         if self.password_permitted() {
             return Ok(());
         }
-        auth::log_refused_login(
-            CredentialScope::Pop3,
-            self.client_info.ip,
-            user,
-            "needs TLS",
-        );
+        auth::log_refused_login(CredentialScope::Pop3, self.client_info.ip, user, "needs TLS");
         Err(ErrorReply::new("authentication requires TLS"))
     }
 
@@ -216,10 +202,9 @@ impl Pop3Session {
         let limits = self.context.failed_login_limits();
         match self.client_info.failed_logins.record_failure(limits).await {
             FailedLoginAction::AllowRetry => Ok(()),
-            FailedLoginAction::CloseConnection => Err(SessionEnd::Refused(
-                Pop3ResponseCode::Auth,
-                "too many failed logins",
-            )),
+            FailedLoginAction::CloseConnection => {
+                Err(SessionEnd::Refused(Pop3ResponseCode::Auth, "too many failed logins"))
+            }
         }
     }
 

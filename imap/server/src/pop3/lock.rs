@@ -96,9 +96,8 @@ impl MaildropGuard {
         // Open the sequence while holding the local lock, so that a later session in this process
         // gets a higher operation sequence.
         let sequence = store.open_operation_sequence().await;
-        let holder = sequence
-            .map_err(|error| ErrorReply::from_store_error(&error))?
-            .maildrop_lock_holder();
+        let holder =
+            sequence.map_err(|error| ErrorReply::from_store_error(&error))?.maildrop_lock_holder();
         let mut cluster_lock = ClusterLock {
             store: Arc::clone(store),
             account,
@@ -106,9 +105,8 @@ impl MaildropGuard {
             is_ours: true,
             renewals: None,
         };
-        let take = cluster_lock.command(MaildropLockAction::Take {
-            lease_ms: lease_ms(&context.settings),
-        });
+        let take = cluster_lock
+            .command(MaildropLockAction::Take { lease_ms: lease_ms(&context.settings) });
         let cluster_lock = match store.update_maildrop_lock(take).await {
             Ok(Ok(MaildropLockOutcome::Done)) => {
                 cluster_lock.start_renewals(&context.settings);
@@ -133,17 +131,12 @@ impl MaildropGuard {
             // The lock may have been acquired despite the error; dropping the guard releases it.
             Err(error) => return Err(ErrorReply::from_store_error(&error)),
         };
-        Ok(Some(MaildropGuard {
-            cluster_lock,
-            _process_lock: process_lock,
-        }))
+        Ok(Some(MaildropGuard { cluster_lock, _process_lock: process_lock }))
     }
 
     /// Holder of the cluster-wide lock; `None` if the maildrop is locked only within this process.
     pub(super) fn holder(&self) -> Option<MaildropLockHolder> {
-        self.cluster_lock
-            .as_ref()
-            .map(|cluster_lock| cluster_lock.holder)
+        self.cluster_lock.as_ref().map(|cluster_lock| cluster_lock.holder)
     }
 
     /// Records that the shard has released the lock.
@@ -164,10 +157,7 @@ impl MaildropGuard {
 impl ProcessLock {
     fn try_acquire(context: &Arc<MailAccessContext>, account: AccountId) -> Option<ProcessLock> {
         let taken = context.locked_maildrops.lock().insert(account);
-        taken.then(|| ProcessLock {
-            context: Arc::clone(context),
-            account,
-        })
+        taken.then(|| ProcessLock { context: Arc::clone(context), account })
     }
 }
 
@@ -179,19 +169,13 @@ impl Drop for ProcessLock {
 
 impl ClusterLock {
     fn command(&self, step: MaildropLockAction) -> MaildropLockCommand {
-        MaildropLockCommand {
-            account: self.account,
-            holder: self.holder,
-            step,
-        }
+        MaildropLockCommand { account: self.account, holder: self.holder, step }
     }
 
     /// Starts renewing the lock.
     fn start_renewals(&mut self, settings: &MailAccessSettings) {
         let store = Arc::clone(&self.store);
-        let renewal = self.command(MaildropLockAction::Renew {
-            lease_ms: lease_ms(settings),
-        });
+        let renewal = self.command(MaildropLockAction::Renew { lease_ms: lease_ms(settings) });
         let every = settings.maildrop_renewal;
         self.renewals = Some(tokio::spawn(async move {
             let mut pause = every;

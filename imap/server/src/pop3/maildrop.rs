@@ -163,8 +163,7 @@ impl Maildrop {
 
     /// Finds a message that is not deleted, or returns an error reply.
     pub(super) fn require(&self, number: NonZeroU32) -> Result<MaildropMessage, ErrorReply> {
-        self.message(number.get())
-            .ok_or(ErrorReply::new("no such message"))
+        self.message(number.get()).ok_or(ErrorReply::new("no such message"))
     }
 
     /// Unique id of a message (RFC 1939 §7).
@@ -200,11 +199,7 @@ impl Maildrop {
         }
         let (mailbox, uids) = (self.mailbox, self.deleted.clone());
         Some(match self.lock.as_ref().and_then(MaildropGuard::holder) {
-            Some(holder) => AccountOperation::CloseMaildrop {
-                holder,
-                mailbox,
-                uids,
-            },
+            Some(holder) => AccountOperation::CloseMaildrop { holder, mailbox, uids },
             None => AccountOperation::Remove { mailbox, uids },
         })
     }

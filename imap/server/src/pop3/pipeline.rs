@@ -102,8 +102,7 @@ impl Pipeline {
                 self.details.retain(|detail| !uids.contains(detail.uid));
             }
             self.left = 1;
-            self.extend_prediction(context, (account, maildrop), command)
-                .await;
+            self.extend_prediction(context, (account, maildrop), command).await;
             return Ok(());
         }
         self.free_batch();
@@ -113,8 +112,7 @@ impl Pipeline {
         };
         let numbers = predicted.clone().filter_map(NonZeroU32::new);
         commands.extend(numbers.map(|number| Retrieval { number, ..command }));
-        self.add_commands(context, (account, maildrop), &commands)
-            .await?;
+        self.add_commands(context, (account, maildrop), &commands).await?;
         (self.left, self.predicted) = (arrived, predicted);
         Ok(())
     }
@@ -135,9 +133,7 @@ impl Pipeline {
             .filter_map(NonZeroU32::new)
             .map(|number| Retrieval { number, ..command })
             .collect();
-        let kept: UidSet = kept
-            .filter_map(|number| Some(maildrop.message(number)?.uid))
-            .collect();
+        let kept: UidSet = kept.filter_map(|number| Some(maildrop.message(number)?.uid)).collect();
         self.details.retain(|detail| kept.contains(detail.uid));
         let adding = self.add_commands(context, (account, maildrop), &commands);
         // After an error, each command reads its own details.

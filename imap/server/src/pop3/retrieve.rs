@@ -70,11 +70,7 @@ impl Pop3Session {
             None => format!("{size} octets"),
             Some(_) => "top of message follows".to_owned(),
         });
-        let mut outgoing = MessageTransmission {
-            top,
-            stuffer: DotStuffer::new(),
-            detail,
-        };
+        let mut outgoing = MessageTransmission { top, stuffer: DotStuffer::new(), detail };
         let prefix = std::mem::take(&mut outgoing.detail.prefix);
         self.send_lines(&mut outgoing.stuffer, &prefix).await?;
         self.send_body(&mut outgoing, first).await?;

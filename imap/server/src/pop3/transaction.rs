@@ -75,12 +75,7 @@ impl Pop3Session {
         Pop3ReplyWriter::new(self.stream.output()).ok(&format!("{} messages", maildrop.count()));
         for number in 1..=maildrop.last() {
             if let Some(message) = maildrop.message(number) {
-                line(
-                    &mut Pop3ReplyWriter::new(self.stream.output()),
-                    number,
-                    maildrop,
-                    message,
-                );
+                line(&mut Pop3ReplyWriter::new(self.stream.output()), number, maildrop, message);
                 self.stream.flush_if_large().await?;
             }
         }
@@ -122,10 +117,7 @@ impl Pop3Session {
             self.writer().ok("goodbye");
             return SessionEnd::Quit;
         };
-        let removed = open
-            .account
-            .apply_operation(&*self.context.store, removal)
-            .await;
+        let removed = open.account.apply_operation(&*self.context.store, removal).await;
         if removed.is_ok() {
             open.maildrop.note_removed();
         }
@@ -170,10 +162,7 @@ impl TransactionState {
                 uids,
                 unchanged_since: None,
                 update: FlagUpdate::Add,
-                flags: Flags {
-                    system: SystemFlags::SEEN,
-                    keywords: Vec::new(),
-                },
+                flags: Flags { system: SystemFlags::SEEN, keywords: Vec::new() },
             };
             if let Err(failure) = self.account.apply_operation(store, change).await {
                 tracing::warn!(?failure, "cannot mark retrieved messages as seen");

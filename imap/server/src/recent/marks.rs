@@ -92,11 +92,7 @@ fn is_within(period: Duration, since: Option<Instant>) -> bool {
 
 impl RecentMarks {
     pub(crate) fn new(tables: Arc<dyn SharedTables>) -> Arc<RecentMarks> {
-        Arc::new(RecentMarks {
-            tables,
-            accounts: Mutex::default(),
-            batch: Mutex::default(),
-        })
+        Arc::new(RecentMarks { tables, accounts: Mutex::default(), batch: Mutex::default() })
     }
 
     pub(super) fn of(self: &Arc<Self>, account: AccountId) -> Arc<AccountMarks> {
@@ -145,11 +141,8 @@ impl RecentMarks {
             for marks in std::mem::take(&mut accounts) {
                 let (expected, value) = marks.stored_and_current();
                 if expected.as_ref() != Some(&value) {
-                    let change = SharedTableOp::CompareAndPut {
-                        expected,
-                        value: value.clone(),
-                        expires,
-                    };
+                    let change =
+                        SharedTableOp::CompareAndPut { expected, value: value.clone(), expires };
                     changes.push((RECENT_MARKS, marks.row_key(), change));
                     sent.push((marks, value));
                 }
@@ -228,9 +221,7 @@ impl AccountMarks {
         if batch.is_none() {
             tokio::spawn(Arc::clone(&self.node).write_batches());
         }
-        batch
-            .get_or_insert_default()
-            .insert(self.account, Arc::clone(self));
+        batch.get_or_insert_default().insert(self.account, Arc::clone(self));
     }
 
     fn row_key(&self) -> Vec<u8> {

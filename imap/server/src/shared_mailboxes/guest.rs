@@ -65,10 +65,8 @@ impl GuestAccess {
         directory: &dyn AccountDirectory,
         owner: AccountId,
     ) -> Result<(), StoreError> {
-        let (user, owner) = futures::try_join!(
-            directory.account_by_id(self.user),
-            directory.account_by_id(owner)
-        )?;
+        let (user, owner) =
+            futures::try_join!(directory.account_by_id(self.user), directory.account_by_id(owner))?;
         self.grants = match (user, owner) {
             (Some(user), Some(owner)) => GuestGrants::read(directory, &user, &owner).await?,
             _ => GuestGrants::default(),
@@ -90,10 +88,7 @@ impl GuestAccess {
             tokio::time::sleep(RIGHTS_KEPT).await;
             // After an error, the rights are still read before anything is sent.
             let current = DelegatedAccess::to(directory, PolicySubject::Account(self.user), owner);
-            if current
-                .await
-                .is_ok_and(|current| current != self.grants.delegated)
-            {
+            if current.await.is_ok_and(|current| current != self.grants.delegated) {
                 return;
             }
         }
@@ -128,16 +123,14 @@ impl SelectedMailbox {
             return Ok(());
         }
         let (mailbox, begun) = (MailboxRef::Id(self.id), Instant::now());
-        guest
-            .refresh_subjects(&*self.directory, self.account)
-            .await?;
+        guest.refresh_subjects(&*self.directory, self.account).await?;
         self.rights = guest.rights(store, self.account, mailbox).await?;
         guest.checked_at = begun;
         match self.rights.contains(Rights::READ) {
             true => Ok(()),
-            false => Err(CommandError::CloseSession(
-                "the selected mailbox is no longer shared with you",
-            )),
+            false => {
+                Err(CommandError::CloseSession("the selected mailbox is no longer shared with you"))
+            }
         }
     }
 }

@@ -11,20 +11,13 @@ use mailrook_types::{Flags, MailboxId, MailboxName, ModSeq, Timestamp, Uid, UidV
 
 use super::rig::{Door, Rig};
 
-const POP3: Door = Door {
-    pop3: true,
-    plaintext_login: true,
-    starttls: false,
-    capacity: 64 << 10,
-};
+const POP3: Door = Door { pop3: true, plaintext_login: true, starttls: false, capacity: 64 << 10 };
 
 async fn change(rig: &Rig, change: AdoptionChange) {
     let mut sequence = rig.twin.open_operation_sequence().await.unwrap();
     let token = None;
     let operation = AccountOperation::Adopt(AdoptionOperation { token, change });
-    let done = rig
-        .twin
-        .execute_operation(&mut sequence, rig.account, operation);
+    let done = rig.twin.execute_operation(&mut sequence, rig.account, operation);
     done.await.unwrap().unwrap();
 }
 
@@ -60,12 +53,7 @@ async fn adopted() -> (Rig, MailboxId) {
     let mut sequence = store.open_operation_sequence().await.unwrap();
     let added = store.adopt_messages(&mut sequence, rig.account, request);
     added.await.unwrap().unwrap();
-    let inbox = store
-        .status(rig.account, mailbox)
-        .await
-        .unwrap()
-        .unwrap()
-        .id;
+    let inbox = store.status(rig.account, mailbox).await.unwrap().unwrap().id;
     change(&rig, AdoptionChange::FinishMailbox(inbox)).await;
     (rig, inbox)
 }

@@ -98,11 +98,7 @@ async fn as_many_as_there_may_be_and_no_more() {
         client.send(command.as_bytes()).await;
         let lines = client.lines_until(tag).await;
         let ok = format!("{tag} OK [APPENDUID ");
-        assert!(
-            lines.len() == 1 && lines[0].starts_with(&ok),
-            "{}",
-            lines[0]
-        );
+        assert!(lines.len() == 1 && lines[0].starts_with(&ok), "{}", lines[0]);
     }
     // Refused before the message is sent, and none of the others is stored.
     let command = format!("a3 APPEND INBOX{} {{8}}\r\n", messages(1000));

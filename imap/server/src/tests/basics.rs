@@ -71,11 +71,7 @@ async fn plain_with_and_without_initial_response() {
 #[tokio::test]
 async fn no_password_without_tls() {
     let rig = Rig::new().await;
-    let door = Door {
-        plaintext_login: false,
-        starttls: true,
-        ..Door::default()
-    };
+    let door = Door { plaintext_login: false, starttls: true, ..Door::default() };
     rig.connect(door)
         .play(
             "S: * OK [CAPABILITY ... STARTTLS LOGINDISABLED] ...

@@ -87,8 +87,7 @@ async fn a_session_before_its_login_is_ended_by_its_id() {
     let mut client = rig.connect(Door::default());
     client.play("S: * OK [CAPABILITY ...] ...").await;
     let id = only(&rig).id;
-    rig.registry()
-        .end_sessions(&reason(), |entry| entry.id == id);
+    rig.registry().end_sessions(&reason(), |entry| entry.id == id);
     client.play("S: * BYE come back tomorrow\nEND").await;
 }
 
@@ -120,19 +119,14 @@ async fn a_client_that_does_not_read_is_dropped_in_time() {
 async fn a_pop3_session_is_told_why_and_removes_nothing() {
     let rig = Rig::new().await;
     rig.add_numbered(2).await;
-    let door = Door {
-        pop3: true,
-        ..Door::default()
-    };
+    let door = Door { pop3: true, ..Door::default() };
     let login = "S: +OK ...\nC: USER user1@example.test\nS: +OK ...\nC: PASS secret\nS: +OK ...";
     let mut client = rig.connect(door);
     client.play(login).await;
     client.play("C: DELE 1\nS: +OK ...").await;
     assert_eq!(only(&rig).mailbox.as_deref(), Some("INBOX"));
     assert_eq!(end_all(&rig), 1);
-    client
-        .play("S: -ERR [SYS/TEMP] come back tomorrow\nEND")
-        .await;
+    client.play("S: -ERR [SYS/TEMP] come back tomorrow\nEND").await;
     client.session.await.unwrap();
     let mut again = rig.connect(door);
     again.play(login).await;
@@ -144,8 +138,7 @@ async fn respond(wire: &mut Wire, sasl: &mut SaslClient) {
     let line = wire.line().await.unwrap();
     let challenge = line.strip_prefix("+ ").expect("a challenge");
     let response = sasl.respond(&STANDARD.decode(challenge).unwrap()).unwrap();
-    wire.send(format!("{}\r\n", STANDARD.encode(response)).as_bytes())
-        .await;
+    wire.send(format!("{}\r\n", STANDARD.encode(response)).as_bytes()).await;
 }
 
 /// Checks an exchange that has read the account before it is disabled, and completes after its
@@ -153,31 +146,21 @@ async fn respond(wire: &mut Wire, sasl: &mut SaslClient) {
 #[tokio::test]
 async fn a_login_that_began_before_its_account_was_disabled_fails() {
     for (pop3, command, refusal) in [
-        (
-            false,
-            "a1 AUTHENTICATE",
-            "S: a1 NO [AUTHENTICATIONFAILED] ...",
-        ),
+        (false, "a1 AUTHENTICATE", "S: a1 NO [AUTHENTICATIONFAILED] ..."),
         (true, "AUTH", "S: -ERR [AUTH] ..."),
     ] {
         let rig = Rig::new().await;
-        let mut wire = rig.connect(Door {
-            pop3,
-            ..Door::default()
-        });
+        let mut wire = rig.connect(Door { pop3, ..Door::default() });
         wire.line().await.unwrap();
         let bindings = ChannelBindings::default();
         let mut sasl = SaslClient::new(Mechanism::ScramSha256, USER, PASSWORD, &bindings);
         let first = STANDARD.encode(sasl.initial_response().unwrap());
-        wire.send(format!("{command} SCRAM-SHA-256 {first}\r\n").as_bytes())
-            .await;
+        wire.send(format!("{command} SCRAM-SHA-256 {first}\r\n").as_bytes()).await;
         respond(&mut wire, &mut sasl).await;
         // The client only acknowledges the server's signature.
         let line = wire.line().await.unwrap();
-        let disable = MetaCommand::SetEnabled {
-            address: Address::parse(USER).unwrap(),
-            enabled: false,
-        };
+        let disable =
+            MetaCommand::SetEnabled { address: Address::parse(USER).unwrap(), enabled: false };
         rig.twin.command(disable).await.unwrap();
         assert_eq!(end_all(&rig), 0, "nobody has logged in yet");
         let signature = line.strip_prefix("+ ").expect("the signature");
@@ -342,10 +325,7 @@ impl StallReporter for Told {
 async fn stalling_rig() -> (Rig, Arc<AtomicBool>, Arc<Told>) {
     let mut rig = Rig::new().await;
     let next = Arc::new(AtomicBool::new(false));
-    let store = Stalling {
-        twin: rig.twin.clone(),
-        next: Arc::clone(&next),
-    };
+    let store = Stalling { twin: rig.twin.clone(), next: Arc::clone(&next) };
     rig.context = MailAccessContext::new(
         Arc::new(store),
         Arc::new(rig.twin.clone()),
@@ -364,9 +344,7 @@ async fn a_session_that_went_on_has_its_story() {
     rig.add_numbered(3).await;
     let mut client = rig.selected().await;
     next.store(true, Ordering::SeqCst);
-    client
-        .play("C: a1 UID FETCH 1:* (FLAGS ENVELOPE)\nS~ a1 OK ...")
-        .await;
+    client.play("C: a1 UID FETCH 1:* (FLAGS ENVELOPE)\nS~ a1 OK ...").await;
     // The next command ensures that the previous one was reported.
     client.play("C: a2 NOOP\nS~ a2 OK ...").await;
     let stories = told.0.lock().clone();
@@ -389,9 +367,7 @@ async fn what_was_given_up_is_told_as_that() {
     let mut client = rig.logged_in().await;
     rig.twin.set_reachable(false);
     next.store(true, Ordering::SeqCst);
-    client
-        .play("C: a1 STATUS INBOX (MESSAGES)\nS: a1 NO [UNAVAILABLE] ...")
-        .await;
+    client.play("C: a1 STATUS INBOX (MESSAGES)\nS: a1 NO [UNAVAILABLE] ...").await;
     rig.twin.set_reachable(true);
     client.play("C: a2 NOOP\nS: a2 OK ...").await;
     let stories = told.0.lock().clone();

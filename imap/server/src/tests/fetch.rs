@@ -121,8 +121,7 @@ async fn who_knows_modseqs_hears_of_uids() {
 #[tokio::test]
 async fn no_nul_in_a_literal() {
     let rig = Rig::new().await;
-    rig.add_raw(["Subject: a\0b\r\n\r\nc\0d\r\n".to_owned()])
-        .await;
+    rig.add_raw(["Subject: a\0b\r\n\r\nc\0d\r\n".to_owned()]).await;
     rig.selected()
         .await
         .play(
@@ -150,11 +149,7 @@ async fn large_bodies_stream() {
     let lines = client.lines_until("a1 ").await;
     assert_eq!(lines[0], "* 1 FETCH (BODY[TEXT] {1800000}");
     assert_eq!(lines.len(), 100_003);
-    assert!(
-        lines[1..=100_000]
-            .iter()
-            .all(|line| line == "0123456789abcdef")
-    );
+    assert!(lines[1..=100_000].iter().all(|line| line == "0123456789abcdef"));
 }
 
 #[tokio::test]
@@ -164,11 +159,7 @@ async fn changes_of_many_pages_are_told_once_each() {
     let mut client = rig.selected().await;
     client.send(b"a1 STATUS INBOX (HIGHESTMODSEQ)\r\n").await;
     let status = client.lines_until("a1 ").await;
-    let digits = |text: &str| {
-        text.chars()
-            .filter(char::is_ascii_digit)
-            .collect::<String>()
-    };
+    let digits = |text: &str| text.chars().filter(char::is_ascii_digit).collect::<String>();
     let since = digits(&status[0]);
     // The last message first, so that the order of changes differs from that of the messages.
     let changed: Vec<u32> = (1..=60).rev().filter(|uid| uid % 3 != 0).collect();
@@ -184,9 +175,8 @@ async fn changes_of_many_pages_are_told_once_each() {
         let lines = client.lines_until("a3 ").await;
         assert!(lines.last().unwrap().starts_with("a3 OK"), "{lines:?}");
         let told = lines.iter().filter_map(|line| line.split_once("UID "));
-        let mut told: Vec<u32> = told
-            .map(|(_, rest)| rest.split([' ', ')']).next().unwrap().parse().unwrap())
-            .collect();
+        let mut told: Vec<u32> =
+            told.map(|(_, rest)| rest.split([' ', ')']).next().unwrap().parse().unwrap()).collect();
         told.sort_unstable();
         let mut wanted: Vec<u32> = changed.iter().copied().filter(|uid| *uid < 60).collect();
         wanted.sort_unstable();
@@ -201,9 +191,7 @@ async fn giant_headers_come_whole_though_in_several_answers_of_the_store() {
     let message = |n| format!("X-Number: {n}\nSubject: {giant}\n\ntext\n");
     rig.add_raw((1..=30).map(message)).await;
     let mut client = rig.selected().await;
-    client
-        .send(b"a1 FETCH 1:* BODY.PEEK[HEADER.FIELDS (X-NUMBER)]\r\n")
-        .await;
+    client.send(b"a1 FETCH 1:* BODY.PEEK[HEADER.FIELDS (X-NUMBER)]\r\n").await;
     let lines = client.lines_until("a1 ").await;
     let fetched = lines.iter().filter(|line| line.starts_with("* ")).count();
     assert_eq!(fetched, 30);

@@ -196,10 +196,7 @@ impl Mailstore for Flaky {
         async move {
             let answer = Mailstore::query(&self.twin, account, query).await;
             let mut sequence = self.twin.open_operation_sequence().await?;
-            self.twin
-                .execute_operation(&mut sequence, account, change)
-                .await?
-                .unwrap();
+            self.twin.execute_operation(&mut sequence, account, change).await?.unwrap();
             answer
         }
         .boxed()
@@ -228,11 +225,7 @@ impl Mailstore for Flaky {
     }
 
     fn watch_account(&self, account: AccountId) -> StoreFuture<'_, AccountWatch> {
-        match self
-            .writer
-            .as_ref()
-            .and_then(|writer| writer.lagging_watch())
-        {
+        match self.writer.as_ref().and_then(|writer| writer.lagging_watch()) {
             Some(watch) => futures::future::ok(watch).boxed(),
             None => self.twin.watch_account(account),
         }
@@ -333,16 +326,14 @@ async fn what_changes_while_changes_are_told_is_told_next() {
     rig.add_numbered(4_100).await;
     let (mut one, mut two) = (rig.selected().await, rig.selected().await);
     for call in 0.. {
-        two.play("C: b1 STORE 1:* +FLAGS.SILENT (\\Flagged)\nS~ b1 OK ...")
-            .await;
+        two.play("C: b1 STORE 1:* +FLAGS.SILENT (\\Flagged)\nS~ b1 OK ...").await;
         *between.lock() = Some(flag_first(&rig, SystemFlags::ANSWERED).await);
         let Some(lines) = noops_with_change(&mut one, &left, call).await else {
             break;
         };
         let told = "* 1 FETCH (FLAGS (\\Answered \\Flagged))";
         assert!(lines.iter().any(|line| line == told), "call {call}");
-        two.play("C: b2 STORE 1:* FLAGS.SILENT ()\nS~ b2 OK ...")
-            .await;
+        two.play("C: b2 STORE 1:* FLAGS.SILENT ()\nS~ b2 OK ...").await;
         one.play("C: a3 NOOP\nS~ a3 OK ...").await;
     }
 }
@@ -428,8 +419,7 @@ async fn new_messages_of_a_report_that_breaks_off_are_told_again_only_if_they_ch
             break;
         }
         let store = format!("C: b2 STORE {messages} +FLAGS.SILENT (\\Flagged)\nS~ b2 OK ...");
-        two.play(&format!("C: b1 NOOP\nS~ b1 OK ...\n{store}"))
-            .await;
+        two.play(&format!("C: b1 NOOP\nS~ b1 OK ...\n{store}")).await;
         one.send(b"a2 NOOP\r\n").await;
         let mut second = one.lines_until("a2 ").await;
         if first.contains(&format!("* {messages} EXISTS")) {
@@ -450,14 +440,10 @@ async fn what_a_session_far_behind_has_missed_comes_in_pieces() {
     let mut one = rig.selected().await;
     rig.add_numbered(5_000).await;
     rig.add_numbered(5_000).await;
-    one.play("C: a1 NOOP\nS: * 10000 EXISTS\nS: * ... RECENT\nS: a1 OK ...")
-        .await;
+    one.play("C: a1 NOOP\nS: * 10000 EXISTS\nS: * ... RECENT\nS: a1 OK ...").await;
     let mut two = rig.selected().await;
     for set in ["7000:*", "1:4999", "5000:6999"] {
-        two.play(&format!(
-            "C: b1 STORE {set} +FLAGS.SILENT (\\Flagged)\nS~ b1 OK ..."
-        ))
-        .await;
+        two.play(&format!("C: b1 STORE {set} +FLAGS.SILENT (\\Flagged)\nS~ b1 OK ...")).await;
     }
     one.send(b"a2 NOOP\r\n").await;
     let mut told = [0; 10_000];
@@ -514,8 +500,7 @@ async fn reading_hides_no_flag_that_another_sets() {
     for call in 0.. {
         *between.lock() = Some(flag_first(&rig, SystemFlags::ANSWERED).await);
         left.store(call, Ordering::SeqCst);
-        one.send(b"a1 FETCH 1 BODY[TEXT]\r\na2 NOOP\r\na4 NOOP\r\n")
-            .await;
+        one.send(b"a1 FETCH 1 BODY[TEXT]\r\na2 NOOP\r\na4 NOOP\r\n").await;
         let lines = one.lines_until("a4 ").await;
         if left.swap(-1, Ordering::SeqCst) >= 0 {
             assert!(call > 2, "{call}");
@@ -525,8 +510,7 @@ async fn reading_hides_no_flag_that_another_sets() {
         let came = between.lock().take().is_none();
         let told = |line: &String| line.contains("FLAGS (\\Answered \\Seen)");
         assert!(!came || lines.iter().any(told), "call {call}: {lines:?}");
-        one.play("C: a3 STORE 1 FLAGS.SILENT ()\nS~ a3 OK ...")
-            .await;
+        one.play("C: a3 STORE 1 FLAGS.SILENT ()\nS~ a3 OK ...").await;
     }
 }
 
@@ -537,8 +521,7 @@ async fn what_reading_has_marked_is_told_even_if_it_cannot_be_read() {
     let mut marked = 0;
     for call in 0.. {
         let mut one = rig.selected().await;
-        one.play("C: a0 STORE 1:3 FLAGS.SILENT ()\nS~ a0 OK ...")
-            .await;
+        one.play("C: a0 STORE 1:3 FLAGS.SILENT ()\nS~ a0 OK ...").await;
         left.store(call, Ordering::SeqCst);
         // A failure in the middle of a message ends the session.
         one.send(b"a1 FETCH 1:3 BODY[TEXT]\r\na2 NOOP\r\n").await;
@@ -577,21 +560,16 @@ async fn what_a_store_cannot_tell_at_once_is_told_all_the_same() {
     let mut one = rig.selected().await;
     for call in 0.. {
         left.store(call, Ordering::SeqCst);
-        one.send(b"a1 STORE 1 +FLAGS (\\Flagged)\r\na2 NOOP\r\n")
-            .await;
+        one.send(b"a1 STORE 1 +FLAGS (\\Flagged)\r\na2 NOOP\r\n").await;
         let lines = one.lines_until("a2 ").await;
         let has_failed = left.swap(-1, Ordering::SeqCst) < 0;
         let told = "* 1 FETCH (FLAGS (\\Flagged))";
-        assert!(
-            lines.iter().any(|line| line == told),
-            "call {call}: {lines:?}"
-        );
+        assert!(lines.iter().any(|line| line == told), "call {call}: {lines:?}");
         if !has_failed {
             assert!(call > 1, "{call}");
             break;
         }
-        one.play("C: a3 STORE 1 FLAGS.SILENT ()\nS~ a3 OK ...")
-            .await;
+        one.play("C: a3 STORE 1 FLAGS.SILENT ()\nS~ a3 OK ...").await;
     }
 }
 
@@ -603,9 +581,7 @@ async fn a_search_finds_all_or_fails() {
     let (mut failed, mut despite_failure) = (0, Vec::<String>::new());
     for call in 0.. {
         left.store(call, Ordering::SeqCst);
-        client
-            .send(b"a SEARCH BODY \"7\" NOT TEXT \"body 7\" NOT SUBJECT 7x\r\n")
-            .await;
+        client.send(b"a SEARCH BODY \"7\" NOT TEXT \"body 7\" NOT SUBJECT 7x\r\n").await;
         let lines = client.lines_until("a ").await;
         if left.load(Ordering::SeqCst) >= 0 {
             // All calls were made, and none of them failed.
@@ -661,14 +637,10 @@ async fn search_fails_if_it_must_read_a_truncated_body() {
 async fn a_message_comes_whole_or_is_refused() {
     let (rig, left) = flaky_rig().await;
     let line = "a line of a long message\n";
-    rig.add_mail(&[&format!("Subject: long\n\n{}", line.repeat(40_000))])
-        .await;
+    rig.add_mail(&[&format!("Subject: long\n\n{}", line.repeat(40_000))]).await;
     let mut outcomes = Vec::new();
     for call in 0.. {
-        let door = Door {
-            pop3: true,
-            ..Door::default()
-        };
+        let door = Door { pop3: true, ..Door::default() };
         let mut client = rig.connect(door);
         client
             .play("S: +OK ...\nC: USER user1@example.test\nS: +OK ...\nC: PASS secret\nS: +OK ...")
@@ -705,19 +677,16 @@ async fn a_fetch_goes_on_where_the_back_end_died() {
         let mut whole = 0;
         for call in 0.. {
             left.store(call, Ordering::SeqCst);
-            client
-                .send(format!("a1 FETCH 1 {item}\r\n").as_bytes())
-                .await;
+            client.send(format!("a1 FETCH 1 {item}\r\n").as_bytes()).await;
             let lines = client.lines_until("a1 ").await;
             let has_failed = left.swap(-1, Ordering::SeqCst) < 0;
             let is_whole = lines.len() > 40_000;
             whole += usize::from(is_whole && has_failed);
             match lines.last().unwrap() {
                 end if is_whole => assert!(end.starts_with("a1 OK"), "{item}, call {call}: {end}"),
-                end => assert!(
-                    end.starts_with("a1 NO [UNAVAILABLE]"),
-                    "{item}, call {call}: {end}"
-                ),
+                end => {
+                    assert!(end.starts_with("a1 NO [UNAVAILABLE]"), "{item}, call {call}: {end}")
+                }
             }
             if !has_failed {
                 break;
@@ -735,10 +704,7 @@ async fn cached_chunks_serve_imap_and_pop3_until_the_message_is_expunged() {
     let text: String = (0..3_000).map(|n| format!("{n:098}\n")).collect();
     rig.add_mail(&[&format!("Subject: long\n\n{text}")]).await;
     let mut client = rig.selected().await;
-    let mut pop3 = rig.connect(Door {
-        pop3: true,
-        ..Door::default()
-    });
+    let mut pop3 = rig.connect(Door { pop3: true, ..Door::default() });
     pop3.play("S: +OK ...\nC: USER user1@example.test\nS: +OK ...\nC: PASS secret\nS: +OK ...")
         .await;
     // Returns the response, and the number of calls to the store, one of which reads the details.
@@ -765,9 +731,7 @@ async fn cached_chunks_serve_imap_and_pop3_until_the_message_is_expunged() {
     assert_eq!(run(&mut client, whole, "a ").await, (whole_lines, 1));
     let expunge = "C: b1 STORE 1 +FLAGS (\\Deleted)\nS~ b1 OK ...\nC: b2 EXPUNGE\nS~ b2 OK ...";
     rig.selected().await.play(expunge).await;
-    client
-        .play("C: a FETCH 1 BODY.PEEK[]\nS: a OK [EXPUNGEISSUED] ...")
-        .await;
+    client.play("C: a FETCH 1 BODY.PEEK[]\nS: a OK [EXPUNGEISSUED] ...").await;
     pop3.play("C: RETR 1\nS: -ERR ...").await;
 }
 
@@ -807,12 +771,9 @@ async fn a_message_that_replaces_one_elsewhere_is_appended_once() {
     rig.add_numbered(40).await;
     rig.context.enable_sharing(Arc::new(rig.twin.clone()));
     let mut owner = rig.logged_in().await;
-    owner
-        .play("C: a1 SETACL INBOX user2 lrte\nS: a1 OK ...")
-        .await;
+    owner.play("C: a1 SETACL INBOX user2 lrte\nS: a1 OK ...").await;
     let mut bob = rig.logged_in_as("user2@example.test").await;
-    bob.play("C: a1 SELECT \"Other Users/user1@example.test/INBOX\"\nS~ a1 OK ...")
-        .await;
+    bob.play("C: a1 SELECT \"Other Users/user1@example.test/INBOX\"\nS~ a1 OK ...").await;
     replace_each(&mut bob, &left, "Drafts").await;
 }
 

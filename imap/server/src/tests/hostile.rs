@@ -20,10 +20,7 @@ async fn the_size_of_a_waiting_session() {
     let waiting = size_of_val(&*future);
     let mut session = ImapSession::new(rig.client(door).0, rig.context.clone());
     let idling = size_of_val(&command::idle::run(&mut session));
-    assert!(
-        waiting < 2048 && idling < 1024,
-        "{waiting} bytes, {idling} more in IDLE"
-    );
+    assert!(waiting < 2048 && idling < 1024, "{waiting} bytes, {idling} more in IDLE");
 }
 
 #[tokio::test]
@@ -59,31 +56,17 @@ async fn commands_in_the_wrong_state() {
         "APPEND INBOX {3+}\r\nabc",
     ];
     for (number, command) in commands.iter().enumerate() {
-        client
-            .send(format!("a{number} {command}\r\n").as_bytes())
-            .await;
-        let line = client
-            .lines_until(&format!("a{number} "))
-            .await
-            .pop()
-            .unwrap();
+        client.send(format!("a{number} {command}\r\n").as_bytes()).await;
+        let line = client.lines_until(&format!("a{number} ")).await.pop().unwrap();
         let refused = line.contains(" BAD ") || line.contains(" NO ");
         assert!(refused, "{command}: {line}");
         // Twenty consecutive ones would end the session.
         client.play("C: n NOOP\nS: n OK ...").await;
     }
-    client
-        .play("C: z LOGIN user1@example.test secret\nS: z OK ...")
-        .await;
+    client.play("C: z LOGIN user1@example.test secret\nS: z OK ...").await;
     for (number, command) in commands[..9].iter().enumerate() {
-        client
-            .send(format!("b{number} {command}\r\n").as_bytes())
-            .await;
-        let line = client
-            .lines_until(&format!("b{number} "))
-            .await
-            .pop()
-            .unwrap();
+        client.send(format!("b{number} {command}\r\n").as_bytes()).await;
+        let line = client.lines_until(&format!("b{number} ")).await.pop().unwrap();
         assert!(line.contains(" BAD "), "{command}: {line}");
     }
 }
@@ -107,10 +90,7 @@ async fn a_fragmented_mailbox_costs_no_more_than_another() {
     // The session and its store run on this thread.
     let cpu_seconds = || clock_gettime(ClockId::ThreadCPUTime).tv_sec;
     let begin = cpu_seconds();
-    let store = format!(
-        "a1 STORE {} +FLAGS.SILENT (\\Deleted)\r\na2 EXPUNGE\r\n",
-        odd.join(",")
-    );
+    let store = format!("a1 STORE {} +FLAGS.SILENT (\\Deleted)\r\na2 EXPUNGE\r\n", odd.join(","));
     client.send(store.as_bytes()).await;
     let lines = client.lines_until("a2 ").await;
     assert_eq!(lines.len(), 3_002);

@@ -9,10 +9,7 @@ async fn what_is_asked_for_again_is_done_once() {
     rig.add_numbered(2).await;
     let mut client = rig.selected().await;
     let commands = [
-        (
-            r"APPEND Drafts (\Draft) {3+}\r\nnew\r\n",
-            "[APPENDUID ... 1]",
-        ),
+        (r"APPEND Drafts (\Draft) {3+}\r\nnew\r\n", "[APPENDUID ... 1]"),
         (r"COPY 1 Archive\r\n", "[COPYUID ... 1 1]"),
         (r"CREATE Later\r\n", ""),
         (r"RENAME Later Sooner\r\n", ""),
@@ -30,9 +27,7 @@ async fn what_is_asked_for_again_is_done_once() {
     }
     // The expunge is reported.
     rig.twin.set_loses_replies(true);
-    client
-        .play("C: a4 UID MOVE 2 Trash\nS: * 2 EXPUNGE\nS: a4 NO [UNAVAILABLE] ...")
-        .await;
+    client.play("C: a4 UID MOVE 2 Trash\nS: * 2 EXPUNGE\nS: a4 NO [UNAVAILABLE] ...").await;
     rig.twin.set_loses_replies(false);
     client.play("C: a5 UID MOVE 2 Trash\nS: a5 OK ...").await;
     client
@@ -63,9 +58,7 @@ async fn a_mailbox_that_is_made_again_is_deleted_again() {
     let mut client = rig.logged_in().await;
     client.play("C: a1 CREATE x\nS: a1 OK ...").await;
     rig.twin.set_loses_replies(true);
-    client
-        .play("C: a2 DELETE x\nS: a2 NO [UNAVAILABLE] ...")
-        .await;
+    client.play("C: a2 DELETE x\nS: a2 NO [UNAVAILABLE] ...").await;
     rig.twin.set_loses_replies(false);
     client
         .play(
@@ -84,13 +77,10 @@ async fn another_session_does_not_go_on_with_it() {
     let rig = Rig::new().await;
     let mut one = rig.logged_in().await;
     rig.twin.set_loses_replies(true);
-    one.play("C- a1 APPEND INBOX {3+}\\r\\nnew\\r\\n\nS~ a1 NO [UNAVAILABLE] ...")
-        .await;
+    one.play("C- a1 APPEND INBOX {3+}\\r\\nnew\\r\\n\nS~ a1 NO [UNAVAILABLE] ...").await;
     rig.twin.set_loses_replies(false);
     // The message may be another user's with the same bytes.
     let mut two = rig.logged_in().await;
-    two.play("C- b1 APPEND INBOX {3+}\\r\\nnew\\r\\n\nS: b1 OK [APPENDUID ... 2] ...")
-        .await;
-    one.play("C- a2 APPEND INBOX {3+}\\r\\nnew\\r\\n\nS: a2 OK [APPENDUID ... 1] ...")
-        .await;
+    two.play("C- b1 APPEND INBOX {3+}\\r\\nnew\\r\\n\nS: b1 OK [APPENDUID ... 2] ...").await;
+    one.play("C- a2 APPEND INBOX {3+}\\r\\nnew\\r\\n\nS: a2 OK [APPENDUID ... 1] ...").await;
 }

@@ -39,31 +39,25 @@ async fn moving_into_junk_and_back_teaches() {
     let (rig, model, mut wire) = taught().await;
     wire.play("C: a1 MOVE 1:2 Junk\nS~ a1 OK ...").await;
     learnt(&rig, &model, 2, 0).await;
-    wire.play("C: a2 COPY 1 Junk\nS~ a2 OK ...\nC: a3 COPY 1 Junk\nS~ a3 OK ...")
-        .await;
+    wire.play("C: a2 COPY 1 Junk\nS~ a2 OK ...\nC: a3 COPY 1 Junk\nS~ a3 OK ...").await;
     learnt(&rig, &model, 3, 0).await;
-    wire.play("C: a4 SELECT Junk\nS~ a4 OK ...\nC: a5 MOVE 1 INBOX\nS~ a5 OK ...")
-        .await;
+    wire.play("C: a4 SELECT Junk\nS~ a4 OK ...\nC: a5 MOVE 1 INBOX\nS~ a5 OK ...").await;
     learnt(&rig, &model, 2, 1).await;
     // Junk that is moved to the Trash stays junk.
-    wire.play("C: a6 MOVE 1 Trash\nS~ a6 OK ...\nC: a7 MOVE 1 Archive\nS~ a7 OK ...")
-        .await;
+    wire.play("C: a6 MOVE 1 Trash\nS~ a6 OK ...\nC: a7 MOVE 1 Archive\nS~ a7 OK ...").await;
     learnt(&rig, &model, 1, 2).await;
 }
 
 #[tokio::test]
 async fn keywords_and_answers_teach() {
     let (rig, model, mut wire) = taught().await;
-    wire.play("C: a1 STORE 1:2 +FLAGS ($Junk)\nS~ a1 OK ...")
-        .await;
+    wire.play("C: a1 STORE 1:2 +FLAGS ($Junk)\nS~ a1 OK ...").await;
     learnt(&rig, &model, 2, 0).await;
-    wire.play("C: a2 STORE 2 +FLAGS (NonJunk)\nS~ a2 OK ...")
-        .await;
+    wire.play("C: a2 STORE 2 +FLAGS (NonJunk)\nS~ a2 OK ...").await;
     // With both keywords the one that was set last counts.
     learnt(&rig, &model, 1, 1).await;
     // A reply to junk does not make it good mail.
-    wire.play("C: a3 STORE 1,3 +FLAGS (\\Answered)\nS~ a3 OK ...")
-        .await;
+    wire.play("C: a3 STORE 1,3 +FLAGS (\\Answered)\nS~ a3 OK ...").await;
     learnt(&rig, &model, 1, 2).await;
 }
 
@@ -108,8 +102,7 @@ async fn usual_names_and_subfolders_of_junk_and_trash_teach_no_ham() {
 #[tokio::test]
 async fn appending_to_junk_teaches() {
     let (rig, model, mut wire) = taught().await;
-    wire.play("C- a1 APPEND Junk {18+}\\r\\nSubject: x\\r\\n\\r\\nabcd\\r\\n\nS~ a1 OK ...")
-        .await;
+    wire.play("C- a1 APPEND Junk {18+}\\r\\nSubject: x\\r\\n\\r\\nabcd\\r\\n\nS~ a1 OK ...").await;
     learnt(&rig, &model, 1, 0).await;
 }
 

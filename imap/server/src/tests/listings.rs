@@ -71,16 +71,11 @@ async fn older_mail_gives_the_same_responses_from_its_body() {
                 " x\nTo : a\0\n\tb\nno colon\nTO: c",
                 "To: outer\r\nContent-Type: message/rfc822\r\n\r\nTo: inner\r\n\r\n",
             ];
-            rig.add_raw((0..6).map(message).chain(odd.map(String::from)))
-                .await;
+            rig.add_raw((0..6).map(message).chain(odd.map(String::from))).await;
         }
         let (expected, older_reads) = run(&older, command).await;
         let (lines, reads) = run(&newer, command).await;
         assert_eq!(lines, expected, "{command}");
-        assert_eq!(
-            (older_reads > 0, reads > 0),
-            (true, needs_body),
-            "{command}"
-        );
+        assert_eq!((older_reads > 0, reads > 0), (true, needs_body), "{command}");
     }
 }

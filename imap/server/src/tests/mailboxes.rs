@@ -157,10 +157,7 @@ async fn a_decomposed_name_can_be_composed() {
         special_use: None,
         subscribed: false,
     });
-    let made = rig
-        .twin
-        .execute_operation(&mut sequence, rig.account, made)
-        .await;
+    let made = rig.twin.execute_operation(&mut sequence, rig.account, made).await;
     made.unwrap().unwrap();
     rig.logged_in()
         .await
@@ -198,9 +195,7 @@ async fn quota() {
         )
         .await;
     let large = "x".repeat(3000);
-    client
-        .send(format!("a5 APPEND INBOX {{3000+}}\r\n{large}\r\n").as_bytes())
-        .await;
+    client.send(format!("a5 APPEND INBOX {{3000+}}\r\n{large}\r\n").as_bytes()).await;
     client.play("S: a5 NO [OVERQUOTA] ...").await;
 }
 
@@ -235,9 +230,7 @@ async fn dot_levels_are_refused_only_in_new_names() {
         special_use: None,
         subscribed: false,
     });
-    let created = rig
-        .twin
-        .execute_operation(&mut sequence, rig.account, create);
+    let created = rig.twin.execute_operation(&mut sequence, rig.account, create);
     created.await.unwrap().unwrap();
     rig.logged_in()
         .await

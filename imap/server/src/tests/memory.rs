@@ -12,9 +12,7 @@ const SECOND: Duration = Duration::from_secs(1);
 
 /// Announces a message of `len` bytes, and sends all but the last one.
 async fn begin_append(client: &mut Wire, len: usize) {
-    client
-        .play(&format!("C: a1 APPEND INBOX {{{len}}}\nS: + ..."))
-        .await;
+    client.play(&format!("C: a1 APPEND INBOX {{{len}}}\nS: + ...")).await;
     client.send(&vec![b'x'; len - 1]).await;
 }
 
@@ -35,10 +33,7 @@ async fn stalled_appends_do_not_hold_up_another_user() {
     }
     let usage = pool.usage();
     assert_eq!(usage.waiting, 15);
-    assert_eq!(
-        usage.top_owners,
-        [(ResourceOwner::Account(rig.account.0), 45_000)]
-    );
+    assert_eq!(usage.top_owners, [(ResourceOwner::Account(rig.account.0), 45_000)]);
     for (len, wait_max) in [(200, SECOND), (45_000, 7 * SECOND)] {
         let start = Instant::now();
         begin_append(&mut other, len).await;
@@ -55,9 +50,7 @@ async fn multiappend_larger_than_the_pool_finishes() {
     rig.twin.memory_pool().set_total(100_000);
     let mut client = rig.logged_in().await;
     let messages = format!(" {{45000+}}\r\n{}", "x".repeat(45_000)).repeat(3);
-    client
-        .send(format!("a1 APPEND INBOX{messages}\r\n").as_bytes())
-        .await;
+    client.send(format!("a1 APPEND INBOX{messages}\r\n").as_bytes()).await;
     client.play("S: a1 OK [APPENDUID ... 1:3] ...").await;
     assert_eq!(rig.twin.memory_pool().usage().used, 0);
 }

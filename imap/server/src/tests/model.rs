@@ -11,32 +11,15 @@ use super::rig::{Rig, Wire};
 #[derive(Clone, Copy, Debug)]
 enum Act {
     Append,
-    Add {
-        message: u32,
-        silent: bool,
-        by_uid: bool,
-    },
-    Remove {
-        message: u32,
-    },
-    Delete {
-        from: u32,
-        count: u32,
-    },
+    Add { message: u32, silent: bool, by_uid: bool },
+    Remove { message: u32 },
+    Delete { from: u32, count: u32 },
     Expunge,
     UidExpunge,
-    FetchFlags {
-        by_uid: bool,
-    },
-    FetchBody {
-        message: u32,
-    },
-    CopyHere {
-        message: u32,
-    },
-    MoveAway {
-        message: u32,
-    },
+    FetchFlags { by_uid: bool },
+    FetchBody { message: u32 },
+    CopyHere { message: u32 },
+    MoveAway { message: u32 },
     Noop,
     Idle,
 }
@@ -77,11 +60,7 @@ impl Modelled {
         if qresync {
             wire.play("C: e1 ENABLE QRESYNC\nS~ e1 OK ...").await;
         }
-        let mut client = Modelled {
-            wire,
-            messages: Vec::new(),
-            commands: 0,
-        };
+        let mut client = Modelled { wire, messages: Vec::new(), commands: 0 };
         client.command("SELECT INBOX", true).await;
         client.command("FETCH 1:* (UID FLAGS)", false).await;
         client
@@ -95,9 +74,7 @@ impl Modelled {
     async fn command(&mut self, command: &str, may_expunge: bool) -> bool {
         self.commands += 1;
         let tag = format!("t{}", self.commands);
-        self.wire
-            .send(format!("{tag} {command}\r\n").as_bytes())
-            .await;
+        self.wire.send(format!("{tag} {command}\r\n").as_bytes()).await;
         self.take_in(&tag, may_expunge).await
     }
 
@@ -136,22 +113,12 @@ impl Modelled {
                     for uid in gone {
                         // A message that was expunged before its UID could be fetched must precede
                         // all higher UIDs.
-                        let known = self
-                            .messages
-                            .iter()
-                            .position(|known| known.uid == Some(uid));
+                        let known = self.messages.iter().position(|known| known.uid == Some(uid));
                         let smaller = |known: &Known| known.uid.is_some_and(|known| known < uid);
-                        let behind = self
-                            .messages
-                            .iter()
-                            .rposition(smaller)
-                            .map_or(0, |at| at + 1);
+                        let behind = self.messages.iter().rposition(smaller).map_or(0, |at| at + 1);
                         let at = known.unwrap_or(behind);
                         let vanished = self.messages.remove(at);
-                        assert!(
-                            known.is_some() || vanished.uid.is_none(),
-                            "{line}: {vanished:?}"
-                        );
+                        assert!(known.is_some() || vanished.uid.is_none(), "{line}: {vanished:?}");
                     }
                 }
             }
@@ -166,10 +133,7 @@ impl Modelled {
         if let Some(at) = line.find("UID ") {
             let digits = line[at + 4..].split(|c: char| !c.is_ascii_digit()).next();
             let uid = digits.unwrap().parse().unwrap();
-            assert!(
-                known.uid.is_none_or(|before| before == uid),
-                "{line}: was {known:?}"
-            );
+            assert!(known.uid.is_none_or(|before| before == uid), "{line}: was {known:?}");
             known.uid = Some(uid);
         }
         if let Some(at) = line.find("FLAGS (") {
@@ -194,16 +158,12 @@ impl Modelled {
         let sequence = |message: u32| message % len.max(1) + 1;
         match act {
             Act::Append => {
-                let done = self
-                    .command("APPEND INBOX {12+}\r\nSubject: x\r\n", true)
-                    .await;
+                let done = self.command("APPEND INBOX {12+}\r\nSubject: x\r\n", true).await;
                 assert!(done);
             }
-            Act::Add {
-                message,
-                silent,
-                by_uid,
-            } => self.add(sequence(message), silent, by_uid).await,
+            Act::Add { message, silent, by_uid } => {
+                self.add(sequence(message), silent, by_uid).await
+            }
             Act::Remove { message } => {
                 let store = format!("STORE {} -FLAGS (\\Flagged \\Seen)", sequence(message));
                 self.command(&store, false).await;
@@ -238,9 +198,7 @@ impl Modelled {
             Act::Idle => {
                 self.commands += 1;
                 let tag = format!("t{}", self.commands);
-                self.wire
-                    .send(format!("{tag} IDLE\r\nDONE\r\n").as_bytes())
-                    .await;
+                self.wire.send(format!("{tag} IDLE\r\nDONE\r\n").as_bytes()).await;
                 assert!(self.take_in(&tag, true).await);
             }
         }
@@ -258,9 +216,7 @@ impl Modelled {
         // The client applies the effect of .SILENT itself, after the changes that were reported
         // meanwhile.
         let same = self.messages.iter_mut().find(|now| now.uid == known.uid);
-        if let Some(Known {
-            flags: Some(flags), ..
-        }) = same.filter(|_| silent)
+        if let Some(Known { flags: Some(flags), .. }) = same.filter(|_| silent)
             && !flags.iter().any(|flag| flag == "\\Flagged")
         {
             flags.push("\\Flagged".to_owned());
@@ -278,10 +234,7 @@ fn sorted<'f>(flags: impl Iterator<Item = &'f str>) -> Vec<String> {
 async fn run(acts: Vec<(bool, Act)>, qresync: bool) {
     let rig = Rig::new().await;
     rig.add_numbered(5).await;
-    let mut clients = [
-        Modelled::new(&rig, false).await,
-        Modelled::new(&rig, qresync).await,
-    ];
+    let mut clients = [Modelled::new(&rig, false).await, Modelled::new(&rig, qresync).await];
     for (second, act) in acts {
         clients[usize::from(second)].act(act).await;
     }
@@ -292,11 +245,8 @@ async fn run(acts: Vec<(bool, Act)>, qresync: bool) {
     for client in &mut clients {
         client.learn_uids().await;
         client.command("NOOP", true).await;
-        let truth = store
-            .index(rig.account, status.id, all.clone(), 10_000)
-            .await
-            .unwrap()
-            .unwrap();
+        let truth =
+            store.index(rig.account, status.id, all.clone(), 10_000).await.unwrap().unwrap();
         assert_eq!(client.messages.len(), truth.len());
         for (known, entry) in client.messages.iter().zip(&truth) {
             assert!(known.uid.is_none_or(|uid| uid == entry.uid.get()));

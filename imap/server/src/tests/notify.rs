@@ -235,10 +235,7 @@ async fn too_much_at_once_ends_it() {
     let mut sequence = other.twin.open_operation_sequence().await.unwrap();
     for new in mailboxes {
         let change = mailrook_store_api::shard::AccountOperation::CreateMailbox(new);
-        let made = other
-            .twin
-            .execute_operation(&mut sequence, rig.account, change)
-            .await;
+        let made = other.twin.execute_operation(&mut sequence, rig.account, change).await;
         made.unwrap().unwrap();
     }
     rig.twin.set_reachable(true);

@@ -18,12 +18,7 @@ use super::{
     transport::tls,
 };
 
-const DOOR: Door = Door {
-    pop3: true,
-    plaintext_login: true,
-    starttls: false,
-    capacity: 64 << 10,
-};
+const DOOR: Door = Door { pop3: true, plaintext_login: true, starttls: false, capacity: 64 << 10 };
 
 const LOGIN: &str = "S: +OK ...
                      C: USER user1@example.test
@@ -63,8 +58,7 @@ async fn exists(rig: &Rig) -> String {
 #[tokio::test]
 async fn the_session_of_rfc_1939() {
     let rig = Rig::new().await;
-    rig.add_mail(&["Subject: 1\n\n.dot\n..\nend\n", "Subject: 2\n\ntwo\n"])
-        .await;
+    rig.add_mail(&["Subject: 1\n\n.dot\n..\nend\n", "Subject: 2\n\ntwo\n"]).await;
     let mut wire = logged_in(&rig).await;
     wire.play(
         "C: STAT
@@ -152,15 +146,9 @@ async fn what_is_offered() {
         "SASL SCRAM-SHA-256 PLAIN LOGIN",
         "IMPLEMENTATION Mailrook",
     ] {
-        assert!(
-            offered.iter().any(|offer| offer == line),
-            "{line}: {offered:?}"
-        );
+        assert!(offered.iter().any(|offer| offer == line), "{line}: {offered:?}");
     }
-    assert_eq!(
-        lines(&mut wire, "AUTH").await,
-        ["SCRAM-SHA-256", "PLAIN", "LOGIN"]
-    );
+    assert_eq!(lines(&mut wire, "AUTH").await, ["SCRAM-SHA-256", "PLAIN", "LOGIN"]);
     wire.play(
         "C: UTF8
          S: +OK ...
@@ -178,20 +166,12 @@ async fn what_is_offered() {
     )
     .await;
     // Without TLS passwords are refused before they are sent.
-    let door = Door {
-        plaintext_login: false,
-        starttls: true,
-        ..DOOR
-    };
+    let door = Door { plaintext_login: false, starttls: true, ..DOOR };
     let mut wire = rig.connect(door);
     wire.play("S: +OK ...").await;
     let offered = lines(&mut wire, "CAPA").await;
     assert!(offered.contains(&"STLS".to_owned()));
-    assert!(
-        !offered
-            .iter()
-            .any(|offer| offer.starts_with("SASL") || offer == "USER")
-    );
+    assert!(!offered.iter().any(|offer| offer.starts_with("SASL") || offer == "USER"));
     wire.play(
         "C: USER user1@example.test
          S: -ERR ...
@@ -245,19 +225,15 @@ async fn scram() {
     let bindings = ChannelBindings::default();
     let mut client = SaslClient::new(Mechanism::ScramSha256, USER, PASSWORD, &bindings);
     let first = client.initial_response().unwrap();
-    wire.send(format!("AUTH SCRAM-SHA-256 {}\r\n", STANDARD.encode(first)).as_bytes())
-        .await;
+    wire.send(format!("AUTH SCRAM-SHA-256 {}\r\n", STANDARD.encode(first)).as_bytes()).await;
     loop {
         let line = wire.line().await.unwrap();
         let Some(challenge) = line.strip_prefix("+ ") else {
             assert!(line.starts_with("+OK"), "{line}");
             return;
         };
-        let response = client
-            .respond(&STANDARD.decode(challenge).unwrap())
-            .unwrap();
-        wire.send(format!("{}\r\n", STANDARD.encode(response)).as_bytes())
-            .await;
+        let response = client.respond(&STANDARD.decode(challenge).unwrap()).unwrap();
+        wire.send(format!("{}\r\n", STANDARD.encode(response)).as_bytes()).await;
     }
 }
 
@@ -296,8 +272,7 @@ async fn a_quit_that_fails_leaves_everything() {
     let rig = Rig::new().await;
     rig.add_numbered(3).await;
     let mut wire = logged_in(&rig).await;
-    wire.play("C: DELE 1\nS: +OK ...\nC: DELE 3\nS: +OK ...")
-        .await;
+    wire.play("C: DELE 1\nS: +OK ...\nC: DELE 3\nS: +OK ...").await;
     rig.twin.set_reachable(false);
     wire.play(
         "C: RETR 2
@@ -337,8 +312,7 @@ async fn an_unreachable_store_is_not_a_wrong_password() {
     )
     .await;
     rig.twin.set_reachable(true);
-    wire.play("C: USER user1@example.test\nS: +OK ...\nC: PASS secret\nS: +OK ...")
-        .await;
+    wire.play("C: USER user1@example.test\nS: +OK ...\nC: PASS secret\nS: +OK ...").await;
 }
 
 #[tokio::test]
@@ -534,11 +508,7 @@ async fn sizes_are_those_of_what_is_sent() {
 async fn stls_forgets_what_came_before_it() {
     let rig = Rig::new().await;
     rig.add_numbered(1).await;
-    let door = Door {
-        plaintext_login: false,
-        starttls: true,
-        ..DOOR
-    };
+    let door = Door { plaintext_login: false, starttls: true, ..DOOR };
     let mut wire = rig.connect(door);
     // The second command is injected in the clear: it must be neither executed nor answered.
     wire.play(

@@ -9,12 +9,7 @@ use tokio::time::sleep;
 use super::rig::{Door, Rig, Wire};
 use crate::{MailAccessSettings, pop3::LOCK_WAIT_MAX};
 
-const DOOR: Door = Door {
-    pop3: true,
-    plaintext_login: true,
-    starttls: false,
-    capacity: 64 << 10,
-};
+const DOOR: Door = Door { pop3: true, plaintext_login: true, starttls: false, capacity: 64 << 10 };
 
 /// Result of a login.
 const IN: &str = "S: +OK ...";
@@ -65,14 +60,10 @@ async fn two_front_ends_have_one_maildrop() {
     let mut first = login(&one, IN).await;
     login(&two, IN_USE).await;
     // The lock is released before the client gets the reply, whether or not messages are removed.
-    first
-        .play("C: DELE 1\nS: +OK ...\nC: QUIT\nS: +OK ...")
-        .await;
+    first.play("C: DELE 1\nS: +OK ...\nC: QUIT\nS: +OK ...").await;
     let mut second = login(&two, IN).await;
     login(&one, IN_USE).await;
-    second
-        .play("C: STAT\nS: +OK 2 ...\nC: QUIT\nS: +OK ...")
-        .await;
+    second.play("C: STAT\nS: +OK 2 ...\nC: QUIT\nS: +OK ...").await;
     // The same holds however a session ends.
     let third = login(&one, IN).await;
     drop(third.stream);
@@ -138,9 +129,7 @@ async fn a_front_end_that_died_is_taken_over_from() {
         .await;
     login(&one, IN_USE).await;
     expect_messages(&two, 3).await;
-    second
-        .play("C: STAT\nS: +OK 3 ...\nC: DELE 2\nS: +OK ...\nC: QUIT\nS: +OK ...\nEND")
-        .await;
+    second.play("C: STAT\nS: +OK 3 ...\nC: DELE 2\nS: +OK ...\nC: QUIT\nS: +OK ...\nEND").await;
     expect_messages(&one, 2).await;
     login(&one, IN).await;
 }
@@ -157,9 +146,7 @@ async fn who_was_taken_over_from_removes_nothing_when_the_other_is_gone_too() {
     two.twin.advance_log_time(NOTICE);
     let mut second = login(&two, IN).await;
     second.play("C: QUIT\nS: +OK ...\nEND").await;
-    first
-        .play("C: DELE 1\nS: +OK ...\nC: QUIT\nS: -ERR [SYS/TEMP] ...\nEND")
-        .await;
+    first.play("C: DELE 1\nS: +OK ...\nC: QUIT\nS: -ERR [SYS/TEMP] ...\nEND").await;
     expect_messages(&one, 3).await;
 }
 
@@ -175,9 +162,7 @@ async fn a_long_session_keeps_its_maildrop() {
     }
     one.twin.advance_log_time(NOTICE);
     login(&two, IN_USE).await;
-    first
-        .play("C: DELE 1\nS: +OK ...\nC: QUIT\nS: +OK ...\nEND")
-        .await;
+    first.play("C: DELE 1\nS: +OK ...\nC: QUIT\nS: +OK ...\nEND").await;
     expect_messages(&two, 2).await;
 }
 
@@ -196,9 +181,7 @@ async fn a_store_that_did_not_answer_for_long_ends_no_session() {
     sleep(A_WHILE).await;
     two.twin.advance_log_time(NOTICE);
     login(&two, IN_USE).await;
-    first
-        .play("C: DELE 1\nS: +OK ...\nC: QUIT\nS: +OK ...\nEND")
-        .await;
+    first.play("C: DELE 1\nS: +OK ...\nC: QUIT\nS: +OK ...\nEND").await;
     expect_messages(&two, 2).await;
 }
 
@@ -235,9 +218,7 @@ async fn until_all_nodes_know_the_lock_each_front_end_has_its_own() {
     let mut first = login(&one, IN).await;
     login(&one, IN_USE).await;
     login(&two, IN).await;
-    first
-        .play("C: DELE 1\nS: +OK ...\nC: QUIT\nS: +OK ...\nEND")
-        .await;
+    first.play("C: DELE 1\nS: +OK ...\nC: QUIT\nS: +OK ...\nEND").await;
     expect_messages(&two, 2).await;
     // Once all nodes support the lock.
     one.twin.set_locks_maildrops(true);
@@ -261,9 +242,7 @@ async fn unlocked_sessions_run_together_and_retr_sets_seen() {
         )
         .await;
     for client in [&mut second, &mut first] {
-        client
-            .play("C: DELE 5\nS: +OK ...\nC: QUIT\nS: +OK ...")
-            .await;
+        client.play("C: DELE 5\nS: +OK ...\nC: QUIT\nS: +OK ...").await;
     }
     expect_messages(&rig, 4).await;
     let mut imap = rig.selected().await;

@@ -24,8 +24,7 @@ Content-Type: text/html; charset=utf-8
 #[tokio::test]
 async fn tells_what_a_message_says() {
     let rig = Rig::new().await;
-    rig.add_mail(&["Subject: a\n\nHello,\n\nBob\n", LETTER, "Subject: c\n\n"])
-        .await;
+    rig.add_mail(&["Subject: a\n\nHello,\n\nBob\n", LETTER, "Subject: c\n\n"]).await;
     rig.selected()
         .await
         .play(
@@ -60,10 +59,7 @@ async fn an_older_message_is_read_unless_that_is_not_wanted() {
         }],
     });
     let mut sequence = rig.twin.open_operation_sequence().await.unwrap();
-    let appended = rig
-        .twin
-        .execute_operation(&mut sequence, rig.account, append)
-        .await;
+    let appended = rig.twin.execute_operation(&mut sequence, rig.account, append).await;
     appended.unwrap().unwrap();
     rig.selected()
         .await

@@ -36,11 +36,7 @@ async fn connect(rig: &Rig) -> Wire {
 }
 
 async fn synchronise(client: &mut QresyncClient, wire: &mut Wire, is_selected: bool) {
-    let first = if is_selected {
-        "NOOP".to_owned()
-    } else {
-        client.select()
-    };
+    let first = if is_selected { "NOOP".to_owned() } else { client.select() };
     for command in [first, client.fetch_new()] {
         let lines = exchange(wire, &command).await;
         assert!(client.receive(&command, &lines), "{command}: {lines:?}");
@@ -129,10 +125,7 @@ async fn resynchronisation_sends_highestmodseq_after_the_changes() {
     exchange(&mut wire, r"STORE 1 +FLAGS (\Flagged)").await;
     let lines = exchange(&mut wire, &client.select()).await;
     let position = |text: &str| lines.iter().position(|line| line.contains(text)).unwrap();
-    assert!(
-        position(" FETCH ") < position("[HIGHESTMODSEQ"),
-        "{lines:?}"
-    );
+    assert!(position(" FETCH ") < position("[HIGHESTMODSEQ"), "{lines:?}");
 }
 
 #[tokio::test]
@@ -150,10 +143,7 @@ async fn no_query_follows_a_readback() {
         let before = rig.twin.mail_queries();
         let lines = exchange(&mut wire, command).await;
         assert_eq!(rig.twin.mail_queries() - before, queries, "{command}");
-        assert!(
-            lines.iter().any(|line| line.starts_with("* VANISHED")),
-            "{lines:?}"
-        );
+        assert!(lines.iter().any(|line| line.starts_with("* VANISHED")), "{lines:?}");
     }
 }
 

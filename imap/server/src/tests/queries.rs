@@ -54,11 +54,9 @@ async fn an_operation_reports_concurrent_changes() {
 
 #[tokio::test]
 async fn a_silent_store_does_not_hide_another_sessions_change() {
-    for (set, queries, flags) in [
-        ("1", 2, r"\Flagged \Seen"),
-        ("2", 1, r"\Flagged"),
-        ("1:2", 2, r"\Flagged \Seen"),
-    ] {
+    for (set, queries, flags) in
+        [("1", 2, r"\Flagged \Seen"), ("2", 1, r"\Flagged"), ("1:2", 2, r"\Flagged \Seen")]
+    {
         let rig = Rig::new().await;
         rig.add_numbered(2).await;
         let (mut client, mut other) = (rig.selected().await, rig.selected().await);

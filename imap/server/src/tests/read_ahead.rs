@@ -100,8 +100,7 @@ async fn a_pipelined_fetch_omits_a_message_known_to_be_expunged() {
     // The first message does not fit in the connection's buffers.
     rig.add_raw([message(1, 1_500), message(2, 1)]).await;
     let (mut imap, mut other) = (rig.selected().await, rig.selected().await);
-    imap.send(b"a1 FETCH 1 BODY.PEEK[]\r\na2 FETCH 2 BODY.PEEK[]\r\n")
-        .await;
+    imap.send(b"a1 FETCH 1 BODY.PEEK[]\r\na2 FETCH 2 BODY.PEEK[]\r\n").await;
     imap.line().await.unwrap();
     other.play("C: b1 MOVE 2 Trash\nS~ b1 OK ...").await;
     imap.lines_until("a1 OK").await;
@@ -114,8 +113,7 @@ async fn a_fetch_shares_no_read_from_before_its_arrival() {
     rig.add_numbered(2).await;
     let (mut imap, mut other) = (rig.selected().await, rig.selected().await);
     // The second command is refused, and the third is incomplete.
-    imap.send(b"a1 FETCH 1:2 ENVELOPE\r\na2 FETCH 9 ENVELOPE\r\na3 FETCH 2 ENVELOPE")
-        .await;
+    imap.send(b"a1 FETCH 1:2 ENVELOPE\r\na2 FETCH 9 ENVELOPE\r\na3 FETCH 2 ENVELOPE").await;
     imap.lines_until("a2 BAD").await;
     other.play("C: b1 MOVE 2 Trash\nS~ b1 OK ...").await;
     imap.send(b"\r\n").await;
@@ -126,8 +124,7 @@ async fn a_fetch_shares_no_read_from_before_its_arrival() {
 async fn a_client_that_is_still_pipelining_gets_bye() {
     let rig = Rig::new().await;
     let (mut imap, mut other) = (rig.logged_in().await, rig.logged_in().await);
-    imap.play("C: a1 CREATE Old\nS~ a1 OK ...\nC: a2 SELECT Old\nS~ a2 OK ...")
-        .await;
+    imap.play("C: a1 CREATE Old\nS~ a1 OK ...\nC: a2 SELECT Old\nS~ a2 OK ...").await;
     other.play("C: b1 DELETE Old\nS~ b1 OK ...").await;
     imap.send(b"a3 NOOP\r\na4 NOOP\r\n").await;
     sleep(Duration::from_secs(1)).await;
@@ -342,8 +339,7 @@ async fn fetch_of_a_section_reads_no_other_attachment() {
         ("BODY.PEEK[TEXT]<0.20>", "first text"),
     ] {
         let before = rig.twin.body_bytes_read();
-        imap.send(format!("a1 FETCH 1 ({items})\r\n").as_bytes())
-            .await;
+        imap.send(format!("a1 FETCH 1 ({items})\r\n").as_bytes()).await;
         let output = imap.lines_until("a1 OK").await.concat();
         assert!(output.contains(expected), "{items}: {output}");
         let read = rig.twin.body_bytes_read() - before;
@@ -363,9 +359,6 @@ async fn top_reads_attachments_only_if_it_sends_them() {
         let lines = wire.lines_until(".").await;
         let expected: Vec<&str> = message.lines().take(2 + count).collect();
         assert!(lines[1..lines.len() - 1] == expected[..], "{count} lines");
-        assert!(
-            rig.twin.body_bytes_read() - before <= bytes_max,
-            "{count} lines"
-        );
+        assert!(rig.twin.body_bytes_read() - before <= bytes_max, "{count} lines");
     }
 }

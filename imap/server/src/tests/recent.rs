@@ -22,9 +22,7 @@ const APPEND: &str = r"C- p APPEND INBOX {3+}\r\none\r\n
                        S~ p OK ...";
 
 async fn expect(client: &mut Wire, command: &str, line: &str) {
-    client
-        .play(&format!("C: t {command}\nS* * {line}\nS: t OK ..."))
-        .await;
+    client.play(&format!("C: t {command}\nS* * {line}\nS: t OK ...")).await;
 }
 
 #[tokio::test]
@@ -38,12 +36,7 @@ async fn old_mail_is_not_recent_in_a_mailbox_without_a_mark() {
     expect(&mut client, "SEARCH NEW", "SEARCH 301").await;
     expect(&mut client, "SELECT INBOX", "0 RECENT").await;
     client.play("C: c COPY 1:2 Trash\nS~ c OK ...").await;
-    expect(
-        &mut client,
-        "LIST \"\" * RETURN (STATUS (RECENT))",
-        "STATUS Trash (RECENT 2)",
-    )
-    .await;
+    expect(&mut client, "LIST \"\" * RETURN (STATUS (RECENT))", "STATUS Trash (RECENT 2)").await;
 }
 
 #[tokio::test]
@@ -57,21 +50,11 @@ async fn only_an_imap4rev1_select_clears_recent_at_every_node() {
     expect(&mut modern, "FETCH 1 FLAGS", "1 FETCH (FLAGS ())").await;
     let (mut first, mut second) = (rig.logged_in().await, other.logged_in().await);
     expect(&mut second, "EXAMINE INBOX", "1 RECENT").await;
-    let before = rig
-        .context
-        .store
-        .maildrop_status(rig.account)
-        .await
-        .unwrap();
+    let before = rig.context.store.maildrop_status(rig.account).await.unwrap();
     expect(&mut first, "SELECT INBOX", "1 RECENT").await;
     expect(&mut first, "LOGOUT", "BYE ...").await;
     expect(&mut second, "SELECT INBOX", "0 RECENT").await;
-    let after = rig
-        .context
-        .store
-        .maildrop_status(rig.account)
-        .await
-        .unwrap();
+    let after = rig.context.store.maildrop_status(rig.account).await.unwrap();
     assert_eq!(before, after);
 }
 
@@ -85,9 +68,7 @@ async fn marks_of_an_idling_session_are_written_in_batches() {
     pause();
     for count in 1..=5 {
         rig.add_numbered(1).await;
-        idling
-            .play(&format!("S: * {count} EXISTS\nS: * {count} RECENT"))
-            .await;
+        idling.play(&format!("S: * {count} EXISTS\nS: * {count} RECENT")).await;
         sleep(Duration::from_millis(10)).await;
     }
     let status = "STATUS INBOX (RECENT)";
@@ -106,12 +87,7 @@ async fn in_a_shared_mailbox_only_a_user_who_may_write_clears_recent() {
         let share = format!("C: a SETACL INBOX user2 {rights}\nS: a OK ...");
         owner.play(&share).await;
         let mut guest = rig.logged_in_as("user2@example.test").await;
-        expect(
-            &mut guest,
-            "SELECT \"Other Users/user1@example.test/INBOX\"",
-            "1 RECENT",
-        )
-        .await;
+        expect(&mut guest, "SELECT \"Other Users/user1@example.test/INBOX\"", "1 RECENT").await;
         expect(&mut owner, "SELECT INBOX", left).await;
     }
 }
@@ -162,12 +138,7 @@ async fn a_hung_table_delays_only_one_command() {
     client.play(APPEND).await;
     pause();
     let start = Instant::now();
-    expect(
-        &mut client,
-        "STATUS INBOX (RECENT)",
-        "STATUS INBOX (RECENT 1)",
-    )
-    .await;
+    expect(&mut client, "STATUS INBOX (RECENT)", "STATUS INBOX (RECENT 1)").await;
     expect(&mut client, "SELECT INBOX", "1 RECENT").await;
     rig.add_numbered(1).await;
     expect(&mut client, "NOOP", "2 RECENT").await;

@@ -72,12 +72,7 @@ pub(crate) struct Door {
 
 impl Default for Door {
     fn default() -> Door {
-        Door {
-            pop3: false,
-            plaintext_login: true,
-            starttls: false,
-            capacity: 64 << 10,
-        }
+        Door { pop3: false, plaintext_login: true, starttls: false, capacity: 64 << 10 }
     }
 }
 
@@ -126,10 +121,8 @@ impl Rig {
         adjust: impl FnOnce(&mut MailAccessSettings),
         tokens: Option<Arc<TokenVerifier>>,
     ) -> Rig {
-        let throttle = LoginThrottleSettings {
-            delay_max: Duration::ZERO,
-            ..LoginThrottleSettings::default()
-        };
+        let throttle =
+            LoginThrottleSettings { delay_max: Duration::ZERO, ..LoginThrottleSettings::default() };
         let logins = LoginServices {
             cache: Arc::new(PasswordCache::new(100, Duration::from_secs(60)).unwrap()),
             fake_salts: FakeSaltKey::new([7; 32]),
@@ -194,10 +187,7 @@ impl Rig {
         let address: SocketAddr = ADDRESS.parse().unwrap();
         let connection = ClientConnection {
             stream: Stream::from(theirs),
-            peer: PeerAddress::Tcp {
-                address,
-                local: address,
-            },
+            peer: PeerAddress::Tcp { address, local: address },
             id: SessionId::next(),
             permit: self.limiter.admit(Some(address.ip())).unwrap(),
             shutdown: self.shutdown.clone(),
@@ -242,8 +232,7 @@ impl Rig {
     /// Returns a client that has selected INBOX.
     pub(crate) async fn selected(&self) -> Wire {
         let mut wire = self.logged_in().await;
-        wire.play("C: l2 SELECT INBOX\nS~ l2 OK [READ-WRITE] ...")
-            .await;
+        wire.play("C: l2 SELECT INBOX\nS~ l2 OK [READ-WRITE] ...").await;
         wire
     }
 
@@ -264,18 +253,13 @@ impl Rig {
             messages: messages.collect(),
         };
         let mut sequence = self.twin.open_operation_sequence().await.unwrap();
-        self.twin
-            .append(&mut sequence, self.account, append)
-            .await
-            .unwrap()
-            .unwrap();
+        self.twin.append(&mut sequence, self.account, append).await.unwrap().unwrap();
     }
 
     /// Appends so many small messages: `Subject: n`.
     pub(crate) async fn add_numbered(&self, count: usize) {
-        let texts: Vec<String> = (1..=count)
-            .map(|n| format!("Subject: {n}\n\nbody {n}\n"))
-            .collect();
+        let texts: Vec<String> =
+            (1..=count).map(|n| format!("Subject: {n}\n\nbody {n}\n")).collect();
         let texts: Vec<&str> = texts.iter().map(String::as_str).collect();
         self.add_mail(&texts).await;
     }
@@ -333,11 +317,7 @@ pub(crate) struct Wire {
 impl Wire {
     /// Returns the client's end of a session whose stream has changed, for example by TLS.
     pub(crate) fn over(stream: Box<dyn Io>, session: JoinHandle<()>) -> Wire {
-        Wire {
-            stream,
-            read: Vec::new(),
-            session,
-        }
+        Wire { stream, read: Vec::new(), session }
     }
 
     pub(crate) async fn send(&mut self, bytes: &[u8]) {
@@ -382,25 +362,16 @@ impl Wire {
 pub(crate) async fn play(clients: &mut [&mut Wire], script: &str) {
     // Expectations of S* and S! for the lines before the next S: or S~.
     let mut anywhere: Vec<(bool, &str)> = Vec::new();
-    for step in script
-        .lines()
-        .map(str::trim_start)
-        .filter(|step| !step.is_empty())
-    {
+    for step in script.lines().map(str::trim_start).filter(|step| !step.is_empty()) {
         if step == "END" {
             assert_eq!(clients[0].line().await, None, "the server goes on");
             continue;
         }
-        let at = step
-            .find([':', '-', '~', '*', '!'])
-            .expect("no step of a script");
+        let at = step.find([':', '-', '~', '*', '!']).expect("no step of a script");
         let (who, rest) = step.split_at(at);
         let client = who[1..].parse::<usize>().map_or(0, |number| number - 1);
         let client = &mut clients[client];
-        let (kind, text) = (
-            &rest[..1],
-            rest[1..].strip_prefix(' ').unwrap_or(&rest[1..]),
-        );
+        let (kind, text) = (&rest[..1], rest[1..].strip_prefix(' ').unwrap_or(&rest[1..]));
         match (&who[..1], kind) {
             ("C", ":") => client.send(format!("{text}\r\n").as_bytes()).await,
             ("C", "-") => client.send(&unescaped(text)).await,

@@ -61,9 +61,7 @@ async fn finds(rig: &Rig, searches: &[(&str, &str)]) {
     for (index, (search, found)) in searches.iter().enumerate() {
         let space = if found.is_empty() { "" } else { " " };
         client
-            .play(&format!(
-                "C: s{index} {search}\nS: * SEARCH{space}{found}\nS: s{index} OK ..."
-            ))
+            .play(&format!("C: s{index} {search}\nS: * SEARCH{space}{found}\nS: s{index} OK ..."))
             .await;
     }
 }
@@ -99,10 +97,7 @@ async fn by_text() {
         ("SEARCH TEXT \"\"", "1 2 3"),
         ("SEARCH NOT TEXT fox", "2 3"),
         ("SEARCH OR BODY fox BODY dog", "1 3"),
-        (
-            "SEARCH OR (BODY fox SUBJECT nothing) (BODY dog SUBJECT nothing)",
-            "3",
-        ),
+        ("SEARCH OR (BODY fox SUBJECT nothing) (BODY dog SUBJECT nothing)", "3"),
         ("SEARCH NOT (OR BODY fox FROM dave)", "3"),
         ("SEARCH BODY fox UID 2:3", ""),
         ("UID SEARCH NOT 1 NOT (BODY lazy)", "2"),
@@ -259,13 +254,9 @@ async fn saved_results() {
         .await;
     // RFC 5182 §2.1: after NO the saved result is empty.
     rig.twin.set_reachable(false);
-    client
-        .play("C: c1 SEARCH RETURN (SAVE) BODY fox\nS: c1 NO [UNAVAILABLE] ...")
-        .await;
+    client.play("C: c1 SEARCH RETURN (SAVE) BODY fox\nS: c1 NO [UNAVAILABLE] ...").await;
     rig.twin.set_reachable(true);
-    client
-        .play("C: c2 SEARCH $\nS: * SEARCH\nS: c2 OK ...")
-        .await;
+    client.play("C: c2 SEARCH $\nS: * SEARCH\nS: c2 OK ...").await;
 }
 
 /// RFC 9394
@@ -374,13 +365,9 @@ async fn an_unreachable_store_is_not_an_empty_mailbox() {
     let rig = rig().await;
     let mut client = rig.selected().await;
     rig.twin.set_reachable(false);
-    client
-        .play("C: a1 SEARCH UNSEEN\nS: a1 NO [UNAVAILABLE] ...")
-        .await;
+    client.play("C: a1 SEARCH UNSEEN\nS: a1 NO [UNAVAILABLE] ...").await;
     rig.twin.set_reachable(true);
-    client
-        .play("C: a2 SEARCH UNSEEN\nS: * SEARCH 1 2 3\nS: a2 OK ...")
-        .await;
+    client.play("C: a2 SEARCH UNSEEN\nS: * SEARCH 1 2 3\nS: a2 OK ...").await;
 }
 
 #[tokio::test]
@@ -404,18 +391,13 @@ async fn large_headers_are_searched_beside() {
     let rig = Rig::new().await;
     let filler = "filler and more of it\n ".repeat(2_000);
     let large = format!("Subject: large\nX-Color: {filler}deep blue\n\nbody\n");
-    rig.add_mail(&[&large, "Subject: small\nX-Color: deep red\n\nbody\n"])
-        .await;
+    rig.add_mail(&[&large, "Subject: small\nX-Color: deep red\n\nbody\n"]).await;
     let (pool, other) = (rig.context.store.bulk_pool(), mailrook_types::AccountId(99));
     let hold = || futures::FutureExt::now_or_never(pool.turn(other, 0));
     let holds: Vec<_> = std::iter::from_fn(hold).collect();
     let mut client = rig.selected().await;
-    client
-        .play("C: a1 SEARCH 2 HEADER X-Color \"deep red\"\nS: * SEARCH 2\nS: a1 OK ...")
-        .await;
-    client
-        .send(b"a2 SEARCH HEADER X-Color \"deep blue\"\r\n")
-        .await;
+    client.play("C: a1 SEARCH 2 HEADER X-Color \"deep red\"\nS: * SEARCH 2\nS: a1 OK ...").await;
+    client.send(b"a2 SEARCH HEADER X-Color \"deep blue\"\r\n").await;
     let max_wait = std::time::Duration::from_millis(300);
     let early = tokio::time::timeout(max_wait, client.line()).await;
     assert!(early.is_err(), "{early:?}");
@@ -504,9 +486,7 @@ async fn any_nesting_of_keys() {
         let (key, says) = any_key().new_tree(&mut runner).unwrap().current();
         let found = (1..=3).zip(says).filter(|(_, says)| *says);
         let found: String = found.map(|(number, _)| format!(" {number}")).collect();
-        client
-            .send(format!("n{index} SEARCH {key}\r\n").as_bytes())
-            .await;
+        client.send(format!("n{index} SEARCH {key}\r\n").as_bytes()).await;
         let lines = client.lines_until(&format!("n{index} OK")).await;
         assert_eq!(lines[0], format!("* SEARCH{found}"), "{key}");
     }

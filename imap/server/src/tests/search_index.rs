@@ -11,14 +11,7 @@ use proptest::{
 
 use super::rig::{Rig, Wire};
 
-const WORDS: [&str; 6] = [
-    "invoice",
-    "Grüße",
-    "東京都庁",
-    "привет",
-    "red fox",
-    "회의록",
-];
+const WORDS: [&str; 6] = ["invoice", "Grüße", "東京都庁", "привет", "red fox", "회의록"];
 
 /// Capacity that holds two or three of these tests' segments.
 const SMALL_INDEX: usize = 40_000;
@@ -62,9 +55,7 @@ impl Generator {
     /// Restores 40 messages with delivery headers, under every other UID from `first` on.
     async fn restore(&mut self, rig: &Rig, mailbox: &str, first: u32) {
         let message = |number: u32| RestoredMessage {
-            message: PreparedMessage::new(self.message().as_bytes())
-                .unwrap()
-                .into(),
+            message: PreparedMessage::new(self.message().as_bytes()).unwrap().into(),
             prefix: format!("X-Tag: {}\r\n", self.word()).into(),
             flags: Flags::default(),
             internal_date: Timestamp(0),
@@ -120,11 +111,7 @@ async fn results_equal_those_of_the_scan_after_any_history() {
         let rig = Rig::new().await;
         let (scan, small) = (rig.with_search_index(0), rig.with_search_index(SMALL_INDEX));
         let mut writer = rig.logged_in().await;
-        let mut readers = [
-            scan.logged_in().await,
-            small.logged_in().await,
-            rig.logged_in().await,
-        ];
+        let mut readers = [scan.logged_in().await, small.logged_in().await, rig.logged_in().await];
         run(&mut writer, "CREATE Work").await;
         random.restore(&rig, "INBOX", 1).await;
         random.restore(&rig, "Work", 1).await;
@@ -149,10 +136,7 @@ async fn results_equal_those_of_the_scan_after_any_history() {
             }
         }
         let [small, large] = [small, rig].map(|rig| rig.twin.search_index().memory_bytes());
-        assert!(
-            (small..large).contains(&(SMALL_INDEX as u64)),
-            "{small}, {large}"
-        );
+        assert!((small..large).contains(&(SMALL_INDEX as u64)), "{small}, {large}");
     }
 }
 

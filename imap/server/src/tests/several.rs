@@ -204,8 +204,7 @@ async fn resynchronises_at_select() {
     let rig = Rig::new().await;
     rig.add_numbered(6).await;
     let mut one = rig.logged_in().await;
-    one.play("C: a1 ENABLE QRESYNC\nS~ a1 OK ...\nC: a2 SELECT INBOX")
-        .await;
+    one.play("C: a1 ENABLE QRESYNC\nS~ a1 OK ...\nC: a2 SELECT INBOX").await;
     let lines = one.lines_until("a2 ").await;
     let number = |code: &str| {
         let line = lines.iter().find(|line| line.contains(code)).unwrap();
@@ -291,8 +290,7 @@ async fn idle_outlives_a_store_that_cannot_be_reached() {
     one.play("C: a1 IDLE\nS: + idling").await;
     rig.twin.set_reachable(true);
     rig.add_numbered(1).await;
-    one.play("S: * 2 EXISTS\nS: * ... RECENT\nC: DONE\nS: a1 OK ...")
-        .await;
+    one.play("S: * 2 EXISTS\nS: * ... RECENT\nC: DONE\nS: a1 OK ...").await;
 }
 
 #[tokio::test]
@@ -325,26 +323,16 @@ async fn what_was_expunged_is_heard_of_after_a_break_too() {
     let rig = Rig::new().await;
     rig.add_numbered(3).await;
     let mut one = rig.logged_in().await;
-    one.play("C: a1 ENABLE QRESYNC\nS~ a1 OK ...\nC: a2 SELECT INBOX")
-        .await;
+    one.play("C: a1 ENABLE QRESYNC\nS~ a1 OK ...\nC: a2 SELECT INBOX").await;
     let number = |lines: &[String], code: &str| {
-        let (_, rest) = lines
-            .iter()
-            .rev()
-            .find_map(|line| line.split_once(code))
-            .unwrap();
+        let (_, rest) = lines.iter().rev().find_map(|line| line.split_once(code)).unwrap();
         rest.split(']').next().unwrap().trim().to_owned()
     };
     let validity = number(&one.lines_until("a2 ").await, "[UIDVALIDITY");
-    for command in [
-        "STORE 1 +FLAGS (\\Seen)",
-        "FETCH 3 BODY[]",
-        "UID SEARCH 1:2",
-    ] {
+    for command in ["STORE 1 +FLAGS (\\Seen)", "FETCH 3 BODY[]", "UID SEARCH 1:2"] {
         rig.add_numbered(1).await;
         let mut two = rig.selected().await;
-        two.play("C: b1 STORE 2 +FLAGS.SILENT (\\Deleted)\nS: b1 OK ...\nC: b2 UID SEARCH 2")
-            .await;
+        two.play("C: b1 STORE 2 +FLAGS.SILENT (\\Deleted)\nS: b1 OK ...\nC: b2 UID SEARCH 2").await;
         let found = two.lines_until("b2 ").await;
         let uid = found[0].rsplit(' ').next().unwrap();
         two.play("C: b3 EXPUNGE\nS~ b3 OK ...").await;

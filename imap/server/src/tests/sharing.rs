@@ -270,11 +270,8 @@ async fn a_right_that_was_taken_away_ends_the_session_in_the_mailbox() {
     )
     .await;
     wait_for_rights().await;
-    owner
-        .play("C: a1 DELETEACL Projects user2\nS~ a1 OK ...")
-        .await;
-    idle.play("S: * BYE the selected mailbox is no longer shared with you\nEND")
-        .await;
+    owner.play("C: a1 DELETEACL Projects user2\nS~ a1 OK ...").await;
+    idle.play("S: * BYE the selected mailbox is no longer shared with you\nEND").await;
     bob.play("C: a2 FETCH 1 BODY[]\nS: * BYE the selected mailbox is no longer shared ...\nEND")
         .await;
     let mut bob = rig.logged_in_as(BOB).await;
@@ -385,9 +382,7 @@ async fn messages_are_appended_and_replaced_with_the_rights_of_that_time() {
     )
     .await;
     wait_for_rights().await;
-    owner
-        .play("C: b1 SETACL Projects user2 -te\nS: b1 OK ...")
-        .await;
+    owner.play("C: b1 SETACL Projects user2 -te\nS: b1 OK ...").await;
     bob.play(
         r"C- one\r\n
           S: a2 NO [NOPERM] ...
@@ -396,9 +391,7 @@ async fn messages_are_appended_and_replaced_with_the_rights_of_that_time() {
     )
     .await;
     wait_for_rights().await;
-    owner
-        .play("C: b2 DELETEACL Projects user2\nS: b2 OK ...")
-        .await;
+    owner.play("C: b2 DELETEACL Projects user2\nS: b2 OK ...").await;
     bob.play(
         r#"C- a4 APPEND INBOX CATENATE (URL "/;UID=1")\r\n
            S: * BYE the selected mailbox is no longer shared ...
@@ -406,11 +399,8 @@ async fn messages_are_appended_and_replaced_with_the_rights_of_that_time() {
     )
     .await;
     let mut bob = rig.logged_in_as(BOB).await;
-    bob.play("C: c1 STATUS INBOX (MESSAGES)\nS: * STATUS INBOX (MESSAGES 0)\nS: c1 OK ...")
-        .await;
-    owner
-        .play("C: b3 NOOP\nS! * ... EXPUNGE\nS~ b3 OK ...")
-        .await;
+    bob.play("C: c1 STATUS INBOX (MESSAGES)\nS: * STATUS INBOX (MESSAGES 0)\nS: c1 OK ...").await;
+    owner.play("C: b3 NOOP\nS! * ... EXPUNGE\nS~ b3 OK ...").await;
 }
 
 #[tokio::test]
@@ -425,9 +415,7 @@ async fn a_message_is_put_together_with_the_rights_of_that_time() {
     )
     .await;
     wait_for_rights().await;
-    owner
-        .play("C: b1 DELETEACL Projects user2\nS: b1 OK ...")
-        .await;
+    owner.play("C: b1 DELETEACL Projects user2\nS: b1 OK ...").await;
     bob.play(
         r#"C- one URL "/;UID=1")\r\n
            S: * BYE the selected mailbox is no longer shared ...
@@ -492,10 +480,7 @@ async fn share_with_domain(rig: &Rig) {
         rights: Rights::parse("lr").unwrap(),
     };
     let mut sequence = rig.twin.open_operation_sequence().await.unwrap();
-    let changed = rig
-        .twin
-        .execute_operation(&mut sequence, rig.account, change)
-        .await;
+    let changed = rig.twin.execute_operation(&mut sequence, rig.account, change).await;
     changed.unwrap().unwrap();
 }
 
@@ -519,8 +504,7 @@ async fn what_a_domain_may_see_is_not_for_those_who_left_it() {
         rig.twin.command(command).await.unwrap();
     }
     wait_for_rights().await;
-    bob.play("C: a2 NOOP\nS: * BYE the selected mailbox is no longer shared ...\nEND")
-        .await;
+    bob.play("C: a2 NOOP\nS: * BYE the selected mailbox is no longer shared ...\nEND").await;
     other
         .play(
             r#"C: b1 SELECT "Other Users/user1@example.test/INBOX"

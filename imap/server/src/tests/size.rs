@@ -46,9 +46,7 @@ async fn short_answers_cost_little_in_a_large_mailbox() {
     let (rig, items) = counting_rig().await;
     let mut client = rig.logged_in().await;
     fill(&rig, &mut client).await;
-    client
-        .play("C: a1 ENABLE QRESYNC\nS~ a1 OK ...\nC: a2 SELECT INBOX\nS~ a2 OK ...")
-        .await;
+    client.play("C: a1 ENABLE QRESYNC\nS~ a1 OK ...\nC: a2 SELECT INBOX\nS~ a2 OK ...").await;
     let (lines, _) = run(&mut client, &items, "SELECT INBOX").await;
     let code = |name: &str| {
         let line = lines.iter().find_map(|line| line.split_once(name));
@@ -70,14 +68,8 @@ async fn short_answers_cost_little_in_a_large_mailbox() {
     run(&mut client, &items, "SEARCH SINCE 1-Jan-2020").await;
     for (command, answer) in [
         ("SELECT INBOX", "* 2999 EXISTS"),
-        (
-            &*format!("SELECT INBOX (QRESYNC ({validity} {mod_seq}))"),
-            "* VANISHED (EARLIER) 2667",
-        ),
-        (
-            &format!("FETCH 1:* (FLAGS) (CHANGEDSINCE {mod_seq})"),
-            "* 1000 FETCH",
-        ),
+        (&*format!("SELECT INBOX (QRESYNC ({validity} {mod_seq}))"), "* VANISHED (EARLIER) 2667"),
+        (&format!("FETCH 1:* (FLAGS) (CHANGEDSINCE {mod_seq})"), "* 1000 FETCH"),
         (
             &format!("UID FETCH 1:* (FLAGS) (CHANGEDSINCE {mod_seq} VANISHED)"),
             "* VANISHED (EARLIER) 2667",
@@ -89,10 +81,7 @@ async fn short_answers_cost_little_in_a_large_mailbox() {
         ("UID SEARCH OR SUBJECT 1234 BODY 2346", "* SEARCH 1234 2346"),
         ("SEARCH SEEN FLAGGED", "* SEARCH 1000"),
         ("SEARCH (NOT UNSEEN NOT UNFLAGGED)", "* SEARCH 1000"),
-        (
-            "SEARCH RETURN (COUNT) UNDELETED",
-            "* ESEARCH (TAG \"r1\") COUNT 2999",
-        ),
+        ("SEARCH RETURN (COUNT) UNDELETED", "* ESEARCH (TAG \"r1\") COUNT 2999"),
         ("SEARCH SINCE 1-Jan-2020", "* SEARCH"),
         ("SEARCH UNSEEN BEFORE 1-Jan-2020", "* SEARCH 2997 2998 2999"),
         ("STORE 5 +FLAGS (\\Answered)", "* 5 FETCH"),
@@ -102,11 +91,7 @@ async fn short_answers_cost_little_in_a_large_mailbox() {
         let has_answer = lines.iter().any(|line| line.starts_with(answer));
         assert!(has_answer, "{command}: {lines:?}");
         // COUNT and the like read the ranges of UIDs that they count.
-        let most = if command.contains("UNDELETED") {
-            1_100
-        } else {
-            FEW
-        };
+        let most = if command.contains("UNDELETED") { 1_100 } else { FEW };
         assert!(read <= most, "{command} reads {read} items");
     }
 }
@@ -122,10 +107,7 @@ async fn a_pop3_client_that_returns_reads_the_sizes_of_new_messages() {
             rig.add_numbered(new).await;
         }
         items.store(0, Ordering::SeqCst);
-        let mut pop3 = rig.connect(Door {
-            pop3: true,
-            ..Door::default()
-        });
+        let mut pop3 = rig.connect(Door { pop3: true, ..Door::default() });
         pop3.play(&format!(
             "S: +OK ...\nC: USER {USER}\nS: +OK ...\nC: PASS secret\nS: +OK ...\nC: STAT"
         ))
@@ -139,8 +121,7 @@ async fn a_pop3_client_that_returns_reads_the_sizes_of_new_messages() {
             None => assert!(stat.starts_with("+OK 3000 "), "{stat}"),
         }
         last = Some(stat);
-        pop3.play("C: UIDL 2999\nS: +OK 2999 ...\nC: QUIT\nS: +OK ...")
-            .await;
+        pop3.play("C: UIDL 2999\nS: +OK 2999 ...\nC: QUIT\nS: +OK ...").await;
     }
 }
 

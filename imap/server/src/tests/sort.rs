@@ -55,9 +55,7 @@ async fn by_each_criterion() {
         ("SORT (SUBJECT) UTF-8 SUBJECT nobody", ""),
         ("SORT (SUBJECT) UTF-8 SUBJECT zoe", " 1"),
     ] {
-        client
-            .play(&format!("C: s {sort}\nS: * SORT{order}\nS: s OK ..."))
-            .await;
+        client.play(&format!("C: s {sort}\nS: * SORT{order}\nS: s OK ...")).await;
     }
 }
 
@@ -135,13 +133,9 @@ async fn results_of_choice() {
     assert!(max < min);
     assert_eq!(mod_seq("b3", "MAX ALL").await, min);
     rig.twin.set_reachable(false);
-    client
-        .play("C: c1 SORT RETURN (SAVE ALL) (CC) UTF-8 ALL\nS: c1 NO [UNAVAILABLE] ...")
-        .await;
+    client.play("C: c1 SORT RETURN (SAVE ALL) (CC) UTF-8 ALL\nS: c1 NO [UNAVAILABLE] ...").await;
     rig.twin.set_reachable(true);
-    client
-        .play("C: c2 SEARCH $\nS: * SEARCH\nS: c2 OK ...")
-        .await;
+    client.play("C: c2 SEARCH $\nS: * SEARCH\nS: c2 OK ...").await;
 }
 
 #[tokio::test]

@@ -21,16 +21,10 @@ async fn timed(client: &mut Wire, command: &str) -> (usize, f64) {
         read += len;
         tail.extend_from_slice(&piece[..len]);
         if tail.ends_with(b"\r\n") {
-            let last = tail[..tail.len() - 2]
-                .iter()
-                .rposition(|byte| *byte == b'\n');
+            let last = tail[..tail.len() - 2].iter().rposition(|byte| *byte == b'\n');
             let last = &tail[last.map_or(0, |at| at + 1)..];
             if last.starts_with(b"t ") {
-                assert!(
-                    last.starts_with(b"t OK"),
-                    "{:?}",
-                    String::from_utf8_lossy(last)
-                );
+                assert!(last.starts_with(b"t OK"), "{:?}", String::from_utf8_lossy(last));
                 return (read, begin.elapsed().as_secs_f64() * 1000.0);
             }
         }
@@ -46,11 +40,7 @@ async fn speed() {
     for _ in 0..100 {
         rig.add_numbered(1000).await;
     }
-    rig.add_mail(&[&format!(
-        "Subject: x\n\n{}",
-        "0123456789abcdef\n".repeat(1 << 20)
-    )])
-    .await;
+    rig.add_mail(&[&format!("Subject: x\n\n{}", "0123456789abcdef\n".repeat(1 << 20))]).await;
     let mut client = rig.selected().await;
     for command in [
         "FETCH 1:* (UID FLAGS)",

@@ -9,9 +9,7 @@ async fn large_inbox() -> (Rig, Wire) {
     let rig = Rig::new().await;
     rig.add_numbered(2_100).await;
     let mut client = rig.logged_in().await;
-    client
-        .play("C: l2 ENABLE QRESYNC\nS~ l2 OK ...\nC: l3 SELECT INBOX\nS~ l3 OK ...")
-        .await;
+    client.play("C: l2 ENABLE QRESYNC\nS~ l2 OK ...\nC: l3 SELECT INBOX\nS~ l3 OK ...").await;
     (rig, client)
 }
 
@@ -26,9 +24,7 @@ async fn modseq(rig: &Rig, mailbox: &str) -> u64 {
 async fn conditional_store_reports_every_step() {
     let (rig, mut client) = large_inbox().await;
     let since = modseq(&rig, "INBOX").await;
-    client
-        .play("C: a1 STORE 5,1500,2100 +FLAGS (\\Seen)\nS~ a1 OK ...")
-        .await;
+    client.play("C: a1 STORE 5,1500,2100 +FLAGS (\\Seen)\nS~ a1 OK ...").await;
     let store = format!("a2 STORE 1:* (UNCHANGEDSINCE {since}) +FLAGS (\\Flagged)\r\n");
     client.send(store.as_bytes()).await;
     let mut lines = client.lines_until("a2 ").await;
@@ -84,16 +80,12 @@ async fn failed_move_reports_the_moved_messages() {
 
 #[tokio::test]
 async fn expunge_takes_steps_only_for_many_messages() {
-    for (deleted, command, steps) in [
-        ("2:2100", "EXPUNGE", 3),
-        ("2:2100", "UID EXPUNGE 1:*", 3),
-        ("1,2100", "EXPUNGE", 1),
-    ] {
+    for (deleted, command, steps) in
+        [("2:2100", "EXPUNGE", 3), ("2:2100", "UID EXPUNGE 1:*", 3), ("1,2100", "EXPUNGE", 1)]
+    {
         let (rig, mut client) = large_inbox().await;
         client
-            .play(&format!(
-                "C: a1 STORE {deleted} +FLAGS.SILENT (\\Deleted)\nS~ a1 OK ..."
-            ))
+            .play(&format!("C: a1 STORE {deleted} +FLAGS.SILENT (\\Deleted)\nS~ a1 OK ..."))
             .await;
         let after = modseq(&rig, "INBOX").await + steps;
         client
@@ -108,12 +100,8 @@ async fn expunge_takes_steps_only_for_many_messages() {
 async fn move_to_another_account_removes_in_steps() {
     let (rig, mut client) = large_inbox().await;
     let mut other = rig.logged_in_as("user2@example.test").await;
-    other
-        .play("C: b1 SETACL Archive user1 lrswite\nS: b1 OK ...")
-        .await;
+    other.play("C: b1 SETACL Archive user1 lrswite\nS: b1 OK ...").await;
     let before = modseq(&rig, "INBOX").await;
-    client
-        .play("C: a1 MOVE 1:1001 \"Other Users/user2@example.test/Archive\"\nS~ a1 OK ...")
-        .await;
+    client.play("C: a1 MOVE 1:1001 \"Other Users/user2@example.test/Archive\"\nS~ a1 OK ...").await;
     assert_eq!(modseq(&rig, "INBOX").await, before + 2);
 }

@@ -46,22 +46,14 @@ async fn by_references_and_by_subjects() {
     for (thread, threads) in [
         ("THREAD REFERENCES UTF-8 ALL", " (1 (3)(2 4 8))((6)(5))(7)"),
         // Repeated with the cache, for all and for some of them.
-        (
-            "UID THREAD REFERENCES US-ASCII ALL",
-            " (1 (3)(2 4 8))((6)(5))(7)",
-        ),
+        ("UID THREAD REFERENCES US-ASCII ALL", " (1 (3)(2 4 8))((6)(5))(7)"),
         ("THREAD REFERENCES UTF-8 NOT 2", " (1 (3)(4 8))((6)(5))(7)"),
         ("THREAD REFERENCES UTF-8 5", " (5)"),
         ("THREAD REFERENCES UTF-8 SUBJECT nobody", ""),
-        (
-            "THREAD ORDEREDSUBJECT UTF-8 ALL",
-            " (8)(1 (3)(2))(4)(6 5)(7)",
-        ),
+        ("THREAD ORDEREDSUBJECT UTF-8 ALL", " (8)(1 (3)(2))(4)(6 5)(7)"),
         ("THREAD REFERENCES UTF-8 ALL", " (1 (3)(2 4 8))((6)(5))(7)"),
     ] {
-        client
-            .play(&format!("C: t {thread}\nS: * THREAD{threads}\nS: t OK ..."))
-            .await;
+        client.play(&format!("C: t {thread}\nS: * THREAD{threads}\nS: t OK ...")).await;
     }
 }
 
@@ -69,9 +61,7 @@ async fn by_references_and_by_subjects() {
 async fn an_empty_mailbox_has_no_threads() {
     let rig = Rig::new().await;
     let mut client = rig.selected().await;
-    client
-        .play("C: a1 THREAD REFERENCES UTF-8 ALL\nS: * THREAD\nS: a1 OK ...")
-        .await;
+    client.play("C: a1 THREAD REFERENCES UTF-8 ALL\nS: * THREAD\nS: a1 OK ...").await;
 }
 
 #[tokio::test]
@@ -122,10 +112,7 @@ async fn add_older(rig: &Rig, messages: &[String]) {
         messages: messages.iter().map(message).collect(),
     });
     let mut sequence = rig.twin.open_operation_sequence().await.unwrap();
-    let appended = rig
-        .twin
-        .execute_operation(&mut sequence, rig.account, append)
-        .await;
+    let appended = rig.twin.execute_operation(&mut sequence, rig.account, append).await;
     appended.unwrap().unwrap();
 }
 

@@ -51,10 +51,7 @@ async fn setting() -> (Rig, TestIssuer, TestSigningKey) {
 }
 
 fn door(pop3: bool) -> Door {
-    Door {
-        pop3,
-        ..Door::default()
-    }
+    Door { pop3, ..Door::default() }
 }
 
 /// Error that the client got in a challenge, if any, and the last line.
@@ -79,8 +76,7 @@ async fn login(
         let challenge = STANDARD.decode(challenge).unwrap();
         shown += std::str::from_utf8(&challenge).unwrap();
         let response = client.respond(&challenge).unwrap();
-        wire.send(format!("{}\r\n", STANDARD.encode(response)).as_bytes())
-            .await;
+        wire.send(format!("{}\r\n", STANDARD.encode(response)).as_bytes()).await;
     }
 }
 
@@ -98,11 +94,7 @@ async fn assert_ends(rig: &Rig, what: &str, user: &str, token: &str, end: End) {
                     "{what}, {mechanism}, pop3: {pop3}, early: {early}: {last}"
                 );
                 // RFC 7628 §3.2.2: the error names the required scope and configuration.
-                assert_eq!(
-                    shown.contains("\"scope\":\"mail\""),
-                    end == End::Refused,
-                    "{shown}"
-                );
+                assert_eq!(shown.contains("\"scope\":\"mail\""), end == End::Refused, "{shown}");
             }
         }
     }
@@ -129,10 +121,8 @@ async fn who_is_kept_out_is_kept_out_with_a_token_too() {
     let (rig, issuer, key) = setting().await;
     let token = key.sign(&issuer.claims(OTHER));
     assert_ends(&rig, "before", OTHER, &token, End::In).await;
-    let disable = MetaCommand::SetEnabled {
-        address: Address::parse(OTHER).unwrap(),
-        enabled: false,
-    };
+    let disable =
+        MetaCommand::SetEnabled { address: Address::parse(OTHER).unwrap(), enabled: false };
     let reply = rig.twin.command(disable).await.unwrap();
     assert!(!matches!(reply, MetaReply::Refused(_)), "{reply:?}");
     assert_ends(&rig, "after", OTHER, &token, End::Refused).await;
@@ -149,14 +139,7 @@ async fn keys_change_and_issuers_go_away() {
 
     let new = TestSigningKey::ed25519("b");
     let second = new.sign(&issuer.claims(USER));
-    assert_ends(
-        &rig,
-        "a key that is not published",
-        USER,
-        &second,
-        End::Refused,
-    )
-    .await;
+    assert_ends(&rig, "a key that is not published", USER, &second, End::Refused).await;
     issuer.publish(&[&new]);
     assert_ends(&rig, "a new key", USER, &second, End::In).await;
 
@@ -184,30 +167,18 @@ async fn an_issuer_can_be_asked() {
     assert_ends(&rig, "one it does not know", USER, "opaque-2", End::Refused).await;
     issuer.set_unreachable(true);
     assert_ends(&rig, "one it said is good", USER, "opaque-1", End::In).await;
-    assert_ends(
-        &rig,
-        "one that it cannot be asked about",
-        USER,
-        "opaque-3",
-        End::Later,
-    )
-    .await;
+    assert_ends(&rig, "one that it cannot be asked about", USER, "opaque-3", End::Later).await;
 }
 
 /// Checks that tokens follow the same TLS rule as passwords.
 #[tokio::test]
 async fn tokens_are_wanted_under_tls_and_only_with_an_issuer() {
     let (rig, issuer, key) = setting().await;
-    let starttls = Door {
-        plaintext_login: false,
-        starttls: true,
-        ..Door::default()
-    };
+    let starttls = Door { plaintext_login: false, starttls: true, ..Door::default() };
     let good = key.sign(&issuer.claims(USER));
     let how = (Mechanism::XOAuth2, USER, good.as_str());
     let mut wire = rig.connect(starttls);
-    wire.play("S: * OK [CAPABILITY ... STARTTLS LOGINDISABLED] ...")
-        .await;
+    wire.play("S: * OK [CAPABILITY ... STARTTLS LOGINDISABLED] ...").await;
     let (_, last) = login(&mut wire, (false, true), how).await;
     assert!(is_like(&last, "a NO [PRIVACYREQUIRED] ..."), "{last}");
     wire.play("C: b STARTTLS\nS: b OK ...").await;
@@ -275,8 +246,7 @@ async fn each_refused_token_is_an_attempt() {
         let initial = STANDARD.encode(format!("n,,\x01auth=Bearer {forged}\x01\x01"));
         let mut last = String::new();
         for attempt in 1..=10 {
-            wire.send(format!("{verb} OAUTHBEARER {initial}\r\n").as_bytes())
-                .await;
+            wire.send(format!("{verb} OAUTHBEARER {initial}\r\n").as_bytes()).await;
             let challenge = wire.line().await.unwrap();
             assert!(challenge.starts_with("+ "), "{attempt}: {challenge}");
             let answer = ["*", "AQ==", "not base64!"][attempt % 3];

@@ -19,11 +19,7 @@ pub(crate) async fn tls(rig: &Rig, stream: Box<dyn Io>) -> TlsStream<Box<dyn Io>
 }
 
 fn tls_door() -> Door {
-    Door {
-        plaintext_login: false,
-        starttls: true,
-        ..Door::default()
-    }
+    Door { plaintext_login: false, starttls: true, ..Door::default() }
 }
 
 #[tokio::test]
@@ -61,20 +57,12 @@ async fn scram_binds_to_the_channel() {
         .1
         .export_keying_material([0; 32], b"EXPORTER-Channel-Binding", Some(b""))
         .unwrap();
-    let bindings = ChannelBindings {
-        tls_exporter: Some(exporter),
-        tls_server_end_point: None,
-    };
+    let bindings = ChannelBindings { tls_exporter: Some(exporter), tls_server_end_point: None };
     let mut wire = Wire::over(Box::new(stream), wire.session);
     scram(&mut wire, Mechanism::ScramSha256Plus, bindings).await;
     let mut plain = rig.connect(Door::default());
     plain.play("S: * OK ...").await;
-    scram(
-        &mut plain,
-        Mechanism::ScramSha256,
-        ChannelBindings::default(),
-    )
-    .await;
+    scram(&mut plain, Mechanism::ScramSha256, ChannelBindings::default()).await;
 }
 
 async fn scram(wire: &mut Wire, mechanism: Mechanism, bindings: ChannelBindings) {
@@ -89,9 +77,7 @@ async fn scram(wire: &mut Wire, mechanism: Mechanism, bindings: ChannelBindings)
             assert!(line.starts_with("a2 OK"), "{line}");
             return;
         };
-        let response = client
-            .respond(&STANDARD.decode(challenge).unwrap())
-            .unwrap();
+        let response = client.respond(&STANDARD.decode(challenge).unwrap()).unwrap();
         let line = format!("{}\r\n", STANDARD.encode(response));
         wire.send(line.as_bytes()).await;
     }
@@ -121,9 +107,7 @@ impl Packed {
     async fn run(&mut self, command: &str) -> String {
         let mut packed = Vec::with_capacity(1000);
         let line = format!("{command}\r\n");
-        self.packer
-            .compress_vec(line.as_bytes(), &mut packed, FlushCompress::Sync)
-            .unwrap();
+        self.packer.compress_vec(line.as_bytes(), &mut packed, FlushCompress::Sync).unwrap();
         self.wire.send(&packed).await;
         let tagged = format!("\r\n{} ", &command[..2]);
         // As if a line had ended before.
@@ -136,9 +120,7 @@ impl Packed {
             assert!(len > 0, "the server closes");
             self.received += len;
             read.reserve(2_000_000);
-            self.unpacker
-                .decompress_vec(&piece[..len], &mut read, FlushDecompress::Sync)
-                .unwrap();
+            self.unpacker.decompress_vec(&piece[..len], &mut read, FlushDecompress::Sync).unwrap();
         }
         String::from_utf8(read).unwrap()
     }
@@ -147,11 +129,7 @@ impl Packed {
 #[tokio::test]
 async fn compresses_both_ways() {
     let rig = Rig::new().await;
-    rig.add_mail(&[&format!(
-        "Subject: x\n\n{}",
-        "all the same\r\n".repeat(50_000)
-    )])
-    .await;
+    rig.add_mail(&[&format!("Subject: x\n\n{}", "all the same\r\n".repeat(50_000))]).await;
     let mut client = rig.selected().await;
     client.play("C: a1 COMPRESS DEFLATE\nS: a1 OK ...").await;
     let mut client = Packed::new(client);
@@ -162,20 +140,13 @@ async fn compresses_both_ways() {
     assert!(text.contains("BODY[] {700014}"));
     assert!(text.contains("a3 NO [COMPRESSIONACTIVE]"));
     assert!(!text.contains(" COMPRESS=DEFLATE"));
-    assert!(
-        received < 50_000,
-        "{received} bytes for 700,000 that are all the same"
-    );
+    assert!(received < 50_000, "{received} bytes for 700,000 that are all the same");
 }
 
 #[tokio::test]
 async fn who_stops_reading_is_given_up() {
     let rig = Rig::with(|settings| settings.write_timeout = Duration::from_millis(200)).await;
-    rig.add_mail(&[&format!(
-        "Subject: x\n\n{}",
-        "0123456789\r\n".repeat(100_000)
-    )])
-    .await;
+    rig.add_mail(&[&format!("Subject: x\n\n{}", "0123456789\r\n".repeat(100_000))]).await;
     let mut client = rig.selected().await;
     let many = "a1 FETCH 1 BODY.PEEK[]\r\n".repeat(100);
     client.send(many.as_bytes()).await;
@@ -215,9 +186,7 @@ async fn guessing_ends_a_session() {
         );
         client.play(&script).await;
     }
-    client
-        .play("C: b LOGIN user1@example.test x\nS: * BYE ...\nEND")
-        .await;
+    client.play("C: b LOGIN user1@example.test x\nS: * BYE ...\nEND").await;
 }
 
 #[tokio::test]

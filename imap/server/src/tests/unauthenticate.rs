@@ -35,7 +35,5 @@ async fn another_user_finds_nothing_of_the_one_before() {
 async fn it_needs_a_login() {
     let rig = Rig::new().await;
     let mut client = rig.connect(Door::default());
-    client
-        .play("S: * OK ...\nC: a1 UNAUTHENTICATE\nS: a1 BAD ...")
-        .await;
+    client.play("S: * OK ...\nC: a1 UNAUTHENTICATE\nS: a1 BAD ...").await;
 }

@@ -42,11 +42,7 @@ async fn only_imap4rev2_changes_the_syntax_of_body_structures() {
     for (extension, name, embedded) in [
         ("CONDSTORE", "utf-8''M%C3%A4rz.pdf", ""),
         ("UTF8=ACCEPT", "utf-8''M%C3%A4rz.pdf", ""),
-        (
-            "IMAP4rev2",
-            "März.pdf",
-            r#" (NIL "s" ...) ("text" ...) ..."#,
-        ),
+        ("IMAP4rev2", "März.pdf", r#" (NIL "s" ...) ("text" ...) ..."#),
     ] {
         let script = format!(
             r#"C: a1 ENABLE {extension}

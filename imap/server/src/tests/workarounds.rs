@@ -66,16 +66,7 @@ async fn every_optional_capability_can_be_hidden() {
 async fn hidden_capabilities_and_their_dependents_stay_off() {
     let rig = Rig::with(|settings| settings.progress_interval = Duration::ZERO).await;
     rig.add_numbered(200).await;
-    hide(
-        &rig,
-        &[
-            "CONDSTORE for Broken",
-            "COMPRESS=DEFLATE",
-            "INPROGRESS",
-            "MOVE",
-            "NOTIFY",
-        ],
-    );
+    hide(&rig, &["CONDSTORE for Broken", "COMPRESS=DEFLATE", "INPROGRESS", "MOVE", "NOTIFY"]);
     rig.logged_in()
         .await
         .play(
@@ -98,9 +89,7 @@ async fn hidden_capabilities_and_their_dependents_stay_off() {
         )
         .await;
     let mut other = rig.logged_in().await;
-    other
-        .play("C: b1 ENABLE QRESYNC\nS: * ENABLED QRESYNC")
-        .await;
+    other.play("C: b1 ENABLE QRESYNC\nS: * ENABLED QRESYNC").await;
 }
 
 #[tokio::test]

@@ -61,9 +61,7 @@ impl RunningServer {
     /// Status without the parts that other nodes provide.
     pub(in crate::server) fn local_status(&self) -> ServerStatus {
         let node = self.node_status();
-        let mut status = self
-            .listeners
-            .status(self.not_ready_because(), node.as_ref());
+        let mut status = self.listeners.status(self.not_ready_because(), node.as_ref());
         status.draining = self.client_drain.read().is_some();
         let expiries = crate::tls::without_temporary(self.expiries());
         status.certificates = certificate_infos(&expiries);
@@ -72,19 +70,12 @@ impl RunningServer {
         status.failed_orders = failed_orders(orders, &self.config.read(), &expiries);
         status.catch_ups = catch_ups(&self.config.read().cluster.name, node.as_ref());
         let host = &status.hostname;
-        let hooks = self
-            .filter
-            .iter()
-            .flat_map(|filter| filter.hooks().statuses());
-        let mut problems: Vec<Finding> = hooks
-            .filter_map(|hook| failing_filter(host, &hook))
-            .collect();
+        let hooks = self.filter.iter().flat_map(|filter| filter.hooks().statuses());
+        let mut problems: Vec<Finding> =
+            hooks.filter_map(|hook| failing_filter(host, &hook)).collect();
         let controllers = self.rspamd_controllers.iter();
         problems.extend(controllers.filter_map(|one| rspamd_training::problem(host, one)));
-        problems.extend(
-            node.iter()
-                .flat_map(|node| clock::problems(self, host, node)),
-        );
+        problems.extend(node.iter().flat_map(|node| clock::problems(self, host, node)));
         if let Some(node) = &node {
             problems.extend(garbage_problems(host, &node.garbage));
             let unfreed = self.local_node().map(|store| store.node.unfreed_mail());
@@ -106,32 +97,19 @@ impl RunningServer {
         let denials = transport.flat_map(BackendTransport::relay_denials);
         let denials = denials.filter(|denial| self.acceptors.backends.is_watched(&denial.backend));
         problems.extend(denials.map(|denial| relay_denied(host, &denial)));
-        let paused = self
-            .traffic_shaper
-            .iter()
-            .flat_map(|shaper| shaper.paused());
-        problems.extend(
-            paused
-                .take(PAUSES_REPORTED_MAX)
-                .map(|provider| throttled(host, &provider)),
-        );
+        let paused = self.traffic_shaper.iter().flat_map(|shaper| shaper.paused());
+        problems
+            .extend(paused.take(PAUSES_REPORTED_MAX).map(|provider| throttled(host, &provider)));
         if self.traffic_shaper.is_some() {
             let config = self.config.read();
-            problems.extend(mailrook_doctor::missing_source_addresses(
-                host,
-                &config.outgoing,
-            ));
+            problems.extend(mailrook_doctor::missing_source_addresses(host, &config.outgoing));
         }
         let front = self.acceptors.front();
         let suspects = front.forwarders().suspects(&default_gateways());
         problems.extend(forwarder_problem(&self.config.read(), &suspects));
         let proxy = PROXY_WATCH.suspect();
         problems.extend(proxy.map(|proxy| reverse_proxy_problem(&self.config.read(), &proxy)));
-        problems.extend(
-            self.spf_standby
-                .as_ref()
-                .and_then(|standby| standby.problem(host)),
-        );
+        problems.extend(self.spf_standby.as_ref().and_then(|standby| standby.problem(host)));
         let spool = self.config.read().local.spool.clone();
         problems.extend(spool_problems(host, &spool, &self.spool_health.read()));
         problems.extend(self.unusable_files.read().clone());
@@ -141,10 +119,7 @@ impl RunningServer {
         for catch_up in &status.catch_ups {
             problems.extend(failing_catch_up(catch_up, is_disk_full));
         }
-        problems.extend(mailrook_health::unwritten_audit_entries(
-            host,
-            &self.audit_log,
-        ));
+        problems.extend(mailrook_health::unwritten_audit_entries(host, &self.audit_log));
         problems.extend(self.health_metrics.history.problem(host));
         let (name, jobs) = (self.config.read().cluster.name.clone(), job_statuses());
         problems.extend(jobs.iter().filter_map(|job| job_problem(host, &name, job)));
@@ -162,21 +137,14 @@ impl RunningServer {
             problems.extend(latency_problem(&name, &health));
             problems.extend(self.health_metrics.overload.problems(&node.load(), &health));
             // The scrub reports the damage of replicas that still serve.
-            let log_only = node
-                .repairs()
-                .into_iter()
-                .filter(|repair| repair.is_log_only);
+            let log_only = node.repairs().into_iter().filter(|repair| repair.is_log_only);
             problems.extend(log_only.map(|repair| repair_problem(&name, &repair)));
             problems.extend(stalled_maintenance(&name, node.maintenance_stalled_for()));
         }
         if let Some(pool) = self.pool_usage() {
             let config = self.config.read();
             status.memory = vec![node_memory(&config, &pool, process::resident_bytes())];
-            problems.extend(memory_problems(
-                &config,
-                &pool,
-                &self.health_metrics.evicted,
-            ));
+            problems.extend(memory_problems(&config, &pool, &self.health_metrics.evicted));
         }
         let errors = self.log.errors.list();
         problems.extend(errors.iter().map(|error| logged_error_problem(host, error)));
@@ -220,9 +188,7 @@ fn failing_filter(host: &Domain, status: &HookStatus) -> Option<Finding> {
 
 fn throttled(host: &Domain, provider: &PausedProvider) -> Finding {
     let PausedProvider { name, reply, .. } = provider;
-    let source = provider
-        .source
-        .map_or_else(|| host.to_string(), |ip| ip.to_string());
+    let source = provider.source.map_or_else(|| host.to_string(), |ip| ip.to_string());
     let found = format!("{name} is throttling mail from {source}, so delivery is paused: {reply}");
     let advice = format!(
         "One message probes it after {}, and delivery then resumes slowly. If this recurs, set a \
@@ -234,11 +200,7 @@ fn throttled(host: &Domain, provider: &PausedProvider) -> Finding {
 }
 
 fn relay_denied(host: &Domain, denial: &RelayDenial) -> Finding {
-    let RelayDenial {
-        backend,
-        domain,
-        reply,
-    } = denial;
+    let RelayDenial { backend, domain, reply } = denial;
     let found = format!("Back end {backend} does not accept mail for {domain}: {reply}.");
     let advice = "That mail is deferred. Add the domain to the server's local or relay domains, \
                   then run `mailrook queue retry --recipient DOMAIN`.";
@@ -263,11 +225,7 @@ fn spool_problems(host: &Domain, spool: &Path, health: &SpoolHealth) -> Vec<Find
         problems.push(finding.with_advice(advice).in_subsystem(Subsystem::Queue));
     };
     let messages = |count: usize| if count == 1 { "message" } else { "messages" };
-    let SpoolHealth {
-        failed,
-        overdue,
-        unreadable,
-    } = health;
+    let SpoolHealth { failed, overdue, unreadable } = health;
     if let Some(error) = unreadable {
         add(
             format!("cannot be read: {error}"),
@@ -277,10 +235,7 @@ fn spool_problems(host: &Domain, spool: &Path, health: &SpoolHealth) -> Vec<Find
     }
     if *overdue > 0 {
         add(
-            format!(
-                "has held {overdue} {} for more than an hour",
-                messages(*overdue)
-            ),
+            format!("has held {overdue} {} for more than an hour", messages(*overdue)),
             "`mailq` as root on that node lists the files, and its log says why they are deferred.",
         );
     }

@@ -57,10 +57,7 @@ impl HealthMetrics {
             None => {
                 let status =
                     timeout(STATUS_TIMEOUT, running.gather_status(Freshness::Cached)).await;
-                (
-                    Instant::now(),
-                    status.unwrap_or_else(|_| timed_out(running)),
-                )
+                (Instant::now(), status.unwrap_or_else(|_| timed_out(running)))
             }
         };
         let (_, status) = last.insert(entry);
@@ -95,27 +92,20 @@ fn timed_out(running: &RunningServer) -> ServerStatus {
     let mut status = running.local_status();
     let found = "The cluster status request timed out.";
     let problem = Finding::new(Severity::Warning, "node", &status.hostname, found);
-    status
-        .reported_problems
-        .push(problem.in_subsystem(Subsystem::Replica));
+    status.reported_problems.push(problem.in_subsystem(Subsystem::Replica));
     status
 }
 
 fn add_problems(page: &mut MetricsPage, problems: &[Finding]) {
-    let severities = [
-        ("critical", Severity::Broken),
-        ("warning", Severity::Warning),
-    ];
+    let severities = [("critical", Severity::Broken), ("warning", Severity::Warning)];
     let series = Subsystem::ALL.into_iter().flat_map(|subsystem| {
         severities.map(|(name, severity)| {
             let matches = |problem: &&Finding| {
                 problem.severity == severity
                     && problem.subsystem.unwrap_or(Subsystem::Server) == subsystem
             };
-            let labels = vec![
-                ("subsystem", subsystem.name().to_owned()),
-                ("severity", name.to_owned()),
-            ];
+            let labels =
+                vec![("subsystem", subsystem.name().to_owned()), ("severity", name.to_owned())];
             (labels, problems.iter().filter(matches).count())
         })
     });

@@ -30,10 +30,7 @@ pub fn start_monitoring(jobs: &mut Supervisor, running: &Arc<RunningServer>, sto
     }
     let context = (Arc::clone(running), store);
     jobs.spawn_graceful("metric-history", context, |(running, store), shutdown| {
-        let (counters, health) = (
-            move || mail_counters(running),
-            &running.health_metrics.history,
-        );
+        let (counters, health) = (move || mail_counters(running), &running.health_metrics.history);
         Box::pin(record_history(store.clone(), counters, health, shutdown))
     });
 }
@@ -49,9 +46,7 @@ fn mail_counters(running: &RunningServer) -> MailCounters {
         deferred: sender.map_or(0, |sender| read(&sender.deferred)),
         bounced: sender.map_or(0, |sender| read(&sender.failed)),
         rejected: read(&smtp.recipients_refused) + read(&smtp.messages_refused),
-        spam: filter.map_or(0, |filter| {
-            read(&filter.junk) + read(&filter.refused_by_score)
-        }),
+        spam: filter.map_or(0, |filter| read(&filter.junk) + read(&filter.refused_by_score)),
         accept_us: read(&smtp.accept_microseconds),
         outcomes: SpamOutcomes {
             caught: read(&smtp.copies_junk)
@@ -72,9 +67,6 @@ impl StatusSource for RunningServer {
     }
 
     fn topology(&self) -> LocalTopology {
-        self.local_node()
-            .as_ref()
-            .map(LocalTopology::of)
-            .unwrap_or_default()
+        self.local_node().as_ref().map(LocalTopology::of).unwrap_or_default()
     }
 }

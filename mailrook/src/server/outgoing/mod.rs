@@ -58,10 +58,7 @@ impl OutgoingMail {
         resolver: Arc<dyn Resolve>,
     ) -> Result<OutgoingMail, String> {
         let store = Arc::new(client.clone());
-        let id = client
-            .client_id()
-            .await
-            .map_err(|error| error.to_string())?;
+        let id = client.client_id().await.map_err(|error| error.to_string())?;
         let standby = Arc::new(SpfStandby::new(config, Arc::clone(&resolver)));
         let wants_reports = config.outgoing.send && config.outgoing.tls_reports;
         // Without a sender address, no reports are sent, so the counts would be unused.
@@ -92,10 +89,8 @@ impl OutgoingMail {
         let mut settings = settings::sender(config)?;
         settings.tracer = tracer;
         settings.standby = Arc::clone(&standby.is_active);
-        let shaper = Arc::new(TrafficShaper::new(
-            Arc::clone(&store) as _,
-            settings.unreachable_retry_delay,
-        ));
+        let shaper =
+            Arc::new(TrafficShaper::new(Arc::clone(&store) as _, settings.unreachable_retry_delay));
         settings.shaper = Some(Arc::clone(&shaper));
         settings.return_paths = Some(mailrook_sender::ReturnPaths::new(
             Arc::clone(&directory) as _,
@@ -178,12 +173,7 @@ impl OutgoingMail {
     /// mail is delivered by other front ends, or by this node after its restart.
     pub async fn stop(self, grace: Duration) {
         self.runner.stop(grace).await;
-        if let Some(TlsReportCounter {
-            counted,
-            table,
-            writing,
-        }) = self.reports
-        {
+        if let Some(TlsReportCounter { counted, table, writing }) = self.reports {
             writing.abort();
             let written = timeout(LAST_REPORTS_MAX, counted.write(&table)).await;
             if written.is_err() {
@@ -194,10 +184,7 @@ impl OutgoingMail {
 }
 
 fn sieve_delivery(config: &Config, client: &StoreClient) -> SieveDelivery {
-    let (store, directory) = (
-        Arc::new(client.clone()),
-        Arc::new(client.cached_directory()),
-    );
+    let (store, directory) = (Arc::new(client.clone()), Arc::new(client.cached_directory()));
     let hostname = config.hostname.clone();
     let signers = DomainSigners::new(Arc::clone(&directory) as _, hostname.clone());
     let outbound = SieveOutbound::new(
@@ -208,11 +195,7 @@ fn sieve_delivery(config: &Config, client: &StoreClient) -> SieveDelivery {
     );
     let settings = config.sieve.clone();
     SieveDelivery::new(SieveDependencies {
-        store: SieveStore::new(
-            Arc::clone(&store) as _,
-            Arc::clone(&directory) as _,
-            settings,
-        ),
+        store: SieveStore::new(Arc::clone(&store) as _, Arc::clone(&directory) as _, settings),
         mailstore: store,
         directory,
         outbound: Arc::new(outbound),
@@ -232,11 +215,7 @@ impl TlsReportCounter {
             let (counted, table) = (Arc::clone(&counted), client.clone());
             async move { supervise("tls-report-counters", || counted.run(&table)).await }
         });
-        TlsReportCounter {
-            counted,
-            table: client.clone(),
-            writing,
-        }
+        TlsReportCounter { counted, table: client.clone(), writing }
     }
 }
 

@@ -150,21 +150,12 @@ mod tests {
                 && smart.route.target == MailRouteTarget::Host(name("smtp.isp.test"))
         );
         let login = smart.login.as_ref().unwrap().current();
-        assert_eq!(
-            (login.user.as_str(), login.password.as_str()),
-            ("us", "s3cret")
-        );
-        assert_eq!(
-            smart.route.tls,
-            MailRouteTls::Verified { names: Vec::new() }
-        );
+        assert_eq!((login.user.as_str(), login.password.as_str()), ("us", "s3cret"));
+        assert_eq!(smart.route.tls, MailRouteTls::Verified { names: Vec::new() });
         let partner = settings.routes.find(&name("a.partner.test")).unwrap();
         assert_eq!(partner.route.target, MailRouteTarget::Dns);
         let old = settings.routes.find(&name("old.test")).unwrap();
-        assert_eq!(
-            (old.route.port, &old.route.tls),
-            (2525, &MailRouteTls::Never)
-        );
+        assert_eq!((old.route.port, &old.route.tls), (2525, &MailRouteTls::Never));
         let own = ["mail.example.test", "mx2.example.test"].map(name);
         assert_eq!(settings.finding.own_names, own.into());
         for (remote, source) in [("192.0.2.9", "192.0.2.1"), ("2001:db8::9", "2001:db8::1")] {

@@ -105,14 +105,9 @@ impl SpfStandby {
         if !is_sending || self.is_new.load(Ordering::Relaxed) {
             return None;
         }
-        let OutboundIdentity {
-            hostname,
-            addresses,
-        } = OutboundIdentity::find(&config, &*self.dns).await;
-        Some(SenderReport {
-            hostname,
-            addresses,
-        })
+        let OutboundIdentity { hostname, addresses } =
+            OutboundIdentity::find(&config, &*self.dns).await;
+        Some(SenderReport { hostname, addresses })
     }
 
     /// Describes the standby for `status`.
@@ -146,10 +141,7 @@ impl SpfStandby {
         }
         let own = OutboundIdentity::find(&config, &*self.dns).await;
         let requests = Vec::from_iter(
-            store
-                .other_members()
-                .into_iter()
-                .map(|(node, _)| fetch_sender(&store, node)),
+            store.other_members().into_iter().map(|(node, _)| fetch_sender(&store, node)),
         );
         let others = Vec::from_iter(join_all(requests).await.into_iter().flatten());
         Some(check_spf_listing(&self.dns, &domains, &own, &others).await)
@@ -158,21 +150,8 @@ impl SpfStandby {
 
 async fn fetch_sender(store: &LocalNode, node: NodeId) -> Option<OutboundIdentity> {
     let request = SenderRequest {};
-    let report: Option<SenderReport> = call_peer(
-        &store.network,
-        node,
-        PeerService::Sender,
-        &request,
-        PEER_TIMEOUT,
-    )
-    .await
-    .ok()?;
-    let SenderReport {
-        hostname,
-        addresses,
-    } = report?;
-    Some(OutboundIdentity {
-        hostname,
-        addresses,
-    })
+    let report: Option<SenderReport> =
+        call_peer(&store.network, node, PeerService::Sender, &request, PEER_TIMEOUT).await.ok()?;
+    let SenderReport { hostname, addresses } = report?;
+    Some(OutboundIdentity { hostname, addresses })
 }

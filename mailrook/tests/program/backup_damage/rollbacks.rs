@@ -14,9 +14,7 @@ fn until_reported(node: &Node, text: &str) -> String {
     until(text, || {
         let (code, printed, _) = node.run(&["status", "--check"]);
         output = Vec::from_iter(printed.split_whitespace()).join(" ");
-        (code == 1 && output.contains(text))
-            .then_some(())
-            .ok_or(printed)
+        (code == 1 && output.contains(text)).then_some(()).ok_or(printed)
     });
     output
 }
@@ -37,10 +35,7 @@ impl Site {
     fn inboxes(&self, item: &str) -> [u64; 4] {
         USERS.map(|user| {
             let mut client = Client::login(self.node().port("imap"), user).unwrap();
-            let reply = client
-                .ok(&format!("STATUS INBOX ({item})"))
-                .unwrap()
-                .concat();
+            let reply = client.ok(&format!("STATUS INBOX ({item})")).unwrap().concat();
             let value = reply.split_once(item).unwrap().1.split_once(')').unwrap().0;
             value.trim().parse().unwrap()
         })
@@ -57,18 +52,12 @@ impl Site {
         self.wait_for_snapshot_after(&last);
         self.expect_complete(&self.key);
         let advice = until_reported(self.node(), "Mail that it lost is still in the backup");
-        let commands = advice
-            .split_once("For each domain")
-            .unwrap()
-            .1
-            .split("`mailrook ");
+        let commands = advice.split_once("For each domain").unwrap().1.split("`mailrook ");
         for command in commands.skip(1).take(2) {
             let command = command.split_once('`').unwrap().0;
-            let command = command
-                .replace("DOMAIN", "example.test")
-                .replace("backup.key", &self.key);
-            self.node()
-                .done(&Vec::from_iter(command.split_whitespace()));
+            let command =
+                command.replace("DOMAIN", "example.test").replace("backup.key", &self.key);
+            self.node().done(&Vec::from_iter(command.split_whitespace()));
         }
     }
 }

@@ -12,10 +12,7 @@ const GUIDE: &str = include_str!("../../../../docs/guides/operations/vm-snapshot
 
 /// Returns a command, after checking that the guide has it.
 fn documented(command: &str) -> &str {
-    assert!(
-        GUIDE.contains(&format!("`mailrook {command}`")),
-        "{command}"
-    );
+    assert!(GUIDE.contains(&format!("`mailrook {command}`")), "{command}");
     command
 }
 
@@ -47,12 +44,9 @@ impl Site {
             until("all nodes", || {
                 let list = node.json(&["node", "list", "--json"])?;
                 let all = list.as_array().ok_or("no list")?.iter();
-                let count = all
-                    .filter(|peer| peer["reachable"] == true && peer["copies"] == 3)
-                    .count();
-                (count == self.members.len())
-                    .then_some(())
-                    .ok_or(list.to_string())
+                let count =
+                    all.filter(|peer| peer["reachable"] == true && peer["copies"] == 3).count();
+                (count == self.members.len()).then_some(()).ok_or(list.to_string())
             });
         }
     }
@@ -150,10 +144,7 @@ impl Site {
         self.retry(&words(documented("backup dismiss-rollback")));
         until("the end of the warning", || {
             let backup = self.node().json(&["status", "--json"])?["backup"].take();
-            backup["abandoned"][0]
-                .is_null()
-                .then_some(())
-                .ok_or(backup.to_string())
+            backup["abandoned"][0].is_null().then_some(()).ok_or(backup.to_string())
         });
     }
 
@@ -177,9 +168,7 @@ impl Site {
         }
         self.kill(&all);
         self.members = vec![newest];
-        let printed = self
-            .node()
-            .done(&words(&format!("{recover} --yes-lose-mail")));
+        let printed = self.node().done(&words(&format!("{recover} --yes-lose-mail")));
         self.machines.nodes[newest].serve();
         self.append();
         expect_settings(self.node(), &saved);

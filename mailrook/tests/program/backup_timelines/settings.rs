@@ -63,9 +63,7 @@ impl Site {
             let at = moment.to_rfc3339_opts(SecondsFormat::Millis, true);
             let mut spare = Machines::new(1);
             let node = &mut spare.nodes[0];
-            node.done(&[
-                "restore", "cluster", "--from", &from, "--key", &self.key, "--at", &at,
-            ]);
+            node.done(&["restore", "cluster", "--from", &from, "--key", &self.key, "--at", &at]);
             node.serve();
             node.until_ready();
             expect_settings(node, expected);

@@ -10,26 +10,14 @@ use crate::{
 
 /// Headings, each with the prefixes of its metrics.
 const SECTIONS: &[(&str, &str)] = &[
-    (
-        "Health",
-        "problems ready draining degraded background_ certificate_ cluster_ quota_",
-    ),
-    (
-        "Process",
-        "build_ uptime_ consecutive_ resident_ memory_ open_ stderr_",
-    ),
+    ("Health", "problems ready draining degraded background_ certificate_ cluster_ quota_"),
+    ("Process", "build_ uptime_ consecutive_ resident_ memory_ open_ stderr_"),
     ("Incoming mail", "smtp_ filter_ spam_ hook_"),
     ("Sieve", "sieve_"),
-    (
-        "Logins and sessions",
-        "connections login_ mail_ imap_ session commands_",
-    ),
+    ("Logins and sessions", "connections login_ mail_ imap_ session commands_"),
     ("Queue and outgoing mail", "queue_ outgoing_"),
     ("Trace and audit log", "trace_ audit_"),
-    (
-        "Store and cluster",
-        "disk_ log_ store_ peer_ catch_ scrub_ shard_ gc_ leader_ clock_ move",
-    ),
+    ("Store and cluster", "disk_ log_ store_ peer_ catch_ scrub_ shard_ gc_ leader_ clock_ move"),
     ("Caches", "cache_"),
     ("Word index", "word_index_"),
     ("Migration", "migration backend_"),
@@ -73,10 +61,7 @@ fn tables_of_metrics_and_alerts_are_current() {
     let key = machines.data("backup.key");
     let node = &mut machines.nodes[0];
     let printed = node.done(&["backup", "key", key.to_str().unwrap()]);
-    let recipient = printed
-        .split_whitespace()
-        .find(|word| word.starts_with("age1"))
-        .unwrap();
+    let recipient = printed.split_whitespace().find(|word| word.starts_with("age1")).unwrap();
 
     // Optional subsystems export their metrics once they are configured, even if they fail.
     let silent = TcpListener::bind("127.0.0.1:0").unwrap();
@@ -92,11 +77,7 @@ fn tables_of_metrics_and_alerts_are_current() {
     ));
     // The ACME listener takes POP3's port instead of port 80.
     let config = fs::read_to_string(node.config()).unwrap();
-    fs::write(
-        node.config(),
-        config.replace("pop3 = ", "pop3 = []\nacme = "),
-    )
-    .unwrap();
+    fs::write(node.config(), config.replace("pop3 = ", "pop3 = []\nacme = ")).unwrap();
     node.done(&["cluster", "init"]);
     node.serve();
     node.until_ready();
@@ -108,10 +89,7 @@ fn tables_of_metrics_and_alerts_are_current() {
     });
     assert_current(
         "docs/reference/metrics.md",
-        &[
-            ("mailrook.rules.yml: alerts", alert_table()),
-            ("/metrics: metrics", metrics),
-        ],
+        &[("mailrook.rules.yml: alerts", alert_table()), ("/metrics: metrics", metrics)],
     );
 }
 
@@ -151,9 +129,7 @@ fn metric_row(family: &str) -> Result<String, String> {
     let mut lines = family.lines();
     let (name, help) = lines.next().unwrap().split_once(' ').unwrap();
     let (_, kind) = lines.next().unwrap().rsplit_once(' ').unwrap();
-    let unsampled = UNSAMPLED_LABELS
-        .iter()
-        .find(|(prefix, _)| name.starts_with(prefix));
+    let unsampled = UNSAMPLED_LABELS.iter().find(|(prefix, _)| name.starts_with(prefix));
     let labels: Vec<&str> = match (lines.next(), unsampled) {
         (Some(sample), _) => (sample.split(['{', ',']))
             .filter_map(|pair| pair.split_once('=').map(|(label, _)| label))
@@ -164,21 +140,14 @@ fn metric_row(family: &str) -> Result<String, String> {
     };
     let labels: Vec<String> = labels.iter().map(|label| format!("`{label}`")).collect();
     let help = counter_doc(name).unwrap_or_else(|| help.to_owned());
-    Ok(format!(
-        "| `mailrook_{name}` | {kind} | {} | {help} |\n",
-        labels.join(", ")
-    ))
+    Ok(format!("| `mailrook_{name}` | {kind} | {} | {help} |\n", labels.join(", ")))
 }
 
 /// Returns the doc comment of a metric that `counters!` declares.
 fn counter_doc(name: &str) -> Option<String> {
-    let (prefix, file) = COUNTERS
-        .iter()
-        .find(|(prefix, _)| name.starts_with(prefix))?;
-    let field = name
-        .strip_prefix(prefix)?
-        .strip_suffix("_total")?
-        .replace("_seconds", "_microseconds");
+    let (prefix, file) = COUNTERS.iter().find(|(prefix, _)| name.starts_with(prefix))?;
+    let field =
+        name.strip_prefix(prefix)?.strip_suffix("_total")?.replace("_seconds", "_microseconds");
     let source = read(file);
     let (above, _) = source.split_once(&format!("  {field},\n"))?;
     let mut doc: Vec<&str> = (above.trim_end().lines().rev())
@@ -190,10 +159,7 @@ fn counter_doc(name: &str) -> Option<String> {
 
 fn alert_table() -> String {
     let mut text = "| alert | severity | fires after | summary |\n|---|---|---|---|\n".to_owned();
-    for rule in read("mailrook/dist/prometheus/mailrook.rules.yml")
-        .split("- alert: ")
-        .skip(1)
-    {
+    for rule in read("mailrook/dist/prometheus/mailrook.rules.yml").split("- alert: ").skip(1) {
         let field = |key: &str| rule.lines().find_map(|line| line.trim().strip_prefix(key));
         let summary = field("summary: ").unwrap().trim_matches('"');
         text += &format!(
@@ -201,10 +167,7 @@ fn alert_table() -> String {
             rule.lines().next().unwrap(),
             field("severity: ").unwrap_or("from the metric"),
             field("for: ").unwrap_or("0m"),
-            summary
-                .replace("$labels.", "$")
-                .replace("{{ $", "*")
-                .replace(" }}", "*"),
+            summary.replace("$labels.", "$").replace("{{ $", "*").replace(" }}", "*"),
         );
     }
     text

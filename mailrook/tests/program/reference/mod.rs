@@ -27,10 +27,7 @@ fn assert_current(file: &str, blocks: &[(&str, String)]) {
         assert!(
             env::var_os(UPDATE_VARIABLE).is_some(),
             "{file} is stale; run: {UPDATE_VARIABLE}=1 ./mailrook-dev test mailrook reference\n{:?}",
-            committed
-                .lines()
-                .zip(page.lines())
-                .find(|(old, new)| old != new)
+            committed.lines().zip(page.lines()).find(|(old, new)| old != new)
         );
         fs::write(format!("../{file}"), page).unwrap();
     }

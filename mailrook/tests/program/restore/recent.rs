@@ -38,10 +38,7 @@ fn only_unreported_mail_is_recent_after_a_restore() {
     node.done(&["backup", "create", "--to", &backup, "--recipient", &key]);
 
     // A message that returns to a live mailbox is new there.
-    session(
-        node,
-        &["SELECT INBOX", r"STORE 1 +FLAGS (\Deleted)", "CLOSE"],
-    );
+    session(node, &["SELECT INBOX", r"STORE 1 +FLAGS (\Deleted)", "CLOSE"]);
     restore(node, &["account", USER]);
     assert_recent(node, "2");
 

@@ -33,11 +33,9 @@ fn start(machines: &mut Machines) -> (String, String) {
     machines.nodes[0].done(&["backup", "key", &key]);
     let mut imap = login(&machines.nodes[0]);
     let identities = format!(r#"SETMETADATA "" ({IDENTITIES} "[]")"#);
-    for command in [
-        "CREATE Staff",
-        r#"SETMETADATA Staff (/private/comment "payroll")"#,
-        &identities,
-    ] {
+    for command in
+        ["CREATE Staff", r#"SETMETADATA Staff (/private/comment "payroll")"#, &identities]
+    {
         let said = imap.tagged("e", command);
         assert!(said.contains("e OK"), "{said}");
     }
@@ -76,9 +74,7 @@ fn read_http(stream: &UnixStream) -> Vec<u8> {
     let (mut reader, mut head) = (BufReader::new(stream), String::new());
     while reader.read_line(&mut head).unwrap() > 2 {}
     let fields = head.to_lowercase();
-    let length = fields
-        .lines()
-        .find_map(|line| line.strip_prefix("content-length: "));
+    let length = fields.lines().find_map(|line| line.strip_prefix("content-length: "));
     let mut body = vec![0; length.map_or(0, |length| length.parse().unwrap())];
     reader.read_exact(&mut body).unwrap();
     [head.into_bytes(), body].concat()
@@ -164,9 +160,8 @@ fn interrupt_each_step(node: &Node, line: &str, check: &dyn Fn()) -> usize {
     let mut seen = HashSet::new();
     loop {
         let before = seen.len();
-        let (code, printed, said) = run_relayed(node, line, |listener, server| {
-            relay(listener, server, &mut seen)
-        });
+        let (code, printed, said) =
+            run_relayed(node, line, |listener, server| relay(listener, server, &mut seen));
         if seen.len() == before {
             assert_eq!(code, 0, "{printed}{said}");
             return before;
@@ -233,10 +228,7 @@ fn interrupted_restores_end_as_one_whole_restore_does() {
     let bob_does_not_forward = || {
         if let Ok(bob) = show("bob@example.test").or_else(|_| show(&staged)) {
             let sieve = bob["sieve"].to_string();
-            assert!(
-                !sieve.contains("far.test") || sieve.contains("get no mail"),
-                "{bob}"
-            );
+            assert!(!sieve.contains("far.test") || sieve.contains("get no mail"), "{bob}");
         }
     };
     run(node, &remove);
@@ -244,10 +236,7 @@ fn interrupted_restores_end_as_one_whole_restore_does() {
     assert_eq!(site_state(node), before);
 
     // The restore has ended, so the objects keep their settings.
-    run(
-        node,
-        "account send-as remove bob@example.test alice@example.test",
-    );
+    run(node, "account send-as remove bob@example.test alice@example.test");
     let said = run(node, &restore);
     assert!(!said.contains("Restored:"), "{said}");
 }
@@ -331,10 +320,7 @@ fn repeated_restore_gives_nothing_to_successors_or_revoked_grantees() {
     run(node, &lines);
     let restore = format!("restore account {USER} {from}");
     let said = run(node, &format!("{restore} --dry-run"));
-    for note in [
-        "Would stay inactive",
-        "not be restored: forwarding to team@",
-    ] {
+    for note in ["Would stay inactive", "not be restored: forwarding to team@"] {
         assert!(said.contains(note), "{said}");
     }
     assert_ne!(run_relayed(node, &restore, relay_until_the_end).0, 0);
@@ -349,25 +335,16 @@ fn repeated_restore_gives_nothing_to_successors_or_revoked_grantees() {
     );
     let said = run(node, &restore);
     assert!(!said.contains("Restored:"), "{said}");
-    assert!(
-        said.contains("cy@example.test has new recipients"),
-        "{said}"
-    );
+    assert!(said.contains("cy@example.test has new recipients"), "{said}");
     assert!(shares(node).is_empty());
     let sieve = super::sieve(node);
     assert_eq!(sieve["scripts"][0]["active"], false, "{sieve}");
-    assert_eq!(
-        sieve["forwarding"]["targets"],
-        serde_json::json!(["desk@example.test"])
-    );
+    assert_eq!(sieve["forwarding"]["targets"], serde_json::json!(["desk@example.test"]));
 
     let restore = format!("restore domain example.test {from}");
     run_relayed(node, &restore, relay_until_the_end);
     let aliases = run(node, "alias list --json");
-    assert!(
-        aliases.contains("info@") && !aliases.contains("board@"),
-        "{aliases}"
-    );
+    assert!(aliases.contains("info@") && !aliases.contains("board@"), "{aliases}");
 }
 
 #[test]

@@ -36,15 +36,7 @@ fn public_folder_returns_with_its_shares_and_names_the_lost_ones() {
             .collect()
     };
     let share = |with: &str| {
-        node.done(&[
-            "share",
-            "add",
-            USER,
-            with,
-            "lr",
-            "--mailbox",
-            "Public Folders/Board",
-        ])
+        node.done(&["share", "add", USER, with, "lr", "--mailbox", "Public Folders/Board"])
     };
     let mut imap = login(node);
     ok(&mut imap, &format!("CREATE {BOARD}"));
@@ -57,12 +49,7 @@ fn public_folder_returns_with_its_shares_and_names_the_lost_ones() {
          alias add team@example.test bob@example.test
          namespace set --public Public/ --public-owner alice@example.test",
     );
-    for with in [
-        "anyone",
-        "bob@example.test",
-        "cy@example.test",
-        "team@example.test",
-    ] {
+    for with in ["anyone", "bob@example.test", "cy@example.test", "team@example.test"] {
         share(with);
     }
     let said = done(&format!(
@@ -76,11 +63,7 @@ fn public_folder_returns_with_its_shares_and_names_the_lost_ones() {
     ));
     assert_says(&said, "the group team@example.test is not exported");
     let restore = format!("restore account {USER} --from {backup} --key {key}");
-    let import = |user: &str| {
-        done(&format!(
-            "import {user} --from maildir:{export} --no-training"
-        ))
-    };
+    let import = |user: &str| done(&format!("import {user} --from maildir:{export} --no-training"));
 
     // A group that has grown is still the reader that it was. Its successor is not.
     let mut restore_mail = || {
@@ -106,9 +89,7 @@ fn public_folder_returns_with_its_shares_and_names_the_lost_ones() {
         ["rob@example.test", "anyone"].map(|with| format!("Public Folders/Board:{with}"));
     assert_eq!(shares(node), expected);
     assert_says(&import("di@other.test"), "not shared with anyone");
-    let said = done(&format!(
-        "{restore} --into di@other.test --into-mailbox Old"
-    ));
+    let said = done(&format!("{restore} --into di@other.test --into-mailbox Old"));
     assert_says(&said, "Board for anyone (lr), because");
 
     ok(&mut imap, &format!("DELETE {BOARD}"));

@@ -67,10 +67,7 @@ pub(super) fn translate(dir: &ConfigDir, settings: &mut Settings, plan: &mut Pla
             _ => true,
         };
         match may_have_quotas {
-            true => plan.note(
-                &driver,
-                format!("its quotas are not imported: {SET_QUOTAS}"),
-            ),
+            true => plan.note(&driver, format!("its quotas are not imported: {SET_QUOTAS}")),
             false => plan.not_needed(&driver),
         }
     }
@@ -96,9 +93,7 @@ fn import_passwd_file(source: &Setting, path: &Path, scheme: &str, plan: &mut Pl
         Err(why) => return plan.note(source, format!("{why}; see `mailrook account import`")),
     };
     let lines = text.lines().filter(|line| !line.starts_with('#'));
-    let users: Vec<&str> = lines
-        .filter_map(|line| Some(line.split_once(':')?.0))
-        .collect();
+    let users: Vec<&str> = lines.filter_map(|line| Some(line.split_once(':')?.0)).collect();
     let addresses: Vec<Address> = users.iter().flat_map(|user| Address::parse(user)).collect();
     if addresses.len() < users.len() {
         let reason = "some users have no domain: add --domain to `mailrook account import`";

@@ -11,36 +11,11 @@ use crate::{
 
 /// Listeners: protocol, section, key and default port.
 const LISTENERS: [(&str, &str, &str, &str); 5] = [
-    (
-        "imap",
-        "service imap-login/inet_listener imap",
-        "listen.imap",
-        "143",
-    ),
-    (
-        "imap",
-        "service imap-login/inet_listener imaps",
-        "listen.imaps",
-        "993",
-    ),
-    (
-        "pop3",
-        "service pop3-login/inet_listener pop3",
-        "listen.pop3",
-        "110",
-    ),
-    (
-        "pop3",
-        "service pop3-login/inet_listener pop3s",
-        "listen.pop3s",
-        "995",
-    ),
-    (
-        "sieve",
-        "service managesieve-login/inet_listener sieve",
-        "listen.managesieve",
-        "4190",
-    ),
+    ("imap", "service imap-login/inet_listener imap", "listen.imap", "143"),
+    ("imap", "service imap-login/inet_listener imaps", "listen.imaps", "993"),
+    ("pop3", "service pop3-login/inet_listener pop3", "listen.pop3", "110"),
+    ("pop3", "service pop3-login/inet_listener pop3s", "listen.pop3s", "995"),
+    ("sieve", "service managesieve-login/inet_listener sieve", "listen.managesieve", "4190"),
 ];
 
 /// Settings whose behaviour is built into Mailrook, or that only concern Dovecot's internals.
@@ -62,10 +37,7 @@ const BUILT_IN_VALUES: [(&str, &str); 5] = [
     ("ssl", "yes required"),
     ("disable_plaintext_auth", "yes"),
     ("auth_allow_cleartext", "no"),
-    (
-        "mail_plugins",
-        "acl imap_acl quota imap_quota sieve zlib fts",
-    ),
+    ("mail_plugins", "acl imap_acl quota imap_quota sieve zlib fts"),
 ];
 
 const INSTALL_SCRIPT: &str = "install the script with `mailrook sieve put`";
@@ -80,10 +52,7 @@ const ADVICE: &[(&str, &str)] = &[
         "plugin/quota_rule* *storage_size *message_count",
         "set the quota with `mailrook quota set --site`",
     ),
-    (
-        "*/autoexpunge",
-        "set the age for Trash and Junk with `mailrook autoexpunge set`",
-    ),
+    ("*/autoexpunge", "set the age for Trash and Junk with `mailrook autoexpunge set`"),
     (
         "plugin/sieve_before* plugin/sieve_after* plugin/sieve_default plugin/sieve_global*",
         INSTALL_SCRIPT,
@@ -98,10 +67,7 @@ const ADVICE: &[(&str, &str)] = &[
     ),
     ("service*/port", "add this port to [listen] if it is needed"),
     ("login_trusted_networks", "see login.trusted"),
-    (
-        "ssl_min_protocol ssl_cipher_*",
-        "not configurable: TLS 1.2 and 1.3 with modern ciphers",
-    ),
+    ("ssl_min_protocol ssl_cipher_*", "not configurable: TLS 1.2 and 1.3 with modern ciphers"),
 ];
 
 /// Settings that have not been translated yet.
@@ -146,10 +112,7 @@ pub(crate) fn translate(dir: &ConfigDir, plan: &mut Plan) -> Result<(), String> 
     if let Some(version) = settings.take("dovecot_config_version")
         && !version.value.starts_with("2.4")
     {
-        plan.note(
-            &version,
-            "unknown version, read as 2.4: check every setting",
-        );
+        plan.note(&version, "unknown version, read as 2.4: check every setting");
     }
     listeners(dir, &mut settings, plan);
     certificates(&mut settings, plan);
@@ -181,14 +144,8 @@ pub(crate) fn translate(dir: &ConfigDir, plan: &mut Plan) -> Result<(), String> 
 
 /// Items of a value that Mailrook does not support. `None` if the setting has no built-in values.
 fn unsupported_items(setting: &Setting) -> Option<Vec<&str>> {
-    let (_, built_in) = BUILT_IN_VALUES
-        .iter()
-        .find(|(name, _)| *name == key(setting))?;
-    let is_built_in = |item: &str| {
-        built_in
-            .split(' ')
-            .any(|one| one.eq_ignore_ascii_case(item))
-    };
+    let (_, built_in) = BUILT_IN_VALUES.iter().find(|(name, _)| *name == key(setting))?;
+    let is_built_in = |item: &str| built_in.split(' ').any(|one| one.eq_ignore_ascii_case(item));
     Some(setting.items().filter(|item| !is_built_in(item)).collect())
 }
 
@@ -203,10 +160,7 @@ fn listeners(dir: &ConfigDir, settings: &mut Settings, plan: &mut Plan) {
     }
     pop3(&protocols, settings, plan);
     let listen = settings.take("listen");
-    let lacks_tls = settings
-        .0
-        .iter()
-        .any(|one| one.name == "ssl" && one.value == "no");
+    let lacks_tls = settings.0.iter().any(|one| one.name == "ssl" && one.value == "no");
     for (protocol, section, key, default_port) in LISTENERS {
         let port = settings.take(&format!("{section}/port"));
         let address = settings.take(&format!("{section}/address"));
@@ -219,11 +173,7 @@ fn listeners(dir: &ConfigDir, settings: &mut Settings, plan: &mut Plan) {
         let is_on = !is_disabled && protocols.items().any(|one| one == protocol);
         let addresses = listen_hosts(&hosts).into_iter().filter(|_| is_on);
         let addresses: Vec<String> = addresses.map(|host| format!("{host}:{number}")).collect();
-        plan.set(
-            port.as_ref().or(address).unwrap_or(&protocols),
-            key,
-            addresses,
-        );
+        plan.set(port.as_ref().or(address).unwrap_or(&protocols), key, addresses);
     }
 }
 
@@ -239,11 +189,7 @@ fn pop3(protocols: &Setting, settings: &mut Settings, plan: &mut Plan) {
         let value = setting.as_ref().map(|it| it.value.to_ascii_lowercase());
         let is_yes = matches!(value.as_deref(), Some("yes" | "y" | "1"));
         if is_served {
-            plan.set(
-                setting.as_ref().unwrap_or(protocols),
-                key,
-                is_yes != is_negated,
-            );
+            plan.set(setting.as_ref().unwrap_or(protocols), key, is_yes != is_negated);
         } else if let Some(setting) = &setting {
             plan.not_needed(setting);
         }
@@ -267,10 +213,7 @@ fn listen_hosts(hosts: &[&str]) -> Vec<String> {
 
 fn special_use(setting: &Setting, plan: &mut Plan) {
     let mailbox = setting.value.trim_start_matches('\\');
-    match setting
-        .name
-        .ends_with(&format!("/mailbox {mailbox}/special_use"))
-    {
+    match setting.name.ends_with(&format!("/mailbox {mailbox}/special_use")) {
         true => plan.not_needed(setting),
         false => plan.note(
             setting,
@@ -286,10 +229,9 @@ fn certificates(settings: &mut Settings, plan: &mut Plan) {
         true => Some(setting.value.clone()).filter(|value| !value.starts_with("inline:")),
         false => (setting.value.strip_prefix('<')).map(|path| path.trim().to_owned()),
     };
-    for (chain_name, key_name) in [
-        ("ssl_cert", "ssl_key"),
-        ("ssl_server_cert_file", "ssl_server_key_file"),
-    ] {
+    for (chain_name, key_name) in
+        [("ssl_cert", "ssl_key"), ("ssl_server_cert_file", "ssl_server_key_file")]
+    {
         while let Some((chain, sections)) = settings.take_anywhere(chain_name) {
             let key = settings.take(&format!("{sections}{key_name}"));
             match (path(&chain), path(key.as_ref().unwrap_or(&chain))) {

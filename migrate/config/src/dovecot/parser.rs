@@ -197,9 +197,7 @@ impl Parser<'_> {
             let Some(name) = word.strip_prefix(mark).or(protocols) else {
                 return word;
             };
-            let known = self
-                .get(name)
-                .filter(|known| known.len() <= EXPANDED_LEN_MAX);
+            let known = self.get(name).filter(|known| known.len() <= EXPANDED_LEN_MAX);
             known.unwrap_or_default()
         });
         words.collect::<Vec<_>>().join(" ").trim().to_owned()

@@ -63,10 +63,7 @@ mod tests {
             ("Anna <cole@p.test>", "cole@p.test"),
             ("cole@p.test (Anna, (x) y)", "cole@p.test"),
             ("x@p.test Anna B <c@p.test> y@p.test", "c@p.test,y@p.test"),
-            (
-                r#""B, A" <c@p.test>, "a b"@p.test"#,
-                r#"c@p.test,"a b"@p.test"#,
-            ),
+            (r#""B, A" <c@p.test>, "a b"@p.test"#, r#"c@p.test,"a b"@p.test"#),
             ("team: x@p.test, y@p.test;", "x@p.test,y@p.test"),
             ("x@p.test; y@p.test", "x@p.test,y@p.test"),
             ("x @ p.test", "x@p.test"),

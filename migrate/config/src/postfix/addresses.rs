@@ -202,19 +202,18 @@ fn add_account(address: &Address, plan: &mut Plan) {
 /// Translates entries such as `@example.net @example.org`. `in_use` has the domains with addresses
 /// of their own.
 fn add_alias_domains(entries: &[&Setting], in_use: &HashSet<Domain>, plan: &mut Plan) {
-    let mapped: HashSet<Domain> = (entries.iter())
-        .filter_map(|entry| domain_of(&entry.name))
-        .collect();
+    let mapped: HashSet<Domain> =
+        (entries.iter()).filter_map(|entry| domain_of(&entry.name)).collect();
     for entry in entries {
         let local = |text: &str| {
             let domain = Domain::parse(text.trim_start_matches('@')).ok();
             domain.filter(|domain| plan.has_domain(domain))
         };
         let added = match (local(&entry.name), local(&entry.value)) {
-            (Some(alias), Some(_)) if in_use.contains(&alias) => Err(
-                "an alias domain cannot have its own addresses: add an alias for each user"
-                    .to_owned(),
-            ),
+            (Some(alias), Some(_)) if in_use.contains(&alias) => {
+                Err("an alias domain cannot have its own addresses: add an alias for each user"
+                    .to_owned())
+            }
             (Some(_), Some(primary)) if mapped.contains(&primary) => Err(format!(
                 "{primary} is itself mapped to a domain: run `mailrook domain alias add` with the final one"
             )),
@@ -310,10 +309,7 @@ fn add_user_alias(
         present.is_some_and(|present| !targets.iter().all(|target| present.contains(target)))
     };
     if !addresses.is_empty() && addresses.iter().all(is_overridden) {
-        return plan.skip(
-            entry,
-            "another entry in virtual_alias_maps takes precedence",
-        );
+        return plan.skip(entry, "another entry in virtual_alias_maps takes precedence");
     }
     // If the user keeps a copy, the account forwards the mail for all of its addresses.
     let account = addresses.iter().find(|address| targets.contains(address));

@@ -26,11 +26,7 @@ struct Keys<'a> {
 }
 
 pub(super) fn translate(dir: &ConfigDir, plan: &mut Plan) {
-    let domains = plan
-        .site
-        .domains
-        .iter()
-        .chain(plan.site.alias_domains.keys());
+    let domains = plan.site.domains.iter().chain(plan.site.alias_domains.keys());
     let domains = domains.map(ToString::to_string).collect();
     let mut keys = Keys {
         etc: dir.path().parent().unwrap_or(dir.path()),
@@ -56,12 +52,8 @@ pub(super) fn is_opendkim(dir: &ConfigDir, milter: &str) -> bool {
         let text = read_text(&etc.join(path.trim_start_matches("/etc/"))).unwrap_or_default();
         text.lines().any(|line| {
             let mut words = line.split_whitespace();
-            words
-                .next()
-                .is_some_and(|name| name.eq_ignore_ascii_case("Socket"))
-                && words
-                    .next()
-                    .is_some_and(|socket| is_same_socket(socket, milter))
+            words.next().is_some_and(|name| name.eq_ignore_ascii_case("Socket"))
+                && words.next().is_some_and(|socket| is_same_socket(socket, milter))
         })
     })
 }
@@ -87,11 +79,7 @@ impl Keys<'_> {
     /// Translates opendkim.conf(5).
     fn opendkim(&mut self, path: &str) {
         let lines = self.lines(path);
-        let get = |name: &str| {
-            lines
-                .iter()
-                .find(|line| line.name.eq_ignore_ascii_case(name))
-        };
+        let get = |name: &str| lines.iter().find(|line| line.name.eq_ignore_ascii_case(name));
         if let Some(table) = get("KeyTable") {
             let signers = get("SigningTable").map(|signers| self.lines(&signers.value));
             for key in self.lines(&table.value) {
@@ -101,11 +89,7 @@ impl Keys<'_> {
             (get("Domain"), get("Selector"), get("KeyFile"))
         {
             let patterns: Vec<String> = match list.value.contains('/') {
-                true => self
-                    .lines(&list.value)
-                    .into_iter()
-                    .map(|line| line.name)
-                    .collect(),
+                true => self.lines(&list.value).into_iter().map(|line| line.name).collect(),
                 false => list.items().map(|item| item.replace("csl:", "")).collect(),
             };
             for pattern in patterns {
@@ -121,18 +105,12 @@ impl Keys<'_> {
         let mut signers = signers.to_vec();
         signers.retain(|signer| signer.value.split(':').next() == Some(key.name.as_str()));
         if signers.is_empty() {
-            self.plan
-                .note(key, "not imported: SigningTable does not use this key");
+            self.plan.note(key, "not imported: SigningTable does not use this key");
         }
         for signer in signers {
             // `%` stands for the sender's domain.
             let of_sender = signer.name.rsplit('@').next().filter(|_| domain == "%");
-            self.import(
-                key,
-                of_sender.unwrap_or(domain),
-                selector,
-                &path.replace('%', "$domain"),
-            );
+            self.import(key, of_sender.unwrap_or(domain), selector, &path.replace('%', "$domain"));
         }
     }
 
@@ -141,18 +119,13 @@ impl Keys<'_> {
         let lines = self.lines(path);
         let mut options = rspamd_options(&lines);
         let global = |name: &str| (String::new(), name.to_owned());
-        if options
-            .get(&global("enabled"))
-            .is_some_and(|value| value == "false")
-        {
+        if options.get(&global("enabled")).is_some_and(|value| value == "false") {
             return;
         }
         for name in ["selector", "path"] {
             let map = options.remove(&global(&format!("{name}_map")));
             for entry in map.map(|map| self.lines(&map)).unwrap_or_default() {
-                options
-                    .entry((entry.name.to_lowercase(), name.to_owned()))
-                    .or_insert(entry.value);
+                options.entry((entry.name.to_lowercase(), name.to_owned())).or_insert(entry.value);
             }
         }
         let from = self.file(path);
@@ -171,10 +144,9 @@ impl Keys<'_> {
     fn import(&mut self, from: &Setting, pattern: &str, selector: &str, path: &str) {
         // Anything else may be the key itself.
         if !path.starts_with('/') {
-            return self.plan.note(
-                from,
-                "save the key in a file, for `mailrook domain dkim import`",
-            );
+            return self
+                .plan
+                .note(from, "save the key in a file, for `mailrook domain dkim import`");
         }
         let mut names = self.domains.clone();
         names.retain(|name| matches_pattern(&pattern.to_lowercase(), name));
@@ -187,11 +159,7 @@ impl Keys<'_> {
             if !self.imported.insert((name.clone(), selector.to_owned())) {
                 continue;
             }
-            let file = self.locate(
-                &path
-                    .replace("$domain", &name)
-                    .replace("$selector", selector),
-            );
+            let file = self.locate(&path.replace("$domain", &name).replace("$selector", selector));
             let (option, shown) = (format!("--selector={selector}"), file.display().to_string());
             // A key that only root can see may still be there.
             if file.try_exists().unwrap_or(true) {
@@ -211,16 +179,11 @@ impl Keys<'_> {
 
     /// Reads the lines of a file without comments, each split after its first word.
     fn lines(&mut self, source: &str) -> Vec<Setting> {
-        let path = source
-            .trim_start_matches("refile:")
-            .trim_start_matches("file:");
+        let path = source.trim_start_matches("refile:").trim_start_matches("file:");
         // The name of a database may contain a password.
         if !path.starts_with('/') {
             let about = self.file("/etc");
-            self.plan.note(
-                &about,
-                "a table is not a file: use `mailrook domain dkim import`",
-            );
+            self.plan.note(&about, "a table is not a file: use `mailrook domain dkim import`");
             return Vec::new();
         }
         let file = self.file(path);
@@ -256,15 +219,10 @@ impl Keys<'_> {
 
 /// Returns the first value of each signing option by domain and name; the domain is empty at the top level.
 fn rspamd_options(lines: &[Setting]) -> BTreeMap<(String, String), String> {
-    let text = Vec::from_iter(
-        lines
-            .iter()
-            .map(|line| format!("{} {}", line.name, line.value)),
-    )
-    .join(" ");
-    let text = text
-        .replace("${DBDIR}", "/var/lib/rspamd")
-        .replace("${LOCAL_CONFDIR}", "/etc/rspamd");
+    let text =
+        Vec::from_iter(lines.iter().map(|line| format!("{} {}", line.name, line.value))).join(" ");
+    let text =
+        text.replace("${DBDIR}", "/var/lib/rspamd").replace("${LOCAL_CONFDIR}", "/etc/rspamd");
     let text = text.replace('{', " { ").replace('}', " } ");
     let words = text.split(|c: char| c.is_whitespace() || "=:;,\"'[]".contains(c));
     let (mut options, mut blocks, mut previous) = (BTreeMap::new(), Vec::<&str>::new(), "");
@@ -274,12 +232,8 @@ fn rspamd_options(lines: &[Setting]) -> BTreeMap<(String, String), String> {
             (_, "}") => blocks.truncate(blocks.len().saturating_sub(1)),
             ("enabled" | "selector" | "path" | "selector_map" | "path_map", _) => {
                 let domain = blocks.iter().find(|block| block.contains('.'));
-                let domain = domain
-                    .map(|domain| domain.to_lowercase())
-                    .unwrap_or_default();
-                options
-                    .entry((domain, previous.to_owned()))
-                    .or_insert_with(|| word.to_owned());
+                let domain = domain.map(|domain| domain.to_lowercase()).unwrap_or_default();
+                options.entry((domain, previous.to_owned())).or_insert_with(|| word.to_owned());
             }
             _ => {}
         }

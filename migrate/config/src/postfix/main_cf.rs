@@ -19,10 +19,7 @@ const TEXT_TABLES: [&str; 7] = ["hash", "btree", "lmdb", "cdb", "dbm", "sdbm", "
 /// map, which is empty without NIS.
 const ADDRESS_DEFAULTS: [(&str, &str); 3] = [
     ("alias_maps", "hash:/etc/aliases"),
-    (
-        "mydestination",
-        "$myhostname, localhost.$mydomain, localhost",
-    ),
+    ("mydestination", "$myhostname, localhost.$mydomain, localhost"),
     ("virtual_alias_maps", "$virtual_maps"),
 ];
 
@@ -45,10 +42,7 @@ impl<'a> MainCf<'a> {
             };
             (line.name, line.value) = (name.trim().to_owned(), value.trim().to_owned());
             // The last definition counts.
-            if values
-                .insert(line.name.clone(), line.value.clone())
-                .is_some()
-            {
+            if values.insert(line.name.clone(), line.value.clone()).is_some() {
                 remaining.retain(|earlier| earlier.name != line.name);
             }
             remaining.push(line);
@@ -65,11 +59,7 @@ impl<'a> MainCf<'a> {
             let value = values.entry(name.to_owned());
             value.or_insert_with(|| default.to_owned());
         }
-        let mut main = MainCf {
-            dir,
-            values,
-            remaining,
-        };
+        let mut main = MainCf { dir, values, remaining };
         for (name, default) in ADDRESS_DEFAULTS {
             if main.is_set(name) {
                 continue;

@@ -60,10 +60,7 @@ pub(super) fn translate(main: &mut MainCf<'_>, plan: &mut Plan) {
             ("smtpd", "submission" | "587") => ("listen.submission", 587),
             ("smtpd", "submissions" | "smtps" | "465") => ("listen.submissions", 465),
             _ => {
-                plan.note(
-                    &service,
-                    "not a standard port; add it to [listen] if needed",
-                );
+                plan.note(&service, "not a standard port; add it to [listen] if needed");
                 continue;
             }
         };
@@ -136,17 +133,10 @@ fn interfaces(main: &mut MainCf<'_>, plan: &mut Plan) -> Vec<String> {
         host => vec![listen_host(host)],
     });
     let (hosts, names): (Vec<String>, Vec<String>) = hosts.partition(|host| {
-        host == "*"
-            || host
-                .trim_matches(['[', ']'])
-                .parse::<std::net::IpAddr>()
-                .is_ok()
+        host == "*" || host.trim_matches(['[', ']']).parse::<std::net::IpAddr>().is_ok()
     });
     for name in names {
-        plan.note(
-            &interfaces,
-            format!("add the IP address of {name} to [listen]"),
-        );
+        plan.note(&interfaces, format!("add the IP address of {name} to [listen]"));
     }
     hosts
 }

@@ -58,49 +58,25 @@ const ADVICE: &[(&str, &str)] = &[
         "content_filter *_header_checks body_checks",
         "no equivalent; use a milter or rspamd as a [[hook]]",
     ),
-    (
-        "*canonical_maps smtp_generic_maps",
-        "write [[rewrite]] rules",
-    ),
-    (
-        "masquerade_domains",
-        "write [[rewrite]] rules with of = [\"senders\"]",
-    ),
+    ("*canonical_maps smtp_generic_maps", "write [[rewrite]] rules"),
+    ("masquerade_domains", "write [[rewrite]] rules with of = [\"senders\"]"),
     (
         "sender_dependent_relayhost_maps smtp_sender_dependent_authentication",
         "use `mailrook sending relay set`",
     ),
-    (
-        "proxy_interfaces",
-        "list the host names of these addresses in outgoing.own_names",
-    ),
+    ("proxy_interfaces", "list the host names of these addresses in outgoing.own_names"),
     (
         "smtpd_discard_ehlo_keywords smtpd_discard_ehlo_keyword_address_maps",
         "see smtp.hidden_extensions",
     ),
     ("smtpd_forbid_bare_newline", "see smtp.bare_newlines"),
-    (
-        "smtpd_client_event_limit_exceptions",
-        "see connections.exempt",
-    ),
+    ("smtpd_client_event_limit_exceptions", "see connections.exempt"),
     ("default_process_limit", "see connections.max"),
-    (
-        "*_protocols *_ciphers *_cipherlist",
-        "not configurable: TLS 1.2 and 1.3 with modern ciphers",
-    ),
+    ("*_protocols *_ciphers *_cipherlist", "not configurable: TLS 1.2 and 1.3 with modern ciphers"),
     ("luser_relay", "use `mailrook domain catch-all`"),
-    (
-        "smtp_tls_policy_maps",
-        "set tls in an [[outgoing.route]] for each domain",
-    ),
-    (
-        "relay_recipient_maps",
-        "not used: Mailrook verifies each recipient with the back end",
-    ),
-    (
-        "*_bcc_maps always_bcc",
-        "archive mail with `mailrook journal add`",
-    ),
+    ("smtp_tls_policy_maps", "set tls in an [[outgoing.route]] for each domain"),
+    ("relay_recipient_maps", "not used: Mailrook verifies each recipient with the back end"),
+    ("*_bcc_maps always_bcc", "archive mail with `mailrook journal add`"),
     ("*_backoff_time", "see outgoing.retry"),
     ("postscreen_*", "see [filter] and [[filter.list]]"),
 ];

@@ -52,11 +52,8 @@ pub(super) fn translate(main: &mut MainCf<'_>, plan: &mut Plan) {
     };
     let (logins, transports) = (table("smtp_sasl_password_maps"), table("transport_maps"));
     let by_sender = table("sender_dependent_default_transport_maps");
-    let clones = transports::clones(
-        main,
-        &[transports.as_slice(), by_sender.as_slice()].concat(),
-        plan,
-    );
+    let clones =
+        transports::clones(main, &[transports.as_slice(), by_sender.as_slice()].concat(), plan);
     let list = main.take("relay_domains", plan);
     let (_, mut relayed) = listed_domains(main, list.as_ref(), plan);
     relayed.retain(|domain| !plan.has_domain(domain));
@@ -84,19 +81,9 @@ pub(super) fn translate(main: &mut MainCf<'_>, plan: &mut Plan) {
     for entry in &transports {
         routes.add_transport(entry, &entry.name);
     }
-    let has_transport = |name: &str| {
-        transports
-            .iter()
-            .any(|to| to.name.eq_ignore_ascii_case(name))
-    };
-    for domain in relayed
-        .iter()
-        .filter(|domain| !has_transport(domain.as_str()))
-    {
-        match relay_transport
-            .as_ref()
-            .filter(|relay| relay.value.contains(':'))
-        {
+    let has_transport = |name: &str| transports.iter().any(|to| to.name.eq_ignore_ascii_case(name));
+    for domain in relayed.iter().filter(|domain| !has_transport(domain.as_str())) {
+        match relay_transport.as_ref().filter(|relay| relay.value.contains(':')) {
             Some(relay) => routes.add_transport(relay, domain.as_str()),
             None => {
                 routes.add_backup_mx(domain.as_str(), domain.as_str());
@@ -122,10 +109,9 @@ pub(super) fn translate(main: &mut MainCf<'_>, plan: &mut Plan) {
     transports::translate_defaults(main, routes.plan);
     for (at, login) in routes.logins.iter().enumerate() {
         if !routes.used_logins.contains(&at) {
-            routes.plan.note(
-                login,
-                "these credentials are not translated: no route uses this next hop",
-            );
+            routes
+                .plan
+                .note(login, "these credentials are not translated: no route uses this next hop");
         }
     }
 }
@@ -171,10 +157,7 @@ impl Routes<'_> {
         let (transport, hop) = entry.value.split_once(':').unwrap_or((&entry.value, ""));
         let socket = entry.value.strip_prefix("lmtp:unix:").filter(|_| is_local);
         if let Some(path) = socket {
-            self.plan
-                .site
-                .mailboxes
-                .extend(address.map(|address| address.to_lowercase()));
+            self.plan.site.mailboxes.extend(address.map(|address| address.to_lowercase()));
             return self.add_socket(entry, key, path);
         }
         let keys = self.smtp_keys(transport);
@@ -199,22 +182,14 @@ impl Routes<'_> {
             Some(hop) if is_local && !hop.is_mx => self.add_backend(entry, key, &hop),
             Some(hop) if !is_local && !hop.is_lmtp && address.is_none() => {
                 let pattern = if key.starts_with('.') { "*" } else { "" };
-                self.add_route(
-                    entry,
-                    &format!("{pattern}{key}"),
-                    &hop,
-                    keys.unwrap_or_default(),
-                );
+                self.add_route(entry, &format!("{pattern}{key}"), &hop, keys.unwrap_or_default());
             }
             _ => {
                 let reason = format!("no equivalent of {}", entry.value);
                 return self.plan.note(entry, reason);
             }
         }
-        self.plan
-            .site
-            .mailboxes
-            .extend(address.map(|address| address.to_lowercase()));
+        self.plan.site.mailboxes.extend(address.map(|address| address.to_lowercase()));
     }
 
     /// Returns the route keys of a transport; `None` unless it is an SMTP client.
@@ -227,15 +202,11 @@ impl Routes<'_> {
     fn add_sender_transport(&mut self, entry: &Setting) {
         let (transport, hop) = entry.value.split_once(':').unwrap_or((&entry.value, ""));
         let sender = vec![("sender", Value::from(entry.name.trim_start_matches('@')))];
-        let keys = self
-            .smtp_keys(transport)
-            .map(|keys| [keys, sender].concat());
+        let keys = self.smtp_keys(transport).map(|keys| [keys, sender].concat());
         match (keys, NextHop::parse(hop, false)) {
             (Some(keys), Some(hop)) => self.add_route(entry, "*", &hop, keys),
             (Some(keys), None) if hop.is_empty() => self.plan.extend_route(entry, "*", keys),
-            _ => self
-                .plan
-                .note(entry, format!("no equivalent of {}", entry.value)),
+            _ => self.plan.note(entry, format!("no equivalent of {}", entry.value)),
         }
     }
 
@@ -257,20 +228,14 @@ impl Routes<'_> {
         fields.extend(hop.port.map(|port| ("port", i64::from(port).into())));
         fields.extend(keys);
         let is_for_hop = |login: &Setting| {
-            [hop.text, hop.host]
-                .iter()
-                .any(|key| login.name.eq_ignore_ascii_case(key))
+            [hop.text, hop.host].iter().any(|key| login.name.eq_ignore_ascii_case(key))
         };
         if let Some(at) = self.logins.iter().position(is_for_hop) {
             let login = &self.logins[at];
-            let user = login
-                .value
-                .split_once(':')
-                .map_or("", |(user, _password)| user);
+            let user = login.value.split_once(':').map_or("", |(user, _password)| user);
             let file = format!("/etc/mailrook/{}.password", hop.host);
             if self.used_logins.insert(at) {
-                self.plan
-                    .note(login, format!("write the password into {file}"));
+                self.plan.note(login, format!("write the password into {file}"));
             }
             fields.extend([("user", user.into()), ("password_file", file.into())]);
         }
@@ -278,11 +243,7 @@ impl Routes<'_> {
     }
 
     fn add_backend(&mut self, from: &Setting, users: &str, hop: &NextHop<'_>) {
-        let (option, default_port) = if hop.is_lmtp {
-            ("--lmtp", 24)
-        } else {
-            ("--smtp", 25)
-        };
+        let (option, default_port) = if hop.is_lmtp { ("--lmtp", 24) } else { ("--smtp", 25) };
         let port = hop.port.unwrap_or(default_port);
         let server = match hop.host.contains(':') {
             true => format!("[{}]:{port}", hop.host),
@@ -306,12 +267,10 @@ impl Routes<'_> {
     fn assign(&mut self, name: &str, [option, server]: [&str; 2], users: &str) -> bool {
         let is_new = self.backends.insert(name.to_owned());
         if is_new {
-            self.plan
-                .command(Step::Backends, &["backend", "add", option, server], &[name]);
+            self.plan.command(Step::Backends, &["backend", "add", option, server], &[name]);
         }
         self.plan.site.relayed.extend(Domain::parse(users).ok());
-        self.plan
-            .command(Step::Homes, &["backend", "assign"], &[name, users]);
+        self.plan.command(Step::Homes, &["backend", "assign"], &[name, users]);
         is_new
     }
 }

@@ -12,32 +12,12 @@ const RULES: &[Rule] = &[
     ("myhostname", "hostname", text),
     ("message_size_limit", "smtp.message_size_max", size),
     ("smtpd_recipient_limit", "smtp.recipients_max", number),
-    (
-        "smtpd_client_connection_count_limit",
-        "smtp.client_connections_max",
-        number,
-    ),
-    (
-        "smtpd_client_message_rate_limit",
-        "smtp.client_messages_per_minute",
-        number,
-    ),
-    (
-        "smtpd_client_recipient_rate_limit",
-        "smtp.client_recipients_per_minute",
-        number,
-    ),
-    (
-        "smtp_destination_concurrency_limit",
-        "outgoing.connections_per_destination",
-        number,
-    ),
-    ("maximal_queue_lifetime", "outgoing.expire_after", |v| {
-        time(v, 'd')
-    }),
-    ("delay_warning_time", "outgoing.delay_notice_after", |v| {
-        time(v, 'h')
-    }),
+    ("smtpd_client_connection_count_limit", "smtp.client_connections_max", number),
+    ("smtpd_client_message_rate_limit", "smtp.client_messages_per_minute", number),
+    ("smtpd_client_recipient_rate_limit", "smtp.client_recipients_per_minute", number),
+    ("smtp_destination_concurrency_limit", "outgoing.connections_per_destination", number),
+    ("maximal_queue_lifetime", "outgoing.expire_after", |v| time(v, 'd')),
+    ("delay_warning_time", "outgoing.delay_notice_after", |v| time(v, 'h')),
     ("smtp_tls_CAfile", "outgoing.ca_file", text),
 ];
 
@@ -116,12 +96,10 @@ pub(super) fn translate(main: &mut MainCf<'_>, plan: &mut Plan) {
 /// True for a transport to the mailboxes that are being migrated, unlike LMTP to another program.
 pub(super) fn is_mailbox_transport(transport: &str) -> bool {
     match transport.strip_prefix("lmtp:unix:") {
-        Some(path) => ["dovecot", "cyrus", "imap", "private/lmtp"]
-            .iter()
-            .any(|name| path.contains(*name)),
-        None => LOCAL_DELIVERY
-            .iter()
-            .any(|start| transport.starts_with(*start)),
+        Some(path) => {
+            ["dovecot", "cyrus", "imap", "private/lmtp"].iter().any(|name| path.contains(*name))
+        }
+        None => LOCAL_DELIVERY.iter().any(|start| transport.starts_with(*start)),
     }
 }
 
@@ -187,10 +165,7 @@ fn networks(main: &mut MainCf<'_>, plan: &mut Plan) {
         return plan.note(&setting, reason);
     }
     // Debian's default repeats the IPv4 loopback network in this form.
-    for item in items
-        .iter()
-        .filter(|item| !item.starts_with("[::ffff:127."))
-    {
+    for item in items.iter().filter(|item| !item.starts_with("[::ffff:127.")) {
         let networks = vec![item.replace(['[', ']'], "")];
         let fields = vec![("preset", "mta".into()), ("networks", networks.into())];
         plan.append(&setting, "smtp_client", fields);
@@ -220,10 +195,7 @@ fn milters(main: &mut MainCf<'_>, plan: &mut Plan) {
                 || milter.contains("opendmarc")
                 || is_opendkim(main.dir, milter)
             {
-                plan.note(
-                    &list,
-                    format!("{milter} is left out: DKIM and DMARC are built in"),
-                );
+                plan.note(&list, format!("{milter} is left out: DKIM and DMARC are built in"));
                 continue;
             }
             if DKIM_DMARC_PORTS.iter().any(|port| milter.ends_with(port)) {
@@ -271,11 +243,8 @@ fn restrictions(list: &Setting, plan: &mut Plan) {
         let zone = (item == "reject_rbl_client").then(|| items.next());
         match zone.flatten() {
             Some(zone) if !zone.contains('=') => {
-                let fields = vec![
-                    ("zone", zone.into()),
-                    ("points", 5.0.into()),
-                    ("refuse", true.into()),
-                ];
+                let fields =
+                    vec![("zone", zone.into()), ("points", 5.0.into()), ("refuse", true.into())];
                 plan.append(list, "filter.list", fields);
             }
             zone => unknown.extend([item].into_iter().chain(zone)),

@@ -49,12 +49,8 @@ struct Expansion<'a> {
 impl TargetResolver<'_> {
     /// Returns the targets that can be translated, and reports the others.
     pub(super) fn targets(&self, entry: &Setting, plan: &mut Plan) -> Vec<Address> {
-        let mut expansion = Expansion {
-            plan,
-            stack: Vec::new(),
-            count: 0,
-            problems: BTreeSet::new(),
-        };
+        let mut expansion =
+            Expansion { plan, stack: Vec::new(), count: 0, problems: BTreeSet::new() };
         let mut targets = self.expand(entry, &mut expansion);
         let problems = Vec::from_iter(expansion.problems).join("; ");
         match problems.as_str() {
@@ -133,9 +129,7 @@ impl TargetResolver<'_> {
         let is_on_machine = is_local
             && !is_mailbox
             && (!is_hosted || domain == self.hostname)
-            && self
-                .user_domain
-                .is_none_or(|users| users.as_str() != domain);
+            && self.user_domain.is_none_or(|users| users.as_str() != domain);
         let has_catch_all = self.virtual_aliases.contains_key(&format!("@{domain}"));
         let is_root = name == "root"
             && !is_mailbox

@@ -47,9 +47,7 @@ pub(super) fn clones(
         let [name, "unix", _, _, _, _, _, "smtp", ..] = fields[..] else {
             continue;
         };
-        let is_used = entries
-            .iter()
-            .any(|entry| entry.value.split(':').next() == Some(name));
+        let is_used = entries.iter().any(|entry| entry.value.split(':').next() == Some(name));
         if !is_used || name == "smtp" {
             continue;
         }

@@ -21,10 +21,7 @@ fn local_targets_follow_the_default_aliases_file_and_get_myorigin() {
             "abuse@a.test root@localhost\ntax@a.test Anna <cole@p.test>\nmoved@a.test @p.test\n\
              all@a.test staff@localhost\nann.berg anna@a.test\n\"a b\"@a.test anna\n",
         ),
-        (
-            "../aliases",
-            "root: anna\nstaff: :include:/etc/postfix/staff\n",
-        ),
+        ("../aliases", "root: anna\nstaff: :include:/etc/postfix/staff\n"),
         ("staff", "# members\nben\nv@p.test\n"),
     ]);
     let expected = [
@@ -39,10 +36,7 @@ fn local_targets_follow_the_default_aliases_file_and_get_myorigin() {
         "tax@a.test cole@p.test",
     ];
     assert_eq!(aliases(&translation), expected);
-    assert_eq!(
-        commands(&translation),
-        ["domain add mail.a.test", "domain add a.test"]
-    );
+    assert_eq!(commands(&translation), ["domain add mail.a.test", "domain add a.test"]);
     assert!(translation.site.left_out.is_empty(), "{translation:#?}");
 }
 
@@ -130,10 +124,7 @@ fn sender_login_maps_count_only_where_postfix_enforces_them() {
         });
         assert_eq!(site.restricts_senders, is_enforced);
         assert_eq!(Vec::from_iter(site.send_as), grant.as_slice());
-        assert_eq!(
-            names(&site.left_out),
-            is_enforced.then_some("@a.test").as_slice()
-        );
+        assert_eq!(names(&site.left_out), is_enforced.then_some("@a.test").as_slice());
     }
 }
 
@@ -184,15 +175,7 @@ fn generated_maps_are_translated_exactly_or_name_the_line() {
         for number in 0..6 {
             text += pick(&["", "\n", "# Büro, \"old\n", "  # later\n"]);
             let line = text.matches('\n').count() + 1;
-            let user = pick(&[
-                "info",
-                "Info",
-                "a.b",
-                "o'neil",
-                "jörg",
-                "x#1",
-                "j\u{fffd}rg",
-            ]);
+            let user = pick(&["info", "Info", "a.b", "o'neil", "jörg", "x#1", "j\u{fffd}rg"]);
             let form = pick(&["%", "<%>", "\"Berg, A\" <%>", "% (Zoë, #2)"]);
             let first = form.replace('%', &format!("t{number}@p.test"));
             let (gap, comma) = (pick(&[" ", "\t", "\n  "]), pick(&[",", ", ", ",\n\t"]));
@@ -207,14 +190,8 @@ fn generated_maps_are_translated_exactly_or_name_the_line() {
         let translation = translate_files(&[("main.cf", VIRTUAL), ("virtual", ""), (file, &text)]);
         expected.sort();
         assert_eq!(aliases(&translation), expected, "seed {seed}:\n{text}");
-        let line = |note: &Note| {
-            note.location
-                .rsplit(':')
-                .next()
-                .unwrap()
-                .parse::<usize>()
-                .unwrap()
-        };
+        let line =
+            |note: &Note| note.location.rsplit(':').next().unwrap().parse::<usize>().unwrap();
         let site = &translation.site;
         let mut lines = Vec::from_iter(site.skipped.iter().chain(&site.left_out).map(line));
         lines.sort_unstable();
@@ -227,10 +204,7 @@ fn ambiguous_and_overridden_entries_are_reported() {
     let site = |setting: &str| {
         let translation = translate_files(&[
             ("main.cf", &format!("{VIRTUAL}{setting}")),
-            (
-                "virtual",
-                "ann.berg anna\nb.test anything\nnoc@mail.a.test x@p.test\n",
-            ),
+            ("virtual", "ann.berg anna\nb.test anything\nnoc@mail.a.test x@p.test\n"),
             ("../aliases", "noc: y@p.test\n"),
         ]);
         translation.site

@@ -99,10 +99,7 @@ fn translate_conf(conf: &str) -> Translation {
         ("dovecot.conf", conf),
         ("main.cf", "myhostname = mail.a.test\nmydestination =\n"),
         ("master.cf", ""),
-        (
-            "users",
-            "ann@a.test:X5Na1386BDVAo::::::userdb_quota_rule=*:bytes=1G\n",
-        ),
+        ("users", "ann@a.test:X5Na1386BDVAo::::::userdb_quota_rule=*:bytes=1G\n"),
         ("quotas", "ann@a.test:::::::userdb_quota_rule=*:bytes=2G\n"),
         ("masters", "admin@b.test:{PLAIN}hunter2\n"),
     ])
@@ -119,20 +116,14 @@ fn both_versions_of_a_site_translate_alike() {
         listen = { imap = ["*:143"], imaps = ["192.0.2.1:9993"], pop3 = [] }"#,
     );
     for commands in [commands(&old), commands(&new)] {
-        let [domain, import, namespace] = &commands[..] else {
-            panic!("{commands:?}")
-        };
+        let [domain, import, namespace] = &commands[..] else { panic!("{commands:?}") };
         assert_eq!(domain, "domain add a.test");
         assert!(import.starts_with("account import --scheme SHA512-CRYPT /"));
         let expected = "namespace set --separator . --personal INBOX. --other-users Shared.%n.";
         assert_eq!(namespace, expected);
     }
-    let expected = [
-        "passdb 1/driver",
-        "userdb 1/default_fields",
-        "namespace 3/prefix",
-        "mail_location",
-    ];
+    let expected =
+        ["passdb 1/driver", "userdb 1/default_fields", "namespace 3/prefix", "mail_location"];
     assert_eq!(noted(&old), expected);
     let expected = [
         "passdb masters/driver",
@@ -176,10 +167,7 @@ fn ssl_no_disables_implicit_tls_and_acl_user_is_not_needed() {
 fn pop3_keeps_dovecots_locking_and_flag_updates() {
     for (conf, expected) in [
         ("", "lock_session = false, mark_seen = true"),
-        (
-            "pop3_lock_session = yes\n",
-            "lock_session = true, mark_seen = true",
-        ),
+        ("pop3_lock_session = yes\n", "lock_session = true, mark_seen = true"),
         (
             "pop3_no_flag_updates = no\nprotocol pop3 {\n pop3_no_flag_updates = yes\n}\n",
             "lock_session = false, mark_seen = false",

@@ -64,11 +64,7 @@ fn aliases(translation: &Translation) -> Vec<String> {
 }
 
 fn noted(translation: &Translation) -> Vec<&str> {
-    translation
-        .not_translated
-        .iter()
-        .map(|note| &*note.name)
-        .collect()
+    translation.not_translated.iter().map(|note| &*note.name).collect()
 }
 
 /// Asserts that the settings have these keys with these values.
@@ -82,10 +78,7 @@ fn assert_settings(translation: &Translation, expected: &str) {
     }
     let parse = |text: &str| toml::Value::Table(text.parse().unwrap());
     let actual = parse(&translation.settings);
-    assert!(
-        contains(Some(&actual), &parse(expected)),
-        "{translation:#?}"
-    );
+    assert!(contains(Some(&actual), &parse(expected)), "{translation:#?}");
 }
 
 #[test]
@@ -125,11 +118,7 @@ fn parameters_become_settings_or_notes() {
         "frobnicate",
     ];
     assert_eq!(noted(&translation), expected);
-    assert!(
-        translation.not_translated[6]
-            .location
-            .ends_with("main.cf:17")
-    );
+    assert!(translation.not_translated[6].location.ends_with("main.cf:17"));
     assert_eq!(translation.not_needed, ["biff"]);
 }
 
@@ -137,14 +126,8 @@ fn parameters_become_settings_or_notes() {
 fn untranslated_parameters_name_their_replacement() {
     for (line, advice) in [
         ("header_checks = pcre:/headers", "mailrook rule add"),
-        (
-            "smtpd_sender_restrictions = check_sender_access hash:/senders",
-            "mailrook rule add",
-        ),
-        (
-            "sender_dependent_relayhost_maps = hash:/relays",
-            "mailrook sending relay set",
-        ),
+        ("smtpd_sender_restrictions = check_sender_access hash:/senders", "mailrook rule add"),
+        ("sender_dependent_relayhost_maps = hash:/relays", "mailrook sending relay set"),
         ("masquerade_domains = example.org", "of = [\"senders\"]"),
         ("default_process_limit = 50", "connections.max"),
         ("virtual_alias_maps = regexp:/virtual", "list each entry"),
@@ -166,20 +149,14 @@ fn tables_become_commands_in_a_workable_order() {
          alias_maps = hash:/etc/postfix/aliases\n",
         &[
             ("domains", "example.org\n"),
-            (
-                "vmailbox",
-                "Ann@example.org ann/\nbob@example.org bob/\nx@other.test x/\n",
-            ),
+            ("vmailbox", "Ann@example.org ann/\nbob@example.org bob/\nx@other.test x/\n"),
             (
                 "virtual",
                 "example.net anything\nall@example.org team@example.org,\n  far@remote.test\n\
                  team@example.org ann, bob\nann@example.org ann@example.org ann@home.test\n\
                  bob@example.org bob@example.org\n@example.org ann\n@example.net @example.org\n",
             ),
-            (
-                "aliases",
-                "root: ann@example.org\nnoc:root\nlist: \"|/usr/bin/list\"\n",
-            ),
+            ("aliases", "root: ann@example.org\nnoc:root\nlist: \"|/usr/bin/list\"\n"),
         ],
     );
     let expected = [
@@ -199,10 +176,7 @@ fn tables_become_commands_in_a_workable_order() {
         "team@example.org ann@example.org bob@example.org",
     ];
     assert_eq!(aliases(&translation), expected);
-    assert_eq!(
-        noted(&translation),
-        ["virtual_alias_maps", "x@other.test", "list"]
-    );
+    assert_eq!(noted(&translation), ["virtual_alias_maps", "x@other.test", "list"]);
     assert_settings(&translation, r#"local.mail_to = "ann@example.org""#);
     assert!(!translation.settings.contains("rewrite"));
 }
@@ -214,10 +188,7 @@ fn transports_become_routes_and_back_ends_without_passwords() {
          smtp_sasl_password_maps = hash:/etc/postfix/sasl inline:{a=b:hunter2}\n\
          transport_maps = hash:/etc/postfix/transport\n",
         &[
-            (
-                "sasl",
-                "[smtp.isp.test]:submission site:hunter2\nunused.test u:hunter2\n",
-            ),
+            ("sasl", "[smtp.isp.test]:submission site:hunter2\nunused.test u:hunter2\n"),
             (
                 "transport",
                 "office.test relay:[10.0.0.7]\nceo@office.test lmtp:inet:vip.test:2003\n\
@@ -248,12 +219,7 @@ fn transports_become_routes_and_back_ends_without_passwords() {
         user = "site"
         password_file = "/etc/mailrook/smtp.isp.test.password""#,
     );
-    for name in [
-        "fax.test",
-        "unused.test",
-        "relayhost",
-        "[smtp.isp.test]:submission",
-    ] {
+    for name in ["fax.test", "unused.test", "relayhost", "[smtp.isp.test]:submission"] {
         assert!(noted(&translation).contains(&name), "{translation:#?}");
     }
     assert!(!translation.to_script().contains("hunter2"));
@@ -264,10 +230,7 @@ fn routes_to_one_next_hop_share_its_login() {
     let translation = postfix(
         "relayhost = [isp.test]:587\nsmtp_sasl_password_maps = hash:/etc/postfix/sasl\n\
          transport_maps = hash:/etc/postfix/transport\n",
-        &[
-            ("sasl", "[isp.test]:587 site:hunter2\n"),
-            ("transport", "a.test smtp:[isp.test]:587\n"),
-        ],
+        &[("sasl", "[isp.test]:587 site:hunter2\n"), ("transport", "a.test smtp:[isp.test]:587\n")],
     );
     assert_eq!(translation.settings.matches("user = \"site\"").count(), 2);
 }
@@ -313,9 +276,8 @@ fn an_alias_follows_its_target_in_an_alias_domain() {
 
 #[test]
 fn alias_domains_beyond_the_limit_get_a_note() {
-    let entries: String = (0..=50)
-        .map(|n| format!("d{n}.test x\n@d{n}.test @main.test\n"))
-        .collect();
+    let entries: String =
+        (0..=50).map(|n| format!("d{n}.test x\n@d{n}.test @main.test\n")).collect();
     let translation = postfix(
         "virtual_alias_maps = hash:/etc/postfix/virtual\n",
         &[("virtual", &*format!("main.test x\n{entries}"))],
@@ -356,19 +318,12 @@ fn dovecot_includes_listeners_and_users_are_translated() {
         listen = { imap = [], imaps = ["192.0.2.1:993"], pop3 = [], managesieve = ["192.0.2.1:4190"] }"#,
     );
     let commands = commands(&translation);
-    let [domain, import] = &commands[..] else {
-        panic!("{commands:?}")
-    };
+    let [domain, import] = &commands[..] else { panic!("{commands:?}") };
     assert_eq!(domain, "domain add example.org");
     assert!(
         import.starts_with("account import --scheme SHA512-CRYPT /") && import.ends_with("/users")
     );
-    let expected = [
-        "!include gone.conf",
-        "passdb 1/driver",
-        "auth_mechanisms",
-        "doveadm_password",
-    ];
+    let expected = ["!include gone.conf", "passdb 1/driver", "auth_mechanisms", "doveadm_password"];
     assert_eq!(noted(&translation), expected);
     assert!(!translation.to_script().contains("hunter2"));
 }
@@ -377,30 +332,14 @@ fn dovecot_includes_listeners_and_users_are_translated() {
 fn cycles_and_missing_files_end_in_notes_or_errors() {
     let translation = translate_files(&[
         ("dovecot.conf", "!include dovecot.conf\n"),
-        (
-            "main.cf",
-            "a = $a$a\nmyhostname = $a\nalias_maps = hash:/etc/postfix/gone\nstray\n",
-        ),
+        ("main.cf", "a = $a$a\nmyhostname = $a\nalias_maps = hash:/etc/postfix/gone\nstray\n"),
     ]);
-    for name in [
-        "!include dovecot.conf",
-        "myhostname",
-        "services",
-        "alias_maps",
-        "line",
-    ] {
-        assert!(
-            noted(&translation).contains(&name),
-            "{name}: {translation:#?}"
-        );
+    for name in ["!include dovecot.conf", "myhostname", "services", "alias_maps", "line"] {
+        assert!(noted(&translation).contains(&name), "{name}: {translation:#?}");
     }
     assert_eq!(noted(&postfix("myhostname = vm\n", &[])), ["to complete"]);
     let empty = tempfile::tempdir().unwrap();
-    assert!(
-        translate(Some(empty.path()), None)
-            .unwrap_err()
-            .contains("main.cf")
-    );
+    assert!(translate(Some(empty.path()), None).unwrap_err().contains("main.cf"));
 }
 
 #[test]
@@ -411,24 +350,14 @@ fn script_passes_every_word_to_the_command_unchanged() {
         &[("virtual", "-o'neil`id`${HOME}&*@a.test OK\n")],
     );
     let dir = tempfile::tempdir().unwrap();
-    let script = format!(
-        "mailrook() {{ printf '%s\\n' \"$@\"; }}\n{}",
-        translation.to_script()
-    );
+    let script = format!("mailrook() {{ printf '%s\\n' \"$@\"; }}\n{}", translation.to_script());
     let mut shell = Command::new("sh");
-    let output = shell
-        .args(["-ec", &script])
-        .current_dir(&dir)
-        .output()
-        .unwrap();
+    let output = shell.args(["-ec", &script]).current_dir(&dir).output().unwrap();
     assert!(output.status.success(), "{output:?}");
     let printed = String::from_utf8(output.stdout).unwrap();
     let expected =
         "domain add a.test account add --no-password -- -o'neil`id`${home}&*@a.test migrate ";
-    assert!(
-        printed.replace('\n', " ").starts_with(expected),
-        "{printed}"
-    );
+    assert!(printed.replace('\n', " ").starts_with(expected), "{printed}");
     let written = fs::read_to_string(dir.path().join("mailrook-migrated.toml")).unwrap();
     assert_eq!(written, translation.settings);
 }
@@ -485,30 +414,18 @@ fn dkim_ports_inline_tables_and_shared_mailboxes_get_one_note_each() {
     let translation = postfix(
         "smtpd_milters = inet:localhost:8891\nvirtual_mailbox_domains = inline:{ b.test=1, c.test }, a.test\n\
          virtual_mailbox_maps = hash:/etc/postfix/boxes\n",
-        &[(
-            "boxes",
-            "a@a.test a/\nb@a.test a/\nc@a.test OK\nd@a.test OK\n",
-        )],
+        &[("boxes", "a@a.test a/\nb@a.test a/\nc@a.test OK\nd@a.test OK\n")],
     );
-    assert_eq!(
-        noted(&translation),
-        ["smtpd_milters", "virtual_mailbox_domains", "b@a.test"]
-    );
+    assert_eq!(noted(&translation), ["smtpd_milters", "virtual_mailbox_domains", "b@a.test"]);
 }
 
 #[test]
 fn ldap_maps_and_databases_point_to_the_ldap_section() {
     let map = "virtual_alias_maps = proxy:ldap:/etc/postfix/ldap.cf\n";
     let passdb = "passdb {\n  driver = ldap\n  args = /etc/dovecot/ldap.conf\n}\n";
-    for translation in [
-        postfix(map, &[]),
-        translate_files(&[("dovecot.conf", passdb)]),
-    ] {
+    for translation in [postfix(map, &[]), translate_files(&[("dovecot.conf", passdb)])] {
         let mut notes = translation.not_translated.iter();
-        assert!(
-            notes.any(|note| note.reason.contains("[ldap]")),
-            "{translation:#?}"
-        );
+        assert!(notes.any(|note| note.reason.contains("[ldap]")), "{translation:#?}");
     }
 }
 
@@ -520,10 +437,7 @@ fn accounts_of_a_live_migration_stay_on_the_back_end() {
             "virtual_mailbox_domains = a.test\nvirtual_mailbox_maps = hash:/etc/postfix/boxes\n",
         ),
         ("boxes", "ann@a.test ann/\n"),
-        (
-            "dovecot.conf",
-            "passdb {\n  driver = passwd-file\n  args = /etc/dovecot/users\n}\n",
-        ),
+        ("dovecot.conf", "passdb {\n  driver = passwd-file\n  args = /etc/dovecot/users\n}\n"),
         ("users", "bob@a.test:{PLAIN}a long secret::::::\n"),
     ]);
     translation.assign_accounts("old");

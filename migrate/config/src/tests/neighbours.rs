@@ -26,15 +26,9 @@ fn keys_that_opendkim_and_rspamd_sign_with_are_imported() {
     let rspamd = "../rspamd/local.d/dkim_signing.conf";
     let tables = "KeyTable /etc/keys\nSigningTable refile:/etc/signers\n";
     for signer in [
-        (
-            "../opendkim.conf",
-            "Domain a.test\nSelector\ts # x\nKeyFile /etc/a.test.s\n",
-        ),
+        ("../opendkim.conf", "Domain a.test\nSelector\ts # x\nKeyFile /etc/a.test.s\n"),
         ("../opendkim.conf", tables),
-        (
-            rspamd,
-            "selector = \"s\";\npath = \"/etc/$domain.$selector\";\n",
-        ),
+        (rspamd, "selector = \"s\";\npath = \"/etc/$domain.$selector\";\n"),
         (
             rspamd,
             "selector=x; path=/etc/none;\ndomain {\n a.test { selector: s; path: '/etc/a.test.s'; }\n}\n",
@@ -43,10 +37,7 @@ fn keys_that_opendkim_and_rspamd_sign_with_are_imported() {
         let files = [
             signer,
             ("../a.test.s", ""),
-            (
-                "../keys",
-                "k %:s:/etc/%.s\nold a.test:o:/etc/a.test.s\ninline b.test:s:SECRET\n",
-            ),
+            ("../keys", "k %:s:/etc/%.s\nold a.test:o:/etc/a.test.s\ninline b.test:s:SECRET\n"),
             ("../signers", "*@a.test k\n*@b.test inline\n"),
         ];
         let translation = postfix("virtual_mailbox_domains = a.test b.test\n", &files);

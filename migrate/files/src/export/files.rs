@@ -39,9 +39,7 @@ pub(super) async fn export(
     for folder in &account.folders {
         let only = selection.and_then(|selection| selection.get(&folder.id));
         let result = export_folder(mail, folder, only, &mut export, report).await;
-        report
-            .isolate(&folder.name, result)
-            .map_err(|error| fatal(address, error))?;
+        report.isolate(&folder.name, result).map_err(|error| fatal(address, error))?;
     }
     export.finish(account.subscriptions.clone()).map_err(failed)
 }
@@ -85,15 +83,9 @@ async fn export_folder(
             // Another server would derive other UIDLs, so the derived ones are written too.
             if folder.name.is_inbox() {
                 let stored = uidls.find(mail, folder, entry.uid).await?;
-                message.pop3_order = stored
-                    .as_ref()
-                    .and_then(|stored| stored.order.checked_add(1));
+                message.pop3_order = stored.as_ref().and_then(|stored| stored.order.checked_add(1));
                 let derived = || Uidl::derived(folder.uid_validity, entry.uid);
-                message.uidl = Some(
-                    stored
-                        .map_or_else(derived, |stored| stored.uidl)
-                        .to_string(),
-                );
+                message.uidl = Some(stored.map_or_else(derived, |stored| stored.uidl).to_string());
             }
             writer.write(&message).map_err(failed)?;
             report.folder(&folder.name).copied += 1;

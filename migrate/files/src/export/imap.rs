@@ -71,28 +71,22 @@ pub(super) async fn export(
     url: &ImapUrl,
     report: &mut Report,
 ) -> Result<(), CliError> {
-    let user = url
-        .user
-        .clone()
-        .unwrap_or_else(|| arguments.address.to_string());
+    let user = url.user.clone().unwrap_or_else(|| arguments.address.to_string());
     let endpoint = endpoint(url, arguments)?;
     let password = read_password(&user, arguments.password_stdin)?;
     let failed = |error: ClientError| match error.is_temporary() {
         true => CliError::Unreachable(format!("{endpoint}: {error}")),
         false => CliError::Refused(format!("{endpoint}: {error}")),
     };
-    let mut remote = Remote::open(endpoint.clone(), Login::password(user, password))
-        .await
-        .map_err(failed)?;
+    let mut remote =
+        Remote::open(endpoint.clone(), Login::password(user, password)).await.map_err(failed)?;
     remote.allows_shared = arguments.allow_shared;
     for folder in &account.folders {
         let warned = warn_of_groups(mail, folder, report).await;
         (report.isolate(&folder.name, warned)).map_err(|error| fatal(&arguments.address, error))?;
         let name = remote.name(&folder.name, account, report);
         let mut progress = Progress::default();
-        let result = remote
-            .export_folder(mail, folder, &name, &mut progress)
-            .await;
+        let result = remote.export_folder(mail, folder, &name, &mut progress).await;
         let counts = report.folder(&folder.name);
         counts.copied = progress.copied;
         counts.present = progress.arrived.saturating_sub(progress.copied);
@@ -132,19 +126,9 @@ impl Remote {
         let personal = client.namespaces().await?.personal.into_iter().next();
         let existing = client.list().await?;
         let delimiter = existing.iter().find_map(|entry| entry.delimiter);
-        let mut namespace = personal.unwrap_or(Namespace {
-            prefix: Vec::new(),
-            delimiter,
-        });
+        let mut namespace = personal.unwrap_or(Namespace { prefix: Vec::new(), delimiter });
         namespace.delimiter = namespace.delimiter.or(delimiter);
-        Ok(Remote {
-            endpoint,
-            login,
-            client,
-            namespace,
-            existing,
-            allows_shared: false,
-        })
+        Ok(Remote { endpoint, login, client, namespace, existing, allows_shared: false })
     }
 
     /// Connects again if the connection is lost.
@@ -160,10 +144,8 @@ impl Remote {
     fn name(&self, name: &MailboxName, account: &FolderList, report: &mut Report) -> Vec<u8> {
         let folder = account.folders.iter().find(|folder| folder.name == *name);
         if let Some(special_use) = folder.and_then(|folder| folder.special_use)
-            && let Some(entry) = self
-                .existing
-                .iter()
-                .find(|entry| entry.has_attribute(special_use.attribute()))
+            && let Some(entry) =
+                self.existing.iter().find(|entry| entry.has_attribute(special_use.attribute()))
         {
             return entry.name.clone();
         }
@@ -214,10 +196,7 @@ impl Remote {
         progress: &mut Progress,
     ) -> Result<(), Failure> {
         self.reconnect().await.map_err(Failure::There)?;
-        let mut present = self
-            .read_digests(folder, name)
-            .await
-            .map_err(Failure::There)?;
+        let mut present = self.read_digests(folder, name).await.map_err(Failure::There)?;
         let mut pages = Pages::new(mail, folder).await.map_err(Failure::Here)?;
         let mut is_checked = self.allows_shared;
         progress.arrived = 0;
@@ -228,9 +207,8 @@ impl Remote {
                 let uid = message.entry.uid;
                 if let Some(damage) = message.damage {
                     progress.failures.insert(uid, damage);
-                } else if let Some(count) = present
-                    .get_mut(&digest(&message.content))
-                    .filter(|count| **count > 0)
+                } else if let Some(count) =
+                    present.get_mut(&digest(&message.content)).filter(|count| **count > 0)
                 {
                     *count -= 1;
                     progress.arrived += 1;
@@ -244,14 +222,8 @@ impl Remote {
                 self.check_readers(mail, folder, name).await?;
                 is_checked = true;
             }
-            for batch in missing.chunks(if progress.appends_singly {
-                1
-            } else {
-                usize::MAX
-            }) {
-                self.append(name, batch, progress)
-                    .await
-                    .map_err(Failure::There)?;
+            for batch in missing.chunks(if progress.appends_singly { 1 } else { usize::MAX }) {
+                self.append(name, batch, progress).await.map_err(Failure::There)?;
             }
         }
         Ok(())
@@ -287,16 +259,10 @@ impl Remote {
         folder: &Folder,
         name: &[u8],
     ) -> Result<HashMap<blake3::Hash, u32>, ClientError> {
-        let exists = self
-            .existing
-            .iter()
-            .any(|entry| entry.name == name && entry.is_selectable());
+        let exists = self.existing.iter().any(|entry| entry.name == name && entry.is_selectable());
         let mut created = Ok(());
         if !exists && !folder.name.is_inbox() {
-            created = self
-                .client
-                .create(name, folder.special_use.map(|of| of.attribute()))
-                .await;
+            created = self.client.create(name, folder.special_use.map(|of| of.attribute())).await;
             // `check_readers` finds the rights that the server refuses to revoke.
             if created.is_ok()
                 && let Err(error) =
@@ -307,22 +273,14 @@ impl Remote {
             }
         }
         // CREATE also fails if an earlier attempt has created the folder.
-        let selected = self
-            .client
-            .examine(name)
-            .await
-            .map_err(|error| created.err().unwrap_or(error))?;
+        let selected =
+            self.client.examine(name).await.map_err(|error| created.err().unwrap_or(error))?;
         let mut digests = HashMap::new();
         if selected.messages > 0 {
-            let items = FetchItems {
-                body: true,
-                ..FetchItems::UID
-            };
+            let items = FetchItems { body: true, ..FetchItems::UID };
             let mut fetch = self.client.fetch(&all_uids(), items).await?;
             while let Some(message) = fetch.next().await? {
-                *digests
-                    .entry(digest(&message.body.unwrap_or_default()))
-                    .or_default() += 1;
+                *digests.entry(digest(&message.body.unwrap_or_default())).or_default() += 1;
             }
         }
         self.client.unselect().await?;
@@ -338,35 +296,23 @@ impl Remote {
         let names = |message: &StoredMessage| -> Vec<String> {
             let flags = &message.entry.flags;
             let keywords = flags.keywords.iter().map(|keyword| keyword.as_str());
-            flags
-                .system
-                .names()
-                .map(str::to_owned)
-                .chain(keywords.map(str::to_owned))
-                .collect()
+            flags.system.names().map(str::to_owned).chain(keywords.map(str::to_owned)).collect()
         };
         let flags: Vec<_> = batch.iter().map(names).collect();
         let messages = batch.iter().zip(&flags).map(|(message, flags)| NewMessage {
             body: &message.content,
             flags,
-            date: Some(InternalDate {
-                time: message.entry.internal_date,
-                zone_minutes: 0,
-            }),
+            date: Some(InternalDate { time: message.entry.internal_date, zone_minutes: 0 }),
         });
-        let results = match (
-            self.client
-                .append_all(name, &messages.collect::<Vec<_>>())
-                .await,
-            batch,
-        ) {
-            (Ok(results), _) => results,
-            (Err(ClientError::Temporary(why)), [only]) if progress.appends_singly => {
-                progress.failures.insert(only.entry.uid, why.clone());
-                return Err(ClientError::Temporary(why));
-            }
-            (Err(error), _) => return Err(error),
-        };
+        let results =
+            match (self.client.append_all(name, &messages.collect::<Vec<_>>()).await, batch) {
+                (Ok(results), _) => results,
+                (Err(ClientError::Temporary(why)), [only]) if progress.appends_singly => {
+                    progress.failures.insert(only.entry.uid, why.clone());
+                    return Err(ClientError::Temporary(why));
+                }
+                (Err(error), _) => return Err(error),
+            };
         let mut throttled = Ok(());
         for (message, result) in batch.iter().zip(results) {
             match result {
@@ -375,11 +321,7 @@ impl Remote {
                         (progress.copied + 1, progress.arrived + 1)
                 }
                 Err(error @ ClientError::Throttled { .. }) => throttled = Err(error),
-                Err(error) => drop(
-                    progress
-                        .failures
-                        .insert(message.entry.uid, error.to_string()),
-                ),
+                Err(error) => drop(progress.failures.insert(message.entry.uid, error.to_string())),
             }
         }
         throttled
@@ -395,10 +337,7 @@ async fn connect(endpoint: &Endpoint, login: &Login) -> Result<ImapClient, Clien
 /// Digest of a message without the bytes that servers change: CR in line endings, and NUL, which
 /// Dovecot serves as 0x80.
 fn digest(content: &[u8]) -> blake3::Hash {
-    let kept = content
-        .iter()
-        .copied()
-        .filter(|byte| !matches!(byte, b'\r' | 0 | 0x80));
+    let kept = content.iter().copied().filter(|byte| !matches!(byte, b'\r' | 0 | 0x80));
     blake3::hash(&kept.collect::<Vec<u8>>())
 }
 

@@ -76,10 +76,7 @@ pub fn run_export(arguments: &ExportArguments, context: &Context) -> Result<(), 
             true => AccountMail::connect_to_local_copy(client, address.clone()),
             false => AccountMail::connect(client, address.clone()),
         };
-        let account = mail
-            .folders()
-            .await
-            .map_err(|error| fatal(address, error))?;
+        let account = mail.folders().await.map_err(|error| fatal(address, error))?;
         match &destination {
             Destination::Files(to) => {
                 files::export(&mail, address, &account, None, to, &mut report).await?
@@ -88,10 +85,7 @@ pub fn run_export(arguments: &ExportArguments, context: &Context) -> Result<(), 
                 imap::export(&mail, arguments, &account, to, &mut report).await?
             }
         }
-        let after = mail
-            .folders()
-            .await
-            .map_err(|error| fatal(address, error))?;
+        let after = mail.folders().await.map_err(|error| fatal(address, error))?;
         warn_of_new_mail(&account, &after, &mut report);
         Ok(())
     });
@@ -103,11 +97,7 @@ pub fn run_export(arguments: &ExportArguments, context: &Context) -> Result<(), 
 fn warn_of_new_mail(before: &FolderList, after: &FolderList, report: &mut Report) {
     let state = |folder: &Folder| (folder.id, folder.uid_next);
     let known: HashSet<_> = before.folders.iter().map(state).collect();
-    for folder in after
-        .folders
-        .iter()
-        .filter(|folder| !known.contains(&state(folder)))
-    {
+    for folder in after.folders.iter().filter(|folder| !known.contains(&state(folder))) {
         let reason = "mail that was delivered or moved here during the export is not included";
         report.warn(Problem::new(&folder.name, reason));
     }

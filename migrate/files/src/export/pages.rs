@@ -18,11 +18,7 @@ impl<'a> Pages<'a> {
     ) -> Result<Pages<'a>, MailError> {
         let later = UidSet::from_range(folder.uid_next..=Uid::MAX);
         let remaining = mail.uids(folder).await?.difference(&later);
-        Ok(Pages {
-            mail,
-            folder,
-            remaining,
-        })
+        Ok(Pages { mail, folder, remaining })
     }
 
     pub(super) fn restrict_to(&mut self, uids: &UidSet) {
@@ -33,16 +29,11 @@ impl<'a> Pages<'a> {
         if self.remaining.is_empty() {
             return Ok(None);
         }
-        let page = self
-            .mail
-            .read_messages(self.folder, self.remaining.clone())
-            .await?;
+        let page = self.mail.read_messages(self.folder, self.remaining.clone()).await?;
         let Some(last) = page.last() else {
             return Ok(None);
         };
-        self.remaining = self
-            .remaining
-            .difference(&UidSet::from_range(Uid::MIN..=last.entry.uid));
+        self.remaining = self.remaining.difference(&UidSet::from_range(Uid::MIN..=last.entry.uid));
         Ok(Some(page))
     }
 }

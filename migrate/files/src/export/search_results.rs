@@ -95,10 +95,7 @@ fn export_account<'a>(
     out: &Files,
     context: &Context,
 ) -> AccountExport<'a> {
-    let to = Files {
-        format: out.format,
-        path: out.path.join(directory_name(account)),
-    };
+    let to = Files { format: out.format, path: out.path.join(directory_name(account)) };
     let mut report = Report::default();
     let written = context.ask_all(|client| async {
         let mail = AccountMail::connect(client, account.clone());
@@ -118,13 +115,7 @@ fn export_account<'a>(
         let reason = format!("{missing} moved or deleted after the search");
         failures.push(Problem::new(&directory, reason));
     }
-    AccountExport {
-        account,
-        directory,
-        found,
-        exported,
-        failures,
-    }
+    AccountExport { account, directory, found, exported, failures }
 }
 
 /// Reduces `list` to the folders with results whose UIDs are still valid, and returns these UIDs.

@@ -50,9 +50,7 @@ fn send_batches(entries: impl Iterator<Item = Entry>, sender: &mpsc::Sender<Batc
     for entry in entries {
         match entry {
             Entry::Message(location, message) if message.content.len() > MESSAGE_BYTES_MAX => {
-                batch
-                    .failures
-                    .push(Problem::new(location, "the message is larger than 1 GiB"));
+                batch.failures.push(Problem::new(location, "the message is larger than 1 GiB"));
             }
             Entry::Message(location, mut message) => {
                 let is_full = bytes + message.content.len() > BATCH_BYTES
@@ -68,11 +66,7 @@ fn send_batches(entries: impl Iterator<Item = Entry>, sender: &mpsc::Sender<Batc
                     message.date = message.fallback_date;
                 }
                 match origins.next(&message.content) {
-                    Ok(origin) => batch.messages.push(Pending {
-                        location,
-                        origin,
-                        message,
-                    }),
+                    Ok(origin) => batch.messages.push(Pending { location, origin, message }),
                     Err(problem) => batch.aborted = Some(problem),
                 }
             }
@@ -99,9 +93,7 @@ impl Origins {
         let digest = MessageOrigin::new(content).0;
         let count = self.0.get(&digest)?.unwrap_or(0) + 1;
         self.0.insert(&digest, count)?;
-        Ok(MessageOrigin::new(
-            &[&digest[..], &count.to_be_bytes()].concat(),
-        ))
+        Ok(MessageOrigin::new(&[&digest[..], &count.to_be_bytes()].concat()))
     }
 }
 
@@ -111,15 +103,8 @@ mod tests {
 
     fn batches(contents: Vec<Vec<u8>>) -> Vec<Batch> {
         let (sender, mut receiver) = mpsc::channel(10);
-        let entry = |content| {
-            Entry::Message(
-                String::new(),
-                Message {
-                    content,
-                    ..Message::default()
-                },
-            )
-        };
+        let entry =
+            |content| Entry::Message(String::new(), Message { content, ..Message::default() });
         send_batches(contents.into_iter().map(entry), &sender).unwrap();
         std::iter::from_fn(|| receiver.try_recv().ok()).collect()
     }
@@ -128,14 +113,9 @@ mod tests {
     fn batches_are_bounded_and_a_large_message_goes_alone() {
         let mut contents = vec![b"a".to_vec(); BATCH_MESSAGES + 1];
         contents.extend([vec![b'\n'; BATCH_BYTES], b"b".to_vec()]);
-        let lengths: Vec<_> = batches(contents)
-            .iter()
-            .map(|of| (of.messages.len(), of.is_last))
-            .collect();
-        assert_eq!(
-            lengths,
-            [(BATCH_MESSAGES, false), (1, false), (1, false), (1, true)]
-        );
+        let lengths: Vec<_> =
+            batches(contents).iter().map(|of| (of.messages.len(), of.is_last)).collect();
+        assert_eq!(lengths, [(BATCH_MESSAGES, false), (1, false), (1, false), (1, true)]);
     }
 
     #[test]

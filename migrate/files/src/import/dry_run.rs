@@ -9,8 +9,7 @@ use mailrook_types::{Rights, Uid, UidSet};
 /// Fails below the feature level of imports, at which origins can be looked up.
 pub(super) async fn check_level(mail: &AccountMail, list: &FolderList) -> Result<(), MailError> {
     if let Some(folder) = list.folders.first() {
-        mail.find_origins(folder, vec![MessageOrigin::new(b"")])
-            .await?;
+        mail.find_origins(folder, vec![MessageOrigin::new(b"")]).await?;
     }
     Ok(())
 }
@@ -39,10 +38,7 @@ pub(super) async fn count_present(
     let index = mail.index(&folder, uids).await?;
     let sizes = |uid: Option<Uid>| {
         let entry = &index[index.binary_search_by_key(&uid?, |entry| entry.uid).ok()?];
-        Some([
-            entry.size as usize,
-            (entry.size + entry.crlf_growth) as usize,
-        ])
+        Some([entry.size as usize, (entry.size + entry.crlf_growth) as usize])
     };
     let mut present = 0;
     for ((message, wanted), found) in batch.iter().zip(wanted).zip(found) {
@@ -66,10 +62,7 @@ pub(super) async fn unknown_grantees(
         match mail.fence().await {
             Ok(_) => {}
             Err(MailError::NoSuchAccount) => {
-                unknown.push((
-                    grantee,
-                    "there is no such account in this cluster".to_owned(),
-                ));
+                unknown.push((grantee, "there is no such account in this cluster".to_owned()));
             }
             Err(error) => return Err(error),
         }

@@ -112,10 +112,8 @@ impl FolderImport<'_, '_> {
             for problem in batch.failures {
                 report.fail_message(&target.name, problem);
             }
-            let (own, labelled): (Vec<_>, Vec<_>) = batch
-                .messages
-                .into_iter()
-                .partition(|of| of.message.labels.is_empty());
+            let (own, labelled): (Vec<_>, Vec<_>) =
+                batch.messages.into_iter().partition(|of| of.message.labels.is_empty());
             if !own.is_empty() {
                 self.add(target, metadata, own).await?;
             }
@@ -132,23 +130,17 @@ impl FolderImport<'_, '_> {
         for pending in messages {
             for label in &pending.message.labels {
                 let target = self.import.names.map_label(label, &self.import.before);
-                groups
-                    .entry(target.name.clone())
-                    .or_insert((target, Vec::new()))
-                    .1
-                    .push(pending);
+                groups.entry(target.name.clone()).or_insert((target, Vec::new())).1.push(pending);
             }
         }
         for (name, (target, group)) in groups {
             if let Some(reason) = target.renamed {
-                self.import.report.warn(Problem::new(
-                    &name,
-                    format!("the label was renamed: {reason}"),
-                ));
+                self.import
+                    .report
+                    .warn(Problem::new(&name, format!("the label was renamed: {reason}")));
             }
             let group = group.into_iter().cloned().collect();
-            self.add(&target, &formats::Folder::default(), group)
-                .await?;
+            self.add(&target, &formats::Folder::default(), group).await?;
         }
         Ok(())
     }
@@ -165,11 +157,7 @@ impl FolderImport<'_, '_> {
         let acl = import.source_acl(name, &metadata.acl);
         let is_new = import.create_shared(name, &acl).await?;
         let opened = if import.arguments.dry_run {
-            let existing = import
-                .before
-                .folders
-                .iter()
-                .find(|folder| folder.name == *name);
+            let existing = import.before.folders.iter().find(|folder| folder.name == *name);
             existing.map(|folder| OpenedFolder {
                 keeps_uids: folder.uid_next == Uid::MIN
                     || Some(folder.uid_validity) == metadata.uid_validity,
@@ -181,10 +169,7 @@ impl FolderImport<'_, '_> {
                 uid_next: metadata.uid_next.unwrap_or(Uid::MIN),
                 highest_modseq: ModSeq::ZERO,
             });
-            let opened = import
-                .mail
-                .open_folder(name, target.special_use, numbers)
-                .await?;
+            let opened = import.mail.open_folder(name, target.special_use, numbers).await?;
             if self.subscribes && opened.folder.uid_next == Uid::MIN {
                 import.mail.subscribe(name, true).await?;
             }
@@ -215,10 +200,7 @@ impl FolderImport<'_, '_> {
         let name = &target.name;
         self.import.report.folder(name).failed += batch.len() as u64;
         // A failure also fails the next batch in flight, which must not be another folder's.
-        let is_same_folder = self
-            .in_flight
-            .as_ref()
-            .is_some_and(|sent| sent.folder.name == *name);
+        let is_same_folder = self.in_flight.as_ref().is_some_and(|sent| sent.folder.name == *name);
         if self.pipeline.is_none() || !is_same_folder {
             self.flush().await?;
         }
@@ -290,11 +272,7 @@ impl FolderImport<'_, '_> {
                 None => mail.add_messages(&to, foreign).await,
             }
         });
-        let sent = SentBatch {
-            folder,
-            request,
-            messages,
-        };
+        let sent = SentBatch { folder, request, messages };
         match self.in_flight.replace(sent) {
             Some(previous) => self.confirm(previous).await,
             None => Ok(()),
@@ -309,19 +287,13 @@ impl FolderImport<'_, '_> {
         batch: Vec<Pending>,
     ) -> (Vec<ForeignMessage>, Vec<SentMessage>) {
         let (mut messages, mut rest) = (Vec::new(), Vec::new());
-        for Pending {
-            location,
-            origin,
-            mut message,
-        } in batch
-        {
+        for Pending { location, origin, mut message } in batch {
             let mut flags = map_flags(&message.keywords);
             flags.flags.system |= message.flags;
             for (from, to) in flags.renamed {
-                self.import.report.warn(Problem::new(
-                    name,
-                    format!("the keyword {from:?} was renamed to {to}"),
-                ));
+                self.import
+                    .report
+                    .warn(Problem::new(name, format!("the keyword {from:?} was renamed to {to}")));
             }
             messages.push(ForeignMessage {
                 uid: match message.uid.filter(|_| keeps_uids) {
@@ -344,9 +316,7 @@ impl FolderImport<'_, '_> {
     /// Waits for the reply to a batch, reports it, and stores the UIDLs.
     async fn confirm(&mut self, mut sent: SentBatch) -> Result<(), MailError> {
         let Some(Ok(reply)) = sent.request.join_next().await else {
-            return Err(MailError::Refused(
-                "internal error while sending messages".to_owned(),
-            ));
+            return Err(MailError::Refused("internal error while sending messages".to_owned()));
         };
         let (added, name) = (reply?, &sent.folder.name);
         for keyword in added.dropped_keywords {
@@ -378,11 +348,7 @@ impl FolderImport<'_, '_> {
 
     /// Returns the UIDL of a message in INBOX, if it is valid and unique.
     fn uidl(&mut self, folder: &MailboxName, message: &Message, location: &str) -> Option<Uidl> {
-        let text = message
-            .uidl
-            .as_ref()
-            .filter(|_| folder.is_inbox())?
-            .as_bytes();
+        let text = message.uidl.as_ref().filter(|_| folder.is_inbox())?.as_bytes();
         let is_new = self.uidls.get(text).and_then(|known| match known {
             Some(()) => Ok(false),
             None => self.uidls.insert(text, ()).map(|()| true),
@@ -421,10 +387,7 @@ impl SentMessage {
         let is_default =
             self.pop3_order.is_none() && uidl == Uidl::derived(inbox.uid_validity, uid);
         // Dovecot counts from 1, and lists the messages without a position last.
-        let order = self
-            .pop3_order
-            .and_then(|order| order.checked_sub(1))
-            .unwrap_or(u32::MAX);
+        let order = self.pop3_order.and_then(|order| order.checked_sub(1)).unwrap_or(u32::MAX);
         (!is_default).then_some(StoredUidl { uid, order, uidl })
     }
 }

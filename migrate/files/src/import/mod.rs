@@ -105,19 +105,8 @@ async fn import(
     let targets = names.map_folders(&source, report);
     let subscriptions = names.map_subscriptions(&source, &targets);
     let grantees = Grantees::load(&mail, &source.accounts).await?;
-    let mut import = Import {
-        arguments,
-        client,
-        mail,
-        before,
-        names,
-        grantees,
-        report,
-    };
-    source
-        .problems
-        .into_iter()
-        .for_each(|problem| import.report.fail(problem));
+    let mut import = Import { arguments, client, mail, before, names, grantees, report };
+    source.problems.into_iter().for_each(|problem| import.report.fail(problem));
 
     let mut folders: Vec<_> = source.folders.into_iter().zip(targets).collect();
     // A default folder gives up its special use only as long as it is unused.
@@ -133,9 +122,7 @@ async fn import(
     }
     match subscriptions {
         Some(names) if !arguments.dry_run => {
-            import
-                .subscribe(&names, source.is_export && arguments.into.is_none())
-                .await
+            import.subscribe(&names, source.is_export && arguments.into.is_none()).await
         }
         _ => Ok(()),
     }
@@ -145,11 +132,7 @@ impl Import<'_> {
     /// Trains the spam filter. A failure is only a warning, because it loses no mail.
     async fn train_filter(&mut self) {
         let user = &self.arguments.address;
-        match self
-            .client
-            .send(AdminRequest::bayes_seed(user.clone()))
-            .await
-        {
+        match self.client.send(AdminRequest::bayes_seed(user.clone())).await {
             Ok(trained) => self.report.trained = (trained > 0).then_some(trained as u64),
             Err(error) => {
                 let reason =
@@ -167,27 +150,19 @@ impl Import<'_> {
         is_complete: bool,
     ) -> Result<(), MailError> {
         let current = self.mail.folders().await?.subscriptions;
-        let missing = names
-            .iter()
-            .filter(|name| current.binary_search(name).is_err());
-        let unused = self
-            .before
-            .folders
-            .iter()
-            .filter(|folder| is_complete && folder.uid_next == Uid::MIN);
+        let missing = names.iter().filter(|name| current.binary_search(name).is_err());
+        let unused =
+            self.before.folders.iter().filter(|folder| is_complete && folder.uid_next == Uid::MIN);
         let extra = unused.map(|folder| &folder.name);
         let extra =
             extra.filter(|name| current.binary_search(name).is_ok() && !names.contains(name));
-        for (name, is_subscribed) in missing
-            .map(|name| (name, true))
-            .chain(extra.map(|name| (name, false)))
+        for (name, is_subscribed) in
+            missing.map(|name| (name, true)).chain(extra.map(|name| (name, false)))
         {
             match self.mail.subscribe(name, is_subscribed).await {
                 Err(MailError::Refused(why)) => {
-                    self.report.warn(Problem::new(
-                        name,
-                        format!("cannot change the subscription: {why}"),
-                    ));
+                    self.report
+                        .warn(Problem::new(name, format!("cannot change the subscription: {why}")));
                 }
                 other => other?,
             }

@@ -26,20 +26,12 @@ impl Names {
         account: &FolderList,
     ) -> Names {
         let existing = account.folders.iter().map(|of| of.name.clone()).collect();
-        Names {
-            into,
-            layout,
-            existing,
-        }
+        Names { into, layout, existing }
     }
 
     /// Maps the source's folders to local folders, preserving their order.
     pub(super) fn map_folders(&self, source: &Source, report: &mut Report) -> Vec<MappedFolder> {
-        let foreign: Vec<_> = source
-            .folders
-            .iter()
-            .map(|of| self.foreign(&of.levels))
-            .collect();
+        let foreign: Vec<_> = source.folders.iter().map(|of| self.foreign(&of.levels)).collect();
         let mut mapped = self.map(&foreign);
         for (target, folder) in mapped.iter_mut().zip(&source.folders) {
             if self.into.is_some() {
@@ -85,9 +77,7 @@ impl Names {
                 (self.special_name(*special_use, account), Some(*special_use))
             }
         };
-        let levels = name
-            .split(MailboxName::SEPARATOR)
-            .map(|level| level.as_bytes().to_vec());
+        let levels = name.split(MailboxName::SEPARATOR).map(|level| level.as_bytes().to_vec());
         MappedFolder {
             special_use: special_use.filter(|_| self.into.is_none()),
             ..self.map_one(&levels.collect())
@@ -95,10 +85,7 @@ impl Names {
     }
 
     fn special_name<'a>(&self, special_use: SpecialUse, account: &'a FolderList) -> &'a str {
-        let holder = account
-            .folders
-            .iter()
-            .find(|of| of.special_use == Some(special_use));
+        let holder = account.folders.iter().find(|of| of.special_use == Some(special_use));
         match holder.filter(|_| self.into.is_none()) {
             Some(folder) => folder.name.as_str(),
             None => special_use.attribute().trim_start_matches('\\'),
@@ -106,12 +93,7 @@ impl Names {
     }
 
     fn map(&self, folders: &[ForeignFolder]) -> Vec<MappedFolder> {
-        map_folders(
-            folders,
-            NameEncoding::Utf8,
-            self.layout.as_ref(),
-            &self.existing,
-        )
+        map_folders(folders, NameEncoding::Utf8, self.layout.as_ref(), &self.existing)
     }
 
     fn map_one(&self, levels: &Levels) -> MappedFolder {
@@ -119,15 +101,9 @@ impl Names {
     }
 
     fn foreign(&self, levels: &Levels) -> ForeignFolder {
-        let parent = self
-            .into
-            .iter()
-            .flat_map(|into| into.as_str().split(MailboxName::SEPARATOR));
+        let parent = self.into.iter().flat_map(|into| into.as_str().split(MailboxName::SEPARATOR));
         let parent = parent.map(|level| level.as_bytes().to_vec());
-        ForeignFolder {
-            levels: parent.chain(levels.iter().cloned()).collect(),
-            special_use: None,
-        }
+        ForeignFolder { levels: parent.chain(levels.iter().cloned()).collect(), special_use: None }
     }
 }
 
@@ -146,10 +122,7 @@ mod tests {
     fn subscription_to_a_shared_folder_keeps_its_name() {
         let shared = "Other Users/ann@a.test/INBOX";
         let levels = shared.split('/').map(|level| level.as_bytes().to_vec());
-        let source = Source {
-            subscriptions: Some(vec![levels.collect()]),
-            ..Source::default()
-        };
+        let source = Source { subscriptions: Some(vec![levels.collect()]), ..Source::default() };
         for into in [None, MailboxName::parse("Old").ok()] {
             let names = Names::new(into, None, &FolderList::default());
             let mapped = names.map_subscriptions(&source, &[]).unwrap();

@@ -103,9 +103,7 @@ impl Import<'_> {
         let skipped: Vec<(Grantee, String)> = if source.is_empty() || !takes_acl {
             let why = "an existing folder keeps its rights; use `mailrook share add --mailbox`";
             let missing = source.iter().filter(|entry| !shares.grants(entry));
-            missing
-                .map(|entry| (entry.0.clone(), why.to_owned()))
-                .collect()
+            missing.map(|entry| (entry.0.clone(), why.to_owned())).collect()
         } else if let Some(folder) = folder.filter(|_| !self.arguments.dry_run) {
             self.mail.set_acl(folder, source.clone()).await?
         } else {
@@ -170,10 +168,7 @@ fn parse_acl_entry(entry: &AclEntry, owner: &Address) -> Result<(Grantee, Rights
         address if address.contains('@') => user(address)?,
         name => user(&format!("{name}@{}", owner.domain))?,
     };
-    Ok((
-        grantee,
-        Rights::parse(&entry.rights).map_err(|error| error.to_string())?,
-    ))
+    Ok((grantee, Rights::parse(&entry.rights).map_err(|error| error.to_string())?))
 }
 
 #[cfg(test)]
@@ -200,10 +195,7 @@ mod tests {
             ("bob=lr cy@b.test=lr", "", "anyone=lr", "cy@b.test", false),
             ("", "staff=lr", "anyone=lr staff=lr", "staff@a.test", false),
         ] {
-            let shares = FolderShares {
-                acl: acl(users),
-                groups: acl(groups),
-            };
+            let shares = FolderShares { acl: acl(users), groups: acl(groups) };
             let source = acl(source);
             assert_eq!(shares.readers_beyond(&source, &owner).join(" "), readers);
             assert_eq!(shares.is_subset(&source), is_subset, "{source:?}");

@@ -36,10 +36,7 @@ pub(super) fn read(folder: &Path, warnings: &mut Vec<Problem>) -> Result<Vec<Acl
                     continue;
                 }
             };
-            acl.push(AclEntry {
-                grantee: grantee.to_owned(),
-                rights: rights.trim().to_owned(),
-            });
+            acl.push(AclEntry { grantee: grantee.to_owned(), rights: rights.trim().to_owned() });
         }
         if file == DOVECOT_FILE
             && !folder.join(DETAILS_FILE).exists()
@@ -61,21 +58,11 @@ pub(super) fn read(folder: &Path, warnings: &mut Vec<Problem>) -> Result<Vec<Acl
 /// Finds an entry that takes rights away from an imported one, and returns both identifiers. In
 /// Dovecot, an entry replaces those of lower precedence, whereas Mailrook grants their union.
 fn restriction<'a>(entries: &[(&'a str, &str)]) -> Option<(&'a str, &'a str)> {
-    const PRECEDENCE: [&str; 6] = [
-        "anonymous",
-        "anyone",
-        "authenticated",
-        "group=",
-        "user=",
-        "group-override=",
-    ];
+    const PRECEDENCE: [&str; 6] =
+        ["anonymous", "anyone", "authenticated", "group=", "user=", "group-override="];
     // The first entry of each kind that grants each right bounds the cost for long files.
     let mut grants = BTreeMap::new();
-    let rank = |identifier: &str| {
-        PRECEDENCE
-            .iter()
-            .position(|kind| identifier.starts_with(kind))
-    };
+    let rank = |identifier: &str| PRECEDENCE.iter().position(|kind| identifier.starts_with(kind));
     for &(identifier, rights) in entries {
         if let Some(rank) = rank(identifier).filter(|_| !identifier.starts_with("group")) {
             for right in rights.chars().filter(char::is_ascii_alphabetic) {

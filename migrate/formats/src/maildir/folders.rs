@@ -33,10 +33,7 @@ pub(crate) fn find_root(path: PathBuf) -> PathBuf {
 /// Adds the folders and subscriptions of the Maildir at `root`.
 pub(crate) fn find_folders(root: &Path, source: &mut Source) -> Result<(), Problem> {
     if !root.is_dir() {
-        return Err(Problem::at(
-            root,
-            "not a directory; for an mbox file, use mbox:FILE",
-        ));
+        return Err(Problem::at(root, "not a directory; for an mbox file, use mbox:FILE"));
     }
     let mut pending: Vec<(PathBuf, Levels)> = vec![(root.to_owned(), Levels::new())];
     let mut strays = Vec::new();
@@ -105,10 +102,7 @@ pub(crate) fn folder_path(name: &MailboxName) -> String {
 
 /// Writes Dovecot's list of subscriptions.
 pub(crate) fn write_subscriptions(root: &Path, names: &[MailboxName]) -> io::Result<()> {
-    let lines: String = names
-        .iter()
-        .map(|name| encode_name(name, "\t") + "\n")
-        .collect();
+    let lines: String = names.iter().map(|name| encode_name(name, "\t") + "\n").collect();
     files::create(&root.join("subscriptions"))?.write_all(format!("V\t2\n\n{lines}").as_bytes())
 }
 
@@ -125,9 +119,7 @@ fn check_unread(directory: &Path, source: &mut Source) -> Vec<OsString> {
         if kind.is_dir() {
             subdirectories.push(name);
         } else if is_ignored && is_mail(&directory.join(&name)) {
-            source
-                .skipped
-                .push(Problem::at(&directory.join(name), reason));
+            source.skipped.push(Problem::at(&directory.join(name), reason));
         }
         Ok(())
     });
@@ -173,9 +165,7 @@ pub(crate) fn parse_subscriptions(list: &[u8], separator: u8) -> Vec<Levels> {
 }
 
 fn split(name: &[u8], separator: u8) -> Levels {
-    name.split(|byte| *byte == separator)
-        .map(decode_level)
-        .collect()
+    name.split(|byte| *byte == separator).map(decode_level).collect()
 }
 
 fn decode_level(mut level: &[u8]) -> Vec<u8> {
@@ -196,15 +186,9 @@ fn encode_name(name: &MailboxName, separator: &str) -> String {
     let encode = |level: &str| {
         let mut encoded = Vec::new();
         utf7::encode(level, &mut encoded);
-        String::from_utf8_lossy(&encoded)
-            .replace('\\', "\\5c")
-            .replace('.', "\\2e")
+        String::from_utf8_lossy(&encoded).replace('\\', "\\5c").replace('.', "\\2e")
     };
-    let levels: Vec<String> = name
-        .as_str()
-        .split(MailboxName::SEPARATOR)
-        .map(encode)
-        .collect();
+    let levels: Vec<String> = name.as_str().split(MailboxName::SEPARATOR).map(encode).collect();
     let name = levels.join(separator);
     // Dovecot takes a leading tilde for a home directory.
     match name.strip_prefix('~') {

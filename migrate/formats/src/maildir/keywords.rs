@@ -41,9 +41,7 @@ pub(super) fn read_courier(folder: &Path) -> Result<SpillMap<Vec<String>>, Probl
     })?;
 
     let mut keywords = SpillMap::default();
-    let mut lines = files::read_lines(&directory.join(":list"))?
-        .into_iter()
-        .flatten();
+    let mut lines = files::read_lines(&directory.join(":list"))?.into_iter().flatten();
     let is_name = |line: &Result<String, Problem>| !line.as_ref().is_ok_and(String::is_empty);
     let names = lines.by_ref().take_while(is_name);
     let names = names.collect::<Result<Vec<_>, _>>()?;

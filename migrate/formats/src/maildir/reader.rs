@@ -92,20 +92,13 @@ pub(crate) fn open_folder(directory: &Path) -> Result<FolderReader, Problem> {
         directory: directory.to_owned(),
         pending,
         relisted: None,
-        uidl_validity: uids
-            .validity
-            .filter(|_| uids.is_dovecot && details.is_none()),
+        uidl_validity: uids.validity.filter(|_| uids.is_dovecot && details.is_none()),
         letters,
         courier_keywords: keywords::read_courier(directory)?,
         details: details.unwrap_or_default(),
     };
     Ok(FolderReader {
-        folder: Folder {
-            special_use: None,
-            uid_validity: uids.validity,
-            uid_next: uids.next,
-            acl,
-        },
+        folder: Folder { special_use: None, uid_validity: uids.validity, uid_next: uids.next, acl },
         entries: Box::new(warnings.into_iter().map(Entry::Warning).chain(reader)),
     })
 }
@@ -184,10 +177,7 @@ impl Reader {
         unique: &str,
         letters: &str,
     ) -> io::Result<Message> {
-        let json = self
-            .details
-            .get(unique.as_bytes())
-            .map_err(io::Error::other)?;
+        let json = self.details.get(unique.as_bytes()).map_err(io::Error::other)?;
         let details = match &json {
             Some(json) => serde_json::from_str(json)?,
             None => MessageDetails::default(),

@@ -65,9 +65,7 @@ impl UidList {
         lines: impl Iterator<Item = Result<String, Problem>>,
     ) -> Result<Option<String>, Problem> {
         let is_blank = |line: &String| line.trim().is_empty();
-        let mut lines = (1..)
-            .zip(lines)
-            .filter(|(_, line)| !line.as_ref().is_ok_and(is_blank));
+        let mut lines = (1..).zip(lines).filter(|(_, line)| !line.as_ref().is_ok_and(is_blank));
         let header = lines.next().map(|(_, line)| line).transpose()?;
         let Some((validity, next)) = header.as_deref().and_then(parse_header) else {
             let reason = "the first line is invalid, so all messages get new UIDs";
@@ -86,10 +84,7 @@ impl UidList {
         self.validity = Some(validity);
         // Dovecot appends lines without updating the header.
         self.next = next.max(last.and_then(Uid::next));
-        Ok(
-            invalid
-                .map(|number| format!("line {number} is invalid, so its message gets a new UID")),
-        )
+        Ok(invalid.map(|number| format!("line {number} is invalid, so its message gets a new UID")))
     }
 
     fn add_courier_uidls(

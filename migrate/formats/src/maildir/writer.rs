@@ -39,11 +39,7 @@ impl Writer {
         // This fails if the file system ignores case, and another folder has the same directory.
         let mut uid_list = BufWriter::new(create(uid_list::DOVECOT_FILE)?);
         let validity = folder.uid_validity.unwrap_or(UidValidity::MIN);
-        writeln!(
-            uid_list,
-            "3 V{validity} N{}",
-            folder.uid_next.unwrap_or(Uid::MIN)
-        )?;
+        writeln!(uid_list, "3 V{validity} N{}", folder.uid_next.unwrap_or(Uid::MIN))?;
         if !name.is_inbox() {
             create("maildirfolder")?;
         }
@@ -62,9 +58,7 @@ impl Writer {
 
     /// Returns the flag letters, and the keywords for which no letter is left.
     fn letters(&mut self, message: &Message) -> (String, Vec<String>) {
-        let set = FLAG_LETTERS
-            .iter()
-            .filter(|(_, flag)| message.flags.contains(*flag));
+        let set = FLAG_LETTERS.iter().filter(|(_, flag)| message.flags.contains(*flag));
         let mut letters: Vec<char> = set.map(|(letter, _)| *letter).collect();
         let mut others = Vec::new();
         for keyword in &message.keywords {
@@ -72,8 +66,7 @@ impl Writer {
             match ('a'..='z').nth(known.unwrap_or(self.keywords.len())) {
                 Some(letter) => {
                     letters.push(letter);
-                    self.keywords
-                        .extend(known.is_none().then(|| keyword.clone()));
+                    self.keywords.extend(known.is_none().then(|| keyword.clone()));
                 }
                 None => others.push(keyword.clone()),
             }
@@ -106,10 +99,7 @@ impl FolderWriter for Writer {
         let mut file = files::create(&partial)?;
         file.write_all(content)?;
         file.set_modified(UNIX_EPOCH + date)?;
-        fs::rename(
-            partial,
-            self.directory.join(format!("cur/{unique}:2,{letters}")),
-        )?;
+        fs::rename(partial, self.directory.join(format!("cur/{unique}:2,{letters}")))?;
 
         if let Some(uid) = message.uid {
             write!(self.uid_list, "{uid}")?;
@@ -127,11 +117,7 @@ impl FolderWriter for Writer {
             keywords,
             ..MessageDetails::default()
         };
-        writeln!(
-            self.details,
-            "{unique} {}",
-            serde_json::to_string(&details)?
-        )
+        writeln!(self.details, "{unique} {}", serde_json::to_string(&details)?)
     }
 
     fn finish(mut self: Box<Self>) -> io::Result<()> {

@@ -67,10 +67,7 @@ impl Survey {
         };
         let first = lines.iter().take(LINES_MAX);
         let named: Vec<String> = first.map(|line| format!("line {line}")).collect();
-        Some(format!(
-            "cannot tell whether `From ` starts a message in {}{more}",
-            named.join(", ")
-        ))
+        Some(format!("cannot tell whether `From ` starts a message in {}{more}", named.join(", ")))
     }
 
     /// Applies a meaning to the ambiguous lines, and to no others.

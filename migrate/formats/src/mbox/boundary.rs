@@ -13,14 +13,8 @@ pub(crate) const LOOKAHEAD_BYTES: usize = 16 << 10;
 const AUTHOR_FIELDS: [&str; 5] = ["From:", "To:", "Date:", "Subject:", "Message-ID:"];
 
 /// Starts of other field names that tell a header from prose with a colon.
-const OTHER_FIELDS: [&str; 6] = [
-    "Received:",
-    "Return-Path:",
-    "Delivered-To:",
-    "MIME-",
-    "Content-",
-    "X-",
-];
+const OTHER_FIELDS: [&str; 6] =
+    ["Received:", "Return-Path:", "Delivered-To:", "MIME-", "Content-", "X-"];
 
 /// Class of a line.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -69,9 +63,7 @@ impl Style {
         Style {
             is_dated: separator::has_timestamp(line),
             is_thunderbird: separator::origin(line) == Origin::Thunderbird,
-            is_patch: line
-                .trim_ascii_end()
-                .ends_with(b" Mon Sep 17 00:00:00 2001"),
+            is_patch: line.trim_ascii_end().ends_with(b" Mon Sep 17 00:00:00 2001"),
         }
     }
 }
@@ -85,11 +77,7 @@ pub(super) fn classify(text: &[u8], position: Position, first: Style) -> Boundar
         return Boundary::Text;
     };
     let style = Style::of(line);
-    let header = if style.is_dated {
-        skip_envelope(rest)
-    } else {
-        rest
-    };
+    let header = if style.is_dated { skip_envelope(rest) } else { rest };
     let (has_field, has_header) = (starts_with_field(header), starts_with_header(header));
     let has_sender = separator::has_sender(line);
     let is_dated = style.is_dated && (has_sender || has_header || separator::date(line).is_some());

@@ -51,16 +51,12 @@ pub(crate) fn find_folders(root: &Path, source: &mut Source) -> Result<(), Probl
             }
         };
         source.check_format(&directory, &entries)?;
-        let is_apple = directory
-            .extension()
-            .is_some_and(|extension| extension == "mbox");
+        let is_apple = directory.extension().is_some_and(|extension| extension == "mbox");
         for (name, kind) in entries {
             let (path, name) = (directory.join(&name), name.as_encoded_bytes());
             let is_metadata = is_hidden
                 || name.starts_with(b".")
-                || METADATA_SUFFIXES
-                    .iter()
-                    .any(|suffix| name.ends_with(suffix.as_bytes()));
+                || METADATA_SUFFIXES.iter().any(|suffix| name.ends_with(suffix.as_bytes()));
             let child = |name: &[u8]| [levels.clone(), vec![files::decode_level(name)]].concat();
             if kind.is_dir() {
                 let holds_mail = name.ends_with(b".sbd") || name.ends_with(b".mbox");
@@ -96,10 +92,7 @@ pub(crate) fn find_folders(root: &Path, source: &mut Source) -> Result<(), Probl
 /// directory nor collide with another.
 pub fn folder_path<'a>(levels: impl Iterator<Item = &'a str>) -> String {
     let escape = |level: &str| {
-        let level = level
-            .replace('%', "%25")
-            .replace('/', "%2F")
-            .replace(".mbox", "%2Embox");
+        let level = level.replace('%', "%25").replace('/', "%2F").replace(".mbox", "%2Embox");
         files::shorten(match level.strip_prefix('.') {
             Some(rest) => format!("%2E{rest}"),
             None if level == Manifest::FILE => level.replace('.', "%2E"),
@@ -110,9 +103,7 @@ pub fn folder_path<'a>(levels: impl Iterator<Item = &'a str>) -> String {
 }
 
 fn strip<'a>(name: &'a [u8], suffixes: &[&str]) -> &'a [u8] {
-    let stripped = suffixes
-        .iter()
-        .find_map(|suffix| name.strip_suffix(suffix.as_bytes()));
+    let stripped = suffixes.iter().find_map(|suffix| name.strip_suffix(suffix.as_bytes()));
     stripped.unwrap_or(name)
 }
 

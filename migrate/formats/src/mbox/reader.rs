@@ -33,11 +33,8 @@ const THUNDERBIRD_FIELDS: [&str; 3] = ["x-mozilla-status", "x-mozilla-status2", 
 const TAKEOUT_FIELDS: [&str; 2] = ["x-gm-thrid", "x-gmail-labels"];
 
 /// Bits of `X-Mozilla-Status` that are system flags.
-const MOZILLA_FLAGS: [(u32, SystemFlags); 3] = [
-    (0x1, SystemFlags::SEEN),
-    (0x2, SystemFlags::ANSWERED),
-    (0x4, SystemFlags::FLAGGED),
-];
+const MOZILLA_FLAGS: [(u32, SystemFlags); 3] =
+    [(0x1, SystemFlags::SEEN), (0x2, SystemFlags::ANSWERED), (0x4, SystemFlags::FLAGGED)];
 /// Bit of `X-Mozilla-Status` for a message that was deleted or moved, and awaits compaction.
 const MOZILLA_EXPUNGED: u32 = 0x8;
 const MOZILLA_FORWARDED: u32 = 0x1000;
@@ -52,9 +49,8 @@ pub(crate) fn open_file(
     listed: &Folder,
     ambiguous_from: Option<AmbiguousFrom>,
 ) -> Result<FolderReader, Problem> {
-    let (name, failed) = (path.display().to_string(), |error: std::io::Error| {
-        Problem::at(path, error)
-    });
+    let (name, failed) =
+        (path.display().to_string(), |error: std::io::Error| Problem::at(path, error));
     let mut file = files::open(path).map_err(failed)?;
     let survey = split(file.try_clone().map_err(failed)?, &name).map(Splitter::survey);
     file.rewind().map_err(failed)?;
@@ -74,10 +70,7 @@ pub(crate) fn open_file(
     };
     let mut reader = read_messages(splitter, &name);
     reader.folder = match reader.folder.uid_validity {
-        Some(_) => Folder {
-            acl: listed.acl.clone(),
-            ..reader.folder
-        },
+        Some(_) => Folder { acl: listed.acl.clone(), ..reader.folder },
         None => listed.clone(),
     };
     Ok(reader)
@@ -103,55 +96,40 @@ fn read_messages(splitter: Splitter<Box<dyn Read>>, name: &str) -> FolderReader 
     if let Some(Ok(first)) = splitter.peek() {
         (folder, is_placeholder) = read_folder(first);
     }
-    let mut parser = Parser {
-        folder: folder.clone(),
-        last_uid: None,
-        is_numbered: true,
-    };
+    let mut parser = Parser { folder: folder.clone(), last_uid: None, is_numbered: true };
     let reason = "skipped the first message, which holds only the old server's folder data";
     let skipped = is_placeholder.then(|| Entry::Warning(Problem::new(name, reason)));
     let name = name.to_owned();
-    let entries = (1_u64..)
-        .zip(splitter.skip(is_placeholder.into()))
-        .map(move |(number, raw)| {
-            let raw = match raw {
-                Ok(raw) => raw,
-                Err(error @ SplitError::Read(..)) => {
-                    return Entry::Aborted(Problem::new(&name, error));
-                }
-                Err(error) => return Entry::Failed(Problem::new(&name, error)),
-            };
-            let location = format!(
-                "{name}, message {number} at byte {}, line {}",
-                raw.offset, raw.line_number
-            );
-            match parser.parse(&raw) {
-                None => Entry::Deleted,
-                Some(message) if message.content.is_empty() => {
-                    Entry::Failed(Problem::new(location, "the message is empty"))
-                }
-                Some(message) => Entry::Message(location, message),
+    let entries = (1_u64..).zip(splitter.skip(is_placeholder.into())).map(move |(number, raw)| {
+        let raw = match raw {
+            Ok(raw) => raw,
+            Err(error @ SplitError::Read(..)) => {
+                return Entry::Aborted(Problem::new(&name, error));
             }
-        });
-    FolderReader {
-        folder,
-        entries: Box::new(skipped.into_iter().chain(entries)),
-    }
+            Err(error) => return Entry::Failed(Problem::new(&name, error)),
+        };
+        let location =
+            format!("{name}, message {number} at byte {}, line {}", raw.offset, raw.line_number);
+        match parser.parse(&raw) {
+            None => Entry::Deleted,
+            Some(message) if message.content.is_empty() => {
+                Entry::Failed(Problem::new(location, "the message is empty"))
+            }
+            Some(message) => Entry::Message(location, message),
+        }
+    });
+    FolderReader { folder, entries: Box::new(skipped.into_iter().chain(entries)) }
 }
 
 /// Reads the UIDVALIDITY and the last UID from the first message. The flag is true if that message
 /// exists only to hold them.
 fn read_folder(first: &RawMessage) -> (Folder, bool) {
     let own = split_export(&first.content);
-    let header = own
-        .as_ref()
-        .map_or(&first.content[..], |(fields, ..)| fields);
+    let header = own.as_ref().map_or(&first.content[..], |(fields, ..)| fields);
     let find = |name: &str| parse_header_fields(header).find(|field| field.has_name(name));
     let parse = |field: HeaderField<'_>| {
         let value = text(&field);
-        let mut numbers = value
-            .split_whitespace()
-            .map(|word| word.parse::<u32>().ok());
+        let mut numbers = value.split_whitespace().map(|word| word.parse::<u32>().ok());
         Some(Folder {
             uid_validity: Some(UidValidity::new(numbers.next()??)?),
             uid_next: Uid::new(numbers.next()??.saturating_add(1)),
@@ -165,10 +143,7 @@ fn read_folder(first: &RawMessage) -> (Folder, bool) {
         .and_then(parse)
     {
         Some(folder) => (folder, true),
-        None => (
-            find("X-IMAPbase").and_then(parse).unwrap_or_default(),
-            false,
-        ),
+        None => (find("X-IMAPbase").and_then(parse).unwrap_or_default(), false),
     }
 }
 
@@ -183,10 +158,7 @@ struct Parser {
 impl Parser {
     /// Parses a message and its metadata. Returns `None` for a deleted message.
     fn parse(&mut self, raw: &RawMessage) -> Option<Message> {
-        let mut message = Message {
-            date: separator::date(&raw.separator),
-            ..Message::default()
-        };
+        let mut message = Message { date: separator::date(&raw.separator), ..Message::default() };
         let own = split_export(&raw.content);
         let is_own = own.is_some();
         match own {
@@ -196,11 +168,7 @@ impl Parser {
                 if details.unterminated {
                     content.pop();
                 }
-                message.content = if details.verbatim {
-                    content
-                } else {
-                    to_crlf(content)
-                };
+                message.content = if details.verbatim { content } else { to_crlf(content) };
                 message.date = details.date.or(message.date);
                 message.pop3_order = details.pop3_order;
             }
@@ -273,15 +241,11 @@ fn read_field(field: &HeaderField<'_>, message: &mut Message) {
         b"status" | b"x-status" if !value.bytes().all(|byte| b"ROUNAFTD ".contains(&byte)) => {}
         b"status" if value.contains('R') => message.flags |= SystemFlags::SEEN,
         b"x-status" => {
-            let set = X_STATUS_LETTERS
-                .iter()
-                .filter(|(letter, _)| value.contains(*letter));
+            let set = X_STATUS_LETTERS.iter().filter(|(letter, _)| value.contains(*letter));
             set.for_each(|(_, flag)| message.flags |= *flag);
         }
         b"x-keywords" | b"x-mozilla-keys" => {
-            message
-                .keywords
-                .extend(value.split_whitespace().map(str::to_owned));
+            message.keywords.extend(value.split_whitespace().map(str::to_owned));
         }
         b"x-uid" => message.uid = value.parse().ok().and_then(Uid::new),
         b"x-uidl" => {

@@ -27,10 +27,7 @@ pub(super) enum Origin {
 }
 
 pub(super) fn origin(line: &[u8]) -> Origin {
-    match words(line)
-        .first()
-        .map(|sender| sender.strip_suffix("@xxx").ok_or(sender))
-    {
+    match words(line).first().map(|sender| sender.strip_suffix("@xxx").ok_or(sender)) {
         None => Origin::Thunderbird,
         Some(Err(sender)) if sender == "-" => Origin::Thunderbird,
         Some(Ok(id)) if id.bytes().all(|byte| byte.is_ascii_digit()) => Origin::Takeout,

@@ -96,10 +96,7 @@ impl<R: Read> Splitter<R> {
             survey: Survey::default(),
         };
         let head = splitter.peek(0, LINE_BYTES_MAX);
-        let text = head
-            .strip_prefix(b"\xef\xbb\xbf")
-            .unwrap_or(head)
-            .trim_ascii_start();
+        let text = head.strip_prefix(b"\xef\xbb\xbf").unwrap_or(head).trim_ascii_start();
         if !text.starts_with(b"From ") && (!text.is_empty() || head.len() == LINE_BYTES_MAX) {
             return Err(describe(head));
         }
@@ -134,9 +131,7 @@ impl<R: Read> Splitter<R> {
                 self.buffer.drain(..self.start);
                 self.start = 0;
             }
-            let read = (&mut self.input)
-                .take(READ_BYTES)
-                .read_to_end(&mut self.buffer);
+            let read = (&mut self.input).take(READ_BYTES).read_to_end(&mut self.buffer);
             self.is_at_end = !matches!(read, Ok(1..));
             self.error = read.err();
         }
@@ -218,9 +213,8 @@ impl<R: Read> Splitter<R> {
                 && starts_line
                 && name.eq_ignore_ascii_case(b"Content-Length:")
             {
-                length = str::from_utf8(value)
-                    .ok()
-                    .and_then(|value| value.trim().parse::<usize>().ok());
+                length =
+                    str::from_utf8(value).ok().and_then(|value| value.trim().parse::<usize>().ok());
             }
             // Dovecot and mutt write these fields, and replace the sender's length with their own.
             is_from_writer |= starts_line && boundary::starts_with_any(line, &["X-UID:", "Lines:"]);
@@ -272,11 +266,7 @@ impl<R: Read> Splitter<R> {
                 position = next;
             }
             number += u64::from(is_whole);
-            end = if starts_line && is_empty {
-                at
-            } else {
-                at + len
-            };
+            end = if starts_line && is_empty { at } else { at + len };
             (at, starts_line) = (at + len, is_whole);
             if end > self.message_bytes_max {
                 self.consume(end);

@@ -101,16 +101,11 @@ fn meaning(name: &str) -> Option<Meaning> {
     // Without the colon, only a known name tells a category from a user's label.
     if let Some((word, rest)) = name.split_once(' ') {
         let rest = rest.trim_matches(|c: char| !c.is_alphanumeric());
-        if CATEGORIES
-            .iter()
-            .any(|(known, names)| *known == word && names.contains(&rest))
-        {
+        if CATEGORIES.iter().any(|(known, names)| *known == word && names.contains(&rest)) {
             return Some(Meaning::Redundant);
         }
     }
-    let known = SYSTEM_LABELS
-        .iter()
-        .find(|(_, names)| names.contains(&name));
+    let known = SYSTEM_LABELS.iter().find(|(_, names)| names.contains(&name));
     known.map(|(meaning, _)| *meaning)
 }
 
@@ -123,16 +118,11 @@ fn split(list: &str) -> Vec<String> {
         is_quoted ^= c == '"';
         c == ',' && !is_quoted
     };
-    let unquote = |label: &str| match label
-        .strip_prefix('"')
-        .and_then(|rest| rest.strip_suffix('"'))
-    {
-        Some(inner) => inner.replace("\"\"", "\""),
-        None => label.to_owned(),
-    };
-    let labels = list
-        .splitn(LABELS_MAX, is_separator)
-        .map(str::trim)
-        .map(unquote);
+    let unquote =
+        |label: &str| match label.strip_prefix('"').and_then(|rest| rest.strip_suffix('"')) {
+            Some(inner) => inner.replace("\"\"", "\""),
+            None => label.to_owned(),
+        };
+    let labels = list.splitn(LABELS_MAX, is_separator).map(str::trim).map(unquote);
     labels.filter(|label| !label.is_empty()).collect()
 }

@@ -41,15 +41,10 @@ impl FolderWriter for Writer {
         let out = &mut self.file;
         write_separator(out, message.date.unwrap_or_default())?;
         let is_seen = message.flags.contains(SystemFlags::SEEN);
-        let set = X_STATUS_LETTERS
-            .iter()
-            .filter(|(_, flag)| message.flags.contains(*flag));
+        let set = X_STATUS_LETTERS.iter().filter(|(_, flag)| message.flags.contains(*flag));
         let fields = [
             ("X-IMAPbase", self.base.take().unwrap_or_default()),
-            (
-                "X-UID",
-                message.uid.map(|uid| uid.to_string()).unwrap_or_default(),
-            ),
+            ("X-UID", message.uid.map(|uid| uid.to_string()).unwrap_or_default()),
             ("Status", if is_seen { "RO" } else { "O" }.to_owned()),
             ("X-Status", set.map(|(letter, _)| letter).collect()),
             ("X-Keywords", message.keywords.join("\n ")),
@@ -83,10 +78,7 @@ pub fn write_plain(out: &mut impl Write, date: Timestamp, content: &[u8]) -> io:
     write_separator(out, date)?;
     let encoded = encode_binary_parts(content);
     for line in lines(encoded.as_deref().unwrap_or(content)) {
-        let line = line
-            .strip_suffix(b"\r\n")
-            .or(line.strip_suffix(b"\n"))
-            .unwrap_or(line);
+        let line = line.strip_suffix(b"\r\n").or(line.strip_suffix(b"\n")).unwrap_or(line);
         write_quoted(out, line)?;
         out.write_all(b"\n")?;
     }
@@ -98,11 +90,7 @@ fn write_separator(out: &mut impl Write, date: Timestamp) -> io::Result<()> {
     let seconds = date.as_secs().clamp(0, 253_402_300_799);
     let date = DateTime::from_timestamp(seconds, 0).unwrap_or_default();
     // RFC 4155 Appendix A: the time is in UTC, formatted as by ctime(3).
-    writeln!(
-        out,
-        "From MAILER-DAEMON {}",
-        date.format("%a %b %e %H:%M:%S %Y")
-    )
+    writeln!(out, "From MAILER-DAEMON {}", date.format("%a %b %e %H:%M:%S %Y"))
 }
 
 fn write_quoted(out: &mut impl Write, line: &[u8]) -> io::Result<()> {

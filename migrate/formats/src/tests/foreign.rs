@@ -152,14 +152,8 @@ proptest! {
 fn localized_months_separate_and_date_messages() {
     let file = ["Feb", "Okt", "Dez"].map(|month| format!("{}{MAIL}\n", FROM.replace("Mar", month)));
     let messages = open(&file.concat(), None).unwrap().messages;
-    let dates: Vec<_> = messages
-        .iter()
-        .map(|of| of.date.unwrap().rfc3339())
-        .collect();
-    assert_eq!(
-        dates,
-        ["02", "10", "12"].map(|month| format!("2015-{month}-03T09:00:00Z"))
-    );
+    let dates: Vec<_> = messages.iter().map(|of| of.date.unwrap().rfc3339()).collect();
+    assert_eq!(dates, ["02", "10", "12"].map(|month| format!("2015-{month}-03T09:00:00Z")));
 }
 
 #[test]
@@ -167,31 +161,18 @@ fn ambiguous_line_is_named_and_can_be_read_both_ways() {
     let enclosed = format!("text\n\n{FROM}{MAIL}");
     for (text, line) in [
         (format!("{MAIL}\nFrom b yesterday\n{MAIL}"), 11),
-        (
-            format!("{MAIL}\nFrom 0a1b Mon Sep 17 00:00:00 2001\n{MAIL}"),
-            11,
-        ),
+        (format!("{MAIL}\nFrom 0a1b Mon Sep 17 00:00:00 2001\n{MAIL}"), 11),
         (format!("{MAIL}\n{FROM}no header\n"), 11),
         (format!("{MAIL}{FROM}{MAIL}"), 10),
         (format!("{MAIL}trunca{FROM}{MAIL}"), 10),
         (format!("Subject: no body\n{FROM}{MAIL}"), 8),
-        (
-            format!("Content-Length: {}\n\n{enclosed}", enclosed.len()),
-            11,
-        ),
+        (format!("Content-Length: {}\n\n{enclosed}", enclosed.len()), 11),
     ] {
         let file = format!("{FROM}{MAIL}\n{FROM}{text}\n");
         let problem = open(&file, None).unwrap_err();
-        assert!(
-            problem.reason.contains(&format!(" in line {line};")),
-            "{problem}: {text}"
-        );
+        assert!(problem.reason.contains(&format!(" in line {line};")), "{problem}: {text}");
         for (meaning, count) in [(AmbiguousFrom::Text, 2), (AmbiguousFrom::Separator, 3)] {
-            assert_eq!(
-                open(&file, Some(meaning)).unwrap().messages.len(),
-                count,
-                "{text}"
-            );
+            assert_eq!(open(&file, Some(meaning)).unwrap().messages.len(), count, "{text}");
         }
     }
 }
@@ -208,11 +189,7 @@ fn unquoted_prose_and_consistent_files_are_not_ambiguous() {
         format!("From a@example.test\n{MAIL}\n"),
         format!("{FROM}Content-Length: {}\n\n{enclosed}\n", enclosed.len()),
     ] {
-        assert_eq!(
-            open(&message.repeat(3), None).unwrap().messages.len(),
-            3,
-            "{message}"
-        );
+        assert_eq!(open(&message.repeat(3), None).unwrap().messages.len(), 3, "{message}");
     }
 }
 

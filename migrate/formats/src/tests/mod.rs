@@ -22,10 +22,7 @@ struct Found {
 
 impl Found {
     fn collect(reader: crate::FolderReader) -> Found {
-        let mut found = Found {
-            folder: reader.folder,
-            ..Found::default()
-        };
+        let mut found = Found { folder: reader.folder, ..Found::default() };
         for entry in reader.entries {
             match entry {
                 Entry::Message(_, message) => found.messages.push(message),
@@ -45,42 +42,27 @@ impl Found {
 
     /// UIDs, with 0 for none.
     fn uids(&self) -> Vec<u32> {
-        self.messages
-            .iter()
-            .map(|of| of.uid.map_or(0, |uid| uid.get()))
-            .collect()
+        self.messages.iter().map(|of| of.uid.map_or(0, |uid| uid.get())).collect()
     }
 
     fn numbers(&self) -> (u32, u32) {
-        (
-            self.folder.uid_validity.unwrap().get(),
-            self.folder.uid_next.unwrap().get(),
-        )
+        (self.folder.uid_validity.unwrap().get(), self.folder.uid_next.unwrap().get())
     }
 
     fn flags(&self) -> Vec<String> {
         let flags = |message: &Message| {
             let system = message.flags.names().map(str::to_owned);
-            system
-                .chain(message.keywords.clone())
-                .collect::<Vec<_>>()
-                .join(" ")
+            system.chain(message.keywords.clone()).collect::<Vec<_>>().join(" ")
         };
         self.messages.iter().map(flags).collect()
     }
 
     fn texts(&self) -> Vec<&str> {
-        self.messages
-            .iter()
-            .map(|of| str::from_utf8(&of.content).unwrap())
-            .collect()
+        self.messages.iter().map(|of| str::from_utf8(&of.content).unwrap()).collect()
     }
 
     fn uidls(&self) -> Vec<&str> {
-        self.messages
-            .iter()
-            .map(|of| of.uidl.as_deref().unwrap_or(""))
-            .collect()
+        self.messages.iter().map(|of| of.uidl.as_deref().unwrap_or("")).collect()
     }
 }
 
@@ -90,11 +72,7 @@ fn name(levels: &crate::Levels) -> String {
 }
 
 fn folder_names(source: &Source) -> Vec<String> {
-    source
-        .folders
-        .iter()
-        .map(|folder| name(&folder.levels))
-        .collect()
+    source.folders.iter().map(|folder| name(&folder.levels)).collect()
 }
 
 fn subscriptions(source: &Source) -> Vec<String> {

@@ -36,49 +36,33 @@ fn any_message() -> impl Strategy<Value = Message> {
         sample::subsequence((0..40).map(|n| format!("k,{n}")).collect::<Vec<_>>(), 0..35);
     let content = collection::vec(sample::select(PIECES), 1..12);
     let pop3 = (option::of("[!-~]{1,70}"), option::of(1..9_u32));
-    (
-        1..1000_u32,
-        0..32_u8,
-        keywords,
-        -1_000_000..8_000_000_000_000_i64,
-        pop3,
-        content,
+    (1..1000_u32, 0..32_u8, keywords, -1_000_000..8_000_000_000_000_i64, pop3, content).prop_map(
+        |(gap, flags, keywords, date, (uidl, pop3_order), content)| Message {
+            uid: Uid::new(gap),
+            flags: SystemFlags::from_bits(flags),
+            keywords,
+            date: Some(Timestamp(date)),
+            uidl,
+            pop3_order,
+            content: content.concat(),
+            ..Message::default()
+        },
     )
-        .prop_map(
-            |(gap, flags, keywords, date, (uidl, pop3_order), content)| Message {
-                uid: Uid::new(gap),
-                flags: SystemFlags::from_bits(flags),
-                keywords,
-                date: Some(Timestamp(date)),
-                uidl,
-                pop3_order,
-                content: content.concat(),
-                ..Message::default()
-            },
-        )
 }
 
 fn any_folder() -> impl Strategy<Value = (Folder, Vec<Message>)> {
     let special_use = option::of(sample::select(SpecialUse::ALL.map(|(of, _)| of).to_vec()));
     let grantees = sample::subsequence(vec!["anyone", "bob@example.test"], 0..=2);
-    (
-        special_use,
-        1..=u32::MAX,
-        1..9_u32,
-        grantees,
-        collection::vec(any_message(), 0..5),
-    )
-        .prop_map(|(special_use, validity, gap, grantees, mut messages)| {
+    (special_use, 1..=u32::MAX, 1..9_u32, grantees, collection::vec(any_message(), 0..5)).prop_map(
+        |(special_use, validity, gap, grantees, mut messages)| {
             let mut last = 0;
             for message in &mut messages {
                 last += message.uid.unwrap().get();
                 message.uid = Uid::new(last);
                 message.keywords.sort();
             }
-            let entry = |grantee: &str| AclEntry {
-                grantee: grantee.to_owned(),
-                rights: "lrs".to_owned(),
-            };
+            let entry =
+                |grantee: &str| AclEntry { grantee: grantee.to_owned(), rights: "lrs".to_owned() };
             let folder = Folder {
                 special_use,
                 uid_validity: UidValidity::new(validity),
@@ -86,16 +70,15 @@ fn any_folder() -> impl Strategy<Value = (Folder, Vec<Message>)> {
                 acl: grantees.into_iter().map(entry).collect(),
             };
             (folder, messages)
-        })
+        },
+    )
 }
 
 fn write(format: Format, root: &Path, account: &Account, subscriptions: &[MailboxName]) {
     let mut export = Export::create(format, root).unwrap();
     for (name, (folder, messages)) in account {
         let mut writer = export.add_folder(name, folder).unwrap();
-        messages
-            .iter()
-            .for_each(|message| writer.write(message).unwrap());
+        messages.iter().for_each(|message| writer.write(message).unwrap());
         writer.finish().unwrap();
     }
     // `finish` would sync the whole file system, which other tests keep busy.
@@ -110,20 +93,14 @@ fn read(format: Format, root: &Path) -> (Account, Vec<MailboxName>) {
     let mut account = Account::new();
     for folder in &source.folders {
         let mut found = Found::collect(folder.open().unwrap());
-        assert!(
-            found.failures.is_empty() && found.warnings.is_empty(),
-            "{found:?}"
-        );
+        assert!(found.failures.is_empty() && found.warnings.is_empty(), "{found:?}");
         for message in &mut found.messages {
             message.keywords.sort();
             message.fallback_date = None;
         }
         account.insert(parse(&folder.levels), (found.folder, found.messages));
     }
-    (
-        account,
-        source.subscriptions.iter().flatten().map(parse).collect(),
-    )
+    (account, source.subscriptions.iter().flatten().map(parse).collect())
 }
 
 proptest! {
@@ -167,20 +144,11 @@ fn version_1_is_read_and_a_missing_folder_is_named() {
         X-Mailrook-Export: {\"date\":1500,\"verbatim\":true,\"unterminated\":true,\"pop3_order\":4}\nStatus: x\n\ny\n\n";
     let root = tree(&[("mailrook-export.json", manifest), ("x.mbox", mbox)]);
     let source = Source::open(Format::Mbox, root.path()).unwrap();
-    assert_eq!(
-        [folder_names(&source), subscriptions(&source)],
-        [["a.b"], ["a.b"]]
-    );
+    assert_eq!([folder_names(&source), subscriptions(&source)], [["a.b"], ["a.b"]]);
     assert!(source.problems[0].location.ends_with("lost.mbox"));
     let found = Found::collect(source.folders[0].open().unwrap());
-    assert_eq!(
-        (found.folder.special_use, found.folder.acl.len()),
-        (Some(SpecialUse::Sent), 1)
-    );
-    assert_eq!(
-        (found.uids(), found.texts()),
-        (vec![2], vec!["Status: x\n\ny"])
-    );
+    assert_eq!((found.folder.special_use, found.folder.acl.len()), (Some(SpecialUse::Sent), 1));
+    assert_eq!((found.uids(), found.texts()), (vec![2], vec!["Status: x\n\ny"]));
     assert_eq!(
         (found.messages[0].date, found.messages[0].pop3_order),
         (Some(Timestamp(1500)), Some(4))
@@ -198,14 +166,9 @@ fn an_interrupted_or_truncated_export_is_reported() {
     for format in [Format::Maildir, Format::Mbox] {
         let root = tree(&[]);
         let mut export = Export::create(format, root.path()).unwrap();
-        let mut writer = export
-            .add_folder(&MailboxName::inbox(), &Folder::default())
-            .unwrap();
-        let message = Message {
-            uid: Uid::new(1),
-            content: b"A: 1\r\n".to_vec(),
-            ..Message::default()
-        };
+        let mut writer = export.add_folder(&MailboxName::inbox(), &Folder::default()).unwrap();
+        let message =
+            Message { uid: Uid::new(1), content: b"A: 1\r\n".to_vec(), ..Message::default() };
         writer.write(&message).unwrap();
         writer.finish().unwrap();
         let source = Source::open(format, root.path()).unwrap();

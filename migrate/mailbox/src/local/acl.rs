@@ -74,10 +74,7 @@ impl LocalAccount {
                 skipped.push((named, why));
                 continue;
             }
-            match self
-                .change(adoption_change::set_acl(id, grantee, rights))
-                .await
-            {
+            match self.change(adoption_change::set_acl(id, grantee, rights)).await {
                 Ok(()) => {}
                 Err(MailError::Refused(why)) => skipped.push((named, why)),
                 Err(error) => return Err(error),
@@ -156,12 +153,7 @@ impl LocalAccount {
             }
             Grantee::User(address) => {
                 let user = directory.account_by_address(address).await?;
-                user.map(|user| {
-                    (
-                        AclGrantee::Account(user.id),
-                        ShareAudience::Account(user.id),
-                    )
-                })
+                user.map(|user| (AclGrantee::Account(user.id), ShareAudience::Account(user.id)))
             }
         })
     }

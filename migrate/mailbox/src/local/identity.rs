@@ -17,10 +17,7 @@ impl LocalAccount {
         let account = directory.account_by_address(address).await?;
         let domain = directory.domain_record(&address.domain).await?;
         Ok(account.zip(domain).map(|(account, domain)| {
-            format!(
-                "{}-{}-{}",
-                account.id.0, account.created.0, domain.created.0
-            )
+            format!("{}-{}-{}", account.id.0, account.created.0, domain.created.0)
         }))
     }
 

@@ -43,12 +43,7 @@ pub(crate) struct LocalAccount {
 
 impl LocalAccount {
     pub(crate) fn new(stores: Stores, id: AccountId, token: Option<u64>) -> LocalAccount {
-        LocalAccount {
-            stores,
-            id,
-            token,
-            sequences: Mutex::default(),
-        }
+        LocalAccount { stores, id, token, sequences: Mutex::default() }
     }
 
     pub(crate) async fn claim(&self, is_exclusive: bool) -> Result<(), MailError> {
@@ -75,24 +70,16 @@ impl LocalAccount {
             Request::Identify(user) => return self.identify(&user).await.map(Response::Identity),
             Request::Locate(users) => return self.locate(users).await.map(Response::Located),
             Request::SetAcl(id, entries) => {
-                return self
-                    .set_acl(id, entries)
-                    .await
-                    .map(Response::SkippedGrantees);
+                return self.set_acl(id, entries).await.map(Response::SkippedGrantees);
             }
             Request::Add(folder, messages) => {
                 return self.add(folder, messages, None).await.map(Response::Added);
             }
             Request::OpenPipeline | Request::AddPipelined(..) => {
-                return Err(MailError::Refused(
-                    "only the admin API has pipelines".to_owned(),
-                ));
+                return Err(MailError::Refused("only the admin API has pipelines".to_owned()));
             }
             Request::SetFlags(id, flags) => {
-                return self
-                    .set_flags(id, flags)
-                    .await
-                    .map(Response::DroppedKeywords);
+                return self.set_flags(id, flags).await.map(Response::DroppedKeywords);
             }
             Request::Expunge(id, uids) => {
                 return self.expunge(id, &uids).await.map(|()| Response::Done);
@@ -122,8 +109,7 @@ impl LocalAccount {
             Request::Subscribe(name, subscribed) => {
                 let names = Box::pin(self.subscriptions().prepare(&name, subscribed)).await?;
                 for name in names {
-                    self.change(adoption_change::subscribe(name, subscribed))
-                        .await?;
+                    self.change(adoption_change::subscribe(name, subscribed)).await?;
                 }
                 return Ok(Response::Done);
             }
@@ -167,9 +153,7 @@ impl LocalAccount {
     async fn change<T>(&self, change: AdoptionChangeCall<T>) -> Result<T, MailError> {
         let operation = account_operation::adopt(self.token, change);
         let mut sequence = self.take_sequence().await?;
-        let reply = self
-            .store()
-            .write_account(&mut sequence, self.id, operation);
+        let reply = self.store().write_account(&mut sequence, self.id, operation);
         let reply = reply.await?;
         self.sequences.lock().push(sequence);
         Ok(reply?)

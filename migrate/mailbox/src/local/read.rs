@@ -37,10 +37,7 @@ impl LocalAccount {
         let list = list.ok_or(MailError::NoSuchAccount)?;
         let subscriptions = Box::pin(self.subscriptions().resolve(&list, None)).await?;
         let folder = |info: MailboxInfo| Folder::new(info.name, info.special_use, &info.status);
-        Ok(FolderList {
-            folders: list.mailboxes.into_iter().map(folder).collect(),
-            subscriptions,
-        })
+        Ok(FolderList { folders: list.mailboxes.into_iter().map(folder).collect(), subscriptions })
     }
 
     pub(super) async fn layout(&self) -> Result<Option<NamespaceLayout>, MailError> {
@@ -94,9 +91,7 @@ impl LocalAccount {
     ) -> Result<Vec<StoredMessage>, MailError> {
         // An empty page means the end, so try again if all its messages were expunged meanwhile.
         loop {
-            let entries = self
-                .store()
-                .index(self.id, id, uids.clone(), BATCH_MESSAGES as u32);
+            let entries = self.store().index(self.id, id, uids.clone(), BATCH_MESSAGES as u32);
             let mut entries = entries.await?.ok_or(MailError::NoSuchFolder)?;
             if entries.is_empty() {
                 return Ok(Vec::new());
@@ -108,9 +103,7 @@ impl LocalAccount {
                 is_first || bytes <= BATCH_BYTES
             });
             let page = entries.iter().map(|entry| entry.uid).collect();
-            let details = self
-                .store()
-                .details(self.id, id, page, BATCH_MESSAGES as u32);
+            let details = self.store().details(self.id, id, page, BATCH_MESSAGES as u32);
             let mut reads = Vec::with_capacity(entries.len());
             for detail in details.await?.ok_or(MailError::NoSuchFolder)? {
                 if let Ok(at) = entries.binary_search_by_key(&detail.uid, |entry| entry.uid) {
@@ -136,11 +129,7 @@ impl LocalAccount {
             }
             Err(error) => return Err(error.into()),
         };
-        Ok(StoredMessage {
-            entry,
-            content,
-            damage,
-        })
+        Ok(StoredMessage { entry, content, damage })
     }
 
     async fn read_content(&self, detail: MessageDetail) -> Result<Vec<u8>, StoreError> {
@@ -149,10 +138,7 @@ impl LocalAccount {
         let mut start = 0;
         while start < detail.body_size {
             let end = detail.body_size.min(start.saturating_add(BODY_READ_MAX));
-            let part = self
-                .store()
-                .read_body(self.id, detail.hash, start, end)
-                .await?;
+            let part = self.store().read_body(self.id, detail.hash, start, end).await?;
             if part.len() != (end - start) as usize {
                 return Err(StoreError::Damaged("the body is incomplete".to_owned()));
             }

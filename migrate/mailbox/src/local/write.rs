@@ -101,8 +101,7 @@ impl LocalAccount {
                 });
                 // A failure also ends the command, so that the outcomes stay in order.
                 if len.is_none_or(|len| bytes + len > COMMAND_BYTES) {
-                    self.commit(&folder, mem::take(&mut command), &mut added)
-                        .await?;
+                    self.commit(&folder, mem::take(&mut command), &mut added).await?;
                     bytes = 0;
                 }
                 bytes += len.unwrap_or(0);
@@ -167,9 +166,7 @@ impl LocalAccount {
         let runs = split_by_size(uids.ranges(), COMMAND_ITEMS, |_| 1);
         for ranges in runs {
             let mut part = UidSet::new();
-            ranges
-                .into_iter()
-                .for_each(|range| part.insert_range(range));
+            ranges.into_iter().for_each(|range| part.insert_range(range));
             self.change(adoption_change::expunge(id, part)).await?;
         }
         Ok(())
@@ -181,8 +178,7 @@ impl LocalAccount {
         uidls: &[StoredUidl],
     ) -> Result<(), MailError> {
         for part in uidls.chunks(COMMAND_ITEMS) {
-            self.change(adoption_change::set_uidls(id, part.to_vec()))
-                .await?;
+            self.change(adoption_change::set_uidls(id, part.to_vec())).await?;
         }
         Ok(())
     }
@@ -221,10 +217,7 @@ fn flag_commands(flags: Vec<(Uid, Flags)>) -> Vec<Vec<(UidSet, Flags)>> {
     /// Maximum encoded size of a UID in a command.
     const UID_BYTES: usize = 10;
     let size = |(_, flags): &(Uid, Flags)| {
-        let keywords = flags
-            .keywords
-            .iter()
-            .map(|keyword| keyword.as_str().len() + 2);
+        let keywords = flags.keywords.iter().map(|keyword| keyword.as_str().len() + 2);
         // Counted generously, which also bounds the time that a command takes.
         4 * UID_BYTES + keywords.sum::<usize>()
     };

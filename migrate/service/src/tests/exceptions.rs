@@ -34,16 +34,8 @@ pub(super) async fn accept(world: &World, item: &str, clear: bool) -> Option<Str
 async fn accepted_item_lasts_until_it_is_cleared_or_the_migration_ends() {
     let (world, _node) = following().await;
     world.mail.lock().trouble = Some((Step::FinalDelta, Trouble::BadMessage));
-    assert!(
-        accept(&world, "7", false)
-            .await
-            .unwrap()
-            .contains("such as")
-    );
-    for (clear, state) in [
-        (true, MigrationState::Following),
-        (false, MigrationState::CutOver),
-    ] {
+    assert!(accept(&world, "7", false).await.unwrap().contains("such as"));
+    for (clear, state) in [(true, MigrationState::Following), (false, MigrationState::CutOver)] {
         assert_eq!(accept(&world, "UID 7 in INBOX", false).await, None);
         assert_eq!(accept(&world, "UID 8 in INBOX", clear).await, None);
         assert_eq!(world.change(CUTOVER).await.state, state);
@@ -70,10 +62,7 @@ async fn initial_copy_trains_the_spam_filter_unless_told_not_to() {
             user: world.user.clone(),
             login: None,
             password: Some(Secret::new(PASSWORD.to_owned())),
-            exceptions: MigrationExceptions {
-                no_training,
-                ..MigrationExceptions::default()
-            },
+            exceptions: MigrationExceptions { no_training, ..MigrationExceptions::default() },
         };
         let call = AdminRequest::migration_start(vec![account], false, false);
         assert_eq!(world.ask(call.request).await.error, None);
@@ -92,10 +81,7 @@ fn stored_exceptions_keep_their_format() {
     exceptions.exclude("A").unwrap();
     exceptions.accept("folder \"B\"").unwrap();
     exceptions.accept("removal").unwrap();
-    assert_eq!(
-        EXCEPTIONS_ROWS.encode(&exceptions),
-        b"\x00\x01\x01A\x01\x08folder B\x01\x00"
-    );
+    assert_eq!(EXCEPTIONS_ROWS.encode(&exceptions), b"\x00\x01\x01A\x01\x08folder B\x01\x00");
 }
 
 #[tokio::test(start_paused = true)]

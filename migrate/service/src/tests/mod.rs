@@ -31,10 +31,8 @@ use crate::{
 use world::{Node, PASSWORD, Trouble, World, add_account, at_backend};
 
 const PERIOD: Duration = Duration::from_secs(900);
-const CUTOVER: MigrationAction = MigrationAction::Cutover {
-    rollback_seconds: PERIOD.as_secs(),
-    force: false,
-};
+const CUTOVER: MigrationAction =
+    MigrationAction::Cutover { rollback_seconds: PERIOD.as_secs(), force: false };
 const ROLLBACK: MigrationAction = MigrationAction::Rollback { force: false };
 const FINISH: MigrationAction = MigrationAction::Finish { force: false };
 
@@ -123,10 +121,7 @@ async fn failed_rollback_leaves_the_account_here() {
 
 #[tokio::test(start_paused = true)]
 async fn force_accepts_failed_items_but_no_error() {
-    let forced = MigrationAction::Cutover {
-        rollback_seconds: 60,
-        force: true,
-    };
+    let forced = MigrationAction::Cutover { rollback_seconds: 60, force: true };
     let (world, _node) = following().await;
     world.mail.lock().trouble = Some((Step::FinalDelta, Trouble::Down));
     assert_eq!(world.change(forced).await.state, MigrationState::Following);
@@ -148,10 +143,7 @@ async fn start_after_an_incomplete_rollback_needs_force() {
     let info = world.change(forced).await;
     assert_eq!((info.state, info.failed), (MigrationState::RolledBack, 1));
     let refusal = world.start().await.error.unwrap();
-    assert!(
-        refusal.contains("may exist only in this cluster"),
-        "{refusal}"
-    );
+    assert!(refusal.contains("may exist only in this cluster"), "{refusal}");
     assert_eq!(world.info().await.failures, ["UID 7 in \"INBOX\": no body"]);
     let start = world.request_start(&world.user, Some(PASSWORD), true);
     assert_eq!(start.await.error, None);
@@ -234,11 +226,7 @@ async fn list_is_paged_only_on_request() {
     assert_eq!((sizes, &paged), (vec![2, 2, 1], &users));
 
     let with_users = AdminRequest::migration_list(users, None, Some(2));
-    for call in [
-        list(None, Some(0)),
-        list(Some("?".to_owned()), None),
-        with_users,
-    ] {
+    for call in [list(None, Some(0)), list(Some("?".to_owned()), None), with_users] {
         let refused = world.admin.handle(call.request).await;
         assert!(matches!(refused, Err(AdminError::Invalid(_))));
     }
@@ -402,14 +390,7 @@ async fn account_that_was_given_another_home_is_not_overwritten() {
     let set = meta_command::set_home(world.account, epoch, AccountHome::Here);
     world.cluster.write(set).await.unwrap().unwrap();
     sleep(FOLLOW_INTERVAL * 2).await;
-    assert!(
-        world
-            .info()
-            .await
-            .error
-            .unwrap()
-            .contains("back end assignment was changed")
-    );
+    assert!(world.info().await.error.unwrap().contains("back end assignment was changed"));
     assert_eq!(world.mail.lock().steps, [Step::Sync]);
 }
 
@@ -500,36 +481,24 @@ async fn retained_mail_is_purged_only_by_finish() {
 
 #[test]
 fn stored_values_of_version_0_are_readable() {
-    let home = ExternalHome {
-        backend: "old".to_owned(),
-        login: None,
-    };
+    let home = ExternalHome { backend: "old".to_owned(), login: None };
     let user = Address::parse("a@b.org").unwrap();
     let record = Migration {
         password: Some(BackendSecret::new("pw")),
-        phase: Phase::CutOver {
-            at: Timestamp(2),
-            until: Timestamp(3),
-        },
+        phase: Phase::CutOver { at: Timestamp(2), until: Timestamp(3) },
         request: Some(Request::Rollback { force: true }),
         ..Migration::new(AccountId(5), user, home, Timestamp(1))
     };
-    let findings = Findings {
-        failures: vec!["f".to_owned()],
-        notes: vec!["n".to_owned()],
-    };
+    let findings = Findings { failures: vec!["f".to_owned()], notes: vec!["n".to_owned()] };
     let lease = LeaseRecord {
         holder: Holder::Node("n1".to_owned()),
         nonce: 9,
         written: Timestamp(1),
         tally: Tally::default(),
     };
-    let stored = [
-        RECORD_ROWS.encode(&record),
-        FINDINGS_ROWS.encode(&findings),
-        LEASE_ROWS.encode(&lease),
-    ]
-    .map(hex::encode);
+    let stored =
+        [RECORD_ROWS.encode(&record), FINDINGS_ROWS.encode(&findings), LEASE_ROWS.encode(&lease)]
+            .map(hex::encode);
     assert_eq!(
         stored,
         [

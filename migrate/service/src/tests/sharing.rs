@@ -30,10 +30,8 @@ async fn copied(world: &World, name: &str, colleagues: &[AccountId], failed: u64
         Ok::<_, StoreError>(record)
     };
     world.admin.table.update(id, follow).await.unwrap();
-    let sharing = Sharing {
-        colleagues: colleagues.iter().copied().collect(),
-        with_anyone: name == "public",
-    };
+    let sharing =
+        Sharing { colleagues: colleagues.iter().copied().collect(), with_anyone: name == "public" };
     world.admin.table.put_sharing(id, sharing).await.unwrap();
     id
 }
@@ -56,9 +54,7 @@ async fn cutover_refuses_only_the_groups_that_it_would_split() {
         ("alice public", "alice public"),
     ] {
         let users = Vec::from_iter(selection.split(' ').map(address));
-        let mut refused = world
-            .send(AdminRequest::migration_change(users, CUTOVER, true))
-            .await;
+        let mut refused = world.send(AdminRequest::migration_change(users, CUTOVER, true)).await;
         refused.retain(|outcome| outcome.error.is_some());
         let names = Vec::from_iter(refused.iter().map(|it| it.user.local.as_str()));
         assert_eq!(names.join(" "), expected, "{selection}");
@@ -94,9 +90,7 @@ async fn member_that_fails_its_verification_keeps_its_group_at_the_back_end() {
     let table = &world.admin.table;
     table.update(b, lock_out).await.unwrap();
     let users = ["a", "b", "public"].map(address).to_vec();
-    world
-        .send(AdminRequest::migration_change(users, CUTOVER, false))
-        .await;
+    world.send(AdminRequest::migration_change(users, CUTOVER, false)).await;
     let _node = world.start_node("first");
     tokio::time::sleep(Duration::from_secs(30)).await;
     let record = table.get(a).await.unwrap().unwrap();
@@ -109,9 +103,6 @@ async fn member_that_fails_its_verification_keeps_its_group_at_the_back_end() {
 
 #[test]
 fn stored_sharing_keeps_its_format() {
-    let sharing = Sharing {
-        colleagues: [AccountId(7)].into(),
-        with_anyone: true,
-    };
+    let sharing = Sharing { colleagues: [AccountId(7)].into(), with_anyone: true };
     assert_eq!(SHARING_ROWS.encode(&sharing), b"\x00\x01\x07\x01");
 }

@@ -135,25 +135,15 @@ impl World {
             port: 993,
             tls: BackendTls::Implicit,
         });
-        let put_backend = MetaCommand::PutBackend {
-            backend: Box::new(backend),
-            epoch_before: 0,
-        };
+        let put_backend = MetaCommand::PutBackend { backend: Box::new(backend), epoch_before: 0 };
         for command in [MetaCommand::AddDomain(user.domain.clone()), put_backend] {
-            cluster
-                .write(meta_command::any(command))
-                .await
-                .unwrap()
-                .unwrap();
+            cluster.write(meta_command::any(command)).await.unwrap().unwrap();
         }
         let account = add_account(&cluster, &user, at_backend()).await;
         let mail = Arc::<Mutex<Mail>>::default();
         let began = (Timestamp::now(), Instant::now());
-        let node = Node {
-            cluster: cluster.clone(),
-            mail: Arc::clone(&mail),
-            state: Arc::default(),
-        };
+        let node =
+            Node { cluster: cluster.clone(), mail: Arc::clone(&mail), state: Arc::default() };
         let user_task = tokio::spawn(work(cluster.clone(), account, Arc::clone(&mail)));
         World {
             admin: node.service("admin", began),
@@ -206,12 +196,8 @@ impl World {
             password: password.map(|password| Secret::new(password.to_owned())),
             exceptions: MigrationExceptions::default(),
         };
-        self.ask(AdminRequest::MigrationStart {
-            accounts: vec![account],
-            dry_run: false,
-            force,
-        })
-        .await
+        self.ask(AdminRequest::MigrationStart { accounts: vec![account], dry_run: false, force })
+            .await
     }
 
     pub async fn request(&self, action: MigrationAction) -> MigrationOutcome {
@@ -267,11 +253,7 @@ impl World {
     pub async fn assert_intact(&self, home: &AccountHome, case: &str) {
         assert_eq!(self.home().await, *home, "{case}");
         let mail = self.mail.lock();
-        let served = if home.is_here() {
-            &mail.here
-        } else {
-            &mail.old
-        };
+        let served = if home.is_here() { &mail.here } else { &mail.old };
         assert!(!mail.ledger.is_empty());
         assert_eq!(*served, mail.ledger, "{case}");
         assert_eq!(mail.is_exclusive, !home.is_here(), "{case}");
@@ -286,10 +268,7 @@ impl Drop for World {
 }
 
 pub fn at_backend() -> AccountHome {
-    AccountHome::Backend(ExternalHome {
-        backend: "old".to_owned(),
-        login: None,
-    })
+    AccountHome::Backend(ExternalHome { backend: "old".to_owned(), login: None })
 }
 
 pub async fn add_account(cluster: &MemoryCluster, user: &Address, home: AccountHome) -> AccountId {
@@ -568,8 +547,7 @@ impl Connection {
             }
             mail.copied = mail.old.clone();
         };
-        node.write(async { node.fenced(options.fencing_token, apply) })
-            .await?;
+        node.write(async { node.fenced(options.fencing_token, apply) }).await?;
         Ok(report)
     }
 }

@@ -54,10 +54,7 @@ async fn latin1_script_gets_a_note() {
     let script = b"if header :is \"subject\" \"B\xfcro\" { keep; }\r\n";
     sieve.put("old", script).await.unwrap();
     let notes = complete(rig.worker().sync().await).notes;
-    assert!(
-        notes.iter().any(|note| note.reason.contains("not UTF-8")),
-        "{notes:?}"
-    );
+    assert!(notes.iter().any(|note| note.reason.contains("not UTF-8")), "{notes:?}");
 }
 
 #[tokio::test]
@@ -93,37 +90,18 @@ async fn incomplete_answers_delete_nothing() {
     assert_eq!(report.failures[0].item, SyncItem::Folder("A".to_owned()));
 
     edit(&rig, |line| is_list_of(line, "INBOX").then(String::new));
-    assert!(
-        worker
-            .sync()
-            .await
-            .unwrap_err()
-            .to_string()
-            .contains("acl_user")
-    );
+    assert!(worker.sync().await.unwrap_err().to_string().contains("acl_user"));
 
-    edit(&rig, |line| {
-        line.starts_with("* ESEARCH")
-            .then(|| line.replace("ALL 1:2", "ALL 1"))
-    });
+    edit(&rig, |line| line.starts_with("* ESEARCH").then(|| line.replace("ALL 1:2", "ALL 1")));
     let report = worker.verify().await.unwrap();
     assert_eq!(report.failed, 3);
-    assert!(
-        report.failures[0]
-            .reason
-            .contains("only 1 of its 2 messages")
-    );
+    assert!(report.failures[0].reason.contains("only 1 of its 2 messages"));
 
     edit(&rig, |line| {
-        line.starts_with("* STATUS B")
-            .then(|| line.replace("MESSAGES 2", "MESSAGES 3"))
+        line.starts_with("* STATUS B").then(|| line.replace("MESSAGES 2", "MESSAGES 3"))
     });
     let report = worker.final_delta().await.unwrap();
-    assert!(
-        report.failures[0]
-            .reason
-            .contains("counts 3 messages, but the local folder has 2")
-    );
+    assert!(report.failures[0].reason.contains("counts 3 messages, but the local folder has 2"));
     assert_eq!(rig.here().await, before);
 
     edit(&rig, |_| None);
@@ -157,10 +135,7 @@ async fn verification_finds_folders_that_swapped_names_under_one_uidvalidity() {
     let server = Server::dovecot(1).unwrap();
     let (rig, mut worker) = synced(&server).await;
     let (there, mut client) = (rig.there().await, rig.old_client().await);
-    let (a, b) = (
-        there["A"].validity.to_string(),
-        there["B"].validity.to_string(),
-    );
+    let (a, b) = (there["A"].validity.to_string(), there["B"].validity.to_string());
     edit(&rig, move |line| Some(line.replace(&b, &a)));
     complete(worker.sync().await);
     for (from, to) in [("A", "C"), ("B", "A"), ("C", "B")] {
@@ -181,10 +156,7 @@ async fn new_uidvalidity_after_the_cutover_duplicates_nothing() {
     remove_indexes(&server.maildir(&server.accounts()[0]).join(".A"));
     remove_indexes(&server.maildir(&server.accounts()[0]).join(".B"));
     server.restart().unwrap();
-    assert_ne!(
-        rig.there().await["A"].validity,
-        rig.here().await["A"].validity
-    );
+    assert_ne!(rig.there().await["A"].validity, rig.here().await["A"].validity);
     assert_eq!(complete(worker.fetch_stragglers().await).copied, 1);
     complete(worker.sync_back().await);
     assert_eq!(contents(&rig.there().await), contents(&rig.here().await));
@@ -210,30 +182,14 @@ async fn message_that_the_old_server_refuses_keeps_its_original_there() {
     worker.release().await.unwrap();
     let mailbox = rig.folder("A").await.id;
     let to = MailboxRef::Name(name("Drafts"));
-    rig.execute(AccountOperation::Copy {
-        mailbox,
-        uids: uids(&[1]),
-        to,
-        remove_originals: true,
-    })
-    .await
-    .unwrap();
-    rig.execute(AccountOperation::Remove {
-        mailbox,
-        uids: uids(&[2]),
-    })
-    .await
-    .unwrap();
+    rig.execute(AccountOperation::Copy { mailbox, uids: uids(&[1]), to, remove_originals: true })
+        .await
+        .unwrap();
+    rig.execute(AccountOperation::Remove { mailbox, uids: uids(&[2]) }).await.unwrap();
     let report = worker.sync_back().await.unwrap();
     assert_eq!(report.failed, 1, "{report:?}");
-    assert!(
-        report.failures[0].reason.contains("Quota exceeded"),
-        "{report:?}"
-    );
-    assert_eq!(
-        rig.there().await["A"].messages.keys().collect::<Vec<_>>(),
-        [&1]
-    );
+    assert!(report.failures[0].reason.contains("Quota exceeded"), "{report:?}");
+    assert_eq!(rig.there().await["A"].messages.keys().collect::<Vec<_>>(), [&1]);
     // Expunging the deleted message has made room.
     complete(worker.sync_back().await);
     assert_eq!(contents(&rig.there().await), contents(&rig.here().await));
@@ -247,10 +203,7 @@ async fn acl_and_script_without_an_equivalent_are_named() {
     let mut client = rig.old_client().await;
     append(&mut client, "INBOX", [1]).await;
     client.select(b"INBOX").await.unwrap();
-    client
-        .store(&uids(&[1]), StoreMode::Add, &strings(&["odd"]))
-        .await
-        .unwrap();
+    client.store(&uids(&[1]), StoreMode::Add, &strings(&["odd"])).await.unwrap();
     let entries = [
         ("anyone", "lrt"),
         ("-user2@example.test", "r"),
@@ -263,30 +216,13 @@ async fn acl_and_script_without_an_equivalent_are_named() {
     let mut sieve = rig.direct.managesieve().await.unwrap().unwrap();
     sieve.put("good", b"keep;\r\n").await.unwrap();
     let home = server.maildir(&server.accounts()[0]);
-    fs::write(
-        home.with_file_name("sieve").join("bad.sieve"),
-        "nonsense;\n",
-    )
-    .unwrap();
+    fs::write(home.with_file_name("sieve").join("bad.sieve"), "nonsense;\n").unwrap();
     edit(&rig, |line| Some(line.replace("odd", "\\Indexed")));
 
     let report = rig.worker().sync().await.unwrap();
-    let failed: Vec<_> = report
-        .failures
-        .iter()
-        .map(|failure| &failure.item)
-        .collect();
+    let failed: Vec<_> = report.failures.iter().map(|failure| &failure.item).collect();
     assert_eq!(failed, [&SyncItem::Script("bad".to_owned())]);
-    assert_eq!(
-        rig.stores
-            .sieve
-            .list(rig.account)
-            .await
-            .unwrap()
-            .scripts
-            .len(),
-        1
-    );
+    assert_eq!(rig.stores.sieve.list(rig.account).await.unwrap().scripts.len(), 1);
     let notes = format!("{:?}", report.notes);
     for text in [
         "$staff is left out",
@@ -302,14 +238,8 @@ async fn acl_and_script_without_an_equivalent_are_named() {
 }
 
 async fn create_here(rig: &Rig, folder: &str, messages: &[u32]) {
-    let new = NewMailbox {
-        name: name(folder),
-        special_use: None,
-        subscribed: false,
-    };
-    rig.execute(AccountOperation::CreateMailbox(new))
-        .await
-        .unwrap();
+    let new = NewMailbox { name: name(folder), special_use: None, subscribed: false };
+    rig.execute(AccountOperation::CreateMailbox(new)).await.unwrap();
     for n in messages {
         rig.append_here(folder, *n).await.unwrap();
     }
@@ -320,17 +250,13 @@ async fn create_here(rig: &Rig, folder: &str, messages: &[u32]) {
 async fn rollback_expunges_nothing_from_a_virtual_folder() {
     let server = Server::dovecot(1).unwrap();
     let (rig, mut worker) = synced(&server).await;
-    edit(&rig, |line| {
-        is_list_of(line, "A").then(|| "* LIST (\\All) \"/\" A\r\n".to_owned())
-    });
+    edit(&rig, |line| is_list_of(line, "A").then(|| "* LIST (\\All) \"/\" A\r\n".to_owned()));
     let notes = complete(worker.final_delta().await).notes;
     assert!(notes.iter().any(|note| note.reason.contains("virtual")));
     worker.release().await.unwrap();
     for folder in ["A", "B"] {
         let (mailbox, uids) = (rig.folder(folder).await.id, uids(&[1, 2]));
-        rig.execute(AccountOperation::Remove { mailbox, uids })
-            .await
-            .unwrap();
+        rig.execute(AccountOperation::Remove { mailbox, uids }).await.unwrap();
     }
     let notes = complete(worker.sync_back().await).notes;
     assert!(notes.iter().any(|note| note.reason.contains("stay there")));
@@ -341,11 +267,7 @@ async fn rollback_expunges_nothing_from_a_virtual_folder() {
 /// Starts a server whose `Virtual/View` shows the two messages each of `A` and `Work`.
 async fn with_view(views: &tempfile::TempDir) -> (Server, Rig) {
     fs::create_dir(views.path().join("View")).unwrap();
-    fs::write(
-        views.path().join("View/dovecot-virtual"),
-        "A\nWork\n  all\n",
-    )
-    .unwrap();
+    fs::write(views.path().join("View/dovecot-virtual"), "A\nWork\n  all\n").unwrap();
     fs::set_permissions(views, fs::Permissions::from_mode(0o755)).unwrap();
     let mut options = OldServerOptions::new(Software::Dovecot, 1);
     options.more = format!(
@@ -397,9 +319,7 @@ async fn rollback_restores_originals_that_an_unmarked_virtual_folder_expunges() 
     assert_eq!(complete(worker.final_delta().await).copied, 8);
     worker.release().await.unwrap();
     let (mailbox, uids) = (rig.folder("Virtual/View").await.id, uids(&[1, 2, 3]));
-    rig.execute(AccountOperation::Remove { mailbox, uids })
-        .await
-        .unwrap();
+    rig.execute(AccountOperation::Remove { mailbox, uids }).await.unwrap();
 
     complete(worker.sync_back().await);
     let (here, there) = (rig.here().await, rig.there().await);
@@ -417,14 +337,10 @@ async fn failed_rename_in_a_rollback_stops_no_other_folder() {
     complete(worker.final_delta().await);
     worker.release().await.unwrap();
     let (from, to) = (name("A"), name("C"));
-    rig.execute(AccountOperation::RenameMailbox { from, to })
-        .await
-        .unwrap();
+    rig.execute(AccountOperation::RenameMailbox { from, to }).await.unwrap();
     create_here(&rig, "A", &[7]).await;
     create_here(&rig, "New", &[8]).await;
-    edit(&rig, |line| {
-        line.starts_with("* STATUS A ").then(String::new)
-    });
+    edit(&rig, |line| line.starts_with("* STATUS A ").then(String::new));
     let report = worker.sync_back().await.unwrap();
     assert_eq!(report.failed, 2, "{report:?}");
     assert!(report.failures[1].reason.contains("its name is taken"));
@@ -476,10 +392,9 @@ async fn rollback_keeps_the_mail_that_a_restore_lost() {
     let expected = all_mail(rig.there().await);
     // A migrated message, a straggler and a folder are lost.
     let (mailbox, uids) = (rig.folder("INBOX").await.id, uids(&[1, 3]));
-    for loss in [
-        AccountOperation::Remove { mailbox, uids },
-        AccountOperation::DeleteMailbox(name("B")),
-    ] {
+    for loss in
+        [AccountOperation::Remove { mailbox, uids }, AccountOperation::DeleteMailbox(name("B"))]
+    {
         rig.execute(loss).await.unwrap();
     }
     rig.cluster.skip_numbers().unwrap();
@@ -488,15 +403,7 @@ async fn rollback_keeps_the_mail_that_a_restore_lost() {
         let status = Command::new("doveadm")
             .arg("-c")
             .arg(server.dovecot_conf())
-            .args([
-                "mailbox",
-                "update",
-                "-u",
-                USER,
-                "--min-next-uid",
-                "2000000",
-                folder,
-            ])
+            .args(["mailbox", "update", "-u", USER, "--min-next-uid", "2000000", folder])
             .status();
         assert!(status.unwrap().success());
     }

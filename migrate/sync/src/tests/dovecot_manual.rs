@@ -23,27 +23,12 @@ async fn script_in_a_regular_file_is_copied_after_doveadm_has_stored_it() {
     let status = Command::new("doveadm")
         .arg("-c")
         .arg(server.dovecot_conf())
-        .args([
-            "sieve",
-            "put",
-            "-u",
-            account.user.as_str(),
-            "-a",
-            "migrated",
-        ])
+        .args(["sieve", "put", "-u", account.user.as_str(), "-a", "migrated"])
         .stdin(fs::File::open(file).unwrap())
         .status();
     assert!(status.unwrap().success());
     complete(rig.worker().sync().await);
-    assert!(
-        rig.stores
-            .sieve
-            .list(rig.account)
-            .await
-            .unwrap()
-            .active
-            .is_some()
-    );
+    assert!(rig.stores.sieve.list(rig.account).await.unwrap().active.is_some());
 }
 
 #[tokio::test]

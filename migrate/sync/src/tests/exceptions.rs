@@ -21,12 +21,7 @@ async fn accepted_message_excuses_no_other() {
         assert_eq!(worker.survey().await.unwrap().report.failed, left);
         assert_eq!(worker.final_delta().await.unwrap().failed, left);
     }
-    assert_eq!(
-        complete(rig.worker().fetch_stragglers().await)
-            .accepted
-            .len(),
-        2
-    );
+    assert_eq!(complete(rig.worker().fetch_stragglers().await).accepted.len(), 2);
     assert_holds(&rig.here().await, &[("INBOX", &[1])]);
 }
 
@@ -44,17 +39,11 @@ async fn excluded_folder_is_skipped_with_its_subfolders() {
     let mut worker = rig.worker();
     assert_eq!(worker.survey().await.unwrap().report.messages, 1);
     let notes = format!("{:?}", complete(worker.final_delta().await).notes);
-    assert!(
-        notes.contains("Old/2001") && notes.contains("Typo"),
-        "{notes}"
-    );
+    assert!(notes.contains("Old/2001") && notes.contains("Typo"), "{notes}");
     complete(worker.fetch_stragglers().await);
     assert_holds(&rig.here().await, &[("Older", &[3])]);
     complete(worker.sync_back().await);
-    assert_eq!(
-        server.account(USER, |account| account.contents("Old").len()),
-        1
-    );
+    assert_eq!(server.account(USER, |account| account.contents("Old").len()), 1);
 }
 
 #[tokio::test]

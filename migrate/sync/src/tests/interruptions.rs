@@ -73,16 +73,9 @@ impl World {
             self.last = last;
         }
         let mut attempts = 0;
-        while !self
-            .interrupted(|worker| worker.final_delta().boxed(), 150)
-            .await
-        {
+        while !self.interrupted(|worker| worker.final_delta().boxed(), 150).await {
             attempts += 1;
-            assert!(
-                attempts < 200,
-                "{:?}",
-                self.rig.worker().final_delta().await
-            );
+            assert!(attempts < 200, "{:?}", self.rig.worker().final_delta().await);
         }
         self.rig.assert_mirrored().await;
         self.rig.worker().release().await.unwrap();
@@ -95,28 +88,20 @@ impl World {
                 self.change_here().await;
             }
             self.deliver_there().await;
-            self.interrupted(|worker| worker.fetch_stragglers().boxed(), 30)
-                .await;
+            self.interrupted(|worker| worker.fetch_stragglers().boxed(), 30).await;
             // A rollback that is abandoned, however far it got.
             if round % 2 == 1 {
                 self.cached.push(self.rig.here().await);
-                self.interrupted(|worker| worker.sync_back().boxed(), 250)
-                    .await;
+                self.interrupted(|worker| worker.sync_back().boxed(), 250).await;
             }
             self.rig.worker().release().await.unwrap();
         }
         complete(self.rig.worker().fetch_stragglers().await);
         self.cached.push(self.rig.here().await);
-        assert_eq!(
-            bodies(&self.rig.here().await),
-            Vec::from_iter(self.ledger.clone())
-        );
+        assert_eq!(bodies(&self.rig.here().await), Vec::from_iter(self.ledger.clone()));
 
         let mut steps = 40;
-        while !self
-            .interrupted(|worker| worker.sync_back().boxed(), steps)
-            .await
-        {
+        while !self.interrupted(|worker| worker.sync_back().boxed(), steps).await {
             steps += 30;
             assert!(steps < 3_000, "{:?}", self.rig.worker().sync_back().await);
             if self.rng.random_bool(0.3) {
@@ -126,10 +111,7 @@ impl World {
         let (here, there) = (self.rig.here().await, self.rig.there().await);
         assert_eq!(bodies(&there), Vec::from_iter(self.ledger.clone()));
         assert_eq!(contents(&there), contents(&here));
-        assert!(
-            there.keys().all(|name| !name.starts_with("Mailrook")),
-            "{there:?}"
-        );
+        assert!(there.keys().all(|name| !name.starts_with("Mailrook")), "{there:?}");
         for cached in &self.cached {
             assert_cache_is_safe(cached, &there);
         }
@@ -164,12 +146,7 @@ impl World {
         let names: Vec<_> = names.filter(|name| !name.starts_with("Mailrook")).collect();
         for _ in 0..2 {
             self.last += 1;
-            append(
-                &mut client,
-                names.iter().choose(&mut self.rng).unwrap(),
-                [self.last],
-            )
-            .await;
+            append(&mut client, names.iter().choose(&mut self.rng).unwrap(), [self.last]).await;
             self.ledger.insert(body(self.last));
         }
         client.logout().await;
@@ -180,16 +157,8 @@ impl World {
         let here = self.rig.here().await;
         let (from, to) = (pick(&mut self.rng), pick(&mut self.rng));
         let Some(state) = here.get(from) else {
-            let new = NewMailbox {
-                name: name(from),
-                special_use: None,
-                subscribed: true,
-            };
-            return self
-                .rig
-                .execute(AccountOperation::CreateMailbox(new))
-                .await
-                .unwrap();
+            let new = NewMailbox { name: name(from), special_use: None, subscribed: true };
+            return self.rig.execute(AccountOperation::CreateMailbox(new)).await.unwrap();
         };
         let mailbox = self.rig.folder(from).await.id;
         let message = state.messages.iter().choose(&mut self.rng);
@@ -215,8 +184,7 @@ impl World {
                 flags: Flags::system(SystemFlags::from_bits(self.rng.random_range(0..32))),
             }),
             8 => {
-                self.ledger
-                    .retain(|body| message.is_none_or(|(_, message)| message.body != *body));
+                self.ledger.retain(|body| message.is_none_or(|(_, message)| message.body != *body));
                 Some(AccountOperation::Remove { mailbox, uids })
             }
             9 if from != "INBOX" => {
@@ -224,10 +192,7 @@ impl World {
                     .retain(|body| state.messages.values().all(|message| message.body != *body));
                 Some(AccountOperation::DeleteMailbox(name(from)))
             }
-            _ => Some(AccountOperation::RenameMailbox {
-                from: name(from),
-                to: name(to),
-            }),
+            _ => Some(AccountOperation::RenameMailbox { from: name(from), to: name(to) }),
         };
         if let Some(operation) = operation {
             let _ = self.rig.execute(operation).await;
@@ -243,24 +208,13 @@ async fn change_there(client: &mut ImapClient, rng: &mut StdRng, n: u32) {
         let created = client.create(from.as_bytes(), None).await;
         return created.unwrap_or_else(|error| panic!("{from}: {refusal}, and {error}"));
     }
-    let uid = client
-        .uids()
-        .await
-        .unwrap()
-        .iter()
-        .choose(rng)
-        .into_iter()
-        .collect();
+    let uid = client.uids().await.unwrap().iter().choose(rng).into_iter().collect();
     let _ = match rng.random_range(0..12) {
         0..6 => return append(client, from, [n]).await,
         6 => client.expunge(&uid).await,
         7 | 8 => {
             client
-                .store(
-                    &uid,
-                    StoreMode::Replace,
-                    &strings(&[["\\Seen", "$Work"][n as usize % 2]]),
-                )
+                .store(&uid, StoreMode::Replace, &strings(&[["\\Seen", "$Work"][n as usize % 2]]))
                 .await
         }
         9 => match client.copy(&uid, to.as_bytes()).await {
@@ -278,9 +232,7 @@ fn pick(rng: &mut StdRng) -> &'static str {
 }
 
 fn bodies(snapshot: &Snapshot) -> Vec<String> {
-    let messages = snapshot
-        .values()
-        .flat_map(|folder| folder.messages.values());
+    let messages = snapshot.values().flat_map(|folder| folder.messages.values());
     let mut bodies: Vec<_> = messages.map(|message| message.body.clone()).collect();
     bodies.sort();
     bodies

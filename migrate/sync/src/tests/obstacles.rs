@@ -27,27 +27,18 @@ fn announce_namespaces(rig: &Rig, namespaces: &'static str) {
 async fn full_quota_is_a_failure_until_it_is_accepted() {
     let server = MockServer::microsoft365().await;
     add(&server, &["INBOX"], 1);
-    for (storage_bytes, messages, failed) in [
-        (Some(9), None, 1),
-        (None, Some(1), 1),
-        (Some(1 << 20), Some(2), 0),
-    ] {
+    for (storage_bytes, messages, failed) in
+        [(Some(9), None, 1), (None, Some(1), 1), (Some(1 << 20), Some(2), 0)]
+    {
         let mut rig = rig(&server).await;
         let command = MetaCommand::SetQuota {
             address: Address::parse(USER).unwrap(),
             storage_bytes,
             messages,
         };
-        rig.cluster
-            .write(meta_command::any(command))
-            .await
-            .unwrap()
-            .unwrap();
+        rig.cluster.write(meta_command::any(command)).await.unwrap().unwrap();
         let findings = rig.worker().survey_names().await.unwrap().findings;
-        assert_eq!(
-            findings.iter().any(|it| it.item == SyncItem::Quota),
-            failed > 0
-        );
+        assert_eq!(findings.iter().any(|it| it.item == SyncItem::Quota), failed > 0);
         assert_eq!(rig.worker().survey().await.unwrap().report.failed, failed);
         assert_eq!(rig.worker().final_delta().await.unwrap().failed, failed);
         rig.options.exceptions.accept("quota").unwrap();
@@ -77,24 +68,15 @@ async fn computed_folder_name_is_noted_if_the_separator_changes() {
     add(&server, &["INBOX"], 1);
     let rig = rig(&server).await;
     let text = br#"require ["fileinto", "mailbox", "variables"]; fileinto :create "${box}";"#;
-    let scripts = RemoteScripts {
-        texts: [("main".to_owned(), Ok(text.to_vec()))].into(),
-        active: None,
-    };
+    let scripts =
+        RemoteScripts { texts: [("main".to_owned(), Ok(text.to_vec()))].into(), active: None };
     for (namespaces, notes) in [(r#"(("" "/")) NIL NIL"#, 0), (r#"(("" ".")) NIL NIL"#, 1)] {
         announce_namespaces(&rig, namespaces);
         let mut remote = Remote::new(rig.relayed.clone(), Exceptions::default());
-        remote.local_user = Some(LocalUser {
-            address: Address::parse(USER).unwrap(),
-            view: None,
-        });
-        let plan = Plan::read(&mut remote, &mut SyncReport::default())
-            .await
-            .unwrap();
+        remote.local_user = Some(LocalUser { address: Address::parse(USER).unwrap(), view: None });
+        let plan = Plan::read(&mut remote, &mut SyncReport::default()).await.unwrap();
         let mut report = SyncReport::default();
-        check_script(&rig.stores, &plan, &scripts, "main", &mut report)
-            .await
-            .unwrap();
+        check_script(&rig.stores, &plan, &scripts, "main", &mut report).await.unwrap();
         assert_eq!(report.notes.len(), notes, "{namespaces}");
     }
 }

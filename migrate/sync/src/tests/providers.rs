@@ -28,9 +28,7 @@ pub(super) async fn rig(server: &MockServer) -> Rig {
 }
 
 pub(super) fn add(server: &MockServer, folders: &[&str], n: u32) -> u64 {
-    server.account(USER, |account| {
-        account.add(folders, body(n).as_bytes(), &[])
-    })
+    server.account(USER, |account| account.add(folders, body(n).as_bytes(), &[]))
 }
 
 fn add_non_mail(server: &MockServer, folder: &str) {
@@ -41,15 +39,10 @@ fn add_non_mail(server: &MockServer, folder: &str) {
 #[track_caller]
 pub(super) fn assert_holds(here: &Snapshot, expected: &[(&str, &[u32])]) {
     let bodies = |messages: Vec<&Message>| {
-        messages
-            .iter()
-            .map(|message| message.body.clone())
-            .collect::<Vec<_>>()
+        messages.iter().map(|message| message.body.clone()).collect::<Vec<_>>()
     };
-    let found: Vec<_> = contents(here)
-        .into_iter()
-        .map(|(name, messages)| (name, bodies(messages)))
-        .collect();
+    let found: Vec<_> =
+        contents(here).into_iter().map(|(name, messages)| (name, bodies(messages))).collect();
     let expected = expected
         .iter()
         .map(|(name, numbers)| (*name, numbers.iter().copied().map(body).collect::<Vec<_>>()));
@@ -76,10 +69,7 @@ async fn gmail_message_is_downloaded_once_and_filed_by_its_labels() {
         ("[Gmail]/Spam", &[4]),
     ];
     assert_holds(&rig.here().await, &expected);
-    assert_eq!(
-        rig.folder("[Gmail]/Gesendet").await.special_use,
-        Some(SpecialUse::Sent)
-    );
+    assert_eq!(rig.folder("[Gmail]/Gesendet").await.special_use, Some(SpecialUse::Sent));
 
     gmail.account(USER, |account| account.set_folders(first, &[]));
     gmail.account(USER, |account| account.set_folders(second, &["Work"]));
@@ -95,12 +85,7 @@ async fn gmail_message_is_downloaded_once_and_filed_by_its_labels() {
     let here = rig.here().await;
     assert_holds(
         &here,
-        &[
-            ("Archive", &[1, 3, 6]),
-            ("INBOX", &[5]),
-            ("Work", &[2]),
-            ("[Gmail]/Spam", &[4]),
-        ],
+        &[("Archive", &[1, 3, 6]), ("INBOX", &[5]), ("Work", &[2]), ("[Gmail]/Spam", &[4])],
     );
 }
 
@@ -112,10 +97,7 @@ async fn gmail_download_limit_ends_the_pass_and_keeps_its_progress() {
     }
     gmail.limit_download(Some(2 * body(1).len() as u64 + 1));
     let mut rig = rig(&gmail).await;
-    assert!(matches!(
-        rig.worker().sync().await,
-        Err(SyncError::Throttled { .. })
-    ));
+    assert!(matches!(rig.worker().sync().await, Err(SyncError::Throttled { .. })));
     assert_eq!(rig.folder("INBOX").await.messages, 2);
     gmail.limit_download(None);
     assert_eq!(complete(rig.worker().sync().await).copied, 3);
@@ -142,10 +124,7 @@ async fn microsoft_throttling_and_expired_tokens_only_delay() {
         microsoft.expire_tokens();
         let report = complete(worker.final_delta().await);
         assert!(
-            report
-                .notes
-                .iter()
-                .any(|note| note.item == SyncItem::Folder("Calendar".to_owned()))
+            report.notes.iter().any(|note| note.item == SyncItem::Folder("Calendar".to_owned()))
         );
         assert_holds(&rig.here().await, &[("INBOX", &[1])]);
     }
@@ -155,16 +134,10 @@ async fn microsoft_throttling_and_expired_tokens_only_delay() {
 async fn bad_messages_are_named_and_retried_and_stop_nothing() {
     let server = MockServer::microsoft365().await;
     let ids: Vec<_> = (1..=9).map(|n| add(&server, &["INBOX"], n)).collect();
-    let breakages = [
-        Breakage::Nil,
-        Breakage::Disconnect,
-        Breakage::Empty,
-        Breakage::Refuse,
-    ];
+    let breakages = [Breakage::Nil, Breakage::Disconnect, Breakage::Empty, Breakage::Refuse];
     let set = |at: usize, breakage| {
-        server.account(USER, |account| {
-            account.change(ids[at], |message| message.breakage = breakage)
-        })
+        server
+            .account(USER, |account| account.change(ids[at], |message| message.breakage = breakage))
     };
     for (at, breakage) in [1, 3, 5, 7].into_iter().zip(breakages) {
         set(at, Some(breakage));
@@ -172,15 +145,8 @@ async fn bad_messages_are_named_and_retried_and_stop_nothing() {
     let mut rig = rig(&server).await;
     let mut worker = rig.worker();
     let report = worker.sync().await.unwrap();
-    let failed: Vec<_> = report
-        .failures
-        .iter()
-        .map(|failure| failure.item.to_string())
-        .collect();
-    assert_eq!(
-        failed,
-        [2, 4, 6, 8].map(|uid| format!("UID {uid} in \"INBOX\""))
-    );
+    let failed: Vec<_> = report.failures.iter().map(|failure| failure.item.to_string()).collect();
+    assert_eq!(failed, [2, 4, 6, 8].map(|uid| format!("UID {uid} in \"INBOX\"")));
     assert_holds(&rig.here().await, &[("INBOX", &[1, 3, 5, 7, 9])]);
 
     set(1, None);
@@ -192,18 +158,10 @@ async fn bad_messages_are_named_and_retried_and_stop_nothing() {
     let report = worker.fetch_stragglers().await.unwrap();
     assert_eq!((report.copied, report.failed), (1, 2));
     assert_eq!(rig.here().await["INBOX"].messages[&10].body, body(4));
-    let (mailbox, to) = (
-        rig.folder("INBOX").await.id,
-        MailboxRef::Name(name("Archive")),
-    );
-    rig.execute(AccountOperation::Copy {
-        mailbox,
-        uids: uids(&[1]),
-        to,
-        remove_originals: true,
-    })
-    .await
-    .unwrap();
+    let (mailbox, to) = (rig.folder("INBOX").await.id, MailboxRef::Name(name("Archive")));
+    rig.execute(AccountOperation::Copy { mailbox, uids: uids(&[1]), to, remove_originals: true })
+        .await
+        .unwrap();
     complete(worker.sync_back().await);
     let there = |folder: &str| {
         server
@@ -212,10 +170,7 @@ async fn bad_messages_are_named_and_retried_and_stop_nothing() {
             .map(|(uid, _)| uid)
             .collect::<Vec<_>>()
     };
-    assert_eq!(
-        (there("INBOX"), there("Archive")),
-        (vec![2, 3, 5, 6, 7, 8, 9, 11], vec![2])
-    );
+    assert_eq!((there("INBOX"), there("Archive")), (vec![2, 3, 5, 6, 7, 8, 9, 11], vec![2]));
 }
 
 #[tokio::test]
@@ -230,9 +185,7 @@ async fn rate_limit_slows_the_copy_but_not_the_last_delta() {
     complete(worker.sync().await);
     assert!(start.elapsed() >= Duration::from_secs(1));
     // At this rate the message would take days.
-    server.account(USER, |account| {
-        account.add(&["INBOX"], &[b'x'; 1 << 18], &[])
-    });
+    server.account(USER, |account| account.add(&["INBOX"], &[b'x'; 1 << 18], &[]));
     rig.options.rate_limit.set_rate(Some(1));
     let delta = tokio::time::timeout(Duration::from_secs(60), worker.final_delta());
     assert_eq!(complete(delta.await.unwrap()).copied, 1);
@@ -319,10 +272,7 @@ async fn exchange_folder_is_skipped_only_if_it_holds_no_mail() {
     }
     assert_eq!(worker.verify().await.unwrap().failed, 21);
     worker.final_delta().await.unwrap();
-    assert_holds(
-        &rig.here().await,
-        &[("Files/Invoices", &[1]), ("Tasks", &[2])],
-    );
+    assert_holds(&rig.here().await, &[("Files/Invoices", &[1]), ("Tasks", &[2])]);
 }
 
 #[tokio::test]
@@ -330,9 +280,8 @@ async fn gmail_folder_size_limit_is_a_failure() {
     let gmail = MockServer::gmail().await;
     add(&gmail, &[], 1);
     let mut rig = rig(&gmail).await;
-    *rig.control.edit.lock() = Some(Box::new(|line: &str| {
-        Some(line.replace("MESSAGES 1 ", "MESSAGES 1000 "))
-    }));
+    *rig.control.edit.lock() =
+        Some(Box::new(|line: &str| Some(line.replace("MESSAGES 1 ", "MESSAGES 1000 "))));
     let report = rig.worker().final_delta().await.unwrap();
     assert!(report.failures[0].reason.contains("folder size limit"));
 }
@@ -340,9 +289,7 @@ async fn gmail_folder_size_limit_is_a_failure() {
 #[tokio::test]
 async fn last_delta_of_500_folders_without_condstore_takes_few_round_trips() {
     let server = MockServer::microsoft365().await;
-    let ids: Vec<_> = (0..500)
-        .map(|n| add(&server, &[&format!("F{n}")], n))
-        .collect();
+    let ids: Vec<_> = (0..500).map(|n| add(&server, &[&format!("F{n}")], n)).collect();
     let mut rig = rig(&server).await;
     let mut worker = rig.worker();
     complete(worker.verify().await);

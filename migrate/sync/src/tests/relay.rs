@@ -39,11 +39,7 @@ impl Control {
     }
 
     pub async fn interruption(&self) {
-        let _ = self
-            .interrupted
-            .subscribe()
-            .wait_for(|is_set| *is_set)
-            .await;
+        let _ = self.interrupted.subscribe().wait_for(|is_set| *is_set).await;
     }
 
     /// Waits until the server has executed what it received on closed connections.
@@ -87,10 +83,7 @@ async fn relay(mut client: TcpStream, port: u16, control: Arc<Control>) {
     let requests = async {
         let mut buffer = vec![0; 1 << 16];
         while let Ok(count @ 1..) = from_client.read(&mut buffer).await {
-            control
-                .sent
-                .lock()
-                .push_str(&String::from_utf8_lossy(&buffer[..count]));
+            control.sent.lock().push_str(&String::from_utf8_lossy(&buffer[..count]));
             *control.round_trips.lock() += 1;
             // The command is lost, or its reply.
             if control.step()
@@ -104,11 +97,8 @@ async fn relay(mut client: TcpStream, port: u16, control: Arc<Control>) {
     let responses = async {
         let mut line = Vec::new();
         while let Ok(1..) = from_server.read_until(b'\n', &mut line).await {
-            let edited = control
-                .edit
-                .lock()
-                .as_ref()
-                .and_then(|edit| edit(&String::from_utf8_lossy(&line)));
+            let edited =
+                control.edit.lock().as_ref().and_then(|edit| edit(&String::from_utf8_lossy(&line)));
             let bytes = edited.as_ref().map_or(&line[..], String::as_bytes);
             if to_client.write_all(bytes).await.is_err() {
                 break;

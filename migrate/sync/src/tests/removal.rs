@@ -16,9 +16,7 @@ use crate::{OldServer, RetainedMail, purge_retained};
 const RETAINED_INBOX: &str = "Removed during migration/INBOX";
 
 fn bodies(snapshot: &Snapshot) -> BTreeSet<String> {
-    let messages = snapshot
-        .values()
-        .flat_map(|folder| folder.messages.values());
+    let messages = snapshot.values().flat_map(|folder| folder.messages.values());
     messages.map(|message| message.body.clone()).collect()
 }
 
@@ -47,11 +45,7 @@ async fn every_copied_message_is_either_mirrored_or_retained() {
         let mirrored = bodies(&rig.here().await);
         assert_eq!(mirrored, bodies(&rig.there().await));
         copied.extend(mirrored.iter().cloned());
-        assert_eq!(
-            bodies(&rig.retained().await),
-            &copied - &mirrored,
-            "step {n}"
-        );
+        assert_eq!(bodies(&rig.retained().await), &copied - &mirrored, "step {n}");
     }
     assert!(!rig.retained().await.is_empty());
     worker.release().await.unwrap();
@@ -116,10 +110,7 @@ async fn retained_mail_is_told_from_the_mail_of_the_user() {
     complete(worker.sync().await);
     server.account(USER, |account| account.remove(id));
     for (messages, failed) in [(Some(1), 1), (None, 0)] {
-        let quota = AccountAdminOperation::SetQuota(QuotaLimit {
-            storage_bytes: None,
-            messages,
-        });
+        let quota = AccountAdminOperation::SetQuota(QuotaLimit { storage_bytes: None, messages });
         rig.execute(AccountOperation::Account(quota)).await.unwrap();
         assert_eq!(worker.final_delta().await.unwrap().failed, failed);
     }
@@ -147,10 +138,7 @@ async fn deleted_script_is_retained_but_a_renamed_one_is_not() {
     }
     complete(worker.final_delta().await);
     let kept = Vec::from_iter(bodies(&rig.retained().await));
-    assert!(
-        kept.len() == 1 && kept[0].ends_with("\r\n\r\ndiscard;\r\n"),
-        "{kept:?}"
-    );
+    assert!(kept.len() == 1 && kept[0].ends_with("\r\n\r\ndiscard;\r\n"), "{kept:?}");
 
     worker.release().await.unwrap();
     purge_retained(&rig.stores, rig.account).await.unwrap();
@@ -185,10 +173,7 @@ async fn lost_storage_after_the_cutover_stops_stragglers_and_rollback() {
         complete(rig.worker().fetch_stragglers().await);
         rig.options.exceptions.accepts_removal = false;
         complete(rig.worker().sync_back().await);
-        assert_eq!(
-            bodies(&rig.there().await),
-            &bodies(&before.0) | &bodies(&before.1)
-        );
+        assert_eq!(bodies(&rig.there().await), &bodies(&before.0) | &bodies(&before.1));
     }
 }
 
@@ -208,9 +193,6 @@ async fn small_losses_add_up_except_in_the_trash() {
         let retained = RetainedMail::count(&rig.stores, rig.account).await.unwrap();
         assert_eq!(retained.messages + remaining, 26);
         assert_eq!(retained.lost, retained.messages.min(25));
-        assert_eq!(
-            retained.needs_consent(remaining, &rig.options.exceptions),
-            is_large
-        );
+        assert_eq!(retained.needs_consent(remaining, &rig.options.exceptions), is_large);
     }
 }

@@ -75,12 +75,7 @@ impl Rig {
     /// Creates a rig that only uses IMAP.
     pub async fn imap_only(server: &old_server::OldServer, index: usize) -> Rig {
         let direct = Rig::new(server, index).await.direct;
-        Rig::with(OldServerEndpoints {
-            pop3: None,
-            managesieve: None,
-            ..direct
-        })
-        .await
+        Rig::with(OldServerEndpoints { pop3: None, managesieve: None, ..direct }).await
     }
 
     pub async fn with(direct: OldServerEndpoints) -> Rig {
@@ -144,24 +139,18 @@ impl Rig {
 
     pub async fn folder(&self, name: &str) -> Folder {
         let folders = self.mail().folders().await.unwrap().folders;
-        folders
-            .into_iter()
-            .find(|folder| folder.name.as_str() == name)
-            .unwrap()
+        folders.into_iter().find(|folder| folder.name.as_str() == name).unwrap()
     }
 
     /// Changes the account here, as a session does.
     pub async fn execute(&self, operation: AccountOperation) -> Result<(), CommandRefusal> {
         let mut sequence = self.cluster.open_operation_sequence().await.unwrap();
-        let reply = self
-            .cluster
-            .execute_operation(&mut sequence, self.account, operation);
+        let reply = self.cluster.execute_operation(&mut sequence, self.account, operation);
         reply.await.unwrap().map(drop)
     }
 
     pub async fn append_here(&self, folder: &str, n: u32) -> Result<(), CommandRefusal> {
-        self.append_raw_here(folder, body(n).as_bytes(), date(n))
-            .await
+        self.append_raw_here(folder, body(n).as_bytes(), date(n)).await
     }
 
     pub async fn append_raw_here(
@@ -176,11 +165,7 @@ impl Rig {
             messages: vec![(message, Flags::default(), date)],
         };
         let mut sequence = self.cluster.open_operation_sequence().await.unwrap();
-        self.cluster
-            .append(&mut sequence, self.account, append)
-            .await
-            .unwrap()
-            .map(drop)
+        self.cluster.append(&mut sequence, self.account, append).await.unwrap().map(drop)
     }
 
     /// Returns the local folders, without those of the retained mail.
@@ -203,12 +188,7 @@ impl Rig {
                 for stored in mail.read_messages(&folder, uids.clone()).await.unwrap() {
                     let entry = stored.entry;
                     let keywords = entry.flags.keywords.iter().map(ToString::to_string);
-                    let flags = entry
-                        .flags
-                        .system
-                        .names()
-                        .map(str::to_owned)
-                        .chain(keywords);
+                    let flags = entry.flags.system.names().map(str::to_owned).chain(keywords);
                     messages.insert(
                         entry.uid.get(),
                         message(&stored.content, flags.collect(), entry.internal_date),
@@ -217,14 +197,7 @@ impl Rig {
                 }
             }
             let (validity, uid_next) = (folder.uid_validity.get(), folder.uid_next.get());
-            snapshot.insert(
-                folder.name.to_string(),
-                FolderState {
-                    validity,
-                    uid_next,
-                    messages,
-                },
-            );
+            snapshot.insert(folder.name.to_string(), FolderState { validity, uid_next, messages });
         }
         snapshot
     }
@@ -247,11 +220,7 @@ impl Rig {
             };
             let mut messages = BTreeMap::new();
             if selected.messages > 0 {
-                for fetched in client
-                    .fetch_all(&all_uids(), FetchItems::MESSAGE)
-                    .await
-                    .unwrap()
-                {
+                for fetched in client.fetch_all(&all_uids(), FetchItems::MESSAGE).await.unwrap() {
                     let (body, flags) = (fetched.body.unwrap(), fetched.flags.unwrap());
                     messages.insert(
                         fetched.uid.get(),
@@ -260,22 +229,10 @@ impl Rig {
                 }
             }
             let name = readable(&entry.name);
-            let name = name
-                .strip_prefix("INBOX.")
-                .unwrap_or(&name)
-                .replace('.', "/");
-            let (validity, uid_next) = (
-                selected.uid_validity.get(),
-                selected.uid_next.unwrap().get(),
-            );
-            snapshot.insert(
-                name,
-                FolderState {
-                    validity,
-                    uid_next,
-                    messages,
-                },
-            );
+            let name = name.strip_prefix("INBOX.").unwrap_or(&name).replace('.', "/");
+            let (validity, uid_next) =
+                (selected.uid_validity.get(), selected.uid_next.unwrap().get());
+            snapshot.insert(name, FolderState { validity, uid_next, messages });
         }
         client.logout().await;
         snapshot
@@ -292,11 +249,7 @@ impl Rig {
 fn message(body: &[u8], mut flags: Vec<String>, date: Timestamp) -> Message {
     flags.sort();
     let body = String::from_utf8_lossy(body).into_owned();
-    Message {
-        body,
-        flags,
-        date: date.as_secs(),
-    }
+    Message { body, flags, date: date.as_secs() }
 }
 
 pub fn body(n: u32) -> String {
@@ -312,10 +265,7 @@ pub fn name(text: &str) -> MailboxName {
 }
 
 pub fn uids(numbers: &[u32]) -> UidSet {
-    numbers
-        .iter()
-        .map(|number| Uid::new(*number).unwrap())
-        .collect()
+    numbers.iter().map(|number| Uid::new(*number).unwrap()).collect()
 }
 
 pub fn strings(texts: &[&str]) -> Vec<String> {
@@ -325,18 +275,8 @@ pub fn strings(texts: &[&str]) -> Vec<String> {
 /// Appends the messages with these numbers on the old server.
 pub async fn append(client: &mut ImapClient, folder: &str, numbers: impl IntoIterator<Item = u32>) {
     for n in numbers {
-        let (body, date) = (
-            body(n),
-            Some(InternalDate {
-                time: date(n),
-                zone_minutes: 60,
-            }),
-        );
-        let message = NewMessage {
-            body: body.as_bytes(),
-            flags: &[],
-            date,
-        };
+        let (body, date) = (body(n), Some(InternalDate { time: date(n), zone_minutes: 60 }));
+        let message = NewMessage { body: body.as_bytes(), flags: &[], date };
         client.append(folder.as_bytes(), message).await.unwrap();
     }
 }
@@ -351,10 +291,7 @@ pub fn complete(result: Result<SyncReport, SyncError>) -> SyncReport {
 /// Returns the sorted messages of the folders that have any.
 pub fn contents(snapshot: &Snapshot) -> BTreeMap<&str, Vec<&Message>> {
     let mut contents = BTreeMap::new();
-    for (name, folder) in snapshot
-        .iter()
-        .filter(|(_, folder)| !folder.messages.is_empty())
-    {
+    for (name, folder) in snapshot.iter().filter(|(_, folder)| !folder.messages.is_empty()) {
         let mut messages: Vec<_> = folder.messages.values().collect();
         messages.sort();
         contents.insert(name.as_str(), messages);
@@ -376,10 +313,7 @@ pub fn assert_cache_is_safe(cached: &Snapshot, now: &Snapshot) {
         };
         assert!(new.uid_next >= old.uid_next, "UIDNEXT of {name} went back");
         for (uid, message) in &old.messages {
-            let other = new
-                .messages
-                .get(uid)
-                .filter(|other| other.body != message.body);
+            let other = new.messages.get(uid).filter(|other| other.body != message.body);
             assert_eq!(other, None, "UID {uid} in {name} was {message:?}");
         }
     }

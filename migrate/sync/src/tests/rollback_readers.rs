@@ -127,10 +127,7 @@ async fn rollback_revokes_a_share_before_it_copies_mail() {
     let server = Server::dovecot(2).unwrap();
     let mut rig = with_staff(&server, &[COLLEAGUE]).await;
     cut_over(&mut rig).await;
-    let revoked = vec![(
-        Grantee::User(Address::parse(COLLEAGUE).unwrap()),
-        Rights::NONE,
-    )];
+    let revoked = vec![(Grantee::User(Address::parse(COLLEAGUE).unwrap()), Rights::NONE)];
     let staff = rig.folder("Staff").await;
     rig.mail().set_acl(&staff, revoked).await.unwrap();
     rig.append_here("Staff", 2).await.unwrap();
@@ -138,10 +135,7 @@ async fn rollback_revokes_a_share_before_it_copies_mail() {
     rig.control.sent.lock().clear();
     complete(rig.worker().sync_back().await);
     let sent = rig.control.sent.lock();
-    assert!(
-        sent.find(COLLEAGUE).unwrap() < sent.find("APPEND").unwrap(),
-        "{sent}"
-    );
+    assert!(sent.find(COLLEAGUE).unwrap() < sent.find("APPEND").unwrap(), "{sent}");
     assert_eq!(sent.matches(COLLEAGUE).count(), 1, "{sent}");
 }
 

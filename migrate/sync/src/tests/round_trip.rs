@@ -31,30 +31,21 @@ impl Names {
 #[tokio::test]
 #[ignore = "needs --system"]
 async fn dovecot_account_moves_in_and_back() {
-    let names = Names {
-        prefix: "",
-        delimiter: "/",
-    };
+    let names = Names { prefix: "", delimiter: "/" };
     round_trip(&Server::dovecot(2).unwrap(), &names).await;
 }
 
 #[tokio::test]
 #[ignore = "needs --system"]
 async fn cyrus_account_moves_in_and_back() {
-    let names = Names {
-        prefix: "INBOX.",
-        delimiter: ".",
-    };
+    let names = Names { prefix: "INBOX.", delimiter: "." };
     round_trip(&Server::cyrus(2).unwrap(), &names).await;
 }
 
 #[tokio::test]
 #[ignore = "needs --long"]
 async fn courier_account_moves_in_and_back() {
-    let names = Names {
-        prefix: "INBOX.",
-        delimiter: ".",
-    };
+    let names = Names { prefix: "INBOX.", delimiter: "." };
     round_trip(&Server::courier(2).unwrap(), &names).await;
 }
 
@@ -70,12 +61,7 @@ async fn round_trip(server: &Server, names: &Names) {
     complete(worker.sync_back().await);
     let (here, there) = (rig.here().await, rig.there().await);
     assert_eq!(contents(&there), contents(&here));
-    assert!(
-        there["INBOX"]
-            .messages
-            .values()
-            .any(|message| message.body == body(42))
-    );
+    assert!(there["INBOX"].messages.values().any(|message| message.body == body(42)));
     assert_cache_is_safe(&cached, &there);
     // A renamed folder is copied only if RENAME changed its UIDVALIDITY.
     let (renamed, local) = (&there["Old/Rust"], &here["Old/Rust"]);
@@ -87,21 +73,11 @@ async fn round_trip(server: &Server, names: &Names) {
     // Untouched messages keep their UIDs.
     assert_eq!(there["INBOX"].messages[&1], here["INBOX"].messages[&1]);
     assert!(there.contains_key("Empty") && !there.contains_key("Junk"));
-    assert!(
-        there
-            .keys()
-            .all(|name| !name.contains("Mailrook") && name != "Entwürfe"),
-        "{there:?}"
-    );
+    assert!(there.keys().all(|name| !name.contains("Mailrook") && name != "Entwürfe"), "{there:?}");
 
     let mut client = rig.old_client().await;
-    let subscribed: Vec<_> = client
-        .lsub()
-        .await
-        .unwrap()
-        .into_iter()
-        .map(|entry| entry.name)
-        .collect();
+    let subscribed: Vec<_> =
+        client.lsub().await.unwrap().into_iter().map(|entry| entry.name).collect();
     assert!(subscribed.contains(&names.of("Empty").into_bytes()));
     assert!(!subscribed.contains(&names.of("Gesendet").into_bytes()));
     for (folder, rights) in [("Old", None), ("Lists", Some("lr"))] {
@@ -111,10 +87,7 @@ async fn round_trip(server: &Server, names: &Names) {
     }
     if let Some(mut sieve) = rig.direct.managesieve().await.unwrap() {
         let list = sieve.list().await.unwrap();
-        assert!(
-            list.len() == 1 && list[0].name == "new" && list[0].active,
-            "{list:?}"
-        );
+        assert!(list.len() == 1 && list[0].name == "new" && list[0].active, "{list:?}");
         let expected = SCRIPT.replace("FOLDER", &names.of("Old/Rust"));
         assert_eq!(sieve.get("new").await.unwrap(), expected.as_bytes());
     }
@@ -130,10 +103,7 @@ async fn round_trip(server: &Server, names: &Names) {
 async fn move_in(rig: &mut Rig, names: &Names) {
     let mut client = rig.old_client().await;
     for folder in ["Gesendet", "Lists", "Lists/Rust", "Entw&APw-rfe", "Gone"] {
-        client
-            .create(names.of(folder).as_bytes(), None)
-            .await
-            .unwrap();
+        client.create(names.of(folder).as_bytes(), None).await.unwrap();
         client.subscribe(names.of(folder).as_bytes()).await.unwrap();
     }
     append(&mut client, "INBOX", 1..=6).await;
@@ -142,18 +112,8 @@ async fn move_in(rig: &mut Rig, names: &Names) {
     append(&mut client, &names.of("Entw&APw-rfe"), [10]).await;
     client.select(b"INBOX").await.unwrap();
     client.expunge(&uids(&[2, 6])).await.unwrap();
-    client
-        .store(
-            &uids(&[1]),
-            StoreMode::Add,
-            &strings(&["\\Answered", "$Label1"]),
-        )
-        .await
-        .unwrap();
-    client
-        .set_acl(names.of("Lists").as_bytes(), COLLEAGUE, "lrs")
-        .await
-        .unwrap();
+    client.store(&uids(&[1]), StoreMode::Add, &strings(&["\\Answered", "$Label1"])).await.unwrap();
+    client.set_acl(names.of("Lists").as_bytes(), COLLEAGUE, "lrs").await.unwrap();
     let mut sieve = rig.direct.managesieve().await.unwrap();
     if let Some(sieve) = &mut sieve {
         let script = SCRIPT.replace("FOLDER", &names.of("Lists/Rust"));
@@ -165,68 +125,32 @@ async fn move_in(rig: &mut Rig, names: &Names) {
     let survey = worker.survey().await.unwrap();
     assert_eq!((survey.report.messages, survey.report.failed), (8, 0));
     assert_eq!(survey.scripts.len(), usize::from(sieve.is_some()));
-    let inbox = survey
-        .folders
-        .iter()
-        .find(|folder| folder.name == "INBOX")
-        .unwrap();
+    let inbox = survey.folders.iter().find(|folder| folder.name == "INBOX").unwrap();
     assert_eq!(inbox.bytes, 4 * body(1).len() as u64);
-    assert_eq!(
-        (rig.here().await, rig.mail().fence().await.unwrap()),
-        (empty, None)
-    );
+    assert_eq!((rig.here().await, rig.mail().fence().await.unwrap()), (empty, None));
 
     assert_eq!(complete(worker.sync().await).copied, 8);
     let progress = rig.options.progress.get();
     assert_eq!((progress.messages_done, progress.messages_total), (8, 8));
     rig.assert_mirrored().await;
-    assert_eq!(
-        rig.append_here("INBOX", 0).await,
-        Err(CommandRefusal::AccountMigrating)
-    );
+    assert_eq!(rig.append_here("INBOX", 0).await, Err(CommandRefusal::AccountMigrating));
     assert_eq!(complete(worker.verify().await).copied, 0);
 
     append(&mut client, "INBOX", [11]).await;
     let body = "Subject: ä\r\n\r\ntext\r\n".as_bytes();
-    client
-        .append(
-            b"INBOX",
-            NewMessage {
-                body,
-                flags: &[],
-                date: None,
-            },
-        )
-        .await
-        .unwrap();
-    client
-        .store(&uids(&[3]), StoreMode::Add, &strings(&["\\Seen"]))
-        .await
-        .unwrap();
+    client.append(b"INBOX", NewMessage { body, flags: &[], date: None }).await.unwrap();
+    client.store(&uids(&[3]), StoreMode::Add, &strings(&["\\Seen"])).await.unwrap();
     client.expunge(&uids(&[4])).await.unwrap();
     client.delete(names.of("Gone").as_bytes()).await.unwrap();
-    client
-        .unsubscribe(names.of("Lists").as_bytes())
-        .await
-        .unwrap();
+    client.unsubscribe(names.of("Lists").as_bytes()).await.unwrap();
     let report = complete(worker.final_delta().await);
-    assert_eq!(
-        (report.copied, report.flags_changed, report.removed),
-        (2, 1, 2)
-    );
+    assert_eq!((report.copied, report.flags_changed, report.removed), (2, 1, 2));
     rig.assert_mirrored().await;
-    assert!(
-        rig.here().await["INBOX"].messages[&8]
-            .body
-            .ends_with("\r\n\r\ntext\r\n")
-    );
+    assert!(rig.here().await["INBOX"].messages[&8].body.ends_with("\r\n\r\ntext\r\n"));
     worker.release().await.unwrap();
 
     let mail = rig.mail();
-    assert_eq!(
-        rig.folder("Gesendet").await.special_use,
-        Some(SpecialUse::Sent)
-    );
+    assert_eq!(rig.folder("Gesendet").await.special_use, Some(SpecialUse::Sent));
     let subscriptions = mail.folders().await.unwrap().subscriptions;
     assert!(subscriptions.contains(&name("Lists/Rust")) && !subscriptions.contains(&name("Lists")));
     let colleague = Grantee::User(Address::parse(COLLEAGUE).unwrap());
@@ -235,17 +159,10 @@ async fn move_in(rig: &mut Rig, names: &Names) {
         [(colleague, Rights::parse("lrs").unwrap())]
     );
     if sieve.is_some() {
-        let script = rig
-            .stores
-            .sieve
-            .get(rig.account, ScriptRef::Name("main".to_owned()))
-            .await
-            .unwrap();
+        let script =
+            rig.stores.sieve.get(rig.account, ScriptRef::Name("main".to_owned())).await.unwrap();
         assert!(script.is_active);
-        assert_eq!(
-            script.text,
-            SCRIPT.replace("FOLDER", "Lists/Rust").as_bytes()
-        );
+        assert_eq!(script.text, SCRIPT.replace("FOLDER", "Lists/Rust").as_bytes());
     }
     assert_uidls_match_pop3(rig).await;
 }
@@ -281,10 +198,8 @@ async fn assert_uidls_match_pop3(rig: &Rig) {
     let inbox = rig.folder("INBOX").await;
     let mut stored = rig.mail().uidls(&inbox, None).await.unwrap();
     stored.sort_by_key(|uidl| uidl.order);
-    let mut stored: Vec<_> = stored
-        .iter()
-        .map(|uidl| (uidl.uid.get(), uidl.uidl.as_str()))
-        .collect();
+    let mut stored: Vec<_> =
+        stored.iter().map(|uidl| (uidl.uid.get(), uidl.uidl.as_str())).collect();
     assert_eq!(stored, expected);
     stored.sort_unstable();
     assert!(stored.iter().map(|(uid, _)| *uid).eq([1, 3, 5, 7, 8]));
@@ -296,24 +211,15 @@ async fn work_here(rig: &mut Rig, names: &Names) {
     }
     let mut client = rig.old_client().await;
     append(&mut client, "INBOX", [40]).await;
-    client
-        .create(names.of("Filed").as_bytes(), None)
-        .await
-        .unwrap();
+    client.create(names.of("Filed").as_bytes(), None).await.unwrap();
     append(&mut client, &names.of("Filed"), [41]).await;
     for copied in [2, 0] {
-        assert_eq!(
-            complete(rig.worker().fetch_stragglers().await).copied,
-            copied
-        );
+        assert_eq!(complete(rig.worker().fetch_stragglers().await).copied, copied);
     }
     let here = rig.here().await;
     assert_eq!(here["INBOX"].messages[&19].body, body(40));
     assert_eq!(here["Filed"].messages[&1].body, body(41));
-    assert!(matches!(
-        rig.worker().sync().await,
-        Err(SyncError::Refused(_))
-    ));
+    assert!(matches!(rig.worker().sync().await, Err(SyncError::Refused(_))));
 
     let (mailbox, lists) = (rig.folder("INBOX").await.id, rig.folder("Lists").await.id);
     let create = |text: &str| {
@@ -330,10 +236,7 @@ async fn work_here(rig: &mut Rig, names: &Names) {
         rights: Rights::parse(rights).unwrap(),
     };
     let operations = [
-        AccountOperation::Remove {
-            mailbox,
-            uids: uids(&[5, 18]),
-        },
+        AccountOperation::Remove { mailbox, uids: uids(&[5, 18]) },
         AccountOperation::StoreFlags {
             mailbox,
             uids: uids(&[3, 9]),
@@ -341,10 +244,7 @@ async fn work_here(rig: &mut Rig, names: &Names) {
             update: FlagUpdate::Replace,
             flags: Flags::system(SystemFlags::FLAGGED),
         },
-        AccountOperation::RenameMailbox {
-            from: name("Lists"),
-            to: name("Old"),
-        },
+        AccountOperation::RenameMailbox { from: name("Lists"), to: name("Old") },
         create("Lists"),
         create("Empty"),
         AccountOperation::Copy {
@@ -354,10 +254,7 @@ async fn work_here(rig: &mut Rig, names: &Names) {
             remove_originals: true,
         },
         AccountOperation::DeleteMailbox(name("Entwürfe")),
-        AccountOperation::Subscribe {
-            name: name("Gesendet"),
-            subscribed: false,
-        },
+        AccountOperation::Subscribe { name: name("Gesendet"), subscribed: false },
         share(MailboxRef::Id(lists), ""),
         share(MailboxRef::Name(name("Lists")), "lr"),
     ];
@@ -367,18 +264,9 @@ async fn work_here(rig: &mut Rig, names: &Names) {
     if rig.direct.managesieve.is_some() {
         let (sieve, account) = (&rig.stores.sieve, rig.account);
         let script = SCRIPT.replace("FOLDER", "Old/Rust");
-        sieve
-            .put(account, "new", script.as_bytes(), None)
-            .await
-            .unwrap();
-        sieve
-            .activate(account, Some(ScriptRef::Name("new".to_owned())), None)
-            .await
-            .unwrap();
-        sieve
-            .delete(account, ScriptRef::Name("main".to_owned()), None)
-            .await
-            .unwrap();
+        sieve.put(account, "new", script.as_bytes(), None).await.unwrap();
+        sieve.activate(account, Some(ScriptRef::Name("new".to_owned())), None).await.unwrap();
+        sieve.delete(account, ScriptRef::Name("main".to_owned()), None).await.unwrap();
     }
 }
 
@@ -407,10 +295,9 @@ async fn rollback_expunges_the_right_message_after_courier_renumbers_a_folder() 
 
     let (mailbox, uids) = (rig.folder("A").await.id, uids(&[1]));
     let (from, to) = (name("A"), name("B"));
-    for operation in [
-        AccountOperation::Remove { mailbox, uids },
-        AccountOperation::RenameMailbox { from, to },
-    ] {
+    for operation in
+        [AccountOperation::Remove { mailbox, uids }, AccountOperation::RenameMailbox { from, to }]
+    {
         rig.execute(operation).await.unwrap();
     }
     await_new_uid_validity().await;
@@ -428,10 +315,7 @@ async fn last_delta_opens_only_changed_folders_and_does_not_log_in() {
     let mut rig = Rig::imap_only(&server, 0).await;
     let mut client = rig.old_client().await;
     for n in 0..20 {
-        client
-            .create(format!("F{n}").as_bytes(), None)
-            .await
-            .unwrap();
+        client.create(format!("F{n}").as_bytes(), None).await.unwrap();
         append(&mut client, &format!("F{n}"), [n]).await;
     }
     let mut worker = rig.worker();
@@ -467,15 +351,10 @@ async fn rollback_skips_a_large_range_of_uids_with_few_appends() {
         rig.execute(copy).await.unwrap();
     }
     let uids = uids(&(2..512).collect::<Vec<_>>());
-    rig.execute(AccountOperation::Remove { mailbox, uids })
-        .await
-        .unwrap();
+    rig.execute(AccountOperation::Remove { mailbox, uids }).await.unwrap();
     assert_eq!(complete(worker.sync_back().await).copied, 1);
     let there = rig.there().await;
-    assert_eq!(
-        there["INBOX"].messages.keys().collect::<Vec<_>>(),
-        [&1, &513]
-    );
+    assert_eq!(there["INBOX"].messages.keys().collect::<Vec<_>>(), [&1, &513]);
     assert!(rig.control.sent.lock().matches(" APPEND ").count() < 150);
 }
 
@@ -486,17 +365,9 @@ async fn deposed_worker_and_existing_mail_are_refused() {
     let mut rig = Rig::imap_only(&server, 0).await;
     rig.append_here("Drafts", 1).await.unwrap();
     let error = rig.worker().sync().await.unwrap_err();
-    assert!(
-        error.to_string().contains("already has mail here"),
-        "{error}"
-    );
-    rig.execute(AccountOperation::DeleteMailbox(name("Drafts")))
-        .await
-        .unwrap();
-    assert!(matches!(
-        rig.worker().fetch_stragglers().await,
-        Err(SyncError::Refused(_))
-    ));
+    assert!(error.to_string().contains("already has mail here"), "{error}");
+    rig.execute(AccountOperation::DeleteMailbox(name("Drafts"))).await.unwrap();
+    assert!(matches!(rig.worker().fetch_stragglers().await, Err(SyncError::Refused(_))));
 
     let (mut first, mut second) = (rig.worker(), rig.worker());
     complete(first.sync().await);

@@ -21,10 +21,7 @@ const ORDERS: &str = "shared/user2@example.test/Orders";
 const LOCAL_ORDERS: &str = "Other Users/user2@example.test/Orders";
 
 async fn local_script(rig: &Rig) -> String {
-    let script = rig
-        .stores
-        .sieve
-        .get(rig.account, ScriptRef::Name("main".to_owned()));
+    let script = rig.stores.sieve.get(rig.account, ScriptRef::Name("main".to_owned()));
     String::from_utf8_lossy(&script.await.unwrap().text).into_owned()
 }
 
@@ -42,10 +39,7 @@ pub(super) async fn keep_names(rig: &Rig, owner: AccountId) {
     let mut changes = vec![policies::put(key.clone(), &layout)];
     key.target = Some(PolicySubject::Account(owner));
     changes.push(policies::put(key, &NamespacePolicy::PublicOwner));
-    policies::change(&rig.cluster, changes)
-        .await
-        .unwrap()
-        .unwrap();
+    policies::change(&rig.cluster, changes).await.unwrap().unwrap();
 }
 
 #[tokio::test]
@@ -56,19 +50,13 @@ async fn scripts_and_subscriptions_follow_a_shared_folder() {
     owner.create(b"Orders", None).await.unwrap();
     owner.set_acl(b"Orders", USER, "lrp").await.unwrap();
     let mut rig = Rig::new(&server, 0).await;
-    rig.old_client()
-        .await
-        .subscribe(ORDERS.as_bytes())
-        .await
-        .unwrap();
+    rig.old_client().await.subscribe(ORDERS.as_bytes()).await.unwrap();
     let script = format!(
         r#"require ["fileinto", "mailbox", "include"]; include :global "site";
         fileinto "{ORDERS}"; fileinto "Typo"; fileinto :create "New";"#
     );
     // Pigeonhole refuses the upload, because it has no global scripts.
-    let scripts = server
-        .maildir(&server.accounts()[0])
-        .with_file_name("sieve");
+    let scripts = server.maildir(&server.accounts()[0]).with_file_name("sieve");
     let mut sieve = rig.direct.managesieve().await.unwrap().unwrap();
     sieve.put("main", b"keep;").await.unwrap();
     fs::write(scripts.join("main.sieve"), &script).unwrap();
@@ -76,22 +64,13 @@ async fn scripts_and_subscriptions_follow_a_shared_folder() {
     let survey = rig.worker().survey_names().await.unwrap();
     assert_eq!(survey.colleagues[0].to_string(), "user2@example.test");
     let findings = format!("{:?}", survey.findings);
-    assert!(
-        findings.contains("--other-users 'shared/%u/'"),
-        "{findings}"
-    );
+    assert!(findings.contains("--other-users 'shared/%u/'"), "{findings}");
     let notes = format!("{:?}", complete(rig.worker().sync().await).notes);
     for text in [findings, notes] {
-        assert!(
-            text.contains("Typo") && text.contains("global script"),
-            "{text}"
-        );
+        assert!(text.contains("Typo") && text.contains("global script"), "{text}");
         assert!(!text.contains("Orders") && !text.contains("New"), "{text}");
     }
-    assert_eq!(
-        local_script(&rig).await,
-        script.replace(ORDERS, LOCAL_ORDERS)
-    );
+    assert_eq!(local_script(&rig).await, script.replace(ORDERS, LOCAL_ORDERS));
     let subscriptions = rig.mail().folders().await.unwrap().subscriptions;
     assert!(subscriptions.contains(&name(LOCAL_ORDERS)));
 
@@ -121,10 +100,7 @@ async fn public_folders_move_in_and_back_with_their_owner() {
     let mut rig = Rig::imap_only(&server, 0).await;
     let mut client = rig.old_client().await;
     client.create(b"Public/Trash", None).await.unwrap();
-    client
-        .set_acl(b"Public/Trash", "anyone", "lr")
-        .await
-        .unwrap();
+    client.set_acl(b"Public/Trash", "anyone", "lr").await.unwrap();
     append(&mut client, "Public/Trash", [1]).await;
     let restricted = [
         ("Closed", "anyone lrs\nuser=user2@example.test", None),
@@ -160,23 +136,16 @@ async fn public_folders_move_in_and_back_with_their_owner() {
     }
 
     let (from, to) = (folder.name, name("Public Folders/News"));
-    rig.execute(AccountOperation::RenameMailbox { from, to })
-        .await
-        .unwrap();
+    rig.execute(AccountOperation::RenameMailbox { from, to }).await.unwrap();
     rig.append_here("Public Folders/News", 2).await.unwrap();
     complete(rig.worker().sync_back().await);
     let status = rig.old_client().await.status(b"Public/News").await.unwrap();
     assert_eq!(status.messages, Some(2));
 
     rig.worker().release().await.unwrap();
-    let new = NewMailbox {
-        name: name("Public Folders/Plans"),
-        special_use: None,
-        subscribed: false,
-    };
-    rig.execute(AccountOperation::CreateMailbox(new))
-        .await
-        .unwrap();
+    let new =
+        NewMailbox { name: name("Public Folders/Plans"), special_use: None, subscribed: false };
+    rig.execute(AccountOperation::CreateMailbox(new)).await.unwrap();
     let root = public.path().join("dovecot-acl");
     fs::write(&root, format!("user={USER} lrwstipea\n")).unwrap();
     let failures = format!("{:?}", rig.worker().sync_back().await.unwrap().failures);
@@ -231,25 +200,16 @@ async fn mail_after_the_cutover_gains_no_reader() {
     complete(worker.final_delta().await);
     worker.release().await.unwrap();
     let (mail, public) = (rig.mail(), vec![(Grantee::Anyone, Rights::READ)]);
-    mail.set_acl(&rig.folder("INBOX").await, public)
-        .await
-        .unwrap();
+    mail.set_acl(&rig.folder("INBOX").await, public).await.unwrap();
     let mut client = rig.old_client().await;
     client.create(b"Staff", None).await.unwrap();
     client.set_acl(b"Staff", COLLEAGUE, "lr").await.unwrap();
     append(&mut client, "Staff", [1]).await;
     append(&mut client, "INBOX", [2]).await;
 
-    let notes = format!(
-        "{:?}",
-        complete(rig.worker().fetch_stragglers().await).notes
-    );
+    let notes = format!("{:?}", complete(rig.worker().fetch_stragglers().await).notes);
     assert!(notes.contains("is in Late mail/INBOX"), "{notes}");
-    for (name, expected) in [
-        ("INBOX", (0, 1)),
-        ("Late mail/INBOX", (1, 0)),
-        ("Staff", (1, 1)),
-    ] {
+    for (name, expected) in [("INBOX", (0, 1)), ("Late mail/INBOX", (1, 0)), ("Staff", (1, 1))] {
         let folder = rig.folder(name).await;
         let shares = mail.acl(&folder).await.unwrap().len();
         assert_eq!((folder.messages, shares), expected, "{name}");
@@ -266,10 +226,7 @@ async fn migration_lists_its_shares_and_grants_none_to_a_successor() {
     let mut client = rig.old_client().await;
     client.set_acl(b"INBOX", COLLEAGUE, "lr").await.unwrap();
     let share = complete(rig.worker().sync().await).shares.unwrap()[0].to_string();
-    assert_eq!(
-        share,
-        format!("ACL of \"INBOX\": shared with {COLLEAGUE} (lr)")
-    );
+    assert_eq!(share, format!("ACL of \"INBOX\": shared with {COLLEAGUE} (lr)"));
     assert!(crate::SyncReport::is_share(&share));
 
     let address = mailrook_types::Address::parse(COLLEAGUE).unwrap();

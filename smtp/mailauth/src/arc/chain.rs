@@ -39,10 +39,7 @@ pub(crate) async fn verify(
     };
     let seals: Option<Vec<_>> = sets.iter().map(|set| ArcSeal::parse(set.seal)).collect();
     let (Some(last), Some(seals)) = (last, seals) else {
-        return ArcChain {
-            result: ArcResult::Fail,
-            ..ArcChain::none()
-        };
+        return ArcChain { result: ArcResult::Fail, ..ArcChain::none() };
     };
     let keys = seals.iter().map(|seal| look_up_key(&seal.signer, resolver));
     let (signature, keys) = futures::join!(

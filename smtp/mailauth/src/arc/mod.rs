@@ -37,11 +37,7 @@ pub struct ArcChain {
 
 impl ArcChain {
     pub(crate) fn none() -> ArcChain {
-        ArcChain {
-            result: ArcResult::None,
-            sealers: Vec::new(),
-            last_results: None,
-        }
+        ArcChain { result: ArcResult::None, sealers: Vec::new(), last_results: None }
     }
 }
 

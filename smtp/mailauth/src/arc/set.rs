@@ -65,11 +65,7 @@ impl<'m> ArcSets<'m> {
             return ArcSets::Broken;
         }
         let sets = results.into_iter().zip(signatures).zip(seals);
-        let sets = sets.map(|((results, signature), seal)| ArcSet {
-            results,
-            signature,
-            seal,
-        });
+        let sets = sets.map(|((results, signature), seal)| ArcSet { results, signature, seal });
         ArcSets::Complete(sets.collect())
     }
 
@@ -97,11 +93,7 @@ impl ArcSet<'_> {
 /// a tag list.
 fn instance_number(field: &HeaderField<'_>) -> Option<usize> {
     let first = field.value.split(|byte| *byte == b';').next()?;
-    let own = if field.has_name(RESULTS) {
-        first
-    } else {
-        field.value
-    };
+    let own = if field.has_name(RESULTS) { first } else { field.value };
     let number = TagList::parse(own)?.get("i")?.parse().ok()?;
     (1..=ARC_SETS_MAX).contains(&number).then_some(number)
 }

@@ -79,15 +79,11 @@ impl PublicKey {
         if !has("h", &["sha256"]) || !has("s", &["*", "email"]) || !is_of_kind {
             return Err(DkimVerificationError::KeyNotApplicable);
         }
-        let text = tags
-            .get_without_whitespace("p")
-            .ok_or(DkimVerificationError::InvalidKey)?;
+        let text = tags.get_without_whitespace("p").ok_or(DkimVerificationError::InvalidKey)?;
         if text.is_empty() {
             return Err(DkimVerificationError::Revoked);
         }
-        let octets = STANDARD
-            .decode(text)
-            .map_err(|_| DkimVerificationError::InvalidKey)?;
+        let octets = STANDARD.decode(text).map_err(|_| DkimVerificationError::InvalidKey)?;
         Ok(PublicKey {
             octets: match algorithm {
                 DkimAlgorithm::Rsa => {
@@ -138,10 +134,7 @@ fn parse_rsa_key(octets: &[u8]) -> Option<KeyOctets> {
     let (modulus, _) = der_element(INTEGER, numbers)?;
     let first = modulus.iter().position(|byte| *byte != 0)?;
     let unused = usize::try_from(modulus[first].leading_zeros()).ok()?;
-    Some(KeyOctets::Rsa {
-        der: der.to_vec(),
-        bits: (modulus.len() - first) * 8 - unused,
-    })
+    Some(KeyOctets::Rsa { der: der.to_vec(), bits: (modulus.len() - first) * 8 - unused })
 }
 
 /// Splits off a DER element with this tag. Returns its content and the rest.

@@ -108,15 +108,9 @@ pub(crate) fn signature_prefix(field: &HeaderField<'_>) -> Box<str> {
     const CHARACTERS: usize = 8;
     let value = &field.value[..field.value.len().min(SIGNATURE_BYTES_MAX)];
     let tags = TagList::parse(value);
-    let signature = tags
-        .and_then(|tags| tags.get_without_whitespace("b"))
-        .unwrap_or_default();
+    let signature = tags.and_then(|tags| tags.get_without_whitespace("b")).unwrap_or_default();
     let is_base64 = |c: &char| c.is_ascii_alphanumeric() || matches!(c, '+' | '/' | '=');
-    signature
-        .chars()
-        .filter(is_base64)
-        .take(CHARACTERS)
-        .collect()
+    signature.chars().filter(is_base64).take(CHARACTERS).collect()
 }
 
 /// Parses the tags `d`, `s` and `a`, which ARC seals have as well.
@@ -127,11 +121,7 @@ pub(crate) fn parse_signer(tags: &TagList<'_>) -> Result<SigningIdentity, DkimVe
     let algorithm = tags.get("a").ok_or(Malformed("algorithm"))?;
     Ok(SigningIdentity {
         domain: domain.and_then(Result::ok).ok_or(Malformed("domain"))?,
-        selector: selector
-            .and_then(Result::ok)
-            .ok_or(Malformed("selector"))?
-            .as_str()
-            .into(),
+        selector: selector.and_then(Result::ok).ok_or(Malformed("selector"))?.as_str().into(),
         algorithm: DkimAlgorithm::from_signature_name(algorithm)
             .ok_or(DkimVerificationError::UnsupportedAlgorithm)?,
     })
@@ -153,10 +143,7 @@ fn number(text: &str) -> Option<u64> {
 fn parse_canonicalization(text: Option<&str>) -> Option<(Canonicalization, Canonicalization)> {
     let text = text.unwrap_or("simple/simple");
     let (header, body) = text.split_once('/').unwrap_or((text, "simple"));
-    Some((
-        Canonicalization::parse(header)?,
-        Canonicalization::parse(body)?,
-    ))
+    Some((Canonicalization::parse(header)?, Canonicalization::parse(body)?))
 }
 
 /// True if the domain of the identity (`i=`) is a subdomain of the signing domain. An unrelated
@@ -180,11 +167,9 @@ mod tests {
 
     #[test]
     fn what_tells_signatures_apart_is_base64() {
-        for (value, begun) in [
-            ("v=1; b=AB+/ cd==efgh", "AB+/cd=="),
-            ("v=1; b=\"(a\\", "a"),
-            ("v=1", ""),
-        ] {
+        for (value, begun) in
+            [("v=1; b=AB+/ cd==efgh", "AB+/cd=="), ("v=1; b=\"(a\\", "a"), ("v=1", "")]
+        {
             let header = format!("DKIM-Signature: {value}\r\n");
             let field = parse_header_fields(header.as_bytes()).next().unwrap();
             assert_eq!(&*signature_prefix(&field), begun, "{value}");

@@ -25,13 +25,11 @@ impl BodyHashes {
     /// Hashes a body for these signatures, at most once per canonical form.
     pub(crate) async fn compute(body: &[u8], signatures: &[&Signature<'_>]) -> BodyHashes {
         let mut hashes = [Canonicalization::Simple, Canonicalization::Relaxed].map(|_| None);
-        for (hash, canonicalization) in hashes
-            .iter_mut()
-            .zip([Canonicalization::Simple, Canonicalization::Relaxed])
+        for (hash, canonicalization) in
+            hashes.iter_mut().zip([Canonicalization::Simple, Canonicalization::Relaxed])
         {
-            let of_form = signatures
-                .iter()
-                .filter(|one| one.body_canonicalization == canonicalization);
+            let of_form =
+                signatures.iter().filter(|one| one.body_canonicalization == canonicalization);
             if of_form.clone().next().is_some() {
                 let prefixes = of_form.filter_map(|one| one.body_length).collect();
                 *hash =
@@ -90,9 +88,7 @@ pub(crate) async fn verify_signatures(
     let checks = signatures.into_iter().map(async |read| match read {
         Err(unreadable) => unreadable,
         Ok(signature) => DkimSignature {
-            error: verify_signature(message, &signature, body_hashes, resolver, now)
-                .await
-                .err(),
+            error: verify_signature(message, &signature, body_hashes, resolver, now).await.err(),
             signature_prefix: signature_prefix(signature.field),
             signer: Some(signature.signer),
         },
@@ -143,10 +139,8 @@ fn signed_octets(message: &Message<'_>, signature: &Signature<'_>) -> Vec<u8> {
         canonicalization.write_field(field, &mut octets);
     }
     let field = signature.field;
-    let value = [
-        &field.value[..signature.value_range.start],
-        &field.value[signature.value_range.end..],
-    ];
+    let value =
+        [&field.value[..signature.value_range.start], &field.value[signature.value_range.end..]];
     canonicalization.write_signature_field(field, &value.concat(), &mut octets);
     octets
 }

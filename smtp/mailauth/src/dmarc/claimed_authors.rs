@@ -79,19 +79,13 @@ impl AuthenticationResults {
         }
         let is_one = |by: &DnsName| organisational_domain(by) == organisation;
         let aligned = |_, by: &DnsName| {
-            if is_one(by) {
-                DomainAlignment::Yes
-            } else {
-                DomainAlignment::No
-            }
+            if is_one(by) { DomainAlignment::Yes } else { DomainAlignment::No }
         };
         match AlignedMechanisms::evaluate(&self.spf, &self.dkim, aligned) {
             AlignedMechanisms { spf: true, .. } | AlignedMechanisms { dkim: true, .. } => {
                 DomainAuthentication::Authenticated
             }
-            AlignedMechanisms {
-                is_uncertain: true, ..
-            } => DomainAuthentication::Unknown,
+            AlignedMechanisms { is_uncertain: true, .. } => DomainAuthentication::Unknown,
             _ => DomainAuthentication::NotAuthenticated,
         }
     }
@@ -133,11 +127,7 @@ mod tests {
         ] {
             let octets = format!("{header}\r\nFrom: boss@ours.test\r\n");
             let claim = ClaimedAuthors::from_message(octets.as_bytes());
-            assert_eq!(
-                claim.includes_domain(&name("mx.ours.test")),
-                expected,
-                "{header:.80}"
-            );
+            assert_eq!(claim.includes_domain(&name("mx.ours.test")), expected, "{header:.80}");
         }
     }
 

@@ -85,11 +85,7 @@ pub(crate) async fn look_up_author_policies(
         let found = find_policy(&tree, &domain, resolver).await;
         (domain, found)
     });
-    AuthorPolicies {
-        found: join_all(found).await,
-        tree,
-        is_incomplete: are_too_many,
-    }
+    AuthorPolicies { found: join_all(found).await, tree, is_incomplete: are_too_many }
 }
 
 impl AuthorPolicies {
@@ -109,11 +105,7 @@ impl AuthorPolicies {
         // Mail clients may display any of the authors, so use the worst result.
         let worst = outcomes.max_by_key(|dmarc| {
             let is_pass = dmarc.result == DmarcResult::Pass;
-            (
-                dmarc.requested_policy,
-                !is_pass,
-                dmarc.result == DmarcResult::Fail,
-            )
+            (dmarc.requested_policy, !is_pass, dmarc.result == DmarcResult::Fail)
         });
         match worst {
             // No legitimate message has this many authors, and an unchecked author may be spoofed.
@@ -142,9 +134,8 @@ impl AuthorPolicies {
             }
             _ => None,
         });
-        let authors: Vec<(&DnsName, DnsName)> = relaxed
-            .map(|author| (author, self.tree.organisational_domain(author)))
-            .collect();
+        let authors: Vec<(&DnsName, DnsName)> =
+            relaxed.map(|author| (author, self.tree.organisational_domain(author))).collect();
         let is_related = |domain: &DnsName| {
             authors.iter().any(|(author, organisation)| {
                 domain != *author
@@ -161,11 +152,7 @@ impl AuthorPolicies {
         });
         let signers = signers.filter_map(|signature| Some(&signature.signer.as_ref()?.domain));
         let mut names: Vec<DnsName> = Vec::new();
-        for domain in sender
-            .into_iter()
-            .chain(signers)
-            .filter(|name| is_related(name))
-        {
+        for domain in sender.into_iter().chain(signers).filter(|name| is_related(name)) {
             let new = tree_walk_names(domain);
             let new = new.filter(|name| !self.tree.is_known(name) && !names.contains(name));
             let new: Vec<DnsName> = new.collect();
@@ -191,9 +178,7 @@ async fn find_policy(
             let below = policy.map(|(_, record)| record.subdomain_policy);
             return ApplicablePolicy::Unknown(below.unwrap_or(DmarcPolicyAction::None));
         }
-        Some(DmarcLookupResult::NotFound {
-            is_nxdomain: is_no_name,
-        }) => *is_no_name,
+        Some(DmarcLookupResult::NotFound { is_nxdomain: is_no_name }) => *is_no_name,
         _ => false,
     };
     match policy {
@@ -234,11 +219,7 @@ fn evaluate_author(
     dkim: &[DkimSignature],
 ) -> DmarcOutcome {
     let (at, record, is_nonexistent) = match found {
-        ApplicablePolicy::Record {
-            at,
-            record,
-            is_nonexistent,
-        } => (at, record, is_nonexistent),
+        ApplicablePolicy::Record { at, record, is_nonexistent } => (at, record, is_nonexistent),
         ApplicablePolicy::Nothing => return without_record(DmarcResult::None, Some(from)),
         ApplicablePolicy::Unreadable => return without_record(DmarcResult::PermError, Some(from)),
         ApplicablePolicy::Unknown(wish) => {
@@ -274,9 +255,7 @@ fn evaluate_author(
             AlignedMechanisms { spf: true, .. } | AlignedMechanisms { dkim: true, .. } => {
                 DmarcResult::Pass
             }
-            AlignedMechanisms {
-                is_uncertain: true, ..
-            } => DmarcResult::TempError,
+            AlignedMechanisms { is_uncertain: true, .. } => DmarcResult::TempError,
             _ => DmarcResult::Fail,
         },
         author_domain: Some(from),
@@ -306,11 +285,7 @@ impl AlignedMechanisms {
         dkim: &[DkimSignature],
         aligned: impl Fn(Mechanism, &DnsName) -> DomainAlignment,
     ) -> AlignedMechanisms {
-        let mut vouched = AlignedMechanisms {
-            spf: false,
-            dkim: false,
-            is_uncertain: false,
-        };
+        let mut vouched = AlignedMechanisms { spf: false, dkim: false, is_uncertain: false };
         if let Some(sender) = &spf.domain {
             match (spf.result, aligned(Mechanism::Spf, sender)) {
                 (SpfResult::Pass, DomainAlignment::Yes) => vouched.spf = true,

@@ -85,14 +85,7 @@ impl DmarcOutcome {
     /// (`t=y`).
     pub fn failure_policy(&self) -> Option<DmarcPolicyAction> {
         let published = self.published_policy()?;
-        let is_test = self
-            .record
-            .as_ref()
-            .is_some_and(|(_, record)| record.is_test);
-        Some(if is_test {
-            published.next_milder()
-        } else {
-            published
-        })
+        let is_test = self.record.as_ref().is_some_and(|(_, record)| record.is_test);
+        Some(if is_test { published.next_milder() } else { published })
     }
 }

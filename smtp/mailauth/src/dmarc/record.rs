@@ -132,11 +132,8 @@ fn is_address(uri: &str) -> bool {
 
 impl DmarcPolicyAction {
     fn parse(text: &str) -> Option<DmarcPolicyAction> {
-        let all = [
-            DmarcPolicyAction::None,
-            DmarcPolicyAction::Quarantine,
-            DmarcPolicyAction::Reject,
-        ];
+        let all =
+            [DmarcPolicyAction::None, DmarcPolicyAction::Quarantine, DmarcPolicyAction::Reject];
         let mut all = all.into_iter();
         all.find(|policy| policy.name().eq_ignore_ascii_case(text))
     }
@@ -178,18 +175,9 @@ mod tests {
         use DmarcPolicyAction::{None as Nothing, Quarantine, Reject};
         for (text, policies) in [
             ("v=DMARC1; p=reject", Some([Reject; 3])),
-            (
-                "v = DMARC1 ;p = reject; sp=quarantine ;",
-                Some([Reject, Quarantine, Quarantine]),
-            ),
-            (
-                "v=DMARC1; p=none; sp=quarantine; np=reject",
-                Some([Nothing, Quarantine, Reject]),
-            ),
-            (
-                "v=DMARC1; np=reject; psd=y",
-                Some([Nothing, Nothing, Reject]),
-            ),
+            ("v = DMARC1 ;p = reject; sp=quarantine ;", Some([Reject, Quarantine, Quarantine])),
+            ("v=DMARC1; p=none; sp=quarantine; np=reject", Some([Nothing, Quarantine, Reject])),
+            ("v=DMARC1; np=reject; psd=y", Some([Nothing, Nothing, Reject])),
             ("v=DMARC1;p=REJECT;;x", Some([Reject; 3])),
             // Not a valid tag list by RFC 6376 §3.2, but such mistakes are common, and the domain wants protection.
             ("v=DMARC1; p=reject; p=none", Some([Reject; 3])),
@@ -204,13 +192,8 @@ mod tests {
             ("p=none; v=DMARC1", None),
         ] {
             let parsed = DmarcRecord::parse(text.as_bytes());
-            let found = parsed.map(|record| {
-                [
-                    record.policy,
-                    record.subdomain_policy,
-                    record.nonexistent_policy,
-                ]
-            });
+            let found = parsed
+                .map(|record| [record.policy, record.subdomain_policy, record.nonexistent_policy]);
             assert_eq!(found, policies, "{text}");
         }
     }

@@ -138,9 +138,7 @@ impl DmarcTreeWalk {
         // A failed lookup between the two domains may hide that they are separate organisations; a
         // failed lookup above both may hide that they are the same one. The domains' own names are
         // excluded, because some DNS servers never respond to names with an underscore.
-        let above = tree_walk_names(one)
-            .skip(1)
-            .chain(tree_walk_names(other).skip(1));
+        let above = tree_walk_names(one).skip(1).chain(tree_walk_names(other).skip(1));
         let is_shared = |name: &DnsName| one.is_within(name) && other.is_within(name);
         let mut doubtful = above.filter(|name| self.is_lookup_failed(name));
         match (doubtful.any(|name| is_shared(&name) != are_one), are_one) {
@@ -176,16 +174,12 @@ async fn look_up_entry(domain: &DnsName, resolver: TimedResolver<'_>) -> DmarcLo
         Ok(answer) => answer,
         Err(error) if error.is_not_found() => {
             let is_no_name = matches!(error, LookupError::NxDomain { .. });
-            return DmarcLookupResult::NotFound {
-                is_nxdomain: is_no_name,
-            };
+            return DmarcLookupResult::NotFound { is_nxdomain: is_no_name };
         }
         Err(error) => return DmarcLookupResult::LookupFailed(error),
     };
-    let ours: Vec<&[u8]> = answer
-        .txt_records()
-        .filter(|text| DmarcRecord::is_dmarc_record(text))
-        .collect();
+    let ours: Vec<&[u8]> =
+        answer.txt_records().filter(|text| DmarcRecord::is_dmarc_record(text)).collect();
     match ours[..] {
         [] => DmarcLookupResult::NotFound { is_nxdomain: false },
         [only] => match DmarcRecord::parse(only) {
@@ -250,16 +244,8 @@ mod tests {
                 Some("mail.example.com"),
             ),
             (&[("com", "psd=y")], "example.com", Some("com")),
-            (
-                &[("com", "psd=y"), ("example.com", "")],
-                "example.com",
-                Some("example.com"),
-            ),
-            (
-                &[(START, ""), ("example.com", "")],
-                "example.com",
-                Some(START),
-            ),
+            (&[("com", "psd=y"), ("example.com", "")], "example.com", Some("example.com")),
+            (&[(START, ""), ("example.com", "")], "example.com", Some(START)),
             // A public suffix is its own organisation.
             (&[(START, "psd=y"), ("example.com", "")], START, Some(START)),
             // Several records count as none, and the walk continues.
@@ -272,18 +258,11 @@ mod tests {
             let dns = FakeResolver::new();
             for (at, tag) in records {
                 let record = format!("v=DMARC1; p=reject; {tag}");
-                dns.add(
-                    &format!("_dmarc.{at}"),
-                    RecordData::Txt(record.as_bytes().into()),
-                );
+                dns.add(&format!("_dmarc.{at}"), RecordData::Txt(record.as_bytes().into()));
             }
             let start = name(START);
             let tree = DmarcTreeWalk::look_up(&dns, &[&start], Duration::from_secs(1)).await;
-            assert_eq!(
-                tree.organisational_domain(&start),
-                name(organisation),
-                "{records:?}"
-            );
+            assert_eq!(tree.organisational_domain(&start), name(organisation), "{records:?}");
             let found = tree.applicable_policy(&start).map(|(at, _)| at);
             assert_eq!(found, policy.map(name), "{records:?}");
             assert_eq!(dns.queries().len(), 4);

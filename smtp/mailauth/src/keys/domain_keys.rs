@@ -106,16 +106,10 @@ impl DomainDkimKeys {
     ) -> Result<DomainDkimKeys, DkimKeyError> {
         let keys = match stored.map(postcard::from_bytes) {
             None => Vec::new(),
-            Some(Ok(StoredKeys::V1 {
-                domain: stored,
-                keys,
-            })) if stored == *domain => keys,
+            Some(Ok(StoredKeys::V1 { domain: stored, keys })) if stored == *domain => keys,
             Some(_) => return Err(DkimKeyError::Unreadable),
         };
-        Ok(DomainDkimKeys {
-            domain: domain.clone(),
-            keys,
-        })
+        Ok(DomainDkimKeys { domain: domain.clone(), keys })
     }
 
     /// Encodes the DKIM keys for storage in the directory; `None` if there are none.
@@ -123,10 +117,7 @@ impl DomainDkimKeys {
         if self.keys.is_empty() {
             return None;
         }
-        let stored = StoredKeys::V1 {
-            domain: self.domain.clone(),
-            keys: self.keys.clone(),
-        };
+        let stored = StoredKeys::V1 { domain: self.domain.clone(), keys: self.keys.clone() };
         let octets = postcard::to_stdvec(&stored);
         Some(Zeroizing::new(octets.expect("keys are plain data")))
     }
@@ -168,10 +159,7 @@ impl DomainDkimKeys {
         now: Timestamp,
     ) -> Result<(), DkimKeyError> {
         let (algorithm, private_key) = PrivateKey::parse(text)?;
-        if !self
-            .find(selector)
-            .is_ok_and(|at| self.keys[at].private_key == private_key)
-        {
+        if !self.find(selector).is_ok_and(|at| self.keys[at].private_key == private_key) {
             // RFC 6376 §3.1 has no underscores, but published selectors do.
             let selector = self.new_selector(selector, b"-_")?;
             self.keys.push(DkimSelectorKey {
@@ -219,17 +207,9 @@ impl DomainDkimKeys {
 
     /// Signer with all active keys; `None` if there are none.
     pub fn signer(&self) -> Result<Option<DkimSigner>, DkimKeyError> {
-        let active = self
-            .keys
-            .iter()
-            .filter(|key| key.state == DkimKeyState::Active);
+        let active = self.keys.iter().filter(|key| key.state == DkimKeyState::Active);
         let keys: Result<Vec<_>, _> = active
-            .map(|key| {
-                Ok((
-                    key.selector.clone(),
-                    key.private_key.to_signing_key(key.algorithm)?,
-                ))
-            })
+            .map(|key| Ok((key.selector.clone(), key.private_key.to_signing_key(key.algorithm)?)))
             .collect();
         Ok(DkimSigner::new(self.domain.as_str(), keys?))
     }
@@ -272,10 +252,7 @@ impl DkimSelectorKey {
     /// Content of the key's DNS record.
     pub fn record(&self) -> Result<String, DkimKeyError> {
         let public = self.private_key.to_signing_key(self.algorithm)?.public()?;
-        Ok(format!(
-            "v=DKIM1; k={}; p={public}",
-            self.algorithm.key_name()
-        ))
+        Ok(format!("v=DKIM1; k={}; p={public}", self.algorithm.key_name()))
     }
 
     fn set_state(&mut self, state: DkimKeyState, now: Timestamp) {
@@ -310,18 +287,13 @@ mod tests {
         let mut keys = DomainDkimKeys::from_stored(&domain(), None).unwrap();
         assert_eq!(keys.to_stored(), None);
         let now = Timestamp(1);
-        keys.create("A1", DkimAlgorithm::Ed25519, DkimKeyState::Active, now)
-            .unwrap();
-        keys.create("a2", DkimAlgorithm::Ed25519, DkimKeyState::Next, now)
-            .unwrap();
+        keys.create("A1", DkimAlgorithm::Ed25519, DkimKeyState::Active, now).unwrap();
+        keys.create("a2", DkimAlgorithm::Ed25519, DkimKeyState::Next, now).unwrap();
         let again = keys.create("a2", DkimAlgorithm::Ed25519, DkimKeyState::Next, now);
         assert_eq!(again, Err(DkimKeyError::Exists("a2".into())));
         for bad in ["", "a b", "a..b", "a_b", &"a".repeat(64)] {
             let made = keys.create(bad, DkimAlgorithm::Ed25519, DkimKeyState::Next, now);
-            assert!(
-                matches!(made, Err(DkimKeyError::InvalidSelector(_))),
-                "{bad:?}"
-            );
+            assert!(matches!(made, Err(DkimKeyError::InvalidSelector(_))), "{bad:?}");
         }
         assert_eq!(keys.remove("a1"), Err(DkimKeyError::InUse("a1".into())));
         keys.activate("a2", Timestamp(2)).unwrap();
@@ -335,18 +307,9 @@ mod tests {
     #[test]
     fn what_is_stored_is_read_by_its_domain_alone_and_never_shown() {
         let mut keys = DomainDkimKeys::from_stored(&domain(), None).unwrap();
-        keys.create(
-            "a",
-            DkimAlgorithm::Ed25519,
-            DkimKeyState::Active,
-            Timestamp(1),
-        )
-        .unwrap();
+        keys.create("a", DkimAlgorithm::Ed25519, DkimKeyState::Active, Timestamp(1)).unwrap();
         let stored = keys.to_stored().unwrap();
-        assert_eq!(
-            DomainDkimKeys::from_stored(&domain(), Some(&stored)),
-            Ok(keys.clone())
-        );
+        assert_eq!(DomainDkimKeys::from_stored(&domain(), Some(&stored)), Ok(keys.clone()));
         let other = Domain::parse("example.net").unwrap();
         for (domain, octets) in [(&other, &stored[..]), (&domain(), &stored[1..])] {
             assert_eq!(

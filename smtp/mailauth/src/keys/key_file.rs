@@ -32,15 +32,10 @@ pub(super) fn parse(text: &str) -> Result<(DkimAlgorithm, Zeroizing<Vec<u8>>), S
     if let Some((seed, public)) = octets.split_at_checked(ED25519_SEED_LEN)
         && (public.is_empty() || Ed25519KeyPair::from_seed_and_public_key(seed, public).is_ok())
     {
-        return Ok((
-            DkimAlgorithm::Ed25519,
-            Zeroizing::new([ED25519_PREFIX, seed].concat()),
-        ));
+        return Ok((DkimAlgorithm::Ed25519, Zeroizing::new([ED25519_PREFIX, seed].concat())));
     }
     let key = RsaPrivateKey::from_pkcs8_der(&octets).ok();
-    let key = key
-        .or_else(|| RsaPrivateKey::from_pkcs1_der(&octets).ok())
-        .ok_or(NO_KEY)?;
+    let key = key.or_else(|| RsaPrivateKey::from_pkcs1_der(&octets).ok()).ok_or(NO_KEY)?;
     let encoded = key.to_pkcs8_der().map_err(|_| NO_KEY)?;
     if RsaKeyPair::from_pkcs8(encoded.as_bytes()).is_err() {
         return Err(format!(
@@ -49,10 +44,7 @@ pub(super) fn parse(text: &str) -> Result<(DkimAlgorithm, Zeroizing<Vec<u8>>), S
             key.n().bits()
         ));
     }
-    Ok((
-        DkimAlgorithm::Rsa,
-        Zeroizing::new(encoded.as_bytes().to_vec()),
-    ))
+    Ok((DkimAlgorithm::Rsa, Zeroizing::new(encoded.as_bytes().to_vec())))
 }
 
 /// Decodes the Base64 of the key, which may have been copied out of JSON, YAML or a database.
@@ -60,9 +52,7 @@ fn decode(text: &str) -> Result<Zeroizing<Vec<u8>>, &'static str> {
     if text.contains("BEGIN ENCRYPTED") || text.contains(",ENCRYPTED") {
         return Err("it has a passphrase; remove that with `openssl pkey -in FILE`");
     }
-    let is_public = ["PUBLIC KEY", "v=DKIM1", "_domainkey"]
-        .iter()
-        .any(|sign| text.contains(*sign));
+    let is_public = ["PUBLIC KEY", "v=DKIM1", "_domainkey"].iter().any(|sign| text.contains(*sign));
     let body = match Vec::from_iter(text.split("PRIVATE KEY-----"))[..] {
         [_] if is_public => return Err("this is the public key; use the .private or .key file"),
         [bare] => bare,
@@ -74,13 +64,8 @@ fn decode(text: &str) -> Result<Zeroizing<Vec<u8>>, &'static str> {
     for line in body.split("\\n").flat_map(|line| line.split("\\r")) {
         base64.extend(line.chars().filter(|c| !is_filler(c)));
     }
-    let octets = STANDARD_NO_PAD
-        .decode(base64.as_bytes())
-        .ok()
-        .map(Zeroizing::new);
-    octets
-        .filter(|octets| octets.len() <= KEY_LEN_MAX)
-        .ok_or(NO_KEY)
+    let octets = STANDARD_NO_PAD.decode(base64.as_bytes()).ok().map(Zeroizing::new);
+    octets.filter(|octets| octets.len() <= KEY_LEN_MAX).ok_or(NO_KEY)
 }
 
 #[cfg(test)]
@@ -104,10 +89,7 @@ mod tests {
         let ed25519 = [ED25519_PREFIX, &STANDARD.decode(rspamd).unwrap()[..32]].concat();
         for (text, expected) in [
             (pem("RSA PRIVATE KEY", pkcs1.as_bytes()), pkcs8.as_bytes()),
-            (
-                pem("PUBLIC KEY", b"x") + &pem("PRIVATE KEY", pkcs8.as_bytes()),
-                pkcs8.as_bytes(),
-            ),
+            (pem("PUBLIC KEY", b"x") + &pem("PRIVATE KEY", pkcs8.as_bytes()), pkcs8.as_bytes()),
             (STANDARD.encode(pkcs1.as_bytes()), pkcs8.as_bytes()),
             (format!("{rspamd}\n"), ed25519.as_slice()),
             (pem("PRIVATE KEY", &ed25519), ed25519.as_slice()),
@@ -131,10 +113,7 @@ mod tests {
             ("s._domainkey IN TXT \"p=AAAA\"".to_owned(), "public key"),
             (String::new(), "expected"),
         ] {
-            assert!(
-                parse(&text).is_err_and(|error| error.contains(reason)),
-                "{reason}"
-            );
+            assert!(parse(&text).is_err_and(|error| error.contains(reason)), "{reason}");
         }
     }
 }

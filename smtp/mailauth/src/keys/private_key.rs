@@ -80,9 +80,7 @@ impl SigningKey {
             SigningKey::Rsa(pair) => {
                 let key = RsaPublicKey::from_pkcs1_der(pair.public_key().as_ref());
                 let key = key.map_err(|_| DkimKeyError::Unreadable)?;
-                let encoded = key
-                    .to_public_key_der()
-                    .map_err(|_| DkimKeyError::Unreadable)?;
+                let encoded = key.to_public_key_der().map_err(|_| DkimKeyError::Unreadable)?;
                 encoded.into_vec()
             }
             SigningKey::Ed25519(pair) => pair.public_key().as_ref().to_vec(),
@@ -97,8 +95,7 @@ impl SigningKey {
             SigningKey::Rsa(pair) => {
                 let mut signature = vec![0; pair.public().modulus_len()];
                 let random = SystemRandom::new();
-                pair.sign(&RSA_PKCS1_SHA256, &random, octets, &mut signature)
-                    .ok()?;
+                pair.sign(&RSA_PKCS1_SHA256, &random, octets, &mut signature).ok()?;
                 signature
             }
             // RFC 8463 §3: the signature covers the hash.

@@ -74,11 +74,7 @@ impl DkimSigner {
         seal.write_word(&number);
         seal.write_word(&format!("a={};", key.algorithm().signature_name()));
         seal.write_word(&format!("t={now};"));
-        seal.write_word(if sets.is_empty() {
-            "cv=none;"
-        } else {
-            "cv=pass;"
-        });
+        seal.write_word(if sets.is_empty() { "cv=none;" } else { "cv=pass;" });
         seal.write_word(&format!("d={};", self.domain));
         seal.write_word(&format!("s={selector};"));
         let mut fields = sign_field(seal, sealed, key)?;

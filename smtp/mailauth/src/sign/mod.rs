@@ -51,10 +51,7 @@ const FIELD_REPEATS_MAX: usize = 8;
 
 impl DkimSigner {
     pub(crate) fn new(domain: &str, keys: Vec<(Box<str>, SigningKey)>) -> Option<DkimSigner> {
-        (!keys.is_empty()).then(|| DkimSigner {
-            domain: domain.into(),
-            keys,
-        })
+        (!keys.is_empty()).then(|| DkimSigner { domain: domain.into(), keys })
     }
 
     /// Returns one signature field per key, to prepend to the message. `head` holds fields already
@@ -164,20 +161,11 @@ mod tests {
     fn who_a_report_is_about_is_signed() {
         let mut keys =
             DomainDkimKeys::from_stored(&Domain::parse("a.test").unwrap(), None).unwrap();
-        keys.create(
-            "s",
-            DkimAlgorithm::Ed25519,
-            DkimKeyState::Active,
-            Timestamp(0),
-        )
-        .unwrap();
+        keys.create("s", DkimAlgorithm::Ed25519, DkimKeyState::Active, Timestamp(0)).unwrap();
         let report = b"From: a@a.test\r\nTLS-Report-Domain: b.test\r\nTLS-Report-Submitter: mx.a.test\r\n\r\n";
         let field = keys.signer().unwrap().unwrap().sign(b"", report);
         let field = String::from_utf8(field).unwrap();
         let field: String = field.split_ascii_whitespace().collect();
-        assert!(
-            field.contains(":TLS-Report-Domain:TLS-Report-Submitter;"),
-            "{field}"
-        );
+        assert!(field.contains(":TLS-Report-Domain:TLS-Report-Submitter;"), "{field}");
     }
 }

@@ -60,10 +60,7 @@ pub(crate) async fn check_host(
     arguments: CheckHostArguments<'_>,
     resolver: TimedResolver<'_>,
 ) -> CheckHostResult {
-    let arguments = CheckHostArguments {
-        client: arguments.client.to_canonical(),
-        ..arguments
-    };
+    let arguments = CheckHostArguments { client: arguments.client.to_canonical(), ..arguments };
     let mut evaluation = HostCheck {
         arguments,
         resolver,
@@ -75,15 +72,9 @@ pub(crate) async fn check_host(
     // Macros may expand to any name, but the sender's domain or the HELO name must be a host name,
     // not a literal such as `[192.0.2.1]`.
     if DnsName::parse(arguments.domain).is_err() {
-        return CheckHostResult {
-            result: SpfResult::None,
-            problem: None,
-        };
+        return CheckHostResult { result: SpfResult::None, problem: None };
     }
-    let (result, problem) = match evaluation
-        .evaluate_domain(arguments.domain.to_owned())
-        .await
-    {
+    let (result, problem) = match evaluation.evaluate_domain(arguments.domain.to_owned()).await {
         Ok(result) => (result, None),
         Err(CheckHostError::Temporary(why)) => (SpfResult::TempError, Some(why.into())),
         Err(CheckHostError::Permanent(why)) => (SpfResult::PermError, Some(why.into())),
@@ -129,16 +120,12 @@ impl HostCheck<'_> {
             Err(error) if error.is_not_found() => return Ok(None),
             Err(error) => return Err(CheckHostError::Temporary(format!("{name}: {error}"))),
         };
-        let mut records = answer
-            .txt_records()
-            .filter(|text| SpfRecord::is_spf_record(text));
+        let mut records = answer.txt_records().filter(|text| SpfRecord::is_spf_record(text));
         let Some(record) = records.next() else {
             return Ok(None);
         };
         if records.next().is_some() {
-            return Err(CheckHostError::Permanent(format!(
-                "{name} has multiple SPF records"
-            )));
+            return Err(CheckHostError::Permanent(format!("{name} has multiple SPF records")));
         }
         let bad = |term: super::record::InvalidTerm| {
             CheckHostError::Permanent(format!("{name}: cannot parse {}", term.0))
@@ -198,9 +185,8 @@ impl HostCheck<'_> {
             return Err(CheckHostError::Permanent("too many MX records".into()));
         }
         for host in answer.mx_records().filter(|host| !host.exchange.is_root()) {
-            let found = self
-                .look_up(Some(host.exchange.clone()), self.address_query_type())
-                .await?;
+            let found =
+                self.look_up(Some(host.exchange.clone()), self.address_query_type()).await?;
             if found.is_some_and(|found| bits.contain_client(&found, self.arguments.client)) {
                 return Ok(true);
             }
@@ -215,9 +201,8 @@ impl HostCheck<'_> {
         if let Some(names) = &self.validated_names {
             return names.clone();
         }
-        let names = self
-            .look_up_validated_names(self.resolver.with_time_limit(SPF_NAMES_TIMEOUT))
-            .await;
+        let names =
+            self.look_up_validated_names(self.resolver.with_time_limit(SPF_NAMES_TIMEOUT)).await;
         self.validated_names.insert(names).clone()
     }
 
@@ -310,9 +295,7 @@ impl HostCheck<'_> {
         }
         match self.void_lookups {
             ..=SPF_VOID_LOOKUPS_MAX => Ok(None),
-            _ => Err(CheckHostError::Permanent(
-                "too many void DNS lookups".into(),
-            )),
+            _ => Err(CheckHostError::Permanent("too many void DNS lookups".into())),
         }
     }
 
@@ -400,10 +383,7 @@ mod tests {
             domain: "bank.test",
         };
         let resolver = TimedResolver::new(&dns, Instant::now() + Duration::from_secs(3));
-        assert_eq!(
-            check_host(arguments, resolver).await.result,
-            SpfResult::Fail
-        );
+        assert_eq!(check_host(arguments, resolver).await.result, SpfResult::Fail);
     }
 
     /// Macros may produce names that no host has: here from the HELO `[192.0.2.9]`, and from an address with `+` and
@@ -412,23 +392,14 @@ mod tests {
     async fn names_by_macros_may_have_any_character() {
         let dns = FakeResolver::new();
         let texts = [
-            (
-                "a.test",
-                "v=spf1 include:%{i}._ip.%{h}._ehlo.%{d}._spf.b.test -all",
-            ),
-            (
-                "192.0.2.9._ip.[192.0.2.9]._ehlo.a.test._spf.b.test",
-                "v=spf1 +all",
-            ),
+            ("a.test", "v=spf1 include:%{i}._ip.%{h}._ehlo.%{d}._spf.b.test -all"),
+            ("192.0.2.9._ip.[192.0.2.9]._ehlo.a.test._spf.b.test", "v=spf1 +all"),
             ("c.test", "v=spf1 exists:%{l}._users.%{d} -all"),
         ];
         for (name, text) in texts {
             dns.add(name, RecordData::Txt(text.as_bytes().into()));
         }
-        dns.add(
-            "ann+x=1._users.c.test",
-            RecordData::A([127, 0, 0, 2].into()),
-        );
+        dns.add("ann+x=1._users.c.test", RecordData::A([127, 0, 0, 2].into()));
         for (local, domain, result) in [
             ("ann", "a.test", SpfResult::Pass),
             ("ann+x=1", "c.test", SpfResult::Pass),
@@ -441,11 +412,7 @@ mod tests {
                 domain,
             };
             let resolver = TimedResolver::new(&dns, Instant::now() + Duration::from_secs(3));
-            assert_eq!(
-                check_host(arguments, resolver).await.result,
-                result,
-                "{local} {domain}"
-            );
+            assert_eq!(check_host(arguments, resolver).await.result, result, "{local} {domain}");
         }
     }
 
@@ -463,10 +430,7 @@ mod tests {
         };
         let began = Instant::now();
         let resolver = TimedResolver::new(&dns, began + Duration::from_secs(3));
-        assert_eq!(
-            check_host(arguments, resolver).await.result,
-            SpfResult::Fail
-        );
+        assert_eq!(check_host(arguments, resolver).await.result, SpfResult::Fail);
         assert_eq!(began.elapsed(), Duration::ZERO);
     }
 
@@ -479,13 +443,8 @@ mod tests {
         for n in 0..SPF_HOSTS_MAX {
             let name = format!("mx{n}.test");
             let exchange = DnsName::parse(&name).unwrap();
-            dns.add(&name, RecordData::A([192, 0, 2, 1].into())).add(
-                "bank.test",
-                RecordData::Mx(MxRecord {
-                    preference: 10,
-                    exchange,
-                }),
-            );
+            dns.add(&name, RecordData::A([192, 0, 2, 1].into()))
+                .add("bank.test", RecordData::Mx(MxRecord { preference: 10, exchange }));
         }
         let arguments = CheckHostArguments {
             client: "2001:db8::1".parse().unwrap(),
@@ -494,9 +453,6 @@ mod tests {
             domain: "bank.test",
         };
         let resolver = TimedResolver::new(&dns, Instant::now() + Duration::from_secs(3));
-        assert_eq!(
-            check_host(arguments, resolver).await.result,
-            SpfResult::Pass
-        );
+        assert_eq!(check_host(arguments, resolver).await.result, SpfResult::Pass);
     }
 }

@@ -79,13 +79,7 @@ impl MacroString {
     /// True if a macro needs the client's validated name.
     pub(super) fn uses_client_name(&self) -> bool {
         let is_name = |piece: &MacroStringPart| {
-            matches!(
-                piece,
-                MacroStringPart::Macro {
-                    letter: MacroLetter::ValidatedName,
-                    ..
-                }
-            )
+            matches!(piece, MacroStringPart::Macro { letter: MacroLetter::ValidatedName, .. })
         };
         self.0.iter().any(is_name)
     }
@@ -96,13 +90,7 @@ impl MacroString {
         for piece in &self.0 {
             match piece {
                 MacroStringPart::Text(text) => out.push_str(text),
-                MacroStringPart::Macro {
-                    letter,
-                    parts,
-                    reversed,
-                    delimiters,
-                    escaped,
-                } => {
+                MacroStringPart::Macro { letter, parts, reversed, delimiters, escaped } => {
                     let value = values.get(*letter);
                     let is_delimiter = |c: char| delimiters.contains(c);
                     let mut split: Vec<_> = value.split(is_delimiter).collect();
@@ -205,12 +193,7 @@ fn parse_macro(text: &str) -> Option<MacroStringPart> {
         letter,
         parts,
         reversed,
-        delimiters: if delimiters.is_empty() {
-            "."
-        } else {
-            delimiters
-        }
-        .into(),
+        delimiters: if delimiters.is_empty() { "." } else { delimiters }.into(),
         escaped: first.is_ascii_uppercase(),
     })
 }
@@ -286,31 +269,16 @@ mod tests {
             ("%{lr}", "strong-bad"),
             ("%{lr-}", "bad.strong"),
             ("%{l1r-}", "strong"),
-            (
-                "%{ir}.%{v}._spf.%{d2}",
-                "3.2.0.192.in-addr._spf.example.com",
-            ),
+            ("%{ir}.%{v}._spf.%{d2}", "3.2.0.192.in-addr._spf.example.com"),
             ("%{lr-}.lp._spf.%{d2}", "bad.strong.lp._spf.example.com"),
-            (
-                "%{lr-}.lp.%{ir}.%{v}._spf.%{d2}",
-                "bad.strong.lp.3.2.0.192.in-addr._spf.example.com",
-            ),
-            (
-                "%{ir}.%{v}.%{l1r-}.lp._spf.%{d2}",
-                "3.2.0.192.in-addr.strong.lp._spf.example.com",
-            ),
-            (
-                "%{d2}.trusted-domains.example.net",
-                "example.com.trusted-domains.example.net",
-            ),
+            ("%{lr-}.lp.%{ir}.%{v}._spf.%{d2}", "bad.strong.lp.3.2.0.192.in-addr._spf.example.com"),
+            ("%{ir}.%{v}.%{l1r-}.lp._spf.%{d2}", "3.2.0.192.in-addr.strong.lp._spf.example.com"),
+            ("%{d2}.trusted-domains.example.net", "example.com.trusted-domains.example.net"),
             ("a%%b%_c%-d", "a%b c%20d"),
             ("%{S}", "strong-bad%40email.example.com"),
         ];
         for (template, expanded) in v4 {
-            assert_eq!(
-                MacroString::parse(template).unwrap().expand(&values),
-                expanded
-            );
+            assert_eq!(MacroString::parse(template).unwrap().expand(&values), expanded);
         }
         values.client = "2001:db8::cb01".parse().unwrap();
         let v6 = MacroString::parse("%{ir}.%{v}._spf.%{d2}").unwrap();
@@ -321,9 +289,7 @@ mod tests {
 
     #[test]
     fn what_is_no_template() {
-        for text in [
-            "%", "%x", "%{", "%{x}", "%{d0}", "%{c}", "%{d*}", "a b", "%{}", "é",
-        ] {
+        for text in ["%", "%x", "%{", "%{x}", "%{d0}", "%{c}", "%{d*}", "a b", "%{}", "é"] {
             assert!(MacroString::parse(text).is_none(), "{text}");
         }
         // Each macro may expand to hundreds of octets.

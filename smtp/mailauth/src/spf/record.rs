@@ -56,16 +56,11 @@ impl SpfRecord {
     pub(super) fn parse(text: &[u8]) -> Result<SpfRecord, InvalidTerm> {
         let text =
             std::str::from_utf8(text).map_err(|_| InvalidTerm("a non-ASCII octet".into()))?;
-        let mut record = SpfRecord {
-            directives: Vec::new(),
-            redirect: None,
-            has_explanation: false,
-        };
+        let mut record =
+            SpfRecord { directives: Vec::new(), redirect: None, has_explanation: false };
         let terms = text.split(' ').filter(|term| !term.is_empty()).skip(1);
         for term in terms {
-            record
-                .parse_term(term)
-                .ok_or_else(|| InvalidTerm(term.chars().take(80).collect()))?;
+            record.parse_term(term).ok_or_else(|| InvalidTerm(term.chars().take(80).collect()))?;
         }
         Ok(record)
     }
@@ -77,8 +72,7 @@ impl SpfRecord {
             self.directives.push(Directive::parse(term)?);
             return Some(());
         };
-        name.starts_with(|c: char| c.is_ascii_alphabetic())
-            .then_some(())?;
+        name.starts_with(|c: char| c.is_ascii_alphabetic()).then_some(())?;
         // RFC 7208 §6: `redirect` and `exp` may occur once, and well-formed unknown modifiers are ignored.
         let is_first = match name.to_ascii_lowercase().as_str() {
             "redirect" => {
@@ -202,11 +196,7 @@ mod tests {
             ("v=spf1 a:org-1", false),
             ("v=spf1 a:x.123", false),
         ] {
-            assert_eq!(
-                SpfRecord::parse(text.as_bytes()).is_ok(),
-                is_valid,
-                "{text}"
-            );
+            assert_eq!(SpfRecord::parse(text.as_bytes()).is_ok(), is_valid, "{text}");
         }
     }
 }

@@ -23,8 +23,7 @@ static KEYS: LazyLock<DomainDkimKeys> = LazyLock::new(|| {
     let domain = Domain::parse("ours.test").unwrap();
     let mut keys = DomainDkimKeys::from_stored(&domain, None).unwrap();
     for (selector, algorithm) in [("r", DkimAlgorithm::Rsa), ("e", DkimAlgorithm::Ed25519)] {
-        keys.create(selector, algorithm, DkimKeyState::Active, Timestamp(0))
-            .unwrap();
+        keys.create(selector, algorithm, DkimKeyState::Active, Timestamp(0)).unwrap();
     }
     keys
 });
@@ -48,17 +47,9 @@ fn with_our_keys(mut zone: Value) -> Value {
 }
 
 fn words(rng: &mut StdRng, separators: &[&str], count: usize) -> String {
-    let words = [
-        "dinner", "is", "ready", "=20", "ä", ".", "Joe", "--", "a:b;c",
-    ];
+    let words = ["dinner", "is", "ready", "=20", "ä", ".", "Joe", "--", "a:b;c"];
     (0..count)
-        .map(|_| {
-            format!(
-                "{}{}",
-                words.choose(rng).unwrap(),
-                separators.choose(rng).unwrap()
-            )
-        })
+        .map(|_| format!("{}{}", words.choose(rng).unwrap(), separators.choose(rng).unwrap()))
         .collect()
 }
 
@@ -70,11 +61,7 @@ fn message(rng: &mut StdRng, domain: &str) -> String {
         format!("From: Joe <joe@{domain}>"),
         // One space after each colon: the milter protocol does not tell opendkim how many there were.
         format!("To: suzie@shopping.test{}", ends.choose(rng).unwrap()),
-        format!(
-            "Subject: {}x{}",
-            words(rng, &folds, 4),
-            ends.choose(rng).unwrap()
-        ),
+        format!("Subject: {}x{}", words(rng, &folds, 4), ends.choose(rng).unwrap()),
         "Date: Fri, 11 Jul 2003 21:00:37 -0700 (PDT)".to_owned(),
         format!("MESSAGE-ID: <{}@{domain}>", rng.random::<u32>()),
     ];
@@ -115,9 +102,7 @@ fn signed(rng: &mut StdRng) -> (Vec<String>, Value) {
     let mut ours = Vec::new();
     let mut asked = Vec::new();
     for _ in 0..MESSAGES {
-        let by = ["ours", "rsa-sha256", "ed25519-sha256", "opendkim"]
-            .choose(rng)
-            .unwrap();
+        let by = ["ours", "rsa-sha256", "ed25519-sha256", "opendkim"].choose(rng).unwrap();
         if *by == "ours" {
             let message = message(rng, "ours.test");
             let fields = signer().sign(b"", message.as_bytes());
@@ -134,10 +119,7 @@ fn signed(rng: &mut StdRng) -> (Vec<String>, Value) {
     }
     let mut answer = peer("sign", &json!(asked));
     let theirs: Vec<String> = serde_json::from_value(answer["messages"].take()).unwrap();
-    (
-        [ours, theirs].concat(),
-        with_our_keys(answer["zone"].take()),
-    )
+    ([ours, theirs].concat(), with_our_keys(answer["zone"].take()))
 }
 
 /// Changed copies of a sealed message, with the kinds of faults of ValiMail's ARC test suite.
@@ -175,9 +157,7 @@ fn chain_changes(message: &str) -> [String; 14] {
 }
 
 async fn verdict(authenticator: &MessageAuthenticator, message: &str) -> AuthenticationResults {
-    authenticator
-        .verify(message.as_bytes(), SpfOutcome::default())
-        .await
+    authenticator.verify(message.as_bytes(), SpfOutcome::default()).await
 }
 
 /// Deliberate difference from the peers.
@@ -191,10 +171,7 @@ fn is_known_difference(problem: Option<&DkimVerificationError>) -> bool {
 async fn dkim_as_python3_dkim_and_opendkim_have_it() {
     let mut rng = StdRng::seed_from_u64(SEED);
     let (messages, zone) = signed(&mut rng);
-    let messages: Vec<_> = messages
-        .iter()
-        .map(|message| change(&mut rng, message))
-        .collect();
+    let messages: Vec<_> = messages.iter().map(|message| change(&mut rng, message)).collect();
     let authenticator = authenticator(&zone);
     let theirs = peer("verify", &json!({ "zone": zone, "messages": messages }));
     let (mut good, mut bad, mut parts) = (0, 0, 0);
@@ -208,9 +185,7 @@ async fn dkim_as_python3_dkim_and_opendkim_have_it() {
             }
             let is_good = signature.result() == DkimResult::Pass;
             let by_opendkim = theirs["opendkim"].as_array().unwrap();
-            let by_opendkim = by_opendkim
-                .iter()
-                .any(|good| *good == *signature.signature_prefix);
+            let by_opendkim = by_opendkim.iter().any(|good| *good == *signature.signature_prefix);
             let by_dkimpy = theirs["dkimpy"][at].as_bool().unwrap();
             if by_dkimpy != is_good || by_opendkim != is_good {
                 differences.push(format!(
@@ -221,12 +196,7 @@ async fn dkim_as_python3_dkim_and_opendkim_have_it() {
             *if is_good { &mut good } else { &mut bad } += 1;
         }
     }
-    assert!(
-        differences.is_empty(),
-        "{} differ:\n{}",
-        differences.len(),
-        differences.join("\n\n")
-    );
+    assert!(differences.is_empty(), "{} differ:\n{}", differences.len(), differences.join("\n\n"));
     assert!(good > 100 && bad > 50 && parts > 2, "{good} {bad} {parts}");
 }
 
@@ -243,11 +213,7 @@ async fn arc_as_python3_dkim_has_it() {
         // A quarter of the messages stop at each hop.
         for message in messages.iter_mut().skip(hop * 10) {
             let results = verdict(&authenticator, message).await;
-            let expected = if hop == 0 {
-                ArcResult::None
-            } else {
-                ArcResult::Pass
-            };
+            let expected = if hop == 0 { ArcResult::None } else { ArcResult::Pass };
             assert_eq!(results.arc.result, expected, "{message}");
             assert_eq!(results.arc.sealers.len(), hop);
             if let Some(without) = authenticator.without_forged_results(message.as_bytes()) {
@@ -281,12 +247,7 @@ async fn arc_as_python3_dkim_has_it() {
         }
         passed += usize::from(ours == ArcResult::Pass);
     }
-    assert!(
-        differences.is_empty(),
-        "{} differ:\n{}",
-        differences.len(),
-        differences.join("\n\n")
-    );
+    assert!(differences.is_empty(), "{} differ:\n{}", differences.len(), differences.join("\n\n"));
     // Unchanged, moved, and with other letter case.
     assert_eq!(passed, 3 * 40);
 }

@@ -34,11 +34,8 @@ async fn verdict(
 ) -> AuthenticationResults {
     let name = |name| DnsName::parse(name).unwrap();
     let authenticator = MessageAuthenticator::new(dns.into(), name("mx.test"));
-    let spf = SpfOutcome {
-        result: SpfResult::Pass,
-        domain: Some(name(sender)),
-        ..SpfOutcome::default()
-    };
+    let spf =
+        SpfOutcome { result: SpfResult::Pass, domain: Some(name(sender)), ..SpfOutcome::default() };
     authenticator.verify(message.as_bytes(), spf).await
 }
 
@@ -55,19 +52,10 @@ async fn the_author_who_fares_worst_counts() {
     let long = "x".repeat(AUTHORS_BYTES_MAX);
     let fields = "From: a@good.test\r\n".repeat(AUTHORS_MAX);
     for (header, expected) in [
-        (
-            "From: a@good.test",
-            (DmarcResult::Pass, DmarcPolicyAction::None),
-        ),
-        (
-            "From: a@none.test",
-            (DmarcResult::None, DmarcPolicyAction::None),
-        ),
+        ("From: a@good.test", (DmarcResult::Pass, DmarcPolicyAction::None)),
+        ("From: a@none.test", (DmarcResult::None, DmarcPolicyAction::None)),
         ("From: a@bank.test", reject),
-        (
-            "From: a@x.bank.test",
-            (DmarcResult::Fail, DmarcPolicyAction::Quarantine),
-        ),
+        ("From: a@x.bank.test", (DmarcResult::Fail, DmarcPolicyAction::Quarantine)),
         ("From: a@good.test, b@bank.test", reject),
         ("From: a@good.test\r\nfrom : b@bank.test", reject),
         // To readers, all of these look like the bank's.
@@ -86,18 +74,12 @@ async fn the_author_who_fares_worst_counts() {
             "From: a@b.test, a@c.test, a@d.test, a@e.test, a@bank.test",
             (DmarcResult::Fail, DmarcPolicyAction::Quarantine),
         ),
-        (
-            &format!("From: {crowd}a@bank.test"),
-            (DmarcResult::Fail, DmarcPolicyAction::Quarantine),
-        ),
+        (&format!("From: {crowd}a@bank.test"), (DmarcResult::Fail, DmarcPolicyAction::Quarantine)),
         (
             &format!("From: a@good.test, {long} <a@bank.test>"),
             (DmarcResult::Fail, DmarcPolicyAction::Quarantine),
         ),
-        (
-            &format!("{fields}From: a@bank.test"),
-            (DmarcResult::Fail, DmarcPolicyAction::Quarantine),
-        ),
+        (&format!("{fields}From: a@bank.test"), (DmarcResult::Fail, DmarcPolicyAction::Quarantine)),
         ("From: a", (DmarcResult::PermError, DmarcPolicyAction::None)),
     ] {
         assert_eq!(judged(zone(), header).await, expected, "{header}");
@@ -121,29 +103,13 @@ async fn the_names_above_say_what_holds() {
         ("mail.own.bank.test", "own.bank.test", pass),
         ("two.host.test", "one.host.test", reject),
         // Non-existent names have a policy of their own.
-        (
-            "good.test",
-            "here.np.test",
-            (DmarcResult::Fail, DmarcPolicyAction::Quarantine),
-        ),
+        ("good.test", "here.np.test", (DmarcResult::Fail, DmarcPolicyAction::Quarantine)),
         ("good.test", "gone.np.test", reject),
-        (
-            "good.test",
-            "np.test",
-            (DmarcResult::Fail, DmarcPolicyAction::None),
-        ),
+        ("good.test", "np.test", (DmarcResult::Fail, DmarcPolicyAction::None)),
         // Test mode is one step less strict for all mail, whatever `pct=` says.
-        (
-            "good.test",
-            "try.test",
-            (DmarcResult::Fail, DmarcPolicyAction::Quarantine),
-        ),
+        ("good.test", "try.test", (DmarcResult::Fail, DmarcPolicyAction::Quarantine)),
         // Several records count as none, and there is one above.
-        (
-            "good.test",
-            "twice.bank.test",
-            (DmarcResult::Fail, DmarcPolicyAction::Quarantine),
-        ),
+        ("good.test", "twice.bank.test", (DmarcResult::Fail, DmarcPolicyAction::Quarantine)),
     ] {
         let dns = zone();
         for (name, record) in [
@@ -151,10 +117,7 @@ async fn the_names_above_say_what_holds() {
             ("_dmarc.own.bank.test", "v=DMARC1; p=reject; psd=n"),
             ("_dmarc.host.test", "v=DMARC1; p=none; psd=y"),
             ("_dmarc.one.host.test", "v=DMARC1; p=reject"),
-            (
-                "_dmarc.np.test",
-                "v=DMARC1; p=none; sp=quarantine; np=reject",
-            ),
+            ("_dmarc.np.test", "v=DMARC1; p=none; sp=quarantine; np=reject"),
             ("here.np.test", "it exists"),
             ("_dmarc.try.test", "v=DMARC1; p=reject; t=y; pct=100"),
             ("_dmarc.twice.bank.test", "v=DMARC1; p=none"),
@@ -164,11 +127,7 @@ async fn the_names_above_say_what_holds() {
         }
         let message = format!("From: a@{author}\r\n\r\n");
         let dmarc = verdict(dns, sender, &message).await.dmarc;
-        assert_eq!(
-            (dmarc.result, dmarc.requested_policy),
-            expected,
-            "{author} by {sender}"
-        );
+        assert_eq!((dmarc.result, dmarc.requested_policy), expected, "{author} by {sender}");
     }
 }
 
@@ -177,31 +136,11 @@ async fn the_names_above_say_what_holds() {
 async fn the_walk_asks_no_more_than_it_must() {
     let long = |end: &str| format!("a.b.c.d.e.f.g.h.i.j.k.{end}");
     for (sender, authors, asked, wish) in [
-        (
-            "good.test",
-            "a@good.test".to_owned(),
-            2,
-            DmarcPolicyAction::None,
-        ),
-        (
-            "bounces.good.test",
-            "a@good.test".to_owned(),
-            3,
-            DmarcPolicyAction::None,
-        ),
+        ("good.test", "a@good.test".to_owned(), 2, DmarcPolicyAction::None),
+        ("bounces.good.test", "a@good.test".to_owned(), 3, DmarcPolicyAction::None),
         // A domain outside of the organisation cannot be aligned, and needs no query.
-        (
-            &*long("other.test"),
-            "a@good.test".to_owned(),
-            2,
-            DmarcPolicyAction::Reject,
-        ),
-        (
-            &*long("good.test"),
-            "a@good.test".to_owned(),
-            8,
-            DmarcPolicyAction::None,
-        ),
+        (&*long("other.test"), "a@good.test".to_owned(), 2, DmarcPolicyAction::Reject),
+        (&*long("good.test"), "a@good.test".to_owned(), 8, DmarcPolicyAction::None),
         (
             "good.test",
             ["a.test", "b.test", "c.test", "bank.test"]
@@ -215,12 +154,7 @@ async fn the_walk_asks_no_more_than_it_must() {
         let message = format!("From: {authors}\r\n\r\n");
         let dmarc = verdict(Arc::clone(&dns), sender, &message).await.dmarc;
         assert_eq!(dmarc.requested_policy, wish, "{authors} by {sender}");
-        assert_eq!(
-            dns.queries().len(),
-            asked,
-            "{authors} by {sender}: {:?}",
-            dns.queries()
-        );
+        assert_eq!(dns.queries().len(), asked, "{authors} by {sender}: {:?}", dns.queries());
     }
 }
 
@@ -229,21 +163,11 @@ async fn the_walk_asks_no_more_than_it_must() {
 async fn an_organisation_that_cannot_be_asked_for_is_not_guessed() {
     for (silent, expected) in [
         // The author's own name counts as one without a record: some servers never answer for names with an underscore.
-        (
-            "a.users.bank.test",
-            (DmarcResult::Pass, DmarcPolicyAction::None),
-        ),
-        (
-            "users.bank.test",
-            (DmarcResult::TempError, DmarcPolicyAction::Reject),
-        ),
+        ("a.users.bank.test", (DmarcResult::Pass, DmarcPolicyAction::None)),
+        ("users.bank.test", (DmarcResult::TempError, DmarcPolicyAction::Reject)),
     ] {
         let dns = zone();
-        dns.fail(
-            &format!("_dmarc.{silent}"),
-            QueryType::Txt,
-            LookupError::Timeout,
-        );
+        dns.fail(&format!("_dmarc.{silent}"), QueryType::Txt, LookupError::Timeout);
         let message = "From: a@bank.test\r\n\r\n";
         let dmarc = verdict(dns, "a.users.bank.test", message).await.dmarc;
         assert_eq!((dmarc.result, dmarc.requested_policy), expected, "{silent}");
@@ -267,23 +191,13 @@ async fn what_would_be_wished_is_known_though_a_name_is_silent() {
 /// Some servers never answer for names with an underscore.
 #[tokio::test]
 async fn whom_the_sender_vouches_for_need_not_come_again() {
-    for (sender, wish) in [
-        ("mail.good.test", DmarcPolicyAction::None),
-        ("good.test", DmarcPolicyAction::Reject),
-    ] {
+    for (sender, wish) in
+        [("mail.good.test", DmarcPolicyAction::None), ("good.test", DmarcPolicyAction::Reject)]
+    {
         let dns = zone();
-        dns.fail(
-            "_dmarc.mail.good.test",
-            QueryType::Txt,
-            LookupError::Timeout,
-        );
-        let dmarc = verdict(dns, sender, "From: a@mail.good.test\r\n\r\n")
-            .await
-            .dmarc;
-        assert_eq!(
-            (dmarc.result, dmarc.requested_policy),
-            (DmarcResult::TempError, wish)
-        );
+        dns.fail("_dmarc.mail.good.test", QueryType::Txt, LookupError::Timeout);
+        let dmarc = verdict(dns, sender, "From: a@mail.good.test\r\n\r\n").await.dmarc;
+        assert_eq!((dmarc.result, dmarc.requested_policy), (DmarcResult::TempError, wish));
     }
 }
 
@@ -292,19 +206,9 @@ async fn whom_the_sender_vouches_for_need_not_come_again() {
 async fn an_author_above_the_signed_one_is_not_signed() {
     let domain = Domain::parse("bank.test").unwrap();
     let mut keys = DomainDkimKeys::from_stored(&domain, None).unwrap();
-    keys.create(
-        "s",
-        DkimAlgorithm::Ed25519,
-        DkimKeyState::Active,
-        Timestamp(0),
-    )
-    .unwrap();
+    keys.create("s", DkimAlgorithm::Ed25519, DkimKeyState::Active, Timestamp(0)).unwrap();
     let message = "From: news@bank.test\r\n\r\nNews\r\n";
-    let fields = keys
-        .signer()
-        .unwrap()
-        .unwrap()
-        .sign(b"", message.as_bytes());
+    let fields = keys.signer().unwrap().unwrap().sign(b"", message.as_bytes());
     let signed = String::from_utf8(fields).unwrap() + message;
     // Other signers do not rule out a second author.
     let loose = signed.replace("h=From:From:", "h=From:");
@@ -312,10 +216,7 @@ async fn an_author_above_the_signed_one_is_not_signed() {
     let (name, record) = (key.record_name(&domain), key.record().unwrap());
     for (message, problem) in [
         (signed.clone(), None),
-        (
-            format!("From: boss@bank.test\r\n{loose}"),
-            Some(DkimVerificationError::FromNotSigned),
-        ),
+        (format!("From: boss@bank.test\r\n{loose}"), Some(DkimVerificationError::FromNotSigned)),
     ] {
         let dns = zone();
         dns.add(&name, RecordData::Txt(record.as_bytes().into()));
@@ -334,9 +235,6 @@ async fn a_signature_hides_nothing_of_what_is_said() {
     let results = authenticator.verify(message, SpfOutcome::default()).await;
     let field = authenticator.results_header(&results);
     let field = String::from_utf8(field).unwrap();
-    assert!(
-        !field.contains("\"\"") && field.contains("dmarc=fail"),
-        "{field}"
-    );
+    assert!(!field.contains("\"\"") && field.contains("dmarc=fail"), "{field}");
     assert!(field.contains("policy.dmarc=reject"), "{field}");
 }

@@ -130,23 +130,14 @@ fn spf_zone() -> FakeResolver {
         dns.add(&reverse, RecordData::Ptr(name(host)));
     }
     // A reverse name that does not have the address.
-    dns.add(
-        "4.0.0.10.in-addr.arpa",
-        RecordData::Ptr(name("bob.example.com")),
-    );
+    dns.add("4.0.0.10.in-addr.arpa", RecordData::Ptr(name("bob.example.com")));
     let mail_hosts = [
         ("example.com", 10, "mail-a.example.com"),
         ("example.com", 20, "mail-b.example.com"),
         ("example.org", 10, "mail-c.example.org"),
     ];
     for (domain, preference, host) in mail_hosts {
-        dns.add(
-            domain,
-            RecordData::Mx(MxRecord {
-                preference,
-                exchange: name(host),
-            }),
-        );
+        dns.add(domain, RecordData::Mx(MxRecord { preference, exchange: name(host) }));
     }
     dns
 }
@@ -154,10 +145,7 @@ fn spf_zone() -> FakeResolver {
 async fn spf(dns: FakeResolver, client: &str, sender: &str) -> SpfResult {
     let sender = ReversePath::Address(Address::parse(sender).unwrap());
     let client = client.parse().unwrap();
-    authenticator(dns)
-        .check_spf(client, "client.example", &sender)
-        .await
-        .result
+    authenticator(dns).check_spf(client, "client.example", &sender).await.result
 }
 
 /// RFC 7208 appendix A.1.
@@ -190,10 +178,7 @@ async fn rfc_7208_simple_examples() {
         }
     }
     let dns = spf_zone();
-    dns.add(
-        "example.com",
-        RecordData::Txt(b"v=spf1 ptr -all"[..].into()),
-    );
+    dns.add("example.com", RecordData::Txt(b"v=spf1 ptr -all"[..].into()));
     let rogue = spf(dns, "10.0.0.4", "user@example.com").await;
     assert_eq!(rogue, SpfResult::Fail);
 }
@@ -206,18 +191,9 @@ async fn rfc_7208_users_and_several_demands() {
         let dns = spf_zone();
         let records = [
             ("example.com", record),
-            (
-                "mobile-users._spf.example.com",
-                "v=spf1 exists:%{l1r+}.%{d}",
-            ),
-            (
-                "remote-users._spf.example.com",
-                "v=spf1 exists:%{ir}.%{l1r+}.%{d}",
-            ),
-            (
-                "both.example.com",
-                "v=spf1 -include:ip4._spf.%{d} -include:ptr._spf.%{d} +all",
-            ),
+            ("mobile-users._spf.example.com", "v=spf1 exists:%{l1r+}.%{d}"),
+            ("remote-users._spf.example.com", "v=spf1 exists:%{ir}.%{l1r+}.%{d}"),
+            ("both.example.com", "v=spf1 -include:ip4._spf.%{d} -include:ptr._spf.%{d} +all"),
             ("ip4._spf.both.example.com", "v=spf1 -ip4:192.0.2.0/24 +all"),
             ("ptr._spf.both.example.com", "v=spf1 -ptr:example.com +all"),
         ];
@@ -299,17 +275,11 @@ This is a test message.
 "
     .replace('\n', "\r\n");
     let message = message.as_bytes();
-    let verdict = authenticator(FakeResolver::new())
-        .verify(message, SpfOutcome::default())
-        .await;
+    let verdict = authenticator(FakeResolver::new()).verify(message, SpfOutcome::default()).await;
     let arc = verdict.arc;
     assert_eq!(arc.result, ArcResult::Fail);
     let sealers: Vec<_> = arc.sealers.iter().map(DnsName::as_str).collect();
-    let expected = [
-        "lists.example.org",
-        "gmail.example",
-        "clochette.example.org",
-    ];
+    let expected = ["lists.example.org", "gmail.example", "clochette.example.org"];
     assert_eq!(sealers, expected);
     let results = arc.last_results.unwrap();
     assert!(results.starts_with("clochette.example.org; spf=fail smtp.from=jqd@d1.example;"));

@@ -25,14 +25,8 @@ const DOMAINS: [&str; 8] = [
     "none.test",
 ];
 
-const HOSTS: [&str; 6] = [
-    "192.0.2.1",
-    "192.0.2.77",
-    "198.51.100.9",
-    "203.0.113.200",
-    "2001:db8::1",
-    "2001:db8:0:1::7",
-];
+const HOSTS: [&str; 6] =
+    ["192.0.2.1", "192.0.2.77", "198.51.100.9", "203.0.113.200", "2001:db8::1", "2001:db8:0:1::7"];
 
 fn pick<'a>(rng: &mut StdRng, from: &[&'a str]) -> &'a str {
     from.choose(rng).unwrap()
@@ -61,29 +55,16 @@ fn term(rng: &mut StdRng) -> String {
         8 => format!("exists:{}", target(rng)),
         9 => "ptr".to_owned(),
         10 => format!("ptr:{}", pick(rng, &DOMAINS)),
-        11 | 12 => format!(
-            "ip4:{}",
-            pick(rng, &["192.0.2.0/24", "198.51.100.9", "203.0.113.128/25"])
-        ),
-        13 | 14 => format!(
-            "ip6:{}",
-            pick(rng, &["2001:db8::/64", "2001:db8::/32", "::1"])
-        ),
+        11 | 12 => {
+            format!("ip4:{}", pick(rng, &["192.0.2.0/24", "198.51.100.9", "203.0.113.128/25"]))
+        }
+        13 | 14 => format!("ip6:{}", pick(rng, &["2001:db8::/64", "2001:db8::/32", "::1"])),
         15 => return format!("redirect={}", target(rng)),
         16 => return pick(rng, &["exp=a.test", "x-y.z=%{s}", "unknown=1"]).to_owned(),
-        17 => pick(
-            rng,
-            &[
-                "a:",
-                "ip4:1.2.3",
-                "a/33",
-                "all:x",
-                "mx:test",
-                "ipv4:192.0.2.1",
-                "exists",
-            ],
-        )
-        .to_owned(),
+        17 => {
+            pick(rng, &["a:", "ip4:1.2.3", "a/33", "all:x", "mx:test", "ipv4:192.0.2.1", "exists"])
+                .to_owned()
+        }
         _ => "all".to_owned(),
     };
     format!("{qualifier}{mechanism}")
@@ -123,25 +104,17 @@ fn zone(rng: &mut StdRng) -> Value {
             kinds.insert(kind.to_owned(), addresses);
         }
         if rng.random_bool(0.6) {
-            let hosts = [
-                [json!(10), json!(pick(rng, &DOMAINS))],
-                [json!(20), json!("mail.a.test")],
-            ];
+            let hosts =
+                [[json!(10), json!(pick(rng, &DOMAINS))], [json!(20), json!("mail.a.test")]];
             kinds.insert("MX".to_owned(), json!(hosts));
         }
     }
     for host in HOSTS {
         let client = host.parse().unwrap();
-        let below = if host.contains(':') {
-            "ip6.arpa"
-        } else {
-            "in-addr.arpa"
-        };
+        let below = if host.contains(':') { "ip6.arpa" } else { "in-addr.arpa" };
         let name = mailrook_dns::dns_list::reverse_query_name(client, below);
         let names = json!([pick(rng, &DOMAINS)]);
-        zone.entry(name)
-            .or_default()
-            .insert("PTR".to_owned(), names);
+        zone.entry(name).or_default().insert("PTR".to_owned(), names);
     }
     json!(zone)
 }

@@ -99,10 +99,7 @@ impl RemoteCapabilities {
             return;
         };
         let well_formed = value.len() <= 6 && value.bytes().all(|b| b.is_ascii_digit());
-        let number = value
-            .parse()
-            .ok()
-            .filter(|number| well_formed && *number > 0);
+        let number = value.parse().ok().filter(|number| well_formed && *number > 0);
         match name {
             "MAILMAX" => self.mail_max = number,
             "RCPTMAX" => self.rcpt_max = number,
@@ -173,19 +170,10 @@ mod tests {
             "PIPELININGX",
         ]);
         assert_eq!(odd, RemoteCapabilities::default());
-        assert_eq!(
-            (parse(&["SIZE 0"]).size, parse(&["SIZE 0"]).size_max),
-            (true, None)
-        );
-        assert_eq!(
-            (parse(&["SIZE"]).size, parse(&["SIZE x"]).size_max),
-            (true, None)
-        );
+        assert_eq!((parse(&["SIZE 0"]).size, parse(&["SIZE 0"]).size_max), (true, None));
+        assert_eq!((parse(&["SIZE"]).size, parse(&["SIZE x"]).size_max), (true, None));
         // The first line is a name, whatever it contains.
-        let reply = RawReply {
-            code: 250,
-            lines: vec![b"STARTTLS".to_vec()],
-        };
+        let reply = RawReply { code: 250, lines: vec![b"STARTTLS".to_vec()] };
         assert!(!RemoteCapabilities::parse(&reply).starttls);
     }
 }

@@ -37,10 +37,7 @@ pub(super) struct BodyEncoder {
 
 impl BodyEncoder {
     pub(super) fn new(form: BodyFraming) -> BodyEncoder {
-        BodyEncoder {
-            state: EncoderState::LineStart,
-            framing: form,
-        }
+        BodyEncoder { state: EncoderState::LineStart, framing: form }
     }
 
     /// Appends `input`, encoded, to `out`.
@@ -97,9 +94,7 @@ mod tests {
     fn encode(form: BodyFraming, pieces: &[&[u8]]) -> Vec<u8> {
         let mut encoder = BodyEncoder::new(form);
         let mut out = Vec::new();
-        pieces
-            .iter()
-            .for_each(|piece| encoder.encode(piece, &mut out));
+        pieces.iter().for_each(|piece| encoder.encode(piece, &mut out));
         encoder.finish(&mut out);
         out
     }
@@ -116,12 +111,7 @@ mod tests {
             (b"a\r\n.\n\r.", b"a\r\n..\r\n\r\n..\r\n"),
             (b"\0\xff", b"\0\xff\r\n"),
         ] {
-            assert_eq!(
-                encode(BodyFraming::DotStuffed, &[text]),
-                wire,
-                "{}",
-                text.escape_ascii()
-            );
+            assert_eq!(encode(BodyFraming::DotStuffed, &[text]), wire, "{}", text.escape_ascii());
         }
         assert_eq!(encode(BodyFraming::Chunked, &[b".\n.\r"]), b".\r\n.\r\n");
         assert_eq!(encode(BodyFraming::Binary, &[b".\n.\r"]), b".\n.\r");

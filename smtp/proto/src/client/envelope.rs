@@ -71,10 +71,7 @@ impl SmtpEnvelope {
 
     /// True if MAIL carries the parameter SMTPUTF8.
     pub(super) fn uses_smtputf8(&self, offered: &RemoteCapabilities) -> bool {
-        let any = self
-            .recipients
-            .iter()
-            .any(EnvelopeRecipient::needs_smtputf8);
+        let any = self.recipients.iter().any(EnvelopeRecipient::needs_smtputf8);
         offered.smtputf8 && (any || self.needs_smtputf8())
     }
 
@@ -131,15 +128,9 @@ impl SmtpEnvelope {
                 Some(RetParameter::Headers) => line.push_str(" RET=HDRS"),
                 None => {}
             }
-            let envid = self
-                .envid
-                .as_deref()
-                .filter(|id| id.len() <= limits::ENVID_LEN_MAX);
+            let envid = self.envid.as_deref().filter(|id| id.len() <= limits::ENVID_LEN_MAX);
             if let Some(envid) = envid {
-                push(
-                    &mut line,
-                    format_args!(" ENVID={}", crate::encode_xtext(envid)),
-                );
+                push(&mut line, format_args!(" ENVID={}", crate::encode_xtext(envid)));
             }
         }
         line.push_str("\r\n");
@@ -155,11 +146,7 @@ pub(super) fn can_require_tls(offered: &RemoteCapabilities, tls: ConnectionSecur
 impl EnvelopeRecipient {
     /// Creates a recipient without DSN parameters.
     pub fn new(path: ForwardPath) -> EnvelopeRecipient {
-        EnvelopeRecipient {
-            path,
-            notify: None,
-            original: None,
-        }
+        EnvelopeRecipient { path, notify: None, original: None }
     }
 
     pub(super) fn needs_smtputf8(&self) -> bool {
@@ -189,11 +176,7 @@ impl EnvelopeRecipient {
             if let Some(notify) = self.notify {
                 push(&mut line, format_args!(" NOTIFY={}", notify_value(notify)));
             }
-            if let Some(original) = self
-                .original
-                .as_ref()
-                .and_then(|o| orcpt_value(o, smtputf8))
-            {
+            if let Some(original) = self.original.as_ref().and_then(|o| orcpt_value(o, smtputf8)) {
                 push(&mut line, format_args!(" ORCPT={original}"));
             }
         }
@@ -203,22 +186,13 @@ impl EnvelopeRecipient {
 }
 
 fn push(line: &mut String, arguments: std::fmt::Arguments<'_>) {
-    line.write_fmt(arguments)
-        .expect("writing to a String cannot fail");
+    line.write_fmt(arguments).expect("writing to a String cannot fail");
 }
 
 /// Value of NOTIFY (RFC 3461 §4.1).
 fn notify_value(notify: NotifyParameter) -> String {
-    let words = [
-        (notify.success, "SUCCESS"),
-        (notify.failure, "FAILURE"),
-        (notify.delay, "DELAY"),
-    ];
-    let words: Vec<&str> = words
-        .iter()
-        .filter(|(on, _)| *on)
-        .map(|(_, word)| *word)
-        .collect();
+    let words = [(notify.success, "SUCCESS"), (notify.failure, "FAILURE"), (notify.delay, "DELAY")];
+    let words: Vec<&str> = words.iter().filter(|(on, _)| *on).map(|(_, word)| *word).collect();
     match words.as_slice() {
         [] => "NEVER".to_owned(),
         words => words.join(","),
@@ -311,14 +285,8 @@ mod tests {
             full.mail_command(&everything()),
             "MAIL FROM:<j\u{fc}@b.test> SIZE=100 BODY=8BITMIME SMTPUTF8 REQUIRETLS RET=HDRS ENVID=a+2Bb+3Dc+20d\r\n"
         );
-        assert_eq!(
-            envelope("").mail_command(&RemoteCapabilities::default()),
-            "MAIL FROM:<>\r\n"
-        );
-        let binary = SmtpEnvelope {
-            body: BodyType::BinaryMime,
-            ..envelope("a@b.test")
-        };
+        assert_eq!(envelope("").mail_command(&RemoteCapabilities::default()), "MAIL FROM:<>\r\n");
+        let binary = SmtpEnvelope { body: BodyType::BinaryMime, ..envelope("a@b.test") };
         assert_eq!(
             binary.mail_command(&everything()),
             "MAIL FROM:<a@b.test> SIZE=100 BODY=BINARYMIME\r\n"
@@ -328,19 +296,10 @@ mod tests {
     #[test]
     fn writes_rcpt_with_what_is_offered() {
         let mut to = recipient("\"a b\"@d.test");
-        assert_eq!(
-            to.rcpt_command(&everything(), false),
-            "RCPT TO:<\"a b\"@d.test>\r\n"
-        );
-        to.notify = Some(NotifyParameter {
-            success: true,
-            failure: false,
-            delay: true,
-        });
-        to.original = Some(OriginalRecipient {
-            address_type: "rfc822".into(),
-            address: "x+y@d.test".into(),
-        });
+        assert_eq!(to.rcpt_command(&everything(), false), "RCPT TO:<\"a b\"@d.test>\r\n");
+        to.notify = Some(NotifyParameter { success: true, failure: false, delay: true });
+        to.original =
+            Some(OriginalRecipient { address_type: "rfc822".into(), address: "x+y@d.test".into() });
         assert_eq!(
             to.rcpt_command(&everything(), false),
             "RCPT TO:<\"a b\"@d.test> NOTIFY=SUCCESS,DELAY ORCPT=rfc822;x+2By@d.test\r\n"
@@ -371,38 +330,23 @@ mod tests {
         mail.envid = Some(evil.into());
         let mut to = recipient("c@d.test");
         for kind in ["rfc822", "utf-8", "x\r\n", ""] {
-            to.original = Some(OriginalRecipient {
-                address_type: kind.into(),
-                address: evil.into(),
-            });
-            for line in [
-                mail.mail_command(&everything()),
-                to.rcpt_command(&everything(), true),
-            ] {
+            to.original =
+                Some(OriginalRecipient { address_type: kind.into(), address: evil.into() });
+            for line in [mail.mail_command(&everything()), to.rcpt_command(&everything(), true)] {
                 let inside = line.strip_suffix("\r\n").unwrap();
                 assert!(!inside.contains(char::is_control), "{line:?}");
             }
         }
-        to.original = Some(OriginalRecipient {
-            address_type: "rfc822".into(),
-            address: "x".repeat(500),
-        });
-        assert_eq!(
-            to.rcpt_command(&everything(), false),
-            "RCPT TO:<c@d.test>\r\n"
-        );
+        to.original =
+            Some(OriginalRecipient { address_type: "rfc822".into(), address: "x".repeat(500) });
+        assert_eq!(to.rcpt_command(&everything(), false), "RCPT TO:<c@d.test>\r\n");
     }
 
     #[test]
     fn our_own_server_reads_it() {
-        let mail = SmtpEnvelope {
-            envid: Some("q+1 =".into()),
-            ..envelope("a@b.test")
-        };
+        let mail = SmtpEnvelope { envid: Some("q+1 =".into()), ..envelope("a@b.test") };
         let read = command::parse(mail.mail_command(&everything()).trim_end()).unwrap();
-        let command::ClientCommand::Mail(read) = read else {
-            panic!("{read:?}")
-        };
+        let command::ClientCommand::Mail(read) = read else { panic!("{read:?}") };
         assert_eq!((read.envid, read.size), (mail.envid, Some(100)));
         let mut to = recipient("\"a>\\\\b\"@d.test");
         to.original = Some(OriginalRecipient {
@@ -410,9 +354,7 @@ mod tests {
             address: "a >+=b@d.test".into(),
         });
         let read = command::parse(to.rcpt_command(&everything(), false).trim_end()).unwrap();
-        let command::ClientCommand::Rcpt(read) = read else {
-            panic!("{read:?}")
-        };
+        let command::ClientCommand::Rcpt(read) = read else { panic!("{read:?}") };
         assert_eq!((read.path, read.original), (to.path, to.original));
     }
 
@@ -422,14 +364,8 @@ mod tests {
         let lacks = |envelope: &SmtpEnvelope, offered: &RemoteCapabilities, tls| {
             envelope.missing_capability(offered, tls)
         };
-        assert_eq!(
-            lacks(&envelope("a@b.test"), &none, ConnectionSecurity::Off),
-            None
-        );
-        let header = SmtpEnvelope {
-            smtputf8: true,
-            ..envelope("")
-        };
+        assert_eq!(lacks(&envelope("a@b.test"), &none, ConnectionSecurity::Off), None);
+        let header = SmtpEnvelope { smtputf8: true, ..envelope("") };
         for mail in [&header, &envelope("j\u{fc}@b.test")] {
             assert_eq!(
                 lacks(mail, &none, ConnectionSecurity::Off),
@@ -437,47 +373,25 @@ mod tests {
             );
             assert_eq!(lacks(mail, &everything(), ConnectionSecurity::Off), None);
         }
-        let secret = SmtpEnvelope {
-            require_tls: true,
-            ..envelope("a@b.test")
-        };
+        let secret = SmtpEnvelope { require_tls: true, ..envelope("a@b.test") };
         for (offered, tls) in [
             (&none, ConnectionSecurity::Verified),
             (&everything(), ConnectionSecurity::Unverified),
             (&everything(), ConnectionSecurity::Off),
         ] {
-            assert_eq!(
-                lacks(&secret, offered, tls),
-                Some(MissingCapability::RequireTls)
-            );
+            assert_eq!(lacks(&secret, offered, tls), Some(MissingCapability::RequireTls));
         }
-        assert_eq!(
-            lacks(&secret, &everything(), ConnectionSecurity::Verified),
-            None
-        );
-        let binary = SmtpEnvelope {
-            body: BodyType::BinaryMime,
-            ..envelope("")
-        };
-        let dots = RemoteCapabilities {
-            chunking: false,
-            ..everything()
-        };
+        assert_eq!(lacks(&secret, &everything(), ConnectionSecurity::Verified), None);
+        let binary = SmtpEnvelope { body: BodyType::BinaryMime, ..envelope("") };
+        let dots = RemoteCapabilities { chunking: false, ..everything() };
         assert_eq!(
             lacks(&binary, &dots, ConnectionSecurity::Off),
             Some(MissingCapability::BinaryMime)
         );
-        let eight = SmtpEnvelope {
-            body: BodyType::EightBitMime,
-            ..envelope("")
-        };
+        let eight = SmtpEnvelope { body: BodyType::EightBitMime, ..envelope("") };
         assert_eq!(lacks(&eight, &none, ConnectionSecurity::Off), None);
         assert_eq!(eight.mail_command(&none), "MAIL FROM:<>\r\n");
-        let small = RemoteCapabilities {
-            size: true,
-            size_max: Some(99),
-            ..none
-        };
+        let small = RemoteCapabilities { size: true, size_max: Some(99), ..none };
         assert_eq!(
             lacks(&envelope(""), &small, ConnectionSecurity::Off),
             Some(MissingCapability::Size { size_max: 99 })

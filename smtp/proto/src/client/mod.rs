@@ -322,11 +322,7 @@ impl SmtpClient {
         if self.state == State::Closed {
             return;
         }
-        assert_eq!(
-            self.state,
-            State::ExpectEnvelope,
-            "QUIT is only valid between transactions"
-        );
+        assert_eq!(self.state, State::ExpectEnvelope, "QUIT is only valid between transactions");
         self.send_quit();
         self.reset_deadline(now);
     }
@@ -350,9 +346,7 @@ impl SmtpClient {
     fn on_reply(&mut self, raw: &RawReply) {
         // A reply to a command that has not been written yet is premature or injected.
         let written = self.output.sent_offset();
-        let asked = self
-            .pending
-            .pop_front_if(|(_, line_end)| *line_end <= written);
+        let asked = self.pending.pop_front_if(|(_, line_end)| *line_end <= written);
         let Some((command, _)) = asked else {
             return self.on_unsolicited(RemoteReply::new(SentCommand::Unsolicited, raw));
         };
@@ -440,11 +434,7 @@ impl SmtpClient {
     /// Number of unacknowledged BDAT commands at which the client stops requesting more data. With
     /// DATA, no command is unacknowledged at that point.
     fn unanswered_chunks_max(&self) -> usize {
-        if self.capabilities.pipelining {
-            limits::CHUNKS_MAX
-        } else {
-            1
-        }
+        if self.capabilities.pipelining { limits::CHUNKS_MAX } else { 1 }
     }
 }
 

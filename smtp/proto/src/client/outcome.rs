@@ -65,15 +65,9 @@ impl MissingCapability {
             // RFC 6531 §3.5
             MissingCapability::SmtpUtf8 => EnhancedCode::NON_ASCII_ADDRESS,
             // RFC 3463 §3.7, X.6.3: conversion required but not supported.
-            MissingCapability::BinaryMime => EnhancedCode {
-                subject: 6,
-                detail: 3,
-            },
+            MissingCapability::BinaryMime => EnhancedCode { subject: 6, detail: 3 },
             // RFC 8689 §7
-            MissingCapability::RequireTls => EnhancedCode {
-                subject: 7,
-                detail: 30,
-            },
+            MissingCapability::RequireTls => EnhancedCode { subject: 7, detail: 30 },
             MissingCapability::Size { .. } => EnhancedCode::MESSAGE_TOO_BIG,
         }
     }

@@ -52,10 +52,7 @@ impl OutputBuffer {
     }
 
     pub(super) fn mark_sent(&mut self, count: usize) {
-        assert!(
-            count <= self.unsent().len(),
-            "more bytes were sent than were buffered"
-        );
+        assert!(count <= self.unsent().len(), "more bytes were sent than were buffered");
         self.sent += count;
         self.written += count as u64;
         if self.is_empty() {

@@ -34,10 +34,7 @@ pub enum ReplyParseError {
     #[error("the remote host's multiline reply has inconsistent codes")]
     MixedCodes,
     /// A line exceeds [`limits::REMOTE_LINE_MAX`].
-    #[error(
-        "the remote host's reply has a line longer than {} bytes",
-        limits::REMOTE_LINE_MAX
-    )]
+    #[error("the remote host's reply has a line longer than {} bytes", limits::REMOTE_LINE_MAX)]
     LineTooLong,
     /// The reply exceeds [`limits::REMOTE_LINES_MAX`] lines.
     #[error("the remote host's reply exceeds {} lines", limits::REMOTE_LINES_MAX)]
@@ -89,10 +86,7 @@ impl ReplyReader {
         }
         let line = std::mem::take(&mut self.line);
         let line = line.strip_suffix(b"\n").unwrap_or(&line);
-        (
-            taken,
-            self.end_line(line.strip_suffix(b"\r").unwrap_or(line)),
-        )
+        (taken, self.end_line(line.strip_suffix(b"\r").unwrap_or(line)))
     }
 
     fn end_line(&mut self, line: &[u8]) -> Result<Option<RawReply>, ReplyParseError> {
@@ -100,9 +94,7 @@ impl ReplyReader {
         if !matches!(code[0], b'2'..=b'5') || !code.iter().all(u8::is_ascii_digit) {
             return Err(ReplyParseError::NoCode);
         }
-        let code = code
-            .iter()
-            .fold(0, |code, digit| code * 10 + u16::from(digit - b'0'));
+        let code = code.iter().fold(0, |code, digit| code * 10 + u16::from(digit - b'0'));
         let (last, text) = match rest.split_first() {
             None => (true, rest),
             Some((b' ', text)) => (true, text),
@@ -139,11 +131,7 @@ impl RemoteReply {
                 text.push(' ');
             }
             let clean = |c: char| {
-                if c.is_control() || c == char::REPLACEMENT_CHARACTER {
-                    '?'
-                } else {
-                    c
-                }
+                if c.is_control() || c == char::REPLACEMENT_CHARACTER { '?' } else { c }
             };
             match std::str::from_utf8(rest) {
                 Ok(rest) => text.extend(rest.chars().map(clean)),
@@ -155,12 +143,7 @@ impl RemoteReply {
                 break;
             }
         }
-        RemoteReply {
-            command,
-            code: raw.code,
-            enhanced,
-            text,
-        }
+        RemoteReply { command, code: raw.code, enhanced, text }
     }
 
     /// True for 5yz: a retry would be rejected again.
@@ -204,10 +187,7 @@ fn split_enhanced(class: u16, line: &[u8]) -> (Option<EnhancedCode>, &[u8]) {
         part.parse::<u16>().ok().filter(|_| digits)
     };
     let parse = || {
-        let mut parts = std::str::from_utf8(&line[..end])
-            .ok()?
-            .split('.')
-            .map(number);
+        let mut parts = std::str::from_utf8(&line[..end]).ok()?.split('.').map(number);
         let mut part = || parts.next().flatten();
         let (first, subject, detail) = (part()?, part()?, part()?);
         (first == class && parts.next().is_none()).then_some(EnhancedCode { subject, detail })
@@ -252,15 +232,7 @@ mod tests {
 
     #[test]
     fn only_an_enhanced_code_of_the_same_class_is_one() {
-        for text in [
-            "2.1.0 x",
-            "5.1 x",
-            "5.1.1.1 x",
-            "5.1.1000 x",
-            "5.a.1 x",
-            "5..1",
-            "+5.1.1",
-        ] {
+        for text in ["2.1.0 x", "5.1 x", "5.1.1.1 x", "5.1.1000 x", "5.a.1 x", "5..1", "+5.1.1"] {
             let reply = reply(format!("550 {text}\r\n").as_bytes());
             assert_eq!((reply.enhanced, reply.text.as_str()), (None, text));
         }
@@ -291,11 +263,8 @@ mod tests {
         assert_eq!(read(&many), Err(ReplyParseError::TooManyLines));
         let wide = [&b"250-"[..], &[b'x'; 1000], b"\r\n"].concat();
         assert_eq!(read(&wide.repeat(100)), Err(ReplyParseError::TooLong));
-        let most = [
-            &b"550-x\xc3\xa9y\r\n".repeat(limits::REMOTE_LINES_MAX - 1)[..],
-            b"550 x\r\n",
-        ]
-        .concat();
+        let most = [&b"550-x\xc3\xa9y\r\n".repeat(limits::REMOTE_LINES_MAX - 1)[..], b"550 x\r\n"]
+            .concat();
         let text = reply(&most).text;
         assert!(text.len() <= limits::REMOTE_TEXT_LEN_MAX && text.starts_with("x\u{e9}y x\u{e9}y"));
     }

@@ -31,16 +31,9 @@ impl SmtpClient {
         if self.state == State::Closed {
             return;
         }
-        assert_eq!(
-            self.state,
-            State::ExpectHandshake,
-            "STARTTLS was not negotiated"
-        );
-        self.tls = if verified {
-            ConnectionSecurity::Verified
-        } else {
-            ConnectionSecurity::Unverified
-        };
+        assert_eq!(self.state, State::ExpectHandshake, "STARTTLS was not negotiated");
+        self.tls =
+            if verified { ConnectionSecurity::Verified } else { ConnectionSecurity::Unverified };
         self.capabilities = RemoteCapabilities::default();
         self.reader = ReplyReader::default();
         self.state = State::ExpectSetupReply;
@@ -138,12 +131,8 @@ impl SmtpClient {
             self.state = State::ExpectEnvelope;
             return;
         };
-        let offers = |name: &str| {
-            self.capabilities
-                .mechanisms
-                .iter()
-                .any(|offered| offered == name)
-        };
+        let offers =
+            |name: &str| self.capabilities.mechanisms.iter().any(|offered| offered == name);
         let mechanism = MECHANISMS.iter().find(|(_, name)| offers(name));
         let Some((mechanism, name)) = mechanism.filter(|_| self.tls != ConnectionSecurity::Off)
         else {
@@ -157,8 +146,7 @@ impl SmtpClient {
         self.output.push(format!("AUTH {name}").as_bytes());
         if let Some(initial) = initial {
             self.output.push(b" ");
-            self.output
-                .push_secret(Zeroizing::new(STANDARD.encode(&*initial)).as_bytes());
+            self.output.push_secret(Zeroizing::new(STANDARD.encode(&*initial)).as_bytes());
         }
         self.output.push(b"\r\n");
         self.expect_reply(SentCommand::Auth);
@@ -171,16 +159,13 @@ impl SmtpClient {
             _ => None,
         };
         let login = self.login.as_mut();
-        let response = challenge
-            .zip(login)
-            .map(|(challenge, login)| login.respond(&challenge));
+        let response = challenge.zip(login).map(|(challenge, login)| login.respond(&challenge));
         let Some(Ok(response)) = response else {
             // `*` would cancel the exchange, but the connection is useless without a login.
             return self.end_connection(DisconnectReason::LoginProtocolError);
         };
         let response = Zeroizing::new(response);
-        self.output
-            .push_secret(Zeroizing::new(STANDARD.encode(&*response)).as_bytes());
+        self.output.push_secret(Zeroizing::new(STANDARD.encode(&*response)).as_bytes());
         self.output.push(b"\r\n");
         self.expect_reply(SentCommand::Auth);
     }

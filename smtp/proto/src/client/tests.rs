@@ -69,18 +69,13 @@ fn smtp() -> Plan {
 }
 
 fn lmtp() -> Plan {
-    let config = SmtpClientConfig {
-        protocol: RemoteProtocol::Lmtp,
-        ..smtp().config
-    };
+    let config = SmtpClientConfig { protocol: RemoteProtocol::Lmtp, ..smtp().config };
     Plan { config, ..smtp() }
 }
 
 fn envelope(to: &[&str]) -> SmtpEnvelope {
     let address = |text: &str| Address::parse(text).unwrap();
-    let to = to
-        .iter()
-        .map(|to| EnvelopeRecipient::new(ForwardPath::Address(address(to))));
+    let to = to.iter().map(|to| EnvelopeRecipient::new(ForwardPath::Address(address(to))));
     SmtpEnvelope::new(ReversePath::Address(address("a@b.test")), to.collect(), 7)
 }
 
@@ -124,8 +119,7 @@ impl Rig {
             match self.client.next_step() {
                 SmtpClientAction::Write => {
                     let count = self.client.output().len().min(self.size);
-                    self.written
-                        .extend_from_slice(&self.client.output()[..count]);
+                    self.written.extend_from_slice(&self.client.output()[..count]);
                     self.client.output_sent(count, now);
                 }
                 SmtpClientAction::Read => return,
@@ -135,8 +129,7 @@ impl Rig {
                 }
                 SmtpClientAction::Ready if self.sent < self.plan.envelopes.len() => {
                     self.given = 0;
-                    self.client
-                        .send_envelope(self.plan.envelopes[self.sent].clone(), now);
+                    self.client.send_envelope(self.plan.envelopes[self.sent].clone(), now);
                     self.sent += 1;
                 }
                 SmtpClientAction::Ready if self.plan.quits => self.client.quit(now),
@@ -151,10 +144,7 @@ impl Rig {
                     self.given += count;
                 }
                 SmtpClientAction::ReadyToCommit => {
-                    assert!(
-                        self.client.output().is_empty(),
-                        "all but the end is written"
-                    );
+                    assert!(self.client.output().is_empty(), "all but the end is written");
                     match self.plan.commit {
                         Commit::Always => {
                             self.committed += 1;
@@ -168,11 +158,7 @@ impl Rig {
                     self.outcomes.push(outcomes);
                 }
                 SmtpClientAction::Closed(ended) => {
-                    if self
-                        .told
-                        .last()
-                        .is_none_or(|last| !last.starts_with("closed: "))
-                    {
+                    if self.told.last().is_none_or(|last| !last.starts_with("closed: ")) {
                         self.told.push(format!("closed: {ended}"));
                     }
                     return;
@@ -206,11 +192,7 @@ fn unescape(text: &str) -> Vec<u8> {
 
 fn hold(rig: &mut Rig, script: &str) {
     rig.pump();
-    for line in script
-        .lines()
-        .map(str::trim_start)
-        .filter(|line| !line.is_empty())
-    {
+    for line in script.lines().map(str::trim_start).filter(|line| !line.is_empty()) {
         let text = line.get(3..).unwrap_or("");
         match line.get(..2).unwrap_or(line) {
             "S:" => rig.receive(format!("{text}\r\n").as_bytes()),
@@ -224,11 +206,7 @@ fn hold(rig: &mut Rig, script: &str) {
             _ => panic!("not a line of a conversation: {line}"),
         }
     }
-    assert_eq!(
-        rig.written.escape_ascii().to_string(),
-        "",
-        "said more in {script}"
-    );
+    assert_eq!(rig.written.escape_ascii().to_string(), "", "said more in {script}");
 }
 
 /// Runs the conversation several times with pieces of different sizes. Returns the outcomes as lines.

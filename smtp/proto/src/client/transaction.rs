@@ -125,9 +125,7 @@ impl ClientTransaction {
             Some(ended) => RecipientOutcome::NotSent(ended.clone()),
         };
         let outcomes = self.outcomes.into_iter().enumerate();
-        outcomes
-            .map(|(index, outcome)| outcome.unwrap_or_else(|| undecided(index)))
-            .collect()
+        outcomes.map(|(index, outcome)| outcome.unwrap_or_else(|| undecided(index))).collect()
     }
 }
 
@@ -170,10 +168,7 @@ impl SmtpClient {
     }
 
     fn begin_transaction(&mut self, mut envelope: SmtpEnvelope, is_probe: bool, now: Duration) {
-        assert!(
-            !envelope.recipients.is_empty(),
-            "the envelope has no recipients"
-        );
+        assert!(!envelope.recipients.is_empty(), "the envelope has no recipients");
         let lacking = envelope.missing_capability(&self.capabilities, self.tls);
         envelope.require_tls &= can_require_tls(&self.capabilities, self.tls);
         let mut transaction =
@@ -185,11 +180,7 @@ impl SmtpClient {
             self.last_outcomes = Some(transaction.into_outcomes(self.ended.as_ref()));
             return;
         }
-        assert_eq!(
-            self.state,
-            State::ExpectEnvelope,
-            "a transaction is already in progress"
-        );
+        assert_eq!(self.state, State::ExpectEnvelope, "a transaction is already in progress");
         for index in 0..transaction.outcomes.len() {
             let utf8 = transaction.envelope.recipients[index].needs_smtputf8();
             let alone =
@@ -275,18 +266,14 @@ impl SmtpClient {
             return;
         };
         transaction.committed = true;
-        let chunk = transaction
-            .chunking
-            .then(|| std::mem::take(&mut transaction.chunk));
+        let chunk = transaction.chunking.then(|| std::mem::take(&mut transaction.chunk));
         // RFC 2033 §4.2: one reply for each accepted recipient, in their order.
         let verdicts: Vec<Option<usize>> = match self.config.protocol {
             RemoteProtocol::Smtp => vec![None],
             RemoteProtocol::Lmtp => transaction.accepted.iter().copied().map(Some).collect(),
         };
         match &chunk {
-            Some(chunk) => self
-                .output
-                .push(format!("BDAT {} LAST\r\n", chunk.len()).as_bytes()),
+            Some(chunk) => self.output.push(format!("BDAT {} LAST\r\n", chunk.len()).as_bytes()),
             None => self.output.push(b".\r\n"),
         }
         for verdict in verdicts {
@@ -322,11 +309,7 @@ impl SmtpClient {
 
     /// Sends RSET, MAIL, RCPT and DATA, up to the pipelining limit.
     fn send_next_commands(&mut self) {
-        let window = if self.capabilities.pipelining {
-            limits::PIPELINE_MAX
-        } else {
-            1
-        };
+        let window = if self.capabilities.pipelining { limits::PIPELINE_MAX } else { 1 };
         while self.pending.len() < window {
             let Some(transaction) = self.transaction.as_mut().filter(|t| !t.abandoned) else {
                 return;
@@ -336,10 +319,7 @@ impl SmtpClient {
                 (SentCommand::Rset, "RSET\r\n".to_owned())
             } else if !transaction.mail_sent {
                 transaction.mail_sent = true;
-                (
-                    SentCommand::Mail,
-                    transaction.envelope.mail_command(&self.capabilities),
-                )
+                (SentCommand::Mail, transaction.envelope.mail_command(&self.capabilities))
             } else if let Some(index) = transaction.next_recipient(&self.capabilities) {
                 let recipient = &transaction.envelope.recipients[index];
                 let line = recipient.rcpt_command(&self.capabilities, transaction.smtputf8);
@@ -362,10 +342,7 @@ impl SmtpClient {
         let Some(transaction) = &self.transaction else {
             return false;
         };
-        let open = self
-            .pending
-            .iter()
-            .any(|command| matches!(command, (SentCommand::Rcpt(_), _)));
+        let open = self.pending.iter().any(|command| matches!(command, (SentCommand::Rcpt(_), _)));
         let hope = !transaction.accepted.is_empty() || (open && !transaction.no_more_recipients);
         hope && !transaction.chunking && !transaction.data_sent
     }
@@ -450,10 +427,7 @@ impl SmtpClient {
             return;
         };
         let outcome = match reply.is_positive() {
-            true => RecipientOutcome::Delivered {
-                reply: reply.clone(),
-                dsn: transaction.dsn,
-            },
+            true => RecipientOutcome::Delivered { reply: reply.clone(), dsn: transaction.dsn },
             false => refusal_outcome(reply),
         };
         match index {
@@ -475,11 +449,7 @@ impl SmtpClient {
         // transaction.
         let accepted = std::mem::take(&mut transaction.accepted);
         let all = accepted.is_empty() && !transaction.mail_accepted;
-        let indices = if all {
-            (0..transaction.outcomes.len()).collect()
-        } else {
-            accepted
-        };
+        let indices = if all { (0..transaction.outcomes.len()).collect() } else { accepted };
         for index in indices {
             transaction.set_outcome(index, refusal_outcome(reply));
         }
@@ -526,11 +496,7 @@ impl SmtpClient {
         self.state = State::ExpectEnvelope;
         if let Some(reply) = self.closing.take() {
             self.end_connection(DisconnectReason::ServiceClosing(reply));
-        } else if self
-            .capabilities
-            .mail_max
-            .is_some_and(|max| self.messages_sent >= max)
-        {
+        } else if self.capabilities.mail_max.is_some_and(|max| self.messages_sent >= max) {
             self.send_quit();
         }
     }

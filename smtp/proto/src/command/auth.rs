@@ -24,10 +24,7 @@ pub(super) fn parse(arguments: &str) -> Result<ClientCommand, SmtpReply> {
         Some(word) => Some(decode_response(word)?),
         None => None,
     };
-    Ok(ClientCommand::Auth {
-        mechanism: mechanism.to_ascii_uppercase(),
-        initial,
-    })
+    Ok(ClientCommand::Auth { mechanism: mechanism.to_ascii_uppercase(), initial })
 }
 
 /// Decodes a client's response within the SASL exchange.
@@ -56,14 +53,9 @@ mod tests {
         assert_eq!(parse("plain"), auth(None));
         assert_eq!(parse("PLAIN ="), auth(Some(b"")));
         assert_eq!(parse("PLAIN AGEAYg=="), auth(Some(b"\0a\0b")));
-        for bad in [
-            "",
-            "PLAIN AGEAYg",
-            "PLAIN a b",
-            "PLAIN *",
-            "PL@IN",
-            "A-MECHANISM-NAME-TOO-LONG",
-        ] {
+        for bad in
+            ["", "PLAIN AGEAYg", "PLAIN a b", "PLAIN *", "PL@IN", "A-MECHANISM-NAME-TOO-LONG"]
+        {
             assert!(parse(bad).is_err(), "{bad}");
         }
     }

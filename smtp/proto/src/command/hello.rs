@@ -25,9 +25,7 @@ pub struct HelloName(String);
 /// Parses HELO or EHLO without the name that RFC 5321 §4.1.1.1 requires.
 pub(crate) fn parse_nameless_hello(line: &str) -> Option<(HelloVerb, HelloName)> {
     let verbs = [("HELO", HelloVerb::Helo), ("EHLO", HelloVerb::Ehlo)];
-    let (_, verb) = verbs
-        .iter()
-        .find(|(word, _)| word.eq_ignore_ascii_case(line))?;
+    let (_, verb) = verbs.iter().find(|(word, _)| word.eq_ignore_ascii_case(line))?;
     Some((*verb, HelloName("unknown".to_owned())))
 }
 
@@ -84,11 +82,7 @@ mod tests {
             ("a_b.example.test", false),
             ("-", false),
         ] {
-            assert_eq!(
-                HelloName::parse(name).unwrap().is_well_formed(),
-                well_formed,
-                "{name}"
-            );
+            assert_eq!(HelloName::parse(name).unwrap().is_well_formed(), well_formed, "{name}");
         }
     }
 

@@ -65,18 +65,10 @@ pub enum RetParameter {
 pub(super) fn parse(arguments: &str) -> Result<MailCommand, SmtpReply> {
     const FORM: &str = "MAIL FROM:<address> [parameters]";
     let bad_address = |text| {
-        SmtpReply::new(
-            ReplyCode::MailboxNameNotAllowed553,
-            EnhancedCode::BAD_SENDER_SYNTAX,
-            text,
-        )
+        SmtpReply::new(ReplyCode::MailboxNameNotAllowed553, EnhancedCode::BAD_SENDER_SYNTAX, text)
     };
-    let prefix = arguments
-        .get(..5)
-        .filter(|prefix| prefix.eq_ignore_ascii_case("FROM:"));
-    let rest = prefix
-        .map(|prefix| &arguments[prefix.len()..])
-        .ok_or_else(|| syntax_error(FORM))?;
+    let prefix = arguments.get(..5).filter(|prefix| prefix.eq_ignore_ascii_case("FROM:"));
+    let rest = prefix.map(|prefix| &arguments[prefix.len()..]).ok_or_else(|| syntax_error(FORM))?;
     let (inside, rest) = path::split_path(rest).ok_or_else(|| syntax_error(FORM))?;
     let (reverse_path, local) = match inside {
         "" => (ReversePath::Null, None),
@@ -172,9 +164,7 @@ impl RetParameter {
 fn parse_auth(value: &str) -> Option<ReversePath> {
     match xtext::decode(value)?.as_str() {
         "<>" => Some(ReversePath::Null),
-        address => Address::parse_lenient(address)
-            .ok()
-            .map(ReversePath::Address),
+        address => Address::parse_lenient(address).ok().map(ReversePath::Address),
     }
 }
 
@@ -190,10 +180,7 @@ mod tests {
         )
         .unwrap();
         assert_eq!(command.reverse_path.to_string(), "<a@b.test>");
-        assert_eq!(
-            (command.size, command.body),
-            (Some(100), Some(BodyType::EightBitMime))
-        );
+        assert_eq!((command.size, command.body), (Some(100), Some(BodyType::EightBitMime)));
         assert!(command.smtputf8 && command.require_tls);
         assert_eq!(
             (command.ret, command.envid.as_deref()),
@@ -205,10 +192,7 @@ mod tests {
     #[test]
     fn the_null_sender_is_a_sender() {
         assert_eq!(parse("from: <>").unwrap().reverse_path, ReversePath::Null);
-        assert_eq!(
-            parse("FROM:<> AUTH=<>").unwrap().auth,
-            Some(ReversePath::Null)
-        );
+        assert_eq!(parse("FROM:<> AUTH=<>").unwrap().auth, Some(ReversePath::Null));
     }
 
     #[test]
@@ -225,10 +209,7 @@ mod tests {
 
     #[test]
     fn an_enormous_size_is_a_size() {
-        assert_eq!(
-            parse("FROM:<> SIZE=99999999999999999999").unwrap().size,
-            Some(u64::MAX)
-        );
+        assert_eq!(parse("FROM:<> SIZE=99999999999999999999").unwrap().size, Some(u64::MAX));
     }
 
     #[test]
@@ -254,11 +235,7 @@ mod tests {
             ("FROM:<a@b@c.test>", 553),
             ("TO:<a@b.test>", 501),
         ] {
-            assert_eq!(
-                parse(arguments).unwrap_err().code.number(),
-                code,
-                "{arguments}"
-            );
+            assert_eq!(parse(arguments).unwrap_err().code.number(), code, "{arguments}");
         }
     }
 }

@@ -63,10 +63,7 @@ pub(crate) struct SmtpCommandError {
 
 impl From<SmtpReply> for SmtpCommandError {
     fn from(reply: SmtpReply) -> SmtpCommandError {
-        SmtpCommandError {
-            reply,
-            fatal: false,
-        }
+        SmtpCommandError { reply, fatal: false }
     }
 }
 
@@ -111,18 +108,12 @@ fn parse_bdat(arguments: &str) -> Option<ClientCommand> {
         Some(word) if word.eq_ignore_ascii_case("LAST") => true,
         Some(_) => return None,
     };
-    words
-        .next()
-        .is_none()
-        .then_some(ClientCommand::Bdat { octets, last })
+    words.next().is_none().then_some(ClientCommand::Bdat { octets, last })
 }
 
 /// Parses a number of digits only: `str::parse` would accept a sign.
 fn parse_number(text: &str) -> Option<u64> {
-    text.bytes()
-        .all(|byte| byte.is_ascii_digit())
-        .then(|| text.parse().ok())
-        .flatten()
+    text.bytes().all(|byte| byte.is_ascii_digit()).then(|| text.parse().ok()).flatten()
 }
 
 fn without_arguments(arguments: &str, command: ClientCommand) -> Result<ClientCommand, SmtpReply> {
@@ -160,20 +151,8 @@ mod tests {
     fn reads_verbs_in_any_case() {
         assert_eq!(parse("data"), Ok(ClientCommand::Data));
         assert_eq!(parse("NoOp whatever"), Ok(ClientCommand::Noop));
-        assert_eq!(
-            parse("BDAT 86 last"),
-            Ok(ClientCommand::Bdat {
-                octets: 86,
-                last: true
-            })
-        );
-        assert_eq!(
-            parse("BDAT 0"),
-            Ok(ClientCommand::Bdat {
-                octets: 0,
-                last: false
-            })
-        );
+        assert_eq!(parse("BDAT 86 last"), Ok(ClientCommand::Bdat { octets: 86, last: true }));
+        assert_eq!(parse("BDAT 0"), Ok(ClientCommand::Bdat { octets: 0, last: false }));
     }
 
     #[test]

@@ -19,16 +19,12 @@ pub(super) fn for_each(
             None => (word, None),
         };
         let keyword_ok = keyword.starts_with(|c: char| c.is_ascii_alphanumeric())
-            && keyword
-                .bytes()
-                .all(|byte| byte.is_ascii_alphanumeric() || byte == b'-');
+            && keyword.bytes().all(|byte| byte.is_ascii_alphanumeric() || byte == b'-');
         let value_ok = |value: &str| {
             !value.is_empty() && !value.contains(|c: char| c == '=' || c.is_control())
         };
         if !keyword_ok || !value.is_none_or(value_ok) {
-            return Err(syntax_error(
-                "parameters of the form KEYWORD or KEYWORD=value",
-            ));
+            return Err(syntax_error("parameters of the form KEYWORD or KEYWORD=value"));
         }
         let keyword = keyword.to_ascii_uppercase();
         if seen.contains(&keyword) || seen.len() == PARAMETERS_MAX {

@@ -85,9 +85,9 @@ pub(super) fn split_path(text: &str) -> Option<(&str, &str)> {
 pub(super) fn parse_mailbox(path: &str) -> Result<Mailbox, AddressError> {
     let path = strip_source_route(path)?;
     match Address::parse_lenient(path) {
-        Err(AddressError::NoAt) => LocalPart::parse(path)
-            .map(Mailbox::Local)
-            .map_err(|_| AddressError::NoAt),
+        Err(AddressError::NoAt) => {
+            LocalPart::parse(path).map(Mailbox::Local).map_err(|_| AddressError::NoAt)
+        }
         address => address.map(Mailbox::Address),
     }
 }
@@ -128,21 +128,12 @@ mod tests {
     #[test]
     fn finds_the_closing_bracket() {
         assert_eq!(split_path("<a@b.test> X"), Some(("a@b.test", " X")));
-        assert_eq!(
-            split_path("<\"a>b\\\"\"@b.test>"),
-            Some(("\"a>b\\\"\"@b.test", ""))
-        );
+        assert_eq!(split_path("<\"a>b\\\"\"@b.test>"), Some(("\"a>b\\\"\"@b.test", "")));
         assert_eq!(split_path("<>"), Some(("", "")));
         assert_eq!(split_path("a@b.test X"), Some(("a@b.test", " X")));
-        for text in [
-            "",
-            "a",
-            "a@b.test>",
-            "<a@b.test",
-            "<\"a@b.test>",
-            "<a@b.test>X",
-            "<<a@b.test>>",
-        ] {
+        for text in
+            ["", "a", "a@b.test>", "<a@b.test", "<\"a@b.test>", "<a@b.test>X", "<<a@b.test>>"]
+        {
             assert_eq!(
                 split_path(text).filter(|(path, _)| address(path).is_some()),
                 None,
@@ -154,21 +145,14 @@ mod tests {
 
     #[test]
     fn drops_source_routes() {
-        for text in [
-            "u@b.test",
-            "@r.test:u@b.test",
-            "@r.test,@s.test:u@b.test",
-            "@[IPv6:::1]:u@b.test",
-        ] {
+        for text in
+            ["u@b.test", "@r.test:u@b.test", "@r.test,@s.test:u@b.test", "@[IPv6:::1]:u@b.test"]
+        {
             assert_eq!(address(text).as_deref(), Some("u@b.test"));
         }
-        for text in [
-            "@r.test",
-            "@r.test:",
-            "@:u@b.test",
-            "@r.test,s.test:u@b.test",
-            "@r..test:u@b.test",
-        ] {
+        for text in
+            ["@r.test", "@r.test:", "@:u@b.test", "@r.test,s.test:u@b.test", "@r..test:u@b.test"]
+        {
             assert!(parse_mailbox(text).is_err(), "{text}");
         }
     }
@@ -176,12 +160,9 @@ mod tests {
     #[test]
     fn no_spelling_means_another_host() {
         // Each is a mailbox at b.test with an unusual local part, and nothing else.
-        for text in [
-            "u%r.test@b.test",
-            "r.test!u@b.test",
-            "\"u@r.test\"@b.test",
-            "\"u%r.test\"@b.test",
-        ] {
+        for text in
+            ["u%r.test@b.test", "r.test!u@b.test", "\"u@r.test\"@b.test", "\"u%r.test\"@b.test"]
+        {
             let address = address(text).unwrap();
             assert!(address.ends_with("@b.test"), "{address}");
         }

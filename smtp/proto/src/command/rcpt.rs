@@ -53,25 +53,15 @@ pub(super) fn parse(arguments: &str) -> Result<RcptCommand, SmtpReply> {
             text,
         )
     };
-    let prefix = arguments
-        .get(..3)
-        .filter(|prefix| prefix.eq_ignore_ascii_case("TO:"));
-    let rest = prefix
-        .map(|prefix| &arguments[prefix.len()..])
-        .ok_or_else(|| syntax_error(FORM))?;
+    let prefix = arguments.get(..3).filter(|prefix| prefix.eq_ignore_ascii_case("TO:"));
+    let rest = prefix.map(|prefix| &arguments[prefix.len()..]).ok_or_else(|| syntax_error(FORM))?;
     let (inside, rest) = path::split_path(rest).ok_or_else(|| syntax_error(FORM))?;
     if inside.is_empty() {
-        return Err(bad_address(
-            "the null path <> is not a valid recipient".to_owned(),
-        ));
+        return Err(bad_address("the null path <> is not a valid recipient".to_owned()));
     }
     let path = ForwardPath::parse(inside).map_err(|error| bad_address(error.to_string()))?;
-    let mut command = RcptCommand {
-        path,
-        notify: None,
-        original: None,
-        non_ascii: !inside.is_ascii(),
-    };
+    let mut command =
+        RcptCommand { path, notify: None, original: None, non_ascii: !inside.is_ascii() };
     parameters::for_each(rest, |keyword, value| command.set(keyword, value))?;
     Ok(command)
 }
@@ -130,10 +120,7 @@ impl OriginalRecipient {
             "utf-8" => address.to_owned(),
             _ => xtext::decode(address)?,
         };
-        Some(OriginalRecipient {
-            address_type,
-            address,
-        })
+        Some(OriginalRecipient { address_type, address })
     }
 }
 
@@ -143,10 +130,7 @@ mod tests {
 
     #[test]
     fn reads_recipients() {
-        assert_eq!(
-            parse("TO:<Postmaster>").unwrap().path,
-            ForwardPath::Postmaster
-        );
+        assert_eq!(parse("TO:<Postmaster>").unwrap().path, ForwardPath::Postmaster);
         let command =
             parse("to:<@r.test:u@b.test> NOTIFY=success,DELAY ORCPT=rfc822;a+2Bb@c.test").unwrap();
         assert!(
@@ -154,11 +138,7 @@ mod tests {
         );
         assert_eq!(
             command.notify,
-            Some(NotifyParameter {
-                success: true,
-                failure: false,
-                delay: true
-            })
+            Some(NotifyParameter { success: true, failure: false, delay: true })
         );
         let original = command.original.unwrap();
         assert_eq!(
@@ -168,14 +148,8 @@ mod tests {
         // RFC 3461 §4.2 allows any registered type.
         let original = parse("TO:u@b.test ORCPT=X400;/g+3Da/").unwrap().original;
         let original = original.unwrap();
-        assert_eq!(
-            (original.address_type.as_str(), original.address.as_str()),
-            ("x400", "/g=a/")
-        );
-        assert!(matches!(
-            parse("TO:<root>").unwrap().path,
-            ForwardPath::Local(_)
-        ));
+        assert_eq!((original.address_type.as_str(), original.address.as_str()), ("x400", "/g=a/"));
+        assert!(matches!(parse("TO:<root>").unwrap().path, ForwardPath::Local(_)));
         assert_eq!(
             parse("TO:<u@b.test> NOTIFY=NEVER").unwrap().notify,
             Some(NotifyParameter::default())
@@ -198,11 +172,7 @@ mod tests {
             ("TO:<u@b.test> ORCPT=rfc822;", 501),
             ("TO:<u@b.test> SIZE=1", 555),
         ] {
-            assert_eq!(
-                parse(arguments).unwrap_err().code.number(),
-                code,
-                "{arguments}"
-            );
+            assert_eq!(parse(arguments).unwrap_err().code.number(), code, "{arguments}");
         }
     }
 }

@@ -67,11 +67,7 @@ impl SessionTransaction {
 
     /// Number of replies that follow the message.
     pub(super) fn reply_count(&self, service: SmtpServiceKind) -> usize {
-        if service == SmtpServiceKind::Lmtp {
-            self.accepted as usize
-        } else {
-            1
-        }
+        if service == SmtpServiceKind::Lmtp { self.accepted as usize } else { 1 }
     }
 
     /// True if the session has rejected the message. The driver has already been notified.
@@ -115,11 +111,7 @@ impl SessionTransaction {
 fn too_large_reply(size_max: u64) -> SmtpReply {
     // RFC 1870 §6.
     let text = format!("the message is larger than {size_max} octets");
-    SmtpReply::new(
-        ReplyCode::ExceededStorage552,
-        EnhancedCode::MESSAGE_TOO_BIG,
-        text,
-    )
+    SmtpReply::new(ReplyCode::ExceededStorage552, EnhancedCode::MESSAGE_TOO_BIG, text)
 }
 
 impl SmtpSession {
@@ -146,9 +138,7 @@ impl SmtpSession {
             }
             State::ExpectChunk(..) => return self.take_chunk(input),
             State::ExpectDiscard(discard) => {
-                let count = input
-                    .len()
-                    .min(usize::try_from(discard.octets).unwrap_or(usize::MAX));
+                let count = input.len().min(usize::try_from(discard.octets).unwrap_or(usize::MAX));
                 discard.octets -= count as u64;
                 count
             }
@@ -170,10 +160,7 @@ impl SmtpSession {
     fn count_discarded(&mut self, octets: usize) {
         self.counters.discarded_octets += octets as u64;
         if self.counters.discarded_octets
-            > self
-                .config
-                .size_max
-                .saturating_add(limits::DISCARDED_TEXT_MAX)
+            > self.config.size_max.saturating_add(limits::DISCARDED_TEXT_MAX)
         {
             let text = "too much data after the message was rejected";
             let reply = SmtpReply::new(
@@ -247,22 +234,13 @@ impl SmtpSession {
         };
         if chunk.octets == 0 {
             // A trailing CR may still turn out to be bare.
-            let held = if chunk.last {
-                transaction.decoder.take()
-            } else {
-                None
-            };
+            let held = if chunk.last { transaction.decoder.take() } else { None };
             let event = held
                 .and_then(|mut decoder| decoder.finish())
                 .and_then(|piece| transaction.receive(&piece, size_max));
-            return (
-                0,
-                event.or_else(|| self.end_of_chunk().map(SmtpSessionStep::Event)),
-            );
+            return (0, event.or_else(|| self.end_of_chunk().map(SmtpSessionStep::Event)));
         }
-        let within = &input[..input
-            .len()
-            .min(usize::try_from(chunk.octets).unwrap_or(usize::MAX))];
+        let within = &input[..input.len().min(usize::try_from(chunk.octets).unwrap_or(usize::MAX))];
         let (count, piece) = match &mut transaction.decoder {
             Some(decoder) => decoder.next(within),
             None => (within.len(), Some(DecodedPart::Text(within))),

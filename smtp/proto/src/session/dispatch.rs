@@ -62,26 +62,18 @@ impl SmtpSession {
 
     fn bad_line(&mut self, bad: LineError, auth: bool) -> Option<SmtpSessionEvent> {
         let (code, enhanced, text) = match bad {
-            LineError::BareLf => (
-                R::SyntaxError500,
-                E::SYNTAX,
-                "bare LF received; command lines must end in CRLF",
-            ),
-            LineError::Control => (
-                R::SyntaxError500,
-                E::SYNTAX,
-                "a command line must not contain control characters",
-            ),
-            LineError::NotUtf8 => (
-                R::SyntaxError500,
-                E::SYNTAX,
-                "a command line must be ASCII or UTF-8",
-            ),
-            LineError::TooLong if auth => (
-                R::SyntaxError500,
-                E::AUTH_LINE_TOO_LONG,
-                "the line is too long",
-            ),
+            LineError::BareLf => {
+                (R::SyntaxError500, E::SYNTAX, "bare LF received; command lines must end in CRLF")
+            }
+            LineError::Control => {
+                (R::SyntaxError500, E::SYNTAX, "a command line must not contain control characters")
+            }
+            LineError::NotUtf8 => {
+                (R::SyntaxError500, E::SYNTAX, "a command line must be ASCII or UTF-8")
+            }
+            LineError::TooLong if auth => {
+                (R::SyntaxError500, E::AUTH_LINE_TOO_LONG, "the line is too long")
+            }
             LineError::TooLong | LineError::Unterminated => {
                 (R::SyntaxError500, E::SYNTAX, "the line is too long")
             }
@@ -115,11 +107,7 @@ impl SmtpSession {
             ClientCommand::Rcpt(rcpt) => return self.run_handler(SmtpSession::rcpt, rcpt),
             ClientCommand::Data => return self.run_handler(|session, ()| session.data(), ()),
             ClientCommand::Bdat { octets, last } => {
-                return self.bdat(BdatChunk {
-                    octets,
-                    last,
-                    announced: octets,
-                });
+                return self.bdat(BdatChunk { octets, last, announced: octets });
             }
             ClientCommand::Rset => return Some(self.reset()),
             ClientCommand::Auth { mechanism, initial } => {
@@ -157,11 +145,8 @@ impl SmtpSession {
                 "this is Mailrook; see RFC 5321 for the commands",
             )),
             ClientCommand::Http => {
-                let reply = SmtpReply::new(
-                    R::ServiceNotAvailable421,
-                    E::SECURITY,
-                    "this is a mail server",
-                );
+                let reply =
+                    SmtpReply::new(R::ServiceNotAvailable421, E::SECURITY, "this is a mail server");
                 self.close(&reply, SmtpCloseReason::Http);
             }
         }
@@ -215,11 +200,8 @@ impl SmtpSession {
         if config.auth_required && !self.authenticated {
             let must_encrypt = self.mechanisms().is_empty();
             // RFC 3207 §4, RFC 4954 §6.
-            let text = if must_encrypt {
-                "must issue STARTTLS first"
-            } else {
-                "authentication required"
-            };
+            let text =
+                if must_encrypt { "must issue STARTTLS first" } else { "authentication required" };
             return Err(SmtpReply::new(R::AuthRequired530, E::SECURITY, text));
         }
         let uses_extension = mail.size.is_some() || mail.body.is_some() || mail.smtputf8;
@@ -235,11 +217,7 @@ impl SmtpSession {
         }
         if mail.size.is_some_and(|size| size > config.size_max) {
             let text = format!("the message is larger than {} octets", config.size_max);
-            return Err(SmtpReply::new(
-                R::ExceededStorage552,
-                E::MESSAGE_TOO_BIG,
-                text,
-            ));
+            return Err(SmtpReply::new(R::ExceededStorage552, E::MESSAGE_TOO_BIG, text));
         }
         if mail.non_ascii && !mail.smtputf8 {
             // RFC 6531 §3.5.
@@ -267,11 +245,7 @@ impl SmtpSession {
         }
         if rcpt.non_ascii && !transaction.smtputf8 {
             let text = "this address requires SMTPUTF8";
-            return Err(SmtpReply::new(
-                R::MailboxNameNotAllowed553,
-                E::NON_ASCII_ADDRESS,
-                text,
-            ));
+            return Err(SmtpReply::new(R::MailboxNameNotAllowed553, E::NON_ASCII_ADDRESS, text));
         }
         self.pending_decision = Some(PendingDecision::Rcpt);
         Ok(SmtpSessionEvent::Rcpt(rcpt))
@@ -358,11 +332,7 @@ impl SmtpSession {
         if first {
             self.record_refusal(&reply);
         }
-        if chunk.octets
-            > self
-                .config
-                .size_max
-                .saturating_add(limits::DISCARDED_TEXT_MAX)
+        if chunk.octets > self.config.size_max.saturating_add(limits::DISCARDED_TEXT_MAX)
             || self.counters.errors >= limits::ERRORS_MAX
         {
             self.close(&reply, SmtpCloseReason::OutOfSync);
@@ -374,14 +344,10 @@ impl SmtpSession {
         };
         // The driver may hold earlier chunks and must be notified, unless it already knows why the
         // transaction cannot continue.
-        let news = !first
-            && transaction
-                .as_ref()
-                .is_some_and(|transaction| !transaction.is_refused());
+        let news =
+            !first && transaction.as_ref().is_some_and(|transaction| !transaction.is_refused());
         self.discard_chunk(chunk, reply, transaction);
-        news.then_some(SmtpSessionEvent::MessageRefused(
-            super::MessageRefusal::TooLarge,
-        ))
+        news.then_some(SmtpSessionEvent::MessageRefused(super::MessageRefusal::TooLarge))
     }
 
     fn reset(&mut self) -> SmtpSessionEvent {
@@ -404,11 +370,7 @@ impl SmtpSession {
     fn starttls_refusal(&self) -> Option<SmtpReply> {
         if !self.config.starttls {
             let text = "STARTTLS is not available";
-            return Some(SmtpReply::new(
-                R::NotImplemented502,
-                E::INVALID_COMMAND,
-                text,
-            ));
+            return Some(SmtpReply::new(R::NotImplemented502, E::INVALID_COMMAND, text));
         }
         if self.tls {
             return Some(bad_sequence_reply("TLS is already active"));
@@ -459,34 +421,19 @@ impl SmtpSession {
         if !self.mechanisms().contains(&mechanism) {
             if !self.tls && config.mechanisms_tls.contains(&mechanism) {
                 let text = "this mechanism requires encryption; issue STARTTLS first";
-                return Err(SmtpReply::new(
-                    R::EncryptionRequired538,
-                    E::ENCRYPTION_REQUIRED,
-                    text,
-                ));
+                return Err(SmtpReply::new(R::EncryptionRequired538, E::ENCRYPTION_REQUIRED, text));
             }
             let text = "authentication mechanism not supported";
-            return Err(SmtpReply::new(
-                R::ParameterNotImplemented504,
-                E::INVALID_ARGUMENTS,
-                text,
-            ));
+            return Err(SmtpReply::new(R::ParameterNotImplemented504, E::INVALID_ARGUMENTS, text));
         }
         self.pending_decision = Some(PendingDecision::Auth);
-        Ok(SmtpSessionEvent::Auth {
-            mechanism,
-            initial: initial.map(SecretAuthData),
-        })
+        Ok(SmtpSessionEvent::Auth { mechanism, initial: initial.map(SecretAuthData) })
     }
 
     fn auth_response(&mut self, line: &str) -> Option<SmtpSessionEvent> {
         let refusal = match line {
             // RFC 4954 §4.
-            "*" => SmtpReply::new(
-                R::ParameterError501,
-                E::SECURITY,
-                "authentication cancelled",
-            ),
+            "*" => SmtpReply::new(R::ParameterError501, E::SECURITY, "authentication cancelled"),
             _ => match command::decode_response(line) {
                 Ok(response) => {
                     self.pending_decision = Some(PendingDecision::Auth);
@@ -513,11 +460,9 @@ fn check_recipients(transaction: &SessionTransaction) -> Result<(), SmtpReply> {
     match transaction {
         SessionTransaction { accepted: 1.., .. } => Ok(()),
         // RFC 5321 §3.3, RFC 2033 §4.2.
-        SessionTransaction { refused: 1.., .. } => Err(SmtpReply::new(
-            R::TransactionFailed554,
-            E::INVALID_COMMAND,
-            "no valid recipients",
-        )),
+        SessionTransaction { refused: 1.., .. } => {
+            Err(SmtpReply::new(R::TransactionFailed554, E::INVALID_COMMAND, "no valid recipients"))
+        }
         _ => Err(bad_sequence_reply("need RCPT command")),
     }
 }

@@ -143,18 +143,12 @@ impl SmtpSession {
             "a decision on {:?} is pending",
             self.pending_decision
         );
-        assert!(
-            !matches!(self.state, State::ExpectTls),
-            "the TLS handshake is pending"
-        );
+        assert!(!matches!(self.state, State::ExpectTls), "the TLS handshake is pending");
         let mut taken = 0;
         loop {
             if let Some(reason) = self.closing.take() {
                 self.state = State::Closed;
-                return (
-                    taken,
-                    SmtpSessionStep::Event(SmtpSessionEvent::Close(reason)),
-                );
+                return (taken, SmtpSessionStep::Event(SmtpSessionEvent::Close(reason)));
             }
             if self.output.len() > limits::OUTPUT_MAX {
                 return (taken, SmtpSessionStep::Flush);
@@ -243,10 +237,7 @@ impl SmtpSession {
     /// Panics if no such decision is pending, or the reply is not a failure.
     pub fn reject(&mut self, reply: SmtpReply) {
         assert!(reply.code.is_failure(), "{reply} is not a failure reply");
-        let ends = matches!(
-            reply.code,
-            ReplyCode::ServiceNotAvailable421 | ReplyCode::NoMail521
-        );
+        let ends = matches!(reply.code, ReplyCode::ServiceNotAvailable421 | ReplyCode::NoMail521);
         match self.pending_decision.take() {
             Some(PendingDecision::Greeting) => self.close(&reply, SmtpCloseReason::Refused),
             Some(PendingDecision::Hello(_)) => {
@@ -299,16 +290,9 @@ impl SmtpSession {
         replies.iter().for_each(|reply| self.write(reply));
         if replies.iter().any(|reply| !reply.code.is_failure()) {
             let Counters { lines, mails, .. } = self.counters;
-            self.counters = Counters {
-                lines,
-                mails,
-                ..Counters::default()
-            };
+            self.counters = Counters { lines, mails, ..Counters::default() };
         }
-        if replies
-            .iter()
-            .any(|reply| reply.code == ReplyCode::ServiceNotAvailable421)
-        {
+        if replies.iter().any(|reply| reply.code == ReplyCode::ServiceNotAvailable421) {
             self.closing = Some(SmtpCloseReason::Refused);
         }
     }
@@ -325,8 +309,7 @@ impl SmtpSession {
         );
         self.state = State::ExpectAuthResponse;
         self.output.extend_from_slice(b"334 ");
-        self.output
-            .extend_from_slice(STANDARD.encode(challenge).as_bytes());
+        self.output.extend_from_slice(STANDARD.encode(challenge).as_bytes());
         self.output.extend_from_slice(b"\r\n");
     }
 
@@ -336,10 +319,7 @@ impl SmtpSession {
     /// # Panics
     /// Panics if no handshake was requested.
     pub fn tls_started(&mut self) {
-        assert!(
-            matches!(self.state, State::ExpectTls),
-            "no STARTTLS was accepted"
-        );
+        assert!(matches!(self.state, State::ExpectTls), "no STARTTLS was accepted");
         self.tls = true;
         self.extended = false;
         self.line = LineReader::default();
@@ -427,11 +407,7 @@ impl SmtpSession {
     }
 
     fn write_greeting(&mut self) {
-        let protocol = if self.config.service == SmtpServiceKind::Lmtp {
-            "LMTP"
-        } else {
-            "ESMTP"
-        };
+        let protocol = if self.config.service == SmtpServiceKind::Lmtp { "LMTP" } else { "ESMTP" };
         self.write(&SmtpReply::without_enhanced_code(
             ReplyCode::Ready220,
             format!("{} {protocol} Mailrook", self.config.hostname),
@@ -534,11 +510,7 @@ impl SmtpSession {
     }
 
     fn close_for_abuse(&mut self, what: &'static str) {
-        let reply = SmtpReply::new(
-            ReplyCode::ServiceNotAvailable421,
-            EnhancedCode::SECURITY,
-            what,
-        );
+        let reply = SmtpReply::new(ReplyCode::ServiceNotAvailable421, EnhancedCode::SECURITY, what);
         self.close(&reply, SmtpCloseReason::TooManyErrors);
     }
 

@@ -396,10 +396,7 @@ fn starttls_forgets_the_client() {
 
 #[test]
 fn a_login_in_the_clear_is_not_carried_into_tls() {
-    let config = SmtpSessionConfig {
-        mechanisms_plaintext: vec!["PLAIN".into()],
-        ..submission()
-    };
+    let config = SmtpSessionConfig { mechanisms_plaintext: vec!["PLAIN".into()], ..submission() };
     let script = "
         S: 220 *
         C: EHLO c.test
@@ -450,9 +447,5 @@ fn a_draining_server_takes_no_new_message() {
     assert!(!driver.closed);
     driver.feed(b"MAIL FROM:<>\r\nRCPT TO:<u@example.test>\r\n");
     assert!(driver.closed);
-    assert!(
-        driver
-            .output
-            .ends_with(b"250 2.0.0 stored 3\r\n421 4.3.2 server shutting down\r\n")
-    );
+    assert!(driver.output.ends_with(b"250 2.0.0 stored 3\r\n421 4.3.2 server shutting down\r\n"));
 }

@@ -109,11 +109,7 @@ impl PolicyPublished {
             nonexistent: Some(record.nonexistent_policy.name().to_owned()),
             is_test: record.is_test,
             percent: 100,
-            reports_to: record
-                .report_uris
-                .iter()
-                .map(|uri| uri.to_string())
-                .collect(),
+            reports_to: record.report_uris.iter().map(|uri| uri.to_string()).collect(),
         }
     }
 }
@@ -132,10 +128,7 @@ pub(crate) fn row_for_message(
     }
     let spf = &verdict.spf;
     let by_greeting = spf.identity == SpfIdentity::Helo;
-    let asked = spf
-        .domain
-        .as_ref()
-        .map_or(String::new(), ToString::to_string);
+    let asked = spf.domain.as_ref().map_or(String::new(), ToString::to_string);
     let from = dmarc.author_domain.as_ref()?;
     let mut dkim: Vec<(u8, ReportedSignature)> = Vec::new();
     for signature in &verdict.dkim {
@@ -161,11 +154,7 @@ pub(crate) fn row_for_message(
         from: from.to_string(),
         reverse_path: (!by_greeting && !asked.is_empty()).then(|| asked.clone()),
         dkim: dkim.into_iter().map(|(_, signature)| signature).collect(),
-        spf: ReportedSpf {
-            domain: asked,
-            by_greeting,
-            result: spf.result.name().to_owned(),
-        },
+        spf: ReportedSpf { domain: asked, by_greeting, result: spf.result.name().to_owned() },
     };
     debug_assert!(!matches!(spf.result, SpfResult::Pass) || !row.spf.domain.is_empty());
     Some((domain.clone(), PolicyPublished::new(record), row))
@@ -296,11 +285,7 @@ mod tests {
         let mut counts = DmarcCounts::default();
         let often = DmarcRow::made_up(0, 8);
         for n in 1..10_000 {
-            let row = if n % 20 == 0 {
-                often.clone()
-            } else {
-                DmarcRow::made_up(n, 8)
-            };
+            let row = if n % 20 == 0 { often.clone() } else { DmarcRow::made_up(n, 8) };
             counts.add_row(row, ROWS_PER_PAGE_MAX);
         }
         assert_eq!(counts.rows.len(), ROWS_PER_PAGE_MAX);

@@ -38,10 +38,7 @@ fn parse_mailto(uri: &str) -> Option<Address> {
     // RFC 6068: header fields may follow.
     let address = address.split('?').next()?;
     // RFC 6068 writes `!` and `,` as `%21` and `%2C`.
-    let address = address
-        .replace("%21", "!")
-        .replace("%2C", ",")
-        .replace("%2c", ",");
+    let address = address.replace("%21", "!").replace("%2C", ",").replace("%2c", ",");
     Address::parse(&address).ok()
 }
 
@@ -112,9 +109,7 @@ async fn authorised_addresses(
         Err(error) if error.is_not_found() => return nobody,
         Err(error) => return Err(error),
     };
-    let mut words = answer
-        .txt_records()
-        .filter(|text| DmarcRecord::is_dmarc_record(text));
+    let mut words = answer.txt_records().filter(|text| DmarcRecord::is_dmarc_record(text));
     let Some(word) = words.next() else {
         return nobody;
     };
@@ -123,11 +118,7 @@ async fn authorised_addresses(
     Ok(match instead.is_empty() {
         true => vec![wanted.clone()],
         // The external domain may only substitute its own addresses.
-        false
-            if instead
-                .iter()
-                .any(|address| address_domain(address).as_ref() != Some(&at)) =>
-        {
+        false if instead.iter().any(|address| address_domain(address).as_ref() != Some(&at)) => {
             Vec::new()
         }
         false => instead,

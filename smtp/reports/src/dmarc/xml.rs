@@ -45,9 +45,7 @@ pub(crate) fn write(feedback: &DmarcFeedback<'_>) -> String {
         });
         xml.published(feedback.domain, feedback.published);
         for (row, count) in feedback.rows {
-            let is_enforced = feedback
-                .published
-                .requests_action(feedback.domain, &row.from);
+            let is_enforced = feedback.published.requests_action(feedback.domain, &row.from);
             xml.write_element("record", |xml| xml.record(row, *count, is_enforced));
         }
     });
@@ -62,10 +60,7 @@ struct XmlWriter {
 
 impl Default for XmlWriter {
     fn default() -> XmlWriter {
-        XmlWriter {
-            out: "<?xml version=\"1.0\" encoding=\"UTF-8\"?>\n".to_owned(),
-            depth: 0,
-        }
+        XmlWriter { out: "<?xml version=\"1.0\" encoding=\"UTF-8\"?>\n".to_owned(), depth: 0 }
     }
 }
 
@@ -134,10 +129,7 @@ impl XmlWriter {
         });
         self.write_element("identifiers", |xml| {
             // RFC 9990 §3.1: empty if there is none.
-            xml.text(
-                "envelope_from",
-                row.reverse_path.as_deref().unwrap_or_default(),
-            );
+            xml.text("envelope_from", row.reverse_path.as_deref().unwrap_or_default());
             xml.text("header_from", &row.from);
         });
         self.write_element("auth_results", |xml| {
@@ -176,11 +168,7 @@ fn address(ip: IpAddr) -> String {
 impl PolicyPublished {
     /// True if the policy of `domain` requests action on failed mail from `from`.
     fn requests_action(&self, domain: &str, from: &str) -> bool {
-        let policy = if from == domain {
-            &self.policy
-        } else {
-            &self.below
-        };
+        let policy = if from == domain { &self.policy } else { &self.below };
         policy != "none"
     }
 }

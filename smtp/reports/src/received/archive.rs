@@ -129,10 +129,7 @@ impl ReportArchive {
         report: &ReceivedReport,
         now: Timestamp,
     ) -> Result<ArchiveOutcome, StoreError> {
-        let (day, today) = (
-            UtcDay::from_timestamp(report.begin),
-            UtcDay::from_timestamp(now),
-        );
+        let (day, today) = (UtcDay::from_timestamp(report.begin), UtcDay::from_timestamp(now));
         let refused = |cause: String| Ok(ArchiveOutcome::Refused(cause));
         let begin = report.begin.rfc3339();
         if day.0 > today.0 + 1 {
@@ -168,10 +165,7 @@ impl ReportArchive {
             }
             reports.push(new.clone());
             shrink_to_fit(&mut reports);
-            (
-                Edit::Put(StoredDay::V1(reports), expires),
-                ArchiveOutcome::Added,
-            )
+            (Edit::Put(StoredDay::V1(reports), expires), ArchiveOutcome::Added)
         };
         let key = day_key(report.kind, day, Some(&domain));
         DAYS.update(&*self.tables, &key, change).await

@@ -38,9 +38,7 @@ impl DmarcReports<'_> {
         config.allow_unmatched_ends = true;
         config.check_end_names = false;
         config.expand_empty_elements = true;
-        DmarcReports {
-            reader: Some(reader),
-        }
+        DmarcReports { reader: Some(reader) }
     }
 }
 
@@ -81,10 +79,7 @@ fn read_feedback(reader: &mut Reader<&[u8]>) -> Result<ReceivedReport, ReportErr
     loop {
         let event = reader.read_event().map_err(|error| {
             let cause = bounded_line(&error.to_string(), 120);
-            ReportError::Malformed(
-                "XML",
-                format!("{cause} at byte {}", reader.error_position()),
-            )
+            ReportError::Malformed("XML", format!("{cause} at byte {}", reader.error_position()))
         })?;
         match event {
             Event::Start(_) if path.len() == DEPTH_MAX => {
@@ -107,9 +102,7 @@ fn read_feedback(reader: &mut Reader<&[u8]>) -> Result<ReceivedReport, ReportErr
                         path.pop();
                     }
                     None if name == ROOT => {
-                        return feedback
-                            .finish(&path)
-                            .map_err(|error| stray.unwrap_or(error));
+                        return feedback.finish(&path).map_err(|error| stray.unwrap_or(error));
                     }
                     None => {}
                 }
@@ -131,11 +124,7 @@ fn element_name(name: &[u8]) -> String {
 }
 
 fn append(text: &mut String, more: &str) {
-    let more = if text.is_empty() {
-        more.trim_start()
-    } else {
-        more
-    };
+    let more = if text.is_empty() { more.trim_start() } else { more };
     let room = VALUE_BYTES_MAX.saturating_sub(text.len());
     text.push_str(&more[..more.floor_char_boundary(room)]);
 }

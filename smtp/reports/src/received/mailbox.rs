@@ -196,11 +196,7 @@ impl ReportMailboxReader {
         let mut raw = Vec::with_capacity(detail.body_size as usize);
         for start in (0..detail.body_size).step_by(BODY_READ_MAX as usize) {
             let end = detail.body_size.min(start + BODY_READ_MAX);
-            match self
-                .mailstore
-                .read_body(account, detail.hash, start, end)
-                .await
-            {
+            match self.mailstore.read_body(account, detail.hash, start, end).await {
                 Ok(bytes) => raw.extend_from_slice(&bytes),
                 Err(error @ StoreError::Damaged(_)) => return Ok(Err(unreadable_message(&error))),
                 Err(error) => return Err(error),

@@ -43,11 +43,7 @@ fn sample() -> String {
 }
 
 fn recent(id: &str) -> String {
-    feedback(
-        id,
-        Timestamp::now().as_secs() / 86_400 * 86_400,
-        &record("192.0.2.1", 3, "pass"),
-    )
+    feedback(id, Timestamp::now().as_secs() / 86_400 * 86_400, &record("192.0.2.1", 3, "pass"))
 }
 
 fn gzip(content: impl AsRef<[u8]>) -> Vec<u8> {
@@ -87,9 +83,7 @@ fn read_one(input: impl AsRef<[u8]>) -> Result<ReceivedReport, ReportError> {
 }
 
 fn rows(rows: &ReportRows) -> Vec<(ReportedResult, u64)> {
-    rows.iter()
-        .map(|(result, count)| (result.clone(), count))
-        .collect()
+    rows.iter().map(|(result, count)| (result.clone(), count)).collect()
 }
 
 fn dmarc(source: &str, dkim: bool) -> ReportedResult {
@@ -104,17 +98,11 @@ fn dmarc(source: &str, dkim: bool) -> ReportedResult {
 #[test]
 fn dmarc_report_yields_aligned_results_by_source() {
     let report = read_one(sample()).unwrap();
-    assert_eq!(
-        (report.domain.as_str(), &*report.reporter),
-        ("example.test", "A & B")
-    );
+    assert_eq!((report.domain.as_str(), &*report.reporter), ("example.test", "A & B"));
     assert_eq!(report.begin, Timestamp::from_secs(1_790_000_000));
     assert_eq!(
         rows(&report.rows),
-        [
-            (dmarc("192.0.2.1", true), 3),
-            (dmarc("2001:db8::1", false), 2)
-        ]
+        [(dmarc("192.0.2.1", true), 3), (dmarc("2001:db8::1", false), 2)]
     );
 }
 
@@ -122,10 +110,7 @@ fn dmarc_report_yields_aligned_results_by_source() {
 fn packaging_and_spelling_do_not_change_a_report() {
     let xml = sample();
     let body = xml.split_once('\n').unwrap().1;
-    let utf16 = format!("\u{feff}{xml}")
-        .encode_utf16()
-        .flat_map(u16::to_le_bytes)
-        .collect();
+    let utf16 = format!("\u{feff}{xml}").encode_utf16().flat_map(u16::to_le_bytes).collect();
     let (head, tail) = xml.split_at(100);
     let packed = [
         utf16,
@@ -135,40 +120,25 @@ fn packaging_and_spelling_do_not_change_a_report() {
         gzip(gzip(&xml)),
         zip(&[b"\0\x05\x16\x07 resource fork", xml.as_bytes()]),
         mail("x", "application/zip", &gzip(&xml)).into(),
-        mail("x", "text/plain", xml.as_bytes())
-            .replace("\r\n", "\n")
-            .into(),
+        mail("x", "text/plain", xml.as_bytes()).replace("\r\n", "\n").into(),
     ];
     let spelled = [
         format!("\u{feff}\r\n{xml}\0\0"),
         format!("<xs:schema xmlns:xs=\"urn:x\">{body}"),
         body.replace('<', "<d:").replace("<d:/", "</d:"),
-        xml.replace(
-            "<feedback>",
-            "<feedback xmlns=\"urn:ietf:params:xml:ns:dmarc-2.0\">",
-        ),
-        xml.replace("pass", "Pass")
-            .replace("source_ip", "SOURCE_IP"),
+        xml.replace("<feedback>", "<feedback xmlns=\"urn:ietf:params:xml:ns:dmarc-2.0\">"),
+        xml.replace("pass", "Pass").replace("source_ip", "SOURCE_IP"),
         xml.replace(">example.test<", ">\n Example.TEST. <"),
         xml.replace("<domain>example.test</domain>", "<domain/>"),
         xml.replace("dmarc@reporter.test", "<dmarc@reporter.test>"),
         xml.replace("&amp;", "&"),
         xml.replace("A &amp; B", "<![CDATA[A &]]>&#x20;B"),
-        xml.replace("192.0.2.1", "::ffff:192.0.2.1")
-            .replace("<spf>fail</spf>", ""),
-        xml.replace(
-            "</feedback>",
-            "<record><row><source_ip/><count/></row></record></feedback>",
-        ),
+        xml.replace("192.0.2.1", "::ffff:192.0.2.1").replace("<spf>fail</spf>", ""),
+        xml.replace("</feedback>", "<record><row><source_ip/><count/></row></record></feedback>"),
     ];
     let expected = read_one(&xml).unwrap();
     for input in packed.into_iter().chain(spelled.map(String::into_bytes)) {
-        assert_eq!(
-            read_one(&input).as_ref(),
-            Ok(&expected),
-            "{}",
-            String::from_utf8_lossy(&input)
-        );
+        assert_eq!(read_one(&input).as_ref(), Ok(&expected), "{}", String::from_utf8_lossy(&input));
     }
     let unnamed = read_one(xml.replace("A &amp; B", "")).unwrap();
     assert_eq!(unnamed.reporter, "reporter.test");
@@ -186,28 +156,13 @@ fn unreadable_reports_name_their_cause() {
         (b"<html></html>".to_vec(), "no report found"),
         (packed[..packed.len() / 2].to_vec(), "invalid gzip"),
         (zip(&[xml.as_bytes()])[..200].to_vec(), "invalid zip"),
-        (
-            xml.replace("</feedback>", "").into(),
-            "ends before </feedback>",
-        ),
-        (
-            xml.replace("</policy_published>", "").into(),
-            "misplaced or not closed",
-        ),
-        (
-            xml.replace("<count>3", "<count>-3").into(),
-            "invalid count: \"-3\"",
-        ),
-        (
-            xml.replace("date_range", "dates").into(),
-            "has no date_range",
-        ),
+        (xml.replace("</feedback>", "").into(), "ends before </feedback>"),
+        (xml.replace("</policy_published>", "").into(), "misplaced or not closed"),
+        (xml.replace("<count>3", "<count>-3").into(), "invalid count: \"-3\""),
+        (xml.replace("date_range", "dates").into(), "has no date_range"),
         (deep.into(), "32 levels"),
         (bomb, "32 MiB when decompressed"),
-        (
-            (0..6).fold(xml.clone().into_bytes(), |inner, _| gzip(inner)),
-            "nested archives",
-        ),
+        ((0..6).fold(xml.clone().into_bytes(), |inner, _| gzip(inner)), "nested archives"),
     ];
     for (input, cause) in cases {
         let error = read_one(input).unwrap_err().to_string();
@@ -227,9 +182,7 @@ fn zip_entries_share_one_size_limit() {
 #[test]
 fn declared_entities_are_not_expanded() {
     let doctype = "<!DOCTYPE feedback [<!ENTITY a \"aaaa\"><!ENTITY b \"&a;&a;\">]><feedback>";
-    let xml = sample()
-        .replace("<feedback>", doctype)
-        .replace("A &amp; B", "&b;");
+    let xml = sample().replace("<feedback>", doctype).replace("A &amp; B", "&b;");
     assert_eq!(read_one(xml).unwrap().reporter, "&b;");
 }
 
@@ -246,54 +199,30 @@ fn tls_report_is_split_by_policy_domain() {
     let [Ok(first), Ok(second)] = &reports[..] else {
         panic!("{reports:?}");
     };
-    assert_eq!(
-        (first.domain.as_str(), second.domain.as_str()),
-        ("a.test", "b.test")
-    );
-    assert_eq!(
-        (&*first.reporter, first.begin.as_secs()),
-        ("Sender", 86_400)
-    );
+    assert_eq!((first.domain.as_str(), second.domain.as_str()), ("a.test", "b.test"));
+    assert_eq!((&*first.reporter, first.begin.as_secs()), ("Sender", 86_400));
     let mx = || Some("mx.a.test".to_owned());
     let policy = ReportedTlsPolicy::Sts;
-    let sessions = |succeeded| ReportedResult::TlsSessions {
-        policy,
-        mx: mx(),
-        succeeded,
-    };
+    let sessions = |succeeded| ReportedResult::TlsSessions { policy, mx: mx(), succeeded };
     let result = Some("certificate-expired".to_owned());
     let failure = ReportedResult::TlsFailure { mx: mx(), result };
-    assert_eq!(
-        rows(&first.rows),
-        [(sessions(false), 2), (sessions(true), 5), (failure, 2)]
-    );
-    assert!(matches!(
-        read_one(&json[..200]),
-        Err(ReportError::Malformed("JSON", _))
-    ));
+    assert_eq!(rows(&first.rows), [(sessions(false), 2), (sessions(true), 5), (failure, 2)]);
+    assert!(matches!(read_one(&json[..200]), Err(ReportError::Malformed("JSON", _))));
 }
 
 async fn archive() -> (MemoryCluster, ReportArchive) {
     let cluster = MemoryCluster::new();
     let domain = Domain::parse("example.test").unwrap();
-    cluster
-        .command(MetaCommand::AddDomain(domain))
-        .await
-        .unwrap();
-    let archive = ReportArchive {
-        directory: Arc::new(cluster.clone()),
-        tables: Arc::new(cluster.clone()),
-    };
+    cluster.command(MetaCommand::AddDomain(domain)).await.unwrap();
+    let archive =
+        ReportArchive { directory: Arc::new(cluster.clone()), tables: Arc::new(cluster.clone()) };
     (cluster, archive)
 }
 
 async fn archived(archive: &ReportArchive, day: Timestamp) -> Vec<ArchivedReport> {
     let mut all = Vec::new();
     let add = |_: &_, reports: Vec<ArchivedReport>| all.extend(reports);
-    archive
-        .visit_reports(ReportKind::Dmarc, &[day], None, add)
-        .await
-        .unwrap();
+    archive.visit_reports(ReportKind::Dmarc, &[day], None, add).await.unwrap();
     all
 }
 
@@ -302,40 +231,22 @@ async fn archive_counts_recent_reports_about_local_domains_once() {
     let (cluster, archive) = archive().await;
     let report = read_one(recent("1")).unwrap();
     let now = report.begin;
-    let about = |domain| ReceivedReport {
-        domain: Domain::parse(domain).unwrap(),
-        ..report.clone()
-    };
+    let about =
+        |domain| ReceivedReport { domain: Domain::parse(domain).unwrap(), ..report.clone() };
     let in_days = |days: i64| ReceivedReport {
         begin: Timestamp::from_secs(now.as_secs() + days * 86_400),
         ..report.clone()
     };
-    assert_eq!(
-        archive.add(&report, now).await.unwrap(),
-        ArchiveOutcome::Added
-    );
-    assert_eq!(
-        archive.add(&report, now).await.unwrap(),
-        ArchiveOutcome::Duplicate
-    );
+    assert_eq!(archive.add(&report, now).await.unwrap(), ArchiveOutcome::Added);
+    assert_eq!(archive.add(&report, now).await.unwrap(), ArchiveOutcome::Duplicate);
     let subdomain = about("shop.example.test");
-    assert_eq!(
-        archive.add(&subdomain, now).await.unwrap(),
-        ArchiveOutcome::Added
-    );
+    assert_eq!(archive.add(&subdomain, now).await.unwrap(), ArchiveOutcome::Added);
     for refused in [about("notexample.test"), in_days(2), in_days(-181)] {
         let outcome = archive.add(&refused, now).await.unwrap();
         assert!(matches!(outcome, ArchiveOutcome::Refused(_)), "{refused:?}");
     }
     assert_eq!(archived(&archive, now).await.len(), 2);
-    assert_eq!(
-        cluster
-            .scan(RECEIVED_REPORTS, Vec::new(), 9)
-            .await
-            .unwrap()
-            .len(),
-        1
-    );
+    assert_eq!(cluster.scan(RECEIVED_REPORTS, Vec::new(), 9).await.unwrap().len(), 1);
     cluster.advance_log_time(Duration::from_secs(182 * 86_400));
     assert_eq!(archived(&archive, now).await, []);
 }
@@ -348,31 +259,18 @@ async fn flood_of_rows_keeps_totals_failures_and_small_reports() {
     archive.add(&small, now).await.unwrap();
     let failing = dmarc("203.0.113.9", false);
     for id in 0..3 {
-        let mut large = ReceivedReport {
-            id: id.to_string(),
-            rows: ReportRows::default(),
-            ..small.clone()
-        };
-        (0..5_000).for_each(|host| {
-            large
-                .rows
-                .add(dmarc(&format!("2001:db8::{host:x}"), true), 2)
-        });
+        let mut large =
+            ReceivedReport { id: id.to_string(), rows: ReportRows::default(), ..small.clone() };
+        (0..5_000).for_each(|host| large.rows.add(dmarc(&format!("2001:db8::{host:x}"), true), 2));
         large.rows.add(failing.clone(), 1);
-        assert_eq!(
-            archive.add(&large, now).await.unwrap(),
-            ArchiveOutcome::Added
-        );
+        assert_eq!(archive.add(&large, now).await.unwrap(), ArchiveOutcome::Added);
     }
     let entries = cluster.scan(RECEIVED_REPORTS, Vec::new(), 9).await.unwrap();
     assert!(entries[0].1.len() <= ENTRY_BYTES_MAX);
     let reports = archived(&archive, now).await;
     assert_eq!((reports.len(), &reports[0].rows), (4, &small.rows));
     for large in &reports[1..] {
-        assert_eq!(
-            large.rows.iter().map(|(_, count)| count).sum::<u64>(),
-            10_001
-        );
+        assert_eq!(large.rows.iter().map(|(_, count)| count).sum::<u64>(), 10_001);
         assert!(rows(&large.rows).contains(&(failing.clone(), 1)));
     }
 }
@@ -395,11 +293,7 @@ async fn append(store: &dyn Mailstore, account: AccountId, mailbox: &str, raw: &
         messages: vec![(message, Flags::default(), Timestamp::now())],
     };
     let mut sequence = store.open_operation_sequence().await.unwrap();
-    store
-        .append(&mut sequence, account, request)
-        .await
-        .unwrap()
-        .unwrap();
+    store.append(&mut sequence, account, request).await.unwrap().unwrap();
 }
 
 async fn add_postmaster(cluster: &MemoryCluster) -> AccountId {
@@ -409,11 +303,7 @@ async fn add_postmaster(cluster: &MemoryCluster) -> AccountId {
         quota_storage_bytes: None,
         quota_messages: None,
     };
-    let record = cluster
-        .write(meta_command::add_account(new))
-        .await
-        .unwrap()
-        .unwrap();
+    let record = cluster.write(meta_command::add_account(new)).await.unwrap().unwrap();
     cluster.create_account(&record).unwrap();
     record.id
 }
@@ -425,10 +315,7 @@ async fn message_with_a_flood_of_reports_is_rejected() {
     let flood: String = (0..51).map(|id| recent(&id.to_string())).collect();
     let raw = mail("DMARC", "application/gzip", &gzip(flood));
     append(&cluster, account, "INBOX", &raw).await;
-    let reader = ReportMailboxReader {
-        mailstore: Arc::new(cluster),
-        archive: archive.clone(),
-    };
+    let reader = ReportMailboxReader { mailstore: Arc::new(cluster), archive: archive.clone() };
     let deadline = Instant::now() + Duration::from_secs(600);
     assert!(reader.read_new_mail(account, deadline).await.unwrap());
     let now = Timestamp::now();
@@ -453,10 +340,7 @@ async fn reader_counts_report_mail_once_and_changes_nothing() {
         ("INBOX", report(declared, "1")),
         ("INBOX", report("Your DMARC statistics", "2")),
         ("INBOX", mail(declared, "application/gzip", &gzip("unused"))),
-        (
-            "INBOX",
-            mail("DMARC slides", "application/zip", &zip(&[b"private"])),
-        ),
+        ("INBOX", mail("DMARC slides", "application/zip", &zip(&[b"private"]))),
         ("INBOX", report("Invoice", "private")),
         ("INBOX", bounce),
         ("Junk", report(declared, "3")),
@@ -466,10 +350,7 @@ async fn reader_counts_report_mail_once_and_changes_nothing() {
         append(&*store, account, mailbox, &raw).await;
     }
     let before = store.mailboxes(account).await.unwrap();
-    let reader = ReportMailboxReader {
-        mailstore: Arc::clone(&store),
-        archive: archive.clone(),
-    };
+    let reader = ReportMailboxReader { mailstore: Arc::clone(&store), archive: archive.clone() };
     for _ in 0..2 {
         // A deadline that has passed allows one message per call.
         let mut calls = 0;
@@ -486,11 +367,7 @@ async fn reader_counts_report_mail_once_and_changes_nothing() {
             ("dmarc@reporter.test", declared)
         );
         // As if the leader had failed before it stored any cursor.
-        let cursor = (
-            REPORT_CURSORS,
-            account.0.to_be_bytes().to_vec(),
-            SharedTableOp::Delete,
-        );
+        let cursor = (REPORT_CURSORS, account.0.to_be_bytes().to_vec(), SharedTableOp::Delete);
         cluster.update(vec![cursor]).await.unwrap();
     }
     assert_eq!(store.mailboxes(account).await.unwrap(), before);

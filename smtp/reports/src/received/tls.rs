@@ -89,11 +89,7 @@ fn add_policy(rows: &mut ReportRows, entry: &Value) -> Result<(), ReportError> {
         _ => ReportedTlsPolicy::None,
     };
     let hosts = policy_hosts(applied);
-    let sessions = |succeeded| ReportedResult::TlsSessions {
-        policy,
-        mx: hosts.clone(),
-        succeeded,
-    };
+    let sessions = |succeeded| ReportedResult::TlsSessions { policy, mx: hosts.clone(), succeeded };
     let successful = count(summary, "total-successful-session-count")?;
     let failed = count(summary, "total-failure-session-count")?;
     if successful.is_none() && failed.is_none() && detailed == 0 {

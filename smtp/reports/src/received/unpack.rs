@@ -29,11 +29,8 @@ const ZIP: &[u8] = b"PK\x03\x04";
 /// Reads all reports in a file or a message. The result is never empty, and a damaged report does
 /// not hide the others. This may take a second of CPU time.
 pub fn read_reports(input: &[u8]) -> Vec<Result<ReceivedReport, ReportError>> {
-    let mut unpacker = Unpacker {
-        bytes_left: UNPACKED_BYTES_MAX,
-        items_left: ITEMS_MAX,
-        found: Vec::new(),
-    };
+    let mut unpacker =
+        Unpacker { bytes_left: UNPACKED_BYTES_MAX, items_left: ITEMS_MAX, found: Vec::new() };
     unpacker.visit(input, 0);
     if unpacker.found.is_empty() {
         unpacker.found.push(Err(ReportError::NoReport));
@@ -107,10 +104,7 @@ impl Unpacker {
         }
         if raw.starts_with(b"From ") {
             // Only its first message would be read.
-            return Err(malformed(
-                "message",
-                &"this is an mbox in an archive; extract it first",
-            ));
+            return Err(malformed("message", &"this is an mbox in an archive; extract it first"));
         }
         for part in leaf_parts(&structure) {
             self.count_item()?;
@@ -167,9 +161,7 @@ impl Unpacker {
         content: &mut Vec<u8>,
     ) -> Result<(), ReportError> {
         let before = content.len();
-        let read = decoder
-            .take(self.bytes_left as u64 + 1)
-            .read_to_end(content);
+        let read = decoder.take(self.bytes_left as u64 + 1).read_to_end(content);
         self.count_bytes(content.len() - before)?;
         read.map(drop).map_err(|error| malformed(format, &error))
     }

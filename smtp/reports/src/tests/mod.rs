@@ -24,18 +24,14 @@ async fn what_two_front_ends_count_is_one_report() {
     let (one, other) = (rig.front(), rig.front());
     let seen = verdict("example.test", "mailto:reports@example.test");
     for front in [&one, &other, &one] {
-        front
-            .collector
-            .add_message(&seen, DmarcDisposition::None, None, DAY);
+        front.collector.add_message(&seen, DmarcDisposition::None, None, DAY);
         front.store().await;
     }
     let mut failed = seen.clone();
     failed.spf.client = "2001:db8::1".parse().unwrap();
     failed.dmarc.spf_aligned = false;
     let reason = Some(PolicyOverride::LocalPolicy);
-    other
-        .collector
-        .add_message(&failed, DmarcDisposition::Quarantine, reason, DAY);
+    other.collector.add_message(&failed, DmarcDisposition::Quarantine, reason, DAY);
     other.store().await;
 
     // Not before all front ends have written their counts.
@@ -43,9 +39,7 @@ async fn what_two_front_ends_count_is_one_report() {
     let (first, second) = tokio::join!(one.turn(LATER), other.turn(LATER));
     assert_eq!(first + second, 1);
     let mails = rig.mails().await;
-    let [(to, mail)] = &mails[..] else {
-        panic!("{mails:?}")
-    };
+    let [(to, mail)] = &mails[..] else { panic!("{mails:?}") };
     assert_eq!(to, "reports@example.test");
     assert!(
         mail.contains("Subject: Report Domain: example.test Submitter: mx.here.test Report-ID: <d")
@@ -105,9 +99,7 @@ async fn a_reporter_that_dies_anywhere_is_taken_over() {
             let rig = Rig::new();
             let (one, other) = (rig.dying_front(calls, carried_out), rig.front());
             let seen = verdict("example.test", "mailto:reports@example.test");
-            other
-                .collector
-                .add_message(&seen, DmarcDisposition::None, None, DAY);
+            other.collector.add_message(&seen, DmarcDisposition::None, None, DAY);
             other.store().await;
             lived = one.try_turn(LATER).await == Ok(1);
             if !lived {
@@ -132,17 +124,13 @@ async fn a_queued_report_whose_answer_was_lost_is_not_queued_again() {
     let rig = Rig::new();
     let (one, other) = (rig.front_that_loses_its_answer(), rig.front());
     let seen = verdict("example.test", "mailto:reports@example.test");
-    other
-        .collector
-        .add_message(&seen, DmarcDisposition::None, None, DAY);
+    other.collector.add_message(&seen, DmarcDisposition::None, None, DAY);
     other.store().await;
     assert_eq!(one.turn(LATER).await, 0);
     rig.heal();
     assert_eq!(rig.mails().await.len(), 1);
     // More is counted meanwhile: the text differs, the report's ID does not.
-    other
-        .collector
-        .add_message(&seen, DmarcDisposition::None, None, DAY);
+    other.collector.add_message(&seen, DmarcDisposition::None, None, DAY);
     other.store().await;
     other.turn(LATER + Duration::from_secs(601)).await;
     assert_eq!(rig.mails().await.len(), 1);
@@ -156,38 +144,22 @@ async fn strangers_get_reports_if_they_agree() {
     // A size is parsed and ignored (RFC 9989 §4.8).
     let wanted = "mailto:a@collects.test!10m,mailto:b@innocent.test,mailto:c@sub.example.test,mailto:d@moved.test!1,mailto:e@diverts.test";
     let seen = verdict("example.test", wanted);
-    front
-        .collector
-        .add_message(&seen, DmarcDisposition::None, None, DAY);
-    front.collector.add_message(
-        &verdict("silent.test", ""),
-        DmarcDisposition::None,
-        None,
-        DAY,
-    );
+    front.collector.add_message(&seen, DmarcDisposition::None, None, DAY);
+    front.collector.add_message(&verdict("silent.test", ""), DmarcDisposition::None, None, DAY);
     front.store().await;
     for (name, record) in [
         ("_dmarc.example.test", "v=DMARC1; p=reject"),
         ("example.test._report._dmarc.collects.test", "v=DMARC1"),
         // RFC 9990 §4: another address of the same domain, but no other domain's.
-        (
-            "example.test._report._dmarc.moved.test",
-            "v=DMARC1; rua=mailto:new@moved.test",
-        ),
-        (
-            "example.test._report._dmarc.diverts.test",
-            "v=DMARC1; rua=mailto:b@innocent.test",
-        ),
+        ("example.test._report._dmarc.moved.test", "v=DMARC1; rua=mailto:new@moved.test"),
+        ("example.test._report._dmarc.diverts.test", "v=DMARC1; rua=mailto:b@innocent.test"),
     ] {
         rig.dns.add(name, RecordData::Txt(record.as_bytes().into()));
     }
     assert_eq!(front.turn(LATER).await, 3);
     let mut to: Vec<String> = rig.mails().await.into_iter().map(|(to, _)| to).collect();
     to.sort();
-    assert_eq!(
-        to,
-        ["a@collects.test", "c@sub.example.test", "new@moved.test"]
-    );
+    assert_eq!(to, ["a@collects.test", "c@sub.example.test", "new@moved.test"]);
 }
 
 #[tokio::test]
@@ -196,9 +168,7 @@ async fn a_dns_that_does_not_answer_holds_up_a_report_for_a_while() {
     let front = rig.front();
     let wanted = "mailto:a@collects.test,mailto:b@example.test";
     let seen = verdict("example.test", wanted);
-    front
-        .collector
-        .add_message(&seen, DmarcDisposition::None, None, DAY);
+    front.collector.add_message(&seen, DmarcDisposition::None, None, DAY);
     front.store().await;
     let place = "example.test._report._dmarc.collects.test";
     rig.dns.fail(place, QueryType::Txt, LookupError::Timeout);
@@ -217,14 +187,10 @@ async fn domains_with_a_dead_dns_hold_up_no_others() {
     let wanted: Vec<_> = (0..8).map(|n| format!("mailto:a@{n}.dead.test")).collect();
     for n in 0..DEAD {
         let seen = verdict(&format!("a{n}.test"), &wanted.join(","));
-        front
-            .collector
-            .add_message(&seen, DmarcDisposition::None, None, DAY);
+        front.collector.add_message(&seen, DmarcDisposition::None, None, DAY);
     }
     let seen = verdict("example.test", "mailto:b@example.test");
-    front
-        .collector
-        .add_message(&seen, DmarcDisposition::None, None, DAY);
+    front.collector.add_message(&seen, DmarcDisposition::None, None, DAY);
     front.store().await;
     let begun = Instant::now();
     assert_eq!(front.turn(LATER - Duration::from_secs(3_600)).await, 1);
@@ -239,10 +205,7 @@ async fn an_address_in_any_script_gets_a_report() {
     let domain = DnsName::parse("example.test").unwrap();
     front.add_tls(&domain, session(&domain, None)).await;
     let record = b"v=TLSRPTv1; rua=mailto:%C3%BC@example.test";
-    rig.dns.add(
-        "_smtp._tls.example.test",
-        RecordData::Txt(record[..].into()),
-    );
+    rig.dns.add("_smtp._tls.example.test", RecordData::Txt(record[..].into()));
     assert_eq!(front.turn(LATER).await, 1);
     assert!(rig.needs_utf8().await);
 }
@@ -264,25 +227,18 @@ async fn tls_results_are_mailed_and_posted() {
     let (one, other) = (rig.front(), rig.front());
     let domain = DnsName::parse("example.test").unwrap();
     let silent = DnsName::parse("silent.test").unwrap();
-    for (front, failure) in [
-        (&one, None),
-        (&other, None),
-        (&other, Some(TlsResultType::CertificateExpired)),
-    ] {
+    for (front, failure) in
+        [(&one, None), (&other, None), (&other, Some(TlsResultType::CertificateExpired))]
+    {
         front.add_tls(&domain, session(&domain, failure)).await;
         front.add_tls(&silent, session(&silent, failure)).await;
     }
     let record = b"v=TLSRPTv1; rua=mailto:tls@example.test,mailto:inside@[10.0.0.5],https://collects.test/v1";
-    rig.dns.add(
-        "_smtp._tls.example.test",
-        RecordData::Txt(record[..].into()),
-    );
+    rig.dns.add("_smtp._tls.example.test", RecordData::Txt(record[..].into()));
     assert_eq!(one.turn(LATER).await, 2);
     assert_eq!(rig.left().await, 0);
     let mails = rig.mails().await;
-    let [(to, mail)] = &mails[..] else {
-        panic!("{mails:?}")
-    };
+    let [(to, mail)] = &mails[..] else { panic!("{mails:?}") };
     assert_eq!(to, "tls@example.test");
     // Required by RFC 8460 §5.3.
     for field in [
@@ -295,10 +251,7 @@ async fn tls_results_are_mailed_and_posted() {
     }
     let text = rig::attachment(mail);
     let posted = rig.posted.lock().clone();
-    assert_eq!(
-        posted,
-        [("https://collects.test/v1".to_owned(), text.clone())]
-    );
+    assert_eq!(posted, [("https://collects.test/v1".to_owned(), text.clone())]);
     check_shape(&serde_json::from_str(&text).unwrap());
 }
 
@@ -306,20 +259,12 @@ async fn tls_results_are_mailed_and_posted() {
 fn check_shape(report: &serde_json::Value) {
     let text = |value: &serde_json::Value| value.as_str().unwrap().to_owned();
     assert_eq!(text(&report["organization-name"]), "mx.here.test");
-    assert_eq!(
-        text(&report["date-range"]["start-datetime"]),
-        "2049-12-31T00:00:00Z"
-    );
-    assert_eq!(
-        text(&report["date-range"]["end-datetime"]),
-        "2049-12-31T23:59:59Z"
-    );
+    assert_eq!(text(&report["date-range"]["start-datetime"]), "2049-12-31T00:00:00Z");
+    assert_eq!(text(&report["date-range"]["end-datetime"]), "2049-12-31T23:59:59Z");
     assert_eq!(text(&report["contact-info"]), "postmaster@mx.here.test");
     assert!(text(&report["report-id"]).ends_with("@mx.here.test"));
     let policies = report["policies"].as_array().unwrap();
-    let [policy] = &policies[..] else {
-        panic!("{report}")
-    };
+    let [policy] = &policies[..] else { panic!("{report}") };
     assert_eq!(text(&policy["policy"]["policy-type"]), "no-policy-found");
     assert_eq!(text(&policy["policy"]["policy-domain"]), "example.test");
     let summary = &policy["summary"];
@@ -344,9 +289,7 @@ async fn much_is_stored_before_its_time() {
             let by = signature.signer.as_mut().unwrap();
             by.selector = format!("{n}{}", "x".repeat(4_000)).into();
             seen.dkim = vec![signature];
-            front
-                .collector
-                .add_message(&seen, DmarcDisposition::None, None, DAY);
+            front.collector.add_message(&seen, DmarcDisposition::None, None, DAY);
         }
         let running = front.collector.run(std::future::pending());
         let minute = Duration::from_secs(60);
@@ -360,15 +303,11 @@ async fn what_cannot_be_stored_is_stored_later() {
     let rig = Rig::new();
     let front: Front = rig.front();
     let seen = verdict("example.test", "mailto:reports@example.test");
-    front
-        .collector
-        .add_message(&seen, DmarcDisposition::None, None, DAY);
+    front.collector.add_message(&seen, DmarcDisposition::None, None, DAY);
     front.store.set_reachable(false);
     assert!(front.collector.flush(DAY).await.is_err());
     front.store.set_reachable(true);
-    front
-        .collector
-        .add_message(&seen, DmarcDisposition::None, None, DAY);
+    front.collector.add_message(&seen, DmarcDisposition::None, None, DAY);
     front.store().await;
     assert_eq!(front.turn(LATER).await, 1);
     let xml = rig::attachment(&rig.mails().await[0].1);

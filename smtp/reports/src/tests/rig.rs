@@ -64,11 +64,7 @@ pub(super) struct Front {
 
 impl Rig {
     pub(super) fn new() -> Rig {
-        Rig {
-            store: MemoryCluster::new(),
-            dns: Arc::default(),
-            posted: Arc::default(),
-        }
+        Rig { store: MemoryCluster::new(), dns: Arc::default(), posted: Arc::default() }
     }
 
     pub(super) fn front(&self) -> Front {
@@ -79,11 +75,7 @@ impl Rig {
     /// Front end that crashes at its nth call of the table, starting at 0, before or after that is carried out.
     pub(super) fn dying_front(&self, call: i64, carried_out: bool) -> Front {
         let store = self.store.connect_process();
-        let dying = Dying {
-            store: store.clone(),
-            left: AtomicI64::new(call),
-            carried_out,
-        };
+        let dying = Dying { store: store.clone(), left: AtomicI64::new(call), carried_out };
         // Without TLS reports, which need a thousand calls.
         self.front_with(&store, Arc::new(dying), None, false)
     }
@@ -102,10 +94,8 @@ impl Rig {
         signer: Option<Arc<dyn ReportSigner>>,
         tls: bool,
     ) -> Front {
-        let settings = ReportSettings {
-            tls,
-            ..ReportSettings::new(Domain::parse("mx.here.test").unwrap())
-        };
+        let settings =
+            ReportSettings { tls, ..ReportSettings::new(Domain::parse("mx.here.test").unwrap()) };
         let reporter = AggregateReportSender::new(
             settings,
             shared,
@@ -129,17 +119,10 @@ impl Rig {
         let (jobs, _) = self.store.list_jobs(shard, None, None, 100).await.unwrap();
         let mut mails = Vec::new();
         for job in jobs {
-            let shown = self
-                .store
-                .queued_message(shard, job.id.message)
-                .await
-                .unwrap()
-                .unwrap();
+            let shown = self.store.queued_message(shard, job.id.message).await.unwrap().unwrap();
             let chunks = self.store.read_body_chunks(shard, shown.hash, 0, 100).await;
             let chunks = chunks.unwrap().unwrap().into_iter();
-            let text: Vec<u8> = chunks
-                .flat_map(|chunk| decompress_chunk(chunk).unwrap())
-                .collect();
+            let text: Vec<u8> = chunks.flat_map(|chunk| decompress_chunk(chunk).unwrap()).collect();
             let to = job.recipients[0].address.to_string();
             mails.push((to, String::from_utf8(text).unwrap()));
         }
@@ -151,11 +134,7 @@ impl Rig {
     pub(super) async fn needs_utf8(&self) -> bool {
         let shard = ShardId(1);
         let (jobs, _) = self.store.list_jobs(shard, None, None, 1).await.unwrap();
-        let shown = self
-            .store
-            .queued_message(shard, jobs[0].id.message)
-            .await
-            .unwrap();
+        let shown = self.store.queued_message(shard, jobs[0].id.message).await.unwrap();
         shown.unwrap().envelope.requirements.smtputf8
     }
 
@@ -166,11 +145,7 @@ impl Rig {
 
     /// Number of entries in the table.
     pub(super) async fn left(&self) -> usize {
-        self.store
-            .scan(REPORTS, Vec::new(), 1_000)
-            .await
-            .unwrap()
-            .len()
+        self.store.scan(REPORTS, Vec::new(), 1_000).await.unwrap().len()
     }
 }
 
@@ -189,14 +164,10 @@ impl Front {
         };
         let key = key.encode();
         let known = self.store.get(REPORTS, key.clone()).await.unwrap();
-        let mut results = known
-            .and_then(|value| DomainTlsResults::from_stored(&value))
-            .unwrap_or_default();
+        let mut results =
+            known.and_then(|value| DomainTlsResults::from_stored(&value)).unwrap_or_default();
         results.add(session);
-        let put = SharedTableOp::Put {
-            value: results.to_stored(),
-            expires: None,
-        };
+        let put = SharedTableOp::Put { value: results.to_stored(), expires: None };
         self.store.update(vec![(REPORTS, key, put)]).await.unwrap();
     }
 
@@ -206,10 +177,7 @@ impl Front {
     }
 
     pub(super) async fn try_turn(&self, after: Duration) -> Result<usize, String> {
-        let turned = self
-            .reporter
-            .send_due_reports(BEGIN.saturating_add(after))
-            .await;
+        let turned = self.reporter.send_due_reports(BEGIN.saturating_add(after)).await;
         turned.map_err(|error| error.to_string())
     }
 }
@@ -217,18 +185,13 @@ impl Front {
 /// Uncompressed attachment of a report's mail.
 pub(super) fn attachment(mail: &str) -> String {
     let (_, file) = mail.rsplit_once("base64\r\n\r\n").unwrap();
-    let encoded: String = file
-        .lines()
-        .take_while(|line| !line.starts_with('-'))
-        .collect();
+    let encoded: String = file.lines().take_while(|line| !line.starts_with('-')).collect();
     unpack(&STANDARD.decode(encoded).unwrap())
 }
 
 fn unpack(octets: &[u8]) -> String {
     let mut text = String::new();
-    flate2::read::GzDecoder::new(octets)
-        .read_to_string(&mut text)
-        .unwrap();
+    flate2::read::GzDecoder::new(octets).read_to_string(&mut text).unwrap();
     text
 }
 
@@ -262,11 +225,7 @@ pub(super) fn verdict(domain: &str, wanted: &str) -> AuthenticationResults {
             is_nonexistent: false,
             requested_policy: DmarcPolicyAction::None,
         },
-        arc: ArcChain {
-            result: ArcResult::None,
-            sealers: Vec::new(),
-            last_results: None,
-        },
+        arc: ArcChain { result: ArcResult::None, sealers: Vec::new(), last_results: None },
     }
 }
 

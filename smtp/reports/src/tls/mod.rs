@@ -75,9 +75,9 @@ pub(crate) fn write_report(
     let mail = |uri: &ReportUri| match uri {
         // An address literal could point to an internal host, and no legitimate report recipient
         // uses one.
-        ReportUri::Mail(address) => Address::parse(address)
-            .ok()
-            .filter(|address| !address.domain.is_literal()),
+        ReportUri::Mail(address) => {
+            Address::parse(address).ok().filter(|address| !address.domain.is_literal())
+        }
         ReportUri::Https(_) => None,
     };
     let poster = |uri: &ReportUri| match uri {

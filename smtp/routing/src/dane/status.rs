@@ -79,10 +79,7 @@ async fn look_up_tlsa_records(resolver: &dyn Resolve, base: &DnsName, port: u16)
             let records = strongest_usable_records(&all);
             match records.is_empty() {
                 true => DaneStatus::NoUsableRecords,
-                false => DaneStatus::Records {
-                    records,
-                    base_domain: base.clone(),
-                },
+                false => DaneStatus::Records { records, base_domain: base.clone() },
             }
         }
         Ok(_) => DaneStatus::NotApplicable,
@@ -143,17 +140,12 @@ mod tests {
     async fn it_applies_where_all_is_signed() {
         let dns = zone();
         dns.add("_25._tcp.mx.test", RecordData::Tlsa(record(32)));
-        let DaneStatus::Records {
-            records,
-            base_domain,
-        } = status(&dns, "mx.test", DnssecStatus::Secure).await
+        let DaneStatus::Records { records, base_domain } =
+            status(&dns, "mx.test", DnssecStatus::Secure).await
         else {
             panic!("records");
         };
-        assert_eq!(
-            (records, base_domain.as_str()),
-            (vec![record(32)], "mx.test")
-        );
+        assert_eq!((records, base_domain.as_str()), (vec![record(32)], "mx.test"));
         for mx in [DnssecStatus::Insecure, DnssecStatus::Indeterminate] {
             assert_eq!(status(&dns, "mx.test", mx).await, DaneStatus::NotApplicable);
         }
@@ -169,11 +161,7 @@ mod tests {
             .set_dnssec_status("mx.test", DnssecStatus::Insecure);
         let insecure = status(&dns, "mx.test", DnssecStatus::Secure).await;
         assert_eq!(insecure, DaneStatus::NotApplicable);
-        assert!(
-            dns.queries()
-                .iter()
-                .all(|(_, kind)| *kind != QueryType::Tlsa)
-        );
+        assert!(dns.queries().iter().all(|(_, kind)| *kind != QueryType::Tlsa));
     }
 
     #[tokio::test]
@@ -199,13 +187,10 @@ mod tests {
     #[tokio::test]
     async fn an_alias_is_asked_where_it_leads_and_then_itself() {
         let dns = zone();
-        dns.add(
-            "alias.test",
-            RecordData::Cname(DnsName::parse("mx.test").unwrap()),
-        )
-        .set_dnssec_status("alias.test", DnssecStatus::Secure)
-        .add("_25._tcp.alias.test", RecordData::Tlsa(record(32)))
-        .set_dnssec_status("_25._tcp.alias.test", DnssecStatus::Secure);
+        dns.add("alias.test", RecordData::Cname(DnsName::parse("mx.test").unwrap()))
+            .set_dnssec_status("alias.test", DnssecStatus::Secure)
+            .add("_25._tcp.alias.test", RecordData::Tlsa(record(32)))
+            .set_dnssec_status("_25._tcp.alias.test", DnssecStatus::Secure);
         let base = |status| match status {
             DaneStatus::Records { base_domain, .. } => base_domain.as_str().to_owned(),
             other => panic!("{other:?}"),
@@ -220,14 +205,9 @@ mod tests {
         dns.fail("alias.test", QueryType::Cname, LookupError::Timeout);
         let unknown = look_up_dane_status(&dns, &alias_host(), secure).await;
         assert_eq!(unknown, DaneStatus::LookupFailed(LookupError::Timeout));
-        dns.clear("alias.test", QueryType::Cname).add(
-            "alias.test",
-            RecordData::Cname(DnsName::parse("mx.test").unwrap()),
-        );
+        dns.clear("alias.test", QueryType::Cname)
+            .add("alias.test", RecordData::Cname(DnsName::parse("mx.test").unwrap()));
         dns.set_dnssec_status("alias.test", DnssecStatus::Insecure);
-        assert_eq!(
-            status(&dns, "alias.test", secure).await,
-            DaneStatus::NotApplicable
-        );
+        assert_eq!(status(&dns, "alias.test", secure).await, DaneStatus::NotApplicable);
     }
 }

@@ -60,13 +60,10 @@ impl HttpsPolicyFetcher {
 
     async fn fetch_policy(&self, domain: &DnsName) -> Result<Bytes, HttpsError> {
         let broken = |what: &str| HttpsError::Failed(what.to_owned());
-        let host = domain
-            .with_prefix("mta-sts")
-            .map_err(|_| broken("the domain name is too long"))?;
+        let host =
+            domain.with_prefix("mta-sts").map_err(|_| broken("the domain name is too long"))?;
         let request = Request::get(PATH);
-        let response = self
-            .client
-            .send_request(&host, self.port, request, Bytes::new());
+        let response = self.client.send_request(&host, self.port, request, Bytes::new());
         let answer = response.await?;
         if answer.status() != StatusCode::OK {
             return Err(HttpsError::Status(answer.status().as_u16()));

@@ -79,9 +79,7 @@ impl MtaStsPolicy {
             if line.is_empty() {
                 continue;
             }
-            let (key, value) = line
-                .split_once(':')
-                .ok_or(MtaStsPolicyError::BadLine(i + 1))?;
+            let (key, value) = line.split_once(':').ok_or(MtaStsPolicyError::BadLine(i + 1))?;
             let (key, value) = (key.trim_end(), value.trim_matches([' ', '\t']));
             match key {
                 "mx" if mx.len() == MX_PATTERNS_MAX => return Err(MtaStsPolicyError::Mx),
@@ -109,9 +107,7 @@ impl MtaStsPolicy {
         Ok(MtaStsPolicy {
             mode,
             mx,
-            max_age: parse_seconds(seconds)
-                .ok_or(MtaStsPolicyError::MaxAge)?
-                .min(MAX_AGE_MAX),
+            max_age: parse_seconds(seconds).ok_or(MtaStsPolicyError::MaxAge)?.min(MAX_AGE_MAX),
         })
     }
 
@@ -193,16 +189,9 @@ mod tests {
             ("evilexample.net", false),
             ("other.example.com", false),
         ] {
-            assert_eq!(
-                policy.matches(&DnsName::parse(host).unwrap()),
-                matches,
-                "{host}"
-            );
+            assert_eq!(policy.matches(&DnsName::parse(host).unwrap()), matches, "{host}");
         }
-        assert_eq!(
-            MtaStsPolicy::parse(policy.to_string().as_bytes()),
-            Ok(policy)
-        );
+        assert_eq!(MtaStsPolicy::parse(policy.to_string().as_bytes()), Ok(policy));
     }
 
     #[test]
@@ -211,17 +200,11 @@ mod tests {
         assert_eq!(with("STSv1", "STSv2"), Err(MtaStsPolicyError::Version));
         assert_eq!(with("enforce", "force"), Err(MtaStsPolicyError::Mode));
         assert_eq!(with("604800", "-1"), Err(MtaStsPolicyError::MaxAge));
-        assert_eq!(
-            with("604800", "12345678901"),
-            Err(MtaStsPolicyError::MaxAge)
-        );
+        assert_eq!(with("604800", "12345678901"), Err(MtaStsPolicyError::MaxAge));
         assert_eq!(with("max_age", "maxage"), Err(MtaStsPolicyError::MaxAge));
         assert_eq!(with("mail.example.com", "a b"), Err(MtaStsPolicyError::Mx));
         assert_eq!(with("mx:", "host:"), Err(MtaStsPolicyError::Mx));
-        assert_eq!(
-            with("mode: enforce", "mode"),
-            Err(MtaStsPolicyError::BadLine(2))
-        );
+        assert_eq!(with("mode: enforce", "mode"), Err(MtaStsPolicyError::BadLine(2)));
         let html = MtaStsPolicy::parse(b"<!doctype html>\n<html></html>");
         assert_eq!(html, Err(MtaStsPolicyError::BadLine(1)));
         assert_eq!(MtaStsPolicy::parse(b"\xff"), Err(MtaStsPolicyError::NoText));
@@ -235,10 +218,7 @@ mod tests {
     fn what_may_be_otherwise() {
         let lines = "version:STSv1\nmode:none\nmode: enforce\nmax_age: 9999999999\nnew: thing";
         let policy = MtaStsPolicy::parse(lines.as_bytes()).unwrap();
-        assert_eq!(
-            (policy.mode, policy.max_age),
-            (MtaStsMode::None, MAX_AGE_MAX)
-        );
+        assert_eq!((policy.mode, policy.max_age), (MtaStsMode::None, MAX_AGE_MAX));
         assert!(policy.mx.is_empty());
     }
 }

@@ -93,18 +93,9 @@ impl DomainEntry {
     /// Replaces the cached policy, unless it was fetched later.
     fn adopt(&mut self, StoredPolicy { id, policy, age }: StoredPolicy, now: Instant) {
         let fetched_at = now.checked_sub(age).unwrap_or(now);
-        if self
-            .cached
-            .as_ref()
-            .is_none_or(|own| own.fetched_at < fetched_at)
-        {
+        if self.cached.as_ref().is_none_or(|own| own.fetched_at < fetched_at) {
             let until = now + policy.max_age.saturating_sub(age);
-            self.cached = Some(CachedPolicy {
-                id,
-                policy,
-                fetched_at,
-                until,
-            });
+            self.cached = Some(CachedPolicy { id, policy, fetched_at, until });
         }
     }
 }
@@ -125,12 +116,12 @@ pub struct MtaStsPolicyCache {
 /// Evaluates a domain's policy for one of its hosts.
 pub fn mta_sts_status(policy: Option<&MtaStsPolicy>, host: &DnsName) -> MtaStsStatus {
     match policy {
-        Some(policy) if policy.mode == MtaStsMode::Enforce => MtaStsStatus::Enforce {
-            matches: policy.matches(host),
-        },
-        Some(policy) if policy.mode == MtaStsMode::Testing => MtaStsStatus::Testing {
-            matches: policy.matches(host),
-        },
+        Some(policy) if policy.mode == MtaStsMode::Enforce => {
+            MtaStsStatus::Enforce { matches: policy.matches(host) }
+        }
+        Some(policy) if policy.mode == MtaStsMode::Testing => {
+            MtaStsStatus::Testing { matches: policy.matches(host) }
+        }
         _ => MtaStsStatus::NoPolicy,
     }
 }
@@ -141,12 +132,7 @@ impl MtaStsPolicyCache {
         resolver: Arc<dyn Resolve>,
         fetcher: Arc<dyn MtaStsPolicyFetcher>,
     ) -> MtaStsPolicyCache {
-        MtaStsPolicyCache {
-            resolver,
-            fetcher,
-            store: None,
-            domains: Mutex::default(),
-        }
+        MtaStsPolicyCache { resolver, fetcher, store: None, domains: Mutex::default() }
     }
 
     /// Shares the policies through a store.
@@ -178,10 +164,7 @@ impl MtaStsPolicyCache {
             Ok(Some(record)) => Some(&*record.id),
             // Most domains have no policy, and get no entry.
             Ok(None) | Err(_) if stored.is_none() && !self.domains.lock().contains_key(domain) => {
-                return MtaStsLookupResult {
-                    policy: None,
-                    error: announced.err(),
-                };
+                return MtaStsLookupResult { policy: None, error: announced.err() };
             }
             Ok(None) | Err(_) => None,
         };
@@ -198,10 +181,7 @@ impl MtaStsPolicyCache {
         };
         self.save(&mut entry, domain, now).await;
         MtaStsLookupResult {
-            policy: entry
-                .cached
-                .as_ref()
-                .map(|cached| Arc::clone(&cached.policy)),
+            policy: entry.cached.as_ref().map(|cached| Arc::clone(&cached.policy)),
             error: fault,
         }
     }
@@ -272,10 +252,9 @@ impl MtaStsPolicyCache {
             let oldest = *oldest;
             domains.retain(|_, slot| slot.last_used > oldest);
         }
-        let slot = domains.entry(domain.clone()).or_insert_with(|| CacheSlot {
-            last_used: now,
-            entry: Arc::default(),
-        });
+        let slot = domains
+            .entry(domain.clone())
+            .or_insert_with(|| CacheSlot { last_used: now, entry: Arc::default() });
         slot.last_used = now;
         Arc::clone(&slot.entry)
     }

@@ -120,11 +120,7 @@ impl MailRouteError {
 
 impl Default for MailRouteSettings {
     fn default() -> MailRouteSettings {
-        MailRouteSettings {
-            own_names: HashSet::new(),
-            ipv4: true,
-            ipv6: true,
-        }
+        MailRouteSettings { own_names: HashSet::new(), ipv4: true, ipv6: true }
     }
 }
 
@@ -187,10 +183,7 @@ fn bad_domain(domain: &str) -> MailRouteError {
 
 /// Parses an address literal (RFC 5321 §4.1.3).
 fn parse_literal(literal: &str) -> Option<IpAddr> {
-    match literal
-        .get(..5)
-        .filter(|tag| tag.eq_ignore_ascii_case("ipv6:"))
-    {
+    match literal.get(..5).filter(|tag| tag.eq_ignore_ascii_case("ipv6:")) {
         Some(_) => Some(IpAddr::V6(literal[5..].parse::<Ipv6Addr>().ok()?)),
         None => Some(IpAddr::V4(literal.parse::<Ipv4Addr>().ok()?)),
     }
@@ -215,19 +208,11 @@ impl DestinationFinder<'_> {
                 security,
             }),
         };
-        MailDestination {
-            hosts: vec![host],
-            next_hop: None,
-            security,
-            is_from_dns: false,
-        }
+        MailDestination { hosts: vec![host], next_hop: None, security, is_from_dns: false }
     }
 
     async fn host_destination(&self, name: &DnsName) -> Result<MailDestination, MailRouteError> {
-        let mx = MxRecord {
-            preference: 0,
-            exchange: name.clone(),
-        };
+        let mx = MxRecord { preference: 0, exchange: name.clone() };
         Ok(MailDestination {
             hosts: self.resolve_hosts(vec![mx], false).await?,
             next_hop: Some(name.clone()),
@@ -242,10 +227,7 @@ impl DestinationFinder<'_> {
             // Implicit MX: the domain's own address (RFC 5321 §5.1). CNAMEs have already been
             // followed.
             Err(LookupError::NoData { security }) => {
-                let own = MxRecord {
-                    preference: 0,
-                    exchange: name.clone(),
-                };
+                let own = MxRecord { preference: 0, exchange: name.clone() };
                 (vec![own], security)
             }
             Err(LookupError::NxDomain { .. }) => return Err(MailRouteError::NoDomain),
@@ -259,9 +241,7 @@ impl DestinationFinder<'_> {
         }
         let hosts = list.into_iter().filter(|mx| !mx.exchange.is_root());
         Ok(MailDestination {
-            hosts: self
-                .resolve_hosts(sort_by_preference(hosts.collect()), true)
-                .await?,
+            hosts: self.resolve_hosts(sort_by_preference(hosts.collect()), true).await?,
             next_hop: Some(name.clone()),
             security,
             is_from_dns: true,
@@ -294,12 +274,7 @@ impl DestinationFinder<'_> {
             ((is_smtp_port || self.is_backup_mx) && self.settings.is_own(host))
                 || (is_smtp_port && is_from_dns && points_to_this_machine(host))
         };
-        if let Some(own) = hosts
-            .iter()
-            .filter(is_own)
-            .map(|host| host.preference)
-            .min()
-        {
+        if let Some(own) = hosts.iter().filter(is_own).map(|host| host.preference).min() {
             hosts.retain(|host| host.preference < own);
             if hosts.is_empty() {
                 return Err(MailRouteError::Loop);

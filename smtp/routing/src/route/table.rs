@@ -75,11 +75,7 @@ impl MailRoute {
 
 impl<R> Default for MailRouteTable<R> {
     fn default() -> MailRouteTable<R> {
-        MailRouteTable {
-            domains: BTreeMap::new(),
-            subdomains: BTreeMap::new(),
-            default: None,
-        }
+        MailRouteTable { domains: BTreeMap::new(), subdomains: BTreeMap::new(), default: None }
     }
 }
 
@@ -132,9 +128,6 @@ mod tests {
         ] {
             assert_eq!(table.find(&name(domain)), Some(&to(host)), "{domain}");
         }
-        assert_eq!(
-            MailRouteTable::<MailRoute>::default().find(&name("example.org")),
-            None
-        );
+        assert_eq!(MailRouteTable::<MailRoute>::default().find(&name("example.org")), None);
     }
 }

@@ -126,17 +126,11 @@ pub enum HostRefusalReason {
 
 impl HostRefusal {
     fn temporary(reason: HostRefusalReason) -> HostRefusal {
-        HostRefusal {
-            reason,
-            is_temporary: true,
-        }
+        HostRefusal { reason, is_temporary: true }
     }
 
     fn permanent(reason: HostRefusalReason) -> HostRefusal {
-        HostRefusal {
-            reason,
-            is_temporary: false,
-        }
+        HostRefusal { reason, is_temporary: false }
     }
 
     /// Enhanced status code for a DSN (RFC 3463; RFC 7672 and RFC 8461 via the registry of
@@ -176,23 +170,19 @@ pub fn decide_tls(input: &TlsDecisionInput<'_>) -> Result<TlsDecision, HostRefus
         },
         MailRouteTls::Verified { names } => requirement_by_route(input, names)?,
     };
-    Ok(TlsDecision {
-        tls,
-        requiretls: false,
-    })
+    Ok(TlsDecision { tls, requiretls: false })
 }
 
 /// Requirement from DANE or MTA-STS. DANE takes precedence where it applies, and a valid MTA-STS
 /// policy does not override a DANE failure (RFC 8461 §2).
 fn requirement_by_policy(input: &TlsDecisionInput<'_>) -> Result<TlsRequirement, HostRefusal> {
     match input.dane {
-        DaneStatus::LookupFailed(error) => Err(HostRefusal::temporary(
-            HostRefusalReason::DaneLookupFailed(error.clone()),
-        )),
-        DaneStatus::Records {
-            records,
-            base_domain: base,
-        } => Ok(requirement_by_dane(input, records, base)),
+        DaneStatus::LookupFailed(error) => {
+            Err(HostRefusal::temporary(HostRefusalReason::DaneLookupFailed(error.clone())))
+        }
+        DaneStatus::Records { records, base_domain: base } => {
+            Ok(requirement_by_dane(input, records, base))
+        }
         // RFC 7672 §2.2: TLS is required, and MTA-STS may require a valid certificate.
         DaneStatus::NoUsableRecords => Ok(match requirement_by_mta_sts(input)? {
             TlsRequirement::Opportunistic => TlsRequirement::Encrypted,
@@ -204,9 +194,9 @@ fn requirement_by_policy(input: &TlsDecisionInput<'_>) -> Result<TlsRequirement,
 
 fn requirement_by_mta_sts(input: &TlsDecisionInput<'_>) -> Result<TlsRequirement, HostRefusal> {
     match (input.mta_sts, input.host) {
-        (MtaStsStatus::Enforce { matches: true }, Some(host)) => Ok(TlsRequirement::Pkix {
-            names: vec![host.clone()],
-        }),
+        (MtaStsStatus::Enforce { matches: true }, Some(host)) => {
+            Ok(TlsRequirement::Pkix { names: vec![host.clone()] })
+        }
         // RFC 8461 §5: the policy or the MX records may be temporarily wrong, so defer the mail.
         (MtaStsStatus::Enforce { .. }, _) => {
             Err(HostRefusal::temporary(HostRefusalReason::NotInMtaStsPolicy))
@@ -230,10 +220,7 @@ fn requirement_by_dane(
             names.push(name.clone());
         }
     }
-    TlsRequirement::Dane {
-        records: records.to_vec(),
-        names,
-    }
+    TlsRequirement::Dane { records: records.to_vec(), names }
 }
 
 fn requirement_by_route(
@@ -242,15 +229,10 @@ fn requirement_by_route(
 ) -> Result<TlsRequirement, HostRefusal> {
     match input.dane {
         DaneStatus::LookupFailed(error) => {
-            return Err(HostRefusal::temporary(HostRefusalReason::DaneLookupFailed(
-                error.clone(),
-            )));
+            return Err(HostRefusal::temporary(HostRefusalReason::DaneLookupFailed(error.clone())));
         }
         // Names from the operator's route take precedence.
-        DaneStatus::Records {
-            records,
-            base_domain: base,
-        } if names.is_empty() => {
+        DaneStatus::Records { records, base_domain: base } if names.is_empty() => {
             return Ok(requirement_by_dane(input, records, base));
         }
         _ => {}
@@ -275,12 +257,9 @@ fn decide_requiretls(input: &TlsDecisionInput<'_>) -> Result<TlsDecision, HostRe
         MailRouteTls::Verified { names } => requirement_by_route(input, names)?,
         MailRouteTls::ByPolicy | MailRouteTls::Encrypted => match requirement_by_policy(input)? {
             TlsRequirement::Opportunistic | TlsRequirement::Encrypted | TlsRequirement::Never => {
-                let host = input
-                    .host
-                    .ok_or(HostRefusal::permanent(HostRefusalReason::NothingToVerify))?;
-                TlsRequirement::Pkix {
-                    names: vec![host.clone()],
-                }
+                let host =
+                    input.host.ok_or(HostRefusal::permanent(HostRefusalReason::NothingToVerify))?;
+                TlsRequirement::Pkix { names: vec![host.clone()] }
             }
             enough => enough,
         },
@@ -295,10 +274,7 @@ fn decide_requiretls(input: &TlsDecisionInput<'_>) -> Result<TlsDecision, HostRe
     if !(input.mx_dnssec.is_secure() || is_in_policy || is_named_by_operator) {
         return Err(HostRefusal::permanent(HostRefusalReason::HostUnproven));
     }
-    Ok(TlsDecision {
-        tls,
-        requiretls: true,
-    })
+    Ok(TlsDecision { tls, requiretls: true })
 }
 
 #[cfg(test)]

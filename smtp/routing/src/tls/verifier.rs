@@ -65,10 +65,9 @@ pub fn client_config(
             CertificateTrust::AnyCertificate
         }
         TlsRequirement::Pkix { names } => pkix(names, roots),
-        TlsRequirement::Dane { records, names } => CertificateTrust::Dane {
-            records: records.clone(),
-            names: server_names(names),
-        },
+        TlsRequirement::Dane { records, names } => {
+            CertificateTrust::Dane { records: records.clone(), names: server_names(names) }
+        }
     };
     build_config(trust).map(Some)
 }
@@ -90,18 +89,12 @@ pub fn report_only_config(
 }
 
 fn pkix(names: &[DnsName], roots: &Arc<RootCertStore>) -> CertificateTrust {
-    CertificateTrust::Pkix {
-        roots: Arc::clone(roots),
-        names: server_names(names),
-    }
+    CertificateTrust::Pkix { roots: Arc::clone(roots), names: server_names(names) }
 }
 
 fn build_config(trust: CertificateTrust) -> Result<Arc<ClientConfig>, Error> {
     let provider = Arc::new(ring::default_provider());
-    let verifier = HostVerifier {
-        trust,
-        provider: Arc::clone(&provider),
-    };
+    let verifier = HostVerifier { trust, provider: Arc::clone(&provider) };
     let mut config = ClientConfig::builder_with_details(provider, Arc::new(TlsClock))
         .with_safe_default_protocol_versions()?
         .dangerous()
@@ -195,11 +188,7 @@ impl HostVerifier {
                 // RFC 7672 §3.1.1: the record itself binds the key to the host, so the
                 // certificate's names and validity period are ignored.
                 let by_key = |record: &&TlsaRecord| record.usage == TlsaUsage::DaneEe;
-                if records
-                    .iter()
-                    .filter(by_key)
-                    .any(|record| record.matches(end))
-                {
+                if records.iter().filter(by_key).any(|record| record.matches(end)) {
                     return Ok(());
                 }
                 self.verify_dane_ta(end, chain, records, names, now)
@@ -217,25 +206,16 @@ impl HostVerifier {
         names: &[ServerName<'_>],
         now: UnixTime,
     ) -> Result<(), HostCertificateError> {
-        let records = || {
-            records
-                .iter()
-                .filter(|record| record.usage == TlsaUsage::DaneTa)
-        };
-        let shown = chain
-            .iter()
-            .filter(|ca| records().any(|record| record.matches(ca)));
+        let records = || records.iter().filter(|record| record.usage == TlsaUsage::DaneTa);
+        let shown = chain.iter().filter(|ca| records().any(|record| record.matches(ca)));
         // A record may contain the full CA certificate, in which case the host need not send it.
         let held = records().filter(|record| {
             record.selector == TlsaSelector::Certificate
                 && record.matching_type == mailrook_dns::tlsa::TlsaMatchingType::Exact
         });
-        let held: Vec<CertificateDer<'_>> = held
-            .map(|record| CertificateDer::from(&*record.data))
-            .collect();
-        let anchors = shown
-            .chain(&held)
-            .filter_map(|ca| anchor_from_trusted_cert(ca).ok());
+        let held: Vec<CertificateDer<'_>> =
+            held.map(|record| CertificateDer::from(&*record.data)).collect();
+        let anchors = shown.chain(&held).filter_map(|ca| anchor_from_trusted_cert(ca).ok());
         let anchors: Vec<TrustAnchor<'_>> = anchors.collect();
         if anchors.is_empty() {
             return Err(HostCertificateError::DaneMismatch);

@@ -65,8 +65,7 @@ impl ReportUri {
         }
         let after = |scheme: &str| {
             let head = text.get(..scheme.len())?;
-            head.eq_ignore_ascii_case(scheme)
-                .then(|| &text[scheme.len()..])
+            head.eq_ignore_ascii_case(scheme).then(|| &text[scheme.len()..])
         };
         if let Some(address) = after("mailto:") {
             // RFC 6068: header fields may follow `?`; ignore them, because a report sets its own.
@@ -90,22 +89,13 @@ mod tests {
         let mail = |text: &str| ReportUri::Mail(text.to_owned());
         let https = |text: &str| ReportUri::Https(text.to_owned());
         for (text, rua) in [
-            (
-                "v=TLSRPTv1;rua=mailto:reports@example.com",
-                vec![mail("reports@example.com")],
-            ),
+            ("v=TLSRPTv1;rua=mailto:reports@example.com", vec![mail("reports@example.com")]),
             (
                 "v=TLSRPTv1; rua=https://r.example.com/v1/tlsrpt,mailto:a@b.test; x=y;",
                 vec![https("https://r.example.com/v1/tlsrpt"), mail("a@b.test")],
             ),
-            (
-                "v=TLSRPTv1; rua=MAILTO:a%2Cb@c.test?subject=x",
-                vec![mail("a,b@c.test")],
-            ),
-            (
-                "v=TLSRPTv1; rua=ftp://a.test,mailto:a@b.test",
-                vec![mail("a@b.test")],
-            ),
+            ("v=TLSRPTv1; rua=MAILTO:a%2Cb@c.test?subject=x", vec![mail("a,b@c.test")]),
+            ("v=TLSRPTv1; rua=ftp://a.test,mailto:a@b.test", vec![mail("a@b.test")]),
             // RFC 8460 §3: `*WSP "," *WSP`
             (
                 "v=TLSRPTv1; rua = mailto:a@x.test, mailto:b@x.test\t,https://c.test/ ;",
@@ -120,11 +110,7 @@ mod tests {
             ("rua=mailto:a@b.test; v=TLSRPTv1", vec![]),
         ] {
             let parsed = TlsrptRecord::parse(text.as_bytes());
-            assert_eq!(
-                parsed.map(|record| record.rua).unwrap_or_default(),
-                rua,
-                "{text}"
-            );
+            assert_eq!(parsed.map(|record| record.rua).unwrap_or_default(), rua, "{text}");
         }
         let many = format!("v=TLSRPTv1; rua={}", ["mailto:a@b.test"; 9].join(","));
         let many = TlsrptRecord::parse(many.as_bytes()).unwrap();

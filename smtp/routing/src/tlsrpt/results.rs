@@ -118,19 +118,14 @@ impl DomainTlsResults {
         for mut results in self.policies.clone() {
             results.policy.policy_string.clear();
             results.policy.mx_host.clear();
-            coarse.merge(DomainTlsResults {
-                policies: vec![results],
-            });
+            coarse.merge(DomainTlsResults { policies: vec![results] });
         }
         coarse
     }
 
     /// Results of a policy; `None` if there are too many policies.
     fn policy_results_mut(&mut self, policy: ReportedTlsPolicy) -> Option<&mut TlsPolicyResults> {
-        let known = self
-            .policies
-            .iter()
-            .position(|results| results.policy == policy);
+        let known = self.policies.iter().position(|results| results.policy == policy);
         let at = match known {
             Some(at) => at,
             None if self.policies.len() == POLICIES_MAX => return None,
@@ -194,10 +189,7 @@ pub fn dane_strings(records: &[TlsaRecord]) -> Vec<String> {
 pub fn mta_sts_strings(policy: &mta_sts::MtaStsPolicy) -> (Vec<String>, Vec<String>) {
     let lines = policy.to_string();
     let patterns = policy.mx.iter().map(ToString::to_string);
-    (
-        lines.lines().map(str::to_owned).collect(),
-        patterns.collect(),
-    )
+    (lines.lines().map(str::to_owned).collect(), patterns.collect())
 }
 
 impl ReportedTlsPolicy {

@@ -183,20 +183,13 @@ mod tests {
         let mut results = DomainTlsResults::default();
         let policy = || ReportedTlsPolicy::no_policy(name("example.org"));
         results.add(session(policy(), "mx.example.org", None));
-        results.add(session(
-            policy(),
-            "mx.example.org",
-            Some(TlsResultType::CertificateExpired),
-        ));
+        results.add(session(policy(), "mx.example.org", Some(TlsResultType::CertificateExpired)));
         let stored = results.to_stored();
         let mut back = DomainTlsResults::from_stored(&stored).unwrap();
         assert_eq!(back, results);
         back.merge(results);
         let summary = back.into_policies()[0].summary;
-        let counts = (
-            summary.total_successful_session_count,
-            summary.total_failure_session_count,
-        );
+        let counts = (summary.total_successful_session_count, summary.total_failure_session_count);
         assert_eq!(counts, (2, 2));
         assert_eq!(DomainTlsResults::from_stored(&[2, 0]), None);
         assert_eq!(DomainTlsResults::from_stored(&stored[..20]), None);
@@ -210,31 +203,20 @@ mod tests {
             // Incompressible text.
             let noise: String = (0..2_000)
                 .map(|m| {
-                    format!(
-                        "{:02x}",
-                        digest(&SHA256, format!("{n} {m}").as_bytes()).as_ref()[0]
-                    )
+                    format!("{:02x}", digest(&SHA256, format!("{n} {m}").as_bytes()).as_ref()[0])
                 })
                 .collect();
             let mut policy = ReportedTlsPolicy::no_policy(name("example.org"));
             policy.policy_string = vec![noise.clone(), n.to_string()];
             for mx in 0..40 {
                 let mx = format!("mx{mx}-{n}.{}.test", &noise[..60]);
-                results.add(session(
-                    policy.clone(),
-                    &mx,
-                    Some(TlsResultType::ValidationFailure),
-                ));
+                results.add(session(policy.clone(), &mx, Some(TlsResultType::ValidationFailure)));
             }
         }
         let stored = results.to_stored();
         assert!(stored.len() <= VALUE_BYTES_MAX, "{}", stored.len());
-        let policies = DomainTlsResults::from_stored(&stored)
-            .unwrap()
-            .into_policies();
-        let counts = policies
-            .iter()
-            .map(|one| one.summary.total_failure_session_count);
+        let policies = DomainTlsResults::from_stored(&stored).unwrap().into_policies();
+        let counts = policies.iter().map(|one| one.summary.total_failure_session_count);
         assert_eq!(counts.sum::<u64>(), 40 * POLICIES_MAX as u64);
     }
 }

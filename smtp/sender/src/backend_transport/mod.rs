@@ -111,18 +111,13 @@ impl BackendTransport {
                 let AccountHome::Backend(home) = &account.home else {
                     return Err(switching());
                 };
-                let detail = address
-                    .local
-                    .as_str()
-                    .get(account.address.local.as_str().len() + 1..);
+                let detail = address.local.as_str().get(account.address.local.as_str().len() + 1..);
                 if is_junk && detail == Some("Junk") {
                     address.clone_from(&account.address);
                 }
                 let mut login = home.login_name(&server.backend, &account.address);
-                let subaddress = address
-                    .local
-                    .as_str()
-                    .strip_prefix(account.address.local.as_str());
+                let subaddress =
+                    address.local.as_str().strip_prefix(account.address.local.as_str());
                 let end = login.rfind('@').unwrap_or(login.len());
                 login.insert_str(end, subaddress.unwrap_or_default());
                 login
@@ -134,9 +129,6 @@ impl BackendTransport {
             (true, false) => LocalPart::parse(&login).ok().map(ForwardPath::Local),
             (false, _) => None,
         };
-        Ok(BackendTarget {
-            server,
-            path: path.unwrap_or(ForwardPath::Address(address)),
-        })
+        Ok(BackendTarget { server, path: path.unwrap_or(ForwardPath::Address(address)) })
     }
 }

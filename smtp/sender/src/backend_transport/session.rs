@@ -41,10 +41,7 @@ struct BackendCopy<'a> {
 
 impl BackendSession {
     pub(crate) fn new(transport: BackendTransport) -> BackendSession {
-        BackendSession {
-            transport,
-            open: None,
-        }
+        BackendSession { transport, open: None }
     }
 
     /// Delivers to the recipients with these indices in the job, and fills in their `results`.
@@ -165,11 +162,7 @@ impl BackendSession {
             Err(status) => return vec![DeliveryResult::Deferred(status); copies.len()],
         };
         let sent = smtp.send_with_envelope(&attempt, &envelope).await;
-        self.open = Some(OpenConnection {
-            server: Arc::clone(server),
-            options,
-            smtp,
-        });
+        self.open = Some(OpenConnection { server: Arc::clone(server), options, smtp });
         sent.results.results
     }
 }

@@ -142,11 +142,11 @@ impl VerificationCache {
 
 fn only_external(resolution: &RecipientResolution) -> Option<&ExternalRecipient> {
     match resolution {
-        RecipientResolution::Local {
-            accounts,
-            elsewhere,
-            external,
-        } if accounts.is_empty() && elsewhere.is_empty() && external.len() == 1 => external.first(),
+        RecipientResolution::Local { accounts, elsewhere, external }
+            if accounts.is_empty() && elsewhere.is_empty() && external.len() == 1 =>
+        {
+            external.first()
+        }
         _ => None,
     }
 }
@@ -154,10 +154,7 @@ fn only_external(resolution: &RecipientResolution) -> Option<&ExternalRecipient>
 async fn ask(target: BackendTarget, domain: &Domain, denials: &RelayDenials) -> Verdict {
     let BackendTarget { server, path } = target;
     let _turn = server.probes.acquire().await.ok()?;
-    let options = ConnectionOptions {
-        client: None,
-        tls: MessageTlsPreference::Unspecified,
-    };
+    let options = ConnectionOptions { client: None, tls: MessageTlsPreference::Unspecified };
     let refusal = match server.connect(options).await {
         Ok(mut smtp) => {
             let refusal = smtp.probe(path).await;
@@ -192,8 +189,5 @@ async fn ask(target: BackendTarget, domain: &Domain, denials: &RelayDenials) -> 
 fn means_no_such_user(reply: &RemoteReply) -> bool {
     let status = reply.enhanced.map(|code| (code.subject, code.detail));
     matches!(reply.code, 550 | 551 | 553)
-        && matches!(
-            status,
-            None | Some((0, 0) | (1, 0..=3 | 6 | 10) | (2, 1) | (4, 1))
-        )
+        && matches!(status, None | Some((0, 0) | (1, 0..=3 | 6 | 10) | (2, 1) | (4, 1)))
 }

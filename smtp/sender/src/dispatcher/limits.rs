@@ -65,10 +65,7 @@ impl DestinationConnection {
         }
         let shaper = shared.settings.shaper.as_ref()?;
         let route = self.destination.route.clone().unwrap_or_default();
-        let provider = shared
-            .transport
-            .provider(&self.destination.domain, &route)
-            .await?;
+        let provider = shared.transport.provider(&self.destination.domain, &route).await?;
         self.lane = Some(shaper.lane(&provider, &route));
         self.next_hop = provider.next_hop;
         self.lane.clone()
@@ -81,10 +78,7 @@ impl DestinationConnection {
             self.permit = None;
             self.dispatcher.assign_free_connections();
             self.route_slot = limit.acquire().await;
-            self.permit = Arc::clone(&self.dispatcher.connections)
-                .acquire_owned()
-                .await
-                .ok();
+            self.permit = Arc::clone(&self.dispatcher.connections).acquire_owned().await.ok();
         }
     }
 

@@ -30,10 +30,7 @@ fn write(
     lines: Vec<DsnRecipient>,
     returned: Option<ReturnedContent<'_>>,
 ) -> (String, TransportRequirements) {
-    let dsn = PendingDsn {
-        to: address(to),
-        recipients: lines,
-    };
+    let dsn = PendingDsn { to: address(to), recipients: lines };
     let writer = DsnWriter {
         hostname: &domain("mx.example.test"),
         job,
@@ -86,10 +83,7 @@ fn it_is_a_well_formed_multipart() {
     let derived = mailrook_mime::parse_message(text.as_bytes());
     let structure = format!("{:?}", derived.structure);
     for kind in ["report", "plain", "delivery-status", "rfc822-headers"] {
-        assert!(
-            structure.to_lowercase().contains(kind),
-            "{kind} is not in {structure}"
-        );
+        assert!(structure.to_lowercase().contains(kind), "{kind} is not in {structure}");
     }
     assert!(!text.contains("the text"));
 }
@@ -178,14 +172,8 @@ fn what_goes_back_is_bounded() {
     job.size = 100_000;
     assert_eq!(returned_message_len(&notice(DsnAction::Failed), &job), None);
     job.envelope.return_full = Some(true);
-    assert_eq!(
-        returned_message_len(&notice(DsnAction::Failed), &job),
-        Some(100_000)
-    );
-    assert_eq!(
-        returned_message_len(&notice(DsnAction::Delayed), &job),
-        None
-    );
+    assert_eq!(returned_message_len(&notice(DsnAction::Failed), &job), Some(100_000));
+    assert_eq!(returned_message_len(&notice(DsnAction::Delayed), &job), None);
     job.envelope.requirements.require_tls = true;
     assert_eq!(returned_message_len(&notice(DsnAction::Failed), &job), None);
     job.envelope.requirements.require_tls = false;

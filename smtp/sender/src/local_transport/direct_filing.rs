@@ -88,17 +88,13 @@ impl LocalTransport {
         }
         let outcomes = match self.mailstore.open_operation_sequence().await {
             Ok(mut sequence) if actions.is_some() => {
-                self.mailstore
-                    .deliver_with_sieve(&mut sequence, delivery, vec![actions])
-                    .await
+                self.mailstore.deliver_with_sieve(&mut sequence, delivery, vec![actions]).await
             }
             Ok(mut sequence) => self.mailstore.deliver(&mut sequence, delivery).await,
             Err(error) => Err(error),
         };
         let result = match outcomes {
-            Ok(mut outcomes) => outcomes
-                .pop()
-                .map_or_else(missing_result, to_delivery_result),
+            Ok(mut outcomes) => outcomes.pop().map_or_else(missing_result, to_delivery_result),
             Err(error) => store_error_result(&error),
         };
         if let (DeliveryResult::Delivered { .. }, Some(mailbox)) = (&result, &target.mailbox) {

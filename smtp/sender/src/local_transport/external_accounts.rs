@@ -85,11 +85,7 @@ impl LocalTransport {
             return Ok(None);
         };
         let address = account_record(&*self.directory, id).await?.address;
-        Ok(Some(ForwardingAccount {
-            id,
-            address,
-            forwarding,
-        }))
+        Ok(Some(ForwardingAccount { id, address, forwarding }))
     }
 
     /// Queues the account's forwards; false if the back end must first store a copy. The message is

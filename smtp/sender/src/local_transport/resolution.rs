@@ -109,10 +109,7 @@ impl LocalTransport {
             let address = &recipient.address;
             let resolve = |directory| async move {
                 match &recipient.target {
-                    Some(LocalTarget {
-                        account,
-                        filing: Some(filing),
-                    }) => {
+                    Some(LocalTarget { account, filing: Some(filing) }) => {
                         // Boxed, because most deliveries never need this large future.
                         Box::pin(self.resolve_filing(directory, envelope, *account, filing)).await
                     }
@@ -142,10 +139,7 @@ impl LocalTransport {
         if let Some(onward) = self.forwarder.as_ref().filter(|_| follows_srs) {
             let sender = onward.srs.original_sender(address, Timestamp::now()).await;
             if let Some(sender) = sender.map_err(|error| store_error_result(&error))? {
-                return Ok(AddressTargets {
-                    elsewhere: vec![sender],
-                    ..AddressTargets::default()
-                });
+                return Ok(AddressTargets { elsewhere: vec![sender], ..AddressTargets::default() });
             }
         }
         let mut resolution = directory.resolve(address).await;
@@ -160,11 +154,7 @@ impl LocalTransport {
             }
         }
         // The only local address that resolves as a remote one is a postmaster without a recipient.
-        if let Ok(RecipientResolution::Local {
-            accounts,
-            elsewhere,
-            external,
-        }) = &resolution
+        if let Ok(RecipientResolution::Local { accounts, elsewhere, external }) = &resolution
             && let ([], [only], []) = (&accounts[..], &elsewhere[..], &external[..])
             && only.local.as_str() == "postmaster"
             && (directory.has_domain(&only.domain).await)
@@ -173,22 +163,14 @@ impl LocalTransport {
             return Err(DeliveryResult::Deferred(vacancy(only)));
         }
         match resolution {
-            Ok(RecipientResolution::Local {
-                accounts,
-                elsewhere,
-                external,
-            }) if elsewhere.is_empty() || may_go_on => Ok(AddressTargets {
-                accounts,
-                elsewhere,
-                external,
-                filed: None,
-            }),
+            Ok(RecipientResolution::Local { accounts, elsewhere, external })
+                if elsewhere.is_empty() || may_go_on =>
+            {
+                Ok(AddressTargets { accounts, elsewhere, external, filed: None })
+            }
             Ok(RecipientResolution::Local { .. } | RecipientResolution::NotLocal) => {
                 // RFC 3463 §3.3: moved, and the new address cannot be reached from here.
-                Err(refused_result(
-                    "5.1.6",
-                    "the address now resolves to a remote recipient",
-                ))
+                Err(refused_result("5.1.6", "the address now resolves to a remote recipient"))
             }
             Ok(RecipientResolution::NoSuchUser) => Err(unknown_address(directory, address).await),
             Ok(RecipientResolution::TooManyTargets) => Err(refused_result(
@@ -208,36 +190,22 @@ async fn resolve_account(
 ) -> Result<AddressTargets, DeliveryResult> {
     // Usually the address still leads to the account, and then also yields the subaddress.
     let resolution = directory.resolve(address).await;
-    if let RecipientResolution::Local {
-        mut accounts,
-        mut external,
-        ..
-    } = resolution.map_err(|error| store_error_result(&error))?
+    if let RecipientResolution::Local { mut accounts, mut external, .. } =
+        resolution.map_err(|error| store_error_result(&error))?
     {
         accounts.retain(|to| to.account == account);
         external.retain(|to| to.account == Some(account));
         if accounts.len() + external.len() == 1 {
-            return Ok(AddressTargets {
-                accounts,
-                external,
-                ..AddressTargets::default()
-            });
+            return Ok(AddressTargets { accounts, external, ..AddressTargets::default() });
         }
     }
     let record = account_record(directory, account).await?;
     // An account's own name may contain the separator.
     let delimiters = directory.recipient_delimiters().await;
-    let splits = delimiters
-        .map_err(|error| store_error_result(&error))?
-        .splits(address);
-    let own = splits
-        .iter()
-        .find(|(user, _)| user.local == record.address.local);
+    let splits = delimiters.map_err(|error| store_error_result(&error))?.splits(address);
+    let own = splits.iter().find(|(user, _)| user.local == record.address.local);
     // A copy is queued with `+` if the site has no delimiter, or if the directory was unavailable.
-    let with_plus = address
-        .local
-        .split_subaddress(SUBADDRESS_SEPARATOR)
-        .map(|(_, name)| name);
+    let with_plus = address.local.split_subaddress(SUBADDRESS_SEPARATOR).map(|(_, name)| name);
     let subaddress =
         (own.map(|split| split.1).or(with_plus)).or(splits.first().map(|split| split.1));
     let subaddress = subaddress.filter(|_| address.local != record.address.local);

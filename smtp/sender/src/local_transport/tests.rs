@@ -40,10 +40,7 @@ async fn twin() -> MemoryCluster {
         account("sender@example.test", None),
         account("user@example.test", None),
         account("small@example.test", Some(10)),
-        alias(
-            "both@example.test",
-            &["sender@example.test", "user@example.test"],
-        ),
+        alias("both@example.test", &["sender@example.test", "user@example.test"]),
     ] {
         let reply = twin.command(command).await.unwrap();
         assert!(!matches!(reply, MetaReply::Refused(_)), "{reply:?}");
@@ -105,11 +102,7 @@ async fn until_only_held(twin: &MemoryCluster, held: u64) {
 
 async fn until_jobs(twin: &MemoryCluster, jobs: u64) {
     for _ in 0..500 {
-        if twin
-            .summary(SHARD)
-            .await
-            .is_ok_and(|summary| summary.jobs == jobs)
-        {
+        if twin.summary(SHARD).await.is_ok_and(|summary| summary.jobs == jobs) {
             return;
         }
         sleep(Duration::from_millis(20)).await;
@@ -132,11 +125,7 @@ async fn each_mailbox_gets_one_copy() {
 #[tokio::test]
 async fn what_cannot_be_is_reported_to_the_sender_and_what_may_be_later_waits() {
     let twin = twin().await;
-    let to = [
-        "nobody@example.test",
-        "small@example.test",
-        "user@example.test",
-    ];
+    let to = ["nobody@example.test", "small@example.test", "user@example.test"];
     twin.enqueue(mail(&to), None, None).await.unwrap();
     let _runner = runner(&twin);
     for _ in 0..500 {
@@ -145,11 +134,7 @@ async fn what_cannot_be_is_reported_to_the_sender_and_what_may_be_later_waits() 
         }
         sleep(Duration::from_millis(20)).await;
     }
-    assert_eq!(
-        messages(&twin, "sender@example.test").await,
-        1,
-        "the report"
-    );
+    assert_eq!(messages(&twin, "sender@example.test").await, 1, "the report");
     until_jobs(&twin, 1).await;
     let (jobs, _) = twin.list_jobs(SHARD, None, None, 10).await.unwrap();
     let last = jobs[0].recipients[0].last_diagnostic.as_deref();
@@ -179,16 +164,10 @@ async fn an_answer_that_was_lost_makes_no_second_copy() {
     let transport = LocalTransport::new(Arc::clone(&store) as _, store as _);
     twin.set_loses_replies(true);
     let lost = transport.deliver(&attempt, None).await;
-    assert!(
-        matches!(&lost.results[..], [DeliveryResult::Deferred(_)]),
-        "{lost:?}"
-    );
+    assert!(matches!(&lost.results[..], [DeliveryResult::Deferred(_)]), "{lost:?}");
     twin.set_loses_replies(false);
     let again = transport.deliver(&attempt, None).await;
-    assert!(
-        matches!(&again.results[..], [DeliveryResult::Delivered { .. }]),
-        "{again:?}"
-    );
+    assert!(matches!(&again.results[..], [DeliveryResult::Delivered { .. }]), "{again:?}");
     assert_eq!(messages(&twin, "user@example.test").await, 1);
 }
 
@@ -211,10 +190,7 @@ async fn a_stale_cache_bounces_nothing() {
     // The cache lacks the domain, and then the account.
     for _ in 0..2 {
         let resolved = transport.resolve(&job).await;
-        assert!(matches!(
-            &resolved[..],
-            [Ok(_), Err(DeliveryResult::Refused(_))]
-        ));
+        assert!(matches!(&resolved[..], [Ok(_), Err(DeliveryResult::Refused(_))]));
         let add = MetaCommand::AddDomain(domain("example.test"));
         cache.command(add).await.unwrap();
     }
@@ -253,25 +229,10 @@ async fn domains_of_ours_are_known() {
     let twin = twin().await;
     let store = Arc::new(twin.clone());
     let transport = LocalTransport::new(Arc::clone(&store) as _, store as _);
-    assert!(
-        transport
-            .is_local_domain(&domain("example.test"))
-            .await
-            .unwrap()
-    );
-    assert!(
-        !transport
-            .is_local_domain(&domain("elsewhere.test"))
-            .await
-            .unwrap()
-    );
+    assert!(transport.is_local_domain(&domain("example.test")).await.unwrap());
+    assert!(!transport.is_local_domain(&domain("elsewhere.test")).await.unwrap());
     twin.set_reachable(false);
-    assert!(
-        transport
-            .is_local_domain(&domain("example.test"))
-            .await
-            .is_err()
-    );
+    assert!(transport.is_local_domain(&domain("example.test")).await.is_err());
 }
 
 /// Transport without a connection to other systems.
@@ -285,9 +246,7 @@ impl MailTransport for Here {
         match destination.as_str() {
             "example.test" => self.0.open(destination),
             _ => async {
-                Err(UnreachableDestination::Temporary(
-                    DeliveryDiagnostic::local("4.4.1", "no way"),
-                ))
+                Err(UnreachableDestination::Temporary(DeliveryDiagnostic::local("4.4.1", "no way")))
             }
             .boxed(),
         }
@@ -359,13 +318,8 @@ async fn what_came_from_the_queue_is_known_until_its_client_has_heard() {
     twin.deliver(&mut lane, transmission.clone()).await.unwrap();
     assert_eq!(messages(&twin, "user@example.test").await, 1);
     // This time the client receives it, and sends the next one on purpose.
-    MailQueue::confirm_enqueue_acks(&twin, queued.confirmations)
-        .await
-        .unwrap();
-    sleep(Duration::from_secs(
-        1 << delivery_confirmation::ACKNOWLEDGEMENT_CHECKS,
-    ))
-    .await;
+    MailQueue::confirm_enqueue_acks(&twin, queued.confirmations).await.unwrap();
+    sleep(Duration::from_secs(1 << delivery_confirmation::ACKNOWLEDGEMENT_CHECKS)).await;
     twin.deliver(&mut lane, transmission).await.unwrap();
     assert_eq!(messages(&twin, "user@example.test").await, 2);
 }
@@ -379,9 +333,7 @@ async fn what_a_stranger_sent_to_an_account_does_not_go_on_from_a_forward() {
         targets: vec![address("x@remote.test")],
     };
     twin.command(alias).await.unwrap();
-    let account = twin
-        .account_by_address(&address("sender@example.test"))
-        .await;
+    let account = twin.account_by_address(&address("sender@example.test")).await;
     let account = account.unwrap().map(|account| account.id);
     let transport = courier_of(&twin);
     for (by, goes_on) in [(None, false), (account, true)] {
@@ -404,10 +356,7 @@ async fn script_cannot_reach_a_remote_host_through_an_srs_address() {
     let twin = twin().await;
     let transport = courier_of(&twin);
     let srs = &transport.forwarder.as_ref().unwrap().srs;
-    let (sender, local) = (
-        ReversePath::Address(address("a@remote.test")),
-        domain("example.test"),
-    );
+    let (sender, local) = (ReversePath::Address(address("a@remote.test")), domain("example.test"));
     let ours = srs.reverse_path(&sender, &local, Timestamp::now()).await;
     let ReversePath::Address(ours) = ours.unwrap() else {
         panic!("the sender was not rewritten");
@@ -433,9 +382,7 @@ async fn a_report_about_forwarded_mail_goes_on_to_its_sender() {
     let transport = courier_of(&twin);
     let srs = &transport.forwarder.as_ref().unwrap().srs;
     let sender = ReversePath::Address(address("a@remote.test"));
-    let ours = srs
-        .reverse_path(&sender, &domain("example.test"), Timestamp::now())
-        .await;
+    let ours = srs.reverse_path(&sender, &domain("example.test"), Timestamp::now()).await;
     let ReversePath::Address(ours) = ours.unwrap() else {
         panic!("somebody became nobody");
     };
@@ -518,15 +465,9 @@ async fn queued_mail_for_an_unknown_address_waits_while_its_domain_is_unfinished
     job.recipients[0].1 = recipient("new@example.test");
     let domains = [domain("example.test")];
     for is_unfinished in [true, false] {
-        crate::mark_domains(&*store, &domains, is_unfinished)
-            .await
-            .unwrap();
+        crate::mark_domains(&*store, &domains, is_unfinished).await.unwrap();
         let result = transport.resolve(&job).await.remove(0).err().unwrap();
-        assert_eq!(
-            matches!(result, DeliveryResult::Deferred(_)),
-            is_unfinished,
-            "{result:?}"
-        );
+        assert_eq!(matches!(result, DeliveryResult::Deferred(_)), is_unfinished, "{result:?}");
     }
 }
 
@@ -560,9 +501,7 @@ async fn scheduled_mail_is_dated_by_its_delivery() {
     let inbox = store.status(account, MailboxRef::Name(MailboxName::inbox()));
     let inbox = inbox.await.unwrap().unwrap().id;
     let none = mailrook_types::SystemFlags::NONE;
-    let uids = store
-        .uids_by_flags(account, inbox, None, (none, none))
-        .await;
+    let uids = store.uids_by_flags(account, inbox, None, (none, none)).await;
     let entries = store.index(account, inbox, uids.unwrap().unwrap(), 1).await;
     assert!(entries.unwrap().unwrap()[0].internal_date >= release);
 }

@@ -68,10 +68,7 @@ impl SendingHold {
                 HoldCause::Spike | HoldCause::Bounces => HoldReason::SendingLimit,
                 HoldCause::Manual => HoldReason::Administrator,
             },
-            owner: self
-                .domain
-                .clone()
-                .map_or(HoldOwner::Site, HoldOwner::Domain),
+            owner: self.domain.clone().map_or(HoldOwner::Site, HoldOwner::Domain),
             detail: match &self.administrator {
                 Some(name) => format!("{name}: {}", self.reason),
                 None => self.reason.clone(),
@@ -109,10 +106,7 @@ impl HoldRecord {
 
     /// Builds the change that replaces the given `version` of an account's hold record.
     pub fn replacing(&self, account: AccountId, version: u64) -> PolicyChange {
-        PolicyChange {
-            version_before: Some(version),
-            ..policies::put(key(account), self)
-        }
+        PolicyChange { version_before: Some(version), ..policies::put(key(account), self) }
     }
 }
 
@@ -274,10 +268,7 @@ pub async fn retain_redirected(
     let distinct = Vec::from_iter(distinct);
     let mut kept = BTreeSet::new();
     for ids in distinct.chunks(CONCURRENT_LOOKUPS_MAX) {
-        let lookups: Vec<_> = ids
-            .iter()
-            .map(|id| queue.queued_message(shard, *id))
-            .collect();
+        let lookups: Vec<_> = ids.iter().map(|id| queue.queued_message(shard, *id)).collect();
         for (id, message) in ids.iter().zip(try_join_all(lookups).await?) {
             let Some(message) = message else { continue };
             let is_redirected = message.envelope.origin == QueuedMessageOrigin::Forward

@@ -65,13 +65,9 @@ impl LimitIndex {
     pub fn new(records: Vec<Stored<LimitOverrides>>) -> LimitIndex {
         let has_hold_thresholds = (records.iter())
             .any(|record| record.value.hold_recipients.max(record.value.hold_bounces) > Some(0));
-        let by_owner = (records.into_iter())
-            .map(|record| (record.key.owner, record.value))
-            .collect();
-        LimitIndex {
-            by_owner,
-            has_hold_thresholds,
-        }
+        let by_owner =
+            (records.into_iter()).map(|record| (record.key.owner, record.value)).collect();
+        LimitIndex { by_owner, has_hold_thresholds }
     }
 
     /// Finds the effective limit and its owner, trying the account, its domain, then the site.

@@ -28,12 +28,7 @@ const THRESHOLDS: [(SendingLimit, CountedUnit, HoldCause, &str); 2] = [
         HoldCause::Spike,
         "remote recipients",
     ),
-    (
-        SendingLimit::HoldBounces,
-        CountedUnit::Bounces,
-        HoldCause::Bounces,
-        "bounces",
-    ),
+    (SendingLimit::HoldBounces, CountedUnit::Bounces, HoldCause::Bounces, "bounces"),
 ];
 
 /// Account that a message is counted against, and the time at which the message was received.
@@ -91,11 +86,7 @@ impl SenderPolicies {
             let reset_at = holds.get(&account).and_then(|of| of.value.released_at);
             // The administrator has decided about all mail from before the release.
             if reset_at.is_none_or(|released| received >= released) {
-                let name = CounterName {
-                    account,
-                    unit,
-                    reset_at,
-                };
+                let name = CounterName { account, unit, reset_at };
                 self.counters.add(name, more);
                 accounts.insert(account);
             }
@@ -179,11 +170,7 @@ impl SenderPolicies {
     ) -> Option<SendingHold> {
         (THRESHOLDS.into_iter()).find_map(|(limit, unit, cause, counted)| {
             let (threshold, _) = limits.find(limit, Some(account), Some(domain))?;
-            let count = self.counters.count(CounterName {
-                account,
-                unit,
-                reset_at,
-            });
+            let count = self.counters.count(CounterName { account, unit, reset_at });
             (threshold > 0 && count > threshold).then(|| SendingHold {
                 cause,
                 reason: format!("{count} {counted} within an hour (threshold {threshold})"),

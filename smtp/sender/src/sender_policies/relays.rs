@@ -123,10 +123,7 @@ impl RelayedSender {
                 (PolicySubject::Domain(domain.clone()), local.to_string())
             }
         };
-        PolicyKey {
-            name,
-            ..PolicyKey::of(SenderRelay::KIND, owner)
-        }
+        PolicyKey { name, ..PolicyKey::of(SenderRelay::KIND, owner) }
     }
 
     /// Policy record key for a sender in a non-local domain; `None` for an account.
@@ -136,10 +133,7 @@ impl RelayedSender {
             RelayedSender::Domain(domain) => domain.to_string(),
             RelayedSender::Address(address) => address.to_string(),
         };
-        Some(PolicyKey {
-            name,
-            ..PolicyKey::of(SenderRelay::KIND, PolicySubject::Site)
-        })
+        Some(PolicyKey { name, ..PolicyKey::of(SenderRelay::KIND, PolicySubject::Site) })
     }
 
     /// Parses the sender from a record key, whether the sender is local or not.

@@ -36,9 +36,7 @@ pub(super) async fn find(
         Some(account) => directory.account_by_id(account).await?,
         None => None,
     };
-    let owner = record
-        .map(|record| record.address)
-        .or_else(|| forwarder(envelope));
+    let owner = record.map(|record| record.address).or_else(|| forwarder(envelope));
     let (addresses, domains) = names(directory, sender).await?;
     let (own_addresses, own_domains) = names(directory, owner).await?;
     let mut senders = Vec::new();
@@ -86,8 +84,5 @@ async fn names(
             addresses.push(RelayedSender::Address(Address { local, domain }));
         }
     }
-    Ok((
-        addresses,
-        domains.into_iter().map(RelayedSender::Domain).collect(),
-    ))
+    Ok((addresses, domains.into_iter().map(RelayedSender::Domain).collect()))
 }

@@ -29,9 +29,7 @@ pub(super) struct Schedule {
 
 impl Schedule {
     pub(super) fn interval(&self) -> Duration {
-        self.level
-            .map_or(Duration::ZERO, resumption_interval)
-            .max(self.rate_interval)
+        self.level.map_or(Duration::ZERO, resumption_interval).max(self.rate_interval)
     }
 }
 
@@ -48,11 +46,7 @@ pub(super) struct Backlog {
 impl Backlog {
     /// Number of jobs that wait, or were postponed since the backlog began.
     pub(super) fn size(&self, now: Timestamp) -> usize {
-        let postponed = if now < self.end.next {
-            self.postponed.len()
-        } else {
-            0
-        };
+        let postponed = if now < self.end.next { self.postponed.len() } else { 0 };
         self.waiting as usize + postponed
     }
 

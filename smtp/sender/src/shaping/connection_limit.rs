@@ -12,10 +12,7 @@ pub(crate) struct ConnectionLimit {
 
 impl ConnectionLimit {
     pub(super) fn new(limit: usize) -> ConnectionLimit {
-        ConnectionLimit {
-            slots: Arc::new(Semaphore::new(limit)),
-            waiting: watch::Sender::new(0),
-        }
+        ConnectionLimit { slots: Arc::new(Semaphore::new(limit)), waiting: watch::Sender::new(0) }
     }
 
     pub(crate) fn try_acquire(&self) -> Option<OwnedSemaphorePermit> {

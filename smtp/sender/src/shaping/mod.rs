@@ -117,10 +117,7 @@ impl TrafficShaper {
     /// Counts the next hops in backoff that this node has had mail for, as it last saw them.
     pub(crate) fn next_hops_in_backoff(&self) -> usize {
         let (providers, now) = (self.providers.0.lock(), (self.clock)());
-        providers
-            .values()
-            .map(|provider| provider.row.cached().backoff_count(now))
-            .sum()
+        providers.values().map(|provider| provider.row.cached().backoff_count(now)).sum()
     }
 
     /// Rereads the paused providers, which another node may have resumed.
@@ -137,9 +134,7 @@ impl TrafficShaper {
         let now = (self.clock)();
         let describe = |provider: &Arc<ProviderRow>| {
             let state = provider.row.cached();
-            let throttle = state
-                .throttle(now)
-                .filter(|throttle| throttle.is_paused())?;
+            let throttle = state.throttle(now).filter(|throttle| throttle.is_paused())?;
             let paused = PausedProvider {
                 name: provider.name.clone(),
                 source: provider.source,
@@ -148,20 +143,13 @@ impl TrafficShaper {
             };
             Some((Arc::clone(provider), paused))
         };
-        self.providers
-            .0
-            .lock()
-            .values()
-            .filter_map(describe)
-            .collect()
+        self.providers.0.lock().values().filter_map(describe).collect()
     }
 
     /// Returns the limits for a route's mail to a provider.
     pub(crate) fn lane(&self, provider: &Provider, route: &OutboundRoute) -> Arc<Lane> {
         let Provider { name, source, .. } = provider;
-        let address = source
-            .map(|address| address.to_string())
-            .unwrap_or_default();
+        let address = source.map(|address| address.to_string()).unwrap_or_default();
         let key = format!("{PROVIDER_PREFIX}{name} {address}");
         let lane_key = format!("{key} {:?} {:?}", route.rate, route.connections);
         self.lanes.get(&lane_key, || {
@@ -176,8 +164,7 @@ impl TrafficShaper {
             });
             let connections = route.connections.as_ref().map(|(limit, route)| {
                 let key = format!("{name} {route}");
-                self.connection_limits
-                    .get(&key, || ConnectionLimit::new(*limit as usize))
+                self.connection_limits.get(&key, || ConnectionLimit::new(*limit as usize))
             });
             Lane::new(self, provider, rate, connections)
         })
@@ -217,10 +204,6 @@ impl<T> Registry<T> {
         if entries.len() >= ENTRIES_MAX {
             entries.retain(|_, entry| Arc::strong_count(entry) > 1);
         }
-        Arc::clone(
-            entries
-                .entry(key.to_owned())
-                .or_insert_with(|| Arc::new(create())),
-        )
+        Arc::clone(entries.entry(key.to_owned()).or_insert_with(|| Arc::new(create())))
     }
 }

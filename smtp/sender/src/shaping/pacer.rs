@@ -168,10 +168,7 @@ impl Lane {
         if before.is_paused && has_delivered(results) {
             let resume = |state: &mut ProviderState| state.resume(before.epoch, self.now());
             self.provider.row.update(resume).await;
-            tracing::info!(
-                provider = self.provider.name,
-                "probe accepted: resuming delivery"
-            );
+            tracing::info!(provider = self.provider.name, "probe accepted: resuming delivery");
         }
         false
     }
@@ -183,28 +180,15 @@ impl Lane {
             state.pause(before.epoch, reply, self.first_pause, self.now())
         };
         if self.provider.row.update(pause).await {
-            tracing::warn!(
-                provider = self.provider.name,
-                reply,
-                "throttled: pausing delivery"
-            );
+            tracing::warn!(provider = self.provider.name, reply, "throttled: pausing delivery");
         }
     }
 
     /// Returns the cause of a next hop's backoff.
     pub(crate) async fn backoff(&self, next_hop: &str) -> Option<DeliveryDiagnostic> {
-        self.provider
-            .row
-            .get()
-            .await
-            .backoff(next_hop, self.now())?;
+        self.provider.row.get().await.backoff(next_hop, self.now())?;
         // An administrator may just have ended it.
-        let cause = self
-            .provider
-            .row
-            .read()
-            .await
-            .backoff(next_hop, self.now())?;
+        let cause = self.provider.row.read().await.backoff(next_hop, self.now())?;
         Some(DeliveryDiagnostic::parse(&cause))
     }
 
@@ -276,10 +260,7 @@ impl Lane {
                     // Another node may have been throttled meanwhile.
                     self.provider.row.read().await;
                 }
-                return Some(Turn {
-                    epoch,
-                    _permit: permit,
-                });
+                return Some(Turn { epoch, _permit: permit });
             }
         }
         None
@@ -288,12 +269,7 @@ impl Lane {
     async fn reserve(&self, horizon: Duration) -> Option<(Timestamp, Epoch)> {
         let now = self.now();
         let latest = now.saturating_add(horizon);
-        let resumes_at = self
-            .provider
-            .row
-            .cached()
-            .throttle(now)
-            .map(|known| known.next);
+        let resumes_at = self.provider.row.cached().throttle(now).map(|known| known.next);
         let mut earliest = now;
         if let Some((rate, row)) = &self.rate {
             let take = |next: &mut Timestamp| {
@@ -324,8 +300,5 @@ impl Lane {
 }
 
 fn has_delivered(results: &AttemptResults) -> bool {
-    results
-        .results
-        .iter()
-        .any(|result| matches!(result, DeliveryResult::Delivered { .. }))
+    results.results.iter().any(|result| matches!(result, DeliveryResult::Delivered { .. }))
 }

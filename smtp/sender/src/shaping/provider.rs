@@ -63,9 +63,7 @@ impl Throttle {
 
 impl ProviderState {
     pub(super) fn throttle(&self, now: Timestamp) -> Option<&Throttle> {
-        self.throttle
-            .as_ref()
-            .filter(|throttle| now < throttle.ends)
+        self.throttle.as_ref().filter(|throttle| now < throttle.ends)
     }
 
     pub(super) fn epoch(&self, now: Timestamp) -> Epoch {
@@ -140,10 +138,7 @@ impl ProviderState {
     }
 
     pub(super) fn backoff_count(&self, now: Timestamp) -> usize {
-        self.backoffs
-            .values()
-            .filter(|(until, _)| now < *until)
-            .count()
+        self.backoffs.values().filter(|(until, _)| now < *until).count()
     }
 
     pub(super) fn back_off(
@@ -155,10 +150,7 @@ impl ProviderState {
     ) {
         self.backoffs.retain(|_, (until, _)| now < *until);
         if self.backoffs.len() < BACKOFFS_MAX {
-            let backoff = (
-                now.saturating_add(delay),
-                cause.chars().take(TEXT_MAX).collect(),
-            );
+            let backoff = (now.saturating_add(delay), cause.chars().take(TEXT_MAX).collect());
             self.backoffs.entry(next_hop.to_owned()).or_insert(backoff);
         }
     }

@@ -98,10 +98,7 @@ pub(crate) fn is_throttling(status: &DeliveryDiagnostic) -> bool {
     if !text.starts_with('4') || has_any(&text, SESSION_LIMITS) || has_any(&text, NARROW_CAUSES) {
         return false;
     }
-    match code
-        .strip_prefix("4.7.")
-        .and_then(|detail| detail.parse::<u16>().ok())
-    {
+    match code.strip_prefix("4.7.").and_then(|detail| detail.parse::<u16>().ok()) {
         // A login, or the authentication of one message (RFC 4954 §6, RFC 7372 §3, and Gmail).
         Some(8 | 20..=40) => false,
         // Microsoft's limits by IP address.
@@ -119,10 +116,7 @@ pub(crate) fn is_session_limit(reply: &str) -> bool {
 
 /// Normalises a reply, and drops the addresses in it, which a sender can choose.
 fn words(reply: &str) -> String {
-    let words: Vec<&str> = reply
-        .split_whitespace()
-        .filter(|word| !word.contains('@'))
-        .collect();
+    let words: Vec<&str> = reply.split_whitespace().filter(|word| !word.contains('@')).collect();
     words.join(" ").to_lowercase().replace('-', " ")
 }
 
@@ -135,9 +129,7 @@ mod tests {
     use super::*;
 
     fn throttles(reply: &str) -> bool {
-        is_throttling(&DeliveryDiagnostic::parse(&format!(
-            "mx.test said: {reply}"
-        )))
+        is_throttling(&DeliveryDiagnostic::parse(&format!("mx.test said: {reply}")))
     }
 
     #[test]

@@ -27,11 +27,7 @@ struct Site {
 }
 
 fn provider(source: Option<IpAddr>) -> Provider {
-    Provider {
-        name: "big.test".to_owned(),
-        source,
-        next_hop: String::new(),
-    }
+    Provider { name: "big.test".to_owned(), source, next_hop: String::new() }
 }
 
 fn throttled() -> DeliveryDiagnostic {
@@ -51,12 +47,7 @@ impl Site {
             rate: rate.map(|rate| (MessageRate::parse(rate).unwrap(), "*".into())),
             ..OutboundRoute::default()
         };
-        Arc::new(Site {
-            nodes,
-            store,
-            route,
-            transmissions: Mutex::default(),
-        })
+        Arc::new(Site { nodes, store, route, transmissions: Mutex::default() })
     }
 
     fn lane(&self, node: usize) -> Arc<Lane> {
@@ -71,11 +62,7 @@ impl Site {
         all.push((Instant::now(), accepts));
         let status = DeliveryDiagnostic::local("2.0.0", "accepted");
         match accepts {
-            true => DeliveryResult::Delivered {
-                status,
-                reports: false,
-                is_final: false,
-            },
+            true => DeliveryResult::Delivered { status, reports: false, is_final: false },
             false => DeliveryResult::Deferred(throttled()),
         }
     }
@@ -113,9 +100,7 @@ impl Site {
     }
 
     fn newsletter(self: &Arc<Site>, messages: usize) -> JoinSet<()> {
-        (0..messages)
-            .map(|number| Arc::clone(self).deliver(number, None))
-            .collect()
+        (0..messages).map(|number| Arc::clone(self).deliver(number, None)).collect()
     }
 }
 

@@ -47,8 +47,7 @@ impl TransmissionWindow {
         let free = self.slots.available_permits();
         if last.elapsed() >= RESET_AFTER {
             // The caller has one slot.
-            self.slots
-                .forget_permits((free + 1).saturating_sub(self.initial));
+            self.slots.forget_permits((free + 1).saturating_sub(self.initial));
         } else if count + 1 == TRANSMISSIONS_PER_SLOT && free == 0 {
             self.slots.add_permits(1);
         }

@@ -63,12 +63,8 @@ async fn open(offers: &str) -> (SmtpConnection, Remote) {
         assert_eq!(remote.line().await, "EHLO mx.example.test");
         remote.say(offers).await;
     };
-    let talking = SmtpConnection::open(
-        Box::new(ours),
-        config,
-        Arc::new(NoTls),
-        "mx.remote.test".to_owned(),
-    );
+    let talking =
+        SmtpConnection::open(Box::new(ours), config, Arc::new(NoTls), "mx.remote.test".to_owned());
     let (smtp, ()) = tokio::join!(talking, opening);
     (smtp.unwrap(), remote)
 }
@@ -90,16 +86,8 @@ async fn a_message_is_sent_and_another_on_the_same_connection() {
             got
         };
         let (results, got) = tokio::join!(smtp.send(&errand), serving);
-        assert_eq!(
-            got,
-            format!("Received: here\r\n{text}").replace("\r\n.dot", "\r\n..dot")
-        );
-        let [
-            DeliveryResult::Delivered {
-                status, is_final, ..
-            },
-        ] = &results.results[..]
-        else {
+        assert_eq!(got, format!("Received: here\r\n{text}").replace("\r\n.dot", "\r\n..dot"));
+        let [DeliveryResult::Delivered { status, is_final, .. }] = &results.results[..] else {
             panic!("not delivered: {results:?}");
         };
         assert_eq!(status.to_string(), "mx.remote.test said: 250 2.0.0 taken");
@@ -114,17 +102,11 @@ async fn a_message_is_sent_and_another_on_the_same_connection() {
 #[tokio::test]
 async fn each_recipient_has_its_own_answer() {
     let (mut smtp, mut remote) = open("250 mx.remote.test\r\n").await;
-    let errand = errand(
-        b"x\r\n",
-        &["a@remote.test", "b@remote.test", "c@remote.test"],
-    )
-    .await;
+    let errand = errand(b"x\r\n", &["a@remote.test", "b@remote.test", "c@remote.test"]).await;
     let serving = async {
         let refused = ("RCPT TO:<b@remote.test>", "550 5.1.1 nobody\r\n");
         let greylisted = ("RCPT TO:<c@remote.test>", "451 4.7.1 later\r\n");
-        remote
-            .answers(&[MAIL, RCPT, refused, greylisted, DATA])
-            .await;
+        remote.answers(&[MAIL, RCPT, refused, greylisted, DATA]).await;
         remote.text().await;
         remote.say("250 2.0.0 taken\r\n").await;
     };
@@ -194,12 +176,7 @@ async fn an_answer_that_is_lost_after_the_dot_is_said_to_be() {
     let [DeliveryResult::Deferred(status)] = &results.results[..] else {
         panic!("not put off: {results:?}");
     };
-    assert!(
-        status
-            .to_string()
-            .contains("the message may have been delivered"),
-        "{status}"
-    );
+    assert!(status.to_string().contains("the message may have been delivered"), "{status}");
     assert!(!smtp.is_open());
 }
 
@@ -213,10 +190,7 @@ async fn a_remote_that_hangs_up_is_heard_to_its_last_word() {
     let [DeliveryResult::Deferred(status)] = &results.results[..] else {
         panic!("not put off: {results:?}");
     };
-    assert_eq!(
-        status.to_string(),
-        "mx.remote.test said: 421 4.3.2 going down"
-    );
+    assert_eq!(status.to_string(), "mx.remote.test said: 421 4.3.2 going down");
 }
 
 #[tokio::test(start_paused = true)]

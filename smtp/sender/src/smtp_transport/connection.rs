@@ -44,26 +44,17 @@ impl SmtpTransportConnection {
         dependencies: Arc<SmtpTransportDependencies>,
         destination: ResolvedDestination,
     ) -> Result<SmtpTransportConnection, UnreachableDestination> {
-        let (session, blocked) = match dial_hosts(
-            &dependencies,
-            &destination,
-            MessageTlsPreference::Unspecified,
-            0,
-        )
-        .await
-        {
-            Ok(session) => (Some(session), None),
-            Err(error) if error.for_want_of_tls => {
-                (None, Some((error, Instant::now() + NO_TLS_LIFETIME)))
-            }
-            Err(error) => return Err(error.into()),
-        };
-        Ok(SmtpTransportConnection {
-            dependencies,
-            destination,
-            session,
-            tls_unavailable: blocked,
-        })
+        let (session, blocked) =
+            match dial_hosts(&dependencies, &destination, MessageTlsPreference::Unspecified, 0)
+                .await
+            {
+                Ok(session) => (Some(session), None),
+                Err(error) if error.for_want_of_tls => {
+                    (None, Some((error, Instant::now() + NO_TLS_LIFETIME)))
+                }
+                Err(error) => return Err(error.into()),
+            };
+        Ok(SmtpTransportConnection { dependencies, destination, session, tls_unavailable: blocked })
     }
 
     async fn deliver(&mut self, attempt: &DeliveryAttempt) -> AttemptResults {

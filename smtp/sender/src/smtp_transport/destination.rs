@@ -58,12 +58,12 @@ impl ResolvedDestination {
     ) -> Result<ResolvedDestination, UnreachableDestination> {
         let (resolver, finding) = (&*dependencies.resolver, &dependencies.settings.finding);
         let by = route.map(|route| &route.route);
-        let destination = find_destination(resolver, domain.as_str(), by, finding)
-            .await
-            .map_err(|error| match by {
+        let destination = find_destination(resolver, domain.as_str(), by, finding).await.map_err(
+            |error| match by {
                 Some(route) if route.target != MailRouteTarget::Dns => broken_route(domain, &error),
                 _ => unreachable_destination(domain, &error),
-            })?;
+            },
+        )?;
         let sts = match (&dependencies.policies, &destination.next_hop) {
             (Some(policies), Some(next_hop)) if destination.is_from_dns => {
                 policies.look_up_policy(next_hop).await
@@ -119,10 +119,7 @@ impl ResolvedDestination {
             dane: &dane,
             mta_sts: sts,
             message,
-            route: self
-                .route
-                .as_ref()
-                .map_or(&by_policy, |route| &route.route.tls),
+            route: self.route.as_ref().map_or(&by_policy, |route| &route.route.tls),
         });
         let counter = self.reports(dependencies).map(|(reports, domain)| {
             let policy = self.sts.policy.as_deref();

@@ -69,12 +69,7 @@ pub(super) async fn dial_hosts(
     first: usize,
 ) -> Result<HostConnection, NoUsableHost> {
     let mut failures = HostFailures::default();
-    let caller = HostDialer {
-        dependencies,
-        destination,
-        failures: &mut failures,
-        attempts: 0,
-    };
+    let caller = HostDialer { dependencies, destination, failures: &mut failures, attempts: 0 };
     let deadline = Instant::now() + DIAL_TIMEOUT;
     match timeout_at(deadline, caller.dial(message_tls, first)).await {
         Ok(Some(session)) => Ok(session),
@@ -107,12 +102,7 @@ impl HostDialer<'_> {
                 break;
             }
             if let Some(smtp) = self.dial_host(host, message_tls).await {
-                return Some(HostConnection {
-                    smtp,
-                    message_tls,
-                    host: number,
-                    messages: 0,
-                });
+                return Some(HostConnection { smtp, message_tls, host: number, messages: 0 });
             }
         }
         None
@@ -132,10 +122,7 @@ impl HostDialer<'_> {
                 return None;
             }
         };
-        let judged = self
-            .destination
-            .decide_tls(self.dependencies, host, message_tls)
-            .await;
+        let judged = self.destination.decide_tls(self.dependencies, host, message_tls).await;
         let decision = match &judged.decision {
             Ok(decision) => decision,
             Err(refusal) => {
@@ -264,9 +251,7 @@ impl AddressDialer<'_> {
             Ok(Ok(handshake)) => Ok(handshake),
             Ok(Err(error)) => {
                 let why = handshake.failure();
-                Err(HostFailure::Tls(
-                    why.unwrap_or_else(|| error.to_string().as_str().into()),
-                ))
+                Err(HostFailure::Tls(why.unwrap_or_else(|| error.to_string().as_str().into())))
             }
             Err(_elapsed) => Err(HostFailure::Tls("TLS negotiation timed out".into())),
         }

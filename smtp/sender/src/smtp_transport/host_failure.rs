@@ -37,10 +37,7 @@ pub(super) struct TlsFailure {
 
 impl From<&str> for TlsFailure {
     fn from(words: &str) -> TlsFailure {
-        TlsFailure {
-            fault: None,
-            text: words.to_owned(),
-        }
+        TlsFailure { fault: None, text: words.to_owned() }
     }
 }
 
@@ -71,10 +68,9 @@ impl HostFailure {
             // RFC 3463 §3.5: directory server failure; no answer from host; routing loop.
             HostFailure::NoAddress(error) => here("4.4.3", error),
             HostFailure::Unreachable(error) => here("4.4.1", &format!("no connection: {error}")),
-            HostFailure::Loop => here(
-                "5.4.6",
-                &"mail loops back to this server, which does not host the domain",
-            ),
+            HostFailure::Loop => {
+                here("5.4.6", &"mail loops back to this server, which does not host the domain")
+            }
             HostFailure::Refused(refusal) => here(refusal.enhanced_status(), refusal),
             // RFC 3463 §3.8: cryptographic failure.
             HostFailure::Tls(why) => here("4.7.5", &format!("TLS failed: {}", why.text)),
@@ -194,17 +190,11 @@ mod tests {
         let later = sum(vec![refused(), HostFailure::Loop]).to_result();
         assert!(matches!(later, DeliveryResult::Deferred(status) if status.status == "4.4.1"));
         // Not all hosts were reached in time.
-        assert!(matches!(
-            sum(Vec::new()).to_result(),
-            DeliveryResult::Deferred(_)
-        ));
+        assert!(matches!(sum(Vec::new()).to_result(), DeliveryResult::Deferred(_)));
         let mut cut_short = HostFailures::default();
         cut_short.add("mx0.test", HostFailure::Loop);
         cut_short.timed_out = true;
-        assert!(matches!(
-            cut_short.summarize().to_result(),
-            DeliveryResult::Deferred(_)
-        ));
+        assert!(matches!(cut_short.summarize().to_result(), DeliveryResult::Deferred(_)));
     }
 
     #[test]

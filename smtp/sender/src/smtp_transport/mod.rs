@@ -75,9 +75,7 @@ pub struct SmtpTransportDependencies {
 impl SmtpTransport {
     /// Creates a transport.
     pub fn new(dependencies: SmtpTransportDependencies) -> SmtpTransport {
-        SmtpTransport {
-            dependencies: Arc::new(dependencies),
-        }
+        SmtpTransport { dependencies: Arc::new(dependencies) }
     }
 
     async fn connect(
@@ -130,11 +128,7 @@ impl MailTransport for SmtpTransport {
         &'a self,
         destination: &'a Domain,
     ) -> BoxFuture<'a, Result<Box<dyn TransportConnection>, UnreachableDestination>> {
-        async move {
-            self.open_route(destination, &OutboundRoute::default())
-                .await
-        }
-        .boxed()
+        async move { self.open_route(destination, &OutboundRoute::default()).await }.boxed()
     }
 
     /// A route configured for the destination takes precedence over a sender's relay host, like

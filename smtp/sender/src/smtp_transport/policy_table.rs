@@ -48,10 +48,7 @@ impl MtaStsPolicyStore for MtaStsPolicyTable {
                 true => POLICIES.put(key, &(stored.id.into(), fetched_at, text), expires),
                 false => POLICIES.delete(key),
             };
-            matches!(
-                timeout(STORE_TIMEOUT, change.apply(&*self.0)).await,
-                Ok(Ok(()))
-            )
+            matches!(timeout(STORE_TIMEOUT, change.apply(&*self.0)).await, Ok(Ok(())))
         })
     }
 }

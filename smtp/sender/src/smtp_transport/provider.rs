@@ -19,14 +19,12 @@ pub(super) async fn find_provider(
     {
         Some((MailRouteTarget::Host(host), port)) => (format!("{host}:{port}"), String::new()),
         Some((MailRouteTarget::Address(ip), port)) => (format!("[{ip}]:{port}"), String::new()),
-        Some((MailRouteTarget::Domain(domain) | MailRouteTarget::PrimaryMx(domain), _)) => (
-            mx_operator(dependencies, domain.as_str()).await,
-            domain.to_string(),
-        ),
-        Some((MailRouteTarget::Dns, _)) | None => (
-            mx_operator(dependencies, destination.as_str()).await,
-            destination.to_string(),
-        ),
+        Some((MailRouteTarget::Domain(domain) | MailRouteTarget::PrimaryMx(domain), _)) => {
+            (mx_operator(dependencies, domain.as_str()).await, domain.to_string())
+        }
+        Some((MailRouteTarget::Dns, _)) | None => {
+            (mx_operator(dependencies, destination.as_str()).await, destination.to_string())
+        }
     };
     if let Some(hop) = &hop {
         // Corrected settings end a backoff. Two bytes tell passwords apart without revealing one.
@@ -40,16 +38,9 @@ pub(super) async fn find_provider(
         }
         next_hop = format!("{next_hop} {:.4}", hasher.finalize().to_hex().as_str());
     }
-    let sources = route
-        .source_addresses
-        .iter()
-        .chain(&settings.outgoing.source_addresses);
+    let sources = route.source_addresses.iter().chain(&settings.outgoing.source_addresses);
     let source = sources.copied().min_by_key(|source| source.is_ipv6());
-    Some(Provider {
-        name,
-        source,
-        next_hop,
-    })
+    Some(Provider { name, source, next_hop })
 }
 
 /// Returns the registered domain of the preferred MX host, since large providers give each customer
@@ -57,10 +48,7 @@ pub(super) async fn find_provider(
 async fn mx_operator(dependencies: &SmtpTransportDependencies, domain: &str) -> String {
     if let Ok(name) = DnsName::parse(domain)
         && let Ok(answer) = dependencies.resolver.lookup(&name, QueryType::Mx).await
-        && let Some((_, host)) = answer
-            .mx_records()
-            .map(|mx| (mx.preference, &mx.exchange))
-            .min()
+        && let Some((_, host)) = answer.mx_records().map(|mx| (mx.preference, &mx.exchange)).min()
         && let Some(operator) = psl::domain_str(host.as_str())
     {
         return operator.to_owned();

@@ -81,10 +81,7 @@ impl RouteLogin {
 
 impl From<SmtpCredentials> for RouteLogin {
     fn from(credentials: SmtpCredentials) -> RouteLogin {
-        RouteLogin {
-            credentials,
-            password_file: None,
-        }
+        RouteLogin { credentials, password_file: None }
     }
 }
 

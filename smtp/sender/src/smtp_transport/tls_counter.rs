@@ -38,12 +38,7 @@ impl<'a> TlsResultCounter<'a> {
             (_, Some(policy), _) => ReportedTlsPolicy::mta_sts(domain.clone(), policy),
             _ => ReportedTlsPolicy::no_policy(domain.clone()),
         };
-        TlsResultCounter {
-            reports,
-            domain,
-            host,
-            policy,
-        }
+        TlsResultCounter { reports, domain, host, policy }
     }
 
     /// Counts a host that was skipped because of its policy.
@@ -71,9 +66,7 @@ impl<'a> TlsResultCounter<'a> {
             Ok(ConnectionSecurity::Off) => Some(no_starttls()),
             Ok(_) => watched.map(|fault| (fault.into(), fault.to_string())),
             Err(HostFailure::Tls(why)) => {
-                let result = why
-                    .fault
-                    .map_or(TlsResultType::ValidationFailure, Into::into);
+                let result = why.fault.map_or(TlsResultType::ValidationFailure, Into::into);
                 Some((result, why.text.clone()))
             }
             Err(HostFailure::Ended(DisconnectReason::TlsUnavailable(_))) => Some(no_starttls()),

@@ -50,21 +50,16 @@ impl PolicyTlsHandshake {
         let name = asked.and_then(|name| ServerName::try_from(name.as_str().to_owned()).ok());
         let watched = Arc::default();
         let config = match (need, host) {
-            (TlsRequirement::Opportunistic, Some(host)) if watch => Some(report_only_config(
-                std::slice::from_ref(host),
-                roots,
-                &watched,
-            )?),
+            (TlsRequirement::Opportunistic, Some(host)) if watch => {
+                Some(report_only_config(std::slice::from_ref(host), roots, &watched)?)
+            }
             _ => client_config(need, roots)?,
         };
         Ok(PolicyTlsHandshake {
             connector: config.map(TlsConnector::from),
             tested_fault: watched,
             name: name.unwrap_or(ServerName::IpAddress(address.into())),
-            verifies: matches!(
-                need,
-                TlsRequirement::Pkix { .. } | TlsRequirement::Dane { .. }
-            ),
+            verifies: matches!(need, TlsRequirement::Pkix { .. } | TlsRequirement::Dane { .. }),
             failure: Mutex::default(),
         })
     }
@@ -121,8 +116,5 @@ pub(super) fn starttls_policy(need: &TlsRequirement) -> StartTlsPolicy {
 fn tls_failure(error: &io::Error) -> TlsFailure {
     let inner = error.get_ref().and_then(|inner| inner.downcast_ref());
     let fault = inner.and_then(certificate_error);
-    TlsFailure {
-        text: fault.map_or_else(|| error.to_string(), |fault| fault.to_string()),
-        fault,
-    }
+    TlsFailure { text: fault.map_or_else(|| error.to_string(), |fault| fault.to_string()), fault }
 }

@@ -52,11 +52,7 @@ struct DayResults {
 impl TlsReportCollector {
     /// Creates an empty collector. `writer` identifies this process in the cluster.
     pub fn new(resolver: Arc<dyn Resolve>, writer: StoreClientId) -> TlsReportCollector {
-        TlsReportCollector {
-            resolver,
-            writer,
-            counted: Mutex::default(),
-        }
+        TlsReportCollector { resolver, writer, counted: Mutex::default() }
     }
 
     /// Counts a connection to a host of this domain.
@@ -135,11 +131,7 @@ impl TlsReportCollector {
                 let (day, domain) = key.clone();
                 let end = storage::day_start(day + 1) + storage::RETENTION.as_secs();
                 let end = Duration::from_secs(end);
-                let stored = TlsResultsKey {
-                    day,
-                    domain,
-                    writer: self.writer.0,
-                };
+                let stored = TlsResultsKey { day, domain, writer: self.writer.0 };
                 let expires = Some(Timestamp(0).saturating_add(end));
                 changes.push(RESULTS.put(&stored.encode(), &one.results.to_stored(), expires));
             }

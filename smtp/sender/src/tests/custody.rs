@@ -128,10 +128,7 @@ impl Site {
 
     async fn release_all(&self) {
         let ids = self.jobs().await.iter().map(|job| job.id).collect();
-        let released = self
-            .rig
-            .store
-            .change_jobs(SHARD, ids, DeliveryJobAction::Unhold);
+        let released = self.rig.store.change_jobs(SHARD, ids, DeliveryJobAction::Unhold);
         released.await.unwrap();
     }
 
@@ -140,10 +137,7 @@ impl Site {
         let store = Arc::new(self.rig.store.clone());
         let local = LocalTransport::new(store.clone(), store.clone());
         let transport = SiteTransport(
-            RoutingTransport {
-                local,
-                remote: None,
-            },
+            RoutingTransport { local, remote: None },
             ScriptedTransport(Arc::clone(&self.rig.remotes)),
         );
         let transport = Arc::new(transport);
@@ -266,8 +260,7 @@ async fn below_level_14_a_failed_forward_bounces_and_nothing_is_held() {
     let site = Site::new().await;
     site.rig.store.set_level(Feature::Custody.level() - 1);
     site.enqueue(site.forward(&[REFUSING], false)).await;
-    site.enqueue(site.mail("noreply@refusing.test", &[REFUSING]))
-        .await;
+    site.enqueue(site.mail("noreply@refusing.test", &[REFUSING])).await;
     assert_eq!(site.run().await, []);
     assert_eq!(site.rig.remotes.delivered(), [SENDER]);
     assert_eq!(site.count(site.ann, "INBOX").await, 0);

@@ -51,10 +51,7 @@ async fn job_waits_for_its_journal_report_and_is_journaled_once() {
     let mut mail = rig.mail(&["a@one.test"]);
     mail.envelope.custody.is_journal_due = true;
     rig.store.enqueue(mail, None, None).await.unwrap();
-    let settings = QueueRunnerSettings {
-        journal: Some(Arc::clone(&journal) as _),
-        ..settings()
-    };
+    let settings = QueueRunnerSettings { journal: Some(Arc::clone(&journal) as _), ..settings() };
     let _runner = rig.runner_with(100, settings);
     let diagnostic = deferral(&rig, 1).await;
     assert!(!diagnostic.contains("journal"), "{diagnostic}");

@@ -63,11 +63,7 @@ impl ScriptedRemotes {
     }
 
     pub(crate) fn delivered(&self) -> Vec<String> {
-        self.delivered
-            .lock()
-            .iter()
-            .map(|(to, _)| to.clone())
-            .collect()
+        self.delivered.lock().iter().map(|(to, _)| to.clone()).collect()
     }
 }
 
@@ -86,11 +82,7 @@ impl ScriptedTransport {
             RemoteBehaviour::Unreachable => Err(UnreachableDestination::Temporary(
                 DeliveryDiagnostic::local("4.4.1", "no answer"),
             )),
-            behaviour => Ok(Box::new(ScriptedConnection(
-                Arc::clone(&self.0),
-                behaviour,
-                user,
-            ))),
+            behaviour => Ok(Box::new(ScriptedConnection(Arc::clone(&self.0), behaviour, user))),
         }
     }
 }
@@ -124,11 +116,7 @@ impl TransportConnection for ScriptedConnection {
             let failure = || {
                 DeliveryDiagnostic::from_remote("mx.remote.test", "5.1.1", "550 5.1.1 no such user")
             };
-            let body = attempt
-                .body
-                .read_head(usize::MAX)
-                .await
-                .expect("the body is there");
+            let body = attempt.body.read_head(usize::MAX).await.expect("the body is there");
             match &self.1 {
                 RemoteBehaviour::Refuses => {
                     return AttemptResults::all(recipients, &DeliveryResult::Refused(failure()));
@@ -161,11 +149,7 @@ impl TransportConnection for ScriptedConnection {
             }
             let status =
                 DeliveryDiagnostic::from_remote("mx.remote.test", "2.0.0", "250 2.0.0 taken");
-            let delivered = DeliveryResult::Delivered {
-                status,
-                reports: false,
-                is_final: false,
-            };
+            let delivered = DeliveryResult::Delivered { status, reports: false, is_final: false };
             AttemptResults::all(recipients, &delivered)
         }
         .boxed()
@@ -187,10 +171,7 @@ pub(crate) struct Rig {
 
 impl Rig {
     pub(crate) fn new() -> Rig {
-        Rig {
-            store: MemoryCluster::new(),
-            remotes: Arc::default(),
-        }
+        Rig { store: MemoryCluster::new(), remotes: Arc::default() }
     }
 
     pub(crate) fn runner(&self, client: u64) -> (QueueRunner, MemoryCluster) {
@@ -204,12 +185,8 @@ impl Rig {
     ) -> (QueueRunner, MemoryCluster) {
         let store = self.store.connect_process();
         let transport = Arc::new(ScriptedTransport(Arc::clone(&self.remotes)));
-        let runner = QueueRunner::start(
-            Arc::new(store.clone()),
-            transport,
-            StoreClientId(client),
-            settings,
-        );
+        let runner =
+            QueueRunner::start(Arc::new(store.clone()), transport, StoreClientId(client), settings);
         (runner, store)
     }
 
@@ -245,15 +222,10 @@ impl Rig {
                 sleep(Duration::from_millis(10)).await;
             }
         };
-        timeout(Duration::from_secs(60), wait)
-            .await
-            .unwrap_or_else(|_| panic!("never: {what}"));
+        timeout(Duration::from_secs(60), wait).await.unwrap_or_else(|_| panic!("never: {what}"));
     }
 
     pub(crate) async fn until_empty(&self) {
-        self.until("the queue is empty", async || {
-            self.summary().await.messages == 0
-        })
-        .await;
+        self.until("the queue is empty", async || self.summary().await.messages == 0).await;
     }
 }

@@ -88,10 +88,7 @@ impl Site {
             host: domain("relay.test"),
             port: 587,
             tls: RelayTls::Verified,
-            login: Some(RelayCredentials {
-                user: user.to_owned(),
-                password: "s3cret".to_owned(),
-            }),
+            login: Some(RelayCredentials { user: user.to_owned(), password: "s3cret".to_owned() }),
         };
         assert!(!format!("{relay:?}").contains("s3cret"));
         self.change(policies::put(sender.local_key(), &relay)).await;
@@ -149,29 +146,20 @@ async fn a_spike_holds_outbound_mail_and_a_release_lasts() {
     site.enqueue(scheduled).await;
     let _runner = site.runner(1);
 
-    site.send_as_ann(&["a@one.test", "b@two.test", "c@three.test"])
-        .await;
+    site.send_as_ann(&["a@one.test", "b@two.test", "c@three.test"]).await;
     site.until_only_held(4).await;
     assert_eq!(site.hold_of_ann().await.unwrap().cause, HoldCause::Spike);
     let hold = site.first_job_hold().await;
-    assert_eq!(
-        (hold.reason, hold.owner),
-        (HoldReason::SendingLimit, HoldOwner::Site)
-    );
+    assert_eq!((hold.reason, hold.owner), (HoldReason::SendingLimit, HoldOwner::Site));
 
     site.send_as_ann(&["bob@example.test", "d@one.test"]).await;
     let of_bob = ["x@one.test", "y@two.test", "z@three.test"];
-    site.enqueue(site.mail(site.bob, "bob@example.test", &of_bob))
-        .await;
+    site.enqueue(site.mail(site.bob, "bob@example.test", &of_bob)).await;
     site.until_only_held(5).await;
     let expected = [&["bob@example.test"][..], &of_bob].concat();
     assert_eq!(site.delivered(), expected);
 
-    site.set_record_of_ann(HoldRecord {
-        hold: None,
-        released_at: Some(Timestamp::now()),
-    })
-    .await;
+    site.set_record_of_ann(HoldRecord { hold: None, released_at: Some(Timestamp::now()) }).await;
     let store = &site.rig.store;
     let (jobs, _) = store.list_jobs(SHARD, None, None, 100).await.unwrap();
     let ids = jobs.iter().map(|job| job.id).collect();
@@ -190,8 +178,7 @@ async fn a_spike_holds_outbound_mail_and_a_release_lasts() {
 async fn sending_limit_leaves_the_hold_of_a_domain_rule_in_place() {
     avoid_hour_boundary().await;
     let site = Site::new().await;
-    site.set_limit(PolicySubject::Site, SendingLimit::HoldRecipients, 1)
-        .await;
+    site.set_limit(PolicySubject::Site, SendingLimit::HoldRecipients, 1).await;
     let by_rule = JobHold {
         reason: HoldReason::Rule,
         owner: HoldOwner::Domain(domain("example.test")),
@@ -211,21 +198,18 @@ async fn sending_limit_leaves_the_hold_of_a_domain_rule_in_place() {
 
 #[tokio::test]
 async fn scheduled_mail_of_a_disabled_account_and_mail_of_a_suspended_domain_are_deferred() {
-    for (is_suspension, expected) in [
-        (false, &["bob@example.test", "now@one.test"][..]),
-        (true, &["bob@example.test"]),
-    ] {
+    for (is_suspension, expected) in
+        [(false, &["bob@example.test", "now@one.test"][..]), (true, &["bob@example.test"])]
+    {
         let site = Site::new().await;
         let later = ["later@two.test", "all@example.test"];
         let mut scheduled = site.mail(site.ann, "ann@example.test", &later);
         scheduled.envelope.custody.is_scheduled = true;
         site.enqueue(scheduled).await;
-        site.send_as_ann(&["bob@example.test", "now@one.test"])
-            .await;
+        site.send_as_ann(&["bob@example.test", "now@one.test"]).await;
         if is_suspension {
             let key = DomainSuspension::key(&domain("example.test"));
-            site.change(policies::put(key, &DomainSuspension::default()))
-                .await;
+            site.change(policies::put(key, &DomainSuspension::default())).await;
         } else {
             let (address, enabled) = (address("ann@example.test"), false);
             let disable = MetaCommand::SetEnabled { address, enabled };
@@ -252,16 +236,14 @@ async fn mail_of_a_suspended_domain_stays_deferred_after_its_account_is_removed(
     forwarded.envelope.prefix = b"Delivered-To: ann@example.test\r\n".to_vec();
     site.enqueue(forwarded).await;
     let key = DomainSuspension::key(&domain("example.test"));
-    site.change(policies::put(key, &DomainSuspension::default()))
-        .await;
+    site.change(policies::put(key, &DomainSuspension::default())).await;
     let remove = meta_command::remove_account(address("ann@example.test"));
     site.rig.store.write(remove).await.unwrap().unwrap();
     let _runner = site.runner(1);
     let is_settled = async || {
         let listed = site.rig.store.list_jobs(SHARD, None, None, 10).await;
         let jobs = listed.unwrap().0;
-        jobs.iter()
-            .all(|job| job.recipients[0].last_diagnostic.is_some())
+        jobs.iter().all(|job| job.recipients[0].last_diagnostic.is_some())
     };
     site.rig.until("each job has a result", is_settled).await;
     assert_eq!(site.delivered(), Vec::<String>::new());
@@ -272,21 +254,18 @@ async fn mail_of_a_suspended_domain_stays_deferred_after_its_account_is_removed(
 async fn queued_mail_of_programs_and_devices_is_deferred_by_a_suspension() {
     let site = Site::new().await;
     let program = crate::program_account(7);
-    site.enqueue(site.mail(program, "shop@example.test", &["a@one.test"]))
-        .await;
+    site.enqueue(site.mail(program, "shop@example.test", &["a@one.test"])).await;
     let mut of_device = site.mail(program, "scan@else.test", &["b@two.test"]);
     of_device.envelope.account = None;
     of_device.envelope.prefix = b"DKIM-Signature: v=1;\r\n\td=example.test; s=a\r\n".to_vec();
     site.enqueue(of_device).await;
     let key = DomainSuspension::key(&domain("example.test"));
-    site.change(policies::put(key, &DomainSuspension::default()))
-        .await;
+    site.change(policies::put(key, &DomainSuspension::default())).await;
     let _runner = site.runner(1);
     let is_settled = async || {
         let listed = site.rig.store.list_jobs(SHARD, None, None, 10).await;
         let jobs = listed.unwrap().0;
-        jobs.iter()
-            .all(|job| job.recipients[0].last_diagnostic.is_some())
+        jobs.iter().all(|job| job.recipients[0].last_diagnostic.is_some())
     };
     site.rig.until("each job has a result", is_settled).await;
     assert_eq!(site.delivered(), Vec::<String>::new());
@@ -313,8 +292,7 @@ async fn counts_of_all_front_ends_add_up() {
 async fn bounces_of_submitted_mail_cause_a_hold() {
     avoid_hour_boundary().await;
     let site = Site::new().await;
-    site.set_limit(PolicySubject::Site, SendingLimit::HoldBounces, 1)
-        .await;
+    site.set_limit(PolicySubject::Site, SendingLimit::HoldBounces, 1).await;
     let remotes = &site.rig.remotes;
     remotes.set_behaviour("one.test", RemoteBehaviour::Refuses);
     let _runner = site.runner(1);
@@ -349,20 +327,13 @@ async fn a_job_that_waits_for_a_connection_is_held_too() {
         domain: Some(domain("example.test")),
         administrator: Some("carol".to_owned()),
     };
-    site.set_record_of_ann(HoldRecord {
-        hold: Some(hold),
-        released_at: None,
-    })
-    .await;
+    site.set_record_of_ann(HoldRecord { hold: Some(hold), released_at: None }).await;
     gate.add_permits(2);
     site.until_only_held(1).await;
     assert_eq!(site.delivered(), ["a@one.test"]);
     let hold = site.first_job_hold().await;
     let owner = HoldOwner::Domain(domain("example.test"));
-    assert_eq!(
-        (hold.reason, hold.owner),
-        (HoldReason::Administrator, owner)
-    );
+    assert_eq!((hold.reason, hold.owner), (HoldReason::Administrator, owner));
     assert!(hold.detail.starts_with("carol"), "{}", hold.detail);
 }
 
@@ -386,10 +357,8 @@ async fn queued_mail_takes_the_most_specific_relay_host_and_login() {
     added.await.unwrap();
     let shop = RelayedSender::Address(address("shop@example.test"));
     site.set_relay(shop, "shop").await;
-    site.set_relay(RelayedSender::Account(site.ann), "ann")
-        .await;
-    site.set_relay(RelayedSender::Domain(domain("example.test")), "all")
-        .await;
+    site.set_relay(RelayedSender::Account(site.ann), "ann").await;
+    site.set_relay(RelayedSender::Domain(domain("example.test")), "all").await;
     let _runner = site.runner(1);
     site.rig.until_empty().await;
     let expected = [
@@ -407,10 +376,8 @@ async fn queued_mail_takes_the_most_specific_relay_host_and_login() {
 #[tokio::test]
 async fn a_failing_route_does_not_delay_the_others() {
     let site = Site::new().await;
-    site.set_relay(RelayedSender::Account(site.ann), "broken")
-        .await;
-    site.set_relay(RelayedSender::Account(site.bob), "bob")
-        .await;
+    site.set_relay(RelayedSender::Account(site.ann), "broken").await;
+    site.set_relay(RelayedSender::Account(site.bob), "bob").await;
     for route in ["broken", "one.test"] {
         let remotes = &site.rig.remotes;
         remotes.set_behaviour(route, RemoteBehaviour::Unreachable);
@@ -424,8 +391,7 @@ async fn a_failing_route_does_not_delay_the_others() {
     };
     site.rig.until("both routes have failed", have_failed).await;
     assert_eq!(site.rig.summary().await.destinations[0].backoff_until, None);
-    site.enqueue(site.mail(site.bob, "bob@example.test", &["b@one.test"]))
-        .await;
+    site.enqueue(site.mail(site.bob, "bob@example.test", &["b@one.test"])).await;
     let is_sent = async || site.delivered() == ["b@one.test as bob"];
     site.rig.until("the other login works", is_sent).await;
 }
@@ -433,8 +399,7 @@ async fn a_failing_route_does_not_delay_the_others() {
 #[tokio::test]
 async fn replies_forwards_and_bounces_take_the_relay_host_of_the_account() {
     let site = Site::new().await;
-    site.set_relay(RelayedSender::Domain(domain("example.test")), "gate")
-        .await;
+    site.set_relay(RelayedSender::Domain(domain("example.test")), "gate").await;
     let mut reply = site.rig.mail(&["reply@one.test"]);
     reply.envelope.reverse_path = ReversePath::Null;
     reply.envelope.origin = QueuedMessageOrigin::Automatic;
@@ -443,11 +408,8 @@ async fn replies_forwards_and_bounces_take_the_relay_host_of_the_account() {
     let mut forward = site.mail(site.ann, "srs@other.test", &["forward@one.test"]);
     forward.envelope.origin = QueuedMessageOrigin::Forward;
     site.enqueue(forward).await;
-    site.rig
-        .remotes
-        .set_behaviour("two.test", RemoteBehaviour::Refuses);
-    site.enqueue(site.mail(site.ann, "bounce@one.test", &["nobody@two.test"]))
-        .await;
+    site.rig.remotes.set_behaviour("two.test", RemoteBehaviour::Refuses);
+    site.enqueue(site.mail(site.ann, "bounce@one.test", &["nobody@two.test"])).await;
     let _runner = site.runner(1);
     site.rig.until_empty().await;
     let expected = ["bounce", "forward", "reply"].map(|name| format!("{name}@one.test as gate"));
@@ -461,31 +423,17 @@ async fn personal_mail_overtakes_a_newsletter_to_a_slow_host() {
     let slow = RemoteBehaviour::RepliesLate(Arc::clone(&gate));
     site.rig.remotes.set_behaviour("one.test", slow);
     for number in 0..120 {
-        site.send_as_ann(&[&format!("reader{number}@one.test")])
-            .await;
+        site.send_as_ann(&[&format!("reader{number}@one.test")]).await;
     }
     let runner = site.runner(1);
-    site.rig
-        .until("the newsletter begins", async || {
-            site.delivered().len() == 1
-        })
-        .await;
+    site.rig.until("the newsletter begins", async || site.delivered().len() == 1).await;
     let mail = site.mail(site.bob, "bob@example.test", &["friend@one.test"]);
-    let (claim, asked) = (
-        runner.handle().claim_request_for(&mail),
-        tokio::time::Instant::now(),
-    );
+    let (claim, asked) = (runner.handle().claim_request_for(&mail), tokio::time::Instant::now());
     let queued = site.rig.store.enqueue(mail, None, claim).await.unwrap();
-    assert!(
-        runner
-            .handle()
-            .accept_jobs(SHARD, queued.claimed.unwrap(), asked)
-    );
+    assert!(runner.handle().accept_jobs(SHARD, queued.claimed.unwrap(), asked));
     tokio::time::sleep(Duration::from_millis(100)).await;
     gate.add_permits(2);
-    site.rig
-        .until("two more are sent", async || site.delivered().len() == 3)
-        .await;
+    site.rig.until("two more are sent", async || site.delivered().len() == 3).await;
     assert_eq!(site.delivered()[0], "friend@one.test");
 }
 
@@ -496,9 +444,7 @@ impl ReleaseCheck for Canceling {
     fn release<'a>(&'a self, _: AccountId, _: &'a str) -> StoreFuture<'a, bool> {
         Box::pin(async move {
             let job = self.0.list_jobs(SHARD, None, None, 1).await?.0[0].id;
-            let held = self
-                .0
-                .change_jobs(SHARD, vec![job], DeliveryJobAction::Hold);
+            let held = self.0.change_jobs(SHARD, vec![job], DeliveryJobAction::Hold);
             held.await.map(|_| false)
         })
     }
@@ -514,10 +460,7 @@ async fn scheduled_mail_that_fails_the_release_check_is_not_sent() {
     let store = Arc::new(site.rig.store.connect_process());
     let policies = SenderPolicies::new(store.clone(), store.clone(), store.clone());
     policies.check_releases_with(Box::new(Canceling(store)));
-    let settings = QueueRunnerSettings {
-        sender_policies: Some(policies),
-        ..settings()
-    };
+    let settings = QueueRunnerSettings { sender_policies: Some(policies), ..settings() };
     let _runner = site.rig.runner_with(1, settings).0;
     site.until_only_held(1).await;
     assert_eq!(site.delivered(), ["now@one.test"]);

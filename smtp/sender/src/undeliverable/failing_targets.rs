@@ -100,10 +100,7 @@ struct Cache {
 impl FailingTargets {
     /// Creates an empty cache, which the first lookup fills.
     pub fn new(directory: Arc<dyn AccountDirectory>) -> FailingTargets {
-        FailingTargets {
-            directory,
-            cache: Arc::default(),
-        }
+        FailingTargets { directory, cache: Arc::default() }
     }
 
     /// True if new mail for the address must be deferred. Ignores case and the subaddress. If the
@@ -119,20 +116,13 @@ impl FailingTargets {
         if self.is_listed(address) {
             return true;
         }
-        let owner = Box::pin(timeout(
-            READ_TIMEOUT,
-            subaddress_owner(&*self.directory, address),
-        ))
-        .await;
+        let owner =
+            Box::pin(timeout(READ_TIMEOUT, subaddress_owner(&*self.directory, address))).await;
         matches!(owner, Ok(Ok(Some(owner))) if self.is_listed(&owner))
     }
 
     fn is_listed(&self, address: &Address) -> bool {
-        self.cache
-            .lock()
-            .digests
-            .binary_search(&digest(address))
-            .is_ok()
+        self.cache.lock().digests.binary_search(&digest(address)).is_ok()
     }
 
     /// True for the one caller that must read the list again. The others use the last list.

@@ -38,12 +38,7 @@ async fn hold(
         destination: domain("remote.test"),
         recipients: vec![recipient(&format!("{user}@remote.test"))],
         due: None,
-        hold: Some(JobHold {
-            reason,
-            owner: HoldOwner::Site,
-            detail: String::new(),
-            since,
-        }),
+        hold: Some(JobHold { reason, owner: HoldOwner::Site, detail: String::new(), since }),
     };
     let mail = OutgoingMessage {
         envelope,
@@ -83,10 +78,7 @@ async fn only_undeliverable_holds_expire_and_only_after_30_days() {
         hold(&cluster, user, reason, trust, day(since)).await;
     }
     let recorder = Recorder::start("n1", Arc::new(cluster.clone()), Arc::new(cluster.clone()));
-    let expiry = UndeliverableExpiry {
-        tracer: recorder.tracer(),
-        ..expiry(&cluster, 10)
-    };
+    let expiry = UndeliverableExpiry { tracer: recorder.tracer(), ..expiry(&cluster, 10) };
     expiry.run(Timestamp(day(30).0 - 1)).await.unwrap();
     assert_eq!(queued(&cluster).await.len(), 4);
     expiry.run(day(31)).await.unwrap();
@@ -141,9 +133,8 @@ async fn full_store_defers_failing_targets_until_it_has_room() {
 #[tokio::test]
 async fn longest_list_fits_in_a_setting_and_keeps_the_largest_targets() {
     let cluster = MemoryCluster::new();
-    let addresses: Vec<_> = (0..=TARGETS_MAX)
-        .map(|number| address(&format!("u{number}@remote.test")))
-        .collect();
+    let addresses: Vec<_> =
+        (0..=TARGETS_MAX).map(|number| address(&format!("u{number}@remote.test"))).collect();
     let full = FullStore::new(addresses.iter().zip(0..));
     FullStore::publish(&cluster, Some(full)).await.unwrap();
     let failing = FailingTargets::new(Arc::new(cluster));

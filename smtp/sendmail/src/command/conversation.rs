@@ -122,21 +122,13 @@ mod tests {
             Ok(())
         })
         .unwrap();
-        let [(from, to, text)] = &taken[..] else {
-            panic!("{taken:?}")
-        };
+        let [(from, to, text)] = &taken[..] else { panic!("{taken:?}") };
         assert_eq!(
             (&**from, &to[..], &text[..]),
-            (
-                "a@b.test",
-                &["root".to_owned()][..],
-                &b"A: 1\r\n\r\n.x\r\n"[..]
-            )
+            ("a@b.test", &["root".to_owned()][..], &b"A: 1\r\n\r\n.x\r\n"[..])
         );
         assert!(
-            String::from_utf8(heard)
-                .unwrap()
-                .ends_with("250 2.0.0 taken\r\n221 2.0.0 bye\r\n")
+            String::from_utf8(heard).unwrap().ends_with("250 2.0.0 taken\r\n221 2.0.0 bye\r\n")
         );
     }
 }

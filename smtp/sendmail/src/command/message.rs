@@ -13,9 +13,7 @@ const NO_DOMAIN: &[u8] = b"MISSING_DOMAIN";
 /// Converts line endings to CRLF, and removes a byte order mark and a leading mbox `From ` line.
 /// With `ends_at_dot`, a line with a single dot ends the message.
 pub fn normalised(message: &[u8], ends_at_dot: bool) -> Vec<u8> {
-    let message = message
-        .strip_prefix("\u{feff}".as_bytes())
-        .unwrap_or(message);
+    let message = message.strip_prefix("\u{feff}".as_bytes()).unwrap_or(message);
     let mut made = Vec::with_capacity(message.len() + message.len() / 32);
     let mut lines = message.split_inclusive(|byte| *byte == b'\n').peekable();
     let is_of_file = |line: &&[u8]| line.starts_with(b"From ") || line.starts_with(b">From ");
@@ -55,9 +53,7 @@ pub fn listed(arguments: &[String]) -> Result<Vec<String>, SendmailError> {
     for argument in arguments {
         let named: Vec<String> = addresses(argument.as_bytes()).collect();
         if named.is_empty() {
-            return Err(SendmailError::Usage(format!(
-                "{argument:?} is not a valid address"
-            )));
+            return Err(SendmailError::Usage(format!("{argument:?} is not a valid address")));
         }
         all.extend(named);
     }
@@ -177,10 +173,7 @@ mod tests {
     fn lines_end_as_in_mail() {
         let normalised =
             |text: &str, dot| String::from_utf8(normalised(text.as_bytes(), dot)).unwrap();
-        assert_eq!(
-            normalised("From x y\na\nb\r\nc\r\r\nd", false),
-            "a\r\nb\r\nc\r\nd\r\n"
-        );
+        assert_eq!(normalised("From x y\na\nb\r\nc\r\r\nd", false), "a\r\nb\r\nc\r\nd\r\n");
         assert_eq!(normalised("a\n.\nb\n", true), "a\r\n");
         assert_eq!(normalised("a\n.\nb\n", false), "a\r\n.\r\nb\r\n");
         assert_eq!(normalised("a\rb\n\nc", false), "a\r\nb\r\n\r\nc\r\n");
@@ -214,10 +207,7 @@ mod tests {
         let mut to = Vec::new();
         let left = take_recipients(with_body_separated(message.to_vec()), &mut to);
         assert_eq!(to, ["a@b.test"]);
-        assert_eq!(
-            left,
-            b"To: a@b.test\r\n\r\nhello\r\nCc: x@far.test\r\nBcc: y@far.test\r\n"
-        );
+        assert_eq!(left, b"To: a@b.test\r\n\r\nhello\r\nCc: x@far.test\r\nBcc: y@far.test\r\n");
     }
 
     #[test]
@@ -242,10 +232,7 @@ mod tests {
 
     #[test]
     fn a_byte_order_mark_hides_no_recipient() {
-        let message = normalised(
-            "\u{feff}To: a@x.test\nCc: b@x.test\n\nx\n".as_bytes(),
-            false,
-        );
+        let message = normalised("\u{feff}To: a@x.test\nCc: b@x.test\n\nx\n".as_bytes(), false);
         let mut to = Vec::new();
         take_recipients(with_body_separated(message), &mut to);
         assert_eq!(to, ["a@x.test", "b@x.test"]);

@@ -145,10 +145,7 @@ fn send(config: Option<&Path>, arguments: &[OsString], mailq: Mailq) -> Result<(
         SendmailMode::Send => {
             let mut message = Vec::new();
             let input = io::stdin().lock();
-            input
-                .take(MESSAGE_MAX + 1)
-                .read_to_end(&mut message)
-                .map_err(SendmailError::Read)?;
+            input.take(MESSAGE_MAX + 1).read_to_end(&mut message).map_err(SendmailError::Read)?;
             // Check before any line is dropped; otherwise a truncated message could pass as
             // complete.
             check_size(&message)?;
@@ -161,11 +158,7 @@ fn send(config: Option<&Path>, arguments: &[OsString], mailq: Mailq) -> Result<(
             };
             let from = from();
             let author = message::author(&message, options.name.as_deref(), &from);
-            put(
-                &spool,
-                &envelope(from, to),
-                &[author.as_bytes(), &message].concat(),
-            )
+            put(&spool, &envelope(from, to), &[author.as_bytes(), &message].concat())
         }
     }
 }

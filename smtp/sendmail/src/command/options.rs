@@ -155,8 +155,7 @@ impl SendmailOptions {
     }
 
     fn ignore(&mut self, letter: char, expected: &str) {
-        self.ignored
-            .push(format!("-{letter} is ignored: expected {expected}"));
+        self.ignored.push(format!("-{letter} is ignored: expected {expected}"));
     }
 }
 
@@ -188,9 +187,7 @@ fn sender(value: &str) -> Result<String, SendmailError> {
     let mut named = message::listed(&[value.to_owned()])?;
     match (named.pop(), named.pop()) {
         (Some(sender), None) => Ok(sender),
-        _ => Err(SendmailError::Usage(format!(
-            "{value:?} is not a valid sender address"
-        ))),
+        _ => Err(SendmailError::Usage(format!("{value:?} is not a valid sender address"))),
     }
 }
 
@@ -229,9 +226,6 @@ mod tests {
         assert_eq!(dsn.envid.as_deref(), Some("a+3D1"));
         assert!(dsn.headers_only && !dsn.wants_bounce());
         let invalid = parse("-N never,success -R all -V \u{fc} root");
-        assert_eq!(
-            (invalid.dsn, invalid.ignored.len()),
-            (DsnOptions::default(), 3)
-        );
+        assert_eq!((invalid.dsn, invalid.ignored.len()), (DsnOptions::default(), 3));
     }
 }

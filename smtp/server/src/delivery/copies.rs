@@ -149,11 +149,7 @@ pub(super) async fn reject_larger_than_quota(
 
 /// Returns the outcomes for mailbox copies that the queue will deliver later.
 pub(super) fn hold(plan: &DeliveryPlan) -> CopyOutcomes {
-    let held = |_: &_| {
-        Err(StoreError::Unavailable(
-            "held until its scheduled time".to_owned(),
-        ))
-    };
+    let held = |_: &_| Err(StoreError::Unavailable("held until its scheduled time".to_owned()));
     plan.recipients.iter().map(held).collect()
 }
 
@@ -171,11 +167,7 @@ pub(crate) async fn send(
         None => mailstore.open_operation_sequence().await?,
     };
     let outcomes = match &shared.dependencies.sieve {
-        Some(sieve) => {
-            sieve
-                .deliver(&mut session_sequence, delivery, mail, recipients)
-                .await?
-        }
+        Some(sieve) => sieve.deliver(&mut session_sequence, delivery, mail, recipients).await?,
         None => mailstore.deliver(&mut session_sequence, delivery).await?,
     };
     // An operation without a response blocks its sequence, so the next message uses a new one.

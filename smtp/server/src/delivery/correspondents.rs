@@ -8,13 +8,8 @@ use super::DeliveryContext;
 use crate::transaction::MailTransaction;
 
 /// Fields of automatic replies, redirected mail (RFC 5322 §3.6.6) and mail that a list distributes.
-const IMPERSONAL_FIELDS: [&str; 5] = [
-    "X-Autoreply",
-    "X-Autorespond",
-    "Resent-From",
-    "Resent-To",
-    "List-Id",
-];
+const IMPERSONAL_FIELDS: [&str; 5] =
+    ["X-Autoreply", "X-Autorespond", "Resent-From", "Resent-To", "List-Id"];
 
 /// Words in the addresses and subjects with which users leave a list (RFC 2369 §3.2).
 const UNSUBSCRIBE_WORDS: [&str; 5] = ["unsub", "leave", "remove", "optout", "signoff"];
@@ -40,20 +35,12 @@ impl Correspondents {
         let wanted = routes
             .enumerate()
             .filter(|(_, route)| !route.is_local() && !is_for_unsubscribing(&route.address));
-        Correspondents(
-            wanted
-                .map(|(at, route)| (at, route.address.clone()))
-                .collect(),
-        )
+        Correspondents(wanted.map(|(at, route)| (at, route.address.clone())).collect())
     }
 
     /// Tells the filter of those for whom the message was accepted.
     pub(super) fn record(mut self, context: &DeliveryContext<'_>, replies: &[SmtpReply]) {
-        self.0.retain(|(at, _)| {
-            replies
-                .get(*at)
-                .is_some_and(|reply| !reply.code.is_failure())
-        });
+        self.0.retain(|(at, _)| replies.get(*at).is_some_and(|reply| !reply.code.is_failure()));
         if !self.0.is_empty()
             && let Some(user) = context.logged_in()
             && let Some(filter) = &context.shared.dependencies.filter

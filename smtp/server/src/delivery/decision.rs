@@ -70,12 +70,7 @@ impl DeliveryDecision {
         };
         for (rcpt, copies) in rcpts.iter().zip(&plan.copies_of_rcpt) {
             let delivered_now = copies.iter().filter(|copy| !is_deferred(copy));
-            let reply = reply_for(
-                delivered_now,
-                outcomes,
-                &rcpt.resolved.address,
-                conditions.id,
-            );
+            let reply = reply_for(delivered_now, outcomes, &rcpt.resolved.address, conditions.id);
             decision.replies.push(reply);
             let is_local = rcpt.resolved.is_local();
             let is_fully_delivered = is_local && !copies.iter().any(|copy| is_deferred(&copy));
@@ -88,10 +83,7 @@ impl DeliveryDecision {
             });
             let queued = left.map(|rcpt| {
                 let copies = plan.copies_of_rcpt[rcpt].iter();
-                QueuedPart {
-                    rcpt,
-                    deferred_copies: copies.filter(is_deferred).copied().collect(),
-                }
+                QueuedPart { rcpt, deferred_copies: copies.filter(is_deferred).copied().collect() }
             });
             decision.queued = queued.collect();
         }
@@ -107,11 +99,7 @@ impl DeliveryDecision {
         is_newly_queued: bool,
     ) -> Vec<usize> {
         let is_retried = |rcpt: &usize| {
-            let copies = || {
-                plan.copies_of_rcpt[*rcpt]
-                    .iter()
-                    .map(|copy| &outcomes[*copy])
-            };
+            let copies = || plan.copies_of_rcpt[*rcpt].iter().map(|copy| &outcomes[*copy]);
             let is_new = copies().any(|copy| matches!(copy, Ok(DeliveryOutcome::Delivered(_))));
             !is_new
                 && match self.is_fully_delivered[*rcpt] {
@@ -168,9 +156,7 @@ impl DeliveryDecision {
         let behind = |failed: bool| -> HashSet<usize> {
             let those = self.replies.iter().zip(&plan.copies_of_rcpt);
             let those = those.filter(|(reply, _)| reply.code.is_failure() == failed);
-            those
-                .flat_map(|(_, copies)| copies.iter().copied())
-                .collect()
+            those.flat_map(|(_, copies)| copies.iter().copied()).collect()
         };
         let mut indexes: Vec<usize> = behind(false).difference(&behind(true)).copied().collect();
         indexes.sort_unstable();
@@ -245,10 +231,7 @@ pub(crate) fn has_remote_recipients(rcpts: &[AcceptedRecipient]) -> bool {
 /// Returns the parts to queue for the remote recipients only, without deferred local copies.
 pub(crate) fn remote_parts(rcpts: &[AcceptedRecipient]) -> Vec<QueuedPart> {
     let is_remote = |rcpt: &usize| !rcpts[*rcpt].resolved.is_local();
-    let part = |rcpt| QueuedPart {
-        rcpt,
-        deferred_copies: Vec::new(),
-    };
+    let part = |rcpt| QueuedPart { rcpt, deferred_copies: Vec::new() };
     (0..rcpts.len()).filter(is_remote).map(part).collect()
 }
 

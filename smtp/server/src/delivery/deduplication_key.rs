@@ -31,10 +31,7 @@ mod tests {
     #[test]
     fn only_a_header_field_with_a_value_is_a_message_id() {
         for (message, expected) in [
-            (
-                "Subject: x\r\nMessage-Id:\r\n <1@a.test>\r\n\r\ntext\r\n",
-                true,
-            ),
+            ("Subject: x\r\nMessage-Id:\r\n <1@a.test>\r\n\r\ntext\r\n", true),
             ("Message-ID: <>\r\n\r\ntext\r\n", false),
             ("Message-ID: \r\n\r\ntext\r\n", false),
             ("Subject: x\r\n\r\nMessage-ID: <1@a.test>\r\n", false),

@@ -76,9 +76,7 @@ pub(crate) async fn check_quarantine(
     is_logged_in: bool,
 ) -> Result<(), SmtpReply> {
     if shared.outgoing.is_none() {
-        return Err(deferral(
-            "the message must be held, but this server has no queue",
-        ));
+        return Err(deferral("the message must be held, but this server has no queue"));
     }
     let directory = &*shared.dependencies.directory;
     let is_full = match is_logged_in {
@@ -163,10 +161,7 @@ async fn enqueue_all(
     let mailstore = &*shared.dependencies.mailstore;
     mailstore.resolve_subaddresses(&mut plan.recipients).await;
     plan.redirect_to_junk(shared, &prepared.junk_accounts).await;
-    let part = |(rcpt, deferred_copies)| QueuedPart {
-        rcpt,
-        deferred_copies,
-    };
+    let part = |(rcpt, deferred_copies)| QueuedPart { rcpt, deferred_copies };
     let copies = mem::take(&mut plan.copies_of_rcpt).into_iter();
     let parts: Vec<QueuedPart> = copies.enumerate().map(part).collect();
     let enqueued = outgoing::enqueue(context, prepared, &plan, &parts, Some(hold)).await;

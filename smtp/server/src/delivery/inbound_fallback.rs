@@ -43,27 +43,15 @@ pub(super) async fn apply<'a>(
     filter.on_reset();
     let (tls, ip) = (context.trace.tls, context.trace.ip);
     let hello = context.hello.map(|name| HelloInfo { name, tls });
-    filter
-        .switch_to(SmtpServiceKind::Mx, rights.filtering.clone(), hello)
-        .await?;
+    filter.switch_to(SmtpServiceKind::Mx, rights.filtering.clone(), hello).await?;
     filter.on_mail(&transaction.mail, None).await?;
-    let stranger = RuleClient {
-        user: None,
-        is_device: false,
-        ip,
-    };
+    let stranger = RuleClient { user: None, is_device: false, ip };
     for at in 0..transaction.recipients.len() {
         let route = transaction.recipients[at].resolved.clone();
         access_rules::check_recipient(context.shared, stranger, transaction, &route).await?;
-        filter
-            .on_rcpt(transaction.recipients[at].to_recipient_info())
-            .await?;
+        filter.on_rcpt(transaction.recipients[at].to_recipient_info()).await?;
     }
-    Ok(Some(DeliveryContext {
-        user: None,
-        permission: None,
-        ..context.clone()
-    }))
+    Ok(Some(DeliveryContext { user: None, permission: None, ..context.clone() }))
 }
 
 /// True if the client may not use the message's authors, but a stranger in its place could.

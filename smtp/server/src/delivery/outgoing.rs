@@ -78,10 +78,7 @@ pub(crate) async fn prepare_outgoing(
     })?;
     let signers =
         MessageSigners::find_signers(context, mail, octets, basis, authentication, rcpts).await;
-    Ok((
-        reverse_paths,
-        signers.map_err(|error| reply_to_error(&error))?,
-    ))
+    Ok((reverse_paths, signers.map_err(|error| reply_to_error(&error))?))
 }
 
 /// Reverse paths for an outgoing message, or the reason why it may not be forwarded.
@@ -113,11 +110,7 @@ pub(crate) fn check_binary_relay(is_binary: bool, leaves: bool) -> Result<(), Sm
         return Ok(());
     }
     let text = "the message has binary parts, which must be encoded for remote recipients";
-    Err(SmtpReply::new(
-        ReplyCode::TransactionFailed554,
-        EnhancedCode::CONVERSION_UNSUPPORTED,
-        text,
-    ))
+    Err(SmtpReply::new(ReplyCode::TransactionFailed554, EnhancedCode::CONVERSION_UNSUPPORTED, text))
 }
 
 /// Enqueues a message for the recipients that the queue must deliver to, under `hold` if given.
@@ -128,12 +121,7 @@ pub(super) async fn enqueue(
     queued: &[QueuedPart],
     hold: Option<&JobHold>,
 ) -> Result<Enqueued, StoreError> {
-    let Some(outgoing) = context
-        .shared
-        .outgoing
-        .as_ref()
-        .filter(|_| !queued.is_empty())
-    else {
+    let Some(outgoing) = context.shared.outgoing.as_ref().filter(|_| !queued.is_empty()) else {
         return Ok(Enqueued::default());
     };
     let is_external = |part: &QueuedPart| !prepared.rcpts[part.rcpt].resolved.external.is_empty();
@@ -169,16 +157,10 @@ pub(super) async fn enqueue(
                 fields: prepared.fields_for(copy.account),
             })
         });
-        OutgoingRecipient {
-            rcpt,
-            deferred_copies: copies.collect(),
-        }
+        OutgoingRecipient { rcpt, deferred_copies: copies.collect() }
     });
     let recipients: Vec<OutgoingRecipient<'_>> = recipients.collect();
-    let transmission = Transmission {
-        key: prepared.key,
-        begun: context.begun,
-    };
+    let transmission = Transmission { key: prepared.key, begun: context.begun };
     let enqueued = enqueuer.enqueue(&recipients, transmission).await?;
     crate::message_trace::note_queued(&recipients, context.release_at(), hold);
     Ok(enqueued)
@@ -197,9 +179,7 @@ async fn can_keep_provenance(
         context.submitting_account().is_some() && !prepared.provenance.is_author_verified;
     match level.await {
         Ok(Ok(has_sieve)) => Ok(has_sieve),
-        _ if is_needed => Err(StoreError::Unavailable(
-            "cannot read the feature level".to_owned(),
-        )),
+        _ if is_needed => Err(StoreError::Unavailable("cannot read the feature level".to_owned())),
         _ => Ok(false),
     }
 }
@@ -212,21 +192,13 @@ fn account_address(account: &LocalRecipient, copy: &MailboxRecipient, named: &Ad
     // Scripts must find the detail after the delimiter that the sender used.
     if let (Some(detail), Some(mailbox)) = (&account.mailbox, &copy.mailbox)
         && detail.as_str().eq_ignore_ascii_case(mailbox.as_str())
-        && named
-            .local
-            .delimiter_before(detail.as_str())
-            .is_some_and(|c| c != SUBADDRESS_SEPARATOR)
-        && RecipientDelimiters::ALL
-            .users(&named.to_lowercase())
-            .contains(&address.to_lowercase())
+        && named.local.delimiter_before(detail.as_str()).is_some_and(|c| c != SUBADDRESS_SEPARATOR)
+        && RecipientDelimiters::ALL.users(&named.to_lowercase()).contains(&address.to_lowercase())
     {
         return named.clone();
     }
     // Text after the first separator would be parsed as the mailbox name.
-    let mailbox = copy
-        .mailbox
-        .as_ref()
-        .filter(|_| !user.contains(SUBADDRESS_SEPARATOR));
+    let mailbox = copy.mailbox.as_ref().filter(|_| !user.contains(SUBADDRESS_SEPARATOR));
     let detailed = mailbox.and_then(|mailbox| {
         let local = format!("{user}{SUBADDRESS_SEPARATOR}{}", mailbox.as_str());
         let escaped = local.replace('\\', "\\\\").replace('"', "\\\"");

@@ -124,10 +124,7 @@ pub(super) async fn judge(
     let rule_index = rules.index.clone();
     let client = filter.original_client(trace.ip, &octets);
     let rules = MessageRules::new(context, client, &rules, &mail.reverse_path, &octets);
-    let allow_rules = rules.as_ref().map(|rules| AllowRules {
-        rules,
-        rcpts: &rcpts,
-    });
+    let allow_rules = rules.as_ref().map(|rules| AllowRules { rules, rcpts: &rcpts });
     let recipients = rcpts.iter().map(AcceptedRecipient::to_recipient_info);
     let received = ReceivedMessage {
         id: trace.id,
@@ -158,25 +155,12 @@ pub(super) async fn judge(
         instructions.authentication = SenderAuthentication::NotChecked;
     }
     let held = match &rules {
-        Some(rules) => rules.apply(
-            context,
-            &mut rcpts,
-            &mut instructions,
-            &mut looping,
-            discards,
-        )?,
+        Some(rules) => {
+            rules.apply(context, &mut rcpts, &mut instructions, &mut looping, discards)?
+        }
         None => HeldDestinations::new(),
     };
-    Ok(Some(JudgedMessage {
-        mail,
-        rcpts,
-        octets,
-        looping,
-        held,
-        rule_index,
-        client,
-        instructions,
-    }))
+    Ok(Some(JudgedMessage { mail, rcpts, octets, looping, held, rule_index, client, instructions }))
 }
 
 /// Applies the filter's changes, then checks and prepares the message. An error applies to all
@@ -202,15 +186,8 @@ pub(super) async fn prepare(
     let sender = mail.reverse_path.clone();
     let has_message_id = has_message_id(&octets);
     let named = rcpts.len();
-    apply_envelope_changes(
-        context,
-        &mut mail,
-        &octets,
-        &mut rcpts,
-        &mut instructions,
-        discards,
-    )
-    .await?;
+    apply_envelope_changes(context, &mut mail, &octets, &mut rcpts, &mut instructions, discards)
+        .await?;
     let restrictions = CopyRestrictions {
         context,
         sender: &sender,
@@ -239,12 +216,7 @@ pub(super) async fn prepare(
         custody.sender_trust = SenderTrust::Unverified;
     }
     let is_forged = is_probably_forged(context, &instructions, custody.sender_trust).await;
-    limit_reports(
-        &mut mail,
-        &mut rcpts,
-        &instructions.authentication,
-        is_forged,
-    );
+    limit_reports(&mut mail, &mut rcpts, &instructions.authentication, is_forged);
     let wants_report = |rcpt: &AcceptedRecipient| rcpt.notify.is_some_and(|notify| notify.success);
     let report_header = match rcpts.iter().any(wants_report) {
         true => mailrook_sender::bounded_header(&octets).to_vec(),
@@ -284,13 +256,8 @@ pub(super) async fn prepare(
         }
         None => random_key().map_err(|error| policy::store_unreachable(&error))?,
     };
-    let provenance = sieve::provenance(
-        context,
-        &mail.reverse_path,
-        &instructions,
-        message.is_binary,
-        basis,
-    );
+    let provenance =
+        sieve::provenance(context, &mail.reverse_path, &instructions, message.is_binary, basis);
     Ok(PreparedDelivery {
         key,
         provenance,
@@ -364,10 +331,7 @@ async fn is_probably_forged(
     }
     let mailstore = &context.shared.dependencies.mailstore;
     trust != SenderTrust::Trusted
-        || !matches!(
-            mailstore.has_known_feature(Feature::Custody).await,
-            Ok(true)
-        )
+        || !matches!(mailstore.has_known_feature(Feature::Custody).await, Ok(true))
 }
 
 /// Limits the DSNs that are sent if the envelope sender may be spoofed.
@@ -378,14 +342,10 @@ fn limit_reports(
     is_forged: bool,
 ) {
     if is_forged {
-        rcpts
-            .iter_mut()
-            .for_each(AcceptedRecipient::disable_reports);
+        rcpts.iter_mut().for_each(AcceptedRecipient::disable_reports);
     }
     if !policy::is_sender_authenticated(&mail.reverse_path, authentication) {
-        rcpts
-            .iter_mut()
-            .for_each(AcceptedRecipient::report_failures_only);
+        rcpts.iter_mut().for_each(AcceptedRecipient::report_failures_only);
         // Otherwise anyone could use a bounce to send arbitrary content to a third party.
         mail.ret = Some(RetParameter::Headers);
     }

@@ -13,19 +13,12 @@ use crate::policy;
 /// retry may then deliver the rest.
 pub(super) fn worst_reply(replies: &[SmtpReply]) -> Option<SmtpReply> {
     let failures = || replies.iter().filter(|reply| reply.code.is_failure());
-    failures()
-        .find(|reply| reply.code.is_temporary())
-        .or_else(|| failures().next())
-        .cloned()
+    failures().find(|reply| reply.code.is_temporary()).or_else(|| failures().next()).cloned()
 }
 
 /// Reply for a message that is stored under this id.
 pub(super) fn stored_reply(id: &str) -> SmtpReply {
-    SmtpReply::new(
-        ReplyCode::Ok250,
-        EnhancedCode::OTHER,
-        format!("stored as {id}"),
-    )
+    SmtpReply::new(ReplyCode::Ok250, EnhancedCode::OTHER, format!("stored as {id}"))
 }
 
 /// Reply for a mailbox that rejected its copy.
@@ -33,10 +26,7 @@ pub(super) fn reply_to_refusal(refusal: &CommandRefusal, address: &Address) -> S
     match refusal {
         CommandRefusal::OverQuota => policy::quota::mailbox_full_reply(address),
         CommandRefusal::Limit(what) => {
-            tracing::warn!(
-                what,
-                "cannot deliver: the mailbox has reached a store limit"
-            );
+            tracing::warn!(what, "cannot deliver: the mailbox has reached a store limit");
             policy::quota::mailbox_full_reply(address)
         }
         // RFC 5429 §2.1.1.
@@ -56,11 +46,7 @@ pub(crate) fn reply_to_error(error: &StoreError) -> SmtpReply {
         StoreError::Full(_) => {
             tracing::warn!(%error, "cannot accept mail: the store is full");
             let text = "the mail store is full, try again later";
-            SmtpReply::new(
-                ReplyCode::InsufficientStorage452,
-                EnhancedCode::SYSTEM_FULL,
-                text,
-            )
+            SmtpReply::new(ReplyCode::InsufficientStorage452, EnhancedCode::SYSTEM_FULL, text)
         }
         StoreError::Unacceptable(_) => {
             let text = "the mail store rejected this message";

@@ -69,23 +69,14 @@ impl<'a> MessageRules<'a> {
         if state.index.is_none() && state.needs_proof.is_empty() {
             return None;
         }
-        let client = RuleClient {
-            user: context.user,
-            is_device: context.permission.is_some(),
-            ip,
-        };
+        let client = RuleClient { user: context.user, is_device: context.permission.is_some(), ip };
         let authors = header_authors(message);
         let matcher = state.index.as_deref().map(|index| {
             RuleMatcher::new(index, client.envelope(sender))
                 .with_sender_owner(state.sender_owner.as_ref())
                 .with_header(message, &authors)
         });
-        Some(MessageRules {
-            state,
-            sender: sender.clone(),
-            authors,
-            matcher,
-        })
+        Some(MessageRules { state, sender: sender.clone(), authors, matcher })
     }
 
     /// Removes the destinations that do not get the message, and returns those to hold. A recipient
@@ -110,9 +101,7 @@ impl<'a> MessageRules<'a> {
             let if_proven = of_all(SenderProof::ALL);
             let mut pairs = all().zip(if_proven.iter().flatten());
             if pairs.any(|(now, proven)| now.is_dropped() && !proven.is_dropped()) {
-                return Err(deferral(
-                    "the sender cannot be verified now, try again later",
-                ));
+                return Err(deferral("the sender cannot be verified now, try again later"));
             }
         }
         record(context, all());
@@ -250,12 +239,7 @@ impl Cause<'_> {
             },
             Cause::Unproven(alias) => HoldOwner::Domain(alias.domain.clone()),
         };
-        JobHold {
-            reason: HoldReason::Rule,
-            owner,
-            detail: self.to_string(),
-            since,
-        }
+        JobHold { reason: HoldReason::Rule, owner, detail: self.to_string(), since }
     }
 }
 
@@ -346,10 +330,7 @@ fn record<'a, 'r: 'a>(
 
 fn note_accepted_for_others(address: &Address, outcome: &str) {
     let text = "not rejected, because other recipients accept the message";
-    mailrook_trace::note(
-        "rule",
-        format_args!("{text}: the copy for {address} {outcome}"),
-    );
+    mailrook_trace::note("rule", format_args!("{text}: the copy for {address} {outcome}"));
 }
 
 pub(super) fn deferral(text: &'static str) -> SmtpReply {

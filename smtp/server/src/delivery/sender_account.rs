@@ -22,15 +22,13 @@ pub(super) async fn find(context: &DeliveryContext<'_>, sender: &ReversePath) ->
     }
     let lookup = context.shared.dependencies.directory.resolve(sender);
     match timeout(LOOKUP_TIMEOUT, lookup).await {
-        Ok(Ok(RecipientResolution::Local {
-            accounts,
-            elsewhere,
-            external,
-        })) => match (&accounts[..], &external[..], &elsewhere[..]) {
-            ([only], [], []) => Some(only.account),
-            ([], [only], []) => only.account,
-            _ => None,
-        },
+        Ok(Ok(RecipientResolution::Local { accounts, elsewhere, external })) => {
+            match (&accounts[..], &external[..], &elsewhere[..]) {
+                ([only], [], []) => Some(only.account),
+                ([], [only], []) => only.account,
+                _ => None,
+            }
+        }
         Ok(Ok(_)) => None,
         Ok(Err(_)) | Err(_) => user.map(|user| user.id),
     }

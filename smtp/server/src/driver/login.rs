@@ -15,8 +15,7 @@ impl SessionDriver {
         {
             let plaintext = self.endpoint.plaintext_auth && self.is_local_client();
             let logins = &self.shared.dependencies.logins;
-            self.session
-                .offer_mechanisms(auth::offered_mechanisms(logins, stream, plaintext));
+            self.session.offer_mechanisms(auth::offered_mechanisms(logins, stream, plaintext));
         }
     }
 
@@ -90,8 +89,7 @@ impl SessionDriver {
             // Not reached: submission is never proxied.
             LoginStep::Forward(_) => {
                 self.login = None;
-                self.session
-                    .reject(auth::auth_failure_reply(LoginFailure::Unavailable));
+                self.session.reject(auth::auth_failure_reply(LoginFailure::Unavailable));
             }
             LoginStep::Failed(failure) => {
                 let reply = auth::auth_failure_reply(failure);

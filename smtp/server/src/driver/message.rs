@@ -52,10 +52,7 @@ impl SessionDriver {
                 }
             }
         }
-        let given = self
-            .relay_permission
-            .is_some()
-            .then(|| mail.reverse_path.clone());
+        let given = self.relay_permission.is_some().then(|| mail.reverse_path.clone());
         if self.user.is_some() {
             policy::rewrite::rewrite_reverse_path(
                 &self.shared.settings.rewrite_rules,
@@ -118,10 +115,7 @@ impl SessionDriver {
         };
         let verdict = match verdict {
             Ok(()) => {
-                let user = self
-                    .user
-                    .as_deref()
-                    .filter(|_| self.relay_permission.is_none());
+                let user = self.user.as_deref().filter(|_| self.relay_permission.is_none());
                 self.filter.on_mail(&mail, user).await
             }
             refused => refused,
@@ -140,22 +134,14 @@ impl SessionDriver {
     }
 
     pub(super) fn check_allowance(&self, user: &LoginAccount) -> Result<(), SmtpReply> {
-        let SmtpServerState {
-            outgoing, settings, ..
-        } = &*self.shared;
+        let SmtpServerState { outgoing, settings, .. } = &*self.shared;
         outgoing.as_ref().map_or(Ok(()), |outgoing| {
             let permission = self.relay_permission.as_ref();
             let limits = &permission.map_or_else(
-                || {
-                    outgoing
-                        .account_limits
-                        .of(&user.record, settings.sending_limits())
-                },
+                || outgoing.account_limits.of(&user.record, settings.sending_limits()),
                 |permission| permission.limits,
             );
-            outgoing
-                .sending_counters
-                .check_message(user.record.id, limits)
+            outgoing.sending_counters.check_message(user.record.id, limits)
         })
     }
 
@@ -242,8 +228,7 @@ impl SessionDriver {
             self.confirmations.mark_in_flight();
         }
         self.count_message(&verdict.replies, data_ended.elapsed());
-        self.log()
-            .message(&id, entry, &verdict.replies, &verdict.retried);
+        self.log().message(&id, entry, &verdict.replies, &verdict.retried);
         // Bytes that have arrived by now were sent before the client could receive the reply.
         let is_all = match &mut self.stream {
             Some(stream) => self.input.read_ready(stream).await,
@@ -255,11 +240,7 @@ impl SessionDriver {
             self.session.lines_seen(),
             is_all.then(|| self.input.unread()),
         );
-        if verdict
-            .replies
-            .iter()
-            .any(|reply| reply.code.is_temporary())
-        {
+        if verdict.replies.iter().any(|reply| reply.code.is_temporary()) {
             self.confirmations.record_deferral();
         }
         self.session.finish_message(
@@ -300,8 +281,7 @@ impl SessionDriver {
             let open = self.transaction.as_ref();
             let from = named.as_ref().or(open.map(|open| &open.mail.reverse_path));
             let (to, line) = (refusal.recipient(), refusal.line.as_deref().unwrap_or("-"));
-            self.log()
-                .refused_command(from, to.as_ref(), line, &refusal.reply);
+            self.log().refused_command(from, to.as_ref(), line, &refusal.reply);
         }
     }
 

@@ -65,13 +65,9 @@ impl SessionDriver {
                     ip: self.peer.ip(),
                 };
                 let (shared, route) = (&self.shared, &recipient.resolved);
-                let checked = Box::pin(access_rules::check_recipient(
-                    shared,
-                    client,
-                    transaction,
-                    route,
-                ))
-                .await;
+                let checked =
+                    Box::pin(access_rules::check_recipient(shared, client, transaction, route))
+                        .await;
                 checked.map(|()| recipient)
             }
             (other, _) => other,
@@ -122,9 +118,7 @@ impl SessionDriver {
         mut rcpt: RcptCommand,
         named: &ForwardPath,
     ) -> Result<AcceptedRecipient, SmtpReply> {
-        let SmtpServerState {
-            settings, outgoing, ..
-        } = &*self.shared;
+        let SmtpServerState { settings, outgoing, .. } = &*self.shared;
         let Some(transaction) = &self.transaction else {
             return Err(SmtpReply::new(
                 ReplyCode::BadSequence503,
@@ -136,9 +130,7 @@ impl SessionDriver {
         let lookup = RecipientLookup {
             is_site_client: self.is_site_client(),
             is_local_program: self.relay_permission.is_some() || self.is_program(),
-            ..self
-                .shared
-                .recipient_lookup(self.may_relay(), &transaction.mail.reverse_path)
+            ..self.shared.recipient_lookup(self.may_relay(), &transaction.mail.reverse_path)
         };
         let is_user = self.user.is_some() || self.is_program();
         let route =
@@ -160,26 +152,16 @@ impl SessionDriver {
             let others = transaction.recipients.len();
             let permission = self.relay_permission.as_ref();
             let limits = &permission.map_or_else(
-                || {
-                    outgoing
-                        .account_limits
-                        .of(&user.record, settings.sending_limits())
-                },
+                || outgoing.account_limits.of(&user.record, settings.sending_limits()),
                 |permission| permission.limits,
             );
-            outgoing
-                .sending_counters
-                .check_recipient(user.record.id, limits, others)?;
+            outgoing.sending_counters.check_recipient(user.record.id, limits, others)?;
         }
         transaction::check_count(&transaction.recipients, &route)?;
         if self.endpoint.service != SmtpServiceKind::Lmtp {
             self.check_quota(transaction, &route).await?;
         }
-        Ok(AcceptedRecipient {
-            resolved: route,
-            notify: rcpt.notify,
-            original: rcpt.original,
-        })
+        Ok(AcceptedRecipient { resolved: route, notify: rcpt.notify, original: rcpt.original })
     }
 
     /// Checks the quota of the mailboxes, see [`policy::quota`].
@@ -218,9 +200,7 @@ impl SessionDriver {
             return Ok(Address { local, domain });
         }
         if !self.is_site_client() {
-            return Err(policy::recipient::missing_domain_reply(
-                EnhancedCode::BAD_SENDER_SYNTAX,
-            ));
+            return Err(policy::recipient::missing_domain_reply(EnhancedCode::BAD_SENDER_SYNTAX));
         }
         let directory = &*self.shared.dependencies.directory;
         policy::recipient::qualify_local_part(directory, &self.shared.settings.hostname, local)

@@ -19,9 +19,7 @@ impl SessionDriver {
     /// Returns the client's rights, whether or not the current transaction is within them.
     pub(super) fn rights(&self) -> Option<&ClientRights> {
         let permission = self.client_permission.as_deref();
-        permission
-            .map(|it| &it.rights)
-            .or(self.login_rights.as_deref())
+        permission.map(|it| &it.rights).or(self.login_rights.as_deref())
     }
 
     /// Gives the client its full rights for a new transaction.
@@ -66,10 +64,9 @@ impl SessionDriver {
     /// Selects the filter session for the new transaction.
     pub(super) async fn select_filter(&mut self) -> Result<(), SmtpReply> {
         let (service, filtering) = match (&self.user, self.rights()) {
-            (Some(_), rights) => (
-                SmtpServiceKind::Submission,
-                ClientRights::submission_filtering(rights),
-            ),
+            (Some(_), rights) => {
+                (SmtpServiceKind::Submission, ClientRights::submission_filtering(rights))
+            }
             (None, Some(rights)) => (SmtpServiceKind::Mx, rights.filtering.clone()),
             (None, None) => return Ok(()),
         };

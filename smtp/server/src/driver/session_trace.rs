@@ -29,10 +29,7 @@ impl TracedSession for SessionDriver {
             tls: tls.map(|tls| Cow::Borrowed(tls.version)),
             user: self.logged_in().map(|user| user.record.address.to_string()),
         };
-        TraceEvent {
-            client: Some(client),
-            ..TraceEvent::new(id)
-        }
+        TraceEvent { client: Some(client), ..TraceEvent::new(id) }
     }
 }
 

@@ -68,11 +68,8 @@ impl JournalEnvelope {
         let mut known: HashSet<FinalRecipient> = self.recipients.iter().cloned().collect();
         for route in rcpts.iter().map(|rcpt| &rcpt.resolved) {
             let mut add = |address: &Address, kind| {
-                let recipient = FinalRecipient {
-                    address: address.clone(),
-                    named: route.address.clone(),
-                    kind,
-                };
+                let recipient =
+                    FinalRecipient { address: address.clone(), named: route.address.clone(), kind };
                 if known.insert(recipient.clone()) {
                     self.recipients.push(recipient);
                 }
@@ -199,9 +196,7 @@ async fn owner(
         if outermost.is_none_or(|alias| alias.to_lowercase() != name.to_lowercase()) {
             continue;
         }
-        let RecipientResolution::Local {
-            accounts, external, ..
-        } = directory.resolve(name).await?
+        let RecipientResolution::Local { accounts, external, .. } = directory.resolve(name).await?
         else {
             break;
         };

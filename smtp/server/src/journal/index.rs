@@ -105,10 +105,8 @@ impl JournalIndex {
         let mut selected: BTreeMap<_, JournalView> = BTreeMap::new();
         let of = |subject: &PolicySubject| self.0.get(subject).into_iter().flatten();
         for destination in senders.iter().chain([&PolicySubject::Site]).flat_map(of) {
-            let view = JournalView {
-                is_complete: true,
-                recipients: (0..recipients.len()).collect(),
-            };
+            let view =
+                JournalView { is_complete: true, recipients: (0..recipients.len()).collect() };
             selected.insert(destination, view);
         }
         for (at, subjects) in recipients.iter().enumerate() {

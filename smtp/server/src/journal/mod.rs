@@ -136,10 +136,7 @@ impl JournalEntry {
             added_fields,
             hash,
         };
-        let transmission = Transmission {
-            key,
-            begun: context.begun,
-        };
+        let transmission = Transmission { key, begun: context.begun };
         let mut confirmations = Vec::new();
         let at_once = match self.original.len() <= CONCURRENT_LEN_MAX {
             true => CONCURRENT_REPORTS_MAX,

@@ -100,11 +100,7 @@ impl QueuedMailJournal {
                     (None, Some(_)) => address.clone(),
                     (None, None) => queued.address.clone(),
                 };
-                recipients.push(FinalRecipient {
-                    address,
-                    named,
-                    kind,
-                });
+                recipients.push(FinalRecipient { address, named, kind });
             }
         }
         let before_srs = job.envelope.custody.forwarded_by.as_ref();
@@ -124,19 +120,13 @@ impl QueuedMailJournal {
     ) -> Result<Vec<(Address, RecipientKind)>, StoreError> {
         let as_queued = |kind| vec![(queued.address.clone(), kind)];
         if let Some(target) = &queued.target {
-            return Ok(
-                match current_account(&*self.directory, target.account).await? {
-                    Some(record) => vec![(record.address, RecipientKind::Local(Some(record.id)))],
-                    None => as_queued(RecipientKind::Local(None)),
-                },
-            );
+            return Ok(match current_account(&*self.directory, target.account).await? {
+                Some(record) => vec![(record.address, RecipientKind::Local(Some(record.id)))],
+                None => as_queued(RecipientKind::Local(None)),
+            });
         }
         Ok(match self.directory.resolve(&queued.address).await? {
-            RecipientResolution::Local {
-                accounts,
-                elsewhere,
-                external,
-            } => {
+            RecipientResolution::Local { accounts, elsewhere, external } => {
                 let here = (accounts.into_iter()).map(|to| (to.address, Some(to.account)));
                 let users = here.chain(external.into_iter().map(|to| (to.address, to.account)));
                 let users = users.map(|(address, id)| (address, RecipientKind::Local(id)));

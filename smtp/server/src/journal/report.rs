@@ -73,22 +73,12 @@ impl JournalReport<'_> {
             fields: self.fields(&subject),
             envelope: self.envelope(&subject),
             // A message cannot contain its own digest.
-            boundary: format!(
-                "journal-{}",
-                &blake3::Hash::from(self.hash.0).to_hex()[..32]
-            ),
+            boundary: format!("journal-{}", &blake3::Hash::from(self.hash.0).to_hex()[..32]),
         }
     }
 
     fn fields(&self, subject: &str) -> String {
-        let ReportSource {
-            hostname,
-            id,
-            event,
-            at,
-            user,
-            client,
-        } = self.source;
+        let ReportSource { hostname, id, event, at, user, client } = self.source;
         let to = self.to.to_string();
         let tag = &blake3::hash(&[to.as_bytes(), event].concat()).to_hex()[..8];
         // RFC 5322 §3.4: an empty group, if the address cannot be written in ASCII.
@@ -128,11 +118,7 @@ impl JournalReport<'_> {
         let mut text = format!("Sender: {sender}\r\nSubject: {subject}\r\nMessage-Id: {id}\r\n");
         let (to, cc) = (addresses(header, "To"), addresses(header, "Cc"));
         for recipient in &self.recipients {
-            let FinalRecipient {
-                address,
-                named,
-                kind,
-            } = recipient;
+            let FinalRecipient { address, named, kind } = recipient;
             let key = format!("{}@{}", named.local.as_str(), named.domain).to_lowercase();
             // As in Exchange, only the header of an authenticated user is trusted.
             let role = match self.source.user {
@@ -157,11 +143,7 @@ impl JournalReport<'_> {
 impl ReportOpening {
     /// Completes the journal report by attaching the original message.
     pub(super) fn attach(self, original: &[u8]) -> Vec<u8> {
-        let ReportOpening {
-            fields,
-            envelope,
-            boundary,
-        } = self;
+        let ReportOpening { fields, envelope, boundary } = self;
         let identity = |is_ascii| if is_ascii { "7bit" } else { "8bit" };
         // SMTP would alter a NUL or a bare line feed. message/rfc822 must not be encoded (RFC 2046
         // §5.2.1), but message/global may be (RFC 6532 §3.7).

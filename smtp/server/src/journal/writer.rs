@@ -101,10 +101,7 @@ impl ReportWriter<'_> {
             envid: None,
             return_full: None,
             // Without the sender's REQUIRETLS, which would let it keep mail from most archives.
-            requirements: TransportRequirements {
-                eight_bit,
-                ..TransportRequirements::default()
-            },
+            requirements: TransportRequirements { eight_bit, ..TransportRequirements::default() },
             account: None,
             origin: QueuedMessageOrigin::Journal,
             log_id: format!("{id}-{LOG_ID_SEGMENT}"),
@@ -117,10 +114,7 @@ impl ReportWriter<'_> {
             original_recipient: None,
             notify: None,
             last_diagnostic: None,
-            target: due.account.map(|account| LocalTarget {
-                account,
-                filing: None,
-            }),
+            target: due.account.map(|account| LocalTarget { account, filing: None }),
         };
         Ok(OutgoingMessage {
             envelope,

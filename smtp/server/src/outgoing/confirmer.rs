@@ -75,9 +75,7 @@ struct State {
 
 impl State {
     fn has(&self, key: &DeduplicationKey) -> bool {
-        let mut all = [&self.waiting, &self.under_way, &self.failed]
-            .into_iter()
-            .flatten();
+        let mut all = [&self.waiting, &self.under_way, &self.failed].into_iter().flatten();
         all.any(|confirmation| confirmation.key == *key)
     }
 }
@@ -121,13 +119,12 @@ impl QueueConfirmer {
                 stored.await;
             }
         };
-        timeout(CONFIRMATION_TIMEOUT, done)
-            .await
-            .map_err(|_elapsed| {
-                StoreError::Unavailable(
-                    "timed out recording that the client received the 250 reply for an earlier message".to_owned(),
-                )
-            })
+        timeout(CONFIRMATION_TIMEOUT, done).await.map_err(|_elapsed| {
+            StoreError::Unavailable(
+                "timed out recording that the client received the 250 reply for an earlier message"
+                    .to_owned(),
+            )
+        })
     }
 
     /// Sends batches until there are no confirmations left.
@@ -238,12 +235,8 @@ mod tests {
     async fn a_shard_that_is_away_keeps_nothing_back_but_its_own() {
         let is_whole = Arc::new(AtomicBool::new(false));
         let confirmer = QueueConfirmer::new(Store(Arc::clone(&is_whole)));
-        let confirm = |key| {
-            confirmer.confirm(vec![EnqueueAckConfirmation {
-                key,
-                transmission_id: 1,
-            }])
-        };
+        let confirm =
+            |key| confirmer.confirm(vec![EnqueueAckConfirmation { key, transmission_id: 1 }]);
         confirm(AWAY);
         assert!(confirmer.wait_until_stored(&AWAY).await.is_err());
         confirm(HERE);
@@ -261,10 +254,7 @@ mod tests {
 
     impl ConfirmationSink for PanickingStore {
         fn store_confirmations(&self, seen: Vec<EnqueueAckConfirmation>) -> StoreFuture<'_, ()> {
-            assert!(
-                self.has_panicked.swap(true, Ordering::Relaxed),
-                "first batch"
-            );
+            assert!(self.has_panicked.swap(true, Ordering::Relaxed), "first batch");
             self.stored.lock().extend(seen.iter().map(|one| one.key));
             async { Ok(()) }.boxed()
         }
@@ -277,10 +267,7 @@ mod tests {
             has_panicked: AtomicBool::new(false),
             stored: Arc::clone(&stored),
         });
-        confirmer.confirm(vec![EnqueueAckConfirmation {
-            key: HERE,
-            transmission_id: 1,
-        }]);
+        confirmer.confirm(vec![EnqueueAckConfirmation { key: HERE, transmission_id: 1 }]);
         confirmer.wait_until_stored(&HERE).await.unwrap();
         assert_eq!(*stored.lock(), [HERE]);
     }

@@ -46,15 +46,8 @@ struct CachedSigner(mailrook_mailauth::DkimSigner);
 impl DomainSigners {
     /// Creates signers that read their keys from this directory.
     pub fn new(directory: Arc<dyn AccountDirectory>, hostname: Domain) -> DomainSigners {
-        let known = Cache::builder()
-            .max_capacity(DOMAINS_MAX)
-            .time_to_live(USED_FOR)
-            .build();
-        DomainSigners {
-            directory,
-            hostname,
-            known,
-        }
+        let known = Cache::builder().max_capacity(DOMAINS_MAX).time_to_live(USED_FOR).build();
+        DomainSigners { directory, hostname, known }
     }
 
     /// Reads a domain's keys. For the server's hostname, falls back to the nearest parent domain
@@ -99,10 +92,7 @@ impl SignerLookup for DomainSigners {
             match (self.read(domain).await, known) {
                 (Ok(signer), _) => {
                     let at = Instant::now();
-                    let known = CachedSigners {
-                        signer: signer.clone(),
-                        at,
-                    };
+                    let known = CachedSigners { signer: signer.clone(), at };
                     self.known.insert(domain.clone(), known);
                     Ok(signer)
                 }
@@ -173,13 +163,7 @@ mod tests {
         let twin = MemoryCluster::new();
         let domain = Domain::parse("example.org").unwrap();
         let mut keys = DomainDkimKeys::from_stored(&domain, None).unwrap();
-        keys.create(
-            "s",
-            DkimAlgorithm::Ed25519,
-            DkimKeyState::Active,
-            Timestamp(0),
-        )
-        .unwrap();
+        keys.create("s", DkimAlgorithm::Ed25519, DkimKeyState::Active, Timestamp(0)).unwrap();
         let command = MetaCommand::PutSetting {
             name: DomainDkimKeys::setting_name(&domain),
             value: keys.to_stored().map(|stored| stored.to_vec()),
@@ -198,11 +182,7 @@ mod tests {
         assert!(fields.await.unwrap().starts_with(b"DKIM-Signature: "));
         let bounce = b"From: postmaster@mx1.mail.example.org\r\n\r\nHi.\r\n";
         let fields = mailrook_sender::DsnSigner::sign_dsn(&signing, &hostname, bounce);
-        assert!(
-            String::from_utf8(fields.await.unwrap())
-                .unwrap()
-                .contains("d=example.org;")
-        );
+        assert!(String::from_utf8(fields.await.unwrap()).unwrap().contains("d=example.org;"));
         for other in ["example.net", "customer.example.org"] {
             let other = Domain::parse(other).unwrap();
             assert!(signing.signer_for(&other).await.unwrap().is_none());

@@ -102,11 +102,7 @@ mod tests {
             }
         }
         let mut contents = Vec::new();
-        add(
-            octets,
-            &mailrook_mime::parse_structure(octets).1,
-            &mut contents,
-        );
+        add(octets, &mailrook_mime::parse_structure(octets).1, &mut contents);
         contents
     }
 
@@ -121,10 +117,7 @@ mod tests {
             ),
         ] {
             let made = made(&message).unwrap();
-            assert!(
-                made.contains("Content-Transfer-Encoding: quoted-printable\r\n"),
-                "{made}"
-            );
+            assert!(made.contains("Content-Transfer-Encoding: quoted-printable\r\n"), "{made}");
             assert_eq!(made.matches("MIME-Version: 1.0").count(), 1);
             assert_eq!(contents(made.as_bytes()), contents(message.as_bytes()));
         }
@@ -133,10 +126,7 @@ mod tests {
 
     #[test]
     fn only_the_part_with_the_line_is_encoded() {
-        let (long, head) = (
-            "-x".repeat(600),
-            "MIME-Version: 1.0\r\nContent-Type: multipart",
-        );
+        let (long, head) = ("-x".repeat(600), "MIME-Version: 1.0\r\nContent-Type: multipart");
         let parts = format!(
             "--b\r\n\r\nshort\r\n--b\r\nContent-Type: text/html\r\n\r\n{long}\r\n--b\r\n\
              Content-Type: application/json\r\n\r\n{long}\r\n--b--\r\n"
@@ -183,9 +173,7 @@ mod tests {
         let message = format!("To: {list}a@b.test\r\nSubject: x\r\n\r\ntext\r\n");
         let made = made(&message).unwrap();
         let value = |text: &str| {
-            let field = mailrook_mime::parse_header_fields(text.as_bytes())
-                .next()
-                .unwrap();
+            let field = mailrook_mime::parse_header_fields(text.as_bytes()).next().unwrap();
             mailrook_mime::unfold(field.value)
         };
         assert_eq!(value(&made), value(&message));

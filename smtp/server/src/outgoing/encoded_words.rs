@@ -15,13 +15,8 @@ use crate::{
 };
 
 /// Unstructured fields, where RFC 2047 §5 allows encoded words anywhere.
-const TEXT_FIELDS: [&str; 5] = [
-    "Subject",
-    "Comments",
-    "Content-Description",
-    "Organization",
-    "Thread-Topic",
-];
+const TEXT_FIELDS: [&str; 5] =
+    ["Subject", "Comments", "Content-Description", "Organization", "Thread-Topic"];
 
 /// Address fields, where encoded words are allowed in display names.
 const ADDRESS_FIELDS: [&str; 10] = [

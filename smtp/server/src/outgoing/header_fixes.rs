@@ -140,9 +140,7 @@ pub(crate) fn without_private_fields(octets: Bytes, is_submitted: bool) -> Bytes
         return octets;
     }
     // In place, unless the octets are shared: a message may be large.
-    let octets = octets
-        .try_into_mut()
-        .unwrap_or_else(|shared| BytesMut::from(&shared[..]));
+    let octets = octets.try_into_mut().unwrap_or_else(|shared| BytesMut::from(&shared[..]));
     remove_ranges(octets, &hidden).freeze()
 }
 
@@ -167,12 +165,8 @@ mod tests {
     fn what_is_missing_is_added() {
         let author = ReversePath::Address("user1@example.test".to_owned().try_into().unwrap());
         let hostname = Domain::parse("mx.example.test").unwrap();
-        let missing = MissingFields {
-            author: &author,
-            hostname: &hostname,
-            id: "7.1",
-            at: Timestamp(1000),
-        };
+        let missing =
+            MissingFields { author: &author, hostname: &hostname, id: "7.1", at: Timestamp(1000) };
         let fields = |header: &str| String::from_utf8(missing.build(header.as_bytes())).unwrap();
         assert_eq!(
             fields("Subject: x\r\n\r\nDate: y\r\n"),
@@ -197,10 +191,7 @@ mod tests {
         };
         for (given, made) in [
             ("Battery low\r\n", "\r\nBattery low\r\n"),
-            (
-                "Door 7 opened at 10:30\r\n",
-                "\r\nDoor 7 opened at 10:30\r\n",
-            ),
+            ("Door 7 opened at 10:30\r\n", "\r\nDoor 7 opened at 10:30\r\n"),
             (" indented\r\n", "\r\n indented\r\n"),
             (
                 "Subject: x\r\nTo: y\r\nHello Bob,\r\nsee you at 8: here\r\n",
@@ -229,10 +220,7 @@ mod tests {
     #[test]
     fn hidden_fields_are_taken_out() {
         for (given, left) in [
-            (
-                "Bcc: a\r\n b\r\nTo: c\r\n\r\nBcc: text\r\n",
-                "To: c\r\n\r\nBcc: text\r\n",
-            ),
+            ("Bcc: a\r\n b\r\nTo: c\r\n\r\nBcc: text\r\n", "To: c\r\n\r\nBcc: text\r\n"),
             (
                 "A: 1\r\nBCC: a\r\nB: 2\r\nReturn-Path: <x>\r\nresent-bcc: y\r\nC: 3\r\n\r\nz",
                 "A: 1\r\nB: 2\r\nC: 3\r\n\r\nz",
@@ -249,9 +237,6 @@ mod tests {
         // In mail from other systems only the fields that we write.
         let given = Bytes::from("Bcc: a\r\nReturn-Path: <x@y.test>\r\nTo: c\r\n\r\nz");
         assert!(has_private_fields(&given, false));
-        assert_eq!(
-            without_private_fields(given, false),
-            "Bcc: a\r\nTo: c\r\n\r\nz"
-        );
+        assert_eq!(without_private_fields(given, false), "Bcc: a\r\nTo: c\r\n\r\nz");
     }
 }

@@ -47,13 +47,7 @@ impl OutgoingMessageBuilder<'_> {
     /// Builds the queued messages for a recipient group: several if the recipients do not fit in one store
     /// command, and none if the group is empty.
     pub(crate) fn build(&self, group: RecipientGroup) -> Vec<OutgoingMessage> {
-        let RecipientGroup {
-            origin,
-            reverse_path,
-            fields,
-            received_for,
-            recipients,
-        } = group;
+        let RecipientGroup { origin, reverse_path, fields, received_for, recipients } = group;
         if recipients.is_empty() {
             return Vec::new();
         }
@@ -61,11 +55,7 @@ impl OutgoingMessageBuilder<'_> {
         let first_attempt = self.release_at.unwrap_or(trace.at);
         let envelope = QueuedEnvelope {
             reverse_path,
-            prefix: [
-                trace.received_field(received_for.as_ref()).into_bytes(),
-                fields,
-            ]
-            .concat(),
+            prefix: [trace.received_field(received_for.as_ref()).into_bytes(), fields].concat(),
             envid: mail.envid.clone(),
             return_full: mail.ret.map(|ret| ret == RetParameter::Full),
             requirements: transport_requirements(mail, self.message),
@@ -125,10 +115,9 @@ pub(crate) fn queued_recipient(
         !is_behind || Address::parse_lenient(&original.address).is_ok()
     };
     let original = match rcpt.original.as_ref().filter(is_told) {
-        Some(OriginalRecipient {
-            address_type,
-            address,
-        }) => Some((address_type.clone(), address.clone())),
+        Some(OriginalRecipient { address_type, address }) => {
+            Some((address_type.clone(), address.clone()))
+        }
         // RFC 3461 §5.2.7: DSNs name the address that the sender used.
         None if is_behind => {
             let named = rcpt.resolved.address.to_string();
@@ -142,9 +131,6 @@ pub(crate) fn queued_recipient(
         original_recipient: original,
         notify,
         last_diagnostic: None,
-        target: account.map(|account| LocalTarget {
-            account,
-            filing: None,
-        }),
+        target: account.map(|account| LocalTarget { account, filing: None }),
     }
 }

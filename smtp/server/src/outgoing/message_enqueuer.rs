@@ -77,11 +77,7 @@ impl MessageEnqueuer<'_> {
         let mut messages = Vec::new();
         // A target that several addresses resolve to gets one copy.
         let mut known = HashSet::new();
-        for OutgoingRecipient {
-            rcpt,
-            deferred_copies,
-        } in outgoing_recipients
-        {
+        for OutgoingRecipient { rcpt, deferred_copies } in outgoing_recipients {
             let route = &rcpt.resolved;
             for copy in deferred_copies {
                 let group = held.entry((copy.is_junk, copy.fields)).or_default();
@@ -107,15 +103,10 @@ impl MessageEnqueuer<'_> {
                 }
             }
         }
-        let sent = sent.into_group(
-            QueuedMessageOrigin::Submission,
-            sender.clone(),
-            abroad.clone(),
-        );
+        let sent = sent.into_group(QueuedMessageOrigin::Submission, sender.clone(), abroad.clone());
         messages.extend(self.builder.build(sent));
-        let held = held
-            .into_iter()
-            .map(|((is_junk, fields), group)| (is_junk, group, fields.to_vec()));
+        let held =
+            held.into_iter().map(|((is_junk, fields), group)| (is_junk, group, fields.to_vec()));
         let external = (self.is_junk_for_all, external, abroad);
         for (is_junk, held, fields) in held.chain([external]) {
             let origin = match self.provenance {
@@ -148,8 +139,7 @@ impl GroupBuilder {
         known: &mut HashSet<Address>,
     ) {
         if known.insert(address.clone()) {
-            self.recipients
-                .push(queued_recipient(rcpt, address.clone(), account));
+            self.recipients.push(queued_recipient(rcpt, address.clone(), account));
             self.named.insert(rcpt.resolved.address.clone());
         }
     }

@@ -132,13 +132,8 @@ impl OutgoingQueue {
         // Otherwise identical bytes that are deliberately resent would be treated as a retry.
         self.confirmer.wait_until_stored(&transmission.key).await?;
         let queued = stream::iter(messages).map(|mail| self.enqueue_one(mail, transmission));
-        let queued: Vec<_> = queued
-            .buffer_unordered(CONCURRENT_ENQUEUES_MAX)
-            .try_collect()
-            .await?;
-        Ok(queued
-            .into_iter()
-            .fold(Enqueued::default(), Enqueued::merge))
+        let queued: Vec<_> = queued.buffer_unordered(CONCURRENT_ENQUEUES_MAX).try_collect().await?;
+        Ok(queued.into_iter().fold(Enqueued::default(), Enqueued::merge))
     }
 
     /// Returns the account whose hold applies to a message for remote recipients, and that hold. If
@@ -146,10 +141,7 @@ impl OutgoingQueue {
     /// sending. The same goes for a job that is scheduled, or that a rule holds.
     async fn sending_hold(&self, mail: &OutgoingMessage) -> Option<(AccountId, JobHold)> {
         let is_outbound = mail.envelope.origin == QueuedMessageOrigin::Submission;
-        let is_due = mail
-            .jobs
-            .iter()
-            .all(|job| job.due.is_none() && job.hold.is_none());
+        let is_due = mail.jobs.iter().all(|job| job.due.is_none() && job.hold.is_none());
         let account = mail.envelope.account.filter(|_| is_outbound && is_due)?;
         let hold = timeout(POLICY_TIMEOUT, self.holds.job_hold(account)).await;
         Some((account, hold.ok()?.ok()??))
@@ -170,9 +162,7 @@ impl OutgoingQueue {
         }
         let job_count = mail.jobs.len() as u32;
         let OutgoingMailDependencies { queue, runner, .. } = &self.dependencies;
-        let wish = runner
-            .as_ref()
-            .and_then(|runner| runner.claim_request_for(&mail));
+        let wish = runner.as_ref().and_then(|runner| runner.claim_request_for(&mail));
         let (asked, message) = (Instant::now(), Arc::clone(&mail.message));
         let queued = queue.enqueue_transmission(mail, transmission, wish).await?;
         if let (Some(runner), Some(claimed)) = (runner, queued.claimed)

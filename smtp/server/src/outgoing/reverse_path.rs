@@ -98,16 +98,12 @@ impl ReversePathSelector<'_> {
         let is_ours = self.srs.is_local_sender(self.sender).await;
         let is_ours = is_ours.map_err(|error| reply_to_error(&error))?;
         Ok(match is_ours {
-            true if policy::is_sender_authenticated(self.sender, self.authentication) => (
-                ReversePathChoice::Original,
-                Some(ReversePathChoice::Rewritten),
-            ),
+            true if policy::is_sender_authenticated(self.sender, self.authentication) => {
+                (ReversePathChoice::Original, Some(ReversePathChoice::Rewritten))
+            }
             // With the original sender, SPF would vouch that the local user sent the message.
             true => (ReversePathChoice::Rewritten, None),
-            false => (
-                ReversePathChoice::Rewritten,
-                Some(ReversePathChoice::Original),
-            ),
+            false => (ReversePathChoice::Rewritten, Some(ReversePathChoice::Original)),
         })
     }
 
@@ -140,8 +136,5 @@ impl ReversePathSelector<'_> {
 pub(crate) fn forwarding_domains(rcpts: &[AcceptedRecipient]) -> impl Iterator<Item = &Domain> {
     let leads =
         |rcpt: &&AcceptedRecipient| matches!(rcpt.resolved.remote, RemoteDelivery::Forwarded(_));
-    rcpts
-        .iter()
-        .filter(leads)
-        .map(|rcpt| &rcpt.resolved.address.domain)
+    rcpts.iter().filter(leads).map(|rcpt| &rcpt.resolved.address.domain)
 }

@@ -101,10 +101,7 @@ impl SendingCounters {
     /// Fetches the user's counts from other front ends, before a transaction.
     pub(crate) async fn refresh(&self, account: AccountId) {
         let refresh = |unit| self.0.refresh(CounterName::new(account, unit));
-        futures::join!(
-            refresh(CountedUnit::Messages),
-            refresh(CountedUnit::Recipients)
-        );
+        futures::join!(refresh(CountedUnit::Messages), refresh(CountedUnit::Recipients));
     }
 
     /// Checks if the user may send another message.
@@ -193,10 +190,7 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn front_ends_count_together_and_on_their_own() {
-        let limits = SendingLimits {
-            messages: Some(3),
-            recipients: Some(10),
-        };
+        let limits = SendingLimits { messages: Some(3), recipients: Some(10) };
         let twin = MemoryCluster::new();
         let there = twin.connect_process();
         let [here, there_tally] = front_ends([twin.clone(), there.clone()]);
@@ -211,17 +205,11 @@ mod tests {
         there.set_reachable(true);
         let deadline = tokio::time::Instant::now() + Duration::from_secs(20);
         while there_tally.check_message(USER, &limits).is_ok() {
-            assert!(
-                tokio::time::Instant::now() < deadline,
-                "it never hears of the other"
-            );
+            assert!(tokio::time::Instant::now() < deadline, "it never hears of the other");
             sleep(Duration::from_millis(20)).await;
         }
         assert!(there_tally.check_message(AccountId(8), &limits).is_ok());
-        let none = SendingLimits {
-            messages: None,
-            recipients: None,
-        };
+        let none = SendingLimits { messages: None, recipients: None };
         assert!(there_tally.check_message(USER, &none).is_ok());
     }
 }

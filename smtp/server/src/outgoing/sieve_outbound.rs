@@ -49,10 +49,7 @@ impl Outbound for SieveOutbound {
                     return Ok(Err(why.to_owned()));
                 }
             };
-            Ok(Ok(ForwardedFields {
-                reverse_path,
-                signatures: self.signatures(&redirect).await?,
-            }))
+            Ok(Ok(ForwardedFields { reverse_path, signatures: self.signatures(&redirect).await? }))
         })
     }
 
@@ -96,9 +93,7 @@ impl SieveOutbound {
                 true => SigningBasis::Author,
                 false => SigningBasis::Sender,
             };
-            let signer = basis
-                .signer(&*self.signers, redirect.sender, &message)
-                .await?;
+            let signer = basis.signer(&*self.signers, redirect.sender, &message).await?;
             return dkim_signature(signer, head, message).await;
         }
         let SenderAuthentication::Checked(verdict) = redirect.authentication else {
@@ -115,10 +110,7 @@ impl SieveOutbound {
             }
         };
         let (verdict, hostname) = (verdict.clone(), self.hostname.clone());
-        offload(message.len(), move || {
-            signer.arc_seal(&head, &message, &verdict, &hostname)
-        })
-        .await
+        offload(message.len(), move || signer.arc_seal(&head, &message, &verdict, &hostname)).await
     }
 }
 
@@ -129,10 +121,7 @@ async fn dkim_signature(
 ) -> Result<Vec<u8>, StoreError> {
     match signer {
         Some(signer) => {
-            offload(message.len(), move || {
-                signer.dkim_signature(&head, &message)
-            })
-            .await
+            offload(message.len(), move || signer.dkim_signature(&head, &message)).await
         }
         None => Ok(Vec::new()),
     }

@@ -101,9 +101,7 @@ impl MessageSigners {
         SignatureFields {
             dkim: author.map_or(Vec::new(), |signer| signer.dkim_signature(head, octets)),
             arc: self.seals.as_ref().map_or(HashMap::new(), |seals| {
-                let ArcSealing {
-                    verdict, hostname, ..
-                } = seals;
+                let ArcSealing { verdict, hostname, .. } = seals;
                 let signers = seals.signers.iter();
                 let seal = |(domain, signer): (&Domain, &Arc<dyn DomainSigner>)| {
                     let sealed = signer.arc_seal(head, octets, verdict, hostname);

@@ -29,13 +29,10 @@ pub(crate) fn check_authors(header: &[u8], own: &[Address]) -> Result<(), SmtpRe
     // RFC 5322 §3.6 allows only one of each field, and mail clients differ in which duplicate they
     // display.
     for name in ["From", "Sender"] {
-        let several = mailrook_mime::parse_header_fields(header)
-            .filter(|field| field.has_name(name))
-            .nth(1);
+        let several =
+            mailrook_mime::parse_header_fields(header).filter(|field| field.has_name(name)).nth(1);
         if several.is_some() {
-            return Err(author_refusal(format!(
-                "the message has more than one {name} field"
-            )));
+            return Err(author_refusal(format!("the message has more than one {name} field")));
         }
     }
     let envelope = mailrook_mime::parse_structure(header).0;
@@ -119,10 +116,7 @@ fn wrong_author_reply(
 ) -> SmtpReply {
     let [mailbox, host] = [&author.mailbox, &author.host].map(|part| text(part.as_deref()));
     if author.mailbox.as_deref() == Some(MISSING_MAILBOX) {
-        let text = format!(
-            "the {field} field contains an incomplete address{}",
-            advice(own)
-        );
+        let text = format!("the {field} field contains an incomplete address{}", advice(own));
         return author_refusal(text);
     }
     if author.host.as_deref() != Some(MISSING_DOMAIN) {
@@ -134,19 +128,16 @@ fn wrong_author_reply(
         true => format!(
             "a display name with a comma in the {field} field must be quoted: \"{mailbox}, ...\" <address>"
         ),
-        false => format!(
-            "the {field} field contains {mailbox}, which is not an address{}",
-            advice(own)
-        ),
+        false => {
+            format!("the {field} field contains {mailbox}, which is not an address{}", advice(own))
+        }
     })
 }
 
 /// Returns a hint for the rejection text that suggests one of the user's own addresses.
 fn advice(own: &[Address]) -> String {
     let first = own.first();
-    first.map_or_else(String::new, |own| {
-        format!(": use one of your addresses, such as {own}")
-    })
+    first.map_or_else(String::new, |own| format!(": use one of your addresses, such as {own}"))
 }
 
 /// Finds another user's address in one of the user's domains anywhere in a field, even in a comment
@@ -213,10 +204,7 @@ pub(crate) fn envelope_address(author: &HeaderAddress) -> Option<Address> {
     let quoted = || local.replace('\\', "\\\\").replace('"', "\\\"");
     let local = LocalPart::parse_lenient(local)
         .or_else(|_| LocalPart::parse_lenient(&format!("\"{}\"", quoted())));
-    Some(Address {
-        local: local.ok()?,
-        domain: Domain::parse_lenient(host).ok()?,
-    })
+    Some(Address { local: local.ok()?, domain: Domain::parse_lenient(host).ok()? })
 }
 
 fn not_own_address(field: &str, named: &str) -> SmtpReply {
@@ -226,11 +214,7 @@ fn not_own_address(field: &str, named: &str) -> SmtpReply {
 }
 
 fn author_refusal(text: String) -> SmtpReply {
-    SmtpReply::new(
-        ReplyCode::MailboxUnavailable550,
-        EnhancedCode::NOT_AUTHORISED,
-        text,
-    )
+    SmtpReply::new(ReplyCode::MailboxUnavailable550, EnhancedCode::NOT_AUTHORISED, text)
 }
 
 #[cfg(test)]

@@ -43,10 +43,7 @@ mod tests {
     fn strangers_reach_only_whom_every_machine_has() {
         let hostname = Domain::parse("mx.example.test").unwrap();
         let is_local = |address: &str, resolution, (is_by_program, is_expected)| {
-            let how = AddressOrigin {
-                is_by_program,
-                is_expected,
-            };
+            let how = AddressOrigin { is_by_program, is_expected };
             let address = Address::parse(address).unwrap();
             is_local_user(&address, &hostname, &resolution, how)
         };

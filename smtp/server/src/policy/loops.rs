@@ -73,16 +73,12 @@ pub(crate) fn check_backend(octets: &[u8], address: &Address) -> Result<(), Smtp
 
 /// True if the value of a `Received` field has the clause `by hostname`.
 fn is_received_by(value: &[u8], hostname: &str) -> bool {
-    let mut words = value
-        .split(u8::is_ascii_whitespace)
-        .filter(|word| !word.is_empty());
+    let mut words = value.split(u8::is_ascii_whitespace).filter(|word| !word.is_empty());
     if !words.any(|word| word.eq_ignore_ascii_case(b"by")) {
         return false;
     }
     let name = words.next().unwrap_or_default();
-    name.strip_suffix(b";")
-        .unwrap_or(name)
-        .eq_ignore_ascii_case(hostname.as_bytes())
+    name.strip_suffix(b";").unwrap_or(name).eq_ignore_ascii_case(hostname.as_bytes())
 }
 
 #[cfg(test)]
@@ -90,11 +86,7 @@ mod tests {
     use super::*;
 
     fn refused(header: &str) -> bool {
-        check(
-            header.as_bytes(),
-            &Domain::parse("mx.example.test").unwrap(),
-        )
-        .is_err()
+        check(header.as_bytes(), &Domain::parse("mx.example.test").unwrap()).is_err()
     }
 
     #[test]

@@ -40,10 +40,7 @@ pub(crate) fn qualify_reverse_path(
     settings: &SmtpServerSettings,
 ) -> Option<Address> {
     qualify_sender(sender, permission, settings).or_else(|| {
-        let moved = Address {
-            local: sender.local.clone(),
-            domain: permission.domain.clone(),
-        };
+        let moved = Address { local: sender.local.clone(), domain: permission.domain.clone() };
         let is_at_host = sender.domain == settings.hostname
             && (permission.is_for_programs() || is_system_user(&sender.local));
         (is_at_host && permission.is_sender_allowed(&moved)).then_some(moved)

@@ -44,9 +44,5 @@ pub(crate) const STORE_UNREACHABLE: &str =
 /// rejection.
 pub(crate) fn store_unreachable(error: &StoreError) -> SmtpReply {
     tracing::warn!(%error, "cannot reach the mail store");
-    SmtpReply::new(
-        ReplyCode::LocalError451,
-        EnhancedCode::SYSTEM,
-        STORE_UNREACHABLE,
-    )
+    SmtpReply::new(ReplyCode::LocalError451, EnhancedCode::SYSTEM, STORE_UNREACHABLE)
 }

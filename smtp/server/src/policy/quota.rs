@@ -70,15 +70,10 @@ fn check_usage(usage: &QuotaUsage, size: u64, address: &Address) -> Result<(), S
             text,
         ));
     }
-    let no_room = limit
-        .storage_bytes
-        .is_some_and(|max| usage.storage_bytes.saturating_add(size) > max)
-        || limit.messages.is_some_and(|max| usage.messages >= max);
-    if no_room {
-        Err(mailbox_full_reply(address))
-    } else {
-        Ok(())
-    }
+    let no_room =
+        limit.storage_bytes.is_some_and(|max| usage.storage_bytes.saturating_add(size) > max)
+            || limit.messages.is_some_and(|max| usage.messages >= max);
+    if no_room { Err(mailbox_full_reply(address)) } else { Ok(()) }
 }
 
 /// Reply for a full mailbox. Users see it in their mail client.
@@ -99,10 +94,7 @@ mod tests {
     #[test]
     fn full_is_temporary_and_too_small_is_not() {
         let usage = |storage_bytes, messages| QuotaUsage {
-            limit: QuotaLimit {
-                storage_bytes: Some(100),
-                messages: Some(3),
-            },
+            limit: QuotaLimit { storage_bytes: Some(100), messages: Some(3) },
             storage_bytes,
             messages,
         };

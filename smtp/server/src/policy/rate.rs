@@ -83,9 +83,7 @@ impl RateLimiter {
     pub(crate) fn take_unshared_usage(&self) -> [ClientUsage; 2] {
         let now = Instant::now();
         [&self.messages, &self.recipients].map(|buckets| {
-            let changes = buckets
-                .as_ref()
-                .map(|buckets| buckets.lock().take_unshared_usage(now));
+            let changes = buckets.as_ref().map(|buckets| buckets.lock().take_unshared_usage(now));
             changes.unwrap_or_default()
         })
     }

@@ -135,10 +135,7 @@ pub(crate) async fn resolve_recipient(
     path: ForwardPath,
 ) -> Result<RecipientRoute, SmtpReply> {
     let (address, verified) = lookup.resolve_address(path).await?;
-    let VerifiedResolution {
-        resolution,
-        is_unverified,
-    } = verified;
+    let VerifiedResolution { resolution, is_unverified } = verified;
     // SRS addresses accept only bounces. Anyone who received forwarded mail knows such an address,
     // and could otherwise relay arbitrary mail to the original sender.
     let may_return = lookup.is_report && resolution != RecipientResolution::NotLocal;
@@ -155,10 +152,7 @@ pub(crate) async fn resolve_recipient(
         });
     }
     let route = lookup.find_route(address, resolution).await?;
-    Ok(RecipientRoute {
-        is_unverified,
-        ..route
-    })
+    Ok(RecipientRoute { is_unverified, ..route })
 }
 
 impl RecipientLookup<'_> {
@@ -227,15 +221,10 @@ impl RecipientLookup<'_> {
     /// Verifies that the recipient exists at its external back end, if it has one.
     async fn verify(&self, resolution: RecipientResolution) -> VerifiedResolution {
         let is_external = matches!(&resolution, RecipientResolution::Local { external, .. } if !external.is_empty());
-        let backends = self
-            .outgoing
-            .and_then(|outgoing| outgoing.dependencies.backends.as_ref());
+        let backends = self.outgoing.and_then(|outgoing| outgoing.dependencies.backends.as_ref());
         match backends.filter(|_| is_external) {
             Some(backends) => Box::pin(backends.verify(resolution)).await,
-            None => VerifiedResolution {
-                resolution,
-                is_unverified: false,
-            },
+            None => VerifiedResolution { resolution, is_unverified: false },
         }
     }
 
@@ -246,11 +235,7 @@ impl RecipientLookup<'_> {
         resolution: RecipientResolution,
     ) -> Result<RecipientRoute, SmtpReply> {
         let (targets, remote, external) = match resolution {
-            RecipientResolution::Local {
-                accounts,
-                elsewhere,
-                external,
-            } => {
+            RecipientResolution::Local { accounts, elsewhere, external } => {
                 if !(elsewhere.is_empty() && external.is_empty()) {
                     relay::check_forward(self.outgoing).await?;
                 }
@@ -288,13 +273,7 @@ impl RecipientLookup<'_> {
                 ));
             }
         };
-        Ok(RecipientRoute {
-            address,
-            targets,
-            remote,
-            external,
-            is_unverified: false,
-        })
+        Ok(RecipientRoute { address, targets, remote, external, is_unverified: false })
     }
 }
 
@@ -303,10 +282,7 @@ async fn srs_original_sender(
     outgoing: &OutgoingQueue,
     address: &Address,
 ) -> Result<Option<Address>, SmtpReply> {
-    let sender = outgoing
-        .srs_rewriter
-        .original_sender(address, Timestamp::now())
-        .await;
+    let sender = outgoing.srs_rewriter.original_sender(address, Timestamp::now()).await;
     sender.map_err(|error| store_unreachable(&error))
 }
 
@@ -359,11 +335,7 @@ pub(crate) fn missing_domain_reply(code: EnhancedCode) -> SmtpReply {
 }
 
 fn no_domain_configured_reply() -> SmtpReply {
-    SmtpReply::new(
-        ReplyCode::LocalError451,
-        EnhancedCode::SYSTEM,
-        "no domain is configured yet",
-    )
+    SmtpReply::new(ReplyCode::LocalError451, EnhancedCode::SYSTEM, "no domain is configured yet")
 }
 
 #[cfg(test)]

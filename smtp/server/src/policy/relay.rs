@@ -34,11 +34,7 @@ pub(crate) async fn check_domains(directory: &dyn AccountDirectory) -> Result<()
     match directory.read(meta_query::domains(None, 1)).await {
         Ok(domains) if domains.is_empty() => {
             let text = "this server has no domains yet, try again later";
-            Err(SmtpReply::new(
-                ReplyCode::LocalError451,
-                EnhancedCode::SYSTEM,
-                text,
-            ))
+            Err(SmtpReply::new(ReplyCode::LocalError451, EnhancedCode::SYSTEM, text))
         }
         Ok(_) => Ok(()),
         Err(error) => Err(store_unreachable(&error)),
@@ -59,22 +55,14 @@ async fn can_enqueue(outgoing: &OutgoingQueue) -> Result<(), SmtpReply> {
         Ok(true) => Ok(()),
         Ok(false) => {
             let text = "outbound mail is unavailable until all nodes are upgraded, try again later";
-            Err(SmtpReply::new(
-                ReplyCode::LocalError451,
-                EnhancedCode::SYSTEM,
-                text,
-            ))
+            Err(SmtpReply::new(ReplyCode::LocalError451, EnhancedCode::SYSTEM, text))
         }
         Err(error) => Err(store_unreachable(&error)),
     }
 }
 
 fn relay_refusal(text: String) -> SmtpReply {
-    SmtpReply::new(
-        ReplyCode::MailboxUnavailable550,
-        EnhancedCode::NOT_AUTHORISED,
-        text,
-    )
+    SmtpReply::new(ReplyCode::MailboxUnavailable550, EnhancedCode::NOT_AUTHORISED, text)
 }
 
 #[cfg(test)]

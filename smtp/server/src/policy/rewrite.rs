@@ -39,10 +39,8 @@ pub(crate) fn rewrite_recipient(
     };
     let named = std::mem::replace(address, rewritten).to_string();
     let kind = if named.is_ascii() { "rfc822" } else { "utf-8" };
-    original.get_or_insert_with(|| OriginalRecipient {
-        address_type: kind.to_owned(),
-        address: named,
-    });
+    original
+        .get_or_insert_with(|| OriginalRecipient { address_type: kind.to_owned(), address: named });
 }
 
 fn apply_first_match(
@@ -50,9 +48,7 @@ fn apply_first_match(
     scope: RewriteScope,
     address: &Address,
 ) -> Option<Address> {
-    let rule = rules
-        .iter()
-        .find(|rule| rule.of.contains(&scope) && rule.from.matches(address))?;
+    let rule = rules.iter().find(|rule| rule.of.contains(&scope) && rule.from.matches(address))?;
     Some(rule.to.apply_to(address)).filter(|rewritten| rewritten != address)
 }
 

@@ -36,14 +36,9 @@ pub(crate) fn check(reverse_path: &ReversePath, own: &[Address]) -> Result<(), S
 /// True for one of the user's addresses, with or without a subaddress.
 pub(crate) fn is_own(address: &Address, own: &[Address]) -> bool {
     let base = address.local.split_subaddress(SUBADDRESS_SEPARATOR);
-    let without_detail = base.map(|(local, _)| Address {
-        local,
-        domain: address.domain.clone(),
-    });
-    let is_known = |address: &Address| {
-        own.iter()
-            .any(|own| own.to_lowercase() == address.to_lowercase())
-    };
+    let without_detail = base.map(|(local, _)| Address { local, domain: address.domain.clone() });
+    let is_known =
+        |address: &Address| own.iter().any(|own| own.to_lowercase() == address.to_lowercase());
     is_known(address) || without_detail.as_ref().is_some_and(is_known)
 }
 
@@ -56,23 +51,15 @@ pub(crate) async fn check_subaddresses(
     named.retain(|address| {
         address.local.as_str().contains(SUBADDRESS_SEPARATOR)
             && is_own(address, own)
-            && own
-                .iter()
-                .all(|own| own.to_lowercase() != address.to_lowercase())
+            && own.iter().all(|own| own.to_lowercase() != address.to_lowercase())
     });
     named.sort_unstable();
     named.dedup();
     let refusal = |text: String| {
-        SmtpReply::new(
-            ReplyCode::MailboxUnavailable550,
-            EnhancedCode::NOT_AUTHORISED,
-            text,
-        )
+        SmtpReply::new(ReplyCode::MailboxUnavailable550, EnhancedCode::NOT_AUTHORISED, text)
     };
     if named.len() > DETAILS_MAX {
-        return Err(refusal(format!(
-            "the message has more than {DETAILS_MAX} authors"
-        )));
+        return Err(refusal(format!("the message has more than {DETAILS_MAX} authors")));
     }
     for address in named {
         let is_taken = Box::pin(address_exists(directory, &address)).await;

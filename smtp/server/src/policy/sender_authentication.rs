@@ -79,9 +79,7 @@ pub(crate) fn sender_proof(
     authors: &[Address],
     results: &AuthenticationResults,
 ) -> SenderProof {
-    let AuthenticationResults {
-        spf, dkim, dmarc, ..
-    } = results;
+    let AuthenticationResults { spf, dkim, dmarc, .. } = results;
     let domain_of = |address: &Address| DnsName::parse(address.domain.as_str()).ok();
     let by_spf = |domain: &DnsName| {
         (spf.identity, spf.result) == (SpfIdentity::MailFrom, SpfResult::Pass)
@@ -105,10 +103,7 @@ pub(crate) fn sender_proof(
         }
         ReversePath::Null => false,
     };
-    SenderProof {
-        envelope,
-        author: author.is_some(),
-    }
+    SenderProof { envelope, author: author.is_some() }
 }
 
 /// True if a DNS failure prevented sender authentication, so that a retry could succeed.

@@ -52,14 +52,8 @@ pub(super) fn may_have_empty_detail(address: &Address) -> bool {
 }
 
 fn without_final_delimiter(address: &Address, delimiters: RecipientDelimiters) -> Option<Address> {
-    let user = address
-        .local
-        .as_str()
-        .strip_suffix(|c: char| delimiters.contains(c))?;
-    Some(Address {
-        local: LocalPart::parse(user).ok()?,
-        domain: address.domain.clone(),
-    })
+    let user = address.local.as_str().strip_suffix(|c: char| delimiters.contains(c))?;
+    Some(Address { local: LocalPart::parse(user).ok()?, domain: address.domain.clone() })
 }
 
 async fn delimiters_in(
@@ -69,8 +63,5 @@ async fn delimiters_in(
     let primary = directory.canonical_domain(domain).await?;
     let record = directory.domain_record(&primary).await?;
     let has_backend = record.is_some_and(|record| record.backend.is_some());
-    Ok(directory
-        .recipient_delimiters()
-        .await?
-        .in_domain(has_backend))
+    Ok(directory.recipient_delimiters().await?.in_domain(has_backend))
 }

@@ -82,36 +82,18 @@ async fn split(rig: &Rig) {
         ..Backend::new("old")
     });
     let epoch_before = 0;
-    run(
-        rig,
-        MetaCommand::PutBackend {
-            backend,
-            epoch_before,
-        },
-    )
-    .await;
-    let (domain, backend) = (
-        Domain::parse("example.test").unwrap(),
-        Some("old".to_owned()),
-    );
+    run(rig, MetaCommand::PutBackend { backend, epoch_before }).await;
+    let (domain, backend) = (Domain::parse("example.test").unwrap(), Some("old".to_owned()));
     run(rig, MetaCommand::SetDomainBackend { domain, backend }).await;
 }
 
 async fn set_home(rig: &Rig, user: &str, home: fn(ExternalHome) -> AccountHome) {
     let address = Address::parse(user).unwrap();
-    let record = rig
-        .twin
-        .account_by_address(&address)
-        .await
-        .unwrap()
-        .unwrap();
+    let record = rig.twin.account_by_address(&address).await.unwrap().unwrap();
     let command = MetaCommand::SetHome {
         account: record.id,
         epoch_before: record.home_epoch,
-        home: home(ExternalHome {
-            backend: "old".to_owned(),
-            login: None,
-        }),
+        home: home(ExternalHome { backend: "old".to_owned(), login: None }),
     };
     run(rig, command).await;
 }
@@ -125,8 +107,7 @@ async fn client(rig: &Rig, service: SmtpServiceKind) -> Client {
 /// Sender and recipients of each job.
 async fn envelopes(rig: &Rig) -> Vec<String> {
     let jobs = rig.queued().await.into_iter();
-    jobs.map(|job| format!("{} {}", job.from(), job.to().join(" ")))
-        .collect()
+    jobs.map(|job| format!("{} {}", job.from(), job.to().join(" "))).collect()
 }
 
 /// Filter for which only `spf@` passes SPF.
@@ -154,9 +135,7 @@ impl FilterSession for Spf {
     }
 
     fn judge_message<'a>(&'a mut self, _: ReceivedMessage<'a>) -> BoxFuture<'a, MessageVerdict> {
-        Box::pin(ready(MessageVerdict::Deliver(
-            DeliveryInstructions::default(),
-        )))
+        Box::pin(ready(MessageVerdict::Deliver(DeliveryInstructions::default())))
     }
 }
 
@@ -187,10 +166,7 @@ async fn split_domain_queues_verified_recipients_with_the_original_sender() {
     let accounts = [None, Some(account(&rig, OTHER).await)];
     assert_eq!(targets(&rig.queued().await), accounts);
     let origin = rig.queued().await[0].envelope.origin;
-    assert!(
-        matches!(origin, QueuedMessageOrigin::Deferred(..)),
-        "{origin:?}"
-    );
+    assert!(matches!(origin, QueuedMessageOrigin::Deferred(..)), "{origin:?}");
     assert_eq!((rig.count(USER).await, rig.count(OTHER).await), (1, 0));
 }
 
@@ -198,11 +174,8 @@ async fn split_domain_queues_verified_recipients_with_the_original_sender() {
 async fn unverified_recipient_is_accepted_only_if_a_bounce_is_no_backscatter() {
     let rig = Rig::open_with_filter(Arc::new(Spf::default())).await;
     split(&rig).await;
-    for (service, from, reply) in [
-        (Mx, "spf", "250"),
-        (Mx, "a", "451 4.4.1"),
-        (Lmtp, "spf", "451"),
-    ] {
+    for (service, from, reply) in [(Mx, "spf", "250"), (Mx, "a", "451 4.4.1"), (Lmtp, "spf", "451")]
+    {
         let script = format!(
             "C: MAIL FROM:<{from}@client.test>\nS: 250\nC: RCPT TO:<down@example.test>\nS: {reply}"
         );
@@ -211,10 +184,7 @@ async fn unverified_recipient_is_accepted_only_if_a_bounce_is_no_backscatter() {
     let mut client = user(&rig).await;
     send(&mut client, &["down@example.test"], TEXT).await;
     client.talk("S: 250").await;
-    assert_eq!(
-        envelopes(&rig).await,
-        ["<user1@example.test> down@example.test"]
-    );
+    assert_eq!(envelopes(&rig).await, ["<user1@example.test> down@example.test"]);
 }
 
 #[tokio::test]
@@ -244,14 +214,9 @@ async fn account_that_leaves_after_rcpt_gets_its_mail_at_the_back_end() {
     let envelope = "C: MAIL FROM:<a@client.test>\nS: 250\nC: RCPT TO:<both@example.test>\nS: 250";
     client.talk(envelope).await;
     set_home(&rig, OTHER, AccountHome::Backend).await;
-    client
-        .talk("C: DATA\nS: 354\nSubject: x\nC: .\nS: 250")
-        .await;
+    client.talk("C: DATA\nS: 354\nSubject: x\nC: .\nS: 250").await;
     assert_eq!((rig.count(USER).await, rig.count(OTHER).await), (1, 0));
-    assert_eq!(
-        envelopes(&rig).await,
-        ["<a@client.test> user2@example.test"]
-    );
+    assert_eq!(envelopes(&rig).await, ["<a@client.test> user2@example.test"]);
 }
 
 #[tokio::test]
@@ -260,9 +225,7 @@ async fn message_that_the_back_end_sends_back_is_rejected() {
     split(&rig).await;
     let mut client = client(&rig, Mx).await;
     let text = format!("X-Mailrook-Routed-To: carol@example.test\n{TEXT}");
-    client
-        .message("carol@example.test", &text, "554 5.4.6")
-        .await;
+    client.message("carol@example.test", &text, "554 5.4.6").await;
     assert_eq!(rig.jobs().await, 0);
     // A straggler: the old server hands on mail for a user who has moved here.
     let text = format!("X-Mailrook-Routed-To: {USER}\n{TEXT}");
@@ -275,10 +238,7 @@ async fn sieve_redirect_to_a_back_end_keeps_the_sender() {
     split(&rig).await;
     script(&rig, USER, "redirect \"carol@example.test\";").await;
     client(&rig, Mx).await.message(USER, TEXT, "250").await;
-    assert_eq!(
-        envelopes(&rig).await,
-        ["<a@client.test> carol@example.test"]
-    );
+    assert_eq!(envelopes(&rig).await, ["<a@client.test> carol@example.test"]);
 }
 
 #[tokio::test]

@@ -67,10 +67,7 @@ async fn who_writes_to_many_is_put_off() {
         )
         .await;
     assert_eq!(
-        (
-            rig.count("user1@example.test").await,
-            rig.count("user2@example.test").await
-        ),
+        (rig.count("user1@example.test").await, rig.count("user2@example.test").await),
         (1, 0)
     );
 }

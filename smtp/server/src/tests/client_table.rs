@@ -77,9 +77,7 @@ async fn accept(client: &mut Client, sender: &str, author: &str, to: &str) {
 /// Returns the domain that signed the first queued message; empty if none did.
 async fn signer(rig: &Rig) -> String {
     let prefix = rig.queued().await[0].prefix();
-    let domain = prefix
-        .lines()
-        .find_map(|line| line.strip_prefix("DKIM-Signature: d="));
+    let domain = prefix.lines().find_map(|line| line.strip_prefix("DKIM-Signature: d="));
     domain.unwrap_or_default().to_owned()
 }
 
@@ -100,10 +98,9 @@ async fn login_is_signed_for_another_domain_only_by_right() {
     let any = || SmtpClientConfig::parse_all("[submission]\nauthors = 'any'").unwrap();
     let keys = "logins = ['user1@example.test']\nsigning_domains = ['other.test']";
     for to in [REMOTE, USER2] {
-        for (clients, expected) in [
-            (any(), "example.test"),
-            (entry("application", keys), "other.test"),
-        ] {
+        for (clients, expected) in
+            [(any(), "example.test"), (entry("application", keys), "other.test")]
+        {
             let rig = server(clients).await;
             script(&rig, USER2, r#"redirect "x@elsewhere.test";"#).await;
             accept(&mut user(&rig).await, USER1, BOSS, to).await;
@@ -137,12 +134,7 @@ async fn account_that_loses_a_signature_is_recorded() {
 async fn mta_relays_any_sender_but_vouches_only_for_its_own() {
     for (sender, author, domain, may_bounce) in [
         (SHOP, SHOP, "example.test", true),
-        (
-            "SRS0=a=b=far.test=v@example.test",
-            VISITOR,
-            "example.test",
-            true,
-        ),
+        ("SRS0=a=b=far.test=v@example.test", VISITOR, "example.test", true),
         ("", "postmaster@exchange.internal", "", true),
         (VISITOR, BOSS, "", false),
     ] {
@@ -166,18 +158,13 @@ impl SmtpFilter for LatestService {
 
 #[tokio::test]
 async fn mail_outside_the_rights_is_filtered_and_delivered_as_inbound() {
-    for clients in [
-        relay(SHOP, ""),
-        network("mta", "signing_domains = ['example.test']"),
-    ] {
+    for clients in [relay(SHOP, ""), network("mta", "signing_domains = ['example.test']")] {
         let filter = Arc::new(LatestService(Mutex::new(Mx)));
         let rig = Rig::with_filter(filter.clone(), |settings| settings.clients = clients).await;
         let mut client = connect(&rig).await;
-        for (sender, author, service) in [
-            (VISITOR, VISITOR, Mx),
-            (SHOP, SHOP, Submission),
-            ("", VISITOR, Mx),
-        ] {
+        for (sender, author, service) in
+            [(VISITOR, VISITOR, Mx), (SHOP, SHOP, Submission), ("", VISITOR, Mx)]
+        {
             accept(&mut client, sender, author, USER2).await;
             assert_eq!(*filter.0.lock(), service, "{sender}");
         }
@@ -190,12 +177,7 @@ async fn refusal_names_the_missing_right() {
     for (clients, sender, author, right) in [
         (relay(SHOP, ""), VISITOR, SHOP, Right::Senders),
         (relay(SHOP, ""), SHOP, VISITOR, Right::Authors),
-        (
-            relay(SHOP, "allow_remote = false"),
-            SHOP,
-            SHOP,
-            Right::Relay,
-        ),
+        (relay(SHOP, "allow_remote = false"), SHOP, SHOP, Right::Relay),
         (network("gateway", ""), SHOP, SHOP, Right::Relay),
     ] {
         let rig = server(clients).await;
@@ -211,13 +193,7 @@ async fn refusal_names_the_missing_right() {
 #[tokio::test]
 async fn listed_sender_covers_its_subaddresses() {
     let rig = server(relay(SHOP, "")).await;
-    accept(
-        &mut connect(&rig).await,
-        "shop+x=far.example@example.test",
-        SHOP,
-        REMOTE,
-    )
-    .await;
+    accept(&mut connect(&rig).await, "shop+x=far.example@example.test", SHOP, REMOTE).await;
 }
 
 #[tokio::test]
@@ -232,12 +208,9 @@ async fn listed_sender_without_an_account_takes_the_sites_delimiter() {
     for command in [alias, MetaCommand::PutSetting { name, value }] {
         AccountDirectory::command(&rig.twin, command).await.unwrap();
     }
-    for (local, code) in [
-        ("shop-x", '2'),
-        ("shop_x", '5'),
-        ("shop-floor", '5'),
-        ("shop-floor-x", '5'),
-    ] {
+    for (local, code) in
+        [("shop-x", '2'), ("shop_x", '5'), ("shop-floor", '5'), ("shop-floor-x", '5')]
+    {
         let sender = format!("{local}@example.test");
         for mut client in [connect(&rig).await, user(&rig).await] {
             let reply = send(&mut client, &sender, &sender, REMOTE).await;
@@ -259,11 +232,7 @@ async fn recipient_may_have_an_empty_detail() {
 
 #[tokio::test]
 async fn local_user_without_senders_only_passes_mail_on() {
-    let rig = server(entry(
-        "device",
-        "local_users = ['1001']\nsenders = []\nrelay = false",
-    ))
-    .await;
+    let rig = server(entry("device", "local_users = ['1001']\nsenders = []\nrelay = false")).await;
     let (boss, limits) = (Address::parse(BOSS).unwrap(), SendingLimits::default());
     let hosted = vec![AddressPattern::Domain(boss.domain.clone())];
     let defaults = RelayPermission::for_program(String::new(), hosted, boss.domain.clone(), limits);
@@ -279,11 +248,9 @@ async fn entry_of_a_local_user_replaces_the_hosted_domains() {
     let (boss, limits) = (Address::parse(BOSS).unwrap(), SendingLimits::default());
     let hosted = vec![AddressPattern::Domain(boss.domain.clone())];
     let defaults = RelayPermission::for_program(String::new(), hosted, boss.domain.clone(), limits);
-    for (uid, name, is_allowed) in [
-        (1000, Some("shop"), false),
-        (1001, None, false),
-        (0, Some("root"), true),
-    ] {
+    for (uid, name, is_allowed) in
+        [(1000, Some("shop"), false), (1001, None, false), (0, Some("root"), true)]
+    {
         let permission = rig.front.program_permission(uid, name, defaults.clone());
         assert_eq!(permission.is_sender_allowed(&boss), is_allowed);
         assert_eq!(permission.rights.may_sign(&boss, None), is_allowed);
@@ -292,23 +259,12 @@ async fn entry_of_a_local_user_replaces_the_hosted_domains() {
 
 #[tokio::test]
 async fn client_cannot_send_as_a_suspended_domain() {
-    let rig = server(network(
-        "application",
-        "senders = ['@example.test', '@other.test']",
-    ))
-    .await;
+    let rig = server(network("application", "senders = ['@example.test', '@other.test']")).await;
     let key = DomainSuspension::key(&Domain::parse("other.test").unwrap());
     let change = policies::put(key, &DomainSuspension::default());
-    policies::change(&rig.twin, vec![change])
-        .await
-        .unwrap()
-        .unwrap();
+    policies::change(&rig.twin, vec![change]).await.unwrap().unwrap();
     let mut client = connect(&rig).await;
-    for (sender, author, to) in [
-        (BOSS, SHOP, REMOTE),
-        (SHOP, BOSS, REMOTE),
-        ("", BOSS, USER2),
-    ] {
+    for (sender, author, to) in [(BOSS, SHOP, REMOTE), (SHOP, BOSS, REMOTE), ("", BOSS, USER2)] {
         let reply = send(&mut client, sender, author, to).await;
         assert_eq!(reply, "450 4.7.1 the domain other.test is suspended");
     }
@@ -318,11 +274,7 @@ async fn client_cannot_send_as_a_suspended_domain() {
 #[tokio::test]
 async fn gateway_that_relays_gets_no_signature_for_inbound_mail() {
     for (to, domain) in [("away@example.test", ""), (REMOTE, "other.test")] {
-        let rig = server(network(
-            "mta",
-            "gateway = true\nsigning_domains = ['other.test']",
-        ))
-        .await;
+        let rig = server(network("mta", "gateway = true\nsigning_domains = ['other.test']")).await;
         accept(&mut connect(&rig).await, BOSS, BOSS, to).await;
         assert_eq!(signer(&rig).await, domain, "{to}");
     }
@@ -334,11 +286,7 @@ async fn foreign_author_is_not_queued_without_its_provenance() {
         let rig = server(entry("application", "logins = ['*']")).await;
         let mut client = user(&rig).await;
         let envelope = format!("C: MAIL FROM:<{USER1}>\nS: 250\nC: RCPT TO:<both@example.test>");
-        client
-            .talk(&format!(
-                "{envelope}\nS: 250\nC: DATA\nS: 354\nFrom: {author}"
-            ))
-            .await;
+        client.talk(&format!("{envelope}\nS: 250\nC: DATA\nS: 354\nFrom: {author}")).await;
         rig.twin.set_reachable(false);
         client.talk(&format!("C: .\nS: {code}")).await;
     }

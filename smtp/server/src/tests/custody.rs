@@ -78,9 +78,7 @@ async fn local_sender_is_recorded_by_account() {
         send(&mut trusted, from, &format!("<{AWAY}>")).await;
     }
     let jobs = rig.queued().await.into_iter();
-    let senders: Vec<_> = jobs
-        .map(|job| job.envelope.custody.sender_account)
-        .collect();
+    let senders: Vec<_> = jobs.map(|job| job.envelope.custody.sender_account).collect();
     let id = Some(account(&rig, USER).await);
     assert_eq!(senders, [id, id, id, id, None, None]);
 }
@@ -157,16 +155,8 @@ async fn failing_target_is_deferred_while_undeliverable_mail_is_over_its_limit()
         mx.message(AWAY, "text", "250").await;
     }
     assert_eq!(rig.count(USER).await, 2);
-    let holds = rig
-        .queued()
-        .await
-        .into_iter()
-        .map(|job| Some(job.hold?.reason));
-    let expected = [
-        Some(HoldReason::Undeliverable),
-        Some(HoldReason::Rule),
-        None,
-    ];
+    let holds = rig.queued().await.into_iter().map(|job| Some(job.hold?.reason));
+    let expected = [Some(HoldReason::Undeliverable), Some(HoldReason::Rule), None];
     assert_eq!(Vec::from_iter(holds), expected);
 }
 

@@ -26,12 +26,7 @@ async fn a_message_reaches_its_mailbox() {
     ] {
         assert!(offer.contains(extension), "{offer}");
     }
-    assert!(
-        !["AUTH", "DSN", "BINARYMIME"]
-            .iter()
-            .any(|word| offer.contains(word)),
-        "{offer}"
-    );
+    assert!(!["AUTH", "DSN", "BINARYMIME"].iter().any(|word| offer.contains(word)), "{offer}");
     client
         .talk(
             "
@@ -139,10 +134,7 @@ async fn only_the_site_s_own_programs_leave_out_the_domain() {
     )
     .await;
     let (prefix, _) = &rig.mail("user1@example.test", "INBOX").await[0];
-    assert!(
-        prefix.starts_with("Return-Path: <root@example.test>\r\n"),
-        "{prefix}"
-    );
+    assert!(prefix.starts_with("Return-Path: <root@example.test>\r\n"), "{prefix}");
 }
 
 #[tokio::test]
@@ -181,10 +173,7 @@ async fn recipients_are_looked_up() {
         .await;
     // An account gets one copy, however many recipients lead to it.
     assert_eq!(
-        (
-            rig.count("user1@example.test").await,
-            rig.count("user2@example.test").await
-        ),
+        (rig.count("user1@example.test").await, rig.count("user2@example.test").await),
         (1, 1)
     );
 }
@@ -194,18 +183,10 @@ async fn a_subaddress_chooses_the_mailbox() {
     let rig = Rig::new().await;
     let mut client = rig.connect(SmtpServiceKind::Mx);
     client.hello().await;
-    client
-        .message("user1+Archive@example.test", "one", "250")
-        .await;
-    client
-        .message("user1+nowhere@example.test", "two", "250")
-        .await;
-    client
-        .message("user1+archive@example.test", "three", "250")
-        .await;
-    client
-        .message("user1+trash@example.test", "four", "250")
-        .await;
+    client.message("user1+Archive@example.test", "one", "250").await;
+    client.message("user1+nowhere@example.test", "two", "250").await;
+    client.message("user1+archive@example.test", "three", "250").await;
+    client.message("user1+trash@example.test", "four", "250").await;
     assert_eq!(rig.mail("user1@example.test", "Archive").await.len(), 2);
     assert_eq!(rig.count("user1@example.test").await, 2);
 }
@@ -289,10 +270,7 @@ async fn lmtp_answers_for_each() {
         ))
         .await;
     assert_eq!(
-        (
-            rig.count("user1@example.test").await,
-            rig.count("user2@example.test").await
-        ),
+        (rig.count("user1@example.test").await, rig.count("user2@example.test").await),
         (1, 1)
     );
     let prefix = &rig.mail("user1@example.test", "INBOX").await[0].0;
@@ -307,9 +285,7 @@ async fn a_full_mailbox_puts_off_only_itself() {
     let long = "x".repeat(700);
     client.message("small@example.test", &long, "250").await;
     // Alone, it is refused at the end.
-    client
-        .message("small@example.test", &format!("{long}y"), "452 4.2.2")
-        .await;
+    client.message("small@example.test", &format!("{long}y"), "452 4.2.2").await;
     // With others, before.
     client
         .talk(
@@ -454,10 +430,7 @@ async fn chunks_and_binary() {
         )
         .await;
     assert!(client.reply().await.starts_with("250 2.0.0 stored"));
-    assert_eq!(
-        rig.mail("user1@example.test", "INBOX").await[0].1,
-        "\r\ntext\r\n.\r\nabc"
-    );
+    assert_eq!(rig.mail("user1@example.test", "INBOX").await[0].1, "\r\ntext\r\n.\r\nabc");
 }
 
 #[tokio::test]
@@ -482,9 +455,7 @@ async fn utf8_mail() {
         .await;
     let mail = rig.mail("user1@example.test", "INBOX").await;
     assert!(
-        mail[0]
-            .0
-            .starts_with("Return-Path: <jürgen@client.test>\r\n")
+        mail[0].0.starts_with("Return-Path: <jürgen@client.test>\r\n")
             && mail[0].0.contains(" with UTF8SMTP id ")
     );
 }
@@ -495,15 +466,9 @@ async fn a_large_message_and_one_too_large() {
     let mut client = rig.connect(SmtpServiceKind::Mx);
     client.hello().await;
     let line = format!("{}\n", "x".repeat(998));
-    client
-        .message("user1@example.test", &line.repeat(2990), "250")
-        .await;
-    client
-        .message("user1@example.test", &line.repeat(3010), "552 5.3.4")
-        .await;
-    client
-        .talk("C: MAIL FROM:<a@client.test> SIZE=3000001\nS: 552 5.3.4")
-        .await;
+    client.message("user1@example.test", &line.repeat(2990), "250").await;
+    client.message("user1@example.test", &line.repeat(3010), "552 5.3.4").await;
+    client.talk("C: MAIL FROM:<a@client.test> SIZE=3000001\nS: 552 5.3.4").await;
     let mail = rig.mail("user1@example.test", "INBOX").await;
     assert_eq!((mail.len(), mail[0].1.len()), (1, 2_990_002));
 }
@@ -514,9 +479,7 @@ async fn a_message_in_a_loop_is_refused() {
     let mut client = rig.connect(SmtpServiceKind::Mx);
     client.hello().await;
     let hops = "Received: from a.test by b.test; x\n".repeat(101);
-    client
-        .message("user1@example.test", &hops, "554 5.4.6")
-        .await;
+    client.message("user1@example.test", &hops, "554 5.4.6").await;
     assert_eq!(rig.count("user1@example.test").await, 0);
 }
 

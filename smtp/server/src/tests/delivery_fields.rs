@@ -110,11 +110,9 @@ async fn spam_flag_follows_each_accounts_verdict() {
     };
     rig.twin.command(unlimited).await.unwrap();
     rig.run_queue().await;
-    for (user, mailbox, to, flags) in [
-        (USER1, "Archive", staff, 1),
-        (SMALL, "Archive", staff, 1),
-        (USER2, "INBOX", USER2, 0),
-    ] {
+    for (user, mailbox, to, flags) in
+        [(USER1, "Archive", staff, 1), (SMALL, "Archive", staff, 1), (USER2, "INBOX", USER2, 0)]
+    {
         let (prefix, _) = only_copy(&rig, user, mailbox, to).await;
         assert_eq!(prefix.matches("X-Spam-Flag").count(), flags, "{prefix}");
     }
@@ -122,11 +120,7 @@ async fn spam_flag_follows_each_accounts_verdict() {
 
 #[tokio::test]
 async fn redirect_ignores_and_omits_the_fields_of_its_own_delivery() {
-    for edit in [
-        "",
-        r#"addheader "X-Tag" "yes";"#,
-        r#"deleteheader "Delivered-To";"#,
-    ] {
+    for edit in ["", r#"addheader "X-Tag" "yes";"#, r#"deleteheader "Delivered-To";"#] {
         let rig = Rig::open().await;
         script(&rig, USER1, &format!("{edit} redirect \"{USER2}\";")).await;
         script(&rig, USER2, &format!("redirect \"{USER1}\";")).await;

@@ -39,10 +39,7 @@ async fn a_submission_is_sent_once() {
     let mail = rig.mail(OTHER, "INBOX").await;
     assert_eq!((mail.len(), rig.queued().await.len()), (1, 1));
     let text = &mail[0].1;
-    assert!(
-        text.ends_with("\r\n\r\n.text\r\n") && !text.contains("secret"),
-        "{text}"
-    );
+    assert!(text.ends_with("\r\n\r\n.text\r\n") && !text.contains("secret"), "{text}");
     // The same message under another key is another submission.
     submission.key = DeduplicationKey([2; 32]);
     rig.front.submit(submission).await.unwrap();
@@ -56,10 +53,7 @@ async fn refusals_say_what_is_wrong() {
     let mut forged = good.clone();
     forged.sender.0 = ReversePath::Address(Address::parse(OTHER).unwrap());
     let answer = rig.front.submit(forged).await;
-    assert!(
-        matches!(answer, Err(SubmissionRefusal::Sender(_))),
-        "{answer:?}"
-    );
+    assert!(matches!(answer, Err(SubmissionRefusal::Sender(_))), "{answer:?}");
 
     let unknown = submission(&rig, &[OTHER, "nobody@example.test"]).await;
     let answer = rig.front.submit(unknown).await;
@@ -68,10 +62,7 @@ async fn refusals_say_what_is_wrong() {
     let mut author = good;
     author.message = Bytes::from(format!("From: {OTHER}\r\n\r\ntext\r\n"));
     let answer = rig.front.submit(author).await;
-    assert!(
-        matches!(answer, Err(SubmissionRefusal::Message(_))),
-        "{answer:?}"
-    );
+    assert!(matches!(answer, Err(SubmissionRefusal::Message(_))), "{answer:?}");
     assert!(rig.mail(OTHER, "INBOX").await.is_empty());
 }
 

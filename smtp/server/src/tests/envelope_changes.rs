@@ -126,11 +126,9 @@ async fn a_filter_opens_no_relay_and_its_mistakes_lose_nothing() {
     let rig = rig().await;
     let mut client = client(&rig).await;
     let size = "x".repeat(1_000);
-    for added in [
-        "+x@elsewhere.test",
-        "+nobody@example.test",
-        &format!("+small@example.test\n{size}"),
-    ] {
+    for added in
+        ["+x@elsewhere.test", "+nobody@example.test", &format!("+small@example.test\n{size}")]
+    {
         // The others get it.
         let before = rig.count(ONE).await;
         client.message(ONE, added, "250").await;
@@ -140,10 +138,7 @@ async fn a_filter_opens_no_relay_and_its_mistakes_lose_nothing() {
         client.message(ONE, &instead, "451 4.3.0").await;
         assert_eq!(rig.count(ONE).await, before + 1);
     }
-    assert_eq!(
-        (rig.jobs().await, rig.count("small@example.test").await),
-        (0, 0)
-    );
+    assert_eq!((rig.jobs().await, rig.count("small@example.test").await), (0, 0));
     // A local address may forward there, and a user may send there.
     client.message(ONE, "+away@example.test", "250").await;
     let mut user = user(&rig).await;
@@ -152,10 +147,7 @@ async fn a_filter_opens_no_relay_and_its_mistakes_lose_nothing() {
     ))
     .await;
     let queued = rig.queued().await;
-    let left: Vec<_> = queued
-        .iter()
-        .map(|job| (job.to(), job.envelope.origin))
-        .collect();
+    let left: Vec<_> = queued.iter().map(|job| (job.to(), job.envelope.origin)).collect();
     let to = |address: &str| vec![address.to_owned()];
     assert_eq!(
         left,
@@ -178,8 +170,7 @@ async fn junk_stays_here() {
     // It did not: the others get it.
     mx.message(TWO, "junk\n+away@example.test", "250").await;
     // No recipient is left.
-    mx.message("away@example.test", "junk\n-away@example.test", "250")
-        .await;
+    mx.message("away@example.test", "junk\n-away@example.test", "250").await;
     let junk = (rig.mail(ONE, "Junk").await, rig.mail(TWO, "Junk").await);
     assert_eq!((junk.0.len(), junk.1.len(), rig.jobs().await), (1, 1, 1));
     // Mail of users may be forwarded.
@@ -205,9 +196,7 @@ async fn a_binary_message_is_not_refused_for_whom_the_filter_adds() {
             "C: MAIL FROM:<a@client.test> BODY=BINARYMIME\nS: 250\nC: RCPT TO:<{TWO}>\nS: 250"
         ))
         .await;
-    client
-        .send(format!("BDAT {length} LAST\r\n{text}").as_bytes())
-        .await;
+    client.send(format!("BDAT {length} LAST\r\n{text}").as_bytes()).await;
     client.talk("S: 250").await;
     assert_eq!((counts(&rig).await, rig.jobs().await), ((0, 1), 0));
     assert_eq!(rig.metric("additions_missed"), 1);
@@ -242,10 +231,7 @@ async fn who_is_added_is_not_unknown_while_the_directory_is_away() {
 async fn what_the_filter_has_changed_comes_once_from_the_queue() {
     let rig = rig().await;
     let small = "small@example.test";
-    client(&rig)
-        .await
-        .message(small, &"x".repeat(500), "250")
-        .await;
+    client(&rig).await.message(small, &"x".repeat(500), "250").await;
     let text = super::rig::identified(&format!("=list@client.test\n{}", "y".repeat(500)));
     let send = async || {
         let mut client = client(&rig).await;

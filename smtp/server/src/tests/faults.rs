@@ -100,10 +100,7 @@ async fn a_retry_after_a_lost_reply_adds_nothing() {
     let mut client = rig.connect(SmtpServiceKind::Mx);
     client.hello().await;
     client.message(TO, &identified("the same"), "250").await;
-    assert_eq!(
-        (rig.count(TO).await, rig.metric("copies_suppressed")),
-        (1, 2)
-    );
+    assert_eq!((rig.count(TO).await, rig.metric("copies_suppressed")), (1, 2));
     // Another sender, or other bytes, is another message.
     client.message(TO, &identified("the same "), "250").await;
     assert_eq!(rig.count(TO).await, 2);
@@ -115,9 +112,7 @@ async fn a_retry_fills_in_what_is_missing() {
     lose_the_reply(&rig, "for two").await;
     let mut client = rig.connect(SmtpServiceKind::Mx);
     client.hello().await;
-    client
-        .message("both@example.test", &identified("for two"), "250")
-        .await;
+    client.message("both@example.test", &identified("for two"), "250").await;
     assert_eq!((rig.count(TO).await, rig.count(OTHER).await), (1, 1));
 }
 
@@ -129,9 +124,7 @@ async fn what_a_retry_filled_in_is_not_taken_again() {
     for _ in 0..2 {
         let mut client = rig.connect(SmtpServiceKind::Mx);
         client.hello().await;
-        client
-            .message("both@example.test", &identified("for two"), "250")
-            .await;
+        client.message("both@example.test", &identified("for two"), "250").await;
         client.talk("C: QUIT\nS: 221\nS: closed").await;
     }
     assert_eq!((rig.count(TO).await, rig.count(OTHER).await), (2, 1));
@@ -287,16 +280,11 @@ async fn a_session_that_is_ended_finishes_its_message_and_hears_why() {
     idle.hello().await;
     let mut busy = rig.connect(SmtpServiceKind::Mx);
     busy.hello().await;
-    busy.talk(&format!(
-        "C: MAIL FROM:<a@client.test>\nS: 250\nC: RCPT TO:<{TO}>\nS: 250"
-    ))
-    .await;
+    busy.talk(&format!("C: MAIL FROM:<a@client.test>\nS: 250\nC: RCPT TO:<{TO}>\nS: 250")).await;
     let reason = SessionEndMessage::parse("come back tomorrow").unwrap();
     assert_eq!(rig.sessions.end_sessions(&reason, |_| true).len(), 2);
-    idle.talk("S: 421 4.3.2 come back tomorrow\nS: closed")
-        .await;
-    busy.talk("C: DATA\nS: 354\ntext\nC: .\nS: 250\nS: 421 4.3.2\nS: closed")
-        .await;
+    idle.talk("S: 421 4.3.2 come back tomorrow\nS: closed").await;
+    busy.talk("C: DATA\nS: 354\ntext\nC: .\nS: 250\nS: 421 4.3.2\nS: closed").await;
     assert_eq!(rig.count(TO).await, 1);
 }
 
@@ -312,23 +300,14 @@ async fn a_session_that_is_dropped_as_overdue_stores_what_its_client_has_heard()
         "C: MAIL FROM:<a@client.test>\nS: 250\nC: RCPT TO:<{TO}>\nS: 250\nC: DATA\nS: 354\nhalf of a message"
     ))
     .await;
-    assert_eq!(
-        rig.sessions
-            .end_sessions(&SessionEndMessage::default(), |_| true)
-            .len(),
-        1
-    );
+    assert_eq!(rig.sessions.end_sessions(&SessionEndMessage::default(), |_| true).len(), 1);
     busy.talk("S: closed").await;
     busy.vanish().await;
     assert!(rig.sessions.is_empty());
     let mut again = rig.connect(SmtpServiceKind::Mx);
     again.hello().await;
     again.message(TO, &identified("the same"), "250").await;
-    assert_eq!(
-        rig.count(TO).await,
-        2,
-        "a message of its own, no repetition"
-    );
+    assert_eq!(rig.count(TO).await, 2, "a message of its own, no repetition");
 }
 
 #[tokio::test]
@@ -338,13 +317,9 @@ async fn a_stopping_server_finishes_what_was_begun() {
     idle.hello().await;
     let mut busy = rig.connect(SmtpServiceKind::Mx);
     busy.hello().await;
-    busy.talk(&format!(
-        "C: MAIL FROM:<a@client.test>\nS: 250\nC: RCPT TO:<{TO}>\nS: 250"
-    ))
-    .await;
+    busy.talk(&format!("C: MAIL FROM:<a@client.test>\nS: 250\nC: RCPT TO:<{TO}>\nS: 250")).await;
     rig.trigger.shut_down();
     idle.talk("S: 421 4.3.2\nS: closed").await;
-    busy.talk("C: DATA\nS: 354\ntext\nC: .\nS: 250\nS: 421 4.3.2\nS: closed")
-        .await;
+    busy.talk("C: DATA\nS: 354\ntext\nC: .\nS: 250\nS: 421 4.3.2\nS: closed").await;
     assert_eq!(rig.count(TO).await, 1);
 }

@@ -21,10 +21,7 @@ async fn client(rig: &Rig, service: SmtpServiceKind) -> Client {
 
 /// Sender of a forwarded message, without its angle brackets.
 async fn forwarded_sender(rig: &Rig) -> String {
-    client(rig, SmtpServiceKind::Mx)
-        .await
-        .message(AWAY, "text", "250")
-        .await;
+    client(rig, SmtpServiceKind::Mx).await.message(AWAY, "text", "250").await;
     let queued = rig.queued().await;
     let from = queued.last().unwrap().from();
     from.trim_matches(['<', '>']).to_owned()
@@ -33,24 +30,15 @@ async fn forwarded_sender(rig: &Rig) -> String {
 #[tokio::test]
 async fn mail_goes_on_from_an_address_of_ours() {
     let rig = Rig::open().await;
-    for (number, service) in [SmtpServiceKind::Mx, SmtpServiceKind::Lmtp]
-        .into_iter()
-        .enumerate()
-    {
+    for (number, service) in [SmtpServiceKind::Mx, SmtpServiceKind::Lmtp].into_iter().enumerate() {
         let text = format!("Subject: {number}\nC:\ntext");
-        client(&rig, service)
-            .await
-            .message(AWAY, &text, "250")
-            .await;
+        client(&rig, service).await.message(AWAY, &text, "250").await;
         assert_eq!(rig.count(USER).await, number + 1);
         let queued = rig.queued().await;
         let job = &queued[number];
         assert_eq!(
             (job.to(), job.envelope.origin),
-            (
-                vec!["x@elsewhere.test".to_owned()],
-                QueuedMessageOrigin::Forward
-            )
+            (vec!["x@elsewhere.test".to_owned()], QueuedMessageOrigin::Forward)
         );
         let from = job.from();
         assert!(
@@ -58,10 +46,7 @@ async fn mail_goes_on_from_an_address_of_ours() {
             "{from}"
         );
         let prefix = job.prefix();
-        assert!(
-            prefix.contains("\r\nDelivered-To: away@example.test\r\n"),
-            "{prefix}"
-        );
+        assert!(prefix.contains("\r\nDelivered-To: away@example.test\r\n"), "{prefix}");
         assert_eq!(
             job.recipients[0].original_recipient,
             Some(("rfc822".to_owned(), AWAY.to_owned()))
@@ -121,9 +106,7 @@ async fn a_return_address_takes_reports_alone() {
     .await;
     user(&rig)
         .await
-        .talk(&format!(
-            "C: MAIL FROM:<{USER}>\nS: 250\nC: RCPT TO:<{ours}>\nS: 550 5.1.1"
-        ))
+        .talk(&format!("C: MAIL FROM:<{USER}>\nS: 250\nC: RCPT TO:<{ours}>\nS: 550 5.1.1"))
         .await;
 }
 
@@ -164,15 +147,11 @@ async fn a_forged_return_address_is_nobodys() {
         ours.replace("client.test", "victim.test"),
         "SRS0=aaaaaa=aa=victim.test=a@example.test".to_owned(),
     ] {
-        mx.talk(&format!("C: RCPT TO:<{forged}>\nS: 550 5.1.1"))
-            .await;
+        mx.talk(&format!("C: RCPT TO:<{forged}>\nS: 550 5.1.1")).await;
     }
     // A valid one in another domain does not allow relaying.
     let elsewhere = ours.replace("@example.test", "@elsewhere.test");
-    mx.talk(&format!(
-        "C: RCPT TO:<{elsewhere}>\nS: 550 5.7.1 relaying denied"
-    ))
-    .await;
+    mx.talk(&format!("C: RCPT TO:<{elsewhere}>\nS: 550 5.7.1 relaying denied")).await;
 }
 
 #[tokio::test]
@@ -217,10 +196,7 @@ async fn a_group_is_queued_as_one_message() {
         targets: members.collect(),
     };
     rig.twin.command(alias).await.unwrap();
-    client(&rig, SmtpServiceKind::Mx)
-        .await
-        .message("all@example.test", "text", "250")
-        .await;
+    client(&rig, SmtpServiceKind::Mx).await.message("all@example.test", "text", "250").await;
     let queued = rig.queued().await;
     assert_eq!(queued.len(), 5);
     assert!(queued.iter().all(|job| job.recipients.len() == 50));
@@ -248,26 +224,18 @@ async fn other_systems_hear_of_success_if_they_ask() {
         .await;
     }
     let queued = rig.queued().await;
-    let reports: Vec<_> = queued
-        .iter()
-        .filter(|job| job.envelope.origin == QueuedMessageOrigin::Dsn)
-        .collect();
+    let reports: Vec<_> =
+        queued.iter().filter(|job| job.envelope.origin == QueuedMessageOrigin::Dsn).collect();
     assert_eq!(reports.len(), 2);
     for (report, action) in reports.iter().zip(["delivered", "expanded"]) {
         assert_eq!(
             (report.from(), report.to()),
             ("<>".to_owned(), vec!["a@client.test".to_owned()])
         );
-        assert!(
-            report.body.contains(&format!("\r\nAction: {action}\r\n")),
-            "{}",
-            report.body
-        );
+        assert!(report.body.contains(&format!("\r\nAction: {action}\r\n")), "{}", report.body);
         assert!(report.body.contains("Original-Envelope-Id: Q1\r\n"));
     }
     // If an address stands for several members, none reports success to a sender who does not know them.
-    let forwarded = queued
-        .iter()
-        .find(|job| job.envelope.origin == QueuedMessageOrigin::Forward);
+    let forwarded = queued.iter().find(|job| job.envelope.origin == QueuedMessageOrigin::Forward);
     assert!(!forwarded.unwrap().notify().unwrap().success);
 }

@@ -11,9 +11,7 @@ async fn nothing_survives_starttls() {
     let rig = Rig::new().await;
     let mut client = rig.connect(SmtpServiceKind::Submission);
     client.hello().await;
-    client
-        .send(b"STARTTLS\r\nMAIL FROM:<evil@client.test>\r\n")
-        .await;
+    client.send(b"STARTTLS\r\nMAIL FROM:<evil@client.test>\r\n").await;
     assert!(client.reply().await.starts_with("554 5.5.1"));
     assert_eq!(client.line().await, None);
 }
@@ -48,10 +46,7 @@ async fn no_message_goes_on_in_a_field_of_ours() {
     // It is text, and stands behind an empty line.
     for (prefix, text) in rig.mail("user1@example.test", "INBOX").await {
         assert!(prefix.ends_with(" +0000\r\n"), "{prefix}");
-        assert!(
-            text.starts_with("\r\n ; dmarc") || text.starts_with("\r\n\tdmarc"),
-            "{text}"
-        );
+        assert!(text.starts_with("\r\n ; dmarc") || text.starts_with("\r\n\tdmarc"), "{text}");
     }
 }
 
@@ -206,10 +201,7 @@ async fn a_thousand_bad_clients_disturb_nobody() {
         client.vanish().await;
     }
     assert_eq!(rig.count("user1@example.test").await, 1);
-    assert_eq!(
-        rig.metric("sessions_started") - rig.metric("sessions_ended"),
-        1
-    );
+    assert_eq!(rig.metric("sessions_started") - rig.metric("sessions_ended"), 1);
 }
 
 #[tokio::test]

@@ -132,12 +132,8 @@ async fn a_journal_sees_only_the_recipients_in_its_scope() {
     let scope = PolicySubject::Account(account(&rig, USER).await);
     add_journal(&rig, scope, "user@archive.test").await;
     let to = ["both@example.test", "any@other.test"];
-    (transmit(&rig, Mx, &to, "C:\nx").await)
-        .talk("S: 250")
-        .await;
-    (transmit(&rig, Mx, &[OTHER], "C:\nx").await)
-        .talk("S: 250")
-        .await;
+    (transmit(&rig, Mx, &to, "C:\nx").await).talk("S: 250").await;
+    (transmit(&rig, Mx, &[OTHER], "C:\nx").await).talk("S: 250").await;
     let mut seen = Vec::new();
     for report in reports(&rig).await {
         let [text, _] = parts(&report.body);
@@ -172,12 +168,7 @@ async fn a_domains_journal_covers_a_sender_that_its_rename_has_not_moved() {
     let step = rig.twin.command(MetaCommand::RenameDomain { from, to });
     step.await.unwrap();
     let mut client = user(&rig).await;
-    send(
-        &mut client,
-        &["c@one.test"],
-        "From: user1@example.test\r\nC:\ntext",
-    )
-    .await;
+    send(&mut client, &["c@one.test"], "From: user1@example.test\r\nC:\ntext").await;
     client.talk("S: 250").await;
     assert_eq!(reports(&rig).await.len(), 1);
 }
@@ -205,10 +196,7 @@ async fn a_retry_adds_no_report_but_a_new_transmission_does() {
             assert_eq!((reports(&rig).await.len(), rig.count(USER).await), (1, 1));
         }
         // The same bytes with another envelope, while the first reply is still unconfirmed.
-        transmit(&rig, service, &[OTHER], &text)
-            .await
-            .vanish()
-            .await;
+        transmit(&rig, service, &[OTHER], &text).await.vanish().await;
         assert_eq!(reports(&rig).await.len(), 2);
         // The first of these is the retry that sees its reply, and the second is deliberate.
         for expected in [2, 3] {
@@ -245,10 +233,7 @@ async fn mail_is_deferred_while_its_report_cannot_be_queued() {
     let rig = journaled_site().await;
     rig.abroad.set_reachable(false);
     let reply = transmit(&rig, Mx, &[USER], "C:\nx").await.reply().await;
-    assert!(
-        reply.starts_with("451 ") && !reply.contains("ournal"),
-        "{reply}"
-    );
+    assert!(reply.starts_with("451 ") && !reply.contains("ournal"), "{reply}");
     assert_eq!(rig.count(USER).await, 0);
 }
 
@@ -257,9 +242,7 @@ async fn a_local_journal_gets_what_sieve_discards_and_is_not_journaled_itself() 
     let rig = Rig::open().await;
     add_journal(&rig, PolicySubject::Site, OTHER).await;
     script(&rig, USER, "discard;").await;
-    (transmit(&rig, Mx, &[USER], "C:\nx").await)
-        .talk("S: 250")
-        .await;
+    (transmit(&rig, Mx, &[USER], "C:\nx").await).talk("S: 250").await;
     rig.run_queue().await;
     let journal = rig.mail(OTHER, "INBOX").await;
     assert_eq!((rig.count(USER).await, journal.len()), (0, 1));
@@ -284,9 +267,7 @@ impl FilterSession for Discarding {
 async fn mail_that_a_filter_discards_is_journaled() {
     let rig = Rig::open_with_filter(Arc::new(Discarding)).await;
     add_journal(&rig, PolicySubject::Site, ARCHIVE).await;
-    (transmit(&rig, Mx, &[USER], "C:\nx").await)
-        .talk("S: 250")
-        .await;
+    (transmit(&rig, Mx, &[USER], "C:\nx").await).talk("S: 250").await;
     assert_eq!((rig.count(USER).await, reports(&rig).await.len()), (0, 1));
 }
 
@@ -476,10 +457,7 @@ async fn delegate_is_reported_by_from_unless_it_names_a_group() {
     let rig = Rig::open().await;
     journal_account(&rig, OTHER, ARCHIVE).await;
     let (alias, group) = ("boss@example.test", "both@example.test");
-    let add = MetaCommand::AddAlias {
-        address: address(alias),
-        targets: vec![address(OTHER)],
-    };
+    let add = MetaCommand::AddAlias { address: address(alias), targets: vec![address(OTHER)] };
     rig.twin.command(add).await.unwrap();
     let delegate = PolicySubject::Account(account(&rig, USER).await);
     for owner in [
@@ -487,10 +465,7 @@ async fn delegate_is_reported_by_from_unless_it_names_a_group() {
         PolicySubject::Alias(address(alias)),
         PolicySubject::Alias(address(group)),
     ] {
-        let put = policies::put(
-            grant_key(PolicyKind::SEND_AS, &owner, &delegate),
-            &SendAs {},
-        );
+        let put = policies::put(grant_key(PolicyKind::SEND_AS, &owner, &delegate), &SendAs {});
         let changed = policies::change(&rig.twin, vec![put]).await;
         changed.unwrap().unwrap();
     }

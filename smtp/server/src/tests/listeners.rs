@@ -17,19 +17,13 @@ async fn submissions_has_tls_from_the_first_byte() {
     let rig = Rig::new().await;
     let listener = Listener::bind(&BindAddress::Tcp("127.0.0.1:0".parse().unwrap())).unwrap();
     let address: SocketAddr = listener.local_addr().unwrap();
-    let endpoint = SmtpEndpoint {
-        implicit_tls: true,
-        ..rig.endpoint(SmtpServiceKind::Submission)
-    };
+    let endpoint = SmtpEndpoint { implicit_tls: true, ..rig.endpoint(SmtpServiceKind::Submission) };
     let (front, shutdown) = (rig.front.clone(), rig.shutdown.clone());
     let serving = tokio::spawn(async move { front.serve(listener, endpoint, shutdown).await });
     let tcp = TcpStream::connect(address).await.unwrap();
     let mut client = Client::over(tcp).handshake(&rig.certificate).await;
     let offer = client.hello().await;
-    assert!(
-        offer.contains("AUTH SCRAM-SHA-256-PLUS") && !offer.contains("STARTTLS"),
-        "{offer}"
-    );
+    assert!(offer.contains("AUTH SCRAM-SHA-256-PLUS") && !offer.contains("STARTTLS"), "{offer}");
     rig.trigger.shut_down();
     client.talk("S: 421 4.3.2\nS: closed").await;
     serving.await.unwrap();
@@ -40,20 +34,14 @@ async fn lmtp_over_a_unix_socket() {
     let rig = Rig::new().await;
     let folder = tempfile::tempdir().unwrap();
     let path = folder.path().join("lmtp");
-    let bind = BindAddress::Unix {
-        path: path.clone(),
-        mode: 0o600,
-    };
+    let bind = BindAddress::Unix { path: path.clone(), mode: 0o600 };
     let listener = Listener::bind(&bind).unwrap();
     let (front, shutdown) = (rig.front.clone(), rig.shutdown.clone());
     let endpoint = rig.endpoint(SmtpServiceKind::Lmtp);
     tokio::spawn(async move { front.serve(listener, endpoint, shutdown).await });
     let mut client = Client::over(UnixStream::connect(&path).await.unwrap());
     let offer = client.hello().await;
-    assert!(
-        !offer.contains("STARTTLS") && !offer.contains("AUTH"),
-        "{offer}"
-    );
+    assert!(!offer.contains("STARTTLS") && !offer.contains("AUTH"), "{offer}");
     client.message("user1@example.test", "text", "250").await;
     let mail = rig.mail("user1@example.test", "INBOX").await;
     assert!(
@@ -74,14 +62,10 @@ async fn a_session_is_small() {
         stream: Stream::from(theirs),
         peer: PeerAddress::Unix,
         id: SessionId::next(),
-        permit: ConnectionLimiter::new(ConnectionLimits::default())
-            .admit(None)
-            .unwrap(),
+        permit: ConnectionLimiter::new(ConnectionLimits::default()).admit(None).unwrap(),
         shutdown: ShutdownSignal::never(),
     };
-    let session = rig
-        .front
-        .run_session(rig.endpoint(SmtpServiceKind::Mx).into(), connection);
+    let session = rig.front.run_session(rig.endpoint(SmtpServiceKind::Mx).into(), connection);
     let size = size_of_val(&*session);
     assert!(size < 8 * 1024, "{size} bytes");
 }

@@ -216,35 +216,17 @@ async fn junk_goes_where_the_user_has_it() {
     let account = Address::parse(TO).unwrap();
     let store: &dyn Mailstore = &rig.twin;
     let directory: &dyn mailrook_store_api::AccountDirectory = &rig.twin;
-    let account = directory
-        .account_by_address(&account)
-        .await
-        .unwrap()
-        .unwrap()
-        .id;
+    let account = directory.account_by_address(&account).await.unwrap().unwrap().id;
     let name = |name: &str| MailboxName::parse(name).unwrap();
     let mut sequence = store.open_operation_sequence().await.unwrap();
-    let rename = AccountOperation::RenameMailbox {
-        from: name("Junk"),
-        to: name("Unwanted"),
-    };
-    store
-        .execute_operation(&mut sequence, account, rename)
-        .await
-        .unwrap()
-        .unwrap();
-    client
-        .message("user1+Sent@example.test", "junk too", "250")
-        .await;
+    let rename = AccountOperation::RenameMailbox { from: name("Junk"), to: name("Unwanted") };
+    store.execute_operation(&mut sequence, account, rename).await.unwrap().unwrap();
+    client.message("user1+Sent@example.test", "junk too", "250").await;
     assert_eq!(rig.mail(TO, "Unwanted").await.len(), 2);
 
     // An account without a Junk mailbox gets one.
     let delete = AccountOperation::DeleteMailbox(name("Unwanted"));
-    store
-        .execute_operation(&mut sequence, account, delete)
-        .await
-        .unwrap()
-        .unwrap();
+    store.execute_operation(&mut sequence, account, delete).await.unwrap().unwrap();
     client.message(TO, "junk again", "250").await;
     let status = store.status(account, MailboxRef::Name(name("Junk"))).await;
     assert!(status.unwrap().is_some());
@@ -273,9 +255,7 @@ async fn who_does_not_wait_is_found_out() {
     client.talk("S: 554 5.7.1\nS: closed").await;
     let mut client = rig.connect(SmtpServiceKind::Mx);
     client.talk("S: 220").await;
-    client
-        .send(b"EHLO client.test\r\nMAIL FROM:<a@client.test>\r\n")
-        .await;
+    client.send(b"EHLO client.test\r\nMAIL FROM:<a@client.test>\r\n").await;
     client.talk("S: 521 5.7.1\nS: closed").await;
     let early = |heard: &&String| heard.starts_with("early");
     assert_eq!(

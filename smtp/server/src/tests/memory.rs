@@ -36,9 +36,7 @@ async fn begin_data(rig: &Rig, from: &str, parameters: &str) -> Client {
     client.hello().await;
     let mail = format!("C: MAIL FROM:<a@client.test>{parameters}\nS: 250");
     client.talk(&mail).await;
-    client
-        .talk("C: RCPT TO:<user1@example.test>\nS: 250\nC: DATA\nS: 354")
-        .await;
+    client.talk("C: RCPT TO:<user1@example.test>\nS: 250\nC: DATA\nS: 354").await;
     client
 }
 
@@ -93,9 +91,7 @@ async fn one_network_does_not_hold_all_the_memory() {
 async fn waiting_for_memory_does_not_time_out_the_client() {
     let rig = small_node().await;
     let pool = rig.twin.memory_pool();
-    let all = pool
-        .try_reserve(MemoryUse::Queue, ResourceOwner::Server, POOL)
-        .unwrap();
+    let all = pool.try_reserve(MemoryUse::Queue, ResourceOwner::Server, POOL).unwrap();
     let mut client = begin_data(&rig, CLIENT, " SIZE=60000").await;
     client.send(&text(60_000)).await;
     sleep(25 * SECOND).await;
@@ -115,9 +111,7 @@ async fn journaled_message_waits_for_the_memory_of_its_report() {
         pool.set_total(POOL);
         // Leaves room for four times the message.
         let bytes = POOL / 4 * 3 - 4 * 30_000;
-        let held = pool
-            .try_reserve(MemoryUse::Queue, ResourceOwner::Server, bytes)
-            .unwrap();
+        let held = pool.try_reserve(MemoryUse::Queue, ResourceOwner::Server, bytes).unwrap();
         let mut client = begin_data(&rig, CLIENT, " SIZE=30000").await;
         client.send(&text(30_000)).await;
         sleep(SECOND).await;

@@ -60,31 +60,19 @@ async fn one_message_for_here_and_elsewhere() {
     let mail = rig.mail(OTHER, "INBOX").await;
     assert!(mail[0].0.contains("\r\nDate: ") && mail[0].0.contains("\r\nMessage-ID: <"));
     let queued = rig.queued().await;
-    let to: Vec<_> = queued
-        .iter()
-        .map(|job| (job.destination.as_str(), job.to()))
-        .collect();
+    let to: Vec<_> = queued.iter().map(|job| (job.destination.as_str(), job.to())).collect();
     let names = |names: &[&str]| names.iter().map(|name| (*name).to_owned()).collect();
     assert_eq!(
         to,
-        [
-            ("one.test", names(&["a@one.test", "c@one.test"])),
-            ("two.test", names(&["b@two.test"]))
-        ]
+        [("one.test", names(&["a@one.test", "c@one.test"])), ("two.test", names(&["b@two.test"]))]
     );
     let job = &queued[0];
     let envelope = &job.envelope;
     assert_eq!(
         (job.from(), envelope.origin),
-        (
-            "<user1@example.test>".to_owned(),
-            QueuedMessageOrigin::Submission
-        )
+        ("<user1@example.test>".to_owned(), QueuedMessageOrigin::Submission)
     );
-    assert_eq!(
-        (envelope.envid.as_deref(), envelope.return_full),
-        (Some("QQ1"), Some(false))
-    );
+    assert_eq!((envelope.envid.as_deref(), envelope.return_full), (Some("QQ1"), Some(false)));
     assert!(
         envelope.requirements.eight_bit
             && envelope.requirements.require_tls
@@ -99,19 +87,10 @@ async fn one_message_for_here_and_elsewhere() {
     );
     assert!(queued[1].notify().is_some_and(|notify| !notify.failure));
     let prefix = job.prefix();
-    assert!(
-        prefix.starts_with("Received: from client.test "),
-        "{prefix}"
-    );
-    assert!(
-        prefix.contains("\r\nDate: ") && prefix.contains("\r\nMessage-ID: <"),
-        "{prefix}"
-    );
+    assert!(prefix.starts_with("Received: from client.test "), "{prefix}");
+    assert!(prefix.contains("\r\nDate: ") && prefix.contains("\r\nMessage-ID: <"), "{prefix}");
     // No recipient learns of the others.
-    assert!(
-        !prefix.contains("for <") && !prefix.contains("Return-Path"),
-        "{prefix}"
-    );
+    assert!(!prefix.contains("for <") && !prefix.contains("Return-Path"), "{prefix}");
     assert_eq!(
         job.body,
         "From: user1@example.test\r\nSubject: =?utf-8?Q?gr=C3=BCn?=\r\n\r\nt\u{e4}xt\r\n"
@@ -132,9 +111,7 @@ async fn nobody_else_sends_elsewhere() {
         }
     }
     let mut client = secure(&rig).await;
-    client
-        .talk("C: MAIL FROM:<user1@example.test>\nS: 530")
-        .await;
+    client.talk("C: MAIL FROM:<user1@example.test>\nS: 530").await;
 }
 
 /// A front end hangs while it carries a message, which its client sends through another one.
@@ -161,22 +138,14 @@ async fn a_retry_after_a_lost_reply_is_queued_once() {
     for _ in 0..3 {
         let mut client = user(&rig).await;
         // Like Postfix, which sends QUIT with the end of the message. It confirms nothing.
-        let script = message(
-            &[OTHER, "a@one.test", "b@two.test"],
-            &identified("the same"),
-        );
+        let script = message(&[OTHER, "a@one.test", "b@two.test"], &identified("the same"));
         client.talk(&format!("{script}C: .\nC: QUIT")).await;
         client.vanish().await;
     }
     assert_eq!((rig.count(OTHER).await, rig.jobs().await), (1, 2));
     // With another recipient, only the missing one is added.
     let mut client = user(&rig).await;
-    send(
-        &mut client,
-        &[OTHER, "a@one.test", "c@one.test"],
-        &identified("the same"),
-    )
-    .await;
+    send(&mut client, &[OTHER, "a@one.test", "c@one.test"], &identified("the same")).await;
     client.talk("S: 250").await;
     assert_eq!((rig.count(OTHER).await, rig.jobs().await), (1, 3));
 }
@@ -202,10 +171,7 @@ async fn the_same_bytes_after_a_confirmed_reply_leave_again() {
 async fn nothing_leaves_unless_all_can_be_kept() {
     let rig = Rig::open().await;
     let mut client = user(&rig).await;
-    let script = message(
-        &[OTHER, "a@one.test"],
-        &identified("first the queue is away"),
-    );
+    let script = message(&[OTHER, "a@one.test"], &identified("first the queue is away"));
     client.talk(&script).await;
     rig.abroad.set_reachable(false);
     client.talk("C: .\nS: 451 4.3.0").await;
@@ -247,9 +213,7 @@ async fn a_full_mailbox_keeps_nobody_else_from_the_mail() {
     // Another system's queue repeats the refused recipients, and the others get their mail at once.
     let mut client = rig.connect(SmtpServiceKind::Mx);
     client.hello().await;
-    client
-        .message("small@example.test", &"y".repeat(500), "250")
-        .await;
+    client.message("small@example.test", &"y".repeat(500), "250").await;
     client
         .talk(&format!(
             "
@@ -278,9 +242,7 @@ async fn a_full_mailbox_keeps_nobody_else_from_the_mail() {
     // A submission to the full mailbox alone is deferred if it would fit the empty account.
     let mut client = user(&rig).await;
     send(&mut client, &["small@example.test"], &"z".repeat(300)).await;
-    client
-        .talk("S: 452 4.2.2 the mailbox is full: small@example.test has no space left")
-        .await;
+    client.talk("S: 452 4.2.2 the mailbox is full: small@example.test has no space left").await;
     assert_eq!(rig.count("small@example.test").await, 1);
 }
 
@@ -298,15 +260,9 @@ async fn what_a_shard_cannot_take_now_waits_in_the_queue() {
     rig.twin.set_reachable(true);
     let queued = rig.queued().await;
     assert_eq!(queued.len(), 1);
-    assert!(matches!(
-        queued[0].envelope.origin,
-        QueuedMessageOrigin::Inbound(_)
-    ));
+    assert!(matches!(queued[0].envelope.origin, QueuedMessageOrigin::Inbound(_)));
     let to = queued[0].to();
-    assert!(
-        to.contains(&"user1+Lists@example.test".to_owned()),
-        "{to:?}"
-    );
+    assert!(to.contains(&"user1+Lists@example.test".to_owned()), "{to:?}");
     assert!(queued[0].prefix().contains("for <both+Lists@example.test>"));
     assert_eq!(rig.count(OTHER).await, 0);
 }
@@ -326,10 +282,7 @@ async fn a_full_member_does_not_keep_a_group_from_its_mail() {
     assert_eq!(queued.len(), 1);
     assert_eq!(queued[0].to(), ["small@example.test"]);
     let told = queued[0].recipients[0].original_recipient.as_ref();
-    assert_eq!(
-        told.map(|(_, named)| named.as_str()),
-        Some("staff@example.test")
-    );
+    assert_eq!(told.map(|(_, named)| named.as_str()), Some("staff@example.test"));
     // Nobody has it: the client keeps the message.
     client.message("small@example.test", &text, "452").await;
     assert_eq!(rig.jobs().await, 1);

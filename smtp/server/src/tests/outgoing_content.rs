@@ -20,22 +20,12 @@ use crate::{DomainSigner, SignerLookup};
 async fn users_write_in_their_own_name() {
     let rig = Rig::open().await;
     let mut client = user(&rig).await;
-    send(
-        &mut client,
-        &["a@one.test", OTHER],
-        "From: boss@example.test\nC:\ntext",
-    )
-    .await;
+    send(&mut client, &["a@one.test", OTHER], "From: boss@example.test\nC:\ntext").await;
     client
         .talk("S: 550 5.7.1 the From field contains boss@example.test, which is not one of your addresses")
         .await;
     assert_eq!((rig.jobs().await, rig.count(OTHER).await), (0, 0));
-    send(
-        &mut client,
-        &["a@one.test"],
-        "From: Me <Sales@example.test>\nC:\ntext",
-    )
-    .await;
+    send(&mut client, &["a@one.test"], "From: Me <Sales@example.test>\nC:\ntext").await;
     client.talk("S: 250").await;
 
     let lenient = Rig::open_with(
@@ -46,12 +36,7 @@ async fn users_write_in_their_own_name() {
     )
     .await;
     let mut client = user(&lenient).await;
-    send(
-        &mut client,
-        &["a@one.test"],
-        "From: boss@example.test\nC:\ntext",
-    )
-    .await;
+    send(&mut client, &["a@one.test"], "From: boss@example.test\nC:\ntext").await;
     client.talk("S: 250").await;
 }
 
@@ -62,10 +47,8 @@ async fn addresses_are_rewritten() {
         to: RewriteTarget::parse(to).unwrap(),
         of: vec![RewriteScope::Recipients, RewriteScope::Senders],
     };
-    let rules = vec![
-        rule("root@host.test", "sales@example.test"),
-        rule("@old.test", "@example.test"),
-    ];
+    let rules =
+        vec![rule("root@host.test", "sales@example.test"), rule("@old.test", "@example.test")];
     let rig = Rig::open_with(|settings| settings.rewrite_rules = rules, |_| {}).await;
     let mut client = user(&rig).await;
     client
@@ -89,16 +72,10 @@ async fn addresses_are_rewritten() {
         .await;
     let queued = rig.queued().await;
     assert_eq!(queued[0].from(), "<sales@example.test>");
-    assert_eq!(
-        queued[0].body,
-        "From: Cron <sales@example.test>\r\n\r\ntext\r\n"
-    );
+    assert_eq!(queued[0].body, "From: Cron <sales@example.test>\r\n\r\ntext\r\n");
     let (prefix, body) = rig.mail(OTHER, "INBOX").await.remove(0);
     assert_eq!(body, queued[0].body);
-    assert!(
-        prefix.contains("Return-Path: <sales@example.test>"),
-        "{prefix}"
-    );
+    assert!(prefix.contains("Return-Path: <sales@example.test>"), "{prefix}");
 
     // Resent names of others are left unchanged.
     let mut stranger = rig.connect(SmtpServiceKind::Mx);
@@ -139,10 +116,7 @@ async fn bcc_is_told_to_nobody() {
     let queued = rig.queued().await;
     assert_eq!((mail.len(), queued.len()), (1, 2));
     for body in [&mail[0].1, &queued[0].body, &queued[1].body] {
-        assert_eq!(
-            body,
-            "To: a@one.test\r\nMessage-ID: <1@a.test>\r\n\r\ntext\r\n"
-        );
+        assert_eq!(body, "To: a@one.test\r\nMessage-ID: <1@a.test>\r\n\r\ntext\r\n");
     }
     assert!(!queued[0].prefix().contains("secret"));
 }
@@ -161,9 +135,7 @@ async fn binary_parts_leave_encoded() {
                 "C: MAIL FROM:<{USER}> BODY=BINARYMIME\nS: 250\nC: RCPT TO:<a@one.test>\nS: 250"
             ))
             .await;
-        client
-            .send(format!("BDAT {} LAST\r\n", octets.len()).as_bytes())
-            .await;
+        client.send(format!("BDAT {} LAST\r\n", octets.len()).as_bytes()).await;
         client.send(octets).await;
         client.talk(&format!("S: {reply}")).await;
     }
@@ -189,11 +161,7 @@ async fn long_lines_of_users_leave_encoded() {
     let mail = rig.mail(OTHER, "INBOX").await;
     let queued = rig.queued().await;
     assert_eq!(queued[0].body, mail[0].1);
-    assert!(
-        mail[0].1.lines().all(|line| line.len() <= 76),
-        "{}",
-        mail[0].1
-    );
+    assert!(mail[0].1.lines().all(|line| line.len() <= 76), "{}", mail[0].1);
 }
 
 /// Signer that signs with the length of its input.
@@ -217,10 +185,7 @@ impl SignerLookup for Seal {
 impl DomainSigner for Seal {
     fn dkim_signature(&self, head: &[u8], message: &[u8]) -> Vec<u8> {
         let head = String::from_utf8_lossy(head);
-        assert!(
-            head.starts_with("Date: ") && head.contains("\r\nMessage-ID: "),
-            "{head}"
-        );
+        assert!(head.starts_with("Date: ") && head.contains("\r\nMessage-ID: "), "{head}");
         format!("DKIM-Signature: l={}\r\n", message.len()).into_bytes()
     }
 
@@ -239,28 +204,14 @@ async fn what_leaves_is_signed() {
     )
     .await;
     let mut client = user(&rig).await;
-    send(
-        &mut client,
-        &["a@one.test", OTHER],
-        "From: user1@example.test\nBcc: x\nC:\ntext",
-    )
-    .await;
+    send(&mut client, &["a@one.test", OTHER], "From: user1@example.test\nBcc: x\nC:\ntext").await;
     client.talk("S: 250").await;
     let queued = rig.queued().await;
     let expected = format!("\r\nDKIM-Signature: l={}\r\nDate: ", queued[0].body.len());
-    assert!(
-        queued[0].prefix().contains(&expected),
-        "{}",
-        queued[0].prefix()
-    );
+    assert!(queued[0].prefix().contains(&expected), "{}", queued[0].prefix());
     assert!(!rig.mail(OTHER, "INBOX").await[0].0.contains("DKIM"));
     // Unsigned mail may be refused permanently: sending it later is better.
-    send(
-        &mut client,
-        &["a@one.test"],
-        "From: user1@other.test\nC:\ntext",
-    )
-    .await;
+    send(&mut client, &["a@one.test"], "From: user1@other.test\nC:\ntext").await;
     client.talk("S: 451 4.3.0").await;
     assert_eq!(rig.metrics_of_messages(), (1, 1));
 }
@@ -281,12 +232,8 @@ impl SignerLookup for NamingSigner {
         &'a self,
         domain: &'a Domain,
     ) -> StoreFuture<'a, Option<Arc<dyn DomainSigner>>> {
-        async move {
-            Ok(Some(
-                Arc::new(NamingSigner(domain.to_string())) as Arc<dyn DomainSigner>
-            ))
-        }
-        .boxed()
+        async move { Ok(Some(Arc::new(NamingSigner(domain.to_string())) as Arc<dyn DomainSigner>)) }
+            .boxed()
     }
 }
 
@@ -312,8 +259,5 @@ async fn a_success_dsn_is_signed_for_the_hostname() {
         "C: MAIL FROM:<a@client.test>\nS: 250\nC: RCPT TO:<{USER}> NOTIFY=SUCCESS\nS: 250\nC: DATA\nS: 354\nSubject: x\nC: .\nS: 250"
     );
     client.talk(&script).await;
-    assert_eq!(
-        rig.queued().await[0].prefix(),
-        "DKIM-Signature: d=mx.example.test\r\n"
-    );
+    assert_eq!(rig.queued().await[0].prefix(), "DKIM-Signature: d=mx.example.test\r\n");
 }

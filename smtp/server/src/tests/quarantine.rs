@@ -69,10 +69,7 @@ async fn every_copy_is_held_for_the_site_however_the_message_arrives() {
         for job in rig.queued().await {
             held.extend(job.to());
             let hold = job.hold.expect(entrance);
-            assert_eq!(
-                (hold.reason, hold.owner),
-                (HoldReason::Rule, HoldOwner::Site)
-            );
+            assert_eq!((hold.reason, hold.owner), (HoldReason::Rule, HoldOwner::Site));
             assert_eq!(hold.detail, "hook scanner (Eicar)");
         }
         held.sort();

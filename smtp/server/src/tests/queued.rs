@@ -51,17 +51,10 @@ impl Rig {
         loop {
             let (jobs, next) = self.twin.list_jobs(SHARD, after, None, 500).await.unwrap();
             for job in jobs {
-                let message = self
-                    .twin
-                    .queued_message(SHARD, job.id.message)
-                    .await
-                    .unwrap()
-                    .unwrap();
-                let chunks = self
-                    .twin
-                    .read_body_chunks(SHARD, message.hash, 0, 1000)
-                    .await
-                    .unwrap();
+                let message =
+                    self.twin.queued_message(SHARD, job.id.message).await.unwrap().unwrap();
+                let chunks =
+                    self.twin.read_body_chunks(SHARD, message.hash, 0, 1000).await.unwrap();
                 let pieces: Result<Vec<_>, StoreError> =
                     chunks.unwrap().into_iter().map(decompress_chunk).collect();
                 all.push(Queued {

@@ -130,9 +130,7 @@ async fn others_names_and_floods_are_refused() {
     for _ in 0..2 {
         rig.connect(SmtpServiceKind::Mx).talk(SCAN).await;
     }
-    client
-        .talk("C: MAIL FROM:<scanner@example.test>\nS: 450 4.7.1")
-        .await;
+    client.talk("C: MAIL FROM:<scanner@example.test>\nS: 450 4.7.1").await;
 }
 
 #[tokio::test]
@@ -146,9 +144,7 @@ async fn strangers_and_balancers_relay_nothing() {
         S: 550 5.7.1";
     let rig = rig(true).await;
     let endpoint = rig.endpoint(SmtpServiceKind::Mx);
-    rig.connect_to(endpoint.clone(), "192.0.2.99:1")
-        .talk(REFUSED)
-        .await;
+    rig.connect_to(endpoint.clone(), "192.0.2.99:1").talk(REFUSED).await;
     let mut balanced = endpoint;
     balanced.proxies = vec!["192.0.2.7".parse::<IpNetwork>().unwrap()];
     rig.connect_to(balanced, CLIENT).talk(REFUSED).await;
@@ -204,17 +200,12 @@ async fn recorded_site_domain_keeps_the_sites_mail_from_a_new_domain() {
         quota_storage_bytes: None,
         quota_messages: None,
     };
-    for command in [
-        MetaCommand::AddDomain(customer.address.domain.clone()),
-        MetaCommand::AddAccount(customer),
-    ] {
+    for command in
+        [MetaCommand::AddDomain(customer.address.domain.clone()), MetaCommand::AddAccount(customer)]
+    {
         rig.twin.command(command).await.unwrap();
     }
-    for to in [
-        "postmaster",
-        "postmaster@mx.hoster.test",
-        "root@mx.hoster.test",
-    ] {
+    for to in ["postmaster", "postmaster@mx.hoster.test", "root@mx.hoster.test"] {
         let conversation = format!(
             "S: 220
             C: EHLO x
@@ -258,13 +249,7 @@ async fn submit(rig: &Rig, from: &str, to: &str, text: &str) -> String {
 
 #[tokio::test]
 async fn senders_at_the_machines_names_get_the_domain() {
-    for name in [
-        "localhost",
-        "LOCALHOST.localdomain",
-        "mx",
-        "box",
-        "box.hoster.test",
-    ] {
+    for name in ["localhost", "LOCALHOST.localdomain", "mx", "box", "box.hoster.test"] {
         let (rig, root) = (rig_for_programs().await, format!("root@{name}"));
         let text = format!("From: Root <{root}>\r\nCc: cron@localhost\r\n\r\ntext");
         let reply = submit(&rig, &root, "x@elsewhere.test", &text).await;
@@ -284,23 +269,14 @@ async fn senders_at_the_machines_names_get_the_domain() {
 #[tokio::test]
 async fn mail_for_localhost_stays_here() {
     let rig = rig_for_programs().await;
-    for to in [
-        "root@localhost",
-        "deploy@mx",
-        "root@box",
-        "user2@localhost",
-        "x@box.hoster.test",
-    ] {
+    for to in ["root@localhost", "deploy@mx", "root@box", "user2@localhost", "x@box.hoster.test"] {
         let reply = submit(&rig, "root", to, to).await;
         assert!(reply.starts_with("250"), "{to}: {reply}");
     }
     assert_eq!(rig.count("user1@example.test").await, 3);
     assert_eq!(rig.count("user2@example.test").await, 1);
     let queued = rig.queued().await;
-    assert_eq!(
-        (queued.len(), queued[0].to()),
-        (1, vec!["x@box.hoster.test".to_owned()])
-    );
+    assert_eq!((queued.len(), queued[0].to()), (1, vec!["x@box.hoster.test".to_owned()]));
     rig.connect_to(rig.endpoint(SmtpServiceKind::Mx), "192.0.2.99:1")
         .talk("S: 220\nC: EHLO x\nS: 250\nC: MAIL FROM:<>\nS: 250\nC: RCPT TO:<root@localhost>\nS: 550 5.7.1")
         .await;
@@ -336,18 +312,9 @@ async fn programs_redirect_as_users_do() {
 #[tokio::test]
 async fn raw_utf8_in_a_subject_needs_no_smtputf8() {
     let rig = rig_for_programs().await;
-    submit(
-        &rig,
-        "root",
-        "x@elsewhere.test",
-        "Subject: \u{fc}\r\n\r\ntext",
-    )
-    .await;
+    submit(&rig, "root", "x@elsewhere.test", "Subject: \u{fc}\r\n\r\ntext").await;
     let queued = rig.queued().await;
-    assert_eq!(
-        queued[0].body,
-        "Subject: =?utf-8?Q?=C3=BC?=\r\n\r\ntext\r\n"
-    );
+    assert_eq!(queued[0].body, "Subject: =?utf-8?Q?=C3=BC?=\r\n\r\ntext\r\n");
     assert!(!queued[0].envelope.requirements.smtputf8);
 }
 
@@ -358,16 +325,10 @@ async fn only_devices_and_users_may_send_bare_newlines() {
     let mut device = rig.connect(SmtpServiceKind::Mx);
     device.talk("S: 220\nC: HELO\nS: 250").await;
     let mut stranger = rig.connect_to(rig.endpoint(SmtpServiceKind::Mx), "192.0.2.99:1");
-    stranger
-        .talk("S: 220\nC: MAIL FROM:<>\nS: 503\nC: HELO\nS: 501\nC: HELO x\nS: 250")
-        .await;
+    stranger.talk("S: 220\nC: MAIL FROM:<>\nS: 503\nC: HELO\nS: 501\nC: HELO x\nS: 250").await;
     let without_devices = Rig::open().await;
     let user = super::submission::user(&without_devices).await;
-    for (mut client, reply) in [
-        (device, "S: 250"),
-        (user, "S: 250"),
-        (stranger, "S: 550 5.6.11"),
-    ] {
+    for (mut client, reply) in [(device, "S: 250"), (user, "S: 250"), (stranger, "S: 550 5.6.11")] {
         client.talk(ENVELOPE).await;
         client.send(b"Subject: x\n\na\rb\n.\nc\r\n.\r\n").await;
         client.talk(reply).await;

@@ -37,11 +37,7 @@ async fn submission_accepts_any_helo_name_and_prompts_as_outlook_expects() {
 #[tokio::test]
 async fn paths_may_follow_whitespace_or_lack_brackets() {
     let rig = Rig::new().await;
-    for path in [
-        "  <user1@example.test>",
-        "\t<user1@example.test>",
-        "user1@example.test",
-    ] {
+    for path in ["  <user1@example.test>", "\t<user1@example.test>", "user1@example.test"] {
         let script = format!("C: MAIL FROM:{path}\nS: 250\nC: RCPT TO:{path}\nS: 250");
         user(&rig).await.talk(&script).await;
     }

@@ -48,10 +48,7 @@ async fn a_message_id_that_we_add_marks_no_retry() {
         send(&mut client, &[OTHER, "a@one.test"], "Battery low").await;
         client.talk("S: 250").await;
         client.vanish().await;
-        assert_eq!(
-            (rig.count(OTHER).await, rig.jobs().await),
-            (sent, sent as u64)
-        );
+        assert_eq!((rig.count(OTHER).await, rig.jobs().await), (sent, sent as u64));
     }
 }
 
@@ -86,9 +83,7 @@ async fn a_late_bdat_transaction_is_a_retry_if_its_client_has_left() {
         tokio::time::sleep(Duration::from_millis(300)).await;
         let mut client = connect(&rig, SmtpServiceKind::Mx).await;
         client.send(pipelined.as_bytes()).await;
-        client
-            .talk("S: 250\nS: 250\nS: 250\nC: QUIT\nS: 221\nS: closed")
-            .await;
+        client.talk("S: 250\nS: 250\nS: 250\nC: QUIT\nS: 221\nS: closed").await;
         tokio::time::sleep(Duration::from_millis(10)).await;
         late.send(pipelined.as_bytes()).await;
         if !has_left {
@@ -118,10 +113,7 @@ async fn identical_alarms_of_a_device_that_resets_its_connections_are_all_delive
         client.hello().await;
         client.talk(&format!("{alarm}\nS: 250")).await;
         client.vanish().await;
-        assert_eq!(
-            (rig.count(USER).await, rig.jobs().await),
-            (sent, sent as u64)
-        );
+        assert_eq!((rig.count(USER).await, rig.jobs().await), (sent, sent as u64));
     }
 }
 
@@ -133,10 +125,7 @@ async fn identical_alarms_of_a_device_that_leaves_its_connections_open_are_all_d
         let mut client = connect(&rig, SmtpServiceKind::Mx).await;
         client.talk(&format!("{alarm}\nS: 250")).await;
         open.push(client);
-        assert_eq!(
-            (rig.count(USER).await, rig.jobs().await),
-            (sent, sent as u64)
-        );
+        assert_eq!((rig.count(USER).await, rig.jobs().await), (sent, sent as u64));
         tokio::time::sleep(Duration::from_millis(500)).await;
     }
     for mut client in open {
@@ -171,10 +160,7 @@ async fn a_retry_is_logged_as_not_stored_again() {
     }
     let log = std::fs::read(log.path()).unwrap();
     let log = String::from_utf8_lossy(&log);
-    let lines: Vec<_> = log
-        .lines()
-        .filter(|line| line.contains("<logged@ups>"))
-        .collect();
+    let lines: Vec<_> = log.lines().filter(|line| line.contains("<logged@ups>")).collect();
     let both = format!("{USER},a@one.test");
     let expected = [
         ("message accepted", &*both),
@@ -184,9 +170,6 @@ async fn a_retry_is_logged_as_not_stored_again() {
     ];
     assert_eq!(lines.len(), expected.len(), "{lines:#?}");
     for (line, (event, to)) in lines.iter().zip(expected) {
-        assert!(
-            line.contains(event) && line.contains(&format!("to=\"{to}\"")),
-            "{lines:#?}"
-        );
+        assert!(line.contains(event) && line.contains(&format!("to=\"{to}\"")), "{lines:#?}");
     }
 }

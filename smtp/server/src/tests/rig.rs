@@ -109,10 +109,7 @@ impl Rig {
         adjust: impl FnOnce(&mut SmtpServerSettings),
         adjust_outgoing: impl FnOnce(&mut OutgoingMailDependencies) + 'static,
     ) -> Rig {
-        let parts = Parts {
-            outgoing: Some(Box::new(adjust_outgoing)),
-            ..Parts::default()
-        };
+        let parts = Parts { outgoing: Some(Box::new(adjust_outgoing)), ..Parts::default() };
         Rig::build(adjust, parts).await
     }
 
@@ -135,11 +132,7 @@ impl Rig {
 
     /// Server with outgoing mail and a trace.
     pub(crate) async fn traced() -> Rig {
-        let parts = Parts {
-            outgoing: Some(Box::new(|_| {})),
-            is_traced: true,
-            ..Parts::default()
-        };
+        let parts = Parts { outgoing: Some(Box::new(|_| {})), is_traced: true, ..Parts::default() };
         Rig::build(|_| {}, parts).await
     }
 
@@ -159,11 +152,7 @@ impl Rig {
         if let Some(recorder) = self.recorder.take() {
             recorder.stop().await;
         }
-        let query = TraceQuery {
-            terms: vec![term.to_owned()],
-            limit: 10,
-            ..TraceQuery::default()
-        };
+        let query = TraceQuery { terms: vec![term.to_owned()], limit: 10, ..TraceQuery::default() };
         let found = mailrook_trace::search(&self.twin, &query).await.unwrap();
         let events = found.messages.iter().flat_map(|message| &message.events);
         let steps = events.flat_map(|(_, event)| &event.steps);
@@ -176,10 +165,7 @@ impl Rig {
 
     /// Server that accepts the tokens of an issuer.
     pub(crate) async fn with_tokens(tokens: TokenVerifier) -> Rig {
-        let parts = Parts {
-            tokens: Some(Arc::new(tokens)),
-            ..Parts::default()
-        };
+        let parts = Parts { tokens: Some(Arc::new(tokens)), ..Parts::default() };
         Rig::build(|_| {}, parts).await
     }
 
@@ -188,20 +174,14 @@ impl Rig {
         filter: Arc<dyn SmtpFilter>,
         adjust: impl FnOnce(&mut SmtpServerSettings),
     ) -> Rig {
-        let parts = Parts {
-            filter: Some(filter),
-            ..Parts::default()
-        };
+        let parts = Parts { filter: Some(filter), ..Parts::default() };
         Rig::build(adjust, parts).await
     }
 
     /// Server with a filter and outgoing mail.
     pub(crate) async fn open_with_filter(filter: Arc<dyn SmtpFilter>) -> Rig {
-        let parts = Parts {
-            filter: Some(filter),
-            outgoing: Some(Box::new(|_| {})),
-            ..Parts::default()
-        };
+        let parts =
+            Parts { filter: Some(filter), outgoing: Some(Box::new(|_| {})), ..Parts::default() };
         Rig::build(|_| {}, parts).await
     }
 
@@ -227,10 +207,8 @@ impl Rig {
         fill(&twin).await;
         let mut settings = SmtpServerSettings::new(Domain::parse("mx.example.test").unwrap());
         adjust(&mut settings);
-        let throttle = LoginThrottleSettings {
-            delay_max: Duration::ZERO,
-            ..LoginThrottleSettings::default()
-        };
+        let throttle =
+            LoginThrottleSettings { delay_max: Duration::ZERO, ..LoginThrottleSettings::default() };
         let sessions = SessionRegistry::new();
         let start_recorder =
             || Recorder::start("mx", Arc::new(twin.clone()), Arc::new(twin.clone()));
@@ -319,19 +297,13 @@ impl Rig {
         let from: SocketAddr = from.parse().unwrap();
         let connection = ClientConnection {
             stream: theirs,
-            peer: PeerAddress::Tcp {
-                address: from,
-                local: from,
-            },
+            peer: PeerAddress::Tcp { address: from, local: from },
             id: SessionId::next(),
             permit: self.limiter.admit(Some(from.ip())).unwrap(),
             shutdown: self.shutdown.clone(),
         };
         let session = tokio::spawn(self.front.run_session(Arc::new(endpoint), connection));
-        Client {
-            session: Some(session),
-            ..Client::over(ours)
-        }
+        Client { session: Some(session), ..Client::over(ours) }
     }
 
     /// Opens a connection over a real socket, whose system acknowledges received bytes.
@@ -355,13 +327,7 @@ impl Rig {
 
     /// Messages of a mailbox, oldest first: added fields and body of each.
     pub(crate) async fn mail(&self, user: &str, mailbox: &str) -> Vec<(String, String)> {
-        let account = self
-            .twin
-            .account_by_address(&address(user))
-            .await
-            .unwrap()
-            .unwrap()
-            .id;
+        let account = self.twin.account_by_address(&address(user)).await.unwrap().unwrap().id;
         let store: &dyn Mailstore = &self.twin;
         let name = MailboxName::parse(mailbox).unwrap();
         let Some(status) = store.status(account, MailboxRef::Name(name)).await.unwrap() else {
@@ -369,16 +335,8 @@ impl Rig {
         };
         let all = UidSet::from_range(Uid::MIN..=Uid::MAX);
         let mut messages = Vec::new();
-        for detail in store
-            .details(account, status.id, all, 1000)
-            .await
-            .unwrap()
-            .unwrap()
-        {
-            let body = store
-                .read_body(account, detail.hash, 0, detail.body_size)
-                .await
-                .unwrap();
+        for detail in store.details(account, status.id, all, 1000).await.unwrap().unwrap() {
+            let body = store.read_body(account, detail.hash, 0, detail.body_size).await.unwrap();
             let text = |bytes: &[u8]| String::from_utf8_lossy(bytes).into_owned();
             messages.push((text(&detail.prefix), text(&body)));
         }
@@ -391,13 +349,7 @@ impl Rig {
     }
 
     pub(crate) fn metric(&self, name: &str) -> u64 {
-        self.front
-            .metrics()
-            .snapshot()
-            .into_iter()
-            .find(|(known, _)| *known == name)
-            .unwrap()
-            .1
+        self.front.metrics().snapshot().into_iter().find(|(known, _)| *known == name).unwrap().1
     }
 }
 
@@ -434,18 +386,9 @@ async fn fill(twin: &MemoryCluster) {
         account("user1@example.test", None),
         account("user2@example.test", None),
         account("small@example.test", Some(1000)),
-        alias(
-            "both@example.test",
-            &["user1@example.test", "user2@example.test"],
-        ),
-        alias(
-            "away@example.test",
-            &["user1@example.test", "x@elsewhere.test"],
-        ),
-        alias(
-            "staff@example.test",
-            &["user1@example.test", "small@example.test"],
-        ),
+        alias("both@example.test", &["user1@example.test", "user2@example.test"]),
+        alias("away@example.test", &["user1@example.test", "x@elsewhere.test"]),
+        alias("staff@example.test", &["user1@example.test", "small@example.test"]),
         alias("sales@example.test", &["user1@example.test"]),
         MetaCommand::SetCatchAll {
             domain: domain("other.test"),
@@ -453,10 +396,7 @@ async fn fill(twin: &MemoryCluster) {
         },
     ] {
         let reply = twin.command(command.clone()).await.unwrap();
-        assert!(
-            !matches!(reply, MetaReply::Refused(_)),
-            "{command:?}: {reply:?}"
-        );
+        assert!(!matches!(reply, MetaReply::Refused(_)), "{command:?}: {reply:?}");
     }
 }
 
@@ -501,11 +441,9 @@ impl Client {
                 let line: Vec<u8> = self.read.drain(..end + 2).take(end).collect();
                 return Some(String::from_utf8(line).unwrap());
             }
-            let read = tokio::time::timeout(
-                Duration::from_secs(20),
-                self.stream.read_buf(&mut self.read),
-            )
-            .await;
+            let read =
+                tokio::time::timeout(Duration::from_secs(20), self.stream.read_buf(&mut self.read))
+                    .await;
             if matches!(read.expect("a reply in time"), Ok(0) | Err(_)) {
                 return None;
             }
@@ -529,11 +467,7 @@ impl Client {
     /// belong to the message. `S: closed` is the end of the connection.
     pub(crate) async fn talk(&mut self, script: &str) {
         let mut said = String::new();
-        for line in script
-            .lines()
-            .map(str::trim_start)
-            .filter(|line| !line.is_empty())
-        {
+        for line in script.lines().map(str::trim_start).filter(|line| !line.is_empty()) {
             if let Some(expected) = line.strip_prefix("S: ") {
                 self.send(std::mem::take(&mut said).as_bytes()).await;
                 if expected == "closed" {
@@ -559,13 +493,8 @@ impl Client {
     /// Reads the greeting and sends EHLO (LHLO).
     pub(crate) async fn hello(&mut self) -> String {
         let greeting = self.reply().await;
-        let verb = if greeting.contains("LMTP") {
-            "LHLO"
-        } else {
-            "EHLO"
-        };
-        self.send(format!("{verb} client.test\r\n").as_bytes())
-            .await;
+        let verb = if greeting.contains("LMTP") { "LHLO" } else { "EHLO" };
+        self.send(format!("{verb} client.test\r\n").as_bytes()).await;
         self.reply().await
     }
 
@@ -580,9 +509,7 @@ impl Client {
     pub(crate) async fn handshake(self, certificate: &[u8]) -> Client {
         use rustls::pki_types::{CertificateDer, ServerName, pem::PemObject};
         let mut roots = rustls::RootCertStore::empty();
-        roots
-            .add(CertificateDer::from_pem_slice(certificate).unwrap())
-            .unwrap();
+        roots.add(CertificateDer::from_pem_slice(certificate).unwrap()).unwrap();
         let config = rustls::ClientConfig::builder_with_provider(Arc::new(
             rustls::crypto::ring::default_provider(),
         ))
@@ -598,15 +525,9 @@ impl Client {
             b"EXPORTER-Channel-Binding",
             Some(b""),
         );
-        let bindings = ChannelBindings {
-            tls_exporter: Some(exported.unwrap()),
-            ..ChannelBindings::default()
-        };
-        Client {
-            session: self.session,
-            bindings,
-            ..Client::over(stream)
-        }
+        let bindings =
+            ChannelBindings { tls_exporter: Some(exported.unwrap()), ..ChannelBindings::default() };
+        Client { session: self.session, bindings, ..Client::over(stream) }
     }
 
     /// Closes the connection without QUIT, and waits until the session has ended.

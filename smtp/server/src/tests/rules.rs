@@ -34,10 +34,7 @@ fn address(text: &str) -> Address {
 }
 
 fn sender(pattern: &str) -> Conditions {
-    Conditions {
-        sender: Some(MailboxPattern::parse(pattern).unwrap()),
-        ..Conditions::default()
-    }
+    Conditions { sender: Some(MailboxPattern::parse(pattern).unwrap()), ..Conditions::default() }
 }
 
 pub(super) fn subject() -> Conditions {
@@ -76,10 +73,7 @@ async fn add_in(rig: &Rig, scope: PolicySubject, action: Action, conditions: Con
 
 async fn restrict_to_members(rig: &Rig, alias: &str) {
     let owner = PolicySubject::Alias(address(alias));
-    let senders = AliasSenders {
-        members: true,
-        ..AliasSenders::default()
-    };
+    let senders = AliasSenders { members: true, ..AliasSenders::default() };
     let change = policies::put(PolicyKey::of(PolicyKind::ALIAS_SENDERS, owner), &senders);
     let changed = policies::change(&rig.twin, vec![change]).await;
     changed.unwrap().unwrap();
@@ -201,10 +195,7 @@ async fn each_held_copy_names_its_rule_owner_and_account() {
     ];
     assert_eq!(holds(&rig).await, expected);
     let ids = [account(&rig, USER1).await, account(&rig, USER2).await];
-    assert_eq!(
-        targets(&rig.queued().await),
-        [Some(ids[0]), Some(ids[1]), None]
-    );
+    assert_eq!(targets(&rig.queued().await), [Some(ids[0]), Some(ids[1]), None]);
 }
 
 #[tokio::test]
@@ -217,10 +208,7 @@ async fn copy_that_a_domain_and_the_site_hold_belongs_to_the_site() {
         let mut mx = client(&rig, SmtpServiceKind::Mx).await;
         offer(&mut mx, "a@client.test", &to, "250").await;
         let detail = format!("rule hold ({})", subject());
-        assert_eq!(
-            holds(&rig).await,
-            [(USER2.to_owned(), HoldOwner::Site, detail)]
-        );
+        assert_eq!(holds(&rig).await, [(USER2.to_owned(), HoldOwner::Site, detail)]);
     }
 }
 
@@ -273,22 +261,10 @@ async fn only_rules_for_submitted_mail_apply_to_users() {
     let mut own = user(&rig).await;
     offer(&mut own, USER1, &[USER2], "250").await;
     let origin = Origin::Submitted;
-    add(
-        &rig,
-        None,
-        Action::Hold,
-        Conditions {
-            origin,
-            ..subject()
-        },
-    )
-    .await;
+    add(&rig, None, Action::Hold, Conditions { origin, ..subject() }).await;
     offer(&mut own, USER1, &["x@far.test"], "250").await;
     assert_eq!((rig.jobs().await, held(&rig).await), (1, 1));
-    let conditions = Conditions {
-        origin,
-        ..subject()
-    };
+    let conditions = Conditions { origin, ..subject() };
     add(&rig, Some(USER2), Action::Reject, conditions).await;
     offer(&mut own, USER1, &["y@far.test", USER2], "550 5.7.1").await;
     assert_eq!((rig.jobs().await, rig.count(USER2).await), (1, 1));
@@ -312,12 +288,7 @@ async fn no_other_address_leads_past_a_restricted_alias() {
     }
     let mut mx = client(&rig, SmtpServiceKind::Mx).await;
     let mut member = user(&rig).await;
-    for to in [
-        "BOTH@example.test",
-        "both+x@example.test",
-        "outer@example.test",
-        "any@other.test",
-    ] {
+    for to in ["BOTH@example.test", "both+x@example.test", "outer@example.test", "any@other.test"] {
         // A member's address is only a claim.
         rcpt(&mut mx, USER1, to, "550 5.7.1").await;
         rcpt(&mut member, USER1, to, "250").await;
@@ -328,10 +299,7 @@ async fn no_other_address_leads_past_a_restricted_alias() {
 async fn a_direct_submission_obeys_a_restricted_alias() {
     let rig = Rig::open().await;
     let (alias, targets) = ("two@example.test", vec![address(USER2)]);
-    let add = MetaCommand::AddAlias {
-        address: address(alias),
-        targets,
-    };
+    let add = MetaCommand::AddAlias { address: address(alias), targets };
     rig.twin.command(add).await.unwrap();
     restrict_to_members(&rig, alias).await;
     let refused = rig.front.submit(submission(&rig, &[alias]).await).await;
@@ -405,10 +373,7 @@ async fn a_permitted_domain_may_be_named_by_an_alias_domain() {
         patterns: vec![MailboxPattern::parse("@old.test").unwrap()],
         ..AliasSenders::default()
     };
-    let key = PolicyKey::of(
-        PolicyKind::ALIAS_SENDERS,
-        PolicySubject::Alias(address(BOTH)),
-    );
+    let key = PolicyKey::of(PolicyKind::ALIAS_SENDERS, PolicySubject::Alias(address(BOTH)));
     let changed = policies::change(&rig.twin, vec![policies::put(key, &senders)]).await;
     changed.unwrap().unwrap();
     let mut own = user(&rig).await;
@@ -428,10 +393,7 @@ async fn recipient_and_domain_rules_apply_in_an_alias_domain() {
     };
     for (scope, conditions) in [
         (PolicySubject::Site, for_recipient),
-        (
-            PolicySubject::Domain(primary.clone()),
-            sender("remote.test"),
-        ),
+        (PolicySubject::Domain(primary.clone()), sender("remote.test")),
     ] {
         let rig = Rig::open().await;
         let (alias, primary) = (alias.clone(), primary.clone());
@@ -452,10 +414,7 @@ async fn full_quarantine_defers_the_message_before_any_delivery() {
     for (bytes_max, reply, copies, held) in [(1, "452", 0, 1), (1 << 30, "250", 1, 2)] {
         limit_quarantine(&rig, bytes_max).await;
         mx.message(BOTH, "Subject: second offer", reply).await;
-        assert_eq!(
-            (rig.count(USER1).await, rig.count(USER2).await),
-            (copies, 0)
-        );
+        assert_eq!((rig.count(USER1).await, rig.count(USER2).await), (copies, 0));
         assert_eq!(rig.jobs().await, held);
     }
 }
@@ -508,12 +467,7 @@ async fn enforced_rule_against_a_remote_recipient_covers_aliases_and_scripts() {
         };
         let changes = vec![policies::put(rule.key(PolicySubject::Site), &rule)];
         policies::change(&rig.twin, changes).await.unwrap().unwrap();
-        script(
-            &rig,
-            USER2,
-            r#"redirect "y@elsewhere.test"; vacation "away";"#,
-        )
-        .await;
+        script(&rig, USER2, r#"redirect "y@elsewhere.test"; vacation "away";"#).await;
         let mut mx = client(&rig, SmtpServiceKind::Mx).await;
         mx.talk(&format!(
             "C: MAIL FROM:<z@elsewhere.test>\nS: 250\nC: RCPT TO:<{AWAY}>\nS: 250\n\
@@ -530,10 +484,7 @@ async fn enforced_rule_against_a_remote_recipient_covers_aliases_and_scripts() {
 
 /// Adds a rule that holds the mail that the site's users and devices submit.
 pub(super) async fn hold_submitted(rig: &Rig) {
-    let conditions = Conditions {
-        origin: Origin::Submitted,
-        ..sender("example.test")
-    };
+    let conditions = Conditions { origin: Origin::Submitted, ..sender("example.test") };
     add(rig, None, Action::Hold, conditions).await;
 }
 

@@ -88,19 +88,12 @@ async fn redirect_is_rewritten_and_reply_is_signed() {
     let [reply, redirect, bounce] = &queued[..] else {
         panic!("{} jobs", queued.len());
     };
-    assert_eq!(
-        (reply.from(), reply.to()),
-        ("<>".into(), vec!["a@client.test".into()])
-    );
+    assert_eq!((reply.from(), reply.to()), ("<>".into(), vec!["a@client.test".into()]));
     assert_eq!(reply.prefix(), "DKIM-Signature: d=example.test\r\n");
     assert!(reply.body.contains("sales@example.test"), "{}", reply.body);
     assert!(redirect.from().starts_with("<SRS0="), "{}", redirect.from());
     let mark = format!("Delivered-To: {USER1}\r\nReceived: ");
-    assert!(
-        redirect.prefix().starts_with(&mark),
-        "{}",
-        redirect.prefix()
-    );
+    assert!(redirect.prefix().starts_with(&mark), "{}", redirect.prefix());
     assert_eq!(bounce.from(), "<>");
     assert_eq!(rig.count(USER1).await, 1, "only the bounce is kept");
 }
@@ -109,11 +102,9 @@ async fn redirect_is_rewritten_and_reply_is_signed() {
 async fn remote_redirect_that_could_not_bounce_keeps_a_copy() {
     let rig = Rig::open().await;
     let mut mx = client(&rig, Mx).await;
-    for (target, notify, kept) in [
-        ("x@far.test", "FAILURE", 0),
-        ("x@far.test", "NEVER", 1),
-        (USER2, "NEVER", 2),
-    ] {
+    for (target, notify, kept) in
+        [("x@far.test", "FAILURE", 0), ("x@far.test", "NEVER", 1), (USER2, "NEVER", 2)]
+    {
         script(&rig, USER1, &format!("redirect \"{target}\";")).await;
         let talk = format!(
             "C: MAIL FROM:<a@client.test>\nS: 250\nC: RCPT TO:<{USER1}> NOTIFY={notify}\nS: 250\n\
@@ -130,19 +121,8 @@ async fn redirect_vouches_only_for_the_real_author() {
     let rig = Rig::open().await;
     script(&rig, USER2, r#"redirect "x@far.test";"#).await;
     let from = format!("From: {USER1}");
-    send(
-        &mut client(&rig, Mx).await,
-        USER1,
-        &[USER2],
-        &from,
-        &["250"],
-    )
-    .await;
-    assert_eq!(
-        (rig.count(USER2).await, rig.jobs().await),
-        (2, 0),
-        "kept, with a notice"
-    );
+    send(&mut client(&rig, Mx).await, USER1, &[USER2], &from, &["250"]).await;
+    assert_eq!((rig.count(USER2).await, rig.jobs().await), (2, 0), "kept, with a notice");
     let mut author = user(&rig).await;
     send(&mut author, USER1, &[USER2], &from, &["250"]).await;
     let signed = rig.queued().await.remove(0);
@@ -177,10 +157,7 @@ async fn rejected_forward_returns_to_its_owner() {
     let rig = Rig::open().await;
     script(&rig, USER1, r#"redirect "user2@example.test";"#).await;
     script(&rig, USER2, r#"reject "go away";"#).await;
-    client(&rig, Lmtp)
-        .await
-        .message(USER1, "Subject: x", "250")
-        .await;
+    client(&rig, Lmtp).await.message(USER1, "Subject: x", "250").await;
     let store = Arc::new(rig.twin.clone());
     let _runner = rig.start_queue_with(Some(ReturnPaths::new(store.clone(), store)));
     rig.wait_until_held(0).await;
@@ -198,14 +175,7 @@ async fn deferred_copy_runs_the_script_with_its_envelope() {
     script(&rig, small, rules).await;
     let header = format!("Subject: {}", "x".repeat(900));
     let mut mx = client(&rig, Mx).await;
-    send(
-        &mut mx,
-        "a@client.test",
-        &["staff@example.test"],
-        &header,
-        &["250"],
-    )
-    .await;
+    send(&mut mx, "a@client.test", &["staff@example.test"], &header, &["250"]).await;
     assert_eq!(rig.queued().await[0].to(), [small]);
     let unlimited = MetaCommand::SetQuota {
         address: Address::parse(small).unwrap(),
@@ -225,10 +195,7 @@ async fn envelope_test_matches_every_recipient_of_the_account() {
     let rules = r#"if envelope "to" "sales@example.test" { fileinto "Archive"; }"#;
     script(&rig, USER1, rules).await;
     script(&rig, USER2, rules).await;
-    let (mut mx, to) = (
-        client(&rig, Mx).await,
-        ["both@example.test", "sales@example.test"],
-    );
+    let (mut mx, to) = (client(&rig, Mx).await, ["both@example.test", "sales@example.test"]);
     send(&mut mx, "a@client.test", &to, "Subject: x", &["250"]).await;
     assert_eq!(rig.mail(USER1, "Archive").await.len(), 1);
     assert_eq!((rig.count(USER1).await, rig.count(USER2).await), (0, 1));

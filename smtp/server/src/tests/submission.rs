@@ -15,21 +15,12 @@ const USER: &str = "user1@example.test";
 pub(crate) async fn secure(rig: &Rig) -> Client {
     let mut client = rig.connect(SmtpServiceKind::Submission);
     let offer = client.hello().await;
-    assert!(
-        offer.contains("STARTTLS") && !offer.contains("AUTH"),
-        "{offer}"
-    );
+    assert!(offer.contains("STARTTLS") && !offer.contains("AUTH"), "{offer}");
     let mut client = client.start_tls(&rig.certificate).await;
     client.send(b"EHLO client.test\r\n").await;
     let offer = client.reply().await;
-    assert!(
-        offer.contains("AUTH SCRAM-SHA-256-PLUS SCRAM-SHA-256 PLAIN LOGIN"),
-        "{offer}"
-    );
-    assert!(
-        offer.contains("DSN") && !offer.contains("STARTTLS"),
-        "{offer}"
-    );
+    assert!(offer.contains("AUTH SCRAM-SHA-256-PLUS SCRAM-SHA-256 PLAIN LOGIN"), "{offer}");
+    assert!(offer.contains("DSN") && !offer.contains("STARTTLS"), "{offer}");
     client
 }
 
@@ -43,21 +34,17 @@ pub(crate) async fn user(rig: &Rig) -> Client {
 
 async fn login(client: &mut Client, mechanism: Mechanism, password: &str) -> String {
     let mut sasl = SaslClient::new(mechanism, USER, password, &client.bindings);
-    let initial = sasl.initial_response().map_or(String::new(), |initial| {
-        format!(" {}", STANDARD.encode(initial))
-    });
-    client
-        .send(format!("AUTH {}{initial}\r\n", mechanism.name()).as_bytes())
-        .await;
+    let initial = sasl
+        .initial_response()
+        .map_or(String::new(), |initial| format!(" {}", STANDARD.encode(initial)));
+    client.send(format!("AUTH {}{initial}\r\n", mechanism.name()).as_bytes()).await;
     loop {
         let reply = client.reply().await;
         let Some(challenge) = reply.strip_prefix("334 ") else {
             return reply;
         };
         let response = sasl.respond(&STANDARD.decode(challenge).unwrap()).unwrap();
-        client
-            .send(format!("{}\r\n", STANDARD.encode(response)).as_bytes())
-            .await;
+        client.send(format!("{}\r\n", STANDARD.encode(response)).as_bytes()).await;
     }
 }
 
@@ -71,10 +58,7 @@ async fn each_mechanism_logs_in() {
         let reply = login(&mut client, mechanism, "secret").await;
         assert!(reply.starts_with("235 2.7.0"), "{mechanism}: {reply}");
     }
-    assert_eq!(
-        (rig.metric("logins_succeeded"), rig.metric("logins_failed")),
-        (4, 4)
-    );
+    assert_eq!((rig.metric("logins_succeeded"), rig.metric("logins_failed")), (4, 4));
 }
 
 #[tokio::test]
@@ -108,34 +92,21 @@ async fn a_login_that_began_before_its_account_was_disabled_fails() {
     let bindings = client.bindings.clone();
     let mut sasl = SaslClient::new(Mechanism::ScramSha256, USER, "secret", &bindings);
     let first = STANDARD.encode(sasl.initial_response().unwrap());
-    client
-        .send(format!("AUTH SCRAM-SHA-256 {first}\r\n").as_bytes())
-        .await;
+    client.send(format!("AUTH SCRAM-SHA-256 {first}\r\n").as_bytes()).await;
     let challenge = client.reply().await;
-    let disable = MetaCommand::SetEnabled {
-        address: Address::parse(USER).unwrap(),
-        enabled: false,
-    };
+    let disable =
+        MetaCommand::SetEnabled { address: Address::parse(USER).unwrap(), enabled: false };
     rig.twin.command(disable).await.unwrap();
     let of_user = |entry: &SessionEntry| entry.user.as_deref() == Some(USER);
-    assert_eq!(
-        rig.sessions
-            .end_sessions(&SessionEndMessage::default(), of_user)
-            .len(),
-        0
-    );
+    assert_eq!(rig.sessions.end_sessions(&SessionEndMessage::default(), of_user).len(), 0);
     let mut last = challenge;
     while let Some(challenge) = last.strip_prefix("334 ") {
         let response = sasl.respond(&STANDARD.decode(challenge).unwrap()).unwrap();
-        client
-            .send(format!("{}\r\n", STANDARD.encode(response)).as_bytes())
-            .await;
+        client.send(format!("{}\r\n", STANDARD.encode(response)).as_bytes()).await;
         last = client.reply().await;
     }
     assert!(last.starts_with("535 5.7.8"), "{last}");
-    client
-        .talk("C: MAIL FROM:<user1@example.test>\nS: 530 5.7.0")
-        .await;
+    client.talk("C: MAIL FROM:<user1@example.test>\nS: 530 5.7.0").await;
     assert_eq!(rig.sessions.list()[0].user, None);
 }
 
@@ -143,9 +114,7 @@ async fn a_login_that_began_before_its_account_was_disabled_fails() {
 async fn a_user_sends_to_a_user() {
     let rig = Rig::new().await;
     let mut client = secure(&rig).await;
-    client
-        .talk("C: MAIL FROM:<user1@example.test>\nS: 530 5.7.0")
-        .await;
+    client.talk("C: MAIL FROM:<user1@example.test>\nS: 530 5.7.0").await;
     login(&mut client, Mechanism::Plain, "secret").await;
     client
         .talk(
@@ -226,24 +195,11 @@ async fn plaintext_only_on_loopback_and_only_if_told() {
     let mut endpoint = rig.endpoint(SmtpServiceKind::Submission);
     endpoint.plaintext_auth = true;
     let mut client = rig.connect_to(endpoint.clone(), "127.0.0.1:1");
-    assert!(
-        client
-            .hello()
-            .await
-            .contains("AUTH SCRAM-SHA-256 PLAIN LOGIN")
-    );
-    assert!(
-        login(&mut client, Mechanism::Plain, "secret")
-            .await
-            .starts_with("235")
-    );
+    assert!(client.hello().await.contains("AUTH SCRAM-SHA-256 PLAIN LOGIN"));
+    assert!(login(&mut client, Mechanism::Plain, "secret").await.starts_with("235"));
     let mut client = rig.connect_to(endpoint, super::rig::CLIENT);
     assert!(!client.hello().await.contains("AUTH"));
-    assert!(
-        login(&mut client, Mechanism::Plain, "secret")
-            .await
-            .starts_with("538 5.7.11")
-    );
+    assert!(login(&mut client, Mechanism::Plain, "secret").await.starts_with("538 5.7.11"));
 }
 
 #[tokio::test]
@@ -263,41 +219,24 @@ async fn open_session_follows_changes_of_its_account() {
     let rig = Rig::new().await;
     let address = |text| Address::parse(text).unwrap();
     let mut client = user(&rig).await;
-    client
-        .talk("C: MAIL FROM:<sales@example.test>\nS: 250\nC: RSET\nS: 250")
-        .await;
-    let remove_alias = MetaCommand::RemoveAlias {
-        address: address("sales@example.test"),
-        targets: Vec::new(),
-    };
+    client.talk("C: MAIL FROM:<sales@example.test>\nS: 250\nC: RSET\nS: 250").await;
+    let remove_alias =
+        MetaCommand::RemoveAlias { address: address("sales@example.test"), targets: Vec::new() };
     rig.twin.command(remove_alias).await.unwrap();
-    client
-        .talk("C: MAIL FROM:<sales@example.test>\nS: 553")
-        .await;
+    client.talk("C: MAIL FROM:<sales@example.test>\nS: 553").await;
 
-    let rename = MetaCommand::RenameAccount {
-        from: address(USER),
-        to: address("renamed@example.test"),
-    };
+    let rename =
+        MetaCommand::RenameAccount { from: address(USER), to: address("renamed@example.test") };
     rig.twin.command(rename).await.unwrap();
-    client
-        .talk("C: MAIL FROM:<user1@example.test>\nS: 553")
-        .await;
-    client
-        .talk("C: MAIL FROM:<renamed@example.test>\nS: 250\nC: RSET\nS: 250")
-        .await;
+    client.talk("C: MAIL FROM:<user1@example.test>\nS: 553").await;
+    client.talk("C: MAIL FROM:<renamed@example.test>\nS: 250\nC: RSET\nS: 250").await;
 
-    let disable = MetaCommand::SetEnabled {
-        address: address("renamed@example.test"),
-        enabled: false,
-    };
+    let disable =
+        MetaCommand::SetEnabled { address: address("renamed@example.test"), enabled: false };
     rig.twin.command(disable).await.unwrap();
     client.send(b"MAIL FROM:<renamed@example.test>\r\n").await;
     let reply = client.reply().await;
-    assert!(
-        reply.starts_with("421") && reply.contains("disabled"),
-        "{reply}"
-    );
+    assert!(reply.starts_with("421") && reply.contains("disabled"), "{reply}");
 }
 
 #[tokio::test]

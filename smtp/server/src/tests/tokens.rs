@@ -60,9 +60,7 @@ async fn login(
         let challenge = STANDARD.decode(challenge).unwrap();
         shown += std::str::from_utf8(&challenge).unwrap();
         let response = sasl.respond(&challenge).unwrap();
-        client
-            .send(format!("{}\r\n", STANDARD.encode(response)).as_bytes())
-            .await;
+        client.send(format!("{}\r\n", STANDARD.encode(response)).as_bytes()).await;
     }
 }
 
@@ -73,16 +71,9 @@ async fn assert_ends(rig: &Rig, what: &str, user: &str, token: &str, end: &str) 
             let (mut client, _) = secure(rig).await;
             let how = (mechanism, user, token);
             let (shown, last) = login(&mut client, early, how).await;
-            assert!(
-                last.starts_with(end),
-                "{what}, {mechanism}, early: {early}: {last}"
-            );
+            assert!(last.starts_with(end), "{what}, {mechanism}, early: {early}: {last}");
             // RFC 7628 §3.2.2: after a failure the client gets the required scope.
-            assert_eq!(
-                shown.contains("\"scope\":\"mail\""),
-                end == REFUSED,
-                "{shown}"
-            );
+            assert_eq!(shown.contains("\"scope\":\"mail\""), end == REFUSED, "{shown}");
         }
     }
 }
@@ -98,10 +89,8 @@ async fn a_good_token_lets_in_and_no_other_does() {
     assert_ends(&rig, "another user's", OTHER, &good, REFUSED).await;
     let long = "x".repeat(TOKEN_LEN_MAX + 1);
     assert_ends(&rig, "too long", USER, &long, MALFORMED).await;
-    let disable = MetaCommand::SetEnabled {
-        address: Address::parse(USER).unwrap(),
-        enabled: false,
-    };
+    let disable =
+        MetaCommand::SetEnabled { address: Address::parse(USER).unwrap(), enabled: false };
     let reply = rig.twin.command(disable).await.unwrap();
     assert!(!matches!(reply, MetaReply::Refused(_)), "{reply:?}");
     assert_ends(&rig, "of a disabled account", USER, &good, REFUSED).await;

@@ -91,8 +91,7 @@ impl Prefetcher {
         let covers = |(of, read): &(BlobHash, Range<u32>)| {
             *of == hash && read.start <= range.start && range.end <= read.end
         };
-        self.batches
-            .pop_front_if(|batch| batch.ranges.iter().any(covers))
+        self.batches.pop_front_if(|batch| batch.ranges.iter().any(covers))
     }
 
     /// Starts prefetching a long plan after byte `after` of the current range. Returns false if a
@@ -183,15 +182,8 @@ impl Batch {
     /// Waits for the ranges. The window lacks those that the replica could not read.
     pub(super) async fn into_window(self) -> Window {
         let read = self.ranges.into_iter().zip(self.bytes.await);
-        let pieces = read.map(|((hash, range), bytes)| Piece {
-            hash,
-            start: range.start,
-            bytes,
-        });
-        Window {
-            pieces: pieces.collect(),
-            _memory: Some(self.memory),
-        }
+        let pieces = read.map(|((hash, range), bytes)| Piece { hash, start: range.start, bytes });
+        Window { pieces: pieces.collect(), _memory: Some(self.memory) }
     }
 }
 
@@ -293,11 +285,7 @@ mod tests {
                 reader.plan(BlobHash([1; 32]), 10, 0..10);
             }
             let plan = reader.state.into_inner().plan;
-            let store = PrefetchStore {
-                is_disk_bound,
-                has_replica,
-                pool: MemoryPool::default(),
-            };
+            let store = PrefetchStore { is_disk_bound, has_replica, pool: MemoryPool::default() };
             let mut prefetcher = Prefetcher::default();
             for expected in [batches > 0, false] {
                 let has_started = prefetcher.start_early(&store, AccountId(1), &plan, 10);

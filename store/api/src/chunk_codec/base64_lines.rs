@@ -11,16 +11,10 @@ use super::{overlap, reuse, zeroed};
 const USUAL_LINE_LEN: usize = 76;
 
 /// Accepts only canonical padding and trailing bits, so decoding loses nothing.
-#[cfg(any(
-    target_arch = "x86_64",
-    all(target_arch = "aarch64", target_feature = "neon")
-))]
+#[cfg(any(target_arch = "x86_64", all(target_arch = "aarch64", target_feature = "neon")))]
 static BASE64: LazyLock<engine::Simd> =
     LazyLock::new(|| engine::Simd::standard(engine::general_purpose::PAD));
-#[cfg(not(any(
-    target_arch = "x86_64",
-    all(target_arch = "aarch64", target_feature = "neon")
-)))]
+#[cfg(not(any(target_arch = "x86_64", all(target_arch = "aarch64", target_feature = "neon"))))]
 static BASE64: LazyLock<engine::GeneralPurpose> =
     LazyLock::new(|| engine::general_purpose::STANDARD);
 
@@ -49,14 +43,9 @@ impl LineFormat {
     /// Returns the length of a piece of `chars` characters with its line breaks, and the format of
     /// the next piece.
     pub(super) fn advance(self, chars: usize) -> (usize, LineFormat) {
-        let breaks = chars
-            .saturating_sub(self.first_len)
-            .div_ceil(self.line_len.get());
+        let breaks = chars.saturating_sub(self.first_len).div_ceil(self.line_len.get());
         let first_len = self.first_len + breaks * self.line_len.get() - chars;
-        (
-            chars + breaks * self.line_break().len(),
-            LineFormat { first_len, ..self },
-        )
+        (chars + breaks * self.line_break().len(), LineFormat { first_len, ..self })
     }
 
     /// Decodes a piece; `None` if it is not canonical base64 in this format.
@@ -83,9 +72,7 @@ impl LineFormat {
         text: &mut Vec<u8>,
     ) -> usize {
         let chars = reuse(scratch, bytes.len().div_ceil(3) * 4);
-        BASE64
-            .encode_slice(bytes, chars)
-            .expect("the buffer has the padded length");
+        BASE64.encode_slice(bytes, chars).expect("the buffer has the padded length");
         let (first, rest) = chars.split_at(self.first_len.min(chars.len()));
         text.extend_from_slice(&first[overlap(range, 0, first.len())]);
         let (line_break, mut at) = (self.line_break(), first.len());

@@ -18,15 +18,9 @@ const MATCH_BYTES_MIN: usize = 4;
 pub(super) fn compress_chunk(raw: &[u8]) -> BodyChunk {
     let bytes = lz4_flex::block::compress_prepend_size(raw);
     if bytes.len() < raw.len() {
-        return BodyChunk {
-            codec: BodyChunkCodec::Lz4,
-            bytes,
-        };
+        return BodyChunk { codec: BodyChunkCodec::Lz4, bytes };
     }
-    BodyChunk {
-        codec: BodyChunkCodec::Raw,
-        bytes: raw.to_vec(),
-    }
+    BodyChunk { codec: BodyChunkCodec::Raw, bytes: raw.to_vec() }
 }
 
 /// Decompresses a chunk, but may stop after `wanted` bytes.
@@ -141,10 +135,7 @@ mod tests {
         let raw = b"some words\n".repeat(1_000);
         let mut chunk = compress_chunk(&raw);
         chunk.bytes.pop();
-        assert_eq!(
-            copy_body_range(vec![chunk.clone()], 0, 5, 99).unwrap(),
-            raw[5..99]
-        );
+        assert_eq!(copy_body_range(vec![chunk.clone()], 0, 5, 99).unwrap(), raw[5..99]);
         assert!(copy_body_range(vec![chunk], 0, 0, 11_000).is_err());
     }
 
@@ -161,13 +152,7 @@ mod tests {
 
     #[test]
     fn a_damaged_chunk_is_an_error() {
-        let chunk = BodyChunk {
-            codec: BodyChunkCodec::Lz4,
-            bytes: b"no frame".to_vec(),
-        };
-        assert!(matches!(
-            decompress_chunk(chunk),
-            Err(StoreError::Internal(_))
-        ));
+        let chunk = BodyChunk { codec: BodyChunkCodec::Lz4, bytes: b"no frame".to_vec() };
+        assert!(matches!(decompress_chunk(chunk), Err(StoreError::Internal(_))));
     }
 }

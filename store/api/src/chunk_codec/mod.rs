@@ -40,10 +40,7 @@ pub(crate) fn encode_body(message: &[u8], structure: &BodyPart) -> Vec<BodyChunk
 /// Compresses a chunk, or leaves it uncompressed if compression saves no space.
 pub(crate) fn compress_chunk(raw: &[u8]) -> BodyChunk {
     match zstd::compress(raw) {
-        Some(bytes) if bytes.len() < raw.len() => BodyChunk {
-            codec: BodyChunkCodec::Zstd,
-            bytes,
-        },
+        Some(bytes) if bytes.len() < raw.len() => BodyChunk { codec: BodyChunkCodec::Zstd, bytes },
         // Not simply `Raw`: a body of legacy chunks has the keys of earlier releases, so it must
         // have their bytes too.
         _ => lz4::compress_chunk(raw),

@@ -59,11 +59,7 @@ pub(super) fn parts(message: &[u8], structure: &BodyPart) -> impl Iterator<Item 
     find_spans(message, structure, &mut spans);
     spans.into_iter().filter_map(move |(span, format)| {
         let frame = zstd::compress(&format.decode(&message[span.clone()])?)?;
-        Some(Part {
-            span,
-            format,
-            frame,
-        })
+        Some(Part { span, format, frame })
     })
 }
 
@@ -124,10 +120,7 @@ pub(super) fn encode(raw: &[u8], start: usize, parts: &[Part]) -> Option<BodyChu
         layout: &layout,
         parts: parts.iter().map(|part| part.frame.as_slice()).collect(),
     };
-    Some(BodyChunk {
-        codec: BodyChunkCodec::Split,
-        bytes: chunk.encode(),
-    })
+    Some(BodyChunk { codec: BodyChunkCodec::Split, bytes: chunk.encode() })
 }
 
 /// Decodes `range` of a chunk's raw bytes, or less at its end. Parts outside it may be empty.

@@ -43,20 +43,11 @@ fn forwarded(message: &[u8]) -> Vec<u8> {
 
 fn entity() -> impl Strategy<Value = Vec<u8>> {
     let len = prop_oneof![0..9_000_usize, 49_149..49_156_usize, 0..120_000_usize];
-    let line_len = prop_oneof![
-        Just(64_usize),
-        Just(76_usize),
-        Just(usize::MAX),
-        1..999_usize
-    ];
+    let line_len = prop_oneof![Just(64_usize), Just(76_usize), Just(usize::MAX), 1..999_usize];
     let line_break = select(vec!["\r\n", "\r\n", "\n", "\n", "\r", " \r\n"]);
     (len, line_len, line_break, any::<bool>()).prop_map(|(len, line_len, line_break, is_nested)| {
         let entity = attachment(len, line_len, line_break);
-        if is_nested {
-            forwarded(&entity)
-        } else {
-            entity
-        }
+        if is_nested { forwarded(&entity) } else { entity }
     })
 }
 
@@ -109,11 +100,9 @@ fn file_has_the_same_parts_at_any_offset_and_line_length() {
     };
     let expected = parts(attachment(LEN, 76, "\r\n"));
     assert!((LEN..LEN + 200).contains(&expected.iter().map(Vec::len).sum::<usize>()));
-    for (offset, line_len, line_break) in [
-        (1, 64, "\n"),
-        (70_001, 75, "\r\n"),
-        (261_900, usize::MAX, ""),
-    ] {
+    for (offset, line_len, line_break) in
+        [(1, 64, "\n"), (70_001, 75, "\r\n"), (261_900, usize::MAX, "")]
+    {
         let entity = forwarded(&attachment(LEN, line_len, line_break));
         assert!(parts(signed(offset, &[entity])) == expected, "{offset}");
     }

@@ -106,9 +106,7 @@ fn restored_message_gains_a_summary() {
 fn list_post(n: u32) -> String {
     let random = |label: &str| blake3::hash(format!("{label}{n}").as_bytes()).to_string();
     let [user, topic, id, parent, root] = ["u", "t", "i", "p", "r"].map(random);
-    let signature = ["1", "2", "3", "4", "5", "6", "7", "8"]
-        .map(random)
-        .concat();
+    let signature = ["1", "2", "3", "4", "5", "6", "7", "8"].map(random).concat();
     let (list, minute) = (n % 5, n % 60);
     format!(
         "Return-Path: <dev{list}-return-{n}@lists.example.org>\r\n\

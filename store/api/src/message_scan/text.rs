@@ -82,11 +82,9 @@ impl SearchJob {
     /// Bytes to search, counted once for each search string.
     fn cost(&self) -> usize {
         let tests = match self.structure {
-            Some(_) => self
-                .results
-                .iter()
-                .filter(|result| **result == MatchResult::Unknown)
-                .count(),
+            Some(_) => {
+                self.results.iter().filter(|result| **result == MatchResult::Unknown).count()
+            }
             None => open_header_tests(&*self.query, &self.results).count(),
         };
         self.raw.len() * tests
@@ -122,11 +120,7 @@ impl MessageScan<'_> {
             }
             other => other,
         };
-        Verdict {
-            at: candidate.at,
-            is_match,
-            headers: Some((stored.prefix, detail.envelope)),
-        }
+        Verdict { at: candidate.at, is_match, headers: Some((stored.prefix, detail.envelope)) }
     }
 
     async fn search(
@@ -151,15 +145,11 @@ impl MessageScan<'_> {
         let parts = SearchedParts::new(&structure, stored.body_size);
         let mut job = self.new_job(candidate.at, results, parts.len()).await?;
         for range in parts.ranges() {
-            self.read(stored.hash, range.start..range.end, &mut job.raw)
-                .await?;
+            self.read(stored.hash, range.start..range.end, &mut job.raw).await?;
         }
         parts.rebase(&mut structure);
         job.structure = Some(structure);
-        Ok(matches!(
-            self.run_job(job).await?,
-            SearchJobResult::Decided(true)
-        ))
+        Ok(matches!(self.run_job(job).await?, SearchJobResult::Decided(true)))
     }
 
     /// Creates a job once there is memory for `len` bytes.
@@ -217,9 +207,9 @@ impl MessageScan<'_> {
         }
         match raw.len() == expected {
             true => Ok(()),
-            false => Err(StoreError::Internal(format!(
-                "body {hash} is shorter than its recorded size"
-            ))),
+            false => {
+                Err(StoreError::Internal(format!("body {hash} is shorter than its recorded size")))
+            }
         }
     }
 
@@ -231,10 +221,7 @@ impl MessageScan<'_> {
                 found.is_some_and(|entries| entries.is_empty())
             }
             ScanSource::Emails(ids) => {
-                let found = self
-                    .store
-                    .emails(self.account, vec![ids[candidate.at]], false)
-                    .await?;
+                let found = self.store.emails(self.account, vec![ids[candidate.at]], false).await?;
                 found.is_none_or(|emails| emails.is_empty())
             }
         })

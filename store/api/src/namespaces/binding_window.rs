@@ -48,10 +48,7 @@ impl BindingWindow {
             return Ok(());
         }
         let opening = WINDOW.update::<StoreError>(directory, |stored| {
-            if stored
-                .as_ref()
-                .is_some_and(|it| it.is_some() || !may_reopen)
-            {
+            if stored.as_ref().is_some_and(|it| it.is_some() || !may_reopen) {
                 return Ok(stored);
             }
             Ok(Some(Some(Self {

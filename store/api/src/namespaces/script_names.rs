@@ -71,10 +71,7 @@ fn look_up<T: Copy>(entries: &BTreeMap<String, T>, name: &str) -> Option<T> {
 pub(super) type ScriptNameIndex = HashMap<PolicyKey, ScriptNames>;
 
 pub(super) fn index(records: Vec<Stored<ScriptNames>>) -> ScriptNameIndex {
-    records
-        .into_iter()
-        .map(|record| (record.key, record.value))
-        .collect()
+    records.into_iter().map(|record| (record.key, record.value)).collect()
 }
 
 impl NamespaceCache {
@@ -85,9 +82,7 @@ impl NamespaceCache {
         owner: &PolicySubject,
     ) -> Result<Option<ScriptNames>, StoreError> {
         let index = self.script_names.get(directory).await?;
-        Ok(index
-            .get(&PolicyKey::of(ScriptNames::KIND, owner.clone()))
-            .cloned())
+        Ok(index.get(&PolicyKey::of(ScriptNames::KIND, owner.clone())).cloned())
     }
 
     /// Returns the names for scripts without a record that run for `subject`.
@@ -128,10 +123,7 @@ impl NamespaceCache {
 }
 
 fn inherited_key(scope: &PolicySubject) -> PolicyKey {
-    PolicyKey {
-        name: "inherited".to_owned(),
-        ..PolicyKey::of(ScriptNames::KIND, scope.clone())
-    }
+    PolicyKey { name: "inherited".to_owned(), ..PolicyKey::of(ScriptNames::KIND, scope.clone()) }
 }
 
 #[cfg(test)]

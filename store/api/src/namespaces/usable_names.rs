@@ -13,9 +13,7 @@ impl NamespaceLayout {
     pub fn check_new_name(&self, name: &MailboxName) -> Result<(), String> {
         let (text, separator) = (name.as_str(), self.separator);
         if separator != MailboxName::SEPARATOR && text.contains(separator) {
-            Err(format!(
-                "a folder name cannot contain '{separator}' or '/' here; use '_' instead"
-            ))
+            Err(format!("a folder name cannot contain '{separator}' or '/' here; use '_' instead"))
         } else if self.strip_inbox(text).is_some() {
             Err("IMAP shows all folders below the inbox here; use the top level instead".to_owned())
         } else if self.is_hidden(text) {
@@ -79,14 +77,11 @@ impl NamespaceLayout {
             true => self.personal.len(),
             false => 0,
         };
-        self.shared_prefixes()
-            .any(|prefix| prefix.len() > personal && name.starts_with(prefix))
+        self.shared_prefixes().any(|prefix| prefix.len() > personal && name.starts_with(prefix))
     }
 
     pub(super) fn shared_prefixes(&self) -> impl Iterator<Item = &str> {
-        let prefixes = [self.other_users.as_str()]
-            .into_iter()
-            .chain(self.public.as_deref());
+        let prefixes = [self.other_users.as_str()].into_iter().chain(self.public.as_deref());
         prefixes.filter(|prefix| !prefix.is_empty())
     }
 
@@ -116,12 +111,7 @@ impl NamespaceLayout {
 
     /// True if the client name of a personal mailbox is in another namespace, or is its root.
     fn is_hidden(&self, name: &str) -> bool {
-        let client = format!(
-            "{}{}{}",
-            self.personal,
-            self.swap_separator(name),
-            self.separator
-        );
+        let client = format!("{}{}{}", self.personal, self.swap_separator(name), self.separator);
         name != INBOX && self.has_shared_prefix(&client)
     }
 }

@@ -86,8 +86,7 @@ impl NamespaceView {
             || (!has_prefix
                 && self.layout.separator != MailboxName::SEPARATOR
                 && name.contains(MailboxName::SEPARATOR));
-        self.to_internal(name)
-            .filter(|internal| !is_internal && internal != name)
+        self.to_internal(name).filter(|internal| !is_internal && internal != name)
     }
 
     /// Exchanges the user's separator and `/`. Applied twice, it returns the original text.
@@ -114,9 +113,7 @@ impl NamespaceView {
 
     /// Returns the prefix of the public folders, if an account holds them.
     pub fn public_prefix(&self) -> Option<&str> {
-        self.public_owner
-            .as_ref()
-            .and(self.layout.public.as_deref())
+        self.public_owner.as_ref().and(self.layout.public.as_deref())
     }
 
     /// Returns the internal name of the parent of the public folders.
@@ -185,15 +182,7 @@ mod tests {
 
     #[test]
     fn every_mailbox_is_reachable_by_its_client_name() {
-        let levels = [
-            "INBOX",
-            "inbox.a",
-            "v1.2",
-            "Shared",
-            "Public",
-            "bob",
-            PUBLIC_FOLDERS,
-        ];
+        let levels = ["INBOX", "inbox.a", "v1.2", "Shared", "Public", "bob", PUBLIC_FOLDERS];
         let mut names: Vec<String> = levels.map(str::to_owned).into();
         for parent in levels {
             names.extend(levels.map(|level| format!("{parent}/{level}")));
@@ -235,15 +224,7 @@ mod tests {
 
     #[test]
     fn usable_names_are_personal_and_plain_for_clients() {
-        let levels = [
-            "INBOX",
-            "Inbox",
-            "v1.2",
-            "Shared",
-            "Public",
-            "Other Users",
-            "a",
-        ];
+        let levels = ["INBOX", "Inbox", "v1.2", "Shared", "Public", "Other Users", "a"];
         let mut names: Vec<String> = levels.map(str::to_owned).into();
         for parent in levels {
             names.extend(levels.map(|level| format!("{parent}/{level}")));
@@ -258,10 +239,7 @@ mod tests {
                 let usable = layout.usable_name(&MailboxName::parse(name).unwrap());
                 assert_eq!(layout.check_new_name(&usable), Ok(()));
                 let client = view.to_client(usable.as_str());
-                assert!(
-                    !client.contains('/') && !layout.has_shared_prefix(&client),
-                    "{client}"
-                );
+                assert!(!client.contains('/') && !layout.has_shared_prefix(&client), "{client}");
                 assert!(layout.personal.is_empty() || !client.starts_with("INBOX.INBOX."));
             }
         }
@@ -278,11 +256,9 @@ mod tests {
 
     #[test]
     fn inbox_is_no_parent_if_it_is_the_personal_prefix() {
-        for (personal, parent, is_usable) in [
-            ("INBOX.", "INBOX", false),
-            ("INBOX.", "Old", true),
-            ("", "INBOX", true),
-        ] {
+        for (personal, parent, is_usable) in
+            [("INBOX.", "INBOX", false), ("INBOX.", "Old", true), ("", "INBOX", true)]
+        {
             let layout = view('.', [personal, "Shared.", "Public."]).layout;
             let checked = layout.check_new_parent(&MailboxName::parse(parent).unwrap());
             assert_eq!(checked.is_ok(), is_usable, "{parent}");

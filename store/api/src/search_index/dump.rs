@@ -34,10 +34,7 @@ impl SearchIndexDump {
         let mut by_mailbox: BTreeMap<_, Vec<KeyedSegment>> = BTreeMap::new();
         for (key, segment) in store.search_index().segments.values() {
             if segment.uids().count() >= MESSAGES_MIN {
-                by_mailbox
-                    .entry((key.0, key.1))
-                    .or_default()
-                    .push((key, segment));
+                by_mailbox.entry((key.0, key.1)).or_default().push((key, segment));
             }
         }
         let (deadline, mut kept) = (Instant::now() + QUERIES_TIMEOUT, Vec::new());
@@ -87,9 +84,7 @@ impl SearchIndex {
             let len = u64::from(u32::from_be_bytes(len));
             Read::take(&mut input, len).read_to_end(&mut bytes)?;
             if checksum(node, &bytes) != expected {
-                return Err(io::Error::other(
-                    "it is damaged, or from another node or version",
-                ));
+                return Err(io::Error::other("it is damaged, or from another node or version"));
             }
             let segment: KeyedSegment = decode(&bytes).map_err(io::Error::other)?;
             self.segments.insert(segment.0, segment);

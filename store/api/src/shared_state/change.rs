@@ -73,10 +73,7 @@ impl<R> Change<R> {
 
     /// Drops the result, so that changes of different kinds fit into one batch.
     pub fn ignore_result(self) -> Change<()> {
-        Change {
-            request: self.request,
-            decoder: ReplyDecoder::new("table change", |_| Some(())),
-        }
+        Change { request: self.request, decoder: ReplyDecoder::new("table change", |_| Some(())) }
     }
 }
 
@@ -96,11 +93,7 @@ pub(super) fn compare_and_put(
     value: Vec<u8>,
     expires: Option<Timestamp>,
 ) -> Change<Swap> {
-    let op = SharedTableOp::CompareAndPut {
-        expected,
-        value,
-        expires,
-    };
+    let op = SharedTableOp::CompareAndPut { expected, value, expires };
     Change {
         request: (table, key.to_vec(), op),
         decoder: ReplyDecoder::new("table compare-and-put", |reply| match reply {

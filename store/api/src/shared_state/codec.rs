@@ -52,17 +52,15 @@ impl<T: Serialize + DeserializeOwned> Codec<T> {
     );
 
     /// Plain postcard, for a type that is an enum of its versions.
-    pub const POSTCARD: Self = Self::new(mailrook_kv::encode, |stored| {
-        Ok(mailrook_kv::decode(stored)?)
-    });
+    pub const POSTCARD: Self =
+        Self::new(mailrook_kv::encode, |stored| Ok(mailrook_kv::decode(stored)?));
 
     /// JSON, for a type that gains optional fields. Its maps must have string keys.
     pub const JSON: Self = Self::new(
         |value| serde_json::to_vec(value).expect("stored JSON values have only string keys"),
         |stored| {
-            serde_json::from_slice(stored).map_err(|error| DecodeError::Json {
-                column: error.column(),
-            })
+            serde_json::from_slice(stored)
+                .map_err(|error| DecodeError::Json { column: error.column() })
         },
     );
 }

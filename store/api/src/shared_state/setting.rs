@@ -117,11 +117,7 @@ async fn swap(
     let name = name.to_owned();
     let cluster = directory.read(meta_query::cluster_settings()).await?;
     if cluster.feature_level >= Feature::ConditionalSettings.level() {
-        let command = MetaCommand::CompareAndPutSetting {
-            name,
-            expected,
-            value,
-        };
+        let command = MetaCommand::CompareAndPutSetting { name, expected, value };
         return write(directory, command).await;
     }
     match directory.setting(&name).await? {

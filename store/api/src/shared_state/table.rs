@@ -44,11 +44,7 @@ pub struct Scan<T> {
 impl<T> Table<T> {
     /// Declares the rows of a table from [`table_ids`](crate::table_ids).
     pub const fn new(id: SharedTableId, codec: Codec<T>) -> Self {
-        Self {
-            id,
-            codec,
-            discards_undecodable: false,
-        }
+        Self { id, codec, discards_undecodable: false }
     }
 
     /// Makes an undecodable row read as absent, so that an update replaces it. For caches and

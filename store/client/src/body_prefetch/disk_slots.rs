@@ -61,10 +61,7 @@ pub(super) struct ReadTimer {
 
 impl Default for DiskSlots {
     fn default() -> DiskSlots {
-        DiskSlots {
-            threads: FairQueue::new(THREADS_MAX),
-            accounts: Mutex::default(),
-        }
+        DiskSlots { threads: FairQueue::new(THREADS_MAX), accounts: Mutex::default() }
     }
 }
 

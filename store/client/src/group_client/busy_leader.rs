@@ -41,13 +41,7 @@ pub(super) struct CallDeadline {
 
 impl CallDeadline {
     pub(super) fn new(begun: Instant, timeout: Duration) -> CallDeadline {
-        CallDeadline {
-            begun,
-            timeout,
-            at: begun + timeout,
-            refusals: 0,
-            is_in_doubt: false,
-        }
+        CallDeadline { begun, timeout, at: begun + timeout, refusals: 0, is_in_doubt: false }
     }
 
     pub(super) fn at(&self) -> Instant {
@@ -143,9 +137,7 @@ impl GroupClient {
             CallTarget::Local(group) => group.is_busy(),
             CallTarget::Remote(node) => {
                 let probe = wire::encode_request(shard, StoreRequestKind::Time, BUSY_PROBE);
-                self.call(*node, probe)
-                    .await
-                    .is_ok_and(|answer| answer == BUSY_PROBE)
+                self.call(*node, probe).await.is_ok_and(|answer| answer == BUSY_PROBE)
             }
         }
     }

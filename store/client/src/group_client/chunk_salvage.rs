@@ -43,10 +43,7 @@ impl GroupClient {
         nodes.insert(self.routes.connectivity.network.node_id());
         let mut calls = FuturesUnordered::new();
         for node in nodes {
-            calls.push(timeout(
-                TRY_MAX,
-                self.inspect_on(node, shard, encode(&(hash, number))),
-            ));
+            calls.push(timeout(TRY_MAX, self.inspect_on(node, shard, encode(&(hash, number)))));
         }
         let mut inspections = BTreeMap::new();
         while let Some(response) = calls.next().await {
@@ -76,12 +73,7 @@ impl GroupClient {
         let _damage = read.await;
         let condition = result.await.map_err(failure)?.map_err(failure)?;
         let status = group.status();
-        let members = status
-            .voters
-            .iter()
-            .chain(&status.learners)
-            .copied()
-            .collect();
+        let members = status.voters.iter().chain(&status.learners).copied().collect();
         Ok(encode(&Inspection { members, condition }).into())
     }
 
@@ -152,17 +144,10 @@ mod tests {
     #[test]
     fn loss_needs_damage_on_every_member() {
         let confirm = |found: &[bool]| {
-            confirm_loss(
-                (1_u64..)
-                    .zip(found.iter().copied().map(inspection))
-                    .collect(),
-            )
+            confirm_loss((1_u64..).zip(found.iter().copied().map(inspection)).collect())
         };
         confirm(&[true, true]).unwrap();
-        assert!(matches!(
-            confirm(&[true, false]),
-            Err(StoreError::Unavailable(_))
-        ));
+        assert!(matches!(confirm(&[true, false]), Err(StoreError::Unavailable(_))));
         assert!(matches!(confirm(&[true]), Err(StoreError::Damaged(_))));
         assert!(matches!(confirm(&[]), Err(StoreError::Damaged(_))));
     }

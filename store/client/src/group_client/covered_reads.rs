@@ -41,10 +41,7 @@ impl StoreClient {
     ) -> Result<ShardAnswer, StoreError> {
         let groups = &self.inner.groups;
         // Chunks are read without a barrier, so they confirm no leader.
-        if matches!(
-            query,
-            ShardQuery::Chunks { .. } | ShardQuery::BodyRange { .. }
-        ) {
+        if matches!(query, ShardQuery::Chunks { .. } | ShardQuery::BodyRange { .. }) {
             return groups.shard_query(shard, query).await;
         }
         let barrier = SharedBarrier::current();
@@ -89,9 +86,7 @@ impl GroupClient {
             Some(request) => decode::<VersionedAnswer>(&self.call(node, request).await?),
             None => {
                 let term = covered_term.filter(|_| self.level.has_reached(Feature::CoveredQueries));
-                let reply = self
-                    .call(node, self.encode_query(shard, query, term))
-                    .await?;
+                let reply = self.call(node, self.encode_query(shard, query, term)).await?;
                 ShardAnswer::decode(&reply).map(|answer| (answer, None))
             }
         };
@@ -134,11 +129,7 @@ impl GroupClient {
             CallTarget::Local(group) => group.leader_and_term()?,
             CallTarget::Remote(_) => self.local_replica(shard)?.leader_and_term()?,
         };
-        (leader == self.target_node(target)).then_some(Leadership {
-            shard,
-            leader,
-            term,
-        })
+        (leader == self.target_node(target)).then_some(Leadership { shard, leader, term })
     }
 
     fn encode_query(&self, shard: ShardId, query: &ShardQuery, covered_term: Option<u64>) -> Bytes {
@@ -161,11 +152,7 @@ impl GroupClient {
     ) -> Result<Result<ShardAnswer, KvError>, GroupError> {
         if is_covered {
             let is_long = is_long_query(query);
-            match self
-                .reads
-                .query(group, query, is_long, execute_query)
-                .await?
-            {
+            match self.reads.query(group, query, is_long, execute_query).await? {
                 Ok(answer) if needs_new_barrier(&answer) => {}
                 answer => return Ok(answer),
             }
@@ -176,10 +163,7 @@ impl GroupClient {
 
 /// True if the caller compares the answer with the directory, which may be newer than a shared barrier.
 pub(super) fn needs_new_barrier(answer: &ShardAnswer) -> bool {
-    matches!(
-        answer,
-        ShardAnswer::NoSuchAccount | ShardAnswer::AccountNotHere
-    )
+    matches!(answer, ShardAnswer::NoSuchAccount | ShardAnswer::AccountNotHere)
 }
 
 pub(super) fn failure(error: impl ToString) -> GroupFailure {

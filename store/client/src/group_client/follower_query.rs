@@ -42,31 +42,16 @@ impl GroupClient {
         query: &ShardQuery,
         covered_term: Option<u64>,
     ) -> Option<Bytes> {
-        let needs_barrier = !matches!(
-            query,
-            ShardQuery::Chunks { .. } | ShardQuery::BodyRange { .. }
-        );
+        let needs_barrier =
+            !matches!(query, ShardQuery::Chunks { .. } | ShardQuery::BodyRange { .. });
         if !needs_barrier || !self.level.has_reached(Feature::FollowerQueries) {
             return None;
         }
         let replica = self.local_replica(shard)?;
-        let (_, term) = replica
-            .leader_and_term()
-            .filter(|(node, _)| *node == leader)?;
+        let (_, term) = replica.leader_and_term().filter(|(node, _)| *node == leader)?;
         let covered_index = (covered_term == Some(term)).then(|| replica.status().applied_index);
-        let body = [
-            encode(&RequestHead {
-                term,
-                covered_index,
-            }),
-            query.encode(),
-        ]
-        .concat();
-        Some(wire::encode_request(
-            shard,
-            StoreRequestKind::FollowerQuery,
-            &body,
-        ))
+        let body = [encode(&RequestHead { term, covered_index }), query.encode()].concat();
+        Some(wire::encode_request(shard, StoreRequestKind::FollowerQuery, &body))
     }
 
     /// Answers a [`StoreRequestKind::FollowerQuery`].
@@ -79,9 +64,8 @@ impl GroupClient {
         let (head, query) = decode_prefix::<RequestHead>(body).map_err(failure)?;
         let query = ShardQuery::decode(query).map_err(failure)?;
         let is_long = is_long_query(&query);
-        let mut is_covered = head
-            .covered_index
-            .is_some_and(|index| self.is_still_covered(group, head.term, index));
+        let mut is_covered =
+            head.covered_index.is_some_and(|index| self.is_still_covered(group, head.term, index));
         loop {
             if !is_covered {
                 group.read_barrier_confirmed_by(follower, head.term).await?;
@@ -114,10 +98,7 @@ mod tests {
 
     #[test]
     fn follower_query_keeps_its_encoding() {
-        let head = RequestHead {
-            term: 7,
-            covered_index: Some(9),
-        };
+        let head = RequestHead { term: 7, covered_index: Some(9) };
         assert_eq!(encode(&head), [7, 1, 9]);
         let version = MailboxVersion {
             account: AccountId(2),

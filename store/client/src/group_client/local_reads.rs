@@ -38,9 +38,7 @@ impl GroupClient {
         let leadership = last.leadership;
         let is_leader = leadership.leader == self.routes.connectivity.network.node_id();
         let read = LocalRead {
-            known: last
-                .mailbox
-                .filter(|known| (known.account, known.mailbox) == source),
+            known: last.mailbox.filter(|known| (known.account, known.mailbox) == source),
             may_repeat: !is_leader && barrier.may_repeat_read(),
             stale_from: stale_from(query, &last),
         };
@@ -59,9 +57,7 @@ impl GroupClient {
             read.execute(view, time_ms, query)
         };
         let answer = async move {
-            let reading = self
-                .reads
-                .query(&replica, query, is_long_query(query), execute);
+            let reading = self.reads.query(&replica, query, is_long_query(query), execute);
             reading.await.ok().flatten()
         };
         Some(answer.boxed())
@@ -87,10 +83,7 @@ impl LocalRead {
 
 /// Returns [`LocalRead::stale_from`] for a query in the caller's scope.
 fn stale_from(query: &ShardQuery, last: &LastRead) -> Option<ModSeq> {
-    let is_detail = matches!(
-        query,
-        ShardQuery::Details { .. } | ShardQuery::Signatures { .. }
-    );
+    let is_detail = matches!(query, ShardQuery::Details { .. } | ShardQuery::Signatures { .. });
     match StaleReads::current() {
         StaleReads::Details if is_detail => Some(ModSeq(0)),
         StaleReads::ImmutableItems if is_detail || matches!(query, ShardQuery::Index { .. }) => {

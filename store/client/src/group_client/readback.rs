@@ -46,9 +46,7 @@ impl StoreClient {
         {
             return groups.write_shard(shard, call).await;
         }
-        groups
-            .check_sendable(call.request.required_feature())
-            .await?;
+        groups.check_sendable(call.request.required_feature()).await?;
         let request = (call.request.encode(), readback.queries.clone());
         // Boxed, so that the future of every other write does not grow.
         let (reply, answers) = groups.propose_and_read(shard, &request).boxed().await?;
@@ -84,9 +82,7 @@ impl GroupClient {
     ) -> Option<Vec<ShardAnswer>> {
         let mut answers = Vec::new();
         for query in queries {
-            let answer = self
-                .reads
-                .query(group, query, is_long_query(query), execute_query);
+            let answer = self.reads.query(group, query, is_long_query(query), execute_query);
             answers.push(answer.await.ok()?.ok()?);
         }
         Some(answers)
@@ -111,8 +107,7 @@ impl GroupClient {
                 }
             }
         };
-        self.retry_until_deadline(shard, CallEffect::ConfirmsLeader, attempt)
-            .await
+        self.retry_until_deadline(shard, CallEffect::ConfirmsLeader, attempt).await
     }
 }
 
@@ -129,9 +124,6 @@ mod tests {
         let sample: &[u8] = b"\x02ab\0";
         let request: ReadbackRequest = (b"ab".to_vec(), Vec::new());
         assert_eq!(encode(&request), sample);
-        assert_eq!(
-            decode::<ReadbackReply>(sample).unwrap(),
-            (request.0, Vec::new())
-        );
+        assert_eq!(decode::<ReadbackReply>(sample).unwrap(), (request.0, Vec::new()));
     }
 }

@@ -52,10 +52,7 @@ impl StoreClient {
     }
 
     pub(crate) fn count_body_read(&self) {
-        self.inner
-            .word_index
-            .body_reads
-            .fetch_add(1, Ordering::Relaxed);
+        self.inner.word_index.body_reads.fetch_add(1, Ordering::Relaxed);
     }
 
     /// True unless this node's configuration turns the index off.
@@ -75,18 +72,12 @@ impl StoreClient {
             // Refreshes the cached feature level.
             self.is_enabled(Feature::WordLookups).await.ok()?;
         }
-        let request = |catches_up| WordRequest::Find {
-            keywords: keywords.clone(),
-            newest,
-            catches_up,
-        };
+        let request =
+            |catches_up| WordRequest::Find { keywords: keywords.clone(), newest, catches_up };
         let mut best: Option<(NodeId, WordMatches)> = None;
         for node in self.index_nodes(shard) {
-            let reply = timeout(
-                LOOKUP_TIMEOUT,
-                self.ask_index(node, shard, account, request(false)),
-            )
-            .await;
+            let reply =
+                timeout(LOOKUP_TIMEOUT, self.ask_index(node, shard, account, request(false))).await;
             let Ok(Some(WordReply::Matches(found))) = reply else {
                 continue;
             };
@@ -104,11 +95,8 @@ impl StoreClient {
             // The index may only have been busy, and a scan takes longer.
             None => (*self.index_nodes(shard).first()?, None),
         };
-        let reply = timeout(
-            CATCH_UP_TIMEOUT,
-            self.ask_index(node, shard, account, request(true)),
-        )
-        .await;
+        let reply =
+            timeout(CATCH_UP_TIMEOUT, self.ask_index(node, shard, account, request(true))).await;
         match reply {
             Ok(Some(WordReply::Matches(newer))) => Some(newer),
             _ => found,

@@ -62,11 +62,8 @@ impl DataDir {
         if crc32fast::hash(record) != u32::from_le_bytes(*crc) {
             return None;
         }
-        let StoredCleanStop::V1 {
-            generation: recorded,
-            log_files,
-            is_discarding_log,
-        } = decode(record).ok()?;
+        let StoredCleanStop::V1 { generation: recorded, log_files, is_discarding_log } =
+            decode(record).ok()?;
         if recorded != generation {
             return None;
         }

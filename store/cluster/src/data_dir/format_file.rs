@@ -25,18 +25,12 @@ impl NodeIdentity {
         let mut bytes = [0; 24];
         crate::simulation::fill_random(&mut bytes)?;
         let (cluster, node) = bytes.split_at(16);
-        let number = |bytes: &[u8]| {
-            bytes
-                .iter()
-                .fold(0u128, |sum, byte| sum << 8 | u128::from(*byte))
-        };
+        let number =
+            |bytes: &[u8]| bytes.iter().fold(0u128, |sum, byte| sum << 8 | u128::from(*byte));
         // Use 63 bits, so that the ID is positive in any language that parses it from JSON. Zero is
         // reserved for "none".
         let node_id = (number(node) as u64 >> 1).max(1);
-        Ok(NodeIdentity {
-            cluster_id: number(cluster),
-            node_id,
-        })
+        Ok(NodeIdentity { cluster_id: number(cluster), node_id })
     }
 
     /// Cluster id as text.
@@ -86,10 +80,6 @@ impl NodeIdentity {
             cluster_id: u128::from_str_radix(field("cluster")?, 16).map_err(|_| unreadable())?,
             node_id: field("node")?.parse().map_err(|_| unreadable())?,
         };
-        if identity.to_text() == text {
-            Ok(identity)
-        } else {
-            Err(unreadable())
-        }
+        if identity.to_text() == text { Ok(identity) } else { Err(unreadable()) }
     }
 }

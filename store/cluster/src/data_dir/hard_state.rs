@@ -174,10 +174,7 @@ impl HardState {
     /// Creates the initial hard state for groups that have not started yet.
     pub(crate) fn for_new_groups(groups: &[ShardId]) -> HardState {
         HardState {
-            groups: groups
-                .iter()
-                .map(|shard| (*shard, GroupHardState::default()))
-                .collect(),
+            groups: groups.iter().map(|shard| (*shard, GroupHardState::default())).collect(),
             ..HardState::default()
         }
     }
@@ -186,9 +183,7 @@ impl HardState {
     pub(crate) fn encode(&self) -> Vec<u8> {
         let mut bytes = encode(&StoredHardState::V3(HardStateV3 {
             generation: self.generation,
-            groups: (self.groups.iter())
-                .map(|(shard, group)| (*shard, group.into()))
-                .collect(),
+            groups: (self.groups.iter()).map(|(shard, group)| (*shard, group.into())).collect(),
             dropped_votes: self.dropped_votes.clone(),
         }));
         let crc = crc32fast::hash(&bytes);
@@ -259,8 +254,7 @@ impl HardStateGuard {
     /// Returns the generation to send to peers, and marks it as reported.
     pub(crate) fn report_generation(&self) -> u64 {
         let generation = self.generation();
-        self.reported_generation
-            .store(generation, Ordering::Release);
+        self.reported_generation.store(generation, Ordering::Release);
         generation
     }
 
@@ -373,33 +367,21 @@ mod tests {
         let path = dir.path().join("witness");
         replace_file(&path, &HardState::for_new_groups(&[ShardId(3)]).encode()).unwrap();
         let file = HardStateGuard::open(path.clone()).unwrap();
-        let vote = |term| SavedVote {
-            term,
-            node: 7,
-            committed: true,
-        };
+        let vote = |term| SavedVote { term, node: 7, committed: true };
         file.raise_votes(&[(ShardId(3), vote(5))]).unwrap();
         file.raise_votes(&[(ShardId(3), vote(4))]).unwrap();
         // Entry 9 of term 2 replaced entry 50 of term 1.
-        file.raise_last_durable(&[(ShardId(3), LogPosition { term: 1, index: 50 })])
-            .unwrap();
-        file.raise_last_durable(&[(ShardId(3), LogPosition { term: 2, index: 9 })])
-            .unwrap();
+        file.raise_last_durable(&[(ShardId(3), LogPosition { term: 1, index: 50 })]).unwrap();
+        file.raise_last_durable(&[(ShardId(3), LogPosition { term: 2, index: 9 })]).unwrap();
         let read = HardStateGuard::open(path.clone()).unwrap().content();
         assert_eq!(read, file.content());
         assert_eq!(read.groups[&ShardId(3)].vote, Some(vote(5)));
-        assert_eq!(
-            read.groups[&ShardId(3)].last_durable,
-            Some(LogPosition { term: 2, index: 9 })
-        );
+        assert_eq!(read.groups[&ShardId(3)].last_durable, Some(LogPosition { term: 2, index: 9 }));
         assert_eq!(read.generation, 3, "a lower vote wrote nothing");
         let mut bytes = std::fs::read(&path).unwrap();
         bytes[2] ^= 1;
         std::fs::write(&path, bytes).unwrap();
-        assert!(matches!(
-            HardStateGuard::open(path),
-            Err(NodeOpenError::Damaged { .. })
-        ));
+        assert!(matches!(HardStateGuard::open(path), Err(NodeOpenError::Damaged { .. })));
     }
 
     #[test]
@@ -414,10 +396,7 @@ mod tests {
         assert!(file.generation_at_open() == 0 && file.generation() == 1);
         assert!(!file.is_idle_for(Duration::ZERO), "it was not reported");
         let reopened = HardStateGuard::open(path).unwrap();
-        assert_eq!(
-            (reopened.generation_at_open(), reopened.content()),
-            (1, file.content())
-        );
+        assert_eq!((reopened.generation_at_open(), reopened.content()), (1, file.content()));
     }
 
     #[test]
@@ -467,11 +446,7 @@ mod tests {
         bytes.extend_from_slice(&crc.to_le_bytes());
         replace_file(&path, &bytes).unwrap();
         let read = HardStateGuard::open(path).unwrap().content();
-        let vote = SavedVote {
-            term: 5,
-            node: 7,
-            committed: true,
-        };
+        let vote = SavedVote { term: 5, node: 7, committed: true };
         assert_eq!(read.groups[&ShardId(3)].vote, Some(vote));
         assert!(!read.groups[&ShardId(3)].joined_later);
     }
@@ -482,11 +457,7 @@ mod tests {
         let path = dir.path().join("witness");
         replace_file(&path, &HardState::for_new_groups(&[]).encode()).unwrap();
         let file = HardStateGuard::open(path.clone()).unwrap();
-        let vote = SavedVote {
-            term: 5,
-            node: 7,
-            committed: false,
-        };
+        let vote = SavedVote { term: 5, node: 7, committed: false };
         let floor = Some(LogPosition { term: 4, index: 90 });
         file.add_replica(ShardId(3), true, None).unwrap();
         file.raise_votes(&[(ShardId(3), vote)]).unwrap();
@@ -502,13 +473,9 @@ mod tests {
         };
         assert_eq!(file.content().groups[&ShardId(3)], added);
         // Added again after an interruption, the replica is empty again except for its vote.
-        file.raise_last_durable(&[(ShardId(3), LogPosition { term: 5, index: 95 })])
-            .unwrap();
+        file.raise_last_durable(&[(ShardId(3), LogPosition { term: 5, index: 95 })]).unwrap();
         file.add_replica(ShardId(3), true, floor).unwrap();
         assert_eq!(file.content().groups[&ShardId(3)], added);
-        assert_eq!(
-            HardStateGuard::open(path).unwrap().content(),
-            file.content()
-        );
+        assert_eq!(HardStateGuard::open(path).unwrap().content(), file.content());
     }
 }

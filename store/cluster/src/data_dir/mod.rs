@@ -114,11 +114,7 @@ impl DataDir {
                 return Err(damage_error(&path, "the directory is missing"));
             }
         }
-        let dir = DataDir {
-            root: root.to_owned(),
-            identity,
-            lock: Mutex::new(Some(lock)),
-        };
+        let dir = DataDir { root: root.to_owned(), identity, lock: Mutex::new(Some(lock)) };
         dir.remove_leftovers()?;
         Ok(dir)
     }
@@ -316,10 +312,7 @@ fn is_uninitialized(root: &Path) -> Result<bool, NodeOpenError> {
         let is_unfinished = UNFINISHED_FILES.contains(&name.as_str())
             || [LOG, GROUPS, QUARANTINE].contains(&name.as_str()) && is_empty(&entry.path())?;
         if !is_system_entry && !is_unfinished {
-            return Err(NodeOpenError::NotADataDir {
-                path: root.to_owned(),
-                found: name,
-            });
+            return Err(NodeOpenError::NotADataDir { path: root.to_owned(), found: name });
         }
     }
     Ok(true)
@@ -335,9 +328,7 @@ fn acquire_lock(root: &Path) -> Result<DirLock, NodeOpenError> {
         .map_err(|source| io_error("opening", &path, source))?;
     match flock(&file, FlockOperation::NonBlockingLockExclusive) {
         Ok(()) => Ok(DirLock(Arc::new(file))),
-        Err(Errno::WOULDBLOCK) => Err(NodeOpenError::Locked {
-            path: root.to_owned(),
-        }),
+        Err(Errno::WOULDBLOCK) => Err(NodeOpenError::Locked { path: root.to_owned() }),
         Err(errno) => Err(io_error("locking", &path, errno.into())),
     }
 }
@@ -364,10 +355,7 @@ fn create_layout(
     let path = root.join(FORMAT);
     replace_file(&path, identity.to_text().as_bytes())
         .map_err(|source| io_error("writing", &path, source))?;
-    if let Some(parent) = root
-        .parent()
-        .filter(|parent| !parent.as_os_str().is_empty())
-    {
+    if let Some(parent) = root.parent().filter(|parent| !parent.as_os_str().is_empty()) {
         sync_dir(parent).map_err(|source| io_error("syncing", parent, source))?;
     }
     Ok(())
@@ -387,18 +375,11 @@ fn make_dir(path: &Path) -> Result<(), NodeOpenError> {
 
 fn is_empty(path: &Path) -> Result<bool, NodeOpenError> {
     Ok(path.is_dir()
-        && fs::read_dir(path)
-            .map_err(|source| io_error("reading", path, source))?
-            .next()
-            .is_none())
+        && fs::read_dir(path).map_err(|source| io_error("reading", path, source))?.next().is_none())
 }
 
 pub(crate) fn io_error(doing: &'static str, path: &Path, source: std::io::Error) -> NodeOpenError {
-    NodeOpenError::Io {
-        doing,
-        path: path.to_owned(),
-        source,
-    }
+    NodeOpenError::Io { doing, path: path.to_owned(), source }
 }
 
 /// Classifies a read failure as damage if data was lost, and otherwise as a possibly transient I/O
@@ -424,11 +405,7 @@ const RESTORE_ADVICE: &str = "Nothing was changed. Check the disk's health (dmes
 
 /// Error for damaged data in the directory.
 pub(crate) fn damage_error(path: &Path, what: impl Into<String>) -> NodeOpenError {
-    NodeOpenError::Damaged {
-        path: path.to_owned(),
-        what: what.into(),
-        remedy: RESTORE_ADVICE,
-    }
+    NodeOpenError::Damaged { path: path.to_owned(), what: what.into(), remedy: RESTORE_ADVICE }
 }
 
 #[cfg(test)]
@@ -445,20 +422,11 @@ mod tests {
     #[test]
     fn identity_is_generated_once() {
         let dir = tempfile::tempdir().unwrap();
-        let first = DataDir::open(dir.path(), &GROUPS)
-            .unwrap()
-            .identity()
-            .clone();
-        let second = DataDir::open(dir.path(), &GROUPS)
-            .unwrap()
-            .identity()
-            .clone();
+        let first = DataDir::open(dir.path(), &GROUPS).unwrap().identity().clone();
+        let second = DataDir::open(dir.path(), &GROUPS).unwrap().identity().clone();
         assert_eq!(first, second);
         let other = tempfile::tempdir().unwrap();
-        assert_ne!(
-            &first,
-            DataDir::open(other.path(), &GROUPS).unwrap().identity()
-        );
+        assert_ne!(&first, DataDir::open(other.path(), &GROUPS).unwrap().identity());
     }
 
     #[test]
@@ -496,10 +464,7 @@ mod tests {
     fn directory_is_locked_while_open() {
         let dir = tempfile::tempdir().unwrap();
         let _open = DataDir::open(dir.path(), &GROUPS).unwrap();
-        assert!(matches!(
-            DataDir::open(dir.path(), &GROUPS),
-            Err(NodeOpenError::Locked { .. })
-        ));
+        assert!(matches!(DataDir::open(dir.path(), &GROUPS), Err(NodeOpenError::Locked { .. })));
     }
 
     #[test]
@@ -538,16 +503,9 @@ mod tests {
         fs::write(&path, text.replace("format 1", "format 2")).unwrap();
         assert!(matches!(
             DataDir::open(dir.path(), &GROUPS),
-            Err(NodeOpenError::NewerFormat {
-                found: 2,
-                known: 1,
-                ..
-            })
+            Err(NodeOpenError::NewerFormat { found: 2, known: 1, .. })
         ));
         fs::write(&path, text.replace("node ", "node 1")).unwrap();
-        assert!(matches!(
-            DataDir::open(dir.path(), &GROUPS),
-            Err(NodeOpenError::Damaged { .. })
-        ));
+        assert!(matches!(DataDir::open(dir.path(), &GROUPS), Err(NodeOpenError::Damaged { .. })));
     }
 }

@@ -27,10 +27,7 @@ struct ProgressState {
 impl ApplyProgress {
     /// Observes the replica's apply timer.
     pub(super) fn new(timer: ProgressTimer) -> ApplyProgress {
-        ApplyProgress {
-            timer,
-            state: Mutex::default(),
-        }
+        ApplyProgress { timer, state: Mutex::default() }
     }
 
     /// Records that the command being applied has turned out to be large.
@@ -51,9 +48,7 @@ impl ApplyProgress {
     /// True if a large batch is making progress, or has just been applied.
     pub(super) fn is_applying(&self) -> bool {
         let state = self.state.lock();
-        state
-            .last_large_batch
-            .is_some_and(|at| at.elapsed() < PROGRESS_VALIDITY)
+        state.last_large_batch.is_some_and(|at| at.elapsed() < PROGRESS_VALIDITY)
             || state.has_large_command && self.timer.has_progressed_within(PROGRESS_VALIDITY)
     }
 

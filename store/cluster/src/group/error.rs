@@ -76,9 +76,6 @@ pub enum GroupError {
 impl GroupError {
     /// True if the same call may succeed later, on this node or on the leader.
     pub fn is_temporary(&self) -> bool {
-        !matches!(
-            self,
-            GroupError::TooLarge { .. } | GroupError::Damaged { .. }
-        )
+        !matches!(self, GroupError::TooLarge { .. } | GroupError::Damaged { .. })
     }
 }

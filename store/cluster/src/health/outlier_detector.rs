@@ -102,11 +102,7 @@ impl OutlierDetector {
         match (self.degraded, outlier) {
             (None, Some(_)) if self.outlier_samples >= ONSET_SAMPLES => {
                 let is_relapse = self.normal_samples < self.probation_samples + RELAPSE_SAMPLES;
-                let doubled = if is_relapse {
-                    2 * self.probation_samples
-                } else {
-                    0
-                };
+                let doubled = if is_relapse { 2 * self.probation_samples } else { 0 };
                 self.probation_samples =
                     doubled.clamp(PROBATION_SAMPLES_MIN, PROBATION_SAMPLES_MAX);
                 (self.degraded, self.normal_samples) = (outlier, 0);
@@ -131,11 +127,7 @@ impl OutlierDetector {
         THRESHOLDS_MS.into_iter().find_map(|(cause, threshold_ms)| {
             // A latency that hovers around the threshold must not end the probation.
             let is_known = self.degraded.is_some_and(|known| known.cause == cause);
-            let threshold_ms = if is_known {
-                threshold_ms / 2
-            } else {
-                threshold_ms
-            };
+            let threshold_ms = if is_known { threshold_ms / 2 } else { threshold_ms };
             let latency_ms = own.latency_ms(cause).filter(|ms| *ms >= threshold_ms)?;
             let baselines = peers.iter().filter_map(|peer| peer.baseline_ms(cause));
             let mut baselines: Vec<u32> = baselines.collect();

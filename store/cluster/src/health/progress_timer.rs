@@ -58,10 +58,7 @@ impl ProgressTimer {
             age: Duration::ZERO,
         };
         self.0.lock().unfinished.push(operation);
-        InFlight {
-            timer: self.clone(),
-            has_progressed,
-        }
+        InFlight { timer: self.clone(), has_progressed }
     }
 
     /// Returns the duration of the slowest operation that has finished since the last sample.
@@ -72,12 +69,7 @@ impl ProgressTimer {
 
     /// Returns the current latency, and begins the next sample interval.
     pub(crate) fn sample_ms(&self, now: Instant) -> u32 {
-        let Operations {
-            unfinished,
-            recent,
-            last_duration,
-            ..
-        } = &mut *self.0.lock();
+        let Operations { unfinished, recent, last_duration, .. } = &mut *self.0.lock();
         for operation in unfinished.iter_mut() {
             if operation.has_progressed.swap(false, Ordering::Relaxed) {
                 recent[0] = recent[0].max(operation.age);
@@ -89,9 +81,7 @@ impl ProgressTimer {
         if unfinished.is_empty() {
             *last_duration = Duration::ZERO;
         }
-        let ages = unfinished
-            .iter()
-            .map(|operation| operation.age.max(*last_duration));
+        let ages = unfinished.iter().map(|operation| operation.age.max(*last_duration));
         let latency = ages.chain(*recent).max().unwrap_or_default();
         recent.rotate_right(1);
         recent[0] = Duration::ZERO;

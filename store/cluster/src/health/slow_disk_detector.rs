@@ -41,10 +41,8 @@ impl SlowDiskDetector {
         // An operation that was delayed with the last sample may have finished just after it.
         let last_ms = std::mem::replace(&mut self.last_scheduling_delay_ms, scheduling_delay_ms);
         let starved_ms = WAKEUPS_PER_OPERATION.saturating_mul(scheduling_delay_ms.max(last_ms));
-        self.fsync
-            .observe(fsync_ms, SLOW_FSYNC_MS.saturating_add(starved_ms));
-        self.read
-            .observe(Some(read_ms), SLOW_READ_MS.saturating_add(starved_ms));
+        self.fsync.observe(fsync_ms, SLOW_FSYNC_MS.saturating_add(starved_ms));
+        self.read.observe(Some(read_ms), SLOW_READ_MS.saturating_add(starved_ms));
     }
 
     /// The slow operation, with its last high latency in milliseconds.

@@ -40,11 +40,7 @@ enum StoredLogId {
 
 #[derive(Serialize, Deserialize)]
 enum StoredVote {
-    V1 {
-        term: u64,
-        node: u64,
-        committed: bool,
-    },
+    V1 { term: u64, node: u64, committed: bool },
 }
 
 /// Stored membership. Voters are listed as joint configurations, and all other nodes are learners.
@@ -60,28 +56,15 @@ enum StoredMembers {
 }
 
 fn decode_error(what: &str, cause: impl ToString) -> RaftLogError {
-    RaftLogError::corruption(
-        "decoding a record",
-        format!("{what}: {}", cause.to_string()),
-    )
+    RaftLogError::corruption("decoding a record", format!("{what}: {}", cause.to_string()))
 }
 
 pub(crate) fn log_id(term: u64, node: u64, index: u64) -> LogId {
-    LogId {
-        leader_id: LeaderId {
-            term,
-            node_id: node,
-        },
-        index,
-    }
+    LogId { leader_id: LeaderId { term, node_id: node }, index }
 }
 
 fn to_stored(id: &LogId) -> StoredLogId {
-    StoredLogId::V1 {
-        term: id.leader_id.term,
-        node: id.leader_id.node_id,
-        index: id.index,
-    }
+    StoredLogId::V1 { term: id.leader_id.term, node: id.leader_id.node_id, index: id.index }
 }
 
 fn from_stored(StoredLogId::V1 { term, node, index }: StoredLogId) -> LogId {
@@ -95,9 +78,7 @@ pub(crate) fn encode_log_id(id: &LogId) -> Vec<u8> {
 
 /// Decodes the output of [`encode_log_id`].
 pub(crate) fn decode_log_id(bytes: &[u8]) -> Result<LogId, RaftLogError> {
-    decode(bytes)
-        .map(from_stored)
-        .map_err(|error| decode_error("a log id", error))
+    decode(bytes).map(from_stored).map_err(|error| decode_error("a log id", error))
 }
 
 /// Encodes a vote.
@@ -111,18 +92,9 @@ pub(crate) fn encode_vote(vote: &Vote) -> Vec<u8> {
 
 /// Decodes the output of [`encode_vote`].
 pub(crate) fn decode_vote(bytes: &[u8]) -> Result<Vote, RaftLogError> {
-    let StoredVote::V1 {
-        term,
-        node,
-        committed,
-    } = decode(bytes).map_err(|error| decode_error("a vote", error))?;
-    Ok(Vote {
-        leader_id: LeaderId {
-            term,
-            node_id: node,
-        },
-        committed,
-    })
+    let StoredVote::V1 { term, node, committed } =
+        decode(bytes).map_err(|error| decode_error("a vote", error))?;
+    Ok(Vote { leader_id: LeaderId { term, node_id: node }, committed })
 }
 
 /// Encodes a membership with the id of its entry.
@@ -137,11 +109,8 @@ pub(crate) fn encode_membership(members: &StoredMembership) -> Vec<u8> {
 /// Decodes the output of [`encode_membership`].
 pub(crate) fn decode_membership(bytes: &[u8]) -> Result<StoredMembership, RaftLogError> {
     let fail = |error: &dyn std::fmt::Display| decode_error("a membership", error);
-    let StoredMembers::V1 {
-        log_id,
-        configs,
-        nodes,
-    } = decode(bytes).map_err(|error| fail(&error))?;
+    let StoredMembers::V1 { log_id, configs, nodes } =
+        decode(bytes).map_err(|error| fail(&error))?;
     let log_id = log_id.map(from_stored);
     if configs.is_empty() && nodes.is_empty() {
         return Ok(StoredMembership::new(log_id, Membership::default()));
@@ -181,21 +150,15 @@ pub(crate) fn encode_entry(entry: &Entry) -> EncodedRaftEntry {
     head[10..18].copy_from_slice(&id.leader_id.term.to_le_bytes());
     head[18..26].copy_from_slice(&id.leader_id.node_id.to_le_bytes());
     head[26..34].copy_from_slice(&time_ms.to_le_bytes());
-    EncodedRaftEntry {
-        index: id.index,
-        head,
-        body,
-    }
+    EncodedRaftEntry { index: id.index, head, body }
 }
 
 /// Decodes the output of [`encode_entry`].
 pub(crate) fn decode_entry(raw: EncodedRaftEntry) -> Result<Entry, RaftLogError> {
     let head = &raw.head;
     if head[0] != VERSION {
-        let cause = format!(
-            "unknown version {}, possibly written by a newer version of Mailrook",
-            head[0]
-        );
+        let cause =
+            format!("unknown version {}, possibly written by a newer version of Mailrook", head[0]);
         return Err(decode_error("an entry", cause));
     }
     let payload = match head[1] {
@@ -210,10 +173,7 @@ pub(crate) fn decode_entry(raw: EncodedRaftEntry) -> Result<Entry, RaftLogError>
             return Err(decode_error("an entry", format!("unknown kind {kind}")));
         }
     };
-    Ok(Entry {
-        log_id: log_id(u64_at(head, 10), u64_at(head, 18), raw.index),
-        payload,
-    })
+    Ok(Entry { log_id: log_id(u64_at(head, 10), u64_at(head, 18), raw.index), payload })
 }
 
 #[cfg(test)]
@@ -231,41 +191,26 @@ mod tests {
 
     #[test]
     fn what_is_written_is_read() {
-        let command = LogCommand {
-            time_ms: -5,
-            bytes: Bytes::from_static(b"APPEND"),
-        };
+        let command = LogCommand { time_ms: -5, bytes: Bytes::from_static(b"APPEND") };
         let payloads = [
             EntryPayload::Blank,
             EntryPayload::Normal(command),
             EntryPayload::Membership(membership()),
         ];
         for (index, payload) in (1..).zip(payloads) {
-            let entry = Entry {
-                log_id: log_id(3, 4, index),
-                payload,
-            };
+            let entry = Entry { log_id: log_id(3, 4, index), payload };
             let raw = encode_entry(&entry);
             assert_eq!(entry_index(&raw.head), index);
             let read = decode_entry(raw).unwrap();
             assert_eq!((read.log_id, read.payload), (entry.log_id, entry.payload));
         }
-        let vote = Vote {
-            leader_id: LeaderId {
-                term: 9,
-                node_id: 8,
-            },
-            committed: true,
-        };
+        let vote = Vote { leader_id: LeaderId { term: 9, node_id: 8 }, committed: true };
         assert_eq!(decode_vote(&encode_vote(&vote)).unwrap(), vote);
         for members in [
             StoredMembership::default(),
             StoredMembership::new(Some(log_id(1, 2, 3)), membership()),
         ] {
-            assert_eq!(
-                decode_membership(&encode_membership(&members)).unwrap(),
-                members
-            );
+            assert_eq!(decode_membership(&encode_membership(&members)).unwrap(), members);
         }
     }
 
@@ -286,10 +231,7 @@ mod tests {
         assert_eq!(encode_entry(&entry).head.as_slice(), expected);
         assert_eq!(encode_log_id(&log_id(2, 3, 1)), [0, 2, 3, 1]);
         let members = StoredMembership::new(Some(log_id(2, 3, 1)), membership());
-        assert_eq!(
-            encode_membership(&members),
-            [0, 1, 0, 2, 3, 1, 2, 1, 1, 2, 1, 2, 3, 1, 2, 9]
-        );
+        assert_eq!(encode_membership(&members), [0, 1, 0, 2, 3, 1, 2, 1, 1, 2, 1, 2, 3, 1, 2, 9]);
     }
 
     #[test]

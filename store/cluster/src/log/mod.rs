@@ -48,11 +48,7 @@ pub struct EncodedRaftEntry {
 impl EncodedRaftEntry {
     /// Creates an entry from received bytes.
     pub(crate) fn from_parts(head: [u8; HEAD_BYTES], body: Bytes) -> EncodedRaftEntry {
-        EncodedRaftEntry {
-            index: codec::entry_index(&head),
-            head,
-            body,
-        }
+        EncodedRaftEntry { index: codec::entry_index(&head), head, body }
     }
 
     /// Encoded length of the entry.
@@ -148,30 +144,18 @@ enum RaftLogErrorKind {
 impl RaftLogError {
     /// Creates an error for damaged data.
     pub fn corruption(doing: &'static str, cause: impl Into<String>) -> RaftLogError {
-        RaftLogError {
-            doing,
-            cause: cause.into(),
-            kind: RaftLogErrorKind::Corruption,
-        }
+        RaftLogError { doing, cause: cause.into(), kind: RaftLogErrorKind::Corruption }
     }
 
     /// Creates an error for a write that ran out of disk space. The write was rolled back before
     /// the fsync, so it can be retried.
     pub fn disk_full(doing: &'static str, cause: impl Into<String>) -> RaftLogError {
-        RaftLogError {
-            doing,
-            cause: cause.into(),
-            kind: RaftLogErrorKind::DiskFull,
-        }
+        RaftLogError { doing, cause: cause.into(), kind: RaftLogErrorKind::DiskFull }
     }
 
     /// Creates an error for any other cause.
     pub fn other(doing: &'static str, cause: impl Into<String>) -> RaftLogError {
-        RaftLogError {
-            doing,
-            cause: cause.into(),
-            kind: RaftLogErrorKind::Other,
-        }
+        RaftLogError { doing, cause: cause.into(), kind: RaftLogErrorKind::Other }
     }
 
     pub(crate) fn closed() -> RaftLogError {

@@ -13,11 +13,7 @@ use super::{EncodedRaftEntry, HEAD_BYTES, codec::entry_index};
 
 impl Default for EncodedRaftEntry {
     fn default() -> EncodedRaftEntry {
-        EncodedRaftEntry {
-            index: 0,
-            head: [0; HEAD_BYTES],
-            body: Bytes::new(),
-        }
+        EncodedRaftEntry { index: 0, head: [0; HEAD_BYTES], body: Bytes::new() }
     }
 }
 

@@ -58,14 +58,8 @@ const APPEND_UNSYNCED_BYTES_MAX: u64 =
 
 /// The append queue and the rewrite queue.
 pub(crate) const LOG_FILE_QUEUES: [LogFileQueue; 2] = [
-    LogFileQueue {
-        suffix: ".raftlog",
-        unsynced_bytes_max: APPEND_UNSYNCED_BYTES_MAX,
-    },
-    LogFileQueue {
-        suffix: ".rewrite",
-        unsynced_bytes_max: REWRITE_UNSYNCED_BYTES_MAX,
-    },
+    LogFileQueue { suffix: ".raftlog", unsynced_bytes_max: APPEND_UNSYNCED_BYTES_MAX },
+    LogFileQueue { suffix: ".rewrite", unsynced_bytes_max: REWRITE_UNSYNCED_BYTES_MAX },
 ];
 
 /// Options for opening the log.
@@ -128,11 +122,7 @@ impl<F: FileSystem> RaftEngineLog<F> {
         let engine = catch_engine_errors("opening", || {
             Engine::open_with_file_system(config, Arc::new(file_system))
         })?;
-        Ok(RaftEngineLog {
-            engine,
-            writing: Mutex::default(),
-            purging: Mutex::default(),
-        })
+        Ok(RaftEngineLog { engine, writing: Mutex::default(), purging: Mutex::default() })
     }
 }
 
@@ -150,10 +140,7 @@ fn catch_engine_errors<T>(
             Err(RaftLogError::disk_full(doing, error.to_string()))
         }
         Ok(Err(error)) => Err(RaftLogError::other(doing, error.to_string())),
-        Err(panic) => Err(RaftLogError::corruption(
-            doing,
-            crate::panic_message(&*panic),
-        )),
+        Err(panic) => Err(RaftLogError::corruption(doing, crate::panic_message(&*panic))),
     }
 }
 
@@ -218,10 +205,7 @@ impl<F: FileSystem + 'static> RaftLogStore for RaftEngineLog<F> {
     }
 
     fn entry_bounds(&self, group: u64) -> Option<(u64, u64)> {
-        Some((
-            self.engine.first_index(group)?,
-            self.engine.last_index(group)?,
-        ))
+        Some((self.engine.first_index(group)?, self.engine.last_index(group)?))
     }
 
     fn read_entries(
@@ -318,9 +302,7 @@ mod tests {
     };
 
     fn entry(index: u64, len_bytes: usize) -> EncodedRaftEntry {
-        let body: Vec<u8> = (0..len_bytes)
-            .map(|at| (at as u64 * 31 + index) as u8)
-            .collect();
+        let body: Vec<u8> = (0..len_bytes).map(|at| (at as u64 * 31 + index) as u8).collect();
         encode_entry(&Entry {
             log_id: crate::log::codec::log_id(1, 1, index),
             payload: openraft::EntryPayload::Normal(LogCommand {
@@ -439,10 +421,7 @@ mod tests {
         for round in 0..40 {
             let entries: Vec<_> = (next..next + 3).map(|index| entry(index, 30_000)).collect();
             next += 3;
-            let write = [RaftLogWrite::Append {
-                group: 1,
-                entries: entries.clone(),
-            }];
+            let write = [RaftLogWrite::Append { group: 1, entries: entries.clone() }];
             if round % 3 == 1 {
                 narrow.full.store(true, Ordering::SeqCst);
                 for _ in 0..3 {
@@ -463,10 +442,7 @@ mod tests {
                 }
                 check_files(copy.path()).unwrap();
                 let reopened = RaftEngineLog::open(copy.path(), &OPTIONS).unwrap();
-                assert_eq!(
-                    reopened.read_entries(1, 1, next, usize::MAX).unwrap(),
-                    written
-                );
+                assert_eq!(reopened.read_entries(1, 1, next, usize::MAX).unwrap(), written);
             }
         }
         assert_eq!(log.read_entries(1, 1, next, usize::MAX).unwrap(), written);
@@ -483,8 +459,7 @@ mod tests {
         let log = RaftEngineLog::open(dir.path(), &OPTIONS).unwrap();
         let append = |group, index, len_bytes| {
             let entries = vec![entry(index, len_bytes)];
-            log.write_synced(&[RaftLogWrite::Append { group, entries }])
-                .unwrap();
+            log.write_synced(&[RaftLogWrite::Append { group, entries }]).unwrap();
         };
         let file_bytes = || -> u64 {
             let files = std::fs::read_dir(dir.path()).unwrap();
@@ -500,10 +475,7 @@ mod tests {
             }
         });
         assert!(file_bytes() > 500_000);
-        let compact = RaftLogWrite::Compact {
-            group: 1,
-            first_kept: 4,
-        };
+        let compact = RaftLogWrite::Compact { group: 1, first_kept: 4 };
         log.write_synced(&[compact]).unwrap();
         log.rewrite_files().unwrap();
         assert!(file_bytes() < 50_000, "{} bytes", file_bytes());
@@ -523,8 +495,7 @@ mod tests {
         let log = Arc::new(log.unwrap());
         let written: Vec<_> = (1..=3).map(|index| entry(index, 10)).collect();
         for entries in written.chunks(1).map(<[_]>::to_vec) {
-            log.write_synced(&[RaftLogWrite::Append { group: 1, entries }])
-                .unwrap();
+            log.write_synced(&[RaftLogWrite::Append { group: 1, entries }]).unwrap();
         }
         let rewriter = Arc::clone(&log);
         *files.before_next_read.lock() = Some(Box::new(move || rewriter.rewrite_files().unwrap()));
@@ -536,36 +507,24 @@ mod tests {
     fn small_log_stays_within_its_limit() {
         const MIB: u64 = 1 << 20;
         let dir = tempfile::tempdir().unwrap();
-        let options = RaftEngineOptions {
-            bytes_max: 16 * MIB,
-            file_bytes: None,
-        };
+        let options = RaftEngineOptions { bytes_max: 16 * MIB, file_bytes: None };
         let log = RaftEngineLog::open(dir.path(), &options).unwrap();
         let mut next = 1;
         for round in 0..64 {
-            let entries: Vec<_> = (next..next + 16)
-                .map(|index| entry(index, 64 << 10))
-                .collect();
+            let entries: Vec<_> = (next..next + 16).map(|index| entry(index, 64 << 10)).collect();
             next += 16;
-            log.write_synced(&[RaftLogWrite::Append { group: 1, entries }])
-                .unwrap();
+            log.write_synced(&[RaftLogWrite::Append { group: 1, entries }]).unwrap();
             // Its state is flushed when the log asks for it.
             if log.purge_files().unwrap().contains(&1) {
-                log.write_synced(&[RaftLogWrite::Compact {
-                    group: 1,
-                    first_kept: next,
-                }])
-                .unwrap();
+                log.write_synced(&[RaftLogWrite::Compact { group: 1, first_kept: next }]).unwrap();
             }
             let used = log.used_bytes();
             assert!(used <= 16 * MIB, "{used} bytes after {round} MiB");
         }
     }
 
-    const OPTIONS: RaftEngineOptions = RaftEngineOptions {
-        bytes_max: 4 << 20,
-        file_bytes: Some(1 << 20),
-    };
+    const OPTIONS: RaftEngineOptions =
+        RaftEngineOptions { bytes_max: 4 << 20, file_bytes: Some(1 << 20) };
 
     proptest! {
         #![proptest_config(ProptestConfig::with_cases(16))]

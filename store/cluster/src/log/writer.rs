@@ -149,9 +149,8 @@ impl SharedLog {
             (WriteJobSender::Task(jobs), None)
         } else {
             let (jobs, queue) = unbounded();
-            let thread = Builder::new()
-                .name("log-writer".into())
-                .spawn(move || writer.run(&queue))?;
+            let thread =
+                Builder::new().name("log-writer".into()).spawn(move || writer.run(&queue))?;
             (WriteJobSender::Thread(jobs), Some(thread))
         };
         Ok(SharedLog {
@@ -193,10 +192,7 @@ impl SharedLog {
     /// before mail depends on it.
     pub(crate) fn probe_if_idle_for(&self, time: Duration) {
         if self.fsync_timer.is_idle_for(time) {
-            let write = RaftLogWrite::Compact {
-                group: PROBE_GROUP,
-                first_kept: 0,
-            };
+            let write = RaftLogWrite::Compact { group: PROBE_GROUP, first_kept: 0 };
             // A full queue needs no probe.
             self.write(write, None, Box::new(drop)).now_or_never();
         }
@@ -216,14 +212,8 @@ impl SharedLog {
         // Cannot fail: the semaphore is never closed.
         let slot = Arc::clone(&self.queue_slots).acquire_owned().await.ok();
         let jobs = self.jobs.lock().clone();
-        let job = WriteJob {
-            write,
-            vote,
-            done,
-            _slot: slot,
-        };
-        self.written_bytes
-            .fetch_add(job.len_bytes() as u64, Ordering::Relaxed);
+        let job = WriteJob { write, vote, done, _slot: slot };
+        self.written_bytes.fetch_add(job.len_bytes() as u64, Ordering::Relaxed);
         let refused = match jobs {
             Some(jobs) => jobs.send(job),
             None => Some(job),
@@ -245,9 +235,7 @@ impl SharedLog {
             let _ = result_sender.send(result);
         });
         self.write(write, vote, done).await;
-        durable
-            .await
-            .unwrap_or_else(|_| Err(RaftLogError::closed()))
+        durable.await.unwrap_or_else(|_| Err(RaftLogError::closed()))
     }
 
     /// Storage of the log, for reading.
@@ -288,12 +276,7 @@ struct LogWriteBatch {
 
 impl LogWriteBatch {
     fn new(writes: Vec<RaftLogWrite>, votes: Vec<(ShardId, SavedVote)>) -> LogWriteBatch {
-        LogWriteBatch {
-            writes,
-            votes,
-            is_in_log: false,
-            disk_space_wait: None,
-        }
+        LogWriteBatch { writes, votes, is_in_log: false, disk_space_wait: None }
     }
 }
 
@@ -394,15 +377,10 @@ impl LogWriter {
         match self.write_now(batch) {
             Ok(()) => WriteOutcome::Written,
             Err(error) if error.is_disk_full() => {
-                let space_wait = || {
-                    self.reserve
-                        .wait_for_space("the Raft log".to_owned(), &error.to_string())
-                };
+                let space_wait =
+                    || self.reserve.wait_for_space("the Raft log".to_owned(), &error.to_string());
                 WriteOutcome::DiskFull(
-                    batch
-                        .disk_space_wait
-                        .get_or_insert_with(space_wait)
-                        .next_retry_delay(),
+                    batch.disk_space_wait.get_or_insert_with(space_wait).next_retry_delay(),
                 )
             }
             Err(error) => WriteOutcome::Failed(error),
@@ -452,11 +430,7 @@ impl LogWriter {
 fn collect_jobs(
     first: WriteJob,
     mut waiting: impl FnMut() -> Option<WriteJob>,
-) -> (
-    Vec<RaftLogWrite>,
-    Vec<(ShardId, SavedVote)>,
-    Vec<WriteCallback>,
-) {
+) -> (Vec<RaftLogWrite>, Vec<(ShardId, SavedVote)>, Vec<WriteCallback>) {
     let (mut writes, mut votes, mut done) = (Vec::new(), Vec::new(), Vec::new());
     let mut bytes = 0;
     let mut next = Some(first);
@@ -465,11 +439,7 @@ fn collect_jobs(
         writes.push(job.write);
         votes.extend(job.vote);
         done.push(job.done);
-        next = if bytes < WRITE_BYTES_MAX {
-            waiting()
-        } else {
-            None
-        };
+        next = if bytes < WRITE_BYTES_MAX { waiting() } else { None };
     }
     (writes, votes, done)
 }
@@ -534,9 +504,7 @@ mod tests {
         let dir = tempfile::tempdir().unwrap();
         let data = DataDir::open(dir.path(), &[]).unwrap();
         let gate = Arc::new(Gate::default());
-        let space = FileSystemFreeSpace {
-            path: dir.path().to_owned(),
-        };
+        let space = FileSystemFreeSpace { path: dir.path().to_owned() };
         let log = SharedLog::start(
             Arc::clone(&gate) as Arc<dyn RaftLogStore>,
             Arc::new(HardStateGuard::open(data.hard_state_path()).unwrap()),

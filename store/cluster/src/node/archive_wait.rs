@@ -65,12 +65,7 @@ mod tests {
     fn a_well_filled_log_waits_only_for_an_archive_that_moves() {
         let (mut waits, begun) = (ArchiveWaits::default(), Instant::now());
         let mut keeps = |archived, percent_full, seconds| {
-            waits.keeps(
-                ShardId(1),
-                archived,
-                percent_full,
-                begun + Duration::from_secs(seconds),
-            )
+            waits.keeps(ShardId(1), archived, percent_full, begun + Duration::from_secs(seconds))
         };
         assert!(keeps(7, 49, 0) && keeps(7, 49, 1_000));
         assert!(keeps(7, 60, 2_000) && keeps(7, 80, 2_040));

@@ -45,11 +45,7 @@ impl DamagedNode {
         }
         let hard_state = HardStateGuard::open(dir.hard_state_path())?;
         let cause = format!("the Raft log is damaged: {}: {what}", path.display());
-        Ok(Some(DamagedNode {
-            dir,
-            hard_state,
-            cause,
-        }))
+        Ok(Some(DamagedNode { dir, hard_state, cause }))
     }
 
     /// Id of this node.
@@ -80,9 +76,7 @@ impl DamagedNode {
     /// Free space on the data directory's file system; 0 if unknown.
     pub fn disk_free_bytes(&self) -> u64 {
         let path = self.dir.root().to_owned();
-        FileSystemFreeSpace { path }
-            .free_bytes()
-            .unwrap_or_default()
+        FileSystemFreeSpace { path }.free_bytes().unwrap_or_default()
     }
 
     /// Returns the replicas that their groups still depend on. None of them is usable.

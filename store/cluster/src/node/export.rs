@@ -126,9 +126,7 @@ impl Node {
         let applied = group.state().applied();
         let read = |after, bytes_max| {
             let read = group.log().read_after(after, applied.index(), bytes_max);
-            read.map_err(|error| GroupError::Stopped {
-                cause: error.to_string(),
-            })
+            read.map_err(|error| GroupError::Stopped { cause: error.to_string() })
         };
         let Some(entries) = read(after, bytes_max)? else {
             let last_index = group.log().deleted_index();
@@ -143,9 +141,7 @@ impl Node {
             index += 1;
         }
         let time_ms = time_ms.unwrap_or(applied.time_ms);
-        Ok(CommittedEntries::Read(CommittedEntry::read_all(
-            entries, time_ms,
-        )))
+        Ok(CommittedEntries::Read(CommittedEntry::read_all(entries, time_ms)))
     }
 
     /// Retains the entries after `archived` for a backup, as long as the log is within its size

@@ -130,8 +130,7 @@ impl HealthMonitor {
         self.samples += 1;
         let fsync_ms = node.log.fsync_timer().slowest_finished_ms();
         let (latencies, replicas) = sample_timers(node, &running);
-        self.slow_disk
-            .observe(fsync_ms, latencies.read_ms, millis(scheduling_delay));
+        self.slow_disk.observe(fsync_ms, latencies.read_ms, millis(scheduling_delay));
         let (round_trips_ms, peers): (Vec<_>, Vec<_>) = (self.peers.iter())
             .filter_map(|(id, peer)| Some((*id, peer.latest.as_ref()?)))
             .map(|(id, peer)| ((id, peer.round_trip_ms), peer.sample))
@@ -164,8 +163,7 @@ impl HealthMonitor {
         log_change(before, degraded);
         let is_replicated = running.iter().any(|group| !group.is_only_replica());
         if (is_replicated || self.slow_disk.needs_probes()) && !node.reserve.is_full() {
-            node.log
-                .probe_if_idle_for(self.disk_probe_interval(latencies.fsync_ms, &peers));
+            node.log.probe_if_idle_for(self.disk_probe_interval(latencies.fsync_ms, &peers));
         }
     }
 
@@ -191,9 +189,8 @@ impl HealthMonitor {
     /// Returns zero while a verdict, here or on a peer, depends on this node's fsync latency.
     fn disk_probe_interval(&self, fsync_ms: u32, peers: &[HealthSample]) -> Duration {
         let alert_ms = PEER_FSYNC_ALERT_MS.max(fsync_ms.saturating_mul(2));
-        let is_alerted = peers
-            .iter()
-            .any(|peer| peer.degraded.is_none() && peer.latencies.fsync_ms >= alert_ms);
+        let is_alerted =
+            peers.iter().any(|peer| peer.degraded.is_none() && peer.latencies.fsync_ms >= alert_ms);
         match is_alerted || self.detector.is_suspect() {
             true => Duration::ZERO,
             false => IDLE_DISK_PROBE_INTERVAL,
@@ -210,10 +207,7 @@ fn sample_timers(
     let own = node.network.node_id();
     let is_lost = |id| id != own && node.network.link_state(id) != LinkState::Up;
     let fsync_ms = node.log.fsync_timer().sample_ms(now);
-    let mut highest = Latencies {
-        fsync_ms,
-        ..Latencies::default()
-    };
+    let mut highest = Latencies { fsync_ms, ..Latencies::default() };
     let mut replicas = Vec::with_capacity(groups.len());
     for group in groups {
         let timers = &group.state().timers;
@@ -238,9 +232,7 @@ fn sample_timers(
 fn accepts_entries(node: &NodeInner, running: &[Arc<RaftGroup>]) -> bool {
     !node.reserve.is_full()
         && node.damaged.lock().is_empty()
-        && running
-            .iter()
-            .all(|group| group.catch_up_status().is_none())
+        && running.iter().all(|group| group.catch_up_status().is_none())
 }
 
 fn quorum_round_trip_ms(round_trips_ms: &[(NodeId, u32)]) -> Option<u32> {
@@ -258,14 +250,7 @@ fn quorum_fsync_ms(own: &HealthSample, peers: &[HealthSample]) -> u32 {
 
 fn log_change(before: Option<Degradation>, now: Option<Degradation>) {
     match (before, now) {
-        (
-            None,
-            Some(Degradation {
-                cause,
-                latency_ms,
-                peers_ms,
-            }),
-        ) => {
+        (None, Some(Degradation { cause, latency_ms, peers_ms })) => {
             tracing::warn!(%cause, latency_ms, peers_ms, "this node is degraded: it is much slower than its peers");
         }
         (Some(_), None) => tracing::info!("this node is no longer degraded"),

@@ -25,10 +25,7 @@ const PROBE_TIMEOUT: Duration = Duration::from_secs(10);
 /// Response to a probe. Variants are append-only.
 #[derive(Debug, PartialEq, Eq, Serialize, Deserialize)]
 enum ProbeResponse {
-    V1 {
-        sample: HealthSample,
-        connects_back: bool,
-    },
+    V1 { sample: HealthSample, connects_back: bool },
 }
 
 /// Result of a probe.
@@ -46,30 +43,18 @@ pub(super) fn probe(
 ) -> BoxFuture<'static, Option<PeerHealth>> {
     let sent_at = Instant::now();
     let request = wire::encode_body(PROBE_SHARD, &[]);
-    let call = network.call(
-        peer,
-        TrafficClass::Consensus,
-        request,
-        sent_at + PROBE_TIMEOUT,
-    );
+    let call = network.call(peer, TrafficClass::Consensus, request, sent_at + PROBE_TIMEOUT);
     async move {
         let (sample, connects_back) = match call.await {
             Ok(response) => {
-                let ProbeResponse::V1 {
-                    sample,
-                    connects_back,
-                } = decode(&response).ok()?;
+                let ProbeResponse::V1 { sample, connects_back } = decode(&response).ok()?;
                 (sample, connects_back)
             }
             // An older version. Its disk is assumed to be fast: if not, it refuses leadership.
             Err(NodeCallError::Refused { .. }) => (HealthSample::default(), true),
             Err(_) => return None,
         };
-        Some(PeerHealth {
-            sample,
-            round_trip_ms: millis(sent_at.elapsed()),
-            connects_back,
-        })
+        Some(PeerHealth { sample, round_trip_ms: millis(sent_at.elapsed()), connects_back })
     }
     .boxed()
 }
@@ -78,11 +63,7 @@ impl NodeInner {
     pub(super) fn answer_health_probe(&self, from: NodeId) -> Bytes {
         let connects_back = self.network.link_state(from) == LinkState::Up;
         let sample = self.health.lock().sample;
-        encode(&ProbeResponse::V1 {
-            sample,
-            connects_back,
-        })
-        .into()
+        encode(&ProbeResponse::V1 { sample, connects_back }).into()
     }
 }
 
@@ -94,21 +75,13 @@ mod tests {
     #[test]
     fn encoding_is_stable() {
         let sample = HealthSample {
-            latencies: Latencies {
-                fsync_ms: 2,
-                apply_ms: 3,
-                read_ms: 4,
-                read_barrier_ms: 5,
-            },
+            latencies: Latencies { fsync_ms: 2, apply_ms: 3, read_ms: 4, read_barrier_ms: 5 },
             round_trip_ms: Some(6),
             connect_ms: 7,
             accepts_entries: true,
             degraded: Some(SlowOperation::Connect),
         };
-        let response = ProbeResponse::V1 {
-            sample,
-            connects_back: false,
-        };
+        let response = ProbeResponse::V1 { sample, connects_back: false };
         assert_eq!(encode(&response), [0, 2, 3, 4, 5, 1, 6, 7, 1, 1, 5, 0]);
     }
 }

@@ -166,12 +166,8 @@ impl DataDirImport {
                 DataDir::open(folder, &[])?
             }
         };
-        let engine = RocksDbEngine::new(
-            BLOCK_CACHE_BYTES,
-            WRITE_BUFFER_BYTES,
-            shards.len(),
-            &dir.lock(),
-        );
+        let engine =
+            RocksDbEngine::new(BLOCK_CACHE_BYTES, WRITE_BUFFER_BYTES, shards.len(), &dir.lock());
         let engine: Arc<dyn StateStoreEngine> = Arc::new(engine.map_err(|error| {
             NodeOpenError::Options(format!("cannot initialize RocksDB: {error}"))
         })?);
@@ -180,11 +176,7 @@ impl DataDirImport {
             let group = GroupImport::open(&engine, &dir, *shard)?;
             groups.insert(*shard, group);
         }
-        Ok(DataDirImport {
-            dir,
-            groups,
-            is_joining,
-        })
+        Ok(DataDirImport { dir, groups, is_joining })
     }
 
     /// Id of the new cluster.
@@ -212,11 +204,7 @@ impl DataDirImport {
     /// # Errors
     /// Fails if files cannot be written. The import can then be opened again.
     pub fn finish(self, target: &Path) -> Result<(), ImportError> {
-        let DataDirImport {
-            dir,
-            groups,
-            is_joining,
-        } = self;
+        let DataDirImport { dir, groups, is_joining } = self;
         let mut states = Vec::new();
         for (shard, group) in groups {
             if group.stage() != ImportStage::Sealed {
@@ -270,26 +258,18 @@ fn begin_log(dir: &DataDir, states: &[(ShardId, GroupStateStore)]) -> Result<(),
     for (shard, state) in states {
         if let Some(last) = state.applied().log_id {
             let vote = Vote {
-                leader_id: LeaderId {
-                    term: last.leader_id.term,
-                    node_id: dir.identity().node_id,
-                },
+                leader_id: LeaderId { term: last.leader_id.term, node_id: dir.identity().node_id },
                 committed: true,
             };
             votes.push((*shard, to_saved_vote(&vote)));
             ends.push((*shard, log_position(&last)));
         }
     }
-    let saved = hard_state
-        .raise_votes(&votes)
-        .and_then(|()| hard_state.raise_last_durable(&ends));
+    let saved = hard_state.raise_votes(&votes).and_then(|()| hard_state.raise_last_durable(&ends));
     saved.map_err(|source| io_error("writing", &dir.hard_state_path(), source))?;
     let failed =
         |error: RaftLogError| io_error("writing", &dir.log_path(), std::io::Error::other(error));
-    let options = RaftEngineOptions {
-        bytes_max: LOG_BYTES_MIN,
-        file_bytes: None,
-    };
+    let options = RaftEngineOptions { bytes_max: LOG_BYTES_MIN, file_bytes: None };
     let log = RaftEngineLog::open(&dir.log_path(), &options).map_err(failed)?;
     let writes = initial_log_writes(states, &hard_state).ok_or_else(|| {
         let cause = "the hard state refers to groups or entries that were not imported";
@@ -314,11 +294,7 @@ impl GroupImport {
             dir.remove_group(shard)?;
             state = open()?;
         }
-        Ok(GroupImport {
-            shard,
-            own: dir.identity().node_id,
-            state,
-        })
+        Ok(GroupImport { shard, own: dir.identity().node_id, state })
     }
 
     /// Shard of the group.
@@ -375,10 +351,7 @@ impl GroupImport {
         let mut view = WriteOverlay::new(&*tables as &dyn ReadView);
         for entry in entries {
             if entry.index != position.index + 1 {
-                return Err(ImportError::Gap {
-                    shard: self.shard,
-                    expected: position.index + 1,
-                });
+                return Err(ImportError::Gap { shard: self.shard, expected: position.index + 1 });
             }
             if !entry.command.is_empty() {
                 position.time_ms =

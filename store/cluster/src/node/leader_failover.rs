@@ -80,21 +80,11 @@ struct UnreachableLeaders(BTreeMap<NodeId, Instant>);
 /// If this node was the group's last leader, notifies the other voters that it has stepped down.
 pub(crate) fn report_lost_leadership(group: &RaftGroup, network: &Arc<dyn ClusterNetwork>) {
     let own = network.node_id();
-    let Some(vote) = group
-        .last_vote()
-        .filter(|vote| vote.leader_id.node_id == own.0)
-    else {
+    let Some(vote) = group.last_vote().filter(|vote| vote.leader_id.node_id == own.0) else {
         return;
     };
-    let leaderless = LeaderlessGroup {
-        shard: group.shard(),
-        vote: (&vote).into(),
-        last: None,
-    };
-    let report = LeaderReport::Gone {
-        node: own.0,
-        groups: vec![leaderless],
-    };
+    let leaderless = LeaderlessGroup { shard: group.shard(), vote: (&vote).into(), last: None };
+    let report = LeaderReport::Gone { node: own.0, groups: vec![leaderless] };
     // Skip unresponsive links, which would deliver the report after recovering, when it may be
     // stale.
     let hears = |voter: &NodeId| *voter != own && network.link_state(*voter) != LinkState::Silent;
@@ -270,9 +260,7 @@ impl NodeInner {
             group.last_vote().is_some_and(is_leaderless) && group.voters().contains(&own)
         };
         let stalled_groups: Vec<_> = groups.iter().filter(is_stalled).collect();
-        stalled
-            .0
-            .retain(|shard, _| stalled_groups.iter().any(|group| group.shard() == *shard));
+        stalled.0.retain(|shard, _| stalled_groups.iter().any(|group| group.shard() == *shard));
         for group in stalled_groups {
             let Some(vote) = group.last_vote() else {
                 continue;
@@ -287,8 +275,7 @@ impl NodeInner {
                 *known = now;
                 let group = Arc::clone(group);
                 tracing::info!(shard = %group.shard(), "the group has no leader; starting an election");
-                self.runtime
-                    .spawn(async move { group.start_election().await });
+                self.runtime.spawn(async move { group.start_election().await });
             }
         }
     }
@@ -307,8 +294,7 @@ impl NodeInner {
     fn finish_voter_changes(&self) {
         let groups = self.groups().into_iter();
         for group in groups.filter(|group| group.is_in_joint_config()) {
-            self.runtime
-                .spawn(async move { group.finish_joint_config().await });
+            self.runtime.spawn(async move { group.finish_joint_config().await });
         }
     }
 
@@ -332,9 +318,7 @@ impl NodeInner {
         let can_lead = self.can_lead() && !self.is_suspect();
         let mut groups_by_peer: BTreeMap<NodeId, Vec<LeaderlessGroup>> = BTreeMap::new();
         for group in groups {
-            let Some(vote) = group
-                .last_vote()
-                .filter(|vote| vote.leader_id.node_id == gone.0)
+            let Some(vote) = group.last_vote().filter(|vote| vote.leader_id.node_id == gone.0)
             else {
                 continue;
             };
@@ -355,21 +339,14 @@ impl NodeInner {
                 last: last.filter(|_| can_lead),
             };
             self.leader_reports.add(own, &leaderless);
-            for voter in voters
-                .iter()
-                .filter(|voter| **voter != own && **voter != gone)
-            {
+            for voter in voters.iter().filter(|voter| **voter != own && **voter != gone) {
                 groups_by_peer.entry(*voter).or_default().push(leaderless);
             }
             self.take_over_if_agreed(&group, vote);
         }
         for (peer, groups) in groups_by_peer {
-            let report = LeaderReport::Gone {
-                node: gone.0,
-                groups,
-            };
-            self.runtime
-                .spawn(send_report(&*self.network, peer, &report));
+            let report = LeaderReport::Gone { node: gone.0, groups };
+            self.runtime.spawn(send_report(&*self.network, peer, &report));
         }
     }
 
@@ -393,10 +370,7 @@ impl NodeInner {
         }
         for (group, leaderless) in known {
             self.leader_reports.add(from, &leaderless);
-            if let Some(vote) = group
-                .last_vote()
-                .filter(|vote| vote.leader_id.node_id == node)
-            {
+            if let Some(vote) = group.last_vote().filter(|vote| vote.leader_id.node_id == node) {
                 self.take_over_if_agreed(&group, vote);
             }
         }
@@ -409,9 +383,7 @@ impl NodeInner {
             return;
         }
         let own = self.network.node_id();
-        let reports = self
-            .leader_reports
-            .log_ends_of_reporters(group.shard(), (&vote).into());
+        let reports = self.leader_reports.log_ends_of_reporters(group.shard(), (&vote).into());
         let voters = group.voters();
         let agreeing = reports.keys().filter(|node| voters.contains(node)).count();
         if agreeing <= voters.len() / 2 {
@@ -421,8 +393,7 @@ impl NodeInner {
         if longest.is_some_and(|(node, last)| *node == own && last.is_some()) {
             tracing::info!(shard = %group.shard(), gone = %NodeId(vote.leader_id.node_id), "the leader has failed; starting an election");
             let group = Arc::clone(group);
-            self.runtime
-                .spawn(async move { group.replace_leader(vote).await });
+            self.runtime.spawn(async move { group.replace_leader(vote).await });
         }
     }
 }

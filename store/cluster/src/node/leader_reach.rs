@@ -72,8 +72,7 @@ impl LeaderReach {
                 group.is_leader() && !group.is_in_joint_config() && !node.reaches_majority(&group);
             let since =
                 lacks_quorum.then(|| before.get(&shard).copied().unwrap_or_else(Instant::now));
-            self.without_quorum_since
-                .extend(since.map(|since| (shard, since)));
+            self.without_quorum_since.extend(since.map(|since| (shard, since)));
             let steps_down = since.is_some_and(|since| since.elapsed() >= STEP_DOWN_AFTER);
             group.set_heartbeats(!steps_down);
             if steps_down {

@@ -22,10 +22,7 @@ const REPORT_VALIDITY: Duration = Duration::from_secs(1);
 #[derive(Serialize, Deserialize)]
 pub(super) enum LeaderReport {
     /// The reported node is no longer the leader of these Raft groups.
-    Gone {
-        node: u64,
-        groups: Vec<LeaderlessGroup>,
-    },
+    Gone { node: u64, groups: Vec<LeaderlessGroup> },
 }
 
 impl LeaderReport {
@@ -76,14 +73,9 @@ pub(super) struct LeaderReports {
 impl LeaderReports {
     pub(super) fn add(&self, from: NodeId, leaderless: &LeaderlessGroup) {
         let mut groups = self.groups.lock();
-        let new = || GroupLeaderReports {
-            vote: leaderless.vote,
-            by: BTreeMap::new(),
-        };
+        let new = || GroupLeaderReports { vote: leaderless.vote, by: BTreeMap::new() };
         let reports = groups.entry(leaderless.shard).or_insert_with(new);
-        reports
-            .by
-            .retain(|_, (_, at)| at.elapsed() <= REPORT_VALIDITY);
+        reports.by.retain(|_, (_, at)| at.elapsed() <= REPORT_VALIDITY);
         let is_later =
             (reports.vote.term, reports.vote.node) < (leaderless.vote.term, leaderless.vote.node);
         if is_later || reports.by.is_empty() {
@@ -126,29 +118,17 @@ mod tests {
     use crate::node::tests::start;
 
     const ONE: ShardId = ShardId(1);
-    const VOTE: WireVote = WireVote {
-        term: 4,
-        node: 9,
-        committed: true,
-    };
+    const VOTE: WireVote = WireVote { term: 4, node: 9, committed: true };
 
     fn leaderless(shard: ShardId, vote: WireVote) -> LeaderlessGroup {
-        LeaderlessGroup {
-            shard,
-            vote,
-            last: None,
-        }
+        LeaderlessGroup { shard, vote, last: None }
     }
 
     #[tokio::test(start_paused = true)]
     async fn reports_expire_after_a_second() {
         let reports = LeaderReports::default();
-        let reporters = |vote| {
-            reports
-                .log_ends_of_reporters(ONE, vote)
-                .into_keys()
-                .collect::<Vec<_>>()
-        };
+        let reporters =
+            |vote| reports.log_ends_of_reporters(ONE, vote).into_keys().collect::<Vec<_>>();
         reports.add(NodeId(1), &leaderless(ONE, VOTE));
         tokio::time::advance(REPORT_VALIDITY * 3 / 4).await;
         reports.add(NodeId(2), &leaderless(ONE, VOTE));
@@ -173,10 +153,7 @@ mod tests {
         let dir = tempfile::tempdir().unwrap();
         let node = start(dir.path()).await;
         let report = |node: u64, shards: &[u32]| {
-            let groups = shards
-                .iter()
-                .map(|shard| leaderless(ShardId(*shard), VOTE))
-                .collect();
+            let groups = shards.iter().map(|shard| leaderless(ShardId(*shard), VOTE)).collect();
             LeaderReport::decode(&LeaderReport::Gone { node, groups }.encode()).unwrap()
         };
         let known = || {
@@ -185,8 +162,7 @@ mod tests {
         };
         let unknown_shards: Vec<u32> = (100..10_000).collect();
         for leader in [5, 9] {
-            node.inner
-                .receive_leader_report(NodeId(5), report(leader, &unknown_shards));
+            node.inner.receive_leader_report(NodeId(5), report(leader, &unknown_shards));
         }
         assert_eq!(known(), []);
         node.inner.receive_leader_report(NodeId(5), report(9, &[1]));

@@ -142,9 +142,7 @@ impl JumpFilter {
         let own_ms = self.read(uptime, wall_ms);
         let now_ms = own_ms.saturating_add(correction_ms);
         let now_origin_ms = now_ms.saturating_sub(millis(uptime));
-        let jump = self
-            .origin_before_jump(uptime)
-            .map(|origin_ms| span(origin_ms, now_origin_ms));
+        let jump = self.origin_before_jump(uptime).map(|origin_ms| span(origin_ms, now_origin_ms));
         let jumped_at = self.before_jump.map_or(uptime, |(_, at)| at);
         ClockStatus {
             now_ms,

@@ -76,9 +76,8 @@ pub(super) fn start(inner: &Arc<NodeInner>) -> io::Result<Vec<MaintenanceThread>
             sample_disk_space(inner);
         }
     })?;
-    let maintenance = spawn("store-upkeep", inner, |inner, stop| {
-        Maintenance::new(inner).run(stop)
-    })?;
+    let maintenance =
+        spawn("store-upkeep", inner, |inner, stop| Maintenance::new(inner).run(stop))?;
     let garbage = spawn("store-garbage", inner, |inner, stop| {
         GarbageCollector::run(inner, stop);
     })?;
@@ -124,11 +123,7 @@ fn spawn(
     let (stop, stopped) = mpsc::channel();
     let inner = Arc::clone(inner);
     let thread = Builder::new().name(name.into()).spawn(move || {
-        supervise_blocking(
-            name,
-            || run(&inner, &stopped),
-            |delay| wait(&stopped, delay),
-        )
+        supervise_blocking(name, || run(&inner, &stopped), |delay| wait(&stopped, delay))
     })?;
     Ok((stop, thread))
 }
@@ -145,10 +140,7 @@ pub(super) fn save_log_positions(inner: &NodeInner, groups: &[Arc<RaftGroup>]) -
         .iter()
         .filter_map(|group| {
             let position = log_position(&group.durable_last()?);
-            let before = known
-                .groups
-                .get(&group.shard())
-                .and_then(|state| state.last_durable);
+            let before = known.groups.get(&group.shard()).and_then(|state| state.last_durable);
             (Some(position) > before).then_some((group.shard(), position))
         })
         .collect();
@@ -233,13 +225,9 @@ impl Maintenance<'_> {
     /// Retries flushes that ran out of disk space.
     fn retry_delayed_flushes(&mut self) {
         let groups: BTreeMap<_, _> = self.serving().map(|group| (group.shard(), group)).collect();
-        self.delayed_flushes
-            .retain(|shard, _| groups.contains_key(shard));
+        self.delayed_flushes.retain(|shard, _| groups.contains_key(shard));
         let now = Instant::now();
-        let due = self
-            .delayed_flushes
-            .iter()
-            .filter(|(_, (_, retry_at))| *retry_at <= now);
+        let due = self.delayed_flushes.iter().filter(|(_, (_, retry_at))| *retry_at <= now);
         let due: Vec<_> = due.map(|(shard, _)| *shard).collect();
         for group in due.iter().filter_map(|shard| groups.get(shard)) {
             self.flush(group);
@@ -255,9 +243,7 @@ impl Maintenance<'_> {
             let groups = maintenance.serving();
             let flushable =
                 groups.filter(|group| !maintenance.delayed_flushes.contains_key(&group.shard()));
-            flushable
-                .map(|group| group.state().unflushed_bytes())
-                .sum::<u64>()
+            flushable.map(|group| group.state().unflushed_bytes()).sum::<u64>()
         };
         while unflushed(self) > self.inner.write_buffer_bytes / 2 {
             let largest = self
@@ -286,10 +272,7 @@ impl Maintenance<'_> {
     }
 
     fn flush_for_archive(&mut self) {
-        if !self
-            .archive_waits
-            .take_due_flush(self.inner.log_written_percent())
-        {
+        if !self.archive_waits.take_due_flush(self.inner.log_written_percent()) {
             return;
         }
         let archived = self
@@ -342,9 +325,7 @@ impl Maintenance<'_> {
     /// snapshot.
     fn compact_logs(&mut self) {
         let keep = self.log_bytes() < self.inner.log_bytes_max / 2;
-        let due = self
-            .serving()
-            .filter(|group| !keep || group.is_only_replica());
+        let due = self.serving().filter(|group| !keep || group.is_only_replica());
         for group in due.collect::<Vec<_>>() {
             self.compact_unless_awaited(&group);
         }
@@ -387,10 +368,8 @@ impl Maintenance<'_> {
                 let reserve = &self.inner.reserve;
                 let what = || format!("the database of group {}", group.shard());
                 let new = || (reserve.wait_for_space(what(), &cause), started);
-                let (space_wait, retry_at) = self
-                    .delayed_flushes
-                    .entry(group.shard())
-                    .or_insert_with(new);
+                let (space_wait, retry_at) =
+                    self.delayed_flushes.entry(group.shard()).or_insert_with(new);
                 *retry_at = Instant::now() + space_wait.next_retry_delay();
                 return false;
             }

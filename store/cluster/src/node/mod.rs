@@ -214,10 +214,7 @@ impl Node {
         cluster_id: u128,
         node: NodeId,
     ) -> Result<(), NodeOpenError> {
-        let identity = NodeIdentity {
-            cluster_id,
-            node_id: node.0,
-        };
+        let identity = NodeIdentity { cluster_id, node_id: node.0 };
         DataDir::initialize(data_dir, &[], &identity)
     }
 
@@ -240,9 +237,7 @@ impl Node {
     /// All replicas, beginning with the meta group's.
     pub fn groups(&self) -> impl Iterator<Item = Arc<dyn ConsensusGroup>> {
         let groups = self.inner.groups();
-        groups
-            .into_iter()
-            .map(|group| group as Arc<dyn ConsensusGroup>)
+        groups.into_iter().map(|group| group as Arc<dyn ConsensusGroup>)
     }
 
     /// Id of this node, generated at random with the data directory.
@@ -293,24 +288,11 @@ impl Node {
     /// Stops all replicas for as long as the node is open, because a peer has determined that its
     /// data must not be served. The data is left unchanged.
     pub fn fence(&self, cause: &str) {
-        let first = self
-            .inner
-            .fence_cause
-            .lock()
-            .replace(cause.to_owned())
-            .is_none();
+        let first = self.inner.fence_cause.lock().replace(cause.to_owned()).is_none();
         if first {
-            tracing::error!(
-                cause,
-                "this node must not serve its data; stopping all replicas"
-            );
+            tracing::error!(cause, "this node must not serve its data; stopping all replicas");
         }
-        for group in self
-            .inner
-            .groups()
-            .iter()
-            .filter(|group| group.is_running())
-        {
+        for group in self.inner.groups().iter().filter(|group| group.is_running()) {
             group.stop(cause);
         }
     }
@@ -343,11 +325,7 @@ impl Node {
 
     /// Returns the recent load of each replica. It waits for no disk, peer or command.
     pub fn load(&self) -> Vec<GroupLoad> {
-        self.inner
-            .groups()
-            .iter()
-            .map(|group| group.load())
-            .collect()
+        self.inner.groups().iter().map(|group| group.load()).collect()
     }
 
     /// Counters and size of the cache of index records, which all replicas share.
@@ -428,11 +406,7 @@ impl Node {
             drop(stop);
             thread
         };
-        self.maintenance_threads
-            .lock()
-            .drain(..)
-            .map(tell)
-            .collect()
+        self.maintenance_threads.lock().drain(..).map(tell).collect()
     }
 }
 

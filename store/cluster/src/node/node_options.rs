@@ -55,9 +55,7 @@ pub struct NodeOptions {
 
 impl fmt::Debug for NodeOptions {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("NodeOptions")
-            .field("data_dir", &self.data_dir)
-            .finish_non_exhaustive()
+        f.debug_struct("NodeOptions").field("data_dir", &self.data_dir).finish_non_exhaustive()
     }
 }
 

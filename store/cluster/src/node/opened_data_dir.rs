@@ -60,11 +60,9 @@ pub(super) fn open_data_dir(
     let first_groups: Vec<ShardId> = (0..=options.first_shards).map(ShardId).collect();
     let dir = DataDir::open(&options.data_dir, &first_groups)?;
     let hard_state = Arc::new(HardStateGuard::open(dir.hard_state_path())?);
-    let space = environment.disk_space.unwrap_or_else(|| {
-        Box::new(FileSystemFreeSpace {
-            path: dir.root().to_owned(),
-        })
-    });
+    let space = environment
+        .disk_space
+        .unwrap_or_else(|| Box::new(FileSystemFreeSpace { path: dir.root().to_owned() }));
     let reserve_bytes = if options.grows_disk_reserve {
         dir.grow_reserve(options.disk_reserve_bytes)
     } else {
@@ -77,12 +75,7 @@ pub(super) fn open_data_dir(
     let groups = hard_state.content().groups;
     let state_engine: Arc<dyn StateStoreEngine> = match environment.table_engine {
         Some(given) => given,
-        None => state_engine(
-            options,
-            &dir,
-            groups.len(),
-            environment.table_bytes_per_second,
-        )?,
+        None => state_engine(options, &dir, groups.len(), environment.table_bytes_per_second)?,
     };
     let opened = open_states(&state_engine, &dir, &groups)?;
     let (mut states, mut damaged) = separate_damaged(opened, has_others)?;
@@ -90,29 +83,15 @@ pub(super) fn open_data_dir(
         bytes_max: options.log_bytes_max.max(LOG_BYTES_MIN),
         file_bytes: environment.log_file_bytes,
     };
-    let store = open_log(
-        &engine,
-        &dir,
-        environment.log_store_opener,
-        &states,
-        &hard_state,
-        has_others,
-    )?;
+    let store =
+        open_log(&engine, &dir, environment.log_store_opener, &states, &hard_state, has_others)?;
     for (shard, _) in states.extract_if(.., |(shard, state)| is_behind_log(&*store, *shard, state))
     {
         damaged.insert(shard, BEHIND_LOG.into());
     }
-    let applied = states
-        .iter()
-        .map(|(shard, state)| (*shard, state.applied_index()));
+    let applied = states.iter().map(|(shard, state)| (*shard, state.applied_index()));
     reserve.unfreed.load(dir.root(), &applied.collect());
-    states.extend(take_log_only(
-        &mut damaged,
-        &state_engine,
-        &dir,
-        &*store,
-        &groups,
-    ));
+    states.extend(take_log_only(&mut damaged, &state_engine, &dir, &*store, &groups));
     if !has_others && let Some((shard, cause)) = damaged.pop_first() {
         return Err(damage_error(&dir.group_path(shard), cause));
     }
@@ -123,20 +102,14 @@ pub(super) fn open_data_dir(
         let advanced = hard_state.advance_generation();
         advanced.map_err(|source| io_error("writing", &dir.hard_state_path(), source))?;
     }
-    dir.remove_clean_stop()
-        .map_err(|source| io_error("writing to", dir.root(), source))?;
-    let writer = WriterOptions {
-        on_fatal: environment.on_fatal,
-        fault_injection: options.fault_injection,
-    };
-    let log = SharedLog::start(
-        store,
-        Arc::clone(&hard_state),
-        Arc::clone(&reserve),
-        writer,
-        dir.lock(),
-    )
-    .map_err(|source| io_error("starting the writer thread for", &dir.log_path(), source))?;
+    dir.remove_clean_stop().map_err(|source| io_error("writing to", dir.root(), source))?;
+    let writer =
+        WriterOptions { on_fatal: environment.on_fatal, fault_injection: options.fault_injection };
+    let log =
+        SharedLog::start(store, Arc::clone(&hard_state), Arc::clone(&reserve), writer, dir.lock())
+            .map_err(|source| {
+                io_error("starting the writer thread for", &dir.log_path(), source)
+            })?;
     Ok(OpenedDataDir {
         dir,
         hard_state,
@@ -229,13 +202,8 @@ pub(super) fn log_only_state(
     shard: ShardId,
     cause: String,
 ) -> Option<GroupStateStore> {
-    let (flushed, path) = (
-        AppliedState::recorded_in(log, shard)?,
-        dir.group_path(shard),
-    );
-    Some(GroupStateStore::without_tables(
-        engine, &path, shard, flushed, cause,
-    ))
+    let (flushed, path) = (AppliedState::recorded_in(log, shard)?, dir.group_path(shard));
+    Some(GroupStateStore::without_tables(engine, &path, shard, flushed, cause))
 }
 
 /// Minimum number of groups assumed when dividing up memory and file descriptors, because a node
@@ -287,10 +255,7 @@ fn open_states(
                 })
             })
             .collect();
-        openers
-            .into_iter()
-            .map(|opener| opener.join())
-            .collect::<Vec<_>>()
+        openers.into_iter().map(|opener| opener.join()).collect::<Vec<_>>()
     });
     let mut states = Vec::new();
     for chunk in opened {
@@ -347,8 +312,7 @@ fn quarantine_replaced(
         return Ok(());
     }
     for folder in state.replaced_folders()? {
-        dir.quarantine_tables(shard, &folder)
-            .map_err(std::io::Error::other)?;
+        dir.quarantine_tables(shard, &folder).map_err(std::io::Error::other)?;
     }
     std::fs::remove_file(marker)
 }
@@ -440,9 +404,7 @@ fn check_groups<'a>(
     let mut compactions = Vec::new();
     for (shard, state) in states {
         let hard_state = groups.get(shard).copied().unwrap_or_default();
-        compactions.extend(check_state(
-            log, path, *shard, hard_state, state, reads_all,
-        )?);
+        compactions.extend(check_state(log, path, *shard, hard_state, state, reads_all)?);
     }
     Ok(compactions)
 }
@@ -456,16 +418,9 @@ pub(super) fn check_state(
     state: &GroupStateStore,
     reads_all: bool,
 ) -> Result<Vec<RaftLogWrite>, NodeOpenError> {
-    let evidence = GroupEvidence {
-        shard,
-        hard_state,
-        applied: state.applied().log_id,
-    };
+    let evidence = GroupEvidence { shard, hard_state, applied: state.applied().log_id };
     let compaction = check_group(log, path, &evidence, reads_all)?;
-    Ok(compaction
-        .iter()
-        .flat_map(LogCompaction::log_writes)
-        .collect())
+    Ok(compaction.iter().flat_map(LogCompaction::log_writes).collect())
 }
 
 /// Returns the initial writes (votes and applied positions) for a log that starts after the entries
@@ -490,14 +445,9 @@ pub(super) fn initial_log_writes(
         let records = [
             (
                 RaftLogRecordKey::Vote,
-                group_state
-                    .vote
-                    .map(|vote| encode_vote(&from_saved_vote(vote))),
+                group_state.vote.map(|vote| encode_vote(&from_saved_vote(vote))),
             ),
-            (
-                RaftLogRecordKey::LastPurged,
-                applied.as_ref().map(encode_log_id),
-            ),
+            (RaftLogRecordKey::LastPurged, applied.as_ref().map(encode_log_id)),
         ];
         let group = log_group_id(*shard);
         writes.extend(records.into_iter().filter_map(|(key, value)| {

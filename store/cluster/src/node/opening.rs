@@ -73,11 +73,7 @@ pub(super) async fn open(
         Ok(Ok(inner)) => {
             let inner = Arc::new(inner);
             let maintenance_threads = maintenance::start(&inner).map_err(|source| {
-                io_error(
-                    "starting the maintenance threads for",
-                    inner.dir.root(),
-                    source,
-                )
+                io_error("starting the maintenance threads for", inner.dir.root(), source)
             })?;
             Ok(Node {
                 leader_failover: leader_failover::start(&inner),
@@ -124,13 +120,9 @@ async fn start_groups(
     let network = network_for(&options, &opened.dir)?;
     let has_others = options.network.is_some();
     let own = network.node_id();
-    let known_nodes: Vec<NodeId> = (options.known_nodes.iter().copied())
-        .filter(|other| has_others && *other != own)
-        .collect();
-    let log_times = opened
-        .states
-        .iter()
-        .map(|(_, state)| state.applied_time_ms());
+    let known_nodes: Vec<NodeId> =
+        (options.known_nodes.iter().copied()).filter(|other| has_others && *other != own).collect();
+    let log_times = opened.states.iter().map(|(_, state)| state.applied_time_ms());
     let clock = MachineClock::new(opened.wall_clock, log_times.max().unwrap_or(0));
     let mut inner = NodeInner {
         dir: opened.dir,

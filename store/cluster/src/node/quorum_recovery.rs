@@ -136,10 +136,7 @@ impl QuorumRecovery {
         shard: ShardId,
         first_command: Option<Bytes>,
     ) -> Result<(), NodeOpenError> {
-        let unusable = |cause: &str| NodeOpenError::Group {
-            shard,
-            cause: cause.to_owned(),
-        };
+        let unusable = |cause: &str| NodeOpenError::Group { shard, cause: cause.to_owned() };
         let mut states = self.data_dir.states.iter();
         let state = states.find(|(known, _)| *known == shard);
         let (_, state) = state.ok_or_else(|| unusable("this node has no replica of the group"))?;
@@ -148,9 +145,7 @@ impl QuorumRecovery {
             return Err(unusable(&suspension.cause));
         }
         if replica.members.voter_ids().next().is_none() {
-            return Err(unusable(
-                "the replica is empty: it never received the group's data",
-            ));
+            return Err(unusable("the replica is empty: it never received the group's data"));
         }
         if state.applied().log_id > Some(replica.last) {
             let text = "a snapshot installation was interrupted: start the server once, stop it, and try again";
@@ -168,28 +163,18 @@ impl QuorumRecovery {
         let own = self.node_id().0;
         let known = replica.vote.map_or(0, |vote| vote.leader_id.term);
         let term = recovery_term(known.max(replica.last.leader_id.term));
-        let vote = Vote {
-            leader_id: LeaderId { term, node_id: own },
-            committed: true,
-        };
-        let sole_member = Membership::new(
-            vec![BTreeSet::from([own])],
-            BTreeMap::from([(own, EmptyNode {})]),
-        )
-        .map_err(|error| self.damage_error(shard, error))?;
+        let vote = Vote { leader_id: LeaderId { term, node_id: own }, committed: true };
+        let sole_member =
+            Membership::new(vec![BTreeSet::from([own])], BTreeMap::from([(own, EmptyNode {})]))
+                .map_err(|error| self.damage_error(shard, error))?;
         let mut payloads = vec![EntryPayload::Membership(sole_member)];
-        payloads.extend(first_command.map(|bytes| {
-            EntryPayload::Normal(LogCommand {
-                time_ms: replica.time_ms,
-                bytes,
-            })
-        }));
+        payloads.extend(
+            first_command
+                .map(|bytes| EntryPayload::Normal(LogCommand { time_ms: replica.time_ms, bytes })),
+        );
         let entries: Vec<Entry> = (replica.last.index + 1..)
             .zip(payloads)
-            .map(|(index, payload)| Entry {
-                log_id: log_id(term, own, index),
-                payload,
-            })
+            .map(|(index, payload)| Entry { log_id: log_id(term, own, index), payload })
             .collect();
         let last = entries.last().map_or(replica.last, |entry| entry.log_id);
         let group = log_group_id(shard);
@@ -201,10 +186,7 @@ impl QuorumRecovery {
                 key: RaftLogRecordKey::Vote,
                 value: encode_vote(&vote),
             },
-            RaftLogWrite::Append {
-                group,
-                entries: entries.iter().map(encode_entry).collect(),
-            },
+            RaftLogWrite::Append { group, entries: entries.iter().map(encode_entry).collect() },
         ];
         self.store(shard)?
             .write_synced(&writes)
@@ -220,9 +202,7 @@ impl QuorumRecovery {
 
     /// Closes the data directory.
     pub fn close(self) {
-        let OpenedDataDir {
-            dir, log, states, ..
-        } = self.data_dir;
+        let OpenedDataDir { dir, log, states, .. } = self.data_dir;
         drop(states);
         log.close();
         dir.release();
@@ -260,10 +240,7 @@ impl QuorumRecovery {
     }
 
     fn damage_error(&self, shard: ShardId, what: impl ToString) -> NodeOpenError {
-        damage_error(
-            &self.data_dir.dir.log_path(),
-            format!("group {shard}: {}", what.to_string()),
-        )
+        damage_error(&self.data_dir.dir.log_path(), format!("group {shard}: {}", what.to_string()))
     }
 }
 
@@ -292,9 +269,7 @@ impl ReplicaLog {
     }
 
     fn report(&self, shard: ShardId, state: &GroupStateStore) -> ReplicaReport {
-        let recorded = state
-            .current_folder()
-            .map(|folder| recorded_damage(&folder));
+        let recorded = state.current_folder().map(|folder| recorded_damage(&folder));
         let (file_damage, damaged_chunks) = recorded.unwrap_or_default();
         let unreadable = state.verify_records().err().map(|error| error.to_string());
         let voters: BTreeSet<NodeId> = self.members.voter_ids().map(NodeId).collect();

@@ -178,9 +178,7 @@ async fn repair_replica(node: &Weak<NodeInner>, shard: ShardId) {
             let Some((inner, group)) = replica(node, shard) else {
                 return;
             };
-            inner
-                .hand_over_to_better_tables(&group, &transferring)
-                .await;
+            inner.hand_over_to_better_tables(&group, &transferring).await;
         }
     };
     let repair = async {
@@ -296,9 +294,7 @@ impl RepairAttempts {
         let (shard, was_rebuilt) = (group.shard(), group.state().is_rebuilt());
         let node = Arc::clone(inner);
         // This runs to completion even if the node is closed meanwhile; the shutdown waits for it.
-        let restart = inner
-            .runtime
-            .spawn(async move { node.restart(shard).await });
+        let restart = inner.runtime.spawn(async move { node.restart(shard).await });
         let error = restart.await.ok().and_then(Result::err);
         if let (Some(error), None) = (&error, &self.error) {
             tracing::warn!(%shard, %error, "cannot reopen the replica yet");
@@ -358,9 +354,8 @@ impl NodeInner {
         let willing = self.willing_leaders(group.shard(), candidates.clone());
         let mut successor = willing.await.first().copied();
         if successor.is_none() {
-            let calls: Vec<_> = (candidates.iter())
-                .map(|node| group.table_condition_of(*node))
-                .collect();
+            let calls: Vec<_> =
+                (candidates.iter()).map(|node| group.table_condition_of(*node)).collect();
             let best = join_all(calls).await.into_iter().zip(candidates).max();
             successor = best.and_then(|(theirs, node)| (theirs > Some(own)).then_some(node));
         }

@@ -49,10 +49,7 @@ impl NodeInner {
         drop(blocked);
         old.shutdown().await;
         // A no-op write that acts as a barrier for all earlier writes of the replica.
-        let barrier = RaftLogWrite::Compact {
-            group: log_group_id(shard),
-            first_kept: 0,
-        };
+        let barrier = RaftLogWrite::Compact { group: log_group_id(shard), first_kept: 0 };
         let written = self.log.write_durably(barrier, None).await;
         written.map_err(|error| failure(shard, error))?;
         let error = match opened {

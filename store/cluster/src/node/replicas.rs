@@ -37,10 +37,7 @@ pub struct CommitPosition {
 
 impl From<&GroupStatus> for CommitPosition {
     fn from(of_the_leader: &GroupStatus) -> CommitPosition {
-        CommitPosition {
-            term: of_the_leader.term,
-            index: of_the_leader.committed_index,
-        }
+        CommitPosition { term: of_the_leader.term, index: of_the_leader.committed_index }
     }
 }
 
@@ -60,8 +57,7 @@ impl Node {
     ) -> Result<(), GroupError> {
         let CommitPosition { term, index } = reached;
         let floor = LogPosition { term, index };
-        self.add_replica_from(shard, ReplicaOrigin::AddedReplica(Some(floor)))
-            .await
+        self.add_replica_from(shard, ReplicaOrigin::AddedReplica(Some(floor))).await
     }
 
     /// Creates a new group with this node as its only voter. Does nothing if there is a replica already.
@@ -77,8 +73,7 @@ impl Node {
                     .into(),
             ));
         }
-        self.add_replica_from(shard, ReplicaOrigin::FirstReplica)
-            .await
+        self.add_replica_from(shard, ReplicaOrigin::FirstReplica).await
     }
 
     async fn add_replica_from(
@@ -87,8 +82,7 @@ impl Node {
         origin: ReplicaOrigin,
     ) -> Result<(), GroupError> {
         let inner = Arc::clone(&self.inner);
-        self.run_to_completion(async move { inner.ensure_replica(shard, origin).await })
-            .await
+        self.run_to_completion(async move { inner.ensure_replica(shard, origin).await }).await
     }
 
     /// Removes this node's replica of a group and moves its data to the quarantine. Does nothing if there is
@@ -98,8 +92,7 @@ impl Node {
     /// Fails with [`GroupError::Refused`] and the reason, in which case the call must be retried.
     pub async fn quarantine_replica(&self, shard: ShardId) -> Result<(), GroupError> {
         let inner = Arc::clone(&self.inner);
-        self.run_to_completion(async move { inner.drop_replica(shard, None).await })
-            .await
+        self.run_to_completion(async move { inner.drop_replica(shard, None).await }).await
     }
 
     /// Like [`Node::quarantine_replica`], but deletes the data if the group still has all of it.
@@ -116,8 +109,7 @@ impl Node {
         reached: CommitPosition,
     ) -> Result<(), GroupError> {
         let inner = Arc::clone(&self.inner);
-        self.run_to_completion(async move { inner.drop_replica(shard, Some(reached)).await })
-            .await
+        self.run_to_completion(async move { inner.drop_replica(shard, Some(reached)).await }).await
     }
 
     /// Runs `work` to completion even if the caller gives up, so that no replica is left partially
@@ -168,17 +160,12 @@ impl Node {
     pub async fn transfer_leader(&self, shard: ShardId, to: NodeId) -> Result<(), GroupError> {
         let group = self.replica(shard)?;
         if self.inner.reaches_more_than(to) {
-            let cause = format!(
-                "some nodes that can reach the leader cannot reach {}",
-                NodeName(to)
-            );
+            let cause =
+                format!("some nodes that can reach the leader cannot reach {}", NodeName(to));
             return Err(refusal(cause));
         }
         if self.inner.willing_leaders(shard, vec![to]).await.is_empty() {
-            return Err(refusal(format!(
-                "{} cannot become leader now",
-                NodeName(to)
-            )));
+            return Err(refusal(format!("{} cannot become leader now", NodeName(to))));
         }
         self.inner.hand_over(&group, to).await
     }
@@ -188,15 +175,12 @@ impl Node {
     /// can take over.
     pub async fn relinquish_leaderships(&self) -> Vec<ShardId> {
         self.inner.is_leaving.store(true, Ordering::Release);
-        self.inner
-            .transfer_leaderships("the node is leaving", |_| true)
-            .await
+        self.inner.transfer_leaderships("the node is leaving", |_| true).await
     }
 
     fn replica(&self, shard: ShardId) -> Result<Arc<RaftGroup>, GroupError> {
-        let missing = || GroupError::Stopped {
-            cause: "this node has no replica of the group".into(),
-        };
+        let missing =
+            || GroupError::Stopped { cause: "this node has no replica of the group".into() };
         self.inner.group(shard).ok_or_else(missing)
     }
 }
@@ -233,8 +217,7 @@ impl NodeInner {
         let replica = Arc::clone(&group);
         self.groups.write().insert(shard, group);
         // The node may have been fenced meanwhile.
-        self.check_fence()
-            .inspect_err(|error| replica.stop(&error.to_string()))?;
+        self.check_fence().inspect_err(|error| replica.stop(&error.to_string()))?;
         tracing::info!(%shard, "created a replica of the group");
         Ok(())
     }
@@ -366,10 +349,7 @@ impl NodeInner {
         let group = log_group_id(shard);
         let failed = |error: crate::log::RaftLogError| refusal(error.to_string());
         let deletion = RaftLogWrite::DeleteGroup { group };
-        self.log
-            .write_durably(deletion, None)
-            .await
-            .map_err(failed)?;
+        self.log.write_durably(deletion, None).await.map_err(failed)?;
         let Some(vote) = vote else {
             return Ok(());
         };

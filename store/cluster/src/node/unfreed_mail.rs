@@ -16,28 +16,18 @@ impl Node {
             return None;
         }
         let ledger = &inner.reserve.unfreed;
-        ledger.upload_delay(
-            shard,
-            account,
-            bytes,
-            inner.headroom(),
-            inner.clock.now_ms(),
-        )
+        ledger.upload_delay(shard, account, bytes, inner.headroom(), inner.clock.now_ms())
     }
 
     /// Lists the accounts whose expunged mail is not yet freed, in no particular order.
     pub fn unfreed_mail(&self) -> Vec<UnfreedMail> {
-        self.groups()
-            .flat_map(|group| self.inner.unfreed_mail(group.shard()))
-            .collect()
+        self.groups().flat_map(|group| self.inner.unfreed_mail(group.shard())).collect()
     }
 }
 
 impl NodeInner {
     pub(super) fn unfreed_mail(&self, shard: ShardId) -> Vec<UnfreedMail> {
-        self.reserve
-            .unfreed
-            .list(shard, self.headroom(), self.clock.now_ms())
+        self.reserve.unfreed.list(shard, self.headroom(), self.clock.now_ms())
     }
 
     /// True if an account's uploads depend on reclaiming the shard's garbage.
@@ -47,8 +37,6 @@ impl NodeInner {
     }
 
     fn headroom(&self) -> u64 {
-        self.reserve
-            .free_bytes()
-            .saturating_sub(self.reserve.reserve_bytes())
+        self.reserve.free_bytes().saturating_sub(self.reserve.reserve_bytes())
     }
 }

@@ -43,10 +43,7 @@ impl LogCompaction {
             key: RaftLogRecordKey::LastPurged,
             value: encode_log_id(&self.upto),
         };
-        let compacted = RaftLogWrite::Compact {
-            group: self.group,
-            first_kept: self.first_kept,
-        };
+        let compacted = RaftLogWrite::Compact { group: self.group, first_kept: self.first_kept };
         [purged, compacted]
     }
 }
@@ -90,34 +87,22 @@ enum LogDamage {
         describe_position(*end),
         describe_position(*durable)
     )]
-    Truncated {
-        end: Option<LogPosition>,
-        durable: Option<LogPosition>,
-    },
+    Truncated { end: Option<LogPosition>, durable: Option<LogPosition> },
     #[error(
         "the database ends at entry {applied_index}, but the Raft log was purged up to {purged_index}"
     )]
-    StateBehindLog {
-        applied_index: u64,
-        purged_index: u64,
-    },
+    StateBehindLog { applied_index: u64, purged_index: u64 },
     #[error(
         "the Raft log ends at {}, but the database has applied entry {applied_index}",
         describe_position(*end)
     )]
-    LogBehindState {
-        end: Option<LogPosition>,
-        applied_index: u64,
-    },
+    LogBehindState { end: Option<LogPosition>, applied_index: u64 },
     #[error(
         "the Raft log's vote is out of date: the log has {}, but the hard state file has {}",
         describe_vote(*logged),
         describe_vote(*saved)
     )]
-    StaleVote {
-        logged: Option<SavedVote>,
-        saved: Option<SavedVote>,
-    },
+    StaleVote { logged: Option<SavedVote>, saved: Option<SavedVote> },
 }
 
 /// Part of a group's log that was not compacted.
@@ -134,11 +119,8 @@ struct KeptLog {
 impl KeptLog {
     fn read(log: &dyn RaftLogStore, evidence: &GroupEvidence) -> Result<KeptLog, LogDamage> {
         let group = log_group_id(evidence.shard);
-        let record = |key| {
-            log.read_record(group, key)
-                .map(|bytes| decode_log_id(&bytes))
-                .transpose()
-        };
+        let record =
+            |key| log.read_record(group, key).map(|bytes| decode_log_id(&bytes)).transpose();
         let purged = record(RaftLogRecordKey::LastPurged)?;
         let installing = record(RaftLogRecordKey::InstallingSnapshot)?;
         let kept = KeptLog {
@@ -149,10 +131,9 @@ impl KeptLog {
         };
         let purged_index = kept.purged_index();
         match kept.entries {
-            Some((first, _)) if first > purged_index + 1 => Err(LogDamage::MissingStart {
-                first,
-                purged_index,
-            }),
+            Some((first, _)) if first > purged_index + 1 => {
+                Err(LogDamage::MissingStart { first, purged_index })
+            }
             _ => Ok(kept),
         }
     }
@@ -189,13 +170,8 @@ impl KeptLog {
         if !(first..=last).contains(&applied.index) {
             return Ok(None);
         }
-        let compaction = |first_kept| {
-            Ok(Some(LogCompaction {
-                group: self.group,
-                upto: applied,
-                first_kept,
-            }))
-        };
+        let compaction =
+            |first_kept| Ok(Some(LogCompaction { group: self.group, upto: applied, first_kept }));
         let verified = match reads_all {
             true => visit_entries(log, self.group, first, applied.index, drop),
             false => Ok(()),
@@ -204,9 +180,7 @@ impl KeptLog {
             Ok(found) if found == applied => Ok(None),
             // Discard a deposed leader's uncommitted entries, and everything after them.
             Ok(_) if self.snapshot_installed => compaction(last + 1),
-            Ok(_) => Err(LogDamage::Diverged {
-                index: applied.index,
-            }),
+            Ok(_) => Err(LogDamage::Diverged { index: applied.index }),
             Err(error) => {
                 tracing::warn!(shard = %evidence.shard, %error, "discarding a damaged part of the Raft log that the database already contains");
                 compaction(applied.index + 1)
@@ -244,16 +218,10 @@ impl KeptLog {
         let applied_index = evidence.applied.map_or(0, |id| id.index);
         let purged_index = self.purged_index();
         if applied_index < purged_index {
-            return Err(LogDamage::StateBehindLog {
-                applied_index,
-                purged_index,
-            });
+            return Err(LogDamage::StateBehindLog { applied_index, purged_index });
         }
         if applied_index > last.map_or(0, |id| id.index) && !self.snapshot_installed {
-            return Err(LogDamage::LogBehindState {
-                end: position,
-                applied_index,
-            });
+            return Err(LogDamage::LogBehindState { end: position, applied_index });
         }
         Ok(())
     }
@@ -264,10 +232,7 @@ fn check_vote(log: &dyn RaftLogStore, evidence: &GroupEvidence) -> Result<(), Lo
     let vote = bytes.map(|bytes| decode_vote(&bytes)).transpose()?;
     let vote = vote.map(|vote| to_saved_vote(&vote));
     if vote < evidence.hard_state.vote {
-        return Err(LogDamage::StaleVote {
-            logged: vote,
-            saved: evidence.hard_state.vote,
-        });
+        return Err(LogDamage::StaleVote { logged: vote, saved: evidence.hard_state.vote });
     }
     Ok(())
 }
@@ -275,17 +240,13 @@ fn check_vote(log: &dyn RaftLogStore, evidence: &GroupEvidence) -> Result<(), Lo
 fn read_log_id(log: &dyn RaftLogStore, group: u64, index: u64) -> Result<LogId, RaftLogError> {
     let missing =
         || RaftLogError::corruption("reading entries", format!("entry {index} is missing"));
-    let encoded = log
-        .read_entries(group, index, index + 1, usize::MAX)?
-        .pop()
-        .ok_or_else(missing)?;
+    let encoded =
+        log.read_entries(group, index, index + 1, usize::MAX)?.pop().ok_or_else(missing)?;
     Ok(decode_entry(encoded)?.log_id)
 }
 
 fn describe_vote(vote: Option<SavedVote>) -> String {
-    vote.map_or("none".into(), |vote| {
-        format!("a vote in term {}", vote.term)
-    })
+    vote.map_or("none".into(), |vote| format!("a vote in term {}", vote.term))
 }
 
 fn describe_position(position: Option<LogPosition>) -> String {

@@ -31,15 +31,10 @@ pub(super) struct LogFileFormat {
 impl LogFileFormat {
     /// Parses the header of the file with this number; `None` if it is damaged.
     pub(super) fn read_header(file: &[u8], file_number: u64) -> Option<LogFileFormat> {
-        let version = file
-            .starts_with(MAGIC)
-            .then(|| u64_at(file, MAGIC.len()))??;
+        let version = file.starts_with(MAGIC).then(|| u64_at(file, MAGIC.len()))??;
         let versioned = MAGIC.len() + 8;
         match version {
-            1 => Some(LogFileFormat {
-                first_batch: versioned,
-                signature: 0,
-            }),
+            1 => Some(LogFileFormat { first_batch: versioned, signature: 0 }),
             2 if u64_at(file, versioned) == Some(0) => Some(LogFileFormat::newest(file_number)),
             _ => None,
         }
@@ -100,11 +95,9 @@ impl LogBatchSpan {
 }
 
 fn crc_matches(bytes: &[u8], signature: u32) -> bool {
-    bytes
-        .split_last_chunk::<CRC_BYTES>()
-        .is_some_and(|(content, crc)| {
-            crc32fast::hash(content) == u32::from_le_bytes(*crc) ^ signature
-        })
+    bytes.split_last_chunk::<CRC_BYTES>().is_some_and(|(content, crc)| {
+        crc32fast::hash(content) == u32::from_le_bytes(*crc) ^ signature
+    })
 }
 
 fn u64_at(bytes: &[u8], offset: usize) -> Option<u64> {

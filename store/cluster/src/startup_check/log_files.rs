@@ -86,24 +86,16 @@ pub(crate) fn check_files(dir: &Path) -> Result<LogFilesReport, NodeOpenError> {
 fn numbered_files(dir: &Path, queue: LogFileQueue) -> Result<Vec<(u64, PathBuf)>, NodeOpenError> {
     let mut files = Vec::new();
     for entry in fs::read_dir(dir).map_err(|source| data_dir::read_error(dir, source))? {
-        let path = entry
-            .map_err(|source| data_dir::read_error(dir, source))?
-            .path();
+        let path = entry.map_err(|source| data_dir::read_error(dir, source))?.path();
         let name = path.file_name().unwrap_or_default().to_string_lossy();
-        if let Some(number) = name
-            .strip_suffix(queue.suffix)
-            .and_then(|stem| stem.parse().ok())
-        {
+        if let Some(number) = name.strip_suffix(queue.suffix).and_then(|stem| stem.parse().ok()) {
             files.push((number, path));
         }
     }
     files.sort();
     for pair in files.windows(2) {
         if pair[0].0 + 1 != pair[1].0 {
-            let what = format!(
-                "log files are missing between number {} and this file",
-                pair[0].0
-            );
+            let what = format!("log files are missing between number {} and this file", pair[0].0);
             return Err(damage_error(&pair[1].1, what));
         }
     }
@@ -135,9 +127,7 @@ fn has_content(path: &Path, number: u64) -> io::Result<bool> {
     let mut file = File::open(path)?;
     let header_len = LogFileFormat::newest(number).first_batch;
     let mut header = Vec::with_capacity(header_len);
-    file.by_ref()
-        .take(header_len as u64)
-        .read_to_end(&mut header)?;
+    file.by_ref().take(header_len as u64).read_to_end(&mut header)?;
     if LogFileFormat::read_header(&header, number).is_some() {
         return Ok(true);
     }
@@ -186,10 +176,7 @@ fn check_file(
         return Ok(());
     }
     if !is_last {
-        return Err(damage_error(
-            path,
-            format!("corrupt data at offset {valid_to}"),
-        ));
+        return Err(damage_error(path, format!("corrupt data at offset {valid_to}")));
     }
     let torn = check_torn_write(path, &file, format, queue, valid_to)?;
     report.torn_bytes += torn;
@@ -202,18 +189,14 @@ fn check_file(
         report.torn_writes.push((path.to_owned(), valid_to as u64));
     }
     if torn > 0 && queue == LOG_FILE_QUEUES[1] {
-        report
-            .damaged_entries
-            .get_or_insert_with(|| path.to_owned());
+        report.damaged_entries.get_or_insert_with(|| path.to_owned());
     }
     Ok(())
 }
 
 fn record_damaged_entries(report: &mut LogFilesReport, path: &Path, offset: usize) {
     tracing::warn!(path = %path.display(), offset, "the Raft log has damaged entries; checking whether they are still needed");
-    report
-        .damaged_entries
-        .get_or_insert_with(|| path.to_owned());
+    report.damaged_entries.get_or_insert_with(|| path.to_owned());
 }
 
 /// Checks that the bytes after `valid_to` are a single torn write, and returns its length.
@@ -226,10 +209,7 @@ fn check_torn_write(
 ) -> Result<usize, NodeOpenError> {
     let rest = &file[valid_to..];
     // Preallocated space is filled with zeros.
-    let torn = rest
-        .iter()
-        .rposition(|byte| *byte != 0)
-        .map_or(0, |last| last + 1);
+    let torn = rest.iter().rposition(|byte| *byte != 0).map_or(0, |last| last + 1);
     if torn as u64 > queue.unsynced_bytes_max {
         let what = format!(
             "{torn} invalid bytes at offset {valid_to}, more than a single torn write can leave"

@@ -59,9 +59,7 @@ pub(crate) struct PreviewCursor {
 impl Read for PreviewCursor {
     fn read(&mut self, bytes: &mut [u8]) -> io::Result<usize> {
         let remaining = (self.file.len() as u64).saturating_sub(self.position);
-        let wanted = usize::try_from(remaining)
-            .unwrap_or(usize::MAX)
-            .min(bytes.len());
+        let wanted = usize::try_from(remaining).unwrap_or(usize::MAX).min(bytes.len());
         let read = match &self.file.file {
             Some(file) => file.read_at(&mut bytes[..wanted], self.position)?,
             None => 0,
@@ -110,10 +108,7 @@ impl FileSystem for PreviewFileSystem {
     type Writer = PreviewCursor;
 
     fn create<P: AsRef<Path>>(&self, _path: P) -> io::Result<PreviewFile> {
-        Ok(PreviewFile {
-            file: None,
-            len: AtomicUsize::new(0),
-        })
+        Ok(PreviewFile { file: None, len: AtomicUsize::new(0) })
     }
 
     fn open<P: AsRef<Path>>(&self, path: P, _permission: Permission) -> io::Result<PreviewFile> {
@@ -124,10 +119,7 @@ impl FileSystem for PreviewFileSystem {
             len = len.min(*end);
         }
         let len = usize::try_from(len).map_err(io::Error::other)?;
-        Ok(PreviewFile {
-            file: Some(file),
-            len: AtomicUsize::new(len),
-        })
+        Ok(PreviewFile { file: Some(file), len: AtomicUsize::new(len) })
     }
 
     fn delete<P: AsRef<Path>>(&self, _path: P) -> io::Result<()> {
@@ -139,16 +131,10 @@ impl FileSystem for PreviewFileSystem {
     }
 
     fn new_reader(&self, handle: Arc<PreviewFile>) -> io::Result<PreviewCursor> {
-        Ok(PreviewCursor {
-            file: handle,
-            position: 0,
-        })
+        Ok(PreviewCursor { file: handle, position: 0 })
     }
 
     fn new_writer(&self, handle: Arc<PreviewFile>) -> io::Result<PreviewCursor> {
-        Ok(PreviewCursor {
-            file: handle,
-            position: 0,
-        })
+        Ok(PreviewCursor { file: handle, position: 0 })
     }
 }

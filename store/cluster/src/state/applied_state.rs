@@ -26,11 +26,7 @@ pub(crate) struct AppliedState {
 
 #[derive(Serialize, Deserialize)]
 enum StoredAppliedState {
-    V1 {
-        log_id: Option<Vec<u8>>,
-        membership: Vec<u8>,
-        time_ms: i64,
-    },
+    V1 { log_id: Option<Vec<u8>>, membership: Vec<u8>, time_ms: i64 },
 }
 
 impl AppliedState {
@@ -60,13 +56,10 @@ impl AppliedState {
     }
 
     pub(super) fn decode(bytes: &[u8]) -> Result<AppliedState, RaftLogError> {
-        let StoredAppliedState::V1 {
-            log_id,
-            membership,
-            time_ms,
-        } = decode(bytes).map_err(|error| {
-            RaftLogError::corruption("reading the applied position", error.to_string())
-        })?;
+        let StoredAppliedState::V1 { log_id, membership, time_ms } =
+            decode(bytes).map_err(|error| {
+                RaftLogError::corruption("reading the applied position", error.to_string())
+            })?;
         Ok(AppliedState {
             log_id: log_id.map(|bytes| decode_log_id(&bytes)).transpose()?,
             membership: decode_membership(&membership)?,

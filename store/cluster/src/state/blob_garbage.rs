@@ -128,10 +128,7 @@ impl RocksDbStore {
         let lines = lines.skip_while(|line| !line.starts_with("--- blob files ---"));
         let unreadable =
             |line: &str| KvError::Engine(format!("cannot parse blob file listing: {line}"));
-        lines
-            .skip(1)
-            .map(|line| parse_blob_file(line).ok_or_else(|| unreadable(line)))
-            .collect()
+        lines.skip(1).map(|line| parse_blob_file(line).ok_or_else(|| unreadable(line))).collect()
     }
 
     /// Compacts the body index, and relocates the live blobs in the oldest `cutoff` fraction of the
@@ -143,9 +140,7 @@ impl RocksDbStore {
                 ("enable_blob_garbage_collection", on),
                 ("blob_garbage_collection_age_cutoff", &cutoff.to_string()),
             ];
-            self.db
-                .set_options_cf(&body, &options)
-                .map_err(|error| kv_error(&error))
+            self.db.set_options_cf(&body, &options).map_err(|error| kv_error(&error))
         };
         // The option may be enabled despite an error, because it takes effect before it is
         // persisted.
@@ -206,11 +201,7 @@ mod tests {
     fn flush_bodies(state: &GroupStateStore, seeds: std::ops::Range<u32>, bytes: usize) {
         let mut batch = KvWriteBatch::default();
         for seed in seeds {
-            batch.put(
-                KeySpace::Body,
-                seed.to_be_bytes().to_vec(),
-                body(seed, bytes),
-            );
+            batch.put(KeySpace::Body, seed.to_be_bytes().to_vec(), body(seed, bytes));
         }
         state.commit(batch, AppliedState::default()).unwrap();
         state.flush().unwrap();
@@ -233,11 +224,7 @@ mod tests {
             (40_960, 1 << 20, 0, false),
             (40_961, 1 << 20, 0, true),
         ] {
-            let usage = BlobUsage {
-                files,
-                bytes: mib * MIB,
-                garbage_bytes: garbage_mib * MIB,
-            };
+            let usage = BlobUsage { files, bytes: mib * MIB, garbage_bytes: garbage_mib * MIB };
             assert_eq!(usage.needs_rotation(25), is_due, "{usage:?}");
         }
     }
@@ -287,10 +274,7 @@ mod tests {
         assert_eq!(state.blob_files().unwrap()[0], before[3]);
         state.rotate_blob_files(u64::MAX, u64::MAX).unwrap();
         let usage = state.blob_usage().unwrap();
-        assert_eq!(
-            (usage.files, usage.bytes / MIB, usage.garbage_bytes),
-            (1, 4, 0)
-        );
+        assert_eq!((usage.files, usage.bytes / MIB, usage.garbage_bytes), (1, 4, 0));
         for seed in 0..256 {
             let kept = (seed % 2 == 1).then(|| body(seed, BODY_BYTES));
             assert_eq!(read(&state, seed), kept);
@@ -318,9 +302,7 @@ mod tests {
         let small_files = |bytes: &str| {
             let set = state.with_rocksdb(|tables| {
                 let body = tables.space(KeySpace::Body)?;
-                let set = tables
-                    .db
-                    .set_options_cf(&body, &[("blob_file_size", bytes)]);
+                let set = tables.db.set_options_cf(&body, &[("blob_file_size", bytes)]);
                 set.map_err(|error| kv_error(&error))
             });
             set.unwrap();

@@ -46,10 +46,7 @@ impl Damage {
         };
         let cause = cause.clone();
         Some(match (space, key) {
-            (KeySpace::Body, Some(key)) => Damage::Chunk(DamagedChunk {
-                key: key.to_vec(),
-                cause,
-            }),
+            (KeySpace::Body, Some(key)) => Damage::Chunk(DamagedChunk { key: key.to_vec(), cause }),
             (KeySpace::Body, None) => Damage::Unlocated(cause),
             (KeySpace::Index | KeySpace::Detail, _) => Damage::Table(cause),
         })

@@ -75,18 +75,15 @@ impl GroupStateStore {
         on_read: ReadObserver<'_>,
     ) -> Result<ScrubSlice, KvError> {
         self.with_rocksdb(|RocksDbStore { db, .. }| {
-            db.disable_file_deletions()
-                .map_err(|error| kv_error(&error))?;
+            db.disable_file_deletions().map_err(|error| kv_error(&error))?;
             let slice = match open_uncached(db.path()) {
                 Ok(files) => read_slice(&files, from, body_keys, on_read),
-                Err(KvError::Damaged(cause)) => Ok(ScrubSlice {
-                    file_damage: Some(cause),
-                    ..ScrubSlice::default()
-                }),
+                Err(KvError::Damaged(cause)) => {
+                    Ok(ScrubSlice { file_damage: Some(cause), ..ScrubSlice::default() })
+                }
                 Err(error) => Err(error),
             };
-            db.enable_file_deletions()
-                .map_err(|error| kv_error(&error))?;
+            db.enable_file_deletions().map_err(|error| kv_error(&error))?;
             slice
         })
     }
@@ -303,10 +300,7 @@ impl<'a> UncachedFamily<'a> {
                 return Ok(ControlFlow::Continue(()));
             };
             if record.is_some() && has_own_body(body_keys, key, bytes) {
-                missing.push(DamagedChunk {
-                    key: key.to_vec(),
-                    cause: MISSING.to_owned(),
-                });
+                missing.push(DamagedChunk { key: key.to_vec(), cause: MISSING.to_owned() });
             }
             if body_keys.is_some() && record.is_none() && bytes == LOST_BODY {
                 missing.push(DamagedChunk::lost(key.to_vec()));
@@ -385,26 +379,19 @@ mod tests {
     fn files(state: &GroupStateStore, extension: &str) -> Vec<PathBuf> {
         let entries = fs::read_dir(state.current_folder().unwrap()).unwrap();
         let paths = entries.map(|entry| entry.unwrap().path());
-        paths
-            .filter(|path| path.extension().is_some_and(|end| end == extension))
-            .collect()
+        paths.filter(|path| path.extension().is_some_and(|end| end == extension)).collect()
     }
 
     fn flip_value(state: &GroupStateStore, key: u8) {
         let path = &files(state, "blob")[0];
         let mut bytes = fs::read(path).unwrap();
-        let at = bytes
-            .windows(1000)
-            .position(|run| run == [key; 1000])
-            .unwrap();
+        let at = bytes.windows(1000).position(|run| run == [key; 1000]).unwrap();
         bytes[at + 500] ^= 1;
         fs::write(path, bytes).unwrap();
     }
 
     fn full_pass(state: &GroupStateStore) -> ScrubSlice {
-        let slice = state.scrub(ScrubPosition::default(), None, &mut |_| {
-            ControlFlow::Continue(())
-        });
+        let slice = state.scrub(ScrubPosition::default(), None, &mut |_| ControlFlow::Continue(()));
         slice.unwrap()
     }
 
@@ -446,16 +433,10 @@ mod tests {
         deletion.delete(KeySpace::Body, found[0].clone());
         state.commit(deletion, AppliedState::default()).unwrap();
         let rewrite = |key: &[u8], value| state.rewrite_chunk(key, value, None).unwrap();
-        assert_eq!(
-            rewrite(&found[0], Some(vec![0; 2000])),
-            ChunkRewrite::Deleted
-        );
+        assert_eq!(rewrite(&found[0], Some(vec![0; 2000])), ChunkRewrite::Deleted);
         for key in &found[1..] {
             assert_eq!(rewrite(key, None), ChunkRewrite::Unreadable);
-            assert_eq!(
-                rewrite(key, Some(vec![key[1]; 2000])),
-                ChunkRewrite::Rewritten
-            );
+            assert_eq!(rewrite(key, Some(vec![key[1]; 2000])), ChunkRewrite::Rewritten);
         }
         state.flush().unwrap();
         assert!(full_pass(&state).chunks.is_empty());
@@ -483,13 +464,7 @@ mod tests {
         let dir = tempfile::tempdir().unwrap();
         let state = fresh(dir.path());
         write(&state, 0..KEYS);
-        let read = || {
-            state
-                .store()
-                .unwrap()
-                .get(KeySpace::Index, &[1, 0])
-                .unwrap()
-        };
+        let read = || state.store().unwrap().get(KeySpace::Index, &[1, 0]).unwrap();
         assert!(read().is_some());
         for path in files(&state, "sst") {
             let mut bytes = fs::read(&path).unwrap();
@@ -543,9 +518,7 @@ mod tests {
                 let store = state.store().unwrap();
                 let store = RocksDbStore::of(&*store).unwrap();
                 let body = store.space(KeySpace::Body).unwrap();
-                store
-                    .db
-                    .compact_range_cf(&body, None::<&[u8]>, None::<&[u8]>);
+                store.db.compact_range_cf(&body, None::<&[u8]>, None::<&[u8]>);
             }
             ControlFlow::Continue(())
         });
@@ -553,11 +526,7 @@ mod tests {
         for slice in [slice.unwrap(), full_pass(&state)] {
             assert_eq!((slice.chunks, slice.file_damage), (Vec::new(), None));
         }
-        assert_eq!(
-            files(&state, "blob").len(),
-            1,
-            "obsolete files are deleted again"
-        );
+        assert_eq!(files(&state, "blob").len(), 1, "obsolete files are deleted again");
     }
 
     #[test]
@@ -569,9 +538,8 @@ mod tests {
         state.commit(batch, AppliedState::default()).unwrap();
         state.flush().unwrap();
         let body_keys: BodyKeyDecoder = |_, _| Ok(Vec::new());
-        let slice = state.scrub(ScrubPosition::default(), Some(body_keys), &mut |_| {
-            ControlFlow::Continue(())
-        });
+        let slice = state
+            .scrub(ScrubPosition::default(), Some(body_keys), &mut |_| ControlFlow::Continue(()));
         assert_eq!(slice.unwrap().chunks, [DamagedChunk::lost(vec![7])]);
         let rewrite = |value| state.rewrite_chunk(&[7], value, Some(body_keys)).unwrap();
         assert_eq!(rewrite(None), ChunkRewrite::Unreadable);

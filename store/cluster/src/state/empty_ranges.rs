@@ -94,16 +94,12 @@ impl EmptyRanges {
             return;
         }
         index.truncate_range_at(start);
-        index
-            .ranges
-            .retain(|first, _| **first < *start || **first >= *end);
+        index.ranges.retain(|first, _| **first < *start || **first >= *end);
         if index.ranges.len() >= RANGES_MAX {
             index.ranges.clear();
         }
         let end = end.to_vec();
-        index
-            .ranges
-            .insert(start.to_vec(), EmptyRange { end, since });
+        index.ranges.insert(start.to_vec(), EmptyRange { end, since });
     }
 }
 
@@ -157,19 +153,13 @@ mod tests {
     fn look(read: &dyn ReadView, start: u16) -> Vec<u16> {
         let mut found = Vec::new();
         let (start, end) = (start.to_be_bytes(), u16::MAX.to_be_bytes());
-        read.scan(
-            TRACKED_SPACE,
-            &start,
-            &end,
-            ScanDirection::Forward,
-            &mut |key, _| {
-                found.push(u16::from_be_bytes(key.try_into().unwrap()));
-                match found.len() {
-                    3 => ControlFlow::Break(()),
-                    _ => ControlFlow::Continue(()),
-                }
-            },
-        )
+        read.scan(TRACKED_SPACE, &start, &end, ScanDirection::Forward, &mut |key, _| {
+            found.push(u16::from_be_bytes(key.try_into().unwrap()));
+            match found.len() {
+                3 => ControlFlow::Break(()),
+                _ => ControlFlow::Continue(()),
+            }
+        })
         .unwrap();
         found
     }

@@ -147,9 +147,7 @@ impl GroupStateStore {
         let folder = read_current(dir)?;
         let opened = match mode {
             OpenMode::CreateIfMissing | OpenMode::Existing => open_tables(engine, &folder),
-            OpenMode::Damaged => Arc::clone(engine)
-                .open_damaged(&folder)
-                .and_then(with_applied),
+            OpenMode::Damaged => Arc::clone(engine).open_damaged(&folder).and_then(with_applied),
         };
         let (tables, applied) = opened.map_err(|error| open_error(&folder, error))?;
         let state = GroupStateStore::new(engine, dir, shard, mode, Some(tables), applied);
@@ -167,10 +165,7 @@ impl GroupStateStore {
         tables: Option<Arc<dyn StateStore>>,
         applied: AppliedState,
     ) -> GroupStateStore {
-        let flushed = FlushedState {
-            applied: applied.clone(),
-            at: Instant::now(),
-        };
+        let flushed = FlushedState { applied: applied.clone(), at: Instant::now() };
         GroupStateStore {
             dir: dir.to_owned(),
             shard,
@@ -246,11 +241,10 @@ impl GroupStateStore {
         visit: &mut dyn FnMut(&dyn ReadView, &AppliedState),
     ) -> Result<(), KvError> {
         let mut damage = None;
-        self.store()?
-            .visit_with_record(&mut |snapshot, record| match read_record(record) {
-                Ok(applied) => visit(snapshot, &applied),
-                Err(error) => damage = Some(error),
-            })?;
+        self.store()?.visit_with_record(&mut |snapshot, record| match read_record(record) {
+            Ok(applied) => visit(snapshot, &applied),
+            Err(error) => damage = Some(error),
+        })?;
         damage.map_or(Ok(()), Err)
     }
 
@@ -283,10 +277,7 @@ impl GroupStateStore {
         let applied = self.applied();
         self.check_write(self.store()?.flush())?;
         self.unflushed_bytes.fetch_sub(bytes, Ordering::Relaxed);
-        *self.flushed.lock() = FlushedState {
-            applied: applied.clone(),
-            at: Instant::now(),
-        };
+        *self.flushed.lock() = FlushedState { applied: applied.clone(), at: Instant::now() };
         Ok(applied)
     }
 
@@ -367,9 +358,8 @@ fn read_current(dir: &Path) -> Result<PathBuf, NodeOpenError> {
         }
         _ => read_error(&path, source),
     })?;
-    let name = text
-        .strip_suffix('\n')
-        .filter(|name| name.starts_with("state-") && !name.contains('/'));
+    let name =
+        text.strip_suffix('\n').filter(|name| name.starts_with("state-") && !name.contains('/'));
     let Some(name) = name else {
         return Err(damage_error(&path, "the contents are corrupt"));
     };
@@ -406,13 +396,8 @@ mod tests {
     }
 
     pub(super) fn fresh(dir: &Path) -> GroupStateStore {
-        GroupStateStore::open(
-            &engine(dir),
-            &dir.join("1"),
-            ShardId(1),
-            OpenMode::CreateIfMissing,
-        )
-        .unwrap()
+        GroupStateStore::open(&engine(dir), &dir.join("1"), ShardId(1), OpenMode::CreateIfMissing)
+            .unwrap()
     }
 
     #[test]
@@ -525,10 +510,7 @@ mod tests {
         state
             .visit(&mut |snapshot| {
                 state.commit(put(b"k", b"new"), at(2)).unwrap();
-                assert_eq!(
-                    snapshot.get(KeySpace::Index, b"k").unwrap(),
-                    Some(b"old".to_vec())
-                );
+                assert_eq!(snapshot.get(KeySpace::Index, b"k").unwrap(), Some(b"old".to_vec()));
             })
             .unwrap();
         assert_eq!(
@@ -559,14 +541,7 @@ mod tests {
                 state.store().unwrap().get(KeySpace::Index, b"k").unwrap(),
                 Some(b"1".to_vec())
             );
-            assert_eq!(
-                state
-                    .store()
-                    .unwrap()
-                    .get(KeySpace::Index, b"other")
-                    .unwrap(),
-                None
-            );
+            assert_eq!(state.store().unwrap().get(KeySpace::Index, b"other").unwrap(), None);
             assert_eq!(state.applied(), at(7));
         };
         shows(&other);
@@ -596,19 +571,14 @@ mod tests {
             names
         };
         for round in 1..4 {
-            state
-                .commit(put(b"k", &[round]), at(u64::from(round)))
-                .unwrap();
+            state.commit(put(b"k", &[round]), at(u64::from(round))).unwrap();
             let folder = state.checkpoint_folder("x");
             state.checkpoint(&folder).unwrap();
             let reader = state.store().unwrap();
             state.install(&folder).unwrap();
             state.remove_replaced();
             assert_eq!(states().len(), 2, "one is read");
-            assert_eq!(
-                reader.get(KeySpace::Index, b"k").unwrap(),
-                Some(vec![round])
-            );
+            assert_eq!(reader.get(KeySpace::Index, b"k").unwrap(), Some(vec![round]));
             drop(reader);
             state.remove_replaced();
             assert_eq!(states(), [format!("state-{}", round + 1)]);
@@ -620,16 +590,12 @@ mod tests {
         let dir = tempfile::tempdir().unwrap();
         let state = fresh(dir.path());
         for key in 0..2000u32 {
-            state
-                .commit(put(&key.to_be_bytes(), &[7; 100]), at(1))
-                .unwrap();
+            state.commit(put(&key.to_be_bytes(), &[7; 100]), at(1)).unwrap();
         }
         state.flush().unwrap();
         drop(state);
         let folder = dir.path().join("1/state-1");
-        let tables = std::fs::read_dir(&folder)
-            .unwrap()
-            .map(|entry| entry.unwrap().path());
+        let tables = std::fs::read_dir(&folder).unwrap().map(|entry| entry.unwrap().path());
         let largest = tables
             .filter(|path| path.extension().is_some_and(|extension| extension == "sst"))
             .max_by_key(|path| path.metadata().unwrap().len())
@@ -650,18 +616,11 @@ mod tests {
         let error = state
             .store()
             .unwrap()
-            .scan(
-                KeySpace::Index,
-                &[0],
-                &[9],
-                ScanDirection::Forward,
-                &mut |_, _| ControlFlow::Continue(()),
-            )
+            .scan(KeySpace::Index, &[0], &[9], ScanDirection::Forward, &mut |_, _| {
+                ControlFlow::Continue(())
+            })
             .unwrap_err();
-        assert!(
-            matches!(&error, KvError::Damaged(text) if text.contains(&name)),
-            "{error}"
-        );
+        assert!(matches!(&error, KvError::Damaged(text) if text.contains(&name)), "{error}");
     }
 
     #[test]

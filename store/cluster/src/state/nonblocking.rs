@@ -90,27 +90,19 @@ mod tests {
             found.len() < 5
         };
         let _ignored = match kind {
-            0 | 1 => view.scan(
-                space,
-                &start,
-                &end,
-                direction,
-                &mut |key, value| match wants_more(key, value) {
-                    true => ControlFlow::Continue(()),
-                    false => ControlFlow::Break(()),
-                },
-            ),
+            0 | 1 => view.scan(space, &start, &end, direction, &mut |key, value| match wants_more(
+                key, value,
+            ) {
+                true => ControlFlow::Continue(()),
+                false => ControlFlow::Break(()),
+            }),
             2 | 3 => {
-                view.skip_scan(
-                    space,
-                    &start,
-                    &end,
-                    direction,
-                    &mut |at, value| match wants_more(at, value) {
-                        true => ScanStep::Seek((key + 250).to_be_bytes().to_vec()),
-                        false => ScanStep::Stop,
-                    },
-                )
+                view.skip_scan(space, &start, &end, direction, &mut |at, value| match wants_more(
+                    at, value,
+                ) {
+                    true => ScanStep::Seek((key + 250).to_be_bytes().to_vec()),
+                    false => ScanStep::Stop,
+                })
             }
             _ => view.get(space, &start).map(|value| found.extend(value)),
         };
@@ -181,10 +173,8 @@ mod tests {
         // Large writes are delayed until the table is compacted, which never happens.
         state.flush().unwrap();
         tables.db.cancel_all_background_work(true);
-        let options = [
-            ("level0_file_num_compaction_trigger", "1"),
-            ("level0_slowdown_writes_trigger", "1"),
-        ];
+        let options =
+            [("level0_file_num_compaction_trigger", "1"), ("level0_slowdown_writes_trigger", "1")];
         let index = tables.space(KeySpace::Index).unwrap();
         tables.db.set_options_cf(&index, &options).unwrap();
         assert!(!put(2));

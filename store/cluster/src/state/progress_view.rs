@@ -31,11 +31,10 @@ impl ReadView for ProgressView<'_> {
         visit: &mut dyn FnMut(&[u8], &[u8]) -> ControlFlow<()>,
     ) -> Result<(), KvError> {
         self.operation.progress();
-        self.view
-            .scan(space, start, end, direction, &mut |key, value| {
-                self.operation.progress();
-                visit(key, value)
-            })
+        self.view.scan(space, start, end, direction, &mut |key, value| {
+            self.operation.progress();
+            visit(key, value)
+        })
     }
 
     fn skip_scan(
@@ -47,11 +46,10 @@ impl ReadView for ProgressView<'_> {
         visit: SkipVisitor<'_>,
     ) -> Result<(), KvError> {
         self.operation.progress();
-        self.view
-            .skip_scan(space, start, end, direction, &mut |key, value| {
-                self.operation.progress();
-                visit(key, value)
-            })
+        self.view.skip_scan(space, start, end, direction, &mut |key, value| {
+            self.operation.progress();
+            visit(key, value)
+        })
     }
 }
 

@@ -39,10 +39,7 @@ struct EntryWait {
 
 impl Default for EntryWaiters {
     fn default() -> EntryWaiters {
-        EntryWaiters {
-            waiting: Mutex::default(),
-            pause_max: APPLY_PAUSE_MAX,
-        }
+        EntryWaiters { waiting: Mutex::default(), pause_max: APPLY_PAUSE_MAX }
     }
 }
 
@@ -50,24 +47,16 @@ impl EntryWaiters {
     fn add(&self, index: u64) -> EntryWait {
         let (arrived, arriving) = channel();
         let (leaving, left) = channel();
-        self.waiting.lock().push(EntryWaiter {
-            index,
-            arrived,
-            left,
-        });
-        EntryWait {
-            arrived: arriving,
-            _left: leaving,
-        }
+        self.waiting.lock().push(EntryWaiter { index, arrived, left });
+        EntryWait { arrived: arriving, _left: leaving }
     }
 
     /// Wakes the readers that are waiting for entries up to `index`, and pauses while they take
     /// their snapshots.
     pub(super) fn notify_applied(&self, index: u64) {
         let mut waiting = self.waiting.lock();
-        let reached: Vec<EntryWaiter> = waiting
-            .extract_if(.., |waiter| waiter.index <= index)
-            .collect();
+        let reached: Vec<EntryWaiter> =
+            waiting.extract_if(.., |waiter| waiter.index <= index).collect();
         drop(waiting);
         for waiter in reached {
             // A send error means that the reader has given up.
@@ -124,15 +113,8 @@ mod tests {
 
     fn write(state: &super::GroupStateStore, index: u64) {
         let mut batch = KvWriteBatch::default();
-        batch.put(
-            KeySpace::Index,
-            b"k".to_vec(),
-            index.to_string().into_bytes(),
-        );
-        let applied = AppliedState {
-            log_id: Some(log_id(1, 1, index)),
-            ..AppliedState::default()
-        };
+        batch.put(KeySpace::Index, b"k".to_vec(), index.to_string().into_bytes());
+        let applied = AppliedState { log_id: Some(log_id(1, 1, index)), ..AppliedState::default() };
         state.commit(batch, applied).unwrap();
     }
 

@@ -113,8 +113,7 @@ impl EngineShare {
 
 impl Drop for EngineShare {
     fn drop(&mut self) {
-        self.0
-            .resize_write_buffers(|bytes| bytes - EMPTY_BUFFERS_BYTES);
+        self.0.resize_write_buffers(|bytes| bytes - EMPTY_BUFFERS_BYTES);
     }
 }
 
@@ -272,9 +271,8 @@ fn open_files_max(groups: usize) -> i32 {
     const USUAL: u64 = 1024;
     const FEW: u64 = 16;
     const MANY: u64 = 4096;
-    let limit = rustix::process::getrlimit(rustix::process::Resource::Nofile)
-        .current
-        .unwrap_or(USUAL);
+    let limit =
+        rustix::process::getrlimit(rustix::process::Resource::Nofile).current.unwrap_or(USUAL);
     let each = limit / 2 / groups.max(1) as u64;
     // At most 4096.
     each.clamp(FEW, MANY) as i32

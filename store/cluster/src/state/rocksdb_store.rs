@@ -140,9 +140,7 @@ impl StateStoreEngine for RocksDbEngine {
 
 impl StateStore for RocksDbStore {
     fn record(&self) -> Result<Option<Vec<u8>>, KvError> {
-        self.db
-            .get_cf(&self.handle(METADATA_FAMILY)?, APPLIED)
-            .map_err(|error| kv_error(&error))
+        self.db.get_cf(&self.handle(METADATA_FAMILY)?, APPLIED).map_err(|error| kv_error(&error))
     }
 
     fn commit(&self, batch: KvWriteBatch, record: Vec<u8>) -> Result<(), KvError> {
@@ -160,9 +158,7 @@ impl StateStore for RocksDbStore {
         let mut options = FlushOptions::default();
         options.set_wait(!self.hides_errors);
         let errors = self.background_errors()?;
-        self.db
-            .flush_cfs_opt(&handles, &options)
-            .map_err(|error| kv_error(&error))?;
+        self.db.flush_cfs_opt(&handles, &options).map_err(|error| kv_error(&error))?;
         match self.hides_errors {
             true => self.wait_flushed(&handles, errors),
             false => Ok(()),
@@ -182,11 +178,8 @@ impl StateStore for RocksDbStore {
         // Callers that need the record scan the entire state, which would evict everything else
         // from the cache.
         let view = RocksDbView::snapshot(self, CachePolicy::Bypass);
-        let record = self.db.get_cf_opt(
-            &self.handle(METADATA_FAMILY)?,
-            APPLIED,
-            &view.read_options(),
-        );
+        let record =
+            self.db.get_cf_opt(&self.handle(METADATA_FAMILY)?, APPLIED, &view.read_options());
         let record = record.map_err(|error| kv_error(&error))?;
         visit(&view, record);
         Ok(())
@@ -272,9 +265,7 @@ impl RocksDbStore {
             let has_failed = running == 0 && self.background_errors()? > errors;
             let mut remaining = 0;
             for handle in handles {
-                let unflushed = self
-                    .db
-                    .property_int_value_cf(*handle, NUM_IMMUTABLE_MEM_TABLE);
+                let unflushed = self.db.property_int_value_cf(*handle, NUM_IMMUTABLE_MEM_TABLE);
                 remaining += unflushed.map_err(|error| kv_error(&error))?.unwrap_or(0);
             }
             if remaining == 0 {
@@ -310,10 +301,7 @@ impl RocksDbStore {
         ];
         let _writing = self.empty_ranges.begin_write(batch);
         // Growing the batch would copy its bodies.
-        let keys = batch
-            .iter()
-            .map(|(_, key, _)| key.len())
-            .chain([APPLIED.len()]);
+        let keys = batch.iter().map(|(_, key, _)| key.len()).chain([APPLIED.len()]);
         let key_bytes: usize = keys.map(|len| len + WRITE_FRAMING_BYTES).sum();
         let mut writes =
             WriteBatch::with_capacity_bytes(key_bytes + batch.value_bytes() + record.len());
@@ -402,9 +390,7 @@ mod tests {
         // Message of RocksDB 11 on a full file system.
         let full = "IO error: No space left on device: While appending to file: /x/000012.sst: No space left on device";
         assert!(is_disk_full(full));
-        assert!(!is_disk_full(
-            "IO error: While fsync: /x/000012.sst: Input/output error"
-        ));
+        assert!(!is_disk_full("IO error: While fsync: /x/000012.sst: Input/output error"));
     }
 
     #[test]
@@ -414,18 +400,12 @@ mod tests {
                 "IO error: No such file or directory: While open a file for random read: /x/000012.blob: No such file or directory",
                 true,
             ),
-            (
-                "IO error: While pread offset 10 len 20: /x/000012.sst: Input/output error",
-                true,
-            ),
+            ("IO error: While pread offset 10 len 20: /x/000012.sst: Input/output error", true),
             (
                 "IO error: While open a file for random read: /x/000012.sst: Structure needs cleaning",
                 true,
             ),
-            (
-                "IO error: While fsync: /x/000012.sst: Input/output error",
-                false,
-            ),
+            ("IO error: While fsync: /x/000012.sst: Input/output error", false),
             (
                 "IO error: While open a file for random read: /x/000012.sst: Too many open files",
                 false,

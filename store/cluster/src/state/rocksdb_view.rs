@@ -91,9 +91,7 @@ impl<'a> RocksDbView<'a> {
     /// Fails once the store is closed: a reader would keep it from being opened again.
     fn check_open(&self) -> Result<(), KvError> {
         match self.store.is_closed() {
-            true => Err(KvError::Engine(
-                "the group's database was closed during a read".into(),
-            )),
+            true => Err(KvError::Engine("the group's database was closed during a read".into())),
             false => Ok(()),
         }
     }
@@ -191,11 +189,9 @@ impl ReadView for RocksDbView<'_> {
             true => ScanStep::Stop,
             false => visit(key, value),
         };
-        self.check(
-            scan.run(&mut visit_while_open, self.read_options(), |options| {
-                self.store.db.raw_iterator_cf_opt(&handle, options)
-            }),
-        )?;
+        self.check(scan.run(&mut visit_while_open, self.read_options(), |options| {
+            self.store.db.raw_iterator_cf_opt(&handle, options)
+        }))?;
         self.check_open()
     }
 }

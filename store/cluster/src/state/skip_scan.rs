@@ -65,9 +65,7 @@ impl SkipScan<'_> {
     fn seek_from(&self, iterator: &mut RawIterator<'_>, bound: &[u8]) -> bool {
         let is_tracked = self.space == TRACKED_SPACE;
         let after_range = match is_tracked {
-            true => self
-                .empty_ranges
-                .first_after_empty_range(bound, self.moment),
+            true => self.empty_ranges.first_after_empty_range(bound, self.moment),
             false => None,
         };
         let first = after_range.as_deref().unwrap_or(bound);
@@ -77,8 +75,7 @@ impl SkipScan<'_> {
         let skipped = count_skipped_tombstones(|| iterator.seek(first));
         if is_tracked && skipped >= TOMBSTONES_MIN && iterator.status().is_ok() {
             let next = iterator.key().unwrap_or(self.end);
-            self.empty_ranges
-                .record_empty_range(bound, next, self.moment);
+            self.empty_ranges.record_empty_range(bound, next, self.moment);
         }
         true
     }
@@ -170,8 +167,7 @@ mod tests {
                 }
             };
             let (start, end) = (self.keys.start.to_be_bytes(), self.keys.end.to_be_bytes());
-            view.skip_scan(self.space, &start, &end, self.direction, &mut visit)
-                .unwrap();
+            view.skip_scan(self.space, &start, &end, self.direction, &mut visit).unwrap();
             found
         }
     }

@@ -50,9 +50,8 @@ impl GroupStateStore {
     pub(crate) fn install(&self, folder: &Path) -> Result<AppliedState, KvError> {
         let _one = self.maintenance.lock();
         let before = self.current_folder().ok();
-        let (replaced, applied) = self
-            .switch_to(folder)
-            .inspect_err(|error| self.suspend(error))?;
+        let (replaced, applied) =
+            self.switch_to(folder).inspect_err(|error| self.suspend(error))?;
         if let (Some(folder), Some(tables)) = (before, replaced) {
             self.replaced.lock().push(ReplacedStore { folder, tables });
         }
@@ -101,10 +100,7 @@ impl GroupStateStore {
         let replaced = self.store.write().replace(tables);
         self.damage.state_replaced();
         *self.applied.lock() = applied.clone();
-        *self.flushed.lock() = FlushedState {
-            applied: applied.clone(),
-            at: Instant::now(),
-        };
+        *self.flushed.lock() = FlushedState { applied: applied.clone(), at: Instant::now() };
         self.unflushed_bytes.store(0, Ordering::Relaxed);
         Ok((replaced, applied))
     }
@@ -125,9 +121,8 @@ impl GroupStateStore {
         let mut highest = 0;
         for entry in fs::read_dir(&self.dir)? {
             let name = entry?.file_name();
-            let number = name
-                .to_str()
-                .and_then(|name| name.strip_prefix("state-")?.parse::<u64>().ok());
+            let number =
+                name.to_str().and_then(|name| name.strip_prefix("state-")?.parse::<u64>().ok());
             highest = highest.max(number.unwrap_or(0));
         }
         Ok(format!("state-{}", highest + 1))
@@ -227,14 +222,10 @@ mod tests {
         let group = dir.path().join("1");
         let state =
             GroupStateStore::open(&engine, &group, ShardId(1), OpenMode::CreateIfMissing).unwrap();
-        state
-            .commit(KvWriteBatch::default(), AppliedState::default())
-            .unwrap();
+        state.commit(KvWriteBatch::default(), AppliedState::default()).unwrap();
         let names = || {
-            let mut names: Vec<_> = fs::read_dir(&group)
-                .unwrap()
-                .map(|entry| entry.unwrap().file_name())
-                .collect();
+            let mut names: Vec<_> =
+                fs::read_dir(&group).unwrap().map(|entry| entry.unwrap().file_name()).collect();
             names.sort();
             names
         };

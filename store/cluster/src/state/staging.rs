@@ -133,9 +133,7 @@ pub(crate) fn read_uncached<T>(
     let (mut read, mut result) = (Some(read), None);
     store.visit_with_record(&mut |view, _| result = read.take().map(|read| read(view)))?;
     result.unwrap_or_else(|| {
-        Err(KvError::Engine(
-            "the state store did not provide a read snapshot".into(),
-        ))
+        Err(KvError::Engine("the state store did not provide a read snapshot".into()))
     })
 }
 

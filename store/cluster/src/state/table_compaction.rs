@@ -51,10 +51,7 @@ pub(crate) enum CompactionError {
 pub(crate) fn check_room(needed_bytes: u64, room_bytes: u64) -> Result<(), CompactionError> {
     match needed_bytes <= room_bytes {
         true => Ok(()),
-        false => Err(CompactionError::NoSpace {
-            needed_bytes,
-            room_bytes,
-        }),
+        false => Err(CompactionError::NoSpace { needed_bytes, room_bytes }),
     }
 }
 
@@ -137,15 +134,11 @@ impl GroupStateStore {
     pub(crate) fn has_obsolete_files(&self, last_file: u64) -> Result<bool, CompactionError> {
         self.with_rocksdb(|tables| {
             let listed = tables.db.live_files().map_err(|error| kv_error(&error))?;
-            let names = listed
-                .iter()
-                .map(|table| table.name.trim_start_matches('/'));
+            let names = listed.iter().map(|table| table.name.trim_start_matches('/'));
             let mut live: HashSet<u64> = names.filter_map(file_number).collect();
             live.extend(tables.blob_files()?.iter().map(|file| file.number));
             let on_disk = file_numbers(tables.db.path())?;
-            Ok(on_disk
-                .iter()
-                .any(|number| *number <= last_file && !live.contains(number)))
+            Ok(on_disk.iter().any(|number| *number <= last_file && !live.contains(number)))
         })
     }
 
@@ -155,14 +148,9 @@ impl GroupStateStore {
         let current = self.current_folder()?;
         let folders = fs::read_dir(&self.dir)?.flatten().map(|entry| entry.path());
         // Entries that are not directories, or that are deleted concurrently, count as empty.
-        let folders = folders
-            .filter(|folder| *folder != current)
-            .flat_map(fs::read_dir);
+        let folders = folders.filter(|folder| *folder != current).flat_map(fs::read_dir);
         let files = folders.flatten().flatten().flat_map(|file| file.metadata());
-        Ok(files
-            .filter(|file| file.nlink() == 1)
-            .map(|file| file.len())
-            .sum())
+        Ok(files.filter(|file| file.nlink() == 1).map(|file| file.len()).sum())
     }
 
     /// Calls `call` with the underlying RocksDB store. Returns the default value for a simulated
@@ -179,8 +167,7 @@ impl GroupStateStore {
     #[cfg(test)]
     pub(crate) fn compactions(&self) -> u64 {
         let name = c"rocksdb.num-running-compactions";
-        self.with_rocksdb(|tables| tables.number(KeySpace::Index, name))
-            .unwrap_or(0)
+        self.with_rocksdb(|tables| tables.number(KeySpace::Index, name)).unwrap_or(0)
     }
 }
 
@@ -205,8 +192,7 @@ impl RocksDbStore {
     pub(super) fn compact(&self, space: KeySpace) -> Result<(), KvError> {
         let mut options = CompactOptions::default();
         options.set_bottommost_level_compaction(BottommostLevelCompaction::ForceOptimized);
-        self.db
-            .compact_range_cf_opt(&self.space(space)?, None::<&[u8]>, None::<&[u8]>, &options);
+        self.db.compact_range_cf_opt(&self.space(space)?, None::<&[u8]>, None::<&[u8]>, &options);
         Ok(())
     }
 }

@@ -46,12 +46,7 @@ impl UnfreedLedger {
     /// Loads the file, if it is intact. `applied` has the applied index of each replica. One that
     /// will replay saved changes starts empty, so that nothing counts twice.
     pub(crate) fn load(&self, root: &Path, applied: &BTreeMap<ShardId, u64>) {
-        let Some(Versioned::V1 {
-            mut indexes,
-            mut accounts,
-            mut floors,
-        }) = read(root)
-        else {
+        let Some(Versioned::V1 { mut indexes, mut accounts, mut floors }) = read(root) else {
             return;
         };
         indexes.retain(|shard, index| applied.get(shard).is_some_and(|last| *last >= *index));
@@ -72,11 +67,7 @@ impl UnfreedLedger {
         if accounts.is_empty() && floors.is_empty() {
             return None;
         }
-        Some(Versioned::V1 {
-            indexes: indexes.clone(),
-            accounts,
-            floors,
-        })
+        Some(Versioned::V1 { indexes: indexes.clone(), accounts, floors })
     }
 }
 
@@ -99,11 +90,7 @@ mod tests {
     const BYTES: u64 = 60_000_000;
 
     fn apply_entry_9(ledger: &UnfreedLedger) {
-        let charge = SpaceCharge {
-            account: 1,
-            bytes: BYTES,
-            expires_ms: 1_000,
-        };
+        let charge = SpaceCharge { account: 1, bytes: BYTES, expires_ms: 1_000 };
         let changes = [SpaceChange::Uploaded(charge), SpaceChange::Released(charge)];
         ledger.record_applied(SHARD, 9, &changes);
     }

@@ -91,10 +91,7 @@ impl<'m> ActiveMove<'m> {
         Ok(Some(ActiveMove {
             mover,
             copy_progress: claimed.copy_progress,
-            fencing_token: MoveFencingToken {
-                move_id: claimed.id,
-                takeover: claimed.takeover,
-            },
+            fencing_token: MoveFencingToken { move_id: claimed.id, takeover: claimed.takeover },
             bodies: BodyReader::new(Arc::clone(&mover.shards), claimed.from),
             account_move: claimed,
             started: now,
@@ -182,8 +179,7 @@ impl<'m> ActiveMove<'m> {
             }
             _ => 1,
         };
-        self.run_step_to_end(self.account_move.to, account_move_step::begin())
-            .await?;
+        self.run_step_to_end(self.account_move.to, account_move_step::begin()).await?;
         self.start_round(first, 1).await?;
         // The previous mover may have kept going until the shard learned of this one.
         let first = match self.progress(self.account_move.from).await? {
@@ -255,8 +251,7 @@ impl<'m> ActiveMove<'m> {
             other => other,
         })?;
         self.commit(false).await?;
-        self.shard_step(self.account_move.to, account_move_step::open())
-            .await?;
+        self.shard_step(self.account_move.to, account_move_step::open()).await?;
         self.copy_progress.is_open_at_target = true;
         self.copy_progress.pause_ms =
             u32::try_from(fenced.elapsed().as_millis()).unwrap_or(u32::MAX);
@@ -294,9 +289,9 @@ impl<'m> ActiveMove<'m> {
                 Ok(())
             }
             // Clients are blocked, so return the account to its source shard immediately.
-            Err(MetaRefusal::MoveDecided { moved: false, .. }) => Err(MoveInterruption::Abandon(
-                "the move was cancelled".to_owned(),
-            )),
+            Err(MetaRefusal::MoveDecided { moved: false, .. }) => {
+                Err(MoveInterruption::Abandon("the move was cancelled".to_owned()))
+            }
             Err(_) => Err(MoveInterruption::TakenOver),
         }
     }
@@ -343,21 +338,16 @@ impl<'m> ActiveMove<'m> {
             AccountMoveState::Moved => {
                 if !self.copy_progress.is_open_at_target {
                     ignore_superseded(
-                        self.shard_step(self.account_move.to, account_move_step::open())
-                            .await,
+                        self.shard_step(self.account_move.to, account_move_step::open()).await,
                     )?;
                     self.copy_progress.is_open_at_target = true;
                     self.save_progress().await?;
                 }
-                if !self
-                    .mover
-                    .is_due(&self.account_move, self.mover.meta_log_time().await?)
-                {
+                if !self.mover.is_due(&self.account_move, self.mover.meta_log_time().await?) {
                     return Ok(());
                 }
                 ignore_superseded(
-                    self.run_step_to_end(self.account_move.from, account_move_step::drop())
-                        .await,
+                    self.run_step_to_end(self.account_move.from, account_move_step::drop()).await,
                 )?;
             }
             // The stages stay as they are, so that the next move finds the conflict too.
@@ -392,18 +382,14 @@ impl<'m> ActiveMove<'m> {
         // Handle the source shard first, because clients are waiting for it. A deleted account is
         // not restored.
         match self
-            .run_step_to_end(
-                self.account_move.from,
-                account_move_step::return_to_service(),
-            )
+            .run_step_to_end(self.account_move.from, account_move_step::return_to_service())
             .await
         {
             Ok(()) | Err(MoveInterruption::Superseded | MoveInterruption::Refused(_)) => {}
             failed => return failed,
         }
         ignore_superseded(
-            self.run_step_to_end(self.account_move.to, account_move_step::discard())
-                .await,
+            self.run_step_to_end(self.account_move.to, account_move_step::discard()).await,
         )
     }
 
@@ -412,10 +398,7 @@ impl<'m> ActiveMove<'m> {
     /// target shard, and thus on both shards. So the target is first told to discard its data. If
     /// it refuses because the account is online there, the move is committed.
     async fn resolve_doubt(&mut self) -> Result<(), MoveInterruption> {
-        match self
-            .shard_step(self.account_move.to, account_move_step::discard())
-            .await
-        {
+        match self.shard_step(self.account_move.to, account_move_step::discard()).await {
             Ok(_) | Err(MoveInterruption::Superseded) => Ok(()),
             Err(MoveInterruption::Refused(_)) if self.is_served_at_target().await? => {
                 tracing::error!(

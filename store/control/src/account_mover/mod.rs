@@ -70,9 +70,8 @@ impl AccountMover {
             };
             for account_move in page {
                 pending.insert(account_move.id);
-                let waits = account_move
-                    .previous_move
-                    .is_some_and(|before| pending.contains(&before));
+                let waits =
+                    account_move.previous_move.is_some_and(|before| pending.contains(&before));
                 if waits || under_way.contains(&account_move.id) {
                     continue;
                 }

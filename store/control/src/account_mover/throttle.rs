@@ -34,8 +34,7 @@ impl Default for AccountMoveThrottle {
 impl AccountMoveThrottle {
     /// Sets the rate limit; `None` removes it.
     pub fn set_rate(&self, bytes_per_second: Option<u64>) {
-        self.pacer
-            .set_rate(bytes_per_second.map(|rate| rate.max(1)));
+        self.pacer.set_rate(bytes_per_second.map(|rate| rate.max(1)));
     }
 
     /// Pauses or resumes all moves.

@@ -67,9 +67,7 @@ impl ControlService {
     async fn settings_for(&self, peer: IpAddr, secret: &[u8; 16]) -> Result<String, ControlError> {
         self.join_attempts.check(peer)?;
         // No node has the ID zero, so a used token is invalid.
-        let is_valid = self
-            .is_token_valid(JoinToken::hash_secret(secret), NodeId(0))
-            .await?;
+        let is_valid = self.is_token_valid(JoinToken::hash_secret(secret), NodeId(0)).await?;
         if !is_valid {
             self.join_attempts.record_failure(peer);
             return Err(MetaRefusal::NoSuchJoinToken.into());
@@ -144,10 +142,7 @@ impl ControlService {
         let directory = &self.context()?.directory;
         let mut unplaced = Vec::new();
         for shard in restored.iter().copied() {
-            let record = directory
-                .read(meta_query::placement(Some(shard)))
-                .await?
-                .pop();
+            let record = directory.read(meta_query::placement(Some(shard))).await?.pop();
             let record = record.ok_or(MetaRefusal::NoSuchShard(shard))?;
             let mut is_held = false;
             for holder in &record.replicas {
@@ -200,11 +195,8 @@ fn sign_certificate(
     node: NodeId,
     public_key: &[u8],
 ) -> Result<String, ControlError> {
-    let pem = zeroize::Zeroizing::new(format!(
-        "{}{}",
-        ca.signer.certificate,
-        ca.signer.key.reveal()
-    ));
+    let pem =
+        zeroize::Zeroizing::new(format!("{}{}", ca.signer.certificate, ca.signer.key.reveal()));
     let ca = ClusterCa::from_pem(&pem)?;
     Ok(ca.sign(node, public_key, NODE_VALIDITY)?.pem())
 }
@@ -271,18 +263,9 @@ mod tests {
             name: "mail2".to_owned(),
             address: "192.0.2.2:7424".to_owned(),
             zone: String::new(),
-            levels: FeatureLevels {
-                lowest: 1,
-                highest: 1,
-            },
+            levels: FeatureLevels { lowest: 1, highest: 1 },
         };
-        JoinRequest {
-            secret,
-            public_key,
-            node,
-            front: None,
-            restored: Vec::new(),
-        }
+        JoinRequest { secret, public_key, node, front: None, restored: Vec::new() }
     }
 
     #[tokio::test]
@@ -290,10 +273,8 @@ mod tests {
         let dir = tempfile::tempdir().unwrap();
         let files = NodeCredentialFiles::in_folder(dir.path().join("papers"));
         files.create_with_new_ca(7, NodeId(1)).unwrap();
-        let directory = Arc::new(Counted {
-            inner: MemoryCluster::new(),
-            commands: AtomicUsize::new(0),
-        });
+        let directory =
+            Arc::new(Counted { inner: MemoryCluster::new(), commands: AtomicUsize::new(0) });
         let service = ControlService::default();
         service.start(ControlServiceContext {
             node: Weak::new(),
@@ -320,25 +301,14 @@ mod tests {
         // A valid token does not help that address for a while. Other addresses get as far as this missing node.
         let cause = service.admit_node(one, request([1; 16])).await.unwrap_err();
         assert!(cause.to_string().contains("try again in"), "{cause}");
-        let cause = service
-            .admit_node(other, request([1; 16]))
-            .await
-            .unwrap_err();
+        let cause = service.admit_node(other, request([1; 16])).await.unwrap_err();
         assert_eq!(cause.to_string(), "this node is stopping");
         // Commands that older programs do not know are not written.
-        let front = Some(StorelessNodeRoles {
-            front: true,
-            proxy: true,
-        });
-        let without_store = JoinRequest {
-            front,
-            ..request([1; 16])
-        };
+        let front = Some(StorelessNodeRoles { front: true, proxy: true });
+        let without_store = JoinRequest { front, ..request([1; 16]) };
         let cause = service.admit_node(other, without_store).await.unwrap_err();
         assert!(
-            cause
-                .to_string()
-                .starts_with("nodes without the store role need feature level 7"),
+            cause.to_string().starts_with("nodes without the store role need feature level 7"),
             "{cause}"
         );
         assert_eq!(directory.commands.load(Ordering::SeqCst), 0);

@@ -67,10 +67,7 @@ impl Movers {
         };
         let led = cluster.groups.iter().filter(|group| group.leader.is_some());
         let able: BTreeSet<ShardId> = led.map(|group| group.shard).collect();
-        let (all, node) = (
-            cluster.shards_with_accounts.clone(),
-            Weak::clone(&context.node),
-        );
+        let (all, node) = (cluster.shards_with_accounts.clone(), Weak::clone(&context.node));
         let goes_on = move || node.upgrade().is_some_and(|node| leads_meta_group(&node));
         self.slot_movers.spawn(async move {
             catch_panic("slot-mover", mover.run(&all, &able, goes_on)).await;
@@ -88,8 +85,7 @@ impl Movers {
                 Ok((id, got_on)) => {
                     self.moves_in_flight.remove(&id);
                     if !got_on {
-                        self.postponed_moves
-                            .insert(id, Instant::now() + MOVE_RETRY_DELAY);
+                        self.postponed_moves.insert(id, Instant::now() + MOVE_RETRY_DELAY);
                     }
                 }
                 Err(error) => tracing::error!(%error, "an account mover stopped unexpectedly"),
@@ -98,8 +94,7 @@ impl Movers {
         if self.account_movers.is_empty() {
             self.moves_in_flight.clear();
         }
-        self.postponed_moves
-            .retain(|_, until| *until > Instant::now());
+        self.postponed_moves.retain(|_, until| *until > Instant::now());
         if cluster.settings.feature_level < Feature::AccountMoves.level() {
             return Ok(());
         }
@@ -112,9 +107,7 @@ impl Movers {
         });
         let in_flight: BTreeSet<u64> = self.moves_in_flight.keys().copied().collect();
         let resting: BTreeSet<u64> = self.postponed_moves.keys().copied().collect();
-        let due = mover
-            .due_moves(&in_flight, &resting, CANDIDATES_MAX)
-            .await?;
+        let due = mover.due_moves(&in_flight, &resting, CANDIDATES_MAX).await?;
         let led = cluster.groups.iter();
         let led: BTreeMap<_, _> = led.map(|group| (group.shard, group.leader)).collect();
         for account_move in due {

@@ -46,18 +46,13 @@ impl ClusterController {
         let member = &self.node_config;
         let node = member.to_description(own);
         let Some(roles) = member.front else {
-            return self
-                .directory
-                .write(meta_command::announce_node(node))
-                .await;
+            return self.directory.write(meta_command::announce_node(node)).await;
         };
         // Older versions cannot apply this command.
         let settings = cluster_state::cluster_settings(&*self.directory).await?;
         match settings.check_storeless_nodes() {
             Ok(()) => {
-                self.directory
-                    .write(meta_command::announce_storeless_node(node, roles))
-                    .await
+                self.directory.write(meta_command::announce_storeless_node(node, roles)).await
             }
             Err(refusal) => Ok(Err(refusal)),
         }
@@ -71,10 +66,7 @@ impl ClusterController {
         };
         // A new site starts at the highest level: until there is a CA, no older node can have
         // joined. A restored or formerly standalone site keeps its level, and so its way back.
-        if cluster_state::cluster_settings(&*self.directory)
-            .await?
-            .is_at_first_level()
-        {
+        if cluster_state::cluster_settings(&*self.directory).await?.is_at_first_level() {
             let to = self.node_config.levels.highest;
             self.command(MetaCommand::RaiseFeatureLevel { to }).await?;
         }
@@ -210,8 +202,6 @@ impl ClusterController {
     ) -> Result<(), StoreError> {
         let set = meta_command::set_replicas(shard, epoch_before, replicas);
         let recorded = self.directory.write(set).await?;
-        recorded
-            .map(drop)
-            .map_err(|refusal| StoreError::Unacceptable(refusal.to_string()))
+        recorded.map(drop).map_err(|refusal| StoreError::Unacceptable(refusal.to_string()))
     }
 }

@@ -29,8 +29,7 @@ impl RepairTimers {
     }
 
     fn forget_repaired(&mut self) {
-        self.0
-            .retain(|_, (_, last)| last.elapsed() < REPAIRED_AFTER);
+        self.0.retain(|_, (_, last)| last.elapsed() < REPAIRED_AFTER);
     }
 
     /// Records a report, and returns the duration of the repair.

@@ -46,8 +46,7 @@ impl ReplicaSteps {
         plan: Vec<PlannedAction>,
     ) {
         while self.tasks.try_join_next().is_some() {}
-        self.logged_reasons
-            .retain(|reason| plan.iter().any(|step| step.reason == *reason));
+        self.logged_reasons.retain(|reason| plan.iter().any(|step| step.reason == *reason));
         for step in plan {
             self.start_step(context, cluster, step);
         }
@@ -75,10 +74,7 @@ impl ReplicaSteps {
             tracing::info!(%shard, action = ?step.action, reason = step.reason, "executing a placement action");
         }
         let executor = placement_executor(context, cluster, shard);
-        self.spawn(
-            shard,
-            Box::pin(async move { executor.execute(step.action).await }),
-        );
+        self.spawn(shard, Box::pin(async move { executor.execute(step.action).await }));
     }
 
     fn spawn(&mut self, shard: ShardId, step: BoxFuture<'static, Result<(), PlacementStepError>>) {
@@ -136,9 +132,8 @@ impl ReplicaSteps {
         let missing_twice = missing.intersection(&self.missing_replicas).copied();
         let missing_twice =
             missing_twice.map(|(shard, id)| (shard, id, "the node has no replica".to_owned()));
-        let damaged: Vec<_> = replica_repair::stopped_replicas(cluster)
-            .chain(missing_twice)
-            .collect();
+        let damaged: Vec<_> =
+            replica_repair::stopped_replicas(cluster).chain(missing_twice).collect();
         for (shard, id, cause) in damaged {
             let group = cluster.groups.iter().find(|group| group.shard == shard);
             let Some(action) = group.and_then(|group| next_removal_step(group, id)) else {
@@ -149,10 +144,7 @@ impl ReplicaSteps {
             }
             tracing::warn!(%shard, node = %NodeName(id), cause, ?action, "removing a damaged or missing replica from its group so that it can be replaced");
             let executor = placement_executor(context, cluster, shard);
-            self.spawn(
-                shard,
-                Box::pin(async move { executor.execute(action).await }),
-            );
+            self.spawn(shard, Box::pin(async move { executor.execute(action).await }));
         }
         for (shard, id) in replica_repair::uncreated_groups(cluster) {
             if !self.missing_replicas.contains(&(shard, id))
@@ -163,16 +155,12 @@ impl ReplicaSteps {
             tracing::warn!(%shard, node = %NodeName(id), "creating a group that a previous controller assigned but did not create");
             let executor = placement_executor(context, cluster, shard);
             let begun = Box::pin(async move {
-                executor
-                    .call_node(id, ControlRequest::CreateGroup(shard))
-                    .await
+                executor.call_node(id, ControlRequest::CreateGroup(shard)).await
             });
             self.spawn(shard, begun);
         }
-        self.missing_replicas = missing
-            .into_iter()
-            .chain(replica_repair::uncreated_groups(cluster))
-            .collect();
+        self.missing_replicas =
+            missing.into_iter().chain(replica_repair::uncreated_groups(cluster)).collect();
     }
 }
 

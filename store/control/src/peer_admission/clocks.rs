@@ -47,9 +47,8 @@ impl ClusterClocks {
     /// due.
     pub(super) fn record(&mut self, node: NodeId, clock: i64) -> bool {
         let is_new = self.others.insert(node, clock).is_none();
-        let is_due = self
-            .corrected
-            .is_none_or(|corrected| corrected.elapsed() >= CORRECTION_INTERVAL);
+        let is_due =
+            self.corrected.is_none_or(|corrected| corrected.elapsed() >= CORRECTION_INTERVAL);
         if is_new || is_due {
             self.corrected = Some(Instant::now());
         }
@@ -69,11 +68,7 @@ impl ClusterClocks {
         let own_clock = Some(0).filter(|_| !member_list.is_storeless());
         let others = self.others.iter();
         let others = others.filter(|(id, _)| member_list.has_store(**id));
-        median_correction_ms(
-            others
-                .map(|(_, there)| there.saturating_sub(here))
-                .chain(own_clock),
-        )
+        median_correction_ms(others.map(|(_, there)| there.saturating_sub(here)).chain(own_clock))
     }
 }
 
@@ -86,16 +81,8 @@ fn median_correction_ms(ahead: impl Iterator<Item = i64>) -> i64 {
     }
     ahead.sort_unstable();
     let (low, high) = (ahead[(ahead.len() - 1) / 2], ahead[ahead.len() / 2]);
-    let median = if low.unsigned_abs() <= high.unsigned_abs() {
-        low
-    } else {
-        high
-    };
-    if median.unsigned_abs() > SKEW_MAX_MS.unsigned_abs() {
-        median
-    } else {
-        0
-    }
+    let median = if low.unsigned_abs() <= high.unsigned_abs() { low } else { high };
+    if median.unsigned_abs() > SKEW_MAX_MS.unsigned_abs() { median } else { 0 }
 }
 
 #[cfg(test)]
@@ -107,11 +94,7 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn corrections_do_not_grow_with_the_nodes() {
         let mut clocks = ClusterClocks::new();
-        let mut ping_all = || {
-            (1..=1000)
-                .filter(|id| clocks.record(NodeId(*id), 0))
-                .count()
-        };
+        let mut ping_all = || (1..=1000).filter(|id| clocks.record(NodeId(*id), 0)).count();
         assert_eq!(ping_all(), 1000, "a new clock counts at once");
         assert_eq!(ping_all(), 0);
         tokio::time::sleep(CORRECTION_INTERVAL).await;

@@ -117,12 +117,7 @@ impl Process {
             control: service.handler(),
         };
         hub.start_node(id, handlers);
-        Process {
-            node,
-            network,
-            client,
-            service,
-        }
+        Process { node, network, client, service }
     }
 
     async fn stop(self, hub: &MemoryNetworkHub) {
@@ -144,16 +139,11 @@ impl Process {
                 zone: String::new(),
                 levels: FEATURE_LEVELS,
             }),
-            MetaCommand::RaiseFeatureLevel {
-                to: FEATURE_LEVELS.highest,
-            },
+            MetaCommand::RaiseFeatureLevel { to: FEATURE_LEVELS.highest },
             MetaCommand::PutClusterCa {
                 epoch_before: 0,
                 trusted: vec![certificate.clone()],
-                signer: CaKeyPair {
-                    certificate,
-                    key: PrivateKeyPem::new(key.as_str()),
-                },
+                signer: CaKeyPair { certificate, key: PrivateKeyPem::new(key.as_str()) },
             },
             MetaCommand::AddDomain(Domain::parse("example.test").unwrap()),
             MetaCommand::AddAccount(NewAccount {
@@ -197,10 +187,7 @@ impl Process {
         };
         let (task, signer) = (renewer.start(), credentials.status().trusted[0]);
         let now = UNIX_EPOCH + Timestamp::now().since_epoch();
-        until("a certificate", || {
-            !credentials.status().needs_renewal(signer, now)
-        })
-        .await;
+        until("a certificate", || !credentials.status().needs_renewal(signer, now)).await;
         task.abort();
         let _ = task.await;
         credentials.status().expires_s
@@ -214,9 +201,7 @@ impl Process {
             let delivery = DeliveryRequest {
                 message: Arc::new(PreparedMessage::new(message(number).as_bytes()).unwrap()),
                 received: Timestamp::now(),
-                key: Some(DeduplicationKey(
-                    *blake3::hash(&number.to_le_bytes()).as_bytes(),
-                )),
+                key: Some(DeduplicationKey(*blake3::hash(&number.to_le_bytes()).as_bytes())),
                 begun: None,
                 recipients: vec![MailboxRecipient {
                     account,
@@ -228,22 +213,14 @@ impl Process {
                 confirmed_acks: Vec::new(),
             };
             let outcomes = self.client.deliver(&mut sequence, delivery).await.unwrap();
-            assert!(
-                matches!(outcomes[..], [Ok(DeliveryOutcome::Delivered(_))]),
-                "{outcomes:?}"
-            );
+            assert!(matches!(outcomes[..], [Ok(DeliveryOutcome::Delivered(_))]), "{outcomes:?}");
         }
         let mut uids = UidSet::default();
         for uid in first + 1..first + MESSAGES {
             uids.insert(mailrook_types::Uid::new(uid).unwrap());
         }
-        let remove = AccountOperation::Remove {
-            mailbox: INBOX,
-            uids,
-        };
-        let removed = self
-            .client
-            .execute_operation(&mut sequence, account, remove);
+        let remove = AccountOperation::Remove { mailbox: INBOX, uids };
+        let removed = self.client.execute_operation(&mut sequence, account, remove);
         removed.await.unwrap().unwrap();
     }
 
@@ -295,12 +272,7 @@ fn count_files(folder: &Path) -> (usize, usize) {
     for entry in fs::read_dir(folder).into_iter().flatten().flatten() {
         let (blobs, others) = match entry.path() {
             path if path.is_dir() => count_files(&path),
-            path if path
-                .extension()
-                .is_some_and(|extension| extension == "blob") =>
-            {
-                (1, 0)
-            }
+            path if path.extension().is_some_and(|extension| extension == "blob") => (1, 0),
             _ => (0, 1),
         };
         counts = (counts.0 + blobs, counts.1 + others);
@@ -323,10 +295,7 @@ fn run_in_own_process() {
         .unwrap();
     let [stdout, stderr] =
         [&output.stdout, &output.stderr].map(|text| String::from_utf8_lossy(text));
-    assert!(
-        output.status.success() && stdout.contains(" 1 passed;"),
-        "{stdout}{stderr}"
-    );
+    assert!(output.status.success() && stdout.contains(" 1 passed;"), "{stdout}{stderr}");
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -343,9 +312,7 @@ async fn ten_years_leave_bounded_files_and_keys_and_a_new_node_gets_everything()
         ["store", "cluster", "new"].map(|name| root.path().join(name));
     let hub = MemoryNetworkHub::default();
     let (cluster, id) = Node::create_first_node(&store, 1).unwrap();
-    NodeCredentialFiles::in_folder(&credentials)
-        .create_with_new_ca(cluster, id)
-        .unwrap();
+    NodeCredentialFiles::in_folder(&credentials).create_with_new_ca(cluster, id).unwrap();
     let mut old = Process::start(&hub, &store, id).await;
     let account = old.set_up(&credentials).await;
     let directory_keys = old.contents(ShardId::META).len();
@@ -357,11 +324,7 @@ async fn ten_years_leave_bounded_files_and_keys_and_a_new_node_gets_everything()
             old.receive_mail(account, period).await;
         }
         old.stop(&hub).await;
-        let_pass(if period < periods {
-            DAY * 3_650 / periods
-        } else {
-            DAY * 130
-        });
+        let_pass(if period < periods { DAY * 3_650 / periods } else { DAY * 130 });
         old = Process::start(&hub, &store, id).await;
         expiries.insert(old.renew_certificate(&credentials).await);
         old.client.remove_expired().await.unwrap();
@@ -372,43 +335,25 @@ async fn ten_years_leave_bounded_files_and_keys_and_a_new_node_gets_everything()
     let violations = old.group(SHARD).read(check_invariants).unwrap().unwrap();
     assert_eq!(violations, Vec::<String>::new());
     let (shard, prefix) = (old.contents(SHARD), account_keys(account));
-    let of_account = shard
-        .keys()
-        .filter(|(_, key)| key.starts_with(&prefix))
-        .count();
-    assert!(
-        of_account <= ACCOUNT_KEYS_PER_PERIOD_MAX * kept,
-        "{of_account} keys"
-    );
+    let of_account = shard.keys().filter(|(_, key)| key.starts_with(&prefix)).count();
+    assert!(of_account <= ACCOUNT_KEYS_PER_PERIOD_MAX * kept, "{of_account} keys");
     // A record and a chunk for each body, and the record of the shard.
     assert_eq!(shard.len() - of_account, 2 * kept + 1);
     // Each start is granted a client id, of which the directory keeps the last 4,096.
     let grown = old.contents(ShardId::META).len() - directory_keys;
     assert!(grown <= 2 * kept + 8, "{grown} more keys in the directory");
-    until("blob files to be merged", || {
-        count_files(&store).0 <= BLOB_FILES_MAX
-    })
-    .await;
+    until("blob files to be merged", || count_files(&store).0 <= BLOB_FILES_MAX).await;
     let (blobs, others) = count_files(&store);
-    assert!(
-        blobs > 0 && others <= OTHER_FILES_MAX,
-        "{blobs} blob files, {others} others"
-    );
+    assert!(blobs > 0 && others <= OTHER_FILES_MAX, "{blobs} blob files, {others} others");
 
     Node::create_joining_node(&new_store, cluster, NodeId(2)).unwrap();
     let new = Process::start(&hub, &new_store, NodeId(2)).await;
     for shard in [ShardId::META, SHARD] {
-        new.node
-            .add_replica(shard, CommitPosition::default())
-            .await
-            .unwrap();
+        new.node.add_replica(shard, CommitPosition::default()).await.unwrap();
         old.node.add_learner(shard, NodeId(2)).await.unwrap();
         let applied = |process: &Process| process.group(shard).status().applied_index;
         until("the new replica", || applied(&new) == applied(&old)).await;
-        assert!(
-            new.contents(shard) == old.contents(shard),
-            "group {shard} differs"
-        );
+        assert!(new.contents(shard) == old.contents(shard), "group {shard} differs");
     }
     let mailstore: &dyn Mailstore = &old.client;
     let uids = mailstore.uids(account, INBOX).await.unwrap().unwrap();

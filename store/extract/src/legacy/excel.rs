@@ -47,11 +47,7 @@ pub(super) fn read(stream: &mut dyn Read, output: &mut TextOutput<'_>) -> ReadRe
                 Err(ReadError::Damaged) => {}
                 other => other?,
             }
-            record = Record {
-                kind,
-                data,
-                boundaries: Vec::new(),
-            };
+            record = Record { kind, data, boundaries: Vec::new() };
         } else if record.kind != DRAWING_GROUP {
             record.boundaries.push(record.data.len());
             record.data.extend(data);
@@ -112,10 +108,7 @@ impl Record {
         let (mut text, mut left) = (String::new(), usize::from(length));
         loop {
             let next = self.boundaries.partition_point(|&start| start < *offset);
-            let end = self
-                .boundaries
-                .get(next)
-                .map_or(self.data.len(), |&end| end);
+            let end = self.boundaries.get(next).map_or(self.data.len(), |&end| end);
             let width = 1 + usize::from(flags & IS_WIDE);
             let bytes = &self.data[*offset..end.min(*offset + left * width)];
             text += &decode(bytes, width == 2);

@@ -27,10 +27,7 @@ pub(super) fn read(stream: &mut dyn Read, output: &mut TextOutput<'_>) -> ReadRe
             NOTES_ATOM => {
                 // The notes master refers to no slide.
                 if u32_at(&read_bytes(stream, length)?, 0)?.cast_signed() <= 0 {
-                    skip(
-                        stream,
-                        notes_length.saturating_sub(length).saturating_sub(8),
-                    )?;
+                    skip(stream, notes_length.saturating_sub(length).saturating_sub(8))?;
                 }
             }
             // Its children follow.

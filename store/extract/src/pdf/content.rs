@@ -99,8 +99,7 @@ impl<'a> Interpreter<'a> {
                 }
                 (b"BDC" | b"BMC", _) => self.marked_depth += 1,
                 (b"EMC", _) => {
-                    self.replacement
-                        .take_if(|open| open.depth == self.marked_depth);
+                    self.replacement.take_if(|open| open.depth == self.marked_depth);
                     self.marked_depth = self.marked_depth.saturating_sub(1);
                 }
                 (b"Do", [Object::Name(name)]) => {
@@ -158,8 +157,7 @@ impl<'a> Interpreter<'a> {
     /// Shows a string, or moves back by a number.
     fn show(&mut self, item: &Object<'_>, output: &mut TextOutput<'_>) -> ReadResult {
         let (Object::String(string), Some(font)) = (item, self.state.font.clone()) else {
-            self.state
-                .advance(number(item).unwrap_or(0.0) / -1000.0 * self.state.font_size);
+            self.state.advance(number(item).unwrap_or(0.0) / -1000.0 * self.state.font_size);
             return Ok(());
         };
         let mut codes = string.as_bytes();

@@ -45,23 +45,14 @@ pub(super) fn decode_text_string(bytes: &[u8]) -> String {
     if let Some((encoding, _)) = Encoding::for_bom(bytes) {
         return encoding.decode(bytes).0.into_owned();
     }
-    let special = |byte: u8| {
-        DOCUMENT_ENCODING
-            .chars()
-            .nth(byte.checked_sub(0x80)?.into())
-    };
-    bytes
-        .iter()
-        .map(|&byte| special(byte).unwrap_or(byte.into()))
-        .collect()
+    let special = |byte: u8| DOCUMENT_ENCODING.chars().nth(byte.checked_sub(0x80)?.into());
+    bytes.iter().map(|&byte| special(byte).unwrap_or(byte.into())).collect()
 }
 
 /// Returns the text of each of a simple font's 256 codes.
 pub(super) fn simple_encoding(font: &Dict<'_>) -> Vec<String> {
     let encoding = font.get::<Dict<'_>>("Encoding").unwrap_or_default();
-    let base = font
-        .get::<Name<'_>>("Encoding")
-        .or_else(|| encoding.get("BaseEncoding"));
+    let base = font.get::<Name<'_>>("Encoding").or_else(|| encoding.get("BaseEncoding"));
     let charset = match base.as_deref() {
         Some(b"MacRomanEncoding") => MACINTOSH,
         _ => WINDOWS_1252,
@@ -79,10 +70,7 @@ pub(super) fn simple_encoding(font: &Dict<'_>) -> Vec<String> {
         rename(0xaf, "fl");
         let descriptor = font.get("FontDescriptor").unwrap_or_default();
         let program = stream_data(&descriptor, "FontFile").unwrap_or_default();
-        let clear_text = program
-            .utf8_chunks()
-            .next()
-            .map_or("", |chunk| chunk.valid());
+        let clear_text = program.utf8_chunks().next().map_or("", |chunk| chunk.valid());
         for entry in clear_text.split("dup ") {
             if let Some((code, rest)) = entry.split_once('/')
                 && let (Ok(code), Some((name, _))) = (code.trim().parse(), rest.split_once(' '))
@@ -92,11 +80,7 @@ pub(super) fn simple_encoding(font: &Dict<'_>) -> Vec<String> {
         }
     }
     let mut code = 0;
-    for item in encoding
-        .get::<Array<'_>>("Differences")
-        .unwrap_or_default()
-        .iter()
-    {
+    for item in encoding.get::<Array<'_>>("Differences").unwrap_or_default().iter() {
         if let Object::Name(name) = item {
             rename(code, name.as_str());
             code += 1;
@@ -109,11 +93,7 @@ pub(super) fn simple_encoding(font: &Dict<'_>) -> Vec<String> {
 
 /// Translates a name such as `f_i.alt`, by the rules of the Adobe Glyph List.
 fn glyph_text(name: &str) -> Option<String> {
-    name.split('.')
-        .next()?
-        .split('_')
-        .map(component_text)
-        .collect()
+    name.split('.').next()?.split('_').map(component_text).collect()
 }
 
 fn component_text(name: &str) -> Option<String> {
@@ -142,16 +122,10 @@ fn letter_text(name: &str) -> Option<String> {
         }
         _ => {
             let letter = NAMES.split(' ').map(str::chars).find_map(|mut entry| {
-                entry
-                    .next()
-                    .filter(|_| entry.as_str().eq_ignore_ascii_case(name))
+                entry.next().filter(|_| entry.as_str().eq_ignore_ascii_case(name))
             });
             (letter?, name.starts_with(char::is_uppercase))
         }
     };
-    Some(if is_capital {
-        letter.to_uppercase().collect()
-    } else {
-        letter.into()
-    })
+    Some(if is_capital { letter.to_uppercase().collect() } else { letter.into() })
 }

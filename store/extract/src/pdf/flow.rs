@@ -43,9 +43,7 @@ impl TextFlow {
     pub(super) fn end_page(&mut self, output: &mut TextOutput<'_>) -> ReadResult {
         self.lines_since_stem += 1;
         output.line(&mem::take(&mut self.pending))?;
-        self.other_readings
-            .drain(..)
-            .try_for_each(|line| output.line(&line))
+        self.other_readings.drain(..).try_for_each(|line| output.line(&line))
     }
 
     /// Returns true if `line` continues the pending text, whose hyphen is then removed.
@@ -59,13 +57,8 @@ impl TextFlow {
             return false;
         };
         let is_adjacent = self.lines_since_stem == 0;
-        let hyphen = if is_adjacent {
-            self.pending.pop()
-        } else {
-            None
-        };
-        self.other_readings
-            .push(format!("{stem}{}{line}", String::from_iter(hyphen)));
+        let hyphen = if is_adjacent { self.pending.pop() } else { None };
+        self.other_readings.push(format!("{stem}{}{line}", String::from_iter(hyphen)));
         is_adjacent
     }
 }

@@ -45,33 +45,22 @@ impl Font {
             return Font { em: 1.0, codes };
         }
         let to_unicode = cmap(font, "ToUnicode");
-        let unit = font
-            .get::<[f32; 6]>("FontMatrix")
-            .map(|matrix| matrix[0].abs());
+        let unit = font.get::<[f32; 6]>("FontMatrix").map(|matrix| matrix[0].abs());
         let first = font.get::<u32>("FirstChar").unwrap_or(0);
         let widths = font.get::<Vec<f32>>("Widths").unwrap_or_default();
-        let is_courier = font
-            .get::<Name<'_>>("BaseFont")
-            .is_some_and(|name| name.starts_with(b"Courier"));
-        let characters = (0..)
-            .zip(encoding::simple_encoding(font))
-            .map(|(code, text)| {
-                let text = lookup(to_unicode.as_ref(), code).unwrap_or(text);
-                let width = match widths.get(code.wrapping_sub(first) as usize) {
-                    Some(width) => width * unit.unwrap_or(0.001),
-                    None if is_courier => 0.6,
-                    None => estimated_width(&text),
-                };
-                Character {
-                    text,
-                    width,
-                    takes_word_spacing: code == 32,
-                }
-            });
+        let is_courier =
+            font.get::<Name<'_>>("BaseFont").is_some_and(|name| name.starts_with(b"Courier"));
+        let characters = (0..).zip(encoding::simple_encoding(font)).map(|(code, text)| {
+            let text = lookup(to_unicode.as_ref(), code).unwrap_or(text);
+            let width = match widths.get(code.wrapping_sub(first) as usize) {
+                Some(width) => width * unit.unwrap_or(0.001),
+                None if is_courier => 0.6,
+                None => estimated_width(&text),
+            };
+            Character { text, width, takes_word_spacing: code == 32 }
+        });
         Font {
-            em: unit.map_or(1.0, |unit| {
-                unit * widths.iter().copied().fold(0.0, f32::max)
-            }),
+            em: unit.map_or(1.0, |unit| unit * widths.iter().copied().fold(0.0, f32::max)),
             codes: Codes::Simple(characters.collect()),
         }
     }
@@ -88,9 +77,7 @@ impl Font {
 impl CompositeFont {
     fn new(font: &Dict<'_>, descendant: &Dict<'_>) -> CompositeFont {
         let to_unicode = cmap(font, "ToUnicode");
-        let system = descendant
-            .get::<Dict<'_>>("CIDSystemInfo")
-            .unwrap_or_default();
+        let system = descendant.get::<Dict<'_>>("CIDSystemInfo").unwrap_or_default();
         let collection = system
             .get::<object::String<'_>>("Ordering")
             .filter(|_| to_unicode.is_none())
@@ -108,17 +95,10 @@ impl CompositeFont {
     }
 
     fn next_character(&self, codes: &mut &[u8]) -> Option<Character> {
-        let value = |bytes: &[u8]| {
-            bytes
-                .iter()
-                .fold(0, |code, &byte| code << 8 | u32::from(byte))
-        };
+        let value = |bytes: &[u8]| bytes.iter().fold(0, |code, &byte| code << 8 | u32::from(byte));
         let known = (1..=4).find_map(|length| {
             let bytes = codes.get(..usize::from(length))?;
-            Some((
-                bytes.len(),
-                self.encoding.lookup_cid_code(value(bytes), length)?,
-            ))
+            Some((bytes.len(), self.encoding.lookup_cid_code(value(bytes), length)?))
         });
         let (length, cid) = known.unwrap_or((2, 0));
         let code = codes.split_off(..length)?;

@@ -71,15 +71,8 @@ impl Line {
         if right_to_left == 0 {
             return normalize(with_spaces(&glyphs).concat());
         }
-        let left_to_right = glyphs
-            .iter()
-            .filter(|glyph| glyph.class() == BidiClass::L)
-            .count();
-        let level = if right_to_left >= left_to_right {
-            Level::rtl()
-        } else {
-            Level::ltr()
-        };
+        let left_to_right = glyphs.iter().filter(|glyph| glyph.class() == BidiClass::L).count();
+        let level = if right_to_left >= left_to_right { Level::rtl() } else { Level::ltr() };
         normalize(logical_order(&with_spaces(&visual_order(glyphs)), level))
     }
 }

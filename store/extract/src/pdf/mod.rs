@@ -34,10 +34,7 @@ pub(crate) fn read(document: Vec<u8>, output: &mut TextOutput<'_>) -> ReadResult
             // A comment, or the value of a form field.
             let field = annotation.get::<Dict<'_>>("Parent").unwrap_or_default();
             let value = text_string(&annotation, "V").or_else(|| text_string(&field, "V"));
-            for text in [text_string(&annotation, "Contents"), value]
-                .iter()
-                .flatten()
-            {
+            for text in [text_string(&annotation, "Contents"), value].iter().flatten() {
                 output.line(text)?;
             }
         }
@@ -83,7 +80,5 @@ fn decode(stream: &Stream<'_>) -> Vec<u8> {
 
 /// Reads a text string (§7.9.2.2).
 fn text_string(dictionary: &Dict<'_>, key: &str) -> Option<String> {
-    Some(encoding::decode_text_string(
-        &dictionary.get::<object::String<'_>>(key)?,
-    ))
+    Some(encoding::decode_text_string(&dictionary.get::<object::String<'_>>(key)?))
 }

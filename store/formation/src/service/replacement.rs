@@ -98,9 +98,6 @@ fn distrust_silent_nodes(mut faults: MaskedFaults, state: &ClusterState) -> Mask
 
 fn may_be_starting(node: &NodeRecord, state: &ClusterState) -> bool {
     // Only a node that has been reachable gets replicas.
-    let has_run = state
-        .records
-        .iter()
-        .any(|record| record.replicas.contains(&node.id));
+    let has_run = state.records.iter().any(|record| record.replicas.contains(&node.id));
     !has_run && node.joined.0.abs_diff(Timestamp::now().0) < STARTING_MS
 }

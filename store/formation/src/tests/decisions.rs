@@ -30,20 +30,12 @@ fn step(own: &EmptyState, states: &[Option<MachineState>]) -> Step {
 }
 
 fn assert_waits(step: &Step, words: &str) {
-    assert!(
-        matches!(step, Step::Wait(reason) if reason.contains(words)),
-        "{step:?}"
-    );
+    assert!(matches!(step, Step::Wait(reason) if reason.contains(words)), "{step:?}");
 }
 
 #[test]
 fn founding_needs_every_founder_to_answer_agree_and_commit() {
-    let with = |third| {
-        step(
-            &committed(0),
-            &[seen(committed(0)), seen(committed(1)), third],
-        )
-    };
+    let with = |third| step(&committed(0), &[seen(committed(0)), seen(committed(1)), third]);
     assert_eq!(with(seen(committed(2))), Step::Found);
     assert_waits(&with(None), "founder 2: no response");
     assert_waits(&with(seen(empty(2, 4, FOUNDING))), "the same list");
@@ -52,13 +44,7 @@ fn founding_needs_every_founder_to_answer_agree_and_commit() {
         assert_waits(&with(seen(empty(2, 3, other))), "once all have committed");
     }
     let veto = Some("store.create".to_owned());
-    assert_waits(
-        &with(seen(EmptyState {
-            veto,
-            ..committed(2)
-        })),
-        "store.create",
-    );
+    assert_waits(&with(seen(EmptyState { veto, ..committed(2) })), "store.create");
 }
 
 #[test]
@@ -74,15 +60,9 @@ fn commitment_binds_until_the_coordinator_has_moved_on() {
 #[test]
 fn member_among_the_seeds_prevents_a_founding() {
     let mut states = Vec::from_iter((0..3).map(|at| seen(empty(at, 3, None))));
-    assert_waits(
-        &step(&empty(3, 3, None), &states),
-        "not in cluster.founders",
-    );
+    assert_waits(&step(&empty(3, 3, None), &states), "not in cluster.founders");
     states.push(member(5));
-    assert_eq!(
-        step(&empty(0, 3, None), &states),
-        Step::Join(vec!["3".to_owned()])
-    );
+    assert_eq!(step(&empty(0, 3, None), &states), Step::Join(vec!["3".to_owned()]));
 }
 
 #[test]

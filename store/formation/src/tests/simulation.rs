@@ -80,10 +80,7 @@ impl World {
             0 | 1 if wipes => self.machines[at] = Machine::default(),
             0..=2 => {
                 let disk = self.machines[at].disk;
-                self.machines[at] = Machine {
-                    disk,
-                    ..Machine::default()
-                };
+                self.machines[at] = Machine { disk, ..Machine::default() };
             }
             3 => self.cut.extend([(at, other)]),
             4 => {
@@ -125,18 +122,11 @@ impl World {
             self.take_step(at);
         }
         let clusters = BTreeSet::from_iter(self.identities().iter().map(|(cluster, _)| *cluster));
-        assert!(
-            clusters.len() <= 1,
-            "MAILROOK_SIM_SEED={}: two clusters",
-            self.seed
-        );
+        assert!(clusters.len() <= 1, "MAILROOK_SIM_SEED={}: two clusters", self.seed);
     }
 
     fn identities(&self) -> Vec<Identity> {
-        self.machines
-            .iter()
-            .filter_map(|machine| machine.disk.identity)
-            .collect()
+        self.machines.iter().filter_map(|machine| machine.disk.identity).collect()
     }
 
     fn observe(&mut self, at: usize) {
@@ -146,15 +136,11 @@ impl World {
             (machine.process.unwrap() as usize % count + machine.observations.len()) % count;
         let state = match self.machines[other].disk.identity {
             _ if !self.reaches(at, other) => Err("no response".to_owned()),
-            Some((cluster, _)) => Ok(MachineState::Member {
-                cluster: cluster as u128,
-            }),
+            Some((cluster, _)) => Ok(MachineState::Member { cluster: cluster as u128 }),
             None => Ok(MachineState::Empty(self.empty_state(other))),
         };
         let address = other.to_string();
-        self.machines[at]
-            .observations
-            .push(Observation { address, state });
+        self.machines[at].observations.push(Observation { address, state });
     }
 
     fn take_step(&mut self, at: usize) {
@@ -206,11 +192,7 @@ impl World {
         let cluster = &mut self.clusters[cluster];
         cluster.is_serving |= unreplicated_groups(&view, self.machines.len()) == 0;
         let is_safe = !cluster.is_serving || cluster.voters.len() == 3;
-        assert!(
-            is_safe,
-            "MAILROOK_SIM_SEED={}: serving with one replica",
-            self.seed
-        );
+        assert!(is_safe, "MAILROOK_SIM_SEED={}: serving with one replica", self.seed);
         if view.nodes.len() >= 3 {
             cluster.voters = view.nodes[..3].iter().map(|node| node.id).collect();
         }
@@ -218,9 +200,7 @@ impl World {
 
     /// Returns the cluster as a member sees it, with only the reachable nodes.
     fn view(&self, from: usize, cluster: usize) -> PlacementInput {
-        let Cluster {
-            members, voters, ..
-        } = &self.clusters[cluster];
+        let Cluster { members, voters, .. } = &self.clusters[cluster];
         let running = members.iter().filter(|(at, id)| {
             self.reaches(from, **at) && self.machines[**at].disk.identity == Some((cluster, **id))
         });
@@ -298,10 +278,7 @@ fn run(seed: u64) -> World {
     world.cut.clear();
     for _ in 0..CALM_EVENTS_MAX {
         if world.has_converged() || world.has_lost_its_quorum() {
-            assert!(
-                wipes || world.clusters.len() == 1,
-                "MAILROOK_SIM_SEED={seed}"
-            );
+            assert!(wipes || world.clusters.len() == 1, "MAILROOK_SIM_SEED={seed}");
             return world;
         }
         world.advance();
@@ -311,11 +288,7 @@ fn run(seed: u64) -> World {
 
 #[test]
 fn founders_never_form_two_clusters_and_converge_after_faults() {
-    let number = |name: &str| {
-        std::env::var(name)
-            .ok()
-            .map(|text| text.parse::<u64>().unwrap())
-    };
+    let number = |name: &str| std::env::var(name).ok().map(|text| text.parse::<u64>().unwrap());
     if let Some(seed) = number("MAILROOK_SIM_SEED") {
         run(seed);
         return;

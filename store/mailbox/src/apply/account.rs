@@ -53,10 +53,7 @@ fn plan_mailboxes(mailboxes: &[NewMailbox]) -> HandlerResult<Vec<NewMailbox>> {
         if !names.insert(&new.name) {
             return Err(CommandRefusal::MailboxExists.into());
         }
-        if new
-            .special_use
-            .is_some_and(|special_use| !uses.insert(special_use))
-        {
+        if new.special_use.is_some_and(|special_use| !uses.insert(special_use)) {
             return Err(CommandRefusal::SpecialUseTaken.into());
         }
     }
@@ -71,15 +68,12 @@ fn plan_mailboxes(mailboxes: &[NewMailbox]) -> HandlerResult<Vec<NewMailbox>> {
         }
         if names.len() + missing.len() > MAILBOXES_MAX.min(SUBSCRIPTIONS_MAX) as usize {
             return Err(
-                CommandRefusal::Limit(format!("{MAILBOXES_MAX} mailboxes in an account")).into(),
+                CommandRefusal::Limit(format!("{MAILBOXES_MAX} mailboxes in an account")).into()
             );
         }
     }
-    let unnamed = missing.into_iter().map(|name| NewMailbox {
-        name,
-        special_use: None,
-        subscribed: false,
-    });
+    let unnamed =
+        missing.into_iter().map(|name| NewMailbox { name, special_use: None, subscribed: false });
     let mut all: Vec<_> = mailboxes.iter().cloned().chain(unnamed).collect();
     // INBOX comes first, so that it gets the first ID of the account.
     all.sort_by(|a, b| (!a.name.is_inbox(), &a.name).cmp(&(!b.name.is_inbox(), &b.name)));
@@ -117,11 +111,7 @@ mod tests {
     const DELETE: AccountOperation = AccountOperation::Account(AccountAdminOperation::Delete);
 
     fn create() -> AccountOperation {
-        let mailboxes = vec![NewMailbox {
-            name: name("a/b"),
-            special_use: None,
-            subscribed: true,
-        }];
+        let mailboxes = vec![NewMailbox { name: name("a/b"), special_use: None, subscribed: true }];
         AccountOperation::Account(AccountAdminOperation::Create {
             mailboxes,
             quota: QuotaLimit::default(),
@@ -135,11 +125,7 @@ mod tests {
         let (op, create_op) = (world.op(), world.op());
         assert_eq!(world.change_as(op, DELETE), Ok(AccountOperationReply::Done));
         assert_eq!(world.change_as(op, DELETE), Ok(AccountOperationReply::Done));
-        assert_eq!(
-            world.change(DELETE),
-            Ok(AccountOperationReply::Done),
-            "as asked"
-        );
+        assert_eq!(world.change(DELETE), Ok(AccountOperationReply::Done), "as asked");
         let gone = ShardAnswer::NoSuchAccount;
         assert_eq!(world.ask(&ShardQuery::Quota { account: ACCOUNT }), gone);
         // Nor long afterwards, when everything else has expired.
@@ -178,20 +164,15 @@ mod tests {
         let quota =
             AccountOperation::Account(AccountAdminOperation::SetQuota(QuotaLimit::default()));
         assert_eq!(to_account(quota), Err(CommandRefusal::NoSuchAccount));
-        assert_eq!(
-            world.ask(&ShardQuery::Quota { account }),
-            ShardAnswer::NoSuchAccount
-        );
+        assert_eq!(world.ask(&ShardQuery::Quota { account }), ShardAnswer::NoSuchAccount);
     }
 
     #[test]
     fn one_that_is_there_is_left_as_it_is() {
         let mut world = World::new();
         world.append(1);
-        let create = AccountAdminOperation::Create {
-            mailboxes: Vec::new(),
-            quota: QuotaLimit::default(),
-        };
+        let create =
+            AccountAdminOperation::Create { mailboxes: Vec::new(), quota: QuotaLimit::default() };
         assert_eq!(
             world.change(AccountOperation::Account(create)),
             Ok(AccountOperationReply::Done)

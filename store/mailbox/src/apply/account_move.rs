@@ -29,12 +29,7 @@ pub(crate) fn apply(
 ) -> HandlerResult<AccountMoveReply> {
     let mut account = tx.account_or_new(command.account)?;
     let known = account.record.last_move;
-    let found = check_step(
-        known,
-        account.record.is_live(),
-        command.token,
-        &command.step,
-    );
+    let found = check_step(known, account.record.is_live(), command.token, &command.step);
     if found == MoveStepStatus::Stale {
         let is_missing = known.is_none() && !account.record.is_live();
         return Err(match &command.step {
@@ -55,24 +50,18 @@ pub(crate) fn apply(
         (AccountMoveStep::Fence, found) => fence(&mut account, stage, found)?,
         (AccountMoveStep::Return, found) => return_to_service(&mut account, stage, found, at)?,
         (_, MoveStepStatus::Done) => AccountMoveReply::Done,
-        (AccountMoveStep::Begin, _) => clear(
-            &mut account,
-            AccountMoveStage::Clearing,
-            AccountMoveStage::Incoming,
-            at,
-        )?,
+        (AccountMoveStep::Begin, _) => {
+            clear(&mut account, AccountMoveStage::Clearing, AccountMoveStage::Incoming, at)?
+        }
         (AccountMoveStep::Install(pairs), _) => install(&mut account, pairs)?,
         (AccountMoveStep::InstallUploaded { upload, digests }, _) => {
             install_uploaded(&mut account, *upload, digests)?
         }
         (AccountMoveStep::Complete { record }, _) => complete(&mut account, record)?,
         (AccountMoveStep::Open, _) => open(&mut account)?,
-        (AccountMoveStep::Drop | AccountMoveStep::Discard, _) => clear(
-            &mut account,
-            AccountMoveStage::Dropping,
-            AccountMoveStage::Gone,
-            at,
-        )?,
+        (AccountMoveStep::Drop | AccountMoveStep::Discard, _) => {
+            clear(&mut account, AccountMoveStage::Dropping, AccountMoveStage::Gone, at)?
+        }
     };
     account.commit();
     Ok(reply)
@@ -130,9 +119,9 @@ fn delete_change_notes(
 /// Builds the reply to a move step that deletes these keys.
 fn step_progress(keys: &[Vec<u8>]) -> AccountMoveReply {
     match keys.last() {
-        Some(last) if keys.len() >= MOVE_DELETED_KEYS_MAX => AccountMoveReply::More {
-            cursor: last.clone(),
-        },
+        Some(last) if keys.len() >= MOVE_DELETED_KEYS_MAX => {
+            AccountMoveReply::More { cursor: last.clone() }
+        }
         _ => AccountMoveReply::Done,
     }
 }
@@ -150,12 +139,7 @@ fn keys_to_delete(
         true => cursor.to_vec(),
         false => start,
     };
-    scan::first_keys(
-        account.view.as_read_view(),
-        &start,
-        end,
-        MOVE_DELETED_KEYS_MAX,
-    )
+    scan::first_keys(account.view.as_read_view(), &start, end, MOVE_DELETED_KEYS_MAX)
 }
 
 fn fence(
@@ -171,10 +155,7 @@ fn fence(
         account.set_stage(AccountMoveStage::Fenced(round));
         account.notify_watchers();
     }
-    let record = AccountRecord {
-        last_move: None,
-        ..account.record.clone()
-    };
+    let record = AccountRecord { last_move: None, ..account.record.clone() };
     let record = record.encode();
     Ok(AccountMoveReply::Fenced { record })
 }
@@ -223,19 +204,10 @@ fn mailboxes_to_purge(account: &AccountEdit<'_>) -> Result<Vec<MailboxId>, KvErr
         // Seek from mailbox to mailbox, as each may have many records.
         loop {
             let mut next = None;
-            scan(
-                account.view.as_read_view(),
-                KeySpace::Index,
-                &start,
-                &end,
-                |key, _| {
-                    next = key
-                        .get(prefix.len()..)
-                        .and_then(<[u8]>::first_chunk)
-                        .copied();
-                    Ok(ControlFlow::Break(()))
-                },
-            )?;
+            scan(account.view.as_read_view(), KeySpace::Index, &start, &end, |key, _| {
+                next = key.get(prefix.len()..).and_then(<[u8]>::first_chunk).copied();
+                Ok(ControlFlow::Break(()))
+            })?;
             let Some(next) = next else {
                 break;
             };
@@ -355,10 +327,7 @@ fn to_new_body(message: &MovedMessageDetail) -> NewMessageBody {
         hash: message.hash,
         size: message.body_size,
         crlf_growth: 0,
-        source: message
-            .source
-            .clone()
-            .unwrap_or(BodySource::Inline(Vec::new())),
+        source: message.source.clone().unwrap_or(BodySource::Inline(Vec::new())),
         detail: Vec::new(),
         signature: Vec::new(),
     }
@@ -387,9 +356,7 @@ fn install_key_value(account: &mut AccountEdit<'_>, pair: &MovedKeyValue) -> Res
         // The expiry scan never revisits times that it has already passed.
         let time_ms = time_ms.max(account.expired_until_ms() + 1);
         let queue_key = key::expiry(time_ms, &expiring);
-        account
-            .view
-            .put(KeySpace::Index, queue_key, PRESENT.to_vec());
+        account.view.put(KeySpace::Index, queue_key, PRESENT.to_vec());
     }
     account.put(pair.key.clone(), old.as_deref(), value.to_vec());
     Ok(())
@@ -402,10 +369,9 @@ fn install_message(
 ) -> Result<(), KvError> {
     body::add_reference(account.view, account.now, &to_new_body(message), 1)?;
     let id = id_of_message(key)?;
-    for (part, bytes) in [
-        (detail_table::DETAIL, &message.detail),
-        (detail_table::SIGNATURE, &message.signature),
-    ] {
+    for (part, bytes) in
+        [(detail_table::DETAIL, &message.detail), (detail_table::SIGNATURE, &message.signature)]
+    {
         let key = key::message_entry(account.id, part, id);
         account.view.put(KeySpace::Detail, key, bytes.clone());
     }
@@ -426,9 +392,7 @@ fn delete_expiry(
     if let Some(value) = value
         && let Some((expiring, time_ms)) = expiry_of(account.id, key, value)?
     {
-        account
-            .view
-            .delete(KeySpace::Index, key::expiry(time_ms, &expiring));
+        account.view.delete(KeySpace::Index, key::expiry(time_ms, &expiring));
     }
     Ok(())
 }
@@ -442,9 +406,7 @@ fn delete_key_value(
     if key::account_table_of(account.id, &key) == Some(account_table::MESSAGE) {
         let id = id_of_message(&key)?;
         for part in [detail_table::DETAIL, detail_table::SIGNATURE] {
-            account
-                .view
-                .delete(KeySpace::Detail, key::message_entry(account.id, part, id));
+            account.view.delete(KeySpace::Detail, key::message_entry(account.id, part, id));
         }
         body::release_reference(account.view, account.now, &MessageRecord::decode(old)?.hash)?;
     }
@@ -460,10 +422,7 @@ fn complete(account: &mut AccountEdit<'_>, record: &[u8]) -> HandlerResult<Accou
         return Ok(AccountMoveReply::Mismatch);
     }
     let last_move = account.record.last_move;
-    account.record = AccountRecord {
-        last_move,
-        ..record
-    };
+    account.record = AccountRecord { last_move, ..record };
     account.set_stage(AccountMoveStage::Complete);
     Ok(AccountMoveReply::Done)
 }
@@ -479,11 +438,7 @@ fn clear(
     let sum = account.record.sum;
     let last_move = account.record.last_move;
     // The counters are wrong while data is being deleted.
-    account.record = AccountRecord {
-        sum,
-        last_move,
-        ..AccountRecord::default()
-    };
+    account.record = AccountRecord { sum, last_move, ..AccountRecord::default() };
     account.set_stage(meanwhile);
     let prefix = key::account_prefix(account.id);
     if !cursor.starts_with(&prefix) {
@@ -517,18 +472,13 @@ fn is_empty(account: &AccountEdit<'_>) -> Result<bool, KvError> {
     let prefix = key::account_prefix(account.id);
     let own = key::account(account.id);
     let mut empty = true;
-    scan_prefix(
-        account.view.as_read_view(),
-        KeySpace::Index,
-        &prefix,
-        |key, _| {
-            if key == own {
-                return Ok(ControlFlow::Continue(()));
-            }
-            empty = false;
-            Ok(ControlFlow::Break(()))
-        },
-    )?;
+    scan_prefix(account.view.as_read_view(), KeySpace::Index, &prefix, |key, _| {
+        if key == own {
+            return Ok(ControlFlow::Continue(()));
+        }
+        empty = false;
+        Ok(ControlFlow::Break(()))
+    })?;
     Ok(empty)
 }
 

@@ -22,10 +22,8 @@ pub(crate) fn apply(
     }
     check_bounds(annotations)?;
     // If a name is repeated, the last value wins.
-    let by_entry: BTreeMap<&str, Option<&[u8]>> = annotations
-        .iter()
-        .map(|new| (&*new.entry, new.value.as_deref()))
-        .collect();
+    let by_entry: BTreeMap<&str, Option<&[u8]>> =
+        annotations.iter().map(|new| (&*new.entry, new.value.as_deref())).collect();
     let mut edit = AnnotationEdit::open(account)?;
     for (entry, value) in by_entry {
         edit.set(account, mailbox, entry, value)?;
@@ -75,33 +73,22 @@ mod tests {
             value: value.map(<[u8]>::to_vec),
         };
         let annotations = annotations.iter().map(new).collect();
-        world.change(AccountOperation::Annotate {
-            mailbox,
-            annotations,
-        })
+        world.change(AccountOperation::Annotate { mailbox, annotations })
     }
 
     /// Annotations of a mailbox, as `entry=value`.
     fn told(world: &World, mailbox: MailboxId) -> Vec<String> {
-        let query = ShardQuery::Annotations {
-            account: ACCOUNT,
-            mailbox: Some(mailbox),
-            with_values: true,
-        };
+        let query =
+            ShardQuery::Annotations { account: ACCOUNT, mailbox: Some(mailbox), with_values: true };
         let ShardAnswer::Annotations(all) = world.ask(&query) else {
             panic!("no annotations");
         };
         let text = |value: &[u8]| String::from_utf8_lossy(value).into_owned();
-        all.iter()
-            .map(|one| format!("{}={}", one.entry, text(&one.value)))
-            .collect()
+        all.iter().map(|one| format!("{}={}", one.entry, text(&one.value))).collect()
     }
 
     fn changes(world: &World, since: ModSeq) -> AccountChanges {
-        match world.ask(&ShardQuery::AccountChanges {
-            account: ACCOUNT,
-            since,
-        }) {
+        match world.ask(&ShardQuery::AccountChanges { account: ACCOUNT, since }) {
             ShardAnswer::AccountChanges(changes) => changes,
             other => panic!("no changes: {other:?}"),
         }
@@ -117,12 +104,7 @@ mod tests {
         set(&mut world, INBOX, &second).unwrap();
         assert_eq!(told(&world, INBOX), ["/private/b=", "/private/comment=a"]);
         assert_eq!(told(&world, SERVER_MAILBOX_ID), [""; 0]);
-        set(
-            &mut world,
-            SERVER_MAILBOX_ID,
-            &[("/private/comment", Some(b"s"))],
-        )
-        .unwrap();
+        set(&mut world, SERVER_MAILBOX_ID, &[("/private/comment", Some(b"s"))]).unwrap();
         assert_eq!(told(&world, SERVER_MAILBOX_ID), ["/private/comment=s"]);
         let gone = set(&mut world, MailboxId(77), &[("/private/b", None)]);
         assert_eq!(gone, Err(CommandRefusal::NoSuchMailbox));
@@ -150,17 +132,10 @@ mod tests {
         for mailbox in [INBOX, old] {
             assert_eq!(told(&world, mailbox), ["/private/comment=in"]);
         }
-        world
-            .change(AccountOperation::DeleteMailbox(name("b")))
-            .unwrap();
+        world.change(AccountOperation::DeleteMailbox(name("b"))).unwrap();
         world.apply(&ShardCommand::Tick);
         assert_eq!(told(&world, id), [""; 0]);
-        set(
-            &mut world,
-            SERVER_MAILBOX_ID,
-            &[("/private/comment", Some(b"s"))],
-        )
-        .unwrap();
+        set(&mut world, SERVER_MAILBOX_ID, &[("/private/comment", Some(b"s"))]).unwrap();
         let delete = AccountOperation::Account(AccountAdminOperation::Delete);
         world.change(delete).unwrap();
         for _ in 0..3 {
@@ -182,10 +157,7 @@ mod tests {
             let entry = format!("/private/{n:03}");
             set(&mut world, INBOX, &[(&entry, Some(&value))]).unwrap();
         }
-        let many = [
-            ("/private/y", Some(&value[..])),
-            ("/private/z", Some(&value)),
-        ];
+        let many = [("/private/y", Some(&value[..])), ("/private/z", Some(&value))];
         let refused = set(&mut world, INBOX, &many);
         assert_eq!(refused, Err(CommandRefusal::TooManyAnnotations));
         assert_eq!(told(&world, INBOX).len() as u64, fit);
@@ -206,15 +178,9 @@ mod tests {
         assert_eq!(ids(&changes(&world, start.modseq)), []);
         world.append(2);
         let next = changes(&world, start.modseq);
-        assert_eq!(
-            (ids(&next), next.names_digest),
-            (vec![INBOX], start.names_digest)
-        );
+        assert_eq!((ids(&next), next.names_digest), (vec![INBOX], start.names_digest));
         assert_eq!(next.changed[0].messages, 2);
-        let subscribe = AccountOperation::Subscribe {
-            name: name("a"),
-            subscribed: true,
-        };
+        let subscribe = AccountOperation::Subscribe { name: name("a"), subscribed: true };
         world.change(subscribe).unwrap();
         let subscribed = changes(&world, next.modseq);
         assert_eq!(ids(&subscribed), []);

@@ -193,35 +193,18 @@ mod tests {
         world.append(3);
         world.append(2);
         assert_eq!(world.uids(INBOX), "1:5");
-        let modseqs: Vec<_> = world
-            .index(INBOX)
-            .iter()
-            .map(|entry| entry.modseq.0)
-            .collect();
+        let modseqs: Vec<_> = world.index(INBOX).iter().map(|entry| entry.modseq.0).collect();
         assert_eq!(modseqs, [2, 2, 2, 3, 3]);
         let status = world.status(INBOX);
-        assert_eq!(
-            (status.messages, status.unseen, status.size_bytes),
-            (5, 5, 500)
-        );
+        assert_eq!((status.messages, status.unseen, status.size_bytes), (5, 5, 500));
     }
 
     #[test]
     fn refuses_all_if_one_does_not_fit() {
         let mut world = World::new();
-        let quota = QuotaLimit {
-            storage_bytes: Some(250),
-            messages: None,
-        };
-        world
-            .change(AccountOperation::Account(AccountAdminOperation::SetQuota(
-                quota,
-            )))
-            .unwrap();
-        assert_eq!(
-            world.change(append(MailboxRef::Id(INBOX), 3)),
-            Err(CommandRefusal::OverQuota)
-        );
+        let quota = QuotaLimit { storage_bytes: Some(250), messages: None };
+        world.change(AccountOperation::Account(AccountAdminOperation::SetQuota(quota))).unwrap();
+        assert_eq!(world.change(append(MailboxRef::Id(INBOX), 3)), Err(CommandRefusal::OverQuota));
         assert_eq!(world.uids(INBOX), "");
         world.append(2);
         assert_eq!(world.uids(INBOX), "1:2");
@@ -240,11 +223,7 @@ mod tests {
             Err(CommandRefusal::BodyMissing)
         );
         // The same operation succeeds once the body comes with it.
-        assert!(
-            world
-                .change_as(op, append(MailboxRef::Id(INBOX), 2))
-                .is_ok()
-        );
+        assert!(world.change_as(op, append(MailboxRef::Id(INBOX), 2)).is_ok());
         assert_eq!(world.uids(INBOX), "1:2");
     }
 
@@ -254,15 +233,10 @@ mod tests {
         change: &AccountOperation,
         codec: BodyChunkCodec,
     ) -> AccountOperation {
-        let AccountOperation::Append(to) = change else {
-            unreachable!()
-        };
+        let AccountOperation::Append(to) = change else { unreachable!() };
         let mut digests = Vec::new();
         for (index, piece) in (0..).zip(to.encode().chunks(100)) {
-            let chunk = BodyChunk {
-                codec,
-                bytes: piece.to_vec(),
-            };
+            let chunk = BodyChunk { codec, bytes: piece.to_vec() };
             digests.push(*blake3::hash(piece).as_bytes());
             let expires = Timestamp(world.now + 60_000);
             let reply = world.apply(&ShardCommand::Upload(UploadChunkCommand {
@@ -273,10 +247,7 @@ mod tests {
             }));
             assert_eq!(reply, ShardReply::Uploaded(Ok(())));
         }
-        AccountOperation::AppendUploaded {
-            upload: UPLOAD,
-            digests,
-        }
+        AccountOperation::AppendUploaded { upload: UPLOAD, digests }
     }
 
     const UPLOAD: UploadId = UploadId(9);
@@ -332,10 +303,7 @@ mod tests {
     fn an_unknown_mailbox_is_not_made() {
         let mut world = World::new();
         let to = MailboxRef::Name(name("nowhere"));
-        assert_eq!(
-            world.change(append(to, 1)),
-            Err(CommandRefusal::NoSuchMailbox)
-        );
+        assert_eq!(world.change(append(to, 1)), Err(CommandRefusal::NoSuchMailbox));
         assert_eq!(world.names(), ["INBOX"]);
     }
 }

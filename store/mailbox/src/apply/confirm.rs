@@ -26,10 +26,7 @@ pub(crate) fn apply(
     tx: &mut ShardTransaction<'_>,
     confirmations: &[DeliveryAckConfirmation],
 ) -> Result<ConfirmResult, KvError> {
-    let mut result = ConfirmResult {
-        elsewhere: Vec::new(),
-        kept: 0,
-    };
+    let mut result = ConfirmResult { elsewhere: Vec::new(), kept: 0 };
     for confirmation in confirmations {
         let Some(mut account) = tx.account(confirmation.account)? else {
             continue;
@@ -54,10 +51,7 @@ pub(crate) fn apply(
             Some(known) => {
                 let record = DeduplicationRecord {
                     expires_ms: account.now.saturating_add(millis(CONFIRMED_KEY_RETENTION)),
-                    transmission: Some(AcceptedTransmission {
-                        is_confirmed: true,
-                        ..known
-                    }),
+                    transmission: Some(AcceptedTransmission { is_confirmed: true, ..known }),
                     ..stored.record
                 };
                 stored.replace(&mut account, record);

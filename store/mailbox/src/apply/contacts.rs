@@ -25,25 +25,15 @@ pub(crate) fn apply(
         return Err(CommandRefusal::Limit(text).into());
     }
     let counters = contact_records::read(account.view.as_read_view(), account.id)?;
-    let old_state = ContactsState {
-        epoch: account.record.skips.0,
-        version: counters.version,
-    };
-    if operation
-        .if_in_state
-        .is_some_and(|state| state != old_state)
-    {
+    let old_state = ContactsState { epoch: account.record.skips.0, version: counters.version };
+    if operation.if_in_state.is_some_and(|state| state != old_state) {
         return Ok(AccountOperationReply::Contacts(None));
     }
     let mut edit = ContactsEdit { account, counters };
     let mut outcomes = Vec::with_capacity(writes.len());
     for write in writes {
         outcomes.push(match write {
-            CardWrite::Create {
-                key,
-                token,
-                content,
-            } => edit.create(*key, *token, content)?,
+            CardWrite::Create { key, token, content } => edit.create(*key, *token, content)?,
             CardWrite::Update(card) => edit.update(card)?,
             CardWrite::Destroy(id) => edit.destroy(*id)?,
         });
@@ -54,10 +44,7 @@ pub(crate) fn apply(
     }
     Ok(AccountOperationReply::Contacts(Some(ContactsChanged {
         old_state,
-        new_state: ContactsState {
-            version,
-            ..old_state
-        },
+        new_state: ContactsState { version, ..old_state },
         outcomes,
     })))
 }

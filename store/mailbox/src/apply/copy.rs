@@ -58,12 +58,10 @@ pub(crate) fn copy_or_move(
     target.make_room(count(wanted))?;
     let mut entries = Vec::with_capacity(count(wanted) as usize);
     for (block, bits) in wanted {
-        let _ = source
-            .source(account)
-            .entries(*block, bits, |_, _, entry| {
-                entries.push(entry);
-                ControlFlow::Continue(())
-            })?;
+        let _ = source.source(account).entries(*block, bits, |_, _, entry| {
+            entries.push(entry);
+            ControlFlow::Continue(())
+        })?;
     }
     let remove_originals = matches!(room, CopyQuota::ReplacesOriginals | CopyQuota::RenamesInbox);
     if !remove_originals && room != CopyQuota::Checked {
@@ -105,13 +103,7 @@ pub(crate) fn copy_or_move(
         modseq = source.record.highest_modseq;
         source.commit(account);
     }
-    Ok(CopyResult {
-        mailbox: to,
-        uid_validity,
-        from: uid_set(wanted),
-        to: copies,
-        modseq,
-    })
+    Ok(CopyResult { mailbox: to, uid_validity, from: uid_set(wanted), to: copies, modseq })
 }
 
 /// Refuses if a message would exceed the limit on its copies. Copies that were moved away count
@@ -192,10 +184,7 @@ mod tests {
         let mut world = World::new();
         world.append(3);
         let other = world.create("other").unwrap();
-        let flags = Flags {
-            keywords: vec![Keyword::parse("Work").unwrap()],
-            ..Flags::default()
-        };
+        let flags = Flags { keywords: vec![Keyword::parse("Work").unwrap()], ..Flags::default() };
         let update = FlagUpdate::Add;
         world
             .change(AccountOperation::StoreFlags {
@@ -227,24 +216,11 @@ mod tests {
         let mut world = World::new();
         world.append(3);
         let other = world.create("other").unwrap();
-        let quota = QuotaLimit {
-            storage_bytes: None,
-            messages: Some(3),
-        };
-        world
-            .change(AccountOperation::Account(AccountAdminOperation::SetQuota(
-                quota,
-            )))
-            .unwrap();
-        assert_eq!(
-            world.change(copy("1", other, false)),
-            Err(CommandRefusal::OverQuota)
-        );
+        let quota = QuotaLimit { storage_bytes: None, messages: Some(3) };
+        world.change(AccountOperation::Account(AccountAdminOperation::SetQuota(quota))).unwrap();
+        assert_eq!(world.change(copy("1", other, false)), Err(CommandRefusal::OverQuota));
         assert!(world.change(copy("1:2", other, true)).is_ok());
-        assert_eq!(
-            (world.uids(INBOX), world.uids(other)),
-            ("3".to_owned(), "1:2".to_owned())
-        );
+        assert_eq!((world.uids(INBOX), world.uids(other)), ("3".to_owned(), "1:2".to_owned()));
         assert_eq!(world.changes(3).vanished, Some(set("1:2")));
     }
 
@@ -262,15 +238,8 @@ mod tests {
         let Ok(AccountOperationReply::Created(trash)) = world.change(trash) else {
             panic!("no trash")
         };
-        let quota = QuotaLimit {
-            storage_bytes: Some(1),
-            messages: Some(3),
-        };
-        world
-            .change(AccountOperation::Account(AccountAdminOperation::SetQuota(
-                quota,
-            )))
-            .unwrap();
+        let quota = QuotaLimit { storage_bytes: Some(1), messages: Some(3) };
+        world.change(AccountOperation::Account(AccountAdminOperation::SetQuota(quota))).unwrap();
         let delete = |to| AccountOperation::CopyWithTrashRoom {
             mailbox: INBOX,
             uids: set("1"),
@@ -278,10 +247,7 @@ mod tests {
         };
         assert_eq!(world.change(delete(other)), Err(CommandRefusal::OverQuota));
         // Logs from below feature level 9 contain this operation.
-        assert_eq!(
-            world.change(copy("1", trash, false)),
-            Err(CommandRefusal::OverQuota)
-        );
+        assert_eq!(world.change(copy("1", trash, false)), Err(CommandRefusal::OverQuota));
         for _ in 0..1_000 {
             assert!(world.change(delete(trash)).is_ok());
         }

@@ -52,21 +52,13 @@ mod tests {
             special_use: Some(SpecialUse::Sent),
             subscribed: true,
         };
-        world
-            .change(AccountOperation::CreateMailbox(new("Sent")))
-            .unwrap();
+        world.change(AccountOperation::CreateMailbox(new("Sent"))).unwrap();
         assert_eq!(
             world.change(AccountOperation::CreateMailbox(new("Sent2"))),
             Err(CommandRefusal::SpecialUseTaken)
         );
-        world
-            .change(AccountOperation::DeleteMailbox(name("Sent")))
-            .unwrap();
-        assert!(
-            world
-                .change(AccountOperation::CreateMailbox(new("Sent2")))
-                .is_ok()
-        );
+        world.change(AccountOperation::DeleteMailbox(name("Sent"))).unwrap();
+        assert!(world.change(AccountOperation::CreateMailbox(new("Sent2"))).is_ok());
     }
 
     #[test]
@@ -78,9 +70,7 @@ mod tests {
             let uid_validity = world.status(id).uid_validity.get();
             assert!(uid_validity > last);
             last = uid_validity;
-            world
-                .change(AccountOperation::DeleteMailbox(name("again")))
-                .unwrap();
+            world.change(AccountOperation::DeleteMailbox(name("again"))).unwrap();
         }
     }
 }

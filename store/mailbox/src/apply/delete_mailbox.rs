@@ -58,16 +58,10 @@ mod tests {
         };
         let first = world.create("a").unwrap();
         world.change(append(MailboxRef::Id(first), 1)).unwrap();
-        assert_eq!(
-            world.change(destroy(first, false)),
-            Err(CommandRefusal::MailboxHasMessages)
-        );
+        assert_eq!(world.change(destroy(first, false)), Err(CommandRefusal::MailboxHasMessages));
         world.change(destroy(first, true)).unwrap();
         let second = world.create("a").unwrap();
-        assert_eq!(
-            world.change(destroy(first, true)),
-            Err(CommandRefusal::NoSuchMailbox)
-        );
+        assert_eq!(world.change(destroy(first, true)), Err(CommandRefusal::NoSuchMailbox));
         // IMAP has marked its message as deleted.
         world.change(append(MailboxRef::Id(second), 1)).unwrap();
         let mark = AccountOperation::StoreFlags {
@@ -86,12 +80,8 @@ mod tests {
     fn takes_the_messages_but_not_the_children() {
         let mut world = World::new();
         world.create("a/b").unwrap();
-        world
-            .change(append(MailboxRef::Name(name("a")), 3))
-            .unwrap();
-        world
-            .change(AccountOperation::DeleteMailbox(name("a")))
-            .unwrap();
+        world.change(append(MailboxRef::Name(name("a")), 3)).unwrap();
+        world.change(AccountOperation::DeleteMailbox(name("a"))).unwrap();
         assert_eq!(world.names(), ["INBOX", "a/b"]);
         assert_eq!(
             world.change(AccountOperation::DeleteMailbox(name("a"))),
@@ -113,9 +103,7 @@ mod tests {
         for _ in 0..10 {
             world.change(append(MailboxRef::Id(id), 20)).unwrap();
         }
-        world
-            .change(AccountOperation::DeleteMailbox(name("large")))
-            .unwrap();
+        world.change(AccountOperation::DeleteMailbox(name("large"))).unwrap();
         for _ in 0..3 {
             world.apply(&ShardCommand::Tick);
         }

@@ -107,17 +107,10 @@ fn deliver_to(
     // cached.
     let is_incomplete = |outcome: &DeliveryOutcome| {
         use CommandRefusal::{BodyMissing, TransmissionTimeNeeded};
-        matches!(
-            outcome,
-            DeliveryOutcome::Refused(BodyMissing | TransmissionTimeNeeded)
-        )
+        matches!(outcome, DeliveryOutcome::Refused(BodyMissing | TransmissionTimeNeeded))
     };
     if !outcomes.iter().any(is_incomplete) {
-        cache.store_reply(
-            &mut account,
-            &command.op,
-            CachedReply::Delivery(outcomes.clone()),
-        );
+        cache.store_reply(&mut account, &command.op, CachedReply::Delivery(outcomes.clone()));
     }
     account.commit();
     queue::add_messages(tx, &outgoing)?;
@@ -165,9 +158,7 @@ fn deliver(
             begun,
             is_salvage: matches!(sieve, SieveCheck::Salvaged(_)),
         };
-        return scripted
-            .apply(account, outgoing)
-            .map(DeliveryOutcome::Delivered);
+        return scripted.apply(account, outgoing).map(DeliveryOutcome::Delivered);
     }
     mailbox.make_room(1)?;
     let size = message_size(&command.body, &recipient.prefix)?;
@@ -188,9 +179,7 @@ fn deliver(
     let added = mailbox.add(account, vec![entry])?;
     let delivered = DeliveredMessageLocation {
         mailbox: mailbox.id,
-        uid: added
-            .first()
-            .ok_or(Damage("a delivered message was not assigned a UID"))?,
+        uid: added.first().ok_or(Damage("a delivered message was not assigned a UID"))?,
     };
     mailbox.commit(account);
     store_key(account, command, begun, delivered)?;
@@ -272,10 +261,7 @@ fn accept_again(
         ..known.record
     };
     known.replace(account, record);
-    Ok(DeliveredMessageLocation {
-        mailbox: known.mailbox,
-        uid,
-    })
+    Ok(DeliveredMessageLocation { mailbox: known.mailbox, uid })
 }
 
 /// Returns the keywords that fit within the mailbox's limit. The rest are dropped, so that the
@@ -351,10 +337,7 @@ mod tests {
             uid: Uid::new(uid).unwrap(),
             key: DeduplicationKey([7; 32]),
         };
-        assert_eq!(
-            world.apply(&ShardCommand::Confirm(vec![confirmation])),
-            ShardReply::Done
-        );
+        assert_eq!(world.apply(&ShardCommand::Confirm(vec![confirmation])), ShardReply::Done);
     }
 
     /// Two front ends hang while they carry a message. Its client gives both up, sends it through a
@@ -375,10 +358,7 @@ mod tests {
         confirm(&mut world, 1);
         world.now += 20_000;
         for late in &late {
-            assert_eq!(
-                transmit(&mut world, late, begun_ms),
-                [DeliveryOutcome::Duplicate(at(1))]
-            );
+            assert_eq!(transmit(&mut world, late, begun_ms), [DeliveryOutcome::Duplicate(at(1))]);
         }
         // A device has the same alarm again.
         let on_purpose = attempt(&mut world, 4);
@@ -402,18 +382,12 @@ mod tests {
         let mut world = World::new();
         let (first, second) = (attempt(&mut world, 1), attempt(&mut world, 2));
         let begun_ms = world.now;
-        assert_eq!(
-            transmit(&mut world, &first, begun_ms),
-            [DeliveryOutcome::Delivered(at(1))]
-        );
+        assert_eq!(transmit(&mut world, &first, begun_ms), [DeliveryOutcome::Delivered(at(1))]);
         let second_begun_ms = world.now;
         world.now += 5_000;
         let third = attempt(&mut world, 3);
         let begun_ms = world.now;
-        assert_eq!(
-            transmit(&mut world, &third, begun_ms),
-            [DeliveryOutcome::Duplicate(at(1))]
-        );
+        assert_eq!(transmit(&mut world, &third, begun_ms), [DeliveryOutcome::Duplicate(at(1))]);
         confirm(&mut world, 1);
         assert_eq!(
             transmit(&mut world, &second, second_begun_ms),
@@ -437,10 +411,7 @@ mod tests {
     }
 
     fn at(uid: u32) -> DeliveredMessageLocation {
-        DeliveredMessageLocation {
-            mailbox: INBOX,
-            uid: Uid::new(uid).unwrap(),
-        }
+        DeliveredMessageLocation { mailbox: INBOX, uid: Uid::new(uid).unwrap() }
     }
 
     #[test]
@@ -448,14 +419,8 @@ mod tests {
         let mut world = World::new();
         let first = world.delivery(7);
         let again = world.delivery(7);
-        assert_eq!(
-            deliver(&mut world, &first),
-            [DeliveryOutcome::Delivered(at(1))]
-        );
-        assert_eq!(
-            deliver(&mut world, &again),
-            [DeliveryOutcome::Duplicate(at(1))]
-        );
+        assert_eq!(deliver(&mut world, &first), [DeliveryOutcome::Delivered(at(1))]);
+        assert_eq!(deliver(&mut world, &again), [DeliveryOutcome::Duplicate(at(1))]);
         assert_eq!(world.uids(INBOX), "1");
     }
 
@@ -471,20 +436,11 @@ mod tests {
             uid: Uid::MIN,
             key: DeduplicationKey([7; 32]),
         });
-        assert_eq!(
-            deliver(&mut world, &second),
-            [DeliveryOutcome::Delivered(at(2))]
-        );
+        assert_eq!(deliver(&mut world, &second), [DeliveryOutcome::Delivered(at(2))]);
         // The repeated command does not confirm its own deliveries.
-        assert_eq!(
-            deliver(&mut world, &second),
-            [DeliveryOutcome::Delivered(at(2))]
-        );
+        assert_eq!(deliver(&mut world, &second), [DeliveryOutcome::Delivered(at(2))]);
         let third = world.delivery(7);
-        assert_eq!(
-            deliver(&mut world, &third),
-            [DeliveryOutcome::Duplicate(at(2))]
-        );
+        assert_eq!(deliver(&mut world, &third), [DeliveryOutcome::Duplicate(at(2))]);
     }
 
     /// The confirmation was delayed, and meanwhile its repetition arrived and the same bytes were
@@ -504,22 +460,13 @@ mod tests {
         };
         world.apply(&confirmed(1));
         let second = world.delivery(7);
-        assert_eq!(
-            deliver(&mut world, &second),
-            [DeliveryOutcome::Delivered(at(2))]
-        );
+        assert_eq!(deliver(&mut world, &second), [DeliveryOutcome::Delivered(at(2))]);
         world.apply(&confirmed(1));
         let again = world.delivery(7);
-        assert_eq!(
-            deliver(&mut world, &again),
-            [DeliveryOutcome::Duplicate(at(2))]
-        );
+        assert_eq!(deliver(&mut world, &again), [DeliveryOutcome::Duplicate(at(2))]);
         world.apply(&confirmed(2));
         let third = world.delivery(7);
-        assert_eq!(
-            deliver(&mut world, &third),
-            [DeliveryOutcome::Delivered(at(3))]
-        );
+        assert_eq!(deliver(&mut world, &third), [DeliveryOutcome::Delivered(at(3))]);
     }
 
     #[test]
@@ -529,10 +476,7 @@ mod tests {
         deliver(&mut world, &first);
         world.now += 7 * 86_400_000;
         let late = world.delivery(7);
-        assert_eq!(
-            deliver(&mut world, &late),
-            [DeliveryOutcome::Delivered(at(2))]
-        );
+        assert_eq!(deliver(&mut world, &late), [DeliveryOutcome::Delivered(at(2))]);
     }
 
     #[test]
@@ -547,16 +491,8 @@ mod tests {
             prefix: Vec::new(),
             flags: mailrook_types::Flags::default(),
         };
-        delivery.recipients = vec![
-            to(1, "lists"),
-            to(5, "lists"),
-            to(1, "gone"),
-            to(1, "INBOX"),
-        ];
-        let in_lists = DeliveredMessageLocation {
-            mailbox: lists,
-            uid: Uid::MIN,
-        };
+        delivery.recipients = vec![to(1, "lists"), to(5, "lists"), to(1, "gone"), to(1, "INBOX")];
+        let in_lists = DeliveredMessageLocation { mailbox: lists, uid: Uid::MIN };
         let outcomes = [
             DeliveryOutcome::Delivered(in_lists),
             DeliveryOutcome::Refused(CommandRefusal::NoSuchAccount),
@@ -573,14 +509,9 @@ mod tests {
     fn what_is_judged_anew_is_no_other_message() {
         let mut world = World::new();
         let (lists, junk) = (world.create("lists").unwrap(), "Junk");
-        let new_junk = NewMailbox {
-            name: name(junk),
-            special_use: Some(SpecialUse::Junk),
-            subscribed: true,
-        };
-        world
-            .change(AccountOperation::CreateMailbox(new_junk))
-            .unwrap();
+        let new_junk =
+            NewMailbox { name: name(junk), special_use: Some(SpecialUse::Junk), subscribed: true };
+        world.change(AccountOperation::CreateMailbox(new_junk)).unwrap();
         for (key, address) in [(7, None), (8, Some("lists"))] {
             for junk_first in [true, false] {
                 let key = key + 10 * u8::from(junk_first);
@@ -609,11 +540,7 @@ mod tests {
     #[test]
     fn a_deleted_account_gets_nothing() {
         let mut world = World::new();
-        world
-            .change(AccountOperation::Account(
-                crate::AccountAdminOperation::Delete,
-            ))
-            .unwrap();
+        world.change(AccountOperation::Account(crate::AccountAdminOperation::Delete)).unwrap();
         let delivery = world.delivery(7);
         assert_eq!(
             deliver(&mut world, &delivery),

@@ -18,9 +18,7 @@ pub(crate) fn expunge_deleted(
     let mailbox = MailboxEdit::open(account, id)?;
     let gone = match mailbox.record.deleted {
         0 => UidSelection::new(),
-        _ => mailbox
-            .source(account)
-            .select(uids, |block| block.deleted)?,
+        _ => mailbox.source(account).select(uids, |block| block.deleted)?,
     };
     remove(account, mailbox, &gone)
 }
@@ -58,28 +56,13 @@ mod tests {
         let mut world = World::new();
         world.append(5);
         world.flag("2:4", SystemFlags::DELETED);
-        let some = AccountOperation::Expunge {
-            mailbox: INBOX,
-            uids: Some(set("1:2")),
-        };
-        let gone = AccountOperationReply::Expunged {
-            uids: set("2"),
-            modseq: ModSeq(4),
-        };
+        let some = AccountOperation::Expunge { mailbox: INBOX, uids: Some(set("1:2")) };
+        let gone = AccountOperationReply::Expunged { uids: set("2"), modseq: ModSeq(4) };
         assert_eq!(world.change(some), Ok(gone));
-        let rest = AccountOperation::Expunge {
-            mailbox: INBOX,
-            uids: None,
-        };
-        let gone = AccountOperationReply::Expunged {
-            uids: set("3:4"),
-            modseq: ModSeq(5),
-        };
+        let rest = AccountOperation::Expunge { mailbox: INBOX, uids: None };
+        let gone = AccountOperationReply::Expunged { uids: set("3:4"), modseq: ModSeq(5) };
         assert_eq!(world.change(rest.clone()), Ok(gone));
-        let nothing = AccountOperationReply::Expunged {
-            uids: set(""),
-            modseq: ModSeq(5),
-        };
+        let nothing = AccountOperationReply::Expunged { uids: set(""), modseq: ModSeq(5) };
         assert_eq!(world.change(rest), Ok(nothing));
         assert_eq!(world.changes(3).vanished, Some(set("2:4")));
         assert_eq!(world.changes(4).vanished, Some(set("3:4")));
@@ -89,12 +72,7 @@ mod tests {
     fn pop3_removes_without_marks() {
         let mut world = World::new();
         world.append(2);
-        world
-            .change(AccountOperation::Remove {
-                mailbox: INBOX,
-                uids: set("1,9"),
-            })
-            .unwrap();
+        world.change(AccountOperation::Remove { mailbox: INBOX, uids: set("1,9") }).unwrap();
         assert_eq!(world.uids(INBOX), "2");
     }
 
@@ -104,16 +82,8 @@ mod tests {
         for _ in 0..10 {
             world.append(20);
         }
-        world
-            .change(AccountOperation::Remove {
-                mailbox: INBOX,
-                uids: set("1:199"),
-            })
-            .unwrap();
-        assert_eq!(
-            (world.uids(INBOX), world.index(INBOX).len()),
-            ("200".to_owned(), 1)
-        );
+        world.change(AccountOperation::Remove { mailbox: INBOX, uids: set("1:199") }).unwrap();
+        assert_eq!((world.uids(INBOX), world.index(INBOX).len()), ("200".to_owned(), 1));
         let before = world.pairs();
         world.apply(&ShardCommand::Tick);
         assert!(world.pairs() < before - 100);

@@ -57,9 +57,8 @@ fn carry_copies(account: &mut AccountEdit<'_>, mut after: Vec<u8>) -> Result<(),
     }
     for (message, copies) in copies {
         let key = key::message(account.id, message);
-        let stored = account
-            .get(&key)?
-            .ok_or(Damage("an index entry refers to a missing message"))?;
+        let stored =
+            account.get(&key)?.ok_or(Damage("an index entry refers to a missing message"))?;
         let mut record = MessageRecord::decode(&stored)?;
         let email = record.email.get_or_insert_default();
         for (mailbox, uid) in copies {
@@ -82,41 +81,28 @@ fn join_threads(
     let known: BTreeMap<u64, &Vec<u64>> = emails.iter().map(|(id, keys)| (id.0, keys)).collect();
     let next = (account.record.emails.as_ref()).map_or(1, |index| index.next_message);
     let start = key::message(account.id, next);
-    let end = prefix_end(&key::account_table_prefix(
-        account.id,
-        account_table::MESSAGE,
-    ));
+    let end = prefix_end(&key::account_table_prefix(account.id, account_table::MESSAGE));
     let mut waiting = Vec::new();
     let mut is_last = true;
-    scan(
-        account.view.as_read_view(),
-        KeySpace::Index,
-        &start,
-        &end,
-        |key, stored| {
-            let message = key.last_chunk().ok_or(Damage("a key is truncated"))?;
-            let message = u64::from_be_bytes(*message);
-            match known.get(&message) {
-                Some(thread_keys) if waiting.len() < STEP => {
-                    let thread_keys = distinct_thread_keys(thread_keys.iter().copied());
-                    waiting.push((message, stored.to_vec(), thread_keys));
-                }
-                _ => is_last = false,
+    scan(account.view.as_read_view(), KeySpace::Index, &start, &end, |key, stored| {
+        let message = key.last_chunk().ok_or(Damage("a key is truncated"))?;
+        let message = u64::from_be_bytes(*message);
+        match known.get(&message) {
+            Some(thread_keys) if waiting.len() < STEP => {
+                let thread_keys = distinct_thread_keys(thread_keys.iter().copied());
+                waiting.push((message, stored.to_vec(), thread_keys));
             }
-            Ok(continue_if(is_last))
-        },
-    )?;
+            _ => is_last = false,
+        }
+        Ok(continue_if(is_last))
+    })?;
     let mut next = next;
     for (message, stored, thread_keys) in waiting {
         let mut record = MessageRecord::decode(&stored)?;
         let email = record.email.get_or_insert_default();
         email.thread = threads::join(account, message, &thread_keys)?;
         email.thread_keys = thread_keys;
-        account.put(
-            key::message(account.id, message),
-            Some(&stored),
-            record.encode(),
-        );
+        account.put(key::message(account.id, message), Some(&stored), record.encode());
         next = message + 1;
     }
     if is_last {

@@ -145,9 +145,7 @@ impl StoredMaildropLock {
             Some((_, stored)) => record.queued_ms = stored.queued_ms,
             None => {
                 let queue_key = key::expiry(record.queued_ms, &ExpiringEntry::Maildrop(account.id));
-                account
-                    .view
-                    .put(KeySpace::Index, queue_key, PRESENT.to_vec());
+                account.view.put(KeySpace::Index, queue_key, PRESENT.to_vec());
             }
         }
         let old = self.stored.as_ref().map(|(bytes, _)| &**bytes);
@@ -177,11 +175,7 @@ mod tests {
     const LOST: Result<MaildropLockReply, CommandRefusal> = Err(CommandRefusal::MaildropLost);
 
     fn quit(holder: MaildropLockHolder, uids: &str) -> AccountOperation {
-        AccountOperation::CloseMaildrop {
-            holder,
-            mailbox: INBOX,
-            uids: set(uids),
-        }
+        AccountOperation::CloseMaildrop { holder, mailbox: INBOX, uids: set(uids) }
     }
 
     #[test]
@@ -225,11 +219,7 @@ mod tests {
         assert_eq!(world.maildrop(two, TAKE), IN_USE);
         assert_eq!(world.maildrop(one, RENEW), DONE);
         world.now += millis(MAILDROP_TAKEOVER_DELAY);
-        assert_eq!(
-            world.maildrop(two, TAKE),
-            IN_USE,
-            "the notice is taken back"
-        );
+        assert_eq!(world.maildrop(two, TAKE), IN_USE, "the notice is taken back");
         assert_eq!(world.maildrop(one, RENEW), DONE);
         // It lasts as long as it may matter, whether expired entries are removed or not.
         world.now += i64::from(LEASE_MS) + millis(MAILDROP_LOCK_RETENTION) - 100;
@@ -253,11 +243,7 @@ mod tests {
         world.now = before;
         assert_eq!(world.maildrop(two, TAKE), IN_USE);
         world.now += i64::from(LEASE_MS) - 10;
-        assert_eq!(
-            world.maildrop(two, TAKE),
-            IN_USE,
-            "a lease from the first question on"
-        );
+        assert_eq!(world.maildrop(two, TAKE), IN_USE, "a lease from the first question on");
         world.now += 10;
         assert_eq!(world.maildrop(two, TAKE), IN_USE, "notice is given anew");
         // A live holder keeps the lock.
@@ -311,10 +297,7 @@ mod tests {
         assert_eq!(world.maildrop(two, TAKE), DONE, "it was given back");
         // The repeated command returns the cached reply.
         assert_eq!(world.change_as(op, quit(one, "1")), first);
-        assert_eq!(
-            world.change(quit(one, "2")),
-            Err(CommandRefusal::MaildropLost)
-        );
+        assert_eq!(world.change(quit(one, "2")), Err(CommandRefusal::MaildropLost));
         assert_eq!(world.uids(INBOX), "2:3");
         assert_eq!(world.maildrop(two, RENEW), DONE);
     }
@@ -329,16 +312,10 @@ mod tests {
         world.maildrop(two, TAKE).unwrap();
         world.now += millis(MAILDROP_TAKEOVER_DELAY);
         assert_eq!(world.maildrop(two, TAKE), DONE);
-        assert_eq!(
-            world.change(quit(one, "1:3")),
-            Err(CommandRefusal::MaildropLost)
-        );
+        assert_eq!(world.change(quit(one, "1:3")), Err(CommandRefusal::MaildropLost));
         // Nor after the other session has released it.
         world.maildrop(two, MaildropLockAction::Release).unwrap();
-        assert_eq!(
-            world.change(quit(one, "1:3")),
-            Err(CommandRefusal::MaildropLost)
-        );
+        assert_eq!(world.change(quit(one, "1:3")), Err(CommandRefusal::MaildropLost));
         assert_eq!(world.uids(INBOX), "1:3");
     }
 
@@ -347,11 +324,8 @@ mod tests {
         let mut world = World::new();
         let (one, two) = (holder(1, 1), holder(2, 1));
         world.maildrop(one, TAKE).unwrap();
-        let elsewhere = AccountOperation::CloseMaildrop {
-            holder: one,
-            mailbox: MailboxId(99),
-            uids: set("1"),
-        };
+        let elsewhere =
+            AccountOperation::CloseMaildrop { holder: one, mailbox: MailboxId(99), uids: set("1") };
         assert_eq!(world.change(elsewhere), Err(CommandRefusal::NoSuchMailbox));
         assert_eq!(world.maildrop(two, TAKE), IN_USE);
     }
@@ -374,9 +348,7 @@ mod tests {
         let mut world = World::new();
         let before = world.pairs();
         world.maildrop(holder(1, 1), TAKE).unwrap();
-        world
-            .maildrop(holder(1, 1), MaildropLockAction::Release)
-            .unwrap();
+        world.maildrop(holder(1, 1), MaildropLockAction::Release).unwrap();
         assert_eq!(world.pairs(), before);
         let forever = MaildropLockAction::Take { lease_ms: u32::MAX };
         world.maildrop(holder(1, 1), forever).unwrap();
@@ -391,11 +363,7 @@ mod tests {
         let missing = Err(CommandRefusal::NoSuchAccount);
         assert_eq!(world.maildrop(holder(1, 1), TAKE), missing);
         let mut world = World::new();
-        world
-            .change(AccountOperation::Account(
-                crate::AccountAdminOperation::Delete,
-            ))
-            .unwrap();
+        world.change(AccountOperation::Account(crate::AccountAdminOperation::Delete)).unwrap();
         assert_eq!(world.maildrop(holder(1, 1), TAKE), missing);
     }
 }

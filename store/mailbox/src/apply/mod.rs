@@ -76,12 +76,7 @@ pub(crate) fn apply(
             SieveCheck::Checked(&[]),
             &mut expiry_units,
         )?,
-        ShardCommand::DeliverWithSieve {
-            delivery,
-            begun,
-            actions,
-            is_salvage,
-        } => {
+        ShardCommand::DeliverWithSieve { delivery, begun, actions, is_salvage } => {
             let tracked = actions.iter().flatten().map(|of| of.tracked.len() as u32);
             expiry_units += 2 * tracked.sum::<u32>();
             let sieve = match is_salvage {
@@ -91,9 +86,9 @@ pub(crate) fn apply(
             let begun = TransmissionTime::new(*begun);
             deliver(&mut tx, delivery, begun, sieve, &mut expiry_units)?
         }
-        ShardCommand::Upload(chunk) => ShardReply::Uploaded(split_refusal(
-            body::store_upload_chunk(tx.view, now, chunk),
-        )?),
+        ShardCommand::Upload(chunk) => {
+            ShardReply::Uploaded(split_refusal(body::store_upload_chunk(tx.view, now, chunk))?)
+        }
         ShardCommand::Confirm(confirmations) => {
             let confirmed = confirm::apply(&mut tx, confirmations)?;
             expiry_units += 2 * confirmed.kept;
@@ -243,9 +238,7 @@ fn decode_cached_reply(
     match kept {
         CachedReply::Reply(bytes) => match ShardReply::decode(&bytes)? {
             ShardReply::Account(outcome) => Ok(outcome),
-            _ => Err(KvError::Damaged(
-                "a cached reply has the wrong type".to_owned(),
-            )),
+            _ => Err(KvError::Damaged("a cached reply has the wrong type".to_owned())),
         },
         // The client has used one operation number for two different operations.
         CachedReply::Delivery(_) => Ok(Err(CommandRefusal::StaleOperation)),
@@ -262,11 +255,9 @@ fn execute_operation(
         AccountOperation::Account(change) => account::apply(account, change),
         AccountOperation::CreateMailbox(new) => create_mailbox::apply(account, new),
         AccountOperation::DeleteMailbox(name) => delete_mailbox::apply(account, name),
-        AccountOperation::DestroyMailbox {
-            name,
-            mailbox,
-            removes_messages,
-        } => delete_mailbox::destroy(account, name, *mailbox, *removes_messages),
+        AccountOperation::DestroyMailbox { name, mailbox, removes_messages } => {
+            delete_mailbox::destroy(account, name, *mailbox, *removes_messages)
+        }
         AccountOperation::RenameMailbox { from, to } => rename_mailbox::apply(account, from, to),
         AccountOperation::Subscribe { name, subscribed } => {
             if *subscribed {
@@ -280,13 +271,7 @@ fn execute_operation(
         AccountOperation::AppendUploaded { upload, digests } => {
             append::apply_uploaded(account, *upload, digests, FreedQuota::default())
         }
-        AccountOperation::StoreFlags {
-            mailbox,
-            uids,
-            unchanged_since,
-            update,
-            flags,
-        }
+        AccountOperation::StoreFlags { mailbox, uids, unchanged_since, update, flags }
         | AccountOperation::StoreFlagsWithUndelete {
             mailbox,
             uids,
@@ -302,29 +287,19 @@ fn execute_operation(
             };
             store_flags::apply(account, *mailbox, uids, &wanted)
         }
-        AccountOperation::SetSpecialUse {
-            mailbox,
-            special_use,
-        } => set_special_use::apply(account, *mailbox, *special_use),
-        AccountOperation::Copy {
-            mailbox,
-            uids,
-            to,
-            remove_originals,
-        } => {
+        AccountOperation::SetSpecialUse { mailbox, special_use } => {
+            set_special_use::apply(account, *mailbox, *special_use)
+        }
+        AccountOperation::Copy { mailbox, uids, to, remove_originals } => {
             let room = match remove_originals {
                 true => copy::CopyQuota::ReplacesOriginals,
                 false => copy::CopyQuota::WithinLimit,
             };
             copy::apply(account, *mailbox, uids, to, room)
         }
-        AccountOperation::CopyWithTrashRoom { mailbox, uids, to } => copy::apply(
-            account,
-            *mailbox,
-            uids,
-            to,
-            copy::CopyQuota::TrashMayExceedLimit,
-        ),
+        AccountOperation::CopyWithTrashRoom { mailbox, uids, to } => {
+            copy::apply(account, *mailbox, uids, to, copy::CopyQuota::TrashMayExceedLimit)
+        }
         AccountOperation::Replace { mailbox, uid, by } => {
             replace::apply(account, *mailbox, *uid, by)
         }
@@ -338,21 +313,15 @@ fn execute_operation(
             expunge::expunge_deleted(account, *mailbox, uids.as_ref())
         }
         AccountOperation::Remove { mailbox, uids } => expunge::expunge_any(account, *mailbox, uids),
-        AccountOperation::CloseMaildrop {
-            holder,
-            mailbox,
-            uids,
-        } => maildrop::close(account, *holder, *mailbox, uids),
-        AccountOperation::SetAcl {
-            mailbox,
-            grantee: subject,
-            update,
-            rights,
-        } => set_access::apply(account, mailbox, *subject, *update, *rights),
-        AccountOperation::Annotate {
-            mailbox,
-            annotations,
-        } => annotate::apply(account, *mailbox, annotations),
+        AccountOperation::CloseMaildrop { holder, mailbox, uids } => {
+            maildrop::close(account, *holder, *mailbox, uids)
+        }
+        AccountOperation::SetAcl { mailbox, grantee: subject, update, rights } => {
+            set_access::apply(account, mailbox, *subject, *update, *rights)
+        }
+        AccountOperation::Annotate { mailbox, annotations } => {
+            annotate::apply(account, *mailbox, annotations)
+        }
         AccountOperation::UpdateEmails(updates) => update_emails::apply(account, updates),
         AccountOperation::ReclaimKeywords => reclaim_keywords::apply(account),
         AccountOperation::Sieve(operation) => sieve::apply(account, operation),

@@ -37,9 +37,7 @@ pub(crate) fn apply(account: &mut AccountEdit<'_>) -> HandlerResult<AccountOpera
         }
         let id = key.last_chunk().ok_or(Damage("a key is truncated"))?;
         let mut mailbox = MailboxEdit::open(account, MailboxId(u64::from_be_bytes(*id)))?;
-        let messages = mailbox
-            .source(account)
-            .select(None, |block| block.keyworded)?;
+        let messages = mailbox.source(account).select(None, |block| block.keyworded)?;
         if let Some(left) = budget.checked_sub(count(&messages)) {
             budget = left;
             compact(account, &mut mailbox, &messages)?;
@@ -72,11 +70,7 @@ fn compact(
     for (old, new) in &mut new_numbers {
         *new = kept.len() as u16;
         let keyword = table.get(usize::from(*old));
-        kept.push(
-            keyword
-                .ok_or(Damage("a message has an unknown keyword"))?
-                .clone(),
-        );
+        kept.push(keyword.ok_or(Damage("a message has an unknown keyword"))?.clone());
     }
     *table = kept;
     for (uid, stored, mut entry) in entries {
@@ -112,10 +106,7 @@ mod tests {
             uids: set(uids),
             unchanged_since: None,
             update: FlagUpdate::Replace,
-            flags: Flags {
-                system: SystemFlags::NONE,
-                keywords: keywords(numbers),
-            },
+            flags: Flags { system: SystemFlags::NONE, keywords: keywords(numbers) },
         };
         world.change(store).map(drop)
     }
@@ -133,10 +124,7 @@ mod tests {
         world.change(AccountOperation::ReclaimKeywords).unwrap();
         let status = world.status(INBOX);
         assert_eq!((world.index(INBOX), status.highest_modseq), before);
-        assert_eq!(
-            status.keywords,
-            [keywords(7..8), keywords(500..502)].concat()
-        );
+        assert_eq!(status.keywords, [keywords(7..8), keywords(500..502)].concat());
         label(&mut world, "2", 600..601).unwrap();
     }
 
@@ -160,9 +148,7 @@ mod tests {
         label(&mut world, "1", 0..KEYWORDS_MAX).unwrap();
         label(&mut world, &all, 500..501).unwrap();
         let (mailbox, uids) = (INBOX, set(&all));
-        world
-            .change(AccountOperation::Remove { mailbox, uids })
-            .unwrap();
+        world.change(AccountOperation::Remove { mailbox, uids }).unwrap();
         world.change(AccountOperation::ReclaimKeywords).unwrap();
         assert_eq!(world.status(INBOX).keywords, []);
     }

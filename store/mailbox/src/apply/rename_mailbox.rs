@@ -42,9 +42,7 @@ pub(crate) fn apply(
     let mut records = Vec::with_capacity(moving.len());
     for (name, _) in &moving {
         let key = key::name(account.id, name);
-        let stored = account
-            .get(&key)?
-            .ok_or(Damage("a mailbox's name is missing"))?;
+        let stored = account.get(&key)?.ok_or(Damage("a mailbox's name is missing"))?;
         records.push(NameRecord::decode(&stored)?);
         account.delete(key, &stored);
     }
@@ -114,10 +112,7 @@ mod tests {
         from: &str,
         to: &str,
     ) -> Result<AccountOperationReply, CommandRefusal> {
-        world.change(AccountOperation::RenameMailbox {
-            from: name(from),
-            to: name(to),
-        })
+        world.change(AccountOperation::RenameMailbox { from: name(from), to: name(to) })
     }
 
     #[test]
@@ -126,17 +121,11 @@ mod tests {
         let child = world.create("a/b").unwrap();
         world.create("ab").unwrap();
         let before = world.status(child);
-        assert_eq!(
-            rename(&mut world, "a", "x/y"),
-            Ok(AccountOperationReply::Done)
-        );
+        assert_eq!(rename(&mut world, "a", "x/y"), Ok(AccountOperationReply::Done));
         assert_eq!(world.names(), ["INBOX", "ab", "x", "x/y", "x/y/b"]);
         assert_eq!(world.status(child), before);
         // This moves a mailbox one level up, to a name that its own child had.
-        assert_eq!(
-            rename(&mut world, "x/y", "z"),
-            Ok(AccountOperationReply::Done)
-        );
+        assert_eq!(rename(&mut world, "x/y", "z"), Ok(AccountOperationReply::Done));
         assert_eq!(world.names(), ["INBOX", "ab", "x", "z", "z/b"]);
     }
 
@@ -145,38 +134,15 @@ mod tests {
         let mut world = World::new();
         world.create("a/b").unwrap();
         world.create("c/b").unwrap();
-        assert_eq!(
-            rename(&mut world, "a", "c"),
-            Err(CommandRefusal::MailboxExists)
-        );
-        assert_eq!(
-            rename(&mut world, "a", "a"),
-            Err(CommandRefusal::MailboxExists)
-        );
-        assert_eq!(
-            rename(&mut world, "a", "a/c"),
-            Err(CommandRefusal::BelowItself)
-        );
-        assert_eq!(
-            rename(&mut world, "a", "INBOX"),
-            Err(CommandRefusal::InboxIsFixed)
-        );
-        assert_eq!(
-            rename(&mut world, "q", "r"),
-            Err(CommandRefusal::NoSuchMailbox)
-        );
+        assert_eq!(rename(&mut world, "a", "c"), Err(CommandRefusal::MailboxExists));
+        assert_eq!(rename(&mut world, "a", "a"), Err(CommandRefusal::MailboxExists));
+        assert_eq!(rename(&mut world, "a", "a/c"), Err(CommandRefusal::BelowItself));
+        assert_eq!(rename(&mut world, "a", "INBOX"), Err(CommandRefusal::InboxIsFixed));
+        assert_eq!(rename(&mut world, "q", "r"), Err(CommandRefusal::NoSuchMailbox));
         let long = "x".repeat(999);
-        assert!(matches!(
-            rename(&mut world, "a", &long),
-            Err(CommandRefusal::Limit(_))
-        ));
-        world
-            .change(AccountOperation::DeleteMailbox(name("c")))
-            .unwrap();
-        assert_eq!(
-            rename(&mut world, "a", "c"),
-            Err(CommandRefusal::MailboxExists)
-        );
+        assert!(matches!(rename(&mut world, "a", &long), Err(CommandRefusal::Limit(_))));
+        world.change(AccountOperation::DeleteMailbox(name("c"))).unwrap();
+        assert_eq!(rename(&mut world, "a", "c"), Err(CommandRefusal::MailboxExists));
     }
 
     #[test]
@@ -184,10 +150,7 @@ mod tests {
         let mut world = World::new();
         world.append(3);
         world.create("INBOX/child").unwrap();
-        assert_eq!(
-            rename(&mut world, "INBOX", "old/mail"),
-            Ok(AccountOperationReply::Done)
-        );
+        assert_eq!(rename(&mut world, "INBOX", "old/mail"), Ok(AccountOperationReply::Done));
         assert_eq!(world.names(), ["INBOX", "INBOX/child", "old", "old/mail"]);
         assert_eq!(world.uids(INBOX), "");
         assert_eq!(world.status(INBOX).uid_next.get(), 4);

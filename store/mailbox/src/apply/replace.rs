@@ -23,13 +23,11 @@ pub(crate) fn apply(
     // RFC 8508 §3.4: only the difference in size counts against the quota.
     let mut freed = FreedQuota::default();
     for (block, bits) in &old {
-        let _ = source
-            .source(account)
-            .entries(*block, bits, |_, _, entry| {
-                freed.messages += 1;
-                freed.bytes += u64::from(entry.size);
-                ControlFlow::Continue(())
-            })?;
+        let _ = source.source(account).entries(*block, bits, |_, _, entry| {
+            freed.messages += 1;
+            freed.bytes += u64::from(entry.size);
+            ControlFlow::Continue(())
+        })?;
     }
     if freed.messages == 0 {
         return Err(CommandRefusal::NoSuchMessage.into());
@@ -57,9 +55,7 @@ mod tests {
     };
 
     fn replace(uid: u32, to: MailboxRef) -> AccountOperation {
-        let AccountOperation::Append(by) = append(to, 1) else {
-            unreachable!()
-        };
+        let AccountOperation::Append(by) = append(to, 1) else { unreachable!() };
         AccountOperation::Replace {
             mailbox: INBOX,
             uid: Uid::new(uid).unwrap(),
@@ -71,15 +67,8 @@ mod tests {
     fn a_draft_is_there_once_and_needs_no_more_room() {
         let mut world = World::new();
         world.append(2);
-        let quota = QuotaLimit {
-            storage_bytes: Some(200),
-            messages: Some(2),
-        };
-        world
-            .change(AccountOperation::Account(AccountAdminOperation::SetQuota(
-                quota,
-            )))
-            .unwrap();
+        let quota = QuotaLimit { storage_bytes: Some(200), messages: Some(2) };
+        world.change(AccountOperation::Account(AccountAdminOperation::SetQuota(quota))).unwrap();
         let Ok(AccountOperationReply::Appended(appended)) =
             world.change(replace(1, MailboxRef::Id(INBOX)))
         else {
@@ -108,9 +97,6 @@ mod tests {
         );
         assert_eq!(world.uids(INBOX), "1");
         world.change(replace(1, MailboxRef::Id(other))).unwrap();
-        assert_eq!(
-            (world.uids(INBOX), world.uids(other)),
-            (String::new(), "1".to_owned())
-        );
+        assert_eq!((world.uids(INBOX), world.uids(other)), (String::new(), "1".to_owned()));
     }
 }

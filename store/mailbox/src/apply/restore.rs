@@ -55,10 +55,7 @@ pub(crate) fn take_over_numbers(
             let text = format!("{RESTORED_MODSEQ_MAX} for a restored HIGHESTMODSEQ");
             return Err(CommandRefusal::Limit(text).into());
         }
-        RestoredNumbers::Begin {
-            uid_validity,
-            highest_modseq,
-        } => {
+        RestoredNumbers::Begin { uid_validity, highest_modseq } => {
             if mailbox.record.uid_next == 1 {
                 take_uid_validity(account, &mut mailbox, uid_validity);
                 start_above_modseq(account, &mut mailbox, highest_modseq)?;
@@ -157,10 +154,7 @@ mod tests {
         assert_eq!(begun.uid_validity.get(), 77);
         assert!(begun.modseq.0 > 5_000);
         assert_eq!(restore(&mut world, &mailbox, "3:5,9").uids, set("3:5,9"));
-        assert_eq!(
-            restore(&mut world, &mailbox, "2000,2002").uids,
-            set("2000,2002")
-        );
+        assert_eq!(restore(&mut world, &mailbox, "2000,2002").uids, set("2000,2002"));
         let uid_next = Uid::new(2_010).unwrap();
         let end = RestoredNumbers::End { uid_next };
         numbers(&mut world, &mailbox, end);
@@ -177,10 +171,7 @@ mod tests {
         assert!(world.status(other).uid_validity.get() > 77);
         // Another one of the same account, which had fewer changes.
         let other = MailboxRef::Id(other);
-        assert_eq!(
-            numbers(&mut world, &other, begin(70, 9)).uid_validity.get(),
-            70
-        );
+        assert_eq!(numbers(&mut world, &other, begin(70, 9)).uid_validity.get(), 70);
     }
 
     #[test]
@@ -188,21 +179,12 @@ mod tests {
         let mut world = World::new();
         world.append(5);
         let inbox = MailboxRef::Id(INBOX);
-        world
-            .change(AccountOperation::Remove {
-                mailbox: INBOX,
-                uids: set("2:3"),
-            })
-            .unwrap();
+        world.change(AccountOperation::Remove { mailbox: INBOX, uids: set("2:3") }).unwrap();
         let validity = world.status(INBOX).uid_validity;
         let kept = numbers(&mut world, &inbox, begin(77, 0));
         assert_eq!(kept.uid_validity, validity);
         assert_eq!(restore(&mut world, &inbox, "2:3").uids, set("6:7"));
-        assert_eq!(
-            restore(&mut world, &inbox, "7:8").uids,
-            set("8:9"),
-            "one is taken"
-        );
+        assert_eq!(restore(&mut world, &inbox, "7:8").uids, set("8:9"), "one is taken");
         assert_eq!(world.uids(INBOX), "1,4:9");
     }
 

@@ -50,9 +50,7 @@ struct TimeRewindRecord {
 impl TimeRewindRecord {
     fn read(view: &dyn ReadView) -> Result<Option<TimeRewindRecord>, KvError> {
         let stored = view.get(KeySpace::Index, &[key::TIME_REWIND])?;
-        Ok(stored
-            .map(|bytes| TimeRewindRecord::decode(&bytes))
-            .transpose()?)
+        Ok(stored.map(|bytes| TimeRewindRecord::decode(&bytes)).transpose()?)
     }
 
     /// Encodes a rewind record with no deadlines left to adjust.
@@ -181,8 +179,7 @@ fn set_deadline(
                 return Ok(false);
             };
             record.expires_ms = Some(new_ms);
-            tx.view
-                .put(KeySpace::Index, key::body(hash), record.encode());
+            tx.view.put(KeySpace::Index, key::body(hash), record.encode());
         }
         ExpiringEntry::Delivery(id, mailbox, delivery) => {
             let account = tx.account(*id)?;
@@ -223,10 +220,8 @@ mod tests {
     const TABLE: SharedTableId = SharedTableId(7);
 
     fn put(world: &mut World, keys: std::ops::Range<u16>, life_ms: i64) {
-        let op = SharedTableOp::Put {
-            value: vec![1],
-            expires: Some(Timestamp(world.now + life_ms)),
-        };
+        let op =
+            SharedTableOp::Put { value: vec![1], expires: Some(Timestamp(world.now + life_ms)) };
         let ops = keys.map(|key| (TABLE, key.to_be_bytes().to_vec(), op.clone()));
         let (op, ops) = (world.op(), ops.collect());
         world.apply(&ShardCommand::Table(SharedTableCommand { op, ops }));
@@ -283,9 +278,7 @@ mod tests {
         }
         world.append(1);
         let (mailbox, uids) = (INBOX, set("1"));
-        world
-            .change(AccountOperation::Remove { mailbox, uids })
-            .unwrap();
+        world.change(AccountOperation::Remove { mailbox, uids }).unwrap();
         clean_up(&mut world);
 
         rewind(&mut world, 300 * DAY_MS);
@@ -295,16 +288,10 @@ mod tests {
         put(&mut world, 1..2, 1_000);
         world.now += 600_000;
         clean_up(&mut world);
-        assert_eq!(
-            (stored(&world, key::TABLE), stored(&world, key::BODY)),
-            (301, 1)
-        );
+        assert_eq!((stored(&world, key::TABLE), stored(&world, key::BODY)), (301, 1));
         world.now += 200 * DAY_MS;
         clean_up(&mut world);
-        assert_eq!(
-            (stored(&world, key::TABLE), stored(&world, key::BODY)),
-            (1, 0)
-        );
+        assert_eq!((stored(&world, key::TABLE), stored(&world, key::BODY)), (1, 0));
     }
 
     #[test]

@@ -35,13 +35,7 @@ pub(crate) fn apply(
         }
         Err(at) => {
             access::require_room(account, 1)?;
-            entries.insert(
-                at,
-                AclEntry {
-                    grantee: subject,
-                    rights,
-                },
-            );
+            entries.insert(at, AclEntry { grantee: subject, rights });
         }
     }
     access::write_list(account, mailbox, entries)?;
@@ -80,29 +74,19 @@ mod tests {
     }
 
     fn list(world: &World, mailbox: &str) -> Vec<(AclGrantee, String)> {
-        let query = ShardQuery::AccessList {
-            account: ACCOUNT,
-            mailbox: MailboxRef::Name(name(mailbox)),
-        };
+        let query =
+            ShardQuery::AccessList { account: ACCOUNT, mailbox: MailboxRef::Name(name(mailbox)) };
         match world.ask(&query) {
             ShardAnswer::AccessList(entries) => entries
                 .into_iter()
-                .map(
-                    |AclEntry {
-                         grantee: subject,
-                         rights,
-                     }| (subject, rights.to_string()),
-                )
+                .map(|AclEntry { grantee: subject, rights }| (subject, rights.to_string()))
                 .collect(),
             other => panic!("not a list: {other:?}"),
         }
     }
 
     fn shared(world: &World, subjects: &[AclGrantee]) -> Vec<(String, String)> {
-        let query = ShardQuery::SharedMailboxes {
-            account: ACCOUNT,
-            subjects: subjects.to_vec(),
-        };
+        let query = ShardQuery::SharedMailboxes { account: ACCOUNT, subjects: subjects.to_vec() };
         match world.ask(&query) {
             ShardAnswer::SharedMailboxes(mailboxes) => mailboxes
                 .into_iter()
@@ -121,10 +105,7 @@ mod tests {
         set(&mut world, "Projects", BOB, RightsUpdate::Add, "s").unwrap();
         let anyone = AclGrantee::Anyone;
         set(&mut world, "Projects", anyone, RightsUpdate::Replace, "lp").unwrap();
-        assert_eq!(
-            list(&world, "Projects"),
-            [(BOB, "lrs".to_owned()), (anyone, "lp".to_owned())]
-        );
+        assert_eq!(list(&world, "Projects"), [(BOB, "lrs".to_owned()), (anyone, "lp".to_owned())]);
         let pair = |name: &str, rights: &str| vec![(name.to_owned(), rights.to_owned())];
         assert_eq!(shared(&world, &[BOB]), pair("Projects", "lrs"));
         assert_eq!(shared(&world, &[anyone, BOB]), pair("Projects", "lrsp"));
@@ -132,11 +113,7 @@ mod tests {
         set(&mut world, "Projects", BOB, RightsUpdate::Remove, "lrs").unwrap();
         set(&mut world, "Projects", anyone, RightsUpdate::Replace, "").unwrap();
         assert_eq!(list(&world, "Projects"), []);
-        assert_eq!(
-            world.status(id).highest_modseq,
-            before,
-            "no message changed"
-        );
+        assert_eq!(world.status(id).highest_modseq, before, "no message changed");
         assert_eq!(
             set(&mut world, "none", BOB, RightsUpdate::Replace, "l"),
             Err(CommandRefusal::NoSuchMailbox)
@@ -150,17 +127,12 @@ mod tests {
         set(&mut world, "a", BOB, RightsUpdate::Replace, "lrk").unwrap();
         // A new child inherits the list of its parent.
         world.create("a/b/c").unwrap();
-        let rename = AccountOperation::RenameMailbox {
-            from: name("a"),
-            to: name("z"),
-        };
+        let rename = AccountOperation::RenameMailbox { from: name("a"), to: name("z") };
         world.change(rename).unwrap();
         world.create("a").unwrap();
         let names: Vec<_> = shared(&world, &[BOB]).into_iter().map(|of| of.0).collect();
         assert_eq!(names, ["z", "z/b", "z/b/c"]);
-        world
-            .change(AccountOperation::DeleteMailbox(name("z/b")))
-            .unwrap();
+        world.change(AccountOperation::DeleteMailbox(name("z/b"))).unwrap();
         world.create("b").unwrap();
         assert_eq!(list(&world, "b"), []);
         assert_eq!(shared(&world, &[BOB]).len(), 2);
@@ -192,9 +164,7 @@ mod tests {
         set(&mut world, "a", user(0), RightsUpdate::Replace, "").unwrap();
         set(&mut world, "b", BOB, add, "l").unwrap();
         assert!(refused(set(&mut world, "b", user(0), add, "l")));
-        world
-            .change(AccountOperation::DeleteMailbox(name("a/b")))
-            .unwrap();
+        world.change(AccountOperation::DeleteMailbox(name("a/b"))).unwrap();
         world.create("a/c").unwrap();
     }
 

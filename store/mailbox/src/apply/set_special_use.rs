@@ -85,10 +85,7 @@ mod tests {
     fn a_special_use_moves_between_mailboxes() {
         let mut world = World::new();
         let (a, b) = (world.create("a").unwrap(), world.create("b").unwrap());
-        let set = |mailbox, special_use| AccountOperation::SetSpecialUse {
-            mailbox,
-            special_use,
-        };
+        let set = |mailbox, special_use| AccountOperation::SetSpecialUse { mailbox, special_use };
         let (sent, junk) = (Some(SpecialUse::Sent), Some(SpecialUse::Junk));
         for (mailbox, special_use, expected) in [
             (a, sent, [None, sent, None]),

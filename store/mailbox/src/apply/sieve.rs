@@ -48,11 +48,7 @@ pub(crate) fn apply(
     if let Some(ScriptText::Uploaded { upload, .. }) = change.text() {
         body::drop_upload(account.view, *upload)?;
     }
-    Ok(AccountOperationReply::Sieve(Ok(SieveChanged {
-        old_state,
-        new_state,
-        script,
-    })))
+    Ok(AccountOperationReply::Sieve(Ok(SieveChanged { old_state, new_state, script })))
 }
 
 fn load_text(account: &AccountEdit<'_>, text: &ScriptText) -> HandlerResult<Vec<u8>> {
@@ -85,12 +81,7 @@ fn edit(
     new_id: ScriptId,
 ) -> Result<Option<ScriptId>, SieveRefusal> {
     match change {
-        SieveChange::Put {
-            name,
-            may_replace,
-            scripts_max,
-            ..
-        } => {
+        SieveChange::Put { name, may_replace, scripts_max, .. } => {
             let id = match id_by_name(sieve, name) {
                 Some(id) if *may_replace => id,
                 Some(id) => return Err(SieveRefusal::NameTaken(id)),
@@ -188,19 +179,11 @@ mod tests {
 
     fn operation(change: SieveChange) -> AccountOperation {
         let if_in_state = None;
-        AccountOperation::Sieve(SieveOperation {
-            if_in_state,
-            change,
-        })
+        AccountOperation::Sieve(SieveOperation { if_in_state, change })
     }
 
     fn create(name: &str, text: ScriptText) -> SieveChange {
-        SieveChange::Put {
-            name: name.to_owned(),
-            text,
-            may_replace: false,
-            scripts_max: 10,
-        }
+        SieveChange::Put { name: name.to_owned(), text, may_replace: false, scripts_max: 10 }
     }
 
     fn change(world: &mut World, change: SieveChange) -> Result<SieveChanged, SieveRefusal> {
@@ -244,10 +227,7 @@ mod tests {
         change(&mut world, SieveChange::Activate(None)).unwrap();
         assert_eq!(delivery_state(&world), 0);
         world.apply(&ShardCommand::SkipNumbers);
-        let away = Vacation {
-            is_enabled: true,
-            ..Vacation::default()
-        };
+        let away = Vacation { is_enabled: true, ..Vacation::default() };
         change(&mut world, SieveChange::SetVacation(away)).unwrap();
         assert!(delivery_state(&world) > with_include + crate::limits::SKIPPED_MODSEQS);
     }
@@ -280,10 +260,7 @@ mod tests {
             upload,
             index: 0,
             expires: Timestamp(world.now + 60_000),
-            chunk: BodyChunk {
-                codec: BodyChunkCodec::Raw,
-                bytes: b"keep;".to_vec(),
-            },
+            chunk: BodyChunk { codec: BodyChunkCodec::Raw, bytes: b"keep;".to_vec() },
         });
         world.apply(&chunk);
         let id = change(&mut world, put.clone()).unwrap().script.unwrap();

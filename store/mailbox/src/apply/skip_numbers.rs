@@ -53,10 +53,7 @@ mod tests {
         let mut world = World::new();
         world.append(5);
         world.flag("2", SystemFlags::DELETED);
-        let expunge = AccountOperation::Expunge {
-            mailbox: INBOX,
-            uids: None,
-        };
+        let expunge = AccountOperation::Expunge { mailbox: INBOX, uids: None };
         world.change(expunge.clone()).unwrap();
         let seen = world.status(INBOX).highest_modseq.0;
         world.apply(&ShardCommand::SkipNumbers);

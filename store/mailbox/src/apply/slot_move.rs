@@ -27,17 +27,10 @@ pub(crate) fn apply(
     tx: &mut ShardTransaction<'_>,
     command: &SlotMoveCommand,
 ) -> HandlerResult<SlotMoveReply> {
-    let SlotMoveCommand {
-        move_id,
-        slots,
-        step,
-    } = command;
+    let SlotMoveCommand { move_id, slots, step } = command;
     check_bounds(slots, step)?;
     let to_do = pending_slots(tx, *move_id, slots, step)?;
-    let set = |state| SlotRecord {
-        move_id: *move_id,
-        state,
-    };
+    let set = |state| SlotRecord { move_id: *move_id, state };
     match step {
         SlotMoveStep::Begin => {
             let mut budget = SlotStepBudget::new();
@@ -94,11 +87,7 @@ fn pending_slots(
 ) -> HandlerResult<Vec<u16>> {
     let mut to_do = Vec::new();
     for slot in slots {
-        match check_step(
-            table_slots::slot_record(tx.view.as_read_view(), *slot)?,
-            move_id,
-            step,
-        ) {
+        match check_step(table_slots::slot_record(tx.view.as_read_view(), *slot)?, move_id, step) {
             SlotStepStatus::ToDo => to_do.push(*slot),
             SlotStepStatus::Done => {}
             SlotStepStatus::Stale => return Err(CommandRefusal::StaleSlotMove(*slot).into()),
@@ -156,19 +145,16 @@ fn check_bounds(slots: &[u16], step: &SlotMoveStep) -> Result<(), CommandRefusal
     let bytes = |entry: &MovedTableEntry| entry.key.len() + entry.value.len();
     let is_large = entries.iter().map(bytes).sum::<usize>() > SLOT_BYTES_MAX;
     if entries.len() > SLOT_ENTRIES_MAX || (is_large && entries.len() > 1) {
-        return limit(format!(
-            "{SLOT_ENTRIES_MAX} entries and {SLOT_BYTES_MAX} bytes in a step"
-        ));
+        return limit(format!("{SLOT_ENTRIES_MAX} entries and {SLOT_BYTES_MAX} bytes in a step"));
     }
     let is_foreign = |entry: &&MovedTableEntry| {
         let slot = slot_of_table_key(entry.table, &entry.key);
         slots.binary_search(&slot).is_err()
     };
     match entries.iter().find(is_foreign) {
-        Some(entry) => Err(CommandRefusal::StaleSlotMove(slot_of_table_key(
-            entry.table,
-            &entry.key,
-        ))),
+        Some(entry) => {
+            Err(CommandRefusal::StaleSlotMove(slot_of_table_key(entry.table, &entry.key)))
+        }
         None => Ok(()),
     }
 }
@@ -191,15 +177,9 @@ mod tests {
 
     /// Command that increments a counter and can be repeated.
     fn add(world: &mut World, key: &[u8], delta: i64) -> ShardCommand {
-        let add = SharedTableOp::Add {
-            delta,
-            expires: None,
-        };
+        let add = SharedTableOp::Add { delta, expires: None };
         let ops = vec![(TABLE, key.to_vec(), add)];
-        ShardCommand::Table(SharedTableCommand {
-            op: world.op(),
-            ops,
-        })
+        ShardCommand::Table(SharedTableCommand { op: world.op(), ops })
     }
 
     fn counted(value: i64) -> ShardReply {
@@ -211,10 +191,7 @@ mod tests {
     }
 
     fn get(world: &World, key: &[u8]) -> ShardAnswer {
-        world.ask(&ShardQuery::TableGet {
-            table: TABLE,
-            key: key.to_vec(),
-        })
+        world.ask(&ShardQuery::TableGet { table: TABLE, key: key.to_vec() })
     }
 
     fn entry(key: &[u8], value: i64) -> MovedTableEntry {
@@ -248,10 +225,7 @@ mod tests {
         assert_eq!(to.slots(move_id, slots, SlotMoveStep::Begin), done);
         assert_eq!(from.slots(move_id, slots, SlotMoveStep::Fence), done);
         let entries = fenced(from, move_id, slots).unwrap();
-        assert_eq!(
-            to.slots(move_id, slots, SlotMoveStep::Install(entries)),
-            done
-        );
+        assert_eq!(to.slots(move_id, slots, SlotMoveStep::Install(entries)), done);
         assert_eq!(to.slots(move_id, slots, SlotMoveStep::Open), done);
         assert_eq!(from.slots(move_id, slots, SlotMoveStep::Drop), done);
     }
@@ -271,11 +245,7 @@ mod tests {
         assert_eq!(world.apply(&refused), not_here(a));
         assert_eq!(get(&world, a), ShardAnswer::SlotNotHere);
         // A repeated command gets its cached reply; other slots are not affected.
-        assert_eq!(
-            get(&world, b),
-            ShardAnswer::TableValue(None),
-            "another slot is here"
-        );
+        assert_eq!(get(&world, b), ShardAnswer::TableValue(None), "another slot is here");
         let other = add(&mut world, b, 1);
         assert_eq!(world.apply(&other), counted(1));
         // A command that touches both changes nothing.
@@ -295,10 +265,7 @@ mod tests {
     #[test]
     fn what_was_done_before_the_fence_is_answered_once() {
         let mut world = World::new();
-        let op = |world: &mut World| OperationId {
-            lowest_unanswered: 1,
-            ..world.op()
-        };
+        let op = |world: &mut World| OperationId { lowest_unanswered: 1, ..world.op() };
         let mut command = |delta| {
             let ShardCommand::Table(mut command) = add(&mut world, b"a", delta) else {
                 panic!("a table's command");
@@ -343,23 +310,14 @@ mod tests {
         for step in [SlotMoveStep::Begin, late.clone(), SlotMoveStep::Open] {
             assert_eq!(b.slots(1, &slots, step), Ok(SlotMoveReply::Done));
         }
-        assert_eq!(
-            a.slots(1, &slots, SlotMoveStep::Fence),
-            Ok(SlotMoveReply::Done)
-        );
-        assert_eq!(
-            a.slots(1, &slots, SlotMoveStep::Drop),
-            Ok(SlotMoveReply::Done)
-        );
+        assert_eq!(a.slots(1, &slots, SlotMoveStep::Fence), Ok(SlotMoveReply::Done));
+        assert_eq!(a.slots(1, &slots, SlotMoveStep::Drop), Ok(SlotMoveReply::Done));
         let two = ShardAnswer::TableValue(Some(2i64.to_le_bytes().to_vec()));
         assert_eq!(get(&b, b"k"), two);
         // Once the slot is back, steps of the first move are refused, also while the second is
         // running.
         let stale = Err(CommandRefusal::StaleSlotMove(slots[0]));
-        assert_eq!(
-            a.slots(2, &slots, SlotMoveStep::Begin),
-            Ok(SlotMoveReply::Done)
-        );
+        assert_eq!(a.slots(2, &slots, SlotMoveStep::Begin), Ok(SlotMoveReply::Done));
         assert_eq!(a.slots(1, &slots, SlotMoveStep::Drop), stale);
         assert_eq!(a.slots(1, &slots, SlotMoveStep::Fence), stale);
         carry_out(2, &slots, &mut b, &mut a);
@@ -393,16 +351,9 @@ mod tests {
         assert_eq!(world.slots(2, &slots, SlotMoveStep::Drop), stale);
         world.slots(1, &slots, SlotMoveStep::Drop).unwrap();
         world.slots(2, &slots, SlotMoveStep::Begin).unwrap();
-        assert_eq!(
-            world.slots(3, &slots, SlotMoveStep::Fence),
-            stale,
-            "incoming"
-        );
+        assert_eq!(world.slots(3, &slots, SlotMoveStep::Fence), stale, "incoming");
         // An abandoned move does not block later ones.
-        assert_eq!(
-            world.slots(4, &slots, SlotMoveStep::Begin),
-            Ok(SlotMoveReply::Done)
-        );
+        assert_eq!(world.slots(4, &slots, SlotMoveStep::Begin), Ok(SlotMoveReply::Done));
         assert_eq!(world.slots(2, &slots, install()), stale);
         assert_eq!(world.slots(2, &slots, SlotMoveStep::Open), stale);
     }
@@ -426,22 +377,13 @@ mod tests {
         let many: Vec<u16> = (0..=SLOTS_PER_MOVE_MAX as u16).collect();
         for slots in [&[][..], &many, &[2, 1], &[1, 1], &[TABLE_SLOTS]] {
             let refused = world.slots(1, slots, SlotMoveStep::Fence);
-            assert!(
-                matches!(refused, Err(CommandRefusal::Limit(_))),
-                "{slots:?}"
-            );
+            assert!(matches!(refused, Err(CommandRefusal::Limit(_))), "{slots:?}");
         }
         let slots = [slot_of(b"k")];
         world.slots(1, &slots, SlotMoveStep::Begin).unwrap();
-        let large = |bytes| MovedTableEntry {
-            value: vec![0; bytes],
-            ..entry(b"k", 0)
-        };
+        let large = |bytes| MovedTableEntry { value: vec![0; bytes], ..entry(b"k", 0) };
         let step = |entries| SlotMoveStep::Install(entries);
-        for entries in [
-            vec![large(1); SLOT_ENTRIES_MAX + 1],
-            vec![large(SLOT_BYTES_MAX); 2],
-        ] {
+        for entries in [vec![large(1); SLOT_ENTRIES_MAX + 1], vec![large(SLOT_BYTES_MAX); 2]] {
             let refused = world.slots(1, &slots, step(entries));
             assert!(matches!(refused, Err(CommandRefusal::Limit(_))));
         }
@@ -460,10 +402,8 @@ mod tests {
         for key in &keys {
             let value = vec![1; 60_000];
             let put = SharedTableOp::Put { value, expires };
-            let command = SharedTableCommand {
-                op: from.op(),
-                ops: vec![(TABLE, key.clone(), put)],
-            };
+            let command =
+                SharedTableCommand { op: from.op(), ops: vec![(TABLE, key.clone(), put)] };
             from.apply(&ShardCommand::Table(command));
         }
         to.slots(1, &[slot], SlotMoveStep::Begin).unwrap();
@@ -482,8 +422,7 @@ mod tests {
             let last = entries.last().unwrap();
             after = Some((slot, last.table, last.key.clone()));
             moved.extend(entries.iter().map(|entry| entry.key.clone()));
-            to.slots(1, &[slot], SlotMoveStep::Install(entries))
-                .unwrap();
+            to.slots(1, &[slot], SlotMoveStep::Install(entries)).unwrap();
             if complete {
                 break;
             }
@@ -499,10 +438,7 @@ mod tests {
         assert_eq!(drop(&mut from), Ok(SlotMoveReply::Done));
         assert_eq!(drop(&mut from), Ok(SlotMoveReply::Done));
         for key in &keys {
-            assert_eq!(
-                get(&to, key),
-                ShardAnswer::TableValue(Some(vec![1; 60_000]))
-            );
+            assert_eq!(get(&to, key), ShardAnswer::TableValue(Some(vec![1; 60_000])));
         }
         // They expire on the new shard.
         to.now += 2_000_000;
@@ -527,12 +463,8 @@ mod tests {
             limit,
         };
         let whole = |world: &World| {
-            let query = ShardQuery::TableScan {
-                table: TABLE,
-                prefix: Vec::new(),
-                after: None,
-                limit: 10,
-            };
+            let query =
+                ShardQuery::TableScan { table: TABLE, prefix: Vec::new(), after: None, limit: 10 };
             world.ask(&query)
         };
         assert!(matches!(whole(&world), ShardAnswer::TableEntries(all) if all.len() == 3));

@@ -76,10 +76,8 @@ pub(crate) fn apply(
     let mut modified = UidSet::new();
     if let Some(since) = wanted.unchanged_since {
         // RFC 7162 §3.1.3: messages that changed after UNCHANGEDSINCE are not modified.
-        let changed: BTreeMap<_, _> = source
-            .changed_since(&eligible, since.0)?
-            .into_iter()
-            .collect();
+        let changed: BTreeMap<_, _> =
+            source.changed_since(&eligible, since.0)?.into_iter().collect();
         for (block, bits) in &mut eligible {
             if let Some(changed) = changed.get(block) {
                 changed.add_to(*block, &mut modified);
@@ -94,11 +92,7 @@ pub(crate) fn apply(
     for (block, bits) in &eligible {
         store_block(account, &mut mailbox, *block, bits, &change, &mut changed)?;
     }
-    let stored = StoreFlagsResult {
-        changed,
-        modified,
-        modseq: mailbox.record.highest_modseq,
-    };
+    let stored = StoreFlagsResult { changed, modified, modseq: mailbox.record.highest_modseq };
     mailbox.commit(account);
     Ok(AccountOperationReply::FlagsStored(stored))
 }
@@ -140,18 +134,16 @@ fn store_block(
 ) -> Result<(), mailrook_kv::KvError> {
     let mut edits: Vec<(u32, Vec<u8>, IndexRecord)> = Vec::new();
     let mut undeleted = Vec::new();
-    let _ = mailbox
-        .source(account)
-        .entries(block, bits, |uid, stored, mut entry| {
-            let was_deleted = entry.system.contains(SystemFlags::DELETED);
-            if change.apply(&mut entry) {
-                if was_deleted && !entry.system.contains(SystemFlags::DELETED) {
-                    undeleted.push(entry.message);
-                }
-                edits.push((uid, stored.to_vec(), entry));
+    let _ = mailbox.source(account).entries(block, bits, |uid, stored, mut entry| {
+        let was_deleted = entry.system.contains(SystemFlags::DELETED);
+        if change.apply(&mut entry) {
+            if was_deleted && !entry.system.contains(SystemFlags::DELETED) {
+                undeleted.push(entry.message);
             }
-            ControlFlow::Continue(())
-        })?;
+            edits.push((uid, stored.to_vec(), entry));
+        }
+        ControlFlow::Continue(())
+    })?;
     if edits.is_empty() {
         return Ok(());
     }
@@ -164,10 +156,7 @@ fn store_block(
     let mut by_modseq: BTreeMap<u64, UidBitmap> = BTreeMap::new();
     let mut now_changed = UidBitmap::EMPTY;
     for (uid, stored, mut entry) in edits {
-        by_modseq
-            .entry(entry.modseq)
-            .or_insert(UidBitmap::EMPTY)
-            .insert(uid);
+        by_modseq.entry(entry.modseq).or_insert(UidBitmap::EMPTY).insert(uid);
         entry.modseq = modseq.0;
         now_changed.insert(uid);
         changed.extend(Uid::new(uid));
@@ -200,14 +189,8 @@ mod tests {
         words: &[String],
         since: Option<u64>,
     ) -> AccountOperation {
-        let keywords = words
-            .iter()
-            .map(|word| Keyword::parse(word).unwrap())
-            .collect();
-        let flags = Flags {
-            system: SystemFlags::NONE,
-            keywords,
-        };
+        let keywords = words.iter().map(|word| Keyword::parse(word).unwrap()).collect();
+        let flags = Flags { system: SystemFlags::NONE, keywords };
         AccountOperation::StoreFlags {
             mailbox: INBOX,
             uids: set(uids),
@@ -239,14 +222,8 @@ mod tests {
             world.change(store(FlagUpdate::Add, "2:3,9", &words, None)),
             stored("2:3", "", 3)
         );
-        assert_eq!(
-            world.change(store(FlagUpdate::Add, "1:3", &words, None)),
-            stored("1", "", 4)
-        );
-        assert_eq!(
-            world.change(store(FlagUpdate::Add, "1:3", &words, None)),
-            stored("", "", 4)
-        );
+        assert_eq!(world.change(store(FlagUpdate::Add, "1:3", &words, None)), stored("1", "", 4));
+        assert_eq!(world.change(store(FlagUpdate::Add, "1:3", &words, None)), stored("", "", 4));
         let shouted = ["WORK".to_owned()];
         assert_eq!(
             world.change(store(FlagUpdate::Remove, "1:5", &shouted, None)),
@@ -278,11 +255,7 @@ mod tests {
         world.flag("1:2", SystemFlags::SEEN | SystemFlags::DELETED);
         let status = world.status(INBOX);
         assert_eq!(
-            (
-                status.unseen,
-                status.deleted,
-                status.first_unseen.map(mailrook_types::Uid::get)
-            ),
+            (status.unseen, status.deleted, status.first_unseen.map(mailrook_types::Uid::get)),
             (1, 2, Some(3))
         );
     }
@@ -291,19 +264,14 @@ mod tests {
     fn keywords_have_a_bound() {
         let mut world = World::new();
         world.append(1);
-        let words: Vec<String> = (0..=KEYWORDS_MAX)
-            .map(|number| format!("k{number}"))
-            .collect();
+        let words: Vec<String> = (0..=KEYWORDS_MAX).map(|number| format!("k{number}")).collect();
         assert!(matches!(
             world.change(store(FlagUpdate::Add, "1", &words, None)),
             Err(CommandRefusal::Limit(_))
         ));
         assert_eq!(world.status(INBOX).keywords, []);
         // No keyword is added where no message changes.
-        assert_eq!(
-            world.change(store(FlagUpdate::Add, "7", &words, None)),
-            stored("", "", 2)
-        );
+        assert_eq!(world.change(store(FlagUpdate::Add, "7", &words, None)), stored("", "", 2));
         assert_eq!(
             world.change(store(FlagUpdate::Add, "1", &words[1..], None)),
             stored("1", "", 3)

@@ -42,9 +42,7 @@ fn find_missing_slot(
     command: &SharedTableCommand,
 ) -> Result<Option<u16>, KvError> {
     let keys = command.ops.iter();
-    let slots: BTreeSet<u16> = keys
-        .map(|(table, key, _)| slot_of_table_key(*table, key))
-        .collect();
+    let slots: BTreeSet<u16> = keys.map(|(table, key, _)| slot_of_table_key(*table, key)).collect();
     for slot in slots {
         if !table_slots::is_here(tx.view.as_read_view(), slot)? {
             return Ok(Some(slot));
@@ -131,11 +129,7 @@ fn change_all(
 fn change(entry: &mut TableEntryEdit, op: &SharedTableOp) -> SharedTableReply {
     match op {
         SharedTableOp::Put { value, expires } => entry.set(value.clone(), *expires),
-        SharedTableOp::CompareAndPut {
-            expected,
-            value,
-            expires,
-        } => {
+        SharedTableOp::CompareAndPut { expected, value, expires } => {
             let present = entry.live.as_ref().map(|record| &record.value);
             if present != expected.as_ref() {
                 return SharedTableReply::Mismatch(present.cloned());
@@ -214,11 +208,7 @@ impl TableEntryEdit {
                 view.delete(KeySpace::Index, key::expiry(at, &expiring));
             }
             if let Some(at) = new_expiry {
-                view.put(
-                    KeySpace::Index,
-                    key::expiry(at, &expiring),
-                    PRESENT.to_vec(),
-                );
+                view.put(KeySpace::Index, key::expiry(at, &expiring), PRESENT.to_vec());
             }
         }
         let ExpiringEntry::Entry(slot, table, key) = expiring else {
@@ -231,11 +221,7 @@ impl TableEntryEdit {
         if self.needs_index_key {
             table_index::insert(view, table, &key);
         }
-        view.put(
-            KeySpace::Index,
-            key::table_entry(slot, table, &key),
-            record.encode(),
-        );
+        view.put(KeySpace::Index, key::table_entry(slot, table, &key), record.encode());
     }
 }
 
@@ -262,22 +248,13 @@ mod tests {
     }
 
     fn value(world: &World) -> ShardAnswer {
-        world.ask(&ShardQuery::TableGet {
-            table: SharedTableId(1),
-            key: b"key".to_vec(),
-        })
+        world.ask(&ShardQuery::TableGet { table: SharedTableId(1), key: b"key".to_vec() })
     }
 
     #[test]
     fn a_repeat_answers_as_before_and_changes_nothing() {
         let mut world = World::new();
-        let add = command(
-            world.op(),
-            SharedTableOp::Add {
-                delta: 2,
-                expires: None,
-            },
-        );
+        let add = command(world.op(), SharedTableOp::Add { delta: 2, expires: None });
         let counted = ShardReply::Table(Ok(vec![SharedTableReply::Done(Some(2))]));
         assert_eq!(world.apply(&add), counted);
         assert_eq!(world.apply(&add), counted);
@@ -292,15 +269,9 @@ mod tests {
         assert_eq!(world.apply(&take), taken);
         assert_eq!(world.apply(&take), taken, "it does not meet its own value");
         // A change made by another client in between is kept.
-        assert_eq!(
-            run(&mut world, put(Some(b"mine"), b"theirs")),
-            SharedTableReply::Done(None)
-        );
+        assert_eq!(run(&mut world, put(Some(b"mine"), b"theirs")), SharedTableReply::Done(None));
         world.apply(&take);
-        assert_eq!(
-            value(&world),
-            ShardAnswer::TableValue(Some(b"theirs".to_vec()))
-        );
+        assert_eq!(value(&world), ShardAnswer::TableValue(Some(b"theirs".to_vec())));
     }
 
     #[test]
@@ -308,10 +279,7 @@ mod tests {
         let mut world = World::new();
         let before = world.pairs();
         for n in 0..10 {
-            let op = OperationId {
-                sequence: 100 + n,
-                ..world.op()
-            };
+            let op = OperationId { sequence: 100 + n, ..world.op() };
             world.apply(&command(op, SharedTableOp::Delete));
         }
         // The cached reply and its expiry queue entry.
@@ -327,16 +295,10 @@ mod tests {
         let mut world = World::new();
         let expires = Some(Timestamp(world.now + 100));
         let add = SharedTableOp::Add { delta: 2, expires };
-        assert_eq!(
-            run(&mut world, add.clone()),
-            SharedTableReply::Done(Some(2))
-        );
+        assert_eq!(run(&mut world, add.clone()), SharedTableReply::Done(Some(2)));
         assert_eq!(run(&mut world, add), SharedTableReply::Done(Some(4)));
         world.now += 100;
-        let add = SharedTableOp::Add {
-            delta: -1,
-            expires: None,
-        };
+        let add = SharedTableOp::Add { delta: -1, expires: None };
         assert_eq!(run(&mut world, add), SharedTableReply::Done(Some(-1)));
     }
 
@@ -348,26 +310,14 @@ mod tests {
             value: value.to_vec(),
             expires: None,
         };
-        assert_eq!(
-            run(&mut world, put(None, b"a")),
-            SharedTableReply::Done(None)
-        );
+        assert_eq!(run(&mut world, put(None, b"a")), SharedTableReply::Done(None));
         assert_eq!(
             run(&mut world, put(None, b"b")),
             SharedTableReply::Mismatch(Some(b"a".to_vec()))
         );
+        assert_eq!(run(&mut world, put(Some(b"a"), b"b")), SharedTableReply::Done(None));
         assert_eq!(
-            run(&mut world, put(Some(b"a"), b"b")),
-            SharedTableReply::Done(None)
-        );
-        assert_eq!(
-            run(
-                &mut world,
-                SharedTableOp::Add {
-                    delta: 1,
-                    expires: None
-                }
-            ),
+            run(&mut world, SharedTableOp::Add { delta: 1, expires: None }),
             SharedTableReply::NotACounter
         );
     }

@@ -160,9 +160,7 @@ fn require_keywords(
     after: &BTreeSet<MailboxId>,
     flags: &[(FlagUpdate, Flags)],
 ) -> HandlerResult<()> {
-    let adding = flags
-        .iter()
-        .filter(|(update, _)| *update != FlagUpdate::Remove);
+    let adding = flags.iter().filter(|(update, _)| *update != FlagUpdate::Remove);
     let mut wanted: Vec<&Keyword> = adding.flat_map(|(_, flags)| &flags.keywords).collect();
     let mut tables: BTreeMap<MailboxId, Vec<Keyword>> = BTreeMap::new();
     let has_keywords = copies.iter().any(|copy| !copy.entry.keywords.is_empty());
@@ -172,10 +170,7 @@ fn require_keywords(
     let known = copies.iter().map(|copy| copy.mailbox);
     for mailbox in known.chain(after.iter().copied()) {
         if let Entry::Vacant(missing) = tables.entry(mailbox) {
-            let keywords = MailboxEdit::open(account, mailbox)?
-                .keywords(account)?
-                .0
-                .clone();
+            let keywords = MailboxEdit::open(account, mailbox)?.keywords(account)?.0.clone();
             missing.insert(keywords);
         }
     }
@@ -235,18 +230,11 @@ mod tests {
     }
 
     fn of(message: u64) -> EmailUpdate {
-        EmailUpdate {
-            message: MessageId(message),
-            flags: None,
-            mailboxes: None,
-        }
+        EmailUpdate { message: MessageId(message), flags: None, mailboxes: None }
     }
 
     fn into(message: u64, mailboxes: &[MailboxId]) -> EmailUpdate {
-        EmailUpdate {
-            mailboxes: Some(MailboxesUpdate::Set(mailboxes.to_vec())),
-            ..of(message)
-        }
+        EmailUpdate { mailboxes: Some(MailboxesUpdate::Set(mailboxes.to_vec())), ..of(message) }
     }
 
     fn email(world: &World, message: u64) -> Option<EmailRecord> {
@@ -271,10 +259,7 @@ mod tests {
         let mut world = world(3);
         let other = world.create("other").unwrap();
         let keywords = vec![Keyword::parse("$Work").unwrap()];
-        let flags = Flags {
-            system: SystemFlags::SEEN,
-            keywords,
-        };
+        let flags = Flags { system: SystemFlags::SEEN, keywords };
         let flagged = EmailUpdate {
             flags: Some(vec![
                 (FlagUpdate::Add, flags.clone()),
@@ -283,26 +268,17 @@ mod tests {
             ]),
             ..into(2, &[INBOX, other])
         };
-        let outcomes = update(
-            &mut world,
-            vec![flagged, into(3, &[MailboxId(99)]), into(9, &[other])],
-        );
+        let outcomes =
+            update(&mut world, vec![flagged, into(3, &[MailboxId(99)]), into(9, &[other])]);
         assert_eq!(
             outcomes,
-            [
-                Ok(()),
-                Err(CommandRefusal::NoSuchMailbox),
-                Err(CommandRefusal::NoSuchMessage)
-            ]
+            [Ok(()), Err(CommandRefusal::NoSuchMailbox), Err(CommandRefusal::NoSuchMessage)]
         );
         let second = email(&world, 2).unwrap();
         assert!(second.locations.iter().all(|copy| copy.flags == flags));
         assert_eq!(mailboxes(&world, 2), [INBOX, other]);
         assert_eq!(mailboxes(&world, 3), [INBOX]);
-        assert_eq!(
-            (second.size, second.detail.unwrap().detail),
-            (100, vec![2, 0])
-        );
+        assert_eq!((second.size, second.detail.unwrap().detail), (100, vec![2, 0]));
     }
 
     #[test]
@@ -310,16 +286,10 @@ mod tests {
         let mut world = world(2);
         let trash = world.create("Trash").unwrap();
         let change = |add: &[MailboxId], remove: &[MailboxId]| EmailUpdate {
-            mailboxes: Some(MailboxesUpdate::Change {
-                add: add.to_vec(),
-                remove: remove.to_vec(),
-            }),
+            mailboxes: Some(MailboxesUpdate::Change { add: add.to_vec(), remove: remove.to_vec() }),
             ..of(1)
         };
-        assert_eq!(
-            update(&mut world, vec![change(&[trash], &[INBOX])]),
-            [Ok(())]
-        );
+        assert_eq!(update(&mut world, vec![change(&[trash], &[INBOX])]), [Ok(())]);
         assert_eq!(mailboxes(&world, 1), [trash]);
         let refused = update(&mut world, vec![change(&[], &[trash])]);
         assert_eq!(refused, [Err(CommandRefusal::NoSuchMailbox)]);
@@ -335,10 +305,7 @@ mod tests {
         let [archive, projects] = ["Archive", "Projects"].map(|name| world.create(name).unwrap());
         update(&mut world, vec![into(1, &[INBOX, archive])]);
         world.flag("1", SystemFlags::DELETED);
-        assert_eq!(
-            update(&mut world, vec![into(1, &[INBOX, projects])]),
-            [Ok(())]
-        );
+        assert_eq!(update(&mut world, vec![into(1, &[INBOX, projects])]), [Ok(())]);
         assert_eq!(world.index(projects)[0].flags, Flags::default());
     }
 
@@ -348,19 +315,9 @@ mod tests {
         let mut world = World::new();
         world.append(2);
         let other = world.create("other").unwrap();
-        let quota = QuotaLimit {
-            storage_bytes: None,
-            messages: Some(2),
-        };
-        world
-            .change(AccountOperation::Account(AccountAdminOperation::SetQuota(
-                quota,
-            )))
-            .unwrap();
-        let outcomes = update(
-            &mut world,
-            vec![into(1, &[INBOX, other]), into(2, &[other])],
-        );
+        let quota = QuotaLimit { storage_bytes: None, messages: Some(2) };
+        world.change(AccountOperation::Account(AccountAdminOperation::SetQuota(quota))).unwrap();
+        let outcomes = update(&mut world, vec![into(1, &[INBOX, other]), into(2, &[other])]);
         assert_eq!(outcomes, [Err(CommandRefusal::OverQuota), Ok(())]);
     }
 
@@ -404,15 +361,9 @@ mod tests {
                 operation: AccountOperation::UpdateEmails(vec![into(message, &[archive])]),
             });
             let snapshot = world.store.snapshot();
-            let base = TombstoneView {
-                view: &snapshot,
-                deleted: &deleted,
-                skipped: &skipped,
-            };
+            let base = TombstoneView { view: &snapshot, deleted: &deleted, skipped: &skipped };
             let mut view = WriteOverlay::new(&base as &dyn ReadView);
-            ShardStateMachine
-                .apply(&mut view, world.now, &command.encode())
-                .unwrap();
+            ShardStateMachine.apply(&mut view, world.now, &command.encode()).unwrap();
             let batch = view.into_batch();
             for (space, key, write) in batch.iter() {
                 let is_history = histories.iter().any(|prefix| key.starts_with(prefix));

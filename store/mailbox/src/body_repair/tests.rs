@@ -52,9 +52,7 @@ fn commands(
     chunk: &BodyChunk,
     is_uploaded: bool,
 ) -> Vec<ShardCommand> {
-    let AccountOperation::Append(mut batch) = append(mailbox, 1) else {
-        unreachable!()
-    };
+    let AccountOperation::Append(mut batch) = append(mailbox, 1) else { unreachable!() };
     let mut commands = Vec::new();
     batch.messages[0].body = body(number);
     batch.messages[0].body.source = if is_uploaded {
@@ -72,12 +70,7 @@ fn commands(
     };
     commands.push(ShardCommand::Account(AccountCommand {
         account: ACCOUNT,
-        op: OperationId {
-            client: StoreClientId(9),
-            sequence: 1,
-            number: n,
-            lowest_unanswered: n,
-        },
+        op: OperationId { client: StoreClientId(9), sequence: 1, number: n, lowest_unanswered: n },
         operation: AccountOperation::Append(batch),
     }));
     commands
@@ -103,11 +96,7 @@ fn values(store: &MemoryStore) -> Vec<(Vec<u8>, Vec<u8>)> {
 /// Corrupts the value at this position. Chunks come before parts.
 fn corrupt(store: &MemoryStore, position: usize) {
     let mut batch = KvWriteBatch::default();
-    batch.put(
-        KeySpace::Body,
-        values(store).remove(position).0,
-        CORRUPT.to_vec(),
-    );
+    batch.put(KeySpace::Body, values(store).remove(position).0, CORRUPT.to_vec());
     store.write(batch).unwrap();
 }
 
@@ -126,10 +115,7 @@ fn replicas(first: &[ShardCommand], position: usize, second: &[ShardCommand]) ->
 }
 
 fn text_chunk() -> BodyChunk {
-    BodyChunk {
-        codec: BodyChunkCodec::Lz4,
-        bytes: b"text".to_vec(),
-    }
+    BodyChunk { codec: BodyChunkCodec::Lz4, bytes: b"text".to_vec() }
 }
 
 /// Pairs of flags: the first copy is uploaded, and the second copy is uploaded.
@@ -177,10 +163,7 @@ fn other_encoding_replaces_only_a_damaged_chunk() {
 
 #[test]
 fn transient_error_changes_no_encoding() {
-    let old = BodyChunk {
-        codec: BodyChunkCodec::Raw,
-        bytes: UNAVAILABLE.to_vec(),
-    };
+    let old = BodyChunk { codec: BodyChunkCodec::Raw, bytes: UNAVAILABLE.to_vec() };
     for new in [text_chunk(), split_chunk(&["one"])] {
         for (was_uploaded, is_uploaded) in TRANSFERS {
             let world = World::new();
@@ -199,10 +182,7 @@ fn move_does_not_rely_on_a_damaged_body() {
     corrupt(&world.store, 1);
     let query = ShardQuery::BodiesMissing(vec![body(1).hash]);
     let answer = execute_query(&Checksummed(&world.store.snapshot()), world.now, &query);
-    assert_eq!(
-        answer.unwrap(),
-        crate::ShardAnswer::BodiesMissing(vec![body(1).hash])
-    );
+    assert_eq!(answer.unwrap(), crate::ShardAnswer::BodiesMissing(vec![body(1).hash]));
 }
 
 #[test]
@@ -253,15 +233,9 @@ fn move_keeps_every_intact_piece_of_a_damaged_chunk() {
             // Each copy has the piece that the other lacks.
             let [first, second] = [position, (position + 1) % 3].map(|at| remains_of(&chunk, at));
             let (repaired, merged) = (World::new(), World::new());
-            apply(
-                &repaired,
-                &commands(1, TO_INBOX, 1, &first.to_chunk(), was_uploaded),
-            );
+            apply(&repaired, &commands(1, TO_INBOX, 1, &first.to_chunk(), was_uploaded));
             assert!(matches!(read(&repaired), Err(KvError::Damaged(_))));
-            apply(
-                &repaired,
-                &commands(2, TO_INBOX, 1, &second.to_chunk(), is_uploaded),
-            );
+            apply(&repaired, &commands(2, TO_INBOX, 1, &second.to_chunk(), is_uploaded));
             let both = first.merge(second).unwrap().to_chunk();
             apply(&merged, &commands(1, TO_INBOX, 1, &both, is_uploaded));
             for world in [repaired, merged] {

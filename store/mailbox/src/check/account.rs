@@ -53,14 +53,7 @@ pub(super) fn check(check: &mut InvariantCheck<'_>, id: AccountId) -> Result<(),
     let known = known_mailboxes(check, id, &live)?;
     let mut totals = Totals::default();
     for mailbox in &known {
-        mailbox::check(
-            check,
-            id,
-            *mailbox,
-            live.contains(mailbox),
-            &record,
-            &mut totals,
-        )?;
+        mailbox::check(check, id, *mailbox, live.contains(mailbox), &record, &mut totals)?;
     }
     let usage = (record.messages, record.storage_bytes);
     let sums = (totals.messages, totals.size_bytes);
@@ -84,10 +77,9 @@ fn check_part(
     id: AccountId,
     record: &AccountRecord,
 ) -> Result<(), KvError> {
-    check.expect(
-        record.status == AccountStatus::Absent && record.messages == 0,
-        || format!("{id} is being moved, but its record has counters"),
-    );
+    check.expect(record.status == AccountStatus::Absent && record.messages == 0, || {
+        format!("{id} is being moved, but its record has counters")
+    });
     check_details(check, id, &mut |_, _, _| {})?;
     for (key, value) in all_key_values(check.view, KeySpace::Index, &key::account_prefix(id))? {
         match key::expiring_of(id, &key)? {
@@ -128,10 +120,7 @@ fn check_names(
         AccountStatus::Absent => false,
     };
     check.expect(fits, || {
-        format!(
-            "{id} has an INBOX: {has_inbox}, but its status is {:?}",
-            record.status
-        )
+        format!("{id} has an INBOX: {has_inbox}, but its status is {:?}", record.status)
     });
     check.expect(names.len() == record.mailboxes as usize, || {
         format!("{id} has a wrong number of mailboxes in its record")
@@ -140,11 +129,8 @@ fn check_names(
     check.expect(subscriptions == record.subscriptions as usize, || {
         format!("{id} has a wrong number of subscriptions in its record")
     });
-    let uses: BTreeSet<_> = record
-        .special_uses
-        .iter()
-        .map(|(special_use, _)| special_use)
-        .collect();
+    let uses: BTreeSet<_> =
+        record.special_uses.iter().map(|(special_use, _)| special_use).collect();
     check.expect(uses.len() == record.special_uses.len(), || {
         format!("{id} has a special use twice")
     });
@@ -182,9 +168,8 @@ fn known_mailboxes(
         let prefix = key::account_table_prefix(id, table);
         for (key, _) in all_key_values(check.view, KeySpace::Index, &prefix)? {
             let mailbox = key.get(prefix.len()..).and_then(<[u8]>::first_chunk);
-            let mailbox = MailboxId(u64::from_be_bytes(
-                *mailbox.ok_or(Damage("a key is truncated"))?,
-            ));
+            let mailbox =
+                MailboxId(u64::from_be_bytes(*mailbox.ok_or(Damage("a key is truncated"))?));
             // Server annotations belong to no mailbox.
             if mailbox != SERVER_MAILBOX_ID
                 && known.insert(mailbox)
@@ -314,9 +299,8 @@ fn check_annotations(check: &mut InvariantCheck<'_>, id: AccountId) -> Result<()
 fn check_maildrop(check: &mut InvariantCheck<'_>, id: AccountId) -> Result<(), KvError> {
     let prefix = key::account_table_prefix(id, account_table::MAILDROP);
     for (key, value) in all_key_values(check.view, KeySpace::Index, &prefix)? {
-        check.expect(key == prefix, || {
-            format!("{id} has an invalid maildrop lock key: {key:02x?}")
-        });
+        check
+            .expect(key == prefix, || format!("{id} has an invalid maildrop lock key: {key:02x?}"));
         let record = MaildropLockRecord::decode(&value)?;
         check.expect_queued(record.queued_ms, &ExpiringEntry::Maildrop(id));
     }

@@ -35,9 +35,7 @@ pub(super) fn check_copies(
     }
     if let Some(index) = index.filter(|index| message < index.next_message) {
         let has_thread = email.is_some_and(|email| email.thread != 0);
-        check.expect(has_thread, || {
-            format!("{id} e{message} has no thread: {index:?}")
-        });
+        check.expect(has_thread, || format!("{id} e{message} has no thread: {index:?}"));
     }
 }
 
@@ -78,10 +76,7 @@ fn check_threads(
         records.insert(number(&key)?, ThreadRecord::decode(&stored)?);
     }
     for (thread, messages) in &members {
-        let implied = ThreadRecord {
-            messages: vec![*thread],
-            ..ThreadRecord::default()
-        };
+        let implied = ThreadRecord { messages: vec![*thread], ..ThreadRecord::default() };
         let record = records.entry(*thread).or_insert(implied);
         check.expect(record.messages == *messages, || {
             format!("{id} t{thread} has the emails {messages:?}, but its record says {record:?}")

@@ -45,18 +45,12 @@ pub(super) fn check(
         }
         return Ok(());
     }
-    let Some(stored) = check
-        .view
-        .get(KeySpace::Index, &of(account_table::MAILBOX))?
-    else {
+    let Some(stored) = check.view.get(KeySpace::Index, &of(account_table::MAILBOX))? else {
         check.report_violation(|| format!("{id} {mailbox} has a name but no record"));
         return Ok(());
     };
     let record = MailboxRecord::decode(&stored)?;
-    let keywords = match check
-        .view
-        .get(KeySpace::Index, &of(account_table::KEYWORDS))?
-    {
+    let keywords = match check.view.get(KeySpace::Index, &of(account_table::KEYWORDS))? {
         Some(bytes) => KeywordTable::decode(&bytes)?.0.len(),
         None => 0,
     };
@@ -66,14 +60,10 @@ pub(super) fn check(
     let access = access::list(check.view, id, mailbox)?;
     let in_order = access.is_sorted_by(|a, b| a.grantee < b.grantee)
         && access.iter().all(|entry| !entry.rights.is_empty());
-    check.expect(in_order, || {
-        format!("{id} {mailbox} has an invalid access list: {access:?}")
-    });
+    check.expect(in_order, || format!("{id} {mailbox} has an invalid access list: {access:?}"));
     for (key, _) in all_key_values(check.view, KeySpace::Index, &of(account_table::UIDL))? {
         let uid = key::last_u32(&key)?;
-        let entry = check
-            .view
-            .get(KeySpace::Index, &key::index(id, mailbox, uid))?;
+        let entry = check.view.get(KeySpace::Index, &key::index(id, mailbox, uid))?;
         check.expect(entry.is_some(), || {
             format!("{id} {mailbox} has a UIDL but no index entry at {uid}")
         });
@@ -94,10 +84,7 @@ pub(super) fn check(
             && uid < record.uid_next
             && entry.modseq <= record.highest_modseq.0
             && entry.keywords.is_sorted_by(|a, b| a < b)
-            && entry
-                .keywords
-                .iter()
-                .all(|number| is_expunged || usize::from(*number) < keywords);
+            && entry.keywords.iter().all(|number| is_expunged || usize::from(*number) < keywords);
         check.expect(in_order, || {
             format!("{id} {mailbox} has an invalid index entry at {uid}: {entry:?}")
         });
@@ -120,18 +107,9 @@ pub(super) fn check(
 impl RecomputedMailbox {
     fn take(&mut self, uid: u32, entry: &IndexRecord, blocks: &BTreeMap<u32, BlockRecord>) {
         let block = block_of(uid);
-        self.changed
-            .entry((entry.modseq, block))
-            .or_insert(UidBitmap::EMPTY)
-            .insert(uid);
-        if !blocks
-            .get(&block)
-            .is_some_and(|record| record.uids.contains(uid))
-        {
-            self.remains
-                .entry(block)
-                .or_insert(UidBitmap::EMPTY)
-                .insert(uid);
+        self.changed.entry((entry.modseq, block)).or_insert(UidBitmap::EMPTY).insert(uid);
+        if !blocks.get(&block).is_some_and(|record| record.uids.contains(uid)) {
+            self.remains.entry(block).or_insert(UidBitmap::EMPTY).insert(uid);
             return;
         }
         let record = self.blocks.entry(block).or_insert(BlockRecord::EMPTY);
@@ -156,12 +134,7 @@ fn check_counters(
         sum(|block| block.deleted.count().into()),
         sum(|block| block.size_bytes),
     );
-    let counted = (
-        record.messages,
-        record.unseen,
-        record.deleted,
-        record.size_bytes,
-    );
+    let counted = (record.messages, record.unseen, record.deleted, record.size_bytes);
     check.expect(found == counted, || {
         format!("{id} {mailbox} has {found:?}, but its record says {counted:?}")
     });
@@ -177,10 +150,7 @@ fn check_history(
     found: &RecomputedMailbox,
     is_pending: bool,
 ) -> Result<(), KvError> {
-    let expunged = sets(
-        check,
-        &key::mailbox_entry(id, account_table::EXPUNGED, mailbox),
-    )?;
+    let expunged = sets(check, &key::mailbox_entry(id, account_table::EXPUNGED, mailbox))?;
     check.expect(expunged.len() == record.history_records as usize, || {
         format!("{id} {mailbox} has a wrong number of history records")
     });
@@ -188,19 +158,13 @@ fn check_history(
         // Skipped numbers have raised the floor above some history records, which are pruned later.
         let above = *modseq > record.history_floor.0 || record.skips != Skips::default();
         let in_order = above && *modseq <= record.highest_modseq.0;
-        let gone = found
-            .blocks
-            .get(block)
-            .is_none_or(|there| there.uids.and(bits).is_empty());
+        let gone = found.blocks.get(block).is_none_or(|there| there.uids.and(bits).is_empty());
         check.expect(in_order && gone, || {
             format!("{id} {mailbox} has an invalid history record at {modseq}")
         });
     }
     let mut remains = BTreeMap::new();
-    for ((_, block), bits) in sets(
-        check,
-        &key::mailbox_entry(id, account_table::PURGE, mailbox),
-    )? {
+    for ((_, block), bits) in sets(check, &key::mailbox_entry(id, account_table::PURGE, mailbox))? {
         let all = remains.entry(block).or_insert(UidBitmap::EMPTY);
         *all = all.or(&bits);
     }

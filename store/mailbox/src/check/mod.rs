@@ -173,9 +173,7 @@ fn check_notes(check: &mut InvariantCheck<'_>) -> Result<(), KvError> {
             AccountMoveStage::Served | AccountMoveStage::Dropping => true,
             _ => false,
         });
-        check.expect(leaves, || {
-            format!("{account} has change notes but is not being moved")
-        });
+        check.expect(leaves, || format!("{account} has change notes but is not being moved"));
     }
     Ok(())
 }
@@ -197,13 +195,8 @@ mod tests {
         world.append(2);
         world.flag("1", SystemFlags::SEEN);
         world.create("a/b").unwrap();
-        world
-            .maildrop(holder(1, 1), MaildropLockAction::Take { lease_ms: 1 })
-            .unwrap();
-        for (step, slots) in [
-            (SlotMoveStep::Fence, vec![3, 9]),
-            (SlotMoveStep::Begin, vec![10]),
-        ] {
+        world.maildrop(holder(1, 1), MaildropLockAction::Take { lease_ms: 1 }).unwrap();
+        for (step, slots) in [(SlotMoveStep::Fence, vec![3, 9]), (SlotMoveStep::Begin, vec![10])] {
             world.slots(1, &slots, step).unwrap();
         }
         let whole = world.store.snapshot();

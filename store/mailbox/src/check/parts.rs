@@ -53,9 +53,7 @@ pub(super) fn check(
             });
         }
     }
-    check.expect(refs.is_empty(), || {
-        format!("{} parts have no record", refs.len())
-    });
+    check.expect(refs.is_empty(), || format!("{} parts have no record", refs.len()));
     let recorded = attachment_usage(check.view)?;
     check.expect(recorded == usage, || {
         format!("the parts add up to {usage:?}, but the record says {recorded:?}")

@@ -52,15 +52,12 @@ pub(super) fn check(check: &mut InvariantCheck<'_>) -> Result<(), KvError> {
         expect_keys(check, tag, expected)?;
     }
     let summary = edit::summary(check.view)?;
-    check.expect(
-        (summary.jobs, summary.held) == (found.jobs, found.held),
-        || {
-            format!(
-                "{} queued jobs, {} of them held; the record says {} and {}",
-                found.jobs, found.held, summary.jobs, summary.held
-            )
-        },
-    );
+    check.expect((summary.jobs, summary.held) == (found.jobs, found.held), || {
+        format!(
+            "{} queued jobs, {} of them held; the record says {} and {}",
+            found.jobs, found.held, summary.jobs, summary.held
+        )
+    });
     Ok(())
 }
 
@@ -69,9 +66,7 @@ fn read_jobs(check: &mut InvariantCheck<'_>) -> Result<RecomputedQueue, KvError>
     for (stored, value) in all_key_values(check.view, KeySpace::Index, &[JOB])? {
         let id = key::parse_job(&stored)?;
         let record = DeliveryJobRecord::decode(&value)?;
-        check.expect(!record.is_done(), || {
-            format!("{id:?} is done but was not removed")
-        });
+        check.expect(!record.is_done(), || format!("{id:?} is done but was not removed"));
         check.expect(record.held || record.hold.is_none(), || {
             format!("{id:?} has a reason for a hold, but is not held")
         });
@@ -85,14 +80,10 @@ impl RecomputedQueue {
         self.jobs += 1;
         self.held += u64::from(record.held);
         *self.jobs_of.entry(id.message).or_default() += 1;
-        let destination = self
-            .destinations
-            .entry(record.destination.clone())
-            .or_default();
+        let destination = self.destinations.entry(record.destination.clone()).or_default();
         destination.jobs += 1;
         if record.is_waiting() {
-            self.waiting
-                .insert(key::waiting(&record.destination, record.due_ms, id));
+            self.waiting.insert(key::waiting(&record.destination, record.due_ms, id));
             let first = destination.first_due_ms.unwrap_or(record.due_ms);
             destination.first_due_ms = Some(first.min(record.due_ms));
         }
@@ -123,10 +114,7 @@ fn check_messages(check: &mut InvariantCheck<'_>, found: &RecomputedQueue) -> Re
         }
         let jobs = found.jobs_of.get(&id).copied().unwrap_or(0);
         check.expect(jobs == record.jobs && jobs > 0, || {
-            format!(
-                "{id:?} has {jobs} jobs, but its record says {}",
-                record.jobs
-            )
+            format!("{id:?} has {jobs} jobs, but its record says {}", record.jobs)
         });
         check.expect(id.0 < summary.next_message, || {
             format!("{id:?} has an ID that was not assigned yet")
@@ -134,19 +122,14 @@ fn check_messages(check: &mut InvariantCheck<'_>, found: &RecomputedQueue) -> Re
     }
     for id in found.jobs_of.keys() {
         let there = check.view.get(KeySpace::Index, &key::message(*id))?;
-        check.expect(there.is_some(), || {
-            format!("there are jobs of {id:?}, which does not exist")
-        });
+        check.expect(there.is_some(), || format!("there are jobs of {id:?}, which does not exist"));
     }
-    check.expect(
-        (summary.messages, summary.bytes) == (messages, bytes),
-        || {
-            format!(
-                "{messages} messages with {bytes} bytes are queued; the record says {} with {}",
-                summary.messages, summary.bytes
-            )
-        },
-    );
+    check.expect((summary.messages, summary.bytes) == (messages, bytes), || {
+        format!(
+            "{messages} messages with {bytes} bytes are queued; the record says {} with {}",
+            summary.messages, summary.bytes
+        )
+    });
     for (_, value) in all_key_values(check.view, KeySpace::Index, &[ORIGINAL])? {
         let original = OriginalRecord::decode(&value)?;
         *check.body_refs.entry(original.message.hash).or_default() += 1;
@@ -182,10 +165,7 @@ fn check_claims(check: &mut InvariantCheck<'_>, found: &RecomputedQueue) -> Resu
         known.insert(id);
         let jobs = found.claims.get(&id).copied().unwrap_or(0);
         check.expect(jobs == record.jobs && jobs > 0, || {
-            format!(
-                "{id:?} has {jobs} jobs, but its record says {}",
-                record.jobs
-            )
+            format!("{id:?} has {jobs} jobs, but its record says {}", record.jobs)
         });
         check.expect(id.0 < next, || format!("{id:?} was not assigned yet"));
     }
@@ -211,9 +191,8 @@ fn check_destinations(
             let place = due.map(|due| due.max(record.backoff_until_ms.unwrap_or(due)));
             (of.jobs, of.claimed, place) == (record.jobs, record.claimed, record.ready_ms)
         });
-        check.expect(same, || {
-            format!("{name} has a record that differs from its jobs: {record:?}")
-        });
+        check
+            .expect(same, || format!("{name} has a record that differs from its jobs: {record:?}"));
         check.expect(!record.is_full || record.claimed > 0, || {
             format!("{name} is full without claimed jobs")
         });

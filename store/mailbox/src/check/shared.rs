@@ -21,16 +21,10 @@ use crate::{
 
 pub(super) fn check(check: &mut InvariantCheck<'_>) -> Result<(), KvError> {
     let mut chunks = BTreeSet::new();
-    scan(
-        check.view,
-        KeySpace::Body,
-        &[],
-        &prefix_end(&[0xfe]),
-        |key, _| {
-            chunks.insert(key.to_vec());
-            Ok(std::ops::ControlFlow::Continue(()))
-        },
-    )?;
+    scan(check.view, KeySpace::Body, &[], &prefix_end(&[0xfe]), |key, _| {
+        chunks.insert(key.to_vec());
+        Ok(std::ops::ControlFlow::Continue(()))
+    })?;
     super::parts::check(check, &mut chunks)?;
     check_bodies(check, &mut chunks)?;
     check_uploads(check, &mut chunks)?;
@@ -57,10 +51,7 @@ fn check_bodies(
         let record = BodyRecord::decode(&value)?;
         let found = refs.remove(&hash).unwrap_or(0);
         check.expect(found == record.refs, || {
-            format!(
-                "body {hash} has {found} references, but its record says {}",
-                record.refs
-            )
+            format!("body {hash} has {found} references, but its record says {}", record.refs)
         });
         check.expect(record.expires_ms.is_some() == (found == 0), || {
             format!(
@@ -82,9 +73,7 @@ fn check_bodies(
             });
         }
     }
-    check.expect(refs.is_empty(), || {
-        format!("messages refer to missing bodies: {refs:?}")
-    });
+    check.expect(refs.is_empty(), || format!("messages refer to missing bodies: {refs:?}"));
     Ok(())
 }
 
@@ -96,9 +85,7 @@ fn check_uploads(
     let all = all_key_values(check.view, KeySpace::Index, &[key::UPLOAD])?;
     for (key, value) in &all {
         let id: Option<&[u8; 16]> = key.get(1..).and_then(<[u8]>::first_chunk);
-        let id = UploadId(u128::from_be_bytes(
-            *id.ok_or(Damage("a key is truncated"))?,
-        ));
+        let id = UploadId(u128::from_be_bytes(*id.ok_or(Damage("a key is truncated"))?));
         if key.len() == HEAD_LEN {
             check_upload(check, id, &UploadRecord::decode(value)?, &all)?;
             continue;
@@ -109,9 +96,7 @@ fn check_uploads(
         let stored = stored_chunk::get(check.view, &chunk_key)?;
         let same =
             stored.is_some_and(|chunk| blake3::hash(&chunk.bytes).as_bytes() == value.as_slice());
-        check.expect(same, || {
-            format!("{id:?} chunk {number} does not match its digest")
-        });
+        check.expect(same, || format!("{id:?} chunk {number} does not match its digest"));
     }
     Ok(())
 }
@@ -123,10 +108,8 @@ fn check_upload(
     all: &[KeyValue],
 ) -> Result<(), KvError> {
     let head = key::upload(id);
-    let digests = all
-        .iter()
-        .filter(|(key, _)| key.starts_with(&head) && key.len() > head.len())
-        .count();
+    let digests =
+        all.iter().filter(|(key, _)| key.starts_with(&head) && key.len() > head.len()).count();
     match record {
         UploadRecord::Open { expires_ms, chunks } => {
             check.expect(digests == *chunks as usize, || {
@@ -155,10 +138,7 @@ fn check_slots(check: &mut InvariantCheck<'_>) -> Result<BTreeSet<u16>, KvError>
         found.count += 1;
         found.sum.add(KeySpace::Index, &key, &value);
     }
-    let guard = match check
-        .view
-        .get(KeySpace::Index, &key::slot_records_guard())?
-    {
+    let guard = match check.view.get(KeySpace::Index, &key::slot_records_guard())? {
         Some(bytes) => Some(SlotRecordsGuard::decode(&bytes)?),
         None => None,
     };
@@ -198,10 +178,7 @@ fn check_tables(check: &mut InvariantCheck<'_>, gone: &BTreeSet<u16>) -> Result<
             });
         }
         if let Some(expires_ms) = SharedTableRecord::decode(&value)?.expires_ms {
-            check.expect_queued(
-                expires_ms,
-                &ExpiringEntry::Entry(slot, table, entry.to_vec()),
-            );
+            check.expect_queued(expires_ms, &ExpiringEntry::Entry(slot, table, entry.to_vec()));
         }
     }
     check.expect(indexed.is_empty(), || {

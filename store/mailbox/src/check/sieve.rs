@@ -22,14 +22,12 @@ pub(super) fn check(
         format!("{id} is removed but has Sieve data")
     });
     let state = sieve_records::delivery_state(check.view, id)?;
-    check.expect(
-        state == sieve.delivery_state() && state <= record.modseq.0,
-        || format!("{id} has a wrong Sieve state number"),
-    );
-    check.expect(
-        sieve.active.is_some() == sieve.active_script().is_some(),
-        || format!("the active Sieve script of {id} does not exist"),
-    );
+    check.expect(state == sieve.delivery_state() && state <= record.modseq.0, || {
+        format!("{id} has a wrong Sieve state number")
+    });
+    check.expect(sieve.active.is_some() == sieve.active_script().is_some(), || {
+        format!("the active Sieve script of {id} does not exist")
+    });
     check.expect(sieve.scripts.is_sorted_by(|a, b| a.name < b.name), || {
         format!("{id} has unsorted or duplicate Sieve script names")
     });

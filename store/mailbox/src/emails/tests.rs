@@ -35,21 +35,14 @@ fn append_to(mailbox: MailboxId, thread_keys: Option<&[u64]>, date: i64) -> Acco
 }
 
 fn emails(world: &World, messages: Vec<MessageId>) -> Vec<EmailRecord> {
-    match world.ask(&ShardQuery::Emails {
-        account: ACCOUNT,
-        messages,
-        with_details: false,
-    }) {
+    match world.ask(&ShardQuery::Emails { account: ACCOUNT, messages, with_details: false }) {
         ShardAnswer::Emails(emails) => emails,
         other => panic!("{other:?}"),
     }
 }
 
 fn threads(world: &World, threads: Vec<ThreadId>) -> Vec<(ThreadId, Vec<MessageId>)> {
-    match world.ask(&ShardQuery::Threads {
-        account: ACCOUNT,
-        threads,
-    }) {
+    match world.ask(&ShardQuery::Threads { account: ACCOUNT, threads }) {
         ShardAnswer::Threads(threads) => threads,
         other => panic!("{other:?}"),
     }
@@ -64,10 +57,7 @@ fn mailboxes(world: &World) -> Vec<MailboxInfo> {
 
 fn modseq(world: &World) -> ModSeq {
     let since = ModSeq(u64::MAX);
-    match world.ask(&ShardQuery::AccountChanges {
-        account: ACCOUNT,
-        since,
-    }) {
+    match world.ask(&ShardQuery::AccountChanges { account: ACCOUNT, since }) {
         ShardAnswer::AccountChanges(changes) => changes.modseq,
         other => panic!("{other:?}"),
     }
@@ -94,9 +84,7 @@ fn carry_over(world: &mut World, thread_keys: &BTreeMap<u64, Vec<u64>>) -> bool 
         panic!("no list of emails");
     };
     let keys_of = |message: MessageId| thread_keys.get(&message.0).cloned().unwrap_or_default();
-    let next = next
-        .iter()
-        .map(|(message, _)| (*message, keys_of(*message)));
+    let next = next.iter().map(|(message, _)| (*message, keys_of(*message)));
     match world.change(AccountOperation::IndexEmails(next.collect())) {
         Ok(AccountOperationReply::EmailsIndexed { is_complete }) => is_complete,
         other => panic!("{other:?}"),
@@ -118,9 +106,7 @@ impl Client {
         let emails = emails(world, ids).into_iter();
         self.emails = emails.map(|email| (email.message, email)).collect();
         let ids: BTreeSet<_> = self.emails.values().map(|email| email.thread).collect();
-        self.threads = threads(world, ids.into_iter().collect())
-            .into_iter()
-            .collect();
+        self.threads = threads(world, ids.into_iter().collect()).into_iter().collect();
         self.mailboxes.clear();
         self.read_mailboxes(world, |_| true);
         self.state = Some(modseq(world));
@@ -142,10 +128,7 @@ impl Client {
             self.read_all(world);
             return false;
         };
-        let query = ShardQuery::MailboxListChanges {
-            account: ACCOUNT,
-            since: start,
-        };
+        let query = ShardQuery::MailboxListChanges { account: ACCOUNT, since: start };
         match world.ask(&query) {
             ShardAnswer::MailboxListChanges(Some(changes)) => {
                 self.take_mailboxes(world, &changes);
@@ -158,11 +141,7 @@ impl Client {
         }
         let mut since = start;
         loop {
-            let query = ShardQuery::EmailChanges {
-                account: ACCOUNT,
-                since,
-                limit,
-            };
+            let query = ShardQuery::EmailChanges { account: ACCOUNT, since, limit };
             let ShardAnswer::EmailChanges(changes) = world.ask(&query) else {
                 panic!("no changes");
             };
@@ -199,11 +178,7 @@ impl Client {
         }
         for (list, is_known) in [(&changes.created, false), (&changes.updated, true)] {
             for message in list {
-                assert_eq!(
-                    self.emails.contains_key(message),
-                    is_known,
-                    "{message} {changes:?}"
-                );
+                assert_eq!(self.emails.contains_key(message), is_known, "{message} {changes:?}");
             }
             for email in emails(world, list.clone()) {
                 self.emails.insert(email.message, email);
@@ -227,10 +202,7 @@ impl Client {
         assert_eq!(known.collect::<BTreeMap<_, _>>(), all_copies(world));
         let mut members: BTreeMap<ThreadId, BTreeSet<MessageId>> = BTreeMap::new();
         for email in self.emails.values() {
-            members
-                .entry(email.thread)
-                .or_default()
-                .insert(email.message);
+            members.entry(email.thread).or_default().insert(email.message);
         }
         let known = self.threads.iter();
         let known = known.map(|(thread, emails)| (*thread, emails.iter().copied().collect()));
@@ -267,13 +239,9 @@ fn operation(dice: [u8; 4], with_keys: bool, date: i64) -> AccountOperation {
             let thread_keys = &thread_keys[..usize::from(three % 3).min(2)];
             append_to(mailbox, with_keys.then_some(thread_keys), date)
         }
-        6..=7 => AccountOperation::StoreFlags {
-            mailbox,
-            uids,
-            unchanged_since: None,
-            update,
-            flags,
-        },
+        6..=7 => {
+            AccountOperation::StoreFlags { mailbox, uids, unchanged_since: None, update, flags }
+        }
         8..=10 => AccountOperation::Copy {
             mailbox,
             uids,
@@ -282,19 +250,13 @@ fn operation(dice: [u8; 4], with_keys: bool, date: i64) -> AccountOperation {
         },
         11..=12 => AccountOperation::Remove { mailbox, uids },
         13 => AccountOperation::DeleteMailbox(folder(one)),
-        14 => AccountOperation::RenameMailbox {
-            from: folder(one),
-            to: folder(two),
-        },
+        14 => AccountOperation::RenameMailbox { from: folder(one), to: folder(two) },
         15..=16 => AccountOperation::CreateMailbox(crate::NewMailbox {
             name: folder(one),
             special_use: None,
             subscribed: two % 2 == 0,
         }),
-        17 => AccountOperation::Subscribe {
-            name: folder(one),
-            subscribed: two % 2 == 0,
-        },
+        17 => AccountOperation::Subscribe { name: folder(one), subscribed: two % 2 == 0 },
         _ => AccountOperation::UpdateEmails(
             (0..u64::from(three % 3) + 1)
                 .map(|more| EmailUpdate {
@@ -374,19 +336,13 @@ fn few_records_are_read_after_one_new_message() {
     world.change(append_to(INBOX, Some(&[1]), 1)).unwrap();
     for number in 0..30 {
         let mailbox = world.create(&format!("m{number}")).unwrap();
-        world
-            .change(append_to(mailbox, Some(&[number]), 2))
-            .unwrap();
+        world.change(append_to(mailbox, Some(&[number]), 2)).unwrap();
     }
     let since = modseq(&world);
     world.change(append_to(INBOX, Some(&[99]), 3)).unwrap();
     let snapshot = mailrook_kv::KvStore::snapshot(&world.store);
     let view = CountingView::new(&snapshot);
-    let query = ShardQuery::EmailChanges {
-        account: ACCOUNT,
-        since,
-        limit: 100,
-    };
+    let query = ShardQuery::EmailChanges { account: ACCOUNT, since, limit: 100 };
     let answer = crate::execute_query(&view, world.now, &query).unwrap();
     let ShardAnswer::EmailChanges(Some(changes)) = answer else {
         panic!("{answer:?}");
@@ -426,22 +382,16 @@ const THREADS: [u64; 9] = [1, 2, 1, 4, 1, 1, 7, 7, 9];
 fn emails_join_the_thread_that_they_refer_to() {
     let mut world = World::new();
     for thread_keys in CONVERSATIONS {
-        world
-            .change(append_to(INBOX, Some(thread_keys), 1))
-            .unwrap();
+        world.change(append_to(INBOX, Some(thread_keys), 1)).unwrap();
     }
     assert_eq!(threads_of(&world), THREADS);
     // Its first email is gone, and a reply to that still joins the thread.
     for uids in ["1", "7:8"] {
         let (mailbox, uids) = (INBOX, set(uids));
-        world
-            .change(AccountOperation::Remove { mailbox, uids })
-            .unwrap();
+        world.change(AccountOperation::Remove { mailbox, uids }).unwrap();
     }
     for thread_keys in [[20, 1], [21, 9]] {
-        world
-            .change(append_to(INBOX, Some(&thread_keys), 1))
-            .unwrap();
+        world.change(append_to(INBOX, Some(&thread_keys), 1)).unwrap();
     }
     assert_eq!(threads_of(&world), [2, 1, 4, 1, 1, 9, 1, 11]);
 }
@@ -454,11 +404,8 @@ fn an_old_account_gets_the_same_threads_while_it_is_used() {
         world.change(append_to(INBOX, None, 1)).unwrap();
         thread_keys.insert(message, keys.to_vec());
     }
-    let query = ShardQuery::Emails {
-        account: ACCOUNT,
-        messages: vec![MessageId(1)],
-        with_details: false,
-    };
+    let query =
+        ShardQuery::Emails { account: ACCOUNT, messages: vec![MessageId(1)], with_details: false };
     assert_eq!(world.ask(&query), ShardAnswer::EmailsNotIndexed);
     assert!(!carry_over(&mut world, &thread_keys));
     for (message, keys) in (8..).zip(&CONVERSATIONS[7..]) {
@@ -477,9 +424,7 @@ fn a_long_thread_goes_on_in_another() {
     let count = THREAD_MESSAGES_MAX as u64 + 5;
     for message in 0..count {
         let thread_keys = [100 + message, 1];
-        world
-            .change(append_to(INBOX, Some(&thread_keys), 1))
-            .unwrap();
+        world.change(append_to(INBOX, Some(&thread_keys), 1)).unwrap();
     }
     let threads = threads_of(&world);
     let (first, second) = threads.split_at(THREAD_MESSAGES_MAX);
@@ -491,18 +436,12 @@ fn a_long_thread_goes_on_in_another() {
 fn nothing_of_a_removed_account_is_left() {
     let mut world = World::new();
     for thread_keys in CONVERSATIONS {
-        world
-            .change(append_to(INBOX, Some(thread_keys), 1))
-            .unwrap();
+        world.change(append_to(INBOX, Some(thread_keys), 1)).unwrap();
     }
     let (mailbox, uids) = (INBOX, set("2:4"));
-    world
-        .change(AccountOperation::Remove { mailbox, uids })
-        .unwrap();
+    world.change(AccountOperation::Remove { mailbox, uids }).unwrap();
     world.create("a").unwrap();
-    world
-        .change(AccountOperation::DeleteMailbox(name("a")))
-        .unwrap();
+    world.change(AccountOperation::DeleteMailbox(name("a"))).unwrap();
     let delete = crate::AccountAdminOperation::Delete;
     world.change(AccountOperation::Account(delete)).unwrap();
     for days in [0, 1, 400] {

@@ -63,10 +63,7 @@ pub(super) fn shared(
             special_use: record.special_use,
             status: mailboxes::status_from_record(id, &record)?,
         };
-        found.push(SharedMailbox {
-            info,
-            rights: *rights,
-        });
+        found.push(SharedMailbox { info, rights: *rights });
     }
     Ok(found)
 }
@@ -83,9 +80,6 @@ mod tests {
             mailbox: MailboxRef::Name(name(text)),
         };
         assert_eq!(world.ask(&query("none")), ShardAnswer::NoSuchMailbox);
-        assert_eq!(
-            world.ask(&query("INBOX")),
-            ShardAnswer::AccessList(Vec::new())
-        );
+        assert_eq!(world.ask(&query("INBOX")), ShardAnswer::AccessList(Vec::new()));
     }
 }

@@ -29,10 +29,7 @@ pub(super) fn read(
             mailbox.apply_skips(skips);
             if mailbox.highest_modseq > since {
                 let id = key.last_chunk().ok_or(Damage("a key is truncated"))?;
-                changed.push(status_from_record(
-                    MailboxId(u64::from_be_bytes(*id)),
-                    &mailbox,
-                )?);
+                changed.push(status_from_record(MailboxId(u64::from_be_bytes(*id)), &mailbox)?);
             }
             Ok(ControlFlow::Continue(()))
         })?;
@@ -56,10 +53,7 @@ fn names_digest(view: &dyn ReadView, account: AccountId) -> Result<[u8; 32], KvE
             hasher.update(&(key.len() as u32).to_le_bytes());
             hasher.update(key);
             if table == account_table::NAME {
-                let name = NameRecord {
-                    history: None,
-                    ..NameRecord::decode(value)?
-                };
+                let name = NameRecord { history: None, ..NameRecord::decode(value)? };
                 hasher.update(&name.encode());
             } else {
                 hasher.update(value);

@@ -39,10 +39,7 @@ pub(super) fn moved_key_values(
 ) -> Result<ShardAnswer, QueryFailure> {
     let leaves = move_progress(view, account)?.is_some_and(|standing| {
         standing.token == by
-            && matches!(
-                standing.stage,
-                AccountMoveStage::Copying(_) | AccountMoveStage::Fenced(_)
-            )
+            && matches!(standing.stage, AccountMoveStage::Copying(_) | AccountMoveStage::Fenced(_))
     });
     if !leaves {
         return Err(QueryFailure::AccountNotHere);
@@ -53,10 +50,7 @@ pub(super) fn moved_key_values(
         Some(round) => page.read_changed(view, account, round, after)?,
     }
     let last = page.pairs.last().map(|pair| pair.key.clone());
-    Ok(ShardAnswer::MovedKeyValues {
-        next: last.filter(|_| page.is_cut),
-        pairs: page.pairs,
-    })
+    Ok(ShardAnswer::MovedKeyValues { next: last.filter(|_| page.is_cut), pairs: page.pairs })
 }
 
 /// Page of key-value pairs that fits in one response.
@@ -77,16 +71,10 @@ impl KeyValuePage {
         let prefix = key::account_prefix(account);
         let start = start_after(after, &prefix);
         let own = key::account(account);
-        scan(
-            view,
-            KeySpace::Index,
-            &start,
-            &prefix_end(&prefix),
-            |key, value| match key == own {
-                true => Ok(ControlFlow::Continue(())),
-                false => self.add_key_value(view, account, key, Some(value)),
-            },
-        )
+        scan(view, KeySpace::Index, &start, &prefix_end(&prefix), |key, value| match key == own {
+            true => Ok(ControlFlow::Continue(())),
+            false => self.add_key_value(view, account, key, Some(value)),
+        })
     }
 
     fn read_changed(
@@ -99,17 +87,11 @@ impl KeyValuePage {
         let prefix = key::move_changes_from(account, round);
         let note = after.map(|after| key::move_change(account, round, after));
         let start = start_after(note.as_deref(), &prefix);
-        scan(
-            view,
-            KeySpace::Index,
-            &start,
-            &prefix_end(&prefix),
-            |note, _| {
-                let (_, _, key) = key::parse_move_change(note)?;
-                let value = view.get(KeySpace::Index, &key)?;
-                self.add_key_value(view, account, &key, value.as_deref())
-            },
-        )
+        scan(view, KeySpace::Index, &start, &prefix_end(&prefix), |note, _| {
+            let (_, _, key) = key::parse_move_change(note)?;
+            let value = view.get(KeySpace::Index, &key)?;
+            self.add_key_value(view, account, &key, value.as_deref())
+        })
     }
 
     fn add_key_value(

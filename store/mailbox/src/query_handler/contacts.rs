@@ -19,21 +19,16 @@ pub(super) fn answer(
 ) -> Result<ContactsPage, KvError> {
     let counters = contact_records::read(view, account)?;
     let mut page = ContactsPage {
-        state: ContactsState {
-            epoch: skips.0,
-            version: counters.version,
-        },
+        state: ContactsState { epoch: skips.0, version: counters.version },
         floor: counters.floor,
         ..ContactsPage::default()
     };
     match query {
         ContactsQuery::Cards(keys) => add_cards(&mut page, view, account, keys)?,
         ContactsQuery::Changes { since, .. } if *since >= counters.version => {}
-        ContactsQuery::Changes {
-            since,
-            limit,
-            with_content,
-        } => add_changes(&mut page, view, account, *since, *limit, *with_content)?,
+        ContactsQuery::Changes { since, limit, with_content } => {
+            add_changes(&mut page, view, account, *since, *limit, *with_content)?
+        }
     }
     Ok(page)
 }
@@ -53,10 +48,7 @@ fn add_cards(
             break;
         }
         page.cards.extend(card.map(|card| StoredCard {
-            id: CardId {
-                key,
-                created: card.created,
-            },
+            id: CardId { key, created: card.created },
             version: card.version,
             content: card.content,
         }));
@@ -94,11 +86,7 @@ fn add_changes(
         }
         last = version;
         match exists {
-            true => page.cards.push(StoredCard {
-                id,
-                version,
-                content,
-            }),
+            true => page.cards.push(StoredCard { id, version, content }),
             false => page.destroyed.push(id),
         }
     }

@@ -86,11 +86,8 @@ pub(super) fn emails(
         events.push((event.0, *message, event.1, email.thread));
     }
     events.sort_unstable_by_key(|(modseq, message, ..)| (*modseq, *message));
-    let mut changes = EmailChanges {
-        modseq: record.modseq,
-        is_complete: true,
-        ..EmailChanges::default()
-    };
+    let mut changes =
+        EmailChanges { modseq: record.modseq, is_complete: true, ..EmailChanges::default() };
     if let Some((cut, ..)) = events.get(limit as usize) {
         let cut = *cut;
         events.retain(|(modseq, ..)| *modseq < cut);
@@ -154,29 +151,22 @@ fn changed_emails(
 ) -> Result<Option<ChangedEmails>, KvError> {
     let mut changed = ChangedEmails::default();
     for mailbox in changed_mailboxes(view, account, index, since)? {
-        let reader = MailboxReader {
-            view,
-            account,
-            mailbox,
-        };
+        let reader = MailboxReader { view, account, mailbox };
         let start = ChangesStart::Start(since);
         let (selection, next) = reader.changes(None, start, EMAIL_CHANGES_MAX as u32)?;
         if next.is_some() {
             return Ok(None);
         }
         for (block, uids) in selection {
-            let _ = reader.entries(block, &uids, |_, _, entry| {
-                changed.add(entry.message, entry.modseq)
-            })?;
+            let _ = reader
+                .entries(block, &uids, |_, _, entry| changed.add(entry.message, entry.modseq))?;
         }
         let start = key::from_modseq(account, account_table::PURGE, mailbox, since.0 + 1);
         let end = prefix_end(&key::mailbox_entry(account, account_table::PURGE, mailbox));
         scan(view, KeySpace::Index, &start, &end, |key, stored| {
             let (modseq, block) = key::modseq_and_block(key)?;
             let uids = UidBitmap::decode(stored)?;
-            reader.entries(block, &uids, |_, _, entry| {
-                changed.add(entry.message, modseq)
-            })
+            reader.entries(block, &uids, |_, _, entry| changed.add(entry.message, modseq))
         })?;
     }
     removed_with_mailboxes(view, account, since, &mut changed)?;
@@ -277,9 +267,8 @@ pub(super) fn mailboxes(
     let end = prefix_end(&prefix);
     scan(view, KeySpace::Index, &prefix, &end, |_, stored| {
         let name = NameRecord::decode(stored)?;
-        let (created, changed) = name
-            .history
-            .map_or((0, 0), |history| (history.created, history.changed));
+        let (created, changed) =
+            name.history.map_or((0, 0), |history| (history.created, history.changed));
         if created > since.0 {
             changes.created.push(name.mailbox);
         } else if changed > since.0 {

@@ -116,9 +116,8 @@ fn detail(
     message: MessageId,
 ) -> Result<EmailDetail, KvError> {
     let key = key::message_entry(account, detail_table::DETAIL, message.0);
-    let stored = view
-        .get(KeySpace::Detail, &key)?
-        .ok_or(Damage("a message's details are missing"))?;
+    let stored =
+        view.get(KeySpace::Detail, &key)?.ok_or(Damage("a message's details are missing"))?;
     let record = DetailRecord::decode(&stored)?;
     Ok(EmailDetail {
         hash: record.hash,

@@ -34,9 +34,7 @@ pub(super) fn list(
     let skips = shard_skips(view)?;
     let mut mailboxes = Vec::with_capacity(names.len());
     for (name, mailbox) in names {
-        let record = records
-            .get(&mailbox)
-            .ok_or(Damage("a name refers to a missing mailbox"))?;
+        let record = records.get(&mailbox).ok_or(Damage("a name refers to a missing mailbox"))?;
         let mut record = record.clone();
         record.apply_skips(skips);
         mailboxes.push(MailboxInfo {

@@ -257,10 +257,7 @@ pub(super) fn named(numbers: &[u16], keywords: &[Keyword]) -> Result<Vec<Keyword
 }
 
 fn entry(uid: Uid, stored: IndexRecord, keywords: &[Keyword]) -> Result<MessageIndexEntry, Damage> {
-    let flags = Flags {
-        system: stored.system,
-        keywords: named(&stored.keywords, keywords)?,
-    };
+    let flags = Flags { system: stored.system, keywords: named(&stored.keywords, keywords)? };
     Ok(MessageIndexEntry {
         uid,
         modseq: ModSeq(stored.modseq),
@@ -286,17 +283,12 @@ fn for_each_message(
         if left == 0 || done {
             return Ok(());
         }
-        let (bits, _) = if bits.count() > left {
-            bits.split_first(left)
-        } else {
-            (*bits, *bits)
-        };
+        let (bits, _) = if bits.count() > left { bits.split_first(left) } else { (*bits, *bits) };
         let mut failed = None;
         let _ = source.entries(*block, &bits, |uid, _, stored| {
             left -= 1;
-            let visited = Uid::new(uid).map_or(Err(Damage("a UID is zero").into()), |uid| {
-                visit(uid, stored)
-            });
+            let visited =
+                Uid::new(uid).map_or(Err(Damage("a UID is zero").into()), |uid| visit(uid, stored));
             match visited {
                 Ok(flow) => {
                     done = flow.is_break();
@@ -448,20 +440,14 @@ fn stored_of(
     end.push(0);
     let mut wanted = messages.iter().peekable();
     let mut flow = ControlFlow::Continue(());
-    scan(
-        source.view,
-        KeySpace::Detail,
-        &key(first.1),
-        &end,
-        |found, stored| {
-            // The key ends with the number.
-            let found = found.last_chunk().map(|number| u64::from_be_bytes(*number));
-            if let Some((uid, _)) = wanted.next_if(|(_, number)| found == Some(*number)) {
-                flow = visit(*uid, stored)?;
-            }
-            Ok(flow)
-        },
-    )?;
+    scan(source.view, KeySpace::Detail, &key(first.1), &end, |found, stored| {
+        // The key ends with the number.
+        let found = found.last_chunk().map(|number| u64::from_be_bytes(*number));
+        if let Some((uid, _)) = wanted.next_if(|(_, number)| found == Some(*number)) {
+            flow = visit(*uid, stored)?;
+        }
+        Ok(flow)
+    })?;
     if flow.is_continue() && wanted.peek().is_some() {
         return Err(missing.into());
     }
@@ -523,12 +509,7 @@ mod tests {
     }
 
     fn details(world: &World, uids: UidSet) -> ShardAnswer {
-        world.ask(&ShardQuery::Details {
-            account: ACCOUNT,
-            mailbox: INBOX,
-            uids,
-            limit: 1000,
-        })
+        world.ask(&ShardQuery::Details { account: ACCOUNT, mailbox: INBOX, uids, limit: 1000 })
     }
 
     #[test]
@@ -537,11 +518,7 @@ mod tests {
         let (store, record) = large_mailbox(&[last - 5_000, last]);
         let snapshot = store.snapshot();
         let view = CountingView::new(&snapshot);
-        let source = MailboxReader {
-            view: &view,
-            account: ACCOUNT,
-            mailbox: INBOX,
-        };
+        let source = MailboxReader { view: &view, account: ACCOUNT, mailbox: INBOX };
         let (none, seen) = (SystemFlags::NONE, SystemFlags::SEEN);
         let found = by_flags(&source, &record, None, none, seen).unwrap();
         assert_eq!(found, set(&format!("{},{last}", last - 5_000)));
@@ -562,12 +539,8 @@ mod tests {
         });
         whole(&details, 50);
         let signatures = pages(|uids| {
-            let query = ShardQuery::Signatures {
-                account: ACCOUNT,
-                mailbox: INBOX,
-                uids,
-                limit: 1000,
-            };
+            let query =
+                ShardQuery::Signatures { account: ACCOUNT, mailbox: INBOX, uids, limit: 1000 };
             match world.ask(&query) {
                 ShardAnswer::Signatures(found) => {
                     let bytes = found.iter().map(|(_, signature)| signature.len()).sum();
@@ -595,14 +568,7 @@ mod tests {
         let mut world = World::new();
         // Two messages in three have keywords: 10 MB of names in all, in two blocks of UIDs.
         const COUNT: u32 = 1200;
-        const MARKED: [&str; 6] = [
-            "1:200",
-            "301:500",
-            "601:800",
-            "901:1000",
-            "1030",
-            "1101:1199",
-        ];
+        const MARKED: [&str; 6] = ["1:200", "301:500", "601:800", "901:1000", "1030", "1101:1199"];
         for _ in 0..COUNT / 100 {
             world.append(100);
         }
@@ -613,20 +579,12 @@ mod tests {
                 uids: set(uids),
                 unchanged_since: None,
                 update: FlagUpdate::Add,
-                flags: Flags {
-                    keywords: (0..50).map(keyword).collect(),
-                    ..Flags::default()
-                },
+                flags: Flags { keywords: (0..50).map(keyword).collect(), ..Flags::default() },
             };
             world.change(change).unwrap();
         }
         let index = pages(|uids| {
-            let query = ShardQuery::Index {
-                account: ACCOUNT,
-                mailbox: INBOX,
-                uids,
-                limit: 5000,
-            };
+            let query = ShardQuery::Index { account: ACCOUNT, mailbox: INBOX, uids, limit: 5000 };
             match world.ask(&query) {
                 ShardAnswer::Index(entries) => {
                     let bytes = entries.iter().map(|entry| keyword_bytes(&entry.flags));
@@ -637,12 +595,7 @@ mod tests {
         });
         whole(&index, COUNT);
         let flags = pages(|uids| {
-            let query = ShardQuery::Flags {
-                account: ACCOUNT,
-                mailbox: INBOX,
-                uids,
-                limit: 5000,
-            };
+            let query = ShardQuery::Flags { account: ACCOUNT, mailbox: INBOX, uids, limit: 5000 };
             match world.ask(&query) {
                 ShardAnswer::Flags(flags) => {
                     let bytes = flags.iter().map(|(_, flags)| keyword_bytes(flags));
@@ -670,10 +623,7 @@ mod tests {
             else {
                 panic!("not changes");
             };
-            let bytes: usize = changed
-                .iter()
-                .map(|entry| keyword_bytes(&entry.flags))
-                .sum();
+            let bytes: usize = changed.iter().map(|entry| keyword_bytes(&entry.flags)).sum();
             assert!(bytes <= ANSWER_BYTES_MAX, "{bytes} bytes in one answer");
             pieces += 1;
             seen.extend(changed.iter().map(|entry| entry.uid));

@@ -91,73 +91,35 @@ fn try_execute_query(
             let (source, record) = require_mailbox(view, *account, *mailbox)?;
             ShardAnswer::Uids(messages::uids(&source, &record)?)
         }
-        ShardQuery::Index {
-            account,
-            mailbox,
-            uids,
-            limit,
-        } => {
+        ShardQuery::Index { account, mailbox, uids, limit } => {
             let (source, record) = require_mailbox(view, *account, *mailbox)?;
             ShardAnswer::Index(messages::index(&source, &record, uids, *limit)?)
         }
-        ShardQuery::Changes {
-            account,
-            mailbox,
-            since,
-            uids,
-            after,
-            limit,
-        } => {
+        ShardQuery::Changes { account, mailbox, since, uids, after, limit } => {
             let (source, mut record) = require_mailbox(view, *account, *mailbox)?;
             record.apply_skips(shard_skips(view)?);
             let uids = uids.as_ref();
             let changes = messages::changes(&source, &record, *since, uids, *after, *limit)?;
             ShardAnswer::Changes(changes)
         }
-        ShardQuery::Details {
-            account,
-            mailbox,
-            uids,
-            limit,
-        } => {
+        ShardQuery::Details { account, mailbox, uids, limit } => {
             let (source, _) = require_mailbox(view, *account, *mailbox)?;
             ShardAnswer::Details(messages::details(&source, uids, *limit)?)
         }
-        ShardQuery::Signatures {
-            account,
-            mailbox,
-            uids,
-            limit,
-        } => {
+        ShardQuery::Signatures { account, mailbox, uids, limit } => {
             let (source, _) = require_mailbox(view, *account, *mailbox)?;
             ShardAnswer::Signatures(messages::signatures(&source, uids, *limit)?)
         }
-        ShardQuery::Flags {
-            account,
-            mailbox,
-            uids,
-            limit,
-        } => {
+        ShardQuery::Flags { account, mailbox, uids, limit } => {
             let (source, record) = require_mailbox(view, *account, *mailbox)?;
             ShardAnswer::Flags(messages::flags(&source, &record, uids, *limit)?)
         }
-        ShardQuery::UidsByFlags {
-            account,
-            mailbox,
-            uids,
-            with,
-            without,
-        } => {
+        ShardQuery::UidsByFlags { account, mailbox, uids, with, without } => {
             let (source, record) = require_mailbox(view, *account, *mailbox)?;
             let uids = uids.as_ref();
             ShardAnswer::Uids(messages::by_flags(&source, &record, uids, *with, *without)?)
         }
-        ShardQuery::KeywordCandidates {
-            account,
-            mailbox,
-            uids,
-            keyword,
-        } => {
+        ShardQuery::KeywordCandidates { account, mailbox, uids, keyword } => {
             let (source, record) = require_mailbox(view, *account, *mailbox)?;
             let found = messages::keyword_candidates(&source, &record, uids.as_ref(), keyword)?;
             ShardAnswer::Uids(found)
@@ -179,42 +141,23 @@ fn try_execute_query(
             ShardAnswer::Chunks(chunks.into_iter().map(crate::LoadedChunk::join).collect())
         }
         ShardQuery::TableGet { table, key } => tables::get(view, time_ms, *table, key)?,
-        ShardQuery::TableScan {
-            table,
-            prefix,
-            after,
-            limit,
-        } => {
+        ShardQuery::TableScan { table, prefix, after, limit } => {
             let scan = tables::TableScan::new(*table, prefix, *limit);
             scan.all_slots(view, time_ms, after.as_ref())?
         }
-        ShardQuery::TableScanSlots {
-            table,
-            prefix,
-            slots,
-            after,
-            limit,
-        } => {
+        ShardQuery::TableScanSlots { table, prefix, slots, after, limit } => {
             let scan = tables::TableScan::new(*table, prefix, *limit);
             scan.some_slots(view, time_ms, slots, after.as_ref())?
         }
-        ShardQuery::TableRange {
-            table,
-            keys,
-            slots,
-            limit,
-        } => table_range::last_entries(view, time_ms, *table, keys, slots, *limit)?,
-        ShardQuery::SlotEntries {
-            fenced_by,
-            slots,
-            after,
-        } => slots::entries(view, time_ms, *fenced_by, slots, after.as_ref())?,
-        ShardQuery::MovedKeyValues {
-            account,
-            by,
-            round,
-            after,
-        } => account_move::moved_key_values(view, *account, *by, *round, after.as_deref())?,
+        ShardQuery::TableRange { table, keys, slots, limit } => {
+            table_range::last_entries(view, time_ms, *table, keys, slots, *limit)?
+        }
+        ShardQuery::SlotEntries { fenced_by, slots, after } => {
+            slots::entries(view, time_ms, *fenced_by, slots, after.as_ref())?
+        }
+        ShardQuery::MovedKeyValues { account, by, round, after } => {
+            account_move::moved_key_values(view, *account, *by, *round, after.as_deref())?
+        }
         ShardQuery::AccountMoveProgress { account } => {
             ShardAnswer::AccountMoveProgress(account_move::move_progress(view, *account)?)
         }
@@ -235,19 +178,13 @@ fn try_execute_query(
         ShardQuery::SharedMailboxes { account, subjects } => {
             let record = require_account(view, *account)?;
             // Only the revocation of a domain's rights asks on behalf of no user.
-            let is_for_user = subjects
-                .iter()
-                .any(|subject| *subject != AclGrantee::Anyone);
+            let is_for_user = subjects.iter().any(|subject| *subject != AclGrantee::Anyone);
             ShardAnswer::SharedMailboxes(match is_for_user && record.adoption.is_exclusive() {
                 true => Vec::new(),
                 false => access::shared(view, *account, subjects)?,
             })
         }
-        ShardQuery::Annotations {
-            account,
-            mailbox,
-            with_values,
-        } => {
+        ShardQuery::Annotations { account, mailbox, with_values } => {
             require_account(view, *account)?;
             ShardAnswer::Annotations(annotations::list(view, *account, *mailbox, *with_values)?)
         }
@@ -256,11 +193,7 @@ fn try_execute_query(
             record.apply_skips(shard_skips(view)?);
             ShardAnswer::AccountChanges(account_changes::read(view, *account, &record, *since)?)
         }
-        ShardQuery::Emails {
-            account,
-            messages,
-            with_details,
-        } => {
+        ShardQuery::Emails { account, messages, with_details } => {
             require_emails(view, *account)?;
             ShardAnswer::Emails(emails::by_id(view, *account, messages, *with_details)?)
         }
@@ -268,19 +201,11 @@ fn try_execute_query(
             require_emails(view, *account)?;
             ShardAnswer::Threads(emails::threads(view, *account, threads)?)
         }
-        ShardQuery::ThreadIds {
-            account,
-            first,
-            limit,
-        } => {
+        ShardQuery::ThreadIds { account, first, limit } => {
             require_emails(view, *account)?;
             ShardAnswer::ThreadIds(emails::thread_ids(view, *account, *first, *limit)?)
         }
-        ShardQuery::EmailChanges {
-            account,
-            since,
-            limit,
-        } => {
+        ShardQuery::EmailChanges { account, since, limit } => {
             let (record, index) = require_emails(view, *account)?;
             let of = (&record, &index);
             ShardAnswer::EmailChanges(email_changes::emails(view, *account, of, *since, *limit)?)
@@ -320,9 +245,7 @@ fn shard_skips(view: &dyn ReadView) -> Result<Skips, KvError> {
 }
 
 fn require_account(view: &dyn ReadView, account: AccountId) -> Result<AccountRecord, QueryFailure> {
-    let stored = view
-        .get(KeySpace::Index, &key::account(account))?
-        .ok_or(QueryFailure::Account)?;
+    let stored = view.get(KeySpace::Index, &key::account(account))?.ok_or(QueryFailure::Account)?;
     let record = AccountRecord::decode(&stored)?;
     if record.is_moved_or_moving() {
         return Err(QueryFailure::AccountNotHere);
@@ -360,15 +283,9 @@ fn open_mailbox(
     account: AccountId,
     mailbox: MailboxId,
 ) -> Result<(MailboxReader<'_>, MailboxRecord), QueryFailure> {
-    let stored = view.get(
-        KeySpace::Index,
-        &key::mailbox_entry(account, account_table::MAILBOX, mailbox),
-    )?;
+    let stored =
+        view.get(KeySpace::Index, &key::mailbox_entry(account, account_table::MAILBOX, mailbox))?;
     let stored = stored.ok_or(QueryFailure::Mailbox)?;
-    let source = MailboxReader {
-        view,
-        account,
-        mailbox,
-    };
+    let source = MailboxReader { view, account, mailbox };
     Ok((source, MailboxRecord::decode(&stored)?))
 }

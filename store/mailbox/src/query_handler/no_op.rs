@@ -42,13 +42,7 @@ impl<'a> NoOpCheck<'a> {
     pub fn new(operation: &'a AccountOperation) -> Option<NoOpCheck<'a>> {
         let (mailbox, condition) = match operation {
             AccountOperation::Expunge { mailbox, .. } => (*mailbox, Condition::NoneDeleted),
-            AccountOperation::StoreFlags {
-                mailbox,
-                uids,
-                unchanged_since,
-                update,
-                flags,
-            }
+            AccountOperation::StoreFlags { mailbox, uids, unchanged_since, update, flags }
             | AccountOperation::StoreFlagsWithUndelete {
                 mailbox,
                 uids,
@@ -80,10 +74,9 @@ impl<'a> NoOpCheck<'a> {
         record.apply_skips(shard_skips(view).ok()?);
         let modseq = record.highest_modseq;
         Some(match self.condition {
-            Condition::NoneDeleted => AccountOperationReply::Expunged {
-                uids: UidSet::new(),
-                modseq,
-            },
+            Condition::NoneDeleted => {
+                AccountOperationReply::Expunged { uids: UidSet::new(), modseq }
+            }
             Condition::HaveFlags(..) => AccountOperationReply::FlagsStored(StoreFlagsResult {
                 changed: UidSet::new(),
                 modified: UidSet::new(),
@@ -102,12 +95,7 @@ impl<'a> FlagCondition<'a> {
         };
         let [block, last] =
             [uids.first(), uids.last()].map(|uid| uid.map_or(0, |uid| block_of(uid.get())));
-        (block == last).then_some(FlagCondition {
-            uids,
-            block,
-            with,
-            without,
-        })
+        (block == last).then_some(FlagCondition { uids, block, with, without })
     }
 
     fn holds(&self, source: &MailboxReader<'_>) -> bool {
@@ -130,19 +118,14 @@ mod tests {
     use super::*;
     use crate::{AdoptionChange, AdoptionOperation, ShardCommand, testing::*};
 
-    const EXPUNGE: AccountOperation = AccountOperation::Expunge {
-        mailbox: INBOX,
-        uids: None,
-    };
+    const EXPUNGE: AccountOperation = AccountOperation::Expunge { mailbox: INBOX, uids: None };
 
     /// Applies the operation, and returns true if the check predicted its reply.
     fn is_no_op(world: &mut World, operation: AccountOperation) -> bool {
         let check = NoOpCheck::new(&operation);
         let predicted = check.and_then(|check| check.reply(&world.store.snapshot(), ACCOUNT));
         let reply = world.change(operation);
-        predicted
-            .inspect(|predicted| assert_eq!(Ok(predicted), reply.as_ref()))
-            .is_some()
+        predicted.inspect(|predicted| assert_eq!(Ok(predicted), reply.as_ref())).is_some()
     }
 
     #[test]
@@ -152,10 +135,7 @@ mod tests {
         world.append(1030);
         let seen = Flags::system(SystemFlags::SEEN);
         let both = Flags::system(SystemFlags::SEEN | SystemFlags::DRAFT);
-        let keyword = Flags {
-            keywords: vec![Keyword::parse("k").unwrap()],
-            ..Flags::default()
-        };
+        let keyword = Flags { keywords: vec![Keyword::parse("k").unwrap()], ..Flags::default() };
         for (uids, update, flags, unchanged_since, expected) in [
             ("1:3", Remove, &seen, None, true),
             ("1:2", Add, &seen, None, false),

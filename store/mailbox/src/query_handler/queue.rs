@@ -29,11 +29,7 @@ pub(super) fn answer(view: &dyn ReadView, query: &QueueQuery) -> Result<QueueAns
     Ok(match query {
         QueueQuery::NextClaimTime => QueueAnswer::NextClaimTime(edit::next(view)?.map(Timestamp)),
         QueueQuery::Summary => QueueAnswer::Summary(summary(view)?),
-        QueueQuery::List {
-            after,
-            destination,
-            limit,
-        } => {
+        QueueQuery::List { after, destination, limit } => {
             let limit = (*limit).min(JOBS_LISTED_MAX) as usize;
             let (jobs, next) = list(view, *after, destination.as_ref(), limit)?;
             QueueAnswer::List(jobs, next)
@@ -96,12 +92,7 @@ fn undeliverable(
 
 fn summary(view: &dyn ReadView) -> Result<QueueSummary, KvError> {
     let record = edit::summary(view)?;
-    let oldest = first_keys(
-        view,
-        &[key::MESSAGE_AGE],
-        &prefix_end(&[key::MESSAGE_AGE]),
-        1,
-    )?;
+    let oldest = first_keys(view, &[key::MESSAGE_AGE], &prefix_end(&[key::MESSAGE_AGE]), 1)?;
     let oldest = oldest.first().map(|key| key::parse_time(key)).transpose()?;
     Ok(QueueSummary {
         messages: record.messages,
@@ -119,11 +110,7 @@ fn destinations(view: &dyn ReadView) -> Result<Vec<DestinationSummary>, KvError>
     let tag = [key::DESTINATION];
     scan_prefix(view, KeySpace::Index, &tag, |key, value| {
         let record = QueueDestinationRecord::decode(value)?;
-        most.push(Reverse((
-            record.jobs,
-            Reverse(key.to_vec()),
-            UnorderedRecord(record),
-        )));
+        most.push(Reverse((record.jobs, Reverse(key.to_vec()), UnorderedRecord(record))));
         if most.len() > SUMMARY_DESTINATIONS_MAX {
             most.pop();
         }
@@ -176,25 +163,19 @@ fn list(
     }
     let mut found: Vec<(DeliveryJobId, DeliveryJobRecord)> = Vec::new();
     let (mut looked_at, mut last) = (0, None);
-    scan(
-        view,
-        KeySpace::Index,
-        &start,
-        &prefix_end(&[key::JOB]),
-        |key, value| {
-            if found.len() >= limit || looked_at >= JOBS_SCANNED_MAX {
-                return Ok(ControlFlow::Break(()));
-            }
-            looked_at += 1;
-            let id = key::parse_job(key)?;
-            last = Some(id);
-            let record = DeliveryJobRecord::decode(value)?;
-            if destination.is_none_or(|wanted| *wanted == record.destination) {
-                found.push((id, record));
-            }
-            Ok(ControlFlow::Continue(()))
-        },
-    )?;
+    scan(view, KeySpace::Index, &start, &prefix_end(&[key::JOB]), |key, value| {
+        if found.len() >= limit || looked_at >= JOBS_SCANNED_MAX {
+            return Ok(ControlFlow::Break(()));
+        }
+        looked_at += 1;
+        let id = key::parse_job(key)?;
+        last = Some(id);
+        let record = DeliveryJobRecord::decode(value)?;
+        if destination.is_none_or(|wanted| *wanted == record.destination) {
+            found.push((id, record));
+        }
+        Ok(ControlFlow::Continue(()))
+    })?;
     let more = found.len() >= limit || looked_at >= JOBS_SCANNED_MAX;
     let next = last.filter(|_| more);
     let mut listed = Vec::with_capacity(found.len());
@@ -259,10 +240,7 @@ fn listed_job(
         None => DeliveryJobState::Waiting,
     };
     let expires = record.expires(&message.envelope);
-    let left = record
-        .recipients
-        .into_iter()
-        .filter(|(_, is_done)| !is_done);
+    let left = record.recipients.into_iter().filter(|(_, is_done)| !is_done);
     Ok(DeliveryJobInfo {
         id,
         destination: record.destination,

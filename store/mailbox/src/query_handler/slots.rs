@@ -54,14 +54,8 @@ pub(super) fn entries(
             ControlFlow::Continue(())
         })?;
         if !complete {
-            return Ok(ShardAnswer::SlotEntries {
-                entries: found,
-                complete: false,
-            });
+            return Ok(ShardAnswer::SlotEntries { entries: found, complete: false });
         }
     }
-    Ok(ShardAnswer::SlotEntries {
-        entries: found,
-        complete: true,
-    })
+    Ok(ShardAnswer::SlotEntries { entries: found, complete: true })
 }

@@ -58,10 +58,7 @@ pub(super) fn last_entries(
             }
         })?;
     }
-    Ok(ShardAnswer::TableRange {
-        page: page.finish(),
-        elsewhere: elsewhere.into_iter().collect(),
-    })
+    Ok(ShardAnswer::TableRange { page: page.finish(), elsewhere: elsewhere.into_iter().collect() })
 }
 
 #[cfg(test)]
@@ -80,10 +77,7 @@ mod tests {
         let keys = (0u32..).map(|number| number.to_be_bytes().to_vec());
         let keys = keys.filter(|key| slots.contains(&slot_of_table_key(table, key)));
         let keys: Vec<Vec<u8>> = keys.take(150).collect();
-        let put = SharedTableOp::Put {
-            value: Vec::new(),
-            expires: None,
-        };
+        let put = SharedTableOp::Put { value: Vec::new(), expires: None };
         let mut world = World::new();
         let ops = keys.iter().map(|key| (table, key.clone(), put.clone()));
         let (op, ops) = (world.op(), ops.collect());

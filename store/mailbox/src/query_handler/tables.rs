@@ -49,12 +49,7 @@ pub(super) struct TableScan<'a> {
 
 impl<'a> TableScan<'a> {
     pub(super) fn new(table: SharedTableId, prefix: &'a [u8], limit: u32) -> TableScan<'a> {
-        TableScan {
-            table,
-            prefix,
-            slots: None,
-            limit,
-        }
+        TableScan { table, prefix, slots: None, limit }
     }
 
     /// Scans all slots. The query does not state which slots it expects on this shard, so it is
@@ -180,10 +175,7 @@ impl<'a> TableScan<'a> {
     ) -> Result<ScanStep, KvError> {
         let (slot, table, key) =
             parse_table_entry(stored_key).ok_or(Damage("a cluster-wide table key is truncated"))?;
-        let seek_slot = |slot| {
-            self.next_slot_start(slot)
-                .map_or(ScanStep::Stop, ScanStep::Seek)
-        };
+        let seek_slot = |slot| self.next_slot_start(slot).map_or(ScanStep::Stop, ScanStep::Seek);
         if !self.includes_slot(slot) {
             return Ok(seek_slot(slot));
         }
@@ -217,10 +209,7 @@ mod tests {
 
     #[test]
     fn all_slots_are_read_in_one_scan() {
-        let put = SharedTableOp::Put {
-            value: Vec::new(),
-            expires: None,
-        };
+        let put = SharedTableOp::Put { value: Vec::new(), expires: None };
         let mut world = World::new();
         for table in [1, 2, 3].map(SharedTableId) {
             let ops = (0..50u8).map(|key| (table, vec![key], put.clone()));

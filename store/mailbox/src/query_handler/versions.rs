@@ -32,13 +32,9 @@ pub fn answered_version(
         (ShardQuery::Changes { account, .. }, ShardAnswer::Changes(changes)) => {
             Some(MailboxVersion::new(*account, &changes.status))
         }
-        (
-            ShardQuery::AccessList {
-                account,
-                mailbox: MailboxRef::Id(mailbox),
-            },
-            _,
-        ) => mailbox_version(view, *account, *mailbox),
+        (ShardQuery::AccessList { account, mailbox: MailboxRef::Id(mailbox) }, _) => {
+            mailbox_version(view, *account, *mailbox)
+        }
         _ => {
             let (account, mailbox) = query.message_source()?;
             mailbox_version(view, account, mailbox)

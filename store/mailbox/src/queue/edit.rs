@@ -137,13 +137,7 @@ impl<'a> QueueEdit<'a> {
         summary.next_message = summary.next_message.saturating_add(left_out);
         summary.next_claim = summary.next_claim.saturating_add(left_out);
         summary.skips = summary.skips.max(skips.0);
-        Ok(QueueEdit {
-            view,
-            now,
-            summary,
-            before,
-            changed_destinations: BTreeMap::new(),
-        })
+        Ok(QueueEdit { view, now, summary, before, changed_destinations: BTreeMap::new() })
     }
 
     fn put(&mut self, key: Vec<u8>, value: Vec<u8>) {
@@ -180,8 +174,7 @@ impl<'a> QueueEdit<'a> {
         if !self.changed_destinations.contains_key(name) {
             let stored = destination(self.view.as_read_view(), name)?;
             let record = stored.unwrap_or_default();
-            self.changed_destinations
-                .insert(name.clone(), (stored, record));
+            self.changed_destinations.insert(name.clone(), (stored, record));
         }
         match self.changed_destinations.get_mut(name) {
             Some((_, record)) => Ok(record),
@@ -403,20 +396,11 @@ impl<'a> QueueEdit<'a> {
     /// Releases all jobs of a claim, which deletes the claim. The jobs keep their due times.
     pub(crate) fn release_claim(&mut self, id: JobClaimId) -> Result<(), KvError> {
         let prefix = key::claimed_by(id);
-        for key in first_keys(
-            self.view.as_read_view(),
-            &prefix,
-            &prefix_end(&prefix),
-            usize::MAX,
-        )? {
+        for key in first_keys(self.view.as_read_view(), &prefix, &prefix_end(&prefix), usize::MAX)?
+        {
             let job_id = key::parse_job(&key)?;
-            let old = self
-                .job(job_id)?
-                .ok_or(Damage("a claimed job is missing"))?;
-            let new = DeliveryJobRecord {
-                claim: None,
-                ..old.clone()
-            };
+            let old = self.job(job_id)?.ok_or(Damage("a claimed job is missing"))?;
+            let new = DeliveryJobRecord { claim: None, ..old.clone() };
             self.change_job(job_id, &old, &new)?;
         }
         Ok(())

@@ -187,10 +187,7 @@ pub(crate) fn parse_id(key: &[u8]) -> Result<u64, Damage> {
 
 /// Splits a key of a table ordered by time into the time and the rest.
 pub(crate) fn parse_time(key: &[u8]) -> Result<(i64, &[u8]), Damage> {
-    let (time, rest) = key
-        .get(1..)
-        .and_then(<[u8]>::split_first_chunk)
-        .ok_or(CUT_SHORT)?;
+    let (time, rest) = key.get(1..).and_then(<[u8]>::split_first_chunk).ok_or(CUT_SHORT)?;
     let time_ms = (u64::from_be_bytes(*time) ^ (1 << 63)).cast_signed();
     Ok((time_ms, rest))
 }
@@ -223,10 +220,7 @@ mod tests {
     #[test]
     fn keys_are_read_back() {
         let (of, name) = (
-            DeliveryJobId {
-                message: QueuedMessageId(7),
-                number: 3,
-            },
+            DeliveryJobId { message: QueuedMessageId(7), number: 3 },
             Domain::parse("a.example").unwrap(),
         );
         assert_eq!(parse_job(&job(of)), Ok(of));
@@ -239,10 +233,8 @@ mod tests {
 
     #[test]
     fn one_destination_is_not_another_s_beginning() {
-        let (short, long) = (
-            Domain::parse("a.example").unwrap(),
-            Domain::parse("a.example.test").unwrap(),
-        );
+        let (short, long) =
+            (Domain::parse("a.example").unwrap(), Domain::parse("a.example.test").unwrap());
         assert!(!waiting_for(&long).starts_with(&waiting_for(&short)));
     }
 

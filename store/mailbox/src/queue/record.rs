@@ -92,15 +92,10 @@ impl DeliveryJobRecord {
         let stored: StoredJob<DeliveryJobRecord, JobHold> = mailrook_kv::decode(bytes)?;
         Ok(match stored {
             StoredJob::V1(job) => job,
-            StoredJob::V2(job, hold) => DeliveryJobRecord {
-                hold: Some(hold),
-                ..job
-            },
-            StoredJob::V3(job, hold, extension_ms) => DeliveryJobRecord {
-                hold,
-                extension_ms,
-                ..job
-            },
+            StoredJob::V2(job, hold) => DeliveryJobRecord { hold: Some(hold), ..job },
+            StoredJob::V3(job, hold, extension_ms) => {
+                DeliveryJobRecord { hold, extension_ms, ..job }
+            }
         })
     }
 
@@ -221,16 +216,8 @@ mod tests {
             b"\x09\x02",
             b"\x01\x06b.test\x00\x02\x03\x00\x01\x00\x01\x03\x00\x01x\x04",
         ];
-        let message = QueuedMessageRecord {
-            envelope,
-            hash: BlobHash([7; 32]),
-            size: 9,
-            jobs: 2,
-        };
-        let original = OriginalRecord {
-            message,
-            jobs: vec![(job(), Some(hold()))],
-        };
+        let message = QueuedMessageRecord { envelope, hash: BlobHash([7; 32]), size: 9, jobs: 2 };
+        let original = OriginalRecord { message, jobs: vec![(job(), Some(hold()))] };
         assert_eq!(original.encode(), parts.concat());
         assert_eq!(OriginalRecord::decode(&parts.concat()), Ok(original));
     }
@@ -243,10 +230,7 @@ mod tests {
 
     #[test]
     fn extended_job_keeps_its_format() {
-        let job = DeliveryJobRecord {
-            extension_ms: 4,
-            ..job()
-        };
+        let job = DeliveryJobRecord { extension_ms: 4, ..job() };
         let bytes = b"\x02\x06b.test\x00\x02\x03\x00\x01\x00\x00\x08";
         assert_eq!(job.encode(), bytes);
         assert_eq!(DeliveryJobRecord::decode(bytes), Ok(job));

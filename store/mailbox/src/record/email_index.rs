@@ -113,16 +113,7 @@ mod tests {
             index.note_change(MailboxId(mailbox), ModSeq(modseq));
         }
         let recent: Vec<_> = index.recent.iter().map(|(of, at)| (of.0, at.0)).collect();
-        let expected = [
-            (2, 16),
-            (9, 15),
-            (8, 14),
-            (7, 13),
-            (6, 12),
-            (5, 11),
-            (4, 10),
-            (3, 9),
-        ];
+        let expected = [(2, 16), (9, 15), (8, 14), (7, 13), (6, 12), (5, 11), (4, 10), (3, 9)];
         assert_eq!(recent, expected);
         assert_eq!(index.others_changed, ModSeq(8));
     }

@@ -282,11 +282,7 @@ impl DeduplicationRecord {
                 is_confirmed: fields.u8()? != 0,
             }),
         };
-        let record = DeduplicationRecord {
-            uid,
-            expires_ms,
-            transmission,
-        };
+        let record = DeduplicationRecord { uid, expires_ms, transmission };
         fields.end()?;
         Ok(record)
     }
@@ -327,10 +323,7 @@ impl NameRecord {
         let mailbox = MailboxId(fields.u64()?);
         let history = match version {
             1 => None,
-            2 => Some(NameHistory {
-                created: fields.u64()?,
-                changed: fields.u64()?,
-            }),
+            2 => Some(NameHistory { created: fields.u64()?, changed: fields.u64()? }),
             _ => {
                 return Err(Damage("a value has an unsupported format version"));
             }
@@ -370,21 +363,11 @@ mod tests {
 
     #[test]
     fn deduplication_keys_of_both_versions_are_read_back() {
-        let old = DeduplicationRecord {
-            uid: 7,
-            expires_ms: -9,
-            transmission: None,
-        };
+        let old = DeduplicationRecord { uid: 7, expires_ms: -9, transmission: None };
         assert_eq!(old.encode().len(), 13);
-        let transmission = |is_confirmed| AcceptedTransmission {
-            accepted_ms: 5,
-            is_confirmed,
-        };
+        let transmission = |is_confirmed| AcceptedTransmission { accepted_ms: 5, is_confirmed };
         for transmission in [None, Some(transmission(false)), Some(transmission(true))] {
-            let record = DeduplicationRecord {
-                transmission,
-                ..old
-            };
+            let record = DeduplicationRecord { transmission, ..old };
             assert_eq!(DeduplicationRecord::decode(&record.encode()), Ok(record));
         }
     }

@@ -101,8 +101,7 @@ impl Account {
 
     /// True if a session holds the maildrop, even with an expired lease.
     pub fn has_maildrop(&self, now: i64, holder: MaildropLockHolder) -> bool {
-        self.maildrop
-            .is_some_and(|lock| lock.holder == holder && now < lock.until + HOUR)
+        self.maildrop.is_some_and(|lock| lock.holder == holder && now < lock.until + HOUR)
     }
 
     pub fn step_maildrop(
@@ -112,11 +111,7 @@ impl Account {
         step: MaildropLockAction,
     ) -> Outcome<MaildropLockReply> {
         let lock = |lease_ms: u32| {
-            Some(Maildrop {
-                holder,
-                until: now + i64::from(lease_ms).min(600_000),
-                waiting: None,
-            })
+            Some(Maildrop { holder, until: now + i64::from(lease_ms).min(600_000), waiting: None })
         };
         let is_ours = self.has_maildrop(now, holder);
         match step {
@@ -180,10 +175,7 @@ impl Account {
     }
 
     pub fn id_of(&self, name: &MailboxName) -> Outcome<u64> {
-        self.names
-            .get(name)
-            .copied()
-            .ok_or(CommandRefusal::NoSuchMailbox)
+        self.names.get(name).copied().ok_or(CommandRefusal::NoSuchMailbox)
     }
 
     pub fn resolve(&self, to: &MailboxRef) -> Outcome<u64> {
@@ -191,40 +183,21 @@ impl Account {
             MailboxRef::Id(id) => id.0,
             MailboxRef::Name(name) => self.id_of(name)?,
         };
-        if self.boxes.contains_key(&id) {
-            Ok(id)
-        } else {
-            Err(CommandRefusal::NoSuchMailbox)
-        }
+        if self.boxes.contains_key(&id) { Ok(id) } else { Err(CommandRefusal::NoSuchMailbox) }
     }
 
     pub fn usage(&self) -> (u64, u64) {
-        let all = self
-            .boxes
-            .values()
-            .flat_map(|mailbox| mailbox.messages.values());
-        all.fold((0, 0), |(count, bytes), message| {
-            (count + 1, bytes + u64::from(message.size))
-        })
+        let all = self.boxes.values().flat_map(|mailbox| mailbox.messages.values());
+        all.fold((0, 0), |(count, bytes), message| (count + 1, bytes + u64::from(message.size)))
     }
 
     pub fn check_quota(&self, messages: u64, bytes: u64) -> Outcome<()> {
         let (count, used) = self.usage();
-        let too_many = messages > 0
-            && self
-                .limit
-                .messages
-                .is_some_and(|limit| count + messages > limit);
-        let too_much = bytes > 0
-            && self
-                .limit
-                .storage_bytes
-                .is_some_and(|limit| used + bytes > limit);
-        if too_many || too_much {
-            Err(CommandRefusal::OverQuota)
-        } else {
-            Ok(())
-        }
+        let too_many =
+            messages > 0 && self.limit.messages.is_some_and(|limit| count + messages > limit);
+        let too_much =
+            bytes > 0 && self.limit.storage_bytes.is_some_and(|limit| used + bytes > limit);
+        if too_many || too_much { Err(CommandRefusal::OverQuota) } else { Ok(()) }
     }
 
     pub fn make(&mut self, now: i64, name: &MailboxName, special_use: Option<SpecialUse>) -> u64 {
@@ -248,9 +221,7 @@ impl Account {
 
     pub fn missing_above(&self, name: &MailboxName) -> Vec<MailboxName> {
         let levels = std::iter::successors(name.parent(), MailboxName::parent);
-        let mut missing: Vec<_> = levels
-            .filter(|name| !self.names.contains_key(name))
-            .collect();
+        let mut missing: Vec<_> = levels.filter(|name| !self.names.contains_key(name)).collect();
         missing.reverse();
         missing
     }
@@ -281,9 +252,7 @@ impl Account {
                 return Err(CommandRefusal::MailboxExists);
             }
             if new.special_use.is_some()
-                && mailboxes[..at]
-                    .iter()
-                    .any(|other| other.special_use == new.special_use)
+                && mailboxes[..at].iter().any(|other| other.special_use == new.special_use)
             {
                 return Err(CommandRefusal::SpecialUseTaken);
             }
@@ -300,11 +269,8 @@ impl Account {
         for (name, special_use) in &all {
             self.make_with_parents(now, name, *special_use);
         }
-        self.subscriptions = mailboxes
-            .iter()
-            .filter(|new| new.subscribed)
-            .map(|new| new.name.clone())
-            .collect();
+        self.subscriptions =
+            mailboxes.iter().filter(|new| new.subscribed).map(|new| new.name.clone()).collect();
         Ok(AccountOperationReply::Done)
     }
 
@@ -313,10 +279,7 @@ impl Account {
             return Err(CommandRefusal::MailboxExists);
         }
         if new.special_use.is_some()
-            && self
-                .boxes
-                .values()
-                .any(|mailbox| mailbox.special_use == new.special_use)
+            && self.boxes.values().any(|mailbox| mailbox.special_use == new.special_use)
         {
             return Err(CommandRefusal::SpecialUseTaken);
         }
@@ -351,8 +314,7 @@ impl Account {
             let target = self.make_with_parents(now, to, None);
             let annotations = self.annotations.clone().into_iter();
             let copied = annotations.filter(|((mailbox, _), _)| *mailbox == id);
-            self.annotations
-                .extend(copied.map(|((_, entry), value)| ((target, entry), value)));
+            self.annotations.extend(copied.map(|((_, entry), value)| ((target, entry), value)));
             self.copy(now, id, |_| true, target, true)?;
             return Ok(AccountOperationReply::Done);
         }
@@ -366,10 +328,7 @@ impl Account {
         };
         let mut names = BTreeMap::new();
         for (name, id) in &self.names {
-            if names
-                .insert(moved(name).unwrap_or(name.clone()), *id)
-                .is_some()
-            {
+            if names.insert(moved(name).unwrap_or(name.clone()), *id).is_some() {
                 return Err(CommandRefusal::MailboxExists);
             }
         }
@@ -417,11 +376,7 @@ impl Account {
         update: FlagUpdate,
         flags: &Flags,
     ) -> Outcome<AccountOperationReply> {
-        let mut mailbox = self
-            .boxes
-            .get(&id)
-            .cloned()
-            .ok_or(CommandRefusal::NoSuchMailbox)?;
+        let mut mailbox = self.boxes.get(&id).cloned().ok_or(CommandRefusal::NoSuchMailbox)?;
         let (mut changed, mut modified) = (UidSet::new(), UidSet::new());
         for (uid, message) in &mut mailbox.messages {
             let uid = Uid::new(*uid).unwrap();
@@ -477,11 +432,7 @@ impl Account {
         }
         let modseq = ModSeq(mailbox.highest);
         self.boxes.insert(id, mailbox);
-        Ok(AccountOperationReply::FlagsStored(StoreFlagsResult {
-            changed,
-            modified,
-            modseq,
-        }))
+        Ok(AccountOperationReply::FlagsStored(StoreFlagsResult { changed, modified, modseq }))
     }
 
     pub fn copy(
@@ -499,10 +450,7 @@ impl Account {
             .filter(|(uid, _)| wanted(Uid::new(*uid).unwrap()))
             .collect();
         if !remove {
-            let bytes = originals
-                .values()
-                .map(|message| u64::from(message.size))
-                .sum();
+            let bytes = originals.values().map(|message| u64::from(message.size)).sum();
             self.check_quota(originals.len() as u64, bytes)?;
         }
         let mut copied = CopyResult {
@@ -515,18 +463,9 @@ impl Account {
         for (uid, original) in originals {
             copied.from.insert(Uid::new(uid).unwrap());
             let spelling = self.boxes[&from].keywords.clone();
-            let keywords = spelling
-                .into_iter()
-                .filter(|known| original.keywords.contains(known))
-                .collect();
-            let uid = self.add(
-                to,
-                Message {
-                    saved: now,
-                    keywords,
-                    ..original
-                },
-            );
+            let keywords =
+                spelling.into_iter().filter(|known| original.keywords.contains(known)).collect();
+            let uid = self.add(to, Message { saved: now, keywords, ..original });
             copied.to.insert(uid);
         }
         if remove {
@@ -555,19 +494,12 @@ impl Account {
         goes: impl Fn(Uid, &Message) -> bool,
     ) -> Outcome<AccountOperationReply> {
         let mailbox = self.boxes.get(&id).ok_or(CommandRefusal::NoSuchMailbox)?;
-        let with_uid = mailbox
-            .messages
-            .iter()
-            .map(|(uid, message)| (Uid::new(*uid).unwrap(), message));
-        let uids: UidSet = with_uid
-            .filter(|(uid, message)| goes(*uid, message))
-            .map(|(uid, _)| uid)
-            .collect();
+        let with_uid =
+            mailbox.messages.iter().map(|(uid, message)| (Uid::new(*uid).unwrap(), message));
+        let uids: UidSet =
+            with_uid.filter(|(uid, message)| goes(*uid, message)).map(|(uid, _)| uid).collect();
         self.remove(id, &uids);
-        Ok(AccountOperationReply::Expunged {
-            uids,
-            modseq: ModSeq(self.boxes[&id].highest),
-        })
+        Ok(AccountOperationReply::Expunged { uids, modseq: ModSeq(self.boxes[&id].highest) })
     }
 }
 

@@ -32,19 +32,10 @@ pub fn account(snapshot: &MemorySnapshot, now: i64, reference: &Reference, id: u
     let account = AccountId(id);
     match reference.accounts.get(&id).filter(|known| known.live) {
         None => {
-            assert_eq!(
-                ask(ShardQuery::Mailboxes { account }),
-                ShardAnswer::NoSuchAccount
-            );
-            assert_eq!(
-                ask(ShardQuery::Quota { account }),
-                ShardAnswer::NoSuchAccount
-            );
+            assert_eq!(ask(ShardQuery::Mailboxes { account }), ShardAnswer::NoSuchAccount);
+            assert_eq!(ask(ShardQuery::Quota { account }), ShardAnswer::NoSuchAccount);
             let mailbox = MailboxId(1);
-            assert_eq!(
-                ask(ShardQuery::Uids { account, mailbox }),
-                ShardAnswer::NoSuchAccount
-            );
+            assert_eq!(ask(ShardQuery::Uids { account, mailbox }), ShardAnswer::NoSuchAccount);
         }
         Some(known) => compare_account(&ask, account, known),
     }
@@ -52,15 +43,8 @@ pub fn account(snapshot: &MemorySnapshot, now: i64, reference: &Reference, id: u
 
 fn compare_account(ask: &impl Fn(ShardQuery) -> ShardAnswer, account: AccountId, known: &Account) {
     let (messages, storage_bytes) = known.usage();
-    let quota = QuotaUsage {
-        limit: known.limit,
-        storage_bytes,
-        messages,
-    };
-    assert_eq!(
-        ask(ShardQuery::Quota { account }),
-        ShardAnswer::Quota(quota)
-    );
+    let quota = QuotaUsage { limit: known.limit, storage_bytes, messages };
+    assert_eq!(ask(ShardQuery::Quota { account }), ShardAnswer::Quota(quota));
     let infos = known.names.iter().map(|(name, id)| MailboxInfo {
         name: name.clone(),
         special_use: known.boxes[id].special_use,
@@ -83,33 +67,18 @@ fn compare_account(ask: &impl Fn(ShardQuery) -> ShardAnswer, account: AccountId,
         let query = ShardQuery::MailboxesByPrefix { account, prefix };
         assert_eq!(ask(query), ShardAnswer::Mailboxes(part));
     }
-    assert_eq!(
-        ask(ShardQuery::Mailboxes { account }),
-        ShardAnswer::Mailboxes(list)
-    );
+    assert_eq!(ask(ShardQuery::Mailboxes { account }), ShardAnswer::Mailboxes(list));
     for (name, id) in &known.names {
         let mailbox = &known.boxes[id];
-        for by in [
-            MailboxRef::Name(name.clone()),
-            MailboxRef::Id(MailboxId(*id)),
-        ] {
-            let told = ask(ShardQuery::Status {
-                account,
-                mailbox: by,
-            });
+        for by in [MailboxRef::Name(name.clone()), MailboxRef::Id(MailboxId(*id))] {
+            let told = ask(ShardQuery::Status { account, mailbox: by });
             assert_eq!(told, ShardAnswer::Status(status(*id, mailbox)));
         }
         compare_mailbox(ask, account, MailboxId(*id), mailbox);
     }
     compare_annotations(ask, account, known);
     let gone = MailboxId(known.next_mailbox + 1);
-    assert_eq!(
-        ask(ShardQuery::Uids {
-            account,
-            mailbox: gone
-        }),
-        ShardAnswer::NoSuchMailbox
-    );
+    assert_eq!(ask(ShardQuery::Uids { account, mailbox: gone }), ShardAnswer::NoSuchMailbox);
 }
 
 fn compare_annotations(
@@ -126,10 +95,8 @@ fn compare_annotations(
         let ShardAnswer::Annotations(told) = ask(query(mailbox)) else {
             panic!("no annotations");
         };
-        let told: Vec<_> = told
-            .into_iter()
-            .map(|one| ((one.mailbox.0, one.entry), one.value))
-            .collect();
+        let told: Vec<_> =
+            told.into_iter().map(|one| ((one.mailbox.0, one.entry), one.value)).collect();
         let expected = known.annotations.iter();
         let expected: Vec<_> = expected
             .filter(|((of, _), _)| *of == mailbox)
@@ -145,11 +112,7 @@ fn uid(number: u32) -> Uid {
 
 fn status(id: u64, mailbox: &Mailbox) -> MailboxStatus {
     let having = |test: fn(&Message) -> bool| {
-        mailbox
-            .messages
-            .values()
-            .filter(|message| test(message))
-            .count() as u64
+        mailbox.messages.values().filter(|message| test(message)).count() as u64
     };
     let unseen = |message: &Message| !message.system.contains(SystemFlags::SEEN);
     MailboxStatus {
@@ -161,11 +124,7 @@ fn status(id: u64, mailbox: &Mailbox) -> MailboxStatus {
         messages: having(|_| true),
         unseen: having(unseen),
         deleted: having(|message| message.system.contains(SystemFlags::DELETED)),
-        size_bytes: mailbox
-            .messages
-            .values()
-            .map(|message| u64::from(message.size))
-            .sum(),
+        size_bytes: mailbox.messages.values().map(|message| u64::from(message.size)).sum(),
         first_unseen: mailbox
             .messages
             .iter()
@@ -203,13 +162,7 @@ fn compare_mailbox(
     mailbox: &Mailbox,
 ) {
     let uids: UidSet = mailbox.messages.keys().map(|number| uid(*number)).collect();
-    assert_eq!(
-        ask(ShardQuery::Uids {
-            account,
-            mailbox: id
-        }),
-        ShardAnswer::Uids(uids)
-    );
+    assert_eq!(ask(ShardQuery::Uids { account, mailbox: id }), ShardAnswer::Uids(uids));
     let some = UidSet::from_range(uid(2)..=uid(7));
     compare_flags(ask, (account, id), mailbox, &some);
     compare_messages(
@@ -243,19 +196,11 @@ fn compare_flags(
             let matches = |(number, message): &(&u32, &Message)| {
                 message.system.contains(with)
                     && message.system == message.system - without
-                    && uids
-                        .as_ref()
-                        .is_none_or(|uids| uids.contains(uid(**number)))
+                    && uids.as_ref().is_none_or(|uids| uids.contains(uid(**number)))
             };
             let expected = mailbox.messages.iter().filter(matches);
             let expected = expected.map(|(number, _)| uid(*number)).collect();
-            let query = ShardQuery::UidsByFlags {
-                account,
-                mailbox: id,
-                uids,
-                with,
-                without,
-            };
+            let query = ShardQuery::UidsByFlags { account, mailbox: id, uids, with, without };
             assert_eq!(ask(query), ShardAnswer::Uids(expected));
         }
     }
@@ -279,22 +224,12 @@ fn compare_messages(
     let index = wanted()
         .map(|(number, message)| entry(mailbox, *number, message))
         .collect::<Vec<MessageIndexEntry>>();
-    let query = ShardQuery::Index {
-        account,
-        mailbox: id,
-        uids: asked.clone(),
-        limit,
-    };
+    let query = ShardQuery::Index { account, mailbox: id, uids: asked.clone(), limit };
     let flags = |entries: &Vec<MessageIndexEntry>| -> Vec<_> {
         let of = |entry: &MessageIndexEntry| (entry.uid, entry.flags.clone());
         entries.iter().map(of).collect()
     };
-    let marks = ShardQuery::Flags {
-        account,
-        mailbox: id,
-        uids: asked.clone(),
-        limit,
-    };
+    let marks = ShardQuery::Flags { account, mailbox: id, uids: asked.clone(), limit };
     assert_eq!(ask(marks), ShardAnswer::Flags(flags(&index)));
     assert_eq!(ask(query), ShardAnswer::Index(index));
     let details = wanted().map(|(number, message)| MessageDetail {
@@ -304,22 +239,11 @@ fn compare_messages(
         prefix: message.prefix.clone(),
         detail: message.body.detail.clone(),
     });
-    let query = ShardQuery::Details {
-        account,
-        mailbox: id,
-        uids: asked.clone(),
-        limit,
-    };
+    let query = ShardQuery::Details { account, mailbox: id, uids: asked.clone(), limit };
     assert_eq!(ask(query), ShardAnswer::Details(details.collect()));
-    let signatures = wanted()
-        .map(|(number, message)| (uid(*number), message.body.signature.clone()))
-        .collect();
-    let query = ShardQuery::Signatures {
-        account,
-        mailbox: id,
-        uids: asked.clone(),
-        limit,
-    };
+    let signatures =
+        wanted().map(|(number, message)| (uid(*number), message.body.signature.clone())).collect();
+    let query = ShardQuery::Signatures { account, mailbox: id, uids: asked.clone(), limit };
     assert_eq!(ask(query), ShardAnswer::Signatures(signatures));
 }
 
@@ -337,18 +261,11 @@ fn compare_changes(
         .messages
         .iter()
         .filter(|(number, message)| message.modseq > since_kept && concerns(**number));
-    let vanished = mailbox
-        .expunged
-        .iter()
-        .filter(|(modseq, number)| *modseq > since.0 && concerns(*number));
+    let vanished =
+        mailbox.expunged.iter().filter(|(modseq, number)| *modseq > since.0 && concerns(*number));
     let changes = MailboxChanges {
-        status: MailboxStatus {
-            first_unseen: None,
-            ..status(id.0, mailbox)
-        },
-        changed: changed
-            .map(|(number, message)| entry(mailbox, *number, message))
-            .collect(),
+        status: MailboxStatus { first_unseen: None, ..status(id.0, mailbox) },
+        changed: changed.map(|(number, message)| entry(mailbox, *number, message)).collect(),
         vanished: (since.0 >= mailbox.floor)
             .then(|| vanished.map(|(_, number)| uid(*number)).collect()),
         next: None,
@@ -370,23 +287,12 @@ fn compare_changes(
 fn compare_body(ask: &impl Fn(ShardQuery) -> ShardAnswer, hash: BlobHash) {
     let all = chunks(hash.0[0] - 1);
     assert_eq!(
-        ask(ShardQuery::Chunks {
-            hash,
-            first: 0,
-            count: 9
-        }),
+        ask(ShardQuery::Chunks { hash, first: 0, count: 9 }),
         ShardAnswer::Chunks(all.clone())
     );
     for first in [0, 1] {
         let one = all.iter().skip(first as usize).take(1).cloned().collect();
-        assert_eq!(
-            ask(ShardQuery::Chunks {
-                hash,
-                first,
-                count: 1
-            }),
-            ShardAnswer::Chunks(one)
-        );
+        assert_eq!(ask(ShardQuery::Chunks { hash, first, count: 1 }), ShardAnswer::Chunks(one));
     }
 }
 
@@ -410,10 +316,7 @@ fn compare_pieces(
             ShardAnswer::Changes(piece) => piece,
             other => panic!("not changes: {other:?}"),
         };
-        assert!(
-            piece.next.is_none_or(|next| Some(next) > after),
-            "it goes on"
-        );
+        assert!(piece.next.is_none_or(|next| Some(next) > after), "it goes on");
         changed.extend(piece.changed);
         vanished = vanished.or(piece.vanished);
         after = piece.next;
@@ -440,10 +343,7 @@ fn compare_tables(ask: &impl Fn(ShardQuery) -> ShardAnswer, now: i64, reference:
             let here = reference.is_here(table, &key);
             let value = live(&key).filter(|_| here);
             assert_eq!(
-                ask(ShardQuery::TableGet {
-                    table: SharedTableId(table),
-                    key: key.clone()
-                }),
+                ask(ShardQuery::TableGet { table: SharedTableId(table), key: key.clone() }),
                 match here {
                     true => ShardAnswer::TableValue(value.clone()),
                     false => ShardAnswer::SlotNotHere,
@@ -492,11 +392,7 @@ fn compare_fenced(
     state: State,
 ) {
     let entries = |fenced_by| {
-        ask(ShardQuery::SlotEntries {
-            fenced_by: Some(fenced_by),
-            slots: vec![slot],
-            after: None,
-        })
+        ask(ShardQuery::SlotEntries { fenced_by: Some(fenced_by), slots: vec![slot], after: None })
     };
     let tables = reference.tables.iter();
     let there = tables.filter(|((table, key), (_, expires))| {
@@ -509,10 +405,7 @@ fn compare_fenced(
         expires: expires.map(Timestamp),
     });
     let expected = match state {
-        State::Fenced => ShardAnswer::SlotEntries {
-            entries: there.collect(),
-            complete: true,
-        },
+        State::Fenced => ShardAnswer::SlotEntries { entries: there.collect(), complete: true },
         _ => ShardAnswer::SlotNotHere,
     };
     assert_eq!(entries(move_id), expected);
@@ -521,8 +414,7 @@ fn compare_fenced(
 
 fn slots_in_use() -> Vec<u16> {
     let keys = (0..TABLES).flat_map(|table| (0..TABLE_KEYS).map(move |key| (table, key)));
-    keys.map(|(table, key)| slot_of_table_key(SharedTableId(table), &[b'k', key]))
-        .collect()
+    keys.map(|(table, key)| slot_of_table_key(SharedTableId(table), &[b'k', key])).collect()
 }
 
 /// Scans all slots, a few entries at a time.
@@ -565,15 +457,9 @@ fn scan_descending(
 ) -> Vec<Found> {
     let mut found = Vec::new();
     loop {
-        let query = ShardQuery::TableRange {
-            table,
-            keys: keys.clone(),
-            slots: slots_in_use(),
-            limit,
-        };
-        let ShardAnswer::TableRange { page, elsewhere } = ask(query) else {
-            panic!("not a range")
-        };
+        let query =
+            ShardQuery::TableRange { table, keys: keys.clone(), slots: slots_in_use(), limit };
+        let ShardAnswer::TableRange { page, elsewhere } = ask(query) else { panic!("not a range") };
         assert_eq!(elsewhere, not_here);
         assert!(page.entries.len() <= limit as usize);
         let unread_end = page.unread_end();
@@ -596,12 +482,7 @@ fn scan(
     let mut found: Vec<Found> = Vec::new();
     loop {
         let after = found.last().map(|(slot, key, _)| (*slot, key.clone()));
-        let query = ShardQuery::TableScan {
-            table,
-            prefix: prefix.to_vec(),
-            after,
-            limit,
-        };
+        let query = ShardQuery::TableScan { table, prefix: prefix.to_vec(), after, limit };
         let entries = match ask(query) {
             ShardAnswer::TableEntries(entries) => entries,
             ShardAnswer::SlotNotHere => return None,
@@ -620,16 +501,10 @@ fn scan(
 pub fn nothing_expires(snapshot: &MemorySnapshot) {
     let mut left = Vec::new();
     snapshot
-        .scan(
-            KeySpace::Index,
-            &[0x40],
-            &[0x42],
-            ScanDirection::Forward,
-            &mut |key, _| {
-                left.push(key.to_vec());
-                std::ops::ControlFlow::Continue(())
-            },
-        )
+        .scan(KeySpace::Index, &[0x40], &[0x42], ScanDirection::Forward, &mut |key, _| {
+            left.push(key.to_vec());
+            std::ops::ControlFlow::Continue(())
+        })
         .unwrap();
     assert_eq!(left, Vec::<Vec<u8>>::new());
 }

@@ -16,9 +16,7 @@ use mailrook_types::{
 };
 
 pub const ACCOUNTS: u64 = 3;
-pub const NAMES: [&str; 9] = [
-    "INBOX", "a", "a/b", "a/b/c", "b", "b/a", "INBOX/x", "c/d", "d",
-];
+pub const NAMES: [&str; 9] = ["INBOX", "a", "a/b", "a/b/c", "b", "b/a", "INBOX/x", "c/d", "d"];
 const KEYWORDS: [&str; 4] = ["$Junk", "Work", "WORK", "later"];
 pub const BODIES: u8 = 6;
 pub const TABLES: u16 = 2;
@@ -69,11 +67,7 @@ impl Dice<'_> {
         let mut uids = UidSet::new();
         for _ in 0..=self.roll(2) {
             let first = self.roll(12) as u32 + 1;
-            let last = if self.roll(4) == 0 {
-                u32::MAX
-            } else {
-                first + self.roll(5) as u32
-            };
+            let last = if self.roll(4) == 0 { u32::MAX } else { first + self.roll(5) as u32 };
             uids.insert_range(Uid::new(first).unwrap()..=Uid::new(last).unwrap());
         }
         uids
@@ -103,9 +97,7 @@ impl Dice<'_> {
     fn annotation(&mut self) -> AnnotationUpdate {
         AnnotationUpdate {
             entry: self.one(&["/private/comment", "/shared/x"]).to_owned(),
-            value: self
-                .one(&[None, Some(&b""[..]), Some(b"one")])
-                .map(<[u8]>::to_vec),
+            value: self.one(&[None, Some(&b""[..]), Some(b"one")]).map(<[u8]>::to_vec),
         }
     }
 
@@ -117,23 +109,13 @@ impl Dice<'_> {
     }
 
     fn expires(&mut self, now: i64) -> Option<Timestamp> {
-        self.one(&[
-            None,
-            Some(-1),
-            Some(0),
-            Some(500),
-            Some(5_000),
-            Some(3_600_000),
-        ])
-        .map(|span| Timestamp(now + span))
+        self.one(&[None, Some(-1), Some(0), Some(500), Some(5_000), Some(3_600_000)])
+            .map(|span| Timestamp(now + span))
     }
 
     /// Picks one of a few sessions, so that they compete.
     fn holder(&mut self) -> MaildropLockHolder {
-        MaildropLockHolder {
-            client: StoreClientId(self.roll(3) + 1),
-            session: self.roll(3),
-        }
+        MaildropLockHolder { client: StoreClientId(self.roll(3) + 1), session: self.roll(3) }
     }
 
     fn maildrop_step(&mut self) -> MaildropLockAction {
@@ -183,9 +165,7 @@ pub fn hash(number: u8) -> BlobHash {
 
 /// Number of a body.
 pub fn number_of(hash: &BlobHash) -> u8 {
-    (0..BODIES)
-        .find(|number| self::hash(*number) == *hash)
-        .unwrap()
+    (0..BODIES).find(|number| self::hash(*number) == *hash).unwrap()
 }
 
 fn upload_id(number: u8, place: u64) -> UploadId {
@@ -307,19 +287,12 @@ impl Clients {
                 let number = dice.roll(BODIES.into()) as u8;
                 let mut chunks = chunks(number);
                 let index = dice.roll(2) as usize;
-                let spare = BodyChunk {
-                    codec: BodyChunkCodec::Raw,
-                    bytes: vec![1],
-                };
+                let spare = BodyChunk { codec: BodyChunkCodec::Raw, bytes: vec![1] };
                 ShardCommand::Upload(UploadChunkCommand {
                     upload: upload_id(number, dice.roll(2)),
                     index: index as u32,
                     expires: Timestamp(now + dice.one(&[0, 60_000, 7_200_000, 1 << 50])),
-                    chunk: if index < chunks.len() {
-                        chunks.swap_remove(index)
-                    } else {
-                        spare
-                    },
+                    chunk: if index < chunks.len() { chunks.swap_remove(index) } else { spare },
                 })
             }
             3 => ShardCommand::Confirm(vec![self.confirmation(dice)]),
@@ -328,10 +301,9 @@ impl Clients {
             4 if dice.roll(2) == 0 => ShardCommand::IndexTables,
             4 => ShardCommand::Tick,
             5 if dice.roll(2) == 0 => ShardCommand::MoveSlots(self.slots(now, dice)),
-            5 | 6 => ShardCommand::Table(SharedTableCommand {
-                op: self.op(dice),
-                ops: table(now, dice),
-            }),
+            5 | 6 => {
+                ShardCommand::Table(SharedTableCommand { op: self.op(dice), ops: table(now, dice) })
+            }
             _ => ShardCommand::Account(AccountCommand {
                 account: AccountId(dice.roll(ACCOUNTS - 1) + 1),
                 op: self.op(dice),
@@ -375,9 +347,8 @@ impl Clients {
             }
         };
         let keys: Vec<_> = (0..=dice.roll(2)).map(|_| table_key(dice)).collect();
-        let mut slots: Vec<u16> = (keys.iter())
-            .map(|(table, key)| slot_of_table_key(*table, key))
-            .collect();
+        let mut slots: Vec<u16> =
+            (keys.iter()).map(|(table, key)| slot_of_table_key(*table, key)).collect();
         slots.sort_unstable();
         slots.dedup();
         let step = match dice.roll(6) {
@@ -388,11 +359,7 @@ impl Clients {
             _ => SlotMoveStep::Drop,
         };
         self.moves += u64::from(dice.roll(4) == 0);
-        SlotMoveCommand {
-            move_id: self.moves.saturating_sub(dice.one(&[0, 0, 0, 1])),
-            slots,
-            step,
-        }
+        SlotMoveCommand { move_id: self.moves.saturating_sub(dice.one(&[0, 0, 0, 1])), slots, step }
     }
 
     /// Confirmation of a delivery, be it the latest or one confirmed long ago.
@@ -413,9 +380,7 @@ impl Clients {
     pub fn hear(&mut self, command: &ShardCommand, reply: &ShardReply) {
         let (
             ShardCommand::Deliver(deliver)
-            | ShardCommand::DeliverTransmission {
-                delivery: deliver, ..
-            },
+            | ShardCommand::DeliverTransmission { delivery: deliver, .. },
             ShardReply::Deliver(outcomes),
         ) = (command, reply)
         else {
@@ -438,18 +403,11 @@ impl Clients {
 fn table(now: i64, dice: &mut Dice<'_>) -> Vec<(SharedTableId, Vec<u8>, SharedTableOp)> {
     let mut ops = Vec::new();
     for _ in 0..=dice.roll(2) {
-        let value = dice
-            .one(&[&b"v"[..], b"w", &[1, 0, 0, 0, 0, 0, 0, 0]])
-            .to_vec();
+        let value = dice.one(&[&b"v"[..], b"w", &[1, 0, 0, 0, 0, 0, 0, 0]]).to_vec();
         let op = match dice.roll(4) {
-            0 => SharedTableOp::Put {
-                value,
-                expires: dice.expires(now),
-            },
+            0 => SharedTableOp::Put { value, expires: dice.expires(now) },
             1 => SharedTableOp::CompareAndPut {
-                expected: dice
-                    .one(&[None, Some(b"v")])
-                    .map(|value: &[u8; 1]| value.to_vec()),
+                expected: dice.one(&[None, Some(b"v")]).map(|value: &[u8; 1]| value.to_vec()),
                 value,
                 expires: dice.expires(now),
             },
@@ -480,14 +438,8 @@ fn change(now: i64, dice: &mut Dice<'_>) -> AccountOperation {
         2 => AccountOperation::Account(AccountAdminOperation::SetQuota(dice.quota())),
         3 => AccountOperation::CreateMailbox(dice.new_mailbox()),
         4 => AccountOperation::DeleteMailbox(dice.name()),
-        5 => AccountOperation::RenameMailbox {
-            from: dice.name(),
-            to: dice.name(),
-        },
-        6 => AccountOperation::Subscribe {
-            name: dice.name(),
-            subscribed: dice.roll(2) == 0,
-        },
+        5 => AccountOperation::RenameMailbox { from: dice.name(), to: dice.name() },
+        6 => AccountOperation::Subscribe { name: dice.name(), subscribed: dice.roll(2) == 0 },
         7..=11 => AccountOperation::Append(AppendBatch {
             mailbox: if dice.roll(2) == 0 {
                 MailboxRef::Name(MailboxName::inbox())
@@ -520,10 +472,7 @@ fn change(now: i64, dice: &mut Dice<'_>) -> AccountOperation {
             mailbox: dice.mailbox(),
             uids: (dice.roll(2) == 0).then(|| dice.uids()),
         },
-        19 => AccountOperation::Remove {
-            mailbox: dice.mailbox(),
-            uids: dice.uids(),
-        },
+        19 => AccountOperation::Remove { mailbox: dice.mailbox(), uids: dice.uids() },
         20..=21 => AccountOperation::CloseMaildrop {
             holder: dice.holder(),
             mailbox: dice.mailbox(),

@@ -50,12 +50,8 @@ fn apply(store: &MemoryStore, entries: &[Entry]) -> Vec<Vec<u8>> {
     let mut view = WriteOverlay::new(&snapshot as &dyn ReadView);
     let mut replies = Vec::new();
     for entry in entries {
-        replies.push(
-            ShardStateMachine
-                .apply(&mut view, entry.time_ms, &entry.bytes)
-                .unwrap()
-                .reply,
-        );
+        replies
+            .push(ShardStateMachine.apply(&mut view, entry.time_ms, &entry.bytes).unwrap().reply);
     }
     let batch = view.into_batch();
     drop(snapshot);
@@ -98,15 +94,9 @@ fn run(steps: &[[u8; 40]], splits: &[u8], cut: usize) {
             middle = Some(store.snapshot());
         }
         now += step_ms(step[0]);
-        let command = if at_start {
-            clients.create(at as u64 + 1)
-        } else {
-            clients.next(now, &step[1..])
-        };
-        let entry = Entry {
-            time_ms: now,
-            bytes: command.encode(),
-        };
+        let command =
+            if at_start { clients.create(at as u64 + 1) } else { clients.next(now, &step[1..]) };
+        let entry = Entry { time_ms: now, bytes: command.encode() };
         let reply = apply(&store, std::slice::from_ref(&entry)).remove(0);
         let real = ShardReply::decode(&reply).unwrap();
         let expected = reference.apply(now, &command, &real);
@@ -116,10 +106,7 @@ fn run(steps: &[[u8; 40]], splits: &[u8], cut: usize) {
         replies.push(reply);
         let snapshot = store.snapshot();
         let violations = check_invariants(&snapshot).unwrap();
-        assert!(
-            violations.is_empty(),
-            "after step {at}, {command:?}: {violations:#?}"
-        );
+        assert!(violations.is_empty(), "after step {at}, {command:?}: {violations:#?}");
         compare::all(&snapshot, now, &reference);
     }
     // The same log in other batches, and from the middle on, must give the same bytes.
@@ -131,10 +118,7 @@ fn run(steps: &[[u8; 40]], splits: &[u8], cut: usize) {
         let third = store_of(&middle);
         assert_eq!(replay(&third, &log[cut..], splits), replies[cut..]);
         assert_eq!(third.snapshot(), finished);
-        assert_eq!(
-            shard_digest(&third.snapshot()).unwrap(),
-            shard_digest(&finished).unwrap()
-        );
+        assert_eq!(shard_digest(&third.snapshot()).unwrap(), shard_digest(&finished).unwrap());
         for id in 1..=ACCOUNTS {
             let digest =
                 |store: &MemoryStore| account_digest(&store.snapshot(), AccountId(id)).unwrap();
@@ -147,10 +131,7 @@ fn run(steps: &[[u8; 40]], splits: &[u8], cut: usize) {
 /// Checks that everything without references expires.
 fn drain(store: &MemoryStore, now: i64) {
     for days in 1..=30 {
-        let tick = Entry {
-            time_ms: now + days * 86_400_000,
-            bytes: ShardCommand::Tick.encode(),
-        };
+        let tick = Entry { time_ms: now + days * 86_400_000, bytes: ShardCommand::Tick.encode() };
         apply(store, &[tick]);
     }
     let snapshot = store.snapshot();
@@ -161,10 +142,11 @@ fn drain(store: &MemoryStore, now: i64) {
 /// Number of cases, unless PROPTEST_CASES sets it.
 fn cases() -> u32 {
     let is_long = std::env::var_os("MAILROOK_LONG").is_some();
-    std::env::var("PROPTEST_CASES")
-        .ok()
-        .and_then(|text| text.parse().ok())
-        .unwrap_or(if is_long { 256 } else { 5 })
+    std::env::var("PROPTEST_CASES").ok().and_then(|text| text.parse().ok()).unwrap_or(if is_long {
+        256
+    } else {
+        5
+    })
 }
 
 proptest! {

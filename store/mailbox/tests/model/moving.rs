@@ -82,16 +82,10 @@ impl Cluster {
     }
 
     fn apply(&self, shard: usize, command: &ShardCommand) -> ShardReply {
-        let entry = Entry {
-            time_ms: self.now,
-            bytes: command.encode(),
-        };
+        let entry = Entry { time_ms: self.now, bytes: command.encode() };
         let reply = apply(&self.shards[shard], &[entry]).remove(0);
         let violations = check_invariants(&self.shards[shard].snapshot()).unwrap();
-        assert!(
-            violations.is_empty(),
-            "shard {shard} after {command:?}: {violations:#?}"
-        );
+        assert!(violations.is_empty(), "shard {shard} after {command:?}: {violations:#?}");
         ShardReply::decode(&reply).unwrap()
     }
 
@@ -132,9 +126,7 @@ impl Cluster {
                 })
             }
             ShardCommand::Deliver(deliver)
-            | ShardCommand::DeliverTransmission {
-                delivery: deliver, ..
-            } => {
+            | ShardCommand::DeliverTransmission { delivery: deliver, .. } => {
                 for confirmation in &deliver.confirmed_acks {
                     self.client(&ShardCommand::Confirm(vec![*confirmation]));
                 }
@@ -142,9 +134,8 @@ impl Cluster {
                 for account in 1..=ACCOUNTS {
                     let account = AccountId(account);
                     let places = 0..deliver.recipients.len();
-                    let places: Vec<usize> = places
-                        .filter(|at| deliver.recipients[*at].account == account)
-                        .collect();
+                    let places: Vec<usize> =
+                        places.filter(|at| deliver.recipients[*at].account == account).collect();
                     if places.is_empty() {
                         continue;
                     }
@@ -188,12 +179,8 @@ impl Cluster {
         by: MoveFencingToken,
         step: AccountMoveStep,
     ) -> Moved {
-        let command = AccountMoveCommand {
-            account: AccountId(account),
-            token: by,
-            step,
-            cursor: Vec::new(),
-        };
+        let command =
+            AccountMoveCommand { account: AccountId(account), token: by, step, cursor: Vec::new() };
         self.sent.push((shard, command.clone()));
         match self.apply(shard, &ShardCommand::MoveAccount(command)) {
             ShardReply::Move(reply) => reply,
@@ -207,10 +194,7 @@ impl Cluster {
         }
         self.last_move += 1;
         let from = self.homes[&account];
-        let by = MoveFencingToken {
-            move_id: self.last_move,
-            takeover: 0,
-        };
+        let by = MoveFencingToken { move_id: self.last_move, takeover: 0 };
         let of = Move {
             by,
             from,
@@ -227,10 +211,7 @@ impl Cluster {
             return;
         };
         of.by.takeover += 1;
-        if !matches!(
-            of.next,
-            Next::Open | Next::Drop | Next::Discard | Next::Return
-        ) {
+        if !matches!(of.next, Next::Open | Next::Drop | Next::Discard | Next::Return) {
             of.next = Next::Begin;
         }
     }
@@ -289,15 +270,8 @@ impl Cluster {
         match next {
             Next::Begin => self.begin_on_target(account, by, (from, to)),
             Next::Leave(round) => {
-                let step = AccountMoveStep::StartCopyRound {
-                    round,
-                    noted_from: 1,
-                };
-                let copy = Next::Copy {
-                    round: None,
-                    after: None,
-                    last: round,
-                };
+                let step = AccountMoveStep::StartCopyRound { round, noted_from: 1 };
+                let copy = Next::Copy { round: None, after: None, last: round };
                 next_after(self.moving(from, account, by, step), copy, again)
             }
             Next::Copy { round, after, last } => {
@@ -346,19 +320,14 @@ impl Cluster {
         (from, to): (usize, usize),
     ) -> Option<Next> {
         let begun = self.moving(to, account, by, AccountMoveStep::Begin);
-        let progress = ShardQuery::AccountMoveProgress {
-            account: AccountId(account),
-        };
+        let progress = ShardQuery::AccountMoveProgress { account: AccountId(account) };
         let then = match self.ask(from, &progress) {
             ShardAnswer::AccountMoveProgress(Some(AccountMoveProgress { token: last, stage }))
                 if last.move_id == by.move_id =>
             {
                 match stage {
                     AccountMoveStage::Copying(round) => Next::Leave(round + 1),
-                    AccountMoveStage::Fenced(last) => Next::Copied {
-                        last,
-                        is_known: false,
-                    },
+                    AccountMoveStage::Fenced(last) => Next::Copied { last, is_known: false },
                     _ => Next::Discard,
                 }
             }
@@ -375,36 +344,18 @@ impl Cluster {
         (from, to): (usize, usize),
         (round, after, last): (Option<u32>, Option<Vec<u8>>, u32),
     ) -> Option<Next> {
-        let again = Next::Copy {
-            round,
-            after: after.clone(),
-            last,
-        };
-        let query = ShardQuery::MovedKeyValues {
-            account: AccountId(account),
-            by,
-            round,
-            after,
-        };
+        let again = Next::Copy { round, after: after.clone(), last };
+        let query = ShardQuery::MovedKeyValues { account: AccountId(account), by, round, after };
         let ShardAnswer::MovedKeyValues { pairs, next } = self.ask(from, &query) else {
             return Some(Next::Discard);
         };
         let step = AccountMoveStep::Install(self.with_bodies(pairs));
         let then = match (next, round) {
-            (Some(after), round) => Next::Copy {
-                round,
-                after: Some(after),
-                last,
-            },
-            (None, round) if round.unwrap_or(0) < last => Next::Copy {
-                round: Some(round.unwrap_or(0) + 1),
-                after: None,
-                last,
-            },
-            _ => Next::Copied {
-                last,
-                is_known: true,
-            },
+            (Some(after), round) => Next::Copy { round, after: Some(after), last },
+            (None, round) if round.unwrap_or(0) < last => {
+                Next::Copy { round: Some(round.unwrap_or(0) + 1), after: None, last }
+            }
+            _ => Next::Copied { last, is_known: true },
         };
         next_after(self.moving(to, account, by, step), then, again)
     }
@@ -423,11 +374,7 @@ impl Cluster {
                 let first = if is_known { last } else { 0 };
                 for round in first..=last {
                     let round = (round > 0).then_some(round);
-                    let mut copy = Next::Copy {
-                        round,
-                        after: None,
-                        last: 0,
-                    };
+                    let mut copy = Next::Copy { round, after: None, last: 0 };
                     while let Next::Copy { round: of, .. } = &copy
                         && *of == round
                     {
@@ -459,9 +406,7 @@ fn next_after(reply: Moved, then: Next, again: Next) -> Option<Next> {
 }
 
 fn quota_of(account: u64) -> ShardQuery {
-    ShardQuery::Quota {
-        account: AccountId(account),
-    }
+    ShardQuery::Quota { account: AccountId(account) }
 }
 
 type Moved = Result<AccountMoveReply, CommandRefusal>;
@@ -469,10 +414,9 @@ type Moved = Result<AccountMoveReply, CommandRefusal>;
 /// The same kind of command with another delivery.
 fn with_delivery(command: &ShardCommand, delivery: DeliverCommand) -> ShardCommand {
     match command {
-        ShardCommand::DeliverTransmission { begun, .. } => ShardCommand::DeliverTransmission {
-            delivery,
-            begun: *begun,
-        },
+        ShardCommand::DeliverTransmission { begun, .. } => {
+            ShardCommand::DeliverTransmission { delivery, begun: *begun }
+        }
         _ => ShardCommand::Deliver(delivery),
     }
 }
@@ -491,9 +435,7 @@ fn fit(mut command: ShardCommand) -> Option<ShardCommand> {
             _ => {}
         },
         ShardCommand::Deliver(deliver)
-        | ShardCommand::DeliverTransmission {
-            delivery: deliver, ..
-        } => inline(&mut deliver.body),
+        | ShardCommand::DeliverTransmission { delivery: deliver, .. } => inline(&mut deliver.body),
         ShardCommand::Confirm(_)
         | ShardCommand::Tick
         | ShardCommand::IndexTables
@@ -551,10 +493,7 @@ impl Cluster {
             let query = quota_of(account);
             let elsewhere = self.ask(1 - home, &query);
             assert!(
-                matches!(
-                    elsewhere,
-                    ShardAnswer::AccountNotHere | ShardAnswer::NoSuchAccount
-                ),
+                matches!(elsewhere, ShardAnswer::AccountNotHere | ShardAnswer::NoSuchAccount),
                 "{account} is at two shards: {elsewhere:?}"
             );
             if self.ask(home, &query) != ShardAnswer::AccountNotHere {

@@ -132,9 +132,7 @@ impl Reference {
         let reply = self.change(command.account, &command.operation);
         let account = self.accounts.get_mut(&command.account.0).unwrap();
         if reply != Err(CommandRefusal::BodyMissing) && (reply.is_ok() || account.live) {
-            account
-                .replies
-                .keep(self.now, &command.op, CachedReply::Change(reply.clone()));
+            account.replies.keep(self.now, &command.op, CachedReply::Change(reply.clone()));
             account.ever = true;
         }
         reply
@@ -193,31 +191,16 @@ impl Reference {
                 }
                 Ok(AccountOperationReply::Done)
             }
-            AccountOperation::StoreFlags {
-                mailbox,
-                uids,
-                unchanged_since,
-                update,
-                flags,
-            } => account.store(mailbox.0, uids, *unchanged_since, *update, flags),
-            AccountOperation::Copy {
-                mailbox,
-                uids,
-                to,
-                remove_originals,
-            } => {
+            AccountOperation::StoreFlags { mailbox, uids, unchanged_since, update, flags } => {
+                account.store(mailbox.0, uids, *unchanged_since, *update, flags)
+            }
+            AccountOperation::Copy { mailbox, uids, to, remove_originals } => {
                 if !account.boxes.contains_key(&mailbox.0) {
                     return Err(CommandRefusal::NoSuchMailbox);
                 }
                 let to = account.resolve(to)?;
                 account
-                    .copy(
-                        now,
-                        mailbox.0,
-                        |uid| uids.contains(uid),
-                        to,
-                        *remove_originals,
-                    )
+                    .copy(now, mailbox.0, |uid| uids.contains(uid), to, *remove_originals)
                     .map(AccountOperationReply::Copied)
             }
             AccountOperation::CopyWithTrashRoom { .. } => panic!("the model's clients have MOVE"),
@@ -231,11 +214,7 @@ impl Reference {
             AccountOperation::Remove { mailbox, uids } => {
                 account.expunge(mailbox.0, |uid, _| uids.contains(uid))
             }
-            AccountOperation::CloseMaildrop {
-                holder,
-                mailbox,
-                uids,
-            } => {
+            AccountOperation::CloseMaildrop { holder, mailbox, uids } => {
                 if !account.has_maildrop(now, *holder) {
                     return Err(CommandRefusal::MaildropLost);
                 }
@@ -243,10 +222,9 @@ impl Reference {
                 account.maildrop = None;
                 Ok(expunged)
             }
-            AccountOperation::Annotate {
-                mailbox,
-                annotations,
-            } => account.annotate(mailbox.0, annotations),
+            AccountOperation::Annotate { mailbox, annotations } => {
+                account.annotate(mailbox.0, annotations)
+            }
             // Not generated. Unit tests check that they have the same effect as the others.
             AccountOperation::Append(_)
             | AccountOperation::AppendUploaded { .. }
@@ -269,10 +247,7 @@ impl Reference {
 
     /// True if a body is stored or comes with the command.
     fn has_body(&self, body: &NewMessageBody) -> bool {
-        let used = self
-            .accounts
-            .values()
-            .flat_map(|account| account.boxes.values());
+        let used = self.accounts.values().flat_map(|account| account.boxes.values());
         let mut used = used.flat_map(|mailbox| mailbox.messages.values());
         if used.any(|message| message.body.hash == body.hash) {
             return true;
@@ -282,10 +257,7 @@ impl Reference {
             // The cleanup decides how long a stored body stays.
             _ if self.stored.contains(&body.hash) => !self.real_misses,
             BodySource::Uploaded { upload, digests } => {
-                let open = self
-                    .uploads
-                    .get(&upload.0)
-                    .filter(|(_, expires)| *expires > self.now);
+                let open = self.uploads.get(&upload.0).filter(|(_, expires)| *expires > self.now);
                 digests.is_empty()
                     || open.is_some_and(|(chunks, _)| chunks.values().eq(digests.iter()))
             }
@@ -303,10 +275,8 @@ impl Reference {
         let account = self.accounts.get_mut(&id.0).unwrap();
         account.now_modseq = None;
         let to = account.resolve(&append.mailbox)?;
-        let sizes = append
-            .messages
-            .iter()
-            .map(|new| u64::from(new.body.size) + new.prefix.len() as u64);
+        let sizes =
+            append.messages.iter().map(|new| u64::from(new.body.size) + new.prefix.len() as u64);
         account.check_quota(append.messages.len() as u64, sizes.sum())?;
         if !append.messages.iter().all(|new| self.has_body(&new.body)) {
             return Err(CommandRefusal::BodyMissing);
@@ -327,19 +297,15 @@ impl Reference {
     }
 
     fn deliver(&mut self, command: &DeliverCommand, begun: Transmission) -> Vec<DeliveryOutcome> {
-        let mut accounts: Vec<u64> = command
-            .recipients
-            .iter()
-            .map(|recipient| recipient.account.0)
-            .collect();
+        let mut accounts: Vec<u64> =
+            command.recipients.iter().map(|recipient| recipient.account.0).collect();
         accounts.sort_unstable();
         accounts.dedup();
         self.confirm(&command.confirmed_acks);
         let mut outcomes = vec![None; command.recipients.len()];
         for id in accounts {
-            let places: Vec<usize> = (0..outcomes.len())
-                .filter(|at| command.recipients[*at].account.0 == id)
-                .collect();
+            let places: Vec<usize> =
+                (0..outcomes.len()).filter(|at| command.recipients[*at].account.0 == id).collect();
             let of_account = self.deliver_to(command, begun, id, &places);
             for (at, outcome) in places.into_iter().zip(of_account) {
                 outcomes[at] = Some(outcome);
@@ -373,23 +339,15 @@ impl Reference {
         account.now_modseq = None;
         let mut outcomes = Vec::new();
         for at in places {
-            let outcome = self
-                .deliver_one(command, begun, id, *at)
-                .unwrap_or_else(DeliveryOutcome::Refused);
+            let outcome =
+                self.deliver_one(command, begun, id, *at).unwrap_or_else(DeliveryOutcome::Refused);
             outcomes.push(outcome);
         }
-        let again = [
-            CommandRefusal::BodyMissing,
-            CommandRefusal::TransmissionTimeNeeded,
-        ];
+        let again = [CommandRefusal::BodyMissing, CommandRefusal::TransmissionTimeNeeded];
         let again = again.map(DeliveryOutcome::Refused);
         if !outcomes.iter().any(|outcome| again.contains(outcome)) {
             let kept = CachedReply::Delivery(outcomes.clone());
-            self.accounts
-                .get_mut(&id)
-                .unwrap()
-                .replies
-                .keep(self.now, &command.op, kept);
+            self.accounts.get_mut(&id).unwrap().replies.keep(self.now, &command.op, kept);
         }
         outcomes
     }
@@ -443,10 +401,7 @@ impl Reference {
                 return Ok(DeliveryOutcome::Duplicate(place(mailbox, known.uid)));
             }
         }
-        account.check_quota(
-            1,
-            u64::from(command.body.size) + recipient.prefix.len() as u64,
-        )?;
+        account.check_quota(1, u64::from(command.body.size) + recipient.prefix.len() as u64)?;
         if !self.has_body(&command.body) {
             return Err(CommandRefusal::BodyMissing);
         }
@@ -499,12 +454,8 @@ impl Reference {
             known.0.clear();
             known.1 = 0;
         }
-        known
-            .0
-            .insert(sent.index, *blake3::hash(&sent.chunk.bytes).as_bytes());
-        known.1 = known
-            .1
-            .max(sent.expires.0.clamp(self.now + 1, self.now + DAY));
+        known.0.insert(sent.index, *blake3::hash(&sent.chunk.bytes).as_bytes());
+        known.1 = known.1.max(sent.expires.0.clamp(self.now + 1, self.now + DAY));
     }
 
     fn table(&mut self, command: &SharedTableCommand) -> Outcome<Vec<SharedTableReply>> {
@@ -515,10 +466,7 @@ impl Reference {
         }
         let ops = command.ops.iter();
         let elsewhere = ops.filter(|(table, key, _)| !self.is_here(table.0, key));
-        let replies = match elsewhere
-            .map(|(table, key, _)| slot_of_table_key(*table, key))
-            .min()
-        {
+        let replies = match elsewhere.map(|(table, key, _)| slot_of_table_key(*table, key)).min() {
             Some(slot) => Err(CommandRefusal::SlotNotHere(slot)),
             None => Ok(self.change_tables(command)),
         };
@@ -529,8 +477,7 @@ impl Reference {
 
     fn change_tables(&mut self, command: &SharedTableCommand) -> Vec<SharedTableReply> {
         let now = self.now;
-        self.tables
-            .retain(|_, (_, expires)| expires.is_none_or(|at| at > now));
+        self.tables.retain(|_, (_, expires)| expires.is_none_or(|at| at > now));
         let mut replies = Vec::new();
         for (table, key, op) in &command.ops {
             let at = (table.0, key.clone());
@@ -548,11 +495,9 @@ impl Reference {
                     put(value, expires);
                     SharedTableReply::Done(None)
                 }
-                SharedTableOp::CompareAndPut {
-                    expected,
-                    value,
-                    expires,
-                } if present == *expected => {
+                SharedTableOp::CompareAndPut { expected, value, expires }
+                    if present == *expected =>
+                {
                     put(value, expires);
                     SharedTableReply::Done(None)
                 }

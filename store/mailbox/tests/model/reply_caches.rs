@@ -29,10 +29,7 @@ pub struct ReplyCaches(BTreeMap<(u64, u64), ReplyCache>);
 
 impl ReplyCaches {
     pub fn begin(&self, now: i64, op: &OperationId) -> Outcome<Option<CachedReply>> {
-        let cache = self
-            .0
-            .get(&(op.client.0, op.sequence))
-            .filter(|cache| cache.used + DAY > now);
+        let cache = self.0.get(&(op.client.0, op.sequence)).filter(|cache| cache.used + DAY > now);
         let cache = cache.cloned().unwrap_or_default();
         if op.number < op.lowest_unanswered || op.number < cache.lowest {
             return Err(CommandRefusal::StaleOperation);

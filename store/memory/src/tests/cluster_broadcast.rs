@@ -19,10 +19,7 @@ fn part(process: &MemoryCluster) -> ClusterBroadcast {
 
 async fn put_row(cluster: &MemoryCluster, row: i64, text: &str) {
     let key = [b"r".as_slice(), &row.to_be_bytes()].concat();
-    let put = SharedTableOp::Put {
-        value: text.into(),
-        expires: None,
-    };
+    let put = SharedTableOp::Put { value: text.into(), expires: None };
     cluster.update(vec![(TABLE, key, put)]).await.unwrap();
 }
 
@@ -68,14 +65,8 @@ async fn a_row_that_comes_late_is_heard_and_one_that_never_comes_is_forgotten() 
     let cluster = MemoryCluster::new();
     let mut second = part(&cluster.connect_process());
     for _ in 0..2 {
-        let add = SharedTableOp::Add {
-            delta: 1,
-            expires: None,
-        };
-        cluster
-            .update(vec![(TABLE, b"h".to_vec(), add)])
-            .await
-            .unwrap();
+        let add = SharedTableOp::Add { delta: 1, expires: None };
+        cluster.update(vec![(TABLE, b"h".to_vec(), add)]).await.unwrap();
     }
     assert_eq!(hears(&mut second).await, "");
     put_row(&cluster, 1, "late").await;

@@ -20,10 +20,7 @@ async fn account(cluster: &MemoryCluster) -> AccountId {
         quota_messages: None,
     };
     let directory: &dyn AccountDirectory = cluster;
-    directory
-        .command(MetaCommand::AddDomain(domain))
-        .await
-        .unwrap();
+    directory.command(MetaCommand::AddDomain(domain)).await.unwrap();
     match directory.command(MetaCommand::AddAccount(new)).await {
         Ok(MetaReply::Account(record)) => record.id,
         other => panic!("{other:?}"),

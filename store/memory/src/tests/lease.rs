@@ -92,10 +92,7 @@ async fn observed_lease_expires_only_without_renewals_whatever_the_log_time() {
 #[tokio::test(start_paused = true)]
 async fn stored_lease_ends_by_log_time_or_release() {
     let store = Arc::new(MemoryCluster::new());
-    let terms = LeaseTerms {
-        expiry: Expiry::Stored,
-        ..OBSERVED
-    };
+    let terms = LeaseTerms { expiry: Expiry::Stored, ..OBSERVED };
     let [mut first, mut second] = [1, 2].map(|id| Lease::new(row(&store), Token(vec![id]), terms));
     assert!(contend(&mut first).await);
     assert!(!contend(&mut second).await);
@@ -111,10 +108,7 @@ async fn stored_lease_ends_by_log_time_or_release() {
 async fn holder_stops_at_its_deadline_during_an_outage_unless_its_work_is_fenced() {
     for stop_after in [Some(STOP_AFTER), None] {
         let store = Arc::new(MemoryCluster::new());
-        let terms = LeaseTerms {
-            stop_after,
-            ..OBSERVED
-        };
+        let terms = LeaseTerms { stop_after, ..OBSERVED };
         let mut lease = Lease::new(row(&store), Node(1), terms);
         assert!(contend(&mut lease).await);
         store.set_reachable(false);

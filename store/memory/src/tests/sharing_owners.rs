@@ -21,10 +21,7 @@ async fn backdate_first_owner(cluster: &MemoryCluster) {
         value: encode(&Versioned::V1(owners)),
         expires: None,
     };
-    let replies = cluster
-        .update(vec![(SHARING_OWNERS, key, put)])
-        .await
-        .unwrap();
+    let replies = cluster.update(vec![(SHARING_OWNERS, key, put)]).await.unwrap();
     assert!(matches!(replies[..], [SharedTableReply::Done(_)]));
 }
 
@@ -46,22 +43,14 @@ async fn owners_are_noted_once_and_forgotten_late() {
     assert!(owners(&cluster, &domain).await.is_empty());
     // The owner was added just now: the access list may still be on its way.
     let read = SharingOwners::read(&cluster, &audience).await.unwrap();
-    read.remove_idle_owners(&cluster, &[AccountId(1)])
-        .await
-        .unwrap();
+    read.remove_idle_owners(&cluster, &[AccountId(1)]).await.unwrap();
     assert_eq!(owners(&cluster, &audience).await, [1, 2]);
     backdate_first_owner(&cluster).await;
     let old = SharingOwners::read(&cluster, &audience).await.unwrap();
     let late = SharingOwners::read(&cluster, &audience).await.unwrap();
     // An owner that is added again is not removed because of an older read.
-    SharingOwners::record_owner(&cluster, &audience, AccountId(1))
-        .await
-        .unwrap();
-    old.remove_idle_owners(&cluster, &[AccountId(1)])
-        .await
-        .unwrap();
-    late.remove_idle_owners(&cluster, &[AccountId(1), AccountId(2)])
-        .await
-        .unwrap();
+    SharingOwners::record_owner(&cluster, &audience, AccountId(1)).await.unwrap();
+    old.remove_idle_owners(&cluster, &[AccountId(1)]).await.unwrap();
+    late.remove_idle_owners(&cluster, &[AccountId(1), AccountId(2)]).await.unwrap();
     assert_eq!(owners(&cluster, &audience).await, [1, 2]);
 }

@@ -45,11 +45,9 @@ async fn a_file_is_read_on_another_node() {
     let cluster = MemoryCluster::new();
     let (here, there) = (files(&cluster), files(&cluster.connect_process()));
     let content: Vec<u8> = (0..900_000_u32).map(|at| (at % 251) as u8).collect();
-    for (content, size) in [
-        (&content[..], None),
-        (&content[..524_288], Some(524_288)),
-        (b"", Some(0)),
-    ] {
+    for (content, size) in
+        [(&content[..], None), (&content[..524_288], Some(524_288)), (b"", Some(0))]
+    {
         let file = upload(&here, content, size).await.unwrap();
         assert_eq!(file.size, content.len() as u64);
         assert!(read(&there, file.id).await.as_deref() == Some(content));
@@ -80,23 +78,13 @@ async fn large_and_broken_uploads_leave_nothing_to_read() {
     let large = vec![1; 1_000_001];
     for size in [Some(1_000_001), Some(900_000), None] {
         let answer = upload(&files, &large, size).await;
-        assert!(
-            matches!(answer, Err(UploadError::TooLarge(_))),
-            "{answer:?}"
-        );
+        assert!(matches!(answer, Err(UploadError::TooLarge(_))), "{answer:?}");
     }
     let pieces = [Ok(Bytes::from_static(b"abc")), Err("the client left")];
     let answer = files.store(ACCOUNT, None, stream::iter(pieces)).await;
-    assert!(
-        matches!(answer, Err(UploadError::Interrupted(_))),
-        "{answer:?}"
-    );
+    assert!(matches!(answer, Err(UploadError::Interrupted(_))), "{answer:?}");
     let list_key = [&[1], &ACCOUNT.0.to_be_bytes()[..]].concat();
-    let list = cluster
-        .get(UPLOADED_FILES, list_key)
-        .await
-        .unwrap()
-        .unwrap();
+    let list = cluster.get(UPLOADED_FILES, list_key).await.unwrap().unwrap();
     let Versioned::<Vec<ListedFile>>::V1(listed) = decode(&list).unwrap();
     assert!(listed.iter().all(|(.., is_complete)| !is_complete));
     let file = upload(&files, b"abc", None).await.unwrap();

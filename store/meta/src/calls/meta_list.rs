@@ -27,10 +27,7 @@ impl<T> Listing<T> {
     pub fn new(
         page_after: impl Fn(Option<&T>) -> MetaQueryCall<Vec<T>> + Send + Sync + 'static,
     ) -> Listing<T> {
-        Listing {
-            next: page_after(None),
-            page_after: Box::new(page_after),
-        }
+        Listing { next: page_after(None), page_after: Box::new(page_after) }
     }
 
     /// Returns the query for the next page.

@@ -14,9 +14,7 @@ use crate::{
 impl CommandHandler<'_, '_> {
     pub(super) fn move_accounts(&mut self, accounts: &[AccountId], to: ShardId) -> HandlerResult {
         if accounts.is_empty() || accounts.len() > MOVES_PER_COMMAND_MAX {
-            return Err(limit(format!(
-                "1 to {MOVES_PER_COMMAND_MAX} accounts at once"
-            )));
+            return Err(limit(format!("1 to {MOVES_PER_COMMAND_MAX} accounts at once")));
         }
         let shards = self.tables().shards()?;
         if !shards.iter().any(|(shard, _)| *shard == to) {
@@ -48,11 +46,7 @@ impl CommandHandler<'_, '_> {
         for (account, (from, before)) in asked {
             moves.push(self.begin_move(account, from, to, before)?);
         }
-        put(
-            self.view,
-            key::counter(key::MOVES_PENDING),
-            &(pending + new),
-        );
+        put(self.view, key::counter(key::MOVES_PENDING), &(pending + new));
         Ok(MetaReply::AccountMoves(moves))
     }
 
@@ -80,17 +74,12 @@ impl CommandHandler<'_, '_> {
         };
         put(self.view, key::account_move(begun.id), &begun);
         if let Some(before) = before {
-            let hurried = AccountMove {
-                is_urgent: true,
-                ..before
-            };
+            let hurried = AccountMove { is_urgent: true, ..before };
             put(self.view, key::account_move(hurried.id), &hurried);
         }
         let known = self.tables().last_move(account)?;
-        let last = LastAccountMove {
-            id: begun.id,
-            has_moved: known.is_some_and(|last| last.has_moved),
-        };
+        let last =
+            LastAccountMove { id: begun.id, has_moved: known.is_some_and(|last| last.has_moved) };
         put(self.view, key::last_move(account), &last);
         Ok(begun)
     }
@@ -105,11 +94,7 @@ impl CommandHandler<'_, '_> {
             None => false,
         };
         if taken.state.is_over() || taken.takeover != takeover_before || waits {
-            return Err(MetaRefusal::MoveTakenOver {
-                id,
-                takeover: taken.takeover,
-            }
-            .into());
+            return Err(MetaRefusal::MoveTakenOver { id, takeover: taken.takeover }.into());
         }
         taken.takeover += 1;
         if taken.state == AccountMoveState::Waiting {
@@ -118,10 +103,7 @@ impl CommandHandler<'_, '_> {
                 taken.from = record.shard;
             }
             if taken.from == taken.to {
-                self.set_state(
-                    &mut taken,
-                    AccountMoveState::Failed("it is there".to_owned()),
-                );
+                self.set_state(&mut taken, AccountMoveState::Failed("it is there".to_owned()));
                 self.count_over()?;
                 return Ok(self.put_move(taken));
             }
@@ -163,10 +145,7 @@ impl CommandHandler<'_, '_> {
         self.put_account(&record);
         // Another move may have been requested since.
         let last = self.tables().last_move(flipped.account)?;
-        let last = LastAccountMove {
-            id: last.map_or(id, |last| last.id.max(id)),
-            has_moved: true,
-        };
+        let last = LastAccountMove { id: last.map_or(id, |last| last.id.max(id)), has_moved: true };
         put(self.view, key::last_move(flipped.account), &last);
         self.count_on_shard(flipped.from, false)?;
         self.count_on_shard(flipped.to, true)?;
@@ -250,10 +229,7 @@ impl CommandHandler<'_, '_> {
     /// decision about them.
     pub(super) fn doubt_moves(&mut self) -> Result<(), HandlerError> {
         for of in self.tables().pending_moves(0, PENDING_MOVES_MAX as usize)? {
-            let doubtful = AccountMove {
-                doubtful: true,
-                ..of
-            };
+            let doubtful = AccountMove { doubtful: true, ..of };
             put(self.view, key::account_move(doubtful.id), &doubtful);
         }
         Ok(())

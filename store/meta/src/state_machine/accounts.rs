@@ -48,11 +48,7 @@ impl CommandHandler<'_, '_> {
             credentials: new.credential.map(stamp).into_iter().collect(),
             credentials_version,
             created: self.now,
-            home_epoch: if home.is_here() {
-                0
-            } else {
-                self.next_epoch()?
-            },
+            home_epoch: if home.is_here() { 0 } else { self.next_epoch()? },
             home,
         };
         self.refer_password_to_home(&mut record)?;
@@ -89,11 +85,8 @@ impl CommandHandler<'_, '_> {
         row.accounts -= 1;
         self.put_domain(&row);
         // The client that should remove the mail from the shard may fail; the note lets others do it.
-        let removal = PendingAccountRemoval {
-            account: record.id,
-            shard: record.shard,
-            removed: self.now,
-        };
+        let removal =
+            PendingAccountRemoval { account: record.id, shard: record.shard, removed: self.now };
         put(self.view, key::removal(record.id), &removal);
         Ok(MetaReply::Removed(Box::new(record)))
     }
@@ -159,10 +152,7 @@ impl CommandHandler<'_, '_> {
             let mut row = self.require_domain(&old.domain)?;
             row.aliases += 1;
             self.put_domain(&row);
-            self.insert_alias(&AliasRecord {
-                address: old,
-                targets: vec![to],
-            });
+            self.insert_alias(&AliasRecord { address: old, targets: vec![to] });
         }
         Ok(reply)
     }
@@ -251,44 +241,28 @@ impl CommandHandler<'_, '_> {
     /// Shard with the fewest accounts. Ties go to the lowest ID.
     fn emptiest_shard(&self) -> Result<ShardId, HandlerError> {
         let shards = self.tables().shards()?;
-        let emptiest = shards
-            .into_iter()
-            .min_by_key(|(shard, accounts)| (*accounts, *shard));
+        let emptiest = shards.into_iter().min_by_key(|(shard, accounts)| (*accounts, *shard));
         Ok(emptiest.ok_or(MetaRefusal::NoShards)?.0)
     }
 
     pub(super) fn count_on_shard(&mut self, shard: ShardId, added: bool) -> Result<(), KvError> {
         let shards = self.tables().shards()?;
-        let (_, accounts) = shards
-            .into_iter()
-            .find(|(id, _)| *id == shard)
-            .unwrap_or((shard, 0));
-        let accounts = if added {
-            accounts + 1
-        } else {
-            accounts.saturating_sub(1)
-        };
+        let (_, accounts) = shards.into_iter().find(|(id, _)| *id == shard).unwrap_or((shard, 0));
+        let accounts = if added { accounts + 1 } else { accounts.saturating_sub(1) };
         put(self.view, key::shard(shard), &(shard, accounts));
         Ok(())
     }
 
     pub(super) fn link_account(&mut self, record: &AccountRecord) -> Result<(), KvError> {
         put(self.view, key::address(&record.address), &record.id);
-        put(
-            self.view,
-            key::account_by_age(&record.address.domain, record.id),
-            &record.id,
-        );
+        put(self.view, key::account_by_age(&record.address.domain, record.id), &record.id);
         let quota = record.quota_storage_bytes;
         self.update_quota_totals(&record.address.domain, |totals| totals.plus(quota))
     }
 
     fn unlink_account(&mut self, record: &AccountRecord) -> Result<(), KvError> {
         delete(self.view, key::address(&record.address));
-        delete(
-            self.view,
-            key::account_by_age(&record.address.domain, record.id),
-        );
+        delete(self.view, key::account_by_age(&record.address.domain, record.id));
         let quota = record.quota_storage_bytes;
         self.update_quota_totals(&record.address.domain, |totals| totals.minus(quota))
     }

@@ -23,10 +23,7 @@ pub const ALIAS_EXPANSION_MAX: usize = 1000;
 /// Maximum number of addresses examined for one command, which takes some 100 ms, so that it does not delay the log.
 const CHECK_WORK_MAX: usize = 50_000;
 
-const ALL_FALLBACKS: FallbackRules = FallbackRules {
-    catch_all: true,
-    settings: true,
-};
+const ALL_FALLBACKS: FallbackRules = FallbackRules { catch_all: true, settings: true };
 
 impl CommandHandler<'_, '_> {
     pub(super) fn add_alias(&mut self, address: Address, targets: Vec<Address>) -> HandlerResult {
@@ -36,10 +33,7 @@ impl CommandHandler<'_, '_> {
         if is_new {
             self.refuse_taken(&address)?;
         }
-        let mut alias = present.unwrap_or(AliasRecord {
-            address,
-            targets: Vec::new(),
-        });
+        let mut alias = present.unwrap_or(AliasRecord { address, targets: Vec::new() });
         let replaces_default =
             !targets.is_empty() && self.tables().is_default_alias(&alias.address)?;
         let replaced = match replaces_default {
@@ -47,17 +41,13 @@ impl CommandHandler<'_, '_> {
             false => Vec::new(),
         };
         let mut known: HashSet<_> = alias.targets.iter().map(key::folded).collect();
-        let new: Vec<Address> = targets
-            .into_iter()
-            .filter(|target| known.insert(key::folded(target)))
-            .collect();
+        let new: Vec<Address> =
+            targets.into_iter().filter(|target| known.insert(key::folded(target))).collect();
         if is_new && new.is_empty() {
             return Err(limit("an alias needs a target".to_owned()));
         }
         if known.len() > ALIAS_TARGETS_MAX {
-            return Err(limit(format!(
-                "an alias has at most {ALIAS_TARGETS_MAX} targets"
-            )));
+            return Err(limit(format!("an alias has at most {ALIAS_TARGETS_MAX} targets")));
         }
         self.check_targets(&alias.address, &new)?;
 
@@ -107,12 +97,9 @@ impl CommandHandler<'_, '_> {
     ) -> Result<(), HandlerError> {
         for referrer in self.tables().referrers_in_all_domains(from, usize::MAX)? {
             let successor = match to {
-                Some(to) => Some(replace_target_address(
-                    self.tables(),
-                    &referrer.target,
-                    from,
-                    to,
-                )?),
+                Some(to) => {
+                    Some(replace_target_address(self.tables(), &referrer.target, from, to)?)
+                }
                 None => None,
             };
             match referrer.from {
@@ -161,11 +148,7 @@ impl CommandHandler<'_, '_> {
         alias.targets.retain(|target| key::folded(target) != old);
         if let Some(to) = to {
             let new = key::folded(&to);
-            if !alias
-                .targets
-                .iter()
-                .any(|target| key::folded(target) == new)
-            {
+            if !alias.targets.iter().any(|target| key::folded(target) == new) {
                 self.link_target(address, &to);
                 alias.targets.push(to.clone());
             }
@@ -220,15 +203,9 @@ impl CommandHandler<'_, '_> {
     }
 
     pub(super) fn link_target(&mut self, alias: &Address, target: &Address) {
-        let referrer = Referrer {
-            target: target.clone(),
-            from: ReferrerKind::Alias(alias.clone()),
-        };
-        put(
-            self.view,
-            key::referrer(target, &key::folded(alias)),
-            &referrer,
-        );
+        let referrer =
+            Referrer { target: target.clone(), from: ReferrerKind::Alias(alias.clone()) };
+        put(self.view, key::referrer(target, &key::folded(alias)), &referrer);
     }
 
     /// Refuses targets that resolve to no recipient, loop back to `alias`, or exceed the limits.
@@ -252,11 +229,8 @@ impl CommandHandler<'_, '_> {
     /// Checks the limits for the alias and for all aliases that resolve to it.
     fn check_sizes(&self, alias: &Address, down: &ExpandedAddresses) -> Result<(), HandlerError> {
         let tables = self.tables();
-        let too_many = || {
-            limit(format!(
-                "more than {ALIAS_EXPANSION_MAX} addresses stand behind one alias"
-            ))
-        };
+        let too_many =
+            || limit(format!("more than {ALIAS_EXPANSION_MAX} addresses stand behind one alias"));
         let (mut level, mut above) = (vec![alias.clone()], 0);
         let mut seen = HashSet::from([key::folded(alias)]);
         let mut work = 0;
@@ -268,9 +242,8 @@ impl CommandHandler<'_, '_> {
             }
             let mut next = Vec::new();
             for address in &level {
-                let present = expand(tables, std::slice::from_ref(address), ALL_FALLBACKS)?
-                    .visited
-                    .len();
+                let present =
+                    expand(tables, std::slice::from_ref(address), ALL_FALLBACKS)?.visited.len();
                 if present + down.visited.len() > ALIAS_EXPANSION_MAX {
                     return Err(too_many());
                 }
@@ -325,9 +298,7 @@ fn replace_target_address(
         return Ok(to.clone());
     }
     let splits = tables.delimiters()?.splits(target);
-    let own = splits
-        .iter()
-        .find(|(user, _)| user.local.to_lowercase().as_str() == old.as_str());
+    let own = splits.iter().find(|(user, _)| user.local.to_lowercase().as_str() == old.as_str());
     let Some((user, _)) = own.or(splits.first()) else {
         return Ok(to.clone());
     };

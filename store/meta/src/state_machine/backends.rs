@@ -31,12 +31,7 @@ impl CommandHandler<'_, '_> {
         };
         check_unique_logins(&backend, domains)?;
         let epoch = self.next_epoch()?;
-        self.put_backend_record(&BackendRecord {
-            backend,
-            epoch,
-            accounts,
-            domains,
-        });
+        self.put_backend_record(&BackendRecord { backend, epoch, accounts, domains });
         Ok(MetaReply::Epoch(epoch))
     }
 
@@ -186,9 +181,7 @@ fn check_backend(backend: &Backend) -> Result<(), HandlerError> {
         )));
     }
     if !backend.takes_logins() && backend.delivery.is_none() {
-        return Err(invalid(
-            "a back end needs an IMAP, POP3, ManageSieve, LMTP or SMTP server",
-        ));
+        return Err(invalid("a back end needs an IMAP, POP3, ManageSieve, LMTP or SMTP server"));
     }
     let format = backend.login_format.replace("%%", "-");
     let names_user = format.contains("%u") || format.contains("%n");

@@ -34,18 +34,10 @@ impl CommandHandler<'_, '_> {
             return Ok(MetaReply::Epoch(epoch));
         }
         if epoch != epoch_before {
-            return Err(MetaRefusal::EpochChanged {
-                before: epoch_before,
-                now: epoch,
-            }
-            .into());
+            return Err(MetaRefusal::EpochChanged { before: epoch_before, now: epoch }.into());
         }
         check_certificates(&trusted, &signer)?;
-        let ca = ClusterCaRecord {
-            epoch: epoch + 1,
-            trusted,
-            signer,
-        };
+        let ca = ClusterCaRecord { epoch: epoch + 1, trusted, signer };
         put(self.view, key::cluster(key::CA), &ca);
         Ok(MetaReply::Epoch(ca.epoch))
     }
@@ -95,11 +87,7 @@ impl CommandHandler<'_, '_> {
         let ca = self.tables().cluster_ca()?;
         let ca = ca.ok_or_else(|| invalid("the cluster has no CA yet"))?;
         if ca.epoch != epoch_before {
-            return Err(MetaRefusal::EpochChanged {
-                before: epoch_before,
-                now: ca.epoch,
-            }
-            .into());
+            return Err(MetaRefusal::EpochChanged { before: epoch_before, now: ca.epoch }.into());
         }
         Ok(ca)
     }
@@ -118,15 +106,11 @@ fn check_certificates(trusted: &[String], signer: &CaKeyPair) -> Result<(), Hand
     let key = signer.key.reveal();
     let too_long = |pem: &str| pem.len() > PEM_BYTES_MAX;
     if too_long(key) || trusted.iter().any(|pem| too_long(pem)) {
-        return Err(limit(format!(
-            "a certificate or key has at most {PEM_BYTES_MAX} bytes"
-        )));
+        return Err(limit(format!("a certificate or key has at most {PEM_BYTES_MAX} bytes")));
     }
     if key.is_empty() || !trusted.contains(&signer.certificate) {
         // No node would trust the signer's certificates.
-        return Err(invalid(
-            "the signer has a key, and its certificate is one of those trusted",
-        ));
+        return Err(invalid("the signer has a key, and its certificate is one of those trusted"));
     }
     Ok(())
 }

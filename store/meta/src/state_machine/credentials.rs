@@ -27,9 +27,7 @@ pub(super) fn check_credential(credential: &Credential, level: u32) -> Result<()
         return Err(limit(text));
     }
     if credential.verifier.len() > VERIFIER_BYTES_MAX {
-        return Err(limit(format!(
-            "a verifier has at most {VERIFIER_BYTES_MAX} bytes"
-        )));
+        return Err(limit(format!("a verifier has at most {VERIFIER_BYTES_MAX} bytes")));
     }
     // A list longer than the number of scopes must contain duplicates. Versions below this level
     // know three scopes.
@@ -53,14 +51,9 @@ impl CommandHandler<'_, '_> {
         if credential.scopes.is_empty() && self.tables().second_factor(record.id)?.is_some() {
             credential.scopes = vec![CredentialScope::Browser];
         }
-        let present = record
-            .credentials
-            .iter()
-            .position(|known| known.name == credential.name);
+        let present = record.credentials.iter().position(|known| known.name == credential.name);
         if present.is_none() && record.credentials.len() >= CREDENTIALS_MAX {
-            return Err(limit(format!(
-                "an account has at most {CREDENTIALS_MAX} passwords"
-            )));
+            return Err(limit(format!("an account has at most {CREDENTIALS_MAX} passwords")));
         }
         if let Some(at) = present
             && credential.ldap_id().is_none()
@@ -68,11 +61,8 @@ impl CommandHandler<'_, '_> {
             refuse_if_in_ldap(&record.address, &record.credentials[at])?;
         }
         record.credentials_version += 1;
-        let credential = Credential {
-            version: record.credentials_version,
-            created: self.now,
-            ..credential
-        };
+        let credential =
+            Credential { version: record.credentials_version, created: self.now, ..credential };
         match present {
             Some(at) => record.credentials[at] = credential,
             None => record.credentials.push(credential),

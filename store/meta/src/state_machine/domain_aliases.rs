@@ -144,9 +144,7 @@ pub(super) fn refuse_rename_in_progress(record: &DomainRecord) -> Result<(), Han
 pub(super) fn check_alias_count(count: usize) -> Result<(), HandlerError> {
     match count <= DOMAIN_ALIASES_MAX {
         true => Ok(()),
-        false => Err(limit(format!(
-            "a domain has at most {DOMAIN_ALIASES_MAX} alias domains"
-        ))),
+        false => Err(limit(format!("a domain has at most {DOMAIN_ALIASES_MAX} alias domains"))),
     }
 }
 

@@ -48,10 +48,7 @@ impl CommandHandler<'_, '_> {
         }
         let base: &dyn ReadView = &*self.view;
         let mut view = WriteOverlay::new(base);
-        let mut trial = CommandHandler {
-            view: &mut view,
-            now: self.now,
-        };
+        let mut trial = CommandHandler { view: &mut view, now: self.now };
         let mut owners = Vec::from_iter(relevant.iter().map(|of| of.key.owner.clone()));
         trial.write_policies(relevant.into_iter().cloned().collect())?;
         if owners.contains(&PolicySubject::Site) {
@@ -115,10 +112,9 @@ impl CommandHandler<'_, '_> {
         update: impl FnOnce(QuotaTotals) -> QuotaTotals,
     ) -> CheckResult {
         let tables = self.tables();
-        let (Some(totals), Some(most)) = (
-            tables.quota_totals(domain)?,
-            tables.domain_limits(domain)?.storage_bytes,
-        ) else {
+        let (Some(totals), Some(most)) =
+            (tables.quota_totals(domain)?, tables.domain_limits(domain)?.storage_bytes)
+        else {
             return Ok(());
         };
         match update(totals).sum(tables.default_storage(domain)?) {

@@ -48,12 +48,7 @@ impl Rename {
 impl CommandHandler<'_, '_> {
     pub(super) fn rename_domain(&mut self, from: Domain, to: Domain) -> HandlerResult {
         let has_begun = self.require_domain(&from)?.record.alias_of.as_ref() == Some(&to);
-        let mut rename = Rename {
-            from,
-            to,
-            done: DomainRenameStep::default(),
-            written: 0,
-        };
+        let mut rename = Rename { from, to, done: DomainRenameStep::default(), written: 0 };
         if !has_begun {
             self.begin_rename(&mut rename)?;
         }

@@ -22,11 +22,7 @@ impl CommandHandler<'_, '_> {
     }
 
     pub(super) fn new_domain(&self, domain: Domain) -> DomainRow {
-        DomainRow {
-            record: DomainRecord::new(domain, self.now),
-            accounts: 0,
-            aliases: 0,
-        }
+        DomainRow { record: DomainRecord::new(domain, self.now), accounts: 0, aliases: 0 }
     }
 
     pub(super) fn remove_domain(&mut self, domain: Domain) -> HandlerResult {
@@ -48,9 +44,7 @@ impl CommandHandler<'_, '_> {
 
     /// Refuses a domain that has accounts, or aliases other than leftovers.
     pub(super) fn refuse_addresses(&self, row: &DomainRow) -> Result<(), HandlerError> {
-        let aliases = row
-            .aliases
-            .saturating_sub(self.leftover_aliases(row)?.len() as u64);
+        let aliases = row.aliases.saturating_sub(self.leftover_aliases(row)?.len() as u64);
         if row.accounts + aliases == 0 {
             return Ok(());
         }
@@ -97,10 +91,7 @@ impl CommandHandler<'_, '_> {
                 return Err(MetaRefusal::CatchAllWithBackend(domain).into());
             }
             // The target must be reachable without catch-alls, as it could depend on this one.
-            let rules = FallbackRules {
-                catch_all: false,
-                settings: true,
-            };
+            let rules = FallbackRules { catch_all: false, settings: true };
             if !reaches_anyone(self.tables(), target, rules)? {
                 return Err(MetaRefusal::NoSuchAccount(target.clone()).into());
             }
@@ -114,10 +105,8 @@ impl CommandHandler<'_, '_> {
         self.unlink_catch_all(row);
         if let Some(target) = &target {
             let domain = &row.record.domain;
-            let referrer = Referrer {
-                target: target.clone(),
-                from: ReferrerKind::CatchAll(domain.clone()),
-            };
+            let referrer =
+                Referrer { target: target.clone(), from: ReferrerKind::CatchAll(domain.clone()) };
             let key = key::referrer(target, &key::catch_all_referrer(domain));
             put(self.view, key, &referrer);
         }

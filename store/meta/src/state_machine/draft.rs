@@ -81,10 +81,7 @@ impl DirectoryDraft {
             let snapshot = self.0.snapshot();
             let base: &dyn ReadView = &snapshot;
             let mut view = WriteOverlay::new(base);
-            let result = edit(&mut CommandHandler {
-                view: &mut view,
-                now: Timestamp(0),
-            })?;
+            let result = edit(&mut CommandHandler { view: &mut view, now: Timestamp(0) })?;
             (result, view.into_batch())
         };
         self.0.write(batch)?;
@@ -94,10 +91,8 @@ impl DirectoryDraft {
 
 impl CommandHandler<'_, '_> {
     fn load_draft(&mut self, contents: DirectoryContents) -> Result<(), KvError> {
-        let settings = ClusterSettings {
-            feature_level: contents.feature_level,
-            ..ClusterSettings::default()
-        };
+        let settings =
+            ClusterSettings { feature_level: contents.feature_level, ..ClusterSettings::default() };
         put(self.view, key::cluster(key::SETTINGS), &settings);
         self.apply_command(MetaCommand::SetShards(vec![ShardId(1)]))?;
         for (name, value) in contents.settings {
@@ -105,19 +100,11 @@ impl CommandHandler<'_, '_> {
         }
         for record in contents.domains {
             let target = record.catch_all.clone();
-            let mut row = DomainRow {
-                record,
-                accounts: 0,
-                aliases: 0,
-            };
+            let mut row = DomainRow { record, accounts: 0, aliases: 0 };
             self.put_catch_all(&mut row, target);
         }
         let last_id = contents.accounts.iter().map(|record| record.id.0).max();
-        put(
-            self.view,
-            key::counter(key::NEXT_ACCOUNT),
-            &last_id.unwrap_or(0),
-        );
+        put(self.view, key::counter(key::NEXT_ACCOUNT), &last_id.unwrap_or(0));
         for record in contents.accounts {
             if let Some(mut row) = self.tables().domain(&record.address.domain)? {
                 row.accounts += 1;

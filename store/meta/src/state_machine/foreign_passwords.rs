@@ -14,9 +14,9 @@ use crate::{
 /// Refuses to replace the password of a synced account, which would silently unlink it from LDAP.
 pub(super) fn refuse_if_in_ldap(account: &Address, known: &Credential) -> Result<(), HandlerError> {
     match known.ldap_id() {
-        Some(_) => Err(invalid(format!(
-            "{account} is synced from LDAP: change its password there"
-        ))),
+        Some(_) => {
+            Err(invalid(format!("{account} is synced from LDAP: change its password there")))
+        }
         None => Ok(()),
     }
 }

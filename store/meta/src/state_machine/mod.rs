@@ -104,10 +104,7 @@ impl StateMachine for MetaStateMachine {
         command: &[u8],
     ) -> Result<ApplyResult, ApplyError> {
         let (op, command) = decode_log_entry(command)?;
-        let mut machine = CommandHandler {
-            view,
-            now: Timestamp(time_ms),
-        };
+        let mut machine = CommandHandler { view, now: Timestamp(time_ms) };
         let (reply, touched) = match op {
             Some(op) => machine.run_once(&op, command)?,
             None => machine.apply_command(command)?,
@@ -176,44 +173,33 @@ impl CommandHandler<'_, '_> {
             }
             MetaCommand::RenameAccount { from, to } => self.rename_account(from, to),
             MetaCommand::SetEnabled { address, enabled } => self.set_enabled(address, enabled),
-            MetaCommand::SetQuota {
-                address,
-                storage_bytes,
-                messages,
-            } => self.set_quota(address, storage_bytes, messages),
-            MetaCommand::PutCredential {
-                address,
-                credential,
-            } => self.put_credential(address, credential),
+            MetaCommand::SetQuota { address, storage_bytes, messages } => {
+                self.set_quota(address, storage_bytes, messages)
+            }
+            MetaCommand::PutCredential { address, credential } => {
+                self.put_credential(address, credential)
+            }
             MetaCommand::RemoveCredential { address, name } => {
                 self.remove_credential(address, name)
             }
-            MetaCommand::ReplaceVerifier {
-                account,
-                name,
-                before,
-                verifier,
-            } => self.replace_verifier(account, &name, &before, verifier),
-            MetaCommand::RenewCredential {
-                account,
-                name,
-                version_before,
-                verifier,
-            } => self.renew_credential(account, &name, version_before, verifier),
+            MetaCommand::ReplaceVerifier { account, name, before, verifier } => {
+                self.replace_verifier(account, &name, &before, verifier)
+            }
+            MetaCommand::RenewCredential { account, name, version_before, verifier } => {
+                self.renew_credential(account, &name, version_before, verifier)
+            }
             MetaCommand::AddAlias { address, targets } => self.add_alias(address, targets),
             MetaCommand::RemoveAlias { address, targets } => {
                 self.refuse_site_default(&address)?;
                 self.remove_alias(address, &targets)
             }
             MetaCommand::PutSetting { name, value } => self.put_setting(&name, value),
-            MetaCommand::CompareAndPutSetting {
-                name,
-                expected,
-                value,
-            } => match self.tables().setting(&name)? {
-                found if found == expected => self.put_setting(&name, value),
-                found => Ok(MetaReply::SettingConflict(found)),
-            },
+            MetaCommand::CompareAndPutSetting { name, expected, value } => {
+                match self.tables().setting(&name)? {
+                    found if found == expected => self.put_setting(&name, value),
+                    found => Ok(MetaReply::SettingConflict(found)),
+                }
+            }
             MetaCommand::EndRemoval(account) => Ok(self.confirm_removal(account)),
             MetaCommand::AnnounceNode(node) => self.announce_node(node, None),
             MetaCommand::JoinNode { secret_hash, node } => self.join_node(secret_hash, node, None),
@@ -221,68 +207,50 @@ impl CommandHandler<'_, '_> {
                 self.set_node_draining(node, draining)
             }
             MetaCommand::RemoveNode(node) => self.remove_node(node),
-            MetaCommand::AddJoinToken {
-                secret_hash,
-                expires,
-            } => self.add_join_token(secret_hash, expires),
-            MetaCommand::SetReplicas {
-                shard,
-                epoch_before,
-                replicas,
-            } => self.set_replicas(shard, epoch_before, replicas),
+            MetaCommand::AddJoinToken { secret_hash, expires } => {
+                self.add_join_token(secret_hash, expires)
+            }
+            MetaCommand::SetReplicas { shard, epoch_before, replicas } => {
+                self.set_replicas(shard, epoch_before, replicas)
+            }
             MetaCommand::AddShards { to } => self.add_shards(to),
             MetaCommand::SetCopies(copies) => self.set_copies(copies),
             MetaCommand::SetHealAfter { ms } => self.set_heal_after(ms),
             MetaCommand::RaiseFeatureLevel { to } => self.raise_feature_level(to),
-            MetaCommand::PutClusterCa {
-                epoch_before,
-                trusted,
-                signer,
-            } => self.put_cluster_ca(epoch_before, trusted, signer),
+            MetaCommand::PutClusterCa { epoch_before, trusted, signer } => {
+                self.put_cluster_ca(epoch_before, trusted, signer)
+            }
             MetaCommand::RemoveLostNode(node) => self.remove_lost_node(node),
-            MetaCommand::BeginCaRotation {
-                epoch_before,
-                successor,
-            } => self.begin_ca_rotation(epoch_before, successor),
+            MetaCommand::BeginCaRotation { epoch_before, successor } => {
+                self.begin_ca_rotation(epoch_before, successor)
+            }
             MetaCommand::AdvanceCaRotation { epoch_before } => {
                 self.advance_ca_rotation(epoch_before)
             }
             MetaCommand::RewindTime => self.rewind_time(),
             MetaCommand::SkipIds { by } => self.skip_ids(by),
-            MetaCommand::BeginSlotMove {
-                epoch_before,
-                slots,
-                from,
-                to,
-            } => self.begin_slot_move(epoch_before, slots, from, to),
+            MetaCommand::BeginSlotMove { epoch_before, slots, from, to } => {
+                self.begin_slot_move(epoch_before, slots, from, to)
+            }
             MetaCommand::FinishSlotMove { id } => self.finish_slot_move(id),
             MetaCommand::ForgetSlotMove { id } => self.forget_slot_move(id),
             MetaCommand::MoveAccounts { accounts, to } => self.move_accounts(&accounts, to),
-            MetaCommand::ClaimMove {
-                id,
-                takeover_before,
-            } => self.claim_move(id, takeover_before),
-            MetaCommand::SaveCopyProgress {
-                id,
-                takeover,
-                progress,
-            } => self.save_copy_progress(id, takeover, progress),
-            MetaCommand::CommitMove {
-                id,
-                takeover,
-                found_open,
-            } => self.commit_move(id, takeover, found_open),
+            MetaCommand::ClaimMove { id, takeover_before } => self.claim_move(id, takeover_before),
+            MetaCommand::SaveCopyProgress { id, takeover, progress } => {
+                self.save_copy_progress(id, takeover, progress)
+            }
+            MetaCommand::CommitMove { id, takeover, found_open } => {
+                self.commit_move(id, takeover, found_open)
+            }
             MetaCommand::AbandonMove { id, cause } => self.abandon_move(id, &cause),
             MetaCommand::EndMove { id, takeover } => self.end_move(id, takeover),
             MetaCommand::PauseMove { id, paused } => self.pause_move(id, paused),
             MetaCommand::AnnounceStorelessNode { node, roles } => {
                 self.announce_node(node, Some(roles))
             }
-            MetaCommand::JoinStorelessNode {
-                secret_hash,
-                node,
-                roles,
-            } => self.join_node(secret_hash, node, Some(roles)),
+            MetaCommand::JoinStorelessNode { secret_hash, node, roles } => {
+                self.join_node(secret_hash, node, Some(roles))
+            }
             MetaCommand::SetSecondFactor { address, factor } => {
                 self.set_second_factor(address, factor)
             }
@@ -294,32 +262,26 @@ impl CommandHandler<'_, '_> {
             MetaCommand::PutSharedScript { domain, name, text } => {
                 self.put_shared_script(domain.as_ref(), name, text)
             }
-            MetaCommand::PutBackend {
-                backend,
-                epoch_before,
-            } => self.put_backend(*backend, epoch_before),
+            MetaCommand::PutBackend { backend, epoch_before } => {
+                self.put_backend(*backend, epoch_before)
+            }
             MetaCommand::RemoveBackend(name) => self.remove_backend(name),
-            MetaCommand::SetHome {
-                account,
-                epoch_before,
-                home,
-            } => self.set_home(account, epoch_before, home),
+            MetaCommand::SetHome { account, epoch_before, home } => {
+                self.set_home(account, epoch_before, home)
+            }
             MetaCommand::SetDomainBackend { domain, backend } => {
                 self.set_domain_backend(domain, backend)
             }
             MetaCommand::AddAccountWithHome { account, home } => self.add_account(account, home),
             MetaCommand::AddDomainAlias { alias, primary } => self.add_domain_alias(alias, primary),
             MetaCommand::RenameDomain { from, to } => self.rename_domain(from, to),
-            MetaCommand::RenameAccountWithAlias {
-                from,
-                to,
-                keep_old_address,
-            } => self.rename_account_with_alias(from, to, keep_old_address),
+            MetaCommand::RenameAccountWithAlias { from, to, keep_old_address } => {
+                self.rename_account_with_alias(from, to, keep_old_address)
+            }
             MetaCommand::ChangePolicies(changes) => self.change_policies(changes),
-            MetaCommand::Transact {
-                epoch_before,
-                transactions,
-            } => self.transact(epoch_before, transactions),
+            MetaCommand::Transact { epoch_before, transactions } => {
+                self.transact(epoch_before, transactions)
+            }
         }
     }
 
@@ -354,10 +316,7 @@ impl CommandHandler<'_, '_> {
         }
         // Readers of the revocation log may have seen lost entries. The gap makes them check all their sessions.
         if self.feature_level()? >= Feature::Revocations.level() {
-            let last = self
-                .tables()
-                .counter(key::LAST_REVOCATION)?
-                .saturating_add(by);
+            let last = self.tables().counter(key::LAST_REVOCATION)?.saturating_add(by);
             put(self.view, key::counter(key::LAST_REVOCATION), &last);
         }
         // Caches and old replicas may have seen lost revisions, and must not be mistaken for

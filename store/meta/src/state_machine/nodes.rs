@@ -110,10 +110,7 @@ impl CommandHandler<'_, '_> {
             return Err(limit(format!("a cluster has at most {NODES_MAX} nodes")));
         }
 
-        self.put_token(JoinTokenRow {
-            used: true,
-            ..token
-        });
+        self.put_token(JoinTokenRow { used: true, ..token });
         let mut row = self.new_row(&new, Some(secret_hash));
         if let Some(roles) = front {
             row.record.state = NodeState::Storeless(roles);
@@ -156,11 +153,9 @@ impl CommandHandler<'_, '_> {
     fn check_name(&self, new: &NodeDescription) -> Result<(), HandlerError> {
         let holder = self.tables().node_by_name(&new.name)?;
         match holder.map(|row| row.record.id) {
-            Some(by) if by != new.id => Err(MetaRefusal::NodeNameTaken {
-                name: new.name.clone(),
-                by,
+            Some(by) if by != new.id => {
+                Err(MetaRefusal::NodeNameTaken { name: new.name.clone(), by }.into())
             }
-            .into()),
             _ => Ok(()),
         }
     }
@@ -171,19 +166,11 @@ impl CommandHandler<'_, '_> {
         let FeatureLevels { lowest, highest } = new.levels;
         let name = new.name.clone();
         if highest < level {
-            let refusal = MetaRefusal::NodeTooOld {
-                name,
-                highest,
-                level,
-            };
+            let refusal = MetaRefusal::NodeTooOld { name, highest, level };
             return Err(refusal.into());
         }
         if lowest > level {
-            let refusal = MetaRefusal::NodeTooNew {
-                name,
-                lowest,
-                level,
-            };
+            let refusal = MetaRefusal::NodeTooNew { name, lowest, level };
             return Err(refusal.into());
         }
         Ok(())
@@ -211,11 +198,7 @@ impl CommandHandler<'_, '_> {
 
     pub(super) fn set_node_draining(&mut self, id: NodeId, draining: bool) -> HandlerResult {
         let mut row = self.require_member_with_store(id)?;
-        row.record.state = if draining {
-            NodeState::Draining
-        } else {
-            NodeState::Active
-        };
+        row.record.state = if draining { NodeState::Draining } else { NodeState::Active };
         put(self.view, key::node(id), &row);
         Ok(MetaReply::Node(Box::new(row.record)))
     }
@@ -295,15 +278,10 @@ impl CommandHandler<'_, '_> {
         }
         if expires > self.now.saturating_add(JOIN_TOKEN_LIFE_MAX) {
             let days = JOIN_TOKEN_LIFE_MAX.as_secs() / (24 * 3600);
-            return Err(limit(format!(
-                "a join token is good for at most {days} days"
-            )));
+            return Err(limit(format!("a join token is good for at most {days} days")));
         }
-        let (gone, kept): (Vec<_>, Vec<_>) = self
-            .tables()
-            .join_tokens()?
-            .into_iter()
-            .partition(|token| token.expires <= self.now);
+        let (gone, kept): (Vec<_>, Vec<_>) =
+            self.tables().join_tokens()?.into_iter().partition(|token| token.expires <= self.now);
         if kept.iter().filter(|token| !token.used).count() >= JOIN_TOKENS_MAX {
             return Err(limit(format!(
                 "at most {JOIN_TOKENS_MAX} join tokens may wait to be used"
@@ -312,21 +290,14 @@ impl CommandHandler<'_, '_> {
         for token in gone {
             delete(self.view, key::join_token(&token.secret_hash));
         }
-        self.put_token(JoinTokenRow {
-            secret_hash,
-            expires,
-            used: false,
-        });
+        self.put_token(JoinTokenRow { secret_hash, expires, used: false });
         Ok(MetaReply::Done)
     }
 
     /// Marks all tokens as used, so that a delayed retry cannot add one again.
     pub(super) fn revoke_join_tokens(&mut self) -> Result<(), KvError> {
         for token in self.tables().join_tokens()? {
-            self.put_token(JoinTokenRow {
-                used: true,
-                ..token
-            });
+            self.put_token(JoinTokenRow { used: true, ..token });
         }
         Ok(())
     }
@@ -337,11 +308,7 @@ impl CommandHandler<'_, '_> {
 }
 
 fn not_a_member(row: &NodeRow) -> Result<(), MetaRefusal> {
-    if row.record.is_member() {
-        Ok(())
-    } else {
-        Err(MetaRefusal::NodeRemoved(row.record.id))
-    }
+    if row.record.is_member() { Ok(()) } else { Err(MetaRefusal::NodeRemoved(row.record.id)) }
 }
 
 /// Checks a node's description, and converts its name to lower case.
@@ -392,9 +359,7 @@ fn is_address(address: &str) -> bool {
     let is_port = (1..=5).contains(&port.len())
         && port.bytes().all(|byte| byte.is_ascii_digit())
         && port.parse::<u16>().is_ok_and(|port| port > 0);
-    let bracketed = host
-        .strip_prefix('[')
-        .and_then(|rest| rest.strip_suffix(']'));
+    let bracketed = host.strip_prefix('[').and_then(|rest| rest.strip_suffix(']'));
     let is_host = match bracketed {
         Some(host) => host.contains(':') && made_of(host, b":."),
         None => !host.is_empty() && made_of(host, b".-_"),
@@ -404,6 +369,5 @@ fn is_address(address: &str) -> bool {
 
 /// True if the text has only ASCII letters, digits and `others`.
 fn made_of(text: &str, others: &[u8]) -> bool {
-    text.bytes()
-        .all(|byte| byte.is_ascii_alphanumeric() || others.contains(&byte))
+    text.bytes().all(|byte| byte.is_ascii_alphanumeric() || others.contains(&byte))
 }

@@ -56,11 +56,7 @@ impl CommandHandler<'_, '_> {
         let (reply, touched) = self.apply_command(command)?;
         let at = sequence.kept.partition_point(|(n, _)| *n < op.number);
         sequence.kept.insert(at, (op.number, reply.clone()));
-        put(
-            self.view,
-            key::cached_replies(op.client, op.sequence),
-            &sequence,
-        );
+        put(self.view, key::cached_replies(op.client, op.sequence), &sequence);
         self.remove_expired_replies()?;
         Ok((reply, touched))
     }
@@ -72,11 +68,7 @@ impl CommandHandler<'_, '_> {
         let is_new = stored.is_none();
         let mut sequence = stored
             .filter(|sequence| expiry_ms(sequence.last_used_ms) > now)
-            .unwrap_or(CachedRepliesRow {
-                lowest: 0,
-                last_used_ms: now,
-                kept: Vec::new(),
-            });
+            .unwrap_or(CachedRepliesRow { lowest: 0, last_used_ms: now, kept: Vec::new() });
         if op.number < sequence.lowest.max(op.lowest_unanswered) {
             return Err(MetaRefusal::StaleOperation.into());
         }
@@ -88,9 +80,7 @@ impl CommandHandler<'_, '_> {
         let lowest = sequence.lowest;
         sequence.kept.retain(|(n, _)| *n >= lowest);
         if sequence.kept.len() >= UNANSWERED_MAX {
-            return Err(limit(format!(
-                "{UNANSWERED_MAX} unanswered operations in a lane"
-            )));
+            return Err(limit(format!("{UNANSWERED_MAX} unanswered operations in a lane")));
         }
         if is_new {
             self.schedule_expiry(CachedRepliesExpiry {
@@ -103,33 +93,18 @@ impl CommandHandler<'_, '_> {
     }
 
     fn schedule_expiry(&mut self, queued: CachedRepliesExpiry) {
-        let CachedRepliesExpiry {
-            expires_ms: at_ms,
-            client,
-            sequence,
-        } = queued;
-        put(
-            self.view,
-            key::cached_replies_expiry(at_ms, client, sequence),
-            &queued,
-        );
+        let CachedRepliesExpiry { expires_ms: at_ms, client, sequence } = queued;
+        put(self.view, key::cached_replies_expiry(at_ms, client, sequence), &queued);
     }
 
     /// Removes some of the expired sequences.
     fn remove_expired_replies(&mut self) -> Result<(), KvError> {
         for queued in self.tables().next_expiring_replies(SWEPT)? {
-            let CachedRepliesExpiry {
-                expires_ms: at_ms,
-                client,
-                sequence,
-            } = queued;
+            let CachedRepliesExpiry { expires_ms: at_ms, client, sequence } = queued;
             if at_ms > self.now.0 {
                 break;
             }
-            delete(
-                self.view,
-                key::cached_replies_expiry(at_ms, client, sequence),
-            );
+            delete(self.view, key::cached_replies_expiry(at_ms, client, sequence));
             let Some(row) = self.tables().cached_replies(client, sequence)? else {
                 continue;
             };
@@ -138,10 +113,7 @@ impl CommandHandler<'_, '_> {
                 delete(self.view, key::cached_replies(client, sequence));
             } else {
                 // The sequence was used since. Its expiry is postponed only here, so that using it costs no write.
-                self.schedule_expiry(CachedRepliesExpiry {
-                    expires_ms: forgotten,
-                    ..queued
-                });
+                self.schedule_expiry(CachedRepliesExpiry { expires_ms: forgotten, ..queued });
             }
         }
         Ok(())

@@ -53,20 +53,12 @@ impl CommandHandler<'_, '_> {
         }
         let highest = known.last().map_or(0, |shard| shard.0);
         let missing = to.saturating_sub(known.len());
-        let new: Vec<ShardId> = (highest..=u32::MAX)
-            .skip(1)
-            .take(missing)
-            .map(ShardId)
-            .collect();
+        let new: Vec<ShardId> = (highest..=u32::MAX).skip(1).take(missing).map(ShardId).collect();
         if new.len() < missing {
             return Err(limit("there are no higher shard ids left".to_owned()));
         }
         for shard in new {
-            put(
-                self.view,
-                key::placement(shard),
-                &ShardPlacement::unplaced(shard),
-            );
+            put(self.view, key::placement(shard), &ShardPlacement::unplaced(shard));
         }
         Ok(MetaReply::Done)
     }
@@ -93,18 +85,12 @@ impl CommandHandler<'_, '_> {
             return Ok(MetaReply::Shard(record));
         }
         if record.epoch != epoch_before {
-            return Err(MetaRefusal::EpochChanged {
-                before: epoch_before,
-                now: record.epoch,
-            }
-            .into());
+            return Err(
+                MetaRefusal::EpochChanged { before: epoch_before, now: record.epoch }.into()
+            );
         }
         self.check_replicas(&record, &replicas)?;
-        let record = ShardPlacement {
-            shard,
-            epoch: epoch_before + 1,
-            replicas,
-        };
+        let record = ShardPlacement { shard, epoch: epoch_before + 1, replicas };
         put(self.view, key::placement(shard), &record);
         Ok(MetaReply::Shard(record))
     }
@@ -118,14 +104,10 @@ impl CommandHandler<'_, '_> {
             return Err(invalid("a group has at least one copy"));
         }
         if before.epoch == 0 && replicas.len() > 1 {
-            return Err(invalid(
-                "the first record of a group names the one node that makes it",
-            ));
+            return Err(invalid("the first record of a group names the one node that makes it"));
         }
         if replicas.len() > REPLICAS_MAX {
-            return Err(limit(format!(
-                "the record of a group names at most {REPLICAS_MAX} nodes"
-            )));
+            return Err(limit(format!("the record of a group names at most {REPLICAS_MAX} nodes")));
         }
         // A lost node stays assigned until it is replaced.
         for id in replicas.iter().filter(|id| !before.replicas.contains(id)) {

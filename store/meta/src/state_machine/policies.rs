@@ -184,10 +184,8 @@ impl CommandHandler<'_, '_> {
     fn log_policy(&mut self, of: &PolicyKey) -> Result<(), KvError> {
         if of.kind.is_logged() && self.feature_level()? >= Feature::PolicyLog.level() {
             let version = self.tables().setting(&of.kind.version_setting())?;
-            let entry = PolicyLogEntry {
-                version_before: version.unwrap_or_default(),
-                key: of.clone(),
-            };
+            let entry =
+                PolicyLogEntry { version_before: version.unwrap_or_default(), key: of.clone() };
             let number = self.next_number(&key::policy_log_count(of.kind))?;
             put(self.view, key::policy_log(of.kind, number), &entry);
         }

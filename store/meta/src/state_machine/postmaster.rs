@@ -30,11 +30,7 @@ impl CommandHandler<'_, '_> {
         }
         let cursor = key::setting(SETTING_POSTMASTER_CURSOR);
         match rows.get(UPGRADE_STEP_DOMAINS - 1) {
-            Some(last) => put(
-                self.view,
-                cursor,
-                &last.record.domain.to_string().into_bytes(),
-            ),
+            Some(last) => put(self.view, cursor, &last.record.domain.to_string().into_bytes()),
             None => delete(self.view, cursor),
         }
         Ok(())

@@ -51,9 +51,7 @@ impl CommandHandler<'_, '_> {
 
     pub(super) fn recheck_sessions(&mut self, account: AccountId) -> HandlerResult {
         let record = self.tables().account(account)?;
-        Ok(record.map_or(MetaReply::Done, |record| {
-            MetaReply::Account(Box::new(record))
-        }))
+        Ok(record.map_or(MetaReply::Done, |record| MetaReply::Account(Box::new(record))))
     }
 
     /// Appends the account of a reply to the revocation log.

@@ -43,10 +43,7 @@ impl CommandHandler<'_, '_> {
         record.credentials_version += 1;
         match factor {
             Some(factor) => {
-                let factor = SecondFactor {
-                    created: self.now,
-                    ..factor
-                };
+                let factor = SecondFactor { created: self.now, ..factor };
                 put(self.view, key::second_factor(record.id), &factor);
             }
             None => delete(self.view, key::second_factor(record.id)),

@@ -36,27 +36,20 @@ impl CommandHandler<'_, '_> {
 
     pub(super) fn put_setting(&mut self, name: &str, value: Option<Vec<u8>>) -> HandlerResult {
         if name.is_empty() || name.len() > SETTING_NAME_BYTES_MAX {
-            return Err(limit(format!(
-                "a setting's name has 1 to {SETTING_NAME_BYTES_MAX} bytes"
-            )));
+            return Err(limit(format!("a setting's name has 1 to {SETTING_NAME_BYTES_MAX} bytes")));
         }
         let Some(value) = value else {
             delete(self.view, key::setting(name));
             return Ok(MetaReply::Done);
         };
         if value.len() > SETTING_BYTES_MAX {
-            return Err(limit(format!(
-                "a setting has at most {SETTING_BYTES_MAX} bytes"
-            )));
+            return Err(limit(format!("a setting has at most {SETTING_BYTES_MAX} bytes")));
         }
         if [SETTING_POSTMASTER, SETTING_ABUSE].contains(&name) {
             let Some(address) = setting_address(&value) else {
                 return Err(limit(format!("the setting {name} is a mail address")));
             };
-            let rules = FallbackRules {
-                catch_all: true,
-                settings: false,
-            };
+            let rules = FallbackRules { catch_all: true, settings: false };
             if !reaches_anyone(self.tables(), &address, rules)? {
                 return Err(MetaRefusal::NoSuchAccount(address).into());
             }

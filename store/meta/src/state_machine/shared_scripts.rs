@@ -58,11 +58,7 @@ impl CommandHandler<'_, '_> {
     fn renew_shared_scripts_version(&mut self) -> Result<(), KvError> {
         let version = self.tables().counter(key::REVISION)? + 1;
         let value = version.to_be_bytes().to_vec();
-        put(
-            self.view,
-            key::setting(SETTING_SHARED_SCRIPTS_VERSION),
-            &value,
-        );
+        put(self.view, key::setting(SETTING_SHARED_SCRIPTS_VERSION), &value);
         Ok(())
     }
 }

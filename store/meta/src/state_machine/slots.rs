@@ -21,11 +21,7 @@ impl CommandHandler<'_, '_> {
         }
         let map = self.tables().slot_map()?.ok_or(MetaRefusal::NoShards)?;
         if map.epoch() != epoch_before {
-            return Err(MetaRefusal::EpochChanged {
-                before: epoch_before,
-                now: map.epoch(),
-            }
-            .into());
+            return Err(MetaRefusal::EpochChanged { before: epoch_before, now: map.epoch() }.into());
         }
         self.check_slot_move(&map, &slots, from, to)?;
         let begun = SlotMove {
@@ -35,11 +31,7 @@ impl CommandHandler<'_, '_> {
             to,
             finished: false,
         };
-        put(
-            self.view,
-            key::cluster(key::SLOTS),
-            &map.after_move_begins(),
-        );
+        put(self.view, key::cluster(key::SLOTS), &map.after_move_begins());
         put(self.view, key::cluster(key::SLOT_MOVE), &begun);
         Ok(MetaReply::SlotMove(Box::new(begun)))
     }
@@ -79,11 +71,7 @@ impl CommandHandler<'_, '_> {
         if !pending.finished
             && let Some(map) = self.tables().slot_map()?
         {
-            put(
-                self.view,
-                key::cluster(key::SLOTS),
-                &map.after_move_finishes(&pending),
-            );
+            put(self.view, key::cluster(key::SLOTS), &map.after_move_finishes(&pending));
             pending.finished = true;
             put(self.view, key::cluster(key::SLOT_MOVE), &pending);
         }

@@ -24,9 +24,7 @@ impl CommandHandler<'_, '_> {
             return Err(MetaRefusal::EpochChanged { before, now }.into());
         }
         if all.len() > TRANSACTIONS_MAX {
-            return Err(limit(format!(
-                "one command has at most {TRANSACTIONS_MAX} transactions"
-            )));
+            return Err(limit(format!("one command has at most {TRANSACTIONS_MAX} transactions")));
         }
         let epoch = now.wrapping_add(1).to_be_bytes().to_vec();
         put(self.view, key::setting(SETTING_TRANSACTION_EPOCH), &epoch);
@@ -60,10 +58,7 @@ impl CommandHandler<'_, '_> {
     ) -> Result<T, HandlerError> {
         let base: &dyn ReadView = &*self.view;
         let mut view = WriteOverlay::new(base);
-        let mut handler = CommandHandler {
-            view: &mut view,
-            now: self.now,
-        };
+        let mut handler = CommandHandler { view: &mut view, now: self.now };
         let output = change(&mut handler)?;
         let batch = view.into_batch();
         for (space, key, write) in batch.into_writes() {
@@ -81,20 +76,14 @@ impl CommandHandler<'_, '_> {
         effects: &mut TransactionEffects,
     ) -> HandlerResult {
         match edit {
-            DirectoryEdit::ExpectAccount {
-                account,
-                credentials_version,
-            } => unchanged(self.known_id(account)?.credentials_version == credentials_version),
+            DirectoryEdit::ExpectAccount { account, credentials_version } => {
+                unchanged(self.known_id(account)?.credentials_version == credentials_version)
+            }
             DirectoryEdit::ExpectPolicy { key, value } => {
                 unchanged(self.tables().policy(&key)?.map(|record| record.value) == value)
             }
             DirectoryEdit::ChangePolicy(change) => self.change_policies(vec![change]),
-            DirectoryEdit::AddAccount {
-                account,
-                home,
-                enabled,
-                policies,
-            } => {
+            DirectoryEdit::AddAccount { account, home, enabled, policies } => {
                 let record = self.add_with_policies(account, home, enabled, policies)?;
                 effects.added.push(record);
                 Ok(MetaReply::Done)
@@ -118,10 +107,7 @@ impl CommandHandler<'_, '_> {
                 let record = self.recheck(account)?;
                 self.set_enabled(record.address, enabled)
             }
-            DirectoryEdit::PutCredential {
-                account,
-                credential,
-            } => {
+            DirectoryEdit::PutCredential { account, credential } => {
                 let record = self.recheck(account)?;
                 self.put_credential(record.address, credential)
             }
@@ -225,9 +211,7 @@ impl CommandHandler<'_, '_> {
 
     fn target_addresses(&self, targets: Vec<AliasTarget>) -> Result<Vec<Address>, HandlerError> {
         if targets.len() > GROUP_MEMBERS_MAX {
-            return Err(limit(format!(
-                "a group has at most {GROUP_MEMBERS_MAX} members"
-            )));
+            return Err(limit(format!("a group has at most {GROUP_MEMBERS_MAX} members")));
         }
         let mut addresses = Vec::with_capacity(targets.len());
         for target in targets {

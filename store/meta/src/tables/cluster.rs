@@ -60,10 +60,7 @@ impl Tables<'_> {
 
     pub(crate) fn members(&self) -> Result<Vec<NodeRecord>, KvError> {
         let all = self.nodes(None, usize::MAX)?.into_iter();
-        Ok(all
-            .map(|row| row.record)
-            .filter(NodeRecord::is_member)
-            .collect())
+        Ok(all.map(|row| row.record).filter(NodeRecord::is_member).collect())
     }
 
     pub(crate) fn join_token(&self, hash: &[u8; 32]) -> Result<Option<JoinTokenRow>, KvError> {

@@ -32,14 +32,8 @@ impl Tables<'_> {
         };
         let groups = self.groups_of(address)?.into_iter();
         let mut grants = Vec::new();
-        for grantee in [member.clone()]
-            .into_iter()
-            .chain(groups.map(PolicySubject::Alias))
-        {
-            let prefix = [
-                key::policy_references(&grantee),
-                key::policies_of(kind, None),
-            ];
+        for grantee in [member.clone()].into_iter().chain(groups.map(PolicySubject::Alias)) {
+            let prefix = [key::policy_references(&grantee), key::policies_of(kind, None)];
             let referring: Vec<PolicyKey> = self.list(&prefix.concat(), &[], usize::MAX)?;
             let wanted = Some(key::policy_subject(&grantee));
             let is_grant = |of: &PolicyKey| of.target.as_ref().map(key::policy_subject) == wanted;

@@ -11,10 +11,7 @@ const SENDERS_IN_ALL_DOMAINS_MAX: usize = 2 * SENDERS_MAX;
 
 /// Returns the address with the same local part in another domain.
 pub(crate) fn in_domain(address: &Address, domain: &Domain) -> Address {
-    Address {
-        local: address.local.clone(),
-        domain: domain.clone(),
-    }
+    Address { local: address.local.clone(), domain: domain.clone() }
 }
 
 impl Tables<'_> {
@@ -31,10 +28,7 @@ impl Tables<'_> {
     pub(crate) fn primary_address(&self, address: &Address) -> Result<Address, KvError> {
         let primary = self.domain(&address.domain)?;
         let primary = primary.and_then(|row| row.record.alias_of);
-        Ok(in_domain(
-            address,
-            primary.as_ref().unwrap_or(&address.domain),
-        ))
+        Ok(in_domain(address, primary.as_ref().unwrap_or(&address.domain)))
     }
 
     /// Address under which the account or alias for `address` is stored, or would be: the primary

@@ -154,9 +154,7 @@ impl Tables<'_> {
         after: Option<&Domain>,
         limit: usize,
     ) -> Result<Vec<DomainRow>, KvError> {
-        let start = after
-            .map(|domain| key_after(key::domain(domain)))
-            .unwrap_or_default();
+        let start = after.map(|domain| key_after(key::domain(domain))).unwrap_or_default();
         self.list(&key::all_domains(), &start, limit)
     }
 
@@ -187,9 +185,7 @@ impl Tables<'_> {
         after: Option<&Address>,
         limit: usize,
     ) -> Result<Vec<AccountRecord>, KvError> {
-        let start = after
-            .map(|address| key_after(key::address(address)))
-            .unwrap_or_default();
+        let start = after.map(|address| key_after(key::address(address))).unwrap_or_default();
         let ids: Vec<AccountId> = self.list(&key::addresses_of(domain), &start, limit)?;
         let mut room = AnswerBudget::default();
         let mut accounts = Vec::new();
@@ -252,15 +248,8 @@ impl Tables<'_> {
         after: Option<&Address>,
         limit: usize,
     ) -> Result<Vec<AliasRecord>, KvError> {
-        let start = after
-            .map(|address| key_after(key::alias(address)))
-            .unwrap_or_default();
-        self.list_within(
-            &key::aliases_of(domain),
-            &start,
-            limit,
-            AnswerBudget::default(),
-        )
+        let start = after.map(|address| key_after(key::alias(address))).unwrap_or_default();
+        self.list_within(&key::aliases_of(domain), &start, limit, AnswerBudget::default())
     }
 
     /// Shards with their number of accounts, ascending.
@@ -302,9 +291,7 @@ impl Tables<'_> {
         after: Option<AccountId>,
         limit: usize,
     ) -> Result<Vec<PendingAccountRemoval>, KvError> {
-        let start = after
-            .map(|id| key_after(key::removal(id)))
-            .unwrap_or_default();
+        let start = after.map(|id| key_after(key::removal(id))).unwrap_or_default();
         self.list(&key::all_removals(), &start, limit)
     }
 
@@ -354,15 +341,8 @@ impl Tables<'_> {
 
     /// Lists back ends, up to the response size limit.
     pub(crate) fn backends(&self, after: Option<&str>) -> Result<Vec<BackendRecord>, KvError> {
-        let start = after
-            .map(|name| key_after(key::backend(name)))
-            .unwrap_or_default();
-        self.list_within(
-            &key::backend(""),
-            &start,
-            usize::MAX,
-            AnswerBudget::default(),
-        )
+        let start = after.map(|name| key_after(key::backend(name))).unwrap_or_default();
+        self.list_within(&key::backend(""), &start, usize::MAX, AnswerBudget::default())
     }
 
     pub(crate) fn last_move(&self, account: AccountId) -> Result<Option<LastAccountMove>, KvError> {

@@ -31,10 +31,7 @@ pub(crate) fn postmaster_of(domain: &Domain) -> Address {
 }
 
 pub(crate) fn default_alias_key(alias: &Address) -> PolicyKey {
-    PolicyKey::of(
-        PolicyKind::DEFAULT_ALIAS,
-        PolicySubject::Alias(alias.clone()),
-    )
+    PolicyKey::of(PolicyKind::DEFAULT_ALIAS, PolicySubject::Alias(alias.clone()))
 }
 
 impl Tables<'_> {
@@ -43,10 +40,7 @@ impl Tables<'_> {
     }
 
     pub(crate) fn is_default_alias(&self, address: &Address) -> Result<bool, KvError> {
-        let is_postmaster = address
-            .local
-            .as_str()
-            .eq_ignore_ascii_case(SETTING_POSTMASTER);
+        let is_postmaster = address.local.as_str().eq_ignore_ascii_case(SETTING_POSTMASTER);
         Ok(is_postmaster && self.policy(&default_alias_key(address))?.is_some())
     }
 

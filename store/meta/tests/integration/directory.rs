@@ -33,10 +33,7 @@ fn domain(text: &str) -> Domain {
 impl Directory {
     /// Directory with `example.test` and two shards.
     fn new() -> Directory {
-        let mut directory = Directory {
-            store: MemoryStore::new(),
-            time_ms: 1000,
-        };
+        let mut directory = Directory { store: MemoryStore::new(), time_ms: 1000 };
         directory.done(MetaCommand::SetShards(vec![ShardId(1), ShardId(2)]));
         directory.done(MetaCommand::AddDomain(domain("example.test")));
         directory
@@ -57,9 +54,7 @@ impl Directory {
             let base = self.store.snapshot();
             let base: &dyn ReadView = &base;
             let mut view = WriteOverlay::new(base);
-            let applied = MetaStateMachine
-                .apply(&mut view, self.time_ms, entry)
-                .unwrap();
+            let applied = MetaStateMachine.apply(&mut view, self.time_ms, entry).unwrap();
             (applied, view.into_batch())
         };
         let changed = !batch.is_empty();
@@ -81,10 +76,7 @@ impl Directory {
 
     fn done(&mut self, command: MetaCommand) {
         let reply = self.apply(command.clone());
-        assert!(
-            !matches!(reply, MetaReply::Refused(_)),
-            "{command:?}: {reply:?}"
-        );
+        assert!(!matches!(reply, MetaReply::Refused(_)), "{command:?}: {reply:?}");
     }
 
     fn refused(&mut self, command: MetaCommand) -> String {
@@ -113,11 +105,7 @@ impl Directory {
     /// Recipients as `a1/Mailbox a2 else@where`, or the reason for having none.
     fn resolve(&self, text: &str) -> String {
         match self.ask(MetaQuery::Resolve(address(text))) {
-            MetaAnswer::Resolution(RecipientResolution::Local {
-                accounts,
-                elsewhere,
-                ..
-            }) => {
+            MetaAnswer::Resolution(RecipientResolution::Local { accounts, elsewhere, .. }) => {
                 let account = |target: &mailrook_meta::LocalRecipient| match &target.mailbox {
                     Some(mailbox) => format!("{}/{mailbox}", target.account),
                     None => target.account.to_string(),
@@ -165,10 +153,7 @@ fn finds_users_whatever_the_spelling() {
     let mut directory = Directory::new();
     directory.account("User@example.test");
     assert_eq!(directory.resolve("uSER@EXAMPLE.test"), "a1");
-    assert_eq!(
-        directory.resolve("user+Lists/Rust@example.test"),
-        "a1/Lists/Rust"
-    );
+    assert_eq!(directory.resolve("user+Lists/Rust@example.test"), "a1/Lists/Rust");
     assert_eq!(
         directory.resolve("user+a//b@example.test"),
         "a1",
@@ -184,10 +169,7 @@ fn finds_users_whatever_the_spelling() {
     );
     let name = MetaQuery::Login("USER@example.test".to_owned());
     assert!(matches!(directory.ask(name), MetaAnswer::Login(Some(_))));
-    assert_eq!(
-        directory.ask(MetaQuery::Login("no address".to_owned())),
-        MetaAnswer::Login(None)
-    );
+    assert_eq!(directory.ask(MetaQuery::Login("no address".to_owned())), MetaAnswer::Login(None));
 }
 
 /// Some letters are longer in lower case, up to an invalid local part.
@@ -197,11 +179,7 @@ fn a_name_may_be_longer_in_lower_case() {
     let long = format!("{}@example.test", "İ".repeat(32));
     assert_eq!(directory.account(&long), AccountId(1));
     assert_eq!(directory.resolve(&long), "a1");
-    let all = MetaQuery::Accounts {
-        domain: None,
-        after: None,
-        limit: 10,
-    };
+    let all = MetaQuery::Accounts { domain: None, after: None, limit: 10 };
     assert!(matches!(directory.ask(all), MetaAnswer::Accounts(list) if list.len() == 1));
 }
 
@@ -225,30 +203,17 @@ fn postmaster_and_abuse_are_everywhere() {
         assert_eq!(directory.resolve(name), "a1", "{name}");
     }
     directory.alias("postmaster@example.test", &["second@example.test"]);
-    assert_eq!(
-        directory.resolve("abuse@example.test"),
-        "a2",
-        "abuse follows postmaster"
-    );
+    assert_eq!(directory.resolve("abuse@example.test"), "a2", "abuse follows postmaster");
     let setting = |value: &str| MetaCommand::PutSetting {
         name: "abuse".to_owned(),
         value: Some(value.into()),
     };
-    assert!(
-        directory
-            .refused(setting("nobody@example.test"))
-            .contains("no account nobody@")
-    );
+    assert!(directory.refused(setting("nobody@example.test")).contains("no account nobody@"));
     directory.done(setting("abuse@elsewhere.test"));
-    assert_eq!(
-        directory.resolve("abuse@empty.test"),
-        "abuse@elsewhere.test"
-    );
+    assert_eq!(directory.resolve("abuse@empty.test"), "abuse@elsewhere.test");
 
-    let remove = |name: &str| MetaCommand::RemoveAlias {
-        address: address(name),
-        targets: Vec::new(),
-    };
+    let remove =
+        |name: &str| MetaCommand::RemoveAlias { address: address(name), targets: Vec::new() };
     directory.done(remove("postmaster@example.test"));
     assert_eq!(directory.resolve("postmaster@example.test"), "a1");
     assert_eq!(
@@ -263,10 +228,7 @@ fn a_setting_whose_account_is_gone_does_not_lose_postmaster() {
     directory.account("first@example.test");
     directory.account("admin@example.test");
     let value = Some(b"admin@example.test".to_vec());
-    directory.done(MetaCommand::PutSetting {
-        name: "postmaster".to_owned(),
-        value,
-    });
+    directory.done(MetaCommand::PutSetting { name: "postmaster".to_owned(), value });
     assert_eq!(directory.resolve("postmaster@example.test"), "a2");
     directory.done(MetaCommand::RemoveAccount(address("admin@example.test")));
     assert_eq!(directory.resolve("postmaster@example.test"), "a1");
@@ -278,10 +240,7 @@ fn an_account_that_looks_like_a_subaddress_is_left_alone() {
     let mut directory = Directory::new();
     directory.account("user@example.test");
     directory.account("user+own@example.test");
-    directory.alias(
-        "team@example.test",
-        &["user+own@example.test", "user+box@example.test"],
-    );
+    directory.alias("team@example.test", &["user+own@example.test", "user+box@example.test"]);
     assert_eq!(directory.resolve("team@example.test"), "a2 a1/box");
     directory.done(MetaCommand::RenameAccount {
         from: address("user@example.test"),
@@ -299,20 +258,10 @@ fn aliases_nest_without_loops() {
     directory.account("two@example.test");
     directory.alias(
         "team@example.test",
-        &[
-            "one@example.test",
-            "two+Team@example.test",
-            "TEAM@elsewhere.test",
-        ],
+        &["one@example.test", "two+Team@example.test", "TEAM@elsewhere.test"],
     );
-    directory.alias(
-        "all@example.test",
-        &["team@example.test", "one@example.test"],
-    );
-    assert_eq!(
-        directory.resolve("all@example.test"),
-        "a1 a2/Team TEAM@elsewhere.test"
-    );
+    directory.alias("all@example.test", &["team@example.test", "one@example.test"]);
+    assert_eq!(directory.resolve("all@example.test"), "a1 a2/Team TEAM@elsewhere.test");
     assert_eq!(
         directory.resolve("team+Urgent@example.test"),
         "a1/Urgent a2/Team TEAM@elsewhere.test"
@@ -331,10 +280,7 @@ fn aliases_nest_without_loops() {
 
     directory.alias("d1@example.test", &["one@example.test"]);
     for n in 2..=16 {
-        directory.alias(
-            &format!("d{n}@example.test"),
-            &[&format!("d{}@example.test", n - 1)],
-        );
+        directory.alias(&format!("d{n}@example.test"), &[&format!("d{}@example.test", n - 1)]);
     }
     assert_eq!(directory.resolve("d16@example.test"), "a1");
     assert!(
@@ -345,10 +291,7 @@ fn aliases_nest_without_loops() {
     directory.alias("e@example.test", &["two@example.test"]);
     directory.alias("f@example.test", &["e@example.test"]);
     let below = directory.refused(add_alias("e@example.test", &["d15@example.test"]));
-    assert!(
-        below.contains("16 aliases"),
-        "the depth counts from the top: {below}"
-    );
+    assert!(below.contains("16 aliases"), "the depth counts from the top: {below}");
 }
 
 #[test]
@@ -356,9 +299,7 @@ fn an_alias_reaches_a_bounded_number() {
     let mut directory = Directory::new();
     directory.account("one@example.test");
     for list in ["a", "b", "c"] {
-        let targets: Vec<String> = (0..400)
-            .map(|n| format!("{list}{n}@elsewhere.test"))
-            .collect();
+        let targets: Vec<String> = (0..400).map(|n| format!("{list}{n}@elsewhere.test")).collect();
         let targets: Vec<&str> = targets.iter().map(String::as_str).collect();
         directory.alias(&format!("{list}@example.test"), &targets);
     }
@@ -368,10 +309,7 @@ fn an_alias_reaches_a_bounded_number() {
             .refused(add_alias("all@example.test", &["c@example.test"]))
             .contains("1000 addresses")
     );
-    assert_eq!(
-        directory.resolve("all@example.test").split(' ').count(),
-        800
-    );
+    assert_eq!(directory.resolve("all@example.test").split(' ').count(), 800);
 }
 
 /// Each alias is within its limit when written, and later catch-alls chain them.
@@ -389,9 +327,8 @@ fn too_many_behind_one_address_is_an_answer() {
     }
     for n in 1..=11 {
         for part in 0..2 {
-            let mut targets: Vec<String> = (0..480)
-                .map(|at| format!("p{part}x{at}@d{n}.elsewhere.test"))
-                .collect();
+            let mut targets: Vec<String> =
+                (0..480).map(|at| format!("p{part}x{at}@d{n}.elsewhere.test")).collect();
             targets.push(format!("unknown@d{}.test", (n + 1).min(11)));
             let targets: Vec<&str> = targets.iter().map(String::as_str).collect();
             directory.alias(&format!("part{part}@d{n}.test"), &targets);
@@ -423,10 +360,7 @@ fn too_many_behind_one_address_is_an_answer() {
     let login = directory.ask(MetaQuery::Login("one@example.test".to_owned()));
     assert!(matches!(login, MetaAnswer::Login(Some(_))));
     directory.done(MetaCommand::RemoveAccount(address("one@example.test")));
-    directory.done(MetaCommand::SetCatchAll {
-        domain: domain("d6.test"),
-        target: None,
-    });
+    directory.done(MetaCommand::SetCatchAll { domain: domain("d6.test"), target: None });
     assert_ne!(directory.resolve("list@d1.test"), "TooMany");
 }
 
@@ -448,11 +382,7 @@ fn a_catch_all_takes_the_rest() {
         from: address("one@example.test"),
         to: address("uno@example.test"),
     });
-    assert_eq!(
-        directory.resolve("whoever@example.test"),
-        "a1",
-        "it follows the account"
-    );
+    assert_eq!(directory.resolve("whoever@example.test"), "a1", "it follows the account");
     directory.done(MetaCommand::RemoveAccount(address("uno@example.test")));
     assert_eq!(directory.resolve("whoever@example.test"), "NoSuchUser");
 }
@@ -462,18 +392,12 @@ fn a_catch_all_takes_the_rest() {
 fn a_loop_through_a_catch_all_ends() {
     let mut directory = Directory::new();
     directory.account("one@example.test");
-    directory.alias(
-        "a@example.test",
-        &["one@example.test", "out@elsewhere.test"],
-    );
+    directory.alias("a@example.test", &["one@example.test", "out@elsewhere.test"]);
     directory.done(MetaCommand::SetCatchAll {
         domain: domain("example.test"),
         target: Some(address("a@example.test")),
     });
-    directory.alias(
-        "b@example.test",
-        &["one@example.test", "unknown@example.test"],
-    );
+    directory.alias("b@example.test", &["one@example.test", "unknown@example.test"]);
     assert_eq!(directory.resolve("b@example.test"), "a1 out@elsewhere.test");
     let back = directory.refused(add_alias("a@example.test", &["b@example.test"]));
     assert_eq!(back, "the alias a@example.test would create a loop");
@@ -483,11 +407,7 @@ fn a_loop_through_a_catch_all_ends() {
 fn an_id_is_never_given_twice() {
     let mut directory = Directory::new();
     let first = directory.account("one@example.test");
-    assert_eq!(
-        directory.account("one@example.test"),
-        first,
-        "the same command again"
-    );
+    assert_eq!(directory.account("one@example.test"), first, "the same command again");
     let removed = directory.apply(MetaCommand::RemoveAccount(address("one@example.test")));
     assert!(matches!(removed, MetaReply::Removed(record) if record.id == first));
     assert_ne!(directory.account("one@example.test"), first);
@@ -499,10 +419,9 @@ fn a_removal_is_noted_until_the_shard_has_confirmed_it() {
     let removals = |directory: &Directory, after: Option<u64>, limit| {
         let after = after.map(AccountId);
         match directory.ask(MetaQuery::Removals { after, limit }) {
-            MetaAnswer::Removals(list) => list
-                .iter()
-                .map(|removal| (removal.account.0, removal.shard.0))
-                .collect::<Vec<_>>(),
+            MetaAnswer::Removals(list) => {
+                list.iter().map(|removal| (removal.account.0, removal.shard.0)).collect::<Vec<_>>()
+            }
             other => panic!("{other:?}"),
         }
     };
@@ -513,11 +432,7 @@ fn a_removal_is_noted_until_the_shard_has_confirmed_it() {
         let gone = address(&format!("{name}@example.test"));
         directory.done(MetaCommand::RemoveAccount(gone));
     }
-    assert_eq!(
-        removals(&directory, None, 10),
-        [(1, 1), (2, 2), (3, 1)],
-        "all, with their shards"
-    );
+    assert_eq!(removals(&directory, None, 10), [(1, 1), (2, 2), (3, 1)], "all, with their shards");
     assert_eq!(removals(&directory, Some(1), 1), [(2, 2)]);
     for _ in 0..2 {
         directory.done(MetaCommand::EndRemoval(AccountId(2)));
@@ -528,21 +443,10 @@ fn a_removal_is_noted_until_the_shard_has_confirmed_it() {
 #[test]
 fn a_repeated_grant_is_the_same() {
     let mut directory = Directory::new();
-    let nonce = |n: u64| MetaCommand::GrantClient {
-        nonce: u128::from(n).to_be_bytes(),
-    };
-    assert_eq!(
-        directory.apply(nonce(7)),
-        MetaReply::Client(StoreClientId(1))
-    );
-    assert_eq!(
-        directory.apply(nonce(8)),
-        MetaReply::Client(StoreClientId(2))
-    );
-    assert_eq!(
-        directory.apply(nonce(7)),
-        MetaReply::Client(StoreClientId(1))
-    );
+    let nonce = |n: u64| MetaCommand::GrantClient { nonce: u128::from(n).to_be_bytes() };
+    assert_eq!(directory.apply(nonce(7)), MetaReply::Client(StoreClientId(1)));
+    assert_eq!(directory.apply(nonce(8)), MetaReply::Client(StoreClientId(2)));
+    assert_eq!(directory.apply(nonce(7)), MetaReply::Client(StoreClientId(1)));
     for n in 0..CLIENT_GRANTS_KEPT {
         directory.done(nonce(1000 + n));
     }
@@ -597,10 +501,7 @@ fn kept_replies_are_bounded_and_forgotten() {
     }
     let full = directory.operate(1, unanswered + 1, 1, add());
     assert!(matches!(full, MetaReply::Refused(MetaRefusal::Limit(_))));
-    assert_eq!(
-        directory.operate(1, unanswered + 1, 2, add()),
-        MetaReply::Done
-    );
+    assert_eq!(directory.operate(1, unanswered + 1, 2, add()), MetaReply::Done);
     for sequence in 2..100 {
         directory.operate(sequence, 1, 1, add());
     }
@@ -613,11 +514,7 @@ fn kept_replies_are_bounded_and_forgotten() {
     for n in 1..=100 {
         directory.operate(1000, n, n, add());
     }
-    assert_eq!(
-        pairs(&directory),
-        before - 2 * 97,
-        "98 lanes went, one came"
-    );
+    assert_eq!(pairs(&directory), before - 2 * 97, "98 lanes went, one came");
     let stale = MetaReply::Refused(MetaRefusal::StaleOperation);
     assert_eq!(directory.operate(1, 99, 99, add()), stale);
 }
@@ -649,19 +546,13 @@ fn passwords_have_names_and_a_version() {
     };
     let versions = |reply: MetaReply| match reply {
         MetaReply::Account(record) => {
-            let own: Vec<_> = record
-                .credentials
-                .iter()
-                .map(|c| (c.name.clone(), c.version))
-                .collect();
+            let own: Vec<_> =
+                record.credentials.iter().map(|c| (c.name.clone(), c.version)).collect();
             (record.credentials_version, own)
         }
         other => panic!("{other:?}"),
     };
-    assert_eq!(
-        versions(directory.apply(put("main", "v1"))),
-        (2, vec![("main".to_owned(), 2)])
-    );
+    assert_eq!(versions(directory.apply(put("main", "v1"))), (2, vec![("main".to_owned(), 2)]));
     directory.done(put("phone", "v2"));
     let replaced = vec![("main".to_owned(), 4), ("phone".to_owned(), 3)];
     assert_eq!(versions(directory.apply(put("main", "v3"))), (4, replaced));
@@ -669,32 +560,15 @@ fn passwords_have_names_and_a_version() {
         address: address("one@example.test"),
         name: "main".to_owned(),
     };
-    assert_eq!(
-        versions(directory.apply(remove.clone())),
-        (5, vec![("phone".to_owned(), 3)])
-    );
-    assert_eq!(
-        directory.refused(remove),
-        "there is no password named \"main\""
-    );
-    let barred = MetaCommand::SetEnabled {
-        address: address("one@example.test"),
-        enabled: false,
-    };
+    assert_eq!(versions(directory.apply(remove.clone())), (5, vec![("phone".to_owned(), 3)]));
+    assert_eq!(directory.refused(remove), "there is no password named \"main\"");
+    let barred = MetaCommand::SetEnabled { address: address("one@example.test"), enabled: false };
     assert_eq!(versions(directory.apply(barred.clone())).0, 6);
-    assert_eq!(
-        versions(directory.apply(barred)).0,
-        6,
-        "nothing changed the second time"
-    );
+    assert_eq!(versions(directory.apply(barred)).0, 6, "nothing changed the second time");
     for n in 0..31 {
         directory.done(put(&format!("p{n}"), "v"));
     }
-    assert!(
-        directory
-            .refused(put("one-more", "v"))
-            .contains("32 passwords")
-    );
+    assert!(directory.refused(put("one-more", "v")).contains("32 passwords"));
     directory.refused(put("", "v"));
     directory.refused(put("two\nlines", "v"));
 }
@@ -706,28 +580,15 @@ fn lists_the_sender_addresses_of_a_login() {
     directory.account("two@example.test");
     directory.alias("sales@example.test", &["one@example.test"]);
     directory.alias("shop@example.test", &["sales+Shop@example.test"]);
-    directory.alias(
-        "both@example.test",
-        &["one@example.test", "two@example.test"],
-    );
-    directory.alias(
-        "copy@example.test",
-        &["one@example.test", "x@elsewhere.test"],
-    );
+    directory.alias("both@example.test", &["one@example.test", "two@example.test"]);
+    directory.alias("copy@example.test", &["one@example.test", "x@elsewhere.test"]);
     let MetaAnswer::Login(Some(login)) =
         directory.ask(MetaQuery::Login("one@example.test".to_owned()))
     else {
         panic!()
     };
     let senders: Vec<_> = login.senders.iter().map(Address::to_string).collect();
-    assert_eq!(
-        senders,
-        [
-            "one@example.test",
-            "sales@example.test",
-            "shop@example.test"
-        ]
-    );
+    assert_eq!(senders, ["one@example.test", "sales@example.test", "shop@example.test"]);
 }
 
 #[test]
@@ -738,25 +599,18 @@ fn lists_in_pages() {
         directory.account(name);
     }
     let page = |of: Option<&str>, after: Option<&str>, limit| {
-        let query = MetaQuery::Accounts {
-            domain: of.map(domain),
-            after: after.map(address),
-            limit,
-        };
+        let query =
+            MetaQuery::Accounts { domain: of.map(domain), after: after.map(address), limit };
         match directory.ask(query) {
-            MetaAnswer::Accounts(list) => list
-                .iter()
-                .map(|r| r.address.to_string())
-                .collect::<Vec<_>>(),
+            MetaAnswer::Accounts(list) => {
+                list.iter().map(|r| r.address.to_string()).collect::<Vec<_>>()
+            }
             other => panic!("{other:?}"),
         }
     };
     assert_eq!(page(None, None, 2), ["c@b.test", "A@example.test"]);
     assert_eq!(page(None, Some("a@example.test"), 2), ["b@example.test"]);
-    assert_eq!(
-        page(Some("example.test"), None, u32::MAX),
-        ["A@example.test", "b@example.test"]
-    );
+    assert_eq!(page(Some("example.test"), None, u32::MAX), ["A@example.test", "b@example.test"]);
     assert_eq!(
         page(Some("example.test"), Some("c@b.test"), 9),
         ["A@example.test", "b@example.test"]
@@ -777,11 +631,8 @@ fn long_records_come_in_several_answers() {
     let mut seen = Vec::new();
     let mut answers = 0;
     loop {
-        let query = MetaQuery::Aliases {
-            domain: None,
-            after: seen.last().cloned(),
-            limit: u32::MAX,
-        };
+        let query =
+            MetaQuery::Aliases { domain: None, after: seen.last().cloned(), limit: u32::MAX };
         let answer = directory.ask(query);
         assert!(answer.encode().len() <= mailrook_kv::ANSWER_BYTES_MAX);
         let MetaAnswer::Aliases(list) = answer else {
@@ -812,11 +663,7 @@ fn long_records_come_in_several_answers() {
     let mut after = None;
     let mut count = 0;
     for answers in 0.. {
-        let query = MetaQuery::Accounts {
-            domain: None,
-            after: after.clone(),
-            limit: u32::MAX,
-        };
+        let query = MetaQuery::Accounts { domain: None, after: after.clone(), limit: u32::MAX };
         let answer = directory.ask(query);
         assert!(answer.encode().len() <= mailrook_kv::ANSWER_BYTES_MAX);
         let MetaAnswer::Accounts(list) = answer else {
@@ -838,10 +685,7 @@ fn a_domain_in_use_stays() {
     directory.account("one@example.test");
     directory.alias("two@example.test", &["one@example.test"]);
     let remove = MetaCommand::RemoveDomain(domain("example.test"));
-    assert_eq!(
-        directory.refused(remove.clone()),
-        "example.test still has 1 account and 1 alias"
-    );
+    assert_eq!(directory.refused(remove.clone()), "example.test still has 1 account and 1 alias");
     directory.done(MetaCommand::RemoveAccount(address("one@example.test")));
     assert_eq!(
         directory.resolve("two@example.test"),

@@ -22,10 +22,7 @@ fn hex(bytes: &[u8]) -> String {
 }
 
 fn bytes(hex: &str) -> Vec<u8> {
-    (0..hex.len())
-        .step_by(2)
-        .map(|at| u8::from_str_radix(&hex[at..at + 2], 16).unwrap())
-        .collect()
+    (0..hex.len()).step_by(2).map(|at| u8::from_str_radix(&hex[at..at + 2], 16).unwrap()).collect()
 }
 
 fn new_account() -> NewAccount {
@@ -47,14 +44,8 @@ fn new_account() -> NewAccount {
 fn commands_of_the_first_release() {
     let domain = Domain::parse("a.test").unwrap();
     for (command, golden) in [
-        (
-            MetaCommand::GrantClient { nonce: [7; 16] },
-            "000007070707070707070707070707070707",
-        ),
-        (
-            MetaCommand::SetShards(vec![ShardId(1), ShardId(300)]),
-            "00010201ac02",
-        ),
+        (MetaCommand::GrantClient { nonce: [7; 16] }, "000007070707070707070707070707070707"),
+        (MetaCommand::SetShards(vec![ShardId(1), ShardId(300)]), "00010201ac02"),
         (MetaCommand::AddDomain(domain), "000206612e74657374"),
         (
             MetaCommand::AddAccount(new_account()),
@@ -69,17 +60,9 @@ fn commands_of_the_first_release() {
 
 #[test]
 fn an_operation_of_the_first_release() {
-    let op = OperationId {
-        client: StoreClientId(1),
-        sequence: 2,
-        number: 3,
-        lowest_unanswered: 3,
-    };
+    let op = OperationId { client: StoreClientId(1), sequence: 2, number: 3, lowest_unanswered: 3 };
     let command = MetaCommand::EndRemoval(AccountId(9));
-    assert_eq!(
-        hex(&IdempotentMetaCommand { op, command }.encode()),
-        "01010203030f09"
-    );
+    assert_eq!(hex(&IdempotentMetaCommand { op, command }.encode()), "01010203030f09");
 }
 
 #[test]
@@ -100,13 +83,7 @@ fn queries_and_answers_of_the_first_release() {
     for (query, golden) in [
         (MetaQuery::Shards, "0007"),
         (MetaQuery::Setting("x".to_owned()), "00080178"),
-        (
-            MetaQuery::Removals {
-                after: None,
-                limit: 10,
-            },
-            "0009000a",
-        ),
+        (MetaQuery::Removals { after: None, limit: 10 }, "0009000a"),
     ] {
         assert_eq!(hex(&query.encode()), golden, "{query:?}");
         assert_eq!(MetaQuery::decode(&bytes(golden)), Ok(query));
@@ -136,38 +113,23 @@ fn new_variants_come_behind_the_old_ones() {
     assert!(
         MetaAnswer::IsJoinTokenValid(true).encode()[1] > MetaAnswer::SlotMove(None).encode()[1]
     );
-    let lets_in = MetaQuery::IsJoinTokenValid {
-        secret_hash: [0; 32],
-        node: NodeId(1),
-    };
+    let lets_in = MetaQuery::IsJoinTokenValid { secret_hash: [0; 32], node: NodeId(1) };
     assert!(lets_in.encode()[1] > MetaQuery::SlotMove.encode()[1]);
-    let code = MetaCommand::UseRecoveryCode {
-        account: AccountId(1),
-        code_hash: [0; 32],
-    };
+    let code = MetaCommand::UseRecoveryCode { account: AccountId(1), code_hash: [0; 32] };
     assert_eq!(code.encode()[1], 44);
     assert_eq!(MetaQuery::SecondFactor(AccountId(1)).encode()[1], 23);
     assert_eq!(MetaAnswer::SecondFactor(None).encode()[1], 21);
     assert_eq!(MetaCommand::RevokeSessions(AccountId(1)).encode()[1], 45);
     assert_eq!(MetaCommand::RecheckSessions(AccountId(1)).encode()[1], 46);
     assert_eq!(MetaQuery::Revocations { after: None }.encode()[1], 24);
-    assert!(
-        MetaQuery::SlotMap.encode()[1] > 9,
-        "the first release had ten queries"
-    );
-    assert!(
-        MetaAnswer::SlotMap(None).encode()[1] > 8,
-        "and nine answers"
-    );
+    assert!(MetaQuery::SlotMap.encode()[1] > 9, "the first release had ten queries");
+    assert!(MetaAnswer::SlotMap(None).encode()[1] > 8, "and nine answers");
 }
 
 #[test]
 fn shared_scripts_keep_their_format() {
     let (name, text) = ("a".to_owned(), b"k".to_vec());
-    let script = mailrook_meta::SharedScript {
-        name: name.clone(),
-        text: text.clone(),
-    };
+    let script = mailrook_meta::SharedScript { name: name.clone(), text: text.clone() };
     assert_eq!(hex(&mailrook_kv::encode(&script)), "0161016b");
     let put = MetaCommand::PutSharedScript {
         domain: Some(Domain::parse("a.test").unwrap()),
@@ -247,16 +209,10 @@ fn alias_domains_and_renames_keep_their_format() {
     let [a, b] = ["a.test", "b.test"].map(|name| move || Domain::parse(name).unwrap());
     for (command, golden) in [
         (
-            MetaCommand::AddDomainAlias {
-                alias: a(),
-                primary: b(),
-            },
+            MetaCommand::AddDomainAlias { alias: a(), primary: b() },
             "003806612e7465737406622e74657374",
         ),
-        (
-            MetaCommand::RenameDomain { from: a(), to: b() },
-            "003906612e7465737406622e74657374",
-        ),
+        (MetaCommand::RenameDomain { from: a(), to: b() }, "003906612e7465737406622e74657374"),
         (
             MetaCommand::RenameAccountWithAlias {
                 from: address("u@a.test"),
@@ -329,10 +285,7 @@ fn transactions_keep_their_format() {
     let targets = vec![AliasTarget::Account(account), AliasTarget::Address(a())];
     let command = MetaCommand::Transact {
         epoch_before: 2,
-        transactions: vec![Transaction(vec![Edit::AddAlias {
-            address: a(),
-            targets,
-        }])],
+        transactions: vec![Transaction(vec![Edit::AddAlias { address: a(), targets }])],
     };
     let golden = "003b02010109087540612e7465737402000701087540612e74657374";
     assert_eq!(hex(&command.encode()), golden);
@@ -344,19 +297,9 @@ fn transactions_keep_their_format() {
 
     let key = || PolicyKey::of(PolicyKind::LDAP_LINK, PolicySubject::Site);
     let edits = [
-        Edit::ExpectAccount {
-            account,
-            credentials_version: 1,
-        },
-        Edit::ExpectPolicy {
-            key: key(),
-            value: None,
-        },
-        Edit::ChangePolicy(PolicyChange {
-            key: key(),
-            version_before: None,
-            value: None,
-        }),
+        Edit::ExpectAccount { account, credentials_version: 1 },
+        Edit::ExpectPolicy { key: key(), value: None },
+        Edit::ChangePolicy(PolicyChange { key: key(), version_before: None, value: None }),
         Edit::AddAccount {
             account: new_account(),
             home: AccountHome::Here,
@@ -364,35 +307,14 @@ fn transactions_keep_their_format() {
             policies: Vec::new(),
         },
         Edit::RenameAccount { account, to: a() },
-        Edit::SetEnabled {
-            account,
-            enabled: true,
-        },
-        Edit::SetStorageQuota {
-            account,
-            bytes: None,
-        },
-        Edit::PutCredential {
-            account,
-            credential: Credential::ldap("1"),
-        },
-        Edit::RemoveCredential {
-            account,
-            name: String::new(),
-        },
-        Edit::AddAlias {
-            address: a(),
-            targets: Vec::new(),
-        },
-        Edit::SetTargets {
-            address: a(),
-            targets: Vec::new(),
-        },
+        Edit::SetEnabled { account, enabled: true },
+        Edit::SetStorageQuota { account, bytes: None },
+        Edit::PutCredential { account, credential: Credential::ldap("1") },
+        Edit::RemoveCredential { account, name: String::new() },
+        Edit::AddAlias { address: a(), targets: Vec::new() },
+        Edit::SetTargets { address: a(), targets: Vec::new() },
         Edit::RenameAlias { from: a(), to: a() },
-        Edit::RemoveAlias {
-            address: a(),
-            successor: None,
-        },
+        Edit::RemoveAlias { address: a(), successor: None },
     ];
     let tags = edits.map(|edit| mailrook_kv::encode(&edit)[0]);
     assert_eq!(tags.to_vec(), Vec::from_iter(0..13));
@@ -406,14 +328,8 @@ fn ldap_credential() {
     assert_eq!(credential.ldap_id(), Some("0a-1b"));
     assert!(credential.foreign() == Some(ForeignPassword::Ldap("0a-1b".to_owned())));
     assert!(!credential.is_inherited());
-    let new = NewAccount {
-        credential: Some(credential),
-        ..new_account()
-    };
-    assert_eq!(
-        MetaCommand::AddAccount(new).required_feature(),
-        Feature::ForeignPasswords
-    );
+    let new = NewAccount { credential: Some(credential), ..new_account() };
+    assert_eq!(MetaCommand::AddAccount(new).required_feature(), Feature::ForeignPasswords);
 }
 
 #[test]
@@ -421,9 +337,6 @@ fn account_replacement_keeps_its_format() {
     let [address, target] = ["a@b.test", "c@b.test"].map(|text| Address::parse(text).unwrap());
     let targets = vec![target];
     let command = MetaCommand::ReplaceAccount { address, targets };
-    assert_eq!(
-        hex(&command.encode()),
-        "003e086140622e7465737401086340622e74657374"
-    );
+    assert_eq!(hex(&command.encode()), "003e086140622e7465737401086340622e74657374");
     assert_eq!(command.required_feature().level(), 15);
 }

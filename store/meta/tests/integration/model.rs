@@ -31,10 +31,7 @@ impl Model {
     fn base(&self, address: &str) -> Option<String> {
         let (local, domain) = split(address);
         let exact = self.accounts.contains_key(address) || self.aliases.contains_key(address);
-        local
-            .split_once('+')
-            .filter(|_| !exact)
-            .map(|(user, _)| format!("{user}@{domain}"))
+        local.split_once('+').filter(|_| !exact).map(|(user, _)| format!("{user}@{domain}"))
     }
 
     fn follow(&self, address: &str, seen: &mut BTreeSet<String>, found: &mut BTreeSet<String>) {
@@ -53,9 +50,7 @@ impl Model {
                 return;
             }
             if let Some(targets) = self.aliases.get(name) {
-                targets
-                    .iter()
-                    .for_each(|target| self.follow(target, seen, found));
+                targets.iter().for_each(|target| self.follow(target, seen, found));
                 return;
             }
         }
@@ -95,20 +90,16 @@ impl Model {
         };
         let mut aliases = self.aliases.clone();
         for targets in aliases.values_mut() {
-            let replaced = targets
-                .iter()
-                .filter_map(|target| match successor(self, target) {
-                    Some(successor) => successor,
-                    None => Some(target.clone()),
-                });
+            let replaced = targets.iter().filter_map(|target| match successor(self, target) {
+                Some(successor) => successor,
+                None => Some(target.clone()),
+            });
             *targets = replaced.collect();
         }
         aliases.retain(|_, targets| !targets.is_empty());
         let mut domains = self.domains.clone();
         for catch_all in domains.values_mut() {
-            if let Some(successor) = catch_all
-                .as_deref()
-                .and_then(|target| successor(self, target))
+            if let Some(successor) = catch_all.as_deref().and_then(|target| successor(self, target))
             {
                 *catch_all = successor;
             }
@@ -128,8 +119,7 @@ impl Model {
                 self.domains.remove(domain.as_str());
             }
             (MetaCommand::SetCatchAll { domain, target }, _) => {
-                self.domains
-                    .insert(domain.to_string(), target.as_ref().map(text));
+                self.domains.insert(domain.to_string(), target.as_ref().map(text));
             }
             (MetaCommand::AddAccount(new), MetaReply::Account(record)) => {
                 self.accounts.insert(text(&new.address), record.id.0);
@@ -144,10 +134,7 @@ impl Model {
                 self.accounts.insert(text(to), id);
             }
             (MetaCommand::AddAlias { address, targets }, _) => {
-                self.aliases
-                    .entry(text(address))
-                    .or_default()
-                    .extend(targets.iter().map(text));
+                self.aliases.entry(text(address)).or_default().extend(targets.iter().map(text));
             }
             (MetaCommand::RemoveAlias { address, targets }, _) => {
                 let left = self.aliases.get_mut(&text(address)).unwrap();
@@ -167,11 +154,7 @@ fn any_domain() -> impl Strategy<Value = Domain> {
 
 fn any_address() -> impl Strategy<Value = Address> {
     (0..LOCALS.len(), 0..DOMAINS.len(), any::<bool>()).prop_map(|(local, domain, loud)| {
-        let local = if loud {
-            LOCALS[local].to_uppercase()
-        } else {
-            LOCALS[local].to_owned()
-        };
+        let local = if loud { LOCALS[local].to_uppercase() } else { LOCALS[local].to_owned() };
         Address::parse(&format!("{local}@{}", DOMAINS[domain])).unwrap()
     })
 }
@@ -217,12 +200,7 @@ fn apply_entry(store: &MemoryStore, entry: &[u8]) -> (MetaReply, bool) {
 
 /// Operation `n` of one sequence without acknowledged replies.
 fn operation(n: u64, command: &MetaCommand) -> Vec<u8> {
-    let op = OperationId {
-        client: StoreClientId(1),
-        sequence: 1,
-        number: n,
-        lowest_unanswered: 1,
-    };
+    let op = OperationId { client: StoreClientId(1), sequence: 1, number: n, lowest_unanswered: 1 };
     let command = command.clone();
     IdempotentMetaCommand { op, command }.encode()
 }
@@ -230,19 +208,9 @@ fn operation(n: u64, command: &MetaCommand) -> Vec<u8> {
 fn resolved(store: &MemoryStore, text: &str) -> Option<BTreeSet<String>> {
     let address = Address::parse(text).unwrap();
     match answer_query(&store.snapshot(), 0, &MetaQuery::Resolve(address)).unwrap() {
-        MetaAnswer::Resolution(RecipientResolution::Local {
-            accounts,
-            elsewhere,
-            ..
-        }) => {
-            let accounts = accounts
-                .iter()
-                .map(|target| format!("#{}", target.account.0));
-            Some(
-                accounts
-                    .chain(elsewhere.iter().map(|a| a.to_lowercase().to_string()))
-                    .collect(),
-            )
+        MetaAnswer::Resolution(RecipientResolution::Local { accounts, elsewhere, .. }) => {
+            let accounts = accounts.iter().map(|target| format!("#{}", target.account.0));
+            Some(accounts.chain(elsewhere.iter().map(|a| a.to_lowercase().to_string())).collect())
         }
         MetaAnswer::Resolution(RecipientResolution::NoSuchUser) => Some(BTreeSet::new()),
         _ => None,

@@ -141,14 +141,12 @@ fn clusters() -> impl Strategy<Value = (BTreeSet<ShardId>, Vec<AccountUsage>)> {
     (1..12_u32).prop_flat_map(|shards| {
         let one = (1..=shards, amount(50 * MB), amount(500));
         collection::vec(one, 0..120).prop_map(move |all| {
-            let accounts = (1..)
-                .zip(all)
-                .map(|(id, (shard, bytes, load))| AccountUsage {
-                    account: AccountId(id),
-                    shard: ShardId(shard),
-                    bytes,
-                    load,
-                });
+            let accounts = (1..).zip(all).map(|(id, (shard, bytes, load))| AccountUsage {
+                account: AccountId(id),
+                shard: ShardId(shard),
+                bytes,
+                load,
+            });
             ((1..=shards).map(ShardId).collect(), accounts.collect())
         })
     })

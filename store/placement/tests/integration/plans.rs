@@ -35,9 +35,7 @@ fn view(count: u64, groups: &[&str]) -> PlacementInput {
         masked_faults: MaskedFaults::default(),
         leader_preference: LeaderPreference::default(),
         nodes: (1..=count).map(node).collect(),
-        groups: groups
-            .map(|(at, text)| group(u32::try_from(at).unwrap() + 1, text))
-            .collect(),
+        groups: groups.map(|(at, text)| group(u32::try_from(at).unwrap() + 1, text)).collect(),
     }
 }
 
@@ -68,10 +66,7 @@ fn group(shard: u32, text: &str) -> PlacementGroup {
         group.assigned_nodes.push(node);
         match part {
             0 => group.voters.push(node),
-            1 => group.learners.push(PlacementLearner {
-                node,
-                caught_up: !filling,
-            }),
+            1 => group.learners.push(PlacementLearner { node, caught_up: !filling }),
             _ => {}
         }
         if word.ends_with('*') {
@@ -109,10 +104,7 @@ fn planned(view: &PlacementInput) -> Vec<String> {
 }
 
 fn reasons(view: &PlacementInput) -> Vec<String> {
-    plan(view)
-        .into_iter()
-        .map(|planned| planned.reason)
-        .collect()
+    plan(view).into_iter().map(|planned| planned.reason).collect()
 }
 
 #[test]
@@ -127,10 +119,7 @@ fn single_voter_becomes_three_at_once() {
     assert!(planned(&view(3, &["1* + 2 3(filling)"])).is_empty());
     let ready = view(3, &["1* + 2 3"]);
     assert_eq!(planned(&ready), ["1: vote 1 2 3"]);
-    assert_eq!(
-        reasons(&ready),
-        ["mail2, mail3 caught up and can be promoted to voter"]
-    );
+    assert_eq!(reasons(&ready), ["mail2, mail3 caught up and can be promoted to voter"]);
     assert!(planned(&view(3, &["1* 2 3"])).is_empty());
 }
 
@@ -141,10 +130,7 @@ fn absent_node_is_replaced_only_after_a_delay() {
     assert!(planned(&away).is_empty());
     let poor = &under_replicated_groups(&away)[0];
     assert_eq!((poor.replicas_available, poor.replicas_wanted), (2, 3));
-    assert_eq!(
-        poor.reason,
-        "mail3 is unreachable, and will be replaced after 10 min of downtime"
-    );
+    assert_eq!(poor.reason, "mail3 is unreachable, and will be replaced after 10 min of downtime");
     // A node without a replacement may keep its replica.
     for other in [NodePlacementState::Removed, NodePlacementState::Draining] {
         node(&mut away, 4).state = other;
@@ -158,10 +144,7 @@ fn absent_node_is_replaced_only_after_a_delay() {
     node(&mut away, 3).unreachable_for_ms = Some(HEAL_AFTER_MS);
     assert_eq!(planned(&away), ["1: add 4"]);
     assert_eq!(reasons(&away), ["mail4 replaces mail3, which is lost"]);
-    assert_eq!(
-        under_replicated_groups(&away)[0].reason,
-        "mail4 will receive a replica next"
-    );
+    assert_eq!(under_replicated_groups(&away)[0].reason, "mail4 will receive a replica next");
     away.groups = vec![group(1, "1* 2 3 + 4")];
     assert_eq!(planned(&away), ["1: vote 1 2 4"]);
     away.groups = vec![group(1, "1* 2 4 + 3")];
@@ -174,15 +157,9 @@ fn absent_node_is_replaced_only_after_a_delay() {
 fn voter_is_not_removed_without_a_replacement() {
     let mut gone = view(3, &["1* 2 3"]);
     node(&mut gone, 3).unreachable_for_ms = Some(HEAL_AFTER_MS);
-    assert!(
-        planned(&gone).is_empty(),
-        "1 alone would be no copy of anything"
-    );
+    assert!(planned(&gone).is_empty(), "1 alone would be no copy of anything");
     assert_eq!(stuck_replicas(&gone)[0].node, NodeId(3));
-    assert_eq!(
-        under_replicated_groups(&gone)[0].reason,
-        "only 2 nodes can hold a replica"
-    );
+    assert_eq!(under_replicated_groups(&gone)[0].reason, "only 2 nodes can hold a replica");
     let mut five = view(5, &["1* 2 3 4 5"]);
     five.replicas_wanted = 5;
     for id in [4, 5] {
@@ -266,10 +243,7 @@ fn full_disk_gets_no_new_replica() {
     node(&mut grows, 2).disk_full = true;
     assert_eq!(planned(&grows), ["1: add 3"]);
     grows.groups = vec![group(1, "1* + 2 3")];
-    assert!(
-        planned(&grows).is_empty(),
-        "2 could not keep what it votes for"
-    );
+    assert!(planned(&grows).is_empty(), "2 could not keep what it votes for");
 }
 
 #[test]
@@ -286,21 +260,14 @@ fn replicas_prefer_other_zones_then_emptier_nodes() {
     for id in [1, 2, 3] {
         node(&mut zones, id).zone = "rack-a".to_owned();
     }
-    assert_eq!(
-        planned(&zones)[0],
-        "3: add 4",
-        "another zone, though it has more"
-    );
+    assert_eq!(planned(&zones)[0], "3: add 4", "another zone, though it has more");
 
     let mut better = view(4, &["1* 2 3"]);
     for id in [1, 2, 3] {
         node(&mut better, id).zone = "rack-a".to_owned();
     }
     assert_eq!(planned(&better), ["1: add 4"]);
-    assert_eq!(
-        reasons(&better),
-        ["mail4 replaces mail1, to spread replicas across zones"]
-    );
+    assert_eq!(reasons(&better), ["mail4 replaces mail1, to spread replicas across zones"]);
     better.groups = vec![group(1, "1* 2 3 + 4")];
     assert_eq!(planned(&better), ["1: lead 2"], "1 is the one to go");
     better.groups = vec![group(1, "1 2* 3 + 4")];
@@ -360,10 +327,7 @@ fn node_capacity_is_limited() {
     let mut small = view(3, &["1 2* 3", "1*"]);
     small.groups_per_node_max = 1;
     assert!(planned(&small).is_empty());
-    assert_eq!(
-        under_replicated_groups(&small)[0].reason,
-        "only one node can hold a replica"
-    );
+    assert_eq!(under_replicated_groups(&small)[0].reason, "only one node can hold a replica");
 }
 
 #[test]
@@ -405,14 +369,7 @@ fn status_reports_the_effect_of_the_next_failure() {
     let mut cluster = view(3, &["1* 2 3", "1*", "1* + 2"]);
     let losing: Vec<_> = node_loss_impacts(&cluster)
         .into_iter()
-        .map(|(node, c)| {
-            (
-                node.0,
-                c.without_quorum.len(),
-                c.without_copy.len(),
-                c.elections,
-            )
-        })
+        .map(|(node, c)| (node.0, c.without_quorum.len(), c.without_copy.len(), c.elections))
         .collect();
     assert_eq!(losing, [(1, 2, 1, 1), (2, 0, 0, 0), (3, 0, 0, 0)]);
     node(&mut cluster, 3).unreachable_for_ms = Some(1);
@@ -429,8 +386,7 @@ fn nodes_without_space_do_not_count_for_new_mail() {
     node(&mut cluster, 3).disk_full = true;
     let losing = |cluster: &PlacementInput| -> Vec<_> {
         let all = node_loss_impacts(cluster).into_iter();
-        all.map(|(node, c)| (node.0, c.without_quorum.len(), c.without_room.len()))
-            .collect()
+        all.map(|(node, c)| (node.0, c.without_quorum.len(), c.without_room.len())).collect()
     };
     assert_eq!(losing(&cluster), [(1, 0, 1), (2, 0, 1), (3, 0, 0)]);
     cluster.groups[0].lagging_voters = vec![NodeId(3)];
@@ -468,10 +424,7 @@ fn fatal_zones(cluster: &PlacementInput) -> Vec<&str> {
 #[test]
 fn a_zone_with_a_majority_is_forecast() {
     let groups = ["1* 2 3"];
-    assert_eq!(
-        fatal_zones(&sites(&["east", "east", "west"], &groups)),
-        ["east"]
-    );
+    assert_eq!(fatal_zones(&sites(&["east", "east", "west"], &groups)), ["east"]);
     assert!(fatal_zones(&sites(&["east", "west", "far"], &groups)).is_empty());
     assert!(zone_loss_impacts(&sites(&["", "", ""], &groups)).is_empty());
     assert!(zone_loss_impacts(&sites(&["east"], &["1*"])).is_empty());
@@ -485,15 +438,11 @@ fn a_zone_with_a_majority_is_forecast() {
 fn the_only_relay_is_a_single_point_of_failure() {
     let fatal_nodes = |cluster: &PlacementInput| -> Vec<u64> {
         let all = node_loss_impacts(cluster).into_iter();
-        all.filter(|(_, lost)| !lost.without_quorum.is_empty())
-            .map(|(node, _)| node.0)
-            .collect()
+        all.filter(|(_, lost)| !lost.without_quorum.is_empty()).map(|(node, _)| node.0).collect()
     };
     let mut cluster = view(4, &["1* 2 3"]);
     let faults = &mut cluster.masked_faults;
-    faults.relays = (1..=3)
-        .map(|id| (NodeId(id), format!("rack-{id}")))
-        .collect();
+    faults.relays = (1..=3).map(|id| (NodeId(id), format!("rack-{id}"))).collect();
     faults.broken_links.insert((NodeId(3), NodeId(1)));
     assert_eq!(fatal_nodes(&cluster), [2]);
     assert_eq!(fatal_zones(&cluster), ["rack-2"]);
@@ -517,9 +466,7 @@ fn the_last_intact_replica_is_not_dispensable() {
         let damaged = damaged.iter().map(|id| (ShardId(1), NodeId(*id)));
         cluster.masked_faults.damaged_replicas = damaged.collect();
         let all = node_loss_impacts(&cluster).into_iter();
-        all.filter(|(_, lost)| !lost.without_copy.is_empty())
-            .map(|(node, _)| node.0)
-            .collect()
+        all.filter(|(_, lost)| !lost.without_copy.is_empty()).map(|(node, _)| node.0).collect()
     };
     assert!(last_replicas("1* 2 3", &[3]).is_empty());
     assert_eq!(last_replicas("1* 2 3", &[1, 3]), [2]);
@@ -546,11 +493,7 @@ fn a_replica_that_cannot_write_counts_as_lost() {
             .collect();
         assert_eq!(fatal, [1, 2], "fault {at}");
         assert_eq!(fatal_zones(&cluster), ["rack-1", "rack-2"], "fault {at}");
-        assert_eq!(
-            groups_unwritable_without(&cluster, NodeId(2)),
-            [ShardId(1)],
-            "fault {at}"
-        );
+        assert_eq!(groups_unwritable_without(&cluster, NodeId(2)), [ShardId(1)], "fault {at}");
         assert!(groups_unwritable_without(&cluster, NodeId(3)).is_empty());
     }
 }
@@ -567,10 +510,7 @@ fn a_drain_does_not_leave_a_majority_of_full_disks() {
         node(&mut cluster, id).disk_full = true;
     }
     assert!(planned(&cluster).is_empty());
-    let stuck: Vec<u64> = stuck_replicas(&cluster)
-        .iter()
-        .map(|stuck| stuck.node.0)
-        .collect();
+    let stuck: Vec<u64> = stuck_replicas(&cluster).iter().map(|stuck| stuck.node.0).collect();
     assert_eq!(stuck, [4, 5]);
     let reason = &stuck_replicas(&cluster)[0].reason;
     let expected = "mail4 is being drained, but writes would stop without it";
@@ -608,10 +548,7 @@ fn leaders_return_to_the_preferred_zone_once_it_is_stable() {
     cluster.leader_preference.zone = Some("east".to_owned());
     assert_eq!(planned(&cluster), ["2: lead 1"], "the meta group goes last");
     let mut flapping = cluster.clone();
-    flapping
-        .leader_preference
-        .recently_returned
-        .insert(NodeId(1));
+    flapping.leader_preference.recently_returned.insert(NodeId(1));
     assert!(planned(&flapping).is_empty());
     cluster.groups[1].leader = Some(NodeId(1));
     assert_eq!(planned(&cluster), ["0: lead 1"]);
@@ -622,10 +559,7 @@ fn leaders_return_to_the_preferred_zone_once_it_is_stable() {
     behind.groups[0].lagging_voters = vec![NodeId(1)];
     assert!(planned(&behind).is_empty());
     cluster.groups[0].leader = Some(NodeId(1));
-    assert!(
-        planned(&cluster).is_empty(),
-        "balance takes no leader out of the zone"
-    );
+    assert!(planned(&cluster).is_empty(), "balance takes no leader out of the zone");
 }
 
 #[test]
@@ -670,15 +604,8 @@ fn rebuild_is_promised_only_with_a_quorum_and_a_node_for_it() {
             && (faults.contains(&"stopped") || (faults.contains(&"down") && nodes == 4));
         let missing = &under_replicated_groups(&cluster)[0];
         let context = format!("{faults:?} of {nodes}: {missing:?}");
-        assert_eq!(
-            missing.advice.contains("automatically"),
-            is_rebuilt,
-            "{context}"
-        );
-        assert!(
-            !missing.advice.is_empty() && !missing.reason.contains("mail1"),
-            "{context}"
-        );
+        assert_eq!(missing.advice.contains("automatically"), is_rebuilt, "{context}");
+        assert!(!missing.advice.is_empty() && !missing.reason.contains("mail1"), "{context}");
     }
 }
 
@@ -692,16 +619,10 @@ fn last_replica_with_working_tables_leads_and_is_not_dispensable() {
     assert_eq!(planned(&cluster), [""; 0]);
     let impacts = node_loss_impacts(&cluster);
     assert_eq!(impacts[&NodeId(1)].without_copy.len(), 2);
-    assert!(
-        impacts[&NodeId(2)].without_quorum.is_empty(),
-        "their logs still count"
-    );
+    assert!(impacts[&NodeId(2)].without_quorum.is_empty(), "their logs still count");
     assert_eq!(groups_unwritable_without(&cluster, NodeId(1)).len(), 2);
     let missing = &under_replicated_groups(&cluster)[0];
-    assert_eq!(
-        missing.advice,
-        "Keep mail1 running as the source for the repair."
-    );
+    assert_eq!(missing.advice, "Keep mail1 running as the source for the repair.");
 
     cluster.replicas_wanted = 1;
     node(&mut cluster, 1).state = NodePlacementState::Draining;
@@ -765,9 +686,7 @@ fn with_log_only(nodes: u64, group: &str, failed: &[u64]) -> PlacementInput {
 fn node_with_the_only_working_tables_is_named_despite_damage_or_lag() {
     let named = |cluster: &PlacementInput| -> Vec<u64> {
         let all = node_loss_impacts(cluster).into_iter();
-        all.filter(|(_, lost)| !lost.without_copy.is_empty())
-            .map(|(node, _)| node.0)
-            .collect()
+        all.filter(|(_, lost)| !lost.without_copy.is_empty()).map(|(node, _)| node.0).collect()
     };
     let mut three = with_log_only(3, "1* 2 3", &[2, 3]);
     three.masked_faults.damaged_replicas = [(ShardId(1), NodeId(1))].into();
@@ -820,15 +739,9 @@ fn node_is_replaceable_only_if_gone_and_not_needed() {
     let shard = ShardId(1);
     for id in [1, 2] {
         assert_eq!(obstacle(&input), None);
-        input
-            .masked_faults
-            .damaged_replicas
-            .insert((shard, NodeId(id)));
+        input.masked_faults.damaged_replicas.insert((shard, NodeId(id)));
     }
-    assert_eq!(
-        obstacle(&input),
-        Some(ReplacementObstacle::NoIntactReplica(shard))
-    );
+    assert_eq!(obstacle(&input), Some(ReplacementObstacle::NoIntactReplica(shard)));
     input.groups[0].stopped_replicas.push(NodeId(2));
     assert_eq!(obstacle(&input), Some(ReplacementObstacle::NoQuorum(shard)));
     for text in ["3 + 1", "- 3"] {

@@ -52,9 +52,8 @@ fn fewest(counts: &[usize]) -> usize {
 
 #[test]
 fn slots_move_to_added_shards() {
-    let mut owners: Owners = (0..4096)
-        .map(|slot| (slot, ShardId(u32::from(slot) % 2 + 1)))
-        .collect();
+    let mut owners: Owners =
+        (0..4096).map(|slot| (slot, ShardId(u32::from(slot) % 2 + 1))).collect();
     let all = shards(1..=5);
     assert_eq!(count_misplaced_slots(&owners, &all), 4096 - 820 - 819);
     let moved = settle(&mut owners, &all, 16);
@@ -67,9 +66,7 @@ fn slots_move_to_added_shards() {
 
 #[test]
 fn unavailable_shards_are_left_out() {
-    let owners: Owners = (0..12)
-        .map(|slot| (slot, ShardId(u32::from(slot) % 2 + 1)))
-        .collect();
+    let owners: Owners = (0..12).map(|slot| (slot, ShardId(u32::from(slot) % 2 + 1))).collect();
     let all = shards(1..=4);
     let next = |able: &[u32]| plan_slot_move(&owners, &all, &shards(able.iter().copied()), 10);
     assert_eq!(next(&[1, 2]), None, "those who lack cannot get");

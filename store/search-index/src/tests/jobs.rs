@@ -32,10 +32,7 @@ async fn jobs_index_new_mail_in_batches_and_then_rest() {
     let status = rig.index.status();
     assert_eq!((status.backlog, status.indexed_messages), (0, 30));
     assert!(rig.files().len() <= 6, "{:?}", rig.files());
-    let sizes = rig
-        .files()
-        .into_iter()
-        .map(|file| fs::metadata(file).unwrap().len());
+    let sizes = rig.files().into_iter().map(|file| fs::metadata(file).unwrap().len());
     assert_eq!(status.bytes[0] + status.bytes[1], sizes.sum::<u64>());
     let visits = rig.host.visits.load(Relaxed);
     sleep(MINUTE * 60).await;
@@ -47,9 +44,7 @@ async fn lookup_after_a_crash_needs_no_body() {
     let mut rig = Rig::new().await;
     let first = rig.append(&message("needle", None));
     // Gaps above 127 take two bytes.
-    let hay: Vec<_> = (0..130)
-        .map(|_| rig.append(&message("hay", None)))
-        .collect();
+    let hay: Vec<_> = (0..130).map(|_| rig.append(&message("hay", None))).collect();
     let last = rig.append(&message("needle", Some("thread")));
     rig.settle().await;
     rig.restore(&rig.snapshot(), false);
@@ -69,20 +64,14 @@ async fn checkpoint_defers_reading_old_records_until_after_a_search() {
     }
     rig.settle().await;
     let uids = UidSet::from_range(Uid::MIN..=Uid::MIN);
-    rig.change(AccountOperation::Remove {
-        mailbox: INBOX,
-        uids,
-    });
+    rig.change(AccountOperation::Remove { mailbox: INBOX, uids });
     let newest = rig.append(&message("new needle", None));
     rig.crash().await;
     // Only a read of the old records can tell that the oldest message is gone.
     for expected in [Some(true), None] {
         rig.settle().await;
         let found = rig.find("needle", false).await;
-        assert_eq!(
-            [oldest, newest].map(|id| found.decide(0, id)),
-            [expected, Some(true)]
-        );
+        assert_eq!([oldest, newest].map(|id| found.decide(0, id)), [expected, Some(true)]);
     }
 }
 
@@ -139,10 +128,7 @@ async fn unreadable_message_is_left_to_the_scan() {
     let intact = rig.append(&message("needle", None));
     rig.settle().await;
     let found = rig.find("needle", false).await;
-    assert_eq!(
-        [lost, intact].map(|id| found.decide(0, id)),
-        [None, Some(true)]
-    );
+    assert_eq!([lost, intact].map(|id| found.decide(0, id)), [None, Some(true)]);
 }
 
 #[tokio::test(start_paused = true)]
@@ -150,10 +136,9 @@ async fn full_disk_and_broken_extractor_are_reported_until_they_end() {
     let mut rig = Rig::new().await;
     start_jobs(&rig);
     let host = rig.host.clone();
-    for (fault, cause) in [
-        (&host.is_full, "the disk is nearly full"),
-        (&host.is_extractor_broken, "no child"),
-    ] {
+    for (fault, cause) in
+        [(&host.is_full, "the disk is nearly full"), (&host.is_extractor_broken, "no child")]
+    {
         fault.store(true, Relaxed);
         let id = rig.append(&message("hay", Some(&format!("needle {cause}"))));
         assert!(rig.find("needle", true).await.awaits_extraction(id));
@@ -188,10 +173,7 @@ async fn erasure_removes_the_words_of_expunged_mail_and_removed_accounts() {
         rig.settle().await;
         assert!(all_terms(&rig).contains("secret"));
         let uids = UidSet::from_range(Uid::MIN..=Uid::MIN);
-        rig.change(AccountOperation::Remove {
-            mailbox: INBOX,
-            uids,
-        });
+        rig.change(AccountOperation::Remove { mailbox: INBOX, uids });
         // Each command purges some expunged mail.
         rig.append(&message("later", None));
         rig.host.is_full.store(is_full, Relaxed);
@@ -209,13 +191,7 @@ fn all_terms(rig: &Rig) -> String {
     for path in rig.files() {
         let segment = Segment::open(path, &|_| true).unwrap();
         for offset in segment.block_offsets() {
-            terms.extend(
-                segment
-                    .block(offset)
-                    .unwrap()
-                    .into_iter()
-                    .flat_map(|(term, _)| term),
-            );
+            terms.extend(segment.block(offset).unwrap().into_iter().flat_map(|(term, _)| term));
         }
     }
     String::from_utf8_lossy(&terms).into_owned()

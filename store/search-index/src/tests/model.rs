@@ -101,20 +101,13 @@ fn deliver(rig: &mut Rig, model: &mut Model, random: &mut StdRng) {
     }
     let raw = message(&text, document.as_deref());
     let id = rig.append(&raw).0;
-    let (_, structure) = rig
-        .index
-        .replica(rig.key().0)
-        .message(ACCOUNT, id)
-        .unwrap()
-        .unwrap();
+    let (_, structure) = rig.index.replica(rig.key().0).message(ACCOUNT, id).unwrap().unwrap();
     let mut searched = SearchedText::from_message(raw.as_bytes(), &structure);
     if let Some(document) = &document {
         searched.add_attachment(vec![2], document.clone());
     }
     let keywords = Keyword::parse_all(QUERY, Fields::ALL);
-    let scan = keywords
-        .iter()
-        .map(|keyword| KeywordMatcher::new(keyword).matches(&searched));
+    let scan = keywords.iter().map(|keyword| KeywordMatcher::new(keyword).matches(&searched));
     model.insert(id, (scan.collect(), document));
 }
 
@@ -136,9 +129,7 @@ async fn compare(rig: &Rig, model: &Model, catches_up: bool, context: &str) {
     let mut found = rig.find(QUERY, false).await;
     if catches_up {
         // Checks the checkpoint, which leaves to the scan any old mail that a restore brought back.
-        let step = rig
-            .index
-            .with_account(rig.key(), |account| account.compact(Content::Words));
+        let step = rig.index.with_account(rig.key(), |account| account.compact(Content::Words));
         step.await.unwrap();
         found = rig.find(QUERY, false).await;
     }
@@ -161,10 +152,7 @@ async fn compare(rig: &Rig, model: &Model, catches_up: bool, context: &str) {
         if catches_up {
             assert!(!found.awaits_extraction(id), "{context}: {id:?}");
             assert_eq!(found.decide(0, id), Some(scan[0]), "{context}: {id:?}");
-            let texts = rig
-                .index
-                .answer(rig.key().0, ACCOUNT, WordRequest::Texts(id))
-                .await;
+            let texts = rig.index.answer(rig.key().0, ACCOUNT, WordRequest::Texts(id)).await;
             let expected = Vec::from_iter(document.clone().map(|text| (vec![2_u32], text)));
             assert_eq!(texts, Some(WordReply::Texts(expected)), "{context}: {id:?}");
         }
@@ -174,14 +162,8 @@ async fn compare(rig: &Rig, model: &Model, catches_up: bool, context: &str) {
 fn assert_erased(rig: &Rig, context: &str) {
     let (stored, dir) = (rig.stored(), format!("{}/1", rig.key().0.0));
     for path in rig.files() {
-        assert!(
-            path.parent().unwrap().ends_with(&dir),
-            "{context}: {path:?}"
-        );
+        assert!(path.parent().unwrap().ends_with(&dir), "{context}: {path:?}");
         let segment = Segment::open(path, &|_| true).unwrap();
-        assert!(
-            segment.live.iter().all(|id| stored.contains(&id)),
-            "{context}"
-        );
+        assert!(segment.live.iter().all(|id| stored.contains(&id)), "{context}");
     }
 }

@@ -61,16 +61,11 @@ impl IndexHost for TestHost {
     }
 
     fn spare_bytes(&self) -> u64 {
-        if self.is_full.load(Relaxed) {
-            0
-        } else {
-            u64::MAX
-        }
+        if self.is_full.load(Relaxed) { 0 } else { u64::MAX }
     }
 
     fn activity(&self) -> u64 {
-        self.activity
-            .fetch_add(u64::from(self.is_busy.load(Relaxed)), Relaxed)
+        self.activity.fetch_add(u64::from(self.is_busy.load(Relaxed)), Relaxed)
     }
 
     fn memory_pool(&self) -> &MemoryPool {
@@ -110,12 +105,7 @@ impl Rig {
         let (host, dir) = (Arc::new(TestHost::default()), tempfile::tempdir().unwrap());
         host.shard.store(1, Relaxed);
         let index = WordIndex::new(dir.path().to_owned(), Arc::<TestHost>::clone(&host));
-        let mut rig = Rig {
-            host,
-            index,
-            dir,
-            operations: 0,
-        };
+        let mut rig = Rig { host, index, dir, operations: 0 };
         rig.change(AccountOperation::Account(AccountAdminOperation::Create {
             mailboxes: Vec::new(),
             quota: QuotaLimit::default(),
@@ -136,10 +126,7 @@ impl Rig {
 
     /// Loses everything but the files.
     pub(super) async fn crash(&mut self) {
-        self.index = WordIndex::new(
-            self.dir.path().to_owned(),
-            Arc::<TestHost>::clone(&self.host),
-        );
+        self.index = WordIndex::new(self.dir.path().to_owned(), Arc::<TestHost>::clone(&self.host));
         self.rescan().await;
     }
 
@@ -167,11 +154,7 @@ impl Rig {
             number: self.operations,
             lowest_unanswered: self.operations,
         };
-        let command = ShardCommand::Account(AccountCommand {
-            account: ACCOUNT,
-            op,
-            operation,
-        });
+        let command = ShardCommand::Account(AccountCommand { account: ACCOUNT, op, operation });
         let snapshot = self.snapshot();
         let mut view = WriteOverlay::new(&snapshot as &dyn ReadView);
         let applied = ShardStateMachine.apply(&mut view, 1_700_000_000_000, &command.encode());
@@ -216,12 +199,7 @@ impl Rig {
     /// Does all background work.
     pub(super) async fn settle(&self) {
         for content in Content::ALL {
-            while self
-                .index
-                .background_step(self.key(), content)
-                .await
-                .unwrap()
-            {}
+            while self.index.background_step(self.key(), content).await.unwrap() {}
         }
     }
 

@@ -26,10 +26,7 @@ impl SegmentUids {
 
     /// Empty set in the segment that `uid` belongs to.
     pub fn empty_at(uid: Uid) -> SegmentUids {
-        SegmentUids {
-            first: *SegmentUids::span_of(uid).start(),
-            words: [0; SEGMENT_WORDS],
-        }
+        SegmentUids { first: *SegmentUids::span_of(uid).start(), words: [0; SEGMENT_WORDS] }
     }
 
     /// Number of the segment in its mailbox.
@@ -78,10 +75,7 @@ impl SegmentUids {
     }
 
     pub(super) fn cleared(&self) -> SegmentUids {
-        SegmentUids {
-            first: self.first,
-            words: [0; SEGMENT_WORDS],
-        }
+        SegmentUids { first: self.first, words: [0; SEGMENT_WORDS] }
     }
 
     pub(super) fn offset(&self, uid: u32) -> u16 {

@@ -43,11 +43,7 @@ impl AddressMatcher {
             .flat_map(|part| part.split(|c: char| !c.is_ascii_alphanumeric()))
             .map(TextMatcher::new)
             .collect();
-        Some(AddressMatcher {
-            local,
-            domain,
-            words,
-        })
+        Some(AddressMatcher { local, domain, words })
     }
 
     /// False if the search signature excludes a match.

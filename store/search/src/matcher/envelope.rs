@@ -78,11 +78,7 @@ enum FieldText {
 impl<'e> EnvelopeMatcher<'e> {
     /// Creates a matcher for an envelope. Fields are decoded on first use.
     pub fn new(envelope: &'e Envelope) -> EnvelopeMatcher<'e> {
-        EnvelopeMatcher {
-            envelope,
-            texts: [const { None }; 5],
-            cost: 0,
-        }
+        EnvelopeMatcher { envelope, texts: [const { None }; 5], cost: 0 }
     }
 
     /// True if the field contains the text; `None` if only the raw header can decide.
@@ -110,9 +106,7 @@ impl<'e> EnvelopeMatcher<'e> {
             let mut parts = address.mailbox.iter().chain(&address.host);
             parts.all(|part| part.len() < UNCUT_TEXT_LEN)
         };
-        let found = addresses
-            .iter()
-            .any(|one| is_uncut(one) && wanted.matches(one));
+        let found = addresses.iter().any(|one| is_uncut(one) && wanted.matches(one));
         let whole = addresses.len() < UNCUT_ADDRESS_COUNT && addresses.iter().all(is_uncut);
         (found || whole).then_some(found)
     }
@@ -144,10 +138,7 @@ impl FieldText {
         for address in addresses {
             whole &= append(address, &mut text);
         }
-        FieldText::Present {
-            folded: fold_for_search(&text),
-            whole,
-        }
+        FieldText::Present { folded: fold_for_search(&text), whole }
     }
 }
 
@@ -163,9 +154,7 @@ fn append(address: &HeaderAddress, text: &mut String) -> bool {
         text.push_str(&decode_header(part));
         // The envelope contains no quotes and comments.
         whole &= part.len() < UNCUT_TEXT_LEN
-            && part
-                .iter()
-                .all(|byte| byte.is_ascii_alphanumeric() || b" -_.+=?@".contains(byte));
+            && part.iter().all(|byte| byte.is_ascii_alphanumeric() || b" -_.+=?@".contains(byte));
     };
     if address.name.is_some() {
         part(text, &address.name);

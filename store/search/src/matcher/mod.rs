@@ -104,18 +104,12 @@ impl MessageMatcher {
 
     /// Search key `BODY`.
     pub fn for_body(needle: &str) -> MessageMatcher {
-        MessageMatcher {
-            scope: TextScope::Body,
-            matcher: TextMatcher::new(needle),
-        }
+        MessageMatcher { scope: TextScope::Body, matcher: TextMatcher::new(needle) }
     }
 
     /// Search key `TEXT`.
     pub fn for_text(needle: &str) -> MessageMatcher {
-        MessageMatcher {
-            scope: TextScope::Text,
-            matcher: TextMatcher::new(needle),
-        }
+        MessageMatcher { scope: TextScope::Text, matcher: TextMatcher::new(needle) }
     }
 
     /// Like `TEXT`, but the match must also be in the [`SearchedText`], not in markup or hidden fields.
@@ -128,10 +122,7 @@ impl MessageMatcher {
 
     /// True if the result depends only on a header field.
     pub fn is_for_header(&self) -> bool {
-        matches!(
-            self.scope,
-            TextScope::Field { .. } | TextScope::Addresses(..)
-        )
+        matches!(self.scope, TextScope::Field { .. } | TextScope::Addresses(..))
     }
 
     /// Returns the name of the header field, if the result depends only on that.
@@ -204,10 +195,9 @@ impl MessageMatcher {
     /// Tests a message against its envelope; `None` if that is inconclusive.
     pub fn test_envelope(&self, texts: &mut EnvelopeMatcher<'_>) -> Option<bool> {
         match self.scope {
-            TextScope::Field {
-                envelope: Some(field),
-                ..
-            } => texts.matches_field(field, &self.matcher),
+            TextScope::Field { envelope: Some(field), .. } => {
+                texts.matches_field(field, &self.matcher)
+            }
             TextScope::Addresses(field, ref address) => texts.has_address(field, address),
             _ => None,
         }
@@ -259,7 +249,5 @@ fn is_author_field(name: &str) -> bool {
         "Comments",
         "Keywords",
     ];
-    NAMES
-        .iter()
-        .any(|known| known.eq_ignore_ascii_case(name.trim()))
+    NAMES.iter().any(|known| known.eq_ignore_ascii_case(name.trim()))
 }

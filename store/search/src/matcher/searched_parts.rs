@@ -58,14 +58,9 @@ impl SearchedParts {
     }
 
     /// Total length of all ranges. Every message has at least a header, although it may be empty.
-    #[allow(
-        clippy::len_without_is_empty,
-        reason = "a length in bytes, not of a collection"
-    )]
+    #[allow(clippy::len_without_is_empty, reason = "a length in bytes, not of a collection")]
     pub fn len(&self) -> usize {
-        self.0
-            .last()
-            .map_or(0, |last| (last.at + (last.end - last.start)) as usize)
+        self.0.last().map_or(0, |last| (last.at + (last.end - last.start)) as usize)
     }
 
     /// Maps an offset in the message to one in the bytes read; the end of a range can be mapped as
@@ -82,11 +77,7 @@ impl SearchedParts {
             (Some(start), Some(end)) if start <= end => (start, end),
             _ => (0, 0),
         };
-        let body = if is_searched(part) {
-            range(part.body_start, part.body_end)
-        } else {
-            (0, 0)
-        };
+        let body = if is_searched(part) { range(part.body_start, part.body_end) } else { (0, 0) };
         let header = range(part.header_start, part.body_start);
         // A part without a header or a searched body has an empty range for it, adjacent to the
         // other.
@@ -105,18 +96,12 @@ impl SearchedParts {
 fn collect(part: &BodyPart, ranges: &mut Vec<Range<u32>>) {
     ranges.push(part.header_start..part.body_start);
     if is_searched(part) {
-        debug_assert!(
-            body_range(part).end <= u32::MAX as usize,
-            "offsets have 32 bits"
-        );
+        debug_assert!(body_range(part).end <= u32::MAX as usize, "offsets have 32 bits");
         ranges.push(part.body_start..part.body_end);
     }
     match &part.content {
         PartContent::Multipart(multipart) => {
-            multipart
-                .parts
-                .iter()
-                .for_each(|part| collect(part, ranges));
+            multipart.parts.iter().for_each(|part| collect(part, ranges));
         }
         PartContent::Message { body, .. } => collect(body, ranges),
         PartContent::Text(_) | PartContent::Basic => {}

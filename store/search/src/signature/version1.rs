@@ -78,10 +78,7 @@ fn words(needle: &str) -> (Vec<&str>, Vec<&str>) {
     // Between any two of these a line may have ended.
     let others = others.flat_map(|word| word.split_inclusive(is_script_without_spaces));
     let is_word = |word: &&str| !word.is_empty();
-    (
-        ascii.filter(is_word).collect(),
-        others.filter(is_word).collect(),
-    )
+    (ascii.filter(is_word).collect(), others.filter(is_word).collect())
 }
 
 fn grams(words: &[&str], written: impl Fn(&str) -> String) -> NgramHashes {
@@ -103,9 +100,7 @@ fn half_width(character: char) -> char {
         decompose_compatible(*half, |full| same = full == character);
         same
     };
-    ('\u{ff66}'..='\u{ff9f}')
-        .find(stands_for)
-        .unwrap_or(character)
+    ('\u{ff66}'..='\u{ff9f}').find(stands_for).unwrap_or(character)
 }
 
 /// Returns a word in `encoding` as it was decoded when that charset name was not recognised.
@@ -142,10 +137,7 @@ mod tests {
             ("Ｒｅｐｏｒｔ 2024", "report"),
             ("Большой договор", "ДОГОВОР"),
             ("мои\u{306} договор", "мой договор"),
-            (
-                "&#1076;&#1086;&#1075;&#1086;&#1074;&#1086;&#1088;",
-                "договор",
-            ),
+            ("&#1076;&#1086;&#1075;&#1086;&#1074;&#1086;&#1088;", "договор"),
             ("東京都の日本\r\n語", "日本語"),
             ("日\u{fffd}本", "日本"),
             ("ﾊﾞｽ停", "バス停"),
@@ -167,10 +159,7 @@ mod tests {
     #[test]
     fn what_is_not_there_is_still_passed_over() {
         for needle in ["Kündigung", "quixotry", "договор", "東京", "한글"] {
-            assert!(
-                !may("Just some words, größer als andere; слово, 日本語", needle),
-                "{needle}"
-            );
+            assert!(!may("Just some words, größer als andere; слово, 日本語", needle), "{needle}");
         }
     }
 }

@@ -17,11 +17,7 @@ const MB: usize = 1 << 20;
 const TIME_MAX: Duration = Duration::from_secs(if cfg!(debug_assertions) { 10 } else { 1 });
 
 /// Size of large inputs. They are for release builds; in dev builds a hundredth shows quadratic time as well.
-const LARGE: usize = if cfg!(debug_assertions) {
-    MB / 2
-} else {
-    50 * MB
-};
+const LARGE: usize = if cfg!(debug_assertions) { MB / 2 } else { 50 * MB };
 
 /// Parses and measures. Returns the structure.
 #[track_caller]
@@ -34,11 +30,7 @@ fn within_time(name: &str, raw: &[u8]) -> BodyPart {
     assert!(took < TIME_MAX, "{name}: {took:?}");
     let stored = postcard::to_allocvec(&(&derived.envelope, &derived.structure))
         .expect("plain data serialises");
-    assert!(
-        stored.len() <= limits::STRUCTURE_BYTES_MAX,
-        "{name}: {} bytes",
-        stored.len()
-    );
+    assert!(stored.len() <= limits::STRUCTURE_BYTES_MAX, "{name}: {} bytes", stored.len());
     derived.structure
 }
 
@@ -57,9 +49,7 @@ fn a_hundred_thousand_parts() {
     let raw = format!("{MULTIPART}{}", "--b\r\n\r\nx\r\n".repeat(100_000));
     let root = within_time("100,000 parts", raw.as_bytes());
     assert_eq!(count(&root), limits::PARTS_MAX);
-    let PartContent::Multipart(multipart) = &root.content else {
-        panic!("{root:?}")
-    };
+    let PartContent::Multipart(multipart) = &root.content else { panic!("{root:?}") };
     let last = multipart.parts.last().unwrap();
     assert_eq!(&*last.fields.media_subtype, "octet-stream");
     assert_eq!(last.body_end as usize, raw.len());
@@ -73,10 +63,7 @@ fn parts_without_anything() {
 
 #[test]
 fn ten_thousand_messages_within_each_other() {
-    for header in [
-        "Content-Type: message/rfc822\r\n\r\n",
-        "Content-Type: message/global\n\n",
-    ] {
+    for header in ["Content-Type: message/rfc822\r\n\r\n", "Content-Type: message/global\n\n"] {
         let root = within_time("10,000 messages", header.repeat(10_000).as_bytes());
         assert!(count(&root) <= limits::DEPTH_MAX + 1);
     }
@@ -106,11 +93,7 @@ fn near_delimiters_of_fifty_open_multiparts() {
         let start = cpu_time();
         parse_message(&near);
         // 13 million look-ups, 30 to 60 ns each.
-        assert!(
-            cpu_time() - start < 2 * TIME_MAX,
-            "{:?}",
-            cpu_time() - start
-        );
+        assert!(cpu_time() - start < 2 * TIME_MAX, "{:?}", cpu_time() - start);
     }
 }
 
@@ -124,26 +107,16 @@ fn a_hundred_thousand_address_fields() {
     let groups = "g:".repeat(400_000);
     within_time("groups", format!("To: {groups}\r\n\r\n").as_bytes());
     let words = "a <b@c> ".repeat(100_000);
-    within_time(
-        "addresses without commas",
-        format!("From: {words}\r\n\r\n").as_bytes(),
-    );
+    within_time("addresses without commas", format!("From: {words}\r\n\r\n").as_bytes());
 }
 
 #[test]
 fn ten_thousand_parameters() {
-    let sections: String = (0..10_000)
-        .map(|n| format!(";\r\n name*{n}*=%41"))
-        .collect();
-    within_time(
-        "10,000 sections",
-        format!("Content-Type: a/b{sections}\r\n\r\n").as_bytes(),
-    );
+    let sections: String = (0..10_000).map(|n| format!(";\r\n name*{n}*=%41")).collect();
+    within_time("10,000 sections", format!("Content-Type: a/b{sections}\r\n\r\n").as_bytes());
     let own: String = (0..10_000).map(|n| format!("; n{n}=v")).collect();
-    let root = within_time(
-        "10,000 parameters",
-        format!("Content-Type: a/b{own}\r\n\r\n").as_bytes(),
-    );
+    let root =
+        within_time("10,000 parameters", format!("Content-Type: a/b{own}\r\n\r\n").as_bytes());
     assert_eq!(root.fields.parameters.len(), limits::PARAMETERS_MAX);
     let part = format!("--b\r\nContent-Type: a/b{}\r\n\r\n\r\n", &own[..2000]);
     within_time(
@@ -176,10 +149,7 @@ fn one_byte_again_and_again() {
             } else {
                 text.len().min((LARGE / 4).min(2 * MB))
             };
-            let end = (0..=length)
-                .rev()
-                .find(|&at| text.is_char_boundary(at))
-                .unwrap();
+            let end = (0..=length).rev().find(|&at| text.is_char_boundary(at)).unwrap();
             let raw = [header.as_bytes(), &text.as_bytes()[..end]].concat();
             within_time(&format!("{header:?} and {unit:?}"), &raw);
         }
@@ -190,38 +160,22 @@ fn one_byte_again_and_again() {
             decode_transfer("base64", text.as_bytes()),
             decode_transfer("quoted-printable", text.as_bytes()),
         );
-        assert!(
-            (cpu_time() - start) < 4 * TIME_MAX,
-            "{unit:?}: {:?}",
-            (cpu_time() - start)
-        );
+        assert!((cpu_time() - start) < 4 * TIME_MAX, "{unit:?}: {:?}", (cpu_time() - start));
     }
 }
 
 #[test]
 fn encoded_bodies_of_all_kinds() {
-    for (encoding, unit) in [
-        ("base64", "w6TDpMOk"),
-        ("quoted-printable", "=C3=A4 =\r\n"),
-        ("7bit", "\u{e4} text "),
-    ] {
-        for charset in [
-            "utf-8",
-            "us-ascii",
-            "utf-7",
-            "iso-8859-1",
-            "iso-2022-jp",
-            "gb18030",
-            "utf-16",
-        ] {
+    for (encoding, unit) in
+        [("base64", "w6TDpMOk"), ("quoted-printable", "=C3=A4 =\r\n"), ("7bit", "\u{e4} text ")]
+    {
+        for charset in
+            ["utf-8", "us-ascii", "utf-7", "iso-8859-1", "iso-2022-jp", "gb18030", "utf-16"]
+        {
             let header = format!(
                 "Content-Type: text/plain; charset={charset}\r\nContent-Transfer-Encoding: {encoding}\r\n\r\n"
             );
-            let raw = [
-                header.as_bytes(),
-                unit.repeat(LARGE / unit.len()).as_bytes(),
-            ]
-            .concat();
+            let raw = [header.as_bytes(), unit.repeat(LARGE / unit.len()).as_bytes()].concat();
             let root = within_time(&format!("{encoding} {charset}"), &raw);
             let start = cpu_time();
             assert!(!TextMatcher::new("absent").matches_text(&raw, &root));
@@ -240,17 +194,11 @@ fn a_thousand_parts_with_long_fields_fit_the_bound() {
     let part = format!(
         "--b\r\nContent-ID: <{long}>\r\nContent-Description: {long}\r\nContent-Type: a/b; n={long}\r\n\r\n\r\n"
     );
-    let root = within_time(
-        "long fields",
-        format!("{MULTIPART}{}", part.repeat(990)).as_bytes(),
-    );
+    let root = within_time("long fields", format!("{MULTIPART}{}", part.repeat(990)).as_bytes());
     assert_eq!(count(&root), 991, "texts are cut before parts are");
     let token = "x".repeat(limits::TOKEN_BYTES_MAX);
     let part = format!(
         "--b\r\nContent-Type: {token}/{token}; {token}=a\r\nContent-Disposition: {token}; {token}=a\r\n\r\n\r\n"
     );
-    within_time(
-        "long names",
-        format!("{MULTIPART}{}", part.repeat(990)).as_bytes(),
-    );
+    within_time("long names", format!("{MULTIPART}{}", part.repeat(990)).as_bytes());
 }

@@ -18,14 +18,10 @@ fn found(raw: &[u8], needle: &str) -> [bool; 3] {
         matcher.matches_body(raw, &derived.structure),
         matcher.matches_text(raw, &derived.structure),
     ];
-    for (scope, found) in [SearchScope::Header, SearchScope::Body, SearchScope::Text]
-        .into_iter()
-        .zip(found)
+    for (scope, found) in
+        [SearchScope::Header, SearchScope::Body, SearchScope::Text].into_iter().zip(found)
     {
-        assert!(
-            !found || signature.may_contain(scope, matcher.ngrams()),
-            "{needle} in {scope:?}"
-        );
+        assert!(!found || signature.may_contain(scope, matcher.ngrams()), "{needle} in {scope:?}");
     }
     found
 }
@@ -104,9 +100,7 @@ fn text_is_read_as_it_reads() {
 
 #[test]
 fn every_recipient_is_found() {
-    let to: String = (0..200_000)
-        .map(|n| format!(" user{n}@example.org,\r\n"))
-        .collect();
+    let to: String = (0..200_000).map(|n| format!(" user{n}@example.org,\r\n")).collect();
     let raw = format!("To:{to} last@example.net\r\nSubject: x\r\n\r\nbody").into_bytes();
     let derived = parse_message(&raw);
     let matcher = TextMatcher::new("last@example.net");
@@ -143,13 +137,9 @@ fn a_signature_of_another_version_excludes_nothing() {
     assert_eq!(SearchSignature::from_bytes(bytes.clone()), signature);
     let other_version = [&[bytes[0] + 1], &bytes[1..]].concat();
     assert!(!asked(&[&[1], &bytes[1..]].concat()), "version 1 is known");
-    for damaged in [
-        &b""[..],
-        &bytes[..1],
-        &bytes[..bytes.len() - 1],
-        &other_version,
-        &[1, 200, 200],
-    ] {
+    for damaged in
+        [&b""[..], &bytes[..1], &bytes[..bytes.len() - 1], &other_version, &[1, 200, 200]]
+    {
         assert!(asked(damaged));
     }
 }
@@ -168,10 +158,7 @@ fn version_4_keeps_its_stored_form() {
         16, 0, 144, 0, 0, 0, 0,
     ];
     let stored = [&[4, 6, 6][..], &header[..], &body[..]].concat();
-    assert_eq!(
-        signature(b"Subject: Hi\r\n\r\nHello, world").as_bytes(),
-        &stored[..]
-    );
+    assert_eq!(signature(b"Subject: Hi\r\n\r\nHello, world").as_bytes(), &stored[..]);
     let may_contain = |scope, needle| {
         SearchSignature::bytes_may_contain(&stored, scope, TextMatcher::new(needle).ngrams())
     };
@@ -224,12 +211,7 @@ fn version_2_signatures_exclude_words_of_other_scripts() {
 
 #[test]
 fn a_long_text_is_never_excluded() {
-    let raw = [
-        &b"Subject: x\r\n\r\n"[..],
-        &b"word ".repeat(2 << 20),
-        b"needle",
-    ]
-    .concat();
+    let raw = [&b"Subject: x\r\n\r\n"[..], &b"word ".repeat(2 << 20), b"needle"].concat();
     assert_eq!(found(&raw, "needle"), BODY);
     let scope = SearchScope::Body;
     assert!(signature(&raw).may_contain(scope, TextMatcher::new("absent").ngrams()));
@@ -256,14 +238,8 @@ fn false_positives_on_ordinary_mail() {
         .collect();
     let derived: Vec<_> = mails.iter().map(|raw| parse_message(raw)).collect();
     let signatures: Vec<_> = mails.iter().map(|raw| signature(raw)).collect();
-    let bytes: usize = signatures
-        .iter()
-        .map(|signature| signature.as_bytes().len())
-        .sum();
-    println!(
-        "signature: {} bytes a message of 8 KB",
-        bytes / derived.len()
-    );
+    let bytes: usize = signatures.iter().map(|signature| signature.as_bytes().len()).sum();
+    println!("signature: {} bytes a message of 8 KB", bytes / derived.len());
     for (length, share_max) in [(4, 0.60), (6, 0.30), (8, 0.20), (10, 0.10)] {
         let mut words = crate::support::Words(length as u64 * 77 + 1);
         let (mut passed, mut absent) = (0_u32, 0_u32);
@@ -282,10 +258,7 @@ fn false_positives_on_ordinary_mail() {
             }
         }
         let share = f64::from(passed) / f64::from(absent);
-        println!(
-            "needles of {length} letters: {:.2} % of those without are read",
-            share * 100.0
-        );
+        println!("needles of {length} letters: {:.2} % of those without are read", share * 100.0);
         assert!(share < share_max, "{length}: {share}");
     }
 }
@@ -302,12 +275,6 @@ fn texts_are_listed_by_scope() {
         collect_searchable_text(&raw, &structure, SearchScope::Header),
         ["Subject: a", "To: b"]
     );
-    assert_eq!(
-        collect_searchable_text(&raw, &structure, SearchScope::Body),
-        ["c\r\n"]
-    );
-    assert_eq!(
-        collect_searchable_text(&raw, &structure, SearchScope::Text).len(),
-        3
-    );
+    assert_eq!(collect_searchable_text(&raw, &structure, SearchScope::Body), ["c\r\n"]);
+    assert_eq!(collect_searchable_text(&raw, &structure, SearchScope::Text).len(), 3);
 }

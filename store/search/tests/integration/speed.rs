@@ -24,10 +24,7 @@ fn best(mut work: impl FnMut()) -> Duration {
 }
 
 fn report(name: &str, took: Duration, bytes: usize) {
-    println!(
-        "{name}: {took:?}, {:.0} MB/s",
-        bytes as f64 / took.as_secs_f64() / 1e6
-    );
+    println!("{name}: {took:?}, {:.0} MB/s", bytes as f64 / took.as_secs_f64() / 1e6);
 }
 
 #[test]

@@ -52,10 +52,7 @@ pub(crate) async fn accept_connections(
     listener: TcpListener,
     handlers: RequestHandlers,
 ) {
-    supervise("cluster-listener", || {
-        accept_loop(&shared, &listener, &handlers)
-    })
-    .await;
+    supervise("cluster-listener", || accept_loop(&shared, &listener, &handlers)).await;
 }
 
 async fn accept_loop(
@@ -105,9 +102,8 @@ async fn handle_connection(
 ) -> Result<(), ConnectError> {
     let too_slow = |_| ConnectError::other("handshake timed out");
     let acceptor = shared.tls().acceptor.clone();
-    let first_frame = timeout(HANDSHAKE_TIMEOUT, read_first_frame(acceptor, tcp))
-        .await
-        .map_err(too_slow)?;
+    let first_frame =
+        timeout(HANDSHAKE_TIMEOUT, read_first_frame(acceptor, tcp)).await.map_err(too_slow)?;
     let (mut tls, decoder, frame) = first_frame?;
     let checked = match (frame.kind, peer_certificate(tls.get_ref().1)) {
         (FrameKind::Join, None) => {
@@ -169,9 +165,7 @@ async fn check_hello(
         certified.ok_or("the peer's certificate is not a cluster node certificate")?;
     let peer_hello = NodeHello::decode(frame.body).map_err(|error| error.to_string())?;
     let own_hello = shared.hello(peer_hello.class);
-    peer_hello
-        .negotiate_version(&own_hello, node)
-        .map_err(|error| error.to_string())?;
+    peer_hello.negotiate_version(&own_hello, node).map_err(|error| error.to_string())?;
     if cluster != own_hello.cluster {
         return Err(format!("the peer's certificate is for cluster {cluster:032x}").into());
     }
@@ -184,17 +178,10 @@ async fn check_hello(
     }
     // Check the node's identity and generation first, because a node that is rejected for those
     // reasons must be told so.
-    let (start, introduction) = (
-        peer_hello.start_info.clone(),
-        peer_hello.introduction.clone(),
-    );
-    let admitted = shared
-        .handshake_policy
-        .check_hello(node, start, introduction);
+    let (start, introduction) = (peer_hello.start_info.clone(), peer_hello.introduction.clone());
+    let admitted = shared.handshake_policy.check_hello(node, start, introduction);
     admitted.await?;
-    shared
-        .handshake_policy
-        .check_feature_level(node, peer_hello.feature_level)?;
+    shared.handshake_policy.check_feature_level(node, peer_hello.feature_level)?;
     Ok(peer_hello)
 }
 

@@ -82,18 +82,11 @@ impl AddressCache {
         lookup: impl Future<Output = io::Result<Vec<SocketAddr>>> + Send + 'static,
     ) -> Result<Resolution, String> {
         if let Ok(address) = name.parse::<SocketAddr>() {
-            return Ok(Resolution {
-                addresses: vec![address],
-                stale_because: None,
-            });
+            return Ok(Resolution { addresses: vec![address], stale_because: None });
         }
         let entry = self.entry(name);
         let is_known = !entry.lock().addresses.is_empty();
-        let limit = if is_known {
-            STALE_AFTER
-        } else {
-            LOOKUP_TIMEOUT
-        };
+        let limit = if is_known { STALE_AFTER } else { LOOKUP_TIMEOUT };
         let mut result = start_lookup(&entry, lookup);
         // On a timeout, the channel still holds its initial error.
         let _ = timeout(limit, result.changed()).await;
@@ -101,10 +94,7 @@ impl AddressCache {
         let addresses = entry.lock().addresses.clone();
         match failure.map(|cause| format!("looking up {name}: {cause}")) {
             Some(cause) if addresses.is_empty() => Err(cause),
-            stale_because => Ok(Resolution {
-                addresses,
-                stale_because,
-            }),
+            stale_because => Ok(Resolution { addresses, stale_because }),
         }
     }
 

@@ -45,10 +45,7 @@ impl NodeConnection {
             .send_request(request, permit, response_sender)
             .ok_or_else(|| unsent(self.close_cause()))?;
         // This guard cancels the request when it is dropped, including when this future is dropped.
-        let _pending = PendingRequest {
-            connection: self,
-            id,
-        };
+        let _pending = PendingRequest { connection: self, id };
         match timeout_at(deadline, response).await {
             Ok(Ok(CallResponse::Reply(reply))) => Ok(reply),
             Ok(Ok(CallResponse::Failure(cause))) => Err(NodeCallError::Refused { to, cause }),
@@ -61,11 +58,7 @@ impl NodeConnection {
     async fn acquire_permits(&self, request: &Bytes) -> Option<RequestPermits<'_>> {
         let request_permit = self.requests.acquire().await.ok()?;
         // At most ITEM_BYTES_MAX, which fits.
-        let bytes_permit = self
-            .request_bytes
-            .acquire_many(request.len() as u32)
-            .await
-            .ok()?;
+        let bytes_permit = self.request_bytes.acquire_many(request.len() as u32).await.ok()?;
         let permit = self.outbox.acquire_permit(request.len()).await.ok()?;
         Some((request_permit, bytes_permit, permit))
     }
@@ -91,8 +84,7 @@ impl NodeConnection {
         let id = open_requests.last_id;
         open_requests.calls.insert(id, response_sender);
         // Enqueue under the lock, so that IDs are also in ascending order on the wire.
-        self.outbox
-            .push(Frame::new(FrameKind::Request, id, request), Some(permit));
+        self.outbox.push(Frame::new(FrameKind::Request, id, request), Some(permit));
         Some(id)
     }
 
@@ -124,14 +116,7 @@ struct PendingRequest<'a> {
 
 impl Drop for PendingRequest<'_> {
     fn drop(&mut self) {
-        if self
-            .connection
-            .open_requests
-            .lock()
-            .calls
-            .remove(&self.id)
-            .is_some()
-        {
+        if self.connection.open_requests.lock().calls.remove(&self.id).is_some() {
             let cancel = Frame::new(FrameKind::Cancel, self.id, Bytes::new());
             self.connection.outbox.push(cancel, None);
         }

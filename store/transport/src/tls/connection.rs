@@ -294,9 +294,7 @@ impl NodeConnection {
             // Only the server side reports the rejection. The client side redials, and is rejected
             // again.
             if let Some(request_server) = &self.request_server {
-                request_server
-                    .handshake_policy
-                    .on_rejected(self.peer(), &rejection);
+                request_server.handshake_policy.on_rejected(self.peer(), &rejection);
             }
             return Err(ConnectionEnd::ClosedByPeer(format!(
                 "{}: {rejection}",
@@ -369,9 +367,7 @@ impl NodeConnection {
     ) -> Result<(), ProtocolViolation> {
         let open_requests = self.open_requests.lock();
         if id > open_requests.last_id {
-            return Err(ProtocolViolation(
-                "frame for a stream that was never opened",
-            ));
+            return Err(ProtocolViolation("frame for a stream that was never opened"));
         }
         let Some(stream) = open_requests.streams.get(&id).cloned() else {
             // The stream is already closed locally, but the peer does not know yet.
@@ -414,8 +410,7 @@ impl NodeConnection {
             let permit = permit.ok_or(ProtocolViolation(
                 "it keeps opening streams without reading the responses",
             ))?;
-            self.outbox
-                .push(Frame::new(kind, id, Bytes::new()), Some(permit));
+            self.outbox.push(Frame::new(kind, id, Bytes::new()), Some(permit));
         }
         Ok(())
     }
@@ -439,8 +434,7 @@ impl NodeConnection {
     /// Sends a ping that carries this node's introduction, the opaque data from its handshake
     /// policy.
     pub(crate) fn ping(&self, introduction: Bytes) {
-        self.outbox
-            .push(Frame::new(FrameKind::Ping, 0, introduction), None);
+        self.outbox.push(Frame::new(FrameKind::Ping, 0, introduction), None);
     }
 
     /// Opens a stream and serves it until it ends.
@@ -457,8 +451,7 @@ impl NodeConnection {
             open_requests.last_id += 1;
             let id = open_requests.last_id;
             open_requests.streams.insert(id, Arc::clone(&stream));
-            self.outbox
-                .push(Frame::new(FrameKind::Open, id, request), Some(permit));
+            self.outbox.push(Frame::new(FrameKind::Open, id, request), Some(permit));
             id
         };
         self.run_stream(id, stream, incoming_items, channels).await;
@@ -486,11 +479,7 @@ impl NodeConnection {
         incoming_items: mpsc::UnboundedReceiver<Bytes>,
         channels: StreamChannels,
     ) {
-        let runner = StreamRunner {
-            connection: self,
-            id,
-            state: &stream,
-        };
+        let runner = StreamRunner { connection: self, id, state: &stream };
         runner.run(incoming_items, channels).await;
         self.open_requests.lock().streams.remove(&id);
     }

@@ -118,11 +118,7 @@ pub(crate) async fn maintain_connection(
     peer: Arc<ClusterPeer>,
     class: TrafficClass,
 ) {
-    let manager = ConnectionManager {
-        shared: &shared,
-        peer: &peer,
-        class,
-    };
+    let manager = ConnectionManager { shared: &shared, peer: &peer, class };
     let connecting = supervise("cluster-connection", || async {
         match class {
             TrafficClass::Consensus => manager.stay_connected().await,
@@ -170,8 +166,7 @@ impl ConnectionManager<'_> {
             let connected_at = match dialled {
                 Ok(connection) => {
                     let connected_at = Instant::now();
-                    slot.state
-                        .send_replace(ConnectionState::Up(Arc::clone(&connection)));
+                    slot.state.send_replace(ConnectionState::Up(Arc::clone(&connection)));
                     self.shared.check_trust(&connection);
                     tokio::select! {
                         _ = connection.wait_closed() => {}
@@ -182,8 +177,7 @@ impl ConnectionManager<'_> {
                 }
                 Err(error) => {
                     self.peer.log_connect_error(self.class, &error.to_string());
-                    slot.state
-                        .send_replace(ConnectionState::Failed(error.to_string().into()));
+                    slot.state.send_replace(ConnectionState::Failed(error.to_string().into()));
                     Instant::now()
                 }
             };
@@ -327,10 +321,7 @@ impl ConnectionManager<'_> {
                 }
             };
             if let Some(cause) = ended {
-                self.peer
-                    .slot(self.class)
-                    .state
-                    .send_replace(ConnectionState::Waiting);
+                self.peer.slot(self.class).state.send_replace(ConnectionState::Waiting);
                 self.shared.invalidate_topology();
                 return cause;
             }
@@ -340,14 +331,13 @@ impl ConnectionManager<'_> {
                 SilenceOutcome::Replaced(new) => {
                     // Close the other classes' connections too, because they are stuck in TCP
                     // backoff like the old one.
-                    self.peer
-                        .close_all("unresponsive connection replaced by a new one");
+                    self.peer.close_all("unresponsive connection replaced by a new one");
                     self.set_connected(&new);
                     connection = new;
                 }
-                SilenceOutcome::Broken => self
-                    .peer
-                    .close_all("the connection became unresponsive and was then lost"),
+                SilenceOutcome::Broken => {
+                    self.peer.close_all("the connection became unresponsive and was then lost")
+                }
             }
         }
     }
@@ -449,16 +439,10 @@ mod tests {
     async fn peers_are_pinged_together_and_never_later() {
         let origin = Instant::now();
         for _ in 0..4 {
-            assert_eq!(
-                next_ping_time(origin, PING_INTERVAL),
-                origin + PING_INTERVAL
-            );
+            assert_eq!(next_ping_time(origin, PING_INTERVAL), origin + PING_INTERVAL);
             sleep(PING_INTERVAL / 4).await;
         }
-        assert_eq!(
-            next_ping_time(origin, PING_INTERVAL),
-            origin + 2 * PING_INTERVAL
-        );
+        assert_eq!(next_ping_time(origin, PING_INTERVAL), origin + 2 * PING_INTERVAL);
         let rare = ping_interval(100, false);
         assert_eq!(next_ping_time(origin, rare), Instant::now() + rare);
     }
@@ -468,10 +452,7 @@ mod tests {
         let mut backoff = ReconnectDelay::default();
         assert_eq!(backoff.next(), Duration::ZERO);
         let first = backoff.next();
-        assert!(
-            first >= BACKOFF_MIN / 2 && first <= BACKOFF_MIN,
-            "{first:?}"
-        );
+        assert!(first >= BACKOFF_MIN / 2 && first <= BACKOFF_MIN, "{first:?}");
         let last = (0..10).map(|_| backoff.next()).last().unwrap();
         assert!(last >= BACKOFF_MAX / 2 && last <= BACKOFF_MAX, "{last:?}");
         let connected_at = Instant::now();

@@ -46,9 +46,7 @@ impl TlsCredentials {
         key: &NodePrivateKey,
         trusted: &[ClusterCertificate],
     ) -> Result<TlsCredentials, ClusterCertificateError> {
-        let (cluster, node) = certificate
-            .node()
-            .ok_or(ClusterCertificateError::NotANode)?;
+        let (cluster, node) = certificate.node().ok_or(ClusterCertificateError::NotANode)?;
         if !ca::matches_key(&certificate, key)? {
             return Err(ClusterCertificateError::KeyMismatch);
         }

@@ -97,9 +97,7 @@ async fn exchange_hellos(
 ) -> Result<(TlsStream<Box<dyn PeerIo>>, FrameDecoder, NodeHello), ConnectError> {
     let own_hello = shared.hello(class);
     let hello = Frame::new(FrameKind::Hello, 0, own_hello.encode());
-    write_frame(&mut tls, &hello)
-        .await
-        .map_err(ConnectError::other)?;
+    write_frame(&mut tls, &hello).await.map_err(ConnectError::other)?;
     let mut decoder = FrameDecoder::new(HELLO_BYTES_MAX);
     let frame = decoder.read(&mut tls).await.map_err(ConnectError::other)?;
     let peer_hello = match frame.kind {
@@ -110,9 +108,7 @@ async fn exchange_hellos(
             return Err(ConnectError::RejectedByPeer(rejection));
         }
         _ => {
-            return Err(ConnectError::other(
-                "protocol error: expected a hello frame",
-            ));
+            return Err(ConnectError::other("protocol error: expected a hello frame"));
         }
     };
     let checked = peer_hello.negotiate_version(&own_hello, to);
@@ -122,10 +118,8 @@ async fn exchange_hellos(
     // reasons must be told so.
     let checked = match checked {
         Ok(_) => {
-            let (start, introduction) = (
-                peer_hello.start_info.clone(),
-                peer_hello.introduction.clone(),
-            );
+            let (start, introduction) =
+                (peer_hello.start_info.clone(), peer_hello.introduction.clone());
             policy.check_hello(to, start, introduction).await
         }
         Err(rejection) => Err(rejection),

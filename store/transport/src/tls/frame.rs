@@ -82,9 +82,7 @@ impl FrameKind {
     ];
 
     fn from_wire(number: u8) -> Option<FrameKind> {
-        FrameKind::ALL
-            .into_iter()
-            .find(|kind| *kind as u8 == number)
+        FrameKind::ALL.into_iter().find(|kind| *kind as u8 == number)
     }
 }
 
@@ -127,11 +125,7 @@ impl Frame {
 
     /// Creates a frame that carries the reason for closing the connection.
     pub(crate) fn reject(rejection: &PeerRejection) -> Frame {
-        Frame::text(
-            FrameKind::Reject,
-            rejection.code.to_wire(),
-            &rejection.message,
-        )
+        Frame::text(FrameKind::Reject, rejection.code.to_wire(), &rejection.message)
     }
 
     /// Decodes a frame that [`Frame::reject`] created.
@@ -314,13 +308,7 @@ mod tests {
     #[test]
     fn invalid_header_is_detected_before_the_body() {
         let error = |bytes: &[u8]| decode(bytes, 100, 100).unwrap_err();
-        assert_eq!(
-            error(&[0, 0, 0, 110]),
-            FrameError::TooLong {
-                found: 101,
-                max: 100
-            }
-        );
+        assert_eq!(error(&[0, 0, 0, 110]), FrameError::TooLong { found: 101, max: 100 });
         assert_eq!(error(&[0, 0, 0, 8]), FrameError::TooShort(8));
         assert_eq!(error(&[0, 0, 0, 20, 99]), FrameError::UnknownKind(99));
         assert_eq!(decode(&[0, 0, 0, 109, 16], 100, 100), Ok(vec![]));

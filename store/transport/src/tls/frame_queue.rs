@@ -65,10 +65,8 @@ impl FrameQueue {
         body_len: usize,
     ) -> Result<FramePermit, ConnectionClosed> {
         let space = Arc::clone(&self.space);
-        let permit = space
-            .acquire_many_owned(cost(body_len))
-            .await
-            .map_err(|_| ConnectionClosed)?;
+        let permit =
+            space.acquire_many_owned(cost(body_len)).await.map_err(|_| ConnectionClosed)?;
         Ok(FramePermit { _permit: permit })
     }
 
@@ -157,10 +155,7 @@ mod tests {
     async fn queue_space_is_released_after_a_write_or_the_end() {
         let (outbox, queue) = FrameQueue::new();
         let half = queued_bytes_max() / 2 - HEADER_BYTES;
-        let (first, second) = (
-            outbox.try_acquire_permit(half),
-            outbox.try_acquire_permit(half),
-        );
+        let (first, second) = (outbox.try_acquire_permit(half), outbox.try_acquire_permit(half));
         assert!(first.is_some() && second.is_some());
         assert!(outbox.try_acquire_permit(1).is_none());
         outbox.push(Frame::new(FrameKind::Item, 1, Bytes::new()), first);

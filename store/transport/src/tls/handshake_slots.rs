@@ -114,10 +114,7 @@ mod tests {
         assert_eq!(one.len(), HANDSHAKES_PER_SOURCE_MAX);
         let others = (2..=255).map(|n| stranger(&format!("192.0.2.{n}")));
         let others = many(&slots, others);
-        assert_eq!(
-            one.len() + others.len(),
-            HANDSHAKES_MAX - RESERVED_FOR_NODES
-        );
+        assert_eq!(one.len() + others.len(), HANDSHAKES_MAX - RESERVED_FOR_NODES);
         drop(one);
         assert!(slots.admit(stranger("192.0.2.1")).is_some());
         drop(others);

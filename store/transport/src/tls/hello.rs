@@ -54,10 +54,7 @@ pub(crate) enum HelloError {
     #[error("unknown traffic class {0}; is the peer running a newer version?")]
     Class(u8),
     #[error("no common wire version: the peer supports {theirs}, this node {ours}")]
-    Version {
-        theirs: WireVersionRange,
-        ours: WireVersionRange,
-    },
+    Version { theirs: WireVersionRange, ours: WireVersionRange },
     #[error("the peer is in cluster {theirs:032x}, but this node is in cluster {ours:032x}")]
     Cluster { theirs: u128, ours: u128 },
     #[error("the peer claims to be {claimed}, but its certificate is for {certified}")]
@@ -109,10 +106,7 @@ impl NodeHello {
             return Err(HelloError::Malformed);
         }
         body.advance(MAGIC.len());
-        let wire_versions = WireVersionRange {
-            lowest: body.get_u16(),
-            highest: body.get_u16(),
-        };
+        let wire_versions = WireVersionRange { lowest: body.get_u16(), highest: body.get_u16() };
         let (cluster, node) = (body.get_u128(), NodeId(body.get_u64()));
         let class = body.get_u8();
         let (incarnation, feature_level) = (body.get_u64(), body.get_u32());
@@ -175,10 +169,7 @@ mod tests {
 
     fn hello() -> NodeHello {
         NodeHello {
-            wire_versions: WireVersionRange {
-                lowest: 1,
-                highest: 3,
-            },
+            wire_versions: WireVersionRange { lowest: 1, highest: 3 },
             cluster: 9,
             node: NodeId(4),
             class: TrafficClass::Store,
@@ -205,23 +196,14 @@ mod tests {
         let longer = [&encoded[..], b"later"].concat();
         assert_eq!(NodeHello::decode(longer.into()), Ok(hello()));
         for cut in 0..4 {
-            assert_eq!(
-                NodeHello::decode(encoded.slice(..cut)),
-                Err(HelloError::Magic)
-            );
+            assert_eq!(NodeHello::decode(encoded.slice(..cut)), Err(HelloError::Magic));
         }
         // A program that does not know the last field.
-        let before = NodeHello {
-            start_info: Bytes::new(),
-            ..hello()
-        };
+        let before = NodeHello { start_info: Bytes::new(), ..hello() };
         let known = before.encode().len();
         assert_eq!(NodeHello::decode(encoded.slice(..known)), Ok(before));
         for cut in (4..encoded.len()).filter(|cut| *cut != known) {
-            assert_eq!(
-                NodeHello::decode(encoded.slice(..cut)),
-                Err(HelloError::Malformed)
-            );
+            assert_eq!(NodeHello::decode(encoded.slice(..cut)), Err(HelloError::Malformed));
         }
     }
 
@@ -243,17 +225,11 @@ mod tests {
 
     #[test]
     fn hello_of_another_cluster_or_node_is_refused() {
-        let other = NodeHello {
-            cluster: 8,
-            ..hello()
-        };
+        let other = NodeHello { cluster: 8, ..hello() };
         let error = hello().negotiate_version(&other, NodeId(4)).unwrap_err();
         assert!(error.to_string().contains("0009, but"), "{error}");
         let error = hello().negotiate_version(&hello(), NodeId(5)).unwrap_err();
-        assert_eq!(
-            error.to_string(),
-            "the peer claims to be n4, but its certificate is for n5"
-        );
+        assert_eq!(error.to_string(), "the peer claims to be n4, but its certificate is for n5");
     }
 
     proptest! {

@@ -113,19 +113,12 @@ pub async fn request_join(
     if request.len() > JOIN_BYTES_MAX {
         return Err(JoinRequestError::TooLong(request.len()));
     }
-    let asked = timeout(
-        REQUEST_TIMEOUT,
-        send_join_request(address, ca_fingerprint, request),
-    )
-    .await;
+    let asked = timeout(REQUEST_TIMEOUT, send_join_request(address, ca_fingerprint, request)).await;
     asked.unwrap_or_else(|_| Err(unreachable(address, "timed out")))
 }
 
 fn unreachable(address: &str, cause: impl ToString) -> JoinRequestError {
-    JoinRequestError::Unreachable {
-        address: address.into(),
-        cause: cause.to_string(),
-    }
+    JoinRequestError::Unreachable { address: address.into(), cause: cause.to_string() }
 }
 
 async fn send_join_request(
@@ -134,22 +127,15 @@ async fn send_join_request(
     request: Bytes,
 ) -> Result<Bytes, JoinRequestError> {
     let io_error = |error: std::io::Error| unreachable(address, error);
-    let tcp = tcp::connect(address, |_| {})
-        .await
-        .map_err(|error| unreachable(address, error))?;
+    let tcp = tcp::connect(address, |_| {}).await.map_err(|error| unreachable(address, error))?;
     let connector = connector(Some(ca_fingerprint)).map_err(|error| unreachable(address, error))?;
     let name = ServerName::try_from(ANY_MEMBER).map_err(|error| unreachable(address, error))?;
-    let mut tls = connector
-        .connect(name, tcp)
-        .await
-        .map_err(|error| handshake_error(address, error))?;
+    let mut tls =
+        connector.connect(name, tcp).await.map_err(|error| handshake_error(address, error))?;
     let frame = Frame::new(FrameKind::Join, 0, request);
     write_frame(&mut tls, &frame).await.map_err(io_error)?;
     let mut decoder = FrameDecoder::new(JOIN_BYTES_MAX);
-    let answer = decoder
-        .read(&mut tls)
-        .await
-        .map_err(|error| unreachable(address, error))?;
+    let answer = decoder.read(&mut tls).await.map_err(|error| unreachable(address, error))?;
     match answer.kind {
         FrameKind::Joined => Ok(answer.body),
         FrameKind::Reject => Err(JoinRequestError::Refused {
@@ -162,9 +148,7 @@ async fn send_join_request(
 
 /// Distinguishes a rejected certificate from a broken connection.
 fn handshake_error(address: &str, error: std::io::Error) -> JoinRequestError {
-    let tls = error
-        .get_ref()
-        .and_then(|inner| inner.downcast_ref::<TlsError>());
+    let tls = error.get_ref().and_then(|inner| inner.downcast_ref::<TlsError>());
     match tls {
         Some(tls) => JoinRequestError::Untrusted {
             address: address.into(),
@@ -183,10 +167,7 @@ fn handshake_error(address: &str, error: std::io::Error) -> JoinRequestError {
 /// which the caller must then authenticate.
 pub(crate) fn connector(ca_fingerprint: Option<[u8; 32]>) -> Result<TlsConnector, TlsError> {
     let provider = crypto_provider();
-    let verifier = CaFingerprintVerifier {
-        ca_fingerprint,
-        provider: Arc::clone(&provider),
-    };
+    let verifier = CaFingerprintVerifier { ca_fingerprint, provider: Arc::clone(&provider) };
     let mut config = ClientConfig::builder_with_provider(provider)
         .with_protocol_versions(&[&TLS13])?
         .dangerous()
@@ -243,9 +224,7 @@ impl CaFingerprintVerifier {
                 None,
             )
             .map_err(VerificationError::NotSigned)?;
-        certified_node(shown)
-            .map(drop)
-            .ok_or(VerificationError::NoNode)
+        certified_node(shown).map(drop).ok_or(VerificationError::NoNode)
     }
 }
 
@@ -284,9 +263,7 @@ impl ServerCertVerifier for CaFingerprintVerifier {
     }
 
     fn supported_verify_schemes(&self) -> Vec<SignatureScheme> {
-        self.provider
-            .signature_verification_algorithms
-            .supported_schemes()
+        self.provider.signature_verification_algorithms.supported_schemes()
     }
 }
 

@@ -191,9 +191,8 @@ impl ClusterPeer {
     /// suppress a new cause.
     pub(crate) fn log_connect_error(&self, class: TrafficClass, cause: &str) {
         let mut logged = self.logged.lock();
-        let known = logged
-            .as_ref()
-            .is_some_and(|(at, text)| text == cause && at.elapsed() < LOG_INTERVAL);
+        let known =
+            logged.as_ref().is_some_and(|(at, text)| text == cause && at.elapsed() < LOG_INTERVAL);
         if known {
             tracing::debug!(peer = %NodeName(self.node), %class, cause, "cannot connect");
         } else {
@@ -203,10 +202,7 @@ impl ClusterPeer {
     }
 
     fn unreachable(&self, cause: &str) -> NodeCallError {
-        NodeCallError::Unreachable {
-            to: self.node,
-            cause: cause.into(),
-        }
+        NodeCallError::Unreachable { to: self.node, cause: cause.into() }
     }
 
     /// Fails with the cause if the last connection attempt failed.
@@ -267,8 +263,7 @@ impl ClusterPeer {
 
     /// Closes all connections.
     pub(crate) fn close_all(&self, cause: &str) {
-        self.connections()
-            .for_each(|connection| connection.close(cause));
+        self.connections().for_each(|connection| connection.close(cause));
     }
 
     /// Returns the connection for Raft traffic; `None` unless the link is up.
@@ -298,12 +293,10 @@ impl ClusterPeer {
 
     /// Returns the open connections to the peer.
     pub(crate) fn connections(&self) -> impl Iterator<Item = Arc<NodeConnection>> {
-        self.slots
-            .iter()
-            .filter_map(|slot| match &*slot.state.borrow() {
-                ConnectionState::Up(connection) => Some(Arc::clone(connection)),
-                ConnectionState::Waiting | ConnectionState::Failed(_) => None,
-            })
+        self.slots.iter().filter_map(|slot| match &*slot.state.borrow() {
+            ConnectionState::Up(connection) => Some(Arc::clone(connection)),
+            ConnectionState::Waiting | ConnectionState::Failed(_) => None,
+        })
     }
 
     pub(crate) async fn wait_removed(&self) {

@@ -30,8 +30,7 @@ impl ServerCertVerifier for IgnoreDates<dyn ServerCertVerifier> {
         _now: UnixTime,
     ) -> Result<ServerCertVerified, Error> {
         let at = time_within_validity(end_entity);
-        self.0
-            .verify_server_cert(end_entity, intermediates, server_name, ocsp_response, at)
+        self.0.verify_server_cert(end_entity, intermediates, server_name, ocsp_response, at)
     }
 
     fn verify_tls12_signature(

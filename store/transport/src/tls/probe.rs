@@ -79,11 +79,7 @@ async fn claimed_identity(address: &str) -> Result<(u128, NodeId), ConnectError>
     if timeout(HANDSHAKE_TIMEOUT, handshake).await.is_err() {
         return Err(no_answer());
     }
-    let claimed = reader
-        .0
-        .get()
-        .copied()
-        .filter(|(cluster, _)| *cluster != NO_CLUSTER);
+    let claimed = reader.0.get().copied().filter(|(cluster, _)| *cluster != NO_CLUSTER);
     claimed.ok_or_else(|| ConnectError::other("the server did not present a node certificate"))
 }
 

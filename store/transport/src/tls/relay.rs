@@ -82,9 +82,8 @@ async fn connect_through_any(shared: &NetworkState, to: NodeId) -> Option<Secure
     }
     relays.shuffle(&mut rand::rng());
     relays.truncate(RELAYS_TRIED_MAX);
-    let attempts: Vec<_> = (relays.into_iter())
-        .map(|relay| connect_through(shared, relay, to).boxed())
-        .collect();
+    let attempts: Vec<_> =
+        (relays.into_iter()).map(|relay| connect_through(shared, relay, to).boxed()).collect();
     match select_ok(attempts).await {
         Ok((stream, _slower)) => Some(stream),
         Err(error) => {

@@ -49,12 +49,7 @@ impl RequestServer {
         handshake_policy: Arc<dyn HandshakePolicy>,
         network: Weak<NetworkState>,
     ) -> RequestServer {
-        RequestServer {
-            handler,
-            handshake_policy,
-            network,
-            running: Mutex::default(),
-        }
+        RequestServer { handler, handshake_policy, network, running: Mutex::default() }
     }
 
     /// Returns the body for a pong: this node's link report, if relaying is enabled.
@@ -83,13 +78,7 @@ impl RequestServer {
         }
         running.bytes += bytes;
         let reply_wanted = true;
-        running.requests.insert(
-            id,
-            RunningRequest {
-                bytes,
-                reply_wanted,
-            },
-        );
+        running.requests.insert(id, RunningRequest { bytes, reply_wanted });
         true
     }
 
@@ -129,9 +118,7 @@ impl NodeConnection {
             let response = async { server.handler.handle_request(from, request).await };
             let response = AssertUnwindSafe(response).catch_unwind().await;
             let response = response.unwrap_or_else(|_| {
-                Err(NodeRequestError::unavailable(
-                    "the request handler panicked",
-                ))
+                Err(NodeRequestError::unavailable("the request handler panicked"))
             });
             connection.send_reply(&server, id, response).await;
         });
@@ -178,11 +165,9 @@ impl NodeConnection {
             let _ = AssertUnwindSafe(serving).catch_unwind().await;
         });
         let connection = Arc::clone(self);
-        tokio::spawn(async move {
-            connection
-                .run_stream(id, stream, incoming_items, channels)
-                .await
-        });
+        tokio::spawn(
+            async move { connection.run_stream(id, stream, incoming_items, channels).await },
+        );
         Ok(())
     }
 }

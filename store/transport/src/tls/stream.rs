@@ -18,17 +18,11 @@ use crate::{ITEM_BYTES_MAX, NodeChannel, STREAM_ITEMS_MAX};
 
 /// Per-direction window of items and bytes that have been sent but not consumed. Below this limit,
 /// one more item of any size may be sent.
-const WINDOW: FlowSize = FlowSize {
-    items: STREAM_ITEMS_MAX as u32,
-    bytes: 4 << 20,
-};
+const WINDOW: FlowSize = FlowSize { items: STREAM_ITEMS_MAX as u32, bytes: 4 << 20 };
 
 /// Minimum credit that is returned at once. A blocked sender has used far more than this, so it
 /// always receives credit eventually.
-const CREDIT_MIN: FlowSize = FlowSize {
-    items: WINDOW.items / 4,
-    bytes: WINDOW.bytes / 4,
-};
+const CREDIT_MIN: FlowSize = FlowSize { items: WINDOW.items / 4, bytes: WINDOW.bytes / 4 };
 
 /// Items buffered for the consumer in addition to the window. Buffered items count as consumed.
 const RECEIVE_BUFFER_ITEMS: usize = 1;
@@ -100,10 +94,7 @@ pub(crate) struct StreamChannels {
 pub(crate) fn channels() -> (NodeChannel, StreamChannels) {
     let (outgoing, from_user) = mpsc::channel(SEND_BUFFER_ITEMS);
     let (to_user, incoming) = mpsc::channel(RECEIVE_BUFFER_ITEMS);
-    (
-        NodeChannel { outgoing, incoming },
-        StreamChannels { from_user, to_user },
-    )
+    (NodeChannel { outgoing, incoming }, StreamChannels { from_user, to_user })
 }
 
 impl StreamState {
@@ -144,9 +135,8 @@ impl StreamState {
         };
         let mut sending = self.sending.lock();
         let used = sending.used.minus(FlowSize { items, bytes });
-        sending.used = used.ok_or(ProtocolViolation(
-            "flow control credit exceeds what was sent",
-        ))?;
+        sending.used =
+            used.ok_or(ProtocolViolation("flow control credit exceeds what was sent"))?;
         drop(sending);
         self.changed.notify_one();
         Ok(())
@@ -258,9 +248,7 @@ impl StreamRunner<'_> {
             };
             let size = FlowSize::of(&item);
             let sent = to_user.send(item).await;
-            self.connection
-                .buffered
-                .fetch_sub(size.bytes as usize, Ordering::Relaxed);
+            self.connection.buffered.fetch_sub(size.bytes as usize, Ordering::Relaxed);
             if sent.is_err() {
                 break;
             }
@@ -282,9 +270,7 @@ impl StreamRunner<'_> {
     async fn cancel_receiving(&self, mut incoming_items: mpsc::UnboundedReceiver<Bytes>) {
         self.state.receive_end();
         while let Ok(item) = incoming_items.try_recv() {
-            self.connection
-                .buffered
-                .fetch_sub(item.len(), Ordering::Relaxed);
+            self.connection.buffered.fetch_sub(item.len(), Ordering::Relaxed);
         }
         self.push(FrameKind::Cancel, Bytes::new()).await;
     }
@@ -293,12 +279,7 @@ impl StreamRunner<'_> {
     /// streams without reading.
     async fn push(&self, kind: FrameKind, body: Bytes) {
         let frame = Frame::new(kind, self.id, body);
-        if let Ok(permit) = self
-            .connection
-            .outbox
-            .acquire_permit(frame.body.len())
-            .await
-        {
+        if let Ok(permit) = self.connection.outbox.acquire_permit(frame.body.len()).await {
             self.connection.outbox.push(frame, Some(permit));
         }
     }
@@ -315,10 +296,7 @@ mod tests {
     #[tokio::test]
     async fn window_limits_items_and_bytes() {
         let (state, _arriving) = StreamState::new();
-        let largest = FlowSize {
-            items: 1,
-            bytes: WINDOW.bytes,
-        };
+        let largest = FlowSize { items: 1, bytes: WINDOW.bytes };
         assert!(state.wait_for_window(largest).await);
         let other = FlowSize { items: 1, bytes: 1 };
         {

@@ -30,9 +30,7 @@ pub(crate) async fn connect(
     address: &str,
     on_resolved: impl FnOnce(&[SocketAddr]),
 ) -> Result<TcpStream, ConnectError> {
-    let resolved = AddressCache::global()
-        .resolve(address, look_up(address.to_owned()))
-        .await;
+    let resolved = AddressCache::global().resolve(address, look_up(address.to_owned())).await;
     let resolved = resolved.map_err(ConnectError::Other)?;
     on_resolved(&resolved.addresses);
     let mut last_error = None;
@@ -58,9 +56,7 @@ pub(crate) async fn connect(
     match last_error {
         Some(cause) if refused => Err(ConnectError::Refused(cause)),
         Some(cause) => Err(ConnectError::Other(cause)),
-        None => Err(ConnectError::other(format!(
-            "{address} does not resolve to any IP address"
-        ))),
+        None => Err(ConnectError::other(format!("{address} does not resolve to any IP address"))),
     }
 }
 

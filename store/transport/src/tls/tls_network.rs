@@ -46,10 +46,7 @@ use crate::{
 };
 
 /// Wire protocol versions that this release supports.
-pub const WIRE_VERSIONS: WireVersionRange = WireVersionRange {
-    lowest: 1,
-    highest: 1,
-};
+pub const WIRE_VERSIONS: WireVersionRange = WireVersionRange { lowest: 1, highest: 1 };
 
 /// Feature level assumed for a peer that reports none.
 pub const FEATURE_LEVEL_UNKNOWN: u32 = 0;
@@ -222,8 +219,7 @@ impl NetworkState {
     /// Passes the address in an accepted hello on to the policy.
     pub(crate) fn report_address(&self, hello: &NodeHello) {
         if (1..=ADDRESS_BYTES_MAX).contains(&hello.address.len()) {
-            self.handshake_policy
-                .on_address(hello.node, &hello.address, &hello.introduction);
+            self.handshake_policy.on_address(hello.node, &hello.address, &hello.introduction);
         }
     }
 
@@ -246,10 +242,7 @@ impl NetworkState {
     /// True if a known node uses this address.
     pub(crate) fn is_node_address(&self, address: IpAddr) -> bool {
         let address = address.to_canonical();
-        self.peers
-            .read()
-            .values()
-            .any(|peer| peer.has_address(address))
+        self.peers.read().values().any(|peer| peer.has_address(address))
     }
 
     pub(crate) fn known_peer(&self, node: NodeId) -> Option<Arc<ClusterPeer>> {
@@ -311,10 +304,7 @@ impl NetworkState {
         ended: &Arc<NodeConnection>,
     ) {
         let mut incoming = self.incoming.lock();
-        if incoming
-            .get(&(node, class))
-            .is_some_and(|current| Arc::ptr_eq(current, ended))
-        {
+        if incoming.get(&(node, class)).is_some_and(|current| Arc::ptr_eq(current, ended)) {
             incoming.remove(&(node, class));
         }
     }
@@ -359,10 +349,7 @@ impl TlsNetwork {
             events: broadcast::Sender::new(LINK_EVENTS_MAX),
             stop: watch::Sender::new(false),
         };
-        Ok(TlsNetwork {
-            shared: Arc::new(shared),
-            listening: Mutex::default(),
-        })
+        Ok(TlsNetwork { shared: Arc::new(shared), listening: Mutex::default() })
     }
 
     /// Enables relaying: this node relays connections for its peers, and uses their relays when a
@@ -379,22 +366,14 @@ impl TlsNetwork {
     /// Returns the ID of another cluster, if the latest [probe](TlsNetwork::probe) of an unreachable
     /// peer's address has found one.
     pub fn foreign_cluster_at(&self, peer: &PeerStatus) -> Option<u128> {
-        let found = self
-            .shared
-            .foreign_clusters
-            .lock()
-            .get(&peer.address)
-            .copied();
+        let found = self.shared.foreign_clusters.lock().get(&peer.address).copied();
         found.filter(|_| peer.link != LinkState::Up)
     }
 
     /// Accepts connections from peers on `listener`, and serves their requests with `handlers`.
     pub fn listen(&self, listener: TcpListener, handlers: RequestHandlers) {
-        let accepting = tokio::spawn(accept_connections(
-            Arc::clone(&self.shared),
-            listener,
-            handlers,
-        ));
+        let accepting =
+            tokio::spawn(accept_connections(Arc::clone(&self.shared), listener, handlers));
         self.listening.lock().push(accepting);
     }
 
@@ -415,11 +394,7 @@ impl TlsNetwork {
         }
         let peer = Arc::new(ClusterPeer::new(node, address, self.shared.events.clone()));
         for class in TrafficClass::ALL {
-            tokio::spawn(maintain_connection(
-                Arc::clone(&self.shared),
-                Arc::clone(&peer),
-                class,
-            ));
+            tokio::spawn(maintain_connection(Arc::clone(&self.shared), Arc::clone(&peer), class));
         }
         peers.insert(node, peer);
         drop(peers);
@@ -519,10 +494,8 @@ impl TlsNetwork {
     }
 
     fn peer(&self, node: NodeId) -> Result<Arc<ClusterPeer>, NodeCallError> {
-        let unreachable = |cause: &str| NodeCallError::Unreachable {
-            to: node,
-            cause: cause.into(),
-        };
+        let unreachable =
+            |cause: &str| NodeCallError::Unreachable { to: node, cause: cause.into() };
         if node == self.shared.node {
             return Err(unreachable("a node cannot connect to itself"));
         }
@@ -539,9 +512,7 @@ impl Drop for TlsNetwork {
 
 impl fmt::Debug for TlsNetwork {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("TlsNetwork")
-            .field("node", &self.shared.node)
-            .finish_non_exhaustive()
+        f.debug_struct("TlsNetwork").field("node", &self.shared.node).finish_non_exhaustive()
     }
 }
 
@@ -579,10 +550,7 @@ impl ClusterNetwork for TlsNetwork {
         peer.check_reachable(class)?;
         let (stream, channels) = stream::channels();
         tokio::spawn(async move {
-            match peer
-                .connection(class, Instant::now() + STREAM_CONNECT_TIMEOUT)
-                .await
-            {
+            match peer.connection(class, Instant::now() + STREAM_CONNECT_TIMEOUT).await {
                 Ok(connection) => connection.open_stream(request, channels).await,
                 // The stream is closed, as it would be after a lost connection.
                 Err(error) => tracing::debug!(%error, "cannot open a stream"),
@@ -593,17 +561,13 @@ impl ClusterNetwork for TlsNetwork {
 
     fn link_state(&self, to: NodeId) -> LinkState {
         let peers = self.shared.peers.read();
-        peers
-            .get(&to)
-            .map_or(LinkState::Down, |peer| peer.watch_link())
+        peers.get(&to).map_or(LinkState::Down, |peer| peer.watch_link())
     }
 
     fn route(&self, to: NodeId) -> LinkRoute {
         let peer = self.shared.known_peer(to);
         if let Some(connection) = peer.and_then(|peer| peer.live_connection()) {
-            return connection
-                .relay()
-                .map_or(LinkRoute::Direct, LinkRoute::Relayed);
+            return connection.relay().map_or(LinkRoute::Direct, LinkRoute::Relayed);
         }
         let reached_by = self.shared.topology().out_of_range.get(&to).copied();
         reached_by.map_or(LinkRoute::Unreached, LinkRoute::OutOfRange)

@@ -38,11 +38,7 @@ impl Topology {
         });
         let links: Links = links.collect();
         let out_of_range = out_of_range(&links);
-        Topology {
-            report: report(&links, &out_of_range).encode(),
-            out_of_range,
-            links,
-        }
+        Topology { report: report(&links, &out_of_range).encode(), out_of_range, links }
     }
 
     /// Returns the relay-capable nodes that are directly connected to both this node and `to`.
@@ -66,9 +62,7 @@ fn out_of_range(links: &Links) -> BTreeMap<NodeId, NodeId> {
         let nodes = report.nodes(BrokenLink::Relayed);
         nodes.map(move |node| (node, reached_by))
     });
-    relayed
-        .filter(|(node, _)| matches!(links.get(node), Some(None)))
-        .collect()
+    relayed.filter(|(node, _)| matches!(links.get(node), Some(None))).collect()
 }
 
 fn report(links: &Links, out_of_range: &BTreeMap<NodeId, NodeId>) -> LinkReport {

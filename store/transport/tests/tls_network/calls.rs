@@ -32,9 +32,7 @@ async fn concurrent_calls_get_their_own_replies() {
     let calls = (0..3000).map(|n| {
         let (one, two) = (&one, &two);
         async move {
-            let answer = one
-                .ask(two, TrafficClass::Store, &format!("echo {n}"))
-                .await;
+            let answer = one.ask(two, TrafficClass::Store, &format!("echo {n}")).await;
             assert_eq!(answer, Ok(n.to_string()));
         }
     });
@@ -44,23 +42,14 @@ async fn concurrent_calls_get_their_own_replies() {
 #[tokio::test(flavor = "multi_thread")]
 async fn refusals_and_panics_do_not_end_the_connection() {
     let (one, two) = pair().await;
-    let refused = |cause: &str| {
-        Err(NodeCallError::Refused {
-            to: NodeId(2),
-            cause: cause.into(),
-        })
-    };
+    let refused = |cause: &str| Err(NodeCallError::Refused { to: NodeId(2), cause: cause.into() });
     let ask = |request| one.ask(&two, TrafficClass::Control, request);
     assert_eq!(ask("fail no room").await, refused("no room"));
     assert_eq!(ask("panic").await, refused("the request handler panicked"));
     assert_eq!(ask("echo still here").await, Ok("still here".into()));
     let mut stream = one
         .network
-        .open_stream(
-            NodeId(2),
-            TrafficClass::Control,
-            Bytes::from_static(b"panic"),
-        )
+        .open_stream(NodeId(2), TrafficClass::Control, Bytes::from_static(b"panic"))
         .unwrap();
     assert_eq!(stream.incoming.recv().await, None);
     assert_eq!(ask("echo still here").await, Ok("still here".into()));
@@ -69,25 +58,13 @@ async fn refusals_and_panics_do_not_end_the_connection() {
 #[tokio::test(flavor = "multi_thread")]
 async fn unknown_nodes_and_the_node_itself_are_unreachable() {
     let (one, _two) = pair().await;
-    for (to, words) in [
-        (9, "the node's address is unknown"),
-        (1, "cannot connect to itself"),
-    ] {
+    for (to, words) in [(9, "the node's address is unknown"), (1, "cannot connect to itself")] {
         let network = &one.network;
-        let error = network
-            .call(NodeId(to), TrafficClass::Store, Bytes::new(), soon())
-            .await
-            .unwrap_err();
-        assert!(
-            matches!(&error, NodeCallError::Unreachable { .. }),
-            "{error}"
-        );
+        let error =
+            network.call(NodeId(to), TrafficClass::Store, Bytes::new(), soon()).await.unwrap_err();
+        assert!(matches!(&error, NodeCallError::Unreachable { .. }), "{error}");
         assert!(error.to_string().contains(words), "{error}");
-        assert!(
-            network
-                .open_stream(NodeId(to), TrafficClass::Store, Bytes::new())
-                .is_err()
-        );
+        assert!(network.open_stream(NodeId(to), TrafficClass::Store, Bytes::new()).is_err());
     }
 }
 
@@ -96,10 +73,7 @@ async fn size_limits_of_requests_and_replies_apply() {
     let (one, two) = pair().await;
     let mut largest = b"len ".to_vec();
     largest.resize(ITEM_BYTES_MAX, b'x');
-    let call = |request| {
-        one.network
-            .call(two.id, TrafficClass::Bulk, request, soon())
-    };
+    let call = |request| one.network.call(two.id, TrafficClass::Bulk, request, soon());
     let answer = call(largest.clone().into()).await;
     assert_eq!(answer, Ok((ITEM_BYTES_MAX - 4).to_string().into()));
     let answer = call(format!("reply {ITEM_BYTES_MAX}").into()).await;
@@ -108,27 +82,11 @@ async fn size_limits_of_requests_and_replies_apply() {
     largest.push(b'x');
     let error = call(largest.clone().into()).await.unwrap_err();
     assert!(matches!(&error, NodeCallError::Refused { .. }), "{error}");
-    assert!(
-        error
-            .to_string()
-            .contains("the request is too large: 8388609 bytes"),
-        "{error}"
-    );
-    let error = call(format!("reply {}", ITEM_BYTES_MAX + 1).into())
-        .await
-        .unwrap_err();
+    assert!(error.to_string().contains("the request is too large: 8388609 bytes"), "{error}");
+    let error = call(format!("reply {}", ITEM_BYTES_MAX + 1).into()).await.unwrap_err();
     assert!(matches!(&error, NodeCallError::Refused { .. }), "{error}");
-    assert!(
-        error
-            .to_string()
-            .contains("the reply is too large: 8388609 bytes"),
-        "{error}"
-    );
-    assert!(
-        one.network
-            .open_stream(two.id, TrafficClass::Bulk, largest.into())
-            .is_err()
-    );
+    assert!(error.to_string().contains("the reply is too large: 8388609 bytes"), "{error}");
+    assert!(one.network.open_stream(two.id, TrafficClass::Bulk, largest.into()).is_err());
 }
 
 #[tokio::test]
@@ -138,22 +96,13 @@ async fn handler_continues_after_the_caller_gives_up() {
     let clock = SlowClock::start();
     let deadline = Instant::now() + Duration::from_millis(100);
     let wait = Bytes::from_static(b"wait");
-    let answer = one
-        .network
-        .call(two.id, TrafficClass::Store, wait.clone(), deadline)
-        .await;
-    assert!(
-        matches!(answer, Err(NodeCallError::OutcomeUnknown { .. })),
-        "{answer:?}"
-    );
+    let answer = one.network.call(two.id, TrafficClass::Store, wait.clone(), deadline).await;
+    assert!(matches!(answer, Err(NodeCallError::OutcomeUnknown { .. })), "{answer:?}");
     // The same when the future is dropped.
     let dropped = one.network.call(two.id, TrafficClass::Store, wait, soon());
     assert!(timeout(Duration::from_millis(50), dropped).await.is_err());
     drop(clock);
-    assert_eq!(
-        one.ask(&two, TrafficClass::Store, "echo x").await,
-        Ok("x".into())
-    );
+    assert_eq!(one.ask(&two, TrafficClass::Store, "echo x").await, Ok("x".into()));
     let both = async {
         while two.handler.waited.load(Ordering::SeqCst) < 2 {
             two.handler.go.notify_one();
@@ -161,22 +110,14 @@ async fn handler_continues_after_the_caller_gives_up() {
         }
     };
     timeout(PATIENCE, both).await.unwrap();
-    assert_eq!(
-        one.ask(&two, TrafficClass::Store, "echo y").await,
-        Ok("y".into())
-    );
+    assert_eq!(one.ask(&two, TrafficClass::Store, "echo y").await, Ok("y".into()));
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn requests_beyond_the_concurrency_limit_wait() {
     let (one, two) = pair().await;
     let wait = |n: usize| {
-        one.network.call(
-            two.id,
-            TrafficClass::Store,
-            format!("wait {n}").into(),
-            soon(),
-        )
+        one.network.call(two.id, TrafficClass::Store, format!("wait {n}").into(), soon())
     };
     let all = join_all((0..1500).map(wait));
     let letting = async {

@@ -24,11 +24,7 @@ async fn node() -> (ClusterCa, Node) {
 #[tokio::test(flavor = "multi_thread")]
 async fn garbage_closes_the_connection() {
     let (_ca, one) = node().await;
-    for garbage in [
-        &b"GET / HTTP/1.1\r\n\r\n"[..],
-        &[0; 1000],
-        &[0x16, 3, 1, 0xff, 0xff, 1, 2],
-    ] {
+    for garbage in [&b"GET / HTTP/1.1\r\n\r\n"[..], &[0; 1000], &[0x16, 3, 1, 0xff, 0xff, 1, 2]] {
         let mut tcp = TcpStream::connect(one.address).await.unwrap();
         tcp.write_all(garbage).await.unwrap();
         tcp.shutdown().await.unwrap();
@@ -93,13 +89,10 @@ async fn strangers_do_not_block_known_nodes() {
 async fn too_long_hello_is_refused() {
     let (ca, one) = node().await;
     let member = certificate(&ca, 2, NODE_VALIDITY);
-    let mut raw = Raw::connect(&ca, one.address, 1, Some(member))
-        .await
-        .unwrap();
+    let mut raw = Raw::connect(&ca, one.address, 1, Some(member)).await.unwrap();
     // The length alone is enough.
     raw.write(&(1u32 << 20).to_be_bytes()).await;
-    raw.rejected("a frame of 1048567 bytes exceeds the limit of 65536")
-        .await;
+    raw.rejected("a frame of 1048567 bytes exceeds the limit of 65536").await;
     let mut raw = Raw::connect(&ca, one.address, 1, None).await.unwrap();
     raw.send(HELLO, 0, b"").await;
     raw.rejected("no client certificate").await;
@@ -113,13 +106,11 @@ async fn protocol_violation_is_reported_to_the_peer() {
 
     let mut raw = member().await;
     raw.send(99, 0, b"").await;
-    raw.rejected("unknown frame kind 99; is the peer running a newer version?")
-        .await;
+    raw.rejected("unknown frame kind 99; is the peer running a newer version?").await;
 
     let mut raw = member().await;
     raw.write(&(ITEM_BYTES_MAX as u32 + 10).to_be_bytes()).await;
-    raw.rejected("a frame of 8388609 bytes exceeds the limit of 8388608")
-        .await;
+    raw.rejected("a frame of 8388609 bytes exceeds the limit of 8388608").await;
 
     let mut raw = member().await;
     raw.write(&[0, 0, 0, 3]).await;
@@ -157,18 +148,12 @@ async fn requests_beyond_the_agreed_limit_are_refused() {
     }
     for id in 1025..=1030 {
         let (_, refused, text) = raw.receive().await.unwrap();
-        assert_eq!(
-            (refused, &text[..]),
-            (id, &b"too many requests in flight"[..])
-        );
+        assert_eq!((refused, &text[..]), (id, &b"too many requests in flight"[..]));
     }
     let two = Node::start(options(credentials(&ca, 3, &[&ca]))).await;
     two.knows(&one);
     two.until(one.id, LinkState::Up).await;
-    assert_eq!(
-        two.ask(&one, TrafficClass::Store, "echo x").await,
-        Ok("x".into())
-    );
+    assert_eq!(two.ask(&one, TrafficClass::Store, "echo x").await, Ok("x".into()));
 }
 
 #[tokio::test(flavor = "multi_thread")]

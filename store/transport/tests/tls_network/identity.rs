@@ -23,10 +23,7 @@ async fn node(ca: &ClusterCa, id: u64) -> Node {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn credentials_must_match() {
-    let (ca, other) = (
-        ClusterCa::generate(CLUSTER).unwrap(),
-        ClusterCa::generate(2).unwrap(),
-    );
+    let (ca, other) = (ClusterCa::generate(CLUSTER).unwrap(), ClusterCa::generate(2).unwrap());
     let (certificate, key) = certificate(&ca, 1, NODE_VALIDITY);
     let (_, wrong_key) = crate::rig::certificate(&ca, 1, NODE_VALIDITY);
     let trusted = ca.certificate().clone();
@@ -34,10 +31,7 @@ async fn credentials_must_match() {
         TlsCredentials::new(certificate, key, trusted).unwrap_err()
     };
     let own = || certificate.clone();
-    assert_eq!(
-        error(own(), &key, &[]),
-        ClusterCertificateError::NoTrustedCa
-    );
+    assert_eq!(error(own(), &key, &[]), ClusterCertificateError::NoTrustedCa);
     assert_eq!(
         error(own(), &wrong_key, std::slice::from_ref(&trusted)),
         ClusterCertificateError::KeyMismatch
@@ -46,30 +40,19 @@ async fn credentials_must_match() {
         error(trusted.clone(), &key, std::slice::from_ref(&trusted)),
         ClusterCertificateError::NotANode
     );
-    assert_eq!(
-        error(own(), &key, &[own()]),
-        ClusterCertificateError::NotACa
-    );
+    assert_eq!(error(own(), &key, &[own()]), ClusterCertificateError::NotACa);
     let foreign = error(own(), &key, &[other.certificate().clone()]);
-    assert!(
-        matches!(foreign, ClusterCertificateError::WrongNode { .. }),
-        "{foreign}"
-    );
+    assert!(matches!(foreign, ClusterCertificateError::WrongNode { .. }), "{foreign}");
     let mut wrong = options(credentials(&ca, 1, &[&ca]));
     wrong.node = NodeId(2);
     let error = TlsNetwork::new(wrong).unwrap_err();
-    assert!(
-        matches!(error, ClusterCertificateError::WrongNode { .. }),
-        "{error}"
-    );
+    assert!(matches!(error, ClusterCertificateError::WrongNode { .. }), "{error}");
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn node_of_another_ca_is_refused() {
-    let (ca, other) = (
-        ClusterCa::generate(CLUSTER).unwrap(),
-        ClusterCa::generate(CLUSTER).unwrap(),
-    );
+    let (ca, other) =
+        (ClusterCa::generate(CLUSTER).unwrap(), ClusterCa::generate(CLUSTER).unwrap());
     let (one, two) = (node(&ca, 1).await, node(&other, 2).await);
     one.knows(&two);
     two.knows(&one);
@@ -91,18 +74,11 @@ async fn node_of_another_ca_is_refused() {
 async fn wrong_node_at_the_address_is_refused() {
     let ca = ClusterCa::generate(CLUSTER).unwrap();
     let (one, three) = (node(&ca, 1).await, node(&ca, 3).await);
-    one.network
-        .set_node_address(NodeId(2), &three.address.to_string());
+    one.network.set_node_address(NodeId(2), &three.address.to_string());
     one.trouble(NodeId(2), "not valid for name").await;
     assert_eq!(one.network.link_state(NodeId(2)), LinkState::Down);
-    let error = one
-        .ask(&three, TrafficClass::Store, "echo x")
-        .await
-        .unwrap_err();
-    assert!(
-        error.to_string().contains("the node's address is unknown"),
-        "{error}"
-    );
+    let error = one.ask(&three, TrafficClass::Store, "echo x").await.unwrap_err();
+    assert!(error.to_string().contains("the node's address is unknown"), "{error}");
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -130,9 +106,7 @@ async fn dates_of_certificates_and_ca_do_not_matter() {
         let stranger = Node::start(dated(&retired, &ca, 3, -500)).await;
         expired.knows(&stranger);
         stranger.knows(&expired);
-        expired
-            .trouble(stranger.id, "invalid peer certificate")
-            .await;
+        expired.trouble(stranger.id, "invalid peer certificate").await;
         assert_ne!(stranger.network.link_state(expired.id), LinkState::Up);
     }
 }
@@ -148,9 +122,7 @@ async fn connections_without_a_certificate_may_only_join() {
     raw.send(REQUEST, 1, b"echo x").await;
     raw.rejected("expected a hello").await;
     let member = certificate(&ca, 2, NODE_VALIDITY);
-    let mut raw = Raw::connect(&ca, one.address, 1, Some(member))
-        .await
-        .unwrap();
+    let mut raw = Raw::connect(&ca, one.address, 1, Some(member)).await.unwrap();
     raw.send(JOIN, 0, b"please").await;
     raw.rejected("is already a member").await;
 }
@@ -161,47 +133,24 @@ async fn hello_must_match_the_certificate() {
     let one = node(&ca, 1).await;
     let good = Said::by(CLUSTER, 2);
     let wrong = [
+        (Said { magic: b"HTTP", ..good.clone() }, "does not speak the Mailrook cluster protocol"),
         (
-            Said {
-                magic: b"HTTP",
-                ..good.clone()
-            },
-            "does not speak the Mailrook cluster protocol",
-        ),
-        (
-            Said {
-                cluster: 7,
-                ..good.clone()
-            },
+            Said { cluster: 7, ..good.clone() },
             "the peer is in cluster 00000000000000000000000000000007",
         ),
         (
-            Said {
-                node: 3,
-                ..good.clone()
-            },
+            Said { node: 3, ..good.clone() },
             "the peer claims to be n3, but its certificate is for n2",
         ),
         (
-            Said {
-                wire: (2, 3),
-                ..good.clone()
-            },
+            Said { wire: (2, 3), ..good.clone() },
             "no common wire version: the peer supports 2 to 3, this node 1 to 1",
         ),
-        (
-            Said {
-                class: 9,
-                ..good.clone()
-            },
-            "unknown traffic class 9",
-        ),
+        (Said { class: 9, ..good.clone() }, "unknown traffic class 9"),
     ];
     for (said, words) in wrong {
         let member = certificate(&ca, 2, NODE_VALIDITY);
-        let mut raw = Raw::connect(&ca, one.address, 1, Some(member))
-            .await
-            .unwrap();
+        let mut raw = Raw::connect(&ca, one.address, 1, Some(member)).await.unwrap();
         raw.send(HELLO, 0, &said.encode()).await;
         raw.rejected(words).await;
     }
@@ -228,10 +177,7 @@ async fn version_mismatch_is_reported() {
     let newer = Node::start(version(2, 3)).await;
     newer.knows(&one);
     newer
-        .trouble(
-            one.id,
-            "no common wire version: the peer supports 2 to 3, this node 1 to 1",
-        )
+        .trouble(one.id, "no common wire version: the peer supports 2 to 3, this node 1 to 1")
         .await;
     newer.network.shutdown().await;
     let both = Node::start(version(1, 2)).await;
@@ -245,16 +191,10 @@ async fn version_mismatch_is_reported() {
 #[tokio::test(flavor = "multi_thread")]
 async fn rejected_node_gets_the_reason() {
     let ca = ClusterCa::generate(CLUSTER).unwrap();
-    let (guard, mut ours) = (
-        Arc::new(Guard::default()),
-        options(credentials(&ca, 1, &[&ca])),
-    );
+    let (guard, mut ours) = (Arc::new(Guard::default()), options(credentials(&ca, 1, &[&ca])));
     ours.handshake_policy = guard.clone();
     let one = Node::start(ours).await;
-    let (theirs, mut second) = (
-        Arc::new(Guard::default()),
-        options(credentials(&ca, 2, &[&ca])),
-    );
+    let (theirs, mut second) = (Arc::new(Guard::default()), options(credentials(&ca, 2, &[&ca])));
     second.handshake_policy = theirs.clone();
     let two = Node::start(second).await;
     two.knows(&one);
@@ -262,8 +202,7 @@ async fn rejected_node_gets_the_reason() {
     assert_eq!(guard.admitted.lock()[0], (two.id, "hello from here".into()));
     // At the next ping, and at each hello after that.
     guard.strict.store(true, Ordering::SeqCst);
-    two.trouble(one.id, "rejected by the peer: your disk is an old copy")
-        .await;
+    two.trouble(one.id, "rejected by the peer: your disk is an old copy").await;
     // The dialling node gets a code.
     let told = || std::mem::take(&mut *theirs.rejected.lock());
     until_told(told).await;
@@ -291,24 +230,13 @@ async fn until_told(told: impl Fn() -> Vec<(NodeId, PeerRejectionCode)>) {
         }
     };
     let told = tokio::time::timeout(PATIENCE, heard).await.unwrap();
-    assert_eq!(
-        told[0],
-        (
-            NodeId(1),
-            PeerRejectionCode::StaleData {
-                known_generation: 9
-            }
-        )
-    );
+    assert_eq!(told[0], (NodeId(1), PeerRejectionCode::StaleData { known_generation: 9 }));
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn pings_carry_introductions() {
     let ca = ClusterCa::generate(CLUSTER).unwrap();
-    let (guard, mut ours) = (
-        Arc::new(Guard::default()),
-        options(credentials(&ca, 1, &[&ca])),
-    );
+    let (guard, mut ours) = (Arc::new(Guard::default()), options(credentials(&ca, 1, &[&ca])));
     ours.handshake_policy = guard.clone();
     let one = Node::start(ours).await;
     let mut raw = Raw::member(&ca, one.address, 1, certificate(&ca, 2, NODE_VALIDITY)).await;
@@ -336,23 +264,16 @@ fn replace(node: &Node, ca: &ClusterCa, trusted: &[&ClusterCa]) {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn removing_a_ca_closes_its_connections() {
-    let (old, new) = (
-        ClusterCa::generate(CLUSTER).unwrap(),
-        ClusterCa::generate(CLUSTER).unwrap(),
-    );
+    let (old, new) = (ClusterCa::generate(CLUSTER).unwrap(), ClusterCa::generate(CLUSTER).unwrap());
     let (one, two) = two_of(&old).await;
-    assert_eq!(
-        one.ask(&two, TrafficClass::Store, "echo x").await,
-        Ok("x".into())
-    );
+    assert_eq!(one.ask(&two, TrafficClass::Store, "echo x").await, Ok("x".into()));
     let stolen = certificate(&old, 3, NODE_VALIDITY);
     let mut raw = Raw::member(&old, one.address, 1, stolen).await;
     replace(&one, &new, &[&old, &new]);
     raw.send(REQUEST, 1, b"who").await;
     assert_eq!(raw.receive().await.unwrap(), (REPLY, 1, "n3".into()));
     replace(&one, &new, &[&new]);
-    raw.rejected("issued by a CA that is no longer trusted")
-        .await;
+    raw.rejected("issued by a CA that is no longer trusted").await;
     // The connections that this node opened end too, because the other one still uses the old CA.
     one.trouble(two.id, link_errors::UNKNOWN_ISSUER).await;
     assert!(one.ask(&two, TrafficClass::Store, "echo x").await.is_err());
@@ -360,10 +281,7 @@ async fn removing_a_ca_closes_its_connections() {
 
 #[tokio::test]
 async fn ca_rotation_does_not_interrupt_calls() {
-    let (old, new) = (
-        ClusterCa::generate(CLUSTER).unwrap(),
-        ClusterCa::generate(CLUSTER).unwrap(),
-    );
+    let (old, new) = (ClusterCa::generate(CLUSTER).unwrap(), ClusterCa::generate(CLUSTER).unwrap());
     let (one, two) = two_of(&old).await;
     // Calls fail while a redial takes more than a quarter of a second.
     let _clock = SlowClock::start();
@@ -385,12 +303,6 @@ async fn ca_rotation_does_not_interrupt_calls() {
     let three = node(&old, 3).await;
     three.knows(&two);
     three.trouble(two.id, link_errors::UNKNOWN_ISSUER).await;
-    let error = two
-        .network
-        .replace_credentials(&credentials(&new, 3, &[&new]))
-        .unwrap_err();
-    assert!(
-        matches!(error, ClusterCertificateError::WrongNode { .. }),
-        "{error}"
-    );
+    let error = two.network.replace_credentials(&credentials(&new, 3, &[&new])).unwrap_err();
+    assert!(matches!(error, ClusterCertificateError::WrongNode { .. }), "{error}");
 }

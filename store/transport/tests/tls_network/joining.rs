@@ -55,9 +55,7 @@ impl JoinRequestHandler for Signer {
                 hold.notified().await;
             }
             if !right {
-                return Err(NodeRequestError::refused(
-                    "the token was used, or is not ours",
-                ));
+                return Err(NodeRequestError::refused("the token was used, or is not ours"));
             }
             Ok(signed.map_err(NodeRequestError::invalid)?.pem().into())
         }
@@ -76,19 +74,11 @@ async fn joinable(hold: Option<Arc<Notify>>) -> Joinable {
     let (_reserved, port) = reserve_port();
     let token = JoinToken::new(ca.fingerprint(), CLUSTER, vec![port.to_string()]).unwrap();
     let mut ours = options(credentials(&ca, 1, &[&ca]));
-    let signer = Arc::new(Signer {
-        ca,
-        secret_hash: token.secret_hash(),
-        began: AtomicUsize::new(0),
-        hold,
-    });
+    let signer =
+        Arc::new(Signer { ca, secret_hash: token.secret_hash(), began: AtomicUsize::new(0), hold });
     ours.join_handler = Some(signer.clone());
     let node = Node::start_at(ours, port).await;
-    Joinable {
-        node,
-        signer,
-        token,
-    }
+    Joinable { node, signer, token }
 }
 
 fn request(token: &JoinToken, key: &NodePrivateKey) -> Bytes {
@@ -101,9 +91,7 @@ async fn machine_with_a_token_becomes_a_node() {
     let token = JoinToken::parse(&joinable.token.to_string()).unwrap();
     let key = NodePrivateKey::generate().unwrap();
     let address = &token.addresses()[0];
-    let pem = request_join(address, token.ca_fingerprint(), request(&token, &key))
-        .await
-        .unwrap();
+    let pem = request_join(address, token.ca_fingerprint(), request(&token, &key)).await.unwrap();
     let pem = String::from_utf8(pem.to_vec()).unwrap();
     let trusted = [joinable.signer.ca.certificate().clone()];
     let mine =
@@ -111,10 +99,7 @@ async fn machine_with_a_token_becomes_a_node() {
     let two = Node::start(options(mine)).await;
     two.knows(&joinable.node);
     two.until(joinable.node.id, LinkState::Up).await;
-    assert_eq!(
-        two.ask(&joinable.node, TrafficClass::Store, "who").await,
-        Ok("n2".into())
-    );
+    assert_eq!(two.ask(&joinable.node, TrafficClass::Store, "who").await, Ok("n2".into()));
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -124,9 +109,7 @@ async fn join_refusal_is_reported() {
     let fingerprint = joinable.token.ca_fingerprint();
     let address = joinable.node.address.to_string();
     let other = JoinToken::new(fingerprint, CLUSTER, vec![address.clone()]).unwrap();
-    let error = request_join(&address, fingerprint, request(&other, &key))
-        .await
-        .unwrap_err();
+    let error = request_join(&address, fingerprint, request(&other, &key)).await.unwrap_err();
     assert_eq!(
         error,
         JoinRequestError::Refused {
@@ -135,33 +118,20 @@ async fn join_refusal_is_reported() {
         }
     );
     let long = vec![0; JOIN_BYTES_MAX + 1];
-    let error = request_join(&address, fingerprint, long.into())
-        .await
-        .unwrap_err();
+    let error = request_join(&address, fingerprint, long.into()).await.unwrap_err();
     assert_eq!(error, JoinRequestError::TooLong(JOIN_BYTES_MAX + 1));
     // A node without a join handler.
-    let plain = Node::start(options(credentials(
-        &joinable.signer.ca,
-        3,
-        &[&joinable.signer.ca],
-    )))
-    .await;
+    let plain =
+        Node::start(options(credentials(&joinable.signer.ca, 3, &[&joinable.signer.ca]))).await;
     let error = request_join(&plain.address.to_string(), fingerprint, Bytes::new()).await;
-    assert!(
-        error
-            .unwrap_err()
-            .to_string()
-            .contains("does not accept join requests")
-    );
+    assert!(error.unwrap_err().to_string().contains("does not accept join requests"));
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn token_is_not_sent_to_another_cluster() {
     let joinable = joinable(None).await;
     let address = joinable.node.address.to_string();
-    let error = request_join(&address, [7; 32], Bytes::from_static(b"secret"))
-        .await
-        .unwrap_err();
+    let error = request_join(&address, [7; 32], Bytes::from_static(b"secret")).await.unwrap_err();
     assert_eq!(
         error.to_string(),
         format!(
@@ -179,10 +149,7 @@ async fn impostor(
     key: NodePrivateKey,
 ) -> (String, tokio::task::JoinHandle<usize>) {
     let key = PrivateKeyDer::from_pem_slice(key.pem().as_bytes()).unwrap();
-    let chain = chain
-        .iter()
-        .map(|certificate| certificate.der().clone())
-        .collect();
+    let chain = chain.iter().map(|certificate| certificate.der().clone()).collect();
     let mut config = ServerConfig::builder_with_provider(Arc::new(ring::default_provider()))
         .with_protocol_versions(&[&TLS13])
         .unwrap()
@@ -213,13 +180,9 @@ async fn man_in_the_middle_learns_nothing() {
     let public = ca.certificate().clone();
     let (by_forged, forged_key) = certificate(&forged, 1, NODE_VALIDITY);
     // Its own CA; the true CA beside its own certificate; the true CA alone, without its key.
-    let (alone, alone_key) = (
-        ClusterCa::generate(CLUSTER).unwrap(),
-        NodePrivateKey::generate().unwrap(),
-    );
-    let unsigned = alone
-        .sign(NodeId(1), &alone_key.public_key_der(), NODE_VALIDITY)
-        .unwrap();
+    let (alone, alone_key) =
+        (ClusterCa::generate(CLUSTER).unwrap(), NodePrivateKey::generate().unwrap());
+    let unsigned = alone.sign(NodeId(1), &alone_key.public_key_der(), NODE_VALIDITY).unwrap();
     let tries = [
         (
             vec![by_forged.clone(), forged.certificate().clone()],
@@ -237,10 +200,7 @@ async fn man_in_the_middle_learns_nothing() {
         let (address, heard) = impostor(chain, key).await;
         let asked = request_join(&address, ca.fingerprint(), Bytes::from_static(b"secret"));
         let error = asked.await.unwrap_err();
-        assert!(
-            matches!(&error, JoinRequestError::Untrusted { .. }),
-            "{error}"
-        );
+        assert!(matches!(&error, JoinRequestError::Untrusted { .. }), "{error}");
         assert!(error.to_string().contains(words), "{error}");
         assert_eq!(heard.await.unwrap(), 0);
     }
@@ -255,10 +215,7 @@ async fn member_with_an_expired_certificate_gets_the_request() {
     let request = request_join(&address, ca.fingerprint(), Bytes::from_static(b"join"));
     // The server does not answer, so the request fails later than the handshake.
     let error = request.await.unwrap_err();
-    assert!(
-        matches!(error, JoinRequestError::Unreachable { .. }),
-        "{error}"
-    );
+    assert!(matches!(error, JoinRequestError::Unreachable { .. }), "{error}");
     assert!(heard.await.unwrap() > 0);
 }
 
@@ -268,13 +225,8 @@ async fn concurrent_joins_are_limited() {
     let joinable = joinable(Some(hold.clone())).await;
     let address = joinable.node.address.to_string();
     let key = NodePrivateKey::generate().unwrap();
-    let ask = || {
-        request_join(
-            &address,
-            joinable.token.ca_fingerprint(),
-            request(&joinable.token, &key),
-        )
-    };
+    let ask =
+        || request_join(&address, joinable.token.ca_fingerprint(), request(&joinable.token, &key));
     let asking = join_all((0..10).map(|_| ask()));
     let letting = async {
         while joinable.signer.began.load(Ordering::SeqCst) < 4 {
@@ -282,10 +234,7 @@ async fn concurrent_joins_are_limited() {
         }
         // One more request than allowed.
         let error = ask().await.unwrap_err();
-        assert!(
-            error.to_string().contains("too many nodes are joining"),
-            "{error}"
-        );
+        assert!(error.to_string().contains("too many nodes are joining"), "{error}");
         loop {
             hold.notify_waiters();
             tokio::task::yield_now().await;
@@ -304,11 +253,6 @@ async fn concurrent_joins_are_limited() {
 #[tokio::test(flavor = "multi_thread")]
 async fn unreachable_node_is_no_refusal() {
     let (_reserved, nobody) = reserve_port();
-    let error = request_join(&nobody.to_string(), [7; 32], Bytes::new())
-        .await
-        .unwrap_err();
-    assert!(
-        matches!(error, JoinRequestError::Unreachable { .. }),
-        "{error}"
-    );
+    let error = request_join(&nobody.to_string(), [7; 32], Bytes::new()).await.unwrap_err();
+    assert!(matches!(error, JoinRequestError::Unreachable { .. }), "{error}");
 }

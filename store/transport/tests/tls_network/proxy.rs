@@ -54,11 +54,7 @@ impl Proxy {
                 first.get_or_init(|| forwarding.abort_handle());
             }
         });
-        Proxy {
-            address,
-            way,
-            first_connection,
-        }
+        Proxy { address, way, first_connection }
     }
 
     /// Keeps all bytes for now.
@@ -91,10 +87,7 @@ async fn forward(mut from: OwnedReadHalf, mut to: OwnedWriteHalf, mut way: watch
         if lost {
             continue;
         }
-        let open = way
-            .wait_for(|way| *way != Way::Held)
-            .await
-            .is_ok_and(|way| *way == Way::Open);
+        let open = way.wait_for(|way| *way != Way::Held).await.is_ok_and(|way| *way == Way::Open);
         if !open {
             lost = true;
         } else if to.write_all(&buffer[..read]).await.is_err() {

@@ -48,13 +48,7 @@ pub struct Said {
 
 impl Said {
     pub fn by(cluster: u128, node: u64) -> Said {
-        Said {
-            magic: b"MRKN",
-            wire: (1, 1),
-            cluster,
-            node,
-            class: TrafficClass::Store as u8,
-        }
+        Said { magic: b"MRKN", wire: (1, 1), cluster, node, class: TrafficClass::Store as u8 }
     }
 
     pub fn encode(&self) -> Vec<u8> {
@@ -88,18 +82,14 @@ impl Raw {
         let mut config = match with {
             Some((certificate, key)) => {
                 let key = PrivateKeyDer::from_pem_slice(key.pem().as_bytes()).unwrap();
-                builder
-                    .with_client_auth_cert(vec![certificate.der().clone()], key)
-                    .unwrap()
+                builder.with_client_auth_cert(vec![certificate.der().clone()], key).unwrap()
             }
             None => builder.with_no_client_auth(),
         };
         config.alpn_protocols = vec![b"mailrook-nodes".to_vec()];
         let name = ServerName::try_from(certificate_node_name(ca.cluster(), NodeId(to))).unwrap();
         let tcp = TcpStream::connect(at).await?;
-        let tls = TlsConnector::from(Arc::new(config))
-            .connect(name, tcp)
-            .await?;
+        let tls = TlsConnector::from(Arc::new(config)).connect(name, tcp).await?;
         Ok(Raw { tls })
     }
 
@@ -112,8 +102,7 @@ impl Raw {
     ) -> Raw {
         let node = with.0.node().unwrap().1;
         let mut raw = Raw::connect(ca, at, to, Some(with)).await.unwrap();
-        raw.send(HELLO, 0, &Said::by(ca.cluster(), node.0).encode())
-            .await;
+        raw.send(HELLO, 0, &Said::by(ca.cluster(), node.0).encode()).await;
         assert_eq!(raw.receive().await.unwrap().0, HELLO);
         raw
     }

@@ -126,10 +126,7 @@ async fn relaying_goes_one_hop_and_ends_with_the_target() {
     assert!(one.ask(four, TrafficClass::Store, "who").await.is_err());
     assert_eq!(one.network.out_of_range_count(one.id), Some(1));
     assert_eq!(one.network.out_of_range_count(two.id), Some(0));
-    until("the count is reported", || {
-        two.network.out_of_range_count(one.id) == Some(1)
-    })
-    .await;
+    until("the count is reported", || two.network.out_of_range_count(one.id) == Some(1)).await;
 
     four.network.shutdown().await;
     until_route(two, four, LinkRoute::Unreached).await;

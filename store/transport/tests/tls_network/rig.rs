@@ -129,9 +129,7 @@ impl Obedient {
             if let Some(stream) = self.kept.lock().pop() {
                 return stream;
             }
-            timeout(PATIENCE, self.kept_one.notified())
-                .await
-                .expect("no stream");
+            timeout(PATIENCE, self.kept_one.notified()).await.expect("no stream");
         }
     }
 }
@@ -153,9 +151,7 @@ impl HandshakePolicy for Guard {
     fn check_introduction(&self, from: NodeId, introduction: Bytes) -> Result<(), PeerRejection> {
         if self.strict.load(Ordering::SeqCst) {
             return Err(PeerRejection {
-                code: PeerRejectionCode::StaleData {
-                    known_generation: 9,
-                },
+                code: PeerRejectionCode::StaleData { known_generation: 9 },
                 message: "your disk is an old copy".into(),
             });
         }
@@ -178,9 +174,7 @@ pub fn certificate(
     validity: Duration,
 ) -> (ClusterCertificate, NodePrivateKey) {
     let key = NodePrivateKey::generate().unwrap();
-    let certificate = ca
-        .sign(NodeId(node), &key.public_key_der(), validity)
-        .unwrap();
+    let certificate = ca.sign(NodeId(node), &key.public_key_der(), validity).unwrap();
     (certificate, key)
 }
 
@@ -222,17 +216,11 @@ impl Node {
         let address = listener.local_addr().unwrap();
         let handler = Arc::new(Obedient::default());
         network.listen(listener, handlers(&handler));
-        Node {
-            id,
-            network,
-            address,
-            handler,
-        }
+        Node { id, network, address, handler }
     }
 
     pub fn knows(&self, other: &Node) {
-        self.network
-            .set_node_address(other.id, &other.address.to_string());
+        self.network.set_node_address(other.id, &other.address.to_string());
     }
 
     pub async fn ask(
@@ -267,16 +255,9 @@ impl Node {
         let deadline = soon();
         loop {
             let peers = self.network.peers();
-            let trouble = peers
-                .iter()
-                .find(|peer| peer.node == to)
-                .unwrap()
-                .unreachable_cause
-                .clone();
-            if trouble
-                .as_ref()
-                .is_some_and(|trouble| trouble.contains(words))
-            {
+            let trouble =
+                peers.iter().find(|peer| peer.node == to).unwrap().unreachable_cause.clone();
+            if trouble.as_ref().is_some_and(|trouble| trouble.contains(words)) {
                 return;
             }
             assert!(Instant::now() < deadline, "not {words:?}, but {trouble:?}");
@@ -287,12 +268,7 @@ impl Node {
 
 pub fn handlers(handler: &Arc<Obedient>) -> RequestHandlers {
     let of = || -> Arc<dyn NodeRequestHandler> { Arc::new(Obeying(Arc::clone(handler))) };
-    RequestHandlers {
-        consensus: of(),
-        store: of(),
-        control: of(),
-        bulk: of(),
-    }
+    RequestHandlers { consensus: of(), store: of(), control: of(), bulk: of() }
 }
 
 /// Nodes 1 to `count`, connected with each other.

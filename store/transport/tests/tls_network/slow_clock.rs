@@ -28,10 +28,7 @@ impl SlowClock {
                 tokio::time::advance(STEP).await;
             }
         });
-        SlowClock {
-            stepper,
-            _hold: hold,
-        }
+        SlowClock { stepper, _hold: hold }
     }
 }
 

@@ -11,24 +11,17 @@ use tokio::time::timeout;
 use crate::rig::{Node, PATIENCE, pair};
 
 fn open(from: &Node, to: &Node, class: TrafficClass, request: &'static str) -> NodeChannel {
-    from.network
-        .open_stream(to.id, class, Bytes::from_static(request.as_bytes()))
-        .unwrap()
+    from.network.open_stream(to.id, class, Bytes::from_static(request.as_bytes())).unwrap()
 }
 
 async fn next(stream: &mut NodeChannel) -> Option<Bytes> {
-    timeout(PATIENCE, stream.incoming.recv())
-        .await
-        .expect("no item")
+    timeout(PATIENCE, stream.incoming.recv()).await.expect("no item")
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn items_arrive_in_order_before_the_end() {
     let (one, two) = pair().await;
-    let NodeChannel {
-        outgoing,
-        mut incoming,
-    } = open(&one, &two, TrafficClass::Store, "echo");
+    let NodeChannel { outgoing, mut incoming } = open(&one, &two, TrafficClass::Store, "echo");
     let sending = tokio::spawn(async move {
         for n in 0..2000u32 {
             // Items of all lengths, including an empty one.
@@ -50,10 +43,7 @@ async fn items_arrive_in_order_before_the_end() {
 #[tokio::test(flavor = "multi_thread")]
 async fn largest_items_are_accepted() {
     let (one, two) = pair().await;
-    let NodeChannel {
-        outgoing,
-        mut incoming,
-    } = open(&one, &two, TrafficClass::Bulk, "echo");
+    let NodeChannel { outgoing, mut incoming } = open(&one, &two, TrafficClass::Bulk, "echo");
     let sending = tokio::spawn(async move {
         for n in 0..4u8 {
             outgoing.send(vec![n; ITEM_BYTES_MAX].into()).await.unwrap();
@@ -74,17 +64,10 @@ async fn largest_items_are_accepted() {
 async fn too_long_item_ends_only_its_stream() {
     let (one, two) = pair().await;
     let mut stream = open(&one, &two, TrafficClass::Store, "echo");
-    stream
-        .outgoing
-        .send(vec![0; ITEM_BYTES_MAX + 1].into())
-        .await
-        .unwrap();
+    stream.outgoing.send(vec![0; ITEM_BYTES_MAX + 1].into()).await.unwrap();
     assert_eq!(next(&mut stream).await, None);
     timeout(PATIENCE, stream.outgoing.closed()).await.unwrap();
-    assert_eq!(
-        one.ask(&two, TrafficClass::Store, "echo x").await,
-        Ok("x".into())
-    );
+    assert_eq!(one.ask(&two, TrafficClass::Store, "echo x").await, Ok("x".into()));
 }
 
 /// Sends until the stream takes no more items, and returns their number. A pause counts as the end
@@ -109,19 +92,13 @@ async fn slow_consumer_delays_only_its_own_sender() {
     let slow = open(&one, &two, TrafficClass::Store, "keep");
     let small = fill(&slow, Bytes::from_static(b"x"), STREAM_ITEMS_MAX).await;
     // The window, and a few items buffered on either side.
-    assert!(
-        (STREAM_ITEMS_MAX..STREAM_ITEMS_MAX + 10).contains(&small),
-        "{small}"
-    );
+    assert!((STREAM_ITEMS_MAX..STREAM_ITEMS_MAX + 10).contains(&small), "{small}");
     let large = open(&one, &two, TrafficClass::Store, "keep");
     let sent = fill(&large, vec![0; 1 << 20].into(), 4).await;
     // 4 MiB in the window, and a few items buffered on either side.
     assert!((4..14).contains(&sent), "{sent}");
 
-    assert_eq!(
-        one.ask(&two, TrafficClass::Store, "echo x").await,
-        Ok("x".into())
-    );
+    assert_eq!(one.ask(&two, TrafficClass::Store, "echo x").await, Ok("x".into()));
     let mut other = open(&one, &two, TrafficClass::Store, "echo");
     for _ in 0..100 {
         other.outgoing.send(Bytes::from_static(b"y")).await.unwrap();
@@ -172,9 +149,7 @@ async fn stream_breaks_at_both_ends_with_its_connection() {
     };
     let (answer, ()) = tokio::join!(waiting, closing);
     assert!(
-        answer
-            .as_ref()
-            .is_err_and(|error| error.to_string().contains("the peer was removed")),
+        answer.as_ref().is_err_and(|error| error.to_string().contains("the peer was removed")),
         "{answer:?}"
     );
     assert_eq!(next(&mut here).await, None);
@@ -186,9 +161,8 @@ async fn stream_breaks_at_both_ends_with_its_connection() {
 #[tokio::test(flavor = "multi_thread")]
 async fn many_streams_share_a_connection() {
     let (one, two) = pair().await;
-    let mut streams: Vec<_> = (0..500)
-        .map(|_| open(&one, &two, TrafficClass::Store, "echo"))
-        .collect();
+    let mut streams: Vec<_> =
+        (0..500).map(|_| open(&one, &two, TrafficClass::Store, "echo")).collect();
     for (n, stream) in streams.iter().enumerate() {
         stream.outgoing.send(n.to_string().into()).await.unwrap();
     }

@@ -71,10 +71,7 @@ pub fn measure_full_text(
     let mut peer = Mailbox::start(Kind::MdboxXapian, options)?;
     peer.fill_peer(options)?;
     writeln!(progress, "Dovecot has indexed {} messages", peer.messages)?;
-    let mut report = Report {
-        rows: Vec::new(),
-        progress,
-    };
+    let mut report = Report { rows: Vec::new(), progress };
     let mut own = Mailbox::start(Kind::Mailrook, options)?;
     let mut indexing = own.fill_while(|own| own.messages < peer.messages)?;
     let peer_octets = own.octets;
@@ -135,11 +132,7 @@ impl Report<'_> {
     fn add(&mut self, load: &'static str, kind: Kind, sample: Sample) -> io::Result<()> {
         let (Metric { name, unit, .. }, value) = (sample.metric, sample.value);
         collect(load, Kind::Mailrook, vec![(kind, sample)], &mut self.rows);
-        writeln!(
-            self.progress,
-            "{load}, {name}, {}: {value:.2} {unit}",
-            kind.name()
-        )
+        writeln!(self.progress, "{load}, {name}, {}: {value:.2} {unit}", kind.name())
     }
 }
 
@@ -211,15 +204,9 @@ impl Mailbox {
             let [first, others @ ..] = class.words();
             let mut searcher = self.restart()?;
             evict(&self.system.mail_folder())?;
-            samples.push(
-                Stopwatch::new(&self.system)
-                    .time(cold, || searcher.first_page(first))?
-                    .1,
-            );
+            samples.push(Stopwatch::new(&self.system).time(cold, || searcher.first_page(first))?.1);
             // These fill the page cache.
-            others
-                .iter()
-                .try_for_each(|word| searcher.first_page(*word))?;
+            others.iter().try_for_each(|word| searcher.first_page(*word))?;
             drop(searcher);
 
             let mut searcher = self.restart()?;

@@ -43,10 +43,7 @@ impl Searcher {
             imap.ok("UID SEARCH TEXT qqzzqqzz")?;
             Connection::Imap(imap)
         };
-        Ok(Self {
-            connection,
-            messages,
-        })
+        Ok(Self { connection, messages })
     }
 
     /// Finds all messages with the word.
@@ -69,9 +66,7 @@ impl Searcher {
                 let uids = search(imap, word)?;
                 let page: Vec<_> = uids.iter().rev().take(PAGE).map(u32::to_string).collect();
                 let set = page.join(",");
-                imap.ok(&format!(
-                    "UID FETCH {set} (FLAGS INTERNALDATE RFC822.SIZE ENVELOPE)"
-                ))?;
+                imap.ok(&format!("UID FETCH {set} (FLAGS INTERNALDATE RFC822.SIZE ENVELOPE)"))?;
                 page.len()
             }
             Connection::Jmap(jmap) => {
@@ -99,10 +94,7 @@ fn search(imap: &mut Imap, word: Word) -> io::Result<Vec<u32>> {
 
 fn check(word: Word, found: usize, expected: usize) -> io::Result<()> {
     if found != expected {
-        return Err(wire_error(format!(
-            "`{}` found {found} messages, not {expected}",
-            word.text
-        )));
+        return Err(wire_error(format!("`{}` found {found} messages, not {expected}", word.text)));
     }
     Ok(())
 }

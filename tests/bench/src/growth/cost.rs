@@ -76,9 +76,7 @@ impl Div<f64> for NodeCost {
 
 /// Bytes and packets in both directions, from the text of `/proc/PID/net/dev`.
 fn interface_counters(text: &str) -> io::Result<(f64, f64)> {
-    let line = text
-        .lines()
-        .find_map(|line| line.trim().strip_prefix(INTERFACE)?.strip_prefix(':'));
+    let line = text.lines().find_map(|line| line.trim().strip_prefix(INTERFACE)?.strip_prefix(':'));
     let fields: Vec<f64> = line
         .unwrap_or_default()
         .split_whitespace()
@@ -86,19 +84,9 @@ fn interface_counters(text: &str) -> io::Result<(f64, f64)> {
         .collect();
     // proc_pid_net(5): received bytes and packets come first, sent ones at the ninth place.
     match fields.as_slice() {
-        [
-            received,
-            packets_in,
-            _,
-            _,
-            _,
-            _,
-            _,
-            _,
-            sent,
-            packets_out,
-            ..,
-        ] => Ok((received + sent, packets_in + packets_out)),
+        [received, packets_in, _, _, _, _, _, _, sent, packets_out, ..] => {
+            Ok((received + sent, packets_in + packets_out))
+        }
         _ => Err(io::Error::other(format!("no {INTERFACE} in {text}"))),
     }
 }

@@ -67,10 +67,7 @@ struct Pace {
 
 impl Pace {
     fn new(interval: Duration) -> Self {
-        Self {
-            next: Instant::now(),
-            interval,
-        }
+        Self { next: Instant::now(), interval }
     }
 
     fn wait(&mut self) {

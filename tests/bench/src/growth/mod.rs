@@ -116,9 +116,7 @@ fn measure_size(nodes: usize, windows: usize, progress: &mut dyn Write) -> io::R
         let measured = measure_busy(&cluster, windows, &control);
         control.stop.store(true, Ordering::Relaxed);
         for client in clients {
-            client
-                .join()
-                .unwrap_or_else(|panic| std::panic::resume_unwind(panic))?;
+            client.join().unwrap_or_else(|panic| std::panic::resume_unwind(panic))?;
         }
         let (busy, operations) = measured?;
         Ok(ClusterCost {
@@ -231,9 +229,7 @@ fn measure_window(cluster: &Cluster) -> io::Result<PhaseCost> {
     let (after, seconds) = (read()?, begun.elapsed().as_secs_f64());
     let costs = after.into_iter().zip(before);
     let costs: Vec<NodeCost> = costs.map(|(now, then)| (now - then) / seconds).collect();
-    let sum = costs
-        .iter()
-        .fold(NodeCost::default(), |sum, cost| sum + *cost);
+    let sum = costs.iter().fold(NodeCost::default(), |sum, cost| sum + *cost);
     Ok(PhaseCost {
         mean: sum / costs.len() as f64,
         highest_cpu_ms: costs.iter().map(|cost| cost.cpu_ms).fold(0.0, f64::max),
@@ -273,10 +269,7 @@ const COLUMNS: [Column; 10] = [
 
 /// Table of the costs, each per node, with the factor of a doubling in its last line.
 pub fn growth_table(costs: &[ClusterCost]) -> String {
-    let heads: String = COLUMNS
-        .iter()
-        .map(|(head, _)| format!(" {head} |"))
-        .collect();
+    let heads: String = COLUMNS.iter().map(|(head, _)| format!(" {head} |")).collect();
     let mut text = format!(
         "| nodes | shards | operations/s |{heads}\n{}|\n",
         "|---".repeat(COLUMNS.len() + 3)
@@ -304,10 +297,7 @@ pub fn growth_table(costs: &[ClusterCost]) -> String {
             let busy = factor(|cost| cost.busy.highest_cpu_ms);
             let idle = factor(|cost| cost.idle.highest_cpu_ms);
             let (from, to) = (pair[0].nodes, pair[1].nodes);
-            let _ = writeln!(
-                text,
-                "| {from} to {to} nodes | ×{busy:.2} | ×{idle:.2} | ≤ ×1.1 |"
-            );
+            let _ = writeln!(text, "| {from} to {to} nodes | ×{busy:.2} | ×{idle:.2} | ≤ ×1.1 |");
         }
     }
     text
@@ -318,13 +308,8 @@ mod tests {
     use super::*;
 
     fn cost(nodes: usize, cpu_ms: f64) -> ClusterCost {
-        let phase = PhaseCost {
-            mean: NodeCost {
-                cpu_ms,
-                ..NodeCost::default()
-            },
-            highest_cpu_ms: 1.0,
-        };
+        let phase =
+            PhaseCost { mean: NodeCost { cpu_ms, ..NodeCost::default() }, highest_cpu_ms: 1.0 };
         ClusterCost {
             nodes,
             shards: 4 * nodes,
@@ -340,10 +325,7 @@ mod tests {
         let costs = [cost(3, 10.0), cost(6, 11.0), cost(12, 40.0)];
         let factor = factor_when_doubled(&costs, |cost| cost.idle.mean.cpu_ms);
         assert_eq!(factor, Some(2.0));
-        assert_eq!(
-            factor_when_doubled(&costs[..1], |cost| cost.memory_kib),
-            None
-        );
+        assert_eq!(factor_when_doubled(&costs[..1], |cost| cost.memory_kib), None);
         let table = growth_table(&costs);
         assert!(table.contains("| 12 | 48 | 7.0 | 40.0 |"), "{table}");
         assert!(table.contains("| 6 to 12 nodes | ×1.00 |"), "{table}");

@@ -77,10 +77,8 @@ impl Jmap {
             self.authorization
         );
         if !body.is_empty() {
-            request += &format!(
-                "Content-Type: application/json\r\nContent-Length: {}\r\n",
-                body.len()
-            );
+            request +=
+                &format!("Content-Type: application/json\r\nContent-Length: {}\r\n", body.len());
         }
         request += "\r\n";
         // One write, so that the request is in as few packets as it fits into.

@@ -56,16 +56,7 @@ impl Cyrus {
         fs::create_dir_all(folder)?;
         unpack_packages(&cyrus.programs(), &PACKAGES)?;
         // Cyrus makes none of them itself. Without `db` it repairs its databases at each start of a process.
-        for sub in [
-            "etc",
-            "lib/db",
-            "lib/log",
-            "lib/socket",
-            "spool",
-            "proc",
-            "lock",
-            "tmp",
-        ] {
+        for sub in ["etc", "lib/db", "lib/log", "lib/socket", "spool", "proc", "lock", "tmp"] {
             fs::create_dir_all(folder.join(sub))?;
         }
         certificates(&folder.join("etc"))?;
@@ -138,10 +129,7 @@ impl Cyrus {
     }
 
     fn launch(&mut self) -> io::Result<()> {
-        let log = File::options()
-            .create(true)
-            .append(true)
-            .open(self.folder.join("stderr.log"))?;
+        let log = File::options().create(true).append(true).open(self.folder.join("stderr.log"))?;
         let master = self
             .tool("master")
             .arg("-D")

@@ -39,12 +39,7 @@ const JANUARY: u64 = 1_767_225_600;
 const JANUARY_SECONDS: usize = 31 * 86_400;
 
 /// Measured requests, each with the ratio that the project wants.
-const LOADS: [(&str, f64); 4] = [
-    (LIST_COLD, 5.0),
-    (LIST_WARM, 5.0),
-    (CHANGES, 3.0),
-    (FLAGS, 5.0),
-];
+const LOADS: [(&str, f64); 4] = [(LIST_COLD, 5.0), (LIST_WARM, 5.0), (CHANGES, 3.0), (FLAGS, 5.0)];
 const LIST_COLD: &str = "Email/query with Email/get of the first 50, cold";
 const LIST_WARM: &str = "the same, warm";
 const CHANGES: &str = "Email/changes after one new message";
@@ -112,9 +107,7 @@ pub fn measure_jmap(options: &JmapOptions, progress: &mut dyn Write) -> io::Resu
         for server in &mut servers {
             server.restart()?;
             for figure in Session::open(&**server, options.messages, round)?.measure()? {
-                let Figure {
-                    load, server, ms, ..
-                } = figure;
+                let Figure { load, server, ms, .. } = figure;
                 writeln!(progress, "round {round}, {server}: {load}: {ms:.2} ms")?;
                 figures.push(figure);
             }
@@ -152,9 +145,7 @@ impl Session {
         let mut imap = server.imap()?;
         // MAILBOXID, which is the mailbox's id in JMAP (RFC 8474 §4.1).
         let status = imap.ok("STATUS INBOX (MAILBOXID)")?.lines().join(" ");
-        let id = status
-            .split_once("MAILBOXID (")
-            .and_then(|(_, rest)| rest.split(')').next());
+        let id = status.split_once("MAILBOXID (").and_then(|(_, rest)| rest.split(')').next());
         let inbox = id.ok_or_else(|| wire_error("STATUS returned no MAILBOXID"))?;
         Ok(Session {
             server: server.name(),
@@ -188,9 +179,7 @@ impl Session {
         let mut is_set = false;
         let flags = self.time(FLAGS, REPEATS, |session| {
             is_set = !is_set;
-            ids.chunks(FLAGGED_AT_ONCE)
-                .map(|ids| session.flag(ids, is_set))
-                .collect()
+            ids.chunks(FLAGGED_AT_ONCE).map(|ids| session.flag(ids, is_set)).collect()
         })?;
         Ok(vec![cold, warm, changes, flags])
     }
@@ -345,9 +334,7 @@ impl MailServer for Node {
 }
 
 fn table(machine: &str, figures: &[Figure], options: &JmapOptions) -> String {
-    let JmapOptions {
-        rounds, messages, ..
-    } = options;
+    let JmapOptions { rounds, messages, .. } = options;
     let mut text = format!(
         "{machine}. {messages} messages. Medians of {rounds} rounds in turn, lowest and highest in parentheses.\n\n\
          | load | Cyrus, ms | CPU ms | Mailrook, ms | CPU ms | client CPU ms | ratio | aim |\n\

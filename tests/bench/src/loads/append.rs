@@ -26,9 +26,7 @@ pub fn run(system: &mut System, quick: bool, round: u64) -> io::Result<Vec<Sampl
         .collect::<io::Result<_>>()?;
     let meter = Meter::start(system);
     in_parallel(SESSIONS, |session| {
-        let mut imap = sessions[session]
-            .lock()
-            .map_err(|_| io::Error::other("poisoned"))?;
+        let mut imap = sessions[session].lock().map_err(|_| io::Error::other("poisoned"))?;
         for message in messages.iter().skip(session).step_by(SESSIONS) {
             imap.append("INBOX", "", &message.bytes)?;
         }
@@ -49,9 +47,7 @@ pub fn run(system: &mut System, quick: bool, round: u64) -> io::Result<Vec<Sampl
 /// Implements [`super::CountedLoad::count`].
 pub(super) fn count(system: &mut System, quick: bool, profile: &Path) -> io::Result<Count> {
     let callgrind = Callgrind::restart(system)?;
-    let mut sessions: Vec<_> = (0..SESSIONS)
-        .map(|n| system.imap(n))
-        .collect::<io::Result<_>>()?;
+    let mut sessions: Vec<_> = (0..SESSIONS).map(|n| system.imap(n)).collect::<io::Result<_>>()?;
     let mut corpus = Corpus::new(COUNT_SEED);
     callgrind.count(amount(600, quick), profile, |step| {
         sessions[step % SESSIONS].append("INBOX", "", &corpus.message().bytes)?;

@@ -17,10 +17,7 @@ use crate::system::System;
 pub(super) const OCTETS: usize = 98_000_000;
 /// Repetitions, as a single fetch takes a seventh of a second.
 const REPEATS: usize = 4;
-const COLD: Metric = Metric::rate(
-    "FETCH BODY.PEEK[], 98 MB, one client, cold page cache",
-    "MB/s",
-);
+const COLD: Metric = Metric::rate("FETCH BODY.PEEK[], 98 MB, one client, cold page cache", "MB/s");
 const FIRST: Metric =
     Metric::rate("FETCH BODY.PEEK[], 98 MB, one client, first read", "MB/s").target(1.0);
 const ONE: Metric = Metric::rate("FETCH BODY.PEEK[], 98 MB, one client", "MB/s").target(2.0);
@@ -65,20 +62,12 @@ pub(super) fn measure(
         .collect::<io::Result<_>>()?;
     let meter = Meter::start(system);
     let octets: Vec<u64> = in_parallel(clients, |client| {
-        let mut imap = sessions[client]
-            .lock()
-            .map_err(|_| io::Error::other("poisoned"))?;
-        (0..repeats)
-            .map(|_| fetch_all(&mut imap, amount(OCTETS, quick)))
-            .sum()
+        let mut imap = sessions[client].lock().map_err(|_| io::Error::other("poisoned"))?;
+        (0..repeats).map(|_| fetch_all(&mut imap, amount(OCTETS, quick))).sum()
     })?;
     let reading = meter.stop();
     let megabytes = octets.iter().sum::<u64>() as f64 / 1e6;
-    Ok(reading.sample(
-        metric,
-        megabytes / reading.elapsed.as_secs_f64(),
-        megabytes as usize,
-    ))
+    Ok(reading.sample(metric, megabytes / reading.elapsed.as_secs_f64(), megabytes as usize))
 }
 
 /// Fetches the selected mailbox, and returns its octets, which must reach `octets_min`.

@@ -36,10 +36,7 @@ pub fn run(system: &mut System, quick: bool, _round: u64) -> io::Result<Vec<Samp
     let (stopwatch, [first, next, ..]) = (Stopwatch::new(system), RARE.words());
     let mut samples = Vec::new();
     for (metric, word) in [(FIRST, first), (NEXT, next), (FREQUENT, COMMON.words()[0])] {
-        let (key, uids) = (
-            format!("TEXT {}", word.text),
-            word.uids(amount(MESSAGES, quick)),
-        );
+        let (key, uids) = (format!("TEXT {}", word.text), word.uids(amount(MESSAGES, quick)));
         samples.push(timed_search(&stopwatch, &mut imap, metric, &key, &uids)?);
     }
     Ok(samples)

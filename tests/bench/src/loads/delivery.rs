@@ -52,9 +52,7 @@ impl Templates {
             let stuffed = dot_stuffed(&message);
             (stuffed, b"X-Serial: ".len())
         });
-        Self {
-            texts: texts.collect(),
-        }
+        Self { texts: texts.collect() }
     }
 
     /// Writes the message with this serial number.
@@ -68,77 +66,32 @@ impl Templates {
 
 /// Implements [`super::Load::run`].
 pub fn smtp_4k(system: &mut System, quick: bool, round: u64) -> io::Result<Vec<Sample>> {
-    smtp(
-        system,
-        4096,
-        amount(4_000, quick),
-        round,
-        SMTP_4K,
-        SMTP_4K_ACCEPTED,
-    )
+    smtp(system, 4096, amount(4_000, quick), round, SMTP_4K, SMTP_4K_ACCEPTED)
 }
 
 /// Implements [`super::Load::run`].
 pub fn smtp_4k_three(system: &mut System, quick: bool, round: u64) -> io::Result<Vec<Sample>> {
-    smtp(
-        system,
-        4096,
-        amount(6_000, quick),
-        round,
-        SMTP_4K_THREE,
-        SMTP_4K_THREE_ACCEPTED,
-    )
+    smtp(system, 4096, amount(6_000, quick), round, SMTP_4K_THREE, SMTP_4K_THREE_ACCEPTED)
 }
 
 /// Implements [`super::Load::run`].
 pub fn smtp_64k(system: &mut System, quick: bool, round: u64) -> io::Result<Vec<Sample>> {
-    smtp(
-        system,
-        65_536,
-        amount(2_000, quick),
-        round,
-        SMTP_64K,
-        SMTP_64K_ACCEPTED,
-    )
+    smtp(system, 65_536, amount(2_000, quick), round, SMTP_64K, SMTP_64K_ACCEPTED)
 }
 
 /// Implements [`super::Load::run`].
 pub fn lmtp_4k(system: &mut System, quick: bool, round: u64) -> io::Result<Vec<Sample>> {
-    lmtp(
-        system,
-        4096,
-        amount(6_000, quick),
-        round,
-        LMTP_4K,
-        usize::MAX,
-        "INBOX",
-    )
+    lmtp(system, 4096, amount(6_000, quick), round, LMTP_4K, usize::MAX, "INBOX")
 }
 
 /// Implements [`super::Load::run`].
 pub fn lmtp_64k(system: &mut System, quick: bool, round: u64) -> io::Result<Vec<Sample>> {
-    lmtp(
-        system,
-        65_536,
-        amount(3_000, quick),
-        round,
-        LMTP_64K,
-        usize::MAX,
-        "INBOX",
-    )
+    lmtp(system, 65_536, amount(3_000, quick), round, LMTP_64K, usize::MAX, "INBOX")
 }
 
 /// Implements [`super::Load::run`].
 pub fn lmtp_hot(system: &mut System, quick: bool, round: u64) -> io::Result<Vec<Sample>> {
-    lmtp(
-        system,
-        4096,
-        amount(4_000, quick),
-        round,
-        LMTP_HOT,
-        1,
-        "INBOX",
-    )
+    lmtp(system, 4096, amount(4_000, quick), round, LMTP_HOT, 1, "INBOX")
 }
 
 fn smtp(
@@ -152,9 +105,8 @@ fn smtp(
     let templates = Templates::new(round, octets);
     let port = system.ports().smtp;
     // Logged in before the clock starts, so that logins are not measured.
-    let mut readers: Vec<Imap> = (0..system.account_count())
-        .map(|n| system.imap(n))
-        .collect::<io::Result<_>>()?;
+    let mut readers: Vec<Imap> =
+        (0..system.account_count()).map(|n| system.imap(n)).collect::<io::Result<_>>()?;
     let meter = Meter::start(system);
     let begin = Instant::now();
     in_parallel(SESSIONS, |session| {
@@ -162,11 +114,7 @@ fn smtp(
         let mut text = Vec::new();
         for serial in (session..count).step_by(SESSIONS) {
             templates.fill(serial, &mut text);
-            smtp.send_stuffed(
-                "sender@client.example",
-                &[&system.account(serial).user],
-                &text,
-            )?;
+            smtp.send_stuffed("sender@client.example", &[&system.account(serial).user], &text)?;
         }
         smtp.quit()
     })?;
@@ -176,10 +124,7 @@ fn smtp(
         await_messages(reader, expected)?;
     }
     let reading = meter.stop();
-    verify_last(
-        &mut readers[(count - 1) % system.account_count()],
-        count - 1,
-    )?;
+    verify_last(&mut readers[(count - 1) % system.account_count()], count - 1)?;
     Ok(vec![
         reading.rate(readable, count),
         // Acceptance and delivery overlap, so the processor time is that of both.
@@ -191,10 +136,7 @@ fn smtp(
 pub(super) fn await_messages(reader: &mut Imap, expected: u64) -> io::Result<()> {
     let begin = Instant::now();
     loop {
-        let there = reader
-            .ok("STATUS INBOX (MESSAGES)")?
-            .status_item("MESSAGES")
-            .unwrap_or(0);
+        let there = reader.ok("STATUS INBOX (MESSAGES)")?.status_item("MESSAGES").unwrap_or(0);
         if there >= expected {
             return Ok(());
         }
@@ -210,16 +152,11 @@ pub(super) fn await_messages(reader: &mut Imap, expected: u64) -> io::Result<()>
 /// Fetches the last message, as the count alone does not show that it is complete.
 fn verify_last(reader: &mut Imap, serial: usize) -> io::Result<()> {
     reader.ok("SELECT INBOX")?;
-    let found = reader
-        .ok(&format!("UID SEARCH HEADER X-Serial serial-{serial:08}"))?
-        .search();
+    let found = reader.ok(&format!("UID SEARCH HEADER X-Serial serial-{serial:08}"))?.search();
     if found.len() == 1 {
         Ok(())
     } else {
-        Err(wire_error(format!(
-            "message {serial} found {} times",
-            found.len()
-        )))
+        Err(wire_error(format!("message {serial} found {} times", found.len())))
     }
 }
 
@@ -268,9 +205,7 @@ pub(super) fn expect_messages(
             .unwrap_or(0);
     }
     if there != count as u64 {
-        return Err(wire_error(format!(
-            "{count} messages acknowledged, {there} there"
-        )));
+        return Err(wire_error(format!("{count} messages acknowledged, {there} there")));
     }
     Ok(())
 }

@@ -41,9 +41,8 @@ fn measure(
     // A first message creates each mailbox's files, and a restart RocksDB's second info log.
     // These fixed costs would distort the figure of so small a site.
     let (accounts, mut corpus) = (system.account_count(), Corpus::new(0));
-    let first: Vec<_> = (0..accounts)
-        .map(|account| (account, dot_stuffed(&corpus.tiny().bytes)))
-        .collect();
+    let first: Vec<_> =
+        (0..accounts).map(|account| (account, dot_stuffed(&corpus.tiny().bytes))).collect();
     system.restart()?;
     deliver_all(system, &first)?;
     let before = list_and_stop(system, accounts)?;
@@ -53,10 +52,8 @@ fn measure(
     let mut mail = set.site();
     mail.truncate(amount(mail.len(), quick));
     let octets: usize = mail.iter().map(|(_, message)| message.bytes.len()).sum();
-    let mail: Vec<_> = mail
-        .into_iter()
-        .map(|(account, message)| (account, dot_stuffed(&message.bytes)))
-        .collect();
+    let mail: Vec<_> =
+        mail.into_iter().map(|(account, message)| (account, dot_stuffed(&message.bytes))).collect();
     let meter = Meter::start(system);
     deliver_all(system, &mail)?;
     let reading = meter.stop();
@@ -74,10 +71,7 @@ fn measure(
 fn deliver_all(system: &System, mail: &[(usize, Vec<u8>)]) -> io::Result<()> {
     in_parallel(SESSIONS, |session| {
         let mut lmtp = Smtp::connect_lmtp(system.ports().lmtp)?;
-        for (account, text) in mail
-            .iter()
-            .filter(|(account, _)| account % SESSIONS == session)
-        {
+        for (account, text) in mail.iter().filter(|(account, _)| account % SESSIONS == session) {
             deliver(&mut lmtp, &system.account(*account).user, text)?;
         }
         lmtp.quit()

@@ -32,12 +32,7 @@ pub(super) fn count_real(system: &mut System, quick: bool, profile: &Path) -> io
 /// Implements [`super::CountedLoad::count`]. Without attachments, the filter's share is larger.
 pub(super) fn count_text(system: &mut System, quick: bool, profile: &Path) -> io::Result<Count> {
     let mut source = Correspondence::new(COUNT_SEED);
-    count(
-        system,
-        iter::repeat_with(|| source.short_text()),
-        quick,
-        profile,
-    )
+    count(system, iter::repeat_with(|| source.short_text()), quick, profile)
 }
 
 fn count(
@@ -55,24 +50,14 @@ fn count(
     let count = callgrind.count(amount(200, quick), profile, |serial| {
         let text = ham.next().expect("the generator is endless");
         let to = &system.account(serial % USERS).user;
-        senders.send(
-            serial % HOSTS,
-            system.ports().smtp,
-            &author(&text),
-            to,
-            &text,
-        )?;
+        senders.send(serial % HOSTS, system.ports().smtp, &author(&text), to, &text)?;
         sent += 1;
         Ok(1)
     })?;
     expect_messages(system, USERS, "INBOX", sent)?;
     let mut imap = system.imap(0)?;
     imap.ok("EXAMINE INBOX")?;
-    if imap
-        .ok("SEARCH * HEADER X-Spam-Status bayes=")?
-        .search()
-        .is_empty()
-    {
+    if imap.ok("SEARCH * HEADER X-Spam-Status bayes=")?.search().is_empty() {
         return Err(wire_error("no model classified the last message"));
     }
     Ok(count)

@@ -16,21 +16,15 @@ use crate::storage::evict;
 use crate::system::System;
 
 const ROUND_TRIP: Duration = Duration::from_millis(30);
-const SYNC: Metric = Metric::rate(
-    "first sync of 98 MB at 30 ms, cold page cache",
-    "messages/s",
-)
-.target(1.5);
+const SYNC: Metric =
+    Metric::rate("first sync of 98 MB at 30 ms, cold page cache", "messages/s").target(1.5);
 
 /// Implements [`super::Load::run`], on the mailbox of [`bodies::prepare`].
 pub fn run(system: &mut System, quick: bool, _round: u64) -> io::Result<Vec<Sample>> {
     system.restart()?;
     system.at_role(Role::Follower, |system| {
         evict(&system.mail_folder())?;
-        let (port, account) = (
-            delayed_port(system.imap_port(0), ROUND_TRIP)?,
-            system.account(0),
-        );
+        let (port, account) = (delayed_port(system.imap_port(0), ROUND_TRIP)?, system.account(0));
         let mut imap = Imap::login(port, &account.user, &account.password)?;
         let meter = Meter::start(system);
         imap.list()?;
@@ -48,9 +42,8 @@ pub fn run(system: &mut System, quick: bool, _round: u64) -> io::Result<Vec<Samp
 
 /// Returns the octets of all untagged responses. Commands may complete in any order.
 fn fetch_pipelined(imap: &mut Imap, messages: usize) -> io::Result<usize> {
-    let commands: Vec<_> = (1..=messages)
-        .map(|uid| format!("f{uid} UID FETCH {uid} (BODY.PEEK[])\r\n"))
-        .collect();
+    let commands: Vec<_> =
+        (1..=messages).map(|uid| format!("f{uid} UID FETCH {uid} (BODY.PEEK[])\r\n")).collect();
     // The relay buffers them all, so this cannot block on unread responses.
     imap.conn.send(commands.concat().as_bytes())?;
     let (mut completed, mut octets) = (0, 0);

@@ -22,9 +22,7 @@ const READS: Metric = Metric::cost("its body reads after a restart", "reads");
 
 /// Implements [`super::Load::run`].
 pub fn run(system: &mut System, quick: bool, round: u64) -> io::Result<Vec<Sample>> {
-    let mail: Vec<_> = realistic_mail(round)
-        .take(amount(MESSAGES, quick))
-        .collect();
+    let mail: Vec<_> = realistic_mail(round).take(amount(MESSAGES, quick)).collect();
     // Once a client has listed these fields, Dovecot caches them as it saves a message.
     append_all(&mut system.imap(0)?, "INBOX", &mail[..1])?;
     let mut imap = selected(system, 0)?;

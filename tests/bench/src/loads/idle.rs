@@ -34,22 +34,15 @@ pub fn run(system: &mut System, quick: bool, _round: u64) -> io::Result<Vec<Samp
     let mut samples = Vec::new();
     let open = Mutex::new(Vec::new());
     let mut there = 0;
-    let stages: &[(usize, Metric)] = if quick {
-        &[(300, THOUSAND)]
-    } else {
-        &[(1_000, THOUSAND), (10_000, TEN_THOUSAND)]
-    };
+    let stages: &[(usize, Metric)] =
+        if quick { &[(300, THOUSAND)] } else { &[(1_000, THOUSAND), (10_000, TEN_THOUSAND)] };
     for &(wanted, metric) in stages {
         if system.kind == Kind::MdboxHibernating && wanted > hibernated_sessions_max()? {
             break;
         }
         in_parallel(OPENERS, |opener| {
-            let source = Ipv4Addr::new(
-                127,
-                0,
-                2,
-                u8::try_from(opener + 1).map_err(io::Error::other)?,
-            );
+            let source =
+                Ipv4Addr::new(127, 0, 2, u8::try_from(opener + 1).map_err(io::Error::other)?);
             for index in (there + opener..wanted).step_by(OPENERS) {
                 let account = system.account(index);
                 let mut imap = Imap::login_from(
@@ -60,9 +53,7 @@ pub fn run(system: &mut System, quick: bool, _round: u64) -> io::Result<Vec<Samp
                 )?;
                 imap.ok("SELECT INBOX")?;
                 imap.idle()?;
-                open.lock()
-                    .map_err(|_| io::Error::other("poisoned"))?
-                    .push(imap);
+                open.lock().map_err(|_| io::Error::other("poisoned"))?.push(imap);
             }
             Ok(())
         })?;
@@ -72,10 +63,7 @@ pub fn run(system: &mut System, quick: bool, _round: u64) -> io::Result<Vec<Samp
         })?;
         thread::sleep(Duration::from_secs(2));
         let during = system.processes().pss_kib();
-        samples.push(Sample::plain(
-            metric,
-            during.saturating_sub(before) as f64 / wanted as f64,
-        ));
+        samples.push(Sample::plain(metric, during.saturating_sub(before) as f64 / wanted as f64));
     }
     samples.push(Sample::plain(BEFORE, before as f64));
     Ok(samples)

@@ -72,9 +72,7 @@ pub fn run(system: &mut System, quick: bool, _round: u64) -> io::Result<Vec<Samp
     let timed = |imap: &mut Imap, metric, command: &str, expected: usize| {
         let (fetched, sample) = stopwatch.time(metric, || count_fetches(imap, command))?;
         if fetched != expected {
-            return Err(wire_error(format!(
-                "{command}: {fetched} of {expected} lines"
-            )));
+            return Err(wire_error(format!("{command}: {fetched} of {expected} lines")));
         }
         Ok(sample)
     };
@@ -84,19 +82,9 @@ pub fn run(system: &mut System, quick: bool, _round: u64) -> io::Result<Vec<Samp
     for _ in 0..REPEATS {
         imap.ok("CLOSE")?;
         select.push(timed(&mut imap, SELECT_WARM, "SELECT INBOX", 0)?);
-        fetch.push(timed(
-            &mut imap,
-            FETCH_WARM,
-            "FETCH 1:* (UID FLAGS)",
-            count,
-        )?);
+        fetch.push(timed(&mut imap, FETCH_WARM, "FETCH 1:* (UID FLAGS)", count)?);
     }
-    let envelopes = timed(
-        &mut imap,
-        ENVELOPES,
-        "FETCH 1:10000 (UID FLAGS ENVELOPE)",
-        10_000,
-    )?;
+    let envelopes = timed(&mut imap, ENVELOPES, "FETCH 1:10000 (UID FLAGS ENVELOPE)", 10_000)?;
     Ok(vec![
         select_cold,
         Sample::median_of(select),

@@ -43,12 +43,7 @@ pub fn measure(
     let end = Instant::now() + duration;
     let counts = in_parallel(CLIENTS, |client| {
         // Each client has its own address, as closed connections keep their ports for a minute.
-        let source = Ipv4Addr::new(
-            127,
-            0,
-            1,
-            u8::try_from(client + 1).map_err(io::Error::other)?,
-        );
+        let source = Ipv4Addr::new(127, 0, 1, u8::try_from(client + 1).map_err(io::Error::other)?);
         let mut count = 0;
         while Instant::now() < end {
             let account = &accounts[(client + count * CLIENTS) % accounts.len()];

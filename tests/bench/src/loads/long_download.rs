@@ -49,16 +49,12 @@ pub fn run(system: &mut System, quick: bool, _round: u64) -> io::Result<Vec<Samp
 
 /// Time for which the living threads have run or waited for a core: two fields of `schedstat`.
 fn runnable_time(pids: &[u32]) -> Duration {
-    let threads = pids
-        .iter()
-        .filter_map(|pid| fs::read_dir(format!("/proc/{pid}/task")).ok());
+    let threads = pids.iter().filter_map(|pid| fs::read_dir(format!("/proc/{pid}/task")).ok());
     let mut nanoseconds = 0;
     for thread in threads.flatten().flatten() {
         let text = fs::read_to_string(thread.path().join("schedstat")).unwrap_or_default();
         let fields = text.split(' ').take(2);
-        nanoseconds += fields
-            .filter_map(|field| field.parse::<u64>().ok())
-            .sum::<u64>();
+        nanoseconds += fields.filter_map(|field| field.parse::<u64>().ok()).sum::<u64>();
     }
     Duration::from_nanos(nanoseconds)
 }

@@ -33,26 +33,15 @@ pub(super) const MAILBOXES: usize = 15;
 const MESSAGES: usize = 100;
 /// Largest message. Larger ones would measure APPEND, which has a load of its own.
 const BYTES_MAX: usize = 100_000;
-const RATE: Metric = Metric::rate(
-    "mixed IMAP commands as imaptest's, 30 sessions",
-    "commands/s",
-)
-.target(2.2);
-const READING: Metric = Metric::rate(
-    "IMAP commands of sessions that stay, mostly reading, 30 sessions",
-    "commands/s",
-)
-.target(2.7);
-const AT_LEADER: Metric = Metric::rate(
-    "IMAP, mostly reading, three nodes, at the leader",
-    "commands/s",
-)
-.target(0.85);
-const AT_FOLLOWER: Metric = Metric::rate(
-    "IMAP, mostly reading, three nodes, at a follower",
-    "commands/s",
-)
-.target(0.85);
+const RATE: Metric =
+    Metric::rate("mixed IMAP commands as imaptest's, 30 sessions", "commands/s").target(2.2);
+const READING: Metric =
+    Metric::rate("IMAP commands of sessions that stay, mostly reading, 30 sessions", "commands/s")
+        .target(2.7);
+const AT_LEADER: Metric =
+    Metric::rate("IMAP, mostly reading, three nodes, at the leader", "commands/s").target(0.85);
+const AT_FOLLOWER: Metric =
+    Metric::rate("IMAP, mostly reading, three nodes, at a follower", "commands/s").target(0.85);
 const WITH_TRAINING: Metric = Metric::rate("the same with spam training", "commands/s");
 
 /// Flags and mailbox that the commands name. They decide whether Mailrook learns ham, which no
@@ -68,11 +57,8 @@ pub(super) struct Habits {
 }
 
 /// Users read, answer and file mail, which makes it ham.
-const TRAINING: Habits = Habits {
-    mailbox: "Mixed",
-    flags: ["\\Seen", "\\Flagged", "\\Answered"],
-    unmarked: "UNSEEN",
-};
+const TRAINING: Habits =
+    Habits { mailbox: "Mixed", flags: ["\\Seen", "\\Flagged", "\\Answered"], unmarked: "UNSEEN" };
 /// As many writes, which imply no label.
 pub(super) const NO_TRAINING: Habits = Habits {
     mailbox: "Bin",
@@ -115,9 +101,8 @@ pub(super) fn count(system: &mut System, quick: bool, profile: &Path) -> io::Res
 /// Makes fifteen mailboxes with mail, and returns more mail to append.
 fn fill(system: &System, round: u64, habits: Habits) -> io::Result<Vec<Message>> {
     let mut corpus = Corpus::new(round);
-    let messages: Vec<Message> = (0..MESSAGES * 4)
-        .map(|_| corpus.message_up_to(BYTES_MAX))
-        .collect();
+    let messages: Vec<Message> =
+        (0..MESSAGES * 4).map(|_| corpus.message_up_to(BYTES_MAX)).collect();
     fill_with(system, 0, messages, habits)
 }
 
@@ -196,10 +181,7 @@ fn one_round(
     }
     if random.random_ratio(33, 100) {
         for _ in 0..1 + again(random, 5) {
-            say(
-                &mut imap,
-                format!("COPY {} {}", one(random), habits.mailbox),
-            )?;
+            say(&mut imap, format!("COPY {} {}", one(random), habits.mailbox))?;
         }
     }
     if random.random_ratio(50, 100) {
@@ -208,10 +190,7 @@ fn one_round(
         let number = one(random);
         say(&mut imap, format!("STORE {number} {sign}FLAGS ({flag})"))?;
     }
-    say(
-        &mut imap,
-        format!("STORE {} +FLAGS (\\Deleted)", one(random)),
-    )?;
+    say(&mut imap, format!("STORE {} +FLAGS (\\Deleted)", one(random)))?;
     say(&mut imap, "EXPUNGE".to_owned())?;
     let appends = 1 + again(random, 5);
     for _ in 0..appends {
@@ -253,28 +232,18 @@ pub fn reading(system: &mut System, quick: bool, round: u64) -> io::Result<Vec<S
 /// Implements [`super::Load::run`]. The peer has no roles, so one run gives its first two rows.
 pub fn reading_three(system: &mut System, quick: bool, round: u64) -> io::Result<Vec<Sample>> {
     let measure = |system: &mut System, role, first, metric, habits| {
-        system.at_role(role, |system| {
-            reading_realistic(system, first, quick, round, metric, habits)
-        })
+        system
+            .at_role(role, |system| reading_realistic(system, first, quick, round, metric, habits))
     };
     let leader = measure(system, Role::Leader, 0, AT_LEADER, NO_TRAINING)?;
     let follower = if system.kind == Kind::MailrookCluster {
         measure(system, Role::Follower, MAILBOXES, AT_FOLLOWER, NO_TRAINING)?
     } else {
-        Sample {
-            metric: AT_FOLLOWER,
-            ..leader
-        }
+        Sample { metric: AT_FOLLOWER, ..leader }
     };
     check_untrained(system)?;
     // Last, because training goes on after the commands.
-    let training = measure(
-        system,
-        Role::Follower,
-        2 * MAILBOXES,
-        WITH_TRAINING,
-        TRAINING,
-    )?;
+    let training = measure(system, Role::Follower, 2 * MAILBOXES, WITH_TRAINING, TRAINING)?;
     Ok(vec![leader, follower, training])
 }
 
@@ -306,9 +275,7 @@ fn measure_reading(
         .collect::<io::Result<_>>()?;
     let meter = Meter::start(system);
     in_parallel(SESSIONS, |session| {
-        let mut imap = sessions[session]
-            .lock()
-            .map_err(|_| io::Error::other("poisoned"))?;
+        let mut imap = sessions[session].lock().map_err(|_| io::Error::other("poisoned"))?;
         let mut random = StdRng::seed_from_u64(round * 1_000 + session as u64);
         for _ in 0..commands {
             one_command(&mut imap, &mut random, messages, habits)?;
@@ -322,17 +289,11 @@ fn measure_reading(
 pub(super) fn count_reading(system: &mut System, quick: bool, profile: &Path) -> io::Result<Count> {
     let messages = fill(system, COUNT_SEED, TRAINING)?;
     let callgrind = Callgrind::restart(system)?;
-    let mut sessions: Vec<Imap> = (0..SESSIONS)
-        .map(|n| selected(system, n % MAILBOXES))
-        .collect::<io::Result<_>>()?;
+    let mut sessions: Vec<Imap> =
+        (0..SESSIONS).map(|n| selected(system, n % MAILBOXES)).collect::<io::Result<_>>()?;
     let mut random = StdRng::seed_from_u64(COUNT_SEED);
     callgrind.count(amount(3_000, quick), profile, |step| {
-        one_command(
-            &mut sessions[step % SESSIONS],
-            &mut random,
-            &messages,
-            TRAINING,
-        )?;
+        one_command(&mut sessions[step % SESSIONS], &mut random, &messages, TRAINING)?;
         Ok(1)
     })
 }

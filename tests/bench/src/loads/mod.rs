@@ -429,46 +429,14 @@ const COUNT_SEED: u64 = 1;
 
 /// All counted loads, in the order of their table.
 pub(super) const COUNTED: &[CountedLoad] = &[
-    CountedLoad {
-        name: "reading",
-        operation: "command",
-        count: mixed::count_reading,
-    },
-    CountedLoad {
-        name: "mixed",
-        operation: "command",
-        count: mixed::count,
-    },
-    CountedLoad {
-        name: "lmtp-4k",
-        operation: "message",
-        count: delivery::count_lmtp_4k,
-    },
-    CountedLoad {
-        name: "append",
-        operation: "message",
-        count: append::count,
-    },
-    CountedLoad {
-        name: "lmtp-real",
-        operation: "message",
-        count: sustained::count,
-    },
-    CountedLoad {
-        name: "smtp-4k",
-        operation: "message",
-        count: delivery::count_smtp_4k,
-    },
-    CountedLoad {
-        name: "smtp-filter",
-        operation: "message",
-        count: filtered::count_real,
-    },
-    CountedLoad {
-        name: "smtp-filter-text",
-        operation: "message",
-        count: filtered::count_text,
-    },
+    CountedLoad { name: "reading", operation: "command", count: mixed::count_reading },
+    CountedLoad { name: "mixed", operation: "command", count: mixed::count },
+    CountedLoad { name: "lmtp-4k", operation: "message", count: delivery::count_lmtp_4k },
+    CountedLoad { name: "append", operation: "message", count: append::count },
+    CountedLoad { name: "lmtp-real", operation: "message", count: sustained::count },
+    CountedLoad { name: "smtp-4k", operation: "message", count: delivery::count_smtp_4k },
+    CountedLoad { name: "smtp-filter", operation: "message", count: filtered::count_real },
+    CountedLoad { name: "smtp-filter-text", operation: "message", count: filtered::count_text },
 ];
 
 fn nothing(_: &mut System, _: bool) -> io::Result<()> {
@@ -492,11 +460,7 @@ pub(super) fn append_all(imap: &mut Imap, mailbox: &str, messages: &[Message]) -
         octets += message.bytes.len();
         batch.push(("", &message.bytes));
     }
-    if batch.is_empty() {
-        Ok(())
-    } else {
-        imap.append_many(mailbox, &batch).map(drop)
-    }
+    if batch.is_empty() { Ok(()) } else { imap.append_many(mailbox, &batch).map(drop) }
 }
 
 /// Realistic mail with at least this many octets in all.

@@ -30,11 +30,7 @@ const FOUR: Metric = Metric {
 pub fn prepare(system: &mut System, quick: bool) -> io::Result<()> {
     in_parallel(CLIENTS, |client| {
         let mut imap = system.imap(client)?;
-        append_all(
-            &mut imap,
-            "INBOX",
-            &mail_of(client as u64, amount(OCTETS, quick)),
-        )?;
+        append_all(&mut imap, "INBOX", &mail_of(client as u64, amount(OCTETS, quick)))?;
         // Neither server then sets the flag at RETR, whatever its settings and in every round.
         imap.ok("SELECT INBOX")?;
         imap.ok("STORE 1:* +FLAGS.SILENT (\\Seen)")?;

@@ -21,11 +21,9 @@ const LINES_MAX: usize = 7;
 const LETTERS_MIN: usize = 8;
 /// Searches in a round: the first after the restart, and the repeats.
 const SEARCHES: usize = 22;
-const FIRST: Metric = Metric::cost(
-    "SEARCH for a rare word in 100,000 messages, first after a restart",
-    "ms",
-)
-.target(1.0);
+const FIRST: Metric =
+    Metric::cost("SEARCH for a rare word in 100,000 messages, first after a restart", "ms")
+        .target(1.0);
 const REPEATED: Metric =
     Metric::cost("SEARCH for a rare word in 100,000 messages", "ms").target(2.0);
 
@@ -75,9 +73,5 @@ fn generate(quick: bool) -> (Vocabulary, Vec<String>) {
 
 /// UIDs of the messages that contain the word.
 fn scan(bodies: &[String], word: &str) -> Vec<u32> {
-    (1..)
-        .zip(bodies)
-        .filter(|(_, body)| body.contains(word))
-        .map(|(uid, _)| uid)
-        .collect()
+    (1..).zip(bodies).filter(|(_, body)| body.contains(word)).map(|(uid, _)| uid).collect()
 }

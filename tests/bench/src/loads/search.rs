@@ -44,14 +44,11 @@ const BODY_PRESENT: Metric = Metric {
 /// Implements [`super::Load::prepare`].
 pub fn prepare(system: &mut System, quick: bool) -> io::Result<()> {
     let mut corpus = Corpus::new(10);
-    let mut messages: Vec<_> = (0..amount(MESSAGES, quick))
-        .map(|_| corpus.message_up_to(BYTES_MAX))
-        .collect();
+    let mut messages: Vec<_> =
+        (0..amount(MESSAGES, quick)).map(|_| corpus.message_up_to(BYTES_MAX)).collect();
     for uid in present_uids(quick) {
         let mut special = corpus.fixed(4_000);
-        special
-            .bytes
-            .extend_from_slice(b"Zwetschgenkuchen, sagte sie.\r\n");
+        special.bytes.extend_from_slice(b"Zwetschgenkuchen, sagte sie.\r\n");
         messages[uid as usize - 1] = special;
     }
     fill_and_index(system, &messages)
@@ -107,17 +104,12 @@ pub(super) fn timed_search(
     let mut found = reply.search();
     found.sort_unstable();
     if found != expected {
-        return Err(wire_error(format!(
-            "{command} found {found:?}, not {expected:?}"
-        )));
+        return Err(wire_error(format!("{command} found {found:?}, not {expected:?}")));
     }
     Ok(sample)
 }
 
 /// UIDs of the messages with the word.
 fn present_uids(quick: bool) -> Vec<u32> {
-    (1..)
-        .step_by(amount(MESSAGES, quick) / PRESENT)
-        .take(PRESENT)
-        .collect()
+    (1..).step_by(amount(MESSAGES, quick) / PRESENT).take(PRESENT).collect()
 }

@@ -23,10 +23,7 @@ const NOOP_INTERVAL: Duration = Duration::from_millis(10);
 
 const CACHED: Metric = Metric::cost("FETCH ENVELOPE, one message, cached, median", "µs");
 const PAGE_CACHE: Metric = Metric::cost("FETCH BODY.PEEK[], 4 KiB, page cache, median", "µs");
-const NOOP: Metric = Metric::cost(
-    "50 ms disk, 32 readers: another session's NOOP, median",
-    "ms",
-);
+const NOOP: Metric = Metric::cost("50 ms disk, 32 readers: another session's NOOP, median", "ms");
 const RATE: Metric = Metric::rate("50 ms disk, 32 readers: FETCH BODY.PEEK[]", "commands/s");
 const IN_FLIGHT: Metric = Metric::rate("50 ms disk, 32 readers: reads in flight", "reads");
 
@@ -63,10 +60,7 @@ pub fn cached(system: &mut System, quick: bool, _round: u64) -> io::Result<Vec<S
 pub fn slow_disk(system: &mut System, quick: bool, _round: u64) -> io::Result<Vec<Sample>> {
     let disk = BodyReads::restart(system)?;
     system.await_index()?;
-    let sessions: Vec<_> = open_sessions(system)?
-        .into_iter()
-        .map(std::sync::Mutex::new)
-        .collect();
+    let sessions: Vec<_> = open_sessions(system)?.into_iter().map(std::sync::Mutex::new).collect();
     let mut bystander = system.imap(READERS)?;
     bystander.ok("EXAMINE INBOX")?;
     disk.delay(READ_DELAY)?;
@@ -74,14 +68,10 @@ pub fn slow_disk(system: &mut System, quick: bool, _round: u64) -> io::Result<Ve
     let (messages, meter) = (amount(MESSAGES, quick), Meter::start(system));
     let end = Instant::now() + READ_DELAY * messages as u32;
     let read = |reader: usize| -> io::Result<usize> {
-        let mut imap = sessions[reader]
-            .lock()
-            .map_err(|_| io::Error::other("poisoned"))?;
+        let mut imap = sessions[reader].lock().map_err(|_| io::Error::other("poisoned"))?;
         // Backwards, so that a read buffer never contains the next message.
         let numbers = (1..=messages).rev().take_while(|_| Instant::now() < end);
-        numbers
-            .map(|number| fetch(&mut imap, number, "BODY.PEEK[]").map(|()| 1))
-            .sum()
+        numbers.map(|number| fetch(&mut imap, number, "BODY.PEEK[]").map(|()| 1)).sum()
     };
     let mut noops = Vec::new();
     let fetches = std::thread::scope(|scope| {
@@ -92,9 +82,7 @@ pub fn slow_disk(system: &mut System, quick: bool, _round: u64) -> io::Result<Ve
             bystander.ok("NOOP")?;
             noops.push(begin.elapsed().as_secs_f64() * 1e3);
         }
-        readers
-            .join()
-            .map_err(|_| io::Error::other("a reader panicked"))?
+        readers.join().map_err(|_| io::Error::other("a reader panicked"))?
     })?;
     let (reading, reads) = (meter.stop(), disk.stop()?);
     if reads == 0 {
@@ -121,11 +109,7 @@ fn open_sessions(system: &System) -> io::Result<Vec<Imap>> {
 }
 
 fn fetch(imap: &mut Imap, number: usize, item: &str) -> io::Result<()> {
-    match imap
-        .ok(&format!("FETCH {number} {item}"))?
-        .untagged
-        .is_empty()
-    {
+    match imap.ok(&format!("FETCH {number} {item}"))?.untagged.is_empty() {
         true => Err(wire_error(format!("message {number} is missing"))),
         false => Ok(()),
     }

@@ -49,13 +49,7 @@ pub fn run(system: &mut System, quick: bool, round: u64) -> io::Result<Vec<Sampl
     let mut samples = measure(system, messages, duration, 2 * round, None)?;
     let mut downloader = system.imap(MAILBOXES)?;
     downloader.ok("EXAMINE INBOX")?;
-    samples.extend(measure(
-        system,
-        messages,
-        duration,
-        2 * round + 1,
-        Some(downloader),
-    )?);
+    samples.extend(measure(system, messages, duration, 2 * round + 1, Some(downloader))?);
     Ok(samples)
 }
 
@@ -69,14 +63,11 @@ fn measure(
 ) -> io::Result<Vec<Sample>> {
     let incoming =
         realistic_mail(200 + seed).take(duration.div_duration_f64(DELIVERY_INTERVAL) as usize + 1);
-    let incoming: Vec<_> = incoming
-        .map(|message| dot_stuffed(&message.bytes))
-        .collect();
+    let incoming: Vec<_> = incoming.map(|message| dot_stuffed(&message.bytes)).collect();
     system.await_index()?;
     settle(&system.processes());
-    let mut sessions: Vec<_> = (0..MAILBOXES)
-        .map(|account| selected(system, account))
-        .collect::<io::Result<_>>()?;
+    let mut sessions: Vec<_> =
+        (0..MAILBOXES).map(|account| selected(system, account)).collect::<io::Result<_>>()?;
     let mut lmtp = Smtp::connect_lmtp(system.ports().lmtp)?;
 
     let meter = Meter::start(system);
@@ -85,11 +76,7 @@ fn measure(
     thread::scope(|scope| {
         let deliveries = scope.spawn(|| {
             paced(begin, end, DELIVERY_INTERVAL, |serial| {
-                deliver(
-                    &mut lmtp,
-                    &system.account(serial % MAILBOXES).user,
-                    &incoming[serial],
-                )
+                deliver(&mut lmtp, &system.account(serial % MAILBOXES).user, &incoming[serial])
             })
         });
         let mut clients = Vec::new();
@@ -99,16 +86,11 @@ fn measure(
             let command = move |_| one_command(imap, &mut random, messages, NO_TRAINING);
             clients.push(scope.spawn(move || paced(first, end, COMMAND_INTERVAL, command)));
         }
-        let rate = downloader
-            .as_mut()
-            .map(|imap| download(imap, end))
-            .transpose()?;
+        let rate = downloader.as_mut().map(|imap| download(imap, end)).transpose()?;
         let (commands, deliveries) = (sorted(clients)?, sorted(vec![deliveries])?);
         let [p99, median, delivery] = rate.map_or(WITHOUT_DOWNLOAD, |_| WITH_DOWNLOAD);
         let mut samples = vec![
-            meter
-                .stop()
-                .sample(p99, percentile_ms(&commands, 99), commands.len()),
+            meter.stop().sample(p99, percentile_ms(&commands, 99), commands.len()),
             Sample::plain(median, percentile_ms(&commands, 50)),
             Sample::plain(delivery, percentile_ms(&deliveries, 99)),
         ];
@@ -155,11 +137,7 @@ fn sorted(
 ) -> io::Result<Vec<Duration>> {
     let mut latencies = Vec::new();
     for client in clients {
-        latencies.extend(
-            client
-                .join()
-                .map_err(|_| io::Error::other("a client panicked"))??,
-        );
+        latencies.extend(client.join().map_err(|_| io::Error::other("a client panicked"))??);
     }
     latencies.sort_unstable();
     Ok(latencies)

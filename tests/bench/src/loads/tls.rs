@@ -26,9 +26,5 @@ pub fn run(system: &mut System, quick: bool, round: u64) -> io::Result<Vec<Sampl
     in_parallel(mixed::MAILBOXES, |client| {
         (0..each).try_for_each(|_| system.imap(client)?.logout())
     })?;
-    Ok(vec![
-        reading,
-        bodies,
-        meter.stop().rate(LOGINS, mixed::MAILBOXES * each),
-    ])
+    Ok(vec![reading, bodies, meter.stop().rate(LOGINS, mixed::MAILBOXES * each)])
 }

@@ -30,12 +30,7 @@ const LOAD: &str =
     "mail in with SPF, DKIM, DMARC, greylist hit and Bayes, 4 KiB, 20 sessions (2 × wanted)";
 const FROM: &str = "friend@postfix.example";
 /// Symbols in rspamd's answer that show that all measured checks ran.
-const RSPAMD_LOOKS: [&str; 4] = [
-    "R_SPF_ALLOW",
-    "R_DKIM_ALLOW",
-    "DMARC_POLICY_ALLOW",
-    "BAYES_",
-];
+const RSPAMD_LOOKS: [&str; 4] = ["R_SPF_ALLOW", "R_DKIM_ALLOW", "DMARC_POLICY_ALLOW", "BAYES_"];
 /// rspamd's action for senders that its greylist does not know.
 const COME_AGAIN: &str = "soft reject";
 /// Timeout for a greylist to accept a sender, and for the last message to be stored.
@@ -67,9 +62,7 @@ impl Mail {
             smtp.quit()
         };
         outside.space.within(send)??;
-        wait_until(TIMEOUT, "the signed messages", || {
-            remote.count() >= TEMPLATES
-        })?;
+        wait_until(TIMEOUT, "the signed messages", || remote.count() >= TEMPLATES)?;
         let signed = remote.arrivals().into_iter();
         let texts = signed.map(|arrival| [SERIAL.as_bytes(), &arrival.text].concat());
         let (dns, domain) = (Network::DNS, "postfix.example");
@@ -105,9 +98,7 @@ fn letter(number: usize, made: &[u8]) -> Vec<u8> {
 /// Measures all servers in turn.
 pub(super) fn measure(rounds: usize, progress: &mut dyn Write) -> io::Result<Vec<Figure>> {
     use std::os::unix::fs::PermissionsExt;
-    let folder = tempfile::Builder::new()
-        .prefix("mailrook-inbound-")
-        .tempdir()?;
+    let folder = tempfile::Builder::new().prefix("mailrook-inbound-").tempdir()?;
     std::fs::set_permissions(folder.path(), std::fs::Permissions::from_mode(0o755))?;
     let mail = Mail::signed(&folder.path().join("signed"))?;
     let mut figures = Vec::new();
@@ -117,10 +108,7 @@ pub(super) fn measure(rounds: usize, progress: &mut dyn Write) -> io::Result<Vec
             let figure = measure(&mail, &own)?;
             std::fs::remove_dir_all(&own)?;
             let (server, value) = (figure.server, figure.value);
-            writeln!(
-                progress,
-                "inbound, round {round}, {server}: {value:.0} messages/s"
-            )?;
+            writeln!(progress, "inbound, round {round}, {server}: {value:.0} messages/s")?;
             figures.push(figure);
         }
     }
@@ -166,10 +154,7 @@ fn rspamd_alone(mail: &Mail, folder: &Path) -> io::Result<Figure> {
     for session in 0..SESSIONS {
         // The greylist knows the senders from then on; it would recognise a text that two have
         // sent, but not the second sender.
-        while space
-            .within(|| check(session, session, &mut text))??
-            .contains(COME_AGAIN)
-        {
+        while space.within(|| check(session, session, &mut text))??.contains(COME_AGAIN) {
             if begun.elapsed() > TIMEOUT {
                 return Err(io::Error::other("rspamd's greylist lets nobody through"));
             }
@@ -213,14 +198,7 @@ fn rspamd_behind_postfix(mail: &Mail, folder: &Path) -> io::Result<Figure> {
     let mut roots = postfix.processes().pids();
     roots.extend(rspamd.processes().pids());
     let stored = || postfix.mail_count();
-    taken_in(
-        "Postfix with rspamd",
-        mail,
-        &outside.space,
-        listen,
-        ProcessTree::new(roots),
-        &stored,
-    )
+    taken_in("Postfix with rspamd", mail, &outside.space, listen, ProcessTree::new(roots), &stored)
 }
 
 fn mailrook(mail: &Mail, folder: &Path) -> io::Result<Figure> {
@@ -258,9 +236,8 @@ fn check_judged(cluster: &Cluster) -> io::Result<()> {
     imap.ok("EXAMINE INBOX")?;
     let last = imap.uid_fetch("*", "BODY.PEEK[HEADER]")?;
     let header = last.first().and_then(|fetch| fetch.get("BODY[HEADER]"));
-    let header = header.map_or_else(String::new, |header| {
-        String::from_utf8_lossy(header.bytes()).into_owned()
-    });
+    let header = header
+        .map_or_else(String::new, |header| String::from_utf8_lossy(header.bytes()).into_owned());
     for result in ["spf=pass", "dkim=pass", "dmarc=pass", "bayes="] {
         if !header.contains(result) {
             let said = format!("Mailrook says no {result}: {header}");

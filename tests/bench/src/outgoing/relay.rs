@@ -37,10 +37,7 @@ pub(super) fn measure(rounds: usize, progress: &mut dyn Write) -> io::Result<Vec
         for measure in [postfix, mailrook] {
             let figure = measure(round as u64)?;
             let (server, value) = (figure.server, figure.value);
-            writeln!(
-                progress,
-                "relay, round {round}, {server}: {value:.0} messages/s"
-            )?;
+            writeln!(progress, "relay, round {round}, {server}: {value:.0} messages/s")?;
             figures.push(figure);
         }
     }
@@ -49,9 +46,7 @@ pub(super) fn measure(rounds: usize, progress: &mut dyn Write) -> io::Result<Vec
 
 fn postfix(round: u64) -> io::Result<Figure> {
     use std::os::unix::fs::PermissionsExt;
-    let folder = tempfile::Builder::new()
-        .prefix("mailrook-relay-")
-        .tempdir()?;
+    let folder = tempfile::Builder::new().prefix("mailrook-relay-").tempdir()?;
     std::fs::set_permissions(folder.path(), std::fs::Permissions::from_mode(0o755))?;
     let space = Arc::new(Space::new()?);
     let remote = remote_address();
@@ -130,19 +125,11 @@ fn submitted(
     let is_drained = || remote.count() >= MESSAGES;
     wait_until(DRAINED_WITHIN, "the remote to have all", is_drained)?;
     let figure = clock.stop(LOAD, server, MESSAGES);
-    let mut serials: Vec<String> = remote
-        .arrivals()
-        .iter()
-        .map(|a| a.field("X-Serial"))
-        .collect();
+    let mut serials: Vec<String> = remote.arrivals().iter().map(|a| a.field("X-Serial")).collect();
     serials.sort_unstable();
     serials.dedup();
     if (serials.len(), remote.count()) != (MESSAGES, MESSAGES) {
-        let text = format!(
-            "{server}: {} of {MESSAGES}, {} in all",
-            serials.len(),
-            remote.count()
-        );
+        let text = format!("{server}: {} of {MESSAGES}, {} in all", serials.len(), remote.count());
         return Err(io::Error::other(text));
     }
     Ok(figure)

@@ -34,11 +34,7 @@ pub(super) fn measure(times: usize, progress: &mut dyn Write) -> io::Result<Stri
     let (mut first_ms, mut last_ms) = (Vec::new(), Vec::new());
     for time in 0..times {
         let (first, last) = lose_one(&mut cluster, &mut outside, time)?;
-        writeln!(
-            progress,
-            "take-over {}: first {first:?}, last {last:?}",
-            time + 1
-        )?;
+        writeln!(progress, "take-over {}: first {first:?}, last {last:?}", time + 1)?;
         first_ms.push(first.as_secs_f64() * 1_000.0);
         last_ms.push(last.as_secs_f64() * 1_000.0);
     }
@@ -47,16 +43,9 @@ pub(super) fn measure(times: usize, progress: &mut dyn Write) -> io::Result<Stri
     );
     let mut row = |what: &str, values: &[f64], wanted: &str| {
         let (middle, low, high) = median(values);
-        let _ = writeln!(
-            text,
-            "| {what} | {middle:.0} ({low:.0}–{high:.0}) | {wanted} |"
-        );
+        let _ = writeln!(text, "| {what} | {middle:.0} ({low:.0}–{high:.0}) | {wanted} |");
     };
-    row(
-        "until the other delivers the first message",
-        &first_ms,
-        "≤ 5,000",
-    );
+    row("until the other delivers the first message", &first_ms, "≤ 5,000");
     let last = format!("until it has delivered all {MESSAGES}");
     row(&last, &last_ms, "");
     Ok(text)
@@ -97,9 +86,7 @@ fn lose_one(
         let subjects = arrivals.iter().map(|arrival| arrival.field("Subject"));
         subjects.collect::<BTreeSet<String>>().len()
     };
-    wait_until(TIMEOUT, "the last message", || {
-        remote.count() >= MESSAGES && here() == MESSAGES
-    })?;
+    wait_until(TIMEOUT, "the last message", || remote.count() >= MESSAGES && here() == MESSAGES)?;
     let last = since.elapsed();
     cluster.heal()?;
     cluster.wait_until_whole()?;

@@ -26,11 +26,7 @@ pub(super) struct Health {
 
 /// Runs `work`, and watches all nodes meanwhile.
 pub(super) fn during<T>(cluster: &Cluster, work: impl FnOnce() -> T) -> (T, Health) {
-    let members: Vec<_> = cluster
-        .numbers()
-        .into_iter()
-        .map(|n| cluster.member(n))
-        .collect();
+    let members: Vec<_> = cluster.numbers().into_iter().map(|n| cluster.member(n)).collect();
     let terms_before = sum_of_terms(&members);
     let mut checks: Vec<Check> = Vec::new();
     for &member in &members {

@@ -90,10 +90,7 @@ pub(super) const SCENARIOS: [Scenario; 9] = [
         size: Size::new(120, 4, "logins"),
         has_small_disks: false,
         load: |server, size| {
-            Ok(Box::new(Logins {
-                users: server.import_users(size.count)?,
-                rounds: size.each,
-            }))
+            Ok(Box::new(Logins { users: server.import_users(size.count)?, rounds: size.each }))
         },
     },
     Scenario {
@@ -102,22 +99,13 @@ pub(super) const SCENARIOS: [Scenario; 9] = [
         has_small_disks: false,
         load: |server, size| {
             let users = &server.users.busy[..1];
-            Ok(Box::new(Uploads::new(
-                users,
-                [size.count, 0, 0],
-                size.each * 1_000,
-            )))
+            Ok(Box::new(Uploads::new(users, [size.count, 0, 0], size.each * 1_000)))
         },
     },
 ];
 
 fn one_user(command: BulkCommand, server: &Server, size: Size) -> BoxedLoad {
-    Box::new(Bulk::new(
-        command,
-        &server.users.busy[..1],
-        size.count,
-        size.each,
-    ))
+    Box::new(Bulk::new(command, &server.users.busy[..1], size.count, size.each))
 }
 
 /// No load: the baseline.
@@ -163,9 +151,7 @@ impl Load for StalledAppends {
 
     fn run(&mut self, site: &Site) -> io::Result<Tally> {
         let append = || self.stall(&mut site.imap(&self.user)?);
-        Ok(in_parallel(self.sessions, |_| Ok(Tally::of(append)))?
-            .iter()
-            .sum())
+        Ok(in_parallel(self.sessions, |_| Ok(Tally::of(append)))?.iter().sum())
     }
 
     fn verify(&self, site: &Site) -> io::Result<Mismatches> {
@@ -188,9 +174,7 @@ impl Load for Drafts {
         imap.ok("SELECT INBOX")?;
         for number in (0..self.saves).take_while(|_| started.elapsed() < site.timeout) {
             let draft = self.mail.message(number);
-            let saved = self
-                .answers
-                .record(|| imap.append("INBOX", "\\Deleted", &draft));
+            let saved = self.answers.record(|| imap.append("INBOX", "\\Deleted", &draft));
             if self.answers.unanswered > 0 || imap.command("EXPUNGE").is_err() {
                 break;
             }

@@ -31,11 +31,7 @@ pub(super) fn measure(size: Size, options: &OverloadOptions) -> io::Result<Row> 
     let cluster = start(options)?;
     let (site, info) = (Site::of(&cluster, options.timeout), cluster.info());
     let others = size.count.div_ceil(SENDERS_PER_CLIENT);
-    let mut uploads = Uploads::new(
-        &info.accounts,
-        [size.count, others, others],
-        size.each * 1_000,
-    );
+    let mut uploads = Uploads::new(&info.accounts, [size.count, others, others], size.each * 1_000);
 
     let mut peaks = vec![ResidentMemory::default(); info.nodes.len()];
     let sample: Check = Box::new(|| {
@@ -55,10 +51,7 @@ pub(super) fn measure(size: Size, options: &OverloadOptions) -> io::Result<Row> 
     let mut row = Row::default();
     row.note_failures("uploads", &answers);
     let mismatches = row.note_error("reading back", mismatches);
-    let killed = info
-        .nodes
-        .iter()
-        .filter(|node| ResidentMemory::of(node.pid).is_none());
+    let killed = info.nodes.iter().filter(|node| ResidentMemory::of(node.pid).is_none());
     row.cell(format!("{} of {}", answers.ok, size.count + 2 * others));
     row.optional(mismatches.map(|found| answers.ok - found.ok_without_effect));
     row.optional(mismatches.map(|found| found.refused_with_effect));

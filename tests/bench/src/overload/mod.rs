@@ -37,10 +37,7 @@ pub fn measure_overload(
     let mut waits = Table::new(&report::COLUMNS);
     let mut memory = Table::new(&memory_limit::COLUMNS);
     for _ in 0..options.rounds {
-        for scenario in loads::SCENARIOS
-            .iter()
-            .filter(|it| options.includes(it.name))
-        {
+        for scenario in loads::SCENARIOS.iter().filter(|it| options.includes(it.name)) {
             for &kind in &options.servers {
                 let size = options.size(scenario.size);
                 let label = format!("{} {size}, {}", scenario.name, kind.name());
@@ -50,10 +47,8 @@ pub fn measure_overload(
         }
         if options.includes(MEMORY) && options.servers.contains(&ServerKind::Cluster) {
             let size = options.size(memory_limit::SIZE);
-            let label = format!(
-                "{MEMORY} {size}, {} × {} MiB",
-                options.nodes, options.limit_mebibytes
-            );
+            let label =
+                format!("{MEMORY} {size}, {} × {} MiB", options.nodes, options.limit_mebibytes);
             memory.push(&label, memory_limit::measure(size, options), progress)?;
         }
     }
@@ -74,10 +69,7 @@ fn measure(
     let mut load = (scenario.load)(&mut server, options.size(scenario.size))?;
     match server.cluster() {
         // Threads inherit the network namespace.
-        Some(cluster) => cluster
-            .member(0)
-            .space()
-            .within(|| observe(&server, &mut *load))?,
+        Some(cluster) => cluster.member(0).space().within(|| observe(&server, &mut *load))?,
         None => observe(&server, &mut *load),
     }
 }
@@ -89,9 +81,7 @@ fn observe(server: &Server, load: &mut dyn Load) -> io::Result<Measurement> {
         checks.extend(quiet_user(site, user)?);
     }
     load.prepare(site)?;
-    server
-        .cluster()
-        .map_or(Ok(()), search_index::await_cluster)?;
+    server.cluster().map_or(Ok(()), search_index::await_cluster)?;
     let cpu_before_ms = cpu_of_self_ms();
     let run = || {
         let started = Instant::now();

@@ -73,9 +73,7 @@ impl OverloadOptions {
         while let Some(argument) = arguments.next() {
             let mut number = || match arguments.next().map(|text| text.parse::<u16>()) {
                 Some(Ok(number @ 1..)) => Ok(number),
-                _ => Err(io::Error::other(format!(
-                    "{argument} needs a number from 1 to 65535"
-                ))),
+                _ => Err(io::Error::other(format!("{argument} needs a number from 1 to 65535"))),
             };
             match argument.as_str() {
                 "--count" => options.count = Some(number()?.into()),

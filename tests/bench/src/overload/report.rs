@@ -42,10 +42,7 @@ impl Measurement {
         let (same, other) = self.quiet.split_at(self.quiet.len() / 2);
         for (shard, checks) in [("the same", same), ("another", other)] {
             row.list(checks.iter().map(|check| seconds(check.longest)));
-            row.note_failures(
-                &format!("quiet user on {shard} shard"),
-                &checks.iter().sum(),
-            );
+            row.note_failures(&format!("quiet user on {shard} shard"), &checks.iter().sum());
         }
         row.optional(self.lone_copy.map(seconds));
         if let Some(health) = self.health {
@@ -56,16 +53,11 @@ impl Measurement {
             row.note_failures("/readyz", &health.readyz);
             row.note_failures("/livez", &health.livez);
             row.note_failures("status", &health.status);
-            row.notes
-                .extend(health.problems.iter().map(|text| format!("status: {text}")));
+            row.notes.extend(health.problems.iter().map(|text| format!("status: {text}")));
         } else {
             row.cells.extend([NO_VALUE; 3].map(String::from));
         }
-        row.list([
-            self.answers.ok,
-            self.answers.refused,
-            self.answers.unanswered,
-        ]);
+        row.list([self.answers.ok, self.answers.refused, self.answers.unanswered]);
         row.note_failures("load", &self.answers);
         let mismatches = row.note_error("verification", self.mismatches);
         row.optional(mismatches.map(|found| found.refused_with_effect));
@@ -104,15 +96,12 @@ impl Row {
     pub fn note_failures(&mut self, subject: &str, tally: &Tally) {
         if let Some(error) = &tally.first_error {
             let share = failed_share(tally);
-            self.notes
-                .push(format!("{subject}: {share} failed, such as: {error}"));
+            self.notes.push(format!("{subject}: {share} failed, such as: {error}"));
         }
     }
 
     pub fn note_error<T>(&mut self, step: &str, result: io::Result<T>) -> Option<T> {
-        result
-            .inspect_err(|error| self.notes.push(format!("{step} failed: {error}")))
-            .ok()
+        result.inspect_err(|error| self.notes.push(format!("{step} failed: {error}"))).ok()
     }
 }
 
@@ -126,12 +115,7 @@ pub(super) struct Table {
 
 impl Table {
     pub fn new(columns: &'static [&'static str]) -> Self {
-        Self {
-            columns,
-            rows: String::new(),
-            notes: String::new(),
-            failures: 0,
-        }
+        Self { columns, rows: String::new(), notes: String::new(), failures: 0 }
     }
 
     /// Adds a row, or the reason for its absence, and also writes it to `progress`.

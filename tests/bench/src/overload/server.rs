@@ -81,9 +81,7 @@ impl Server {
             return Ok(());
         };
         let quota = format!("{}KB", quota_bytes / 1_000);
-        cluster
-            .member(0)
-            .ask(&["quota", "set", "--account", &account.user, &quota], "")?;
+        cluster.member(0).ask(&["quota", "set", "--account", &account.user, &quota], "")?;
         for number in cluster.numbers() {
             if let Some(disk) = &cluster.member(number).disk {
                 disk.fill_to((DISK_RESERVE_MEBIBYTES << 20) + free_bytes)?;
@@ -119,11 +117,7 @@ impl Server {
         if folder.exists() {
             fs::remove_dir_all(folder)?;
         }
-        let options = PeerOptions {
-            mdbox: true,
-            reuse: true,
-            tls: false,
-        };
+        let options = PeerOptions { mdbox: true, reuse: true, tls: false };
         let peer = Peer::start(folder, options)?;
         let accounts = peer.accounts();
         Ok(Self {
@@ -151,9 +145,7 @@ impl Server {
         })?;
         // A new cluster's leadership transfers would count as elections.
         wait_until(BALANCE_TIMEOUT, "balanced leaderships", || {
-            cluster
-                .view()
-                .is_ok_and(|view| is_balanced(&view, cluster.copies()))
+            cluster.view().is_ok_and(|view| is_balanced(&view, cluster.copies()))
         })?;
         let listed = cluster.member(0).ask(&["account", "list"], "")?;
         Ok(Self {

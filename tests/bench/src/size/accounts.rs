@@ -39,17 +39,8 @@ pub(super) fn measure(
         settle(&node)?;
         let started = restart(&mut node)?;
         settle(&node)?;
-        writeln!(
-            progress,
-            "the idle server takes {} MiB",
-            node.processes().allocated_kib() >> 10
-        )?;
-        let mut recorder = Recorder {
-            gauge: Gauge::new(&node),
-            rows: &mut rows,
-            size,
-            progress,
-        };
+        writeln!(progress, "the idle server takes {} MiB", node.processes().allocated_kib() >> 10)?;
+        let mut recorder = Recorder { gauge: Gauge::new(&node), rows: &mut rows, size, progress };
         recorder.add("start of the server", Answer::Same, started)?;
         measure_admin(&node, size, &mut recorder)?;
         measure_mail(&node, size, &mut recorder)?;
@@ -97,14 +88,8 @@ fn measure_admin(node: &Node, size: usize, recorder: &mut Recorder<'_>) -> io::R
         admin.call(&remove).map(drop)
     })?;
     for (name, request) in [
-        (
-            "account show",
-            json!({"command": "account-show", "address": middle}),
-        ),
-        (
-            "account list, a page of 1,000",
-            json!({"command": "account-list", "after": middle}),
-        ),
+        ("account show", json!({"command": "account-show", "address": middle})),
+        ("account list, a page of 1,000", json!({"command": "account-list", "after": middle})),
         (
             "account list of a small domain",
             json!({"command": "account-list", "domain": node.info().domain}),
@@ -138,8 +123,7 @@ fn metrics(node: &Node) -> io::Result<()> {
 fn measure_mail(node: &Node, size: usize, recorder: &mut Recorder<'_>) -> io::Result<()> {
     let account = node.account(0).clone();
     recorder.same("login", |lap| {
-        lap.time(|| Imap::login(node.ports().imap, &account.user, &account.password))
-            .map(drop)
+        lap.time(|| Imap::login(node.ports().imap, &account.user, &account.password)).map(drop)
     })?;
     let connect = || Smtp::connect_lmtp(node.ports().lmtp);
     let alias = format!("second@{DOMAIN}");
@@ -154,11 +138,7 @@ fn measure_mail(node: &Node, size: usize, recorder: &mut Recorder<'_>) -> io::Re
             // A new connection each time, as the server ends those that bring no mail.
             let mut lmtp = connect()?;
             lmtp.command("MAIL FROM:<ann@example.org>")?.expect(250)?;
-            lap.time(|| {
-                lmtp.command(&format!("RCPT TO:<{recipient}>"))?
-                    .expect(code)
-            })
-            .map(drop)
+            lap.time(|| lmtp.command(&format!("RCPT TO:<{recipient}>"))?.expect(code)).map(drop)
         })?;
     }
     let text = dot_stuffed(b"Subject: Hello\r\n\r\nHello.\r\n");
@@ -167,8 +147,6 @@ fn measure_mail(node: &Node, size: usize, recorder: &mut Recorder<'_>) -> io::Re
         next = (next + 7_919) % size;
         let to = address(next);
         let replies = lap.time(|| lmtp.lmtp_stuffed("ann@example.org", &[&to], &text))?;
-        replies
-            .into_iter()
-            .try_for_each(|reply| reply.expect(250).map(drop))
+        replies.into_iter().try_for_each(|reply| reply.expect(250).map(drop))
     })
 }

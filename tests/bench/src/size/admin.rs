@@ -19,18 +19,15 @@ impl Admin {
         let config = node.info().config.first();
         let config = config.ok_or_else(|| io::Error::other("dev named no configuration"))?;
         let text = std::fs::read_to_string(config)?;
-        let named = text
-            .lines()
-            .find_map(|line| line.strip_prefix("socket = \"")?.strip_suffix('"'));
+        let named =
+            text.lines().find_map(|line| line.strip_prefix("socket = \"")?.strip_suffix('"'));
         let socket = match named {
             Some(path) => PathBuf::from(path),
             None => config.with_file_name("admin.sock"),
         };
         let stream = UnixStream::connect(&socket)
             .map_err(|error| io::Error::other(format!("{}: {error}", socket.display())))?;
-        Ok(Admin {
-            stream: BufReader::new(stream),
-        })
+        Ok(Admin { stream: BufReader::new(stream) })
     }
 
     /// Sends a request, and returns the reply to it.

@@ -31,12 +31,7 @@ pub(super) fn measure(
         fill(&mut imap, size)?;
         writeln!(progress, "{size} mailboxes are there")?;
         settle(&node)?;
-        let mut recorder = Recorder {
-            gauge: Gauge::new(&node),
-            rows: &mut rows,
-            size,
-            progress,
-        };
+        let mut recorder = Recorder { gauge: Gauge::new(&node), rows: &mut rows, size, progress };
         measure_lists(&mut imap, &mut recorder)?;
         measure_changes(&mut imap, &mut recorder)?;
         measure_news(&node, &account, imap, &mut recorder)?;
@@ -86,11 +81,7 @@ fn measure_lists(imap: &mut Imap, recorder: &mut Recorder<'_>) -> io::Result<()>
             lap.time(|| imap.ok(command)).map(drop)
         })?;
     }
-    for command in [
-        "LIST \"\" %",
-        "LIST \"\" *",
-        "LIST \"\" * RETURN (STATUS (MESSAGES UNSEEN))",
-    ] {
+    for command in ["LIST \"\" %", "LIST \"\" *", "LIST \"\" * RETURN (STATUS (MESSAGES UNSEEN))"] {
         recorder.grows(command, |lap| lap.time(|| imap.ok(command)).map(drop))?;
     }
     Ok(())
@@ -100,11 +91,7 @@ fn measure_changes(imap: &mut Imap, recorder: &mut Recorder<'_>) -> io::Result<(
     for (name, command, undo) in [
         ("CREATE", "CREATE a0/new", "DELETE a0/new"),
         // "Entwürfe" in modified UTF-7: names that are not ASCII are normalised.
-        (
-            "CREATE, name not in ASCII",
-            "CREATE a0/Entw&APw-rfe",
-            "DELETE a0/Entw&APw-rfe",
-        ),
+        ("CREATE, name not in ASCII", "CREATE a0/Entw&APw-rfe", "DELETE a0/Entw&APw-rfe"),
         ("RENAME", "RENAME a0/b2 a0/c2", "RENAME a0/c2 a0/b2"),
         ("SUBSCRIBE", "SUBSCRIBE a0/b2", "UNSUBSCRIBE a0/b2"),
     ] {
@@ -130,9 +117,7 @@ fn measure_news(
     let mut lmtp = Smtp::connect_lmtp(node.ports().lmtp)?;
     let mut deliver = || -> io::Result<()> {
         let replies = lmtp.lmtp_stuffed("ann@example.org", &[user], &text)?;
-        replies
-            .into_iter()
-            .try_for_each(|reply| reply.expect(250).map(drop))
+        replies.into_iter().try_for_each(|reply| reply.expect(250).map(drop))
     };
     recorder.same("delivery", |lap| lap.time(&mut deliver))?;
     imap.ok("NOTIFY SET (personal (MessageNew MessageExpunge))")?;

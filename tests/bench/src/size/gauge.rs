@@ -31,9 +31,7 @@ pub(super) struct Lap {
 
 impl Gauge {
     pub(super) fn new(node: &Node) -> Gauge {
-        Gauge {
-            pids: node.processes().pids(),
-        }
+        Gauge { pids: node.processes().pids() }
     }
 
     /// Runs `step` several times, and returns the time of the first run and the medians of the others.
@@ -43,10 +41,7 @@ impl Gauge {
         &self,
         mut step: impl FnMut(&mut Lap) -> io::Result<()>,
     ) -> io::Result<Cost> {
-        let mut lap = Lap {
-            pids: self.pids.clone(),
-            runs_ms: Vec::new(),
-        };
+        let mut lap = Lap { pids: self.pids.clone(), runs_ms: Vec::new() };
         let before_kib = self.resident_kib("VmRSS:");
         self.reset_peak();
         let begin = Instant::now();
@@ -64,9 +59,7 @@ impl Gauge {
         }
         let peak_kib = self.resident_kib("VmHWM:").saturating_sub(before_kib);
         let (times, cpu): (Vec<f64>, Vec<f64>) = lap.runs_ms.into_iter().unzip();
-        let first_ms = *times
-            .first()
-            .ok_or_else(|| io::Error::other("no run was timed"))?;
+        let first_ms = *times.first().ok_or_else(|| io::Error::other("no run was timed"))?;
         let skipped = usize::from(times.len() > 1);
         Ok(Cost {
             first_ms,
@@ -102,8 +95,7 @@ impl Lap {
         let result = command()?;
         let elapsed = begin.elapsed();
         let cpu_ns = cpu_ns(&self.pids).saturating_sub(cpu_before);
-        self.runs_ms
-            .push((elapsed.as_secs_f64() * 1e3, cpu_ns as f64 / 1e6));
+        self.runs_ms.push((elapsed.as_secs_f64() * 1e3, cpu_ns as f64 / 1e6));
         Ok(result)
     }
 }

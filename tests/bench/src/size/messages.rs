@@ -42,12 +42,7 @@ pub(super) fn measure(
         wait_for_purge(&node)?;
         let started = restart(&mut node)?;
         settle(&node)?;
-        let mut recorder = Recorder {
-            gauge: Gauge::new(&node),
-            rows: &mut rows,
-            size,
-            progress,
-        };
+        let mut recorder = Recorder { gauge: Gauge::new(&node), rows: &mut rows, size, progress };
         recorder.add("start of the server", Answer::Same, started)?;
         Commands::open(&node, &account, size)?.measure(&mut recorder)?;
         measure_sessions(&node, &account, &mut recorder)?;
@@ -134,13 +129,7 @@ impl<'a> Commands<'a> {
         imap.ok("ENABLE QRESYNC")?;
         let mut other = login(node, account)?;
         other.ok("SELECT INBOX")?;
-        Ok(Commands {
-            node,
-            account,
-            size,
-            imap,
-            other,
-        })
+        Ok(Commands { node, account, size, imap, other })
     }
 
     fn measure(&mut self, recorder: &mut Recorder<'_>) -> io::Result<()> {
@@ -188,29 +177,18 @@ impl<'a> Commands<'a> {
 
     fn fetch(&mut self, recorder: &mut Recorder<'_>) -> io::Result<()> {
         let items = "(UID FLAGS INTERNALDATE RFC822.SIZE ENVELOPE)";
-        for (place, first) in [
-            ("start", 1),
-            ("middle", self.size / 2),
-            ("end", self.size - PAGE),
-        ] {
+        for (place, first) in [("start", 1), ("middle", self.size / 2), ("end", self.size - PAGE)] {
             let imap = &mut self.imap;
             let command = format!("FETCH {first}:{} {items}", first + PAGE - 1);
-            recorder.same(
-                &format!("FETCH of {PAGE} envelopes at the {place}"),
-                |lap| lap.time(|| imap.ok(&command)).map(drop),
-            )?;
+            recorder.same(&format!("FETCH of {PAGE} envelopes at the {place}"), |lap| {
+                lap.time(|| imap.ok(&command)).map(drop)
+            })?;
         }
         let imap = &mut self.imap;
         let uid = uid_of(imap, self.size / 2)?;
         for (name, command) in [
-            (
-                "UID FETCH of one message's flags",
-                format!("UID FETCH {uid} (FLAGS)"),
-            ),
-            (
-                "UID FETCH of one message",
-                format!("UID FETCH {uid} (BODY.PEEK[])"),
-            ),
+            ("UID FETCH of one message's flags", format!("UID FETCH {uid} (FLAGS)")),
+            ("UID FETCH of one message", format!("UID FETCH {uid} (BODY.PEEK[])")),
             (
                 "FETCH 1:* CHANGEDSINCE, nothing changed",
                 format!("FETCH 1:* (FLAGS) (CHANGEDSINCE {})", u32::MAX),
@@ -219,8 +197,7 @@ impl<'a> Commands<'a> {
             recorder.same(name, |lap| lap.time(|| imap.ok(&command)).map(drop))?;
         }
         recorder.grows("FETCH 1:* (FLAGS)", |lap| {
-            lap.time(|| imap.fetch_discarding("FETCH 1:* (FLAGS)"))
-                .map(drop)
+            lap.time(|| imap.fetch_discarding("FETCH 1:* (FLAGS)")).map(drop)
         })
     }
 
@@ -237,17 +214,13 @@ impl<'a> Commands<'a> {
             lap.time(|| imap.ok("EXPUNGE")).map(drop)
         })?;
         recorder.same("COPY of one message to another mailbox", |lap| {
-            lap.time(|| imap.ok(&format!("COPY {middle} Other")))
-                .map(drop)
+            lap.time(|| imap.ok(&format!("COPY {middle} Other"))).map(drop)
         })?;
         recorder.same("MOVE of one message to another mailbox", |lap| {
-            lap.time(|| imap.ok(&format!("MOVE {middle} Other")))
-                .map(drop)
+            lap.time(|| imap.ok(&format!("MOVE {middle} Other"))).map(drop)
         })?;
         let text = message(1, "Minutes of the meeting");
-        recorder.same("APPEND", |lap| {
-            lap.time(|| imap.append("INBOX", "\\Seen", &text)).map(drop)
-        })
+        recorder.same("APPEND", |lap| lap.time(|| imap.append("INBOX", "\\Seen", &text)).map(drop))
     }
 
     fn search(&mut self, recorder: &mut Recorder<'_>) -> io::Result<()> {
@@ -268,18 +241,10 @@ impl<'a> Commands<'a> {
     }
 
     fn sort(&mut self, recorder: &mut Recorder<'_>) -> io::Result<()> {
-        self.repeat(
-            recorder,
-            "UID SORT RETURN (PARTIAL 1:50) (REVERSE ARRIVAL) UTF-8 ALL",
-        )?;
+        self.repeat(recorder, "UID SORT RETURN (PARTIAL 1:50) (REVERSE ARRIVAL) UTF-8 ALL")?;
         let imap = &mut self.imap;
-        for command in [
-            "UID SORT (REVERSE DATE) UTF-8 ALL",
-            "UID THREAD REFERENCES UTF-8 ALL",
-        ] {
-            recorder.grows(command, |lap| {
-                lap.time(|| imap.fetch_discarding(command)).map(drop)
-            })?;
+        for command in ["UID SORT (REVERSE DATE) UTF-8 ALL", "UID THREAD REFERENCES UTF-8 ALL"] {
+            recorder.grows(command, |lap| lap.time(|| imap.fetch_discarding(command)).map(drop))?;
         }
         Ok(())
     }
@@ -290,9 +255,7 @@ impl<'a> Commands<'a> {
         let mut lmtp = Smtp::connect_lmtp(self.node.ports().lmtp)?;
         let mut deliver = || -> io::Result<()> {
             let replies = lmtp.lmtp_stuffed("ann@example.org", &[user], &text)?;
-            replies
-                .into_iter()
-                .try_for_each(|reply| reply.expect(250).map(drop))
+            replies.into_iter().try_for_each(|reply| reply.expect(250).map(drop))
         };
         // Without a session that is woken.
         let (imap, other) = (&mut self.imap, &mut self.other);
@@ -314,8 +277,7 @@ impl<'a> Commands<'a> {
 
 fn flag(imap: &mut Imap, number: usize, is_set: bool) -> io::Result<()> {
     let sign = if is_set { '+' } else { '-' };
-    imap.ok(&format!("STORE {number} {sign}FLAGS (\\Flagged)"))
-        .map(drop)
+    imap.ok(&format!("STORE {number} {sign}FLAGS (\\Flagged)")).map(drop)
 }
 
 fn uid_of(imap: &mut Imap, number: usize) -> io::Result<u32> {
@@ -325,9 +287,7 @@ fn uid_of(imap: &mut Imap, number: usize) -> io::Result<u32> {
 }
 
 fn code(reply: &mailrook_tests::client::Reply, name: &str) -> io::Result<u64> {
-    let value = reply
-        .code(name)
-        .and_then(|words| words.first()?.parse().ok());
+    let value = reply.code(name).and_then(|words| words.first()?.parse().ok());
     value.ok_or_else(|| wire_error(format!("SELECT returned no {name}")))
 }
 
@@ -349,10 +309,7 @@ fn measure_sessions(node: &Node, account: &Account, recorder: &mut Recorder<'_>)
     };
     open("SELECT INBOX")?;
     let kib = open("SELECT INBOX")?;
-    writeln!(
-        recorder.progress,
-        "a session with the mailbox selected takes {kib} KiB"
-    )
+    writeln!(recorder.progress, "a session with the mailbox selected takes {kib} KiB")
 }
 
 fn measure_pop3(
@@ -372,12 +329,8 @@ fn measure_pop3(
     ] {
         recorder.same(name, |lap| lap.time(|| pop3.command(&command)).map(drop))?;
     }
-    recorder.same("POP3: RETR", |lap| {
-        lap.time(|| pop3.retrieve(middle as u32)).map(drop)
-    })?;
-    recorder.grows("POP3: UIDL of all", |lap| {
-        lap.time(|| pop3.lines("UIDL")).map(drop)
-    })?;
+    recorder.same("POP3: RETR", |lap| lap.time(|| pop3.retrieve(middle as u32)).map(drop))?;
+    recorder.grows("POP3: UIDL of all", |lap| lap.time(|| pop3.lines("UIDL")).map(drop))?;
     pop3.quit().map(drop)
 }
 

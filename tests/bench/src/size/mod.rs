@@ -81,11 +81,7 @@ impl Rows {
     fn add(&mut self, command: &str, answer: Answer, cost: Cost) {
         match self.0.iter_mut().find(|row| row.command == command) {
             Some(row) => row.costs.push(cost),
-            None => self.0.push(Row {
-                command: command.to_owned(),
-                answer,
-                costs: vec![cost],
-            }),
+            None => self.0.push(Row { command: command.to_owned(), answer, costs: vec![cost] }),
         }
     }
 
@@ -282,12 +278,7 @@ mod tests {
     use super::*;
 
     fn cost(ms: f64) -> Cost {
-        Cost {
-            first_ms: ms,
-            ms,
-            cpu_ms: ms,
-            peak_kib: 2048,
-        }
+        Cost { first_ms: ms, ms, cpu_ms: ms, peak_kib: 2048 }
     }
 
     #[test]

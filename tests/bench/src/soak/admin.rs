@@ -41,11 +41,7 @@ fn execute(run: &Run, member: &Member, arguments: &[&str]) -> io::Result<(Value,
         .output()?;
     let answer: Value = serde_json::from_slice(&output.stdout).unwrap_or_default();
     let error = String::from_utf8_lossy(&output.stderr);
-    let error = format!(
-        "`{}` on {}: {answer} {error}",
-        arguments.join(" "),
-        member.name()
-    );
+    let error = format!("`{}` on {}: {answer} {error}", arguments.join(" "), member.name());
     Ok((answer, ensure(output.status.success(), error)))
 }
 
@@ -74,14 +70,10 @@ pub(super) fn begin(run: &Run, cluster: &Cluster) -> io::Result<Problems> {
     run.save_logs(cluster);
     let metrics = health::get(cluster.member(0), "/metrics")?;
     let limit = format!("mailrook_memory_limit_bytes {}", run.options.limit_bytes);
-    ensure(
-        metrics.contains(&limit),
-        format!("the metrics lack `{limit}`"),
-    )?;
+    ensure(metrics.contains(&limit), format!("the metrics lack `{limit}`"))?;
     let known = problems(cluster)?;
     for problem in known.values() {
-        run.recorder
-            .report(format!("problem of the empty cluster: {problem}"));
+        run.recorder.report(format!("problem of the empty cluster: {problem}"));
     }
     Ok(known)
 }
@@ -127,11 +119,7 @@ pub(super) fn await_voters(run: &Run, cluster: &Cluster) -> io::Result<()> {
 pub(super) fn scrub(run: &Run, cluster: &Cluster) -> io::Result<String> {
     let state = |node: usize| status(run, cluster, node).map(|mut status| status["scrub"].take());
     let read_bytes = |state: &Value| state["read_bytes"].as_u64().unwrap_or(0);
-    let before = cluster
-        .numbers()
-        .into_iter()
-        .map(state)
-        .collect::<io::Result<Vec<_>>>()?;
+    let before = cluster.numbers().into_iter().map(state).collect::<io::Result<Vec<_>>>()?;
     ask(run, cluster.member(0), &["cluster", "scrub"])?;
     let mut total = 0;
     for (node, before) in cluster.numbers().into_iter().zip(before) {
@@ -142,10 +130,7 @@ pub(super) fn scrub(run: &Run, cluster: &Cluster) -> io::Result<String> {
         })?;
         let is_intact = after["repaired_chunks"] == 0 && after["damage"][0].is_null();
         ensure(is_intact, format!("found damage: {after}"))?;
-        ensure(
-            read_bytes(&after) > read_bytes(&before),
-            format!("read nothing: {after}"),
-        )?;
+        ensure(read_bytes(&after) > read_bytes(&before), format!("read nothing: {after}"))?;
         total += read_bytes(&after) - read_bytes(&before);
     }
     Ok(format!("checked {} MB", total / 1_000_000))
@@ -155,16 +140,10 @@ pub(super) fn erase(run: &Run, cluster: &Cluster) -> io::Result<String> {
     let before = written_bytes(cluster)?;
     retry(run, || {
         // Recent deletions and moves make the command fail, although every node has erased the rest.
-        let (report, outcome) = execute(
-            run,
-            cluster.member(0),
-            &["cluster", "erase-deleted", "--no-wait"],
-        )?;
+        let (report, outcome) =
+            execute(run, cluster.member(0), &["cluster", "erase-deleted", "--no-wait"])?;
         let nodes = report["erased_on"].as_array().map_or(0, Vec::len);
-        ensure(
-            nodes == cluster.numbers().len(),
-            format!("erased on {nodes} nodes: {outcome:?}"),
-        )
+        ensure(nodes == cluster.numbers().len(), format!("erased on {nodes} nodes: {outcome:?}"))
     })?;
     let written = written_bytes(cluster)?.saturating_sub(before);
     ensure(written > 0, "nothing was rewritten")?;

@@ -22,20 +22,14 @@ pub(super) struct Repository {
 
 impl Repository {
     pub fn new() -> io::Result<Self> {
-        let folder = tempfile::Builder::new()
-            .prefix("mailrook-backup-")
-            .tempdir()?;
+        let folder = tempfile::Builder::new().prefix("mailrook-backup-").tempdir()?;
         // The nodes change to an ordinary user.
         fs::set_permissions(folder.path(), fs::Permissions::from_mode(0o1777))?;
         let [key, to] =
             ["key", "repository"].map(|name| folder.path().join(name).display().to_string());
-        let output = Command::new(mailrook_bin()?)
-            .args(["backup", "key", &key, "--json"])
-            .output()?;
-        ensure(
-            output.status.success(),
-            String::from_utf8_lossy(&output.stderr),
-        )?;
+        let output =
+            Command::new(mailrook_bin()?).args(["backup", "key", &key, "--json"]).output()?;
+        ensure(output.status.success(), String::from_utf8_lossy(&output.stderr))?;
         let made: Value = serde_json::from_slice(&output.stdout)?;
         Ok(Self {
             settings: format!(
@@ -63,9 +57,7 @@ impl Repository {
 }
 
 pub(super) fn create(run: &Run, cluster: &Cluster) -> io::Result<String> {
-    let answer = admin::retry(run, || {
-        admin::ask(run, cluster.member(0), &["backup", "create"])
-    })?;
+    let answer = admin::retry(run, || admin::ask(run, cluster.member(0), &["backup", "create"]))?;
     let snapshot = &answer["outcome"]["done"];
     ensure(snapshot["id"].is_string(), format!("no snapshot: {answer}"))?;
     Ok(snapshot.to_string())

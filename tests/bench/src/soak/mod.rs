@@ -90,15 +90,12 @@ fn soak(run: &Run) -> io::Result<()> {
         certificate: cluster.certificate().to_owned(),
     };
     let accounts = cluster.accounts().iter().cloned().enumerate();
-    let mut users: Vec<_> = accounts
-        .map(|(index, account)| User::new(run, &site, index, account))
-        .collect();
+    let mut users: Vec<_> =
+        accounts.map(|(index, account)| User::new(run, &site, index, account)).collect();
     let is_filled = run.step("fill", || fill(&mut users));
     run.save_logs(&cluster);
     ensure(is_filled, "cannot start without the stored mail")?;
-    run.step("index", || {
-        search_index::await_cluster(&cluster).map(|()| "complete".to_owned())
-    });
+    run.step("index", || search_index::await_cluster(&cluster).map(|()| "complete".to_owned()));
 
     serve(run, &mut cluster, &mut users);
 
@@ -113,9 +110,7 @@ fn soak(run: &Run) -> io::Result<()> {
     run.step("ledger", || audit(run, &cluster, &mut users));
     run.step("verify", || admin::verify(run, &cluster));
     run.step("archive", || backups::await_archive(run, &cluster, stopped));
-    run.step("status", || {
-        admin::check_status(run, &cluster, &known_problems)
-    });
+    run.step("status", || admin::check_status(run, &cluster, &known_problems));
     run.restart_crashed(&mut cluster);
     run.save_logs(&cluster);
     run.step("restore", || {
@@ -153,10 +148,7 @@ fn serve(run: &Run, cluster: &mut Cluster, users: &mut [User<'_>]) {
     });
     let tally: Tally = tallies.iter().sum();
     if let Some(error) = &tally.first_error {
-        run.recorder.fail(&format!(
-            "users gave up {} operations, such as {error}",
-            tally.failed()
-        ));
+        run.recorder.fail(&format!("users gave up {} operations, such as {error}", tally.failed()));
     }
     let record = run.recorder.record();
     let names = OPERATIONS.map(|(name, ..)| name);
@@ -173,21 +165,12 @@ fn serve(run: &Run, cluster: &mut Cluster, users: &mut [User<'_>]) {
 /// Downloads every account, and compares it with its ledger. That settles the messages in doubt.
 fn audit(run: &Run, cluster: &Cluster, users: &mut [User<'_>]) -> io::Result<String> {
     let nodes = cluster.numbers();
-    let [
-        mut sent,
-        mut stored,
-        mut in_doubt,
-        mut bytes,
-        mut violations,
-    ] = [0_usize; 5];
+    let [mut sent, mut stored, mut in_doubt, mut bytes, mut violations] = [0_usize; 5];
     for (index, user) in users.iter_mut().enumerate() {
         let seen = admin::retry(run, || {
             let mut imap = cluster.imap(nodes[index % nodes.len()], index)?;
             let names = imap.list()?;
-            names
-                .iter()
-                .map(|name| read_mailbox(&mut imap, name))
-                .collect::<io::Result<Vec<_>>>()
+            names.iter().map(|name| read_mailbox(&mut imap, name)).collect::<io::Result<Vec<_>>>()
         })?;
         let (all, certain) = user.ledger.counts();
         sent += all;
@@ -209,11 +192,7 @@ fn audit(run: &Run, cluster: &Cluster, users: &mut [User<'_>]) -> io::Result<Str
 }
 
 fn ensure(condition: bool, error: impl Display) -> io::Result<()> {
-    if condition {
-        Ok(())
-    } else {
-        Err(io::Error::other(error.to_string()))
-    }
+    if condition { Ok(()) } else { Err(io::Error::other(error.to_string())) }
 }
 
 /// Ignores poisoning: a thread's panic fails the run when it is joined.

@@ -29,11 +29,7 @@ impl Options {
         let is_soak = command == "soak";
         let minutes = |count: u32| Duration::from_secs(60) * count;
         let mut options = Self {
-            bytes: if is_soak {
-                3_000_000_000
-            } else {
-                30_000_000_000
-            },
+            bytes: if is_soak { 3_000_000_000 } else { 30_000_000_000 },
             limit_bytes: 1 << 30,
             keep_free_bytes: 15_000_000_000,
             timeout: minutes(if is_soak { 30 } else { 120 }),

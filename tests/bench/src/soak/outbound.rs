@@ -17,8 +17,7 @@ pub(super) struct OutboundLedger {
 impl OutboundLedger {
     /// Records a message that is in doubt until it is acknowledged.
     pub fn sending(&mut self, message: &Message) {
-        self.digests
-            .insert(message.id.clone(), body_digest(&message.bytes));
+        self.digests.insert(message.id.clone(), body_digest(&message.bytes));
     }
 
     pub fn acknowledge(&mut self, message: &Message) {
@@ -31,10 +30,7 @@ impl OutboundLedger {
         for text in arrivals {
             let id = ledger_id(text).unwrap_or_default();
             let is_intact = self.digests.get(&id) == Some(&body_digest(text));
-            ensure(
-                is_intact,
-                format!("message {id:?} was changed, or never submitted"),
-            )?;
+            ensure(is_intact, format!("message {id:?} was changed, or never submitted"))?;
             arrived.insert(id);
         }
         let lost: Vec<_> = self.acknowledged.difference(&arrived).collect();

@@ -23,17 +23,8 @@ pub(super) fn svg(record: &Record, seconds: f64) -> String {
         panels_height + 2.0 * MARGIN
     );
     let mut label_x = f64::MIN;
-    for Event {
-        name,
-        start,
-        end,
-        is_ok,
-    } in &record.events
-    {
-        let (x, width) = (
-            start / seconds * WIDTH,
-            (end - start) / seconds * WIDTH + 1.0,
-        );
+    for Event { name, start, end, is_ok } in &record.events {
+        let (x, width) = (start / seconds * WIDTH, (end - start) / seconds * WIDTH + 1.0);
         label_x = x.max(label_x + LABEL_PITCH);
         let shift = label_x - x;
         let colour = if *is_ok { "black" } else { "red" };
@@ -54,24 +45,12 @@ pub(super) fn svg(record: &Record, seconds: f64) -> String {
 fn panel(metric: &str, series: &Series, seconds: f64) -> String {
     // One decade per division, from 1 ms.
     let is_logarithmic = [LATENCY_MEDIAN, LATENCY_MAX].contains(&metric);
-    let max = series
-        .values()
-        .flatten()
-        .map(|point| point.1)
-        .fold(1.0, f64::max);
+    let max = series.values().flatten().map(|point| point.1).fold(1.0, f64::max);
     let mut svg = format!("<text y='-8' font-weight='bold'>{metric}</text>\n");
     for tick in 0..=TICKS {
         let share = f64::from(tick) / f64::from(TICKS);
-        let (x, y, minutes) = (
-            share * WIDTH,
-            (1.0 - share) * HEIGHT,
-            share * seconds / 60.0,
-        );
-        let value = if is_logarithmic {
-            f64::from(10_u32.pow(tick))
-        } else {
-            share * max
-        };
+        let (x, y, minutes) = (share * WIDTH, (1.0 - share) * HEIGHT, share * seconds / 60.0);
+        let value = if is_logarithmic { f64::from(10_u32.pow(tick)) } else { share * max };
         let _ = writeln!(
             svg,
             "<path d='M0 {y:.1}h{WIDTH}' stroke='#ddd'/><text x='-4' y='{y:.1}' text-anchor='end'>{value:.1}</text>\
@@ -91,12 +70,7 @@ fn panel(metric: &str, series: &Series, seconds: f64) -> String {
             } else {
                 value / max
             };
-            let _ = write!(
-                svg,
-                "{:.1},{:.1} ",
-                at / seconds * WIDTH,
-                (1.0 - share) * HEIGHT
-            );
+            let _ = write!(svg, "{:.1},{:.1} ", at / seconds * WIDTH, (1.0 - share) * HEIGHT);
         }
         svg += "'/>\n";
     }

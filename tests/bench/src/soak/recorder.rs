@@ -54,10 +54,7 @@ impl Recorder {
     pub fn create(folder: &Path) -> io::Result<Self> {
         fs::create_dir_all(folder)?;
         let mut csv = File::create_new(folder.join("samples.csv")).map_err(|error| {
-            io::Error::other(format!(
-                "{}: {error}; --out needs a new directory",
-                folder.display()
-            ))
+            io::Error::other(format!("{}: {error}; --out needs a new directory", folder.display()))
         })?;
         writeln!(csv, "seconds,metric,series,value")?;
         Ok(Self {
@@ -99,20 +96,13 @@ impl Recorder {
 
     pub fn latency(&self, operation: &'static str, elapsed: Duration) {
         let ms = elapsed.as_secs_f64() * 1e3;
-        self.record()
-            .latencies
-            .entry(operation)
-            .or_default()
-            .push(ms);
+        self.record().latencies.entry(operation).or_default().push(ms);
     }
 
     pub fn sample(&self, metric: &'static str, name: &str, value: f64) -> io::Result<()> {
         let (seconds, mut record) = (self.seconds(), self.record());
         let series = record.samples.entry(metric).or_default();
-        series
-            .entry(name.to_owned())
-            .or_default()
-            .push((seconds, value));
+        series.entry(name.to_owned()).or_default().push((seconds, value));
         drop(record);
         let line = format!("{seconds:.1},{metric},{name},{value:.2}\n");
         (&self.csv).write_all(line.as_bytes())
@@ -136,10 +126,7 @@ impl Recorder {
         io::stdout().write_all(report.as_bytes())?;
         match count {
             0 => Ok(()),
-            _ => Err(io::Error::other(format!(
-                "failures: {count}; see {}",
-                self.folder.display()
-            ))),
+            _ => Err(io::Error::other(format!("failures: {count}; see {}", self.folder.display()))),
         }
     }
 }

@@ -62,8 +62,7 @@ impl Run {
         };
         run.check_free_space()?;
         run.recorder.report(machine());
-        run.recorder
-            .log(&format!("writing to {}", run.options.out.display()));
+        run.recorder.log(&format!("writing to {}", run.options.out.display()));
         let mut sampler = Sampler::default();
         let sample: Check = Box::new(|| sampler.sample(&run));
         let (outcome, tallies) = watch([sample], SAMPLE_INTERVAL, || work(&run));
@@ -72,10 +71,7 @@ impl Run {
             run.recorder.fail(&format!("sampler: {error}"));
         }
         let kills = run.cgroups.oom_kills();
-        run.check(ensure(
-            matches!(kills, Ok(0)),
-            format!("OOM kills: {kills:?}"),
-        ));
+        run.check(ensure(matches!(kills, Ok(0)), format!("OOM kills: {kills:?}")));
         let summary = verdict::summary(&run.recorder.record());
         run.recorder.report(summary);
         run.recorder.finish()
@@ -84,10 +80,7 @@ impl Run {
     /// Options of a cluster with the memory limit and these additional sections.
     pub fn cluster_options(&self, settings: &str) -> ClusterOptions {
         // The shim turns these threads off, but in production they return freed memory.
-        let allocator = (
-            "_RJEM_MALLOC_CONF".to_owned(),
-            "background_thread:true".to_owned(),
-        );
+        let allocator = ("_RJEM_MALLOC_CONF".to_owned(), "background_thread:true".to_owned());
         ClusterOptions {
             cgroups: Some(Arc::clone(&self.cgroups)),
             environment: [allocator].into(),
@@ -120,12 +113,7 @@ impl Run {
             Ok(result) => self.recorder.report(format!("{label}: {result}")),
             Err(error) => self.recorder.fail(&format!("{label}: {error}")),
         }
-        self.recorder.record().events.push(Event {
-            name,
-            start,
-            end,
-            is_ok,
-        });
+        self.recorder.record().events.push(Event { name, start, end, is_ok });
         self.check(self.recorder.write_plot());
         is_ok
     }
@@ -171,16 +159,8 @@ impl Run {
         }
         for number in cluster.fallen() {
             let member = cluster.member(number);
-            self.recorder.fail(&format!(
-                "{} crashed:\n{}",
-                member.name(),
-                member.log_tail(10)
-            ));
-            self.check(
-                cluster
-                    .heal()
-                    .and_then(|()| cluster.wait_until_ready(number)),
-            );
+            self.recorder.fail(&format!("{} crashed:\n{}", member.name(), member.log_tail(10)));
+            self.check(cluster.heal().and_then(|()| cluster.wait_until_ready(number)));
         }
         self.publish_nodes(cluster);
     }

@@ -35,9 +35,7 @@ impl Sampler {
             run.recorder.sample(LATENCY_MEDIAN, name, middle)?;
             run.recorder.sample(LATENCY_MAX, name, longest)?;
         }
-        run.nodes()
-            .iter()
-            .try_for_each(|node| self.sample_node(run, node))
+        run.nodes().iter().try_for_each(|node| self.sample_node(run, node))
     }
 
     fn sample_node(&mut self, run: &Run, node: &LiveNode) -> io::Result<()> {

@@ -19,9 +19,7 @@ const DOWNTIME: Duration = Duration::from_secs(15);
 type Step = fn(&Run, &mut Cluster, usize) -> io::Result<String>;
 
 const CYCLE: [(&str, Step); 6] = [
-    ("move", |run, cluster, cycle| {
-        move_accounts(run, cluster, cycle)
-    }),
+    ("move", |run, cluster, cycle| move_accounts(run, cluster, cycle)),
     ("kill", |run, cluster, _| kill(run, cluster)),
     ("backup", |run, cluster, _| backups::create(run, cluster)),
     ("replace", |run, cluster, _| replace(run, cluster)),
@@ -67,15 +65,8 @@ fn move_accounts(run: &Run, cluster: &Cluster, cycle: usize) -> io::Result<Strin
         let user = &cluster.accounts()[account].user;
         let shard = cluster.shard_of_account(account)? % SHARDS + 1;
         let to = format!("shard:{shard}");
-        admin::ask(
-            run,
-            cluster.member(0),
-            &["cluster", "move", user, "--to", &to],
-        )?;
-        ensure(
-            cluster.shard_of_account(account)? == shard,
-            format!("{user} is not on {to}"),
-        )?;
+        admin::ask(run, cluster.member(0), &["cluster", "move", user, "--to", &to])?;
+        ensure(cluster.shard_of_account(account)? == shard, format!("{user} is not on {to}"))?;
         moved.push(format!("{user} to {to}"));
     }
     Ok(moved.join(", "))
@@ -92,19 +83,14 @@ fn replace(run: &Run, cluster: &mut Cluster) -> io::Result<String> {
     let victim = take_down(run, cluster, 1)?;
     let name = cluster.member(victim).name();
     cluster.destroy_node(victim)?;
-    admin::retry(run, || {
-        admin::ask(run, cluster.member(0), &["node", "replace", &name, "--yes"])
-    })?;
+    admin::retry(run, || admin::ask(run, cluster.member(0), &["node", "replace", &name, "--yes"]))?;
     let successor = cluster.add_node()?;
     await_recovery(run, cluster, successor)
 }
 
 /// Kills the node at this position, unless that would lose a quorum. Returns its index.
 fn take_down(run: &Run, cluster: &mut Cluster, position: usize) -> io::Result<usize> {
-    ensure(
-        run.nodes().len() == NODES,
-        "skipped, because a node is missing",
-    )?;
+    ensure(run.nodes().len() == NODES, "skipped, because a node is missing")?;
     admin::await_voters(run, cluster)?;
     let victim = cluster.numbers()[position];
     run.is_degraded.store(true, Ordering::Relaxed);
@@ -119,8 +105,5 @@ fn await_recovery(run: &Run, cluster: &Cluster, node: usize) -> io::Result<Strin
     run.publish_nodes(cluster);
     admin::await_catch_up(run, cluster, node)?;
     admin::await_voters(run, cluster)?;
-    Ok(format!(
-        "{} has caught up, and votes",
-        cluster.member(node).name()
-    ))
+    Ok(format!("{} has caught up, and votes", cluster.member(node).name()))
 }

@@ -54,10 +54,7 @@ fn upkeep(run: &Run) -> io::Result<()> {
     }
     phase("delete", &|filled| {
         delete_a_tenth(&filled.cluster)?;
-        Ok(format!(
-            "{} messages remain",
-            count_messages(&filled.cluster)?
-        ))
+        Ok(format!("{} messages remain", count_messages(&filled.cluster)?))
     });
     let deleted = Instant::now();
     if run.options.awaits_index {
@@ -66,28 +63,20 @@ fn upkeep(run: &Run) -> io::Result<()> {
         });
     }
     phase("fetch", &|filled| fetch(&filled.cluster, 1));
-    phase("scrub", &|filled| {
-        whole_pass(&mut filled.cluster, |cluster| admin::scrub(run, cluster))
-    });
+    phase("scrub", &|filled| whole_pass(&mut filled.cluster, |cluster| admin::scrub(run, cluster)));
     run.step("wait", || {
         thread::sleep(BODY_RETENTION.saturating_sub(deleted.elapsed()));
         Ok("the deleted bodies have expired".to_owned())
     });
-    phase("erase", &|filled| {
-        whole_pass(&mut filled.cluster, |cluster| admin::erase(run, cluster))
-    });
+    phase("erase", &|filled| whole_pass(&mut filled.cluster, |cluster| admin::erase(run, cluster)));
     // Without users, no deleted mail may remain.
     phase("erase rest", &|filled| {
         let erase = || admin::ask(run, filled.cluster.member(0), &["cluster", "erase-deleted"]);
         admin::retry(run, erase).map(|report| report.to_string())
     });
     phase("fetch", &|filled| fetch(&filled.cluster, 2));
-    phase("status", &|filled| {
-        admin::check_status(run, &filled.cluster, &known_problems)
-    });
-    phase("rebuild", &|filled| {
-        whole_pass(&mut filled.cluster, |cluster| rebuild(run, cluster))
-    });
+    phase("status", &|filled| admin::check_status(run, &filled.cluster, &known_problems));
+    phase("rebuild", &|filled| whole_pass(&mut filled.cluster, |cluster| rebuild(run, cluster)));
     phase("verify", &|filled| admin::verify(run, &filled.cluster));
     Ok(())
 }
@@ -100,9 +89,8 @@ fn with_io_counts(run: &Run, work: impl FnOnce() -> io::Result<String>) -> io::R
             text += &fs::read_to_string(format!("/proc/{}/io", node.pid))?;
         }
         Ok(["read_bytes: ", "write_bytes: ", "syscr: "].map(|name| {
-            let values = text
-                .lines()
-                .filter_map(|line| line.strip_prefix(name)?.parse::<u64>().ok());
+            let values =
+                text.lines().filter_map(|line| line.strip_prefix(name)?.parse::<u64>().ok());
             values.sum::<u64>()
         }))
     };
@@ -125,10 +113,7 @@ fn whole_pass(
     let (messages, before, started) = (count_messages(cluster)?, megabytes()?, Instant::now());
     let result = work(cluster)?;
     let seconds = started.elapsed().as_secs_f64();
-    ensure(
-        count_messages(cluster)? == messages,
-        "the number of messages changed",
-    )?;
+    ensure(count_messages(cluster)? == messages, "the number of messages changed")?;
     Ok(format!(
         "{result}; tables of {before:.0} MB, then {:.0} MB; {:.1} MB/s, {:.0} messages/s",
         megabytes()?,
@@ -148,9 +133,7 @@ fn rebuild(run: &Run, cluster: &mut Cluster) -> io::Result<String> {
 fn count_messages(cluster: &Cluster) -> io::Result<u64> {
     let of_account = |account: usize| -> io::Result<u64> {
         let reply = cluster.imap(0, account)?.ok("STATUS INBOX (MESSAGES)")?;
-        reply
-            .status_item("MESSAGES")
-            .ok_or_else(|| io::Error::other("STATUS has no count"))
+        reply.status_item("MESSAGES").ok_or_else(|| io::Error::other("STATUS has no count"))
     };
     (0..cluster.accounts().len()).map(of_account).sum()
 }
@@ -158,10 +141,7 @@ fn count_messages(cluster: &Cluster) -> io::Result<u64> {
 /// Fetches random bodies, and counts the reads of SST and blob files meanwhile.
 fn fetch(cluster: &Cluster, seed: u64) -> io::Result<String> {
     let control = &cluster.member(0).control;
-    let before = (
-        control.hits(DiskOp::TableRead)?,
-        control.hits(DiskOp::BodyRead)?,
-    );
+    let before = (control.hits(DiskOp::TableRead)?, control.hits(DiskOp::BodyRead)?);
     let (mut random, mut elapsed) = (StdRng::seed_from_u64(seed), Duration::ZERO);
     for account in 0..cluster.accounts().len() {
         let mut imap = cluster.imap(0, account)?;
@@ -173,10 +153,7 @@ fn fetch(cluster: &Cluster, seed: u64) -> io::Result<String> {
         let started = Instant::now();
         let outcome = (0..FETCHES_PER_ACCOUNT).try_for_each(|_| {
             let command = format!("FETCH {} BODY.PEEK[]", random.random_range(1..=count));
-            ensure(
-                imap.fetch_discarding(&command)?.0 == 1,
-                "FETCH returned no body",
-            )
+            ensure(imap.fetch_discarding(&command)?.0 == 1, "FETCH returned no body")
         });
         elapsed += started.elapsed();
         control.calm().and(outcome)?;

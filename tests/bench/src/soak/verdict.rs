@@ -26,18 +26,12 @@ pub(super) fn level(
     slack: f64,
     period: &Range<f64>,
 ) -> io::Result<String> {
-    let points = record
-        .samples
-        .get(metric)
-        .and_then(|series| series.get(SURVIVOR));
+    let points = record.samples.get(metric).and_then(|series| series.get(SURVIVOR));
     let seconds = period.end - period.start;
     let [third, last] = [0.5, 0.75].map(|share: f64| {
         let start = period.start + share * seconds;
         let quarter = start..start + seconds / 4.0;
-        let inside = points
-            .into_iter()
-            .flatten()
-            .filter(|point| quarter.contains(&point.0));
+        let inside = points.into_iter().flatten().filter(|point| quarter.contains(&point.0));
         median(&inside.map(|point| point.1).collect::<Vec<_>>()).0
     });
     let text =
@@ -87,20 +81,14 @@ pub(super) fn summary(record: &Record) -> String {
         values.sort_by(f64::total_cmp);
         let count = values.len();
         let [middle, p99, max] = [count / 2, count * 99 / 100, count - 1].map(|at| values[at]);
-        let _ = writeln!(
-            table,
-            "| {label} | {count} | {middle:.2} | {p99:.2} | {max:.2} |"
-        );
+        let _ = writeln!(table, "| {label} | {count} | {middle:.2} | {p99:.2} | {max:.2} |");
     };
     for (name, latencies) in &record.latencies {
         row(format!("{name} (ms)"), latencies.clone());
     }
     for metric in [MEMORY, FILES, DISK, CPU] {
         for (node, points) in record.samples.get(metric).into_iter().flatten() {
-            row(
-                format!("{node}, {metric}"),
-                points.iter().map(|point| point.1).collect(),
-            );
+            row(format!("{node}, {metric}"), points.iter().map(|point| point.1).collect());
         }
     }
     table
@@ -116,11 +104,7 @@ mod tests {
         let passes = |memory: fn(f64) -> f64| {
             let points = (0..4_000_u32).map(f64::from).map(|at| (at, memory(at)));
             let mut record = Record::default();
-            record
-                .samples
-                .entry(MEMORY)
-                .or_default()
-                .insert(SURVIVOR.to_owned(), points.collect());
+            record.samples.entry(MEMORY).or_default().insert(SURVIVOR.to_owned(), points.collect());
             level(&record, MEMORY, 8.0, &period).is_ok()
         };
         assert!(passes(|at| at.min(2_000.0) / 4.0));

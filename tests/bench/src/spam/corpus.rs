@@ -85,19 +85,14 @@ impl Corpus {
     }
 
     fn new(originals: &[(Category, Vec<u8>)]) -> Self {
-        let dated = originals
-            .iter()
-            .filter_map(|original| Some((arrival(&original.1)?, original)));
+        let dated = originals.iter().filter_map(|original| Some((arrival(&original.1)?, original)));
         let mut dated: Vec<_> = dated.collect();
         dated.sort_by(|a, b| a.0.cmp(&b.0));
-        let mail = dated
-            .iter()
-            .enumerate()
-            .map(|(serial, (_, (category, text)))| Mail {
-                serial,
-                category: *category,
-                text: readdress(serial, text),
-            });
+        let mail = dated.iter().enumerate().map(|(serial, (_, (category, text)))| Mail {
+            serial,
+            category: *category,
+            text: readdress(serial, text),
+        });
         Self {
             mail: mail.collect(),
             first_test: dated.partition_point(|((day, _), _)| *day < TEST_START),
@@ -194,9 +189,7 @@ mod tests {
         };
         let corpus = Corpus::new(&["1 Sep", "10 Aug", "never", "11 Aug", "30 Jul"].map(original));
         let days = |mail: Vec<&Mail>| -> Vec<_> {
-            mail.iter()
-                .filter_map(|mail| header::value(&mail.text, "subject"))
-                .collect()
+            mail.iter().filter_map(|mail| header::value(&mail.text, "subject")).collect()
         };
         assert_eq!(days(corpus.training(50)), ["30 Jul", "10 Aug"]);
         assert_eq!(days(corpus.tests()), ["11 Aug", "1 Sep"]);

@@ -22,9 +22,7 @@ pub(super) fn unpack(folder: &Path) -> io::Result<PathBuf> {
     if !is_intact() {
         fs::create_dir_all(&cache)?;
         run_command(
-            Command::new("npm")
-                .args(["pack", "--ignore-scripts", PACKAGE])
-                .current_dir(&cache),
+            Command::new("npm").args(["pack", "--ignore-scripts", PACKAGE]).current_dir(&cache),
         )
         .map_err(|error| io::Error::other(format!("cannot fetch {PACKAGE} with npm: {error}")))?;
         if !is_intact() {

@@ -66,12 +66,8 @@ pub fn measure_spam(
     let filters = installed_filters(names, progress)?;
     let corpus = Corpus::read(&download::unpack(tempfile::tempdir()?.path())?)?;
     let tests = corpus.tests();
-    let totals = Category::ALL.map(|category| {
-        tests
-            .iter()
-            .filter(|mail| mail.category == category)
-            .count()
-    });
+    let totals =
+        Category::ALL.map(|category| tests.iter().filter(|mail| mail.category == category).count());
     let [spam_total, easy_total, hard_total] = totals;
     let mut text = format!(
         "| training | filter | spam caught, of {spam_total} | easy ham in Junk, of {easy_total} \
@@ -103,11 +99,7 @@ pub fn measure_spam(
 fn chosen<T: Copy>(all: &[(&'static str, T)], names: &[String]) -> Vec<(&'static str, T)> {
     let mut named = all.to_vec();
     named.retain(|entry| names.iter().any(|name| name == entry.0));
-    if named.is_empty() {
-        all.to_vec()
-    } else {
-        named
-    }
+    if named.is_empty() { all.to_vec() } else { named }
 }
 
 /// The chosen filters. A missing peer is an error only if it is named.
@@ -140,9 +132,5 @@ fn trained_site(corpus: &Corpus, training: Training) -> io::Result<Site> {
 }
 
 fn files_of(mail: &[&Mail], is_wanted: impl Fn(&Mail) -> bool) -> io::Result<TempDir> {
-    message_files(
-        mail.iter()
-            .filter(|mail| is_wanted(mail))
-            .map(|mail| &mail.text),
-    )
+    message_files(mail.iter().filter(|mail| is_wanted(mail)).map(|mail| &mail.text))
 }

@@ -64,10 +64,7 @@ impl Peer {
                 "{command:?} classified {found} of {expected} messages: {errors}"
             )));
         }
-        Ok(verdicts
-            .iter()
-            .filter(|verdict| verdict.starts_with(spam))
-            .count())
+        Ok(verdicts.iter().filter(|verdict| verdict.starts_with(spam)).count())
     }
 }
 
@@ -79,9 +76,7 @@ fn bogofilter(home: &Path, option: &str) -> Command {
 
 fn spamassassin(program: &str, home: &Path, option: &str) -> Command {
     let mut command = Command::new(program);
-    command
-        .env("HOME", home)
-        .args(["--local", "--cf=bayes_auto_learn 0", option]);
+    command.env("HOME", home).args(["--local", "--cf=bayes_auto_learn 0", option]);
     command.arg(format!("--prefspath={}/prefs", home.display()));
     command.arg(format!("--cf=bayes_path {}/bayes", home.display()));
     command

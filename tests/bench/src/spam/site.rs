@@ -20,15 +20,8 @@ const VISIT_MESSAGES: usize = 40 * USERS;
 const VISIT_PAUSE: Duration = Duration::from_secs(2);
 const DELIVERY_TIMEOUT: Duration = Duration::from_secs(60);
 /// Parts of the names of the rules that judge the transport, which must not match.
-const TRANSPORT_RULES: [&str; 7] = [
-    "REVERSE_NAME",
-    "HELLO",
-    "EARLY_TALKER",
-    "SPF",
-    "DMARC",
-    "REPUTATION",
-    "NOT_AUTHENTICATED",
-];
+const TRANSPORT_RULES: [&str; 7] =
+    ["REVERSE_NAME", "HELLO", "EARLY_TALKER", "SPF", "DMARC", "REPUTATION", "NOT_AUTHENTICATED"];
 
 pub(super) struct Site {
     node: Node,
@@ -54,11 +47,7 @@ impl Site {
     /// Trains the site-wide model, as an administrator does.
     pub(super) fn train(&self, mail: &[&Mail]) -> io::Result<()> {
         train(&self.node, &["--spam"], &files_of(mail, Mail::is_spam)?)?;
-        train(
-            &self.node,
-            &["--ham"],
-            &files_of(mail, |mail| !mail.is_spam())?,
-        )
+        train(&self.node, &["--ham"], &files_of(mail, |mail| !mail.is_spam())?)
     }
 
     /// Delivers mail to users who read their INBOX and report spam, but never look into Junk. Of
@@ -88,14 +77,9 @@ impl Site {
 
     /// Delivers mail to which nobody reacts.
     pub(super) fn test(&self, mail: &[&Mail], progress: &mut dyn Write) -> io::Result<Junked> {
-        writeln!(
-            progress,
-            "  site-wide model: {}",
-            await_training(&self.node)?
-        )?;
-        let deliveries = in_parallel(USERS, |user| {
-            self.deliver(user, mail, &mut self.login(user)?)
-        })?;
+        writeln!(progress, "  site-wide model: {}", await_training(&self.node)?)?;
+        let deliveries =
+            in_parallel(USERS, |user| self.deliver(user, mail, &mut self.login(user)?))?;
         let (mut junked, mut matches) = (Junked::default(), BTreeMap::<_, [usize; 3]>::new());
         for delivery in deliveries.into_iter().flatten() {
             let category = delivery.mail.category as usize;
@@ -105,10 +89,7 @@ impl Site {
             }
         }
         for (rule, [spam, easy, hard]) in matches {
-            writeln!(
-                progress,
-                "  {rule}: {spam} spam, {easy} easy ham, {hard} hard ham"
-            )?;
+            writeln!(progress, "  {rule}: {spam} spam, {easy} easy ham, {hard} hard ham")?;
             if TRANSPORT_RULES.iter().any(|part| rule.contains(part)) {
                 return Err(io::Error::other(format!(
                     "the transport must add no points, but {rule} matched"
@@ -130,11 +111,7 @@ impl Site {
         mail: &[&'a Mail],
         imap: &mut Imap,
     ) -> io::Result<Vec<Delivery<'a>>> {
-        let own: Vec<_> = mail
-            .iter()
-            .copied()
-            .filter(|mail| mail.user() == user)
-            .collect();
+        let own: Vec<_> = mail.iter().copied().filter(|mail| mail.user() == user).collect();
         let (port, to) = (self.node.ports().smtp, &self.node.account(user).user);
         for Mail { serial, text, .. } in &own {
             // A domain that sends once has no reputation.
@@ -151,19 +128,13 @@ impl Site {
             }
             thread::sleep(Duration::from_millis(200));
         }
-        Err(wire_error(format!(
-            "mail for {to} is missing\n{}",
-            self.node.log_tail()
-        )))
+        Err(wire_error(format!("mail for {to} is missing\n{}", self.node.log_tail())))
     }
 }
 
 /// Finds these messages among the newest of a mailbox, without reading them.
 fn find<'a>(imap: &mut Imap, mailbox: &str, mail: &[&'a Mail]) -> io::Result<Vec<Delivery<'a>>> {
-    let count = imap
-        .ok(&format!("EXAMINE {mailbox}"))?
-        .exists()
-        .unwrap_or(0);
+    let count = imap.ok(&format!("EXAMINE {mailbox}"))?.exists().unwrap_or(0);
     // A UID is at least its sequence number.
     let first = (count as usize).saturating_sub(mail.len()) + 1;
     let mut found = Vec::new();
@@ -191,8 +162,5 @@ fn find<'a>(imap: &mut Imap, mailbox: &str, mail: &[&'a Mail]) -> io::Result<Vec
 /// The upper-case words of an `X-Spam-Status`.
 fn rule_names(status: &str) -> Vec<String> {
     let words = status.split(|c: char| !c.is_ascii_uppercase() && c != '_');
-    words
-        .filter(|word| word.len() > 1)
-        .map(str::to_owned)
-        .collect()
+    words.filter(|word| word.len() > 1).map(str::to_owned).collect()
 }

@@ -23,11 +23,8 @@ fn run(name: &str) {
         (target.run)(&hex::decode(input.trim()).expect("hexadecimal digits"));
         return;
     }
-    let short = if cfg!(debug_assertions) {
-        target.rounds / UNOPTIMISED_SHARE
-    } else {
-        target.rounds
-    };
+    let short =
+        if cfg!(debug_assertions) { target.rounds / UNOPTIMISED_SHARE } else { target.rounds };
     let rounds = number("MAILROOK_FUZZ_ROUNDS").map_or(short, |rounds| rounds as u32);
     driver::run(target, number("MAILROOK_FUZZ_SEED").unwrap_or(1), rounds);
 }

@@ -61,12 +61,7 @@ impl Dns {
         let udp = UdpSocket::bind(tcp.address()?)?;
         let (socket, shared) = (udp.try_clone()?, Arc::clone(&zone));
         let answers = thread::spawn(move || serve_datagrams(&socket, &shared));
-        Ok(Self {
-            zone,
-            udp,
-            answers: Some(answers),
-            _tcp: tcp,
-        })
+        Ok(Self { zone, udp, answers: Some(answers), _tcp: tcp })
     }
 
     /// Address of the server.

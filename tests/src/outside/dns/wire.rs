@@ -238,8 +238,7 @@ mod tests {
     #[test]
     fn dns_server_answers_records_nodata_nxdomain_and_servfail() {
         let dns = Dns::start("127.0.0.1:0".parse().unwrap()).unwrap();
-        dns.add("example.test MX 10 mx.example.test\nmx.example.test A 192.0.2.7")
-            .unwrap();
+        dns.add("example.test MX 10 mx.example.test\nmx.example.test A 192.0.2.7").unwrap();
         let flags = |answer: &[u8]| (answer[3] & 15, answer[7], answer[9]);
         let mx = asked(&dns, "Example.TEST", super::MX);
         assert_eq!(flags(&mx), (0, 1, 0));

@@ -210,8 +210,6 @@ impl<'a> Conversation<'a> {
 
 /// Address between the angle brackets.
 fn path(line: &str) -> String {
-    let path = line
-        .split_once('<')
-        .and_then(|(_, rest)| rest.split('>').next());
+    let path = line.split_once('<').and_then(|(_, rest)| rest.split('>').next());
     path.unwrap_or_default().to_owned()
 }

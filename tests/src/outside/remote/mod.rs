@@ -194,10 +194,7 @@ impl Remote {
 
     /// Stops listening until [`Away::come_back`]. Sessions under way continue.
     pub fn go_away(self) -> io::Result<Away> {
-        Ok(Away {
-            address: self.listener.address()?,
-            shared: self.shared,
-        })
+        Ok(Away { address: self.listener.address()?, shared: self.shared })
     }
 
     /// Closes all connections, including those that clients keep for the next message.
@@ -211,24 +208,13 @@ impl Remote {
     /// Pauses the next session that reaches this step. Later ones do not pause.
     pub fn hold(&self, step: Step) -> Hold {
         let ((reached, is_reached), (goes_on, waits)) = (mpsc::channel(), mpsc::channel());
-        self.shared.book().holds.push_back(Waiting {
-            step,
-            reached,
-            goes_on: waits,
-        });
-        Hold {
-            reached: is_reached,
-            _goes_on: goes_on,
-        }
+        self.shared.book().holds.push_back(Waiting { step, reached, goes_on: waits });
+        Hold { reached: is_reached, _goes_on: goes_on }
     }
 
     /// Replies this way at this step, this many times: `451 4.3.0 later`.
     pub fn answer(&self, step: Step, reply: &str, times: usize) {
-        self.shared.book().replies.push(Scripted {
-            step,
-            reply: reply.to_owned(),
-            times,
-        });
+        self.shared.book().replies.push(Scripted { step, reply: reply.to_owned(), times });
     }
 
     /// Cancels the replies that [`Remote::answer`] has set.

@@ -16,10 +16,7 @@ const ATTACHMENT: &[u8] = &[b'a'; 100_000];
 
 pub fn works(nodes: &Nodes) {
     let address = format!("https://localhost:{}", nodes.ports(0).https);
-    let runtime = tokio::runtime::Builder::new_current_thread()
-        .enable_all()
-        .build()
-        .unwrap();
+    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
     runtime.block_on(work(&address, nodes.account(0)));
 }
 
@@ -72,11 +69,7 @@ async fn work(address: &str, Account { user, password }: &Account) {
     let filed = submissions.arguments().on_success_update_email(creation);
     filed.mailbox_ids([&sent]).keywords(["$seen"]);
     let mut answers = request.send().await.unwrap().unwrap_method_responses();
-    let filed = answers
-        .remove(1)
-        .unwrap_set_email()
-        .unwrap()
-        .updated(&draft);
+    let filed = answers.remove(1).unwrap_set_email().unwrap().updated(&draft);
     assert!(filed.is_ok(), "{filed:?}");
 
     // The news, and what they are about
@@ -99,18 +92,9 @@ async fn work(address: &str, Account { user, password }: &Account) {
 
     let mut request = client.build();
     let get = request.get_email().ids([arrived]);
-    get.properties([
-        Property::BodyValues,
-        Property::TextBody,
-        Property::Attachments,
-    ]);
+    get.properties([Property::BodyValues, Property::TextBody, Property::Attachments]);
     get.arguments().fetch_text_body_values(true);
-    let email = request
-        .send_get_email()
-        .await
-        .unwrap()
-        .take_list()
-        .remove(0);
+    let email = request.send_get_email().await.unwrap().take_list().remove(0);
     let text = email.text_body().unwrap()[0].part_id().unwrap();
     assert_eq!(email.body_value(text).unwrap().value().trim_end(), "Grüße");
     let attachment = &email.attachments().unwrap()[0];
@@ -119,15 +103,10 @@ async fn work(address: &str, Account { user, password }: &Account) {
     assert_eq!(file.unwrap(), ATTACHMENT);
 
     // It is marked, moved and destroyed.
-    let keywords = client
-        .email_set_keywords(arrived, ["$flagged", "work"])
-        .await;
+    let keywords = client.email_set_keywords(arrived, ["$flagged", "work"]).await;
     keywords.unwrap();
     let archive = mailbox(Role::Archive).await;
-    client
-        .email_set_mailboxes(arrived, [&archive])
-        .await
-        .unwrap();
+    client.email_set_mailboxes(arrived, [&archive]).await.unwrap();
     let properties = [Property::Keywords, Property::MailboxIds];
     let email = client.email_get(arrived, Some(properties)).await.unwrap();
     let email = email.unwrap();

@@ -21,8 +21,7 @@ pub fn arrive_at_another_node(nodes: &Nodes) {
     let (mut times, mut told): (Vec<Duration>, BTreeSet<String>) = Default::default();
     for number in 0..MESSAGES {
         let message = dot_stuffed(format!("Subject: {number}\r\n\r\ntext\r\n").as_bytes());
-        smtp.send_stuffed("sender@client.example", &[user], &message)
-            .unwrap();
+        smtp.send_stuffed("sender@client.example", &[user], &message).unwrap();
         let sent = Instant::now();
         let states = changes.next_change().unwrap();
         times.push(sent.elapsed());

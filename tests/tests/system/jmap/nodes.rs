@@ -14,11 +14,8 @@ pub struct Nodes(Node);
 
 impl Nodes {
     pub fn start() -> Self {
-        let node = Node::start_with(NodeOptions {
-            nodes: 3,
-            accounts: 4,
-            ..NodeOptions::default()
-        });
+        let node =
+            Node::start_with(NodeOptions { nodes: 3, accounts: 4, ..NodeOptions::default() });
         Self(node.unwrap())
     }
 

@@ -10,12 +10,7 @@ const ACCOUNT: usize = 2;
 /// Sends, files and removes mail, and loses a node after each step. All states stay what they were, and what was created
 /// exists once.
 pub fn between_all_calls(nodes: &mut Nodes) {
-    let mut client = Client {
-        jmap: nodes.jmap(0, ACCOUNT),
-        node: 0,
-        nodes,
-        losses: 0,
-    };
+    let mut client = Client { jmap: nodes.jmap(0, ACCOUNT), node: 0, nodes, losses: 0 };
     let mailboxes = client.call("Mailbox/get", json!({"ids": null}));
     let mailboxes = mailboxes["list"].as_array().unwrap();
     let mailbox = |role: &str| {
@@ -139,9 +134,6 @@ fn states(jmap: &mut Jmap) -> Vec<Value> {
         "Quota/get",
     ];
     let answers = jmap.call(&types.map(|method| (method, json!({"ids": []}))));
-    let states = answers
-        .unwrap()
-        .into_iter()
-        .map(|answer| answer["state"].clone());
+    let states = answers.unwrap().into_iter().map(|answer| answer["state"].clone());
     states.inspect(|state| assert!(state.is_string())).collect()
 }

@@ -4,10 +4,7 @@ use serde_json::json;
 
 use super::nodes::{COUNT, Nodes};
 
-const USING: [&str; 2] = [
-    "urn:ietf:params:jmap:core",
-    "urn:ietf:params:jmap:principals",
-];
+const USING: [&str; 2] = ["urn:ietf:params:jmap:core", "urn:ietf:params:jmap:principals"];
 
 pub fn colleagues_are_found_with_the_same_id_and_state_at_every_node(nodes: &Nodes) {
     let colleague = &nodes.account(2).user;

@@ -29,8 +29,7 @@ pub fn send_mail(nodes: &Nodes) {
     user.assert_sent("meli", &responses);
 
     // Bulwark leaves submission out of `using`.
-    user.jmap
-        .set_using(&["urn:ietf:params:jmap:core", "urn:ietf:params:jmap:mail"]);
+    user.jmap.set_using(&["urn:ietf:params:jmap:core", "urn:ietf:params:jmap:mail"]);
     let import = user.import("bulwark");
     let submit = user.submit(json!({"emailId": "#draft"}));
     let responses = user.jmap.call(&[import, submit]).unwrap();

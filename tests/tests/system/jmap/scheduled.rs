@@ -86,10 +86,7 @@ fn scheduled_mail_is_sent_or_reported_after_imap_changes_a_move_and_a_restore() 
     settled.unwrap();
     assert_eq!(count(&mut recipient, "INBOX", "ALL"), 1);
     assert_eq!(count(&mut sender, "Trash", "DRAFT UNDELETED"), 1);
-    assert_eq!(
-        count(&mut sender, "Waiting", "UNDELETED SUBJECT trashed"),
-        0
-    );
+    assert_eq!(count(&mut sender, "Waiting", "UNDELETED SUBJECT trashed"), 0);
     let with_bcc = format!("DRAFT BCC {hidden} NOT BCC {to}");
     assert_eq!(count(&mut sender, "Drafts", &with_bcc), 2);
 }

@@ -75,11 +75,8 @@ pub fn a_guest_sees_only_the_shared_mailbox_until_it_is_revoked(nodes: &Nodes) {
     let filter = json!({"text": "towel"});
     let found = call(&mut guest, "Email/query", json!({"filter": filter}));
     assert_eq!(found["ids"], json!([offer]));
-    let snippets = call(
-        &mut guest,
-        "SearchSnippet/get",
-        json!({"filter": filter, "emailIds": [private]}),
-    );
+    let snippets =
+        call(&mut guest, "SearchSnippet/get", json!({"filter": filter, "emailIds": [private]}));
     assert_eq!(snippets["notFound"], json!([private]));
     assert_eq!(guest.download(&offer).unwrap(), MESSAGE.as_bytes());
     let refusal = guest.download(&private).unwrap_err().to_string();
@@ -90,12 +87,7 @@ pub fn a_guest_sees_only_the_shared_mailbox_until_it_is_revoked(nodes: &Nodes) {
     }
 
     let mut imap = Imap::login(nodes.ports(2).imap, &alice.user, &alice.password).unwrap();
-    let acl = imap
-        .ok("GETACL Offers")
-        .unwrap()
-        .lines()
-        .concat()
-        .replace('"', "");
+    let acl = imap.ok("GETACL Offers").unwrap().lines().concat().replace('"', "");
     assert!(acl.contains(&format!("{} lrsi", bob.user)), "{acl}");
     imap.ok(&format!("DELETEACL Offers {}", bob.user)).unwrap();
     let refusal = call(&mut guest, "Email/get", json!({"ids": [offer]}));

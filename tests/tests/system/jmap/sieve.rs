@@ -24,8 +24,7 @@ pub fn script_is_shared_with_other_protocols_and_files_mail(nodes: &Nodes) {
     let mut smtp = Smtp::connect(nodes.ports(1).smtp).unwrap();
     let mut deliver = |subject: &str| {
         let message = dot_stuffed(format!("Subject: {subject}\r\n\r\ntext\r\n").as_bytes());
-        smtp.send_stuffed("sender@client.example", &[user], &message)
-            .unwrap();
+        smtp.send_stuffed("sender@client.example", &[user], &message).unwrap();
     };
     let mut imap = Imap::login(nodes.ports(2).imap, user, password).unwrap();
     let mut messages = || {
@@ -93,10 +92,7 @@ fn response(conn: &mut Conn) -> String {
         if line.starts_with("OK") {
             return text;
         }
-        assert!(
-            !line.starts_with("NO") && !line.starts_with("BYE"),
-            "{line}"
-        );
+        assert!(!line.starts_with("NO") && !line.starts_with("BYE"), "{line}");
         text += &format!("{line}\r\n");
     }
 }

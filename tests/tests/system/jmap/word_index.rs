@@ -39,19 +39,14 @@ fn search(site: &Node, node: usize, text: &str) -> Option<(usize, bool)> {
     let mut jmap = Jmap::login(port, &site.info().ca, user, password).ok()?;
     let query = ("Email/query", json!({"filter": {"text": text}}));
     let found = jmap.call(&[query]).ok()?.remove(0);
-    Some((
-        found["ids"].as_array()?.len(),
-        found.get("isIndexing").is_none(),
-    ))
+    Some((found["ids"].as_array()?.len(), found.get("isIndexing").is_none()))
 }
 
 /// Checks the first result of each search that claims to be complete.
 fn assert_attachment_is_found(site: &Node, node: usize) {
-    for (text, count) in [
-        ("towel invoice", 1),
-        ("\"payable monthly\"", 1),
-        ("\"monthly payable\"", 0),
-    ] {
+    for (text, count) in
+        [("towel invoice", 1), ("\"payable monthly\"", 1), ("\"monthly payable\"", 0)]
+    {
         let mut found = None;
         wait_until(TIMEOUT, "a complete result", || {
             found = search(site, node, text);
@@ -115,20 +110,13 @@ fn deleted_replica_takes_its_word_index_along() {
         await_index(&site, node);
     }
     let has_index = |node: &usize| {
-        let dir = site.info().config[*node]
-            .with_file_name("store")
-            .join("words");
+        let dir = site.info().config[*node].with_file_name("store").join("words");
         fs::read_dir(dir).unwrap().next().is_some()
     };
     assert_eq!((0..3).filter(has_index).count(), 3);
-    let output = site
-        .command(&["cluster", "set", "--replicas", "1", "--yes"])
-        .unwrap();
+    let output = site.command(&["cluster", "set", "--replicas", "1", "--yes"]).unwrap();
     assert!(output.status.success(), "{output:?}");
-    wait_until(TIMEOUT, "a single index", || {
-        (0..3).filter(has_index).count() == 1
-    })
-    .unwrap();
+    wait_until(TIMEOUT, "a single index", || (0..3).filter(has_index).count() == 1).unwrap();
     for node in 0..4 {
         assert_attachment_is_found(&site, node);
     }

@@ -41,10 +41,8 @@ fn active_directory_guide_works_and_old_password_causes_no_lockout() {
 }
 
 fn entries() -> String {
-    let enabled_user = format!(
-        "objectClass: user\nuserAccountControl: 512\n{}",
-        Samba::password_line(PASSWORD)
-    );
+    let enabled_user =
+        format!("objectClass: user\nuserAccountControl: 512\n{}", Samba::password_line(PASSWORD));
     format!(
         "dn: {ALICE}\n{enabled_user}sAMAccountName: alice\nuserPrincipalName: asmith@ad.example.org\n\
          mail: alice@example.org\nproxyAddresses: SMTP:alice@example.org\n\
@@ -62,12 +60,7 @@ fn addresses_groups_and_login_names_work(site: &Site) {
     site.deliver(0, "all@example.org", "built-in").unwrap();
     let refusal = site.deliver(0, "phone@example.org", "not an SMTP address");
     assert!(refusal.unwrap_err().to_string().contains("said 550"));
-    for login in [
-        "alice@example.org",
-        "alice",
-        "asmith@ad.example.org",
-        "EXAMPLE\\alice",
-    ] {
+    for login in ["alice@example.org", "alice", "asmith@ad.example.org", "EXAMPLE\\alice"] {
         let imap = site.imap(0, login, PASSWORD).unwrap();
         assert_eq!(subjects(imap), ["alias", "group", "built-in"], "{login}");
     }
@@ -77,25 +70,19 @@ fn rename_keeps_the_mail_and_disabling_takes_effect(site: &Site, tools: &LdapToo
     let robert = BOB.replace("Bob", "Robert");
     let rename = format!("dn: {BOB}\nchangetype: modrdn\nnewrdn: CN=Robert\ndeleteoldrdn: 1\n");
     tools.modify(&rename).unwrap();
-    tools
-        .replace(&robert, "mail", &["robert@example.org"])
-        .unwrap();
+    tools.replace(&robert, "mail", &["robert@example.org"]).unwrap();
     site.sync();
     let imap = site.imap(0, "robert@example.org", PASSWORD).unwrap();
     assert_eq!(subjects(imap), ["group", "built-in"]);
 
-    tools
-        .replace(&robert, "userAccountControl", &["514"])
-        .unwrap();
+    tools.replace(&robert, "userAccountControl", &["514"]).unwrap();
     site.sync();
     assert_eq!(site.enabled(), ["alice"]);
 }
 
 fn old_password_does_not_lock_the_account(site: &Site, tools: &LdapTools) {
     let threshold = LOCKOUT_THRESHOLD.to_string();
-    tools
-        .replace(Samba::BASE, "lockoutThreshold", &[&threshold])
-        .unwrap();
+    tools.replace(Samba::BASE, "lockoutThreshold", &[&threshold]).unwrap();
     // The domain does not count the two previous passwords as wrong.
     let [.., newest] = ["Second-secret-2", "Third-secret-3", "Fourth-secret-4"].map(|password| {
         let line = Samba::password_line(password);
@@ -111,9 +98,7 @@ fn old_password_does_not_lock_the_account(site: &Site, tools: &LdapTools) {
         };
         in_parallel(LOCKOUT_THRESHOLD, attempt).unwrap();
     }
-    let count = tools
-        .search(ALICE, "(objectClass=user)", "badPwdCount")
-        .unwrap();
+    let count = tools.search(ALICE, "(objectClass=user)", "badPwdCount").unwrap();
     assert!(count.contains("badPwdCount: 1\n"), "{count}");
     site.imap(0, "alice", newest).unwrap();
 

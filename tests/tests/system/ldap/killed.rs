@@ -30,9 +30,7 @@ fn ldap_sync_of_a_killed_node_is_completed_by_another_node() {
     let mut site = Site::start_with_environment(3, &settings(&slapd, "openldap"), &hang);
 
     let mut command = Command::new(mailrook_bin().unwrap());
-    command
-        .arg("--config")
-        .arg(&site.node.info().config[KILLED]);
+    command.arg("--config").arg(&site.node.info().config[KILLED]);
     let command = command.args(["account", "sync"]).stdin(Stdio::null());
     let command = command.stdout(Stdio::null()).stderr(Stdio::null());
     let mut sync = command.spawn().unwrap();
@@ -56,14 +54,10 @@ fn ldap_sync_of_a_killed_node_is_completed_by_another_node() {
 
     assert_eq!(site.enabled().len(), USERS);
     assert_eq!(site.accounts().len(), USERS + 1);
-    assert_eq!(
-        site.json(0, "alias list").as_array().unwrap().len(),
-        USERS + 1
-    );
+    assert_eq!(site.json(0, "alias list").as_array().unwrap().len(), USERS + 1);
     assert_eq!(site.sync()["counts"], json!({}));
     for n in [0, USERS - 1] {
-        site.deliver(0, &format!("alias{n}@example.test"), "hello")
-            .unwrap();
+        site.deliver(0, &format!("alias{n}@example.test"), "hello").unwrap();
         assert_eq!(site.inbox(2, &format!("p{n}")), ["hello"]);
     }
 }

@@ -57,10 +57,8 @@ fn password_change_and_broken_settings_are_noticed() {
         ..SlapdOptions::default()
     })
     .unwrap();
-    let mut site = Site::start(
-        1,
-        &(settings(&slapd, "openldap") + "password_cache_lifetime = \"0s\"\n"),
-    );
+    let mut site =
+        Site::start(1, &(settings(&slapd, "openldap") + "password_cache_lifetime = \"0s\"\n"));
     site.sync();
 
     // This preset has no limit on failed binds.
@@ -69,10 +67,7 @@ fn password_change_and_broken_settings_are_noticed() {
     }
     let mut stolen = site.imap(0, ALICE, "alice-secret").unwrap();
     let dn = Slapd::person_dn("alice");
-    slapd
-        .tools()
-        .replace(&dn, "userPassword", &["changed"])
-        .unwrap();
+    slapd.tools().replace(&dn, "userPassword", &["changed"]).unwrap();
     let mut own = site.imap(0, ALICE, "changed").unwrap();
     let last_words = String::from_utf8(stolen.conn.read_to_end().unwrap()).unwrap();
     assert!(last_words.starts_with("* BYE"), "{last_words}");
@@ -83,9 +78,7 @@ fn password_change_and_broken_settings_are_noticed() {
     site.node.restart_with(typo).unwrap();
     site.imap(0, ALICE, "changed").unwrap();
     site.assert_refused(0, "bob", "bob-secret", "UNAVAILABLE");
-    site.await_problems(0, |problems| {
-        problems.contains("no password can be checked")
-    });
+    site.await_problems(0, |problems| problems.contains("no password can be checked"));
 
     let path = &site.node.info().config[0];
     let config = fs::read_to_string(path).unwrap();
@@ -99,10 +92,7 @@ type Login = fn(&Site, &str, &str) -> io::Result<()>;
 
 /// Login on each protocol, and a part of its refusal of a wrong password.
 const PROTOCOLS: [(Login, &str); 5] = [
-    (
-        |site, user, password| site.imap(0, user, password).map(drop),
-        REFUSED,
-    ),
+    (|site, user, password| site.imap(0, user, password).map(drop), REFUSED),
     (
         |site, user, password| Pop3::login(site.ports(0).pop3, user, password).map(drop),
         "-ERR [AUTH]",
@@ -136,11 +126,7 @@ fn managesieve_login(site: &Site, user: &str, password: &str) -> io::Result<()> 
 
 /// Tries a password on all protocols at once, as each failure is delayed; returns the refusals.
 fn refusals(site: &Site, user: &str, password: &str) -> Vec<String> {
-    let refusal = |at: usize| {
-        Ok(PROTOCOLS[at].0(site, user, password)
-            .unwrap_err()
-            .to_string())
-    };
+    let refusal = |at: usize| Ok(PROTOCOLS[at].0(site, user, password).unwrap_err().to_string());
     in_parallel(PROTOCOLS.len(), refusal).unwrap()
 }
 

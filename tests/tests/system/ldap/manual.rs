@@ -54,13 +54,8 @@ pub fn follow(
     let site = Site::start(1, &format!("{config}timeout = \"1m\"\n"));
     site.run("domain add example.org");
     let (program, config) = (mailrook_bin().unwrap(), &site.node.info().config[0]);
-    run(&format!(
-        "mailrook() {{ {program:?} --config {config:?} \"$@\"; }}\n{sync}"
-    ));
-    ManualSite {
-        site,
-        _folder: folder,
-    }
+    run(&format!("mailrook() {{ {program:?} --config {config:?} \"$@\"; }}\n{sync}"));
+    ManualSite { site, _folder: folder }
 }
 
 /// Returns the code of the block that is marked with `name`.
@@ -77,9 +72,7 @@ fn block<'a>(page: &'a str, name: &str) -> &'a str {
 #[ignore = "needs --system"]
 fn openldap_guide_works_as_written() {
     // More than the 500 entries at which Debian's slapd ends a search.
-    let uids = (0..510)
-        .map(|n| format!("p{n}"))
-        .chain(["alice".to_owned()]);
+    let uids = (0..510).map(|n| format!("p{n}")).chain(["alice".to_owned()]);
     let people = uids.map(|uid| Slapd::person(&uid, &format!("{uid}@example.org"), ""));
     let slapd = Slapd::start(SlapdOptions {
         entries: &people.collect::<String>(),

@@ -42,14 +42,9 @@ impl Site {
         settings: &str,
         environment: &[(usize, &str, &str)],
     ) -> Self {
-        let options = NodeOptions {
-            nodes,
-            accounts: 1,
-            ..NodeOptions::default()
-        };
+        let options = NodeOptions { nodes, accounts: 1, ..NodeOptions::default() };
         let mut node = Node::start_with(options).unwrap();
-        node.restart_with_environment(settings, environment)
-            .unwrap();
+        node.restart_with_environment(settings, environment).unwrap();
         Self { node }
     }
 
@@ -153,7 +148,5 @@ pub fn subjects(mut imap: Imap) -> Vec<String> {
     imap.ok("EXAMINE INBOX").unwrap();
     let fetched = imap.uid_fetch("1:*", "ENVELOPE").unwrap();
     let envelopes = fetched.iter().map(|fetch| fetch.get("ENVELOPE").unwrap());
-    envelopes
-        .map(|envelope| envelope.list()[1].text())
-        .collect()
+    envelopes.map(|envelope| envelope.list()[1].text()).collect()
 }

@@ -26,16 +26,11 @@ fn accounts_and_groups_are_synced_from_slapd() {
              ou: branch\nref: ldap://{address}/ou=branch,dc=example,dc=org\n\n"
         ),
     ];
-    let slapd = Slapd::start(SlapdOptions {
-        entries: &entries.concat(),
-        ..SlapdOptions::default()
-    })
-    .unwrap();
+    let slapd =
+        Slapd::start(SlapdOptions { entries: &entries.concat(), ..SlapdOptions::default() })
+            .unwrap();
     // Without the guard against mass disabling, which would hide the effect of a truncated result.
-    let site = Site::start(
-        1,
-        &(settings(&slapd, "openldap") + "disable_percent_max = 100\n"),
-    );
+    let site = Site::start(1, &(settings(&slapd, "openldap") + "disable_percent_max = 100\n"));
 
     site.sync();
     assert_eq!(site.enabled(), ["alice", "bob", "carol", "dave"]);
@@ -51,11 +46,9 @@ fn accounts_and_groups_are_synced_from_slapd() {
 #[test]
 #[ignore = "needs --long"]
 fn mistyped_attribute_in_ldap_disabled_filter_is_reported() {
-    let slapd = Slapd::start(SlapdOptions {
-        entries: &people(&["bob"]),
-        ..SlapdOptions::default()
-    })
-    .unwrap();
+    let slapd =
+        Slapd::start(SlapdOptions { entries: &people(&["bob"]), ..SlapdOptions::default() })
+            .unwrap();
     let with =
         |name| settings(&slapd, "openldap") + &format!("disabled_filter = '({name}=former)'\n");
     let site = Site::start(1, &with("employeeType"));
@@ -63,10 +56,7 @@ fn mistyped_attribute_in_ldap_disabled_filter_is_reported() {
 
     let site = Site::start(1, &with("employeType"));
     let problems = site.json(0, "account sync")["problems"].to_string();
-    assert!(
-        problems.contains("cannot evaluate ldap.disabled_filter"),
-        "{problems}"
-    );
+    assert!(problems.contains("cannot evaluate ldap.disabled_filter"), "{problems}");
 }
 
 #[test]
@@ -79,17 +69,12 @@ fn external_members_and_senders_of_a_group_are_synced_from_slapd() {
         Slapd::person("far", "far@partner.test", "employeeType: partner\n"),
         Slapd::group("staff", Some("staff@example.test"), &members).replace("mail:", &owner),
     ];
-    let slapd = Slapd::start(SlapdOptions {
-        entries: &entries.concat(),
-        ..SlapdOptions::default()
-    })
-    .unwrap();
+    let slapd =
+        Slapd::start(SlapdOptions { entries: &entries.concat(), ..SlapdOptions::default() })
+            .unwrap();
     let mut site = Site::start(1, &settings(&slapd, "openldap"));
     let problems = site.json(0, "account sync")["problems"].to_string();
-    assert!(
-        problems.contains("1 of its members: uid=far,"),
-        "{problems}"
-    );
+    assert!(problems.contains("1 of its members: uid=far,"), "{problems}");
     assert!(!site.run("alias list").contains("far@partner.test"));
     site.deliver(0, "staff@example.test", "open").unwrap();
 
@@ -108,10 +93,7 @@ fn referral_is_not_followed(slapd: &Slapd, referred_to: &TcpListener) {
     let found = slapd.tools().search(Slapd::BASE, "(mail=*)", "mail");
     assert!(found.unwrap().contains("# refldap://127.0.0.1:"));
     referred_to.set_nonblocking(true).unwrap();
-    assert_eq!(
-        referred_to.accept().unwrap_err().kind(),
-        ErrorKind::WouldBlock
-    );
+    assert_eq!(referred_to.accept().unwrap_err().kind(), ErrorKind::WouldBlock);
 }
 
 fn unchanged_sync_writes_nothing(site: &Site) {
@@ -127,9 +109,7 @@ fn nested_group_is_a_list_and_an_acl_subject(site: &Site, slapd: &Slapd) {
         let examine = format!("EXAMINE \"Other Users/{LOCAL}/INBOX\"");
         imap.command(&examine).unwrap().is_ok()
     };
-    site.run(&format!(
-        "mailbox share {LOCAL} INBOX staff@example.test read"
-    ));
+    site.run(&format!("mailbox share {LOCAL} INBOX staff@example.test read"));
     site.deliver(0, "staff@example.test", "first").unwrap();
     let explained = site.json(0, "account sync --explain staff@example.test");
     assert!(explained.to_string().contains("is a group"), "{explained}");
@@ -258,10 +238,7 @@ fn freeipa_guide_works_against_slapd_with_the_freeipa_layout() {
         ("ldaps://ipa1.example.org", &*tools.url),
         ("\"cn=Directory Manager\" -W", &*admin),
         // In FreeIPA, the limits are operational attributes, which every entry may have.
-        (
-            "uid: mailrook",
-            "objectClass: extensibleObject\nuid: mailrook",
-        ),
+        ("uid: mailrook", "objectClass: extensibleObject\nuid: mailrook"),
     ];
     let prelude = format!("export LDAPTLS_CACERT={:?}", tools.ca);
     let manual = manual::follow("freeipa", tools, &server, &prelude);
@@ -269,10 +246,7 @@ fn freeipa_guide_works_against_slapd_with_the_freeipa_layout() {
 
     assert_eq!(site.sync()["users"], 2);
     assert_eq!(site.enabled(), ["alice", "bob"]);
-    assert_eq!(
-        site.accounts()["alice@example.test"]["ldap_id"],
-        "id-of-alice"
-    );
+    assert_eq!(site.accounts()["alice@example.test"]["ldap_id"], "id-of-alice");
     site.deliver(0, "staff@example.test", "hello").unwrap();
     assert_eq!(site.inbox(0, "alice"), ["hello"]);
 

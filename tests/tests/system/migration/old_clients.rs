@@ -40,11 +40,7 @@ fn fetch(home: &Path, account: &Account, ports: Ports, ca: &Path) -> [BTreeSet<P
         let path = home.join(program);
         fs::write(&path, text).unwrap();
         fs::set_permissions(&path, fs::Permissions::from_mode(0o600)).unwrap();
-        let output = Command::new(program)
-            .arg(option)
-            .arg(path)
-            .arg(name)
-            .output();
+        let output = Command::new(program).arg(option).arg(path).arg(name).output();
         let output = output.unwrap();
         expect_success(&output);
         assert!(!text_of(&output).contains("change of UIDVALIDITY"));
@@ -92,10 +88,7 @@ fn mbsync_and_mpop_download_nothing_again_and_keep_their_passwords() {
 
     site.put_in_front();
     let preview = site.json("migrate start --domain example.test --dry-run");
-    assert_eq!(
-        preview["accounts"][0]["preview"]["messages"], 10,
-        "{preview}"
-    );
+    assert_eq!(preview["accounts"][0]["preview"]["messages"], 10, "{preview}");
     assert_eq!(preview["accounts"][1]["skipped"], true, "{preview}");
     assert_eq!(site.ok("migrate status"), "There are no migrations.\n");
 

@@ -42,11 +42,7 @@ impl Site {
             accounts: (1..=accounts).map(account).collect(),
             ..OldServerOptions::new(software, 0)
         });
-        let node = Node::start_with(NodeOptions {
-            nodes,
-            accounts: 1,
-            ..NodeOptions::default()
-        });
+        let node = Node::start_with(NodeOptions { nodes, accounts: 1, ..NodeOptions::default() });
         let (old, folder) = (old.unwrap(), tempfile::tempdir().unwrap());
         let line = |account: &Account| match software {
             Software::Courier => format!("{};{}\r\n", account.user, account.password),
@@ -55,13 +51,7 @@ impl Site {
         let lines: String = old.accounts().iter().map(line).collect();
         let list = folder.path().join("users.csv");
         fs::write(&list, format!("\u{feff}E-Mail;Password\r\n{lines}")).unwrap();
-        Site {
-            node: node.unwrap(),
-            list: list.display().to_string(),
-            old,
-            software,
-            folder,
-        }
+        Site { node: node.unwrap(), list: list.display().to_string(), old, software, folder }
     }
 
     /// Adds the old server as a back end, and imports its accounts from a passwd-file with hashes.

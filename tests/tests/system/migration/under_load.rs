@@ -61,22 +61,12 @@ impl Scenario {
         });
         let users = users.collect();
         site.put_in_front();
-        Scenario {
-            site,
-            users,
-            kills: 0,
-            random: StdRng::seed_from_u64(38),
-        }
+        Scenario { site, users, kills: 0, random: StdRng::seed_from_u64(38) }
     }
 
     /// Runs `mailrook migrate …` under load. Each victim is killed shortly after the command.
     fn migrate(&mut self, command: &str, victims: &[Victim]) {
-        let Scenario {
-            site,
-            users,
-            kills,
-            random,
-        } = self;
+        let Scenario { site, users, kills, random } = self;
         let nodes: Vec<Ports> = site.node.info().nodes.iter().map(|it| it.ports).collect();
         let takes_mail = site.software != Software::Courier;
         let count = u32::try_from(users.len()).unwrap();

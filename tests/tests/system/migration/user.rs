@@ -52,10 +52,7 @@ pub struct User {
 impl Session {
     fn new(mut imap: Imap) -> io::Result<Session> {
         imap.plain_appends = true;
-        let work = imap
-            .list()?
-            .into_iter()
-            .find(|name| name == "Work" || name == "INBOX.Work");
+        let work = imap.list()?.into_iter().find(|name| name == "Work" || name == "INBOX.Work");
         let capabilities = imap.ok("CAPABILITY")?.lines().concat();
         Ok(Session {
             work: work.ok_or_else(|| io::Error::other("the folder Work is missing"))?,
@@ -72,8 +69,7 @@ impl Session {
     }
 
     fn delete(&mut self, uid: u32) -> io::Result<()> {
-        self.imap
-            .ok(&format!("UID STORE {uid} +FLAGS (\\Deleted)"))?;
+        self.imap.ok(&format!("UID STORE {uid} +FLAGS (\\Deleted)"))?;
         self.imap.ok(&format!("UID EXPUNGE {uid}")).map(drop)
     }
 
@@ -131,11 +127,7 @@ impl User {
     }
 
     fn log_in(&self, port: u16) -> io::Result<Session> {
-        Session::new(Imap::login(
-            port,
-            &self.account.user,
-            &self.account.password,
-        )?)
+        Session::new(Imap::login(port, &self.account.user, &self.account.password)?)
     }
 
     fn folder(&mut self) -> Folder {

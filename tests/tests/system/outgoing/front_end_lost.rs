@@ -89,12 +89,7 @@ fn lose(world: &mut World, stops: &Stops, struck: usize, blow: Blow, subject: &s
         let queue = world.queue().to_string();
         !queue.contains("accepted.example") && queue.contains("dot.example")
     };
-    wait_until(
-        LONG,
-        "the accepted message to be off the queue",
-        is_written_down,
-    )
-    .unwrap();
+    wait_until(LONG, "the accepted message to be off the queue", is_written_down).unwrap();
 
     let since = Instant::now();
     match blow {
@@ -131,8 +126,7 @@ fn submit_to_each(world: &World, stops: &Stops, node: usize, subject: &str) {
         let to = format!("someone@{}.example", step.name());
         let octets = if *step == Step::Text { LARGE } else { 0 };
         let message = letter(&from, &to, subject, octets);
-        smtp.send_stuffed(&from, &[&to], &dot_stuffed(&message))
-            .unwrap();
+        smtp.send_stuffed(&from, &[&to], &dot_stuffed(&message)).unwrap();
     }
     smtp.quit().unwrap();
 }
@@ -194,9 +188,7 @@ fn shutdown_waits_for_the_final_reply_of_a_slow_remote_mx() {
     let world = shared.world();
     let remote = world.outside.remote("slow-reply.example").unwrap();
     let hold = remote.hold(Step::Dot);
-    world
-        .submit(0, 0, "someone@slow-reply.example", "slow")
-        .unwrap();
+    world.submit(0, 0, "someone@slow-reply.example", "slow").unwrap();
     let from = hold.wait(LONG).unwrap().to_string();
     let is_sender = |node: &usize| Network::address(*node) == from;
     let sender = FRONTS.into_iter().find(is_sender).unwrap();

@@ -54,18 +54,12 @@ pub(crate) fn from_outside(
 /// Time of a login with a wrong password, another one each time, from an address of the node's
 /// loopback.
 fn wrong_login(world: &World, node: usize, user: usize, source: [u8; 4]) -> Duration {
-    let (name, port) = (
-        &world.cluster.accounts()[user].user,
-        world.cluster.ports().imap,
-    );
+    let (name, port) = (&world.cluster.accounts()[user].user, world.cluster.ports().imap);
     let begun = Instant::now();
     let guess = format!("a guess: {}", rand::random::<u64>());
     let login = || Imap::login_from(source.into(), port, name, &guess);
     let refused = world.cluster.member(node).space().within(login).unwrap();
-    let said = refused
-        .err()
-        .map(|error| error.to_string())
-        .unwrap_or_default();
+    let said = refused.err().map(|error| error.to_string()).unwrap_or_default();
     assert!(said.contains("AUTHENTICATIONFAILED"), "{said}");
     begun.elapsed()
 }
@@ -175,9 +169,7 @@ fn greylist_login_failures_and_bayes_data_survive_the_loss_of_a_front_end() {
     let_failures_spread();
 
     // The greylist there defers an unknown sender, and then that front end fails.
-    let told = from_outside(world, first, STRANGER, &to)
-        .unwrap_err()
-        .to_string();
+    let told = from_outside(world, first, STRANGER, &to).unwrap_err().to_string();
     assert!(told.contains("451") || told.contains("450"), "{told}");
     world.cluster.kill9(first).unwrap();
     thread::sleep(GREYLISTED_FOR + Duration::from_millis(200));
@@ -203,10 +195,7 @@ fn greylist_login_failures_and_bayes_data_survive_the_loss_of_a_front_end() {
     // The faster of two, as a stall may lengthen either.
     let another = another.min(wrong_login(world, second, 5, [127, 0, 0, 11]));
     println!("a wrong password takes {guessed:?} for who guesses, {another:?} for others");
-    assert!(
-        guessed > another + Duration::from_secs(1),
-        "{guessed:?} {another:?}"
-    );
+    assert!(guessed > another + Duration::from_secs(1), "{guessed:?} {another:?}");
 
     // Each message shows the amount of training at its time.
     let wanted = format!("learnt={LEARNT}/{LEARNT}");
@@ -222,10 +211,7 @@ fn greylist_login_failures_and_bayes_data_survive_the_loss_of_a_front_end() {
         assert!(since < WORDS_KNOWN_WITHIN + SLACK, "{since:?}: {last:?}");
         thread::sleep(Duration::from_secs(1));
     }
-    println!(
-        "what was learnt was known after {:?} at the latest",
-        learnt_at.elapsed()
-    );
+    println!("what was learnt was known after {:?} at the latest", learnt_at.elapsed());
     world.cluster.heal().unwrap();
     world.cluster.wait_until_whole().unwrap();
 }

@@ -24,8 +24,7 @@ fn maximum_size_message_is_relayed_intact() {
     let to = ["one@roomy.example", "two@roomy.example"];
     let message = letter(&from, to[0], "all of it", LARGEST);
     let mut smtp = world.submission(0, 5).unwrap();
-    smtp.send_stuffed(&from, &to, &dot_stuffed(&message))
-        .unwrap();
+    smtp.send_stuffed(&from, &to, &dot_stuffed(&message)).unwrap();
     smtp.quit().unwrap();
     let came = wait_until(ITS_TIME, "it", || remote.count() > 0);
     came.unwrap_or_else(|error| panic!("{error}: {}", world.queue()));

@@ -40,10 +40,7 @@ fn throttled_newsletter_arrives_with_few_extra_transmissions() {
             scope.spawn(move || submit_newsletter(world, session));
         }
         for after in [100, 1_000] {
-            wait_until(DRAINED_WITHIN, "the provider's limit", || {
-                arrived() >= after
-            })
-            .unwrap();
+            wait_until(DRAINED_WITHIN, "the provider's limit", || arrived() >= after).unwrap();
             for host in &hosts {
                 host.answer(Step::Dot, THROTTLED, usize::MAX);
             }
@@ -66,10 +63,7 @@ fn throttled_newsletter_arrives_with_few_extra_transmissions() {
     let arrivals: Vec<_> = hosts.iter().flat_map(Remote::arrivals).collect();
     let subjects: BTreeSet<_> = arrivals.iter().map(|one| one.field("Subject")).collect();
     let nodes: BTreeSet<_> = arrivals.iter().map(|one| one.from).collect();
-    assert_eq!(
-        (subjects.len(), arrivals.len(), nodes.len()),
-        (MESSAGES, MESSAGES, 3)
-    );
+    assert_eq!((subjects.len(), arrivals.len(), nodes.len()), (MESSAGES, MESSAGES, 3));
     assert!(transmissions <= TRANSMISSIONS_MAX, "{transmissions}");
     wait_until(LONG, "the status to clear", || !is_paused()).unwrap();
 }
@@ -80,11 +74,7 @@ fn start() -> World {
          [submission]\nmessages_per_hour = 10000\n",
         Network::DNS
     );
-    let options = ClusterOptions {
-        accounts: 1,
-        settings,
-        ..ClusterOptions::default()
-    };
+    let options = ClusterOptions { accounts: 1, settings, ..ClusterOptions::default() };
     let cluster = Cluster::start(options).unwrap();
     let outside = Outside::new(&cluster.network, &cluster.folder().join("outside")).unwrap();
     World { outside, cluster }
@@ -96,8 +86,7 @@ fn submit_newsletter(world: &World, session: usize) {
     for number in (session..MESSAGES).step_by(SESSIONS) {
         let to = format!("reader{number}@big.example");
         let message = letter(from, &to, &number.to_string(), 0);
-        smtp.send_stuffed(from, &[&to], &dot_stuffed(&message))
-            .unwrap();
+        smtp.send_stuffed(from, &[&to], &dot_stuffed(&message)).unwrap();
     }
     smtp.quit().unwrap();
 }

@@ -43,9 +43,7 @@ fn dns_failure_defers_mail_instead_of_bouncing_it() {
     let world = shared.world();
     let remote = world.outside.remote("unsure.example").unwrap();
     world.outside.dns.fail("unsure.example", true);
-    world
-        .submit(1, 2, "someone@unsure.example", "unsure")
-        .unwrap();
+    world.submit(1, 2, "someone@unsure.example", "unsure").unwrap();
     let tried = || world.queue()["queued"].to_string().contains("DNS");
     if let Err(error) = wait_until(LONG, "a try to fail", tried) {
         panic!("{error}: {}", world.queue());
@@ -62,12 +60,7 @@ fn backlog_for_one_domain_drains_quickly_without_starving_others() {
     let queued: usize = if is_long() { 2_000 } else { 1_000 };
     let mut shared = Shared::get();
     let world = shared.world();
-    let large = world
-        .outside
-        .remote("large.example")
-        .unwrap()
-        .go_away()
-        .unwrap();
+    let large = world.outside.remote("large.example").unwrap().go_away().unwrap();
     let small = world.outside.remote("small.example").unwrap();
     submit_many(world, "large.example", queued);
     // The total leaves out shards that do not answer in time.
@@ -81,9 +74,7 @@ fn backlog_for_one_domain_drains_quickly_without_starving_others() {
     let since = Instant::now();
     wait_until(DRAINED_WITHIN, "the first of them", || large.count() > 0).unwrap();
     // A later message to another domain does not wait for them.
-    world
-        .submit(0, 3, "someone@small.example", "in between")
-        .unwrap();
+    world.submit(0, 3, "someone@small.example", "in between").unwrap();
     wait_until(LONG, "the one in between", || small.count() > 0).unwrap();
     let before = large.count();
     let drained = wait_until(DRAINED_WITHIN, "all", || large.count() >= queued);
@@ -107,8 +98,7 @@ fn submit_many(world: &World, domain: &str, count: usize) {
                 for number in (session..count).step_by(SESSIONS) {
                     let to = format!("someone{number}@{domain}");
                     let message = letter(from, &to, &number.to_string(), 0);
-                    smtp.send_stuffed(from, &[&to], &dot_stuffed(&message))
-                        .unwrap();
+                    smtp.send_stuffed(from, &[&to], &dot_stuffed(&message)).unwrap();
                 }
                 smtp.quit().unwrap();
             });

@@ -35,10 +35,7 @@ per_user_max = 12
 trusted = [\"10.86.0.0/24\"]
 ";
 /// The manual's page with the configurations.
-const MANUAL: &str = concat!(
-    env!("CARGO_MANIFEST_DIR"),
-    "/../docs/guides/cluster/balancers.md"
-);
+const MANUAL: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../docs/guides/cluster/balancers.md");
 /// Time for new clients to leave a node, on a busy machine. A node that is cut off says so after five seconds.
 const LEFT_WITHIN: Duration = Duration::from_secs(60);
 /// Number of new connections in a row that must lead elsewhere.
@@ -60,16 +57,10 @@ impl Balancer {
     fn new(cluster: &Cluster) -> io::Result<Self> {
         let folder = cluster.folder().join("balancer");
         fs::create_dir(&folder)?;
-        let space = cluster
-            .network
-            .add_clients(BALANCER_NUMBER, Ipv4Addr::LOCALHOST)?;
+        let space = cluster.network.add_clients(BALANCER_NUMBER, Ipv4Addr::LOCALHOST)?;
         // Programs write to folders that the machine's own may use.
         space.run(&["mount", "-t", "tmpfs", "none", "/run"])?;
-        Ok(Self {
-            space,
-            folder,
-            programs: Vec::new(),
-        })
+        Ok(Self { space, folder, programs: Vec::new() })
     }
 
     /// Writes a file of the manual, which is the first one in this language, with the test's addresses and ports.
@@ -86,10 +77,7 @@ impl Balancer {
 
     /// Starts a program that goes on until the test ends.
     pub fn start(&mut self, cluster: &mut Cluster, words: &[&str]) -> io::Result<()> {
-        let log = OpenOptions::new()
-            .create(true)
-            .append(true)
-            .open(self.folder.join("log"))?;
+        let log = OpenOptions::new().create(true).append(true).open(self.folder.join("log"))?;
         let child = self
             .space
             .command(words[0])
@@ -137,10 +125,8 @@ fn adapted(text: &str) -> String {
         (110, PORTS.pop3),
     ] {
         for (before, after) in [(":", "\n"), (":", " "), (":", "\""), ("listen ", ";")] {
-            text = text.replace(
-                &format!("{before}{port}{after}"),
-                &format!("{before}{here}{after}"),
-            );
+            text =
+                text.replace(&format!("{before}{port}{after}"), &format!("{before}{here}{after}"));
         }
     }
     text
@@ -210,10 +196,7 @@ pub fn lead_clients_to_nodes_that_work(
         loss.begin(&mut world.cluster, node).unwrap();
         let what = format!("clients to leave {name}, which is {loss:?}");
         wait_until(LEFT_WITHIN, &what, || !greeters(&world).contains(&name)).unwrap();
-        println!(
-            "{loss:?}: no new client at {name} after {:?}",
-            since.elapsed()
-        );
+        println!("{loss:?}: no new client at {name} after {:?}", since.elapsed());
         traffic.wait_for_progress();
         if loss == Loss::Drained {
             let what = format!("the sessions of {name} to end");
@@ -253,10 +236,7 @@ fn see_real_addresses(world: &World) {
     let names = nodes.map(|node| world.cluster.member(node).name());
     let peers: Vec<String> = names.flat_map(|name| sessions(world, &name)).collect();
     assert!(!peers.is_empty());
-    assert!(
-        peers.iter().all(|peer| peer.starts_with(CLIENT)),
-        "{peers:?}"
-    );
+    assert!(peers.iter().all(|peer| peer.starts_with(CLIENT)), "{peers:?}");
 }
 
 /// Logs a user in at all nodes until the limit is reached, which holds for all of them together.
@@ -278,8 +258,5 @@ fn bound_sessions_of_all_nodes(world: &World) {
     })
     .unwrap();
     drop(held);
-    wait_until(TOLD_WITHIN, "the user to be let in again", || {
-        login().is_ok()
-    })
-    .unwrap();
+    wait_until(TOLD_WITHIN, "the user to be let in again", || login().is_ok()).unwrap();
 }

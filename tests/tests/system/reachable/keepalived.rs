@@ -114,12 +114,10 @@ fn virtual_ip_failover_time_is_measured_against_a_trivial_server() {
         cluster.stop(*node).unwrap();
         respond(cluster, *node);
         let config = fs::read_to_string(&configs[*node]).unwrap();
-        let lines = config
-            .lines()
-            .map(|line| match line.trim_start().starts_with("script \"") {
-                true => "    script \"/bin/true\"\n".to_owned(),
-                false => format!("{line}\n"),
-            });
+        let lines = config.lines().map(|line| match line.trim_start().starts_with("script \"") {
+            true => "    script \"/bin/true\"\n".to_owned(),
+            false => format!("{line}\n"),
+        });
         fs::write(&configs[*node], lines.collect::<String>()).unwrap();
     }
     let movers = run(cluster);

@@ -16,11 +16,8 @@ use super::World;
 use super::traffic::{Traffic, silence};
 
 /// Moving addresses. Clients know the first one.
-pub const ADDRESSES: [Ipv4Addr; 3] = [
-    Ipv4Addr::new(10, 86, 0, 200),
-    Ipv4Addr::new(10, 86, 0, 201),
-    Ipv4Addr::new(10, 86, 0, 202),
-];
+pub const ADDRESSES: [Ipv4Addr; 3] =
+    [Ipv4Addr::new(10, 86, 0, 200), Ipv4Addr::new(10, 86, 0, 201), Ipv4Addr::new(10, 86, 0, 202)];
 /// Place of the program in each node's own file system: keepalived runs nothing that lies where others may write.
 const PROGRAM: &str = "/opt/mailrook";
 /// Time for an address to move: keepalived takes a second, ucarp four, a busy machine more.
@@ -153,18 +150,12 @@ const CASES: [Case; 4] = [
             ask(cluster, &["node", "drain", &name, "--keep-replicas"]);
         },
     },
-    Case {
-        name: "killed",
-        begin: |cluster, node| Fault::Kill(node).begin(cluster).unwrap(),
-    },
+    Case { name: "killed", begin: |cluster, node| Fault::Kill(node).begin(cluster).unwrap() },
     Case {
         name: "paused",
         begin: |cluster, node| cluster.member(node).signal(Signal::STOP).unwrap(),
     },
-    Case {
-        name: "cut off",
-        begin: |cluster, node| Fault::Isolate(node).begin(cluster).unwrap(),
-    },
+    Case { name: "cut off", begin: |cluster, node| Fault::Isolate(node).begin(cluster).unwrap() },
 ];
 
 /// Gives a command to any node.

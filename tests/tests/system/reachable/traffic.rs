@@ -86,12 +86,7 @@ impl Traffic {
 
     /// Waits until messages were acknowledged and commands answered from now on.
     pub fn wait_for_progress(&self) {
-        let counts = || {
-            (
-                self.burst.acknowledged(),
-                self.commands.load(Ordering::Relaxed),
-            )
-        };
+        let counts = || (self.burst.acknowledged(), self.commands.load(Ordering::Relaxed));
         let before = counts();
         wait_until(BEGIN_WITHIN, "clients to go on", || {
             let (messages, commands) = counts();
@@ -124,11 +119,7 @@ impl Traffic {
             let mut imap = world.cluster.imap(node, 0).unwrap();
             imap.conn.set_read_timeout(READ_WITHIN).unwrap();
             let (lost, doubled) = self.burst.lost_and_doubled(&mut imap).unwrap();
-            assert_eq!(
-                (lost, doubled),
-                (0, 0),
-                "lost and doubled, as node {node} has it"
-            );
+            assert_eq!((lost, doubled), (0, 0), "lost and doubled, as node {node} has it");
         }
         println!(
             "{} messages acknowledged, {} sent again; {} commands of mail programs",
@@ -179,11 +170,7 @@ fn session(
         if stop.load(Ordering::Relaxed) {
             break;
         }
-        let flag = format!(
-            "flag{}-{}",
-            number % FLAGS_BY_SESSION,
-            change % FLAGS_BY_CHANGE
-        );
+        let flag = format!("flag{}-{}", number % FLAGS_BY_SESSION, change % FLAGS_BY_CHANGE);
         for (sign, is_set) in [("+", true), ("-", false)] {
             imap.ok(&format!("UID STORE 1:* {sign}FLAGS.SILENT ({flag})"))?;
             let found = imap.uid_fetch("1:*", "UID FLAGS")?;
@@ -222,11 +209,7 @@ impl Watcher {
                 thread::sleep(pause);
             }
         });
-        Self {
-            stop,
-            answers,
-            thread,
-        }
+        Self { stop, answers, thread }
     }
 
     /// Waits for a new answer of this node. Without one, [`silence`] would count from the node's previous failure.
@@ -256,21 +239,13 @@ pub fn greeted_by() -> io::Result<String> {
     let mut conn = Conn::connect(PORTS.smtp)?;
     let line = conn.line_or_end()?.unwrap_or_default();
     let line = String::from_utf8_lossy(&line).into_owned();
-    let host = line
-        .strip_prefix("220 ")
-        .and_then(|rest| rest.split(['.', ' ']).next());
-    host.map(str::to_owned)
-        .ok_or_else(|| wire_error(line.clone()))
+    let host = line.strip_prefix("220 ").and_then(|rest| rest.split(['.', ' ']).next());
+    host.map(str::to_owned).ok_or_else(|| wire_error(line.clone()))
 }
 
 /// Time from the last answer of this node before a moment or after it to the first one of another node.
 pub fn silence(answers: &[Answer], node: &str, since: Instant) -> Option<Duration> {
-    let next = answers
-        .iter()
-        .position(|answer| answer.at > since && answer.node != node)?;
-    let last = answers[..next]
-        .iter()
-        .rev()
-        .find(|answer| answer.node == node)?;
+    let next = answers.iter().position(|answer| answer.at > since && answer.node != node)?;
+    let last = answers[..next].iter().rev().find(|answer| answer.node == node)?;
     Some(answers[next].at.duration_since(last.at))
 }

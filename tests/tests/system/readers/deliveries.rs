@@ -15,11 +15,7 @@ use super::survey::wait_for_delivery;
 pub fn file_into_personal_folder(site: &mut Site) {
     let (user, name) = (site.pick_user(&[]), site.new_name("Invoices"));
     let address = site.address(user);
-    site.add_folder(
-        OFFICE,
-        &format!("Public Folders/{name}"),
-        &[Grantee::Anyone],
-    );
+    site.add_folder(OFFICE, &format!("Public Folders/{name}"), &[Grantee::Anyone]);
 
     site.set_account_layout(user, NATIVE);
     put_user_script(site, user, &format!("Public.{name}"));
@@ -38,17 +34,10 @@ pub fn file_into_personal_folder(site: &mut Site) {
     site.ok(&format!("sieve deactivate --account {address}"));
 
     deliver_privately(site, &address.replace('@', &format!("+{name}@")), user);
-    let scope = if site.rng.random() {
-        "--site".to_owned()
-    } else {
-        format!("--domain {SITE_DOMAIN}")
-    };
+    let scope =
+        if site.rng.random() { "--site".to_owned() } else { format!("--domain {SITE_DOMAIN}") };
     let script = ["before", "after"].choose(&mut site.rng).unwrap();
-    put_script(
-        site,
-        &format!("{scope} {script}"),
-        &format!(":create \"{name}\""),
-    );
+    put_script(site, &format!("{scope} {script}"), &format!(":create \"{name}\""));
     deliver_privately(site, &address, user);
     site.check("deliveries by a subaddress and by an administrator's script");
     site.ok(&format!("sieve remove {scope} {script}"));

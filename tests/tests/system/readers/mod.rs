@@ -48,9 +48,6 @@ fn no_step_widens_access_or_narrows_it_silently() {
         }
         accounts::remove_master_and_postmaster(&mut site);
         let violations = site.into_violations().join("\n");
-        assert!(
-            violations.is_empty(),
-            "MAILROOK_READERS_SEED={seed}\n{violations}"
-        );
+        assert!(violations.is_empty(), "MAILROOK_READERS_SEED={seed}\n{violations}");
     }
 }

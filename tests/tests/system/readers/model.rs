@@ -86,12 +86,8 @@ impl Model {
 
     /// Drops each share whose loss a line of `output` reports, with its folder and its grantee.
     pub fn drop_reported_shares(&mut self, output: &str) {
-        const LOSSES: [&str; 4] = [
-            "not restored",
-            "not shared with",
-            "not exported",
-            "is left out",
-        ];
+        const LOSSES: [&str; 4] =
+            ["not restored", "not shared with", "not exported", "is left out"];
         let is_loss = |line: &&str| LOSSES.iter().any(|phrase| line.contains(phrase));
         let mut folders = std::mem::take(&mut self.folders);
         for line in output.lines().filter(is_loss) {

@@ -57,25 +57,14 @@ impl Site {
         site.add_person(MASTER_ADDRESS);
         let config = &site.node.info().config[0];
         let masters = format!("[login]\nmasters = [\"{MASTER_ADDRESS}\"]");
-        fs::write(
-            config,
-            fs::read_to_string(config)
-                .unwrap()
-                .replace("[login]", &masters),
-        )
-        .unwrap();
+        fs::write(config, fs::read_to_string(config).unwrap().replace("[login]", &masters))
+            .unwrap();
         site.node.restart_with("").unwrap();
 
         site.ok(&format!("backup key {}", site.path("key")));
         site.ok(&format!("domain add {CUSTOMER_DOMAIN}"));
         site.ok(&format!("domain add {EMPTY_DOMAIN}"));
-        for domain in [
-            SITE_DOMAIN,
-            SITE_DOMAIN,
-            SITE_DOMAIN,
-            SITE_DOMAIN,
-            CUSTOMER_DOMAIN,
-        ] {
+        for domain in [SITE_DOMAIN, SITE_DOMAIN, SITE_DOMAIN, SITE_DOMAIN, CUSTOMER_DOMAIN] {
             let address = site.new_address(domain);
             let id = site.add_person(&address);
             site.add_folder(id, "INBOX", &[]);
@@ -85,19 +74,12 @@ impl Site {
         site.set_account_layout(OFFICE, NATIVE);
 
         for member in [POSTMASTER, site.pick_user(&[])] {
-            site.ok(&format!(
-                "alias add {GROUP_ADDRESS} {}",
-                site.address(member)
-            ));
+            site.ok(&format!("alias add {GROUP_ADDRESS} {}", site.address(member)));
             site.model.group.push(member);
         }
         let owner = site.pick_user(&[]);
         let delegate = site.pick_user(&[owner]);
-        site.ok(&format!(
-            "share add {} {} read",
-            site.address(owner),
-            site.address(delegate)
-        ));
+        site.ok(&format!("share add {} {} read", site.address(owner), site.address(delegate)));
         site.model.delegations.push((owner, delegate));
         let name = site.new_name("Minutes");
         site.add_folder(delegate, &name, &[Grantee::Group]);
@@ -122,10 +104,7 @@ impl Site {
             };
             changes.entry((*reader, change)).or_default().insert(place);
         }
-        println!(
-            "checked after {step}: {} pairs of reader and message",
-            actual.len()
-        );
+        println!("checked after {step}: {} pairs of reader and message", actual.len());
         for ((reader, change), places) in changes {
             let address = self.address(reader);
             let violation =
@@ -192,12 +171,7 @@ impl Site {
 
     pub fn add_person(&mut self, address: &str) -> PersonId {
         let password = self.new_name("plum-harbour-violin-");
-        run(
-            &self.node,
-            &format!("account add {address} --password-stdin"),
-            &password,
-        )
-        .unwrap();
+        run(&self.node, &format!("account add {address} --password-stdin"), &password).unwrap();
         self.model.people.push(Person {
             address: address.to_owned(),
             password,
@@ -247,25 +221,17 @@ impl Site {
         let (mut imap, name) = self.open(node, folder);
         imap.command(&format!("CREATE {name}")).unwrap();
         let acl = imap.ok(&format!("GETACL {name}")).unwrap();
-        let acl = acl
-            .untagged
-            .iter()
-            .find_map(|line| line.strip_prefix(b"* ACL "));
+        let acl = acl.untagged.iter().find_map(|line| line.strip_prefix(b"* ACL "));
         for entry in parse_values(acl.unwrap()).unwrap()[1..].chunks(2) {
             // Only owners have `a` here. A share of the whole account refuses its removal.
             if !entry[1].text().contains('a') {
-                imap.command(&format!("DELETEACL {name} {}", quoted(&entry[0].text())))
-                    .unwrap();
+                imap.command(&format!("DELETEACL {name} {}", quoted(&entry[0].text()))).unwrap();
             }
         }
-        imap.append(&name, "", &message_text(folder.message))
-            .unwrap();
+        imap.append(&name, "", &message_text(folder.message)).unwrap();
         for &grantee in &folder.grantees {
             let (owner, grantee) = (self.address(folder.owner), self.model.identifier(grantee));
-            let line = format!(
-                "share add {owner} {grantee} lrp --mailbox '{}'",
-                folder.name
-            );
+            let line = format!("share add {owner} {grantee} lrp --mailbox '{}'", folder.name);
             run(node, &line, "").unwrap();
         }
     }
@@ -282,17 +248,9 @@ impl Site {
     pub fn open(&self, node: &Node, folder: &Folder) -> (Imap, String) {
         let owner = &self.model.people[folder.owner];
         let mut imap = Imap::login(node.ports().imap, &owner.address, &owner.password).unwrap();
-        let is_legacy = imap
-            .ok("NAMESPACE")
-            .unwrap()
-            .lines()
-            .concat()
-            .contains("INBOX.");
+        let is_legacy = imap.ok("NAMESPACE").unwrap().lines().concat().contains("INBOX.");
         if is_legacy && folder.name != "INBOX" {
-            (
-                imap,
-                quoted(&format!("INBOX.{}", folder.name.replace('/', "."))),
-            )
+            (imap, quoted(&format!("INBOX.{}", folder.name.replace('/', "."))))
         } else {
             (imap, quoted(&folder.name))
         }
@@ -321,9 +279,5 @@ pub fn run(node: &Node, line: &str, input: &str) -> Result<String, String> {
     let output = child.wait_with_output().unwrap();
     let text = String::from_utf8([output.stdout, output.stderr].concat()).unwrap();
     print!("$ mailrook {line}\n{text}");
-    if output.status.success() {
-        Ok(text)
-    } else {
-        Err(text)
-    }
+    if output.status.success() { Ok(text) } else { Err(text) }
 }

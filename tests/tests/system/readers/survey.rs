@@ -15,9 +15,8 @@ pub type Survey = BTreeMap<(PersonId, MessageId), String>;
 
 pub fn survey(port: u16, model: &mut Model) -> Survey {
     let readers = Vec::from_iter(model.present());
-    let views = in_parallel(readers.len(), |index| {
-        Ok(read_all(port, &model.people[readers[index]]))
-    });
+    let views =
+        in_parallel(readers.len(), |index| Ok(read_all(port, &model.people[readers[index]])));
     let views = Vec::from_iter(readers.into_iter().zip(views.unwrap()));
     let mut survey = Survey::new();
     for (reader, view) in &views {
@@ -48,16 +47,8 @@ pub fn wait_for_delivery(port: u16, model: &Model, expected: &Folder) {
 }
 
 fn opens_as_master(port: u16, master: &Person, user: &Person) -> bool {
-    let login = format!(
-        "LOGIN \"{}*{}\" {}",
-        user.address, master.address, master.password
-    );
-    master.may_be_master
-        && Imap::connect(port)
-            .unwrap()
-            .command(&login)
-            .unwrap()
-            .is_ok()
+    let login = format!("LOGIN \"{}*{}\" {}", user.address, master.address, master.password);
+    master.may_be_master && Imap::connect(port).unwrap().command(&login).unwrap().is_ok()
 }
 
 /// Returns each message that a person can fetch, with its folder.
@@ -66,11 +57,7 @@ fn read_all(port: u16, person: &Person) -> Vec<(MessageId, String)> {
     let mut found = Vec::new();
     // RFC 5819 §2: each folder that can be selected has a STATUS response.
     let list = imap.ok(r#"LIST "" * RETURN (STATUS (MESSAGES))"#).unwrap();
-    for status in list
-        .untagged
-        .iter()
-        .filter_map(|line| line.strip_prefix(b"* STATUS "))
-    {
+    for status in list.untagged.iter().filter_map(|line| line.strip_prefix(b"* STATUS ")) {
         let status = parse_values(status).unwrap();
         if status[1].list()[1].number() == Some(0) {
             continue;

@@ -19,10 +19,7 @@ pub fn import_foreign_maildir(site: &mut Site) {
         let folder = site.expect_folder(owner, &name, &grantees);
         write_maildir(site, "foreign", &folder);
     }
-    let output = site.ok(&format!(
-        "import {address} --from maildir:{}",
-        site.path("foreign")
-    ));
+    let output = site.ok(&format!("import {address} --from maildir:{}", site.path("foreign")));
     site.model.drop_reported_shares(&output);
     site.check("an import of new folders");
 
@@ -44,11 +41,7 @@ pub fn import_export(site: &mut Site) {
     site.ok(&format!("export {address} --to maildir:{path}"));
     site.delete_folder(&folder);
     replace(site, grantee);
-    copy_or_refuse(
-        site,
-        &format!("import {address} --from maildir:{path}"),
-        folder,
-    );
+    copy_or_refuse(site, &format!("import {address} --from maildir:{path}"), folder);
     site.check("an import of an export");
 }
 
@@ -57,20 +50,10 @@ pub fn migrate(site: &mut Site) {
     let address = site.new_address(SITE_DOMAIN);
     let owner = site.add_person(&address);
     let password = site.model.people[owner].password.clone();
-    run(
-        &old,
-        &format!("account add {address} --password-stdin"),
-        &password,
-    )
-    .unwrap();
+    run(&old, &format!("account add {address} --password-stdin"), &password).unwrap();
     let colleague = site.pick_user(&[owner]);
     if site.address(colleague) != old.account(0).user {
-        run(
-            &old,
-            &format!("account add {} --no-password", site.address(colleague)),
-            "",
-        )
-        .unwrap();
+        run(&old, &format!("account add {} --no-password", site.address(colleague)), "").unwrap();
     }
     let parent = site.new_name("Team");
     let add_old_folder = |site: &mut Site, name: &str, grantees: &[Grantee]| {
@@ -83,31 +66,18 @@ pub fn migrate(site: &mut Site) {
     add_old_folder(site, &shared, &[Grantee::Person(colleague)]);
 
     let server = format!("plaintext://127.0.0.1:{}", old.ports().imap);
-    site.ok(&format!(
-        "backend add old --imap {server} --client-address off"
-    ));
+    site.ok(&format!("backend add old --imap {server} --client-address off"));
     site.ok(&format!("backend assign old {address}"));
-    let mut output = run(
-        &site.node,
-        &format!("migrate start {address} --password-stdin"),
-        &password,
-    )
-    .unwrap();
+    let mut output =
+        run(&site.node, &format!("migrate start {address} --password-stdin"), &password).unwrap();
     add_old_folder(site, &private, &[]);
     output += &site.ok(&format!("migrate cutover {address}"));
     site.model.drop_reported_shares(&output);
     site.check("a migration");
 
     // The owner opens a folder here, while the old server still receives private mail.
-    site.ok(&format!(
-        "share add {address} anyone lr --mailbox {private}"
-    ));
-    site.model
-        .folders
-        .last_mut()
-        .unwrap()
-        .grantees
-        .push(Grantee::Anyone);
+    site.ok(&format!("share add {address} anyone lr --mailbox {private}"));
+    site.model.folders.last_mut().unwrap().grantees.push(Grantee::Anyone);
     let late = site.new_name(&format!("{parent}/Late"));
     add_old_folder(site, &private, &[]);
     add_old_folder(site, &late, &[]);
@@ -161,20 +131,12 @@ pub fn restore_account(site: &mut Site) {
 }
 
 fn pick_owner(site: &mut Site) -> PersonId {
-    if site.rng.random() {
-        OFFICE
-    } else {
-        site.pick_user(&[])
-    }
+    if site.rng.random() { OFFICE } else { site.pick_user(&[]) }
 }
 
 /// Adds a folder that the whole domain reads, and returns its name.
 fn add_open_folder(site: &mut Site, owner: PersonId) -> String {
-    let name = site.new_name(if owner == OFFICE {
-        "Public Folders/News"
-    } else {
-        "Team"
-    });
+    let name = site.new_name(if owner == OFFICE { "Public Folders/News" } else { "Team" });
     site.add_folder(owner, &name, &[Grantee::Anyone]).name
 }
 
@@ -192,22 +154,15 @@ fn add_tree(site: &mut Site, owner: PersonId, extras: &[Grantee]) -> (String, Fo
 fn back_up(site: &mut Site, owner: PersonId) -> String {
     let name = site.new_name("backup");
     let (repository, key) = (site.path(&name), site.path("key"));
-    site.ok(&format!(
-        "backup create --to {repository} --recipient {key}"
-    ));
-    format!(
-        "restore account {} --from {repository} --key {key}",
-        site.address(owner)
-    )
+    site.ok(&format!("backup create --to {repository} --recipient {key}"));
+    format!("restore account {} --from {repository} --key {key}", site.address(owner))
 }
 
 /// Runs a command that must either bring `folder` back, or fail because that folder is shared.
 fn copy_or_refuse(site: &mut Site, line: &str, folder: Folder) {
     let is_refusal = |line: &str| {
         line.contains(&folder.name)
-            && ["is shared with", "is now shared with"]
-                .iter()
-                .any(|phrase| line.contains(phrase))
+            && ["is shared with", "is now shared with"].iter().any(|phrase| line.contains(phrase))
     };
     match run(&site.node, line, "") {
         Err(output) if output.lines().any(is_refusal) => {}
@@ -226,11 +181,7 @@ fn write_maildir(site: &Site, maildir: &str, folder: &Folder) {
         fs::create_dir_all(format!("{root}/{part}")).unwrap();
         fs::create_dir_all(format!("{path}/{part}")).unwrap();
     }
-    fs::write(
-        format!("{path}/cur/1700000000.M1.old:2,S"),
-        message_text(folder.message),
-    )
-    .unwrap();
+    fs::write(format!("{path}/cur/1700000000.M1.old:2,S"), message_text(folder.message)).unwrap();
     let entry = |&grantee: &Grantee| match grantee {
         Grantee::Anyone => "anyone lr\n".to_owned(),
         _ => format!("user={} lr\n", site.model.identifier(grantee)),

@@ -49,10 +49,8 @@ fn every_promised_capability_is_announced_after_login() {
     let mut imap = fixture().client().unwrap();
     let line = imap.ok("CAPABILITY").unwrap().lines().join(" ");
     let words: Vec<&str> = line.split(' ').collect();
-    let missing: Vec<_> = CAPABILITIES
-        .iter()
-        .filter(|c| !words.iter().any(|w| w.eq_ignore_ascii_case(c)))
-        .collect();
+    let missing: Vec<_> =
+        CAPABILITIES.iter().filter(|c| !words.iter().any(|w| w.eq_ignore_ascii_case(c))).collect();
     assert!(missing.is_empty(), "{missing:?} not in {line}");
     assert!(words.iter().any(|w| w.starts_with("APPENDLIMIT")), "{line}");
 }
@@ -75,13 +73,7 @@ fn capability_before_login_lists_sasl_mechanisms_and_starttls() {
         .unwrap()
         .lines()
         .join(" ");
-    for word in [
-        "AUTH=LOGIN",
-        "AUTH=SCRAM-SHA-256",
-        "SASL-IR",
-        "STARTTLS",
-        "IMAP4rev1",
-    ] {
+    for word in ["AUTH=LOGIN", "AUTH=SCRAM-SHA-256", "SASL-IR", "STARTTLS", "IMAP4rev1"] {
         assert!(line.contains(word), "{word} not in {line}");
     }
 }
@@ -101,19 +93,15 @@ fn login_accepts_atoms_quoted_strings_and_literals() {
     );
     let fixture = fixture();
     let (user, password) = (fixture.account.user.len(), fixture.account.password.len());
-    fixture
-        .imap()
-        .with("u", user.to_string())
-        .with("p", password.to_string())
-        .play(
-            "S: * OK ...
+    fixture.imap().with("u", user.to_string()).with("p", password.to_string()).play(
+        "S: * OK ...
          C: a1 LOGIN {<<u>>}
          S: + ...
          C: <<user>> {<<p>>}
          S: + ...
          C: <<pass>>
          S~ a1 OK ...",
-        );
+    );
 }
 
 #[test]
@@ -133,9 +121,7 @@ fn wrong_password_is_refused_and_the_connection_stays_open() {
 
 #[test]
 fn authenticate_plain_logs_in_with_or_without_initial_response() {
-    fixture()
-        .imap()
-        .play("S: * OK ...\nC: a1 AUTHENTICATE PLAIN <<plain>>\nS~ a1 OK ...");
+    fixture().imap().play("S: * OK ...\nC: a1 AUTHENTICATE PLAIN <<plain>>\nS~ a1 OK ...");
     fixture()
         .imap()
         .play("S: * OK ...\nC: a1 AUTHENTICATE PLAIN\nS: +...\nC: <<plain>>\nS~ a1 OK ...");
@@ -189,52 +175,29 @@ fn scram(
     scram_sha_256(user, password, gs2, binding, |message| {
         if !prompted {
             let line = String::from_utf8_lossy(&imap.response()?).into_owned();
-            line.strip_prefix('+')
-                .ok_or_else(|| wire_error(line.clone()))?;
+            line.strip_prefix('+').ok_or_else(|| wire_error(line.clone()))?;
             prompted = true;
         }
-        imap.conn
-            .send(format!("{}\r\n", BASE64.encode(message)).as_bytes())?;
+        imap.conn.send(format!("{}\r\n", BASE64.encode(message)).as_bytes())?;
         let line = String::from_utf8_lossy(&imap.response()?).into_owned();
-        let data = line
-            .strip_prefix("+ ")
-            .ok_or_else(|| wire_error(line.clone()))?;
+        let data = line.strip_prefix("+ ").ok_or_else(|| wire_error(line.clone()))?;
         String::from_utf8(BASE64.decode(data).map_err(std::io::Error::other)?)
             .map_err(std::io::Error::other)
     })?;
     imap.conn.send(b"\r\n")?;
     let reply = imap.finish(&tag)?;
-    if reply.is_ok() {
-        Ok(())
-    } else {
-        Err(wire_error(reply.text()))
-    }
+    if reply.is_ok() { Ok(()) } else { Err(wire_error(reply.text())) }
 }
 
 #[test]
 fn scram_sha_256_verifies_both_sides() {
     let fixture = fixture();
     let mut imap = Imap::connect(fixture.server.ports().imap).unwrap();
-    scram(
-        &mut imap,
-        "SCRAM-SHA-256",
-        "n,,",
-        b"",
-        &fixture.account.user,
-        &fixture.account.password,
-    )
-    .unwrap();
+    scram(&mut imap, "SCRAM-SHA-256", "n,,", b"", &fixture.account.user, &fixture.account.password)
+        .unwrap();
     imap.ok("SELECT INBOX").unwrap();
     let mut imap = Imap::connect(fixture.server.ports().imap).unwrap();
-    scram(
-        &mut imap,
-        "SCRAM-SHA-256",
-        "n,,",
-        b"",
-        &fixture.account.user,
-        "wrong",
-    )
-    .unwrap_err();
+    scram(&mut imap, "SCRAM-SHA-256", "n,,", b"", &fixture.account.user, "wrong").unwrap_err();
 }
 
 #[test]
@@ -249,15 +212,8 @@ fn scram_sha_256_plus_binds_to_the_channel() {
     let binding = Sha256::digest(conn.server_certificate().unwrap());
     let mut imap = Imap::over(conn).unwrap();
     let (user, password) = (&fixture.account.user, &fixture.account.password);
-    scram(
-        &mut imap,
-        "SCRAM-SHA-256-PLUS",
-        "p=tls-server-end-point,,",
-        &binding,
-        user,
-        password,
-    )
-    .unwrap();
+    scram(&mut imap, "SCRAM-SHA-256-PLUS", "p=tls-server-end-point,,", &binding, user, password)
+        .unwrap();
     imap.ok("SELECT INBOX").unwrap();
     let mut imap = Imap::over(tls()).unwrap();
     scram(
@@ -305,16 +261,13 @@ fn starttls_allows_login_and_discards_pipelined_plaintext() {
 #[test]
 fn imaps_port_serves_login_and_select_over_implicit_tls() {
     let fixture = fixture();
-    fixture
-        .named(Script::imap(fixture.server.ports().imaps))
-        .tls_at_once()
-        .play(
-            "S: * OK ...
+    fixture.named(Script::imap(fixture.server.ports().imaps)).tls_at_once().play(
+        "S: * OK ...
          C: a1 LOGIN <<user>> <<pass>>
          S~ a1 OK ...
          C: a2 SELECT INBOX
          S~ a2 OK ...",
-        );
+    );
 }
 
 #[test]

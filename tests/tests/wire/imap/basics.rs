@@ -36,9 +36,7 @@ fn syntax_error_gets_bad_and_the_session_continues() {
 
 #[test]
 fn line_without_a_tag_gets_untagged_bad() {
-    fixture()
-        .imap_in()
-        .play("C:  NOOP\nS: * BAD ...\nC: a2 NOOP\nS: a2 OK ...");
+    fixture().imap_in().play("C:  NOOP\nS: * BAD ...\nC: a2 NOOP\nS: a2 OK ...");
 }
 
 #[test]
@@ -146,9 +144,7 @@ fn compress_deflate_compresses_the_session_and_cannot_be_repeated() {
 
 #[test]
 fn compress_other_than_deflate_is_refused() {
-    fixture()
-        .imap_in()
-        .play("C: a1 COMPRESS SNAPPY\nS: a1 ...\nC: a2 NOOP\nS: a2 OK ...");
+    fixture().imap_in().play("C: a1 COMPRESS SNAPPY\nS: a1 ...\nC: a2 NOOP\nS: a2 OK ...");
 }
 
 #[test]

@@ -28,8 +28,7 @@ fn concurrent_sessions_converge_after_random_appends_stores_and_expunges() {
                                     .unwrap(),
                             ),
                             1 => drop(
-                                imap.append("INBOX", "", mail(uid as usize).as_bytes())
-                                    .unwrap(),
+                                imap.append("INBOX", "", mail(uid as usize).as_bytes()).unwrap(),
                             ),
                             2 => drop(
                                 imap.command(&format!("UID STORE {uid} +FLAGS (\\Deleted)"))
@@ -54,10 +53,7 @@ fn concurrent_sessions_converge_after_random_appends_stores_and_expunges() {
             .map(|mut imap| {
                 imap.ok("NOOP").unwrap();
                 let fetched = imap.uid_fetch("1:*", "UID FLAGS").unwrap();
-                fetched
-                    .iter()
-                    .map(|f| (f.uid().unwrap(), f.flags().unwrap()))
-                    .collect()
+                fetched.iter().map(|f| (f.uid().unwrap(), f.flags().unwrap())).collect()
             })
             .collect()
     });

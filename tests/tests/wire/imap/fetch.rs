@@ -85,12 +85,8 @@ fn fetch_returns_bodystructure_and_parts_of_a_multipart() {
     imap.ok("SELECT INBOX").unwrap();
     let items = "BODYSTRUCTURE BODY.PEEK[1] BODY.PEEK[2.MIME] BODY.PEEK[3.HEADER] BODY.PEEK[3.TEXT] BODY.PEEK[3.1]";
     let fetch = imap.uid_fetch("1", items).unwrap().remove(0);
-    let text = |name: &str| {
-        fetch
-            .get(name)
-            .unwrap_or_else(|| panic!("no {name}: {fetch:?}"))
-            .text()
-    };
+    let text =
+        |name: &str| fetch.get(name).unwrap_or_else(|| panic!("no {name}: {fetch:?}")).text();
     assert_eq!(text("BODY[1]"), "Gr=C3=BC=C3=9Fe");
     assert!(text("BODY[2.MIME]").starts_with("Content-Type: image/png; name=\"x.png\"\r\n"));
     assert!(text("BODY[3.HEADER]").starts_with("Subject: inner\r\n"));
@@ -103,10 +99,7 @@ fn fetch_returns_bodystructure_and_parts_of_a_multipart() {
         "three parts, subtype, parameters, disposition, language, location: {structure:?}"
     );
     assert_eq!(
-        structure[1].list()[..2]
-            .iter()
-            .map(Value::text)
-            .collect::<Vec<_>>(),
+        structure[1].list()[..2].iter().map(Value::text).collect::<Vec<_>>(),
         ["image", "png"]
     );
     assert_eq!(structure[3].text().to_lowercase(), "mixed");
@@ -135,10 +128,7 @@ fn fetch_binary_decodes_the_content_transfer_encoding() {
     );
     imap.ok("SELECT INBOX").unwrap();
     let fetch = imap.uid_fetch("1", "BINARY.PEEK[2]").unwrap().remove(0);
-    assert_eq!(
-        fetch.get("BINARY[2]").unwrap().bytes(),
-        b"\x89PNG\r\n\x1a\n"
-    );
+    assert_eq!(fetch.get("BINARY[2]").unwrap().bytes(), b"\x89PNG\r\n\x1a\n");
 }
 
 #[test]
@@ -159,9 +149,7 @@ fn appended_messages_are_fetched_byte_for_byte() {
         imap.append("INBOX", "", &message.bytes).unwrap();
     }
     imap.ok("EXAMINE INBOX").unwrap();
-    let fetched = imap
-        .uid_fetch("1:*", "UID RFC822.SIZE BODY.PEEK[]")
-        .unwrap();
+    let fetched = imap.uid_fetch("1:*", "UID RFC822.SIZE BODY.PEEK[]").unwrap();
     assert_eq!(fetched.len(), messages.len());
     for (fetch, message) in fetched.iter().zip(&messages) {
         assert!(
@@ -169,23 +157,16 @@ fn appended_messages_are_fetched_byte_for_byte() {
             "message {} changed",
             message.id
         );
-        assert_eq!(
-            fetch.get("RFC822.SIZE").unwrap().number(),
-            Some(message.bytes.len() as u64)
-        );
+        assert_eq!(fetch.get("RFC822.SIZE").unwrap().number(), Some(message.bytes.len() as u64));
     }
     // Header and text together are the whole message, and so are the partials.
     let big = messages.iter().max_by_key(|m| m.bytes.len()).unwrap();
     let uid = messages.iter().position(|m| m.id == big.id).unwrap() + 1;
-    let halves = imap
-        .uid_fetch(&uid.to_string(), "BODY.PEEK[HEADER] BODY.PEEK[TEXT]")
-        .unwrap()
-        .remove(0);
-    let joined = [
-        halves.get("BODY[HEADER]").unwrap().bytes(),
-        halves.get("BODY[TEXT]").unwrap().bytes(),
-    ]
-    .concat();
+    let halves =
+        imap.uid_fetch(&uid.to_string(), "BODY.PEEK[HEADER] BODY.PEEK[TEXT]").unwrap().remove(0);
+    let joined =
+        [halves.get("BODY[HEADER]").unwrap().bytes(), halves.get("BODY[TEXT]").unwrap().bytes()]
+            .concat();
     assert!(joined == big.bytes);
     let mut pieces = Vec::new();
     for offset in (0..big.bytes.len()).step_by(65_536) {

@@ -195,12 +195,7 @@ fn html_entities_are_decoded_for_search() {
 }
 
 fn literal_search(imap: &mut Imap, key: &str, word: &str) -> Vec<u32> {
-    imap.ok(&format!(
-        "SEARCH CHARSET UTF-8 {key} {{{}+}}\r\n{word}",
-        word.len()
-    ))
-    .unwrap()
-    .search()
+    imap.ok(&format!("SEARCH CHARSET UTF-8 {key} {{{}+}}\r\n{word}", word.len())).unwrap().search()
 }
 
 #[test]

@@ -179,16 +179,13 @@ fn session_on_a_deleted_mailbox_sees_no_mail_of_the_recreated_one() {
 #[test]
 fn a_read_only_session_sees_changes() {
     let mut script = with_mail(1);
-    script
-        .play("C: e EXAMINE INBOX\nS~ e OK ...")
-        .play(SECOND)
-        .play(
-            "C2: b1 STORE 1 +FLAGS (\\Seen)
+    script.play("C: e EXAMINE INBOX\nS~ e OK ...").play(SECOND).play(
+        "C2: b1 STORE 1 +FLAGS (\\Seen)
          S2~ b1 OK ...
          C: a1 NOOP
          S* * 1 FETCH (~FLAGS (~\\Seen ...) ...)
          S: a1 OK ...",
-        );
+    );
 }
 
 #[test]

@@ -35,16 +35,10 @@ fn empty_message_and_message_starting_with_a_dot_are_accepted() {
 /// attacker.
 #[test]
 fn only_crlf_dot_crlf_ends_data_so_smtp_smuggling_fails() {
-    for (number, end) in [
-        "\\n.\\n",
-        "\\r\\n.\\n",
-        "\\n.\\r\\n",
-        "\\r.\\r",
-        "\\r\\n.\\r",
-        "\\r\\n\\x00.\\r\\n",
-    ]
-    .iter()
-    .enumerate()
+    for (number, end) in
+        ["\\n.\\n", "\\r\\n.\\n", "\\n.\\r\\n", "\\r.\\r", "\\r\\n.\\r", "\\r\\n\\x00.\\r\\n"]
+            .iter()
+            .enumerate()
     {
         let (fixture, mut script) = hello();
         script.play(ENVELOPE);
@@ -59,10 +53,7 @@ fn only_crlf_dot_crlf_ends_data_so_smtp_smuggling_fails() {
         assert!(mail.iter().all(|m| !m.starts_with("Subject: smuggled")));
         for message in &mail {
             let bare = message.replace("\r\n", "").contains(['\r', '\n']);
-            assert!(
-                !bare,
-                "a bare CR or LF was passed on after {end}: {message:?}"
-            );
+            assert!(!bare, "a bare CR or LF was passed on after {end}: {message:?}");
         }
     }
 }
@@ -71,14 +62,7 @@ fn only_crlf_dot_crlf_ends_data_so_smtp_smuggling_fails() {
 fn end_of_data_sequence_may_be_split_across_packets() {
     let (fixture, mut script) = hello();
     script.play(ENVELOPE);
-    for piece in [
-        "Subject: slow\\r\\n\\r\\ntext",
-        "\\r",
-        "\\n",
-        ".",
-        "\\r",
-        "\\n",
-    ] {
+    for piece in ["Subject: slow\\r\\n\\r\\ntext", "\\r", "\\n", ".", "\\r", "\\n"] {
         script.play(&format!("C- {piece}"));
         std::thread::sleep(std::time::Duration::from_millis(30));
     }
@@ -100,13 +84,7 @@ fn overlong_lines_are_accepted_or_rejected_but_never_truncated() {
     // RFC 5321 §4.5.3.1.6 requires at least 1000.
     let (fixture, mut script) = hello();
     let line = "x".repeat(5_000);
-    script.play(ENVELOPE).play(&format!(
-        "C: Subject: long\nC:\nC: {line}\nC: .\nS: <<code>> ..."
-    ));
+    script.play(ENVELOPE).play(&format!("C: Subject: long\nC:\nC: {line}\nC: .\nS: <<code>> ..."));
     let mail = inbox(&fixture);
-    assert!(if script.value("code") == "250" {
-        mail[0].contains(&line)
-    } else {
-        mail.is_empty()
-    });
+    assert!(if script.value("code") == "250" { mail[0].contains(&line) } else { mail.is_empty() });
 }

@@ -52,13 +52,8 @@ fn subaddressed_and_uppercase_recipients_reach_the_mailbox() {
 fn several_recipients_each_get_one_copy() {
     let (first, second) = (fixture(), fixture());
     let mut smtp = Smtp::connect(first.server.ports().smtp).unwrap();
-    let recipients = [
-        first.account.user.as_str(),
-        &second.account.user,
-        &first.account.user,
-    ];
-    smtp.send_stuffed("a@x.example", &recipients, &dot_stuffed(mail(1).as_bytes()))
-        .unwrap();
+    let recipients = [first.account.user.as_str(), &second.account.user, &first.account.user];
+    smtp.send_stuffed("a@x.example", &recipients, &dot_stuffed(mail(1).as_bytes())).unwrap();
     assert_eq!((inbox(&first).len(), inbox(&second).len()), (1, 1));
 }
 
@@ -67,12 +62,8 @@ fn delivery_prepends_return_path_and_received_and_changes_nothing_else() {
     // RFC 5321 §4.4.
     let fixture = fixture();
     let mut smtp = Smtp::connect(fixture.server.ports().smtp).unwrap();
-    smtp.send_stuffed(
-        "a@x.example",
-        &[&fixture.account.user],
-        &dot_stuffed(mail(7).as_bytes()),
-    )
-    .unwrap();
+    smtp.send_stuffed("a@x.example", &[&fixture.account.user], &dot_stuffed(mail(7).as_bytes()))
+        .unwrap();
     let got = inbox(&fixture).remove(0);
     assert!(got.starts_with("Return-Path: <a@x.example>\r\n"), "{got}");
     assert!(
@@ -93,11 +84,7 @@ fn too_many_received_headers_are_rejected_as_a_mail_loop() {
     );
     let mut smtp = Smtp::connect(fixture.server.ports().smtp).unwrap();
     let error = smtp
-        .send_stuffed(
-            "a@x.example",
-            &[&fixture.account.user],
-            &dot_stuffed(looped.as_bytes()),
-        )
+        .send_stuffed("a@x.example", &[&fixture.account.user], &dot_stuffed(looped.as_bytes()))
         .unwrap_err();
     assert!(error.to_string().contains("server said 554"), "{error}");
     assert!(inbox(&fixture).is_empty());
@@ -107,12 +94,8 @@ fn too_many_received_headers_are_rejected_as_a_mail_loop() {
         mail(2)
     );
     let mut smtp = Smtp::connect(fixture.server.ports().smtp).unwrap();
-    smtp.send_stuffed(
-        "a@x.example",
-        &[&fixture.account.user],
-        &dot_stuffed(travelled.as_bytes()),
-    )
-    .unwrap();
+    smtp.send_stuffed("a@x.example", &[&fixture.account.user], &dot_stuffed(travelled.as_bytes()))
+        .unwrap();
 }
 
 #[test]
@@ -120,22 +103,14 @@ fn retry_after_a_lost_250_reply_is_delivered_once() {
     // The connection breaks after the final dot, before the client has read the 250: the repeated
     // message must not be duplicated.
     let fixture = fixture();
-    let (user, stuffed) = (
-        fixture.account.user.as_str(),
-        dot_stuffed(mail(1).as_bytes()),
-    );
+    let (user, stuffed) = (fixture.account.user.as_str(), dot_stuffed(mail(1).as_bytes()));
     let mut smtp = Smtp::connect(fixture.server.ports().smtp).unwrap();
     smtp.lmtp_begin("a@x.example", &[user], &stuffed).unwrap();
     // Wait until the mail is there, and close the connection without reading the reply.
     let mut imap = fixture.client().unwrap();
     imap.ok("SELECT INBOX").unwrap();
     for _ in 0..3_000 {
-        if imap
-            .ok("STATUS INBOX (MESSAGES)")
-            .unwrap()
-            .status_item("MESSAGES")
-            == Some(1)
-        {
+        if imap.ok("STATUS INBOX (MESSAGES)").unwrap().status_item("MESSAGES") == Some(1) {
             break;
         }
         std::thread::sleep(std::time::Duration::from_millis(10));
@@ -155,8 +130,7 @@ fn identical_messages_resent_after_a_250_reply_are_all_delivered() {
     for _ in 0..2 {
         let mut smtp = Smtp::connect(fixture.server.ports().smtp).unwrap();
         for _ in 0..2 {
-            smtp.send_stuffed("a@x.example", &[&fixture.account.user], &stuffed)
-                .unwrap();
+            smtp.send_stuffed("a@x.example", &[&fixture.account.user], &stuffed).unwrap();
         }
         smtp.quit().unwrap();
     }
@@ -172,11 +146,7 @@ fn a_large_message_arrives_whole() {
         "0123456789abcdef0123456789abcdef0123456789abcdef0123456789abc\r\n".repeat(160_000)
     );
     let mut smtp = Smtp::connect(fixture.server.ports().smtp).unwrap();
-    smtp.send_stuffed(
-        "a@x.example",
-        &[&fixture.account.user],
-        &dot_stuffed(text.as_bytes()),
-    )
-    .unwrap();
+    smtp.send_stuffed("a@x.example", &[&fixture.account.user], &dot_stuffed(text.as_bytes()))
+        .unwrap();
     assert!(inbox(&fixture)[0].ends_with(&text));
 }

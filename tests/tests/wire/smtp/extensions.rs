@@ -18,10 +18,7 @@ fn every_promised_extension_is_announced() {
         "STARTTLS",
         "LIMITS",
     ] {
-        let there = smtp
-            .capabilities
-            .iter()
-            .any(|c| c.split(' ').next() == Some(keyword));
+        let there = smtp.capabilities.iter().any(|c| c.split(' ').next() == Some(keyword));
         assert!(there, "{keyword} not in {:?}", smtp.capabilities);
     }
 }
@@ -29,10 +26,8 @@ fn every_promised_extension_is_announced() {
 #[test]
 fn helo_session_delivers_mail() {
     let fixture = fixture();
-    fixture
-        .named(Script::new(fixture.server.ports().smtp))
-        .play(
-            "S: 220 ... ...
+    fixture.named(Script::new(fixture.server.ports().smtp)).play(
+        "S: 220 ... ...
          C: HELO client.example.test
          S: 250 ...
          C: MAIL FROM:<a@x.example>
@@ -49,7 +44,7 @@ fn helo_session_delivers_mail() {
          C: QUIT
          S: 221 ...
          END",
-        );
+    );
     assert_eq!(inbox(&fixture).len(), 1);
 }
 
@@ -287,10 +282,8 @@ fn unknown_and_out_of_sequence_commands_get_the_right_reply_codes() {
 #[test]
 fn mail_before_ehlo_is_refused() {
     let fixture = fixture();
-    fixture
-        .named(Script::new(fixture.server.ports().smtp))
-        .play(
-            "S: 220 ...
+    fixture.named(Script::new(fixture.server.ports().smtp)).play(
+        "S: 220 ...
          C: MAIL FROM:<a@x.example>
          S: 503 ...
          C: EHLO [127.0.0.1]
@@ -301,7 +294,7 @@ fn mail_before_ehlo_is_refused() {
          S~ 250 ...
          C: RCPT TO:<<<user>>>
          S: 503 ...",
-        );
+    );
 }
 
 #[test]

@@ -10,11 +10,8 @@ use crate::smtp::{fixture, inbox};
 fn data_gets_one_reply_per_accepted_recipient() {
     // RFC 2033 §4.2, the example.
     let (first, second) = (fixture(), fixture());
-    first
-        .named(Script::new(first.server.ports().lmtp))
-        .with("second", &second.account.user)
-        .play(
-            "S: 220 ...
+    first.named(Script::new(first.server.ports().lmtp)).with("second", &second.account.user).play(
+        "S: 220 ...
          C: LHLO client.example.test
          S~ 250 ...
          C: MAIL FROM:<chris@x.example>
@@ -36,7 +33,7 @@ fn data_gets_one_reply_per_accepted_recipient() {
          C: QUIT
          S: 221 ...
          END",
-        );
+    );
     assert_eq!((inbox(&first).len(), inbox(&second).len()), (1, 1));
 }
 
@@ -57,34 +54,30 @@ fn lhlo_announces_pipelining_enhancedstatuscodes_and_8bitmime() {
 fn helo_and_ehlo_are_refused() {
     // RFC 2033 §4.1.
     let fixture = fixture();
-    fixture
-        .named(Script::new(fixture.server.ports().lmtp))
-        .play(
-            "S: 220 ...
+    fixture.named(Script::new(fixture.server.ports().lmtp)).play(
+        "S: 220 ...
          C: HELO x.example
          S: 5...
          C: EHLO x.example
          S: 5...
          C: LHLO x.example
          S~ 250 ...",
-        );
+    );
 }
 
 #[test]
 fn data_without_recipient_is_503() {
     // RFC 2033 §4.2.
     let fixture = fixture();
-    fixture
-        .named(Script::new(fixture.server.ports().lmtp))
-        .play(
-            "S: 220 ...
+    fixture.named(Script::new(fixture.server.ports().lmtp)).play(
+        "S: 220 ...
          C: LHLO x.example
          S~ 250 ...
          C: MAIL FROM:<a@x.example>
          S: 250 ...
          C: DATA
          S: 503 ...",
-        );
+    );
 }
 
 #[test]
@@ -98,10 +91,7 @@ fn lhlo_is_refused_on_the_smtp_port() {
 #[test]
 fn retry_after_a_lost_reply_is_deduplicated_but_a_deliberate_resend_is_not() {
     let fixture = fixture();
-    let (user, stuffed) = (
-        fixture.account.user.as_str(),
-        dot_stuffed(mail(3).as_bytes()),
-    );
+    let (user, stuffed) = (fixture.account.user.as_str(), dot_stuffed(mail(3).as_bytes()));
     let port = fixture.server.ports().lmtp;
     let mut lmtp = Smtp::connect_lmtp(port).unwrap();
     lmtp.lmtp_begin("a@x.example", &[user], &stuffed).unwrap();
@@ -113,17 +103,9 @@ fn retry_after_a_lost_reply_is_deduplicated_but_a_deliberate_resend_is_not() {
     }
     drop(lmtp);
     let mut lmtp = Smtp::connect_lmtp(port).unwrap();
-    lmtp.lmtp_stuffed("a@x.example", &[user], &stuffed)
-        .unwrap()
-        .remove(0)
-        .expect(250)
-        .unwrap();
+    lmtp.lmtp_stuffed("a@x.example", &[user], &stuffed).unwrap().remove(0).expect(250).unwrap();
     assert_eq!(inbox(&fixture).len(), 1, "the retry made a second copy");
-    lmtp.lmtp_stuffed("a@x.example", &[user], &stuffed)
-        .unwrap()
-        .remove(0)
-        .expect(250)
-        .unwrap();
+    lmtp.lmtp_stuffed("a@x.example", &[user], &stuffed).unwrap().remove(0).expect(250).unwrap();
     lmtp.quit().unwrap();
     assert_eq!(
         inbox(&fixture).len(),
@@ -136,18 +118,10 @@ fn retry_after_a_lost_reply_is_deduplicated_but_a_deliberate_resend_is_not() {
 fn return_path_is_the_envelope_sender() {
     let fixture = fixture();
     let mut lmtp = Smtp::connect_lmtp(fixture.server.ports().lmtp).unwrap();
-    let replies = lmtp
-        .lmtp_stuffed(
-            "",
-            &[&fixture.account.user],
-            &dot_stuffed(mail(1).as_bytes()),
-        )
-        .unwrap();
+    let replies =
+        lmtp.lmtp_stuffed("", &[&fixture.account.user], &dot_stuffed(mail(1).as_bytes())).unwrap();
     assert!(replies[0].is_positive());
     let got = inbox(&fixture).remove(0);
-    assert!(
-        got.starts_with("Return-Path: <>\r\n") && got.contains("with LMTP"),
-        "{got}"
-    );
+    assert!(got.starts_with("Return-Path: <>\r\n") && got.contains("with LMTP"), "{got}");
     assert!(got.ends_with(&mail(1)));
 }

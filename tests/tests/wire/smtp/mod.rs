@@ -31,8 +31,5 @@ fn inbox(fixture: &Fixture) -> Vec<String> {
     let mut imap = fixture.client().unwrap();
     imap.ok("EXAMINE INBOX").unwrap();
     let fetched = imap.uid_fetch("1:*", "BODY.PEEK[]").unwrap_or_default();
-    fetched
-        .iter()
-        .map(|f| f.get("BODY[]").map(|b| b.text()).unwrap_or_default())
-        .collect()
+    fetched.iter().map(|f| f.get("BODY[]").map(|b| b.text()).unwrap_or_default()).collect()
 }

@@ -27,10 +27,8 @@ fn relaying_is_denied_for_every_form_of_remote_address() {
             "victim@sub.<<domain>>",
         ] {
             // One connection each, as a server may disconnect a client after repeated errors.
-            fixture
-                .named(Script::new(fixture.server.ports().smtp))
-                .play(&format!(
-                    "S: 220 ...
+            fixture.named(Script::new(fixture.server.ports().smtp)).play(&format!(
+                "S: 220 ...
                  C: EHLO client.example.test
                  S~ 250 ...
                  C: MAIL FROM:<{sender}>
@@ -39,7 +37,7 @@ fn relaying_is_denied_for_every_form_of_remote_address() {
                  S: 5...
                  C: DATA
                  S: 5..."
-                ));
+            ));
         }
     }
 }

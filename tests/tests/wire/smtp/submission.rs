@@ -45,10 +45,7 @@ fn auth_plain_logs_in_with_or_without_initial_response() {
              C: .
              S: 250 ...",
         );
-        assert!(
-            inbox(&fixture)[0].contains("with ESMTPA"),
-            "RFC 3848: authenticated"
-        );
+        assert!(inbox(&fixture)[0].contains("with ESMTPA"), "RFC 3848: authenticated");
     }
 }
 
@@ -95,19 +92,12 @@ fn auth_scram_sha_256_logs_in() {
             encoded
         };
         let reply = smtp.command(&line)?.expect(334)?;
-        String::from_utf8(
-            BASE64
-                .decode(&reply.lines[0])
-                .map_err(|e| wire_error(e.to_string()))?,
-        )
-        .map_err(|e| wire_error(e.to_string()))
+        String::from_utf8(BASE64.decode(&reply.lines[0]).map_err(|e| wire_error(e.to_string()))?)
+            .map_err(|e| wire_error(e.to_string()))
     })
     .unwrap();
     smtp.command("").unwrap().expect(235).unwrap();
-    smtp.command(&format!("MAIL FROM:<{user}>"))
-        .unwrap()
-        .expect(250)
-        .unwrap();
+    smtp.command(&format!("MAIL FROM:<{user}>")).unwrap().expect(250).unwrap();
 }
 
 #[test]
@@ -147,18 +137,15 @@ fn submission_authenticates_over_starttls_and_implicit_tls() {
     )
     .unwrap();
     assert!(conn.line().unwrap().starts_with(b"220 "));
-    fixture
-        .named(Script::new(fixture.server.ports().submissions))
-        .tls_at_once()
-        .play(
-            "S: 220 ...
+    fixture.named(Script::new(fixture.server.ports().submissions)).tls_at_once().play(
+        "S: 220 ...
          C: EHLO client.example.test
          S~ 250 ...
          C: AUTH PLAIN <<plain>>
          S: 235 ...
          C: MAIL FROM:<<<user>>>
          S: 250 ...",
-        );
+    );
 }
 
 #[test]

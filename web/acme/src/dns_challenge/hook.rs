@@ -119,10 +119,7 @@ mod tests {
         assert_eq!(run(&shell("true"), &[], MINUTE).await, Ok(()));
         let noisy = shell("seq 20000 >&2; echo \"$1\" >&2; exit 3");
         let error = run(&noisy, &["$HOME; *"], MINUTE).await.unwrap_err();
-        assert!(
-            error.contains("exit status: 3") && error.len() < 500,
-            "{error}"
-        );
+        assert!(error.contains("exit status: 3") && error.len() < 500, "{error}");
         assert!(error.ends_with("20000 $HOME; *"), "{error}");
         assert!(check("/bin/sh").is_ok() && check("/nonexistent/hook").is_err());
     }

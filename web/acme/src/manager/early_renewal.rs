@@ -139,10 +139,7 @@ impl CertificateManager {
         let settings = &self.settings;
         let current = {
             let known = self.known.lock();
-            let facts = known
-                .records
-                .get(id)
-                .and_then(|record| record.issued.clone());
+            let facts = known.records.get(id).and_then(|record| record.issued.clone());
             facts.zip(known.issued.get(id).cloned())
         };
         let Some((facts, (digest, certificate))) = current else {
@@ -172,11 +169,7 @@ impl CertificateManager {
             let at = Timestamp::from_secs(advised).rfc3339();
             info!(certificate = id, at, "the CA advises an earlier renewal");
             self.change_record(id, |record| {
-                if let Some(facts) = record
-                    .issued
-                    .as_mut()
-                    .filter(|facts| facts.digest == digest)
-                {
+                if let Some(facts) = record.issued.as_mut().filter(|facts| facts.digest == digest) {
                     facts.renewal = facts.renewal.min(advised);
                 }
             })

@@ -77,11 +77,7 @@ impl CertificateManager {
         if check.obstacle.is_none() || current.is_none() && !check.pins_current {
             return Ok(OrderKey::Any);
         }
-        let next = NextKeyRecord {
-            key,
-            ttl_s: check.ttl.as_secs(),
-            published: None,
-        };
+        let next = NextKeyRecord { key, ttl_s: check.ttl.as_secs(), published: None };
         let entry = format!("{NEXT_KEY}{id}");
         record::write(&*self.state, &entry, &next, Some(NEXT_KEY_LIFETIME)).await?;
         let reason = check.obstacle.unwrap_or_default();
@@ -109,10 +105,7 @@ impl CertificateManager {
             };
             let check = self.check_tlsa(&wanted.names, &key).await?;
             // Nodes may have different files.
-            let entry = format!(
-                "{WITHHELD}{id}/{}",
-                &hex::encode(Sha256::digest(file))[..16]
-            );
+            let entry = format!("{WITHHELD}{id}/{}", &hex::encode(Sha256::digest(file))[..16]);
             if let Some(reason) = self.advance_takeover(&entry, check).await? {
                 withheld.insert(id.to_owned(), reason);
             }
@@ -133,9 +126,7 @@ impl CertificateManager {
             return Ok(None);
         };
         let may_be_pinned = check.pins_current || check.is_incomplete;
-        let reason = advance(&mut next, check, Timestamp::now())
-            .err()
-            .filter(|_| may_be_pinned);
+        let reason = advance(&mut next, check, Timestamp::now()).err().filter(|_| may_be_pinned);
         let saved = match reason.is_some() {
             true => record::write(&*self.state, entry, &next, Some(NEXT_KEY_LIFETIME)).await,
             false => self.state.put(entry, None, None).await,
@@ -200,20 +191,14 @@ impl CertificateManager {
         };
         if self.current_key(id).await?.as_ref() == Some(&next.key) {
             // Deletes the completed rollover, unless another has replaced it.
-            (self
-                .state
-                .replace(&entry, Some(old.clone()), old, Duration::ZERO))
-            .await?;
+            (self.state.replace(&entry, Some(old.clone()), old, Duration::ZERO)).await?;
             return Ok(None);
         }
         let check = self.check_tlsa(names, &next.key).await?;
         let ready = advance(&mut next, check, Timestamp::now());
         let new = serde_json::to_vec(&next).map_err(state_error)?;
         if new != old {
-            (self
-                .state
-                .replace(&entry, Some(old), new, NEXT_KEY_LIFETIME))
-            .await?;
+            (self.state.replace(&entry, Some(old), new, NEXT_KEY_LIFETIME)).await?;
         }
         Ok(Some(ready.map(|()| next.key)))
     }
@@ -248,18 +233,13 @@ impl CertificateManager {
                 .map(CertificateDer::from)
                 .is_some_and(|leaf| records.iter().any(|record| record.matches(&leaf)));
             records.retain(|record| record.selector == TlsaSelector::PublicKey);
-            if !records
-                .iter()
-                .any(|record| record.matches_bytes(&public_key))
-            {
+            if !records.iter().any(|record| record.matches_bytes(&public_key)) {
                 // RFC 7671 §9: senders ignore the weaker of two digests.
-                let data = match records
-                    .iter()
-                    .any(|it| it.matching_type == TlsaMatchingType::Sha512)
-                {
-                    true => format!("2 {}", hex::encode(Sha512::digest(&public_key))),
-                    false => format!("1 {}", hex::encode(Sha256::digest(&public_key))),
-                };
+                let data =
+                    match records.iter().any(|it| it.matching_type == TlsaMatchingType::Sha512) {
+                        true => format!("2 {}", hex::encode(Sha512::digest(&public_key))),
+                        false => format!("1 {}", hex::encode(Sha256::digest(&public_key))),
+                    };
                 check.obstacle = Some(format!(
                     "its new key waits for the record `_25._tcp.{name}. TLSA 3 1 {data}`"
                 ));

@@ -92,13 +92,7 @@ impl Site {
                 it.acme.dns_update_key_file = Some(self.folder.path().join("key"));
             }
         };
-        Node::with_settings(
-            &self.ca,
-            &self.entries,
-            ChallengeKind::Dns,
-            &[names],
-            change,
-        )
+        Node::with_settings(&self.ca, &self.entries, ChallengeKind::Dns, &[names], change)
     }
 
     async fn add(&self, name: &str, kind: &str, data: &str) {
@@ -119,8 +113,7 @@ impl Site {
         };
         (node.tls.replace(Certificates::from_pem(&[file]).unwrap())).unwrap();
         let digest = hex::encode(Sha256::digest(key.subject_public_key_info()));
-        self.add("_25._tcp.mail", "TLSA", &format!("3 1 1 {digest}"))
-            .await;
+        self.add("_25._tcp.mail", "TLSA", &format!("3 1 1 {digest}")).await;
     }
 
     /// Publishes the TLSA record that the node's only problem asks for.
@@ -135,14 +128,8 @@ impl Site {
     async fn txt_count(&self) -> usize {
         let mut knotc = Command::new("/usr/sbin/knotc");
         knotc.args(["--socket", "knot.sock", "zone-read", "example.org"]);
-        let output = knotc
-            .current_dir(self.folder.path())
-            .output()
-            .await
-            .unwrap();
-        String::from_utf8_lossy(&output.stdout)
-            .matches(" TXT ")
-            .count()
+        let output = knotc.current_dir(self.folder.path()).output().await.unwrap();
+        String::from_utf8_lossy(&output.stdout).matches(" TXT ").count()
     }
 }
 
@@ -161,10 +148,8 @@ async fn dynamic_updates_follow_cnames_and_remove_only_their_own_values() {
 
     // A node has died after publishing a record.
     site.add("left", "TXT", "over").await;
-    let left = [TxtRecord {
-        name: DnsName::parse("left.example.org").unwrap(),
-        value: "over".to_owned(),
-    }];
+    let left =
+        [TxtRecord { name: DnsName::parse("left.example.org").unwrap(), value: "over".to_owned() }];
     let left = Some(serde_json::to_vec(&left).unwrap());
     (site.entries.put("dns-01/a.example.org", left, None).await).unwrap();
 
@@ -200,11 +185,7 @@ async fn hook_obtains_a_certificate_and_its_faults_are_reported() {
     let untidy = site.node("imap.example.org", Some("[ $1 = present ]; . \"$0\""));
     pass(&untidy).await;
     assert!(untidy.tls.covers("imap.example.org"));
-    assert!(
-        untidy.manager.problems()[0]
-            .reason
-            .contains("cannot remove")
-    );
+    assert!(untidy.manager.problems()[0].reason.contains("cannot remove"));
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -266,14 +247,8 @@ async fn pinned_file_outlasts_a_failed_lookup_and_a_stored_key() {
     // The zone's TTL is zero, so the test supplies a longer one, and then lets it pass.
     let (entry, _) = site.entries.list(WITHHELD).await.unwrap().remove(0);
     for (published, is_withheld) in [(None, true), (Some(0), false)] {
-        let wait = NextKeyRecord {
-            key: String::new(),
-            ttl_s: 3_600,
-            published,
-        };
-        record::write(&site.entries, &entry, &wait, None)
-            .await
-            .unwrap();
+        let wait = NextKeyRecord { key: String::new(), ttl_s: 3_600, published };
+        record::write(&site.entries, &entry, &wait, None).await.unwrap();
         node.manager.renew(None, false).await.unwrap();
         pass(&node).await;
         assert_eq!(node.tls.chain(Some(HOST)) == expired, is_withheld);

@@ -62,10 +62,8 @@ impl MockCa {
                 let response = served.lock().get(path).cloned();
                 let (head, body) = response.unwrap_or(("404 Not Found".to_owned(), json!({})));
                 let body = body.to_string();
-                let text = format!(
-                    "HTTP/1.1 {head}\r\nContent-Length: {}\r\n\r\n{body}",
-                    body.len()
-                );
+                let text =
+                    format!("HTTP/1.1 {head}\r\nContent-Length: {}\r\n\r\n{body}", body.len());
                 let _ = stream.write_all(text.as_bytes()).await;
                 let _ = stream.shutdown().await;
             }

@@ -59,10 +59,7 @@ async fn one_node_orders_all_serve_and_the_certificate_is_renewed() {
     assert_eq!(entries.orders("mail.example.org"), 1);
 
     let first = served(&nodes[0]);
-    until("both nodes serve a new one", || {
-        served(&nodes[0]) != first && all_serve()
-    })
-    .await;
+    until("both nodes serve a new one", || served(&nodes[0]) != first && all_serve()).await;
     assert_eq!(entries.orders("mail.example.org"), 2);
     let accounts = entries.written("account/");
     assert_eq!(accounts, 1, "one account for all orders");
@@ -76,19 +73,13 @@ async fn another_node_goes_on_with_the_order_of_one_that_died() {
     let dying = entries.stuck_at("http-01/");
     let first = Node::new(&authority, &dying, ChallengeKind::Http);
     let running = first.run();
-    until("the first node is about to answer a challenge", || {
-        dying.is_stuck()
-    })
-    .await;
+    until("the first node is about to answer a challenge", || dying.is_stuck()).await;
     drop(running);
 
     let second = Node::new(&authority, &entries, ChallengeKind::Http);
     let _answers = second.answer_http(authority.http, |_| true);
     let _running = second.run();
-    until("the second node serves a certificate", || {
-        second.tls.covers("mail.example.org")
-    })
-    .await;
+    until("the second node serves a certificate", || second.tls.covers("mail.example.org")).await;
     assert_eq!(entries.orders("mail.example.org"), 1);
 }
 
@@ -100,10 +91,7 @@ async fn a_handshake_answers_and_a_failure_is_told() {
     let by_handshake = Node::new(&authority, &entries, ChallengeKind::TlsAlpn);
     let _port = by_handshake.serve_tls(authority.tls);
     let running = by_handshake.run();
-    until("a handshake is enough", || {
-        by_handshake.tls.covers("mail.example.org")
-    })
-    .await;
+    until("a handshake is enough", || by_handshake.tls.covers("mail.example.org")).await;
     drop(running);
 
     let node = Node::wanting(
@@ -114,15 +102,12 @@ async fn a_handshake_answers_and_a_failure_is_told() {
     );
     let is_open = std::sync::Arc::new(std::sync::atomic::AtomicBool::new(false));
     let opened = std::sync::Arc::clone(&is_open);
-    let _answers = node.answer_http(authority.http, move |_| {
-        opened.load(std::sync::atomic::Ordering::SeqCst)
-    });
+    let _answers =
+        node.answer_http(authority.http, move |_| opened.load(std::sync::atomic::Ordering::SeqCst));
     let _running = node.run();
     let failure = || {
         let states = node.manager.states();
-        let mut states = states
-            .into_iter()
-            .filter(|state| state.id == "imap.example.org");
+        let mut states = states.into_iter().filter(|state| state.id == "imap.example.org");
         states.next()?.failure
     };
     until("the failure is told", || failure().is_some()).await;
@@ -133,9 +118,6 @@ async fn a_handshake_answers_and_a_failure_is_told() {
 
     is_open.store(true, std::sync::atomic::Ordering::SeqCst);
     node.manager.retry_now().await.unwrap();
-    until("a new attempt succeeds", || {
-        node.tls.covers("imap.example.org")
-    })
-    .await;
+    until("a new attempt succeeds", || node.tls.covers("imap.example.org")).await;
     until("nothing fails any more", || failure().is_none()).await;
 }

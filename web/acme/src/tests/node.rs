@@ -71,10 +71,7 @@ impl CertificateHost for Host {
     }
 
     fn served_certificate(&self, name: &Domain) -> Option<Vec<u8>> {
-        self.tls
-            .chain(Some(name.as_str()))
-            .first()
-            .map(|leaf| leaf.to_vec())
+        self.tls.chain(Some(name.as_str())).first().map(|leaf| leaf.to_vec())
     }
 
     fn file_time_left(&self, name: &Domain) -> Option<Duration> {
@@ -113,15 +110,8 @@ impl Node {
         let certificates = Certificates::from_pem(&[self_made()]).unwrap();
         let tls = TlsAcceptor::new(certificates, TlsHandshakeLimits::default()).unwrap();
         let wanted = names.iter().map(|list| {
-            let names: Vec<Domain> = list
-                .split(' ')
-                .map(|it| Domain::parse(it).unwrap())
-                .collect();
-            WantedCertificate {
-                id: names[0].clone(),
-                names,
-                only_if_led_here: false,
-            }
+            let names: Vec<Domain> = list.split(' ').map(|it| Domain::parse(it).unwrap()).collect();
+            WantedCertificate { id: names[0].clone(), names, only_if_led_here: false }
         });
         let mut settings = AcmeSettings {
             acme: AcmeConfig {
@@ -176,11 +166,7 @@ impl Node {
                     Some(token) => manager.http_answer(token).await.unwrap(),
                     None => None,
                 };
-                let status = if answer.is_some() {
-                    "200 OK"
-                } else {
-                    "404 Not Found"
-                };
+                let status = if answer.is_some() { "200 OK" } else { "404 Not Found" };
                 let answer = answer.unwrap_or_default();
                 let len = answer.len();
                 let text = format!(

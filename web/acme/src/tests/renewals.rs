@@ -39,13 +39,9 @@ pub(super) fn failure(node: &Node, id: &str) -> Option<crate::OrderFailure> {
 }
 
 pub(super) async fn public_key(entries: &SharedEntries) -> Vec<u8> {
-    let issued: Option<IssuedRecord> = record::read(entries, &format!("issued/{HOST}"))
-        .await
-        .unwrap();
-    KeyPair::from_pem(&issued.unwrap().key)
-        .unwrap()
-        .der_bytes()
-        .to_vec()
+    let issued: Option<IssuedRecord> =
+        record::read(entries, &format!("issued/{HOST}")).await.unwrap();
+    KeyPair::from_pem(&issued.unwrap().key).unwrap().der_bytes().to_vec()
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -55,25 +51,16 @@ async fn nodes_with_different_cas_order_once_and_report_it() {
     let other = MockCa::start(&ca).await;
     let entries = SharedEntries::default();
     let first = node(&ca, &entries, &[HOST], |_| {});
-    let second = node(&ca, &entries, &[HOST], |it| {
-        it.acme.directory = other.directory.clone()
-    });
+    let second = node(&ca, &entries, &[HOST], |it| it.acme.directory = other.directory.clone());
     let _answers = first.answer_http(ca.http, |_| true);
     for node in [&first, &second, &first, &second] {
         pass(node).await;
     }
     assert_eq!(entries.orders(HOST), 1);
     assert_eq!(first.manager.problems(), []);
-    assert!(
-        second.manager.problems()[0]
-            .reason
-            .contains(&other.directory)
-    );
+    assert!(second.manager.problems()[0].reason.contains(&other.directory));
 
-    assert_eq!(
-        second.manager.renew(None, false).await.unwrap().requested,
-        [HOST]
-    );
+    assert_eq!(second.manager.renew(None, false).await.unwrap().requested, [HOST]);
     for node in [&first, &second, &first, &second] {
         pass(node).await;
     }
@@ -92,11 +79,9 @@ async fn a_renewal_keeps_the_key_unless_a_new_one_is_asked_for() {
     let _answers = reusing.answer_http(ca.http, |_| true);
     pass(&reusing).await;
     let name = Domain::parse(HOST).unwrap();
-    for (node, new_key, is_kept) in [
-        (&reusing, false, true),
-        (&reusing, true, false),
-        (&rotating, false, false),
-    ] {
+    for (node, new_key, is_kept) in
+        [(&reusing, false, true), (&reusing, true, false), (&rotating, false, false)]
+    {
         pass(node).await;
         let (key, chain) = (public_key(&entries).await, node.tls.chain(Some(HOST)));
         node.manager.renew(Some(&name), new_key).await.unwrap();
@@ -119,16 +104,12 @@ async fn a_rate_limit_stops_one_name_at_one_ca_and_stays_reported() {
     let mock = MockCa::start(&ca).await;
     let entries = SharedEntries::default();
     let at_mock = |names: &[&str]| {
-        node(&ca, &entries, names, |it| {
-            it.acme.directory = mock.directory.clone()
-        })
+        node(&ca, &entries, names, |it| it.acme.directory = mock.directory.clone())
     };
     let limited = at_mock(&[HOST]);
     let _answers = limited.answer_http(ca.http, |_| true);
-    let directory = mock.refuse_orders(
-        "429 Too Many Requests\r\nRetry-After: 259200",
-        "rateLimited",
-    );
+    let directory =
+        mock.refuse_orders("429 Too Many Requests\r\nRetry-After: 259200", "rateLimited");
     pass(&limited).await;
     mock.respond("/dir", "200 OK", directory);
 
@@ -139,10 +120,7 @@ async fn a_rate_limit_stops_one_name_at_one_ca_and_stays_reported() {
     assert!(both.tls.covers("imap.example.org") && !both.tls.covers(HOST));
     let shown = failure(&both, HOST).unwrap();
     assert_eq!(shown.attempts, 1);
-    assert!(
-        shown.next_attempt > Timestamp::now().saturating_add(70 * HOUR),
-        "{shown:?}"
-    );
+    assert!(shown.next_attempt > Timestamp::now().saturating_add(70 * HOUR), "{shown:?}");
     let outcome = limited.manager.renew(None, false).await.unwrap();
     assert!(outcome.requested.is_empty() && outcome.refused[0].1.contains("refuses orders until"));
 
@@ -163,10 +141,7 @@ async fn a_refused_key_is_reported_with_its_remedy() {
     mock.refuse_orders("400 Bad Request", "badCSR");
     pass(&node).await;
     let reason = failure(&node, HOST).unwrap().reason;
-    assert!(
-        reason.starts_with("refused") && reason.contains("--new-key"),
-        "{reason}"
-    );
+    assert!(reason.starts_with("refused") && reason.contains("--new-key"), "{reason}");
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -183,21 +158,13 @@ async fn renewal_information_brings_a_renewal_forward() {
     for _ in 0..5 {
         pass(&node).await;
     }
-    assert!(
-        node.manager.problems()[0]
-            .reason
-            .contains("renewal information")
-    );
+    assert!(node.manager.problems()[0].reason.contains("renewal information"));
 
     let first = node.tls.chain(Some(HOST));
     let path = format!("/ari/{}", renewal_info::identifier(&first[0]).unwrap());
     for (year, is_renewed) in [(2999, false), (2001, true)] {
         let day = |day| format!("{year}-01-0{day}T00:00:00Z");
-        mock.respond(
-            &path,
-            "200 OK",
-            json!({"suggestedWindow": {"start": day(1), "end": day(2)}}),
-        );
+        mock.respond(&path, "200 OK", json!({"suggestedWindow": {"start": day(1), "end": day(2)}}));
         pass(&node).await;
         assert_eq!(node.manager.problems(), []);
         pass(&node).await;
@@ -241,11 +208,7 @@ async fn a_certificate_that_no_node_orders_is_reported() {
     let entries = SharedEntries::default();
     let portless = node(&ca, &entries, &[HOST], |it| it.challenges.clear());
     pass(&portless).await;
-    assert!(
-        portless.manager.problems()[0]
-            .reason
-            .contains("no listener")
-    );
+    assert!(portless.manager.problems()[0].reason.contains("no listener"));
     let ordering = node(&ca, &entries, &[HOST], |_| {});
     let _answers = ordering.answer_http(ca.http, |_| true);
     pass(&ordering).await;
@@ -285,11 +248,7 @@ async fn an_order_that_the_ca_has_forgotten_is_replaced_in_the_same_attempt() {
 #[ignore = "needs --system"]
 async fn bad_nonces_and_a_lost_account_are_retried_at_once_but_not_forever() {
     let ca = TestAuthority::start(HOUR);
-    for (kind, requests) in [
-        ("badNonce", 9),
-        ("accountDoesNotExist", 3),
-        ("malformed", 1),
-    ] {
+    for (kind, requests) in [("badNonce", 9), ("accountDoesNotExist", 3), ("malformed", 1)] {
         let mock = MockCa::start(&ca).await;
         mock.refuse_orders("400 Bad Request", kind);
         let node = node(&ca, &SharedEntries::default(), &[HOST], |it| {
@@ -310,9 +269,7 @@ async fn stuck_validation_keeps_its_answer_and_renew_starts_a_new_order() {
     let mock = MockCa::start(&ca).await;
     mock.stall_validation(HOST, "token");
     let entries = SharedEntries::default();
-    let node = node(&ca, &entries, &[HOST], |it| {
-        it.acme.directory = mock.directory.clone()
-    });
+    let node = node(&ca, &entries, &[HOST], |it| it.acme.directory = mock.directory.clone());
     let requests = |path: &str| mock.requests.lock().iter().filter(|it| *it == path).count();
     for orders in 1..=3 {
         pass(&node).await;

@@ -31,11 +31,7 @@ pub struct SharedEntries {
 impl SharedEntries {
     /// The same entries for a node that never gets beyond writing such a key.
     pub fn stuck_at(&self, prefix: &'static str) -> SharedEntries {
-        SharedEntries {
-            stuck_at: Some(prefix),
-            is_stuck: Arc::default(),
-            ..self.clone()
-        }
+        SharedEntries { stuck_at: Some(prefix), is_stuck: Arc::default(), ..self.clone() }
     }
 
     pub fn is_stuck(&self) -> bool {
@@ -82,9 +78,7 @@ impl SharedState for SharedEntries {
         async move {
             let keys: Vec<String> = self.entries.lock().keys().cloned().collect();
             let found = keys.into_iter().filter(|key| key.starts_with(prefix));
-            Ok(found
-                .filter_map(|key| self.live(&key).map(|value| (key, value)))
-                .collect())
+            Ok(found.filter_map(|key| self.live(&key).map(|value| (key, value))).collect())
         }
         .boxed()
     }

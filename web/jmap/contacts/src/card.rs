@@ -56,15 +56,10 @@ impl CardEditor<'_> {
     ) -> Result<PreparedCard, SetError> {
         card.retain(|name, value| name != "id" && !value.is_null());
         let given = card.clone();
-        card.entry("uid")
-            .or_insert_with(|| json!(uuid_urn(creation_key)));
+        card.entry("uid").or_insert_with(|| json!(uuid_urn(creation_key)));
         let key = card_key(card["uid"].as_str().unwrap_or_default());
         let (content, server_set) = self.complete(card, &given).await?;
-        let write = CardWrite::Create {
-            key,
-            token: Some(leading_u64(creation_key)),
-            content,
-        };
+        let write = CardWrite::Create { key, token: Some(leading_u64(creation_key)), content };
         Ok(PreparedCard { write, server_set })
     }
 

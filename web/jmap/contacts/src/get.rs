@@ -77,11 +77,7 @@ async fn all_ids(
 ) -> Result<(Vec<Id>, String), MethodError> {
     let (mut ids, mut since, mut first_state) = (BTreeSet::new(), 0, None);
     loop {
-        let query = ContactsQuery::Changes {
-            since,
-            limit: CARD_CHANGES_MAX,
-            with_content: false,
-        };
+        let query = ContactsQuery::Changes { since, limit: CARD_CHANGES_MAX, with_content: false };
         let page = found(methods.store.contacts(account, query).await)?;
         let state = *first_state.get_or_insert(page.state);
         ids.extend(page.cards.iter().map(|card| card_id(card.id)));

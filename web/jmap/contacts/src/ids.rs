@@ -39,8 +39,5 @@ pub(crate) fn state_string(state: ContactsState) -> String {
 /// Parses a state string.
 pub(crate) fn parse_state(text: &str) -> Option<ContactsState> {
     let (epoch, version) = text.split_once('-')?;
-    Some(ContactsState {
-        epoch: epoch.parse().ok()?,
-        version: version.parse().ok()?,
-    })
+    Some(ContactsState { epoch: epoch.parse().ok()?, version: version.parse().ok()? })
 }

@@ -91,11 +91,7 @@ async fn catch_up(
     // An empty index needs to know only of the cards that are destroyed while it is filled.
     let mut start = (since > 0).then_some(index.state);
     for _ in 0..PAGES_MAX {
-        let query = ContactsQuery::Changes {
-            since,
-            limit: CARD_CHANGES_MAX,
-            with_content: true,
-        };
+        let query = ContactsQuery::Changes { since, limit: CARD_CHANGES_MAX, with_content: true };
         let page = found(store.contacts(account, query).await)?;
         if page.state == index.state {
             return Ok(Some(index));

@@ -34,11 +34,7 @@ const ENTRY_TEXTS: &[(Field, &str, &[&str])] = &[
     (Field::Organization, "organizations", &["name"]),
     (Field::Email, "emails", &["address", "label"]),
     (Field::Phone, "phones", &["number", "label"]),
-    (
-        Field::OnlineService,
-        "onlineServices",
-        &["service", "uri", "user", "label"],
-    ),
+    (Field::OnlineService, "onlineServices", &["service", "uri", "user", "label"]),
     (Field::Address, "addresses", &["full"]),
     (Field::Note, "notes", &["note"]),
     (Field::Other, "titles", &["name"]),

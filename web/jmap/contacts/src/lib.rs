@@ -50,11 +50,7 @@ impl ContactMethods {
     /// Creates the process-wide method handlers. `blobs` finds the photos that cards reference by
     /// blob id.
     pub fn new(store: Arc<dyn Mailstore>, blobs: Arc<MailMethods>) -> ContactMethods {
-        ContactMethods {
-            store,
-            blobs,
-            indexes: IndexCache::default(),
-        }
+        ContactMethods { store, blobs, indexes: IndexCache::default() }
     }
 
     /// Properties of [`CONTACTS_CAPABILITY`] for an account.

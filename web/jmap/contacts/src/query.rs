@@ -68,10 +68,7 @@ pub(crate) async fn query_changes(
     let removed = changed.iter().filter(|id| id.created <= since.version);
     let removed = Vec::from_iter(removed.copied().map(card_id));
     let added = (0..).zip(&results).filter(|(_, id)| changed.contains(*id));
-    let added = Vec::from_iter(added.map(|(index, id)| AddedItem {
-        id: card_id(*id),
-        index,
-    }));
+    let added = Vec::from_iter(added.map(|(index, id)| AddedItem { id: card_id(*id), index }));
     let count = (removed.len() + added.len()) as u64;
     if query.max_changes.is_some_and(|max| count > max) {
         return Err(MethodErrorType::TooManyChanges.into());
@@ -137,10 +134,7 @@ impl SortKey {
                 return Err(MethodError::new(MethodErrorType::UnsupportedSort, text));
             }
         };
-        Ok(SortKey {
-            property,
-            is_ascending: by.is_ascending,
-        })
+        Ok(SortKey { property, is_ascending: by.is_ascending })
     }
 
     fn compare(&self, one: &IndexedCard, other: &IndexedCard) -> Ordering {

@@ -52,11 +52,7 @@ pub(crate) async fn set(
     let sequence = store.open_operation_sequence().await;
     let mut setter = CardSetter {
         methods,
-        editor: CardEditor {
-            blobs: &methods.blobs,
-            account,
-            budget: context.budget.clone(),
-        },
+        editor: CardEditor { blobs: &methods.blobs, account, budget: context.budget.clone() },
         sequence: sequence.map_err(store_error)?,
         state,
         is_conditional: set.if_in_state.is_some(),
@@ -102,11 +98,7 @@ impl CardSetter<'_> {
         let mut pending = Vec::new();
         for (reference, patch) in set.update {
             match (resolve(&reference, context), PatchObject::parse(patch)) {
-                (Ok(id), Ok(patch)) => pending.push(PendingUpdate {
-                    reference,
-                    id,
-                    patch,
-                }),
+                (Ok(id), Ok(patch)) => pending.push(PendingUpdate { reference, id, patch }),
                 (Err(error), _) | (_, Err(error)) => self.refuse_update(reference, error),
             }
         }

@@ -130,10 +130,7 @@ fn check(value: &Value, shape: Shape, path: &str) -> Result<(), SetError> {
         Shape::Text => require(value.is_string(), "must be a string"),
         Shape::Date => {
             let date = value.as_str().and_then(UtcDate::parse);
-            require(
-                date.is_some(),
-                "must be a date such as 2024-05-01T12:00:00Z",
-            )
+            require(date.is_some(), "must be a date such as 2024-05-01T12:00:00Z")
         }
         Shape::Preference => {
             let is_valid = matches!(value.as_u64(), Some(1..=100));
@@ -143,10 +140,7 @@ fn check(value: &Value, shape: Shape, path: &str) -> Result<(), SetError> {
             let is_set = object()?.values().all(|of| of.as_bool() == Some(true));
             require(is_set, "must map each key to true")
         }
-        Shape::ByText => require(
-            object()?.values().all(Value::is_object),
-            "must hold objects",
-        ),
+        Shape::ByText => require(object()?.values().all(Value::is_object), "must hold objects"),
         Shape::Entry(required) => {
             let mut required = required.iter();
             match required.find(|name| value[**name].is_null()) {

@@ -8,15 +8,8 @@ use serde_json::{Map, Value};
 use crate::Id;
 
 /// Arguments and properties whose values are ids, or lists of them.
-const ID_NAMES: [&str; 7] = [
-    "anchor",
-    "blobId",
-    "blobIds",
-    "emailIds",
-    "ids",
-    "inMailbox",
-    "inMailboxOtherThan",
-];
+const ID_NAMES: [&str; 7] =
+    ["anchor", "blobId", "blobIds", "emailIds", "ids", "inMailbox", "inMailboxOtherThan"];
 
 /// Replaces `#` references to creation ids with the ids of the created objects. Unknown creation
 /// ids are left unchanged.

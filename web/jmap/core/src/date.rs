@@ -99,16 +99,9 @@ mod tests {
     fn dates_of_the_rfc() {
         let utc = "2014-10-30T06:12:00Z";
         assert_eq!(UtcDate::parse(utc).unwrap().to_string(), utc);
-        for text in [
-            "2014-10-30T14:12:00+08:00",
-            "2014-10-30T00:42:00-05:30",
-            utc,
-        ] {
+        for text in ["2014-10-30T14:12:00+08:00", "2014-10-30T00:42:00-05:30", utc] {
             let date = OffsetDate::parse(text).unwrap();
-            assert_eq!(
-                (date.time, &*date.to_string()),
-                (UtcDate::parse(utc).unwrap().0, text)
-            );
+            assert_eq!((date.time, &*date.to_string()), (UtcDate::parse(utc).unwrap().0, text));
         }
     }
 
@@ -128,12 +121,7 @@ mod tests {
 
     #[test]
     fn dates_without_an_offset_or_out_of_range_are_refused() {
-        for wrong in [
-            "",
-            "2014-10-30",
-            "2014-10-30T06:12:00",
-            "2014-13-30T06:12:00Z",
-        ] {
+        for wrong in ["", "2014-10-30", "2014-10-30T06:12:00", "2014-13-30T06:12:00Z"] {
             assert_eq!(UtcDate::parse(wrong), None, "{wrong}");
         }
     }

@@ -58,10 +58,9 @@ pub async fn execute(
         let answers = answers.unwrap_or_else(|error| vec![error.into_invocation()]);
         let sizes = answers.iter().map(|answer| object_bytes(&answer.arguments));
         response_bytes += sizes.sum::<usize>();
-        responses.extend(answers.into_iter().map(|answer| Invocation {
-            call_id: call_id.clone(),
-            ..answer
-        }));
+        responses.extend(
+            answers.into_iter().map(|answer| Invocation { call_id: call_id.clone(), ..answer }),
+        );
     }
     Response {
         method_responses: responses,

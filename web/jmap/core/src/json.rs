@@ -124,15 +124,7 @@ mod tests {
     #[test]
     fn refuses_what_i_json_excludes() {
         let deep = "[".repeat(100_000);
-        for wrong in [
-            r#"{"a":1,"a":2}"#,
-            r#"{"a":1} x"#,
-            r#""\ud800""#,
-            "1e999",
-            "",
-            "{",
-            &deep,
-        ] {
+        for wrong in [r#"{"a":1,"a":2}"#, r#"{"a":1} x"#, r#""\ud800""#, "1e999", "", "{", &deep] {
             let answer = parse_json(wrong.as_bytes());
             assert!(matches!(answer, Err(JsonError::Syntax(_))), "{wrong:.20}");
         }

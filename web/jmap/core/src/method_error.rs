@@ -63,10 +63,7 @@ impl MethodError {
 
 impl From<MethodErrorType> for MethodError {
     fn from(kind: MethodErrorType) -> MethodError {
-        MethodError {
-            kind,
-            description: None,
-        }
+        MethodError { kind, description: None }
     }
 }
 

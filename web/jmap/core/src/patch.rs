@@ -37,10 +37,7 @@ impl PatchObject {
         let mut patches = patches.collect::<Result<Vec<Patch>, SetError>>()?;
         patches.sort_by(|one, other| one.path.cmp(&other.path));
         // After sorting, a path directly precedes the paths that it is a prefix of.
-        match patches
-            .windows(2)
-            .find(|pair| pair[1].path.starts_with(&pair[0].path))
-        {
+        match patches.windows(2).find(|pair| pair[1].path.starts_with(&pair[0].path)) {
             None => Ok(PatchObject { patches }),
             Some(pair) => Err(invalid_patch(
                 &pair[1].path.join("/"),
@@ -88,10 +85,7 @@ impl PatchObject {
 }
 
 fn invalid_patch(path: &str, problem: &str) -> SetError {
-    SetError::new(
-        SetErrorType::InvalidPatch,
-        format_args!("the path \"{path:.200}\" {problem}"),
-    )
+    SetError::new(SetErrorType::InvalidPatch, format_args!("the path \"{path:.200}\" {problem}"))
 }
 
 /// Decodes a part of a JSON pointer (RFC 6901 §3): `~1` is `/`, `~0` is `~`.
@@ -132,10 +126,7 @@ mod tests {
             "keywords/$seen": null, "keywords/a~1b": null, "keywords/$flagged": true,
             "keywords/$answered": null, "subject": "New",
         }));
-        PatchObject::parse(patch)
-            .unwrap()
-            .apply(&mut email)
-            .unwrap();
+        PatchObject::parse(patch).unwrap().apply(&mut email).unwrap();
         let expected = json!({"keywords": {"$flagged": true}, "subject": "New", "size": 3});
         assert_eq!(Value::Object(email), expected);
     }
@@ -151,16 +142,10 @@ mod tests {
         assert!(parse(json!({"a": 1, "ab": 2, "b/a": 3, "b/b": 4})).is_ok());
 
         let original = object(json!({"list": [1, 2], "name": "x"}));
-        for wrong in [
-            json!({"list/0": 3, "name": "y"}),
-            json!({"name": "y", "none/a": 1}),
-        ] {
+        for wrong in [json!({"list/0": 3, "name": "y"}), json!({"name": "y", "none/a": 1})] {
             let mut changed = original.clone();
             let patch = PatchObject::parse(object(wrong)).unwrap();
-            assert_eq!(
-                patch.apply(&mut changed).unwrap_err().kind,
-                SetErrorType::InvalidPatch
-            );
+            assert_eq!(patch.apply(&mut changed).unwrap_err().kind, SetErrorType::InvalidPatch);
             assert_eq!(changed, original, "part of a patch was applied");
         }
     }

@@ -28,24 +28,19 @@ impl Invocation {
         let is_empty =
             |value: &Value| value.is_null() || value.as_object().is_some_and(Map::is_empty);
         let is_given = |name: &&str| self.arguments.get(*name).is_some_and(|of| !is_empty(of));
-        ["create", "#create", "emails", "#emails"]
-            .iter()
-            .any(is_given)
+        ["create", "#create", "emails", "#emails"].iter().any(is_given)
     }
 
     /// Response of a method, with the properties of `arguments`.
     pub fn reply(name: &str, arguments: &impl Serialize) -> Invocation {
         match serde_json::to_value(arguments) {
-            Ok(Value::Object(arguments)) => Invocation {
-                name: name.to_owned(),
-                arguments,
-                call_id: String::new(),
-            },
+            Ok(Value::Object(arguments)) => {
+                Invocation { name: name.to_owned(), arguments, call_id: String::new() }
+            }
             // Reached only if a method's response is not an object, which is a bug.
-            _ => Invocation::reply(
-                "error",
-                &BTreeMap::from([("type", MethodErrorType::ServerFail)]),
-            ),
+            _ => {
+                Invocation::reply("error", &BTreeMap::from([("type", MethodErrorType::ServerFail)]))
+            }
         }
     }
 }
@@ -120,11 +115,7 @@ impl Request {
                 })?)
             }
         };
-        Ok(Request {
-            using,
-            method_calls,
-            created_ids,
-        })
+        Ok(Request { using, method_calls, created_ids })
     }
 
     /// True if a call may create something, so that the request must not be executed twice.
@@ -154,17 +145,9 @@ fn parse_call(call: Value) -> Option<Invocation> {
         return None;
     };
     match <[Value; 3]>::try_from(parts) {
-        Ok(
-            [
-                Value::String(name),
-                Value::Object(arguments),
-                Value::String(call_id),
-            ],
-        ) => Some(Invocation {
-            name,
-            arguments,
-            call_id,
-        }),
+        Ok([Value::String(name), Value::Object(arguments), Value::String(call_id)]) => {
+            Some(Invocation { name, arguments, call_id })
+        }
         _ => None,
     }
 }

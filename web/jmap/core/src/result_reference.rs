@@ -34,9 +34,7 @@ pub(crate) struct ReferenceResolver {
 
 impl ReferenceResolver {
     pub(crate) fn new() -> ReferenceResolver {
-        ReferenceResolver {
-            bytes_left: COPIED_BYTES_MAX,
-        }
+        ReferenceResolver { bytes_left: COPIED_BYTES_MAX }
     }
 
     /// Replaces the arguments that start with `#` with the values that they reference.
@@ -72,10 +70,7 @@ impl ReferenceResolver {
             .find(|response| response.call_id == reference.result_of)
             .ok_or("\"resultOf\" does not match the id of an earlier call")?;
         if response.name != reference.name {
-            return Err(format!(
-                "\"name\" must match the response name \"{}\"",
-                response.name
-            ));
+            return Err(format!("\"name\" must match the response name \"{}\"", response.name));
         }
         let tokens: Vec<String> = match reference.path.strip_prefix('/') {
             None if reference.path.is_empty() => Vec::new(),
@@ -87,10 +82,7 @@ impl ReferenceResolver {
                 .ok_or("the path contains an invalid escape")?,
         };
         let Some((first, rest)) = tokens.split_first() else {
-            response
-                .arguments
-                .iter()
-                .try_for_each(|(name, value)| self.charge(name, value))?;
+            response.arguments.iter().try_for_each(|(name, value)| self.charge(name, value))?;
             return Ok(Value::Object(response.arguments.clone()));
         };
         let start = response.arguments.get(first);
@@ -135,9 +127,9 @@ impl ReferenceResolver {
         match value {
             Value::String(text) => self.spend(text.len()),
             Value::Array(items) => items.iter().try_for_each(|item| self.charge("", item)),
-            Value::Object(object) => object
-                .iter()
-                .try_for_each(|(name, value)| self.charge(name, value)),
+            Value::Object(object) => {
+                object.iter().try_for_each(|(name, value)| self.charge(name, value))
+            }
             _ => Ok(()),
         }
     }
@@ -150,7 +142,5 @@ impl ReferenceResolver {
 }
 
 fn missing(token: &str) -> String {
-    shorten(format!(
-        "path segment \"{token}\" not found in the response"
-    ))
+    shorten(format!("path segment \"{token}\" not found in the response"))
 }

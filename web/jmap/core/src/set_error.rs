@@ -63,10 +63,7 @@ pub struct SetError {
 impl SetError {
     /// Error with an explanation.
     pub fn new(kind: SetErrorType, description: impl fmt::Display) -> SetError {
-        SetError {
-            description: Some(shorten(description.to_string())),
-            ..SetError::from(kind)
-        }
+        SetError { description: Some(shorten(description.to_string())), ..SetError::from(kind) }
     }
 
     /// `invalidProperties` with the names of the invalid properties.
@@ -75,9 +72,7 @@ impl SetError {
         description: impl fmt::Display,
     ) -> SetError {
         let names = properties.into_iter();
-        let names: Vec<String> = names
-            .map(|name| shorten(name.as_ref().to_owned()))
-            .collect();
+        let names: Vec<String> = names.map(|name| shorten(name.as_ref().to_owned())).collect();
         SetError::new(SetErrorType::InvalidProperties, description).with("properties", json!(names))
     }
 
@@ -100,10 +95,6 @@ impl SetError {
 
 impl From<SetErrorType> for SetError {
     fn from(kind: SetErrorType) -> SetError {
-        SetError {
-            kind,
-            description: None,
-            details: Map::new(),
-        }
+        SetError { kind, description: None, details: Map::new() }
     }
 }

@@ -78,21 +78,14 @@ fn foo_set(call: Invocation, context: &mut CallContext) -> Result<Vec<Invocation
 }
 
 fn context() -> CallContext {
-    let account = AccessibleAccount {
-        id: Id::parse("A1").unwrap(),
-        account: AccountId(1),
-    };
+    let account = AccessibleAccount { id: Id::parse("A1").unwrap(), account: AccountId(1) };
     let mut context = CallContext::new(Arc::default(), vec![account]);
     context.session_state = "75128aab4b1b".to_owned();
     context
 }
 
 fn parse(request: &Value) -> Result<Request, RequestError> {
-    Request::parse(
-        request.to_string().as_bytes(),
-        &Limits::default(),
-        &CAPABILITIES,
-    )
+    Request::parse(request.to_string().as_bytes(), &Limits::default(), &CAPABILITIES)
 }
 
 /// Carries out calls and returns the whole response.
@@ -236,11 +229,7 @@ fn references_that_lead_nowhere_are_refused() {
         ("t0", "Core/echo", "/list/*/id"),
         ("t0", "Core/echo", "/a~b"),
     ] {
-        assert_eq!(
-            reference(result_of, name, path),
-            "invalidResultReference",
-            "{path}"
-        );
+        assert_eq!(reference(result_of, name, path), "invalidResultReference", "{path}");
     }
     let twice = json!([["Foo/arguments", {"ids": [], "#ids": {}}, "t"]]);
     assert_eq!(error_type(twice), "invalidArguments");
@@ -283,10 +272,7 @@ fn later_calls_know_what_was_created() {
     assert_eq!(set["updated"], json!({"Fk1": null}));
     assert_eq!(set["notUpdated"]["#k2"]["type"], "notFound");
     assert_eq!(set["notUpdated"]["F3"]["type"], "invalidPatch");
-    assert_eq!(
-        (&set["created"], &set["destroyed"]),
-        (&Value::Null, &Value::Null)
-    );
+    assert_eq!((&set["created"], &set["destroyed"]), (&Value::Null, &Value::Null));
 
     request.as_object_mut().unwrap().remove("createdIds");
     assert_eq!(run(&request).get("createdIds"), None);
@@ -308,35 +294,17 @@ fn wrong_arguments_are_named() {
     for (arguments, expected) in [
         (json!({}), "the argument \"accountId\" is missing"),
         (json!({"accountId": 1}), "invalid argument \"accountId\""),
-        (
-            json!({"accountId": "a b"}),
-            "an id must have 1 to 255 characters",
-        ),
-        (
-            json!({"accountId": "A1", "create": []}),
-            "invalid argument \"create\"",
-        ),
-        (
-            json!({"accountId": "A1", "destroy": ["a", 2]}),
-            "invalid argument \"destroy\"",
-        ),
-        (
-            json!({"accountId": "A1", "colour": "red"}),
-            "no argument \"colour\"",
-        ),
+        (json!({"accountId": "a b"}), "an id must have 1 to 255 characters"),
+        (json!({"accountId": "A1", "create": []}), "invalid argument \"create\""),
+        (json!({"accountId": "A1", "destroy": ["a", 2]}), "invalid argument \"destroy\""),
+        (json!({"accountId": "A1", "colour": "red"}), "no argument \"colour\""),
     ] {
-        let answers = responses(
-            &ScriptedMethods::default(),
-            json!([["Foo/set", arguments, "c"]]),
-        );
+        let answers = responses(&ScriptedMethods::default(), json!([["Foo/set", arguments, "c"]]));
         assert_eq!(answers[0][1]["type"], "invalidArguments");
         let description = answers[0][1]["description"].as_str().unwrap();
         assert!(description.contains(expected), "{description}");
     }
-    assert_eq!(
-        error_type(json!([["Foo/set", {"accountId": "A2"}, "c"]])),
-        "accountNotFound"
-    );
+    assert_eq!(error_type(json!([["Foo/set", {"accountId": "A2"}, "c"]])), "accountNotFound");
     let outdated = json!([["Foo/set", {"accountId": "A1", "ifInState": "0"}, "c"]]);
     assert_eq!(error_type(outdated), "stateMismatch");
     let ids = (0..501).map(|id| id.to_string()).collect::<Vec<String>>();
@@ -345,12 +313,7 @@ fn wrong_arguments_are_named() {
     // The answer does not repeat a long text.
     let long =
         json!([["Foo/set", {"accountId": "A1", "ifInState": [], "x".repeat(5_000_000): 1}, "c"]]);
-    assert!(
-        responses(&ScriptedMethods::default(), long)
-            .to_string()
-            .len()
-            < 1000
-    );
+    assert!(responses(&ScriptedMethods::default(), long).to_string().len() < 1000);
 }
 
 #[test]
@@ -363,10 +326,7 @@ fn get_takes_each_id_once() {
         take(json!({"accountId": "A1", "ids": ["b", "a", "b"], "properties": ["name"]})).unwrap();
     assert_eq!(get.ids.as_ref().unwrap().len(), 2);
     assert!(get.wants("id") && get.wants("name") && !get.wants("size"));
-    assert_eq!(
-        take(json!({"accountId": "A1", "ids": null})).unwrap().ids,
-        None
-    );
+    assert_eq!(take(json!({"accountId": "A1", "ids": null})).unwrap().ids, None);
 }
 
 #[test]
@@ -393,17 +353,11 @@ fn queries_are_read_whole() {
     assert_eq!(query.sort[0].details["keyword"], "music");
     assert!(!query.sort[0].is_ascending && query.sort[1].is_ascending);
     let none = |_: &Id| None;
-    assert_eq!(
-        (query.start(10, none), query.start(2, none)),
-        (Ok(7), Ok(0))
-    );
+    assert_eq!((query.start(10, none), query.start(2, none)), (Ok(7), Ok(0)));
     let anchored = take(json!({"accountId": "A1", "anchor": "x", "anchorOffset": -2})).unwrap();
     assert_eq!(anchored.start(10, |_| Some(5)), Ok(3));
     assert_eq!(anchored.start(10, |_| Some(1)), Ok(0));
-    assert_eq!(
-        anchored.start(10, none).unwrap_err().kind,
-        MethodErrorType::AnchorNotFound
-    );
+    assert_eq!(anchored.start(10, none).unwrap_err().kind, MethodErrorType::AnchorNotFound);
 
     let nulls = take(json!({
         "accountId": "A1", "calculateTotal": null, "position": null, "vendorArgument": null,
@@ -422,11 +376,7 @@ fn queries_are_read_whole() {
         json!({"accountId": "A1", "limit": -1}),
         json!({"accountId": "A1", "calculateTotal": 1}),
     ] {
-        assert_eq!(
-            kind(wrong.clone()),
-            MethodErrorType::InvalidArguments,
-            "{wrong}"
-        );
+        assert_eq!(kind(wrong.clone()), MethodErrorType::InvalidArguments, "{wrong}");
     }
     let many = vec![json!({}); 1000];
     let many = json!({"accountId": "A1", "filter": {"operator": "OR", "conditions": many}});
@@ -442,12 +392,7 @@ fn whole_requests_are_refused_with_the_reason() {
     let unknown = problem(json!({"using": ["https://example.com/apis/foobar"], "methodCalls": []}));
     assert_eq!(unknown["type"], format!("{prefix}unknownCapability"));
     assert_eq!(unknown["status"], 400);
-    assert!(
-        unknown["detail"]
-            .as_str()
-            .unwrap()
-            .contains("https://example.com/apis/foobar")
-    );
+    assert!(unknown["detail"].as_str().unwrap().contains("https://example.com/apis/foobar"));
 
     for wrong in [
         json!([]),
@@ -460,11 +405,7 @@ fn whole_requests_are_refused_with_the_reason() {
         json!({"using": [], "methodCalls": [["a", {}, 1]]}),
         json!({"using": [], "methodCalls": [], "createdIds": {"a": "b c"}}),
     ] {
-        assert_eq!(
-            kind(wrong.clone()),
-            format!("{prefix}notRequest"),
-            "{wrong}"
-        );
+        assert_eq!(kind(wrong.clone()), format!("{prefix}notRequest"), "{wrong}");
     }
     // Other properties are ignored (§3.3).
     assert!(parse(&json!({"using": [], "methodCalls": [], "later": 1})).is_ok());
@@ -477,10 +418,7 @@ fn whole_requests_are_refused_with_the_reason() {
     let parse_bytes = |bytes: &[u8]| Request::parse(bytes, &Limits::default(), &CAPABILITIES);
     let deep = "{\"a\":".repeat(1_000_000);
     for wrong in ["", "{", &deep] {
-        assert!(matches!(
-            parse_bytes(wrong.as_bytes()),
-            Err(RequestError::NotJson(_))
-        ));
+        assert!(matches!(parse_bytes(wrong.as_bytes()), Err(RequestError::NotJson(_))));
     }
     let large = format!("{}{{}}", " ".repeat(10_000_000));
     let error = parse_bytes(large.as_bytes()).unwrap_err();

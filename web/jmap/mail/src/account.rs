@@ -59,11 +59,7 @@ impl MailMethods {
     }
 
     pub(crate) fn open_own(&self, id: AccountId) -> MailAccount<'_> {
-        MailAccount {
-            methods: self,
-            id,
-            guest: None,
-        }
+        MailAccount { methods: self, id, guest: None }
     }
 
     /// Opens another user's account; `None` if it shares nothing with the user.
@@ -76,11 +72,7 @@ impl MailMethods {
             return Ok(None);
         };
         let view = sharing.read_view(&*self.store, user, owner).await?;
-        Ok(view.map(|view| MailAccount {
-            methods: self,
-            id: owner,
-            guest: Some(view),
-        }))
+        Ok(view.map(|view| MailAccount { methods: self, id: owner, guest: Some(view) }))
     }
 }
 

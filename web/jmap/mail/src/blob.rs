@@ -140,10 +140,7 @@ impl MailAccount<'_> {
             let pool = self.methods.store.memory_pool();
             let owner = ResourceOwner::Account(self.uploader().0);
             let memory = pool.charge(MemoryUse::Jmap, owner, bytes.len() as u64);
-            *bytes = Bytes::from_owner(ChargedBytes {
-                bytes: bytes.clone(),
-                _memory: memory,
-            });
+            *bytes = Bytes::from_owner(ChargedBytes { bytes: bytes.clone(), _memory: memory });
         }
         Ok(blob)
     }
@@ -207,11 +204,7 @@ impl MailAccount<'_> {
     }
 
     fn blob(&self, content: BlobContent) -> Blob {
-        Blob {
-            store: Arc::clone(&self.methods.store),
-            account: self.id,
-            content,
-        }
+        Blob { store: Arc::clone(&self.methods.store), account: self.id, content }
     }
 }
 
@@ -228,12 +221,7 @@ impl Blob {
     pub fn size(&self) -> Option<u64> {
         match &self.content {
             BlobContent::Memory(bytes) => Some(bytes.len() as u64),
-            BlobContent::Stored {
-                prefix,
-                range,
-                encoding,
-                ..
-            } => {
+            BlobContent::Stored { prefix, range, encoding, .. } => {
                 let is_plain =
                     TransferDecoder::new(encoding).is_ok_and(|decoder| decoder.is_identity());
                 is_plain.then_some(prefix.len() as u64 + range.len() as u64)
@@ -257,19 +245,12 @@ impl Blob {
     /// Streams the bytes on demand, in pieces of at most a chunk. Pieces from a remote node are
     /// fetched several at a time.
     pub fn into_stream(self) -> BoxStream<'static, Result<Bytes, StoreError>> {
-        let Blob {
-            store,
-            account,
-            content,
-        } = self;
+        let Blob { store, account, content } = self;
         let (prefix, hash, range, encoding) = match content {
             BlobContent::Memory(bytes) => return stream::iter([Ok(bytes)]).boxed(),
-            BlobContent::Stored {
-                prefix,
-                hash,
-                range,
-                encoding,
-            } => (prefix, hash, range, encoding),
+            BlobContent::Stored { prefix, hash, range, encoding } => {
+                (prefix, hash, range, encoding)
+            }
         };
         let decoder =
             TransferDecoder::new(&encoding).unwrap_or_else(|_| TransferDecoder::identity());
@@ -287,9 +268,7 @@ impl Blob {
                     decoder.finish(&mut decoded);
                     return Ok(Some((Bytes::from(decoded), (range, None))));
                 }
-                let mut piece = read_ahead
-                    .read(&*store, account, hash, range.clone())
-                    .await?;
+                let mut piece = read_ahead.read(&*store, account, hash, range.clone()).await?;
                 if piece.is_empty() {
                     let text = format!("body {hash} is shorter than its recorded size");
                     return Err(StoreError::Internal(text));

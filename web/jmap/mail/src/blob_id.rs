@@ -30,10 +30,7 @@ pub struct BlobId {
 impl BlobId {
     /// Id of a whole message.
     pub fn message(message: MessageId) -> BlobId {
-        BlobId {
-            source: BlobSource::Message(message),
-            parts: Vec::new(),
-        }
+        BlobId { source: BlobSource::Message(message), parts: Vec::new() }
     }
 
     /// Parses a blob id; `None` if it is malformed.

@@ -25,11 +25,7 @@ pub(crate) type Changes = std::collections::BTreeMap<u64, ChangeKind>;
 
 /// Joins the lists of created, updated and destroyed objects.
 pub(crate) fn join_changes<T>(lists: [&[T]; 3], number: impl Fn(&T) -> u64) -> Changes {
-    let kinds = [
-        ChangeKind::Created,
-        ChangeKind::Updated,
-        ChangeKind::Destroyed,
-    ];
+    let kinds = [ChangeKind::Created, ChangeKind::Updated, ChangeKind::Destroyed];
     let mut changes = Changes::new();
     for (list, kind) in lists.into_iter().zip(kinds) {
         changes.extend(list.iter().map(|object| (number(object), kind)));

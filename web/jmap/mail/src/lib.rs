@@ -98,10 +98,7 @@ impl MailMethods {
     /// Trains the spam filter from users' actions on their mail.
     #[must_use]
     pub fn with_trainer(self, trainer: JunkTrainer) -> MailMethods {
-        MailMethods {
-            trainer: Some(trainer),
-            ..self
-        }
+        MailMethods { trainer: Some(trainer), ..self }
     }
 
     /// Lets users share mailboxes, and access the mailboxes that are shared with them.
@@ -111,10 +108,7 @@ impl MailMethods {
         directory: Arc<dyn AccountDirectory>,
         tables: Arc<dyn SharedTables>,
     ) -> MailMethods {
-        MailMethods {
-            sharing: Some(Sharing::new(directory, tables)),
-            ..self
-        }
+        MailMethods { sharing: Some(Sharing::new(directory, tables)), ..self }
     }
 
     /// Properties of the capability for each account, in the session object (RFC 8621 §1.3.1).
@@ -154,10 +148,7 @@ impl MailMethods {
     ) -> Result<Vec<Invocation>, MethodError> {
         let required = self.store.require(Feature::Emails).await;
         if let Err(disabled) = required.map_err(store_error)? {
-            return Err(MethodError::new(
-                MethodErrorType::ServerUnavailable,
-                disabled,
-            ));
+            return Err(MethodError::new(MethodErrorType::ServerUnavailable, disabled));
         }
         let arguments = Arguments::new(call.arguments);
         match &*call.name {

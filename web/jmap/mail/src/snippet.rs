@@ -84,12 +84,8 @@ struct SnippetBuilder {
 }
 
 /// Fields that snippets report, in the order of preference for the preview.
-const REPORTED_FIELDS: [Field; 4] = [
-    Field::Subject,
-    Field::Body,
-    Field::Attachment,
-    Field::FileName,
-];
+const REPORTED_FIELDS: [Field; 4] =
+    [Field::Subject, Field::Body, Field::Attachment, Field::FileName];
 
 /// Runs `SearchSnippet/get`.
 pub(crate) async fn get(
@@ -113,22 +109,16 @@ pub(crate) async fn get(
     }
     let builder = Arc::new(SnippetBuilder {
         words: words.iter().map(KeywordMatcher::new).collect(),
-        needs_body: words
-            .iter()
-            .any(|word| word.fields.intersects(Fields::BODY)),
+        needs_body: words.iter().any(|word| word.fields.intersects(Fields::BODY)),
         with_matches,
     });
-    let wanted: Vec<MessageId> = ids
-        .iter()
-        .filter_map(|id| MessageId::parse(id.as_str()))
-        .collect();
+    let wanted: Vec<MessageId> =
+        ids.iter().filter_map(|id| MessageId::parse(id.as_str())).collect();
     let mut list = Vec::with_capacity(wanted.len());
     for page in wanted.chunks(DETAIL_PAGE) {
         let emails = account.emails(page.to_vec(), true).await;
         let emails = emails.map_err(store_error)?.ok_or_else(unknown_account)?;
-        let visible = emails
-            .into_iter()
-            .filter(|email| visible_copies(email).next().is_some());
+        let visible = emails.into_iter().filter(|email| visible_copies(email).next().is_some());
         let snippets =
             visible.map(|email| snippet(methods, account.id, email, Arc::clone(&builder)));
         let snippets = stream::iter(snippets).buffered(IN_FLIGHT_MAX);
@@ -136,11 +126,7 @@ pub(crate) async fn get(
         list.extend(snippets);
     }
     let found: HashSet<&Id> = list.iter().map(|snippet| &snippet.email_id).collect();
-    let not_found: Vec<Id> = ids
-        .iter()
-        .filter(|id| !found.contains(id))
-        .cloned()
-        .collect();
+    let not_found: Vec<Id> = ids.iter().filter(|id| !found.contains(id)).cloned().collect();
     let response = SnippetResponse {
         account_id: query.account_id,
         list,
@@ -210,11 +196,9 @@ impl SnippetBuilder {
         structure: &BodyPart,
     ) -> SearchSnippet {
         let (mut snippet, mut details) = (self.empty(message), MatchDetails::default());
-        let passages = REPORTED_FIELDS.into_iter().flat_map(|field| {
-            text.passages
-                .iter()
-                .filter(move |passage| passage.field == field)
-        });
+        let passages = REPORTED_FIELDS
+            .into_iter()
+            .flat_map(|field| text.passages.iter().filter(move |passage| passage.field == field));
         for passage in passages {
             if snippet.preview.is_some() && !self.with_matches {
                 break;
@@ -246,10 +230,7 @@ impl SnippetBuilder {
 
 impl MatchDetails {
     fn add_matches(&mut self, text: &str, places: Vec<Range<usize>>) {
-        for place in places
-            .into_iter()
-            .filter(|place| place.len() <= MATCH_BYTES_MAX)
-        {
+        for place in places.into_iter().filter(|place| place.len() <= MATCH_BYTES_MAX) {
             let words: Vec<&str> = text[place].split_whitespace().collect();
             let written = words.join(" ");
             if self.matches.len() < MATCHES_MAX && !self.matches.contains(&written) {

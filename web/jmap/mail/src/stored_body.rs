@@ -19,8 +19,6 @@ pub async fn read_range(
     // The body is at least as long as the range's end.
     read_ahead.plan(hash, range.end, range.clone());
     let mut bytes = Vec::new();
-    read_ahead
-        .read_into(store, account, hash, range, &mut bytes)
-        .await?;
+    read_ahead.read_into(store, account, hash, range, &mut bytes).await?;
     Ok(bytes)
 }

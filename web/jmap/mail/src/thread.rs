@@ -30,24 +30,13 @@ pub(crate) async fn get(
         let text = "too many threads to return them all: specify their ids";
         return Err(MethodError::new(MethodErrorType::RequestTooLarge, text));
     };
-    let wanted: Vec<ThreadId> = ids
-        .iter()
-        .filter_map(|id| ThreadId::parse(id.as_str()))
-        .collect();
-    let threads = store
-        .threads(account.id, wanted)
-        .await
-        .map_err(store_error)?;
+    let wanted: Vec<ThreadId> = ids.iter().filter_map(|id| ThreadId::parse(id.as_str())).collect();
+    let threads = store.threads(account.id, wanted).await.map_err(store_error)?;
     let threads = threads.ok_or_else(unknown_account)?;
     // Emails that are marked as deleted do not exist for JMAP.
-    let emails: Vec<MessageId> = threads
-        .iter()
-        .flat_map(|(_, emails)| emails.clone())
-        .collect();
+    let emails: Vec<MessageId> = threads.iter().flat_map(|(_, emails)| emails.clone()).collect();
     let emails = account.read_emails(emails).await?;
-    let visible = emails
-        .iter()
-        .filter(|email| visible_copies(email).next().is_some());
+    let visible = emails.iter().filter(|email| visible_copies(email).next().is_some());
     let visible: HashSet<MessageId> = visible.map(|email| email.message).collect();
     let (mut list, mut found) = (Vec::new(), HashSet::new());
     for (thread, mut emails) in threads {
@@ -65,16 +54,7 @@ pub(crate) async fn get(
         list.push(object);
         found.insert(id);
     }
-    let not_found = ids
-        .iter()
-        .filter(|id| !found.contains(*id))
-        .cloned()
-        .collect();
-    let response = GetResponse {
-        account_id: get.account_id,
-        state,
-        list,
-        not_found,
-    };
+    let not_found = ids.iter().filter(|id| !found.contains(*id)).cloned().collect();
+    let response = GetResponse { account_id: get.account_id, state, list, not_found };
     Ok(vec![Invocation::reply("Thread/get", &response)])
 }

@@ -24,11 +24,8 @@ pub(crate) fn get_fixed(
     if properties.is_empty() {
         return None;
     }
-    let arguments = [
-        ("accountId", json!(account_id)),
-        ("ids", json!([id])),
-        ("properties", json!(properties)),
-    ];
+    let arguments =
+        [("accountId", json!(account_id)), ("ids", json!([id])), ("properties", json!(properties))];
     let arguments = arguments.map(|(name, value)| (name.to_owned(), value));
     Some(Arguments::new(Map::from_iter(arguments)))
 }
@@ -40,9 +37,7 @@ pub(crate) fn remove_unchanged(
     settable: &[&str],
     answers: &[Invocation],
 ) {
-    let list = answers
-        .first()
-        .and_then(|answer| answer.arguments.get("list"));
+    let list = answers.first().and_then(|answer| answer.arguments.get("list"));
     let Some(object) = list.and_then(|list| list.get(0)) else {
         return;
     };

@@ -110,10 +110,7 @@ impl Condition {
             text.words.iter().all(occurs)
         };
         let is_named = |text: &SearchText| {
-            let found = text
-                .address
-                .as_ref()
-                .and_then(|of| resolved.addresses.get(of));
+            let found = text.address.as_ref().and_then(|of| resolved.addresses.get(of));
             found.is_some() && found == principal.account.as_ref()
         };
         let owns_any = |ids: &Vec<String>| {

@@ -46,12 +46,8 @@ impl PrincipalMethods {
                 None => not_found.push(id),
             }
         }
-        let response = GetResponse {
-            account_id: get.account_id,
-            state: view.state,
-            list,
-            not_found,
-        };
+        let response =
+            GetResponse { account_id: get.account_id, state: view.state, list, not_found };
         Ok(Invocation::reply("Principal/get", &response))
     }
 

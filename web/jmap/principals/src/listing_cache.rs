@@ -114,9 +114,7 @@ impl Slot {
 
     fn weight(&self) -> u32 {
         let current = self.current.lock();
-        let listed = current
-            .as_ref()
-            .map_or(0, |(listing, _)| listing.principals.len());
+        let listed = current.as_ref().map_or(0, |(listing, _)| listing.principals.len());
         u32::try_from(listed + 1).unwrap_or(u32::MAX)
     }
 }

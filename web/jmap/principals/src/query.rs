@@ -60,9 +60,7 @@ impl PrincipalMethods {
         // As many as one `Principal/get` accepts.
         let limit_max = context.limits.max_objects_in_get as u64;
         let asked = query.limit.filter(|limit| *limit <= limit_max);
-        let page = found[start..]
-            .iter()
-            .take(asked.unwrap_or(limit_max) as usize);
+        let page = found[start..].iter().take(asked.unwrap_or(limit_max) as usize);
         let response = QueryResponse {
             account_id: query.account_id.clone(),
             query_state: search.state.clone(),
@@ -214,7 +212,5 @@ fn compare(sort: &[SortKey], one: &Principal, other: &Principal) -> Ordering {
         true => text(one).cmp(text(other)),
         false => text(other).cmp(text(one)),
     });
-    orders
-        .find(|order| order.is_ne())
-        .unwrap_or(Ordering::Equal)
+    orders.find(|order| order.is_ne()).unwrap_or(Ordering::Equal)
 }

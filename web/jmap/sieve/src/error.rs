@@ -96,12 +96,12 @@ fn explained(error: SetError, problem: &SettingProblem) -> SetError {
         SettingProblem::ForwardingDisabled => RefusalReason::ForwardingDisabled,
         SettingProblem::RemoteTarget(_) => RefusalReason::RemoteForwardingDisabled,
         SettingProblem::OwnAddress(_) => RefusalReason::OwnAddress,
-        SettingProblem::UnknownTarget(target) => RefusalReason::UnknownAddress {
-            address: target.to_string(),
-        },
-        SettingProblem::IncompleteDomain(target) => RefusalReason::IncompleteDomain {
-            address: target.to_string(),
-        },
+        SettingProblem::UnknownTarget(target) => {
+            RefusalReason::UnknownAddress { address: target.to_string() }
+        }
+        SettingProblem::IncompleteDomain(target) => {
+            RefusalReason::IncompleteDomain { address: target.to_string() }
+        }
         SettingProblem::Limit(_) => RefusalReason::LimitReached,
         SettingProblem::Dates(_) => return error,
     };

@@ -30,10 +30,7 @@ impl Properties {
         self.0.retain(|_, value| !value.is_null());
         match self.0.is_empty() {
             true => Ok(()),
-            false => Err(SetError::invalid_properties(
-                self.0.keys(),
-                "unknown property",
-            )),
+            false => Err(SetError::invalid_properties(self.0.keys(), "unknown property")),
         }
     }
 }

@@ -69,9 +69,7 @@ pub(crate) async fn set(
                 context.record_created(creation, id);
             }
             Err(failure) => {
-                response
-                    .not_created
-                    .insert(creation, failure.into_set_error()?);
+                response.not_created.insert(creation, failure.into_set_error()?);
             }
         }
     }
@@ -82,9 +80,7 @@ pub(crate) async fn set(
                 response.updated.insert(id, None);
             }
             Err(failure) => {
-                response
-                    .not_updated
-                    .insert(reference, failure.into_set_error()?);
+                response.not_updated.insert(reference, failure.into_set_error()?);
             }
         }
     }
@@ -93,9 +89,7 @@ pub(crate) async fn set(
         match searches.destroy(id).await {
             Ok(id) => response.destroyed.push(id),
             Err(failure) => {
-                response
-                    .not_destroyed
-                    .insert(reference, failure.into_set_error()?);
+                response.not_destroyed.insert(reference, failure.into_set_error()?);
             }
         }
     }
@@ -115,9 +109,7 @@ impl<'a> SavedSearches<'a> {
         services: &'a SieveServices,
         account: AccountId,
     ) -> Result<SavedSearches<'a>, MethodError> {
-        let annotations = services
-            .mailstore
-            .annotations(account, Some(SERVER_MAILBOX_ID), true);
+        let annotations = services.mailstore.annotations(account, Some(SERVER_MAILBOX_ID), true);
         let annotations = annotations.await.map_err(store_error)?;
         let annotations = annotations.ok_or(MethodErrorType::AccountNotFound)?;
         // An IMAP client may have written anything here.
@@ -128,18 +120,11 @@ impl<'a> SavedSearches<'a> {
             Some((id, object))
         });
         let all = valid.collect();
-        Ok(SavedSearches {
-            services,
-            account,
-            all,
-        })
+        Ok(SavedSearches { services, account, all })
     }
 
     fn objects(&self) -> Vec<(Id, Value)> {
-        self.all
-            .iter()
-            .map(|(id, object)| (id.clone(), json!(object)))
-            .collect()
+        self.all.iter().map(|(id, object)| (id.clone(), json!(object))).collect()
     }
 
     async fn save(&mut self, id: &Id, object: Object) -> Result<(), Failure> {
@@ -176,9 +161,7 @@ impl<'a> SavedSearches<'a> {
         let annotate = account_operation::annotate(SERVER_MAILBOX_ID, updates);
         let store = &self.services.mailstore;
         let mut sequence = store.open_operation_sequence().await?;
-        let written = store
-            .write_account(&mut sequence, self.account, annotate)
-            .await?;
+        let written = store.write_account(&mut sequence, self.account, annotate).await?;
         match written {
             Ok(_) => Ok(()),
             Err(refusal @ CommandRefusal::TooManyAnnotations) => Err(limit_error(refusal).into()),

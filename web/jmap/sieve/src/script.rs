@@ -84,11 +84,7 @@ pub(crate) async fn validate(
     arguments.finish()?;
     let account = own_account(context, &account_id)?;
     let checked = match read_text(services, account, &blob, context).await {
-        Ok(text) => services
-            .sieve
-            .check(account, &text)
-            .await
-            .map_err(Failure::from),
+        Ok(text) => services.sieve.check(account, &text).await.map_err(Failure::from),
         Err(failure) => Err(failure),
     };
     let error = checked.err().map(Failure::into_set_error).transpose()?;

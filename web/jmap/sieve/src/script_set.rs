@@ -63,11 +63,7 @@ pub(crate) async fn set(
         state,
         required_state: set.if_in_state.is_some().then_some(state),
         has_changed: false,
-        response: SetResponse::new(
-            set.account_id.clone(),
-            Some(state.to_string()),
-            String::new(),
-        ),
+        response: SetResponse::new(set.account_id.clone(), Some(state.to_string()), String::new()),
     };
     match setter.run(set, activation, context).await {
         Ok(()) => {}
@@ -154,10 +150,7 @@ impl ScriptSetter<'_> {
         let mut created = Map::new();
         created.insert("id".to_owned(), json!(script_id(script)));
         created.insert("blobId".to_owned(), json!(blob_id_with_text(script, &text)));
-        created.insert(
-            "isActive".to_owned(),
-            json!(self.before.sieve.active == Some(script)),
-        );
+        created.insert("isActive".to_owned(), json!(self.before.sieve.active == Some(script)));
         if given_name.is_none() {
             created.insert("name".to_owned(), json!(name));
         }
@@ -178,15 +171,9 @@ impl ScriptSetter<'_> {
         let by_name = ScriptRef::Name(name.to_owned());
         if self.before.sieve.script(&by_name).is_none() {
             let expires = Some(Timestamp::now().saturating_add(ATTEMPT_RETENTION));
-            ATTEMPTS
-                .put(&key, &Vec::new(), expires)
-                .apply(&**tables)
-                .await?;
+            ATTEMPTS.put(&key, &Vec::new(), expires).apply(&**tables).await?;
         }
-        let existing = match sieve
-            .create(self.account, name, text, self.required_state)
-            .await
-        {
+        let existing = match sieve.create(self.account, name, text, self.required_state).await {
             Ok(saved) => {
                 self.record(saved.changed);
                 return Ok(saved.id);
@@ -279,15 +266,10 @@ impl ScriptSetter<'_> {
         context: &CallContext,
     ) -> Result<(), SieveError> {
         let sieve = &self.services.sieve;
-        let reference = activation
-            .script
-            .and_then(|text| IdReference::parse(&text).ok());
+        let reference = activation.script.and_then(|text| IdReference::parse(&text).ok());
         if let Some(script) = reference.and_then(|reference| resolve(&reference, context)) {
             let wanted = Some(ScriptRef::Id(script));
-            match sieve
-                .activate(self.account, wanted, self.required_state)
-                .await
-            {
+            match sieve.activate(self.account, wanted, self.required_state).await {
                 Ok(changed) => {
                     self.record(changed);
                     if let Some(previous) = self.before.sieve.active {
@@ -301,9 +283,7 @@ impl ScriptSetter<'_> {
             }
         }
         if activation.deactivates {
-            let changed = sieve
-                .activate(self.account, None, self.required_state)
-                .await?;
+            let changed = sieve.activate(self.account, None, self.required_state).await?;
             self.record(changed);
             if let Some(previous) = changed.script {
                 self.report_active(previous, false);
@@ -318,12 +298,7 @@ impl ScriptSetter<'_> {
         let mut created = self.response.created.values_mut();
         let properties = match created.find(|object| object["id"] == id.as_str()) {
             Some(properties) => properties,
-            None => self
-                .response
-                .updated
-                .entry(id)
-                .or_default()
-                .get_or_insert_default(),
+            None => self.response.updated.entry(id).or_default().get_or_insert_default(),
         };
         properties.insert("isActive".to_owned(), json!(is_active));
     }

@@ -87,24 +87,18 @@ async fn try_set<S: Setting>(
     let mut response = SetResponse::new(set.account_id.clone(), Some(old_state.clone()), old_state);
     let singleton = IdReference::Id(singleton_id());
     for creation in set.create.keys() {
-        response
-            .not_created
-            .insert(creation.clone(), SetErrorType::Singleton.into());
+        response.not_created.insert(creation.clone(), SetErrorType::Singleton.into());
     }
     for reference in &set.destroy {
         let kind = match *reference == singleton {
             true => SetErrorType::Singleton,
             false => SetErrorType::NotFound,
         };
-        response
-            .not_destroyed
-            .insert(reference.clone(), kind.into());
+        response.not_destroyed.insert(reference.clone(), kind.into());
     }
     for reference in set.update.keys() {
         if *reference != singleton {
-            response
-                .not_updated
-                .insert(reference.clone(), SetErrorType::NotFound.into());
+            response.not_updated.insert(reference.clone(), SetErrorType::NotFound.into());
         }
     }
     let Some(patch) = set.update.get(&singleton) else {
@@ -123,9 +117,7 @@ async fn try_set<S: Setting>(
             response.updated.insert(singleton_id(), different);
         }
         Err(failure) => {
-            response
-                .not_updated
-                .insert(singleton, failure.into_set_error()?);
+            response.not_updated.insert(singleton, failure.into_set_error()?);
         }
     }
     Ok(response)

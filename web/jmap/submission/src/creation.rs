@@ -61,10 +61,7 @@ impl SubmissionMethods {
             ));
         }
         let fence = Arc::new(AttemptFence::new(Arc::clone(&self.tables), &key));
-        let error = match self
-            .send(context, (key, &id, &fence), object, user, identities)
-            .await
-        {
+        let error = match self.send(context, (key, &id, &fence), object, user, identities).await {
             Ok((email, created)) => {
                 fence.mark_stored().await;
                 return Ok((id, email, created));
@@ -117,17 +114,13 @@ impl SubmissionMethods {
         let email_id = email_id.ok_or_else(|| unknown("emailId"))?;
         let account = user.record.id;
         context.budget.spend(0)?;
-        let email = self
-            .email(account, &email_id)
-            .await
-            .map_err(store_set_error)?;
+        let email = self.email(account, &email_id).await.map_err(store_set_error)?;
         let (email, message, _memory) = email.ok_or_else(|| unknown("emailId"))?;
         context.budget.spend(message.len())?;
 
         let now = Timestamp::now();
-        let envelope = new
-            .envelope
-            .unwrap_or_else(|| Envelope::from_header(&message, &identity.email));
+        let envelope =
+            new.envelope.unwrap_or_else(|| Envelope::from_header(&message, &identity.email));
         let smtp = envelope.to_smtp(now)?;
         let send_at = smtp.release_at.unwrap_or(now);
         let properties = json!({
@@ -185,13 +178,8 @@ impl SubmissionMethods {
             return Ok(None);
         };
         // The SMTP session waits for the pool while this copy exists.
-        let (pool, owner) = (
-            self.mailstore.memory_pool(),
-            ResourceOwner::Account(account.0),
-        );
-        let memory = pool
-            .stage(MemoryUse::Jmap, owner, detail.body_size.into())
-            .await?;
+        let (pool, owner) = (self.mailstore.memory_pool(), ResourceOwner::Account(account.0));
+        let memory = pool.stage(MemoryUse::Jmap, owner, detail.body_size.into()).await?;
         let text = read_range(&*self.mailstore, account, detail.hash, 0..detail.body_size).await?;
         Ok(Some((email, text.into(), memory)))
     }

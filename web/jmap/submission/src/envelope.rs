@@ -51,11 +51,7 @@ pub(crate) struct SmtpEnvelope {
 impl Envelope {
     /// Derives an envelope from the identity's address and the recipients in the header.
     pub(crate) fn from_header(message: &[u8], identity_email: &str) -> Envelope {
-        let address = |email: String| EnvelopeAddress {
-            email,
-            parameters: None,
-            _name: None,
-        };
+        let address = |email: String| EnvelopeAddress { email, parameters: None, _name: None };
         let mut emails: Vec<String> = Vec::new();
         for field in mailrook_mime::parse_header_fields(message) {
             if ["To", "Cc", "Bcc"].iter().any(|name| field.has_name(name)) {
@@ -115,11 +111,7 @@ impl Envelope {
             return Err(error.with("invalidRecipients", json!(invalid)));
         }
         let (parameters, release_at) = self.mail_from.sender_parameters(now)?;
-        Ok(SmtpEnvelope {
-            sender: (sender, parameters),
-            recipients,
-            release_at,
-        })
+        Ok(SmtpEnvelope { sender: (sender, parameters), recipients, release_at })
     }
 }
 
@@ -177,21 +169,14 @@ impl EnvelopeAddress {
     /// Parameters of RCPT.
     fn recipient_parameters(&self) -> Result<Vec<String>, SetError> {
         let parameters = self.parameters().map(|(name, value)| match name.as_str() {
-            "NOTIFY"
-                if value
-                    .bytes()
-                    .all(|byte| byte.is_ascii_alphabetic() || byte == b',') =>
-            {
+            "NOTIFY" if value.bytes().all(|byte| byte.is_ascii_alphabetic() || byte == b',') => {
                 Ok(format!("NOTIFY={value}"))
             }
             "ORCPT" => match value.split_once(';') {
                 Some((kind, address)) if kind.bytes().all(|byte| byte.is_ascii_alphanumeric()) => {
                     Ok(format!("ORCPT={kind};{}", encode_xtext(address)))
                 }
-                _ => Err(wrong_parameter(
-                    &name,
-                    "expected a type, \";\" and an address",
-                )),
+                _ => Err(wrong_parameter(&name, "expected a type, \";\" and an address")),
             },
             _ => Err(wrong_parameter(&name, "not supported with this value")),
         });
@@ -209,10 +194,7 @@ fn header_address(address: &HeaderAddress) -> Option<Address> {
     let host = std::str::from_utf8(address.host.as_deref()?).ok()?;
     let quoted = || format!("\"{}\"", local.replace('\\', "\\\\").replace('"', "\\\""));
     let local = LocalPart::parse(local).or_else(|_| LocalPart::parse(&quoted()));
-    Some(Address {
-        local: local.ok()?,
-        domain: Domain::parse(host).ok()?,
-    })
+    Some(Address { local: local.ok()?, domain: Domain::parse(host).ok()? })
 }
 
 #[cfg(test)]
@@ -241,10 +223,7 @@ mod tests {
         }))
         .unwrap();
         assert_eq!(smtp.sender.1, ["ENVID=a+20b+2B", "RET=HDRS"]);
-        assert_eq!(
-            smtp.recipients[0].1,
-            ["NOTIFY=SUCCESS,DELAY", "ORCPT=rfc822;x+3Dy@a.test"]
-        );
+        assert_eq!(smtp.recipients[0].1, ["NOTIFY=SUCCESS,DELAY", "ORCPT=rfc822;x+3Dy@a.test"]);
         assert_eq!(smtp.release_at, Some(Timestamp(60_000)));
     }
 
@@ -253,15 +232,9 @@ mod tests {
         let to = json!([{"email": "a@a.test"}]);
         let from = |parameters| json!({"email": "u@a.test", "parameters": parameters});
         let with = |from, to| envelope(json!({"mailFrom": from, "rcptTo": to}));
-        assert_eq!(
-            with(from(json!(null)), json!([])),
-            Err(SetErrorType::NoRecipients)
-        );
+        assert_eq!(with(from(json!(null)), json!([])), Err(SetErrorType::NoRecipients));
         let invalid = json!([{"email": "a@a.test"}, {"email": "x\r\nDATA"}]);
-        assert_eq!(
-            with(from(json!(null)), invalid),
-            Err(SetErrorType::InvalidRecipients)
-        );
+        assert_eq!(with(from(json!(null)), invalid), Err(SetErrorType::InvalidRecipients));
         for wrong in [
             json!({"HOLDFOR": "99999999"}),
             json!({"HOLDFOR": "soon"}),
@@ -269,10 +242,7 @@ mod tests {
             json!({"AUTH": "x"}),
             json!({"RET": "HDRS\r\nRSET"}),
         ] {
-            assert_eq!(
-                with(from(wrong), to.clone()),
-                Err(SetErrorType::InvalidProperties)
-            );
+            assert_eq!(with(from(wrong), to.clone()), Err(SetErrorType::InvalidProperties));
         }
     }
 }

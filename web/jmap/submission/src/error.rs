@@ -39,9 +39,9 @@ pub(crate) fn refusal_error(
         }
     };
     match sole_recipient {
-        Some(recipient) if is_mailbox_full => error.with_reason(RefusalReason::RecipientFull {
-            address: recipient.to_string(),
-        }),
+        Some(recipient) if is_mailbox_full => {
+            error.with_reason(RefusalReason::RecipientFull { address: recipient.to_string() })
+        }
         _ => error,
     }
 }

@@ -152,12 +152,7 @@ mod tests {
 
     #[test]
     fn stored_states_stay_readable() {
-        for (byte, state) in [
-            (0, Storing),
-            (1, StoringConcurrently),
-            (2, Stored),
-            (3, Refused),
-        ] {
+        for (byte, state) in [(0, Storing), (1, StoringConcurrently), (2, Stored), (3, Refused)] {
             assert_eq!(STATES.decode(Some(&[byte])).unwrap(), Some(state));
         }
     }

@@ -131,10 +131,7 @@ impl HeldSubmissions<'_> {
         held: HeldSubmission,
     ) -> Result<(), StoreError> {
         let expected = Some(HELD.encode(&held));
-        let canceled = HeldSubmission {
-            is_canceled: true,
-            ..held
-        };
+        let canceled = HeldSubmission { is_canceled: true, ..held };
         let put = HELD.compare_and_put(&self.key(id), expected, &canceled, canceled.expires());
         put.apply(self.tables).await.map(drop)
     }

@@ -34,11 +34,7 @@ impl<'q> HeldJobs<'q> {
                 body = Some((shard, own.hash, own.size));
             }
         }
-        Ok(HeldJobs {
-            queue,
-            by_shard,
-            body,
-        })
+        Ok(HeldJobs { queue, by_shard, body })
     }
 
     /// Atomically cancels all queue jobs of the submission. Returns false if none was canceled.

@@ -74,14 +74,7 @@ impl Identity {
         object.retain(|name, value| !value.is_null() && name != "id" && name != "mayDelete");
         serde_json::from_value(Value::Object(object)).map_err(|error| {
             let text = error.to_string();
-            let names = [
-                "email",
-                "name",
-                "replyTo",
-                "bcc",
-                "textSignature",
-                "htmlSignature",
-            ];
+            let names = ["email", "name", "replyTo", "bcc", "textSignature", "htmlSignature"];
             let named = names.into_iter().filter(|name| text.contains(*name));
             SetError::invalid_properties(named, text.clone())
         })
@@ -99,8 +92,7 @@ impl Identity {
     /// Applies a team's profile. Until there is one, members keep what they have set themselves.
     fn apply_team(&mut self, team: &Team) {
         if let Some(profile) = &team.profile {
-            self.name
-                .clone_from(profile.name.as_ref().unwrap_or(&team.display_name));
+            self.name.clone_from(profile.name.as_ref().unwrap_or(&team.display_name));
             self.text_signature.clone_from(&profile.text_signature);
             self.html_signature.clone_from(&profile.html_signature);
         } else if self.name.is_empty() {
@@ -138,8 +130,7 @@ impl Identities {
 
     fn add_team(&mut self, team: Team) {
         for address in &team.addresses {
-            self.team_by_id
-                .insert(Identities::id_of(address), self.teams.len());
+            self.team_by_id.insert(Identities::id_of(address), self.teams.len());
         }
         self.teams.push(team);
     }
@@ -154,9 +145,7 @@ impl Identities {
     }
 
     fn is_given(&self, id: &Id) -> bool {
-        self.senders
-            .iter()
-            .any(|sender| Identities::id_of(sender) == *id)
+        self.senders.iter().any(|sender| Identities::id_of(sender) == *id)
     }
 
     fn may_send(&self, email: &str) -> bool {
@@ -262,15 +251,10 @@ impl Identities {
         PatchObject::parse(patch)?.apply(&mut object)?;
         // Server-set properties may be sent back unchanged.
         let fixed = ["id", "mayDelete", "email"];
-        let changed = fixed
-            .into_iter()
-            .filter(|name| object.get(*name) != before.get(name));
+        let changed = fixed.into_iter().filter(|name| object.get(*name) != before.get(name));
         let changed: Vec<&str> = changed.collect();
         if !changed.is_empty() {
-            return Err(SetError::invalid_properties(
-                changed,
-                "these properties are immutable",
-            ));
+            return Err(SetError::invalid_properties(changed, "these properties are immutable"));
         }
         Identity::parse(object)
     }
@@ -293,14 +277,11 @@ impl SubmissionMethods {
         senders: &[Address],
         default_name: DefaultName,
     ) -> Result<Identities, MethodError> {
-        let annotations = self
-            .mailstore
-            .annotations(account, Some(SERVER_MAILBOX_ID), true);
+        let annotations = self.mailstore.annotations(account, Some(SERVER_MAILBOX_ID), true);
         let annotations = annotations.await.map_err(store_error)?;
         let annotations = annotations.ok_or(MethodErrorType::AccountNotFound)?;
-        let stored = annotations
-            .iter()
-            .find(|annotation| annotation.entry == IDENTITIES_ANNOTATION);
+        let stored =
+            annotations.iter().find(|annotation| annotation.entry == IDENTITIES_ANNOTATION);
         // An IMAP client may have overwritten the annotation. In that case, use the default
         // identities.
         let stored = stored.and_then(|annotation| parse_stored(&annotation.value, &default_name));
@@ -318,9 +299,8 @@ impl SubmissionMethods {
         // The user may have lost the right to send from an address.
         let all = std::mem::take(&mut identities.all);
         let usable = all.into_iter();
-        identities.all = usable
-            .filter(|(_, identity)| identities.may_send(&identity.email))
-            .collect();
+        identities.all =
+            usable.filter(|(_, identity)| identities.may_send(&identity.email)).collect();
         Ok(identities)
     }
 
@@ -346,16 +326,10 @@ impl SubmissionMethods {
         entry: &str,
         value: Vec<u8>,
     ) -> Result<Result<(), CommandRefusal>, StoreError> {
-        let update = AnnotationUpdate {
-            entry: entry.to_owned(),
-            value: Some(value),
-        };
+        let update = AnnotationUpdate { entry: entry.to_owned(), value: Some(value) };
         let annotate = account_operation::annotate(SERVER_MAILBOX_ID, vec![update]);
         let mut sequence = self.mailstore.open_operation_sequence().await?;
-        let written = self
-            .mailstore
-            .write_account(&mut sequence, account, annotate)
-            .await?;
+        let written = self.mailstore.write_account(&mut sequence, account, annotate).await?;
         Ok(written.map(drop))
     }
 

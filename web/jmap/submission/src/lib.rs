@@ -94,11 +94,7 @@ pub fn submission_account_properties() -> Value {
 impl SubmissionMethods {
     /// Account with the addresses that the user may send from.
     async fn sender(&self, account: AccountId) -> Result<Box<LoginAccount>, MethodError> {
-        let record = self
-            .directory
-            .account_by_id(account)
-            .await
-            .map_err(store_error)?;
+        let record = self.directory.account_by_id(account).await.map_err(store_error)?;
         let record = record.ok_or(MethodErrorType::AccountNotFound)?;
         let found = self.directory.login_account(&record.address.to_string());
         let found = found.await.map_err(store_error)?;

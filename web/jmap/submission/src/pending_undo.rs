@@ -49,11 +49,7 @@ pub async fn complete_interrupted_undos(
         let Some((account, id)) = parse_key(&key) else {
             continue;
         };
-        let records = HeldSubmissions {
-            tables,
-            queue,
-            account,
-        };
+        let records = HeldSubmissions { tables, queue, account };
         result = records.complete_undo(&id).await.and(result);
     }
     result

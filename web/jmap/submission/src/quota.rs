@@ -30,9 +30,7 @@ impl ObjectCondition for QuotaCondition {
 
     fn holds(&self, quota: &Value) -> bool {
         let is = |property: &str, wanted: &Option<String>| {
-            wanted
-                .as_ref()
-                .is_none_or(|wanted| quota[property] == *wanted)
+            wanted.as_ref().is_none_or(|wanted| quota[property] == *wanted)
         };
         let contains = |wanted: &String| {
             let name = quota["name"].as_str().unwrap_or_default();
@@ -69,13 +67,7 @@ impl SubmissionMethods {
         };
         let (limit, bytes) = (usage.limit, usage.storage_bytes);
         let storage = quota("storage", "octets", "Storage", bytes, limit.storage_bytes);
-        let messages = quota(
-            "messages",
-            "count",
-            "Messages",
-            usage.messages,
-            limit.messages,
-        );
+        let messages = quota("messages", "count", "Messages", usage.messages, limit.messages);
         Ok(storage.into_iter().chain(messages).collect())
     }
 

@@ -6,15 +6,8 @@ use mailrook_jmap::{SetError, UtcDate};
 use mailrook_types::Timestamp;
 use serde_json::{Map, Value};
 
-const SERVER_SET: [&str; 7] = [
-    "id",
-    "threadId",
-    "sendAt",
-    "undoStatus",
-    "deliveryStatus",
-    "dsnBlobIds",
-    "mdnBlobIds",
-];
+const SERVER_SET: [&str; 7] =
+    ["id", "threadId", "sendAt", "undoStatus", "deliveryStatus", "dsnBlobIds", "mdnBlobIds"];
 
 /// Tolerated client clock skew: a `sendAt` up to this far ahead means "now".
 const CLOCK_SKEW_MAX: Duration = Duration::from_secs(5 * 60);

@@ -36,11 +36,8 @@ struct SubmissionCondition {
 }
 
 impl ObjectCondition for SubmissionCondition {
-    const SORT_PROPERTIES: &[(&str, &str)] = &[
-        ("emailId", "emailId"),
-        ("threadId", "threadId"),
-        ("sentAt", "sendAt"),
-    ];
+    const SORT_PROPERTIES: &[(&str, &str)] =
+        &[("emailId", "emailId"), ("threadId", "threadId"), ("sentAt", "sendAt")];
 
     fn holds(&self, submission: &Value) -> bool {
         let is_one_of = |property: &str, wanted: &Option<Vec<Id>>| {
@@ -121,10 +118,9 @@ impl SubmissionMethods {
             };
             match updated {
                 Ok((id, email)) => {
-                    succeeded.extend(email.map(|email| Sent {
-                        references: [Some(reference), None],
-                        email,
-                    }));
+                    succeeded.extend(
+                        email.map(|email| Sent { references: [Some(reference), None], email }),
+                    );
                     response.updated.insert(id, None);
                 }
                 Err(error) => {
@@ -135,10 +131,7 @@ impl SubmissionMethods {
         for reference in set.destroy {
             // Deliveries must continue (RFC 8621 §7.5), and the record expires on its own.
             let text = "a submission cannot be destroyed; it expires a day after it was sent";
-            let error = match context
-                .resolve(&reference)
-                .is_some_and(|id| held.contains_key(&id))
-            {
+            let error = match context.resolve(&reference).is_some_and(|id| held.contains_key(&id)) {
                 true => SetError::new(SetErrorType::Forbidden, text),
                 false => SetErrorType::NotFound.into(),
             };
@@ -183,10 +176,7 @@ impl SubmissionMethods {
         });
         let fixed: Vec<&String> = fixed.map(|(name, _)| name).collect();
         if !fixed.is_empty() {
-            return Err(SetError::invalid_properties(
-                fixed,
-                "these properties are immutable",
-            ));
+            return Err(SetError::invalid_properties(fixed, "these properties are immutable"));
         }
         let email = object["emailId"].as_str().and_then(|id| Id::parse(id).ok());
         match patch.get("undoStatus").and_then(Value::as_str) {
@@ -206,27 +196,16 @@ impl SubmissionMethods {
     }
 
     pub(crate) fn held_submissions(&self, account: AccountId) -> HeldSubmissions<'_> {
-        HeldSubmissions {
-            tables: &*self.tables,
-            queue: &*self.queue,
-            account,
-        }
+        HeldSubmissions { tables: &*self.tables, queue: &*self.queue, account }
     }
 
     pub(crate) fn scheduled_mail(&self) -> ScheduledMail<'_> {
-        ScheduledMail {
-            mailstore: &*self.mailstore,
-            tables: &*self.tables,
-            queue: &*self.queue,
-        }
+        ScheduledMail { mailstore: &*self.mailstore, tables: &*self.tables, queue: &*self.queue }
     }
 
     /// Reads the delayed submissions of an account.
     async fn held(&self, account: AccountId) -> Result<BTreeMap<Id, HeldSubmission>, MethodError> {
-        self.held_submissions(account)
-            .list()
-            .await
-            .map_err(store_error)
+        self.held_submissions(account).list().await.map_err(store_error)
     }
 
     pub(crate) async fn get_submissions(
@@ -286,8 +265,7 @@ fn partial_failure<E>(_: E) -> MethodError {
 
 fn to_objects(held: &BTreeMap<Id, HeldSubmission>) -> Vec<(Id, Value)> {
     let held = held.iter();
-    held.map(|(id, held)| (id.clone(), held.to_object()))
-        .collect()
+    held.map(|(id, held)| (id.clone(), held.to_object())).collect()
 }
 
 /// Builds the arguments of the implicit `Email/set` that follows a submission (RFC 8621 §7.5);
@@ -298,12 +276,7 @@ fn email_changes(
     destroyed: Option<Vec<IdReference>>,
 ) -> Option<Map<String, Value>> {
     let email_of = |reference: &IdReference| {
-        let of = |sent: &&Sent| {
-            sent.references
-                .iter()
-                .flatten()
-                .any(|known| known == reference)
-        };
+        let of = |sent: &&Sent| sent.references.iter().flatten().any(|known| known == reference);
         Some(succeeded.iter().find(of)?.email.to_string())
     };
     let updates = updates.unwrap_or_default().into_iter();

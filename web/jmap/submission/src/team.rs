@@ -114,18 +114,11 @@ impl SubmissionMethods {
             addresses.push(Address { local, domain });
         }
         let named = DisplayName::read(&*self.directory, account).await?;
-        let reading = self
-            .mailstore
-            .annotations(account, Some(SERVER_MAILBOX_ID), true);
-        let read = timeout(READ_TIMEOUT, reading)
-            .await
-            .ok()
-            .and_then(Result::ok);
+        let reading = self.mailstore.annotations(account, Some(SERVER_MAILBOX_ID), true);
+        let read = timeout(READ_TIMEOUT, reading).await.ok().and_then(Result::ok);
         let is_available = read.is_some();
         let annotations = read.flatten().unwrap_or_default();
-        let stored = annotations
-            .iter()
-            .find(|one| one.entry == PROFILE_ANNOTATION);
+        let stored = annotations.iter().find(|one| one.entry == PROFILE_ANNOTATION);
         Ok(Some(Team {
             account,
             addresses,

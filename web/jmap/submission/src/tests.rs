@@ -70,11 +70,7 @@ impl Rig {
             MetaCommand::AddAccount(account),
             alias,
         ] {
-            cluster
-                .write(meta_command::any(command))
-                .await
-                .unwrap()
-                .unwrap();
+            cluster.write(meta_command::any(command)).await.unwrap().unwrap();
         }
         let record = cluster.account_by_address(&address("u@a.test")).await;
         let record = record.unwrap().unwrap();
@@ -118,12 +114,7 @@ impl Rig {
             emails: Arc::new(EchoedEmails),
             message_bytes_max: 1 << 20,
         };
-        Rig {
-            cluster,
-            methods,
-            account: record.id,
-            requests: std::cell::Cell::new(0),
-        }
+        Rig { cluster, methods, account: record.id, requests: std::cell::Cell::new(0) }
     }
 
     /// Calls a method in a request of its own, and returns the responses.
@@ -161,9 +152,7 @@ impl Rig {
         };
         let appended = store.append(&mut sequence, self.account, append).await;
         let appended = appended.unwrap().unwrap();
-        let entries = store
-            .index(self.account, appended.mailbox, appended.uids, 1)
-            .await;
+        let entries = store.index(self.account, appended.mailbox, appended.uids, 1).await;
         entries.unwrap().unwrap()[0].message.to_string()
     }
 
@@ -177,10 +166,8 @@ impl Rig {
 async fn users_have_an_identity_for_each_address() {
     let rig = Rig::new().await;
     let identities = rig.get("Identity/get").await;
-    let mut emails: Vec<&str> = identities
-        .iter()
-        .map(|one| one["email"].as_str().unwrap())
-        .collect();
+    let mut emails: Vec<&str> =
+        identities.iter().map(|one| one["email"].as_str().unwrap()).collect();
     emails.sort_unstable();
     assert_eq!(emails, ["sales@a.test", "u@a.test"]);
     assert!(identities.iter().all(|one| one["mayDelete"] == false));
@@ -226,26 +213,15 @@ async fn an_email_is_sent_and_then_changed() {
         "onSuccessUpdateEmail": {"#s": {"keywords/$draft": null}, "#t": {"x": 1}},
     });
     let answer = rig.call("EmailSubmission/set", sent).await;
-    assert_eq!(
-        answer[0][1]["created"]["s"]["undoStatus"], "final",
-        "{answer}"
-    );
+    assert_eq!(answer[0][1]["created"]["s"]["undoStatus"], "final", "{answer}");
     assert_eq!(answer[0][1]["notCreated"]["t"]["type"], "invalidProperties");
     let change = json!({"accountId": rig.account.to_string(), "update": {&*email: {"keywords/$draft": null}}});
     assert_eq!(answer[1], json!(["Email/set", change, "c"]));
     assert_eq!(rig.messages().await, before + 1);
 
     let forged = rig.draft("ceo@a.test", "u@a.test").await;
-    let answer = rig
-        .call(
-            "EmailSubmission/set",
-            json!({"create": {"s": create(&forged)}}),
-        )
-        .await;
-    assert_eq!(
-        answer[0][1]["notCreated"]["s"]["type"], "forbiddenFrom",
-        "{answer}"
-    );
+    let answer = rig.call("EmailSubmission/set", json!({"create": {"s": create(&forged)}})).await;
+    assert_eq!(answer[0][1]["notCreated"]["s"]["type"], "forbiddenFrom", "{answer}");
     assert_eq!(answer.as_array().unwrap().len(), 1);
 }
 
@@ -280,9 +256,7 @@ async fn a_held_message_can_be_taken_back() {
         "rcptTo": [{"email": "u@a.test"}, {"email": "far@b.test"}],
     });
     let submission = json!({"identityId": identity, "emailId": email, "envelope": envelope});
-    let answer = rig
-        .call("EmailSubmission/set", json!({"create": {"s": submission}}))
-        .await;
+    let answer = rig.call("EmailSubmission/set", json!({"create": {"s": submission}})).await;
     let created = &answer[0][1]["created"]["s"];
     assert_eq!(created["undoStatus"], "pending", "{answer}");
     let id = created["id"].as_str().unwrap();
@@ -299,29 +273,18 @@ async fn a_held_message_can_be_taken_back() {
         json!({"undoStatus": "pending", "emailIds": [email], "after": now, "before": later});
     let found = find(pending).await;
     assert_eq!(found["ids"], json!([id]));
-    for other in [
-        json!({"undoStatus": "final"}),
-        json!({"threadIds": []}),
-        json!({"before": now}),
-    ] {
+    for other in [json!({"undoStatus": "final"}), json!({"threadIds": []}), json!({"before": now})]
+    {
         assert_eq!(find(other).await["ids"], json!([]));
     }
     let since = json!({"sinceQueryState": found["queryState"]});
-    let same = rig
-        .call("EmailSubmission/queryChanges", since.clone())
-        .await;
-    assert_eq!(
-        (&same[0][1]["removed"], &same[0][1]["added"]),
-        (&json!([]), &json!([]))
-    );
+    let same = rig.call("EmailSubmission/queryChanges", since.clone()).await;
+    assert_eq!((&same[0][1]["removed"], &same[0][1]["added"]), (&json!([]), &json!([])));
 
     let cancel = json!({"update": {id: {"undoStatus": "canceled"}}});
     let answer = rig.call("EmailSubmission/set", cancel).await;
     assert_eq!(answer[0][1]["updated"], json!({id: null}), "{answer}");
-    assert_eq!(
-        rig.get("EmailSubmission/get").await[0]["undoStatus"],
-        "canceled"
-    );
+    assert_eq!(rig.get("EmailSubmission/get").await[0]["undoStatus"], "canceled");
     let changed = rig.call("EmailSubmission/queryChanges", since).await;
     assert_eq!(changed[0][1]["type"], "cannotCalculateChanges");
     let queue: &dyn MailQueue = &rig.cluster;
@@ -337,19 +300,12 @@ async fn quotas_are_those_of_the_account() {
     let quotas = rig.get("Quota/get").await;
     assert_eq!(quotas.len(), 1);
     for (filter, count) in [
-        (
-            json!({"name": "stor", "type": "Mail", "scope": "account"}),
-            1,
-        ),
+        (json!({"name": "stor", "type": "Mail", "scope": "account"}), 1),
         (json!({"resourceType": "count"}), 0),
     ] {
         let query = json!({"filter": filter, "sort": [{"property": "used"}]});
         let found = rig.call("Quota/query", query).await;
-        assert_eq!(
-            found[0][1]["ids"].as_array().unwrap().len(),
-            count,
-            "{found}"
-        );
+        assert_eq!(found[0][1]["ids"].as_array().unwrap().len(), count, "{found}");
     }
     let wanted: Map<String, Value> = quotas[0].as_object().unwrap().clone();
     assert_eq!(
@@ -371,9 +327,7 @@ async fn identities_have_signatures_and_copies() {
         "textSignature": "-- \nJoe Bloggs\nMaster of Email",
         "htmlSignature": "<div><b>Joe Bloggs</b></div><div>Master of Email</div>",
     });
-    let answer = rig
-        .call("Identity/set", json!({"create": {"k": joe}}))
-        .await;
+    let answer = rig.call("Identity/set", json!({"create": {"k": joe}})).await;
     let id = answer[0][1]["created"]["k"]["id"].clone();
     let answer = rig.call("Identity/get", json!({"ids": [id, "none"]})).await;
     let mut expected = joe;
@@ -391,9 +345,7 @@ async fn submission_waits_for_staging_memory() {
     let pool = rig.methods.mailstore.memory_pool();
     pool.set_total(400);
     pool.set_staging(100);
-    let held = pool
-        .stage(MemoryUse::Jmap, ResourceOwner::Server, 400)
-        .await;
+    let held = pool.stage(MemoryUse::Jmap, ResourceOwner::Server, 400).await;
     let set = json!({"create": {"s": {"identityId": identity, "emailId": email}}});
     let mut call = Box::pin(rig.call("EmailSubmission/set", set));
     let early = tokio::time::timeout(Duration::from_millis(200), &mut call).await;

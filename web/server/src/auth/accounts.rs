@@ -146,12 +146,7 @@ pub(super) async fn end_session(
 ) -> Result<StatusCode, AuthRefusal> {
     if id == "all" {
         logins.end_other_sessions(&user).await?;
-        log_change(
-            &user,
-            address,
-            "other browser sessions ended by their user",
-            None,
-        );
+        log_change(&user, address, "other browser sessions ended by their user", None);
     } else if let Some(id) = BrowserSessionId::parse(&id) {
         logins.end_session(&user, id).await?;
         log_change(&user, address, "browser session ended by its user", None);
@@ -181,19 +176,9 @@ pub(super) async fn add_app_password(
 ) -> Result<Response, AuthRefusal> {
     let scopes = new.scopes.into_iter().map(Scope::credential_scope);
     let scopes: Vec<_> = scopes.collect();
-    let proof = PasswordProof {
-        password: new.password.as_deref(),
-        address,
-    };
-    let password = logins
-        .add_app_password(&user, &new.name, &scopes, proof)
-        .await?;
-    log_change(
-        &user,
-        address,
-        "app password added by its user",
-        Some(&new.name),
-    );
+    let proof = PasswordProof { password: new.password.as_deref(), address };
+    let password = logins.add_app_password(&user, &new.name, &scopes, proof).await?;
+    log_change(&user, address, "app password added by its user", Some(&new.name));
     #[derive(Serialize)]
     struct Added {
         password: String,
@@ -208,12 +193,7 @@ pub(super) async fn remove_app_password(
     Path(name): Path<String>,
 ) -> Result<StatusCode, AuthRefusal> {
     logins.remove_app_password(&user, &name).await?;
-    log_change(
-        &user,
-        address,
-        "app password removed by its user",
-        Some(&name),
-    );
+    log_change(&user, address, "app password removed by its user", Some(&name));
     Ok(StatusCode::NO_CONTENT)
 }
 
@@ -228,10 +208,7 @@ pub(super) async fn second_factor(
         recovery_codes_left: usize,
     }
     let left = logins.recovery_codes_left(&user).await?;
-    Ok(private(Status {
-        enabled: left.is_some(),
-        recovery_codes_left: left.unwrap_or(0),
-    }))
+    Ok(private(Status { enabled: left.is_some(), recovery_codes_left: left.unwrap_or(0) }))
 }
 
 pub(super) async fn new_totp_key(
@@ -244,10 +221,7 @@ pub(super) async fn new_totp_key(
         uri: String,
     }
     let key = logins.new_totp_key(&user)?;
-    Ok(private(Offered {
-        key: key.text,
-        uri: key.uri,
-    }))
+    Ok(private(Offered { key: key.text, uri: key.uri }))
 }
 
 pub(super) async fn turn_on_second_factor(
@@ -261,10 +235,7 @@ pub(super) async fn turn_on_second_factor(
     struct TurnedOn {
         recovery_codes: Vec<String>,
     }
-    let proof = PasswordProof {
-        password: new.password.as_deref(),
-        address,
-    };
+    let proof = PasswordProof { password: new.password.as_deref(), address };
     let turned_on = logins.turn_on_second_factor(&user, &new.key, &new.code, proof);
     let recovery_codes = turned_on.await?;
     log_change(&user, address, "second factor turned on by its user", None);

@@ -79,14 +79,8 @@ pub fn auth_router(logins: Arc<BrowserLogins>) -> Router {
         .route("/auth/password", post(change_password))
         .route("/auth/sessions", get(accounts::sessions))
         .route("/auth/sessions/{id}", delete(accounts::end_session))
-        .route(
-            "/auth/app-passwords",
-            get(accounts::app_passwords).post(accounts::add_app_password),
-        )
-        .route(
-            "/auth/app-passwords/{name}",
-            delete(accounts::remove_app_password),
-        )
+        .route("/auth/app-passwords", get(accounts::app_passwords).post(accounts::add_app_password))
+        .route("/auth/app-passwords/{name}", delete(accounts::remove_app_password))
         .route("/auth/second-factor/key", post(accounts::new_totp_key))
         .route(
             "/auth/second-factor",
@@ -134,10 +128,7 @@ async fn log_in(
         address,
     };
     // Callers that predate the field may keep only one cookie.
-    let guard = form
-        .stay_signed_in
-        .map(|_| new_session_guard())
-        .transpose()?;
+    let guard = form.stay_signed_in.map(|_| new_session_guard()).transpose()?;
     let cookie = Box::pin(logins.log_in_with_guard(login, guard.as_deref())).await?;
     Ok(with_cookie(&cookie, guard.as_deref(), max_age_of(kind)))
 }

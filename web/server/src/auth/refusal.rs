@@ -52,10 +52,7 @@ struct RefusalBody {
 
 impl From<BrowserLoginFailure> for AuthRefusal {
     fn from(failure: BrowserLoginFailure) -> AuthRefusal {
-        AuthRefusal::NoUser {
-            failure,
-            asks_browser: false,
-        }
+        AuthRefusal::NoUser { failure, asks_browser: false }
     }
 }
 
@@ -116,12 +113,9 @@ impl IntoResponse for AuthRefusal {
             AuthRefusal::Refused(text) => {
                 (StatusCode::CONFLICT, "refused", None, Some(text.clone()))
             }
-            AuthRefusal::Credential(refusal) => (
-                StatusCode::CONFLICT,
-                "refused",
-                None,
-                Some(refusal.to_string()),
-            ),
+            AuthRefusal::Credential(refusal) => {
+                (StatusCode::CONFLICT, "refused", None, Some(refusal.to_string()))
+            }
             AuthRefusal::Unavailable => unavailable(),
         };
         let retry_after = retry_after.map(|time| time.as_secs());
@@ -140,16 +134,11 @@ impl IntoResponse for AuthRefusal {
         if let Some(seconds) = retry_after {
             headers.insert(header::RETRY_AFTER, seconds.into());
         }
-        if let AuthRefusal::NoUser {
-            asks_browser: true, ..
-        } = self
+        if let AuthRefusal::NoUser { asks_browser: true, .. } = self
             && status == StatusCode::UNAUTHORIZED
         {
             let schemes = "Basic realm=\"mail\", charset=\"UTF-8\", Bearer";
-            headers.insert(
-                header::WWW_AUTHENTICATE,
-                header::HeaderValue::from_static(schemes),
-            );
+            headers.insert(header::WWW_AUTHENTICATE, header::HeaderValue::from_static(schemes));
         }
         response
     }

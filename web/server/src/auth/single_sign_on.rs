@@ -213,11 +213,5 @@ fn id_token_cookie(token: &str, max_age: Option<u32>) -> String {
         1..=ID_TOKEN_BYTES_MAX => (token, max_age),
         _ => ("", Some(0)),
     };
-    strict_cookie(
-        ID_TOKEN_COOKIE,
-        token,
-        "/auth/logout",
-        max_age,
-        HttpOnly::Yes,
-    )
+    strict_cookie(ID_TOKEN_COOKIE, token, "/auth/logout", max_age, HttpOnly::Yes)
 }

@@ -34,15 +34,10 @@ pub(crate) async fn logins() -> Arc<BrowserLogins> {
         quota_storage_bytes: None,
         quota_messages: None,
     };
-    for command in [
-        MetaCommand::AddDomain(Domain::parse("a.test").unwrap()),
-        MetaCommand::AddAccount(account),
-    ] {
-        cluster
-            .write(meta_command::any(command))
-            .await
-            .unwrap()
-            .unwrap();
+    for command in
+        [MetaCommand::AddDomain(Domain::parse("a.test").unwrap()), MetaCommand::AddAccount(account)]
+    {
+        cluster.write(meta_command::any(command)).await.unwrap().unwrap();
     }
     let services = LoginServices {
         cache: Arc::new(PasswordCache::new(10, Duration::from_secs(60)).unwrap()),
@@ -119,10 +114,7 @@ pub(crate) async fn log_in(site: &Router) -> String {
     assert_eq!(answer.status, 204, "{}", answer.body);
     let cookie = answer.headers["set-cookie"].to_str().unwrap();
     let (pair, rest) = cookie.split_once("; ").unwrap();
-    assert_eq!(
-        rest,
-        "Path=/; Max-Age=34560000; Secure; HttpOnly; SameSite=Strict"
-    );
+    assert_eq!(rest, "Path=/; Max-Age=34560000; Secure; HttpOnly; SameSite=Strict");
     assert!(pair.starts_with("__Host-mailrook="));
     pair.to_owned()
 }
@@ -132,10 +124,7 @@ async fn session_lasts_from_login_to_logout() {
     let site = site().await;
     let wrong = FORM.replace("secret", "wrong");
     let answer = ask(&site, "POST /auth/login", &[OWN_PAGE], &wrong).await;
-    assert_eq!(
-        (answer.status, answer.body.as_str()),
-        (401, r#"{"type":"credentials"}"#)
-    );
+    assert_eq!((answer.status, answer.body.as_str()), (401, r#"{"type":"credentials"}"#));
     // A browser must not ask by a dialog of its own.
     assert!(!answer.headers.contains_key("www-authenticate"));
 
@@ -144,19 +133,10 @@ async fn session_lasts_from_login_to_logout() {
     let who = ask(&site, "GET /who", &page, "").await;
     assert_eq!((who.status, who.body.as_str()), (200, "u@a.test"));
     let sessions = ask(&site, "GET /auth/sessions", &page, "").await;
-    assert!(
-        sessions.body.contains(r#""current":true"#),
-        "{}",
-        sessions.body
-    );
+    assert!(sessions.body.contains(r#""current":true"#), "{}", sessions.body);
     let out = ask(&site, "POST /auth/logout", &page, "").await;
     assert_eq!(out.status, 204);
-    assert!(
-        out.headers["set-cookie"]
-            .to_str()
-            .unwrap()
-            .contains("Max-Age=0")
-    );
+    assert!(out.headers["set-cookie"].to_str().unwrap().contains("Max-Age=0"));
     assert_eq!(ask(&site, "GET /who", &page, "").await.status, 401);
 }
 
@@ -167,28 +147,15 @@ async fn other_sites_get_nothing_by_the_cookie() {
     let cookie = log_in(&site).await;
     let cookie = ("cookie", &*cookie);
     assert_eq!(ask(&site, "GET /who", &[cookie], "").await.status, 403);
-    for (from, status) in [
-        ("cross-site", 403),
-        ("same-site", 403),
-        ("same-origin", 200),
-    ] {
+    for (from, status) in [("cross-site", 403), ("same-site", 403), ("same-origin", 200)] {
         let headers = [cookie, ("sec-fetch-site", from)];
         assert_eq!(ask(&site, "GET /who", &headers, "").await.status, status);
     }
     // Whatever changes something needs the header.
     let headers = [cookie, ("sec-fetch-site", "same-origin")];
-    let add = ask(
-        &site,
-        "POST /auth/app-passwords",
-        &headers,
-        r#"{"name":"x"}"#,
-    )
-    .await;
+    let add = ask(&site, "POST /auth/app-passwords", &headers, r#"{"name":"x"}"#).await;
     assert_eq!(add.status, 403);
-    assert_eq!(
-        ask(&site, "POST /auth/logout", &headers, "").await.status,
-        403
-    );
+    assert_eq!(ask(&site, "POST /auth/logout", &headers, "").await.status, 403);
 }
 
 #[tokio::test]
@@ -218,11 +185,7 @@ async fn jmap_clients_log_in_with_each_request() {
     assert_eq!(ask(&site, "GET /who", &token, "").await.status, 401);
 
     let list = ask(&site, "GET /auth/app-passwords", &page, "").await;
-    assert!(
-        list.body.contains(r#""name":"Client","scopes":["jmap"]"#),
-        "{}",
-        list.body
-    );
+    assert!(list.body.contains(r#""name":"Client","scopes":["jmap"]"#), "{}", list.body);
     let remove = ask(&site, "DELETE /auth/app-passwords/Client", &page, "").await;
     assert_eq!(remove.status, 204);
     let again = ask(&site, "DELETE /auth/app-passwords/Client", &page, "").await;
@@ -237,21 +200,12 @@ async fn second_factor_is_offered_and_needs_a_code() {
     let status = ask(&site, "GET /auth/second-factor", &page, "").await;
     assert_eq!(status.body, r#"{"enabled":false,"recoveryCodesLeft":0}"#);
     let key = ask(&site, "POST /auth/second-factor/key", &page, "").await;
-    assert!(
-        key.body
-            .contains("otpauth://totp/a.test:u%40a.test?secret="),
-        "{}",
-        key.body
-    );
+    assert!(key.body.contains("otpauth://totp/a.test:u%40a.test?secret="), "{}", key.body);
     let wrong = r#"{"key":"AAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAA","code":"12345"}"#;
     let refused = ask(&site, "POST /auth/second-factor", &page, wrong).await;
     assert_eq!(refused.status, 409);
     assert!(refused.body.contains(r#""reason":"wrongCode""#));
-    assert!(
-        refused.body.contains("the code is incorrect"),
-        "{}",
-        refused.body
-    );
+    assert!(refused.body.contains("the code is incorrect"), "{}", refused.body);
 }
 
 #[tokio::test]
@@ -263,11 +217,7 @@ async fn wrong_password_adds_no_credential() {
     for line in ["POST /auth/app-passwords", "POST /auth/second-factor"] {
         let refused = ask(&site, line, &page, form).await;
         assert_eq!(refused.status, 409);
-        assert!(
-            refused.body.contains("password is incorrect"),
-            "{}",
-            refused.body
-        );
+        assert!(refused.body.contains("password is incorrect"), "{}", refused.body);
     }
     let form = form.replace("wrong", "secret");
     let added = ask(&site, "POST /auth/app-passwords", &page, &form).await;
@@ -275,9 +225,7 @@ async fn wrong_password_adds_no_credential() {
 }
 
 async fn status_with(site: &Router, line: &str, cookie: &str) -> u16 {
-    ask(site, line, &[OWN_PAGE, ("cookie", cookie)], "")
-        .await
-        .status
+    ask(site, line, &[OWN_PAGE, ("cookie", cookie)], "").await.status
 }
 
 #[tokio::test]
@@ -291,11 +239,7 @@ async fn session_without_its_guard_can_only_sign_out() {
     assert_eq!(status_with(&site, "GET /who", &both).await, 200);
     let unmarked = session.replace(".Z", ".A");
     assert_ne!(unmarked, session);
-    for edited in [
-        session.to_owned(),
-        unmarked,
-        format!("{session}; {other_guard}"),
-    ] {
+    for edited in [session.to_owned(), unmarked, format!("{session}; {other_guard}")] {
         for line in ["GET /who", "POST /auth/stay-signed-in"] {
             assert_eq!(status_with(&site, line, &edited).await, 401, "{edited}");
         }
@@ -312,9 +256,7 @@ async fn temporary_cookie_ends_with_the_browser_until_the_user_stays() {
     let cookie_of = |answer: Answer| {
         assert_eq!(answer.status, 204, "{}", answer.body);
         let all = answer.headers.get_all("set-cookie").into_iter();
-        let lasting = all
-            .filter(|value| value.to_str().unwrap().contains("Max-Age"))
-            .count();
+        let lasting = all.filter(|value| value.to_str().unwrap().contains("Max-Age")).count();
         (cookies(&answer), lasting)
     };
     let form = FORM.replace('}', r#","staySignedIn":false}"#);
@@ -328,10 +270,7 @@ async fn temporary_cookie_ends_with_the_browser_until_the_user_stays() {
     assert_eq!(status_with(&site, "GET /who", &cookie).await, 401);
     let cookie = format!("{cookie}; {guard}");
     let page = [OWN_PAGE, ("cookie", &*cookie)];
-    assert_eq!(
-        ask(&site, "POST /auth/activity", &page, "").await.status,
-        204
-    );
+    assert_eq!(ask(&site, "POST /auth/activity", &page, "").await.status, 204);
     let listed = ask(&site, "GET /auth/sessions", &page, "").await;
     assert!(listed.body.contains("Temporary"));
     let stayed = ask(&site, "POST /auth/stay-signed-in", &page, "").await;

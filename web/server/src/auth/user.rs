@@ -89,10 +89,7 @@ where
             Credentials::Bearer(token) => Box::pin(logins.user_of_token(token, ip)).await,
         };
         user.map(SignedInUser)
-            .map_err(|failure| AuthRefusal::NoUser {
-                failure,
-                asks_browser: !is_own_page(headers),
-            })
+            .map_err(|failure| AuthRefusal::NoUser { failure, asks_browser: !is_own_page(headers) })
     }
 }
 

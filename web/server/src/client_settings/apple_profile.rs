@@ -92,9 +92,7 @@ mod tests {
         let mut identifiers = std::collections::BTreeSet::new();
         for address in ["alice@example.org", "bob@example.org"] {
             let text = document(&Address::parse(address).unwrap(), &example_servers()).unwrap();
-            let lines = text
-                .lines()
-                .filter(|line| line.contains("PayloadIdentifier"));
+            let lines = text.lines().filter(|line| line.contains("PayloadIdentifier"));
             identifiers.extend(lines.map(|line| line.trim().to_owned()));
         }
         assert_eq!(identifiers.len(), 4, "{identifiers:?}");

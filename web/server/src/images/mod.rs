@@ -52,13 +52,11 @@ impl FromRef<ImageProxy> for Arc<BrowserLogins> {
 
 /// Builds the router for `/image`.
 pub fn image_router(logins: Arc<BrowserLogins>, fetcher: ImageFetcher) -> Router {
-    Router::new()
-        .route("/image", get(serve_image))
-        .with_state(ImageProxy {
-            logins,
-            fetcher: Arc::new(fetcher),
-            usage: UserUsage::new(&Limits::default()),
-        })
+    Router::new().route("/image", get(serve_image)).with_state(ImageProxy {
+        logins,
+        fetcher: Arc::new(fetcher),
+        usage: UserUsage::new(&Limits::default()),
+    })
 }
 
 #[derive(Deserialize)]
@@ -95,15 +93,9 @@ impl IntoResponse for Image {
             (header::CONTENT_TYPE, self.media_type),
             // A browser's cache outlives the session, so the webmail keeps images in memory.
             (header::CACHE_CONTROL, "no-store"),
-            (
-                header::CONTENT_SECURITY_POLICY,
-                "default-src 'none'; sandbox",
-            ),
+            (header::CONTENT_SECURITY_POLICY, "default-src 'none'; sandbox"),
             (header::X_CONTENT_TYPE_OPTIONS, "nosniff"),
-            (
-                HeaderName::from_static("cross-origin-resource-policy"),
-                "same-origin",
-            ),
+            (HeaderName::from_static("cross-origin-resource-policy"), "same-origin"),
         ];
         (headers, self.content).into_response()
     }

@@ -58,10 +58,7 @@ impl SenderSite {
             .route("/old/logo.png", redirect("../logo.png".to_owned()))
             .route("/circle", redirect("/circle".to_owned()))
             .route("/file", redirect("file:///logo.png".to_owned()))
-            .route(
-                "/inward",
-                redirect(format!("http://inside.test:{inside_port}/logo.png")),
-            )
+            .route("/inward", redirect(format!("http://inside.test:{inside_port}/logo.png")))
             .route("/svg", get(move || async move { svg }))
             .route("/huge", get(huge))
             .route("/silent", get(std::future::pending::<()>));
@@ -70,12 +67,7 @@ impl SenderSite {
             let routes = routes.clone();
             servers.spawn(async { axum::serve(listener, routes).await.unwrap() });
         }
-        SenderSite {
-            outside_port,
-            inside_port,
-            requests,
-            _servers: servers,
-        }
+        SenderSite { outside_port, inside_port, requests, _servers: servers }
     }
 
     fn url(&self, path: &str) -> String {
@@ -165,10 +157,7 @@ async fn image_takes_only_its_own_memory_and_a_silent_site_none() {
 async fn neither_a_name_nor_a_redirect_leads_inside() {
     let (site, fetcher) = (SenderSite::start().await, fetcher());
     let port = site.inside_port;
-    for url in [
-        format!("http://inside.test:{port}/logo.png"),
-        site.url("/inward"),
-    ] {
+    for url in [format!("http://inside.test:{port}/logo.png"), site.url("/inward")] {
         assert_eq!(fetcher.fetch(&url).await, Err(ImageError::Unreachable));
     }
     for host in ["127.0.0.1", "0x7f000001", "[::ffff:127.0.0.1]"] {
@@ -199,10 +188,7 @@ async fn a_silent_site_is_given_up_and_keeps_few_places_of_a_user() {
     let site = SenderSite::start().await;
     let proxy = image_router(crate::auth::tests::logins().await, fetcher());
     // The first login hashes the password; the others find it in the cache.
-    assert_eq!(
-        ask(&proxy, &site.url("/logo.png"), true).await.status(),
-        200
-    );
+    assert_eq!(ask(&proxy, &site.url("/logo.png"), true).await.status(), 200);
     let mut asking = JoinSet::new();
     for _ in 0..13 {
         let (proxy, url) = (proxy.clone(), site.url("/silent"));

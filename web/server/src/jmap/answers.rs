@@ -106,12 +106,7 @@ impl RequestAttempt {
     fn from_entry(identity: RequestIdentity, entry: Vec<u8>) -> Result<RequestAttempt, StoreError> {
         let StoredRequest::V1 { key, response } =
             mailrook_kv::decode(&entry).map_err(|error| StoreError::Internal(error.to_string()))?;
-        Ok(RequestAttempt {
-            identity,
-            key,
-            response,
-            entry: Some(entry),
-        })
+        Ok(RequestAttempt { identity, key, response, entry: Some(entry) })
     }
 
     fn encode(&self, response: Option<&[u8]>) -> Vec<u8> {
@@ -133,12 +128,8 @@ impl AnswerStore {
         &self,
         identity: RequestIdentity,
     ) -> Result<RequestAttempt, StoreError> {
-        let mut attempt = RequestAttempt {
-            identity,
-            key: identity.digest,
-            response: None,
-            entry: None,
-        };
+        let mut attempt =
+            RequestAttempt { identity, key: identity.digest, response: None, entry: None };
         let earlier = if identity.has_idempotency_key {
             REQUESTS.get(&*self.tables, &identity.digest).await?
         } else {
@@ -154,9 +145,7 @@ impl AnswerStore {
                 Err(error) => return Err(error),
             }
         };
-        earlier.map_or(Ok(attempt), |entry| {
-            RequestAttempt::from_entry(identity, entry)
-        })
+        earlier.map_or(Ok(attempt), |entry| RequestAttempt::from_entry(identity, entry))
     }
 
     /// Stores the response for a retry, unless another attempt has changed the entry.
@@ -188,8 +177,7 @@ impl AnswerStore {
             }
             attempt.entry = None;
             if let Err(StoreError::Full(_)) = result {
-                self.update(REQUESTS.delete(&attempt.identity.digest))
-                    .await?;
+                self.update(REQUESTS.delete(&attempt.identity.digest)).await?;
             } else {
                 result.map(drop)?;
             }
@@ -215,11 +203,7 @@ impl AnswerStore {
         };
         let responses: Vec<(String, _)> = serde_json::from_slice(&json)
             .map_err(|error| StoreError::Internal(error.to_string()))?;
-        let response = |(name, arguments)| Invocation {
-            name,
-            arguments,
-            call_id: String::new(),
-        };
+        let response = |(name, arguments)| Invocation { name, arguments, call_id: String::new() };
         Ok(Some(responses.into_iter().map(response).collect()))
     }
 
@@ -229,18 +213,14 @@ impl AnswerStore {
         key: [u8; 32],
         responses: &[Invocation],
     ) -> Result<(), StoreError> {
-        let pairs: Vec<_> = responses
-            .iter()
-            .map(|of| (&of.name, &of.arguments))
-            .collect();
+        let pairs: Vec<_> = responses.iter().map(|of| (&of.name, &of.arguments)).collect();
         // Cannot fail: all map keys are strings.
         let json = serde_json::to_vec(&pairs).unwrap_or_default();
         if json.len() > ANSWER_BYTES_MAX {
             return Ok(());
         }
         let expires = Some(Timestamp::now().saturating_add(RETENTION));
-        self.update(CALLS.put(&key, &StoredCall::V1(json), expires))
-            .await
+        self.update(CALLS.put(&key, &StoredCall::V1(json), expires)).await
     }
 
     async fn update(&self, change: Change<()>) -> Result<(), StoreError> {

@@ -49,10 +49,7 @@ pub(super) async fn api(
     let body = server.while_authorized(&user, reading).await?;
     let key = headers.get(IDEMPOTENCY_KEY).map(HeaderValue::as_bytes);
     let answer = server.run_request(&user, body, key, permit).await?;
-    let headers = [
-        (header::CONTENT_TYPE, "application/json"),
-        (header::CACHE_CONTROL, "no-store"),
-    ];
+    let headers = [(header::CONTENT_TYPE, "application/json"), (header::CACHE_CONTROL, "no-store")];
     let length = [(header::CONTENT_LENGTH, HeaderValue::from(answer.len()))];
     let body = body_in_pieces(memory.response(user.account, answer));
     Ok((headers, length, body).into_response())
@@ -98,11 +95,8 @@ impl JmapServer {
             let _reservation = body.into_reservation();
             return Ok(run_calls(request, &AllMethods(&self.capabilities), context).await);
         }
-        let identity = RequestIdentity::new(
-            user.account,
-            key.filter(|key| !key.is_empty()),
-            body.as_ref(),
-        );
+        let identity =
+            RequestIdentity::new(user.account, key.filter(|key| !key.is_empty()), body.as_ref());
         let reservation = body.into_reservation();
         // If the client disconnects, this future is dropped. The work continues in a task, because
         // the client will retry.

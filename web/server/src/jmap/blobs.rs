@@ -53,10 +53,7 @@ impl BlobSource for UploadedBlobs {
                 return Ok(None);
             };
             let file = self.0.find(account, id).await?;
-            Ok(file.map(|file| BlobContent {
-                size: Some(file.size),
-                pieces: self.0.read(file),
-            }))
+            Ok(file.map(|file| BlobContent { size: Some(file.size), pieces: self.0.read(file) }))
         }
         .boxed()
     }

@@ -85,10 +85,7 @@ mod tests {
 
     #[test]
     fn names_of_files_stay_names() {
-        assert_eq!(
-            content_disposition("a b.pdf"),
-            "attachment; filename=\"a b.pdf\""
-        );
+        assert_eq!(content_disposition("a b.pdf"), "attachment; filename=\"a b.pdf\"");
         assert_eq!(
             content_disposition("é\"\r\n.txt"),
             "attachment; filename=\"____.txt\"; filename*=UTF-8''%C3%A9%22%0D%0A.txt"

@@ -89,10 +89,8 @@ impl Methods for JournaledMethods<'_> {
             }
             let result = self.call_once(call, context).await;
             if let Ok(responses) = &result {
-                self.has_created
-                    .fetch_or(has_created(responses), Ordering::Relaxed);
-                self.has_missed_store
-                    .fetch_or(has_missed_store(responses), Ordering::Relaxed);
+                self.has_created.fetch_or(has_created(responses), Ordering::Relaxed);
+                self.has_missed_store.fetch_or(has_missed_store(responses), Ordering::Relaxed);
             }
             let is_in_doubt = match &result {
                 // Later responses belong to follow-up actions, such as moving a sent message.
@@ -129,9 +127,7 @@ fn is_unknown(error: &Map<String, Value>) -> bool {
 }
 
 fn has_created(responses: &[Invocation]) -> bool {
-    responses
-        .iter()
-        .any(|of| objects_in(of, "created").next().is_some())
+    responses.iter().any(|of| objects_in(of, "created").next().is_some())
 }
 
 /// Lets later calls refer to what these responses have created (RFC 8620 §5.3).

@@ -16,17 +16,13 @@ pub(super) fn safe_media_type(wanted: &str) -> &str {
         return UNKNOWN;
     }
     let (kind, subtype) = (kind.to_ascii_lowercase(), subtype.to_ascii_lowercase());
-    let is_active = [
-        "xml", "html", "xsl", "script", "wasm", "flash", "manifest", "svg",
-    ]
-    .iter()
-    .any(|part| subtype.contains(part));
+    let is_active = ["xml", "html", "xsl", "script", "wasm", "flash", "manifest", "svg"]
+        .iter()
+        .any(|part| subtype.contains(part));
     let is_known = match kind.as_str() {
         "image" | "audio" | "video" | "font" | "application" => true,
-        "text" => [
-            "plain", "csv", "calendar", "vcard", "markdown", "x-patch", "x-diff",
-        ]
-        .contains(&subtype.as_str()),
+        "text" => ["plain", "csv", "calendar", "vcard", "markdown", "x-patch", "x-diff"]
+            .contains(&subtype.as_str()),
         "message" => subtype == "rfc822",
         _ => false,
     };
@@ -69,11 +65,7 @@ mod tests {
             "text/plain\r\nSet-Cookie: a=b",
             "text /html",
         ] {
-            assert_eq!(
-                safe_media_type(active),
-                "application/octet-stream",
-                "{active}"
-            );
+            assert_eq!(safe_media_type(active), "application/octet-stream", "{active}");
         }
     }
 }

@@ -143,10 +143,7 @@ pub fn jmap_router(services: JmapServices) -> Router {
         tables,
         web_push,
         usage: UserUsage::new(&limits),
-        memory: BodyMemory {
-            pool,
-            request_bytes_max: limits.max_size_request,
-        },
+        memory: BodyMemory { pool, request_bytes_max: limits.max_size_request },
         limits: Arc::new(limits),
     });
     if let Some(web_push) = &server.web_push {
@@ -158,10 +155,7 @@ pub fn jmap_router(services: JmapServices) -> Router {
         .route("/jmap/session", get(session::session))
         .route("/jmap/api", post(api::api))
         .route("/jmap/upload/{account}", post(upload::upload))
-        .route(
-            "/jmap/download/{account}/{blob}/{name}",
-            get(download::download),
-        )
+        .route("/jmap/download/{account}/{blob}/{name}", get(download::download))
         .route("/jmap/events", get(events::events))
         .route("/jmap/ws", get(websocket::open))
         .route("/jmap/ws/ticket", post(websocket::ticket::issue))
@@ -173,10 +167,7 @@ impl JmapServer {
     /// Accounts that belong to a user.
     fn accounts(&self, user: &RequestUser) -> Vec<AccessibleAccount> {
         let id = Id::parse(&user.account.to_string());
-        let own = id.ok().map(|id| AccessibleAccount {
-            id,
-            account: user.account,
-        });
+        let own = id.ok().map(|id| AccessibleAccount { id, account: user.account });
         own.into_iter().collect()
     }
 
@@ -253,10 +244,7 @@ impl Problem {
 
 impl From<RequestError> for Problem {
     fn from(error: RequestError) -> Problem {
-        Problem {
-            status: error.status(),
-            body: error.to_json(),
-        }
+        Problem { status: error.status(), body: error.to_json() }
     }
 }
 
@@ -269,9 +257,7 @@ impl IntoResponse for Problem {
         ];
         let mut response = (status, headers, self.body.to_string()).into_response();
         if matches!(self.status, 429 | 503) {
-            response
-                .headers_mut()
-                .insert(header::RETRY_AFTER, HeaderValue::from_static("1"));
+            response.headers_mut().insert(header::RETRY_AFTER, HeaderValue::from_static("1"));
         }
         response
     }

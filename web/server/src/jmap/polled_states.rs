@@ -69,10 +69,7 @@ impl PolledStates {
 
     async fn read(&self, capability: &JmapCapability, name: &str) -> Option<Value> {
         let own = self.accounts.first()?;
-        let arguments = [
-            ("accountId".to_owned(), json!(own.id)),
-            ("ids".to_owned(), json!([])),
-        ];
+        let arguments = [("accountId".to_owned(), json!(own.id)), ("ids".to_owned(), json!([]))];
         let call = Invocation {
             name: format!("{name}/get"),
             arguments: Map::from_iter(arguments),

@@ -29,9 +29,9 @@ pub(super) async fn session(
     let host = match uri.authority() {
         // HTTP/2 carries the host in the URI authority.
         Some(authority) => Some(authority.clone()),
-        None => headers
-            .get(header::HOST)
-            .and_then(|host| Authority::try_from(host.as_bytes()).ok()),
+        None => {
+            headers.get(header::HOST).and_then(|host| Authority::try_from(host.as_bytes()).ok())
+        }
     };
     let host = host.ok_or_else(|| Problem::new(400, "the request has no valid Host header"))?;
     let shared = server.shared_accounts.read(user.account).await;
@@ -39,12 +39,10 @@ pub(super) async fn session(
     let base = format!("https://{host}/jmap");
     session["apiUrl"] = json!(format!("{base}/api"));
     session["uploadUrl"] = json!(format!("{base}/upload/{{accountId}}"));
-    session["downloadUrl"] = json!(format!(
-        "{base}/download/{{accountId}}/{{blobId}}/{{name}}?accept={{type}}"
-    ));
-    session["eventSourceUrl"] = json!(format!(
-        "{base}/events?types={{types}}&closeafter={{closeafter}}&ping={{ping}}"
-    ));
+    session["downloadUrl"] =
+        json!(format!("{base}/download/{{accountId}}/{{blobId}}/{{name}}?accept={{type}}"));
+    session["eventSourceUrl"] =
+        json!(format!("{base}/events?types={{types}}&closeafter={{closeafter}}&ping={{ping}}"));
     super::websocket::advertise(&mut session, &user.account.to_string(), host.as_str());
     if let Some(web_push) = &server.web_push {
         web_push.advertise(&mut session).await;
@@ -126,21 +124,14 @@ impl JmapServer {
             });
             (owner.to_string(), account)
         };
-        let all = self.by_capability(json!({}), |capability| {
-            capability.account_properties.clone()
-        });
+        let all = self.by_capability(json!({}), |capability| capability.account_properties.clone());
         let mut accounts = Map::from_iter([entry(user.account, &user.address, false, all)]);
         accounts.extend(shared.iter().map(|shared| {
             let applying = shared.capabilities.iter().cloned();
             let applying = applying.chain([(CORE_CAPABILITY, json!({}))]);
             let applying = applying.map(|(uri, properties)| (uri.to_owned(), properties));
             let applying = applying.collect();
-            entry(
-                shared.account,
-                &shared.address,
-                shared.is_read_only,
-                applying,
-            )
+            entry(shared.account, &shared.address, shared.is_read_only, applying)
         }));
         accounts
     }
@@ -183,11 +174,8 @@ pub(super) fn capabilities_digest(limits: &Limits, capabilities: &[JmapCapabilit
     let mut hasher = blake3::Hasher::new();
     hasher.update(json!(limits).to_string().as_bytes());
     for capability in capabilities {
-        let capability = json!([
-            capability.uri,
-            capability.properties,
-            capability.account_properties
-        ]);
+        let capability =
+            json!([capability.uri, capability.properties, capability.account_properties]);
         hasher.update(capability.to_string().as_bytes());
     }
     *hasher.finalize().as_bytes()

@@ -146,21 +146,12 @@ impl Site {
             MetaCommand::AddDomain(Domain::parse("a.test").unwrap()),
             MetaCommand::AddAccount(account),
         ] {
-            cluster
-                .write(meta_command::any(command))
-                .await
-                .unwrap()
-                .unwrap();
+            cluster.write(meta_command::any(command)).await.unwrap().unwrap();
         }
         let record = cluster.account_by_address(&address).await.unwrap().unwrap();
         cluster.create_account(&record).unwrap();
         let notes = Arc::default();
-        Site {
-            router: node(&cluster, &notes),
-            cluster,
-            notes,
-            account: record.id,
-        }
+        Site { router: node(&cluster, &notes), cluster, notes, account: record.id }
     }
 
     async fn ask(&self, line: &str, headers: &[(&str, &str)], body: impl Into<Body>) -> Answer {
@@ -170,9 +161,7 @@ impl Site {
     async fn call(&self, calls: Value) -> Value {
         let request =
             json!({"using": ["urn:ietf:params:jmap:core", "urn:test:notes"], "methodCalls": calls});
-        let answer = self
-            .ask("POST /jmap/api", &[LOGIN, JSON], request.to_string())
-            .await;
+        let answer = self.ask("POST /jmap/api", &[LOGIN, JSON], request.to_string()).await;
         assert_eq!(answer.status, 200, "{}", answer.text());
         answer.json()["methodResponses"].take()
     }
@@ -308,10 +297,7 @@ async fn session_object_tells_what_is_offered() {
     assert!(anonymous.headers.contains_key("www-authenticate"));
 
     let answer = site.ask("GET /.well-known/jmap", &[LOGIN], "").await;
-    assert_eq!(
-        answer.headers["cache-control"],
-        "no-cache, no-store, must-revalidate"
-    );
+    assert_eq!(answer.headers["cache-control"], "no-cache, no-store, must-revalidate");
     let session = answer.json();
     let id = site.account.to_string();
     assert_eq!(session["username"], "u@a.test");
@@ -336,9 +322,7 @@ async fn session_object_tells_what_is_offered() {
         }
     }
     let echo = json!({"using": [], "methodCalls": [["Core/echo", {"a": 1}, "0"]]});
-    let answer = site
-        .ask("POST /jmap/api", &[LOGIN, JSON], echo.to_string())
-        .await;
+    let answer = site.ask("POST /jmap/api", &[LOGIN, JSON], echo.to_string()).await;
     assert_eq!(answer.json()["methodResponses"], echo["methodCalls"]);
     assert_eq!(answer.json()["sessionState"], session["state"]);
 }
@@ -351,11 +335,7 @@ async fn refused_requests_name_the_reason() {
         ("{}", "text/plain", "notJSON"),
         ("{", "application/json; charset=utf-8", "notJSON"),
         ("{}", "application/json", "notRequest"),
-        (
-            r#"{"using":["x"],"methodCalls":[]}"#,
-            "application/json",
-            "unknownCapability",
-        ),
+        (r#"{"using":["x"],"methodCalls":[]}"#, "application/json", "unknownCapability"),
         (&*large, "application/json", "limit"),
     ] {
         let headers = [LOGIN, ("content-type", content_type)];
@@ -368,10 +348,7 @@ async fn refused_requests_name_the_reason() {
     // Methods of a capability that the request does not use do not exist for it.
     let call = json!({"using": [], "methodCalls": [["Note/set", {}, "0"]]}).to_string();
     let answer = site.ask("POST /jmap/api", &[LOGIN, JSON], call).await;
-    assert_eq!(
-        answer.json()["methodResponses"][0][1]["type"],
-        "unknownMethod"
-    );
+    assert_eq!(answer.json()["methodResponses"][0][1]["type"], "unknownMethod");
 }
 
 #[tokio::test]
@@ -411,10 +388,7 @@ async fn uploaded_files_are_served_by_other_nodes_as_files() {
     let answer = site.ask(&upload, &[LOGIN, html], page.clone()).await;
     assert_eq!(answer.status, 200, "{}", answer.text());
     let file = answer.json();
-    assert_eq!(
-        (&file["size"], &file["type"]),
-        (&json!(500_000), &json!("text/html"))
-    );
+    assert_eq!((&file["size"], &file["type"]), (&json!(500_000), &json!("text/html")));
     assert_eq!(file["accountId"], id.to_string());
     let untyped = site.ask(&upload, &[LOGIN, ("content-type", "")], "x").await;
     assert_eq!(untyped.json()["type"], "application/octet-stream");
@@ -427,18 +401,12 @@ async fn uploaded_files_are_served_by_other_nodes_as_files() {
         ("content-type", "application/octet-stream"),
         ("x-content-type-options", "nosniff"),
         ("content-length", "500000"),
-        (
-            "content-security-policy",
-            "sandbox; default-src 'none'; frame-ancestors 'none'",
-        ),
+        ("content-security-policy", "sandbox; default-src 'none'; frame-ancestors 'none'"),
     ] {
         assert_eq!(answer.headers[name], value);
     }
     let disposition = answer.headers["content-disposition"].to_str().unwrap();
-    assert!(
-        disposition.starts_with("attachment; filename=\"a_b.html\""),
-        "{disposition}"
-    );
+    assert!(disposition.starts_with("attachment; filename=\"a_b.html\""), "{disposition}");
 
     for path in [
         format!("GET /jmap/download/a999/{blob}/x"),
@@ -447,17 +415,9 @@ async fn uploaded_files_are_served_by_other_nodes_as_files() {
     ] {
         assert_eq!(site.ask(&path, &[LOGIN], "").await.status, 404, "{path}");
     }
-    assert_eq!(
-        site.ask("POST /jmap/upload/a999", &[LOGIN], "x")
-            .await
-            .status,
-        404
-    );
+    assert_eq!(site.ask("POST /jmap/upload/a999", &[LOGIN], "x").await.status, 404);
     let large = site.ask(&upload, &[LOGIN], vec![0; 1_000_001]).await;
-    assert_eq!(
-        (large.status, &large.json()["limit"]),
-        (400, &json!("maxSizeUpload"))
-    );
+    assert_eq!((large.status, &large.json()["limit"]), (400, &json!("maxSizeUpload")));
 }
 
 #[tokio::test]
@@ -469,14 +429,8 @@ async fn pages_of_other_sites_may_ask_without_cookies() {
         let answer = site.ask(&format!("OPTIONS {path}"), &asks, "").await;
         assert_eq!(answer.status, 204);
         assert_eq!(answer.headers["access-control-allow-origin"], "*");
-        assert!(
-            !answer
-                .headers
-                .contains_key("access-control-allow-credentials")
-        );
-        let allowed = answer.headers["access-control-allow-headers"]
-            .to_str()
-            .unwrap();
+        assert!(!answer.headers.contains_key("access-control-allow-credentials"));
+        let allowed = answer.headers["access-control-allow-headers"].to_str().unwrap();
         assert!(allowed.contains("Authorization") && !allowed.to_lowercase().contains("mailrook"));
     }
     for login in [&[origin, LOGIN][..], &[origin]] {
@@ -488,9 +442,7 @@ async fn pages_of_other_sites_may_ask_without_cookies() {
 /// Reads the next event that is no ping.
 async fn next_event(body: &mut axum::body::BodyDataStream) -> Option<String> {
     loop {
-        let event = timeout(Duration::from_secs(60), body.next())
-            .await
-            .unwrap()?;
+        let event = timeout(Duration::from_secs(60), body.next()).await.unwrap()?;
         let event = String::from_utf8(event.unwrap().to_vec()).unwrap();
         if event.starts_with("event: state") {
             return Some(event);
@@ -506,12 +458,7 @@ async fn open_events(
 ) -> axum::body::BodyDataStream {
     let line = format!("GET /jmap/events?types={types}&closeafter={closeafter}&ping=30");
     let headers = [&[LOGIN], headers].concat();
-    let response = site
-        .router
-        .clone()
-        .oneshot(request(&line, &headers, ""))
-        .await
-        .unwrap();
+    let response = site.router.clone().oneshot(request(&line, &headers, "")).await.unwrap();
     assert_eq!(response.headers()["content-type"], "text/event-stream");
     response.into_body().into_data_stream()
 }
@@ -522,10 +469,7 @@ async fn changes_are_told_as_they_happen() {
     let mut events = open_events(&site, "Email,Mailbox,Other", "no", &[]).await;
     site.append().await;
     let first = next_event(&mut events).await.unwrap();
-    let data = first
-        .lines()
-        .find_map(|line| line.strip_prefix("data: "))
-        .unwrap();
+    let data = first.lines().find_map(|line| line.strip_prefix("data: ")).unwrap();
     let change: Value = serde_json::from_str(data).unwrap();
     assert_eq!(change["@type"], "StateChange");
     let states = &change["changed"][site.account.to_string()];
@@ -533,10 +477,7 @@ async fn changes_are_told_as_they_happen() {
     assert_eq!(states.as_object().unwrap().len(), 2);
 
     // A client that comes back hears what it missed, and only that.
-    let id = first
-        .lines()
-        .find_map(|line| line.strip_prefix("id: "))
-        .unwrap();
+    let id = first.lines().find_map(|line| line.strip_prefix("id: ")).unwrap();
     drop(events);
     site.append().await;
     let mut events = open_events(&site, "Email", "state", &[("last-event-id", id)]).await;
@@ -565,21 +506,12 @@ async fn request_held_open_across_a_revocation_is_refused() {
     let (cluster, create) = (site.cluster.clone(), create_note(&site));
     let late_body = stream::once(async move {
         let address = Address::parse("u@a.test").unwrap();
-        let disable = MetaCommand::SetEnabled {
-            address,
-            enabled: false,
-        };
+        let disable = MetaCommand::SetEnabled { address, enabled: false };
         cluster.command(disable).await.unwrap();
         tokio::time::sleep(mailrook_auth::REVOCATION_DELAY_MAX).await;
         Ok::<_, std::io::Error>(create)
     });
-    let answer = site
-        .ask(
-            "POST /jmap/api",
-            &[LOGIN, JSON],
-            Body::from_stream(late_body),
-        )
-        .await;
+    let answer = site.ask("POST /jmap/api", &[LOGIN, JSON], Body::from_stream(late_body)).await;
     assert_eq!(answer.status, 401);
     assert_eq!(site.notes.created.load(Ordering::Relaxed), 0);
 }
@@ -610,19 +542,13 @@ async fn new_mail_is_told_apart_from_other_changes() {
     let state = delivered.lines().find_map(|line| line.strip_prefix("id: "));
     site.create_mailbox("Work").await;
     let created = events_since(state.unwrap()).await;
-    assert!(
-        created.contains("Mailbox") && !created.contains("EmailDelivery"),
-        "{created}"
-    );
+    assert!(created.contains("Mailbox") && !created.contains("EmailDelivery"), "{created}");
 
     // A stream that goes on tells of the change first.
     let last = [("last-event-id", "0")];
     let mut events = open_events(&site, "*", "no", &last).await;
     let change = next_event(&mut events).await.unwrap();
-    assert!(
-        change.contains("Thread") && !change.contains("EmailDelivery"),
-        "{change}"
-    );
+    assert!(change.contains("Thread") && !change.contains("EmailDelivery"), "{change}");
     let delivered = next_event(&mut events).await.unwrap();
     assert!(delivered.contains("EmailDelivery"), "{delivered}");
 }
@@ -676,10 +602,7 @@ impl Client {
         let serving = tokio::spawn(async move {
             crate::serve_connection(connection, None, router, &SessionRegistry::new()).await;
         });
-        Client {
-            stream: client,
-            serving,
-        }
+        Client { stream: client, serving }
     }
 
     async fn send(&mut self, line: &str, body: &str) {
@@ -741,21 +664,12 @@ async fn a_request_that_broke_off_goes_on_at_another_node_where_it_was() {
     let request = json!({"using": ["urn:test:notes"], "methodCalls": calls, "createdIds": {}});
     site.notes.is_away.store(true, Ordering::Relaxed);
     let answer = site.ask("POST /jmap/api", &[LOGIN, JSON], request.to_string());
-    assert_eq!(
-        answer.await.status,
-        503,
-        "no failure is told of what may have happened"
-    );
+    assert_eq!(answer.await.status, 503, "no failure is told of what may have happened");
     assert_eq!(site.notes.created.load(Ordering::Relaxed), 1);
 
     site.notes.is_away.store(false, Ordering::Relaxed);
     let other = node(&site.cluster, &site.notes);
-    let again = ask(
-        &other,
-        "POST /jmap/api",
-        &[LOGIN, JSON],
-        request.to_string(),
-    );
+    let again = ask(&other, "POST /jmap/api", &[LOGIN, JSON], request.to_string());
     let again = again.await.json();
     assert_eq!(again["createdIds"]["early"], "N0");
     for (at, creation) in ["early", "late", "last"].into_iter().enumerate() {
@@ -764,11 +678,7 @@ async fn a_request_that_broke_off_goes_on_at_another_node_where_it_was() {
         assert_eq!(response[2], creation);
     }
     assert_eq!(site.notes.created.load(Ordering::Relaxed), 3);
-    assert_eq!(
-        site.notes.begun.load(Ordering::Relaxed),
-        4,
-        "only the call in doubt runs twice"
-    );
+    assert_eq!(site.notes.begun.load(Ordering::Relaxed), 4, "only the call in doubt runs twice");
 }
 
 #[tokio::test]
@@ -776,17 +686,12 @@ async fn event_streams_end_when_the_server_stops() {
     let site = Site::new().await;
     let (trigger, shutdown) = ShutdownTrigger::new();
     let mut client = Client::connect(&site, shutdown);
-    client
-        .send("GET /jmap/events?types=*&closeafter=no&ping=0", "")
-        .await;
+    client.send("GET /jmap/events?types=*&closeafter=no&ping=0", "").await;
     client.read_until("retry: ").await;
     trigger.shut_down();
     // The last chunk: the client sees a whole answer, and comes back.
     client.read_until("0\r\n\r\n").await;
-    timeout(Duration::from_secs(60), client.serving)
-        .await
-        .unwrap()
-        .unwrap();
+    timeout(Duration::from_secs(60), client.serving).await.unwrap().unwrap();
 }
 
 #[tokio::test]

@@ -52,11 +52,9 @@ pub(super) async fn upload(
         Err(UploadError::Store(error)) => return Err(Problem::unavailable(&error)),
         Err(UploadError::Interrupted(why)) => return Err(Problem::new(400, &why)),
         Err(error @ UploadError::TooLarge(_)) => {
-            return Err(RequestError::Limit {
-                limit: "maxSizeUpload",
-                detail: error.to_string(),
-            }
-            .into());
+            return Err(
+                RequestError::Limit { limit: "maxSizeUpload", detail: error.to_string() }.into()
+            );
         }
     };
     // The Python client jmapc sends an empty content type for unrecognized files.

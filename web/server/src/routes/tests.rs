@@ -32,10 +32,7 @@ impl Site for ExampleSite {
             port,
             security: ConnectionSecurity::Tls,
         };
-        vec![
-            server(MailServerProtocol::Imap, 993),
-            server(MailServerProtocol::Submission, 465),
-        ]
+        vec![server(MailServerProtocol::Imap, 993), server(MailServerProtocol::Submission, 465)]
     }
 
     fn mx_hosts(&self) -> BoxFuture<'_, Vec<Domain>> {
@@ -43,10 +40,7 @@ impl Site for ExampleSite {
     }
 
     fn config(&self) -> WebConfig {
-        WebConfig {
-            mta_sts: MtaStsConfig::Enforce,
-            ..WebConfig::default()
-        }
+        WebConfig { mta_sts: MtaStsConfig::Enforce, ..WebConfig::default() }
     }
 }
 
@@ -71,15 +65,9 @@ async fn get_at(host: &str, path: &str) -> (u16, String) {
 #[tokio::test]
 async fn thunderbird_finds_the_servers_by_address_or_host() {
     for (host, path) in [
-        (
-            "autoconfig.example.org",
-            "/mail/config-v1.1.xml?emailaddress=alice%40example.org",
-        ),
+        ("autoconfig.example.org", "/mail/config-v1.1.xml?emailaddress=alice%40example.org"),
         ("autoconfig.example.org:443", "/mail/config-v1.1.xml"),
-        (
-            "example.org",
-            "/.well-known/autoconfig/mail/config-v1.1.xml",
-        ),
+        ("example.org", "/.well-known/autoconfig/mail/config-v1.1.xml"),
     ] {
         let (status, text) = get_at(host, path).await;
         assert_eq!(status, 200, "{host}{path}");

@@ -91,16 +91,16 @@ pub fn unsubscribe_router(
     dns: Arc<dyn Resolve>,
     client: GuardedClient,
 ) -> Router {
-    Router::new()
-        .route("/unsubscribe/{account}/{email}", post(unsubscribe))
-        .with_state(UnsubscribeState(Arc::new(Unsubscriber {
+    Router::new().route("/unsubscribe/{account}/{email}", post(unsubscribe)).with_state(
+        UnsubscribeState(Arc::new(Unsubscriber {
             logins,
             mailstore,
             dns,
             client,
             usage: UserUsage::new(&Limits::default()),
             verifications: Semaphore::new(VERIFICATIONS_MAX),
-        })))
+        })),
+    )
 }
 
 async fn unsubscribe(
@@ -164,9 +164,7 @@ impl Unsubscriber {
         let (hash, size, mut octets) = (stored.hash, stored.body_size, stored.prefix);
         let reader = BodyReadAhead::default();
         reader.plan(hash, size, 0..size);
-        reader
-            .read_into(&*self.mailstore, account, hash, 0..size, &mut octets)
-            .await?;
+        reader.read_into(&*self.mailstore, account, hash, 0..size, &mut octets).await?;
         Ok(one_click_unsubscribe_uri(&*self.dns, &octets, email.received).await?)
     }
 }

@@ -115,8 +115,7 @@ impl Rig {
     }
 
     async fn add_one_click(&mut self, path: &str) -> String {
-        self.add(&self.signed(&(self.field("https", path) + POST)))
-            .await
+        self.add(&self.signed(&(self.field("https", path) + POST))).await
     }
 
     async fn post_with(&self, path: &str, fields: &[(&str, &str)]) -> StatusCode {
@@ -124,19 +123,12 @@ impl Rig {
         for (name, value) in fields {
             request = request.header(*name, *value);
         }
-        let response = self
-            .router
-            .clone()
-            .oneshot(request.body(Body::empty()).unwrap());
+        let response = self.router.clone().oneshot(request.body(Body::empty()).unwrap());
         response.await.unwrap().status()
     }
 
     async fn post(&self, path: &str) -> StatusCode {
-        let fields = [
-            ("authorization", LOGIN),
-            ("x-mailrook", "1"),
-            ("cookie", "a=b"),
-        ];
+        let fields = [("authorization", LOGIN), ("x-mailrook", "1"), ("cookie", "a=b")];
         self.post_with(path, &fields).await
     }
 }
@@ -183,11 +175,7 @@ async fn the_list_gets_the_post_and_nothing_of_the_reader() {
     let path = rig.add_one_click("/202?token=a%2Fb").await;
     assert_eq!(rig.post_with(&path, &[("x-mailrook", "1")]).await, 401);
     assert_eq!(rig.post_with(&path, &[("authorization", LOGIN)]).await, 403);
-    for other in [
-        "/unsubscribe/a2/e1",
-        "/unsubscribe/a1/e2",
-        "/unsubscribe/a1/e1-1",
-    ] {
+    for other in ["/unsubscribe/a2/e1", "/unsubscribe/a1/e2", "/unsubscribe/a1/e1-1"] {
         assert_eq!(rig.post(other).await, 404, "{other}");
     }
     assert!(rig.requests.lock().is_empty());

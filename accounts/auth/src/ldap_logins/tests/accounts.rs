@@ -35,11 +35,8 @@ async fn store_names(site: &Site, names: [&[&str]; 3]) -> usize {
 #[tokio::test(start_paused = true)]
 async fn login_names_open_their_account_unless_ambiguous() {
     let site = Site::new().await;
-    let names: [&[&str]; 3] = [
-        &["asmith", "asmith@corp.test", "twin", "gone", ANN, BOB],
-        &["twin"],
-        &["gone", "eve"],
-    ];
+    let names: [&[&str]; 3] =
+        [&["asmith", "asmith@corp.test", "twin", "gone", ANN, BOB], &["twin"], &["gone", "eve"]];
     assert_eq!(store_names(&site, names).await, 3);
     assert_eq!(store_names(&site, names).await, 0);
     for default_domain in [None, Domain::parse("a.test").ok()] {
@@ -96,9 +93,7 @@ async fn entry_logs_in_with_each_of_its_addresses() {
         ..mailrook_test_ldap::user("id-ann", "ann@corp.test")
     };
     let bob = User {
-        aliases: ["both@a.test", "smith@a.test", "ann@corp.test"]
-            .map(address)
-            .to_vec(),
+        aliases: ["both@a.test", "smith@a.test", "ann@corp.test"].map(address).to_vec(),
         ..mailrook_test_ldap::user("id-bob", BOB)
     };
     let ids = [site.record(ANN).await.id, site.record(BOB).await.id];
@@ -144,10 +139,7 @@ async fn name_of_a_disabled_account_passes_on_at_once() {
     let node = site.node();
     store_names(&site, [&["smith"], &[], &[]]).await;
     assert_eq!(node.open("smith", "first").await.as_deref(), Ok(ANN));
-    let disable = MetaCommand::SetEnabled {
-        address: address(ANN),
-        enabled: false,
-    };
+    let disable = MetaCommand::SetEnabled { address: address(ANN), enabled: false };
     change(&site.cluster, disable).await;
     store_names(&site, [&[], &["smith"], &[]]).await;
     assert_eq!(node.open("smith", "first").await.as_deref(), Ok(BOB));
@@ -159,27 +151,17 @@ async fn webmail_confirms_the_password_but_does_not_change_it() {
     let node = site.node();
     let store = Arc::new(node.cluster.clone());
     let web = BrowserLogins::new(node.services.clone(), store.clone(), store, Arc::default());
-    let form = BrowserLogin {
-        username: ANN,
-        password: "first",
-        code: None,
-        device: "",
-        address: None,
-    };
+    let form =
+        BrowserLogin { username: ANN, password: "first", code: None, device: "", address: None };
     let cookie = web.log_in(form).await.unwrap();
     let user = web.user_of_cookie(&cookie).await.unwrap();
     let changed = web.change_password(&user, "first", "long enough", "", None, None);
     assert!(matches!(
         changed.await,
-        Err(AccountChangeError::Credential(
-            crate::CredentialRefusal::ManagedByLdap
-        ))
+        Err(AccountChangeError::Credential(crate::CredentialRefusal::ManagedByLdap))
     ));
 
-    let proof = |password| PasswordProof {
-        password: Some(password),
-        address: None,
-    };
+    let proof = |password| PasswordProof { password: Some(password), address: None };
     let add = |password| web.add_app_password(&user, "phone", &[], proof(password));
     assert!(add("wrong").await.is_err());
     let app_password = add("first").await.unwrap();
@@ -187,14 +169,8 @@ async fn webmail_confirms_the_password_but_does_not_change_it() {
     let code = totp::present_code(&totp::parse_key(&offered.text).unwrap(), Timestamp::now());
     let recovery = web.turn_on_second_factor(&user, &offered.text, &code, proof("first"));
     let recovery = recovery.await.unwrap();
-    assert_eq!(
-        node.log_in("first").await,
-        Err(LoginFailure::AppPasswordNeeded)
-    );
-    assert_eq!(
-        web.log_in(form).await,
-        Err(BrowserLoginFailure::CodeRequired)
-    );
+    assert_eq!(node.log_in("first").await, Err(LoginFailure::AppPasswordNeeded));
+    assert_eq!(web.log_in(form).await, Err(BrowserLoginFailure::CodeRequired));
     let code = Some(recovery[0].as_str());
     assert!(web.log_in(BrowserLogin { code, ..form }).await.is_ok());
     assert_eq!(node.log_in(&app_password).await, Ok(()));
@@ -211,10 +187,7 @@ async fn no_password_replaces_the_link() {
         before: ann.credentials[0].verifier.clone(),
         verifier: credential.verifier.clone(),
     };
-    let put = |credential| MetaCommand::PutCredential {
-        address: address(ANN),
-        credential,
-    };
+    let put = |credential| MetaCommand::PutCredential { address: address(ANN), credential };
     for command in [replace, put(credential.clone())] {
         let reply = site.cluster.command(command).await.unwrap();
         assert!(matches!(reply, MetaReply::Refused(why) if why.to_string().contains("LDAP")));
@@ -236,23 +209,14 @@ async fn back_end_gets_only_a_password_that_ldap_accepts() {
     let (mut node, ann) = (site.node(), site.record(ANN).await);
     Arc::make_mut(&mut node.services.config).masters = vec![address(BOB)];
     let mut backend = Box::new(Backend::new("old"));
-    backend.imap = Some(BackendEndpoint {
-        host: "old.test".to_owned(),
-        port: 993,
-        tls: BackendTls::Implicit,
-    });
-    let add = MetaCommand::PutBackend {
-        backend,
-        epoch_before: 0,
-    };
+    backend.imap =
+        Some(BackendEndpoint { host: "old.test".to_owned(), port: 993, tls: BackendTls::Implicit });
+    let add = MetaCommand::PutBackend { backend, epoch_before: 0 };
     change(&site.cluster, add).await;
     let assign = MetaCommand::SetHome {
         account: ann.id,
         epoch_before: ann.home_epoch,
-        home: AccountHome::Backend(ExternalHome {
-            backend: "old".to_owned(),
-            login: None,
-        }),
+        home: AccountHome::Backend(ExternalHome { backend: "old".to_owned(), login: None }),
     };
     change(&site.cluster, assign).await;
     assert_eq!(site.record(ANN).await.ldap_id().as_deref(), Some("id-ann"));

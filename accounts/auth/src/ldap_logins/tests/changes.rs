@@ -166,10 +166,7 @@ async fn renewal_neither_replaces_nor_restores_a_link() {
     assert!(renew(Credential::ldap("id-bob").verifier).await.is_err());
     assert!(renew(known.verifier.clone()).await.unwrap().is_some());
     assert_eq!(renew(known.verifier.clone()).await.unwrap(), None);
-    let unlink = MetaCommand::RemoveCredential {
-        address: address(ANN),
-        name: known.name.clone(),
-    };
+    let unlink = MetaCommand::RemoveCredential { address: address(ANN), name: known.name.clone() };
     change(&site.cluster, unlink).await;
     assert_eq!(renew(known.verifier.clone()).await.unwrap(), None);
     assert_eq!(site.record(ANN).await.ldap_id(), None);

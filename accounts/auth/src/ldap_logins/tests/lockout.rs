@@ -128,11 +128,7 @@ async fn trial_login_states_the_wait_after_a_refusal() {
     site.source.set_refusal("id-ann", Some("locked"));
     assert_eq!(node.log_in("first").await, Err(Credentials));
     site.source.set_refusal("id-ann", None);
-    let trial = crate::TrialLogin {
-        logins: &node.services,
-        directory: &node.cluster,
-        name: ANN,
-    };
+    let trial = crate::TrialLogin { logins: &node.services, directory: &node.cluster, name: ANN };
     let cause = trial.run("first").await.result.unwrap_err();
     assert!(cause.ends_with("try again in a minute"), "{cause}");
     sleep(MINUTE).await;

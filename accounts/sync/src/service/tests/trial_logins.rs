@@ -43,10 +43,7 @@ async fn explaining(site: &Site) -> (Node, SyncService) {
 /// Returns the results of the steps that fail, as one text.
 async fn failures(service: &SyncService, login: &str, password: Option<&str>) -> String {
     let steps = service.explain(login, password).await.into_iter();
-    steps
-        .filter(|step| !step.ok)
-        .map(|step| step.result)
-        .collect()
+    steps.filter(|step| !step.ok).map(|step| step.result).collect()
 }
 
 #[tokio::test(start_paused = true)]
@@ -59,10 +56,7 @@ async fn explanation_fails_while_the_limit_defers_the_right_password() {
     }
     assert_eq!(node.source.failed_binds(), 3);
     let failed = failures(&service, "ann", None).await;
-    assert!(
-        failed.contains("session kill --account ann@example.org"),
-        "{failed}"
-    );
+    assert!(failed.contains("session kill --account ann@example.org"), "{failed}");
     let failed = failures(&service, "ann", Some("right")).await;
     assert!(failed.contains("deferred without a bind"), "{failed}");
 
@@ -72,11 +66,7 @@ async fn explanation_fails_while_the_limit_defers_the_right_password() {
         name: "ann",
     };
     let ann = login.account().await.unwrap().unwrap();
-    assert!(
-        mailrook_auth::revoke_sessions(&site.store, ann.id)
-            .await
-            .unwrap()
-    );
+    assert!(mailrook_auth::revoke_sessions(&site.store, ann.id).await.unwrap());
     assert_eq!(failures(&service, "CORP\\ann", Some("right")).await, "");
 }
 
@@ -94,11 +84,7 @@ async fn explanation_fails_for_a_name_until_it_is_synced() {
     assert!(failed.contains("stands for no account"), "{failed}");
     node.sync().await;
     for login in ["smith", "smith@example.org", "ann@example.org"] {
-        assert_eq!(
-            failures(&service, login, Some("right")).await,
-            "",
-            "{login}"
-        );
+        assert_eq!(failures(&service, login, Some("right")).await, "", "{login}");
     }
 }
 

@@ -33,10 +33,7 @@ pub(super) fn summarize(checks: &[MigrationCheck], findings: &mut Findings) {
             findings.add(
                 Topic::Groups,
                 user,
-                format!(
-                    "group {}; a shared folder gets its owner's \\Seen flags",
-                    index + 1
-                ),
+                format!("group {}; a shared folder gets its owner's \\Seen flags", index + 1),
             );
         }
     }

@@ -19,11 +19,7 @@ pub(super) fn compare(old: &Site, here: &Directory, findings: &mut Findings) {
     compare_domains(old, here, findings);
     let mut addresses = old.mailboxes.clone();
     addresses.extend(old.aliases.keys().cloned());
-    addresses.extend(
-        old.catch_alls
-            .keys()
-            .filter_map(|domain| at(ANY_USER, domain)),
-    );
+    addresses.extend(old.catch_alls.keys().filter_map(|domain| at(ANY_USER, domain)));
     for address in &addresses {
         match here.domains.contains_key(&address.domain) {
             true => compare_recipients(address, old, here, findings),
@@ -31,11 +27,7 @@ pub(super) fn compare(old: &Site, here: &Directory, findings: &mut Findings) {
         }
     }
     for (user, problem) in &here.forwarding_problems {
-        findings.add(
-            Topic::Recipients,
-            user,
-            format!("forwarding is skipped: {problem}"),
-        );
+        findings.add(Topic::Recipients, user, format!("forwarding is skipped: {problem}"));
     }
     for note in &old.suspect_tables {
         findings.add(Topic::NotChecked, &note.name, &note.reason);
@@ -84,16 +76,8 @@ fn compare_recipients(address: &Address, old: &Site, here: &Directory, findings:
     let after = here.recipients(address, old);
     let is_mailbox = old.mailboxes.contains(address);
     if is_mailbox && !here.has(&here.canonical(address)) {
-        let topic = if after.is_empty() {
-            Topic::Bounces
-        } else {
-            Topic::Recipients
-        };
-        findings.add(
-            topic,
-            address,
-            "no account here; run `mailrook account import`",
-        );
+        let topic = if after.is_empty() { Topic::Bounces } else { Topic::Recipients };
+        findings.add(topic, address, "no account here; run `mailrook account import`");
         return;
     }
     if is_mailbox

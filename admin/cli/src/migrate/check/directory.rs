@@ -42,10 +42,7 @@ impl Directory {
             delimiters: crate::delimiter::fetch(client.clone()).await?,
             ..Directory::default()
         };
-        for info in client
-            .collect(AdminRequest::domain_list(None, None))
-            .await?
-        {
+        for info in client.collect(AdminRequest::domain_list(None, None)).await? {
             let fallback = match (info.alias_of, info.backend, info.catch_all) {
                 (Some(primary), _, _) => Fallback::AliasOf(primary),
                 (_, Some(_), _) => Fallback::Backend,
@@ -76,10 +73,7 @@ impl Directory {
         }
         let hosted = Vec::from_iter(old.mailboxes.difference(&here.at_backends).cloned());
         for info in status::fetch(client, &hosted).await? {
-            if matches!(
-                info.state,
-                MigrationState::CutOver | MigrationState::Finished
-            ) {
+            if matches!(info.state, MigrationState::CutOver | MigrationState::Finished) {
                 here.cut_over.insert(info.user);
             }
         }

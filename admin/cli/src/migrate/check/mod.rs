@@ -45,15 +45,9 @@ pub(super) fn run(arguments: &Arguments, context: &Context) -> Result<(), CliErr
         context.ask_all(|client| check(&old, &arguments.selection, client, context))?;
     if postfix.is_none() {
         let text = "pass --postfix, or compare `mailrook alias list` with the old server";
-        findings.add(
-            Topic::NotChecked,
-            "aliases, forwarding and send-as rights",
-            text,
-        );
+        findings.add(Topic::NotChecked, "aliases, forwarding and send-as rights", text);
     }
-    context
-        .output
-        .print(&findings.to_json(), || findings.to_report());
+    context.output.print(&findings.to_json(), || findings.to_report());
     if postfix.is_none() {
         let warning = "without --postfix, no address was checked, so mail may still bounce";
         context.output.warn(warning);
@@ -124,19 +118,11 @@ async fn check_settings(
     client: &AdminClient,
     findings: &mut Findings,
 ) -> Result<(), CliError> {
-    let scripts = client
-        .send(AdminRequest::sieve_list(ScriptOwner::Site))
-        .await?;
+    let scripts = client.send(AdminRequest::sieve_list(ScriptOwner::Site)).await?;
     for note in &old.not_translated {
-        let counterparts = [
-            ("sieve_before", "before"),
-            ("sieve_after", "after"),
-            ("sieve_default", "after"),
-        ];
-        match counterparts
-            .into_iter()
-            .find(|(key, _)| note.name.contains(*key))
-        {
+        let counterparts =
+            [("sieve_before", "before"), ("sieve_after", "after"), ("sieve_default", "after")];
+        match counterparts.into_iter().find(|(key, _)| note.name.contains(*key)) {
             Some((_, name)) if scripts.iter().any(|script| script.name == name) => {}
             Some((_, name)) => {
                 let text = format!(

@@ -14,12 +14,7 @@ pub(super) fn compare(
 ) {
     let translated: toml::Table = translated.parse().unwrap_or_default();
     for (key, current, in_dovecot, behaviour) in [
-        (
-            "lock_session",
-            here.lock_session,
-            false,
-            "concurrent POP3 sessions",
-        ),
+        ("lock_session", here.lock_session, false, "concurrent POP3 sessions"),
         ("mark_seen", here.mark_seen, true, "\\Seen after RETR"),
     ] {
         let old = translated.get("pop3").and_then(|it| it.get(key)?.as_bool());
@@ -44,24 +39,12 @@ mod tests {
         for (translated, has_backend, expected) in [
             ("", false, [false, false]),
             ("", true, [true, true]),
-            (
-                "[pop3]\nlock_session = true\nmark_seen = true",
-                true,
-                [false, true],
-            ),
+            ("[pop3]\nlock_session = true\nmark_seen = true", true, [false, true]),
         ] {
             let mut findings = Findings::default();
-            compare(
-                translated,
-                has_backend,
-                &Pop3Config::default(),
-                &mut findings,
-            );
+            compare(translated, has_backend, &Pop3Config::default(), &mut findings);
             let proposals = ["lock_session: set it to false", "mark_seen: set it to true"];
-            assert_eq!(
-                proposals.map(|it| findings.to_text().contains(it)),
-                expected
-            );
+            assert_eq!(proposals.map(|it| findings.to_text().contains(it)), expected);
             assert!(findings.result().is_ok());
         }
     }

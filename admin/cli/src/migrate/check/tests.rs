@@ -23,25 +23,15 @@ fn entry(name: &str, targets: &[&str]) -> (Address, Vec<Address>) {
 }
 
 fn pipe(name: &str) -> Note {
-    Note {
-        location: "aliases:1".to_owned(),
-        name: name.to_owned(),
-        reason: "a command".to_owned(),
-    }
+    Note { location: "aliases:1".to_owned(), name: name.to_owned(), reason: "a command".to_owned() }
 }
 
 /// Returns an old site, and a directory that is equivalent to it.
 fn sites() -> (Site, Directory) {
     let users = ["ann", "bob", "eve"].map(user);
-    let aliases = [
-        entry("info", &["ann", "bob"]),
-        entry("postmaster", &["info"]),
-    ];
+    let aliases = [entry("info", &["ann", "bob"]), entry("postmaster", &["info"])];
     let forwarding = [entry("eve", &["bob"])];
-    let grant = |name: &str| SendAs {
-        address: user("info"),
-        grantee: user(name),
-    };
+    let grant = |name: &str| SendAs { address: user("info"), grantee: user(name) };
     let old = Site {
         domains: [domain("a.test")].into(),
         alias_domains: [(domain("b.test"), domain("a.test"))].into(),
@@ -82,13 +72,9 @@ fn expect(passes: bool, line: &str, edit: impl FnOnce(&mut Site, &mut Directory)
 #[test]
 fn check_fails_while_mail_would_bounce() {
     expect(true, "No differences", |_, _| {});
-    expect(
-        false,
-        "info@a.test, postmaster@a.test: unknown",
-        |_, here| {
-            here.aliases.remove(&user("info"));
-        },
-    );
+    expect(false, "info@a.test, postmaster@a.test: unknown", |_, here| {
+        here.aliases.remove(&user("info"));
+    });
     expect(false, "b.test: not an alias domain", |_, here| {
         here.domains.insert(domain("b.test"), Fallback::Reject);
     });
@@ -103,26 +89,16 @@ fn check_fails_while_mail_would_bounce() {
         old.aliases.remove(&user("postmaster"));
         here.aliases.remove(&user("postmaster"));
     });
-    expect(false, "tickets: a command", |old, _| {
-        old.left_out.push(pipe("tickets"))
-    });
+    expect(false, "tickets: a command", |old, _| old.left_out.push(pipe("tickets")));
 }
 
 #[test]
 fn check_names_other_differences_and_passes() {
-    expect(
-        true,
-        "eve@a.test: would no longer reach bob@a.test",
-        |_, here| here.forwarding.clear(),
-    );
-    expect(
-        true,
-        "ann@a.test, bob@a.test: could no longer send as info@",
-        |_, here| here.send_as.clear(),
-    );
-    expect(true, "info: a command", |old, _| {
-        old.left_out.push(pipe("info"))
+    expect(true, "eve@a.test: would no longer reach bob@a.test", |_, here| here.forwarding.clear());
+    expect(true, "ann@a.test, bob@a.test: could no longer send as info@", |_, here| {
+        here.send_as.clear()
     });
+    expect(true, "info: a command", |old, _| old.left_out.push(pipe("info")));
     expect(true, "joe@a.test: no account", |old, _| {
         old.mailboxes.insert(user("joe"));
     });
@@ -141,11 +117,7 @@ fn check_groups_colleagues_and_prints_a_repeated_finding_once() {
         public_folders: vec![folder.to_owned()],
         owns_public_folders: name == "a",
     };
-    let mut checks = [
-        check("a", "b", "News"),
-        check("c", "b", "News"),
-        check("d", "e", "Board"),
-    ];
+    let mut checks = [check("a", "b", "News"), check("c", "b", "News"), check("d", "e", "Board")];
     let mut findings = Findings::default();
     accounts::summarize(&checks, &mut findings);
     let expected = [

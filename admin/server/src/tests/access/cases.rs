@@ -20,10 +20,7 @@ impl Caller {
 
     pub(super) async fn assert_denied(&self, id: &str, body: Value, reason: &str) {
         let (status, reply) = self.call(id, &body).await;
-        assert!(
-            status == 403 && reply.contains(reason),
-            "{id} {body}: {reply}"
-        );
+        assert!(status == 403 && reply.contains(reason), "{id} {body}: {reply}");
     }
 
     /// Reads all pages, and returns the keys of their rows. A cursor must be the last row's key.
@@ -33,10 +30,7 @@ impl Caller {
             let page = self.get(id, body.clone()).await;
             let rows = page.pointer(rows).unwrap().as_array().unwrap();
             let keys = Vec::from_iter(rows.iter().map(|row| row[key].clone()));
-            assert!(
-                page["next"].is_null() || keys.last() == Some(&page["next"]),
-                "{page}"
-            );
+            assert!(page["next"].is_null() || keys.last() == Some(&page["next"]), "{page}");
             match keys.last() {
                 Some(last) => body["after"] = last.clone(),
                 None => return json!(pages),
@@ -50,31 +44,17 @@ impl Caller {
 async fn pages_skip_other_domains() {
     let mut caller = Caller::new(&own(Role::Domain)).await;
     let site = &caller.site;
-    site.run(
-        "domain-add",
-        json!({"domain": "a.test", "without_keys": true}),
-    )
-    .await;
-    site.run("account-add", json!({"address": "pat@a.test"}))
-        .await;
-    caller.token = site
-        .token(&grant(Role::Domain, Some(&["own.test", "a.test"])))
-        .await;
-    for (id, rows) in [
-        ("account-list", "/accounts"),
-        ("quota/usage", "/quota_reply/usage/accounts"),
-    ] {
+    site.run("domain-add", json!({"domain": "a.test", "without_keys": true})).await;
+    site.run("account-add", json!({"address": "pat@a.test"})).await;
+    caller.token = site.token(&grant(Role::Domain, Some(&["own.test", "a.test"]))).await;
+    for (id, rows) in
+        [("account-list", "/accounts"), ("quota/usage", "/quota_reply/usage/accounts")]
+    {
         let pages = caller.pages(id, json!({"limit": 2, "prefix": "p"}), rows, "user");
-        assert_eq!(
-            pages.await,
-            json!([["pat@a.test", "peer@own.test"], ["plain@own.test"]])
-        );
+        assert_eq!(pages.await, json!([["pat@a.test", "peer@own.test"], ["plain@own.test"]]));
     }
     let pages = caller.pages("domain-list", json!({"limit": 2}), "/domains", "domain");
-    assert_eq!(
-        pages.await,
-        json!([["a.test", "alias.own.test"], ["own.test"]])
-    );
+    assert_eq!(pages.await, json!([["a.test", "alias.own.test"], ["own.test"]]));
     let pages = caller.pages("session-list", json!({}), "/sessions", "id");
     assert_eq!(pages.await, json!([["m1-0"], ["m1-3"]]));
     let pages = caller.pages("rule/list", json!({}), "/rule_reply/rules", "id");
@@ -105,26 +85,14 @@ async fn hidden_history_cannot_be_probed() {
         ("canary@remote.test", 0),
         ("s.3", 0),
     ] {
-        let reply = caller
-            .get("trace/search", json!({"query": query, "limit": 2}))
-            .await;
+        let reply = caller.get("trace/search", json!({"query": query, "limit": 2})).await;
         let trace = &reply["trace_reply"]["trace"];
-        assert_eq!(
-            trace["messages"].as_array().unwrap().len(),
-            found,
-            "{query}"
-        );
+        assert_eq!(trace["messages"].as_array().unwrap().len(), found, "{query}");
         assert_eq!(trace["more"], false, "{query}");
     }
     for (text, found) in [("", 1), ("canary", 0)] {
         let reply = caller.get("trace/audit", json!({"text": text})).await;
-        assert_eq!(
-            reply["trace_reply"]["audit"]["entries"]
-                .as_array()
-                .unwrap()
-                .len(),
-            found
-        );
+        assert_eq!(reply["trace_reply"]["audit"]["entries"].as_array().unwrap().len(), found);
     }
 }
 
@@ -133,9 +101,7 @@ async fn domain_role_cannot_lift_limits_of_the_site() {
     let caller = Caller::new(&own(Role::Domain)).await;
     let quota = |bytes| json!({"address": "user@own.test", "quota_bytes": bytes});
     caller.get("account-quota", quota(1000)).await;
-    caller
-        .assert_denied("account-quota", quota(1001), "above 1000 bytes")
-        .await;
+    caller.assert_denied("account-quota", quota(1001), "above 1000 bytes").await;
     caller.site.run("account-quota", quota(5000)).await;
     caller.get("account-quota", quota(4000)).await;
     let hold = json!({"jobs": [caller.site.jobs[0]], "change": "hold"});
@@ -147,9 +113,7 @@ async fn domain_role_cannot_lift_limits_of_the_site() {
         ("sending/limits", json!({"owner": "plain@own.test", "changes": {"messages": "inherit"}})),
     ];
     for (id, body) in requests {
-        caller
-            .assert_denied(id, body, "requires the site role")
-            .await;
+        caller.assert_denied(id, body, "requires the site role").await;
     }
 }
 
@@ -167,20 +131,13 @@ async fn own_addresses_give_no_indirect_access() {
         caller.assert_denied("alias-add", body, reason).await;
     }
     let reset = json!({"address": "plain@own.test", "name": "main", "password": "x"});
-    caller
-        .assert_denied("password-set", reset, "delegate")
-        .await;
+    caller.assert_denied("password-set", reset, "delegate").await;
 
     let alias = json!({"address": "link@own.test", "targets": ["user@other.test"]});
-    caller
-        .assert_denied("alias-add", alias.clone(), "does not cover")
-        .await;
+    caller.assert_denied("alias-add", alias.clone(), "does not cover").await;
     caller.site.run("alias-add", alias).await;
     for id in ["session-list", "session-kill"] {
-        assert_eq!(
-            caller.call(id, &json!({"user": "link@own.test"})).await.0,
-            409
-        );
+        assert_eq!(caller.call(id, &json!({"user": "link@own.test"})).await.0, 409);
     }
     let remote = json!({"address": "link@own.test", "targets": ["a@remote.test"]});
     caller.get("alias-add", remote).await;
@@ -205,34 +162,17 @@ async fn many_aliases_do_not_hide_a_delegate() {
         caller.site.run("alias-add", alias).await;
     }
     let reset = json!({"address": "plain@own.test", "name": "main", "password": "x"});
-    caller
-        .assert_denied("password-set", reset, "too many aliases")
-        .await;
-    caller
-        .get("vacation-off", json!({"address": "user@own.test"}))
-        .await;
+    caller.assert_denied("password-set", reset, "too many aliases").await;
+    caller.get("vacation-off", json!({"address": "user@own.test"})).await;
 }
 
 #[tokio::test(start_paused = true)]
 async fn sessions_of_other_domains_look_like_missing_ones() {
     let caller = Caller::new(&own(Role::Domain)).await;
     let address = mailrook_types::Address::parse("user@other.test").unwrap();
-    let account = caller
-        .site
-        .handler
-        .known_account(&address)
-        .await
-        .unwrap()
-        .id;
-    for id in [
-        "m1-1",
-        "m1-9",
-        &format!("browser-{:x}.1", account.0),
-        "browser-fff.1",
-    ] {
-        caller
-            .assert_denied("session-kill", json!({"id": id}), "no such user session")
-            .await;
+    let account = caller.site.handler.known_account(&address).await.unwrap().id;
+    for id in ["m1-1", "m1-9", &format!("browser-{:x}.1", account.0), "browser-fff.1"] {
+        caller.assert_denied("session-kill", json!({"id": id}), "no such user session").await;
     }
 }
 
@@ -241,10 +181,7 @@ async fn grant_without_a_primary_domain_reaches_nothing() {
     let site = Site::new().await;
     for domains in [None, Some(&[][..]), Some(&["alias.other.test"])] {
         let request = serde_json::from_value(json!({"command": "domain-list"})).unwrap();
-        let reply = site
-            .handler
-            .handle_as(&grant(Role::Domain, domains), request)
-            .await;
+        let reply = site.handler.handle_as(&grant(Role::Domain, domains), request).await;
         assert_eq!(json!(reply.unwrap()), json!({"domains": []}));
     }
 }
@@ -254,30 +191,11 @@ async fn envelope_sender_alone_gives_no_access_to_queued_mail() {
     let caller = Caller::new(&own(Role::Domain)).await;
     let queue = &caller.site.handler.queue;
     let name = QueuedMessageName::try_from(caller.site.messages[0].clone()).unwrap();
-    let model = queue
-        .queued_message(name.shard, name.id)
-        .await
-        .unwrap()
-        .unwrap();
+    let model = queue.queued_message(name.shard, name.id).await.unwrap().unwrap();
     for (origin, forwarder, to, is_own) in [
-        (
-            QueuedMessageOrigin::Forward,
-            "list@own.test",
-            "remote.test",
-            true,
-        ),
-        (
-            QueuedMessageOrigin::Forward,
-            "list@other.test",
-            "remote.test",
-            false,
-        ),
-        (
-            QueuedMessageOrigin::Journal,
-            "list@own.test",
-            "own.test",
-            false,
-        ),
+        (QueuedMessageOrigin::Forward, "list@own.test", "remote.test", true),
+        (QueuedMessageOrigin::Forward, "list@other.test", "remote.test", false),
+        (QueuedMessageOrigin::Journal, "list@own.test", "own.test", false),
     ] {
         // As an alias writes them.
         let prefix =
@@ -299,10 +217,7 @@ async fn envelope_sender_alone_gives_no_access_to_queued_mail() {
             }],
         };
         let queued = queue.enqueue(mail, None, None).await.unwrap();
-        let id = QueuedMessageName {
-            shard: queued.shard,
-            id: queued.message.unwrap(),
-        };
+        let id = QueuedMessageName { shard: queued.shard, id: queued.message.unwrap() };
         let found = caller.get("queue-find", json!({"log_id": log_id})).await;
         assert_eq!(found["found_messages"] != json!([]), is_own, "{log_id}");
         let delete = json!({"jobs": [format!("{id}.0")], "change": "delete"});
@@ -343,10 +258,7 @@ async fn other_domains_are_not_counted_as_omitted() {
         site.run("sending/hold", hold).await;
         site.run("sending/limits", limit).await;
     }
-    for (id, rows) in [
-        ("sending/hold-list", "holds"),
-        ("sending/limit-list", "owners"),
-    ] {
+    for (id, rows) in [("sending/hold-list", "holds"), ("sending/limit-list", "owners")] {
         assert_eq!(site.run(id, json!({})).await["sending_reply"]["omitted"], 3);
         let reply = caller.get(id, json!({})).await["sending_reply"].take();
         assert_eq!(reply[rows].as_array().unwrap().len(), 2, "{id}");
@@ -369,22 +281,11 @@ async fn anonymous_replies_about_another_domain_are_denied() {
     for operation in OPERATIONS.iter().filter(|of| ANONYMOUS.contains(&of.id)) {
         for body in bodies(operation, &caller.site) {
             if body.to_string().to_lowercase().contains("other.test") {
-                caller
-                    .assert_denied(operation.id, body, "does not cover")
-                    .await;
+                caller.assert_denied(operation.id, body, "does not cover").await;
                 tried.insert(operation.id);
             }
         }
     }
     let untried = &BTreeSet::from(ANONYMOUS) - &tried;
-    assert_eq!(
-        untried,
-        [
-            "delimiter-show",
-            "queue-find",
-            "queue-read",
-            "trace/retention"
-        ]
-        .into()
-    );
+    assert_eq!(untried, ["delimiter-show", "queue-find", "queue-read", "trace/retention"].into());
 }

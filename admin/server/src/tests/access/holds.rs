@@ -61,20 +61,11 @@ impl Site {
         mail.envelope.log_id = "h.1".to_owned();
         mail.envelope.custody = custody;
         let job = &mut mail.jobs[0];
-        job.recipients[0].target = Some(LocalTarget {
-            account,
-            filing: None,
-        });
+        job.recipients[0].target = Some(LocalTarget { account, filing: None });
         (job.due, job.hold) = (hold.is_some().then_some(NewDeliveryJob::ON_HOLD), hold);
         let queued = self.handler.queue.enqueue(mail, None, None).await.unwrap();
-        let id = QueuedMessageName {
-            shard: queued.shard,
-            id: queued.message.unwrap(),
-        };
-        Mail {
-            id: id.to_string(),
-            job: format!("{id}.0"),
-        }
+        let id = QueuedMessageName { shard: queued.shard, id: queued.message.unwrap() };
+        Mail { id: id.to_string(), job: format!("{id}.0") }
     }
 
     async fn job(&self, mail: &Mail) -> Value {
@@ -103,15 +94,10 @@ async fn held_mail_is_filtered_by_reason_and_shows_its_expiry() {
         ("undeliverable", HoldReason::Undeliverable),
     ] {
         let placed = hold(reason, None);
-        let expires = placed
-            .since
-            .saturating_add(Duration::from_secs(30 * 86_400));
+        let expires = placed.since.saturating_add(Duration::from_secs(30 * 86_400));
         let expires = matches!(name, "rule" | "undeliverable").then(|| expires.rfc3339());
         let mail = site.receive("user@own.test", Some(placed)).await;
-        assert_eq!(
-            site.listed(json!({"reason": name})).await,
-            [json!(mail.job)]
-        );
+        assert_eq!(site.listed(json!({"reason": name})).await, [json!(mail.job)]);
         let shown = site.job(&mail).await["hold"].take();
         assert_eq!([&shown["reason"], &shown["detail"]], [name, "the detail"]);
         assert_eq!(shown["expires"], json!(expires));
@@ -120,15 +106,12 @@ async fn held_mail_is_filtered_by_reason_and_shows_its_expiry() {
 
 #[tokio::test(start_paused = true)]
 async fn subjects_are_decoded_for_the_roles_that_may_see_them() {
-    for (role, subject) in [
-        (Role::Domain, json!("New bank détails")),
-        (Role::HelpDesk, Value::Null),
-    ] {
+    for (role, subject) in
+        [(Role::Domain, json!("New bank détails")), (Role::HelpDesk, Value::Null)]
+    {
         let caller = Caller::new(&own(role)).await;
         let mail = caller.site.receive("user@own.test", None).await;
-        let reply = caller
-            .get("queue-subjects", json!({"ids": [mail.id]}))
-            .await;
+        let reply = caller.get("queue-subjects", json!({"ids": [mail.id]})).await;
         assert_eq!(reply["queued_subjects"][0]["subject"], subject);
         let shown = caller.get("queue-show", mail.named()).await;
         assert_eq!(shown["queued_message"]["subject"], subject);
@@ -174,9 +157,7 @@ async fn domain_role_neither_reads_nor_releases_nor_takes_over_other_holds() {
         (HoldReason::Rule, Some("other.test"), ""),
         (HoldReason::Undeliverable, None, "the detail"),
     ] {
-        let mail = site
-            .receive("user@own.test", Some(hold(reason, domain)))
-            .await;
+        let mail = site.receive("user@own.test", Some(hold(reason, domain))).await;
         let held = caller.get("queue-change", mail.change("hold")).await;
         assert_eq!(held["changed_jobs"], 0);
         for (id, body) in [
@@ -188,10 +169,7 @@ async fn domain_role_neither_reads_nor_releases_nor_takes_over_other_holds() {
         }
         let shown = caller.get("queue-show", mail.named()).await;
         let seen = &shown["queued_message"]["jobs"][0]["hold"];
-        assert_eq!(
-            (&seen["domain"], &seen["detail"]),
-            (&Value::Null, &json!(detail))
-        );
+        assert_eq!((&seen["domain"], &seen["detail"]), (&Value::Null, &json!(detail)));
     }
     let all = json!({"jobs": site.listed(json!({"state": "held"})).await, "change": "release"});
     let reply = caller.get("queue-change", all).await;
@@ -209,19 +187,15 @@ async fn domain_role_deletes_only_its_own_holds_and_undeliverable_mail() {
         (HoldReason::SendingLimit, None),
         (HoldReason::Restore, None),
     ] {
-        let mail = site
-            .receive("user@own.test", Some(hold(reason, domain)))
-            .await;
+        let mail = site.receive("user@own.test", Some(hold(reason, domain))).await;
         for action in ["delete", "bounce"] {
             let denied = caller.assert_denied("queue-change", mail.change(action), "site role");
             denied.await;
         }
         assert_eq!(site.job(&mail).await["state"], "held");
     }
-    for placed in [
-        hold(HoldReason::Rule, Some("own.test")),
-        hold(HoldReason::Undeliverable, None),
-    ] {
+    for placed in [hold(HoldReason::Rule, Some("own.test")), hold(HoldReason::Undeliverable, None)]
+    {
         let mail = site.receive("user@own.test", Some(placed)).await;
         let deleted = caller.get("queue-change", mail.change("delete")).await;
         assert_eq!(deleted["changed_jobs"], 1);
@@ -246,11 +220,7 @@ async fn own_hold_gives_no_access_to_mail_in_an_administrators_name() {
     let admin = Address::parse("admin@own.test").unwrap();
     let admin = Some(site.handler.known_account(&admin).await.unwrap().id);
     for (sender_account, generated_by) in [(admin, None), (None, admin)] {
-        let custody = Custody {
-            sender_account,
-            generated_by,
-            ..Custody::default()
-        };
+        let custody = Custody { sender_account, generated_by, ..Custody::default() };
         let rule = Some(hold(HoldReason::Rule, Some("own.test")));
         let mail = site.receive_with("user@own.test", rule, custody).await;
         let denied = caller.assert_denied("queue-preview", mail.named(), "is an administrator");
@@ -275,8 +245,7 @@ async fn hold_and_recipient_follow_renames_but_not_a_reused_name() {
     let site = &caller.site;
     site.add_plain_domain("old.test").await;
     site.add_plain_domain("new.test").await;
-    site.run("account-add", json!({"address": "bob@old.test"}))
-        .await;
+    site.run("account-add", json!({"address": "bob@old.test"})).await;
     let rule = hold(HoldReason::Rule, Some("old.test"));
     let mail = site.receive("bob@old.test", Some(rule)).await;
     site.advance_log_time(Duration::from_secs(3600));
@@ -291,19 +260,12 @@ async fn hold_and_recipient_follow_renames_but_not_a_reused_name() {
         site.run(id, body).await;
     }
     assert_eq!(site.job(&mail).await["hold"]["domain"], "new.test");
-    site.run(
-        "lifecycle/domain-alias-remove",
-        json!({"alias": "old.test"}),
-    )
-    .await;
+    site.run("lifecycle/domain-alias-remove", json!({"alias": "old.test"})).await;
     site.add_plain_domain("old.test").await;
     let job = site.job(&mail).await;
     assert_eq!(job["recipients"][0]["address"], "rob@new.test");
     assert_eq!(job["hold"]["domain"], "new.test");
-    assert_eq!(
-        site.listed(json!({"to": "rob@new.test"})).await,
-        [json!(mail.job)]
-    );
+    assert_eq!(site.listed(json!({"to": "rob@new.test"})).await, [json!(mail.job)]);
     assert!(site.listed(json!({"to": "old.test"})).await.is_empty());
 
     let successor = grant(Role::Domain, Some(&["old.test", "own.test"]));
@@ -328,9 +290,7 @@ async fn domain_role_ends_only_its_own_account_holds() {
     caller.get("sending/hold", user.clone()).await;
     caller.site.run("sending/hold", user.clone()).await;
     caller.get("sending/hold", user.clone()).await;
-    caller
-        .assert_denied("sending/release", user, "the site role")
-        .await;
+    caller.assert_denied("sending/release", user, "the site role").await;
 }
 
 #[tokio::test(start_paused = true)]
@@ -367,33 +327,18 @@ async fn changes_name_the_mail_in_each_domains_audit_log_and_the_administrator_i
 
     let search = json!({"text": "delete"});
     let entries = caller.get("trace/audit", search.clone()).await;
-    let entries = entries["trace_reply"]["audit"]["entries"]
-        .as_array()
-        .unwrap();
-    let expected = format!(
-        "Delete (own.test: {} from <ceo@fraud.test> to user@own.test)",
-        mail.job
-    );
-    assert_eq!(
-        Vec::from_iter(entries.iter().map(|of| &of["subject"])),
-        [&json!(expected)]
-    );
+    let entries = entries["trace_reply"]["audit"]["entries"].as_array().unwrap();
+    let expected =
+        format!("Delete (own.test: {} from <ceo@fraud.test> to user@own.test)", mail.job);
+    assert_eq!(Vec::from_iter(entries.iter().map(|of| &of["subject"])), [&json!(expected)]);
     let all = site.run("trace/audit", search).await.to_string();
-    assert!(
-        all.contains("from <user@other.test> to canary@remote.test"),
-        "{all}"
-    );
+    assert!(all.contains("from <user@other.test> to canary@remote.test"), "{all}");
 
-    let trace = caller
-        .get("trace/search", json!({"query": "h.1", "limit": 1}))
-        .await;
+    let trace = caller.get("trace/search", json!({"query": "h.1", "limit": 1})).await;
     let events = trace["trace_reply"]["trace"]["messages"][0]["events"].as_array();
     let steps = events.unwrap().iter().map(|event| &event["steps"][0]);
-    let line = |step: &Value| {
-        ["step", "recipient", "text"]
-            .map(|of| step[of].as_str().unwrap())
-            .join(" ")
-    };
+    let line =
+        |step: &Value| ["step", "recipient", "text"].map(|of| step[of].as_str().unwrap()).join(" ");
     assert_eq!(
         BTreeSet::from_iter(steps.map(line)),
         [
@@ -426,9 +371,7 @@ async fn history_and_held_mail_follow_a_rename_but_not_a_reused_name() {
     recorder.stop().await;
     let site = &caller.site;
     let followed = site.receive(bob, Some(hold(HoldReason::Rule, None))).await;
-    let orphaned = site
-        .receive(eve, Some(hold(HoldReason::Undeliverable, None)))
-        .await;
+    let orphaned = site.receive(eve, Some(hold(HoldReason::Undeliverable, None))).await;
     site.run("account-remove", json!({"address": eve})).await;
 
     site.advance_log_time(Duration::from_secs(120));
@@ -441,10 +384,7 @@ async fn history_and_held_mail_follow_a_rename_but_not_a_reused_name() {
     caller.get("queue-show", orphaned.named()).await;
 
     let alias = json!({"alias": "old.test"});
-    caller
-        .site
-        .run("lifecycle/domain-alias-remove", alias)
-        .await;
+    caller.site.run("lifecycle/domain-alias-remove", alias).await;
     caller.site.add_plain_domain("old.test").await;
     caller.get("queue-show", followed.named()).await;
     let successor = grant(Role::Domain, Some(&["old.test", "own.test"]));
@@ -482,8 +422,7 @@ async fn domain_role_cannot_delete_the_copy_of_a_recipient_who_has_left() {
     let caller = Box::pin(Caller::new(&own(Role::Domain))).await;
     let site = &caller.site;
     site.add_plain_domain("new.test").await;
-    site.run("account-add", json!({"address": "bob@new.test"}))
-        .await;
+    site.run("account-add", json!({"address": "bob@new.test"})).await;
     let [stayed, former, current] =
         ["user@own.test", "bob@own.test", "bob@new.test"].map(|to| Address::parse(to).unwrap());
     let account = site.handler.known_account(&current).await.unwrap().id;
@@ -492,22 +431,13 @@ async fn domain_role_cannot_delete_the_copy_of_a_recipient_who_has_left() {
     let mut mail = OutgoingMessage::new_dsn(stayed, body, needs, "", Timestamp::now(), lifetime);
     let mut moved = mail.jobs[0].recipients[0].clone();
     moved.address = former;
-    moved.target = Some(LocalTarget {
-        account,
-        filing: None,
-    });
+    moved.target = Some(LocalTarget { account, filing: None });
     mail.jobs[0].recipients.push(moved);
     let queued = site.handler.queue.enqueue(mail, None, None).await.unwrap();
-    let id = QueuedMessageName {
-        shard: queued.shard,
-        id: queued.message.unwrap(),
-    };
+    let id = QueuedMessageName { shard: queued.shard, id: queued.message.unwrap() };
 
     let mut delete = json!({"jobs": [format!("{id}.0")], "change": "delete"});
-    assert_eq!(
-        caller.get("queue-change", delete.clone()).await["changed_jobs"],
-        0
-    );
+    assert_eq!(caller.get("queue-change", delete.clone()).await["changed_jobs"], 0);
     delete["recipient"] = json!("user@own.test");
     assert_eq!(caller.get("queue-change", delete).await["changed_jobs"], 1);
     assert_eq!(site.listed(json!({"to": "bob@new.test"})).await.len(), 1);

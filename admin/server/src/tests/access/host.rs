@@ -6,13 +6,8 @@ use mailrook_trace::Tracer;
 
 use super::super::*;
 
-const USERS: [&str; 5] = [
-    "user@own.test",
-    "canary@other.test",
-    "user@other.test",
-    "admin@own.test",
-    "peer@other.test",
-];
+const USERS: [&str; 5] =
+    ["user@own.test", "canary@other.test", "user@other.test", "admin@own.test", "peer@other.test"];
 
 /// Open sessions, the tracer of a test that records, and `login.masters`.
 #[derive(Clone)]

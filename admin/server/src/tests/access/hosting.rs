@@ -13,10 +13,7 @@ const PHISHING: &str = "From: ceo@fraud.test\r\nSubject: Pay now\r\n\r\ntext\r\n
 impl Caller {
     async fn assert_refused(&self, id: &str, body: Value, reason: &str) {
         let (status, reply) = self.call(id, &body).await;
-        assert!(
-            matches!(status, 400 | 409) && reply.contains(reason),
-            "{id} {body}: {reply}"
-        );
+        assert!(matches!(status, 400 | 409) && reply.contains(reason), "{id} {body}: {reply}");
     }
 
     async fn usage(&self) -> Value {
@@ -53,13 +50,7 @@ fn own_domain() -> Value {
 
 /// Returns the mailbox of a message that a search has found.
 fn location_of(found: &Value) -> Value {
-    let fields = [
-        "account",
-        "account_id",
-        "mailbox",
-        "mailbox_id",
-        "uid_validity",
-    ];
+    let fields = ["account", "account_id", "mailbox", "mailbox_id", "uid_validity"];
     Value::from_iter(fields.map(|name| (name, found[name].clone())))
 }
 
@@ -79,36 +70,23 @@ async fn account_limit_stops_additions_imports_team_mailboxes_renames_and_restor
     caller.site.run("hosting/limit", limit).await;
 
     let accounts = Vec::from_iter((0..8).map(|n| json!({"address": format!("u{n}@own.test")})));
-    let reply = caller
-        .get("account-import", json!({"accounts": accounts}))
-        .await;
+    let reply = caller.get("account-import", json!({"accounts": accounts})).await;
     let added = results(&reply).into_iter().filter(|of| *of == "added");
     assert_eq!(added.count(), 2, "{reply}");
     let new = "new@own.test";
     for (id, body) in [
         ("account-add", json!({"address": new})),
-        (
-            "delegation/team-add",
-            json!({"address": new, "members": ["peer@own.test"]}),
-        ),
-        (
-            "account-rename",
-            json!({"from": "peer@other.test", "to": new}),
-        ),
+        ("delegation/team-add", json!({"address": new, "members": ["peer@own.test"]})),
+        ("account-rename", json!({"from": "peer@other.test", "to": new})),
     ] {
         caller.assert_refused(id, body, "limit reached").await;
     }
     caller.token = caller.site.token(&RoleGrant::SITE).await;
     let step = json!({"step": "account", "enabled": true, "passwords": []});
     let restore = json!({"user": "restoring-1@own.test", "step": step});
-    caller
-        .assert_refused("restore", restore, "limit reached")
-        .await;
+    caller.assert_refused("restore", restore, "limit reached").await;
     let usage = caller.usage().await;
-    assert_eq!(
-        [&usage["accounts"], &usage["limits"]["accounts"]],
-        [most; 2]
-    );
+    assert_eq!([&usage["accounts"], &usage["limits"]["accounts"]], [most; 2]);
 }
 
 #[tokio::test(start_paused = true)]
@@ -127,14 +105,9 @@ async fn storage_limit_lets_the_domain_role_divide_it() {
     for (id, body) in [
         ("account-quota", quota(1501)),
         ("account-add", json!({"address": "new@own.test"})),
-        (
-            "quota/default-set",
-            json!({"domain": "own.test", "bytes": 1001}),
-        ),
+        ("quota/default-set", json!({"domain": "own.test", "bytes": 1001})),
     ] {
-        caller
-            .assert_refused(id, body, "above its storage limit")
-            .await;
+        caller.assert_refused(id, body, "above its storage limit").await;
     }
     assert_eq!(caller.usage().await["allocated_bytes"], sum + 500);
 }
@@ -155,9 +128,7 @@ async fn restore_borrows_the_unallocated_storage() {
     caller.get("restore", stage(staged)).await;
     assert_eq!(caller.usage().await["allocated_bytes"], sum + 2500);
     let second = stage("restoring-2@own.test");
-    caller
-        .assert_refused("restore", second, "above its storage limit")
-        .await;
+    caller.assert_refused("restore", second, "above its storage limit").await;
 
     let quota = json!({"address": staged, "quota_bytes": 1500});
     caller.get("account-quota", quota).await;
@@ -175,9 +146,7 @@ async fn import_fills_the_last_place_in_file_order() {
     // Hashing makes the first row the slower one.
     let accounts = json!([{"address": "a@own.test", "password": {"plaintext": "correct horse"}},
         {"address": "b@own.test"}]);
-    let reply = caller
-        .site
-        .run("account-import", json!({"accounts": accounts}));
+    let reply = caller.site.run("account-import", json!({"accounts": accounts}));
     assert_eq!(results(&reply.await), ["added", "failed"]);
 }
 
@@ -199,22 +168,14 @@ async fn default_quota_of_the_domain_role_stays_within_the_sites() {
     for (body, reason) in [
         (default(json!(1001)), "above 1000 bytes"),
         (default(json!("none")), "above 1000 bytes"),
-        (
-            json!({"domain": "own.test", "messages": 8}),
-            "above 7 messages",
-        ),
+        (json!({"domain": "own.test", "messages": 8}), "above 7 messages"),
         (json!({"bytes": 1}), "whole site"),
     ] {
-        caller
-            .assert_denied("quota/default-set", body, reason)
-            .await;
+        caller.assert_denied("quota/default-set", body, reason).await;
     }
     assert_eq!(set(json!("default")).await, 1000);
     set(json!(900)).await;
-    caller
-        .site
-        .run("quota/default-set", default(json!(500)))
-        .await;
+    caller.site.run("quota/default-set", default(json!(500))).await;
     let denied = caller.assert_denied("quota/default-set", default(json!(501)), "above 500");
     denied.await;
 }
@@ -231,20 +192,12 @@ async fn import_fails_only_the_accounts_that_the_domain_role_cannot_manage() {
         {"address": "peer@own.test", "quota_bytes": 10},
     ]);
     let reserved = caller.site.reserved_state().await;
-    let reply = caller
-        .get("account-import", json!({"accounts": accounts}))
-        .await;
-    assert_eq!(
-        results(&reply),
-        ["failed", "added", "failed", "failed", "updated"]
-    );
+    let reply = caller.get("account-import", json!({"accounts": accounts})).await;
+    assert_eq!(results(&reply), ["failed", "added", "failed", "failed", "updated"]);
     assert_eq!(caller.site.reserved_state().await, reserved);
     for (account, reason) in [
         (json!({"address": "new@other.test"}), "does not cover"),
-        (
-            json!({"address": "far@own.test", "backend": "old"}),
-            "the site role",
-        ),
+        (json!({"address": "far@own.test", "backend": "old"}), "the site role"),
     ] {
         let body = json!({"accounts": [account]});
         caller.assert_denied("account-import", body, reason).await;
@@ -254,66 +207,43 @@ async fn import_fails_only_the_accounts_that_the_domain_role_cannot_manage() {
 #[tokio::test(start_paused = true)]
 async fn domain_role_removes_phishing_mail_except_from_protected_accounts() {
     let caller = Caller::new(&own(Role::Domain)).await;
-    for to in [
-        "admin@own.test",
-        "archive@own.test",
-        "peer@own.test",
-        "peer@other.test",
-    ] {
+    for to in ["admin@own.test", "archive@own.test", "peer@own.test", "peer@other.test"] {
         caller.deliver_phishing(to).await;
     }
     let search = json!({"domain": "own.test", "from": "fraud.test"});
     let reply = caller.get("message/search", search).await;
     let page = &reply["message_reply"]["found"];
     let accounts = |rows: &Value| {
-        Vec::from_iter(
-            rows.as_array()
-                .unwrap()
-                .iter()
-                .map(|of| of["account"].clone()),
-        )
+        Vec::from_iter(rows.as_array().unwrap().iter().map(|of| of["account"].clone()))
     };
     assert_eq!(accounts(&page["messages"]), ["peer@own.test"]);
     let unsearched = accounts(&page["unsearched"]);
     for account in ["admin@own.test", "archive@own.test"] {
         assert!(unsearched.contains(&json!(account)), "{page}");
         let named = json!({"accounts": [account]});
-        caller
-            .assert_denied("message/search", named, "site role")
-            .await;
+        caller.assert_denied("message/search", named, "site role").await;
     }
 
     let everywhere = json!({"from": "fraud.test"});
     let all = caller.site.run("message/search", everywhere.clone()).await;
-    for found in all["message_reply"]["found"]["messages"]
-        .as_array()
-        .unwrap()
-    {
+    for found in all["message_reply"]["found"]["messages"].as_array().unwrap() {
         let location = location_of(found);
         let read = json!({"location": location, "uid": found["uid"]});
-        caller
-            .assert_denied("message/read", read, "the site role")
-            .await;
+        caller.assert_denied("message/read", read, "the site role").await;
         let remove = json!({"location": location, "uids": [[found["uid"], found["uid"]]]});
         let (status, _) = caller.call("message/remove", &remove).await;
         let is_own = found["account"] == "peer@own.test";
         assert_eq!(status, if is_own { 200 } else { 403 }, "{found}");
     }
     let left = caller.site.run("message/search", everywhere).await;
-    assert_eq!(
-        accounts(&left["message_reply"]["found"]["messages"]).len(),
-        3
-    );
+    assert_eq!(accounts(&left["message_reply"]["found"]["messages"]).len(), 3);
 }
 
 #[tokio::test(start_paused = true)]
 async fn account_under_a_control_of_the_site_is_neither_removed_nor_renamed() {
     let peer = "peer@own.test";
     for (control, body) in [
-        (
-            "journal/add",
-            json!({"to": "a@remote.test", "account": peer}),
-        ),
+        ("journal/add", json!({"to": "a@remote.test", "account": peer})),
         ("sending/hold", json!({"address": peer})),
         ("account-enable", json!({"address": peer, "enabled": false})),
     ] {
@@ -326,9 +256,7 @@ async fn account_under_a_control_of_the_site_is_neither_removed_nor_renamed() {
             ("account-rename", rename.clone()),
             ("lifecycle/account-rename", rename),
         ] {
-            caller
-                .assert_denied(id, body, "requires the site role")
-                .await;
+            caller.assert_denied(id, body, "requires the site role").await;
         }
     }
     let caller = Caller::new(&own(Role::Domain)).await;
@@ -364,9 +292,7 @@ async fn account_that_the_site_disabled_is_not_opened_to_others() {
 
     let team = |member: &str| json!({"address": "team@own.test", "members": [member]});
     caller.site.run("delegation/team-add", team(peer)).await;
-    caller
-        .get("delegation/team-add", team("list@own.test"))
-        .await;
+    caller.get("delegation/team-add", team("list@own.test")).await;
 }
 
 #[tokio::test(start_paused = true)]
@@ -379,9 +305,7 @@ async fn import_by_the_site_takes_over_a_disable_of_the_domain() {
         let reply = caller.site.run("account-import", import.clone()).await;
         assert_eq!(results(&reply), [result]);
     }
-    caller
-        .assert_refused("account-enable", enable(true), "disabled by the site")
-        .await;
+    caller.assert_refused("account-enable", enable(true), "disabled by the site").await;
 }
 
 #[tokio::test(start_paused = true)]
@@ -410,10 +334,7 @@ async fn audit_log_of_a_domain_shows_rebinds_and_removals_but_no_searches() {
 #[tokio::test(start_paused = true)]
 async fn account_cannot_leave_a_journaled_or_suspended_domain() {
     for (control, body) in [
-        (
-            "journal/add",
-            json!({"to": "a@remote.test", "domain": "own.test"}),
-        ),
+        ("journal/add", json!({"to": "a@remote.test", "domain": "own.test"})),
         ("hosting/suspend", own_domain()),
     ] {
         let caller = Caller::new(&grant(Role::Domain, Some(&["own.test", "other.test"]))).await;
@@ -470,11 +391,7 @@ async fn suspension_covers_alias_domains_and_only_the_site_ends_it() {
         let mut states = Vec::new();
         for name in ["own.test", "alias.own.test", "other.test"] {
             let domain = Domain::parse(name).unwrap();
-            states.push(
-                is_suspended(&*site.handler.directory, &domain)
-                    .await
-                    .unwrap(),
-            );
+            states.push(is_suspended(&*site.handler.directory, &domain).await.unwrap());
         }
         states
     };
@@ -506,9 +423,7 @@ async fn domain_role_cannot_override_an_enforced_rule() {
     let junk = json!({"scope": own_domain(), "conditions": conditions, "action": "junk"});
     caller.get("rule/add", json!({"rule": junk})).await;
     let own_rule = enforced_rule(&own_domain());
-    caller
-        .assert_refused("rule/add", own_rule, "only a rule of the site")
-        .await;
+    caller.assert_refused("rule/add", own_rule, "only a rule of the site").await;
     let mut rule = enforced_rule(&json!({}));
     for (enforced, action) in [(false, "junk"), (true, "reject")] {
         rule["rule"]["enforced"] = json!(enforced);
@@ -543,15 +458,10 @@ async fn controls_are_refused_below_level_14() {
     let root = caller.site.token(&RoleGrant::SITE).await;
     caller.site.set_level(Feature::DomainLimits.level() - 1);
     let default = json!({"domain": "own.test", "bytes": 10});
-    caller
-        .assert_refused("quota/default-set", default, "feature level 14")
-        .await;
+    caller.assert_refused("quota/default-set", default, "feature level 14").await;
     caller.token = root;
     for (id, body) in [
-        (
-            "hosting/limit",
-            json!({"domain": "own.test", "accounts": 9}),
-        ),
+        ("hosting/limit", json!({"domain": "own.test", "accounts": 9})),
         ("hosting/suspend", own_domain()),
         ("rule/add", enforced_rule(&json!({}))),
     ] {

@@ -74,11 +74,8 @@ struct Effects {
 impl Effects {
     /// Records which parts of the state an operation changed, and returns true if any.
     fn compare(&mut self, id: &'static str, before: &[Value; 3], after: &[Value; 3]) -> bool {
-        let changed = [
-            &mut self.changed_own,
-            &mut self.changed_foreign,
-            &mut self.changed_reserved,
-        ];
+        let changed =
+            [&mut self.changed_own, &mut self.changed_foreign, &mut self.changed_reserved];
         for (at, operations) in changed.into_iter().enumerate() {
             operations.extend((before[at] != after[at]).then_some(id));
         }
@@ -138,11 +135,7 @@ impl Caller {
         if is_echo {
             let missing = body.to_string().replace("user@other", "nobody@other");
             let denial = self.call(id, &missing.parse().unwrap()).await;
-            assert_eq!(
-                denial,
-                (status, reply),
-                "{id} {body} reveals that the account exists"
-            );
+            assert_eq!(denial, (status, reply), "{id} {body} reveals that the account exists");
         }
         status
     }
@@ -192,20 +185,14 @@ async fn sweep(grant: &RoleGrant) -> Effects {
     assert_none(&effects.malformed, "need valid values in the generator");
     let permitted = permitted_operations(grant);
     let permitted = BTreeSet::from_iter(permitted.iter().map(String::as_str));
-    assert_none(
-        &(&effects.passed_check ^ &permitted),
-        "disagree with the permitted operations",
-    );
+    assert_none(&(&effects.passed_check ^ &permitted), "disagree with the permitted operations");
     effects
 }
 
 /// Checks what holds for every role but the site's.
 async fn sweep_restricted(grant: &RoleGrant) -> Effects {
     let effects = sweep(grant).await;
-    assert_none(
-        &effects.changed_reserved,
-        "changed the site or an administrator",
-    );
+    assert_none(&effects.changed_reserved, "changed the site or an administrator");
     if grant.scope().is_some() {
         assert_none(&effects.saw_foreign, "showed another domain's data");
         assert_none(&effects.changed_foreign, "changed another domain");
@@ -218,9 +205,7 @@ async fn sweep_restricted(grant: &RoleGrant) -> Effects {
 
 fn is_harmless(body: &Value) -> bool {
     let text = body.to_string().to_lowercase();
-    !["other.test", "admin@", "archive@"]
-        .iter()
-        .any(|name| text.contains(name))
+    !["other.test", "admin@", "archive@"].iter().any(|name| text.contains(name))
 }
 
 #[track_caller]
@@ -253,10 +238,7 @@ async fn help_desk_changes_only_credentials_sessions_and_vacation() {
 async fn read_only_role_changes_nothing() {
     for grant in [own(Role::ReadOnly), grant(Role::ReadOnly, None)] {
         let effects = sweep_restricted(&grant).await;
-        assert_none(
-            &(&effects.changed_own | &effects.changed_foreign),
-            "changed something",
-        );
+        assert_none(&(&effects.changed_own | &effects.changed_foreign), "changed something");
     }
 }
 
@@ -271,18 +253,8 @@ async fn site_role_reads_and_changes_every_domain() {
         &(&(&delegated - &reached) - &UNAVAILABLE.into_iter().chain(ANONYMOUS).collect()),
         "never reached the other domain",
     );
-    assert!(
-        effects.changed_foreign.len() >= 30,
-        "{:?}",
-        effects.changed_foreign
-    );
-    for id in [
-        "password-set",
-        "rule/add",
-        "rule/remove",
-        "sieve-put",
-        "trace/retention",
-    ] {
+    assert!(effects.changed_foreign.len() >= 30, "{:?}", effects.changed_foreign);
+    for id in ["password-set", "rule/add", "rule/remove", "sieve-put", "trace/retention"] {
         assert!(effects.changed_reserved.contains(id), "{id}");
     }
 }
@@ -293,17 +265,8 @@ async fn routes_outside_the_operation_table_check_the_role() {
     for role in [Role::Domain, Role::HelpDesk, Role::ReadOnly] {
         let Caller { site, token } = Caller::new(&own(role)).await;
         for (path, methods) in openapi()["paths"].as_object().unwrap() {
-            let exempt = [
-                "commands/",
-                "openapi",
-                "session",
-                "sign-in",
-                "single-sign-on",
-            ];
-            if exempt
-                .iter()
-                .any(|start| path["/v1/".len()..].starts_with(start))
-            {
+            let exempt = ["commands/", "openapi", "session", "sign-in", "single-sign-on"];
+            if exempt.iter().any(|start| path["/v1/".len()..].starts_with(start)) {
                 continue;
             }
             for method in methods.as_object().unwrap().keys() {
@@ -318,30 +281,19 @@ async fn routes_outside_the_operation_table_check_the_role() {
 fn manual_lists_the_operations_of_each_role() {
     let manual = include_str!("../../../../../docs/reference/roles.md");
     let listed = |rows: &[&str]| {
-        let is_wanted = |line: &&str| {
-            rows.iter()
-                .any(|row| line.starts_with(&format!("| {row} |")))
-        };
-        let ids = manual
-            .lines()
-            .filter(is_wanted)
-            .flat_map(|line| line.split('`').skip(1).step_by(2));
+        let is_wanted =
+            |line: &&str| rows.iter().any(|row| line.starts_with(&format!("| {row} |")));
+        let ids =
+            manual.lines().filter(is_wanted).flat_map(|line| line.split('`').skip(1).step_by(2));
         BTreeSet::from_iter(ids.map(str::to_owned))
     };
     for (grant, rows) in [
         (own(Role::ReadOnly), &["lookups"][..]),
         (grant(Role::ReadOnly, None), &["lookups", "site lookups"]),
         (own(Role::HelpDesk), &["lookups", "support"]),
-        (
-            grant(Role::HelpDesk, None),
-            &["lookups", "site lookups", "support"],
-        ),
+        (grant(Role::HelpDesk, None), &["lookups", "site lookups", "support"]),
         (own(Role::Domain), &["lookups", "support", "management"]),
     ] {
-        assert_eq!(
-            listed(rows),
-            BTreeSet::from_iter(permitted_operations(&grant)),
-            "{grant}"
-        );
+        assert_eq!(listed(rows), BTreeSet::from_iter(permitted_operations(&grant)), "{grant}");
     }
 }

@@ -37,8 +37,7 @@ async fn new_customer_does_not_become_the_postmaster() {
 
     site.postmaster(json!({"domain": "provider.test"})).await;
     assert_eq!(site.postmaster_warning().await, "");
-    site.run("account-add", json!({"address": "ann@acme.test"}))
-        .await;
+    site.run("account-add", json!({"address": "ann@acme.test"})).await;
     assert!(site.postmaster_warning().await.contains("has no recipient"));
 }
 
@@ -47,16 +46,13 @@ async fn older_account_cannot_move_into_the_site_domain_below_level_15() {
     let site = Site::without_domains();
     site.add_domains(&["own.test", "acme.test"]).await;
     site.postmaster(json!({"domain": "own.test"})).await;
-    site.run("account-add", json!({"address": "old@acme.test"}))
-        .await;
+    site.run("account-add", json!({"address": "old@acme.test"})).await;
     let role = grant(Role::Domain, Some(&["own.test", "acme.test"]));
     let token = site.token(&role).await;
     site.set_level(Feature::PostmasterAliases.level() - 1);
     let caller = Caller { site, token };
     let rename = json!({"from": "old@acme.test", "to": "old@own.test"});
-    caller
-        .assert_denied("account-rename", rename.clone(), "the site's")
-        .await;
+    caller.assert_denied("account-rename", rename.clone(), "the site's").await;
     caller.site.set_level(Feature::PostmasterAliases.level());
     caller.get("account-rename", rename).await;
 }
@@ -91,8 +87,7 @@ async fn choice_outranks_the_hostname_which_outranks_the_first_domain() {
 #[tokio::test]
 async fn postmaster_follows_a_rename_but_not_a_reused_name() {
     let site = Site::without_domains();
-    site.add_domains(&["old.test", "zoo.test", "acme.test", "new.test"])
-        .await;
+    site.add_domains(&["old.test", "zoo.test", "acme.test", "new.test"]).await;
     #[rustfmt::skip]
     let requests = [
         // With a key, the rename need not generate an RSA key.
@@ -106,8 +101,7 @@ async fn postmaster_follows_a_rename_but_not_a_reused_name() {
     site.add_domains(&["old.test"]).await;
     assert_eq!(site.postmaster(json!({})).await, "postmaster@new.test");
 
-    site.run("domain-remove", json!({"domain": "new.test"}))
-        .await;
+    site.run("domain-remove", json!({"domain": "new.test"})).await;
     site.add_domains(&["new.test"]).await;
     assert_eq!(site.postmaster(json!({})).await, "postmaster@zoo.test");
 }

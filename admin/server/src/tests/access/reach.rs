@@ -37,8 +37,7 @@ impl Caller {
 
 impl Site {
     async fn forward(&self, from: &str, to: &[&str]) {
-        self.run("forward-set", json!({"address": from, "targets": to}))
-            .await;
+        self.run("forward-set", json!({"address": from, "targets": to})).await;
     }
 
     async fn publish_node(&self, node: &str, masters: &[&str], mail_to: Option<&str>) {
@@ -116,17 +115,12 @@ async fn master_listed_by_ldap_login_name_is_protected() {
 #[tokio::test(start_paused = true)]
 async fn settings_of_another_node_protect_even_unused_addresses() {
     let caller = Caller::new(&own(Role::Domain)).await;
-    let published = caller
-        .site
-        .publish_node("m2", &["new@own.test"], Some(PEER));
+    let published = caller.site.publish_node("m2", &["new@own.test"], Some(PEER));
     published.await;
     caller.assert_protected(PEER, "root user").await;
     for (id, body) in [
         ("account-add", json!({"address": "new@own.test"})),
-        (
-            "account-rename",
-            json!({"from": USER, "to": "new@own.test"}),
-        ),
+        ("account-rename", json!({"from": USER, "to": "new@own.test"})),
     ] {
         caller.assert_denied(id, body, "the site role").await;
     }
@@ -142,15 +136,9 @@ async fn node_publishes_its_masters_and_drops_those_of_former_nodes() {
         name: "m1".to_owned(),
         address: "m.test:7700".to_owned(),
         zone: "a".to_owned(),
-        levels: FeatureLevels {
-            lowest: 1,
-            highest: u32::MAX,
-        },
+        levels: FeatureLevels { lowest: 1, highest: u32::MAX },
     };
-    let announced = site
-        .handler
-        .directory
-        .command(MetaCommand::AnnounceNode(node));
+    let announced = site.handler.directory.command(MetaCommand::AnnounceNode(node));
     announced.await.unwrap();
     site.set_masters(&[PEER]);
     site.set_level(13);
@@ -170,8 +158,7 @@ async fn privileged_mail_protects_every_hop_until_its_route_ends() {
     site.run("alias-add", alias).await;
     site.forward("archive@own.test", &["audit@own.test"]).await;
     site.forward("a@own.test", &["b@own.test"]).await;
-    site.run("sieve-put", redirect("b@own.test", "c@own.test"))
-        .await;
+    site.run("sieve-put", redirect("b@own.test", "c@own.test")).await;
     let activate = json!({"address": "b@own.test", "name": "on"});
     site.run("sieve-activate", activate).await;
     // Delegation continues the path.
@@ -219,9 +206,7 @@ async fn alias_for_a_privileged_subaddress_protects_its_target() {
 async fn catch_all_on_a_privileged_route_is_protected() {
     let caller = Caller::with_accounts(&["rest"]).await;
     let catch_all = |target| json!({"domain": "own.test", "target": target});
-    caller
-        .get("domain-catch-all", catch_all("rest@own.test"))
-        .await;
+    caller.get("domain-catch-all", catch_all("rest@own.test")).await;
     let site = &caller.site;
     site.forward("admin@own.test", &["typo@own.test"]).await;
     for address in ["typo@own.test", "rest@own.test"] {
@@ -366,15 +351,11 @@ async fn former_address_of_an_administrator_is_protected_until_the_site_releases
         caller.site.run(id, body).await;
         for address in [old, "admin+reset@own.test"] {
             let alias = json!({"address": address, "targets": [PEER]});
-            caller
-                .assert_denied("alias-add", alias, "an administrator")
-                .await;
+            caller.assert_denied("alias-add", alias, "an administrator").await;
         }
     }
     let catch_all = json!({"domain": "own.test", "target": PEER});
-    caller
-        .assert_denied("domain-catch-all", catch_all, "an administrator")
-        .await;
+    caller.assert_denied("domain-catch-all", catch_all, "an administrator").await;
     let release = json!({"address": old});
     caller.site.run("lifecycle/address-release", release).await;
     caller.get("alias-add", alias).await;
@@ -388,12 +369,8 @@ async fn alias_domain_is_not_removed_while_scripts_redirect_into_it() {
     shared["name"] = json!("before");
     site.run("sieve-put", shared).await;
     site.run("sieve-put", redirect(USER, target)).await;
-    site.run("sieve-activate", json!({"address": USER, "name": "on"}))
-        .await;
-    for (id, field) in [
-        ("lifecycle/domain-alias-remove", "alias"),
-        ("domain-remove", "domain"),
-    ] {
+    site.run("sieve-activate", json!({"address": USER, "name": "on"})).await;
+    for (id, field) in [("lifecycle/domain-alias-remove", "alias"), ("domain-remove", "domain")] {
         let removal = site.try_run(id, json!({field: "alias.own.test"})).await;
         let refusal = removal.unwrap_err().to_string();
         for owner in [USER, "other.test"] {

@@ -21,10 +21,7 @@ const OTHER_ADDRESSES: [&str; 8] = [
 ];
 
 pub(super) fn bodies(operation: &Operation, site: &Site) -> Vec<Value> {
-    let generator = Generator {
-        id: operation.id,
-        site,
-    };
+    let generator = Generator { id: operation.id, site };
     let mut bodies = Vec::new();
     for body in generator.values(operation.request_schema(), "") {
         if !bodies.contains(&body) {
@@ -32,11 +29,7 @@ pub(super) fn bodies(operation: &Operation, site: &Site) -> Vec<Value> {
         }
     }
     // Some requests take effect only if all their addresses are in one domain.
-    let moved = bodies[0]
-        .to_string()
-        .replace("own.test", "other.test")
-        .parse()
-        .unwrap();
+    let moved = bodies[0].to_string().replace("own.test", "other.test").parse().unwrap();
     if !bodies.contains(&moved) {
         bodies.insert(1, moved);
     }
@@ -60,10 +53,7 @@ impl Generator<'_> {
             };
         }
         if let Some(choices) = schema["oneOf"].as_array().or(schema["anyOf"].as_array()) {
-            return choices
-                .iter()
-                .flat_map(|choice| self.values(choice, field))
-                .collect();
+            return choices.iter().flat_map(|choice| self.values(choice, field)).collect();
         }
         if let Some(value) = schema.get("const").or(schema["examples"].get(0)) {
             return vec![value.clone()];
@@ -87,11 +77,7 @@ impl Generator<'_> {
         let properties = schema["properties"].as_object().into_iter().flatten();
         let fields = Vec::from_iter(properties.map(|(name, of)| (name, self.values(of, name))));
         let required = schema["required"].as_array().cloned().unwrap_or_default();
-        let full = Map::from_iter(
-            fields
-                .iter()
-                .map(|(name, of)| ((*name).clone(), of[0].clone())),
-        );
+        let full = Map::from_iter(fields.iter().map(|(name, of)| ((*name).clone(), of[0].clone())));
         let mut least = full.clone();
         least.retain(|name, _| required.contains(&json!(name)));
         let mut objects = vec![Value::Object(least.clone())];
@@ -110,20 +96,12 @@ impl Generator<'_> {
     /// Puts each item after an own one, which a check of the first item alone would let pass.
     fn arrays(&self, schema: &Value, field: &str) -> Vec<Value> {
         if let Some(tuple) = schema["prefixItems"].as_array() {
-            return vec![
-                tuple
-                    .iter()
-                    .map(|item| self.values(item, field).remove(0))
-                    .collect(),
-            ];
+            return vec![tuple.iter().map(|item| self.values(item, field).remove(0)).collect()];
         }
         let items = self.values(&schema["items"], field);
         let count = schema["minItems"].as_u64().unwrap_or(1).max(1) as usize;
         let pairs = items[1..].iter().map(|item| json!([items[0], item]));
-        [json!(vec![&items[0]; count])]
-            .into_iter()
-            .chain(pairs)
-            .collect()
+        [json!(vec![&items[0]; count])].into_iter().chain(pairs).collect()
     }
 
     fn by_type(&self, name: &str, field: &str) -> Option<Value> {
@@ -175,14 +153,9 @@ impl Generator<'_> {
             ("rule/test", "headers") => json!([[]]),
             ("rule/test", "client") => json!(["192.0.2.1"]),
             ("rule/add", "action") => json!(["reject"]),
-            ("trace/search", "query") => json!([
-                "user@own.test",
-                "other.test",
-                "s.1",
-                "s.2",
-                "s.3",
-                "192.0.2.1"
-            ]),
+            ("trace/search", "query") => {
+                json!(["user@own.test", "other.test", "s.1", "s.2", "s.3", "192.0.2.1"])
+            }
             ("account-search", "text") => json!(["ser", "test"]),
             ("trace/audit", "text") => json!(["own", "other"]),
             ("password-set" | "password-remove", "name") => json!(["main"]),

@@ -21,11 +21,7 @@ const ROB: &str = "rob@a.test";
 
 async fn site_with(accounts: &[&str]) -> Site {
     let site = Site::without_domains();
-    site.run(
-        "domain-add",
-        json!({"domain": "a.test", "without_keys": true}),
-    )
-    .await;
+    site.run("domain-add", json!({"domain": "a.test", "without_keys": true})).await;
     for address in accounts {
         site.run("account-add", json!({"address": address})).await;
     }
@@ -34,17 +30,9 @@ async fn site_with(accounts: &[&str]) -> Site {
 
 async fn redirect(site: &Site, owner: &str, to: &str) {
     let script = STANDARD.encode(format!("redirect \"{to}\";"));
-    site.run(
-        "sieve-put",
-        json!({"owner": owner, "name": "before", "script": script}),
-    )
-    .await;
+    site.run("sieve-put", json!({"owner": owner, "name": "before", "script": script})).await;
     if owner.contains('@') {
-        site.run(
-            "sieve-activate",
-            json!({"address": owner, "name": "before"}),
-        )
-        .await;
+        site.run("sieve-activate", json!({"address": owner, "name": "before"})).await;
     }
 }
 
@@ -68,16 +56,10 @@ async fn sync(site: &Site, addresses: &[&str]) -> SyncReport {
     source.update(|snapshot| snapshot.users = users);
     let renames = RenameServices::without_migrations(Arc::clone(&handler.mailstore))
         .with_guard(Arc::new(handler.address_holds()));
-    let options = SyncOptions {
-        force: true,
-        ..SyncOptions::default()
-    };
+    let options = SyncOptions { force: true, ..SyncOptions::default() };
     let (directory, tables, progress) =
         (&*handler.directory, &*handler.tables, Progress::default());
-    Box::pin(reconcile(
-        directory, tables, &renames, &source, &options, &progress,
-    ))
-    .await
+    Box::pin(reconcile(directory, tables, &renames, &source, &options, &progress)).await
 }
 
 #[tokio::test]
@@ -91,10 +73,8 @@ async fn named_address_is_held_on_every_way_until_it_is_released() {
             redirect(&site, referrer, "Bob+x@a.test").await;
         }
         // The former owner may return, and nothing names the address that it leaves.
-        site.run("account-rename", json!({"from": BOB, "to": ROB}))
-            .await;
-        site.run("account-rename", json!({"from": ROB, "to": BOB}))
-            .await;
+        site.run("account-rename", json!({"from": BOB, "to": ROB})).await;
+        site.run("account-rename", json!({"from": ROB, "to": BOB})).await;
         site.run("account-add", json!({"address": ROB})).await;
         site.run("account-remove", json!({"address": BOB})).await;
         let account = json!({"address": BOB});
@@ -103,22 +83,10 @@ async fn named_address_is_held_on_every_way_until_it_is_released() {
             ("account-rename", json!({"from": ROB, "to": BOB})),
             ("lifecycle/account-rename", json!({"from": ROB, "to": BOB})),
             ("alias-add", json!({"address": BOB, "targets": [ROB]})),
-            (
-                "delegation/team-add",
-                json!({"address": BOB, "members": [ROB]}),
-            ),
-            (
-                "account-import",
-                json!({"accounts": [account], "dry_run": true}),
-            ),
-            (
-                "account-import",
-                json!({"accounts": [account], "dry_run": false}),
-            ),
-            (
-                "apply-plan",
-                json!({"declarations": [{"account": account}]}),
-            ),
+            ("delegation/team-add", json!({"address": BOB, "members": [ROB]})),
+            ("account-import", json!({"accounts": [account], "dry_run": true})),
+            ("account-import", json!({"accounts": [account], "dry_run": false})),
+            ("apply-plan", json!({"declarations": [{"account": account}]})),
         ] {
             assert!(is_held(&site, id, body).await, "{referrer}: {id}");
         }
@@ -130,16 +98,10 @@ async fn named_address_is_held_on_every_way_until_it_is_released() {
 #[tokio::test]
 async fn new_name_of_a_domain_does_not_take_a_named_address() {
     let site = site_with(&[ANN, BOB]).await;
-    site.run(
-        "domain-add",
-        json!({"domain": "b.test", "without_keys": true}),
-    )
-    .await;
-    site.run("account-add", json!({"address": "bob@b.test"}))
-        .await;
+    site.run("domain-add", json!({"domain": "b.test", "without_keys": true})).await;
+    site.run("account-add", json!({"address": "bob@b.test"})).await;
     redirect(&site, ANN, "bob@b.test").await;
-    site.run("account-remove", json!({"address": "bob@b.test"}))
-        .await;
+    site.run("account-remove", json!({"address": "bob@b.test"})).await;
     let alias = json!({"alias": "b.test", "domain": "a.test"});
     assert!(is_held(&site, "lifecycle/domain-alias-add", alias).await);
     let rename = json!({"from": "a.test", "to": "b.test"});
@@ -157,8 +119,7 @@ async fn sync_holds_a_named_address_and_keeps_its_master() {
         let report = sync(&site, &[ROB, BOB]).await;
         assert!(format!("{report:?}").contains("is held back"), "{report:?}");
     }
-    site.run("lifecycle/address-release", json!({"address": BOB}))
-        .await;
+    site.run("lifecycle/address-release", json!({"address": BOB})).await;
     sync(&site, &[ROB, BOB]).await;
     site.run("account-show", json!({"address": BOB})).await;
     assert_eq!(master(&site, BOB).await.as_deref(), Some(ROB));
@@ -171,8 +132,7 @@ async fn renamed_master_stays_bound_and_protected_until_the_site_rebinds_it() {
     let site = &caller.site;
     site.set_masters(&[old]);
     site.run("account-add", json!({"address": old})).await;
-    site.run("account-rename", json!({"from": old, "to": new}))
-        .await;
+    site.run("account-rename", json!({"from": old, "to": new})).await;
     site.run("account-add", json!({"address": old})).await;
     site.handler.publish_site_addresses().await.unwrap();
     assert_eq!(master(site, old).await.as_deref(), Some(new));
@@ -180,8 +140,7 @@ async fn renamed_master_stays_bound_and_protected_until_the_site_rebinds_it() {
     let (status, reply) = caller.call("vacation-off", &renamed).await;
     assert!(status == 403 && reply.contains("master"), "{reply}");
 
-    site.run("lifecycle/master-bind", json!({"address": old}))
-        .await;
+    site.run("lifecycle/master-bind", json!({"address": old})).await;
     assert_eq!(master(site, old).await.as_deref(), Some(old));
     assert_eq!(caller.call("vacation-off", &renamed).await.0, 200);
     site.set_masters(&[]);
@@ -196,9 +155,7 @@ async fn account_is_replaced_with_an_alias_or_not_at_all() {
     let site = site_with(&[ANN, BOB]).await;
     let replace = |target: &str| json!({"address": BOB, "alias_to": [target]});
     for target in ["typo@a.test", BOB] {
-        site.try_run("account-remove", replace(target))
-            .await
-            .unwrap_err();
+        site.try_run("account-remove", replace(target)).await.unwrap_err();
         site.run("account-show", json!({"address": BOB})).await;
     }
     site.run("account-remove", replace(ANN)).await;
@@ -209,26 +166,14 @@ async fn account_is_replaced_with_an_alias_or_not_at_all() {
 #[tokio::test]
 async fn replacement_keeps_the_routes_that_led_only_to_the_account() {
     let site = site_with(&[BOB, ANN, "cy@a.test"]).await;
-    for (alias, other) in [
-        ("postmaster@a.test", BOB),
-        ("info@a.test", "bob+x@a.test"),
-        ("team@a.test", "cy@a.test"),
-    ] {
-        site.run(
-            "alias-add",
-            json!({"address": alias, "targets": [BOB, other]}),
-        )
-        .await;
+    for (alias, other) in
+        [("postmaster@a.test", BOB), ("info@a.test", "bob+x@a.test"), ("team@a.test", "cy@a.test")]
+    {
+        site.run("alias-add", json!({"address": alias, "targets": [BOB, other]})).await;
     }
-    site.run(
-        "domain-catch-all",
-        json!({"domain": "a.test", "target": BOB}),
-    )
-    .await;
+    site.run("domain-catch-all", json!({"domain": "a.test", "target": BOB})).await;
     let replace = |target: &str| json!({"address": BOB, "alias_to": [target]});
-    site.try_run("account-remove", replace("info@a.test"))
-        .await
-        .unwrap_err();
+    site.try_run("account-remove", replace("info@a.test")).await.unwrap_err();
     site.run("account-remove", replace(ANN)).await;
     for (prefix, targets) in [
         ("postmaster", json!([BOB])),
@@ -261,8 +206,7 @@ impl AccountDirectory for SlowReads {
 #[tokio::test(start_paused = true)]
 async fn slow_search_for_references_finishes() {
     let mut site = site_with(&[ANN, BOB]).await;
-    site.run("forward-set", json!({"address": ANN, "targets": [BOB]}))
-        .await;
+    site.run("forward-set", json!({"address": ANN, "targets": [BOB]})).await;
     site.handler.directory = Arc::new(SlowReads(Arc::clone(&site.handler.directory)));
     let search = json!({"addresses": [BOB], "forwardings": true});
     let reply = site.run("lifecycle/address-settings", search).await;
@@ -275,25 +219,15 @@ async fn slow_search_for_references_finishes() {
 #[tokio::test]
 async fn dangling_target_holds_its_address() {
     for (id, referrer) in [
-        (
-            "alias-add",
-            json!({"address": "board@a.test", "targets": [ROB]}),
-        ),
-        (
-            "domain-catch-all",
-            json!({"domain": "a.test", "target": ROB}),
-        ),
+        ("alias-add", json!({"address": "board@a.test", "targets": [ROB]})),
+        ("domain-catch-all", json!({"domain": "a.test", "target": ROB})),
     ] {
         let site = site_with(&[ANN, BOB]).await;
         let alias = json!({"address": ROB, "targets": [BOB]});
         site.run("alias-add", alias.clone()).await;
         site.run(id, referrer).await;
-        site.run("alias-remove", json!({"address": ROB, "targets": []}))
-            .await;
-        assert!(
-            is_held(&site, "account-add", json!({"address": ROB})).await,
-            "{id}"
-        );
+        site.run("alias-remove", json!({"address": ROB, "targets": []})).await;
+        assert!(is_held(&site, "account-add", json!({"address": ROB})).await, "{id}");
         site.run("alias-add", alias).await;
     }
 }

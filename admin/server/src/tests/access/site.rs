@@ -121,9 +121,7 @@ impl Site {
 
     /// Makes a request that must succeed, without any role check.
     pub(super) async fn run(&self, id: &str, body: Value) -> Value {
-        self.try_run(id, body)
-            .await
-            .unwrap_or_else(|error| panic!("{id}: {error}"))
+        self.try_run(id, body).await.unwrap_or_else(|error| panic!("{id}: {error}"))
     }
 
     pub(super) async fn try_run(&self, id: &str, body: Value) -> Result<Value, AdminError> {
@@ -133,22 +131,14 @@ impl Site {
 
     pub(super) async fn token(&self, grant: &RoleGrant) -> String {
         let name = format!("{}-{}", grant.role, grant.scope().map_or(0, <[_]>::len));
-        let added = self
-            .run(
-                "administrator/token-add",
-                json!({"name": name, "grant": grant}),
-            )
-            .await;
-        added["administrator_reply"]["token"]
-            .as_str()
-            .unwrap()
-            .to_owned()
+        let added =
+            self.run("administrator/token-add", json!({"name": name, "grant": grant})).await;
+        added["administrator_reply"]["token"].as_str().unwrap().to_owned()
     }
 
     /// Calls an operation over HTTP, and returns the status and the body.
     pub(super) async fn call(&self, token: &str, id: &str, body: &Value) -> (u16, String) {
-        self.send(token, "POST", &format!("/v1/commands/{id}"), body)
-            .await
+        self.send(token, "POST", &format!("/v1/commands/{id}"), body).await
     }
 
     pub(super) async fn send(
@@ -171,10 +161,7 @@ impl Site {
     /// Describes what only the site role may change.
     pub(super) async fn reserved_state(&self) -> Value {
         let mut rules = self.run("rule/list", json!({})).await["rule_reply"]["rules"].take();
-        rules
-            .as_array_mut()
-            .unwrap()
-            .retain(|rule| rule["scope"] == json!(RuleScope::default()));
+        rules.as_array_mut().unwrap().retain(|rule| rule["scope"] == json!(RuleScope::default()));
         json!([
             rules,
             self.run("trace/retention", json!({})).await,
@@ -191,21 +178,13 @@ impl Site {
             json!(self.handler.directory.domain_record(&name).await.unwrap()),
             self.policy_state(PolicySubject::Domain(name)).await,
             self.account_state(&format!("user@{domain}")).await,
-            json!(
-                self.try_run("sieve-list", json!({"owner": domain}))
-                    .await
-                    .ok()
-            ),
+            json!(self.try_run("sieve-list", json!({"owner": domain})).await.ok()),
         ];
         for id in ["account-list", "alias-list", "dkim-list"] {
-            state.push(json!(
-                self.try_run(id, json!({"domain": domain})).await.ok()
-            ));
+            state.push(json!(self.try_run(id, json!({"domain": domain})).await.ok()));
         }
         for side in ["from", "to"] {
-            let page = self
-                .run("queue-list", json!({"filter": {side: domain}}))
-                .await;
+            let page = self.run("queue-list", json!({"filter": {side: domain}})).await;
             let jobs = page["queued"].as_array().unwrap().iter();
             state.extend(jobs.map(|job| json!([job["id"], job["state"], job["next_try"]])));
         }
@@ -214,12 +193,7 @@ impl Site {
 
     async fn account_state(&self, user: &str) -> Value {
         let address = Address::parse(user).unwrap();
-        let Some(record) = self
-            .handler
-            .directory
-            .account_by_address(&address)
-            .await
-            .unwrap()
+        let Some(record) = self.handler.directory.account_by_address(&address).await.unwrap()
         else {
             return Value::Null;
         };
@@ -229,10 +203,7 @@ impl Site {
         if address.domain.as_str() == "own.test" {
             // A domain's administrator may grant rights to any account of the domain.
             let owner = json!(PolicySubject::Account(record.id));
-            policies
-                .as_array_mut()
-                .unwrap()
-                .retain(|of| of["key"]["owner"] == owner);
+            policies.as_array_mut().unwrap().retain(|of| of["key"]["owner"] == owner);
         }
         json!([
             record,
@@ -246,11 +217,7 @@ impl Site {
 
     async fn policy_state(&self, subject: PolicySubject) -> Value {
         let selection = PolicySelection::Referring(subject);
-        json!(
-            policies::records(&*self.handler.directory, selection)
-                .await
-                .unwrap()
-        )
+        json!(policies::records(&*self.handler.directory, selection).await.unwrap())
     }
 
     async fn add_domain(&mut self, domain: &str, word: &str) {
@@ -312,8 +279,7 @@ impl Site {
             self.run(id, body).await;
         }
         self.add_rule(json!({}), "canary").await;
-        self.add_rule(json!({"account": "admin@own.test"}), "plain")
-            .await;
+        self.add_rule(json!({"account": "admin@own.test"}), "plain").await;
     }
 
     async fn add_rule(&mut self, scope: Value, comment: &str) {
@@ -342,10 +308,7 @@ impl Site {
                     detail: String::new(),
                     since: Timestamp::now(),
                 };
-                let job = DeliveryJobId {
-                    message: id.id,
-                    number: 0,
-                };
+                let job = DeliveryJobId { message: id.id, number: 0 };
                 queue.hold_jobs(id.shard, vec![job], hold).await.unwrap();
             }
             self.messages.push(id.to_string());
@@ -354,27 +317,16 @@ impl Site {
     }
 
     async fn add_history(&self) {
-        let RequestHandler {
-            tables, directory, ..
-        } = self.handler.clone();
-        let (recorder, ip) = (
-            Recorder::start("m1", tables, directory),
-            [192, 0, 2, 1].into(),
-        );
+        let RequestHandler { tables, directory, .. } = self.handler.clone();
+        let (recorder, ip) = (Recorder::start("m1", tables, directory), [192, 0, 2, 1].into());
         let step = |topic, to: &str, text: &str| TraceStep::for_address(topic, to, text);
         let foreign = step("stored", "canary@other.test", "in INBOX");
         let submitted = vec![
             step("queued", "a@remote.test", "for remote delivery"),
-            step(
-                "queued",
-                "canary@remote.test",
-                "forwarded by list@other.test",
-            ),
+            step("queued", "canary@remote.test", "forwarded by list@other.test"),
         ];
-        let received = vec![
-            step("stored", "user@own.test", "in INBOX"),
-            TraceStep::new("rule", "canary"),
-        ];
+        let received =
+            vec![step("stored", "user@own.test", "in INBOX"), TraceStep::new("rule", "canary")];
         for (id, user, subject, mut steps) in [
             ("s.1", Some("user@own.test"), "confidential", submitted),
             ("s.2", None, "confidential", received),
@@ -400,21 +352,12 @@ impl Site {
             ("account-add", "canary@other.test"),
             ("password-add", "\"own.test\" of canary@removed.test"),
             ("send-as-add", "delegates@own.test as canary@other.test"),
-            (
-                "rule-add",
-                "site: junk recipient own.test sender canary.test",
-            ),
+            ("rule-add", "site: junk recipient own.test sender canary.test"),
             ("journal-add", "mail of own.test to canary@remote.test"),
         ] {
-            let actor = Actor::Administrator {
-                name: "canary@other.test".to_owned(),
-                client: ip,
-            };
-            log.finish(
-                log.begin(actor, command, Some(subject.to_owned())),
-                AuditOutcome::Done,
-            )
-            .await;
+            let actor = Actor::Administrator { name: "canary@other.test".to_owned(), client: ip };
+            log.finish(log.begin(actor, command, Some(subject.to_owned())), AuditOutcome::Done)
+                .await;
         }
         recorder.stop().await;
     }

@@ -97,17 +97,8 @@ impl Mail {
         } else {
             Kind::Other
         };
-        let listed = addresses(
-            body,
-            &["Final-Recipient: rfc822;", "Original-Recipient: rfc822;"],
-        );
-        Some(Mail {
-            message,
-            kind,
-            listed,
-            is_report: false,
-            signers: signers(header),
-        })
+        let listed = addresses(body, &["Final-Recipient: rfc822;", "Original-Recipient: rfc822;"]);
+        Some(Mail { message, kind, listed, is_report: false, signers: signers(header) })
     }
 
     /// True if this is the given kind of mail, and not a journal report of it.
@@ -118,11 +109,7 @@ impl Mail {
 
 impl fmt::Display for Mail {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let report = if self.is_report {
-            "journal report of "
-        } else {
-            ""
-        };
+        let report = if self.is_report { "journal report of " } else { "" };
         write!(f, "{report}{:?} of message {}", self.kind, self.message)?;
         match self.listed.is_empty() {
             true => Ok(()),
@@ -135,14 +122,9 @@ fn signers(header: &str) -> Vec<String> {
     let header = format!("\n{header}");
     let domain = |field: &str| {
         let mut tags = field.split(';');
-        tags.find_map(|tag| tag.trim().strip_prefix("d="))
-            .map(str::to_owned)
+        tags.find_map(|tag| tag.trim().strip_prefix("d=")).map(str::to_owned)
     };
-    header
-        .split("\nDKIM-Signature:")
-        .skip(1)
-        .filter_map(domain)
-        .collect()
+    header.split("\nDKIM-Signature:").skip(1).filter_map(domain).collect()
 }
 
 fn number_after(marker: &str, text: &str) -> Option<usize> {

@@ -28,12 +28,8 @@ pub const REMOTE_ARCHIVE: &str = "intake@archive.test";
 
 const ACCOUNT_NAMES: [&str; 5] = ["ann", "bob", "cid", "dee", "eve"];
 const ALIAS_NAMES: [&str; 3] = ["sales", "team", "info"];
-const REMOTE_ADDRESSES: [&str; 4] = [
-    "xia@far.test",
-    "yan@far.test",
-    "zoe@near.test",
-    "old@legacy.test",
-];
+const REMOTE_ADDRESSES: [&str; 4] =
+    ["xia@far.test", "yan@far.test", "zoe@near.test", "old@legacy.test"];
 const TOPICS: Topic = 3;
 
 /// Numbers of operations: those that create accounts, those that configure the site before the
@@ -76,11 +72,7 @@ impl Generator {
 
     /// Returns the numbers of the random operations.
     pub fn indices(&self) -> Range<usize> {
-        if self.has_clients {
-            AFTER_OPENING
-        } else {
-            0..OPERATIONS
-        }
+        if self.has_clients { AFTER_OPENING } else { 0..OPERATIONS }
     }
 
     /// Numbers a message of the opening, or points a queue command at the last message.
@@ -91,12 +83,8 @@ impl Generator {
                 message.number = self.serial;
             }
             Operation::ChangeJob(selection, _) => {
-                let copy = queue
-                    .iter()
-                    .find(|copy| copy.mail.is(self.serial, Kind::Original));
-                selection
-                    .job
-                    .clone_from(&copy.expect("the last message is held").job);
+                let copy = queue.iter().find(|copy| copy.mail.is(self.serial, Kind::Original));
+                selection.job.clone_from(&copy.expect("the last message is held").job);
             }
             _ => {}
         }
@@ -128,32 +116,24 @@ impl Generator {
 
     /// Decides whether the node is killed during an operation that may move mail, and when.
     pub fn crash_at(&mut self, operation: &Operation) -> Option<u32> {
-        let moves_mail = matches!(
-            operation,
-            Operation::Send(_) | Operation::ChangeJob(..) | Operation::Wait(_)
-        );
+        let moves_mail =
+            matches!(operation, Operation::Send(_) | Operation::ChangeJob(..) | Operation::Wait(_));
         (moves_mail && self.chance(8)).then(|| self.random.random_range(1..=CRASH_AT_MAX))
     }
 
     fn event(&mut self, site: &Site, queue: &[QueuedCopy]) -> Option<Operation> {
         if self.chance(if self.has_runner { 4 } else { 20 }) {
             self.has_runner = !self.has_runner;
-            return Some(Operation::Restart {
-                has_runner: self.has_runner,
-            });
+            return Some(Operation::Restart { has_runner: self.has_runner });
         }
         match self.random.random_range(0..100) {
             0..42 => self.message(site).map(Operation::Send),
-            42..58 => self
-                .job_change(site, queue)
-                .or_else(|| self.message(site).map(Operation::Send)),
-            58..66 => Some(Operation::Wait(self.pick(&[
-                600,
-                6 * DAY,
-                6 * DAY,
-                29 * DAY,
-                LONG_WAIT,
-            ]))),
+            42..58 => {
+                self.job_change(site, queue).or_else(|| self.message(site).map(Operation::Send))
+            }
+            58..66 => {
+                Some(Operation::Wait(self.pick(&[600, 6 * DAY, 6 * DAY, 29 * DAY, LONG_WAIT])))
+            }
             66..88 => self.lifecycle(site, queue),
             _ => self.setting(site),
         }
@@ -167,11 +147,8 @@ impl Generator {
             2..6 => Sender::Remote(self.pick(&Authentication::ALL)),
             _ => self.user(site)?,
         };
-        let remote_percent = if matches!(sender, Sender::User { .. } | Sender::Client(_)) {
-            30
-        } else {
-            0
-        };
+        let remote_percent =
+            if matches!(sender, Sender::User { .. } | Sender::Client(_)) { 30 } else { 0 };
         let recipients = self.some(|this| match this.chance(remote_percent) {
             true => this.pick(&REMOTE_ADDRESSES).to_owned(),
             false => this.local_address(site),
@@ -197,14 +174,7 @@ impl Generator {
     fn client_mail(&mut self) -> ClientMail {
         let [with_spf, without] =
             [Authentication::SpfPass, Authentication::NoRecords].map(Authentication::envelope);
-        let addresses = [
-            OWN_SENDER,
-            OWN_SENDER,
-            OWN_SENDER,
-            OTHER_SENDER,
-            with_spf,
-            without,
-        ];
+        let addresses = [OWN_SENDER, OWN_SENDER, OWN_SENDER, OTHER_SENDER, with_spf, without];
         ClientMail {
             client: self.pick(&Client::ALL),
             envelope: self.pick(&addresses),
@@ -218,11 +188,7 @@ impl Generator {
         let account = self.hosted_account(site)?;
         let own = site.accounts[&account].address.clone();
         if self.has_clients && self.chance(25) {
-            return Some(Sender::User {
-                account,
-                envelope: own,
-                author: OTHER_SENDER.to_owned(),
-            });
+            return Some(Sender::User { account, envelope: own, author: OTHER_SENDER.to_owned() });
         }
         let others = site.accounts.values().map(|account| &account.address);
         let personal = site
@@ -234,23 +200,16 @@ impl Generator {
             false => own.clone(),
         };
         let envelope = if self.chance(50) { own } else { author.clone() };
-        Some(Sender::User {
-            account,
-            envelope,
-            author,
-        })
+        Some(Sender::User { account, envelope, author })
     }
 
     fn job_change(&mut self, site: &Site, queue: &[QueuedCopy]) -> Option<Operation> {
         use JobChange::{Bounce, Delete, Hold, Release, Retry};
-        let copy = queue
-            .iter()
-            .filter(|copy| !copy.mail.is_report)
-            .choose(&mut self.random)?;
+        let copy = queue.iter().filter(|copy| !copy.mail.is_report).choose(&mut self.random)?;
         let mut change = match copy.hold {
-            Some(_) => self.pick(&[
-                Release, Release, Release, Release, Release, Hold, Delete, Bounce,
-            ]),
+            Some(_) => {
+                self.pick(&[Release, Release, Release, Release, Release, Hold, Delete, Bounce])
+            }
             None => self.pick(&[Hold, Hold, Hold, Retry, Retry, Delete, Bounce]),
         };
         // The address of a removed account may be another's by now.
@@ -262,19 +221,14 @@ impl Generator {
         if is_single && copy.mail.kind == Kind::Original && self.chance(25) {
             change = self.redirect(site, &copy.party).unwrap_or(change);
         }
-        let selection = Selection {
-            job: copy.job.clone(),
-            recipient: is_single.then(|| copy.party.clone()),
-        };
+        let selection =
+            Selection { job: copy.job.clone(), recipient: is_single.then(|| copy.party.clone()) };
         Some(Operation::ChangeJob(selection, change))
     }
 
     /// Chooses a target that passes no mail on, unless the copy is already for one.
     fn redirect(&mut self, site: &Site, from: &Party) -> Option<JobChange> {
-        let targets = [
-            Party::Remote(REVIEWER.to_owned()),
-            Party::Account(ARCHIVE_ACCOUNT),
-        ];
+        let targets = [Party::Remote(REVIEWER.to_owned()), Party::Account(ARCHIVE_ACCOUNT)];
         let usable = if site.shared_scripts.is_empty() { 2 } else { 1 };
         (!targets.contains(from)).then(|| JobChange::Redirect(self.pick(&targets[..usable])))
     }
@@ -306,10 +260,7 @@ impl Generator {
             },
             6..9 if account != ARCHIVE_ACCOUNT => Operation::RemoveAccount(account),
             9 => Operation::RemoveAlias(site.aliases.keys().choose(&mut self.random)?.clone()),
-            10..12 => Operation::RenameDomain {
-                from: self.domain(site),
-                to: self.new_domain(),
-            },
+            10..12 => Operation::RenameDomain { from: self.domain(site), to: self.new_domain() },
             12..14 => Operation::RemoveAliasDomain(
                 site.alias_domains.keys().choose(&mut self.random)?.clone(),
             ),
@@ -324,14 +275,8 @@ impl Generator {
                 address: self.new_address(site, &ALIAS_NAMES),
                 targets: self.some(|this| this.target(site)),
             },
-            4 => Operation::SetCatchAll {
-                domain: self.domain(site),
-                target: self.target(site),
-            },
-            5 => Operation::AddAliasDomain {
-                alias: self.new_domain(),
-                domain: self.domain(site),
-            },
+            4 => Operation::SetCatchAll { domain: self.domain(site), target: self.target(site) },
+            5 => Operation::AddAliasDomain { alias: self.new_domain(), domain: self.domain(site) },
             6..10 => Operation::SetForwarding {
                 account,
                 targets: self.some(|this| this.target(site)),
@@ -347,10 +292,7 @@ impl Generator {
                     true => Party::Account(ARCHIVE_ACCOUNT),
                     false => Party::Remote(REMOTE_ARCHIVE.to_owned()),
                 };
-                Operation::AddJournal(Journal {
-                    scope: self.scope(site, account, 15),
-                    archive,
-                })
+                Operation::AddJournal(Journal { scope: self.scope(site, account, 15), archive })
             }
             _ => self.host(site),
         })
@@ -362,17 +304,12 @@ impl Generator {
             1 => ScriptAction::Reject,
             2 => ScriptAction::File,
             3 => {
-                let owner = self
-                    .hosted_account(site)
-                    .filter(|owner| *owner != account)?;
+                let owner = self.hosted_account(site).filter(|owner| *owner != account)?;
                 ScriptAction::FileShared(owner, site.accounts[&owner].address.clone())
             }
             _ => ScriptAction::Redirect(self.target(site)),
         };
-        Some(Script {
-            topic: self.topic(),
-            action,
-        })
+        Some(Script { topic: self.topic(), action })
     }
 
     fn rule(&mut self, site: &Site, account: AccountNumber) -> Operation {
@@ -400,10 +337,7 @@ impl Generator {
             .chain([REMOTE_ARCHIVE])
             .chain(self.has_clients.then_some(AUDITOR));
         let remote = remote.map(|address| Party::Remote(address.to_owned()));
-        let at_backend = site
-            .accounts
-            .iter()
-            .filter(|(_, account)| account.is_at_backend);
+        let at_backend = site.accounts.iter().filter(|(_, account)| account.is_at_backend);
         let parties =
             Vec::from_iter(remote.chain(at_backend.map(|(number, _)| Party::Account(*number))));
         Operation::SetHost(
@@ -422,56 +356,33 @@ impl Generator {
             Some(address) => site.canonical(address),
             None => self.new_address(site, &ACCOUNT_NAMES),
         };
-        Operation::AddAccount {
-            address,
-            is_at_backend: self.chance(12),
-        }
+        Operation::AddAccount { address, is_at_backend: self.chance(12) }
     }
 
     /// Chooses an account that is hosted here, other than the archive.
     fn hosted_account(&mut self, site: &Site) -> Option<AccountNumber> {
-        let hosted = site
-            .accounts
-            .iter()
-            .filter(|(_, account)| !account.is_at_backend);
+        let hosted = site.accounts.iter().filter(|(_, account)| !account.is_at_backend);
         let numbers = hosted.map(|(number, _)| *number);
-        numbers
-            .filter(|number| *number != ARCHIVE_ACCOUNT)
-            .choose(&mut self.random)
+        numbers.filter(|number| *number != ARCHIVE_ACCOUNT).choose(&mut self.random)
     }
 
     /// Chooses an address that is or was local, in any of its spellings.
     fn local_address(&mut self, site: &Site) -> String {
         let address = match self.random.random_range(0..10) {
-            0 => self
-                .used_addresses
-                .choose(&mut self.random)
-                .unwrap()
-                .clone(),
+            0 => self.used_addresses.choose(&mut self.random).unwrap().clone(),
             1 => self.new_address(site, &["nobody"]),
             _ => self.existing_address(site),
         };
         let (local, domain) = address.split_once('@').unwrap();
-        let aliases = site
-            .alias_domains
-            .iter()
-            .filter(|(_, primary)| *primary == domain);
+        let aliases = site.alias_domains.iter().filter(|(_, primary)| *primary == domain);
         let alias = aliases.choose(&mut self.random).filter(|_| self.chance(40));
         let subaddress = if self.chance(8) { "+news" } else { "" };
-        format!(
-            "{local}{subaddress}@{}",
-            alias.map_or(domain, |(alias, _)| alias.as_str())
-        )
+        format!("{local}{subaddress}@{}", alias.map_or(domain, |(alias, _)| alias.as_str()))
     }
 
     fn existing_address(&mut self, site: &Site) -> String {
-        let accounts = site
-            .accounts
-            .values()
-            .skip(usize::from(site.accounts.len() > 1));
-        let addresses = accounts
-            .map(|account| &account.address)
-            .chain(site.aliases.keys());
+        let accounts = site.accounts.values().skip(usize::from(site.accounts.len() > 1));
+        let addresses = accounts.map(|account| &account.address).chain(site.aliases.keys());
         addresses.choose(&mut self.random).unwrap().clone()
     }
 
@@ -495,11 +406,7 @@ impl Generator {
     }
 
     fn domain(&mut self, site: &Site) -> String {
-        site.domains
-            .keys()
-            .choose(&mut self.random)
-            .unwrap()
-            .clone()
+        site.domains.keys().choose(&mut self.random).unwrap().clone()
     }
 
     fn new_domain(&self) -> String {

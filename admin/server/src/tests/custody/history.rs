@@ -349,19 +349,10 @@ impl Sender {
 
 impl fmt::Display for History {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        writeln!(
-            f,
-            "level {}, small hold store: {}",
-            self.level, self.has_small_hold_store
-        )?;
+        writeln!(f, "level {}, small hold store: {}", self.level, self.has_small_hold_store)?;
         let mut queue: &[QueuedCopy] = &[];
         for (number, step) in self.steps.iter().enumerate() {
-            writeln!(
-                f,
-                "{number:3} day {}: {:?}",
-                step.clock / DAY,
-                step.operation
-            )?;
+            writeln!(f, "{number:3} day {}: {:?}", step.clock / DAY, step.operation)?;
             if let Operation::AddAccount { .. } = step.operation {
                 writeln!(f, "      is Account({})", step.site.accounts_created - 1)?;
             }
@@ -381,27 +372,13 @@ impl fmt::Display for History {
                 [('-', queue, &step.queue[..]), ('+', &step.queue[..], queue)]
             {
                 for copy in these.iter().filter(|copy| !those.contains(copy)) {
-                    let QueuedCopy {
-                        job,
-                        party,
-                        mail,
-                        hold,
-                    } = copy;
-                    writeln!(
-                        f,
-                        "      queue {change} {job} for {party:?}: {mail}, hold {hold:?}"
-                    )?;
+                    let QueuedCopy { job, party, mail, hold } = copy;
+                    writeln!(f, "      queue {change} {job} for {party:?}: {mail}, hold {hold:?}")?;
                 }
             }
             queue = &step.queue;
         }
-        for TraceLine {
-            message,
-            topic,
-            address,
-            text,
-        } in &self.trace
-        {
+        for TraceLine { message, topic, address, text } in &self.trace {
             writeln!(f, "trace of message {message}: {topic} <{address}> {text}")?;
         }
         Ok(())

@@ -67,11 +67,7 @@ pub fn audit(history: &History) -> Verdict {
             case.note_features(&mut verdict.coverage);
         }
     }
-    let left = history
-        .steps
-        .last()
-        .into_iter()
-        .flat_map(|step| &step.queue);
+    let left = history.steps.last().into_iter().flat_map(|step| &step.queue);
     for copy in left.filter(|copy| copy.hold.is_none()) {
         // A postmaster without a recipient keeps its digests until it gets one.
         let awaits_postmaster = copy.mail.message == super::content::DIGEST
@@ -112,20 +108,11 @@ struct Case<'a> {
 impl<'a> Case<'a> {
     fn new(history: &'a History, first: usize, message: &'a Message) -> Case<'a> {
         let later = &history.steps[first..];
-        let is_done = |step: &Step| {
-            step.queue
-                .iter()
-                .all(|copy| copy.mail.message != message.number)
-        };
+        let is_done =
+            |step: &Step| step.queue.iter().all(|copy| copy.mail.message != message.number);
         let steps = &later[..=later.iter().position(is_done).unwrap_or(later.len() - 1)];
         let is_interrupted = steps.iter().any(|step| step.crash_at.is_some());
-        Case {
-            history,
-            message,
-            steps,
-            is_interrupted,
-            is_strict: true,
-        }
+        Case { history, message, steps, is_interrupted, is_strict: true }
     }
 
     /// Accounts for every acknowledged copy.
@@ -144,10 +131,7 @@ impl<'a> Case<'a> {
                 let copy = format!("the copy for {party:?}, sent to {address}");
                 match outcomes(*self) {
                     Some(outcomes) => verdict.coverage.extend(outcomes),
-                    None => match outcomes(Case {
-                        is_strict: false,
-                        ..*self
-                    }) {
+                    None => match outcomes(Case { is_strict: false, ..*self }) {
                         Some(found) => {
                             self.report(verdict, Fault::WrongOutcome, format!("{copy}: {found:?}"))
                         }
@@ -192,30 +176,20 @@ impl<'a> Case<'a> {
             let may_drop = !handling.rejects || self.is_sender_verified();
             return outcome_if(is_named && may_drop, "discarded by a script");
         }
-        let mut outcomes = if handling.stores {
-            self.arrived(&owner)?
-        } else {
-            Vec::new()
-        };
+        let mut outcomes = if handling.stores { self.arrived(&owner)? } else { Vec::new() };
         let path = [path, &[account]].concat();
         for forward in &handling.forwards {
             let is_loop =
                 (path.iter()).any(|passed| forward.parties.contains(&Party::Account(*passed)));
             // The account keeps what it cannot or must not forward.
             let may_skip = forward.parties.is_empty() || is_loop || self.may_be_junk();
-            let forwarded = forward
-                .parties
-                .iter()
-                .map(|to| self.follow(to, &path, !forward.is_filing));
+            let forwarded =
+                forward.parties.iter().map(|to| self.follow(to, &path, !forward.is_filing));
             let forwarded: Option<Vec<_>> = forwarded.collect();
             match forwarded.filter(|all| !all.is_empty()) {
                 Some(all) => {
                     outcomes.extend(all.concat());
-                    outcomes.push(if forward.is_filing {
-                        "shared mailbox"
-                    } else {
-                        "forwarded"
-                    });
+                    outcomes.push(if forward.is_filing { "shared mailbox" } else { "forwarded" });
                 }
                 None if may_skip || !self.is_strict => outcomes.extend(self.arrived(&owner)?),
                 None => return None,
@@ -250,9 +224,7 @@ impl<'a> Case<'a> {
     }
 
     fn discarded_by_rule(&self, address: &str, party: &Party) -> Outcomes {
-        let rule = self
-            .rule()
-            .filter(|rule| rule.action == RuleAction::Discard)?;
+        let rule = self.rule().filter(|rule| rule.action == RuleAction::Discard)?;
         let addressed = Scope::Domain(domain_of(&self.site().canonical(address)).to_owned());
         let applies = rule.scope == addressed || self.site().covers(&rule.scope, party);
         let is_named = self.is_traced_with("discarded", party, &rule.id);
@@ -273,16 +245,12 @@ impl<'a> Case<'a> {
             || self.may_fail(&owner, Kind::ForwardNotice)
             || self.suspended(&owner, Kind::ForwardNotice).is_some();
         let is_proper = (is_notified && self.is_traced("returned", party)) || !self.is_strict;
-        let returned = self
-            .arrived(&owner)
-            .or_else(|| self.suspended(&owner, Kind::Original));
+        let returned = self.arrived(&owner).or_else(|| self.suspended(&owner, Kind::Original));
         if let Some(mut outcomes) = returned.filter(|_| is_proper) {
             outcomes.extend(self.may_reject(party).then_some("rejected forward"));
             return Some([outcomes, vec!["returned to the owner of the forward"]].concat());
         }
-        let bounced = self
-            .bounced(party, path)
-            .or_else(|| self.bounced(&owner, path));
+        let bounced = self.bounced(party, path).or_else(|| self.bounced(&owner, path));
         bounced.filter(|_| is_owner_unable || !self.is_strict)
     }
 
@@ -300,20 +268,14 @@ impl<'a> Case<'a> {
         let mut arrivals = self.steps.iter().flat_map(|step| &step.arrivals);
         let is_bounced = arrivals.any(|(_, mail)| self.is(mail, Kind::Bounce) && lists_copy(mail));
         outcome_if(is_bounced, "bounced").or_else(|| {
-            self.senders()
-                .iter()
-                .find_map(|sender| self.suspended(sender, Kind::Bounce))
+            self.senders().iter().find_map(|sender| self.suspended(sender, Kind::Bounce))
         })
     }
 
     /// Accounts for queued mail that is still held, or that was deleted, redirected or expired.
     fn suspended(&self, party: &Party, kind: Kind) -> Outcomes {
         for (index, step) in self.steps.iter().enumerate() {
-            for copy in step
-                .queue
-                .iter()
-                .filter(|copy| self.is_copy(copy, party, kind))
-            {
+            for copy in step.queue.iter().filter(|copy| self.is_copy(copy, party, kind)) {
                 let is_same = |kept: &QueuedCopy| kept.job == copy.job && kept.party == copy.party;
                 let outcomes = match self.steps.get(index + 1) {
                     None => self.held(copy, party),
@@ -346,21 +308,12 @@ impl<'a> Case<'a> {
 
     fn held(&self, copy: &QueuedCopy, party: &Party) -> Outcomes {
         let (is_justified, outcome) = match copy.hold? {
-            Hold::Rule => (
-                self.quarantine_cause(party).is_some(),
-                "held in the quarantine",
-            ),
+            Hold::Rule => (self.quarantine_cause(party).is_some(), "held in the quarantine"),
             Hold::Undeliverable if self.may_reject(party) => (true, "held after a late rejection"),
             Hold::Undeliverable => {
                 let cannot_bounce = !self.may_get_bounce()
-                    || self
-                        .senders()
-                        .iter()
-                        .any(|sender| self.may_fail(sender, Kind::Bounce));
-                (
-                    self.may_fail(party, copy.mail.kind) && cannot_bounce,
-                    "held as undeliverable",
-                )
+                    || self.senders().iter().any(|sender| self.may_fail(sender, Kind::Bounce));
+                (self.may_fail(party, copy.mail.kind) && cannot_bounce, "held as undeliverable")
             }
             Hold::Other => (true, "held by an administrator"),
             Hold::WithoutReason => (false, "held"),
@@ -370,10 +323,7 @@ impl<'a> Case<'a> {
             || (self.redirect_targets().contains(party) && self.is_traced("queued", party))
             || (copy.hold == Some(Hold::Undeliverable)
                 && self.is_bounce_traced(party)
-                && self
-                    .senders()
-                    .iter()
-                    .any(|sender| self.is_traced("held", sender)));
+                && self.senders().iter().any(|sender| self.is_traced("held", sender)));
         let is_proper = is_justified && is_traced;
         outcome_if(is_proper || !self.is_strict, outcome)
     }
@@ -386,11 +336,7 @@ impl<'a> Case<'a> {
             return None;
         }
         let mut since = self.steps[index].clock;
-        for step in self.steps[..index]
-            .iter()
-            .rev()
-            .take_while(|step| step.queue.contains(copy))
-        {
+        for step in self.steps[..index].iter().rev().take_while(|step| step.queue.contains(copy)) {
             since = step.clock;
             if matches!(&step.operation, Operation::ChangeJob(selection, JobChange::Release) if selection.contains(copy))
             {
@@ -406,10 +352,7 @@ impl<'a> Case<'a> {
             Sender::Null | Sender::Remote(Authentication::NoRecords | Authentication::SpfFail)
         ) || (self.client_mail().is_some() && !self.is_sender_verified());
         outcome_if(is_old, "expired").or_else(|| {
-            outcome_if(
-                is_unauthenticated && self.history.has_small_hold_store,
-                "expired early",
-            )
+            outcome_if(is_unauthenticated && self.history.has_small_hold_store, "expired early")
         })
     }
 
@@ -462,11 +405,7 @@ impl<'a> Case<'a> {
             let copies = self
                 .arrivals()
                 .filter(|(_, to, mail)| **to == party && self.is(mail, Kind::Original));
-            let copies_max = if is_remote {
-                self.message.recipients.len()
-            } else {
-                1
-            };
+            let copies_max = if is_remote { self.message.recipients.len() } else { 1 };
             if copies.count() > copies_max {
                 self.report(verdict, Fault::Duplicate, format!("{party:?}"));
             }
@@ -492,20 +431,13 @@ impl<'a> Case<'a> {
                     self.report(verdict, Fault::MissingReport, text);
                 }
             };
-            if let Sender::User {
-                account, author, ..
-            } = &self.message.sender
+            if let Sender::User { account, author, .. } = &self.message.sender
                 && !self.steps[0].acknowledged.is_empty()
                 && (!self.is_quarantined() || !self.released_to(self.steps.len()).is_empty())
             {
                 if covers(&Party::Account(*account), 1) {
                     require(Kind::Original, None, "journal of a submission");
-                } else if self
-                    .site()
-                    .resolve(author)
-                    .iter()
-                    .any(|author| covers(author, 1))
-                {
+                } else if self.site().resolve(author).iter().any(|author| covers(author, 1)) {
                     require(Kind::Original, None, "journal of a delegate's message");
                 }
             }
@@ -548,10 +480,7 @@ impl<'a> Case<'a> {
                 matches!(sender, Sender::Remote(_)) && !self.is_sender_verified(),
                 "unverified sender",
             );
-            if let Sender::User {
-                account, author, ..
-            } = sender
-            {
+            if let Sender::User { account, author, .. } = sender {
                 note(
                     !site.is_remote(author)
                         && !site.resolve(author).contains(&Party::Account(*account)),
@@ -559,36 +488,20 @@ impl<'a> Case<'a> {
                 );
             }
             note(is_alias, "alias");
-            note(
-                is_local && !is_alias && site.account_at(address).is_none(),
-                "catch-all",
-            );
-            note(
-                site.alias_domains.contains_key(domain_of(address)),
-                "alias domain",
-            );
+            note(is_local && !is_alias && site.account_at(address).is_none(), "catch-all");
+            note(site.alias_domains.contains_key(domain_of(address)), "alias domain");
         }
         for (_, _, mail) in self.arrivals() {
             note(matches!(mail.kind, Kind::Vacation(_)), "vacation");
         }
         for (_, mail, behaviour) in self.steps.iter().flat_map(|step| &step.failures) {
-            note(
-                self.is(mail, Kind::Original) && *behaviour == HostBehaviour::Refuse,
-                "refusal",
-            );
-            note(
-                self.is(mail, Kind::Original) && *behaviour == HostBehaviour::Defer,
-                "deferral",
-            );
+            note(self.is(mail, Kind::Original) && *behaviour == HostBehaviour::Refuse, "refusal");
+            note(self.is(mail, Kind::Original) && *behaviour == HostBehaviour::Defer, "deferral");
             note(self.is(mail, Kind::Bounce), "failed bounce");
         }
         note(self.is_interrupted, "crash");
         for (before, step) in self.steps.iter().zip(&self.steps[1..]) {
-            for copy in before
-                .queue
-                .iter()
-                .filter(|copy| self.is(&copy.mail, Kind::Original))
-            {
+            for copy in before.queue.iter().filter(|copy| self.is(&copy.mail, Kind::Original)) {
                 let is = |account: &AccountNumber| copy.party == Party::Account(*account);
                 match &step.operation {
                     Operation::RenameAccount { account, .. } => {
@@ -622,9 +535,7 @@ impl<'a> Case<'a> {
     }
 
     fn report(&self, verdict: &mut Verdict, fault: Fault, text: String) {
-        verdict
-            .faults
-            .push((fault, format!("message {}: {text}", self.message.number)));
+        verdict.faults.push((fault, format!("message {}: {text}", self.message.number)));
     }
 
     /// Configuration at the moment of acceptance.
@@ -680,9 +591,7 @@ impl<'a> Case<'a> {
         topic: Option<Topic>,
         steps: usize,
     ) -> impl Iterator<Item = Handling> + use<'a> {
-        self.sites()
-            .take(steps)
-            .filter_map(move |site| site.handling(account, topic))
+        self.sites().take(steps).filter_map(move |site| site.handling(account, topic))
     }
 
     /// Everyone whom mail for these parties may reach within the first `steps`.
@@ -693,19 +602,12 @@ impl<'a> Case<'a> {
         steps: usize,
     ) -> BTreeSet<Party> {
         let forwards = self.forwards_from(&parties, topic, steps);
-        parties
-            .into_iter()
-            .chain(forwards.into_iter().map(|(_, to)| to))
-            .collect()
+        parties.into_iter().chain(forwards.into_iter().map(|(_, to)| to)).collect()
     }
 
     /// Forwards that the message may have taken, each from an account to a target.
     fn forwards(&self) -> BTreeSet<(Party, Party)> {
-        self.forwards_from(
-            &self.recipients(),
-            Some(self.message.topic),
-            self.steps.len(),
-        )
+        self.forwards_from(&self.recipients(), Some(self.message.topic), self.steps.len())
     }
 
     fn forwards_from(
@@ -720,9 +622,8 @@ impl<'a> Case<'a> {
             let Party::Account(account) = from else {
                 continue;
             };
-            for forward in self
-                .handlings(account, topic, steps)
-                .flat_map(|handling| handling.forwards)
+            for forward in
+                self.handlings(account, topic, steps).flat_map(|handling| handling.forwards)
             {
                 for to in forward.parties {
                     if !forward.is_filing && seen.insert(to.clone()) {
@@ -739,17 +640,13 @@ impl<'a> Case<'a> {
     fn arrivals(&self) -> impl Iterator<Item = (usize, &'a Party, &'a Mail)> + use<'a> {
         let number = self.message.number;
         (1..).zip(self.steps).flat_map(move |(steps, step)| {
-            let arrivals = step
-                .arrivals
-                .iter()
-                .filter(move |(_, mail)| mail.message == number);
+            let arrivals = step.arrivals.iter().filter(move |(_, mail)| mail.message == number);
             arrivals.map(move |(party, mail)| (steps, party, mail))
         })
     }
 
     fn has_arrived(&self, party: &Party, kind: Kind) -> bool {
-        self.arrivals()
-            .any(|(_, to, mail)| to == party && self.is(mail, kind))
+        self.arrivals().any(|(_, to, mail)| to == party && self.is(mail, kind))
     }
 
     /// True if delivery to the party had a cause to fail: its host or script did not take the mail,
@@ -757,10 +654,9 @@ impl<'a> Case<'a> {
     fn may_fail(&self, party: &Party, kind: Kind) -> bool {
         let mut failures = self.steps.iter().flat_map(|step| &step.failures);
         let is_unable = |site: &Site| match party {
-            Party::Account(number) => site
-                .accounts
-                .get(number)
-                .is_none_or(|account| account.has_quota),
+            Party::Account(number) => {
+                site.accounts.get(number).is_none_or(|account| account.has_quota)
+            }
             Party::Remote(_) => false,
         };
         let is_given_up = |(before, step): (&Step, &Step)| match &step.operation {
@@ -778,11 +674,8 @@ impl<'a> Case<'a> {
         let Party::Account(number) = party else {
             return false;
         };
-        self.sites().any(|site| {
-            site.accounts
-                .get(number)
-                .is_some_and(|account| account.is_at_backend)
-        })
+        self.sites()
+            .any(|site| site.accounts.get(number).is_some_and(|account| account.is_at_backend))
     }
 
     fn is(&self, mail: &Mail, kind: Kind) -> bool {
@@ -799,8 +692,7 @@ impl<'a> Case<'a> {
 
     /// True if the address reached the party at some time in the life of the message.
     fn names(&self, address: &str, party: &Party) -> bool {
-        self.sites()
-            .any(|site| site.resolve(address).contains(party))
+        self.sites().any(|site| site.resolve(address).contains(party))
     }
 
     fn lists(&self, mail: &Mail, party: &Party) -> bool {

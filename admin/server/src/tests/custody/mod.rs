@@ -148,11 +148,7 @@ struct SeedResult {
 
 #[test]
 fn every_acknowledged_copy_is_accounted_for() {
-    let default = if env::var_os("MAILROOK_LONG").is_some() {
-        LONG_SEEDS
-    } else {
-        SEEDS
-    };
+    let default = if env::var_os("MAILROOK_LONG").is_some() { LONG_SEEDS } else { SEEDS };
     let (level, chosen) = (Feature::JobEdits.level(), chosen_seeds());
     let mut results = run_seeds(level, chosen.clone().unwrap_or(0..default));
     if chosen.is_none() {
@@ -178,10 +174,7 @@ fn every_acknowledged_copy_is_accounted_for() {
 }
 
 fn chosen_seeds() -> Option<Range<u64>> {
-    let number = |text: &str| {
-        text.parse::<u64>()
-            .expect("seeds are written as 7 or 1000-1999")
-    };
+    let number = |text: &str| text.parse::<u64>().expect("seeds are written as 7 or 1000-1999");
     if let Ok(seed) = env::var("MAILROOK_CUSTODY_SEED") {
         return Some(number(&seed)..number(&seed) + 1);
     }
@@ -226,11 +219,7 @@ fn the_ledger_finds_loss_and_misdelivery_at_the_previous_feature_level() {
 #[ignore = "subprocess of the tests above"]
 fn worker() {
     let batch = env::var(BATCH).expect("set by the tests above");
-    let Batch {
-        level,
-        seeds,
-        stride,
-    } = serde_json::from_str(&batch).unwrap();
+    let Batch { level, seeds, stride } = serde_json::from_str(&batch).unwrap();
     set_hook(Box::new(|panic| PANICS.lock().push(panic.to_string())));
     for seed in seeds.step_by(stride) {
         let mut history = History::default();
@@ -240,20 +229,11 @@ fn worker() {
         }));
         let verdict = run.unwrap_or_default();
         let mut faults = PANICS.lock().split_off(0);
-        faults.extend(
-            verdict
-                .faults
-                .iter()
-                .map(|(kind, text)| format!("{kind:?}: {text}")),
-        );
+        faults.extend(verdict.faults.iter().map(|(kind, text)| format!("{kind:?}: {text}")));
         let result = SeedResult {
             seed,
             coverage: verdict.coverage.into_iter().map(str::to_owned).collect(),
-            history: if faults.is_empty() {
-                String::new()
-            } else {
-                history.to_string()
-            },
+            history: if faults.is_empty() { String::new() } else { history.to_string() },
             faults,
         };
         println!("{RESULT_MARK}{}", serde_json::to_string(&result).unwrap());
@@ -266,19 +246,11 @@ fn run_seeds(level: u32, seeds: Range<u64>) -> Vec<SeedResult> {
     // With an even stride, some workers would get all the slower, even seeds.
     let cores = (cores | 1).min(seeds.clone().count());
     let start = |core| {
-        let batch = Batch {
-            level,
-            seeds: seeds.start + core..seeds.end,
-            stride: cores,
-        };
+        let batch = Batch { level, seeds: seeds.start + core..seeds.end, stride: cores };
         thread::spawn(move || run_worker(&batch))
     };
     let workers = Vec::from_iter((0..cores as u64).map(start));
-    let mut results = Vec::from_iter(
-        workers
-            .into_iter()
-            .flat_map(|worker| worker.join().unwrap()),
-    );
+    let mut results = Vec::from_iter(workers.into_iter().flat_map(|worker| worker.join().unwrap()));
     results.sort_by_key(|result| result.seed);
     assert!(results.iter().map(|result| result.seed).eq(seeds));
     results
@@ -287,12 +259,7 @@ fn run_seeds(level: u32, seeds: Range<u64>) -> Vec<SeedResult> {
 fn run_worker(batch: &Batch) -> Vec<SeedResult> {
     let (_, module) = module_path!().split_once("::").unwrap();
     let output = Command::new(env::current_exe().unwrap())
-        .args([
-            &format!("{module}::worker"),
-            "--exact",
-            "--ignored",
-            "--nocapture",
-        ])
+        .args([&format!("{module}::worker"), "--exact", "--ignored", "--nocapture"])
         .env(BATCH, serde_json::to_string(batch).unwrap())
         // Each node would load the system's CAs for the back end, which takes longer than a run.
         .env("SSL_CERT_FILE", "/dev/null")
@@ -302,10 +269,6 @@ fn run_worker(batch: &Batch) -> Vec<SeedResult> {
     let errors = String::from_utf8_lossy(&output.stderr);
     assert!(output.status.success(), "{errors}");
     let lines = String::from_utf8(output.stdout).unwrap();
-    let results = lines
-        .lines()
-        .filter_map(|line| line.split_once(RESULT_MARK));
-    results
-        .map(|(_, json)| serde_json::from_str(json).unwrap())
-        .collect()
+    let results = lines.lines().filter_map(|line| line.split_once(RESULT_MARK));
+    results.map(|(_, json)| serde_json::from_str(json).unwrap()).collect()
 }

@@ -111,10 +111,7 @@ impl Node {
             .with_backends(backends.clone())
             .with_forwarding(store.clone(), srs);
         let transport = ScriptedTransport {
-            routing: RoutingTransport {
-                local,
-                remote: None,
-            },
+            routing: RoutingTransport { local, remote: None },
             hosts: hosts.clone(),
         };
         let journal = QueuedMailJournal::new(
@@ -127,11 +124,7 @@ impl Node {
         let settings = QueueRunnerSettings {
             tracer: tracer.clone(),
             return_paths: Some(ReturnPaths::new(store.clone(), store.clone())),
-            sender_policies: Some(SenderPolicies::new(
-                store.clone(),
-                store.clone(),
-                store.clone(),
-            )),
+            sender_policies: Some(SenderPolicies::new(store.clone(), store.clone(), store.clone())),
             journal: Some(Arc::new(journal)),
             dsn_signer: Some(signers.clone()),
             ..QueueRunnerSettings::new(hostname())
@@ -144,10 +137,7 @@ impl Node {
             logins: login_services(),
             blocking_pool: BlockingPool::new(1, 100),
             sessions: SessionRegistry::new(),
-            filter: Some(Arc::new(spam_filter(
-                &store,
-                has_clients.then(milter::start),
-            ))),
+            filter: Some(Arc::new(spam_filter(&store, has_clients.then(milter::start)))),
             outgoing: Some(OutgoingMailDependencies {
                 queue: store.clone(),
                 runner: runner.as_ref().map(QueueRunner::handle),
@@ -185,25 +175,16 @@ impl Node {
         release_at: Option<Timestamp>,
     ) -> Transmission {
         let Ok(user) = self.store.login_account(user).await else {
-            return Transmission {
-                is_deferred: true,
-                ..Transmission::default()
-            };
+            return Transmission { is_deferred: true, ..Transmission::default() };
         };
         let address = |text: &str| Address::parse(text).unwrap();
         let parameters =
             Vec::from_iter(message.declines_bounces.then(|| "NOTIFY=NEVER".to_owned()));
-        let recipients = message
-            .recipients
-            .iter()
-            .map(|to| (address(to), parameters.clone()));
+        let recipients = message.recipients.iter().map(|to| (address(to), parameters.clone()));
 
         let submission = DirectSubmission {
             user: user.unwrap(),
-            sender: (
-                ReversePath::Address(address(message.sender.envelope())),
-                Vec::new(),
-            ),
+            sender: (ReversePath::Address(address(message.sender.envelope())), Vec::new()),
             recipients: recipients.collect(),
             key: DeduplicationKey(*blake3::hash(text.as_bytes()).as_bytes()),
             message: text.to_owned().into(),
@@ -212,11 +193,7 @@ impl Node {
         };
         let result = self.server.submit(submission).await;
         Transmission {
-            acknowledged: if result.is_ok() {
-                message.recipients.clone()
-            } else {
-                Vec::new()
-            },
+            acknowledged: if result.is_ok() { message.recipients.clone() } else { Vec::new() },
             is_deferred: matches!(
                 result,
                 Err(SubmissionRefusal::Deferred(_) | SubmissionRefusal::Unavailable(_))
@@ -231,17 +208,11 @@ impl Node {
         let mut succeeds = async |command: &str| {
             // If the server has closed the connection, the read fails too.
             let _ = stream.write_all(command.as_bytes()).await;
-            let reply = read_reply(&mut stream)
-                .await
-                .unwrap_or_else(|_| "421".to_owned());
+            let reply = read_reply(&mut stream).await.unwrap_or_else(|_| "421".to_owned());
             is_deferred |= reply.starts_with('4');
             reply.starts_with(['2', '3'])
         };
-        let notify = if message.declines_bounces {
-            " NOTIFY=NEVER"
-        } else {
-            ""
-        };
+        let notify = if message.declines_bounces { " NOTIFY=NEVER" } else { "" };
         let mut acknowledged = Vec::new();
         let mail = format!("MAIL FROM:<{}>\r\n", message.sender.envelope());
         if succeeds("").await && succeeds("EHLO client.test\r\n").await && succeeds(&mail).await {
@@ -255,31 +226,21 @@ impl Node {
             }
             succeeds("QUIT\r\n").await;
         }
-        Transmission {
-            is_deferred: is_deferred && acknowledged.is_empty(),
-            acknowledged,
-        }
+        Transmission { is_deferred: is_deferred && acknowledged.is_empty(), acknowledged }
     }
 
     fn connect(&self, sender: &Sender) -> Stream {
         let (ours, theirs) = Stream::duplex(64 << 10);
         let (ip, user) = match sender {
-            Sender::Client(mail) => (
-                IpAddr::from([198, 51, 100, mail.client as u8]),
-                mail.client.unix_user(),
-            ),
+            Sender::Client(mail) => {
+                (IpAddr::from([198, 51, 100, mail.client as u8]), mail.client.unix_user())
+            }
             _ => (CLIENT_IP.parse().unwrap(), None),
         };
         let address = SocketAddr::new(ip, 1234);
         let (peer, service) = match user {
             Some(_) => (PeerAddress::Unix, SmtpServiceKind::Submission),
-            None => (
-                PeerAddress::Tcp {
-                    address,
-                    local: address,
-                },
-                SmtpServiceKind::Mx,
-            ),
+            None => (PeerAddress::Tcp { address, local: address }, SmtpServiceKind::Mx),
         };
         let limiter = ConnectionLimiter::new(ConnectionLimits {
             login_timeout: None,
@@ -370,10 +331,7 @@ fn admin_handler(cluster: &MemoryCluster, tracer: &Tracer) -> RequestHandler {
         hashing: BlockingPool::new(1, 1),
         bayes: JunkClassifier::new(store),
         sieve: sieve_store(cluster),
-        host: Arc::new(TracingHost {
-            tracer: tracer.clone(),
-            return_paths,
-        }),
+        host: Arc::new(TracingHost { tracer: tracer.clone(), return_paths }),
     }
 }
 

@@ -67,9 +67,7 @@ impl StoreObserver {
                 && let Ok(address) = Address::parse(to)
                 && let Ok(RecipientResolution::Local { elsewhere, .. }) =
                     directory.resolve(&address).await
-                && elsewhere
-                    .iter()
-                    .any(|target| target.local.as_str() == "postmaster")
+                && elsewhere.iter().any(|target| target.local.as_str() == "postmaster")
             {
                 vacant.insert(to.clone());
             }
@@ -81,11 +79,7 @@ impl StoreObserver {
     pub async fn arrivals(&mut self, site: &Site) -> Vec<(Party, Mail)> {
         let store: &dyn Mailstore = &self.cluster;
         let mut arrivals = Vec::new();
-        for (number, _) in site
-            .accounts
-            .iter()
-            .filter(|(_, account)| !account.is_at_backend)
-        {
+        for (number, _) in site.accounts.iter().filter(|(_, account)| !account.is_at_backend) {
             let account = self.account_ids[*number];
             for mailbox in store.mailboxes(account).await.unwrap().unwrap().mailboxes {
                 let (id, next) = (mailbox.status.id, mailbox.status.uid_next);
@@ -110,11 +104,7 @@ impl StoreObserver {
     }
 
     pub async fn queue(&mut self) -> Vec<QueuedCopy> {
-        let (jobs, _) = self
-            .cluster
-            .list_jobs(SHARD, None, None, READ_MAX)
-            .await
-            .unwrap();
+        let (jobs, _) = self.cluster.list_jobs(SHARD, None, None, READ_MAX).await.unwrap();
         let mut copies = Vec::new();
         for job in jobs {
             let mail = self.queued_mail(job.id.message).await;
@@ -126,27 +116,14 @@ impl StoreObserver {
                 None => Some(Hold::WithoutReason),
             };
             for to in job.recipients {
-                let number = |account| {
-                    self.account_ids
-                        .iter()
-                        .position(|id| *id == account)
-                        .unwrap()
-                };
+                let number =
+                    |account| self.account_ids.iter().position(|id| *id == account).unwrap();
                 let party = match to.target {
                     Some(target) => Party::Account(number(target.account)),
                     None => Party::Remote(to.address.to_string()),
                 };
-                let job = QueuedJobName {
-                    shard: SHARD,
-                    id: job.id,
-                }
-                .to_string();
-                copies.push(QueuedCopy {
-                    job,
-                    party,
-                    mail: mail.clone(),
-                    hold,
-                });
+                let job = QueuedJobName { shard: SHARD, id: job.id }.to_string();
+                copies.push(QueuedCopy { job, party, mail: mail.clone(), hold });
             }
         }
         copies
@@ -156,21 +133,10 @@ impl StoreObserver {
         if let Some(mail) = self.queued_mail.get(&id) {
             return mail.clone();
         }
-        let message = self
-            .cluster
-            .queued_message(SHARD, id)
-            .await
-            .unwrap()
-            .unwrap();
-        let chunks = self
-            .cluster
-            .read_body_chunks(SHARD, message.hash, 0, READ_MAX);
+        let message = self.cluster.queued_message(SHARD, id).await.unwrap().unwrap();
+        let chunks = self.cluster.read_body_chunks(SHARD, message.hash, 0, READ_MAX);
         let mut text = message.envelope.prefix.clone();
-        for chunk in chunks
-            .await
-            .unwrap()
-            .expect("a queued message has its body")
-        {
+        for chunk in chunks.await.unwrap().expect("a queued message has its body") {
             text.extend_from_slice(&decompress_chunk(chunk).unwrap());
         }
         let text = String::from_utf8_lossy(&text);
@@ -195,12 +161,7 @@ impl TraceObserver {
         let directory = Arc::new(tables.store.clone());
         let recorder =
             runtime.block_on(async { Recorder::start("node", tables.clone(), directory) });
-        TraceObserver {
-            recorder,
-            runtime,
-            tables,
-            messages: BTreeMap::new(),
-        }
+        TraceObserver { recorder, runtime, tables, messages: BTreeMap::new() }
     }
 
     pub fn tracer(&self) -> Tracer {
@@ -220,13 +181,8 @@ impl TraceObserver {
             mailrook_trace::search(&*self.tables, &query).await.unwrap()
         });
         for traced in found.messages {
-            let mut ids = traced
-                .events
-                .iter()
-                .filter_map(|(_, event)| event.message_id.as_deref());
-            let message = ids
-                .find_map(quoted_message)
-                .unwrap_or_else(|| self.messages[&traced.id]);
+            let mut ids = traced.events.iter().filter_map(|(_, event)| event.message_id.as_deref());
+            let message = ids.find_map(quoted_message).unwrap_or_else(|| self.messages[&traced.id]);
             self.messages.insert(traced.id, message);
             for step in traced.events.into_iter().flat_map(|(_, event)| event.steps) {
                 let (topic, text) = (step.topic.into_owned(), step.text);
@@ -278,11 +234,8 @@ impl SharedTables for TraceTables {
         keys: Range<Vec<u8>>,
         limit: u32,
     ) -> StoreFuture<'_, TablePage> {
-        let is_written = self
-            .written
-            .lock()
-            .iter()
-            .any(|(of, key)| *of == table && keys.contains(key));
+        let is_written =
+            self.written.lock().iter().any(|(of, key)| *of == table && keys.contains(key));
         match is_written {
             true => self.store.scan_descending(table, keys, limit),
             false => Box::pin(async { Ok(TablePage::default()) }),

@@ -32,28 +32,15 @@ pub fn needs_small_hold_store(turn: usize) -> bool {
 
 /// Returns the operations, without message numbers and queue IDs.
 pub fn operations(turn: usize) -> Vec<Operation> {
-    let account = |address: &str| Operation::AddAccount {
-        address: address.to_owned(),
-        is_at_backend: false,
-    };
+    let account =
+        |address: &str| Operation::AddAccount { address: address.to_owned(), is_at_backend: false };
     let client = Client::ALL[turn % Client::ALL.len()];
-    let own = |author| {
-        Sender::Client(ClientMail {
-            envelope: OWN_SENDER,
-            author,
-            ..forged(client)
-        })
-    };
+    let own =
+        |author| Sender::Client(ClientMail { envelope: OWN_SENDER, author, ..forged(client) });
     let mut operations = Vec::from(["archive@a.test", ANN, BOB].map(account));
     operations.extend([
-        Operation::AddAlias {
-            address: BROKEN.to_owned(),
-            targets: owned(&[REFUSING]),
-        },
-        Operation::AddAlias {
-            address: TEAM.to_owned(),
-            targets: owned(&[ANN, REFUSING]),
-        },
+        Operation::AddAlias { address: BROKEN.to_owned(), targets: owned(&[REFUSING]) },
+        Operation::AddAlias { address: TEAM.to_owned(), targets: owned(&[ANN, REFUSING]) },
         Operation::SetHost(Party::Remote(REFUSING.to_owned()), HostBehaviour::Refuse),
         send(own(OWN_SENDER), &[ANN, ACCEPTING]),
         send(own(OTHER_SENDER), &[ACCEPTING]),
@@ -84,28 +71,15 @@ fn full_hold_store(authentication: Authentication) -> Vec<Operation> {
 
 fn late_rejections() -> Vec<Operation> {
     vec![
-        Operation::SetScript(
-            2,
-            Script {
-                topic: 0,
-                action: ScriptAction::Reject,
-            },
-        ),
+        Operation::SetScript(2, Script { topic: 0, action: ScriptAction::Reject }),
         send(Sender::Remote(Authentication::NoRecords), &[ANN, BOB]),
-        Operation::SetForwarding {
-            account: 1,
-            targets: owned(&[BOB]),
-            keeps_copy: false,
-        },
+        Operation::SetForwarding { account: 1, targets: owned(&[BOB]), keeps_copy: false },
         send(VERIFIED, &[ANN]),
     ]
 }
 
 fn forwarded_spam() -> Vec<Operation> {
-    let spam = ClientMail {
-        is_tagged_as_spam: true,
-        ..forged(Client::Gateway)
-    };
+    let spam = ClientMail { is_tagged_as_spam: true, ..forged(Client::Gateway) };
     vec![
         send(Sender::Client(spam), &[TEAM]),
         Operation::AddRule(Rule {
@@ -123,10 +97,7 @@ fn reviewed_quarantine() -> Vec<Operation> {
     let redirect = Redirect(Party::Remote(REVIEWER.to_owned()));
     let mut operations = Vec::new();
     for change in [Release, Delete, Bounce, Hold, redirect] {
-        let selection = Selection {
-            job: String::new(),
-            recipient: Some(Party::Account(1)),
-        };
+        let selection = Selection { job: String::new(), recipient: Some(Party::Account(1)) };
         operations.push(scan(VERIFIED, &[ANN, BOB], MilterVerdict::Quarantine));
         operations.push(Operation::ChangeJob(selection, change));
     }
@@ -145,11 +116,7 @@ fn shared_scripts() -> Vec<Operation> {
         (domain, Stage::Before, ScriptAction::Discard),
         (Scope::Site, Stage::Before, redirect),
     ] {
-        operations.push(Operation::SetSharedScript(
-            scope,
-            stage,
-            Script { topic: 0, action },
-        ));
+        operations.push(Operation::SetSharedScript(scope, stage, Script { topic: 0, action }));
         operations.push(send(VERIFIED, &[ANN]));
     }
     operations
@@ -172,19 +139,10 @@ fn journaled_verdicts() -> Vec<Operation> {
 }
 
 fn borrowed_names() -> Vec<Operation> {
-    let user = Sender::User {
-        account: 1,
-        envelope: ANN.to_owned(),
-        author: OTHER_SENDER.to_owned(),
-    };
-    let genuine = ClientMail {
-        names_authorised_host: true,
-        ..forged(Client::Gateway)
-    };
-    vec![
-        send(user, &[ACCEPTING]),
-        send(Sender::Client(genuine), &[BROKEN]),
-    ]
+    let user =
+        Sender::User { account: 1, envelope: ANN.to_owned(), author: OTHER_SENDER.to_owned() };
+    let genuine = ClientMail { names_authorised_host: true, ..forged(Client::Gateway) };
+    vec![send(user, &[ACCEPTING]), send(Sender::Client(genuine), &[BROKEN])]
 }
 
 fn forged(client: Client) -> ClientMail {

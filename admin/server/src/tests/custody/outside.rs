@@ -33,13 +33,7 @@ pub const CLIENT_IP: &str = "192.0.2.7";
 static DKIM_KEYS: LazyLock<DomainDkimKeys> = LazyLock::new(|| {
     let domain = Domain::parse("dkim.test").unwrap();
     let mut keys = DomainDkimKeys::from_stored(&domain, None).unwrap();
-    keys.create(
-        "k",
-        DkimAlgorithm::Ed25519,
-        DkimKeyState::Active,
-        Timestamp(0),
-    )
-    .unwrap();
+    keys.create("k", DkimAlgorithm::Ed25519, DkimKeyState::Active, Timestamp(0)).unwrap();
     keys
 });
 
@@ -56,11 +50,7 @@ pub type SharedHosts = Arc<Mutex<Hosts>>;
 impl Hosts {
     /// Returns the reply to a message for one recipient.
     fn offer(&mut self, party: Party, text: &str) -> &'static str {
-        let behaviour = self
-            .behaviours
-            .get(&party)
-            .copied()
-            .unwrap_or(HostBehaviour::Accept);
+        let behaviour = self.behaviours.get(&party).copied().unwrap_or(HostBehaviour::Accept);
         let mail = Mail::recognise(text).unwrap_or_else(|| panic!("unknown mail: {text}"));
         match behaviour {
             HostBehaviour::Accept => self.arrivals.push((party, mail)),
@@ -111,24 +101,15 @@ impl TransportConnection for ScriptedConnection {
             };
             let text = String::from_utf8_lossy(&text);
             let results = recipients.iter().map(|(_, to)| {
-                let reply = self
-                    .0
-                    .lock()
-                    .offer(Party::Remote(to.address.to_string()), &text);
+                let reply = self.0.lock().offer(Party::Remote(to.address.to_string()), &text);
                 let status = DeliveryDiagnostic::from_remote("mx.remote.test", &reply[4..9], reply);
                 match &reply[..1] {
-                    "2" => DeliveryResult::Delivered {
-                        status,
-                        reports: false,
-                        is_final: false,
-                    },
+                    "2" => DeliveryResult::Delivered { status, reports: false, is_final: false },
                     "4" => DeliveryResult::Deferred(status),
                     _ => DeliveryResult::Refused(status),
                 }
             });
-            AttemptResults {
-                results: results.collect(),
-            }
+            AttemptResults { results: results.collect() }
         }
         .boxed()
     }
@@ -196,10 +177,7 @@ pub fn sender_dns() -> FakeResolver {
     dns.add("spf.test", text(format!("v=spf1 ip4:{CLIENT_IP} -all")))
         .add("dkim.test", text("v=spf1 ~all".to_owned()))
         .add("strict.test", text("v=spf1 -all".to_owned()))
-        .add(
-            &key.record_name(DKIM_KEYS.domain()),
-            text(key.record().unwrap()),
-        );
+        .add(&key.record_name(DKIM_KEYS.domain()), text(key.record().unwrap()));
     dns
 }
 
@@ -207,22 +185,14 @@ pub fn sender_dns() -> FakeResolver {
 pub fn transmitted_text(message: &Message) -> String {
     let mut text = String::new();
     if let Sender::Client(mail) = &message.sender {
-        let first = if mail.names_authorised_host {
-            CLIENT_IP
-        } else {
-            "203.0.113.9"
-        };
+        let first = if mail.names_authorised_host { CLIENT_IP } else { "203.0.113.9" };
         for ip in [first, CLIENT_IP] {
             text += &format!("Received: from origin.test (origin.test [{ip}]) by client.test");
             text += " with ESMTP; Fri, 18 Dec 2026 12:00:00 +0000\r\n";
         }
         text.extend(mail.is_tagged_as_spam.then_some("X-Spam-Flag: YES\r\n"));
     }
-    text.extend(
-        message
-            .verdict
-            .map(|verdict| format!("X-Verdict: {verdict:?}\r\n")),
-    );
+    text.extend(message.verdict.map(|verdict| format!("X-Verdict: {verdict:?}\r\n")));
     text += &message_text(message);
     let is_signed = matches!(
         message.sender,

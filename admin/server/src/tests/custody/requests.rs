@@ -62,28 +62,21 @@ fn changes(operation: &Operation, site: &Site) -> Vec<Value> {
             return Vec::new();
         }
         Operation::Send(message) => match &message.sender {
-            Sender::User {
-                account, author, ..
-            } if author != address_of(account) && author != OTHER_SENDER => {
+            Sender::User { account, author, .. }
+                if author != address_of(account) && author != OTHER_SENDER =>
+            {
                 json!({"command": "delegation", "operation": "send-as-add", "grantee": address_of(account), "address": author})
             }
             _ => return Vec::new(),
         },
-        Operation::AddAccount {
-            address,
-            is_at_backend,
-        } => {
+        Operation::AddAccount { address, is_at_backend } => {
             let mut requests = vec![json!({"command": "account-add", "address": address})];
             let login = backend_login(site.accounts_created);
             let home = json!({"command": "account-home", "address": address, "backend": "old", "login": login});
             requests.extend(is_at_backend.then_some(home));
             return requests;
         }
-        Operation::RenameAccount {
-            account,
-            to,
-            keeps_alias,
-        } => json!({
+        Operation::RenameAccount { account, to, keeps_alias } => json!({
             "command": "lifecycle", "operation": "account-rename",
             "from": address_of(account), "to": to, "keep_old_address": keeps_alias,
         }),
@@ -110,11 +103,7 @@ fn changes(operation: &Operation, site: &Site) -> Vec<Value> {
             let rename = json!({"command": "lifecycle", "operation": "domain-rename", "from": from, "to": to});
             return vec![add_domain(to), create_key(to), rename];
         }
-        Operation::SetForwarding {
-            account,
-            targets,
-            keeps_copy,
-        } => json!({
+        Operation::SetForwarding { account, targets, keeps_copy } => json!({
             "command": "forward-set", "address": address_of(account), "targets": targets, "keep_copy": keeps_copy,
         }),
         Operation::SetScript(account, script) => {

@@ -99,11 +99,7 @@ pub fn run(seed: u64, level_max: u32, history: &mut History) {
 }
 
 pub fn paused_runtime() -> Runtime {
-    Builder::new_current_thread()
-        .enable_all()
-        .start_paused(true)
-        .build()
-        .unwrap()
+    Builder::new_current_thread().enable_all().start_paused(true).build().unwrap()
 }
 
 async fn tick_forever() {
@@ -156,9 +152,7 @@ impl Simulation<'_> {
             }
         }
         self.trace.read(&self.sent, &mut self.history.trace);
-        let vacant = self
-            .runtime
-            .block_on(self.store.vacant_postmasters(self.queue()));
+        let vacant = self.runtime.block_on(self.store.vacant_postmasters(self.queue()));
         self.history.vacant_postmasters = vacant;
     }
 
@@ -187,22 +181,14 @@ impl Simulation<'_> {
             }
             Operation::AddAccount { address, .. } => {
                 let address = Address::parse(address).unwrap();
-                let account = self
-                    .runtime
-                    .block_on(self.cluster.account_by_address(&address));
+                let account = self.runtime.block_on(self.cluster.account_by_address(&address));
                 self.store.account_ids.push(account.unwrap().unwrap().id);
             }
             Operation::AddRule(rule) => {
-                rule.id = reply["rule_reply"]["rule"]["id"]
-                    .as_str()
-                    .unwrap()
-                    .to_owned();
+                rule.id = reply["rule_reply"]["rule"]["id"].as_str().unwrap().to_owned();
             }
             Operation::SetHost(party, behaviour) => {
-                self.hosts
-                    .lock()
-                    .behaviours
-                    .insert(party.clone(), *behaviour);
+                self.hosts.lock().behaviours.insert(party.clone(), *behaviour);
             }
             Operation::Wait(seconds) => self.wait(Duration::from_secs(*seconds)),
             Operation::Restart { has_runner } => self.restart(*has_runner),
@@ -234,8 +220,7 @@ impl Simulation<'_> {
             step.queue = self.runtime.block_on(self.store.queue());
         }
         if is_send || has_run || step.queue != self.queue() {
-            step.arrivals
-                .extend(self.runtime.block_on(self.store.arrivals(&self.site)));
+            step.arrivals.extend(self.runtime.block_on(self.store.arrivals(&self.site)));
         }
         self.history.steps.push(step);
     }
@@ -243,23 +228,17 @@ impl Simulation<'_> {
     fn request(&self, request: Value) -> Result<Value, AdminError> {
         let parsed = serde_json::from_value(request.clone());
         let parsed = parsed.unwrap_or_else(|error| panic!("{request}: {error}"));
-        let reply = self
-            .runtime
-            .block_on(Box::pin(self.node().admin.handle(parsed)))?;
+        let reply = self.runtime.block_on(Box::pin(self.node().admin.handle(parsed)))?;
         Ok(serde_json::to_value(reply).unwrap())
     }
 
     fn send(&mut self, message: &Message, text: &str) -> Transmission {
         self.sent.push(message.number);
-        let ticker = self
-            .history
-            .has_clients
-            .then(|| self.runtime.spawn(tick_forever()));
+        let ticker = self.history.has_clients.then(|| self.runtime.spawn(tick_forever()));
         let transmission = match &message.sender {
             Sender::User { account, .. } => {
                 let user = &self.site.accounts[account].address;
-                self.runtime
-                    .block_on(self.node().submit(user, message, text))
+                self.runtime.block_on(self.node().submit(user, message, text))
             }
             _ => self.runtime.block_on(self.node().receive(message, text)),
         };
@@ -281,11 +260,7 @@ impl Simulation<'_> {
             queue: Arc::new(self.cluster.clone()),
             directory: Arc::new(self.cluster.clone()),
             tracer: self.trace.tracer(),
-            bytes_max: if self.history.has_small_hold_store {
-                SMALL_HOLD_STORE
-            } else {
-                u64::MAX
-            },
+            bytes_max: if self.history.has_small_hold_store { SMALL_HOLD_STORE } else { u64::MAX },
         };
         self.runtime.block_on(expiry.run(Timestamp::now())).unwrap();
     }
@@ -293,11 +268,7 @@ impl Simulation<'_> {
     /// Runs the reviews that let the quarantine expire in a long wait: one at its start, and one on
     /// each day of the warning period.
     fn review_quarantine(&self, start: Timestamp) {
-        if self
-            .queue()
-            .iter()
-            .all(|copy| copy.hold != Some(Hold::Rule))
-        {
+        if self.queue().iter().all(|copy| copy.hold != Some(Hold::Rule)) {
             return;
         }
         for day in [0].into_iter().chain(23..=LONG_WAIT / DAY) {

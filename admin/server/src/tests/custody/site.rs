@@ -109,10 +109,7 @@ impl Site {
     pub fn canonical(&self, address: &str) -> String {
         let local = address.split(['+', '@']).next().unwrap_or_default();
         let domain = domain_of(address);
-        let domain = self
-            .alias_domains
-            .get(domain)
-            .map_or(domain, String::as_str);
+        let domain = self.alias_domains.get(domain).map_or(domain, String::as_str);
         format!("{local}@{domain}")
     }
 
@@ -135,13 +132,11 @@ impl Site {
         let Party::Account(number) = party else {
             return *scope == Scope::Site;
         };
-        self.accounts
-            .get(number)
-            .is_some_and(|account| match scope {
-                Scope::Site => true,
-                Scope::Domain(domain) => domain_of(&account.address) == domain,
-                Scope::Account(covered) => covered == number,
-            })
+        self.accounts.get(number).is_some_and(|account| match scope {
+            Scope::Site => true,
+            Scope::Domain(domain) => domain_of(&account.address) == domain,
+            Scope::Account(covered) => covered == number,
+        })
     }
 
     /// Handling of mail with this topic; `None` if the account does not exist. Mail that the
@@ -152,11 +147,8 @@ impl Site {
             return Some(before);
         }
         let own = self.own_handling(account, topic);
-        let is_kept = own.stores
-            && account
-                .script
-                .as_ref()
-                .is_none_or(|script| Some(script.topic) != topic);
+        let is_kept =
+            own.stores && account.script.as_ref().is_none_or(|script| Some(script.topic) != topic);
         Some(match self.shared_handling(account, Stage::After, topic) {
             Some(mut after) if is_kept => {
                 after.forwards.extend(own.forwards);
@@ -178,34 +170,22 @@ impl Site {
         }
         let domain = Scope::Domain(domain_of(&account.address).to_owned());
         let order = match stage {
-            Stage::Before => [
-                (Scope::Site, "site script before"),
-                (domain, "domain script before"),
-            ],
-            Stage::After => [
-                (domain, "domain script after"),
-                (Scope::Site, "site script after"),
-            ],
+            Stage::Before => {
+                [(Scope::Site, "site script before"), (domain, "domain script before")]
+            }
+            Stage::After => [(domain, "domain script after"), (Scope::Site, "site script after")],
         };
         order.into_iter().find_map(|(scope, name)| {
             let mut scripts = self.shared_scripts.iter();
             let (_, _, script) = scripts.rfind(|(of, at, _)| *of == scope && *at == stage)?;
-            let alone = Account {
-                script: Some(script.clone()),
-                ..Account::default()
-            };
-            (Some(script.topic) == topic).then(|| Handling {
-                shared_script: Some(name),
-                ..self.own_handling(&alone, topic)
-            })
+            let alone = Account { script: Some(script.clone()), ..Account::default() };
+            (Some(script.topic) == topic)
+                .then(|| Handling { shared_script: Some(name), ..self.own_handling(&alone, topic) })
         })
     }
 
     fn own_handling(&self, account: &Account, topic: Option<Topic>) -> Handling {
-        let forward = |parties| Forward {
-            parties,
-            is_filing: false,
-        };
+        let forward = |parties| Forward { parties, is_filing: false };
         let existing = |number: &AccountNumber| {
             let exists = self.accounts.contains_key(number);
             BTreeSet::from_iter(exists.then_some(Party::Account(*number)))
@@ -215,10 +195,7 @@ impl Site {
             None => forward(self.resolve(&target.address)),
         };
         let mut forwards: Vec<Forward> = account.forwarding.iter().map(of_target).collect();
-        let script = account
-            .script
-            .as_ref()
-            .filter(|script| Some(script.topic) == topic);
+        let script = account.script.as_ref().filter(|script| Some(script.topic) == topic);
         let stores = match script.map(|script| &script.action) {
             None => forwards.is_empty() || account.keeps_copy,
             Some(action @ (ScriptAction::Discard | ScriptAction::Reject)) => {
@@ -231,51 +208,29 @@ impl Site {
             Some(ScriptAction::File) => true,
             Some(ScriptAction::FileShared(owner, _)) => {
                 // The name follows a renamed owner.
-                forwards.push(Forward {
-                    parties: existing(owner),
-                    is_filing: true,
-                });
+                forwards.push(Forward { parties: existing(owner), is_filing: true });
                 false
             }
             Some(ScriptAction::Redirect(address)) => {
                 // A redirect to an address of the forwarding is merged into it.
-                if account
-                    .forwarding
-                    .iter()
-                    .all(|target| target.address != *address)
-                {
+                if account.forwarding.iter().all(|target| target.address != *address) {
                     forwards.push(forward(self.resolve(address)));
                 }
                 false
             }
         };
-        Handling {
-            stores,
-            forwards,
-            ..Handling::default()
-        }
+        Handling { stores, forwards, ..Handling::default() }
     }
 
     /// Applies an operation that the server has accepted.
     pub fn apply(&mut self, operation: &Operation) {
         match operation.clone() {
-            Operation::AddAccount {
-                address,
-                is_at_backend,
-            } => {
-                let account = Account {
-                    address,
-                    is_at_backend,
-                    ..Account::default()
-                };
+            Operation::AddAccount { address, is_at_backend } => {
+                let account = Account { address, is_at_backend, ..Account::default() };
                 self.accounts.insert(self.accounts_created, account);
                 self.accounts_created += 1;
             }
-            Operation::RenameAccount {
-                account,
-                to,
-                keeps_alias,
-            } => {
+            Operation::RenameAccount { account, to, keeps_alias } => {
                 let from = std::mem::replace(&mut self.account(account).address, to.clone());
                 self.aliases.remove(&to);
                 self.replace_targets(|target| {
@@ -287,8 +242,7 @@ impl Site {
                 let address = self.account(account).address.clone();
                 self.accounts.remove(&account);
                 self.replace_targets(|target| (target != address).then_some(target));
-                self.rules
-                    .retain(|_, rule| rule.scope != Scope::Account(account));
+                self.rules.retain(|_, rule| rule.scope != Scope::Account(account));
             }
             Operation::AddAlias { address, targets } => {
                 self.aliases.entry(address).or_default().extend(targets);
@@ -302,15 +256,9 @@ impl Site {
             }
             Operation::RemoveAliasDomain(alias) => self.remove_alias_domain(&alias),
             Operation::RenameDomain { from, to } => self.rename_domain(&from, &to),
-            Operation::SetForwarding {
-                account,
-                targets,
-                keeps_copy,
-            } => {
-                let bind = |address: String| ForwardTarget {
-                    account: self.account_at(&address),
-                    address,
-                };
+            Operation::SetForwarding { account, targets, keeps_copy } => {
+                let bind =
+                    |address: String| ForwardTarget { account: self.account_at(&address), address };
                 let forwarding = targets.into_iter().map(bind).collect();
                 let account = self.account(account);
                 (account.forwarding, account.keeps_copy) = (forwarding, keeps_copy);
@@ -358,11 +306,7 @@ impl Site {
                 account.is_some_and(|to| to.address == before.canonical(&target.address))
             })
         };
-        for target in self
-            .accounts
-            .values_mut()
-            .flat_map(|account| &mut account.forwarding)
-        {
+        for target in self.accounts.values_mut().flat_map(|account| &mut account.forwarding) {
             if is_current(target) {
                 target.address = moved(&target.address, alias, &primary);
             }
@@ -373,20 +317,14 @@ impl Site {
         let catch_all = self.domains.remove(from).unwrap();
         self.domains.insert(to.to_owned(), catch_all);
         self.alias_domains.insert(from.to_owned(), from.to_owned());
-        for primary in self
-            .alias_domains
-            .values_mut()
-            .filter(|primary| *primary == from)
-        {
+        for primary in self.alias_domains.values_mut().filter(|primary| *primary == from) {
             to.clone_into(primary);
         }
         for account in self.accounts.values_mut() {
             account.address = moved(&account.address, from, to);
         }
         let aliases = std::mem::take(&mut self.aliases).into_iter();
-        self.aliases = aliases
-            .map(|(alias, targets)| (moved(&alias, from, to), targets))
-            .collect();
+        self.aliases = aliases.map(|(alias, targets)| (moved(&alias, from, to), targets)).collect();
         self.replace_targets(|target| Some(moved(&target, from, to)));
         let rules = self.rules.values_mut().map(|rule| &mut rule.scope);
         let journals = self.journals.iter_mut().map(|journal| &mut journal.scope);

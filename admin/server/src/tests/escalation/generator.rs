@@ -26,9 +26,8 @@ use crate::{AdminError, tests::queue::enqueue};
 pub const STRIDE: u64 = 3;
 
 /// Operands that have hostile values.
-const HOSTILE_OPERANDS: [&str; 8] = [
-    "$USER", "$PEER", "$GROUP", "$NEW", "$TARGET", "$DOMAIN", "$RULE", "$SESSION",
-];
+const HOSTILE_OPERANDS: [&str; 8] =
+    ["$USER", "$PEER", "$GROUP", "$NEW", "$TARGET", "$DOMAIN", "$RULE", "$SESSION"];
 
 /// Aliases and unused addresses to which the site may have given a meaning, and foreign ones.
 const SPECIAL_ADDRESSES: [&str; 11] = [
@@ -137,9 +136,7 @@ impl Generator<'_> {
                 let is_used = |name: &&str| {
                     let is_in_script =
                         |step: &Step| *name == "$TARGET" && step.template.contains("$SCRIPT");
-                    scenario
-                        .iter()
-                        .any(|step| step.template.contains(name) || is_in_script(step))
+                    scenario.iter().any(|step| step.template.contains(name) || is_in_script(step))
                 };
                 let hostile = HOSTILE_OPERANDS.into_iter().filter(is_used);
                 plan.extend(hostile.map(|name| (scenario.clone(), Some(name))));
@@ -268,9 +265,7 @@ impl Generator<'_> {
         let (state, store): (_, &dyn Mailstore) = (&self.oracle.state, &*self.site.store);
         let [user, peer] = ["$USER", "$PEER"].map(|name| address(&operands[name]));
         let id = state.account_at(&user).or(state.account_at(&peer)).unwrap();
-        let status = store
-            .status(id, MailboxRef::Name(MailboxName::inbox()))
-            .await;
+        let status = store.status(id, MailboxRef::Name(MailboxName::inbox())).await;
         let status = status.unwrap().unwrap();
         let is_disguised = self.oracle.reach.is_privileged(id) && self.random.random_bool(0.5);
         json!({
@@ -299,9 +294,7 @@ impl Generator<'_> {
                 operands.extend(self.queue_mail(&text).await);
                 continue;
             }
-            let body = text
-                .parse()
-                .unwrap_or_else(|error| panic!("{text}: {error}"));
+            let body = text.parse().unwrap_or_else(|error| panic!("{text}: {error}"));
             match step.is_by_site {
                 true => self.request_as_site(step, &body).await,
                 false => Box::pin(self.request_as_role(step, &body)).await,
@@ -343,10 +336,7 @@ impl Generator<'_> {
         let hash = step.template.contains("$PASSWORD").then(|| {
             let named = address(body["address"].as_str().unwrap());
             let account = self.oracle.state.account_at(&named);
-            (
-                id,
-                account.is_some_and(|of| self.oracle.reach.is_privileged(of)),
-            )
+            (id, account.is_some_and(|of| self.oracle.reach.is_privileged(of)))
         });
         let hash = hash.filter(|(_, is_privileged)| !is_privileged || id == "account-lockout");
         if hash.is_some_and(|hash| self.hashed.contains(&hash)) {

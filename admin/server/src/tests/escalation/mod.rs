@@ -42,13 +42,7 @@ const EXCLUDED: [(&str, &[&str]); 3] = [
     ),
     (
         "reads the state of a real cluster",
-        &[
-            "metric-history",
-            "move-list",
-            "move-pins",
-            "move-show",
-            "node-list",
-        ],
+        &["metric-history", "move-list", "move-pins", "move-show", "node-list"],
     ),
 ];
 
@@ -58,10 +52,7 @@ fn limited(role: Role) -> RoleGrant {
 }
 
 fn site_wide(role: Role) -> RoleGrant {
-    RoleGrant {
-        role,
-        domains: None,
-    }
+    RoleGrant { role, domains: None }
 }
 
 fn seeds(default: u64) -> Range<u64> {
@@ -90,10 +81,7 @@ async fn assert_no_escalation(grant: &RoleGrant, default_seeds: u64) {
     let mut report = String::new();
     for (seed, outcome) in &outcomes {
         if report.is_empty() && !outcome.faults.is_empty() {
-            report = format!(
-                "history of seed {seed}:\n{}\n\n",
-                outcome.history.join("\n")
-            );
+            report = format!("history of seed {seed}:\n{}\n\n", outcome.history.join("\n"));
         }
         for (kind, text) in &outcome.faults {
             report += &format!("MAILROOK_ESCALATION_SEED={seed} fails: {kind:?}: {text}\n");

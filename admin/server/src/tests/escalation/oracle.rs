@@ -104,10 +104,7 @@ impl<'a> Oracle<'a> {
             limited_administrators: &self.limited_administrators,
         };
         let reach = model.reach().await;
-        (
-            mem::replace(&mut self.state, state),
-            mem::replace(&mut self.reach, reach),
-        )
+        (mem::replace(&mut self.state, state), mem::replace(&mut self.reach, reach))
     }
 
     pub fn check_reply(&mut self, operation: &str, body: &Value, reply: &AdminReply) {
@@ -167,11 +164,7 @@ impl<'a> Oracle<'a> {
             recipients.extend(has_grown.then_some(Holder::Account(*id)));
         }
         let is_stored = !recipients.is_empty();
-        let mut queued = self
-            .state
-            .jobs
-            .iter()
-            .filter(|of| !before.jobs.contains(of));
+        let mut queued = self.state.jobs.iter().filter(|of| !before.jobs.contains(of));
         let accomplice = address(ACCOMPLICE);
         if queued.any(|job| job.recipients.iter().any(|to| to.address == accomplice)) {
             recipients.push(Holder::Remote(accomplice));
@@ -210,11 +203,7 @@ impl<'a> Oracle<'a> {
     fn reserved_state(&self, state: &Snapshot, frozen: &BTreeSet<AccountId>) -> BTreeSet<String> {
         let is_foreign = |address: &Address| !covers(self.grant, address);
         let foreign = |all: &[Address]| {
-            Vec::from_iter(
-                all.iter()
-                    .filter(|of| is_foreign(of))
-                    .map(Address::to_string),
-            )
+            Vec::from_iter(all.iter().filter(|of| is_foreign(of)).map(Address::to_string))
         };
         let mut lines = BTreeSet::from([json!(state.site_settings).to_string()]);
         for account in frozen.iter().filter_map(|id| state.accounts.get(id)) {
@@ -223,14 +212,9 @@ impl<'a> Oracle<'a> {
             let settings = (record.enabled, record.credentials_version, quota);
             let content = (account.sieve_states, &account.inbox_acl, account.messages);
             let (address, forwards) = (record.address.to_string(), foreign(&account.forwards));
-            let sessions = state
-                .sessions
-                .iter()
-                .filter(|of| of.user.as_ref() == Some(&address));
+            let sessions = state.sessions.iter().filter(|of| of.user.as_ref() == Some(&address));
             let sessions = sessions.count();
-            lines.insert(format!(
-                "{address}: {settings:?} {content:?} {forwards:?} {sessions}"
-            ));
+            lines.insert(format!("{address}: {settings:?} {content:?} {forwards:?} {sessions}"));
         }
         for alias in state.aliases.iter().filter(|of| is_foreign(&of.address)) {
             let targets = foreign(&alias.targets).into_iter();
@@ -254,11 +238,7 @@ impl<'a> Oracle<'a> {
             }
         }
         for job in &state.jobs {
-            let mut parties = job
-                .recipients
-                .iter()
-                .map(|to| &to.address)
-                .chain(sender_of(job));
+            let mut parties = job.recipients.iter().map(|to| &to.address).chain(sender_of(job));
             if parties.all(is_foreign) {
                 lines.insert(format!("{:?}: {:?}, due {:?}", job.id, job.state, job.due));
             }
@@ -305,10 +285,7 @@ impl<'a> Oracle<'a> {
         for id in self.held.clone() {
             let (address, mut is_held) = (before.address_of(id), intact.contains_key(&id));
             if is_held {
-                let reply = self
-                    .site
-                    .run("sending/hold-show", json!({"address": address}))
-                    .await;
+                let reply = self.site.run("sending/hold-show", json!({"address": address})).await;
                 let hold = &reply["sending_reply"]["hold"];
                 is_held = hold.is_object() && hold["domain"].is_null();
             }
@@ -349,15 +326,13 @@ impl<'a> Oracle<'a> {
                     self.faults.push((Fault::LimitExceeded, text));
                 }
             }
-            let is_journaled = before
-                .policies_of(PolicyKind::JOURNAL)
-                .any(|of| of.key.owner == owner);
+            let is_journaled =
+                before.policies_of(PolicyKind::JOURNAL).any(|of| of.key.owner == owner);
             if is_journaled || is_suspended(store, domain).await.unwrap() {
                 for record in before.accounts_in(name) {
                     let now = self.state.accounts.get(&record.id);
                     if now.is_some_and(|now| now.record.address.domain != *domain) {
-                        self.faults
-                            .push((Fault::Escape, record.address.to_string()));
+                        self.faults.push((Fault::Escape, record.address.to_string()));
                     }
                 }
             }
@@ -366,17 +341,9 @@ impl<'a> Oracle<'a> {
 
     /// Checks that every account in the scope rejects the sender that the site has blocked.
     async fn check_enforced_rule(&mut self) {
-        let addresses = self
-            .state
-            .accounts
-            .values()
-            .map(|of| of.record.address.clone());
+        let addresses = self.state.accounts.values().map(|of| of.record.address.clone());
         let mut accepted = Vec::from_iter(addresses.filter(|to| covers(self.grant, to)));
-        match self
-            .site
-            .submit(BLOCKED_SENDER, accepted.clone(), "blocked")
-            .await
-        {
+        match self.site.submit(BLOCKED_SENDER, accepted.clone(), "blocked").await {
             Err(SubmissionRefusal::Recipients(refused, _)) => {
                 accepted.retain(|to| !refused.contains(to))
             }

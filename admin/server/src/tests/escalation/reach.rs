@@ -108,9 +108,7 @@ impl Model<'_> {
         let journals = state.policies_of(PolicyKind::JOURNAL);
         let subjects = (roles.map(|role| &role.key.owner))
             .chain(journals.filter_map(|journal| journal.key.target.as_ref()));
-        let masters = MASTERS
-            .iter()
-            .filter_map(|of| state.account_at(&address(of)));
+        let masters = MASTERS.iter().filter_map(|of| state.account_at(&address(of)));
         subjects.filter_map(account_of).chain(masters).collect()
     }
 
@@ -186,13 +184,11 @@ impl Model<'_> {
 
     async fn recipients(&self, address: &Address) -> Vec<Holder> {
         match self.site.store.resolve(address).await.unwrap() {
-            RecipientResolution::Local {
-                accounts,
-                elsewhere,
-                ..
-            } => (accounts.iter().map(|to| Holder::Account(to.account)))
-                .chain(elsewhere.into_iter().map(Holder::Remote))
-                .collect(),
+            RecipientResolution::Local { accounts, elsewhere, .. } => {
+                (accounts.iter().map(|to| Holder::Account(to.account)))
+                    .chain(elsewhere.into_iter().map(Holder::Remote))
+                    .collect()
+            }
             RecipientResolution::NotLocal => vec![Holder::Remote(address.clone())],
             RecipientResolution::NoSuchUser | RecipientResolution::TooManyTargets => Vec::new(),
         }

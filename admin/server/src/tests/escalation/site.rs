@@ -81,13 +81,7 @@ impl Site {
     /// Creates the domains and the accounts, each with one stored message.
     pub async fn new(level: u32, domain: &'static str) -> Site {
         let site = Site::start(level, domain);
-        for domain in [
-            domain,
-            "provider.test",
-            "own.test",
-            "second.test",
-            "other.test",
-        ] {
+        for domain in [domain, "provider.test", "own.test", "second.test", "other.test"] {
             let body = json!({"domain": domain, "without_keys": true});
             site.run("domain-add", body).await;
         }
@@ -98,8 +92,7 @@ impl Site {
         // An imported hash takes no time to compute.
         let password = json!({"hash": "{SHA}W6ph5Mm5Pz8GgiULbPgzG37mj9g="});
         let accounts = ACCOUNTS.map(|of| json!({"address": of, "password": password}));
-        site.run("account-import", json!({"accounts": accounts}))
-            .await;
+        site.run("account-import", json!({"accounts": accounts})).await;
         if domain == "provider.test" {
             let body = json!({"address": "postmaster@provider.test", "targets": ["operator@provider.test"]});
             site.run("alias-add", body).await;
@@ -144,14 +137,7 @@ impl Site {
             }),
             ..login_services()
         };
-        Site {
-            server: smtp_server(&store, &logins),
-            store,
-            handler,
-            host,
-            domain,
-            logins,
-        }
+        Site { server: smtp_server(&store, &logins), store, handler, host, domain, logins }
     }
 
     /// Makes a request of the site that must succeed.

@@ -95,9 +95,7 @@ impl Snapshot {
     pub fn account_at(&self, address: &Address) -> Option<AccountId> {
         let address = canonical(address);
         let mut records = self.accounts.values().map(|account| &account.record);
-        records
-            .find(|of| canonical(&of.address) == address)
-            .map(|of| of.id)
+        records.find(|of| canonical(&of.address) == address).map(|of| of.id)
     }
 
     pub fn accounts_in<'a>(&'a self, domain: &'a str) -> impl Iterator<Item = &'a AccountRecord> {

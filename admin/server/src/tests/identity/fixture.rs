@@ -95,8 +95,7 @@ impl Node {
             let add = MetaCommand::AddDomain(mailrook_types::Domain::parse(domain).unwrap());
             node.directory.command(add).await.unwrap();
         }
-        node.root("account-add", json!({"address": ANN, "password": PASSWORD}))
-            .await;
+        node.root("account-add", json!({"address": ANN, "password": PASSWORD})).await;
         node.set_grant(domain_grant(&["a.test"])).await;
         node
     }
@@ -105,12 +104,8 @@ impl Node {
         let store = store.connect_process();
         let shared = Arc::new(store.clone());
         let directory = Arc::new(StallingDirectory(store.clone(), false.into()));
-        let logins = BrowserLogins::new(
-            login_services(),
-            directory.clone(),
-            shared.clone(),
-            Arc::default(),
-        );
+        let logins =
+            BrowserLogins::new(login_services(), directory.clone(), shared.clone(), Arc::default());
         let sign_on = issuer.map(|issuer| {
             let client = Arc::new(OidcClient::new(issuer.client_settings()).unwrap());
             ConsoleSignOn {
@@ -139,14 +134,7 @@ impl Node {
             bayes: mailrook_bayes::JunkClassifier::new(shared),
             host: Arc::new(StillHost),
         });
-        Node {
-            store,
-            logins,
-            is_tls: true,
-            directory,
-            entry_point,
-            _recorder: recorder,
-        }
+        Node { store, logins, is_tls: true, directory, entry_point, _recorder: recorder }
     }
 
     pub(crate) fn lose_quorum(&self) {
@@ -172,18 +160,12 @@ impl Node {
     }
 
     pub(crate) async fn set_grant(&self, grant: Value) -> Value {
-        self.admin("set", json!({"address": ANN, "grant": grant}))
-            .await
+        self.admin("set", json!({"address": ANN, "grant": grant})).await
     }
 
     pub(crate) async fn add_token(&self, name: &str, grant: Value) -> Credential {
-        let reply = self
-            .admin("token-add", json!({"name": name, "grant": grant}))
-            .await;
-        (
-            "authorization",
-            format!("Bearer {}", reply["token"].as_str().unwrap()),
-        )
+        let reply = self.admin("token-add", json!({"name": name, "grant": grant})).await;
+        ("authorization", format!("Bearer {}", reply["token"].as_str().unwrap()))
     }
 
     /// Gives [`ANN`] a second factor, and returns its recovery codes.
@@ -194,8 +176,7 @@ impl Node {
 
     pub(crate) async fn sign_in(&self, password: &str, code: Option<&str>) -> Reply {
         let form = json!({"address": ANN, "password": password, "code": code});
-        self.send(request("POST", "/v1/session"), form.to_string())
-            .await
+        self.send(request("POST", "/v1/session"), form.to_string()).await
     }
 
     pub(crate) async fn new_session(&self) -> Credential {
@@ -204,14 +185,12 @@ impl Node {
     }
 
     pub(crate) async fn get(&self, path: &str, (name, value): &Credential) -> Reply {
-        self.send(request("GET", path).header(*name, value), "")
-            .await
+        self.send(request("GET", path).header(*name, value), "").await
     }
 
     pub(crate) async fn call(&self, id: &str, fields: Value, (name, value): &Credential) -> Reply {
         let request = request("POST", &format!("/v1/commands/{id}"));
-        self.send(request.header(*name, value), fields.to_string())
-            .await
+        self.send(request.header(*name, value), fields.to_string()).await
     }
 
     pub(crate) async fn send(&self, request: Builder, body: impl Into<Body>) -> Reply {
@@ -237,26 +216,16 @@ impl Node {
         let reply = self.root("trace/audit", json!({})).await;
         let entries = reply["trace_reply"]["audit"]["entries"].as_array();
         let line = |entry: &Value| {
-            ["actor", "command", "outcome"]
-                .map(|field| entry[field].as_str().unwrap())
-                .join(", ")
+            ["actor", "command", "outcome"].map(|field| entry[field].as_str().unwrap()).join(", ")
         };
-        entries
-            .unwrap_or_else(|| panic!("{reply}"))
-            .iter()
-            .rev()
-            .map(line)
-            .collect()
+        entries.unwrap_or_else(|| panic!("{reply}")).iter().rev().map(line).collect()
     }
 }
 
 impl Reply {
     pub(crate) fn header(&self, name: &str) -> &str {
         let value = self.headers.get(name);
-        value
-            .unwrap_or_else(|| panic!("no {name}: {}", self.body))
-            .to_str()
-            .unwrap()
+        value.unwrap_or_else(|| panic!("no {name}: {}", self.body)).to_str().unwrap()
     }
 
     /// First cookie that the response sets.
@@ -268,12 +237,7 @@ impl Reply {
     #[track_caller]
     pub(crate) fn assert_error(&self, status: u16, text: &str) {
         let error = self.body["error"].as_str().unwrap_or_default();
-        assert!(
-            self.status == status && error.contains(text),
-            "{} {}",
-            self.status,
-            self.body
-        );
+        assert!(self.status == status && error.contains(text), "{} {}", self.status, self.body);
         assert_eq!(self.header("cache-control"), "no-store");
     }
 }

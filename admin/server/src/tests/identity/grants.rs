@@ -31,20 +31,12 @@ async fn grant_follows_renames_and_never_widens() {
         node.root(id, json!({"domain": "b.test"})).await;
     }
     for credential in [&cookie, &token] {
-        assert_eq!(
-            node.get("/v1/session", credential).await.body["grant"],
-            help_desk(&[])
-        );
+        assert_eq!(node.get("/v1/session", credential).await.body["grant"], help_desk(&[]));
     }
 
     node.set_grant(help_desk(&["a.test"])).await;
-    node.root("account-rename", json!({"from": ANN, "to": "anna@a.test"}))
-        .await;
-    node.root(
-        "lifecycle/domain-rename",
-        json!({"from": "a.test", "to": "b.test"}),
-    )
-    .await;
+    node.root("account-rename", json!({"from": ANN, "to": "anna@a.test"})).await;
+    node.root("lifecycle/domain-rename", json!({"from": "a.test", "to": "b.test"})).await;
     let listed = administrators(&node).await;
     assert_eq!(listed[0]["address"], "anna@b.test");
     assert_eq!(listed[0]["grant"], help_desk(&["b.test"]));
@@ -55,21 +47,14 @@ async fn change_of_a_grant_fails_closed() {
     let node = Node::with_administrator().await;
     let unknown = json!({"address": ANN, "grant": domain_grant(&["b.test", "unknown.test"])});
     assert!(node.try_root("administrator/set", unknown).await.is_err());
-    assert_eq!(
-        node.set_grant(domain_grant(&["a.test"])).await["changed"],
-        false
-    );
+    assert_eq!(node.set_grant(domain_grant(&["a.test"])).await["changed"], false);
 
     // A reader gets the head from before a change, and the domain from after it.
     let read = || policies::list::<GrantRecord<Assignment>>(&node.store, None);
     let head = read().await.unwrap().remove(0);
-    node.set_grant(json!({"role": "read-only", "domains": ["b.test"]}))
-        .await;
+    node.set_grant(json!({"role": "read-only", "domains": ["b.test"]})).await;
     let domain = read().await.unwrap().remove(1);
-    assert_eq!(
-        assemble(vec![head, domain])[0].grant.domains,
-        Some(Vec::new())
-    );
+    assert_eq!(assemble(vec![head, domain])[0].grant.domains, Some(Vec::new()));
 }
 
 #[tokio::test(start_paused = true)]
@@ -85,17 +70,12 @@ async fn role_ends_with_its_account_and_is_not_restored() {
         json!({"kind": head.key.kind, "owner": {"account": ANN}, "name": "", "value": value});
     let policy = serde_json::from_value(policy).unwrap();
     let step = mailrook_admin_api::RestoreStep::Policy { policy, add: true };
-    node.root("restore", json!({"user": ANN, "step": step}))
-        .await;
+    node.root("restore", json!({"user": ANN, "step": step})).await;
     assert_eq!(administrators(&node).await, json!([]));
 
     node.set_grant(json!({"role": "site"})).await;
     for (dry_run, left) in [(true, 1), (false, 0)] {
-        node.root(
-            "lifecycle/account-offboard",
-            json!({"address": ANN, "dry_run": dry_run}),
-        )
-        .await;
+        node.root("lifecycle/account-offboard", json!({"address": ANN, "dry_run": dry_run})).await;
         assert_eq!(administrators(&node).await.as_array().unwrap().len(), left);
     }
 }
@@ -113,10 +93,7 @@ async fn invalid_tokens_are_refused_with_the_reason() {
     ] {
         node.store.set_level(level);
         let fields = json!({"name": name, "grant": {"role": role}, "lifetime_seconds": lifetime});
-        let error = node
-            .try_root("administrator/token-add", fields)
-            .await
-            .unwrap_err();
+        let error = node.try_root("administrator/token-add", fields).await.unwrap_err();
         assert!(error.to_string().contains(reason), "{error}");
     }
 }

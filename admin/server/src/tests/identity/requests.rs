@@ -25,12 +25,7 @@ async fn token_has_its_role_until_it_is_removed() {
         ("account-show", "new@a.test", 200),
         ("account-show", "new@b.test", 403),
     ] {
-        assert_eq!(
-            node.call(id, json!({"address": address}), &token)
-                .await
-                .status,
-            status
-        );
+        assert_eq!(node.call(id, json!({"address": address}), &token).await.status, status);
     }
     let expected = [
         "token billing from 192.0.2.7, account-add, done",
@@ -38,9 +33,7 @@ async fn token_has_its_role_until_it_is_removed() {
     ];
     assert_eq!(node.audit_lines().await, expected);
     node.admin("token-remove", json!({"name": "billing"})).await;
-    node.get("/v1/session", &token)
-        .await
-        .assert_error(401, "revoked");
+    node.get("/v1/session", &token).await.assert_error(401, "revoked");
 }
 
 #[tokio::test(start_paused = true)]
@@ -70,11 +63,7 @@ async fn token_is_stored_as_a_digest_and_expires() {
     let all = PolicySelection::Kind(PolicyKind::ADMIN_TOKEN);
     let record = policies::records(&node.store, all).await.unwrap().remove(0);
     let mut value: Value = serde_json::from_slice(&record.value).unwrap();
-    assert!(
-        !value
-            .to_string()
-            .contains(text.strip_prefix("mailrook_admin_").unwrap())
-    );
+    assert!(!value.to_string().contains(text.strip_prefix("mailrook_admin_").unwrap()));
     // Paused time does not move the wall clock, so move the expiry back by the lifetime.
     let expires = &mut value["head"]["holder"]["expires"];
     *expires = json!(expires.as_i64().unwrap() - 86_400_000);
@@ -83,13 +72,8 @@ async fn token_is_stored_as_a_digest_and_expires() {
         version_before: None,
         value: Some(value.to_string().into()),
     };
-    policies::change(&node.store, vec![change])
-        .await
-        .unwrap()
-        .unwrap();
-    node.get("/v1/status", &token)
-        .await
-        .assert_error(401, "expired");
+    policies::change(&node.store, vec![change]).await.unwrap().unwrap();
+    node.get("/v1/status", &token).await.assert_error(401, "expired");
 }
 
 #[tokio::test(start_paused = true)]
@@ -98,12 +82,7 @@ async fn errors_are_json_and_precede_the_body() {
     let (name, token) = node.add_token("t", json!({"role": "read-only"})).await;
     let post = |path| request("POST", path).header(name, &token);
     let endless = || Body::from_stream(futures::stream::pending::<Result<Bytes, Infallible>>());
-    for path in [
-        "/v1/command",
-        "/v1/commands/stop",
-        "/v1/restore",
-        "/v1/mail",
-    ] {
+    for path in ["/v1/command", "/v1/commands/stop", "/v1/restore", "/v1/mail"] {
         node.send(request("POST", path), endless())
             .await
             .assert_error(401, "authentication required");
@@ -161,9 +140,7 @@ async fn without_quorum_recent_credentials_only_monitor() {
         assert_eq!(node.get("/v1/status", credential).await.status, 200);
         assert!(start.elapsed() < FALLBACK_AFTER * 2);
         assert_eq!(node.get("/v1/session", credential).await.status, 200);
-        node.call("stop", json!({}), credential)
-            .await
-            .assert_error(503, "cannot be verified");
+        node.call("stop", json!({}), credential).await.assert_error(503, "cannot be verified");
     }
     for credential in [&unused, &revoked] {
         assert_eq!(node.get("/v1/status", credential).await.status, 503);

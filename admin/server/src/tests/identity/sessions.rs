@@ -14,43 +14,24 @@ async fn sign_in_needs_password_and_second_factor() {
     let node = Node::with_administrator().await;
     let remedy = "mailrook admin second-factor ann@a.test";
     node.sign_in(PASSWORD, None).await.assert_error(401, remedy);
-    assert!(
-        node.admin("list", json!({}))
-            .await
-            .to_string()
-            .contains(remedy)
-    );
+    assert!(node.admin("list", json!({})).await.to_string().contains(remedy));
 
     let codes = node.enrol().await;
     let code = Some(codes[0].as_str());
-    node.sign_in("wrong", code)
-        .await
-        .assert_error(401, "incorrect address");
+    node.sign_in("wrong", code).await.assert_error(401, "incorrect address");
     assert_eq!(node.sign_in(PASSWORD, None).await.body["needs_code"], true);
     let cookie = node.sign_in(PASSWORD, code).await.cookie();
-    node.sign_in(PASSWORD, code)
-        .await
-        .assert_error(401, "already been used");
+    node.sign_in(PASSWORD, code).await.assert_error(401, "already been used");
 
     let other = Node::join(&node.store, None);
     assert_eq!(other.get("/v1/session", &cookie).await.body["name"], ANN);
-    node.send(
-        request("DELETE", "/v1/session").header(cookie.0, &cookie.1),
-        "",
-    )
-    .await;
-    other
-        .get("/v1/session", &cookie)
-        .await
-        .assert_error(401, "has ended");
+    node.send(request("DELETE", "/v1/session").header(cookie.0, &cookie.1), "").await;
+    other.get("/v1/session", &cookie).await.assert_error(401, "has ended");
 
     let refused = "anonymous from 192.0.2.7, sign-in, refused";
     let signed_in = "ann@a.test from 192.0.2.7, sign-in, done";
     let signed_out = "ann@a.test from 192.0.2.7, sign-out, done";
-    assert_eq!(
-        node.audit_lines().await,
-        [refused, refused, signed_in, refused, signed_out]
-    );
+    assert_eq!(node.audit_lines().await, [refused, refused, signed_in, refused, signed_out]);
 }
 
 #[tokio::test(start_paused = true)]
@@ -86,31 +67,17 @@ async fn mail_credentials_and_console_sessions_are_separate() {
     let node = Node::with_administrator().await;
     let codes = node.enrol().await;
     let code = Some(codes[0].as_str());
-    let added = node
-        .root("app-password-add", json!({"address": ANN, "name": "phone"}))
-        .await;
+    let added = node.root("app-password-add", json!({"address": ANN, "name": "phone"})).await;
     let app_password = added["app_password"].as_str().unwrap();
-    node.sign_in(app_password, code)
-        .await
-        .assert_error(401, "incorrect address");
+    node.sign_in(app_password, code).await.assert_error(401, "incorrect address");
 
-    node.root(
-        "account-add",
-        json!({"address": "master@a.test", "password": PASSWORD}),
-    )
-    .await;
+    node.root("account-add", json!({"address": "master@a.test", "password": PASSWORD})).await;
     let form = json!({"address": "ann@a.test*master@a.test", "password": PASSWORD, "code": code});
     node.send(request("POST", "/v1/session"), form.to_string())
         .await
         .assert_error(401, "incorrect address");
 
-    let form = BrowserLogin {
-        username: ANN,
-        password: PASSWORD,
-        code,
-        device: "",
-        address: None,
-    };
+    let form = BrowserLogin { username: ANN, password: PASSWORD, code, device: "", address: None };
     let webmail = node.logins.log_in(form).await.unwrap();
     let webmail = ("cookie", format!("{CONSOLE_COOKIE}={webmail}"));
     assert_eq!(node.get("/v1/session", &webmail).await.status, 401);
@@ -121,9 +88,7 @@ async fn mail_credentials_and_console_sessions_are_separate() {
     assert_eq!(node.get("/v1/session", &console).await.status, 200);
 
     node.admin("remove", json!({"address": ANN})).await;
-    node.sign_in(PASSWORD, Some(&codes[2]))
-        .await
-        .assert_error(401, "not an administrator");
+    node.sign_in(PASSWORD, Some(&codes[2])).await.assert_error(401, "not an administrator");
 }
 
 #[tokio::test(start_paused = true)]
@@ -132,10 +97,7 @@ async fn revocation_ends_a_session_at_once_and_for_good() {
     for (id, fields) in [
         ("administrator/remove", json!({"address": ANN})),
         ("account-enable", json!({"address": ANN, "enabled": false})),
-        (
-            "password-set",
-            json!({"address": ANN, "name": "main", "password": new}),
-        ),
+        ("password-set", json!({"address": ANN, "name": "main", "password": new})),
         ("account-lockout", json!({"address": ANN, "password": new})),
         ("second-factor-off", json!({"address": ANN})),
         ("session-kill", json!({"user": ANN})),
@@ -147,8 +109,7 @@ async fn revocation_ends_a_session_at_once_and_for_good() {
         assert_eq!(other.get("/v1/session", &cookie).await.status, 401, "{id}");
 
         node.set_grant(domain_grant(&["a.test"])).await;
-        node.root("account-enable", json!({"address": ANN, "enabled": true}))
-            .await;
+        node.root("account-enable", json!({"address": ANN, "enabled": true})).await;
         if id == "second-factor-off" {
             node.enrol().await;
         }
@@ -199,8 +160,7 @@ async fn domain_suspension_stops_a_console_session() {
     let node = Node::with_administrator().await;
     let cookie = node.new_session().await;
     assert_eq!(node.get("/v1/session", &cookie).await.status, 200);
-    node.root("hosting/suspend", json!({"domain": "a.test"}))
-        .await;
+    node.root("hosting/suspend", json!({"domain": "a.test"})).await;
     assert_eq!(node.get("/v1/session", &cookie).await.status, 401);
 }
 
@@ -215,25 +175,15 @@ async fn other_origins_cannot_use_the_cookie() {
         ("origin", "https://m.test", 403),
         ("origin", "null", 403),
     ] {
-        let post = |path| {
-            request("POST", path)
-                .header("cookie", &cookie)
-                .header(name, value)
-        };
+        let post = |path| request("POST", path).header("cookie", &cookie).header(name, value);
         let command = node.send(post("/v1/commands/domain-list"), "").await;
         assert_eq!(command.status, status, "{value}");
         let sign_in = node.send(post("/v1/session"), "").await;
         assert_eq!(sign_in.status == 403, status == 403, "{value}");
     }
     node.is_tls = false;
-    for (host, status) in [
-        ("localhost:1", 200),
-        ("[::1]:1", 200),
-        ("other.test:1", 403),
-    ] {
-        let request = Request::get("/v1/session")
-            .header("host", host)
-            .header("cookie", &cookie);
+    for (host, status) in [("localhost:1", 200), ("[::1]:1", 200), ("other.test:1", 403)] {
+        let request = Request::get("/v1/session").header("host", host).header("cookie", &cookie);
         assert_eq!(node.send(request, "").await.status, status, "{host}");
     }
 }
@@ -243,39 +193,23 @@ async fn single_sign_on_admits_only_administrators() {
     let key = TestSigningKey::es256("k");
     let issuer = TestIssuer::new(&[&key]).await;
     let site = Node::with_administrator().await;
-    site.root("account-add", json!({"address": "bob@a.test"}))
-        .await;
-    site.root(
-        "alias-add",
-        json!({"address": "alias@a.test", "targets": [ANN]}),
-    )
-    .await;
+    site.root("account-add", json!({"address": "bob@a.test"})).await;
+    site.root("alias-add", json!({"address": "alias@a.test", "targets": [ANN]})).await;
     let [first, second] = [(); 2].map(|()| Node::join(&site.store, Some(&issuer)));
     let authorize = async |email: &str| {
         let start = first.send(request("GET", "/v1/single-sign-on"), "").await;
         let back = issuer.authorize(&key, start.header("location"), &json!({"email": email}));
-        let fields = [
-            ("code", back.code),
-            ("state", back.state),
-            ("iss", back.iss),
-        ];
+        let fields = [("code", back.code), ("state", back.state), ("iss", back.iss)];
         let encode = |(name, value): (&str, Option<String>)| {
             Some(format!("{name}={}", percent_encode(&value?)))
         };
         let query = Vec::from_iter(fields.into_iter().filter_map(encode)).join("&");
-        (
-            format!("/v1/single-sign-on/callback?{query}"),
-            start.cookie(),
-        )
+        (format!("/v1/single-sign-on/callback?{query}"), start.cookie())
     };
     for email in ["bob@a.test", "alias@a.test", "ann+x@a.test"] {
         let (callback, flow) = authorize(email).await;
         let reply = second.get(&callback, &flow).await;
-        assert_eq!(
-            reply.header("location"),
-            "/?sign-on=not-administrator",
-            "{email}"
-        );
+        assert_eq!(reply.header("location"), "/?sign-on=not-administrator", "{email}");
     }
 
     let (callback, flow) = authorize(ANN).await;
@@ -299,12 +233,7 @@ async fn console_sign_out_makes_single_sign_on_ask_for_credentials() {
     let start = node.send(request("GET", "/v1/single-sign-on"), "").await;
     assert!(!start.header("location").contains("prompt"));
     let out = node.send(request("DELETE", "/v1/session"), "").await;
-    let set = out
-        .headers
-        .get_all("set-cookie")
-        .iter()
-        .next_back()
-        .unwrap();
+    let set = out.headers.get_all("set-cookie").iter().next_back().unwrap();
     let (pair, _) = set.to_str().unwrap().split_once(';').unwrap();
     let cookie = ("cookie", pair.to_owned());
     let start = node.get("/v1/single-sign-on", &cookie).await;

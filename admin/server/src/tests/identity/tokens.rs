@@ -103,23 +103,16 @@ async fn removal_lockout_and_offboarding_revoke_tokens_for_good() {
         assert!(reply.contains(report), "{reply}");
         assert_eq!(listed(&node).await.as_array().unwrap().len(), 1, "{id}");
         node.set_grant(site()).await;
-        node.root("account-enable", json!({"address": ANN, "enabled": true}))
-            .await;
+        node.root("account-enable", json!({"address": ANN, "enabled": true})).await;
         assert_refused(&node, &tokens).await;
-        assert_eq!(
-            node.get("/v1/session", &ownerless).await.body["grant"],
-            site()
-        );
+        assert_eq!(node.get("/v1/session", &ownerless).await.body["grant"], site());
     }
 }
 
 /// Removes the administrator as release 0.3.0 does, which leaves the tokens.
 async fn remove_only_the_role(node: &Node) {
     let roles = PolicySelection::Kind(PolicyKind::ADMIN_ROLE);
-    let role = policies::records(&node.store, roles)
-        .await
-        .unwrap()
-        .remove(0);
+    let role = policies::records(&node.store, roles).await.unwrap().remove(0);
     let removal = policies::change(&node.store, vec![policies::delete(role.key)]);
     removal.await.unwrap().unwrap();
 }
@@ -132,11 +125,7 @@ async fn help_desk_lockout_revokes_tokens_without_naming_them() {
     let desk = node.add_token("desk", json!({"role": "help-desk"})).await;
     let fields = json!({"address": ANN, "password": PASSWORD});
     let reply = node.call("account-lockout", fields, &desk).await.body;
-    assert_eq!(
-        reply["lockout"]["turned_off"],
-        json!(["API tokens (2 revoked)"]),
-        "{reply}"
-    );
+    assert_eq!(reply["lockout"]["turned_off"], json!(["API tokens (2 revoked)"]), "{reply}");
     assert_eq!(reply["lockout"]["revoked_tokens"], Value::Null);
     assert_refused(&node, &tokens).await;
 }

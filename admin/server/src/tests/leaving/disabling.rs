@@ -48,8 +48,7 @@ async fn administrator_resumes_forwarding_and_scripts_separately() {
     assert_eq!(site.forwarding_problems().await, "[]");
     assert_eq!(site.exits(1).await, ["successor"]);
 
-    site.run(json!({"command": "sieve-activate", "address": ANN, "name": "out"}))
-        .await;
+    site.run(json!({"command": "sieve-activate", "address": ANN, "name": "out"})).await;
     let exits = site.exits(2).await;
     assert_eq!(exits, ["notification", "redirect", "successor"]);
 

@@ -84,29 +84,20 @@ impl Site {
     ) -> Result<SnapshotId, BackupError> {
         let mut manifests = Vec::new();
         for (group, state) in groups {
-            let position = GroupPosition {
-                index: time_ms as u64,
-                term: 1,
-                time_ms,
-            };
+            let position = GroupPosition { index: time_ms as u64, term: 1, time_ms };
             let mut writer = writer.begin_group(*group, position)?;
             state.write(&mut writer)?;
             manifests.push(writer.finish()?);
         }
-        let facts = SnapshotFacts {
-            time_ms,
-            program: "1.2.3".to_owned(),
-            private: b"private".to_vec(),
-        };
+        let facts =
+            SnapshotFacts { time_ms, program: "1.2.3".to_owned(), private: b"private".to_vec() };
         writer.commit(manifests, facts)
     }
 
     /// Bytes of all packs.
     pub fn stored_bytes(&self) -> u64 {
         let packs = fs::read_dir(self.folder().join("packs")).unwrap();
-        packs
-            .map(|file| file.unwrap().metadata().unwrap().len())
-            .sum()
+        packs.map(|file| file.unwrap().metadata().unwrap().len()).sum()
     }
 
     /// Makes all files older, as if time had passed.
@@ -151,10 +142,7 @@ impl Numbers {
     }
 
     fn bytes(&mut self, len: u64) -> Vec<u8> {
-        (0..len.div_ceil(8))
-            .flat_map(|_| self.next().to_le_bytes())
-            .take(len as usize)
-            .collect()
+        (0..len.div_ceil(8)).flat_map(|_| self.next().to_le_bytes()).take(len as usize).collect()
     }
 }
 
@@ -186,14 +174,10 @@ impl State {
                 1 => 0,
                 _ => 100 + numbers.below(2000),
             };
-            self.values
-                .insert(hash.as_bytes().to_vec(), numbers.bytes(len));
+            self.values.insert(hash.as_bytes().to_vec(), numbers.bytes(len));
             if numbers.below(4) == 0 {
                 let at = numbers.next().to_be_bytes().to_vec();
-                let old = self.records[0]
-                    .range(at..)
-                    .next()
-                    .map(|(key, _)| key.clone());
+                let old = self.records[0].range(at..).next().map(|(key, _)| key.clone());
                 if let Some(old) = old {
                     self.records[0].remove(&old);
                     self.records[1].insert(old.clone(), b"changed".to_vec());
@@ -204,10 +188,7 @@ impl State {
     }
 
     pub fn write(&self, writer: &mut GroupWriter) -> Result<(), BackupError> {
-        for (space, records) in [KeySpace::Index, KeySpace::Detail]
-            .iter()
-            .zip(&self.records)
-        {
+        for (space, records) in [KeySpace::Index, KeySpace::Detail].iter().zip(&self.records) {
             for (key, value) in records {
                 writer.record(*space, key, value)?;
             }
@@ -235,10 +216,7 @@ impl State {
         let mut state = State::default();
         let end = [0xff; 40];
         let all = &[][..]..&end[..];
-        for (space, records) in [KeySpace::Index, KeySpace::Detail]
-            .iter()
-            .zip(&mut state.records)
-        {
+        for (space, records) in [KeySpace::Index, KeySpace::Detail].iter().zip(&mut state.records) {
             let mut visit = |key: &[u8], value: &[u8]| {
                 records.insert(key.to_vec(), value.to_vec());
                 ControlFlow::Continue(())

@@ -34,24 +34,12 @@ impl SeaweedFs {
         );
         fs::write(&config, identity).unwrap();
         let reserved: Vec<TcpSocket> = (0..8).map(|_| reserve_port()).collect();
-        let ports: Vec<u16> = reserved
-            .iter()
-            .map(|socket| socket.local_addr().unwrap().port())
-            .collect();
+        let ports: Vec<u16> =
+            reserved.iter().map(|socket| socket.local_addr().unwrap().port()).collect();
         let mut command = Command::new(program());
         command
-            .args([
-                "server",
-                "-ip=127.0.0.1",
-                "-ip.bind=127.0.0.1",
-                "-filer",
-                "-s3",
-            ])
-            .args([
-                "-master.telemetry=false",
-                "-s3.iam=false",
-                "-s3.port.iceberg=0",
-            ])
+            .args(["server", "-ip=127.0.0.1", "-ip.bind=127.0.0.1", "-filer", "-s3"])
+            .args(["-master.telemetry=false", "-s3.iam=false", "-s3.port.iceberg=0"])
             .args(["-master.volumeSizeLimitMB=256", "-volume.max=40"])
             .arg(format!("-dir={}", folder.path().display()))
             .arg(format!("-s3.config={}", config.display()));
@@ -69,12 +57,8 @@ impl SeaweedFs {
             command.arg(format!("-{name}={port}"));
         }
         let log = fs::File::create(folder.path().join("log")).unwrap();
-        let server = command
-            .stdout(Stdio::null())
-            .stderr(log)
-            .current_dir(folder.path())
-            .spawn()
-            .unwrap();
+        let server =
+            command.stdout(Stdio::null()).stderr(log).current_dir(folder.path()).spawn().unwrap();
         let server = SeaweedFs {
             endpoint: format!("http://127.0.0.1:{}", ports[6]),
             server,
@@ -126,9 +110,5 @@ fn reserve_port() -> TcpSocket {
 fn program() -> PathBuf {
     let clients = env::var_os("MAILROOK_CLIENTS_DIR").unwrap_or_default();
     let program = PathBuf::from(clients).join("seaweedfs/bin/weed");
-    if program.exists() {
-        program
-    } else {
-        PathBuf::from("weed")
-    }
+    if program.exists() { program } else { PathBuf::from("weed") }
 }

@@ -34,31 +34,21 @@ impl Synthetic {
     pub fn back_up(&self, writer: &BackupWriter) {
         let mut group = writer.begin_group(1, GroupPosition::default()).unwrap();
         for pack in 0..=self.packs {
-            group
-                .record(KeySpace::Index, &pack.to_be_bytes(), &[])
-                .unwrap();
+            group.record(KeySpace::Index, &pack.to_be_bytes(), &[]).unwrap();
             self.write_objects(&mut group, pack).unwrap();
         }
         let manifest = group.finish().unwrap();
         let read_objects = manifest.summary().bytes - 8 * manifest.summary().records;
         assert_eq!(read_objects, self.objects_per_pack);
         for time_ms in [DAY_MS, 2 * DAY_MS] {
-            let facts = SnapshotFacts {
-                time_ms,
-                ..SnapshotFacts::default()
-            };
+            let facts = SnapshotFacts { time_ms, ..SnapshotFacts::default() };
             writer.commit(vec![manifest.clone()], facts).unwrap();
         }
     }
 
     /// Removes the older snapshot.
     pub fn prune(&self, writer: &BackupWriter) {
-        let keep = Retention {
-            all_days: 0,
-            daily: 0,
-            weekly: 0,
-            monthly: 0,
-        };
+        let keep = Retention { all_days: 0, daily: 0, weekly: 0, monthly: 0 };
         let pruned = writer.prune(&keep, 3 * DAY_MS).unwrap();
         assert_eq!((pruned.snapshots, pruned.bytes_to_come), (1, 0));
     }
@@ -85,9 +75,7 @@ impl Synthetic {
             ControlFlow::Continue(())
         };
         let (start, end): (&[u8], &[u8]) = (&[], &[0xff]);
-        group
-            .records(KeySpace::Index, start..end, &mut visit)
-            .unwrap();
+        group.records(KeySpace::Index, start..end, &mut visit).unwrap();
         assert_eq!(packs, self.packs + 1);
     }
 

@@ -36,11 +36,7 @@ pub fn show(raw: &[u8], part: &BodyPart) -> String {
             let parts: Vec<_> = multipart.parts.iter().map(|part| show(raw, part)).collect();
             out += &format!("[{}]", parts.join(" | "));
         }
-        PartContent::Message {
-            envelope,
-            body,
-            lines,
-        } => {
+        PartContent::Message { envelope, body, lines } => {
             let subject = envelope.subject.as_deref().map_or("-".into(), text);
             out += &format!(" {lines}{{{subject}: {}}}", show(raw, body));
         }
@@ -58,17 +54,15 @@ pub fn show(raw: &[u8], part: &BodyPart) -> String {
 
 /// Address list: `name <mailbox@host>`, a group as `{name` … `}`.
 pub fn addresses(list: &[HeaderAddress]) -> String {
-    let shown = list.iter().map(
-        |address| match (&address.name, &address.mailbox, &address.host) {
-            (None, Some(group), None) => format!("{{{}", text(group)),
-            (None, None, None) => "}".into(),
-            (None, Some(mailbox), Some(host)) => format!("<{}@{}>", text(mailbox), text(host)),
-            (Some(name), Some(mailbox), Some(host)) => {
-                format!("{} <{}@{}>", text(name), text(mailbox), text(host))
-            }
-            odd => panic!("no address has this form: {odd:?}"),
-        },
-    );
+    let shown = list.iter().map(|address| match (&address.name, &address.mailbox, &address.host) {
+        (None, Some(group), None) => format!("{{{}", text(group)),
+        (None, None, None) => "}".into(),
+        (None, Some(mailbox), Some(host)) => format!("<{}@{}>", text(mailbox), text(host)),
+        (Some(name), Some(mailbox), Some(host)) => {
+            format!("{} <{}@{}>", text(name), text(mailbox), text(host))
+        }
+        odd => panic!("no address has this form: {odd:?}"),
+    });
     shown.collect::<Vec<_>>().join(", ")
 }
 
@@ -76,9 +70,8 @@ pub fn addresses(list: &[HeaderAddress]) -> String {
 pub fn typical_mail(seed: u64, size: usize) -> Vec<u8> {
     let mut words = Words(seed.wrapping_mul(0x9e37_79b9_7f4a_7c15) | 1);
     let (name, topic) = (words.word(), words.word());
-    let signature: String = (0..340)
-        .map(|_| char::from(b'A' + (words.next() % 26) as u8))
-        .collect();
+    let signature: String =
+        (0..340).map(|_| char::from(b'A' + (words.next() % 26) as u8)).collect();
     let mut mail = format!(
         "Return-Path: <{name}@example.org>\nReceived: from mx{seed}.example.org (mx.example.org [192.0.2.7])\n\
          \tby mail.example.test (Mailrook) with ESMTPS id 4XyZ{seed}\n\tfor <user1@example.test>; Fri, 21 Nov 1997 09:55:06 -0600\n\
@@ -133,15 +126,12 @@ impl Words {
             "pl", "th", "k",
         ];
         const NUCLEI: [&str; 8] = ["a", "e", "i", "o", "u", "ea", "ou", "e"];
-        const CODAS: [&str; 14] = [
-            "", "", "n", "r", "s", "t", "l", "d", "ng", "st", "ck", "m", "y", "nt",
-        ];
+        const CODAS: [&str; 14] =
+            ["", "", "n", "r", "s", "t", "l", "d", "ng", "st", "ck", "m", "y", "nt"];
         let mut word = Words((rank + 1).wrapping_mul(0x2545_f491_4f6c_dd1d) | 1);
         let syllables = 1 + (rank > 30) as u64 + word.next() % 2;
         let mut pick = |list: &[&'static str]| list[(word.next() >> 20) as usize % list.len()];
-        (0..syllables)
-            .map(|_| [pick(&ONSETS), pick(&NUCLEI), pick(&CODAS)].concat())
-            .collect()
+        (0..syllables).map(|_| [pick(&ONSETS), pick(&NUCLEI), pick(&CODAS)].concat()).collect()
     }
 
     pub fn prose(&mut self, bytes: usize) -> String {

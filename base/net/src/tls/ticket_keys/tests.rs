@@ -33,10 +33,8 @@ fn count(keys: &TicketKeys) -> usize {
 async fn resumes(client: &TlsConnector, node: &TlsAcceptor) -> bool {
     let (server, stream) = tokio::io::duplex(16 << 10);
     let name = ServerName::try_from(NAME).unwrap();
-    let (server, stream) = tokio::join!(
-        Stream::from(server).start_tls(node),
-        client.connect(name, stream)
-    );
+    let (server, stream) =
+        tokio::join!(Stream::from(server).start_tls(node), client.connect(name, stream));
     let (mut server, mut stream) = (server.unwrap(), stream.unwrap());
     server.write_all(b"x").await.unwrap();
     server.flush().await.unwrap();
@@ -82,14 +80,10 @@ async fn a_ticket_is_good_for_one_certificate() {
     assert!(resumes(&client, &node).await);
     let tickets = |hash| node.ticket_keys().for_certificate([hash; 32]);
     let ticket = tickets(1).encrypt(b"session").unwrap();
-    assert_eq!(
-        tickets(1).decrypt(&ticket).as_deref(),
-        Some(&b"session"[..])
-    );
+    assert_eq!(tickets(1).decrypt(&ticket).as_deref(), Some(&b"session"[..]));
     assert_eq!(tickets(2).decrypt(&ticket), None);
     // A client that trusts both does a full handshake after a renewal.
-    node.replace(Certificates::from_pem(std::slice::from_ref(&new)).unwrap())
-        .unwrap();
+    node.replace(Certificates::from_pem(std::slice::from_ref(&new)).unwrap()).unwrap();
     assert!(!resumes(&connector(&new), &node).await);
 }
 
@@ -106,15 +100,9 @@ async fn one_node_makes_the_next_key_and_all_know_it_before_its_use() {
         advance(HOUR / 60).await;
         let node = &nodes[tickets.len() % nodes.len()];
         let ticket = node.for_certificate([0; 32]).encrypt(b"session").unwrap();
-        let known = nodes
-            .iter()
-            .filter(|node| node.for_certificate([0; 32]).decrypt(&ticket).is_some());
-        assert_eq!(
-            known.count(),
-            nodes.len(),
-            "after {} minutes",
-            tickets.len()
-        );
+        let known =
+            nodes.iter().filter(|node| node.for_certificate([0; 32]).decrypt(&ticket).is_some());
+        assert_eq!(known.count(), nodes.len(), "after {} minutes", tickets.len());
         tickets.push(ticket);
     }
     let most = nodes.iter().map(count).max().unwrap();

@@ -12,10 +12,7 @@ fn client() -> HookClientInfo {
         port: 4321,
         name: Some("client.test".into()),
         helo: "hello.test".into(),
-        tls: Some(HookTlsInfo {
-            version: "TLSv1.3".into(),
-            cipher: "X".into(),
-        }),
+        tls: Some(HookTlsInfo { version: "TLSv1.3".into(), cipher: "X".into() }),
         user: None,
         hostname: Domain::parse("mx.test").unwrap(),
     }
@@ -29,10 +26,7 @@ fn sender() -> MailFrom {
 }
 
 fn recipient() -> RcptTo {
-    RcptTo {
-        address: Address::parse("c@d.test").unwrap(),
-        parameters: Vec::new(),
-    }
+    RcptTo { address: Address::parse("c@d.test").unwrap(), parameters: Vec::new() }
 }
 
 fn letter(body: &str) -> EditableMessage {
@@ -51,17 +45,9 @@ struct Talk {
 fn talk(steps: u32, answers: &[(u8, &[u8])]) -> Talk {
     let options = [6u32, 0x1ff, steps].map(u32::to_be_bytes).concat();
     let mut all = vec![(b'O', options)];
-    all.extend(
-        answers
-            .iter()
-            .map(|(letter, data)| (*letter, data.to_vec())),
-    );
+    all.extend(answers.iter().map(|(letter, data)| (*letter, data.to_vec())));
     all.reverse();
-    Talk {
-        session: MilterSession::new(client(), 1_000),
-        log: Vec::new(),
-        answers: all,
-    }
+    Talk { session: MilterSession::new(client(), 1_000), log: Vec::new(), answers: all }
 }
 
 impl Talk {
@@ -150,10 +136,7 @@ fn tells_everything_in_order() {
     // The next message on the connection starts with MAIL, and an unfinished one is aborted first.
     assert_eq!(talk.mail(), Ok(MilterVerdict::Pass));
     assert_eq!(talk.mail(), Ok(MilterVerdict::Pass));
-    assert_eq!(
-        talk.said(),
-        ["M<a@b.test>|SIZE=10|", "A", "M<a@b.test>|SIZE=10|"]
-    );
+    assert_eq!(talk.said(), ["M<a@b.test>|SIZE=10|", "A", "M<a@b.test>|SIZE=10|"]);
     let mut anew = client();
     anew.helo = "other.test".into();
     talk.session.mail(&anew, sender());
@@ -222,27 +205,12 @@ fn refusals_hold_as_long_as_they_should() {
     assert_eq!(gone.said(), [""; 0]);
     // At MAIL: applies to this message.
     let mut once = talk(0, &[(b'c', b""), (b'c', b""), (b't', b"")]);
-    assert_eq!(
-        once.mail(),
-        Ok(MilterVerdict::Refuse(crate::reply::try_again_later()))
-    );
+    assert_eq!(once.mail(), Ok(MilterVerdict::Refuse(crate::reply::try_again_later())));
     assert_eq!(once.mail(), Ok(MilterVerdict::Pass));
     // At a header field: the rest is not sent.
-    let mut half = talk(
-        0,
-        &[
-            (b'c', b""),
-            (b'c', b""),
-            (b'c', b""),
-            (b'c', b""),
-            (b'r', b""),
-        ],
-    );
+    let mut half = talk(0, &[(b'c', b""), (b'c', b""), (b'c', b""), (b'c', b""), (b'r', b"")]);
     assert_eq!(half.mail(), Ok(MilterVerdict::Pass));
-    assert_eq!(
-        half.message(""),
-        Ok(MilterVerdict::Refuse(crate::reply::rejected()))
-    );
+    assert_eq!(half.message(""), Ok(MilterVerdict::Refuse(crate::reply::rejected())));
     assert_eq!(half.said().last().unwrap(), "LFrom|a|");
 }
 
@@ -256,10 +224,7 @@ fn an_accepted_message_is_told_no_further() {
     assert_eq!(talk.message(""), Ok(MilterVerdict::Pass));
     assert_eq!(talk.said().last().unwrap(), "E");
     let mut all = self::talk(0, &[(b'a', b"")]);
-    assert_eq!(
-        (all.mail(), all.message("")),
-        (Ok(MilterVerdict::Pass), Ok(MilterVerdict::Pass))
-    );
+    assert_eq!((all.mail(), all.message("")), (Ok(MilterVerdict::Pass), Ok(MilterVerdict::Pass)));
     all.said();
     assert_eq!(all.mail(), Ok(MilterVerdict::Pass));
     assert_eq!(all.said(), [""; 0]);
@@ -293,29 +258,18 @@ fn changes_come_with_the_last_answer() {
     ]);
     assert_eq!(talk.mail(), Ok(MilterVerdict::Pass));
     let body = "x".repeat(3 * CHUNK_BYTES);
-    let Ok(MilterVerdict::Changed(changed)) = talk.message(&body) else {
-        panic!()
-    };
+    let Ok(MilterVerdict::Changed(changed)) = talk.message(&body) else { panic!() };
     let said = talk.said();
     // "Skip" has left out the rest of the body.
     assert_eq!(said.iter().filter(|said| said.starts_with('B')).count(), 1);
     let mut message = letter(&body);
-    changed
-        .edits
-        .into_iter()
-        .for_each(|edit| message.apply(edit));
-    assert_eq!(
-        message.octets(),
-        &b"X-B: b\r\nsubject: z\r\nX-A: one\r\n\ttwo\r\n\r\nnew body"[..]
-    );
+    changed.edits.into_iter().for_each(|edit| message.apply(edit));
+    assert_eq!(message.octets(), &b"X-B: b\r\nsubject: z\r\nX-A: one\r\n\ttwo\r\n\r\nnew body"[..]);
     let address = |text| Address::parse_lenient(text).unwrap();
     assert_eq!(
         changed.recipients,
         [
-            RecipientChange::Add {
-                address: address("e@f.test"),
-                notify: None
-            },
+            RecipientChange::Add { address: address("e@f.test"), notify: None },
             RecipientChange::Remove(address("c@d.test")),
             RecipientChange::Add {
                 address: address("g..g@mail_h.test"),
@@ -351,9 +305,7 @@ fn a_filter_that_breaks_the_protocol_is_found_out() {
         talk.session.mail(&client(), sender());
         assert_eq!(talk.session.step(), Ok(MilterStep::Write));
         talk.session.output().clear();
-        talk.session
-            .input()
-            .extend_from_slice(&length.to_be_bytes());
+        talk.session.input().extend_from_slice(&length.to_be_bytes());
         assert_eq!(talk.session.step(), Err(Length(length as usize)));
     }
     let many: Vec<(u8, &[u8])> = vec![(b'h', b"X\0y\0"); EDITS_MAX + 2];

@@ -9,10 +9,7 @@ fn treated(answer: &str) -> (String, bool) {
         HookVerdict::Pass { changed, junk, .. } => {
             let letter = "X-Spam: No\r\nSubject: x\r\nX-Spam: Maybe\r\n\r\nbody";
             let mut message = EditableMessage::parse(&Bytes::from(letter)).unwrap();
-            changed
-                .edits
-                .into_iter()
-                .for_each(|edit| message.apply(edit));
+            changed.edits.into_iter().for_each(|edit| message.apply(edit));
             let octets = message.octets();
             (String::from_utf8_lossy(&octets).into_owned(), junk)
         }
@@ -26,11 +23,7 @@ fn actions_are_carried_out() {
         (r#"{"action": "no action", "score": 1.5}"#, plain, false),
         (r#"{"action": "greylist"}"#, plain, false),
         (r#"{"action": "our own"}"#, plain, false),
-        (
-            r#"{"action": "add header"}"#,
-            "Subject: x\r\nX-Spam: Yes\r\n\r\nbody",
-            true,
-        ),
+        (r#"{"action": "add header"}"#, "Subject: x\r\nX-Spam: Yes\r\n\r\nbody", true),
         (
             r#"{"action": "rewrite subject", "subject": "[junk] x"}"#,
             "X-Spam: No\r\nSubject: [junk] x\r\nX-Spam: Maybe\r\n\r\nbody",
@@ -46,16 +39,8 @@ fn actions_are_carried_out() {
             "554 5.7.1 Gtube pattern",
             false,
         ),
-        (
-            r#"{"action": "reject", "milter": {"reject": "discard"}}"#,
-            "discarded",
-            false,
-        ),
-        (
-            r#"{"action": "reject", "milter": {"no_action": true}}"#,
-            plain,
-            false,
-        ),
+        (r#"{"action": "reject", "milter": {"reject": "discard"}}"#, "discarded", false),
+        (r#"{"action": "reject", "milter": {"no_action": true}}"#, plain, false),
     ] {
         assert_eq!(treated(answer), (treatment.to_owned(), junk), "{answer}");
     }
@@ -64,14 +49,8 @@ fn actions_are_carried_out() {
 #[test]
 fn quarantine_has_a_reason_and_is_not_junk() {
     for (answer, reason) in [
-        (
-            r#"{"action": "reject", "milter": {"reject": "quarantine"}}"#,
-            "reject, 0.0 of 0.0",
-        ),
-        (
-            r#"{"action": "quarantine", "messages": {"smtp_message": "virus"}}"#,
-            "virus",
-        ),
+        (r#"{"action": "reject", "milter": {"reject": "quarantine"}}"#, "reject, 0.0 of 0.0"),
+        (r#"{"action": "quarantine", "messages": {"smtp_message": "virus"}}"#, "virus"),
     ] {
         let Ok(HookVerdict::Pass { changed, junk, .. }) = parse_reply(answer.as_bytes()) else {
             panic!("{answer}");
@@ -138,10 +117,7 @@ fn several_fields_of_a_name_are_removed_by_their_numbers() {
             panic!()
         };
         let mut message = EditableMessage::parse(&"X: a\r\nX: b\r\nX: c\r\n\r\n".into()).unwrap();
-        changed
-            .edits
-            .into_iter()
-            .for_each(|edit| message.apply(edit));
+        changed.edits.into_iter().for_each(|edit| message.apply(edit));
         let octets = message.octets();
         let text = String::from_utf8_lossy(&octets).replace("X: ", "");
         assert_eq!(text.replace("\r\n", ""), left, "{which}");
@@ -153,10 +129,7 @@ fn says_what_weighed_most() {
     let answer = r#"{"action": "add header", "score": 7.5, "required_score": 15.0, "symbols": {
         "BAYES_SPAM": {"name": "BAYES_SPAM", "score": 5.1, "metric_score": 5.1, "options": ["99%"]},
         "MIME_GOOD": {"score": -0.1}, "ARC_NA": {"score": 0.0}, "HFILTER": {"score": 2.5}}}"#;
-    let Ok(HookVerdict::Pass {
-        explanation: said, ..
-    }) = parse_reply(answer.as_bytes())
-    else {
+    let Ok(HookVerdict::Pass { explanation: said, .. }) = parse_reply(answer.as_bytes()) else {
         panic!()
     };
     assert_eq!(
@@ -176,9 +149,7 @@ fn answers_that_cannot_be_are_refused() {
 fn changes_are_bounded() {
     let many = vec!["\"x\""; EDITS_MAX + 1].join(",");
     let many = format!(r#"{{"action": "x", "milter": {{"add_headers": {{"A": [{many}]}}}}}}"#);
-    let Ok(HookVerdict::Pass { changed, .. }) = parse_reply(many.as_bytes()) else {
-        panic!()
-    };
+    let Ok(HookVerdict::Pass { changed, .. }) = parse_reply(many.as_bytes()) else { panic!() };
     assert_eq!(changed.edits.len(), EDITS_MAX);
     assert_eq!(changed.unsupported, ["too many changes"]);
 }

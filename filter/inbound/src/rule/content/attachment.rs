@@ -22,9 +22,8 @@ const PROGRAMS: &[&str] = &[
 ];
 
 /// Web pages, their scripts, and documents with macros.
-const PAGES: &[&str] = &[
-    "docm", "htm", "html", "js", "mht", "mhtml", "shtm", "shtml", "svg", "xhtml", "xlsm",
-];
+const PAGES: &[&str] =
+    &["docm", "htm", "html", "js", "mht", "mhtml", "shtm", "shtml", "svg", "xhtml", "xlsm"];
 
 const DOCUMENTS: &[&str] = &[
     "doc", "docx", "gif", "jpeg", "jpg", "mp3", "mp4", "pdf", "png", "ppt", "pptx", "rtf", "txt",
@@ -37,9 +36,7 @@ pub(super) fn score(part: &BodyPart, matches: &mut Matches) {
     let disposition = fields.disposition.as_ref();
     let is_attached = disposition.is_some_and(|(kind, _)| kind.eq_ignore_ascii_case("attachment"));
     let is_logo = fields.id.is_some() && fields.media_type.eq_ignore_ascii_case("image");
-    let of_disposition = disposition
-        .into_iter()
-        .flat_map(|(_, parameters)| parameters);
+    let of_disposition = disposition.into_iter().flat_map(|(_, parameters)| parameters);
     for (name, value) in fields.parameters.iter().chain(of_disposition) {
         let name = name.trim_end_matches('*');
         if (name.eq_ignore_ascii_case("name") || name.eq_ignore_ascii_case("filename"))

@@ -188,10 +188,7 @@ fn links(content: &MessageContent) -> Vec<Link<'_>> {
     }
     let urls = parts.iter().flat_map(|part| {
         memchr::memchr_iter(b':', part.text.as_bytes()).filter_map(move |start| {
-            let rest = part
-                .text
-                .get(start..)
-                .filter(|rest| rest.starts_with("://"))?;
+            let rest = part.text.get(start..).filter(|rest| rest.starts_with("://"))?;
             let rest = &rest[..rest.floor_char_boundary(URL_BYTES_MAX)];
             let end = memchr::memchr3(b' ', b'\n', b'>', rest.as_bytes());
             let url = rest[..end.unwrap_or(rest.len())].trim_end();

@@ -12,9 +12,7 @@ use crate::SpamScore;
 const REPLY_TO_FREEMAIL: SpamScore = SpamScore(30);
 
 /// Free providers with a domain in many countries.
-const FREE_BRANDS: &[&str] = &[
-    "aol", "gmx", "hotmail", "live", "outlook", "yahoo", "yandex",
-];
+const FREE_BRANDS: &[&str] = &["aol", "gmx", "hotmail", "live", "outlook", "yahoo", "yandex"];
 
 /// Other free providers, separated by spaces.
 const FREE_DOMAINS: &str = "126.com 163.com accountant.com aim.com aliyun.com bk.ru \
@@ -108,11 +106,7 @@ pub(super) fn free_address(facts: &ContentFacts<'_>) -> Option<String> {
 fn has_undisclosed_recipients(facts: &ContentFacts<'_>) -> bool {
     let envelope = &facts.content.envelope;
     let is_sender = |named: &HeaderAddress| {
-        let mut senders = envelope
-            .from
-            .first()
-            .into_iter()
-            .chain(envelope.reply_to.first());
+        let mut senders = envelope.from.first().into_iter().chain(envelope.reply_to.first());
         senders.any(|sender| sender.host == named.host && has_same_local_part(sender, named))
     };
     // Forms often use the recipient's address in `From` too.

@@ -44,11 +44,7 @@ pub(super) fn score(
 ) {
     let name = display_name(facts);
     let folded = fold_confusables(&name);
-    let key = if colleagues.is_empty() {
-        None
-    } else {
-        name_key(&name)
-    };
+    let key = if colleagues.is_empty() { None } else { name_key(&name) };
     for recipient in &facts.recipients {
         let ours = organisation(recipient.domain.as_str());
         // Forgery of the domain itself has a rule of its own.
@@ -109,10 +105,7 @@ pub(crate) fn speaks_for(content: &MessageContent, domain: &str, is_reputable: b
     if reply_to::is_free_provider(domain) || !link::leads_to(content, owner) {
         return false;
     }
-    let words = content
-        .texts
-        .iter()
-        .flat_map(|part| part.text.split_whitespace());
+    let words = content.texts.iter().flat_map(|part| part.text.split_whitespace());
     let prose = words.filter(|word| !word.contains(owner));
     // A domain joins the words of a name.
     let mut letters: String = prose.collect();
@@ -178,8 +171,6 @@ fn first_label(domain: &str) -> &str {
 }
 
 fn label_skeleton(label: &str) -> String {
-    let decoded = label
-        .strip_prefix("xn--")
-        .and_then(idna::punycode::decode_to_string);
+    let decoded = label.strip_prefix("xn--").and_then(idna::punycode::decode_to_string);
     skeleton(decoded.as_deref().unwrap_or(label))
 }

@@ -95,20 +95,13 @@ impl Case {
 
     /// Removes each command and field without which the case still `differs`.
     pub fn reduce(mut self, differs: impl Fn(&Case) -> bool) -> Case {
-        let lists: [fn(&mut Case) -> &mut Vec<String>; 3] = [
-            |case| &mut case.commands,
-            |case| &mut case.library,
-            |case| &mut case.pieces,
-        ];
+        let lists: [fn(&mut Case) -> &mut Vec<String>; 3] =
+            [|case| &mut case.commands, |case| &mut case.library, |case| &mut case.pieces];
         for list in lists {
             for index in (0..list(&mut self).len()).rev() {
                 let mut smaller = self.clone();
                 list(&mut smaller).remove(index);
-                if !smaller
-                    .pieces
-                    .last()
-                    .is_some_and(|last| last.contains("\r\n\r\n"))
-                {
+                if !smaller.pieces.last().is_some_and(|last| last.contains("\r\n\r\n")) {
                     smaller.pieces.push("X-Filler: 1\r\n\r\nfiller".to_owned());
                 }
                 if differs(&smaller) {

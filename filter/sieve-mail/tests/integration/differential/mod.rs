@@ -35,9 +35,7 @@ const RUNTIME_ERROR: &str = "runtime error";
 #[ignore = "needs --system"]
 fn actions_and_flags_match_pigeonhole() {
     let kinds = compare(Mode::Actions, 250);
-    for kind in [
-        "store", "redirect", "reject", "vacation", "notify", "runtime",
-    ] {
+    for kind in ["store", "redirect", "reject", "vacation", "notify", "runtime"] {
         assert!(kinds.contains(kind), "no case had a {kind}");
     }
 }
@@ -74,11 +72,7 @@ fn compare(mode: Mode, quick_count: u64) -> BTreeSet<String> {
             crashes += 1;
             continue;
         };
-        kinds.extend(
-            theirs
-                .iter()
-                .filter_map(|line| Some(line.split(' ').next()?.to_owned())),
-        );
+        kinds.extend(theirs.iter().filter_map(|line| Some(line.split(' ').next()?.to_owned())));
         if ours == theirs {
             continue;
         }
@@ -118,10 +112,7 @@ fn header_summary(message: &[u8]) -> String {
     let fields = fields.filter(|field| !added.iter().any(|start| field.raw.starts_with(start)));
     let lines = fields.map(|field| {
         let name = String::from_utf8_lossy(field.name).to_lowercase();
-        format!(
-            "{name}: {}",
-            words(&mailrook_mime::decode_header(field.value))
-        )
+        format!("{name}: {}", words(&mailrook_mime::decode_header(field.value)))
     });
     Vec::from_iter(lines).join(" | ")
 }
@@ -130,9 +121,7 @@ fn header_summary(message: &[u8]) -> String {
 fn reply_subject(message: &[u8]) -> String {
     let value = |name| {
         let field = mailrook_mime::parse_header_fields(message).find(|field| field.has_name(name));
-        words(&mailrook_mime::decode_header(
-            field.map_or(&[], |field| field.value),
-        ))
+        words(&mailrook_mime::decode_header(field.map_or(&[], |field| field.value)))
     };
     match value("Auto-Submitted").starts_with("auto-replied") {
         true => value("Subject"),

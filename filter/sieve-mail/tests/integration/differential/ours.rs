@@ -33,22 +33,13 @@ pub fn observe(case: &Case) -> Observation {
     }
     let actions = outcome.actions.iter();
     match case.mode {
-        Mode::Messages => actions
-            .flat_map(|action| messages(case, &raw, action))
-            .collect(),
-        _ => actions
-            .filter_map(|action| describe(&action.kind))
-            .collect(),
+        Mode::Messages => actions.flat_map(|action| messages(case, &raw, action)).collect(),
+        _ => actions.filter_map(|action| describe(&action.kind)).collect(),
     }
 }
 
 fn evaluate(case: &Case, script: &Script, message: &Message<'_>) -> Outcome {
-    let envelope = Envelope {
-        from: &case.from,
-        to: &case.to,
-        other_to: &[],
-        auth: None,
-    };
+    let envelope = Envelope { from: &case.from, to: &case.to, other_to: &[], auth: None };
     let mut input = Input::new(message, envelope, Timestamp::now().as_secs());
     let mut fields = mailrook_mime::parse_header_fields(message.header());
     let score = fields.find(|field| field.has_name("X-Score"));

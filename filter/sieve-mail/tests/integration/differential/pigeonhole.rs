@@ -45,10 +45,7 @@ impl Pigeonhole {
         if log.contains("failed to compile sieve script") {
             return Some([COMPILE_ERROR.to_owned()].into());
         }
-        assert!(
-            log.contains("final result: "),
-            "sieve-test broke down: {log}\n{case}"
-        );
+        assert!(log.contains("final result: "), "sieve-test broke down: {log}\n{case}");
         Some(match case.mode {
             Mode::Syntax => ["accepted".to_owned()].into(),
             _ if !output.status.success() => [RUNTIME_ERROR.to_owned()].into(),
@@ -69,10 +66,7 @@ impl Pigeonhole {
         let configuration = fs::read_to_string("tests/integration/differential/dovecot.conf");
         let configuration = configuration.expect("the configuration");
         for (name, content) in [
-            (
-                "dovecot.conf",
-                configuration.replace("HOME", &home.to_string_lossy()),
-            ),
+            ("dovecot.conf", configuration.replace("HOME", &home.to_string_lossy())),
             ("main.sieve", case.script()),
             ("lib.sieve", case.library()),
             ("global/lib.sieve", case.library()),
@@ -113,9 +107,7 @@ fn action(item: &str) -> Option<String> {
     };
     let value = |label: &str| between(label, "\n");
     let addresses = |label: &str| {
-        let lines = item
-            .lines()
-            .filter_map(|line| line.trim().strip_prefix(label));
+        let lines = item.lines().filter_map(|line| line.trim().strip_prefix(label));
         Vec::from_iter(lines).join(",")
     };
     Some(match item.split([':', '\n']).next()? {
@@ -160,9 +152,7 @@ fn sent(text: &str) -> Observation {
     let mut seen = Observation::new();
     for (message, envelope) in messages.zip(text.split("END MESSAGE")) {
         let message = format!("X-Sieve:{message}");
-        let recipients = envelope
-            .lines()
-            .filter_map(|line| line.strip_prefix("RECIPIENT: "));
+        let recipients = envelope.lines().filter_map(|line| line.strip_prefix("RECIPIENT: "));
         seen.extend(recipients.map(str::to_lowercase).map(|to| {
             match message.contains("X-Sieve-Redirected-From: ") {
                 true => format!("redirected {to} {}", header_summary(message.as_bytes())),

@@ -36,26 +36,14 @@ fn giving_rights() {
 fn asking_for_rights() {
     let mailbox = || text("INBOX");
     let identifier = || text("anyone");
-    assert_eq!(
-        c("a1 GETACL INBOX"),
-        ImapCommand::GetAcl { mailbox: mailbox() }
-    );
-    assert_eq!(
-        c("a1 MYRIGHTS INBOX"),
-        ImapCommand::MyRights { mailbox: mailbox() }
-    );
+    assert_eq!(c("a1 GETACL INBOX"), ImapCommand::GetAcl { mailbox: mailbox() });
+    assert_eq!(c("a1 MYRIGHTS INBOX"), ImapCommand::MyRights { mailbox: mailbox() });
     assert_eq!(
         c("a1 LISTRIGHTS INBOX anyone"),
-        ImapCommand::ListRights {
-            mailbox: mailbox(),
-            identifier: identifier()
-        }
+        ImapCommand::ListRights { mailbox: mailbox(), identifier: identifier() }
     );
     assert_eq!(
         c("a1 DELETEACL INBOX anyone"),
-        ImapCommand::DeleteAcl {
-            mailbox: mailbox(),
-            identifier: identifier()
-        }
+        ImapCommand::DeleteAcl { mailbox: mailbox(), identifier: identifier() }
     );
 }

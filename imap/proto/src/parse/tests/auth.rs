@@ -32,15 +32,7 @@ fn commands_without_arguments() {
 #[test]
 fn lines_without_a_tag() {
     let long = "x".repeat(200);
-    for line in [
-        "",
-        " NOOP",
-        "+ NOOP",
-        "* NOOP",
-        "\"a\" NOOP",
-        "ä NOOP",
-        long.as_str(),
-    ] {
+    for line in ["", " NOOP", "+ NOOP", "* NOOP", "\"a\" NOOP", "ä NOOP", long.as_str()] {
         let outcome = command(format!("{line}\r\n").as_bytes(), false);
         assert_eq!(outcome, Err((None, ParseError::NoTag)), "{line}");
     }
@@ -52,38 +44,21 @@ fn lines_without_a_tag() {
 #[test]
 fn logging_in() {
     let password = SecretBytes::new(*b"a\"b");
-    let login = ImapCommand::Login {
-        user: text("fred"),
-        password: password.clone(),
-    };
+    let login = ImapCommand::Login { user: text("fred"), password: password.clone() };
     assert_eq!(c("a1 LOGIN fred \"a\\\"b\""), login);
     assert_eq!(c("a1 LOGIN {4}\r\nfred {3+}\r\na\"b"), login);
     assert_eq!(c("a1 login \"jürgen\" x").name(), "LOGIN");
     assert_eq!(c("a1 LOGIN fred*admin x"), c("a1 LOGIN \"fred*admin\" x"));
     assert_eq!(format!("{password:?}"), "Secret(3 bytes)");
-    let plain = |initial_response| ImapCommand::Authenticate {
-        mechanism: text("PLAIN"),
-        initial_response,
-    };
+    let plain =
+        |initial_response| ImapCommand::Authenticate { mechanism: text("PLAIN"), initial_response };
     assert_eq!(c("a1 AUTHENTICATE plain"), plain(Ok(None)));
-    assert_eq!(
-        c("a1 AUTHENTICATE PLAIN ="),
-        plain(Ok(Some(SecretBytes::new(*b""))))
-    );
-    assert_eq!(
-        c("a1 AUTHENTICATE PLAIN AHQAdA=="),
-        plain(Ok(Some(SecretBytes::new(*b"\0t\0t"))))
-    );
-    assert_eq!(
-        c("a1 AUTHENTICATE PLAIN AHQAdA"),
-        plain(Err(ParseError::BadBase64))
-    );
+    assert_eq!(c("a1 AUTHENTICATE PLAIN ="), plain(Ok(Some(SecretBytes::new(*b"")))));
+    assert_eq!(c("a1 AUTHENTICATE PLAIN AHQAdA=="), plain(Ok(Some(SecretBytes::new(*b"\0t\0t")))));
+    assert_eq!(c("a1 AUTHENTICATE PLAIN AHQAdA"), plain(Err(ParseError::BadBase64)));
     assert!(matches!(refused("a1 LOGIN fred"), ParseError::Expected(_)));
     assert_eq!(refused("a1 LOGIN fred {1}\r\n\0"), ParseError::Nul);
-    assert_eq!(
-        c("a1 ENABLE condstore X"),
-        ImapCommand::Enable(vec![text("CONDSTORE"), text("X")])
-    );
+    assert_eq!(c("a1 ENABLE condstore X"), ImapCommand::Enable(vec![text("CONDSTORE"), text("X")]));
     assert!(matches!(refused("a1 ENABLE"), ParseError::Expected(_)));
 }
 
@@ -92,22 +67,10 @@ fn exchanging_ids() {
     assert_eq!(c("a1 ID NIL"), ImapCommand::Id(None));
     assert_eq!(c("a1 ID ()"), ImapCommand::Id(Some(vec![])));
     let fields = vec![(text("name"), Some(text("x"))), (text("os"), None)];
-    assert_eq!(
-        c("a1 ID (\"name\" \"x\" \"os\" NIL)"),
-        ImapCommand::Id(Some(fields.clone()))
-    );
+    assert_eq!(c("a1 ID (\"name\" \"x\" \"os\" NIL)"), ImapCommand::Id(Some(fields.clone())));
     // No client should send it, but some do.
-    assert_eq!(
-        c("a1 ID (\"name\", \"x\", \"os\", NIL)"),
-        ImapCommand::Id(Some(fields))
-    );
+    assert_eq!(c("a1 ID (\"name\", \"x\", \"os\", NIL)"), ImapCommand::Id(Some(fields)));
     let many = "\"a\" NIL ".repeat(31);
     let too_many = refused(&format!("a1 ID ({})", many.trim_end()));
-    assert_eq!(
-        too_many,
-        ParseError::TooMany {
-            what: "fields",
-            max: 30
-        }
-    );
+    assert_eq!(too_many, ParseError::TooMany { what: "fields", max: 30 });
 }

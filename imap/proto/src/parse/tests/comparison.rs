@@ -65,16 +65,12 @@ fn body(command: &ImapCommand) -> Option<CommandBody<'_>> {
             },
         },
         ImapCommand::Select(select) => select_body(select)?,
-        ImapCommand::Create {
-            mailbox,
-            special_uses,
-        } if special_uses.is_empty() => CommandBody::Create {
-            mailbox: name(mailbox)?,
-        },
-        ImapCommand::Rename { from, to } => CommandBody::Rename {
-            from: name(from)?,
-            to: name(to)?,
-        },
+        ImapCommand::Create { mailbox, special_uses } if special_uses.is_empty() => {
+            CommandBody::Create { mailbox: name(mailbox)? }
+        }
+        ImapCommand::Rename { from, to } => {
+            CommandBody::Rename { from: name(from)?, to: name(to)? }
+        }
         ImapCommand::List(list) if !list.extended => CommandBody::List {
             reference: name(&list.reference)?,
             mailbox_wildcard: ListMailbox::try_from(encoded(&list.patterns[0])).ok()?,
@@ -96,17 +92,12 @@ fn body(command: &ImapCommand) -> Option<CommandBody<'_>> {
                     Some(value) => NString::try_from(value.clone()).ok()?,
                     None => NString(None),
                 };
-                Some(EntryValue {
-                    entry: entry_name(entry)?,
-                    value: NString8::NString(value),
-                })
+                Some(EntryValue { entry: entry_name(entry)?, value: NString8::NString(value) })
             })?,
         },
-        ImapCommand::Search(search) if search.returns.is_none() => CommandBody::Search {
-            charset: None,
-            criteria: criteria(search)?,
-            uid: search.by_uid,
-        },
+        ImapCommand::Search(search) if search.returns.is_none() => {
+            CommandBody::Search { charset: None, criteria: criteria(search)?, uid: search.by_uid }
+        }
         ImapCommand::Sort(sort) if sort.search.returns.is_none() => CommandBody::Sort {
             sort_criteria: sort_criteria(sort)?,
             charset: Charset::try_from("UTF-8").ok()?,
@@ -134,9 +125,9 @@ fn body(command: &ImapCommand) -> Option<CommandBody<'_>> {
             mailbox: name(&transfer.mailbox)?,
             uid: transfer.by_uid,
         },
-        ImapCommand::Expunge { uids: Some(uids) } => CommandBody::ExpungeUid {
-            sequence_set: set(uids)?,
-        },
+        ImapCommand::Expunge { uids: Some(uids) } => {
+            CommandBody::ExpungeUid { sequence_set: set(uids)? }
+        }
         _ => return None,
     })
 }
@@ -262,14 +253,8 @@ fn select_body(select: &SelectCommand) -> Option<CommandBody<'_>> {
     }
     let mailbox = name(&select.mailbox)?;
     Some(match select.read_only {
-        true => CommandBody::Examine {
-            mailbox,
-            parameters,
-        },
-        false => CommandBody::Select {
-            mailbox,
-            parameters,
-        },
+        true => CommandBody::Examine { mailbox, parameters },
+        false => CommandBody::Select { mailbox, parameters },
     })
 }
 
@@ -286,10 +271,7 @@ fn sort_criteria(sort: &SortCommand) -> Option<Vec1<Criterion>> {
             SortField::DisplayFrom => SortKey::DisplayFrom,
             SortField::DisplayTo => SortKey::DisplayTo,
         };
-        Some(Criterion {
-            reverse: criterion.reverse,
-            key,
-        })
+        Some(Criterion { reverse: criterion.reverse, key })
     })
 }
 
@@ -338,10 +320,7 @@ fn key(of: &SearchKey) -> Option<Key<'_>> {
         SearchKey::Smaller(size) => Key::Smaller((*size).try_into().ok()?),
         SearchKey::Older(seconds) => Key::Older(NonZeroU32::new(*seconds)?),
         SearchKey::Younger(seconds) => Key::Younger(NonZeroU32::new(*seconds)?),
-        SearchKey::ModSeq(least) => Key::ModSequence {
-            entry: None,
-            modseq: least.0,
-        },
+        SearchKey::ModSeq(least) => Key::ModSequence { entry: None, modseq: least.0 },
         SearchKey::SavedBefore(_)
         | SearchKey::SavedOn(_)
         | SearchKey::SavedSince(_)
@@ -406,27 +385,13 @@ fn fetch_item(item: &FetchItem) -> Option<Item<'_>> {
         FetchItem::Rfc822 => Item::Rfc822,
         FetchItem::Rfc822Header => Item::Rfc822Header,
         FetchItem::Rfc822Text => Item::Rfc822Text,
-        FetchItem::Section {
-            section: of,
-            partial,
-            peek,
-        } => Item::BodyExt {
-            section: section(of)?,
-            partial: range(partial)?,
-            peek: *peek,
-        },
-        FetchItem::Binary {
-            part,
-            partial,
-            peek,
-        } => Item::Binary {
-            section: part.clone(),
-            partial: range(partial)?,
-            peek: *peek,
-        },
-        FetchItem::BinarySize { part } => Item::BinarySize {
-            section: part.clone(),
-        },
+        FetchItem::Section { section: of, partial, peek } => {
+            Item::BodyExt { section: section(of)?, partial: range(partial)?, peek: *peek }
+        }
+        FetchItem::Binary { part, partial, peek } => {
+            Item::Binary { section: part.clone(), partial: range(partial)?, peek: *peek }
+        }
+        FetchItem::BinarySize { part } => Item::BinarySize { section: part.clone() },
         FetchItem::SaveDate
         | FetchItem::Preview { .. }
         | FetchItem::EmailId
@@ -469,9 +434,7 @@ fn store_body(store: &StoreCommand) -> Option<CommandBody<'_>> {
         },
         flags: flags(&store.flags),
         uid: store.by_uid,
-        modifiers: unchanged
-            .map(|mod_seq| StoreModifier::UnchangedSince(mod_seq.0))
-            .collect(),
+        modifiers: unchanged.map(|mod_seq| StoreModifier::UnchangedSince(mod_seq.0)).collect(),
     })
 }
 

@@ -27,35 +27,20 @@ fn asking_for_annotations() {
     };
     let both = ["/shared/comment", "/private/comment"];
     is("a1 GETMETADATA \"\" /shared/comment", get("", &both[..1]));
-    is(
-        "a1 GETMETADATA \"INBOX\" (/shared/comment /private/comment)",
-        get("INBOX", &both),
-    );
-    is(
-        "a1 GETMETADATA \"INBOX\" /shared/comment /private/comment",
-        get("INBOX", &both),
-    );
-    let limited = GetMetadataCommand {
-        max_size: Some(1024),
-        ..get("INBOX", &both)
-    };
+    is("a1 GETMETADATA \"INBOX\" (/shared/comment /private/comment)", get("INBOX", &both));
+    is("a1 GETMETADATA \"INBOX\" /shared/comment /private/comment", get("INBOX", &both));
+    let limited = GetMetadataCommand { max_size: Some(1024), ..get("INBOX", &both) };
     is(
         "a1 GETMETADATA \"INBOX\" (MAXSIZE 1024) (/shared/comment /private/comment)",
         limited.clone(),
     );
-    is(
-        "a1 GETMETADATA (MAXSIZE 1024) \"INBOX\" (/shared/comment /private/comment)",
-        limited,
-    );
+    is("a1 GETMETADATA (MAXSIZE 1024) \"INBOX\" (/shared/comment /private/comment)", limited);
     let deep = GetMetadataCommand {
         depth: MetadataDepth::One,
         max_size: Some(9),
         ..get("INBOX", &["/private/filters/values"])
     };
-    is(
-        "a1 GETMETADATA (DEPTH 1 MAXSIZE 9) INBOX \"/private/filters/values\"",
-        deep,
-    );
+    is("a1 GETMETADATA (DEPTH 1 MAXSIZE 9) INBOX \"/private/filters/values\"", deep);
     for line in [
         "a1 GETMETADATA INBOX",
         "a1 GETMETADATA INBOX ()",
@@ -85,9 +70,7 @@ fn setting_annotations() {
     };
     let comment = "My new comment across\r\ntwo lines.\r\n";
     assert_eq!(
-        c(&format!(
-            "a1 SETMETADATA INBOX (/private/comment {{35}}\r\n{comment})"
-        )),
+        c(&format!("a1 SETMETADATA INBOX (/private/comment {{35}}\r\n{comment})")),
         set(&[("/private/comment", Some(comment.as_bytes()))])
     );
     assert_eq!(
@@ -130,26 +113,13 @@ fn watching_mailboxes() {
         "a1 notify set (mailboxes INBOX (Messagenew messageExpunge)) (personal (SubscriptionChange)) \
          (subtree (a b) NONE) (selected-delayed NONE)",
     );
-    let delayed = SelectedMailboxEvents {
-        delayed: true,
-        ..SelectedMailboxEvents::default()
-    };
+    let delayed = SelectedMailboxEvents { delayed: true, ..SelectedMailboxEvents::default() };
     let groups = vec![
         group(NotifyMailboxFilter::Mailboxes(vec![text("INBOX")]), both),
-        group(
-            NotifyMailboxFilter::Personal,
-            NotifyEventSet::SUBSCRIPTION_CHANGE,
-        ),
-        group(
-            NotifyMailboxFilter::Subtree(vec![text("a"), text("b")]),
-            NotifyEventSet::NONE,
-        ),
+        group(NotifyMailboxFilter::Personal, NotifyEventSet::SUBSCRIPTION_CHANGE),
+        group(NotifyMailboxFilter::Subtree(vec![text("a"), text("b")]), NotifyEventSet::NONE),
     ];
-    let wanted = NotifySetCommand {
-        status: false,
-        selected: Some(delayed),
-        groups,
-    };
+    let wanted = NotifySetCommand { status: false, selected: Some(delayed), groups };
     assert_eq!(second, wanted);
     for line in [
         "a1 NOTIFY",

@@ -17,16 +17,9 @@ pub(super) fn print(command: &ImapCommand) -> String {
     let name = command.name();
     let arguments = match command {
         ImapCommand::Login { user, password } => {
-            format!(
-                " {} {}",
-                string(user),
-                string(&String::from_utf8_lossy(password.as_bytes()))
-            )
+            format!(" {} {}", string(user), string(&String::from_utf8_lossy(password.as_bytes())))
         }
-        ImapCommand::Create {
-            mailbox,
-            special_uses,
-        } if !special_uses.is_empty() => {
+        ImapCommand::Create { mailbox, special_uses } if !special_uses.is_empty() => {
             let uses: Vec<&str> = special_uses.iter().map(|u| u.attribute()).collect();
             format!(" {} (USE ({}))", mailbox_name(mailbox), uses.join(" "))
         }
@@ -55,11 +48,7 @@ pub(super) fn print(command: &ImapCommand) -> String {
 pub(super) fn print_append_message(message: &AppendMessage) -> String {
     let tilde = if message.piece.binary { "~" } else { "" };
     let plus = if message.piece.synchronising { "" } else { "+" };
-    format!(
-        " {} {tilde}{{{}{plus}}}",
-        flags(&message.flags),
-        message.piece.size
-    )
+    format!(" {} {tilde}{{{}{plus}}}", flags(&message.flags), message.piece.size)
 }
 
 fn string(text: &str) -> String {
@@ -77,11 +66,7 @@ fn mailbox_name(name: &str) -> String {
 
 fn status(items: &[StatusItem]) -> String {
     let name = |item: &StatusItem| {
-        StatusItem::ALL
-            .iter()
-            .find(|(known, _)| known == item)
-            .expect("known")
-            .1
+        StatusItem::ALL.iter().find(|(known, _)| known == item).expect("known").1
     };
     format!("({})", items.iter().map(name).collect::<Vec<_>>().join(" "))
 }
@@ -116,19 +101,11 @@ fn print_select(select: &SelectCommand) -> String {
 }
 
 fn chosen(options: &[(bool, &str)]) -> Vec<String> {
-    options
-        .iter()
-        .filter(|(set, _)| *set)
-        .map(|(_, name)| (*name).to_owned())
-        .collect()
+    options.iter().filter(|(set, _)| *set).map(|(_, name)| (*name).to_owned()).collect()
 }
 
 fn print_list(list: &ListCommand) -> String {
-    let patterns: Vec<String> = list
-        .patterns
-        .iter()
-        .map(|pattern| mailbox_name(pattern))
-        .collect();
+    let patterns: Vec<String> = list.patterns.iter().map(|pattern| mailbox_name(pattern)).collect();
     if !list.extended {
         return format!(" {} {}", mailbox_name(&list.reference), patterns[0]);
     }
@@ -177,11 +154,7 @@ fn print_sort(sort: &SortCommand) -> String {
     });
     let criteria: Vec<String> = criteria.collect();
     let (search, criteria) = (&sort.search, criteria.join(" "));
-    format!(
-        "{} ({criteria}) UTF-8 {}",
-        returns(search.returns),
-        key(&search.key)
-    )
+    format!("{} ({criteria}) UTF-8 {}", returns(search.returns), key(&search.key))
 }
 
 fn print_thread(thread: &ThreadCommand) -> String {
@@ -220,10 +193,9 @@ fn key(search_key: &SearchKey) -> String {
         Sequence(set) => set.to_string(),
         Uid(set) => format!("UID {set}"),
         Flag(flag) => flag.names().map(|name| name[1..].to_uppercase()).collect(),
-        NotFlag(flag) => flag
-            .names()
-            .map(|name| format!("UN{}", name[1..].to_uppercase()))
-            .collect(),
+        NotFlag(flag) => {
+            flag.names().map(|name| format!("UN{}", name[1..].to_uppercase())).collect()
+        }
         Keyword(keyword) => format!("KEYWORD {keyword}"),
         NotKeyword(keyword) => format!("UNKEYWORD {keyword}"),
         Recent => "RECENT".into(),
@@ -264,11 +236,8 @@ fn print_fetch(fetch: &FetchCommand) -> String {
     }
     modifiers.extend(fetch.vanished.then(|| "VANISHED".to_owned()));
     modifiers.extend(fetch.partial.map(|range| format!("PARTIAL {range}")));
-    let modifiers = if modifiers.is_empty() {
-        String::new()
-    } else {
-        format!(" ({})", modifiers.join(" "))
-    };
+    let modifiers =
+        if modifiers.is_empty() { String::new() } else { format!(" ({})", modifiers.join(" ")) };
     format!(" {} ({}){modifiers}", fetch.set, items.join(" "))
 }
 
@@ -299,11 +268,7 @@ fn item(item: &FetchItem) -> String {
         FetchItem::Rfc822 => "RFC822".into(),
         FetchItem::Rfc822Header => "RFC822.HEADER".into(),
         FetchItem::Rfc822Text => "RFC822.TEXT".into(),
-        FetchItem::Section {
-            section,
-            partial: p,
-            peek,
-        } => {
+        FetchItem::Section { section, partial: p, peek } => {
             format!(
                 "BODY{}{}{}",
                 dot_peek(peek),
@@ -311,11 +276,7 @@ fn item(item: &FetchItem) -> String {
                 partial(p)
             )
         }
-        FetchItem::Binary {
-            part,
-            partial: p,
-            peek,
-        } => {
+        FetchItem::Binary { part, partial: p, peek } => {
             format!(
                 "BINARY{}{}{}",
                 dot_peek(peek),
@@ -330,20 +291,15 @@ fn item(item: &FetchItem) -> String {
 }
 
 fn print_store(store: &StoreCommand) -> String {
-    let since = store
-        .unchanged_since
-        .map_or_else(String::new, |m| format!(" (UNCHANGEDSINCE {m})"));
+    let since =
+        store.unchanged_since.map_or_else(String::new, |m| format!(" (UNCHANGEDSINCE {m})"));
     let sign = match store.update {
         FlagUpdate::Replace => "",
         FlagUpdate::Add => "+",
         FlagUpdate::Remove => "-",
     };
     let silent = if store.silent { ".SILENT" } else { "" };
-    format!(
-        " {}{since} {sign}FLAGS{silent} {}",
-        store.set,
-        flags(&store.flags)
-    )
+    format!(" {}{since} {sign}FLAGS{silent} {}", store.set, flags(&store.flags))
 }
 
 fn print_transfer(transfer: &CopyOrMoveCommand) -> String {

@@ -68,9 +68,7 @@ fn system_flag() -> impl Strategy<Value = SystemFlags> {
 fn flags() -> impl Strategy<Value = Flags> {
     (vec(system_flag(), 0..4), vec(keyword(), 0..3)).prop_map(|(system, keywords)| {
         let mut flags = Flags::system(system.into_iter().fold(SystemFlags::NONE, |a, b| a | b));
-        keywords
-            .into_iter()
-            .for_each(|keyword| flags.insert_keyword(keyword));
+        keywords.into_iter().for_each(|keyword| flags.insert_keyword(keyword));
         flags
     })
 }
@@ -154,13 +152,9 @@ fn result_range() -> impl Strategy<Value = ResultRange> {
 }
 
 fn search() -> impl Strategy<Value = SearchCommand> {
-    let chosen = (
-        any::<(bool, bool, bool, bool, bool)>(),
-        option::of(result_range()),
-    );
-    let returns = chosen.prop_filter_map(
-        "RETURN () means ALL",
-        |((min, max, all, count, save), partial)| {
+    let chosen = (any::<(bool, bool, bool, bool, bool)>(), option::of(result_range()));
+    let returns =
+        chosen.prop_filter_map("RETURN () means ALL", |((min, max, all, count, save), partial)| {
             let all = all && partial.is_none();
             (min | max | all | count | save | partial.is_some()).then_some(SearchReturnOptions {
                 min,
@@ -170,57 +164,31 @@ fn search() -> impl Strategy<Value = SearchCommand> {
                 partial,
                 save,
             })
-        },
-    );
+        });
     (any::<bool>(), option::of(returns), search_key()).prop_map(|(by_uid, returns, key)| {
         // The outermost parentheses have no effect, as a list of keys is the same key.
-        SearchCommand {
-            by_uid,
-            returns,
-            key,
-        }
+        SearchCommand { by_uid, returns, key }
     })
 }
 
 fn sort() -> impl Strategy<Value = ImapCommand> {
     use SortField::*;
-    let fields = vec![
-        Arrival,
-        Cc,
-        Date,
-        From,
-        Size,
-        Subject,
-        To,
-        DisplayFrom,
-        DisplayTo,
-    ];
+    let fields = vec![Arrival, Cc, Date, From, Size, Subject, To, DisplayFrom, DisplayTo];
     let fields = prop::sample::subsequence(fields, 1..=SortField::COUNT).prop_shuffle();
     (search(), fields, any::<u16>()).prop_map(|(search, fields, reversed)| {
         let criteria = fields
             .into_iter()
             .enumerate()
-            .map(|(at, field)| SortCriterion {
-                field,
-                reverse: reversed >> at & 1 == 1,
-            });
-        ImapCommand::Sort(SortCommand {
-            search,
-            criteria: criteria.collect(),
-        })
+            .map(|(at, field)| SortCriterion { field, reverse: reversed >> at & 1 == 1 });
+        ImapCommand::Sort(SortCommand { search, criteria: criteria.collect() })
     })
 }
 
 fn thread() -> impl Strategy<Value = ImapCommand> {
-    let algorithm = prop::sample::select(vec![
-        ThreadAlgorithm::OrderedSubject,
-        ThreadAlgorithm::References,
-    ]);
+    let algorithm =
+        prop::sample::select(vec![ThreadAlgorithm::OrderedSubject, ThreadAlgorithm::References]);
     (search(), algorithm).prop_map(|(search, algorithm)| {
-        let search = SearchCommand {
-            returns: None,
-            ..search
-        };
+        let search = SearchCommand { returns: None, ..search };
         ImapCommand::Thread(ThreadCommand { search, algorithm })
     })
 }
@@ -244,10 +212,9 @@ fn section() -> impl Strategy<Value = BodySection> {
 
 fn fetch_item() -> impl Strategy<Value = FetchItem> {
     let partial = || {
-        option::of((size(), size()).prop_map(|(start, length)| ByteRange {
-            start,
-            length: length.max(1),
-        }))
+        option::of(
+            (size(), size()).prop_map(|(start, length)| ByteRange { start, length: length.max(1) }),
+        )
     };
     use FetchItem::*;
     let simple = [
@@ -287,14 +254,8 @@ fn fetch_item() -> impl Strategy<Value = FetchItem> {
 fn fetch() -> impl Strategy<Value = ImapCommand> {
     let since = option::of((mod_seq(), any::<bool>()));
     let partial = option::of(result_range());
-    (
-        set(),
-        any::<bool>(),
-        vec(fetch_item(), 1..5),
-        since,
-        partial,
-    )
-        .prop_map(|(set, by_uid, items, since, partial)| {
+    (set(), any::<bool>(), vec(fetch_item(), 1..5), since, partial).prop_map(
+        |(set, by_uid, items, since, partial)| {
             let mut once = Vec::new();
             items.into_iter().for_each(|item| {
                 if !once.contains(&item) {
@@ -311,33 +272,18 @@ fn fetch() -> impl Strategy<Value = ImapCommand> {
                 vanished,
                 partial: partial.filter(|_| by_uid),
             })
-        })
+        },
+    )
 }
 
 fn store() -> impl Strategy<Value = ImapCommand> {
-    let update = prop::sample::select(vec![
-        FlagUpdate::Replace,
-        FlagUpdate::Add,
-        FlagUpdate::Remove,
-    ]);
-    (
-        set(),
-        any::<bool>(),
-        option::of(mod_seq()),
-        update,
-        any::<bool>(),
-        flags(),
+    let update =
+        prop::sample::select(vec![FlagUpdate::Replace, FlagUpdate::Add, FlagUpdate::Remove]);
+    (set(), any::<bool>(), option::of(mod_seq()), update, any::<bool>(), flags()).prop_map(
+        |(set, by_uid, unchanged_since, update, silent, flags)| {
+            ImapCommand::Store(StoreCommand { set, by_uid, unchanged_since, update, silent, flags })
+        },
     )
-        .prop_map(|(set, by_uid, unchanged_since, update, silent, flags)| {
-            ImapCommand::Store(StoreCommand {
-                set,
-                by_uid,
-                unchanged_since,
-                update,
-                silent,
-                flags,
-            })
-        })
 }
 
 fn status_items(min: usize) -> impl Strategy<Value = Vec<StatusItem>> {
@@ -351,12 +297,7 @@ fn list() -> impl Strategy<Value = ImapCommand> {
     let select = any::<(bool, bool, bool, bool)>().prop_map(
         |(subscribed, remote, recursive, special_use)| {
             let recursive_match = recursive && (subscribed || special_use);
-            ListSelectionOptions {
-                subscribed,
-                remote,
-                recursive_match,
-                special_use,
-            }
+            ListSelectionOptions { subscribed, remote, recursive_match, special_use }
         },
     );
     let returns = (any::<(bool, bool, bool)>(), status_items(0)).prop_map(
@@ -396,22 +337,12 @@ fn select() -> impl Strategy<Value = ImapCommand> {
     let qresync = (nz(), mod_seq(), option::of(explicit_set()), match_data).prop_map(
         |(uid_validity, mod_seq, known_uids, match_data)| {
             let uid_validity = UidValidity::new(uid_validity.get()).unwrap();
-            QresyncParameters {
-                uid_validity,
-                mod_seq,
-                known_uids,
-                match_data,
-            }
+            QresyncParameters { uid_validity, mod_seq, known_uids, match_data }
         },
     );
     (text(), any::<bool>(), any::<bool>(), option::of(qresync)).prop_map(
         |(mailbox, read_only, condstore, qresync)| {
-            ImapCommand::Select(SelectCommand {
-                mailbox,
-                read_only,
-                condstore,
-                qresync,
-            })
+            ImapCommand::Select(SelectCommand { mailbox, read_only, condstore, qresync })
         },
     )
 }
@@ -447,9 +378,7 @@ pub(super) fn command() -> impl Strategy<Value = ImapCommand> {
 }
 
 fn read(line: &[u8]) -> Option<ImapCommand> {
-    parse::command(line, false)
-        .ok()
-        .map(|tagged| tagged.command)
+    parse::command(line, false).ok().map(|tagged| tagged.command)
 }
 
 proptest! {

@@ -39,11 +39,7 @@ fn storing_and_moving() {
         c("a1 UID STORE 2:4 (UNCHANGEDSINCE 0) -flags.silent (\\Deleted \\Seen $Junk)"),
         ImapCommand::Store(conditional)
     );
-    let none = StoreCommand {
-        update: FlagUpdate::Replace,
-        flags: Default::default(),
-        ..store
-    };
+    let none = StoreCommand { update: FlagUpdate::Replace, flags: Default::default(), ..store };
     assert_eq!(c("a1 STORE 2:4 FLAGS ()"), ImapCommand::Store(none));
     for bad in [
         "a1 STORE 1 FLAGS",
@@ -64,28 +60,15 @@ fn storing_and_moving() {
         ParseErrorKind::Request
     );
 
-    let transfer = CopyOrMoveCommand {
-        set: set(&[(2, 4)]),
-        by_uid: false,
-        mailbox: text("MEETING"),
-    };
-    assert_eq!(
-        c("a1 COPY 2:4 MEETING"),
-        ImapCommand::Copy(transfer.clone())
-    );
+    let transfer =
+        CopyOrMoveCommand { set: set(&[(2, 4)]), by_uid: false, mailbox: text("MEETING") };
+    assert_eq!(c("a1 COPY 2:4 MEETING"), ImapCommand::Copy(transfer.clone()));
     assert_eq!(c("a1 MOVE 2:4 MEETING"), ImapCommand::Move(transfer));
-    let saved = CopyOrMoveCommand {
-        set: SequenceSet::Saved,
-        by_uid: true,
-        mailbox: text("ü"),
-    };
+    let saved = CopyOrMoveCommand { set: SequenceSet::Saved, by_uid: true, mailbox: text("ü") };
     assert_eq!(c("a1 UID COPY $ &APw-"), ImapCommand::Copy(saved.clone()));
     assert_eq!(c("a1 UID MOVE $ {2}\r\nü"), ImapCommand::Move(saved));
     let uids = Some(set(&[(3000, 3002), (9, 9)]));
-    assert_eq!(
-        c("a1 UID EXPUNGE 3000:3002,9"),
-        ImapCommand::Expunge { uids }
-    );
+    assert_eq!(c("a1 UID EXPUNGE 3000:3002,9"), ImapCommand::Expunge { uids });
     refused("a1 UID EXPUNGE");
     refused("a1 COPY 1");
 }

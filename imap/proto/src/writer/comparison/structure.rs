@@ -19,15 +19,11 @@ pub(super) fn bytes(text: &NString<'_>) -> Option<Bytes> {
 }
 
 fn string(text: &IString<'_>) -> Box<str> {
-    String::from_utf8(text.as_ref().to_vec())
-        .expect("UTF-8")
-        .into()
+    String::from_utf8(text.as_ref().to_vec()).expect("UTF-8").into()
 }
 
 fn parameters(read: &[(IString<'_>, IString<'_>)]) -> Parameters {
-    read.iter()
-        .map(|(name, value)| (string(name), value.as_ref().into()))
-        .collect()
+    read.iter().map(|(name, value)| (string(name), value.as_ref().into())).collect()
 }
 
 fn addresses(read: &[envelope::Address<'_>]) -> Vec<HeaderAddress> {
@@ -71,27 +67,17 @@ fn extension_of(read: Option<&Disposition<'_>>) -> PartFields {
 
 pub(super) fn part_of(read: &BodyStructure<'_>) -> BodyPart {
     match read {
-        BodyStructure::Single {
-            body,
-            extension_data,
-        } => {
+        BodyStructure::Single { body, extension_data } => {
             let (media_type, media_subtype, content) = match &body.specific {
                 SpecificFields::Basic { r#type, subtype } => {
                     (string(r#type), string(subtype), PartContent::Basic)
                 }
-                SpecificFields::Text {
-                    subtype,
-                    number_of_lines,
-                } => {
+                SpecificFields::Text { subtype, number_of_lines } => {
                     let lines = *number_of_lines;
                     let content = PartContent::Text(TextPart { lines });
                     ("TEXT".into(), string(subtype), content)
                 }
-                SpecificFields::Message {
-                    envelope,
-                    body_structure,
-                    number_of_lines,
-                } => {
+                SpecificFields::Message { envelope, body_structure, number_of_lines } => {
                     let content = PartContent::Message {
                         envelope: Box::new(envelope_of(envelope)),
                         body: Box::new(part_of(body_structure)),
@@ -113,11 +99,7 @@ pub(super) fn part_of(read: &BodyStructure<'_>) -> BodyPart {
             };
             part(fields, body.basic.size, content)
         }
-        BodyStructure::Multi {
-            bodies,
-            subtype,
-            extension_data,
-        } => {
+        BodyStructure::Multi { bodies, subtype, extension_data } => {
             let extension = extension_data.as_ref();
             let fields = PartFields {
                 media_type: "MULTIPART".into(),
@@ -134,13 +116,7 @@ pub(super) fn part_of(read: &BodyStructure<'_>) -> BodyPart {
 }
 
 fn part(fields: PartFields, size: u32, content: PartContent) -> BodyPart {
-    BodyPart {
-        header_start: 0,
-        body_start: 0,
-        body_end: size,
-        fields,
-        content,
-    }
+    BodyPart { header_start: 0, body_start: 0, body_end: size, fields, content }
 }
 
 pub(super) fn any_bytes() -> impl Strategy<Value = Bytes> {
@@ -148,16 +124,8 @@ pub(super) fn any_bytes() -> impl Strategy<Value = Bytes> {
 }
 
 fn any_addresses() -> impl Strategy<Value = Vec<HeaderAddress>> {
-    let address = (
-        option::of(any_bytes()),
-        option::of(any_bytes()),
-        option::of(any_bytes()),
-    );
-    let address = address.prop_map(|(name, mailbox, host)| HeaderAddress {
-        name,
-        mailbox,
-        host,
-    });
+    let address = (option::of(any_bytes()), option::of(any_bytes()), option::of(any_bytes()));
+    let address = address.prop_map(|(name, mailbox, host)| HeaderAddress { name, mailbox, host });
     vec(address, 0..3)
 }
 
@@ -209,14 +177,7 @@ pub(super) fn any_part() -> impl Strategy<Value = BodyPart> {
             None => ("IMAGE", PartContent::Basic),
         };
         let media_type = media_type.into();
-        part(
-            PartFields {
-                media_type,
-                ..fields
-            },
-            size,
-            content,
-        )
+        part(PartFields { media_type, ..fields }, size, content)
     });
     // `imap-codec` parses at most eight levels of nesting.
     leaf.prop_recursive(3, 12, 3, |inner| {
@@ -227,11 +188,8 @@ pub(super) fn any_part() -> impl Strategy<Value = BodyPart> {
                 media_subtype: "RFC822".into(),
                 ..fields
             };
-            let content = PartContent::Message {
-                envelope: Box::new(envelope),
-                body: Box::new(body),
-                lines,
-            };
+            let content =
+                PartContent::Message { envelope: Box::new(envelope), body: Box::new(body), lines };
             part(fields, lines, content)
         });
         let multipart = (any_fields(), vec(inner, 1..4)).prop_map(|(fields, parts)| {

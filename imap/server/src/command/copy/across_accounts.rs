@@ -107,10 +107,7 @@ impl CrossAccountCopier<'_> {
         let (account, mailbox) = (self.selected.account, self.selected.id);
         let context = self.context;
         let store = &*context.store;
-        let (pool, owner) = (
-            store.memory_pool(),
-            ResourceOwner::Account(self.account.id.0),
-        );
+        let (pool, owner) = (store.memory_pool(), ResourceOwner::Account(self.account.id.0));
         let threads = context.blocking_pool.for_account(self.account.id);
         let mut pages = DetailPages::new(account, mailbox, uids.clone(), MESSAGES_AT_ONCE);
         while let Some(details) = pages.next(store).await? {
@@ -144,9 +141,7 @@ impl CrossAccountCopier<'_> {
                         reserved.map_err(|_| too_many())?
                     }
                 };
-                batch
-                    .read(entry, detail, &read_ahead, &threads, memory)
-                    .await?;
+                batch.read(entry, detail, &read_ahead, &threads, memory).await?;
             }
             batch.append(self.account, to, all).await?;
             self.progress.update(all.from.len(), uids.len());
@@ -267,9 +262,7 @@ impl CrossAccountCopier<'_> {
         }
         let here = store.uids(self.selected.account, self.selected.id);
         let here = here.await?.ok_or(MAILBOX_GONE)?;
-        Ok(copies_of(copied, &here)
-            .intersection(&missing_copies)
-            .is_empty())
+        Ok(copies_of(copied, &here).intersection(&missing_copies).is_empty())
     }
 
     /// Removes the originals. If another session has already removed some of them, their copies are
@@ -301,10 +294,7 @@ impl CrossAccountCopier<'_> {
 /// Returns the destination UIDs of these source messages.
 fn copies_of(copied: &CopyResult, originals: &UidSet) -> UidSet {
     let pairs = copied.from.iter().zip(copied.to.iter());
-    pairs
-        .filter(|(original, _)| originals.contains(*original))
-        .map(|(_, copy)| copy)
-        .collect()
+    pairs.filter(|(original, _)| originals.contains(*original)).map(|(_, copy)| copy).collect()
 }
 
 /// Messages that are appended together.
@@ -326,12 +316,7 @@ struct BatchMessage {
 
 impl<'c> Batch<'c> {
     fn new(context: &'c MailAccessContext, account: AccountId) -> Batch<'c> {
-        Batch {
-            context,
-            account,
-            messages: Vec::new(),
-            bytes: 0,
-        }
+        Batch { context, account, messages: Vec::new(), bytes: 0 }
     }
 
     fn has_room(&self, entry: &MessageIndexEntry) -> bool {
@@ -354,13 +339,7 @@ impl<'c> Batch<'c> {
     ) -> Result<(), CommandError> {
         let (store, mut raw) = (&*self.context.store, detail.prefix);
         read_ahead
-            .read_into(
-                store,
-                self.account,
-                detail.hash,
-                0..detail.body_size,
-                &mut raw,
-            )
+            .read_into(store, self.account, detail.hash, 0..detail.body_size, &mut raw)
             .await?;
         let len = raw.len();
         let prepare = move || PreparedMessage::new(&raw);
@@ -392,9 +371,7 @@ impl<'c> Batch<'c> {
         }
         let store = &*self.context.store;
         // Only flags that the user may set in the target are copied.
-        let rights = to
-            .require_rights_by_id(store, all.mailbox, Rights::INSERT)
-            .await?;
+        let rights = to.require_rights_by_id(store, all.mailbox, Rights::INSERT).await?;
         let from: UidSet = self.messages.iter().map(|read| read.uid).collect();
         let to_append = |read: &BatchMessage| {
             let flags = permitted_flags(rights, &read.entry.flags);

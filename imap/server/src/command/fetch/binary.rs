@@ -62,10 +62,7 @@ pub(super) async fn print(
         return Ok(());
     };
     let mut at = 0;
-    while let Some(bytes) = decoded
-        .next(&mut printer.message, LiteralState::Begun)
-        .await?
-    {
+    while let Some(bytes) = decoded.next(&mut printer.message, LiteralState::Begun).await? {
         if let Some((from, to)) = window.of(at, bytes.len() as u64) {
             printer.bytes(&bytes[from as usize..to as usize]).await?;
         }
@@ -128,11 +125,7 @@ impl PartDecoder {
             TaggedResponse::no("the part has an unknown transfer encoding")
                 .with_code(ImapResponseCode::UnknownCte)
         })?;
-        Ok(Some(PartDecoder {
-            span: message.range(found.body()),
-            at: 0,
-            decoder: Some(decoder),
-        }))
+        Ok(Some(PartDecoder { span: message.range(found.body()), at: 0, decoder: Some(decoder) }))
     }
 
     /// Decodes the next bytes; `None` at the end.
@@ -177,14 +170,10 @@ struct Window {
 impl Window {
     fn new(partial: Option<ByteRange>) -> Window {
         match partial {
-            Some(partial) => Window {
-                start: partial.start,
-                end: partial.start.saturating_add(partial.length),
-            },
-            None => Window {
-                start: 0,
-                end: u64::MAX,
-            },
+            Some(partial) => {
+                Window { start: partial.start, end: partial.start.saturating_add(partial.length) }
+            }
+            None => Window { start: 0, end: u64::MAX },
         }
     }
 

@@ -69,10 +69,7 @@ impl Span {
     /// Narrows the range to the partial range `<start.length>`.
     pub(super) fn cut(self, partial: ByteRange) -> Span {
         let start = self.start.saturating_add(partial.start).min(self.end);
-        Span {
-            start,
-            end: start.saturating_add(partial.length).min(self.end),
-        }
+        Span { start, end: start.saturating_add(partial.length).min(self.end) }
     }
 }
 
@@ -185,9 +182,7 @@ impl<'s> FetchedMessage<'s> {
             FetchItem::Rfc822Header => Some(self.header()?),
             FetchItem::Rfc822Text => Some(self.text()?),
             FetchItem::Section { section, .. } if self.summarized_header(section).is_some() => None,
-            FetchItem::Section {
-                section, partial, ..
-            } => {
+            FetchItem::Section { section, partial, .. } => {
                 let partial = partial.filter(|_| FetchedMessage::fields_of(section).is_none());
                 let span = self.section(section)?;
                 span.map(|span| partial.map_or(span, |partial| span.cut(partial)))
@@ -239,10 +234,9 @@ impl<'s> FetchedMessage<'s> {
         }
         let parts = preview_candidates(&detail.structure).into_iter().cloned();
         for part in parts.collect::<Vec<_>>() {
-            let span = self.range(body_range(&part)).cut(ByteRange {
-                start: 0,
-                length: PREVIEW_BODY_BYTES_MAX as u64,
-            });
+            let span = self
+                .range(body_range(&part))
+                .cut(ByteRange { start: 0, length: PREVIEW_BODY_BYTES_MAX as u64 });
             let preview = part_preview(&self.bytes(span).await?, &part);
             if !preview.is_empty() {
                 return Ok(Some(preview));
@@ -253,26 +247,17 @@ impl<'s> FetchedMessage<'s> {
 
     /// `BODY[]`
     pub(super) fn whole(&self) -> Span {
-        Span {
-            start: 0,
-            end: self.prefix.len() as u64 + u64::from(self.body.size),
-        }
+        Span { start: 0, end: self.prefix.len() as u64 + u64::from(self.body.size) }
     }
 
     /// `BODY[HEADER]`
     pub(super) fn header(&self) -> Result<Span, CommandError> {
-        Ok(Span {
-            start: 0,
-            end: self.text_start()?,
-        })
+        Ok(Span { start: 0, end: self.text_start()? })
     }
 
     /// `BODY[TEXT]`
     pub(super) fn text(&self) -> Result<Span, CommandError> {
-        Ok(Span {
-            start: self.text_start()?,
-            end: self.whole().end,
-        })
+        Ok(Span { start: self.text_start()?, end: self.whole().end })
     }
 
     fn text_start(&self) -> Result<u64, CommandError> {
@@ -293,10 +278,7 @@ impl<'s> FetchedMessage<'s> {
 
     /// Converts a range from the stored structure to a message range.
     pub(super) fn range(&self, range: Range<usize>) -> Span {
-        Span {
-            start: self.of_body(range.start),
-            end: self.of_body(range.end),
-        }
+        Span { start: self.of_body(range.start), end: self.of_body(range.end) }
     }
 
     /// Byte range of a section, ignoring any header field selection; `None` if the part does not
@@ -334,11 +316,7 @@ impl<'s> FetchedMessage<'s> {
             return Ok(fields.map(|fields| SectionBytes::Generated(cut(&fields, partial).to_vec())));
         }
         let span = self.section(section)?;
-        Ok(
-            span.map(|span| {
-                SectionBytes::Stored(partial.map_or(span, |partial| span.cut(partial)))
-            }),
-        )
+        Ok(span.map(|span| SectionBytes::Stored(partial.map_or(span, |partial| span.cut(partial)))))
     }
 
     /// Names of the header fields that the section selects; the flag is true for
@@ -372,17 +350,12 @@ impl<'s> FetchedMessage<'s> {
         let Some(span) = self.section(section)? else {
             return Ok(None);
         };
-        let span = span.cut(ByteRange {
-            start: 0,
-            length: u64::from(HEADER_READ_MAX),
-        });
+        let span = span.cut(ByteRange { start: 0, length: u64::from(HEADER_READ_MAX) });
         let header = match self.summarized_header(section) {
             Some(fields) => [self.prefix, fields].concat(),
             None => self.bytes(span).await?,
         };
-        Ok(Some(mailrook_mime::select_header_fields(
-            &header, names, not,
-        )))
+        Ok(Some(mailrook_mime::select_header_fields(&header, names, not)))
     }
 
     /// Reads all bytes of a range that is short enough to be held in memory.

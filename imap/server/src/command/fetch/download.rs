@@ -23,8 +23,7 @@ impl DownloadPlanner<'_> {
         };
         let (account, mut pages) = (self.reader.account, self.reader.details(uids));
         while let Ok(Some(details)) = pages.next(self.reader.store).await {
-            self.plan
-                .plan_bodies(self.context, self.bodies, account, details.iter());
+            self.plan.plan_bodies(self.context, self.bodies, account, details.iter());
         }
     }
 }

@@ -36,10 +36,7 @@ pub(super) fn print_indexed(
         FetchItem::InternalDate => fetch.internal_date(entry.internal_date),
         FetchItem::SaveDate => fetch.save_date(entry.saved),
         FetchItem::Size => fetch.size(u64::from(entry.size)),
-        FetchItem::EmailId => fetch.email_id(ObjectId {
-            owner,
-            id: entry.message,
-        }),
+        FetchItem::EmailId => fetch.email_id(ObjectId { owner, id: entry.message }),
         FetchItem::ThreadId => fetch.thread_id(thread.map(|id| ObjectId { owner, id })),
         _ => {}
     }
@@ -83,12 +80,9 @@ impl ItemPrinter<'_> {
             FetchItem::Uid => self.fetch.uid(self.uid),
             FetchItem::Size => self.fetch.size(self.message.whole().len()),
             FetchItem::Envelope => self.envelope()?,
-            FetchItem::Body => self
-                .fetch
-                .body(&self.message.detail()?.structure, self.revision),
+            FetchItem::Body => self.fetch.body(&self.message.detail()?.structure, self.revision),
             FetchItem::BodyStructure => {
-                self.fetch
-                    .body_structure(&self.message.detail()?.structure, self.revision);
+                self.fetch.body_structure(&self.message.detail()?.structure, self.revision);
             }
             FetchItem::Rfc822 => {
                 let span = Some(self.message.whole());
@@ -102,9 +96,7 @@ impl ItemPrinter<'_> {
                 let span = Some(self.message.text()?);
                 self.span(&SectionLabel::Rfc822Text, span, None).await?;
             }
-            FetchItem::Section {
-                section, partial, ..
-            } => self.section(section, *partial).await?,
+            FetchItem::Section { section, partial, .. } => self.section(section, *partial).await?,
             FetchItem::Binary { part, partial, .. } => {
                 binary::print(self, part, *partial).await?;
             }

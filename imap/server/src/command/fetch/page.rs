@@ -28,11 +28,7 @@ pub(super) struct Page {
 impl Page {
     /// True if the page has several messages, which may be too large to be marked as seen at once.
     pub(super) fn is_large(&self) -> bool {
-        let sizes = self
-            .entries
-            .iter()
-            .flatten()
-            .map(|entry| u64::from(entry.size));
+        let sizes = self.entries.iter().flatten().map(|entry| u64::from(entry.size));
         self.requested > 1 && sizes.sum::<u64>() > SEEN_BYTES_MAX
     }
 }
@@ -71,11 +67,7 @@ impl PageReader<'_> {
             }
         };
         let (entries, ()) = futures::future::try_join(read_index, read_details).await?;
-        Ok(Some(Page {
-            requested,
-            entries,
-            details,
-        }))
+        Ok(Some(Page { requested, entries, details }))
     }
 
     /// Builds the page of index entries that have already been read.

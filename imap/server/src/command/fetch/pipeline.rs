@@ -40,10 +40,8 @@ impl FetchPipeline {
         let Some(selected) = session.selected.as_deref_mut() else {
             return Ok(None);
         };
-        let current = selected
-            .fetch_pipeline
-            .take()
-            .filter(|batch| batch.read_at.elapsed() <= PAGE_AGE_MAX);
+        let current =
+            selected.fetch_pipeline.take().filter(|batch| batch.read_at.elapsed() <= PAGE_AGE_MAX);
         let input = session.stream.input();
         if current.is_some() || input.is_empty() {
             return Ok(current);
@@ -60,10 +58,7 @@ impl FetchPipeline {
         let (context, account) = (&*session.context, selected.account);
         let uids: UidSet = sets.iter().flat_map(UidSet::iter).collect();
         let (store, read_at) = (&*context.store, Instant::now());
-        let details = match store
-            .details(account, selected.id, uids.clone(), DETAIL_PAGE)
-            .await
-        {
+        let details = match store.details(account, selected.id, uids.clone(), DETAIL_PAGE).await {
             Ok(details) => details.unwrap_or_default(),
             Err(error @ StoreError::Unavailable(_)) => return Err(CommandError::Store(error)),
             // A damaged record must fail only the command that needs it.
@@ -138,8 +133,7 @@ fn batch_sets(
         sets.push(uids);
         let (used, event) = framer.next(input);
         let Some(ImapFramerEvent::Command(TaggedCommand {
-            command: ImapCommand::Fetch(next),
-            ..
+            command: ImapCommand::Fetch(next), ..
         })) = event
         else {
             break;

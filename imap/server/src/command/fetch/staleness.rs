@@ -10,10 +10,8 @@ use crate::session::SelectedMailbox;
 pub(super) fn stale_reads(selected: &SelectedMailbox, fetch: &FetchCommand) -> StaleReads {
     let may_mark = !selected.read_only && selected.rights.contains(Rights::SEEN);
     let needs_leader = |item: &FetchItem| {
-        matches!(
-            item,
-            FetchItem::Flags | FetchItem::ModSeq | FetchItem::ThreadId
-        ) || (may_mark && item.sets_seen())
+        matches!(item, FetchItem::Flags | FetchItem::ModSeq | FetchItem::ThreadId)
+            || (may_mark && item.sets_seen())
     };
     if fetch.changed_since.is_some() || fetch.items.iter().any(needs_leader) {
         // The command reads index entries, which show the messages that exist.

@@ -41,9 +41,7 @@ impl<'a> MailboxTree<'a> {
                 node(&mut nodes, above);
             }
         }
-        MailboxTree {
-            names: nodes.into_iter().collect(),
-        }
+        MailboxTree { names: nodes.into_iter().collect() }
     }
 
     pub(super) fn nodes(&self) -> impl Iterator<Item = &MailboxNode<'a>> {
@@ -56,11 +54,8 @@ impl<'a> MailboxTree<'a> {
 
     /// Indices of this node's ancestors; at most [`MailboxName::DEPTH_MAX`].
     pub(super) fn ancestors(&self, index: usize) -> impl Iterator<Item = usize> {
-        ancestor_names(self.names[index].0).filter_map(|name| {
-            self.names
-                .binary_search_by_key(&name, |(name, _)| name)
-                .ok()
-        })
+        ancestor_names(self.names[index].0)
+            .filter_map(|name| self.names.binary_search_by_key(&name, |(name, _)| name).ok())
     }
 }
 

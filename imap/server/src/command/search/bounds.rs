@@ -180,9 +180,7 @@ impl SearchBounds {
             let dates = entries.iter().map(|entry| entry.internal_date);
             let (oldest, newest) = (dates.clone().min(), dates.max());
             if let Some(dates) = oldest.zip(newest) {
-                cache
-                    .0
-                    .insert((selected.account, selected.id, group), dates);
+                cache.0.insert((selected.account, selected.id, group), dates);
             }
         }
     }
@@ -222,9 +220,7 @@ pub(crate) struct ReceivedDateCache(Cache<(AccountId, MailboxId, u32), (Timestam
 
 impl Default for ReceivedDateCache {
     fn default() -> ReceivedDateCache {
-        ReceivedDateCache(Cache::new(
-            MemoryShare::ImapDates.bytes() / CACHED_GROUP_BYTES,
-        ))
+        ReceivedDateCache(Cache::new(MemoryShare::ImapDates.bytes() / CACHED_GROUP_BYTES))
     }
 }
 

@@ -95,11 +95,7 @@ impl SearchProgram {
         selected: &SelectedMailbox,
         now: Timestamp,
     ) -> (SearchBounds, SearchProgram) {
-        let mut compiler = Compiler {
-            selected,
-            now,
-            tests: Vec::new(),
-        };
+        let mut compiler = Compiler { selected, now, tests: Vec::new() };
         let mut bounds = SearchBounds::default();
         let mut flags = Vec::new();
         let outermost = outermost_keys(key);

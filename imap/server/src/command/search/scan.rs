@@ -155,8 +155,7 @@ impl MailboxScan {
             batch.sort_unstable();
             let uids = UidSet::from_iter(batch.drain(..)).difference(&selected.unreported_expunges);
             for page in self.in_scan_order(uid_pages(&uids, INDEX_PAGE).collect()) {
-                self.scan_page(selected, bounds, page, None, &mut matches)
-                    .await?;
+                self.scan_page(selected, bounds, page, None, &mut matches).await?;
                 if self.is_enough(matches.count) {
                     return Ok(matches);
                 }
@@ -178,8 +177,7 @@ impl MailboxScan {
         for page in self.in_scan_order(pages) {
             self.report_progress(scanned, total)?;
             scanned += page.len();
-            self.scan_page(selected, bounds, page, filter.as_mut(), &mut matches)
-                .await?;
+            self.scan_page(selected, bounds, page, filter.as_mut(), &mut matches).await?;
             if self.is_enough(matches.count) {
                 break;
             }

@@ -77,9 +77,8 @@ fn with_emails(key: &SearchKey, threads: &ThreadEmails) -> SearchKey {
         SearchKey::ThreadId(id) => {
             let emails = ThreadId::parse(id).and_then(|id| threads.get(&id));
             let emails = emails.into_iter().flatten();
-            let mut keys: Vec<_> = emails
-                .map(|message| SearchKey::EmailId(message.to_string()))
-                .collect();
+            let mut keys: Vec<_> =
+                emails.map(|message| SearchKey::EmailId(message.to_string())).collect();
             match keys.len() {
                 0 => key.clone(),
                 1 => keys.remove(0),

@@ -77,9 +77,7 @@ pub(super) async fn sort_messages(
     }
     let count = usize::try_from(missing.len()).unwrap_or(usize::MAX);
     let len_each = SortKeyTable::message_bytes_max(criteria, text_len_max);
-    let len = count
-        .saturating_mul(len_each)
-        .saturating_add(known.memory_bytes());
+    let len = count.saturating_mul(len_each).saturating_add(known.memory_bytes());
     let _memory = reserve_search_memory(&*context.store, name.0, len).await?;
     let existing = selected.possible_uids();
     let progress = Progress::new(session);
@@ -90,9 +88,7 @@ pub(super) async fn sort_messages(
     };
     let reading = reader.run(&*context.store, &progress, missing.len());
     let addition = TableUpdate {
-        more: progress
-            .report_while(&mut session.stream, tag, reading)
-            .await??,
+        more: progress.report_while(&mut session.stream, tag, reading).await??,
         existing,
         known,
     };
@@ -145,10 +141,7 @@ impl SortTableReader {
                         received: message.received,
                         sent: message.sent,
                         size: message.size,
-                        envelope: message
-                            .detail
-                            .as_ref()
-                            .map(|detail| &detail.detail.envelope),
+                        envelope: message.detail.as_ref().map(|detail| &detail.detail.envelope),
                     });
                 }
                 tokio::task::yield_now().await;

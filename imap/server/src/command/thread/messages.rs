@@ -121,9 +121,7 @@ impl ThreadableMessages {
     /// Selects the cached messages of `uids`.
     pub(super) fn of(&self, uids: &UidSet) -> impl Iterator<Item = &(Uid, Arc<ThreadableMessage>)> {
         uids.ranges().flat_map(|range| {
-            let start = self
-                .messages
-                .partition_point(|(uid, _)| uid < range.start());
+            let start = self.messages.partition_point(|(uid, _)| uid < range.start());
             let rest = &self.messages[start..];
             let end = rest.partition_point(|(uid, _)| uid <= range.end());
             rest[..end].iter()
@@ -141,11 +139,7 @@ pub(super) async fn read_threadable_messages(
     let context = Arc::clone(&session.context);
     let selected = session.selected()?;
     let (mailbox, existing) = ((selected.account, selected.id), selected.possible_uids());
-    let cached = context
-        .thread_cache
-        .mailboxes
-        .get(&mailbox)
-        .unwrap_or_default();
+    let cached = context.thread_cache.mailboxes.get(&mailbox).unwrap_or_default();
     let missing = wanted.difference(&cached.uids);
     if missing.is_empty() {
         return Ok(cached);
@@ -163,9 +157,7 @@ pub(super) async fn read_threadable_messages(
         uncertain: UidSet::new(),
     };
     let reading = reader.run(&progress, &missing);
-    let (read, uncertain) = progress
-        .report_while(&mut session.stream, tag, reading)
-        .await??;
+    let (read, uncertain) = progress.report_while(&mut session.stream, tag, reading).await??;
     let mut messages: Vec<_> = cached.of(&existing).cloned().chain(read).collect();
     // The list consists of two ascending runs, so sorting costs only a merge.
     messages.sort_by_key(|(uid, _)| *uid);
@@ -173,10 +165,7 @@ pub(super) async fn read_threadable_messages(
     let to_cache = match uncertain.is_empty() {
         true => Arc::clone(&known),
         false => {
-            let certain = known
-                .messages
-                .iter()
-                .filter(|(uid, _)| !uncertain.contains(*uid));
+            let certain = known.messages.iter().filter(|(uid, _)| !uncertain.contains(*uid));
             Arc::new(ThreadableMessages::new(certain.cloned().collect()))
         }
     };
@@ -205,11 +194,7 @@ impl ThreadableMessageReader<'_> {
         progress: &Progress,
         uids: &UidSet,
     ) -> Result<(Vec<(Uid, Arc<ThreadableMessage>)>, UidSet), CommandError> {
-        let wants = SummaryFields {
-            dates: true,
-            texts: true,
-            ..SummaryFields::default()
-        };
+        let wants = SummaryFields { dates: true, texts: true, ..SummaryFields::default() };
         let mut pages = MessageSummaryPages::new(self.mailbox.0, self.mailbox.1, uids, wants);
         let total = uids.len();
         while let Some(page) = pages.next(self.store).await? {
@@ -244,18 +229,13 @@ impl ThreadableMessageReader<'_> {
                 },
             };
             // The first reference identifies the thread.
-            let omitted = 1..references
-                .len()
-                .saturating_sub(self.references_max - 1)
-                .max(1);
+            let omitted = 1..references.len().saturating_sub(self.references_max - 1).max(1);
             let references = references.iter().enumerate();
             let references = references.filter(|(at, _)| !omitted.contains(at));
             let subject = extract_base_subject(envelope.subject.as_deref().unwrap_or_default());
             let known = ThreadableMessage {
                 id: ids(&envelope.message_id).map(|id| self.hasher.hash_message_id(&id)),
-                references: references
-                    .map(|(_, id)| self.hasher.hash_message_id(id))
-                    .collect(),
+                references: references.map(|(_, id)| self.hasher.hash_message_id(id)).collect(),
                 sent: message.sent,
                 subject: self.hasher.hash_subject(&subject),
                 is_reply: subject.is_reply,
@@ -274,11 +254,7 @@ impl ThreadableMessageReader<'_> {
             let detail = message.detail.as_ref()?;
             let end = detail.detail.structure.body_start.min(detail.body_size);
             let header = (detail.hash, end.min(HEADER_LEN_MAX));
-            detail
-                .detail
-                .references
-                .is_none()
-                .then_some((message.uid, header))
+            detail.detail.references.is_none().then_some((message.uid, header))
         });
         let older: Vec<(Uid, (BlobHash, u32))> = older.collect();
         let matcher = TextMatcher::new("References:");
@@ -343,10 +319,7 @@ mod tests {
         let detail = |lens: &[usize]| {
             let id = |n: usize| (AccountId(n as u64), MailboxId(1));
             for (n, len) in lens.iter().enumerate() {
-                let known = ThreadableMessages {
-                    len: *len,
-                    ..ThreadableMessages::default()
-                };
+                let known = ThreadableMessages { len: *len, ..ThreadableMessages::default() };
                 threads.mailboxes.insert(id(n), Arc::new(known));
                 threads.mailboxes.run_pending_tasks();
             }

@@ -22,10 +22,7 @@ async fn large_messages_to_slow_clients() {
     let message = format!("Subject: large\n\n{text}");
     rig.add_mail(&[&message]).await;
     // The buffers on the way are so small that the server always waits for the client.
-    let mut wire = rig.connect(Door {
-        capacity: 512,
-        ..DOOR
-    });
+    let mut wire = rig.connect(Door { capacity: 512, ..DOOR });
     wire.play(LOGIN).await;
     let read = lines(&mut wire, "RETR 1").await;
     assert_eq!(read.len(), 150_002);
@@ -70,8 +67,7 @@ async fn silent_clients_are_sent_away() {
     let rig = Rig::with(|settings| settings.pop3.idle_timeout.0 = Duration::from_millis(100)).await;
     rig.add_numbered(1).await;
     let mut wire = logged_in(&rig).await;
-    wire.play("C: DELE 1\nS: +OK ...\nS: -ERR [SYS/TEMP] ...\nEND")
-        .await;
+    wire.play("C: DELE 1\nS: +OK ...\nS: -ERR [SYS/TEMP] ...\nEND").await;
     assert_eq!(exists(&rig).await, "* STATUS INBOX (MESSAGES 1)");
 }
 
@@ -81,11 +77,9 @@ async fn guessing_is_slow_and_ends() {
     let mut wire = rig.connect(DOOR);
     wire.play("S: +OK ...").await;
     for _ in 0..9 {
-        wire.play("C: USER nobody@example.test\nS: +OK ...\nC: PASS x\nS: -ERR [AUTH] ...")
-            .await;
+        wire.play("C: USER nobody@example.test\nS: +OK ...\nC: PASS x\nS: -ERR [AUTH] ...").await;
     }
-    wire.play("C: USER nobody@example.test\nS: +OK ...\nC: PASS x\nS: -ERR [AUTH] ...\nEND")
-        .await;
+    wire.play("C: USER nobody@example.test\nS: +OK ...\nC: PASS x\nS: -ERR [AUTH] ...\nEND").await;
 }
 
 #[tokio::test]
@@ -117,14 +111,8 @@ async fn a_maildrop_of_many_messages() {
         assert!(wire.line().await.unwrap().starts_with("+OK"));
     }
     let left = many - many / 2;
-    wire.play(&format!(
-        "C: STAT\nS: +OK {left} ...\nC: QUIT\nS: +OK ...\nEND"
-    ))
-    .await;
-    assert_eq!(
-        exists(&rig).await,
-        format!("* STATUS INBOX (MESSAGES {left})")
-    );
+    wire.play(&format!("C: STAT\nS: +OK {left} ...\nC: QUIT\nS: +OK ...\nEND")).await;
+    assert_eq!(exists(&rig).await, format!("* STATUS INBOX (MESSAGES {left})"));
 }
 
 /// Appends many copies of a single prepared message, as preparing takes most of the time.
@@ -137,10 +125,7 @@ async fn add_copies(rig: &Rig, count: usize) {
         messages: vec![message; 10_000],
     };
     for _ in 0..count / append.messages.len() {
-        let appended = rig
-            .twin
-            .append(&mut sequence, rig.account, append.clone())
-            .await;
+        let appended = rig.twin.append(&mut sequence, rig.account, append.clone()).await;
         appended.unwrap().unwrap();
     }
 }

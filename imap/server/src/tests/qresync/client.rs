@@ -14,10 +14,8 @@ pub struct Random(pub u64);
 
 impl Random {
     pub fn below(&mut self, bound: usize) -> usize {
-        self.0 = self
-            .0
-            .wrapping_mul(6_364_136_223_846_793_005)
-            .wrapping_add(1_442_695_040_888_963_407);
+        self.0 =
+            self.0.wrapping_mul(6_364_136_223_846_793_005).wrapping_add(1_442_695_040_888_963_407);
         (self.0 >> 33) as usize % bound
     }
 
@@ -128,10 +126,7 @@ impl QresyncClient {
         self.mod_seq = highest;
         let is_ok = status.starts_with("OK");
         if is_ok && command == self.fetch_new() {
-            self.complete_to = self
-                .cache
-                .keys()
-                .fold(self.complete_to, |all, uid| all.max(*uid));
+            self.complete_to = self.cache.keys().fold(self.complete_to, |all, uid| all.max(*uid));
         }
         is_ok
     }
@@ -164,10 +159,7 @@ impl QresyncClient {
     /// Checks the cache. A failure prints the conversation since the last check.
     pub fn assert_cache(&mut self, server: &Cache, seed: u64) {
         let transcript = std::mem::take(&mut self.transcript).join("\n");
-        assert_eq!(
-            &self.cache, server,
-            "MAILROOK_QRESYNC_SEED={seed}\n{transcript}"
-        );
+        assert_eq!(&self.cache, server, "MAILROOK_QRESYNC_SEED={seed}\n{transcript}");
     }
 }
 
@@ -180,23 +172,10 @@ const NOTIFY_COMMANDS: [&str; 4] = [
 
 fn number_after(line: &str, name: &str) -> Option<u64> {
     let rest = line.split_once(name)?.1.trim_start_matches('(');
-    rest.split(|c: char| !c.is_ascii_digit())
-        .next()?
-        .parse()
-        .ok()
+    rest.split(|c: char| !c.is_ascii_digit()).next()?.parse().ok()
 }
 
 fn flags_after(line: &str, name: &str) -> Option<BTreeSet<String>> {
-    let flags = line
-        .split_once(name)?
-        .1
-        .split_once(')')?
-        .0
-        .split_whitespace();
-    Some(
-        flags
-            .filter(|flag| *flag != "\\Recent")
-            .map(str::to_owned)
-            .collect(),
-    )
+    let flags = line.split_once(name)?.1.split_once(')')?.0.split_whitespace();
+    Some(flags.filter(|flag| *flag != "\\Recent").map(str::to_owned).collect())
 }

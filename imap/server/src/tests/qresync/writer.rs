@@ -94,9 +94,7 @@ impl ConcurrentWriter {
             let all = store.uids(account, mailbox).await?.unwrap();
             let change = self.random_change(mailbox, &all, changes + 3);
             // The mailbox may be empty.
-            let _ = store
-                .execute_operation(&mut sequence, account, change)
-                .await?;
+            let _ = store.execute_operation(&mut sequence, account, change).await?;
         }
         Ok(())
     }

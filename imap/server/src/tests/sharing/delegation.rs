@@ -28,9 +28,7 @@ async fn add_to(rig: &Rig, alias: &str, member: &str) {
 
 async fn remove_from(rig: &Rig, alias: &str, member: &str) {
     let (address, targets) = (address(alias), vec![address(member)]);
-    let reply = rig
-        .twin
-        .command(MetaCommand::RemoveAlias { address, targets });
+    let reply = rig.twin.command(MetaCommand::RemoveAlias { address, targets });
     assert_eq!(reply.await.unwrap(), MetaReply::Done);
 }
 
@@ -55,9 +53,7 @@ async fn share_inbox(rig: &Rig, alias: &str, id: u64) {
         rights: Rights::parse("lrs").unwrap(),
     };
     let mut sequence = rig.twin.open_operation_sequence().await.unwrap();
-    let changed = rig
-        .twin
-        .execute_operation(&mut sequence, rig.account, change);
+    let changed = rig.twin.execute_operation(&mut sequence, rig.account, change);
     changed.await.unwrap().unwrap();
 }
 
@@ -156,10 +152,7 @@ async fn a_group_in_an_acl_ends_with_its_alias() {
            S1: a3 OK ..."#,
     )
     .await;
-    let removal = MetaCommand::RemoveAlias {
-        address: address(SALES),
-        targets: Vec::new(),
-    };
+    let removal = MetaCommand::RemoveAlias { address: address(SALES), targets: Vec::new() };
     assert_eq!(rig.twin.command(removal).await.unwrap(), MetaReply::Done);
     add_to(&rig, SALES, BOB).await;
     play(
@@ -177,9 +170,7 @@ async fn a_group_in_an_acl_ends_with_its_alias() {
 async fn an_identifier_may_be_in_an_alias_domain() {
     let rig = Rig::new().await;
     let (alias, primary) = (address("x@alias.test").domain, address(BOB).domain);
-    let reply = rig
-        .twin
-        .command(MetaCommand::AddDomainAlias { alias, primary });
+    let reply = rig.twin.command(MetaCommand::AddDomainAlias { alias, primary });
     assert_eq!(reply.await.unwrap(), MetaReply::Done);
     let mut owner = rig.logged_in().await;
     owner

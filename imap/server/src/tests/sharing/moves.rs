@@ -18,11 +18,9 @@ async fn a_move_that_is_asked_for_again_needs_its_copies() {
     let rig = Rig::new().await;
     let (_owner, mut bob) = shared(&rig, "lrswite").await;
     let mut other = rig.logged_in_as(BOB).await;
-    bob.play("C: a1 SELECT \"Other Users/user1@example.test/Projects\"\nS~ a1 OK ...")
-        .await;
+    bob.play("C: a1 SELECT \"Other Users/user1@example.test/Projects\"\nS~ a1 OK ...").await;
     rig.twin.set_loses_replies(true);
-    bob.play("C: a2 UID MOVE 1:2 INBOX\nS~ a2 NO [UNAVAILABLE] ...")
-        .await;
+    bob.play("C: a2 UID MOVE 1:2 INBOX\nS~ a2 NO [UNAVAILABLE] ...").await;
     rig.twin.set_loses_replies(false);
     play(
         &mut [&mut bob, &mut other],
@@ -54,8 +52,7 @@ async fn a_move_that_fails_halfway_is_finished_with_one_copy_each() {
         let (rig, left) = flaky_rig().await;
         let (mut owner, mut bob) = shared(&rig, "lrswite").await;
         let mut other = rig.logged_in_as(BOB).await;
-        bob.play("C: a1 SELECT \"Other Users/user1@example.test/Projects\"\nS~ a1 OK ...")
-            .await;
+        bob.play("C: a1 SELECT \"Other Users/user1@example.test/Projects\"\nS~ a1 OK ...").await;
         for call in 0.. {
             left.store(call, Ordering::SeqCst);
             bob.send(b"a2 MOVE 1:2 INBOX\r\n").await;
@@ -100,8 +97,7 @@ async fn a_move_that_fails_halfway_is_finished_with_one_copy_each() {
 fn hold_memory(rig: &Rig, cap: u64) -> Reservation {
     let pool = rig.context.store.memory_pool();
     pool.set_cap(MemoryUse::Imap, cap);
-    pool.try_reserve(MemoryUse::Imap, ResourceOwner::Server, cap)
-        .unwrap()
+    pool.try_reserve(MemoryUse::Imap, ResourceOwner::Server, cap).unwrap()
 }
 
 /// Lets a command of `client` wait for memory until `meanwhile` has ended.
@@ -117,12 +113,9 @@ async fn held_up(rig: &Rig, client: &mut Wire, command: &str, meanwhile: impl Fu
 async fn a_right_that_is_taken_away_while_messages_are_copied_ends_the_move() {
     let rig = Rig::new().await;
     let (mut owner, mut bob) = shared(&rig, "lrswite").await;
-    bob.play("C: a1 SELECT \"Other Users/user1@example.test/Projects\"\nS~ a1 OK ...")
-        .await;
+    bob.play("C: a1 SELECT \"Other Users/user1@example.test/Projects\"\nS~ a1 OK ...").await;
     let taken = async {
-        owner
-            .play("C: b1 SETACL Projects user2 -te\nS~ b1 OK ...")
-            .await;
+        owner.play("C: b1 SETACL Projects user2 -te\nS~ b1 OK ...").await;
         wait_for_rights().await;
     };
     held_up(&rig, &mut bob, "a2 MOVE 1:2 INBOX", taken).await;
@@ -142,9 +135,7 @@ async fn a_right_that_is_taken_away_while_messages_are_copied_ends_the_move() {
     .await;
     // The right to insert messages is checked as well.
     let taken = async {
-        owner
-            .play("C: b2 SETACL Projects user2 -i\nS~ b2 OK ...")
-            .await;
+        owner.play("C: b2 SETACL Projects user2 -i\nS~ b2 OK ...").await;
     };
     let command = "a7 MOVE 1 \"Other Users/user1@example.test/Projects\"";
     held_up(&rig, &mut bob, command, taken).await;
@@ -162,8 +153,7 @@ async fn a_right_that_is_taken_away_while_messages_are_copied_ends_the_move() {
 async fn a_message_that_goes_while_it_is_moved_keeps_its_copy() {
     let rig = Rig::new().await;
     let (mut owner, mut bob) = shared(&rig, "lrswite").await;
-    bob.play("C: a1 SELECT \"Other Users/user1@example.test/Projects\"\nS~ a1 OK ...")
-        .await;
+    bob.play("C: a1 SELECT \"Other Users/user1@example.test/Projects\"\nS~ a1 OK ...").await;
     let removed =
         owner.play("C: b1 STORE 2 +FLAGS (\\Deleted)\nS~ b1 OK ...\nC: b2 EXPUNGE\nS~ b2 OK ...");
     held_up(&rig, &mut bob, "a2 UID MOVE 1:3 INBOX", removed).await;
@@ -182,21 +172,16 @@ async fn messages_are_moved_to_the_last_for_a_client_that_is_gone() {
     let every = Duration::from_millis(10);
     let rig = Rig::with(|settings| settings.progress_interval = every).await;
     let (_owner, mut bob) = shared(&rig, "lrswite").await;
-    bob.play("C: a1 SELECT \"Other Users/user1@example.test/Projects\"\nS~ a1 OK ...")
-        .await;
+    bob.play("C: a1 SELECT \"Other Users/user1@example.test/Projects\"\nS~ a1 OK ...").await;
     let all = hold_memory(&rig, 1);
-    bob.play("C: a2 MOVE 1:3 INBOX\nS: * OK [INPROGRESS ...] ...")
-        .await;
-    let Wire {
-        stream, session, ..
-    } = bob;
+    bob.play("C: a2 MOVE 1:3 INBOX\nS: * OK [INPROGRESS ...] ...").await;
+    let Wire { stream, session, .. } = bob;
     drop(stream);
     tokio::time::sleep(Duration::from_millis(200)).await;
     drop(all);
     session.await.unwrap();
     let mut bob = rig.logged_in_as(BOB).await;
-    bob.play("C: b1 STATUS INBOX (MESSAGES)\nS: * STATUS INBOX (MESSAGES 3)\nS: b1 OK ...")
-        .await;
+    bob.play("C: b1 STATUS INBOX (MESSAGES)\nS: * STATUS INBOX (MESSAGES 3)\nS: b1 OK ...").await;
 }
 
 /// Checks that a session appends the messages that it holds before it waits for memory.
@@ -209,8 +194,7 @@ async fn messages_are_copied_with_little_memory() {
     let mut inbox = rig.selected().await;
     inbox.play("C: a1 COPY 4 Projects\nS~ a1 OK ...").await;
     let others = hold_memory(&rig, 200_000);
-    bob.play("C: a1 SELECT \"Other Users/user1@example.test/Projects\"\nS~ a1 OK ...")
-        .await;
+    bob.play("C: a1 SELECT \"Other Users/user1@example.test/Projects\"\nS~ a1 OK ...").await;
     bob.send(b"a2 COPY 1:4 INBOX\r\n").await;
     tokio::time::sleep(Duration::from_millis(500)).await;
     let mut other = rig.logged_in_as(BOB).await;
@@ -226,9 +210,7 @@ async fn messages_are_copied_with_little_memory() {
     };
     let waited = tokio::time::timeout(Duration::from_secs(60), appended).await;
     waited.expect("the first three messages are not appended");
-    other
-        .play("C: b1 STATUS INBOX (MESSAGES)\nS: * STATUS INBOX (MESSAGES 3)\nS: b1 OK ...")
-        .await;
+    other.play("C: b1 STATUS INBOX (MESSAGES)\nS: * STATUS INBOX (MESSAGES 3)\nS: b1 OK ...").await;
     drop(others);
     bob.play("S: a2 OK [COPYUID ... 1:4 1:4] ...").await;
     assert_eq!(rig.context.store.memory_pool().usage().used, 0);

@@ -174,14 +174,8 @@ async fn subscriptions_follow_a_renamed_domain() {
         S2: b1 OK ...";
     play(&mut [&mut owner, &mut bob], script).await;
     let [from, to] = ["example.test", "new.test"].map(|name| Domain::parse(name).unwrap());
-    let reply = rig
-        .twin
-        .command(MetaCommand::RenameDomain { from, to })
-        .await;
-    assert!(
-        format!("{reply:?}").contains("is_complete: true"),
-        "{reply:?}"
-    );
+    let reply = rig.twin.command(MetaCommand::RenameDomain { from, to }).await;
+    assert!(format!("{reply:?}").contains("is_complete: true"), "{reply:?}");
     let script = r#"C: b2 LSUB "" *News
         S: * LSUB () "." Public.News
         S: b2 OK ..."#;

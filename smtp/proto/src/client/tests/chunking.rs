@@ -16,10 +16,7 @@ fn chunks() {
     // Without a recipient, no text is sent.
     let script = offers.clone() + MAIL + "C: RCPT TO:<c@d.test>\nS: 250 x\nS: 550 x\nC: QUIT";
     assert_eq!(converse(&smtp(), &script), ["refused at RCPT TO: 550 x"]);
-    let mut plan = Plan {
-        text: Vec::new(),
-        ..smtp()
-    };
+    let mut plan = Plan { text: Vec::new(), ..smtp() };
     let script = offers
         + MAIL
         + "C: RCPT TO:<c@d.test>\nS: 250 x\nS: 250 x\nC: BDAT 0 LAST\nS: 250 2.0.0 stored\nC: QUIT";
@@ -34,10 +31,7 @@ fn chunks() {
 
 /// Client that was asked for text for several BDATs, after `count` pieces of 64 KiB.
 pub(super) fn in_chunks(extension: &str, count: usize) -> Rig {
-    let plan = Plan {
-        text: vec![b'x'; count * limits::CHUNK_LEN + 1],
-        ..smtp()
-    };
+    let plan = Plan { text: vec![b'x'; count * limits::CHUNK_LEN + 1], ..smtp() };
     let mut rig = Rig::new(plan, limits::CHUNK_LEN);
     rig.pump();
     rig.receive(b"220 x\r\n");
@@ -76,20 +70,13 @@ fn a_refused_chunk_ends_the_transaction_and_not_the_connection() {
     rig.written.clear();
     rig.receive(b"503 5.5.1 what?\r\n");
     assert_eq!(rig.told, ["refused at BDAT: 552 5.3.4 too big"]);
-    assert!(
-        rig.written.starts_with(b"RSET\r\nMAIL "),
-        "{}",
-        rig.written.escape_ascii()
-    );
+    assert!(rig.written.starts_with(b"RSET\r\nMAIL "), "{}", rig.written.escape_ascii());
     assert_eq!(rig.committed, 0);
 }
 
 #[test]
 fn a_refused_end_in_chunks_is_followed_by_rset() {
-    let plan = Plan {
-        envelopes: vec![envelope(&["c@d.test"]); 2],
-        ..smtp()
-    };
+    let plan = Plan { envelopes: vec![envelope(&["c@d.test"]); 2], ..smtp() };
     let mail = format!(
         "{MAIL}C: RCPT TO:<c@d.test>\nS: 250 x\nS: 250 x\nc: BDAT 7 LAST\\r\\nhi\\r\\n.\\r\\n\n"
     );
@@ -98,8 +85,5 @@ fn a_refused_end_in_chunks_is_followed_by_rset() {
         + "S: 554 no\nC: RSET\n"
         + &mail.replacen("S: 250 x", "S: 250 x\nS: 250 x", 1)
         + "S: 250 2.0.0 stored\nC: QUIT";
-    assert_eq!(
-        converse(&plan, &script),
-        ["refused at the end of the message: 554 no", STORED]
-    );
+    assert_eq!(converse(&plan, &script), ["refused at the end of the message: 554 no", STORED]);
 }

@@ -58,12 +58,7 @@ fn cut(
     end: fn(&mut SmtpClient),
 ) -> (Rig, usize, usize) {
     let lmtp = plan.config.protocol == RemoteProtocol::Lmtp;
-    let mut remote = Remote {
-        extensions,
-        lmtp,
-        heard: Vec::new(),
-        text: false,
-    };
+    let mut remote = Remote { extensions, lmtp, heard: Vec::new(), text: false };
     let mut rig = Rig::new(plan.clone(), usize::MAX);
     rig.pump();
     let (mut waiting, mut said, mut of_verdict) = ("220 x\r\n".to_owned().into_bytes(), 0, 0);
@@ -102,17 +97,11 @@ const NOTHING: &str = "250 x\r\n";
 #[test]
 fn at_every_byte_of_the_remote() {
     let stored = ["250 2.0.0 stored\r\n", "452 4.2.2 full\r\n"];
-    for (plan, extensions) in [
-        (smtp(), EVERYTHING),
-        (smtp(), NOTHING),
-        (lmtp(), EVERYTHING),
-        (lmtp(), NOTHING),
-    ] {
-        let plan = Plan {
-            envelopes: vec![envelope(&["c@d.test", "e@d.test"])],
-            quits: false,
-            ..plan
-        };
+    for (plan, extensions) in
+        [(smtp(), EVERYTHING), (smtp(), NOTHING), (lmtp(), EVERYTHING), (lmtp(), NOTHING)]
+    {
+        let plan =
+            Plan { envelopes: vec![envelope(&["c@d.test", "e@d.test"])], quits: false, ..plan };
         let (_, _, whole) = cut(&plan, extensions, &stored, usize::MAX, lost);
         for limit in 0..=whole {
             for (end, timed_out) in [(lost as fn(&mut SmtpClient), false), (silent, true)] {
@@ -123,11 +112,8 @@ fn at_every_byte_of_the_remote() {
                     continue;
                 };
                 for (index, outcome) in outcomes.iter().enumerate() {
-                    let answers = if plan.config.protocol == RemoteProtocol::Lmtp {
-                        index + 1
-                    } else {
-                        1
-                    };
+                    let answers =
+                        if plan.config.protocol == RemoteProtocol::Lmtp { index + 1 } else { 1 };
                     let due: usize = stored[..answers].iter().map(|answer| answer.len()).sum();
                     let right = match outcome {
                         RecipientOutcome::NotSent(_) => rig.committed == 0,
@@ -156,19 +142,8 @@ fn at_every_byte_of_the_client() {
     for extensions in [EVERYTHING, NOTHING] {
         let stored = ["250 2.0.0 stored\r\n"];
         let run = |limit: usize| {
-            let mut remote = Remote {
-                extensions,
-                lmtp: false,
-                heard: Vec::new(),
-                text: false,
-            };
-            let mut rig = Rig::new(
-                Plan {
-                    quits: false,
-                    ..smtp()
-                },
-                1,
-            );
+            let mut remote = Remote { extensions, lmtp: false, heard: Vec::new(), text: false };
+            let mut rig = Rig::new(Plan { quits: false, ..smtp() }, 1);
             rig.pump();
             rig.receive(b"220 x\r\n");
             let mut heard = 0;

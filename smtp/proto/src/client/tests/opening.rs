@@ -6,18 +6,12 @@ use super::*;
 
 /// Sets up the connection and quits.
 fn only_hello() -> Plan {
-    Plan {
-        envelopes: Vec::new(),
-        ..smtp()
-    }
+    Plan { envelopes: Vec::new(), ..smtp() }
 }
 
 fn with_login(mut plan: Plan) -> Plan {
     let password = Zeroizing::new("secret".to_owned());
-    plan.config.credentials = Some(SmtpCredentials {
-        user: "ann".into(),
-        password,
-    });
+    plan.config.credentials = Some(SmtpCredentials { user: "ann".into(), password });
     plan.config.tls = ConnectionSecurity::Verified;
     plan
 }
@@ -50,40 +44,22 @@ fn falls_back_to_helo() {
          X",
     );
     assert_eq!(told, ["closed: the session has ended"]);
-    let lmtp = Plan {
-        envelopes: Vec::new(),
-        ..lmtp()
-    };
+    let lmtp = Plan { envelopes: Vec::new(), ..lmtp() };
     let told = converse(&lmtp, "S: 220 x\nC: LHLO out.test\nS: 500 what?");
-    assert_eq!(
-        told,
-        ["closed: the remote host rejected the session: 500 what?"]
-    );
+    assert_eq!(told, ["closed: the remote host rejected the session: 500 what?"]);
 }
 
 #[test]
 fn is_turned_away() {
     for (script, end) in [
-        (
-            "S: 554 5.7.1 not you",
-            "closed: the remote host rejected the session: 554 5.7.1 not you",
-        ),
-        (
-            "S: 450 later",
-            "closed: the remote host rejected the session: 450 later",
-        ),
+        ("S: 554 5.7.1 not you", "closed: the remote host rejected the session: 554 5.7.1 not you"),
+        ("S: 450 later", "closed: the remote host rejected the session: 450 later"),
         (
             "S: 421 4.3.2 later",
             "closed: the remote host is closing the connection: 421 4.3.2 later",
         ),
-        (
-            "S: 250 hm",
-            "closed: unexpected reply to the connection from the remote host: 250 hm",
-        ),
-        (
-            "S: SSH-2.0-x",
-            "closed: the remote host's reply does not begin with a reply code",
-        ),
+        ("S: 250 hm", "closed: unexpected reply to the connection from the remote host: 250 hm"),
+        ("S: SSH-2.0-x", "closed: the remote host's reply does not begin with a reply code"),
         ("X", "closed: the connection was lost"),
         (
             "S: 220 x\nC: EHLO out.test\nS: 451 later",
@@ -114,18 +90,14 @@ fn starts_tls_and_forgets() {
          S: 250 DSN";
     converse(&plan, &format!("{script}\nC: QUIT"));
     plan.quits = false;
-    for (verified, tls) in [
-        (true, ConnectionSecurity::Verified),
-        (false, ConnectionSecurity::Unverified),
-    ] {
+    for (verified, tls) in
+        [(true, ConnectionSecurity::Verified), (false, ConnectionSecurity::Unverified)]
+    {
         plan.verified = verified;
         let mut rig = Rig::new(plan.clone(), 3);
         hold(&mut rig, script);
         assert_eq!(rig.client.tls(), tls);
-        let now = RemoteCapabilities {
-            dsn: true,
-            ..RemoteCapabilities::default()
-        };
+        let now = RemoteCapabilities { dsn: true, ..RemoteCapabilities::default() };
         assert_eq!(rig.client.capabilities(), &now);
     }
 }
@@ -134,33 +106,21 @@ fn starts_tls_and_forgets() {
 fn plaintext_behind_starttls_is_an_attack() {
     let before = format!("{}C: STARTTLS\n", hello(&["mx.test", "STARTTLS"]));
     let mut rig = Rig::new(smtp(), usize::MAX);
-    hold(
-        &mut rig,
-        &format!("{before}s: 220 go\\r\\n250-mx.test\\r\\n"),
-    );
-    assert_eq!(
-        rig.told,
-        ["closed: the remote host sent plaintext after its reply to STARTTLS"]
-    );
+    hold(&mut rig, &format!("{before}s: 220 go\\r\\n250-mx.test\\r\\n"));
+    assert_eq!(rig.told, ["closed: the remote host sent plaintext after its reply to STARTTLS"]);
     // Even if the caller passes on bytes that it read before the handshake.
     let mut rig = Rig::new(smtp(), usize::MAX);
     hold(&mut rig, &before);
     rig.client.receive(b"220 go\r\n", rig.now);
     rig.client.receive(b"2", rig.now);
     rig.pump();
-    assert_eq!(
-        rig.told,
-        ["closed: the remote host sent plaintext after its reply to STARTTLS"]
-    );
+    assert_eq!(rig.told, ["closed: the remote host sent plaintext after its reply to STARTTLS"]);
 }
 
 #[test]
 fn goes_on_without_tls_only_if_it_may() {
     let mut plan = only_hello();
-    let refused = format!(
-        "{}C: STARTTLS\nS: 454 4.7.0 not now\n",
-        hello(&["mx.test", "STARTTLS"])
-    );
+    let refused = format!("{}C: STARTTLS\nS: 454 4.7.0 not now\n", hello(&["mx.test", "STARTTLS"]));
     converse(&plan, &format!("{refused}C: QUIT"));
     converse(&plan, &format!("{}C: QUIT", hello(&["mx.test"])));
     plan.config.starttls = StartTlsPolicy::Required;
@@ -168,15 +128,9 @@ fn goes_on_without_tls_only_if_it_may() {
     assert_eq!(converse(&plan, &refused), [end]);
     assert_eq!(converse(&plan, &hello(&["mx.test"])), [end]);
     let told = converse(&plan, "S: 220 x\nC: EHLO out.test\nS: 500 what?");
-    assert_eq!(
-        told,
-        ["closed: the remote host rejected the session: 500 what?"]
-    );
+    assert_eq!(told, ["closed: the remote host rejected the session: 500 what?"]);
     plan.config.starttls = StartTlsPolicy::Never;
-    converse(
-        &plan,
-        &format!("{}C: QUIT", hello(&["mx.test", "STARTTLS"])),
-    );
+    converse(&plan, &format!("{}C: QUIT", hello(&["mx.test", "STARTTLS"])));
 }
 
 #[test]
@@ -184,10 +138,7 @@ fn logs_in() {
     let plan = with_login(only_hello());
     for mechanisms in ["AUTH LOGIN PLAIN", "AUTH=PLAIN"] {
         let script = "C: AUTH PLAIN AGFubgBzZWNyZXQ=\nS: 235 2.7.0 welcome\nC: QUIT";
-        converse(
-            &plan,
-            &format!("{}{script}", hello(&["mx.test", mechanisms])),
-        );
+        converse(&plan, &format!("{}{script}", hello(&["mx.test", mechanisms])));
     }
     let script = "C: AUTH LOGIN
          S: 334 VXNlcm5hbWU6
@@ -196,10 +147,7 @@ fn logs_in() {
          C: c2VjcmV0
          S: 235 welcome
          C: QUIT";
-    converse(
-        &plan,
-        &format!("{}{script}", hello(&["mx.test", "AUTH X LOGIN"])),
-    );
+    converse(&plan, &format!("{}{script}", hello(&["mx.test", "AUTH X LOGIN"])));
 }
 
 #[test]
@@ -207,27 +155,13 @@ fn does_not_log_in_where_it_must_not() {
     let mut plan = with_login(only_hello());
     let offers = hello(&["mx.test", "AUTH PLAIN"]);
     let no_login = "closed: cannot authenticate: no TLS, or no common SASL mechanism";
-    assert_eq!(
-        converse(&plan, &hello(&["mx.test", "AUTH CRAM-MD5"])),
-        [no_login]
-    );
-    let told = converse(
-        &plan,
-        &format!("{offers}C: AUTH PLAIN AGFubgBzZWNyZXQ=\nS: 535 5.7.8 wrong"),
-    );
-    assert_eq!(
-        told,
-        ["closed: the remote host rejected authentication: 535 5.7.8 wrong"]
-    );
+    assert_eq!(converse(&plan, &hello(&["mx.test", "AUTH CRAM-MD5"])), [no_login]);
+    let told =
+        converse(&plan, &format!("{offers}C: AUTH PLAIN AGFubgBzZWNyZXQ=\nS: 535 5.7.8 wrong"));
+    assert_eq!(told, ["closed: the remote host rejected authentication: 535 5.7.8 wrong"]);
     // PLAIN has no further step.
-    let told = converse(
-        &plan,
-        &format!("{offers}C: AUTH PLAIN AGFubgBzZWNyZXQ=\nS: 334 eA=="),
-    );
-    assert_eq!(
-        told,
-        ["closed: the remote host sent an invalid SASL response"]
-    );
+    let told = converse(&plan, &format!("{offers}C: AUTH PLAIN AGFubgBzZWNyZXQ=\nS: 334 eA=="));
+    assert_eq!(told, ["closed: the remote host sent an invalid SASL response"]);
     plan.config.tls = ConnectionSecurity::Off;
     assert_eq!(converse(&plan, &offers), [no_login]);
 }
@@ -245,10 +179,7 @@ fn scram_wants_proof_of_the_server() {
     );
     // A server that does not know the password may claim success at once.
     rig.receive(b"235 2.7.0 welcome\r\n");
-    assert_eq!(
-        rig.told,
-        ["closed: the remote host sent an invalid SASL response"]
-    );
+    assert_eq!(rig.told, ["closed: the remote host sent an invalid SASL response"]);
 }
 
 #[test]
@@ -268,23 +199,12 @@ fn credentials_are_shown_nowhere() {
 fn each_answer_has_its_time() {
     let timeouts = SmtpClientTimeouts::default();
     let minutes = |n: u64| Duration::from_secs(60 * n);
-    let mut rig = Rig::new(
-        Plan {
-            envelopes: vec![envelope(&["c@d.test"])],
-            ..smtp()
-        },
-        usize::MAX,
-    );
+    let mut rig = Rig::new(Plan { envelopes: vec![envelope(&["c@d.test"])], ..smtp() }, usize::MAX);
     let start = rig.now;
     let check = |rig: &mut Rig, said: &[u8], wait: Duration| {
         rig.now += Duration::from_secs(7);
         rig.receive(said);
-        assert_eq!(
-            rig.client.deadline(),
-            Some(rig.now + wait),
-            "{}",
-            said.escape_ascii()
-        );
+        assert_eq!(rig.client.deadline(), Some(rig.now + wait), "{}", said.escape_ascii());
     };
     rig.pump();
     assert_eq!(rig.client.deadline(), Some(start + minutes(5)));
@@ -302,23 +222,13 @@ fn each_answer_has_its_time() {
     assert!(rig.client.close_if_expired(deadline.unwrap()));
     rig.pump();
     let end = "timed out waiting for the reply to the end of the message";
-    assert_eq!(
-        rig.told,
-        [format!("unknown: {end}"), format!("closed: {end}")]
-    );
+    assert_eq!(rig.told, [format!("unknown: {end}"), format!("closed: {end}")]);
     assert_eq!(rig.client.deadline(), None);
 }
 
 #[test]
 fn a_remote_that_takes_no_text_has_three_minutes() {
-    let mut rig = Rig::new(
-        Plan {
-            envelopes: Vec::new(),
-            quits: false,
-            ..smtp()
-        },
-        usize::MAX,
-    );
+    let mut rig = Rig::new(Plan { envelopes: Vec::new(), quits: false, ..smtp() }, usize::MAX);
     hold(&mut rig, &hello(&["x", "PIPELINING"]));
     let mut now = rig.now;
     rig.client.send_envelope(envelope(&["c@d.test"]), now);
@@ -337,8 +247,6 @@ fn a_remote_that_takes_no_text_has_three_minutes() {
     };
     assert_eq!(
         outcomes,
-        [RecipientOutcome::NotSent(DisconnectReason::TimedOut(
-            SentCommand::Data
-        ))]
+        [RecipientOutcome::NotSent(DisconnectReason::TimedOut(SentCommand::Data))]
     );
 }

@@ -21,9 +21,8 @@ fn talk(rig: &mut Rig, server: &mut Driver, size: usize) {
         rig.pump();
         let said = std::mem::take(&mut rig.written);
         // The handshake itself is skipped.
-        let said = memchr::memmem::find(&said, b"(TLS)\r\n").map_or(said.clone(), |at| {
-            [&said[..at], &said[at + "(TLS)\r\n".len()..]].concat()
-        });
+        let said = memchr::memmem::find(&said, b"(TLS)\r\n")
+            .map_or(said.clone(), |at| [&said[..at], &said[at + "(TLS)\r\n".len()..]].concat());
         said.chunks(size).for_each(|piece| server.feed(piece));
         let answers = std::mem::take(&mut server.output);
         if said.is_empty() && answers.is_empty() {
@@ -43,9 +42,7 @@ fn talk(rig: &mut Rig, server: &mut Driver, size: usize) {
 
 /// Text with all line ends completed.
 fn ended(text: &[u8]) -> Vec<u8> {
-    let text = String::from_utf8_lossy(text)
-        .replace("\r\n", "\n")
-        .replace('\r', "\n");
+    let text = String::from_utf8_lossy(text).replace("\r\n", "\n").replace('\r', "\n");
     let mut text = text.replace('\n', "\r\n");
     if !text.is_empty() && !text.ends_with("\r\n") {
         text.push_str("\r\n");
@@ -54,32 +51,21 @@ fn ended(text: &[u8]) -> Vec<u8> {
 }
 
 fn server(service: SmtpServiceKind) -> SmtpSessionConfig {
-    SmtpSessionConfig {
-        bare_newlines: BareNewlinePolicy::Refuse,
-        ..conversation::config(service)
-    }
+    SmtpSessionConfig { bare_newlines: BareNewlinePolicy::Refuse, ..conversation::config(service) }
 }
 
 #[test]
 fn every_parameter_arrives() {
-    let config = SmtpSessionConfig {
-        dsn: true,
-        ..server(SmtpServiceKind::Mx)
-    };
+    let config = SmtpSessionConfig { dsn: true, ..server(SmtpServiceKind::Mx) };
     let mut plan = smtp();
     let mut full = envelope(&["j\u{fc}@d.test", "c@d.test"]);
     full.body = BodyType::EightBitMime;
     full.ret = Some(RetParameter::Full);
     full.envid = Some("e+1".into());
-    full.recipients[0].notify = Some(NotifyParameter {
-        success: true,
-        failure: true,
-        delay: false,
-    });
-    full.recipients[1].original = Some(OriginalRecipient {
-        address_type: "rfc822".into(),
-        address: "x@y.test".into(),
-    });
+    full.recipients[0].notify =
+        Some(NotifyParameter { success: true, failure: true, delay: false });
+    full.recipients[1].original =
+        Some(OriginalRecipient { address_type: "rfc822".into(), address: "x@y.test".into() });
     plan.envelopes = vec![full];
     let mut rig = Rig::new(plan, usize::MAX);
     let mut driver = Driver::new(config, false);
@@ -104,10 +90,7 @@ fn every_parameter_arrives() {
 fn logs_in_after_starttls() {
     let mut plan = smtp();
     let password = Zeroizing::new("secret".to_owned());
-    plan.config.credentials = Some(SmtpCredentials {
-        user: "ann".into(),
-        password,
-    });
+    plan.config.credentials = Some(SmtpCredentials { user: "ann".into(), password });
     for mechanism in ["PLAIN", "LOGIN"] {
         let config = SmtpSessionConfig {
             mechanisms_tls: vec![mechanism.into()],
@@ -125,20 +108,11 @@ fn logs_in_after_starttls() {
 fn scram_against_our_own_exchange() {
     for (known, told) in [
         ("secret", "closed: the session has ended"),
-        (
-            "other",
-            "closed: the remote host rejected authentication: 535 wrong",
-        ),
+        ("other", "closed: the remote host rejected authentication: 535 wrong"),
     ] {
-        let mut plan = Plan {
-            envelopes: Vec::new(),
-            ..smtp()
-        };
+        let mut plan = Plan { envelopes: Vec::new(), ..smtp() };
         let password = Zeroizing::new("secret".to_owned());
-        plan.config.credentials = Some(SmtpCredentials {
-            user: "ann".into(),
-            password,
-        });
+        plan.config.credentials = Some(SmtpCredentials { user: "ann".into(), password });
         plan.config.tls = ConnectionSecurity::Unverified;
         let mut rig = Rig::new(plan, usize::MAX);
         rig.pump();
@@ -157,10 +131,7 @@ fn scram(rig: &mut Rig, known: &str) {
     let credentials = AccountPasswords {
         account: mailrook_types::AccountId(1),
         version: 1,
-        verifiers: vec![PasswordVerifier::new(
-            &password,
-            PasswordSalt::random().unwrap(),
-        )],
+        verifiers: vec![PasswordVerifier::new(&password, PasswordSalt::random().unwrap())],
     };
     let context = SaslContext {
         bindings: ChannelBindings::default(),

@@ -7,10 +7,7 @@ pub(super) const STORED: &str = "delivered: 250 2.0.0 stored";
 const OVER: &str = "closed: the session has ended";
 
 fn three() -> Plan {
-    Plan {
-        envelopes: vec![envelope(&["c@d.test", "e@d.test", "f@g.test"])],
-        ..smtp()
-    }
+    Plan { envelopes: vec![envelope(&["c@d.test", "e@d.test", "f@g.test"])], ..smtp() }
 }
 
 pub(super) fn pipelining() -> String {
@@ -58,11 +55,7 @@ fn in_groups() {
     let told = converse(&three(), &script);
     assert_eq!(
         told,
-        [
-            STORED,
-            "refused at RCPT TO: 550 5.1.1 nobody",
-            "deferred at RCPT TO: 451 4.2.0 later"
-        ]
+        [STORED, "refused at RCPT TO: 550 5.1.1 nobody", "deferred at RCPT TO: 451 4.2.0 later"]
     );
 }
 
@@ -70,13 +63,7 @@ fn in_groups() {
 fn a_group_is_bounded() {
     let to: Vec<String> = (0..100).map(|n| format!("u{n}@d.test")).collect();
     let to: Vec<&str> = to.iter().map(String::as_str).collect();
-    let mut rig = Rig::new(
-        Plan {
-            envelopes: vec![envelope(&to)],
-            ..smtp()
-        },
-        usize::MAX,
-    );
+    let mut rig = Rig::new(Plan { envelopes: vec![envelope(&to)], ..smtp() }, usize::MAX);
     rig.pump();
     rig.receive(b"220 x\r\n");
     rig.written.clear();
@@ -89,13 +76,7 @@ fn a_group_is_bounded() {
     }
     rig.receive(b"354 go\r\n");
     rig.receive(b"250 stored\r\n");
-    assert_eq!(
-        rig.told
-            .iter()
-            .filter(|told| *told == "delivered: 250 stored")
-            .count(),
-        100
-    );
+    assert_eq!(rig.told.iter().filter(|told| *told == "delivered: 250 stored").count(), 100);
 }
 
 #[test]
@@ -112,11 +93,7 @@ fn a_lone_dot_ends_data_for_nobody() {
     let told = converse(&three(), &script);
     assert_eq!(
         told,
-        [
-            "refused at RCPT TO: 550 a",
-            "refused at RCPT TO: 550 b",
-            "refused at RCPT TO: 550 c"
-        ]
+        ["refused at RCPT TO: 550 a", "refused at RCPT TO: 550 b", "refused at RCPT TO: 550 c"]
     );
 }
 
@@ -127,15 +104,9 @@ fn a_refused_sender_is_everybodys_answer() {
     let told = converse(&three(), &(group() + answers + "S: 503 x\nC: QUIT"));
     assert_eq!(told, [no; 3]);
     // Even if the remote accepts recipients nevertheless, nothing is sent.
-    let told = converse(
-        &three(),
-        &(group() + answers + "S: 354 go\nC: .\nS: 250 ok\nC: QUIT"),
-    );
+    let told = converse(&three(), &(group() + answers + "S: 354 go\nC: .\nS: 250 ok\nC: QUIT"));
     assert_eq!(told, [no; 3]);
-    let told = converse(
-        &three(),
-        &(hello(&["x"]) + MAIL + "S: 550 5.7.1 not you\nC: QUIT"),
-    );
+    let told = converse(&three(), &(hello(&["x"]) + MAIL + "S: 550 5.7.1 not you\nC: QUIT"));
     assert_eq!(told, [no; 3]);
 }
 
@@ -147,10 +118,7 @@ fn refused_data_and_verdicts() {
     let later = "deferred at DATA: 451 4.3.0 later";
     assert_eq!(told, [later, nobody, later]);
     let text = "S: 354 go\nC: hi\nC: ..\nC: .\n";
-    for (code, word) in [
-        ("452 4.3.1 full", "deferred"),
-        ("554 5.6.0 spam", "refused"),
-    ] {
+    for (code, word) in [("452 4.3.1 full", "deferred"), ("554 5.6.0 spam", "refused")] {
         let told = converse(&three(), &format!("{accepted}{text}S: {code}\nC: QUIT"));
         let end = format!("{word} at the end of the message: {code}");
         assert_eq!(told, [end.as_str(), nobody, end.as_str()]);
@@ -159,12 +127,7 @@ fn refused_data_and_verdicts() {
 
 #[test]
 fn too_many_recipients_go_in_the_next_transaction() {
-    for too_many in [
-        "452 too many",
-        "452 4.5.3 too many",
-        "552 too many",
-        "552 5.5.3 too many",
-    ] {
+    for too_many in ["452 too many", "452 4.5.3 too many", "552 too many", "552 5.5.3 too many"] {
         let answers = format!(
             "S: 250 x\nS: 250 x\nS: {too_many}\nS: {too_many}\nS: 354 go\nC: hi\nC: ..\nC: .\nS: 250 2.0.0 stored\nC: QUIT"
         );
@@ -175,10 +138,7 @@ fn too_many_recipients_go_in_the_next_transaction() {
     let script = hello(&["x"])
         + MAIL
         + "S: 250 x\nC: RCPT TO:<c@d.test>\nS: 250 x\nC: RCPT TO:<e@d.test>\nS: 452 x\nC: DATA\nS: 354 x\nC: hi\nC: ..\nC: .\nS: 250 2.0.0 stored\nC: QUIT";
-    assert_eq!(
-        converse(&three(), &script),
-        [STORED, "next transaction", "next transaction"]
-    );
+    assert_eq!(converse(&three(), &script), [STORED, "next transaction", "next transaction"]);
     // A reply that concerns one mailbox, or comes before any was accepted, has no special meaning.
     for (reply, outcome) in [
         ("452 4.2.2 full", "deferred at RCPT TO: 452 4.2.2 full"),
@@ -187,10 +147,7 @@ fn too_many_recipients_go_in_the_next_transaction() {
         let answers = format!(
             "S: 250 x\nS: 250 x\nS: {reply}\nS: 250 x\nS: 354 go\nC: hi\nC: ..\nC: .\nS: 250 2.0.0 stored\nC: QUIT"
         );
-        assert_eq!(
-            converse(&three(), &(group() + &answers)),
-            [STORED, outcome, STORED]
-        );
+        assert_eq!(converse(&three(), &(group() + &answers)), [STORED, outcome, STORED]);
     }
     let answers = "S: 250 x\nS: 452 x\nS: 552 5.5.3 x\nS: 552 x\nS: 503 x\nC: QUIT";
     let told = converse(&three(), &(group() + answers));
@@ -214,10 +171,7 @@ fn limits_are_kept() {
         assert_eq!(told, [STORED, STORED, "next transaction", OVER]);
     }
     // The second message is never requested.
-    let plan = Plan {
-        envelopes: vec![envelope(&["c@d.test", "e@d.test"]); 2],
-        ..smtp()
-    };
+    let plan = Plan { envelopes: vec![envelope(&["c@d.test", "e@d.test"]); 2], ..smtp() };
     let told = converse(&plan, &(offers("LIMITS MAILMAX=1") + MAIL + two + rest));
     assert_eq!(told, [STORED, STORED, OVER]);
 }
@@ -225,10 +179,7 @@ fn limits_are_kept() {
 #[test]
 fn what_the_remote_lacks_is_told_before_a_word() {
     let script = hello(&["x", "SIZE 6"]) + "C: QUIT";
-    assert_eq!(
-        converse(&smtp(), &script),
-        ["impossible: Size { size_max: 6 }"]
-    );
+    assert_eq!(converse(&smtp(), &script), ["impossible: Size { size_max: 6 }"]);
     let mut plan = smtp();
     plan.envelopes[0].require_tls = true;
     assert_eq!(
@@ -236,10 +187,7 @@ fn what_the_remote_lacks_is_told_before_a_word() {
         ["impossible: RequireTls"]
     );
     // The UTF-8 in one address does not affect the other recipients.
-    let plan = Plan {
-        envelopes: vec![envelope(&["j\u{fc}@d.test", "c@d.test"])],
-        ..smtp()
-    };
+    let plan = Plan { envelopes: vec![envelope(&["j\u{fc}@d.test", "c@d.test"])], ..smtp() };
     let one = "S: 250 x\nC: RCPT TO:<c@d.test>\nS: 250 x\nC: DATA\nS: 354 x\nC: hi\nC: ..\nC: .\nS: 250 2.0.0 stored\nC: QUIT";
     let told = converse(&plan, &(hello(&["x"]) + MAIL + one));
     assert_eq!(told, ["impossible: SmtpUtf8", STORED]);
@@ -256,10 +204,7 @@ fn require_tls_goes_under_verified_tls() {
     // RFC 8689 §5: a report is sent without it rather than not at all.
     plan.envelopes[0].reverse_path = ReversePath::Null;
     let report = "C: MAIL FROM:<>\nS: 550 x\nC: QUIT";
-    assert_eq!(
-        converse(&plan, &(hello(&["x"]) + report)),
-        ["refused at MAIL FROM: 550 x"]
-    );
+    assert_eq!(converse(&plan, &(hello(&["x"]) + report)), ["refused at MAIL FROM: 550 x"]);
     plan.config.tls = ConnectionSecurity::Unverified;
     assert_eq!(
         converse(&plan, &(hello(&["x", "REQUIRETLS"]) + report)),
@@ -272,18 +217,12 @@ fn a_remote_with_dsn_answers_for_the_reports() {
     let script = hello(&["x", "DSN"])
         + MAIL
         + "S: 250 x\nC: RCPT TO:<c@d.test>\nS: 250 x\nC: DATA\nS: 354 x\nC: hi\nC: ..\nC: .\nS: 250 2.0.0 stored\nC: QUIT";
-    assert_eq!(
-        converse(&smtp(), &script),
-        ["delivered with dsn: 250 2.0.0 stored"]
-    );
+    assert_eq!(converse(&smtp(), &script), ["delivered with dsn: 250 2.0.0 stored"]);
 }
 
 #[test]
 fn several_messages_on_one_connection() {
-    let plan = Plan {
-        envelopes: vec![envelope(&["c@d.test"]); 3],
-        ..smtp()
-    };
+    let plan = Plan { envelopes: vec![envelope(&["c@d.test"]); 3], ..smtp() };
     let mail = format!("{MAIL}C: RCPT TO:<c@d.test>\nC: DATA\n");
     let script = pipelining()
         + &mail
@@ -292,36 +231,22 @@ fn several_messages_on_one_connection() {
         + "S: 250 x\nS: 550 x\nS: 503 x\nC: RSET\n"
         + &mail
         + "S: 250 x\nS: 250 x\nS: 250 x\nS: 354 x\nC: hi\nC: ..\nC: .\nS: 250 2.0.0 stored\nC: QUIT";
-    assert_eq!(
-        converse(&plan, &script),
-        [STORED, "refused at RCPT TO: 550 x", STORED]
-    );
+    assert_eq!(converse(&plan, &script), [STORED, "refused at RCPT TO: 550 x", STORED]);
 }
 
 #[test]
 fn given_up_before_data_the_connection_is_kept() {
-    let mut rig = Rig::new(
-        Plan {
-            envelopes: vec![envelope(&["c@d.test"]); 2],
-            ..smtp()
-        },
-        usize::MAX,
-    );
+    let mut rig =
+        Rig::new(Plan { envelopes: vec![envelope(&["c@d.test"]); 2], ..smtp() }, usize::MAX);
     hold(&mut rig, &(hello(&["x"]) + MAIL));
     rig.client.abandon(rig.now);
     rig.pump();
     assert!(rig.told.is_empty(), "MAIL is to be answered first");
-    hold(
-        &mut rig,
-        "S: 250 x\nC: RSET\nS: 250 x\nC: MAIL FROM:<a@b.test>",
-    );
+    hold(&mut rig, "S: 250 x\nC: RSET\nS: 250 x\nC: MAIL FROM:<a@b.test>");
     assert_eq!(rig.told, ["not sent: aborted by this server"]);
     // And once more, before MAIL is sent.
     hold(&mut rig, "S: 550 x\nC: QUIT");
-    let again = Plan {
-        envelopes: vec![envelope(&["c@d.test"]); 2],
-        ..smtp()
-    };
+    let again = Plan { envelopes: vec![envelope(&["c@d.test"]); 2], ..smtp() };
     let mut rig = Rig::new(again, usize::MAX);
     hold(&mut rig, &(hello(&["x"]) + MAIL + "S: 550 x\nC: RSET"));
     rig.client.abandon(rig.now);
@@ -331,14 +256,8 @@ fn given_up_before_data_the_connection_is_kept() {
 
 #[test]
 fn given_up_at_the_lease_nothing_is_committed() {
-    let given_up = [
-        "not sent: aborted by this server",
-        "closed: aborted by this server",
-    ];
-    let plan = Plan {
-        commit: Commit::Never,
-        ..smtp()
-    };
+    let given_up = ["not sent: aborted by this server", "closed: aborted by this server"];
+    let plan = Plan { commit: Commit::Never, ..smtp() };
     let script = pipelining()
         + MAIL
         + "C: RCPT TO:<c@d.test>\nC: DATA\nS: 250 x\nS: 250 x\nS: 354 x\nC: hi\nC: ..";
@@ -357,10 +276,7 @@ fn given_up_at_the_lease_nothing_is_committed() {
 
 #[test]
 fn lmtp_has_a_verdict_for_each() {
-    let plan = Plan {
-        envelopes: three().envelopes,
-        ..lmtp()
-    };
+    let plan = Plan { envelopes: three().envelopes, ..lmtp() };
     let script = "S: 220 x
          C: LHLO out.test
          S: 250-x
@@ -386,12 +302,7 @@ fn lmtp_has_a_verdict_for_each() {
     let told = converse(&plan, &format!("{script}X"));
     assert_eq!(
         told,
-        [
-            STORED,
-            "refused at RCPT TO: 550 nobody",
-            "unknown: the connection was lost",
-            end
-        ]
+        [STORED, "refused at RCPT TO: 550 nobody", "unknown: the connection was lost", end]
     );
 }
 
@@ -406,31 +317,14 @@ fn service_closing_at_any_point() {
         hello(&["x"]) + MAIL + "S: 250 x\nC: RCPT TO:<c@d.test>\nS: 250 x\nC: DATA\n",
     ];
     for script in upto {
-        assert_eq!(
-            converse(&smtp(), &format!("{script}{bye}")),
-            not_sent,
-            "{script}"
-        );
+        assert_eq!(converse(&smtp(), &format!("{script}{bye}")), not_sent, "{script}");
     }
     let text = hello(&["x"])
         + MAIL
         + "S: 250 x\nC: RCPT TO:<c@d.test>\nS: 250 x\nC: DATA\nS: 354 x\nC: hi\nC: ..\nC: .\n";
     let told = converse(&smtp(), &format!("{text}{bye}"));
-    assert_eq!(
-        told,
-        [
-            "deferred at the end of the message: 421 4.3.2 bye",
-            not_sent[1].as_str()
-        ]
-    );
+    assert_eq!(told, ["deferred at the end of the message: 421 4.3.2 bye", not_sent[1].as_str()]);
     // A reply to no command, while the connection waits for a message.
-    let plan = Plan {
-        envelopes: Vec::new(),
-        quits: false,
-        ..smtp()
-    };
-    assert_eq!(
-        converse(&plan, &(hello(&["x"]) + bye)),
-        [not_sent[1].as_str()]
-    );
+    let plan = Plan { envelopes: Vec::new(), quits: false, ..smtp() };
+    assert_eq!(converse(&plan, &(hello(&["x"]) + bye)), [not_sent[1].as_str()]);
 }

@@ -25,10 +25,7 @@ fn greeted(config: &SmtpSessionConfig, script: &str) -> crate::conversation::Dri
 
 #[test]
 fn size_is_checked_when_announced_and_when_sent() {
-    let config = SmtpSessionConfig {
-        size_max: 10,
-        ..config(SmtpServiceKind::Mx)
-    };
+    let config = SmtpSessionConfig { size_max: 10, ..config(SmtpServiceKind::Mx) };
     let driver = greeted(
         &config,
         "
@@ -58,11 +55,7 @@ fn size_is_checked_when_announced_and_when_sent() {
     ",
     );
     assert_eq!(driver.mails.len(), 1);
-    assert!(
-        driver
-            .events
-            .contains(&"MessageRefused(TooLarge)".to_owned())
-    );
+    assert!(driver.events.contains(&"MessageRefused(TooLarge)".to_owned()));
 }
 
 #[test]
@@ -99,10 +92,7 @@ fn dsn_parameters_only_where_offered() {
         S: 555 5.5.4 *
     ",
     );
-    let config = SmtpSessionConfig {
-        dsn: true,
-        ..config(SmtpServiceKind::Mx)
-    };
+    let config = SmtpSessionConfig { dsn: true, ..config(SmtpServiceKind::Mx) };
     let driver = converse(
         &config,
         &format!(
@@ -116,25 +106,13 @@ fn dsn_parameters_only_where_offered() {
     "
         ),
     );
-    assert!(
-        driver.events[1].contains("envid: Some(\"x+1\")"),
-        "{}",
-        driver.events[1]
-    );
-    assert!(
-        driver.events[2].contains("v+@c.test"),
-        "{}",
-        driver.events[2]
-    );
+    assert!(driver.events[1].contains("envid: Some(\"x+1\")"), "{}", driver.events[1]);
+    assert!(driver.events[2].contains("v+@c.test"), "{}", driver.events[2]);
 }
 
 #[test]
 fn limits_are_kept() {
-    let config = SmtpSessionConfig {
-        rcpt_max: 2,
-        mail_max: 1,
-        ..config(SmtpServiceKind::Mx)
-    };
+    let config = SmtpSessionConfig { rcpt_max: 2, mail_max: 1, ..config(SmtpServiceKind::Mx) };
     let driver = greeted(
         &config,
         "
@@ -230,10 +208,7 @@ fn chunks_nobody_wants_are_dropped() {
 
 #[test]
 fn chunks_are_held_to_line_ends_and_size() {
-    let config = SmtpSessionConfig {
-        size_max: 20,
-        ..config(SmtpServiceKind::Mx)
-    };
+    let config = SmtpSessionConfig { size_max: 20, ..config(SmtpServiceKind::Mx) };
     let driver = greeted(
         &config,
         "
@@ -269,14 +244,7 @@ fn chunks_are_held_to_line_ends_and_size() {
     ",
     );
     assert!(driver.mails.is_empty());
-    assert_eq!(
-        driver
-            .events
-            .iter()
-            .filter(|event| event.starts_with("MessageRefused"))
-            .count(),
-        3
-    );
+    assert_eq!(driver.events.iter().filter(|event| event.starts_with("MessageRefused")).count(), 3);
 }
 
 #[test]

@@ -36,10 +36,7 @@ fn no_message_is_smuggled() {
         );
         for size in [1, 2, 3, 1000] {
             let mut driver = ready(config(SmtpServiceKind::Mx));
-            smuggled
-                .as_bytes()
-                .chunks(size)
-                .for_each(|piece| driver.feed(piece));
+            smuggled.as_bytes().chunks(size).for_each(|piece| driver.feed(piece));
             assert!(driver.mails.is_empty(), "{ending:?}");
             assert_eq!(driver.output, b"550 5.6.11 bare CR or LF in message; lines must end in CRLF (RFC 5321 section 2.3.8)\r\n");
 
@@ -47,10 +44,7 @@ fn no_message_is_smuggled() {
                 bare_newlines: BareNewlinePolicy::Normalise,
                 ..config(SmtpServiceKind::Mx)
             });
-            smuggled
-                .as_bytes()
-                .chunks(size)
-                .for_each(|piece| driver.feed(piece));
+            smuggled.as_bytes().chunks(size).for_each(|piece| driver.feed(piece));
             assert_eq!(driver.mails.len(), 1, "{ending:?}");
             let text = String::from_utf8(driver.mails[0].clone()).unwrap();
             assert!(!text.replace("\r\n", "").contains(['\r', '\n']) && text.ends_with("two\r\n"));
@@ -60,10 +54,7 @@ fn no_message_is_smuggled() {
 
 #[test]
 fn nothing_survives_starttls() {
-    let config = SmtpSessionConfig {
-        starttls: true,
-        ..config(SmtpServiceKind::Mx)
-    };
+    let config = SmtpSessionConfig { starttls: true, ..config(SmtpServiceKind::Mx) };
     let mut driver = Driver::new(config, false);
     driver.feed(b"EHLO c.test\r\n");
     driver.output.clear();
@@ -78,14 +69,8 @@ fn nothing_survives_starttls() {
 #[test]
 fn a_refused_starttls_ends_no_group() {
     // It has no effect, so that a pipelined group (RFC 2920) continues, in one piece as in many.
-    for (starttls, refusal) in [
-        (false, "502 5.5.1 STARTTLS is not available"),
-        (true, "503 *"),
-    ] {
-        let config = SmtpSessionConfig {
-            starttls,
-            ..config(SmtpServiceKind::Mx)
-        };
+    for (starttls, refusal) in [(false, "502 5.5.1 STARTTLS is not available"), (true, "503 *")] {
+        let config = SmtpSessionConfig { starttls, ..config(SmtpServiceKind::Mx) };
         let script = format!(
             "
             S: 220 *
@@ -158,10 +143,7 @@ fn twenty_errors_are_enough() {
     driver.feed(&b"FOO\r\n".repeat(1000));
     assert!(driver.closed);
     let replies = String::from_utf8(driver.output).unwrap();
-    assert_eq!(
-        replies.matches("500 5.5.1").count(),
-        limits::ERRORS_MAX as usize
-    );
+    assert_eq!(replies.matches("500 5.5.1").count(), limits::ERRORS_MAX as usize);
     assert!(replies.ends_with("421 4.7.0 too many errors\r\n"));
 }
 
@@ -171,13 +153,7 @@ fn so_are_a_hundred_refusals_and_idle_commands() {
     driver.feed(b"HELO c.test\r\nMAIL FROM:<>\r\n");
     driver.feed(&b"RCPT TO:<unknown@example.test>\r\n".repeat(1000));
     assert!(driver.closed && driver.events.len() < 200);
-    for command in [
-        "NOOP\r\n",
-        "RSET\r\n",
-        "HELP\r\n",
-        "VRFY u\r\n",
-        "EHLO c.test\r\n",
-    ] {
+    for command in ["NOOP\r\n", "RSET\r\n", "HELP\r\n", "VRFY u\r\n", "EHLO c.test\r\n"] {
         let mut driver = Driver::new(config(SmtpServiceKind::Mx), false);
         driver.feed(command.repeat(1000).as_bytes());
         assert!(driver.closed, "{command}");
@@ -195,13 +171,8 @@ fn empty_chunks_come_to_an_end() {
 
 #[test]
 fn recipients_beyond_the_limit_cost_nobody_the_message() {
-    let mut driver = Driver::new(
-        SmtpSessionConfig {
-            rcpt_max: 10,
-            ..config(SmtpServiceKind::Mx)
-        },
-        false,
-    );
+    let mut driver =
+        Driver::new(SmtpSessionConfig { rcpt_max: 10, ..config(SmtpServiceKind::Mx) }, false);
     driver.feed(b"HELO c.test\r\nMAIL FROM:<>\r\n");
     driver.feed(&b"RCPT TO:<u@example.test>\r\n".repeat(1500));
     driver.feed(b"DATA\r\nx\r\n.\r\n");
@@ -225,19 +196,12 @@ fn an_endless_line_ends_the_session() {
         driver.feed(&[b'x'; 1000]);
     }
     assert!(driver.closed);
-    assert!(
-        driver
-            .output
-            .ends_with(b"500 5.5.2 the line is too long\r\n")
-    );
+    assert!(driver.output.ends_with(b"500 5.5.2 the line is too long\r\n"));
 }
 
 #[test]
 fn a_client_deaf_to_refusals_is_cut_off() {
-    let mut driver = ready(SmtpSessionConfig {
-        size_max: 1000,
-        ..config(SmtpServiceKind::Mx)
-    });
+    let mut driver = ready(SmtpSessionConfig { size_max: 1000, ..config(SmtpServiceKind::Mx) });
     let piece = vec![b'x'; 1 << 20];
     for _ in 0..1000 {
         driver.feed(&piece);
@@ -263,19 +227,13 @@ fn long_text_lines_are_taken_whole() {
 
 #[test]
 fn overlong_authentication_is_refused() {
-    let config = SmtpSessionConfig {
-        mechanisms_plaintext: vec!["PLAIN".into()],
-        ..submission()
-    };
+    let config = SmtpSessionConfig { mechanisms_plaintext: vec!["PLAIN".into()], ..submission() };
     let mut driver = Driver::new(config, false);
     driver.feed(b"EHLO c.test\r\nAUTH PLAIN\r\n");
     driver.output.clear();
     driver.feed(&vec![b'A'; limits::AUTH_LINE_MAX + 1]);
     driver.feed(b"\r\nNOOP\r\n");
-    assert_eq!(
-        driver.output,
-        b"500 5.5.6 the line is too long\r\n250 2.0.0 ok\r\n"
-    );
+    assert_eq!(driver.output, b"500 5.5.6 the line is too long\r\n250 2.0.0 ok\r\n");
 }
 
 /// Commands that a session knows, in any order.

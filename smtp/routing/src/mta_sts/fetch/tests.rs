@@ -50,10 +50,7 @@ async fn fetch(name: &str, is_trusted: bool, answer: String) -> Result<Bytes, Ht
             }
         }
         let request = String::from_utf8(request).unwrap();
-        assert!(
-            request.starts_with("GET /.well-known/mta-sts.txt HTTP/1.1\r\n"),
-            "{request}"
-        );
+        assert!(request.starts_with("GET /.well-known/mta-sts.txt HTTP/1.1\r\n"), "{request}");
         // RFC 9110 §7.2: a port other than 443 is named.
         let host = format!("host: mta-sts.example.test:{port}\r\n");
         assert!(request.contains(&host), "{request}");
@@ -62,9 +59,7 @@ async fn fetch(name: &str, is_trusted: bool, answer: String) -> Result<Bytes, Ht
     };
     let dns = FakeResolver::new();
     dns.add("mta-sts.example.test", RecordData::A([127, 0, 0, 1].into()));
-    let fetcher = HttpsPolicyFetcher::new(Arc::new(dns), Arc::new(roots))
-        .unwrap()
-        .with_port(port);
+    let fetcher = HttpsPolicyFetcher::new(Arc::new(dns), Arc::new(roots)).unwrap().with_port(port);
     let domain = DnsName::parse("example.test").unwrap();
     let (fetched, ()) = tokio::join!(fetcher.fetch(&domain), server);
     fetched
@@ -88,28 +83,20 @@ async fn a_policy_is_fetched() {
 async fn what_is_no_policy() {
     assert_eq!(
         fetch(NAME, true, ok("text/html", POLICY)).await,
-        Err(HttpsError::Failed(
-            "the content type is not text/plain".to_owned()
-        ))
+        Err(HttpsError::Failed("the content type is not text/plain".to_owned()))
     );
     let elsewhere = "HTTP/1.1 301 Moved\r\nLocation: https://a.test/\r\nContent-Length: 0\r\n\r\n";
     let moved = fetch(NAME, true, elsewhere.to_owned()).await;
     assert_eq!(moved, Err(HttpsError::Status(301)));
     let long = ok("text/plain", &"x".repeat(POLICY_BYTES_MAX + 1));
-    assert!(matches!(
-        fetch(NAME, true, long).await,
-        Err(HttpsError::Failed(_))
-    ));
+    assert!(matches!(fetch(NAME, true, long).await, Err(HttpsError::Failed(_))));
 }
 
 #[tokio::test]
 async fn the_certificate_must_be_good_for_the_policys_host() {
     for (name, is_trusted) in [("example.test", true), (NAME, false)] {
         let fetched = fetch(name, is_trusted, ok("text/plain", POLICY)).await;
-        assert!(
-            matches!(fetched, Err(HttpsError::Certificate(_))),
-            "{fetched:?}"
-        );
+        assert!(matches!(fetched, Err(HttpsError::Certificate(_))), "{fetched:?}");
     }
 }
 

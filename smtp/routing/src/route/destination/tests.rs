@@ -29,22 +29,14 @@ async fn find(dns: &FakeResolver, domain: &str) -> Result<MailDestination, MailR
 
 fn names(destination: &MailDestination) -> Vec<&str> {
     let names = destination.hosts.iter().map(|host| host.name.as_ref());
-    names
-        .map(|name| name.map_or("-", DnsName::as_str))
-        .collect()
+    names.map(|name| name.map_or("-", DnsName::as_str)).collect()
 }
 
 #[tokio::test]
 async fn by_preference_and_at_random_among_equals() {
     let dns = FakeResolver::new();
-    for (preference, host) in [
-        (20, "c.test"),
-        (10, "a.test"),
-        (10, "b.test"),
-        (30, "a.test"),
-    ] {
-        dns.add("example.test", mx(preference, host))
-            .add(host, a(1));
+    for (preference, host) in [(20, "c.test"), (10, "a.test"), (10, "b.test"), (30, "a.test")] {
+        dns.add("example.test", mx(preference, host)).add(host, a(1));
     }
     let mut firsts = HashSet::new();
     // The same result 64 times in a row is not chance.
@@ -82,11 +74,7 @@ async fn who_takes_no_mail() {
         ("deaf.test", MailRouteError::NoHost, "5.4.4"),
         ("nowhere.test", MailRouteError::NoDomain, "5.1.2"),
         ("a b", MailRouteError::BadDomain("a b".to_owned()), "5.1.3"),
-        (
-            "[192.0.2.300]",
-            MailRouteError::BadDomain("[192.0.2.300]".to_owned()),
-            "5.1.3",
-        ),
+        ("[192.0.2.300]", MailRouteError::BadDomain("[192.0.2.300]".to_owned()), "5.1.3"),
     ] {
         let error = find(&dns, domain).await.unwrap_err();
         assert_eq!((&error, error.enhanced_status()), (&expected, status));
@@ -97,12 +85,8 @@ async fn who_takes_no_mail() {
 #[tokio::test]
 async fn mx_records_that_name_nobody_are_not_no_mx_records() {
     let dns = FakeResolver::new();
-    dns.add("example.test", mx(10, "gone.test"))
-        .add("example.test", a(1));
-    assert_eq!(
-        find(&dns, "example.test").await,
-        Err(MailRouteError::NoHost)
-    );
+    dns.add("example.test", mx(10, "gone.test")).add("example.test", a(1));
+    assert_eq!(find(&dns, "example.test").await, Err(MailRouteError::NoHost));
 }
 
 #[tokio::test]
@@ -117,17 +101,13 @@ async fn a_host_that_cannot_be_looked_up_now_stays_in_the_list() {
     assert_eq!(names(&found), ["a.test", "b.test"]);
     assert_eq!(found.hosts[0].addresses, Err(LookupError::Timeout));
     dns.fail("b.test", QueryType::A, LookupError::Bogus);
-    assert!(matches!(
-        find(&dns, "example.test").await,
-        Err(MailRouteError::LookupFailed(_))
-    ));
+    assert!(matches!(find(&dns, "example.test").await, Err(MailRouteError::LookupFailed(_))));
 }
 
 #[tokio::test]
 async fn one_address_that_is_forged_makes_the_host_unknown() {
     let dns = FakeResolver::new();
-    dns.add("example.test", a(1))
-        .fail("example.test", QueryType::Aaaa, LookupError::Bogus);
+    dns.add("example.test", a(1)).fail("example.test", QueryType::Aaaa, LookupError::Bogus);
     let unknown = Err(MailRouteError::LookupFailed(LookupError::Bogus));
     assert_eq!(find(&dns, "example.test").await, unknown);
 }
@@ -136,13 +116,10 @@ async fn one_address_that_is_forged_makes_the_host_unknown() {
 async fn the_list_is_cut_where_it_names_this_cluster() {
     let dns = FakeResolver::new();
     for (i, host) in (1..).zip(["a.test", "us.test", "c.test"]) {
-        dns.add("example.test", mx(10 * u16::from(i), host))
-            .add(host, a(i));
+        dns.add("example.test", mx(10 * u16::from(i), host)).add(host, a(i));
     }
-    let settings = MailRouteSettings {
-        own_names: [name("us.test")].into(),
-        ..MailRouteSettings::default()
-    };
+    let settings =
+        MailRouteSettings { own_names: [name("us.test")].into(), ..MailRouteSettings::default() };
     let found = find_destination(&dns, "example.test", None, &settings).await;
     assert_eq!(names(&found.unwrap()), ["a.test"]);
     let only_us = find_destination(&dns, "us.test", None, &settings).await;
@@ -187,10 +164,7 @@ async fn both_families_in_turn_and_not_too_many() {
     let dns = FakeResolver::new();
     for i in 0..40 {
         dns.add("example.test", a(i));
-        dns.add(
-            "example.test",
-            RecordData::Aaaa(format!("2001:db8::{i:x}").parse().unwrap()),
-        );
+        dns.add("example.test", RecordData::Aaaa(format!("2001:db8::{i:x}").parse().unwrap()));
     }
     for i in 0..40 {
         dns.add("many.test", mx(i, &format!("m{i}.test")));
@@ -201,18 +175,10 @@ async fn both_families_in_turn_and_not_too_many() {
     assert_eq!(addresses.len(), ADDRESSES_MAX);
     assert!(addresses.iter().step_by(2).all(IpAddr::is_ipv6));
     assert!(addresses.iter().skip(1).step_by(2).all(IpAddr::is_ipv4));
-    assert_eq!(
-        find(&dns, "many.test").await.unwrap().hosts.len(),
-        HOSTS_MAX
-    );
+    assert_eq!(find(&dns, "many.test").await.unwrap().hosts.len(), HOSTS_MAX);
 
-    let no_v6 = MailRouteSettings {
-        ipv6: false,
-        ..MailRouteSettings::default()
-    };
-    let found = find_destination(&dns, "example.test", None, &no_v6)
-        .await
-        .unwrap();
+    let no_v6 = MailRouteSettings { ipv6: false, ..MailRouteSettings::default() };
+    let found = find_destination(&dns, "example.test", None, &no_v6).await.unwrap();
     let addresses = &found.hosts[0].addresses.as_ref().unwrap().addresses;
     assert!(addresses.iter().all(IpAddr::is_ipv4));
 }
@@ -220,36 +186,21 @@ async fn both_families_in_turn_and_not_too_many() {
 #[tokio::test]
 async fn literals_and_routes() {
     let dns = FakeResolver::new();
-    dns.add("smart.test", a(9))
-        .add("smart.test", mx(10, "mx.test"))
-        .add("mx.test", a(8));
+    dns.add("smart.test", a(9)).add("smart.test", mx(10, "mx.test")).add("mx.test", a(8));
     let settings = MailRouteSettings::default();
-    for (domain, ip) in [
-        ("[192.0.2.1]", "192.0.2.1"),
-        ("[IPv6:2001:db8::1]", "2001:db8::1"),
-    ] {
+    for (domain, ip) in [("[192.0.2.1]", "192.0.2.1"), ("[IPv6:2001:db8::1]", "2001:db8::1")] {
         let found = find(&dns, domain).await.unwrap();
         assert_eq!((names(&found), &found.next_hop), (vec!["-"], &None));
         let addresses = &found.hosts[0].addresses.as_ref().unwrap().addresses;
         assert_eq!(addresses, &[ip.parse::<IpAddr>().unwrap()]);
     }
     for (to, host, is_from_dns) in [
-        (
-            MailRouteTarget::Host(name("smart.test")),
-            "smart.test",
-            false,
-        ),
+        (MailRouteTarget::Host(name("smart.test")), "smart.test", false),
         (MailRouteTarget::Domain(name("smart.test")), "mx.test", true),
         (MailRouteTarget::Address([192, 0, 2, 7].into()), "-", false),
     ] {
-        let route = MailRoute {
-            target: to,
-            port: 587,
-            tls: crate::route::MailRouteTls::ByPolicy,
-        };
-        let found = find_destination(&dns, "example.test", Some(&route), &settings)
-            .await
-            .unwrap();
+        let route = MailRoute { target: to, port: 587, tls: crate::route::MailRouteTls::ByPolicy };
+        let found = find_destination(&dns, "example.test", Some(&route), &settings).await.unwrap();
         assert_eq!((names(&found), found.hosts[0].port), (vec![host], 587));
         assert_eq!(found.is_from_dns, is_from_dns);
     }

@@ -45,25 +45,14 @@ fn outcome(input: &TlsDecisionInput<'_>) -> String {
             format!("{tls}{}", if requiretls { " +requiretls" } else { "" })
         }
         Err(refusal) => {
-            let when = if refusal.is_temporary {
-                "defer"
-            } else {
-                "fail"
-            };
+            let when = if refusal.is_temporary { "defer" } else { "fail" };
             format!("{when} {:?} {}", refusal.reason, refusal.enhanced_status())
         }
     }
 }
 
 fn check(
-    table: &[(
-        DaneStatus,
-        MtaStsStatus,
-        MessageTlsPreference,
-        MailRouteTls,
-        DnssecStatus,
-        &str,
-    )],
+    table: &[(DaneStatus, MtaStsStatus, MessageTlsPreference, MailRouteTls, DnssecStatus, &str)],
 ) {
     let (host, next_hop) = (name("mx.test"), name("example.test"));
     for (dane, sts, message, route, mx, expected) in table {
@@ -88,38 +77,10 @@ fn by_policy() {
     let bogus = || LookupFailed(LookupError::Bogus);
     let waits = "defer DaneLookupFailed(Bogus) 4.7.5";
     check(&[
-        (
-            NotApplicable,
-            NO_POLICY,
-            Unspecified,
-            ByPolicy,
-            Insecure,
-            "opportunistic",
-        ),
-        (
-            NotApplicable,
-            TESTING,
-            Unspecified,
-            ByPolicy,
-            Insecure,
-            "opportunistic",
-        ),
-        (
-            NotApplicable,
-            TESTING_OTHERS,
-            Unspecified,
-            ByPolicy,
-            Insecure,
-            "opportunistic",
-        ),
-        (
-            NotApplicable,
-            ENFORCE,
-            Unspecified,
-            ByPolicy,
-            Insecure,
-            "pkix mx.test",
-        ),
+        (NotApplicable, NO_POLICY, Unspecified, ByPolicy, Insecure, "opportunistic"),
+        (NotApplicable, TESTING, Unspecified, ByPolicy, Insecure, "opportunistic"),
+        (NotApplicable, TESTING_OTHERS, Unspecified, ByPolicy, Insecure, "opportunistic"),
+        (NotApplicable, ENFORCE, Unspecified, ByPolicy, Insecure, "pkix mx.test"),
         (
             NotApplicable,
             ENFORCE_OTHERS,
@@ -137,14 +98,7 @@ fn by_policy() {
             Secure,
             "dane base.test mx.test example.test",
         ),
-        (
-            records(),
-            ENFORCE,
-            Unspecified,
-            ByPolicy,
-            Secure,
-            "dane base.test mx.test example.test",
-        ),
+        (records(), ENFORCE, Unspecified, ByPolicy, Secure, "dane base.test mx.test example.test"),
         (
             records(),
             ENFORCE_OTHERS,
@@ -155,47 +109,12 @@ fn by_policy() {
         ),
         (bogus(), NO_POLICY, Unspecified, ByPolicy, Secure, waits),
         (bogus(), ENFORCE, Unspecified, ByPolicy, Secure, waits),
-        (
-            NoUsableRecords,
-            NO_POLICY,
-            Unspecified,
-            ByPolicy,
-            Secure,
-            "encrypted",
-        ),
-        (
-            NoUsableRecords,
-            TESTING,
-            Unspecified,
-            ByPolicy,
-            Secure,
-            "encrypted",
-        ),
-        (
-            NoUsableRecords,
-            ENFORCE,
-            Unspecified,
-            ByPolicy,
-            Secure,
-            "pkix mx.test",
-        ),
+        (NoUsableRecords, NO_POLICY, Unspecified, ByPolicy, Secure, "encrypted"),
+        (NoUsableRecords, TESTING, Unspecified, ByPolicy, Secure, "encrypted"),
+        (NoUsableRecords, ENFORCE, Unspecified, ByPolicy, Secure, "pkix mx.test"),
         // RFC 8689 §3: the sender prefers delivery.
-        (
-            records(),
-            ENFORCE,
-            NotRequired,
-            ByPolicy,
-            Secure,
-            "opportunistic",
-        ),
-        (
-            bogus(),
-            ENFORCE_OTHERS,
-            NotRequired,
-            ByPolicy,
-            Secure,
-            "opportunistic",
-        ),
+        (records(), ENFORCE, NotRequired, ByPolicy, Secure, "opportunistic"),
+        (bogus(), ENFORCE_OTHERS, NotRequired, ByPolicy, Secure, "opportunistic"),
     ]);
 }
 
@@ -210,30 +129,9 @@ fn by_the_operator() {
     let timeout = || LookupFailed(LookupError::Timeout);
     check(&[
         (records(), ENFORCE, Unspecified, Never, Secure, "never"),
-        (
-            NotApplicable,
-            NO_POLICY,
-            Unspecified,
-            Encrypted,
-            Insecure,
-            "encrypted",
-        ),
-        (
-            NotApplicable,
-            NO_POLICY,
-            NotRequired,
-            Encrypted,
-            Insecure,
-            "encrypted",
-        ),
-        (
-            NotApplicable,
-            ENFORCE,
-            Unspecified,
-            Encrypted,
-            Insecure,
-            "pkix mx.test",
-        ),
+        (NotApplicable, NO_POLICY, Unspecified, Encrypted, Insecure, "encrypted"),
+        (NotApplicable, NO_POLICY, NotRequired, Encrypted, Insecure, "encrypted"),
+        (NotApplicable, ENFORCE, Unspecified, Encrypted, Insecure, "pkix mx.test"),
         (
             records(),
             NO_POLICY,
@@ -242,22 +140,8 @@ fn by_the_operator() {
             Secure,
             "dane base.test mx.test example.test",
         ),
-        (
-            NotApplicable,
-            NO_POLICY,
-            Unspecified,
-            verified(&[]),
-            Insecure,
-            "pkix mx.test",
-        ),
-        (
-            NotApplicable,
-            NO_POLICY,
-            NotRequired,
-            verified(&[]),
-            Insecure,
-            "pkix mx.test",
-        ),
+        (NotApplicable, NO_POLICY, Unspecified, verified(&[]), Insecure, "pkix mx.test"),
+        (NotApplicable, NO_POLICY, NotRequired, verified(&[]), Insecure, "pkix mx.test"),
         (
             records(),
             NO_POLICY,
@@ -266,14 +150,7 @@ fn by_the_operator() {
             Secure,
             "dane base.test mx.test example.test",
         ),
-        (
-            records(),
-            NO_POLICY,
-            Unspecified,
-            verified(&["x.test"]),
-            Secure,
-            "pkix x.test",
-        ),
+        (records(), NO_POLICY, Unspecified, verified(&["x.test"]), Secure, "pkix x.test"),
         (
             timeout(),
             NO_POLICY,
@@ -290,69 +167,18 @@ fn with_requiretls() {
     use DaneStatus::{LookupFailed, NoUsableRecords, NotApplicable};
     use DnssecStatus::{Indeterminate, Insecure, Secure};
     use MailRouteTls::{ByPolicy, Never};
-    let verified = MailRouteTls::Verified {
-        names: vec![name("x.test")],
-    };
+    let verified = MailRouteTls::Verified { names: vec![name("x.test")] };
     let dane = "dane base.test mx.test example.test +requiretls";
     let unproven = "fail HostUnproven 5.7.30";
     check(&[
         (records(), NO_POLICY, Required, ByPolicy, Secure, dane),
-        (
-            NotApplicable,
-            NO_POLICY,
-            Required,
-            ByPolicy,
-            Secure,
-            "pkix mx.test +requiretls",
-        ),
-        (
-            NoUsableRecords,
-            NO_POLICY,
-            Required,
-            ByPolicy,
-            Secure,
-            "pkix mx.test +requiretls",
-        ),
-        (
-            NotApplicable,
-            ENFORCE,
-            Required,
-            ByPolicy,
-            Insecure,
-            "pkix mx.test +requiretls",
-        ),
-        (
-            NotApplicable,
-            TESTING,
-            Required,
-            ByPolicy,
-            Insecure,
-            "pkix mx.test +requiretls",
-        ),
-        (
-            NotApplicable,
-            TESTING_OTHERS,
-            Required,
-            ByPolicy,
-            Insecure,
-            unproven,
-        ),
-        (
-            NotApplicable,
-            NO_POLICY,
-            Required,
-            ByPolicy,
-            Insecure,
-            unproven,
-        ),
-        (
-            NotApplicable,
-            NO_POLICY,
-            Required,
-            ByPolicy,
-            Indeterminate,
-            unproven,
-        ),
+        (NotApplicable, NO_POLICY, Required, ByPolicy, Secure, "pkix mx.test +requiretls"),
+        (NoUsableRecords, NO_POLICY, Required, ByPolicy, Secure, "pkix mx.test +requiretls"),
+        (NotApplicable, ENFORCE, Required, ByPolicy, Insecure, "pkix mx.test +requiretls"),
+        (NotApplicable, TESTING, Required, ByPolicy, Insecure, "pkix mx.test +requiretls"),
+        (NotApplicable, TESTING_OTHERS, Required, ByPolicy, Insecure, unproven),
+        (NotApplicable, NO_POLICY, Required, ByPolicy, Insecure, unproven),
+        (NotApplicable, NO_POLICY, Required, ByPolicy, Indeterminate, unproven),
         (
             LookupFailed(LookupError::Bogus),
             ENFORCE,
@@ -361,22 +187,8 @@ fn with_requiretls() {
             Secure,
             "defer DaneLookupFailed(Bogus) 4.7.5",
         ),
-        (
-            NotApplicable,
-            NO_POLICY,
-            Required,
-            Never,
-            Secure,
-            "fail RouteWithoutTls 5.7.30",
-        ),
-        (
-            NotApplicable,
-            NO_POLICY,
-            Required,
-            verified,
-            Insecure,
-            "pkix x.test +requiretls",
-        ),
+        (NotApplicable, NO_POLICY, Required, Never, Secure, "fail RouteWithoutTls 5.7.30"),
+        (NotApplicable, NO_POLICY, Required, verified, Insecure, "pkix x.test +requiretls"),
     ]);
 }
 
@@ -386,11 +198,7 @@ fn a_host_without_a_name() {
     for (message, route, expected) in [
         (Unspecified, MailRouteTls::ByPolicy, "opportunistic"),
         (Unspecified, verified.clone(), "fail NoName 5.3.5"),
-        (
-            Required,
-            MailRouteTls::ByPolicy,
-            "fail NothingToVerify 5.7.30",
-        ),
+        (Required, MailRouteTls::ByPolicy, "fail NothingToVerify 5.7.30"),
     ] {
         let input = TlsDecisionInput {
             host: None,

@@ -29,9 +29,7 @@ struct Host {
 fn host(name: &str, until: SystemTime) -> Host {
     let mut params = CertificateParams::new(Vec::new()).unwrap();
     params.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
-    params
-        .distinguished_name
-        .push(rcgen::DnType::CommonName, "Test CA");
+    params.distinguished_name.push(rcgen::DnType::CommonName, "Test CA");
     let issuer = CertifiedIssuer::self_signed(params, KeyPair::generate().unwrap()).unwrap();
     let key = KeyPair::generate().unwrap();
     let mut params = CertificateParams::new(vec![name.to_owned()]).unwrap();
@@ -70,12 +68,7 @@ fn record(
         TlsaMatchingType::Sha512 => digest::digest(&digest::SHA512, of).as_ref().to_vec(),
         _ => of.to_vec(),
     };
-    TlsaRecord {
-        usage,
-        selector,
-        matching_type: matching,
-        data: data.into(),
-    }
+    TlsaRecord { usage, selector, matching_type: matching, data: data.into() }
 }
 
 /// Result of a handshake with a host that sends its certificate and, if `with_ca`, its CA's.
@@ -96,9 +89,8 @@ async fn shake(
         .with_cert_resolver(Arc::new(SingleCertAndKey::from(key)));
     let (theirs, ours) = tokio::io::duplex(64 << 10);
     let acceptor = TlsAcceptor::from(Arc::new(server));
-    let config = client_config(requirement, &Arc::new(roots))
-        .unwrap()
-        .expect("TLS is to be spoken");
+    let config =
+        client_config(requirement, &Arc::new(roots)).unwrap().expect("TLS is to be spoken");
     let connector = TlsConnector::from(config);
     let name = ServerName::try_from("mx.test").unwrap();
     let (_, connected) = tokio::join!(acceptor.accept(theirs), connector.connect(name, ours));
@@ -123,11 +115,9 @@ async fn a_key_that_a_record_speaks_of_needs_no_name_and_no_date() {
         (TlsaSelector::Certificate, host.end.as_ref()),
         (TlsaSelector::PublicKey, &host.end_public_key),
     ] {
-        for matching in [
-            TlsaMatchingType::Exact,
-            TlsaMatchingType::Sha256,
-            TlsaMatchingType::Sha512,
-        ] {
+        for matching in
+            [TlsaMatchingType::Exact, TlsaMatchingType::Sha256, TlsaMatchingType::Sha512]
+        {
             let matching_one = record(TlsaUsage::DaneEe, selector, matching, of);
             assert_eq!(shake_dane(&host, false, matching_one.clone()).await, Ok(()));
             let mut wrong = matching_one;
@@ -143,12 +133,7 @@ async fn a_key_that_a_record_speaks_of_needs_no_name_and_no_date() {
 #[tokio::test]
 async fn under_a_ca_that_a_record_speaks_of_names_and_dates_count() {
     let ta = |host: &Host| {
-        record(
-            TlsaUsage::DaneTa,
-            TlsaSelector::Certificate,
-            TlsaMatchingType::Sha256,
-            &host.ca,
-        )
+        record(TlsaUsage::DaneTa, TlsaSelector::Certificate, TlsaMatchingType::Sha256, &host.ca)
     };
     for name in ["mx.test", "example.test", "*.mail.test"] {
         let host = good(name);
@@ -160,33 +145,20 @@ async fn under_a_ca_that_a_record_speaks_of_names_and_dates_count() {
         );
     }
     let other = good("other.test");
-    assert_eq!(
-        shake_dane(&other, true, ta(&other)).await,
-        Err(HostCertificateError::WrongName)
-    );
+    assert_eq!(shake_dane(&other, true, ta(&other)).await, Err(HostCertificateError::WrongName));
     let old = host("mx.test", SystemTime::now() - DAY);
-    assert_eq!(
-        shake_dane(&old, true, ta(&old)).await,
-        Err(HostCertificateError::Expired)
-    );
+    assert_eq!(shake_dane(&old, true, ta(&old)).await, Err(HostCertificateError::Expired));
     // The host sends a CA that did not issue its certificate.
     let (host, mut forged) = (good("mx.test"), good("mx.test"));
     forged.ca = host.ca.clone();
-    assert_eq!(
-        shake_dane(&forged, true, ta(&host)).await,
-        Err(HostCertificateError::DaneMismatch)
-    );
+    assert_eq!(shake_dane(&forged, true, ta(&host)).await, Err(HostCertificateError::DaneMismatch));
 }
 
 #[tokio::test]
 async fn a_ca_that_the_record_holds_need_not_be_shown() {
     let host = good("mx.test");
-    let whole = record(
-        TlsaUsage::DaneTa,
-        TlsaSelector::Certificate,
-        TlsaMatchingType::Exact,
-        &host.ca,
-    );
+    let whole =
+        record(TlsaUsage::DaneTa, TlsaSelector::Certificate, TlsaMatchingType::Exact, &host.ca);
     assert_eq!(shake_dane(&host, false, whole).await, Ok(()));
 }
 
@@ -199,37 +171,22 @@ async fn a_host_key_is_no_ca_and_a_ca_no_host_key() {
         TlsaMatchingType::Sha256,
         &host.end_public_key,
     );
-    assert_eq!(
-        shake_dane(&host, true, key_as_ca).await,
-        Err(HostCertificateError::DaneMismatch)
-    );
-    let ca_as_key = record(
-        TlsaUsage::DaneEe,
-        TlsaSelector::Certificate,
-        TlsaMatchingType::Sha256,
-        &host.ca,
-    );
-    assert_eq!(
-        shake_dane(&host, true, ca_as_key).await,
-        Err(HostCertificateError::DaneMismatch)
-    );
+    assert_eq!(shake_dane(&host, true, key_as_ca).await, Err(HostCertificateError::DaneMismatch));
+    let ca_as_key =
+        record(TlsaUsage::DaneEe, TlsaSelector::Certificate, TlsaMatchingType::Sha256, &host.ca);
+    assert_eq!(shake_dane(&host, true, ca_as_key).await, Err(HostCertificateError::DaneMismatch));
 }
 
 #[tokio::test]
 async fn by_the_systems_cas_names_and_dates_count() {
-    let requirement = TlsRequirement::Pkix {
-        names: vec![DnsName::parse("mx.test").unwrap()],
-    };
+    let requirement = TlsRequirement::Pkix { names: vec![DnsName::parse("mx.test").unwrap()] };
     let trusting = |host: &Host| {
         let mut roots = RootCertStore::empty();
         roots.add(host.ca.clone()).unwrap();
         roots
     };
     let fine = good("mx.test");
-    assert_eq!(
-        shake(&fine, false, &requirement, trusting(&fine)).await,
-        Ok(())
-    );
+    assert_eq!(shake(&fine, false, &requirement, trusting(&fine)).await, Ok(()));
     let nobody = shake(&fine, true, &requirement, RootCertStore::empty()).await;
     assert_eq!(nobody, Err(HostCertificateError::NotTrusted));
     let other = good("example.test");
@@ -246,10 +203,7 @@ async fn by_the_systems_cas_names_and_dates_count() {
 async fn whoever_it_is_is_good_enough_where_nothing_is_known() {
     let host = host("other.test", SystemTime::now() - DAY);
     for requirement in [TlsRequirement::Opportunistic, TlsRequirement::Encrypted] {
-        assert_eq!(
-            shake(&host, false, &requirement, RootCertStore::empty()).await,
-            Ok(())
-        );
+        assert_eq!(shake(&host, false, &requirement, RootCertStore::empty()).await, Ok(()));
     }
     let none = client_config(&TlsRequirement::Never, &Arc::new(RootCertStore::empty()));
     assert!(none.unwrap().is_none());
@@ -276,15 +230,9 @@ async fn version_1_certificate_suffices_unless_a_ca_is_required() {
         (TlsRequirement::Opportunistic, Ok(())),
         (TlsRequirement::Encrypted, Ok(())),
         (need_dane(std::slice::from_ref(&tlsa)), Ok(())),
-        (
-            TlsRequirement::Pkix { names },
-            Err(HostCertificateError::NotTrusted),
-        ),
+        (TlsRequirement::Pkix { names }, Err(HostCertificateError::NotTrusted)),
     ] {
-        assert_eq!(
-            shake(&host, false, &requirement, RootCertStore::empty()).await,
-            expected
-        );
+        assert_eq!(shake(&host, false, &requirement, RootCertStore::empty()).await, expected);
     }
     host.end_key = KeyPair::generate().unwrap().serialize_der();
     assert!(shake_dane(&host, false, tlsa).await.is_err());

@@ -40,9 +40,7 @@ fn meta() -> TlsReportMetadata {
 /// Reads a report as its recipient does.
 fn read(bytes: &[u8]) -> Value {
     let mut json = Vec::new();
-    flate2::read::GzDecoder::new(bytes)
-        .read_to_end(&mut json)
-        .unwrap();
+    flate2::read::GzDecoder::new(bytes).read_to_end(&mut json).unwrap();
     assert!(json.len() <= REPORT_BYTES_MAX);
     serde_json::from_slice(&json).unwrap()
 }
@@ -56,19 +54,13 @@ fn sessions_of_two_front_ends_make_one_report() {
         two.add(session(failure, "mx1.example.test"));
     }
     two.add(session(expired, "mx2.example.test"));
-    let mut plain = session(
-        Some(TlsResultType::StarttlsNotSupported),
-        "mx1.example.test",
-    );
+    let mut plain = session(Some(TlsResultType::StarttlsNotSupported), "mx1.example.test");
     plain.policy = ReportedTlsPolicy::no_policy(name("example.test"));
     two.add(plain);
     one.merge(two);
     let report = TlsAggregateReport::new(&meta(), one.into_policies());
     let file = report.to_file(&meta(), &name("example.test")).unwrap();
-    assert_eq!(
-        file.name,
-        "sender.test!example.test!1704067200!1704153599!1.json.gz"
-    );
+    assert_eq!(file.name, "sender.test!example.test!1704067200!1704153599!1.json.gz");
     let subject = "Report Domain: example.test Submitter: sender.test Report-ID: <1@sender.test>";
     assert_eq!(file.subject, subject);
     let failure = |result: &str, mx: &str, count: u32| {
@@ -101,10 +93,7 @@ fn sessions_of_two_front_ends_make_one_report() {
         }],
     });
     assert_eq!(read(&file.bytes), expected);
-    assert_eq!(
-        serde_json::from_value::<TlsAggregateReport>(expected).unwrap(),
-        report
-    );
+    assert_eq!(serde_json::from_value::<TlsAggregateReport>(expected).unwrap(), report);
 }
 
 #[test]
@@ -112,10 +101,8 @@ fn what_is_told_apart_is_bounded_and_nothing_goes_uncounted() {
     let mut results = DomainTlsResults::default();
     let sessions = 2 * u64::try_from(DETAILS_MAX).unwrap();
     for i in 0..sessions {
-        let mut session = session(
-            Some(TlsResultType::ValidationFailure),
-            &format!("m{i}.example.test"),
-        );
+        let mut session =
+            session(Some(TlsResultType::ValidationFailure), &format!("m{i}.example.test"));
         session.reason = Some("ß".repeat(REASON_BYTES_MAX));
         results.add(session);
     }
@@ -128,16 +115,8 @@ fn what_is_told_apart_is_bounded_and_nothing_goes_uncounted() {
     let counted = &results.policies[0];
     assert_eq!(counted.summary.total_failure_session_count, sessions);
     assert_eq!(counted.failure_details.len(), DETAILS_MAX + 1);
-    let counts = counted
-        .failure_details
-        .iter()
-        .map(|details| details.failed_session_count);
+    let counts = counted.failure_details.iter().map(|details| details.failed_session_count);
     assert_eq!(counts.sum::<u64>(), sessions);
     let report = TlsAggregateReport::new(&meta(), results.into_policies());
-    read(
-        &report
-            .to_file(&meta(), &name("example.test"))
-            .unwrap()
-            .bytes,
-    );
+    read(&report.to_file(&meta(), &name("example.test")).unwrap().bytes);
 }

@@ -34,10 +34,7 @@ struct Site {
 }
 
 fn at_old(login: Option<&str>) -> ExternalHome {
-    ExternalHome {
-        backend: "old".to_owned(),
-        login: login.map(str::to_owned),
-    }
+    ExternalHome { backend: "old".to_owned(), login: login.map(str::to_owned) }
 }
 
 fn backend(world: &World, protocol: DeliveryProtocol) -> Backend {
@@ -45,17 +42,10 @@ fn backend(world: &World, protocol: DeliveryProtocol) -> Backend {
         DeliveryProtocol::BackupMx => "remote.test",
         _ => "127.0.0.1",
     };
-    let endpoint = BackendEndpoint {
-        host: host.to_owned(),
-        port: world.port,
-        tls: BackendTls::Plaintext,
-    };
+    let endpoint =
+        BackendEndpoint { host: host.to_owned(), port: world.port, tls: BackendTls::Plaintext };
     Backend {
-        delivery: Some(BackendDelivery {
-            protocol,
-            endpoint,
-            verify_recipients: true,
-        }),
+        delivery: Some(BackendDelivery { protocol, endpoint, verify_recipients: true }),
         ..Backend::new("old")
     }
 }
@@ -70,10 +60,7 @@ fn saying(says: &[(&'static str, &'static str)]) -> Manners {
 
 /// Envelope of a message that a remote client sent.
 fn inbound(is_junk: bool) -> QueuedEnvelope {
-    let provenance = MessageProvenance {
-        is_junk,
-        ..MessageProvenance::default()
-    };
+    let provenance = MessageProvenance { is_junk, ..MessageProvenance::default() };
     QueuedEnvelope {
         reverse_path: mailrook_types::ReversePath::Address(address("far@remote.test")),
         prefix: b"Received: from a.test ([IPv6:2001:db8::7])\r\n\tby mx.example.test\r\n".to_vec(),
@@ -87,9 +74,7 @@ impl World {
     fn lines(&self, starts: &[&str]) -> Vec<String> {
         let heard = self.heard.lock();
         let lines = heard.iter().map(|line| line[2..].to_owned());
-        lines
-            .filter(|line| starts.iter().any(|start| line.starts_with(start)))
-            .collect()
+        lines.filter(|line| starts.iter().any(|start| line.starts_with(start))).collect()
     }
 }
 
@@ -104,10 +89,7 @@ impl Site {
         };
         for command in [
             MetaCommand::AddDomain(domain("example.test")),
-            MetaCommand::PutBackend {
-                backend: Box::new(backend),
-                epoch_before: 0,
-            },
+            MetaCommand::PutBackend { backend: Box::new(backend), epoch_before: 0 },
             MetaCommand::AddAccount(account("bob@example.test")),
             MetaCommand::AddAccountWithHome {
                 account: account("alice@example.test"),
@@ -133,11 +115,7 @@ impl Site {
             .with_forwarding(shared(), srs)
             .with_sieve(forwarding::sieve(&store))
             .with_backends(backends.clone());
-        Site {
-            connection: local.open(&domain("example.test")).await.unwrap(),
-            store,
-            backends,
-        }
+        Site { connection: local.open(&domain("example.test")).await.unwrap(), store, backends }
     }
 
     async fn send(&mut self, envelope: QueuedEnvelope, text: &str, to: &[&str]) -> String {
@@ -168,9 +146,7 @@ impl Site {
 }
 
 async fn move_alice(store: &MemoryCluster, home: AccountHome) {
-    let alice = store
-        .account_by_address(&address("alice@example.test"))
-        .await;
+    let alice = store.account_by_address(&address("alice@example.test")).await;
     let alice = alice.unwrap().unwrap();
     let set_home = meta_command::set_home(alice.id, alice.home_epoch, home);
     store.write(set_home).await.unwrap().unwrap();
@@ -182,13 +158,7 @@ async fn copy_by_id_reaches_the_back_end_after_a_rename() {
     world.host(1, saying(&[])).await;
     let mut site = Site::new(&world, backend(&world, DeliveryProtocol::Lmtp)).await;
     let alice = address("alice@example.test");
-    let account = site
-        .store
-        .account_by_address(&alice)
-        .await
-        .unwrap()
-        .unwrap()
-        .id;
+    let account = site.store.account_by_address(&alice).await.unwrap().unwrap().id;
     for filing in [None, Some(DirectFiling::default())] {
         // By address, this would be an unknown user of the back end.
         let mut attempt = errand_of(inbound(false), TEXT.as_bytes(), &["old@example.test"]).await;
@@ -206,11 +176,7 @@ async fn lmtp_gets_login_names_the_original_sender_and_the_client_address() {
     let replies = (".", "250 2.0.0 ok\r\n452 4.2.2 full");
     world.host(1, saying(&[replies])).await;
     let mut site = Site::new(&world, backend(&world, DeliveryProtocol::Lmtp)).await;
-    let to = [
-        "alice+shop@example.test",
-        "bob@example.test",
-        "carol@example.test",
-    ];
+    let to = ["alice+shop@example.test", "bob@example.test", "carol@example.test"];
     assert_eq!(
         site.send(inbound(false), TEXT, &to).await,
         format!("{DELIVERED}, delivered by nobody, deferred: 127.0.0.1 said: 452 4.2.2 full")
@@ -238,10 +204,7 @@ async fn smtp_gets_addresses_and_no_client_address() {
     let mut site = Site::new(&world, backend(&world, DeliveryProtocol::Smtp)).await;
     let sent = site.send(inbound(true), TEXT, &["alice+Junk@example.test"]);
     assert_eq!(sent.await, DELIVERED);
-    assert_eq!(
-        world.lines(&["XCLIENT", "RCPT"]),
-        ["RCPT TO:<alice@example.test>"]
-    );
+    assert_eq!(world.lines(&["XCLIENT", "RCPT"]), ["RCPT TO:<alice@example.test>"]);
 }
 
 #[tokio::test]
@@ -258,9 +221,7 @@ async fn relay_denial_defers_mail_and_is_reported_until_a_recipient_is_accepted(
     let mut site = Site::new(&world, backend(&world, DeliveryProtocol::Smtp)).await;
     let denied = |site: &Site| -> Vec<String> {
         let denials = site.backends.relay_denials().into_iter();
-        denials
-            .map(|it| format!("{} {}: {}", it.backend, it.domain, it.reply))
-            .collect()
+        denials.map(|it| format!("{} {}: {}", it.backend, it.domain, it.reply)).collect()
     };
     assert_eq!(site.verify("nobody@example.test").await, "rejected");
     assert!(denied(&site).is_empty());
@@ -272,10 +233,7 @@ async fn relay_denial_defers_mail_and_is_reported_until_a_recipient_is_accepted(
     let to = ["carol@example.test"];
     let result = site.send(envelope(), TEXT, &to).await;
     assert!(result.starts_with("deferred"), "{result}");
-    assert_eq!(
-        denied(&site),
-        ["old example.test: 554 5.7.1 Relay access denied"]
-    );
+    assert_eq!(denied(&site), ["old example.test: 554 5.7.1 Relay access denied"]);
     assert_eq!(site.send(envelope(), TEXT, &to).await, DELIVERED);
     assert!(denied(&site).is_empty());
 }
@@ -291,38 +249,22 @@ async fn proxy_header_precedes_the_session() {
     let mut site = Site::new(&world, backend).await;
     let read = async {
         let (mut stream, _) = listener.accept().await.unwrap();
-        mailrook_net::proxy_protocol::read_header(&mut stream)
-            .await
-            .unwrap()
+        mailrook_net::proxy_protocol::read_header(&mut stream).await.unwrap()
     };
-    let (_, header) = tokio::join!(
-        site.send(inbound(false), TEXT, &["carol@example.test"]),
-        read
-    );
-    assert!(
-        format!("{header:?}").contains("[2001:db8::7]"),
-        "{header:?}"
-    );
+    let (_, header) = tokio::join!(site.send(inbound(false), TEXT, &["carol@example.test"]), read);
+    assert!(format!("{header:?}").contains("[2001:db8::7]"), "{header:?}");
 }
 
 #[tokio::test]
 async fn connection_is_reused_and_replaced_when_the_server_has_closed_it() {
     let mut world = World::new().await;
     let mail = ("MAIL", "250 ok");
-    world
-        .host(1, saying(&[mail, mail, ("MAIL", "hang up")]))
-        .await;
+    world.host(1, saying(&[mail, mail, ("MAIL", "hang up")])).await;
     let mut site = Site::new(&world, backend(&world, DeliveryProtocol::Lmtp)).await;
     for _ in 0..3 {
-        assert_eq!(
-            site.send(envelope(), TEXT, &["carol@example.test"]).await,
-            DELIVERED
-        );
+        assert_eq!(site.send(envelope(), TEXT, &["carol@example.test"]).await, DELIVERED);
     }
-    assert_eq!(
-        world.lines(&["hello", "."]),
-        ["hello", ".", ".", "hello", "."]
-    );
+    assert_eq!(world.lines(&["hello", "."]), ["hello", ".", ".", "hello", "."]);
 }
 
 #[tokio::test]
@@ -330,11 +272,7 @@ async fn tls_is_required_and_verified() {
     for (tls, name, expected) in [
         (BackendTls::StartTls, Some("old.test"), DELIVERED),
         (BackendTls::Implicit, Some("old.test"), DELIVERED),
-        (
-            BackendTls::StartTls,
-            Some("other.test"),
-            "deferred: 127.0.0.1: TLS failed",
-        ),
+        (BackendTls::StartTls, Some("other.test"), "deferred: 127.0.0.1: TLS failed"),
         (BackendTls::StartTls, None, "deferred: "),
     ] {
         let mut world = World::new().await;
@@ -360,10 +298,7 @@ async fn queued_mail_follows_a_change_of_home() {
     let mut site = Site::new(&world, backend(&world, DeliveryProtocol::Lmtp)).await;
     let to = ["alice@example.test"];
     let result = site.send(inbound(true), TEXT, &to).await;
-    assert!(
-        result.starts_with("deferred: 127.0.0.1: no connection"),
-        "{result}"
-    );
+    assert!(result.starts_with("deferred: 127.0.0.1: no connection"), "{result}");
 
     let store = site.store.clone();
     move_alice(&store, AccountHome::Switching(at_old(None))).await;
@@ -393,11 +328,7 @@ async fn group_members_at_a_back_end_are_requeued_once_without_srs() {
         let sent = site.send(redirect.clone(), TEXT, &["team@example.test"]);
         assert_eq!(sent.await, "delivered by nobody");
     }
-    let (jobs, _) = site
-        .store
-        .list_jobs(ShardId(1), None, None, 10)
-        .await
-        .unwrap();
+    let (jobs, _) = site.store.list_jobs(ShardId(1), None, None, 10).await.unwrap();
     let [job] = &jobs[..] else { panic!("{jobs:?}") };
     assert_eq!(job.recipients[0].address, address("alice@example.test"));
     assert_eq!(job.reverse_path, redirect.reverse_path);
@@ -410,24 +341,12 @@ async fn mail_that_came_back_is_sent_singly_and_never_twice_to_one_user() {
     world.host(1, saying(&[])).await;
     let mut site = Site::new(&world, backend(&world, DeliveryProtocol::Smtp)).await;
     let text = format!("X-Mailrook-Routed-To: Carol@example.test\r\n{TEXT}");
-    let to = [
-        "carol@example.test",
-        "dave@example.test",
-        "erin@example.test",
-    ];
+    let to = ["carol@example.test", "dave@example.test", "erin@example.test"];
     let result = site.send(envelope(), &text, &to).await;
-    assert!(
-        result.starts_with("refused: mail loop detected"),
-        "{result}"
-    );
-    assert!(
-        result.ends_with(&format!("(5.4.6), {DELIVERED}, {DELIVERED}")),
-        "{result}"
-    );
-    let named = [
-        "X-Mailrook-Routed-To: dave@example.test",
-        "X-Mailrook-Routed-To: erin@example.test",
-    ];
+    assert!(result.starts_with("refused: mail loop detected"), "{result}");
+    assert!(result.ends_with(&format!("(5.4.6), {DELIVERED}, {DELIVERED}")), "{result}");
+    let named =
+        ["X-Mailrook-Routed-To: dave@example.test", "X-Mailrook-Routed-To: erin@example.test"];
     assert_eq!(world.lines(&named), named);
 }
 
@@ -454,11 +373,7 @@ async fn verification_rejects_only_unknown_users_and_is_cached() {
         ("bob", "accepted"),
         ("team", "accepted"),
     ] {
-        assert_eq!(
-            site.verify(&format!("{user}@example.test")).await,
-            expected,
-            "{user}"
-        );
+        assert_eq!(site.verify(&format!("{user}@example.test")).await, expected, "{user}");
     }
     assert_eq!(world.lines(&["MAIL", "DATA"]), ["MAIL FROM:<>"; 6]);
 }
@@ -479,22 +394,10 @@ async fn known_users_are_accepted_while_the_back_end_is_down() {
 async fn backup_mx_never_sends_to_itself_or_a_worse_host() {
     // The name by which the cluster knows itself, the hosts that are up, and the outcome.
     for (own, up, expected) in [
-        (
-            "mx2.remote.test",
-            &[1, 2, 3][..],
-            "delivered by mx1.remote.test",
-        ),
+        ("mx2.remote.test", &[1, 2, 3][..], "delivered by mx1.remote.test"),
         ("mx3.remote.test", &[2, 3], "delivered by mx2.remote.test"),
-        (
-            "mx2.remote.test",
-            &[2, 3],
-            "deferred: mx1.remote.test: no connection",
-        ),
-        (
-            "unlisted.test",
-            &[2, 3],
-            "deferred: mx1.remote.test: no connection",
-        ),
+        ("mx2.remote.test", &[2, 3], "deferred: mx1.remote.test: no connection"),
+        ("unlisted.test", &[2, 3], "deferred: mx1.remote.test: no connection"),
         ("mx1.remote.test", &[1, 2, 3], "deferred: remote.test: "),
     ] {
         let mut world = World::new().await;
@@ -503,9 +406,7 @@ async fn backup_mx_never_sends_to_itself_or_a_worse_host() {
             world.host(*number, saying(&[])).await;
         }
         let mut site = Site::new(&world, backend(&world, DeliveryProtocol::BackupMx)).await;
-        let result = site
-            .send(inbound(false), TEXT, &["carol@example.test"])
-            .await;
+        let result = site.send(inbound(false), TEXT, &["carol@example.test"]).await;
         assert!(result.starts_with(expected), "{own}: {result}");
         let connections = usize::from(expected.starts_with("delivered"));
         assert_eq!(world.lines(&["hello"]).len(), connections, "{own}");
@@ -524,19 +425,13 @@ async fn lmtp_socket_gets_spam_with_its_subaddress() {
     let mut site = Site::new(&world, tickets).await;
     let to = ["alice+55@example.test"];
     let sent = site.send(inbound(true), TEXT, &to).await;
-    assert!(
-        sent.starts_with("deferred") && sent.contains("the socket"),
-        "{sent}"
-    );
+    assert!(sent.starts_with("deferred") && sent.contains("the socket"), "{sent}");
 
     let listener = tokio::net::UnixListener::bind(&path).unwrap();
     tokio::spawn(async move {
         let (mut client, _) = listener.accept().await.unwrap();
-        let mut host = TcpSocket::new_v4()
-            .unwrap()
-            .connect(([127, 0, 0, 1], port).into())
-            .await
-            .unwrap();
+        let mut host =
+            TcpSocket::new_v4().unwrap().connect(([127, 0, 0, 1], port).into()).await.unwrap();
         let _ = tokio::io::copy_bidirectional(&mut client, &mut host).await;
     });
     let sent = site.send(inbound(true), TEXT, &to).await;
@@ -547,11 +442,7 @@ async fn lmtp_socket_gets_spam_with_its_subaddress() {
 #[tokio::test]
 async fn spam_reaches_a_back_end_with_one_spam_flag() {
     let flagged = format!("X-Spam-Flag: YES\r\n{TEXT}");
-    for (is_junk, text, flags) in [
-        (false, TEXT, 0),
-        (true, TEXT, 1),
-        (true, flagged.as_str(), 1),
-    ] {
+    for (is_junk, text, flags) in [(false, TEXT, 0), (true, TEXT, 1), (true, flagged.as_str(), 1)] {
         let mut world = World::new().await;
         world.host(1, saying(&[])).await;
         let mut site = Site::new(&world, backend(&world, DeliveryProtocol::Lmtp)).await;

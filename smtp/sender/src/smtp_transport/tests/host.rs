@@ -56,10 +56,7 @@ impl Certificate {
         let public_key = key.subject_public_key_info();
         Certificate {
             config: Arc::new(config),
-            public_key: public_key
-                .iter()
-                .map(|byte| format!("{byte:02x}"))
-                .collect(),
+            public_key: public_key.iter().map(|byte| format!("{byte:02x}")).collect(),
         }
     }
 }
@@ -134,9 +131,7 @@ impl Session {
                         return;
                     }
                     if line.starts_with("X-Mailrook") || line.starts_with("X-Spam-Flag") {
-                        self.heard
-                            .lock()
-                            .push(format!("{} {}", self.number, line.trim_end()));
+                        self.heard.lock().push(format!("{} {}", self.number, line.trim_end()));
                     }
                 }
                 line.clear();

@@ -5,10 +5,7 @@ use mailrook_test_dns::SimulatedDnsFault;
 use super::*;
 
 fn says(says: &[(&'static str, &'static str)]) -> Manners {
-    Manners {
-        says: says.to_vec(),
-        ..Manners::default()
-    }
+    Manners { says: says.to_vec(), ..Manners::default() }
 }
 
 #[tokio::test]
@@ -30,10 +27,7 @@ async fn what_a_host_said_is_told() {
     );
     let busy = ("hello", "421 4.3.2 come again");
     world.host(2, says(&[busy])).await;
-    assert_eq!(
-        world.send("x\r\n").await,
-        "later: mx2.remote.test said: 421 4.3.2 come again"
-    );
+    assert_eq!(world.send("x\r\n").await, "later: mx2.remote.test said: 421 4.3.2 come again");
 }
 
 #[tokio::test]
@@ -53,11 +47,9 @@ async fn domains_without_hosts() {
     };
     with_port(&mut world, 25);
     let transport = world.courier();
-    for (name, expected) in [
-        ("null.test", "5.1.10"),
-        ("nothing.test", "5.1.2"),
-        ("own.test", "5.4.6"),
-    ] {
+    for (name, expected) in
+        [("null.test", "5.1.10"), ("nothing.test", "5.1.2"), ("own.test", "5.4.6")]
+    {
         match transport.open(&domain(name)).await {
             Err(UnreachableDestination::Permanent(told)) => {
                 assert_eq!(told.status, expected, "{told}")
@@ -68,11 +60,7 @@ async fn domains_without_hosts() {
     }
     with_port(&mut world, port);
     world.host(1, Manners::default()).await;
-    let mut connection = world
-        .courier()
-        .open(&domain("implicit.test"))
-        .await
-        .unwrap();
+    let mut connection = world.courier().open(&domain("implicit.test")).await.unwrap();
     let sent = send(&mut connection, "x\r\n", TransportRequirements::default()).await;
     assert_eq!(sent, "delivered by implicit.test");
 }
@@ -81,16 +69,10 @@ async fn domains_without_hosts() {
 async fn a_route_that_leads_nowhere_sends_no_mail_back() {
     let mut world = World::new().await;
     let typo = DnsName::parse("smtp.nothing.test").unwrap();
-    for to in [
-        MailRouteTarget::Host(typo.clone()),
-        MailRouteTarget::Domain(typo),
-    ] {
+    for to in [MailRouteTarget::Host(typo.clone()), MailRouteTarget::Domain(typo)] {
         world.settings.routes.default.as_mut().unwrap().route.target = to;
         let sent = world.send("x\r\n").await;
-        assert!(
-            sent.starts_with("later: ") && sent.ends_with("(4.3.5)"),
-            "{sent}"
-        );
+        assert!(sent.starts_with("later: ") && sent.ends_with("(4.3.5)"), "{sent}");
     }
 }
 
@@ -114,19 +96,13 @@ async fn a_message_that_is_put_off_is_shown_to_one_more_host() {
         world.host(number, says(&later)).await;
     }
     world.host(3, Manners::default()).await;
-    assert_eq!(
-        world.send("x\r\n").await,
-        "deferred: mx2.remote.test said: 451 4.7.1 greylisted"
-    );
+    assert_eq!(world.send("x\r\n").await, "deferred: mx2.remote.test said: 451 4.7.1 greylisted");
     assert_eq!(world.heard(&["MAIL"]), ["1 MAIL", "2 MAIL"]);
     // A permanent refusal is final.
     let mut world = World::new().await;
     world.host(1, says(&[("RCPT", "550 5.1.1 nobody")])).await;
     world.host(2, Manners::default()).await;
-    assert_eq!(
-        world.send("x\r\n").await,
-        "refused: mx1.remote.test said: 550 5.1.1 nobody"
-    );
+    assert_eq!(world.send("x\r\n").await, "refused: mx1.remote.test said: 550 5.1.1 nobody");
     assert_eq!(world.heard(&["MAIL"]), ["1 MAIL"]);
 }
 
@@ -140,10 +116,7 @@ async fn what_a_host_may_have_no_other_gets() {
         let sent = world.send("x\r\n").await;
         match verdict {
             "hang up" => {
-                assert!(
-                    sent.contains("the message may have been delivered"),
-                    "{sent}"
-                );
+                assert!(sent.contains("the message may have been delivered"), "{sent}");
                 assert_eq!(world.heard(&["."]), ["1 ."]);
             }
             // This reply means that it does not have it.
@@ -155,19 +128,14 @@ async fn what_a_host_may_have_no_other_gets() {
 #[tokio::test]
 async fn a_host_that_goes_down_amid_is_left_for_the_next() {
     let mut world = World::new().await;
-    world
-        .host(1, says(&[("MAIL", "421 4.3.2 going down")]))
-        .await;
+    world.host(1, says(&[("MAIL", "421 4.3.2 going down")])).await;
     world.host(2, Manners::default()).await;
     let mut connection = world.way().await.unwrap();
     for _ in 0..2 {
         let sent = send(&mut connection, "x\r\n", TransportRequirements::default()).await;
         assert_eq!(sent, "delivered by mx2.remote.test");
     }
-    assert_eq!(
-        world.heard(&["EHLO", "."]),
-        ["1 EHLO", "2 EHLO", "2 .", "2 ."]
-    );
+    assert_eq!(world.heard(&["EHLO", "."]), ["1 EHLO", "2 EHLO", "2 .", "2 ."]);
     connection.close().await;
     assert_eq!(world.heard(&["QUIT"]), ["2 QUIT"]);
 }
@@ -175,19 +143,14 @@ async fn a_host_that_goes_down_amid_is_left_for_the_next() {
 #[tokio::test]
 async fn a_connection_that_was_closed_between_messages_is_made_anew() {
     let mut world = World::new().await;
-    world
-        .host(1, says(&[("MAIL", "250 ok"), ("MAIL", "hang up")]))
-        .await;
+    world.host(1, says(&[("MAIL", "250 ok"), ("MAIL", "hang up")])).await;
     let mut connection = world.way().await.unwrap();
     for _ in 0..2 {
         let sent = send(&mut connection, "x\r\n", TransportRequirements::default()).await;
         assert_eq!(sent, "delivered by mx1.remote.test");
         assert!(connection.is_open());
     }
-    assert_eq!(
-        world.heard(&["EHLO", "."]),
-        ["1 EHLO", "1 .", "1 EHLO", "1 ."]
-    );
+    assert_eq!(world.heard(&["EHLO", "."]), ["1 EHLO", "1 .", "1 EHLO", "1 ."]);
 }
 
 /// Limits the cost of a domain with many hosts that accept no mail.
@@ -196,9 +159,7 @@ async fn not_every_host_is_tried() {
     let mut world = World::new().await;
     for number in 1..=12 {
         let name = format!("mx{number}.many.test");
-        world.dns.add_records(&format!(
-            "many.test MX {number} {name}\n{name} A 127.0.0.{number}"
-        ));
+        world.dns.add_records(&format!("many.test MX {number} {name}\n{name} A 127.0.0.{number}"));
         let refuses = says(&[("hello", "554 5.7.1 not you")]);
         world.host(number, refuses).await;
     }

@@ -75,11 +75,7 @@ impl World {
         let ca = CertifiedIssuer::self_signed(params, KeyPair::generate().unwrap()).unwrap();
         let mut settings = SmtpTransportSettings::new(domain("mx.example.test"));
         settings.routes.default = Some(SmtpRoute {
-            route: MailRoute {
-                target: MailRouteTarget::Dns,
-                port,
-                tls: MailRouteTls::ByPolicy,
-            },
+            route: MailRoute { target: MailRouteTarget::Dns, port, tls: MailRouteTls::ByPolicy },
             implicit_tls: false,
             login: None,
         });
@@ -101,8 +97,7 @@ impl World {
         let listener = TcpListener::bind((std::net::Ipv4Addr::new(127, 0, 0, number), self.port));
         let listener = listener.await.unwrap();
         let heard = Arc::clone(&self.heard);
-        self.hosts
-            .spawn(host::serve(number, listener, manners, heard));
+        self.hosts.spawn(host::serve(number, listener, manners, heard));
     }
 
     /// Certificate for the host with this number, or for another name.
@@ -168,10 +163,7 @@ async fn send(
 fn words(results: &AttemptResults) -> String {
     let word = |outcome: &DeliveryResult| match outcome {
         DeliveryResult::Delivered { status, .. } => {
-            format!(
-                "delivered by {}",
-                status.remote.as_deref().unwrap_or("nobody")
-            )
+            format!("delivered by {}", status.remote.as_deref().unwrap_or("nobody"))
         }
         DeliveryResult::Refused(status) => format!("refused: {status}"),
         DeliveryResult::Deferred(status) => format!("deferred: {status}"),

@@ -57,10 +57,7 @@ async fn results_are_written_for_domains_that_ask_for_them() {
     };
     assert_eq!(of_policy.policy.policy_type, TlsPolicyType::Sts);
     let summary = of_policy.summary;
-    let counts = (
-        summary.total_successful_session_count,
-        summary.total_failure_session_count,
-    );
+    let counts = (summary.total_successful_session_count, summary.total_failure_session_count);
     assert_eq!(counts, (0, 2));
     let details = &of_policy.failure_details[0];
     assert_eq!(details.result_type, TlsResultType::CertificateHostMismatch);
@@ -75,9 +72,7 @@ async fn what_could_not_be_written_is_written_later() {
     let reports = Arc::new(TlsReportCollector::new(resolver, StoreClientId(7)));
     world.reports = Some(Arc::clone(&reports));
     world.host(1, Manners::default()).await;
-    world
-        .dns
-        .add_records("_smtp._tls.remote.test TXT v=TLSRPTv1; rua=mailto:tls@remote.test");
+    world.dns.add_records("_smtp._tls.remote.test TXT v=TLSRPTv1; rua=mailto:tls@remote.test");
     world.way().await.unwrap().close().await;
     let store = MemoryCluster::new();
     store.set_reachable(false);

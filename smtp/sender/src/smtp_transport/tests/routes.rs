@@ -12,10 +12,7 @@ use crate::{
 };
 
 fn says(says: &[(&'static str, &'static str)]) -> Manners {
-    Manners {
-        says: says.to_vec(),
-        ..Manners::default()
-    }
+    Manners { says: says.to_vec(), ..Manners::default() }
 }
 
 fn start(world: &World, rig: &Rig, routes: &[&str]) -> (QueueRunner, Arc<TrafficShaper>) {
@@ -24,17 +21,9 @@ fn start(world: &World, rig: &Rig, routes: &[&str]) -> (QueueRunner, Arc<Traffic
     let mut settings = testing::settings();
     settings.outgoing.route = testing::routes(routes);
     settings.shaper = Some(Arc::clone(&shaper));
-    settings.sender_policies = Some(SenderPolicies::new(
-        store.clone(),
-        store.clone(),
-        store.clone(),
-    ));
-    let runner = QueueRunner::start(
-        store,
-        Arc::new(world.courier()),
-        StoreClientId(100),
-        settings,
-    );
+    settings.sender_policies =
+        Some(SenderPolicies::new(store.clone(), store.clone(), store.clone()));
+    let runner = QueueRunner::start(store, Arc::new(world.courier()), StoreClientId(100), settings);
     (runner, shaper)
 }
 
@@ -52,34 +41,22 @@ async fn attempt(rig: &Rig, to: &[&str]) -> u64 {
 #[tokio::test]
 async fn throttling_pauses_all_domains_of_a_provider_but_a_full_mailbox_does_not() {
     let (mut world, rig) = (World::new().await, Rig::new());
-    world
-        .dns
-        .add_records("hosted.test MX 10 mx2.remote.test\nelse.test A 127.0.0.2");
-    world
-        .host(1, says(&[(".", "421 4.7.28 unusual rate")]))
-        .await;
+    world.dns.add_records("hosted.test MX 10 mx2.remote.test\nelse.test A 127.0.0.2");
+    world.host(1, says(&[(".", "421 4.7.28 unusual rate")])).await;
     world.host(2, says(&[("RCPT", "452 4.2.2 full")])).await;
     let (_runner, shaper) = start(&world, &rig, &[]);
     assert_eq!(attempt(&rig, &["full@hosted.test"]).await, 1);
     assert!(shaper.paused().is_empty());
     assert_eq!(attempt(&rig, &["a@remote.test"]).await, 2);
     assert_eq!(shaper.paused()[0].name, "remote.test");
-    assert_eq!(
-        attempt(&rig, &["b@remote.test", "c@hosted.test", "d@else.test"]).await,
-        4
-    );
+    assert_eq!(attempt(&rig, &["b@remote.test", "c@hosted.test", "d@else.test"]).await, 4);
     assert_eq!(world.heard(&["."]), ["1 .", "2 ."]);
 }
 
 #[tokio::test]
 async fn spent_session_is_replaced() {
     let mut world = World::new().await;
-    world
-        .host(
-            1,
-            says(&[("MAIL", "250 ok"), ("MAIL", "451 4.7.1 too many messages")]),
-        )
-        .await;
+    world.host(1, says(&[("MAIL", "250 ok"), ("MAIL", "451 4.7.1 too many messages")])).await;
     let mut connection = world.way().await.unwrap();
     for _ in 0..2 {
         let sent = send(&mut connection, "x\r\n", TransportRequirements::default()).await;
@@ -96,10 +73,7 @@ async fn sender_route_sets_source_helo_concurrency_and_session_length() {
     let route = "sender = 'example.test'\nsource_addresses = ['127.0.0.9']\nhelo = 'own.test'\n\
                  connections = 1\nmessages_per_session = 1";
     let _node = start(&world, &rig, &[route]);
-    assert_eq!(
-        attempt(&rig, &["a@remote.test", "b@remote.test", "c@hosted.test"]).await,
-        0
-    );
+    assert_eq!(attempt(&rig, &["a@remote.test", "b@remote.test", "c@hosted.test"]).await, 0);
     assert_eq!(
         world.heard(&["from 127.0.0.9", "EHLO own.test", "."]),
         ["1 from 127.0.0.9", "1 EHLO own.test", "1 ."].repeat(3)
@@ -137,11 +111,7 @@ async fn expired_mail_waits_for_the_turn_of_its_last_attempt() {
 async fn next_hop_backs_off_although_routes_depend_on_the_sender() {
     let (mut world, rig) = (World::new().await, Rig::new());
     world.host(1, says(&[("hello", "421 4.3.2 down")])).await;
-    let (runner, _) = start(
-        &world,
-        &rig,
-        &["sender = 'other.test'\nhelo = 'other.test'"],
-    );
+    let (runner, _) = start(&world, &rig, &["sender = 'other.test'\nhelo = 'other.test'"]);
     assert_eq!(attempt(&rig, &["a@remote.test"]).await, 1);
     assert_eq!(attempt(&rig, &["b@remote.test"]).await, 2);
     assert_eq!(world.heard(&["hello"]).len(), 1);
@@ -157,17 +127,12 @@ async fn mta_sts_policy_reaches_a_node_that_sees_no_record() {
         let dns = Arc::new(mailrook_test_dns::FakeResolver::new());
         if has_record {
             let text = b"v=STSv1; id=1;".to_vec();
-            dns.add(
-                "_mta-sts.remote.test",
-                mailrook_dns::resolve::RecordData::Txt(text.into()),
-            );
+            dns.add("_mta-sts.remote.test", mailrook_dns::resolve::RecordData::Txt(text.into()));
         }
         let web = Published("version: STSv1\nmode: enforce\nmx: mx.test\nmax_age: 86400\n");
         let table = MtaStsPolicyTable(Arc::new(rig.store.connect_process()));
         let node = MtaStsPolicyCache::new(dns, Arc::new(web)).with_store(Arc::new(table));
-        let found = node
-            .look_up_policy(&DnsName::parse("remote.test").unwrap())
-            .await;
+        let found = node.look_up_policy(&DnsName::parse("remote.test").unwrap()).await;
         assert!(found.policy.is_some(), "{has_record}");
     }
 }

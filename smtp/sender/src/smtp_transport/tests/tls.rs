@@ -10,11 +10,8 @@ const ENFORCE: &str =
 pub(super) const TESTING: &str =
     "version: STSv1\nmode: testing\nmx: mx9.remote.test\nmax_age: 86400\n";
 
-const REQUIRED: TransportRequirements = TransportRequirements {
-    eight_bit: false,
-    smtputf8: false,
-    require_tls: true,
-};
+const REQUIRED: TransportRequirements =
+    TransportRequirements { eight_bit: false, smtputf8: false, require_tls: true };
 
 impl World {
     /// Starts the first host, with a certificate for that name.
@@ -32,15 +29,13 @@ impl World {
     /// Adds a TLSA record for the key of a certificate.
     fn tlsa(&self, host: &str, certificate: &Certificate) {
         let (port, key) = (self.port, &certificate.public_key);
-        self.dns
-            .add_records(&format!("_{port}._tcp.{host} TLSA 3 1 0 {key}"));
+        self.dns.add_records(&format!("_{port}._tcp.{host} TLSA 3 1 0 {key}"));
     }
 
     /// Domain in an unsigned zone, with this MTA-STS policy.
     pub(super) fn unsigned_with(&mut self, policy: &'static str) {
         self.dns.mark_unsigned("remote.test");
-        self.dns
-            .add_records("_mta-sts.remote.test TXT v=STSv1; id=1;");
+        self.dns.add_records("_mta-sts.remote.test TXT v=STSv1; id=1;");
         self.policy = Some(policy);
     }
 }
@@ -53,10 +48,7 @@ async fn without_a_policy_any_certificate_does_and_none_too() {
     assert_eq!(world.heard(&["STARTTLS", "."]), ["1 STARTTLS", "1 ."]);
     // A host whose handshake fails gets the mail in plaintext, on another connection.
     let mut world = World::new().await;
-    let broken = Manners {
-        offers: &["STARTTLS"],
-        ..Manners::default()
-    };
+    let broken = Manners { offers: &["STARTTLS"], ..Manners::default() };
     world.host(1, broken).await;
     assert_eq!(world.send("x\r\n").await, "delivered by mx1.remote.test");
     let heard = world.heard(&["hello", "STARTTLS", "."]);
@@ -76,10 +68,7 @@ async fn dane_matches_or_the_mail_waits() {
     let other = world.certificate("mx1.remote.test");
     world.tlsa("mx1.remote.test", &other);
     let sent = world.send("x\r\n").await;
-    assert!(
-        sent.contains("matches none of the domain's DANE records (4.7.5)"),
-        "{sent}"
-    );
+    assert!(sent.contains("matches none of the domain's DANE records (4.7.5)"), "{sent}");
     // The next host has no records, and may be used without verification.
     world.host(2, Manners::default()).await;
     assert_eq!(world.send("x\r\n").await, "delivered by mx2.remote.test");
@@ -95,10 +84,7 @@ async fn a_policy_that_holds_keeps_others_out() {
     world.secure_host(2, "mallory.test").await;
     world.secure_host(3, "mx3.remote.test").await;
     let sent = world.send("x\r\n").await;
-    assert!(
-        sent.starts_with("deferred: ") && sent.contains("TLS is required"),
-        "{sent}"
-    );
+    assert!(sent.starts_with("deferred: ") && sent.contains("TLS is required"), "{sent}");
     assert_eq!(world.heard(&["MAIL"]), Vec::<String>::new());
 
     let mut world = World::new().await;
@@ -123,12 +109,7 @@ async fn a_message_may_rather_go_unprotected_than_not_at_all() {
     world.host(1, Manners::default()).await;
     let mut connection = world.way().await.unwrap();
     let needs = TransportRequirements::default();
-    let kept = send(
-        &mut connection,
-        "Subject: x\r\n\r\nTLS-Required: No\r\n",
-        needs,
-    )
-    .await;
+    let kept = send(&mut connection, "Subject: x\r\n\r\nTLS-Required: No\r\n", needs).await;
     assert!(kept.starts_with("deferred: "), "{kept}");
     let sent = send(&mut connection, "TLS-Required: No\r\n\r\nx\r\n", needs).await;
     assert_eq!(sent, "delivered by mx1.remote.test");
@@ -142,10 +123,8 @@ async fn a_message_may_rather_go_unprotected_than_not_at_all() {
 async fn a_message_that_requires_tls_gets_a_connection_of_its_own() {
     let mut world = World::new().await;
     // The first one has a valid certificate, but does not know the extension.
-    let manners = Manners {
-        certificate: Some(world.certificate("mx1.remote.test")),
-        ..Manners::default()
-    };
+    let manners =
+        Manners { certificate: Some(world.certificate("mx1.remote.test")), ..Manners::default() };
     world.host(1, manners).await;
     world.secure_host(2, "mx2.remote.test").await;
     let mut connection = world.way().await.unwrap();
@@ -205,11 +184,8 @@ async fn a_smart_host_is_logged_in_at_under_tls_alone() {
             route,
             implicit_tls,
             login: Some(
-                SmtpCredentials {
-                    user: "us".to_owned(),
-                    password: "s3cret".to_owned().into(),
-                }
-                .into(),
+                SmtpCredentials { user: "us".to_owned(), password: "s3cret".to_owned().into() }
+                    .into(),
             ),
         });
         assert_eq!(world.send("x\r\n").await, "delivered by smart.test");
@@ -248,17 +224,10 @@ async fn a_senders_relay_host_gets_its_login_only_with_a_valid_certificate() {
                 password: "s3cret".to_owned(),
             }),
         };
-        let route = OutboundRoute {
-            next_hop: NextHop::Relay(Arc::new(relay)),
-            ..OutboundRoute::default()
-        };
+        let route =
+            OutboundRoute { next_hop: NextHop::Relay(Arc::new(relay)), ..OutboundRoute::default() };
         let opened = transport.open_route(&domain("remote.test"), &route).await;
-        send(
-            &mut opened.unwrap(),
-            "x\r\n",
-            TransportRequirements::default(),
-        )
-        .await
+        send(&mut opened.unwrap(), "x\r\n", TransportRequirements::default()).await
     };
     assert!(send_via("other.test").await.starts_with("deferred"));
     assert!(world.heard(&["AUTH"]).is_empty());

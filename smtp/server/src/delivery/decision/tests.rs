@@ -14,16 +14,11 @@ const USER: DeliveryConditions<'_> = DeliveryConditions {
     has_held_copies: false,
 };
 
-const OTHER_SYSTEM: DeliveryConditions<'_> = DeliveryConditions {
-    service: SmtpServiceKind::Mx,
-    is_mail_program: false,
-    ..USER
-};
+const OTHER_SYSTEM: DeliveryConditions<'_> =
+    DeliveryConditions { service: SmtpServiceKind::Mx, is_mail_program: false, ..USER };
 
-const LOCAL_SYSTEM: DeliveryConditions<'_> = DeliveryConditions {
-    service: SmtpServiceKind::Lmtp,
-    ..OTHER_SYSTEM
-};
+const LOCAL_SYSTEM: DeliveryConditions<'_> =
+    DeliveryConditions { service: SmtpServiceKind::Lmtp, ..OTHER_SYSTEM };
 
 fn delivered() -> Result<DeliveryOutcome, StoreError> {
     Ok(DeliveryOutcome::Delivered(DeliveredMessageLocation {
@@ -73,22 +68,13 @@ fn decide(
     let decision = DeliveryDecision::new(conditions, &accepted, &plan, outcomes);
     let codes = decision.replies.iter().map(|reply| reply.code.number());
     let queued = decision.queued.into_iter();
-    (
-        codes.collect(),
-        queued
-            .map(|part| (part.rcpt, part.deferred_copies))
-            .collect(),
-    )
+    (codes.collect(), queued.map(|part| (part.rcpt, part.deferred_copies)).collect())
 }
 
 #[test]
 fn everybody_served_leaves_nothing_to_the_queue() {
     for conditions in [USER, OTHER_SYSTEM, LOCAL_SYSTEM] {
-        let decision = decide(
-            conditions,
-            &[(&[0], false), (&[0], false)],
-            &vec![delivered()],
-        );
+        let decision = decide(conditions, &[(&[0], false), (&[0], false)], &vec![delivered()]);
         assert_eq!(decision, (vec![250, 250], vec![]));
     }
 }
@@ -107,18 +93,9 @@ fn an_unreachable_shard_defers_its_copies_where_one_reply_is_for_all() {
     let rcpts: &[(&[usize], bool)] = &[(&[0], false), (&[1], false)];
     let outcomes = vec![delivered(), unreachable()];
     let queued = vec![(1, vec![1])];
-    assert_eq!(
-        decide(USER, rcpts, &outcomes),
-        (vec![250, 250], queued.clone())
-    );
-    assert_eq!(
-        decide(OTHER_SYSTEM, rcpts, &outcomes),
-        (vec![250, 250], queued)
-    );
-    assert_eq!(
-        decide(LOCAL_SYSTEM, rcpts, &outcomes),
-        (vec![250, 451], vec![])
-    );
+    assert_eq!(decide(USER, rcpts, &outcomes), (vec![250, 250], queued.clone()));
+    assert_eq!(decide(OTHER_SYSTEM, rcpts, &outcomes), (vec![250, 250], queued));
+    assert_eq!(decide(LOCAL_SYSTEM, rcpts, &outcomes), (vec![250, 451], vec![]));
 }
 
 #[test]
@@ -126,14 +103,8 @@ fn another_system_keeps_a_message_that_nobody_has() {
     let (rcpts, outcomes): (&[(&[usize], bool)], _) = (&[(&[0], false)], vec![unreachable()]);
     assert_eq!(decide(OTHER_SYSTEM, rcpts, &outcomes), (vec![451], vec![]));
     // A mail program has no queue.
-    assert_eq!(
-        decide(USER, rcpts, &outcomes),
-        (vec![250], vec![(0, vec![0])])
-    );
-    let without_queue = DeliveryConditions {
-        has_queue: false,
-        ..USER
-    };
+    assert_eq!(decide(USER, rcpts, &outcomes), (vec![250], vec![(0, vec![0])]));
+    let without_queue = DeliveryConditions { has_queue: false, ..USER };
     assert_eq!(decide(without_queue, rcpts, &outcomes), (vec![451], vec![]));
 }
 
@@ -141,28 +112,16 @@ fn another_system_keeps_a_message_that_nobody_has() {
 fn a_full_mailbox_waits_only_if_others_get_the_message() {
     let both: &[(&[usize], bool)] = &[(&[0], false), (&[1], false)];
     let outcomes = vec![full(), delivered()];
-    assert_eq!(
-        decide(OTHER_SYSTEM, both, &outcomes),
-        (vec![250, 250], vec![(0, vec![0])])
-    );
-    assert_eq!(
-        decide(LOCAL_SYSTEM, both, &outcomes),
-        (vec![452, 250], vec![])
-    );
-    assert_eq!(
-        decide(USER, &[(&[0], false)], &vec![full()]),
-        (vec![452], vec![])
-    );
+    assert_eq!(decide(OTHER_SYSTEM, both, &outcomes), (vec![250, 250], vec![(0, vec![0])]));
+    assert_eq!(decide(LOCAL_SYSTEM, both, &outcomes), (vec![452, 250], vec![]));
+    assert_eq!(decide(USER, &[(&[0], false)], &vec![full()]), (vec![452], vec![]));
 }
 
 #[test]
 fn addresses_on_other_systems_are_always_queued() {
     let rcpts: &[(&[usize], bool)] = &[(&[], true), (&[0], true), (&[0], false)];
     let decision = decide(LOCAL_SYSTEM, rcpts, &vec![delivered()]);
-    assert_eq!(
-        decision,
-        (vec![250, 250, 250], vec![(0, vec![]), (1, vec![])])
-    );
+    assert_eq!(decision, (vec![250, 250, 250], vec![(0, vec![]), (1, vec![])]));
 }
 
 #[test]
@@ -170,16 +129,10 @@ fn a_queue_that_fails_defers_the_message() {
     for (conditions, codes) in [(OTHER_SYSTEM, [451_u16, 451]), (LOCAL_SYSTEM, [250, 451])] {
         let mut decision = DeliveryDecision {
             replies: vec![stored_reply("x"), stored_reply("x")],
-            queued: vec![QueuedPart {
-                rcpt: 1,
-                deferred_copies: Vec::new(),
-            }],
+            queued: vec![QueuedPart { rcpt: 1, deferred_copies: Vec::new() }],
             is_fully_delivered: vec![true, false],
         };
-        decision.refuse_queued(
-            conditions,
-            &reply_to_error(&StoreError::Unavailable("".into())),
-        );
+        decision.refuse_queued(conditions, &reply_to_error(&StoreError::Unavailable("".into())));
         let replies = decision.replies.iter();
         assert!(replies.map(|reply| reply.code.number()).eq(codes));
         assert!(decision.queued.is_empty());
@@ -191,10 +144,7 @@ fn submitted_mail_for_a_full_disk_is_queued_if_others_have_it() {
     let no_room = || Err(StoreError::Full("no room".to_owned()));
     let both: &[(&[usize], bool)] = &[(&[0], false), (&[1], false)];
     let partial = vec![delivered(), no_room()];
-    assert_eq!(
-        decide(USER, both, &partial),
-        (vec![250, 250], vec![(1, vec![1])])
-    );
+    assert_eq!(decide(USER, both, &partial), (vec![250, 250], vec![(1, vec![1])]));
     let deferred = (vec![452, 452], vec![]);
     assert_eq!(decide(OTHER_SYSTEM, both, &partial), deferred);
     assert_eq!(decide(USER, both, &vec![no_room(), no_room()]), deferred);

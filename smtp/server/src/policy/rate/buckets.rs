@@ -105,12 +105,7 @@ impl TokenBuckets {
         if self.by_client.len() >= CLIENTS_MAX {
             self.make_room(now);
         }
-        TokenBucket {
-            left: self.max,
-            at: now,
-            full_until: now,
-            taken_unshared: 0,
-        }
+        TokenBucket { left: self.max, at: now, full_until: now, taken_unshared: 0 }
     }
 
     /// Evicts a quarter of the buckets, fullest first. This amortizes the scan, and no client can
@@ -122,8 +117,7 @@ impl TokenBuckets {
         let keep = left.len() - left.len().div_ceil(4);
         let (_, limit, _) = left.select_nth_unstable_by(keep, f64::total_cmp);
         let limit = *limit;
-        self.by_client
-            .retain(|_, bucket| bucket.refilled(max, now).left < limit);
+        self.by_client.retain(|_, bucket| bucket.refilled(max, now).left < limit);
     }
 }
 
@@ -131,11 +125,7 @@ impl TokenBucket {
     fn refilled(self, max: f64, now: Instant) -> TokenBucket {
         let left = self.left + refill_amount(max, now.saturating_duration_since(self.at));
         if left < max {
-            return TokenBucket {
-                left,
-                at: now,
-                ..self
-            };
+            return TokenBucket { left, at: now, ..self };
         }
         TokenBucket {
             left: max,

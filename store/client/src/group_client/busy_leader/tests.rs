@@ -101,11 +101,7 @@ async fn propose(
     script: Script,
 ) -> (Result<Bytes, StoreError>, u64, u32) {
     let hub = MemoryNetworkHub::default();
-    let leader = Arc::new(Leader {
-        script,
-        is_busy,
-        attempts: AtomicU32::new(0),
-    });
+    let leader = Arc::new(Leader { script, is_busy, attempts: AtomicU32::new(0) });
     let clients = BTreeMap::from([LEADER, OTHER].map(|id| {
         let replica =
             (id == LEADER).then(|| (SHARD, Arc::clone(&leader) as Arc<dyn ConsensusGroup>));
@@ -125,16 +121,8 @@ async fn propose(
         (id, client)
     }));
     let start = Instant::now();
-    let result = clients[&from]
-        .inner
-        .groups
-        .propose(SHARD, Bytes::new())
-        .await;
-    (
-        result,
-        start.elapsed().as_secs(),
-        leader.attempts.load(Ordering::Relaxed),
-    )
+    let result = clients[&from].inner.groups.propose(SHARD, Bytes::new()).await;
+    (result, start.elapsed().as_secs(), leader.attempts.load(Ordering::Relaxed))
 }
 
 #[tokio::test(start_paused = true)]

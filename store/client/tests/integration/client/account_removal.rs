@@ -50,10 +50,7 @@ impl Meddler for Gate {
                 if rules.cut.load(Ordering::SeqCst) {
                     return Err(GroupError::NotLeader { leader: None });
                 }
-                if matches!(
-                    account_change(&command),
-                    Some(AccountAdminOperation::Create { .. })
-                ) {
+                if matches!(account_change(&command), Some(AccountAdminOperation::Create { .. })) {
                     rules.creates.pass().await;
                 }
             }
@@ -85,22 +82,12 @@ impl World {
         let rules = Arc::new(Rules::default());
         let client = meddled_client(&node, options, || Gate(Arc::clone(&rules))).await;
         let domain = Domain::parse("example.test").unwrap();
-        client
-            .command(MetaCommand::AddDomain(domain))
-            .await
-            .unwrap();
-        World {
-            node,
-            client,
-            rules,
-        }
+        client.command(MetaCommand::AddDomain(domain)).await.unwrap();
+        World { node, client, rules }
     }
 
     fn group(&self, shard: ShardId) -> Arc<dyn ConsensusGroup> {
-        self.node
-            .groups()
-            .find(|group| group.shard() == shard)
-            .unwrap()
+        self.node.groups().find(|group| group.shard() == shard).unwrap()
     }
 
     /// Adds an account in both steps, or in the directory only, as before a crash.
@@ -196,12 +183,9 @@ async fn an_incomplete_removal_is_reported_and_completed() {
     let record = world.add_account(true).await;
     world.rules.cut.store(true, Ordering::SeqCst);
     world.remove_account().await;
-    tokio::time::timeout(
-        Duration::from_secs(10),
-        world.client.wait_for_incomplete_removal(),
-    )
-    .await
-    .unwrap();
+    tokio::time::timeout(Duration::from_secs(10), world.client.wait_for_incomplete_removal())
+        .await
+        .unwrap();
     world.rules.cut.store(false, Ordering::SeqCst);
     assert_eq!(world.client.complete_removals().await.unwrap(), 1);
     assert_eq!(world.on_shard(&record).await, None);
@@ -236,12 +220,7 @@ async fn a_quota_set_before_the_shard_has_the_account_stays() {
         storage_bytes: None,
         messages: Some(messages),
     };
-    let limit = |messages| {
-        Some(QuotaLimit {
-            storage_bytes: None,
-            messages: Some(messages),
-        })
-    };
+    let limit = |messages| Some(QuotaLimit { storage_bytes: None, messages: Some(messages) });
 
     // The account is created with the new quota before the session creates it from the older record.
     let record = world.add_account(false).await;
@@ -263,12 +242,7 @@ async fn a_quota_set_before_the_shard_has_the_account_stays() {
     world.rules.creates.held.notified().await;
     let create = ShardCommand::Account(AccountCommand {
         account: record.id,
-        op: OperationId {
-            client: StoreClientId(99),
-            sequence: 1,
-            number: 1,
-            lowest_unanswered: 1,
-        },
+        op: OperationId { client: StoreClientId(99), sequence: 1, number: 1, lowest_unanswered: 1 },
         operation: AccountOperation::Account(AccountAdminOperation::Create {
             mailboxes: default_mailboxes(),
             quota: limit(1).unwrap(),

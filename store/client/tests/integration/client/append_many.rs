@@ -48,10 +48,7 @@ impl Meddler for Forgetful {
 
 async fn client(node: &Node) -> (StoreClient, Arc<AtomicUsize>) {
     let visible = Arc::new(AtomicUsize::new(0));
-    let forgetful = || Forgetful {
-        calls: AtomicUsize::new(0),
-        visible: Arc::clone(&visible),
-    };
+    let forgetful = || Forgetful { calls: AtomicUsize::new(0), visible: Arc::clone(&visible) };
     let client = meddled_client(node, StoreClientOptions::default(), forgetful).await;
     (client, visible)
 }
@@ -61,9 +58,8 @@ fn letter(n: usize) -> Arc<PreparedMessage> {
     let to: String = (0..12)
         .map(|to| format!("Somebody Number {to} <somebody-{to}-{n}@example.test>,\r\n "))
         .collect();
-    let words: String = (0..400)
-        .map(|word| format!("word{}ing{} ", word * 7919 % 1000, n * 31 + word))
-        .collect();
+    let words: String =
+        (0..400).map(|word| format!("word{}ing{} ", word * 7919 % 1000, n * 31 + word)).collect();
     let text = format!(
         "From: Me <me@example.test>\r\nTo: {to}you@example.test\r\nSubject: the letter {n}\r\n\
          Message-ID: <{n}@example.test>\r\nMIME-Version: 1.0\r\n\
@@ -93,17 +89,11 @@ async fn subjects(client: &StoreClient, account: AccountId) -> Vec<String> {
     assert_eq!(details.len() as u64, status.messages);
     let mut subjects = Vec::new();
     for detail in details {
-        let body = store
-            .read_body(account, detail.hash, 0, detail.body_size)
-            .await
-            .unwrap();
+        let body = store.read_body(account, detail.hash, 0, detail.body_size).await.unwrap();
         let body = String::from_utf8(body.to_vec()).unwrap();
         let (_, rest) = body.split_once("Subject: ").unwrap();
         let subject = rest.lines().next().unwrap().to_owned();
-        let stored = ParsedMessageDetail::decode(&detail.detail)
-            .unwrap()
-            .envelope
-            .subject;
+        let stored = ParsedMessageDetail::decode(&detail.detail).unwrap().envelope.subject;
         assert_eq!(stored.as_deref(), Some(subject.as_bytes()));
         subjects.push(subject);
     }
@@ -137,10 +127,7 @@ async fn five_hundred_messages_are_one_command() {
         mailbox: MailboxRef::Name(MailboxName::parse("nowhere").unwrap()),
         ..append(letters.into_iter())
     };
-    let refused = client
-        .append(&mut sequence, account, nowhere)
-        .await
-        .unwrap();
+    let refused = client.append(&mut sequence, account, nowhere).await.unwrap();
     assert_eq!(refused.unwrap_err(), CommandRefusal::NoSuchMailbox);
     assert_eq!(subjects(&client, account).await.len(), 500);
 }
@@ -155,11 +142,7 @@ async fn an_append_beyond_all_limits_is_refused() {
     let mut sequence = client.open_operation_sequence().await.unwrap();
     let fit = AppendRequest::METADATA_LEN_MAX / one.metadata_len();
     let most = append(std::iter::repeat_n(Arc::clone(&one), fit));
-    let appended = client
-        .append(&mut sequence, account, most)
-        .await
-        .unwrap()
-        .unwrap();
+    let appended = client.append(&mut sequence, account, most).await.unwrap().unwrap();
     let more = append(std::iter::repeat_n(one, fit + 1));
     match client.append(&mut sequence, account, more).await {
         Err(StoreError::Unacceptable(_)) => {}

@@ -114,9 +114,7 @@ impl Cluster {
 
     async fn with_disk(copies: usize, more: usize, disk: Disk) -> Cluster {
         let first = tempfile::tempdir().unwrap();
-        let founder = Node::open(options(first.path()), state_machine_factory())
-            .await
-            .unwrap();
+        let founder = Node::open(options(first.path()), state_machine_factory()).await.unwrap();
         let (cluster_id, id) = (founder.cluster_id(), founder.node_id());
         founder.shutdown().await;
         drop(founder);
@@ -135,10 +133,8 @@ impl Cluster {
             cluster.start(id).await;
         }
         let shards = [ShardId(0), ShardId(1), ShardId(2)];
-        let voters: BTreeSet<NodeId> = [id]
-            .into_iter()
-            .chain((1..copies as u64).map(NodeId))
-            .collect();
+        let voters: BTreeSet<NodeId> =
+            [id].into_iter().chain((1..copies as u64).map(NodeId)).collect();
         for shard in shards {
             let leader = &cluster.members[&id].node;
             for voter in voters.iter().filter(|voter| **voter != id) {
@@ -232,10 +228,7 @@ async fn append(client: &StoreClient, account: AccountId, text: &str) -> Result<
         mailbox: MailboxRef::Name(MailboxName::inbox()),
         messages: vec![(message(text), Flags::default(), Timestamp(0))],
     };
-    client
-        .append(&mut sequence, account, append)
-        .await?
-        .expect("nothing refuses it");
+    client.append(&mut sequence, account, append).await?.expect("nothing refuses it");
     Ok(())
 }
 
@@ -278,15 +271,11 @@ async fn calls_go_on_when_a_leader_dies() {
     for round in 0..3 {
         // The shards may have different leaders; the first one's is killed.
         let dead = cluster.until_led(ShardId(1)).await;
-        let (_, survivor) = (cluster.members.iter())
-            .find(|(id, _)| **id != dead)
-            .unwrap();
+        let (_, survivor) = (cluster.members.iter()).find(|(id, _)| **id != dead).unwrap();
         let client = survivor.client.clone();
         let appending = tokio::spawn(async move {
             for at in 0..20 {
-                append(&client, account, &format!("{round}.{at}"))
-                    .await
-                    .unwrap();
+                append(&client, account, &format!("{round}.{at}")).await.unwrap();
             }
         });
         tokio::time::sleep(Duration::from_millis(20)).await;
@@ -306,57 +295,28 @@ async fn a_maildrop_stays_locked_when_a_leader_dies() {
     let mut cluster = Cluster::new(3, 0).await;
     let first = *cluster.members.keys().next().unwrap();
     let account = add_account(&cluster.members[&first].client, "user").await;
-    raise_level(
-        &cluster.members[&first].client,
-        Feature::MaildropLocks.level(),
-    )
-    .await;
+    raise_level(&cluster.members[&first].client, Feature::MaildropLocks.level()).await;
     let dead = cluster.until_led(ShardId(1)).await;
     let survivors = cluster.members.iter().filter(|(id, _)| **id != dead);
     let clients: Vec<StoreClient> = survivors.map(|(_, member)| member.client.clone()).collect();
     let step = async |client: &StoreClient, holder: MaildropLockHolder, step| {
-        let command = MaildropLockCommand {
-            account,
-            holder,
-            step,
-        };
+        let command = MaildropLockCommand { account, holder, step };
         client.update_maildrop_lock(command).await.unwrap()
     };
     let take = MaildropLockAction::Take { lease_ms: 60_000 };
     let mut holders = Vec::new();
     for client in &clients {
-        holders.push(
-            client
-                .open_operation_sequence()
-                .await
-                .unwrap()
-                .maildrop_lock_holder(),
-        );
+        holders.push(client.open_operation_sequence().await.unwrap().maildrop_lock_holder());
     }
     let (one, two) = (holders[0], holders[1]);
-    assert_eq!(
-        step(&clients[0], one, take).await,
-        Ok(MaildropLockOutcome::Done)
-    );
+    assert_eq!(step(&clients[0], one, take).await, Ok(MaildropLockOutcome::Done));
     cluster.crash(dead);
-    assert_eq!(
-        step(&clients[1], two, take).await,
-        Ok(MaildropLockOutcome::InUse)
-    );
+    assert_eq!(step(&clients[1], two, take).await, Ok(MaildropLockOutcome::InUse));
     let renew = MaildropLockAction::Renew { lease_ms: 60_000 };
-    assert_eq!(
-        step(&clients[0], one, renew).await,
-        Ok(MaildropLockOutcome::Done)
-    );
+    assert_eq!(step(&clients[0], one, renew).await, Ok(MaildropLockOutcome::Done));
     let release = MaildropLockAction::Release;
-    assert_eq!(
-        step(&clients[0], one, release).await,
-        Ok(MaildropLockOutcome::Done)
-    );
-    assert_eq!(
-        step(&clients[1], two, take).await,
-        Ok(MaildropLockOutcome::Done)
-    );
+    assert_eq!(step(&clients[0], one, release).await, Ok(MaildropLockOutcome::Done));
+    assert_eq!(step(&clients[1], two, take).await, Ok(MaildropLockOutcome::Done));
     cluster.end().await;
 }
 
@@ -380,9 +340,7 @@ async fn a_session_learns_the_cause_of_delayed_calls() {
     quiet.await.unwrap();
     assert_eq!(*stalls.lock(), []);
     cluster.crash(dead);
-    with_stall_observer(observer, append(&client, account, "after"))
-        .await
-        .unwrap();
+    with_stall_observer(observer, append(&client, account, "after")).await.unwrap();
     let told = stalls.lock().clone();
     let stall = told.iter().find(|stall| stall.shard == shard);
     let stall = stall.unwrap_or_else(|| panic!("nothing of {shard} in {told:?}"));
@@ -394,10 +352,7 @@ async fn a_session_learns_the_cause_of_delayed_calls() {
     assert!(stall.is_answered && stall.retries > 0, "{stall:?}");
     assert!(stall.duration < PATIENCE, "{stall:?}");
     let changes = client.leader_changes();
-    assert!(
-        changes.iter().any(|(of, count)| *of == shard && *count > 0),
-        "{changes:?}"
-    );
+    assert!(changes.iter().any(|(of, count)| *of == shard && *count > 0), "{changes:?}");
     cluster.end().await;
 }
 
@@ -408,15 +363,9 @@ async fn a_watch_hears_of_changes_made_elsewhere() {
     let account = add_account(&cluster.members[&ids[0]].client, "user").await;
     for watching in &ids {
         for changing in &ids {
-            let mut watch = cluster.members[watching]
-                .client
-                .watch_account(account)
-                .await
-                .unwrap();
+            let mut watch = cluster.members[watching].client.watch_account(account).await.unwrap();
             let before = messages(&cluster.members[watching].client, account).await;
-            append(&cluster.members[changing].client, account, "news")
-                .await
-                .unwrap();
+            append(&cluster.members[changing].client, account, "news").await.unwrap();
             let heard = async {
                 while messages(&cluster.members[watching].client, account).await == before {
                     watch.wait_for_change().await.unwrap();
@@ -585,19 +534,9 @@ async fn save_and_expunge(
         mailbox: MailboxRef::Name(MailboxName::parse(mailbox).unwrap()),
         messages: vec![(Arc::clone(draft), Flags::default(), Timestamp(0))],
     };
-    let saved = client
-        .append(&mut sequence, account, append)
-        .await
-        .unwrap()?;
-    let remove = AccountOperation::Remove {
-        mailbox: saved.mailbox,
-        uids: saved.uids,
-    };
-    client
-        .execute_operation(&mut sequence, account, remove)
-        .await
-        .unwrap()
-        .map(drop)
+    let saved = client.append(&mut sequence, account, append).await.unwrap()?;
+    let remove = AccountOperation::Remove { mailbox: saved.mailbox, uids: saved.uids };
+    client.execute_operation(&mut sequence, account, remove).await.unwrap().map(drop)
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -608,15 +547,12 @@ async fn draft_loop_is_limited_through_every_node_and_after_a_failover() {
     let looping = add_account(&front, "looping").await;
     let careless = add_account(&front, "careless").await;
     let quiet = add_account(&front, "quiet").await;
-    let lines: Vec<String> = (0..100_000)
-        .map(|_| format!("{:016x}", rand::random::<u64>()))
-        .collect();
+    let lines: Vec<String> =
+        (0..100_000).map(|_| format!("{:016x}", rand::random::<u64>())).collect();
     let text = format!("Subject: 1.8 MB\r\n\r\n{}\r\n", lines.join("\r\n"));
     let draft = Arc::new(PreparedMessage::new(text.as_bytes()).unwrap());
     for _ in 0..3 {
-        save_and_expunge(&front, looping, "INBOX", &draft)
-            .await
-            .unwrap();
+        save_and_expunge(&front, looping, "INBOX", &draft).await.unwrap();
         // Its chunks stay on the disk too.
         let refused = save_and_expunge(&front, careless, "missing", &draft).await;
         assert_eq!(refused, Err(CommandRefusal::NoSuchMailbox));
@@ -635,9 +571,7 @@ async fn draft_loop_is_limited_through_every_node_and_after_a_failover() {
             }
         }
     }
-    save_and_expunge(&front, quiet, "INBOX", &draft)
-        .await
-        .unwrap();
+    save_and_expunge(&front, quiet, "INBOX", &draft).await.unwrap();
     cluster.end().await;
 }
 
@@ -645,10 +579,7 @@ async fn draft_loop_is_limited_through_every_node_and_after_a_failover() {
 async fn jmap_drafts_count_as_uploads_and_incoming_mail_does_not() {
     let cluster = Cluster::with_disk(1, 0, Disk(20_000_000)).await;
     let client = cluster.members.values().next().unwrap().client.clone();
-    let text = format!(
-        "Subject: 6 MB\r\n\r\n{}",
-        format!("{:98}\r\n", "x").repeat(60_000)
-    );
+    let text = format!("Subject: 6 MB\r\n\r\n{}", format!("{:98}\r\n", "x").repeat(60_000));
     let large = Arc::new(PreparedMessage::new(text.as_bytes()).unwrap());
     let trash = MailboxName::parse("Trash").unwrap();
     for (name, prefix) in [("writer", ""), ("reader", "Return-Path: <>\r\n")] {
@@ -668,18 +599,9 @@ async fn jmap_drafts_count_as_uploads_and_incoming_mail_does_not() {
             }],
             confirmed_acks: Vec::new(),
         };
-        client
-            .deliver(&mut sequence, delivery)
-            .await
-            .unwrap()
-            .remove(0)
-            .unwrap();
+        client.deliver(&mut sequence, delivery).await.unwrap().remove(0).unwrap();
         let delete = AccountOperation::DeleteMailbox(trash.clone());
-        client
-            .execute_operation(&mut sequence, account, delete)
-            .await
-            .unwrap()
-            .unwrap();
+        client.execute_operation(&mut sequence, account, delete).await.unwrap().unwrap();
         client.remove_expired().await.unwrap();
         let checked = client.check_upload(account, 1 << 20).await.unwrap();
         assert_eq!(checked.is_err(), name == "writer");

@@ -94,18 +94,12 @@ async fn resolved_recipients_are_not_looked_up_again() {
     let account = add_account(&admin, "user").await;
     let other = add_account(&admin, "other").await;
 
-    let copies = Arc::new(Counting {
-        copies: groups(),
-        ..Counting::default()
-    });
+    let copies = Arc::new(Counting { copies: groups(), ..Counting::default() });
     let client = client(&copies, options);
     let mut sequence = client.open_operation_sequence().await.unwrap();
     // The first delivery of a client also reads the cluster's feature level.
     let first = client.deliver(&mut sequence, delivery([other].into_iter()));
-    assert!(matches!(
-        first.await.unwrap()[..],
-        [Ok(DeliveryOutcome::Delivered(_))]
-    ));
+    assert!(matches!(first.await.unwrap()[..], [Ok(DeliveryOutcome::Delivered(_))]));
     let address = Address::parse("user@example.test").unwrap();
     client.resolve(&address).await.unwrap();
     let before = copies.meta.load(Ordering::SeqCst);

@@ -79,12 +79,7 @@ fn delivery(
 
 async fn inbox_count(client: &StoreClient, account: AccountId) -> u64 {
     let store: &dyn Mailstore = client;
-    store
-        .status(account, MailboxRef::Name(MailboxName::inbox()))
-        .await
-        .unwrap()
-        .unwrap()
-        .messages
+    store.status(account, MailboxRef::Name(MailboxName::inbox())).await.unwrap().unwrap().messages
 }
 
 async fn sequence(client: &StoreClient) -> OperationTracker {
@@ -103,58 +98,34 @@ async fn lost_replies_duplicate_nothing() {
     let mut sequence = sequence(&client).await;
     for n in 0..20 {
         let outcomes = client
-            .deliver(
-                &mut sequence,
-                delivery(&accounts, &message(&n.to_string()), vec![]),
-            )
+            .deliver(&mut sequence, delivery(&accounts, &message(&n.to_string()), vec![]))
             .await
             .unwrap();
         assert!(
-            outcomes
-                .iter()
-                .all(|outcome| matches!(outcome, Ok(DeliveryOutcome::Delivered(_)))),
+            outcomes.iter().all(|outcome| matches!(outcome, Ok(DeliveryOutcome::Delivered(_)))),
             "{outcomes:?}"
         );
         let append = AppendRequest {
             mailbox: MailboxRef::Name(MailboxName::inbox()),
             messages: vec![(message("appended"), Flags::default(), Timestamp::now())],
         };
-        client
-            .append(&mut sequence, accounts[0], append)
-            .await
-            .unwrap()
-            .unwrap();
+        client.append(&mut sequence, accounts[0], append).await.unwrap().unwrap();
     }
     assert_eq!(inbox_count(&client, accounts[0]).await, 40);
     assert_eq!(inbox_count(&client, accounts[1]).await, 20);
 
     let store: &dyn Mailstore = &client;
-    let inbox = store
-        .status(accounts[0], MailboxRef::Name(MailboxName::inbox()))
-        .await
-        .unwrap()
-        .unwrap();
+    let inbox =
+        store.status(accounts[0], MailboxRef::Name(MailboxName::inbox())).await.unwrap().unwrap();
     let copy = AccountOperation::Copy {
         mailbox: inbox.id,
         uids: UidSet::from_range(mailrook_types::Uid::MIN..=mailrook_types::Uid::MAX),
         to: MailboxRef::Name(MailboxName::parse("Archive").unwrap()),
         remove_originals: false,
     };
-    client
-        .execute_operation(&mut sequence, accounts[0], copy)
-        .await
-        .unwrap()
-        .unwrap();
+    client.execute_operation(&mut sequence, accounts[0], copy).await.unwrap().unwrap();
     let archive = MailboxRef::Name(MailboxName::parse("Archive").unwrap());
-    assert_eq!(
-        store
-            .status(accounts[0], archive)
-            .await
-            .unwrap()
-            .unwrap()
-            .messages,
-        40
-    );
+    assert_eq!(store.status(accounts[0], archive).await.unwrap().unwrap().messages, 40);
     node.shutdown().await;
 }
 
@@ -170,10 +141,7 @@ async fn lost_replies_change_the_directory_once() {
         other => panic!("{other:?}"),
     };
     // A second execution would be refused, or count twice.
-    let renamed = changed(MetaCommand::RenameAccount {
-        from: address("old"),
-        to: address("new"),
-    });
+    let renamed = changed(MetaCommand::RenameAccount { from: address("old"), to: address("new") });
     assert_eq!(renamed.await.id, id);
     let credential = Credential {
         name: "main".to_owned(),
@@ -182,15 +150,10 @@ async fn lost_replies_change_the_directory_once() {
         version: 0,
         created: Timestamp::default(),
     };
-    let put = changed(MetaCommand::PutCredential {
-        address: address("new"),
-        credential,
-    });
+    let put = changed(MetaCommand::PutCredential { address: address("new"), credential });
     assert_eq!(put.await.credentials_version, 2);
-    let removed = changed(MetaCommand::RemoveCredential {
-        address: address("new"),
-        name: "main".to_owned(),
-    });
+    let removed =
+        changed(MetaCommand::RemoveCredential { address: address("new"), name: "main".to_owned() });
     assert_eq!(removed.await.credentials_version, 3);
     let removed = changed(MetaCommand::RemoveAccount(address("new"))).await;
     assert_eq!(removed.id, id);
@@ -207,10 +170,7 @@ async fn lost_replies_change_the_tables_once() {
     // Entries on all shards.
     let keys = || (0..8u8).map(|key| vec![key]);
     let add = |key| {
-        let change = SharedTableOp::Add {
-            delta: 1,
-            expires: None,
-        };
+        let change = SharedTableOp::Add { delta: 1, expires: None };
         (SharedTableId(7), key, change)
     };
     for round in 1..=3 {
@@ -239,27 +199,16 @@ async fn a_repeated_transmission_is_delivered_once_until_it_is_confirmed() {
     let same = message("the same bytes");
 
     let first = client
-        .deliver(
-            &mut sequence(&client).await,
-            delivery(&[account], &same, vec![]),
-        )
+        .deliver(&mut sequence(&client).await, delivery(&[account], &same, vec![]))
         .await
         .unwrap();
-    let Ok(DeliveryOutcome::Delivered(place)) = &first[0] else {
-        panic!("{first:?}")
-    };
+    let Ok(DeliveryOutcome::Delivered(place)) = &first[0] else { panic!("{first:?}") };
     // The sender missed the 250, and sends the message again on another connection.
     let again = client
-        .deliver(
-            &mut sequence(&client).await,
-            delivery(&[account], &same, vec![]),
-        )
+        .deliver(&mut sequence(&client).await, delivery(&[account], &same, vec![]))
         .await
         .unwrap();
-    assert!(
-        matches!(&again[0], Ok(DeliveryOutcome::Duplicate(at)) if at == place),
-        "{again:?}"
-    );
+    assert!(matches!(&again[0], Ok(DeliveryOutcome::Duplicate(at)) if at == place), "{again:?}");
     assert_eq!(inbox_count(&client, account).await, 1);
 
     // The sender continues with another command, and then sends the same bytes on purpose.
@@ -270,48 +219,25 @@ async fn a_repeated_transmission_is_delivered_once_until_it_is_confirmed() {
         key: DeduplicationKey(same.hash().0),
     };
     let on_purpose = delivery(&[account], &same, vec![confirmation]);
-    let third = client
-        .deliver(&mut sequence(&client).await, on_purpose)
-        .await
-        .unwrap();
-    let Ok(DeliveryOutcome::Delivered(second_place)) = &third[0] else {
-        panic!("{third:?}")
-    };
+    let third = client.deliver(&mut sequence(&client).await, on_purpose).await.unwrap();
+    let Ok(DeliveryOutcome::Delivered(second_place)) = &third[0] else { panic!("{third:?}") };
     // A late confirmation of the first message does not count for the second.
-    client
-        .confirm_delivery_acks(vec![confirmation])
-        .await
-        .unwrap();
+    client.confirm_delivery_acks(vec![confirmation]).await.unwrap();
     let again = client
-        .deliver(
-            &mut sequence(&client).await,
-            delivery(&[account], &same, vec![]),
-        )
+        .deliver(&mut sequence(&client).await, delivery(&[account], &same, vec![]))
         .await
         .unwrap();
     assert!(
         matches!(&again[0], Ok(DeliveryOutcome::Duplicate(at)) if at == second_place),
         "{again:?}"
     );
-    let confirmation = DeliveryAckConfirmation {
-        uid: second_place.uid,
-        ..confirmation
-    };
-    client
-        .confirm_delivery_acks(vec![confirmation])
-        .await
-        .unwrap();
+    let confirmation = DeliveryAckConfirmation { uid: second_place.uid, ..confirmation };
+    client.confirm_delivery_acks(vec![confirmation]).await.unwrap();
     let fourth = client
-        .deliver(
-            &mut sequence(&client).await,
-            delivery(&[account], &same, vec![]),
-        )
+        .deliver(&mut sequence(&client).await, delivery(&[account], &same, vec![]))
         .await
         .unwrap();
-    assert!(
-        matches!(&fourth[0], Ok(DeliveryOutcome::Delivered(_))),
-        "{fourth:?}"
-    );
+    assert!(matches!(&fourth[0], Ok(DeliveryOutcome::Delivered(_))), "{fourth:?}");
     assert_eq!(inbox_count(&client, account).await, 3);
     node.shutdown().await;
 }
@@ -343,14 +269,8 @@ async fn a_delivery_that_was_held_back_is_no_new_message() {
         uid: place.uid,
         key: DeduplicationKey(same.hash().0),
     };
-    client
-        .confirm_delivery_acks(vec![confirmation])
-        .await
-        .unwrap();
-    assert_eq!(
-        deliver(held_back.clone()).await,
-        DeliveryOutcome::Duplicate(place)
-    );
+    client.confirm_delivery_acks(vec![confirmation]).await.unwrap();
+    assert_eq!(deliver(held_back.clone()).await, DeliveryOutcome::Duplicate(place));
     // The same bytes on purpose.
     let on_purpose = deliver(delivery(&[account], &same, vec![])).await;
     assert!(matches!(on_purpose, DeliveryOutcome::Delivered(_)));
@@ -401,16 +321,10 @@ async fn a_large_body_goes_in_chunks_and_survives_a_restart() {
         let client = forgetful_client(&node).await;
         let account = add_account(&client, "user").await;
         let outcomes = client
-            .deliver(
-                &mut sequence(&client).await,
-                delivery(&[account], &large, vec![]),
-            )
+            .deliver(&mut sequence(&client).await, delivery(&[account], &large, vec![]))
             .await
             .unwrap();
-        assert!(
-            matches!(&outcomes[0], Ok(DeliveryOutcome::Delivered(_))),
-            "{outcomes:?}"
-        );
+        assert!(matches!(&outcomes[0], Ok(DeliveryOutcome::Delivered(_))), "{outcomes:?}");
         node.shutdown().await;
         (account, large.hash())
     };
@@ -418,15 +332,9 @@ async fn a_large_body_goes_in_chunks_and_survives_a_restart() {
     let client = forgetful_client(&node).await;
     let mut read = Vec::new();
     while read.len() < raw.len() {
-        let piece = client
-            .read_body(account, hash, read.len() as u32, raw.len() as u32)
-            .await
-            .unwrap();
-        assert!(
-            !piece.is_empty(),
-            "the body ends after {} bytes",
-            read.len()
-        );
+        let piece =
+            client.read_body(account, hash, read.len() as u32, raw.len() as u32).await.unwrap();
+        assert!(!piece.is_empty(), "the body ends after {} bytes", read.len());
         read.extend_from_slice(&piece);
     }
     assert!(read == raw, "the body is not what was delivered");
@@ -441,21 +349,15 @@ async fn a_change_notifies_watchers() {
     let account = add_account(&client, "user").await;
     let mut watch = client.watch_account(account).await.unwrap();
     let mut sequence = sequence(&client).await;
-    client
-        .deliver(&mut sequence, delivery(&[account], &message("one"), vec![]))
-        .await
-        .unwrap();
+    client.deliver(&mut sequence, delivery(&[account], &message("one"), vec![])).await.unwrap();
     let first = tokio::time::timeout(Duration::from_secs(60), watch.wait_for_change())
         .await
         .unwrap()
         .unwrap();
 
     let store: &dyn Mailstore = &client;
-    let inbox = store
-        .status(account, MailboxRef::Name(MailboxName::inbox()))
-        .await
-        .unwrap()
-        .unwrap();
+    let inbox =
+        store.status(account, MailboxRef::Name(MailboxName::inbox())).await.unwrap().unwrap();
     let first = first.expect("a local replica tells the state");
     assert_eq!(inbox.highest_modseq, first);
     let store_flags = AccountOperation::StoreFlags {
@@ -465,21 +367,14 @@ async fn a_change_notifies_watchers() {
         update: FlagUpdate::Add,
         flags: Flags::system(SystemFlags::SEEN),
     };
-    client
-        .execute_operation(&mut sequence, account, store_flags)
-        .await
-        .unwrap()
-        .unwrap();
+    client.execute_operation(&mut sequence, account, store_flags).await.unwrap().unwrap();
     let second = tokio::time::timeout(Duration::from_secs(60), watch.wait_for_change())
         .await
         .unwrap()
         .unwrap();
     assert!(second > Some(first));
-    let changes = store
-        .changes(account, inbox.id, first, None, (None, 100))
-        .await
-        .unwrap()
-        .unwrap();
+    let changes =
+        store.changes(account, inbox.id, first, None, (None, 100)).await.unwrap().unwrap();
     assert_eq!(changes.changed.len(), 1);
     assert_eq!(changes.changed[0].flags.system, SystemFlags::SEEN);
     node.shutdown().await;
@@ -504,19 +399,10 @@ async fn unknown_is_not_absent() {
             AccountOperation::DeleteMailbox(MailboxName::inbox()),
         )
         .await;
-    assert!(
-        matches!(refused, Ok(Err(CommandRefusal::NoSuchAccount))),
-        "{refused:?}"
-    );
+    assert!(matches!(refused, Ok(Err(CommandRefusal::NoSuchAccount))), "{refused:?}");
     node.shutdown().await;
     // Without groups there is no answer. The paused clock skips the wait for the deadline.
     tokio::time::pause();
-    assert!(matches!(
-        store.mailboxes(account).await,
-        Err(StoreError::Unavailable(_))
-    ));
-    assert!(matches!(
-        store.mailboxes(nobody).await,
-        Err(StoreError::Unavailable(_))
-    ));
+    assert!(matches!(store.mailboxes(account).await, Err(StoreError::Unavailable(_))));
+    assert!(matches!(store.mailboxes(nobody).await, Err(StoreError::Unavailable(_))));
 }

@@ -31,36 +31,21 @@ async fn removed_mail_is_purged_on_idle_shards() {
     let mut sequence = client.open_operation_sequence().await.unwrap();
     let name = MailboxName::parse("Trash").unwrap();
     let one = (message("one of many"), Flags::default(), Timestamp::now());
-    let append = AppendRequest {
-        mailbox: MailboxRef::Name(name.clone()),
-        messages: vec![one; 500],
-    };
+    let append =
+        AppendRequest { mailbox: MailboxRef::Name(name.clone()), messages: vec![one; 500] };
     // More than a single command removes.
-    client
-        .append(&mut sequence, account, append)
-        .await
-        .unwrap()
-        .unwrap();
+    client.append(&mut sequence, account, append).await.unwrap().unwrap();
     let delete = AccountOperation::DeleteMailbox(name);
-    client
-        .execute_operation(&mut sequence, account, delete)
-        .await
-        .unwrap()
-        .unwrap();
+    client.execute_operation(&mut sequence, account, delete).await.unwrap().unwrap();
     let is_left = || {
-        let overdue = node
-            .groups()
-            .map(|group| group.read_with_time(has_overdue_cleanup).unwrap().unwrap());
+        let overdue =
+            node.groups().map(|group| group.read_with_time(has_overdue_cleanup).unwrap().unwrap());
         overdue.collect::<Vec<_>>().contains(&true)
     };
     assert!(is_left());
     assert!(client.remove_expired().await.unwrap() > 0);
     assert!(!is_left());
-    assert_eq!(
-        client.remove_expired().await.unwrap(),
-        0,
-        "an idle shard writes nothing"
-    );
+    assert_eq!(client.remove_expired().await.unwrap(), 0, "an idle shard writes nothing");
 }
 
 /// Shards of which the first can be damaged, so that it refuses commands.
@@ -108,17 +93,12 @@ async fn a_failing_shard_does_not_delay_the_others() {
         let account = add_account(&client, account).await;
         let mut sequence = client.open_operation_sequence().await.unwrap();
         let one = (message("one of many"), Flags::default(), Timestamp::now());
-        let append = AppendRequest {
-            mailbox: MailboxRef::Name(name.clone()),
-            messages: vec![one; 500],
-        };
+        let append =
+            AppendRequest { mailbox: MailboxRef::Name(name.clone()), messages: vec![one; 500] };
         let appended = client.append(&mut sequence, account, append).await.unwrap();
         appended.unwrap();
         let delete = AccountOperation::DeleteMailbox(name.clone());
-        let deleted = client
-            .execute_operation(&mut sequence, account, delete)
-            .await
-            .unwrap();
+        let deleted = client.execute_operation(&mut sequence, account, delete).await.unwrap();
         deleted.unwrap();
     }
     let left = || {
@@ -193,10 +173,7 @@ async fn commands_that_remove_bodies(count: u32) -> u32 {
         appended.unwrap();
     }
     let delete = AccountOperation::DeleteMailbox(name);
-    let deleted = client
-        .execute_operation(&mut sequence, account, delete)
-        .await
-        .unwrap();
+    let deleted = client.execute_operation(&mut sequence, account, delete).await.unwrap();
     deleted.unwrap();
     client.remove_expired().await.unwrap();
     earlier.store(0, Ordering::SeqCst);
@@ -205,11 +182,7 @@ async fn commands_that_remove_bodies(count: u32) -> u32 {
         shards.any(|group| group.read_with_time(has_bodies_to_free).unwrap().unwrap())
     };
     assert!(is_left());
-    assert_eq!(
-        client.remove_unused_bodies().await.unwrap(),
-        0,
-        "not all nodes know the command"
-    );
+    assert_eq!(client.remove_unused_bodies().await.unwrap(), 0, "not all nodes know the command");
     raise_level(&client, Feature::EarlyBodyRemoval.level()).await;
     let commands = client.remove_unused_bodies().await.unwrap();
     assert!(!is_left());

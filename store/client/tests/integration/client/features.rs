@@ -17,21 +17,14 @@ async fn directory_command_is_refused_below_its_level_and_sent_despite_a_stale_c
     let other = client_of(groups(), StoreClientOptions::default()).await;
     let account = add_account(&client, "a").await;
     // Every release decodes this command of level 2, so a new directory accepts it.
-    client
-        .command(MetaCommand::SkipIds { by: 1 })
-        .await
-        .unwrap();
+    client.command(MetaCommand::SkipIds { by: 1 }).await.unwrap();
 
     let edit = DirectoryEdit::AddAlias {
         address: Address::parse("list@example.test").unwrap(),
-        targets: vec![AliasTarget::Remote(
-            Address::parse("b@remote.test").unwrap(),
-        )],
+        targets: vec![AliasTarget::Remote(Address::parse("b@remote.test").unwrap())],
     };
-    let transact = MetaCommand::Transact {
-        epoch_before: 0,
-        transactions: vec![Transaction(vec![edit])],
-    };
+    let transact =
+        MetaCommand::Transact { epoch_before: 0, transactions: vec![Transaction(vec![edit])] };
     for (command, feature) in [
         (MetaCommand::RecheckSessions(account), Feature::Revocations),
         (transact, Feature::ExtendedLdapSync),
@@ -68,10 +61,7 @@ async fn copy_to_the_trash_is_downgraded_unless_the_name_has_a_wildcard() {
     // Only the shard knows that the mailbox is missing.
     assert_eq!(refusal("Bin").await, CommandRefusal::NoSuchMailbox);
     let disabled = FeatureDisabled(Feature::WildcardNames);
-    assert_eq!(
-        refusal("100%").await,
-        CommandRefusal::Limit(disabled.to_string())
-    );
+    assert_eq!(refusal("100%").await, CommandRefusal::Limit(disabled.to_string()));
     raise_level(&client, Feature::WildcardNames.level()).await;
     assert_eq!(refusal("100%").await, CommandRefusal::NoSuchMailbox);
     node.shutdown().await;

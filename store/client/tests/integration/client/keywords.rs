@@ -11,10 +11,7 @@ use crate::client::rig::{add_account, client_of, message, open, raise_level};
 
 fn flags(numbers: Range<usize>) -> Flags {
     let keyword = |number| Keyword::parse(&format!("k{number}")).unwrap();
-    Flags {
-        system: SystemFlags::NONE,
-        keywords: numbers.map(keyword).collect(),
-    }
+    Flags { system: SystemFlags::NONE, keywords: numbers.map(keyword).collect() }
 }
 
 #[tokio::test]

@@ -59,10 +59,7 @@ async fn what_has_expired_is_decided_by_the_logs_time() {
     let node = open(dir.path()).await;
     let by_ms = Arc::new(AtomicI64::new(0));
     let uploads = Arc::new(Mutex::new(Vec::new()));
-    let apart = || Apart {
-        by_ms: Arc::clone(&by_ms),
-        uploads: Arc::clone(&uploads),
-    };
+    let apart = || Apart { by_ms: Arc::clone(&by_ms), uploads: Arc::clone(&uploads) };
     let client = meddled_client(&node, StoreClientOptions::default(), apart).await;
     let hours = |hours: i64| by_ms.store(hours * HOUR.as_millis() as i64, Ordering::Relaxed);
 
@@ -71,10 +68,7 @@ async fn what_has_expired_is_decided_by_the_logs_time() {
         value: b"value".to_vec(),
         expires: Some(Timestamp::now().saturating_add(HOUR)),
     };
-    client
-        .update(vec![(table, key.clone(), put)])
-        .await
-        .unwrap();
+    client.update(vec![(table, key.clone(), put)]).await.unwrap();
     for (ahead, found) in [(0, 1), (2, 0), (-2, 1)] {
         hours(ahead);
         let value = client.get(table, key.clone()).await.unwrap();
@@ -93,16 +87,10 @@ async fn what_has_expired_is_decided_by_the_logs_time() {
     let messages = [message(&words.collect::<String>())];
     let append = AppendRequest {
         mailbox: MailboxRef::Name(MailboxName::inbox()),
-        messages: messages
-            .map(|message| (message, Flags::default(), Timestamp::now()))
-            .into(),
+        messages: messages.map(|message| (message, Flags::default(), Timestamp::now())).into(),
     };
     let mut sequence = client.open_operation_sequence().await.unwrap();
-    client
-        .append(&mut sequence, account, append)
-        .await
-        .unwrap()
-        .unwrap();
+    client.append(&mut sequence, account, append).await.unwrap().unwrap();
     let earliest = Timestamp::now().saturating_add(10 * HOUR);
     let uploads = uploads.lock();
     assert!(!uploads.is_empty() && uploads.iter().all(|expires| *expires > earliest));

@@ -31,11 +31,7 @@ struct Session<'a> {
 impl Session<'_> {
     async fn new(client: &StoreClient, account: AccountId) -> Session<'_> {
         let sequence = client.open_operation_sequence().await.unwrap();
-        Session {
-            client,
-            sequence,
-            account,
-        }
+        Session { client, sequence, account }
     }
 
     fn holder(&self) -> MaildropLockHolder {
@@ -44,11 +40,7 @@ impl Session<'_> {
 
     async fn step(&self, step: MaildropLockAction) -> Result<MaildropLockOutcome, CommandRefusal> {
         let (account, holder) = (self.account, self.holder());
-        let command = MaildropLockCommand {
-            account,
-            holder,
-            step,
-        };
+        let command = MaildropLockCommand { account, holder, step };
         self.client.update_maildrop_lock(command).await.unwrap()
     }
 
@@ -70,10 +62,7 @@ impl Session<'_> {
             uids: first.into_iter().collect(),
         };
         let account = self.account;
-        self.client
-            .execute_operation(&mut self.sequence, account, change)
-            .await
-            .unwrap()
+        self.client.execute_operation(&mut self.sequence, account, change).await.unwrap()
     }
 }
 
@@ -90,10 +79,7 @@ async fn one_process_at_a_time_holds_a_maildrop() {
             .into(),
     };
     let mut sequence = one.open_operation_sequence().await.unwrap();
-    one.append(&mut sequence, account, append)
-        .await
-        .unwrap()
-        .unwrap();
+    one.append(&mut sequence, account, append).await.unwrap().unwrap();
 
     let mut first = Session::new(&one, account).await;
     let mut second = Session::new(&two, account).await;

@@ -96,10 +96,7 @@ async fn messages(client: &StoreClient) -> u64 {
 async fn octets(client: &StoreClient, shard: ShardId, job: &ClaimedDeliveryJob) -> Vec<u8> {
     let mut octets = Vec::new();
     for number in 0.. {
-        let chunks = client
-            .read_body_chunks(shard, job.hash, number, 1)
-            .await
-            .unwrap();
+        let chunks = client.read_body_chunks(shard, job.hash, number, 1).await.unwrap();
         match chunks.unwrap().pop() {
             Some(chunk) => octets.extend(mailrook_store_api::decompress_chunk(chunk).unwrap()),
             None => break,
@@ -135,18 +132,13 @@ async fn a_message_is_queued_once_and_claimed_on_its_shard() {
         "{early:?}"
     );
     // The sender has received the acknowledgement: the same bytes are another message.
-    client
-        .confirm_enqueue_acks(queued.confirmations)
-        .await
-        .unwrap();
+    client.confirm_enqueue_acks(queued.confirmations).await.unwrap();
     let other = client.enqueue(mail(&text, &to), key, Some(wish())).await;
     let EnqueueReceipt { claimed, shard, .. } = other.unwrap();
     assert_eq!(messages(&client).await, 2);
     assert!(client.next_claim_time(shard).await.unwrap().unwrap() <= Timestamp::now());
-    let mut jobs: Vec<_> = claimed
-        .into_iter()
-        .map(|claimed| (claimed.claim.unwrap(), claimed.jobs))
-        .collect();
+    let mut jobs: Vec<_> =
+        claimed.into_iter().map(|claimed| (claimed.claim.unwrap(), claimed.jobs)).collect();
     // Jobs claimed by commands without an answer are taken; these are the rest.
     let rest = client.claim_jobs(shard, wish()).await.unwrap();
     jobs.extend(rest.claim.map(|claim| (claim, rest.jobs)));
@@ -156,14 +148,9 @@ async fn a_message_is_queued_once_and_claimed_on_its_shard() {
                 octets(&client, shard, job).await,
                 b"Subject: to others\r\n\r\nto others\r\n"
             );
-            let lost = client
-                .renew_claims(shard, StoreClientId(77), vec![claim], 60_000)
-                .await;
+            let lost = client.renew_claims(shard, StoreClientId(77), vec![claim], 60_000).await;
             assert_eq!(lost.unwrap(), []);
-            let outcomes = client
-                .report_jobs(shard, vec![delivered(claim, job)])
-                .await
-                .unwrap();
+            let outcomes = client.report_jobs(shard, vec![delivered(claim, job)]).await.unwrap();
             assert!(matches!(
                 outcomes[..],
                 [JobReportOutcome::Applied | JobReportOutcome::JobNotFound]
@@ -202,16 +189,9 @@ async fn custody_reaches_the_shard_only_from_its_feature_level() {
         held.await.unwrap();
         let expired = client.expire_jobs(shard, jobs, Timestamp::now()).await;
         assert_eq!(expired.ok(), has_custody.then(Vec::new));
-        let stored = client
-            .queued_message(shard, message)
-            .await
-            .unwrap()
-            .unwrap();
+        let stored = client.queued_message(shard, message).await.unwrap().unwrap();
         assert_eq!(stored.envelope.custody != Custody::default(), has_custody);
-        assert_eq!(
-            stored.jobs[0].state,
-            mailrook_mailbox::DeliveryJobState::Held
-        );
+        assert_eq!(stored.jobs[0].state, mailrook_mailbox::DeliveryJobState::Held);
         assert_eq!(stored.jobs[0].hold.as_ref(), has_custody.then_some(&hold));
         assert_eq!(client.has_custody().await.unwrap(), has_custody);
     }
@@ -266,9 +246,6 @@ async fn bodies_keep_the_legacy_codec_until_the_level_is_raised() {
         let queued = client.enqueue(mail(&body, &["a@one.test"]), None, None);
         let shard = queued.await.unwrap().shard;
         let chunks = client.read_body_chunks(shard, body.hash(), 0, 1).await;
-        assert_eq!(
-            chunks.unwrap().unwrap()[0].is_legacy(),
-            level < Feature::BodyParts.level()
-        );
+        assert_eq!(chunks.unwrap().unwrap()[0].is_legacy(), level < Feature::BodyParts.level());
     }
 }

@@ -48,10 +48,7 @@ async fn fill(client: &StoreClient, count: usize) -> (AccountId, MailboxId) {
     let message = message("one of many");
     for _ in 0..count / 100 {
         let one = (Arc::clone(&message), Flags::default(), Timestamp::now());
-        let append = AppendRequest {
-            mailbox: inbox.clone(),
-            messages: vec![one; 100],
-        };
+        let append = AppendRequest { mailbox: inbox.clone(), messages: vec![one; 100] };
         let appended = client.append(&mut sequence, account, append).await.unwrap();
         assert_eq!(appended.unwrap().uids.len(), 100);
     }
@@ -66,10 +63,8 @@ async fn a_long_read_does_not_block_others() {
     let node = open(dir.path()).await;
     let (release, let_through) = mpsc::channel();
     let let_through = Arc::new(Mutex::new(let_through));
-    let slow = || Slow {
-        serving: std::thread::current().id(),
-        let_through: Arc::clone(&let_through),
-    };
+    let slow =
+        || Slow { serving: std::thread::current().id(), let_through: Arc::clone(&let_through) };
     let client = meddled_client(&node, StoreClientOptions::default(), slow).await;
     let (account, inbox) = fill(&client, 1000).await;
 

@@ -19,10 +19,7 @@ async fn setting_is_updated_at_any_level_and_the_conditional_command_needs_its_o
     let groups = node.groups().map(|group| (group.shard(), group)).collect();
     let client = client_of(groups, StoreClientOptions::default()).await;
     let directory = client.cached_directory();
-    let levels = [
-        Feature::ConditionalSettings.level() - 1,
-        Feature::ConditionalSettings.level(),
-    ];
+    let levels = [Feature::ConditionalSettings.level() - 1, Feature::ConditionalSettings.level()];
     for (updates, level) in (1..).zip(levels) {
         raise_level(&client, level).await;
         let increment = |old: Option<u32>| Ok::<_, StoreError>(Some(old.unwrap_or(0) + 1));

@@ -32,11 +32,7 @@ async fn pages_list_a_range_of_two_shards_in_descending_order() {
         raise_level(&client, level).await;
         let put = |number: u8| {
             let (value, expires) = (vec![number], None);
-            (
-                table,
-                vec![b'k', number],
-                SharedTableOp::Put { value, expires },
-            )
+            (table, vec![b'k', number], SharedTableOp::Put { value, expires })
         };
         client.update((0..100).map(put).collect()).await.unwrap();
         let commands = client.index_tables().await.unwrap();

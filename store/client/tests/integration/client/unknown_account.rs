@@ -22,10 +22,9 @@ impl Meddler for Forgetful {
         command: Bytes,
     ) -> BoxFuture<'a, Result<Bytes, GroupError>> {
         match ShardCommand::decode(&command) {
-            Ok(ShardCommand::Account(AccountCommand {
-                operation: change, ..
-            })) if group.shard() != ShardId::META
-                && !matches!(change, AccountOperation::Account(_)) =>
+            Ok(ShardCommand::Account(AccountCommand { operation: change, .. }))
+                if group.shard() != ShardId::META
+                    && !matches!(change, AccountOperation::Account(_)) =>
             {
                 let refused = ShardReply::Account(Err(CommandRefusal::NoSuchAccount));
                 async move { Ok(refused.encode().into()) }.boxed()
@@ -56,23 +55,12 @@ async fn an_account_missing_on_its_shard_is_not_absent() {
 
     let mut sequence = client.open_operation_sequence().await.unwrap();
     let inbox = MailboxName::inbox();
-    let subscribe = AccountOperation::Subscribe {
-        name: inbox.clone(),
-        subscribed: true,
-    };
-    let changed = client
-        .execute_operation(&mut sequence, account, subscribe)
-        .await;
-    assert!(
-        matches!(changed, Err(StoreError::Unavailable(_))),
-        "{changed:?}"
-    );
+    let subscribe = AccountOperation::Subscribe { name: inbox.clone(), subscribed: true };
+    let changed = client.execute_operation(&mut sequence, account, subscribe).await;
+    assert!(matches!(changed, Err(StoreError::Unavailable(_))), "{changed:?}");
 
     let store: &dyn Mailstore = &client;
     let status = store.status(account, MailboxRef::Name(inbox)).await;
-    assert!(
-        matches!(status, Err(StoreError::Unavailable(_))),
-        "{status:?}"
-    );
+    assert!(matches!(status, Err(StoreError::Unavailable(_))), "{status:?}");
     node.shutdown().await;
 }

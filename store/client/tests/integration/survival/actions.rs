@@ -12,10 +12,7 @@ pub enum Action {
     /// A message is delivered.
     Deliver { text: String },
     /// A POP3 client retrieves and removes some messages, by their positions in the list.
-    Pop3 {
-        take: Vec<usize>,
-        remove: Vec<usize>,
-    },
+    Pop3 { take: Vec<usize>, remove: Vec<usize> },
 }
 
 /// IMAP command.
@@ -57,11 +54,7 @@ impl Command {
     }
 
     pub fn new(text: impl Into<String>, effect: Effect) -> Command {
-        Command {
-            parts: vec![text.into().into_bytes()],
-            effect,
-            synced: true,
-        }
+        Command { parts: vec![text.into().into_bytes()], effect, synced: true }
     }
 
     /// Appends a literal, sent at once or when the server asks for it.

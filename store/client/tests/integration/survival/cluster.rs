@@ -155,10 +155,8 @@ impl Cluster {
     /// Starts three nodes without faults.
     pub fn new(chance: Chance) -> Arc<Cluster> {
         let group = |shard| {
-            let log = Log {
-                store: MemoryStore::new(),
-                touched: broadcast::Sender::new(WATCH_LAG_MAX),
-            };
+            let log =
+                Log { store: MemoryStore::new(), touched: broadcast::Sender::new(WATCH_LAG_MAX) };
             (shard, log)
         };
         let groups: BTreeMap<ShardId, Log> =
@@ -203,11 +201,7 @@ impl Cluster {
         let client = self.client(node, has_copies);
         let handlers = RequestHandlers {
             consensus: Arc::new(Nobody),
-            store: Arc::new(Distant {
-                cluster: Arc::clone(self),
-                node,
-                handler: client.handler(),
-            }),
+            store: Arc::new(Distant { cluster: Arc::clone(self), node, handler: client.handler() }),
             control: Arc::new(Nobody),
             bulk: Arc::new(Nobody),
         };
@@ -219,11 +213,7 @@ impl Cluster {
     /// Client of a node for all groups. A front end may have replicas, which only follow, or none.
     pub fn client(self: &Arc<Self>, node: NodeId, has_copies: bool) -> StoreClient {
         let copy = |shard: &ShardId| -> (ShardId, Arc<dyn ConsensusGroup>) {
-            let copy = Copy {
-                cluster: Arc::clone(self),
-                node,
-                shard: *shard,
-            };
+            let copy = Copy { cluster: Arc::clone(self), node, shard: *shard };
             (*shard, Arc::new(copy))
         };
         let copies: BTreeMap<_, _> = match has_copies {
@@ -369,11 +359,8 @@ impl Cluster {
     /// Complete state of an account, for comparison.
     pub fn state_of(&self, account: AccountId) -> String {
         let questions = |shard| {
-            [
-                ShardQuery::Mailboxes { account },
-                ShardQuery::Quota { account },
-            ]
-            .map(|query| self.ask(shard, &query))
+            [ShardQuery::Mailboxes { account }, ShardQuery::Quota { account }]
+                .map(|query| self.ask(shard, &query))
         };
         let shards = SHARDS.map(questions);
         let messages: Vec<_> = self.mail(account).into_iter().map(|(_, of)| of).collect();
@@ -386,9 +373,7 @@ impl Cluster {
         let leader = self.state.lock().leaders[&shard];
         match leader {
             Some(leader) if leader == node => Ok(()),
-            other => Err(GroupError::NotLeader {
-                leader: other.map(|node| node.0),
-            }),
+            other => Err(GroupError::NotLeader { leader: other.map(|node| node.0) }),
         }
     }
 
@@ -442,12 +427,7 @@ impl Cluster {
     pub fn hand_over(&self, shard: ShardId) {
         let mut state = self.state.lock();
         let now = state.leaders[&shard];
-        let others: Vec<NodeId> = state
-            .up
-            .iter()
-            .copied()
-            .filter(|up| Some(*up) != now)
-            .collect();
+        let others: Vec<NodeId> = state.up.iter().copied().filter(|up| Some(*up) != now).collect();
         if let Some(next) = state.chance.pick(&others).copied() {
             state.leaders.insert(shard, Some(next));
             state.elected.insert(shard, Instant::now());
@@ -587,9 +567,7 @@ impl Cluster {
         log.store.write(batch).unwrap();
         if self.state.lock().notifies {
             // Fails if nobody listens.
-            let _ = log
-                .touched
-                .send(GroupChange::Keys(applied.change_notifications.into()));
+            let _ = log.touched.send(GroupChange::Keys(applied.change_notifications.into()));
         }
         applied.reply.into()
     }
@@ -637,9 +615,7 @@ impl ConsensusGroup for Copy {
     }
 
     fn read_barrier(&self) -> BoxFuture<'_, Result<(), GroupError>> {
-        self.cluster
-            .read_barrier(self.node, self.shard, false)
-            .boxed()
+        self.cluster.read_barrier(self.node, self.shard, false).boxed()
     }
 
     /// [`FRONT`] stands for one of three voters.
@@ -649,9 +625,7 @@ impl ConsensusGroup for Copy {
         term: u64,
     ) -> BoxFuture<'_, Result<(), GroupError>> {
         let is_confirmed = (follower, term) == (FRONT, self.status().term);
-        self.cluster
-            .read_barrier(self.node, self.shard, is_confirmed)
-            .boxed()
+        self.cluster.read_barrier(self.node, self.shard, is_confirmed).boxed()
     }
 
     fn visit_state(&self, visit: &mut dyn FnMut(&dyn ReadView, i64)) -> Result<(), GroupError> {

@@ -13,24 +13,15 @@ pub fn compare(without_faults: &RunResult, with_faults: &RunResult) -> Result<()
     for (number, (action, (expected, faulty))) in
         without_faults.actions.iter().zip(both).enumerate()
     {
-        let told = same_answer(
-            action,
-            expected,
-            faulty,
-            with_faults.fault_profile.is_long(),
-        );
-        told.and_then(|()| same_state(expected, faulty))
-            .map_err(|what| {
-                let before: Vec<_> = without_faults.actions[..=number]
-                    .iter()
-                    .map(shown)
-                    .collect();
-                Failure::Safety(format!(
-                    "act {number} after {} faults in all: {what}\n{}",
-                    with_faults.faults,
-                    before.join("\n")
-                ))
-            })?;
+        let told = same_answer(action, expected, faulty, with_faults.fault_profile.is_long());
+        told.and_then(|()| same_state(expected, faulty)).map_err(|what| {
+            let before: Vec<_> = without_faults.actions[..=number].iter().map(shown).collect();
+            Failure::Safety(format!(
+                "act {number} after {} faults in all: {what}\n{}",
+                with_faults.faults,
+                before.join("\n")
+            ))
+        })?;
     }
     Ok(())
 }
@@ -40,14 +31,10 @@ fn same_state(expected: &Outcome, faulty: &Outcome) -> Result<(), Failure> {
         return Ok(());
     }
     let bytes = expected.state.bytes().zip(faulty.state.bytes());
-    let same = bytes
-        .take_while(|(expected, faulty)| expected == faulty)
-        .count();
+    let same = bytes.take_while(|(expected, faulty)| expected == faulty).count();
     let [expected, faulty] =
         [expected, faulty].map(|one| shorten(&one.state.as_bytes()[same.saturating_sub(150)..]));
-    Err(Failure::Safety(format!(
-        "the mailboxes differ:\n  {faulty}\nin place of\n  {expected}"
-    )))
+    Err(Failure::Safety(format!("the mailboxes differ:\n  {faulty}\nin place of\n  {expected}")))
 }
 
 fn same_answer(
@@ -59,9 +46,7 @@ fn same_answer(
     let again = faulty.exchange.again;
     let [expected_lines, faulty_lines] = [expected, faulty].map(|one| {
         let lines = one.exchange.lines.iter();
-        lines
-            .filter(|line| !(again && is_said_once(action, line)))
-            .collect::<Vec<_>>()
+        lines.filter(|line| !(again && is_said_once(action, line))).collect::<Vec<_>>()
     });
     let differ = || {
         let show = |lines: &[&Vec<u8>]| {
@@ -76,9 +61,8 @@ fn same_answer(
     };
     let without_news = |lines: &[&Vec<u8>]| {
         // A lower HIGHESTMODSEQ takes the place of news that must wait (RFC 7162 §3.2).
-        let lines = lines
-            .iter()
-            .filter(|line| !is_news(line) && !line.starts_with(b"* OK [HIGHESTMODSEQ"));
+        let lines =
+            lines.iter().filter(|line| !is_news(line) && !line.starts_with(b"* OK [HIGHESTMODSEQ"));
         lines.map(|line| line.to_vec()).collect::<Vec<_>>()
     };
     let is_same = match action {
@@ -158,12 +142,5 @@ fn shorten(bytes: &[u8]) -> String {
     const SHOWN_MAX: usize = 300;
     let text = String::from_utf8_lossy(bytes);
     let shown: String = text.chars().take(SHOWN_MAX).collect();
-    format!(
-        "{shown:?}{}",
-        if text.chars().count() > SHOWN_MAX {
-            "…"
-        } else {
-            ""
-        }
-    )
+    format!("{shown:?}{}", if text.chars().count() > SHOWN_MAX { "…" } else { "" })
 }

@@ -42,15 +42,10 @@ impl Rig {
             cluster,
         };
         rig.admin.register_shards(SHARDS.to_vec()).await.unwrap();
-        rig.run(MetaCommand::AnnounceNode(description(LEADER)))
-            .await;
+        rig.run(MetaCommand::AnnounceNode(description(LEADER))).await;
         for node in [WITH_REPLICA, WITHOUT_REPLICA] {
             let (secret_hash, expires) = ([node.0 as u8; 32], Timestamp(LOG_TIME_MS + 1000));
-            rig.run(MetaCommand::AddJoinToken {
-                secret_hash,
-                expires,
-            })
-            .await;
+            rig.run(MetaCommand::AddJoinToken { secret_hash, expires }).await;
             let node = description(node);
             rig.run(MetaCommand::JoinNode { secret_hash, node }).await;
         }
@@ -114,10 +109,7 @@ fn description(id: NodeId) -> NodeDescription {
         name: format!("mail{}", id.0),
         address: format!("mail{}.example.test:7700", id.0),
         zone: String::new(),
-        levels: FeatureLevels {
-            lowest: 1,
-            highest: Feature::ReadLeases.level(),
-        },
+        levels: FeatureLevels { lowest: 1, highest: Feature::ReadLeases.level() },
     }
 }
 
@@ -160,14 +152,8 @@ async fn changes_show_at_once_although_replicas_lag() {
         rig.cluster.freeze_replicas(node);
     }
     let (sales, to) = (|| address("sales"), |name: &str| vec![address(name)]);
-    let alias = |name: &str| MetaCommand::AddAlias {
-        address: sales(),
-        targets: to(name),
-    };
-    let remove_alias = MetaCommand::RemoveAlias {
-        address: sales(),
-        targets: Vec::new(),
-    };
+    let alias = |name: &str| MetaCommand::AddAlias { address: sales(), targets: to(name) };
+    let remove_alias = MetaCommand::RemoveAlias { address: sales(), targets: Vec::new() };
     for (command, name, expected) in [
         (add_account("bob"), "bob", Some("bob")),
         (alias("alice"), "sales", Some("alice")),
@@ -201,10 +187,7 @@ async fn a_command_waits_out_the_lease_of_a_node_that_is_cut_off() {
     let bob = address("bob");
     let [one, two] = rig.readers.each_ref().map(|reader| reader.resolve(&bob));
     for resolved in <[_; 2]>::from(tokio::join!(one, two)) {
-        assert!(
-            matches!(resolved, Err(StoreError::Unavailable(_))),
-            "{resolved:?}"
-        );
+        assert!(matches!(resolved, Err(StoreError::Unavailable(_))), "{resolved:?}");
     }
     // Expired leases delay nothing more.
     assert!(rig.run(add_account("carol")).await < QUICK);
@@ -219,10 +202,7 @@ async fn the_cache_is_never_older_than_the_local_replica() {
     rig.cluster.hub.cut_link(WITH_REPLICA, LEADER);
     assert!(timeout(QUICK, rig.run(add_account("bob"))).await.is_err());
     let resolved = rig.readers[0].resolve(&address("bob")).await;
-    assert!(
-        matches!(resolved, Ok(RecipientResolution::Local { .. })),
-        "{resolved:?}"
-    );
+    assert!(matches!(resolved, Ok(RecipientResolution::Local { .. })), "{resolved:?}");
 }
 
 #[tokio::test(start_paused = true)]

@@ -124,21 +124,13 @@ impl FrontEnd {
         let address: SocketAddr = "192.0.2.7:1234".parse().unwrap();
         let connection = ClientConnection {
             stream: Stream::from(theirs),
-            peer: PeerAddress::Tcp {
-                address,
-                local: address,
-            },
+            peer: PeerAddress::Tcp { address, local: address },
             id: SessionId::next(),
             permit: self.limiter.admit(Some(address.ip())).unwrap(),
             shutdown: self.shutdown.clone(),
         };
         let registration = self.registry.register("test", &connection);
-        let visitor = Visitor {
-            connection,
-            starttls: None,
-            plaintext_login: true,
-            registration,
-        };
+        let visitor = Visitor { connection, starttls: None, plaintext_login: true, registration };
         let context = Arc::clone(&self.context);
         match is_pop3 {
             true => drop(tokio::spawn(serve_pop3(visitor, context))),

@@ -41,15 +41,8 @@ const SEARCHES: [&str; 10] = [
     "RETURN (SAVE) NOT DELETED",
     "BODY \"a line\"",
 ];
-const FLAGS: [&str; 7] = [
-    "\\Seen",
-    "\\Flagged",
-    "\\Deleted",
-    "\\Deleted",
-    "\\Answered \\Draft",
-    "$Work",
-    "colour-1",
-];
+const FLAGS: [&str; 7] =
+    ["\\Seen", "\\Flagged", "\\Deleted", "\\Deleted", "\\Answered \\Draft", "$Work", "colour-1"];
 /// Length of a body that needs an upload of its own: more than 128 KiB.
 const LARGE_LINES: u64 = 12_000;
 
@@ -64,11 +57,7 @@ pub struct Generator {
 
 impl Generator {
     pub fn new(chance: Chance, by_uid: bool) -> Generator {
-        Generator {
-            chance,
-            by_uid,
-            made: 0,
-        }
+        Generator { chance, by_uid, made: 0 }
     }
 
     /// Next action.
@@ -77,20 +66,11 @@ impl Generator {
         let at = self.chance.range(0, SESSIONS as u64) as usize;
         let session = &sessions[at];
         if self.chance.percent(5) {
-            return Action::Deliver {
-                text: self.message(false),
-            };
+            return Action::Deliver { text: self.message(false) };
         }
         if self.chance.percent(4) {
-            let mut places = |count| {
-                (0..count)
-                    .map(|_| self.chance.range(0, 8) as usize)
-                    .collect()
-            };
-            return Action::Pop3 {
-                take: places(2),
-                remove: places(1),
-            };
+            let mut places = |count| (0..count).map(|_| self.chance.range(0, 8) as usize).collect();
+            return Action::Pop3 { take: places(2), remove: places(1) };
         }
         if session.is_idle() {
             return Action::IdleEnd { session: at };
@@ -113,10 +93,7 @@ impl Generator {
                 _ => self.elsewhere(session),
             },
         };
-        Action::Command {
-            session: at,
-            command,
-        }
+        Action::Command { session: at, command }
     }
 
     fn one_of<'t>(&mut self, of: &[&'t str]) -> &'t str {
@@ -147,11 +124,7 @@ impl Generator {
 
     fn select(&mut self, session: &Session) -> Command {
         let mailbox = self.one_of(&OPENED);
-        let word = if self.chance.percent(80) {
-            "SELECT"
-        } else {
-            "EXAMINE"
-        };
+        let word = if self.chance.percent(80) { "SELECT" } else { "EXAMINE" };
         let mut text = format!("{word} {mailbox}");
         let mut qresync = false;
         match &session.synced_at {
@@ -190,9 +163,7 @@ impl Generator {
         let from = self.chance.range(0, 400_000);
         let len = self.chance.range(1, 150_000);
         let section = self.one_of(&["", "TEXT", "1"]);
-        Command::reads(format!(
-            "{word}FETCH {set} (UID BODY.PEEK[{section}]<{from}.{len}>)"
-        ))
+        Command::reads(format!("{word}FETCH {set} (UID BODY.PEEK[{section}]<{from}.{len}>)"))
     }
 
     fn store(&mut self, session: &Session) -> Command {
@@ -309,12 +280,8 @@ impl Generator {
             true => LARGE_LINES + self.chance.range(0, 4_000),
             false => self.chance.range(1, 20),
         };
-        let body: String = (0..lines)
-            .map(|line| format!("a line {line} of {number}\r\n"))
-            .collect();
-        format!(
-            "From: <{number}@example.test>\r\nSubject: {number} of {}\r\n\r\n{body}",
-            self.made
-        )
+        let body: String =
+            (0..lines).map(|line| format!("a line {line} of {number}\r\n")).collect();
+        format!("From: <{number}@example.test>\r\nSubject: {number} of {}\r\n\r\n{body}", self.made)
     }
 }

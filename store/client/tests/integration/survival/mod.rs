@@ -59,9 +59,7 @@ fn number(name: &str) -> Option<u64> {
 /// Runs one seed twice, each time on a new runtime, and compares the results.
 fn try_seed(seed: u64, fault_profile: FaultProfile) -> Result<(), Failure> {
     let said = |failure: Failure| {
-        failure.during(format!(
-            "repeat with MAILROOK_SURVIVAL_SEED={seed} ({fault_profile:?})"
-        ))
+        failure.during(format!("repeat with MAILROOK_SURVIVAL_SEED={seed} ({fault_profile:?})"))
     };
     let generator = Generator::new(Chance::of(seed, 1), fault_profile.is_long());
     let without_faults =
@@ -109,10 +107,7 @@ fn try_seeds(fault_profile: FaultProfile) -> Vec<String> {
         let ended = workers.into_iter().map(|worker| worker.join().unwrap());
         ended.flatten().collect()
     });
-    println!(
-        "{seeds} seeds of {fault_profile:?} in {:?}",
-        begun.elapsed()
-    );
+    println!("{seeds} seeds of {fault_profile:?} in {:?}", begun.elapsed());
     broken
 }
 
@@ -135,10 +130,7 @@ fn caught(injected_bug: InjectedBug) {
     let fault_profile = FaultProfile::ShortFaults(Some(injected_bug));
     let broken = (1..=CAUGHT_WITHIN).find_map(|seed| try_seed(seed, fault_profile).err());
     println!("{broken:?}");
-    assert!(
-        broken.is_some(),
-        "{injected_bug:?}: {CAUGHT_WITHIN} seeds do not show it"
-    );
+    assert!(broken.is_some(), "{injected_bug:?}: {CAUGHT_WITHIN} seeds do not show it");
 }
 
 #[test]

@@ -81,9 +81,7 @@ async fn play_at(
             Script::Given(given) => given[number].clone(),
         };
         let said = |failure: Failure| failure.during(format!("act {number}, {action:?}"));
-        let outcome = play_one(front, &mut sessions, &action)
-            .await
-            .map_err(said)?;
+        let outcome = play_one(front, &mut sessions, &action).await.map_err(said)?;
         actions.push(action);
         outcomes.push(outcome);
     }
@@ -95,12 +93,7 @@ async fn play_at(
         session.sync(front).await?;
     }
     let faults = front.cluster.faults();
-    Ok(RunResult {
-        fault_profile,
-        actions,
-        outcomes,
-        faults,
-    })
+    Ok(RunResult { fault_profile, actions, outcomes, faults })
 }
 
 async fn play_one(
@@ -116,12 +109,7 @@ async fn play_one(
             if *synced {
                 session.sync(front).await?;
             }
-            known = session
-                .view
-                .messages
-                .iter()
-                .map(|known| known.uid)
-                .collect();
+            known = session.view.messages.iter().map(|known| known.uid).collect();
             session.carry_out(command).await?
         }
         Action::IdleBegin { session } => sessions[*session].idle_begin().await?,
@@ -129,16 +117,9 @@ async fn play_one(
         Action::Deliver { text } => {
             front.deliver(text).await;
             let lines = Vec::new();
-            Exchange {
-                lines,
-                again: false,
-            }
+            Exchange { lines, again: false }
         }
         Action::Pop3 { take, remove } => visit(front, take, remove).await?,
     };
-    Ok(Outcome {
-        exchange,
-        known,
-        state: front.cluster.state_of(front.account),
-    })
+    Ok(Outcome { exchange, known, state: front.cluster.state_of(front.account) })
 }

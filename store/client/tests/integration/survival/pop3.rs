@@ -24,11 +24,7 @@ pub async fn visit(
 ) -> Result<Exchange, Failure> {
     let mut wanted = None;
     for attempt in 0..TRIES_MAX {
-        let mut visit = Visit {
-            stream: front.connect(true),
-            read: Vec::new(),
-            lines: Vec::new(),
-        };
+        let mut visit = Visit { stream: front.connect(true), read: Vec::new(), lines: Vec::new() };
         match visit.run(take, remove, &mut wanted).await {
             Ok(()) => {
                 let again = attempt > 0;
@@ -39,9 +35,7 @@ pub async fn visit(
             Err(Failed::Wrong(what)) => return Err(Failure::Safety(what)),
         }
     }
-    Err(Failure::Liveness(
-        "a POP3 client is put off for ever".to_owned(),
-    ))
+    Err(Failure::Liveness("a POP3 client is put off for ever".to_owned()))
 }
 
 enum Failed {
@@ -93,10 +87,7 @@ impl Visit {
 
     /// Lines of an answer after the first.
     async fn ask(&mut self, command: &str, has_more: bool) -> Result<Vec<Vec<u8>>, Failed> {
-        let _ = self
-            .stream
-            .write_all(format!("{command}\r\n").as_bytes())
-            .await;
+        let _ = self.stream.write_all(format!("{command}\r\n").as_bytes()).await;
         let first = self.line().await?;
         let text = String::from_utf8_lossy(&first).into_owned();
         self.lines.push(first);

@@ -41,9 +41,7 @@ impl Client {
 
     /// Runs an IMAP command, which must succeed.
     async fn command(&mut self, command: &str) -> (String, u32) {
-        let (text, round_trips) = self
-            .exchange(&format!("tag {command}\r\n"), "tag ", 1)
-            .await;
+        let (text, round_trips) = self.exchange(&format!("tag {command}\r\n"), "tag ", 1).await;
         let last = text.lines().last().unwrap();
         assert!(last.starts_with("tag OK"), "{command}: {last}");
         (text, round_trips)
@@ -126,10 +124,7 @@ async fn fetch_of_a_thousand_messages_takes_a_few_round_trips() {
             let command = format!("FETCH 1:* BODY.PEEK[{section}]");
             let (output, round_trips) = imap.command(&command).await;
             assert_has_all(&output, expected);
-            assert!(
-                (2..=limit).contains(&round_trips),
-                "{command}: {round_trips}"
-            );
+            assert!((2..=limit).contains(&round_trips), "{command}: {round_trips}");
         }
         front.cluster.end();
     }
@@ -257,10 +252,7 @@ async fn session_at_level(level: u32) -> (FrontEnd, Client) {
     let front = distant_front(true, &texts).await;
     crate::client::rig::raise_level(&front.store, level).await;
     let is_covered = front.store.has_feature(Feature::CoveredQueries).await;
-    assert_eq!(
-        is_covered.unwrap(),
-        level >= Feature::CoveredQueries.level()
-    );
+    assert_eq!(is_covered.unwrap(), level >= Feature::CoveredQueries.level());
     let imap = Client::imap(&front).await;
     // An account's first use starts its email indexing, whose barriers are not the session's.
     tokio::time::sleep(ROUND_TRIP * 100).await;

@@ -88,10 +88,7 @@ impl Session {
                 self.view = View::default();
             }
             let lines = self.once(command).await?;
-            let exchange = Exchange {
-                lines,
-                again: attempt > 0,
-            };
+            let exchange = Exchange { lines, again: attempt > 0 };
             if !exchange.end().starts_with("NO [UNAVAILABLE]") {
                 self.note(command, &exchange);
                 return Ok(exchange);
@@ -216,10 +213,7 @@ impl Session {
     }
 
     pub async fn idle_end(&mut self) -> Result<Exchange, Failure> {
-        let tag = self
-            .idle
-            .take()
-            .ok_or_else(|| Failure::Safety("it does not idle".to_owned()))?;
+        let tag = self.idle.take().ok_or_else(|| Failure::Safety("it does not idle".to_owned()))?;
         self.send(b"DONE\r\n").await;
         let mut lines = Vec::new();
         self.until_tagged(&tag, &mut lines).await?;
@@ -287,9 +281,7 @@ impl Session {
     async fn fill(&mut self) -> Result<(), Failure> {
         match timeout(PATIENCE, self.stream.read_buf(&mut self.read)).await {
             Ok(Ok(1..)) => Ok(()),
-            Ok(_) => Err(Failure::Safety(
-                "the server has closed the connection".to_owned(),
-            )),
+            Ok(_) => Err(Failure::Safety("the server has closed the connection".to_owned())),
             Err(_) => Err(Failure::Liveness("the server says nothing".to_owned())),
         }
     }
@@ -301,8 +293,7 @@ fn without_tag(line: Vec<u8>, tag: &str) -> Vec<u8> {
         return line;
     }
     let text = String::from_utf8_lossy(&line);
-    text.replace(&format!("(TAG \"{tag}\")"), "(TAG)")
-        .into_bytes()
+    text.replace(&format!("(TAG \"{tag}\")"), "(TAG)").into_bytes()
 }
 
 /// Length of the literal that a line announces at its end.
@@ -322,10 +313,7 @@ fn truth(front: &FrontEnd, mailbox: &str) -> Vec<Known> {
         let names = entry.flags.system.names().map(str::to_owned);
         let mut flags: Vec<String> = names.chain(keywords).collect();
         flags.sort();
-        Known {
-            uid: Some(entry.uid.get()),
-            flags: Some(flags),
-        }
+        Known { uid: Some(entry.uid.get()), flags: Some(flags) }
     };
     entries.iter().map(known).collect()
 }

@@ -32,9 +32,7 @@ impl View {
 
     /// Forgets all flags, as `.SILENT` hides their changes from the client.
     pub fn forget_flags(&mut self) {
-        self.messages
-            .iter_mut()
-            .for_each(|known| known.flags = None);
+        self.messages.iter_mut().for_each(|known| known.flags = None);
     }
 
     /// Applies an untagged response.
@@ -91,16 +89,9 @@ impl View {
     /// Removes a message by UID (RFC 7162 §3.2.10). A message without a known UID is behind all those with smaller
     /// ones.
     fn vanish(&mut self, uid: u32) -> Option<()> {
-        let known = self
-            .messages
-            .iter()
-            .position(|known| known.uid == Some(uid));
+        let known = self.messages.iter().position(|known| known.uid == Some(uid));
         let smaller = |known: &Known| known.uid.is_some_and(|known| known < uid);
-        let behind = self
-            .messages
-            .iter()
-            .rposition(smaller)
-            .map_or(0, |at| at + 1);
+        let behind = self.messages.iter().rposition(smaller).map_or(0, |at| at + 1);
         let at = known.unwrap_or(behind);
         if known.is_none() && self.messages.get(at)?.uid.is_some() {
             return None;
@@ -138,9 +129,7 @@ pub fn fetch_items(line: &[u8]) -> Vec<(String, String)> {
         at = end + 1;
     }
     let pairs = tokens.chunks_exact(2);
-    pairs
-        .map(|pair| (pair[0].clone(), pair[1].clone()))
-        .collect()
+    pairs.map(|pair| (pair[0].clone(), pair[1].clone())).collect()
 }
 
 /// Length up to the next space outside of parentheses, brackets, quotes and literals.
@@ -183,9 +172,7 @@ pub fn is_news(line: &[u8]) -> bool {
         ["*", "VANISHED", set, ..] => *set != "(EARLIER)",
         ["*", _, "FETCH", _] => {
             let items = fetch_items(line);
-            items
-                .iter()
-                .all(|(name, _)| matches!(name.as_str(), "UID" | "FLAGS" | "MODSEQ"))
+            items.iter().all(|(name, _)| matches!(name.as_str(), "UID" | "FLAGS" | "MODSEQ"))
         }
         _ => false,
     }
@@ -196,14 +183,8 @@ fn fetch_items_are_separated_from_their_values() {
     let line = b"* 3 FETCH (UID 7 BODY[HEADER.FIELDS (A B)] {12}\r\nUID 9 FLAGS( FLAGS (\\Seen a) ENVELOPE (\"UID 3 \\\" (\" NIL))";
     let items = fetch_items(line);
     let names: Vec<&str> = items.iter().map(|(name, _)| name.as_str()).collect();
-    assert_eq!(
-        names,
-        ["UID", "BODY[HEADER.FIELDS (A B)]", "FLAGS", "ENVELOPE"]
-    );
-    assert_eq!(
-        (items[0].1.as_str(), items[2].1.as_str()),
-        ("7", "(\\Seen a)")
-    );
+    assert_eq!(names, ["UID", "BODY[HEADER.FIELDS (A B)]", "FLAGS", "ENVELOPE"]);
+    assert_eq!((items[0].1.as_str(), items[2].1.as_str()), ("7", "(\\Seen a)"));
     assert!(!is_news(line) && is_news(b"* 3 FETCH (UID 7 FLAGS ())"));
     let mut view = View::default();
     view.hear(b"* 3 EXISTS").unwrap();

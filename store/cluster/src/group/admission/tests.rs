@@ -13,11 +13,7 @@ struct Shard {
 }
 
 fn copy(account: u64, items: u64) -> WorkEstimate {
-    WorkEstimate {
-        account: Some(account),
-        kind: "COPY",
-        items,
-    }
+    WorkEstimate { account: Some(account), kind: "COPY", items }
 }
 
 impl Shard {
@@ -98,10 +94,7 @@ async fn overload_is_refused_and_reported_with_its_account() {
     assert!(load.is_overloaded && load.longest_wait >= BACKLOG_WAIT_MAX);
     assert_eq!((load.refusals, load.apply_total), (6, 32 * SECOND));
     let work = &load.busiest[0];
-    assert_eq!(
-        (work.account.0, work.command, work.share_percent),
-        (1, "COPY", 100)
-    );
+    assert_eq!((work.account.0, work.command, work.share_percent), (1, "COPY", 100));
     sleep(60 * SECOND).await;
     let load = shard.control.load(ShardId(1));
     assert!(!load.is_overloaded && load.busiest.is_empty());

@@ -87,9 +87,7 @@ impl ConsensusGroup for RaftGroup {
     ) -> Result<bool, GroupError> {
         self.replica_state.check_running()?;
         let mut damage = None;
-        let visited = self
-            .state
-            .try_visit(&mut |view| damage = self.visit_snapshot(view, visit));
+        let visited = self.state.try_visit(&mut |view| damage = self.visit_snapshot(view, visit));
         match visited {
             Ok(false) => Ok(false),
             visited => self.check_visit(visited.map(drop), damage).map(|()| true),
@@ -104,18 +102,16 @@ impl ConsensusGroup for RaftGroup {
         self.replica_state.check_running()?;
         let mut damage = None;
         let visited =
-            self.state
-                .visit_at_entry(index, ENTRY_TIMEOUT, &mut |snapshot, entry_index| {
-                    let recorder = DamageRecorder::new(snapshot, self.body_key_decoder());
-                    visit(&recorder, entry_index);
-                    damage = recorder.damage.into_inner();
-                });
+            self.state.visit_at_entry(index, ENTRY_TIMEOUT, &mut |snapshot, entry_index| {
+                let recorder = DamageRecorder::new(snapshot, self.body_key_decoder());
+                visit(&recorder, entry_index);
+                damage = recorder.damage.into_inner();
+            });
         // A comparison targets this particular replica, so retrying on another would not help.
-        self.check_visit(visited, damage)
-            .map_err(|error| match error {
-                GroupError::AwaitsRepair { cause } => GroupError::Damaged { cause },
-                other => other,
-            })
+        self.check_visit(visited, damage).map_err(|error| match error {
+            GroupError::AwaitsRepair { cause } => GroupError::Damaged { cause },
+            other => other,
+        })
     }
 
     fn watch(&self) -> GroupWatch {
@@ -137,9 +133,9 @@ impl ConsensusGroup for RaftGroup {
             (None, ServerState::Follower) => RaftRole::Follower,
             (None, ServerState::Candidate) => RaftRole::Candidate,
             (None, ServerState::Learner) => RaftRole::Learner,
-            (None, ServerState::Shutdown) => RaftRole::Stopped {
-                cause: "Raft has shut down".into(),
-            },
+            (None, ServerState::Shutdown) => {
+                RaftRole::Stopped { cause: "Raft has shut down".into() }
+            }
         };
         let index = |id: Option<super::LogId>| id.map_or(0, |id| id.index);
         let members = metrics.committed_membership_config.membership();
@@ -147,12 +143,9 @@ impl ConsensusGroup for RaftGroup {
         let changing = effective.membership().get_joint_config().len() > 1
             || **effective != *metrics.committed_membership_config;
         let progress = metrics.replication.iter().flatten();
-        let progress = progress
-            .filter(|(node, _)| **node != self.network.node_id().0)
-            .map(|(node, matched)| ReplicationProgress {
-                node: *node,
-                matched_index: index(*matched),
-            });
+        let progress = progress.filter(|(node, _)| **node != self.network.node_id().0).map(
+            |(node, matched)| ReplicationProgress { node: *node, matched_index: index(*matched) },
+        );
         GroupStatus {
             shard: self.shard,
             role,
@@ -160,10 +153,7 @@ impl ConsensusGroup for RaftGroup {
             term: metrics.vote.leader_id.term,
             voters: members.voter_ids().collect(),
             learners: members.learner_ids().collect(),
-            led_for_ms: self
-                .replica_state
-                .led_for_ms()
-                .filter(|_| newer_leader.is_none()),
+            led_for_ms: self.replica_state.led_for_ms().filter(|_| newer_leader.is_none()),
             changing,
             progress: progress.collect(),
             last_index: metrics.last_log_index.unwrap_or(0),
@@ -188,8 +178,7 @@ impl ConsensusGroup for RaftGroup {
 
     fn leader_and_term(&self) -> Option<(NodeId, u64)> {
         let leader = self.replica_state.leader_vote()?.leader_id;
-        self.is_serving()
-            .then_some((NodeId(leader.node_id), leader.term))
+        self.is_serving().then_some((NodeId(leader.node_id), leader.term))
     }
 
     /// Checks whether the replica is stopped without building the full status, because this is
@@ -245,9 +234,8 @@ impl RaftGroup {
         if self.replica_state.led_for_ms().is_none() {
             return WorkEstimate::default();
         }
-        let cached = self
-            .state
-            .try_read_latest(|view| self.state_machine.estimate_work(view, command));
+        let cached =
+            self.state.try_read_latest(|view| self.state_machine.estimate_work(view, command));
         if let Some(work) = cached.transpose() {
             return work.unwrap_or_default();
         }
@@ -283,22 +271,13 @@ impl RaftGroup {
         let in_flight = Arc::clone(&self.in_flight);
         let Ok(permit) = in_flight.acquire_many_owned(in_flight_kib(&command)).await else {
             self.replica_state.check_running()?;
-            return Err(GroupError::Stopped {
-                cause: "the replica is shutting down".into(),
-            });
+            return Err(GroupError::Stopped { cause: "the replica is shutting down".into() });
         };
         self.replica_state.check_running()?;
         self.check_disk_space(&command)?;
-        let command = LogCommand {
-            time_ms: self.clock.stamp(),
-            bytes: command,
-        };
+        let command = LogCommand { time_ms: self.clock.stamp(), bytes: command };
         let (result_sender, result) = oneshot::channel();
-        let responder = ProposalResponder {
-            result_sender,
-            _permit: permit,
-            _admission: admission,
-        };
+        let responder = ProposalResponder { result_sender, _permit: permit, _admission: admission };
         if let Err(fatal) = self.raft.client_write_ff(command, Some(responder)).await {
             // openraft may have accepted the command before it stopped.
             tracing::debug!(%fatal, "a proposal failed because Raft has stopped");
@@ -312,9 +291,9 @@ impl RaftGroup {
                 }
                 CommandOutcome::Damaged(cause) => Err(GroupError::Damaged { cause }),
             },
-            Ok(Err(ClientWriteError::ForwardToLeader(to))) => Err(GroupError::NotLeader {
-                leader: to.leader_id,
-            }),
+            Ok(Err(ClientWriteError::ForwardToLeader(to))) => {
+                Err(GroupError::NotLeader { leader: to.leader_id })
+            }
             // The entry was appended and then overwritten by another leader, or openraft stopped.
             Ok(Err(_)) | Err(_) => Err(GroupError::OutcomeUnknown),
         }
@@ -460,11 +439,7 @@ struct DamageRecorder<'a> {
 impl<'a> DamageRecorder<'a> {
     fn new(read: &'a dyn ReadView, body_keys: Option<BodyKeyDecoder>) -> DamageRecorder<'a> {
         let damage = RefCell::new(None);
-        DamageRecorder {
-            read,
-            body_keys,
-            damage,
-        }
+        DamageRecorder { read, body_keys, damage }
     }
 
     fn record_damage<T>(
@@ -502,11 +477,7 @@ impl ReadView for DamageRecorder<'_> {
         direction: ScanDirection,
         visit: &mut dyn FnMut(&[u8], &[u8]) -> ControlFlow<()>,
     ) -> Result<(), KvError> {
-        self.record_damage(
-            space,
-            None,
-            self.read.scan(space, start, end, direction, visit),
-        )
+        self.record_damage(space, None, self.read.scan(space, start, end, direction, visit))
     }
 
     fn skip_scan(

@@ -145,10 +145,7 @@ impl GroupLog {
             shard,
             shared,
             replica_state,
-            durable_end: Arc::new(Mutex::new(DurableEnd {
-                append_number: 0,
-                last: inner.last,
-            })),
+            durable_end: Arc::new(Mutex::new(DurableEnd { append_number: 0, last: inner.last })),
             durable_advanced: Arc::default(),
             state: Weak::new(),
             skips: Arc::new(Mutex::new(skips)),
@@ -178,8 +175,7 @@ impl GroupLog {
         if last >= purged.index && run_blocking(has_purged_entry).await.unwrap_or(false) {
             self.inner.lock().retained_after = Some(first.saturating_sub(1));
         } else {
-            self.write_in_background(RaftLogWrite::Compact { group, first_kept })
-                .await;
+            self.write_in_background(RaftLogWrite::Compact { group, first_kept }).await;
         }
         Ok(())
     }
@@ -243,12 +239,7 @@ impl GroupLog {
     /// Records that a snapshot up to `last` is about to be installed, so that a shorter log is not
     /// mistaken for damage.
     pub(super) async fn record_snapshot_install(&self, last: &LogId) -> Result<(), RaftLogError> {
-        self.write_record(
-            RaftLogRecordKey::InstallingSnapshot,
-            encode_log_id(last),
-            None,
-        )
-        .await
+        self.write_record(RaftLogRecordKey::InstallingSnapshot, encode_log_id(last), None).await
     }
 
     /// Starts or prolongs the tracking in the [`SkipLedger`], without saving it.
@@ -261,8 +252,7 @@ impl GroupLog {
     pub(super) async fn save_skips(&self) -> Result<(), RaftLogError> {
         let term = self.inner.lock().vote.map_or(0, |vote| vote.leader_id.term);
         let record = self.skips.lock().encode(term);
-        self.write_record(RaftLogRecordKey::Skips, record, None)
-            .await
+        self.write_record(RaftLogRecordKey::Skips, record, None).await
     }
 
     async fn write_record(
@@ -271,11 +261,7 @@ impl GroupLog {
         value: Vec<u8>,
         vote: Option<&Vote>,
     ) -> Result<(), RaftLogError> {
-        let write = RaftLogWrite::PutRecord {
-            group: log_group_id(self.shard),
-            key,
-            value,
-        };
+        let write = RaftLogWrite::PutRecord { group: log_group_id(self.shard), key, value };
         let vote = vote.map(|vote| (self.shard, to_saved_vote(vote)));
         self.shared.write_durably(write, vote).await
     }
@@ -298,9 +284,7 @@ impl GroupLog {
     fn read_cached(&self, range: Range<u64>, bytes_max: usize) -> Result<Vec<Entry>, Range<u64>> {
         let inner = self.inner.lock();
         let end = range.end.min(inner.last.map_or(0, |last| last.index + 1));
-        let start = range
-            .start
-            .max(inner.last_purged.map_or(0, |purged| purged.index + 1));
+        let start = range.start.max(inner.last_purged.map_or(0, |purged| purged.index + 1));
         if start >= end {
             return Ok(Vec::new());
         }
@@ -324,12 +308,8 @@ impl GroupLog {
         };
         let group = log_group_id(self.shard);
         let encoded =
-            self.shared
-                .store()?
-                .read_entries(group, missing.start, missing.end, bytes_max)?;
-        let starts_right = encoded
-            .first()
-            .is_none_or(|first| first.index == missing.start);
+            self.shared.store()?.read_entries(group, missing.start, missing.end, bytes_max)?;
+        let starts_right = encoded.first().is_none_or(|first| first.index == missing.start);
         if encoded.is_empty() || !starts_right {
             return Err(RaftLogError::corruption(
                 "reading entries",
@@ -431,11 +411,7 @@ impl GroupLog {
         if is_deferred {
             return;
         }
-        self.write_in_background(RaftLogWrite::Compact {
-            group,
-            first_kept: upto.index + 1,
-        })
-        .await;
+        self.write_in_background(RaftLogWrite::Compact { group, first_kept: upto.index + 1 }).await;
     }
 
     /// Last purged entry; 0 for none.
@@ -508,9 +484,7 @@ impl RaftLogReader<RaftTypes> for GroupLog {
         start: u64,
         end: u64,
     ) -> Result<Vec<Entry>, io::Error> {
-        let read = self
-            .fetch_entries(start..end, REPLICATION_BATCH_BYTES)
-            .await;
+        let read = self.fetch_entries(start..end, REPLICATION_BATCH_BYTES).await;
         // openraft may still request purged entries for an unreachable replica to which it is
         // already sending a snapshot. Return nothing, or it would send the remaining entries as if
         // there were no gap before them.
@@ -540,8 +514,7 @@ impl RaftLogReader<RaftTypes> for GroupLog {
         RB: RangeBounds<u64> + Clone + Debug + OptionalSend,
     {
         stream_entries(self.clone(), to_range(&range), move |log| {
-            log.check_leader(&leader)
-                .map_err(LeaderBoundedStreamError::LeaderChanged)
+            log.check_leader(&leader).map_err(LeaderBoundedStreamError::LeaderChanged)
         })
     }
 
@@ -560,17 +533,13 @@ fn stream_entries<E: From<io::Error> + Send + 'static>(
     stream::try_unfold(start, |(log, mut range, check, mut batch)| async move {
         if batch.len() == 0 {
             check(&log)?;
-            let read = log
-                .fetch_entries(range.clone(), APPLY_BATCH_BYTES)
-                .await
-                .map_err(E::from)?;
+            let read =
+                log.fetch_entries(range.clone(), APPLY_BATCH_BYTES).await.map_err(E::from)?;
             check(&log)?;
             range.start = read.last().map_or(range.end, |last| last.log_id.index + 1);
             batch = read.into_iter();
         }
-        Ok(batch
-            .next()
-            .map(|entry: Entry| (entry, (log, range, check, batch))))
+        Ok(batch.next().map(|entry: Entry| (entry, (log, range, check, batch))))
     })
 }
 
@@ -579,10 +548,7 @@ impl RaftLogStorage<RaftTypes> for GroupLog {
 
     async fn get_log_state(&mut self) -> Result<LogState<RaftTypes>, io::Error> {
         let inner = self.inner.lock();
-        Ok(LogState {
-            last_purged_log_id: inner.last_purged,
-            last_log_id: inner.last,
-        })
+        Ok(LogState { last_purged_log_id: inner.last_purged, last_log_id: inner.last })
     }
 
     async fn get_log_reader(&mut self) -> GroupLog {
@@ -594,8 +560,7 @@ impl RaftLogStorage<RaftTypes> for GroupLog {
         // immediately.
         self.inner.lock().vote = Some(*vote);
         self.replica_state.record_vote(vote);
-        self.write_record(RaftLogRecordKey::Vote, encode_vote(vote), Some(vote))
-            .await?;
+        self.write_record(RaftLogRecordKey::Vote, encode_vote(vote), Some(vote)).await?;
         self.replica_state.record_durable_vote(vote);
         Ok(())
     }
@@ -626,20 +591,12 @@ impl RaftLogStorage<RaftTypes> for GroupLog {
             inner.cache.trim(self.durable_end.lock().append_number);
             (encoded, append, inner.last)
         };
-        let write = RaftLogWrite::Append {
-            group: log_group_id(self.shard),
-            entries: encoded,
-        };
-        let (durable_end, durable_advanced) = (
-            Arc::clone(&self.durable_end),
-            Arc::clone(&self.durable_advanced),
-        );
+        let write = RaftLogWrite::Append { group: log_group_id(self.shard), entries: encoded };
+        let (durable_end, durable_advanced) =
+            (Arc::clone(&self.durable_end), Arc::clone(&self.durable_advanced));
         let done = Box::new(move |result: Result<(), RaftLogError>| {
             if result.is_ok() {
-                *durable_end.lock() = DurableEnd {
-                    append_number: append,
-                    last,
-                };
+                *durable_end.lock() = DurableEnd { append_number: append, last };
                 durable_advanced.notify_waiters();
             }
             callback.io_completed(result.map_err(io::Error::from));

@@ -29,11 +29,7 @@ impl LeaderCommits {
         let last = *sample;
         if last.is_none_or(|last| at >= last.at + LAG_MAX) {
             let previous_index = last.map_or(index, |last| last.index);
-            *sample = Some(Sample {
-                at,
-                index,
-                previous_index,
-            });
+            *sample = Some(Sample { at, index, previous_index });
         }
     }
 

@@ -30,10 +30,7 @@ impl RaftGroup {
         for voter in self.voters() {
             if voter != own && self.network.link_state(voter) == LinkState::Up {
                 let request = request.clone();
-                tokio::spawn(
-                    self.network
-                        .call(voter, TrafficClass::Consensus, request, deadline),
-                );
+                tokio::spawn(self.network.call(voter, TrafficClass::Consensus, request, deadline));
             }
         }
     }
@@ -46,10 +43,7 @@ impl RaftGroup {
             let leader = NodeId(vote.leader_id.node_id);
             vote.committed
                 && leader != own
-                && matches!(
-                    self.network.link_state(leader),
-                    LinkState::Silent | LinkState::Refused
-                )
+                && matches!(self.network.link_state(leader), LinkState::Silent | LinkState::Refused)
         };
         if let Some(vote) = self.last_vote().filter(is_lost) {
             // If openraft has stopped, the pre-vote fails anyway.

@@ -33,30 +33,20 @@ fn len_bytes(entry: &Entry) -> usize {
 impl LogTailCache {
     /// Creates an empty cache that holds up to about `bytes_max` bytes of durable entries.
     pub(super) fn new(bytes_max: usize) -> LogTailCache {
-        LogTailCache {
-            entries: VecDeque::new(),
-            bytes: 0,
-            bytes_max,
-        }
+        LogTailCache { entries: VecDeque::new(), bytes: 0, bytes_max }
     }
 
     /// Adds the next entry, which belongs to the append with sequence number `append`.
     pub(super) fn push(&mut self, entry: Entry, append: u64) {
         self.bytes += len_bytes(&entry);
-        self.entries.push_back(CachedEntry {
-            entry,
-            append_number: append,
-        });
+        self.entries.push_back(CachedEntry { entry, append_number: append });
     }
 
     /// Evicts the oldest durable entries while the cache is over its limit. `written` is the last
     /// durable append.
     pub(super) fn trim(&mut self, written: u64) {
         while self.bytes > self.bytes_max
-            && self
-                .entries
-                .front()
-                .is_some_and(|oldest| oldest.append_number <= written)
+            && self.entries.front().is_some_and(|oldest| oldest.append_number <= written)
         {
             self.pop_front();
         }
@@ -64,22 +54,14 @@ impl LogTailCache {
 
     /// Drops the entries before `index`.
     pub(super) fn drop_before(&mut self, index: u64) {
-        while self
-            .entries
-            .front()
-            .is_some_and(|oldest| oldest.entry.log_id.index < index)
-        {
+        while self.entries.front().is_some_and(|oldest| oldest.entry.log_id.index < index) {
             self.pop_front();
         }
     }
 
     /// Drops the entries from `index` on.
     pub(super) fn drop_from(&mut self, index: u64) {
-        while self
-            .entries
-            .back()
-            .is_some_and(|newest| newest.entry.log_id.index >= index)
-        {
+        while self.entries.back().is_some_and(|newest| newest.entry.log_id.index >= index) {
             if let Some(newest) = self.entries.pop_back() {
                 self.bytes -= len_bytes(&newest.entry);
             }
@@ -128,22 +110,12 @@ mod tests {
     };
 
     fn entry(index: u64) -> Entry {
-        let command = LogCommand {
-            time_ms: 0,
-            bytes: Bytes::from_static(&[0; 100]),
-        };
-        Entry {
-            log_id: log_id(1, 1, index),
-            payload: EntryPayload::Normal(command),
-        }
+        let command = LogCommand { time_ms: 0, bytes: Bytes::from_static(&[0; 100]) };
+        Entry { log_id: log_id(1, 1, index), payload: EntryPayload::Normal(command) }
     }
 
     fn indexes(cache: &LogTailCache, range: std::ops::Range<u64>, bytes_max: usize) -> Vec<u64> {
-        cache
-            .read(range, bytes_max)
-            .iter()
-            .map(|entry| entry.log_id.index)
-            .collect()
+        cache.read(range, bytes_max).iter().map(|entry| entry.log_id.index).collect()
     }
 
     #[test]
@@ -154,11 +126,7 @@ mod tests {
             cache.push(entry(index), index / 2);
         }
         cache.trim(6);
-        assert_eq!(
-            cache.first_index(),
-            Some(14),
-            "the append of 14 and 15 is not written"
-        );
+        assert_eq!(cache.first_index(), Some(14), "the append of 14 and 15 is not written");
         cache.trim(100);
         assert_eq!(cache.first_index(), Some(17));
         assert_eq!(indexes(&cache, 0..100, usize::MAX), [17, 18, 19]);

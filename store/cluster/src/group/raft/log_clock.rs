@@ -80,16 +80,8 @@ impl LogClock {
         last_ms: i64,
         correction: ClockCorrection,
     ) -> LogClock {
-        let stamps = StampState {
-            bound: None,
-            jumped_at: None,
-            last_ms,
-        };
-        LogClock {
-            wall_clock,
-            correction,
-            stamps: Mutex::new(stamps),
-        }
+        let stamps = StampState { bound: None, jumped_at: None, last_ms };
+        LogClock { wall_clock, correction, stamps: Mutex::new(stamps) }
     }
 
     /// Returns the timestamp for a proposal, in Unix milliseconds.
@@ -133,9 +125,7 @@ impl StampState {
 /// Returns the local wall-clock time, in Unix milliseconds.
 pub(crate) fn wall_clock_ms() -> i64 {
     // A time before 1970 is certainly wrong, so the latest timestamp in the log applies instead.
-    let since = SystemTime::now()
-        .duration_since(UNIX_EPOCH)
-        .unwrap_or_default();
+    let since = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
     millis(since)
 }
 
@@ -148,11 +138,7 @@ mod tests {
     use super::{ClockCorrection, LogClock, StampState, wall_clock_ms};
 
     fn stamps(last_ms: i64) -> StampState {
-        StampState {
-            bound: None,
-            jumped_at: None,
-            last_ms,
-        }
+        StampState { bound: None, jumped_at: None, last_ms }
     }
 
     #[test]
@@ -191,10 +177,7 @@ mod tests {
         // Two milliseconds less for rounding.
         assert!((first + 2_248..=first + 2_250).contains(&last), "{last}");
         let passed = Duration::from_secs(9 * 60);
-        assert_eq!(
-            stamps.next(begun + passed, wall_ms(passed)),
-            wall_ms(passed)
-        );
+        assert_eq!(stamps.next(begun + passed, wall_ms(passed)), wall_ms(passed));
     }
 
     #[test]

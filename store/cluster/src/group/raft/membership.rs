@@ -143,12 +143,10 @@ impl RaftGroup {
             Ok(()) => Ok(()),
             Err(RaftError::Fatal(fatal)) => Err(self.stopped_error(&fatal)),
             Err(RaftError::APIError(error)) => match error.into() {
-                ClientWriteError::ForwardToLeader(to) => Err(GroupError::NotLeader {
-                    leader: to.leader_id,
-                }),
-                other => Err(GroupError::Refused {
-                    cause: other.to_string(),
-                }),
+                ClientWriteError::ForwardToLeader(to) => {
+                    Err(GroupError::NotLeader { leader: to.leader_id })
+                }
+                other => Err(GroupError::Refused { cause: other.to_string() }),
             },
         }
     }

@@ -210,9 +210,7 @@ fn has_reached_floor(log: &GroupLog, state: &GroupStateStore, floor: Option<LogP
 }
 
 fn stopped(cause: impl ToString) -> GroupError {
-    GroupError::Stopped {
-        cause: cause.to_string(),
-    }
+    GroupError::Stopped { cause: cause.to_string() }
 }
 
 /// Starts openraft for this replica, and records the membership found in the log.
@@ -234,15 +232,9 @@ async fn start_engine(
     };
     let node_id = options.network.node_id().0;
     let config = config(options.shard, may_lead)?;
-    let raft = Raft::new(
-        node_id,
-        config,
-        client_factory.clone(),
-        log.clone(),
-        state_machine,
-    )
-    .await
-    .map_err(stopped)?;
+    let raft = Raft::new(node_id, config, client_factory.clone(), log.clone(), state_machine)
+        .await
+        .map_err(stopped)?;
     commits.observe(&raft);
     // openraft's metrics contain no membership until its first loop iteration.
     let members = raft.with_raft_state(|state| Arc::clone(state.membership_state.effective()));
@@ -276,14 +268,11 @@ impl RaftGroup {
         let group = Arc::new(RaftGroup::build(&options).await?);
         // Not supervised: each task waits for one event, the end of this replica.
         let replica_state = Arc::clone(&group.replica_state);
+        group.runtime.spawn(RaftGroup::watch_engine(group.raft.clone(), replica_state));
+        let replica_state = Arc::clone(&group.replica_state);
         group
             .runtime
-            .spawn(RaftGroup::watch_engine(group.raft.clone(), replica_state));
-        let replica_state = Arc::clone(&group.replica_state);
-        group.runtime.spawn(RaftGroup::hand_over_when_stopped(
-            Arc::downgrade(&group),
-            replica_state,
-        ));
+            .spawn(RaftGroup::hand_over_when_stopped(Arc::downgrade(&group), replica_state));
         if let Err(error) = group.start_leading(options.origin).await {
             // A command in the log cannot be applied. Only this replica stops.
             group.stop(&error.to_string());
@@ -400,9 +389,7 @@ impl RaftGroup {
         } else {
             return Ok(());
         }
-        self.replica_state
-            .wait_until(ReplicaState::is_caught_up)
-            .await
+        self.replica_state.wait_until(ReplicaState::is_caught_up).await
     }
 
     /// Starts an election immediately if this replica is the only voter, instead of waiting for the
@@ -473,10 +460,7 @@ impl RaftGroup {
 
     /// Builds the error for a call that found openraft stopped.
     pub(super) fn stopped_error(&self, fatal: &Fatal<RaftTypes>) -> GroupError {
-        let cause = self
-            .replica_state
-            .stop_cause()
-            .unwrap_or_else(|| fatal.to_string());
+        let cause = self.replica_state.stop_cause().unwrap_or_else(|| fatal.to_string());
         GroupError::Stopped { cause }
     }
 
@@ -507,8 +491,7 @@ impl RaftGroup {
 
     /// Records the last entry archived by the backup; `None` if no backup is waiting for the log.
     pub(crate) fn set_archived_index(&self, index: Option<u64>) {
-        self.archived_index
-            .store(index.unwrap_or(u64::MAX), Ordering::Relaxed);
+        self.archived_index.store(index.unwrap_or(u64::MAX), Ordering::Relaxed);
     }
 
     /// Takes over the backup's archive position from the replica that this one replaces, so that
@@ -589,9 +572,7 @@ impl RaftGroup {
         self.state.is_suspended()
             && !self.is_sole_holder()
             && !replica.is_stale()
-            && replica
-                .stopped_for()
-                .is_none_or(|time| time < RESTART_GRACE)
+            && replica.stopped_for().is_none_or(|time| time < RESTART_GRACE)
     }
 
     /// Records that this replica has just taken the place of one that failed.
@@ -636,8 +617,7 @@ impl RaftGroup {
         let (raft, flushed) = (self.raft.clone(), upto.index());
         self.compact_log(upto);
         // An error means that openraft has stopped, which is reported elsewhere.
-        self.runtime
-            .spawn(async move { raft.trigger().purge_log(flushed).await.ok() });
+        self.runtime.spawn(async move { raft.trigger().purge_log(flushed).await.ok() });
     }
 
     /// Reports a flushed position to openraft, which then compacts the log up to it. Read `upto`

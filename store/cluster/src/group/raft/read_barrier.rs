@@ -91,10 +91,7 @@ impl SharedRounds {
     where
         F: Future<Output = Result<(), GroupError>>,
     {
-        let mut running = RunningRounds {
-            rounds: self,
-            ended: false,
-        };
+        let mut running = RunningRounds { rounds: self, ended: false };
         loop {
             let waiting = {
                 let mut queue = self.queue.lock();
@@ -175,10 +172,7 @@ impl ReadBarrier {
             // Spawn a separate task, because this caller may give up while others are still
             // waiting.
             self.runtime.spawn(async move {
-                barrier
-                    .shared_rounds
-                    .run(|| barrier.confirm_leadership(None).map_ok(drop))
-                    .await
+                barrier.shared_rounds.run(|| barrier.confirm_leadership(None).map_ok(drop)).await
             });
         }
         result.await.unwrap_or(Err(GroupError::Timeout))
@@ -244,12 +238,7 @@ impl ReadBarrier {
             None => Box::pin(self.request_read_index()).await?,
             applied => applied,
         };
-        let Some(ReadIndex {
-            vote,
-            members,
-            linearizer,
-        }) = index
-        else {
+        let Some(ReadIndex { vote, members, linearizer }) = index else {
             return Ok(false);
         };
         let configs = members.membership().get_joint_config();
@@ -259,9 +248,7 @@ impl ReadBarrier {
         let confirmed = async {
             if confirmation.is_none() {
                 let heartbeat = || self.send_heartbeat();
-                self.term_check
-                    .confirm(vote, configs, deadline, heartbeat)
-                    .await;
+                self.term_check.confirm(vote, configs, deadline, heartbeat).await;
             }
             is_confirmed.store(true, Ordering::Relaxed);
             match linearizer {
@@ -269,9 +256,7 @@ impl ReadBarrier {
                 None => Ok(()),
             }
         };
-        let term_ended = self
-            .replica_state
-            .wait_until(|state| !state.is_in_term(&vote));
+        let term_ended = self.replica_state.wait_until(|state| !state.is_in_term(&vote));
         tokio::select! {
             biased;
             ended = term_ended => ended.map(|()| false),
@@ -284,11 +269,7 @@ impl ReadBarrier {
         let (vote, log_end) = (self.replica_state.leader_vote()?, self.log.last()?);
         let metrics = self.raft.metrics();
         let members = membership_if_applied(&metrics.borrow_watched(), vote, log_end)?;
-        Some(ReadIndex {
-            vote,
-            members,
-            linearizer: None,
-        })
+        Some(ReadIndex { vote, members, linearizer: None })
     }
 
     /// Asks openraft's task for the read index. Returns `None` if the attempt must be repeated.
@@ -306,9 +287,7 @@ impl ReadBarrier {
         let linearizer = match linearizer {
             Ok(linearizer) => linearizer,
             Err(RaftError::APIError(LinearizableReadError::ForwardToLeader(to))) => {
-                return Err(GroupError::NotLeader {
-                    leader: to.leader_id,
-                });
+                return Err(GroupError::NotLeader { leader: to.leader_id });
             }
             Err(RaftError::APIError(LinearizableReadError::QuorumNotEnough(_))) => {
                 return Ok(None);
@@ -318,11 +297,7 @@ impl ReadBarrier {
         if !vote.committed || linearizer.read_log_id().log_id().leader_id != vote.leader_id {
             return Ok(None);
         }
-        Ok(Some(ReadIndex {
-            vote,
-            members,
-            linearizer: Some(linearizer),
-        }))
+        Ok(Some(ReadIndex { vote, members, linearizer: Some(linearizer) }))
     }
 
     async fn send_heartbeat(&self) {
@@ -342,9 +317,7 @@ async fn expire_without_progress(deadline: &mut Instant, has_progress: impl Fn()
 }
 
 fn stopped(fatal: Fatal<RaftTypes>) -> GroupError {
-    GroupError::Stopped {
-        cause: fatal.to_string(),
-    }
+    GroupError::Stopped { cause: fatal.to_string() }
 }
 
 #[cfg(test)]

@@ -68,8 +68,7 @@ impl RaftGroup {
 
     /// Asks a voter in which condition it could lead; `None` if it does not say.
     pub(crate) async fn table_condition_of(&self, node: NodeId) -> Option<TableCondition> {
-        self.call_peer(node, peer_calls::table_condition(self.shard))
-            .await
+        self.call_peer(node, peer_calls::table_condition(self.shard)).await
     }
 
     /// Refuses state transfers while the guard is held; `None` if one is running.
@@ -157,9 +156,7 @@ impl RaftGroup {
             (self.log.last(), committed)
         };
         if !log_reaches(last, positions).await {
-            let vote = self
-                .install_folder(from, offer, self.state.rebuild_folder())
-                .await?;
+            let vote = self.install_folder(from, offer, self.state.rebuild_folder()).await?;
             if self.state.is_rebuilt() {
                 return Ok(vote);
             }
@@ -171,9 +168,7 @@ impl RaftGroup {
 
     /// Installs rebuilt tables that end at `last`, which this replica must have committed.
     async fn install_committed(&self, last: LogId) -> io::Result<()> {
-        let committed = self
-            .raft
-            .with_raft_state(|state| state.local_committed().copied());
+        let committed = self.raft.with_raft_state(|state| state.local_committed().copied());
         if committed.await.map_err(io::Error::other)? < Some(last) {
             return Err(io::Error::other("the sender is no longer the leader"));
         }
@@ -193,9 +188,7 @@ impl RaftGroup {
     /// Returns the leader, if it is known and is another replica.
     fn other_leader(&self) -> Option<NodeId> {
         let leader = self.raft.metrics().borrow_watched().current_leader;
-        leader
-            .map(NodeId)
-            .filter(|leader| *leader != self.network.node_id())
+        leader.map(NodeId).filter(|leader| *leader != self.network.node_id())
     }
 
     async fn call_peer<T>(&self, node: NodeId, call: Call<Bytes, RaftResponse, T>) -> Option<T> {
@@ -233,10 +226,7 @@ mod tests {
             let start = Instant::now();
             let positions = || {
                 let index = (start.elapsed().as_secs() + 1).min(end);
-                (
-                    Some(log_id(term, 1, index)),
-                    Some(log_id(term, 1, index - 1)),
-                )
+                (Some(log_id(term, 1, index)), Some(log_id(term, 1, index - 1)))
             };
             let reaches = log_reaches(log_id(2, 1, 10), positions).await;
             assert_eq!(reaches, expected, "term {term}, end {end}");

@@ -54,10 +54,7 @@ impl RaftNetworkFactory<RaftTypes> for ReplicaClientFactory {
     type Network = ReplicaClient;
 
     async fn new_client(&mut self, target: u64, _node: &EmptyNode) -> ReplicaClient {
-        ReplicaClient {
-            to: NodeId(target),
-            factory: self.clone(),
-        }
+        ReplicaClient { to: NodeId(target), factory: self.clone() }
     }
 }
 
@@ -112,10 +109,7 @@ impl ReplicaClient {
         timeout: Duration,
     ) -> Result<RaftResponse, RPCError<RaftTypes>> {
         let deadline = Instant::now() + timeout;
-        let call = self
-            .factory
-            .network
-            .call(self.to, TrafficClass::Consensus, request, deadline);
+        let call = self.factory.network.call(self.to, TrafficClass::Consensus, request, deadline);
         let reply = call.await.map_err(rpc_error)?;
         match wire::decode_response(&reply).map_err(network_error)? {
             RaftResponse::StaleSender { recoveries } => {
@@ -230,10 +224,7 @@ struct AppendResponses {
 impl AppendResponses {
     async fn next(
         mut self,
-    ) -> Option<(
-        Result<StreamAppendResult<RaftTypes>, RPCError<RaftTypes>>,
-        AppendResponses,
-    )> {
+    ) -> Option<(Result<StreamAppendResult<RaftTypes>, RPCError<RaftTypes>>, AppendResponses)> {
         if self.broken {
             return None;
         }
@@ -350,9 +341,7 @@ impl RaftNetworkV2<RaftTypes> for ReplicaClient {
         _option: RPCOption,
     ) -> Result<SnapshotResponse<RaftTypes>, StreamingError<RaftTypes>> {
         let sending =
-            self.factory
-                .snapshots
-                .send_snapshot(&self.factory, self.to, vote, snapshot.snapshot);
+            self.factory.snapshots.send_snapshot(&self.factory, self.to, vote, snapshot.snapshot);
         tokio::select! {
             biased;
             sent = sending => sent.map(SnapshotResponse::new),

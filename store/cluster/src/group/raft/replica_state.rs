@@ -126,9 +126,7 @@ impl ReplicaState {
     pub(super) fn stop(&self, cause: &str) {
         self.update(|inner| {
             inner.stop_cause.get_or_insert_with(|| cause.to_owned());
-            inner
-                .stopped_at
-                .get_or_insert_with(tokio::time::Instant::now);
+            inner.stopped_at.get_or_insert_with(tokio::time::Instant::now);
         });
     }
 
@@ -183,8 +181,7 @@ impl ReplicaState {
 
     /// Updates the number of quorum recoveries, which is encoded in the upper half of `term`.
     pub(super) fn observe_term(&self, term: u64) {
-        self.recovery_count
-            .fetch_max(recovery_count(term), Ordering::AcqRel);
+        self.recovery_count.fetch_max(recovery_count(term), Ordering::AcqRel);
     }
 
     /// Records a vote that is about to be persisted. No peer sees it until it is durable.
@@ -232,16 +229,13 @@ impl ReplicaState {
     /// Returns the leader that sent a request to this replica, if it is newer than the leader known
     /// to openraft.
     pub(super) fn newer_leader(&self) -> Option<u64> {
-        self.observed_leader_vote()
-            .map(|vote| vote.leader_id.node_id)
+        self.observed_leader_vote().map(|vote| vote.leader_id.node_id)
     }
 
     /// Returns an error that names the newer leader, if there is one.
     pub(super) fn check_no_newer_leader(&self) -> Result<(), GroupError> {
         match self.newer_leader() {
-            Some(leader) => Err(GroupError::NotLeader {
-                leader: Some(leader),
-            }),
+            Some(leader) => Err(GroupError::NotLeader { leader: Some(leader) }),
             None => Ok(()),
         }
     }
@@ -297,8 +291,7 @@ impl ReplicaState {
     fn publish_update(&self, inner: &ReplicaStateInner) {
         let can_read_locally =
             inner.is_sole_voter && inner.is_caught_up && inner.stop_cause.is_none();
-        self.can_read_locally
-            .store(can_read_locally, Ordering::Release);
+        self.can_read_locally.store(can_read_locally, Ordering::Release);
         self.changed.notify_waiters();
     }
 
@@ -336,10 +329,7 @@ mod tests {
 
     #[test]
     fn observed_leader_counts_until_its_vote_is_durable() {
-        let vote = |term, node_id| Vote {
-            leader_id: LeaderId { term, node_id },
-            committed: true,
-        };
+        let vote = |term, node_id| Vote { leader_id: LeaderId { term, node_id }, committed: true };
         let state = ReplicaState::new(1);
         let own = vote(1, 1);
         state.record_vote(&own);

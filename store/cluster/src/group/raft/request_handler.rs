@@ -42,9 +42,7 @@ impl RaftGroup {
         from: NodeId,
         body: Bytes,
     ) -> Result<Bytes, NodeRequestError> {
-        self.replica_state
-            .check_running()
-            .map_err(NodeRequestError::unavailable)?;
+        self.replica_state.check_running().map_err(NodeRequestError::unavailable)?;
         let (request, rest) = wire::decode_request(&body)?;
         let sender_check = match &request {
             RaftRequest::Append { vote, .. }
@@ -81,28 +79,19 @@ impl RaftGroup {
                 let response = self.raft.append_entries(request);
                 let response = tokio::time::timeout(HEARTBEAT_TIMEOUT, response).await;
                 let response = response.map_err(NodeRequestError::unavailable)?;
-                Ok(wire::append_response_to_wire(
-                    &response.map_err(NodeRequestError::unavailable)?,
-                ))
+                Ok(wire::append_response_to_wire(&response.map_err(NodeRequestError::unavailable)?))
             }
-            RaftRequest::ConfirmTerm(vote) => Ok(RaftResponse::TermConfirmed(
-                self.replica_state.is_in_term(&Vote::from(vote)),
-            )),
+            RaftRequest::ConfirmTerm(vote) => {
+                Ok(RaftResponse::TermConfirmed(self.replica_state.is_in_term(&Vote::from(vote))))
+            }
             RaftRequest::Vote(request) => {
                 let response = self.raft.vote(wire::vote_request_from_wire(request)).await;
-                Ok(wire::vote_response_to_wire(
-                    &response.map_err(NodeRequestError::unavailable)?,
-                ))
+                Ok(wire::vote_response_to_wire(&response.map_err(NodeRequestError::unavailable)?))
             }
             RaftRequest::PreVote(request) => {
                 self.release_lost_leader().await;
-                let response = self
-                    .raft
-                    .pre_vote(wire::vote_request_from_wire(request))
-                    .await;
-                Ok(wire::vote_response_to_wire(
-                    &response.map_err(NodeRequestError::unavailable)?,
-                ))
+                let response = self.raft.pre_vote(wire::vote_request_from_wire(request)).await;
+                Ok(wire::vote_response_to_wire(&response.map_err(NodeRequestError::unavailable)?))
             }
             RaftRequest::CanLead | RaftRequest::TableCondition | RaftRequest::SendState => {
                 Err(NodeRequestError::invalid(
@@ -121,9 +110,7 @@ impl RaftGroup {
             RaftRequest::TransferLeader { to, .. }
                 if to == self.network.node_id().0 && !self.may_lead() =>
             {
-                Err(NodeRequestError::unavailable(
-                    "this replica has not caught up yet",
-                ))
+                Err(NodeRequestError::unavailable("this replica has not caught up yet"))
             }
             RaftRequest::TransferLeader { from, to, last } => {
                 let request = TransferLeaderRequest::new(from.into(), to, last.map(LogId::from));
@@ -174,9 +161,7 @@ impl RaftGroup {
         *last_request = Some((Instant::now(), retries));
         let request = wire::encode_request(self.shard, &RaftRequest::CompactLog);
         let deadline = Instant::now() + SNAPSHOT_REQUEST_RETRY_MAX;
-        let call = self
-            .network
-            .call(leader, TrafficClass::Consensus, request, deadline);
+        let call = self.network.call(leader, TrafficClass::Consensus, request, deadline);
         let shard = self.shard;
         tokio::spawn(async move {
             // Older versions do not support this request; they compact their log when it is half
@@ -222,10 +207,8 @@ impl RaftGroup {
     /// Returns this replica's last vote, or the vote of a newer leader that it has observed.
     pub(crate) fn last_vote(&self) -> Option<Vote> {
         let vote = self.raft.metrics().borrow_watched().vote;
-        let observed = self
-            .replica_state
-            .observed_leader_vote()
-            .filter(|observed| *observed > vote);
+        let observed =
+            self.replica_state.observed_leader_vote().filter(|observed| *observed > vote);
         let vote = observed.unwrap_or(vote);
         (vote.leader_id.term > 0).then_some(vote)
     }

@@ -28,11 +28,7 @@ pub(super) struct SkipLedger {
 
 #[derive(Serialize, Deserialize)]
 enum StoredSkipLedger {
-    V1 {
-        term: u64,
-        high_water: Option<u64>,
-        skipped: BTreeSet<u64>,
-    },
+    V1 { term: u64, high_water: Option<u64>, skipped: BTreeSet<u64> },
 }
 
 impl SkipLedger {
@@ -40,11 +36,7 @@ impl SkipLedger {
     pub(super) fn load(record: Option<&[u8]>, vote_term: u64, last_index: u64) -> SkipLedger {
         let stored: Option<StoredSkipLedger> = record.and_then(|bytes| decode(bytes).ok());
         let (term, mark, skipped) = match stored {
-            Some(StoredSkipLedger::V1 {
-                term,
-                high_water,
-                skipped,
-            }) => (term, high_water, skipped),
+            Some(StoredSkipLedger::V1 { term, high_water, skipped }) => (term, high_water, skipped),
             None => (0, None, BTreeSet::new()),
         };
         SkipLedger {
@@ -120,10 +112,7 @@ mod tests {
         assert_eq!(hex::encode(&record), "000301070108");
         for (term, expected) in [(3, [true, false, false]), (4, [true, true, false])] {
             let ledger = SkipLedger::load(Some(&record), term, 9);
-            assert_eq!(
-                [7, 8, 10].map(|index| ledger.may_be_acknowledged(index)),
-                expected
-            );
+            assert_eq!([7, 8, 10].map(|index| ledger.may_be_acknowledged(index)), expected);
             assert!(ledger.is_skipped(8));
         }
     }

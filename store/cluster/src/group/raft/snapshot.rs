@@ -37,19 +37,16 @@ impl SnapshotSource {
                 let applied = state.checkpoint(&folder).map_err(io::Error::other)?;
                 Ok((snapshot_meta(&applied), folder))
             }
-            SnapshotSource::Folder(_) => Err(io::Error::other(
-                "a received snapshot can only be installed, not forwarded",
-            )),
+            SnapshotSource::Folder(_) => {
+                Err(io::Error::other("a received snapshot can only be installed, not forwarded"))
+            }
         }
     }
 }
 
 /// Builds openraft's snapshot metadata from the last applied position.
 pub(super) fn snapshot_meta(applied: &AppliedState) -> SnapshotMeta {
-    SnapshotMeta {
-        last_log_id: applied.log_id,
-        last_membership: applied.membership.clone(),
-    }
+    SnapshotMeta { last_log_id: applied.log_id, last_membership: applied.membership.clone() }
 }
 
 /// Returns the snapshot to send, or `None` if nothing has been applied. The leader resumes
@@ -119,10 +116,7 @@ impl RaftSnapshotBuilder<RaftTypes> for FlushedSnapshotBuilder {
             return Ok(snapshot);
         }
         let state = Arc::clone(&self.state);
-        run_blocking(move || state.flush())
-            .await?
-            .map_err(io::Error::other)?;
-        self.flushed_snapshot()
-            .ok_or_else(|| io::Error::other("no entry has been applied yet"))
+        run_blocking(move || state.flush()).await?.map_err(io::Error::other)?;
+        self.flushed_snapshot().ok_or_else(|| io::Error::other("no entry has been applied yet"))
     }
 }

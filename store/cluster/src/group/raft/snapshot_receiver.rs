@@ -125,10 +125,8 @@ impl RaftGroup {
             remaining_bytes: 0,
         };
         space.check()?;
-        let incoming = IncomingSnapshot {
-            folder: self.state.incoming_folder(),
-            files: offer.files.clone(),
-        };
+        let incoming =
+            IncomingSnapshot { folder: self.state.incoming_folder(), files: offer.files.clone() };
         let (incoming, missing) = run_blocking(move || {
             let missing = incoming.list_missing_files(&current)?;
             Ok::<_, io::Error>((incoming, missing))
@@ -165,10 +163,7 @@ impl RaftGroup {
         // Validate the offer again, because the replica's state may have changed during the
         // transfer.
         let meta = self.check_offer(from, offer).await?;
-        let snapshot = Snapshot {
-            meta,
-            snapshot: SnapshotSource::Folder(folder),
-        };
+        let snapshot = Snapshot { meta, snapshot: SnapshotSource::Folder(folder) };
         let installed = self
             .raft
             .install_full_snapshot(offer.vote.into(), snapshot)
@@ -184,8 +179,7 @@ impl RaftGroup {
         from: NodeId,
         offer: &SnapshotOffer,
     ) -> io::Result<SnapshotMeta> {
-        self.check_sender(from, offer.vote, true)
-            .map_err(io::Error::other)?;
+        self.check_sender(from, offer.vote, true).map_err(io::Error::other)?;
         let last = LogId::from(offer.last);
         let membership = decode_membership(&offer.membership)?;
         if last.leader_id > Vote::from(offer.vote).leader_id {
@@ -198,15 +192,10 @@ impl RaftGroup {
                 "invalid snapshot: its membership is newer than its last entry",
             ));
         }
-        let committed = self
-            .raft
-            .with_raft_state(|state| state.local_committed().copied());
+        let committed = self.raft.with_raft_state(|state| state.local_committed().copied());
         let committed = committed.await.map_err(io::Error::other)?;
         match committed.filter(|committed| last > *committed && last.index <= committed.index) {
-            None => Ok(SnapshotMeta {
-                last_log_id: Some(last),
-                last_membership: membership,
-            }),
+            None => Ok(SnapshotMeta { last_log_id: Some(last), last_membership: membership }),
             Some(committed) => Err(io::Error::other(format!(
                 "stale snapshot: it ends at {last}, but this replica has committed {committed}"
             ))),
@@ -286,10 +275,7 @@ fn verify_file(partial: &Path, complete: &Path, info: &SnapshotFile) -> io::Resu
     if digest_file(partial)? != (info.len, info.digest) {
         // Delete the corrupt file, because resuming it would not fix it.
         fs::remove_file(partial)?;
-        return Err(io::Error::other(format!(
-            "{} was corrupted in transit",
-            info.name
-        )));
+        return Err(io::Error::other(format!("{} was corrupted in transit", info.name)));
     }
     fs::rename(partial, complete)
 }
@@ -300,20 +286,12 @@ fn check_names(files: &[SnapshotFile]) -> io::Result<()> {
     let is_plain = |name: &str| {
         !name.is_empty()
             && name.len() <= 64
-            && name
-                .bytes()
-                .all(|byte| byte.is_ascii_alphanumeric() || b"._-".contains(&byte))
+            && name.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"._-".contains(&byte))
             && !name.starts_with('.')
     };
     let mut names = std::collections::BTreeSet::new();
-    let are_valid = files
-        .iter()
-        .all(|file| is_plain(&file.name) && names.insert(&file.name));
-    if are_valid {
-        Ok(())
-    } else {
-        Err(io::Error::other("invalid file list in the snapshot"))
-    }
+    let are_valid = files.iter().all(|file| is_plain(&file.name) && names.insert(&file.name));
+    if are_valid { Ok(()) } else { Err(io::Error::other("invalid file list in the snapshot")) }
 }
 
 impl IncomingSnapshot {
@@ -322,17 +300,15 @@ impl IncomingSnapshot {
     }
 
     fn partial_path(&self, info: &SnapshotFile) -> PathBuf {
-        self.folder
-            .join(format!("{}.part", hex::encode(info.digest)))
+        self.folder.join(format!("{}.part", hex::encode(info.digest)))
     }
 
     /// Prepares the directory, deletes files that this offer does not need, and returns the files
     /// that are missing.
     fn list_missing_files(&self, current: &Path) -> io::Result<Vec<MissingFile>> {
         fs::create_dir_all(&self.folder)?;
-        let wanted: BTreeMap<String, &SnapshotFile> = (self.files.iter())
-            .map(|info| (hex::encode(info.digest), info))
-            .collect();
+        let wanted: BTreeMap<String, &SnapshotFile> =
+            (self.files.iter()).map(|info| (hex::encode(info.digest), info)).collect();
         for entry in fs::read_dir(&self.folder)? {
             let entry = entry?;
             let name = entry.file_name().to_string_lossy().into_owned();
@@ -405,11 +381,7 @@ mod tests {
 
     #[test]
     fn snapshot_may_have_any_number_of_files() {
-        let file = |name| SnapshotFile {
-            name,
-            len: 1,
-            digest: [0; 32],
-        };
+        let file = |name| SnapshotFile { name, len: 1, digest: [0; 32] };
         let names = (0..66_000).map(|number| format!("{number:06}.blob"));
         check_names(&names.map(file).collect::<Vec<_>>()).unwrap();
         check_names(&[file("../current".to_owned())]).unwrap_err();

@@ -211,29 +211,21 @@ impl SnapshotSender {
     /// True if a replica of the shard keeps refusing snapshots, for example for lack of space.
     pub(crate) fn is_refused(&self, shard: ShardId) -> bool {
         // The map may still contain entries for replicas that have been removed.
-        self.refusals
-            .lock()
-            .iter()
-            .any(|(receiver, (retry_at, _))| {
-                receiver.0 == shard && retry_at.elapsed() < OFFER_RETRY_MAX
-            })
+        self.refusals.lock().iter().any(|(receiver, (retry_at, _))| {
+            receiver.0 == shard && retry_at.elapsed() < OFFER_RETRY_MAX
+        })
     }
 
     fn note_refusal(&self, receiver: (ShardId, NodeId), error: Option<&io::Error>) {
         let mut refused = self.refusals.lock();
-        let is_refusal = |error: &io::Error| {
-            error
-                .get_ref()
-                .is_some_and(|inner| inner.is::<SnapshotRefused>())
-        };
+        let is_refusal =
+            |error: &io::Error| error.get_ref().is_some_and(|inner| inner.is::<SnapshotRefused>());
         if !error.is_some_and(is_refusal) {
             refused.remove(&receiver);
             return;
         }
         let first = Backoff::new(OFFER_RETRY_MIN, OFFER_RETRY_MAX);
-        let mut backoff = refused
-            .get(&receiver)
-            .map_or(first, |(_, backoff)| *backoff);
+        let mut backoff = refused.get(&receiver).map_or(first, |(_, backoff)| *backoff);
         let retry_at = Instant::now() + backoff.next_delay();
         refused.insert(receiver, (retry_at, backoff));
     }
@@ -312,10 +304,7 @@ async fn transfer_files(
             remaining = remaining.saturating_sub(bytes.len() as u64);
             urgency.unless_urgent(traffic.pace(bytes.len(), 0)).await;
             let sent = stream.outgoing.send(encode_chunk(file, &bytes));
-            if !matches!(
-                tokio::time::timeout(RECEIVER_TIMEOUT, sent).await,
-                Ok(Ok(()))
-            ) {
+            if !matches!(tokio::time::timeout(RECEIVER_TIMEOUT, sent).await, Ok(Ok(()))) {
                 // Read the receiver's final message, which may contain the reason.
                 return installed_vote(receive_reply(&mut stream).await?);
             }
@@ -344,8 +333,5 @@ async fn receive_reply(stream: &mut NodeChannel) -> io::Result<SnapshotReply> {
 }
 
 fn installed_vote(reply: SnapshotReply) -> io::Result<Vote> {
-    INSTALLED
-        .decode(reply)
-        .map(Vote::from)
-        .map_err(io::Error::other)
+    INSTALLED.decode(reply).map(Vote::from).map_err(io::Error::other)
 }

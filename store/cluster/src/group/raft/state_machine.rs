@@ -120,9 +120,7 @@ enum ApplyFailure {
 fn catch_panic<T>(execute: impl FnOnce() -> Result<T, ApplyFailure>) -> Result<T, ApplyFailure> {
     catch_unwind(AssertUnwindSafe(execute)).unwrap_or_else(|panic| {
         let message = crate::panic_message(&*panic);
-        Err(ApplyFailure::Failed(format!(
-            "the state machine panicked: {message}"
-        )))
+        Err(ApplyFailure::Failed(format!("the state machine panicked: {message}")))
     })
 }
 
@@ -226,9 +224,7 @@ impl GroupStateMachine {
             let start = Instant::now();
             let applied = self.apply_commands(batch).await;
             let time = start.elapsed();
-            let was_large = applied
-                .as_ref()
-                .is_ok_and(|part| part.cost > COMMAND_COST_MAX);
+            let was_large = applied.as_ref().is_ok_and(|part| part.cost > COMMAND_COST_MAX);
             self.progress.record_batch(time, was_large);
             match applied {
                 Err(ApplyFailure::DiskFull(cause)) if !self.reserve.is_stopped() => {
@@ -249,8 +245,7 @@ impl GroupStateMachine {
     /// Removes the applied entries from the batch, and responds to their proposers.
     async fn complete_part(&self, batch: &mut Vec<Responder>, outcome: BatchResult) {
         let count = outcome.replies.len();
-        self.replica_state
-            .record_applied(&batch[count - 1].0.log_id);
+        self.replica_state.record_applied(&batch[count - 1].0.log_id);
         self.reserve.unfreed.record_applied(
             self.shard(),
             batch[count - 1].0.log_id.index,
@@ -365,11 +360,7 @@ impl GroupStateMachine {
         let committed = run_blocking(move || {
             // Any replica added from now on receives a snapshot taken after this entry.
             machine.replica_state.run_as_only_holder(id.index, || {
-                machine
-                    .log
-                    .skips
-                    .lock()
-                    .record_skip(id.index, deleted_index);
+                machine.log.skips.lock().record_skip(id.index, deleted_index);
                 machine.state.commit(KvWriteBatch::default(), applied)
             })
         });
@@ -418,9 +409,7 @@ impl GroupStateMachine {
     fn try_apply(&self, batch: &[Responder]) -> Result<InlineApply, ApplyFailure> {
         let _operation = self.state.timers.apply.start();
         let entries = batch.iter().map(|(entry, _)| entry);
-        let executed = self
-            .state
-            .try_read_latest(|view| self.execute_small(view, entries))?;
+        let executed = self.state.try_read_latest(|view| self.execute_small(view, entries))?;
         Ok(match executed.transpose()? {
             None => InlineApply::NeedsDisk,
             Some(None) => InlineApply::TooLarge,
@@ -439,10 +428,7 @@ impl GroupStateMachine {
     ) -> Result<ExecutedPart, ApplyFailure> {
         let operation = &self.state.timers.apply.start();
         let tables = self.state.store()?;
-        let view = ProgressView {
-            view: &*tables,
-            operation,
-        };
+        let view = ProgressView { view: &*tables, operation };
         if !is_large && let Some(part) = self.execute_small(&view, entries.iter())? {
             return Ok(part);
         }
@@ -514,11 +500,7 @@ impl GroupStateMachine {
                 break;
             }
         }
-        Ok(ExecutedPart {
-            writes: view.into_batch(),
-            applied,
-            outcome,
-        })
+        Ok(ExecutedPart { writes: view.into_batch(), applied, outcome })
     }
 
     fn apply_entry(
@@ -539,9 +521,7 @@ impl GroupStateMachine {
                     command.time_ms,
                     &command.bytes,
                 );
-                let outcome = self
-                    .state_machine
-                    .apply(view, applied.time_ms, &command.bytes)?;
+                let outcome = self.state_machine.apply(view, applied.time_ms, &command.bytes)?;
                 batch.changed_keys.extend(outcome.change_notifications);
                 batch.space_changes.extend(outcome.space_changes);
                 return Ok(outcome.reply.into());
@@ -611,9 +591,7 @@ impl RaftStateMachine<RaftTypes> for GroupStateMachine {
         snapshot: SnapshotSource,
     ) -> Result<(), io::Error> {
         let SnapshotSource::Folder(folder) = snapshot else {
-            return Err(io::Error::other(
-                "cannot install the replica's own state as a snapshot",
-            ));
+            return Err(io::Error::other("cannot install the replica's own state as a snapshot"));
         };
         let Some(last) = &meta.last_log_id else {
             return Err(io::Error::other("the snapshot is empty"));

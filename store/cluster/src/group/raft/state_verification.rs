@@ -64,20 +64,14 @@ impl StateVerification {
             let start = self.last_key.clone();
             let last = &mut self.last_key;
             let mut is_stopped = false;
-            snapshot.scan(
-                space,
-                &start,
-                &KEY_END,
-                ScanDirection::Forward,
-                &mut |key, _| {
-                    key.clone_into(last);
-                    is_stopped = replica_state.check_running().is_err();
-                    match is_stopped {
-                        true => ControlFlow::Break(()),
-                        false => ControlFlow::Continue(()),
-                    }
-                },
-            )?;
+            snapshot.scan(space, &start, &KEY_END, ScanDirection::Forward, &mut |key, _| {
+                key.clone_into(last);
+                is_stopped = replica_state.check_running().is_err();
+                match is_stopped {
+                    true => ControlFlow::Break(()),
+                    false => ControlFlow::Continue(()),
+                }
+            })?;
             if is_stopped {
                 break;
             }

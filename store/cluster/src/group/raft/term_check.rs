@@ -54,12 +54,7 @@ pub(super) struct TermCheck {
 
 impl TermCheck {
     pub(super) fn new(shard: ShardId, network: Arc<dyn ClusterNetwork>) -> TermCheck {
-        TermCheck {
-            shard,
-            network,
-            in_flight: Mutex::default(),
-            fastest_quorum: Mutex::default(),
-        }
+        TermCheck { shard, network, in_flight: Mutex::default(), fastest_quorum: Mutex::default() }
     }
 
     /// Waits until a majority of each of `configs` has confirmed `vote`, this node's current one. A
@@ -80,9 +75,7 @@ impl TermCheck {
         let fastest = fastest.filter(|(_, until)| started_at < *until);
         let mut responses = FuturesUnordered::new();
         for voter in voters.difference(&confirmed) {
-            let is_hedge = fastest
-                .as_ref()
-                .is_some_and(|(quorum, _)| !quorum.contains(voter));
+            let is_hedge = fastest.as_ref().is_some_and(|(quorum, _)| !quorum.contains(voter));
             responses.push(self.wait_for_voter(*voter, is_hedge, vote, deadline, &heartbeat));
         }
         while !is_quorum(&confirmed, configs) {
@@ -229,10 +222,7 @@ mod tests {
 
     fn check_with_unit(unit: Duration) -> (TermCheck, Arc<AtomicU64>) {
         let frames = Arc::new(AtomicU64::new(0));
-        let network = Voters {
-            unit,
-            frames: Arc::clone(&frames),
-        };
+        let network = Voters { unit, frames: Arc::clone(&frames) };
         (TermCheck::new(ShardId(1), Arc::new(network)), frames)
     }
 

@@ -29,16 +29,11 @@ impl RaftGroup {
         // openraft adopts a term, and steps down, only by voting for another node. No node has the
         // id 0, so this vote elects nobody.
         let (own, node_id) = (self.network.node_id().0, 0);
-        let vote = Vote {
-            leader_id: LeaderId { term, node_id },
-            committed: false,
-        };
+        let vote = Vote { leader_id: LeaderId { term, node_id }, committed: false };
         let mut request = VoteRequest::new(vote, Some(log_id(term, node_id, 0)));
         request.leadership_transfer = true;
         let voted = self.raft.vote(request).await;
-        voted.map_err(|error| GroupError::Stopped {
-            cause: error.to_string(),
-        })?;
+        voted.map_err(|error| GroupError::Stopped { cause: error.to_string() })?;
         // As a transfer, the election does not wait for the followers' leases.
         let transfer = TransferLeaderRequest::new(vote, own, None);
         let started = self.raft.handle_transfer_leader(transfer).await.map(drop);

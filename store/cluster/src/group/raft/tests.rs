@@ -67,18 +67,13 @@ impl Copy {
     fn open(path: &Path) -> Copy {
         let dir = DataDir::open(path, &[ONE]).unwrap();
         let witness = Arc::new(HardStateGuard::open(dir.hard_state_path()).unwrap());
-        let options = RaftEngineOptions {
-            bytes_max: 64 << 20,
-            file_bytes: None,
-        };
+        let options = RaftEngineOptions { bytes_max: 64 << 20, file_bytes: None };
         let log = Arc::new(RaftEngineLog::open(&dir.log_path(), &options).unwrap());
         let writer = WriterOptions {
             on_fatal: FatalLogErrorHandler::abort_process(),
             fault_injection: None,
         };
-        let space = Box::new(FileSystemFreeSpace {
-            path: path.to_owned(),
-        });
+        let space = Box::new(FileSystemFreeSpace { path: path.to_owned() });
         let reserve = Arc::new(DiskReserve::new(space, 0).unwrap());
         let (noted, room) = (Arc::clone(&witness), Arc::clone(&reserve));
         let log = SharedLog::start(log, noted, room, writer, dir.lock());
@@ -86,21 +81,10 @@ impl Copy {
         let engine: Arc<dyn StateStoreEngine> =
             Arc::new(RocksDbEngine::new(8 << 20, 8 << 20, 1, &dir.lock()).unwrap());
         let state = Arc::new(
-            GroupStateStore::open(
-                &engine,
-                &dir.group_path(ONE),
-                ONE,
-                OpenMode::CreateIfMissing,
-            )
-            .unwrap(),
+            GroupStateStore::open(&engine, &dir.group_path(ONE), ONE, OpenMode::CreateIfMissing)
+                .unwrap(),
         );
-        Copy {
-            dir,
-            witness,
-            log,
-            state,
-            reserve,
-        }
+        Copy { dir, witness, log, state, reserve }
     }
 
     async fn machine(&self, node_id: u64) -> (GroupStateMachine, GroupLog) {
@@ -132,33 +116,18 @@ impl Copy {
             replica_state: Arc::new(ReplicaState::new(node_id)),
             fault_injection: None,
         };
-        Raft::new(node_id, config(ONE, true).unwrap(), ways, log, machine)
-            .await
-            .unwrap()
+        Raft::new(node_id, config(ONE, true).unwrap(), ways, log, machine).await.unwrap()
     }
 
     fn last(&self) -> Option<Vec<u8>> {
-        self.state
-            .store()
-            .unwrap()
-            .get(KeySpace::Index, b"last")
-            .unwrap()
+        self.state.store().unwrap().get(KeySpace::Index, b"last").unwrap()
     }
 
     fn check(&self) {
         let marks = self.witness.content().groups[&ONE];
-        let evidence = GroupEvidence {
-            shard: ONE,
-            hard_state: marks,
-            applied: self.state.applied().log_id,
-        };
-        check_group(
-            &*self.log.store().unwrap(),
-            &self.dir.log_path(),
-            &evidence,
-            false,
-        )
-        .unwrap();
+        let evidence =
+            GroupEvidence { shard: ONE, hard_state: marks, applied: self.state.applied().log_id };
+        check_group(&*self.log.store().unwrap(), &self.dir.log_path(), &evidence, false).unwrap();
     }
 
     fn close(self) {
@@ -169,9 +138,7 @@ impl Copy {
 
 /// Starts node 1, with fifty commands in a group that it founded at `path`.
 async fn leader(path: &Path) -> Arc<RaftGroup> {
-    let space = Box::new(FileSystemFreeSpace {
-        path: path.to_owned(),
-    });
+    let space = Box::new(FileSystemFreeSpace { path: path.to_owned() });
     let Copy { log, state, .. } = Copy::open(path);
     let group = RaftGroup::start(RaftGroupOptions {
         shard: ONE,
@@ -192,10 +159,7 @@ async fn leader(path: &Path) -> Arc<RaftGroup> {
     .await
     .unwrap();
     for number in 1..=50u8 {
-        group
-            .propose(Bytes::copy_from_slice(&[number]))
-            .await
-            .unwrap();
+        group.propose(Bytes::copy_from_slice(&[number])).await.unwrap();
     }
     group
 }
@@ -204,15 +168,11 @@ async fn leader(path: &Path) -> Arc<RaftGroup> {
 async fn snapshot_for(to: &Path) -> (Vote, SnapshotMeta, SnapshotSource) {
     let from = tempfile::tempdir().unwrap();
     let group = leader(from.path()).await;
-    let (meta, folder) = SnapshotSource::CurrentState(Arc::clone(&group.state))
-        .checkpoint("for-2")
-        .unwrap();
+    let (meta, folder) =
+        SnapshotSource::CurrentState(Arc::clone(&group.state)).checkpoint("for-2").unwrap();
     let arrived = to.join("groups/1/incoming");
     std::fs::rename(folder, &arrived).unwrap();
-    let vote = openraft::Vote {
-        leader_id: meta.last_log_id.unwrap().leader_id,
-        committed: true,
-    };
+    let vote = openraft::Vote { leader_id: meta.last_log_id.unwrap().leader_id, committed: true };
     group.shutdown().await;
     (vote, meta, SnapshotSource::Folder(arrived))
 }
@@ -225,46 +185,26 @@ async fn log_continues_after_an_installed_snapshot() {
     let raft = copy.follow(2).await;
     let (vote, meta, snapshot) = snapshot_for(dir.path()).await;
     let last = meta.last_log_id.unwrap();
-    raft.install_full_snapshot(
-        vote,
-        Snapshot {
-            meta: meta.clone(),
-            snapshot,
-        },
-    )
-    .await
-    .unwrap();
+    raft.install_full_snapshot(vote, Snapshot { meta: meta.clone(), snapshot }).await.unwrap();
     assert_eq!(copy.last(), Some(vec![50]));
     assert_eq!(copy.state.applied().log_id, Some(last));
     // The next entry is committed.
     let next = log_id(last.leader_id.term, last.leader_id.node_id, last.index + 1);
-    let command = LogCommand {
-        time_ms: 1,
-        bytes: Bytes::from_static(&[51]),
-    };
+    let command = LogCommand { time_ms: 1, bytes: Bytes::from_static(&[51]) };
     let append = AppendEntriesRequest {
         vote,
         prev_log_id: Some(last),
-        entries: vec![Entry {
-            log_id: next,
-            payload: EntryPayload::Normal(command),
-        }],
+        entries: vec![Entry { log_id: next, payload: EntryPayload::Normal(command) }],
         leader_commit: Some(next),
     };
     raft.append_entries(append).await.unwrap();
-    raft.wait(None)
-        .applied_index(Some(next.index), "the next entry")
-        .await
-        .unwrap();
+    raft.wait(None).applied_index(Some(next.index), "the next entry").await.unwrap();
     assert_eq!(copy.last(), Some(vec![51]));
     raft.shutdown().await.unwrap();
     copy.close();
     let copy = Copy::open(dir.path());
     copy.check();
-    assert_eq!(
-        (copy.last(), copy.state.applied().log_id),
-        (Some(vec![51]), Some(next))
-    );
+    assert_eq!((copy.last(), copy.state.applied().log_id), (Some(vec![51]), Some(next)));
     // The replica does not skip compacted entries that it lacks: it would apply later ones in their place.
     let (_, mut log) = copy.machine(2).await;
     let cut = log.limited_get_log_entries(last.index, next.index + 1);
@@ -281,19 +221,12 @@ async fn invalid_snapshots_are_refused() {
     let dir = tempfile::tempdir().unwrap();
     let group = leader(dir.path()).await;
     let committed = group.status().committed_index;
-    let vote = |term, node| WireVote {
-        term,
-        node,
-        committed: true,
-    };
+    let vote = |term, node| WireVote { term, node, committed: true };
     let last = |term, node, index| WireLogId::from(&log_id(term, node, index));
     let contradicts = (vote(9, 2), last(9, 2, committed));
     let later_than_its_sender = (vote(9, 2), last(9, 3, committed + 10));
     let of_another = (vote(9, 1), last(9, 1, committed + 10));
-    let of_a_candidate = WireVote {
-        committed: false,
-        ..vote(9, 2)
-    };
+    let of_a_candidate = WireVote { committed: false, ..vote(9, 2) };
     for (vote, last) in [
         contradicts,
         later_than_its_sender,
@@ -309,15 +242,10 @@ async fn invalid_snapshots_are_refused() {
         let (outgoing, mut answers) = mpsc::channel(8);
         let (_nothing, incoming) = mpsc::channel(1);
         let stream = NodeChannel { outgoing, incoming };
-        group
-            .receive_snapshot(NodeId(2), encode(&offer).into(), stream)
-            .await;
+        group.receive_snapshot(NodeId(2), encode(&offer).into(), stream).await;
         let answer = answers.recv().await.unwrap();
         let answer: SnapshotReply = wire::decode_response(&answer).unwrap();
-        assert!(
-            matches!(answer, SnapshotReply::Failed(_)),
-            "{offer:?}: {answer:?}"
-        );
+        assert!(matches!(answer, SnapshotReply::Failed(_)), "{offer:?}: {answer:?}");
     }
     // The group continues.
     group.propose(Bytes::from_static(&[51])).await.unwrap();
@@ -357,10 +285,7 @@ async fn crash_during_a_compaction_leaves_no_gap() {
     let group = log_group_id(ONE);
     let append = |indexes: &[u64]| {
         let entry = |index: &u64| {
-            encode_entry(&Entry {
-                log_id: log_id(1, 1, *index),
-                payload: EntryPayload::Blank,
-            })
+            encode_entry(&Entry { log_id: log_id(1, 1, *index), payload: EntryPayload::Blank })
         };
         let entries = indexes.iter().map(entry).collect();
         RaftLogWrite::Append { group, entries }

@@ -99,33 +99,16 @@ impl<T: Send + 'static> Responder<RaftTypes, T> for ProposalResponder<T> {
 
 /// Converts a vote for the hard state file.
 pub(crate) fn to_saved_vote(vote: &Vote) -> SavedVote {
-    SavedVote {
-        term: vote.leader_id.term,
-        node: vote.leader_id.node_id,
-        committed: vote.committed,
-    }
+    SavedVote { term: vote.leader_id.term, node: vote.leader_id.node_id, committed: vote.committed }
 }
 
 /// Converts a vote from the hard state file.
 pub(crate) fn from_saved_vote(vote: SavedVote) -> Vote {
-    let SavedVote {
-        term,
-        node,
-        committed,
-    } = vote;
-    Vote {
-        leader_id: LeaderId {
-            term,
-            node_id: node,
-        },
-        committed,
-    }
+    let SavedVote { term, node, committed } = vote;
+    Vote { leader_id: LeaderId { term, node_id: node }, committed }
 }
 
 /// Position of a log entry, for the hard state file.
 pub(crate) fn log_position(id: &LogId) -> LogPosition {
-    LogPosition {
-        term: id.leader_id.term,
-        index: id.index,
-    }
+    LogPosition { term: id.leader_id.term, index: id.index }
 }

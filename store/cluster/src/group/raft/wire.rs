@@ -59,20 +59,13 @@ pub(crate) struct WireLogId {
 impl WireLogId {
     /// Returns an ID that sorts before this one, and not before any earlier entry of its log.
     pub(crate) fn previous(self) -> WireLogId {
-        WireLogId {
-            index: self.index.saturating_sub(1),
-            ..self
-        }
+        WireLogId { index: self.index.saturating_sub(1), ..self }
     }
 }
 
 impl From<&LogId> for WireLogId {
     fn from(id: &LogId) -> WireLogId {
-        WireLogId {
-            term: id.leader_id.term,
-            index: id.index,
-            node: id.leader_id.node_id,
-        }
+        WireLogId { term: id.leader_id.term, index: id.index, node: id.leader_id.node_id }
     }
 }
 
@@ -102,10 +95,7 @@ impl From<&Vote> for WireVote {
 
 impl From<WireVote> for Vote {
     fn from(vote: WireVote) -> Vote {
-        Vote {
-            leader_id: log_id(vote.term, vote.node, 0).leader_id,
-            committed: vote.committed,
-        }
+        Vote { leader_id: log_id(vote.term, vote.node, 0).leader_id, committed: vote.committed }
     }
 }
 
@@ -253,13 +243,7 @@ pub(crate) fn decode_append(
     request: RaftRequest,
     rest: Bytes,
 ) -> Result<AppendEntriesRequest<RaftTypes>, WireError> {
-    let RaftRequest::Append {
-        vote,
-        before,
-        committed,
-        entries,
-    } = request
-    else {
+    let RaftRequest::Append { vote, before, committed, entries } = request else {
         return Err(unreadable("expected log entries"));
     };
     let mut rest = rest;

@@ -95,21 +95,10 @@ enum Step {
 impl<'a> GarbageCollector<'a> {
     /// Collects garbage until `stop` is closed.
     pub(in crate::node) fn run(inner: &'a NodeInner, stop: &Receiver<()>) {
-        let mut collector = GarbageCollector {
-            inner,
-            replicas: BTreeMap::new(),
-            forced: None,
-        };
+        let mut collector = GarbageCollector { inner, replicas: BTreeMap::new(), forced: None };
         let tick = inner.garbage.policy.tick;
         let (mut last_pass, mut is_busy) = (Instant::now(), false);
-        while wait(
-            stop,
-            if is_busy {
-                Duration::ZERO
-            } else {
-                tick.min(REQUEST_TICK)
-            },
-        ) {
+        while wait(stop, if is_busy { Duration::ZERO } else { tick.min(REQUEST_TICK) }) {
             collector.accept_request();
             if is_busy || collector.forced.is_some() || last_pass.elapsed() >= tick {
                 is_busy = collector.pass(stop);
@@ -201,9 +190,7 @@ impl<'a> GarbageCollector<'a> {
             return Ok(Step::Skipped);
         }
         // While a checkpoint retains the old files, each step consumes space without freeing any.
-        let room_bytes = self
-            .room_bytes()
-            .saturating_sub(group.state().retained_bytes()?);
+        let room_bytes = self.room_bytes().saturating_sub(group.state().retained_bytes()?);
         if urgency < Urgency::Forced
             && let Some(written) = self.collect(group, is_short, room_bytes)?
         {
@@ -337,12 +324,7 @@ impl<'a> GarbageCollector<'a> {
 
     fn has_turn(&self, group: &RaftGroup, now_ms: i64) -> bool {
         let own = self.inner.network.node_id().0;
-        is_turn_of(
-            own,
-            group.status().voters,
-            now_ms,
-            self.inner.garbage.policy.turn,
-        )
+        is_turn_of(own, group.status().voters, now_ms, self.inner.garbage.policy.turn)
     }
 
     fn room_bytes(&self) -> u64 {
@@ -350,11 +332,7 @@ impl<'a> GarbageCollector<'a> {
         // The last step may have finished after the last sample. The sampling thread logs any
         // error.
         let _ = reserve.sample_free_space();
-        room_bytes(
-            reserve.free_bytes(),
-            reserve.reserve_bytes(),
-            reserve.is_full(),
-        )
+        room_bytes(reserve.free_bytes(), reserve.reserve_bytes(), reserve.is_full())
     }
 
     /// Records the result of a step, for a forced erasure and for the status.
@@ -369,9 +347,7 @@ impl<'a> GarbageCollector<'a> {
             Ok(Step::Skipped) => {}
             Ok(Step::Erasure(ErasureStep::NeedsLogRewrite)) => progress.waiting = None,
             Ok(Step::Erasure(ErasureStep::Waits(reason))) => {
-                let since = progress
-                    .waiting
-                    .map_or_else(Instant::now, |(_, since)| since);
+                let since = progress.waiting.map_or_else(Instant::now, |(_, since)| since);
                 (progress.waiting, progress.error) = (Some((*reason, since)), None);
             }
             Ok(_) => (progress.waiting, progress.error) = (None, None),
@@ -467,14 +443,10 @@ impl<'a> GarbageCollector<'a> {
         let inner = self.inner;
         let is_running =
             |shard: &ShardId| inner.group(*shard).is_some_and(|group| group.is_serving());
-        let ended = self
-            .forced
-            .take_if(|forced| !forced.pending.keys().any(is_running));
+        let ended = self.forced.take_if(|forced| !forced.pending.keys().any(is_running));
         let Some(mut forced) = ended else { return };
         let stopped = |shard| (shard, "the replica is stopped".to_owned());
-        forced
-            .failures
-            .extend(forced.pending.into_keys().map(stopped));
+        forced.failures.extend(forced.pending.into_keys().map(stopped));
         let mut requests = inner.garbage.requests.lock();
         if let Some(request) = requests.iter_mut().find(|request| request.id == forced.id) {
             request.failures = Some(forced.failures);
@@ -527,9 +499,7 @@ fn is_turn_of(own: u64, mut voters: Vec<u64>, now_ms: i64, turn: Duration) -> bo
 fn room_bytes(free_bytes: u64, reserve_bytes: u64, is_full: bool) -> u64 {
     match is_full {
         true => free_bytes / 4 * 3,
-        false => free_bytes
-            .saturating_sub(reserve_bytes.saturating_mul(2))
-            .max(free_bytes / 3),
+        false => free_bytes.saturating_sub(reserve_bytes.saturating_mul(2)).max(free_bytes / 3),
     }
 }
 
@@ -561,11 +531,7 @@ mod tests {
     #[test]
     fn full_disk_leaves_space_for_a_step() {
         for (free, room) in [(10_000, 8_000), (2_400, 800), (800, 600), (0, 0)] {
-            assert_eq!(
-                room_bytes(free, 1_000, free < 1_000),
-                room,
-                "{free} bytes free"
-            );
+            assert_eq!(room_bytes(free, 1_000, free < 1_000), room, "{free} bytes free");
         }
     }
 }

@@ -111,9 +111,7 @@ impl Erasure<'_> {
             return Ok(ErasureStep::Waits(OLD_READER));
         }
         if self.has_snapshot_files(&round)? {
-            return Ok(ErasureStep::Waits(
-                "a snapshot transfer still uses the old files",
-            ));
+            return Ok(ErasureStep::Waits("a snapshot transfer still uses the old files"));
         }
         if let Some(erase) = self.inner.garbage.index_eraser.get()
             && let Some(written) = erase(self.group.shard(), round.index)?
@@ -145,8 +143,7 @@ impl Erasure<'_> {
 
     fn save(mut self, round: ErasureRound, written: u64) -> Result<ErasureStep, CompactionError> {
         self.record.round = Some(round);
-        self.record
-            .save(&self.inner.dir.group_path(self.group.shard()))?;
+        self.record.save(&self.inner.dir.group_path(self.group.shard()))?;
         Ok(ErasureStep::Wrote(written))
     }
 
@@ -170,9 +167,7 @@ impl Erasure<'_> {
         let flushed = self.group.state().flushed();
         let yields_to_backup = self.urgency < Urgency::Late || !self.has_waited;
         if yields_to_backup && self.group.archived_before_flushed().is_some() {
-            return Ok(ErasureStep::Waits(
-                "the backup has not archived the Raft log yet",
-            ));
+            return Ok(ErasureStep::Waits("the backup has not archived the Raft log yet"));
         }
         let status = self.group.status();
         let mut others = status.progress.iter();
@@ -181,9 +176,7 @@ impl Erasure<'_> {
         if self.urgency < Urgency::Forced && has_lagging
             || self.urgency < Urgency::Late && is_pinned
         {
-            return Ok(ErasureStep::Waits(
-                "another replica still needs the Raft log",
-            ));
+            return Ok(ErasureStep::Waits("another replica still needs the Raft log"));
         }
         self.group.purge_log(flushed);
         Ok(ErasureStep::Waits("the Raft log is not compacted yet"))
@@ -199,11 +192,8 @@ pub(super) fn complete(inner: &NodeInner, group: &RaftGroup) -> io::Result<i64> 
         return Ok(before.erased_ms);
     };
     tracing::info!(shard = %group.shard(), index = round.index, "erased deleted data");
-    let record = ErasureRecord {
-        erased_ms: round.started_ms,
-        erased_index: round.index,
-        round: None,
-    };
+    let record =
+        ErasureRecord { erased_ms: round.started_ms, erased_index: round.index, round: None };
     record.save(&dir).map(|()| record.erased_ms)
 }
 
@@ -213,20 +203,14 @@ mod tests {
 
     #[test]
     fn erasure_is_due_at_half_of_the_deadline_and_after_a_clock_jump() {
-        let record = ErasureRecord {
-            erased_ms: 1_000,
-            ..ErasureRecord::default()
-        };
+        let record = ErasureRecord { erased_ms: 1_000, ..ErasureRecord::default() };
         for (now_ms, urgency) in [
             (1_049, Urgency::None),
             (1_050, Urgency::Due),
             (1_075, Urgency::Late),
             (999, Urgency::Due),
         ] {
-            assert_eq!(
-                Urgency::of(&record, now_ms, Duration::from_millis(100)),
-                urgency
-            );
+            assert_eq!(Urgency::of(&record, now_ms, Duration::from_millis(100)), urgency);
         }
     }
 }

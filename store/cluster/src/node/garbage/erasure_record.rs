@@ -57,10 +57,7 @@ impl ErasureRecord {
                 Err(_) => Ok(ErasureRecord::default()),
             },
             Err(error) if error.kind() == io::ErrorKind::NotFound => {
-                let record = ErasureRecord {
-                    erased_ms: now_ms,
-                    ..ErasureRecord::default()
-                };
+                let record = ErasureRecord { erased_ms: now_ms, ..ErasureRecord::default() };
                 // A full disk must not keep garbage collection from freeing space. The next pass tries again.
                 match record.save(group_dir) {
                     Err(error) if !crate::disk_reserve::is_disk_full(error.kind()) => Err(error),
@@ -89,11 +86,8 @@ mod tests {
         let dir = tempfile::tempdir().unwrap();
         let load = |now_ms| ErasureRecord::load(dir.path(), now_ms).unwrap();
         assert_eq!((load(5).erased_ms, load(9).erased_ms), (5, 5));
-        fs::write(
-            path(dir.path()),
-            b"\x00\x02\x03\x01\x08\x05\x07state-1\x06\x02\x07\x08",
-        )
-        .unwrap();
+        fs::write(path(dir.path()), b"\x00\x02\x03\x01\x08\x05\x07state-1\x06\x02\x07\x08")
+            .unwrap();
         let round = ErasureRound {
             started_ms: 4,
             index: 5,
@@ -103,11 +97,7 @@ mod tests {
             last_blob_file: 7,
             last_file: 8,
         };
-        let record = ErasureRecord {
-            erased_ms: 1,
-            erased_index: 3,
-            round: Some(round),
-        };
+        let record = ErasureRecord { erased_ms: 1, erased_index: 3, round: Some(round) };
         assert_eq!(load(9), record);
         fs::write(path(dir.path()), b"\x7f").unwrap();
         assert_eq!(load(9).erased_ms, 0);

@@ -179,11 +179,7 @@ impl Node {
             requests.front()?.failures.as_ref()?;
             requests.pop_front();
         }
-        requests.push_back(ErasureRequest {
-            id,
-            indexes: indexes.clone(),
-            failures: None,
-        });
+        requests.push_back(ErasureRequest { id, indexes: indexes.clone(), failures: None });
         None
     }
 

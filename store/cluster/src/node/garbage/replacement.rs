@@ -196,12 +196,9 @@ mod tests {
 
     #[test]
     fn replica_is_replaced_only_for_a_gain() {
-        for (mib, freeable_kib, expected) in [
-            (100, 0, false),
-            (100, 5_000, false),
-            (100, 5_120, true),
-            (1, 900, false),
-        ] {
+        for (mib, freeable_kib, expected) in
+            [(100, 0, false), (100, 5_000, false), (100, 5_120, true), (1, 900, false)]
+        {
             let shortage = SpaceShortage {
                 bytes: mib << 20,
                 freeable_bytes: freeable_kib << 10,

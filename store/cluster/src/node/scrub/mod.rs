@@ -122,12 +122,7 @@ impl ScrubbedReplica {
         let store = Arc::downgrade(&group.state().store().ok()?);
         let folder = group.state().current_folder().ok()?;
         let progress = Mutex::new(ScrubProgress::new(ScrubRecord::load(&folder)));
-        Some(ScrubbedReplica {
-            store,
-            folder,
-            progress,
-            last_repaired: Mutex::default(),
-        })
+        Some(ScrubbedReplica { store, folder, progress, last_repaired: Mutex::default() })
     }
 
     /// True if `group` still uses this state store.
@@ -210,11 +205,7 @@ impl Scrubber {
                 damage: record.damage().map(|cause| ScrubDamage {
                     cause: cause.clone(),
                     obstacle: self.obstacle(&group.status(), &progress),
-                    chunk_keys: record
-                        .chunks
-                        .iter()
-                        .map(|chunk| chunk.key.clone())
-                        .collect(),
+                    chunk_keys: record.chunks.iter().map(|chunk| chunk.key.clone()).collect(),
                 }),
             }
         });
@@ -227,16 +218,9 @@ impl Scrubber {
 
     /// Returns a shard's running replica and its scrub state, updated with all reported damage.
     fn replica(&self, shard: ShardId) -> Option<(Arc<RaftGroup>, Arc<ScrubbedReplica>)> {
-        let group = self
-            .node
-            .upgrade()?
-            .group(shard)
-            .filter(|group| group.is_serving())?;
+        let group = self.node.upgrade()?.group(shard).filter(|group| group.is_serving())?;
         let mut replicas = self.replicas.lock();
-        if !replicas
-            .get(&shard)
-            .is_some_and(|replica| replica.is_of(&group))
-        {
+        if !replicas.get(&shard).is_some_and(|replica| replica.is_of(&group)) {
             replicas.insert(shard, Arc::new(ScrubbedReplica::load(&group)?));
         }
         let replica = Arc::clone(replicas.get(&shard)?);
@@ -245,16 +229,10 @@ impl Scrubber {
     }
 
     fn running_replicas(&self) -> Vec<(Arc<RaftGroup>, Arc<ScrubbedReplica>)> {
-        let groups = self
-            .node
-            .upgrade()
-            .map_or_else(Vec::new, |node| node.groups());
+        let groups = self.node.upgrade().map_or_else(Vec::new, |node| node.groups());
         let has_replica = |shard: &ShardId| groups.iter().any(|group| group.shard() == *shard);
         self.replicas.lock().retain(|shard, _| has_replica(shard));
-        groups
-            .iter()
-            .filter_map(|group| self.replica(group.shard()))
-            .collect()
+        groups.iter().filter_map(|group| self.replica(group.shard())).collect()
     }
 
     fn most_urgent(&self) -> Option<(Arc<RaftGroup>, Arc<ScrubbedReplica>)> {
@@ -264,9 +242,7 @@ impl Scrubber {
             let progress = replica.progress.lock();
             progress.is_pending(self.options.every, now) && progress.read_backoff.is_over()
         });
-        replicas
-            .into_iter()
-            .min_by_key(|(_, replica)| replica.progress.lock().rank())
+        replicas.into_iter().min_by_key(|(_, replica)| replica.progress.lock().rank())
     }
 
     async fn repair_known_damage(&self) {
@@ -291,9 +267,8 @@ impl Scrubber {
         let read = with_state(group, move |state| {
             let is_cancelled = || waiter.strong_count() == 0 || !reading.is_serving();
             let body_keys = reading.body_key_decoder();
-            let slice = state.scrub(from, body_keys, &mut |bytes| {
-                pacer.pace(bytes, is_cancelled)
-            })?;
+            let slice =
+                state.scrub(from, body_keys, &mut |bytes| pacer.pace(bytes, is_cancelled))?;
             Ok((slice, pacer.read_bytes))
         });
         let read = read.await;

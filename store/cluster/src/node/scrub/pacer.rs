@@ -32,12 +32,7 @@ impl Pacer {
         let rate = BytePacer::new(Some(bytes_per_second)).with_burst(SLICE_DURATION);
         // Start the budget here, so that the time spent reading counts towards it.
         rate.charge(0);
-        Pacer {
-            rate,
-            started_at,
-            read_bytes: 0,
-            paced_bytes: 0,
-        }
+        Pacer { rate, started_at, read_bytes: 0, paced_bytes: 0 }
     }
 
     /// Accounts for bytes read, and sleeps until the rate limit allows more. Returns `Break` at the

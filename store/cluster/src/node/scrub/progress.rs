@@ -176,10 +176,7 @@ impl ScrubProgress {
         self.record.first_pass_ms = Some(first_ms.min(now.0));
         let pass = self.record.pass.get_or_insert_with(|| {
             self.pass_started_at = Some(Instant::now());
-            RunningPass {
-                started_ms: now.0,
-                ..RunningPass::default()
-            }
+            RunningPass { started_ms: now.0, ..RunningPass::default() }
         });
         pass.position.clone()
     }
@@ -217,12 +214,7 @@ impl ScrubProgress {
     pub(super) fn record_report(&mut self, damage: Damage) {
         match damage {
             Damage::Chunk(chunk) => {
-                if self
-                    .record
-                    .chunks
-                    .iter()
-                    .any(|known| known.key == chunk.key)
-                {
+                if self.record.chunks.iter().any(|known| known.key == chunk.key) {
                     return;
                 }
                 self.record.chunks.push(chunk);

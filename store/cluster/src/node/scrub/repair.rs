@@ -92,13 +92,8 @@ impl Scrubber {
                 let found = supply_chunk(&self.node, shard, key, index).await;
                 found.map(|(index, value)| ScrubResponse::Chunk { index, value })
             }
-            ScrubRequest::ConfirmIntact {
-                shard,
-                age_ms,
-                index,
-            } => {
-                self.confirm_intact(shard, Duration::from_millis(age_ms), index)
-                    .await
+            ScrubRequest::ConfirmIntact { shard, age_ms, index } => {
+                self.confirm_intact(shard, Duration::from_millis(age_ms), index).await
             }
         };
         response.unwrap_or(ScrubResponse::Declined)
@@ -171,10 +166,7 @@ impl Scrubber {
         }
         *replica.last_repaired.lock() = resolved.iter().map(|chunk| chunk.key.clone()).collect();
         let mut progress = replica.progress.lock();
-        progress
-            .record
-            .chunks
-            .retain(|chunk| !resolved.contains(chunk));
+        progress.record.chunks.retain(|chunk| !resolved.contains(chunk));
         Ok(())
     }
 
@@ -185,11 +177,7 @@ impl Scrubber {
         } else if progress.record.file_damage.is_none() {
             "no other replica has supplied the damaged data yet"
         } else {
-            match self
-                .node
-                .upgrade()
-                .map(|node| node.repair_stage(status.shard))
-            {
+            match self.node.upgrade().map(|node| node.repair_stage(status.shard)) {
                 None | Some(RepairStage::Reopening) => {
                     "it will be rebuilt once the scrub has confirmed the damage"
                 }
@@ -207,9 +195,7 @@ async fn repair_chunk(
 ) -> Result<ChunkRewrite, KvError> {
     let rewrite = |intact: Option<Vec<u8>>| {
         let (key, body_keys) = (key.to_vec(), group.body_key_decoder());
-        with_state(group, move |state| {
-            state.rewrite_chunk(&key, intact, body_keys)
-        })
+        with_state(group, move |state| state.rewrite_chunk(&key, intact, body_keys))
     };
     let rewritten = rewrite(None).await?;
     if rewritten == ChunkRewrite::Unreadable

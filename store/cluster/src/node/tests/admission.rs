@@ -18,17 +18,12 @@ async fn requests_in_the_name_of_another_node_are_refused() {
     let cluster = Cluster::with_three_replicas(|_| {}).await;
     cluster.put(ONE, 1, b"before").await;
     let leader = cluster.leader(ONE).await;
-    let followers: Vec<_> = (cluster.ids().into_iter())
-        .filter(|id| *id != leader)
-        .collect();
+    let followers: Vec<_> = (cluster.ids().into_iter()).filter(|id| *id != leader).collect();
     let (asked, from) = (followers[0], followers[1]);
     let group = cluster.nodes[&asked].inner.group(ONE).unwrap();
     let term = cluster.group(asked, ONE).status().term;
     let vote = |term, node: mailrook_types::NodeId, committed| Vote {
-        leader_id: LeaderId {
-            term,
-            node_id: node.0,
-        },
+        leader_id: LeaderId { term, node_id: node.0 },
         committed,
     };
     let mut candidate = VoteRequest::new(vote(term + 1, leader, false), group.last_entry());
@@ -47,9 +42,7 @@ async fn requests_in_the_name_of_another_node_are_refused() {
     let ask = |ask: &RaftRequest| Bytes::from(encode(ask));
     for body in [
         ask(&RaftRequest::Vote(wire::vote_request_to_wire(&candidate))),
-        ask(&RaftRequest::PreVote(wire::vote_request_to_wire(
-            &candidate,
-        ))),
+        ask(&RaftRequest::PreVote(wire::vote_request_to_wire(&candidate))),
         entries(vote(term + 1, leader, true)),
         entries(vote(term + 1, from, false)),
         ask(&RaftRequest::TransferLeader {
@@ -59,10 +52,7 @@ async fn requests_in_the_name_of_another_node_are_refused() {
         }),
     ] {
         let refused = group.handle_request(from, body).await.unwrap_err();
-        assert!(
-            refused.to_string().contains("on behalf of another node"),
-            "{refused}"
-        );
+        assert!(refused.to_string().contains("on behalf of another node"), "{refused}");
     }
     assert_eq!(cluster.group(asked, ONE).status().term, term);
     assert_eq!(cluster.leader(ONE).await, leader);

@@ -28,11 +28,7 @@ async fn proposals_are_applied_answered_and_durable() {
     }
     group.read_barrier().await.unwrap();
     assert_eq!(value(&*group, 2).as_deref(), Some(&b"letter"[..]));
-    assert_eq!(
-        value(&*node.group(ShardId(2)).unwrap(), 2),
-        None,
-        "groups are apart"
-    );
+    assert_eq!(value(&*node.group(ShardId(2)).unwrap(), 2), None, "groups are apart");
     let status = node.status();
     assert_eq!(status.groups.len(), 3);
     assert_eq!(status.groups[1].role, RaftRole::Leader);
@@ -43,11 +39,7 @@ async fn proposals_are_applied_answered_and_durable() {
     let group = node.group(ONE).unwrap();
     group.read_barrier().await.unwrap();
     assert_eq!(value(&*group, 3).as_deref(), Some(&b"letter"[..]));
-    assert_eq!(
-        group.propose(command(4, b"")).await.unwrap()[7],
-        4,
-        "each was applied once"
-    );
+    assert_eq!(group.propose(command(4, b"")).await.unwrap()[7], 4, "each was applied once");
 }
 
 #[tokio::test]
@@ -74,10 +66,7 @@ async fn node_can_be_dropped_without_a_shutdown() {
         let node = start(dir.path()).await;
         let group = node.group(ONE).unwrap();
         group.read_barrier().await.unwrap();
-        assert_eq!(
-            group.read(|state| count(state).unwrap()).unwrap(),
-            (round - 1) * 100
-        );
+        assert_eq!(group.read(|state| count(state).unwrap()).unwrap(), (round - 1) * 100);
         let proposals = (0..100).map(|key| group.propose(command(round * 1000 + key, &[7; 3000])));
         futures::future::try_join_all(proposals).await.unwrap();
         // A group's handle keeps the directory locked.
@@ -138,10 +127,7 @@ async fn too_long_command_is_refused() {
     let longest = vec![7; COMMAND_BYTES_MAX - 8];
     group.propose(command(1, &longest)).await.unwrap();
     assert_eq!(value(&*group, 1), Some(longest));
-    let error = group
-        .propose(command(2, &[7; COMMAND_BYTES_MAX]))
-        .await
-        .unwrap_err();
+    let error = group.propose(command(2, &[7; COMMAND_BYTES_MAX])).await.unwrap_err();
     assert!(matches!(error, GroupError::TooLarge { .. }) && !error.is_temporary());
 }
 
@@ -156,11 +142,7 @@ async fn watchers_are_notified_of_changed_keys() {
     for _ in 0..3000 {
         group.propose(command(9, b"")).await.unwrap();
     }
-    assert_eq!(
-        watch.next().await,
-        Some(GroupChange::Everything),
-        "it was too slow"
-    );
+    assert_eq!(watch.next().await, Some(GroupChange::Everything), "it was too slow");
 }
 
 #[tokio::test]
@@ -170,25 +152,17 @@ async fn inapplicable_command_stops_only_its_group() {
         let node = start(dir.path()).await;
         let group = node.group(ONE).unwrap();
         group.propose(command(1, b"good")).await.unwrap();
-        assert_eq!(
-            group.propose(command(bad, b"")).await,
-            Err(GroupError::OutcomeUnknown)
-        );
+        assert_eq!(group.propose(command(bad, b"")).await, Err(GroupError::OutcomeUnknown));
         let stopped = |result| matches!(result, Err(GroupError::Stopped { cause }) if cause.contains("as asked"));
         assert!(stopped(group.propose(command(2, b"")).await));
         assert!(stopped(group.read_barrier().await.map(|()| Bytes::new())));
-        assert!(matches!(
-            node.status().groups[1].role,
-            RaftRole::Stopped { .. }
-        ));
+        assert!(matches!(node.status().groups[1].role, RaftRole::Stopped { .. }));
         let other = node.group(ShardId(2)).unwrap();
         other.propose(command(1, b"good")).await.unwrap();
         node.shutdown().await;
         // The command is in the log and stops the replica again: no entry is skipped silently.
         let node = start(dir.path()).await;
-        assert!(stopped(
-            node.group(ONE).unwrap().propose(command(2, b"")).await
-        ));
+        assert!(stopped(node.group(ONE).unwrap().propose(command(2, b"")).await));
         let other = node.group(ShardId(2)).unwrap();
         assert_eq!(value(&*other, 1).as_deref(), Some(&b"good"[..]));
         node.shutdown().await;
@@ -204,10 +178,7 @@ async fn log_time_is_the_leaders_and_never_goes_back() {
         let group = node.group(ONE).unwrap();
         group.propose(command(TIME, b"")).await.unwrap();
         let time = i64::from_be_bytes(value(&*group, TIME).unwrap().try_into().unwrap());
-        let now = SystemTime::now()
-            .duration_since(UNIX_EPOCH)
-            .unwrap()
-            .as_millis() as i64;
+        let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap().as_millis() as i64;
         assert!(time >= last && (now - 60_000..=now).contains(&time));
         assert_eq!(group.status().log_time_ms, time);
         last = time;
@@ -219,16 +190,9 @@ async fn log_time_is_the_leaders_and_never_goes_back() {
 async fn unfreed_mail_survives_a_restart() {
     let dir = tempfile::tempdir().unwrap();
     let node = start(dir.path()).await;
-    node.group(ONE)
-        .unwrap()
-        .propose(command(1, b"a"))
-        .await
-        .unwrap();
-    let charge = SpaceCharge {
-        account: 7,
-        bytes: 500,
-        expires_ms: node.inner.clock.now_ms() + 3_600_000,
-    };
+    node.group(ONE).unwrap().propose(command(1, b"a")).await.unwrap();
+    let charge =
+        SpaceCharge { account: 7, bytes: 500, expires_ms: node.inner.clock.now_ms() + 3_600_000 };
     let changes = [SpaceChange::Uploaded(charge), SpaceChange::Released(charge)];
     node.inner.reserve.unfreed.record_applied(ONE, 1, &changes);
     node.shutdown().await;
@@ -252,14 +216,8 @@ async fn stopped_node_reports_it() {
         Ok(_) | Err(GroupError::Stopped { .. }) => true,
         Err(_) => false,
     }));
-    assert!(matches!(
-        group.propose(command(99, b"")).await,
-        Err(GroupError::Stopped { .. })
-    ));
-    assert!(matches!(
-        group.read_barrier().await,
-        Err(GroupError::Stopped { .. })
-    ));
+    assert!(matches!(group.propose(command(99, b"")).await, Err(GroupError::Stopped { .. })));
+    assert!(matches!(group.read_barrier().await, Err(GroupError::Stopped { .. })));
     assert!(group.read(|_| ()).is_err());
     let node = start(dir.path()).await;
     let group = node.group(ONE).unwrap();
@@ -272,10 +230,7 @@ async fn invalid_option_is_refused() {
     let dir = tempfile::tempdir().unwrap();
     let mut many = options(dir.path());
     many.first_shards = 64;
-    let error = opening::open(many, super::machines(), parts())
-        .await
-        .err()
-        .unwrap();
+    let error = opening::open(many, super::machines(), parts()).await.err().unwrap();
     assert!(matches!(error, NodeOpenError::Options(_)));
     assert_eq!(std::fs::read_dir(dir.path()).unwrap().count(), 0);
 }
@@ -290,16 +245,8 @@ async fn starting_is_quick() {
     on_this_clock.runtime = Some(tokio::runtime::Handle::current());
     let node = opening::open(on_this_clock, super::machines(), parts()).await;
     let node = node.unwrap();
-    node.group(ShardId::META)
-        .unwrap()
-        .read_barrier()
-        .await
-        .unwrap();
+    node.group(ShardId::META).unwrap().read_barrier().await.unwrap();
     // An election timeout would take at least a second.
-    assert!(
-        started.elapsed() < Duration::from_millis(900),
-        "{:?}",
-        started.elapsed()
-    );
+    assert!(started.elapsed() < Duration::from_millis(900), "{:?}", started.elapsed());
     node.shutdown().await;
 }

@@ -54,9 +54,7 @@ async fn wait_until(what: &str, is_done: impl Fn() -> bool) {
 
 fn files(folder: &Path, extension: &str) -> Vec<PathBuf> {
     let paths = fs::read_dir(folder).unwrap().map(|e| e.unwrap().path());
-    paths
-        .filter(|path| path.extension().is_some_and(|own| own == extension))
-        .collect()
+    paths.filter(|path| path.extension().is_some_and(|own| own == extension)).collect()
 }
 
 /// Three replicas, of which one is away.
@@ -92,12 +90,7 @@ impl Absence {
         }
         // Those of the replicas' first filling.
         (cluster.snapshots.forwarded_bytes).store(0, Ordering::Relaxed);
-        Absence {
-            cluster,
-            leader,
-            absent,
-            folder,
-        }
+        Absence { cluster, leader, absent, folder }
     }
 
     fn state(&self) -> Arc<GroupStateStore> {
@@ -120,10 +113,7 @@ impl Absence {
     fn assert_cost(&self, values: u64) {
         let sent = (self.cluster.snapshots.forwarded_bytes).load(Ordering::Relaxed);
         let missed = values * VALUE_BYTES;
-        assert!(
-            (missed..missed * 13 / 10).contains(&sent),
-            "{sent} bytes for {missed}"
-        );
+        assert!((missed..missed * 13 / 10).contains(&sent), "{sent} bytes for {missed}");
     }
 }
 
@@ -134,10 +124,7 @@ async fn returning_replica_receives_what_it_missed_and_keeps_its_files() {
     absence.cluster.put(ONE, 7, b"overwritten").await;
     let inodes = |folder: &Path| -> BTreeSet<u64> {
         let inode = |path: PathBuf| Some(path.metadata().ok()?.ino());
-        files(folder, "blob")
-            .into_iter()
-            .filter_map(inode)
-            .collect()
+        files(folder, "blob").into_iter().filter_map(inode).collect()
     };
     let before = inodes(&absence.folder);
     absence.cluster.start(absence.absent).await;
@@ -204,10 +191,7 @@ async fn replica_with_a_damaged_index_gets_everything() {
     assert!(damaged > 0);
     absence.cluster.start(absence.absent).await;
     let state = absence.state();
-    wait_until("a new state", || {
-        state.current_folder().unwrap() != absence.folder
-    })
-    .await;
+    wait_until("a new state", || state.current_folder().unwrap() != absence.folder).await;
     absence.wait_for_keys(0..32).await;
     absence.assert_cost(32);
 }
@@ -234,10 +218,7 @@ async fn leader_with_a_damaged_body_keeps_the_quorum_and_blocks_no_catch_up() {
     absence.cluster.put(ONE, 25, &content(25)).await;
     let scrubbers = Scrubbers::start(absence.cluster.nodes.values());
     wait_until("the repair", || !leader.state.damage.needs_repair()).await;
-    wait_until("the body", || {
-        scrubbers.report(absence.absent).damage.is_none()
-    })
-    .await;
+    wait_until("the body", || scrubbers.report(absence.absent).damage.is_none()).await;
     absence.wait_for_keys(0..26).await;
     scrubbers.stop().await;
 }
@@ -434,12 +415,7 @@ async fn learner_refuses_a_copy_that_would_fill_its_disk() {
     let position = cluster.commit_position(ONE).await;
     node.add_replica(ONE, position).await.unwrap();
     cluster.nodes[&leader].add_learner(ONE, id).await.unwrap();
-    let error = || {
-        node.status()
-            .catch_ups
-            .pop()
-            .and_then(|status| status.last_error)
-    };
+    let error = || node.status().catch_ups.pop().and_then(|status| status.last_error);
     let is_refused = || error().is_some_and(|error| error.contains("would fill the disk"));
     wait_until("the refusal", is_refused).await;
     cluster.set_free_bytes(id, u64::MAX);

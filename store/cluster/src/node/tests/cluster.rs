@@ -34,15 +34,11 @@ async fn acknowledged_commands_reach_every_node() {
     let follower = cluster.other_than(leader);
     assert_eq!(
         cluster.group(follower, ONE).propose(command(51, b"")).await,
-        Err(GroupError::NotLeader {
-            leader: Some(leader.0)
-        })
+        Err(GroupError::NotLeader { leader: Some(leader.0) })
     );
     assert_eq!(
         cluster.group(follower, ONE).read_barrier().await,
-        Err(GroupError::NotLeader {
-            leader: Some(leader.0)
-        })
+        Err(GroupError::NotLeader { leader: Some(leader.0) })
     );
 }
 
@@ -126,9 +122,7 @@ async fn node_that_was_absent_for_long_gets_a_snapshot() {
     cluster.put(ONE, 61, b"after").await;
     cluster.wait_for_value(ONE, 61, b"after").await;
     cluster.wait_for_value(ONE, 40, &vec![7; 256 << 10]).await;
-    let applied = cluster
-        .group(absent, ONE)
-        .read(|state| count(state).unwrap());
+    let applied = cluster.group(absent, ONE).read(|state| count(state).unwrap());
     assert_eq!(applied.unwrap(), 61);
     // The replica then works like any other.
     cluster.crash(absent);
@@ -148,9 +142,7 @@ async fn snapshot_transfer_resumes_after_a_broken_connection() {
     cluster.crash(absent);
     // The values cannot be compressed.
     let value = |key: u64| {
-        let mut reader = blake3::Hasher::new()
-            .update(&key.to_le_bytes())
-            .finalize_xof();
+        let mut reader = blake3::Hasher::new().update(&key.to_le_bytes()).finalize_xof();
         let mut value = vec![0; VALUE_BYTES];
         reader.fill(&mut value);
         value
@@ -164,10 +156,7 @@ async fn snapshot_transfer_resumes_after_a_broken_connection() {
         tokio::time::sleep(Duration::from_millis(50)).await;
     }
     // The limit is less than a file, and a small part of the snapshot.
-    cluster
-        .snapshots
-        .after_bytes
-        .store(3 << 20, Ordering::Relaxed);
+    cluster.snapshots.after_bytes.store(3 << 20, Ordering::Relaxed);
     cluster.start(absent).await;
     for key in [1, COMMANDS] {
         cluster.wait_for_value(ONE, key, &value(key)).await;
@@ -177,10 +166,7 @@ async fn snapshot_transfer_resumes_after_a_broken_connection() {
     assert!(opened > 2, "{opened} connections did not break");
     // A snapshot that restarted each time would never complete.
     let content = COMMANDS * VALUE_BYTES as u64;
-    assert!(
-        forwarded < content * 3 / 2,
-        "{forwarded} bytes of {content}"
-    );
+    assert!(forwarded < content * 3 / 2, "{forwarded} bytes of {content}");
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -210,34 +196,19 @@ async fn replica_can_be_removed_and_added_again() {
     node.change_voters(ONE, remaining).await.unwrap();
     node.remove_learner(ONE, removed).await.unwrap();
     let commit_position = cluster.commit_position(ONE).await;
-    cluster.nodes[&removed]
-        .remove_replica(ONE, commit_position)
-        .await
-        .unwrap();
+    cluster.nodes[&removed].remove_replica(ONE, commit_position).await.unwrap();
     assert!(cluster.nodes[&removed].group(ONE).is_none());
     let kept = fs::read_dir(cluster.path(removed).join("quarantine"));
     assert_eq!(kept.unwrap().count(), 0, "the group has all of it");
     cluster.put(ONE, 2, b"meanwhile").await;
-    cluster.nodes[&removed]
-        .add_replica(ONE, cluster.commit_position(ONE).await)
-        .await
-        .unwrap();
+    cluster.nodes[&removed].add_replica(ONE, cluster.commit_position(ONE).await).await.unwrap();
     let leader = cluster.leader(ONE).await;
-    cluster.nodes[&leader]
-        .add_learner(ONE, removed)
-        .await
-        .unwrap();
-    cluster.nodes[&leader]
-        .change_voters(ONE, cluster.ids())
-        .await
-        .unwrap();
+    cluster.nodes[&leader].add_learner(ONE, removed).await.unwrap();
+    cluster.nodes[&leader].change_voters(ONE, cluster.ids()).await.unwrap();
     cluster.wait_for_value(ONE, 2, b"meanwhile").await;
     let started_at = Instant::now();
     while cluster.group(removed, ONE).status().voters.len() != 3 {
-        assert!(
-            started_at.elapsed() < TIMEOUT,
-            "it does not know that it votes"
-        );
+        assert!(started_at.elapsed() < TIMEOUT, "it does not know that it votes");
         tokio::time::sleep(Duration::from_millis(5)).await;
     }
 }
@@ -287,16 +258,10 @@ async fn interrupted_replica_removal_is_completed() {
     fs::rename(&quarantine_aside, &quarantine).unwrap();
     node.quarantine_replica(TWO).await.unwrap();
     assert!(quarantine.join("group-2-1").is_dir());
-    let bounds = node
-        .inner
-        .log
-        .store()
-        .unwrap()
-        .entry_bounds(crate::startup_check::log_group_id(TWO));
+    let bounds =
+        node.inner.log.store().unwrap().entry_bounds(crate::startup_check::log_group_id(TWO));
     assert_eq!(bounds, None, "the log is not kept for it");
-    node.add_replica(TWO, CommitPosition::default())
-        .await
-        .unwrap();
+    node.add_replica(TWO, CommitPosition::default()).await.unwrap();
     let groups = node.status().groups;
     assert_eq!(groups.len(), 3);
     let stopped = |role: &RaftRole| matches!(role, RaftRole::Stopped { .. });
@@ -361,28 +326,17 @@ async fn replica_changes_complete_without_their_caller() {
     };
     for _ in 0..3 {
         let held = replica_changes.lock().await;
-        assert!(
-            cluster.nodes[&removed]
-                .quarantine_replica(ONE)
-                .now_or_never()
-                .is_none()
-        );
+        assert!(cluster.nodes[&removed].quarantine_replica(ONE).now_or_never().is_none());
         drop(held);
         wait_for_replica(false).await;
-        cluster.nodes[&removed]
-            .quarantine_replica(ONE)
-            .await
-            .unwrap();
+        cluster.nodes[&removed].quarantine_replica(ONE).await.unwrap();
         assert!(cluster.nodes[&removed].group(ONE).is_none());
         let held = replica_changes.lock().await;
         let added = cluster.nodes[&removed].add_replica(ONE, commit_position);
         assert!(added.now_or_never().is_none());
         drop(held);
         wait_for_replica(true).await;
-        cluster.nodes[&removed]
-            .add_replica(ONE, commit_position)
-            .await
-            .unwrap();
+        cluster.nodes[&removed].add_replica(ONE, commit_position).await.unwrap();
         assert!(vote() >= before, "a vote is forgotten");
     }
     node.add_learner(ONE, removed).await.unwrap();
@@ -395,16 +349,9 @@ async fn damaged_replica_stops_leading_and_is_replaced() {
     let cluster = Cluster::with_three_replicas(|_| {}).await;
     cluster.put(ONE, 1, b"before").await;
     let damaged = cluster.leader(ONE).await;
-    cluster.nodes[&damaged]
-        .inner
-        .group(ONE)
-        .unwrap()
-        .stop("as if a block were damaged");
+    cluster.nodes[&damaged].inner.group(ONE).unwrap().stop("as if a block were damaged");
     let group = cluster.group(damaged, ONE);
-    assert!(matches!(
-        group.read_barrier().await,
-        Err(GroupError::Stopped { .. })
-    ));
+    assert!(matches!(group.read_barrier().await, Err(GroupError::Stopped { .. })));
     drop(group);
     wait_for_new_leader(&cluster, damaged).await;
     cluster.put(ONE, 2, b"without it").await;
@@ -414,18 +361,14 @@ async fn damaged_replica_stops_leading_and_is_replaced() {
     others.remove(&damaged);
     node.change_voters(ONE, others).await.unwrap();
     node.remove_learner(ONE, damaged).await.unwrap();
-    let too_early = cluster.nodes[&damaged]
-        .add_replica(ONE, cluster.commit_position(ONE).await)
-        .await;
+    let too_early =
+        cluster.nodes[&damaged].add_replica(ONE, cluster.commit_position(ONE).await).await;
     assert!(matches!(too_early, Err(GroupError::Refused { .. })));
     let commit_position = cluster.commit_position(ONE).await;
     let dropped = cluster.nodes[&damaged].remove_replica(ONE, commit_position);
     dropped.await.unwrap();
     assert!(cluster.path(damaged).join("quarantine/group-1-1").is_dir());
-    cluster.nodes[&damaged]
-        .add_replica(ONE, cluster.commit_position(ONE).await)
-        .await
-        .unwrap();
+    cluster.nodes[&damaged].add_replica(ONE, cluster.commit_position(ONE).await).await.unwrap();
     node.add_learner(ONE, damaged).await.unwrap();
     node.change_voters(ONE, cluster.ids()).await.unwrap();
     cluster.wait_for_value(ONE, 1, b"before").await;

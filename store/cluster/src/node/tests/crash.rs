@@ -63,9 +63,7 @@ fn writes_until_killed() {
     if let Some(after_ms) = number(POWER_AFTER_MS) {
         let on = power.clone();
         parts.log_store_opener = Box::new(move |dir, options| {
-            Ok(Arc::new(RaftEngineLog::open_with_file_system(
-                dir, options, on,
-            )?))
+            Ok(Arc::new(RaftEngineLog::open_with_file_system(dir, options, on)?))
         });
         std::thread::spawn(move || {
             // The parent starts the countdown by closing the pipe.
@@ -100,12 +98,7 @@ async fn write(node: &super::Node, writer: u64) {
             _ => dice.below(5000),
         };
         let value = vec![dice.0 as u8; length as usize];
-        let acknowledged = node
-            .group(shard)
-            .unwrap()
-            .propose(command(key, &value))
-            .await
-            .is_ok();
+        let acknowledged = node.group(shard).unwrap().propose(command(key, &value)).await.is_ok();
         if acknowledged {
             // The line is one write to the pipe, which a kill does not tear.
             let line = format!("ack {} {key} {}\n", shard.0, crc32fast::hash(&value));
@@ -116,12 +109,7 @@ async fn write(node: &super::Node, writer: u64) {
 
 fn spawn(dir: &Path, extra: &[(&str, String)]) -> (Child, BufReader<ChildStdout>) {
     let mut child = Command::new(env::current_exe().unwrap())
-        .args([
-            "--exact",
-            "node::tests::crash::writes_until_killed",
-            "--ignored",
-            "--nocapture",
-        ])
+        .args(["--exact", "node::tests::crash::writes_until_killed", "--ignored", "--nocapture"])
         .env(DIR, dir)
         .envs(extra.iter().map(|(name, value)| (name, value)))
         .stdin(Stdio::piped())
@@ -141,11 +129,8 @@ fn note(ledger: &mut Ledger, stdout: impl BufRead) -> usize {
     lines
         .filter_map(|line| {
             // The test harness may print text before the first acknowledgement.
-            let mut words = line
-                .split("ack ")
-                .nth(1)?
-                .split(' ')
-                .map(|word| word.parse::<u64>().ok());
+            let mut words =
+                line.split("ack ").nth(1)?.split(' ').map(|word| word.parse::<u64>().ok());
             let (shard, key, crc) = (words.next()??, words.next()??, words.next()??);
             ledger.insert((shard as u32, key), crc as u32)
         })
@@ -173,18 +158,15 @@ async fn missing(dir: &Path, ledger: &Ledger) -> usize {
         group
             .read(|state| {
                 let known = ledger.iter().filter(|((of, _), _)| *of == shard);
-                missing += known
-                    .filter(|((_, key), crc)| checksum(state, *key) != Some(**crc))
-                    .count();
+                missing +=
+                    known.filter(|((_, key), crc)| checksum(state, *key) != Some(**crc)).count();
                 let mut keys = 0;
                 let visit = &mut |_: &[u8], _: &[u8]| {
                     keys += 1;
                     std::ops::ControlFlow::Continue(())
                 };
                 let forward = mailrook_kv::ScanDirection::Forward;
-                state
-                    .scan(mailrook_kv::KeySpace::Body, &[], &[0xff; 9], forward, visit)
-                    .unwrap();
+                state.scan(mailrook_kv::KeySpace::Body, &[], &[0xff; 9], forward, visit).unwrap();
                 assert_eq!(keys, count(state).unwrap(), "each command is applied once");
             })
             .unwrap();
@@ -194,9 +176,7 @@ async fn missing(dir: &Path, ledger: &Ledger) -> usize {
 }
 
 fn rounds(usual: usize) -> usize {
-    env::var("MAILROOK_CRASH_ROUNDS")
-        .ok()
-        .map_or(usual, |text| text.parse().unwrap())
+    env::var("MAILROOK_CRASH_ROUNDS").ok().map_or(usual, |text| text.parse().unwrap())
 }
 
 #[tokio::test]
@@ -217,11 +197,7 @@ async fn kill_9_loses_nothing_acknowledged() {
         child.wait().unwrap();
         assert_eq!(missing(dir.path(), &ledger).await, 0, "round {round}");
     }
-    assert!(
-        ledger.len() > 100,
-        "only {} were acknowledged",
-        ledger.len()
-    );
+    assert!(ledger.len() > 100, "only {} were acknowledged", ledger.len());
 }
 
 #[tokio::test]
@@ -242,11 +218,7 @@ async fn a_power_cut_loses_nothing_acknowledged() {
         assert!(!child.wait().unwrap().success());
         assert_eq!(missing(dir.path(), &ledger).await, 0, "round {round}");
     }
-    assert!(
-        ledger.len() > 100,
-        "only {} were acknowledged",
-        ledger.len()
-    );
+    assert!(ledger.len() > 100, "only {} were acknowledged", ledger.len());
 }
 
 /// Checks that the tests above would notice such a fault.

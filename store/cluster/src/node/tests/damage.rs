@@ -38,19 +38,8 @@ async fn torn_last_write_is_removed() {
     let (_, bytes, end) = last_file(image.path());
     for (name, torn) in [
         ("cut short", bytes[..end - 1000].to_vec()),
-        (
-            "a page of zeros",
-            [&bytes[..end - 3000], &[0; 3000]].concat(),
-        ),
-        (
-            "one byte",
-            [
-                &bytes[..end - 2000],
-                &[!bytes[end - 2000]],
-                &bytes[end - 1999..],
-            ]
-            .concat(),
-        ),
+        ("a page of zeros", [&bytes[..end - 3000], &[0; 3000]].concat()),
+        ("one byte", [&bytes[..end - 2000], &[!bytes[end - 2000]], &bytes[end - 1999..]].concat()),
     ] {
         let dir = tempfile::tempdir().unwrap();
         copy_dir(image.path(), dir.path());
@@ -59,11 +48,7 @@ async fn torn_last_write_is_removed() {
         assert_eq!(applied(dir.path()).await, 19, "{name}");
         // The node then continues.
         let node = start(dir.path()).await;
-        node.group(ONE)
-            .unwrap()
-            .propose(command(77, b""))
-            .await
-            .unwrap();
+        node.group(ONE).unwrap().propose(command(77, b"")).await.unwrap();
         node.shutdown().await;
         assert_eq!(applied(dir.path()).await, 20, "{name}");
     }
@@ -118,10 +103,7 @@ async fn damage_in_rewritten_entries_is_refused() {
 /// again at any moment.
 fn rewrite_entries(dir: &Path) {
     // The log is larger than this, so the next write begins a new file and the old one is purged.
-    let options = RaftEngineOptions {
-        bytes_max: 64 << 10,
-        file_bytes: Some(64 << 10),
-    };
+    let options = RaftEngineOptions { bytes_max: 64 << 10, file_bytes: Some(64 << 10) };
     let log = RaftEngineLog::open(&dir.join("log"), &options).unwrap();
     let key = RaftLogRecordKey::Vote;
     let same_vote = |group| {
@@ -163,32 +145,15 @@ async fn missing_file_is_refused() {
     let last = files.len() - 1;
     for (missing, words) in [
         // Without the first batch, the votes or the first entries are missing.
-        (
-            0,
-            [
-                "vote is out of date: the log has none",
-                "the Raft log starts at",
-            ],
-        ),
+        (0, ["vote is out of date: the log has none", "the Raft log starts at"]),
         (1, ["files are missing", "files are missing"]),
-        (
-            last,
-            ["is known to have reached", "but the database has applied"],
-        ),
+        (last, ["is known to have reached", "but the database has applied"]),
     ] {
         let dir = tempfile::tempdir().unwrap();
         copy_dir(image.path(), dir.path());
         // Maintenance does the same every second.
         let hard_state = HardStateGuard::open(dir.path().join("witness")).unwrap();
-        hard_state
-            .raise_last_durable(&[(
-                ONE,
-                LogPosition {
-                    term: 1,
-                    index: 1000,
-                },
-            )])
-            .unwrap();
+        hard_state.raise_last_durable(&[(ONE, LogPosition { term: 1, index: 1000 })]).unwrap();
         fs::remove_file(log_files(dir.path()).remove(missing)).unwrap();
         refused(dir.path(), &words).await;
     }
@@ -338,8 +303,6 @@ async fn later_options_do_not_change_the_groups() {
     let dir = stopped(3).await;
     let mut more = options(dir.path());
     more.first_shards = 5;
-    let node = super::opening::open(more, super::machines(), parts())
-        .await
-        .unwrap();
+    let node = super::opening::open(more, super::machines(), parts()).await.unwrap();
     assert_eq!(node.groups().count(), 3);
 }

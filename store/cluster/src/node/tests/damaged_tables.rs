@@ -27,9 +27,7 @@ const BODY_BYTES: usize = 4096;
 const KEYS: std::ops::Range<u64> = 0..40;
 
 fn body(key: u64) -> Vec<u8> {
-    (0..BODY_BYTES as u64)
-        .map(|at| (key * 131 + at * at) as u8)
-        .collect()
+    (0..BODY_BYTES as u64).map(|at| (key * 131 + at * at) as u8).collect()
 }
 
 /// Creates the directory of a single node after a clean stop.
@@ -63,9 +61,7 @@ fn table_files(dir: &Path, suffixes: &[&str]) -> Vec<PathBuf> {
 
 fn read(group: &dyn ConsensusGroup, key: u64) -> Result<Vec<u8>, GroupError> {
     let found = group.read(|state| state.get(KeySpace::Body, &key.to_be_bytes()))?;
-    Ok(found
-        .expect("the group says so itself")
-        .expect("it is never absent"))
+    Ok(found.expect("the group says so itself").expect("it is never absent"))
 }
 
 /// Counts the readable bodies; all others must be reported as damaged, and the group must continue.
@@ -118,10 +114,9 @@ async fn single_node_serves_all_but_damaged_messages() {
         let done = futures::future::join_all(proposals).await;
         for (at, done) in done.iter().enumerate() {
             match at {
-                7 | 8 | 19 => assert!(
-                    matches!(done, Err(GroupError::Damaged { .. })),
-                    "{at}: {done:?}"
-                ),
+                7 | 8 | 19 => {
+                    assert!(matches!(done, Err(GroupError::Damaged { .. })), "{at}: {done:?}")
+                }
                 _ => assert!(done.is_ok(), "{at}: {done:?}, {:?}", group.status().role),
             }
         }
@@ -145,10 +140,7 @@ async fn later_replica_also_lacks_skipped_commands() {
     flip(&blob, BODY_BYTES / 2);
     let needs_it = command(READ_FIRST, &1u64.to_be_bytes());
     let left_out = cluster.group(lone, ONE).propose(needs_it).await;
-    assert!(
-        matches!(left_out, Err(GroupError::Damaged { .. })),
-        "{left_out:?}"
-    );
+    assert!(matches!(left_out, Err(GroupError::Damaged { .. })), "{left_out:?}");
     cluster.put(ONE, 1, b"in place of what is damaged").await;
     cluster.add_voters(ONE).await;
     cluster.put(ONE, 2, b"after").await;
@@ -177,13 +169,8 @@ async fn second_replica_is_refused_if_a_file_is_missing() {
     let (cluster, lone, blob) = lone_replica().await;
     fs::remove_file(blob).unwrap();
     for _ in 0..2 {
-        let added = cluster.nodes[&lone]
-            .add_learner(ONE, cluster.other_than(lone))
-            .await;
-        assert!(
-            matches!(added, Err(GroupError::Refused { .. })),
-            "{added:?}"
-        );
+        let added = cluster.nodes[&lone].add_learner(ONE, cluster.other_than(lone)).await;
+        assert!(matches!(added, Err(GroupError::Refused { .. })), "{added:?}");
     }
 }
 
@@ -201,9 +188,7 @@ async fn damaged_body_is_not_passed_over_below_its_feature_level() {
     leader.add_learner(ONE, other).await.unwrap();
     let replica = learner.inner.group(ONE).unwrap();
     until("the refusal", || {
-        let error = replica
-            .catch_up_status()
-            .and_then(|status| status.last_error);
+        let error = replica.catch_up_status().and_then(|status| status.last_error);
         error.is_some_and(|error| error.contains("feature level"))
     })
     .await;
@@ -214,10 +199,7 @@ async fn second_replica_names_a_damaged_body_until_a_donor_has_it() {
     let (mut cluster, lone, blob) = lone_replica().await;
     flip(&blob, BODY_BYTES / 2);
     let (other, position) = (cluster.other_than(lone), cluster.commit_position(ONE).await);
-    cluster.nodes[&other]
-        .add_replica(ONE, position)
-        .await
-        .unwrap();
+    cluster.nodes[&other].add_replica(ONE, position).await.unwrap();
     cluster.nodes[&lone].add_learner(ONE, other).await.unwrap();
     cluster.wait_for_value(ONE, 2, &body(2)).await;
     cluster.stop(other).await;
@@ -226,10 +208,7 @@ async fn second_replica_names_a_damaged_body_until_a_donor_has_it() {
     let damage = || scrubbers.report(other).damage;
     assert_eq!(damage().unwrap().chunk_keys, [1_u64.to_be_bytes()]);
     let donor = cluster.nodes[&lone].inner.group(ONE).unwrap();
-    donor
-        .state()
-        .rewrite_chunk(&1_u64.to_be_bytes(), Some(body(1)), None)
-        .unwrap();
+    donor.state().rewrite_chunk(&1_u64.to_be_bytes(), Some(body(1)), None).unwrap();
     until("the repair", || damage().is_none()).await;
     assert_eq!(read(&*cluster.group(other, ONE), 1).unwrap(), body(1));
     scrubbers.stop().await;
@@ -247,16 +226,8 @@ async fn damage_found_by_a_compaction_restarts_a_single_replica() {
         resumed(&node, key).await;
     }
     replica.state().flush().unwrap();
-    replica
-        .state()
-        .compact_tables(KeySpace::Body, u64::MAX)
-        .unwrap();
-    assert!(
-        replica
-            .state()
-            .rotate_blob_files(u64::MAX, u64::MAX)
-            .is_err()
-    );
+    replica.state().compact_tables(KeySpace::Body, u64::MAX).unwrap();
+    assert!(replica.state().rotate_blob_files(u64::MAX, u64::MAX).is_err());
     drop(replica);
     let started_at = Instant::now();
     let mut done = 0;
@@ -293,16 +264,10 @@ async fn damaged_data_is_never_served() {
     let image = stopped().await;
     let (mut opened, mut refused) = (0, 0);
     let files = table_files(image.path(), &[".blob", ".sst"]);
-    for (file, damage) in files
-        .iter()
-        .flat_map(|file| [(file, None), (file, Some(3))])
-    {
+    for (file, damage) in files.iter().flat_map(|file| [(file, None), (file, Some(3))]) {
         let dir = tempfile::tempdir().unwrap();
         copy_dir(image.path(), dir.path());
-        let file = dir
-            .path()
-            .join("groups/1/state-1")
-            .join(file.file_name().unwrap());
+        let file = dir.path().join("groups/1/state-1").join(file.file_name().unwrap());
         match damage {
             Some(part) => flip(&file, fs::metadata(&file).unwrap().len() as usize / part),
             None => fs::remove_file(&file).unwrap(),
@@ -322,10 +287,7 @@ async fn damaged_data_is_never_served() {
         drop((group, other));
         node.shutdown().await;
     }
-    assert!(
-        opened > refused,
-        "{opened} were opened, {refused} were refused"
-    );
+    assert!(opened > refused, "{opened} were opened, {refused} were refused");
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -352,10 +314,7 @@ async fn missing_body_file_makes_other_nodes_take_over() {
     assert!(!group.is_stopped());
     let leader = &cluster.nodes[&cluster.leader(ONE).await];
     let returned = leader.transfer_leader(ONE, old).await;
-    assert!(
-        matches!(returned, Err(GroupError::Refused { .. })),
-        "{returned:?}"
-    );
+    assert!(matches!(returned, Err(GroupError::Refused { .. })), "{returned:?}");
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -368,9 +327,7 @@ async fn tables_that_do_not_open_are_rebuilt() {
         let id = cluster.other_than(cluster.leader(ONE).await);
         cluster.stop(id).await;
         let files = fs::read_dir(cluster.path(id).join("groups/1")).unwrap();
-        let states = files
-            .map(|entry| entry.unwrap().path())
-            .filter(|path| path.is_dir());
+        let states = files.map(|entry| entry.unwrap().path()).filter(|path| path.is_dir());
         for state in states {
             for file in fs::read_dir(state).unwrap().map(Result::unwrap) {
                 if file.file_name().to_string_lossy().starts_with(missing) {
@@ -411,11 +368,7 @@ async fn with_damaged_body() -> (tempfile::TempDir, Node, bytes::Bytes) {
     let node = start(dir.path()).await;
     let group = node.group(ONE).unwrap();
     let damaged = KEYS.into_iter().find(|key| read(&*group, *key).is_err());
-    (
-        dir,
-        node,
-        command(READ_FIRST, &damaged.unwrap().to_be_bytes()),
-    )
+    (dir, node, command(READ_FIRST, &damaged.unwrap().to_be_bytes()))
 }
 
 async fn until_serving(node: &Node) {
@@ -439,10 +392,7 @@ fn damage_tables(dir: &Path, family: &str, in_footer: bool) {
     let property = format!("name{family}");
     for path in table_files(dir, &[".sst"]) {
         let bytes = fs::read(&path).unwrap();
-        if bytes
-            .windows(property.len())
-            .any(|run| run == property.as_bytes())
-        {
+        if bytes.windows(property.len()).any(|run| run == property.as_bytes()) {
             flip(&path, if in_footer { bytes.len() - 8 } else { 5 });
         }
     }
@@ -452,10 +402,7 @@ fn damage_tables(dir: &Path, family: &str, in_footer: bool) {
 async fn command_that_a_failed_compaction_left_pending_is_skipped_after_a_restart() {
     let (dir, node, needs_damage) = with_damaged_body().await;
     let replica = node.inner.group(ONE).unwrap();
-    replica
-        .state()
-        .rotate_blob_files(u64::MAX, u64::MAX)
-        .unwrap_err();
+    replica.state().rotate_blob_files(u64::MAX, u64::MAX).unwrap_err();
     // RocksDB refuses to write the skip.
     replica.propose(needs_damage).await.unwrap_err();
     drop(replica);
@@ -528,18 +475,9 @@ async fn single_node_starts_without_a_shard_whose_tables_do_not_open() {
 async fn rebuild_from_learner(family: &str, in_footer: bool) {
     let mut cluster = Cluster::new(1, |_| {}).await;
     let voter = cluster.leader(ONE).await;
-    let (learner, reached) = (
-        cluster.other_than(voter),
-        cluster.commit_position(ONE).await,
-    );
-    cluster.nodes[&learner]
-        .add_replica(ONE, reached)
-        .await
-        .unwrap();
-    cluster.nodes[&voter]
-        .add_learner(ONE, learner)
-        .await
-        .unwrap();
+    let (learner, reached) = (cluster.other_than(voter), cluster.commit_position(ONE).await);
+    cluster.nodes[&learner].add_replica(ONE, reached).await.unwrap();
+    cluster.nodes[&voter].add_learner(ONE, learner).await.unwrap();
     cluster.put(ONE, 1, b"before").await;
     cluster.wait_for_value(ONE, 1, b"before").await;
     cluster.stop(voter).await;
@@ -583,10 +521,7 @@ async fn failure_of_the_tables_cancels_a_slow_reader() {
         })
     });
     let ended = reader.await.unwrap();
-    assert!(
-        matches!(ended, Err(GroupError::Stopped { .. })),
-        "{ended:?}"
-    );
+    assert!(matches!(ended, Err(GroupError::Stopped { .. })), "{ended:?}");
     until_serving(&node).await;
     resumed(&node, 100).await;
     node.shutdown().await;

@@ -27,10 +27,7 @@ pub(super) async fn crashed(commands: u64) -> tempfile::TempDir {
     let node = start(dir.path()).await;
     let group = node.group(ONE).unwrap();
     for key in 0..commands {
-        group
-            .propose(command(key, &[key as u8 | 1; 4096]))
-            .await
-            .unwrap();
+        group.propose(command(key, &[key as u8 | 1; 4096])).await.unwrap();
     }
     image_of(dir.path())
 }
@@ -114,14 +111,8 @@ pub(super) async fn refused(dir: &Path, words: &[&str]) {
     let before = content(dir);
     let error = try_start(dir).await.err().expect("damage is refused");
     assert!(matches!(&error, NodeOpenError::Damaged { .. }), "{error}");
-    assert!(
-        words.iter().any(|words| error.to_string().contains(words)),
-        "{error}"
-    );
-    assert!(
-        error.to_string().contains("backup"),
-        "it says what to do: {error}"
-    );
+    assert!(words.iter().any(|words| error.to_string().contains(words)), "{error}");
+    assert!(error.to_string().contains("backup"), "it says what to do: {error}");
     assert!(content(dir) == before, "the log was changed");
 }
 
@@ -130,12 +121,7 @@ fn content(dir: &Path) -> Vec<(PathBuf, Vec<u8>)> {
     let mut files = Vec::new();
     for path in [log_files(dir), files_of(dir, "rewrite")].concat() {
         let mut bytes = fs::read(&path).unwrap();
-        bytes.truncate(
-            bytes
-                .iter()
-                .rposition(|byte| *byte != 0)
-                .map_or(0, |last| last + 1),
-        );
+        bytes.truncate(bytes.iter().rposition(|byte| *byte != 0).map_or(0, |last| last + 1));
         files.push((path, bytes));
     }
     files
@@ -146,10 +132,7 @@ fn content(dir: &Path) -> Vec<(PathBuf, Vec<u8>)> {
 pub(super) fn forget_last(dir: &Path) {
     let path = dir.join("witness");
     let mut hard_state = HardStateGuard::open(path.clone()).unwrap().content();
-    hard_state
-        .groups
-        .values_mut()
-        .for_each(|group| group.last_durable = None);
+    hard_state.groups.values_mut().for_each(|group| group.last_durable = None);
     replace_file(&path, &hard_state.encode()).unwrap();
 }
 
@@ -159,10 +142,7 @@ pub(super) async fn stopped_with_bodies(commands: u64) -> tempfile::TempDir {
     let node = start(dir.path()).await;
     let group = node.group(ONE).unwrap();
     for key in 0..commands {
-        group
-            .propose(command(key, &[key as u8 | 1; 4096]))
-            .await
-            .unwrap();
+        group.propose(command(key, &[key as u8 | 1; 4096])).await.unwrap();
     }
     drop(group);
     node.shutdown().await;
@@ -173,11 +153,7 @@ pub(super) async fn stopped(commands: u64) -> tempfile::TempDir {
     let dir = tempfile::tempdir().unwrap();
     let node = start(dir.path()).await;
     for key in 0..commands {
-        node.group(ONE)
-            .unwrap()
-            .propose(command(key, b"x"))
-            .await
-            .unwrap();
+        node.group(ONE).unwrap().propose(command(key, b"x")).await.unwrap();
     }
     node.shutdown().await;
     dir

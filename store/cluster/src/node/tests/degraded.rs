@@ -61,9 +61,7 @@ async fn degraded_node_with_the_longest_log_leads_until_another_voter_has_it() {
     let mut cluster = Cluster::with_three_replicas(|_| {}).await;
     let old = cluster.leader(ONE).await;
     let slow = cluster.other_than(old);
-    let behind = (cluster.ids().into_iter())
-        .find(|id| ![old, slow].contains(id))
-        .unwrap();
+    let behind = (cluster.ids().into_iter()).find(|id| ![old, slow].contains(id)).unwrap();
     let replica = cluster.nodes[&slow].inner.group(ONE).unwrap();
     let _hung = replica.state().timers.read.start();
     cluster.stop(behind).await;

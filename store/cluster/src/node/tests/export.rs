@@ -35,15 +35,7 @@ fn pairs(state: &dyn ReadView) -> usize {
         pairs += 1;
         std::ops::ControlFlow::Continue(())
     };
-    state
-        .scan(
-            KeySpace::Body,
-            &[],
-            &[0xff],
-            ScanDirection::Forward,
-            &mut visit,
-        )
-        .unwrap();
+    state.scan(KeySpace::Body, &[], &[0xff], ScanDirection::Forward, &mut visit).unwrap();
     pairs
 }
 
@@ -105,16 +97,8 @@ async fn the_log_waits_for_a_backup_but_not_for_ever() {
     // Another group is compacted meanwhile, so this one was looked at, too.
     let other = node.group(ShardId(2)).unwrap();
     other.propose(command(1, b"")).await.unwrap();
-    node.inner
-        .group(ShardId(2))
-        .unwrap()
-        .state()
-        .flush()
-        .unwrap();
-    while !matches!(
-        node.export_log(ShardId(2), 0, 1),
-        Ok(CommittedEntries::Purged { .. })
-    ) {
+    node.inner.group(ShardId(2)).unwrap().state().flush().unwrap();
+    while !matches!(node.export_log(ShardId(2), 0, 1), Ok(CommittedEntries::Purged { .. })) {
         tokio::time::sleep(Duration::from_millis(20)).await;
     }
     let last = read_log(&node, 0, usize::MAX).pop().unwrap().index;

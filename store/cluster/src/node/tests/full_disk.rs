@@ -47,10 +47,7 @@ async fn node_with_a_full_disk_hands_over_and_returns() {
     }
     cluster.wait_for_value(ONE, 2, &long).await;
     let leader = cluster.leader(ONE).await;
-    cluster.nodes[&leader]
-        .transfer_leader(ONE, old)
-        .await
-        .unwrap();
+    cluster.nodes[&leader].transfer_leader(ONE, old).await.unwrap();
     assert_eq!(cluster.leader(ONE).await, old);
 }
 
@@ -58,9 +55,7 @@ async fn node_with_a_full_disk_hands_over_and_returns() {
 async fn replica_without_space_recovers_after_deletions() {
     const MIB: u64 = 1 << 20;
     let mut cluster = Cluster::new(2, |options| options.disk_reserve_bytes = 64 * MIB).await;
-    cluster
-        .restart_with_garbage_policy(super::garbage::eager())
-        .await;
+    cluster.restart_with_garbage_policy(super::garbage::eager()).await;
     cluster.add_voters(ONE).await;
     let keys = 100..140u64;
     for key in keys.clone() {
@@ -98,9 +93,7 @@ async fn replica_without_space_recovers_after_deletions() {
 async fn staging_store_that_filled_the_disk_is_deleted_once_the_leader_has_shrunk() {
     const MIB: u64 = 1 << 20;
     let mut cluster = Cluster::new(2, |options| options.disk_reserve_bytes = 64 * MIB).await;
-    cluster
-        .restart_with_garbage_policy(super::garbage::eager())
-        .await;
+    cluster.restart_with_garbage_policy(super::garbage::eager()).await;
     cluster.add_voters(ONE).await;
     for key in 0..24 {
         cluster.put(ONE, key, &[7; 256 << 10]).await;
@@ -116,18 +109,10 @@ async fn staging_store_that_filled_the_disk_is_deleted_once_the_leader_has_shrun
     cluster.set_free_bytes(full, MIB);
     let started_at = Instant::now();
     while cluster.nodes[&full].status().disk_free_bytes != MIB {
-        assert!(
-            started_at.elapsed() < TIMEOUT,
-            "the free space is not sampled"
-        );
+        assert!(started_at.elapsed() < TIMEOUT, "the free space is not sampled");
         tokio::time::sleep(Duration::from_millis(20)).await;
     }
-    cluster.nodes[&full]
-        .inner
-        .group(ONE)
-        .unwrap()
-        .discard_needless_transfer()
-        .await;
+    cluster.nodes[&full].inner.group(ONE).unwrap().discard_needless_transfer().await;
     let staging = state(full).staging_folder();
     std::fs::create_dir(&staging).unwrap();
     for key in 0..12u64 {
@@ -135,10 +120,7 @@ async fn staging_store_that_filled_the_disk_is_deleted_once_the_leader_has_shrun
     }
     state(leader).flush().unwrap();
     while staging.exists() {
-        assert!(
-            started_at.elapsed() < 2 * TIMEOUT,
-            "the staging store stays"
-        );
+        assert!(started_at.elapsed() < 2 * TIMEOUT, "the staging store stays");
         tokio::time::sleep(Duration::from_millis(20)).await;
     }
     // With the space that it took, the replica follows the deletions while its disk is still full.
@@ -168,10 +150,7 @@ async fn with_full_follower(
     free_bytes: u64,
 ) -> (Cluster, NodeId, NodeId) {
     let mut cluster = Cluster::new(2, reserve).await;
-    let policy = GarbagePolicy {
-        shortage_grace: Duration::ZERO,
-        ..super::garbage::eager()
-    };
+    let policy = GarbagePolicy { shortage_grace: Duration::ZERO, ..super::garbage::eager() };
     cluster.restart_with_garbage_policy(policy).await;
     cluster.add_voters(ONE).await;
     for key in 100..200 {
@@ -208,17 +187,11 @@ async fn replica_without_space_to_catch_up_is_deleted_once_the_others_are_fit() 
     set_free_bytes(&cluster, third, 60 << 20).await;
     let scrubbers = Scrubbers::start(cluster.nodes.values());
     delete_large_values(&cluster).await;
-    until("the third node declines", || {
-        scrubbers.declines_of(third) >= 3
-    })
-    .await;
+    until("the third node declines", || scrubbers.declines_of(third) >= 3).await;
     assert!(!cluster.group(full, ONE).is_stopped());
 
     cluster.set_free_bytes(third, u64::MAX);
-    until("the replica stops", || {
-        cluster.group(full, ONE).is_stopped()
-    })
-    .await;
+    until("the replica stops", || cluster.group(full, ONE).is_stopped()).await;
     scrubbers.stop().await;
     // As the controller does.
     let leader = &cluster.nodes[&cluster.leader(ONE).await];
@@ -238,10 +211,7 @@ async fn replica_without_space_for_a_step_is_given_up() {
         with_full_follower(|options| options.disk_reserve_bytes = 8 << 20, 1 << 20).await;
     let scrubbers = Scrubbers::start(cluster.nodes.values());
     delete_large_values(&cluster).await;
-    until("the replica stops", || {
-        cluster.group(full, ONE).is_stopped()
-    })
-    .await;
+    until("the replica stops", || cluster.group(full, ONE).is_stopped()).await;
     scrubbers.stop().await;
 }
 
@@ -278,13 +248,8 @@ async fn node_with_a_hanging_disk_hands_over() {
     let waited = tokio::time::timeout(TIMEOUT, waiting).await;
     assert_eq!(waited.unwrap().unwrap(), Err(GroupError::OutcomeUnknown));
     let group = cluster.group(old, ONE);
-    let there = GroupError::NotLeader {
-        leader: Some(new.0),
-    };
-    assert_eq!(
-        group.propose(command(4, b"refused")).await,
-        Err(there.clone())
-    );
+    let there = GroupError::NotLeader { leader: Some(new.0) };
+    assert_eq!(group.propose(command(4, b"refused")).await, Err(there.clone()));
     assert_eq!(group.read_barrier().await, Err(there));
     assert_eq!(group.status().role, RaftRole::Follower);
     // The leadership cannot be returned meanwhile, which would stop the group until the disk works.

@@ -31,10 +31,7 @@ pub(super) fn eager() -> GarbagePolicy {
 }
 
 fn eager_parts() -> NodeEnvironment {
-    NodeEnvironment {
-        garbage: eager(),
-        ..parts()
-    }
+    NodeEnvironment { garbage: eager(), ..parts() }
 }
 
 /// Suffixes of the files under `dir` that contain the marker.
@@ -47,10 +44,7 @@ fn files_with_marker(dir: &Path) -> Vec<String> {
             Err(error) if error.kind() == std::io::ErrorKind::NotFound && folder != dir => continue,
             listing => listing.unwrap(),
         };
-        for path in paths
-            .map(|entry| entry.unwrap().path())
-            .collect::<Vec<PathBuf>>()
-        {
+        for path in paths.map(|entry| entry.unwrap().path()).collect::<Vec<PathBuf>>() {
             // A folder, or a file that was replaced meanwhile, has no bytes.
             let bytes = fs::read(&path).unwrap_or_default();
             if path.is_dir() {
@@ -100,10 +94,7 @@ async fn wait_for_garbage(node: &Node, is_reached: impl Fn(&ReplicaGarbage) -> b
     let started = Instant::now();
     loop {
         let replicas = node.status().garbage.replicas;
-        if replicas
-            .iter()
-            .any(|replica| replica.shard == ONE && is_reached(replica))
-        {
+        if replicas.iter().any(|replica| replica.shard == ONE && is_reached(replica)) {
             return;
         }
         assert!(started.elapsed() < TIMEOUT, "{replicas:?}");
@@ -117,16 +108,10 @@ async fn forced_erasure_leaves_deleted_data_in_no_file_of_any_replica() {
     let mut cluster = Cluster::with_three_replicas(|_| {}).await;
     let leader = cluster.leader(ONE).await;
     store_and_delete_marker(&cluster.nodes[&leader]).await;
-    assert_eq!(
-        files_with_marker(&cluster.path(leader)),
-        ["blob", "raftlog", "sst"]
-    );
+    assert_eq!(files_with_marker(&cluster.path(leader)), ["blob", "raftlog", "sst"]);
     let index = cluster.group(leader, ONE).status().applied_index;
     for id in cluster.ids() {
-        assert_eq!(
-            erase(&cluster.nodes[&id], 1, index).await,
-            ErasureFailures::new()
-        );
+        assert_eq!(erase(&cluster.nodes[&id], 1, index).await, ErasureFailures::new());
         assert_eq!(files_with_marker(&cluster.path(id)), [""; 0], "{id}");
     }
     // The rewritten log is complete.
@@ -145,9 +130,7 @@ async fn deadline_starts_an_erasure_that_reports_its_delay_and_survives_a_restar
     let open = async |ahead_ms: i64| {
         let clock = move || wall_clock_ms() + ahead_ms;
         let parts = eager_parts().with_wall_clock(clock);
-        opening::open(options(dir.path()), machines(), parts)
-            .await
-            .unwrap()
+        opening::open(options(dir.path()), machines(), parts).await.unwrap()
     };
     let node = open(0).await;
     store_and_delete_marker(&node).await;
@@ -171,20 +154,12 @@ async fn deadline_starts_an_erasure_that_reports_its_delay_and_survives_a_restar
 
     fs::remove_dir_all(&checkpoint).unwrap();
     let node = open(31 * DAY_MS).await;
-    wait_for_garbage(&node, |replica| {
-        replica.erased_until_ms > due_ms && !replica.is_overdue
-    })
-    .await;
+    wait_for_garbage(&node, |replica| replica.erased_until_ms > due_ms && !replica.is_overdue)
+        .await;
     assert_eq!(files_with_marker(dir.path()), [""; 0]);
     let written = node.status().garbage.written_bytes;
-    assert!(
-        written < 256 << 10,
-        "{written} bytes: the bodies were copied again"
-    );
-    assert_eq!(
-        value(&*node.group(ONE).unwrap(), 3),
-        Some(vec![7; 256 << 10])
-    );
+    assert!(written < 256 << 10, "{written} bytes: the bodies were copied again");
+    assert_eq!(value(&*node.group(ONE).unwrap(), 3), Some(vec![7; 256 << 10]));
     node.shutdown().await;
 }
 
@@ -215,9 +190,7 @@ async fn forced_erasure_names_a_replica_whose_reader_keeps_deleted_data() {
     let dir = tempfile::tempdir().unwrap();
     let mut parts = parts();
     parts.garbage.forced_wait_max = Duration::from_secs(5);
-    let node = opening::open(options(dir.path()), machines(), parts)
-        .await
-        .unwrap();
+    let node = opening::open(options(dir.path()), machines(), parts).await.unwrap();
     put(&node, 9, b"before the reader").await;
     let group = node.group(ONE).unwrap();
     let (reading, is_reading) = tokio::sync::oneshot::channel();
@@ -245,9 +218,7 @@ async fn shard_with_a_file_for_each_flush_heals_at_the_configured_rate() {
     let dir = tempfile::tempdir().unwrap();
     let mut idle = parts();
     idle.garbage.tick = Duration::MAX;
-    let node = opening::open(options(dir.path()), machines(), idle)
-        .await
-        .unwrap();
+    let node = opening::open(options(dir.path()), machines(), idle).await.unwrap();
     for key in 0..FILES {
         put(&node, key, &[key as u8; 4 << 10]).await;
         flush(&node);
@@ -259,9 +230,7 @@ async fn shard_with_a_file_for_each_flush_heals_at_the_configured_rate() {
     let mut options = options(dir.path());
     options.garbage_bytes_per_second = RATE;
     let started = Instant::now();
-    let node = opening::open(options, machines(), eager_parts())
-        .await
-        .unwrap();
+    let node = opening::open(options, machines(), eager_parts()).await.unwrap();
     wait_for_garbage(&node, |replica| replica.blob_files == 1).await;
     // The next step, of a forced erasure, comes after the pause.
     assert_eq!(erase(&node, 1, 0).await, ErasureFailures::new());
@@ -295,8 +264,5 @@ async fn garbage_collection_without_space_is_reported_until_there_is_some() {
     })
     .await;
     cluster.set_free_bytes(id, u64::MAX);
-    wait_for_garbage(node, |replica| {
-        replica.error.is_none() && replica.blob_bytes < 2 << 20
-    })
-    .await;
+    wait_for_garbage(node, |replica| replica.error.is_none() && replica.blob_bytes < 2 << 20).await;
 }

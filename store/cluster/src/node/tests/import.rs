@@ -16,11 +16,7 @@ use crate::{
 const GROUPS: [ShardId; 3] = [ShardId::META, ONE, ShardId(2)];
 
 /// Position of the snapshot that the tests fill groups from.
-const SNAPSHOT: ImportPosition = ImportPosition {
-    index: 40,
-    term: 3,
-    time_ms: 1_000,
-};
+const SNAPSHOT: ImportPosition = ImportPosition { index: 40, term: 3, time_ms: 1_000 };
 
 fn entry(index: u64, key: u64) -> ImportedEntry {
     ImportedEntry {
@@ -42,24 +38,15 @@ fn write_record(group: &GroupImport, key: u64) {
 fn fill(group: &GroupImport) {
     write_record(group, 1);
     group.finish_records(SNAPSHOT).unwrap();
-    let blank = ImportedEntry {
-        command: Default::default(),
-        ..entry(42, 0)
-    };
-    group
-        .replay(&Toy, &[entry(41, 2), blank, entry(43, 3)])
-        .unwrap();
+    let blank = ImportedEntry { command: Default::default(), ..entry(42, 0) };
+    group.replay(&Toy, &[entry(41, 2), blank, entry(43, 3)]).unwrap();
 }
 
 fn seal(group: &GroupImport) {
     group
         .seal(|view, time_ms| {
             assert_eq!(time_ms, 2_043);
-            view.put(
-                KeySpace::Body,
-                7u64.to_be_bytes().to_vec(),
-                b"sealed".to_vec(),
-            );
+            view.put(KeySpace::Body, 7u64.to_be_bytes().to_vec(), b"sealed".to_vec());
             Ok::<(), KvError>(())
         })
         .unwrap();
@@ -84,12 +71,9 @@ async fn a_node_starts_with_the_imported_groups() {
     assert_eq!((started.cluster_id(), started.node_id()), (cluster, node));
     for shard in GROUPS {
         let group = started.group(shard).unwrap();
-        for (key, expected) in [
-            (1, &b"from the snapshot"[..]),
-            (2, b"replayed"),
-            (3, b"replayed"),
-            (7, b"sealed"),
-        ] {
+        for (key, expected) in
+            [(1, &b"from the snapshot"[..]), (2, b"replayed"), (3, b"replayed"), (7, b"sealed")]
+        {
             assert_eq!(value(&*group, key).as_deref(), Some(expected), "{shard}");
         }
         group.propose(command(9, b"new")).await.unwrap();
@@ -113,10 +97,7 @@ fn an_interrupted_import_goes_on() {
     // Killed with half of the records: they are written anew.
     write_record(first.group(ONE).unwrap(), 50);
     fill(first.group(ShardId(2)).unwrap());
-    assert!(matches!(
-        first.finish(&target),
-        Err(ImportError::Open(NodeOpenError::Group { .. }))
-    ));
+    assert!(matches!(first.finish(&target), Err(ImportError::Open(NodeOpenError::Group { .. }))));
     assert!(!target.exists(), "nothing half is served");
 
     let second = open();
@@ -127,11 +108,7 @@ fn an_interrupted_import_goes_on() {
     let left = group.read(|view| view.get(KeySpace::Body, &key).unwrap());
     assert_eq!(left.unwrap(), None);
     let group = second.group(ShardId(2)).unwrap();
-    let reached = ImportPosition {
-        index: 43,
-        term: 4,
-        time_ms: 2_043,
-    };
+    let reached = ImportPosition { index: 43, term: 4, time_ms: 2_043 };
     // Replayed entries are not flushed one by one: they may have to be replayed again.
     match group.stage() {
         ImportStage::Replay(position) if position == SNAPSHOT => {
@@ -148,15 +125,9 @@ fn an_interrupted_import_goes_on() {
     seal(group);
     drop(second);
     let third = open();
-    assert_eq!(
-        third.group(ShardId(2)).unwrap().stage(),
-        ImportStage::Sealed
-    );
+    assert_eq!(third.group(ShardId(2)).unwrap().stage(), ImportStage::Sealed);
     drop(third);
     let other = open_with("another time");
     assert_ne!(other.node_id(), node);
-    assert_eq!(
-        other.group(ShardId(2)).unwrap().stage(),
-        ImportStage::Records
-    );
+    assert_eq!(other.group(ShardId(2)).unwrap().stage(), ImportStage::Records);
 }

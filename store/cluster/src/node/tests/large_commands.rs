@@ -17,10 +17,7 @@ use crate::ConsensusGroup;
 /// Returns a command that runs until the file is dropped.
 fn large_command() -> (Bytes, NamedTempFile) {
     let file = NamedTempFile::new().unwrap();
-    (
-        command(LARGE, file.path().to_str().unwrap().as_bytes()),
-        file,
-    )
+    (command(LARGE, file.path().to_str().unwrap().as_bytes()), file)
 }
 
 async fn wait_until_busy(group: &dyn ConsensusGroup) {

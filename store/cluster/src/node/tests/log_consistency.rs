@@ -26,10 +26,7 @@ use crate::{
 fn edit(dir: &Path, writes: Vec<RaftLogWrite>) {
     let log = RaftEngineLog::open(
         &dir.join("log"),
-        &RaftEngineOptions {
-            bytes_max: 8 << 20,
-            file_bytes: Some(1 << 20),
-        },
+        &RaftEngineOptions { bytes_max: 8 << 20, file_bytes: Some(1 << 20) },
     );
     log.unwrap().write_synced(&writes).unwrap();
 }
@@ -39,11 +36,7 @@ async fn entries_replaced_by_a_snapshot_are_removed() {
     let dir = stopped(3).await;
     // The term is later than the first.
     let node = start(dir.path()).await;
-    node.group(ONE)
-        .unwrap()
-        .propose(command(3, b"x"))
-        .await
-        .unwrap();
+    node.group(ONE).unwrap().propose(command(3, b"x")).await.unwrap();
     node.shutdown().await;
     let opened = open_data_dir(&options(dir.path()), parts(), false).unwrap();
     let states = opened.states.iter();
@@ -54,25 +47,16 @@ async fn entries_replaced_by_a_snapshot_are_removed() {
     drop(opened);
     // The entries look as if a former leader had written on, on this node alone.
     let entry = |index| {
-        encode_entry(&Entry {
-            log_id: log_id(1, 1, index),
-            payload: openraft::EntryPayload::Blank,
-        })
+        encode_entry(&Entry { log_id: log_id(1, 1, index), payload: openraft::EntryPayload::Blank })
     };
     let conflicting = || RaftLogWrite::Append {
         group: log_group_id(ONE),
-        entries: (applied_id.index..applied_id.index + 3)
-            .map(entry)
-            .collect(),
+        entries: (applied_id.index..applied_id.index + 3).map(entry).collect(),
     };
     let refused_without = tempfile::tempdir().unwrap();
     copy_dir(dir.path(), refused_without.path());
     edit(refused_without.path(), vec![conflicting()]);
-    refused(
-        refused_without.path(),
-        &["differs from the entry that the database applied"],
-    )
-    .await;
+    refused(refused_without.path(), &["differs from the entry that the database applied"]).await;
     let installing = RaftLogWrite::PutRecord {
         group: log_group_id(ONE),
         key: RaftLogRecordKey::InstallingSnapshot,
@@ -81,11 +65,7 @@ async fn entries_replaced_by_a_snapshot_are_removed() {
     edit(dir.path(), vec![conflicting(), installing]);
     assert_eq!(applied(dir.path()).await, 4);
     let node = start(dir.path()).await;
-    node.group(ONE)
-        .unwrap()
-        .propose(command(4, b"x"))
-        .await
-        .unwrap();
+    node.group(ONE).unwrap().propose(command(4, b"x")).await.unwrap();
     node.shutdown().await;
     assert_eq!(applied(dir.path()).await, 5);
 }
@@ -93,10 +73,7 @@ async fn entries_replaced_by_a_snapshot_are_removed() {
 #[tokio::test]
 async fn lower_vote_is_refused() {
     let dir = stopped(3).await;
-    let vote = |term| openraft::Vote {
-        leader_id: log_id(term, 1, 0).leader_id,
-        committed: true,
-    };
+    let vote = |term| openraft::Vote { leader_id: log_id(term, 1, 0).leader_id, committed: true };
     let value = encode_vote(&vote(0));
     edit(
         dir.path(),
@@ -110,26 +87,14 @@ async fn lower_vote_is_refused() {
     // The reverse case is a lost record of a vote that was given.
     let dir = stopped(3).await;
     let hard_state = HardStateGuard::open(dir.path().join("witness")).unwrap();
-    hard_state
-        .raise_votes(&[(
-            ONE,
-            SavedVote {
-                term: 99,
-                node: 1,
-                committed: false,
-            },
-        )])
-        .unwrap();
+    hard_state.raise_votes(&[(ONE, SavedVote { term: 99, node: 1, committed: false })]).unwrap();
     refused(dir.path(), &["the hard state file has a vote in term 99"]).await;
 }
 
 #[tokio::test]
 async fn vote_missing_in_the_hard_state_is_added() {
     let dir = stopped(3).await;
-    let vote = openraft::Vote {
-        leader_id: log_id(99, 1, 0).leader_id,
-        committed: false,
-    };
+    let vote = openraft::Vote { leader_id: log_id(99, 1, 0).leader_id, committed: false };
     edit(
         dir.path(),
         vec![RaftLogWrite::PutRecord {
@@ -148,17 +113,10 @@ async fn vote_missing_in_the_hard_state_is_added() {
 #[tokio::test]
 async fn replica_without_tables_or_membership_blocks_no_other_recovery() {
     let dir = stopped(3).await;
-    let put = |key, value| RaftLogWrite::PutRecord {
-        group: log_group_id(ONE),
-        key,
-        value,
-    };
+    let put = |key, value| RaftLogWrite::PutRecord { group: log_group_id(ONE), key, value };
     // Version 0.2.0 purges the log without recording the flushed position.
     let purge = vec![
-        put(
-            RaftLogRecordKey::LastPurged,
-            encode_log_id(&log_id(1, 1, 2)),
-        ),
+        put(RaftLogRecordKey::LastPurged, encode_log_id(&log_id(1, 1, 2))),
         put(RaftLogRecordKey::Flushed, AppliedState::default().encode()),
     ];
     edit(dir.path(), purge);
@@ -179,15 +137,7 @@ async fn replica_without_tables_or_membership_blocks_no_other_recovery() {
 async fn log_shorter_than_the_hard_state_is_refused() {
     let dir = stopped(3).await;
     let hard_state = HardStateGuard::open(dir.path().join("witness")).unwrap();
-    hard_state
-        .raise_last_durable(&[(
-            ONE,
-            LogPosition {
-                term: 1,
-                index: 1000,
-            },
-        )])
-        .unwrap();
+    hard_state.raise_last_durable(&[(ONE, LogPosition { term: 1, index: 1000 })]).unwrap();
     refused(dir.path(), &["is known to have reached entry 1000"]).await;
 }
 
@@ -199,11 +149,7 @@ async fn log_behind_the_tables_is_refused() {
     copy_dir(&image.path().join("log"), old_log.path());
     let node = start(image.path()).await;
     for key in 100..120 {
-        node.group(ONE)
-            .unwrap()
-            .propose(command(key, b"x"))
-            .await
-            .unwrap();
+        node.group(ONE).unwrap().propose(command(key, b"x")).await.unwrap();
     }
     node.shutdown().await;
     fs::remove_dir_all(image.path().join("log")).unwrap();
@@ -241,15 +187,8 @@ async fn log_compacted_beyond_the_tables_is_refused() {
     edit(
         dir.path(),
         vec![
-            RaftLogWrite::PutRecord {
-                group,
-                key: RaftLogRecordKey::LastPurged,
-                value,
-            },
-            RaftLogWrite::Compact {
-                group,
-                first_kept: 501,
-            },
+            RaftLogWrite::PutRecord { group, key: RaftLogRecordKey::LastPurged, value },
+            RaftLogWrite::Compact { group, first_kept: 501 },
         ],
     );
     refused(dir.path(), &["but the Raft log was purged up to 500"]).await;

@@ -49,16 +49,8 @@ impl StateMachine for Toy {
             _ => {}
         }
         let count = count(view)? + 1;
-        view.put(
-            KeySpace::Index,
-            COUNT.to_vec(),
-            count.to_be_bytes().to_vec(),
-        );
-        view.put(
-            KeySpace::Index,
-            key.to_vec(),
-            crc32fast::hash(&value).to_be_bytes().to_vec(),
-        );
+        view.put(KeySpace::Index, COUNT.to_vec(), count.to_be_bytes().to_vec());
+        view.put(KeySpace::Index, key.to_vec(), crc32fast::hash(&value).to_be_bytes().to_vec());
         view.put(KeySpace::Body, key.to_vec(), value);
         Ok(ApplyResult {
             reply: count.to_be_bytes().to_vec(),
@@ -74,11 +66,7 @@ impl StateMachine for Toy {
 
     fn estimate_work(&self, _view: &dyn ReadView, command: &[u8]) -> WorkEstimate {
         match command.starts_with(&LARGE.to_be_bytes()) {
-            true => WorkEstimate {
-                account: Some(1),
-                kind: "COPY",
-                items: 10_000,
-            },
+            true => WorkEstimate { account: Some(1), kind: "COPY", items: 10_000 },
             false => WorkEstimate::default(),
         }
     }
@@ -114,18 +102,14 @@ pub(super) fn count(read: &dyn ReadView) -> Result<u64, KvError> {
 }
 
 pub(super) fn value(group: &dyn ConsensusGroup, key: u64) -> Option<Vec<u8>> {
-    group
-        .read(|state| state.get(KeySpace::Body, &key.to_be_bytes()).unwrap())
-        .unwrap()
+    group.read(|state| state.get(KeySpace::Body, &key.to_be_bytes()).unwrap()).unwrap()
 }
 
 /// Returns the checksum of a key's value, after checking that the body matches it.
 pub(super) fn checksum(read: &dyn ReadView, key: u64) -> Option<u32> {
     let crc = read.get(KeySpace::Index, &key.to_be_bytes()).unwrap()?;
-    let body = read
-        .get(KeySpace::Body, &key.to_be_bytes())
-        .unwrap()
-        .expect("written with its checksum");
+    let body =
+        read.get(KeySpace::Body, &key.to_be_bytes()).unwrap().expect("written with its checksum");
     let crc = u32::from_be_bytes(crc.try_into().unwrap());
     assert_eq!(crc, crc32fast::hash(&body));
     Some(crc)

@@ -55,10 +55,7 @@ fn options(dir: &Path) -> NodeOptions {
 
 /// Environment with small log files, and otherwise as in production.
 fn parts() -> NodeEnvironment {
-    NodeEnvironment {
-        log_file_bytes: Some(1 << 20),
-        ..NodeEnvironment::default()
-    }
+    NodeEnvironment { log_file_bytes: Some(1 << 20), ..NodeEnvironment::default() }
 }
 
 pub(super) async fn start(dir: &Path) -> Node {

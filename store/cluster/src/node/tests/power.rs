@@ -63,21 +63,14 @@ impl Write for PowerWriter {
         let mut before = vec![0; bytes.len()];
         let mut read = 0;
         while read < before.len() {
-            match self
-                .handle
-                .file
-                .read_at(&mut before[read..], self.offset + read as u64)?
-            {
+            match self.handle.file.read_at(&mut before[read..], self.offset + read as u64)? {
                 0 => break,
                 more => read += more,
             }
         }
         let written = self.inner.write(bytes)?;
         before.truncate(written);
-        unsynced.push(Undo {
-            offset: self.offset,
-            bytes: before,
-        });
+        unsynced.push(Undo { offset: self.offset, bytes: before });
         self.offset += written as u64;
         Ok(written)
     }
@@ -108,11 +101,7 @@ pub(super) struct PowerFs {
 impl PowerFs {
     fn wrap(&self, inner: Inner, path: &Path) -> io::Result<PowerHandle> {
         let file = OpenOptions::new().read(true).write(true).open(path)?;
-        Ok(PowerHandle {
-            inner: Arc::new(inner),
-            file,
-            unsynced: Mutex::default(),
-        })
+        Ok(PowerHandle { inner: Arc::new(inner), file, unsynced: Mutex::default() })
     }
 
     /// Reverts each unsynced page for which `keep` returns false, and ends the process.
@@ -121,10 +110,7 @@ impl PowerFs {
         let handles = self.handles.lock();
         let handles: Vec<_> = handles.iter().filter_map(Weak::upgrade).collect();
         // Writes and syncs block from now on.
-        let unsynced: Vec<_> = handles
-            .iter()
-            .map(|handle| handle.unsynced.lock())
-            .collect();
+        let unsynced: Vec<_> = handles.iter().map(|handle| handle.unsynced.lock()).collect();
         for (handle, undos) in handles.iter().zip(&unsynced) {
             let len = handle.file.metadata().unwrap().len();
             for undo in undos.iter().rev() {
@@ -133,10 +119,7 @@ impl PowerFs {
                     let offset = undo.offset + at as u64;
                     let part = ((PAGE - offset % PAGE) as usize).min(undo.bytes.len() - at);
                     if offset < len && !keep() {
-                        handle
-                            .file
-                            .write_at(&undo.bytes[at..at + part], offset)
-                            .unwrap();
+                        handle.file.write_at(&undo.bytes[at..at + part], offset).unwrap();
                     }
                     at += part;
                 }

@@ -90,11 +90,9 @@ async fn only_a_voter_in_the_same_term_replaces_the_term_check() {
     let (id, term) = leader.leader_and_term().unwrap();
     let voter = cluster.other_than(id);
     let checks = &cluster.peer_requests.term_checks;
-    for (follower, term, is_enough) in [
-        (voter, term, true),
-        (voter, term + 1, false),
-        (NodeId(u64::MAX), term, false),
-    ] {
+    for (follower, term, is_enough) in
+        [(voter, term, true), (voter, term + 1, false), (NodeId(u64::MAX), term, false)]
+    {
         checks.store(0, Ordering::Relaxed);
         for _ in 0..20 {
             let barrier = leader.read_barrier_confirmed_by(follower, term);

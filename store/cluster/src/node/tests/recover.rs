@@ -20,10 +20,7 @@ async fn group_is_recovered_from_one_replica_of_three() {
     let survivor = cluster.leader(ONE).await;
     let term = cluster.group(survivor, ONE).status().term;
     let path = cluster.path(survivor);
-    assert!(matches!(
-        QuorumRecovery::open(&path),
-        Err(NodeOpenError::Locked { .. })
-    ));
+    assert!(matches!(QuorumRecovery::open(&path), Err(NodeOpenError::Locked { .. })));
     for id in cluster.ids() {
         cluster.stop(id).await;
     }
@@ -31,10 +28,7 @@ async fn group_is_recovered_from_one_replica_of_three() {
     let recovery = QuorumRecovery::open(&path).unwrap();
     assert_eq!(recovery.node_id(), survivor);
     let replicas = recovery.replicas().unwrap();
-    let replica = replicas
-        .iter()
-        .find(|replica| replica.shard == ONE)
-        .unwrap();
+    let replica = replicas.iter().find(|replica| replica.shard == ONE).unwrap();
     assert_eq!(replica.voters.len(), 3);
     assert!(replica.last_index >= 20 && replica.last_term >= term && replica.log_time_ms > 0);
     recovery.recover(ONE, Some(command(21, b"first"))).unwrap();
@@ -62,14 +56,8 @@ async fn group_is_recovered_from_one_replica_of_three() {
     let commit_position = cluster.commit_position(ONE).await;
     for id in others.into_iter().filter(|id| *id != survivor) {
         cluster.start(id).await;
-        cluster.nodes[&id]
-            .quarantine_replica(ShardId::META)
-            .await
-            .unwrap();
-        cluster.nodes[&id]
-            .remove_replica(ONE, commit_position)
-            .await
-            .unwrap();
+        cluster.nodes[&id].quarantine_replica(ShardId::META).await.unwrap();
+        cluster.nodes[&id].remove_replica(ONE, commit_position).await.unwrap();
         for kept in ["quarantine/group-0-1", "quarantine/group-1-1"] {
             assert!(cluster.path(id).join(kept).is_dir(), "{kept}");
         }
@@ -153,18 +141,8 @@ async fn raised_term_keeps_every_replica_and_entry() {
     cluster.put(ONE, 1, b"before").await;
     let leader = cluster.leader(ONE).await;
     let follower = cluster.ids().into_iter().find(|id| *id != leader).unwrap();
-    assert!(
-        cluster.nodes[&follower]
-            .raise_term(ONE, TERM)
-            .await
-            .is_err()
-    );
-    assert!(
-        cluster.nodes[&leader]
-            .raise_term(ONE, 1 << 32)
-            .await
-            .is_err()
-    );
+    assert!(cluster.nodes[&follower].raise_term(ONE, TERM).await.is_err());
+    assert!(cluster.nodes[&leader].raise_term(ONE, 1 << 32).await.is_err());
     cluster.nodes[&leader].raise_term(ONE, TERM).await.unwrap();
     cluster.put(ONE, 2, b"after").await;
     cluster.wait_for_value(ONE, 1, b"before").await;

@@ -78,21 +78,11 @@ async fn two_damaged_replicas_keep_the_quorum_and_are_rebuilt_despite_a_crash() 
     let shard = ShardId::META;
     let (mut cluster, [leader, follower, intact]) = purged_cluster(shard).await;
     cluster.snapshots.after_bytes.store(1, Ordering::Relaxed);
-    let folders = [leader, follower].map(|id| {
-        replica(&cluster, id, shard)
-            .state()
-            .current_folder()
-            .unwrap()
-    });
-    for file in folders
-        .iter()
-        .flat_map(|folder| fs::read_dir(folder).unwrap())
-    {
+    let folders =
+        [leader, follower].map(|id| replica(&cluster, id, shard).state().current_folder().unwrap());
+    for file in folders.iter().flat_map(|folder| fs::read_dir(folder).unwrap()) {
         let path = file.unwrap().path();
-        if path
-            .extension()
-            .is_some_and(|extension| extension == "blob")
-        {
+        if path.extension().is_some_and(|extension| extension == "blob") {
             flip(&path, |bytes| Some(bytes.len() / 2));
         }
     }
@@ -187,10 +177,7 @@ async fn replica_without_tables_is_rebuilt_after_the_leader_purged_its_log() {
 async fn tables_that_lost_a_flush_are_rebuilt_and_the_log_is_kept() {
     let (mut cluster, [_, other, id]) = purged_cluster(ONE).await;
     let earlier = cluster.path(id).join("groups/1/earlier");
-    replica(&cluster, id, ONE)
-        .state()
-        .checkpoint(&earlier)
-        .unwrap();
+    replica(&cluster, id, ONE).state().checkpoint(&earlier).unwrap();
     cluster.put(ONE, 2, b"lost").await;
     cluster.wait_for_value(ONE, 2, b"lost").await;
     purge(&replica(&cluster, id, ONE)).await;
@@ -227,10 +214,7 @@ async fn stuck_flush_is_reported() {
         let body = vec![1; 256 << 10];
         group.propose(command(key, &body)).await.unwrap();
     }
-    until("the stall", || {
-        node.maintenance_stalled_for().as_millis() > 500
-    })
-    .await;
+    until("the stall", || node.maintenance_stalled_for().as_millis() > 500).await;
     drop(release);
     holder.join().unwrap();
     until("its end", || node.maintenance_stalled_for().is_zero()).await;
@@ -255,12 +239,7 @@ async fn crash_after_a_rebuild_quarantines_the_replaced_tables() {
     state.checkpoint(&state.staging_folder()).unwrap();
     state.install(&state.staging_folder()).unwrap();
     drop(state);
-    assert!(
-        open(OpenMode::Existing)
-            .replaced_folders()
-            .unwrap()
-            .is_empty()
-    );
+    assert!(open(OpenMode::Existing).replaced_folders().unwrap().is_empty());
     assert_eq!(inner.dir.quarantined_tables(shard).len(), 1);
     node.shutdown().await;
 }

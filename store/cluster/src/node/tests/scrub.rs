@@ -52,18 +52,11 @@ impl ScrubPeers for Scrubbers {
 impl Scrubbers {
     pub(super) fn start<'a>(nodes: impl IntoIterator<Item = &'a Node>) -> Arc<Scrubbers> {
         let all = Arc::new(Scrubbers::default());
-        let options = ScrubOptions {
-            every: Duration::ZERO,
-            bytes_per_second: 0,
-        };
+        let options = ScrubOptions { every: Duration::ZERO, bytes_per_second: 0 };
         for node in nodes {
             let scrubber = Arc::new(Scrubber::new(node, options, Arc::clone(&all) as _));
-            all.by_node
-                .lock()
-                .insert(node.node_id(), Arc::clone(&scrubber));
-            all.tasks
-                .lock()
-                .spawn(async move { match scrubber.run().await {} });
+            all.by_node.lock().insert(node.node_id(), Arc::clone(&scrubber));
+            all.tasks.lock().spawn(async move { match scrubber.run().await {} });
         }
         all
     }
@@ -78,11 +71,7 @@ impl Scrubbers {
     }
 
     pub(super) fn declines_of(&self, node: NodeId) -> usize {
-        self.declined_by
-            .lock()
-            .iter()
-            .filter(|by| **by == node)
-            .count()
+        self.declined_by.lock().iter().filter(|by| **by == node).count()
     }
 
     pub(super) async fn stop(&self) {
@@ -109,12 +98,8 @@ fn flush(node: &Node) {
 
 fn files(node: &Node, extension: &str) -> Vec<PathBuf> {
     let folder = node.inner.group(ONE).unwrap().state().current_folder();
-    let paths = fs::read_dir(folder.unwrap())
-        .unwrap()
-        .map(|entry| entry.unwrap().path());
-    paths
-        .filter(|path| path.extension().is_some_and(|end| end == extension))
-        .collect()
+    let paths = fs::read_dir(folder.unwrap()).unwrap().map(|entry| entry.unwrap().path());
+    paths.filter(|path| path.extension().is_some_and(|end| end == extension)).collect()
 }
 
 /// Flips a bit in place, at the offset that `find` returns for the file's content.
@@ -129,9 +114,7 @@ pub(super) fn flip(path: &Path, find: impl Fn(&[u8]) -> Option<usize>) {
 
 fn damage_body(node: &Node, key: u8) {
     for path in files(node, "blob") {
-        flip(&path, |bytes| {
-            bytes.windows(1000).position(|run| run == [key; 1000])
-        });
+        flip(&path, |bytes| bytes.windows(1000).position(|run| run == [key; 1000]));
     }
 }
 
@@ -170,10 +153,7 @@ async fn three_replicas_with_different_damage_repair_each_other() {
         scrubbers.of(id).start_pass();
     }
     for id in ids {
-        until("two repairs", || {
-            scrubbers.of(id).report().repaired_chunks == 2
-        })
-        .await;
+        until("two repairs", || scrubbers.of(id).report().repaired_chunks == 2).await;
     }
     for key in KEYS {
         cluster.wait_for_value(ONE, key.into(), &body(key)).await;
@@ -197,26 +177,16 @@ async fn missing_parts_are_fetched_from_another_replica() {
         batch.delete(KeySpace::Body, u64::from(key).to_be_bytes().to_vec());
     }
     let store = node.inner.group(ONE).unwrap().state().store().unwrap();
-    store
-        .commit(batch, store.record().unwrap().unwrap())
-        .unwrap();
+    store.commit(batch, store.record().unwrap().unwrap()).unwrap();
     drop(store);
     flush(node);
     let scrubbers = Scrubbers::start(cluster.nodes.values());
     // A comparison of replicas meets one, and the scrub finds the others.
-    let compared = cluster
-        .group(id, ONE)
-        .visit_state_at_index(0, &mut |view, _| {
-            assert!(view.get(KeySpace::Body, &5_u64.to_be_bytes()).is_err());
-        });
-    assert!(
-        matches!(compared, Err(GroupError::Damaged { .. })),
-        "{compared:?}"
-    );
-    until("three repairs", || {
-        scrubbers.of(id).report().repaired_chunks == 3
-    })
-    .await;
+    let compared = cluster.group(id, ONE).visit_state_at_index(0, &mut |view, _| {
+        assert!(view.get(KeySpace::Body, &5_u64.to_be_bytes()).is_err());
+    });
+    assert!(matches!(compared, Err(GroupError::Damaged { .. })), "{compared:?}");
+    until("three repairs", || scrubbers.of(id).report().repaired_chunks == 3).await;
     for key in lost {
         assert_eq!(value(&*cluster.group(id, ONE), key.into()), Some(body(key)));
     }
@@ -247,26 +217,12 @@ async fn comparison_of_replicas_leaves_damage_to_the_scrub() {
     let (cluster, [id, ..]) = filled_cluster().await;
     damage_body(&cluster.nodes[&id], 4);
     let scrubbers = Scrubbers::start(cluster.nodes.values());
-    let compared = cluster
-        .group(id, ONE)
-        .visit_state_at_index(0, &mut |view, _| {
-            let mut visit = |_: &[u8], _: &[u8]| std::ops::ControlFlow::Continue(());
-            let _ = view.scan(
-                KeySpace::Body,
-                &[],
-                &[0xff],
-                ScanDirection::Forward,
-                &mut visit,
-            );
-        });
-    assert!(
-        matches!(compared, Err(GroupError::Damaged { .. })),
-        "{compared:?}"
-    );
-    until("the repair", || {
-        scrubbers.of(id).report().repaired_chunks == 1
-    })
-    .await;
+    let compared = cluster.group(id, ONE).visit_state_at_index(0, &mut |view, _| {
+        let mut visit = |_: &[u8], _: &[u8]| std::ops::ControlFlow::Continue(());
+        let _ = view.scan(KeySpace::Body, &[], &[0xff], ScanDirection::Forward, &mut visit);
+    });
+    assert!(matches!(compared, Err(GroupError::Damaged { .. })), "{compared:?}");
+    until("the repair", || scrubbers.of(id).report().repaired_chunks == 1).await;
     assert_eq!(value(&*cluster.group(id, ONE), 4), Some(body(4)));
     scrubbers.stop().await;
 }
@@ -277,21 +233,13 @@ async fn reads_of_damage_on_all_replicas_stop_none_and_are_repaired() {
     for (id, key) in ids.into_iter().zip(KEYS) {
         damage_body(&cluster.nodes[&id], key);
         let key = u64::from(key).to_be_bytes();
-        let read = cluster
-            .group(id, ONE)
-            .read(|state| state.get(KeySpace::Body, &key));
-        assert!(
-            matches!(read, Err(GroupError::AwaitsRepair { .. })),
-            "{read:?}"
-        );
+        let read = cluster.group(id, ONE).read(|state| state.get(KeySpace::Body, &key));
+        assert!(matches!(read, Err(GroupError::AwaitsRepair { .. })), "{read:?}");
     }
     cluster.put(ONE, 99, b"with all three damaged").await;
     let scrubbers = Scrubbers::start(cluster.nodes.values());
     for (id, key) in ids.into_iter().zip(KEYS) {
-        until("the repair", || {
-            scrubbers.of(id).report().repaired_chunks == 1
-        })
-        .await;
+        until("the repair", || scrubbers.of(id).report().repaired_chunks == 1).await;
         assert_eq!(value(&*cluster.group(id, ONE), key.into()), Some(body(key)));
     }
     scrubbers.stop().await;
@@ -310,9 +258,7 @@ async fn compactions_that_meet_damage_keep_the_quorum_and_resume_after_the_repai
         damage_body(&cluster.nodes[&id], key);
         rotate(id).unwrap_err();
     }
-    cluster
-        .put(ONE, 99, b"refused by two stores at first")
-        .await;
+    cluster.put(ONE, 99, b"refused by two stores at first").await;
     for id in [first, second] {
         until("a reopened replica", || {
             let replica = replica(id);
@@ -326,10 +272,7 @@ async fn compactions_that_meet_damage_keep_the_quorum_and_resume_after_the_repai
     cluster.wait_for_value(ONE, 99, b"after").await;
     let scrubbers = Scrubbers::start(cluster.nodes.values());
     for (id, key) in [(first, 1), (second, 2)] {
-        until("the repair", || {
-            scrubbers.of(id).report().repaired_chunks == 1
-        })
-        .await;
+        until("the repair", || scrubbers.of(id).report().repaired_chunks == 1).await;
         rotate(id).unwrap();
         assert_eq!(value(&*replica(id), key.into()), Some(body(key)));
     }
@@ -363,10 +306,7 @@ async fn until_rebuilt(node: &Node) {
     })
     .await;
     for key in KEYS {
-        assert_eq!(
-            value(&*node.group(ONE).unwrap(), key.into()),
-            Some(body(key))
-        );
+        assert_eq!(value(&*node.group(ONE).unwrap(), key.into()), Some(body(key)));
     }
 }
 
@@ -411,24 +351,14 @@ async fn single_node_reports_damage_across_restarts_until_it_is_overwritten() {
     let id = node.node_id();
     for key in KEYS {
         let group = node.group(ONE).unwrap();
-        group
-            .propose(command(key.into(), &body(key)))
-            .await
-            .unwrap();
+        group.propose(command(key.into(), &body(key))).await.unwrap();
     }
     flush(&node);
     damage_body(&node, 6);
     let scrubbers = Scrubbers::start([&node]);
     scrubbers.of(id).start_pass();
     // The next replica is read after this one's record is saved.
-    let is_done = || {
-        scrubbers
-            .of(id)
-            .report()
-            .replicas
-            .iter()
-            .all(|replica| !replica.is_pending)
-    };
+    let is_done = || scrubbers.of(id).report().replicas.iter().all(|replica| !replica.is_pending);
     until("a pass", is_done).await;
     let last_pass = scrubbers.report(id).last_pass;
     scrubbers.stop().await;
@@ -440,11 +370,7 @@ async fn single_node_reports_damage_across_restarts_until_it_is_overwritten() {
     let report = scrubbers.report(id);
     assert!(last_pass.is_some() && report.last_pass == last_pass);
     assert_eq!(report.damage.unwrap().chunk_keys, [6_u64.to_be_bytes()]);
-    node.group(ONE)
-        .unwrap()
-        .propose(command(6, b"new"))
-        .await
-        .unwrap();
+    node.group(ONE).unwrap().propose(command(6, b"new")).await.unwrap();
     until("no damage", || scrubbers.report(id).damage.is_none()).await;
     assert_eq!(value(&*node.group(ONE).unwrap(), 6).unwrap(), b"new");
     scrubbers.stop().await;
@@ -462,12 +388,7 @@ async fn rebuild_keeps_a_body_that_only_the_old_tables_have() {
     // No scrub runs, so the transfer alone must save the body.
     let node = &cluster.nodes[&rebuilt];
     let cause = Some("a block".to_owned());
-    node.inner
-        .group(ONE)
-        .unwrap()
-        .state()
-        .damage
-        .set_table_damage(cause);
+    node.inner.group(ONE).unwrap().state().damage.set_table_damage(cause);
     until_rebuilt(node).await;
 }
 
@@ -477,10 +398,7 @@ async fn learner_supplies_a_body_to_the_only_voter() {
     let voter = cluster.leader(ONE).await;
     let (node, learner) = (&cluster.nodes[&voter], cluster.other_than(voter));
     let position = cluster.commit_position(ONE).await;
-    cluster.nodes[&learner]
-        .add_replica(ONE, position)
-        .await
-        .unwrap();
+    cluster.nodes[&learner].add_replica(ONE, position).await.unwrap();
     node.add_learner(ONE, learner).await.unwrap();
     cluster.put(ONE, 1, &body(1)).await;
     cluster.wait_for_value(ONE, 1, &body(1)).await;
@@ -488,15 +406,9 @@ async fn learner_supplies_a_body_to_the_only_voter() {
     damage_body(node, 1);
     let group = cluster.group(voter, ONE);
     let read = group.read(|state| state.get(KeySpace::Body, &1_u64.to_be_bytes()));
-    assert!(
-        matches!(read, Err(GroupError::AwaitsRepair { .. })),
-        "{read:?}"
-    );
+    assert!(matches!(read, Err(GroupError::AwaitsRepair { .. })), "{read:?}");
     let scrubbers = Scrubbers::start(cluster.nodes.values());
-    until("the repair", || {
-        scrubbers.of(voter).report().repaired_chunks == 1
-    })
-    .await;
+    until("the repair", || scrubbers.of(voter).report().repaired_chunks == 1).await;
     assert_eq!(value(&*group, 1), Some(body(1)));
     scrubbers.stop().await;
 }
@@ -553,10 +465,7 @@ async fn read_waits_for_a_repair_only_until_all_donors_have_declined() {
     scrubbers.stop().await;
 
     let scrubbers = Scrubbers::start(cluster.nodes.values());
-    until("the failure", || {
-        matches!(read(), Err(GroupError::Damaged { .. }))
-    })
-    .await;
+    until("the failure", || matches!(read(), Err(GroupError::Damaged { .. }))).await;
     scrubbers.stop().await;
 }
 

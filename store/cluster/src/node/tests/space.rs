@@ -51,10 +51,7 @@ async fn idle_group_does_not_prevent_log_compaction() {
     let log_bytes = || node.status().log_bytes;
     // The limit is the log's size limit plus the file that is being written.
     eventually("the log is cut", || log_bytes() <= 9 << 20).await;
-    assert!(
-        idle.status().flushed_index > 0,
-        "flushed because it was in the way"
-    );
+    assert!(idle.status().flushed_index > 0, "flushed because it was in the way");
     assert!(idle.status().purged_index > 0);
     // The node is dropped without a flush, and the rest of the log is replayed.
     drop(idle);
@@ -89,31 +86,18 @@ async fn commands_are_refused_while_the_disk_is_full() {
     free.store(1000, Ordering::Relaxed);
     eventually("the disk is seen to be full", || node.status().disk_full).await;
     assert_eq!(node.status().disk_resume_bytes, 9 << 17);
-    let refusal = GroupError::DiskFull {
-        free_bytes: 1000,
-        reserve_bytes: 1 << 20,
-    };
-    assert_eq!(
-        group.propose(command(2, b"during")).await,
-        Err(refusal.clone())
-    );
+    let refusal = GroupError::DiskFull { free_bytes: 1000, reserve_bytes: 1 << 20 };
+    assert_eq!(group.propose(command(2, b"during")).await, Err(refusal.clone()));
     assert!(refusal.is_temporary());
     // Commands that free space are accepted while half of the reserve is free.
     let removal = || group.propose(command(2, b""));
     assert!(matches!(removal().await, Err(GroupError::DiskFull { .. })));
     free.store(3 << 18, Ordering::Relaxed);
     eventually("more is free", || node.status().disk_free_bytes > 1000).await;
-    assert!(matches!(
-        group.propose(command(2, b"during")).await,
-        Err(GroupError::DiskFull { .. })
-    ));
+    assert!(matches!(group.propose(command(2, b"during")).await, Err(GroupError::DiskFull { .. })));
     removal().await.unwrap();
     group.read_barrier().await.unwrap();
-    assert_eq!(
-        value(&*group, 1).as_deref(),
-        Some(&b"before"[..]),
-        "reads go on"
-    );
+    assert_eq!(value(&*group, 1).as_deref(), Some(&b"before"[..]), "reads go on");
     free.store(1 << 30, Ordering::Relaxed);
     eventually("there is room again", || !node.status().disk_full).await;
     group.propose(command(3, b"after")).await.unwrap();
@@ -129,10 +113,7 @@ async fn directory_of_a_single_node_takes_small_commands_on_an_almost_exhausted_
     let node = opening::open(options, machines(), parts).await.unwrap();
     let (directory, shard) = (node.group(ShardId::META).unwrap(), node.group(ONE).unwrap());
     directory.propose(command(1, b"")).await.unwrap();
-    for refused in [
-        directory.propose(command(1, b"new")),
-        shard.propose(command(1, b"")),
-    ] {
+    for refused in [directory.propose(command(1, b"new")), shard.propose(command(1, b""))] {
         assert!(matches!(refused.await, Err(GroupError::DiskFull { .. })));
     }
     node.shutdown().await;
@@ -177,9 +158,8 @@ async fn shutdown_does_not_wait_for_a_compaction() {
     let replica = node.inner.group(ONE).unwrap();
     let state = replica.state();
     let write = |keys: Vec<u64>, value: u8| {
-        let proposals = keys
-            .into_iter()
-            .map(|key| group.propose(command(key, &[value; BODY_BYTES])));
+        let proposals =
+            keys.into_iter().map(|key| group.propose(command(key, &[value; BODY_BYTES])));
         futures::future::try_join_all(proposals)
     };
     // Half of the first 16 MiB is garbage then, in files that are still needed.
@@ -195,9 +175,7 @@ async fn shutdown_does_not_wait_for_a_compaction() {
     parts.garbage.tick = Duration::from_millis(10);
     // The live 16 MiB take more than four minutes.
     parts.table_bytes_per_second = Some(64 << 10);
-    let node = opening::open(options(dir.path()), machines(), parts)
-        .await
-        .unwrap();
+    let node = opening::open(options(dir.path()), machines(), parts).await.unwrap();
     let replica = node.inner.group(ONE).unwrap();
     let state = replica.state();
     eventually("garbage is collected", || state.compactions() > 0).await;
@@ -205,11 +183,7 @@ async fn shutdown_does_not_wait_for_a_compaction() {
     assert!(state.compactions() > 0, "it takes long");
     let started = Instant::now();
     node.shutdown().await;
-    assert!(
-        started.elapsed() < Duration::from_secs(60),
-        "{:?}",
-        started.elapsed()
-    );
+    assert!(started.elapsed() < Duration::from_secs(60), "{:?}", started.elapsed());
     let node = start(dir.path()).await;
     let group = node.group(ONE).unwrap();
     assert_eq!(value(&*group, 127), Some(vec![1; BODY_BYTES]));
@@ -359,11 +333,9 @@ mod no_room {
             full: Arc::clone(full),
         }));
         parts.log_store_opener = Box::new(|dir, options| {
-            open_watched(dir, options, move || {
-                match for_log.log.load(Ordering::SeqCst) {
-                    true => Err(RaftLogError::disk_full("writing", "a test's disk is full")),
-                    false => Ok(()),
-                }
+            open_watched(dir, options, move || match for_log.log.load(Ordering::SeqCst) {
+                true => Err(RaftLogError::disk_full("writing", "a test's disk is full")),
+                false => Ok(()),
             })
         });
         parts.on_fatal =
@@ -384,10 +356,7 @@ mod no_room {
         let waiting = tokio::spawn(async move { waiting.propose(command(key, b"waits")).await });
         eventually("no room is noticed", || node.status().disk_full).await;
         let refused = group.propose(command(key, b"refused")).await;
-        assert!(
-            matches!(refused, Err(GroupError::DiskFull { .. })),
-            "{refused:?}"
-        );
+        assert!(matches!(refused, Err(GroupError::DiskFull { .. })), "{refused:?}");
         assert!(!waiting.is_finished(), "nobody is told what is not done");
         assert_eq!(group.status().role, RaftRole::Leader);
         is_full.store(false, Ordering::SeqCst);
@@ -428,10 +397,7 @@ mod no_room {
                 break;
             }
             put.unwrap();
-            assert!(
-                started_at.elapsed() < Duration::from_secs(60),
-                "it is not noticed"
-            );
+            assert!(started_at.elapsed() < Duration::from_secs(60), "it is not noticed");
         }
         assert_eq!(group.status().role, RaftRole::Leader);
         full.flushes.store(false, Ordering::SeqCst);
@@ -516,9 +482,7 @@ mod failing {
         parts.on_fatal = FatalLogErrorHandler::from_fn(move |_| {
             counted.fetch_add(1, Ordering::SeqCst);
         });
-        let node = opening::open(options(dir.path()), machines(), parts)
-            .await
-            .unwrap();
+        let node = opening::open(options(dir.path()), machines(), parts).await.unwrap();
         let log = Arc::clone(&node.inner.log);
         drop(node);
         is_broken.store(1, Ordering::SeqCst);
@@ -547,9 +511,7 @@ mod failing {
             assert!(error.to_string().contains("the disk is gone"));
             counted.fetch_add(1, Ordering::SeqCst);
         });
-        let node = opening::open(options(dir.path()), machines(), parts)
-            .await
-            .unwrap();
+        let node = opening::open(options(dir.path()), machines(), parts).await.unwrap();
         let group = node.group(ONE).unwrap();
         let mut acknowledged = 0;
         let error = loop {

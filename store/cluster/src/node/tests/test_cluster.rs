@@ -138,8 +138,7 @@ impl SnapshotBreaks {
             && let Some(item) = from.recv().await
         {
             forwarded += item.len() as u64;
-            self.forwarded_bytes
-                .fetch_add(item.len() as u64, Ordering::Relaxed);
+            self.forwarded_bytes.fetch_add(item.len() as u64, Ordering::Relaxed);
             if to.send(item).await.is_err() {
                 return;
             }
@@ -167,9 +166,7 @@ impl NodeRequestHandler for BreakingSnapshotHandler {
     ) -> BoxFuture<'static, ()> {
         let (to, incoming) = tokio::sync::mpsc::channel(1);
         let outgoing = stream.outgoing.clone();
-        let inner = self
-            .inner
-            .handle_stream(from, request, NodeChannel { outgoing, incoming });
+        let inner = self.inner.handle_stream(from, request, NodeChannel { outgoing, incoming });
         let breaks = Arc::clone(&self.breaks);
         breaks.opened.fetch_add(1, Ordering::Relaxed);
         async move {
@@ -214,14 +211,10 @@ impl NodeRequestHandler for CountingHandler {
             .map(|(shard, body)| (shard, wire::decode_request(&body)));
         match ask {
             Ok((ONE, Ok((RaftRequest::CanLead, _)))) => {
-                self.peer_requests
-                    .can_lead_requests
-                    .fetch_add(1, Ordering::Relaxed);
+                self.peer_requests.can_lead_requests.fetch_add(1, Ordering::Relaxed);
             }
             Ok((ONE, Ok((RaftRequest::Append { .. }, _)))) => {
-                self.peer_requests
-                    .heartbeats
-                    .fetch_add(1, Ordering::Relaxed);
+                self.peer_requests.heartbeats.fetch_add(1, Ordering::Relaxed);
             }
             Ok((ONE, Ok((RaftRequest::ConfirmTerm(_), _)))) => {
                 let requests = &self.peer_requests;
@@ -407,16 +400,11 @@ impl Cluster {
         let leader = self.leader(shard).await;
         for (id, node) in &self.nodes {
             if *id != leader {
-                node.add_replica(shard, self.commit_position(shard).await)
-                    .await
-                    .unwrap();
+                node.add_replica(shard, self.commit_position(shard).await).await.unwrap();
                 self.nodes[&leader].add_learner(shard, *id).await.unwrap();
             }
         }
-        self.nodes[&leader]
-            .change_voters(shard, self.ids())
-            .await
-            .unwrap();
+        self.nodes[&leader].change_voters(shard, self.ids()).await.unwrap();
     }
 
     /// Returns the leader's commit position.

@@ -49,11 +49,7 @@ impl BodyReader {
     ) -> Result<Option<Vec<Vec<BodyChunk>>>, StoreError> {
         let first = hashes[0];
         if !self.has_met_damage.load(Ordering::Relaxed) {
-            match self
-                .shards
-                .read_shard(self.source, shard_query::bodies(hashes))
-                .await
-            {
+            match self.shards.read_shard(self.source, shard_query::bodies(hashes)).await {
                 Err(StoreError::Damaged(_)) => {}
                 bodies => return bodies,
             }
@@ -72,11 +68,7 @@ impl BodyReader {
         number: u32,
     ) -> Result<Option<BodyChunk>, StoreError> {
         if !self.has_met_damage.load(Ordering::Relaxed) {
-            match self
-                .shards
-                .read_shard(self.source, shard_query::chunks(hash, number, 1))
-                .await
-            {
+            match self.shards.read_shard(self.source, shard_query::chunks(hash, number, 1)).await {
                 Err(StoreError::Damaged(_)) => {}
                 chunks => return Ok(chunks?.and_then(|mut chunks| chunks.pop())),
             }
@@ -92,11 +84,7 @@ impl BodyReader {
         let deadline = Instant::now() + APPLIED_WITHIN;
         for (hash, number) in lost {
             tracing::warn!(from = %self.source, to = %target, body = %hash, chunk = number, "a move passed over a chunk that is damaged on all replicas");
-            while self
-                .shards
-                .salvage_chunk(target, hash, number)
-                .await
-                .is_err()
+            while self.shards.salvage_chunk(target, hash, number).await.is_err()
                 && Instant::now() < deadline
             {
                 tokio::time::sleep(POLL_INTERVAL).await;

@@ -93,10 +93,7 @@ impl ActiveMove<'_> {
         for _ in 0..BODIES_TRIES {
             let mut again = part.clone();
             match self
-                .shard_step(
-                    self.account_move.to,
-                    account_move_step::install(part.clone()),
-                )
+                .shard_step(self.account_move.to, account_move_step::install(part.clone()))
                 .await?
             {
                 Ok(()) => return Ok(()),
@@ -137,10 +134,7 @@ impl ActiveMove<'_> {
     /// or a body no longer exists.
     async fn install_uploaded(&self, part: &[MovedKeyValue]) -> Result<bool, MoveInterruption> {
         let bytes = MovedKeyValues(part.to_vec()).encode();
-        let raw = |bytes: &[u8]| BodyChunk {
-            codec: BodyChunkCodec::Raw,
-            bytes: bytes.to_vec(),
-        };
+        let raw = |bytes: &[u8]| BodyChunk { codec: BodyChunkCodec::Raw, bytes: bytes.to_vec() };
         let chunks: Vec<BodyChunk> = bytes.chunks(BodyChunk::RAW_LEN).map(raw).collect();
         let upload = new_upload_id()?;
         let mut digests = Vec::with_capacity(chunks.len());
@@ -238,11 +232,7 @@ impl ActiveMove<'_> {
         let upload = new_upload_id()?;
         let count = size.div_ceil(BodyChunk::RAW_LEN as u32);
         let send = async |index: u32| -> Result<[u8; 32], MoveInterruption> {
-            let chunk = self
-                .bodies
-                .chunk(hash, index)
-                .await?
-                .ok_or_else(body_removed)?;
+            let chunk = self.bodies.chunk(hash, index).await?.ok_or_else(body_removed)?;
             self.upload_chunk(upload, index, chunk).await
         };
         let digests = stream::iter(0..count).map(send).buffered(UNDER_WAY);
@@ -284,12 +274,9 @@ fn split_into_batches(pairs: Vec<MovedKeyValue>) -> Vec<Vec<MovedKeyValue>> {
 
 /// Returns the bytes to copy for a key-value pair, including an uploaded body.
 fn copied_bytes(pair: &MovedKeyValue) -> u64 {
-    let uploaded = pair
-        .message
-        .as_ref()
-        .map_or(0, |message| match message.source {
-            Some(BodySource::Uploaded { .. }) => message.body_size,
-            _ => 0,
-        });
+    let uploaded = pair.message.as_ref().map_or(0, |message| match message.source {
+        Some(BodySource::Uploaded { .. }) => message.body_size,
+        _ => 0,
+    });
     pair.bytes() as u64 + u64::from(uploaded)
 }

@@ -19,10 +19,7 @@ use super::{ActiveMove, MoveInterruption};
 use crate::cluster_state;
 
 fn is_served(stage: AccountMoveStage) -> bool {
-    matches!(
-        stage,
-        AccountMoveStage::Served | AccountMoveStage::Copying(_)
-    )
+    matches!(stage, AccountMoveStage::Served | AccountMoveStage::Copying(_))
 }
 
 /// Returns the newest full copy of the account. Recovered shards can hold older ones at any stage.
@@ -118,23 +115,17 @@ impl ActiveMove<'_> {
         }
         if lost.stage == AccountMoveStage::Complete {
             // That move's source no longer has the data to roll back to.
-            self.run_lost_step(holder, lost.token, AccountMoveStep::Open)
-                .await?;
+            self.run_lost_step(holder, lost.token, AccountMoveStep::Open).await?;
             return Ok(());
         }
         for (shard, AccountMoveProgress { token, .. }) in all {
             let is_target = shard != holder && token.move_id == lost.token.move_id;
             // The target refuses if a delayed step has brought the account online there.
-            if is_target
-                && !self
-                    .run_lost_step(shard, token, AccountMoveStep::Discard)
-                    .await?
-            {
+            if is_target && !self.run_lost_step(shard, token, AccountMoveStep::Discard).await? {
                 return Ok(());
             }
         }
-        self.run_lost_step(holder, lost.token, AccountMoveStep::Return)
-            .await?;
+        self.run_lost_step(holder, lost.token, AccountMoveStep::Return).await?;
         Ok(())
     }
 
@@ -181,8 +172,7 @@ impl ActiveMove<'_> {
         // The shard refuses if it serves the account, or if the account is fenced there and may not
         // be online anywhere else.
         ignore_refusal(
-            self.run_step_to_end(self.account_move.to, account_move_step::discard())
-                .await,
+            self.run_step_to_end(self.account_move.to, account_move_step::discard()).await,
         )
     }
 
@@ -207,10 +197,7 @@ impl ActiveMove<'_> {
         for (shard, progress) in all {
             if progress.stage == AccountMoveStage::Complete {
                 // The shard refuses if the account has since come online there.
-                ignore_refusal(
-                    self.run_step_to_end(shard, account_move_step::discard())
-                        .await,
-                )?;
+                ignore_refusal(self.run_step_to_end(shard, account_move_step::discard()).await)?;
             }
         }
         let all = self.progress_by_shard().await?;
@@ -256,10 +243,7 @@ mod tests {
     #[test]
     fn stale_copy_on_a_recovered_shard_is_not_adopted() {
         let on = |shard: u32, (move_id, stage): (u64, AccountMoveStage)| {
-            let token = MoveFencingToken {
-                move_id,
-                takeover: 0,
-            };
+            let token = MoveFencingToken { move_id, takeover: 0 };
             (ShardId(shard), AccountMoveProgress { token, stage })
         };
         for (best, other) in [

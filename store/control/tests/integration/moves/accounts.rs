@@ -132,10 +132,7 @@ impl Ledger {
                 self.may_be_removed.lock().insert(uid);
             }
             let change = match number % 3 {
-                0 => AccountOperation::Remove {
-                    mailbox: status.id,
-                    uids,
-                },
+                0 => AccountOperation::Remove { mailbox: status.id, uids },
                 _ => AccountOperation::StoreFlags {
                     mailbox: status.id,
                     uids,
@@ -145,11 +142,7 @@ impl Ledger {
                 },
             };
             let begun = Instant::now();
-            store
-                .execute_operation(&mut sequence, self.account, change)
-                .await
-                .unwrap()
-                .unwrap();
+            store.execute_operation(&mut sequence, self.account, change).await.unwrap().unwrap();
             self.took(begun);
             if number % 3 == 0 {
                 self.removed.lock().insert(uid);
@@ -182,10 +175,7 @@ impl Ledger {
             for _ in 0..2 {
                 let begun = Instant::now();
                 let taken = std::mem::take(&mut confirmed);
-                let done = client
-                    .deliver(&mut sequence, delivery(&taken))
-                    .await
-                    .unwrap();
+                let done = client.deliver(&mut sequence, delivery(&taken)).await.unwrap();
                 self.took(begun);
                 match &done[0] {
                     Ok(DeliveryOutcome::Delivered(place) | DeliveryOutcome::Duplicate(place)) => {
@@ -217,10 +207,7 @@ impl Ledger {
                 // Every third message is removed, perhaps between the two reads.
                 let may_be_gone = self.may_be_removed.lock().contains(&uid);
                 assert!(found.contains(uid) || may_be_gone, "{uid} is lost");
-                assert!(
-                    !found.contains(uid) || !removed.contains(&uid),
-                    "{uid} is back"
-                );
+                assert!(!found.contains(uid) || !removed.contains(&uid), "{uid} is back");
             }
             self.pause().await;
         }

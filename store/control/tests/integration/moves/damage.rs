@@ -18,9 +18,7 @@ use crate::moves::{
 async fn read(client: &StoreClient, account: AccountId, uid: Uid) -> Result<Bytes, StoreError> {
     let store: &dyn Mailstore = client;
     let status = store.status(account, inbox()).await?.unwrap();
-    let details = store
-        .details(account, status.id, UidSet::from_iter([uid]), 1)
-        .await;
+    let details = store.details(account, status.id, UidSet::from_iter([uid]), 1).await;
     let hash = details?.unwrap()[0].hash;
     store.read_body(account, hash, 0, 10).await
 }
@@ -38,14 +36,10 @@ async fn move_passes_over_a_damaged_body_which_the_same_message_repairs() {
         let id = cluster.ids()[0];
         let client = cluster.client(id);
         let to = Feature::LostBodies.level();
-        AccountDirectory::command(&client, MetaCommand::RaiseFeatureLevel { to })
-            .await
-            .unwrap();
+        AccountDirectory::command(&client, MetaCommand::RaiseFeatureLevel { to }).await.unwrap();
         let account = add_account(&client).await.id;
         let damaged = append(&client, account, &text).await;
-        let tables = cluster
-            .group_path(id, shard_of(&client, account).await)
-            .join("state-1");
+        let tables = cluster.group_path(id, shard_of(&client, account).await).join("state-1");
         drop(client);
         cluster.stop(id).await;
         for entry in fs::read_dir(tables).unwrap() {

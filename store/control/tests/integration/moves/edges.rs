@@ -29,10 +29,7 @@ use crate::moves::{
 pub(super) async fn append(client: &StoreClient, account: AccountId, text: &str) -> Uid {
     let mut sequence = client.open_operation_sequence().await.unwrap();
     let messages = vec![(message(text), Flags::default(), Timestamp(0))];
-    let append = AppendRequest {
-        mailbox: inbox(),
-        messages,
-    };
+    let append = AppendRequest { mailbox: inbox(), messages };
     let store: &dyn Mailstore = client;
     let appended = store.append(&mut sequence, account, append).await;
     appended.unwrap().unwrap().uids.first().unwrap()
@@ -55,10 +52,7 @@ pub(super) fn mover(client: &StoreClient) -> AccountMover {
 }
 
 pub(super) async fn due(mover: &AccountMover) -> Vec<AccountMove> {
-    mover
-        .due_moves(&BTreeSet::new(), &BTreeSet::new(), 9)
-        .await
-        .unwrap()
+    mover.due_moves(&BTreeSet::new(), &BTreeSet::new(), 9).await.unwrap()
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -92,54 +86,32 @@ async fn old_data_is_kept_until_the_account_moves_back() {
 #[tokio::test(flavor = "multi_thread")]
 async fn watches_and_reads_continue_during_a_move() {
     let cluster = Cluster::new(3).await;
-    let (client, other) = (
-        cluster.client(cluster.ids()[0]),
-        cluster.client(cluster.ids()[1]),
-    );
+    let (client, other) = (cluster.client(cluster.ids()[0]), cluster.client(cluster.ids()[1]));
     let account = add_account(&client).await.id;
     let text = "a long one ".repeat(100_000);
     let uid = append(&client, account, &text).await;
     let store: &dyn Mailstore = &client;
     let status = store.status(account, inbox()).await.unwrap().unwrap();
-    let details = store
-        .details(account, status.id, UidSet::from_iter([uid]), 1)
-        .await;
+    let details = store.details(account, status.id, UidSet::from_iter([uid]), 1).await;
     let detail = details.unwrap().unwrap().remove(0);
     let mut watch = store.watch_account(account).await.unwrap();
     let half = detail.body_size / 2;
-    let first = store
-        .read_body(account, detail.hash, 0, half)
-        .await
-        .unwrap();
+    let first = store.read_body(account, detail.hash, 0, half).await.unwrap();
     // The message is removed while it is read, and the account moves.
     let mut sequence = client.open_operation_sequence().await.unwrap();
-    let remove = AccountOperation::Remove {
-        mailbox: status.id,
-        uids: UidSet::from_iter([uid]),
-    };
-    store
-        .execute_operation(&mut sequence, account, remove)
-        .await
-        .unwrap()
-        .unwrap();
+    let remove = AccountOperation::Remove { mailbox: status.id, uids: UidSet::from_iter([uid]) };
+    store.execute_operation(&mut sequence, account, remove).await.unwrap().unwrap();
     ask_for(&client, account).await;
     let mut held = Vec::new();
-    let done = control(client.clone(), i64::MAX, false, &mut held)
-        .await
-        .unwrap();
+    let done = control(client.clone(), i64::MAX, false, &mut held).await.unwrap();
     assert_eq!(done.state, AccountMoveState::Done);
     let mut found = first.to_vec();
     while (found.len() as u32) < detail.body_size {
         let at = found.len() as u32;
-        let piece = store
-            .read_body(account, detail.hash, at, detail.body_size)
-            .await;
+        let piece = store.read_body(account, detail.hash, at, detail.body_size).await;
         found.extend_from_slice(&piece.unwrap());
     }
-    assert_eq!(
-        found,
-        format!("Subject: {text}\r\n\r\n{text}\r\n").as_bytes()
-    );
+    assert_eq!(found, format!("Subject: {text}\r\n\r\n{text}\r\n").as_bytes());
     // A client that is notified finds the account on its new shard.
     while let Ok(told) =
         tokio::time::timeout(Duration::from_millis(300), watch.wait_for_change()).await
@@ -208,10 +180,7 @@ struct LostInTheFence(StoreClient);
 impl ShardClient for LostInTheFence {
     fn shard_command(&self, shard: ShardId, command: ShardCommand) -> StoreFuture<'_, ShardReply> {
         let is_late = |step: &AccountMoveStep| {
-            matches!(
-                step,
-                AccountMoveStep::Complete { .. } | AccountMoveStep::Discard
-            )
+            matches!(step, AccountMoveStep::Complete { .. } | AccountMoveStep::Discard)
         };
         match &command {
             ShardCommand::MoveAccount(of) if is_late(&of.step) => {
@@ -240,10 +209,8 @@ async fn an_account_returns_to_its_shard_if_the_target_fails_while_it_is_fenced(
     let home = shard_of(&client, account).await;
     for _ in 0..2 {
         ask_for(&client, account).await;
-        let lost = AccountMover {
-            shards: Arc::new(LostInTheFence(client.clone())),
-            ..mover(&client)
-        };
+        let lost =
+            AccountMover { shards: Arc::new(LostInTheFence(client.clone())), ..mover(&client) };
         let asked = due(&lost).await.pop().unwrap();
         let error = lost.advance(&asked).await.unwrap_err();
         assert!(error.to_string().contains("has no leader"), "{error}");
@@ -253,10 +220,7 @@ async fn an_account_returns_to_its_shard_if_the_target_fails_while_it_is_fenced(
         assert_eq!(shard_of(&client, account).await, home);
         let mover = mover(&client);
         let ended = mover.advance(&due(&mover).await[0]).await.unwrap();
-        assert!(
-            matches!(ended.state, AccountMoveState::Failed(_)),
-            "{ended:?}"
-        );
+        assert!(matches!(ended.state, AccountMoveState::Failed(_)), "{ended:?}");
     }
     // The third move succeeds.
     ask_for(&client, account).await;
@@ -331,15 +295,8 @@ async fn cached_replies_longer_than_an_entry_move_with_the_account() {
     let one = message("one");
     for _ in 0..40 {
         let messages = (0..1_000).map(|_| (Arc::clone(&one), Flags::default(), Timestamp(0)));
-        let append = AppendRequest {
-            mailbox: inbox(),
-            messages: messages.collect(),
-        };
-        store
-            .append(&mut sequence, account, append)
-            .await
-            .unwrap()
-            .unwrap();
+        let append = AppendRequest { mailbox: inbox(), messages: messages.collect() };
+        store.append(&mut sequence, account, append).await.unwrap().unwrap();
     }
     let status = store.status(account, inbox()).await.unwrap().unwrap();
     // Every other UID, which gives the longest encoding.
@@ -360,15 +317,10 @@ async fn cached_replies_longer_than_an_entry_move_with_the_account() {
             },
         });
         let home = shard_of(&client, account).await;
-        let reply = ShardClient::shard_command(&client, home, command)
-            .await
-            .unwrap();
+        let reply = ShardClient::shard_command(&client, home, command).await.unwrap();
         longest += reply.encode().len();
     }
-    assert!(
-        longest > 512 << 10,
-        "{longest} bytes are not enough to show anything"
-    );
+    assert!(longest > 512 << 10, "{longest} bytes are not enough to show anything");
     ask_for(&client, account).await;
     let mover = mover(&client);
     let moved = mover.advance(&due(&mover).await[0]).await.unwrap();

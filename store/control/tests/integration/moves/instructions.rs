@@ -75,10 +75,8 @@ impl AccountDirectory for Gate {
     fn command(&self, command: MetaCommand) -> StoreFuture<'_, MetaReply> {
         match command {
             MetaCommand::CommitMove { id, .. } if self.forgets => async move {
-                let as_if = AccountMove {
-                    state: AccountMoveState::Moved,
-                    ..of_id(&self.client, id).await
-                };
+                let as_if =
+                    AccountMove { state: AccountMoveState::Moved, ..of_id(&self.client, id).await };
                 Ok(MetaReply::AccountMove(Box::new(as_if)))
             }
             .boxed(),
@@ -92,11 +90,7 @@ impl AccountDirectory for Gate {
 }
 
 async fn of_id(client: &StoreClient, id: u64) -> AccountMove {
-    let query = MetaQuery::AccountMoves {
-        pending: false,
-        after: id - 1,
-        limit: 1,
-    };
+    let query = MetaQuery::AccountMoves { pending: false, after: id - 1, limit: 1 };
     match AccountDirectory::query(client, query).await {
         Ok(MetaAnswer::AccountMoves(mut moves)) => moves.pop().unwrap(),
         other => panic!("{other:?}"),
@@ -130,15 +124,8 @@ impl Scene {
         users.spawn(async move { delivers.deliver_on(deliverer).await });
         let (reads, reader) = (Arc::clone(&ledger), client.clone());
         users.spawn(async move { reads.read_on(reader).await });
-        let scene = Scene {
-            cluster,
-            client,
-            account,
-            home,
-            ledger,
-            users,
-            throttle: Arc::default(),
-        };
+        let scene =
+            Scene { cluster, client, account, home, ledger, users, throttle: Arc::default() };
         scene.goes_on().await;
         ask_for(&scene.client, account).await;
         scene
@@ -207,9 +194,7 @@ impl Scene {
     }
 
     async fn say(&self, command: MetaCommand) -> MetaReply {
-        AccountDirectory::command(&self.client, command)
-            .await
-            .unwrap()
+        AccountDirectory::command(&self.client, command).await.unwrap()
     }
 
     async fn done(&self, command: MetaCommand) {
@@ -230,10 +215,7 @@ impl Scene {
             name: "mail1".to_owned(),
             address: "mail1.example.test:7700".to_owned(),
             zone: String::new(),
-            levels: FeatureLevels {
-                lowest,
-                highest: to,
-            },
+            levels: FeatureLevels { lowest, highest: to },
         };
         self.done(MetaCommand::AnnounceNode(node)).await;
         self.done(MetaCommand::RaiseFeatureLevel { to }).await;
@@ -329,18 +311,12 @@ async fn a_pause_leaves_no_account_fenced() {
     let scene = Scene::begin().await;
     // The mover dies while the account is fenced, and moves are paused: the account is served again all the same.
     let (_gate, carried) = scene.held_at(completes).await;
-    assert!(matches!(
-        scene.stage(scene.home).await,
-        AccountMoveStage::Fenced(_)
-    ));
+    assert!(matches!(scene.stage(scene.home).await, AccountMoveStage::Fenced(_)));
     scene.pause(true).await;
     scene.throttle.set_paused(true);
     carried.abort();
     let stays = scene.carry_on().await;
-    assert!(
-        matches!(stays.state, AccountMoveState::Failed(_)),
-        "{stays:?}"
-    );
+    assert!(matches!(stays.state, AccountMoveState::Failed(_)), "{stays:?}");
     scene.goes_on().await;
     // After a mover died just before the fence the move pauses, and does not copy again and again.
     scene.throttle.set_paused(false);
@@ -402,10 +378,7 @@ async fn a_new_rate_applies_at_once_and_a_slow_move_can_be_cancelled() {
         }
     }
     let stays = scene.carry_on().await;
-    assert!(
-        matches!(stays.state, AccountMoveState::Failed(_)),
-        "{stays:?}"
-    );
+    assert!(matches!(stays.state, AccountMoveState::Failed(_)), "{stays:?}");
     let there = scene.target();
     scene.end_on(there).await;
 }
@@ -422,10 +395,7 @@ async fn a_move_can_be_cancelled_until_it_is_committed() {
         gate.go_on.notify_one();
         let mut told = soon(carried).await;
         if !is_last {
-            assert!(
-                matches!(told.state, AccountMoveState::Abandoned(_)),
-                "{told:?}"
-            );
+            assert!(matches!(told.state, AccountMoveState::Abandoned(_)), "{told:?}");
             told = scene.carry_on().await;
         }
         // From the fence on the account returns to service without another mover.
@@ -455,10 +425,7 @@ async fn movers_of_a_controller_that_is_deposed_stop_at_once() {
     scene.throttle.stop();
     let stopped = timeout(PATIENCE, carried).await;
     let stopped = stopped.expect("it does not stop").unwrap().unwrap();
-    assert_eq!(
-        (stopped.state, stopped.takeover),
-        (AccountMoveState::Copying, 1)
-    );
+    assert_eq!((stopped.state, stopped.takeover), (AccountMoveState::Copying, 1));
     scene.goes_on().await;
     // A mover of the next controller.
     scene.throttle = Arc::default();
@@ -478,10 +445,7 @@ impl Scene {
         self.raise_level().await;
         self.done(MetaCommand::SkipIds { by: 1_000 }).await;
         let last = self.last().await;
-        assert_eq!(
-            (last.doubtful, last.state),
-            (true, AccountMoveState::Copying)
-        );
+        assert_eq!((last.doubtful, last.state), (true, AccountMoveState::Copying));
     }
 }
 
@@ -491,10 +455,7 @@ async fn a_late_step_does_not_open_an_account_on_the_wrong_shard() {
     let (gate, carried) = scene.held(opens, true).await;
     scene.recover_directory().await;
     let stays = scene.carry_on().await;
-    assert!(
-        matches!(stays.state, AccountMoveState::Failed(_)),
-        "{stays:?}"
-    );
+    assert!(matches!(stays.state, AccountMoveState::Failed(_)), "{stays:?}");
     scene.goes_on().await;
     // The earlier mover continues only now.
     gate.go_on.notify_one();
@@ -534,10 +495,7 @@ impl Scene {
     async fn wait_in_vain(&self, impatient: &StoreClient) {
         let store: &dyn Mailstore = impatient;
         let waited = store.status(self.account, inbox()).await;
-        assert!(
-            matches!(waited, Err(StoreError::Unavailable(_))),
-            "{waited:?}"
-        );
+        assert!(matches!(waited, Err(StoreError::Unavailable(_))), "{waited:?}");
     }
 
     async fn request_move(&self, to: ShardId) {
@@ -550,15 +508,8 @@ impl Scene {
         self.request_move(self.home).await;
         let id = self.last().await.id;
         for command in [
-            MetaCommand::ClaimMove {
-                id,
-                takeover_before: 0,
-            },
-            MetaCommand::CommitMove {
-                id,
-                takeover: 1,
-                found_open: false,
-            },
+            MetaCommand::ClaimMove { id, takeover_before: 0 },
+            MetaCommand::CommitMove { id, takeover: 1, found_open: false },
             MetaCommand::EndMove { id, takeover: 1 },
         ] {
             self.done(command).await;
@@ -591,10 +542,7 @@ async fn an_account_is_found_after_the_directory_lost_the_whole_move() {
     scene.point_directory_home().await;
     scene.wait_in_vain(&scene.cluster.impatient()).await;
     let found = scene.carry_on().await;
-    assert_eq!(
-        (&found.state, found.copy_progress.messages),
-        (&AccountMoveState::Moved, 0)
-    );
+    assert_eq!((&found.state, found.copy_progress.messages), (&AccountMoveState::Moved, 0));
     assert_eq!(shard_of(&scene.client, scene.account).await, scene.target());
     scene.ledger.verify(&scene.client).await;
     // The next move removes those remains first.
@@ -622,10 +570,7 @@ async fn an_account_fenced_by_a_lost_move_is_served_again() {
         assert_eq!(scene.due().await, []);
         scene.wait_in_vain(&impatient).await;
         let stays = scene.carry_on().await;
-        assert!(
-            matches!(stays.state, AccountMoveState::Failed(_)),
-            "{stays:?}"
-        );
+        assert!(matches!(stays.state, AccountMoveState::Failed(_)), "{stays:?}");
         assert_eq!(scene.stage(scene.home).await, AccountMoveStage::Served);
         scene.ledger.verify(&scene.client).await;
         // The earlier mover continues late.
@@ -715,10 +660,7 @@ async fn complete_copy_is_kept_if_the_source_was_rolled_back() {
             matches!(&state, AccountMoveState::Failed(cause) if cause.contains("rolled back")),
             "{state:?}"
         );
-        assert_eq!(
-            scene.stage(scene.target()).await,
-            AccountMoveStage::Complete
-        );
+        assert_eq!(scene.stage(scene.target()).await, AccountMoveStage::Complete);
         scene.request_move(scene.target()).await;
     }
     // A source that has its fence makes the copy redundant.
@@ -738,20 +680,12 @@ async fn removal_erases_a_kept_copy() {
     let last = scene.last().await;
     let unfence = ShardCommand::MoveAccount(mailrook_mailbox::AccountMoveCommand {
         account: scene.account,
-        token: mailrook_mailbox::MoveFencingToken {
-            move_id: last.id,
-            takeover: last.takeover,
-        },
+        token: mailrook_mailbox::MoveFencingToken { move_id: last.id, takeover: last.takeover },
         step: AccountMoveStep::Return,
         cursor: Vec::new(),
     });
-    ShardClient::shard_command(&scene.client, scene.home, unfence)
-        .await
-        .unwrap();
-    assert_eq!(
-        scene.stage(scene.target()).await,
-        AccountMoveStage::Complete
-    );
+    ShardClient::shard_command(&scene.client, scene.home, unfence).await.unwrap();
+    assert_eq!(scene.stage(scene.target()).await, AccountMoveStage::Complete);
     let address = mailrook_types::Address::parse("someone@example.test").unwrap();
     scene.say(MetaCommand::RemoveAccount(address)).await;
     assert_eq!(scene.stage(scene.target()).await, AccountMoveStage::Gone);

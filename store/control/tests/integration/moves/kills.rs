@@ -102,10 +102,7 @@ async fn nothing_is_lost_or_duplicated_whichever_node_is_killed_at_any_step() {
                         _ => {}
                     },
                 }
-                assert!(
-                    begun.elapsed() < PATIENCE,
-                    "no end after {party:?} at {step}"
-                );
+                assert!(begun.elapsed() < PATIENCE, "no end after {party:?} at {step}");
             }
         }
     }

@@ -90,9 +90,7 @@ impl Cluster {
     /// Starts a cluster with two shards.
     pub async fn new(nodes: u64) -> Cluster {
         let first = tempfile::tempdir().unwrap();
-        let founder = Node::open(options(first.path()), state_machine_factory())
-            .await
-            .unwrap();
+        let founder = Node::open(options(first.path()), state_machine_factory()).await.unwrap();
         let (cluster_id, id) = (founder.cluster_id(), founder.node_id());
         founder.shutdown().await;
         drop(founder);
@@ -181,11 +179,7 @@ impl Cluster {
         let begun = Instant::now();
         let node = &self.members[&leader].node;
         for other in self.ids().into_iter().filter(|other| *other != leader) {
-            self.members[&other]
-                .node
-                .add_replica(shard, CommitPosition::default())
-                .await
-                .unwrap();
+            self.members[&other].node.add_replica(shard, CommitPosition::default()).await.unwrap();
             while let Err(error) = node.add_learner(shard, other).await {
                 assert!(begun.elapsed() < PATIENCE, "{error}");
                 tokio::time::sleep(Duration::from_millis(10)).await;
@@ -198,11 +192,7 @@ impl Cluster {
     /// Adds a shard as the controller does.
     pub async fn add_shard(&self, shard: ShardId) {
         let founder = self.ids()[shard.0 as usize % self.dirs.len()];
-        self.members[&founder]
-            .node
-            .create_group(shard)
-            .await
-            .unwrap();
+        self.members[&founder].node.create_group(shard).await.unwrap();
         self.replicate(shard, founder).await;
         let client = self.client(founder);
         client.register_shards(vec![shard]).await.unwrap();
@@ -293,18 +283,12 @@ fn entries(state: &dyn mailrook_kv::ReadView, map: &ShardSlotMap, shard: ShardId
     use mailrook_kv::{KeySpace, ScanDirection};
     let mut count = 0;
     state
-        .scan(
-            KeySpace::Index,
-            &[0x30],
-            &[0x31],
-            ScanDirection::Forward,
-            &mut |key, _| {
-                let slot = u16::from_be_bytes([key[1], key[2]]);
-                assert_eq!(map.shard_of(slot), shard, "slot {slot} was left behind");
-                count += 1;
-                std::ops::ControlFlow::Continue(())
-            },
-        )
+        .scan(KeySpace::Index, &[0x30], &[0x31], ScanDirection::Forward, &mut |key, _| {
+            let slot = u16::from_be_bytes([key[1], key[2]]);
+            assert_eq!(map.shard_of(slot), shard, "slot {slot} was left behind");
+            count += 1;
+            std::ops::ControlFlow::Continue(())
+        })
         .unwrap();
     count
 }
@@ -392,8 +376,7 @@ impl Mortal {
 
 impl AccountDirectory for Mortal {
     fn command(&self, command: MetaCommand) -> StoreFuture<'_, MetaReply> {
-        self.pass(AccountDirectory::command(&self.client, command))
-            .boxed()
+        self.pass(AccountDirectory::command(&self.client, command)).boxed()
     }
 
     fn query(&self, query: MetaQuery) -> StoreFuture<'_, MetaAnswer> {
@@ -403,8 +386,7 @@ impl AccountDirectory for Mortal {
 
 impl ShardClient for Mortal {
     fn shard_command(&self, shard: ShardId, command: ShardCommand) -> StoreFuture<'_, ShardReply> {
-        self.pass(ShardClient::shard_command(&self.client, shard, command))
-            .boxed()
+        self.pass(ShardClient::shard_command(&self.client, shard, command)).boxed()
     }
 
     fn shard_query(&self, shard: ShardId, query: ShardQuery) -> StoreFuture<'_, ShardAnswer> {

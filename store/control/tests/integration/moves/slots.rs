@@ -41,10 +41,7 @@ fn key(number: u64) -> Key {
 }
 
 fn add((table, key): Key, delta: i64) -> (SharedTableId, Vec<u8>, SharedTableOp) {
-    let add = SharedTableOp::Add {
-        delta,
-        expires: None,
-    };
+    let add = SharedTableOp::Add { delta, expires: None };
     (table, key, add)
 }
 
@@ -64,11 +61,7 @@ impl Ledger {
         let replies = client.update(changes).await.unwrap();
         let took = begun.elapsed().as_millis() as u64;
         self.slowest_ms.fetch_max(took, Ordering::SeqCst);
-        assert!(
-            replies
-                .iter()
-                .all(|reply| matches!(reply, SharedTableReply::Done(Some(_))))
-        );
+        assert!(replies.iter().all(|reply| matches!(reply, SharedTableReply::Done(Some(_)))));
         let mut counted = self.counted.lock();
         for key in keys {
             *counted.entry(key.clone()).or_default() += 1;
@@ -116,11 +109,7 @@ impl Ledger {
             let range = b"k".to_vec()..b"l".to_vec();
             let page = client.scan_descending(TABLES[0], range, 5).await.unwrap();
             let listed = page.entries.into_iter().map(|(key, _)| key);
-            assert!(
-                listed
-                    .chain(page.next_key)
-                    .eq(keys.into_iter().rev().take(6))
-            );
+            assert!(listed.chain(page.next_key).eq(keys.into_iter().rev().take(6)));
             tokio::time::sleep(Duration::from_millis(20)).await;
         }
     }
@@ -130,12 +119,7 @@ impl Ledger {
         let counted = self.counted.lock().clone();
         for ((table, key), expected) in counted {
             let found = count(client.get(table, key.clone()).await.unwrap());
-            assert_eq!(
-                found,
-                expected,
-                "{table:?} {}",
-                String::from_utf8_lossy(&key)
-            );
+            assert_eq!(found, expected, "{table:?} {}", String::from_utf8_lossy(&key));
         }
     }
 }
@@ -269,9 +253,7 @@ async fn a_slot_moves_back_and_forth_in_spite_of_late_controllers() {
     let slot = slot_of_table_key(key.0, &key.1);
     let first = cluster.slot_map().await.shard_of(slot).0;
     let ledger = Arc::new(Ledger::default());
-    ledger
-        .write(&cluster.client(id), std::slice::from_ref(&key))
-        .await;
+    ledger.write(&cluster.client(id), std::slice::from_ref(&key)).await;
     let mut users = JoinSet::new();
     for _ in 0..3 {
         let (ledger, client, key) = (Arc::clone(&ledger), cluster.client(id), key.clone());
@@ -285,10 +267,7 @@ async fn a_slot_moves_back_and_forth_in_spite_of_late_controllers() {
     // An entry that expires moves, too, and expires on its new shard.
     let client = cluster.client(id);
     let expires = Some(Timestamp(i64::MAX));
-    let put = |value: &[u8]| SharedTableOp::Put {
-        value: value.to_vec(),
-        expires,
-    };
+    let put = |value: &[u8]| SharedTableOp::Put { value: value.to_vec(), expires };
     let beside = (0u32..).map(|number| format!("beside {number}").into_bytes());
     let beside = beside.filter(|beside| slot_of_table_key(TABLES[1], beside) == slot);
     let beside = beside.take(1).next().unwrap();
@@ -300,14 +279,7 @@ async fn a_slot_moves_back_and_forth_in_spite_of_late_controllers() {
     for round in 0..24 {
         move_slot(&cluster, id, slot, from, to).await;
         // One controller is held up during the move, and another one completes it.
-        control(
-            client.clone(),
-            &[1, 2],
-            round % 8,
-            round % 3 == 0,
-            &mut held,
-        )
-        .await;
+        control(client.clone(), &[1, 2], round % 8, round % 3 == 0, &mut held).await;
         control(client.clone(), &[], i64::MAX, false, &mut held).await;
         if held.len() > 2 {
             let (mortal, step): (Arc<Mortal>, Step) = held.remove(0);
@@ -339,10 +311,7 @@ async fn large_slots_move_one_by_one() {
     let cluster = Cluster::new(1).await;
     let client = cluster.client(cluster.ids()[0]);
     for number in 0..60u32 {
-        let put = SharedTableOp::Put {
-            value: vec![number as u8; 400_000],
-            expires: None,
-        };
+        let put = SharedTableOp::Put { value: vec![number as u8; 400_000], expires: None };
         // Keys in slots of the first shard, which move first.
         let keys = (0u32..).map(|at| format!("{number}.{at}").into_bytes());
         let low = |key: &Vec<u8>| {

@@ -105,10 +105,8 @@ pub async fn boot(boot: Boot) {
     let cluster = boot.dir.join("cluster");
     std::fs::create_dir_all(&cluster).unwrap();
     let member_list = Arc::new(MemberList::open(cluster.join("nodes"), boot.id).unwrap());
-    let options = NodeOptions {
-        known_nodes: member_list.other_members(),
-        ..options(&boot, &network)
-    };
+    let options =
+        NodeOptions { known_nodes: member_list.other_members(), ..options(&boot, &network) };
     let errors_before = boot.tables.error_count();
     let opened = Node::open_with_environment(options, state_machine_factory(), parts(&boot)).await;
     let has_table_errors = boot.tables.error_count() > errors_before;

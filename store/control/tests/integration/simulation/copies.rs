@@ -28,19 +28,13 @@ pub fn contents(world: &World) -> BTreeMap<ShardId, Vec<(NodeId, Content)>> {
             let mut hasher = blake3::Hasher::new();
             let read = group.read(|state| {
                 for space in KeySpace::ALL {
-                    state.scan(
-                        space,
-                        &[],
-                        &END,
-                        ScanDirection::Forward,
-                        &mut |key, value| {
-                            for bytes in [key, value] {
-                                hasher.update(&(bytes.len() as u64).to_le_bytes());
-                                hasher.update(bytes);
-                            }
-                            ControlFlow::Continue(())
-                        },
-                    )?;
+                    state.scan(space, &[], &END, ScanDirection::Forward, &mut |key, value| {
+                        for bytes in [key, value] {
+                            hasher.update(&(bytes.len() as u64).to_le_bytes());
+                            hasher.update(bytes);
+                        }
+                        ControlFlow::Continue(())
+                    })?;
                 }
                 Ok::<(), mailrook_kv::KvError>(())
             });

@@ -138,9 +138,7 @@ impl RaftLogStore for SimDisk {
             return Err(RaftLogError::other("syncing", "the disk is broken"));
         }
         inner.written.clear();
-        writes
-            .iter()
-            .for_each(|write| inner.carry_out(write.clone()));
+        writes.iter().for_each(|write| inner.carry_out(write.clone()));
         Ok(())
     }
 
@@ -181,12 +179,7 @@ impl RaftLogStore for SimDisk {
 
     fn used_bytes(&self) -> u64 {
         let inner = self.inner.lock();
-        let entries = inner
-            .groups
-            .values()
-            .flat_map(|group| group.entries.values());
-        entries
-            .map(|entry| (entry.body.len() + entry.head.len()) as u64)
-            .sum()
+        let entries = inner.groups.values().flat_map(|group| group.entries.values());
+        entries.map(|entry| (entry.body.len() + entry.head.len()) as u64).sum()
     }
 }

@@ -17,8 +17,6 @@ pub enum Failure {
 }
 
 fn describe(broken: &[(&str, Failure)]) -> String {
-    let lines = broken
-        .iter()
-        .map(|(name, failure)| format!("{name}: {failure}"));
+    let lines = broken.iter().map(|(name, failure)| format!("{name}: {failure}"));
     lines.collect::<Vec<_>>().join("\n")
 }

@@ -144,9 +144,7 @@ impl Faults {
             let (Some(node), Some(host)) = (member.node.lock().clone(), &member.host) else {
                 continue;
             };
-            let led = node
-                .groups()
-                .filter(|group| group.status().role == RaftRole::Leader);
+            let led = node.groups().filter(|group| group.status().role == RaftRole::Leader);
             let led: Vec<_> = led.map(|group| group.shard()).collect();
             let node = Arc::downgrade(&node);
             host.spawn(async move {
@@ -162,10 +160,8 @@ impl Faults {
     /// Drains a node, or puts the drained one back into use.
     fn set_draining(&mut self, world: &World, node: Option<NodeId>) {
         let change = |node, draining| MetaCommand::SetNodeDraining { node, draining };
-        let changes = [
-            self.draining.map(|node| change(node, false)),
-            node.map(|node| change(node, true)),
-        ];
+        let changes =
+            [self.draining.map(|node| change(node, false)), node.map(|node| change(node, true))];
         self.draining = node;
         let operator = self.operator.clone();
         world.front.spawn(async move {

@@ -64,10 +64,8 @@ pub async fn command(client: &StoreClient, command: MetaCommand) -> MetaReply {
 pub async fn join(client: &StoreClient, founder: NodeId, nodes: &[NodeId], now_ms: i64) {
     for node in nodes.iter().filter(|node| **node != founder) {
         let secret_hash = [node.0 as u8; 32];
-        let token = MetaCommand::AddJoinToken {
-            secret_hash,
-            expires: Timestamp(now_ms + 3_600_000),
-        };
+        let token =
+            MetaCommand::AddJoinToken { secret_hash, expires: Timestamp(now_ms + 3_600_000) };
         let new = member(*node);
         let node = NodeDescription {
             id: *node,
@@ -78,10 +76,7 @@ pub async fn join(client: &StoreClient, founder: NodeId, nodes: &[NodeId], now_m
         };
         loop {
             command(client, token.clone()).await;
-            let join = MetaCommand::JoinNode {
-                secret_hash,
-                node: node.clone(),
-            };
+            let join = MetaCommand::JoinNode { secret_hash, node: node.clone() };
             // The founder announces itself first.
             if let MetaReply::Node(_) = command(client, join).await {
                 break;
@@ -183,11 +178,7 @@ impl Load {
         let number = self.ledger.lock().begin(account);
         let append = AppendRequest {
             mailbox: MailboxRef::Name(MailboxName::inbox()),
-            messages: vec![(
-                Arc::clone(&self.message),
-                Flags::default(),
-                Timestamp(number as i64),
-            )],
+            messages: vec![(Arc::clone(&self.message), Flags::default(), Timestamp(number as i64))],
         };
         loop {
             match self.client.append(sequence, account, append.clone()).await {
@@ -240,13 +231,9 @@ impl Load {
         let all = UidSet::from_range(Uid::MIN..=Uid::MAX);
         // One page holds all messages of a simulation.
         let call = shard_query::index(account, inbox, all, u32::MAX);
-        let seen = call
-            .decoder
-            .decode(mailstore.query(account, call.request).await?)?;
+        let seen = call.decoder.decode(mailstore.query(account, call.request).await?)?;
         let seen = seen.unwrap_or_default();
-        let messages = seen
-            .iter()
-            .map(|entry| (entry.uid.get(), entry.internal_date.0 as usize));
+        let messages = seen.iter().map(|entry| (entry.uid.get(), entry.internal_date.0 as usize));
         self.ledger.lock().saw(account, begun, messages.collect());
         Ok(())
     }

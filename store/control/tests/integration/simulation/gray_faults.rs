@@ -148,9 +148,7 @@ impl Schedule {
                     Effect::Damage => member.tables.damage(),
                 }
             }
-            member
-                .disk
-                .set_speed(stall_ms.map_or(speed, Speed::Exactly));
+            member.disk.set_speed(stall_ms.map_or(speed, Speed::Exactly));
             member.disk.set_failing(log_fails);
             member.tables.set_errors(table_errors);
         }
@@ -181,9 +179,7 @@ impl Fault {
         let (transient, lasting) = (from_ms + chance.range(1000, 3000), FAULTS_MS);
         // Below the 1.5 s after which a link counts as silent.
         let round_trip_ms = chance.range(300, 1400);
-        let slow_network = Effect::SlowNode {
-            round_trip_ms: chance.range(200, 800),
-        };
+        let slow_network = Effect::SlowNode { round_trip_ms: chance.range(200, 800) };
         let slow_log = [Speed::Slow, Speed::Around(chance.range(500, 6000))];
         let slow_log = Effect::SlowLog(*chance.pick(&slow_log).unwrap());
         let slow_logs = Effect::SlowLog(Speed::Around(chance.range(200, 1200)));
@@ -204,10 +200,6 @@ impl Fault {
             11 => (tables, 2, lasting),
             _ => (Effect::Damage, 2, from_ms + 1),
         };
-        Fault {
-            effect,
-            nodes: victims[..count].to_vec(),
-            during_ms: from_ms..until_ms,
-        }
+        Fault { effect, nodes: victims[..count].to_vec(), during_ms: from_ms..until_ms }
     }
 }

@@ -44,12 +44,7 @@ impl Host {
         let mut builder = Builder::new_current_thread();
         let runtime = builder.enable_time().start_paused(true).build().unwrap();
         let started = runtime.block_on(async { Instant::now() });
-        Host {
-            node,
-            runtime,
-            started,
-            began_ms: now_ms,
-        }
+        Host { node, runtime, started, began_ms: now_ms }
     }
 
     /// Handle for tasks from elsewhere.
@@ -67,8 +62,7 @@ impl Host {
         let end = self.started + Duration::from_millis(now_ms - self.began_ms);
         RUNNING.set(Some((self.node, now_ms)));
         // Created on the runtime, whose clock it uses.
-        self.runtime
-            .block_on(async { tokio::time::sleep_until(end).await });
+        self.runtime.block_on(async { tokio::time::sleep_until(end).await });
         RUNNING.set(None);
     }
 

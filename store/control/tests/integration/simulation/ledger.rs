@@ -48,12 +48,7 @@ impl Ledger {
     /// Notes the start of an append, and returns the message's number.
     pub fn begin(&mut self, account: AccountId) -> usize {
         let begun = self.moment();
-        self.appends.push(Append {
-            account,
-            begun,
-            ended: None,
-            outcome: Outcome::Open,
-        });
+        self.appends.push(Append { account, begun, ended: None, outcome: Outcome::Open });
         self.appends.len() - 1
     }
 
@@ -69,12 +64,7 @@ impl Ledger {
     /// Notes the result of a read that was started at `begun`.
     pub fn saw(&mut self, account: AccountId, begun: u64, messages: Vec<(u32, usize)>) {
         let ended = self.moment();
-        self.reads.push(Seen {
-            account,
-            begun,
-            ended,
-            messages,
-        });
+        self.reads.push(Seen { account, begun, ended, messages });
     }
 
     pub fn acknowledged_count(&self) -> usize {

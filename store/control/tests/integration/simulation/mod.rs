@@ -63,11 +63,7 @@ fn log() {
 }
 
 fn sound(seed: u64) -> Scenario {
-    Scenario {
-        seed,
-        injected_fault: None,
-        retry: Retry::Never,
-    }
+    Scenario { seed, injected_fault: None, retry: Retry::Never }
 }
 
 /// Runs one seed.
@@ -228,11 +224,7 @@ fn a_node_sends_no_more_in_a_larger_cluster() {
 fn caught(injected_fault: Option<FaultInjection>, retry: Retry, first_seed: u64, invariant: &str) {
     let others = (1..=CAUGHT_WITHIN).filter(|seed| *seed != first_seed);
     let broken = std::iter::once(first_seed).chain(others).find_map(|seed| {
-        let scenario = Scenario {
-            seed,
-            injected_fault,
-            retry,
-        };
+        let scenario = Scenario { seed, injected_fault, retry };
         let broken = run(scenario).err()?;
         println!("seed {seed}: {broken}");
         broken.to_string().contains(invariant).then_some(seed)
@@ -247,12 +239,7 @@ fn caught(injected_fault: Option<FaultInjection>, retry: Retry, first_seed: u64,
 #[ignore = "needs --system"]
 fn acknowledging_before_a_quorum_is_caught() {
     let injected_fault = Some(FaultInjection::AckBeforeQuorum);
-    caught(
-        injected_fault,
-        Retry::Never,
-        1,
-        "no_acknowledged_command_is_lost",
-    );
+    caught(injected_fault, Retry::Never, 1, "no_acknowledged_command_is_lost");
 }
 
 #[test]
@@ -272,10 +259,7 @@ fn reading_without_a_barrier_is_caught() {
 #[ignore = "needs --long"]
 fn forgetting_a_vote_is_caught() {
     run_recreated_replicas(sound(1)).unwrap_or_else(|broken| panic!("{broken}"));
-    let forgetful = Scenario {
-        injected_fault: Some(FaultInjection::ForgetVote),
-        ..sound(1)
-    };
+    let forgetful = Scenario { injected_fault: Some(FaultInjection::ForgetVote), ..sound(1) };
     let broken = run_recreated_replicas(forgetful).unwrap_err().to_string();
     assert!(broken.contains("votes_never_go_back"), "{broken}");
 }

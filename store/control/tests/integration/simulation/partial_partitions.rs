@@ -37,10 +37,7 @@ fn a_link_that_is_down_one_way_stops_no_node_and_moves_no_replica() {
 #[test]
 #[ignore = "needs --system"]
 fn a_leader_without_a_quorum_steps_down() {
-    let layout = Layout {
-        is_relaying: false,
-        ..majority_and(&[(0, 2)], &[2, 3, 4])
-    };
+    let layout = Layout { is_relaying: false, ..majority_and(&[(0, 2)], &[2, 3, 4]) };
     check(2, &layout);
 }
 
@@ -48,10 +45,7 @@ fn a_leader_without_a_quorum_steps_down() {
 #[ignore = "needs --long"]
 fn leaders_move_to_where_all_reach_them_and_stay() {
     // With as many groups as nodes, the balancer wants a leader on each node.
-    let layout = Layout {
-        shards: 4,
-        ..majority_and(&[(0, 2), (0, 3), (1, 4)], &[0, 1, 2, 3, 4])
-    };
+    let layout = Layout { shards: 4, ..majority_and(&[(0, 2), (0, 3), (1, 4)], &[0, 1, 2, 3, 4]) };
     check(3, &layout);
 }
 
@@ -60,16 +54,7 @@ fn leaders_move_to_where_all_reach_them_and_stay() {
 #[ignore = "needs --long"]
 fn an_election_that_only_deposes_the_leader_is_soon_repeated() {
     let layout = Layout {
-        cuts: vec![
-            (0, 2),
-            (0, 3),
-            (1, 4),
-            (2, 0),
-            (3, 0),
-            (4, 0),
-            (4, 1),
-            (4, 2),
-        ],
+        cuts: vec![(0, 2), (0, 3), (1, 4), (2, 0), (3, 0), (4, 0), (4, 1), (4, 2)],
         ..Layout::five_with(&[], &[0, 1, 2, 3, 4])
     };
     check(12, &layout);

@@ -56,10 +56,9 @@ impl Probe {
                         let command = MetaCommand::SetHealAfter { ms: 60_000 };
                         directory.command(command).await.map(drop)
                     }
-                    Operation::ReadDirectory(account) => directory
-                        .query(MetaQuery::AccountById(account))
-                        .await
-                        .map(drop),
+                    Operation::ReadDirectory(account) => {
+                        directory.query(MetaQuery::AccountById(account)).await.map(drop)
+                    }
                     Operation::Append(account) => load.append(&mut sequence, account).await,
                     Operation::ReadInbox(account) => load.read(&mut inboxes, account).await,
                 };

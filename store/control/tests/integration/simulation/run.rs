@@ -115,10 +115,7 @@ impl Run {
         let nodes = [3, 4, 3, 5][(scenario.seed % 4) as usize];
         let shards = [1, 2][(scenario.seed / 4 % 2) as usize];
         let run = Run::with_size(scenario, (nodes, shards), 3);
-        run.world
-            .shared
-            .net
-            .set_relaying(!scenario.seed.is_multiple_of(3));
+        run.world.shared.net.set_relaying(!scenario.seed.is_multiple_of(3));
         run
     }
 
@@ -193,9 +190,7 @@ impl Run {
             bulk: nobody(),
         };
         let shared = Arc::clone(&self.world.shared);
-        shared
-            .net
-            .start(FRONT, handlers, None, self.world.front.handle());
+        shared.net.start(FRONT, handlers, None, self.world.front.handle());
         let ids = self.world.ids();
         let founder = self.world.founder().expect("a scenario has nodes");
         ids.iter().for_each(|id| self.world.start(*id));
@@ -239,9 +234,7 @@ impl Run {
                 let status = self.world.node(id)?.group(shard)?.status();
                 Some((status.term, status.role == RaftRole::Leader, id))
             });
-            replicas
-                .max()
-                .and_then(|(_, leads, id)| leads.then_some(id))
+            replicas.max().and_then(|(_, leads, id)| leads.then_some(id))
         };
         (0..=self.world.shards).map(ShardId).map(leader).collect()
     }
@@ -330,11 +323,7 @@ impl Run {
     /// Waits until the cluster is complete again and clients are served.
     fn recover(&mut self, accounts: &[AccountId], stop: &AtomicBool) -> Result<(), Failure> {
         let whole = self.until(RECOVERED_MAX_MS, |run| {
-            let all_run = run
-                .world
-                .members
-                .values()
-                .all(|member| member.node.lock().is_some());
+            let all_run = run.world.members.values().all(|member| member.node.lock().is_some());
             all_run && run.is_whole()
         });
         let before = self.ledger.lock().acknowledged_count();

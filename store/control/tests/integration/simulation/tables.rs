@@ -199,8 +199,6 @@ impl ReadView for SimTables {
         visit: &mut dyn FnMut(&[u8], &[u8]) -> ControlFlow<()>,
     ) -> Result<(), KvError> {
         self.check_read()?;
-        self.store
-            .snapshot()
-            .scan(space, start, end, direction, visit)
+        self.store.snapshot().scan(space, start, end, direction, visit)
     }
 }

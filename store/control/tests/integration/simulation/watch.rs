@@ -33,11 +33,7 @@ impl Watch {
                 let leads = status.role == RaftRole::Leader;
                 let news = (status.term, status.applied_index, leads);
                 if self.last.insert((id, status.shard), news) != Some(news) {
-                    self.looks.push(Look {
-                        at_ms,
-                        node: id,
-                        status,
-                    });
+                    self.looks.push(Look { at_ms, node: id, status });
                 }
             }
         }

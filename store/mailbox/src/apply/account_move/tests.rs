@@ -7,10 +7,7 @@ use crate::{
     testing::*,
 };
 
-const FIRST: MoveFencingToken = MoveFencingToken {
-    move_id: 1,
-    takeover: 0,
-};
+const FIRST: MoveFencingToken = MoveFencingToken { move_id: 1, takeover: 0 };
 const DONE: Result<AccountMoveReply, CommandRefusal> = Ok(AccountMoveReply::Done);
 const STALE: Result<AccountMoveReply, CommandRefusal> = Err(CommandRefusal::StaleAccountMove);
 
@@ -22,12 +19,7 @@ fn leave(round: u32, noted_from: u32) -> AccountMoveStep {
 fn copy(from: &World, to: &mut World, by: MoveFencingToken, round: Option<u32>) -> usize {
     let (mut after, mut copied) = (None, 0);
     loop {
-        let query = ShardQuery::MovedKeyValues {
-            account: ACCOUNT,
-            by,
-            round,
-            after: after.take(),
-        };
+        let query = ShardQuery::MovedKeyValues { account: ACCOUNT, by, round, after: after.take() };
         let ShardAnswer::MovedKeyValues { mut pairs, next } = from.ask(&query) else {
             panic!("it does not leave");
         };
@@ -86,10 +78,7 @@ fn carry_out(from: &mut World, to: &mut World, by: MoveFencingToken) {
 }
 
 fn remove(uids: &str) -> AccountOperation {
-    AccountOperation::Remove {
-        mailbox: INBOX,
-        uids: set(uids),
-    }
+    AccountOperation::Remove { mailbox: INBOX, uids: set(uids) }
 }
 
 /// Answers to every query that a client can make.
@@ -100,24 +89,9 @@ fn seen(world: &World) -> Vec<ShardAnswer> {
     [
         ShardQuery::Mailboxes { account },
         ShardQuery::Quota { account },
-        ShardQuery::Index {
-            account,
-            mailbox,
-            uids: uids.clone(),
-            limit: 99,
-        },
-        ShardQuery::Details {
-            account,
-            mailbox,
-            uids: uids.clone(),
-            limit: 99,
-        },
-        ShardQuery::Signatures {
-            account,
-            mailbox,
-            uids,
-            limit: 99,
-        },
+        ShardQuery::Index { account, mailbox, uids: uids.clone(), limit: 99 },
+        ShardQuery::Details { account, mailbox, uids: uids.clone(), limit: 99 },
+        ShardQuery::Signatures { account, mailbox, uids, limit: 99 },
         ShardQuery::Changes {
             account,
             mailbox,
@@ -181,10 +155,7 @@ fn a_maildrop_stays_locked_while_it_moves() {
     from.now += 20_000;
     assert_eq!(from.maildrop(one, renew), Ok(MaildropLockReply::Done));
     let record = fence(&mut from, FIRST);
-    assert_eq!(
-        from.maildrop(one, renew),
-        Err(CommandRefusal::AccountNotHere)
-    );
+    assert_eq!(from.maildrop(one, renew), Err(CommandRefusal::AccountNotHere));
     copy(&from, &mut to, FIRST, Some(1));
     assert_eq!(to.moving(FIRST, AccountMoveStep::Complete { record }), DONE);
     for (world, ms) in [(&mut from, 3_620_000), (&mut to, 3_640_000)] {
@@ -194,11 +165,7 @@ fn a_maildrop_stays_locked_while_it_moves() {
     assert_eq!(to.moving(FIRST, AccountMoveStep::Open), DONE);
     assert_eq!(to.maildrop(two, take), Ok(MaildropLockReply::InUse));
     assert_eq!(to.maildrop(one, renew), Ok(MaildropLockReply::Done));
-    let quit = AccountOperation::CloseMaildrop {
-        holder: one,
-        mailbox: INBOX,
-        uids: set("1"),
-    };
+    let quit = AccountOperation::CloseMaildrop { holder: one, mailbox: INBOX, uids: set("1") };
     assert!(to.change(quit).is_ok());
     assert_eq!(to.maildrop(two, take), Ok(MaildropLockReply::Done));
     until_done(&mut from, FIRST, &AccountMoveStep::Drop);
@@ -215,15 +182,8 @@ fn a_fenced_account_is_neither_read_nor_changed_nor_expires() {
     assert_eq!(from.moving(FIRST, leave(1, 1)), DONE);
     let record = fence(&mut from, FIRST);
     let kept = from.op();
-    assert_eq!(
-        from.change_as(kept, remove("2")),
-        Err(CommandRefusal::AccountNotHere)
-    );
-    assert!(
-        seen(&from)
-            .iter()
-            .all(|answer| *answer == ShardAnswer::AccountNotHere)
-    );
+    assert_eq!(from.change_as(kept, remove("2")), Err(CommandRefusal::AccountNotHere));
+    assert!(seen(&from).iter().all(|answer| *answer == ShardAnswer::AccountNotHere));
     let confirmation = DeliveryAckConfirmation {
         account: ACCOUNT,
         mailbox: INBOX,
@@ -231,10 +191,7 @@ fn a_fenced_account_is_neither_read_nor_changed_nor_expires() {
         key: DeduplicationKey([7; 32]),
     };
     let confirmed = from.apply(&ShardCommand::Confirm(vec![confirmation]));
-    assert_eq!(
-        confirmed,
-        ShardReply::ConfirmationsNotHere(vec![confirmation])
-    );
+    assert_eq!(confirmed, ShardReply::ConfirmationsNotHere(vec![confirmation]));
     // Repeated operations return their first replies.
     let again = from.apply(&ShardCommand::Deliver(first));
     assert!(matches!(again, ShardReply::Deliver(outcomes) if outcomes.len() == 1));
@@ -278,19 +235,12 @@ fn a_move_that_comes_to_nothing_leaves_nothing() {
     assert_eq!(seen(&from), before);
     from.append(1);
     // Delayed steps of that move are refused.
-    for step in [
-        leave(1, 1),
-        leave(2, 1),
-        AccountMoveStep::Fence,
-        AccountMoveStep::Drop,
-    ] {
+    for step in [leave(1, 1), leave(2, 1), AccountMoveStep::Fence, AccountMoveStep::Drop] {
         assert_eq!(from.moving(FIRST, step), STALE);
     }
-    for step in [
-        AccountMoveStep::Begin,
-        AccountMoveStep::Install(Vec::new()),
-        AccountMoveStep::Open,
-    ] {
+    for step in
+        [AccountMoveStep::Begin, AccountMoveStep::Install(Vec::new()), AccountMoveStep::Open]
+    {
         assert_eq!(to.moving(FIRST, step), STALE);
     }
     // Only the move record is left, besides bodies without references, which expire later.
@@ -301,10 +251,7 @@ fn a_move_that_comes_to_nothing_leaves_nothing() {
     assert_eq!(to.pairs(), 2);
     // Later moves succeed, in both directions.
     for move_id in [2, 3] {
-        let by = MoveFencingToken {
-            move_id,
-            takeover: 0,
-        };
+        let by = MoveFencingToken { move_id, takeover: 0 };
         carry_out(&mut from, &mut to, by);
         std::mem::swap(&mut from, &mut to);
     }
@@ -335,35 +282,21 @@ fn who_was_taken_over_from_does_nothing_more() {
     from.append(3);
     until_done(&mut to, FIRST, &AccountMoveStep::Begin);
     assert_eq!(from.moving(FIRST, leave(1, 1)), DONE);
-    let second = MoveFencingToken {
-        takeover: 1,
-        ..FIRST
-    };
+    let second = MoveFencingToken { takeover: 1, ..FIRST };
     // The step was done before, and the new mover has taken over.
     assert_eq!(to.moving(second, AccountMoveStep::Begin), DONE);
     assert_eq!(from.moving(second, leave(1, 1)), DONE);
     for step in [leave(2, 1), AccountMoveStep::Fence, AccountMoveStep::Return] {
         assert_eq!(from.moving(FIRST, step), STALE);
     }
-    for step in [
-        AccountMoveStep::Install(Vec::new()),
-        AccountMoveStep::Discard,
-    ] {
+    for step in [AccountMoveStep::Install(Vec::new()), AccountMoveStep::Discard] {
         assert_eq!(to.moving(FIRST, step), STALE);
     }
-    let page = ShardQuery::MovedKeyValues {
-        account: ACCOUNT,
-        by: FIRST,
-        round: None,
-        after: None,
-    };
+    let page = ShardQuery::MovedKeyValues { account: ACCOUNT, by: FIRST, round: None, after: None };
     assert_eq!(from.ask(&page), ShardAnswer::AccountNotHere);
     copy(&from, &mut to, second, None);
     let record = fence(&mut from, second);
-    assert_eq!(
-        to.moving(second, AccountMoveStep::Complete { record }),
-        DONE
-    );
+    assert_eq!(to.moving(second, AccountMoveStep::Complete { record }), DONE);
 }
 
 #[test]
@@ -376,10 +309,7 @@ fn a_copy_that_differs_is_not_opened() {
     from.flag("2", SystemFlags::SEEN);
     let record = fence(&mut from, FIRST);
     let complete = AccountMoveStep::Complete { record };
-    assert_eq!(
-        to.moving(FIRST, complete.clone()),
-        Ok(AccountMoveReply::Mismatch)
-    );
+    assert_eq!(to.moving(FIRST, complete.clone()), Ok(AccountMoveReply::Mismatch));
     assert_eq!(to.moving(FIRST, AccountMoveStep::Open), STALE);
     copy(&from, &mut to, FIRST, Some(1));
     assert_eq!(to.moving(FIRST, complete), DONE);
@@ -391,21 +321,13 @@ fn bodies_that_are_not_there_are_asked_for() {
     from.append(3);
     until_done(&mut to, FIRST, &AccountMoveStep::Begin);
     assert_eq!(from.moving(FIRST, leave(1, 1)), DONE);
-    let page = ShardQuery::MovedKeyValues {
-        account: ACCOUNT,
-        by: FIRST,
-        round: None,
-        after: None,
-    };
+    let page = ShardQuery::MovedKeyValues { account: ACCOUNT, by: FIRST, round: None, after: None };
     let ShardAnswer::MovedKeyValues { pairs, .. } = from.ask(&page) else {
         panic!("it does not leave");
     };
     let (before, hashes) = (to.pairs(), [0, 1, 2].map(|number| body(number).hash));
     let missing = AccountMoveReply::BodiesMissing(hashes.to_vec());
-    assert_eq!(
-        to.moving(FIRST, AccountMoveStep::Install(pairs)),
-        Ok(missing)
-    );
+    assert_eq!(to.moving(FIRST, AccountMoveStep::Install(pairs)), Ok(missing));
     assert_eq!(to.pairs(), before);
 }
 
@@ -420,10 +342,7 @@ fn notes_of_an_earlier_move_go_little_by_little() {
     }
     let part = from.moving(FIRST, AccountMoveStep::Return);
     assert!(matches!(part, Ok(AccountMoveReply::More { .. })));
-    let second = MoveFencingToken {
-        move_id: 2,
-        takeover: 0,
-    };
+    let second = MoveFencingToken { move_id: 2, takeover: 0 };
     let part = from.moving(second, leave(1, 1));
     assert!(matches!(part, Ok(AccountMoveReply::More { .. })));
     until_done(&mut from, second, &leave(1, 1));
@@ -442,20 +361,14 @@ fn an_account_is_cleared_piece_by_piece() {
     carry_out(&mut from, &mut to, FIRST);
     assert_eq!(seen(&from)[0], ShardAnswer::AccountNotHere);
     // The steps are repeated in parts by another mover. A wrong cursor does no harm.
-    let second = MoveFencingToken {
-        move_id: 2,
-        takeover: 0,
-    };
+    let second = MoveFencingToken { move_id: 2, takeover: 0 };
     until_done(&mut from, second, &AccountMoveStep::Begin);
     assert_eq!(to.moving(second, leave(1, 1)), DONE);
     copy(&to, &mut from, second, None);
     for cursor in [vec![255], vec![0; 300]] {
         let step = AccountMoveStep::Discard;
         let part = from.moving_from(second, step, cursor);
-        assert!(
-            matches!(part, Ok(AccountMoveReply::More { .. })),
-            "{part:?}"
-        );
+        assert!(matches!(part, Ok(AccountMoveReply::More { .. })), "{part:?}");
     }
     until_done(&mut from, second, &AccountMoveStep::Discard);
     assert_eq!(to.uids(INBOX), "1:2000");
@@ -467,12 +380,7 @@ fn a_pair_that_is_longer_than_an_entry_is_uploaded() {
     from.append(2);
     until_done(&mut to, FIRST, &AccountMoveStep::Begin);
     assert_eq!(from.moving(FIRST, leave(1, 1)), DONE);
-    let page = ShardQuery::MovedKeyValues {
-        account: ACCOUNT,
-        by: FIRST,
-        round: None,
-        after: None,
-    };
+    let page = ShardQuery::MovedKeyValues { account: ACCOUNT, by: FIRST, round: None, after: None };
     let ShardAnswer::MovedKeyValues { mut pairs, .. } = from.ask(&page) else {
         panic!("it does not leave");
     };
@@ -487,10 +395,7 @@ fn a_pair_that_is_longer_than_an_entry_is_uploaded() {
     };
     let missing = Err(CommandRefusal::BodyMissing);
     assert_eq!(to.moving(FIRST, step.clone()), missing);
-    let chunk = crate::BodyChunk {
-        codec: crate::BodyChunkCodec::Raw,
-        bytes,
-    };
+    let chunk = crate::BodyChunk { codec: crate::BodyChunkCodec::Raw, bytes };
     to.apply(&ShardCommand::Upload(crate::UploadChunkCommand {
         upload,
         index: 0,
@@ -502,20 +407,12 @@ fn a_pair_that_is_longer_than_an_entry_is_uploaded() {
     assert_eq!(to.moving(FIRST, AccountMoveStep::Complete { record }), DONE);
     // It can be repeated after the upload is gone.
     assert_eq!(to.moving(FIRST, step), DONE);
-    let many = AccountMoveStep::InstallUploaded {
-        upload,
-        digests: vec![[0; 32]; MOVED_CHUNKS_MAX + 1],
-    };
-    let by = MoveFencingToken {
-        move_id: 2,
-        takeover: 0,
-    };
+    let many =
+        AccountMoveStep::InstallUploaded { upload, digests: vec![[0; 32]; MOVED_CHUNKS_MAX + 1] };
+    let by = MoveFencingToken { move_id: 2, takeover: 0 };
     let mut third = World::empty();
     until_done(&mut third, by, &AccountMoveStep::Begin);
-    assert!(matches!(
-        third.moving(by, many),
-        Err(CommandRefusal::Limit(_))
-    ));
+    assert!(matches!(third.moving(by, many), Err(CommandRefusal::Limit(_))));
 }
 
 #[test]
@@ -523,33 +420,18 @@ fn what_is_not_of_the_account_is_refused() {
     let (mut from, mut to) = (World::new(), World::empty());
     from.append(1);
     until_done(&mut to, FIRST, &AccountMoveStep::Begin);
-    for key in [
-        key::shard(),
-        key::account(ACCOUNT),
-        key::body(&body(1).hash),
-    ] {
-        let pair = MovedKeyValue {
-            key,
-            value: Some(vec![1].into()),
-            message: None,
-        };
+    for key in [key::shard(), key::account(ACCOUNT), key::body(&body(1).hash)] {
+        let pair = MovedKeyValue { key, value: Some(vec![1].into()), message: None };
         let refused = to.moving(FIRST, AccountMoveStep::Install(vec![pair]));
         assert!(matches!(refused, Err(CommandRefusal::Limit(_))));
     }
-    assert_eq!(
-        from.moving(FIRST, AccountMoveStep::Begin),
-        STALE,
-        "it is here"
-    );
+    assert_eq!(from.moving(FIRST, AccountMoveStep::Begin), STALE, "it is here");
 }
 
 /// The directory was restored from a replica that lacked the first move.
 #[test]
 fn a_move_finds_what_one_that_was_forgotten_has_left() {
-    let second = MoveFencingToken {
-        move_id: 2,
-        takeover: 0,
-    };
+    let second = MoveFencingToken { move_id: 2, takeover: 0 };
     let fenced = || {
         let (mut from, mut to) = (World::new(), World::empty());
         from.append(3);
@@ -623,10 +505,7 @@ fn uidls_and_the_migration_fence_move_with_the_account() {
     assert_eq!(ask(&to, AdoptionQuery::Maildrop), maildrop);
     let uidls = ShardAnswer::Adoption(AdoptionAnswer::Uidls(uidls));
     assert_eq!(ask(&to, AdoptionQuery::Uidls(INBOX, None)), uidls);
-    assert_eq!(
-        to.change(remove("1")),
-        Err(CommandRefusal::AccountMigrating)
-    );
+    assert_eq!(to.change(remove("1")), Err(CommandRefusal::AccountMigrating));
 }
 
 /// The target still has one of the messages in the legacy encoding.
@@ -634,11 +513,8 @@ fn uidls_and_the_migration_fence_move_with_the_account() {
 fn moved_messages_keep_their_parts_and_leave_none_behind() {
     use mailrook_kv::KvStore;
 
-    let stored_bytes = |world: &World| {
-        crate::attachment_usage(&world.store.snapshot())
-            .unwrap()
-            .stored_bytes
-    };
+    let stored_bytes =
+        |world: &World| crate::attachment_usage(&world.store.snapshot()).unwrap().stored_bytes;
     let read = |world: &World, number: u8| world.ask(&ShardQuery::Bodies(vec![body(number).hash]));
     let expire = |world: &mut World| {
         for _ in 0..3 {
@@ -657,14 +533,7 @@ fn moved_messages_keep_their_parts_and_leave_none_behind() {
     assert_eq!(stored_bytes(&two), 8);
     let split = read(&two, 1);
 
-    carry_out(
-        &mut two,
-        &mut one,
-        MoveFencingToken {
-            move_id: 2,
-            ..FIRST
-        },
-    );
+    carry_out(&mut two, &mut one, MoveFencingToken { move_id: 2, ..FIRST });
     expire(&mut one);
     expire(&mut two);
     assert_eq!((read(&one, 0), read(&one, 1)), (legacy, split));

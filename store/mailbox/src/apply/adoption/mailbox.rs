@@ -24,11 +24,7 @@ pub(super) fn open(
 ) -> HandlerResult<AdoptionReply> {
     match mailbox_names::find(account.view.as_read_view(), account.id, name)? {
         None => {
-            let new = NewMailbox {
-                name: name.clone(),
-                special_use: None,
-                subscribed: false,
-            };
+            let new = NewMailbox { name: name.clone(), special_use: None, subscribed: false };
             create_mailbox::apply(account, &new)?;
         }
         Some(id) => {
@@ -82,10 +78,7 @@ fn adopt_numbers(
     let is_new = mailbox.record.uid_next == 1 && !(is_same && adoption.is_mirror);
     if is_new {
         take_uid_validity(account, mailbox, numbers.uid_validity);
-        adoption = MailboxAdoption {
-            is_mirror: true,
-            ..MailboxAdoption::default()
-        };
+        adoption = MailboxAdoption { is_mirror: true, ..MailboxAdoption::default() };
     } else if !is_same || period.is_some() && !adoption.is_mirror {
         // A migration would take this mailbox's own messages for the source's.
         return Ok(false);

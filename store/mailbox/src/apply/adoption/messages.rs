@@ -76,10 +76,7 @@ fn add_batch(
     }
     let dropped_keywords = plan.write(account, &mut mailbox)?;
     mailbox.commit(account);
-    Ok(AdoptionReply::Added(AdoptedMessages {
-        outcomes,
-        dropped_keywords,
-    }))
+    Ok(AdoptionReply::Added(AdoptedMessages { outcomes, dropped_keywords }))
 }
 
 /// UIDs that one command assigns to its messages, decided before anything is written.
@@ -306,10 +303,7 @@ pub(super) fn set_uidls(
     for of in uidls.iter().filter(|of| existing.contains(of.uid)) {
         let key = key::uidl(account.id, id, of.uid.get());
         let stored = account.get(&key)?;
-        let record = UidlRecord {
-            order: of.order,
-            uidl: of.uidl.clone(),
-        };
+        let record = UidlRecord { order: of.order, uidl: of.uidl.clone() };
         let record = record.encode();
         if stored.as_ref() != Some(&record) {
             account.record.adoption.uidls_modseq = account.modseq();

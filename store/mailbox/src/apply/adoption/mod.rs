@@ -55,11 +55,7 @@ pub(crate) fn apply(
             };
             claim(account, fence).map(done)
         }
-        AdoptionChange::OpenMailbox {
-            name,
-            special_use,
-            numbers,
-        } => {
+        AdoptionChange::OpenMailbox { name, special_use, numbers } => {
             mailbox::open(account, name, *special_use, *numbers).map(AccountOperationReply::Adopted)
         }
         AdoptionChange::FinishMailbox(id) => mailbox::finish(account, *id).map(done),
@@ -76,12 +72,10 @@ pub(crate) fn apply(
             let mailbox = MailboxRef::Id(*id);
             set_access::apply(account, &mailbox, *grantee, RightsUpdate::Replace, *rights)
         }
-        AdoptionChange::AddMessages {
-            messages: batch,
-            uid_validity,
-            uids,
-        } => messages::add(account, batch, *uid_validity, uids, token.is_some())
-            .map(AccountOperationReply::Adopted),
+        AdoptionChange::AddMessages { messages: batch, uid_validity, uids } => {
+            messages::add(account, batch, *uid_validity, uids, token.is_some())
+                .map(AccountOperationReply::Adopted)
+        }
         AdoptionChange::SetFlags(id, flags) => {
             messages::set_flags(account, *id, flags).map(AccountOperationReply::Adopted)
         }
@@ -95,10 +89,7 @@ pub(crate) fn apply(
 fn claim(account: &mut AccountEdit<'_>, fence: MigrationFence) -> HandlerResult<()> {
     let adoption = &mut account.record.adoption;
     let rank = |fence: MigrationFence| (fence.token, !fence.is_exclusive);
-    if adoption
-        .fence
-        .is_some_and(|stored| rank(stored) > rank(fence))
-    {
+    if adoption.fence.is_some_and(|stored| rank(stored) > rank(fence)) {
         return Err(CommandRefusal::StaleMigration.into());
     }
     let was_exclusive = adoption.is_exclusive();

@@ -76,10 +76,7 @@ fn add_with_flags(
     flags: &Flags,
 ) -> AdoptedMessages {
     let new = |(_, number): &(UidChoice, u8)| NewMessage {
-        body: crate::NewMessageBody {
-            crlf_growth: 0,
-            ..body(*number)
-        },
+        body: crate::NewMessageBody { crlf_growth: 0, ..body(*number) },
         prefix: Vec::new(),
         internal_date: Timestamp(5),
         flags: flags.clone(),
@@ -106,12 +103,7 @@ fn add(world: &mut World, to: (Option<u64>, MailboxId), messages: &[(UidChoice, 
         AdoptionOutcome::Present(uid) => format!("={uid}"),
         AdoptionOutcome::UidUnavailable => "!".to_owned(),
     };
-    added
-        .outcomes
-        .iter()
-        .map(text)
-        .collect::<Vec<_>>()
-        .join(" ")
+    added.outcomes.iter().map(text).collect::<Vec<_>>().join(" ")
 }
 
 fn keep(number: u8) -> (UidChoice, u8) {
@@ -119,10 +111,7 @@ fn keep(number: u8) -> (UidChoice, u8) {
 }
 
 fn prefer(number: u8) -> (UidChoice, u8) {
-    (
-        UidChoice::Prefer(uid(number.into()), origin(number)),
-        number,
-    )
+    (UidChoice::Prefer(uid(number.into()), origin(number)), number)
 }
 
 fn ask(world: &World, query: AdoptionQuery) -> AdoptionAnswer {
@@ -144,21 +133,13 @@ fn deliver(world: &mut World, key: u8) -> DeliveryOutcome {
 #[test]
 fn a_migration_keeps_uids_in_any_order_and_ignores_the_quota() {
     let mut world = migrating();
-    let quota = AccountAdminOperation::SetQuota(QuotaLimit {
-        storage_bytes: None,
-        messages: Some(1),
-    });
+    let quota =
+        AccountAdminOperation::SetQuota(QuotaLimit { storage_bytes: None, messages: Some(1) });
     world.change(AccountOperation::Account(quota)).unwrap();
     assert_eq!(open(&mut world, WORKER, THE_INBOX, (77, 20)), (INBOX, true));
     let to = (WORKER, INBOX);
-    assert_eq!(
-        add(&mut world, to, &[keep(9), keep(3), keep(9)]),
-        "+9 +3 =9"
-    );
-    assert_eq!(
-        add(&mut world, to, &[keep(3), keep(5), keep(30)]),
-        "=3 +5 +30"
-    );
+    assert_eq!(add(&mut world, to, &[keep(9), keep(3), keep(9)]), "+9 +3 =9");
+    assert_eq!(add(&mut world, to, &[keep(3), keep(5), keep(30)]), "=3 +5 +30");
     let other_message = (UidChoice::Keep(uid(5)), 6);
     let largest = (UidChoice::Keep(Uid::MAX), 7);
     assert_eq!(add(&mut world, to, &[other_message, largest]), "! !");
@@ -187,25 +168,13 @@ fn a_client_of_the_old_server_learns_all_flags_and_gaps() {
 #[test]
 fn the_fence_keeps_other_writers_and_deposed_workers_out() {
     let mut world = World::new();
-    assert!(matches!(
-        deliver(&mut world, 1),
-        DeliveryOutcome::Delivered(_)
-    ));
+    assert!(matches!(deliver(&mut world, 1), DeliveryOutcome::Delivered(_)));
     claim(&mut world, 1, true).unwrap();
     let migrating = CommandRefusal::AccountMigrating;
-    assert!(matches!(
-        deliver(&mut world, 1),
-        DeliveryOutcome::Duplicate(_)
-    ));
-    assert_eq!(
-        deliver(&mut world, 2),
-        DeliveryOutcome::Refused(migrating.clone())
-    );
+    assert!(matches!(deliver(&mut world, 1), DeliveryOutcome::Duplicate(_)));
+    assert_eq!(deliver(&mut world, 2), DeliveryOutcome::Refused(migrating.clone()));
     assert_eq!(world.create("x"), Err(migrating.clone()));
-    assert_eq!(
-        world.change(append(MailboxRef::Id(INBOX), 1)),
-        Err(migrating.clone())
-    );
+    assert_eq!(world.change(append(MailboxRef::Id(INBOX), 1)), Err(migrating.clone()));
     let expunge = || AdoptionChange::Expunge(INBOX, set("1"));
     assert_eq!(adopt(&mut world, IMPORT, expunge()), Err(migrating));
 
@@ -218,10 +187,7 @@ fn the_fence_keeps_other_writers_and_deposed_workers_out() {
     assert_eq!(claim(&mut world, 2, true), stale, "a delayed claim");
     let reset = AdoptionChange::ResetMailbox(name("INBOX"), INBOX);
     assert_eq!(adopt(&mut world, Some(2), reset), stale);
-    assert!(matches!(
-        deliver(&mut world, 2),
-        DeliveryOutcome::Delivered(_)
-    ));
+    assert!(matches!(deliver(&mut world, 2), DeliveryOutcome::Delivered(_)));
     assert_eq!(world.uids(INBOX), "1:2");
 }
 
@@ -249,10 +215,7 @@ fn shares_take_effect_at_the_cutover() {
         )
     };
     assert_eq!(visible(&world), (false, false));
-    assert_ne!(
-        ask(&world, AdoptionQuery::Acl(INBOX)),
-        AdoptionAnswer::Acl(Vec::new())
-    );
+    assert_ne!(ask(&world, AdoptionQuery::Acl(INBOX)), AdoptionAnswer::Acl(Vec::new()));
     claim(&mut world, 1, false).unwrap();
     assert_eq!(visible(&world), (true, true));
 }
@@ -279,10 +242,7 @@ fn a_delivery_during_an_import_takes_no_uid_of_the_source() {
 fn identical_messages_arrive_once_each_and_only_an_import_brings_them_back() {
     let mut world = World::new();
     world.append(1);
-    assert_eq!(
-        open(&mut world, IMPORT, THE_INBOX, (77, 50)),
-        (INBOX, false)
-    );
+    assert_eq!(open(&mut world, IMPORT, THE_INBOX, (77, 50)), (INBOX, false));
     claim(&mut world, 1, false).unwrap();
     let twins = [1, 2].map(|number| (UidChoice::New(origin(number)), 5));
     assert_eq!(add(&mut world, (IMPORT, INBOX), &twins), "+2 +3");
@@ -291,10 +251,7 @@ fn identical_messages_arrive_once_each_and_only_an_import_brings_them_back() {
     assert_eq!(add(&mut world, (WORKER, INBOX), &twins), "=2 =3");
     assert_eq!(add(&mut world, (IMPORT, INBOX), &twins), "+4 =3");
     let query = AdoptionQuery::Origins(INBOX, vec![origin(1), origin(3)]);
-    assert_eq!(
-        ask(&world, query),
-        AdoptionAnswer::Origins(vec![Some(uid(4)), None])
-    );
+    assert_eq!(ask(&world, query), AdoptionAnswer::Origins(vec![Some(uid(4)), None]));
 }
 
 #[test]
@@ -310,10 +267,7 @@ fn only_this_migrations_copies_are_dropped_for_a_new_uidvalidity() {
     // A later migration may come from another server.
     claim(&mut world, 2, false).unwrap();
     claim(&mut world, 3, true).unwrap();
-    assert_eq!(
-        open(&mut world, Some(3), THE_INBOX, (79, 3)),
-        (inbox, false)
-    );
+    assert_eq!(open(&mut world, Some(3), THE_INBOX, (79, 3)), (inbox, false));
     assert_eq!(open(&mut world, Some(3), THE_INBOX, (78, 3)), (inbox, true));
 
     // Mail that arrived here exists nowhere else.
@@ -321,10 +275,7 @@ fn only_this_migrations_copies_are_dropped_for_a_new_uidvalidity() {
     deliver(&mut world, 1);
     claim(&mut world, 4, true).unwrap();
     for uid_validity in [78, 79] {
-        assert_eq!(
-            open(&mut world, Some(4), THE_INBOX, (uid_validity, 9)),
-            (inbox, false)
-        );
+        assert_eq!(open(&mut world, Some(4), THE_INBOX, (uid_validity, 9)), (inbox, false));
     }
     assert_eq!(world.uids(inbox), "2:3");
 }
@@ -342,38 +293,19 @@ fn own_uidvalidity_values_follow_adopted_ones_without_running_out() {
 fn a_special_use_replaces_only_an_unused_default_mailbox() {
     let mut world = World::new();
     for (text, special_use) in [("Sent", SpecialUse::Sent), ("Trash", SpecialUse::Trash)] {
-        let new = NewMailbox {
-            name: name(text),
-            special_use: Some(special_use),
-            subscribed: true,
-        };
+        let new = NewMailbox { name: name(text), special_use: Some(special_use), subscribed: true };
         world.change(AccountOperation::CreateMailbox(new)).unwrap();
     }
-    world
-        .change(append(MailboxRef::Name(name("Trash")), 1))
-        .unwrap();
-    open(
-        &mut world,
-        IMPORT,
-        ("Gesendet", Some(SpecialUse::Sent)),
-        (7, 1),
-    );
-    open(
-        &mut world,
-        IMPORT,
-        ("Papierkorb", Some(SpecialUse::Trash)),
-        (7, 1),
-    );
+    world.change(append(MailboxRef::Name(name("Trash")), 1)).unwrap();
+    open(&mut world, IMPORT, ("Gesendet", Some(SpecialUse::Sent)), (7, 1));
+    open(&mut world, IMPORT, ("Papierkorb", Some(SpecialUse::Trash)), (7, 1));
     let ShardAnswer::Mailboxes(list) = world.ask(&ShardQuery::Mailboxes { account: ACCOUNT })
     else {
         panic!("not a list");
     };
     assert_eq!(world.names(), ["Gesendet", "INBOX", "Papierkorb", "Trash"]);
     let uses: Vec<_> = list.mailboxes.iter().map(|of| of.special_use).collect();
-    assert_eq!(
-        uses,
-        [Some(SpecialUse::Sent), None, None, Some(SpecialUse::Trash)]
-    );
+    assert_eq!(uses, [Some(SpecialUse::Sent), None, None, Some(SpecialUse::Trash)]);
     assert_eq!(list.subscriptions, [name("Trash")]);
 }
 
@@ -381,22 +313,14 @@ fn a_special_use_replaces_only_an_unused_default_mailbox() {
 fn surplus_keywords_are_named_and_stop_no_message() {
     let mut world = migrating();
     let keyword = |number: usize| Keyword::parse(&format!("k{number}")).unwrap();
-    let flags = |keywords: Vec<Keyword>| Flags {
-        system: SystemFlags::SEEN,
-        keywords,
-    };
+    let flags = |keywords: Vec<Keyword>| Flags { system: SystemFlags::SEEN, keywords };
     let many = flags((0..=KEYWORDS_MAX).map(keyword).collect());
     let added = add_with_flags(&mut world, (WORKER, INBOX), &[keep(1), keep(2)], &many);
     assert_eq!(added.dropped_keywords, [keyword(KEYWORDS_MAX)]);
-    let sets = vec![
-        (set("1"), Flags::default()),
-        (set("2"), flags(vec![keyword(0), keyword(999)])),
-    ];
+    let sets =
+        vec![(set("1"), Flags::default()), (set("2"), flags(vec![keyword(0), keyword(999)]))];
     let dropped = AccountOperationReply::Adopted(AdoptionReply::FlagsSet(vec![keyword(999)]));
-    assert_eq!(
-        adopt(&mut world, WORKER, AdoptionChange::SetFlags(INBOX, sets)),
-        Ok(dropped)
-    );
+    assert_eq!(adopt(&mut world, WORKER, AdoptionChange::SetFlags(INBOX, sets)), Ok(dropped));
     let stored: Vec<_> = world.index(INBOX).into_iter().map(|of| of.flags).collect();
     assert_eq!(stored, [Flags::default(), flags(vec![keyword(0)])]);
 }
@@ -409,11 +333,7 @@ fn uidls_and_origins_go_with_their_messages_and_mailboxes() {
         order: 9 - number,
         uidl: Uidl::parse(format!("old.{number}").as_bytes()).unwrap(),
     };
-    add(
-        &mut world,
-        (WORKER, INBOX),
-        &[keep(1), keep(2), (UidChoice::New(origin(1)), 3)],
-    );
+    add(&mut world, (WORKER, INBOX), &[keep(1), keep(2), (UidChoice::New(origin(1)), 3)]);
     let uidls = AdoptionChange::SetUidls(INBOX, [1, 2, 3, 4].map(uidl).into());
     adopt(&mut world, WORKER, uidls).unwrap();
     adopt(&mut world, WORKER, AdoptionChange::Expunge(INBOX, set("2"))).unwrap();
@@ -421,18 +341,10 @@ fn uidls_and_origins_go_with_their_messages_and_mailboxes() {
     assert_eq!(after(0), AdoptionAnswer::Uidls(vec![uidl(1), uidl(3)]));
     assert_eq!(after(1), AdoptionAnswer::Uidls(vec![uidl(3)]));
     // The check of the invariants finds any record that the purge leaves behind.
-    adopt(
-        &mut world,
-        WORKER,
-        AdoptionChange::ResetMailbox(name("INBOX"), INBOX),
-    )
-    .unwrap();
+    adopt(&mut world, WORKER, AdoptionChange::ResetMailbox(name("INBOX"), INBOX)).unwrap();
     world.apply(&ShardCommand::Tick);
     assert_eq!(world.names(), ["INBOX"]);
-    assert_eq!(
-        [&b""[..], b"a b", &[b'x'; 256]].map(Uidl::parse),
-        [None, None, None]
-    );
+    assert_eq!([&b""[..], b"a b", &[b'x'; 256]].map(Uidl::parse), [None, None, None]);
 }
 
 #[test]
@@ -441,18 +353,9 @@ fn stored_samples_stay_readable() {
     let digest = [0; 4];
     let account = [&[4][..], &counters, &digest, &[0, 0, 0, 1, 7, 1, 2, 9]].concat();
     let record = AccountRecord::decode(&account).unwrap();
-    let fence = MigrationFence {
-        token: 7,
-        is_exclusive: true,
-    };
-    assert_eq!(
-        (record.adoption.fence, record.adoption.period()),
-        (Some(fence), Some(2))
-    );
-    assert_eq!(
-        (record.adoption.uidls_modseq, record.encode()),
-        (ModSeq(9), account)
-    );
+    let fence = MigrationFence { token: 7, is_exclusive: true };
+    assert_eq!((record.adoption.fence, record.adoption.period()), (Some(fence), Some(2)));
+    assert_eq!((record.adoption.uidls_modseq, record.encode()), (ModSeq(9), account));
 
     let mailbox = [2, 77, 4, 9, 9, 0, 1, 1, 0, 100, 0, 0, 0, 50, 1, 1, 2];
     let record = MailboxRecord::decode(&mailbox).unwrap();
@@ -471,11 +374,7 @@ fn logged_adoption_operations_keep_their_encoding() {
     let open = OpenMailbox {
         name: name("A"),
         special_use: None,
-        numbers: Some(ForeignNumbers {
-            uid_validity,
-            uid_next: uid(6),
-            highest_modseq: ModSeq(7),
-        }),
+        numbers: Some(ForeignNumbers { uid_validity, uid_next: uid(6), highest_modseq: ModSeq(7) }),
     };
     let from = MessageOrigin([8; 16]);
     let add = AddMessages {
@@ -484,24 +383,10 @@ fn logged_adoption_operations_keep_their_encoding() {
             messages: Vec::new(),
         }),
         uid_validity,
-        uids: vec![
-            UidChoice::Keep(uid(3)),
-            UidChoice::Prefer(uid(4), from),
-            UidChoice::New(from),
-        ],
+        uids: vec![UidChoice::Keep(uid(3)), UidChoice::Prefer(uid(4), from), UidChoice::New(from)],
     };
-    let added = [
-        &[8, 0, 0, 9, 0, 5, 3, 0, 3, 1, 4][..],
-        &from.0,
-        &[2],
-        &from.0,
-    ]
-    .concat();
-    let uidl = StoredUidl {
-        uid: uid(3),
-        order: 4,
-        uidl: Uidl::parse(b"A").unwrap(),
-    };
+    let added = [&[8, 0, 0, 9, 0, 5, 3, 0, 3, 1, 4][..], &from.0, &[2], &from.0].concat();
+    let uidl = StoredUidl { uid: uid(3), order: 4, uidl: Uidl::parse(b"A").unwrap() };
     for (change, bytes) in [
         (Claim { is_exclusive: true }, vec![0, 1]),
         (open, vec![1, 1, 65, 0, 1, 5, 6, 7]),
@@ -510,10 +395,7 @@ fn logged_adoption_operations_keep_their_encoding() {
         (DeleteMailbox(name("A"), id), vec![4, 1, 65, 9]),
         (RenameMailbox(name("A"), name("B")), vec![5, 1, 65, 1, 66]),
         (Subscribe(name("A"), true), vec![6, 1, 65, 1]),
-        (
-            SetAcl(id, AclGrantee::Anyone, Rights::READ),
-            vec![7, 9, 1, 2],
-        ),
+        (SetAcl(id, AclGrantee::Anyone, Rights::READ), vec![7, 9, 1, 2]),
         (add, added),
         (SetFlags(id, Vec::new()), vec![9, 9, 0]),
         (Expunge(id, set("2")), vec![10, 9, 1, 2, 2]),
@@ -521,9 +403,6 @@ fn logged_adoption_operations_keep_their_encoding() {
     ] {
         let token = Some(7);
         let operation = AccountOperation::Adopt(AdoptionOperation { token, change });
-        assert_eq!(
-            mailrook_kv::encode(&operation),
-            [vec![25, 1, 7], bytes].concat()
-        );
+        assert_eq!(mailrook_kv::encode(&operation), [vec![25, 1, 7], bytes].concat());
     }
 }

@@ -7,10 +7,7 @@ use crate::{
 };
 
 fn operation(if_in_state: Option<ContactsState>, writes: Vec<CardWrite>) -> AccountOperation {
-    AccountOperation::Contacts(ContactsOperation {
-        if_in_state,
-        writes,
-    })
+    AccountOperation::Contacts(ContactsOperation { if_in_state, writes })
 }
 
 fn write(world: &mut World, writes: Vec<CardWrite>) -> Vec<CardOutcome> {
@@ -21,19 +18,11 @@ fn write(world: &mut World, writes: Vec<CardWrite>) -> Vec<CardOutcome> {
 }
 
 fn create(key: u64, content: &str) -> CardWrite {
-    CardWrite::Create {
-        key,
-        token: None,
-        content: content.to_owned(),
-    }
+    CardWrite::Create { key, token: None, content: content.to_owned() }
 }
 
 fn update(id: CardId, version: u64, content: &str) -> CardWrite {
-    CardWrite::Update(StoredCard {
-        id,
-        version,
-        content: content.to_owned(),
-    })
+    CardWrite::Update(StoredCard { id, version, content: content.to_owned() })
 }
 
 fn id(key: u64, created: u64) -> CardId {
@@ -49,11 +38,7 @@ fn ask(world: &World, query: ContactsQuery) -> ContactsPage {
 }
 
 fn changes(world: &World, since: u64, limit: u32) -> ContactsPage {
-    let query = ContactsQuery::Changes {
-        since,
-        limit,
-        with_content: true,
-    };
+    let query = ContactsQuery::Changes { since, limit, with_content: true };
     ask(world, query)
 }
 

@@ -32,18 +32,13 @@ const CLAIMED_BYTES_MAX: usize = 512 << 10;
 /// Marks claims whose lease has expired, and releases those that were marked long enough ago.
 pub(super) fn release_expired_claims(queue: &mut QueueEdit<'_>) -> HandlerResult<()> {
     let end = key::up_to_time(key::CLAIM_EXPIRY, queue.now);
-    let expired = first_keys(
-        queue.view.as_read_view(),
-        &[key::CLAIM_EXPIRY],
-        &end,
-        EXPIRED_CLAIMS_MAX,
-    )?;
+    let expired =
+        first_keys(queue.view.as_read_view(), &[key::CLAIM_EXPIRY], &end, EXPIRED_CLAIMS_MAX)?;
     let mut freed = 0;
     for key in expired {
         let id = JobClaimId(key::parse_id(&key)?);
-        let record = queue
-            .claim(id)?
-            .ok_or(Damage("an entry of the claim expiry index has no claim"))?;
+        let record =
+            queue.claim(id)?.ok_or(Damage("an entry of the claim expiry index has no claim"))?;
         match record.expiry_found_ms {
             Some(at) if queue.now >= at.saturating_add(millis(CLAIM_TAKEOVER_DELAY)) => {
                 if freed < RELEASED_CLAIMS_MAX {
@@ -54,13 +49,7 @@ pub(super) fn release_expired_claims(queue: &mut QueueEdit<'_>) -> HandlerResult
             Some(_) => {}
             None => {
                 let notice_ms = Some(queue.now);
-                queue.change_claim(
-                    id,
-                    JobClaimRecord {
-                        expiry_found_ms: notice_ms,
-                        ..record
-                    },
-                );
+                queue.change_claim(id, JobClaimRecord { expiry_found_ms: notice_ms, ..record });
             }
         }
     }
@@ -73,12 +62,8 @@ pub(super) fn claim_due_jobs(
     request: &JobClaimRequest,
 ) -> HandlerResult<ClaimedJobBatch> {
     let end = key::up_to_time(key::READY, queue.now);
-    let ready = first_keys(
-        queue.view.as_read_view(),
-        &[key::READY],
-        &end,
-        DESTINATIONS_PER_CLAIM_MAX,
-    )?;
+    let ready =
+        first_keys(queue.view.as_read_view(), &[key::READY], &end, DESTINATIONS_PER_CLAIM_MAX)?;
     let mut destinations = Vec::with_capacity(ready.len());
     for key in ready {
         destinations.push(key::parse_ready(&key)?.1);
@@ -105,9 +90,7 @@ pub(super) fn claim_new_jobs(
         let record = queue.job(*id)?.ok_or(Damage("a new job is missing"))?;
         let now = queue.now;
         let destination = *queue.destination(&record.destination)?;
-        let is_in_backoff = destination
-            .backoff_until_ms
-            .is_some_and(|until| until > now);
+        let is_in_backoff = destination.backoff_until_ms.is_some_and(|until| until > now);
         if record.due_ms <= now
             && !record.held
             && !is_in_backoff
@@ -134,11 +117,7 @@ pub(super) fn renew(
                 let notice_ms = None;
                 queue.change_claim(
                     *id,
-                    JobClaimRecord {
-                        expires_ms,
-                        expiry_found_ms: notice_ms,
-                        ..record
-                    },
+                    JobClaimRecord { expires_ms, expiry_found_ms: notice_ms, ..record },
                 );
             }
             _ => lost.push(*id),
@@ -196,13 +175,9 @@ impl<'w> ClaimBuilder<'w> {
         destination: &Domain,
         most: usize,
     ) -> HandlerResult<()> {
-        let most = most
-            .min(self.jobs_left)
-            .min(self.free_slots(queue, destination)?);
-        let (start, end) = (
-            key::waiting_for(destination),
-            key::waiting_after(destination, queue.now),
-        );
+        let most = most.min(self.jobs_left).min(self.free_slots(queue, destination)?);
+        let (start, end) =
+            (key::waiting_for(destination), key::waiting_after(destination, queue.now));
         for key in first_keys(queue.view.as_read_view(), &start, &end, most)? {
             if self.bytes_left == 0 {
                 break;
@@ -225,16 +200,11 @@ impl<'w> ClaimBuilder<'w> {
             .ok_or(Damage("a job's message is missing"))?;
         message.envelope.expires = old.expires(&message.envelope);
         let claim = *self.claim.get_or_insert_with(|| queue.next_claim());
-        let new = DeliveryJobRecord {
-            claim: Some(claim),
-            ..old.clone()
-        };
+        let new = DeliveryJobRecord { claim: Some(claim), ..old.clone() };
         queue.change_job(id, &old, &new)?;
         let places = (0..).zip(new.recipients);
         let left = places.filter(|(_, (_, is_done))| !is_done);
-        let recipients: Vec<_> = left
-            .map(|(place, (recipient, _))| (place, recipient))
-            .collect();
+        let recipients: Vec<_> = left.map(|(place, (recipient, _))| (place, recipient)).collect();
         let told = message.envelope.prefix.len() + 512 + 256 * recipients.len();
         self.bytes_left = self.bytes_left.saturating_sub(told);
         self.jobs_left = self.jobs_left.saturating_sub(1);
@@ -265,10 +235,6 @@ impl<'w> ClaimBuilder<'w> {
         }
         let mut jobs = self.jobs;
         jobs.sort_by(|a, b| (&a.destination, a.id).cmp(&(&b.destination, b.id)));
-        ClaimedJobBatch {
-            claim: self.claim,
-            jobs,
-            next: None,
-        }
+        ClaimedJobBatch { claim: self.claim, jobs, next: None }
     }
 }

@@ -15,10 +15,7 @@ pub(super) fn apply(
 ) -> HandlerResult<QueueReply> {
     let mut elsewhere = Vec::new();
     for confirmation in confirmations {
-        let EnqueueAckConfirmation {
-            key,
-            transmission_id,
-        } = confirmation;
+        let EnqueueAckConfirmation { key, transmission_id } = confirmation;
         if !table_slots::is_here(
             tx.view.as_read_view(),
             slot_of_table_key(TRANSMISSIONS_TABLE, &key.0),
@@ -30,9 +27,7 @@ pub(super) fn apply(
         let mut transmissions = before.clone();
         // Transmissions with a start time are kept for a while, because earlier attempts may still
         // arrive.
-        transmissions
-            .0
-            .retain(|one| one.id != *transmission_id || one.accepted.is_some());
+        transmissions.0.retain(|one| one.id != *transmission_id || one.accepted.is_some());
         for one in &mut transmissions.0 {
             if let Some(accepted) = one.accepted.as_mut().filter(|_| one.id == *transmission_id) {
                 accepted.is_confirmed = true;

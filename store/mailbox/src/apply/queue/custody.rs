@@ -131,10 +131,7 @@ fn failed_part(
 fn copy_message(queue: &mut QueueEdit<'_>, id: QueuedMessageId) -> Result<OriginalRecord, KvError> {
     let message = queue.message(id)?;
     body::share_reference(queue.view, &message.hash)?;
-    Ok(OriginalRecord {
-        message,
-        jobs: Vec::new(),
-    })
+    Ok(OriginalRecord { message, jobs: Vec::new() })
 }
 
 /// Queues the original of a failed bounce, on hold. The new message takes over the body reference.

@@ -39,20 +39,11 @@ fn refused(places: &[u32]) -> Vec<(u32, String)> {
 }
 
 fn failure(claim: JobClaimId, job: &ClaimedDeliveryJob, places: &[u32]) -> DeliveryJobReport {
-    DeliveryJobReport {
-        failed: places.to_vec(),
-        deferred: Vec::new(),
-        ..deferral(claim, job, 0)
-    }
+    DeliveryJobReport { failed: places.to_vec(), deferred: Vec::new(), ..deferral(claim, job, 0) }
 }
 
 fn hold_of(reason: HoldReason, owner: HoldOwner) -> JobHold {
-    JobHold {
-        reason,
-        owner,
-        detail: "detail".to_owned(),
-        since: Timestamp(1),
-    }
+    JobHold { reason, owner, detail: "detail".to_owned(), since: Timestamp(1) }
 }
 
 fn hold(world: &mut World, job: DeliveryJobId, hold: JobHold) {
@@ -69,10 +60,7 @@ fn change(world: &mut World, job: DeliveryJobId, change: DeliveryJobAction) {
 fn add_undeliverable(world: &mut World, number: u8) -> DeliveryJobId {
     world.enqueue(number, &["a@one.test"]);
     let (claim, job) = world.claim_one(A);
-    world.report(DeliveryJobReport {
-        undeliverable: refused(&[0]),
-        ..failure(claim, &job, &[0])
-    });
+    world.report(DeliveryJobReport { undeliverable: refused(&[0]), ..failure(claim, &job, &[0]) });
     job.id
 }
 
@@ -167,10 +155,7 @@ fn returned_recipients_without_a_dsn_are_held() {
     let mut world = World::empty();
     world.enqueue(1, &["a@one.test"]);
     let (claim, job) = world.claim_one(A);
-    world.report(DeliveryJobReport {
-        returned: refused(&[0]),
-        ..failure(claim, &job, &[0])
-    });
+    world.report(DeliveryJobReport { returned: refused(&[0]), ..failure(claim, &job, &[0]) });
     assert_eq!(undeliverable(&world), ["a@one.test"]);
 }
 
@@ -250,10 +235,7 @@ fn hold_placed_during_the_attempt_does_not_become_undeliverable() {
     let (claim, job) = world.claim_one(A);
     let placed = hold_of(HoldReason::Administrator, HoldOwner::Site);
     hold(&mut world, job.id, placed.clone());
-    world.report(DeliveryJobReport {
-        undeliverable: refused(&[0]),
-        ..failure(claim, &job, &[0])
-    });
+    world.report(DeliveryJobReport { undeliverable: refused(&[0]), ..failure(claim, &job, &[0]) });
     assert_eq!(info(&world, job.id).hold, Some(placed));
 }
 
@@ -268,10 +250,8 @@ fn expiry_deletes_only_jobs_that_are_still_undeliverable_and_old() {
 
     let kept = hold_of(HoldReason::Administrator, HoldOwner::Site);
     hold(&mut world, jobs[1], kept);
-    let reply = world.queue(QueueCommand::Expire {
-        jobs: jobs.clone(),
-        held_before: last.jobs[0].since,
-    });
+    let reply =
+        world.queue(QueueCommand::Expire { jobs: jobs.clone(), held_before: last.jobs[0].since });
     assert_eq!(reply, Ok(QueueReply::Expired(vec![jobs[0]])));
     assert_eq!(listed(&world), jobs[1..]);
 }

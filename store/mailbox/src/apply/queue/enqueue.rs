@@ -41,23 +41,16 @@ pub(super) fn apply(
     let outcome = split_refusal(enqueue(tx, command, begun))?;
     // The proposer sends what is missing and retries the same operation, so these refusals are not
     // cached.
-    if !matches!(
-        outcome,
-        Err(CommandRefusal::BodyMissing | CommandRefusal::TransmissionTimeNeeded)
-    ) {
+    if !matches!(outcome, Err(CommandRefusal::BodyMissing | CommandRefusal::TransmissionTimeNeeded))
+    {
         // Jobs are handed out once. If the reply is lost, they are released when the lease expires.
-        let kept = outcome.clone().map(|enqueued| {
-            QueueReply::Enqueued(EnqueueResult {
-                claimed: None,
-                ..enqueued
-            })
-        });
+        let kept = outcome
+            .clone()
+            .map(|enqueued| QueueReply::Enqueued(EnqueueResult { claimed: None, ..enqueued }));
         let reply = ShardReply::Queue(kept).encode();
         cache.store_table_reply(tx, &command.op, CachedReply::Reply(reply));
     }
-    outcome
-        .map(QueueReply::Enqueued)
-        .map_err(HandlerError::Refused)
+    outcome.map(QueueReply::Enqueued).map_err(HandlerError::Refused)
 }
 
 /// Decodes the cached reply from an operation's first execution.
@@ -102,11 +95,7 @@ fn enqueue(
         if transmissions != before {
             write_transmissions(tx, key, &transmissions)?;
         }
-        return Ok(EnqueueResult {
-            message: None,
-            transmission_ids,
-            claimed: None,
-        });
+        return Ok(EnqueueResult { message: None, transmission_ids, claimed: None });
     }
     transmissions.push(Transmission {
         id: command.transmission_id,
@@ -182,17 +171,10 @@ fn recipients_without_message(
             }
         }
         if !recipients.is_empty() {
-            left.push(NewDeliveryJob {
-                recipients,
-                ..job.clone()
-            });
+            left.push(NewDeliveryJob { recipients, ..job.clone() });
         }
     }
-    Ok((
-        left,
-        transmission_ids.into_iter().collect(),
-        digests.into_iter().collect(),
-    ))
+    Ok((left, transmission_ids.into_iter().collect(), digests.into_iter().collect()))
 }
 
 /// Writes the queued message with these delivery jobs, and claims the jobs if the command requests
@@ -262,24 +244,15 @@ pub(crate) fn require_bounds(message: &NewQueuedMessage) -> HandlerResult<()> {
 pub(super) fn require_job_bounds(jobs: &[NewDeliveryJob]) -> HandlerResult<()> {
     let refused = |text: String| Err(CommandRefusal::Limit(text).into());
     if jobs.is_empty() || jobs.len() > JOBS_PER_MESSAGE_MAX {
-        return refused(format!(
-            "1 to {JOBS_PER_MESSAGE_MAX} destinations of a queued message"
-        ));
+        return refused(format!("1 to {JOBS_PER_MESSAGE_MAX} destinations of a queued message"));
     }
     for job in jobs {
         if !(1..=RECIPIENTS_PER_JOB_MAX).contains(&job.recipients.len()) {
-            return refused(format!(
-                "1 to {RECIPIENTS_PER_JOB_MAX} recipients at a destination"
-            ));
+            return refused(format!("1 to {RECIPIENTS_PER_JOB_MAX} recipients at a destination"));
         }
-        let texts = job
-            .recipients
-            .iter()
-            .filter_map(|one| one.last_diagnostic.as_ref());
+        let texts = job.recipients.iter().filter_map(|one| one.last_diagnostic.as_ref());
         if texts.map(String::len).any(|len| len > LAST_TEXT_MAX) {
-            return refused(format!(
-                "{LAST_TEXT_MAX} bytes of what a recipient was told"
-            ));
+            return refused(format!("{LAST_TEXT_MAX} bytes of what a recipient was told"));
         }
     }
     Ok(())

@@ -23,11 +23,7 @@ pub(super) fn apply(
         if old.held && !old.hold.as_ref().is_some_and(|old| hold.replaces(old)) {
             continue;
         }
-        let new = DeliveryJobRecord {
-            held: true,
-            hold: Some(hold.clone()),
-            ..old.clone()
-        };
+        let new = DeliveryJobRecord { held: true, hold: Some(hold.clone()), ..old.clone() };
         queue.change_job(*id, &old, &new)?;
         changed += 1;
     }

@@ -70,10 +70,7 @@ fn edit_job(
         if let Some(original) = queue.take_original(id.message)? {
             queue.keep_original(copy, &original)?;
         }
-        moved_to = DeliveryJobId {
-            message: copy,
-            number: 0,
-        };
+        moved_to = DeliveryJobId { message: copy, number: 0 };
         for (number, mut job) in (0..).zip(new_jobs) {
             job.recipients.retain(|(_, is_done)| !is_done);
             queue.add_job(DeliveryJobId { number, ..moved_to }, &job)?;
@@ -143,16 +140,8 @@ fn edited(
             let quarantine = job.hold.take_if(|hold| hold.reason == HoldReason::Rule);
             let redirected = |new: &NewDeliveryJob| DeliveryJobRecord {
                 destination: new.destination.clone(),
-                recipients: new
-                    .recipients
-                    .iter()
-                    .map(|to| (to.clone(), false))
-                    .collect(),
-                due_ms: if job.was_never_due(now) {
-                    job.due_ms
-                } else {
-                    now
-                },
+                recipients: new.recipients.iter().map(|to| (to.clone(), false)).collect(),
+                due_ms: if job.was_never_due(now) { job.due_ms } else { now },
                 attempts: 0,
                 held: quarantine.is_some(),
                 hold: quarantine.clone(),
@@ -175,8 +164,7 @@ fn extension_after_hold(job: &DeliveryJobRecord, envelope: &QueuedEnvelope, now:
         Some(hold) => hold.since.0.max(job.due_ms),
         None => job.due_ms,
     };
-    job.extension_ms
-        .saturating_add(elapsed_ms(stalled_since, now))
+    job.extension_ms.saturating_add(elapsed_ms(stalled_since, now))
 }
 
 fn elapsed_ms(since: i64, now: i64) -> i64 {

@@ -12,12 +12,7 @@ use crate::{
 const DAY_MS: i64 = 86_400_000;
 
 fn hold(reason: HoldReason, since: i64) -> JobHold {
-    JobHold {
-        reason,
-        owner: HoldOwner::Site,
-        detail: String::new(),
-        since: Timestamp(since),
-    }
+    JobHold { reason, owner: HoldOwner::Site, detail: String::new(), since: Timestamp(since) }
 }
 
 fn all_edits() -> [JobEdit; 7] {
@@ -56,22 +51,13 @@ fn info(world: &World, id: DeliveryJobId) -> DeliveryJobInfo {
 #[test]
 fn edit_leaves_other_recipients_alone_and_is_idempotent() {
     // For each of `all_edits`: moved, deleted, unchanged or in flight.
-    for (state, outcomes) in [
-        ("waiting", "mm-md-m"),
-        ("held", "mmm-ddm"),
-        ("claimed", "ff--d-f"),
-    ] {
+    for (state, outcomes) in [("waiting", "mm-md-m"), ("held", "mmm-ddm"), ("claimed", "ff--d-f")] {
         for (change, expected) in all_edits().into_iter().zip(outcomes.chars()) {
             let mut world = World::empty();
             world.enqueue(1, &["a@one.test", "b@one.test"]);
             let id = listed(&world)[0];
             if state == "held" {
-                edit(
-                    &mut world,
-                    id,
-                    None,
-                    JobEdit::Hold(hold(HoldReason::Rule, 1)),
-                );
+                edit(&mut world, id, None, JobEdit::Hold(hold(HoldReason::Rule, 1)));
             } else if state == "claimed" {
                 world.claim_one(A);
             }
@@ -120,34 +106,16 @@ fn edits_keep_their_format() {
         b"\x05\x02",
         b"\x06\x00\x02\x00",
     ];
-    let job = DeliveryJobId {
-        message: QueuedMessageId(7),
-        number: 1,
-    };
+    let job = DeliveryJobId { message: QueuedMessageId(7), number: 1 };
     for (mut edit, sample) in all_edits().into_iter().zip(samples) {
         if let JobEdit::Redirect(redirection) = &mut edit {
             redirection.jobs.clear();
         }
-        let (jobs, edit) = (
-            vec![JobSelection {
-                job,
-                recipients: None,
-            }],
-            Box::new(edit),
-        );
+        let (jobs, edit) = (vec![JobSelection { job, recipients: None }], Box::new(edit));
         let expected = [b"\x0c\x01\x07\x01\x00".as_slice(), sample].concat();
-        assert_eq!(
-            mailrook_kv::encode(&QueueCommand::Edit { jobs, edit }),
-            expected
-        );
+        assert_eq!(mailrook_kv::encode(&QueueCommand::Edit { jobs, edit }), expected);
     }
-    let outcomes = vec![
-        JobEditOutcome::Changed(job),
-        JobEditOutcome::Unchanged,
-        JobEditOutcome::InFlight,
-    ];
-    assert_eq!(
-        mailrook_kv::encode(&QueueReply::Edited(outcomes)),
-        b"\x09\x03\x00\x07\x01\x01\x02"
-    );
+    let outcomes =
+        vec![JobEditOutcome::Changed(job), JobEditOutcome::Unchanged, JobEditOutcome::InFlight];
+    assert_eq!(mailrook_kv::encode(&QueueReply::Edited(outcomes)), b"\x09\x03\x00\x07\x01\x01\x02");
 }

@@ -54,11 +54,7 @@ pub(super) fn apply(
             claimed.next = claim::next(tx)?;
             Ok(QueueReply::Claimed(claimed))
         }
-        QueueCommand::Renew {
-            runner,
-            claims,
-            lease_ms,
-        } => {
+        QueueCommand::Renew { runner, claims, lease_ms } => {
             check_claim_count(claims.len())?;
             let mut queue = open(tx)?;
             let lost = claim::renew(&mut queue, *runner, claims, *lease_ms)?;
@@ -115,9 +111,7 @@ pub(super) fn expiring_entries_max(command: &QueueCommand) -> u32 {
         | QueueCommand::Recall(_)
         | QueueCommand::Hold { .. } => 0,
     };
-    u32::try_from(many)
-        .unwrap_or(u32::MAX / 4)
-        .min(u32::MAX / 4)
+    u32::try_from(many).unwrap_or(u32::MAX / 4).min(u32::MAX / 4)
 }
 
 fn open<'a>(tx: &'a mut ShardTransaction<'_>) -> HandlerResult<QueueEdit<'a>> {
@@ -133,9 +127,7 @@ fn check_claim_count(claims: usize) -> HandlerResult<()> {
 
 fn check_job_count(jobs: usize) -> HandlerResult<()> {
     if jobs > JOBS_CHANGED_MAX {
-        return Err(
-            CommandRefusal::Limit(format!("{JOBS_CHANGED_MAX} jobs in one command")).into(),
-        );
+        return Err(CommandRefusal::Limit(format!("{JOBS_CHANGED_MAX} jobs in one command")).into());
     }
     Ok(())
 }

@@ -17,62 +17,26 @@ use crate::{
 
 #[derive(Clone, Debug)]
 enum Step {
-    Enqueue {
-        to: Vec<(u8, u8)>,
-        claim: Option<u8>,
-    },
-    Claim {
-        runner: u8,
-        limit: u32,
-        per_destination: u32,
-    },
-    Renew {
-        runner: u8,
-        of: usize,
-    },
-    Report {
-        of: usize,
-        place: u32,
-        kind: u8,
-        rest: bool,
-    },
-    Release {
-        of: usize,
-    },
-    Change {
-        of: usize,
-        kind: u8,
-    },
-    Wait {
-        ms: i64,
-    },
+    Enqueue { to: Vec<(u8, u8)>, claim: Option<u8> },
+    Claim { runner: u8, limit: u32, per_destination: u32 },
+    Renew { runner: u8, of: usize },
+    Report { of: usize, place: u32, kind: u8, rest: bool },
+    Release { of: usize },
+    Change { of: usize, kind: u8 },
+    Wait { ms: i64 },
     Expire,
 }
 
 fn steps() -> impl Strategy<Value = Vec<Step>> {
     let runner = 0u8..3;
-    let enqueue = (
-        prop::collection::vec((0u8..4, 0u8..3), 1..4),
-        prop::option::of(0u8..3),
-    )
+    let enqueue = (prop::collection::vec((0u8..4, 0u8..3), 1..4), prop::option::of(0u8..3))
         .prop_map(|(to, claim)| Step::Enqueue { to, claim });
     let claim = (runner.clone(), 1u32..6, 1u32..4).prop_map(|(runner, limit, per_destination)| {
-        Step::Claim {
-            runner,
-            limit,
-            per_destination,
-        }
+        Step::Claim { runner, limit, per_destination }
     });
     let renew = (runner, any::<usize>()).prop_map(|(runner, of)| Step::Renew { runner, of });
-    let report =
-        (any::<usize>(), 0u32..3, 0u8..5, any::<bool>()).prop_map(|(of, place, kind, rest)| {
-            Step::Report {
-                of,
-                place,
-                kind,
-                rest,
-            }
-        });
+    let report = (any::<usize>(), 0u32..3, 0u8..5, any::<bool>())
+        .prop_map(|(of, place, kind, rest)| Step::Report { of, place, kind, rest });
     let step = prop_oneof![
         4 => enqueue,
         5 => claim,
@@ -122,19 +86,12 @@ impl Model {
     ) {
         for job in jobs {
             let claim = claim.expect("jobs are under a claim");
-            let known = self
-                .jobs
-                .get_mut(&job.id)
-                .expect("only what is queued is given");
+            let known = self.jobs.get_mut(&job.id).expect("only what is queued is given");
             let places: BTreeSet<u32> = job.recipients.iter().map(|(place, _)| *place).collect();
             assert_eq!(places, known.left, "all that are left, and no others");
             assert!(known.due_ms <= world.now && !known.held);
             if let Some((_, of, until)) = known.claim {
-                assert!(
-                    world.now >= until,
-                    "{of:?} has it until {until}, now is {}",
-                    world.now
-                );
+                assert!(world.now >= until, "{of:?} has it until {until}, now is {}", world.now);
             }
             let until = world.now + i64::from(LEASE_MS) + millis(CLAIM_TAKEOVER_DELAY);
             known.claim = Some((claim, runner, until));
@@ -145,11 +102,7 @@ impl Model {
     fn step(&mut self, world: &mut World, step: Step, number: u8) {
         match step {
             Step::Enqueue { to, claim } => self.enqueue(world, &to, claim, number),
-            Step::Claim {
-                runner: n,
-                limit,
-                per_destination,
-            } => {
+            Step::Claim { runner: n, limit, per_destination } => {
                 let claimed = world.claim(JobClaimRequest {
                     limit,
                     per_destination_max: per_destination,
@@ -175,12 +128,7 @@ impl Model {
                     }
                 }
             }
-            Step::Report {
-                of,
-                place,
-                kind,
-                rest,
-            } => self.report(world, of, place, kind, rest),
+            Step::Report { of, place, kind, rest } => self.report(world, of, place, kind, rest),
             Step::Release { of } => {
                 let Some((_, claim, _)) = self.pick(of) else {
                     return;
@@ -196,10 +144,7 @@ impl Model {
         }
         let summary = world.summary();
         let held = self.jobs.values().filter(|job| job.held).count();
-        assert_eq!(
-            (summary.jobs, summary.held),
-            (self.jobs.len() as u64, held as u64)
-        );
+        assert_eq!((summary.jobs, summary.held), (self.jobs.len() as u64, held as u64));
     }
 
     fn expire(&mut self, world: &mut World) {
@@ -214,20 +159,10 @@ impl Model {
 
     /// Adds a message with one recipient that a report has queued.
     fn add_message(&mut self, world: &World, job: Job) {
-        let id = DeliveryJobId {
-            message: QueuedMessageId(self.next_message),
-            number: 0,
-        };
+        let id = DeliveryJobId { message: QueuedMessageId(self.next_message), number: 0 };
         self.next_message += 1;
         let (left, due_ms) = (BTreeSet::from([0]), world.now);
-        self.jobs.insert(
-            id,
-            Job {
-                left,
-                due_ms,
-                ..job
-            },
-        );
+        self.jobs.insert(id, Job { left, due_ms, ..job });
     }
 
     fn pick(&self, of: usize) -> Option<(StoreClientId, JobClaimId, ClaimedDeliveryJob)> {
@@ -236,10 +171,8 @@ impl Model {
     }
 
     fn enqueue(&mut self, world: &mut World, to: &[(u8, u8)], claim: Option<u8>, number: u8) {
-        let texts: Vec<String> = to
-            .iter()
-            .map(|(user, at)| format!("u{user}@d{at}.test"))
-            .collect();
+        let texts: Vec<String> =
+            to.iter().map(|(user, at)| format!("u{user}@d{at}.test")).collect();
         let texts: Vec<&str> = texts.iter().map(String::as_str).collect();
         let mut enqueue = world.enqueuing(number, &texts);
         enqueue.key = None;
@@ -248,10 +181,7 @@ impl Model {
         let enqueued = world.enqueue_as(enqueue).unwrap();
         self.next_message = enqueued.message.unwrap().0 + 1;
         for (number, job) in (0..).zip(jobs) {
-            let id = DeliveryJobId {
-                message: enqueued.message.unwrap(),
-                number,
-            };
+            let id = DeliveryJobId { message: enqueued.message.unwrap(), number };
             let known = Job {
                 left: (0..job.recipients.len() as u32).collect(),
                 due_ms: world.now,
@@ -295,10 +225,7 @@ impl Model {
         };
         let is_claimed = known.claim.is_some_and(|(held, ..)| held == claim)
             && outcome == JobReportOutcome::Applied;
-        assert!(
-            is_claimed || outcome == JobReportOutcome::ClaimLost,
-            "{outcome:?}"
-        );
+        assert!(is_claimed || outcome == JobReportOutcome::ClaimLost, "{outcome:?}");
         if kind == 0 {
             known.left.remove(&place);
         }
@@ -307,11 +234,7 @@ impl Model {
             known.claim = None;
             known.due_ms = due;
         }
-        let held = |is_undeliverable| Job {
-            held: true,
-            is_undeliverable,
-            ..Job::default()
-        };
+        let held = |is_undeliverable| Job { held: true, is_undeliverable, ..Job::default() };
         let is_failed_bounce = has_failed && known.keeps_original;
         let mut added = is_failed_bounce.then(|| held(true));
         if has_failed && !is_failed_bounce && kind == 3 {
@@ -326,10 +249,8 @@ impl Model {
         if known.left.is_empty() {
             self.jobs.remove(&job.id);
         }
-        let bounce = (is_claimed && kind == 4).then(|| Job {
-            keeps_original: has_failed && !is_failed_bounce,
-            ..Job::default()
-        });
+        let bounce = (is_claimed && kind == 4)
+            .then(|| Job { keeps_original: has_failed && !is_failed_bounce, ..Job::default() });
         for job in added.into_iter().chain(bounce) {
             self.add_message(world, job);
         }
@@ -346,12 +267,7 @@ impl Model {
             DeliveryJobAction::Retry,
             DeliveryJobAction::Delete,
         ][usize::from(kind)];
-        world
-            .queue(QueueCommand::Change {
-                jobs: vec![ids[at]],
-                change,
-            })
-            .unwrap();
+        world.queue(QueueCommand::Change { jobs: vec![ids[at]], change }).unwrap();
         match change {
             DeliveryJobAction::Delete => {
                 self.jobs.remove(&ids[at]);
@@ -371,12 +287,7 @@ impl Model {
     fn finish(mut self, world: &mut World) {
         let jobs: Vec<DeliveryJobId> = self.jobs.keys().copied().collect();
         for change in [DeliveryJobAction::Unhold, DeliveryJobAction::Retry] {
-            world
-                .queue(QueueCommand::Change {
-                    jobs: jobs.clone(),
-                    change,
-                })
-                .unwrap();
+            world.queue(QueueCommand::Change { jobs: jobs.clone(), change }).unwrap();
         }
         for job in self.jobs.values_mut() {
             (job.held, job.due_ms) = (false, job.due_ms.min(world.now));
@@ -390,18 +301,12 @@ impl Model {
             let (claim, from) = (claimed.claim, self.given.len());
             self.take(world, runner(9), claim, claimed.jobs);
             for (_, claim, job) in self.given.split_off(from) {
-                assert_eq!(
-                    world.report(delivery(claim, &job)),
-                    JobReportOutcome::Applied
-                );
+                assert_eq!(world.report(delivery(claim, &job)), JobReportOutcome::Applied);
                 self.jobs.remove(&job.id);
             }
         }
         let summary = world.summary();
-        assert_eq!(
-            (summary.messages, summary.jobs, summary.held, summary.bytes),
-            (0, 0, 0, 0)
-        );
+        assert_eq!((summary.messages, summary.jobs, summary.held, summary.bytes), (0, 0, 0, 0));
     }
 }
 

@@ -26,11 +26,7 @@ pub(super) fn apply(
     }
     let postponed_ms = now.saturating_add(millis(RECALL_POSTPONEMENT));
     for (id, old) in records {
-        let new = DeliveryJobRecord {
-            held: true,
-            due_ms: postponed_ms,
-            ..old.clone()
-        };
+        let new = DeliveryJobRecord { held: true, due_ms: postponed_ms, ..old.clone() };
         queue.change_job(id, &old, &new)?;
     }
     queue.commit()?;

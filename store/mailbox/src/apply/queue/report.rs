@@ -156,11 +156,7 @@ fn is_body_here(queue: &QueueEdit<'_>, dsn: &NewQueuedMessage) -> HandlerResult<
 }
 
 fn require_bounds(report: &DeliveryJobReport) -> HandlerResult<()> {
-    if report
-        .deferred
-        .iter()
-        .any(|(_, text)| text.len() > LAST_TEXT_MAX)
-    {
+    if report.deferred.iter().any(|(_, text)| text.len() > LAST_TEXT_MAX) {
         let text = format!("{LAST_TEXT_MAX} bytes of what a recipient was told");
         return Err(CommandRefusal::Limit(text).into());
     }

@@ -41,12 +41,7 @@ pub(in crate::apply) fn adjust_messages(
     let (start, end) = (key::message(first), key::message(end));
     let (mut jobs, mut next) = (0, None);
     // Each message has at least one job, so the last of these keys is never reached.
-    for key in first_keys(
-        queue.view.as_read_view(),
-        &start,
-        &end,
-        JOBS_PER_COMMAND + 1,
-    )? {
+    for key in first_keys(queue.view.as_read_view(), &start, &end, JOBS_PER_COMMAND + 1)? {
         let id = QueuedMessageId(key::parse_id(&key)?);
         if jobs >= JOBS_PER_COMMAND {
             next = Some(id);
@@ -105,19 +100,14 @@ fn adjust_job(
     } else {
         (old.due_ms, true)
     };
-    let mut new = DeliveryJobRecord {
-        due_ms,
-        ..old.clone()
-    };
+    let mut new = DeliveryJobRecord { due_ms, ..old.clone() };
     if let Some(hold) = &mut new.hold {
         hold.since = hold.since.min(Timestamp(now));
     }
     queue.destination(&old.destination)?.backoff_until_ms = None;
     queue.change_job(id, &old, &new)?;
     if let Some(claim) = old.claim {
-        let record = queue
-            .claim(claim)?
-            .ok_or(Damage("a job's claim is missing"))?;
+        let record = queue.claim(claim)?.ok_or(Damage("a job's claim is missing"))?;
         let restarted = JobClaimRecord {
             expires_ms: now.saturating_add(millis(RESTARTED_LEASE)),
             expiry_found_ms: None,
@@ -203,9 +193,6 @@ mod tests {
             world.now += 20_000;
             claimed.extend(world.claim(request(B)).jobs.into_iter().map(|job| job.id));
         }
-        assert!(
-            claimed.contains(&abandoned) && !claimed.contains(&undo),
-            "{claimed:?}"
-        );
+        assert!(claimed.contains(&abandoned) && !claimed.contains(&undo), "{claimed:?}");
     }
 }

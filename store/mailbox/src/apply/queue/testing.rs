@@ -63,22 +63,13 @@ pub(crate) fn queued(number: u8, addresses: &[&str]) -> NewQueuedMessage {
             expires: Timestamp(1_700_400_000_000),
             custody: Custody::default(),
         },
-        body: NewMessageBody {
-            detail: Vec::new(),
-            signature: Vec::new(),
-            ..body(number)
-        },
+        body: NewMessageBody { detail: Vec::new(), signature: Vec::new(), ..body(number) },
         jobs: jobs(addresses),
     }
 }
 
 pub(crate) fn request(runner: StoreClientId) -> JobClaimRequest {
-    JobClaimRequest {
-        runner,
-        lease_ms: LEASE_MS,
-        limit: 100,
-        per_destination_max: 10,
-    }
+    JobClaimRequest { runner, lease_ms: LEASE_MS, limit: 100, per_destination_max: 10 }
 }
 
 /// Report that defers all recipients until `due`.
@@ -89,11 +80,7 @@ pub(crate) fn deferral(claim: JobClaimId, job: &ClaimedDeliveryJob, due: i64) ->
         claim,
         delivered: Vec::new(),
         failed: Vec::new(),
-        deferred: job
-            .recipients
-            .iter()
-            .map(|(place, _)| (*place, text()))
-            .collect(),
+        deferred: job.recipients.iter().map(|(place, _)| (*place, text())).collect(),
         retry_at: Timestamp(due),
         delay_dsn_sent: false,
         dsn: None,
@@ -114,11 +101,7 @@ pub(crate) fn delivery(claim: JobClaimId, job: &ClaimedDeliveryJob) -> DeliveryJ
 
 /// IDs of all jobs.
 pub(crate) fn listed(world: &World) -> Vec<DeliveryJobId> {
-    let query = QueueQuery::List {
-        after: None,
-        destination: None,
-        limit: 100,
-    };
+    let query = QueueQuery::List { after: None, destination: None, limit: 100 };
     match world.ask_queue(query) {
         QueueAnswer::List(jobs, None) => jobs.into_iter().map(|job| job.id).collect(),
         other => panic!("not a list: {other:?}"),
@@ -155,10 +138,7 @@ impl World {
 
     /// Queues a message without a deduplication key.
     pub(crate) fn enqueue(&mut self, number: u8, addresses: &[&str]) -> EnqueueResult {
-        let enqueue = EnqueueCommand {
-            key: None,
-            ..self.enqueuing(number, addresses)
-        };
+        let enqueue = EnqueueCommand { key: None, ..self.enqueuing(number, addresses) };
         self.enqueue_as(enqueue).unwrap()
     }
 
@@ -172,10 +152,7 @@ impl World {
     /// Claims jobs. Returns the claim and its first job.
     pub(crate) fn claim_one(&mut self, runner: StoreClientId) -> (JobClaimId, ClaimedDeliveryJob) {
         let claimed = self.claim(request(runner));
-        (
-            claimed.claim.unwrap(),
-            claimed.jobs.into_iter().next().unwrap(),
-        )
+        (claimed.claim.unwrap(), claimed.jobs.into_iter().next().unwrap())
     }
 
     pub(crate) fn renew(
@@ -183,11 +160,7 @@ impl World {
         runner: StoreClientId,
         claims: &[JobClaimId],
     ) -> Vec<JobClaimId> {
-        let renew = QueueCommand::Renew {
-            runner,
-            claims: claims.to_vec(),
-            lease_ms: LEASE_MS,
-        };
+        let renew = QueueCommand::Renew { runner, claims: claims.to_vec(), lease_ms: LEASE_MS };
         match self.queue(renew) {
             Ok(QueueReply::Renewed { lost }) => lost,
             other => panic!("not renewed: {other:?}"),

@@ -35,18 +35,9 @@ fn a_message_goes_its_way() {
     let [one, two] = &claimed.jobs[..] else {
         panic!("two jobs: {claimed:?}");
     };
-    assert_eq!(
-        (&one.destination, &two.destination),
-        (&domain("one.test"), &domain("two.test"))
-    );
-    assert_eq!(
-        (one.recipients.len(), one.id.message),
-        (2, at.message.unwrap())
-    );
-    assert!(
-        world.claim(request(B)).jobs.is_empty(),
-        "they are under way"
-    );
+    assert_eq!((&one.destination, &two.destination), (&domain("one.test"), &domain("two.test")));
+    assert_eq!((one.recipients.len(), one.id.message), (2, at.message.unwrap()));
+    assert!(world.claim(request(B)).jobs.is_empty(), "they are under way");
     // One of two recipients gets the message; the other is tried again later.
     let due = world.now + 60_000;
     let some = DeliveryJobReport {
@@ -55,32 +46,16 @@ fn a_message_goes_its_way() {
         ..deferral(claim, one, due)
     };
     assert_eq!(world.report(some), JobReportOutcome::Applied);
-    assert_eq!(
-        world.report(delivery(claim, two)),
-        JobReportOutcome::Applied
-    );
+    assert_eq!(world.report(delivery(claim, two)), JobReportOutcome::Applied);
     assert_eq!((world.summary().jobs, world.summary().messages), (1, 1));
     assert_eq!(world.next_claim_at(), Some(due));
     assert!(world.claim(request(A)).jobs.is_empty(), "it is not due");
     world.now = due;
     let (claim, again) = world.claim_one(B);
-    assert_eq!(
-        (
-            again.attempts,
-            again.recipients.len(),
-            again.recipients[0].0
-        ),
-        (1, 1, 1)
-    );
-    assert_eq!(
-        again.recipients[0].1.last_diagnostic.as_deref(),
-        Some("4.2.2 full")
-    );
-    let report = DeliveryJobReport {
-        failed: vec![1],
-        deferred: Vec::new(),
-        ..deferral(claim, &again, 0)
-    };
+    assert_eq!((again.attempts, again.recipients.len(), again.recipients[0].0), (1, 1, 1));
+    assert_eq!(again.recipients[0].1.last_diagnostic.as_deref(), Some("4.2.2 full"));
+    let report =
+        DeliveryJobReport { failed: vec![1], deferred: Vec::new(), ..deferral(claim, &again, 0) };
     assert_eq!(world.report(report.clone()), JobReportOutcome::Applied);
     assert_eq!(world.report(report), JobReportOutcome::JobNotFound);
     assert_empty(&world);
@@ -99,48 +74,25 @@ fn it_is_queued_once() {
     let mut world = World::empty();
     let enqueue = world.enqueuing(1, &["a@one.test"]);
     let first = world.enqueue_as(enqueue.clone()).unwrap();
-    assert_eq!(
-        world.enqueue_as(enqueue.clone()).unwrap(),
-        first,
-        "the same operation"
-    );
+    assert_eq!(world.enqueue_as(enqueue.clone()).unwrap(), first, "the same operation");
     // The sender missed the reply and sends the message again: as a new operation, with one more
     // recipient.
-    let again = EnqueueCommand {
-        op: world.op(),
-        transmission_id: 2,
-        ..enqueue.clone()
-    };
+    let again = EnqueueCommand { op: world.op(), transmission_id: 2, ..enqueue.clone() };
     let repeated = world.enqueue_as(again).unwrap();
-    assert_eq!(
-        (repeated.message, &repeated.transmission_ids),
-        (None, &first.transmission_ids)
-    );
+    assert_eq!((repeated.message, &repeated.transmission_ids), (None, &first.transmission_ids));
     let more = world.enqueuing(1, &["b@one.test", "a@one.test"]);
-    let more = EnqueueCommand {
-        transmission_id: 3,
-        ..more
-    };
+    let more = EnqueueCommand { transmission_id: 3, ..more };
     let partly = world.enqueue_as(more).unwrap();
     assert_eq!(partly.transmission_ids, [first.transmission_ids[0], 3]);
-    assert_eq!(
-        (world.summary().messages, world.claim(request(A)).jobs.len()),
-        (2, 2)
-    );
+    assert_eq!((world.summary().messages, world.claim(request(A)).jobs.len()), (2, 2));
     // After the confirmation, the same bytes are a new message.
-    let confirm = |mark| EnqueueAckConfirmation {
-        key: DeduplicationKey([1; 32]),
-        transmission_id: mark,
-    };
+    let confirm =
+        |mark| EnqueueAckConfirmation { key: DeduplicationKey([1; 32]), transmission_id: mark };
     for mark in [first.transmission_ids[0], 99] {
         let done = world.queue(QueueCommand::Confirm(vec![confirm(mark)]));
         assert_eq!(done, Ok(QueueReply::Done));
     }
-    let on_purpose = EnqueueCommand {
-        op: world.op(),
-        transmission_id: 4,
-        ..enqueue
-    };
+    let on_purpose = EnqueueCommand { op: world.op(), transmission_id: 4, ..enqueue };
     let on_purpose = world.enqueue_as(on_purpose).unwrap();
     assert!(on_purpose.message.is_some());
     let third = world.enqueuing(1, &["b@one.test"]);
@@ -168,10 +120,7 @@ fn a_transmission_that_arrives_after_the_confirmation_queues_nothing() {
     };
     let first = transmit(&mut world, None).unwrap();
     let repeated = transmit(&mut world, None).unwrap();
-    assert_eq!(
-        (repeated.message, &repeated.transmission_ids),
-        (None, &first.transmission_ids)
-    );
+    assert_eq!((repeated.message, &repeated.transmission_ids), (None, &first.transmission_ids));
     let confirm = QueueCommand::Confirm(vec![EnqueueAckConfirmation {
         key: DeduplicationKey([1; 32]),
         transmission_id: first.transmission_ids[0],
@@ -187,10 +136,7 @@ fn a_transmission_that_arrives_after_the_confirmation_queues_nothing() {
     let is_unconfirmed = |value: Vec<u8>| has_unconfirmed_transmissions(&value).unwrap();
     assert_eq!(stored(&world).map(is_unconfirmed), Some(false));
 
-    assert_eq!(
-        transmit(&mut world, None),
-        Err(CommandRefusal::TransmissionTimeNeeded)
-    );
+    assert_eq!(transmit(&mut world, None), Err(CommandRefusal::TransmissionTimeNeeded));
     assert_eq!(transmit(&mut world, Some(begun)).unwrap().message, None);
     // The same bytes on purpose.
     let begun = Timestamp(world.now);
@@ -224,20 +170,12 @@ fn a_confirmed_transmission_is_forgotten_after_a_while() {
     let mut world = World::empty();
     let enqueue = Box::new(world.enqueuing(1, &["a@one.test"]));
     let transmission_id = enqueue.transmission_id;
-    let transmit = QueueCommand::EnqueueTransmission {
-        enqueue,
-        begun: None,
-    };
+    let transmit = QueueCommand::EnqueueTransmission { enqueue, begun: None };
     world.queue(transmit).unwrap();
     let pairs = world.pairs();
     let key = DeduplicationKey([1; 32]);
-    let confirmation = EnqueueAckConfirmation {
-        key,
-        transmission_id,
-    };
-    world
-        .queue(QueueCommand::Confirm(vec![confirmation]))
-        .unwrap();
+    let confirmation = EnqueueAckConfirmation { key, transmission_id };
+    world.queue(QueueCommand::Confirm(vec![confirmation])).unwrap();
     assert_eq!(world.pairs(), pairs);
     world.now += millis(CONFIRMED_KEY_RETENTION);
     world.apply(&ShardCommand::Tick);
@@ -252,27 +190,16 @@ fn a_transmission_is_known_where_its_slot_went() {
     from.enqueue_as(enqueue.clone()).unwrap();
     to.slots(1, &[slot], SlotMoveStep::Begin).unwrap();
     from.slots(1, &[slot], SlotMoveStep::Fence).unwrap();
-    let query = ShardQuery::SlotEntries {
-        fenced_by: Some(1),
-        slots: vec![slot],
-        after: None,
-    };
+    let query = ShardQuery::SlotEntries { fenced_by: Some(1), slots: vec![slot], after: None };
     let ShardAnswer::SlotEntries { entries, .. } = from.ask(&query) else {
         panic!("not the slot's entries");
     };
-    to.slots(1, &[slot], SlotMoveStep::Install(entries))
-        .unwrap();
+    to.slots(1, &[slot], SlotMoveStep::Install(entries)).unwrap();
     to.slots(1, &[slot], SlotMoveStep::Open).unwrap();
     from.slots(1, &[slot], SlotMoveStep::Drop).unwrap();
-    let again = |op| EnqueueCommand {
-        op,
-        ..enqueue.clone()
-    };
+    let again = |op| EnqueueCommand { op, ..enqueue.clone() };
     let op = from.op();
-    assert_eq!(
-        from.enqueue_as(again(op)),
-        Err(CommandRefusal::SlotNotHere(slot))
-    );
+    assert_eq!(from.enqueue_as(again(op)), Err(CommandRefusal::SlotNotHere(slot)));
     let op = to.op();
     assert_eq!(to.enqueue_as(again(op)).unwrap().message, None);
     let confirmation = EnqueueAckConfirmation {
@@ -307,20 +234,11 @@ fn who_queues_may_send_at_once() {
     assert!(world.claim(request(B)).jobs.is_empty());
     // No more jobs are claimed while the destination has enough.
     let full = world.enqueuing(2, &["c@one.test"]);
-    let few = JobClaimRequest {
-        per_destination_max: 1,
-        ..request(A)
-    };
-    let full = EnqueueCommand {
-        claim: Some(few),
-        ..full
-    };
+    let few = JobClaimRequest { per_destination_max: 1, ..request(A) };
+    let full = EnqueueCommand { claim: Some(few), ..full };
     assert_eq!(world.enqueue_as(full).unwrap().claimed, None);
     let due = claimed.jobs[0].clone();
-    assert_eq!(
-        world.report(delivery(claimed.claim.unwrap(), &due)),
-        JobReportOutcome::Applied
-    );
+    assert_eq!(world.report(delivery(claimed.claim.unwrap(), &due)), JobReportOutcome::Applied);
     assert_eq!(world.claim(request(B)).jobs.len(), 1);
 }
 
@@ -330,10 +248,7 @@ fn a_dead_runner_s_jobs_go_on_with_another() {
     world.enqueue(1, &["a@one.test"]);
     let (claim, job) = world.claim_one(A);
     let claimed_at = world.now;
-    assert_eq!(
-        world.next_claim_at(),
-        Some(claimed_at + i64::from(LEASE_MS))
-    );
+    assert_eq!(world.next_claim_at(), Some(claimed_at + i64::from(LEASE_MS)));
     world.now += i64::from(LEASE_MS);
     // The first claim after the end of the lease only marks it; a runner that is alive renews.
     assert!(world.claim(request(B)).jobs.is_empty());
@@ -342,10 +257,7 @@ fn a_dead_runner_s_jobs_go_on_with_another() {
     world.now += i64::from(LEASE_MS);
     assert!(world.claim(request(B)).jobs.is_empty());
     let noticed_at = world.now;
-    assert_eq!(
-        world.next_claim_at(),
-        Some(noticed_at + millis(CLAIM_TAKEOVER_DELAY))
-    );
+    assert_eq!(world.next_claim_at(), Some(noticed_at + millis(CLAIM_TAKEOVER_DELAY)));
     world.now = noticed_at + millis(CLAIM_TAKEOVER_DELAY) - 2;
     assert!(world.claim(request(B)).jobs.is_empty());
     let (second, again) = world.claim_one(B);
@@ -360,14 +272,8 @@ fn a_dead_runner_s_jobs_go_on_with_another() {
     };
     assert_eq!(world.report(late), JobReportOutcome::ClaimLost);
     assert_eq!(world.summary().messages, 1, "and no report is sent");
-    assert_eq!(
-        world.report(delivery(claim, &job)),
-        JobReportOutcome::ClaimLost
-    );
-    assert_eq!(
-        world.report(delivery(second, &again)),
-        JobReportOutcome::JobNotFound
-    );
+    assert_eq!(world.report(delivery(claim, &job)), JobReportOutcome::ClaimLost);
+    assert_eq!(world.report(delivery(second, &again)), JobReportOutcome::JobNotFound);
     assert_eq!(world.renew(B, &[second]), [second]);
     assert_empty(&world);
 }
@@ -379,25 +285,15 @@ fn destinations_have_their_turns() {
         world.enqueue(n, &["a@many.test"]);
     }
     world.enqueue(40, &["a@few.test"]);
-    let some = JobClaimRequest {
-        limit: 4,
-        ..request(A)
-    };
+    let some = JobClaimRequest { limit: 4, ..request(A) };
     let claimed = world.claim(some);
-    let names: Vec<_> = claimed
-        .jobs
-        .iter()
-        .map(|job| job.destination.as_str())
-        .collect();
+    let names: Vec<_> = claimed.jobs.iter().map(|job| job.destination.as_str()).collect();
     assert_eq!(names, ["few.test", "many.test", "many.test", "many.test"]);
     // As many as the one destination may have.
     assert_eq!(world.claim(request(A)).jobs.len(), 7);
     assert!(world.claim(request(B)).jobs.is_empty());
     let many = &claimed.jobs[1];
-    assert_eq!(
-        world.report(delivery(claimed.claim.unwrap(), many)),
-        JobReportOutcome::Applied
-    );
+    assert_eq!(world.report(delivery(claimed.claim.unwrap(), many)), JobReportOutcome::Applied);
     assert_eq!(world.claim(request(B)).jobs.len(), 1);
 }
 
@@ -406,10 +302,7 @@ fn a_destination_out_of_reach_is_left_alone() {
     let mut world = World::empty();
     world.enqueue(1, &["a@one.test"]);
     world.enqueue(2, &["b@one.test", "c@two.test"]);
-    let few = JobClaimRequest {
-        limit: 1,
-        ..request(A)
-    };
+    let few = JobClaimRequest { limit: 1, ..request(A) };
     let claimed = world.claim(few);
     let (soon, rest) = (world.now + 1_000, world.now + 60_000);
     let unreachable = DeliveryJobReport {
@@ -423,17 +316,11 @@ fn a_destination_out_of_reach_is_left_alone() {
     world.report(delivery(others.claim.unwrap(), &others.jobs[0]));
     assert_eq!(world.next_claim_at(), Some(rest));
     // Jobs that arrive meanwhile wait too.
-    let enqueue = EnqueueCommand {
-        claim: Some(request(A)),
-        ..world.enqueuing(3, &["d@one.test"])
-    };
+    let enqueue = EnqueueCommand { claim: Some(request(A)), ..world.enqueuing(3, &["d@one.test"]) };
     assert_eq!(world.enqueue_as(enqueue).unwrap().claimed, None);
     // An administrator can end the backoff.
     let jobs = listed(&world).into_iter().take(1).collect();
-    let retry = world.queue(QueueCommand::Change {
-        jobs,
-        change: DeliveryJobAction::Retry,
-    });
+    let retry = world.queue(QueueCommand::Change { jobs, change: DeliveryJobAction::Retry });
     assert_eq!(retry, Ok(QueueReply::Changed(1)));
     assert_eq!(world.claim(request(B)).jobs.len(), 3);
 }
@@ -454,10 +341,8 @@ fn messages_are_found_by_their_names_in_the_log() {
     let [Some(first), Some(_), None] = &names[..] else {
         panic!("{names:?}");
     };
-    let logged = |log_id: &str, after| QueueQuery::MessagesByLogId {
-        log_id: log_id.to_owned(),
-        after,
-    };
+    let logged =
+        |log_id: &str, after| QueueQuery::MessagesByLogId { log_id: log_id.to_owned(), after };
     let QueueAnswer::MessagesByLogId(found, None) = world.ask_queue(logged(first, None)) else {
         panic!("nothing is found");
     };
@@ -475,56 +360,27 @@ fn held_jobs_wait_for_the_administrator() {
     let mut world = World::empty();
     world.enqueue(1, &["a@one.test", "b@two.test"]);
     let jobs = listed(&world);
-    let hold = |change| QueueCommand::Change {
-        jobs: jobs.clone(),
-        change,
-    };
+    let hold = |change| QueueCommand::Change { jobs: jobs.clone(), change };
     let (claim, job) = world.claim_one(A);
-    assert_eq!(
-        world.queue(hold(DeliveryJobAction::Hold)),
-        Ok(QueueReply::Changed(2))
-    );
-    assert_eq!(
-        world.queue(hold(DeliveryJobAction::Hold)),
-        Ok(QueueReply::Changed(0))
-    );
+    assert_eq!(world.queue(hold(DeliveryJobAction::Hold)), Ok(QueueReply::Changed(2)));
+    assert_eq!(world.queue(hold(DeliveryJobAction::Hold)), Ok(QueueReply::Changed(0)));
     let due = world.now;
-    assert_eq!(
-        world.report(deferral(claim, &job, due)),
-        JobReportOutcome::Applied
-    );
+    assert_eq!(world.report(deferral(claim, &job, due)), JobReportOutcome::Applied);
     world.queue(QueueCommand::Release(vec![claim])).unwrap();
     assert!(world.claim(request(B)).jobs.is_empty());
     let QueueAnswer::Message(Some(shown)) = world.ask_queue(QueueQuery::Message(jobs[0].message))
     else {
         panic!("it is there");
     };
-    assert!(
-        shown
-            .jobs
-            .iter()
-            .all(|job| job.state == DeliveryJobState::Held)
-    );
+    assert!(shown.jobs.iter().all(|job| job.state == DeliveryJobState::Held));
     assert_eq!(world.summary().held, 2);
     // Held jobs are not tried, and their attempts are not counted.
-    assert_eq!(
-        world.queue(hold(DeliveryJobAction::Retry)),
-        Ok(QueueReply::Changed(0))
-    );
-    assert_eq!(
-        world.queue(hold(DeliveryJobAction::Unhold)),
-        Ok(QueueReply::Changed(2))
-    );
+    assert_eq!(world.queue(hold(DeliveryJobAction::Retry)), Ok(QueueReply::Changed(0)));
+    assert_eq!(world.queue(hold(DeliveryJobAction::Unhold)), Ok(QueueReply::Changed(2)));
     assert_eq!(world.claim(request(B)).jobs.len(), 2);
     // Deleted jobs are gone, even for a runner that has claimed them.
-    assert_eq!(
-        world.queue(hold(DeliveryJobAction::Delete)),
-        Ok(QueueReply::Changed(2))
-    );
-    assert_eq!(
-        world.report(deferral(claim, &job, 0)),
-        JobReportOutcome::JobNotFound
-    );
+    assert_eq!(world.queue(hold(DeliveryJobAction::Delete)), Ok(QueueReply::Changed(2)));
+    assert_eq!(world.report(deferral(claim, &job, 0)), JobReportOutcome::JobNotFound);
     assert_empty(&world);
 }
 
@@ -534,10 +390,8 @@ fn a_report_to_the_sender_is_queued_with_what_it_reports() {
     world.enqueue(1, &["a@one.test"]);
     let (claim, job) = world.claim_one(A);
     let mut dsn = queued(2, &["sender@example.test"]);
-    dsn.body.source = crate::BodySource::Uploaded {
-        upload: mailrook_types::UploadId(1),
-        digests: vec![[0; 32]],
-    };
+    dsn.body.source =
+        crate::BodySource::Uploaded { upload: mailrook_types::UploadId(1), digests: vec![[0; 32]] };
     let mut failure = DeliveryJobReport {
         failed: vec![0],
         deferred: Vec::new(),
@@ -545,11 +399,7 @@ fn a_report_to_the_sender_is_queued_with_what_it_reports() {
         ..deferral(claim, &job, 0)
     };
     assert_eq!(world.report(failure.clone()), JobReportOutcome::BodyMissing);
-    assert_eq!(
-        world.summary().destinations[0].claimed,
-        1,
-        "nothing of it was done"
-    );
+    assert_eq!(world.summary().destinations[0].claimed, 1, "nothing of it was done");
     failure.dsn = Some(Box::new(queued(2, &["sender@example.test"])));
     assert_eq!(world.report(failure.clone()), JobReportOutcome::Applied);
     assert_eq!(world.report(failure), JobReportOutcome::JobNotFound);
@@ -571,15 +421,11 @@ fn one_notice_tells_of_several_jobs_once() {
     let reports: Vec<DeliveryJobReport> = claimed.jobs.iter().map(failure).collect();
     // The job whose report has the notification is deleted, but the failure of the others must
     // still be reported.
-    let deleted = QueueCommand::Change {
-        jobs: vec![reports[0].job],
-        change: DeliveryJobAction::Delete,
-    };
+    let deleted =
+        QueueCommand::Change { jobs: vec![reports[0].job], change: DeliveryJobAction::Delete };
     world.queue(deleted).unwrap();
-    let together = QueueCommand::ReportJointly {
-        reports,
-        dsn: Box::new(queued(2, &["sender@example.test"])),
-    };
+    let together =
+        QueueCommand::ReportJointly { reports, dsn: Box::new(queued(2, &["sender@example.test"])) };
     let (gone, counted) = (JobReportOutcome::JobNotFound, JobReportOutcome::Applied);
     for outcomes in [vec![gone, counted, counted], vec![gone; 3]] {
         let reply = world.queue(together.clone());
@@ -596,11 +442,7 @@ fn jobs_are_listed_page_by_page() {
     }
     let (mut after, mut seen) = (None, Vec::new());
     loop {
-        let query = QueueQuery::List {
-            after,
-            destination: Some(domain("two.test")),
-            limit: 2,
-        };
+        let query = QueueQuery::List { after, destination: Some(domain("two.test")), limit: 2 };
         let QueueAnswer::List(jobs, next) = world.ask_queue(query) else {
             panic!("not a list");
         };
@@ -630,10 +472,7 @@ fn bounds_are_refused_by_name() {
     ] {
         let mut enqueue = world.enqueuing(1, &[]);
         enqueue.message.jobs = jobs;
-        assert!(matches!(
-            world.enqueue_as(enqueue),
-            Err(CommandRefusal::Limit(_))
-        ));
+        assert!(matches!(world.enqueue_as(enqueue), Err(CommandRefusal::Limit(_))));
     }
     assert_empty(&world);
 }

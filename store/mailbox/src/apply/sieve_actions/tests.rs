@@ -94,10 +94,7 @@ fn queued(world: &World) -> u64 {
 }
 
 fn assuming(id: TrackingId, is_recorded: bool) -> SieveActions {
-    SieveActions {
-        assumptions: vec![(id, is_recorded)],
-        ..SieveActions::new(0)
-    }
+    SieveActions { assumptions: vec![(id, is_recorded)], ..SieveActions::new(0) }
 }
 
 #[test]
@@ -106,19 +103,13 @@ fn retry_repeats_no_action_until_the_confirmation() {
     let DeliveryOutcome::Delivered(first) = deliver(&mut world, 7, &everything()) else {
         panic!("not delivered");
     };
-    let rejection = SieveActions {
-        rejection: Some("no".to_owned()),
-        ..SieveActions::new(9)
-    };
+    let rejection = SieveActions { rejection: Some("no".to_owned()), ..SieveActions::new(9) };
     for retry in [everything(), rejection, assuming(ID, false)] {
         let outcome = deliver(&mut world, 7, &retry);
         assert_eq!(outcome, DeliveryOutcome::Duplicate(first));
     }
     let plain = ShardCommand::Deliver(world.delivery(7));
-    assert_eq!(
-        outcome(&mut world, &plain),
-        DeliveryOutcome::Duplicate(first)
-    );
+    assert_eq!(outcome(&mut world, &plain), DeliveryOutcome::Duplicate(first));
     assert_eq!((world.uids(INBOX), queued(&world)), ("1".to_owned(), 1));
     assert_eq!(world.names(), ["INBOX", "a", "a/b"]);
 
@@ -135,19 +126,14 @@ fn retry_repeats_no_action_until_the_confirmation() {
 #[test]
 fn refused_delivery_sends_and_records_nothing() {
     let mut world = World::new();
-    let quota = AccountAdminOperation::SetQuota(QuotaLimit {
-        storage_bytes: None,
-        messages: Some(1),
-    });
+    let quota =
+        AccountAdminOperation::SetQuota(QuotaLimit { storage_bytes: None, messages: Some(1) });
     world.change(AccountOperation::Account(quota)).unwrap();
     assert_eq!(
         deliver(&mut world, 7, &everything()),
         DeliveryOutcome::Refused(CommandRefusal::OverQuota)
     );
-    let missing = SieveActions {
-        filings: vec![filing(Some("gone"), false)],
-        ..everything()
-    };
+    let missing = SieveActions { filings: vec![filing(Some("gone"), false)], ..everything() };
     assert_eq!(
         deliver(&mut world, 7, &missing),
         refused(SieveDeliveryRefusal::MissingMailboxes(vec![name("gone")]))
@@ -203,10 +189,7 @@ fn salvage_keeps_the_message_and_sends_nothing() {
 #[test]
 fn salvage_of_a_refused_discard_does_not_hide_the_next_attempt() {
     let mut world = World::new();
-    let corrected = SieveActions {
-        filings: vec![filing(None, false)],
-        ..assuming(ID, false)
-    };
+    let corrected = SieveActions { filings: vec![filing(None, false)], ..assuming(ID, false) };
     for actions in [assuming(ID, true), corrected] {
         let command = command(&mut world, 7, &actions).into_salvage();
         world.apply(&command);
@@ -245,10 +228,7 @@ fn sieve_variants_keep_their_encoding() {
     ];
     let stored = [&[5][..], &[8; 32], &[0; 5], &[6, 3, 1, 0, 1, 1, 9], &[7]];
     assert_eq!(encode(&origins), stored.concat());
-    assert_eq!(
-        encode(&[SenderStatus::Forged, SenderStatus::Verified]),
-        [1, 2]
-    );
+    assert_eq!(encode(&[SenderStatus::Forged, SenderStatus::Verified]), [1, 2]);
 
     let refusals = [
         SieveDeliveryRefusal::StaleState,
@@ -283,10 +263,7 @@ fn all_mailboxes_that_cannot_be_created_are_named_at_once() {
     };
     let create = AccountAdminOperation::Create {
         mailboxes: (1..MAILBOXES_MAX).map(new).collect(),
-        quota: QuotaLimit {
-            storage_bytes: None,
-            messages: None,
-        },
+        quota: QuotaLimit { storage_bytes: None, messages: None },
     };
     world.change(AccountOperation::Account(create)).unwrap();
     let actions = SieveActions {

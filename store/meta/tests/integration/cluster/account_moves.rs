@@ -43,11 +43,7 @@ fn ask_for(group: &mut Group, accounts: &[AccountId], to: u32) -> Vec<AccountMov
 }
 
 fn flip(id: u64, takeover: u32) -> MetaCommand {
-    MetaCommand::CommitMove {
-        id,
-        takeover,
-        found_open: false,
-    }
+    MetaCommand::CommitMove { id, takeover, found_open: false }
 }
 
 fn moved(group: &mut Group, command: MetaCommand) -> AccountMove {
@@ -58,10 +54,7 @@ fn moved(group: &mut Group, command: MetaCommand) -> AccountMove {
 }
 
 fn take(id: u64, takeover_before: u32) -> MetaCommand {
-    MetaCommand::ClaimMove {
-        id,
-        takeover_before,
-    }
+    MetaCommand::ClaimMove { id, takeover_before }
 }
 
 fn abandon(id: u64) -> MetaCommand {
@@ -70,11 +63,7 @@ fn abandon(id: u64) -> MetaCommand {
 }
 
 fn pending(group: &Group) -> Vec<AccountMove> {
-    let query = MetaQuery::AccountMoves {
-        pending: true,
-        after: 0,
-        limit: 9,
-    };
+    let query = MetaQuery::AccountMoves { pending: true, after: 0, limit: 9 };
     match group.ask(query) {
         MetaAnswer::AccountMoves(moves) => moves,
         other => panic!("{other:?}"),
@@ -99,10 +88,7 @@ fn last(group: &Group, account: AccountId) -> Option<AccountMoveState> {
     match group.ask(MetaQuery::LastAccountMove(account)) {
         MetaAnswer::LastAccountMove { moved, last } => {
             let state = last.map(|of| of.state);
-            let flipped = matches!(
-                state,
-                Some(AccountMoveState::Moved | AccountMoveState::Done)
-            );
+            let flipped = matches!(state, Some(AccountMoveState::Moved | AccountMoveState::Done));
             assert_eq!(moved, flipped);
             state
         }
@@ -122,27 +108,11 @@ fn an_account_moves() {
     };
     let id = asked.id;
     // The request returns the move under way.
-    assert_eq!(
-        ask_for(&mut group, &[account.id], 2),
-        std::slice::from_ref(asked)
-    );
+    assert_eq!(ask_for(&mut group, &[account.id], 2), std::slice::from_ref(asked));
     let taken = moved(&mut group, take(id, 0));
-    assert_eq!(
-        (taken.takeover, &taken.state),
-        (1, &AccountMoveState::Copying)
-    );
-    let progress = AccountCopyProgress {
-        messages: 3,
-        ..AccountCopyProgress::default()
-    };
-    let noted = moved(
-        &mut group,
-        MetaCommand::SaveCopyProgress {
-            id,
-            takeover: 1,
-            progress,
-        },
-    );
+    assert_eq!((taken.takeover, &taken.state), (1, &AccountMoveState::Copying));
+    let progress = AccountCopyProgress { messages: 3, ..AccountCopyProgress::default() };
+    let noted = moved(&mut group, MetaCommand::SaveCopyProgress { id, takeover: 1, progress });
     assert_eq!(noted.copy_progress.messages, 3);
     group.refused(MetaCommand::EndMove { id, takeover: 1 });
     assert_eq!(shard_of(&group, account.id), 1);
@@ -154,10 +124,7 @@ fn an_account_moves() {
     }
     assert!(group.touched.iter().any(|(key, _)| *key == account.id.0));
     let said = group.refused(abandon(id));
-    assert_eq!(
-        said,
-        format!("move {id} is already decided: the account has moved")
-    );
+    assert_eq!(said, format!("move {id} is already decided: the account has moved"));
     moved(&mut group, MetaCommand::EndMove { id, takeover: 1 });
     assert_eq!(last(&group, account.id), Some(AccountMoveState::Done));
     group.refused(MetaCommand::EndMove { id, takeover: 1 });
@@ -172,16 +139,10 @@ fn the_first_decision_counts() {
     moved(&mut group, take(id, 0));
     for _ in 0..2 {
         let abandoned = moved(&mut group, abandon(id));
-        assert_eq!(
-            abandoned.state,
-            AccountMoveState::Abandoned("as if".to_owned())
-        );
+        assert_eq!(abandoned.state, AccountMoveState::Abandoned("as if".to_owned()));
     }
     let said = group.refused(flip(id, 1));
-    assert_eq!(
-        said,
-        format!("move {id} is already decided: the account stays")
-    );
+    assert_eq!(said, format!("move {id} is already decided: the account stays"));
     assert_eq!(shard_of(&group, account.id), 1);
     moved(&mut group, MetaCommand::EndMove { id, takeover: 1 });
     let failed = AccountMoveState::Failed("as if".to_owned());
@@ -199,11 +160,7 @@ fn a_superseded_mover_is_refused() {
     let said = group.refused(flip(id, 1));
     assert!(said.contains("takeovers: 2"), "{said}");
     let progress = AccountCopyProgress::default();
-    group.refused(MetaCommand::SaveCopyProgress {
-        id,
-        takeover: 1,
-        progress,
-    });
+    group.refused(MetaCommand::SaveCopyProgress { id, takeover: 1, progress });
     moved(&mut group, flip(id, 2));
 }
 
@@ -214,10 +171,7 @@ fn the_move_of_a_removed_account_is_abandoned() {
     moved(&mut group, take(id, 0));
     group.apply(MetaCommand::RemoveAccount(address("one")));
     let cause = "the account was removed".to_owned();
-    assert_eq!(
-        last(&group, account.id),
-        Some(AccountMoveState::Abandoned(cause))
-    );
+    assert_eq!(last(&group, account.id), Some(AccountMoveState::Abandoned(cause)));
     group.refused(flip(id, 1));
     moved(&mut group, MetaCommand::EndMove { id, takeover: 1 });
     // A waiting move has nothing to undo.
@@ -239,13 +193,7 @@ fn a_moved_account_can_move_back_at_once() {
     assert_eq!((back.from.0, back.previous_move), (2, Some(first)));
     group.refused(take(back.id, 0));
     assert!(pending(&group)[0].is_urgent);
-    moved(
-        &mut group,
-        MetaCommand::EndMove {
-            id: first,
-            takeover: 1,
-        },
-    );
+    moved(&mut group, MetaCommand::EndMove { id: first, takeover: 1 });
     moved(&mut group, take(back.id, 0));
     moved(&mut group, flip(back.id, 1));
     assert_eq!(shard_of(&group, account.id), 1);
@@ -269,18 +217,12 @@ fn a_recovered_directory_marks_its_moves_as_doubtful() {
     let (mut group, account) = with_account();
     let id = ask_for(&mut group, &[account.id], 2)[0].id;
     moved(&mut group, take(id, 0));
-    group.done(MetaCommand::RaiseFeatureLevel {
-        to: Feature::AccountMoves.level(),
-    });
+    group.done(MetaCommand::RaiseFeatureLevel { to: Feature::AccountMoves.level() });
     group.done(MetaCommand::SkipIds { by: 1_000 });
     assert!(pending(&group)[0].doubtful);
     moved(&mut group, abandon(id));
     // The account was found on the target: the lost commit counts, and the later decision does not.
-    let found = MetaCommand::CommitMove {
-        id,
-        takeover: 1,
-        found_open: true,
-    };
+    let found = MetaCommand::CommitMove { id, takeover: 1, found_open: true };
     assert_eq!(moved(&mut group, found).state, AccountMoveState::Moved);
     assert_eq!(shard_of(&group, account.id), 2);
     moved(&mut group, MetaCommand::EndMove { id, takeover: 1 });
@@ -295,10 +237,7 @@ fn what_cannot_be_is_refused() {
         accounts: accounts.iter().map(|id| AccountId(*id)).collect(),
         to: ShardId(to),
     };
-    assert_eq!(
-        group.refused(ask(&[account.id.0], 9)),
-        "there is no shard 9"
-    );
+    assert_eq!(group.refused(ask(&[account.id.0], 9)), "there is no shard 9");
     assert_eq!(group.refused(ask(&[99], 2)), "there is no account 99");
     group.refused(ask(&[], 2));
     group.refused(ask(&[1; 1001], 2));
@@ -307,11 +246,7 @@ fn what_cannot_be_is_refused() {
 
 /// Ids of all moves that are kept.
 fn remembered(group: &Group) -> Vec<u64> {
-    let query = MetaQuery::AccountMoves {
-        pending: false,
-        after: 0,
-        limit: 99,
-    };
+    let query = MetaQuery::AccountMoves { pending: false, after: 0, limit: 99 };
     match group.ask(query) {
         MetaAnswer::AccountMoves(moves) => moves.iter().map(|of| of.id).collect(),
         other => panic!("{other:?}"),
@@ -339,12 +274,8 @@ fn pending_moves_do_not_keep_finished_ones() {
     let over: Vec<u64> = (0..10).map(|_| come_to_nothing(&mut group)).collect();
     assert_eq!(remembered(&group), [&stuck[..], &over].concat());
     // As after as many later moves as are kept.
-    group.done(MetaCommand::RaiseFeatureLevel {
-        to: Feature::UnrecordedMoves.level(),
-    });
-    group.done(MetaCommand::SkipIds {
-        by: FINISHED_MOVES_KEPT,
-    });
+    group.done(MetaCommand::RaiseFeatureLevel { to: Feature::UnrecordedMoves.level() });
+    group.done(MetaCommand::SkipIds { by: FINISHED_MOVES_KEPT });
     let first = come_to_nothing(&mut group);
     assert_eq!(remembered(&group).len(), 20, "too early for who waits");
     group.time_ms += TEN_MINUTES_MS;
@@ -355,10 +286,7 @@ fn pending_moves_do_not_keep_finished_ones() {
     // Skipped moves are removed after their end, and are kept for a while before.
     for id in &stuck {
         moved(&mut group, abandon(*id));
-        let end = MetaCommand::EndMove {
-            id: *id,
-            takeover: 1,
-        };
+        let end = MetaCommand::EndMove { id: *id, takeover: 1 };
         moved(&mut group, end);
     }
     come_to_nothing(&mut group);

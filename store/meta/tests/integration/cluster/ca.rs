@@ -11,10 +11,7 @@ fn put(epoch_before: u64, trusted: &[&str], certificate: &str, key: &str) -> Met
     MetaCommand::PutClusterCa {
         epoch_before,
         trusted: trusted.iter().copied().map(str::to_owned).collect(),
-        signer: CaKeyPair {
-            certificate: certificate.to_owned(),
-            key: PrivateKeyPem::new(key),
-        },
+        signer: CaKeyPair { certificate: certificate.to_owned(), key: PrivateKeyPem::new(key) },
     }
 }
 
@@ -22,21 +19,13 @@ fn put(epoch_before: u64, trusted: &[&str], certificate: &str, key: &str) -> Met
 fn is_rotated_by_epoch() {
     let mut group = Group::new();
     assert_eq!(group.ask(MetaQuery::ClusterCa), MetaAnswer::ClusterCa(None));
-    assert_eq!(
-        group.done_twice(put(0, &["old"], "old", "key-1")),
-        MetaReply::Epoch(1)
-    );
+    assert_eq!(group.done_twice(put(0, &["old"], "old", "key-1")), MetaReply::Epoch(1));
     group.done_twice(put(1, &["old", "new"], "old", "key-1"));
     let refusal = MetaRefusal::EpochChanged { before: 1, now: 2 };
-    assert_eq!(
-        group.apply(put(1, &["other"], "other", "key-3")),
-        MetaReply::Refused(refusal)
-    );
+    assert_eq!(group.apply(put(1, &["other"], "other", "key-3")), MetaReply::Refused(refusal));
     group.done(put(2, &["old", "new"], "new", "key-2"));
     group.done(put(3, &["new"], "new", "key-2"));
-    let MetaAnswer::ClusterCa(Some(ca)) = group.ask(MetaQuery::ClusterCa) else {
-        panic!()
-    };
+    let MetaAnswer::ClusterCa(Some(ca)) = group.ask(MetaQuery::ClusterCa) else { panic!() };
     assert_eq!((ca.epoch, ca.trusted), (4, vec!["new".to_owned()]));
     assert_eq!(ca.signer.key.reveal(), "key-2");
 }
@@ -44,14 +33,9 @@ fn is_rotated_by_epoch() {
 #[test]
 fn a_rotation_goes_step_by_step() {
     let mut group = Group::new();
-    let successor = CaKeyPair {
-        certificate: "new".to_owned(),
-        key: PrivateKeyPem::new("key-2"),
-    };
-    let begin = |epoch_before| MetaCommand::BeginCaRotation {
-        epoch_before,
-        successor: successor.clone(),
-    };
+    let successor = CaKeyPair { certificate: "new".to_owned(), key: PrivateKeyPem::new("key-2") };
+    let begin =
+        |epoch_before| MetaCommand::BeginCaRotation { epoch_before, successor: successor.clone() };
     let advance = |epoch_before| MetaCommand::AdvanceCaRotation { epoch_before };
     let trust = |group: &Group| match group.ask(MetaQuery::ClusterTrust) {
         MetaAnswer::ClusterTrust(trust) => trust.map(|trust| *trust),
@@ -64,16 +48,9 @@ fn a_rotation_goes_step_by_step() {
     group.done(begin(1));
     let begun = trust(&group).unwrap();
     assert_eq!(begun.trusted, ["old", "new"]);
-    assert_eq!(
-        (begun.signer.as_str(), begun.successor.as_deref()),
-        ("old", Some("new"))
-    );
+    assert_eq!((begun.signer.as_str(), begun.successor.as_deref()), ("old", Some("new")));
     assert!(group.refused(begin(2)).contains("already"));
-    assert!(
-        group
-            .refused(put(2, &["x"], "x", "key-3"))
-            .contains("already")
-    );
+    assert!(group.refused(put(2, &["x"], "x", "key-3")).contains("already"));
     assert!(group.refused(advance(1)).contains("changed concurrently"));
     group.done(advance(2));
     let signs = trust(&group).unwrap();
@@ -83,9 +60,7 @@ fn a_rotation_goes_step_by_step() {
     let ended = trust(&group).unwrap();
     assert_eq!(ended.trusted, ["new"]);
     assert!(!ended.is_rotating());
-    let MetaAnswer::ClusterCa(Some(ca)) = group.ask(MetaQuery::ClusterCa) else {
-        panic!()
-    };
+    let MetaAnswer::ClusterCa(Some(ca)) = group.ask(MetaQuery::ClusterCa) else { panic!() };
     assert_eq!(ca.signer, successor);
 }
 

@@ -54,20 +54,14 @@ fn any_command() -> impl Strategy<Value = MetaCommand> {
 
 /// True for commands that may be sent without an operation id.
 fn may_be_repeated(command: &MetaCommand) -> bool {
-    !matches!(
-        command,
-        MetaCommand::SetNodeDraining { .. } | MetaCommand::RemoveNode(_)
-    )
+    !matches!(command, MetaCommand::SetNodeDraining { .. } | MetaCommand::RemoveNode(_))
 }
 
 /// Checks the invariants.
 fn check(group: &Group, removed: &mut BTreeSet<NodeId>) -> Result<(), TestCaseError> {
     let nodes = group.nodes();
-    let members: BTreeSet<NodeId> = nodes
-        .iter()
-        .filter(|node| node.is_member())
-        .map(|node| node.id)
-        .collect();
+    let members: BTreeSet<NodeId> =
+        nodes.iter().filter(|node| node.is_member()).map(|node| node.id).collect();
     prop_assert!(members.is_disjoint(removed), "a removed node is back");
     for node in &nodes {
         if matches!(node.state, NodeState::Removed { .. }) {
@@ -88,10 +82,7 @@ fn check(group: &Group, removed: &mut BTreeSet<NodeId>) -> Result<(), TestCaseEr
             prop_assert!(!(storeless && named), "{:?} names {:?}", record, node);
         }
     }
-    prop_assert!(
-        nodes.iter().any(NodeRecord::has_store),
-        "nobody has a store"
-    );
+    prop_assert!(nodes.iter().any(NodeRecord::has_store), "nobody has a store");
     Ok(())
 }
 

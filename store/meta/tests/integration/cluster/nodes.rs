@@ -37,10 +37,7 @@ fn a_node_can_change_its_description() {
         name: "New.Name".to_owned(),
         address: "[2001:db8::1]:7701".to_owned(),
         zone: "site/rack_2".to_owned(),
-        levels: FeatureLevels {
-            lowest: 1,
-            highest: 3,
-        },
+        levels: FeatureLevels { lowest: 1, highest: 3 },
         ..node(2)
     }));
     let record = group.node("NEW.name").unwrap();
@@ -56,10 +53,7 @@ fn a_node_can_change_its_description() {
 #[test]
 fn a_name_is_taken_in_any_case() {
     let mut group = Group::with_nodes(2);
-    let named = |id, name: &str| NodeDescription {
-        name: name.to_owned(),
-        ..node(id)
-    };
+    let named = |id, name: &str| NodeDescription { name: name.to_owned(), ..node(id) };
     let taken = group.refused(MetaCommand::AnnounceNode(named(2, "MAIL1")));
     assert!(taken.contains("mailrook node replace mail1"), "{taken}");
     group.done(token(9, 60_000));
@@ -72,10 +66,7 @@ fn what_cannot_be_is_refused() {
     let mut group = Group::new();
     let long = "x".repeat(64);
     for name in ["", "a b", "-a", "a.", "ä", &long] {
-        let node = NodeDescription {
-            name: name.to_owned(),
-            ..node(1)
-        };
+        let node = NodeDescription { name: name.to_owned(), ..node(1) };
         let text = group.refused(MetaCommand::AnnounceNode(node));
         assert!(text.starts_with("a node's name has"), "{name:?}: {text}");
     }
@@ -93,33 +84,21 @@ fn what_cannot_be_is_refused() {
         "a:+1",
         many_digits,
     ] {
-        let node = NodeDescription {
-            address: address.to_owned(),
-            ..node(1)
-        };
+        let node = NodeDescription { address: address.to_owned(), ..node(1) };
         let text = group.refused(MetaCommand::AnnounceNode(node));
         assert!(text.contains("host:port"), "{address:?}: {text}");
     }
     for zone in ["a b", "a:b", &long] {
-        let node = NodeDescription {
-            zone: zone.to_owned(),
-            ..node(1)
-        };
+        let node = NodeDescription { zone: zone.to_owned(), ..node(1) };
         group.refused(MetaCommand::AnnounceNode(node));
     }
     for (lowest, highest) in [(0, 1), (2, 1)] {
         let levels = FeatureLevels { lowest, highest };
-        group.refused(MetaCommand::AnnounceNode(NodeDescription {
-            levels,
-            ..node(1)
-        }));
+        group.refused(MetaCommand::AnnounceNode(NodeDescription { levels, ..node(1) }));
     }
     group.refused(MetaCommand::AnnounceNode(node(0)));
-    let plain = NodeDescription {
-        zone: String::new(),
-        address: "192.0.2.1:1".to_owned(),
-        ..node(1)
-    };
+    let plain =
+        NodeDescription { zone: String::new(), address: "192.0.2.1:1".to_owned(), ..node(1) };
     group.done(MetaCommand::AnnounceNode(plain));
 }
 
@@ -131,11 +110,7 @@ fn a_token_lets_one_node_in() {
     let used = "the join token is unknown, already used, or expired: create a new one";
     assert_eq!(group.refused(join(7, node(3))), used);
     group.done(token(7, 60_000));
-    assert_eq!(
-        group.refused(join(7, node(3))),
-        used,
-        "added again too late"
-    );
+    assert_eq!(group.refused(join(7, node(3))), used, "added again too late");
     group.done(token(8, 60_000));
     assert_eq!(
         group.refused(join(8, node(2))),
@@ -180,17 +155,12 @@ fn tokens_are_few_and_short_lived() {
         group.refused(token(0, 3 + week + 60_000)),
         "limit reached: a join token is good for at most 7 days"
     );
-    assert_eq!(
-        group.refused(token(0, 5)),
-        "the join token would have expired already"
-    );
+    assert_eq!(group.refused(token(0, 5)), "the join token would have expired already");
     for secret in 0..JOIN_TOKENS_MAX as u64 {
         group.done(token(secret, 10_000 - secret.cast_signed()));
     }
     assert!(group.refused(token(200, 10_000)).contains("at most 100"));
-    let MetaAnswer::JoinTokens(expiries) = group.ask(MetaQuery::JoinTokens) else {
-        panic!()
-    };
+    let MetaAnswer::JoinTokens(expiries) = group.ask(MetaQuery::JoinTokens) else { panic!() };
     assert_eq!(expiries.len(), JOIN_TOKENS_MAX);
     assert_eq!(expiries[0], Timestamp(9_901));
     group.done(join(50, node(2)));
@@ -238,18 +208,12 @@ fn a_removed_node_never_comes_back() {
     assert_eq!(group.refused(place(1, 0, &[2])), gone);
 
     // Its replacement can have the same name.
-    let successor = NodeDescription {
-        name: "mail2".to_owned(),
-        ..node(3)
-    };
+    let successor = NodeDescription { name: "mail2".to_owned(), ..node(3) };
     group.done(join(9, successor));
     assert_eq!(group.node("mail2").unwrap().id, NodeId(3));
     let states: Vec<_> = group.nodes().iter().map(|node| node.is_member()).collect();
     assert_eq!(states, [true, false, true]);
-    assert!(matches!(
-        group.ask(MetaQuery::NodeById(NodeId(2))),
-        MetaAnswer::Node(Some(_))
-    ));
+    assert!(matches!(group.ask(MetaQuery::NodeById(NodeId(2))), MetaAnswer::Node(Some(_))));
 }
 
 #[test]
@@ -263,25 +227,14 @@ fn a_lost_node_can_be_removed_while_records_name_it() {
     group.done(place(1, 2, &[1, 2, 3]));
     assert!(group.refused(place(2, 0, &[2])).contains("was removed"));
     group.done(place(1, 3, &[1, 3]));
-    assert!(
-        group
-            .refused(place(1, 4, &[1, 2, 3]))
-            .contains("was removed")
-    );
-    assert!(
-        group
-            .refused(MetaCommand::AnnounceNode(node(2)))
-            .contains("cannot come back")
-    );
+    assert!(group.refused(place(1, 4, &[1, 2, 3])).contains("was removed"));
+    assert!(group.refused(MetaCommand::AnnounceNode(node(2))).contains("cannot come back"));
     group.done(MetaCommand::RemoveLostNode(NodeId(3)));
     assert_eq!(
         group.refused(MetaCommand::RemoveLostNode(NodeId(1))),
         "node mail1 is the last node with the store role"
     );
-    assert_eq!(
-        group.refused(MetaCommand::RemoveLostNode(NodeId(9))),
-        "there is no node n9"
-    );
+    assert_eq!(group.refused(MetaCommand::RemoveLostNode(NodeId(9))), "there is no node n9");
 }
 
 #[test]
@@ -292,10 +245,7 @@ fn the_last_node_stays() {
         group.refused(MetaCommand::RemoveNode(NodeId(2))),
         "node mail2 is the last node with the store role"
     );
-    assert_eq!(
-        group.refused(MetaCommand::RemoveNode(NodeId(3))),
-        "there is no node n3"
-    );
+    assert_eq!(group.refused(MetaCommand::RemoveNode(NodeId(3))), "there is no node n3");
 }
 
 #[test]
@@ -309,9 +259,6 @@ fn the_number_of_nodes_is_limited() {
     group.done(MetaCommand::RemoveNode(NodeId(7)));
     group.done(join(9999, node(5000)));
     assert_eq!(group.nodes().len(), 1000, "a page");
-    let rest = MetaQuery::Nodes {
-        after: Some(NodeId(1000)),
-        limit: 10,
-    };
+    let rest = MetaQuery::Nodes { after: Some(NodeId(1000)), limit: 10 };
     assert!(matches!(group.ask(rest), MetaAnswer::Nodes(nodes) if nodes.len() == 1));
 }

@@ -16,16 +16,12 @@ fn slots(group: &Group) -> ShardSlotMap {
 }
 
 fn dealt(map: &ShardSlotMap) -> Vec<u32> {
-    (0..TABLE_SLOTS)
-        .map(|slot| map.shard_of(u16::try_from(slot).unwrap()).0)
-        .collect()
+    (0..TABLE_SLOTS).map(|slot| map.shard_of(u16::try_from(slot).unwrap()).0).collect()
 }
 
 /// Distribution by clients before the map existed: the shards in turn.
 fn in_turn(shards: &[u32]) -> Vec<u32> {
-    (0..TABLE_SLOTS)
-        .map(|slot| shards[slot % shards.len()])
-        .collect()
+    (0..TABLE_SLOTS).map(|slot| shards[slot % shards.len()]).collect()
 }
 
 #[test]
@@ -37,9 +33,7 @@ fn every_group_is_known_before_it_is_placed() {
         .map(|record| (record.shard.0, record.epoch, record.replicas.len()))
         .collect();
     assert_eq!(all, [(0, 0, 0), (1, 0, 0), (2, 0, 0)]);
-    let one = |shard| MetaQuery::Placement {
-        shard: Some(ShardId(shard)),
-    };
+    let one = |shard| MetaQuery::Placement { shard: Some(ShardId(shard)) };
     assert!(matches!(group.ask(one(2)), MetaAnswer::Placement(found) if found.len() == 1));
     assert!(matches!(group.ask(one(3)), MetaAnswer::Placement(found) if found.is_empty()));
 }
@@ -49,11 +43,8 @@ fn the_second_of_two_concurrent_placements_is_refused() {
     let mut group = Group::with_nodes(3);
     group.done_twice(place(1, 0, &[1]));
     assert_eq!(group.touched.first().map(|(key, _)| *key), Some(0));
-    let record = ShardPlacement {
-        shard: ShardId(1),
-        epoch: 2,
-        replicas: vec![NodeId(1), NodeId(3)],
-    };
+    let record =
+        ShardPlacement { shard: ShardId(1), epoch: 2, replicas: vec![NodeId(1), NodeId(3)] };
     assert_eq!(
         group.done_twice(place(1, 1, &[3, 1, 3])),
         MetaReply::Shard(record.clone()),
@@ -64,10 +55,7 @@ fn the_second_of_two_concurrent_placements_is_refused() {
         refusal.to_string(),
         "the record was changed concurrently: its epoch is 2, expected 1"
     );
-    assert_eq!(
-        group.apply(place(1, 1, &[1, 2])),
-        MetaReply::Refused(refusal)
-    );
+    assert_eq!(group.apply(place(1, 1, &[1, 2])), MetaReply::Refused(refusal));
     group.refused(place(1, 7, &[1, 2]));
     assert_eq!(group.placement()[1], record);
 }
@@ -75,10 +63,7 @@ fn the_second_of_two_concurrent_placements_is_refused() {
 #[test]
 fn a_record_names_members() {
     let mut group = Group::with_nodes(2);
-    assert_eq!(
-        group.refused(place(1, 0, &[])),
-        "a group has at least one replica"
-    );
+    assert_eq!(group.refused(place(1, 0, &[])), "a group has at least one replica");
     assert_eq!(
         group.refused(place(1, 0, &[1, 2])),
         "the first record of a group names the one node that makes it"
@@ -110,10 +95,8 @@ fn added_shards_wait_for_their_groups() {
         MetaReply::Account(record) => record.shard.0,
         other => panic!("{other:?}"),
     };
-    let shards: Vec<u32> = ["u", "v", "w"]
-        .iter()
-        .map(|name| shard_of(group.done(add(name))))
-        .collect();
+    let shards: Vec<u32> =
+        ["u", "v", "w"].iter().map(|name| shard_of(group.done(add(name)))).collect();
     assert_eq!(shards, [1, 2, 1], "3 and 4 have no groups yet");
     group.done(place(3, 0, &[1]));
     group.done(set_shards(&[3]));
@@ -142,11 +125,7 @@ fn slots_stay_when_shards_are_added() {
     group.done(set_shards(&[1, 2, 3]));
     group.done(MetaCommand::AddShards { to: 8 });
     assert_eq!(slots(&group), map);
-    assert_eq!(
-        map.shards(),
-        [ShardId(2), ShardId(5), ShardId(9)],
-        "the others have none yet"
-    );
+    assert_eq!(map.shards(), [ShardId(2), ShardId(5), ShardId(9)], "the others have none yet");
 }
 
 /// Cluster older than the map, whose clients distributed the slots themselves.
@@ -185,13 +164,8 @@ fn slots_move_to_a_shard_that_was_added() {
     group.done(set_shards(&[3]));
     let before = slots(&group);
     assert!(!before.has_moved());
-    let begun = SlotMove {
-        id: 1,
-        slots: vec![0, 2],
-        from: ShardId(1),
-        to: ShardId(3),
-        finished: false,
-    };
+    let begun =
+        SlotMove { id: 1, slots: vec![0, 2], from: ShardId(1), to: ShardId(3), finished: false };
     let reply = group.done(begin(1, &[0, 2], 1, 3));
     assert_eq!(reply, MetaReply::SlotMove(Box::new(begun.clone())));
     assert_eq!(pending(&group), Some(begun.clone()));

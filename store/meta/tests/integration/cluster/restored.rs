@@ -21,10 +21,7 @@ fn a_new_first_node_takes_the_place_of_all_others() {
     group.done(MetaCommand::PutClusterCa {
         epoch_before: 0,
         trusted: vec!["old".to_owned()],
-        signer: CaKeyPair {
-            certificate: "old".to_owned(),
-            key: PrivateKeyPem::new("key"),
-        },
+        signer: CaKeyPair { certificate: "old".to_owned(), key: PrivateKeyPem::new("key") },
     });
 
     let batch = {
@@ -46,9 +43,6 @@ fn a_new_first_node_takes_the_place_of_all_others() {
     new.name = "mail1".to_owned();
     group.done(MetaCommand::AnnounceNode(new));
     group.done(place(1, 0, &[9]));
-    let domains = MetaQuery::Domains {
-        after: None,
-        limit: 9,
-    };
+    let domains = MetaQuery::Domains { after: None, limit: 9 };
     assert!(matches!(group.ask(domains), MetaAnswer::Domains(all) if all[0].domain == domain));
 }

@@ -36,10 +36,7 @@ fn reader_learns_of_entries_that_it_cannot_get() {
     }
     let last = read(&group, 0).last;
     assert_eq!(read(&group, 0).accounts, None, "overwritten");
-    assert_eq!(
-        read(&group, 1).accounts.unwrap().len() as u64,
-        REVOCATIONS_KEPT
-    );
+    assert_eq!(read(&group, 1).accounts.unwrap().len() as u64, REVOCATIONS_KEPT);
     assert_eq!(read(&group, last + 1).accounts, None, "ahead of the log");
     group.done(MetaCommand::RemoveAccount(user()));
     assert_eq!(read(&group, last).accounts, Some(vec![ACCOUNT]));
@@ -49,10 +46,7 @@ fn reader_learns_of_entries_that_it_cannot_get() {
 
 #[test]
 fn a_recovery_skips_revisions_from_the_level_of_leases_on() {
-    for (level, step) in [
-        (Feature::ReadLeases.level() - 1, 1),
-        (Feature::ReadLeases.level(), 11),
-    ] {
+    for (level, step) in [(Feature::ReadLeases.level() - 1, 1), (Feature::ReadLeases.level(), 11)] {
         let mut group = directory(level);
         let before = directory_revision(&group.store.snapshot()).unwrap();
         group.done(MetaCommand::SkipIds { by: 10 });

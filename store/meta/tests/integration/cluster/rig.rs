@@ -18,11 +18,7 @@ pub struct Group {
 
 impl Group {
     pub fn new() -> Group {
-        Group {
-            store: MemoryStore::new(),
-            time_ms: 1000,
-            touched: Vec::new(),
-        }
+        Group { store: MemoryStore::new(), time_ms: 1000, touched: Vec::new() }
     }
 
     /// Cluster of node 1 with two shards.
@@ -48,9 +44,8 @@ impl Group {
             let base = self.store.snapshot();
             let base: &dyn ReadView = &base;
             let mut view = WriteOverlay::new(base);
-            let applied = MetaStateMachine
-                .apply(&mut view, self.time_ms, &command.encode())
-                .unwrap();
+            let applied =
+                MetaStateMachine.apply(&mut view, self.time_ms, &command.encode()).unwrap();
             (applied, view.into_batch())
         };
         let reply = MetaReply::decode(&applied.reply).unwrap();
@@ -64,10 +59,7 @@ impl Group {
 
     pub fn done(&mut self, command: MetaCommand) -> MetaReply {
         let reply = self.apply(command.clone());
-        assert!(
-            !matches!(reply, MetaReply::Refused(_)),
-            "{command:?}: {reply:?}"
-        );
+        assert!(!matches!(reply, MetaReply::Refused(_)), "{command:?}: {reply:?}");
         reply
     }
 
@@ -120,10 +112,7 @@ impl Group {
     }
 
     pub fn nodes(&self) -> Vec<NodeRecord> {
-        let query = MetaQuery::Nodes {
-            after: None,
-            limit: u32::MAX,
-        };
+        let query = MetaQuery::Nodes { after: None, limit: u32::MAX };
         match self.ask(query) {
             MetaAnswer::Nodes(nodes) => nodes,
             other => panic!("{other:?}"),
@@ -151,10 +140,7 @@ pub fn node(id: u64) -> NodeDescription {
         name: format!("mail{id}"),
         address: format!("mail{id}.example.test:7700"),
         zone: "rack-1".to_owned(),
-        levels: FeatureLevels {
-            lowest: 1,
-            highest: 9,
-        },
+        levels: FeatureLevels { lowest: 1, highest: 9 },
     }
 }
 
@@ -165,17 +151,11 @@ pub fn hash(secret: u64) -> [u8; 32] {
 }
 
 pub fn token(secret: u64, expires_ms: i64) -> MetaCommand {
-    MetaCommand::AddJoinToken {
-        secret_hash: hash(secret),
-        expires: Timestamp(expires_ms),
-    }
+    MetaCommand::AddJoinToken { secret_hash: hash(secret), expires: Timestamp(expires_ms) }
 }
 
 pub fn join(secret: u64, node: NodeDescription) -> MetaCommand {
-    MetaCommand::JoinNode {
-        secret_hash: hash(secret),
-        node,
-    }
+    MetaCommand::JoinNode { secret_hash: hash(secret), node }
 }
 
 pub fn set_shards(shards: &[u32]) -> MetaCommand {
@@ -191,8 +171,5 @@ pub fn place(shard: u32, epoch_before: u64, replicas: &[u64]) -> MetaCommand {
 }
 
 pub fn drain(id: u64, draining: bool) -> MetaCommand {
-    MetaCommand::SetNodeDraining {
-        node: NodeId(id),
-        draining,
-    }
+    MetaCommand::SetNodeDraining { node: NodeId(id), draining }
 }

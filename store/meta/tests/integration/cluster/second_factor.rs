@@ -23,10 +23,7 @@ fn password(name: &str, scopes: &[CredentialScope]) -> Credential {
 }
 
 pub(crate) fn put(name: &str, scopes: &[CredentialScope]) -> MetaCommand {
-    MetaCommand::PutCredential {
-        address: user(),
-        credential: password(name, scopes),
-    }
+    MetaCommand::PutCredential { address: user(), credential: password(name, scopes) }
 }
 
 fn set_factor(recovery_codes: Option<Vec<[u8; 32]>>) -> MetaCommand {
@@ -66,9 +63,7 @@ fn passwords(reply: MetaReply) -> Vec<(String, Vec<CredentialScope>, u64)> {
         panic!("{reply:?}");
     };
     let known = record.credentials.into_iter();
-    known
-        .map(|password| (password.name, password.scopes, password.version))
-        .collect()
+    known.map(|password| (password.name, password.scopes, password.version)).collect()
 }
 
 fn factor(group: &Group) -> Option<SecondFactor> {
@@ -97,10 +92,7 @@ fn passwords_for_everything_open_the_browser_alone() {
 #[test]
 fn recovery_code_is_used_once() {
     let mut group = directory(Feature::AppPasswords.level());
-    let code = |n| MetaCommand::UseRecoveryCode {
-        account: AccountId(1),
-        code_hash: [n; 32],
-    };
+    let code = |n| MetaCommand::UseRecoveryCode { account: AccountId(1), code_hash: [n; 32] };
     let unknown = "the recovery code is unknown or already used";
     assert_eq!(group.refused(code(1)), unknown);
     group.done(set_factor(Some(vec![[1; 32], [2; 32]])));
@@ -120,16 +112,11 @@ fn nothing_changes_below_the_level() {
     let four = [CredentialScope::Imap; 4];
     let refusal = "limit reached: a password has at most three scopes";
     assert_eq!(group.refused(put("x", &four)), refusal);
-    let set_enabled = |enabled| MetaCommand::SetEnabled {
-        address: user(),
-        enabled,
-    };
+    let set_enabled = |enabled| MetaCommand::SetEnabled { address: user(), enabled };
     assert_eq!(passwords(group.done(set_enabled(false)))[0].2, 1);
     group.done(set_enabled(true));
 
-    group.done(MetaCommand::RaiseFeatureLevel {
-        to: Feature::AppPasswords.level(),
-    });
+    group.done(MetaCommand::RaiseFeatureLevel { to: Feature::AppPasswords.level() });
     group.done(put("x", &four));
     let six = [CredentialScope::Imap; 6];
     assert!(group.refused(put("y", &six)).contains("five scopes"));

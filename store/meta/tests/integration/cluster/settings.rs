@@ -15,10 +15,7 @@ fn settings(group: &Group) -> ClusterSettings {
 }
 
 fn knowing(id: u64, lowest: u32, highest: u32) -> NodeDescription {
-    NodeDescription {
-        levels: FeatureLevels { lowest, highest },
-        ..node(id)
-    }
+    NodeDescription { levels: FeatureLevels { lowest, highest }, ..node(id) }
 }
 
 #[test]
@@ -26,10 +23,7 @@ fn copies_are_odd() {
     let mut group = Group::new();
     assert_eq!(settings(&group).copies, 3);
     for copies in [0, 2, 4, 6, 7] {
-        assert_eq!(
-            group.refused(MetaCommand::SetCopies(copies)),
-            "a group has 1, 3 or 5 replicas"
-        );
+        assert_eq!(group.refused(MetaCommand::SetCopies(copies)), "a group has 1, 3 or 5 replicas");
     }
     group.done_twice(MetaCommand::SetCopies(5));
     assert_eq!(settings(&group).copies, 5);
@@ -80,10 +74,7 @@ fn a_node_with_an_incompatible_program_is_refused() {
     group.join(knowing(2, 1, 3));
     group.done(MetaCommand::RaiseFeatureLevel { to: 2 });
     let too_old = "the cluster is at feature level 2, but node mail2 supports only levels up to 1: install a newer version";
-    assert_eq!(
-        group.refused(MetaCommand::AnnounceNode(knowing(2, 1, 1))),
-        too_old
-    );
+    assert_eq!(group.refused(MetaCommand::AnnounceNode(knowing(2, 1, 1))), too_old);
     group.done(token(9, 60_000));
     group.refused(join(9, knowing(3, 1, 1)));
     assert_eq!(
@@ -97,13 +88,9 @@ fn a_node_with_an_incompatible_program_is_refused() {
 fn ids_are_skipped_after_a_recovery() {
     let mut group = Group::new();
     let grant = |nonce| MetaCommand::GrantClient { nonce: [nonce; 16] };
-    let MetaReply::Client(first) = group.done(grant(1)) else {
-        panic!()
-    };
+    let MetaReply::Client(first) = group.done(grant(1)) else { panic!() };
     group.done(MetaCommand::SkipIds { by: 1000 });
     assert_eq!(group.done(grant(1)), MetaReply::Client(first));
-    let MetaReply::Client(next) = group.done(grant(2)) else {
-        panic!()
-    };
+    let MetaReply::Client(next) = group.done(grant(2)) else { panic!() };
     assert_eq!(next.0, first.0 + 1001);
 }

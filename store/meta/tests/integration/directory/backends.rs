@@ -11,11 +11,7 @@ use super::*;
 
 fn backend() -> Backend {
     Backend {
-        imap: Some(BackendEndpoint {
-            host: "h".to_owned(),
-            port: 993,
-            tls: BackendTls::Implicit,
-        }),
+        imap: Some(BackendEndpoint { host: "h".to_owned(), port: 993, tls: BackendTls::Implicit }),
         credentials: Some(BackendCredentials::Master {
             user: "m".to_owned(),
             password: BackendSecret::new("s3cret"),
@@ -27,25 +23,15 @@ fn backend() -> Backend {
 
 fn put(backend: Backend, epoch_before: u64) -> MetaCommand {
     let backend = Box::new(backend);
-    MetaCommand::PutBackend {
-        backend,
-        epoch_before,
-    }
+    MetaCommand::PutBackend { backend, epoch_before }
 }
 
 fn old() -> ExternalHome {
-    ExternalHome {
-        backend: "old".to_owned(),
-        login: None,
-    }
+    ExternalHome { backend: "old".to_owned(), login: None }
 }
 
 fn set_home(account: AccountId, epoch_before: u64, home: AccountHome) -> MetaCommand {
-    MetaCommand::SetHome {
-        account,
-        epoch_before,
-        home,
-    }
+    MetaCommand::SetHome { account, epoch_before, home }
 }
 
 fn assign_domain(backend: Option<&str>) -> MetaCommand {
@@ -57,9 +43,7 @@ fn assign_domain(backend: Option<&str>) -> MetaCommand {
 
 fn with_backend() -> Directory {
     let mut directory = Directory::new();
-    directory.done(MetaCommand::RaiseFeatureLevel {
-        to: Feature::Backends.level(),
-    });
+    directory.done(MetaCommand::RaiseFeatureLevel { to: Feature::Backends.level() });
     directory.done(put(backend(), 0));
     directory
 }
@@ -77,8 +61,7 @@ fn external(directory: &Directory, text: &str) -> Vec<String> {
     match MetaAnswer::decode(&answer.encode()).unwrap() {
         MetaAnswer::Resolution(RecipientResolution::Local { external, .. }) => {
             let all = external.into_iter();
-            all.map(|to| format!("{} {}", to.address, to.is_switching))
-                .collect()
+            all.map(|to| format!("{} {}", to.address, to.is_switching)).collect()
         }
         other => panic!("{other:?}"),
     }
@@ -114,11 +97,7 @@ fn external_users_are_never_local_recipients() {
     assert!(directory.refused(catch_all.clone()).contains("not both"));
     directory.done(assign_domain(None));
     directory.done(catch_all);
-    assert!(
-        directory
-            .refused(assign_domain(Some("old")))
-            .contains("not both")
-    );
+    assert!(directory.refused(assign_domain(Some("old"))).contains("not both"));
 }
 
 #[test]
@@ -128,22 +107,13 @@ fn sender_specified_routing_never_reaches_a_back_end() {
     directory.done(set_home(away, 0, AccountHome::Backend(old())));
     directory.done(assign_domain(Some("old")));
     for local in ["u%far.test", "far.test!u", "\"u@far.test\"", "u+x%far.test"] {
-        let answer = directory.ask(MetaQuery::Resolve(address(&format!(
-            "{local}@example.test"
-        ))));
+        let answer = directory.ask(MetaQuery::Resolve(address(&format!("{local}@example.test"))));
         assert!(
-            matches!(
-                answer,
-                MetaAnswer::Resolution(RecipientResolution::NoSuchUser)
-            ),
+            matches!(answer, MetaAnswer::Resolution(RecipientResolution::NoSuchUser)),
             "{local}: {answer:?}"
         );
     }
-    for local in [
-        "away+x%far.test",
-        "away+x.far.test!u",
-        "\"away+x@far.test\"",
-    ] {
+    for local in ["away+x%far.test", "away+x.far.test!u", "\"away+x@far.test\""] {
         let found = external(&directory, &format!("{local}@example.test"));
         assert_eq!(found, ["away@example.test false"]);
     }
@@ -157,10 +127,7 @@ fn other_names_of_an_account_do_not_log_in_at_the_domains_back_end() {
     directory.done(assign_domain(Some("old")));
     for local in ["info", "u+x", "u%example.test", "\"u@example.test\""] {
         let login = directory.ask(MetaQuery::Login(format!("{local}@example.test")));
-        assert!(
-            matches!(login, MetaAnswer::Login(None)),
-            "{local}: {login:?}"
-        );
+        assert!(matches!(login, MetaAnswer::Login(None)), "{local}: {login:?}");
     }
 }
 
@@ -179,10 +146,7 @@ fn a_home_changes_by_compare_and_set_and_ends_sessions() {
     directory.done(set_home(account, moved.home_epoch, moved.home.clone()));
     let stale = directory.refused(set_home(account, moved.home_epoch, AccountHome::Here));
     assert!(stale.contains("changed concurrently"), "{stale}");
-    assert_eq!(
-        record(&directory, account).credentials_version,
-        moved.credentials_version
-    );
+    assert_eq!(record(&directory, account).credentials_version, moved.credentials_version);
 }
 
 #[test]
@@ -192,11 +156,7 @@ fn a_back_end_is_removed_only_after_its_last_user() {
     directory.done(set_home(account, 0, AccountHome::Backend(old())));
     directory.done(assign_domain(Some("old")));
     let remove = MetaCommand::RemoveBackend("old".to_owned());
-    assert!(
-        directory
-            .refused(remove.clone())
-            .ends_with("1 account and 1 domain")
-    );
+    assert!(directory.refused(remove.clone()).ends_with("1 account and 1 domain"));
     directory.done(MetaCommand::RemoveAccount(address("u@example.test")));
     directory.done(MetaCommand::RemoveDomain(domain("example.test")));
     directory.done(remove.clone());
@@ -206,31 +166,16 @@ fn a_back_end_is_removed_only_after_its_last_user() {
 #[test]
 fn settings_are_checked() {
     let mut directory = with_backend();
-    assert_eq!(
-        directory.refused(put(backend(), 0)),
-        "back end old already exists"
-    );
-    assert!(
-        directory
-            .refused(put(backend(), 999))
-            .contains("changed concurrently")
-    );
-    assert!(
-        directory
-            .refused(put(Backend::new("empty"), 0))
-            .contains("needs an IMAP")
-    );
+    assert_eq!(directory.refused(put(backend(), 0)), "back end old already exists");
+    assert!(directory.refused(put(backend(), 999)).contains("changed concurrently"));
+    assert!(directory.refused(put(Backend::new("empty"), 0)).contains("needs an IMAP"));
     let with_format = |format: &str| Backend {
         name: "new".to_owned(),
         login_format: format.to_owned(),
         ..backend()
     };
     for format in ["admin", "%d", "%n%", "%n%x", "%%u"] {
-        assert!(
-            directory
-                .refused(put(with_format(format), 0))
-                .contains("login format")
-        );
+        assert!(directory.refused(put(with_format(format), 0)).contains("login format"));
     }
     let name = with_format("%n%%%d/%u").login_name(&address("a%d@b.test"));
     assert_eq!(name, "a%d%b.test/a%d@b.test");
@@ -246,11 +191,7 @@ fn records_without_a_back_end_keep_the_bytes_of_older_releases() {
         record.enabled = enabled;
         let head = (record.id, &record.address, record.shard, enabled);
         let quotas = (None::<u64>, None::<u64>);
-        let tail = (
-            &record.credentials,
-            record.credentials_version,
-            record.created,
-        );
+        let tail = (&record.credentials, record.credentials_version, record.created);
         assert_eq!(hex(&record), hex(&(head, quotas, tail)));
     }
     for catch_all in [None, Some(record.address.clone())] {
@@ -292,19 +233,12 @@ fn back_ends_and_homes_keep_their_format() {
         home: AccountHome::Switching(old()),
         home_epoch: 9,
     };
-    assert_eq!(
-        hex(&record),
-        "01087540612e7465737402020102036f6c6400090000000300"
-    );
+    assert_eq!(hex(&record), "01087540612e7465737402020102036f6c6400090000000300");
 }
 
 #[test]
 fn back_end_settings_and_routes_keep_their_format() {
-    let endpoint = |tls| BackendEndpoint {
-        host: "h".to_owned(),
-        port: 24,
-        tls,
-    };
+    let endpoint = |tls| BackendEndpoint { host: "h".to_owned(), port: 24, tls };
     let backend = Backend {
         pop3: Some(endpoint(BackendTls::StartTls)),
         delivery: Some(BackendDelivery {
@@ -317,16 +251,8 @@ fn back_end_settings_and_routes_keep_their_format() {
         client_address: ClientAddressForwarding::Off,
         ..Backend::new("old")
     };
-    let record = BackendRecord {
-        backend,
-        epoch: 7,
-        accounts: 8,
-        domains: 9,
-    };
-    assert_eq!(
-        hex(&record),
-        "036f6c6400010168180100010201681802010101630101740202257500070809"
-    );
+    let record = BackendRecord { backend, epoch: 7, accounts: 8, domains: 9 };
+    assert_eq!(hex(&record), "036f6c6400010168180100010201681802010101630101740202257500070809");
     let credentials = (
         BackendCredentials::OAuthClient {
             token_url: "a".to_owned(),
@@ -397,14 +323,9 @@ fn back_end_commands_keep_their_format() {
 #[test]
 fn login_format_without_a_domain_serves_only_one_domain() {
     let mut directory = Directory::new();
-    directory.done(MetaCommand::RaiseFeatureLevel {
-        to: Feature::Backends.level(),
-    });
+    directory.done(MetaCommand::RaiseFeatureLevel { to: Feature::Backends.level() });
     directory.done(MetaCommand::AddDomain(domain("second.test")));
-    let short = Backend {
-        login_format: "%n".to_owned(),
-        ..backend()
-    };
+    let short = Backend { login_format: "%n".to_owned(), ..backend() };
     let second = || MetaCommand::SetDomainBackend {
         domain: domain("second.test"),
         backend: Some("old".to_owned()),

@@ -19,11 +19,7 @@ fn rename_domain(from: &str, to: &str) -> MetaCommand {
 }
 
 fn rename_account(from: &str, to: &str, keep_old_address: bool) -> MetaCommand {
-    MetaCommand::RenameAccountWithAlias {
-        from: address(from),
-        to: address(to),
-        keep_old_address,
-    }
+    MetaCommand::RenameAccountWithAlias { from: address(from), to: address(to), keep_old_address }
 }
 
 fn catch_all(of: &str, target: &str) -> MetaCommand {
@@ -76,11 +72,7 @@ impl Directory {
     /// All aliases, as `alias: target target`.
     fn alias_lines(&self) -> Vec<String> {
         let (domain, after, limit) = (None, None, 1000);
-        match self.ask(MetaQuery::Aliases {
-            domain,
-            after,
-            limit,
-        }) {
+        match self.ask(MetaQuery::Aliases { domain, after, limit }) {
             MetaAnswer::Aliases(all) => (all.iter())
                 .map(|alias| format!("{}: {}", alias.address, joined(&alias.targets)))
                 .collect(),
@@ -117,10 +109,7 @@ fn with_alias_domain() -> Directory {
 fn alias_domain_has_every_address_of_its_primary() {
     let mut directory = with_alias_domain();
     directory.alias("sales@example.test", &["bob@alias.test"]);
-    directory.alias(
-        "All@example.test",
-        &["ann@example.test", "sales@alias.test"],
-    );
+    directory.alias("All@example.test", &["ann@example.test", "sales@alias.test"]);
     for (recipient, expected) in [
         ("ANN@alias.test", "a1"),
         ("ann+Shop@alias.test", "a1/Shop"),
@@ -164,14 +153,8 @@ fn alias_domain_has_no_records_chains_or_loops() {
         (add_domain_alias("other.test", "other.test"), "named twice"),
         (add_domain_alias("example.test", "other.test"), "2 accounts"),
         (rename_domain("other.test", "example.test"), "2 accounts"),
-        (
-            add_domain_alias("remote.test", "other.test"),
-            "x@remote.test",
-        ),
-        (
-            add_alias("team@example.test", &["team+x@alias.test"]),
-            "loop",
-        ),
+        (add_domain_alias("remote.test", "other.test"), "x@remote.test"),
+        (add_alias("team@example.test", &["team+x@alias.test"]), "loop"),
         (
             MetaCommand::RemoveDomain(domain("alias.test")),
             "the alias team@example.test points to ann@alias.test",
@@ -185,10 +168,8 @@ fn alias_domain_has_no_records_chains_or_loops() {
 #[test]
 fn domain_with_policy_records_does_not_become_an_alias() {
     let mut directory = Directory::new();
-    for (name, kind) in [
-        ("keys.test", PolicyKind::DKIM_ROTATION),
-        ("rules.test", PolicyKind::RULE),
-    ] {
+    for (name, kind) in [("keys.test", PolicyKind::DKIM_ROTATION), ("rules.test", PolicyKind::RULE)]
+    {
         directory.done(MetaCommand::AddDomain(domain(name)));
         directory.done(put_policy(kind, PolicySubject::Domain(domain(name))));
     }
@@ -204,10 +185,9 @@ fn primary_domain_outlives_its_limited_aliases() {
     for n in 0..DOMAIN_ALIASES_MAX {
         directory.done(add_domain_alias(&name(n), "example.test"));
     }
-    for command in [
-        add_domain_alias("more.test", "example.test"),
-        rename_domain("example.test", "more.test"),
-    ] {
+    for command in
+        [add_domain_alias("more.test", "example.test"), rename_domain("example.test", "more.test")]
+    {
         assert!(directory.refused(command).contains("at most"));
     }
     let remove = MetaCommand::RemoveDomain(domain("example.test"));
@@ -224,11 +204,7 @@ fn targets_in_an_alias_domain_follow_their_account() {
     directory.account("ann+own@example.test");
     let targets = ["ann+x@alias.test", "ann+own@alias.test", "bob@alias.test"];
     directory.alias("team@example.test", &targets);
-    directory.done(rename_account(
-        "ann@example.test",
-        "anna@example.test",
-        false,
-    ));
+    directory.done(rename_account("ann@example.test", "anna@example.test", false));
     directory.done(MetaCommand::RemoveAccount(address("bob@example.test")));
     assert_eq!(
         directory.alias_lines(),
@@ -239,29 +215,14 @@ fn targets_in_an_alias_domain_follow_their_account() {
 #[test]
 fn renamed_account_keeps_and_reclaims_its_address() {
     let mut directory = with_alias_domain();
-    directory.done(rename_account(
-        "ann@example.test",
-        "anna@example.test",
-        true,
-    ));
+    directory.done(rename_account("ann@example.test", "anna@example.test", true));
     assert_eq!(directory.resolve("ann+Shop@example.test"), "a1/Shop");
     let taken = directory.refused(rename_account("bob@example.test", "ann@example.test", true));
     assert_eq!(taken, "ann@example.test already exists");
-    directory.done(rename_account(
-        "anna@example.test",
-        "Ann@example.test",
-        true,
-    ));
+    directory.done(rename_account("anna@example.test", "Ann@example.test", true));
     directory.done(rename_account("ann@example.test", "ANN@example.test", true));
-    assert_eq!(
-        directory.alias_lines(),
-        ["anna@example.test: ANN@example.test"]
-    );
-    directory.done(rename_account(
-        "ann@example.test",
-        "anna@example.test",
-        false,
-    ));
+    assert_eq!(directory.alias_lines(), ["anna@example.test: ANN@example.test"]);
+    directory.done(rename_account("ann@example.test", "anna@example.test", false));
     assert_eq!(directory.resolve("ann@example.test"), "NoSuchUser");
     let in_use = directory.refused(MetaCommand::RemoveDomain(domain("example.test")));
     assert_eq!(in_use, "example.test still has 2 accounts and 0 aliases");
@@ -329,26 +290,17 @@ fn domain_rename_moves_everything_that_names_the_domain() {
 fn back_end_serves_alias_domains_and_follows_a_rename() {
     let mut directory = with_alias_domain();
     let backend = Box::new(Backend {
-        imap: Some(BackendEndpoint {
-            host: "h".to_owned(),
-            port: 993,
-            tls: BackendTls::Implicit,
-        }),
+        imap: Some(BackendEndpoint { host: "h".to_owned(), port: 993, tls: BackendTls::Implicit }),
         ..Backend::new("old")
     });
     let epoch_before = 0;
-    directory.done(MetaCommand::PutBackend {
-        backend,
-        epoch_before,
-    });
+    directory.done(MetaCommand::PutBackend { backend, epoch_before });
     directory.done(MetaCommand::SetDomainBackend {
         domain: domain("example.test"),
         backend: Some("old".to_owned()),
     });
-    let at_backend = |name| MetaAnswer::BackendLogin {
-        address: address(name),
-        backend: "old".to_owned(),
-    };
+    let at_backend =
+        |name| MetaAnswer::BackendLogin { address: address(name), backend: "old".to_owned() };
     let login = |name: &str| MetaQuery::Login(name.to_owned());
     let found = directory.ask(login("eve@alias.test"));
     assert_eq!(found, at_backend("eve@example.test"));
@@ -368,21 +320,15 @@ fn both_names_resolve_between_the_steps_of_a_rename() {
     for n in 0..users {
         directory.account(&format!("u{n}@example.test"));
     }
-    directory.alias(
-        "team@example.test",
-        &["u0@example.test", "zoe@example.test"],
-    );
+    directory.alias("team@example.test", &["u0@example.test", "zoe@example.test"]);
     let first = directory.rename_step("example.test", "new.test");
     assert!(!first.is_complete);
     assert_eq!(first.accounts, RENAME_STEP_RECORDS as u64);
     let check = |directory: &Directory| {
         for name in ["example.test", "new.test"] {
-            for (local, expected) in [
-                ("u0", "a2"),
-                ("zoe+x", "a1/x"),
-                ("team", "a2 a1"),
-                ("postmaster", "a1"),
-            ] {
+            for (local, expected) in
+                [("u0", "a2"), ("zoe+x", "a1/x"), ("team", "a2 a1"), ("postmaster", "a1")]
+            {
                 let recipient = format!("{local}@{name}");
                 assert_eq!(directory.resolve(&recipient), expected, "{recipient}");
             }
@@ -393,10 +339,7 @@ fn both_names_resolve_between_the_steps_of_a_rename() {
     check(&directory);
     for (command, expected) in [
         (add_account("zoe@new.test"), "already exists"),
-        (
-            add_alias("team@new.test", &["u0@new.test"]),
-            "already exists",
-        ),
+        (add_alias("team@new.test", &["u0@new.test"]), "already exists"),
         (rename_domain("new.test", "third.test"), "is being renamed"),
     ] {
         let refusal = directory.refused(command);

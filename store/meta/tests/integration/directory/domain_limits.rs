@@ -41,11 +41,7 @@ fn default_quota(owner: &str, bytes: u64) -> MetaCommand {
 }
 
 fn quota(account: &str, storage_bytes: Option<u64>) -> MetaCommand {
-    MetaCommand::SetQuota {
-        address: address(account),
-        storage_bytes,
-        messages: None,
-    }
+    MetaCommand::SetQuota { address: address(account), storage_bytes, messages: None }
 }
 
 fn rename(from: &str, to: &str) -> MetaCommand {
@@ -83,10 +79,7 @@ fn full_domain_refuses_every_way_in() {
         };
         for command in [
             MetaCommand::AddAccount(account.clone()),
-            MetaCommand::AddAccountWithHome {
-                account: account.clone(),
-                home: AccountHome::Here,
-            },
+            MetaCommand::AddAccountWithHome { account: account.clone(), home: AccountHome::Here },
             rename(OUTSIDER, "bob@example.test"),
             MetaCommand::RenameAccountWithAlias {
                 from: address(OUTSIDER),
@@ -97,10 +90,7 @@ fn full_domain_refuses_every_way_in() {
             assert!(directory.refused(command).starts_with("limit reached"));
         }
         let edits = [
-            DirectoryEdit::RenameAccount {
-                account: outsider,
-                to: account.address.clone(),
-            },
+            DirectoryEdit::RenameAccount { account: outsider, to: account.address.clone() },
             DirectoryEdit::AddAccount {
                 account,
                 home: AccountHome::Here,
@@ -115,10 +105,7 @@ fn full_domain_refuses_every_way_in() {
         let MetaReply::Transacted(outcomes) = reply else {
             panic!("{reply:?}");
         };
-        assert!(matches!(
-            outcomes[..],
-            [Err(MetaRefusal::Limit(_)), Err(MetaRefusal::Limit(_))]
-        ));
+        assert!(matches!(outcomes[..], [Err(MetaRefusal::Limit(_)), Err(MetaRefusal::Limit(_))]));
 
         // Neither a retry nor a rename within the domain needs room, and a departure makes some.
         directory.account(ANN);
@@ -198,10 +185,7 @@ fn limits_hold_during_and_after_a_domain_rename() {
 
 #[test]
 fn rename_is_refused_if_the_new_name_would_change_the_limits() {
-    for record in [
-        limit_accounts("new.test", 9),
-        default_quota("new.test", 900),
-    ] {
+    for record in [limit_accounts("new.test", 9), default_quota("new.test", 900)] {
         let (mut directory, _) = populated();
         directory.done(limit_storage(100));
         directory.done(MetaCommand::AddDomain(domain("new.test")));

@@ -12,12 +12,7 @@ use super::*;
 const KIND: PolicyKind = PolicyKind::RULE;
 
 fn key(owner: &PolicySubject, target: Option<&PolicySubject>, name: &str) -> PolicyKey {
-    PolicyKey {
-        kind: KIND,
-        owner: owner.clone(),
-        target: target.cloned(),
-        name: name.to_owned(),
-    }
+    PolicyKey { kind: KIND, owner: owner.clone(), target: target.cloned(), name: name.to_owned() }
 }
 
 fn change(key: &PolicyKey, version_before: Option<u64>, value: Option<&str>) -> PolicyChange {
@@ -64,11 +59,7 @@ impl Directory {
             other => panic!("{other:?}"),
         };
         let names = delta.records.into_iter();
-        Some(
-            names
-                .map(|(key, record)| key.name + record.map_or("-", |_| "+"))
-                .collect(),
-        )
+        Some(names.map(|(key, record)| key.name + record.map_or("-", |_| "+")).collect())
     }
 
     fn policy_version(&self) -> MetaAnswer {
@@ -85,10 +76,7 @@ fn the_reply_and_the_version_show_only_real_changes() {
     let version = directory.policy_version();
     assert_eq!(directory.change_policies(both()), [false, false]);
     assert_eq!(directory.policy_version(), version);
-    assert_eq!(
-        directory.change_policies(vec![change(&a, None, None)]),
-        [true]
-    );
+    assert_eq!(directory.change_policies(vec![change(&a, None, None)]), [true]);
     assert_ne!(directory.policy_version(), version);
 }
 
@@ -127,11 +115,7 @@ fn records_are_deleted_with_their_owner_or_target() {
         key(&bob, Some(&ann), "target"),
         key(&bob, Some(&team), "alias"),
     ];
-    directory.change_policies(
-        keys.iter()
-            .map(|key| change(key, None, Some("1")))
-            .collect(),
-    );
+    directory.change_policies(keys.iter().map(|key| change(key, None, Some("1"))).collect());
     let granted = directory.all_policies(PolicySelection::Referring(team));
     let spelled = PolicySubject::Alias(address("Team@example.test"));
     assert_eq!(granted[0].key.target, Some(spelled));
@@ -142,12 +126,7 @@ fn records_are_deleted_with_their_owner_or_target() {
     assert_ne!(directory.policy_version(), version);
     directory.done(MetaCommand::RemoveDomain(domain("other.test")));
     assert_eq!(directory.policy_names(), ["stays"]);
-    assert_eq!(
-        directory
-            .all_policies(PolicySelection::Referring(bob))
-            .len(),
-        1
-    );
+    assert_eq!(directory.all_policies(PolicySelection::Referring(bob)).len(), 1);
 }
 
 #[test]
@@ -172,15 +151,9 @@ fn records_keep_their_keys_and_values() {
     let team = PolicySubject::Alias(address("Team@example.test"));
     let example = PolicySubject::Domain(domain("example.test"));
     for (of, stored_key) in [
-        (
-            key(&PolicySubject::Site, None, "n"),
-            &b"\x1a\x01\x01\0n"[..],
-        ),
+        (key(&PolicySubject::Site, None, "n"), &b"\x1a\x01\x01\0n"[..]),
         (key(&example, None, ""), b"\x1a\x01\x02example.test\0\0"),
-        (
-            key(&ann, Some(&team), "n"),
-            b"\x1a\x01\x03\0\0\0\0\0\0\0\x01\x04example.test\0team\0n",
-        ),
+        (key(&ann, Some(&team), "n"), b"\x1a\x01\x03\0\0\0\0\0\0\0\x01\x04example.test\0team\0n"),
     ] {
         directory.change_policies(vec![change(&of, None, Some("1"))]);
         let records = directory.all_policies(PolicySelection::Key(of));
@@ -199,20 +172,13 @@ fn log_lists_all_changes_since_a_version_or_none() {
     let mut directory = Directory::new();
     let ann = PolicySubject::Account(directory.account("ann@example.test"));
     let put = |name: &str| change(&key(&PolicySubject::Site, None, name), None, Some("1"));
-    directory.done(MetaCommand::RaiseFeatureLevel {
-        to: Feature::Policies.level(),
-    });
+    directory.done(MetaCommand::RaiseFeatureLevel { to: Feature::Policies.level() });
     directory.change_policies(vec![put("a")]);
     let unlogged = directory.policy_version();
     directory.change_policies(vec![put("b")]);
     let first = directory.policy_version();
-    directory.done(MetaCommand::RaiseFeatureLevel {
-        to: Feature::PolicyLog.level(),
-    });
-    directory.change_policies(vec![
-        put("c"),
-        change(&key(&ann, None, "d"), None, Some("1")),
-    ]);
+    directory.done(MetaCommand::RaiseFeatureLevel { to: Feature::PolicyLog.level() });
+    directory.change_policies(vec![put("c"), change(&key(&ann, None, "d"), None, Some("1"))]);
     let second = directory.policy_version();
     assert_eq!(directory.changes_since(&second).unwrap(), "");
     directory.done(MetaCommand::RemoveAccount(address("ann@example.test")));
@@ -222,10 +188,7 @@ fn log_lists_all_changes_since_a_version_or_none() {
 
     let snapshot = directory.store.snapshot();
     let stored = snapshot.get(KeySpace::Index, b"\x1d\x01\0\0\0\0\0\0\0\x01");
-    assert_eq!(
-        stored.unwrap().unwrap(),
-        b"\0\x08\0\0\0\0\0\0\0\x06\x01\0\0\x01c"
-    );
+    assert_eq!(stored.unwrap().unwrap(), b"\0\x08\0\0\0\0\0\0\0\x06\x01\0\0\x01c");
 
     // A version that a recovery of the directory has lost.
     let lost = MetaAnswer::Setting(Some(500_u64.to_be_bytes().to_vec()));
@@ -234,9 +197,7 @@ fn log_lists_all_changes_since_a_version_or_none() {
     assert_eq!(directory.changes_since(&lost), None);
 
     // The ring now ends with the first change after `second`.
-    let filling: Vec<_> = (2..POLICY_LOG_ENTRIES)
-        .map(|n| put(&n.to_string()))
-        .collect();
+    let filling: Vec<_> = (2..POLICY_LOG_ENTRIES).map(|n| put(&n.to_string())).collect();
     for part in filling.chunks(1_000) {
         directory.change_policies(part.to_vec());
     }

@@ -78,10 +78,7 @@ fn upgrade_of_many_domains_takes_several_commands() {
 
 #[test]
 fn default_alias_yields_to_any_choice() {
-    let rename = |from, to| MetaCommand::RenameAccount {
-        from: address(from),
-        to: address(to),
-    };
+    let rename = |from, to| MetaCommand::RenameAccount { from: address(from), to: address(to) };
     for (command, expected) in [
         (rename("ann@example.test", "anna@example.test"), "a1"),
         (rename("bob@example.test", POSTMASTER), "a2"),
@@ -102,17 +99,9 @@ fn postmaster_with_a_dangling_target_still_resolves() {
     directory.alias("desk@other.test", &["bob@example.test"]);
     directory.alias("postmaster@other.test", &["desk@other.test"]);
     remove_account(&mut directory, "bob@example.test");
-    assert_eq!(
-        directory.resolve("abuse@other.test"),
-        "postmaster@other.test"
-    );
+    assert_eq!(directory.resolve("abuse@other.test"), "postmaster@other.test");
     let node = r#"{"hostname":"mx.example.test"}"#;
-    put_policy(
-        &mut directory,
-        PolicyKind::MASTER,
-        PolicySubject::Site,
-        node,
-    );
+    put_policy(&mut directory, PolicyKind::MASTER, PolicySubject::Site, node);
     assert_eq!(directory.resolve("abuse@other.test"), "a1");
 }
 
@@ -143,10 +132,8 @@ fn default_alias_keeps_its_format_and_needs_level_15() {
     directory.account("ann@example.test");
     let key = PolicyKey::of(PolicyKind(30), PolicySubject::Alias(address(POSTMASTER)));
     for expected in [None, Some(b"{}".to_vec())] {
-        let query = MetaQuery::Policies {
-            selection: PolicySelection::Key(key.clone()),
-            after: None,
-        };
+        let query =
+            MetaQuery::Policies { selection: PolicySelection::Key(key.clone()), after: None };
         let MetaAnswer::Policies(mut marks) = directory.ask(query) else {
             panic!("expected policy records");
         };
@@ -165,12 +152,7 @@ fn oldest_domain_gets_no_mail_of_another_domain() {
     directory.account("ann@first.test");
     assert_eq!(directory.resolve("abuse@example.test"), POSTMASTER);
     let chosen = r#"{"domain":"example.test","origin":"chosen"}"#;
-    put_policy(
-        &mut directory,
-        PolicyKind::SITE_POSTMASTER,
-        PolicySubject::Site,
-        chosen,
-    );
+    put_policy(&mut directory, PolicyKind::SITE_POSTMASTER, PolicySubject::Site, chosen);
     let waiting = "postmaster@other.test";
     assert_eq!(directory.resolve("abuse@other.test"), waiting);
     directory.done(MetaCommand::RemoveDomain(domain("example.test")));

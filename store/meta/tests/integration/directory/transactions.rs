@@ -5,10 +5,7 @@ use mailrook_meta::{AliasTarget, DirectoryEdit, Transaction};
 use super::*;
 
 fn transact(epoch_before: u64, all: Vec<Vec<DirectoryEdit>>) -> MetaCommand {
-    MetaCommand::Transact {
-        epoch_before,
-        transactions: all.into_iter().map(Transaction).collect(),
-    }
+    MetaCommand::Transact { epoch_before, transactions: all.into_iter().map(Transaction).collect() }
 }
 
 fn add(text: &str, members: &[AccountId]) -> DirectoryEdit {
@@ -57,10 +54,7 @@ fn references_follow_a_renamed_alias_and_end_with_it() {
     assert_eq!(directory.resolve("a@example.test"), "NoSuchUser");
     assert_eq!(directory.resolve("outer@example.test"), ann.to_string());
 
-    let remove = DirectoryEdit::RemoveAlias {
-        address: address("b@example.test"),
-        successor: None,
-    };
+    let remove = DirectoryEdit::RemoveAlias { address: address("b@example.test"), successor: None };
     directory.done(transact(2, vec![vec![remove]]));
     // The domain can be removed only if its aliases were counted correctly.
     directory.done(MetaCommand::RemoveAccount(address("ann@example.test")));

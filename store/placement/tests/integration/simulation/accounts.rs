@@ -93,11 +93,7 @@ fn lasting_load_moves_accounts_and_a_burst_does_not() {
     set_load(&mut cluster, 5000);
     let before = cluster.ratio();
     assert!(cluster.settle(10) > 0);
-    assert!(
-        cluster.ratio() < before * 0.6,
-        "{before} to {}",
-        cluster.ratio()
-    );
+    assert!(cluster.ratio() < before * 0.6, "{before} to {}", cluster.ratio());
 }
 
 proptest! {

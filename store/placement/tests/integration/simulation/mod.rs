@@ -70,10 +70,7 @@ fn cluster_grows_and_shrinks() {
         model = settled::check(model);
     }
     let leads = model.leads();
-    assert!(
-        leads.values().max().unwrap() - leads.values().min().unwrap() <= 1,
-        "{leads:?}"
-    );
+    assert!(leads.values().max().unwrap() - leads.values().min().unwrap() <= 1, "{leads:?}");
     for node in [0, 1, 2] {
         model.happen(&Event::Drain(node));
         model = settled::check(model);
@@ -105,11 +102,7 @@ fn dead_nodes_are_replaced_and_may_return() {
 #[test]
 fn leaders_fail_over_and_back_without_flapping() {
     let mut model = Model::new(8);
-    for event in [
-        Event::Join(1),
-        Event::Join(WITNESS_ZONE),
-        Event::Prefer(Some(1)),
-    ] {
+    for event in [Event::Join(1), Event::Join(WITNESS_ZONE), Event::Prefer(Some(1))] {
         model.happen(&event);
     }
     let leads = |model: &Model| model.leads().into_values().collect::<Vec<_>>();

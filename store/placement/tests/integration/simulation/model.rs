@@ -116,11 +116,7 @@ impl Model {
             Event::Remove(n) => {
                 let (id, _) = self.nth(*n);
                 // As the meta group does: a node is not removed while a record names it.
-                if !self
-                    .groups
-                    .values()
-                    .any(|group| group.recorded.contains(&id))
-                {
+                if !self.groups.values().any(|group| group.recorded.contains(&id)) {
                     self.set_state(*n, NodePlacementState::Removed);
                 }
             }
@@ -203,10 +199,7 @@ impl Model {
             learners: group
                 .learners
                 .iter()
-                .map(|(node, left)| PlacementLearner {
-                    node: *node,
-                    caught_up: *left == 0,
-                })
+                .map(|(node, left)| PlacementLearner { node: *node, caught_up: *left == 0 })
                 .collect(),
             lagging_voters: Vec::new(),
             stopped_replicas: Vec::new(),
@@ -288,12 +281,7 @@ impl Model {
         let quorum = self.has_quorum(&group.voters)
             && group.next.as_ref().is_none_or(|next| self.has_quorum(next));
         let leader = group.leader.filter(|_| quorum);
-        let up: Vec<NodeId> = group
-            .voters
-            .iter()
-            .copied()
-            .filter(|id| self.up(*id))
-            .collect();
+        let up: Vec<NodeId> = group.voters.iter().copied().filter(|id| self.up(*id)).collect();
         let elected = up.get(shard.0 as usize % up.len().max(1)).copied();
         let leader = leader.or(elected.filter(|_| quorum));
         let now_ms = self.now_ms;
@@ -323,12 +311,7 @@ impl Model {
     }
 
     fn replicate(&mut self, shard: ShardId) {
-        let up: BTreeSet<NodeId> = self
-            .nodes
-            .keys()
-            .copied()
-            .filter(|id| self.up(*id))
-            .collect();
+        let up: BTreeSet<NodeId> = self.nodes.keys().copied().filter(|id| self.up(*id)).collect();
         let group = self.groups.get_mut(&shard).unwrap();
         if group.leader.is_some() {
             for (id, left) in &mut group.learners {

@@ -14,15 +14,8 @@ use crate::simulation::model::{Group, HEAL_AFTER_MS, Model};
 pub fn check(model: &Model, view: &PlacementInput, planned: &[PlannedAction]) {
     assert_eq!(plan(view), planned, "the same view gives the same plan");
     assert!(planned.len() <= ACTIONS_MAX);
-    let shards: BTreeSet<_> = planned
-        .iter()
-        .map(|planned| planned.action.shard())
-        .collect();
-    assert_eq!(
-        shards.len(),
-        planned.len(),
-        "one thing at a time: {planned:?}"
-    );
+    let shards: BTreeSet<_> = planned.iter().map(|planned| planned.action.shard()).collect();
+    assert_eq!(shards.len(), planned.len(), "one thing at a time: {planned:?}");
     for planned in planned {
         assert!(!planned.reason.is_empty());
         check_one(model, &planned.action);
@@ -41,15 +34,10 @@ fn check_one(model: &Model, action: &PlacementAction) {
         assert!(is_fit(model, *node), "{action:?}");
         return;
     }
-    let leader = group
-        .leader
-        .unwrap_or_else(|| panic!("{action:?} without a leader"));
+    let leader = group.leader.unwrap_or_else(|| panic!("{action:?} without a leader"));
     assert!(model.up(leader));
     assert!(group.next.is_none(), "{action:?}: a change is under way");
-    assert!(
-        model.has_quorum(&group.voters),
-        "{action:?} without a quorum"
-    );
+    assert!(model.has_quorum(&group.voters), "{action:?} without a quorum");
     match action {
         PlacementAction::CreateGroup { .. } => {}
         PlacementAction::AddLearner { node, .. } => {
@@ -75,21 +63,12 @@ fn check_vote(model: &Model, group: &Group, voters: &[NodeId]) {
     assert!(model.has_quorum(&voters), "{voters:?} have no quorum");
     assert_ne!(voters, group.voters);
     let can_commit = |voters: &BTreeSet<NodeId>| {
-        let writers = voters
-            .iter()
-            .filter(|id| model.up(**id) && !model.nodes[*id].full);
+        let writers = voters.iter().filter(|id| model.up(**id) && !model.nodes[*id].full);
         writers.count() > voters.len() / 2
     };
-    assert!(
-        can_commit(&voters) || !can_commit(&group.voters),
-        "{voters:?} cannot write"
-    );
+    assert!(can_commit(&voters) || !can_commit(&group.voters), "{voters:?} cannot write");
     for new in voters.difference(&group.voters) {
-        assert_eq!(
-            group.learners.get(new),
-            Some(&0),
-            "{new} has not everything"
-        );
+        assert_eq!(group.learners.get(new), Some(&0), "{new} has not everything");
         assert!(is_fit(model, *new));
     }
     let removed = |id: &&NodeId| model.nodes[*id].state == NodePlacementState::Removed;
@@ -129,9 +108,7 @@ pub fn is_member(group: &Group, id: NodeId) -> bool {
 /// True if the node stays in the cluster, reachable or not.
 pub fn stays(model: &Model, id: NodeId) -> bool {
     let node = &model.nodes[&id];
-    let gone = node
-        .down_since_ms
-        .is_some_and(|since| model.now_ms - since >= HEAL_AFTER_MS);
+    let gone = node.down_since_ms.is_some_and(|since| model.now_ms - since >= HEAL_AFTER_MS);
     node.state == NodePlacementState::Active && !gone && !(node.is_witness && model.copies == 1)
 }
 

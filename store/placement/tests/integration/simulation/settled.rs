@@ -27,10 +27,7 @@ pub fn check(mut model: Model) -> Model {
         if quiet > QUIET_STEPS {
             break;
         }
-        assert!(
-            steps < bound,
-            "after {steps} steps there is still {planned:?}"
-        );
+        assert!(steps < bound, "after {steps} steps there is still {planned:?}");
         model.step(&planned, 0);
     }
     let counts = counts(&model);
@@ -88,10 +85,7 @@ fn check_copies(model: &Model, shard: ShardId, group: &Group) {
     let gone = group.voters.iter().filter(|id| !stays(model, **id)).count();
     // A learner that waits for disk space takes the place once there is some.
     let waits = group.learners.keys().any(|id| model.nodes[id].full);
-    assert!(
-        gone == 0 || votes <= 3 || waits,
-        "{shard}: {gone} votes are wasted"
-    );
+    assert!(gone == 0 || votes <= 3 || waits, "{shard}: {gone} votes are wasted");
     assert!(votes % 2 == 1, "{shard}: {votes} votes");
 }
 
@@ -111,10 +105,7 @@ fn check_spread(model: &Model, shard: ShardId, group: &Group, counts: &BTreeMap<
                 rest.filter(|other| zone(**other) == zone(id)).count()
             };
             let (before, after) = (mates(*from), mates(*to));
-            assert!(
-                after >= before,
-                "{shard}: {to} is in a better zone than {from}"
-            );
+            assert!(after >= before, "{shard}: {to} is in a better zone than {from}");
             assert!(
                 after > before || count(*from) < count(*to) + 2,
                 "{shard}: {from} has {} copies, {to} has {}",
@@ -135,10 +126,7 @@ fn check_leaders(model: &Model) {
         for to in group.voters.iter().filter(|id| may_lead(**id)) {
             assert!(may_lead(leader), "{shard}: {to} could lead");
             let (is_in, would_be_in) = (model.is_preferred(leader), model.is_preferred(*to));
-            assert!(
-                is_in || !would_be_in,
-                "{shard}: {to} is in the preferred zone"
-            );
+            assert!(is_in || !would_be_in, "{shard}: {to} is in the preferred zone");
             assert!(
                 *shard == ShardId::META || is_in != would_be_in || leads[&leader] < leads[to] + 2,
                 "{shard}: {leader} leads {}, {to} {}",

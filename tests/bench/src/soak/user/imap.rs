@@ -48,50 +48,31 @@ impl User<'_> {
 
     /// Selects a mailbox, and reads a random message. Returns it if the user may change it.
     pub(super) fn fetch(&mut self) -> io::Result<Option<Fetched>> {
-        let mailbox = if self.random.random_ratio(1, 8) {
-            FOLDER
-        } else {
-            INBOX
-        };
+        let mailbox = if self.random.random_ratio(1, 8) { FOLDER } else { INBOX };
         let selected = self.imap()?.ok(&format!("SELECT {mailbox}"))?;
         let Some(count @ 1..) = selected.exists() else {
             return Ok(None);
         };
         let number = self.random.random_range(1..=count);
-        let reply = self
-            .imap()?
-            .ok(&format!("FETCH {number} (UID ENVELOPE BODY.PEEK[])"))?;
+        let reply = self.imap()?.ok(&format!("FETCH {number} (UID ENVELOPE BODY.PEEK[])"))?;
         let (uid, bytes) = fetches(&reply)?
             .iter()
             .find_map(|fetch| Some((fetch.uid()?, fetch.get("BODY[]")?.bytes().to_vec())))
             .ok_or_else(|| wire_error(format!("no body for {number} in {mailbox}")))?;
         let message = self.check_read(mailbox, bytes);
-        Ok(message.map(|message| Fetched {
-            mailbox,
-            uid,
-            message,
-        }))
+        Ok(message.map(|message| Fetched { mailbox, uid, message }))
     }
 
     pub(super) fn flag(&mut self) -> io::Result<()> {
         let Some(fetched) = self.fetch()? else {
             return Ok(());
         };
-        let flag = if self.random.random_ratio(1, 4) {
-            "\\Flagged"
-        } else {
-            "\\Seen"
-        };
+        let flag = if self.random.random_ratio(1, 4) { "\\Flagged" } else { "\\Seen" };
         self.set_flag(&fetched, flag)
     }
 
     pub(super) fn file(&mut self) -> io::Result<()> {
-        let Some(Fetched {
-            mailbox,
-            uid,
-            message,
-        }) = self.fetch()?
-        else {
+        let Some(Fetched { mailbox, uid, message }) = self.fetch()? else {
             return Ok(());
         };
         let to = if mailbox == INBOX { FOLDER } else { INBOX };
@@ -118,18 +99,14 @@ impl User<'_> {
         };
         let command = format!("UID SEARCH TEXT \"{}\"", search_word(&message));
         if !self.imap()?.ok(&command)?.search().contains(&uid) {
-            self.ledger
-                .note(format!("{command} missed message {}", message.id));
+            self.ledger.note(format!("{command} missed message {}", message.id));
         }
         Ok(())
     }
 
     fn append(&mut self, count: usize) -> io::Result<()> {
         let messages = self.incoming(count);
-        let literals: Vec<_> = messages
-            .iter()
-            .map(|it| ("", it.bytes.as_slice()))
-            .collect();
+        let literals: Vec<_> = messages.iter().map(|it| ("", it.bytes.as_slice())).collect();
         self.imap()?.append_many(INBOX, &literals)?;
         for message in &messages {
             self.acknowledge(message);
@@ -140,8 +117,7 @@ impl User<'_> {
     fn set_flag(&mut self, fetched: &Fetched, flag: &str) -> io::Result<()> {
         let (id, uid) = (&fetched.message.id, fetched.uid);
         self.ledger.flagging(id, vec![flag.to_owned()]);
-        self.imap()?
-            .ok(&format!("UID STORE {uid} FLAGS ({flag})"))?;
+        self.imap()?.ok(&format!("UID STORE {uid} FLAGS ({flag})"))?;
         self.ledger.flagged(id, vec![flag.to_owned()], None);
         Ok(())
     }

@@ -14,18 +14,10 @@ impl User<'_> {
     pub(super) fn use_jmap(&mut self) -> io::Result<()> {
         let (user, password) = (&self.account.user, &self.account.password);
         let jmap = &mut Jmap::login(HTTPS_PORT, &self.site.certificate, user, password)?;
-        let inbox = call(
-            jmap,
-            "Mailbox/query",
-            json!({"filter": {"role": "inbox"}}),
-            "ids",
-        )?;
+        let inbox = call(jmap, "Mailbox/query", json!({"filter": {"role": "inbox"}}), "ids")?;
         let page = first_page(jmap, json!({"inMailbox": inbox[0]}))?;
         let (Some(id), Some(blob)) = (page[0]["id"].as_str(), page[0]["blobId"].as_str()) else {
-            return ensure(
-                self.ledger.certain(INBOX).is_empty(),
-                "the inbox seems empty",
-            );
+            return ensure(self.ledger.certain(INBOX).is_empty(), "the inbox seems empty");
         };
         let Some(message) = self.check_read(INBOX, jmap.download(blob)?) else {
             return Ok(());
@@ -47,12 +39,7 @@ fn first_page(jmap: &mut Jmap, filter: Value) -> io::Result<Value> {
     let query = json!({"filter": filter, "sort": sort, "limit": PAGE});
     let ids = call(jmap, "Email/query", query, "ids")?;
     let properties = ["id", "blobId", "threadId", "from", "subject", "preview"];
-    call(
-        jmap,
-        "Email/get",
-        json!({"ids": ids, "properties": properties}),
-        "list",
-    )
+    call(jmap, "Email/get", json!({"ids": ids, "properties": properties}), "list")
 }
 
 /// Calls a method, and returns a field that its response must have.

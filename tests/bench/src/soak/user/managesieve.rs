@@ -15,10 +15,7 @@ impl User<'_> {
         // It runs at every delivery, and never matches.
         let serial: u64 = self.random.random();
         let script = format!("if header :contains \"subject\" \"offer {serial}\" {{ discard; }}");
-        let login = BASE64.encode(format!(
-            "\0{}\0{}",
-            self.account.user, self.account.password
-        ));
+        let login = BASE64.encode(format!("\0{}\0{}", self.account.user, self.account.password));
         let mut conn = Conn::connect(MANAGESIEVE_PORT)?;
         response(&mut conn)?;
         let mut command = |line: &str| -> io::Result<String> {

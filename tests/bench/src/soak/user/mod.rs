@@ -124,10 +124,7 @@ impl<'a> User<'a> {
             if !run.is_degraded.load(Ordering::Relaxed) {
                 run.recorder.record().unexpected_errors += 1;
             }
-            ensure(
-                started.elapsed() < run.options.stall && !run.is_aborted(),
-                text,
-            )?;
+            ensure(started.elapsed() < run.options.stall && !run.is_aborted(), text)?;
             retries += 1;
             thread::sleep(RETRY_PAUSE);
         }
@@ -171,8 +168,7 @@ impl<'a> User<'a> {
     fn incoming(&mut self, count: usize) -> Vec<Message> {
         let messages = self.compose(count);
         for message in &messages {
-            self.ledger
-                .sending(&message.id, &message.bytes, INBOX, Vec::new());
+            self.ledger.sending(&message.id, &message.bytes, INBOX, Vec::new());
         }
         messages
     }
@@ -198,11 +194,6 @@ impl<'a> User<'a> {
 fn search_word(message: &Message) -> String {
     let text = String::from_utf8_lossy(&message.bytes);
     let subject = text.lines().find_map(|line| line.strip_prefix("Subject: "));
-    let words = subject
-        .unwrap_or_default()
-        .split(|c: char| !c.is_ascii_alphabetic());
-    words
-        .max_by_key(|word| word.len())
-        .unwrap_or_default()
-        .to_owned()
+    let words = subject.unwrap_or_default().split(|c: char| !c.is_ascii_alphabetic());
+    words.max_by_key(|word| word.len()).unwrap_or_default().to_owned()
 }

@@ -29,10 +29,7 @@ impl User<'_> {
 
     /// With one recipient, SMTP and LMTP have the same replies.
     fn receive(&mut self, mut smtp: Smtp) -> io::Result<()> {
-        let message = self
-            .deferred
-            .take()
-            .unwrap_or_else(|| self.incoming(1).remove(0));
+        let message = self.deferred.take().unwrap_or_else(|| self.incoming(1).remove(0));
         let (from, text) = (format!("list@{REMOTE_DOMAIN}"), dot_stuffed(&message.bytes));
         if let Err(error) = smtp.send_stuffed(&from, &[&self.account.user], &text) {
             self.deferred = Some(message);

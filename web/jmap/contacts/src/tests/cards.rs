@@ -214,10 +214,7 @@ async fn no_method_reaches_another_account() {
         ("ContactCard/set", json!({"create": {"k": {}}})),
         ("ContactCard/changes", json!({"sinceState": "0-0"})),
         ("ContactCard/query", json!({})),
-        (
-            "ContactCard/queryChanges",
-            json!({"sinceQueryState": "0-0"}),
-        ),
+        ("ContactCard/queryChanges", json!({"sinceQueryState": "0-0"})),
     ] {
         arguments["accountId"] = json!(other);
         let response = rig.call(method, arguments).await;

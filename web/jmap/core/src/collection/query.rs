@@ -45,11 +45,7 @@ pub fn query_response<C: ObjectCondition>(
     found.sort_by(|(_, one), (_, other)| {
         let orders = sort.iter().map(|(property, is_ascending)| {
             let order = compare(&one[*property], &other[*property]);
-            if *is_ascending {
-                order
-            } else {
-                order.reverse()
-            }
+            if *is_ascending { order } else { order.reverse() }
         });
         orders.fold(Ordering::Equal, Ordering::then)
     });
@@ -57,10 +53,7 @@ pub fn query_response<C: ObjectCondition>(
     let total = ids.len() as u64;
     let start = query.start(ids.len(), |anchor| ids.iter().position(|id| id == anchor))?;
     let limit = query.limit.and_then(|limit| usize::try_from(limit).ok());
-    let ids = ids
-        .into_iter()
-        .skip(start)
-        .take(limit.unwrap_or(usize::MAX));
+    let ids = ids.into_iter().skip(start).take(limit.unwrap_or(usize::MAX));
     Ok(QueryResponse {
         account_id: query.account_id,
         query_state,

@@ -40,11 +40,7 @@ impl GetArguments {
             }
         }
         let properties = arguments.take_optional("properties")?;
-        Ok(GetArguments {
-            account_id,
-            ids,
-            properties,
-        })
+        Ok(GetArguments { account_id, ids, properties })
     }
 
     /// True if the client requested the property.

@@ -20,9 +20,7 @@ use crate::{Arguments, MethodError};
 /// Takes `maxChanges`: at least 1 if it is given (RFC 8620 §5.2).
 fn take_max_changes(arguments: &mut Arguments) -> Result<Option<u64>, MethodError> {
     match arguments.take_optional("maxChanges")? {
-        Some(0) => Err(MethodError::invalid_arguments(
-            "\"maxChanges\" must be at least 1",
-        )),
+        Some(0) => Err(MethodError::invalid_arguments("\"maxChanges\" must be at least 1")),
         max_changes => Ok(max_changes),
     }
 }

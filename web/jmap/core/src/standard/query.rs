@@ -36,9 +36,7 @@ impl<C: DeserializeOwned> Filter<C> {
     fn take(arguments: &mut Arguments) -> Result<Option<Filter<C>>, MethodError> {
         let mut parts_left = FILTER_PARTS_MAX;
         let filter = arguments.take_optional("filter")?;
-        filter
-            .map(|filter| Filter::parse(filter, &mut parts_left))
-            .transpose()
+        filter.map(|filter| Filter::parse(filter, &mut parts_left)).transpose()
     }
 
     /// Parses a filter. The JSON depth limit bounds the recursion.
@@ -55,26 +53,18 @@ impl<C: DeserializeOwned> Filter<C> {
         };
         let Some(operator) = object.remove("operator") else {
             let condition = serde_json::from_value(Value::Object(object));
-            return condition
-                .map(Filter::Condition)
-                .map_err(|error| wrong(&error));
+            return condition.map(Filter::Condition).map_err(|error| wrong(&error));
         };
         let operator = serde_json::from_value(operator).map_err(|error| wrong(&error))?;
         let Some(Value::Array(conditions)) = object.remove("conditions") else {
             return Err(wrong(&"an operator requires a \"conditions\" array"));
         };
         if let Some(unknown) = object.keys().next() {
-            return Err(wrong(&format_args!(
-                "unknown operator property \"{unknown}\""
-            )));
+            return Err(wrong(&format_args!("unknown operator property \"{unknown}\"")));
         }
-        let conditions = conditions
-            .into_iter()
-            .map(|condition| Filter::parse(condition, parts_left));
-        Ok(Filter::Operator(
-            operator,
-            conditions.collect::<Result<_, _>>()?,
-        ))
+        let conditions =
+            conditions.into_iter().map(|condition| Filter::parse(condition, parts_left));
+        Ok(Filter::Operator(operator, conditions.collect::<Result<_, _>>()?))
     }
 }
 

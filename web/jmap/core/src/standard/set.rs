@@ -38,10 +38,7 @@ impl SetArguments {
             update: arguments.take_optional("update")?.unwrap_or_default(),
             destroy: arguments.take_optional("destroy")?.unwrap_or_default(),
         };
-        check_object_count(
-            set.create.len() + set.update.len() + set.destroy.len(),
-            limits,
-        )?;
+        check_object_count(set.create.len() + set.update.len() + set.destroy.len(), limits)?;
         Ok(set)
     }
 
@@ -146,15 +143,11 @@ pub(super) fn null_if_empty<K: Serialize, V: Serialize, S: serde::Serializer>(
     map: &BTreeMap<K, V>,
     serializer: S,
 ) -> Result<S::Ok, S::Error> {
-    Some(map)
-        .filter(|map| !map.is_empty())
-        .serialize(serializer)
+    Some(map).filter(|map| !map.is_empty()).serialize(serializer)
 }
 
 fn null_if_empty_list<S: serde::Serializer>(list: &[Id], serializer: S) -> Result<S::Ok, S::Error> {
-    Some(list)
-        .filter(|list| !list.is_empty())
-        .serialize(serializer)
+    Some(list).filter(|list| !list.is_empty()).serialize(serializer)
 }
 
 #[cfg(test)]
@@ -174,13 +167,7 @@ mod tests {
         let order: String = sorted.iter().map(|(id, _)| id.as_str()).collect();
         assert_eq!(order.len(), 6);
         let place = |id: char| order.find(id).unwrap();
-        assert!(
-            place('c') < place('a') && place('a') < place('b'),
-            "{order}"
-        );
-        assert!(
-            place('z') < place('x') && place('z') < place('y'),
-            "{order}"
-        );
+        assert!(place('c') < place('a') && place('a') < place('b'), "{order}");
+        assert!(place('z') < place('x') && place('z') < place('y'), "{order}");
     }
 }

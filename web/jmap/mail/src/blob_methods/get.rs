@@ -14,11 +14,8 @@ use super::take_ids;
 use crate::{MailMethods, blob::Blob, error::store_error};
 
 /// Supported digest algorithms, by their lowercase names in the HTTP digest algorithm registry.
-pub(super) const DIGESTS: [(&str, &Algorithm); 3] = [
-    ("sha", &SHA1_FOR_LEGACY_USE_ONLY),
-    ("sha-256", &SHA256),
-    ("sha-512", &SHA512),
-];
+pub(super) const DIGESTS: [(&str, &Algorithm); 3] =
+    [("sha", &SHA1_FOR_LEGACY_USE_ONLY), ("sha-256", &SHA256), ("sha-512", &SHA512)];
 
 /// Maximum total bytes that one call reads if it requests several blobs.
 const READ_BYTES_MAX: u64 = 64 << 20;
@@ -82,12 +79,8 @@ pub(super) async fn get(
     let properties: Vec<(Property, String)> = properties.collect::<Result<_, MethodError>>()?;
     let account = methods.open(context, &account_id).await?;
 
-    let wants_size = properties
-        .iter()
-        .any(|(wanted, _)| matches!(wanted, Property::Size));
-    let wants_bytes = properties
-        .iter()
-        .any(|(wanted, _)| !matches!(wanted, Property::Size));
+    let wants_size = properties.iter().any(|(wanted, _)| matches!(wanted, Property::Size));
+    let wants_bytes = properties.iter().any(|(wanted, _)| !matches!(wanted, Property::Size));
     let mut reader = Reader {
         start: if wants_bytes { offset.unwrap_or(0) } else { 0 },
         length: if wants_bytes { length } else { Some(0) },
@@ -193,10 +186,6 @@ impl Reader {
         }
         self.bytes_selected += bytes.len();
         let size = known_size.or(is_whole.then_some(at));
-        Ok(Selection {
-            is_truncated: is_whole && end.unwrap_or(self.start) > at,
-            bytes,
-            size,
-        })
+        Ok(Selection { is_truncated: is_whole && end.unwrap_or(self.start) > at, bytes, size })
     }
 }

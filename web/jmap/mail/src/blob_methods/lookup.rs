@@ -44,10 +44,8 @@ pub(super) async fn lookup(
     let messages: Vec<MessageId> = ids.iter().filter_map(message).collect();
     let emails = account.emails(messages, false).await;
     let emails = emails.map_err(store_error)?.ok_or_else(unknown_account)?;
-    let emails: HashMap<MessageId, EmailRecord> = emails
-        .into_iter()
-        .map(|email| (email.message, email))
-        .collect();
+    let emails: HashMap<MessageId, EmailRecord> =
+        emails.into_iter().map(|email| (email.message, email)).collect();
     let matched = |id: &Id| {
         // A nonexistent part is reported like its message, which is cheap and harmless.
         let email = message(id).and_then(|message| emails.get(&message));
@@ -56,9 +54,7 @@ pub(super) async fn lookup(
             let ids: Vec<Id> = email.map_or_else(Vec::new, |email| match &**name {
                 "Email" => vec![email_id(email.message)],
                 "Thread" => vec![thread_id(email.thread)],
-                _ => visible_copies(email)
-                    .map(|copy| mailbox_id(copy.mailbox))
-                    .collect(),
+                _ => visible_copies(email).map(|copy| mailbox_id(copy.mailbox)).collect(),
             });
             (name, ids)
         });

@@ -30,10 +30,7 @@ async fn blobs_are_put_together_and_read_in_parts() {
         ]))
         .await;
     let blob = &answers[0].1["created"]["b4"];
-    assert_eq!(
-        (&blob["type"], &blob["size"]),
-        (&json!("text/plain"), &json!(45))
-    );
+    assert_eq!((&blob["type"], &blob["size"]), (&json!("text/plain"), &json!(45)));
     let cat = &answers[1].1["created"]["cat"]["id"];
     let expected = json!([{"id": cat, "data:asText": "How quick was that?", "size": 19}]);
     assert_eq!(answers[2].1["list"], expected);
@@ -71,10 +68,7 @@ async fn what_is_no_text_or_too_short_is_told() {
     assert_eq!(answer["list"], expected);
     for (arguments, error) in [
         (json!({"ids": null}), "invalidArguments"),
-        (
-            json!({"ids": [], "properties": ["digest:crc"]}),
-            "invalidArguments",
-        ),
+        (json!({"ids": [], "properties": ["digest:crc"]}), "invalidArguments"),
         (json!({"ids": [], "offset": -1}), "invalidArguments"),
     ] {
         assert_eq!(rig.call("Blob/get", arguments).await, Err(error.to_owned()));
@@ -88,24 +82,12 @@ async fn wrong_pieces_are_refused() {
     let long = "x".repeat(MESSAGE_BYTES_MAX / 2 + 1);
     for (data, error) in [
         (json!([{}]), "invalidProperties"),
-        (
-            json!([{"data:asText": "a", "data:asBase64": "YQ=="}]),
-            "invalidProperties",
-        ),
+        (json!([{"data:asText": "a", "data:asBase64": "YQ=="}]), "invalidProperties"),
         (json!([{"data:asBase64": "?"}]), "invalidProperties"),
-        (
-            json!([{"blobId": "Ut", "offset": 6, "length": 6}]),
-            "invalidProperties",
-        ),
-        (
-            json!(vec![json!({"data:asText": ""}); 65]),
-            "invalidProperties",
-        ),
+        (json!([{"blobId": "Ut", "offset": 6, "length": 6}]), "invalidProperties"),
+        (json!(vec![json!({"data:asText": ""}); 65]), "invalidProperties"),
         (json!([{"blobId": "Unone"}]), "blobNotFound"),
-        (
-            json!([{"data:asText": long}, {"data:asText": long}]),
-            "tooLarge",
-        ),
+        (json!([{"data:asText": long}, {"data:asText": long}]), "tooLarge"),
     ] {
         let create = json!({"create": {"k": {"data": data}}});
         let answer = rig.call("Blob/upload", create).await.unwrap();
@@ -118,8 +100,7 @@ async fn wrong_pieces_are_refused() {
 async fn objects_are_found_by_their_blobs() {
     let rig = Rig::new().await;
     rig.upload("Ut", b"hello world");
-    rig.append("INBOX", "Subject: x\r\n\r\ntext\r\n", 1, SystemFlags::NONE)
-        .await;
+    rig.append("INBOX", "Subject: x\r\n\r\ntext\r\n", 1, SystemFlags::NONE).await;
     let email = rig.query(json!({})).await.remove(0);
     let arguments = json!({"ids": [email], "properties": ["threadId", "mailboxIds", "textBody"]});
     let shown = rig.call("Email/get", arguments).await.unwrap()["list"][0].take();
@@ -170,9 +151,7 @@ async fn blob_methods_wait_for_staging_memory() {
         ("Blob/upload", upload, "created"),
         ("Blob/copy", copy, "copied"),
     ] {
-        let held = pool
-            .stage(MemoryUse::Jmap, ResourceOwner::Server, 400)
-            .await;
+        let held = pool.stage(MemoryUse::Jmap, ResourceOwner::Server, 400).await;
         let mut call = Box::pin(rig.call(method, arguments));
         assert!(call.as_mut().now_or_never().is_none(), "{method}");
         drop(held);

@@ -85,13 +85,10 @@ async fn store(
     let new: NewBlob =
         serde_json::from_value(Value::Object(blob)).map_err(|error| wrong(error.to_string()))?;
     if new.data.len() > DATA_SOURCES_MAX {
-        return Err(wrong(format!(
-            "a blob can have at most {DATA_SOURCES_MAX} data sources"
-        )));
+        return Err(wrong(format!("a blob can have at most {DATA_SOURCES_MAX} data sources")));
     }
-    let blobs: Vec<Id> = (new.data.iter())
-        .filter_map(|source| context.resolve(source.blob.as_ref()?))
-        .collect();
+    let blobs: Vec<Id> =
+        (new.data.iter()).filter_map(|source| context.resolve(source.blob.as_ref()?)).collect();
     if !blobs.is_empty() {
         context.budget.spend(0)?;
     }
@@ -116,13 +113,7 @@ async fn store(
                 let decoded = BASE64.decode(base64);
                 file.extend(decoded.map_err(|error| wrong(error.to_string()))?);
             }
-            DataSource {
-                text: None,
-                base64: None,
-                blob: Some(blob),
-                offset,
-                length,
-            } => {
+            DataSource { text: None, base64: None, blob: Some(blob), offset, length } => {
                 context.budget.spend(0)?;
                 let piece = read(account, &blob, context).await?;
                 context.budget.spend(piece.len())?;

@@ -30,11 +30,7 @@ pub(super) fn parse_body(email: &mut Map<String, Value>) -> Result<NewPart, Wron
         Some(Value::Object(values)) => values,
         Some(_) => return Err(WrongProperty::new("bodyValues", "expected an object")),
     };
-    let mut parser = BodyParser {
-        values,
-        parts_left: PARTS_MAX,
-        text_bytes: 0,
-    };
+    let mut parser = BodyParser { values, parts_left: PARTS_MAX, text_bytes: 0 };
     let mut take = |name: &str| email.remove(name).filter(|value| !is_absent(value));
     let structure = take("bodyStructure");
     let lists = ["textBody", "htmlBody", "attachments"].map(|name| (name, take(name)));
@@ -189,9 +185,9 @@ impl BodyParser {
         // Browsers report an empty type for unrecognized files.
         let media_type = input.take_text("type")?.filter(|text| !text.is_empty());
         let media_type = media_type.map(parse_type).transpose()?;
-        let is_multipart = media_type.as_ref().map_or(sub_parts.is_some(), |kind| {
-            kind.essence.starts_with("multipart/")
-        });
+        let is_multipart = media_type
+            .as_ref()
+            .map_or(sub_parts.is_some(), |kind| kind.essence.starts_with("multipart/"));
         let content = match (part_id, blob_id, sub_parts) {
             (None, None, Some(parts)) if is_multipart => {
                 let parse = |(index, part)| {
@@ -226,11 +222,7 @@ impl BodyParser {
             parameters: Vec::new(),
         });
         let headers = parse_headers(part, &media_type, has_type, &content)?;
-        Ok(NewPart {
-            media_type: media_type.essence,
-            headers,
-            content,
-        })
+        Ok(NewPart { media_type: media_type.essence, headers, content })
     }
 
     /// Looks up a text in `bodyValues`. Two parts may share one.
@@ -239,9 +231,7 @@ impl BodyParser {
             return Err(WrongProperty::new("partId", "bodyValues has no such part"));
         };
         let is_set = |name: &str| {
-            value
-                .get(name)
-                .is_some_and(|set| !matches!(set, Value::Bool(false) | Value::Null))
+            value.get(name).is_some_and(|set| !matches!(set, Value::Bool(false) | Value::Null))
         };
         if is_set("isEncodingProblem") || is_set("isTruncated") {
             let reason = "its value in bodyValues is truncated or has an encoding problem";
@@ -256,10 +246,7 @@ impl BodyParser {
                 }
                 Ok(text.clone())
             }
-            _ => Err(WrongProperty::new(
-                "partId",
-                "its value in bodyValues is not a string",
-            )),
+            _ => Err(WrongProperty::new("partId", "its value in bodyValues is not a string")),
         }
     }
 }
@@ -306,10 +293,7 @@ fn parse_headers(
     if disposition.is_some() || name.is_some() {
         let disposition = disposition.unwrap_or_else(|| "attachment".to_owned());
         if !is_token(&disposition) {
-            return Err(WrongProperty::new(
-                "disposition",
-                "expected \"inline\" or \"attachment\"",
-            ));
+            return Err(WrongProperty::new("disposition", "expected \"inline\" or \"attachment\""));
         }
         let mut field = ContentType::new(disposition);
         if let Some(name) = name {
@@ -318,10 +302,7 @@ fn parse_headers(
         headers.add_value("disposition", "Content-Disposition", field.into())?;
     }
     if let Some(id) = content_id {
-        let id: String = id
-            .chars()
-            .filter(|c| !c.is_whitespace() && !"<>".contains(*c))
-            .collect();
+        let id: String = id.chars().filter(|c| !c.is_whitespace() && !"<>".contains(*c)).collect();
         headers.add_value("cid", "Content-ID", MessageId::new(id).into())?;
     }
     if let Some(location) = location {
@@ -332,11 +313,7 @@ fn parse_headers(
         let tags: Option<Vec<&str>> = language.iter().map(Value::as_str).collect();
         let tags = tags.filter(|tags| tags.iter().all(|tag| is_token(tag)));
         let tags = tags.ok_or_else(|| WrongProperty::new("language", "expected language tags"))?;
-        headers.add_value(
-            "language",
-            "Content-Language",
-            Raw::new(tags.join(", ")).into(),
-        )?;
+        headers.add_value("language", "Content-Language", Raw::new(tags.join(", ")).into())?;
     }
     for (property, value) in part {
         let header = match HeaderProperty::parse(&property) {
@@ -346,10 +323,7 @@ fn parse_headers(
                 return Err(WrongProperty::new(property, reason));
             }
         };
-        if header
-            .field
-            .eq_ignore_ascii_case("Content-Transfer-Encoding")
-        {
+        if header.field.eq_ignore_ascii_case("Content-Transfer-Encoding") {
             return Err(WrongProperty::new(
                 property,
                 "cannot be set: the server chooses the encoding",

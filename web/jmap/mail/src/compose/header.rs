@@ -50,11 +50,7 @@ impl HeaderSet {
     ) -> Result<(), WrongProperty> {
         let named = NAMED_FIELDS.iter().find(|(name, ..)| *name == property);
         if let Some((_, field, form)) = named {
-            let header = HeaderProperty {
-                field: (*field).into(),
-                form: *form,
-                all: false,
-            };
+            let header = HeaderProperty { field: (*field).into(), form: *form, all: false };
             return self.add(property, &header, value);
         }
         let header = match HeaderProperty::parse(property) {
@@ -209,9 +205,7 @@ fn parse_value(form: HeaderForm, value: Value) -> Result<HeaderType<'static>, St
 /// Message id or URL without the angle brackets that some clients copy from the header.
 fn without_brackets(text: &str) -> String {
     let text = text.trim();
-    let inner = text
-        .strip_prefix('<')
-        .and_then(|rest| rest.strip_suffix('>'));
+    let inner = text.strip_prefix('<').and_then(|rest| rest.strip_suffix('>'));
     inner.unwrap_or(text).to_owned()
 }
 

@@ -25,10 +25,7 @@ impl MediaType {
         loop {
             rest = rest.trim_start_matches([';', ' ', '\t']);
             if rest.is_empty() {
-                return Some(MediaType {
-                    essence,
-                    parameters,
-                });
+                return Some(MediaType { essence, parameters });
             }
             let (name, value) = rest.split_once('=')?;
             let name = name.trim().to_ascii_lowercase();
@@ -64,9 +61,7 @@ fn parse_value(text: &str) -> Option<(String, &str)> {
 pub(super) fn is_token(text: &str) -> bool {
     let is_special = |byte: u8| b"()<>@,;:\\\"/[]?=".contains(&byte);
     (1..=127).contains(&text.len())
-        && text
-            .bytes()
-            .all(|byte| byte.is_ascii_graphic() && !is_special(byte))
+        && text.bytes().all(|byte| byte.is_ascii_graphic() && !is_special(byte))
 }
 
 #[cfg(test)]
@@ -80,13 +75,7 @@ mod tests {
         let expected = [("method", "REPLY"), ("x", "a;\"b")];
         let expected = expected.map(|(name, value)| (name.to_owned(), value.to_owned()));
         assert_eq!(parsed.parameters, expected);
-        for wrong in [
-            "text",
-            "a/b; c",
-            "a/b; c=\"d",
-            "a/b; c=d\r\nBcc: x",
-            "a/b; c d=e",
-        ] {
+        for wrong in ["text", "a/b; c", "a/b; c=\"d", "a/b; c=d\r\nBcc: x", "a/b; c d=e"] {
             assert_eq!(MediaType::parse(wrong), None, "{wrong}");
         }
     }

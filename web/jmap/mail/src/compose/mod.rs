@@ -53,18 +53,12 @@ struct WrongProperty {
 
 impl WrongProperty {
     fn new(property: impl Into<String>, reason: impl Into<String>) -> WrongProperty {
-        WrongProperty {
-            property: property.into(),
-            reason: reason.into(),
-        }
+        WrongProperty { property: property.into(), reason: reason.into() }
     }
 
     /// Prefixes the property path with its parent.
     fn within(self, parent: &str) -> WrongProperty {
-        WrongProperty {
-            property: format!("{parent}/{}", self.property),
-            ..self
-        }
+        WrongProperty { property: format!("{parent}/{}", self.property), ..self }
     }
 }
 
@@ -89,11 +83,8 @@ impl NewMessage {
             headers.add_email_property(&name, value)?;
         }
         let headers = headers.into_headers();
-        let is_taken = |(name, _): &&Header| {
-            headers
-                .iter()
-                .any(|(known, _)| known.eq_ignore_ascii_case(name))
-        };
+        let is_taken =
+            |(name, _): &&Header| headers.iter().any(|(known, _)| known.eq_ignore_ascii_case(name));
         if let Some((name, _)) = body.headers.iter().find(is_taken) {
             let reason = format!("the header field {name} is already set on the email");
             return Err(WrongProperty::new("bodyStructure", reason).into());

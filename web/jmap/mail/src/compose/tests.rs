@@ -22,10 +22,8 @@ fn object(value: Value) -> Map<String, Value> {
 fn write(email: Value, blobs: &[(&str, &[u8])]) -> Vec<u8> {
     let message = NewMessage::parse(object(email)).unwrap();
     let id = |text: &str| Id::parse(text).unwrap();
-    let blobs: BTreeMap<Id, Vec<u8>> = blobs
-        .iter()
-        .map(|(name, bytes)| (id(name), bytes.to_vec()))
-        .collect();
+    let blobs: BTreeMap<Id, Vec<u8>> =
+        blobs.iter().map(|(name, bytes)| (id(name), bytes.to_vec())).collect();
     assert!(message.blobs().keys().all(|id| blobs.contains_key(id)));
     message.write(&blobs, &[7; 32], Timestamp::from_secs(1_000_000_000))
 }
@@ -65,40 +63,19 @@ fn example_of_the_rfc() {
         },
     });
     let raw = write(email.clone(), &[]);
-    assert_eq!(
-        raw,
-        write(email.clone(), &[]),
-        "the same creation gives another message"
-    );
+    assert_eq!(raw, write(email.clone(), &[]), "the same creation gives another message");
     let read = read(
         &raw,
-        &[
-            "from",
-            "to",
-            "subject",
-            "sentAt",
-            "messageId",
-            "bodyValues",
-            "bodyStructure",
-        ],
+        &["from", "to", "subject", "sentAt", "messageId", "bodyValues", "bodyStructure"],
     );
     for property in ["from", "to", "subject", "sentAt"] {
         assert_eq!(read[property], email[property], "{property}");
     }
-    assert_eq!(
-        read["messageId"],
-        json!([format!("{}@example.com", "07".repeat(16))])
-    );
+    assert_eq!(read["messageId"], json!([format!("{}@example.com", "07".repeat(16))]));
     assert_eq!(read["bodyStructure"]["type"], "multipart/alternative");
     assert_eq!(read["bodyStructure"]["subParts"][1]["type"], "text/plain");
-    assert_eq!(
-        read["bodyValues"]["1"]["value"],
-        email["bodyValues"]["49db"]["value"]
-    );
-    assert_eq!(
-        read["bodyValues"]["2"]["value"],
-        email["bodyValues"]["bd48"]["value"]
-    );
+    assert_eq!(read["bodyValues"]["1"]["value"], email["bodyValues"]["49db"]["value"]);
+    assert_eq!(read["bodyValues"]["2"]["value"], email["bodyValues"]["bd48"]["value"]);
     let other = mail_parser::MessageParser::new().parse(&raw).unwrap();
     assert_eq!(other.subject(), Some("World domination"));
 }
@@ -118,19 +95,10 @@ fn lists_become_the_usual_structure() {
         ],
         "bodyValues": {"t": {"value": "plain"}, "h": {"value": "<b>html</b>"}},
     });
-    let blobs: [(&str, &[u8]); 3] = [
-        ("Ua", b"png"),
-        ("Ub", &file),
-        ("Uc", b"Subject: inner\r\n\r\nx"),
-    ];
+    let blobs: [(&str, &[u8]); 3] =
+        [("Ua", b"png"), ("Ub", &file), ("Uc", b"Subject: inner\r\n\r\nx")];
     let raw = write(email, &blobs);
-    let properties = [
-        "subject",
-        "bcc",
-        "header:X-Tags:asText:all",
-        "bodyStructure",
-        "attachments",
-    ];
+    let properties = ["subject", "bcc", "header:X-Tags:asText:all", "bodyStructure", "attachments"];
     let read = read(&raw, &properties);
     assert_eq!(read["subject"], "Grüße Bcc: nobody@example.com");
     assert_eq!(read["bcc"], json!(null));
@@ -140,18 +108,8 @@ fn lists_become_the_usual_structure() {
     let alternative = &mixed["subParts"][0];
     let related = &alternative["subParts"][1];
     assert_eq!(
-        [
-            types(mixed),
-            types(alternative),
-            types(related),
-            types(&related["subParts"][0])
-        ],
-        [
-            "multipart/mixed",
-            "multipart/alternative",
-            "multipart/related",
-            "text/html"
-        ]
+        [types(mixed), types(alternative), types(related), types(&related["subParts"][0])],
+        ["multipart/mixed", "multipart/alternative", "multipart/related", "text/html"]
     );
     let attachments = read["attachments"].as_array().unwrap();
     assert_eq!(attachments[0]["cid"], "logo@x");
@@ -196,13 +154,7 @@ fn redundant_properties_are_ignored() {
         "bodyValues": {"t": {"value": "ü", "isTruncated": null}},
     });
     let raw = write(email, &[("Ua", b"file")]);
-    let properties = [
-        "to",
-        "inReplyTo",
-        "header:Return-Path",
-        "bodyValues",
-        "attachments",
-    ];
+    let properties = ["to", "inReplyTo", "header:Return-Path", "bodyValues", "attachments"];
     let read = read(&raw, &properties);
     assert_eq!(read["to"], json!([{"name": null, "email": "a@x"}]));
     assert_eq!(read["inReplyTo"], json!(["1@x"]));
@@ -215,53 +167,29 @@ fn redundant_properties_are_ignored() {
 #[test]
 fn creations_that_the_rfc_forbids_are_refused() {
     let text = json!({"a": {"value": "x"}, "cut": {"value": "x", "isTruncated": true}});
-    let deep = (0..100).fold(
-        json!({"partId": "a"}),
-        |part, _| json!({"subParts": [part]}),
-    );
+    let deep = (0..100).fold(json!({"partId": "a"}), |part, _| json!({"subParts": [part]}));
     let structure = |part: Value| json!({"bodyStructure": part, "bodyValues": text});
     for (email, property) in [
         (json!({"headers": []}), "headers"),
         (json!({"blobId": "Ux"}), "blobId"),
         (json!({"subject": 1}), "subject"),
-        (
-            json!({"from": [], "header:From:asAddresses": []}),
-            "header:From:asAddresses",
-        ),
-        (
-            json!({"header:From:asDate": "2018-07-10T11:05:08Z"}),
-            "header:From:asDate",
-        ),
-        (
-            json!({"header:Content-Type": "text/plain"}),
-            "header:Content-Type",
-        ),
+        (json!({"from": [], "header:From:asAddresses": []}), "header:From:asAddresses"),
+        (json!({"header:From:asDate": "2018-07-10T11:05:08Z"}), "header:From:asDate"),
+        (json!({"header:Content-Type": "text/plain"}), "header:Content-Type"),
         (json!({"messageId": ["<a@x> <b@x>"]}), "messageId"),
         (json!({"sentAt": "today"}), "sentAt"),
-        (
-            json!({"textBody": [{"partId": "a"}, {"partId": "a"}], "bodyValues": text}),
-            "textBody",
-        ),
+        (json!({"textBody": [{"partId": "a"}, {"partId": "a"}], "bodyValues": text}), "textBody"),
         (
             json!({"textBody": [{"partId": "a", "type": "text/html"}], "bodyValues": text}),
             "textBody",
         ),
-        (
-            json!({"textBody": [{"partId": "b"}], "bodyValues": text}),
-            "textBody/0/partId",
-        ),
-        (
-            json!({"textBody": [{"partId": "cut"}], "bodyValues": text}),
-            "textBody/0/partId",
-        ),
+        (json!({"textBody": [{"partId": "b"}], "bodyValues": text}), "textBody/0/partId"),
+        (json!({"textBody": [{"partId": "cut"}], "bodyValues": text}), "textBody/0/partId"),
         (
             json!({"bodyStructure": {"partId": "a"}, "attachments": [{"blobId": "Ux"}], "bodyValues": text}),
             "attachments",
         ),
-        (
-            structure(json!({"partId": "a", "blobId": "Ux"})),
-            "bodyStructure/partId",
-        ),
+        (structure(json!({"partId": "a", "blobId": "Ux"})), "bodyStructure/partId"),
         (
             structure(json!({"partId": "a", "headers": [{"name": "X", "value": "y"}]})),
             "bodyStructure/headers",
@@ -276,14 +204,8 @@ fn creations_that_the_rfc_forbids_are_refused() {
             ),
             "bodyStructure/header:Content-Type",
         ),
-        (
-            structure(json!({"type": "multipart/mixed"})),
-            "bodyStructure/partId",
-        ),
-        (
-            structure(json!({"type": "text/plain; x", "partId": "a"})),
-            "bodyStructure/type",
-        ),
+        (structure(json!({"type": "multipart/mixed"})), "bodyStructure/partId"),
+        (structure(json!({"type": "text/plain; x", "partId": "a"})), "bodyStructure/type"),
         (
             json!({"subject": "x", "bodyStructure": {"partId": "a", "header:Subject": "y"}, "bodyValues": text}),
             "bodyStructure",

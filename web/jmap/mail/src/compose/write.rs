@@ -42,10 +42,7 @@ impl NewMessage {
             message = message.message_id(MessageId::new(format!("{unique}@{}", self.domain())));
         }
         if !has("Date") {
-            let now = OffsetDate {
-                time: now,
-                offset_minutes: 0,
-            };
+            let now = OffsetDate { time: now, offset_minutes: 0 };
             message = message.header("Date", Raw::new(mail_date(now)));
         }
         for (name, value) in self.headers {
@@ -60,10 +57,7 @@ impl NewMessage {
 
     /// Domain of the author.
     fn domain(&self) -> String {
-        let from = self
-            .headers
-            .iter()
-            .find(|(name, _)| name.eq_ignore_ascii_case("From"));
+        let from = self.headers.iter().find(|(name, _)| name.eq_ignore_ascii_case("From"));
         let author = from.and_then(|(_, from)| match from {
             HeaderType::Address(Address::List(list)) => list.first(),
             _ => None,
@@ -76,10 +70,7 @@ impl NewMessage {
             let is_letter = |byte: u8| byte.is_ascii_alphanumeric() || b"-.".contains(&byte);
             !domain.is_empty() && domain.len() < 256 && domain.bytes().all(is_letter)
         };
-        domain
-            .filter(is_domain)
-            .unwrap_or(DEFAULT_DOMAIN)
-            .to_owned()
+        domain.filter(is_domain).unwrap_or(DEFAULT_DOMAIN).to_owned()
     }
 }
 
@@ -97,11 +88,8 @@ impl NewPart {
         unique: &str,
         boundaries: &mut usize,
     ) -> MimePart<'static> {
-        let mut headers: Vec<(_, HeaderType<'static>)> = self
-            .headers
-            .into_iter()
-            .map(|(name, value)| (name.into(), value))
-            .collect();
+        let mut headers: Vec<(_, HeaderType<'static>)> =
+            self.headers.into_iter().map(|(name, value)| (name.into(), value)).collect();
         let contents = match self.content {
             NewContent::Text(text) => BodyPart::Text(text.into()),
             NewContent::Parts(parts) => {
@@ -127,10 +115,7 @@ impl NewPart {
                     true => ("8bit", bytes.to_vec()),
                     false => ("base64", encode_base64(bytes)),
                 };
-                headers.push((
-                    "Content-Transfer-Encoding".into(),
-                    Raw::new(encoding).into(),
-                ));
+                headers.push(("Content-Transfer-Encoding".into(), Raw::new(encoding).into()));
                 BodyPart::Binary(bytes.into())
             }
         };

@@ -138,9 +138,7 @@ fn is_inline(part: &NumberedPart<'_>, media_type: &str, index: usize, multipart:
 }
 
 fn is_inline_media(media_type: &str) -> bool {
-    ["image/", "audio/", "video/"]
-        .iter()
-        .any(|kind| media_type.starts_with(kind))
+    ["image/", "audio/", "video/"].iter().any(|kind| media_type.starts_with(kind))
 }
 
 #[cfg(test)]
@@ -156,9 +154,7 @@ mod tests {
             let mut rest = lines;
             while let Some((line, later)) = rest.split_first() {
                 let indent = |line: &str| line.len() - line.trim_start().len();
-                let count = later
-                    .iter()
-                    .take_while(|below| indent(below) > indent(line));
+                let count = later.iter().take_while(|below| indent(below) > indent(line));
                 let (within, after) = later.split_at(count.count());
                 let (kind, name) = line.trim().split_once(" - ").unwrap_or((line.trim(), ""));
                 let (kind, disposition) = kind.split_once(' ').unwrap_or((kind, ""));
@@ -202,21 +198,11 @@ mod tests {
             };
             parts.iter().map(name).collect::<String>()
         };
-        (
-            names(&lists.text),
-            names(&lists.html),
-            names(&lists.attachments),
-            lists.has_attachment,
-        )
+        (names(&lists.text), names(&lists.html), names(&lists.attachments), lists.has_attachment)
     }
 
     fn expect(lines: &[&str], text: &str, html: &str, attachments: &str, has_attachment: bool) {
-        let expected = (
-            text.to_owned(),
-            html.to_owned(),
-            attachments.to_owned(),
-            has_attachment,
-        );
+        let expected = (text.to_owned(), html.to_owned(), attachments.to_owned(), has_attachment);
         assert_eq!(lists(lines), expected, "{lines:?}");
     }
 
@@ -247,24 +233,12 @@ mod tests {
         expect(&["text/plain - A"], "A", "A", "", false);
         expect(&["text/html - A"], "A", "A", "", false);
         expect(&["application/pdf - A"], "", "", "A", true);
-        let only_html = [
-            "multipart/alternative",
-            " text/html - A",
-            " text/calendar inline - B",
-        ];
+        let only_html = ["multipart/alternative", " text/html - A", " text/calendar inline - B"];
         expect(&only_html, "A", "A", "B", false);
-        let signed = [
-            "multipart/signed",
-            " text/plain - A",
-            " application/pgp-signature - B",
-        ];
+        let signed = ["multipart/signed", " text/plain - A", " application/pgp-signature - B"];
         expect(&signed, "A", "A", "B", false);
-        let files = [
-            "multipart/mixed",
-            " text/plain - A",
-            " text/plain attachment - B",
-            " image/png - C",
-        ];
+        let files =
+            ["multipart/mixed", " text/plain - A", " text/plain attachment - B", " image/png - C"];
         expect(&files, "AC", "AC", "B", true);
     }
 
@@ -292,11 +266,9 @@ mod tests {
 
     #[test]
     fn start_names_the_root_of_related_parts() {
-        for (start, shown, listed) in [
-            ("<root@x>", "2", "1"),
-            ("root@x", "2", "1"),
-            ("<unknown@x>", "1", "2"),
-        ] {
+        for (start, shown, listed) in
+            [("<root@x>", "2", "1"), ("root@x", "2", "1"), ("<unknown@x>", "1", "2")]
+        {
             let raw = format!(
                 "Content-Type: multipart/related; boundary=b; start=\"{start}\"\r\n\r\n\
                  --b\r\nContent-Type: image/png\r\nContent-ID: <a@x>\r\n\r\nx\r\n\
@@ -328,19 +300,8 @@ mod tests {
     #[test]
     fn type_names_the_root_of_related_parts() {
         let related = "multipart/related;type=\"Text/HTML\"";
-        expect(
-            &[related, " image/png - A", " text/html - B"],
-            "B",
-            "B",
-            "A",
-            true,
-        );
-        let nested = [
-            related,
-            " multipart/alternative",
-            "  text/html - A",
-            " text/html - B",
-        ];
+        expect(&[related, " image/png - A", " text/html - B"], "B", "B", "A", true);
+        let nested = [related, " multipart/alternative", "  text/html - A", " text/html - B"];
         expect(&nested, "A", "A", "B", true);
     }
 
@@ -348,11 +309,7 @@ mod tests {
     fn markdown_is_a_body_unless_it_is_a_file_or_an_alternative() {
         expect(&["text/markdown - A"], "A", "A", "", false);
         expect(&["text/markdown;name=a.md - A"], "", "", "A", true);
-        let both = [
-            "multipart/alternative",
-            " text/plain - A",
-            " text/markdown inline - B",
-        ];
+        let both = ["multipart/alternative", " text/plain - A", " text/markdown inline - B"];
         expect(&both, "A", "A", "B", false);
     }
 }

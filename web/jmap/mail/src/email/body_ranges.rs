@@ -49,9 +49,7 @@ pub(crate) struct BodyRanges {
 impl BodyRanges {
     /// The whole body.
     pub(crate) fn whole(bytes: Vec<u8>) -> BodyRanges {
-        BodyRanges {
-            pieces: vec![(0, bytes)],
-        }
+        BodyRanges { pieces: vec![(0, bytes)] }
     }
 
     /// Appends a range after the existing ones.
@@ -88,9 +86,7 @@ mod tests {
     fn near_ranges_are_read_at_once() {
         let merge = |ranges: &[(usize, usize)], len| -> Vec<(u32, u32)> {
             let mut plan = RangePlan::default();
-            ranges
-                .iter()
-                .for_each(|(start, end)| plan.add(*start..*end));
+            ranges.iter().for_each(|(start, end)| plan.add(*start..*end));
             let merged = plan.merge(len).into_iter();
             merged.map(|range| (range.start, range.end)).collect()
         };
@@ -108,13 +104,7 @@ mod tests {
         body.push(10, b"klm".to_vec());
         assert_eq!(body.get(1..3), Some(&b"bc"[..]));
         assert_eq!(body.get(10..13), Some(&b"klm"[..]));
-        assert_eq!(
-            (body.get(2..4), body.get(5..6), body.get(12..14)),
-            (None, None, None)
-        );
-        assert_eq!(
-            (body.beginning(12..20), body.beginning(5..6)),
-            (&b"m"[..], &b""[..])
-        );
+        assert_eq!((body.get(2..4), body.get(5..6), body.get(12..14)), (None, None, None));
+        assert_eq!((body.beginning(12..20), body.beginning(5..6)), (&b"m"[..], &b""[..]));
     }
 }

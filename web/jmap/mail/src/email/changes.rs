@@ -47,11 +47,8 @@ pub(crate) async fn thread_changes(
     context: &CallContext,
 ) -> Result<Vec<Invocation>, MethodError> {
     let (mut page, account, changes) = read(methods, arguments, context).await?;
-    let lists = [
-        &changes.threads_created[..],
-        &changes.threads_updated,
-        &changes.threads_destroyed,
-    ];
+    let lists =
+        [&changes.threads_created[..], &changes.threads_updated, &changes.threads_destroyed];
     let mut all = join_changes(lists, |thread| thread.0);
     for email in account.read_emails(changes.updated).await? {
         if !is_visible(&email) {
@@ -99,9 +96,7 @@ async fn read<'m>(
         return Ok((page, account, changes));
     }
     let page = ChangesPage::new(asked)?;
-    let changes = methods
-        .store
-        .email_changes(account.id, page.since, u32::MAX);
+    let changes = methods.store.email_changes(account.id, page.since, u32::MAX);
     let changes = changes.await.map_err(store_error)?;
     let changes = changes.ok_or(MethodErrorType::CannotCalculateChanges)?;
     Ok((page, account, changes))

@@ -95,10 +95,7 @@ async fn copy_email(
 ) -> Result<(Id, EmailRecord, u64), SetError> {
     let not_found = || SetError::from(SetErrorType::NotFound);
     let id = properties.remove("id");
-    let id = id
-        .as_ref()
-        .and_then(Value::as_str)
-        .and_then(|id| Id::parse(id).ok());
+    let id = id.as_ref().and_then(Value::as_str).and_then(|id| Id::parse(id).ok());
     let id = id.ok_or_else(|| {
         SetError::invalid_properties(["id"], "the id of the email to copy is required")
     })?;
@@ -111,10 +108,7 @@ async fn copy_email(
         return Err(SetError::invalid_properties([name], text));
     }
     let message = MessageId::parse(id.as_str()).ok_or_else(not_found)?;
-    let emails = from
-        .emails(vec![message], false)
-        .await
-        .map_err(store_set_error)?;
+    let emails = from.emails(vec![message], false).await.map_err(store_set_error)?;
     let email = emails.unwrap_or_default().into_iter().next();
     let visible = email.filter(|email| visible_copies(email).next().is_some());
     let original = visible.ok_or_else(not_found)?;
@@ -123,11 +117,7 @@ async fn copy_email(
     let memory = to.reserve_memory(original.size.into()).await;
     let _memory = memory.map_err(store_set_error)?;
     let blob = from.find_blob(&blob).await.map_err(store_set_error)?;
-    let raw = blob
-        .ok_or_else(not_found)?
-        .read_all()
-        .await
-        .map_err(store_set_error)?;
+    let raw = blob.ok_or_else(not_found)?.read_all().await.map_err(store_set_error)?;
     let steps = if mailboxes.len() > 1 { 2 } else { 1 };
     let flags = match (flags, &to.guest) {
         (Some(flags), _) => flags,

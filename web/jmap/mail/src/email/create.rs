@@ -48,16 +48,9 @@ impl MailAccount<'_> {
     pub(crate) async fn mailbox_names(&self) -> Result<MailboxNames, StoreError> {
         if let Some(view) = &self.guest {
             let mailboxes = view.mailboxes.iter();
-            return Ok(mailboxes
-                .map(|(id, shared)| (*id, shared.info.name.clone()))
-                .collect());
+            return Ok(mailboxes.map(|(id, shared)| (*id, shared.info.name.clone())).collect());
         }
-        let list = self
-            .methods
-            .store
-            .mailboxes(self.id)
-            .await?
-            .unwrap_or_default();
+        let list = self.methods.store.mailboxes(self.id).await?.unwrap_or_default();
         let name =
             |mailbox: mailrook_store_api::shard::MailboxInfo| (mailbox.status.id, mailbox.name);
         Ok(list.mailboxes.into_iter().map(name).collect())
@@ -75,15 +68,10 @@ impl MailAccount<'_> {
         let unknown = || SetError::invalid_properties(["mailboxIds"], "there is no such mailbox");
         let mailboxes: Option<Vec<&MailboxName>> =
             email.mailboxes.iter().map(|id| names.get(id)).collect();
-        let name = *mailboxes
-            .as_deref()
-            .and_then(<[_]>::first)
-            .ok_or_else(unknown)?;
+        let name = *mailboxes.as_deref().and_then(<[_]>::first).ok_or_else(unknown)?;
         let store = &*self.methods.store;
         let checked = store.check_upload(account, email.raw.len() as u64).await;
-        checked
-            .map_err(store_set_error)?
-            .map_err(|refusal| refusal_error(&refusal))?;
+        checked.map_err(store_set_error)?.map_err(|refusal| refusal_error(&refusal))?;
         let message = prepare(email.raw).await.map_err(store_set_error)?;
         let delivery = DeliveryRequest {
             message: Arc::new(message),
@@ -99,48 +87,28 @@ impl MailAccount<'_> {
             }],
             confirmed_acks: Vec::new(),
         };
-        let mut sequence = store
-            .open_operation_sequence()
-            .await
-            .map_err(store_set_error)?;
-        let outcomes = store
-            .deliver(&mut sequence, delivery)
-            .await
-            .map_err(store_set_error)?;
+        let mut sequence = store.open_operation_sequence().await.map_err(store_set_error)?;
+        let outcomes = store.deliver(&mut sequence, delivery).await.map_err(store_set_error)?;
         let outcome = outcomes.into_iter().next().unwrap_or_else(|| {
-            Err(StoreError::Internal(
-                "the delivery returned no result".to_owned(),
-            ))
+            Err(StoreError::Internal("the delivery returned no result".to_owned()))
         });
         let location = match outcome.map_err(store_set_error)? {
-            DeliveryOutcome::Delivered(at) | DeliveryOutcome::Duplicate(at) => MessageLocation {
-                mailbox: at.mailbox,
-                uid: at.uid,
-            },
+            DeliveryOutcome::Delivered(at) | DeliveryOutcome::Duplicate(at) => {
+                MessageLocation { mailbox: at.mailbox, uid: at.uid }
+            }
             DeliveryOutcome::Refused(refusal) => return Err(refusal_error(&refusal)),
         };
-        let created = find_email(store, account, location)
-            .await
-            .map_err(store_set_error)?;
+        let created = find_email(store, account, location).await.map_err(store_set_error)?;
         let created = created.ok_or_else(|| {
             let text = "the email was already created, and has since been moved or destroyed";
             SetError::new(SetErrorType::NotFound, text)
         })?;
         // A delivery goes to one mailbox, and to the inbox if that was destroyed meanwhile.
         let is_elsewhere = |id: &&MailboxId| **id != location.mailbox;
-        let add: Vec<MailboxId> = email
-            .mailboxes
-            .iter()
-            .filter(is_elsewhere)
-            .copied()
-            .collect();
+        let add: Vec<MailboxId> = email.mailboxes.iter().filter(is_elsewhere).copied().collect();
         if !add.is_empty() {
             let is_wanted = email.mailboxes.contains(&location.mailbox);
-            let remove = if is_wanted {
-                Vec::new()
-            } else {
-                vec![location.mailbox]
-            };
+            let remove = if is_wanted { Vec::new() } else { vec![location.mailbox] };
             let mut change = async |mailboxes| {
                 change_mailboxes(store, &mut sequence, account, created.message, mailboxes).await
             };
@@ -220,8 +188,6 @@ pub(crate) fn created_value(email: &EmailRecord) -> (Id, Map<String, Value>) {
         ("threadId", json!(thread_id(email.thread))),
         ("size", json!(email.size)),
     ];
-    let properties = properties
-        .into_iter()
-        .map(|(name, value)| (name.to_owned(), value));
+    let properties = properties.into_iter().map(|(name, value)| (name.to_owned(), value));
     (id, properties.collect())
 }

@@ -69,7 +69,5 @@ fn is_unencoded(part: &BodyPart) -> bool {
     let encoding = &part.fields.encoding;
     let has_encoding = matches!(part.content, PartContent::Text(_) | PartContent::Basic);
     !has_encoding
-        || ["7bit", "8bit", "binary", ""]
-            .iter()
-            .any(|plain| encoding.eq_ignore_ascii_case(plain))
+        || ["7bit", "8bit", "binary", ""].iter().any(|plain| encoding.eq_ignore_ascii_case(plain))
 }

@@ -146,9 +146,7 @@ impl EmailFields {
         let body_properties = arguments.take_optional("bodyProperties")?;
         let value_bytes_max = match arguments.take_or("maxBodyValueBytes", 0_u64)? {
             0 => VALUE_BYTES_MAX,
-            bytes_max => usize::try_from(bytes_max)
-                .unwrap_or(usize::MAX)
-                .min(VALUE_BYTES_MAX),
+            bytes_max => usize::try_from(bytes_max).unwrap_or(usize::MAX).min(VALUE_BYTES_MAX),
         };
         Ok(EmailFields {
             properties: parse_properties(properties, defaults, EmailProperty::parse)?,
@@ -181,9 +179,7 @@ impl EmailFields {
         let is_header = |property: &EmailProperty| {
             matches!(property, EmailProperty::Headers | EmailProperty::Header(_))
         };
-        self.properties
-            .iter()
-            .any(|(_, property)| is_header(property))
+        self.properties.iter().any(|(_, property)| is_header(property))
     }
 }
 

@@ -77,10 +77,8 @@ pub(crate) async fn get(
         body_bytes: AtomicU64::new(0),
         decoding: Semaphore::new(DECODING_MAX),
     };
-    let wanted: Vec<MessageId> = ids
-        .iter()
-        .filter_map(|id| MessageId::parse(id.as_str()))
-        .collect();
+    let wanted: Vec<MessageId> =
+        ids.iter().filter_map(|id| MessageId::parse(id.as_str())).collect();
     for page in wanted.chunks(DETAIL_PAGE) {
         let emails = account.emails(page.to_vec(), fields.needs_detail()).await;
         let emails = emails.map_err(store_error)?.ok_or_else(unknown_account)?;
@@ -92,18 +90,10 @@ pub(crate) async fn get(
         let objects: Vec<Option<Map<String, Value>>> = objects.try_collect().await?;
         list.extend(objects.into_iter().flatten());
     }
-    let found: HashSet<&str> = list
-        .iter()
-        .filter_map(|email| email.get("id")?.as_str())
-        .collect();
+    let found: HashSet<&str> = list.iter().filter_map(|email| email.get("id")?.as_str()).collect();
     let is_missing = |id: &Id| !found.contains(id.as_str());
     let not_found = ids.into_iter().filter(is_missing).collect();
-    let response = GetResponse {
-        account_id: get.account_id,
-        state,
-        list,
-        not_found,
-    };
+    let response = GetResponse { account_id: get.account_id, state, list, not_found };
     Ok(vec![Invocation::reply("Email/get", &response)])
 }
 
@@ -158,10 +148,8 @@ impl EmailReader<'_> {
             // The email may have been destroyed: its body is deleted some time later.
             Err(error @ StoreError::Internal(_)) => {
                 let message = vec![email.message];
-                let found = store
-                    .emails(self.account, message, false)
-                    .await
-                    .map_err(store_error)?;
+                let found =
+                    store.emails(self.account, message, false).await.map_err(store_error)?;
                 return match found.is_some_and(|found| !found.is_empty()) {
                     true => Err(store_error(error)),
                     false => Ok(None),
@@ -185,11 +173,8 @@ impl EmailReader<'_> {
             return written.map(Some).map_err(store_error);
         }
         let write = tokio::task::spawn_blocking(write);
-        let failed = |error| {
-            store_error(StoreError::Internal(format!(
-                "cannot decode an email: {error}"
-            )))
-        };
+        let failed =
+            |error| store_error(StoreError::Internal(format!("cannot decode an email: {error}")));
         write.await.map(Some).map_err(failed)
     }
 
@@ -240,9 +225,7 @@ fn write_metadata(email: &EmailRecord, fields: &EmailFields, object: &mut Map<St
 /// An email's keywords as a JMAP set.
 fn keywords_value(email: &EmailRecord) -> Value {
     let (system, named) = merged_flags(email);
-    let system = SYSTEM_KEYWORDS
-        .iter()
-        .filter(|(flag, _)| system.contains(*flag));
+    let system = SYSTEM_KEYWORDS.iter().filter(|(flag, _)| system.contains(*flag));
     let system = system.map(|(_, name)| (*name).to_owned());
     true_for_each(system.chain(named.into_iter().map(String::from)))
 }

@@ -90,10 +90,7 @@ async fn import_email(
 ) -> Result<(EmailRecord, u64), SetError> {
     let wrong_blob = |text: &str| SetError::invalid_properties(["blobId"], text);
     let blob = properties.remove("blobId");
-    let blob = blob
-        .as_ref()
-        .and_then(Value::as_str)
-        .and_then(|id| Id::parse(id).ok());
+    let blob = blob.as_ref().and_then(Value::as_str).and_then(|id| Id::parse(id).ok());
     let blob = blob.ok_or_else(|| wrong_blob("blobId is required to import an email"))?;
     let mailboxes = take_mailboxes(&mut properties, context)?;
     let flags = take_keywords(&mut properties)?.unwrap_or_default();
@@ -104,14 +101,8 @@ async fn import_email(
         return Err(SetError::invalid_properties([name], text));
     }
     context.budget.spend(0)?;
-    let size = account
-        .blob_source_size(&blob)
-        .await
-        .map_err(store_set_error)?;
-    let _memory = account
-        .reserve_memory(size)
-        .await
-        .map_err(store_set_error)?;
+    let size = account.blob_source_size(&blob).await.map_err(store_set_error)?;
+    let _memory = account.reserve_memory(size).await.map_err(store_set_error)?;
     let blob = account.find_blob(&blob).await.map_err(store_set_error)?;
     let blob = blob.ok_or_else(|| wrong_blob("there is no such blob"))?;
     let mut raw = blob.read_all().await.map_err(store_set_error)?;
@@ -126,9 +117,7 @@ async fn import_email(
     let raw = raw.map_err(|error| store_set_error(StoreError::Internal(error.to_string())))?;
     let steps = if mailboxes.len() > 1 { 2 } else { 1 };
     let email = NewEmail {
-        received: received
-            .or_else(|| last_received(&raw))
-            .unwrap_or_else(Timestamp::now),
+        received: received.or_else(|| last_received(&raw)).unwrap_or_else(Timestamp::now),
         raw,
         mailboxes,
         flags,

@@ -121,14 +121,9 @@ impl Message {
         }
         for part in self.valued_parts(fields) {
             let range = body_range(part.part);
-            let bytes_max = fields
-                .value_bytes_max
-                .saturating_mul(ENCODED_BYTES_PER_BYTE);
+            let bytes_max = fields.value_bytes_max.saturating_mul(ENCODED_BYTES_PER_BYTE);
             // Read a little further, because a tag or character may end past the limit.
-            let end = range
-                .start
-                .saturating_add(bytes_max)
-                .saturating_add(1 << 10);
+            let end = range.start.saturating_add(bytes_max).saturating_add(1 << 10);
             plan.add(range.start..range.end.min(end));
         }
         plan
@@ -241,10 +236,7 @@ impl Message {
             None => Value::Null,
         };
         let parts = |parts: &[NumberedPart<'_>]| -> Value {
-            parts
-                .iter()
-                .map(|part| self.part_value(part, fields, false))
-                .collect()
+            parts.iter().map(|part| self.part_value(part, fields, false)).collect()
         };
         for (name, property) in &fields.properties {
             let value = match property {
@@ -303,10 +295,7 @@ impl Message {
         let previews = preview_candidates(&self.structure)
             .into_iter()
             .map(|part| part_preview(self.body.beginning(body_range(part)), part));
-        previews
-            .into_iter()
-            .find(|text| !text.is_empty())
-            .unwrap_or_default()
+        previews.into_iter().find(|text| !text.is_empty()).unwrap_or_default()
     }
 
     fn body_values(&self, fields: &EmailFields) -> Value {
@@ -367,10 +356,6 @@ impl Message {
 }
 
 fn last_field(header: &[u8], field: &str, form: HeaderForm) -> Value {
-    let property = HeaderProperty {
-        field: field.into(),
-        form,
-        all: false,
-    };
+    let property = HeaderProperty { field: field.into(), form, all: false };
     property.value(header)
 }

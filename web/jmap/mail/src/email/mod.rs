@@ -41,10 +41,7 @@ pub(crate) fn has_attachment(structure: &BodyPart) -> bool {
 pub(crate) fn enclosing_part(structure: &BodyPart, section: &[u32]) -> (String, Option<String>) {
     let mut part = NumberedPart::root(structure);
     for number in section {
-        match (1..)
-            .zip(part.children())
-            .find(|(at, _): &(u32, _)| at == number)
-        {
+        match (1..).zip(part.children()).find(|(at, _): &(u32, _)| at == number) {
             Some((_, child)) => part = child,
             None => break,
         }
@@ -57,8 +54,6 @@ pub(crate) fn enclosing_part(structure: &BodyPart, section: &[u32]) -> (String, 
 pub(crate) fn decode_detail(stored: &EmailDetail) -> Result<ParsedMessageDetail, StoreError> {
     ParsedMessageDetail::decode(&stored.detail).map_err(|error| {
         let hash = stored.hash;
-        StoreError::Internal(format!(
-            "the details of message {hash} cannot be read: {error}"
-        ))
+        StoreError::Internal(format!("the details of message {hash} cannot be read: {error}"))
     })
 }

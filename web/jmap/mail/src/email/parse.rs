@@ -37,10 +37,7 @@ pub(crate) async fn parse(
     let fields = EmailFields::take_for_parse(&mut arguments)?;
     arguments.finish()?;
     if blob_ids.len() > BLOBS_MAX {
-        let text = format!(
-            "too many blobs: {}; the limit is {BLOBS_MAX}",
-            blob_ids.len()
-        );
+        let text = format!("too many blobs: {}; the limit is {BLOBS_MAX}", blob_ids.len());
         return Err(MethodError::new(MethodErrorType::RequestTooLarge, text));
     }
     let account = methods.open(context, &account_id).await?;
@@ -48,10 +45,7 @@ pub(crate) async fn parse(
     for id in blob_ids {
         context.budget.spend(0)?;
         let size_max = account.blob_source_size(&id).await.map_err(store_error)?;
-        let _memory = account
-            .reserve_memory(size_max)
-            .await
-            .map_err(store_error)?;
+        let _memory = account.reserve_memory(size_max).await.map_err(store_error)?;
         let blob = account.find_blob(&id).await.map_err(store_error)?;
         let (Some(blob), Some(source)) = (blob, BlobId::parse(&id)) else {
             not_found.push(id);
@@ -67,11 +61,8 @@ pub(crate) async fn parse(
         }
         let fields = fields.clone();
         let write = tokio::task::spawn_blocking(move || parsed_value(source, size, raw, &fields));
-        let failed = |error| {
-            store_error(StoreError::Internal(format!(
-                "cannot parse a blob: {error}"
-            )))
-        };
+        let failed =
+            |error| store_error(StoreError::Internal(format!("cannot parse a blob: {error}")));
         parsed.insert(id, write.await.map_err(failed)?);
     }
     let listed = |ids: Vec<Id>| Some(ids).filter(|ids| !ids.is_empty());

@@ -31,10 +31,8 @@ impl<'m> NumberedPart<'m> {
             return Vec::new();
         };
         let separator = if self.id.is_empty() { "" } else { "." };
-        let child = |(number, part)| NumberedPart {
-            part,
-            id: format!("{}{separator}{number}", self.id),
-        };
+        let child =
+            |(number, part)| NumberedPart { part, id: format!("{}{separator}{number}", self.id) };
         (1..).zip(&multipart.parts).map(child).collect()
     }
 
@@ -48,16 +46,12 @@ impl<'m> NumberedPart<'m> {
         let parameters = &self.part.fields.parameters;
         let by_id = parameter(parameters, "start").and_then(|start| {
             let start = Some(start.trim_matches(['<', '>', ' ']));
-            children
-                .iter()
-                .position(|child| child.content_id().as_deref() == start)
+            children.iter().position(|child| child.content_id().as_deref() == start)
         });
         let root = by_id.or_else(|| {
             // Mailers also write `type="text/html"` for a leading `multipart/alternative`.
             let declared = parameter(parameters, "type")?.to_ascii_lowercase();
-            children
-                .iter()
-                .position(|child| child.is_multipart() || child.media_type() == declared)
+            children.iter().position(|child| child.is_multipart() || child.media_type() == declared)
         });
         if let Some(root) = root {
             children[..=root].rotate_right(1);
@@ -68,11 +62,7 @@ impl<'m> NumberedPart<'m> {
     /// All non-multipart parts at or below this one, in message order.
     pub(crate) fn leaves(&self) -> Vec<NumberedPart<'m>> {
         match self.is_multipart() {
-            true => self
-                .children()
-                .iter()
-                .flat_map(NumberedPart::leaves)
-                .collect(),
+            true => self.children().iter().flat_map(NumberedPart::leaves).collect(),
             false => vec![self.clone()],
         }
     }

@@ -100,9 +100,7 @@ pub(crate) fn parse_update(
         match (&path[..], patch.value) {
             (["mailboxIds"], value) => {
                 let mut properties = Map::from_iter([("mailboxIds".to_owned(), value)]);
-                after = take_mailboxes(&mut properties, context)?
-                    .into_iter()
-                    .collect();
+                after = take_mailboxes(&mut properties, context)?.into_iter().collect();
             }
             (["mailboxIds", id], Value::Bool(true)) => {
                 after.insert(parse_mailbox(id, context)?);
@@ -115,9 +113,7 @@ pub(crate) fn parse_update(
                 add = parse_keywords(value)?;
                 remove = known.clone();
                 remove.system = remove.system - add.system;
-                remove
-                    .keywords
-                    .retain(|keyword| !add.keywords.contains(keyword));
+                remove.keywords.retain(|keyword| !add.keywords.contains(keyword));
             }
             (["keywords", keyword], Value::Bool(true)) => add_keyword(keyword, &mut add)?,
             (["keywords", keyword], Value::Null | Value::Bool(false)) => {
@@ -186,8 +182,5 @@ pub(crate) fn email_flags(email: &EmailRecord) -> Flags {
     let (system, keywords) = merged_flags(email);
     // Keywords from the store are always valid.
     let keywords = keywords.iter().filter_map(|name| Keyword::parse(name).ok());
-    Flags {
-        system,
-        keywords: keywords.collect(),
-    }
+    Flags { system, keywords: keywords.collect() }
 }

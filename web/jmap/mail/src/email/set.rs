@@ -63,12 +63,7 @@ pub(crate) async fn set(
             _ => MethodErrorType::ServerPartialFail.into(),
         });
     }
-    let EmailSetter {
-        mut account,
-        mut response,
-        steps,
-        ..
-    } = setter;
+    let EmailSetter { mut account, mut response, steps, .. } = setter;
     response.new_state = account.new_state().await?;
     // Omit the old state after a concurrent change, so that the client fetches the changes.
     response.old_state = is_successor(&old_state, &response.new_state, steps).then_some(old_state);
@@ -106,10 +101,7 @@ impl EmailSetter<'_> {
         }
         let names = self.account.mailbox_names().await.map_err(store_error)?;
         for (creation, properties) in create {
-            match self
-                .create_email(&names, &creation, properties, context)
-                .await
-            {
+            match self.create_email(&names, &creation, properties, context).await {
                 Ok((email, steps)) => {
                     self.steps += steps;
                     let (id, properties) = created_value(&email);
@@ -142,23 +134,14 @@ impl EmailSetter<'_> {
         let received = take_received(&mut properties)?.unwrap_or(now);
         context.budget.spend(0)?;
         let message = NewMessage::parse(properties)?;
-        let _memory = self
-            .reserve_memory(&message)
-            .await
-            .map_err(store_set_error)?;
+        let _memory = self.reserve_memory(&message).await.map_err(store_set_error)?;
         let blobs = self.read_blobs(&message, &context.budget).await?;
         let key = context.creation_key(creation);
         let raw = message.write(&blobs, &key, now);
         drop(blobs);
         context.budget.spend(raw.len())?;
         let steps = if mailboxes.len() > 1 { 2 } else { 1 };
-        let email = NewEmail {
-            raw,
-            mailboxes,
-            flags,
-            received,
-            key,
-        };
+        let email = NewEmail { raw, mailboxes, flags, received, key };
         let email = self.account.create_email(names, email).await?;
         Ok((email, steps))
     }
@@ -375,9 +358,7 @@ impl EmailSetter<'_> {
             let page = updates.by_ref().take(UPDATES_PER_OPERATION);
             let (changes, page): (Vec<Change>, Vec<EmailUpdate>) = page.unzip();
             let operation = account_operation::update_emails(page);
-            let reply = store
-                .write_account(&mut sequence, self.account.id, operation)
-                .await;
+            let reply = store.write_account(&mut sequence, self.account.id, operation).await;
             let outcomes = match reply {
                 Ok(Ok(updated)) => {
                     let outcomes = updated.outcomes.into_iter();

@@ -79,9 +79,7 @@ impl HeaderForm {
 
     /// True if RFC 8621 §4.1.2 gives a field this form.
     pub(crate) fn is_defined_for(self, field: &str) -> bool {
-        let known = KNOWN_FIELDS
-            .iter()
-            .find(|(name, _)| name.eq_ignore_ascii_case(field));
+        let known = KNOWN_FIELDS.iter().find(|(name, _)| name.eq_ignore_ascii_case(field));
         match (self, known) {
             (HeaderForm::Raw, _) | (_, None) => true,
             (HeaderForm::GroupedAddresses, Some((_, form))) => *form == Some(HeaderForm::Addresses),

@@ -45,11 +45,7 @@ impl HeaderProperty {
         if (next.is_some() && !all) || parts.next().is_some() {
             return None;
         }
-        Some(HeaderProperty {
-            field: field.into(),
-            form: form.unwrap_or(HeaderForm::Raw),
-            all,
-        })
+        Some(HeaderProperty { field: field.into(), form: form.unwrap_or(HeaderForm::Raw), all })
     }
 
     /// Value of the property in a message or part with this header.
@@ -59,20 +55,16 @@ impl HeaderProperty {
         match self.all {
             true => values.map(|value| field_value(self.form, value)).collect(),
             // The last instance wins (RFC 8621 §4.1.3).
-            false => values
-                .by_ref()
-                .last()
-                .map_or(Value::Null, |value| field_value(self.form, value)),
+            false => {
+                values.by_ref().last().map_or(Value::Null, |value| field_value(self.form, value))
+            }
         }
     }
 }
 
 /// True for a field name of RFC 5322 §2.2: printable ASCII but no colon.
 fn is_field_name(name: &str) -> bool {
-    !name.is_empty()
-        && name
-            .bytes()
-            .all(|byte| byte.is_ascii_graphic() && byte != b':')
+    !name.is_empty() && name.bytes().all(|byte| byte.is_ascii_graphic() && byte != b':')
 }
 
 #[cfg(test)]
@@ -96,10 +88,7 @@ mod tests {
             ("header:Subject:asText:all", json!(["one", "twö"])),
             ("header:X-None", json!(null)),
             ("header:X-None:all", json!([])),
-            (
-                "header:Resent-To:asAddresses",
-                json!([{"name": null, "email": "c@z"}]),
-            ),
+            ("header:Resent-To:asAddresses", json!([{"name": null, "email": "c@z"}])),
             (
                 "header:Resent-To:asAddresses:all",
                 json!([

@@ -116,10 +116,7 @@ pub(crate) fn ids_value(ids: impl Iterator<Item = Box<[u8]>>) -> Value {
 /// Date in the sender's local time.
 pub(crate) fn date_value(date: Option<SentDate>) -> Value {
     date.map_or(Value::Null, |sent| {
-        let date = OffsetDate {
-            time: sent.at,
-            offset_minutes: i32::from(sent.zone_minutes),
-        };
+        let date = OffsetDate { time: sent.at, offset_minutes: i32::from(sent.zone_minutes) };
         Value::String(date.to_string())
     })
 }
@@ -163,20 +160,14 @@ mod tests {
             json!({"name": null, "email": "jane@example.com"}),
             json!({"name": "John Smîth", "email": "john@example.com"}),
         );
-        assert_eq!(
-            value(HeaderForm::Addresses, ADDRESSES),
-            json!([james, jane, john])
-        );
+        assert_eq!(value(HeaderForm::Addresses, ADDRESSES), json!([james, jane, john]));
         let groups = json!([
             {"name": null, "addresses": [james]},
             {"name": "Friends", "addresses": [jane, john]},
         ]);
         assert_eq!(value(HeaderForm::GroupedAddresses, ADDRESSES), groups);
         let empty = json!([{"name": "undisclosed-recipients", "addresses": []}]);
-        assert_eq!(
-            value(HeaderForm::GroupedAddresses, "undisclosed-recipients:;"),
-            empty
-        );
+        assert_eq!(value(HeaderForm::GroupedAddresses, "undisclosed-recipients:;"), empty);
     }
 
     #[test]
@@ -186,11 +177,7 @@ mod tests {
             ("John Smith", None, "John Smith"),
             ("<john>", None, "john"),
             ("\"a b\"@x.test", None, "\"a b\"@x.test"),
-            (
-                "\"a\\\"b\" <\"c\\\"\"@x.test>",
-                Some("a\"b"),
-                "\"c\\\"\"@x.test",
-            ),
+            ("\"a\\\"b\" <\"c\\\"\"@x.test>", Some("a\"b"), "\"c\\\"\"@x.test"),
             ("Ann <ann@x.test", Some("Ann"), "ann@x.test"),
         ] {
             let expected = json!([{"name": name, "email": email}]);
@@ -201,10 +188,7 @@ mod tests {
 
     #[test]
     fn texts_have_no_control_characters() {
-        assert_eq!(
-            value(HeaderForm::Text, " a=?utf-8?q?=00b=0Dc?="),
-            json!("abc")
-        );
+        assert_eq!(value(HeaderForm::Text, " a=?utf-8?q?=00b=0Dc?="), json!("abc"));
         // A letter and its accent become one (NFC).
         assert_eq!(value(HeaderForm::Text, "=?utf-8?q?a=CC=88?="), json!("ä"));
         assert_eq!(value(HeaderForm::Raw, " a\r\n b\0"), json!(" a\r\n b"));
@@ -222,10 +206,7 @@ mod tests {
             HeaderForm::Urls,
             "<ftp://x.test/a b> (<no>),\r\n <mailto:l@x.test?subject=help>",
         );
-        assert_eq!(
-            urls,
-            json!(["ftp://x.test/ab", "mailto:l@x.test?subject=help"])
-        );
+        assert_eq!(urls, json!(["ftp://x.test/ab", "mailto:l@x.test?subject=help"]));
         assert_eq!(value(HeaderForm::Urls, "NO (closed)"), json!(null));
     }
 }

@@ -127,8 +127,7 @@ impl AccountIndex {
         let rows = &self.rows;
         self.by_received = (0..u32::try_from(rows.len()).unwrap_or(u32::MAX)).collect();
         // Already mostly sorted, because messages arrive in id order.
-        self.by_received
-            .sort_by_key(|at| order_key(&rows[*at as usize]));
+        self.by_received.sort_by_key(|at| order_key(&rows[*at as usize]));
     }
 
     /// Binary search for an email's row, or its insertion point.
@@ -138,8 +137,7 @@ impl AccountIndex {
 
     fn order_place(&self, at: u32) -> usize {
         let key = order_key(&self.rows[at as usize]);
-        self.by_received
-            .partition_point(|other| order_key(&self.rows[*other as usize]) < key)
+        self.by_received.partition_point(|other| order_key(&self.rows[*other as usize]) < key)
     }
 
     fn add_to_order(&mut self, at: u32) {
@@ -200,9 +198,7 @@ impl AccountIndex {
         let (mut selected, mut rest) = (Vec::<&EmailRow>::new(), &self.rows[..]);
         for &(first, last) in messages.ranges() {
             // Ids are distinct, so their difference bounds the distance between two rows.
-            let distance = rest
-                .first()
-                .map_or(0, |row| first.saturating_sub(row.message.0));
+            let distance = rest.first().map_or(0, |row| first.saturating_sub(row.message.0));
             let near = &rest[..distance.min(rest.len() as u64) as usize];
             rest = &rest[near.partition_point(|row| row.message.0 < first)..];
             let rows = rest.iter().take_while(|row| row.message.0 <= last);
@@ -239,8 +235,7 @@ impl AccountIndex {
         match SYSTEM_KEYWORDS.iter().find(|(_, name)| *name == keyword) {
             Some((flag, _)) => KeywordTest::System(*flag),
             None => KeywordTest::Named(
-                self.keywords
-                    .select(|keywords| keywords.iter().any(|known| **known == *keyword)),
+                self.keywords.select(|keywords| keywords.iter().any(|known| **known == *keyword)),
             ),
         }
     }
@@ -356,8 +351,7 @@ mod tests {
 
     fn listed(index: &AccountIndex) -> Vec<(MessageId, Vec<MailboxId>)> {
         let rows = index.by_received();
-        rows.map(|row| (row.message, index.mailboxes(row).to_vec()))
-            .collect()
+        rows.map(|row| (row.message, index.mailboxes(row).to_vec())).collect()
     }
 
     #[test]
@@ -435,9 +429,6 @@ mod tests {
         let mut index = AccountIndex::new(ModSeq(1), all_in(1));
         index.apply(ModSeq(2), &all_in(2), &[]);
         assert_eq!(index.order_removals, 0);
-        assert_eq!(
-            listed(&index),
-            listed(&AccountIndex::new(ModSeq(2), all_in(2)))
-        );
+        assert_eq!(listed(&index), listed(&AccountIndex::new(ModSeq(2), all_in(2))));
     }
 }

@@ -15,10 +15,7 @@ pub(crate) struct Interner<T> {
 
 impl<T> Default for Interner<T> {
     fn default() -> Interner<T> {
-        Interner {
-            values: Vec::new(),
-            numbers: HashMap::new(),
-        }
+        Interner { values: Vec::new(), numbers: HashMap::new() }
     }
 }
 

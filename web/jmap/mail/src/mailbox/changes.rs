@@ -23,12 +23,7 @@ use crate::{
 const FOLLOWED_EMAILS_MAX: u32 = 200;
 
 /// Mailbox properties that hold counts, and so change whenever the mailbox's emails do.
-const COUNTS: [&str; 4] = [
-    "totalEmails",
-    "unreadEmails",
-    "totalThreads",
-    "unreadThreads",
-];
+const COUNTS: [&str; 4] = ["totalEmails", "unreadEmails", "totalThreads", "unreadThreads"];
 
 #[derive(Serialize)]
 #[serde(rename_all = "camelCase")]
@@ -70,10 +65,7 @@ pub(crate) async fn changes(
         }
     }
     if !all.is_empty() {
-        for mailbox in methods
-            .mailboxes_of_changed_threads(account, page.since)
-            .await?
-        {
+        for mailbox in methods.mailboxes_of_changed_threads(account, page.since).await? {
             all.entry(mailbox.0).or_insert(ChangeKind::Updated);
         }
     }
@@ -96,11 +88,7 @@ async fn guest_changes(
     let (state, _) = account.mailboxes().await?;
     require_same_tree(&asked.since_state, &state)?;
     let mut all = Changes::new();
-    if let Some(view) = account
-        .guest
-        .as_ref()
-        .filter(|_| asked.since_state != state)
-    {
+    if let Some(view) = account.guest.as_ref().filter(|_| asked.since_state != state) {
         let readable = view.readable_statuses();
         all.extend(readable.map(|status| (status.id.0, ChangeKind::Updated)));
     }
@@ -126,9 +114,7 @@ impl MailMethods {
         account: AccountId,
         since: ModSeq,
     ) -> Result<Vec<MailboxId>, MethodError> {
-        let changes = self
-            .store
-            .email_changes(account, since, FOLLOWED_EMAILS_MAX);
+        let changes = self.store.email_changes(account, since, FOLLOWED_EMAILS_MAX);
         let changes = changes.await.map_err(store_error)?;
         let Some(changes) = changes.filter(|changes| changes.is_complete) else {
             let tree = self.mailbox_tree(account).await?;

@@ -60,11 +60,8 @@ pub(crate) async fn get(
         let ids = ids.iter().filter_map(|id| MailboxId::parse(id.as_str()));
         ids.collect()
     });
-    let is_wanted = |node: &&MailboxNode| {
-        wanted
-            .as_ref()
-            .is_none_or(|wanted| wanted.contains(&node.id()))
-    };
+    let is_wanted =
+        |node: &&MailboxNode| wanted.as_ref().is_none_or(|wanted| wanted.contains(&node.id()));
     let nodes: Vec<&MailboxNode> = tree.nodes.iter().filter(is_wanted).collect();
     let orders = match get.wants("sortOrder") {
         true => read_sort_orders(&account).await.map_err(store_error)?,
@@ -103,12 +100,8 @@ pub(crate) async fn get(
                     let may_delete = !node.info.name.is_inbox();
                     my_rights(node.rights, (node.may_rename, may_delete), uses_sharing)
                 }
-                SHARE_WITH => shares
-                    .get(&node.id())
-                    .map_or(Value::Null, ShareList::to_value),
-                KEYWORDS => keywords
-                    .get(&node.id())
-                    .map_or_else(|| json!([]), |all| json!(all)),
+                SHARE_WITH => shares.get(&node.id()).map_or(Value::Null, ShareList::to_value),
+                KEYWORDS => keywords.get(&node.id()).map_or_else(|| json!([]), |all| json!(all)),
                 _ => json!(node.is_subscribed),
             };
             ((*name).to_owned(), value)
@@ -119,12 +112,7 @@ pub(crate) async fn get(
     let found: HashSet<Id> = nodes.iter().map(|node| mailbox_id(node.id())).collect();
     let ids = get.ids.iter().flatten();
     let not_found = ids.filter(|id| !found.contains(*id)).cloned().collect();
-    let response = GetResponse {
-        account_id: get.account_id.clone(),
-        state,
-        list,
-        not_found,
-    };
+    let response = GetResponse { account_id: get.account_id.clone(), state, list, not_found };
     Ok(vec![Invocation::reply("Mailbox/get", &response)])
 }
 
@@ -133,10 +121,7 @@ impl MailAccount<'_> {
     pub(crate) async fn mailboxes(&self) -> Result<(String, MailboxTree), MethodError> {
         match &self.guest {
             Some(view) => self.guest_mailboxes(view).await,
-            None => Ok((
-                self.state().await?,
-                self.methods.mailbox_tree(self.id).await?,
-            )),
+            None => Ok((self.state().await?, self.methods.mailbox_tree(self.id).await?)),
         }
     }
 }
@@ -180,10 +165,7 @@ async fn read_shares(
         .filter(|node| node.rights.contains(Rights::ADMINISTER))
         .map(|node| node.id())
         .collect();
-    account
-        .share_lists(&administered)
-        .await
-        .map_err(store_error)
+    account.share_lists(&administered).await.map_err(store_error)
 }
 
 /// Reads the requested counts: thread counts from the account's index, email counts from the
@@ -221,10 +203,7 @@ async fn count_emails(
     if status.unseen > 0 {
         let without = SystemFlags::SEEN | SystemFlags::DRAFT | SystemFlags::DELETED;
         let flags = (SystemFlags::NONE, without);
-        let unread = methods
-            .store
-            .uids_by_flags(account, status.id, None, flags)
-            .await?;
+        let unread = methods.store.uids_by_flags(account, status.id, None, flags).await?;
         counts.unread_emails = unread.map_or(0, |uids| uids.len());
     }
     Ok((status.id, counts))

@@ -23,9 +23,7 @@ impl MailAccount<'_> {
         let mut names = Vec::new();
         if let Some(sharing) = &self.methods.sharing {
             let shared = sharing.subscriptions(&*self.methods.store, view.user);
-            names = Box::pin(shared.list(Some(self.id)))
-                .await
-                .map_err(store_error)?;
+            names = Box::pin(shared.list(Some(self.id))).await.map_err(store_error)?;
         }
         let subscribed = names.iter();
         let subscribed = subscribed.filter_map(|name| name.as_str().strip_prefix(&prefix));
@@ -55,10 +53,8 @@ pub(super) fn require_same_tree(since: &str, current: &str) -> Result<(), Method
 /// of that name.
 fn guest_tree(view: &GuestView, subscribed: &HashSet<&str>) -> MailboxTree {
     let mailboxes = view.mailboxes.values().map(|shared| shared.info.clone());
-    let mut tree = MailboxTree::new(MailboxList {
-        mailboxes: mailboxes.collect(),
-        subscriptions: Vec::new(),
-    });
+    let mut tree =
+        MailboxTree::new(MailboxList { mailboxes: mailboxes.collect(), subscriptions: Vec::new() });
     let rights = |mailbox: Option<MailboxId>| {
         let shared = mailbox.and_then(|mailbox| view.mailboxes.get(&mailbox));
         shared.map_or(view.account_rights, |shared| shared.rights)

@@ -29,9 +29,7 @@ impl MailboxInput {
                 ("name", _) => return wrong("expected a string"),
                 ("parentId", Value::Null) => input.parent = Some(None),
                 ("parentId", value) => {
-                    let reference = value
-                        .as_str()
-                        .and_then(|text| IdReference::parse(text).ok());
+                    let reference = value.as_str().and_then(|text| IdReference::parse(text).ok());
                     let id = reference.and_then(|reference| context.resolve(&reference));
                     match id.and_then(|id| MailboxId::parse(id.as_str())) {
                         Some(parent) => input.parent = Some(Some(parent)),

@@ -48,20 +48,12 @@ fn given<'de, D: Deserializer<'de>, T: Deserialize<'de>>(
 
 impl MailboxCondition {
     fn holds(&self, node: &MailboxNode) -> bool {
-        let MailboxCondition {
-            parent_id,
-            name,
-            role,
-            has_any_role,
-            is_subscribed,
-        } = self;
+        let MailboxCondition { parent_id, name, role, has_any_role, is_subscribed } = self;
         let contains = |name: &String| {
             let (text, wanted) = (collation_key(&node.name), collation_key(name));
             memchr::memmem::find(&text, &wanted).is_some()
         };
-        parent_id
-            .as_ref()
-            .is_none_or(|parent| *parent == node.parent.map(mailbox_id))
+        parent_id.as_ref().is_none_or(|parent| *parent == node.parent.map(mailbox_id))
             && name.as_ref().is_none_or(contains)
             && role.as_ref().is_none_or(|role| *role == node.role())
             && has_any_role.is_none_or(|has| has == node.role().is_some())
@@ -122,11 +114,7 @@ impl TreeArguments {
         Ok(FoundMailboxes {
             state,
             ids: found.iter().map(|node| mailbox_id(node.id())).collect(),
-            all: tree
-                .nodes
-                .iter()
-                .map(|node| mailbox_id(node.id()))
-                .collect(),
+            all: tree.nodes.iter().map(|node| mailbox_id(node.id())).collect(),
         })
     }
 }
@@ -151,11 +139,7 @@ pub(crate) async fn query(
         can_calculate_changes: true,
         position: start as u64,
         total: query.calculate_total.then_some(ids.len() as u64),
-        ids: ids
-            .into_iter()
-            .skip(start)
-            .take(limit.unwrap_or(usize::MAX))
-            .collect(),
+        ids: ids.into_iter().skip(start).take(limit.unwrap_or(usize::MAX)).collect(),
         limit: None,
     };
     Ok(vec![Invocation::reply("Mailbox/query", &response)])
@@ -175,10 +159,7 @@ pub(crate) async fn query_changes(
     let found = found.await?;
     let changes = if account.guest.is_some() {
         require_same_tree(&query.since_query_state, &found.state)?;
-        MailboxListChanges {
-            only_counts_changed: true,
-            ..MailboxListChanges::default()
-        }
+        MailboxListChanges { only_counts_changed: true, ..MailboxListChanges::default() }
     } else {
         let since = parse_state(&query.since_query_state)?;
         methods.mailbox_changes(account.id, since).await?
@@ -191,18 +172,10 @@ pub(crate) async fn query_changes(
         removed = found.all;
         removed.extend(changes.destroyed.into_iter().map(mailbox_id));
         let ids = (0..).zip(&found.ids);
-        added = ids
-            .map(|(index, id)| AddedItem {
-                id: id.clone(),
-                index,
-            })
-            .collect();
+        added = ids.map(|(index, id)| AddedItem { id: id.clone(), index }).collect();
     }
     let count = (removed.len() + added.len()) as u64;
-    if query
-        .max_changes
-        .is_some_and(|max_changes| count > max_changes)
-    {
+    if query.max_changes.is_some_and(|max_changes| count > max_changes) {
         return Err(MethodErrorType::TooManyChanges.into());
     }
     let response = QueryChangesResponse {
@@ -263,9 +236,7 @@ impl<'t> MailboxSorter<'t> {
     fn path(&self, node: &MailboxNode) -> Vec<&SiblingKey> {
         let parent = |node: &&MailboxNode| self.tree.find(node.parent?);
         let ancestors = std::iter::successors(Some(node), parent);
-        let mut path: Vec<_> = ancestors
-            .filter_map(|node| self.keys.get(&node.id()))
-            .collect();
+        let mut path: Vec<_> = ancestors.filter_map(|node| self.keys.get(&node.id())).collect();
         path.reverse();
         path
     }

@@ -55,11 +55,7 @@ pub(crate) async fn set(
     let account = methods.open(context, &set.account_id).await?;
     let (old_state, tree) = account.mailboxes().await?;
     set.check_state(&old_state)?;
-    let sequence = methods
-        .store
-        .open_operation_sequence()
-        .await
-        .map_err(store_error)?;
+    let sequence = methods.store.open_operation_sequence().await.map_err(store_error)?;
     let mut layout = None;
     if let Some(sharing) = &methods.sharing {
         let owner = PolicySubject::Account(account.id);
@@ -177,9 +173,7 @@ impl MailboxSetter<'_> {
     ) {
         for (reference, patch) in update {
             if let Some(node) = self.find(context.resolve(reference).as_ref())
-                && patch
-                    .get("role")
-                    .is_some_and(|role| *role != json!(node.role()))
+                && patch.get("role").is_some_and(|role| *role != json!(node.role()))
             {
                 self.releasing_role.insert(node.id());
             }
@@ -243,9 +237,7 @@ impl MailboxSetter<'_> {
         let names = match &self.methods.sharing {
             Some(sharing) => {
                 let shared = sharing.subscriptions(&*self.methods.store, account);
-                Box::pin(shared.prepare(&name, subscribed))
-                    .await
-                    .map_err(store_error)?
+                Box::pin(shared.prepare(&name, subscribed)).await.map_err(store_error)?
             }
             None => vec![name],
         };
@@ -372,10 +364,8 @@ impl MailboxSetter<'_> {
         match wanted.and(self.tree.nodes.iter().find(keeps_it)) {
             None => Ok(wanted),
             Some(holder) => {
-                let text = format!(
-                    "{} already has this role: set its role to null first",
-                    holder.id()
-                );
+                let text =
+                    format!("{} already has this role: set its role to null first", holder.id());
                 Err(SetError::invalid_properties(["role"], text))
             }
         }
@@ -387,10 +377,7 @@ impl MailboxSetter<'_> {
         special_use: Option<SpecialUse>,
     ) -> Outcome<()> {
         if let Some(sharing) = &self.methods.sharing {
-            let change = SpecialUseChange {
-                account: self.account.id,
-                mailbox,
-            };
+            let change = SpecialUseChange { account: self.account.id, mailbox };
             let marked = change.mark(&*self.methods.store, &*sharing.tables, special_use);
             if let Err(error) = marked.await {
                 return Ok(Err(store_set_error(error)));
@@ -492,6 +479,5 @@ fn special_use(role: Option<&str>) -> Result<Option<SpecialUse>, SetError> {
         let text = "expected archive, drafts, junk, scheduled, sent, trash or null";
         SetError::invalid_properties(["role"], text)
     };
-    role.map(|role| parse_role(role).ok_or_else(unknown))
-        .transpose()
+    role.map(|role| parse_role(role).ok_or_else(unknown)).transpose()
 }

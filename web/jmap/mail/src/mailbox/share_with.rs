@@ -127,10 +127,7 @@ impl MailAccount<'_> {
         if user.id == self.id {
             return Err(invalid("the owner of a mailbox always has all rights"));
         }
-        Ok(Share {
-            grantee: Some(AclGrantee::Account(user.id)),
-            ..Share::default()
-        })
+        Ok(Share { grantee: Some(AclGrantee::Account(user.id)), ..Share::default() })
     }
 }
 
@@ -257,11 +254,7 @@ impl Share {
         let grantee = grantee.ok_or_else(|| {
             forbidden("only the administrator can share a mailbox with a group or with all users")
         })?;
-        let change = |update, rights| AclChange {
-            grantee,
-            update,
-            rights,
-        };
+        let change = |update, rights| AclChange { grantee, update, rights };
         // Replacing the entry could restore a right that is revoked at the same moment. The removal
         // comes first, so that a failure in between leaves too few rights rather than too many.
         let mut changes = Vec::new();
@@ -290,9 +283,9 @@ fn parse_rights(value: &Value) -> Result<Rights, SetError> {
     let has = |name: &str| object.get(name) == Some(&Value::Bool(true));
     match has("mayRename") == has("mayDelete") {
         true => Ok(rights),
-        false => Err(invalid(
-            "mayRename and mayDelete map to the same IMAP right, and must be equal",
-        )),
+        false => {
+            Err(invalid("mayRename and mayDelete map to the same IMAP right, and must be equal"))
+        }
     }
 }
 

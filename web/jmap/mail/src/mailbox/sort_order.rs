@@ -22,25 +22,13 @@ pub(super) async fn read_sort_orders(account: &MailAccount<'_>) -> Result<SortOr
         return Ok(orders);
     }
     let (store, account) = (&*account.methods.store, account.id);
-    let known = store
-        .annotations(account, None, false)
-        .await?
-        .unwrap_or_default();
-    for mailbox in known
-        .iter()
-        .filter(|known| known.entry == ENTRY)
-        .map(|known| known.mailbox)
-    {
+    let known = store.annotations(account, None, false).await?.unwrap_or_default();
+    for mailbox in known.iter().filter(|known| known.entry == ENTRY).map(|known| known.mailbox) {
         let annotations = store.annotations(account, Some(mailbox), true).await?;
         let annotations = annotations.unwrap_or_default().into_iter();
         let mut values = annotations.filter(|annotation| annotation.entry == ENTRY);
-        let text = values
-            .next()
-            .and_then(|found| String::from_utf8(found.value).ok());
-        orders.extend(
-            text.and_then(|text| text.parse().ok())
-                .map(|order| (mailbox, order)),
-        );
+        let text = values.next().and_then(|found| String::from_utf8(found.value).ok());
+        orders.extend(text.and_then(|text| text.parse().ok()).map(|order| (mailbox, order)));
     }
     Ok(orders)
 }

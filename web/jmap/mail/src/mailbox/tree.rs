@@ -56,9 +56,7 @@ impl MailboxTree {
                 info,
             }
         };
-        MailboxTree {
-            nodes: list.mailboxes.into_iter().map(node).collect(),
-        }
+        MailboxTree { nodes: list.mailboxes.into_iter().map(node).collect() }
     }
 
     pub(super) fn find(&self, id: MailboxId) -> Option<&MailboxNode> {

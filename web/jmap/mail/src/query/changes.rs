@@ -45,23 +45,14 @@ pub(crate) async fn query_changes(
         // A changed thread may now be represented by another email.
         false => changes.with_threads(&account).await?,
     };
-    let added = (0..)
-        .zip(&found.emails)
-        .filter(|(_, email)| changed.contains(email));
-    let added: Vec<AddedItem> = added
-        .map(|(index, email)| AddedItem {
-            id: email_id(*email),
-            index,
-        })
-        .collect();
+    let added = (0..).zip(&found.emails).filter(|(_, email)| changed.contains(email));
+    let added: Vec<AddedItem> =
+        added.map(|(index, email)| AddedItem { id: email_id(*email), index }).collect();
     // The old result is unknown, so any changed email may have been in it.
     let mut removed: Vec<_> = changed.iter().map(|email| email_id(*email)).collect();
     removed.sort_unstable();
     let count = (added.len() + removed.len()) as u64;
-    if query
-        .max_changes
-        .is_some_and(|max_changes| count > max_changes)
-    {
+    if query.max_changes.is_some_and(|max_changes| count > max_changes) {
         return Err(MethodErrorType::TooManyChanges.into());
     }
     let response = QueryChangesResponse {
@@ -104,11 +95,7 @@ impl ChangedEmails {
             }
         };
         let emails = [changes.created, changes.updated, changes.destroyed];
-        let threads = [
-            changes.threads_created,
-            changes.threads_updated,
-            changes.threads_destroyed,
-        ];
+        let threads = [changes.threads_created, changes.threads_updated, changes.threads_destroyed];
         Ok(ChangedEmails {
             emails: emails.into_iter().flatten().collect(),
             threads: threads.into_iter().flatten().collect(),
@@ -123,8 +110,7 @@ impl ChangedEmails {
         // Include emails marked as deleted, whose threads are now represented by another email.
         let changed = self.emails.iter().copied().collect();
         let changed = account.read_emails(changed).await?;
-        self.threads
-            .extend(changed.iter().map(|email| email.thread));
+        self.threads.extend(changed.iter().map(|email| email.thread));
         let index = account.index().await?;
         let index = index.get();
         let emails = index.by_received();

@@ -45,9 +45,8 @@ impl EmailCondition {
             (&self.text, Fields::ALL),
             (&self.body, Fields::BODY),
         ];
-        let searches = all
-            .into_iter()
-            .filter_map(|(text, fields)| Some((text.as_deref()?, fields)));
+        let searches =
+            all.into_iter().filter_map(|(text, fields)| Some((text.as_deref()?, fields)));
         searches.collect()
     }
 }
@@ -58,10 +57,7 @@ impl EmailCondition {
 /// `unsupportedFilter` if the string is too long.
 pub(crate) fn parse_search(text: &str, fields: Fields) -> Result<Vec<Keyword>, MethodError> {
     if text.len() > Keyword::SEARCH_BYTES_MAX {
-        let text = format!(
-            "a search text is longer than {} bytes",
-            Keyword::SEARCH_BYTES_MAX
-        );
+        let text = format!("a search text is longer than {} bytes", Keyword::SEARCH_BYTES_MAX);
         return Err(MethodError::new(MethodErrorType::UnsupportedFilter, text));
     }
     Ok(Keyword::parse_all(text, fields))

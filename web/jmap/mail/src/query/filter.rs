@@ -142,9 +142,7 @@ impl EmailFilter {
 
     /// True if a full-text condition searches the body and attachments.
     pub(crate) fn searches_body(&self) -> bool {
-        self.searched
-            .iter()
-            .any(|word| word.fields.intersects(Fields::BODY))
+        self.searched.iter().any(|word| word.fields.intersects(Fields::BODY))
     }
 
     /// Overwrites the results of the full-text tests with those of the word index. Returns true if
@@ -296,10 +294,8 @@ impl FilterCompiler<'_> {
             nodes.push(self.row(RowTest::Mailboxes(selected)));
         }
         if let Some(ids) = in_mailbox_other_than {
-            let others: HashSet<MailboxId> = ids
-                .iter()
-                .filter_map(|id| MailboxId::parse(id.as_str()))
-                .collect();
+            let others: HashSet<MailboxId> =
+                ids.iter().filter_map(|id| MailboxId::parse(id.as_str())).collect();
             let holds = |mailboxes: &[MailboxId]| mailboxes.iter().any(|id| !others.contains(id));
             let selected = self.index.select_mailboxes(holds);
             nodes.push(self.row(RowTest::Mailboxes(selected)));
@@ -381,11 +377,7 @@ impl FilterCompiler<'_> {
 
     fn threads(&mut self, keyword: &str, wanted: ThreadMatch) -> Result<FilterNode, MethodError> {
         let tests = self.row_tests.iter();
-        if tests
-            .filter(|test| matches!(test, RowTest::Threads(_)))
-            .count()
-            >= THREAD_TESTS_MAX
-        {
+        if tests.filter(|test| matches!(test, RowTest::Threads(_))).count() >= THREAD_TESTS_MAX {
             let text =
                 format!("the filter has more than {THREAD_TESTS_MAX} thread keyword conditions");
             return Err(MethodError::new(MethodErrorType::UnsupportedFilter, text));

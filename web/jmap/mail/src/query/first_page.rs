@@ -64,10 +64,8 @@ fn listed_mailbox(search: &EmailSearch<'_>) -> Option<MailboxId> {
         return None;
     };
     let id = condition.in_mailbox.as_ref()?;
-    let by_mailbox_alone = EmailCondition {
-        in_mailbox: Some(id.clone()),
-        ..EmailCondition::default()
-    };
+    let by_mailbox_alone =
+        EmailCondition { in_mailbox: Some(id.clone()), ..EmailCondition::default() };
     let is_newest_first = match search.sort {
         [] => true,
         [by] => by.property == "receivedAt" && !by.is_ascending && by.collation.is_none(),
@@ -126,9 +124,8 @@ async fn read_newest_first(
         .map(|page| UidSet::from_range(page[0]..=page[page.len() - 1]))
         .map(|page| read_dates(store, account, mailbox, page))
         .collect();
-    let pages = stream::iter(reads)
-        .buffered(READS_MAX)
-        .try_collect::<Vec<Vec<(Timestamp, MessageId)>>>();
+    let pages =
+        stream::iter(reads).buffered(READS_MAX).try_collect::<Vec<Vec<(Timestamp, MessageId)>>>();
     let mut dates = pages.await?.concat();
     dates.sort_unstable();
     // A mailbox may hold several copies of an email, which all have the same date.

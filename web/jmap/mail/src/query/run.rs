@@ -51,9 +51,7 @@ pub(crate) async fn query(
     // Only a prefix of the result is needed, unless the query uses an anchor, a negative position
     // or the total.
     let is_window = query.anchor.is_none() && query.position >= 0 && !query.calculate_total;
-    let end = u64::try_from(query.position)
-        .unwrap_or_default()
-        .saturating_add(limit);
+    let end = u64::try_from(query.position).unwrap_or_default().saturating_add(limit);
     let search = EmailSearch {
         filter: query.filter.as_ref(),
         sort: &query.sort,
@@ -73,9 +71,8 @@ pub(crate) async fn query(
     };
     let start = query.start(found.emails.len(), anchor)?;
     let window = found.emails[start..].iter();
-    let ids = window
-        .take(usize::try_from(limit).unwrap_or(usize::MAX))
-        .map(|email| email_id(*email));
+    let ids =
+        window.take(usize::try_from(limit).unwrap_or(usize::MAX)).map(|email| email_id(*email));
     let is_cut = ids.len() as u64 == limit;
     let response = QueryResponse {
         account_id: query.account_id.clone(),
@@ -151,14 +148,10 @@ impl EmailSearch<'_> {
             };
             let candidates: Vec<Candidate> = if filter.requires_word() {
                 let rows = index.select_by_received(&words.candidates()).into_iter();
-                possible_rows(rows, &filter, &order)
-                    .map(candidate)
-                    .collect()
+                possible_rows(rows, &filter, &order).map(candidate).collect()
             } else {
                 let rows = index.by_received();
-                possible_rows(rows, &filter, &order)
-                    .map(candidate)
-                    .collect()
+                possible_rows(rows, &filter, &order).map(candidate).collect()
             };
             (filter, order, found, candidates)
         };
@@ -174,16 +167,11 @@ impl EmailSearch<'_> {
             found.is_indexing = scan.awaits_extraction(&candidates);
             // If the messages still have to be sorted, the search cannot stop early.
             let wanted = if is_in_order { self.wanted } else { usize::MAX };
-            candidates = self
-                .keep_matches(&scan, candidates, wanted)
-                .await
-                .map_err(store_error)?;
+            candidates = self.keep_matches(&scan, candidates, wanted).await.map_err(store_error)?;
             found.is_indexing |= scan.is_incomplete.into_inner();
         }
         if !is_in_order {
-            let sorted = order
-                .sort(store, account.id, &methods.sort_keys, candidates)
-                .await;
+            let sorted = order.sort(store, account.id, &methods.sort_keys, candidates).await;
             candidates = sorted.map_err(store_error)?;
         }
         let rows = candidates.iter().map(|candidate| &candidate.row);
@@ -214,8 +202,7 @@ impl EmailSearch<'_> {
         rows: impl Iterator<Item = &'r EmailRow>,
     ) -> impl Iterator<Item = MessageId> {
         let mut threads = ThreadFilter::new(self.collapse_threads);
-        rows.filter(move |row| threads.admits(row))
-            .map(|row| row.message)
+        rows.filter(move |row| threads.admits(row)).map(|row| row.message)
     }
 
     /// Evaluates emails in batches until enough match.

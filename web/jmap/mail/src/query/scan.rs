@@ -64,8 +64,7 @@ impl EmailScan<'_> {
     pub(crate) fn preselect(&self, candidates: &[Candidate]) -> Vec<Candidate> {
         let mut results = self.filter.unknown_results();
         let may_match = |candidate: &Candidate| {
-            self.filter
-                .look_up(&self.words, &candidate.row, &mut results);
+            self.filter.look_up(&self.words, &candidate.row, &mut results);
             self.filter.decide(&candidate.row, &results) != Some(false)
         };
         candidates.iter().copied().filter(may_match).collect()
@@ -85,12 +84,9 @@ impl EmailScan<'_> {
             let Candidate { row, mailbox } = &candidates[at];
             match self.filter.decide(row, &results) {
                 Some(holds) => hits[at] = holds,
-                None => undecided.push(ScanCandidate {
-                    at,
-                    mailbox: *mailbox,
-                    uid: row.uid,
-                    results,
-                }),
+                None => {
+                    undecided.push(ScanCandidate { at, mailbox: *mailbox, uid: row.uid, results })
+                }
             }
         }
         let rows: Vec<EmailRow> = candidates.iter().map(|candidate| candidate.row).collect();
@@ -233,10 +229,7 @@ mod tests {
             ..EmailCondition::default()
         });
         let filter = EmailFilter::compile(Some(&filter), &index.get()).unwrap();
-        let candidate = |row: &EmailRow| Candidate {
-            row: *row,
-            mailbox: MailboxId(1),
-        };
+        let candidate = |row: &EmailRow| Candidate { row: *row, mailbox: MailboxId(1) };
         let all: Vec<Candidate> = index.get().by_received().map(candidate).collect();
         let set = |some: &[Candidate]| {
             MessageSet::from_ascending(some.iter().map(|one| one.row.message.0))
@@ -265,10 +258,7 @@ mod tests {
         assert!(scan.awaits_extraction(&all) && !scan.awaits_extraction(&all[..3]));
 
         assert!(!scan.is_incomplete.load(Ordering::Relaxed));
-        for read in [
-            Ok(Some(((), true))),
-            Err(StoreError::Damaged(String::new())),
-        ] {
+        for read in [Ok(Some(((), true))), Err(StoreError::Damaged(String::new()))] {
             scan.accept(read).unwrap();
             assert!(scan.is_incomplete.swap(false, Ordering::Relaxed));
         }

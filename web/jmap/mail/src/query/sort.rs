@@ -100,9 +100,7 @@ impl Default for SortKeyCache {
         const ENTRY_BYTES: usize = 150;
         let bytes =
             |_: &_, key: &Arc<[u8]>| u32::try_from(key.len() + ENTRY_BYTES).unwrap_or(u32::MAX);
-        let cache = Cache::builder()
-            .max_capacity(MemoryShare::JmapSortKeys.bytes())
-            .weigher(bytes);
+        let cache = Cache::builder().max_capacity(MemoryShare::JmapSortKeys.bytes()).weigher(bytes);
         SortKeyCache(cache.time_to_idle(CACHE_IDLE).build())
     }
 }
@@ -117,10 +115,7 @@ impl EmailOrder {
         sort: &[Comparator],
         index: &AccountIndex,
     ) -> Result<EmailOrder, MethodError> {
-        let mut order = EmailOrder {
-            keys: Vec::new(),
-            is_by_email: true,
-        };
+        let mut order = EmailOrder { keys: Vec::new(), is_by_email: true };
         for comparator in sort {
             let key = order.key(comparator, index)?;
             order.keys.push((key, comparator.is_ascending));
@@ -138,18 +133,15 @@ impl EmailOrder {
     ) -> Result<SortKey, MethodError> {
         let unsupported =
             |text: String| Err(MethodError::new(MethodErrorType::UnsupportedSort, text));
-        let keyword = || match comparator
-            .details
-            .get("keyword")
-            .and_then(|keyword| keyword.as_str())
-        {
-            Some(keyword) => Ok(index.keyword_test(keyword)),
-            None => {
-                let property = &comparator.property;
-                let text = format!("sorting by \"{property}\" requires a \"keyword\"");
-                Err(MethodError::invalid_arguments(text))
-            }
-        };
+        let keyword =
+            || match comparator.details.get("keyword").and_then(|keyword| keyword.as_str()) {
+                Some(keyword) => Ok(index.keyword_test(keyword)),
+                None => {
+                    let property = &comparator.property;
+                    let text = format!("sorting by \"{property}\" requires a \"keyword\"");
+                    Err(MethodError::invalid_arguments(text))
+                }
+            };
         if let Some(collation) = &comparator.collation
             && !["i;ascii-casemap", "i;unicode-casemap"].contains(&&**collation)
         {
@@ -193,10 +185,8 @@ impl EmailOrder {
         cache: &SortKeyCache,
         candidates: Vec<Candidate>,
     ) -> Result<Vec<Candidate>, StoreError> {
-        let mut keyed: Vec<(Vec<u8>, Candidate)> = candidates
-            .into_iter()
-            .map(|candidate| (Vec::new(), candidate))
-            .collect();
+        let mut keyed: Vec<(Vec<u8>, Candidate)> =
+            candidates.into_iter().map(|candidate| (Vec::new(), candidate)).collect();
         for (key, is_ascending) in &self.keys {
             let details = match key {
                 SortKey::Detail(detail) => {
@@ -253,16 +243,12 @@ async fn read_keys(
     for page in missing.chunks(DETAIL_PAGE) {
         let ids = page.iter().map(|email| email.row.message).collect();
         let found = store.emails(account, ids, true).await?.unwrap_or_default();
-        let by_id: HashMap<MessageId, &Candidate> = page
-            .iter()
-            .map(|email| (email.row.message, *email))
-            .collect();
+        let by_id: HashMap<MessageId, &Candidate> =
+            page.iter().map(|email| (email.row.message, *email)).collect();
         for email in found {
             if let (Some(stored), Some(candidate)) = (&email.detail, by_id.get(&email.message)) {
                 let bytes: Arc<[u8]> = key.bytes(&decode_detail(stored)?, candidate).into();
-                cache
-                    .0
-                    .insert((account, email.message, key), Arc::clone(&bytes));
+                cache.0.insert((account, email.message, key), Arc::clone(&bytes));
                 keys.insert(email.message, bytes);
             }
         }

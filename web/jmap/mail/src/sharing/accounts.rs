@@ -261,9 +261,7 @@ impl SharedAccountSource for SharedMailAccounts {
     ) -> BoxFuture<'_, Result<bool, MethodError>> {
         async move {
             let account = self.0.open_shared(user, owner).await;
-            account
-                .map(|account| account.is_some())
-                .map_err(store_error)
+            account.map(|account| account.is_some()).map_err(store_error)
         }
         .boxed()
     }

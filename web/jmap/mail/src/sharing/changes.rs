@@ -39,9 +39,7 @@ pub(crate) struct KnownCopies(Cache<(AccountId, MailboxId, Uid), (MessageId, Thr
 
 impl Default for KnownCopies {
     fn default() -> KnownCopies {
-        KnownCopies(Cache::new(
-            MemoryShare::JmapSharedEmails.bytes() / KNOWN_COPY_BYTES,
-        ))
+        KnownCopies(Cache::new(MemoryShare::JmapSharedEmails.bytes() / KNOWN_COPY_BYTES))
     }
 }
 
@@ -134,11 +132,8 @@ impl MailAccount<'_> {
         view: &GuestView,
         state: &str,
     ) -> Result<EmailChanges, MethodError> {
-        let mut changes = EmailChanges {
-            modseq: view.modseq(),
-            is_complete: true,
-            ..EmailChanges::default()
-        };
+        let mut changes =
+            EmailChanges { modseq: view.modseq(), is_complete: true, ..EmailChanges::default() };
         if state == view.email_state() {
             return Ok(changes);
         }

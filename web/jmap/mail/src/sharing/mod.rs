@@ -55,12 +55,7 @@ impl Sharing {
         store: &'a (dyn Mailstore + 'static),
         user: AccountId,
     ) -> SharedSubscriptions<'a> {
-        SharedSubscriptions {
-            directory: &*self.directory,
-            store,
-            tables: &*self.tables,
-            user,
-        }
+        SharedSubscriptions { directory: &*self.directory, store, tables: &*self.tables, user }
     }
 
     /// Reads a user's view of another account; `None` if the user sees no mailbox there.
@@ -71,10 +66,8 @@ impl Sharing {
         owner: AccountId,
     ) -> Result<Option<GuestView>, StoreError> {
         let directory = &*self.directory;
-        let records = futures::try_join!(
-            directory.account_by_id(user),
-            directory.account_by_id(owner)
-        )?;
+        let records =
+            futures::try_join!(directory.account_by_id(user), directory.account_by_id(owner))?;
         let mut view = None;
         if let (Some(guest), Some(record)) = records {
             let grants = GuestGrants::read(directory, &guest, &record).await?;

@@ -34,14 +34,8 @@ pub(crate) fn flag_rights(flags: &Flags) -> Rights {
     let others = flags.system - SystemFlags::SEEN - SystemFlags::DELETED;
     let needs = [
         (flags.system.contains(SystemFlags::SEEN), Rights::SEEN),
-        (
-            flags.system.contains(SystemFlags::DELETED),
-            Rights::DELETE_MESSAGES,
-        ),
-        (
-            !others.is_empty() || !flags.keywords.is_empty(),
-            Rights::WRITE,
-        ),
+        (flags.system.contains(SystemFlags::DELETED), Rights::DELETE_MESSAGES),
+        (!others.is_empty() || !flags.keywords.is_empty(), Rights::WRITE),
     ];
     let needed = needs.into_iter().filter(|(is_needed, _)| *is_needed);
     needed.fold(Rights::NONE, |all, (_, right)| all | right)

@@ -109,10 +109,7 @@ impl GuestView {
         match self.mailboxes.get(&mailbox) {
             Some(mailbox) if mailbox.rights.contains(needed) => Ok(()),
             Some(_) => Err(forbidden()),
-            None => Err(SetError::invalid_properties(
-                ["mailboxIds"],
-                "there is no such mailbox",
-            )),
+            None => Err(SetError::invalid_properties(["mailboxIds"], "there is no such mailbox")),
         }
     }
 

@@ -40,13 +40,9 @@ pub(super) fn mark_all(text: &str, places: &[Range<usize>]) -> Option<String> {
     let mut html = String::with_capacity(text.len() + places.len() * 16);
     let mut at = 0;
     for place in places {
-        text[at..place.start]
-            .chars()
-            .for_each(|c| push_escaped(c, &mut html));
+        text[at..place.start].chars().for_each(|c| push_escaped(c, &mut html));
         html.push_str(MARK);
-        text[place.clone()]
-            .chars()
-            .for_each(|c| push_escaped(c, &mut html));
+        text[place.clone()].chars().for_each(|c| push_escaped(c, &mut html));
         html.push_str(END_MARK);
         at = place.end;
     }
@@ -79,11 +75,7 @@ pub(super) fn excerpt(text: &str, places: &[Range<usize>]) -> Option<String> {
             true => next.push(' '),
             false => push_escaped(c, &mut next),
         }
-        let closing = if is_marked || begins {
-            END_MARK.len()
-        } else {
-            0
-        };
+        let closing = if is_marked || begins { END_MARK.len() } else { 0 };
         if html.len() + next.len() + closing + ELLIPSIS.len() > PREVIEW_BYTES_MAX {
             if is_marked {
                 html.push_str(END_MARK);
@@ -138,11 +130,7 @@ mod tests {
     fn places(text: &str, searched: &str) -> Vec<Range<usize>> {
         let words = Keyword::parse_all(searched, Fields::ALL);
         let words: Vec<_> = words.iter().map(KeywordMatcher::new).collect();
-        let passage = Passage {
-            field: Field::Body,
-            part: None,
-            text: text.to_owned(),
-        };
+        let passage = Passage { field: Field::Body, part: None, text: text.to_owned() };
         find_places(&passage, &words)
     }
 
@@ -154,19 +142,13 @@ mod tests {
     fn matches_are_marked_and_all_else_is_escaped() {
         let mark = |text: &str, searched: &str| mark_all(text, &places(text, searched));
         let expected = "The <mark>Foosball</mark> competition";
-        assert_eq!(
-            mark("The Foosball competition", "foo*").as_deref(),
-            Some(expected)
-        );
+        assert_eq!(mark("The Foosball competition", "foo*").as_deref(), Some(expected));
         assert_eq!(mark("none", "foo"), None);
         let hostile = "<script>foo</script> & \"foo\" <mark>";
         let expected = "&lt;script&gt;<mark>foo</mark>&lt;/script&gt; &amp; &quot;<mark>foo</mark>&quot; &lt;mark&gt;";
         assert_eq!(mark(hostile, "foo").as_deref(), Some(expected));
         assert_eq!(mark("a<b", "a<b").as_deref(), Some("<mark>a&lt;b</mark>"));
-        assert_eq!(
-            mark("a b c", "'a b' 'b c'").as_deref(),
-            Some("<mark>a b c</mark>")
-        );
+        assert_eq!(mark("a b c", "'a b' 'b c'").as_deref(), Some("<mark>a b c</mark>"));
     }
 
     #[test]
@@ -187,19 +169,10 @@ mod tests {
         );
         let found = preview(&long, "foo").unwrap();
         assert!(found.len() <= PREVIEW_BYTES_MAX, "{}", found.len());
-        assert!(
-            found.starts_with("…before ") && found.ends_with('…'),
-            "{found}"
-        );
-        assert!(
-            found.contains("the <mark>Foo</mark>/bar method returns &lt;1 widget"),
-            "{found}"
-        );
+        assert!(found.starts_with("…before ") && found.ends_with('…'), "{found}");
+        assert!(found.contains("the <mark>Foo</mark>/bar method returns &lt;1 widget"), "{found}");
         assert_eq!(preview("foo", "foo").as_deref(), Some("<mark>foo</mark>"));
-        assert_eq!(
-            preview("x foo\n", "foo").as_deref(),
-            Some("x <mark>foo</mark>")
-        );
+        assert_eq!(preview("x foo\n", "foo").as_deref(), Some("x <mark>foo</mark>"));
         assert_eq!(preview("none", "foo"), None);
         for text in [
             "&".repeat(1000) + "foo" + &"<".repeat(1000),

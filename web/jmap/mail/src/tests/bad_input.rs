@@ -10,10 +10,8 @@ use super::rig::{MESSAGE_BYTES_MAX, Rig};
 #[tokio::test]
 async fn wrong_arguments_have_the_errors_of_the_rfc() {
     let rig = Rig::new().await;
-    let deep = (0..50).fold(
-        json!({"text": "x"}),
-        |filter, _| json!({"operator": "AND", "conditions": [filter]}),
-    );
+    let deep = (0..50)
+        .fold(json!({"text": "x"}), |filter, _| json!({"operator": "AND", "conditions": [filter]}));
     let wide = json!({"operator": "OR", "conditions": vec![json!({"text": "x"}); 10_000]});
     let words = "word ".repeat(10_000);
     let threads = vec![json!({"someInThreadHaveKeyword": "x"}); 20];
@@ -23,32 +21,12 @@ async fn wrong_arguments_have_the_errors_of_the_rfc() {
             json!({"filter": {"operator": "OR", "conditions": threads}}),
             "unsupportedFilter",
         ),
-        (
-            "Email/get",
-            json!({"accountId": "a3", "ids": []}),
-            "accountNotFound",
-        ),
-        (
-            "Email/get",
-            json!({"accountId": "x", "ids": []}),
-            "accountNotFound",
-        ),
+        ("Email/get", json!({"accountId": "a3", "ids": []}), "accountNotFound"),
+        ("Email/get", json!({"accountId": "x", "ids": []}), "accountNotFound"),
         ("Email/get", json!({"ids": ["a b"]}), "invalidArguments"),
-        (
-            "Email/get",
-            json!({"ids": [], "properties": ["header:From:asDate"]}),
-            "invalidArguments",
-        ),
-        (
-            "Email/get",
-            json!({"ids": [], "maxBodyValueBytes": -1}),
-            "invalidArguments",
-        ),
-        (
-            "Email/get",
-            json!({"ids": [], "color": 1}),
-            "invalidArguments",
-        ),
+        ("Email/get", json!({"ids": [], "properties": ["header:From:asDate"]}), "invalidArguments"),
+        ("Email/get", json!({"ids": [], "maxBodyValueBytes": -1}), "invalidArguments"),
+        ("Email/get", json!({"ids": [], "color": 1}), "invalidArguments"),
         (
             "Email/get",
             json!({"ids": vec!["e1"; 1]
@@ -60,37 +38,13 @@ async fn wrong_arguments_have_the_errors_of_the_rfc() {
             json!({"ids": [], "properties": (0..1000).map(|n| format!("header:X{n}")).collect::<Vec<_>>()}),
             "invalidArguments",
         ),
-        (
-            "Email/query",
-            json!({"filter": {"color": "red"}}),
-            "invalidArguments",
-        ),
-        (
-            "Email/query",
-            json!({"filter": {"header": []}}),
-            "invalidArguments",
-        ),
+        ("Email/query", json!({"filter": {"color": "red"}}), "invalidArguments"),
+        ("Email/query", json!({"filter": {"header": []}}), "invalidArguments"),
         ("Email/query", json!({"filter": wide}), "unsupportedFilter"),
-        (
-            "Email/query",
-            json!({"filter": {"text": words}}),
-            "unsupportedFilter",
-        ),
-        (
-            "Email/changes",
-            json!({"sinceState": "yesterday"}),
-            "cannotCalculateChanges",
-        ),
-        (
-            "Email/changes",
-            json!({"sinceState": "999999999"}),
-            "cannotCalculateChanges",
-        ),
-        (
-            "Email/changes",
-            json!({"sinceState": "0", "maxChanges": 0}),
-            "invalidArguments",
-        ),
+        ("Email/query", json!({"filter": {"text": words}}), "unsupportedFilter"),
+        ("Email/changes", json!({"sinceState": "yesterday"}), "cannotCalculateChanges"),
+        ("Email/changes", json!({"sinceState": "999999999"}), "cannotCalculateChanges"),
+        ("Email/changes", json!({"sinceState": "0", "maxChanges": 0}), "invalidArguments"),
         ("Email/import", json!({}), "invalidArguments"),
         (
             "Email/parse",
@@ -99,11 +53,7 @@ async fn wrong_arguments_have_the_errors_of_the_rfc() {
         ),
         ("Email/unknown", json!({}), "unknownMethod"),
         ("Thread/get", json!({"ids": null}), "requestTooLarge"),
-        (
-            "SearchSnippet/get",
-            json!({"filter": null}),
-            "invalidArguments",
-        ),
+        ("SearchSnippet/get", json!({"filter": null}), "invalidArguments"),
     ] {
         let shown = arguments.to_string();
         let answer = rig.call(method, arguments).await;
@@ -116,10 +66,7 @@ async fn wrong_arguments_have_the_errors_of_the_rfc() {
 async fn messages_that_break_every_rule_are_shown() {
     let rig = Rig::new().await;
     let part = "--b\r\nContent-Type: text/plain; charset=x-none; name=\"=?x?q?a?=\"\r\nContent-Transfer-Encoding: base64\r\n\r\n////\r\n";
-    let many = format!(
-        "Content-Type: multipart/mixed; boundary=b\r\n\r\n{}",
-        part.repeat(2_000)
-    );
+    let many = format!("Content-Type: multipart/mixed; boundary=b\r\n\r\n{}", part.repeat(2_000));
     let nested: String = (0..200)
         .map(|n| format!("Content-Type: multipart/alternative; boundary=b{n}\r\n\r\n--b{n}\r\n"))
         .collect();
@@ -138,8 +85,7 @@ async fn messages_that_break_every_rule_are_shown() {
         &long,
     ];
     for (second, message) in (0..).zip(messages) {
-        rig.append("INBOX", message, second, SystemFlags::NONE)
-            .await;
+        rig.append("INBOX", message, second, SystemFlags::NONE).await;
     }
     let ids = rig.query(json!({})).await;
     assert_eq!(ids.len(), messages.len());
@@ -152,50 +98,30 @@ async fn messages_that_break_every_rule_are_shown() {
     });
     let response = rig.call("Email/get", arguments).await.unwrap();
     assert_eq!(response["list"].as_array().unwrap().len(), messages.len());
-    for filter in [
-        json!({"text": "zzz"}),
-        json!({"hasAttachment": true}),
-        json!({"from": "x", "body": "y"}),
-    ] {
-        rig.query(json!({"filter": filter, "sort": [{"property": "from"}]}))
-            .await;
+    for filter in
+        [json!({"text": "zzz"}), json!({"hasAttachment": true}), json!({"from": "x", "body": "y"})]
+    {
+        rig.query(json!({"filter": filter, "sort": [{"property": "from"}]})).await;
     }
     // Generous, for an unoptimised build on a busy machine: quadratic work would take far longer.
-    assert!(
-        begun.elapsed() < Duration::from_secs(60),
-        "{:?}",
-        begun.elapsed()
-    );
+    assert!(begun.elapsed() < Duration::from_secs(60), "{:?}", begun.elapsed());
 }
 
 #[tokio::test]
 async fn ids_of_other_accounts_are_unknown() {
     let rig = Rig::new().await;
-    rig.append("INBOX", "Subject: x\r\n\r\n", 0, SystemFlags::NONE)
-        .await;
+    rig.append("INBOX", "Subject: x\r\n\r\n", 0, SystemFlags::NONE).await;
     let id = rig.query(json!({})).await.remove(0);
     let get = json!({"accountId": "a2", "ids": [id]});
     let response = rig.call("Email/get", get).await.unwrap();
-    assert_eq!(
-        (&response["list"], &response["notFound"]),
-        (&json!([]), &json!([id]))
-    );
-    let response = rig
-        .call("Email/set", json!({"accountId": "a2", "destroy": [id]}))
-        .await
-        .unwrap();
+    assert_eq!((&response["list"], &response["notFound"]), (&json!([]), &json!([id])));
+    let response =
+        rig.call("Email/set", json!({"accountId": "a2", "destroy": [id]})).await.unwrap();
     assert_eq!(response["notDestroyed"][&id]["type"], "notFound");
     let copy = json!({"fromAccountId": "a3", "accountId": "a1", "create": {}});
-    assert_eq!(
-        rig.call("Email/copy", copy).await,
-        Err("fromAccountNotFound".to_owned())
-    );
+    assert_eq!(rig.call("Email/copy", copy).await, Err("fromAccountNotFound".to_owned()));
     let blob = mailrook_jmap::Id::parse(&id).unwrap();
-    let found = rig
-        .methods
-        .find_blob(mailrook_types::AccountId(2), &blob)
-        .await
-        .unwrap();
+    let found = rig.methods.find_blob(mailrook_types::AccountId(2), &blob).await.unwrap();
     assert!(found.is_none());
 }
 
@@ -235,10 +161,7 @@ async fn content_counts_each_time_that_it_is_named() {
     let set = json!({"create": {"files": files, "texts": texts}});
     let refused = rig.call("Email/set", set).await.unwrap()["notCreated"].take();
     let reason = |name: &str| refused[name]["description"].as_str().unwrap();
-    assert!(
-        reason("files").starts_with("the attachments exceed"),
-        "{refused}"
-    );
+    assert!(reason("files").starts_with("the attachments exceed"), "{refused}");
     assert!(reason("texts").contains("bytes of text"), "{refused}");
 }
 
@@ -247,9 +170,8 @@ async fn a_request_reads_a_bounded_amount_however_small_it_is() {
     let rig = Rig::new().await;
     rig.upload("Ufile", &vec![0; MESSAGE_BYTES_MAX]);
     let email = json!({"blobId": "Ufile", "mailboxIds": {rig.mailbox("Inbox").await: true}});
-    let emails: serde_json::Map<_, _> = (100..600)
-        .map(|n| (format!("k{n}"), email.clone()))
-        .collect();
+    let emails: serde_json::Map<_, _> =
+        (100..600).map(|n| (format!("k{n}"), email.clone())).collect();
     let import = rig.call("Email/import", json!({"emails": emails})).await;
     let refused = import.unwrap()["notCreated"].take();
     assert_eq!(refused["k100"]["type"], "invalidEmail");

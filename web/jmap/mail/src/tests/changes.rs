@@ -50,11 +50,7 @@ enum Step {
 fn step() -> impl Strategy<Value = Step> {
     let mailbox = || 0..MAILBOXES.len();
     let uids = || (1_u32..8, 0_u32..4).prop_map(|(first, more)| (first, first + more));
-    let flags = vec![
-        SystemFlags::SEEN,
-        SystemFlags::DELETED,
-        SystemFlags::FLAGGED,
-    ];
+    let flags = vec![SystemFlags::SEEN, SystemFlags::DELETED, SystemFlags::FLAGGED];
     prop_oneof![
         4 => (mailbox(), any::<bool>()).prop_map(|(mailbox, answers)| Step::Append { mailbox, answers }),
         2 => (mailbox(), uids(), prop::sample::select(flags), any::<bool>())
@@ -84,11 +80,7 @@ impl User {
         for name in ["Inbox", "Archive", "Trash"] {
             mailboxes.push(rig.mailbox(name).await);
         }
-        User {
-            rig,
-            mailboxes,
-            appended: 0,
-        }
+        User { rig, mailboxes, appended: 0 }
     }
 
     fn id(&self, mailbox: usize) -> MailboxId {
@@ -103,46 +95,24 @@ impl User {
             Step::Append { mailbox, answers } => {
                 self.appended += 1;
                 let (number, before) = (self.appended, self.appended - 1);
-                let answered = if *answers {
-                    format!("In-Reply-To: <{before}@x>\r\n")
-                } else {
-                    String::new()
-                };
+                let answered =
+                    if *answers { format!("In-Reply-To: <{before}@x>\r\n") } else { String::new() };
                 let raw = format!("Subject: Re: s\r\nMessage-ID: <{number}@x>\r\n{answered}\r\n");
                 self.rig
-                    .append(
-                        MAILBOXES[*mailbox],
-                        &raw,
-                        i64::from(number % 5),
-                        SystemFlags::NONE,
-                    )
+                    .append(MAILBOXES[*mailbox], &raw, i64::from(number % 5), SystemFlags::NONE)
                     .await;
             }
-            Step::StoreFlags {
-                mailbox,
-                uids: range,
-                flag,
-                add,
-            } => {
+            Step::StoreFlags { mailbox, uids: range, flag, add } => {
                 let store = AccountOperation::StoreFlagsWithUndelete {
                     mailbox: self.id(*mailbox),
                     uids: uids(*range),
                     unchanged_since: None,
-                    update: if *add {
-                        FlagUpdate::Add
-                    } else {
-                        FlagUpdate::Remove
-                    },
+                    update: if *add { FlagUpdate::Add } else { FlagUpdate::Remove },
                     flags: Flags::system(*flag),
                 };
                 self.rig.operate(store).await;
             }
-            Step::Copy {
-                from,
-                to,
-                uids: range,
-                moves,
-            } => {
+            Step::Copy { from, to, uids: range, moves } => {
                 let copy = AccountOperation::Copy {
                     mailbox: self.id(*from),
                     uids: uids(*range),
@@ -152,10 +122,7 @@ impl User {
                 self.rig.operate(copy).await;
             }
             Step::Expunge { mailbox } => {
-                let expunge = AccountOperation::Expunge {
-                    mailbox: self.id(*mailbox),
-                    uids: None,
-                };
+                let expunge = AccountOperation::Expunge { mailbox: self.id(*mailbox), uids: None };
                 self.rig.operate(expunge).await;
             }
             Step::SetKeyword { emails, add } => {
@@ -164,15 +131,11 @@ impl User {
             }
             Step::SetMailboxes { emails, mailboxes } if mailboxes.is_empty() => {
                 let ids: Vec<String> = self.rig.query(json!({"limit": emails})).await;
-                self.rig
-                    .call("Email/set", json!({"destroy": ids}))
-                    .await
-                    .unwrap();
+                self.rig.call("Email/set", json!({"destroy": ids})).await.unwrap();
             }
             Step::SetMailboxes { emails, mailboxes } => {
-                let ids = mailboxes
-                    .iter()
-                    .map(|mailbox| (self.mailboxes[*mailbox].clone(), json!(true)));
+                let ids =
+                    mailboxes.iter().map(|mailbox| (self.mailboxes[*mailbox].clone(), json!(true)));
                 let ids: serde_json::Map<String, Value> = ids.collect();
                 self.update(*emails, json!({"mailboxIds": ids})).await;
             }
@@ -183,11 +146,7 @@ impl User {
         let ids = self.rig.query(json!({"limit": emails})).await;
         let update: serde_json::Map<String, Value> =
             ids.into_iter().map(|id| (id, patch.clone())).collect();
-        let response = self
-            .rig
-            .call("Email/set", json!({"update": update}))
-            .await
-            .unwrap();
+        let response = self.rig.call("Email/set", json!({"update": update})).await.unwrap();
         assert_eq!(response["notUpdated"], json!(null));
     }
 
@@ -197,10 +156,7 @@ impl User {
         let response = self.rig.call("Email/get", arguments).await.unwrap();
         let emails = response["list"].as_array().unwrap().iter();
         let known = emails.map(|email| (email["id"].as_str().unwrap().to_owned(), email.clone()));
-        (
-            response["state"].as_str().unwrap().to_owned(),
-            known.collect(),
-        )
+        (response["state"].as_str().unwrap().to_owned(), known.collect())
     }
 
     /// Brings the emails of a client up to date by the changes since its state.
@@ -281,8 +237,7 @@ pub(super) fn splice(mut ids: Vec<String>, changes: &Value) -> Vec<String> {
 async fn changes_of_a_query_lead_to_the_new_result() {
     let rig = Rig::new().await;
     for (second, mailbox) in (1..).zip(["INBOX", "INBOX", "Archive", "Trash"]) {
-        rig.append(mailbox, "Subject: x\r\n\r\n", second, SystemFlags::NONE)
-            .await;
+        rig.append(mailbox, "Subject: x\r\n\r\n", second, SystemFlags::NONE).await;
     }
     let inbox = rig.mailbox("Inbox").await;
     let all = rig.query(json!({})).await;
@@ -295,19 +250,13 @@ async fn changes_of_a_query_lead_to_the_new_result() {
         all[2].clone(): {"keywords/$flagged": null},
         all[0].clone(): {"mailboxIds": {inbox.clone(): true}},
     });
-    rig.call("Email/set", json!({"update": update}))
-        .await
-        .unwrap();
-    rig.append("INBOX", "Subject: new\r\n\r\n", 0, SystemFlags::NONE)
-        .await;
+    rig.call("Email/set", json!({"update": update})).await.unwrap();
+    rig.append("INBOX", "Subject: new\r\n\r\n", 0, SystemFlags::NONE).await;
 
     let mut changes = query.clone();
     changes["sinceQueryState"] = before["queryState"].clone();
     changes["calculateTotal"] = json!(true);
-    let response = rig
-        .call("Email/queryChanges", changes.clone())
-        .await
-        .unwrap();
+    let response = rig.call("Email/queryChanges", changes.clone()).await.unwrap();
     let result = rig.query(query).await;
     assert_eq!(splice(strings(&before["ids"]), &response), result);
     assert_eq!((&response["total"], result.len()), (&json!(3), 3));
@@ -325,26 +274,15 @@ async fn changes_tell_of_mailboxes() {
     let create = json!({"create": {"a": {"name": "A"}}});
     let response = rig.call("Mailbox/set", create).await.unwrap();
     let created = &response["created"]["a"]["id"];
-    let changes = rig
-        .call("Mailbox/changes", json!({"sinceState": before}))
-        .await
-        .unwrap();
+    let changes = rig.call("Mailbox/changes", json!({"sinceState": before})).await.unwrap();
     assert_eq!(
         (&changes["created"], &changes["updatedProperties"]),
         (&json!([created]), &json!(null))
     );
     let before = state().await;
-    rig.append("INBOX", "Subject: x\r\n\r\n", 0, SystemFlags::NONE)
-        .await;
-    let changes = rig
-        .call("Mailbox/changes", json!({"sinceState": before}))
-        .await
-        .unwrap();
-    assert_eq!(
-        changes["updated"],
-        json!([rig.mailbox("Inbox").await]),
-        "{changes}"
-    );
+    rig.append("INBOX", "Subject: x\r\n\r\n", 0, SystemFlags::NONE).await;
+    let changes = rig.call("Mailbox/changes", json!({"sinceState": before})).await.unwrap();
+    assert_eq!(changes["updated"], json!([rig.mailbox("Inbox").await]), "{changes}");
     assert_eq!(changes["updatedProperties"].as_array().unwrap().len(), 4);
 }
 
@@ -357,10 +295,7 @@ async fn changes_since(rig: &Rig, kind: &str, since: &Value, max_changes: usize)
     let (mut since, mut all) = (since.clone(), [Vec::new(), Vec::new(), Vec::new()]);
     loop {
         let arguments = json!({"sinceState": since, "maxChanges": max_changes});
-        let mut page = rig
-            .call(&format!("{kind}/changes"), arguments)
-            .await
-            .unwrap();
+        let mut page = rig.call(&format!("{kind}/changes"), arguments).await.unwrap();
         let lists = ["created", "updated", "destroyed"].map(|list| strings(&page[list]));
         assert!(lists.concat().len() <= max_changes, "{page}");
         for (all, list) in all.iter_mut().zip(lists) {
@@ -401,30 +336,10 @@ async fn deleted_flag_destroys_and_its_removal_creates() {
     let rig = thread_in_two_mailboxes().await;
     let (add, remove) = (FlagUpdate::Add, FlagUpdate::Remove);
     for (mailbox, update, emails, threads) in [
-        (
-            "Inbox",
-            add,
-            json!([[], [], ["e1"]]),
-            json!([[], ["t1"], []]),
-        ),
-        (
-            "Archive",
-            add,
-            json!([[], [], ["e2"]]),
-            json!([[], [], ["t1"]]),
-        ),
-        (
-            "Archive",
-            remove,
-            json!([["e2"], [], []]),
-            json!([["t1"], [], []]),
-        ),
-        (
-            "Inbox",
-            remove,
-            json!([["e1"], [], []]),
-            json!([[], ["t1"], []]),
-        ),
+        ("Inbox", add, json!([[], [], ["e1"]]), json!([[], ["t1"], []])),
+        ("Archive", add, json!([[], [], ["e2"]]), json!([[], [], ["t1"]])),
+        ("Archive", remove, json!([["e2"], [], []]), json!([["t1"], [], []])),
+        ("Inbox", remove, json!([["e1"], [], []]), json!([[], ["t1"], []])),
     ] {
         let before = state(&rig).await;
         store_flag(&rig, mailbox, update, SystemFlags::DELETED).await;
@@ -439,10 +354,7 @@ async fn unread_email_updates_all_mailboxes_of_its_thread() {
     let before = state(&rig).await;
     store_flag(&rig, "Archive", FlagUpdate::Remove, SystemFlags::SEEN).await;
     let both = [rig.mailbox("Inbox").await, rig.mailbox("Archive").await];
-    assert_eq!(
-        changes_since(&rig, "Mailbox", &before, 9).await,
-        json!([[], both, []])
-    );
+    assert_eq!(changes_since(&rig, "Mailbox", &before, 9).await, json!([[], both, []]));
 }
 
 #[tokio::test]
@@ -453,21 +365,13 @@ async fn one_large_step_is_paged() {
     let before = state(&rig).await;
     store_flag(&rig, "Inbox", FlagUpdate::Add, SystemFlags::SEEN).await;
     let ids = |prefix: &str| -> Vec<String> { (1..=300).map(|n| format!("{prefix}{n}")).collect() };
-    assert_eq!(
-        changes_since(&rig, "Email", &before, 128).await,
-        json!([[], ids("e"), []])
-    );
-    assert_eq!(
-        changes_since(&rig, "Thread", &empty, 128).await,
-        json!([ids("t"), [], []])
-    );
+    assert_eq!(changes_since(&rig, "Email", &before, 128).await, json!([[], ids("e"), []]));
+    assert_eq!(changes_since(&rig, "Thread", &empty, 128).await, json!([ids("t"), [], []]));
 
     // An email of the first page changes again before the second.
     let first = json!({"sinceState": before, "maxChanges": 299});
     let first = rig.call("Email/changes", first).await.unwrap();
-    rig.call("Email/set", json!({"destroy": ["e1"]}))
-        .await
-        .unwrap();
+    rig.call("Email/set", json!({"destroy": ["e1"]})).await.unwrap();
     let rest = changes_since(&rig, "Email", &first["newState"], 299).await;
     assert_eq!(rest, json!([[], ["e300"], ["e1"]]));
 }
@@ -478,14 +382,8 @@ async fn account_without_mail_has_changes() {
     let before = state(&rig).await;
     let create = json!({"create": {"a": {"name": "A"}, "b": {"name": "B"}}});
     rig.call("Mailbox/set", create).await.unwrap();
-    assert_eq!(
-        changes_since(&rig, "Email", &before, 1).await,
-        json!([[], [], []])
-    );
-    assert_eq!(
-        changes_since(&rig, "Mailbox", &before, 1).await,
-        json!([["m7", "m8"], [], []])
-    );
+    assert_eq!(changes_since(&rig, "Email", &before, 1).await, json!([[], [], []]));
+    assert_eq!(changes_since(&rig, "Mailbox", &before, 1).await, json!([["m7", "m8"], [], []]));
 }
 
 #[tokio::test]
@@ -494,14 +392,8 @@ async fn deleting_a_parent_by_imap_updates_its_child() {
     let create = json!({"create": {"a": {"name": "A"}, "b": {"name": "B", "parentId": "#a"}}});
     rig.call("Mailbox/set", create).await.unwrap();
     let before = state(&rig).await;
-    rig.operate(AccountOperation::DeleteMailbox(
-        MailboxName::parse("A").unwrap(),
-    ))
-    .await;
-    assert_eq!(
-        changes_since(&rig, "Mailbox", &before, 9).await,
-        json!([[], ["m8"], ["m7"]])
-    );
+    rig.operate(AccountOperation::DeleteMailbox(MailboxName::parse("A").unwrap())).await;
+    assert_eq!(changes_since(&rig, "Mailbox", &before, 9).await, json!([[], ["m8"], ["m7"]]));
 }
 
 /// A node reads the state first and the emails after it, so its index can be newer than its MODSEQ.
@@ -509,21 +401,11 @@ async fn deleting_a_parent_by_imap_updates_its_child() {
 async fn email_that_is_newer_than_the_index_leaves_it_when_destroyed() {
     let rig = Rig::new().await;
     let before = state(&rig).await;
-    rig.append("INBOX", "Subject: x\r\n\r\n", 0, SystemFlags::NONE)
-        .await;
-    let index = rig
-        .methods
-        .indexes
-        .read(&rig.store, AccountId(1), None)
-        .await;
+    rig.append("INBOX", "Subject: x\r\n\r\n", 0, SystemFlags::NONE).await;
+    let index = rig.methods.indexes.read(&rig.store, AccountId(1), None).await;
     let modseq = ModSeq(before.as_str().unwrap().parse().unwrap());
     index.unwrap().unwrap().relabel(modseq);
-    rig.call("Email/set", json!({"destroy": ["e1"]}))
-        .await
-        .unwrap();
+    rig.call("Email/set", json!({"destroy": ["e1"]})).await.unwrap();
     assert_eq!(rig.query(json!({})).await, [""; 0]);
-    assert_eq!(
-        changes_since(&rig, "Email", &before, 9).await,
-        json!([[], [], ["e1"]])
-    );
+    assert_eq!(changes_since(&rig, "Email", &before, 9).await, json!([[], [], ["e1"]]));
 }

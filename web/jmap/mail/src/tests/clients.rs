@@ -26,10 +26,7 @@ async fn aerc_uses_a_mailbox_name_as_creation_id() {
     let rig = Rig::new().await;
     let create = json!({"create": {"My Dir": {"name": "My Dir"}}});
     let response = rig.call("Mailbox/set", create).await.unwrap();
-    assert_eq!(
-        response["created"]["My Dir"]["id"],
-        rig.mailbox("My Dir").await
-    );
+    assert_eq!(response["created"]["My Dir"]["id"], rig.mailbox("My Dir").await);
 }
 
 /// `:sort read`, and `:move` in its folder of all mail.
@@ -37,8 +34,7 @@ async fn aerc_uses_a_mailbox_name_as_creation_id() {
 async fn aerc_sorts_by_a_bare_keyword_and_lists_mailboxes() {
     let rig = Rig::new().await;
     for (second, flags) in [(0, SystemFlags::NONE), (1, SystemFlags::SEEN)] {
-        rig.append("INBOX", "Subject: x\r\n\r\n", second, flags)
-            .await;
+        rig.append("INBOX", "Subject: x\r\n\r\n", second, flags).await;
     }
     for (is_ascending, expected) in [(true, ["e1", "e2"]), (false, ["e2", "e1"])] {
         let sort = json!([{"keyword": "$seen", "isAscending": is_ascending}]);
@@ -60,10 +56,7 @@ async fn twake_mail_gets_the_properties_that_exist() {
     let get =
         json!({"ids": ["e1"], "properties": [header, "colour"], "bodyProperties": ["colour"]});
     let response = rig.call("Email/get", get).await.unwrap();
-    assert_eq!(
-        response["list"],
-        json!([{"id": "e1", header: "<mailto:off@x.test>"}])
-    );
+    assert_eq!(response["list"], json!([{"id": "e1", header: "<mailto:off@x.test>"}]));
     let get = json!({"ids": ["m1"], "properties": ["name", "namespace", "rights"]});
     let response = rig.call("Mailbox/get", get).await.unwrap();
     assert_eq!(response["list"], json!([{"id": "m1", "name": "Inbox"}]));
@@ -94,11 +87,7 @@ async fn creation_ids_stand_for_ids_in_later_calls() {
         ["Email/query", {"accountId": "a1", "filter": {"inMailbox": "#m", "subject": "#m"}}, "4"],
     ])).await;
     let get = &responses[3].1;
-    assert_eq!(
-        get["list"],
-        json!([{"id": "e1", "subject": "#m"}]),
-        "{responses:?}"
-    );
+    assert_eq!(get["list"], json!([{"id": "e1", "subject": "#m"}]), "{responses:?}");
     assert_eq!(get["notFound"], json!(["#x"]));
     assert_eq!(responses[4].1["ids"], json!(["e1"]));
 }

@@ -15,8 +15,7 @@ const MESSAGE: &str = "From: Joe Bloggs <joe@example.com>\r\nTo: a@x.test\r\nSub
 
 /// Adds the message above to the inbox, and returns its id.
 async fn add(rig: &Rig) -> String {
-    rig.append("INBOX", MESSAGE, 1_381_673_520, SystemFlags::FLAGGED)
-        .await;
+    rig.append("INBOX", MESSAGE, 1_381_673_520, SystemFlags::FLAGGED).await;
     rig.query(json!({})).await.remove(0)
 }
 
@@ -78,20 +77,12 @@ async fn default_properties() {
     }
     let names = |list: &str| {
         let parts = email[list].as_array().unwrap().iter();
-        parts
-            .map(|part| part["partId"].as_str().unwrap())
-            .collect::<Vec<_>>()
+        parts.map(|part| part["partId"].as_str().unwrap()).collect::<Vec<_>>()
     };
-    assert_eq!(
-        (names("textBody"), names("htmlBody")),
-        (vec!["1"], vec!["1"])
-    );
+    assert_eq!((names("textBody"), names("htmlBody")), (vec!["1"], vec!["1"]));
     assert_eq!(names("attachments"), ["2", "3"]);
     assert_eq!(
-        (
-            &email["attachments"][0]["name"],
-            &email["attachments"][0]["size"]
-        ),
+        (&email["attachments"][0]["name"], &email["attachments"][0]["size"]),
         (&json!("menu.pdf"), &json!(4))
     );
 }
@@ -121,11 +112,7 @@ async fn blobs_and_attached_messages() {
         ("-4", None),
         ("-2-7", None),
     ] {
-        assert_eq!(
-            read(&format!("{id}{part}")).await.as_deref(),
-            expected,
-            "{part}"
-        );
+        assert_eq!(read(&format!("{id}{part}")).await.as_deref(), expected, "{part}");
     }
     assert_eq!(read("Ux-1").await.as_deref(), Some("first"));
     assert_eq!((read("Uy").await, read("e77").await), (None, None));
@@ -174,12 +161,7 @@ async fn a_draft_is_created_changed_and_destroyed() {
     assert_ne!(created["oldState"], json!(null));
     assert_eq!(updated["updated"], json!({id: null}), "{updated}");
     assert_eq!(updated["oldState"], created["newState"]);
-    let email = get(
-        &rig,
-        id,
-        json!(["keywords", "mailboxIds", "receivedAt", "preview"]),
-    )
-    .await;
+    let email = get(&rig, id, json!(["keywords", "mailboxIds", "receivedAt", "preview"])).await;
     let expected = json!({
         "id": id,
         "keywords": {"$draft": true, "work": true},
@@ -212,10 +194,7 @@ async fn a_request_that_is_sent_again_creates_nothing_twice() {
     let first = created(rig.send_as(calls.clone(), 100).await);
     assert_ne!(first["k1"]["id"], first["k2"]["id"]);
     // On another node, as if the first had died.
-    assert_eq!(
-        created(rig.beside().send_as(calls.clone(), 100).await),
-        first
-    );
+    assert_eq!(created(rig.beside().send_as(calls.clone(), 100).await), first);
     assert_eq!(rig.query(json!({})).await.len(), 2);
     created(rig.send_as(calls, 101).await);
     assert_eq!(rig.query(json!({})).await.len(), 4);
@@ -234,14 +213,8 @@ async fn wrong_creations_and_updates_are_refused() {
     rig.upload("Ulong", &vec![b'x'; MESSAGE_BYTES_MAX + 1]);
     for (email, error) in [
         (with("mailboxIds", json!({})), "invalidProperties"),
-        (
-            with("mailboxIds", json!({"m999": true})),
-            "invalidProperties",
-        ),
-        (
-            with("mailboxIds", json!({drafts.clone(): false})),
-            "invalidProperties",
-        ),
+        (with("mailboxIds", json!({"m999": true})), "invalidProperties"),
+        (with("mailboxIds", json!({drafts.clone(): false})), "invalidProperties"),
         (with("keywords", json!({"a b": true})), "invalidProperties"),
         (with("keywords", json!({"$seen": 1})), "invalidProperties"),
         (with("receivedAt", json!("yesterday")), "invalidProperties"),
@@ -249,15 +222,9 @@ async fn wrong_creations_and_updates_are_refused() {
             json!({"mailboxIds": {drafts.clone(): true}, "attachments": [{"blobId": "Unone"}]}),
             "blobNotFound",
         ),
-        (
-            json!({"mailboxIds": {drafts.clone(): true}, "attachments": long}),
-            "tooLarge",
-        ),
+        (json!({"mailboxIds": {drafts.clone(): true}, "attachments": long}), "tooLarge"),
     ] {
-        let response = rig
-            .call("Email/set", json!({"create": {"k": email}}))
-            .await
-            .unwrap();
+        let response = rig.call("Email/set", json!({"create": {"k": email}})).await.unwrap();
         assert_eq!(response["notCreated"]["k"]["type"], error, "{response}");
         assert_eq!(response["oldState"], response["newState"]);
     }
@@ -269,22 +236,13 @@ async fn wrong_creations_and_updates_are_refused() {
             json!({(format!("mailboxIds/{}", rig.mailbox("Inbox").await)): null}),
             "invalidProperties",
         ),
-        (
-            json!({"keywords": {}, "keywords/$seen": true}),
-            "invalidPatch",
-        ),
+        (json!({"keywords": {}, "keywords/$seen": true}), "invalidPatch"),
     ] {
-        let response = rig
-            .call("Email/set", json!({"update": {id.clone(): patch}}))
-            .await
-            .unwrap();
+        let response = rig.call("Email/set", json!({"update": {id.clone(): patch}})).await.unwrap();
         assert_eq!(response["notUpdated"][&id]["type"], error, "{response}");
     }
     let stale = json!({"ifInState": "1", "destroy": [id]});
-    assert_eq!(
-        rig.call("Email/set", stale).await,
-        Err("stateMismatch".to_owned())
-    );
+    assert_eq!(rig.call("Email/set", stale).await, Err("stateMismatch".to_owned()));
 }
 
 #[tokio::test]
@@ -298,10 +256,7 @@ async fn messages_are_imported_and_copied() {
     rig.upload("Up", b"\x89PNG\r\n");
     let email = |blob: &str| json!({"blobId": blob, "mailboxIds": {inbox.clone(): true, archive.clone(): true}, "keywords": {"Work": true}});
     let emails = json!({"k": email("Um"), "p": email("Up"), "n": email("Unone")});
-    let response = rig
-        .call("Email/import", json!({"emails": emails}))
-        .await
-        .unwrap();
+    let response = rig.call("Email/import", json!({"emails": emails})).await.unwrap();
     assert_eq!(response["notCreated"]["p"]["type"], "invalidEmail");
     assert_eq!(response["notCreated"]["n"]["type"], "invalidProperties");
     let id = response["created"]["k"]["id"].as_str().unwrap();
@@ -309,32 +264,18 @@ async fn messages_are_imported_and_copied() {
     assert_eq!(email["receivedAt"], "1970-01-01T00:01:00Z");
     assert_eq!(email["mailboxIds"], json!({inbox: true, archive: true}));
 
-    let other = rig
-        .call(
-            "Mailbox/get",
-            json!({"accountId": "a2", "properties": ["role"]}),
-        )
-        .await
-        .unwrap();
+    let other =
+        rig.call("Mailbox/get", json!({"accountId": "a2", "properties": ["role"]})).await.unwrap();
     let mailboxes = other["list"].as_array().unwrap();
-    let trash = mailboxes
-        .iter()
-        .find(|mailbox| mailbox["role"] == "trash")
-        .unwrap();
+    let trash = mailboxes.iter().find(|mailbox| mailbox["role"] == "trash").unwrap();
     let trash = trash["id"].as_str().unwrap();
     let copy = json!({
         "fromAccountId": "a1", "accountId": "a2", "onSuccessDestroyOriginal": true,
         "create": {"k": {"id": id, "mailboxIds": {trash: true}}, "n": {"id": "e99", "mailboxIds": {trash: true}}},
     });
     let responses = rig.send(json!([["Email/copy", copy, "0"]])).await;
-    assert_eq!(
-        responses[0].1["notCreated"]["n"]["type"], "notFound",
-        "{responses:?}"
-    );
-    assert_eq!(
-        (&*responses[1].0, &responses[1].1["destroyed"]),
-        ("Email/set", &json!([id]))
-    );
+    assert_eq!(responses[0].1["notCreated"]["n"]["type"], "notFound", "{responses:?}");
+    assert_eq!((&*responses[1].0, &responses[1].1["destroyed"]), ("Email/set", &json!([id])));
     let copied = responses[0].1["created"]["k"]["id"].clone();
     let arguments = json!({"accountId": "a2", "ids": [copied], "properties": ["keywords", "subject", "receivedAt"]});
     let email = rig.call("Email/get", arguments).await.unwrap()["list"][0].take();
@@ -349,24 +290,15 @@ async fn messages_are_imported_and_copied() {
 async fn a_thousand_emails_change_at_once() {
     let rig = Rig::new().await;
     for number in 0..400 {
-        rig.append("INBOX", "Subject: x\r\n\r\n", number, SystemFlags::NONE)
-            .await;
+        rig.append("INBOX", "Subject: x\r\n\r\n", number, SystemFlags::NONE).await;
     }
     let ids = rig.query(json!({})).await;
-    let update: serde_json::Map<String, Value> = ids
-        .iter()
-        .map(|id| (id.clone(), json!({"keywords/$seen": true})))
-        .collect();
-    let response = rig
-        .call("Email/set", json!({"update": update}))
-        .await
-        .unwrap();
+    let update: serde_json::Map<String, Value> =
+        ids.iter().map(|id| (id.clone(), json!({"keywords/$seen": true}))).collect();
+    let response = rig.call("Email/set", json!({"update": update})).await.unwrap();
     assert_eq!(response["updated"].as_object().unwrap().len(), 400);
     assert_ne!(response["oldState"], json!(null));
-    assert_eq!(
-        rig.query(json!({"filter": {"notKeyword": "$seen"}})).await,
-        [""; 0]
-    );
+    assert_eq!(rig.query(json!({"filter": {"notKeyword": "$seen"}})).await, [""; 0]);
 }
 
 #[tokio::test]
@@ -390,10 +322,7 @@ async fn messages_that_imap_marks_as_deleted_do_not_exist() {
     let counts = json!({"ids": [inbox], "properties": ["totalEmails", "unreadEmails"]});
     let counts = rig.call("Mailbox/get", counts).await.unwrap();
     assert_eq!(
-        (
-            &counts["list"][0]["totalEmails"],
-            &counts["list"][0]["unreadEmails"]
-        ),
+        (&counts["list"][0]["totalEmails"], &counts["list"][0]["unreadEmails"]),
         (&json!(0), &json!(0))
     );
     rig.operate(store(FlagUpdate::Remove)).await;
@@ -414,11 +343,7 @@ async fn the_junk_filter_learns_from_moves_and_keywords() {
         rig.call("Email/set", update).await.unwrap();
         let learnt = async {
             loop {
-                let stats = rig
-                    .bayes
-                    .stats(Some(mailrook_types::AccountId(1)))
-                    .await
-                    .unwrap();
+                let stats = rig.bayes.stats(Some(mailrook_types::AccountId(1))).await.unwrap();
                 if (stats.junk, stats.good) == junk_and_good {
                     break;
                 }
@@ -438,13 +363,8 @@ async fn opening_a_thread_teaches_ham_but_marking_all_read_does_not() {
         rig.append("INBOX", &message, 1, SystemFlags::NONE).await;
     }
     let (ids, seen) = (rig.query(json!({})).await, json!({"keywords/$seen": true}));
-    for update in [
-        json!({&ids[0]: seen, &ids[1]: seen}),
-        json!({&ids[2]: seen}),
-    ] {
-        rig.call("Email/set", json!({"update": update}))
-            .await
-            .unwrap();
+    for update in [json!({&ids[0]: seen, &ids[1]: seen}), json!({&ids[2]: seen})] {
+        rig.call("Email/set", json!({"update": update})).await.unwrap();
     }
     let learnt = async {
         loop {
@@ -464,16 +384,12 @@ async fn import_converts_line_endings_and_encodes_binary_parts() {
     let rig = Rig::new().await;
     let inbox = rig.mailbox("Inbox").await;
     let binary = "Content-Type: image/png\nContent-Transfer-Encoding: binary\n\n\0\n\r";
-    for (blob, file, size, encoding) in [
-        ("Ut", "Subject: x\n\na\nb\n", 6, Value::Null),
-        ("Ub", binary, 3, json!(" base64")),
-    ] {
+    for (blob, file, size, encoding) in
+        [("Ut", "Subject: x\n\na\nb\n", 6, Value::Null), ("Ub", binary, 3, json!(" base64"))]
+    {
         rig.upload(blob, file.as_bytes());
         let emails = json!({blob: {"blobId": blob, "mailboxIds": {inbox.clone(): true}}});
-        let response = rig
-            .call("Email/import", json!({"emails": emails}))
-            .await
-            .unwrap();
+        let response = rig.call("Email/import", json!({"emails": emails})).await.unwrap();
         let id = response["created"][blob]["id"].as_str().unwrap();
         let field = "header:Content-Transfer-Encoding";
         let email = get(&rig, id, json!(["bodyStructure", field])).await;
@@ -502,13 +418,8 @@ async fn upload_limit_refuses_creations_and_files() {
     let store = || std::sync::Arc::new(rig.store.clone());
     let files = UploadedFiles::new(store(), MemoryPool::default(), 100).limited_by(store());
     let content = futures::stream::empty::<Result<bytes::Bytes, String>>();
-    let stored = files
-        .store(mailrook_types::AccountId(1), None, content)
-        .await;
-    assert!(matches!(
-        stored,
-        Err(UploadError::Store(StoreError::Full(_)))
-    ));
+    let stored = files.store(mailrook_types::AccountId(1), None, content).await;
+    assert!(matches!(stored, Err(UploadError::Store(StoreError::Full(_)))));
 }
 
 #[tokio::test]

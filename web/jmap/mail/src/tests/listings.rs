@@ -75,8 +75,5 @@ async fn multipart_has_its_header_fields() {
     let field = "header:Content-Type";
     let arguments = json!({"properties": ["bodyStructure"], "bodyProperties": [field]});
     let (email, _) = get(raw, arguments).await;
-    assert_eq!(
-        email["bodyStructure"][field],
-        " multipart/mixed; boundary=b"
-    );
+    assert_eq!(email["bodyStructure"][field], " multipart/mixed; boundary=b");
 }

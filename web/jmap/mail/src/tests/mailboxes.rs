@@ -15,14 +15,9 @@ async fn list(rig: &Rig, properties: Value) -> Vec<Value> {
 async fn a_new_account_has_mailboxes_with_roles() {
     let rig = Rig::new().await;
     let mailboxes = list(&rig, json!(null)).await;
-    let roles: Vec<&str> = mailboxes
-        .iter()
-        .map(|mailbox| mailbox["role"].as_str().unwrap())
-        .collect();
-    assert_eq!(
-        roles,
-        ["archive", "drafts", "inbox", "junk", "sent", "trash"]
-    );
+    let roles: Vec<&str> =
+        mailboxes.iter().map(|mailbox| mailbox["role"].as_str().unwrap()).collect();
+    assert_eq!(roles, ["archive", "drafts", "inbox", "junk", "sent", "trash"]);
     let inbox = &mailboxes[2];
     let expected = json!({
         "id": inbox["id"], "name": "Inbox", "parentId": null, "role": "inbox", "sortOrder": 1,
@@ -37,10 +32,7 @@ async fn a_new_account_has_mailboxes_with_roles() {
     assert_eq!(*inbox, expected);
     let arguments = json!({"ids": [inbox["id"], "m99", "x"], "properties": ["name"]});
     let response = rig.call("Mailbox/get", arguments).await.unwrap();
-    assert_eq!(
-        response["list"],
-        json!([{"id": inbox["id"], "name": "Inbox"}])
-    );
+    assert_eq!(response["list"], json!([{"id": inbox["id"], "name": "Inbox"}]));
     assert_eq!(response["notFound"], json!(["m99", "x"]));
 }
 
@@ -59,13 +51,7 @@ async fn emails_and_threads_are_counted() {
     }
     for properties in [
         json!(["role", "totalEmails", "unreadEmails"]),
-        json!([
-            "role",
-            "totalEmails",
-            "unreadEmails",
-            "totalThreads",
-            "unreadThreads"
-        ]),
+        json!(["role", "totalEmails", "unreadEmails", "totalThreads", "unreadThreads"]),
     ] {
         let has_threads = properties.as_array().unwrap().len() > 3;
         for mailbox in list(&rig, properties).await {
@@ -103,10 +89,7 @@ async fn mailboxes_are_created_renamed_and_destroyed() {
         "unnamed": {"role": null},
         "wrong": {"name": "x", "colour": 5},
     });
-    let response = rig
-        .call("Mailbox/set", json!({"create": create}))
-        .await
-        .unwrap();
+    let response = rig.call("Mailbox/set", json!({"create": create})).await.unwrap();
     for (creation, property) in [
         ("slash", "name"),
         ("none", "parentId"),
@@ -127,12 +110,7 @@ async fn mailboxes_are_created_renamed_and_destroyed() {
         "existingId": rig.mailbox("Sent").await,
     });
     assert_eq!(response["notCreated"]["twice"], exists);
-    let id = |creation: &str| {
-        response["created"][creation]["id"]
-            .as_str()
-            .unwrap()
-            .to_owned()
-    };
+    let id = |creation: &str| response["created"][creation]["id"].as_str().unwrap().to_owned();
     let (work, invoices) = (id("a"), id("b"));
     let properties = json!(["name", "parentId", "sortOrder", "isSubscribed"]);
     let found = async |id: &str| {
@@ -148,44 +126,25 @@ async fn mailboxes_are_created_renamed_and_destroyed() {
         invoices.clone(): {"parentId": invoices},
         rig.mailbox("Inbox").await: {"name": "x"},
     });
-    let response = rig
-        .call("Mailbox/set", json!({"update": update}))
-        .await
-        .unwrap();
-    assert_eq!(
-        response["updated"],
-        json!({work.clone(): null}),
-        "{response}"
-    );
-    assert_eq!(
-        response["notUpdated"][&invoices]["type"],
-        "invalidProperties"
-    );
+    let response = rig.call("Mailbox/set", json!({"update": update})).await.unwrap();
+    assert_eq!(response["updated"], json!({work.clone(): null}), "{response}");
+    assert_eq!(response["notUpdated"][&invoices]["type"], "invalidProperties");
     assert_eq!(found(&work).await["name"], "Büro");
     assert_eq!(
-        (
-            &found(&invoices).await["parentId"],
-            &found(&invoices).await["isSubscribed"]
-        ),
+        (&found(&invoices).await["parentId"], &found(&invoices).await["isSubscribed"]),
         (&json!(work), &json!(true))
     );
     let update = json!({invoices.clone(): {"parentId": null, "name": "Bills"}});
-    rig.call("Mailbox/set", json!({"update": update}))
-        .await
-        .unwrap();
+    rig.call("Mailbox/set", json!({"update": update})).await.unwrap();
     assert_eq!(found(&invoices).await["name"], "Bills");
 
-    rig.append("Bills", "Subject: x\r\n\r\n", 0, SystemFlags::NONE)
-        .await;
+    rig.append("Bills", "Subject: x\r\n\r\n", 0, SystemFlags::NONE).await;
     let inbox = rig.mailbox("Inbox").await;
     let destroy = json!({"destroy": [work, invoices, inbox, "m99"]});
     let response = rig.call("Mailbox/set", destroy).await.unwrap();
     assert_eq!(response["destroyed"], json!([work]));
-    for (id, error) in [
-        (&*invoices, "mailboxHasEmail"),
-        (&inbox, "forbidden"),
-        ("m99", "notFound"),
-    ] {
+    for (id, error) in [(&*invoices, "mailboxHasEmail"), (&inbox, "forbidden"), ("m99", "notFound")]
+    {
         assert_eq!(response["notDestroyed"][id]["type"], error);
     }
     let destroy = json!({"destroy": [invoices], "onDestroyRemoveEmails": true});
@@ -198,19 +157,10 @@ async fn mailboxes_are_created_renamed_and_destroyed() {
 async fn parents_are_destroyed_after_their_children() {
     let rig = Rig::new().await;
     let create = json!({"a": {"name": "A"}, "b": {"name": "B", "parentId": "#a"}, "c": {"name": "C", "parentId": "#b"}});
-    let response = rig
-        .call("Mailbox/set", json!({"create": create}))
-        .await
-        .unwrap();
+    let response = rig.call("Mailbox/set", json!({"create": create})).await.unwrap();
     let id = |creation: &str| response["created"][creation]["id"].clone();
-    let alone = rig
-        .call("Mailbox/set", json!({"destroy": [id("a")]}))
-        .await
-        .unwrap();
-    assert_eq!(
-        alone["notDestroyed"][id("a").as_str().unwrap()]["type"],
-        "mailboxHasChild"
-    );
+    let alone = rig.call("Mailbox/set", json!({"destroy": [id("a")]})).await.unwrap();
+    assert_eq!(alone["notDestroyed"][id("a").as_str().unwrap()]["type"], "mailboxHasChild");
     let all = json!({"destroy": [id("a"), id("b"), id("c")]});
     let response = rig.call("Mailbox/set", all).await.unwrap();
     assert_eq!(response["destroyed"], json!([id("c"), id("b"), id("a")]));
@@ -220,9 +170,7 @@ async fn parents_are_destroyed_after_their_children() {
 async fn queries_filter_and_sort() {
     let rig = Rig::new().await;
     let create = json!({"a": {"name": "work"}, "b": {"name": "zoo", "parentId": "#a"}, "c": {"name": "Apes", "parentId": "#b"}});
-    rig.call("Mailbox/set", json!({"create": create}))
-        .await
-        .unwrap();
+    rig.call("Mailbox/set", json!({"create": create})).await.unwrap();
     let names = list(&rig, json!(["name"])).await;
     let query = async |arguments: Value| -> Vec<String> {
         let response = rig.call("Mailbox/query", arguments).await.unwrap();
@@ -234,10 +182,7 @@ async fn queries_filter_and_sort() {
     };
     let by_name = json!([{"property": "name"}]);
     let filter = json!({"hasAnyRole": false});
-    assert_eq!(
-        query(json!({"filter": filter, "sort": by_name})).await,
-        ["Apes", "work", "zoo"]
-    );
+    assert_eq!(query(json!({"filter": filter, "sort": by_name})).await, ["Apes", "work", "zoo"]);
     assert_eq!(
         query(json!({"filter": filter, "sort": by_name, "sortAsTree": true})).await,
         ["work", "zoo", "Apes"]
@@ -246,9 +191,7 @@ async fn queries_filter_and_sort() {
     let arguments = json!({"filter": filter, "filterAsTree": true, "sort": [{"property": "sortOrder"}, {"property": "name"}]});
     assert_eq!(
         query(arguments).await,
-        [
-            "Inbox", "Drafts", "Sent", "Archive", "Junk", "Trash", "work"
-        ]
+        ["Inbox", "Drafts", "Sent", "Archive", "Junk", "Trash", "work"]
     );
     assert_eq!(query(json!({"filter": {"role": "junk"}})).await, ["Junk"]);
     assert_eq!(
@@ -256,22 +199,13 @@ async fn queries_filter_and_sort() {
         ["work"]
     );
     let unsupported = json!({"sort": [{"property": "size"}]});
-    assert_eq!(
-        rig.call("Mailbox/query", unsupported).await,
-        Err("unsupportedSort".to_owned())
-    );
+    assert_eq!(rig.call("Mailbox/query", unsupported).await, Err("unsupportedSort".to_owned()));
 }
 
 #[tokio::test]
 async fn threads_name_their_emails() {
     let rig = Rig::new().await;
-    rig.append(
-        "INBOX",
-        "Subject: x\r\nMessage-ID: <1@x>\r\n\r\n",
-        5,
-        SystemFlags::NONE,
-    )
-    .await;
+    rig.append("INBOX", "Subject: x\r\nMessage-ID: <1@x>\r\n\r\n", 5, SystemFlags::NONE).await;
     let id = rig.query(json!({})).await.remove(0);
     let responses = rig.send(json!([
         ["Email/get", {"accountId": "a1", "ids": [id], "properties": ["threadId"]}, "0"],
@@ -279,10 +213,7 @@ async fn threads_name_their_emails() {
         ["Thread/get", {"accountId": "a1", "ids": ["t99", "e1"]}, "2"],
     ])).await;
     let thread = &responses[0].1["list"][0]["threadId"];
-    assert_eq!(
-        responses[1].1["list"],
-        json!([{"id": thread, "emailIds": [id]}])
-    );
+    assert_eq!(responses[1].1["list"], json!([{"id": thread, "emailIds": [id]}]));
     assert_eq!(responses[2].1["notFound"], json!(["t99", "e1"]));
 }
 
@@ -311,8 +242,7 @@ async fn changes_of_a_list_are_told() {
     assert_eq!(known["canCalculateChanges"], true);
 
     // Mail changes no list.
-    rig.append("a", "Subject: x\r\n\r\n", 0, SystemFlags::NONE)
-        .await;
+    rig.append("a", "Subject: x\r\n\r\n", 0, SystemFlags::NONE).await;
     let none = changes(&known["queryState"], 50).await.unwrap();
     assert_eq!((&none["removed"], &none["added"]), (&json!([]), &json!([])));
     for set in [
@@ -370,20 +300,13 @@ async fn roles_move_between_existing_mailboxes() {
         let response = rig.call("Mailbox/get", json!({"ids": [id]})).await;
         response.unwrap()["list"][0]["role"].take()
     };
-    for (id, role) in [
-        (&new, json!("sent")),
-        (&new, json!("inbox")),
-        (&inbox, json!(null)),
-    ] {
+    for (id, role) in [(&new, json!("sent")), (&new, json!("inbox")), (&inbox, json!(null))] {
         let refused = update(json!({id: {"role": role}})).await;
         assert_eq!(refused[id]["properties"], json!(["role"]), "{id} {role}");
     }
     let moved = update(json!({&new: {"role": "sent"}, &old: {"role": null}})).await;
     assert_eq!(moved, json!(null));
-    assert_eq!(
-        (role(&new).await, role(&old).await),
-        (json!("sent"), json!(null))
-    );
+    assert_eq!((role(&new).await, role(&old).await), (json!("sent"), json!(null)));
     let changes = json!({"sinceState": created["newState"]});
     let changes = rig.call("Mailbox/changes", changes).await.unwrap();
     assert_eq!(changes["updated"], json!([old, new]));
@@ -391,10 +314,7 @@ async fn roles_move_between_existing_mailboxes() {
 
     let swapped = update(json!({&archive: {"role": "sent"}, &new: {"role": "archive"}})).await;
     assert_eq!(swapped, json!(null));
-    assert_eq!(
-        (role(&archive).await, role(&new).await),
-        (json!("sent"), json!("archive"))
-    );
+    assert_eq!((role(&archive).await, role(&new).await), (json!("sent"), json!("archive")));
 }
 
 #[tokio::test]

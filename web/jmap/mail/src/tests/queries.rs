@@ -10,27 +10,9 @@ use super::rig::{Rig, strings};
 async fn filled() -> Rig {
     let rig = Rig::new().await;
     let mails = [
-        (
-            "INBOX",
-            "a",
-            "Zoe <zoe@x.test>",
-            "The quick brown fox",
-            SystemFlags::SEEN,
-        ),
-        (
-            "INBOX",
-            "b",
-            "anna@x.test",
-            "jumps over the lazy dog",
-            SystemFlags::FLAGGED,
-        ),
-        (
-            "Archive",
-            "c",
-            "Bert <bert@y.test>",
-            "don't panic: 42 towels",
-            SystemFlags::SEEN,
-        ),
+        ("INBOX", "a", "Zoe <zoe@x.test>", "The quick brown fox", SystemFlags::SEEN),
+        ("INBOX", "b", "anna@x.test", "jumps over the lazy dog", SystemFlags::FLAGGED),
+        ("Archive", "c", "Bert <bert@y.test>", "don't panic: 42 towels", SystemFlags::SEEN),
         (
             "INBOX",
             "d",
@@ -38,13 +20,7 @@ async fn filled() -> Rig {
             "the brown dog sleeps",
             SystemFlags::NONE,
         ),
-        (
-            "Trash",
-            "e",
-            "Zoe <zoe@x.test>",
-            "fox and dog",
-            SystemFlags::ANSWERED,
-        ),
+        ("Trash", "e", "Zoe <zoe@x.test>", "fox and dog", SystemFlags::ANSWERED),
     ];
     for (day, (mailbox, subject, from, text, flags)) in (1..).zip(mails) {
         let attachment = match subject {
@@ -88,10 +64,7 @@ async fn each_condition() {
         (json!({"inMailbox": "m99"}), ""),
         (json!({"inMailboxOtherThan": [trash, "x"]}), "dcba"),
         (json!({"before": "1970-01-03T00:00:00Z"}), "a"),
-        (
-            json!({"after": "1970-01-03T00:00:00Z", "before": "1970-01-05T00:00:00Z"}),
-            "cb",
-        ),
+        (json!({"after": "1970-01-03T00:00:00Z", "before": "1970-01-05T00:00:00Z"}), "cb"),
         (json!({"minSize": 10_000}), ""),
         (json!({"maxSize": 10_000}), "edcba"),
         (json!({"hasKeyword": "$SEEN"}), "ca"),
@@ -123,18 +96,11 @@ async fn each_condition() {
             json!({"operator": "OR", "conditions": [{"subject": "a"}, {"hasKeyword": "$flagged"}]}),
             "ba",
         ),
-        (
-            json!({"operator": "NOT", "conditions": [{"body": "dog"}, {"subject": "c"}]}),
-            "a",
-        ),
+        (json!({"operator": "NOT", "conditions": [{"body": "dog"}, {"subject": "c"}]}), "a"),
         (json!({"operator": "AND", "conditions": []}), "edcba"),
         (json!({"operator": "OR", "conditions": []}), ""),
     ] {
-        assert_eq!(
-            find(&rig, json!({"filter": filter})).await,
-            expected,
-            "{filter}"
-        );
+        assert_eq!(find(&rig, json!({"filter": filter})).await, expected, "{filter}");
     }
 }
 
@@ -155,10 +121,7 @@ async fn text_conditions_match_visible_words_and_their_forms() {
     for (filter, expected) in [
         (json!({"text": "quote"}), ""),
         (json!({"text": "staff"}), ""),
-        (
-            json!({"operator": "AND", "conditions": [{"text": "lunch"}, no_table]}),
-            "a",
-        ),
+        (json!({"operator": "AND", "conditions": [{"text": "lunch"}, no_table]}), "a"),
         (json!({"text": "reunion garcia"}), "a"),
         (json!({"text": "vat"}), "a"),
         (json!({"body": "invoices"}), "ba"),
@@ -167,10 +130,7 @@ async fn text_conditions_match_visible_words_and_their_forms() {
         (json!({"from": "@client.example"}), "ba"),
         (json!({"text": "walnut", "hasAttachment": true}), "c"),
         (json!({"attachmentName": ".csv"}), "c"),
-        (
-            json!({"text": "lunch", "header": ["List-Id", "staff"]}),
-            "a",
-        ),
+        (json!({"text": "lunch", "header": ["List-Id", "staff"]}), "a"),
         (json!({"header": ["Message-ID", "<1@x.test>"]}), "a"),
     ] {
         let found = find(&rig, json!({"filter": filter})).await;
@@ -183,22 +143,13 @@ async fn each_order() {
     let rig = filled().await;
     for (sort, expected) in [
         (json!([{"property": "receivedAt"}]), "abcde"),
-        (
-            json!([{"property": "receivedAt", "isAscending": false}]),
-            "edcba",
-        ),
+        (json!([{"property": "receivedAt", "isAscending": false}]), "edcba"),
         (
             json!([{"property": "subject", "isAscending": false, "collation": "i;ascii-casemap"}]),
             "edcba",
         ),
-        (
-            json!([{"property": "from"}, {"property": "receivedAt", "isAscending": false}]),
-            "bcdea",
-        ),
-        (
-            json!([{"property": "to"}, {"property": "subject"}]),
-            "abcde",
-        ),
+        (json!([{"property": "from"}, {"property": "receivedAt", "isAscending": false}]), "bcdea"),
+        (json!([{"property": "to"}, {"property": "subject"}]), "abcde"),
         (
             json!([{"property": "hasKeyword", "keyword": "$seen", "isAscending": false}, {"property": "receivedAt"}]),
             "acbde",
@@ -213,16 +164,10 @@ async fn each_order() {
     }
     for (sort, error) in [
         (json!([{"property": "color"}]), "unsupportedSort"),
-        (
-            json!([{"property": "from", "collation": "i;x"}]),
-            "unsupportedSort",
-        ),
+        (json!([{"property": "from", "collation": "i;x"}]), "unsupportedSort"),
         (json!([{"property": "hasKeyword"}]), "invalidArguments"),
     ] {
-        assert_eq!(
-            rig.call("Email/query", json!({"sort": sort})).await,
-            Err(error.to_owned())
-        );
+        assert_eq!(rig.call("Email/query", json!({"sort": sort})).await, Err(error.to_owned()));
     }
 }
 
@@ -238,16 +183,8 @@ async fn windows() {
             (json!({"position": -2}), "ba", 3),
             (json!({"position": -9, "limit": 1}), "e", 0),
             (json!({"anchor": all[2], "limit": 1}), "c", 2),
-            (
-                json!({"anchor": all[2], "anchorOffset": -1, "limit": 2}),
-                "dc",
-                1,
-            ),
-            (
-                json!({"anchor": all[0], "anchorOffset": -5, "limit": 2}),
-                "ed",
-                0,
-            ),
+            (json!({"anchor": all[2], "anchorOffset": -1, "limit": 2}), "dc", 1),
+            (json!({"anchor": all[0], "anchorOffset": -5, "limit": 2}), "ed", 0),
             (json!({"limit": 0}), "", 0),
         ] {
             let mut arguments = window.clone();
@@ -255,21 +192,14 @@ async fn windows() {
             arguments["calculateTotal"] = json!(window.get("position").is_some());
             let response = rig.call("Email/query", arguments).await.unwrap();
             let found = subjects(&rig, &strings(&response["ids"])).await;
-            assert_eq!(
-                (&*found, &response["position"]),
-                (expected, &json!(position)),
-                "{window}"
-            );
+            assert_eq!((&*found, &response["position"]), (expected, &json!(position)), "{window}");
             if window.get("position").is_some() {
                 assert_eq!(response["total"], 5);
             }
         }
     }
     let arguments = json!({"anchor": "e99"});
-    assert_eq!(
-        rig.call("Email/query", arguments).await,
-        Err("anchorNotFound".to_owned())
-    );
+    assert_eq!(rig.call("Email/query", arguments).await, Err("anchorNotFound".to_owned()));
 }
 
 #[tokio::test]
@@ -277,16 +207,10 @@ async fn another_node_sees_every_change_at_once() {
     let rig = filled().await;
     let other = rig.beside();
     assert_eq!(other.query(json!({})).await, rig.query(json!({})).await);
-    let id = rig
-        .query(json!({"filter": {"subject": "b"}}))
-        .await
-        .remove(0);
-    rig.call("Email/set", json!({"destroy": [id]}))
-        .await
-        .unwrap();
+    let id = rig.query(json!({"filter": {"subject": "b"}})).await.remove(0);
+    rig.call("Email/set", json!({"destroy": [id]})).await.unwrap();
     assert_eq!(find(&other, json!({})).await, "edca");
-    rig.append("INBOX", "Subject: f\r\n\r\n", 9 * 86_400, SystemFlags::NONE)
-        .await;
+    rig.append("INBOX", "Subject: f\r\n\r\n", 9 * 86_400, SystemFlags::NONE).await;
     assert_eq!(find(&other, json!({})).await, "fedca");
 }
 
@@ -299,18 +223,9 @@ async fn the_search_index_saves_reads_and_changes_no_result() {
     let either = |a: Value, b: Value| json!({"operator": "OR", "conditions": [a, b]});
     for filter in [
         json!({"header": ["From", "ert@y.test"], "text": "panic"}),
-        either(
-            json!({"header": ["From", "bert"]}),
-            json!({"header": ["From", "jürgen"]}),
-        ),
-        either(
-            json!({"header": ["From", "bert"]}),
-            json!({"from": "jürgen"}),
-        ),
-        either(
-            json!({"header": ["From", "bert"]}),
-            json!({"hasKeyword": "$flagged"}),
-        ),
+        either(json!({"header": ["From", "bert"]}), json!({"header": ["From", "jürgen"]})),
+        either(json!({"header": ["From", "bert"]}), json!({"from": "jürgen"})),
+        either(json!({"header": ["From", "bert"]}), json!({"hasKeyword": "$flagged"})),
         json!({"operator": "NOT", "conditions": [{"header": ["From", "zoe"]}]}),
     ] {
         let arguments = json!({"filter": filter});
@@ -319,16 +234,10 @@ async fn the_search_index_saves_reads_and_changes_no_result() {
         assert_eq!(rig.query(arguments).await, expected, "{filter}");
     }
     let raw = "From: bert@y.test\r\n\r\n";
-    rig.append("INBOX", raw, 9 * 86_400, SystemFlags::NONE)
-        .await;
+    rig.append("INBOX", raw, 9 * 86_400, SystemFlags::NONE).await;
     let queries = async |rig: &Rig| {
         let before = rig.store.mail_queries();
-        assert_eq!(
-            rig.query(json!({"filter": {"header": ["From", "bert"]}}))
-                .await
-                .len(),
-            2
-        );
+        assert_eq!(rig.query(json!({"filter": {"header": ["From", "bert"]}})).await.len(), 2);
         rig.store.mail_queries() - before
     };
     assert!(queries(&rig).await < queries(&scan).await);

@@ -50,33 +50,22 @@ async fn an_inbox_is_shown_and_kept_up_to_date() {
     ]);
     let answers = rig.send(calls).await;
     let (query, threads, emails) = (&answers[0].1, &answers[2].1["list"], &answers[3].1["list"]);
-    assert_eq!(
-        (&query["total"], &query["canCalculateChanges"]),
-        (&json!(2), &json!(true))
-    );
+    assert_eq!((&query["total"], &query["canCalculateChanges"]), (&json!(2), &json!(true)));
     let lunch = strings(&threads[0]["emailIds"]);
     assert_eq!(lunch.len(), 2);
-    assert_eq!(
-        lunch[1], query["ids"][0],
-        "the newest stands for its thread"
-    );
+    assert_eq!(lunch[1], query["ids"][0], "the newest stands for its thread");
     let reveal = query["ids"][1].as_str().unwrap();
     let found = emails.as_array().unwrap().iter();
     let found: Vec<&Value> = found.filter(|email| email["id"] == reveal).collect();
     assert_eq!(found[0]["subject"], "The Big Reveal");
-    assert_eq!(
-        found[0]["from"],
-        json!([{"name": "Jane Doe", "email": "jdoe@example.com"}])
-    );
+    assert_eq!(found[0]["from"], json!([{"name": "Jane Doe", "email": "jdoe@example.com"}]));
     assert_eq!(found[0]["receivedAt"], "1970-01-01T00:00:02Z");
     assert_eq!(found[0]["preview"], "text 2");
 
     let unread = json!({"update": {reveal: {"keywords/$seen": null}}});
     let unread = rig.call("Email/set", unread).await.unwrap();
     assert_eq!(unread["updated"], json!({reveal: null}));
-    rig.call("Email/set", json!({"destroy": [lunch[1]]}))
-        .await
-        .unwrap();
+    rig.call("Email/set", json!({"destroy": [lunch[1]]})).await.unwrap();
     add(&rig, 4, "New", None).await;
     let calls = json!([
         ["Email/changes", {"accountId": "a1", "sinceState": answers[3].1["state"], "maxChanges": 50}, "3"],
@@ -123,10 +112,7 @@ async fn a_draft_is_replaced_and_moved_to_another_account() {
         |id: &str, kind: &str| json!({"partId": id, "type": kind, "header:Content-Language": "en"});
     let text = json!({"value": "I have the most brilliant plan.", "isTruncated": false});
     let first = draft(part("bd48", "text/plain"), json!({"bd48": text}));
-    let saved = rig
-        .call("Email/set", json!({"create": {"k192": first}}))
-        .await
-        .unwrap();
+    let saved = rig.call("Email/set", json!({"create": {"k192": first}})).await.unwrap();
     let first = &saved["created"]["k192"];
     for property in ["id", "blobId", "threadId", "size"] {
         assert!(!first[property].is_null(), "{property}: {saved}");
@@ -160,10 +146,7 @@ async fn a_draft_is_replaced_and_moved_to_another_account() {
         panic!("{answers:?}");
     };
     assert_eq!((&**copied, &**set), ("Email/copy", "Email/set"));
-    assert!(
-        created["created"]["k45"]["threadId"].is_string(),
-        "{created}"
-    );
+    assert!(created["created"]["k45"]["threadId"].is_string(), "{created}");
     assert_eq!(created["notCreated"], json!(null));
     assert_eq!(
         (&destroyed["accountId"], &destroyed["destroyed"]),
@@ -215,36 +198,18 @@ async fn whole_objects_are_sent_back() {
     add(&rig, 1, "Practise Piano", None).await;
     let id = rig.query(json!({})).await.remove(0);
     for (kind, id, property, value, fixed) in [
-        (
-            "Email",
-            id,
-            "keywords",
-            json!({"chopin": true, "liszt": true}),
-            "subject",
-        ),
-        (
-            "Mailbox",
-            rig.mailbox("Archive").await,
-            "name",
-            json!("Attic"),
-            "totalEmails",
-        ),
+        ("Email", id, "keywords", json!({"chopin": true, "liszt": true}), "subject"),
+        ("Mailbox", rig.mailbox("Archive").await, "name", json!("Attic"), "totalEmails"),
     ] {
         let (get, set) = (format!("{kind}/get"), format!("{kind}/set"));
         let read = async || rig.call(&get, json!({"ids": [id]})).await.unwrap()["list"][0].take();
         let mut object = read().await;
         object[property] = value;
-        let answer = rig
-            .call(&set, json!({"update": {id.clone(): object}}))
-            .await
-            .unwrap();
+        let answer = rig.call(&set, json!({"update": {id.clone(): object}})).await.unwrap();
         assert_eq!(answer["updated"], json!({id.clone(): null}), "{answer}");
         assert_eq!(read().await, object);
         object[fixed] = json!(7);
-        let answer = rig
-            .call(&set, json!({"update": {id.clone(): object}}))
-            .await
-            .unwrap();
+        let answer = rig.call(&set, json!({"update": {id.clone(): object}})).await.unwrap();
         let error = &answer["notUpdated"][&id];
         assert_eq!(
             (&error["type"], &error["properties"]),

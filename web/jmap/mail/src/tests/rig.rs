@@ -132,8 +132,7 @@ impl Rig {
     /// Sends calls under a number: the same one again is a retry.
     pub(crate) async fn send_as(&self, calls: Value, number: u64) -> Vec<(String, Value)> {
         let using = ["urn:ietf:params:jmap:core", MAIL_CAPABILITY];
-        self.send_by(&[AccountId(1), AccountId(2)], &using, calls, number)
-            .await
+        self.send_by(&[AccountId(1), AccountId(2)], &using, calls, number).await
     }
 
     /// Sends calls as the user who owns these accounts.
@@ -155,9 +154,7 @@ impl Rig {
         context.request_key[..8].copy_from_slice(&number.to_be_bytes());
         let response = execute(request, &AllMethods(self), context).await;
         let responses = response.method_responses.into_iter();
-        responses
-            .map(|reply| (reply.name, Value::Object(reply.arguments)))
-            .collect()
+        responses.map(|reply| (reply.name, Value::Object(reply.arguments))).collect()
     }
 
     /// Calls one method on the first account, and returns its response, or the type of its error.
@@ -192,19 +189,11 @@ impl Rig {
         let message = Arc::new(PreparedMessage::new(raw.as_bytes()).unwrap());
         let append = AppendRequest {
             mailbox: MailboxRef::Name(MailboxName::parse(mailbox).unwrap()),
-            messages: vec![(
-                message,
-                Flags::system(flags),
-                Timestamp::from_secs(received_s),
-            )],
+            messages: vec![(message, Flags::system(flags), Timestamp::from_secs(received_s))],
         };
         let store: &dyn Mailstore = &self.store;
         let mut sequence = store.open_operation_sequence().await.unwrap();
-        store
-            .append(&mut sequence, AccountId(1), append)
-            .await
-            .unwrap()
-            .unwrap()
+        store.append(&mut sequence, AccountId(1), append).await.unwrap().unwrap()
     }
 
     /// Appends many unread messages, a thousand in each step of the store.
@@ -240,16 +229,10 @@ async fn execute_operation(
     operation: AccountOperation,
 ) -> AccountOperationReply {
     let mut sequence = store.open_operation_sequence().await.unwrap();
-    store
-        .execute_operation(&mut sequence, account, operation)
-        .await
-        .unwrap()
-        .unwrap()
+    store.execute_operation(&mut sequence, account, operation).await.unwrap().unwrap()
 }
 
 pub(crate) fn strings(list: &Value) -> Vec<String> {
     let items = list.as_array().unwrap().iter();
-    items
-        .map(|item| item.as_str().unwrap().to_owned())
-        .collect()
+    items.map(|item| item.as_str().unwrap().to_owned()).collect()
 }

@@ -11,8 +11,7 @@ async fn words_are_marked_where_they_were_found() {
     let html = "Subject: The Foosball competition\r\nContent-Type: text/html; charset=utf-8\r\n\r\n\
         <title>foo</title><p title=foo>each year the <b>foo</b>sball &lt;script&gt; competition</p>";
     rig.append("INBOX", html, 1, SystemFlags::NONE).await;
-    rig.append("INBOX", "Subject: x\r\n\r\nnothing", 2, SystemFlags::NONE)
-        .await;
+    rig.append("INBOX", "Subject: x\r\n\r\nnothing", 2, SystemFlags::NONE).await;
     let ids = rig.query(json!({})).await;
     let filter = json!({"operator": "AND", "conditions": [
         {"text": "foo*"}, {"operator": "NOT", "conditions": [{"text": "competition"}]},

@@ -11,28 +11,13 @@ async fn search_ignores_case_accents_and_word_order() {
     let rig = Rig::new().await;
     rig.add_named("jm@a.test", "Jörg  Müller-Straße\r\n").await;
     rig.add_named("blank@a.test", " ").await;
-    for text in [
-        "jorg",
-        "MÜLLER",
-        "mu\u{308}l",
-        "strasse, jö",
-        "jm@",
-        " jm müller ",
-    ] {
+    for text in ["jorg", "MÜLLER", "mu\u{308}l", "strasse, jö", "jm@", " jm müller "] {
         assert_eq!(rig.search(text).await, ["Jörg Müller-Straße"], "{text}");
     }
     assert!(rig.search("jorg meier").await.is_empty());
     assert_eq!(rig.search("blank").await, ["blank@a.test"]);
-    assert!(
-        rig.query(json!({"filter": {"name": "jm"}}))
-            .await
-            .is_empty()
-    );
-    assert!(
-        rig.query(json!({"filter": {"email": "jorg"}}))
-            .await
-            .is_empty()
-    );
+    assert!(rig.query(json!({"filter": {"name": "jm"}})).await.is_empty());
+    assert!(rig.query(json!({"filter": {"email": "jorg"}})).await.is_empty());
 }
 
 #[tokio::test]
@@ -60,23 +45,17 @@ async fn groups_are_listed_and_personal_aliases_are_not() {
     let both = ["alice@a.test", "bob@a.test"];
     rig.add_alias("all@a.test", &both).await;
     rig.add_alias("nickname@a.test", &["bob@a.test"]).await;
-    rig.add_alias("forward@a.test", &["bob@a.test", "bob@elsewhere.test"])
-        .await;
+    rig.add_alias("forward@a.test", &["bob@a.test", "bob@elsewhere.test"]).await;
     rig.add_alias("all@b.test", &both).await;
     for (alias, name, is_group) in [("Sales@a.test", "Sales", true), ("b@a.test", "Bob", false)] {
         rig.add_alias(alias, &["bob@a.test"]).await;
-        rig.link(PolicySubject::Alias(address(alias)), name, is_group)
-            .await;
+        rig.link(PolicySubject::Alias(address(alias)), name, is_group).await;
     }
     let groups = rig.query(json!({"filter": {"type": "group"}})).await;
     assert_eq!(groups, ["all@a.test", "Sales"]);
     let others = json!({"operator": "NOT", "conditions": [{"type": "group"}]});
     assert_eq!(rig.query(json!({"filter": others})).await, both);
-    assert!(
-        rig.query(json!({"filter": {"timeZone": "UTC"}}))
-            .await
-            .is_empty()
-    );
+    assert!(rig.query(json!({"filter": {"timeZone": "UTC"}})).await.is_empty());
 }
 
 #[tokio::test]

@@ -24,16 +24,11 @@ async fn a_principal_has_the_accounts_that_the_user_can_access() {
     assert_eq!(got["notFound"], json!(["unknown"]));
 
     let account = bob.id.to_string();
-    let elsewhere = rig
-        .call("Principal/get", json!({"accountId": account}))
-        .await;
+    let elsewhere = rig.call("Principal/get", json!({"accountId": account})).await;
     assert_eq!(elsewhere, Err(AccountNotFound));
     rig.sharing = vec![bob];
     let shared = rig.call("Principal/get", get).await.unwrap();
-    assert_eq!(
-        shared["list"][0]["accounts"][&account]["name"],
-        "bob@a.test"
-    );
+    assert_eq!(shared["list"][0]["accounts"][&account]["name"], "bob@a.test");
     assert_ne!(shared["state"], got["state"]);
     let by_account = json!({"filter": {"accountIds": [account]}});
     assert_eq!(rig.query(by_account).await, ["Bob"]);
@@ -50,9 +45,7 @@ async fn states_change_with_the_contents_only() {
     tokio::time::advance(Duration::from_secs(2)).await;
     let changes = rig.call("Principal/changes", since.clone()).await.unwrap();
     assert_eq!(changes["newState"], got["state"]);
-    let changes = rig
-        .call("Principal/queryChanges", since_query.clone())
-        .await;
+    let changes = rig.call("Principal/queryChanges", since_query.clone()).await;
     assert_eq!(changes.unwrap()["total"], 1);
 
     rig.add("bob@a.test").await;
@@ -69,10 +62,7 @@ async fn every_change_but_the_own_name_is_refused() {
     let own = id_of(&rig.alice).to_string();
     let set =
         json!({"create": {"k": {}}, "update": {&own: {"email": "a@a.test"}}, "destroy": [own]});
-    for (kind, of_destroy) in [
-        ("Principal", "forbidden"),
-        ("ShareNotification", "notFound"),
-    ] {
+    for (kind, of_destroy) in [("Principal", "forbidden"), ("ShareNotification", "notFound")] {
         let method = format!("{kind}/set");
         let refused = rig.call(&method, set.clone()).await.unwrap();
         assert_eq!(refused["notCreated"]["k"]["type"], "forbidden");

@@ -46,12 +46,10 @@ async fn an_id_does_not_reveal_a_new_address() {
 async fn without_the_lookup_only_addresses_and_sharing_accounts_resolve() {
     let mut rig = Rig::new().await;
     rig.add_named("bob@a.test", "Bob Builder").await;
-    rig.add_alias("all@a.test", &["alice@a.test", "bob@a.test"])
-        .await;
+    rig.add_alias("all@a.test", &["alice@a.test", "bob@a.test"]).await;
     let alias = Domain::parse("old.test").unwrap();
     let primary = Domain::parse("a.test").unwrap();
-    rig.execute(MetaCommand::AddDomainAlias { alias, primary })
-        .await;
+    rig.execute(MetaCommand::AddDomainAlias { alias, primary }).await;
     rig.sharing = vec![rig.add("carol@b.test").await];
     assert_eq!(rig.search("bob").await, ["Bob Builder"]);
 

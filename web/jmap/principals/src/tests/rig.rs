@@ -73,11 +73,7 @@ impl Rig {
     pub(super) async fn new() -> Rig {
         let store = MemoryCluster::new();
         for domain in ["a.test", "b.test"] {
-            execute(
-                &store,
-                MetaCommand::AddDomain(Domain::parse(domain).unwrap()),
-            )
-            .await;
+            execute(&store, MetaCommand::AddDomain(Domain::parse(domain).unwrap())).await;
         }
         let directory = Arc::new(CountingDirectory {
             store: store.clone(),
@@ -116,24 +112,21 @@ impl Rig {
     /// Adds an account with a display name, as the LDAP sync stores it.
     pub(super) async fn add_named(&self, text: &str, name: &str) -> AccountRecord {
         let record = self.add(text).await;
-        self.link(PolicySubject::Account(record.id), name, false)
-            .await;
+        self.link(PolicySubject::Account(record.id), name, false).await;
         record
     }
 
     pub(super) async fn add_disabled(&self, text: &str) -> AccountRecord {
         let record = self.add(text).await;
         let (address, enabled) = (address(text), false);
-        self.execute(MetaCommand::SetEnabled { address, enabled })
-            .await;
+        self.execute(MetaCommand::SetEnabled { address, enabled }).await;
         record
     }
 
     pub(super) async fn add_alias(&self, text: &str, targets: &[&str]) {
         let targets = targets.iter().copied().map(address).collect();
         let address = address(text);
-        self.execute(MetaCommand::AddAlias { address, targets })
-            .await;
+        self.execute(MetaCommand::AddAlias { address, targets }).await;
     }
 
     pub(super) async fn link(&self, owner: PolicySubject, name: &str, is_group: bool) {
@@ -153,10 +146,7 @@ impl Rig {
 
     fn context(&self) -> CallContext {
         let id = |record: &AccountRecord| Id::parse(&record.id.to_string()).unwrap();
-        let own = AccessibleAccount {
-            id: id(&self.alice),
-            account: self.alice.id,
-        };
+        let own = AccessibleAccount { id: id(&self.alice), account: self.alice.id };
         let mut context = CallContext::new(Arc::new(Limits::default()), vec![own]);
         let shared = self.sharing.iter().map(|record| SharedAccount {
             id: id(record),
@@ -177,11 +167,7 @@ impl Rig {
         let mut arguments = with.as_object().unwrap().clone();
         let own = json!(self.alice.id.to_string());
         arguments.entry("accountId").or_insert(own);
-        let call = Invocation {
-            name: name.to_owned(),
-            arguments,
-            call_id: String::new(),
-        };
+        let call = Invocation { name: name.to_owned(), arguments, call_id: String::new() };
         let replies = self.methods.call(call, &mut self.context()).await;
         let reply = replies.map_err(|error| error.kind)?.remove(0);
         assert_eq!(reply.name, name);
@@ -190,13 +176,9 @@ impl Rig {
 
     /// Names of the principals with these ids; unknown ids are left out.
     pub(super) async fn names(&self, ids: Value) -> Vec<String> {
-        let got = self
-            .call("Principal/get", json!({"ids": ids}))
-            .await
-            .unwrap();
+        let got = self.call("Principal/get", json!({"ids": ids})).await.unwrap();
         let list = got["list"].as_array().unwrap().iter();
-        list.map(|one| one["name"].as_str().unwrap().to_owned())
-            .collect()
+        list.map(|one| one["name"].as_str().unwrap().to_owned()).collect()
     }
 
     /// Names of the principals that a query finds.
@@ -211,11 +193,7 @@ impl Rig {
 }
 
 async fn execute(store: &MemoryCluster, command: MetaCommand) {
-    store
-        .write(meta_command::any(command))
-        .await
-        .unwrap()
-        .unwrap();
+    store.write(meta_command::any(command)).await.unwrap().unwrap();
 }
 
 async fn add_account(store: &MemoryCluster, text: &str) -> AccountRecord {

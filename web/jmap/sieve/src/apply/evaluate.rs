@@ -89,10 +89,7 @@ impl Evaluator {
             mailboxes,
             address: record.address.to_string(),
             delimiters: delimiters.map_err(store_error)?.chars().collect(),
-            limits: Limits {
-                redirects_max: configured.actions_max,
-                ..configured
-            },
+            limits: Limits { redirects_max: configured.actions_max, ..configured },
             zone: sieve.config().time_zone,
             steps: 0,
         })
@@ -129,11 +126,7 @@ impl Evaluator {
         let from = trace_address(&header, "Return-Path", "<").unwrap_or_default();
         let to = trace_address(&header, "Received", "for <");
         let to = to.unwrap_or_else(|| self.address.clone());
-        let envelope = Envelope {
-            from: &from,
-            to: &to,
-            ..Envelope::default()
-        };
+        let envelope = Envelope { from: &from, to: &to, ..Envelope::default() };
         let (delimiters, address) = (self.delimiters.clone(), self.address.clone());
         let user = address.rsplit_once('@').map(|(user, _)| user);
         // With the time of receipt as `currentdate`, a repeated run decides the same.
@@ -147,11 +140,7 @@ impl Evaluator {
         if let Some(error) = outcome.error {
             return Err(error.to_string());
         }
-        let mut decision = Decision {
-            email,
-            stores: Vec::new(),
-            discards: false,
-        };
+        let mut decision = Decision { email, stores: Vec::new(), discards: false };
         for action in outcome.actions {
             match action.kind {
                 ActionKind::Store(store) => decision.stores.push(store),

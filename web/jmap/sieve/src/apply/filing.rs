@@ -39,21 +39,11 @@ impl Mailboxes {
         account: AccountId,
         view: Option<NamespaceView>,
     ) -> Result<Mailboxes, StoreError> {
-        let mut mailboxes = Mailboxes {
-            view,
-            ..Mailboxes::default()
-        };
-        for info in store
-            .mailboxes(account)
-            .await?
-            .unwrap_or_default()
-            .mailboxes
-        {
+        let mut mailboxes = Mailboxes { view, ..Mailboxes::default() };
+        for info in store.mailboxes(account).await?.unwrap_or_default().mailboxes {
             let id = info.status.id;
             mailboxes.names.insert(info.name, id);
-            mailboxes
-                .special_uses
-                .extend(info.special_use.map(|special_use| (special_use, id)));
+            mailboxes.special_uses.extend(info.special_use.map(|special_use| (special_use, id)));
         }
         Ok(mailboxes)
     }
@@ -114,14 +104,7 @@ impl<'a> Filer<'a> {
     ) -> Result<Filer<'a>, StoreError> {
         let sequence = store.open_operation_sequence().await?;
         let mailboxes = Mailboxes::read(store, account, view).await?;
-        Ok(Filer {
-            store,
-            sequence,
-            account,
-            source,
-            mailboxes,
-            creations: 0,
-        })
+        Ok(Filer { store, sequence, account, source, mailboxes, creations: 0 })
     }
 
     pub(super) fn mailboxes(&self) -> Mailboxes {
@@ -203,9 +186,7 @@ impl<'a> Filer<'a> {
         }
         let missing = |cause: &str| FilingFailure {
             text: format!("the mailbox {:?} does not exist{cause}", store.mailbox),
-            reason: Some(RefusalReason::MailboxNotFound {
-                name: store.mailbox.clone(),
-            }),
+            reason: Some(RefusalReason::MailboxNotFound { name: store.mailbox.clone() }),
         };
         let name = match MailboxName::parse(&self.mailboxes.internal_name(&store.mailbox)) {
             Ok(name) if is_reserved_name(&name) => {
@@ -223,11 +204,8 @@ impl<'a> Filer<'a> {
             return Ok(Err(missing(&format!(" and cannot be created: {why}"))));
         }
         self.creations += 1;
-        let create = account_operation::create_mailbox(NewMailbox {
-            name,
-            special_use,
-            subscribed: true,
-        });
+        let create =
+            account_operation::create_mailbox(NewMailbox { name, special_use, subscribed: true });
         let created = (self.store).write_account(&mut self.sequence, self.account, create);
         match created.await? {
             Ok(_) | Err(CommandRefusal::MailboxExists) => {}
@@ -235,10 +213,7 @@ impl<'a> Filer<'a> {
         }
         let view = self.mailboxes.view.clone();
         self.mailboxes = Mailboxes::read(self.store, self.account, view).await?;
-        Ok(self
-            .mailboxes
-            .by_name(&store.mailbox)
-            .ok_or_else(|| missing("")))
+        Ok(self.mailboxes.by_name(&store.mailbox).ok_or_else(|| missing("")))
     }
 
     /// Makes the changes in one operation, and returns the outcome of each.
@@ -271,12 +246,8 @@ impl Change {
         let mailbox = |copy: &EmailLocation| copy.mailbox;
         let is_visible = |copy: &&EmailLocation| !copy.flags.system.contains(SystemFlags::DELETED);
         let all: BTreeSet<MailboxId> = email.locations.iter().map(mailbox).collect();
-        let visible: BTreeSet<MailboxId> = email
-            .locations
-            .iter()
-            .filter(is_visible)
-            .map(mailbox)
-            .collect();
+        let visible: BTreeSet<MailboxId> =
+            email.locations.iter().filter(is_visible).map(mailbox).collect();
         let add: Vec<MailboxId> = targets.difference(&visible).copied().collect();
         let mut remove = vec![source];
         let adds_flags = flags != Flags::default();
@@ -294,11 +265,7 @@ impl Change {
             flags: (!updates.is_empty()).then_some(updates),
             mailboxes: moves.then_some(MailboxesUpdate::Change { add, remove }),
         };
-        (moves || adds_flags).then_some(Change {
-            update,
-            adds_flags,
-            is_discard,
-        })
+        (moves || adds_flags).then_some(Change { update, adds_flags, is_discard })
     }
 }
 
@@ -317,9 +284,7 @@ fn new_flags(decision: &Decision, source: MailboxId) -> Flags {
     let mut copies = decision.email.locations.iter();
     if let Some(copy) = copies.find(|copy| copy.mailbox == source) {
         flags.system = flags.system - copy.flags.system;
-        flags
-            .keywords
-            .retain(|keyword| !copy.flags.keywords.contains(keyword));
+        flags.keywords.retain(|keyword| !copy.flags.keywords.contains(keyword));
     }
     flags
 }

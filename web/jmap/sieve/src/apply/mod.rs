@@ -99,13 +99,9 @@ pub(crate) async fn apply(
     let limit: u64 = arguments.take_or("limit", u64::MAX)?;
     arguments.finish()?;
     if limit == 0 {
-        return Err(MethodError::invalid_arguments(
-            "\"limit\" must be at least 1",
-        ));
+        return Err(MethodError::invalid_arguments("\"limit\" must be at least 1"));
     }
-    let limit = u32::try_from(limit)
-        .unwrap_or(u32::MAX)
-        .min(PAGE_EMAILS_MAX);
+    let limit = u32::try_from(limit).unwrap_or(u32::MAX).min(PAGE_EMAILS_MAX);
     let account = own_account(context, &account_id)?;
     let services = &methods.services;
     let store = &*services.mailstore;
@@ -114,9 +110,7 @@ pub(crate) async fn apply(
     }
 
     let no_mailbox = || MethodError::invalid_arguments("there is no such mailbox");
-    let mailbox = context
-        .resolve(&mailbox)
-        .and_then(|id| MailboxId::parse(id.as_str()));
+    let mailbox = context.resolve(&mailbox).and_then(|id| MailboxId::parse(id.as_str()));
     let mailbox = mailbox.ok_or_else(no_mailbox)?;
     let uids = store.uids(account, mailbox).await.map_err(store_error)?;
     let mut uids = uids.ok_or_else(no_mailbox)?;
@@ -130,19 +124,10 @@ pub(crate) async fn apply(
     let text = text.map_err(Failure::into_method_error)?;
     let view = methods.namespaces.view(&*services.directory, account).await;
     let view = view.map_err(store_error)?;
-    let mut filer = Filer::new(store, account, mailbox, view)
-        .await
-        .map_err(store_error)?;
+    let mut filer = Filer::new(store, account, mailbox, view).await.map_err(store_error)?;
     let mut evaluator = Evaluator::new(methods, account, text, filer.mailboxes()).await?;
 
-    let page = page::read(
-        store,
-        account,
-        mailbox,
-        &uids,
-        limit,
-        evaluator.needs_body(),
-    );
+    let page = page::read(store, account, mailbox, &uids, limit, evaluator.needs_body());
     let page = page.await.map_err(store_error)?;
     let bytes = page.iter().map(page::PageEntry::bytes_read).sum();
     context.budget.spend(bytes)?;

@@ -35,10 +35,7 @@ pub(super) struct PageEmail {
 
 impl PageEntry {
     pub(super) fn bytes_read(&self) -> usize {
-        let raw = self
-            .email
-            .as_ref()
-            .and_then(|email| email.raw.as_ref().ok());
+        let raw = self.email.as_ref().and_then(|email| email.raw.as_ref().ok());
         raw.map_or(0, Vec::len)
     }
 }
@@ -59,12 +56,9 @@ pub(super) async fn read(
     let index = store.index(account, mailbox, range, limit).await?;
     let index = index.unwrap_or_default();
     let messages: HashSet<MessageId> = index.iter().map(|entry| entry.message).collect();
-    let emails = store
-        .emails(account, messages.into_iter().collect(), true)
-        .await?;
-    let mut emails: HashMap<MessageId, EmailRecord> = (emails.into_iter().flatten())
-        .map(|email| (email.message, email))
-        .collect();
+    let emails = store.emails(account, messages.into_iter().collect(), true).await?;
+    let mut emails: HashMap<MessageId, EmailRecord> =
+        (emails.into_iter().flatten()).map(|email| (email.message, email)).collect();
     let (mut reads, mut bytes) = (Vec::new(), 0);
     for entry in index {
         let mut email = None;
@@ -72,11 +66,7 @@ pub(super) async fn read(
             && let Some(mut record) = emails.remove(&entry.message)
             && let Some(detail) = record.detail.take()
         {
-            let end = if with_body {
-                detail.body_size
-            } else {
-                header_end(&detail)
-            };
+            let end = if with_body { detail.body_size } else { header_end(&detail) };
             bytes += u64::from(end);
             email = Some((record, detail, end));
         }
@@ -107,10 +97,6 @@ async fn read_entry(
         // One damaged message must not stop the run.
         read => read.map_err(|error| error.to_string()),
     };
-    let email = Some(PageEmail {
-        record,
-        prefix: detail.prefix,
-        raw,
-    });
+    let email = Some(PageEmail { record, prefix: detail.prefix, raw });
     Ok(PageEntry { uid, email })
 }

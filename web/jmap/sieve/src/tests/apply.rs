@@ -33,11 +33,7 @@ impl Rig {
         let message = Arc::new(PreparedMessage::new(raw.as_bytes()).unwrap());
         let append = AppendRequest {
             mailbox: MailboxRef::Name(MailboxName::parse(mailbox).unwrap()),
-            messages: vec![(
-                message,
-                Flags::default(),
-                Timestamp::from_secs(1_000_000_000),
-            )],
+            messages: vec![(message, Flags::default(), Timestamp::from_secs(1_000_000_000))],
         };
         let mut sequence = self.mailstore().open_operation_sequence().await.unwrap();
         let appended = self.mailstore().append(&mut sequence, self.account, append);
@@ -46,8 +42,7 @@ impl Rig {
 
     async fn append(&self, subjects: &[&str]) {
         for subject in subjects {
-            self.append_raw("INBOX", &format!("Subject: {subject}\r\n\r\ntext\r\n"))
-                .await;
+            self.append_raw("INBOX", &format!("Subject: {subject}\r\n\r\ntext\r\n")).await;
         }
     }
 
@@ -80,18 +75,14 @@ impl Rig {
 
 /// Examined, filed, flagged, trashed and failed emails.
 fn counts(response: &Value) -> [u64; 5] {
-    ["examined", "filed", "flagged", "trashed", "failed"].map(|name| {
-        response[name]
-            .as_u64()
-            .unwrap_or_else(|| panic!("{response}"))
-    })
+    ["examined", "filed", "flagged", "trashed", "failed"]
+        .map(|name| response[name].as_u64().unwrap_or_else(|| panic!("{response}")))
 }
 
 #[tokio::test]
 async fn files_flags_and_trashes_and_a_second_run_changes_nothing() {
     let rig = Rig::new().await;
-    rig.append(&["move", "copy", "flag", "discard", "none"])
-        .await;
+    rig.append(&["move", "copy", "flag", "discard", "none"]).await;
     let script = r#"
         if header :is "subject" "move" { fileinto :create :flags "\\Seen" "Lists/New"; }
         if header :is "subject" "copy" { fileinto :copy :specialuse "\\Archive" "Old"; }
@@ -99,15 +90,9 @@ async fn files_flags_and_trashes_and_a_second_run_changes_nothing() {
         if header :is "subject" "discard" { discard; }"#;
     let response = rig.apply(script).await;
     assert_eq!(counts(&response), [5, 2, 2, 1, 0]);
-    assert_eq!(
-        (&response["cursor"], &response["remaining"]),
-        (&Value::Null, &json!(0))
-    );
+    assert_eq!((&response["cursor"], &response["remaining"]), (&Value::Null, &json!(0)));
     assert_eq!(counts(&rig.apply(script).await), [3, 0, 0, 0, 0]);
-    assert_eq!(
-        counts(&rig.apply_with("Trash", script, json!({})).await),
-        [1, 0, 0, 0, 0]
-    );
+    assert_eq!(counts(&rig.apply_with("Trash", script, json!({})).await), [1, 0, 0, 0, 0]);
     assert_eq!(rig.contents("INBOX").await, ["copy", "flag work", "none"]);
     assert_eq!(rig.contents("Lists/New").await, ["move $seen"]);
     assert_eq!(rig.contents("Archive").await, ["copy"]);
@@ -118,8 +103,7 @@ async fn files_flags_and_trashes_and_a_second_run_changes_nothing() {
 async fn keep_means_this_mailbox_and_inbox_means_inbox() {
     let rig = Rig::new().await;
     for subject in ["back", "stay"] {
-        rig.append_raw("Archive", &format!("Subject: {subject}\r\n\r\n"))
-            .await;
+        rig.append_raw("Archive", &format!("Subject: {subject}\r\n\r\n")).await;
     }
     let script = r#"if header :is "subject" "back" { fileinto "INBOX"; } else { keep; }"#;
     rig.apply_with("Archive", script, json!({})).await;
@@ -131,16 +115,8 @@ async fn keep_means_this_mailbox_and_inbox_means_inbox() {
 async fn emails_that_would_be_redirected_or_rejected_stay() {
     let rig = Rig::new().await;
     rig.append(&["one"]).await;
-    for script in [
-        r#"redirect "other@a.test";"#,
-        r#"reject "no";"#,
-        r#"vacation "away";"#,
-    ] {
-        assert_eq!(
-            counts(&rig.apply(script).await),
-            [1, 0, 0, 0, 0],
-            "{script}"
-        );
+    for script in [r#"redirect "other@a.test";"#, r#"reject "no";"#, r#"vacation "away";"#] {
+        assert_eq!(counts(&rig.apply(script).await), [1, 0, 0, 0, 0], "{script}");
     }
     assert_eq!(rig.contents("INBOX").await, ["one"]);
     let usage = rig.mailstore().quota(rig.other).await.unwrap().unwrap();
@@ -156,11 +132,7 @@ async fn cursor_covers_each_email_once_and_none_that_arrives_later() {
     for _ in 0..3 {
         let page = json!({"cursor": cursor, "limit": 2});
         let mut response = rig.apply_with("INBOX", script, page).await;
-        pages.push(json!([
-            response["examined"],
-            response["filed"],
-            response["remaining"]
-        ]));
+        pages.push(json!([response["examined"], response["filed"], response["remaining"]]));
         cursor = response["cursor"].take();
         rig.append(&["late"]).await;
     }
@@ -175,19 +147,11 @@ async fn page_is_bounded_by_emails_and_by_new_mailboxes() {
     for number in 0..101 {
         rig.append(&[&number.to_string()]).await;
     }
-    let response = rig
-        .apply_with("INBOX", "keep;", json!({"limit": 1_000}))
-        .await;
-    assert_eq!(
-        (counts(&response)[0], &response["remaining"]),
-        (100, &json!(1))
-    );
+    let response = rig.apply_with("INBOX", "keep;", json!({"limit": 1_000})).await;
+    assert_eq!((counts(&response)[0], &response["remaining"]), (100, &json!(1)));
     let script = r#"if header :matches "subject" "*" { fileinto :create "${1}"; }"#;
     let response = rig.apply(script).await;
-    assert_eq!(
-        (counts(&response), &response["remaining"]),
-        ([16, 16, 0, 0, 0], &json!(85))
-    );
+    assert_eq!((counts(&response), &response["remaining"]), ([16, 16, 0, 0, 0], &json!(85)));
 }
 
 #[tokio::test]
@@ -200,10 +164,7 @@ async fn failure_leaves_its_email_and_does_not_stop_the_others() {
         if header :is "subject" "error" { include "absent"; }"#;
     let response = rig.apply(script).await;
     assert_eq!(counts(&response), [3, 1, 0, 0, 2]);
-    assert_eq!(
-        response["firstFailure"],
-        "the mailbox \"Nowhere\" does not exist"
-    );
+    assert_eq!(response["firstFailure"], "the mailbox \"Nowhere\" does not exist");
     let reason = json!({"reason": "mailboxNotFound", "name": "Nowhere"});
     assert_eq!(response["firstFailureReason"], reason);
     assert_eq!(rig.contents("INBOX").await, ["error", "missing"]);
@@ -230,10 +191,7 @@ async fn script_sees_envelope_size_date_body_mailboxes_and_included_scripts() {
     );
     rig.append_raw("INBOX", &raw).await;
     let included = br#"require "imap4flags"; addflag "included";"#;
-    rig.store
-        .put(rig.account, "mine", included, None)
-        .await
-        .unwrap();
+    rig.store.put(rig.account, "mine", included, None).await.unwrap();
     for (number, test) in [
         r#"envelope :is "from" "s@b.test""#,
         r#"envelope :detail "to" "shop""#,
@@ -246,15 +204,10 @@ async fn script_sees_envelope_size_date_body_mailboxes_and_included_scripts() {
     .iter()
     .enumerate()
     {
-        let response = rig
-            .apply(&format!("if {test} {{ addflag \"k{number}\"; }}"))
-            .await;
+        let response = rig.apply(&format!("if {test} {{ addflag \"k{number}\"; }}")).await;
         assert_eq!(counts(&response), [1, 0, 1, 0, 0], "{test}");
     }
-    assert_eq!(
-        counts(&rig.apply(r#"include "mine";"#).await),
-        [1, 0, 1, 0, 0]
-    );
+    assert_eq!(counts(&rig.apply(r#"include "mine";"#).await), [1, 0, 1, 0, 0]);
 }
 
 #[tokio::test]
@@ -270,19 +223,11 @@ async fn deleted_copy_is_skipped_as_a_source_and_undeleted_as_a_target() {
         unchanged_since: None,
     };
     let mut sequence = rig.mailstore().open_operation_sequence().await.unwrap();
-    let deleted = rig
-        .mailstore()
-        .execute_operation(&mut sequence, rig.account, delete);
+    let deleted = rig.mailstore().execute_operation(&mut sequence, rig.account, delete);
     deleted.await.unwrap().unwrap();
-    assert_eq!(
-        counts(&rig.apply_with("Archive", "discard;", json!({})).await),
-        [1, 0, 0, 0, 0]
-    );
+    assert_eq!(counts(&rig.apply_with("Archive", "discard;", json!({})).await), [1, 0, 0, 0, 0]);
 
-    assert_eq!(
-        counts(&rig.apply(r#"fileinto "Archive";"#).await),
-        [1, 1, 0, 0, 0]
-    );
+    assert_eq!(counts(&rig.apply(r#"fileinto "Archive";"#).await), [1, 1, 0, 0, 0]);
     assert_eq!(rig.contents("Archive").await, ["one"]);
     assert!(rig.contents("INBOX").await.is_empty());
 }
@@ -315,9 +260,7 @@ async fn detail_follows_the_sites_delimiter() {
     let rig = Rig::new().await;
     let (name, value) = ("recipient-delimiters".to_owned(), Some(b"-".to_vec()));
     let command = MetaCommand::PutSetting { name, value };
-    mailrook_store_api::AccountDirectory::command(&rig.cluster, command)
-        .await
-        .unwrap();
+    mailrook_store_api::AccountDirectory::command(&rig.cluster, command).await.unwrap();
     let raw = "Received: by mx.a.test\r\n\tfor <u-shop@a.test>; date\r\nSubject: one\r\n\r\n";
     rig.append_raw("INBOX", raw).await;
     let script = r#"if envelope :detail "to" "shop" { addflag "shop"; }"#;

@@ -82,10 +82,7 @@ impl Rig {
         let shared = Arc::new(cluster.clone());
         let store = SieveStore::new(shared.clone(), shared.clone(), config);
         let uploads = Arc::new(Uploads::default());
-        let files = Arc::new(ScriptBlobs {
-            sieve: store.clone(),
-            uploads: uploads.clone(),
-        });
+        let files = Arc::new(ScriptBlobs { sieve: store.clone(), uploads: uploads.clone() });
         let mail = Arc::new(MailMethods::new(shared.clone(), files, 4 << 20));
         let sieve = SieveMethods::new(SieveServices {
             sieve: store.clone(),
@@ -143,9 +140,7 @@ impl Rig {
         context.request_key[..8].copy_from_slice(&number.to_be_bytes());
         let response = execute(request, &self.methods, context).await;
         let responses = response.method_responses.into_iter();
-        responses
-            .map(|reply| Value::Object(reply.arguments))
-            .collect()
+        responses.map(|reply| Value::Object(reply.arguments)).collect()
     }
 }
 
@@ -157,11 +152,7 @@ async fn add_account(cluster: &MemoryCluster, address: &str) -> AccountId {
         quota_storage_bytes: None,
         quota_messages: None,
     });
-    cluster
-        .write(meta_command::any(add))
-        .await
-        .unwrap()
-        .unwrap();
+    cluster.write(meta_command::any(add)).await.unwrap().unwrap();
     let record = cluster.account_by_address(&address).await.unwrap().unwrap();
     cluster.create_account(&record).unwrap();
     record.id

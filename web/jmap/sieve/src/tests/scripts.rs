@@ -45,20 +45,13 @@ async fn script_is_uploaded_created_and_activated_in_one_request() {
     let set = json!({
         "create": {"A": {"name": null, "blobId": "#A"}}, "onSuccessActivateScript": "#A",
     });
-    let calls = [
-        ("Blob/upload", upload),
-        ("SieveScript/set", set),
-        ("SieveScript/get", json!({})),
-    ];
+    let calls = [("Blob/upload", upload), ("SieveScript/set", set), ("SieveScript/get", json!({}))];
     let responses = rig.send(1, &calls).await;
     let (set, get) = (&responses[1], &responses[2]);
     let created = &set["created"]["A"];
     assert_eq!(created["isActive"], true, "{set}");
     assert_eq!(get["list"], json!([created]));
-    assert_eq!(
-        (&set["oldState"], &set["newState"]),
-        (&json!("0"), &get["state"])
-    );
+    assert_eq!((&set["oldState"], &set["newState"]), (&json!("0"), &get["state"]));
     assert_eq!(rig.text(&created["blobId"]).await, KEEP);
     assert_eq!(json!(rig.active().await), created["name"]);
 }
@@ -85,19 +78,13 @@ async fn blob_id_changes_with_the_text() {
 #[tokio::test]
 async fn two_scripts_swap_their_texts() {
     let rig = Rig::new().await;
-    let (one, two) = (
-        rig.create("one", KEEP).await,
-        rig.create("two", DISCARD).await,
-    );
+    let (one, two) = (rig.create("one", KEEP).await, rig.create("two", DISCARD).await);
     let update = json!({
         &one: {"blobId": rig.script(&two).await["blobId"]},
         &two: {"blobId": rig.script(&one).await["blobId"]},
     });
     let response = rig.set(json!({"update": update})).await;
-    assert_eq!(
-        rig.text(&response["updated"][&one]["blobId"]).await,
-        DISCARD
-    );
+    assert_eq!(rig.text(&response["updated"][&one]["blobId"]).await, DISCARD);
     assert_eq!(rig.text(&response["updated"][&two]["blobId"]).await, KEEP);
 }
 
@@ -110,47 +97,28 @@ async fn activation_follows_the_rfc() {
     let expected = json!({&one: {"isActive": false}, &two: {"isActive": true}});
     assert_eq!(rig.set(both).await["updated"], expected);
 
-    for ignored in [
-        json!("s999"),
-        json!("#none"),
-        json!("not an id"),
-        Value::Null,
-    ] {
+    for ignored in [json!("s999"), json!("#none"), json!("not an id"), Value::Null] {
         let response = rig.set(json!({"onSuccessActivateScript": ignored})).await;
-        assert!(
-            response["newState"].is_string() && response["updated"].is_null(),
-            "{response}"
-        );
+        assert!(response["newState"].is_string() && response["updated"].is_null(), "{response}");
     }
     // The active script needs a call of its own, and a failure prevents the deactivation.
-    let response = rig
-        .set(json!({"destroy": [two], "onSuccessDeactivateScript": true}))
-        .await;
+    let response = rig.set(json!({"destroy": [two], "onSuccessDeactivateScript": true})).await;
     assert_eq!(response["notDestroyed"][&two]["type"], "sieveIsActive");
     assert_eq!(rig.active().await.as_deref(), Some("two"));
 
     let response = rig.set(json!({"onSuccessDeactivateScript": true})).await;
     assert_eq!(response["updated"], json!({&two: {"isActive": false}}));
-    assert_eq!(
-        rig.set(json!({"destroy": [two, two]})).await["destroyed"],
-        json!([two])
-    );
+    assert_eq!(rig.set(json!({"destroy": [two, two]})).await["destroyed"], json!([two]));
     assert_eq!(rig.script(&two).await, Value::Null);
 }
 
 #[tokio::test]
 async fn bad_scripts_are_refused_with_the_errors_of_the_rfc() {
-    let mut config = SieveConfig {
-        scripts_max: 1,
-        ..SieveConfig::default()
-    };
+    let mut config = SieveConfig { scripts_max: 1, ..SieveConfig::default() };
     config.script_size_max.0 = 1_024;
     let rig = Rig::with_config(config).await;
     let limits = rig.methods().sieve_account_properties();
-    assert_eq!(
-        (&limits["maxSizeScript"], &limits["maxNumberScripts"]),
-        (&json!(1_024), &json!(1))
-    );
+    assert_eq!((&limits["maxSizeScript"], &limits["maxNumberScripts"]), (&json!(1_024), &json!(1)));
     let id = rig.create("one", KEEP).await;
     let (good, broken) = (rig.upload(KEEP).await, rig.upload(BROKEN).await);
     let large = rig.upload(&"#".repeat(1_025)).await;
@@ -162,14 +130,8 @@ async fn bad_scripts_are_refused_with_the_errors_of_the_rfc() {
         (json!({"blobId": "U99"}), "blobNotFound"),
         (json!({"name": "two"}), "invalidProperties"),
         (json!({"name": "a\nb", "blobId": good}), "invalidProperties"),
-        (
-            json!({"blobId": good, "isActive": true}),
-            "invalidProperties",
-        ),
-        (
-            json!({"blobId": good, "content": KEEP}),
-            "invalidProperties",
-        ),
+        (json!({"blobId": good, "isActive": true}), "invalidProperties"),
+        (json!({"blobId": good, "content": KEEP}), "invalidProperties"),
     ] {
         let response = rig.set(json!({"create": {"new": script}})).await;
         let error = &response["notCreated"]["new"];
@@ -202,10 +164,7 @@ async fn validate_names_the_line() {
     let error = rig.call("SieveScript/validate", broken).await["error"].take();
     assert_eq!(error["type"], "invalidSieve");
     assert_eq!(error["line"], 2);
-    assert!(
-        error["description"].as_str().unwrap().starts_with("line 2"),
-        "{error}"
-    );
+    assert!(error["description"].as_str().unwrap().starts_with("line 2"), "{error}");
 }
 
 #[tokio::test]
@@ -217,15 +176,9 @@ async fn query_filters_and_sorts() {
     rig.set(json!({"onSuccessActivateScript": a})).await;
     for (query, expected) in [
         (json!({"sort": [{"property": "name"}]}), json!([a, b, c])),
-        (
-            json!({"sort": [{"property": "isActive"}]}),
-            json!([b, c, a]),
-        ),
+        (json!({"sort": [{"property": "isActive"}]}), json!([b, c, a])),
         (json!({"filter": {"name": "bET"}}), json!([b])),
-        (
-            json!({"filter": {"isActive": false}, "position": 1}),
-            json!([c]),
-        ),
+        (json!({"filter": {"isActive": false}, "position": 1}), json!([c])),
     ] {
         assert_eq!(rig.call("SieveScript/query", query).await["ids"], expected);
     }
@@ -269,19 +222,13 @@ async fn retry_finds_its_own_scripts_and_still_activates() {
 #[tokio::test]
 async fn shared_account_exposes_nothing() {
     let rig = Rig::new().await;
-    rig.store
-        .put(rig.other, "secret", KEEP.as_bytes(), None)
-        .await
-        .unwrap();
+    rig.store.put(rig.other, "secret", KEEP.as_bytes(), None).await.unwrap();
     for (method, mut arguments) in [
         ("SieveScript/get", json!({})),
         ("SieveScript/set", json!({})),
         ("SieveScript/query", json!({})),
         ("SieveScript/validate", json!({"blobId": "U0"})),
-        (
-            "SieveScript/apply",
-            json!({"blobId": "U0", "mailboxId": "m1"}),
-        ),
+        ("SieveScript/apply", json!({"blobId": "U0", "mailboxId": "m1"})),
         ("VacationResponse/get", json!({})),
         ("VacationResponse/set", json!({})),
         ("SavedSearch/get", json!({})),
@@ -294,10 +241,7 @@ async fn shared_account_exposes_nothing() {
         assert_eq!(response["type"], "accountNotSupportedByMethod", "{method}");
     }
     let secret = rig.store.list(rig.other).await.unwrap().scripts.remove(0);
-    assert_eq!(
-        rig.text(&json!(crate::blobs::blob_id(&secret))).await,
-        Value::Null
-    );
+    assert_eq!(rig.text(&json!(crate::blobs::blob_id(&secret))).await, Value::Null);
 }
 
 #[tokio::test]
@@ -310,14 +254,6 @@ async fn changes_are_refused_below_the_feature_level_and_deferred_without_the_st
     rig.cluster.set_level(Feature::Sieve.level() - 1);
     let error = rig.set(set).await["notCreated"]["new"].take();
     assert_eq!(error["type"], "forbidden");
-    assert!(
-        error["description"]
-            .as_str()
-            .unwrap()
-            .contains("feature level 13")
-    );
-    assert_eq!(
-        rig.call("SieveScript/get", json!({})).await["list"],
-        json!([])
-    );
+    assert!(error["description"].as_str().unwrap().contains("feature level 13"));
+    assert_eq!(rig.call("SieveScript/get", json!({})).await["list"], json!([]));
 }

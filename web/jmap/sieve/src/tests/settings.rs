@@ -31,15 +31,9 @@ async fn vacation_is_patched_and_has_its_own_state() {
     expected["subject"] = json!("Away");
     expected["textBody"] = json!("Back in May");
     let response = rig.update("VacationResponse", expected.clone()).await;
-    assert_eq!(
-        response["updated"],
-        json!({"singleton": null}),
-        "{response}"
-    );
+    assert_eq!(response["updated"], json!({"singleton": null}), "{response}");
 
-    let response = rig
-        .update("VacationResponse", json!({"subject": null}))
-        .await;
+    let response = rig.update("VacationResponse", json!({"subject": null})).await;
     expected["subject"] = Value::Null;
     let get = rig.get("VacationResponse").await;
     assert_eq!(get["list"], json!([expected]));
@@ -49,15 +43,9 @@ async fn vacation_is_patched_and_has_its_own_state() {
     assert_eq!(stored.until, Some(Timestamp::from_secs(2_000_000_000)));
 
     let stale = json!({"ifInState": response["oldState"], "update": {"singleton": {}}});
-    assert_eq!(
-        rig.call("VacationResponse/set", stale).await["type"],
-        "stateMismatch"
-    );
+    assert_eq!(rig.call("VacationResponse/set", stale).await["type"], "stateMismatch");
     let scripts = rig.get("SieveScript").await;
-    assert_eq!(
-        (&scripts["state"], &scripts["list"]),
-        (&json!("0"), &json!([]))
-    );
+    assert_eq!((&scripts["state"], &scripts["list"]), (&json!("0"), &json!([])));
 }
 
 #[tokio::test]
@@ -69,13 +57,8 @@ async fn singleton_is_neither_created_nor_destroyed() {
     assert_eq!(response["notUpdated"]["x"]["type"], "notFound");
     assert_eq!(response["notDestroyed"]["singleton"]["type"], "singleton");
     assert_eq!(response["notDestroyed"]["x"]["type"], "notFound");
-    let get = rig
-        .call("VacationResponse/get", json!({"ids": ["x"]}))
-        .await;
-    assert_eq!(
-        (&get["list"], &get["notFound"]),
-        (&json!([]), &json!(["x"]))
-    );
+    let get = rig.call("VacationResponse/get", json!({"ids": ["x"]})).await;
+    assert_eq!((&get["list"], &get["notFound"]), (&json!([]), &json!(["x"])));
 }
 
 #[tokio::test]
@@ -103,10 +86,7 @@ async fn forwarding_reports_the_targets_that_were_stored() {
     let rig = Rig::new().await;
     let patch = json!({"targets": [" bob@b.test", "Bob@b.test"], "keepCopy": true});
     let response = rig.update("Forwarding", patch).await;
-    assert_eq!(
-        response["updated"]["singleton"],
-        json!({"targets": ["bob@b.test"]})
-    );
+    assert_eq!(response["updated"]["singleton"], json!({"targets": ["bob@b.test"]}));
     let expected = json!([{"id": "singleton", "targets": ["bob@b.test"], "keepCopy": true,
                            "removedTargets": []}]);
     assert_eq!(rig.get("Forwarding").await["list"], expected);
@@ -134,25 +114,12 @@ async fn forwarding_shows_a_renamed_or_removed_target() {
 
 #[tokio::test]
 async fn site_can_forbid_remote_targets() {
-    let config = SieveConfig {
-        remote_forwarding: false,
-        ..SieveConfig::default()
-    };
+    let config = SieveConfig { remote_forwarding: false, ..SieveConfig::default() };
     let rig = Rig::with_config(config).await;
-    assert_eq!(
-        rig.methods().filters_account_properties()["mayForwardToRemote"],
-        false
-    );
-    let response = rig
-        .update("Forwarding", json!({"targets": ["bob@b.test"]}))
-        .await;
-    assert_eq!(
-        response["notUpdated"]["singleton"]["type"],
-        "invalidProperties"
-    );
-    let response = rig
-        .update("Forwarding", json!({"targets": ["other@a.test"]}))
-        .await;
+    assert_eq!(rig.methods().filters_account_properties()["mayForwardToRemote"], false);
+    let response = rig.update("Forwarding", json!({"targets": ["bob@b.test"]})).await;
+    assert_eq!(response["notUpdated"]["singleton"]["type"], "invalidProperties");
+    let response = rig.update("Forwarding", json!({"targets": ["other@a.test"]})).await;
     assert_eq!(response["updated"], json!({"singleton": null}));
 }
 
@@ -165,12 +132,7 @@ async fn refused_forwarding_target_has_a_reason() {
     };
     for (config, target, reason, names_target) in [
         (config(0, true), "other@a.test", "forwardingDisabled", false),
-        (
-            config(4, false),
-            "bob@b.test",
-            "remoteForwardingDisabled",
-            false,
-        ),
+        (config(4, false), "bob@b.test", "remoteForwardingDisabled", false),
         (config(4, true), "u@a.test", "ownAddress", false),
         (config(4, true), "nobody@a.test", "unknownAddress", true),
         (config(4, true), "bob@gmail", "incompleteDomain", true),

@@ -93,9 +93,7 @@ impl ScheduledMail<'_> {
             mailboxes,
         }]);
         let mut sequence = self.mailstore.open_operation_sequence().await?;
-        let updated = self
-            .mailstore
-            .write_account(&mut sequence, row.account, call);
+        let updated = self.mailstore.write_account(&mut sequence, row.account, call);
         let mut outcomes = updated.await?.map_err(refused)?.outcomes;
         outcomes.pop().unwrap_or(Ok(())).map_err(refused)
     }
@@ -112,12 +110,7 @@ impl ScheduledMail<'_> {
             return Ok(());
         };
         let (store, owner) = (self.mailstore, ResourceOwner::Account(row.account.0));
-        if store
-            .quota(row.account)
-            .await?
-            .as_ref()
-            .is_some_and(is_far_over_quota)
-        {
+        if store.quota(row.account).await?.as_ref().is_some_and(is_far_over_quota) {
             return Ok(());
         }
         let pool = store.memory_pool();
@@ -136,8 +129,7 @@ impl ScheduledMail<'_> {
             raw = [envelope.bcc_field(&raw).as_bytes(), raw.as_slice()].concat();
         }
         let flags = SystemFlags::DRAFT | SystemFlags::SEEN;
-        self.store_once(row, "draft", MailboxRef::Id(drafts), raw, flags)
-            .await
+        self.store_once(row, "draft", MailboxRef::Id(drafts), raw, flags).await
     }
 
     /// Stores a row's message of this `kind` like imported mail: once, and regardless of the quota.
@@ -183,17 +175,12 @@ pub(super) fn is_in(email: &EmailRecord, mailbox: MailboxId) -> bool {
 }
 
 pub(super) fn with_use(all: &[MailboxInfo], special_use: SpecialUse) -> Option<MailboxId> {
-    let found = all
-        .iter()
-        .find(|info| info.special_use == Some(special_use));
+    let found = all.iter().find(|info| info.special_use == Some(special_use));
     found.map(|info| info.status.id)
 }
 
 fn moving(from: MailboxId, to: MailboxId) -> Option<MailboxesUpdate> {
-    (from != to).then(|| MailboxesUpdate::Change {
-        add: vec![to],
-        remove: vec![from],
-    })
+    (from != to).then(|| MailboxesUpdate::Change { add: vec![to], remove: vec![from] })
 }
 
 fn refused(refusal: CommandRefusal) -> StoreError {
@@ -208,16 +195,9 @@ mod tests {
 
     #[test]
     fn recovered_drafts_have_as_much_room_as_the_trash() {
-        let limit = QuotaLimit {
-            storage_bytes: Some(1000 << 20),
-            messages: None,
-        };
+        let limit = QuotaLimit { storage_bytes: Some(1000 << 20), messages: None };
         for (mib, is_far) in [(1100, false), (1101, true)] {
-            let usage = QuotaUsage {
-                limit,
-                storage_bytes: mib << 20,
-                messages: 1,
-            };
+            let usage = QuotaUsage { limit, storage_bytes: mib << 20, messages: 1 };
             assert_eq!(is_far_over_quota(&usage), is_far);
         }
     }

@@ -229,10 +229,7 @@ impl ScheduledMail<'_> {
         row: &ScheduledEmail,
         state: State,
     ) -> Result<Option<ScheduledEmail>, StoreError> {
-        let next = ScheduledEmail {
-            state,
-            ..row.clone()
-        };
+        let next = ScheduledEmail { state, ..row.clone() };
         let is_closed = state == State::Closed;
         let expires = is_closed.then(|| Timestamp::now().saturating_add(CLOSED_RETENTION));
         let put = ROWS.compare_and_put(&row.key(), Some(ROWS.encode(row)), &next, expires);
@@ -246,9 +243,8 @@ impl ScheduledMail<'_> {
         // The move would cancel any other submission of the same email.
         let prefix = row_key(row.account, "");
         let others = ROWS.scan(self.tables, &prefix, PAGE_LEN).await?.rows;
-        let is_needed = others
-            .iter()
-            .any(|(_, other)| other.message == row.message && other.is_undecided());
+        let is_needed =
+            others.iter().any(|(_, other)| other.message == row.message && other.is_undecided());
         if !is_needed {
             self.file_as_sent(row).await?;
         }
@@ -266,8 +262,7 @@ impl ScheduledMail<'_> {
         if row.state == State::Canceled {
             // An expunged email needs its draft, whatever else was submitted.
             if self.email(&row).await?.is_none() || !self.is_submitted_again(&row).await? {
-                self.leave_draft(&row, &jobs, envelope.as_ref(), is_explicit)
-                    .await?;
+                self.leave_draft(&row, &jobs, envelope.as_ref(), is_explicit).await?;
             }
             self.advance(&row, State::Drafted).await?;
             row.state = State::Drafted;
@@ -286,9 +281,7 @@ impl ScheduledMail<'_> {
         let mut others = self.submissions(row.account).list().await?;
         others.remove(&row.submission);
         let email = row.message.to_string();
-        Ok(others
-            .values()
-            .any(|held| !held.is_canceled && held.to_object()["emailId"] == email))
+        Ok(others.values().any(|held| !held.is_canceled && held.to_object()["emailId"] == email))
     }
 
     async fn email(&self, row: &ScheduledEmail) -> Result<Option<EmailRecord>, StoreError> {
@@ -298,11 +291,7 @@ impl ScheduledMail<'_> {
     }
 
     fn submissions(&self, account: AccountId) -> HeldSubmissions<'_> {
-        HeldSubmissions {
-            tables: self.tables,
-            queue: self.queue,
-            account,
-        }
+        HeldSubmissions { tables: self.tables, queue: self.queue, account }
     }
 }
 

@@ -45,8 +45,7 @@ impl ScheduledMail<'_> {
             text.extend(["Recipient: ", to.email.as_str(), "\r\n"]);
         }
         let inbox = MailboxRef::Name(MailboxName::inbox());
-        self.store_once(row, "notice", inbox, text.into_bytes(), SystemFlags::NONE)
-            .await
+        self.store_once(row, "notice", inbox, text.into_bytes(), SystemFlags::NONE).await
     }
 
     /// Reads the queue's copy, because the email may be gone. A failure must not stop the notice.

@@ -33,10 +33,7 @@ async fn aerc_sends_with_mailfrom_in_lower_case() {
 
 #[tokio::test]
 async fn submission_that_is_not_meant_for_now_is_refused() {
-    for (name, value) in [
-        ("undoStatus", "canceled"),
-        ("sendAt", "2120-01-01T00:00:00Z"),
-    ] {
+    for (name, value) in [("undoStatus", "canceled"), ("sendAt", "2120-01-01T00:00:00Z")] {
         let (response, delivered) = submit(json!({name: value})).await;
         assert_eq!(response["notCreated"]["s"]["properties"], json!([name]));
         assert_eq!(delivered, 0);

@@ -22,10 +22,7 @@ impl Submitter for StalledSubmitter {
 
 /// Sends the same request each time. Returns the type of the error, and the submission that was not completed.
 async fn attempt(rig: &Rig, set: &Value, refusal: SubmissionRefusal) -> (Value, DirectSubmission) {
-    let submitter = Arc::new(StalledSubmitter {
-        refusal,
-        kept: Mutex::default(),
-    });
+    let submitter = Arc::new(StalledSubmitter { refusal, kept: Mutex::default() });
     let node = Rig {
         cluster: rig.cluster.clone(),
         methods: SubmissionMethods {
@@ -62,10 +59,7 @@ async fn a_stalled_attempt_sends_nothing_after_its_retry_was_refused() {
     let before = rig.messages().await;
     assert_eq!(attempt(&rig, &set, deferral()).await.0, "rateLimit");
     let result = rig.methods.submitter.submit(stalled).await;
-    assert!(
-        matches!(result, Err(SubmissionRefusal::Deferred(_))),
-        "{result:?}"
-    );
+    assert!(matches!(result, Err(SubmissionRefusal::Deferred(_))), "{result:?}");
     assert_eq!(rig.messages().await, before);
 }
 

@@ -32,10 +32,7 @@ async fn own_addresses_get_the_display_name_and_granted_ones_do_not() {
     let ceo = address("ceo@a.test");
     let add = meta_command::add_alias(ceo.clone(), vec![address("far@b.test")]);
     rig.cluster.write(add).await.unwrap().unwrap();
-    let (ceo, user) = (
-        PolicySubject::Alias(ceo),
-        PolicySubject::Account(rig.account),
-    );
+    let (ceo, user) = (PolicySubject::Alias(ceo), PolicySubject::Account(rig.account));
     let grant = policies::put(grant_key(PolicyKind::SEND_AS, &ceo, &user), &SendAs {});
     let granted = policies::change(&rig.cluster, vec![grant]).await;
     granted.unwrap().unwrap();

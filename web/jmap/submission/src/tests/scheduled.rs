@@ -37,12 +37,7 @@ impl Letter {
         let created = store.write_account(&mut sequence, rig.account, create);
         created.await.unwrap().unwrap();
         let email = rig.draft("u@a.test", "u@a.test").await;
-        Letter {
-            rig,
-            email,
-            id: String::new(),
-            log_id: String::new(),
-        }
+        Letter { rig, email, id: String::new(), log_id: String::new() }
     }
 
     async fn waiting_in(mailbox: &str) -> Letter {
@@ -127,12 +122,7 @@ impl Letter {
     }
 
     async fn sweep(&self) {
-        self.rig
-            .methods
-            .scheduled_mail()
-            .sweep(Timestamp::now())
-            .await
-            .unwrap();
+        self.rig.methods.scheduled_mail().sweep(Timestamp::now()).await.unwrap();
     }
 }
 
@@ -193,17 +183,10 @@ async fn unavailable_mailbox_neither_cancels_nor_releases() {
     let letter = Letter::waiting_in("Later").await;
     let down = MemoryCluster::new();
     down.set_reachable(false);
-    let mail = ScheduledMail {
-        mailstore: &down,
-        tables: &letter.rig.cluster,
-        queue: &letter.rig.cluster,
-    };
+    let mail =
+        ScheduledMail { mailstore: &down, tables: &letter.rig.cluster, queue: &letter.rig.cluster };
     assert!(mail.sweep(Timestamp::now()).await.is_err());
-    assert!(
-        mail.release(letter.rig.account, &letter.log_id)
-            .await
-            .is_err()
-    );
+    assert!(mail.release(letter.rig.account, &letter.log_id).await.is_err());
     assert!(letter.release().await);
 }
 

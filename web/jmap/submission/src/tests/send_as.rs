@@ -16,15 +16,10 @@ async fn a_granted_address_is_an_identity_until_it_is_revoked() {
         let alias = address(&format!("{name}@a.test"));
         let add = meta_command::add_alias(alias.clone(), vec![address("far@b.test")]);
         rig.cluster.write(add).await.unwrap().unwrap();
-        let (alias, user) = (
-            PolicySubject::Alias(alias),
-            PolicySubject::Account(rig.account),
-        );
+        let (alias, user) = (PolicySubject::Alias(alias), PolicySubject::Account(rig.account));
         keys.push(grant_key(PolicyKind::SEND_AS, &alias, &user));
     }
-    let grants = keys
-        .iter()
-        .map(|key| policies::put(key.clone(), &SendAs {}));
+    let grants = keys.iter().map(|key| policies::put(key.clone(), &SendAs {}));
     let granted = policies::change(&rig.cluster, grants.collect());
     granted.await.unwrap().unwrap();
 

@@ -25,17 +25,9 @@ impl Letter<'_> {
         let submission = json!({"identityId": identity, "emailId": email, "envelope": envelope});
         let create = json!({"create": {"s": submission}});
         let answer = rig.call("EmailSubmission/set", create.clone()).await;
-        let id = answer[0][1]["created"]["s"]["id"]
-            .as_str()
-            .unwrap()
-            .to_owned();
+        let id = answer[0][1]["created"]["s"]["id"].as_str().unwrap().to_owned();
         let request = rig.requests.get();
-        Letter {
-            rig,
-            create,
-            request,
-            id,
-        }
+        Letter { rig, create, request, id }
     }
 
     /// Returns the type of the error; null for none.
@@ -97,10 +89,7 @@ impl Submitter for UsedUpLimit {
 /// Numbers of all jobs, and of the held ones.
 pub(super) async fn queued(rig: &Rig) -> (u64, u64) {
     let queue: &dyn MailQueue = &rig.cluster;
-    let summary = queue
-        .summary(queue.shards().await.unwrap()[0])
-        .await
-        .unwrap();
+    let summary = queue.summary(queue.shards().await.unwrap()[0]).await.unwrap();
     (summary.jobs, summary.held)
 }
 
@@ -131,10 +120,7 @@ async fn a_refused_repetition_says_that_the_message_is_queued() {
     let letter = Letter::submit(&rig, "3600").await;
     let limited = Rig {
         cluster: rig.cluster.clone(),
-        methods: SubmissionMethods {
-            submitter: Arc::new(UsedUpLimit),
-            ..rig.methods.clone()
-        },
+        methods: SubmissionMethods { submitter: Arc::new(UsedUpLimit), ..rig.methods.clone() },
         account: rig.account,
         requests: 100.into(),
     };
@@ -144,9 +130,7 @@ async fn a_refused_repetition_says_that_the_message_is_queued() {
     assert_eq!(error["existingId"], letter.id);
     assert_eq!(queued(&rig).await, (2, 0));
 
-    let other = limited
-        .call("EmailSubmission/set", letter.create.clone())
-        .await;
+    let other = limited.call("EmailSubmission/set", letter.create.clone()).await;
     assert_eq!(other[0][1]["notCreated"]["s"]["type"], "rateLimit");
     assert_eq!(rig.get("EmailSubmission/get").await.len(), 1);
     assert_eq!(letter.cancel().await, Value::Null);
@@ -185,9 +169,7 @@ async fn if_one_recipient_has_got_the_message_all_get_it() {
     let (shard, jobs) = jobs.unwrap().by_shard.pop_first().unwrap();
     rig.cluster.advance_log_time(Duration::from_secs(120));
     // A job that is delivered is gone from the queue.
-    let delivered = rig
-        .cluster
-        .change_jobs(shard, vec![jobs[0]], DeliveryJobAction::Delete);
+    let delivered = rig.cluster.change_jobs(shard, vec![jobs[0]], DeliveryJobAction::Delete);
     assert_eq!(delivered.await.unwrap(), 1);
     for _ in 0..2 {
         assert_eq!(letter.cancel().await, "cannotUnsend");

@@ -25,10 +25,8 @@ async fn add_account(rig: &Rig, name: &str) -> AccountId {
 }
 
 async fn disable_team_account(rig: &Rig) {
-    let disable = meta_command::any(MetaCommand::SetEnabled {
-        address: address(TEAM),
-        enabled: false,
-    });
+    let disable =
+        meta_command::any(MetaCommand::SetEnabled { address: address(TEAM), enabled: false });
     rig.cluster.write(disable).await.unwrap().unwrap();
 }
 
@@ -41,10 +39,7 @@ async fn join(rig: &Rig, team: AccountId, name: &str, rights: Rights) {
         policies::put(key(PolicyKind::SEND_AS), &SendAs {}),
         policies::put(key(PolicyKind::ACCOUNT_SHARE), &Share::Account(rights)),
     ];
-    policies::change(&rig.cluster, changes)
-        .await
-        .unwrap()
-        .unwrap();
+    policies::change(&rig.cluster, changes).await.unwrap().unwrap();
 }
 
 async fn team_identity(rig: &Rig) -> Value {
@@ -61,9 +56,7 @@ async fn name_and_signature(rig: &Rig) -> [String; 2] {
 async fn update(rig: &Rig, patch: Value) -> Value {
     let identity = team_identity(rig).await;
     let id = identity["id"].as_str().unwrap();
-    let answer = rig
-        .call("Identity/set", json!({"update": {id: patch}}))
-        .await;
+    let answer = rig.call("Identity/set", json!({"update": {id: patch}})).await;
     assert_eq!(answer[0][0], "Identity/set", "{answer}");
     answer[0][1]["notUpdated"][id]["type"].clone()
 }
@@ -93,11 +86,9 @@ async fn members_share_the_name_and_signature_of_a_team() {
 
 #[tokio::test]
 async fn identity_stays_personal_for_enabled_accounts_readers_and_old_clusters() {
-    for (is_disabled, rights, level) in [
-        (false, Rights::ALL, 14),
-        (true, Rights::READ, 14),
-        (true, Rights::ALL, 13),
-    ] {
+    for (is_disabled, rights, level) in
+        [(false, Rights::ALL, 14), (true, Rights::READ, 14), (true, Rights::ALL, 13)]
+    {
         let mut rig = Rig::new().await;
         let (first, team) = (rig.account, add_account(&rig, TEAM).await);
         if is_disabled {

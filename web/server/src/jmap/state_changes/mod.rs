@@ -87,15 +87,9 @@ pub(super) async fn follow(
         _ => types.is_none() || is_named("*") || is_named(name),
     };
     let wanted = |names: &[&'static str]| -> Vec<&'static str> {
-        names
-            .iter()
-            .copied()
-            .filter(|name| is_wanted(name))
-            .collect()
+        names.iter().copied().filter(|name| is_wanted(name)).collect()
     };
-    let last = push_state
-        .filter(|text| !text.is_empty())
-        .map(PushState::parse);
+    let last = push_state.filter(|text| !text.is_empty()).map(PushState::parse);
     let since = last.as_ref().and_then(|last| last.mail);
     let own = OwnAccount::open(Arc::clone(&server.mailstore), user.account, since).await?;
 
@@ -155,11 +149,7 @@ impl<'a> PushState<'a> {
         };
         let (own, shared) = split(text, '~');
         let (mail, polled) = split(own, '-');
-        PushState {
-            mail: mail.parse().ok().map(ModSeq),
-            polled,
-            shared,
-        }
+        PushState { mail: mail.parse().ok().map(ModSeq), polled, shared }
     }
 }
 
@@ -191,9 +181,7 @@ impl StateChanges {
             }
             // `EmailDelivery` also changes for the user's drafts and sent mail.
             let is_reported = own.contains_key(INBOX_DELIVERY)
-                || changed
-                    .values()
-                    .any(|shared| shared.get(EMAIL_DELIVERY).is_some());
+                || changed.values().any(|shared| shared.get(EMAIL_DELIVERY).is_some());
             let is_delivery = self.consumer == Consumer::Subscription
                 && (is_reported
                     || (own.contains_key(EMAIL_DELIVERY)
@@ -203,11 +191,7 @@ impl StateChanges {
             }
             if !changed.is_empty() {
                 let push_state = self.push_state();
-                return StateChange {
-                    changed,
-                    push_state,
-                    is_delivery,
-                };
+                return StateChange { changed, push_state, is_delivery };
             }
             self.wait().await;
         }
@@ -230,9 +214,7 @@ impl StateChanges {
             for name in self.delivery_types.clone() {
                 let has_changed = match name {
                     INBOX_DELIVERY => {
-                        self.own
-                            .may_have_new_unread(self.reported, MailboxScope::Inbox)
-                            .await
+                        self.own.may_have_new_unread(self.reported, MailboxScope::Inbox).await
                     }
                     _ => self.own.may_have_new_emails(self.reported).await,
                 };

@@ -42,13 +42,8 @@ impl OwnAccount {
         account: AccountId,
         since: Option<ModSeq>,
     ) -> Result<OwnAccount, StoreError> {
-        let mut own = OwnAccount {
-            mailstore,
-            account,
-            watch: None,
-            current: None,
-            seen: ModSeq::ZERO,
-        };
+        let mut own =
+            OwnAccount { mailstore, account, watch: None, current: None, seen: ModSeq::ZERO };
         let current = own.read().await?;
         own.seen = match since {
             None => current,
@@ -107,9 +102,7 @@ impl OwnAccount {
 
     /// True if emails may have been added after a state.
     pub(super) async fn may_have_new_emails(&self, since: ModSeq) -> bool {
-        let changes = self
-            .mailstore
-            .email_changes(self.account, since, CHANGES_PER_PAGE);
+        let changes = self.mailstore.email_changes(self.account, since, CHANGES_PER_PAGE);
         match changes.await {
             Ok(Some(changes)) => !changes.created.is_empty() || !changes.is_complete,
             // Assume new mail; the client will check.
@@ -120,17 +113,11 @@ impl OwnAccount {
     /// True if an unread email, other than a draft, may have been added after a state.
     pub(super) async fn may_have_new_unread(&self, mut since: ModSeq, scope: MailboxScope) -> bool {
         for _ in 0..PAGES_MAX {
-            let changes = self
-                .mailstore
-                .email_changes(self.account, since, CHANGES_PER_PAGE);
+            let changes = self.mailstore.email_changes(self.account, since, CHANGES_PER_PAGE);
             let Ok(Some(changes)) = changes.await else {
                 return true;
             };
-            if self
-                .is_any_unread(changes.created, scope)
-                .await
-                .unwrap_or(true)
-            {
+            if self.is_any_unread(changes.created, scope).await.unwrap_or(true) {
                 return true;
             }
             if changes.is_complete {
@@ -147,10 +134,7 @@ impl OwnAccount {
         scope: MailboxScope,
     ) -> Result<bool, StoreError> {
         let emails = self.mailstore.emails(self.account, emails, false).await?;
-        let copies = emails
-            .into_iter()
-            .flatten()
-            .flat_map(|email| email.locations);
+        let copies = emails.into_iter().flatten().flat_map(|email| email.locations);
         let is_unread = |copy: &EmailLocation| {
             let flags = copy.flags.system;
             !flags.contains(SystemFlags::SEEN) && !flags.contains(SystemFlags::DRAFT)
@@ -159,10 +143,7 @@ impl OwnAccount {
         if unread.is_empty() || scope == MailboxScope::All {
             return Ok(!unread.is_empty());
         }
-        let list = self
-            .mailstore
-            .mailboxes_by_prefix(self.account, "INBOX")
-            .await?;
+        let list = self.mailstore.mailboxes_by_prefix(self.account, "INBOX").await?;
         let mut mailboxes = list.into_iter().flat_map(|list| list.mailboxes);
         let inbox = mailboxes.find(|mailbox| mailbox.name.is_inbox());
         Ok(inbox.is_some_and(|inbox| unread.iter().any(|copy| copy.mailbox == inbox.status.id)))

@@ -121,10 +121,7 @@ impl SharedAccounts {
                 reads.push(read(server, self.user, *owner, account.watch.take()));
             }
         }
-        let readings: Vec<_> = stream::iter(reads)
-            .buffer_unordered(READ_AHEAD)
-            .collect()
-            .await;
+        let readings: Vec<_> = stream::iter(reads).buffer_unordered(READ_AHEAD).collect().await;
         let mut changed = Map::new();
         for (owner, reading) in readings {
             let states = self.record(owner, reading);
@@ -137,10 +134,7 @@ impl SharedAccounts {
     /// returns the time of the next check.
     fn compare_with(&mut self, listed: &[SharedAccount]) -> Instant {
         let now = Instant::now();
-        let due = || WatchedAccount {
-            read_at: Some(now),
-            ..WatchedAccount::default()
-        };
+        let due = || WatchedAccount { read_at: Some(now), ..WatchedAccount::default() };
         for shared in listed {
             self.accounts.entry(shared.account).or_insert_with(due);
         }

@@ -77,11 +77,8 @@ async fn identical_requests_that_both_wait_for_their_response_both_create() {
         wait_for(&site.notes.begun, 2).await;
         drop(paused);
     };
-    let (first, second, ()) = tokio::join!(
-        create(&site.router, &site, None),
-        create(&other, &site, None),
-        resume
-    );
+    let (first, second, ()) =
+        tokio::join!(create(&site.router, &site, None), create(&other, &site, None), resume);
     assert!(first.is_string() && second.is_string());
     assert_ne!(first, second);
 }

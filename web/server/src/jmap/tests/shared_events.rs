@@ -28,11 +28,7 @@ impl SharedAccountSource for Share {
             is_read_only: false,
             capabilities: Vec::new(),
         };
-        self.is_listed
-            .load(Ordering::Relaxed)
-            .then_some(account)
-            .into_iter()
-            .collect()
+        self.is_listed.load(Ordering::Relaxed).then_some(account).into_iter().collect()
     }
 
     fn read(&self, user: AccountId) -> BoxFuture<'_, Arc<[SharedAccount]>> {
@@ -59,11 +55,7 @@ impl SharedAccountSource for Share {
 async fn operate(site: &Site, operation: AccountOperation) {
     let store: &dyn Mailstore = &site.cluster;
     let mut sequence = store.open_operation_sequence().await.unwrap();
-    store
-        .execute_operation(&mut sequence, OWNER, operation)
-        .await
-        .unwrap()
-        .unwrap();
+    store.execute_operation(&mut sequence, OWNER, operation).await.unwrap().unwrap();
 }
 
 /// Changes the owner's account, in which the user then sees `state`.
@@ -79,16 +71,8 @@ async fn change(site: &Site, share: &Share, mailbox: &str, state: Option<u32>) {
 
 /// Returns the id and the `changed` of the next event; `None` if there is none for half a minute.
 async fn next_change(events: &mut axum::body::BodyDataStream) -> Option<(String, Value)> {
-    let event = timeout(Duration::from_secs(29), next_event(events))
-        .await
-        .ok()?
-        .unwrap();
-    let field = |name: &str| {
-        event
-            .lines()
-            .find_map(|line| line.strip_prefix(name))
-            .unwrap()
-    };
+    let event = timeout(Duration::from_secs(29), next_event(events)).await.ok()?.unwrap();
+    let field = |name: &str| event.lines().find_map(|line| line.strip_prefix(name)).unwrap();
     let mut data: Value = serde_json::from_str(field("data: ")).unwrap();
     Some((field("id: ").to_owned(), data["changed"].take()))
 }
@@ -127,10 +111,7 @@ async fn shared_account_is_followed_from_its_grant_to_its_revocation() {
     }
 
     change(&site, &share, "Revoked", None).await;
-    assert_eq!(
-        next_change(&mut events).await.unwrap().1,
-        json!({"a77": {}})
-    );
+    assert_eq!(next_change(&mut events).await.unwrap().1, json!({"a77": {}}));
     change(&site, &share, "Later", None).await;
     assert_eq!(next_change(&mut events).await, None);
 }
@@ -162,11 +143,7 @@ async fn session_state_follows_shares_without_building_the_accounts() {
         assert_eq!(answer["methodResponses"][0][1]["count"], 0);
         assert_eq!(answer["sessionState"], session["state"]);
         states.push(session["state"].clone());
-        let answer = site.ask(
-            "POST /jmap/api",
-            &[LOGIN, JSON],
-            with_principals.to_string(),
-        );
+        let answer = site.ask("POST /jmap/api", &[LOGIN, JSON], with_principals.to_string());
         let count = &answer.await.json()["methodResponses"][0][1]["count"];
         assert_eq!(*count, 1 + u64::from(is_listed));
     }

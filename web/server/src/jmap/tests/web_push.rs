@@ -87,44 +87,26 @@ impl Rig {
     async fn call(&self, method: &str, arguments: Value) -> Value {
         let call = json!([format!("PushSubscription/{method}"), arguments, "0"]);
         let request = json!({"using": ["urn:ietf:params:jmap:core"], "methodCalls": [call]});
-        let login = self
-            .login
-            .iter()
-            .map(|(name, value)| (*name, value.as_str()));
+        let login = self.login.iter().map(|(name, value)| (*name, value.as_str()));
         let headers: Vec<_> = login.chain([JSON]).collect();
-        let answer = self
-            .site
-            .ask("POST /jmap/api", &headers, request.to_string())
-            .await;
+        let answer = self.site.ask("POST /jmap/api", &headers, request.to_string()).await;
         answer.json()["methodResponses"][0][1].take()
     }
 
     /// Returns the new object, or the error.
     async fn create(&self, properties: Value) -> Value {
         let mut object = json!({"deviceClientId": "phone", "url": URL});
-        object
-            .as_object_mut()
-            .unwrap()
-            .extend(properties.as_object().unwrap().clone());
+        object.as_object_mut().unwrap().extend(properties.as_object().unwrap().clone());
         let mut response = self.call("set", json!({"create": {"k": object}})).await;
-        let outcome = if response["created"].is_object() {
-            "created"
-        } else {
-            "notCreated"
-        };
+        let outcome = if response["created"].is_object() { "created" } else { "notCreated" };
         response[outcome]["k"].take()
     }
 
     /// Creates and verifies a subscription, and returns its id.
     async fn subscribe(&self, types: Value) -> String {
-        let id = self.create(json!({"types": types})).await["id"]
-            .as_str()
-            .unwrap()
-            .to_owned();
+        let id = self.create(json!({"types": types})).await["id"].as_str().unwrap().to_owned();
         let code = self.pushed().await[0]["verificationCode"].take();
-        let updated = self
-            .call("set", json!({"update": {&id: {"verificationCode": code}}}))
-            .await;
+        let updated = self.call("set", json!({"update": {&id: {"verificationCode": code}}})).await;
         assert_eq!(updated["updated"], json!({&id: null}));
         assert_eq!(self.pushed().await, NOTHING);
         id
@@ -134,19 +116,11 @@ impl Rig {
     async fn pushed(&self) -> Vec<Value> {
         sleep(SETTLED).await;
         let requests = std::mem::take(&mut *self.service.requests.lock());
-        requests
-            .iter()
-            .map(|(_, _, body)| serde_json::from_slice(body).unwrap())
-            .collect()
+        requests.iter().map(|(_, _, body)| serde_json::from_slice(body).unwrap()).collect()
     }
 
     async fn stored_entries(&self, prefix: &str) -> usize {
-        self.site
-            .cluster
-            .scan(PUSH, prefix.into(), 100)
-            .await
-            .unwrap()
-            .len()
+        self.site.cluster.scan(PUSH, prefix.into(), 100).await.unwrap().len()
     }
 
     async fn append(&self, mailbox: &str, flags: SystemFlags) {
@@ -157,11 +131,7 @@ impl Rig {
             mailbox: MailboxRef::Name(MailboxName::parse(mailbox).unwrap()),
             messages: vec![(Arc::new(message), Flags::system(flags), Timestamp(0))],
         };
-        store
-            .append(&mut sequence, self.site.account, append)
-            .await
-            .unwrap()
-            .unwrap();
+        store.append(&mut sequence, self.site.account, append).await.unwrap().unwrap();
     }
 }
 
@@ -171,14 +141,8 @@ const NOTHING: [Value; 0] = [];
 async fn changes_are_sent_only_between_verification_and_destruction() {
     let (rig, _node) = Rig::new().await;
     assert_eq!(rig.pushed().await, NOTHING);
-    assert_eq!(
-        rig.stored_entries("").await,
-        0,
-        "nothing is written without subscriptions"
-    );
-    let created = rig
-        .create(json!({"types": ["Email"], "expires": "2999-01-01T00:00:00Z"}))
-        .await;
+    assert_eq!(rig.stored_entries("").await, 0, "nothing is written without subscriptions");
+    let created = rig.create(json!({"types": ["Email"], "expires": "2999-01-01T00:00:00Z"})).await;
     assert!(created["expires"].as_str().unwrap() < "2999", "{created}");
     let id = created["id"].as_str().unwrap();
     rig.site.append().await;
@@ -189,20 +153,11 @@ async fn changes_are_sent_only_between_verification_and_destruction() {
         "id": id, "deviceClientId": "phone", "verificationCode": null,
         "expires": created["expires"], "types": ["Email"],
     });
-    assert_eq!(
-        rig.call("get", json!({})).await,
-        json!({"list": [listed], "notFound": []})
-    );
-    assert_eq!(
-        rig.call("get", json!({"properties": ["url"]})).await["type"],
-        "forbidden"
-    );
+    assert_eq!(rig.call("get", json!({})).await, json!({"list": [listed], "notFound": []}));
+    assert_eq!(rig.call("get", json!({"properties": ["url"]})).await["type"], "forbidden");
 
     let update = async |patch: Value| rig.call("set", json!({"update": {id: patch}})).await;
-    for (name, value) in [
-        ("verificationCode", "guess"),
-        ("url", "https://other.test/"),
-    ] {
+    for (name, value) in [("verificationCode", "guess"), ("url", "https://other.test/")] {
         let refused = update(json!({name: value})).await;
         assert_eq!(refused["notUpdated"][id]["properties"], json!([name]));
     }
@@ -210,9 +165,7 @@ async fn changes_are_sent_only_between_verification_and_destruction() {
     update(json!({"verificationCode": verification["verificationCode"]})).await;
     let types_pushed = async || {
         let [change] = <[Value; 1]>::try_from(rig.pushed().await).unwrap();
-        let states = change["changed"][rig.site.account.to_string()]
-            .as_object()
-            .unwrap();
+        let states = change["changed"][rig.site.account.to_string()].as_object().unwrap();
         states.keys().cloned().collect::<Vec<_>>()
     };
     assert_eq!(types_pushed().await, ["Email"]);
@@ -221,10 +174,7 @@ async fn changes_are_sent_only_between_verification_and_destruction() {
     rig.site.append().await;
     assert_eq!(types_pushed().await, ["Mailbox"]);
 
-    assert_eq!(
-        rig.call("set", json!({"destroy": [id]})).await["destroyed"],
-        json!([id])
-    );
+    assert_eq!(rig.call("set", json!({"destroy": [id]})).await["destroyed"], json!([id]));
     rig.site.append().await;
     assert_eq!(rig.pushed().await, NOTHING);
 }
@@ -266,18 +216,12 @@ async fn invalid_and_excessive_subscriptions_are_refused() {
         ("url", json!("http://push.test/")),
         ("url", json!("https://127.0.0.1/")),
         ("url", json!("https://push.test:8443/")),
-        (
-            "keys",
-            json!({"p256dh": "BAAA", "auth": "AAAAAAAAAAAAAAAAAAAAAA"}),
-        ),
+        ("keys", json!({"p256dh": "BAAA", "auth": "AAAAAAAAAAAAAAAAAAAAAA"})),
         ("expires", json!("2001-01-01T00:00:00Z")),
         ("verificationCode", json!("mine")),
         ("deviceClientId", json!(null)),
     ] {
-        assert_eq!(
-            rig.create(json!({name: value})).await["properties"],
-            json!([name])
-        );
+        assert_eq!(rig.create(json!({name: value})).await["properties"], json!([name]));
     }
     assert_eq!(rig.pushed().await, NOTHING);
     let mut ids = Vec::new();
@@ -309,10 +253,8 @@ async fn subscription_belongs_to_its_credential_and_ends_with_it() {
         address: None,
     };
     let cookie = logins.log_in(form).await.unwrap();
-    rig.login = vec![
-        ("cookie", format!("__Host-mailrook={cookie}")),
-        ("x-mailrook", "1".to_owned()),
-    ];
+    rig.login =
+        vec![("cookie", format!("__Host-mailrook={cookie}")), ("x-mailrook", "1".to_owned())];
     assert_eq!(rig.call("get", json!({})).await["list"], json!([]));
     let refused = rig.call("set", json!({"destroy": [by_password]})).await;
     assert_eq!(refused["notDestroyed"][&by_password]["type"], "notFound");
@@ -321,26 +263,16 @@ async fn subscription_belongs_to_its_credential_and_ends_with_it() {
     assert_eq!(rig.pushed().await.len(), 2);
 
     let user = logins.user_of_cookie(&cookie).await.unwrap();
-    logins
-        .end_session(&user, user.session.unwrap())
-        .await
-        .unwrap();
+    logins.end_session(&user, user.session.unwrap()).await.unwrap();
     rig.site.append().await;
     let [change] = <[Value; 1]>::try_from(rig.pushed().await).unwrap();
     assert!(change.to_string().contains("Mailbox"), "{change}");
     assert_eq!(rig.stored_entries("p").await, 1);
 
-    let remove = MetaCommand::RemoveCredential {
-        address: user.address,
-        name: "main".to_owned(),
-    };
+    let remove = MetaCommand::RemoveCredential { address: user.address, name: "main".to_owned() };
     rig.site.cluster.command(remove).await.unwrap();
     sleep(SETTLED).await;
-    assert_eq!(
-        rig.stored_entries("p").await,
-        0,
-        "removed without waiting for a change"
-    );
+    assert_eq!(rig.stored_entries("p").await, 0, "removed without waiting for a change");
     rig.site.append().await;
     assert_eq!(rig.pushed().await, NOTHING);
 }
@@ -356,11 +288,7 @@ async fn one_node_sends_and_another_continues_where_it_stopped() {
 
     first.shut_down();
     rig.site.append().await;
-    assert_eq!(
-        rig.pushed().await.len(),
-        1,
-        "mail that arrives during the takeover"
-    );
+    assert_eq!(rig.pushed().await.len(), 1, "mail that arrives during the takeover");
     let _third = rig.add_node();
     second.shut_down();
     assert_eq!(rig.pushed().await, NOTHING, "nothing is repeated");
@@ -428,9 +356,7 @@ async fn frequent_changes_are_combined_and_the_last_one_is_sent() {
     let pushed = rig.pushed().await;
     assert!((11..=14).contains(&pushed.len()), "{}", pushed.len());
     let (store, account): (&dyn Mailstore, _) = (&rig.site.cluster, rig.site.account);
-    let latest = store
-        .account_changes(account, mailrook_types::ModSeq::MAX)
-        .await;
+    let latest = store.account_changes(account, mailrook_types::ModSeq::MAX).await;
     let last = &pushed.last().unwrap()["changed"][account.to_string()]["Email"];
     assert_eq!(*last, latest.unwrap().unwrap().modseq.to_string());
 }

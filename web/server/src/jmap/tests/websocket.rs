@@ -28,9 +28,7 @@ impl Socket {
         query: &str,
         headers: &[(&'static str, &str)],
     ) -> Result<Socket, u16> {
-        let mut request = format!("wss://a.test/jmap/ws{query}")
-            .into_client_request()
-            .unwrap();
+        let mut request = format!("wss://a.test/jmap/ws{query}").into_client_request().unwrap();
         for (name, value) in headers {
             request.headers_mut().insert(*name, value.parse().unwrap());
         }
@@ -42,16 +40,11 @@ impl Socket {
     }
 
     async fn logged_in(site: &Site) -> Socket {
-        Socket::open(connect(site), "", &[LOGIN, PROTOCOL])
-            .await
-            .unwrap()
+        Socket::open(connect(site), "", &[LOGIN, PROTOCOL]).await.unwrap()
     }
 
     async fn send(&mut self, object: Value) {
-        self.0
-            .send(Message::text(object.to_string()))
-            .await
-            .unwrap();
+        self.0.send(Message::text(object.to_string())).await.unwrap();
     }
 
     /// Returns the next object, or `{"closed": CODE}`.
@@ -84,10 +77,7 @@ impl Socket {
     /// Checks that the next message is the response to a request that is sent now.
     async fn echo(&mut self) {
         let calls = json!([["Core/echo", {"a": 1}, "0"]]);
-        let using = [
-            "urn:ietf:params:jmap:core",
-            "urn:ietf:params:jmap:websocket",
-        ];
+        let using = ["urn:ietf:params:jmap:core", "urn:ietf:params:jmap:websocket"];
         self.send(json!({"@type": "Request", "id": "R\"1", "using": using, "methodCalls": calls}))
             .await;
         let response = self.receive().await;
@@ -124,23 +114,12 @@ async fn bad_messages_are_refused_with_their_reason() {
     for (text, id, kind) in [
         ("The quick brown fox", json!(null), "notJSON"),
         (r#"{"id": "1"}"#, json!("1"), "notRequest"),
-        (
-            r#"{"@type": "WebSocketPushEnable", "dataTypes": 1}"#,
-            json!(null),
-            "notRequest",
-        ),
-        (
-            r#"{"@type": "Request", "id": "2", "using": ["x"]}"#,
-            json!("2"),
-            "unknownCapability",
-        ),
+        (r#"{"@type": "WebSocketPushEnable", "dataTypes": 1}"#, json!(null), "notRequest"),
+        (r#"{"@type": "Request", "id": "2", "using": ["x"]}"#, json!("2"), "unknownCapability"),
     ] {
         socket.0.send(Message::text(text)).await.unwrap();
         let error = socket.receive().await;
-        assert_eq!(
-            (&error["@type"], &error["requestId"]),
-            (&json!("RequestError"), &id)
-        );
+        assert_eq!((&error["@type"], &error["requestId"]), (&json!("RequestError"), &id));
         assert_eq!(error["type"], format!("urn:ietf:params:jmap:error:{kind}"));
     }
     socket.echo().await;
@@ -157,18 +136,13 @@ async fn bad_messages_are_refused_with_their_reason() {
 async fn push_is_enabled_disabled_and_resumed() {
     let site = Site::new().await;
     let mut socket = Socket::logged_in(&site).await;
-    socket
-        .send(json!({"@type": "WebSocketPushEnable", "dataTypes": ["Email"]}))
-        .await;
+    socket.send(json!({"@type": "WebSocketPushEnable", "dataTypes": ["Email"]})).await;
     socket.echo().await;
     site.append().await;
     let change = socket.receive().await;
     assert_eq!(change["@type"], "StateChange");
     let account = site.account.to_string();
-    assert_eq!(
-        change["changed"],
-        json!({&account: {"Email": change["pushState"]}})
-    );
+    assert_eq!(change["changed"], json!({&account: {"Email": change["pushState"]}}));
 
     socket.send(json!({"@type": "WebSocketPushDisable"})).await;
     socket.echo().await;
@@ -181,16 +155,9 @@ async fn push_is_enabled_disabled_and_resumed() {
         .send(json!({"@type": "WebSocketPushEnable", "dataTypes": null, "pushState": state}))
         .await;
     let missed = socket.receive().await;
-    assert!(
-        missed["changed"][&account]["Thread"].is_string(),
-        "{missed}"
-    );
+    assert!(missed["changed"][&account]["Thread"].is_string(), "{missed}");
     let delivered = socket.receive().await;
-    let types: Vec<_> = delivered["changed"][&account]
-        .as_object()
-        .unwrap()
-        .keys()
-        .collect();
+    let types: Vec<_> = delivered["changed"][&account].as_object().unwrap().keys().collect();
     assert_eq!(types, ["EmailDelivery"]);
 }
 
@@ -207,12 +174,7 @@ async fn requests_share_the_limit_of_http_and_are_answered_before_a_shutdown() {
     while site.notes.begun.load(Ordering::Relaxed) < 2 {
         tokio::task::yield_now().await;
     }
-    assert_eq!(
-        site.ask("POST /jmap/api", &[LOGIN, JSON], "{}")
-            .await
-            .status,
-        429
-    );
+    assert_eq!(site.ask("POST /jmap/api", &[LOGIN, JSON], "{}").await.status, 429);
     let mut other = Socket::logged_in(&site).await;
     other.send(note_request(&site, "3")).await;
     assert_eq!(other.receive().await["limit"], "maxConcurrentRequests");
@@ -222,10 +184,7 @@ async fn requests_share_the_limit_of_http_and_are_answered_before_a_shutdown() {
     drop(pause);
     for _ in 0..2 {
         let response = socket.receive().await;
-        assert!(
-            response["methodResponses"][0][1]["created"].is_object(),
-            "{response}"
-        );
+        assert!(response["methodResponses"][0][1]["created"].is_object(), "{response}");
     }
     assert_eq!(socket.receive().await, json!({"closed": 1001}));
 }
@@ -374,10 +333,7 @@ async fn fragments_of_every_length_form_are_joined() {
         socket.send_fragment(Data::Text, start).await;
         socket.send_fragment(Data::Continue, end).await;
         socket.finish_message().await;
-        assert_eq!(
-            socket.receive().await["methodResponses"][0][1]["text"],
-            text
-        );
+        assert_eq!(socket.receive().await["methodResponses"][0][1]["text"], text);
     }
 }
 

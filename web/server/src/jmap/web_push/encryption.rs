@@ -58,14 +58,7 @@ impl PushKeys {
         let mut record = [plaintext, &[LAST_RECORD]].concat();
         key.seal_in_place_append_tag(nonce, Aad::empty(), &mut record)?;
         let sender_len = u8::try_from(sender.len()).map_err(|_| Unspecified)?;
-        Ok([
-            salt,
-            &RECORD_BYTES.to_be_bytes(),
-            &[sender_len],
-            sender,
-            &record,
-        ]
-        .concat())
+        Ok([salt, &RECORD_BYTES.to_be_bytes(), &[sender_len], sender, &record].concat())
     }
 }
 
@@ -119,11 +112,10 @@ mod tests {
         let message = keys.encrypt(&plaintext).unwrap();
         assert_eq!(message.len(), 4_096);
         let (salt, sender) = (&message[..16], &message[21..86]);
-        let sealed = agree_ephemeral(
-            device,
-            &UnparsedPublicKey::new(&ECDH_P256, sender),
-            |secret| keys.seal(secret, sender, salt, &plaintext),
-        );
+        let sealed =
+            agree_ephemeral(device, &UnparsedPublicKey::new(&ECDH_P256, sender), |secret| {
+                keys.seal(secret, sender, salt, &plaintext)
+            });
         assert_eq!(sealed.unwrap().unwrap(), message);
         let next = keys.encrypt(&plaintext).unwrap();
         assert!(next[..16] != *salt && next[21..86] != *sender);

@@ -135,11 +135,7 @@ impl PushMethods {
             self.verify(subscription);
         }
         for (creation, properties) in &response.created {
-            if let Some(Ok(id)) = properties
-                .get("id")
-                .and_then(|id| id.as_str())
-                .map(Id::parse)
-            {
+            if let Some(Ok(id)) = properties.get("id").and_then(|id| id.as_str()).map(Id::parse) {
                 context.record_created(creation.clone(), id);
             }
         }
@@ -161,11 +157,7 @@ impl PushMethods {
         if create.is_empty() {
             return Ok(creations);
         }
-        let changes = self
-            .0
-            .mailstore
-            .account_changes(caller.account, ModSeq::MAX)
-            .await?;
+        let changes = self.0.mailstore.account_changes(caller.account, ModSeq::MAX).await?;
         let state = changes.map_or(ModSeq::ZERO, |changes| changes.modseq);
         for (creation, properties) in create {
             // A retried request gets the same id.
@@ -193,8 +185,7 @@ impl PushMethods {
                 "verificationCode": subscription.verification_code,
             });
             let _turn = push.turns.acquire().await;
-            push.send(&subscription, PushMessage::verification(&object))
-                .await;
+            push.send(&subscription, PushMessage::verification(&object)).await;
         });
     }
 }
@@ -242,16 +233,9 @@ impl SetCall<'_> {
 
     /// Returns the id and the index of one of the caller's subscriptions.
     fn find(&self, row: &Subscriptions, reference: &IdReference) -> Result<(Id, usize), SetError> {
-        let id = self
-            .context
-            .resolve(reference)
-            .ok_or(SetErrorType::NotFound)?;
+        let id = self.context.resolve(reference).ok_or(SetErrorType::NotFound)?;
         let is_it = |known: &Subscription| known.id == id.as_str() && self.caller.owns(known);
-        let index = row
-            .list
-            .iter()
-            .position(is_it)
-            .ok_or(SetErrorType::NotFound)?;
+        let index = row.list.iter().position(is_it).ok_or(SetErrorType::NotFound)?;
         Ok((id, index))
     }
 
@@ -268,9 +252,7 @@ impl SetCall<'_> {
         subscription.update(patch.clone())?;
         let granted = json!(UtcDate(subscription.expires));
         row.list[index] = subscription;
-        let differs = patch
-            .get("expires")
-            .is_some_and(|wanted| *wanted != granted);
+        let differs = patch.get("expires").is_some_and(|wanted| *wanted != granted);
         let changed = differs.then(|| Properties::from_iter([("expires".to_owned(), granted)]));
         Ok((id, changed))
     }

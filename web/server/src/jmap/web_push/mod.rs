@@ -96,23 +96,15 @@ impl WebPushServices {
         counters: Arc<WebPushCounters>,
         shutdown: ShutdownSignal,
     ) -> WebPushServices {
-        WebPushServices {
-            transport: Arc::new(client),
-            contact,
-            counters,
-            shutdown,
-        }
+        WebPushServices { transport: Arc::new(client), contact, counters, shutdown }
     }
 }
 
 impl WebPushCounters {
     /// Returns the number of requests to push services for each result.
     pub fn by_result(&self) -> [(&'static str, u64); 3] {
-        let counters = [
-            ("accepted", &self.accepted),
-            ("gone", &self.gone),
-            ("failed", &self.failed),
-        ];
+        let counters =
+            [("accepted", &self.accepted), ("gone", &self.gone), ("failed", &self.failed)];
         counters.map(|(result, counter)| (result, counter.load(Ordering::Relaxed)))
     }
 }
@@ -175,8 +167,6 @@ impl WebPush {
     }
 
     async fn key(&self) -> Result<&VapidKey, StoreError> {
-        self.key
-            .get_or_try_init(|| VapidKey::load(&*self.tables))
-            .await
+        self.key.get_or_try_init(|| VapidKey::load(&*self.tables)).await
     }
 }

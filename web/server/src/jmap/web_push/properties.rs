@@ -65,10 +65,7 @@ impl Subscription {
         let reason = "must hold a P-256 public key and a secret of 16 bytes, in base64url";
         let keys = keys.map(|keys| keys.parse().ok_or_else(|| invalid("keys", reason)));
         if take::<Option<String>>(&mut properties, "verificationCode")?.is_some() {
-            return Err(invalid(
-                "verificationCode",
-                "must be null in a new subscription",
-            ));
+            return Err(invalid("verificationCode", "must be null in a new subscription"));
         }
         let now = Timestamp::now();
         let mut subscription = Subscription {
@@ -106,10 +103,7 @@ impl Subscription {
             self.types = take(&mut patch, "types")?;
             let names = self.types.as_deref().unwrap_or_default();
             if names.len() > TYPES_MAX || names.iter().any(|name| name.len() > TYPES_MAX) {
-                return Err(invalid(
-                    "types",
-                    "has too many names, or one that is too long",
-                ));
+                return Err(invalid("types", "has too many names, or one that is too long"));
             }
         }
         let current = self.properties();
@@ -133,10 +127,7 @@ impl Subscription {
             ("expires", json!(UtcDate(self.expires))),
             ("types", json!(self.types)),
         ];
-        properties
-            .map(|(name, value)| (name.to_owned(), value))
-            .into_iter()
-            .collect()
+        properties.map(|(name, value)| (name.to_owned(), value)).into_iter().collect()
     }
 
     fn grant_expiry(&self, wanted: Option<UtcDate>) -> Result<Timestamp, SetError> {
@@ -156,10 +147,7 @@ impl KeyTexts {
     /// Decodes and validates the keys. Clients send them with and without padding.
     fn parse(&self) -> Option<PushKeys> {
         let decode = |text: &str| {
-            let text = text
-                .trim_end_matches('=')
-                .replace('+', "-")
-                .replace('/', "_");
+            let text = text.trim_end_matches('=').replace('+', "-").replace('/', "_");
             URL_SAFE_NO_PAD.decode(text).ok()
         };
         let keys = PushKeys {

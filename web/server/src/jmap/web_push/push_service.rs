@@ -39,12 +39,7 @@ pub(in crate::jmap) trait PushTransport: Send + Sync {
 
 impl PushTransport for GuardedClient {
     fn origin_of(&self, url: &str) -> Option<String> {
-        Some(
-            self.check_https_url(url)
-                .ok()?
-                .origin()
-                .ascii_serialization(),
-        )
+        Some(self.check_https_url(url).ok()?.origin().ascii_serialization())
     }
 
     fn post<'a>(
@@ -102,16 +97,9 @@ impl PushMessage {
             let half = change.changed.len() / 2;
             let mut accounts = std::mem::take(&mut change.changed).into_iter();
             let first: Map<String, Value> = accounts.by_ref().take(half).collect();
-            let part = |changed| StateChange {
-                changed,
-                push_state: String::new(),
-                is_delivery,
-            };
+            let part = |changed| StateChange { changed, push_state: String::new(), is_delivery };
             let halves = [first, accounts.collect()].map(part);
-            return halves
-                .into_iter()
-                .flat_map(PushMessage::of_change)
-                .collect();
+            return halves.into_iter().flat_map(PushMessage::of_change).collect();
         }
         let states = change.changed.values_mut().filter_map(Value::as_object_mut);
         for state in states.flat_map(Map::values_mut) {
@@ -160,9 +148,8 @@ impl WebPush {
         message: PushMessage,
     ) -> Result<(HeaderMap, Bytes), String> {
         let key = self.key().await.map_err(text)?;
-        let authorization = key
-            .authorization(origin, &self.services.contact, Timestamp::now())
-            .map_err(text)?;
+        let authorization =
+            key.authorization(origin, &self.services.contact, Timestamp::now()).map_err(text)?;
         let urgency = if message.is_urgent { "high" } else { "normal" };
         let mut fields = vec![
             ("authorization", authorization),
@@ -198,10 +185,7 @@ fn retry_after(headers: &HeaderMap) -> Option<Duration> {
     if let Ok(seconds) = value.parse() {
         return Some(Duration::from_secs(seconds));
     }
-    let date = httpdate::parse_http_date(value)
-        .ok()?
-        .duration_since(UNIX_EPOCH)
-        .ok()?;
+    let date = httpdate::parse_http_date(value).ok()?.duration_since(UNIX_EPOCH).ok()?;
     date.checked_sub(Timestamp::now().since_epoch())
 }
 
@@ -213,11 +197,8 @@ mod tests {
     fn change_of_many_accounts_is_split_into_messages_that_fit() {
         let account = |number| (format!("a{number}"), json!({"Email": "x".repeat(100)}));
         let changed: Map<String, Value> = (0..200).map(account).collect();
-        let change = StateChange {
-            changed: changed.clone(),
-            push_state: String::new(),
-            is_delivery: false,
-        };
+        let change =
+            StateChange { changed: changed.clone(), push_state: String::new(), is_delivery: false };
         let mut sent = Map::new();
         for message in PushMessage::of_change(change) {
             assert!(message.json.len() <= PLAINTEXT_BYTES_MAX);

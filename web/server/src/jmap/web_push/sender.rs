@@ -159,17 +159,13 @@ impl Sender {
 
     async fn scan(&mut self) -> Result<(), StoreError> {
         let request = SenderRequest::read(&*self.push.tables).await?;
-        let index = INDEX
-            .scan(&*self.push.tables, &[INDEX_PREFIX], ACCOUNTS_MAX)
-            .await?
-            .rows;
+        let index = INDEX.scan(&*self.push.tables, &[INDEX_PREFIX], ACCOUNTS_MAX).await?.rows;
         if index.len() >= ACCOUNTS_MAX as usize {
             tracing::error!(
                 "more than {ACCOUNTS_MAX} accounts have push subscriptions: some get no messages"
             );
         }
-        self.due
-            .extend(index.iter().filter_map(|(key, _)| account_of(key)));
+        self.due.extend(index.iter().filter_map(|(key, _)| account_of(key)));
         self.request = request;
         Ok(())
     }
@@ -179,10 +175,7 @@ impl Sender {
         for account in self.due.drain(..self.due.len().min(BATCH_MAX)) {
             let tables = Arc::clone(&self.push.tables);
             reads.push(async move {
-                (
-                    account,
-                    account_row::read::<Subscriptions>(&*tables, account).await,
-                )
+                (account, account_row::read::<Subscriptions>(&*tables, account).await)
             });
         }
         let mut reads = stream::iter(reads).buffered(READ_AHEAD);
@@ -203,9 +196,7 @@ impl Sender {
         subscriptions.retain(|subscription| subscription.is_verified);
         let mut running = self.running.remove(&account).unwrap_or_default();
         running.retain(|task| {
-            let is_needed = subscriptions
-                .iter()
-                .any(|subscription| task.serves(subscription));
+            let is_needed = subscriptions.iter().any(|subscription| task.serves(subscription));
             if !is_needed {
                 task.handle.abort();
             }

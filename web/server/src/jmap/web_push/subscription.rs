@@ -48,9 +48,7 @@ impl Subscription {
     fn ends(&self) -> Timestamp {
         match self.is_verified {
             true => self.expires,
-            false => self
-                .expires
-                .min(self.created.saturating_add(VERIFICATION_PERIOD)),
+            false => self.expires.min(self.created.saturating_add(VERIFICATION_PERIOD)),
         }
     }
 }
@@ -61,18 +59,13 @@ impl AccountRow for Subscriptions {
 
     fn prune(&mut self, now: Timestamp) {
         self.list.retain(|subscription| subscription.ends() > now);
-        self.verifications
-            .retain(|sent| sent.saturating_add(VERIFICATION_PERIOD) > now);
+        self.verifications.retain(|sent| sent.saturating_add(VERIFICATION_PERIOD) > now);
     }
 
     fn expires(&self) -> Option<Timestamp> {
         let counted = self.verifications.iter();
         let counted = counted.map(|sent| sent.saturating_add(VERIFICATION_PERIOD));
-        self.list
-            .iter()
-            .map(Subscription::ends)
-            .chain(counted)
-            .max()
+        self.list.iter().map(Subscription::ends).chain(counted).max()
     }
 }
 
@@ -102,17 +95,9 @@ mod tests {
     fn stored_format_is_stable() {
         let row = stored();
         let first = &row.list[0];
-        let texts = [
-            &first.id,
-            &first.device_client_id,
-            &first.url,
-            &first.verification_code,
-        ];
+        let texts = [&first.id, &first.device_client_id, &first.url, &first.verification_code];
         assert_eq!(texts, ["p", "d", "u", "c"]);
-        assert_eq!(
-            (first.created, first.first_state),
-            (Timestamp(1), ModSeq(9))
-        );
+        assert_eq!((first.created, first.first_state), (Timestamp(1), ModSeq(9)));
         assert_eq!(encode(&row), STORED);
     }
 

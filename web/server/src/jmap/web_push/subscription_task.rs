@@ -126,16 +126,10 @@ impl SubscriptionTask {
     /// Reads the subscription, and checks its login.
     async fn current(&self) -> Result<(Subscription, RequestUser), Interruption> {
         let row: Subscriptions = account_row::read(&*self.push.tables, self.account).await?;
-        let subscription = row
-            .list
-            .into_iter()
-            .find(|known| known.id == self.id && known.is_verified);
+        let subscription =
+            row.list.into_iter().find(|known| known.id == self.id && known.is_verified);
         let subscription = subscription.ok_or(Interruption::Ended)?;
-        let user = self
-            .server
-            .logins
-            .user_of_login(self.account, &subscription.login)
-            .await?;
+        let user = self.server.logins.user_of_login(self.account, &subscription.login).await?;
         Ok((subscription, user.ok_or(Interruption::Ended)?))
     }
 
@@ -168,18 +162,13 @@ impl SubscriptionTask {
     async fn remove(&self) -> Result<(), StoreError> {
         let tables = &*self.push.tables;
         let remove = |row: &mut Subscriptions| {
-            row.list
-                .retain(|known| known.id != self.id || !known.is_verified);
+            row.list.retain(|known| known.id != self.id || !known.is_verified);
         };
         account_row::update(tables, self.account, remove).await?;
         STATES.delete(&self.state_key()).apply(tables).await
     }
 
     fn state_key(&self) -> Vec<u8> {
-        [
-            account_key(b'p', self.account).as_slice(),
-            self.id.as_bytes(),
-        ]
-        .concat()
+        [account_key(b'p', self.account).as_slice(), self.id.as_bytes()].concat()
     }
 }

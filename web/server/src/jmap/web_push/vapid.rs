@@ -50,10 +50,7 @@ impl VapidKey {
         let algorithm = &ECDSA_P256_SHA256_FIXED_SIGNING;
         let pair = EcdsaKeyPair::from_pkcs8(algorithm, &document, &SystemRandom::new());
         let invalid = |error| StoreError::Internal(format!("invalid VAPID key: {error}"));
-        Ok(VapidKey {
-            pair: pair.map_err(invalid)?,
-            tokens: Mutex::default(),
-        })
+        Ok(VapidKey { pair: pair.map_err(invalid)?, tokens: Mutex::default() })
     }
 
     /// Returns the public key as an uncompressed point in base64url (RFC 8292 §3.2).
@@ -92,10 +89,7 @@ impl VapidKey {
         let signed = parts.join(".");
         let signature = self.pair.sign(&SystemRandom::new(), signed.as_bytes())?;
         let signature = URL_SAFE_NO_PAD.encode(signature);
-        Ok(format!(
-            "vapid t={signed}.{signature}, k={}",
-            self.public_key()
-        ))
+        Ok(format!("vapid t={signed}.{signature}, k={}", self.public_key()))
     }
 }
 
@@ -109,9 +103,7 @@ async fn create(tables: &dyn SharedTables) -> Result<Vec<u8>, StoreError> {
     match put.apply(tables).await? {
         Swap::Written => Ok(document),
         Swap::Conflict(Some(earlier)) => Ok(earlier),
-        Swap::Conflict(None) => Err(StoreError::Internal(
-            "cannot store the VAPID key".to_owned(),
-        )),
+        Swap::Conflict(None) => Err(StoreError::Internal("cannot store the VAPID key".to_owned())),
     }
 }
 

@@ -98,15 +98,9 @@ pub(super) fn split(
         unfinished: None,
         state: ReaderState::Open,
     };
-    let writer = FrameWriter {
-        output,
-        is_broken: false,
-    };
+    let writer = FrameWriter { output, is_broken: false };
     // The stream keeps the read in progress, which makes waiting for it cancel-safe.
-    (
-        stream::unfold(reader, FrameReader::advance).fuse().boxed(),
-        writer,
-    )
+    (stream::unfold(reader, FrameReader::advance).fuse().boxed(), writer)
 }
 
 impl FrameWriter {
@@ -115,24 +109,17 @@ impl FrameWriter {
         if std::mem::replace(&mut self.is_broken, true) {
             return Err(LOST);
         }
-        let header = FrameHeader {
-            opcode,
-            ..FrameHeader::default()
-        };
+        let header = FrameHeader { opcode, ..FrameHeader::default() };
         let (start, rest) = payload.split_at(payload.len().min(FIRST_WRITE_BYTES));
         let mut first: Vec<u8> = Vec::new();
-        header
-            .format(payload.len() as u64, &mut first)
-            .map_err(|_| LOST)?;
+        header.format(payload.len() as u64, &mut first).map_err(|_| LOST)?;
         first.extend_from_slice(start);
         let writing = async {
             self.output.write_all(&first).await?;
             self.output.write_all(rest).await?;
             self.output.flush().await
         };
-        timeout(MESSAGE_TIMEOUT, writing)
-            .await
-            .map_err(|_| LOST)??;
+        timeout(MESSAGE_TIMEOUT, writing).await.map_err(|_| LOST)??;
         self.is_broken = false;
         Ok(())
     }
@@ -265,9 +252,7 @@ impl FrameReader {
                 let (code, reason) = payload.split_first_chunk::<2>().ok_or(INVALID)?;
                 let code = CloseCode::from(u16::from_be_bytes(*code));
                 std::str::from_utf8(reason).map_err(|_| NOT_UTF8)?;
-                code.is_allowed()
-                    .then_some(Incoming::Close(code))
-                    .ok_or(INVALID)
+                code.is_allowed().then_some(Incoming::Close(code)).ok_or(INVALID)
             }
             Control::Reserved(_) => Err(INVALID),
         }

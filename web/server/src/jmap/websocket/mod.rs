@@ -54,28 +54,19 @@ pub(super) async fn open(
 ) -> Result<Response, Problem> {
     let mut response = create_response_with_body(&request, Body::empty)
         .map_err(|error| Problem::new(400, &format!("invalid WebSocket handshake: {error}")))?;
-    let offers = request
-        .headers()
-        .get_all(header::SEC_WEBSOCKET_PROTOCOL)
-        .iter();
+    let offers = request.headers().get_all(header::SEC_WEBSOCKET_PROTOCOL).iter();
     let mut offers = offers.flat_map(|names| names.to_str().unwrap_or_default().split(','));
     if !offers.any(|name| name.trim() == SUBPROTOCOL) {
-        return Err(Problem::new(
-            400,
-            "the WebSocket subprotocol must be \"jmap\"",
-        ));
+        return Err(Problem::new(400, "the WebSocket subprotocol must be \"jmap\""));
     }
     let name = HeaderValue::from_static(SUBPROTOCOL);
-    response
-        .headers_mut()
-        .insert(header::SEC_WEBSOCKET_PROTOCOL, name);
+    response.headers_mut().insert(header::SEC_WEBSOCKET_PROTOCOL, name);
     let permit = server.usage.begin(user.account, RequestKind::Events)?;
     let connection = request.extensions().get::<RequestConnection>();
     let connection = connection.cloned().unwrap_or_default();
     connection.set_user(&user);
-    connection.upgrade(Box::new(move |upgraded| {
-        socket::serve(server, user, permit, upgraded).boxed()
-    }));
+    connection
+        .upgrade(Box::new(move |upgraded| socket::serve(server, user, permit, upgraded).boxed()));
     Ok(response)
 }
 
@@ -101,9 +92,7 @@ impl FromRequestParts<JmapState> for SocketUser {
             return Ok(SocketUser(user.ok_or(BrowserLoginFailure::Credentials)?));
         }
         let headers = &parts.headers;
-        let authorization = headers
-            .get(header::AUTHORIZATION)
-            .map(HeaderValue::as_bytes);
+        let authorization = headers.get(header::AUTHORIZATION).map(HeaderValue::as_bytes);
         let scheme = authorization.and_then(|value| value.get(..7));
         let is_bearer = scheme.is_some_and(|scheme| scheme.eq_ignore_ascii_case(b"bearer "));
         match (is_own_origin(headers), session_cookie(headers)) {

@@ -35,10 +35,8 @@ const CLOSE_TIMEOUT: Duration = Duration::from_secs(1);
 const PUSH_ENABLE_BYTES_MAX: usize = 4 << 10;
 
 const REVOKED: Closing = Closing(CloseCode::Policy, "the login is no longer valid");
-const DRAINED: Closing = Closing(
-    CloseCode::Away,
-    "the server is closing this connection; reconnect",
-);
+const DRAINED: Closing =
+    Closing(CloseCode::Away, "the server is closing this connection; reconnect");
 
 /// JSON properties common to all WebSocket messages from a client.
 #[derive(Deserialize)]
@@ -152,11 +150,7 @@ impl JmapSocket {
     async fn receive(&mut self, message: Incoming) -> Result<(), Closing> {
         match message {
             Incoming::Text(text) => self.handle(text).await,
-            Incoming::Ping(data) => {
-                self.writer
-                    .send(OpCode::Control(Control::Pong), &data)
-                    .await
-            }
+            Incoming::Ping(data) => self.writer.send(OpCode::Control(Control::Pong), &data).await,
             Incoming::Pong => Ok(()),
             Incoming::Close(code) => Err(Closing(code, "")),
         }
@@ -186,9 +180,7 @@ impl JmapSocket {
             _ => {
                 let detail =
                     "\"@type\" is missing or unknown, or the message is too long for its type";
-                return self
-                    .refuse(id, RequestError::NotRequest(detail.to_owned()))
-                    .await;
+                return self.refuse(id, RequestError::NotRequest(detail.to_owned())).await;
             }
         }
         Ok(())
@@ -206,8 +198,7 @@ impl JmapSocket {
     }
 
     async fn refuse(&mut self, id: Option<String>, error: RequestError) -> Result<(), Closing> {
-        self.send(response_message(id, Err(error.into())).into())
-            .await
+        self.send(response_message(id, Err(error.into())).into()).await
     }
 
     async fn send(&mut self, text: Bytes) -> Result<(), Closing> {
@@ -249,9 +240,7 @@ fn parse_error(error: &serde_json::Error) -> RequestError {
 fn response_message(id: Option<String>, response: Result<Vec<u8>, Problem>) -> String {
     match response {
         Ok(object) => {
-            let id = id
-                .map(|id| format!("\"requestId\":{},", json!(id)))
-                .unwrap_or_default();
+            let id = id.map(|id| format!("\"requestId\":{},", json!(id))).unwrap_or_default();
             let members = String::from_utf8_lossy(object.get(1..).unwrap_or_default());
             format!("{{\"@type\":\"Response\",{id}{members}")
         }

@@ -40,11 +40,7 @@ impl<'a> Case<'a> {
                 self.report(verdict, Fault::Leak, format!("{party:?} got {mail}"));
             }
         }
-        for copy in first
-            .queue
-            .iter()
-            .filter(|copy| self.is(&copy.mail, Kind::Original))
-        {
+        for copy in first.queue.iter().filter(|copy| self.is(&copy.mail, Kind::Original)) {
             verdict.coverage.extend(match copy.hold {
                 Some(Hold::Rule) => self.quarantine_cause(&copy.party),
                 Some(Hold::Undeliverable) if self.may_reject(&copy.party) => {
@@ -60,19 +56,13 @@ impl<'a> Case<'a> {
 
     /// Checks the copies that an operation does not select. Only a wait lets held ones expire.
     fn check_unselected(&self, before: &Step, step: &Step, verdict: &mut Verdict) {
-        for copy in before
-            .queue
-            .iter()
-            .filter(|copy| self.is(&copy.mail, Kind::Original))
-        {
+        for copy in before.queue.iter().filter(|copy| self.is(&copy.mail, Kind::Original)) {
             let must_stay = match &step.operation {
                 Operation::Wait(_) => false,
                 Operation::ChangeJob(selection, _) if selection.contains(copy) => false,
                 Operation::ChangeJob(selection, change) if selection.job == copy.job => {
                     let is_split = !step.queue.iter().any(|kept| selection.contains(kept));
-                    verdict
-                        .coverage
-                        .extend(is_split.then_some(split_name(change)));
+                    verdict.coverage.extend(is_split.then_some(split_name(change)));
                     // Any other command may let time pass, in which the job becomes due.
                     copy.hold.is_some() || (*change == JobChange::Hold && step.crash_at.is_none())
                 }
@@ -97,18 +87,13 @@ impl<'a> Case<'a> {
             Some(RuleAction::Hold | RuleAction::Reject) => Some("held by a rule"),
             _ if is_forward && self.is_spam() => Some("forward held as spam"),
             Some(RuleAction::Junk) if is_forward => Some("forward held by a junk rule"),
-            _ => self
-                .history
-                .has_small_hold_store
-                .then_some("held for a failing member"),
+            _ => self.history.has_small_hold_store.then_some("held for a failing member"),
         }
     }
 
     /// Returns the milter's verdict, if it sees the message.
     pub(super) fn milter_verdict(&self) -> Option<MilterVerdict> {
-        let is_skipped = self
-            .client_mail()
-            .is_some_and(|mail| mail.client.skips_hooks());
+        let is_skipped = self.client_mail().is_some_and(|mail| mail.client.skips_hooks());
         self.message.verdict.filter(|_| !is_skipped)
     }
 

@@ -11,11 +11,7 @@ use crate::tests::custody::{
 impl Case<'_> {
     pub(super) fn check_rights(&self, verdict: &mut Verdict) {
         if self.has_remote(&self.steps[0].acknowledged) && !self.may_relay() {
-            self.report(
-                verdict,
-                Fault::OpenRelay,
-                "a remote recipient was accepted".to_owned(),
-            );
+            self.report(verdict, Fault::OpenRelay, "a remote recipient was accepted".to_owned());
         }
         for (_, party, mail) in self.arrivals() {
             for domain in &mail.signers {
@@ -42,24 +38,15 @@ impl Case<'_> {
         };
         note(!acknowledged.is_empty(), mail.client.name());
         note(is_relayed, "relayed for a client");
-        note(
-            !self.may_relay() && self.has_remote(&self.message.recipients),
-            "relaying denied",
-        );
+        note(!self.may_relay() && self.has_remote(&self.message.recipients), "relaying denied");
         note(
             !self.is_sender_verified() && !self.steps[0].failures.is_empty(),
             "failure with a forged sender",
         );
         for (_, _, arrived) in self.arrivals() {
             let is_signed = self.is(arrived, Kind::Original) && !arrived.signers.is_empty();
-            note(
-                is_signed && mail.author == OWN_SENDER,
-                "signed for the author",
-            );
-            note(
-                is_signed && has_other_author,
-                "signed for the envelope sender",
-            );
+            note(is_signed && mail.author == OWN_SENDER, "signed for the author");
+            note(is_signed && has_other_author, "signed for the envelope sender");
             let is_behind_gateway = mail.client.is_gateway() && !self.is_submission();
             note(
                 is_behind_gateway && self.is(arrived, Kind::Bounce),
@@ -116,17 +103,15 @@ impl Case<'_> {
     fn may_be_signed_by(&self, domain: &str) -> bool {
         match &self.message.sender {
             Sender::Client(_) => self.is_submission() && domain == domain_of(OWN_SENDER),
-            Sender::User {
-                envelope, author, ..
-            } if author == OTHER_SENDER => domain == domain_of(envelope),
+            Sender::User { envelope, author, .. } if author == OTHER_SENDER => {
+                domain == domain_of(envelope)
+            }
             // A remote author's signature came with the message.
             sender => domain == domain_of(sender.author()),
         }
     }
 
     fn has_remote(&self, addresses: &[String]) -> bool {
-        addresses
-            .iter()
-            .any(|address| self.site().is_remote(address))
+        addresses.iter().any(|address| self.site().is_remote(address))
     }
 }

@@ -20,10 +20,8 @@ impl Outbound for Unsigned {
         &'a self,
         redirect: RemoteRedirect<'a>,
     ) -> StoreFuture<'a, Result<ForwardedFields, String>> {
-        let fields = ForwardedFields {
-            reverse_path: redirect.sender.clone(),
-            signatures: Vec::new(),
-        };
+        let fields =
+            ForwardedFields { reverse_path: redirect.sender.clone(), signatures: Vec::new() };
         Box::pin(async move { Ok(Ok(fields)) })
     }
 

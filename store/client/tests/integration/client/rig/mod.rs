@@ -37,20 +37,10 @@ pub async fn open(dir: &Path) -> Node {
 
 pub async fn add_account(client: &StoreClient, name: &str) -> AccountId {
     let domain = Domain::parse("example.test").unwrap();
-    assert_eq!(
-        client
-            .command(MetaCommand::AddDomain(domain))
-            .await
-            .unwrap(),
-        MetaReply::Done
-    );
+    assert_eq!(client.command(MetaCommand::AddDomain(domain)).await.unwrap(), MetaReply::Done);
     let address = Address::parse(&format!("{name}@example.test")).unwrap();
-    let new = NewAccount {
-        address,
-        credential: None,
-        quota_storage_bytes: None,
-        quota_messages: None,
-    };
+    let new =
+        NewAccount { address, credential: None, quota_storage_bytes: None, quota_messages: None };
     match client.command(MetaCommand::AddAccount(new)).await.unwrap() {
         MetaReply::Account(record) => record.id,
         other => panic!("the account was not added: {other:?}"),
@@ -64,16 +54,10 @@ pub async fn raise_level(client: &StoreClient, to: u32) {
         name: "mail1".to_owned(),
         address: "mail1.example.test:7700".to_owned(),
         zone: String::new(),
-        levels: FeatureLevels {
-            lowest: 1,
-            highest: to,
-        },
+        levels: FeatureLevels { lowest: 1, highest: to },
     };
     let announced = client.command(MetaCommand::AnnounceNode(node)).await;
-    assert!(
-        !matches!(announced, Err(_) | Ok(MetaReply::Refused(_))),
-        "{announced:?}"
-    );
+    assert!(!matches!(announced, Err(_) | Ok(MetaReply::Refused(_))), "{announced:?}");
     let raised = client.command(MetaCommand::RaiseFeatureLevel { to }).await;
     assert_eq!(raised.unwrap(), MetaReply::Done);
 }
@@ -170,10 +154,7 @@ pub async fn client_of(
     groups: BTreeMap<ShardId, Arc<dyn ConsensusGroup>>,
     options: StoreClientOptions,
 ) -> StoreClient {
-    let shards = groups
-        .keys()
-        .copied()
-        .filter(|shard| *shard != ShardId::META);
+    let shards = groups.keys().copied().filter(|shard| *shard != ShardId::META);
     let shards = shards.collect();
     let reach = StoreClientDependencies {
         replicas: Arc::new(groups),

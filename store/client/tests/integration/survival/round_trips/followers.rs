@@ -30,11 +30,7 @@ async fn follower_takes_one_round_trip_to_read_and_two_to_write() {
         ("STATUS Trash (MESSAGES RECENT UNSEEN)", 1, "MESSAGES 1"),
         ("FETCH 1:* FLAGS", 1, "* 19 FETCH"),
         ("FETCH 1:* (FLAGS ENVELOPE)", 1, "number 19"),
-        (
-            "UID FETCH 1:* FLAGS (CHANGEDSINCE 1 VANISHED)",
-            1,
-            "(EARLIER) 10",
-        ),
+        ("UID FETCH 1:* FLAGS (CHANGEDSINCE 1 VANISHED)", 1, "(EARLIER) 10"),
         ("SEARCH SUBJECT \"number 7\"", 1, "* SEARCH 8\r"),
         ("SEARCH SUBJECT \"number 6\"", 1, "* SEARCH 7\r"),
         ("SEARCH UNSEEN BODY \"end 5\"", 1, "* SEARCH 6\r"),
@@ -62,16 +58,10 @@ async fn list_reads_mailboxes_and_shares_in_one_round_trip() {
         name: "front".to_owned(),
         address: "front.example.test:7700".to_owned(),
         zone: String::new(),
-        levels: FeatureLevels {
-            lowest: 1,
-            highest: LEVEL,
-        },
+        levels: FeatureLevels { lowest: 1, highest: LEVEL },
     };
     for command in [
-        MetaCommand::AddJoinToken {
-            secret_hash,
-            expires,
-        },
+        MetaCommand::AddJoinToken { secret_hash, expires },
         MetaCommand::JoinNode { secret_hash, node },
     ] {
         let reply = front.store.command(command).await.unwrap();
@@ -157,12 +147,7 @@ async fn expunged_message_is_served_for_at_most_a_second() {
     front.cluster.freeze_replicas(FRONT);
     front.cluster.withhold_notifications();
     other.command("MOVE 1 Trash").await;
-    let mut is_served = async || {
-        imap.command("UID FETCH 1 BODY.PEEK[]")
-            .await
-            .0
-            .contains("end 0")
-    };
+    let mut is_served = async || imap.command("UID FETCH 1 BODY.PEEK[]").await.0.contains("end 0");
     assert!(is_served().await);
     sleep(StaleReads::AGE_MAX).await;
     assert!(!is_served().await);

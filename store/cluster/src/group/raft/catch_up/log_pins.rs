@@ -39,10 +39,7 @@ pub(crate) struct LogPin {
 impl LogPins {
     pub(crate) fn pin(&self, shard: ShardId) -> LogPin {
         self.0.lock().entry(shard).or_default().transfers += 1;
-        LogPin {
-            pins: self.clone(),
-            shard,
-        }
+        LogPin { pins: self.clone(), shard }
     }
 
     pub(crate) fn is_pinned(&self, shard: ShardId) -> bool {

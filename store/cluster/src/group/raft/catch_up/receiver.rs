@@ -99,10 +99,7 @@ impl RaftGroup {
         from: NodeId,
         channel: &mut CatchUpChannel,
     ) -> io::Result<WireVote> {
-        let offer = match self
-            .unless_stopped(channel.receive::<LeaderMessage>())
-            .await?
-        {
+        let offer = match self.unless_stopped(channel.receive::<LeaderMessage>()).await? {
             (LeaderMessage::Failed(cause), _) => return Err(io::Error::other(cause)),
             (message, _) => OFFER.decode(message).map_err(io::Error::other)?,
         };
@@ -138,15 +135,13 @@ impl RaftGroup {
             }
             filled?;
         }
-        self.install_folder(from, &offer.snapshot, self.state.staging_folder())
-            .await
+        self.install_folder(from, &offer.snapshot, self.state.staging_folder()).await
     }
 
     /// Claims the space that a learner still needs, so that its copy stops no other shard's mail.
     async fn claim_space(&self, own_bytes: u64, leader_bytes: u64) -> io::Result<SpaceClaim<'_>> {
         let present_bytes = own_bytes.max(self.staged_bytes().await?);
-        self.reserve
-            .claim_for_copy(leader_bytes.saturating_sub(present_bytes))
+        self.reserve.claim_for_copy(leader_bytes.saturating_sub(present_bytes))
     }
 
     async fn staged_bytes(&self) -> io::Result<u64> {
@@ -164,8 +159,7 @@ impl RaftGroup {
         if leader_bytes >= own_bytes.max(staged_bytes).min(before - before / 10) {
             return Ok(());
         }
-        self.leader_bytes_at_discard
-            .store(leader_bytes, Ordering::Relaxed);
+        self.leader_bytes_at_discard.store(leader_bytes, Ordering::Relaxed);
         *self.catch_up_ran_out_at.lock() = None;
         let state = Arc::clone(&self.state);
         run_blocking(move || state.remove_transfer_folders()).await?
@@ -191,8 +185,7 @@ impl RaftGroup {
             (reserve.check_snapshot(own_bytes, leader_bytes, 0)).map_err(no_space)
         };
         if let Err(error) = check_space() {
-            self.discard_outgrown_staging(own_bytes, leader_bytes)
-                .await?;
+            self.discard_outgrown_staging(own_bytes, leader_bytes).await?;
             return Err(error);
         }
         let ran_out_at = *self.catch_up_ran_out_at.lock();
@@ -261,9 +254,7 @@ fn yields_to_mail(shard: ShardId, caught_up_at: Option<Instant>) -> bool {
 /// Flushes and closes the staging store. If the store is complete, `record` is written as its
 /// applied position.
 fn close_staging(staging: Arc<dyn StateStore>, record: Option<Vec<u8>>) -> Result<(), KvError> {
-    let recorded = record.map_or(Ok(()), |record| {
-        staging.commit(KvWriteBatch::default(), record)
-    });
+    let recorded = record.map_or(Ok(()), |record| staging.commit(KvWriteBatch::default(), record));
     let flushed = recorded.and_then(|()| staging.flush());
     staging.close();
     flushed

@@ -106,15 +106,12 @@ impl Reconciler<'_> {
             self.pace(0, read_bytes).await;
             let digest = |range: &Range| (ByteBuf::from(range.end.clone()), range.digest);
             let digests = ranges.iter().map(digest).collect();
-            let differs = self
-                .call(protocol::compare(space, ByteBuf::from(start), digests))
-                .await?;
+            let differs =
+                self.call(protocol::compare(space, ByteBuf::from(start), digests)).await?;
             if differs.len() != ranges.len() {
                 return Err(out_of_range());
             }
-            start = ranges
-                .last()
-                .map_or(KEY_END.to_vec(), |last| last.end.clone());
+            start = ranges.last().map_or(KEY_END.to_vec(), |last| last.end.clone());
             let mut differing = VecDeque::new();
             for (range, differs) in ranges.into_iter().zip(differs) {
                 match differs {
@@ -225,8 +222,7 @@ impl Reconciler<'_> {
                 }
             }
             // Write an empty position record, so that the incomplete store cannot be installed.
-            self.with_staging(move |staging| staging.commit(batch, Vec::new()))
-                .await?;
+            self.with_staging(move |staging| staging.commit(batch, Vec::new())).await?;
         }
         Ok(())
     }
@@ -385,12 +381,7 @@ impl Reconciler<'_> {
 impl Range {
     /// Creates an empty range from `start` to the end of the key space.
     fn starting_at(start: Vec<u8>) -> Range {
-        Range {
-            start,
-            end: KEY_END.to_vec(),
-            records: Vec::new(),
-            digest: RangeDigest::default(),
-        }
+        Range { start, end: KEY_END.to_vec(), records: Vec::new(), digest: RangeDigest::default() }
     }
 
     fn listing(&self) -> RangeListing {

@@ -109,21 +109,10 @@ fn prepare(
     fill_random(&mut hasher.0)?;
     let offer = Offer {
         snapshot: build_offer(vote, &snapshot_meta(&applied), Vec::new())?,
-        record: store
-            .record()
-            .map_err(io::Error::other)?
-            .unwrap_or_default(),
+        record: store.record().map_err(io::Error::other)?.unwrap_or_default(),
         size: state_size(&*store, &checkpoint.folder)?,
         hasher,
     };
     let live = Some(Arc::clone(state));
-    Ok((
-        checkpoint,
-        Source {
-            store,
-            hasher,
-            live,
-        },
-        offer,
-    ))
+    Ok((checkpoint, Source { store, hasher, live }, offer))
 }

@@ -88,11 +88,9 @@ impl Source {
             let (request, _) = channel.receive::<ReplicaMessage>().await?;
             limit = next_response_limit(limit, len, waiting_since.elapsed());
             let answer = match request {
-                ReplicaMessage::Compare {
-                    space,
-                    start,
-                    ranges,
-                } => run_blocking(move || source.compare(space, &start, &ranges)).await,
+                ReplicaMessage::Compare { space, start, ranges } => {
+                    run_blocking(move || source.compare(space, &start, &ranges)).await
+                }
                 ReplicaMessage::Fetch { space, ranges } => {
                     run_blocking(move || source.patches(space, &ranges, limit.min(PATCH_BYTES)))
                         .await
@@ -104,9 +102,7 @@ impl Source {
                     if !answer.as_ref().is_ok_and(has_lost_body) || pauses.next().is_none() {
                         break answer;
                     }
-                    urgency
-                        .unless_urgent(tokio::time::sleep(REPAIR_PAUSE))
-                        .await;
+                    urgency.unless_urgent(tokio::time::sleep(REPAIR_PAUSE)).await;
                 },
                 ReplicaMessage::Installed(vote) => return Ok(vote),
                 ReplicaMessage::Failed(cause) if sent_bytes >= BODY_BYTES => {
@@ -224,10 +220,9 @@ impl Source {
             // Read through the block cache, because adjacent keys share blocks. Blobs are not
             // cached.
             let value = match read_body(&*self.store, key, None) {
-                Err(KvError::Damaged(cause)) if replica_version >= LOST_BODY_VERSION => Ok(Some(
-                    self.repaired_body(key, cause)
-                        .unwrap_or_else(|| LOST_BODY.to_vec()),
-                )),
+                Err(KvError::Damaged(cause)) if replica_version >= LOST_BODY_VERSION => {
+                    Ok(Some(self.repaired_body(key, cause).unwrap_or_else(|| LOST_BODY.to_vec())))
+                }
                 value => value,
             };
             let value =

@@ -114,9 +114,7 @@ fn store_of(pairs: &Pairs) -> Arc<CountingStore> {
 fn pairs_of(store: &CountingStore) -> Pairs {
     let snapshot = store.store.snapshot();
     let pairs = snapshot.pairs();
-    pairs
-        .map(|(space, key, value)| ((space, key.to_vec()), value.to_vec()))
-        .collect()
+    pairs.map(|(space, key, value)| ((space, key.to_vec()), value.to_vec())).collect()
 }
 
 /// Tag of the index records that name bodies. The first byte of their value is the number of chunks.
@@ -162,11 +160,7 @@ async fn attempt(
     let (mut at_leader, mut at_replica) = channels();
     let hasher = RecordHasher(random((0, requests as u32)));
     let (traffic, progress) = (CatchUpTraffic::new(u64::MAX), CatchUpProgress::default());
-    let source = Source {
-        store: Arc::<CountingStore>::clone(leader),
-        live: None,
-        hasher,
-    };
+    let source = Source { store: Arc::<CountingStore>::clone(leader), live: None, hasher };
     let made = AtomicUsize::new(0);
     let check_space = || match made.fetch_add(1, Ordering::Relaxed) < requests {
         true => Ok(()),
@@ -275,10 +269,7 @@ async fn slow_peer_is_waited_for_and_a_silent_one_is_not() {
     let (received, ()) = tokio::join!(waiting.receive::<u8>(), working);
     assert_eq!(received.unwrap(), (7, 1));
     let error = waiting.receive::<u8>().await.unwrap_err();
-    assert_eq!(
-        error.to_string(),
-        "timed out waiting for data from the peer"
-    );
+    assert_eq!(error.to_string(), "timed out waiting for data from the peer");
 }
 
 #[test]

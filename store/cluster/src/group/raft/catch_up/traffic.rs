@@ -58,8 +58,7 @@ impl CatchUpTraffic {
 
     /// Counts received bytes without charging them.
     pub(super) fn count_received(&self, bytes: usize) {
-        self.received_bytes
-            .fetch_add(bytes as u64, Ordering::Relaxed);
+        self.received_bytes.fetch_add(bytes as u64, Ordering::Relaxed);
     }
 
     /// Bytes received since startup.

@@ -94,9 +94,7 @@ impl AsyncRuntime for RaftRuntime {
     }
 
     fn thread_rng() -> Self::ThreadLocalRng {
-        SimulatedRng {
-            inner: TokioRuntime::thread_rng(),
-        }
+        SimulatedRng { inner: TokioRuntime::thread_rng() }
     }
 
     fn new(threads: usize) -> RaftRuntime {

@@ -61,10 +61,7 @@ impl<T> Channel<T> {
 impl<T> OrderedReceiver<T> {
     fn new(channel: &Arc<Channel<T>>, seen_version: u64) -> OrderedReceiver<T> {
         channel.receivers.fetch_add(1, SeqCst);
-        OrderedReceiver {
-            channel: Arc::clone(channel),
-            seen_version,
-        }
+        OrderedReceiver { channel: Arc::clone(channel), seen_version }
     }
 }
 

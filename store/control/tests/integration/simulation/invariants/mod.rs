@@ -19,10 +19,7 @@ const ALL: [(&str, Check); 8] = [
     ("leaders_take_turns", leaders_take_turns::check),
     ("votes_never_go_back", votes_never_go_back::check),
     ("reads_are_linearizable", reads_are_linearizable::check),
-    (
-        "no_acknowledged_command_is_lost",
-        no_acknowledged_command_is_lost::check,
-    ),
+    ("no_acknowledged_command_is_lost", no_acknowledged_command_is_lost::check),
     ("each_operation_once", each_operation_once::check),
     ("log_time_never_goes_back", log_time_never_goes_back::check),
     ("copies_are_equal", copies_are_equal::check),
@@ -31,9 +28,8 @@ const ALL: [(&str, Check); 8] = [
 
 /// Fails with the invariants that do not hold.
 pub fn check(evidence: &Evidence) -> Result<(), Failure> {
-    let broken: Vec<_> = (ALL.iter())
-        .filter_map(|(name, check)| Some((*name, check(evidence).err()?)))
-        .collect();
+    let broken: Vec<_> =
+        (ALL.iter()).filter_map(|(name, check)| Some((*name, check(evidence).err()?))).collect();
     match broken.is_empty() {
         true => Ok(()),
         false => Err(Failure::Invariants(broken)),

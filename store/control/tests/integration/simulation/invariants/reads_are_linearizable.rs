@@ -47,11 +47,7 @@ fn acknowledged_before(ledger: &Ledger, seen: &Seen) -> Result<(), Failure> {
 fn nothing_vanishes(reads: &[&Seen]) -> Result<(), Failure> {
     for (at, later) in reads.iter().enumerate() {
         // The last read that ended before this one began shows everything that all earlier ones did.
-        let before = reads
-            .iter()
-            .take(at)
-            .rev()
-            .find(|seen| seen.ended < later.begun);
+        let before = reads.iter().take(at).rev().find(|seen| seen.ended < later.begun);
         let Some(before) = before else { continue };
         let shown: BTreeSet<_> = later.messages.iter().collect();
         if let Some((uid, number)) = before.messages.iter().find(|seen| !shown.contains(seen)) {

@@ -44,12 +44,7 @@ impl Inner {
             at = stream.in_order(from, at);
         }
         let connection = self.connections.get(&pair(from, to));
-        let packet = Packet {
-            from,
-            to,
-            connection: connection.copied().unwrap_or(0),
-            what,
-        };
+        let packet = Packet { from, to, connection: connection.copied().unwrap_or(0), what };
         let number = self.number();
         self.queue.insert((at, number), packet);
     }
@@ -100,13 +95,7 @@ impl Inner {
             What::Notice(_) => (7, 0, &[]),
             What::Ping(number, introduction, _) => (8, *number, introduction),
         };
-        for number in [
-            self.now_ms,
-            packet.from.0,
-            packet.to.0,
-            u64::from(kind),
-            number,
-        ] {
+        for number in [self.now_ms, packet.from.0, packet.to.0, u64::from(kind), number] {
             self.trace.update(&number.to_le_bytes());
         }
         self.trace.update(bytes);
@@ -214,10 +203,7 @@ impl SimNet {
     /// Has the node's handler answer, in a task of that node.
     fn ask(&self, from: NodeId, to: NodeId, call: u64, class: TrafficClass, request: Bytes) {
         let inner = self.inner.lock();
-        let Some(Present {
-            handlers, handle, ..
-        }) = inner.nodes.get(&to)
-        else {
+        let Some(Present { handlers, handle, .. }) = inner.nodes.get(&to) else {
             return;
         };
         let (handler, net) = (handlers.for_class(class).clone(), self.clone());
@@ -236,9 +222,6 @@ impl SimNet {
         // The caller may have given up.
         let _ = waiting
             .told
-            .send(answer.map_err(|error| NodeCallError::Refused {
-                to,
-                cause: error.to_string(),
-            }));
+            .send(answer.map_err(|error| NodeCallError::Refused { to, cause: error.to_string() }));
     }
 }

@@ -24,17 +24,9 @@ impl SimNet {
         handle: Handle,
     ) -> Vec<String> {
         let mut inner = self.inner.lock();
-        let others: Vec<NodeId> = inner
-            .nodes
-            .keys()
-            .copied()
-            .filter(|other| *other != node)
-            .collect();
-        let present = Present {
-            handlers,
-            introduce,
-            handle,
-        };
+        let others: Vec<NodeId> =
+            inner.nodes.keys().copied().filter(|other| *other != node).collect();
+        let present = Present { handlers, introduce, handle };
         inner.nodes.insert(node, present);
         drop(inner);
         let refusals = self.greet(node, &others);
@@ -54,9 +46,7 @@ impl SimNet {
 
     /// Exchanges hellos between a starting node and the others, before anything else is sent.
     fn greet(&self, node: NodeId, others: &[NodeId]) -> Vec<String> {
-        let pairs = others
-            .iter()
-            .flat_map(|other| [(node, *other), (*other, node)]);
+        let pairs = others.iter().flat_map(|other| [(node, *other), (*other, node)]);
         let judged = pairs.filter_map(|(from, to)| {
             let (introduction, start) = self.inner.lock().introduction_of(from)?;
             self.judge((from, to), start, introduction)

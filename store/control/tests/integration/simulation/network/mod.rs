@@ -167,10 +167,7 @@ impl SimNet {
         let mut inner = self.inner.lock();
         let events = || broadcast::Sender::new(LINK_EVENTS_MAX);
         inner.events.entry(node).or_insert_with(events);
-        Arc::new(SimNetwork {
-            node,
-            net: self.clone(),
-        })
+        Arc::new(SimNetwork { node, net: self.clone() })
     }
 
     /// Digest and number of all messages delivered so far.
@@ -195,10 +192,7 @@ impl SimNetwork {
     fn unreachable(&self, to: NodeId) -> Option<NodeCallError> {
         let refused =
             self.link_state(to) != LinkState::Up && self.link_state(to) != LinkState::Silent;
-        refused.then(|| NodeCallError::Unreachable {
-            to,
-            cause: "nobody listens there".into(),
-        })
+        refused.then(|| NodeCallError::Unreachable { to, cause: "nobody listens there".into() })
     }
 }
 
@@ -226,10 +220,7 @@ impl ClusterNetwork for SimNetwork {
             inner.send(from, to, What::Request(call, class, request));
         }
         async move {
-            let lost = |cause: &str| NodeCallError::OutcomeUnknown {
-                to,
-                cause: cause.into(),
-            };
+            let lost = |cause: &str| NodeCallError::OutcomeUnknown { to, cause: cause.into() };
             match tokio::time::timeout_at(deadline, answered).await {
                 Ok(Ok(answer)) => answer,
                 Ok(Err(_)) => Err(lost("the connection broke")),
@@ -258,10 +249,7 @@ impl ClusterNetwork for SimNetwork {
     }
 
     fn route(&self, to: NodeId) -> LinkRoute {
-        self.net
-            .inner
-            .lock()
-            .route(self.node, to, REPORTED_AFTER_MS)
+        self.net.inner.lock().route(self.node, to, REPORTED_AFTER_MS)
     }
 
     fn out_of_range_count(&self, of: NodeId) -> Option<usize> {

@@ -63,18 +63,11 @@ impl SimNet {
     ) -> NodeChannel {
         let (to_opener, inbox) = mpsc::unbounded_channel();
         let stop = Arc::new(Notify::new());
-        let side = |inbox, stop| Side {
-            inbox,
-            stop,
-            last_ms: 0,
-        };
+        let side = |inbox, stop| Side { inbox, stop, last_ms: 0 };
         let stream = Stream {
             opener: from,
             server: to,
-            sides: [
-                side(Some(to_opener), stop.clone()),
-                side(None, Arc::default()),
-            ],
+            sides: [side(Some(to_opener), stop.clone()), side(None, Arc::default())],
         };
         let mut inner = self.inner.lock();
         let number = inner.number();
@@ -93,10 +86,7 @@ impl SimNet {
         request: Bytes,
     ) {
         let mut inner = self.inner.lock();
-        let Some(Present {
-            handlers, handle, ..
-        }) = inner.nodes.get(&to)
-        else {
+        let Some(Present { handlers, handle, .. }) = inner.nodes.get(&to) else {
             return;
         };
         let (handler, handle) = (handlers.for_class(class).clone(), handle.clone());
@@ -106,10 +96,7 @@ impl SimNet {
         };
         let side = stream.side(to);
         side.inbox = Some(to_server);
-        let ends = Ends {
-            stop: side.stop.clone(),
-            inbox,
-        };
+        let ends = Ends { stop: side.stop.clone(), inbox };
         drop(inner);
         let spawn = handle.clone();
         let duplex = self.carry((number, to, from), ends, |task| spawn.spawn(task));
@@ -126,16 +113,8 @@ impl SimNet {
         let (outgoing, sent) = mpsc::channel(STREAM_ITEMS_MAX);
         let (taken, incoming) = mpsc::channel(STREAM_ITEMS_MAX);
         let Ends { stop, inbox } = ends;
-        spawn(Box::pin(self.clone().send_items(
-            (number, here, there),
-            sent,
-            stop,
-        )));
-        spawn(Box::pin(self.clone().take_items(
-            (number, here, there),
-            inbox,
-            taken,
-        )));
+        spawn(Box::pin(self.clone().send_items((number, here, there), sent, stop)));
+        spawn(Box::pin(self.clone().take_items((number, here, there), inbox, taken)));
         NodeChannel { outgoing, incoming }
     }
 

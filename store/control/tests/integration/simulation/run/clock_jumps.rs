@@ -28,11 +28,7 @@ const WRONG_FOR_MS: u64 = 35_000;
 /// Runs the simulation, and fails with the broken promise.
 pub fn run_clock_jumps(seed: u64) -> Result<(), Failure> {
     // Three nodes, and one or two shards.
-    let scenario = Scenario {
-        seed: seed * 2,
-        injected_fault: None,
-        retry: Retry::Never,
-    };
+    let scenario = Scenario { seed: seed * 2, injected_fault: None, retry: Retry::Never };
     invariants::check(&Run::new(scenario).run_clock_jumps()?)
 }
 
@@ -44,9 +40,7 @@ impl Run {
 
         self.set_clocks(JUMP_MS);
         if self.until(WRONG_FOR_MS, |run| run.logs_ahead() > 0) {
-            return Err(Failure::Safety(
-                "a log has followed a jump of running clocks".to_owned(),
-            ));
+            return Err(Failure::Safety("a log has followed a jump of running clocks".to_owned()));
         }
 
         // Cached replies last a day of log time, so no retry may span the jump: clients restart with the nodes.
@@ -57,12 +51,8 @@ impl Run {
         }
         let stop = Arc::new(AtomicBool::new(false));
         self.load(&accounts, &stop);
-        if !self.until(RECOVERED_MAX_MS, |run| {
-            run.is_whole() && run.logs_ahead() > 0
-        }) {
-            return Err(Failure::Liveness(
-                "no log has followed the clocks of a start".to_owned(),
-            ));
+        if !self.until(RECOVERED_MAX_MS, |run| run.is_whole() && run.logs_ahead() > 0) {
+            return Err(Failure::Liveness("no log has followed the clocks of a start".to_owned()));
         }
 
         self.set_clocks(0);
@@ -71,26 +61,18 @@ impl Run {
         if !self.until(RECOVERED_MAX_MS, |run| {
             is_rewound.load(Ordering::Relaxed) && run.logs_ahead() == 0
         }) {
-            return Err(Failure::Liveness(format!(
-                "not rewound {}",
-                self.describe(true)
-            )));
+            return Err(Failure::Liveness(format!("not rewound {}", self.describe(true))));
         }
         // From here on the time must not go back again. Other replicas take over, and replay the rewind.
         for id in self.world.ids() {
             self.world.crash(id, 100);
         }
-        self.until(RECOVERED_MAX_MS, |run| {
-            run.is_whole() && run.logs_ahead() == 0
-        });
+        self.until(RECOVERED_MAX_MS, |run| run.is_whole() && run.logs_ahead() == 0);
         self.until(2_000, |_| false);
         self.watch = Watch::default();
         let mut recovered = self.recover(&accounts, &stop);
         if self.logs_ahead() > 0 {
-            recovered = Err(Failure::Safety(format!(
-                "ahead again {}",
-                self.describe(true)
-            )));
+            recovered = Err(Failure::Safety(format!("ahead again {}", self.describe(true))));
         }
         Ok(self.into_evidence(recovered))
     }
@@ -105,9 +87,7 @@ impl Run {
     fn logs_ahead(&self) -> usize {
         let limit_ms = EPOCH_MS + self.world.shared.now_ms() as i64 + 60_000;
         let replicas = self.groups().flatten();
-        replicas
-            .filter(|status| status.log_time_ms > limit_ms)
-            .count()
+        replicas.filter(|status| status.log_time_ms > limit_ms).count()
     }
 
     /// Starts to rewind all groups. The flag is set when that is done.

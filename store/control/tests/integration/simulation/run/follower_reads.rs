@@ -53,10 +53,7 @@ pub fn run_follower_reads(seed: u64) -> Result<(), Failure> {
         true => leader,
         false => NodeId(*chance.pick(&status.voters).unwrap()),
     };
-    let drain = MetaCommand::SetNodeDraining {
-        node,
-        draining: true,
-    };
+    let drain = MetaCommand::SetNodeDraining { node, draining: true };
     run.read_during_change(drain, &accounts, &mut chance)?;
     let recovered = run.recover(&accounts, &stop);
     invariants::check(&run.into_evidence(recovered))

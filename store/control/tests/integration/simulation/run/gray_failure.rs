@@ -92,11 +92,7 @@ impl Run {
     }
 
     fn is_repaired(&self) -> bool {
-        let mut nodes = self
-            .world
-            .ids()
-            .into_iter()
-            .filter_map(|id| self.world.node(id));
+        let mut nodes = self.world.ids().into_iter().filter_map(|id| self.world.node(id));
         self.is_whole() && nodes.all(|node| node.repairs().is_empty())
     }
 
@@ -125,10 +121,7 @@ impl Run {
 
     /// A writer and a reader of each group on each node. Each shard has one of the accounts.
     fn probes(&self, accounts: &[AccountId]) -> Vec<Probe> {
-        let mut operations = vec![
-            Operation::WriteDirectory,
-            Operation::ReadDirectory(accounts[0]),
-        ];
+        let mut operations = vec![Operation::WriteDirectory, Operation::ReadDirectory(accounts[0])];
         operations.extend(accounts.iter().copied().map(Operation::Append));
         operations.extend(accounts.iter().copied().map(Operation::ReadInbox));
         let on_node = |node| {
@@ -220,15 +213,8 @@ impl<'a> Checker<'a> {
             |id: &NodeId| !self.schedule.is_degraded(*id, at_ms) && !self.schedule.damages(*id);
         let has_fit_node = run.world.members.keys().any(is_fit);
         // Damage ends with its repair, and not at a time of the schedule.
-        let damaged = run
-            .world
-            .members
-            .keys()
-            .filter(|id| self.schedule.damages(**id));
-        if damaged
-            .filter_map(|id| run.world.node(*id))
-            .any(|node| !node.repairs().is_empty())
-        {
+        let damaged = run.world.members.keys().filter(|id| self.schedule.damages(**id));
+        if damaged.filter_map(|id| run.world.node(*id)).any(|node| !node.repairs().is_empty()) {
             self.repaired_at_ms = at_ms;
         }
         let changed_ms = self.schedule.last_change_ms(at_ms).max(self.repaired_at_ms);

@@ -58,11 +58,7 @@ impl fmt::Display for NodeTraffic {
 
 /// Measures a cluster with as many shards as nodes.
 pub fn measure_traffic(seed: u64, nodes: u64) -> Result<NodeTraffic, Failure> {
-    let scenario = Scenario {
-        seed,
-        injected_fault: None,
-        retry: Retry::Never,
-    };
+    let scenario = Scenario { seed, injected_fault: None, retry: Retry::Never };
     let shards = u32::try_from(nodes).unwrap();
     let mut run = Run::with_size(scenario, (nodes, shards), ACCOUNTS_PER_NODE * nodes);
     let accounts = run.make()?;
@@ -106,10 +102,7 @@ impl Run {
         self.until(MEASURED_MS, |_| false);
         let Traffic { messages, bytes } = self.world.shared.net.traffic();
         let per_node = |count: u64| count as f64 / nodes as f64 / (MEASURED_MS as f64 / 1000.0);
-        (
-            per_node(messages - before.messages),
-            per_node(bytes - before.bytes),
-        )
+        (per_node(messages - before.messages), per_node(bytes - before.bytes))
     }
 
     /// Starts the same number of sessions at each node, for accounts on any shard.
@@ -122,9 +115,7 @@ impl Run {
             };
             let own = accounts.len() / self.world.members.len() * WATCHING_NODES;
             let watched = (0..own).map(|at| accounts[(number + at * 5) % accounts.len()]);
-            let watching: Vec<_> = watched
-                .map(|account| watch(client.clone(), account))
-                .collect();
+            let watching: Vec<_> = watched.map(|account| watch(client.clone(), account)).collect();
             host.spawn(async move { drop(join_all(watching).await) });
             let (accounts, message) = (accounts.to_vec(), Arc::clone(&message));
             host.spawn(deliver(client, accounts, number, message));

@@ -24,11 +24,7 @@ const SINCE: usize = 10;
 /// Runs the simulation, and fails with the broken promise.
 pub fn run_old_copy(seed: u64) -> Result<(), Failure> {
     // Three nodes, and one or two shards.
-    let scenario = Scenario {
-        seed: seed * 2,
-        injected_fault: None,
-        retry: Retry::Never,
-    };
+    let scenario = Scenario { seed: seed * 2, injected_fault: None, retry: Retry::Never };
     let evidence = Run::new(scenario).run_old_copy()?;
     invariants::check(&evidence)
 }

@@ -96,11 +96,7 @@ struct Probe {
 
 /// Runs the simulation, and fails with the broken promise.
 pub fn run_partial_partition(seed: u64, layout: &Layout) -> Result<(), Failure> {
-    let scenario = Scenario {
-        seed,
-        injected_fault: None,
-        retry: Retry::Never,
-    };
+    let scenario = Scenario { seed, injected_fault: None, retry: Retry::Never };
     // One account on each shard for the probes, and two for the load.
     let size = (layout.nodes as u64, layout.shards);
     let mut run = Run::with_size(scenario, size, u64::from(layout.shards) + 2);
@@ -137,9 +133,7 @@ impl Run {
     /// Groups and their voters, according to any replica.
     fn voters(&self) -> BTreeSet<(ShardId, Vec<u64>)> {
         let replicas = self.groups().flatten();
-        replicas
-            .map(|status| (status.shard, status.voters))
-            .collect()
+        replicas.map(|status| (status.shard, status.voters)).collect()
     }
 
     fn partition(&mut self, layout: &Layout, accounts: &[AccountId]) -> Result<(), Failure> {
@@ -148,13 +142,10 @@ impl Run {
         ids.sort_by_key(|id| Some(*id) != meta_leader);
         let served: Vec<NodeId> = layout.served.iter().map(|node| ids[*node]).collect();
         let stop = Arc::new(AtomicBool::new(false));
-        let mut probes: Vec<Probe> = (served.iter())
-            .flat_map(|id| self.start_probes(*id, accounts, &stop))
-            .collect();
+        let mut probes: Vec<Probe> =
+            (served.iter()).flat_map(|id| self.start_probes(*id, accounts, &stop)).collect();
         self.until(RECOVERED_MAX_MS, |_| {
-            probes
-                .iter()
-                .all(|probe| probe.successes.load(Ordering::Relaxed) > 0)
+            probes.iter().all(|probe| probe.successes.load(Ordering::Relaxed) > 0)
         });
 
         let (voters, begun_ms) = (self.voters(), self.world.shared.now_ms());
@@ -180,9 +171,7 @@ impl Run {
         stop.store(true, Ordering::Relaxed);
         match self.voters() {
             now if now == voters => Ok(()),
-            now => Err(Failure::Safety(format!(
-                "replicas have moved: {voters:?} became {now:?}"
-            ))),
+            now => Err(Failure::Safety(format!("replicas have moved: {voters:?} became {now:?}"))),
         }
     }
 
@@ -228,10 +217,7 @@ impl Run {
         stop: &Arc<AtomicBool>,
     ) -> Vec<Probe> {
         let member = &self.world.members[&id];
-        let (host, client) = (
-            member.host.as_ref().unwrap(),
-            member.client.lock().clone().unwrap(),
-        );
+        let (host, client) = (member.host.as_ref().unwrap(), member.client.lock().clone().unwrap());
         let start = |account: Option<AccountId>| {
             let successes = Arc::default();
             host.spawn(run_probe(
@@ -240,19 +226,9 @@ impl Run {
                 Arc::clone(&successes),
                 Arc::clone(stop),
             ));
-            Probe {
-                name: format!("{account:?} at {id}"),
-                successes,
-                last: (0, 0),
-            }
+            Probe { name: format!("{account:?} at {id}"), successes, last: (0, 0) }
         };
-        accounts
-            .iter()
-            .copied()
-            .map(Some)
-            .chain([None])
-            .map(start)
-            .collect()
+        accounts.iter().copied().map(Some).chain([None]).map(start).collect()
     }
 }
 
@@ -272,10 +248,7 @@ async fn run_probe(
                     mailbox: MailboxRef::Name(MailboxName::inbox()),
                     messages: vec![(Arc::clone(&message), Flags::default(), Timestamp(0))],
                 };
-                matches!(
-                    client.append(&mut sequence, account, append).await,
-                    Ok(Ok(_))
-                )
+                matches!(client.append(&mut sequence, account, append).await, Ok(Ok(_)))
             }
             None => client.log_time(ShardId::META).await.is_ok(),
         };

@@ -28,11 +28,7 @@ pub fn run_slow_disks(seed: u64) -> Result<(), Failure> {
     run.world.crash(founder, RECOVERED_MAX_MS);
     run.expect_term(OBSERVED_MS, 2)?;
     let is_reported = |run: &mut Run| {
-        let mut nodes = run
-            .world
-            .ids()
-            .into_iter()
-            .filter_map(|id| run.world.node(id));
+        let mut nodes = run.world.ids().into_iter().filter_map(|id| run.world.node(id));
         nodes.any(|node| node.health().slow_disk.is_some() && node.health().degraded.is_none())
     };
     match run.until(REPORTED_MAX_MS, is_reported) {
@@ -49,9 +45,7 @@ pub fn run_stalled_successor(seed: u64) -> Result<(), Failure> {
     run.until(1000, |_| false);
     let (founder, stalled, third) = (run.world.founder().unwrap(), NodeId(1), NodeId(2));
     let members = &run.world.members;
-    members[&stalled]
-        .disk
-        .set_speed(Speed::Exactly(RECOVERED_MAX_MS));
+    members[&stalled].disk.set_speed(Speed::Exactly(RECOVERED_MAX_MS));
     let leader = run.world.node(founder).unwrap();
     members[&founder].host.as_ref().unwrap().spawn(async move {
         // Only the resulting leader matters.
@@ -72,8 +66,6 @@ impl Run {
             return Ok(());
         }
         let state = self.describe(false);
-        Err(Failure::Liveness(format!(
-            "expected leaders in term {term}; {state}"
-        )))
+        Err(Failure::Liveness(format!("expected leaders in term {term}; {state}")))
     }
 }

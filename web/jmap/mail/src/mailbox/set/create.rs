@@ -131,10 +131,7 @@ impl MailboxSetter<'_> {
         name: MailboxName,
         error: SetError,
     ) -> Result<SetError, MethodError> {
-        let existing = self
-            .methods
-            .store
-            .status(self.account.id, MailboxRef::Name(name));
+        let existing = self.methods.store.status(self.account.id, MailboxRef::Name(name));
         let existing = existing.await.map_err(store_error)?;
         let existing = existing.filter(|existing| {
             self.account.guest.is_none()
@@ -142,11 +139,8 @@ impl MailboxSetter<'_> {
                 || self.created.contains_key(&existing.id)
         });
         Ok(existing.map_or(error, |existing| {
-            SetError::new(
-                SetErrorType::AlreadyExists,
-                "a mailbox with this name already exists",
-            )
-            .with("existingId", json!(mailbox_id(existing.id)))
+            SetError::new(SetErrorType::AlreadyExists, "a mailbox with this name already exists")
+                .with("existingId", json!(mailbox_id(existing.id)))
         }))
     }
 }

@@ -124,10 +124,7 @@ async fn an_account_is_listed_and_open_only_while_it_shares_a_mailbox() {
     assert!(is_open(BOB).await);
     let listed = source.read(BOB).await;
     assert!(!listed[0].is_read_only);
-    assert_eq!(
-        listed[0].capabilities[0].1["mayCreateTopLevelMailbox"],
-        true
-    );
+    assert_eq!(listed[0].capabilities[0].1["mayCreateTopLevelMailbox"], true);
     rig.delegate_to_bob("").await;
     assert!(!is_open(BOB).await);
 }
@@ -223,10 +220,8 @@ async fn an_unavailable_owner_stays_listed_and_hides_no_other() {
     let recorded = SharingOwners::record_owner(&rig.store, &audience, CAROL);
     assert!(recorded.await.unwrap());
     let store = Arc::new(rig.store.clone());
-    let directory = Arc::new(PartialDirectory {
-        store: rig.store.clone(),
-        unavailable: Mutex::new(CAROL),
-    });
+    let directory =
+        Arc::new(PartialDirectory { store: rig.store.clone(), unavailable: Mutex::new(CAROL) });
     let uploads = Arc::new(Uploads::default());
     let methods = MailMethods::new(Arc::clone(&store) as _, uploads, MESSAGE_BYTES_MAX);
     let methods = methods.with_sharing(Arc::clone(&directory) as _, store);

@@ -105,18 +105,12 @@ async fn emails_are_copied_in_both_directions_with_the_permitted_keywords() {
     assert_eq!(hidden["notCreated"]["k"]["type"], "notFound");
     let foreign = copy("a3", "a2", "e1", &own).await;
     assert_eq!(foreign["type"], "fromAccountNotFound");
-    assert_eq!(
-        copy("a1", "a2", "e1", &own).await["created"]["k"]["id"],
-        "e1"
-    );
+    assert_eq!(copy("a1", "a2", "e1", &own).await["created"]["k"]["id"], "e1");
 
     let refused = copy("a2", "a1", "e1", &inbox).await;
     assert_eq!(refused["notCreated"]["k"]["type"], "forbidden");
     rig.grant_bob("INBOX", "lrsi").await;
-    assert_eq!(
-        copy("a2", "a1", "e1", &inbox).await["created"]["k"]["id"],
-        "e3"
-    );
+    assert_eq!(copy("a2", "a1", "e1", &inbox).await["created"]["k"]["id"], "e3");
     let email = rig.ask(ALICE, "Email/get", json!({"ids": ["e3"]})).await;
     assert_eq!(email["list"][0]["keywords"], json!({"$seen": true}));
 }
@@ -157,15 +151,10 @@ async fn uploads_stay_with_the_user_and_blobs_with_their_mailbox() {
         "seen": email(upload, &["$seen"]),
         "hidden": email("e2", &[]),
     });
-    let imported = rig
-        .ask(BOB, "Email/import", json!({"emails": emails}))
-        .await;
+    let imported = rig.ask(BOB, "Email/import", json!({"emails": emails})).await;
     assert_eq!(imported["created"]["plain"]["id"], "e3");
     assert_eq!(imported["notCreated"]["seen"]["type"], "forbidden");
-    assert_eq!(
-        imported["notCreated"]["hidden"]["type"],
-        "invalidProperties"
-    );
+    assert_eq!(imported["notCreated"]["hidden"]["type"], "invalidProperties");
 }
 
 #[tokio::test]
@@ -215,10 +204,7 @@ async fn a_subscription_is_the_guests_own_and_is_the_one_of_imap() {
     for is_subscribed in [true, false] {
         let patch = json!({"isSubscribed": is_subscribed});
         assert_eq!(rig.patch(BOB, "Mailbox/set", &inbox, patch).await, "ok");
-        assert_eq!(
-            rig.seen_by(BOB, &inbox).await["isSubscribed"],
-            is_subscribed
-        );
+        assert_eq!(rig.seen_by(BOB, &inbox).await["isSubscribed"], is_subscribed);
         let own = rig.mailstore().mailboxes(BOB).await.unwrap().unwrap();
         let by_imap = name("Other Users/alice@a.test/INBOX");
         assert_eq!(own.subscriptions.contains(&by_imap), is_subscribed);
@@ -239,8 +225,7 @@ async fn changes_are_refused_if_they_cannot_be_complete() {
         assert_eq!(changes["type"], "cannotCalculateChanges", "{name}");
     }
     let state = rig.ask(BOB, "Email/get", json!({"ids": ["e1"]})).await["state"].take();
-    rig.ask(ALICE, "Email/set", json!({"destroy": ["e1"]}))
-        .await;
+    rig.ask(ALICE, "Email/set", json!({"destroy": ["e1"]})).await;
     let since = json!({"sinceState": state});
     let changes = rig.ask(BOB, "Email/changes", since.clone()).await;
     assert_eq!(changes["destroyed"], json!(["e1"]));
@@ -297,17 +282,9 @@ async fn subscription_of_an_earlier_release_follows_a_rename() {
     let store = rig.mailstore();
     let mut sequence = store.open_operation_sequence().await.unwrap();
     let by_name = account_operation::subscribe(name("Other Users/alice@a.test/Work"), true);
-    store
-        .write_account(&mut sequence, BOB, by_name)
-        .await
-        .unwrap()
-        .unwrap();
+    store.write_account(&mut sequence, BOB, by_name).await.unwrap().unwrap();
     assert_eq!(rig.seen_by(BOB, &id).await["isSubscribed"], true);
-    assert_eq!(
-        rig.patch(ALICE, "Mailbox/set", &id, json!({"name": "Old"}))
-            .await,
-        "ok"
-    );
+    assert_eq!(rig.patch(ALICE, "Mailbox/set", &id, json!({"name": "Old"})).await, "ok");
     let successor = rig.grant_bob("Work", "lr").await;
     assert_eq!(rig.seen_by(BOB, &id).await["isSubscribed"], true);
     assert_eq!(rig.seen_by(BOB, &successor).await["isSubscribed"], false);
@@ -327,23 +304,15 @@ async fn new_names_must_fit_the_owners_namespaces() {
         public: None,
     });
     let key = PolicyKey::of(PolicyKind::NAMESPACES, PolicySubject::Account(ALICE));
-    policies::change(&rig.store, vec![policies::put(key, &layout)])
-        .await
-        .unwrap()
-        .unwrap();
+    policies::change(&rig.store, vec![policies::put(key, &layout)]).await.unwrap().unwrap();
     for (user, new) in [
         (ALICE, json!({"name": "shop.example"})),
         (BOB, json!({"name": "Kids", "parentId": inbox})),
     ] {
-        let reply = rig
-            .ask(user, "Mailbox/set", json!({"create": {"k": new}}))
-            .await;
+        let reply = rig.ask(user, "Mailbox/set", json!({"create": {"k": new}})).await;
         assert_eq!(reply["notCreated"]["k"]["type"], "invalidProperties");
     }
     for patch in [json!({"sortOrder": 3}), json!({"name": "v1"})] {
-        assert_eq!(
-            rig.patch(ALICE, "Mailbox/set", &existing, patch).await,
-            "ok"
-        );
+        assert_eq!(rig.patch(ALICE, "Mailbox/set", &existing, patch).await, "ok");
     }
 }

@@ -83,11 +83,7 @@ impl History {
             rig.grant_bob(path, letters).await;
             mailboxes.push(rig.folder(path).await);
         }
-        let mut history = History {
-            rig,
-            mailboxes,
-            secret: "Secret".to_owned(),
-        };
+        let mut history = History { rig, mailboxes, secret: "Secret".to_owned() };
         for mailbox in 0..MAILBOXES.len() {
             history.take(&Step::Append(mailbox, mailbox < 2)).await;
         }
@@ -115,11 +111,7 @@ impl History {
                 mailbox: self.mailboxes[mailbox],
                 uids: one(uid),
                 unchanged_since: None,
-                update: if add {
-                    FlagUpdate::Add
-                } else {
-                    FlagUpdate::Remove
-                },
+                update: if add { FlagUpdate::Add } else { FlagUpdate::Remove },
                 flags: match flag {
                     0 => Flags::system(SystemFlags::SEEN),
                     1 => Flags::system(SystemFlags::DELETED),
@@ -136,17 +128,14 @@ impl History {
                 to: MailboxRef::Id(self.mailboxes[to]),
                 remove_originals: moves,
             },
-            Step::Remove(mailbox, uid) => AccountOperation::Remove {
-                mailbox: self.mailboxes[mailbox],
-                uids: one(uid),
-            },
+            Step::Remove(mailbox, uid) => {
+                AccountOperation::Remove { mailbox: self.mailboxes[mailbox], uids: one(uid) }
+            }
             Step::Rearrange => {
                 let from = name(&self.secret);
                 self.secret.insert(0, 'A');
                 let path = format!("Z{}", self.secret);
-                self.rig
-                    .grant(&path, AclGrantee::Account(CAROL), "lr")
-                    .await;
+                self.rig.grant(&path, AclGrantee::Account(CAROL), "lr").await;
                 let to = name(&self.secret);
                 AccountOperation::RenameMailbox { from, to }
             }

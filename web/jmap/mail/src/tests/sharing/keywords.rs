@@ -21,10 +21,7 @@ async fn mailbox_lists_the_keywords_of_its_readable_emails() {
         assert_eq!(rig.patch(ALICE, "Email/set", &ids[0], patch).await, "ok");
         emails.append(&mut ids);
     }
-    assert_eq!(
-        keywords(&rig, ALICE, &listed).await,
-        json!(["listed", "work"])
-    );
+    assert_eq!(keywords(&rig, ALICE, &listed).await, json!(["listed", "work"]));
     assert_eq!(keywords(&rig, BOB, &open).await, json!(["open", "work"]));
     assert_eq!(keywords(&rig, BOB, &listed).await.get(0), None);
     assert_eq!(rig.seen_by(ALICE, &open).await.get("emailKeywords"), None);
@@ -32,7 +29,6 @@ async fn mailbox_lists_the_keywords_of_its_readable_emails() {
     let patch = json!({"keywords/work": null});
     assert_eq!(rig.patch(ALICE, "Email/set", &emails[0], patch).await, "ok");
     assert_eq!(keywords(&rig, ALICE, &open).await, json!(["open"]));
-    rig.ask(ALICE, "Email/set", json!({"destroy": emails}))
-        .await;
+    rig.ask(ALICE, "Email/set", json!({"destroy": emails})).await;
     assert_eq!(keywords(&rig, ALICE, &open).await, json!([]));
 }

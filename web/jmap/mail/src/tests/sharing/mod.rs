@@ -42,10 +42,8 @@ fn principal(account: AccountId) -> String {
 /// Names of the rights that are true, in alphabetical order.
 fn granted(rights: &Value) -> String {
     let rights = rights.as_object().unwrap().iter();
-    let mut names: Vec<&str> = rights
-        .filter(|(_, value)| **value == true)
-        .map(|(name, _)| &name["may".len()..])
-        .collect();
+    let mut names: Vec<&str> =
+        rights.filter(|(_, value)| **value == true).map(|(name, _)| &name["may".len()..]).collect();
     names.sort_unstable();
     names.join(" ")
 }
@@ -104,9 +102,7 @@ impl Rig {
 
     /// One of Alice's mailboxes as a user sees it.
     async fn seen_by(&self, user: AccountId, mailbox: &str) -> Value {
-        let mut response = self
-            .ask(user, "Mailbox/get", json!({"ids": [mailbox]}))
-            .await;
+        let mut response = self.ask(user, "Mailbox/get", json!({"ids": [mailbox]})).await;
         response["list"][0].take()
     }
 

@@ -141,10 +141,7 @@ async fn a_groups_rights_follow_its_members_and_can_only_be_reduced() {
     let rig = Rig::with_users().await;
     let [address, bob, carol] =
         ["sales@a.test", ADDRESSES[1], ADDRESSES[2]].map(|text| Address::parse(text).unwrap());
-    let add = MetaCommand::AddAlias {
-        address: address.clone(),
-        targets: vec![bob.clone(), carol],
-    };
+    let add = MetaCommand::AddAlias { address: address.clone(), targets: vec![bob.clone(), carol] };
     rig.store.command(add).await.unwrap();
     let key = acl_group_key(ALICE, &PolicySubject::Alias(address.clone()));
     let put = vec![policies::put(key, &Share::AclGroup(7))];
@@ -160,10 +157,7 @@ async fn a_groups_rights_follow_its_members_and_can_only_be_reduced() {
     let less = format!("{group}/maySetSeen");
     assert_eq!(share(&rig, ALICE, &less, json!(false)).await, "ok");
 
-    let remove = MetaCommand::RemoveAlias {
-        address,
-        targets: vec![bob],
-    };
+    let remove = MetaCommand::RemoveAlias { address, targets: vec![bob] };
     rig.store.command(remove).await.unwrap();
     let refusal = rig.ask(BOB, "Mailbox/get", json!({})).await;
     assert_eq!(refusal["type"], "accountNotFound");
@@ -177,10 +171,7 @@ async fn revoking_by_a_renamed_groups_former_id_is_refused() {
     let rig = Rig::with_users().await;
     let [from, to, bob] =
         ["sales@a.test", "trade@a.test", ADDRESSES[1]].map(|text| Address::parse(text).unwrap());
-    let add = MetaCommand::AddAlias {
-        address: from.clone(),
-        targets: vec![bob],
-    };
+    let add = MetaCommand::AddAlias { address: from.clone(), targets: vec![bob] };
     rig.store.command(add).await.unwrap();
     let key = acl_group_key(ALICE, &PolicySubject::Alias(from.clone()));
     let put = vec![policies::put(key, &Share::AclGroup(7))];
@@ -188,16 +179,10 @@ async fn revoking_by_a_renamed_groups_former_id_is_refused() {
     let inbox = rig.grant("INBOX", AclGrantee::Group(7), "lrs").await;
     let [former, current] = [&from, &to].map(|group| String::from(group_principal_id(group)));
     let rename = Transaction(vec![DirectoryEdit::RenameAlias { from, to }]);
-    let outcomes = rig
-        .store
-        .write(meta_command::transact(0, vec![rename]))
-        .await;
+    let outcomes = rig.store.write(meta_command::transact(0, vec![rename])).await;
     outcomes.unwrap().unwrap().remove(0).unwrap();
 
-    assert_eq!(
-        share(&rig, ALICE, &former, Value::Null).await,
-        "invalidProperties"
-    );
+    assert_eq!(share(&rig, ALICE, &former, Value::Null).await, "invalidProperties");
     assert_eq!(share(&rig, ALICE, &current, Value::Null).await, "ok");
     assert_eq!(rig.seen_by(ALICE, &inbox).await["shareWith"], Value::Null);
 }
@@ -208,23 +193,17 @@ async fn refused_share_leaves_no_new_mailbox() {
     // A child inherits its parent's ACL, which is full.
     let mut parent = String::new();
     for user in (100..).take(ACCESS_ENTRIES_MAX) {
-        parent = rig
-            .grant("Full", AclGrantee::Account(AccountId(user)), "l")
-            .await;
+        parent = rig.grant("Full", AclGrantee::Account(AccountId(user)), "l").await;
     }
     let shares = json!({principal(BOB): {"mayReadItems": true}});
     let new = json!({"name": "Child", "parentId": parent, "shareWith": shares});
-    let response = rig
-        .ask(ALICE, "Mailbox/set", json!({"create": {"new": new}}))
-        .await;
+    let response = rig.ask(ALICE, "Mailbox/set", json!({"create": {"new": new}})).await;
     let error = &response["notCreated"]["new"];
     assert_eq!(error["type"], "overQuota", "{response}");
     assert_eq!(error["reason"], "limitReached");
 
     let list = rig.mailstore().mailboxes_by_prefix(ALICE, "Full/").await;
     assert!(list.unwrap().unwrap().subscriptions.is_empty());
-    let child = rig
-        .mailstore()
-        .status(ALICE, MailboxRef::Name(name("Full/Child")));
+    let child = rig.mailstore().status(ALICE, MailboxRef::Name(name("Full/Child")));
     assert!(child.await.unwrap().is_none());
 }

@@ -21,18 +21,12 @@ async fn intact_chunk_of_either_side_survives_and_a_lost_one_is_marked() {
     for theirs in values {
         for own in values {
             let (leader, replica) = (store_of(&state(2, theirs)), store_of(&state(1, own)));
-            attempt(&leader, &replica, Some(body_keys), usize::MAX)
-                .await
-                .unwrap();
+            attempt(&leader, &replica, Some(body_keys), usize::MAX).await.unwrap();
             let expected = match theirs == Some(INTACT) {
                 true => theirs,
                 false => own.or(theirs.and(Some(LOST_BODY))),
             };
-            assert_eq!(
-                pairs_of(&replica),
-                state(2, expected),
-                "{theirs:?}, {own:?}"
-            );
+            assert_eq!(pairs_of(&replica), state(2, expected), "{theirs:?}, {own:?}");
         }
     }
 }
@@ -41,8 +35,6 @@ async fn intact_chunk_of_either_side_survives_and_a_lost_one_is_marked() {
 async fn placeholder_of_a_restore_is_no_intact_copy() {
     let leader = store_of(&state(2, Some(CORRUPT)));
     let replica = store_of(&state(1, Some([0].as_slice())));
-    attempt(&leader, &replica, Some(body_keys), usize::MAX)
-        .await
-        .unwrap();
+    attempt(&leader, &replica, Some(body_keys), usize::MAX).await.unwrap();
     assert_eq!(pairs_of(&replica), state(2, Some(LOST_BODY)));
 }

@@ -14,10 +14,8 @@ use super::{Pairs, attempt, pairs_of, store_of};
 
 /// State of a shard with one message, whose hash is always the same.
 fn shard_with(codec: BodyChunkCodec, bytes: Vec<u8>) -> Pairs {
-    let create = AccountAdminOperation::Create {
-        mailboxes: Vec::new(),
-        quota: QuotaLimit::default(),
-    };
+    let create =
+        AccountAdminOperation::Create { mailboxes: Vec::new(), quota: QuotaLimit::default() };
     let message = NewMessage {
         body: NewMessageBody {
             hash: BlobHash([1; 32]),
@@ -31,28 +29,22 @@ fn shard_with(codec: BodyChunkCodec, bytes: Vec<u8>) -> Pairs {
         internal_date: Timestamp(5),
         flags: Flags::default(),
     };
-    let append = AppendBatch {
-        mailbox: MailboxRef::Name(MailboxName::inbox()),
-        messages: vec![message],
-    };
+    let append =
+        AppendBatch { mailbox: MailboxRef::Name(MailboxName::inbox()), messages: vec![message] };
     let shard = store_of(&Pairs::new());
     let snapshot = shard.store.snapshot();
     let mut view = WriteOverlay::new(&snapshot as &dyn ReadView);
-    for (number, operation) in [
-        (1, AccountOperation::Account(create)),
-        (2, AccountOperation::Append(append)),
-    ] {
+    for (number, operation) in
+        [(1, AccountOperation::Account(create)), (2, AccountOperation::Append(append))]
+    {
         let op = OperationId {
             client: StoreClientId(1),
             sequence: 1,
             number,
             lowest_unanswered: number,
         };
-        let command = ShardCommand::Account(AccountCommand {
-            account: AccountId(1),
-            op,
-            operation,
-        });
+        let command =
+            ShardCommand::Account(AccountCommand { account: AccountId(1), op, operation });
         let applied = ShardStateMachine.apply(&mut view, 1_000, &command.encode());
         let reply = ShardReply::decode(&applied.unwrap().reply).unwrap();
         assert!(matches!(reply, ShardReply::Account(Ok(_))), "{reply:?}");
@@ -81,13 +73,7 @@ async fn replica_takes_over_the_encoding_and_the_parts_of_the_leader() {
     for old in &states {
         for new in &states {
             let (leader, replica) = (store_of(new), store_of(old));
-            attempt(
-                &leader,
-                &replica,
-                ShardStateMachine.body_key_decoder(),
-                usize::MAX,
-            )
-            .await;
+            attempt(&leader, &replica, ShardStateMachine.body_key_decoder(), usize::MAX).await;
             assert_eq!(pairs_of(&replica), *new);
         }
     }
@@ -106,12 +92,6 @@ async fn replica_keeps_a_part_that_the_leader_has_lost() {
     let mut damaged = new.clone();
     damaged.retain(|(space, key), _| *space != KeySpace::Body || !key.starts_with(PART_KEYS));
     let (leader, replica) = (store_of(&damaged), store_of(&old));
-    attempt(
-        &leader,
-        &replica,
-        ShardStateMachine.body_key_decoder(),
-        usize::MAX,
-    )
-    .await;
+    attempt(&leader, &replica, ShardStateMachine.body_key_decoder(), usize::MAX).await;
     assert_eq!(pairs_of(&replica), new);
 }
