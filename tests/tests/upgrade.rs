@@ -19,7 +19,7 @@ use serde_json::Value;
 const PROGRAMS: &str = "MAILROOK_RELEASED_PROGRAMS";
 
 /// Highest feature level of the program under test.
-const LEVEL_HIGHEST: u64 = 15;
+const LEVEL_HIGHEST: u64 = 16;
 
 /// Commit of the latest release, to which a site can go back.
 const PREVIOUS: &str = "c1f5e51";

@@ -6,10 +6,10 @@
 use thiserror::Error;
 
 /// Highest feature level that this version supports. New features get this level.
-pub const LEVEL_HIGHEST: u32 = 15;
+pub const LEVEL_HIGHEST: u32 = 16;
 
 /// Highest feature level that has been released. Levels up to this one never gain or lose a feature.
-pub const LEVEL_FROZEN: u32 = 14;
+pub const LEVEL_FROZEN: u32 = 15;
 
 macro_rules! features {
     ($($variant:ident = $level:literal, $description:literal;)*) => {
@@ -195,6 +195,9 @@ mod tests {
             BodyParts UnicodeCasemap DisplayNames Disablement DomainLimits DomainSuspension
             DomainRoleQuotas EnforcedRules SubjectBindings SitePostmaster Namespaces NodeAddresses
             TokenOwners PasswordRenewal AccountAliases TeamIdentities ExtendedLdapSync
+        15: LeaderBackoff Rollbacks LostBodies ContentDigests JobEdits RecipientDelimiters
+            LmtpSockets PostmasterAliases EmptyAliases AccountReplacement Readback DetailSummaries
+            FollowerQueries BodyRanges JoinTokenRevocation WordLookups ScheduledMailbox
     ";
 
     #[test]
