@@ -1,6 +1,6 @@
 /** The tasks of `docs/guides/operations/recipes.md` in the console, by their headings. Later tasks build on earlier ones. */
 import assert from "node:assert/strict";
-import { ALICE, BOB, DAVE, eventually, type Task } from "./console-site.ts";
+import { ALICE, BOB, DAVE, expectText, type Task } from "./console-site.ts";
 
 const CAROL = "carol@example.org";
 const ERIN = "erin@example.org";
@@ -10,7 +10,7 @@ const SALES = "sales@example.org";
 export const RECIPES: Record<string, Task> = {
   "Did the invoice arrive?": async (site) => {
     await site.send("billing@supplier.example", ALICE, { subject: "Invoice 1234" });
-    await eventually(() => site.api("trace/search", { query: "supplier.example", limit: 1 }), "INBOX");
+    await expectText(() => site.api("trace/search", { query: "supplier.example", limit: 1 }), "INBOX");
     await site.open("trace");
     await site.search({ "Address, domain or ID": "billing@supplier.example", Since: "2d" });
     await site.sees("Invoice 1234", `${ALICE}: in INBOX`);
@@ -19,8 +19,8 @@ export const RECIPES: Record<string, Task> = {
   },
   "Has Alice's mail left?": async (site) => {
     await site.send(ALICE, "buyer@far.example", { user: ALICE });
-    await eventually(() => site.api("trace/search", { query: ALICE, limit: 5 }), "deferred");
-    await eventually(() => site.queuedStates(ALICE), "waiting");
+    await expectText(() => site.api("trace/search", { query: ALICE, limit: 5 }), "deferred");
+    await expectText(() => site.queuedStates(ALICE), "waiting");
     await site.open("accounts", ALICE, "Queued mail");
     await site.sees("buyer@far.example", "waiting");
     await site.open(`accounts/${ALICE}`, "Trace its mail");
@@ -28,7 +28,7 @@ export const RECIPES: Record<string, Task> = {
   },
   "Why does this login fail?": async (site) => {
     await site.send(BOB, ALICE, { user: BOB, password: "guess", code: 535 });
-    await eventually(() => site.api("trace/logins", { address: BOB }), "wrong password");
+    await expectText(() => site.api("trace/logins", { address: BOB }), "wrong password");
     await site.open("accounts?q=bo", BOB);
     await site.sees("wrong password", "127.0.0.1");
   },
@@ -60,8 +60,8 @@ export const RECIPES: Record<string, Task> = {
     await site.open(`accounts/${BOB}`, "Its rules");
     await site.act("Add rule", { Sender: "news@shop.example", Action: "junk" });
     await site.send("news@shop.example", ALL, { subject: "News" });
-    await eventually(() => site.mailboxesWith(BOB, "News"), '["Junk"]');
-    await eventually(() => site.mailboxesWith(ALICE, "News"), '["INBOX"]');
+    await expectText(() => site.mailboxesWith(BOB, "News"), '["Junk"]');
+    await expectText(() => site.mailboxesWith(ALICE, "News"), '["INBOX"]');
   },
   "Never treat a partner's mail as spam": async (site) => {
     await site.open("rules/test");
@@ -115,7 +115,7 @@ export const RECIPES: Record<string, Task> = {
     await site.act("Set vacation reply", { Subject: "Out of office", Text: "Please write to info@example.org." });
     await site.sees("Please write to");
     await site.send(ERIN, BOB, { user: ERIN });
-    await eventually(() => site.mailboxesWith(ERIN, "Out of office"), "INBOX");
+    await expectText(() => site.mailboxesWith(ERIN, "Out of office"), "INBOX");
   },
   "An employee joins": async (site) => {
     const user = "frank@example.org";
@@ -124,7 +124,7 @@ export const RECIPES: Record<string, Task> = {
     await site.open("aliases", ALL);
     await site.act("Add targets", { "Deliver to": user });
     await site.send(user, ALL, { user, password, subject: "First day" });
-    await eventually(() => site.mailboxesWith(user, "First day"), '["INBOX"]');
+    await expectText(() => site.mailboxesWith(user, "First day"), '["INBOX"]');
     await site.api("account-name", { address: user, name: "Frank <b>Stone</b>" });
     await site.open("accounts?q=stone", user);
     await site.sees("Groups", ALL, "Frank <b>Stone</b>");
@@ -186,7 +186,7 @@ export const RECIPES: Record<string, Task> = {
     await site.open(`accounts/${DAVE}`, "Sending");
     const { password } = await site.act("Lock out intruder");
     await site.sees("victim@spam.example");
-    await eventually(() => site.queuedStates(DAVE), '["held"]');
+    await expectText(() => site.queuedStates(DAVE), '["held"]');
     await site.act("Release or delete held mail", { "Delete the held mail instead of delivering it": true });
     assert.deepEqual(await site.queuedStates(DAVE), []);
     await site.send(DAVE, ALICE, { user: DAVE, password });
@@ -208,7 +208,7 @@ export const RECIPES: Record<string, Task> = {
   "Remove a phishing mail from all mailboxes": async (site) => {
     for (const subject of ["Reset", "Reset now"]) await site.send("it@phish.example", SALES, { subject });
     for (const account of [ALICE, BOB])
-      await eventually(() => site.mailboxesWith(account, "Reset"), '["INBOX","INBOX"]');
+      await expectText(() => site.mailboxesWith(account, "Reset"), '["INBOX","INBOX"]');
     await site.open("messages");
     await site.search({ From: "@phish.example", Since: "2d" });
     await site.sees(ALICE, BOB, "unread");
@@ -251,6 +251,6 @@ export const RECIPES: Record<string, Task> = {
     await site.open("domains/example.org", "DKIM");
     await site.act("Rotate keys", { Interval: "180d" });
     await site.sees("every 180 days");
-    await eventually(() => site.api("dkim-list", { domain: "example.org" }), `"every_seconds":${180 * 86_400}`);
+    await expectText(() => site.api("dkim-list", { domain: "example.org" }), `"every_seconds":${180 * 86_400}`);
   },
 };

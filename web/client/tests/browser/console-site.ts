@@ -7,30 +7,29 @@ import { tmpdir } from "node:os";
 import { join } from "node:path";
 import { createInterface } from "node:readline";
 import { text } from "node:stream/consumers";
-import { setTimeout } from "node:timers/promises";
 import { connect as connectTls } from "node:tls";
 import type { Locator } from "playwright-core";
 import type { ConsoleFixture } from "../server/console.ts";
 import { expectAccessible } from "./accessibility.ts";
+import { until } from "./until.ts";
 
 export const PASSWORD = "correct horse";
 export const ALICE = "alice@example.org";
 export const BOB = "bob@example.org";
 export const DAVE = "dave@example.org";
 
-const POLL_MS = 100;
-const POLLS_MAX = 300;
+const EFFECT_TIMEOUT_MS = 30_000;
 
 export type Task = (site: Site) => Promise<void>;
 
-/** Polls for an effect that the server applies in the background. */
-export async function eventually(read: () => Promise<unknown>, expected: string): Promise<void> {
-  for (let polls = 0; ; polls++) {
-    const found = JSON.stringify(await read());
-    if (found.includes(expected)) return;
-    assert.ok(polls < POLLS_MAX, `no ${expected} in ${found}`);
-    await setTimeout(POLL_MS);
-  }
+/** Waits until the JSON of `read` contains `expected`: an effect that the server applies in the background. */
+export async function expectText(read: () => Promise<unknown>, expected: string): Promise<void> {
+  let found = "";
+  const isFound = async () => {
+    found = JSON.stringify(await read());
+    return found.includes(expected);
+  };
+  await until(isFound, EFFECT_TIMEOUT_MS, () => `no ${expected} in ${found}`);
 }
 
 /** Checks that a command line gets past the shell and the parser, to fail for lack of a configuration or a terminal. */
@@ -137,7 +136,7 @@ export class Site {
   async expectDelivery(to: string, account: string, user = ""): Promise<void> {
     const subject = `Probe ${this.turn}.`;
     await this.send(user || "ann@far.example", to, { subject, user });
-    await eventually(() => this.mailboxesWith(account, subject), "INBOX");
+    await expectText(() => this.mailboxesWith(account, subject), "INBOX");
   }
 
   async queuedStates(from: string): Promise<string[]> {

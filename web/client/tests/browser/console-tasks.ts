@@ -7,7 +7,7 @@ import { connect } from "node:tls";
 import Papa from "papaparse";
 import type { ConsoleFixture } from "../server/console.ts";
 import { RECIPES } from "./console-recipes.ts";
-import { ALICE, BOB, DAVE, eventually, expectParsed, PASSWORD, Site, type Task } from "./console-site.ts";
+import { ALICE, BOB, DAVE, expectParsed, expectText, PASSWORD, Site, type Task } from "./console-site.ts";
 
 const MARKUP = "<img/src=x/onerror=alert(1)>";
 const HOSTILE = `=1+1,"'${MARKUP}`;
@@ -61,7 +61,7 @@ const OTHER_TASKS: Record<string, Task> = {
   "subjects, HELO names and report fields stay text in pages and CSV": async (site) => {
     await site.send("eve@hostile.example", ALICE, { subject: HOSTILE, helo: MARKUP });
     await site.importReport(HOSTILE);
-    await eventually(() => site.api("trace/search", { query: "hostile.example", limit: 1 }), "INBOX");
+    await expectText(() => site.api("trace/search", { query: "hostile.example", limit: 1 }), "INBOX");
     await site.open("trace?q=hostile.example");
     // The SMTP server has already replaced the brackets of the HELO name.
     await site.sees(HOSTILE, "HELO ?img/src=x/onerror=alert?1??");
@@ -82,7 +82,7 @@ const OTHER_TASKS: Record<string, Task> = {
     await site.act("Add journal", { "Archive address": "intake@vault.example", "Applies to": ALICE });
     await site.send("ann@far.example", ALICE, { subject: "Evidence" });
     for (const account of [ALICE, "archive@example.org"])
-      await eventually(() => site.mailboxesWith(account, "Evidence"), "INBOX");
+      await expectText(() => site.mailboxesWith(account, "Evidence"), "INBOX");
     await site.open("messages?text=Evidence");
     assert.match((await site.act("Remove all")).result, /Removed 1 of 1/);
     assert.deepEqual(await site.mailboxesWith("archive@example.org", "Evidence"), ["INBOX"]);
@@ -103,11 +103,11 @@ const OTHER_TASKS: Record<string, Task> = {
     await site.sees("Envelope");
     assert.match((await site.act("Show content")).result, /Subject: Our new bank details/);
     await site.act("Release");
-    await eventually(() => site.mailboxesWith(BOB, "bank details"), "INBOX");
+    await expectText(() => site.mailboxesWith(BOB, "bank details"), "INBOX");
     await site.open(`queue/jobs?user=${ALICE}`);
     await site.act("Retry all");
     await site.act("Hold all");
-    await eventually(() => site.queuedStates(ALICE), "held");
+    await expectText(() => site.queuedStates(ALICE), "held");
     await site.open(`accounts/${ALICE}/sending`);
     await site.act("Put on hold", { Reason: "-it's spam" });
     await site.sees("-it's spam");
@@ -115,10 +115,10 @@ const OTHER_TASKS: Record<string, Task> = {
     // The job's own hold outlasts the account's.
     assert.deepEqual(await site.queuedStates(ALICE), ["held"]);
     await site.act(site.inRow("buyer@", "Release"));
-    await eventually(() => site.queuedStates(ALICE), "waiting");
+    await expectText(() => site.queuedStates(ALICE), "waiting");
     // The release starts a delivery attempt, during which the job cannot be bounced.
     const bounce = () => site.act(site.inRow("buyer@", "Delete"), { "Notify the sender with a bounce": true });
-    await eventually(async () => (await bounce()).result.includes("Repeat the action"), "false");
+    await expectText(async () => (await bounce()).result.includes("Repeat the action"), "false");
     assert.deepEqual(await site.queuedStates(ALICE), []);
   },
   "held mail is filtered, previewed, and released or deleted in bulk": async (site) => {
@@ -151,7 +151,7 @@ const OTHER_TASKS: Record<string, Task> = {
     await site.main.getByLabel("Select quarantined one").press("Space");
     await site.sees("1 selected");
     assert.match((await site.act("Release selected")).result, /Released 1 of 1 job/);
-    await eventually(() => site.mailboxesWith(BOB, "quarantined one"), "INBOX");
+    await expectText(() => site.mailboxesWith(BOB, "quarantined one"), "INBOX");
     await site.fixture.button("quarantined one").waitFor({ state: "detached" });
     await site.main.getByLabel("Select all on this page").check();
     assert.match((await site.act("Delete selected")).result, /Deleted 2 of 2 jobs/);
@@ -192,11 +192,11 @@ const OTHER_TASKS: Record<string, Task> = {
       .on("error", () => {})
       .resume()
       .write(`a LOGIN ${ALICE} "${PASSWORD}"\r\n`);
-    await eventually(() => site.api("session-list", { user: ALICE }), "imaps");
+    await expectText(() => site.api("session-list", { user: ALICE }), "imaps");
     await site.open("connections?protocol=imap");
     await site.sees(ALICE);
     await site.act(site.inRow(ALICE, "Disconnect"));
-    await eventually(async () => socket.closed, "true");
+    await expectText(async () => socket.closed, "true");
   },
   "unreachable shards and nodes are shown": async (site) => {
     const { page } = site.fixture;

@@ -8,13 +8,13 @@ import { text } from "node:stream/consumers";
 import { after, before, test } from "node:test";
 import type { Browser, Page } from "playwright-core";
 import { emailsOf, type StoredCard, valuesOf } from "../../src/contacts/card.ts";
-import { sleep } from "../../src/jmap/http.ts";
 import type { GetResponse, QueryResponse } from "../../src/jmap/types.ts";
 import { launchChromium } from "../server/chromium.ts";
 import { type Account, Cluster } from "../server/cluster.ts";
 import { listenInFront } from "../server/front.ts";
 import { expectAccessible } from "./accessibility.ts";
 import { fillSignIn } from "./everyday-tasks.ts";
+import { until } from "./until.ts";
 
 const program = process.env.MAILROOK_BIN;
 const skip = !program && "MAILROOK_BIN names no program";
@@ -206,9 +206,7 @@ test("a deletion can be undone, and otherwise outlasts a reload", { skip }, asyn
   await heading("=Bo Lund").waitFor();
   await button("Delete").click();
   await page.reload();
-  for (const deadline = Date.now() + TIMEOUT_MS; (await storedCards("Lund")).length > 1; await sleep(100)) {
-    assert.ok(Date.now() < deadline, "the card is still there");
-  }
+  await until(async () => (await storedCards("Lund")).length <= 1, TIMEOUT_MS);
   assert.deepEqual((await storedCards("Lund")).flatMap(emailsOf), ["ada@example.net"]);
 });
 

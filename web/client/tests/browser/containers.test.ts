@@ -6,7 +6,6 @@ import type { Server } from "node:http";
 import type { AddressInfo } from "node:net";
 import { after, before, test } from "node:test";
 import type { Browser, Page } from "playwright-core";
-import { sleep } from "../../src/jmap/http.ts";
 import type { Email, Id, Mailbox } from "../../src/jmap/types.ts";
 import { launchChromium } from "../server/chromium.ts";
 import { type Account, Cluster } from "../server/cluster.ts";
@@ -18,6 +17,7 @@ import { DOT } from "../server/mail.ts";
 import { expectAccessible } from "./accessibility.ts";
 import { fillSignIn } from "./everyday-tasks.ts";
 import { allTricks } from "./hostile-html.ts";
+import { until } from "./until.ts";
 
 const program = process.env.MAILROOK_BIN;
 const skip = !program && "MAILROOK_BIN names no program";
@@ -90,9 +90,7 @@ async function answer(kind: "Reply" | "Forward"): Promise<{ text: string; files:
   await page.getByLabel("Subject").fill(subject);
   await page.keyboard.press("Escape");
   const query = async () => (await cluster.call<{ ids: Id[] }>(account, "Email/query", { filter: { subject } })).ids;
-  for (const deadline = Date.now() + TIMEOUT_MS; (await query()).length === 0; await sleep(100)) {
-    assert.ok(Date.now() < deadline, "no draft was saved");
-  }
+  await until(async () => (await query()).length > 0, TIMEOUT_MS);
   const args = { ids: await query(), fetchTextBodyValues: true };
   const { list, accountId } = await cluster.call<{ list: [Email]; accountId: Id }>(account, "Email/get", args);
   const files: Record<string, Buffer> = {};

@@ -4,7 +4,8 @@ import { test } from "node:test";
 import type { Email, Mailbox } from "../../src/jmap/types.ts";
 import { DOT } from "../server/mail.ts";
 import { typeSequence } from "./key-sequence.ts";
-import { address, page, server, signInBeforeEach, until } from "./signed-in.ts";
+import { address, page, server, signInBeforeEach } from "./signed-in.ts";
+import { until } from "./until.ts";
 
 signInBeforeEach({ context: { serviceWorkers: "allow" } });
 

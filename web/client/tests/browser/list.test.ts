@@ -4,9 +4,12 @@ import { test } from "node:test";
 import type { Mailbox } from "../../src/jmap/types.ts";
 import { expectAccessible } from "./accessibility.ts";
 import { typeSequence } from "./key-sequence.ts";
-import { button, page, server, signInBeforeEach, until } from "./signed-in.ts";
+import { button, page, server, signInBeforeEach } from "./signed-in.ts";
+import { until } from "./until.ts";
 
-signInBeforeEach({ messageCount: 1_300, timeoutMs: 15_000, context: { viewport: { width: 1400, height: 800 } } });
+const TIMEOUT_MS = 15_000;
+
+signInBeforeEach({ messageCount: 1_300, timeoutMs: TIMEOUT_MS, context: { viewport: { width: 1400, height: 800 } } });
 
 const link = (name: string) => page.locator(".folders").getByRole("link", { name });
 const row = (position: number) => page.locator(`.row[aria-posinset="${position}"]`);
@@ -38,7 +41,7 @@ test("a whole folder moves at once during an outage, without later mail, and the
   await notice("Archived");
   assert.deepEqual([folder("Inbox").totalEmails, folder("Archive").totalEmails], [1, archive + inbox]);
   await button("Undo").click();
-  await until(() => folder("Inbox").totalEmails === inbox + 1);
+  await until(() => folder("Inbox").totalEmails === inbox + 1, TIMEOUT_MS);
   assert.equal(folder("Archive").totalEmails, archive);
 });
 
@@ -97,7 +100,7 @@ test("a reply that arrives in a selected conversation is not moved with it", asy
   await row(1).locator(".row-members", { hasText: "2" }).waitFor();
   await page.locator(".selection-bar").getByRole("button", { name: "Archive" }).click();
   const isArchived = (id: string) => folder("Archive").id in (server.jmap.email(id)?.mailboxIds ?? {});
-  await until(() => isArchived(first));
+  await until(() => isArchived(first), TIMEOUT_MS);
   assert.ok(!isArchived(reply));
 });
 
@@ -118,16 +121,16 @@ test("a folder is marked as read, and rows are dragged to a folder", async () =>
   await button("More").click();
   await button("Mark all as read").click();
   await notice("Marked as read");
-  await until(() => folder("Inbox").unreadEmails === 0);
+  await until(() => folder("Inbox").unreadEmails === 0, TIMEOUT_MS);
   for (const subject of ["One", "Two", "Three"]) server.jmap.deliver(subject, "Hello");
   await row(1).getByText("Three").waitFor();
   await row(1).dragTo(link("Travel"));
-  await until(() => folder("Travel").totalEmails === 1);
+  await until(() => folder("Travel").totalEmails === 1, TIMEOUT_MS);
   await button("Undo").click();
-  await until(() => folder("Travel").totalEmails === 0);
+  await until(() => folder("Travel").totalEmails === 0, TIMEOUT_MS);
   for (const position of [1, 2]) await row(position).getByRole("checkbox").check();
   await row(2).dragTo(link("Receipts"));
-  await until(() => folder("Receipts").totalEmails === 2);
+  await until(() => folder("Receipts").totalEmails === 2, TIMEOUT_MS);
 });
 
 test("a folder is created, renamed and deleted through dialogs", async () => {
@@ -197,7 +200,7 @@ test("the conversation's toolbar leaves the selected rows alone", async () => {
   await page.getByRole("combobox", { name: "Move to…" }).press("Escape");
   await page.locator(".action", { hasText: "Archive" }).click();
   await notice("Archived");
-  await until(() => folder("Archive").totalEmails > archived);
+  await until(() => folder("Archive").totalEmails > archived, TIMEOUT_MS);
   assert.equal(folder("Archive").totalEmails, archived + 1);
 });
 
@@ -215,7 +218,7 @@ test("a label is set on a conversation and on a whole folder, finds its mail, an
   await page.getByLabel("New label").fill("Büro 2");
   await page.keyboard.press("Enter");
   await row(1).getByText("büro 2").waitFor();
-  await until(() => labelled("b=c3=bcro=202") === 1);
+  await until(() => labelled("b=c3=bcro=202") === 1, TIMEOUT_MS);
   await expectAccessible(page);
   await button("büro 2").click();
   await row(2).waitFor({ state: "detached" });
@@ -230,5 +233,5 @@ test("a label is set on a conversation and on a whole folder, finds its mail, an
   await page.getByRole("checkbox", { name: "büro 2" }).uncheck();
   await page.getByLabel("New label").fill("work");
   await button("Done").click();
-  await until(() => labelled("work") === folder("Inbox").totalEmails && labelled("b=c3=bcro=202") === 0);
+  await until(() => labelled("work") === folder("Inbox").totalEmails && labelled("b=c3=bcro=202") === 0, TIMEOUT_MS);
 });

@@ -7,8 +7,8 @@ import { once } from "node:events";
 import type { Server } from "node:http";
 import type { AddressInfo } from "node:net";
 import { after, before, test } from "node:test";
+import { inspect } from "node:util";
 import type { Browser, Page } from "playwright-core";
-import { sleep } from "../../src/jmap/http.ts";
 import type { BodyPart, Email, Id, Mailbox } from "../../src/jmap/types.ts";
 import { launchChromium } from "../server/chromium.ts";
 import { type Account, Cluster } from "../server/cluster.ts";
@@ -16,6 +16,7 @@ import { listenInFront } from "../server/front.ts";
 import { DOT } from "../server/mail.ts";
 import { fillSignIn } from "./everyday-tasks.ts";
 import { MimeTree, markersIn } from "./mime-trees.ts";
+import { until } from "./until.ts";
 
 const program = process.env.MAILROOK_BIN;
 const skip = !program && "MAILROOK_BIN names no program";
@@ -51,14 +52,15 @@ after(async () => {
   await cluster?.stop();
 });
 
-async function eventually<T>(check: () => Promise<T>): Promise<T> {
-  for (const deadline = Date.now() + TIMEOUT_MS; ; await sleep(100)) {
-    try {
-      return await check();
-    } catch (error) {
-      if (Date.now() > deadline) throw error;
-    }
-  }
+/** Repeats a check until it no longer throws. */
+async function expectPass<T>(check: () => Promise<T>): Promise<T> {
+  let outcome: PromiseSettledResult<T> | undefined;
+  const passes = async () => {
+    [outcome] = await Promise.allSettled([check()]);
+    return outcome.status === "fulfilled";
+  };
+  await until(passes, TIMEOUT_MS, () => inspect(outcome));
+  return (outcome as PromiseFulfilledResult<T>).value;
 }
 
 async function open(source: string): Promise<void> {
@@ -112,7 +114,7 @@ async function download({ blobId }: Pick<BodyPart, "blobId">): Promise<Buffer> {
 async function saveAs(subject: string): Promise<Email> {
   await page.getByLabel("Subject").fill(subject);
   await page.keyboard.press("Escape");
-  return eventually(async () => {
+  return expectPass(async () => {
     const { ids } = await cluster.call<{ ids: Id[] }>(account, "Email/query", { filter: { hasKeyword: "$draft" } });
     const { list } = await cluster.call<{ list: Email[] }>(account, "Email/get", { ids, fetchAllBodyValues: true });
     const draft = list.find((email) => email.subject === subject);
@@ -126,7 +128,7 @@ async function checkTree(seed: number): Promise<void> {
   const required = tree.leaves.filter(({ isRequired }) => isRequired).map(({ marker }) => marker);
   const missingIn = (content: string) => required.filter((marker) => !content.includes(marker));
   await open(tree.source);
-  await eventually(async () => {
+  await expectPass(async () => {
     const content = (await page.evaluate(visibleContent, ".message-body")) + (await page.evaluate(listedContent));
     assert.deepEqual(missingIn(content), [], "neither shown nor listed");
   });
@@ -194,7 +196,7 @@ test("nameless parts are named by subject or type, and pictures in the text part
   const body = parts.map((part) => `--b\r\nContent-Type: ${part}\r\n`).join("");
   await open(`Subject: Nameless\r\nContent-Type: multipart/related; boundary=b\r\n\r\n${body}--b--\r\n`);
   const names = ["Grüße 1 2.eml", "message.eml", "unnamed.pdf", "unnamed.ics", "unnamed.bin"];
-  await eventually(async () => {
+  await expectPass(async () => {
     assert.deepEqual(await page.locator(".message .attachments span[dir]").allTextContents(), [...names, "hidden.png"]);
   });
   await page.locator(".answers").getByText("Forward").click();

@@ -6,7 +6,8 @@ import type { Email } from "../../src/jmap/types.ts";
 import { hostileHtml } from "./hostile-html.ts";
 import { documentOf, generated, picture, TYPICAL, wordItem } from "./office-html.ts";
 import { renderedWords, type Word } from "./rendering.ts";
-import { browser, button, page, server, signInBeforeEach, until } from "./signed-in.ts";
+import { browser, button, page, server, signInBeforeEach } from "./signed-in.ts";
+import { until } from "./until.ts";
 
 const FIRST_SEED = Number(process.env.MAILROOK_HTML_SEED ?? 1);
 

@@ -10,7 +10,6 @@ import type { AddressInfo } from "node:net";
 import { after, before, type TestContext, test } from "node:test";
 import type { Browser, BrowserContext, Page } from "playwright-core";
 import type { Arguments, Invocation } from "../../src/jmap/connection.ts";
-import { sleep } from "../../src/jmap/http.ts";
 import { launchFullChromium } from "../server/chromium.ts";
 import { type Account, Cluster } from "../server/cluster.ts";
 import { listenInFront } from "../server/front.ts";
@@ -18,6 +17,7 @@ import { WebServer } from "../server/http.ts";
 import { JmapServer } from "../server/jmap.ts";
 import { expectAccessible } from "./accessibility.ts";
 import { fillSignIn } from "./everyday-tasks.ts";
+import { until } from "./until.ts";
 
 const program = process.env.MAILROOK_BIN;
 const skip = !program && "MAILROOK_BIN names no program";
@@ -56,12 +56,6 @@ class PushServer extends JmapServer {
     }
     for (const subscription of this.subscriptions) Object.assign(subscription, update?.p1);
     return { methodResponses: [[name, { list: this.subscriptions, created: create, updated: update }, callId]] };
-  }
-}
-
-async function until(condition: () => unknown): Promise<void> {
-  for (const end = Date.now() + TIMEOUT_MS; !(await condition()); await sleep(50)) {
-    assert.ok(Date.now() < end, `timed out: ${condition}`);
   }
 }
 
@@ -106,7 +100,7 @@ test("the worker verifies and renews the subscription, and announces mail while 
   const address = await server.listen(0);
   t.after(() => server.close());
   const [context, page] = await turnOn(t, address, { user: "anna@example.org", password: "right" });
-  await until(() => jmap.created === 1);
+  await until(() => jmap.created === 1, TIMEOUT_MS);
   const { url, keys, types } = jmap.subscriptions[0] ?? {};
   assert.deepEqual([url, keys, types], ["https://push.test/device", KEYS, ["InboxDelivery"]]);
   await expectAccessible(page, ".settings");
@@ -117,7 +111,7 @@ test("the worker verifies and renews the subscription, and announces mail while 
     registrationId = registrations[0]?.registrationId ?? registrationId;
   });
   await devTools.send("ServiceWorker.enable");
-  await until(() => registrationId && context.serviceWorkers().length > 0);
+  await until(() => registrationId && context.serviceWorkers().length > 0, TIMEOUT_MS);
   const [worker] = context.serviceWorkers();
   // Without a screen, Chromium shows no notifications.
   await worker?.evaluate(() => {
@@ -128,7 +122,7 @@ test("the worker verifies and renews the subscription, and announces mail while 
   const push = async (message: object, shown: string) => {
     const origin = new URL(address).origin;
     await devTools.send("ServiceWorker.deliverPushMessage", { origin, registrationId, data: JSON.stringify(message) });
-    await until(async () => (await worker?.evaluate("globalThis.shown")) === shown);
+    await until(async () => (await worker?.evaluate("globalThis.shown")) === shown, TIMEOUT_MS);
   };
   const verification = { "@type": "PushVerification", pushSubscriptionId: "p1", verificationCode: "code" };
   await push(verification, "New mail notifications are on: ");
@@ -139,7 +133,7 @@ test("the worker verifies and renews the subscription, and announces mail while 
   await page.close();
   jmap.deliver("Lunch?", "Hello");
   await push({ "@type": "StateChange", changed: { a1: { InboxDelivery: "2" } } }, "Ben Okafor: Lunch?");
-  await until(() => jmap.subscriptions[0]?.expires === null);
+  await until(() => jmap.subscriptions[0]?.expires === null, TIMEOUT_MS);
 
   // Mail that was read elsewhere still needs a notification.
   const call = (name: string, args: Arguments) => jmap.execute(JSON.stringify({ methodCalls: [[name, args, "c"]] }));
@@ -151,18 +145,18 @@ test("the worker verifies and renews the subscription, and announces mail while 
   jmap.subscriptions = [];
   const next = await context.newPage();
   await next.goto(settingsAddress);
-  await until(() => jmap.created === 2);
+  await until(() => jmap.created === 2, TIMEOUT_MS);
   await next.getByLabel(SETTING).click();
-  await until(() => jmap.subscriptions.length === 0);
+  await until(() => jmap.subscriptions.length === 0, TIMEOUT_MS);
   assert.equal(jmap.created, 2);
 
   // Notifications are turned off while the test message is on its way.
   await advanceClock(next, 0);
   await next.getByLabel(SETTING).click();
-  await until(() => jmap.created === 3);
+  await until(() => jmap.created === 3, TIMEOUT_MS);
   await next.getByLabel("Show notifications for new mail").click();
   await push(verification, "New mail notifications are on: ");
-  await until(() => jmap.subscriptions.length === 0);
+  await until(() => jmap.subscriptions.length === 0, TIMEOUT_MS);
 });
 
 test("the real server takes a subscription, and pushes to sockets until the sign-out", { skip }, async (t) => {
@@ -181,8 +175,8 @@ test("the real server takes a subscription, and pushes to sockets until the sign
   await once(front, "listening");
 
   const [, page] = await turnOn(t, `http://localhost:${(front.address() as AddressInfo).port}/`, anna);
-  await until(() => queries.includes("\x04push\x04test"));
-  await until(() => advanceClock(page, 10_000).then(() => page.getByText("did not arrive").isVisible()));
+  await until(() => queries.includes("\x04push\x04test"), TIMEOUT_MS);
+  await until(() => advanceClock(page, 10_000).then(() => page.getByText("did not arrive").isVisible()), TIMEOUT_MS);
   assert.equal(await page.getByLabel(SETTING).isChecked(), false);
 
   const direct = await browser.newPage({ locale: "en-GB", ignoreHTTPSErrors: true, bypassCSP: true });

@@ -1,22 +1,20 @@
 /** Reads an account as another client would, to check what the webmail has done. */
-import assert from "node:assert/strict";
-import { isDeepStrictEqual } from "node:util";
-import { sleep } from "../../src/jmap/http.ts";
+import { inspect, isDeepStrictEqual } from "node:util";
 import type { Email, Mailbox } from "../../src/jmap/types.ts";
 import type { Account, Cluster } from "../server/cluster.ts";
+import { until } from "./until.ts";
 
 /** Covers the time in which sending can be undone, and the restart of a node. */
 const SETTLED_MS_MAX = 60_000;
 
 /** Waits until `read` returns `expected`. */
 export async function expectSoon<T>(read: () => Promise<T>, expected: T): Promise<void> {
-  const deadline = Date.now() + SETTLED_MS_MAX;
-  let found = await read();
-  while (!isDeepStrictEqual(found, expected) && Date.now() < deadline) {
-    await sleep(250);
+  let found: T | undefined;
+  const isEqual = async () => {
     found = await read();
-  }
-  assert.deepEqual(found, expected);
+    return isDeepStrictEqual(found, expected);
+  };
+  await until(isEqual, SETTLED_MS_MAX, () => `expected ${inspect(expected)}, found ${inspect(found)}`);
 }
 
 export interface MailView {

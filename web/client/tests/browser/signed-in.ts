@@ -2,7 +2,6 @@
 import assert from "node:assert/strict";
 import { after, afterEach, before, beforeEach } from "node:test";
 import type { Browser, BrowserContextOptions, Page } from "playwright-core";
-import { sleep } from "../../src/jmap/http.ts";
 import { launchChromium } from "../server/chromium.ts";
 import { WebServer } from "../server/http.ts";
 import { JmapServer } from "../server/jmap.ts";
@@ -11,7 +10,6 @@ export let browser: Browser;
 export let server: WebServer;
 export let page: Page;
 export let address: string;
-let timeoutMs: number;
 
 interface Options {
   messageCount?: number;
@@ -23,8 +21,6 @@ interface Options {
 
 /** Registers the hooks. A test fails on an uncaught error in the page, or a request for another host. */
 export function signInBeforeEach(options: Options): void {
-  timeoutMs = options.timeoutMs ?? 30_000;
-
   before(async () => {
     browser = await launchChromium();
   });
@@ -42,7 +38,7 @@ export function signInBeforeEach(options: Options): void {
       serviceWorkers: "block",
       ...options.context,
     });
-    context.setDefaultTimeout(timeoutMs);
+    context.setDefaultTimeout(options.timeoutMs ?? 30_000);
     page = await context.newPage();
     page.on("pageerror", (error) => server.leaks.push(String(error)));
     await page.goto(address);
@@ -60,10 +56,3 @@ export function signInBeforeEach(options: Options): void {
 }
 
 export const button = (name: string) => page.getByRole("button", { name, exact: true });
-
-export async function until(condition: () => boolean): Promise<void> {
-  for (let wait = 0; !condition(); wait += 20) {
-    assert.ok(wait < timeoutMs, `never came true: ${condition}`);
-    await sleep(20);
-  }
-}

@@ -11,6 +11,9 @@ import { JmapServer } from "../server/jmap.ts";
 import { allTricks, hostileHtml } from "./hostile-html.ts";
 import { typeSequence } from "./key-sequence.ts";
 import { storedTexts } from "./stored-texts.ts";
+import { until } from "./until.ts";
+
+const TIMEOUT_MS = 15_000;
 
 /** Those that are read one by one; `hostile.test.ts` has many more. */
 const HOSTILE_MESSAGES = process.env.MAILROOK_LONG ? 25 : 8;
@@ -53,13 +56,6 @@ const subjects = () => page.locator(".row-subject").allTextContents();
 const button = (name: string) => page.getByRole("button", { name, exact: true });
 const outboxEmptied = () =>
   page.waitForFunction(() => !Object.keys(localStorage).some((key) => key.includes("outbox")));
-
-async function until(condition: () => boolean | Promise<boolean>): Promise<void> {
-  for (let wait = 0; !(await condition()); wait += 20) {
-    assert.ok(wait < 15_000, `never came true: ${condition}`);
-    await new Promise((resolve) => setTimeout(resolve, 20));
-  }
-}
 
 test("reading marks as read; archiving goes on to the next message, and can be undone", async () => {
   const [first = "", second = ""] = await subjects();
@@ -105,7 +101,7 @@ test("new mail shows by itself, and in the count of the tab", async () => {
   const unread = Number(/\d+/.exec(await page.title()));
   jmap.deliver("Fresh from the press", "Hello");
   await page.getByText("Fresh from the press").waitFor();
-  await until(async () => (await page.title()) === `(${unread + 1}) Inbox – Mailrook`);
+  await until(async () => (await page.title()) === `(${unread + 1}) Inbox – Mailrook`, TIMEOUT_MS);
 });
 
 test("a page out of sight announces new mail, if the user has allowed it", async () => {
@@ -128,7 +124,7 @@ test("mail that comes between the first rows and the stream of news shows, too",
   const before = jmap.requests.length;
   await page.route("**/jmap/events*", async (route) => {
     // The page's own look for news has been answered by then.
-    await until(() => jmap.requests.slice(before).some((request) => request.includes('"ids":[]')));
+    await until(() => jmap.requests.slice(before).some((request) => request.includes('"ids":[]')), TIMEOUT_MS);
     jmap.deliver("In between", "Hello");
     await route.continue();
   });
@@ -153,7 +149,7 @@ test("selected mail that was taken out of the trash elsewhere is not permanently
   await page.keyboard.press("#");
   await page.getByText("Permanently deleted").waitFor();
   const stored = async () => (await storedTexts(page)).find((value) => value.includes("destroy"));
-  await until(async () => (await stored()) !== undefined);
+  await until(async () => (await stored()) !== undefined, TIMEOUT_MS);
   const waiting = await stored();
   assert.ok(waiting?.includes(`"${doomed}\\"`) && !waiting.includes(`"${rescued}\\"`), waiting);
   await page.keyboard.press("z");
@@ -235,7 +231,7 @@ test("the signature follows the sender", async () => {
   await page.keyboard.press("c");
   await page.locator(".editor").getByText("Anna Winter").waitFor();
   await page.locator(".composer select").selectOption("i2");
-  await until(() => jmap.requests.some((request) => request.includes("For the board")));
+  await until(() => jmap.requests.some((request) => request.includes("For the board")), TIMEOUT_MS);
   assert.equal((await page.locator(".editor").innerText()).trim(), "For the board");
   jmap.identities = [own];
 });
@@ -257,11 +253,11 @@ test("an invitation is answered once, though the page is closed at once and the 
   const sent = jmap.sent.length;
   server.storeMisses = Number.POSITIVE_INFINITY;
   await page.locator(".invitation").getByRole("button", { name: "Accept" }).click();
-  await until(async () => (await storedTexts(page)).some((value) => value.includes("EmailSubmission")));
+  await until(async () => (await storedTexts(page)).some((value) => value.includes("EmailSubmission")), TIMEOUT_MS);
   await page.getByText("Sending…").waitFor();
   await page.goto("about:blank");
   server.storeMisses = 2;
-  await until(() => jmap.sent.length === sent + 1);
+  await until(() => jmap.sent.length === sent + 1, TIMEOUT_MS);
   jmap.forgetAnswers();
   await page.goto(address);
   await page.locator(".row time").first().waitFor();
@@ -308,7 +304,7 @@ test("rows are loaded before they are scrolled into view", async () => {
   const hasAskedForMore = () => jmap.requests.some((request) => request.includes('"position":40'));
   jmap.requests.length = 0;
   await page.locator(".list-scroller").evaluate((list) => list.scrollBy(0, 500));
-  await until(hasAskedForMore);
+  await until(hasAskedForMore, TIMEOUT_MS);
 });
 
 test("images of other sites come through the server, and only when they are asked for", async () => {
@@ -478,7 +474,7 @@ async function keepMail(): Promise<void> {
   await page.reload();
   await page.locator(".row time").first().waitFor();
   await page.evaluate(() => navigator.serviceWorker.ready.then(() => {}));
-  await until(() => page.evaluate(hasKeptMail));
+  await until(() => page.evaluate(hasKeptMail), TIMEOUT_MS);
 }
 
 test("a browser that was signed out from elsewhere keeps no mail", async () => {
@@ -486,7 +482,7 @@ test("a browser that was signed out from elsewhere keeps no mail", async () => {
   await page.context().clearCookies();
   await page.reload();
   await page.getByLabel("Password").waitFor();
-  await until(async () => !(await page.evaluate(hasKeptMail)));
+  await until(async () => !(await page.evaluate(hasKeptMail)), TIMEOUT_MS);
 });
 
 test("without any server, the page opens with the latest mail, and changes wait", async () => {
@@ -500,6 +496,6 @@ test("without any server, the page opens with the latest mail, and changes wait"
   await page.locator(".notice").getByText("Archived").waitFor();
   jmap.requests.length = 0;
   server.isDown = false;
-  await until(() => /Email\/set.*Email\/query/.test(jmap.requests.join()));
+  await until(() => /Email\/set.*Email\/query/.test(jmap.requests.join()), TIMEOUT_MS);
   assert.ok(!(await subjects()).includes(first));
 });

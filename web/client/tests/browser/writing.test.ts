@@ -2,12 +2,14 @@
 import assert from "node:assert/strict";
 import { after, afterEach, before, beforeEach, test } from "node:test";
 import type { Browser, Page } from "playwright-core";
-import { sleep } from "../../src/jmap/http.ts";
 import type { Email } from "../../src/jmap/types.ts";
 import { launchChromium } from "../server/chromium.ts";
 import { WebServer } from "../server/http.ts";
 import { JmapServer } from "../server/jmap.ts";
 import { expectAccessible } from "./accessibility.ts";
+import { until } from "./until.ts";
+
+const TIMEOUT_MS = 20_000;
 
 let server: WebServer;
 let browser: Browser;
@@ -47,13 +49,6 @@ async function signIn(): Promise<void> {
   await page.locator(".row time").first().waitFor();
 }
 
-async function until(condition: () => boolean | Promise<boolean>): Promise<void> {
-  for (let wait = 0; !(await condition()); wait += 20) {
-    assert.ok(wait < 20_000, `never came true: ${condition}`);
-    await sleep(20);
-  }
-}
-
 async function write(subject: string, to = "ben@example.org"): Promise<void> {
   await page.keyboard.press("c");
   await recipients().fill(to);
@@ -61,7 +56,7 @@ async function write(subject: string, to = "ben@example.org"): Promise<void> {
 }
 
 async function sentEmail(): Promise<Email> {
-  await until(() => server.jmap.sent.length > 0);
+  await until(() => server.jmap.sent.length > 0, TIMEOUT_MS);
   return server.jmap.email(server.jmap.sent[0] ?? "") as Email;
 }
 
@@ -347,7 +342,10 @@ test("the composer returns after a sign-in, and leaves one draft", async () => {
   assert.equal(await page.getByLabel("Subject", { exact: true }).inputValue(), "After");
   await page.getByRole("link", { name: "Drafts" }).click();
   await page.getByRole("heading", { name: "Drafts" }).waitFor();
-  await until(async () => (await page.locator(".row-subject", { hasText: /^(Before|After)$/ }).count()) === 1);
+  await until(
+    async () => (await page.locator(".row-subject", { hasText: /^(Before|After)$/ }).count()) === 1,
+    TIMEOUT_MS,
+  );
 });
 
 test("text gets a colour and a size, and loses them again", async () => {
