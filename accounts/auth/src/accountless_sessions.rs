@@ -7,10 +7,9 @@
 use std::collections::{BTreeSet, HashMap};
 
 use futures::{StreamExt, TryStreamExt, stream};
+use mailrook_domains::domain_controls::is_suspended;
 use mailrook_net::{SessionEndMessage, SessionEntry, SessionRegistry};
-use mailrook_store_api::{
-    AccountDirectory, StoreError, domain_controls::is_suspended, meta::LoginTarget,
-};
+use mailrook_store_api::{AccountDirectory, StoreError, meta::LoginTarget};
 use mailrook_types::AccountId;
 
 use crate::{REVOKED_SESSION_TIMEOUT, directory_reads::READ_AHEAD};

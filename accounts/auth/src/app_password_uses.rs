@@ -18,11 +18,10 @@ use std::{
 use futures::{StreamExt, TryStreamExt, stream};
 use mailrook_net::client_prefix_of;
 use mailrook_pacing::LogLimiter;
+use mailrook_shared_state::{Change, Codec, Table, table_ids::APP_PASSWORD_USES};
 use mailrook_store_api::{
     SharedTables, StoreError,
     meta::{Credential, CredentialScope},
-    shared_state::{Change, Codec, Table},
-    table_ids::APP_PASSWORD_USES,
 };
 use mailrook_types::{AccountId, Timestamp};
 use parking_lot::Mutex;

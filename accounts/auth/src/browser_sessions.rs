@@ -20,12 +20,8 @@ use std::{
 use base64::{Engine, engine::general_purpose::URL_SAFE_NO_PAD};
 use futures::{StreamExt, TryStreamExt, stream};
 use mailrook_config::LoginConfig;
-use mailrook_store_api::{
-    AccountDirectory, SharedTables, StoreError,
-    meta::AccountRecord,
-    shared_state::{Codec, DecodeError, Edit, Table},
-    table_ids::BROWSER_SESSIONS,
-};
+use mailrook_shared_state::{Codec, DecodeError, Edit, Table, table_ids::BROWSER_SESSIONS};
+use mailrook_store_api::{AccountDirectory, SharedTables, StoreError, meta::AccountRecord};
 use mailrook_types::{AccountId, Address, Timestamp};
 use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};

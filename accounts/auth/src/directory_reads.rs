@@ -1,8 +1,8 @@
 //! Directory queries shared by several modules of this crate.
 
+use mailrook_domains::domain_controls::is_suspended;
 use mailrook_store_api::{
     AccountDirectory, DirectoryCalls, StoreError,
-    domain_controls::is_suspended,
     meta::{AccountRecord, meta_query},
 };
 use mailrook_types::AccountId;

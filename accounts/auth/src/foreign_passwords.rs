@@ -11,10 +11,9 @@ use std::{
 };
 
 use mailrook_net::BlockingPool;
+use mailrook_shared_state::{Codec, Setting};
 use mailrook_store_api::{
-    AccountDirectory, DirectoryCalls, SharedTables, StoreError,
-    meta::meta_query,
-    shared_state::{Codec, Setting},
+    AccountDirectory, DirectoryCalls, SharedTables, StoreError, meta::meta_query,
 };
 use mailrook_types::{AccountId, Feature, Timestamp};
 use parking_lot::Mutex;

@@ -9,6 +9,7 @@ use mailrook_net::{
     LoginNameHash, LoginThrottleSettings, PeerAddress, SessionId, SessionRegistry, ShutdownSignal,
     Stream,
 };
+use mailrook_restored_accounts as restored_accounts;
 use mailrook_sasl::{ChannelBindings, Password};
 use mailrook_store_api::{
     AccountDirectory,
@@ -18,7 +19,6 @@ use mailrook_store_api::{
         CredentialScope::{self, Browser, Imap, Jmap, Pop3, Smtp},
         ExternalHome, MetaCommand, MetaReply, NewAccount,
     },
-    restored_accounts,
 };
 use mailrook_store_memory::MemoryCluster;
 use mailrook_types::{Address, Domain};

@@ -26,12 +26,8 @@ use futures::{
 use mailrook_ldap::{BindVerdict, EntryId, SourceError, UserSource};
 use mailrook_net::BlockingPool;
 use mailrook_sasl::{Password, PasswordSalt};
-use mailrook_store_api::{
-    AccountDirectory, SharedTables, StoreError,
-    meta::Credential,
-    shared_state::{Change, Codec, Table},
-    table_ids::LDAP_PASSWORDS,
-};
+use mailrook_shared_state::{Change, Codec, Table, table_ids::LDAP_PASSWORDS};
+use mailrook_store_api::{AccountDirectory, SharedTables, StoreError, meta::Credential};
 use mailrook_types::{AccountId, Timestamp};
 use parking_lot::Mutex;
 use tokio::{

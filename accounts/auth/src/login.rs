@@ -15,6 +15,7 @@ mod trial;
 use std::{fmt, net::IpAddr, sync::Arc, time::Instant};
 
 use mailrook_config::LoginConfig;
+use mailrook_domains::domain_controls::is_suspended;
 use mailrook_net::{BlockingPool, LoginAttemptFacts, LoginNameHash, LoginThrottle, Stream};
 use mailrook_oauth::{TokenIdentity, TokenVerifier};
 use mailrook_pacing::LogLimiter;
@@ -25,7 +26,6 @@ use mailrook_sasl::{
 };
 use mailrook_store_api::{
     AccountDirectory,
-    domain_controls::is_suspended,
     meta::{
         AccountRecord, Credential, CredentialScope, ForeignPassword, LoginAccount, LoginTarget,
     },

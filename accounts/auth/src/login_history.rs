@@ -19,11 +19,8 @@ use std::{
 use futures::future::try_join_all;
 use mailrook_net::ShutdownSignal;
 use mailrook_pacing::LogLimiter;
-use mailrook_store_api::{
-    SharedTables, StoreError,
-    shared_state::{Change, Codec, Swap, Table},
-    table_ids::LOGIN_HISTORY,
-};
+use mailrook_shared_state::{Change, Codec, Swap, Table, table_ids::LOGIN_HISTORY};
+use mailrook_store_api::{SharedTables, StoreError};
 use mailrook_types::{AccountId, Timestamp};
 use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};

@@ -5,12 +5,9 @@
 
 use std::collections::BTreeMap;
 
-use mailrook_store_api::{
-    AccountDirectory, StoreError,
-    meta::AccountRecord,
-    restored_accounts::current_account,
-    shared_state::{Codec, Setting},
-};
+use mailrook_restored_accounts::current_account;
+use mailrook_shared_state::{Codec, Setting};
+use mailrook_store_api::{AccountDirectory, StoreError, meta::AccountRecord};
 use mailrook_types::{AccountId, Address};
 
 /// Account of each entry, which is in lower case.

@@ -14,17 +14,16 @@ use std::{
     time::{Duration, Instant},
 };
 
+use mailrook_domains::domain_controls::is_suspended;
 use mailrook_net::{LoginAttemptFacts, client_prefix_of};
 use mailrook_oauth::{
     AuthorizationResponse, FlowSecret, OidcClient, OidcError, OidcIdentity, ProviderSession,
 };
 use mailrook_pacing::LogLimiter;
+use mailrook_shared_state::{Codec, Table, table_ids::OIDC_SIGN_INS};
 use mailrook_store_api::{
     StoreError,
-    domain_controls::is_suspended,
     meta::{AccountRecord, CredentialScope, LoginTarget},
-    shared_state::{Codec, Table},
-    table_ids::OIDC_SIGN_INS,
 };
 use mailrook_types::{AccountId, Feature, Timestamp};
 

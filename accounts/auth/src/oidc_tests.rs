@@ -5,10 +5,10 @@ mod binding;
 use std::{sync::Arc, time::Duration};
 
 use mailrook_oauth::{AuthorizationResponse, FlowSecret, OidcClient};
+use mailrook_shared_state::table_ids::{BROWSER_SESSIONS, OIDC_SIGN_INS};
 use mailrook_store_api::{
     SharedTables,
     meta::{MetaCommand, NewAccount},
-    table_ids::{BROWSER_SESSIONS, OIDC_SIGN_INS},
 };
 use mailrook_test_issuer::{TestIssuer, TestSigningKey};
 use mailrook_types::{Address, Timestamp};

@@ -19,10 +19,10 @@ use std::{
 };
 
 use futures::{StreamExt, stream};
+use mailrook_domains::domain_controls::is_suspended;
 use mailrook_net::{SessionEndMessage, SessionEntry, SessionRegistry};
 use mailrook_store_api::{
     AccountDirectory, DirectoryCalls, StoreError,
-    domain_controls::is_suspended,
     meta::{AccountRecord, LoginAccount, MetaCommandCall, meta_command, meta_query},
 };
 use mailrook_types::{AccountId, Feature};

@@ -6,16 +6,16 @@ use std::sync::{
 };
 
 use futures::FutureExt;
+use mailrook_domains::domain_controls::DomainSuspension;
 use mailrook_net::{
     ClientConnection, ConnectionLimiter, ConnectionLimits, PeerAddress, SessionId,
     SessionRegistration, SessionRegistry, ShutdownSignal, Stream,
 };
+use mailrook_policies as policies;
 use mailrook_sasl::ChannelBindings;
 use mailrook_store_api::{
     AccountDirectory, StoreFuture,
-    domain_controls::DomainSuspension,
     meta::{CredentialScope, MetaAnswer, MetaCommand, MetaQuery, MetaReply, REVOCATIONS_KEPT},
-    policies,
 };
 use mailrook_store_memory::MemoryCluster;
 use mailrook_types::{AccountId, Feature};

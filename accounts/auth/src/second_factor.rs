@@ -9,14 +9,13 @@
 
 use std::time::Duration;
 
+use mailrook_policies as policies;
+use mailrook_shared_state::{Codec, Table, table_ids::SECOND_FACTOR_CODES};
 use mailrook_store_api::{
     AccountDirectory, DirectoryCalls, SharedTables, StoreError,
     meta::{
         PolicyKind, PolicySelection, PolicySubject, SecondFactor, TotpKey, meta_command, meta_query,
     },
-    policies,
-    shared_state::{Codec, Table},
-    table_ids::SECOND_FACTOR_CODES,
 };
 use mailrook_types::{AccountId, Address, Feature, Timestamp};
 

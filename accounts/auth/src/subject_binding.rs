@@ -12,13 +12,13 @@
 //! `sub` may differ between clients (OpenID Connect Core §8).
 
 use mailrook_config::OauthConfig;
+use mailrook_policies::{self as policies, Policy, Stored};
 use mailrook_store_api::{
     AccountDirectory, StoreError,
     meta::{
         MetaRefusal, POLICY_CHANGES_MAX, PolicyChange, PolicyKey, PolicyKind, PolicySelection,
         PolicySubject,
     },
-    policies::{self, Policy, Stored},
 };
 use mailrook_types::{AccountId, Feature};
 use serde::{Deserialize, Serialize};

@@ -16,11 +16,8 @@ use std::{net::IpAddr, sync::Arc, time::Duration};
 use futures::{StreamExt, TryStreamExt, stream};
 use mailrook_net::{LoginNameHash, LoginThrottle, LoginThrottleUpdate};
 use mailrook_pacing::LogLimiter;
-use mailrook_store_api::{
-    ClusterBroadcast, SharedTables, StoreError,
-    shared_state::{Change, Codec, Table},
-    table_ids::LOGIN_FAILURES,
-};
+use mailrook_shared_state::{Change, ClusterBroadcast, Codec, Table, table_ids::LOGIN_FAILURES};
+use mailrook_store_api::{SharedTables, StoreError};
 use mailrook_types::Timestamp;
 use serde::{Deserialize, Serialize};
 use tokio::time::sleep;

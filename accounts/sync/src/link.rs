@@ -1,9 +1,9 @@
 //! The policy record that ties an account or an alias to its LDAP entry.
 
+use mailrook_policies::{self as policies, Policy};
 use mailrook_store_api::{
     AccountDirectory, StoreError,
     meta::{MetaRefusal, PolicyChange, PolicyKey, PolicyKind, PolicySubject},
-    policies::{self, Policy},
 };
 use mailrook_types::AccountId;
 use serde::{Deserialize, Serialize};

@@ -18,10 +18,8 @@ mod senders;
 use std::collections::{HashMap, HashSet};
 
 use mailrook_ldap::Snapshot;
-use mailrook_store_api::{
-    meta::{DirectoryEdit, PolicyKey, PolicySubject},
-    policies,
-};
+use mailrook_policies as policies;
+use mailrook_store_api::meta::{DirectoryEdit, PolicyKey, PolicySubject};
 use mailrook_types::{AccountId, Address};
 
 pub(crate) use self::senders::permit_sender;

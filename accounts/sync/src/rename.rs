@@ -3,7 +3,8 @@
 use std::sync::Arc;
 
 use futures::future::try_join_all;
-use mailrook_store_api::{Mailstore, RevokedDomainAccess, StoreError, StoreFuture};
+use mailrook_sharing::RevokedDomainAccess;
+use mailrook_store_api::{Mailstore, StoreError, StoreFuture};
 use mailrook_types::{AccountId, Feature};
 
 use crate::AddressGuard;

@@ -2,15 +2,15 @@
 
 use std::collections::{BTreeMap, HashMap, HashSet};
 
+use mailrook_disablement::{DisabledBy, Disablement};
+use mailrook_domains::site_domain::default_aliases;
+use mailrook_policies::{self as policies, Policy, Stored};
 use mailrook_store_api::{
     AccountDirectory, DirectoryCalls, StoreError,
-    disablement::{DisabledBy, Disablement},
     meta::{
         AccountRecord, DomainRecord, PolicyKind, PolicySelection, PolicySubject,
         SETTING_TRANSACTION_EPOCH, meta_list, meta_query, transaction_epoch,
     },
-    policies::{self, Policy, Stored},
-    site_domain::default_aliases,
 };
 use mailrook_types::{AccountId, Address, Domain, Feature};
 

@@ -2,11 +2,11 @@
 
 use std::collections::{BTreeSet, HashMap};
 
+use mailrook_display_name::DisplayName;
+use mailrook_policies as policies;
 use mailrook_store_api::{
     AccountDirectory, DirectoryCalls, SharedTables,
-    display_name::DisplayName,
     meta::{DirectoryEdit, PolicySubject, meta_query},
-    policies,
 };
 use mailrook_types::{Address, Feature};
 

@@ -6,9 +6,9 @@ use mailrook_account_sync::service::has_synced_accounts;
 use mailrook_admin_api::{Finding, Severity, Subsystem};
 use mailrook_admin_server::{MasterBindings, account_of_ldap_master};
 use mailrook_config::{AgreementScope, Config};
+use mailrook_domains::domain_controls::is_suspended;
 use mailrook_store_api::{
     AccountDirectory, SharedTables, StoreError,
-    domain_controls::is_suspended,
     meta::{Credential, CredentialScope},
 };
 use mailrook_types::{Address, Domain};
@@ -216,13 +216,10 @@ mod tests {
     use std::path::Path;
 
     use mailrook_account_sync::Link;
-    use mailrook_store_api::{
-        domain_controls::DomainSuspension,
-        meta::{MetaCommand, MetaReply, NewAccount, PolicySubject},
-        policies,
-        shared_state::{Change, Codec, Table},
-        table_ids::LDAP_LOGIN_NAMES,
-    };
+    use mailrook_domains::domain_controls::DomainSuspension;
+    use mailrook_policies as policies;
+    use mailrook_shared_state::{Change, Codec, Table, table_ids::LDAP_LOGIN_NAMES};
+    use mailrook_store_api::meta::{MetaCommand, MetaReply, NewAccount, PolicySubject};
     use mailrook_store_memory::MemoryCluster;
     use mailrook_types::AccountId;
 

@@ -13,10 +13,10 @@ use mailrook_admin_api::{
     ImportedAccount, ImportedSecret,
 };
 use mailrook_auth::{import_hash, import_password};
+use mailrook_disablement::DisabledBy;
+use mailrook_domains::domain_controls::{DomainLimits, domain_limits};
 use mailrook_store_api::{
     DirectoryCalls,
-    disablement::DisabledBy,
-    domain_controls::{DomainLimits, domain_limits},
     meta::{
         AccountHome, AccountRecord, Credential, DomainAliasRefusal, ExternalHome, ForeignPassword,
         LoginTarget, MetaCommand, MetaRefusal, NewAccount, PolicySubject, meta_query,

@@ -1,12 +1,12 @@
 //! Display names of accounts, and the aliases under which an account is also known.
 
 use mailrook_admin_api::{AccountInfo, AdminReply, ImportOutcome, ImportResult, ImportedAccount};
+use mailrook_display_name::DisplayName;
+use mailrook_domains::domain_controls::is_suspended;
+use mailrook_policies as policies;
 use mailrook_store_api::{
     DirectoryCalls,
-    display_name::DisplayName,
-    domain_controls::is_suspended,
     meta::{AccountRecord, meta_query},
-    policies,
 };
 use mailrook_types::{AccountId, Address, Feature};
 

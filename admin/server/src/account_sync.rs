@@ -1,27 +1,15 @@
 //! Handlers for the LDAP sync, and checks of manual changes that the next sync would undo.
 
-use mailrook_account_sync::{
-    Link, Selection,
-    service::{SyncServiceError, fetch_last_result},
-    unlink,
-};
+use mailrook_account_sync::{Link, Selection, service::fetch_last_result, unlink};
 use mailrook_admin_api::{
     AccountSyncReply, AccountSyncRequest, AdminReply, AdminRequest, FIRST_PASSWORD,
     LifecycleRequest, RESTORE_STAGING_PREFIX, RuleRequest,
 };
-use mailrook_store_api::{
-    meta::{AccountRecord, MetaCommand, PolicyKey, PolicyKind, PolicySubject},
-    policies,
-};
+use mailrook_policies as policies;
+use mailrook_store_api::meta::{AccountRecord, MetaCommand, PolicyKey, PolicyKind, PolicySubject};
 use mailrook_types::Address;
 
 use super::request_handler::{AdminError, AdminResult, RequestHandler};
-
-impl From<SyncServiceError> for AdminError {
-    fn from(error: SyncServiceError) -> AdminError {
-        AdminError::Unavailable(error.to_string())
-    }
-}
 
 impl RequestHandler {
     pub(super) async fn handle_account_sync(&self, request: AccountSyncRequest) -> AdminResult {

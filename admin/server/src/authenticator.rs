@@ -11,9 +11,8 @@ use std::{
 
 use mailrook_admin_api::{RoleGrant, Secret};
 use mailrook_auth::{BrowserLogins, SingleSignOn};
-use mailrook_store_api::{
-    AccountDirectory, StoreError, meta::PolicySubject, policies::PolicyCache,
-};
+use mailrook_policies::PolicyCache;
+use mailrook_store_api::{AccountDirectory, StoreError, meta::PolicySubject};
 use mailrook_types::{AccountId, Timestamp};
 use tokio::time::{Instant, timeout};
 

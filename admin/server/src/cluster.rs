@@ -6,15 +6,15 @@ use mailrook_admin_api::{
     AdminReply, AdminRequest, ClusterNodeStatus, ClusterStatus, LocalClusterView, MissingReplicas,
     VerificationVerdict, list_shards,
 };
+use mailrook_shared_state::{Codec, Setting};
 use mailrook_store_api::{
     DirectoryCalls,
     meta::{
         ClusterSettings, MetaCommand, NodeRecord, NodeState, SETTING_PREFERRED_ZONE, meta_query,
     },
-    shared_state::{Codec, Setting},
 };
 use mailrook_types::{Feature, SHARDS_MAX, ShardId, Timestamp};
-use murder_proxy::ClientDrain;
+use murder_proxy_sessions::ClientDrain;
 
 use super::{
     auto_rebalance::auto_rebalance_commands,
@@ -375,6 +375,7 @@ mod tests {
             client_drain: None,
             reachable: true,
             reached_by: None,
+            outdated: false,
             disk_full: false,
             degraded: None,
             latency: None,

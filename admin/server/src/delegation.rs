@@ -4,15 +4,18 @@ use std::collections::{HashMap, HashSet};
 
 use futures::{FutureExt, StreamExt, stream};
 use mailrook_admin_api::{AdminReply, DelegationReply, DelegationRequest, Grant, GrantPermission};
-use mailrook_store_api::{
-    DirectoryCalls, SHARING_OWNERS_MAX,
+use mailrook_policies::{self as policies, Stored};
+use mailrook_sharing::{
+    SHARING_OWNERS_MAX,
     delegation::{SendAs, Share, acl_group_key, address_of, grant_key},
+};
+use mailrook_store_api::{
+    DirectoryCalls,
     meta::{
         AccountRecord, MetaCommand, MetaRefusal, NewAccount, POLICY_CHANGES_MAX, PolicyChange,
         PolicyKey, PolicyKind, PolicyRecord, PolicySelection, PolicySubject, SENDERS_MAX,
         meta_list,
     },
-    policies::{self, Stored},
     shard::AclGrantee,
 };
 use mailrook_types::{AccountId, Address, Feature, Rights, RightsUpdate};

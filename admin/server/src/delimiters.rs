@@ -4,8 +4,8 @@ use mailrook_admin_api::AdminReply;
 use mailrook_store_api::{
     DirectoryCalls,
     meta::{MetaCommand, meta_list},
-    subaddress_owner_with,
 };
+use mailrook_subaddress::subaddress_owner_with;
 use mailrook_types::{Address, Feature, RecipientDelimiters};
 
 use crate::request_handler::{AdminError, AdminResult, DONE, RequestHandler};

@@ -6,12 +6,10 @@
 
 use mailrook_account_sync::keep_disabled;
 use mailrook_admin_api::{DisablingAuthority, RESTORE_STAGING_PREFIX};
-use mailrook_store_api::{
-    disablement::{DisabledBy, Disablement},
-    domain_controls::is_suspended,
-    meta::{AccountRecord, MetaCommand, MetaRefusal, PolicyChange},
-    policies,
-};
+use mailrook_disablement::{DisabledBy, Disablement};
+use mailrook_domains::domain_controls::is_suspended;
+use mailrook_policies as policies;
+use mailrook_store_api::meta::{AccountRecord, MetaCommand, MetaRefusal, PolicyChange};
 use mailrook_types::{AccountId, Address, Feature};
 
 use crate::{

@@ -8,10 +8,10 @@ use mailrook_doctor::{examine_key, is_key_published};
 use mailrook_mailauth::{
     DkimAlgorithm, DkimKeyError, DkimKeyState, DkimSelectorKey, DomainDkimKeys,
 };
+use mailrook_shared_state::{Codec, Setting};
 use mailrook_store_api::{
     AccountDirectory,
     meta::{MetaCommand, MetaRefusal},
-    shared_state::{Codec, Setting},
 };
 use mailrook_types::{Domain, Timestamp};
 
@@ -71,22 +71,6 @@ pub(super) async fn confirm_import(
         }
     }
     Ok(())
-}
-
-impl From<DkimKeyError> for AdminError {
-    fn from(error: DkimKeyError) -> AdminError {
-        let text = error.to_string();
-        match error {
-            DkimKeyError::InvalidSelector(_) | DkimKeyError::InvalidKey(_) => {
-                AdminError::Invalid(text)
-            }
-            DkimKeyError::Generation | DkimKeyError::Unreadable => AdminError::Internal(text),
-            DkimKeyError::Exists(_)
-            | DkimKeyError::NotFound(_)
-            | DkimKeyError::InUse(_)
-            | DkimKeyError::TooMany => AdminError::Refused(text),
-        }
-    }
 }
 
 impl RequestHandler {

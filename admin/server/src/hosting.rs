@@ -12,12 +12,14 @@ use mailrook_admin_api::{
     AdminReply, DomainInfo, DomainLimitsInfo, DomainUsage, HostingReply, HostingRequest,
     SuspensionInfo,
 };
+use mailrook_domains::domain_controls::{
+    DomainLimits, DomainSuspension, domain_limits, domain_suspension,
+};
+use mailrook_policies as policies;
+use mailrook_quota::QuotaDefaults;
 use mailrook_store_api::{
     DirectoryCalls,
-    domain_controls::{DomainLimits, DomainSuspension, domain_limits, domain_suspension},
     meta::{DomainAliasRefusal, DomainRecord, MetaRefusal, PolicySubject, meta_list},
-    policies,
-    quota::QuotaDefaults,
 };
 use mailrook_types::{Domain, Feature, Timestamp};
 

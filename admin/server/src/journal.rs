@@ -7,11 +7,11 @@ use std::{
 
 use futures::future::join_all;
 use mailrook_admin_api::{AdminReply, JournalBacklog, JournalInfo, JournalReply, JournalRequest};
+use mailrook_policies::{self as policies, Policy};
 use mailrook_smtp_server::{Journal, JournalDestination, is_journal_report};
 use mailrook_store_api::{
     AccountDirectory, MailQueue, StoreError,
     meta::{PolicyKey, PolicySubject},
-    policies::{self, Policy},
     shard::{DeliveryJobInfo, DeliveryJobState, limits::JOBS_LISTED_MAX},
 };
 use mailrook_types::{Address, Domain, ShardId};

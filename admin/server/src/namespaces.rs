@@ -3,12 +3,10 @@
 use mailrook_admin_api::{
     AdminReply, Finding, NamespaceInfo, NamespaceReply, NamespaceRequest, ScriptOwner, Severity,
 };
-use mailrook_store_api::{
-    guest_access::{RESERVED_NAME_TEXT, is_reserved_name},
-    meta::{PolicyChange, PolicyKey, PolicyKind, PolicySubject},
-    namespaces::{NamespaceCache, NamespaceIndex, NamespaceLayout, NamespacePolicy},
-    policies,
-};
+use mailrook_namespaces::{NamespaceCache, NamespaceIndex, NamespaceLayout, NamespacePolicy};
+use mailrook_policies as policies;
+use mailrook_sharing::guest_access::{RESERVED_NAME_TEXT, is_reserved_name};
+use mailrook_store_api::meta::{PolicyChange, PolicyKey, PolicyKind, PolicySubject};
 use mailrook_types::{AccountId, Feature, MailboxName};
 
 use crate::request_handler::{AdminError, AdminResult, RequestHandler};
@@ -18,7 +16,7 @@ impl RequestHandler {
         self.mailstore.require(Feature::Namespaces).await??;
         let (changed, scope) = match request {
             NamespaceRequest::Set(setting) => {
-                let layout = parse_namespace_layout(&setting).map_err(AdminError::Invalid)?;
+                let layout = parse_layout(&setting).map_err(AdminError::Invalid)?;
                 let scope = self.namespace_scope(setting.scope).await?;
                 let mut key = PolicyKey::of(PolicyKind::NAMESPACES, scope.clone());
                 let mut puts = vec![policies::put(key.clone(), &NamespacePolicy::Layout(layout))];
@@ -141,59 +139,15 @@ impl RequestHandler {
     }
 }
 
-/// Converts a setting to a layout.
-///
-/// # Errors
-/// The separator or a prefix is invalid.
-pub fn parse_namespace_layout(setting: &NamespaceInfo) -> Result<NamespaceLayout, String> {
-    let separator = match setting.separator.as_str() {
-        "/" => '/',
-        "." => '.',
-        other => return Err(format!("the separator must be / or ., not {other:?}")),
-    };
+fn parse_layout(setting: &NamespaceInfo) -> Result<NamespaceLayout, String> {
     if setting.public.is_some() != setting.public_owner.is_some() {
         return Err("public folders need both a prefix and an account that owns them".to_owned());
     }
-    let template = match &setting.other_users {
-        // Dovecot's configuration doubles the percent sign.
-        Some(template) => template.replace("%%", "%"),
-        None => format!("Other Users{separator}%u"),
-    };
-    let levels = template.trim_end_matches(separator).rsplit_once(separator);
-    let Some((others, owner @ ("%n" | "%u"))) = levels else {
-        return Err(format!(
-            "the other users' prefix must end with %n or %u, as in Shared{separator}%n{separator}"
-        ));
-    };
-    let public = setting.public.as_deref();
-    let layout = NamespaceLayout {
-        separator,
-        personal: parse_prefix(&setting.personal, separator)?,
-        other_users: parse_prefix(&format!("{others}{separator}"), separator)?,
-        short_owners: owner == "%n",
-        explicit_inbox: setting.explicit_inbox || setting.other_users.is_none(),
-        public: public.map(|it| parse_prefix(it, separator)).transpose()?,
-    };
-    let is_taken = |prefix: &String| *prefix == layout.personal || *prefix == layout.other_users;
-    if layout.personal == layout.other_users || layout.public.as_ref().is_some_and(is_taken) {
-        return Err("each namespace needs a different prefix".to_owned());
-    }
-    Ok(layout)
-}
-
-/// Validates a prefix, and writes a leading INBOX in capitals.
-fn parse_prefix(prefix: &str, separator: char) -> Result<String, String> {
-    if prefix.is_empty() {
-        return Ok(String::new());
-    }
-    let Some(levels) = prefix.strip_suffix(separator) else {
-        return Err(format!("the prefix {prefix:?} must end with the separator {separator:?}"));
-    };
-    if let Some(bad) = levels.chars().find(|c| *c != separator && "*%/".contains(*c)) {
-        return Err(format!("the prefix {prefix:?} must not contain {bad:?}"));
-    }
-    match MailboxName::parse(&levels.replace(separator, "/")) {
-        Ok(name) => Ok(format!("{name}/").replace('/', &separator.to_string())),
-        Err(error) => Err(format!("invalid prefix {prefix:?}: {error}")),
-    }
+    NamespaceLayout::parse(
+        &setting.separator,
+        &setting.personal,
+        setting.other_users.as_deref(),
+        setting.explicit_inbox,
+        setting.public.as_deref(),
+    )
 }

@@ -8,11 +8,11 @@ use std::{
 };
 
 use mailrook_config::Config;
+use mailrook_namespaces::BindingWindow;
+use mailrook_policies::{self as policies, Policy};
 use mailrook_store_api::{
     AccountDirectory, DirectoryCalls, StoreError,
     meta::{NodeState, POLICY_BYTES_MAX, PolicyKey, PolicyKind, PolicySubject, meta_list},
-    namespaces::BindingWindow,
-    policies::{self, Policy},
 };
 use mailrook_types::{Address, AddressPattern, Domain, Feature, RewriteTarget};
 use serde::{Deserialize, Serialize};
@@ -34,7 +34,7 @@ pub struct NodeAddresses {
     pub masters: Vec<Address>,
     /// `local.mail_to`.
     pub local_mail_to: Option<Address>,
-    /// Addresses that `[[rewrite]]` rules name. Version 0.3.0 ignores them.
+    /// Addresses that `[[rewrite]]` rules name.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub rewritten: Vec<Address>,
 }
@@ -94,7 +94,7 @@ impl RequestHandler {
         let holds = self.address_holds();
         holds.bind_masters().await?;
         // Every node does this, because the leader may be the last one to be upgraded.
-        BindingWindow::open(&*self.directory, &*self.mailstore, false).await?;
+        BindingWindow::open(&*self.directory, &*self.mailstore).await?;
         if !self.mailstore.has_known_feature(Feature::NodeAddresses).await? {
             return Ok(());
         }

@@ -6,6 +6,7 @@ use base64::{Engine, engine::general_purpose::STANDARD};
 use mailrook_admin_api::{
     AdminReply, ImportedReport, ReportDescription, ReportMailbox, ReportReply, ReportRequest,
 };
+use mailrook_policies::{self as policies, Policy};
 use mailrook_reports::received::{
     ArchiveOutcome, ReceivedReport, ReportArchive, ReportKind, ReportMailboxReader, ReportedResult,
     read_reports,
@@ -16,7 +17,6 @@ use mailrook_store_api::{
         LocalRecipient, MetaRefusal, PolicyKey, PolicyKind, PolicySubject, RecipientResolution,
         meta_list,
     },
-    policies::{self, Policy},
 };
 use mailrook_types::{AccountId, Address, Timestamp};
 use serde::{Deserialize, Serialize};

@@ -10,33 +10,32 @@ use mailrook_admin_api::{
     Overview, PasswordInfo, PasswordScope, RESTORE_STAGING_PREFIX, ReloadResult, Secret, Section,
     ServerHealth, ServerStatus, ShardVerification,
 };
+pub(crate) use mailrook_admin_host::AdminError;
+use mailrook_admin_host::{BackupHost, FolderRestoreHost, MigrationHost, SessionHost};
 use mailrook_auth::hash_password;
 use mailrook_bayes::JunkClassifier;
-use mailrook_net::{BlockingPool, PoolOverloaded};
+use mailrook_display_name::DisplayNameCache;
+use mailrook_net::BlockingPool;
+use mailrook_quota::finite;
 use mailrook_sender::DsnGenerator;
 use mailrook_sieve_store::SieveStore;
 use mailrook_store_api::{
     AccountDirectory, DirectoryCalls, MailQueue, Mailstore, SharedTables, StoreError,
-    display_name::DisplayNameCache,
     meta::{
         AccountRecord, AliasRecord, Credential, CredentialScope, MetaCommand, MetaRefusal,
         NewAccount, meta_command, meta_query,
     },
-    quota::finite,
 };
-use mailrook_types::{Address, Domain, FeatureDisabled, SpecialUse, Timestamp, UnexpectedReply};
-use thiserror::Error;
+use mailrook_types::{Address, Domain, SpecialUse, Timestamp};
 use tokio::sync::Mutex;
 
 use super::{
     account_names::named_account_info,
-    backup::BackupHost,
     doctor::ExaminationInput,
     listing::{AddressRange, page_size},
     node_addresses::NodeAddresses,
     operator::Operator,
     records::PublicSite,
-    sessions::SessionHost,
 };
 
 /// Maximum records per reply. Clients request the next page with `after`.
@@ -143,7 +142,7 @@ pub trait ServerHost: Send + Sync + 'static {
         mailrook_smtp_server::SendingLimits::default()
     }
     /// Returns the migration service; `None` once the store is closed.
-    fn migrations(&self) -> Option<Arc<dyn crate::MigrationHost>> {
+    fn migrations(&self) -> Option<Arc<dyn MigrationHost>> {
         None
     }
     /// Returns the LDAP sync; `None` if this node has no `[ldap]`.
@@ -151,7 +150,7 @@ pub trait ServerHost: Send + Sync + 'static {
         None
     }
     /// Returns the reader of the backup repository; `None` if none is configured.
-    fn folder_restore(&self) -> Option<Arc<dyn crate::FolderRestoreHost>> {
+    fn folder_restore(&self) -> Option<Arc<dyn FolderRestoreHost>> {
         None
     }
     /// Returns the backup service; `None` once the store is closed.
@@ -199,61 +198,6 @@ pub struct RequestHandler {
     pub dkim_lock: Arc<Mutex<()>>,
     /// The server process.
     pub host: Arc<dyn ServerHost>,
-}
-
-/// Failure of a request.
-#[derive(Debug, Error)]
-pub enum AdminError {
-    /// The request is well-formed but cannot be carried out.
-    #[error("{0}")]
-    Refused(String),
-    /// The request is invalid.
-    #[error("{0}")]
-    Invalid(String),
-    /// The caller's role does not permit the request.
-    #[error("{0}")]
-    Forbidden(String),
-    /// Temporary failure; the request can be retried.
-    #[error("{0}")]
-    Unavailable(String),
-    /// Internal server error.
-    #[error("{0}")]
-    Internal(String),
-}
-
-impl From<StoreError> for AdminError {
-    fn from(error: StoreError) -> AdminError {
-        let text = error.to_string();
-        match error {
-            StoreError::Unavailable(_) | StoreError::Full(_) => AdminError::Unavailable(text),
-            StoreError::Unacceptable(_) => AdminError::Invalid(text),
-            StoreError::Internal(_) | StoreError::Damaged(_) => AdminError::Internal(text),
-        }
-    }
-}
-
-impl From<UnexpectedReply> for AdminError {
-    fn from(error: UnexpectedReply) -> AdminError {
-        AdminError::Internal(error.to_string())
-    }
-}
-
-impl From<FeatureDisabled> for AdminError {
-    fn from(disabled: FeatureDisabled) -> AdminError {
-        AdminError::Refused(disabled.to_string())
-    }
-}
-
-impl From<MetaRefusal> for AdminError {
-    fn from(refusal: MetaRefusal) -> AdminError {
-        AdminError::Refused(refusal.to_string())
-    }
-}
-
-impl From<PoolOverloaded> for AdminError {
-    fn from(error: PoolOverloaded) -> AdminError {
-        AdminError::Unavailable(error.to_string())
-    }
 }
 
 pub(super) type AdminResult = Result<AdminReply, AdminError>;

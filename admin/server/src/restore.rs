@@ -10,11 +10,12 @@ use mailrook_admin_api::{
     AdminReply, ForwardingInfo, QUOTA_UNLIMITED, RestoreBatch, RestoreReply, RestoreStep,
     RestoredPassword, RestoredSecondFactor, RestoredUidl, StoredMessageInfo,
 };
+use mailrook_call_context::with_busy_wait_limit;
 use mailrook_migrate_mailbox::{AccountMail, MailError, StoredUidl, Stores, Uidl};
+use mailrook_sharing::MailboxRecreation;
 use mailrook_sieve_store::Forwarding;
 use mailrook_store_api::{
-    DirectoryCalls, MailboxRecreation, PreparedMessage, RestoreRequest, RestoredMessage,
-    StoreError,
+    DirectoryCalls, PreparedMessage, RestoreRequest, RestoredMessage, StoreError,
     meta::{
         AccountRecord, Credential, MetaCommand, NewAccount, SecondFactor, TotpKey, meta_command,
     },
@@ -23,7 +24,6 @@ use mailrook_store_api::{
         CommandRefusal, MailboxRef, NewMailbox, NewMessage, RestoredNumbers, SERVER_MAILBOX_ID,
         ShardAnswer, ShardQuery,
     },
-    with_busy_wait_limit,
 };
 use mailrook_types::{
     AccountId, Address, BlobHash, Feature, MailboxName, ModSeq, SpecialUse, Timestamp, Uid, UidSet,

@@ -7,12 +7,8 @@
 use std::time::Duration;
 
 use mailrook_admin_api::{PolicyState, RestoredSetting};
-use mailrook_store_api::{
-    meta::MetaCommand,
-    shard::ScriptRef,
-    shared_state::{Codec, Table},
-    table_ids,
-};
+use mailrook_shared_state::{Codec, Table, table_ids};
+use mailrook_store_api::{meta::MetaCommand, shard::ScriptRef};
 use mailrook_types::{Address, Timestamp};
 
 use super::request_handler::{AdminError, RequestHandler};

@@ -1,9 +1,9 @@
 //! Restores policy records from a backup: rules, grants, limits and the like.
 
 use mailrook_admin_api::{PolicyState, RestoredPolicy, RestoredSubject};
-use mailrook_store_api::{
-    meta::{PolicyChange, PolicyKey, PolicyKind, PolicySelection, PolicySubject},
-    policies,
+use mailrook_policies as policies;
+use mailrook_store_api::meta::{
+    PolicyChange, PolicyKey, PolicyKind, PolicySelection, PolicySubject,
 };
 
 use super::request_handler::{AdminError, RequestHandler};

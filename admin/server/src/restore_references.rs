@@ -6,10 +6,10 @@
 use std::{collections::BTreeMap, time::Duration};
 
 use mailrook_admin_api::{RestoreReply, RestoredAccount, ShareGrantee};
+use mailrook_restored_accounts as restored_accounts;
+use mailrook_sharing::{ShareAudience, SharingOwners};
 use mailrook_store_api::{
-    ShareAudience, SharingOwners,
     meta::{AccountRecord, MetaCommand, RecipientResolution},
-    restored_accounts,
     shard::{AclGrantee, MailboxRef},
 };
 use mailrook_types::{AccountId, Address, Feature, Rights};

@@ -1,9 +1,12 @@
 //! Handlers for mailbox sharing requests (RFC 4314).
 
 use mailrook_admin_api::{AdminReply, MailboxShare, ShareGrantee};
-use mailrook_store_api::{
-    MailstoreCalls, RevokedDomainAccess, SHARING_OWNERS_MAX, ShareAudience, SharingOwners,
+use mailrook_sharing::{
+    RevokedDomainAccess, SHARING_OWNERS_MAX, ShareAudience, SharingOwners,
     delegation::{AccountShares, DelegatedAccess, address_of},
+};
+use mailrook_store_api::{
+    MailstoreCalls,
     meta::{AccountRecord, MetaCommand, PolicySubject},
     shard::{AclGrantee, MailboxRef, account_operation},
 };

@@ -1,10 +1,10 @@
 //! Choice of the site's postmaster, and its check in `mailrook doctor`.
 
 use mailrook_admin_api::{AdminRequest, AdministratorReply, Finding, LifecycleRequest, Severity};
+use mailrook_domains::site_domain::{SiteDomain, SiteDomainOrigin, default_aliases};
 use mailrook_store_api::{
     DirectoryCalls,
     meta::{RecipientResolution, SETTING_POSTMASTER_CURSOR, meta_command, meta_list},
-    site_domain::{SiteDomain, SiteDomainOrigin, default_aliases},
 };
 use mailrook_types::{Address, Domain, Feature};
 

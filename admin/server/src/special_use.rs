@@ -1,7 +1,8 @@
 //! Request that changes the special use of a mailbox (RFC 6154).
 
+use mailrook_special_use::SpecialUseChange;
 use mailrook_store_api::{
-    MailstoreCalls, SpecialUseChange,
+    MailstoreCalls,
     shard::{CommandRefusal, MailboxRef, account_operation},
 };
 use mailrook_types::{Address, MailboxName, SpecialUse};

@@ -8,7 +8,7 @@ use mailrook_admin_api::{
     TraceEventInfo, TraceReply, TraceRequest, TraceResult, TraceRetention, TraceStepInfo,
 };
 use mailrook_auth::account_logins;
-use mailrook_store_api::policies;
+use mailrook_policies as policies;
 use mailrook_trace::{
     Actor, AuditEntry, AuditOutcome, RETENTION_DAYS_MAX, RecipientOutcome, TraceEvent, TraceQuery,
     TraceSettings, read_audit, search_visible,

@@ -1,9 +1,7 @@
 //! Directory settings that name unfinished work, so that `status` need not search for it.
 
-use mailrook_store_api::{
-    AccountDirectory, StoreError, StoreFuture,
-    shared_state::{Codec, Setting, UPDATE_ATTEMPTS_MAX, too_many_conflicts},
-};
+use mailrook_shared_state::{Codec, Setting, UPDATE_ATTEMPTS_MAX, too_many_conflicts};
+use mailrook_store_api::{AccountDirectory, StoreError, StoreFuture};
 
 /// Setting with one name per line. A listed name may have finished; the next writer prunes it.
 pub(crate) struct UnfinishedList {

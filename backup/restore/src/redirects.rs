@@ -3,8 +3,9 @@
 
 use std::collections::BTreeSet;
 
+use mailrook_sharing::guest_access::parse_shared_name;
 use mailrook_sieve::{CompileOptions, compile, written_mailboxes};
-use mailrook_store_api::{guest_access::parse_shared_name, shard::SieveSnapshot};
+use mailrook_store_api::shard::SieveSnapshot;
 use mailrook_types::Address;
 
 use super::{

@@ -7,9 +7,9 @@
 use std::ops::ControlFlow;
 
 use mailrook_cluster::GroupImport;
+use mailrook_quota::finite;
 use mailrook_store_api::{
     meta::AccountRecord,
-    quota::finite,
     shard::{
         AccountAdminOperation, AccountOperation, AccountOperationReply, AccountSieve,
         AdoptionChange, AdoptionOperation, AppendBatch, ContactsOperation, MailboxInfo, MailboxRef,

@@ -8,10 +8,10 @@ use mailrook_admin_api::{
     AdminRequest, MailboxShare, PolicyState, RestoredPolicy, RestoredSetting, RestoredSubject,
     Secret, ShareGrantee, restore_calls,
 };
+use mailrook_policies::Stored;
+use mailrook_sharing::delegation::{AccountShares, Share};
 use mailrook_store_api::{
-    delegation::{AccountShares, Share},
     meta::{AccountRecord, PolicyKind, PolicySelection, PolicySubject, meta_list, meta_query},
-    policies::Stored,
     shard::{AclEntry, AclGrantee},
 };
 use mailrook_types::{AccountId, Address, Rights};

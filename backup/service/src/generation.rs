@@ -4,10 +4,8 @@
 use std::{cmp::Ordering, collections::BTreeMap};
 
 use mailrook_backup::{Generation, recovery_count};
-use mailrook_store_api::{
-    AccountDirectory, StoreError,
-    shared_state::{Codec, Setting},
-};
+use mailrook_shared_state::{Codec, Setting};
+use mailrook_store_api::{AccountDirectory, StoreError};
 
 use crate::{error::ServiceError, log_comparison::Continuity};
 

@@ -6,10 +6,8 @@
 use std::collections::BTreeMap;
 
 use mailrook_backup::{Recipient, RepositorySecrets};
-use mailrook_store_api::{
-    AccountDirectory, StoreError,
-    shared_state::{Codec, Setting},
-};
+use mailrook_shared_state::{Codec, Setting};
+use mailrook_store_api::{AccountDirectory, StoreError};
 use serde::{Deserialize, Serialize};
 
 use crate::error::ServiceError;

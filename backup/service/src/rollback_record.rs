@@ -3,10 +3,8 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use mailrook_store_api::{
-    AccountDirectory, StoreError,
-    shared_state::{Codec, Setting},
-};
+use mailrook_shared_state::{Codec, Setting};
+use mailrook_store_api::{AccountDirectory, StoreError};
 use serde::{Deserialize, Serialize};
 
 use crate::{error::ServiceError, rollback_step::Mailboxes};

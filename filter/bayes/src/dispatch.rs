@@ -6,11 +6,8 @@
 use std::{collections::HashSet, sync::Arc, time::Duration};
 
 use futures::future::{join_all, try_join_all};
-use mailrook_store_api::{
-    Mailstore, StoreError,
-    shared_state::{Change, Codec, Table},
-    table_ids,
-};
+use mailrook_shared_state::{Change, Codec, Table, table_ids};
+use mailrook_store_api::{Mailstore, StoreError};
 use mailrook_supervisor::record_result;
 use mailrook_types::{AccountId, BlobHash, MailboxId, TrainingLabel, Uid};
 use parking_lot::Mutex;

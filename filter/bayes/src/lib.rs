@@ -4,7 +4,7 @@
 //! the newest trained messages and the counts of all tokens, for the site and for each user, and
 //! classifies new messages by logistic regression.
 //!
-//! The models are stored in the cluster-wide table [`BAYES`](mailrook_store_api::table_ids::BAYES),
+//! The models are stored in the cluster-wide table [`BAYES`](mailrook_shared_state::table_ids::BAYES),
 //! and every process caches a copy in memory. With one row per token, each training would be
 //! hundreds of writes and loading a model a million reads. A model is therefore a *journal*: each
 //! training appends one numbered entry, and each cache reads the entries that it has not seen.

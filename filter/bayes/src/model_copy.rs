@@ -3,10 +3,8 @@
 use std::{sync::Arc, time::Duration};
 
 use futures::{StreamExt, TryStreamExt, future::try_join, stream};
-use mailrook_store_api::{
-    SharedTables, StoreError,
-    shared_state::{Change, Swap},
-};
+use mailrook_shared_state::{Change, Swap};
+use mailrook_store_api::{SharedTables, StoreError};
 use parking_lot::{Mutex, RwLock};
 use rand::random;
 use tokio::time::{Instant, timeout_at};

@@ -5,11 +5,8 @@
 
 use std::collections::HashMap;
 
-use mailrook_store_api::{
-    SharedTables, StoreError,
-    shared_state::{Change, Codec, Table},
-    table_ids,
-};
+use mailrook_shared_state::{Change, Codec, Table, table_ids};
+use mailrook_store_api::{SharedTables, StoreError};
 use mailrook_types::{AccountId, BlobHash};
 
 use crate::{

@@ -30,11 +30,8 @@
 use std::time::Duration;
 
 use mailrook_filter_tokens::{TOKEN_SCHEME_VERSION, TokenHash};
-use mailrook_store_api::{
-    StoreError,
-    shared_state::{Change, Codec, DecodeError, Swap, Table},
-    table_ids::BAYES,
-};
+use mailrook_shared_state::{Change, Codec, DecodeError, Swap, Table, table_ids::BAYES};
+use mailrook_store_api::StoreError;
 use mailrook_types::{BlobHash, Timestamp, TrainingLabel};
 use serde::{Deserialize, Serialize, de::DeserializeOwned};
 

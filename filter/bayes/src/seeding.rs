@@ -5,7 +5,8 @@
 
 use std::cmp::Reverse;
 
-use mailrook_store_api::{Mailstore, StoreError, shared_state::Change};
+use mailrook_shared_state::Change;
+use mailrook_store_api::{Mailstore, StoreError};
 use mailrook_types::{
     AccountId, FlagUpdate, Flags, MailboxId, SpecialUse, SystemFlags, TrainingLabel, Uid, UidSet,
 };

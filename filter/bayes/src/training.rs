@@ -10,7 +10,8 @@
 use std::{collections::BTreeMap, sync::Arc};
 
 use mailrook_filter_tokens::MessageTokens;
-use mailrook_store_api::{StoreError, shared_state::Swap};
+use mailrook_shared_state::Swap;
+use mailrook_store_api::StoreError;
 use mailrook_types::{AccountId, BlobHash, TrainingLabel};
 use rand::random;
 

@@ -10,7 +10,8 @@
 
 use std::{sync::Arc, time::Duration};
 
-use mailrook_store_api::{StoreError, shared_state::Change};
+use mailrook_shared_state::Change;
+use mailrook_store_api::StoreError;
 use mailrook_types::{AccountId, Timestamp, TrainingLabel};
 
 use crate::{

@@ -10,11 +10,8 @@ use std::{
     time::Duration,
 };
 
-use mailrook_store_api::{
-    AccountDirectory, DirectoryCalls, StoreError,
-    display_name::{self, NamesVersion},
-    meta::meta_list,
-};
+use mailrook_display_name::{self as display_name, NamesVersion};
+use mailrook_store_api::{AccountDirectory, DirectoryCalls, StoreError, meta::meta_list};
 use mailrook_types::Domain;
 use parking_lot::Mutex;
 use tokio::time::{Instant, timeout};

@@ -1,7 +1,7 @@
 //! Folding of characters that readers confuse: a small subset of UTS #39 §4.
 
+use mailrook_display_name::fold;
 use mailrook_mime::is_invisible;
-use mailrook_store_api::display_name::fold;
 
 /// Cyrillic and Greek letters, in the order of their counterparts in [`LATIN`].
 const HOMOGLYPHS: &str = "авсԁеһніјкӏморԛѕтԝхуαβεικνορτυχ";

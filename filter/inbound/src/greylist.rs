@@ -16,11 +16,8 @@
 use std::{sync::Arc, time::Duration};
 
 use mailrook_config::SpamFilterConfig;
-use mailrook_store_api::{
-    SharedTables, StoreError,
-    shared_state::{Change, Codec, Swap, Table},
-    table_ids::GREYLIST,
-};
+use mailrook_shared_state::{Change, Codec, Swap, Table, table_ids::GREYLIST};
+use mailrook_store_api::{SharedTables, StoreError};
 use mailrook_types::Timestamp;
 use tokio::time::timeout;
 

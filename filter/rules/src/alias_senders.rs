@@ -6,10 +6,10 @@
 
 use std::collections::HashMap;
 
+use mailrook_policies::{Policy, PolicyCache, Stored};
 use mailrook_store_api::{
     AccountDirectory, StoreError,
     meta::{PolicyKind, PolicySubject, RecipientResolution},
-    policies::{Policy, PolicyCache, Stored},
 };
 use mailrook_types::{AccountId, Address, ReversePath};
 use serde::{Deserialize, Serialize};

@@ -6,12 +6,8 @@
 
 use std::{collections::HashMap, mem, sync::Arc, time::Duration};
 
-use mailrook_store_api::{
-    SharedTables, StoreError,
-    meta::POLICIES_MAX,
-    shared_state::{Change, Codec, Table},
-    table_ids::RULE_HITS,
-};
+use mailrook_shared_state::{Change, Codec, Table, table_ids::RULE_HITS};
+use mailrook_store_api::{SharedTables, StoreError, meta::POLICIES_MAX};
 use mailrook_supervisor::catch_panic;
 use mailrook_types::Timestamp;
 use parking_lot::Mutex;

@@ -9,10 +9,8 @@ use std::{
     sync::Arc,
 };
 
-use mailrook_store_api::{
-    meta::{PolicyKey, PolicySubject},
-    policies::{PolicyCache, Stored},
-};
+use mailrook_policies::{PolicyCache, Stored};
+use mailrook_store_api::meta::{PolicyKey, PolicySubject};
 use mailrook_types::Timestamp;
 
 use crate::{

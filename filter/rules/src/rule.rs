@@ -2,10 +2,8 @@
 
 use std::fmt;
 
-use mailrook_store_api::{
-    meta::{PolicyKey, PolicyKind, PolicySubject},
-    policies::Policy,
-};
+use mailrook_policies::Policy;
+use mailrook_store_api::meta::{PolicyKey, PolicyKind, PolicySubject};
 use mailrook_types::Timestamp;
 use serde::{Deserialize, Serialize};
 

@@ -8,10 +8,10 @@ use std::{
     time::Duration,
 };
 
+use mailrook_policies::{self as policies, Stored};
 use mailrook_store_api::{
     AccountDirectory, StoreFuture,
     meta::{MetaAnswer, MetaCommand, MetaQuery, MetaReply, PolicySubject},
-    policies::{self, Stored},
 };
 use mailrook_store_memory::MemoryCluster;
 use mailrook_types::{AccountId, Address, Domain, ReversePath, Timestamp};

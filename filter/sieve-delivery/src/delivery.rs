@@ -14,15 +14,15 @@ use std::{
 use futures::future::join_all;
 use mailrook_cache::{Cache, EvictionPolicy};
 use mailrook_filter_api::count;
+use mailrook_namespaces::NamespaceCache;
 use mailrook_net::BlockingPool;
+use mailrook_policies::PolicyCache;
 use mailrook_rules::{Rule, RuleIndex};
 use mailrook_sieve_store::SieveStore;
 use mailrook_sizing::MemoryShare;
 use mailrook_store_api::{
     AccountDirectory, DeliveryRequest, MailboxRecipient, Mailstore, OperationTracker,
     PreparedMessage, StoreError,
-    namespaces::NamespaceCache,
-    policies::PolicyCache,
     shard::{CommandRefusal, DeliveryOutcome, SieveDeliveryRefusal, TrackingId},
 };
 use mailrook_types::{AccountId, Domain, MailboxName, Timestamp};

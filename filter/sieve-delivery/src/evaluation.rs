@@ -19,8 +19,8 @@ use mailrook_sieve::{
 use mailrook_store_api::{
     StoreError,
     shard::{MailboxInfo, TrackingId},
-    subaddress_owner_with,
 };
+use mailrook_subaddress::subaddress_owner_with;
 use mailrook_types::{MailboxName, RecipientDelimiters, ReversePath, SpecialUse};
 use tokio::time::timeout;
 

@@ -2,15 +2,11 @@
 //! ones, but never make a personal name a shared one.
 
 use futures::future::try_join_all;
+use mailrook_namespaces::BindingWindow;
+use mailrook_restored_accounts::bound_account;
+use mailrook_sharing::guest_access::{is_reserved_name, owner_prefix, parse_shared_name};
 use mailrook_sieve_store::{RuleFolder, SieveError};
-use mailrook_store_api::{
-    StoreError,
-    guest_access::{is_reserved_name, owner_prefix, parse_shared_name},
-    meta::PolicySubject,
-    namespaces::BindingWindow,
-    restored_accounts::bound_account,
-    shard::MailboxRef,
-};
+use mailrook_store_api::{StoreError, meta::PolicySubject, shard::MailboxRef};
 use mailrook_types::{MailboxId, MailboxName};
 
 use crate::{delivery::Attempt, scripts::Chain};

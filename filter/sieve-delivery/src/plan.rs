@@ -12,11 +12,11 @@ mod targets;
 use std::{iter::successors, sync::Arc};
 
 use bytes::Bytes;
+use mailrook_sharing::guest_access::is_reserved_name;
 use mailrook_sieve::{Action, ActionKind, Outcome, Store};
 use mailrook_sieve_mail::{reject_reply_text, split_delivery_fields};
 use mailrook_store_api::{
     MailboxRecipient, PreparedActions, PreparedMessage, StoreError, batch_jobs,
-    guest_access::is_reserved_name,
     shard::{Filing, QueuedEnvelope, QueuedRecipient, SieveMail},
 };
 use mailrook_types::{AccountId, Flags, Keyword, MailboxName, SpecialUse, SystemFlags};

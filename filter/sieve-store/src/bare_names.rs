@@ -7,12 +7,12 @@
 
 use std::collections::BTreeSet;
 
+use mailrook_namespaces::{NamespacePolicy, PUBLIC_FOLDERS, ScriptNames};
+use mailrook_policies as policies;
+use mailrook_sharing::guest_access::GuestGrants;
 use mailrook_store_api::{
     DirectoryCalls,
-    guest_access::GuestGrants,
     meta::{PolicySubject, meta_list},
-    namespaces::{NamespacePolicy, PUBLIC_FOLDERS, ScriptNames},
-    policies,
 };
 use mailrook_types::{AccountId, MailboxName, Rights};
 

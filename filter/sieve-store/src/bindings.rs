@@ -9,8 +9,8 @@ use std::collections::BTreeMap;
 use mailrook_store_api::{
     StoreError,
     shard::{SieveChange, TargetBinding},
-    subaddress_owner,
 };
+use mailrook_subaddress::subaddress_owner;
 use mailrook_types::{AccountId, Address, Feature};
 
 use crate::{Forwarding, SieveError, SieveStore};

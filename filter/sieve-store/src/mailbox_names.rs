@@ -5,14 +5,14 @@ use std::{
     time::Duration,
 };
 
+use mailrook_namespaces::{BindingWindow, ScriptNames};
+use mailrook_policies as policies;
+use mailrook_restored_accounts::bound_account;
+use mailrook_sharing::guest_access::{OTHER_USERS, parse_shared_name};
 use mailrook_sieve::written_mailboxes;
 use mailrook_store_api::{
     StoreError,
-    guest_access::{OTHER_USERS, parse_shared_name},
     meta::{MetaRefusal, PolicyKey, PolicyKind, PolicySubject},
-    namespaces::{BindingWindow, ScriptNames},
-    policies,
-    restored_accounts::bound_account,
 };
 use mailrook_types::{AccountId, Address, Feature, Timestamp};
 

@@ -1,13 +1,13 @@
 //! Scripts of the site and of domains. Those named [`BEFORE`] and [`AFTER`] run before and after
 //! every user's script; the site's other scripts are for `include :global` (RFC 6609).
 
+use mailrook_shared_state::DecodeError;
 use mailrook_store_api::{
     DirectoryCalls, StoreError,
     meta::{
         PolicySubject, SETTING_SHARED_SCRIPTS_VERSION, SHARED_SCRIPT_BYTES_MAX, meta_command,
         meta_query,
     },
-    shared_state::DecodeError,
 };
 use mailrook_types::{Domain, Feature};
 

@@ -3,11 +3,11 @@
 use std::sync::Arc;
 
 use mailrook_config::{MailRouteConfig, MailRouteDomain, SieveConfig};
+use mailrook_namespaces::NamespaceCache;
 use mailrook_sieve::{CompileOptions, Diagnostic, Limits, Script};
 use mailrook_store_api::{
     AccountDirectory, Mailstore, MailstoreCalls, StoreError,
     meta::PolicySubject,
-    namespaces::NamespaceCache,
     shard::{
         CommandRefusal, ScriptText, SieveChange, SieveOperation, account_operation,
         limits::SCRIPTS_BYTES_MAX, shard_query,

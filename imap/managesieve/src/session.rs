@@ -3,6 +3,7 @@
 use std::{fmt, io, sync::Arc, time::Duration};
 
 use mailrook_auth::LoginServices;
+use mailrook_call_context::{StallObserver, with_stall_observer};
 use mailrook_imap_server::{
     BackendProxy, BackendSession, BufferedStream, ClientInfo, InputError, MailAccessSettings,
     MailClientConnection, end_reason_text, log_forced_close,
@@ -10,7 +11,7 @@ use mailrook_imap_server::{
 use mailrook_net::SessionEndReason;
 use mailrook_sieve::{CAPABILITIES, NOTIFY_METHODS};
 use mailrook_sieve_store::{SieveError, SieveStore};
-use mailrook_store_api::{AccountDirectory, StallObserver, with_stall_observer};
+use mailrook_store_api::AccountDirectory;
 use mailrook_types::{AccountId, Address};
 
 use crate::{

@@ -9,9 +9,9 @@ use mailrook_imap_proto::{
     response::ImapResponseCode,
     writer::MailboxNaming,
 };
-use mailrook_store_api::{
-    StoreError, namespaces::NamespaceView, restored_accounts::current_account,
-};
+use mailrook_namespaces::NamespaceView;
+use mailrook_restored_accounts::current_account;
+use mailrook_store_api::StoreError;
 use mailrook_types::AccountId;
 
 use crate::{

@@ -13,12 +13,13 @@ use mailrook_auth::{FailedLoginLimits, LoginContext, LoginDriver, LoginServices,
 use mailrook_bayes::JunkTrainer;
 use mailrook_config::{ConnectionsConfig, ImapConfig, Pop3Config};
 use mailrook_metrics::CacheStats;
+use mailrook_namespaces::NamespaceCache;
 use mailrook_net::{BlockingPool, ClientConnection, SessionRegistration, TlsAcceptor};
 use mailrook_sasl::ChannelBindings;
+use mailrook_sharing::subscriptions::SharedSubscriptions;
 use mailrook_store_api::{
     AccountDirectory, Mailstore, SharedTables, budget::MemoryUse, meta::CredentialScope,
-    namespaces::NamespaceCache, shard::limits::MAILDROP_RENEWAL_INTERVAL,
-    subscriptions::SharedSubscriptions,
+    shard::limits::MAILDROP_RENEWAL_INTERVAL,
 };
 use mailrook_types::AccountId;
 use parking_lot::Mutex;

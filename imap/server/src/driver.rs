@@ -3,6 +3,7 @@
 use std::{io, sync::Arc};
 
 use futures::future::BoxFuture;
+use mailrook_call_context::{SharedBarrier, StallObserver, with_stall_observer};
 use mailrook_imap_proto::{
     command::{
         AppendCommandHead, AppendMessage, AppendPiece, ImapCommand, SortCommand, Tag,
@@ -12,7 +13,6 @@ use mailrook_imap_proto::{
     framing::ImapFramerEvent,
     response::{ImapResponseCode, ResponseStatus},
 };
-use mailrook_store_api::{SharedBarrier, StallObserver, with_stall_observer};
 use mailrook_types::UidSet;
 use tokio::time::Duration;
 

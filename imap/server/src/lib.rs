@@ -28,6 +28,7 @@ mod client_profile;
 mod command;
 mod command_result;
 mod context;
+mod detail_head;
 mod detail_pages;
 mod driver;
 mod list_pattern;
@@ -48,8 +49,7 @@ mod uid_pages;
 mod tests;
 
 pub use backend_proxy::{
-    BackendProxy, BackendSession, ForwardingServices, PROXY_TTL, ProxiedClient, ProxiedProtocol,
-    RelayedClient,
+    BackendProxy, BackendSession, ForwardingServices, ProxiedClient, RelayedClient,
 };
 pub use buffered_stream::BufferedStream;
 pub use client_info::{ClientInfo, InputError};

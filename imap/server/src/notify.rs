@@ -10,11 +10,9 @@ mod watched_mailboxes;
 use std::time::Duration;
 
 use futures::FutureExt;
+use mailrook_call_context::SharedBarrier;
 use mailrook_imap_proto::writer::ImapResponseWriter;
-use mailrook_store_api::{
-    SharedBarrier,
-    shard::{MailboxChanges, MailboxStatus, MessageIndexEntry},
-};
+use mailrook_store_api::shard::{MailboxChanges, MailboxStatus, MessageIndexEntry};
 use mailrook_types::{ModSeq, SystemFlags, Uid, UidSet};
 
 pub(crate) use self::flag_write::FlagWrite;

@@ -6,13 +6,15 @@ mod guest;
 use std::{sync::Arc, time::Duration};
 
 use mailrook_imap_proto::response::ImapResponseCode;
-pub(crate) use mailrook_store_api::guest_access::{
+use mailrook_namespaces::mailbox_levels::check_new_levels;
+pub(crate) use mailrook_sharing::guest_access::{
     OTHER_USERS, permitted_flags, permitted_system_flags,
+};
+use mailrook_sharing::guest_access::{
+    RESERVED_NAME_TEXT, SharedByOwner, is_reserved_name, parse_shared_name,
 };
 use mailrook_store_api::{
     Mailstore, StoreError,
-    guest_access::{RESERVED_NAME_TEXT, SharedByOwner, is_reserved_name, parse_shared_name},
-    mailbox_levels::check_new_levels,
     meta::{AccountRecord, PolicySubject},
     shard::{MailboxRef, MailboxStatus, SharedMailbox},
 };

@@ -3,7 +3,8 @@
 use std::{borrow::Cow, ops::Range, time::Duration};
 
 use bytes::Bytes;
-use mailrook_store_api::{BodyReadAhead, StoreError, shard::BodyChunk};
+use mailrook_read_ahead::BodyReadAhead;
+use mailrook_store_api::{StoreError, shard::BodyChunk};
 use mailrook_types::{AccountId, BlobHash};
 use tokio::time::{Instant, sleep};
 

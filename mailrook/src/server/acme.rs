@@ -13,7 +13,7 @@ use mailrook_acme::{
     AcmeSettings, AcmeTiming, CertificateHost, CertificateManager, ChallengeKind, RenewalOutcome,
     SharedState, StateError, StateFuture, TlsaLookup, WantedCertificate,
 };
-use mailrook_admin_server::AdminError;
+use mailrook_admin_host::AdminError;
 use mailrook_config::{AcmeConfig, Config};
 use mailrook_dns::{
     DnsName, Resolve,
@@ -21,11 +21,9 @@ use mailrook_dns::{
 };
 use mailrook_doctor::{OrderedName, renewed_before};
 use mailrook_net::{Certificates, TlsAcceptor};
+use mailrook_shared_state::{Codec, Table, table_ids::CERTIFICATES};
 use mailrook_store_api::{
-    AccountDirectory, DirectoryCalls as _, SharedTables, StoreError,
-    meta::meta_list,
-    shared_state::{Codec, Table},
-    table_ids::CERTIFICATES,
+    AccountDirectory, DirectoryCalls as _, SharedTables, StoreError, meta::meta_list,
 };
 use mailrook_types::{Domain, Timestamp};
 use mailrook_web::{ChallengeAnswers, SiteUnavailable};

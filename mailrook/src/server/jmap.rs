@@ -24,9 +24,10 @@ use mailrook_jmap_submission::{
 };
 use mailrook_sieve_store::SieveStore;
 use mailrook_smtp_server::{DirectSubmission, SubmissionRefusal};
-use mailrook_store_api::{Mailstore, StoreFuture, UploadError, UploadedFiles};
+use mailrook_store_api::{Mailstore, StoreFuture};
 use mailrook_store_client::StoreClient;
 use mailrook_types::AccountId;
+use mailrook_uploads::{UploadError, UploadedFiles};
 use mailrook_web::{
     BlobContent, BlobSource, JmapCapability, JmapServices, UploadedBlobs, WebPushServices,
     jmap_router,

@@ -7,10 +7,8 @@ use mailrook_config::Config;
 use mailrook_net::{LoginThrottle, LoginThrottleSettings};
 use mailrook_oauth::TokenVerifier;
 use mailrook_sasl::{FakeSaltKey, PasswordCache};
-use mailrook_store_api::{
-    AccountDirectory, StoreError,
-    shared_state::{Codec, Setting},
-};
+use mailrook_shared_state::{Codec, Setting};
+use mailrook_store_api::{AccountDirectory, StoreError};
 use mailrook_store_client::StoreClient;
 use murder_proxy::ExternalBackends;
 

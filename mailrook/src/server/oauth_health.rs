@@ -123,10 +123,8 @@ impl OauthHealth {
 mod tests {
     use mailrook_auth::SubjectProvider;
     use mailrook_oauth::HttpUrl;
-    use mailrook_store_api::{
-        meta::{MetaCommand, MetaReply, NewAccount},
-        policies,
-    };
+    use mailrook_policies as policies;
+    use mailrook_store_api::meta::{MetaCommand, MetaReply, NewAccount};
     use mailrook_store_memory::MemoryCluster;
     use mailrook_test_issuer::TestIssuer;
     use mailrook_types::Address;

@@ -7,7 +7,7 @@
 use std::{collections::HashSet, fmt};
 
 use mailrook_imap_proto::utf7;
-use mailrook_store_api::namespaces::NamespaceLayout;
+use mailrook_namespaces::NamespaceLayout;
 use mailrook_types::{MailboxName, SpecialUse};
 use unicode_normalization::UnicodeNormalization;
 

@@ -2,8 +2,9 @@
 
 use std::sync::Arc;
 
+use mailrook_sharing::{ShareAudience, SharingOwners};
 use mailrook_store_api::{
-    DirectoryCalls, ShareAudience, SharingOwners,
+    DirectoryCalls,
     meta::{NewAccount, meta_command},
 };
 use mailrook_store_memory::MemoryCluster;

@@ -5,11 +5,11 @@
 use std::{sync::Arc, time::Duration};
 
 use mailrook_admin_api::{MigrationState, MigrationSummary};
-use mailrook_store_api::{
-    AccountDirectory, SharedTables, StoreError,
-    shared_state::{Codec, Expiry, Lease, LeaseFormat, LeaseHolder, LeaseRow, LeaseTerms, Table},
+use mailrook_shared_state::{
+    Codec, Expiry, Lease, LeaseFormat, LeaseHolder, LeaseRow, LeaseTerms, Table,
     table_ids::MIGRATIONS,
 };
+use mailrook_store_api::{AccountDirectory, SharedTables, StoreError};
 use mailrook_types::Timestamp;
 use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};

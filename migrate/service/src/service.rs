@@ -2,17 +2,15 @@
 
 use std::{sync::Arc, time::Duration};
 
-use mailrook_admin_server::SessionHost;
+use mailrook_admin_host::SessionHost;
 use mailrook_bayes::JunkClassifier;
 use mailrook_migrate_sync::{SyncError, SyncStores};
 use mailrook_net::ShutdownSignal;
 use mailrook_pacing::BytePacer;
-use mailrook_store_api::{
-    AccountDirectory, SharedTables, StoreError,
-    shared_state::{Codec, Setting},
-};
+use mailrook_shared_state::{Codec, Setting};
+use mailrook_store_api::{AccountDirectory, SharedTables, StoreError};
 use mailrook_types::{AccountId, Timestamp};
-use murder_proxy::ExternalBackends;
+use murder_proxy_connector::ConnectorCache;
 use tokio::sync::Notify;
 
 use crate::{
@@ -55,11 +53,11 @@ impl MigrationService {
         node: String,
         stores: SyncStores,
         bayes: Arc<JunkClassifier>,
-        backends: Arc<ExternalBackends>,
+        connectors: Arc<ConnectorCache>,
         sessions: Arc<dyn SessionHost>,
     ) -> Arc<Self> {
         let (directory, tables) = (Arc::clone(&stores.directory), Arc::clone(&stores.tables));
-        let engine = Box::new(SyncEngine { stores, bayes, backends });
+        let engine = Box::new(SyncEngine { stores, bayes, connectors });
         let sessions = Box::new(ClusterSessionCloser(sessions));
         Arc::new(Self::with(node, directory, tables, engine, sessions))
     }

@@ -13,11 +13,8 @@
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
 use mailrook_migrate_sync::Exceptions;
-use mailrook_store_api::{
-    SharedTables, StoreError,
-    shared_state::{Codec, Edit, Scan, Table},
-    table_ids::MIGRATIONS,
-};
+use mailrook_shared_state::{Codec, Edit, Scan, Table, table_ids::MIGRATIONS};
+use mailrook_store_api::{SharedTables, StoreError};
 use mailrook_types::{AccountId, Timestamp};
 
 use crate::{

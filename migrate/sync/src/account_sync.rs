@@ -3,9 +3,10 @@
 use std::sync::Arc;
 
 use mailrook_migrate_mailbox::Stores;
+use mailrook_namespaces::NamespaceCache;
 use mailrook_pacing::BytePacer;
 use mailrook_sieve_store::SieveStore;
-use mailrook_store_api::{AccountDirectory, Mailstore, SharedTables, namespaces::NamespaceCache};
+use mailrook_store_api::{AccountDirectory, Mailstore, SharedTables};
 use mailrook_types::AccountId;
 
 use crate::{

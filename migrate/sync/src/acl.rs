@@ -5,7 +5,8 @@ use std::collections::{BTreeMap, HashMap, HashSet};
 
 use mailrook_imap_client::{AclEntry, ClientError};
 use mailrook_migrate_mailbox::{Folder, Grantee};
-use mailrook_store_api::{guest_access::parse_shared_name, namespaces::PUBLIC_FOLDERS};
+use mailrook_namespaces::PUBLIC_FOLDERS;
+use mailrook_sharing::guest_access::parse_shared_name;
 use mailrook_types::{Address, MailboxId, MailboxName, Rights, RightsUpdate};
 
 use crate::{

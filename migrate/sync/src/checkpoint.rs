@@ -5,12 +5,8 @@
 //! sides. From the cutover on, it is the only record of what both sides had in common.
 
 use mailrook_migrate_mailbox::Grantee;
-use mailrook_store_api::{
-    SharedTables, StoreError,
-    shard::limits::TABLE_ENTRY_BYTES_MAX,
-    shared_state::{Codec, Swap, Table},
-    table_ids::SYNC_CHECKPOINTS,
-};
+use mailrook_shared_state::{Codec, Swap, Table, table_ids::SYNC_CHECKPOINTS};
+use mailrook_store_api::{SharedTables, StoreError, shard::limits::TABLE_ENTRY_BYTES_MAX};
 use mailrook_types::{AccountId, MailboxId, MailboxName, ModSeq, Rights, Uid, UidSet, UidValidity};
 use serde::{Deserialize, Serialize};
 

@@ -5,12 +5,9 @@
 
 use std::time::Duration;
 
-use mailrook_store_api::{
-    StoreError,
-    restored_accounts::current_account,
-    shared_state::{Codec, Table},
-    table_ids::SYNC_CHECKPOINTS,
-};
+use mailrook_restored_accounts::current_account;
+use mailrook_shared_state::{Codec, Table, table_ids::SYNC_CHECKPOINTS};
+use mailrook_store_api::StoreError;
 use mailrook_types::{AccountId, Address, Timestamp};
 
 use crate::SyncStores;

@@ -1,9 +1,9 @@
 //! Preview of what a cutover changes in an account's folder names, rights and filing.
 
+use mailrook_namespaces::NamespaceLayout;
+use mailrook_sharing::guest_access::parse_shared_name;
 use mailrook_sieve::{CompileOptions, compile};
-use mailrook_store_api::{
-    guest_access::parse_shared_name, namespaces::NamespaceLayout, shard::MailboxRef,
-};
+use mailrook_store_api::shard::MailboxRef;
 use mailrook_types::{AccountId, Address, MailboxName, SpecialUse};
 
 use crate::{

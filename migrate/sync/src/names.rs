@@ -8,10 +8,8 @@ use std::collections::BTreeSet;
 use mailrook_imap_client::{ListEntry, Namespaces};
 use mailrook_imap_proto::utf7;
 use mailrook_migrate_mailbox::{ForeignFolder, split_name};
-use mailrook_store_api::{
-    guest_access::is_reserved_name,
-    namespaces::{NamespaceLayout, NamespaceView, PUBLIC_FOLDERS},
-};
+use mailrook_namespaces::{NamespaceLayout, NamespaceView, PUBLIC_FOLDERS};
+use mailrook_sharing::guest_access::is_reserved_name;
 use mailrook_types::{Address, MailboxName};
 
 use crate::plan::readable;

@@ -7,7 +7,7 @@ use mailrook_imap_proto::utf7;
 use mailrook_migrate_mailbox::{
     ForeignFolder, NameEncoding, NamespaceLayout, foreign_name, map_folders, split_name,
 };
-use mailrook_store_api::guest_access::is_reserved_name;
+use mailrook_sharing::guest_access::is_reserved_name;
 use mailrook_types::{MailboxName, SpecialUse};
 
 use crate::{

@@ -2,7 +2,8 @@
 
 use std::time::Duration;
 
-use mailrook_store_api::{quota::effective_limit, shard::QuotaLimit};
+use mailrook_quota::effective_limit;
+use mailrook_store_api::shard::QuotaLimit;
 use mailrook_types::AccountId;
 use tokio::time::timeout;
 

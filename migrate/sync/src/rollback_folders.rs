@@ -9,7 +9,7 @@ use std::{cmp::Reverse, collections::HashSet};
 
 use mailrook_imap_client::{ClientError, MailboxStatus};
 use mailrook_migrate_mailbox::Folder;
-use mailrook_store_api::namespaces::PUBLIC_FOLDERS;
+use mailrook_namespaces::PUBLIC_FOLDERS;
 use mailrook_types::{MailboxName, SpecialUse};
 
 use crate::{

@@ -1,7 +1,8 @@
 //! Check that the folders and scripts that a migrated Sieve script names will exist.
 
+use mailrook_sharing::guest_access::parse_shared_name;
 use mailrook_sieve::{CompileOptions, compile, filing_targets};
-use mailrook_store_api::{StoreError, guest_access::parse_shared_name};
+use mailrook_store_api::StoreError;
 use mailrook_types::Address;
 
 use crate::{

@@ -7,7 +7,8 @@ use std::{
 };
 
 use mailrook_mailauth::AuthenticationResults;
-use mailrook_store_api::{SharedTables, StoreError, shared_state::Change};
+use mailrook_shared_state::Change;
+use mailrook_store_api::{SharedTables, StoreError};
 use mailrook_types::Timestamp;
 use parking_lot::Mutex;
 use tokio::sync::Notify;

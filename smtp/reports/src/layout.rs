@@ -17,10 +17,7 @@ use std::{cmp::Reverse, io::Read};
 use flate2::read::GzDecoder;
 use mailrook_dns::DnsName;
 use mailrook_routing::tlsrpt::storage::{self, TlsResultsKey};
-use mailrook_store_api::{
-    shared_state::{Codec, Table},
-    table_ids::REPORTS,
-};
+use mailrook_shared_state::{Codec, Table, table_ids::REPORTS};
 use mailrook_types::Timestamp;
 
 use crate::{

@@ -10,7 +10,8 @@ use futures::{
 };
 use mailrook_dns::{DnsName, Resolve, resolve::LookupError};
 use mailrook_routing::tlsrpt::{DomainTlsResults, storage::TlsResultsKey};
-use mailrook_store_api::{MailQueue, SharedTables, StoreError, shared_state::Change};
+use mailrook_shared_state::Change;
+use mailrook_store_api::{MailQueue, SharedTables, StoreError};
 use mailrook_types::{Address, Timestamp};
 use parking_lot::Mutex;
 use rustls::RootCertStore;
@@ -220,7 +221,7 @@ impl AggregateReportSender {
 
     /// Acquires the lease on a due report, unless another front end holds it.
     ///
-    /// This is no [`Lease`](mailrook_store_api::shared_state::Lease): the row is the work item, and
+    /// This is no [`Lease`](mailrook_shared_state::Lease): the row is the work item, and
     /// the time in it also schedules the retry, so it is neither renewed nor released.
     async fn acquire_lease(
         &self,

@@ -9,13 +9,12 @@
 use std::{sync::Arc, time::Duration};
 
 use mailrook_pacing::Backoff;
+use mailrook_shared_state::{Codec, Table, table_ids};
 use mailrook_store_api::{
     Mailstore, SharedTables,
     shard::{
         DeduplicationKey, DeliveryAckConfirmation, transmissions::has_unconfirmed_transmissions,
     },
-    shared_state::{Codec, Table},
-    table_ids,
 };
 use tokio::time::{sleep, timeout};
 

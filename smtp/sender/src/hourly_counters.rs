@@ -7,11 +7,8 @@
 
 use std::{collections::HashMap, sync::Arc, time::Duration};
 
-use mailrook_store_api::{
-    SharedTables, StoreError,
-    shared_state::{Change, Codec, NotACounter, Table},
-    table_ids,
-};
+use mailrook_shared_state::{Change, Codec, NotACounter, Table, table_ids};
+use mailrook_store_api::{SharedTables, StoreError};
 use mailrook_supervisor::supervise;
 use mailrook_types::{AccountId, Timestamp};
 use parking_lot::Mutex;

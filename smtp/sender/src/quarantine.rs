@@ -6,10 +6,10 @@
 use std::time::Duration;
 
 use futures::future::join_all;
+use mailrook_shared_state::{Codec, Setting};
 use mailrook_store_api::{
     AccountDirectory, MailQueue, StoreError,
     shard::{HoldReason, limits::JOBS_LISTED_MAX},
-    shared_state::{Codec, Setting},
 };
 use mailrook_types::ShardId;
 

@@ -2,10 +2,8 @@
 
 use std::{fmt, sync::Arc};
 
-use mailrook_store_api::{
-    AccountDirectory, SharedTables, StoreError, restored_accounts::current_account,
-    shard::QueuedEnvelope,
-};
+use mailrook_restored_accounts::current_account;
+use mailrook_store_api::{AccountDirectory, SharedTables, StoreError, shard::QueuedEnvelope};
 use mailrook_types::{Address, Timestamp};
 use tokio::sync::{Semaphore, SemaphorePermit};
 

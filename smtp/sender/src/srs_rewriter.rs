@@ -3,12 +3,10 @@
 
 use std::{sync::Arc, time::Duration};
 
-use mailrook_store_api::{
-    AccountDirectory, SharedTables, StoreError,
-    meta::RecipientResolution,
-    shared_state::{Codec, Setting, Swap, Table, too_many_conflicts},
-    table_ids::FORWARDED_SENDERS,
+use mailrook_shared_state::{
+    Codec, Setting, Swap, Table, table_ids::FORWARDED_SENDERS, too_many_conflicts,
 };
+use mailrook_store_api::{AccountDirectory, SharedTables, StoreError, meta::RecipientResolution};
 use mailrook_types::{Address, Domain, ReversePath, Timestamp};
 use parking_lot::Mutex;
 use tokio::time::Instant;

@@ -3,10 +3,8 @@
 
 use std::{collections::BTreeMap, time::Duration};
 
-use mailrook_store_api::{
-    AccountDirectory, StoreError,
-    shared_state::{Codec, Setting},
-};
+use mailrook_shared_state::{Codec, Setting};
+use mailrook_store_api::{AccountDirectory, StoreError};
 use mailrook_types::{Domain, Timestamp};
 
 /// Lifetime of the marks of an abandoned run: as long as senders retry (RFC 5321 §4.5.4.1).

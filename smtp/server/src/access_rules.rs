@@ -6,15 +6,15 @@
 use std::{collections::HashMap, net::IpAddr, sync::Arc, time::Duration};
 
 use mailrook_config::ClientPreset;
+use mailrook_policies::PolicyCache;
 use mailrook_rules::{
     AliasAccess, AliasRestrictions, AliasSender, Destination, Envelope, HitCounter, Rule,
     RuleIndex, RuleMatcher,
 };
 use mailrook_sieve_delivery::SieveDelivery;
 use mailrook_smtp_proto::{EnhancedCode, MailCommand, ReplyCode, SmtpReply};
-use mailrook_store_api::{
-    StoreError, canonical_recipient, meta::LoginAccount, policies::PolicyCache, subaddress_owner,
-};
+use mailrook_store_api::{StoreError, meta::LoginAccount};
+use mailrook_subaddress::{canonical_recipient, subaddress_owner};
 use mailrook_types::{AccountId, Address, Domain, ReversePath, Timestamp};
 use tokio::time::timeout;
 

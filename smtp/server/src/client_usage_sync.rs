@@ -11,7 +11,8 @@
 
 use std::{net::IpAddr, sync::Arc, time::Duration};
 
-use mailrook_store_api::{ClusterBroadcast, SharedTables, StoreError, table_ids::BUSY_CLIENTS};
+use mailrook_shared_state::{ClusterBroadcast, table_ids::BUSY_CLIENTS};
+use mailrook_store_api::{SharedTables, StoreError};
 use mailrook_types::{StoreClientId, Timestamp};
 use serde::{Deserialize, Serialize};
 use tokio::time::sleep;

@@ -14,6 +14,7 @@ mod session_trace;
 use std::{io, net::IpAddr, sync::Arc, time::Duration};
 
 use mailrook_auth::{LoginDriver, LoginGrant};
+use mailrook_call_context::{StallObserver, with_stall_observer};
 use mailrook_filter_api::{EarlyTalk, HelloInfo, SmtpConnectionInfo};
 use mailrook_net::{
     ClientConnection, ConnectionPermit, PeerAddress, SessionEndMessage, SessionEndReason,
@@ -24,8 +25,7 @@ use mailrook_smtp_proto::{
     SmtpSessionConfig, SmtpSessionEvent, SmtpSessionStep,
 };
 use mailrook_store_api::{
-    OperationTracker, StallObserver, TransmissionBegin, meta::LoginAccount,
-    shard::DeduplicationKey, with_stall_observer,
+    OperationTracker, TransmissionBegin, meta::LoginAccount, shard::DeduplicationKey,
 };
 use tokio::time::timeout;
 use tracing::{debug, info};

@@ -8,7 +8,7 @@ use crate::StoreFuture;
 
 /// Key-value tables that all nodes share, for the greylist, Bayes statistics, rate limits and the
 /// like. Entries are distributed over the shards by hash. Callers use them through
-/// [`Table`](crate::shared_state::Table).
+/// `Table` of `mailrook-shared-state`.
 pub trait SharedTables: Send + Sync + 'static {
     /// Applies each change exactly once, and returns a reply for each in order. The changes are
     /// committed when this returns. Only changes on the same shard are atomic. After an error some

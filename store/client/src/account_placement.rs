@@ -7,11 +7,9 @@ use mailrook_mailbox::{
     QuotaLimit, shard_command,
 };
 use mailrook_meta::{AccountRecord, MetaCommand, meta_query};
+use mailrook_quota::{UNLIMITED, effective_limit};
 use mailrook_sizing::MemoryShare;
-use mailrook_store_api::{
-    StoreError, default_mailboxes,
-    quota::{UNLIMITED, effective_limit},
-};
+use mailrook_store_api::{StoreError, default_mailboxes};
 use mailrook_types::{AccountId, Domain, Feature, ShardId};
 use parking_lot::RwLock;
 use tokio::sync::Notify;

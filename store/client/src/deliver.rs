@@ -3,12 +3,13 @@
 use std::{collections::BTreeMap, time::Duration};
 
 use futures::{FutureExt, future};
+use mailrook_call_context::with_busy_wait_limit;
 use mailrook_mailbox::{
     CommandRefusal, DeliverCommand, DeliverCommandRecipient, DeliveryOutcome, shard_command,
 };
 use mailrook_store_api::{
     DeliveryRequest, OperationTracker, PreparedActions, StoreError,
-    shard::limits::CONFIRMED_KEY_RETENTION, with_busy_wait_limit,
+    shard::limits::CONFIRMED_KEY_RETENTION,
 };
 use mailrook_types::{Feature, OperationId, ShardId};
 use tokio::time::{Instant, timeout_at};

@@ -13,6 +13,7 @@ pub(crate) mod word_lookup;
 use std::{pin::pin, sync::Arc, time::Duration};
 
 use bytes::Bytes;
+use mailrook_call_context::SharedBarrier;
 use mailrook_cluster::{ConsensusGroup, GroupError, RaftRole};
 use mailrook_kv::{KvError, decode, encode};
 use mailrook_mailbox::{
@@ -22,7 +23,7 @@ use mailrook_meta::{
     IdempotentMetaCommand, MetaAnswer, MetaCommandCall, MetaQuery, MetaQueryCall, MetaReply,
 };
 use mailrook_pacing::Backoff;
-use mailrook_store_api::{SharedBarrier, StoreError};
+use mailrook_store_api::StoreError;
 use mailrook_transport::{LinkState, NodeCallError, NodeChannel, TrafficClass};
 use mailrook_types::{NodeId, ShardId, StalledCallCause, Timestamp};
 use tokio::time::Instant;

@@ -8,6 +8,7 @@
 use std::{collections::BTreeMap, sync::Arc};
 
 use futures::{FutureExt, future};
+use mailrook_call_context::with_busy_wait_limit;
 use mailrook_cluster::{ConsensusGroup, simulation};
 use mailrook_mailbox::{
     BodyChunk, BodySource, CommandRefusal, DeduplicationKey, EnqueueAckConfirmation,
@@ -17,7 +18,7 @@ use mailrook_mailbox::{
 };
 use mailrook_store_api::{
     EnqueueReceipt, JobReportWithDsn, MailQueue, OutgoingMessage, QueueCalls, StoreError,
-    StoreFuture, Transmission, TransmissionBegin, with_busy_wait_limit,
+    StoreFuture, Transmission, TransmissionBegin,
 };
 use mailrook_types::{BlobHash, Call, Feature, ShardId, Timestamp};
 

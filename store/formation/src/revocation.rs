@@ -6,7 +6,7 @@
 
 use std::collections::BTreeMap;
 
-use mailrook_store_api::shared_state::{Codec, Setting};
+use mailrook_shared_state::{Codec, Setting};
 use mailrook_types::{NodeId, Timestamp};
 use serde::{Deserialize, Serialize};
 

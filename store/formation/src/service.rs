@@ -16,10 +16,10 @@ use mailrook_control::{
     ClusterState, NodeCredentialStore, cluster_trust, fetch_cluster_state, node_records,
 };
 use mailrook_placement::MaskedFaults;
+use mailrook_shared_state::{Codec, Setting};
 use mailrook_store_api::{
     AccountDirectory, DirectoryCalls, StoreError,
     meta::{NodeRecord, NodeState, meta_command},
-    shared_state::{Codec, Setting},
 };
 use mailrook_transport::{
     ChannelBinding, ClusterNetwork, FormationHandler, JoinToken, NodeRequestError,

@@ -228,7 +228,7 @@ impl MemoryCluster {
     }
 
     fn quota_of(&self, record: &AccountRecord) -> Result<QuotaLimit, StoreError> {
-        let limit = mailrook_store_api::quota::effective_limit(self, record).now_or_never();
+        let limit = mailrook_quota::effective_limit(self, record).now_or_never();
         limit.expect("in-memory queries never wait")
     }
 

@@ -5,5 +5,3 @@ mod cluster_broadcast;
 mod email_index;
 mod lease;
 mod shared_state;
-mod sharing_owners;
-mod uploaded_files;

@@ -13,11 +13,8 @@ use std::{
     time::Duration,
 };
 
-use mailrook_store_api::{
-    SharedTables, StoreError,
-    shared_state::{Change, Codec, Table},
-    table_ids::AUDIT_LOG,
-};
+use mailrook_shared_state::{Change, Codec, Table, table_ids::AUDIT_LOG};
+use mailrook_store_api::{SharedTables, StoreError};
 use mailrook_types::Timestamp;
 use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};

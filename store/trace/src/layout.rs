@@ -15,8 +15,8 @@
 
 use std::time::Duration;
 
-use mailrook_store_api::{
-    shared_state::{Codec, Table},
+use mailrook_shared_state::{
+    Codec, Table,
     table_ids::{TRACE_INDEX, TRACE_SEGMENTS},
 };
 use mailrook_types::Timestamp;
@@ -244,8 +244,7 @@ mod tests {
 
     #[test]
     fn the_setting_keeps_its_format() {
-        let change =
-            mailrook_store_api::policies::put(TraceSettings::key(), &TraceSettings::default());
+        let change = mailrook_policies::put(TraceSettings::key(), &TraceSettings::default());
         assert_eq!(change.key.kind.0, 13);
         assert_eq!(change.value.unwrap(), br#"{"retention_days":7}"#);
     }

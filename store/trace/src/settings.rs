@@ -2,10 +2,8 @@
 
 use std::time::Duration;
 
-use mailrook_store_api::{
-    meta::{PolicyKey, PolicyKind, PolicySubject},
-    policies::Policy,
-};
+use mailrook_policies::Policy;
+use mailrook_store_api::meta::{PolicyKey, PolicyKind, PolicySubject};
 use serde::{Deserialize, Serialize};
 
 /// Longest retention of trace events.

@@ -8,10 +8,11 @@ use std::{
     time::Duration,
 };
 
+use mailrook_policies as policies;
+use mailrook_shared_state::table_ids::TRACE_INDEX;
 use mailrook_store_api::{
-    SharedTables, StoreFuture, policies,
+    SharedTables, StoreFuture,
     shard::{SharedTableId, SharedTableOp, SharedTableReply, TablePage},
-    table_ids::TRACE_INDEX,
 };
 use mailrook_store_memory::MemoryCluster;
 use mailrook_types::{Address, Timestamp};

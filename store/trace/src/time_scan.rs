@@ -2,10 +2,8 @@
 
 use std::ops::Range;
 
-use mailrook_store_api::{
-    SharedTables, StoreError,
-    shared_state::{Scan, Table},
-};
+use mailrook_shared_state::{Scan, Table};
+use mailrook_store_api::{SharedTables, StoreError};
 use mailrook_types::Timestamp;
 
 /// Number of hexadecimal digits of a time in milliseconds. This is enough until the year 2527.

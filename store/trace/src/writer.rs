@@ -7,11 +7,9 @@ use std::{
     time::Duration,
 };
 
-use mailrook_store_api::{
-    AccountDirectory, SharedTables, StoreError,
-    policies::PolicyCache,
-    shared_state::{Change, Table},
-};
+use mailrook_policies::PolicyCache;
+use mailrook_shared_state::{Change, Table};
+use mailrook_store_api::{AccountDirectory, SharedTables, StoreError};
 use mailrook_types::Timestamp;
 use tokio::time::sleep;
 use tracing::{info, warn};

@@ -8,12 +8,8 @@
 use std::{sync::atomic::Ordering, time::Duration};
 
 use mailrook_net::BlockingPool;
-use mailrook_store_api::{
-    StoreError,
-    meta::AccountRecord,
-    shared_state::{Codec, Table},
-    table_ids::LDAP_PASSWORDS,
-};
+use mailrook_shared_state::{Codec, Table, table_ids::LDAP_PASSWORDS};
+use mailrook_store_api::{StoreError, meta::AccountRecord};
 use mailrook_types::{AccountId, Feature, Timestamp};
 use serde::{Deserialize, Serialize};
 

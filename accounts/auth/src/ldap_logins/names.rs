@@ -11,12 +11,8 @@ use std::{collections::HashMap, sync::Arc, time::Duration};
 
 use futures::future::try_join_all;
 use mailrook_ldap::{EntryId, User};
-use mailrook_store_api::{
-    AccountDirectory, SharedTables, StoreError,
-    meta::AccountRecord,
-    shared_state::{Change, Codec, Table},
-    table_ids::LDAP_LOGIN_NAMES,
-};
+use mailrook_shared_state::{Change, Codec, Table, table_ids::LDAP_LOGIN_NAMES};
+use mailrook_store_api::{AccountDirectory, SharedTables, StoreError, meta::AccountRecord};
 use mailrook_types::{AccountId, Address, Domain};
 use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};

@@ -9,6 +9,7 @@ use std::{net::IpAddr, sync::Arc, time::Duration};
 use futures::future::join_all;
 use mailrook_net::BlockingPool;
 use mailrook_sasl::ChannelBindings;
+use mailrook_shared_state::table_ids::LDAP_PASSWORDS;
 use mailrook_store_api::{
     AccountDirectory, SharedTables,
     meta::{
@@ -16,7 +17,6 @@ use mailrook_store_api::{
         CredentialScope::{self, Imap},
         MetaCommand, NewAccount,
     },
-    table_ids::LDAP_PASSWORDS,
 };
 use mailrook_store_memory::MemoryCluster;
 use mailrook_test_ldap::MemorySource;

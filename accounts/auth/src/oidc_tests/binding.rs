@@ -2,10 +2,10 @@
 
 use mailrook_config::OauthConfig;
 use mailrook_oauth::{HttpUrl, TokenVerifier};
+use mailrook_policies as policies;
 use mailrook_store_api::{
     AccountDirectory, StoreFuture,
     meta::{CredentialScope, MetaAnswer, MetaQuery, MetaReply, PolicyKind, PolicySelection},
-    policies,
 };
 use mailrook_store_memory::MemoryCluster;
 use mailrook_types::{AccountId, Feature};

@@ -1,14 +1,12 @@
 //! Steps for accounts: creation, disabled state, passwords, quota and names.
 
+use mailrook_disablement::{DisabledBy, Disablement, disable_edits, enable_edits};
 use mailrook_ldap::User;
-use mailrook_store_api::{
-    disablement::{DisabledBy, Disablement, disable_edits, enable_edits},
-    meta::{
-        AccountHome, AccountRecord, AliasTarget, Credential, DirectoryEdit, ExternalHome,
-        NewAccount, PolicySubject,
-    },
-    policies::Policy,
-    quota::UNLIMITED,
+use mailrook_policies::Policy;
+use mailrook_quota::UNLIMITED;
+use mailrook_store_api::meta::{
+    AccountHome, AccountRecord, AliasTarget, Credential, DirectoryEdit, ExternalHome, NewAccount,
+    PolicySubject,
 };
 use mailrook_types::Address;
 

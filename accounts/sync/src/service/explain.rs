@@ -4,8 +4,9 @@ use mailrook_admin_types::{
     AccountSyncChange, AccountSyncOptions, AccountSyncOutcome, AccountSyncReport, AccountSyncStep,
 };
 use mailrook_auth::TrialLogin;
+use mailrook_domains::domain_controls::is_suspended;
 use mailrook_ldap::{EntryId, User};
-use mailrook_store_api::{StoreError, domain_controls::is_suspended, meta::AccountRecord};
+use mailrook_store_api::{StoreError, meta::AccountRecord};
 use mailrook_types::Address;
 
 use super::{SyncService, report::clipped};

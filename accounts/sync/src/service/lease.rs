@@ -6,11 +6,10 @@
 use std::{sync::Arc, time::Duration};
 
 use mailrook_admin_types::{AccountSyncOutcome, AccountSyncRun};
-use mailrook_store_api::{
-    StoreError,
-    shared_state::{Expiry, Lease, LeaseFormat, LeaseHolder, LeaseRow, LeaseTerms},
-    table_ids::LDAP_SYNC,
+use mailrook_shared_state::{
+    Expiry, Lease, LeaseFormat, LeaseHolder, LeaseRow, LeaseTerms, table_ids::LDAP_SYNC,
 };
+use mailrook_store_api::StoreError;
 
 use super::{
     SyncService,

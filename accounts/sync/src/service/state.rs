@@ -10,11 +10,10 @@
 use std::time::Duration;
 
 use mailrook_admin_types::{AccountSyncRun, AccountSyncStatus};
+use mailrook_shared_state::{Codec, Table, table_ids::LDAP_SYNC};
 use mailrook_store_api::{
     AccountDirectory, DirectoryCalls, SharedTables, StoreError,
     meta::{PolicyKind, PolicySelection, PolicySubject, meta_query},
-    shared_state::{Codec, Table},
-    table_ids::LDAP_SYNC,
 };
 use mailrook_types::Timestamp;
 use serde::{Deserialize, Serialize};

@@ -3,10 +3,8 @@
 mod trial_logins;
 
 use mailrook_admin_types::{AccountSyncOutcome, AccountSyncSelection, AccountSyncStatus};
-use mailrook_store_api::{
-    meta::{MetaCommand, NewAccount},
-    table_ids::LDAP_SYNC,
-};
+use mailrook_shared_state::table_ids::LDAP_SYNC;
+use mailrook_store_api::meta::{MetaCommand, NewAccount};
 use mailrook_store_memory::MemoryCluster;
 use mailrook_test_ldap::{MemorySource, user};
 use mailrook_types::{Address, Domain};

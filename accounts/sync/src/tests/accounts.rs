@@ -2,11 +2,11 @@
 
 use std::time::Duration;
 
+use mailrook_disablement::{DisabledBy, Disablement};
+use mailrook_policies as policies;
 use mailrook_store_api::{
     Mailstore,
-    disablement::{DisabledBy, Disablement},
     meta::{DomainLimits, PolicyKey, PolicyKind, PolicySubject, Revocations},
-    policies,
 };
 use mailrook_types::Feature;
 

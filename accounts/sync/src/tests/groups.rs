@@ -1,10 +1,8 @@
 //! Groups as distribution lists and as grantees.
 
-use mailrook_store_api::{
-    delegation::{SendAs, grant_key},
-    meta::{GROUP_MEMBERS_MAX, PolicyKind, PolicySubject},
-    policies,
-};
+use mailrook_policies as policies;
+use mailrook_sharing::delegation::{SendAs, grant_key};
+use mailrook_store_api::meta::{GROUP_MEMBERS_MAX, PolicyKind, PolicySubject};
 
 use super::*;
 

@@ -7,11 +7,8 @@
 use std::time::Duration;
 
 use mailrook_admin_server::UPGRADE_AFTER_MS;
-use mailrook_store_api::{
-    AccountDirectory, StoreError,
-    meta::SETTING_UPGRADE_PROGRESS,
-    shared_state::{Codec, Setting},
-};
+use mailrook_shared_state::{Codec, Setting};
+use mailrook_store_api::{AccountDirectory, StoreError, meta::SETTING_UPGRADE_PROGRESS};
 use mailrook_types::Timestamp;
 use serde::{Deserialize, Serialize};
 use tokio::time::Instant;

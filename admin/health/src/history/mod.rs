@@ -15,7 +15,8 @@ use std::collections::BTreeSet;
 
 use futures::future::join_all;
 use mailrook_admin_api::{HistoryRange, MetricHistory};
-use mailrook_store_api::{SharedTables, table_ids::METRIC_HISTORY};
+use mailrook_shared_state::table_ids::METRIC_HISTORY;
+use mailrook_store_api::SharedTables;
 use mailrook_types::Timestamp;
 
 use block::{Block, Resolution, block_number};

@@ -2,11 +2,8 @@
 
 use std::collections::{BTreeSet, VecDeque};
 
-use mailrook_store_api::{
-    SharedTables, StoreError,
-    shared_state::{Codec, Edit, Table},
-    table_ids::METRIC_HISTORY,
-};
+use mailrook_shared_state::{Codec, Edit, Table, table_ids::METRIC_HISTORY};
+use mailrook_store_api::{SharedTables, StoreError};
 use mailrook_types::{NodeId, Timestamp};
 
 use super::{

@@ -4,12 +4,10 @@ use std::{collections::HashMap, fmt};
 
 use futures::future::try_join_all;
 use mailrook_auth::{MasterBindings, account_of_ldap_master};
+use mailrook_domains::site_domain::SiteDomain;
+use mailrook_policies as policies;
 use mailrook_smtp_server::{Journal, JournalDestination};
-use mailrook_store_api::{
-    meta::{PolicyKind, PolicySelection, PolicySubject},
-    policies,
-    site_domain::SiteDomain,
-};
+use mailrook_store_api::meta::{PolicyKind, PolicySelection, PolicySubject};
 use mailrook_types::{AccountId, Address, LocalPart};
 
 use super::ScopedHandler;

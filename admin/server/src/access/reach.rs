@@ -9,11 +9,10 @@
 use std::{collections::HashSet, fmt};
 
 use mailrook_admin_api::RESTORE_STAGING_PREFIX;
+use mailrook_policies as policies;
+use mailrook_sharing::{ShareAudience, SharingOwners, delegation::address_of};
 use mailrook_store_api::{
-    ShareAudience, SharingOwners,
-    delegation::address_of,
     meta::{PolicyKind, PolicySelection, PolicySubject},
-    policies,
     shard::AclGrantee,
 };
 use mailrook_types::{AccountId, Address};

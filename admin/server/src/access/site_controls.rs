@@ -7,16 +7,14 @@ use mailrook_admin_api::{
     AdminReply, AdminRequest, DelegationRequest, LifecycleRequest, LimitSetting, Permission,
     ScriptOwner,
 };
+use mailrook_disablement::{DisabledBy, Disablement};
+use mailrook_domains::domain_controls::{domain_limits, is_suspended};
+use mailrook_policies as policies;
+use mailrook_quota::{QuotaDefaults, UNLIMITED};
 use mailrook_rules::{MailboxPattern, Rule};
 use mailrook_sender::HoldRecord;
 use mailrook_smtp_server::Journal;
-use mailrook_store_api::{
-    disablement::{DisabledBy, Disablement},
-    domain_controls::{domain_limits, is_suspended},
-    meta::{AccountRecord, PolicySubject},
-    policies,
-    quota::{QuotaDefaults, UNLIMITED},
-};
+use mailrook_store_api::meta::{AccountRecord, PolicySubject};
 use mailrook_types::{Address, Domain, Feature, Timestamp};
 
 use super::{ScopedHandler, permission::denial};

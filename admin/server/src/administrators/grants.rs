@@ -7,10 +7,10 @@
 use std::collections::HashMap;
 
 use mailrook_admin_api::{Role, RoleGrant};
+use mailrook_policies::{self as policies, Policy, Stored};
 use mailrook_store_api::{
     AccountDirectory, StoreError,
     meta::{MetaRefusal, POLICY_CHANGES_MAX, PolicyChange, PolicyKey, PolicyKind, PolicySubject},
-    policies::{self, Policy, Stored},
 };
 use mailrook_types::Domain;
 use serde::{Deserialize, Serialize, de::DeserializeOwned};

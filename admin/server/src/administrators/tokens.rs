@@ -8,9 +8,9 @@ use std::time::Duration;
 use mailrook_admin_api::{
     ADMIN_TOKEN_PREFIX, AdminTokenInfo, AdministratorReply, RoleGrant, Secret,
 };
+use mailrook_domains::domain_controls::is_suspended;
 use mailrook_store_api::{
     AccountDirectory, StoreError,
-    domain_controls::is_suspended,
     meta::{PolicyKey, PolicyKind, PolicySubject},
 };
 use mailrook_types::{AccountId, Feature, Timestamp};

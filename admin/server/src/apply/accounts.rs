@@ -4,9 +4,9 @@ use mailrook_account_sync::Link;
 use mailrook_admin_api::{
     AdminRequest, DeclaredAccount, DeclaredQuota, FIRST_PASSWORD, LimitSetting, Secret,
 };
-use mailrook_store_api::{
-    display_name::DisplayName,
-    meta::{AccountRecord, MetaCommand, MetaRefusal, NewAccount, PolicySubject},
+use mailrook_display_name::DisplayName;
+use mailrook_store_api::meta::{
+    AccountRecord, MetaCommand, MetaRefusal, NewAccount, PolicySubject,
 };
 use mailrook_types::{Address, Feature};
 

@@ -3,11 +3,9 @@
 use mailrook_admin_api::{
     AdminRequest, DeclaredDomain, DeclaredQuota, LifecycleRequest, LimitSetting, QuotaRequest,
 };
-use mailrook_store_api::{
-    meta::{MetaCommand, PolicyKey, PolicyKind, PolicySubject},
-    policies,
-    quota::DefaultQuota,
-};
+use mailrook_policies as policies;
+use mailrook_quota::DefaultQuota;
+use mailrook_store_api::meta::{MetaCommand, PolicyKey, PolicyKind, PolicySubject};
 use mailrook_types::{Address, Domain};
 
 use super::{

@@ -14,6 +14,7 @@ use std::collections::HashSet;
 
 use futures::{StreamExt, TryStreamExt, stream};
 use mailrook_admin_api::{AdminReply, Declaration, Finding, Severity, Subsystem};
+use mailrook_policies as policies;
 use mailrook_sender::{mark_domains, unfinished_domains};
 use mailrook_store_api::{
     AccountDirectory, DirectoryCalls,
@@ -21,7 +22,6 @@ use mailrook_store_api::{
         DirectoryContents, PolicyKind, PolicySelection, PolicySubject, SETTING_ABUSE,
         SETTING_POSTMASTER, meta_list, meta_query,
     },
-    policies,
 };
 use mailrook_types::{Domain, RecipientDelimiters};
 

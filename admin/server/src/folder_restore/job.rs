@@ -11,19 +11,14 @@
 use std::{sync::Arc, thread, time::Duration};
 
 use mailrook_admin_api::{FolderRestoreJob, FolderRestoreReport, FolderRestoreState};
-use mailrook_store_api::{
-    SharedTables,
-    shard::limits::TABLE_ENTRY_BYTES_MAX,
-    shared_state::{Codec, Expiry, Lease, LeaseRow, LeaseTerms, Table, Token},
-    table_ids::FOLDER_RESTORES,
+use mailrook_admin_host::RestoreMonitor;
+use mailrook_shared_state::{
+    Codec, Expiry, Lease, LeaseRow, LeaseTerms, Table, Token, table_ids::FOLDER_RESTORES,
 };
+use mailrook_store_api::{SharedTables, shard::limits::TABLE_ENTRY_BYTES_MAX};
 use mailrook_types::Timestamp;
 use serde::{Deserialize, Serialize};
-use tokio::{
-    sync::{oneshot, watch},
-    task::JoinHandle,
-    time::{Instant, timeout},
-};
+use tokio::{sync::oneshot, task::JoinHandle, time::timeout};
 use tracing::{info, warn};
 
 use super::internal;
@@ -56,24 +51,6 @@ const JOBS: Table<StoredJob> = Table::new(FOLDER_RESTORES, Codec::JSON);
 
 type Outcome = Result<FolderRestoreReport, String>;
 
-/// Link between the thread of a restore and its supervisor.
-pub struct RestoreMonitor {
-    step: watch::Sender<String>,
-    deadline: watch::Sender<Option<Instant>>,
-}
-
-impl RestoreMonitor {
-    /// Publishes the current step.
-    pub fn report(&self, step: &str) {
-        self.step.send_replace(step.to_owned());
-    }
-
-    /// True if no other restore can be running. To be checked before each write.
-    pub fn holds_lease(&self) -> bool {
-        self.deadline.borrow().is_some_and(|at| Instant::now() < at)
-    }
-}
-
 #[derive(Serialize, Deserialize)]
 struct StoredJob {
     job: FolderRestoreJob,
@@ -87,10 +64,7 @@ pub(super) async fn start(
     work: impl FnOnce(&RestoreMonitor) -> Outcome + Send + 'static,
 ) -> Result<JoinHandle<()>, AdminError> {
     let lease = acquire_lease(&tables, &job).await?;
-    let monitor = Arc::new(RestoreMonitor {
-        step: watch::Sender::new(FIRST_STEP.to_owned()),
-        deadline: watch::Sender::new(lease.deadline()),
-    });
+    let monitor = Arc::new(RestoreMonitor::new(FIRST_STEP, lease.deadline()));
     let supervisor = Supervisor { tables, job, lease };
     supervisor.save().await?;
     let (sender, outcome) = oneshot::channel();
@@ -160,8 +134,8 @@ impl Supervisor {
                 break outcome.unwrap_or(Err("internal error: see the node's log".to_owned()));
             }
             if let Ok(true) = self.lease.renew().await {
-                monitor.deadline.send_replace(self.lease.deadline());
-                self.job.state = FolderRestoreState::Running(monitor.step.borrow().clone());
+                monitor.set_deadline(self.lease.deadline());
+                self.job.state = FolderRestoreState::Running(monitor.step());
                 // The next heartbeat tries again.
                 let _ = self.save().await;
             }

@@ -11,6 +11,9 @@ use std::{
 
 use futures::future::try_join_all;
 use mailrook_account_sync::{AddressClaim, AddressGuard};
+use mailrook_namespaces::BindingWindow;
+use mailrook_policies::{self as policies, Policy};
+use mailrook_restored_accounts::current_account;
 use mailrook_sieve_store::SieveStore;
 use mailrook_store_api::{
     AccountDirectory, Mailstore, SharedTables, StoreError, StoreFuture,
@@ -18,9 +21,6 @@ use mailrook_store_api::{
         PolicyChange, PolicyKey, PolicyKind, PolicySelection, PolicySubject, RecipientResolution,
         SETTING_ABUSE, SETTING_POSTMASTER,
     },
-    namespaces::BindingWindow,
-    policies::{self, Policy},
-    restored_accounts::current_account,
 };
 use mailrook_types::{AccountId, Address, Domain, Feature};
 use serde::{Deserialize, Serialize};

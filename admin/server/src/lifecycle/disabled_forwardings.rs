@@ -4,10 +4,8 @@
 use std::time::Duration;
 
 use mailrook_admin_api::{Finding, Severity};
-use mailrook_store_api::{
-    disablement::Disablement,
-    meta::{AccountRecord, RecipientResolution},
-};
+use mailrook_disablement::Disablement;
+use mailrook_store_api::meta::{AccountRecord, RecipientResolution};
 use mailrook_types::{Address, Domain};
 use tokio::time::timeout;
 

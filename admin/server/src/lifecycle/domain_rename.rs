@@ -6,15 +6,16 @@ use std::collections::HashSet;
 
 use mailrook_account_sync::AddressGuard;
 use mailrook_admin_api::{DomainRecordCounts, DomainRenamePlan, DomainRenameProgress};
+use mailrook_domains::site_domain::default_aliases;
+use mailrook_namespaces::BindingWindow;
+use mailrook_policies as policies;
+use mailrook_sharing::{SHARING_OWNERS_MAX, ShareAudience, SharingOwners};
 use mailrook_store_api::{
-    DirectoryCalls, SHARING_OWNERS_MAX, ShareAudience, SharingOwners,
+    DirectoryCalls,
     meta::{
         DomainAliasRefusal, DomainRecord, PolicyKind, PolicySelection, SETTING_ABUSE,
         SETTING_POSTMASTER, meta_command, meta_list,
     },
-    namespaces::BindingWindow,
-    policies,
-    site_domain::default_aliases,
 };
 use mailrook_types::{Address, Domain};
 

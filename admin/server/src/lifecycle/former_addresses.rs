@@ -2,10 +2,10 @@
 //!
 //! A record belongs to its account and is erased with it, so it can hold the address itself.
 
+use mailrook_policies::{self as policies, Policy, Stored};
 use mailrook_store_api::{
     StoreError,
     meta::{PolicyChange, PolicyKey, PolicyKind, PolicySubject},
-    policies::{self, Policy, Stored},
 };
 use mailrook_types::{Address, Feature};
 use serde::{Deserialize, Serialize};

@@ -6,11 +6,9 @@
 
 use std::time::Duration;
 
+use mailrook_shared_state::{Codec, Setting};
 use mailrook_sieve_store::SieveError;
-use mailrook_store_api::{
-    StoreError,
-    shared_state::{Codec, Setting},
-};
+use mailrook_store_api::StoreError;
 use mailrook_types::AccountId;
 
 use super::forwardings::READ_TIMEOUT;

@@ -2,14 +2,14 @@
 
 use std::collections::{BTreeMap, HashMap};
 
+use mailrook_namespaces::{NamespacePolicy, NamespaceView};
+use mailrook_policies as policies;
 use mailrook_rules::{AliasSenders, MailboxPattern, Rule};
 use mailrook_sender::{RelayedSender, SenderRelay};
+use mailrook_sharing::guest_access::parse_shared_name;
 use mailrook_store_api::{
     DirectoryCalls, StoreError,
-    guest_access::parse_shared_name,
     meta::{PolicySubject, meta_list},
-    namespaces::{NamespacePolicy, NamespaceView},
-    policies,
 };
 use mailrook_types::{Address, Domain};
 

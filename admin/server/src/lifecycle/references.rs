@@ -3,13 +3,13 @@
 use std::collections::HashSet;
 
 use mailrook_admin_api::DependentSettings;
+use mailrook_policies as policies;
+use mailrook_restored_accounts::linked_ids;
 use mailrook_rules::{AliasSenders, MailboxPattern, Rule};
 use mailrook_sender::{RelayedSender, SenderRelay};
+use mailrook_sharing::delegation::address_of;
 use mailrook_store_api::{
-    delegation::address_of,
     meta::{PolicyKey, PolicyKind, PolicySelection, PolicySubject},
-    policies,
-    restored_accounts::linked_ids,
     shard::QueuedRecipient,
 };
 use mailrook_types::{Address, Domain, Feature, RecipientDelimiters};

@@ -3,13 +3,10 @@
 use std::{collections::HashSet, time::Duration};
 
 use mailrook_admin_api::{AdminRequest, LifecycleRequest};
-use mailrook_store_api::{
-    DirectoryCalls,
-    meta::{NodeState, PolicySubject, meta_list},
-    namespaces::BindingWindow,
-    shared_state::{Codec, Setting},
-    subscriptions::SharedSubscriptions,
-};
+use mailrook_namespaces::BindingWindow;
+use mailrook_shared_state::{Codec, Setting};
+use mailrook_sharing::subscriptions::SharedSubscriptions;
+use mailrook_store_api::meta::PolicySubject;
 use mailrook_types::{AccountId, Feature};
 
 use super::{address_holds::AddressHolds, forwardings::READ_TIMEOUT};
@@ -23,46 +20,31 @@ use crate::{
 pub const SUBSCRIPTION_SWEEP_TICK: Duration = Duration::from_secs(1);
 
 /// Set after a sweep of more than a page of accounts. Each new leader sweeps a smaller site again.
-/// False if a node of an earlier release could still store names.
+/// Release 0.4.0 stores false while it runs beside an earlier one, which can still store names.
 const IS_DONE: Setting<'static, bool> = Setting::new("subscription-sweep", Codec::JSON);
 
 impl RequestHandler {
-    /// Runs the sweep if it is due. Returns false if it must run again after a node's upgrade.
+    /// Runs the sweep if it is due.
     ///
     /// # Errors
     /// Fails if an account could not be read; the next call then sweeps again.
-    pub async fn bind_subscriptions(&self) -> Result<bool, AdminError> {
-        let is_final = !self.has_earlier_release().await?;
-        if IS_DONE.get(&*self.directory).await? != Some(is_final) {
-            self.sweep_names(is_final).await?;
+    pub async fn bind_subscriptions(&self) -> Result<(), AdminError> {
+        let done = IS_DONE.get(&*self.directory).await?;
+        if done == Some(true) {
+            return Ok(());
         }
-        Ok(is_final)
-    }
-
-    async fn has_earlier_release(&self) -> Result<bool, AdminError> {
-        let nodes = self.directory.list(meta_list::nodes()).all().await?;
-        Ok(nodes.iter().any(|node| {
-            !matches!(node.state, NodeState::Removed { .. })
-                && node.levels.highest < Feature::AccountReplacement.level()
-        }))
-    }
-
-    /// Binds the names of all accounts, and records that.
-    async fn sweep_names(&self, is_final: bool) -> Result<(), AdminError> {
-        BindingWindow::open(&*self.directory, &*self.mailstore, !is_final).await?;
+        BindingWindow::open(&*self.directory, &*self.mailstore).await?;
         let pages = self.address_holds().bind_all_names().await?;
-        if is_final {
-            BindingWindow::close(&*self.directory).await?;
-        }
-        let marker = (pages > 1 || !is_final).then_some(is_final);
-        if IS_DONE.get(&*self.directory).await? != marker {
+        BindingWindow::close(&*self.directory).await?;
+        let marker = (pages > 1).then_some(true);
+        if done != marker {
             IS_DONE.put(&*self.directory, marker.as_ref()).await?;
         }
         Ok(())
     }
 
-    /// Sweeps before a request that takes an account's address away, while release 0.3.0 may still
-    /// have stored names since the last sweep, and before the upgrade that ends this.
+    /// Sweeps before a request that takes an account's address away, while names of release 0.3.0
+    /// may still be unbound, and before the upgrade that ends this.
     pub(crate) async fn bind_names_before(&self, request: &AdminRequest) -> Result<(), AdminError> {
         let needs_sweep = matches!(
             request,
@@ -76,11 +58,10 @@ impl RequestHandler {
         if !needs_sweep {
             return Ok(());
         }
-        let is_mixed = self.has_earlier_release().await?;
         // An unrelated shard that is down must not prevent the request, so errors are ignored.
-        if is_mixed || IS_DONE.get(&*self.directory).await? == Some(false) {
+        if IS_DONE.get(&*self.directory).await? == Some(false) {
             // A timeout would leave the last accounts of a large site unbound.
-            let _ = self.sweep_names(!is_mixed).await;
+            let _ = self.bind_subscriptions().await;
         } else if !self.mailstore.has_feature(Feature::AccountReplacement).await? {
             let _ = tokio::time::timeout(READ_TIMEOUT, self.bind_subscriptions()).await;
         }

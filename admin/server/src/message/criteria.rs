@@ -4,9 +4,10 @@
 use std::ops::Range;
 
 use mailrook_admin_api::MessageSearch;
+use mailrook_message_scan::ScanQuery;
 use mailrook_mime::{fold_case, parse_header_fields, parse_message_ids};
 use mailrook_search::{AddressMatcher, EnvelopeField, MatchResult, MessageMatcher};
-use mailrook_store_api::{ParsedMessageDetail, message_scan::ScanQuery};
+use mailrook_store_api::ParsedMessageDetail;
 use mailrook_types::{Domain, Envelope, MailboxName, Timestamp};
 
 /// Maximum length of a search text: a line of a message (RFC 5322 §2.1.1).

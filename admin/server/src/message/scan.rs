@@ -5,14 +5,12 @@ use std::{collections::HashSet, ops::ControlFlow, sync::Arc, time::Duration};
 use mailrook_admin_api::{
     FoundMessage, MailboxLocation, MessageCursor, MessagePage, UnsearchedMail,
 };
-use mailrook_mime::decode_header;
-use mailrook_store_api::{
-    Mailstore, StoreError,
-    message_scan::{MessageScan, ScanCandidate, ScanError, ScanLimits, ScanSource, Verdict},
-    meta::AccountRecord,
-    shard::MessageIndexEntry,
-    with_busy_wait_limit,
+use mailrook_call_context::with_busy_wait_limit;
+use mailrook_message_scan::{
+    MessageScan, ScanCandidate, ScanError, ScanLimits, ScanSource, Verdict,
 };
+use mailrook_mime::decode_header;
+use mailrook_store_api::{Mailstore, StoreError, meta::AccountRecord, shard::MessageIndexEntry};
 use mailrook_types::{AccountId, Envelope, SystemFlags, Uid, UidSet};
 use tokio::time::Instant;
 

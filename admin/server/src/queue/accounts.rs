@@ -6,9 +6,9 @@ use std::{
 };
 
 use futures::future::try_join_all;
+use mailrook_restored_accounts::current_account;
 use mailrook_store_api::{
     AccountDirectory, StoreError,
-    restored_accounts::current_account,
     shard::{DeliveryJobInfo, HoldOwner, JobHold},
 };
 use mailrook_types::{AccountId, Address, Domain, RecipientDelimiters, Timestamp};

@@ -9,6 +9,7 @@ use std::{collections::BTreeSet, time::Duration};
 
 use mailrook_admin_api::{Finding, Severity, Subsystem};
 use mailrook_sender::{UNDELIVERABLE_JOB_OVERHEAD, UNDELIVERABLE_RETENTION as RETENTION};
+use mailrook_shared_state::{Codec, Setting};
 use mailrook_smtp_server::is_journal_report;
 use mailrook_store_api::{
     AccountDirectory, StoreError,
@@ -16,7 +17,6 @@ use mailrook_store_api::{
         DeliveryJobInfo, HoldReason, JobEdit, JobEditOutcome, JobHold, JobSelection,
         limits::JOBS_LISTED_MAX,
     },
-    shared_state::{Codec, Setting},
 };
 use mailrook_trace::{EventClass, TraceEvent, TraceStep};
 use mailrook_types::{Feature, ShardId, Timestamp, millis};

@@ -1,12 +1,11 @@
 //! Reports mail that waits because a postmaster has no recipient.
 
 use mailrook_admin_api::{Finding, Severity, Subsystem};
+use mailrook_domains::site_domain::{SiteDomain, SiteDomainOrigin};
 use mailrook_sender::awaits_postmaster;
 use mailrook_store_api::{
-    AccountDirectory, MailQueue, StoreError,
-    meta::RecipientResolution,
+    AccountDirectory, MailQueue, StoreError, meta::RecipientResolution,
     shard::limits::JOBS_LISTED_MAX,
-    site_domain::{SiteDomain, SiteDomainOrigin},
 };
 use mailrook_types::{Address, Domain};
 

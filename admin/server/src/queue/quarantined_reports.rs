@@ -6,10 +6,10 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use mailrook_admin_api::QueuedMessageName;
+use mailrook_policies::Policy;
 use mailrook_smtp_server::{Journal, is_journal_report};
 use mailrook_store_api::{
     StoreError,
-    policies::Policy,
     shard::{DeliveryJobInfo, HoldReason, JobHold, limits::JOBS_LISTED_MAX},
 };
 use mailrook_types::{ShardId, Timestamp};

@@ -9,8 +9,8 @@ use mailrook_admin_api::{QueueSenders, SenderBacklog};
 use mailrook_store_api::{
     AccountDirectory, MailQueue,
     shard::{DeliveryJobId, DeliveryJobInfo, DeliveryJobState, limits::JOBS_LISTED_MAX},
-    subaddress_owners,
 };
+use mailrook_subaddress::subaddress_owners;
 use mailrook_types::{AccountId, Address, LocalPart, ShardId, Timestamp};
 use tokio::time::Instant;
 

@@ -5,11 +5,11 @@ use std::{collections::HashMap, time::Duration};
 
 use futures::{StreamExt, TryStreamExt, stream};
 use mailrook_admin_api::{AutoexpungeInfo, LimitSetting, QuotaReply};
+use mailrook_policies::{self as policies, Policy, Stored};
+use mailrook_quota::finite;
 use mailrook_store_api::{
     MailstoreCalls,
     meta::{AccountRecord, PolicyKind, PolicySubject},
-    policies::{self, Policy, Stored},
-    quota::finite,
     shard::{CommandRefusal, account_operation},
 };
 use mailrook_types::{AccountId, Address, Domain, MailboxId, SpecialUse, Timestamp, Uid, UidSet};

@@ -6,11 +6,9 @@ use mailrook_admin_api::{
     AdminReply, DefaultQuotaInfo, EffectiveLimit, EffectiveQuota, LimitSetting, QUOTA_UNLIMITED,
     QuotaReply, QuotaSource,
 };
-use mailrook_store_api::{
-    meta::{AccountRecord, PolicySubject},
-    policies,
-    quota::{DefaultQuota, QuotaDefaults, UNLIMITED, finite},
-};
+use mailrook_policies as policies;
+use mailrook_quota::{DefaultQuota, QuotaDefaults, UNLIMITED, finite};
+use mailrook_store_api::meta::{AccountRecord, PolicySubject};
 use mailrook_types::Domain;
 
 use super::{edited, shown};

@@ -5,11 +5,8 @@
 
 use std::time::Duration;
 
-use mailrook_store_api::{
-    SharedTables,
-    shared_state::{Codec, Table},
-    table_ids::QUOTA_SWEEP,
-};
+use mailrook_shared_state::{Codec, Table, table_ids::QUOTA_SWEEP};
+use mailrook_store_api::SharedTables;
 use mailrook_types::{Timestamp, millis};
 use serde::{Deserialize, Serialize};
 

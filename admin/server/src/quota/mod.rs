@@ -12,10 +12,8 @@ mod usage;
 mod warnings;
 
 use mailrook_admin_api::{AdminReply, LimitSetting, QuotaRequest};
-use mailrook_store_api::{
-    meta::{MetaRefusal, PolicyChange, PolicyKey, PolicySubject},
-    policies::{self, Policy},
-};
+use mailrook_policies::{self as policies, Policy};
+use mailrook_store_api::meta::{MetaRefusal, PolicyChange, PolicyKey, PolicySubject};
 use mailrook_types::Domain;
 
 pub use sweep::{QUOTA_SWEEP_TICK, QuotaSummary, QuotaSweeper, quota_summary};

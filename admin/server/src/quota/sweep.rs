@@ -8,13 +8,12 @@
 use std::time::Duration;
 
 use mailrook_admin_api::{Finding, RESTORE_STAGING_PREFIX, Severity};
+use mailrook_policies::PolicyCache;
+use mailrook_shared_state::{Codec, Table, table_ids::QUOTA_SWEEP};
 use mailrook_store_api::{
     SharedTables,
     meta::{AccountRecord, PolicyKind},
-    policies::PolicyCache,
     shard::QuotaLimit,
-    shared_state::{Codec, Table},
-    table_ids::QUOTA_SWEEP,
 };
 use mailrook_types::{Address, Domain, Feature, SpecialUse, Timestamp};
 use serde::{Deserialize, Serialize};

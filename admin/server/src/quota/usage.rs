@@ -7,11 +7,11 @@ use std::{
 
 use futures::{StreamExt, future::BoxFuture, stream};
 use mailrook_admin_api::{AccountUsage, AccountWithUsage, QuotaReply};
+use mailrook_display_name::DisplayName;
+use mailrook_domains::domain_controls::is_suspended;
+use mailrook_quota::{QuotaDefaults, effective_limit};
 use mailrook_store_api::{
-    display_name::DisplayName,
-    domain_controls::is_suspended,
     meta::AccountRecord,
-    quota::{QuotaDefaults, effective_limit},
     shard::{AccountAdminOperation, AccountOperation, CommandRefusal, QuotaLimit, QuotaUsage},
 };
 use mailrook_types::{AccountId, Address, Domain, ShardId};

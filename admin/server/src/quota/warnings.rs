@@ -7,12 +7,11 @@
 use std::{sync::Arc, time::Duration};
 
 use mailrook_config::ByteSize;
+use mailrook_shared_state::{Codec, Table, table_ids::QUOTA_WARNINGS};
 use mailrook_store_api::{
     AdoptionRequest, MailstoreCalls, PreparedMessage,
     meta::AccountRecord,
     shard::{AdoptionOutcome, MailboxRef, MessageOrigin, QuotaUsage, UidChoice},
-    shared_state::{Codec, Table},
-    table_ids::QUOTA_WARNINGS,
 };
 use mailrook_types::{AccountId, Address, Flags, MailboxName, Timestamp};
 use serde::{Deserialize, Serialize};

@@ -3,12 +3,10 @@
 use std::collections::{HashMap, HashSet};
 
 use mailrook_admin_api::{AliasInfo, RuleReply};
+use mailrook_domains::site_domain::default_aliases;
+use mailrook_policies::{self as policies, Policy, Stored};
 use mailrook_rules::{AliasSenders, MailboxPattern, NestedSenders};
-use mailrook_store_api::{
-    meta::{MetaRefusal, PolicyKey, PolicySubject},
-    policies::{self, Policy, Stored},
-    site_domain::default_aliases,
-};
+use mailrook_store_api::meta::{MetaRefusal, PolicyKey, PolicySubject};
 use mailrook_types::Address;
 
 use super::{deletion, info::ScopeNames};

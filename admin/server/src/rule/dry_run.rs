@@ -3,14 +3,14 @@
 use std::collections::HashMap;
 
 use mailrook_admin_api::{RuleReply, RuleTestDestination, RuleTestMatch, RuleTestMessage};
+use mailrook_policies as policies;
 use mailrook_rules::{
     AliasAccess, AliasRestrictions, AliasSender, Destination, Envelope, RuleIndex, RuleMatch,
     RuleMatcher, SenderProof,
 };
 use mailrook_smtp_server::header_authors;
-use mailrook_store_api::{
-    canonical_recipient, meta::RecipientResolution, policies, subaddress_owner,
-};
+use mailrook_store_api::meta::RecipientResolution;
+use mailrook_subaddress::{canonical_recipient, subaddress_owner};
 use mailrook_types::{AccountId, Address, ReversePath, Timestamp};
 
 use super::info::{ScopeNames, rule_info};

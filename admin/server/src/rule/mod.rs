@@ -9,11 +9,9 @@ use std::{collections::HashSet, time::Duration};
 use mailrook_admin_api::{
     AdminReply, NewRule, RuleChange, RuleInfo, RuleReply, RuleRequest, RuleScope,
 };
+use mailrook_policies::{self as policies, Stored};
 use mailrook_rules::{Action, Origin, Rule, forget_hits, read_hits};
-use mailrook_store_api::{
-    meta::{MetaRefusal, POLICY_CHANGES_MAX, PolicyChange, PolicySubject},
-    policies::{self, Stored},
-};
+use mailrook_store_api::meta::{MetaRefusal, POLICY_CHANGES_MAX, PolicyChange, PolicySubject};
 use mailrook_types::{Feature, Timestamp};
 
 use self::info::{ScopeNames, parse_conditions, rule_info, stored_action};

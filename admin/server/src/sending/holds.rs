@@ -1,8 +1,9 @@
 //! Places, ends and reports holds on the outbound mail of accounts.
 
 use mailrook_admin_api::{Finding, HoldInfo, SendingReply, Severity, Subsystem};
+use mailrook_policies as policies;
 use mailrook_sender::{HoldCause, HoldRecord, SendingHold};
-use mailrook_store_api::{AccountDirectory, StoreError, meta::PolicySubject, policies};
+use mailrook_store_api::{AccountDirectory, StoreError, meta::PolicySubject};
 use mailrook_types::{Address, Timestamp};
 
 use super::{LISTED_MAX, owner_addresses, retain_visible, truncate};

@@ -8,10 +8,10 @@ use std::collections::HashMap;
 
 use futures::future::try_join_all;
 use mailrook_admin_api::{AdminReply, SendingRequest};
+use mailrook_policies::{self as policies, Stored};
 use mailrook_store_api::{
     AccountDirectory, StoreError,
     meta::{MetaRefusal, PolicyChange, PolicySubject},
-    policies::{self, Stored},
 };
 use mailrook_types::{AccountId, Address};
 

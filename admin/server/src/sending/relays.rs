@@ -1,11 +1,9 @@
 //! Sets, removes and lists relay hosts by sender.
 
 use mailrook_admin_api::{RelayInfo, RelayLogin, RelaySender, RelayTlsPolicy, SendingReply};
+use mailrook_policies as policies;
 use mailrook_sender::{RelayCredentials, RelayTls, RelayedSender, SenderRelay};
-use mailrook_store_api::{
-    meta::{MetaRefusal, RecipientResolution},
-    policies,
-};
+use mailrook_store_api::meta::{MetaRefusal, RecipientResolution};
 use mailrook_types::Domain;
 
 use super::{LISTED_MAX, owner_addresses, truncate};

@@ -2,7 +2,8 @@
 
 use mailrook_account_sync::Link;
 use mailrook_admin_api::{AdminRequest, ApplyPlan, ApplyStep};
-use mailrook_store_api::{meta::PolicySubject, policies};
+use mailrook_policies as policies;
+use mailrook_store_api::meta::PolicySubject;
 use mailrook_types::Address;
 use rand::{Rng, SeedableRng, rngs::StdRng, seq::SliceRandom};
 use serde_json::{Value, json};

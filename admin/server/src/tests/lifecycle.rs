@@ -1,7 +1,9 @@
 //! Domain renames, account renames and offboarding.
 
+use mailrook_restored_accounts as restored_accounts;
+use mailrook_sharing::{ShareAudience, SharingOwners};
 use mailrook_store_api::{
-    MailQueue, OutgoingMessage, PreparedMessage, ShareAudience, SharingOwners, restored_accounts,
+    MailQueue, OutgoingMessage, PreparedMessage,
     shard::{LocalTarget, NewDeliveryJob, QueuedMessageOrigin},
 };
 use mailrook_types::Feature;
@@ -400,7 +402,7 @@ async fn stuck_journal_report_is_shown_after_its_archive_is_renamed_or_removed()
 #[tokio::test]
 async fn account_renamed_before_the_last_sweep_is_a_doubtful_owner() {
     use mailrook_account_sync::AddressGuard;
-    use mailrook_store_api::namespaces::BindingWindow;
+    use mailrook_namespaces::BindingWindow;
 
     let server = server_with_users().await;
     server.twin.set_level(Feature::Custody.level());
@@ -413,7 +415,7 @@ async fn account_renamed_before_the_last_sweep_is_a_doubtful_owner() {
         let record = directory.account_by_address(address).await.unwrap();
         assert_eq!(window.is_doubtful(record.as_deref()), is_doubtful);
     }
-    assert!(matches!(server.handler.bind_subscriptions().await, Ok(true)));
+    server.handler.bind_subscriptions().await.unwrap();
     holds.record_owners(vec![ann]).await.unwrap();
     assert!(BindingWindow::read(directory).await.unwrap().is_none());
 }
@@ -421,7 +423,8 @@ async fn account_renamed_before_the_last_sweep_is_a_doubtful_owner() {
 #[tokio::test]
 async fn ldap_guard_sweeps_only_during_an_upgrade() {
     use mailrook_account_sync::AddressGuard;
-    use mailrook_store_api::{namespaces::ScriptNames, policies};
+    use mailrook_namespaces::ScriptNames;
+    use mailrook_policies as policies;
 
     let server = server_with_users().await;
     let (directory, sieve) = (&*server.handler.directory, &server.handler.sieve);
@@ -438,7 +441,7 @@ async fn ldap_guard_sweeps_only_during_an_upgrade() {
 
 #[tokio::test]
 async fn any_node_opens_the_binding_window_which_doubts_a_renamed_domain() {
-    use mailrook_store_api::namespaces::BindingWindow;
+    use mailrook_namespaces::BindingWindow;
 
     let server = server_with_users().await;
     let directory = &*server.handler.directory;

@@ -1,8 +1,7 @@
 //! Administration of IMAP namespaces.
 
-use mailrook_store_api::{
-    MailstoreCalls, meta::PolicySubject, namespaces::NamespaceCache, shard::account_operation,
-};
+use mailrook_namespaces::NamespaceCache;
+use mailrook_store_api::{MailstoreCalls, meta::PolicySubject, shard::account_operation};
 use mailrook_types::{AccountId, Domain, MailboxName};
 
 use super::{

@@ -4,15 +4,15 @@ use std::{sync::Arc, time::Duration};
 
 use mailrook_admin_api::{AdminRequest, Severity};
 use mailrook_net::BlockingPool;
+use mailrook_policies as policies;
+use mailrook_shared_state::table_ids::QUOTA_WARNINGS;
 use mailrook_store_api::{
     AccountDirectory, AppendRequest, PreparedMessage, SharedTables,
     meta::{PolicyChange, PolicyKey, PolicyKind, PolicySubject, RENAME_STEP_RECORDS},
-    policies,
     shard::{
         AccountOperation, AdoptionChange, AdoptionOperation, MailboxRef, MailboxStatus,
         SharedTableOp,
     },
-    table_ids::QUOTA_WARNINGS,
 };
 use mailrook_store_memory::MemoryCluster;
 use mailrook_types::{AccountId, Address, Domain, Flags, MailboxName, Timestamp, Uid, UidSet};

@@ -4,10 +4,10 @@ use mailrook_admin_api::{
     AdminClientError, AdminReply, AdminRequest, PolicyState, RestoreBatch, RestoreReply,
     RestoreStep, RestoredSetting,
 };
+use mailrook_disablement::Disablement;
+use mailrook_restored_accounts::current_account;
 use mailrook_store_api::{
     AccountDirectory as _, PreparedMessage,
-    disablement::Disablement,
-    restored_accounts::current_account,
     shard::{AppendBatch, BodySource, MailboxRef, NewMessage},
 };
 use mailrook_types::{Address, Flags, MailboxName, SystemFlags, Timestamp};

@@ -2,7 +2,7 @@
 
 use clap::Args;
 use mailrook_admin_cli::{CliError, Context};
-use mailrook_store_api::guest_access::{RESERVED_NAME_TEXT, is_reserved_name};
+use mailrook_sharing::guest_access::{RESERVED_NAME_TEXT, is_reserved_name};
 use mailrook_types::{Address, MailboxName, Timestamp};
 
 use super::{

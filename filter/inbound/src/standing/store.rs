@@ -8,11 +8,8 @@ use std::{sync::Arc, time::Duration};
 
 use futures::{StreamExt, stream};
 use mailrook_cache::Cache;
-use mailrook_store_api::{
-    SharedTables, StoreError,
-    shared_state::{Change, Codec, Edit, Table},
-    table_ids::SENDER_HISTORY,
-};
+use mailrook_shared_state::{Change, Codec, Edit, Table, table_ids::SENDER_HISTORY};
+use mailrook_store_api::{SharedTables, StoreError};
 use mailrook_types::{AccountId, Timestamp};
 use tokio::time::{Instant, timeout_at};
 

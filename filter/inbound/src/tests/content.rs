@@ -3,12 +3,12 @@
 use std::time::Duration;
 
 use mailrook_config::GreylistScopeConfig;
+use mailrook_display_name::DisplayName;
 use mailrook_dns::DnsName;
+use mailrook_policies as policies;
 use mailrook_store_api::{
     AccountDirectory,
-    display_name::DisplayName,
     meta::{MetaCommand, NewAccount},
-    policies,
 };
 use mailrook_types::{Address, Domain};
 

@@ -2,7 +2,8 @@
 
 use mailrook_config::{DmarcEnforcementConfig, GreylistScopeConfig, SpamFilterConfig};
 use mailrook_dns::{DnsName, resolve::RecordData};
-use mailrook_store_api::{SharedTables, table_ids};
+use mailrook_shared_state::table_ids;
+use mailrook_store_api::SharedTables;
 use mailrook_types::Timestamp;
 
 use super::rig::{GOOD, Rig};

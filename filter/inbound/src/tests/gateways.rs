@@ -3,12 +3,12 @@
 use mailrook_config::{
     DmarcEnforcementConfig, GreylistScopeConfig, HookMailSource, SpamScoreConfig,
 };
+use mailrook_policies as policies;
 use mailrook_rules::{Action, AliasSenders, ClientPattern, Conditions, MailboxPattern};
 use mailrook_smtp_server::SmtpServiceKind;
 use mailrook_store_api::{
     MailQueue,
     meta::{PolicyKey, PolicyKind, PolicySubject},
-    policies,
     shard::{DeliveryJobInfo, SenderTrust},
 };
 use mailrook_types::{Address, Feature, ShardId};

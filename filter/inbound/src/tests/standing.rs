@@ -9,13 +9,13 @@ use mailrook_bayes::{MessageTokens, TrainingVerdict, VerdictSink, VerdictSource}
 use mailrook_config::{GreylistScopeConfig, SpamFilterConfig, SpamScoreConfig};
 use mailrook_dns::DnsName;
 use mailrook_rules::Action;
+use mailrook_shared_state::table_ids::SENDER_HISTORY;
 use mailrook_sieve_store::{Forwarding, ScriptRef, SieveConfig, SieveStore};
 use mailrook_smtp_server::DirectSubmission;
 use mailrook_store_api::{
     AccountDirectory, Mailstore, MailstoreCalls, SharedTables,
     meta::{MetaCommand, NewAccount},
     shard::{CardWrite, ContactsOperation, ContactsQuery, DeduplicationKey, account_operation},
-    table_ids::SENDER_HISTORY,
 };
 use mailrook_types::{
     AccountId, Address, BlobHash, ReversePath,

@@ -5,13 +5,13 @@
 
 use std::sync::Arc;
 
+use mailrook_sharing::guest_access::{
+    FILING_RIGHTS, GuestGrants, is_reserved_name, parse_shared_name, permitted_flags,
+};
 use mailrook_sieve::{Action, Store};
 use mailrook_sieve_mail::split_delivery_fields;
 use mailrook_store_api::{
     StoreError,
-    guest_access::{
-        FILING_RIGHTS, GuestGrants, is_reserved_name, parse_shared_name, permitted_flags,
-    },
     meta::AccountRecord,
     shard::{DirectFiling, LocalTarget, MailboxRef},
 };

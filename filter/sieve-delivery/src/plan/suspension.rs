@@ -2,11 +2,11 @@
 //!
 //! Only actions with a remote recipient come here, so an ordinary delivery reads nothing.
 
+use mailrook_disablement::Disablement;
+use mailrook_domains::domain_controls::is_suspended;
 use mailrook_sieve::Action;
 use mailrook_sieve_mail::Setting;
-use mailrook_store_api::{
-    StoreError, disablement::Disablement, domain_controls::is_suspended, meta::RecipientResolution,
-};
+use mailrook_store_api::{StoreError, meta::RecipientResolution};
 use mailrook_types::Address;
 
 use super::{Planner, targets::may_be_srs};

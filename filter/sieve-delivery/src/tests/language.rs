@@ -1,11 +1,11 @@
 //! Context that delivery gives to scripts: time zone, spam score and display name.
 
+use mailrook_display_name::DisplayName;
+use mailrook_policies as policies;
 use mailrook_sieve::Tz;
 use mailrook_sieve_store::SieveConfig;
 use mailrook_store_api::{
     IDENTITIES_ANNOTATION, MailQueue, MailstoreCalls, decompress_chunk,
-    display_name::DisplayName,
-    policies,
     shard::{AnnotationUpdate, SERVER_MAILBOX_ID, account_operation},
 };
 use mailrook_types::ShardId;

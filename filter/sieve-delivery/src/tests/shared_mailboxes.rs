@@ -2,12 +2,14 @@
 
 use std::time::Duration;
 
+use mailrook_namespaces::{
+    BindingWindow, NamespaceCache, NamespaceLayout, NamespacePolicy, ScriptNames,
+};
+use mailrook_policies as policies;
 use mailrook_sieve_store::{ScriptRef, SieveError};
 use mailrook_store_api::{
     AccountDirectory, MailstoreCalls, StoreError,
     meta::{MetaCommand, PolicyKey, PolicyKind, PolicySubject},
-    namespaces::{BindingWindow, NamespaceCache, NamespaceLayout, NamespacePolicy, ScriptNames},
-    policies,
     shard::{
         AccountOperationCall, AclGrantee, DirectFiling, LocalTarget, MailboxRef, NewMailbox,
         ScriptText, SieveChange, SieveOperation, account_operation, limits::SCRIPTS_MAX,
@@ -72,7 +74,7 @@ impl Rig {
     /// Begins an upgrade, in which `A` stores a script without a record of its names.
     async fn unbound_script(&self, text: &str) {
         self.cluster.set_level(Feature::Custody.level());
-        BindingWindow::open(&self.cluster, &self.cluster, true).await.unwrap();
+        BindingWindow::open(&self.cluster, &self.cluster).await.unwrap();
         self.cluster.advance_log_time(Duration::from_secs(1));
         self.store_text(text).await;
     }

@@ -1,11 +1,11 @@
 //! Scripts of disabled accounts and of suspended domains.
 
+use mailrook_disablement::{DisabledBy, Disablement};
+use mailrook_domains::domain_controls::DomainSuspension;
+use mailrook_policies as policies;
 use mailrook_store_api::{
     AccountDirectory,
-    disablement::{DisabledBy, Disablement},
-    domain_controls::DomainSuspension,
     meta::{MetaCommand, PolicyChange},
-    policies,
 };
 
 use super::rig::{A, B, Rig, SENDER, address, mail};

@@ -10,9 +10,11 @@
 use std::sync::Arc;
 
 use mailrook_imap_proto::response::ImapResponseCode;
-use mailrook_store_api::{
+use mailrook_sharing::{
     ShareAudience, SharingOwners,
     delegation::{AccountShares, address_of},
+};
+use mailrook_store_api::{
     meta::PolicySubject,
     shard::{AccountOperation, AclGrantee, MailboxRef},
 };

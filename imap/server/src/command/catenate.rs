@@ -4,7 +4,7 @@
 use std::sync::Arc;
 
 use mailrook_imap_proto::{command::MessageUrl, response::ImapResponseCode};
-use mailrook_store_api::BodyReadAhead;
+use mailrook_read_ahead::BodyReadAhead;
 use mailrook_types::{AccountId, MailboxId, MailboxName, Rights, UidSet};
 
 use super::{

@@ -16,10 +16,8 @@ use mailrook_imap_proto::{
     command::{ListCommand, ListReturnOptions, ListSelectionOptions},
     response::{ListAttributes, ListResponse},
 };
-use mailrook_store_api::{
-    namespaces::NamespaceView,
-    shard::{MailboxInfo, MailboxList},
-};
+use mailrook_namespaces::NamespaceView;
+use mailrook_store_api::shard::{MailboxInfo, MailboxList};
 use mailrook_types::{AccountId, MailboxName, Rights};
 use tokio::time::timeout;
 

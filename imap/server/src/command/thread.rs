@@ -8,9 +8,9 @@ mod messages;
 use std::sync::Arc;
 
 use mailrook_imap_proto::command::{Tag, ThreadAlgorithm, ThreadCommand};
+use mailrook_message_scan::reserve_search_memory;
 use mailrook_mime::limits::REFERENCES_MAX;
 use mailrook_search::{MessageThreads, ThreadableMessage};
-use mailrook_store_api::message_scan::reserve_search_memory;
 use mailrook_types::{Uid, UidSet};
 
 pub(crate) use self::messages::ThreadCache;

@@ -7,9 +7,11 @@
 
 use std::{num::NonZeroU32, ops::Range, pin::Pin, sync::Arc, time::Duration};
 
+use mailrook_call_context::StaleReads;
 use mailrook_imap_proto::pop3::{Pop3Command, Pop3Framer, Pop3FramerEvent};
+use mailrook_read_ahead::BodyReadAhead;
 use mailrook_store_api::{
-    ATTACHMENT_LEN_MIN, BodyReadAhead, ParsedMessageDetail, StaleReads, StoreError,
+    ATTACHMENT_LEN_MIN, ParsedMessageDetail, StoreError,
     shard::{BodyChunk, MessageDetail},
 };
 use mailrook_types::{AccountId, Uid, UidSet};

@@ -3,10 +3,11 @@
 
 use std::{num::NonZeroU32, ops::Range, sync::Arc, time::Duration};
 
+use crate::detail_head::DetailHead;
 use bytes::Bytes;
 use mailrook_imap_proto::pop3::{DotStuffer, Pop3ResponseCode, TopLineLimiter};
 use mailrook_store_api::{
-    DetailHead, StoreError,
+    StoreError,
     shard::{BodyChunk, MessageDetail},
 };
 use mailrook_types::UidSet;

@@ -10,11 +10,10 @@ use std::{
     time::Duration,
 };
 
+use mailrook_shared_state::{Codec, Table, UPDATE_ATTEMPTS_MAX, table_ids::RECENT_MARKS};
 use mailrook_store_api::{
     SharedTables, StoreError,
     shard::{SharedTableOp, SharedTableReply},
-    shared_state::{Codec, Table, UPDATE_ATTEMPTS_MAX},
-    table_ids::RECENT_MARKS,
 };
 use mailrook_types::{AccountId, MailboxId, Timestamp, Uid, UidValidity};
 use parking_lot::Mutex;

@@ -10,10 +10,12 @@
 
 use std::time::Duration;
 
-use mailrook_store_api::{
-    AccountDirectory, Mailstore, StoreError,
+use mailrook_sharing::{
     delegation::DelegatedAccess,
     guest_access::{GuestGrants, owner_prefix},
+};
+use mailrook_store_api::{
+    AccountDirectory, Mailstore, StoreError,
     meta::{AccountRecord, PolicySubject},
     shard::MailboxRef,
 };

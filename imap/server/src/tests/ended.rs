@@ -11,6 +11,7 @@ use std::{
 use base64::{Engine as _, engine::general_purpose::STANDARD};
 use bytes::Bytes;
 use futures::FutureExt;
+use mailrook_call_context::current_stall_observer;
 use mailrook_net::{
     SESSION_END_TIMEOUT, SessionEndMessage, SessionEntry, StallReporter, StalledCommand,
 };
@@ -19,7 +20,6 @@ use mailrook_store_api::{
     AccountDirectory, AccountWatch, AppendRequest, DeliveryRequest, MaildropLockOutcome, Mailstore,
     MessageLocation, OperationTracker, RestoreRequest, SearchIndex, StoreError, StoreFuture,
     budget::MemoryPool,
-    current_stall_observer,
     meta::MetaCommand,
     shard::{
         AccountOperation, AccountOperationReply, AppendResult, CommandRefusal,

@@ -7,8 +7,9 @@ mod namespaces;
 
 use std::time::Duration;
 
+use mailrook_sharing::RevokedDomainAccess;
 use mailrook_store_api::{
-    AccountDirectory, Mailstore, RevokedDomainAccess,
+    AccountDirectory, Mailstore,
     meta::MetaCommand,
     shard::{AccountOperation, AclGrantee, MailboxRef},
 };

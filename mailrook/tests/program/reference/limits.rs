@@ -35,7 +35,7 @@ imap/server/src/command/append.rs
     MESSAGES_MAX messages per APPEND
 store/api/src/mailstore.rs
     METADATA_LEN_MAX parsed metadata per APPEND
-store/api/src/sharing_owners.rs
+accounts/sharing/src/sharing_owners.rs
     SHARING_OWNERS_MAX accounts that share with one user
 store/meta/src/answer.rs
     SENDERS_MAX sender addresses granted to one user
@@ -43,7 +43,7 @@ store/meta/src/tables/delegation.rs
     GROUPS_MAX groups that grant rights to one user
 store/meta/src/state_machine/credentials.rs
     CREDENTIALS_MAX passwords per account
-store/api/src/display_name.rs
+accounts/display-name/src/lib.rs
     DISPLAY_NAME_BYTES_MAX bytes per display name
 store/meta/src/policy.rs
     POLICIES_MAX display names, besides those from LDAP

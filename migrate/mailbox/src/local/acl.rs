@@ -2,10 +2,11 @@
 
 use std::collections::BTreeMap;
 
-use mailrook_store_api::{
-    MailboxRecreation, SHARING_OWNERS_MAX, ShareAudience, SharingOwners,
-    delegation::AccountShares,
-    shard::{AclEntry, AclGrantee, MailboxRef, adoption_change, adoption_query},
+use mailrook_sharing::{
+    MailboxRecreation, SHARING_OWNERS_MAX, ShareAudience, SharingOwners, delegation::AccountShares,
+};
+use mailrook_store_api::shard::{
+    AclEntry, AclGrantee, MailboxRef, adoption_change, adoption_query,
 };
 use mailrook_types::{Address, MailboxId, MailboxName, Rights};
 

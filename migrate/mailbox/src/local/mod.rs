@@ -7,10 +7,10 @@ mod write;
 
 use std::sync::Arc;
 
+use mailrook_sharing::subscriptions::SharedSubscriptions;
 use mailrook_store_api::{
     AccountDirectory, Mailstore, MailstoreCalls, OperationTracker, SharedTables,
     shard::{AdoptionChangeCall, ShardQueryCall, account_operation, adoption_change},
-    subscriptions::SharedSubscriptions,
 };
 use mailrook_types::{AccountId, Feature};
 use parking_lot::Mutex;

@@ -1,10 +1,10 @@
 //! Reading an account in bounded pages.
 
 use futures::{StreamExt, TryStreamExt, stream};
+use mailrook_namespaces::{NamespaceCache, NamespaceLayout};
 use mailrook_store_api::{
     BODY_READ_MAX, MailstoreCalls, StoreError,
     meta::PolicySubject,
-    namespaces::{NamespaceCache, NamespaceLayout},
     shard::{
         MailboxInfo, MessageDetail, MessageIndexEntry, MessageOrigin, MigrationFence, StoredUidl,
         adoption_query,

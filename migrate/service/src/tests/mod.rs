@@ -8,12 +8,12 @@ mod world;
 use std::time::Duration;
 
 use mailrook_admin_api::{AdminRequest, MigrationAction, MigrationState, MigrationSummary, Pages};
-use mailrook_admin_server::{AdminError, MigrationHost};
+use mailrook_admin_host::{AdminError, MigrationHost};
 use mailrook_net::ShutdownTrigger;
+use mailrook_shared_state::table_ids::MIGRATIONS;
 use mailrook_store_api::{
     AccountDirectory, DirectoryCalls, SharedTables,
     meta::{AccountHome, BackendSecret, ExternalHome, meta_command},
-    table_ids::MIGRATIONS,
 };
 use mailrook_types::{AccountId, Address, Timestamp};
 use tokio::time::{Instant, sleep};

@@ -3,12 +3,12 @@
 use std::{fs, os::unix::fs::PermissionsExt};
 
 use mailrook_migrate_mailbox::Grantee;
+use mailrook_namespaces::{NamespaceLayout, NamespacePolicy};
+use mailrook_policies as policies;
 use mailrook_sieve_store::ScriptRef;
 use mailrook_store_api::{
     DirectoryCalls,
     meta::{NewAccount, PolicyKey, PolicyKind, PolicySubject, meta_command},
-    namespaces::{NamespaceLayout, NamespacePolicy},
-    policies,
     shard::{AccountOperation, NewMailbox},
 };
 use mailrook_tests::old_server::{OldServer as Server, OldServerOptions, Software};

@@ -14,11 +14,8 @@
 use std::{sync::Arc, time::Duration};
 
 use futures::{StreamExt, TryStreamExt, stream};
-use mailrook_store_api::{
-    AccountDirectory, SharedTables, StoreError,
-    shared_state::{Codec, Edit, Table},
-    table_ids::RECEIVED_REPORTS,
-};
+use mailrook_shared_state::{Codec, Edit, Table, table_ids::RECEIVED_REPORTS};
+use mailrook_store_api::{AccountDirectory, SharedTables, StoreError};
 use mailrook_types::{Domain, Timestamp};
 use serde::{Deserialize, Serialize};
 

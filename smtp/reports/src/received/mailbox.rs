@@ -6,11 +6,10 @@
 
 use std::{collections::BTreeMap, sync::Arc};
 
+use mailrook_shared_state::{Codec, Table, table_ids::REPORT_CURSORS};
 use mailrook_store_api::{
     BODY_READ_MAX, Mailstore, ParsedMessageDetail, StoreError,
     shard::{MailboxStatus, MessageDetail},
-    shared_state::{Codec, Table},
-    table_ids::REPORT_CURSORS,
 };
 use mailrook_types::{AccountId, MailboxId, SpecialUse, Timestamp, Uid, UidSet, UidValidity};
 use serde::{Deserialize, Serialize};

@@ -4,11 +4,11 @@ use std::{io::Write, sync::Arc, time::Duration};
 
 use base64::{Engine, engine::general_purpose::STANDARD};
 use flate2::{Compression, write::DeflateEncoder};
+use mailrook_shared_state::table_ids::{RECEIVED_REPORTS, REPORT_CURSORS};
 use mailrook_store_api::{
     AccountDirectory, AppendRequest, DirectoryCalls, Mailstore, PreparedMessage, SharedTables,
     meta::{MetaCommand, NewAccount, meta_command},
     shard::{MailboxRef, SharedTableOp},
-    table_ids::{RECEIVED_REPORTS, REPORT_CURSORS},
 };
 use mailrook_store_memory::MemoryCluster;
 use mailrook_types::{AccountId, Address, Domain, Flags, MailboxName, Timestamp};

@@ -26,10 +26,10 @@ use mailrook_routing::tlsrpt::{
     DomainTlsResults, TlsSessionResult,
     storage::{TlsResultsKey, day_number},
 };
+use mailrook_shared_state::table_ids::REPORTS;
 use mailrook_store_api::{
     MailQueue, SharedTables, StoreError, StoreFuture, decompress_chunk,
     shard::{SharedTableId, SharedTableOp, SharedTableReply, TablePage},
-    table_ids::REPORTS,
 };
 use mailrook_store_memory::MemoryCluster;
 use mailrook_test_dns::FakeResolver;

@@ -3,12 +3,12 @@
 
 use std::sync::Arc;
 
+use mailrook_restored_accounts::current_account;
+use mailrook_sharing::guest_access::{FILING_RIGHTS, GuestGrants};
 use mailrook_store_api::{
     AccountDirectory, DeliveryRequest, MailboxRecipient, MailstoreCalls, PreparedActions,
     PreparedMessage, StoreError, TransmissionBegin,
-    guest_access::{FILING_RIGHTS, GuestGrants},
     meta::{AccountRecord, LocalRecipient},
-    restored_accounts::current_account,
     shard::{DirectFiling, Filing, QueuedEnvelope, QueuedRecipient, ScriptSelection, shard_query},
 };
 use mailrook_trace::note_for;

@@ -5,10 +5,10 @@
 
 use std::time::Duration;
 
+use mailrook_restored_accounts::current_account;
 use mailrook_store_api::{
     AccountDirectory,
     meta::{AccountHome, AccountRecord, ExternalRecipient, LocalRecipient, RecipientResolution},
-    restored_accounts::current_account,
     shard::{ClaimedDeliveryJob, LocalTarget, QueuedMessageOrigin},
 };
 use mailrook_types::{AccountId, Address, MailboxName, ReversePath, Timestamp};

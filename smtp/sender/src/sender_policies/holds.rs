@@ -10,10 +10,10 @@ use std::{
 };
 
 use futures::future::try_join_all;
+use mailrook_policies::{self as policies, Policy, PolicyCache, Stored};
 use mailrook_store_api::{
     AccountDirectory, MailQueue, StoreError,
     meta::{PolicyChange, PolicyKey, PolicyKind, PolicySubject},
-    policies::{self, Policy, PolicyCache, Stored},
     shard::{
         DeliveryJobAction, DeliveryJobId, DeliveryJobInfo, DeliveryJobState, HoldOwner, HoldReason,
         JobHold, QueuedMessageOrigin, limits::JOBS_LISTED_MAX,

@@ -2,10 +2,8 @@
 
 use std::collections::HashMap;
 
-use mailrook_store_api::{
-    meta::{PolicyKind, PolicySubject},
-    policies::{Policy, Stored},
-};
+use mailrook_policies::{Policy, Stored};
+use mailrook_store_api::meta::{PolicyKind, PolicySubject};
 use mailrook_types::{AccountId, Domain};
 use serde::{Deserialize, Serialize};
 

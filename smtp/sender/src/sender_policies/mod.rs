@@ -19,9 +19,9 @@ use std::{
     },
 };
 
+use mailrook_policies::PolicyCache;
 use mailrook_store_api::{
     AccountDirectory, MailQueue, SharedTables, StoreError, StoreFuture,
-    policies::PolicyCache,
     shard::{ClaimedDeliveryJob, DeliveryJobId, JobHold},
 };
 use mailrook_trace::Tracer;

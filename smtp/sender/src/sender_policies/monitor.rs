@@ -6,8 +6,9 @@
 
 use std::{collections::BTreeSet, sync::Arc};
 
+use mailrook_policies as policies;
 use mailrook_store_api::{
-    StoreError, policies,
+    StoreError,
     shard::{ClaimedDeliveryJob, QueuedEnvelope, QueuedMessageOrigin},
 };
 use mailrook_supervisor::catch_panic;

@@ -3,8 +3,8 @@
 use mailrook_store_api::{
     AccountDirectory, StoreError,
     shard::{QueuedEnvelope, QueuedMessageOrigin},
-    subaddress_owner,
 };
+use mailrook_subaddress::subaddress_owner;
 use mailrook_types::{AccountId, Address, ReversePath};
 
 use super::{RelayIndex, RelayedSender, suspension::forwarder};

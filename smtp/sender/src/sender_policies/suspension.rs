@@ -4,9 +4,9 @@
 //! Such mail is deferred, not held. It thus needs no release when the sender may send again, and
 //! fails like any other deferred mail if it expires first.
 
+use mailrook_domains::domain_controls::{has_suspensions, is_suspended};
 use mailrook_store_api::{
     AccountDirectory, StoreError,
-    domain_controls::{has_suspensions, is_suspended},
     shard::{ClaimedDeliveryJob, QueuedEnvelope, QueuedMessageOrigin},
 };
 use mailrook_types::{Address, Domain, ReversePath};

@@ -23,11 +23,8 @@ mod window;
 use std::{collections::HashMap, fmt, net::IpAddr, sync::Arc, time::Duration};
 
 use futures::future::join_all;
-use mailrook_store_api::{
-    SharedTables, StoreError,
-    shared_state::{Codec, Edit, Table},
-    table_ids,
-};
+use mailrook_shared_state::{Codec, Edit, Table, table_ids};
+use mailrook_store_api::{SharedTables, StoreError};
 use mailrook_types::Timestamp;
 use parking_lot::Mutex;
 

@@ -3,10 +3,8 @@
 
 use std::{sync::Arc, time::Duration};
 
-use mailrook_store_api::{
-    SharedTables,
-    shared_state::{Edit, Table},
-};
+use mailrook_shared_state::{Edit, Table};
+use mailrook_store_api::SharedTables;
 use mailrook_types::Timestamp;
 use parking_lot::Mutex;
 use tokio::time::{Instant, timeout};

@@ -5,11 +5,8 @@ use std::{sync::Arc, time::Duration};
 use futures::future::BoxFuture;
 use mailrook_dns::DnsName;
 use mailrook_routing::mta_sts::{MtaStsPolicy, MtaStsPolicyStore, StoredPolicy};
-use mailrook_store_api::{
-    SharedTables,
-    shared_state::{Codec, Table},
-    table_ids,
-};
+use mailrook_shared_state::{Codec, Table, table_ids};
+use mailrook_store_api::SharedTables;
 use mailrook_types::Timestamp;
 use tokio::time::timeout;
 

@@ -13,11 +13,8 @@ use mailrook_routing::tlsrpt::{
     DomainTlsResults, TlsSessionResult, TlsrptRecord,
     storage::{self, TlsResultsKey, WRITE_INTERVAL},
 };
-use mailrook_store_api::{
-    SharedTables,
-    shared_state::{Change, Codec, Table},
-    table_ids,
-};
+use mailrook_shared_state::{Change, Codec, Table, table_ids};
+use mailrook_store_api::SharedTables;
 use mailrook_types::{StoreClientId, Timestamp};
 use parking_lot::Mutex;
 use tokio::time::sleep;

@@ -3,22 +3,23 @@
 use std::sync::Arc;
 
 use futures::{FutureExt, future::BoxFuture};
+use mailrook_restored_accounts as restored_accounts;
 use mailrook_store_api::{
     AccountDirectory, DirectoryCalls, MailQueue, Mailstore, OutgoingMessage,
     meta::{MetaCommand, MetaReply, NewAccount, meta_command},
-    restored_accounts,
     shard::{
         AccountOperation, AclGrantee, DeliveryJobAction, DeliveryJobInfo, DirectFiling,
         ForwardOwner, HoldReason, LocalTarget, MailboxRef, NewDeliveryJob, QueuedMessageOrigin,
         SenderTrust,
     },
 };
+use mailrook_test_wait::eventually;
 use mailrook_types::{
     AccountId, Domain, Feature, MailboxName, ReversePath, Rights, RightsUpdate, StoreClientId,
     Timestamp,
 };
 
-use super::rig::{RemoteBehaviour, Rig, SHARD, ScriptedTransport};
+use super::rig::{RemoteBehaviour, Rig, SHARD, ScriptedTransport, TIMEOUT};
 use crate::{
     LocalTransport, MailTransport, QueueRunner, QueueRunnerSettings, ReturnPaths, RoutingTransport,
     SrsRewriter, TransportConnection, UnreachableDestination, give_up_jobs,
@@ -146,7 +147,7 @@ impl Site {
             let summary = self.rig.summary().await;
             summary.jobs == summary.held
         };
-        self.rig.until("only held jobs are left", is_settled).await;
+        eventually(TIMEOUT, "only held jobs are left", is_settled).await;
         self.jobs().await
     }
 

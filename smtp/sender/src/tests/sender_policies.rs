@@ -2,17 +2,18 @@
 
 use std::{sync::Arc, time::Duration};
 
+use mailrook_domains::domain_controls::DomainSuspension;
+use mailrook_policies as policies;
 use mailrook_store_api::{
     AccountDirectory, DirectoryCalls, MailQueue, OutgoingMessage, StoreFuture,
-    domain_controls::DomainSuspension,
     meta::{MetaCommand, NewAccount, PolicyKey, PolicyKind, PolicySubject, meta_command},
-    policies,
     shard::{DeliveryJobAction, HoldOwner, HoldReason, JobHold, QueuedMessageOrigin},
 };
+use mailrook_test_wait::eventually;
 use mailrook_types::{AccountId, ReversePath, Timestamp};
 use tokio::sync::Semaphore;
 
-use super::rig::{RemoteBehaviour, Rig, SHARD};
+use super::rig::{RemoteBehaviour, Rig, SHARD, TIMEOUT};
 use crate::{
     HoldCause, HoldRecord, LimitOverrides, QueueRunner, QueueRunnerSettings, RelayCredentials,
     RelayTls, RelayedSender, ReleaseCheck, SenderPolicies, SenderRelay, SendingHold, SendingLimit,
@@ -110,7 +111,7 @@ impl Site {
             let is_idle = summary.destinations.iter().all(|to| to.claimed == 0);
             (summary.jobs, summary.held, is_idle) == (jobs, jobs, true)
         };
-        self.rig.until("only held jobs are left", is_reached).await;
+        eventually(TIMEOUT, "only held jobs are left", is_reached).await;
     }
 
     async fn first_job_hold(&self) -> JobHold {
@@ -167,7 +168,7 @@ async fn a_spike_holds_outbound_mail_and_a_release_lasts() {
     assert_eq!(released.await.unwrap(), 5);
     site.send_as_ann(&["e@one.test", "f@two.test"]).await;
     let is_sent = async || site.delivered().len() == 10;
-    site.rig.until("released mail is sent", is_sent).await;
+    eventually(TIMEOUT, "released mail is sent", is_sent).await;
     assert_eq!(site.hold_of_ann().await, None);
 
     site.send_as_ann(&["g@one.test"]).await;
@@ -222,7 +223,7 @@ async fn scheduled_mail_of_a_disabled_account_and_mail_of_a_suspended_domain_are
             let jobs = listed.unwrap().0;
             jobs.len() + expected.len() == 4 && jobs.iter().all(|job| job.attempts > 0)
         };
-        site.rig.until("the rest is deferred", is_settled).await;
+        eventually(TIMEOUT, "the rest is deferred", is_settled).await;
         assert_eq!(site.delivered(), expected);
     }
 }
@@ -245,7 +246,7 @@ async fn mail_of_a_suspended_domain_stays_deferred_after_its_account_is_removed(
         let jobs = listed.unwrap().0;
         jobs.iter().all(|job| job.recipients[0].last_diagnostic.is_some())
     };
-    site.rig.until("each job has a result", is_settled).await;
+    eventually(TIMEOUT, "each job has a result", is_settled).await;
     assert_eq!(site.delivered(), Vec::<String>::new());
     assert_eq!(site.rig.summary().await.jobs, 2);
 }
@@ -267,7 +268,7 @@ async fn queued_mail_of_programs_and_devices_is_deferred_by_a_suspension() {
         let jobs = listed.unwrap().0;
         jobs.iter().all(|job| job.recipients[0].last_diagnostic.is_some())
     };
-    site.rig.until("each job has a result", is_settled).await;
+    eventually(TIMEOUT, "each job has a result", is_settled).await;
     assert_eq!(site.delivered(), Vec::<String>::new());
 }
 
@@ -285,7 +286,7 @@ async fn counts_of_all_front_ends_add_up() {
         runner.stop(Duration::from_secs(10)).await;
     }
     let is_held = async || site.hold_of_ann().await.is_some();
-    site.rig.until("the account is held", is_held).await;
+    eventually(TIMEOUT, "the account is held", is_held).await;
 }
 
 #[tokio::test]
@@ -305,7 +306,7 @@ async fn bounces_of_submitted_mail_cause_a_hold() {
 
     site.send_as_ann(&["d@one.test"]).await;
     let is_held = async || site.hold_of_ann().await.is_some();
-    site.rig.until("the account is held", is_held).await;
+    eventually(TIMEOUT, "the account is held", is_held).await;
     let reason = site.hold_of_ann().await.unwrap().reason;
     assert_eq!(reason, "2 bounces within an hour (threshold 1)");
 }
@@ -319,7 +320,7 @@ async fn a_job_that_waits_for_a_connection_is_held_too() {
     site.send_as_ann(&["a@one.test", "b@one.test"]).await;
     let _runner = site.runner(1);
     let is_sending = async || site.delivered().len() == 1;
-    site.rig.until("the first job is sent", is_sending).await;
+    eventually(TIMEOUT, "the first job is sent", is_sending).await;
     let hold = SendingHold {
         cause: HoldCause::Manual,
         reason: String::new(),
@@ -389,11 +390,11 @@ async fn a_failing_route_does_not_delay_the_others() {
         let listed = site.rig.store.list_jobs(SHARD, None, None, 10).await;
         listed.unwrap().0.iter().all(|job| job.attempts == 1)
     };
-    site.rig.until("both routes have failed", have_failed).await;
+    eventually(TIMEOUT, "both routes have failed", have_failed).await;
     assert_eq!(site.rig.summary().await.destinations[0].backoff_until, None);
     site.enqueue(site.mail(site.bob, "bob@example.test", &["b@one.test"])).await;
     let is_sent = async || site.delivered() == ["b@one.test as bob"];
-    site.rig.until("the other login works", is_sent).await;
+    eventually(TIMEOUT, "the other login works", is_sent).await;
 }
 
 #[tokio::test]
@@ -426,14 +427,14 @@ async fn personal_mail_overtakes_a_newsletter_to_a_slow_host() {
         site.send_as_ann(&[&format!("reader{number}@one.test")]).await;
     }
     let runner = site.runner(1);
-    site.rig.until("the newsletter begins", async || site.delivered().len() == 1).await;
+    eventually(TIMEOUT, "the newsletter begins", async || site.delivered().len() == 1).await;
     let mail = site.mail(site.bob, "bob@example.test", &["friend@one.test"]);
     let (claim, asked) = (runner.handle().claim_request_for(&mail), tokio::time::Instant::now());
     let queued = site.rig.store.enqueue(mail, None, claim).await.unwrap();
     assert!(runner.handle().accept_jobs(SHARD, queued.claimed.unwrap(), asked));
     tokio::time::sleep(Duration::from_millis(100)).await;
     gate.add_permits(2);
-    site.rig.until("two more are sent", async || site.delivered().len() == 3).await;
+    eventually(TIMEOUT, "two more are sent", async || site.delivered().len() == 3).await;
     assert_eq!(site.delivered()[0], "friend@one.test");
 }
 

@@ -9,8 +9,8 @@ use mailrook_store_api::{
         DeliveryJobId, SenderTrust, UndeliverableJob, UndeliverableTotals,
         limits::{JOBS_CHANGED_MAX, JOBS_LISTED_MAX},
     },
-    subaddress_owners,
 };
+use mailrook_subaddress::subaddress_owners;
 use mailrook_trace::{EventClass, TraceEvent, TraceStep, Tracer};
 use mailrook_types::{Address, ShardId, Timestamp};
 

@@ -3,12 +3,10 @@
 
 use std::collections::BTreeSet;
 
+use mailrook_domains::domain_controls::{domain_suspension, has_suspensions};
 use mailrook_sender::is_system_user;
 use mailrook_smtp_proto::{EnhancedCode, ReplyCode, SmtpReply};
-use mailrook_store_api::{
-    StoreError,
-    domain_controls::{domain_suspension, has_suspensions},
-};
+use mailrook_store_api::StoreError;
 use mailrook_types::{Address, Domain, ReversePath};
 use tokio::time::timeout;
 

@@ -6,8 +6,8 @@ use mailrook_mime::{parse_address_list, parse_header_fields, unfold};
 use mailrook_store_api::{
     AccountDirectory, StoreError,
     meta::{PolicySubject, RecipientResolution},
-    subaddress_owner,
 };
+use mailrook_subaddress::subaddress_owner;
 use mailrook_types::{AccountId, Address, Domain, ReversePath};
 
 use crate::{

@@ -2,10 +2,10 @@
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 
+use mailrook_policies::{Policy, PolicyCache, Stored};
 use mailrook_store_api::{
     AccountDirectory, StoreError,
     meta::{PolicyKey, PolicyKind, PolicySubject},
-    policies::{Policy, PolicyCache, Stored},
 };
 use mailrook_types::{AccountId, Address};
 use serde::{Deserialize, Serialize};

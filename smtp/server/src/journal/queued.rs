@@ -5,12 +5,12 @@
 use std::{collections::BTreeSet, fmt, sync::Arc};
 
 use bytes::Bytes;
+use mailrook_restored_accounts::current_account;
 use mailrook_sender::{BodyReadError, DeliveryAttempt, QueueJournal};
 use mailrook_store_api::{
     AccountDirectory, MailQueue, StoreError, StoreFuture,
     budget::{MemoryPool, MemoryUse, ResourceOwner},
     meta::{AccountRecord, PolicySubject, RecipientResolution},
-    restored_accounts::current_account,
     shard::{ClaimedDeliveryJob, DeduplicationKey, QueuedMessageOrigin, QueuedRecipient},
 };
 use mailrook_types::{Address, BlobHash, Domain, Timestamp, message_memory::copied_message_peak};

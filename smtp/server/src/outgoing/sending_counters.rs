@@ -8,12 +8,11 @@
 use std::{sync::Arc, time::Duration};
 
 use mailrook_config::SubmissionConfig;
+use mailrook_policies::PolicyCache;
 pub(super) use mailrook_sender::CountedUnit;
 use mailrook_sender::{CounterName, HourlyCounters, LimitIndex, LimitOverrides, SendingLimit};
 use mailrook_smtp_proto::{EnhancedCode, ReplyCode, SmtpReply};
-use mailrook_store_api::{
-    AccountDirectory, SharedTables, meta::AccountRecord, policies::PolicyCache,
-};
+use mailrook_store_api::{AccountDirectory, SharedTables, meta::AccountRecord};
 use mailrook_types::AccountId;
 use parking_lot::RwLock;
 use tokio::time::timeout;

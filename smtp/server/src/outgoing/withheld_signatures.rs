@@ -4,11 +4,8 @@
 use std::time::Duration;
 
 use mailrook_config::AuthorPolicyConfig;
-use mailrook_store_api::{
-    SharedTables, StoreError,
-    shared_state::{Codec, Table},
-    table_ids,
-};
+use mailrook_shared_state::{Codec, Table, table_ids};
+use mailrook_store_api::{SharedTables, StoreError};
 use mailrook_types::Timestamp;
 
 use super::{OutgoingQueue, header};

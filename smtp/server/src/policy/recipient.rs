@@ -1,11 +1,11 @@
 //! Resolves recipients against the directory at RCPT.
 
+use mailrook_domains::site_domain::SiteDomain;
 use mailrook_sender::VerifiedResolution;
 use mailrook_smtp_proto::{EnhancedCode, ForwardPath, OriginalRecipient, ReplyCode, SmtpReply};
 use mailrook_store_api::{
     AccountDirectory,
     meta::{ExternalRecipient, LocalRecipient, RecipientResolution},
-    site_domain::SiteDomain,
 };
 use mailrook_types::{AccountId, Address, Domain, LocalPart, Timestamp};
 

@@ -4,7 +4,8 @@
 //! `<>` is allowed, because read receipts use it (RFC 8098 §3).
 
 use mailrook_smtp_proto::{EnhancedCode, ReplyCode, SmtpReply};
-use mailrook_store_api::{AccountDirectory, address_exists};
+use mailrook_store_api::AccountDirectory;
+use mailrook_subaddress::address_exists;
 use mailrook_types::{Address, ReversePath};
 
 use super::{store_unreachable, subaddress};

@@ -1,7 +1,8 @@
 //! Subaddresses that the directory does not resolve: those of a sender without an account, and
 //! those with an empty detail.
 
-use mailrook_store_api::{AccountDirectory, StoreError, address_exists};
+use mailrook_store_api::{AccountDirectory, StoreError};
+use mailrook_subaddress::address_exists;
 use mailrook_types::{Address, Domain, LocalPart, RecipientDelimiters};
 
 use super::is_own_address;

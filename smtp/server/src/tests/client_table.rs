@@ -3,12 +3,11 @@
 use std::sync::Arc;
 
 use mailrook_config::{AuthorPolicyConfig, SmtpClientConfig};
+use mailrook_domains::domain_controls::DomainSuspension;
 use mailrook_filter_api::{FilterSession, SmtpConnectionInfo, SmtpFilter};
+use mailrook_policies as policies;
 use mailrook_smtp_proto::SmtpServiceKind::{self, Mx, Submission};
-use mailrook_store_api::{
-    AccountDirectory, domain_controls::DomainSuspension, meta::MetaCommand, policies,
-    shard::SenderTrust,
-};
+use mailrook_store_api::{AccountDirectory, meta::MetaCommand, shard::SenderTrust};
 use mailrook_types::{Address, AddressPattern, Domain, ReversePath};
 use parking_lot::Mutex;
 

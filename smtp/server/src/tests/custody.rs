@@ -2,10 +2,11 @@
 
 use std::{sync::Arc, time::Duration};
 
+use mailrook_policies as policies;
 use mailrook_sender::{HoldCause, HoldRecord, SendingHold, UndeliverableExpiry};
 use mailrook_smtp_proto::SmtpServiceKind::Mx;
 use mailrook_store_api::{
-    AccountDirectory, policies,
+    AccountDirectory,
     shard::{HoldOwner, HoldReason, SenderTrust},
 };
 use mailrook_types::{AccountId, Address, Timestamp};

@@ -7,12 +7,12 @@ use futures::future::BoxFuture;
 use mailrook_filter_api::{
     FilterSession, MessageVerdict, ReceivedMessage, SmtpConnectionInfo, SmtpFilter,
 };
+use mailrook_policies as policies;
+use mailrook_sharing::delegation::{SendAs, grant_key};
 use mailrook_smtp_proto::SmtpServiceKind::{self, Lmtp, Mx};
 use mailrook_store_api::{
     AccountDirectory, MailQueue,
-    delegation::{SendAs, grant_key},
     meta::{MetaCommand, NewAccount, PolicyKind, PolicySubject, RENAME_STEP_RECORDS},
-    policies,
     shard::{DeduplicationKey, DeliveryJobInfo, QueuedMessageOrigin},
 };
 use mailrook_types::{AccountId, Address, Domain, PartContent, ReversePath, ShardId, Timestamp};

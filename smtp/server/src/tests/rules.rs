@@ -1,5 +1,6 @@
 //! Access rules, and restrictions on the senders of aliases.
 
+use mailrook_policies as policies;
 use mailrook_rules::{
     Action, AliasSenders, Conditions, HeaderPattern, MailboxPattern, Origin, Rule,
 };
@@ -7,7 +8,6 @@ use mailrook_smtp_proto::SmtpServiceKind;
 use mailrook_store_api::{
     AccountDirectory, MailQueue,
     meta::{MetaCommand, PolicyKey, PolicyKind, PolicySubject},
-    policies,
     shard::{DeliveryJobAction, HoldOwner, HoldReason},
 };
 use mailrook_types::{Address, Domain, Feature, ShardId, Timestamp};

@@ -3,7 +3,8 @@
 use std::{sync::Arc, time::Duration};
 
 use mailrook_mailbox::{SharedTableId, SharedTableOp};
-use mailrook_store_api::{ClusterBroadcast, SharedTables};
+use mailrook_shared_state::ClusterBroadcast;
+use mailrook_store_api::SharedTables;
 
 use crate::MemoryCluster;
 

@@ -2,13 +2,10 @@
 
 use std::{sync::Arc, time::Duration};
 
-use mailrook_store_api::{
-    StoreError,
-    shard::SharedTableId,
-    shared_state::{
-        Expiry, Lease, LeaseFormat, LeaseHolder, LeaseRow, LeaseStore, LeaseTerms, Token,
-    },
+use mailrook_shared_state::{
+    Expiry, Lease, LeaseFormat, LeaseHolder, LeaseRow, LeaseStore, LeaseTerms, Token,
 };
+use mailrook_store_api::{StoreError, shard::SharedTableId};
 use tokio::time::{Instant, sleep, timeout};
 
 use crate::MemoryCluster;

@@ -4,11 +4,10 @@ use std::time::Duration;
 
 use futures::FutureExt;
 use mailrook_meta::{MetaAnswer, MetaCommand, MetaQuery, MetaReply};
-use mailrook_store_api::{
-    AccountDirectory, StoreError, StoreFuture,
-    shard::SharedTableId,
-    shared_state::{Change, Codec, Edit, NotACounter, Setting, Swap, Table, UPDATE_ATTEMPTS_MAX},
+use mailrook_shared_state::{
+    Change, Codec, Edit, NotACounter, Setting, Swap, Table, UPDATE_ATTEMPTS_MAX,
 };
+use mailrook_store_api::{AccountDirectory, StoreError, StoreFuture, shard::SharedTableId};
 use mailrook_types::{Feature, Timestamp};
 
 use crate::MemoryCluster;

@@ -6,11 +6,13 @@ use bytes::Bytes;
 use futures::{StreamExt, future::BoxFuture, stream, stream::BoxStream};
 use mailrook_jmap::Id;
 use mailrook_mime::{TransferDecoder, find_part, parse_structure, slice_range};
+use mailrook_read_ahead::BodyReadAhead;
 use mailrook_store_api::{
-    BodyReadAhead, Mailstore, StoreError, StoreFuture, UploadError,
+    Mailstore, StoreError, StoreFuture,
     budget::{MemoryUse, Reservation, ResourceOwner},
 };
 use mailrook_types::{AccountId, BlobHash, BodyPart, message_memory::message_peak};
+use mailrook_uploads::UploadError;
 use std::sync::Arc;
 
 use crate::{

@@ -19,6 +19,7 @@ mod ids;
 mod index;
 mod mailbox;
 mod query;
+mod searched_text;
 mod sharing;
 mod snippet;
 mod stored_body;

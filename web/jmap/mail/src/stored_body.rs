@@ -2,7 +2,8 @@
 
 use std::ops::Range;
 
-use mailrook_store_api::{BodyReadAhead, Mailstore, StoreError};
+use mailrook_read_ahead::BodyReadAhead;
+use mailrook_store_api::{Mailstore, StoreError};
 use mailrook_types::{AccountId, BlobHash};
 
 /// Reads a range of a body.

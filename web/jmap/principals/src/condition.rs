@@ -2,8 +2,8 @@
 
 use std::collections::HashMap;
 
+use mailrook_display_name::fold;
 use mailrook_jmap::{CallContext, Filter, Id};
-use mailrook_store_api::display_name::fold;
 use mailrook_types::{AccountId, Address};
 use serde::Deserialize;
 

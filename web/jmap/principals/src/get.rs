@@ -5,9 +5,8 @@ use mailrook_jmap::{
     Arguments, CallContext, ChangesArguments, ChangesResponse, GetArguments, GetResponse, Id,
     Invocation, MethodError, MethodErrorType,
 };
-use mailrook_store_api::{
-    StoreError, delegation::AccountShares, meta::PolicySubject, shard::AclGrantee,
-};
+use mailrook_sharing::delegation::AccountShares;
+use mailrook_store_api::{StoreError, meta::PolicySubject, shard::AclGrantee};
 use mailrook_types::AccountId;
 use serde_json::{Map, Value, json};
 

@@ -2,12 +2,12 @@
 
 use std::collections::HashMap;
 
+use mailrook_display_name::{DisplayName, DisplayNames};
 use mailrook_jmap::Id;
+use mailrook_policies::{Policy, Stored};
 use mailrook_store_api::{
     AccountDirectory, DirectoryCalls, StoreError,
-    display_name::{DisplayName, DisplayNames},
     meta::{AliasRecord, PolicyKind, PolicySubject, meta_list},
-    policies::{Policy, Stored},
 };
 use mailrook_types::Domain;
 use serde::{Deserialize, Serialize};

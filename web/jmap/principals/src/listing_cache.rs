@@ -7,10 +7,10 @@
 use std::{sync::Arc, time::Duration};
 
 use mailrook_cache::{Cache, EvictionPolicy};
+use mailrook_display_name::DisplayNameCache;
+use mailrook_policies::PolicyCache;
 use mailrook_sizing::MemoryShare;
-use mailrook_store_api::{
-    AccountDirectory, StoreError, display_name::DisplayNameCache, policies::PolicyCache,
-};
+use mailrook_store_api::{AccountDirectory, StoreError};
 use mailrook_types::Domain;
 use parking_lot::Mutex;
 use tokio::{sync::OwnedMutexGuard, time::Instant};

@@ -1,7 +1,7 @@
 //! A person or a group, with the text that searches compare.
 
+use mailrook_display_name::{DisplayName, fold};
 use mailrook_jmap::Id;
-use mailrook_store_api::display_name::{DisplayName, fold};
 use mailrook_types::{AccountId, Address};
 
 use crate::{account_principal_id, group_principal_id};

@@ -2,8 +2,8 @@
 
 use std::sync::Arc;
 
+use mailrook_display_name::DisplayName;
 use mailrook_jmap::{CallContext, Id, MethodError, MethodErrorType};
-use mailrook_store_api::display_name::DisplayName;
 use mailrook_types::{AccountId, Domain};
 
 use crate::{PrincipalMethods, listing::Listing, principal::Principal, read_error};

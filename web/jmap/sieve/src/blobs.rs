@@ -11,8 +11,9 @@ use futures::{FutureExt, TryStreamExt, future::BoxFuture};
 use mailrook_jmap::{CallContext, Id, IdReference, SetError, SetErrorType};
 use mailrook_jmap_mail::UploadSource;
 use mailrook_sieve_store::{ScriptId, ScriptInfo, ScriptRef, SieveError, SieveStore};
-use mailrook_store_api::{StoreFuture, UploadError};
+use mailrook_store_api::StoreFuture;
 use mailrook_types::AccountId;
+use mailrook_uploads::UploadError;
 use serde_json::json;
 
 use crate::{SieveServices, error::Failure};

@@ -27,9 +27,10 @@ use mailrook_jmap::{
     Arguments, CallContext, Id, Invocation, MethodError, MethodErrorType, Methods,
 };
 use mailrook_jmap_mail::MailMethods;
+use mailrook_namespaces::NamespaceCache;
 use mailrook_sieve::{CAPABILITIES, NOTIFY_METHODS};
 use mailrook_sieve_store::{Forwarding, SCRIPT_NAME_BYTES_MAX, SieveStore, Vacation};
-use mailrook_store_api::{AccountDirectory, Mailstore, SharedTables, namespaces::NamespaceCache};
+use mailrook_store_api::{AccountDirectory, Mailstore, SharedTables};
 use mailrook_types::AccountId;
 use serde_json::{Value, json};
 use tokio::sync::Semaphore;

@@ -9,12 +9,9 @@ use mailrook_jmap::{
     Arguments, CallContext, Id, IdReference, MethodError, MethodErrorType, PatchObject,
     SetArguments, SetError, SetErrorType, SetResponse,
 };
+use mailrook_shared_state::{Codec, Table, table_ids::JMAP_ANSWERS};
 use mailrook_sieve_store::{
     ScriptId, ScriptRef, ScriptSelection, SieveChanged, SieveError, SieveSnapshot,
-};
-use mailrook_store_api::{
-    shared_state::{Codec, Table},
-    table_ids::JMAP_ANSWERS,
 };
 use mailrook_types::{AccountId, Timestamp};
 use serde_json::{Map, Value, json};

@@ -5,14 +5,13 @@ use std::sync::Arc;
 use bytes::Bytes;
 use mailrook_jmap::{CallContext, Id, IdReference, SetError, SetErrorType, UtcDate};
 use mailrook_jmap_mail::{read_range, store_set_error};
+use mailrook_shared_state::{Codec, Table, table_ids::TRANSMISSIONS};
 use mailrook_smtp_server::DirectSubmission;
 use mailrook_store_api::{
     StoreError,
     budget::{MemoryUse, Reservation, ResourceOwner},
     meta::LoginAccount,
     shard::{DeduplicationKey, EmailRecord},
-    shared_state::{Codec, Table},
-    table_ids::TRANSMISSIONS,
 };
 use mailrook_types::{AccountId, MessageId, Timestamp};
 use serde::Deserialize;

@@ -2,9 +2,9 @@
 
 use std::collections::HashSet;
 
+use mailrook_display_name::DisplayName;
 use mailrook_store_api::{
     AccountDirectory, DirectoryCalls, StoreError,
-    display_name::DisplayName,
     meta::{LoginAccount, meta_query},
 };
 use mailrook_types::Address;

@@ -16,13 +16,9 @@ use std::{
 };
 
 use futures::FutureExt;
+use mailrook_shared_state::{Codec, Swap, Table, table_ids::HELD_SUBMISSIONS};
 use mailrook_smtp_server::SubmissionFence;
-use mailrook_store_api::{
-    SharedTables, StoreError, StoreFuture,
-    shard::DeduplicationKey,
-    shared_state::{Codec, Swap, Table},
-    table_ids::HELD_SUBMISSIONS,
-};
+use mailrook_store_api::{SharedTables, StoreError, StoreFuture, shard::DeduplicationKey};
 use mailrook_types::Timestamp;
 use serde::{Deserialize, Serialize};
 

@@ -3,12 +3,8 @@
 use std::{collections::BTreeMap, time::Duration};
 
 use mailrook_jmap::Id;
-use mailrook_store_api::{
-    MailQueue, SharedTables, StoreError,
-    shard::DeliveryJobAction,
-    shared_state::{Codec, Swap, Table},
-    table_ids::HELD_SUBMISSIONS,
-};
+use mailrook_shared_state::{Codec, Swap, Table, table_ids::HELD_SUBMISSIONS};
+use mailrook_store_api::{MailQueue, SharedTables, StoreError, shard::DeliveryJobAction};
 use mailrook_types::{AccountId, Timestamp};
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};

@@ -7,11 +7,8 @@
 use std::time::Duration;
 
 use mailrook_jmap::Id;
-use mailrook_store_api::{
-    MailQueue, SharedTables, StoreError,
-    shared_state::{Change, Codec, Table},
-    table_ids::HELD_SUBMISSIONS,
-};
+use mailrook_shared_state::{Change, Codec, Table, table_ids::HELD_SUBMISSIONS};
+use mailrook_store_api::{MailQueue, SharedTables, StoreError};
 use mailrook_types::{AccountId, Timestamp};
 use tokio::time::timeout;
 

@@ -7,14 +7,14 @@
 use std::time::Duration;
 
 use futures::future::try_join_all;
+use mailrook_display_name::DisplayName;
 use mailrook_jmap::{SetError, SetErrorType};
 use mailrook_jmap_mail::store_set_error;
+use mailrook_policies as policies;
+use mailrook_sharing::delegation::DelegatedAccess;
 use mailrook_store_api::{
     StoreError,
-    delegation::DelegatedAccess,
-    display_name::DisplayName,
     meta::{LoginAccount, PolicyKind, PolicySelection, PolicySubject},
-    policies,
     shard::{CommandRefusal, SERVER_MAILBOX_ID},
 };
 use mailrook_types::{AccountId, Address, Feature, Rights};

@@ -1,10 +1,7 @@
 //! Entries of the cluster-wide tables that hold a short list for one account, and change atomically.
 
-use mailrook_store_api::{
-    SharedTables, StoreError,
-    shard::SharedTableId,
-    shared_state::{Codec, Edit, Table},
-};
+use mailrook_shared_state::{Codec, Edit, Table};
+use mailrook_store_api::{SharedTables, StoreError, shard::SharedTableId};
 use mailrook_types::{AccountId, Timestamp};
 use serde::{Serialize, de::DeserializeOwned};
 

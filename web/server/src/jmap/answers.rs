@@ -11,12 +11,8 @@
 use std::{sync::Arc, time::Duration};
 
 use mailrook_jmap::Invocation;
-use mailrook_store_api::{
-    SharedTables, StoreError,
-    shard::limits::TABLE_ENTRY_BYTES_MAX,
-    shared_state::{Change, Codec, Swap, Table},
-    table_ids::JMAP_ANSWERS,
-};
+use mailrook_shared_state::{Change, Codec, Swap, Table, table_ids::JMAP_ANSWERS};
+use mailrook_store_api::{SharedTables, StoreError, shard::limits::TABLE_ENTRY_BYTES_MAX};
 use mailrook_types::{AccountId, Timestamp};
 use serde::{Deserialize, Serialize};
 

@@ -45,8 +45,9 @@ use axum::{
 };
 use mailrook_auth::{BrowserLogins, RequestUser};
 use mailrook_jmap::{AccessibleAccount, Id, Limits, RequestError, SharedAccountSource};
-use mailrook_store_api::{Mailstore, SharedTables, UploadedFiles, budget::MemoryUse};
+use mailrook_store_api::{Mailstore, SharedTables, budget::MemoryUse};
 use mailrook_types::AccountId;
+use mailrook_uploads::UploadedFiles;
 
 use answers::AnswerStore;
 pub use blobs::{BlobContent, BlobSource, UploadedBlobs};

@@ -2,9 +2,9 @@
 
 use base64::{Engine, engine::general_purpose::STANDARD};
 use mailrook_admin_api::AdminRequest;
-use mailrook_store_api::{
-    meta::{Credential, FeatureLevels, MetaCommand, MetaReply, NewAccount, NodeDescription},
-    policies,
+use mailrook_policies as policies;
+use mailrook_store_api::meta::{
+    Credential, FeatureLevels, MetaCommand, MetaReply, NewAccount, NodeDescription,
 };
 use mailrook_types::{Address, Domain, NodeId};
 

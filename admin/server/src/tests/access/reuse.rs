@@ -5,10 +5,10 @@ use std::{sync::Arc, time::Duration};
 use base64::{Engine, engine::general_purpose::STANDARD};
 use mailrook_account_sync::{Progress, RenameServices, SyncOptions, SyncReport, reconcile};
 use mailrook_auth::MasterBindings;
+use mailrook_policies as policies;
 use mailrook_store_api::{
     AccountDirectory, StoreFuture,
     meta::{MetaAnswer, MetaCommand, MetaQuery, MetaReply},
-    policies,
 };
 use mailrook_test_ldap::{MemorySource, user};
 use mailrook_types::Address;

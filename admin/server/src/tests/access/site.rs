@@ -9,9 +9,9 @@ use axum::{
 };
 use base64::{Engine, engine::general_purpose::STANDARD};
 use mailrook_admin_api::{RoleGrant, RuleScope};
+use mailrook_policies as policies;
 use mailrook_store_api::{
     meta::{PolicySelection, PolicySubject},
-    policies,
     shard::{DeliveryJobId, HoldOwner, HoldReason, JobHold},
 };
 use mailrook_trace::{Actor, AuditOutcome, Client, EventClass, Recorder, TraceEvent, TraceStep};

@@ -6,11 +6,11 @@ use std::{
 };
 
 use mailrook_admin_api::{AdminReply, MessageReply, QueuedMessageName, Role, RoleGrant};
+use mailrook_domains::domain_controls::{domain_limits, is_suspended};
+use mailrook_quota::effective_limit;
 use mailrook_smtp_server::SubmissionRefusal;
 use mailrook_store_api::{
-    domain_controls::{domain_limits, is_suspended},
     meta::{PolicyKind, PolicyRecord, PolicySubject},
-    quota::effective_limit,
     shard::{DeliveryJobInfo, HoldOwner},
 };
 use mailrook_types::{AccountId, Address, ReversePath};

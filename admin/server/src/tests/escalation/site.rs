@@ -7,15 +7,14 @@ use mailrook_admin_api::{AdminReply, AdminRequest, RoleGrant};
 use mailrook_auth::{LoginContext, LoginDriver, LoginServices, LoginStep};
 use mailrook_config::LoginConfig;
 use mailrook_net::{BlockingPool, SessionRegistry};
+use mailrook_policies as policies;
 use mailrook_sasl::ChannelBindings;
 use mailrook_sieve_delivery::{SieveDelivery, SieveDependencies};
 use mailrook_smtp_server::{
     DirectSubmission, DomainSigners, OutgoingMailDependencies, SieveOutbound, SmtpServer,
     SmtpServerDependencies, SmtpServerSettings, SubmissionRefusal,
 };
-use mailrook_store_api::{
-    AccountDirectory, meta::CredentialScope, policies, shard::DeduplicationKey,
-};
+use mailrook_store_api::{AccountDirectory, meta::CredentialScope, shard::DeduplicationKey};
 use mailrook_store_memory::MemoryCluster;
 use mailrook_trace::Tracer;
 use mailrook_types::{Address, Domain, Feature, ReversePath};

@@ -4,14 +4,14 @@ use std::collections::BTreeMap;
 
 use base64::{Engine, engine::general_purpose::STANDARD};
 use mailrook_admin_api::SessionInfo;
+use mailrook_policies as policies;
+use mailrook_sharing::delegation::DelegatedAccess;
 use mailrook_store_api::{
     AccountDirectory, DirectoryCalls, MailQueue, Mailstore,
-    delegation::DelegatedAccess,
     meta::{
         AccountRecord, AliasRecord, DomainRecord, PolicyKind, PolicyRecord, PolicySelection,
         PolicySubject, meta_list,
     },
-    policies,
     shard::{AclEntry, DeliveryJobInfo, MailboxRef},
 };
 use mailrook_types::{AccountId, Address, MailboxName, ShardId};

@@ -1,9 +1,7 @@
 //! Grants through changes, renames, removals and restores.
 
-use mailrook_store_api::{
-    meta::{PolicyKind, PolicySelection},
-    policies,
-};
+use mailrook_policies as policies;
+use mailrook_store_api::meta::{PolicyKind, PolicySelection};
 use serde_json::{Value, json};
 
 use super::fixture::{ANN, Node, domain_grant};

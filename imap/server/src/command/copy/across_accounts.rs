@@ -16,8 +16,9 @@ use std::{sync::Arc, time::Duration};
 
 use mailrook_imap_proto::response::ImapResponseCode;
 use mailrook_net::BlockingPool;
+use mailrook_read_ahead::BodyReadAhead;
 use mailrook_store_api::{
-    AppendRequest, BodyReadAhead, Mailstore, PreparedMessage,
+    AppendRequest, Mailstore, PreparedMessage,
     budget::{MemoryUse, Reservation, ResourceOwner},
     shard::{CopyResult, MailboxRef, MessageDetail, MessageIndexEntry, account_operation},
 };

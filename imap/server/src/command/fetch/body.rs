@@ -6,14 +6,16 @@
 
 use std::{cell::OnceCell, num::NonZeroU32, ops::Range, time::Duration};
 
+use crate::detail_head::DetailHead;
 use bytes::Bytes;
 use mailrook_imap_proto::command::{BodySection, ByteRange, FetchItem, SectionText};
 use mailrook_mime::{
     PREVIEW_BODY_BYTES_MAX, PartRef, body_range, part_preview, preview_candidates,
 };
+use mailrook_read_ahead::BodyReadAhead;
 use mailrook_store_api::{
-    ATTACHMENT_LEN_MIN, BODY_READ_MAX, BodyReadAhead, DetailHead, DetailSummary,
-    ParsedMessageDetail, StoreError, shard::MessageDetail,
+    ATTACHMENT_LEN_MIN, BODY_READ_MAX, DetailSummary, ParsedMessageDetail, StoreError,
+    shard::MessageDetail,
 };
 use mailrook_types::AccountId;
 

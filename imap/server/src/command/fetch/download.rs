@@ -1,7 +1,7 @@
 //! Read-ahead across the batches of a FETCH that sets `\Seen`, so that the disk stays busy while
 //! each batch is marked.
 
-use mailrook_store_api::BodyReadAhead;
+use mailrook_read_ahead::BodyReadAhead;
 use mailrook_types::UidSet;
 
 use super::{FetchPlan, page::PageReader};

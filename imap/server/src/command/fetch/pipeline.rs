@@ -8,7 +8,8 @@ use mailrook_imap_proto::{
     command::{FetchCommand, ImapCommand, TaggedCommand},
     framing::{ImapFramer, ImapFramerEvent},
 };
-use mailrook_store_api::{BodyReadAhead, StoreError, shard::MessageDetail};
+use mailrook_read_ahead::BodyReadAhead;
+use mailrook_store_api::{StoreError, shard::MessageDetail};
 use mailrook_types::{Uid, UidSet};
 use tokio::time::Instant;
 

@@ -5,8 +5,9 @@
 //! unnecessary.
 
 use mailrook_imap_proto::command::{Date, SearchKey, SequenceSet};
+use mailrook_message_scan::ScanQuery;
 use mailrook_search::{EnvelopeField, MatchResult, MessageMatcher, TextQuery};
-use mailrook_store_api::{ParsedMessageDetail, message_scan::ScanQuery, shard::MessageIndexEntry};
+use mailrook_store_api::{ParsedMessageDetail, shard::MessageIndexEntry};
 use mailrook_types::{Keyword, ModSeq, SystemFlags, Timestamp, UidSet};
 
 use super::bounds::SearchBounds;

@@ -3,7 +3,7 @@
 use std::{sync::Arc, time::Duration};
 
 use mailrook_imap_proto::response::ImapResponseCode;
-use mailrook_store_api::message_scan::ScanError;
+use mailrook_message_scan::ScanError;
 use mailrook_types::AccountId;
 
 use crate::{

@@ -6,12 +6,10 @@
 
 use std::sync::Arc;
 
+use mailrook_call_context::StaleReads;
+use mailrook_message_scan::{MessageScan, ScanCandidate, ScanLimits, ScanSource};
 use mailrook_net::SessionEndSignal;
-use mailrook_store_api::{
-    CandidateFilter, Mailstore, StaleReads,
-    message_scan::{MessageScan, ScanCandidate, ScanLimits, ScanSource},
-    shard::MessageIndexEntry,
-};
+use mailrook_store_api::{CandidateFilter, Mailstore, shard::MessageIndexEntry};
 use mailrook_types::{AccountId, MailboxId, ModSeq, UidSet};
 
 use super::{

@@ -4,7 +4,8 @@ use mailrook_routing::tlsrpt::{
     DomainTlsResults, TlsPolicyType, TlsResultType,
     storage::{self, TlsResultsKey},
 };
-use mailrook_store_api::{SharedTables, table_ids};
+use mailrook_shared_state::table_ids;
+use mailrook_store_api::SharedTables;
 use mailrook_store_memory::MemoryCluster;
 use mailrook_types::{StoreClientId, Timestamp};
 

@@ -11,9 +11,8 @@ use futures::FutureExt;
 use mailrook_cluster::{ConsensusGroup, GroupError};
 use mailrook_kv::{KeySpace, KvError, ReadView, ScanDirection};
 use mailrook_mailbox::{MailboxRef, ShardAnswer, ShardQuery};
-use mailrook_store_api::{
-    AppendRequest, BodyReadAhead, Mailstore, PreparedMessage, copy_body_range,
-};
+use mailrook_read_ahead::BodyReadAhead;
+use mailrook_store_api::{AppendRequest, Mailstore, PreparedMessage, copy_body_range};
 use mailrook_store_client::{StoreClient, StoreClientOptions};
 use mailrook_types::{AccountId, Feature, Flags, MailboxName, Timestamp};
 use parking_lot::{Condvar, Mutex};

@@ -17,6 +17,7 @@ use crate::client::rig::{
 };
 use bytes::Bytes;
 use futures::{FutureExt, future::BoxFuture};
+use mailrook_call_context::{StallObserver, with_stall_observer};
 use mailrook_cluster::{
     CommitPosition, ConsensusGroup, FreeSpaceSource, GroupChange, GroupError, GroupStatus,
     GroupWatch, Node, NodeEnvironment, NodeOptions, RaftRole,
@@ -29,12 +30,13 @@ use mailrook_mailbox::{
 use mailrook_meta::{MetaAnswer, MetaQuery};
 use mailrook_store_api::{
     AccountDirectory, AppendRequest, DeliveryRequest, MailboxRecipient, MaildropLockOutcome,
-    Mailstore, PreparedMessage, StallObserver, StoreError, with_stall_observer,
+    Mailstore, PreparedMessage, StoreError,
 };
 use mailrook_store_client::{
     KnownPeers, StoreClient, StoreClientDependencies, StoreClientOptions, state_machine_factory,
 };
 use mailrook_test_network::MemoryNetworkHub;
+use mailrook_test_wait::eventually;
 use mailrook_transport::{
     ITEM_BYTES_MAX, NodeChannel, NodeRequestError, NodeRequestHandler, RequestHandlers,
 };
@@ -202,14 +204,7 @@ impl Cluster {
     }
 
     async fn until_led(&self, shard: ShardId) -> NodeId {
-        let begun = Instant::now();
-        loop {
-            if let Some(leader) = self.leader(shard) {
-                return leader;
-            }
-            assert!(begun.elapsed() < PATIENCE, "nobody leads");
-            tokio::time::sleep(Duration::from_millis(5)).await;
-        }
+        eventually(PATIENCE, "a leader", async || self.leader(shard)).await
     }
 
     fn leader(&self, shard: ShardId) -> Option<NodeId> {

@@ -1,10 +1,8 @@
 //! Conditional writes of settings depend on the feature level.
 
 use mailrook_meta::MetaCommand;
-use mailrook_store_api::{
-    AccountDirectory, StoreError,
-    shared_state::{Codec, Setting},
-};
+use mailrook_shared_state::{Codec, Setting};
+use mailrook_store_api::{AccountDirectory, StoreError};
 use mailrook_store_client::StoreClientOptions;
 use mailrook_types::Feature;
 

@@ -2,12 +2,12 @@
 
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
+use mailrook_call_context::SharedBarrier;
 use mailrook_cluster::ConsensusGroup;
 use mailrook_mailbox::{MailboxRef, shard_query};
 use mailrook_meta::{MetaCommand, MetaReply, NewAccount, NodeDescription};
 use mailrook_store_api::{
-    AccountDirectory, AppendRequest, Mailstore, OperationTracker, PreparedMessage, SharedBarrier,
-    StoreError,
+    AccountDirectory, AppendRequest, Mailstore, OperationTracker, PreparedMessage, StoreError,
 };
 use mailrook_store_client::{StoreClient, StoreClientDependencies, StoreClientOptions};
 use mailrook_types::{
@@ -27,7 +27,7 @@ use crate::simulation::{
 const PAUSE: Duration = Duration::from_millis(100);
 
 /// Short deadline of a call, so that clients often miss an answer.
-const DEADLINE: Duration = Duration::from_secs(4);
+pub const DEADLINE: Duration = Duration::from_secs(4);
 
 /// Behaviour of a client after an append with an unknown outcome.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

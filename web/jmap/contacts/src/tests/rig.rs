@@ -1,17 +1,16 @@
-//! A user with an in-memory store.
+//! The rig with the methods for contacts.
 
-use std::{cell::Cell, sync::Arc};
+use std::{ops::Deref, sync::Arc};
 
 use bytes::Bytes;
 use futures::{FutureExt, future::BoxFuture};
-use mailrook_jmap::{AccessibleAccount, CallContext, Id, Limits, Request, execute};
+use mailrook_jmap::Id;
 use mailrook_jmap_mail::{MailMethods, UploadSource};
-use mailrook_store_api::{
-    AccountDirectory, StoreFuture, UploadError,
-    meta::{MetaCommand, NewAccount},
-};
+use mailrook_store_api::StoreFuture;
 use mailrook_store_memory::MemoryCluster;
-use mailrook_types::{AccountId, Address, Domain};
+use mailrook_test_jmap::JmapRig;
+use mailrook_types::AccountId;
+use mailrook_uploads::UploadError;
 use serde_json::{Value, json};
 
 use crate::{CONTACTS_CAPABILITY, ContactMethods, Object};
@@ -37,50 +36,28 @@ impl UploadSource for Uploads {
 
 /// User `u@a.test`, on a server that also has `other@a.test`.
 pub(super) struct Rig {
-    pub(super) cluster: MemoryCluster,
-    pub(super) account: AccountId,
+    jmap: JmapRig,
     pub(super) other: AccountId,
-    methods: ContactMethods,
-    requests: Cell<u64>,
+}
+
+impl Deref for Rig {
+    type Target = JmapRig;
+
+    fn deref(&self) -> &JmapRig {
+        &self.jmap
+    }
 }
 
 impl Rig {
     pub(super) async fn new() -> Rig {
-        let cluster = MemoryCluster::new();
-        let domain = MetaCommand::AddDomain(Domain::parse("a.test").unwrap());
-        cluster.command(domain).await.unwrap();
-        let store = Arc::new(cluster.clone());
+        let mut jmap = JmapRig::new(MemoryCluster::new(), &[CONTACTS_CAPABILITY]);
+        jmap.add_domain("a.test").await;
+        jmap.account = jmap.add_account("u@a.test", None).await;
+        let other = jmap.add_account("other@a.test", None).await;
+        let store = Arc::new(jmap.cluster.clone());
         let mail = MailMethods::new(store.clone(), Arc::new(Uploads), 4 << 20);
-        Rig {
-            account: add_account(&cluster, "u@a.test").await,
-            other: add_account(&cluster, "other@a.test").await,
-            cluster,
-            methods: ContactMethods::new(store, Arc::new(mail)),
-            requests: Cell::new(1_000),
-        }
-    }
-
-    /// Calls a method in a new request, and returns the response or the method's error.
-    pub(super) async fn call(&self, method: &str, arguments: Value) -> Value {
-        self.requests.set(self.requests.get() + 1);
-        self.send(self.requests.get(), method, arguments).await
-    }
-
-    /// Calls a method under a request number: the same number again is a retry.
-    pub(super) async fn send(&self, number: u64, method: &str, mut arguments: Value) -> Value {
-        let id = Id::parse(&self.account.to_string()).unwrap();
-        if arguments["accountId"].is_null() {
-            arguments["accountId"] = json!(id);
-        }
-        let using = [CONTACTS_CAPABILITY];
-        let body = json!({"using": using, "methodCalls": [[method, arguments, "c"]]});
-        let limits = Arc::new(Limits::default());
-        let request = Request::parse(body.to_string().as_bytes(), &limits, &using).unwrap();
-        let account = self.account;
-        let mut context = CallContext::new(limits, vec![AccessibleAccount { id, account }]);
-        context.request_key[..8].copy_from_slice(&number.to_be_bytes());
-        let mut response = execute(request, &self.methods, context).await;
-        Value::Object(response.method_responses.remove(0).arguments)
+        jmap.register("", Arc::new(ContactMethods::new(store, Arc::new(mail))));
+        Rig { jmap, other }
     }
 
     pub(super) async fn set(&self, arguments: Value) -> Value {
@@ -120,18 +97,4 @@ impl Rig {
         let response = self.call("ContactCard/query", arguments).await;
         response.get("ids").unwrap_or(&response["type"]).clone()
     }
-}
-
-async fn add_account(cluster: &MemoryCluster, address: &str) -> AccountId {
-    let address = Address::parse(address).unwrap();
-    let add = MetaCommand::AddAccount(NewAccount {
-        address: address.clone(),
-        credential: None,
-        quota_storage_bytes: None,
-        quota_messages: None,
-    });
-    cluster.command(add).await.unwrap();
-    let record = cluster.account_by_address(&address).await.unwrap().unwrap();
-    cluster.create_account(&record).unwrap();
-    record.id
 }

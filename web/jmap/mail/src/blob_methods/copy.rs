@@ -6,7 +6,7 @@ use mailrook_jmap::{
     Arguments, ByteBudget, CallContext, Id, Invocation, MethodError, MethodErrorType, SetError,
     SetErrorType,
 };
-use mailrook_store_api::UploadError;
+use mailrook_uploads::UploadError;
 use serde_json::json;
 
 use crate::{MailMethods, account::MailAccount, error::store_set_error};

@@ -7,7 +7,7 @@ use mailrook_jmap::{
     Arguments, CallContext, Id, IdReference, Invocation, MethodError, MethodErrorType, SetError,
     SetErrorType,
 };
-use mailrook_store_api::UploadError;
+use mailrook_uploads::UploadError;
 use serde::Deserialize;
 use serde_json::{Map, Value, json};
 

@@ -6,7 +6,8 @@
 use std::collections::{HashMap, HashSet};
 
 use mailrook_jmap::{MethodError, MethodErrorType};
-use mailrook_store_api::{guest_access::owner_prefix, shard::MailboxList};
+use mailrook_sharing::guest_access::owner_prefix;
+use mailrook_store_api::shard::MailboxList;
 use mailrook_types::{MailboxId, MailboxName, Rights};
 use serde_json::json;
 

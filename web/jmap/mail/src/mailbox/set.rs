@@ -12,12 +12,12 @@ use mailrook_jmap::{
     Arguments, CallContext, Id, IdReference, Invocation, MethodError, SetArguments, SetError,
     SetErrorType, SetResponse, sort_creations,
 };
+use mailrook_namespaces::{NamespaceLayout, mailbox_levels::check_new_levels};
+use mailrook_sharing::guest_access::{RESERVED_NAME_TEXT, is_reserved_name, owner_prefix};
+use mailrook_special_use::SpecialUseChange;
 use mailrook_store_api::{
-    MailstoreCalls, OperationTracker, SpecialUseChange,
-    guest_access::{RESERVED_NAME_TEXT, is_reserved_name, owner_prefix},
-    mailbox_levels::check_new_levels,
+    MailstoreCalls, OperationTracker,
     meta::PolicySubject,
-    namespaces::NamespaceLayout,
     shard::{AccountOperationCall, account_operation},
 };
 use mailrook_types::{AccountId, Feature, MailboxId, MailboxName, Rights, SpecialUse};

@@ -11,9 +11,12 @@ use mailrook_jmap_principals::{
     ANYONE_PRINCIPAL_ID, account_number, account_principal_id, find_account, group_principal_id,
     is_group_id,
 };
-use mailrook_store_api::{
-    AccountDirectory, ShareAudience, SharingOwners, StoreError,
+use mailrook_sharing::{
+    ShareAudience, SharingOwners,
     delegation::{AccountShares, address_of},
+};
+use mailrook_store_api::{
+    AccountDirectory, StoreError,
     meta::PolicySubject,
     shard::{AclEntry, AclGrantee, MailboxRef, limits::ACCESS_ENTRIES_MAX},
 };

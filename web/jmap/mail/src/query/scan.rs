@@ -10,14 +10,13 @@ use std::{
     },
 };
 
+use crate::searched_text::with_searched_text;
 use futures::{StreamExt, TryStreamExt, stream};
+use mailrook_message_scan::{MessageScan, ScanCandidate, ScanLimits, ScanQuery, ScanSource};
 use mailrook_search::{MatchResult, MessageMatcher};
 use mailrook_search_text::SearchedText;
 use mailrook_store_api::{
-    Mailstore, ParsedMessageDetail, StoreError, WordMatches,
-    message_scan::{MessageScan, ScanCandidate, ScanLimits, ScanQuery, ScanSource},
-    shard::EmailRecord,
-    with_searched_text,
+    Mailstore, ParsedMessageDetail, StoreError, WordMatches, shard::EmailRecord,
 };
 use mailrook_types::{AccountId, BodyPart, MailboxId, MessageId};
 

@@ -13,9 +13,8 @@ use std::{
 use futures::{FutureExt, future::BoxFuture};
 use mailrook_cache::Cache;
 use mailrook_jmap::{MethodError, SharedAccount, SharedAccountSource, TypeStates};
-use mailrook_store_api::{
-    StoreError, delegation::DelegatedAccess, guest_access::SharedByOwner, meta::PolicySubject,
-};
+use mailrook_sharing::{delegation::DelegatedAccess, guest_access::SharedByOwner};
+use mailrook_store_api::{StoreError, meta::PolicySubject};
 use mailrook_types::{AccountId, Rights};
 use parking_lot::Mutex;
 use serde_json::json;

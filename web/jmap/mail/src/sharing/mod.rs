@@ -11,10 +11,9 @@ mod view;
 
 use std::sync::Arc;
 
-use mailrook_store_api::{
-    AccountDirectory, Mailstore, SharedTables, StoreError, guest_access::GuestGrants,
-    namespaces::NamespaceCache, subscriptions::SharedSubscriptions,
-};
+use mailrook_namespaces::NamespaceCache;
+use mailrook_sharing::{guest_access::GuestGrants, subscriptions::SharedSubscriptions};
+use mailrook_store_api::{AccountDirectory, Mailstore, SharedTables, StoreError};
 use mailrook_types::AccountId;
 
 pub use self::accounts::SharedMailAccounts;

@@ -1,6 +1,7 @@
 //! Emails that are read, created, changed, copied and destroyed.
 
 use mailrook_store_api::shard::AccountOperation;
+use mailrook_test_jmap::MethodResponse;
 use mailrook_types::{FlagUpdate, Flags, SystemFlags};
 use serde_json::{Value, json};
 
@@ -21,7 +22,7 @@ async fn add(rig: &Rig) -> String {
 
 async fn get(rig: &Rig, id: &str, properties: Value) -> Value {
     let arguments = json!({"ids": [id], "properties": properties});
-    let mut response = rig.call("Email/get", arguments).await.unwrap();
+    let mut response = rig.try_call("Email/get", arguments).await.unwrap();
     response["list"].get_mut(0).map_or(Value::Null, Value::take)
 }
 
@@ -36,7 +37,7 @@ async fn example_of_the_rfc() {
         "fetchHTMLBodyValues": true,
         "maxBodyValueBytes": 9,
     });
-    let response = rig.call("Email/get", arguments).await.unwrap();
+    let response = rig.try_call("Email/get", arguments).await.unwrap();
     let expected = json!([{
         "id": id,
         "threadId": response["list"][0]["threadId"],
@@ -56,7 +57,7 @@ async fn example_of_the_rfc() {
 async fn default_properties() {
     let rig = Rig::new().await;
     let id = add(&rig).await;
-    let response = rig.call("Email/get", json!({"ids": null})).await.unwrap();
+    let response = rig.try_call("Email/get", json!({"ids": null})).await.unwrap();
     let email = &response["list"][0];
     for (property, expected) in [
         ("blobId", json!(id)),
@@ -122,7 +123,7 @@ async fn blobs_and_attached_messages() {
         "bodyProperties": ["blobId"],
         "fetchTextBodyValues": true,
     });
-    let response = rig.call("Email/parse", arguments).await.unwrap();
+    let response = rig.try_call("Email/parse", arguments).await.unwrap();
     let expected = json!({
         "id": null,
         "subject": "inner",
@@ -171,14 +172,14 @@ async fn a_draft_is_created_changed_and_destroyed() {
     });
     assert_eq!(email, expected);
     let update = json!({"update": {id: {"keywords": {"$answered": true}, "mailboxIds": {archive.clone(): true}}}});
-    rig.call("Email/set", update).await.unwrap();
+    rig.try_call("Email/set", update).await.unwrap();
     let email = get(&rig, id, json!(["keywords", "mailboxIds"])).await;
     assert_eq!(
         email,
         json!({"id": id, "keywords": {"$answered": true}, "mailboxIds": {archive: true}})
     );
     let arguments = json!({"destroy": [id, "e99"], "update": {id: {"keywords/$seen": true}}});
-    let response = rig.call("Email/set", arguments).await.unwrap();
+    let response = rig.try_call("Email/set", arguments).await.unwrap();
     assert_eq!(response["destroyed"], json!([id]));
     assert_eq!(response["notDestroyed"]["e99"]["type"], "notFound");
     assert_eq!(response["notUpdated"][id]["type"], "willDestroy");
@@ -190,13 +191,13 @@ async fn a_request_that_is_sent_again_creates_nothing_twice() {
     let rig = Rig::new().await;
     let drafts = rig.mailbox("Drafts").await;
     let calls = json!([["Email/set", {"accountId": "a1", "create": {"k1": draft(&drafts), "k2": draft(&drafts)}}, "0"]]);
-    let created = |responses: Vec<(String, Value)>| responses[0].1["created"].clone();
-    let first = created(rig.send_as(calls.clone(), 100).await);
+    let created = |responses: Vec<MethodResponse>| responses[0].1["created"].clone();
+    let first = created(rig.send_as(100, calls.clone()).await);
     assert_ne!(first["k1"]["id"], first["k2"]["id"]);
     // On another node, as if the first had died.
-    assert_eq!(created(rig.beside().send_as(calls.clone(), 100).await), first);
+    assert_eq!(created(rig.beside().send_as(100, calls.clone()).await), first);
     assert_eq!(rig.query(json!({})).await.len(), 2);
-    created(rig.send_as(calls, 101).await);
+    created(rig.send_as(101, calls).await);
     assert_eq!(rig.query(json!({})).await.len(), 4);
 }
 
@@ -224,7 +225,7 @@ async fn wrong_creations_and_updates_are_refused() {
         ),
         (json!({"mailboxIds": {drafts.clone(): true}, "attachments": long}), "tooLarge"),
     ] {
-        let response = rig.call("Email/set", json!({"create": {"k": email}})).await.unwrap();
+        let response = rig.try_call("Email/set", json!({"create": {"k": email}})).await.unwrap();
         assert_eq!(response["notCreated"]["k"]["type"], error, "{response}");
         assert_eq!(response["oldState"], response["newState"]);
     }
@@ -238,11 +239,12 @@ async fn wrong_creations_and_updates_are_refused() {
         ),
         (json!({"keywords": {}, "keywords/$seen": true}), "invalidPatch"),
     ] {
-        let response = rig.call("Email/set", json!({"update": {id.clone(): patch}})).await.unwrap();
+        let response =
+            rig.try_call("Email/set", json!({"update": {id.clone(): patch}})).await.unwrap();
         assert_eq!(response["notUpdated"][&id]["type"], error, "{response}");
     }
     let stale = json!({"ifInState": "1", "destroy": [id]});
-    assert_eq!(rig.call("Email/set", stale).await, Err("stateMismatch".to_owned()));
+    assert_eq!(rig.try_call("Email/set", stale).await, Err("stateMismatch".to_owned()));
 }
 
 #[tokio::test]
@@ -256,7 +258,7 @@ async fn messages_are_imported_and_copied() {
     rig.upload("Up", b"\x89PNG\r\n");
     let email = |blob: &str| json!({"blobId": blob, "mailboxIds": {inbox.clone(): true, archive.clone(): true}, "keywords": {"Work": true}});
     let emails = json!({"k": email("Um"), "p": email("Up"), "n": email("Unone")});
-    let response = rig.call("Email/import", json!({"emails": emails})).await.unwrap();
+    let response = rig.try_call("Email/import", json!({"emails": emails})).await.unwrap();
     assert_eq!(response["notCreated"]["p"]["type"], "invalidEmail");
     assert_eq!(response["notCreated"]["n"]["type"], "invalidProperties");
     let id = response["created"]["k"]["id"].as_str().unwrap();
@@ -264,8 +266,10 @@ async fn messages_are_imported_and_copied() {
     assert_eq!(email["receivedAt"], "1970-01-01T00:01:00Z");
     assert_eq!(email["mailboxIds"], json!({inbox: true, archive: true}));
 
-    let other =
-        rig.call("Mailbox/get", json!({"accountId": "a2", "properties": ["role"]})).await.unwrap();
+    let other = rig
+        .try_call("Mailbox/get", json!({"accountId": "a2", "properties": ["role"]}))
+        .await
+        .unwrap();
     let mailboxes = other["list"].as_array().unwrap();
     let trash = mailboxes.iter().find(|mailbox| mailbox["role"] == "trash").unwrap();
     let trash = trash["id"].as_str().unwrap();
@@ -278,7 +282,7 @@ async fn messages_are_imported_and_copied() {
     assert_eq!((&*responses[1].0, &responses[1].1["destroyed"]), ("Email/set", &json!([id])));
     let copied = responses[0].1["created"]["k"]["id"].clone();
     let arguments = json!({"accountId": "a2", "ids": [copied], "properties": ["keywords", "subject", "receivedAt"]});
-    let email = rig.call("Email/get", arguments).await.unwrap()["list"][0].take();
+    let email = rig.try_call("Email/get", arguments).await.unwrap()["list"][0].take();
     assert_eq!(
         (&email["keywords"], &email["subject"]),
         (&json!({"work": true}), &json!("imported"))
@@ -295,7 +299,7 @@ async fn a_thousand_emails_change_at_once() {
     let ids = rig.query(json!({})).await;
     let update: serde_json::Map<String, Value> =
         ids.iter().map(|id| (id.clone(), json!({"keywords/$seen": true}))).collect();
-    let response = rig.call("Email/set", json!({"update": update})).await.unwrap();
+    let response = rig.try_call("Email/set", json!({"update": update})).await.unwrap();
     assert_eq!(response["updated"].as_object().unwrap().len(), 400);
     assert_ne!(response["oldState"], json!(null));
     assert_eq!(rig.query(json!({"filter": {"notKeyword": "$seen"}})).await, [""; 0]);
@@ -320,7 +324,7 @@ async fn messages_that_imap_marks_as_deleted_do_not_exist() {
     assert_eq!(get(&rig, &id, json!(["id"])).await, json!(null));
     assert_eq!(rig.query(json!({})).await, [""; 0]);
     let counts = json!({"ids": [inbox], "properties": ["totalEmails", "unreadEmails"]});
-    let counts = rig.call("Mailbox/get", counts).await.unwrap();
+    let counts = rig.try_call("Mailbox/get", counts).await.unwrap();
     assert_eq!(
         (&counts["list"][0]["totalEmails"], &counts["list"][0]["unreadEmails"]),
         (&json!(0), &json!(0))
@@ -340,7 +344,7 @@ async fn the_junk_filter_learns_from_moves_and_keywords() {
         (json!({"keywords/$junk": true}), (1, 0)),
     ] {
         let update = json!({"update": {&id: patch}});
-        rig.call("Email/set", update).await.unwrap();
+        rig.try_call("Email/set", update).await.unwrap();
         let learnt = async {
             loop {
                 let stats = rig.bayes.stats(Some(mailrook_types::AccountId(1))).await.unwrap();
@@ -364,7 +368,7 @@ async fn opening_a_thread_teaches_ham_but_marking_all_read_does_not() {
     }
     let (ids, seen) = (rig.query(json!({})).await, json!({"keywords/$seen": true}));
     for update in [json!({&ids[0]: seen, &ids[1]: seen}), json!({&ids[2]: seen})] {
-        rig.call("Email/set", json!({"update": update})).await.unwrap();
+        rig.try_call("Email/set", json!({"update": update})).await.unwrap();
     }
     let learnt = async {
         loop {
@@ -389,7 +393,7 @@ async fn import_converts_line_endings_and_encodes_binary_parts() {
     {
         rig.upload(blob, file.as_bytes());
         let emails = json!({blob: {"blobId": blob, "mailboxIds": {inbox.clone(): true}}});
-        let response = rig.call("Email/import", json!({"emails": emails})).await.unwrap();
+        let response = rig.try_call("Email/import", json!({"emails": emails})).await.unwrap();
         let id = response["created"][blob]["id"].as_str().unwrap();
         let field = "header:Content-Transfer-Encoding";
         let email = get(&rig, id, json!(["bodyStructure", field])).await;
@@ -400,22 +404,23 @@ async fn import_converts_line_endings_and_encodes_binary_parts() {
 
 #[tokio::test]
 async fn upload_limit_refuses_creations_and_files() {
-    use mailrook_store_api::{StoreError, UploadError, UploadedFiles, budget::MemoryPool};
+    use mailrook_store_api::{StoreError, budget::MemoryPool};
+    use mailrook_uploads::{UploadError, UploadedFiles};
 
     let rig = Rig::new().await;
     rig.upload("Um", MESSAGE.as_bytes());
-    rig.store.set_limits_uploads(true);
+    rig.cluster.set_limits_uploads(true);
     let drafts = rig.mailbox("Drafts").await;
     let mailboxes = json!({drafts: true});
     let set = json!({"create": {"k": {"mailboxIds": mailboxes, "subject": "x"}}});
     let import = json!({"emails": {"k": {"mailboxIds": mailboxes, "blobId": "Um"}}});
     for (method, arguments) in [("Email/set", set), ("Email/import", import)] {
-        let response = rig.call(method, arguments).await.unwrap();
+        let response = rig.try_call(method, arguments).await.unwrap();
         assert_eq!(response["notCreated"]["k"]["type"], "overQuota", "{method}");
     }
     assert!(rig.query(json!({})).await.is_empty());
 
-    let store = || std::sync::Arc::new(rig.store.clone());
+    let store = || std::sync::Arc::new(rig.cluster.clone());
     let files = UploadedFiles::new(store(), MemoryPool::default(), 100).limited_by(store());
     let content = futures::stream::empty::<Result<bytes::Bytes, String>>();
     let stored = files.store(mailrook_types::AccountId(1), None, content).await;
@@ -430,10 +435,10 @@ async fn destroy_only_in_spares_an_email_in_another_mailbox() {
         "rescued": {"mailboxIds": {&sent: true}, "subject": "rescued"},
         "deleted": {"mailboxIds": {&trash: true}, "subject": "deleted"},
     }});
-    let response = rig.call("Email/set", create).await.unwrap();
+    let response = rig.try_call("Email/set", create).await.unwrap();
     let ids = ["rescued", "deleted"].map(|name| response["created"][name]["id"].clone());
     let destroy = json!({"destroy": ids, "destroyOnlyIn": trash});
-    let response = rig.call("Email/set", destroy).await.unwrap();
+    let response = rig.try_call("Email/set", destroy).await.unwrap();
     assert_eq!(response["destroyed"], json!([ids[1]]));
 }
 

@@ -2,7 +2,8 @@
 
 use std::{sync::atomic::Ordering, time::Duration};
 
-use mailrook_store_api::{display_name::DisplayName, meta::PolicySubject};
+use mailrook_display_name::DisplayName;
+use mailrook_store_api::meta::PolicySubject;
 use mailrook_types::Feature;
 use serde_json::{Value, json};
 
@@ -10,7 +11,7 @@ use super::rig::{Rig, id_of};
 
 async fn rename(rig: &Rig, id: &str, name: Value) -> Value {
     let set = json!({"update": {id: {"name": name}}});
-    rig.call("Principal/set", set).await.unwrap()
+    rig.try_call("Principal/set", set).await.unwrap()
 }
 
 #[tokio::test]
@@ -22,7 +23,7 @@ async fn colleague_is_found_by_the_display_name_unless_ldap_has_one() {
         rig.add_named("carol@a.test", "Carol King").await,
         rig.add("bob@b.test").await,
     ] {
-        rig.put(DisplayName::change(record.id, name.as_ref())).await;
+        rig.change_policies(vec![DisplayName::change(record.id, name.as_ref())]).await;
     }
     assert_eq!(rig.search("muller").await, ["Robert Müller"]);
     assert_eq!(rig.search("carol").await, ["Carol King"]);

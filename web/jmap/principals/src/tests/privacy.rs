@@ -1,16 +1,16 @@
 //! Principals outside the lookup: other domains, disabled accounts, and sites without a lookup.
 
+use mailrook_policies as policies;
+use mailrook_sharing::delegation::{Share, acl_group_key};
 use mailrook_store_api::{
-    Mailstore,
-    delegation::{Share, acl_group_key},
     meta::{MetaCommand, PolicySubject},
-    policies,
     shard::{AccountOperation, AclGrantee, MailboxRef},
 };
+use mailrook_test_jmap::address;
 use mailrook_types::{Domain, MailboxName, Rights, RightsUpdate};
 use serde_json::json;
 
-use super::rig::{Rig, address, id_of};
+use super::rig::{Rig, id_of};
 use crate::{account_principal_id, find_account, group_principal_id};
 
 #[tokio::test]
@@ -35,11 +35,11 @@ async fn another_domain_is_reached_only_by_a_complete_address() {
 async fn an_id_does_not_reveal_a_new_address() {
     let rig = Rig::new().await;
     let id = id_of(&rig.add("carol@b.test").await);
-    assert!(find_account(&rig.store, &id).await.unwrap().is_some());
+    assert!(find_account(&rig.cluster, &id).await.unwrap().is_some());
     let (from, to) = (address("carol@b.test"), address("new@b.test"));
-    rig.execute(MetaCommand::RenameAccount { from, to }).await;
+    rig.command(MetaCommand::RenameAccount { from, to }).await;
     rig.add("carol@b.test").await;
-    assert!(find_account(&rig.store, &id).await.unwrap().is_none());
+    assert!(find_account(&rig.cluster, &id).await.unwrap().is_none());
 }
 
 #[tokio::test]
@@ -49,8 +49,9 @@ async fn without_the_lookup_only_addresses_and_sharing_accounts_resolve() {
     rig.add_alias("all@a.test", &["alice@a.test", "bob@a.test"]).await;
     let alias = Domain::parse("old.test").unwrap();
     let primary = Domain::parse("a.test").unwrap();
-    rig.execute(MetaCommand::AddDomainAlias { alias, primary }).await;
-    rig.sharing = vec![rig.add("carol@b.test").await];
+    rig.command(MetaCommand::AddDomainAlias { alias, primary }).await;
+    let carol = rig.add("carol@b.test").await;
+    rig.set_sharing(&[carol]);
     assert_eq!(rig.search("bob").await, ["Bob Builder"]);
 
     rig.turn_lookup_off();
@@ -68,7 +69,7 @@ async fn without_the_lookup_only_addresses_and_sharing_accounts_resolve() {
     let ids = json!([group_principal_id(&address("all@a.test"))]);
     assert!(rig.names(ids.clone()).await.is_empty());
     let key = acl_group_key(rig.alice.id, &PolicySubject::Alias(address("all@a.test")));
-    rig.put(policies::put(key, &Share::AclGroup(7))).await;
+    rig.change_policies(vec![policies::put(key, &Share::AclGroup(7))]).await;
     assert_eq!(rig.names(ids).await, ["all@a.test"]);
 }
 
@@ -82,17 +83,14 @@ async fn disabled_accounts_appear_only_as_parties_of_a_share() {
     assert!(rig.search("former@a.test").await.is_empty());
     assert!(rig.names(ids.clone()).await.is_empty());
 
-    rig.sharing = vec![team];
+    rig.set_sharing(&[team]);
     let share = AccountOperation::SetAcl {
         mailbox: MailboxRef::Name(MailboxName::parse("INBOX").unwrap()),
         grantee: AclGrantee::Account(former.id),
         update: RightsUpdate::Replace,
         rights: Rights::ALL,
     };
-    let store: &dyn Mailstore = &rig.store;
-    let mut sequence = store.open_operation_sequence().await.unwrap();
-    let shared = store.execute_operation(&mut sequence, rig.alice.id, share);
-    shared.await.unwrap().unwrap();
+    rig.operate(share).await;
     assert_eq!(rig.names(ids).await, ["former@a.test", "team@a.test"]);
     assert_eq!(rig.query(json!({})).await, ["alice@a.test", "team@a.test"]);
 }

@@ -3,11 +3,11 @@
 use std::collections::{BTreeSet, HashMap};
 
 use mailrook_jmap::RefusalReason;
+use mailrook_namespaces::NamespaceView;
+use mailrook_sharing::guest_access::is_reserved_name;
 use mailrook_sieve::Store;
 use mailrook_store_api::{
     Mailstore, MailstoreCalls, OperationTracker, StoreError,
-    guest_access::is_reserved_name,
-    namespaces::NamespaceView,
     shard::{
         CommandRefusal, EmailLocation, EmailRecord, EmailUpdate, MailboxesUpdate, NewMailbox,
         account_operation,

@@ -10,11 +10,10 @@ use std::time::Duration;
 
 use futures::future::join_all;
 use mailrook_jmap::Id;
+use mailrook_shared_state::{Codec, Swap, Table, table_ids::HELD_SUBMISSIONS};
 use mailrook_store_api::{
     MailQueue, Mailstore, SharedTables, StoreError,
     shard::{DeliveryJobAction, EmailRecord},
-    shared_state::{Codec, Swap, Table},
-    table_ids::HELD_SUBMISSIONS,
 };
 use mailrook_types::{AccountId, MailboxId, MessageId, SpecialUse, Timestamp};
 use serde::{Deserialize, Serialize};

@@ -1,20 +1,16 @@
 //! The account's display name in its identities.
 
-use mailrook_store_api::{
-    delegation::{SendAs, grant_key},
-    display_name::DisplayName,
-    meta::{PolicyKind, PolicySubject},
-    policies,
-};
+use mailrook_display_name::DisplayName;
+use mailrook_policies as policies;
+use mailrook_sharing::delegation::{SendAs, grant_key};
+use mailrook_store_api::meta::{PolicyKind, PolicySubject};
 use mailrook_types::Feature;
 
 use super::*;
 
 async fn set_name(rig: &Rig, name: &str) {
     let name = DisplayName::parse(name).unwrap();
-    let change = DisplayName::change(rig.account, name.as_ref());
-    let changed = policies::change(&rig.cluster, vec![change]).await;
-    changed.unwrap().unwrap();
+    rig.change_policies(vec![DisplayName::change(rig.account, name.as_ref())]).await;
 }
 
 /// Lists the identities as `email name`, sorted.
@@ -30,15 +26,12 @@ async fn names(rig: &Rig) -> Vec<String> {
 async fn own_addresses_get_the_display_name_and_granted_ones_do_not() {
     let rig = Rig::new().await;
     let ceo = address("ceo@a.test");
-    let add = meta_command::add_alias(ceo.clone(), vec![address("far@b.test")]);
-    rig.cluster.write(add).await.unwrap().unwrap();
+    rig.add_alias("ceo@a.test", &["far@b.test"]).await;
     let (ceo, user) = (PolicySubject::Alias(ceo), PolicySubject::Account(rig.account));
     let grant = policies::put(grant_key(PolicyKind::SEND_AS, &ceo, &user), &SendAs {});
-    let granted = policies::change(&rig.cluster, vec![grant]).await;
-    granted.unwrap().unwrap();
+    rig.change_policies(vec![grant]).await;
     let [alias, primary] = ["old.test", "a.test"].map(|name| Domain::parse(name).unwrap());
-    let add = meta_command::any(MetaCommand::AddDomainAlias { alias, primary });
-    rig.cluster.write(add).await.unwrap().unwrap();
+    rig.command(MetaCommand::AddDomainAlias { alias, primary }).await;
     set_name(&rig, "Uma").await;
     let expected = [
         "ceo@a.test ",
@@ -61,7 +54,7 @@ async fn identity_follows_the_display_name_until_the_user_changes_it() {
         "create": {"new": {"email": "u@a.test"}},
     });
     let answer = rig.call("Identity/set", set).await;
-    assert_eq!(answer[0][1]["created"]["new"]["name"], "Uma Berg");
+    assert_eq!(answer["created"]["new"]["name"], "Uma Berg");
     set_name(&rig, "Uma Stone").await;
     let expected = ["sales@a.test ", "u@a.test Uma Berg", "u@a.test Uma Stone"];
     assert_eq!(names(&rig).await, expected);

@@ -10,7 +10,7 @@ use crate::{held::HeldSubmission, held_jobs::HeldJobs};
 struct Letter<'r> {
     rig: &'r Rig,
     create: Value,
-    request: u8,
+    request: u64,
     id: String,
 }
 
@@ -24,9 +24,9 @@ impl Letter<'_> {
         });
         let submission = json!({"identityId": identity, "emailId": email, "envelope": envelope});
         let create = json!({"create": {"s": submission}});
-        let answer = rig.call("EmailSubmission/set", create.clone()).await;
-        let id = answer[0][1]["created"]["s"]["id"].as_str().unwrap().to_owned();
-        let request = rig.requests.get();
+        let request = rig.next_request();
+        let answer = rig.call_as(request, "EmailSubmission/set", create.clone()).await;
+        let id = answer["created"]["s"]["id"].as_str().unwrap().to_owned();
         Letter { rig, create, request, id }
     }
 
@@ -34,8 +34,8 @@ impl Letter<'_> {
     async fn cancel(&self) -> Value {
         let update = json!({"update": {&*self.id: {"undoStatus": "canceled"}}});
         let mut answer = self.rig.call("EmailSubmission/set", update).await;
-        let is_updated = answer[0][1]["updated"].get(&self.id).is_some();
-        let error = answer[0][1]["notUpdated"][&self.id]["type"].take();
+        let is_updated = answer["updated"].get(&self.id).is_some();
+        let error = answer["notUpdated"][&self.id]["type"].take();
         assert_eq!(is_updated, error.is_null(), "{answer}");
         error
     }
@@ -47,12 +47,9 @@ impl Letter<'_> {
         self.rig.cluster.set_loses_replies(false);
     }
 
-    /// Sends the request of its creation again, and returns the responses.
-    async fn repeat(&self, rig: &Rig) -> Value {
-        let latest = rig.requests.replace(self.request - 1);
-        let answer = rig.call("EmailSubmission/set", self.create.clone()).await;
-        rig.requests.set(latest);
-        answer
+    /// Sends the request of its creation again, and returns the response.
+    async fn repeat(&self, rig: &JmapRig) -> Value {
+        rig.call_as(self.request, "EmailSubmission/set", self.create.clone()).await
     }
 
     async fn record(&self) -> (Id, HeldSubmission) {
@@ -98,7 +95,7 @@ async fn a_repeated_submission_is_taken_back_whole() {
     let rig = Rig::new().await;
     let letter = Letter::submit(&rig, "3600").await;
     let again = letter.repeat(&rig).await;
-    assert_eq!(again[0][1]["created"]["s"]["id"], letter.id);
+    assert_eq!(again["created"]["s"]["id"], letter.id);
     assert_eq!(queued(&rig).await, (2, 0));
     assert_eq!(letter.cancel().await, Value::Null);
     assert_eq!(queued(&rig).await, (0, 0));
@@ -110,7 +107,7 @@ async fn a_submission_that_is_repeated_after_it_was_taken_back_does_not_succeed(
     let letter = Letter::submit(&rig, "3600").await;
     assert_eq!(letter.cancel().await, Value::Null);
     let again = letter.repeat(&rig).await;
-    assert_eq!(again[0][1]["notCreated"]["s"]["type"], "forbiddenToSend");
+    assert_eq!(again["notCreated"]["s"]["type"], "forbiddenToSend");
     assert_eq!(queued(&rig).await, (0, 0));
 }
 
@@ -118,20 +115,15 @@ async fn a_submission_that_is_repeated_after_it_was_taken_back_does_not_succeed(
 async fn a_refused_repetition_says_that_the_message_is_queued() {
     let rig = Rig::new().await;
     let letter = Letter::submit(&rig, "3600").await;
-    let limited = Rig {
-        cluster: rig.cluster.clone(),
-        methods: SubmissionMethods { submitter: Arc::new(UsedUpLimit), ..rig.methods.clone() },
-        account: rig.account,
-        requests: 100.into(),
-    };
+    let limited = rig.with_submitter(Arc::new(UsedUpLimit));
     let again = letter.repeat(&limited).await;
-    let error = &again[0][1]["notCreated"]["s"];
+    let error = &again["notCreated"]["s"];
     assert_eq!(error["type"], "alreadyExists");
     assert_eq!(error["existingId"], letter.id);
     assert_eq!(queued(&rig).await, (2, 0));
 
     let other = limited.call("EmailSubmission/set", letter.create.clone()).await;
-    assert_eq!(other[0][1]["notCreated"]["s"]["type"], "rateLimit");
+    assert_eq!(other["notCreated"]["s"]["type"], "rateLimit");
     assert_eq!(rig.get("EmailSubmission/get").await.len(), 1);
     assert_eq!(letter.cancel().await, Value::Null);
     assert_eq!(queued(&rig).await, (0, 0));
@@ -200,7 +192,7 @@ async fn an_interrupted_undo_is_completed_without_its_client() {
     assert_eq!(interrupted.record().await.1.undo_status(), "canceled");
     assert!(!other.record().await.1.is_canceled);
     assert_eq!(queued(&rig).await, (2, 0));
-    let table = mailrook_store_api::table_ids::HELD_SUBMISSIONS;
+    let table = mailrook_shared_state::table_ids::HELD_SUBMISSIONS;
     let notes = rig.cluster.scan(table, b"undoing/".to_vec(), 10).await;
     assert!(notes.unwrap().is_empty());
 }

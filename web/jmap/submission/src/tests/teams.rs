@@ -1,33 +1,17 @@
 //! The shared name and signature of a team mailbox.
 
-use mailrook_store_api::{
-    delegation::{SendAs, Share, grant_key},
-    display_name::DisplayName,
-    meta::{PolicyKind, PolicySubject},
-    policies,
-};
+use mailrook_display_name::DisplayName;
+use mailrook_policies as policies;
+use mailrook_sharing::delegation::{SendAs, Share, grant_key};
+use mailrook_store_api::meta::{PolicyKind, PolicySubject};
 use mailrook_types::{Feature, Rights};
 
 use super::*;
 
 const TEAM: &str = "info@a.test";
 
-async fn add_account(rig: &Rig, name: &str) -> AccountId {
-    let add = meta_command::add_account(NewAccount {
-        address: address(name),
-        credential: None,
-        quota_storage_bytes: None,
-        quota_messages: None,
-    });
-    let record = rig.cluster.write(add).await.unwrap().unwrap();
-    rig.cluster.create_account(&record).unwrap();
-    record.id
-}
-
 async fn disable_team_account(rig: &Rig) {
-    let disable =
-        meta_command::any(MetaCommand::SetEnabled { address: address(TEAM), enabled: false });
-    rig.cluster.write(disable).await.unwrap().unwrap();
+    rig.command(MetaCommand::SetEnabled { address: address(TEAM), enabled: false }).await;
 }
 
 /// Names the team, and lets the rig's user access it and send from it.
@@ -39,7 +23,7 @@ async fn join(rig: &Rig, team: AccountId, name: &str, rights: Rights) {
         policies::put(key(PolicyKind::SEND_AS), &SendAs {}),
         policies::put(key(PolicyKind::ACCOUNT_SHARE), &Share::Account(rights)),
     ];
-    policies::change(&rig.cluster, changes).await.unwrap().unwrap();
+    rig.change_policies(changes).await;
 }
 
 async fn team_identity(rig: &Rig) -> Value {
@@ -56,22 +40,21 @@ async fn name_and_signature(rig: &Rig) -> [String; 2] {
 async fn update(rig: &Rig, patch: Value) -> Value {
     let identity = team_identity(rig).await;
     let id = identity["id"].as_str().unwrap();
-    let answer = rig.call("Identity/set", json!({"update": {id: patch}})).await;
-    assert_eq!(answer[0][0], "Identity/set", "{answer}");
-    answer[0][1]["notUpdated"][id]["type"].clone()
+    let answer = rig.try_call("Identity/set", json!({"update": {id: patch}})).await.unwrap();
+    answer["notUpdated"][id]["type"].clone()
 }
 
 #[tokio::test]
 async fn members_share_the_name_and_signature_of_a_team() {
     let mut rig = Rig::new().await;
-    let (first, team) = (rig.account, add_account(&rig, TEAM).await);
+    let (first, team) = (rig.account, rig.add_account(TEAM, None).await);
     disable_team_account(&rig).await;
     join(&rig, team, "Info", Rights::ALL).await;
     assert_eq!(name_and_signature(&rig).await, ["Info", ""]);
     let patch = json!({"textSignature": "Bye", "bcc": [{"email": "u@a.test"}]});
     update(&rig, patch).await;
 
-    rig.account = add_account(&rig, "v@a.test").await;
+    rig.jmap.account = rig.add_account("v@a.test", None).await;
     join(&rig, team, "Support", Rights::ALL).await;
     assert_eq!(name_and_signature(&rig).await, ["Support", "Bye"]);
     assert!(team_identity(&rig).await["bcc"].is_null());
@@ -79,7 +62,7 @@ async fn members_share_the_name_and_signature_of_a_team() {
     let huge = json!({"textSignature": "x".repeat(200_000)});
     assert_eq!(update(&rig, huge).await, "tooLarge");
 
-    rig.account = first;
+    rig.jmap.account = first;
     assert_eq!(name_and_signature(&rig).await, ["Help desk", "Bye"]);
     assert!(team_identity(&rig).await["bcc"].is_array());
 }
@@ -90,7 +73,7 @@ async fn identity_stays_personal_for_enabled_accounts_readers_and_old_clusters()
         [(false, Rights::ALL, 14), (true, Rights::READ, 14), (true, Rights::ALL, 13)]
     {
         let mut rig = Rig::new().await;
-        let (first, team) = (rig.account, add_account(&rig, TEAM).await);
+        let (first, team) = (rig.account, rig.add_account(TEAM, None).await);
         if is_disabled {
             disable_team_account(&rig).await;
         }
@@ -102,12 +85,12 @@ async fn identity_stays_personal_for_enabled_accounts_readers_and_old_clusters()
         disable_team_account(&rig).await;
         join(&rig, team, "Info", Rights::ALL).await;
         assert_eq!(name_and_signature(&rig).await, ["Uma", "Mine"]);
-        rig.account = add_account(&rig, "v@a.test").await;
+        rig.jmap.account = rig.add_account("v@a.test", None).await;
         join(&rig, team, "Info", Rights::ALL).await;
         assert_eq!(name_and_signature(&rig).await, ["Info", ""]);
 
         update(&rig, json!({"textSignature": "Ours"})).await;
-        rig.account = first;
+        rig.jmap.account = first;
         assert_eq!(name_and_signature(&rig).await, ["Info", "Ours"]);
     }
 }

@@ -1,5 +1,7 @@
 //! Identical requests: a retry, or a new request.
 
+use mailrook_test_wait::eventually;
+
 use super::*;
 
 /// Sends a request that creates a note, and returns the note's id.
@@ -11,12 +13,8 @@ async fn create(router: &Router, site: &Site, key: Option<&str>) -> Value {
 }
 
 async fn wait_for(counter: &AtomicUsize, count: usize) {
-    let reached = async {
-        while counter.load(Ordering::Relaxed) < count {
-            tokio::time::sleep(Duration::from_millis(1)).await;
-        }
-    };
-    timeout(Duration::from_secs(60), reached).await.unwrap();
+    let is_reached = async || counter.load(Ordering::Relaxed) >= count;
+    eventually(Duration::from_secs(60), &format!("a count of {count}"), is_reached).await;
 }
 
 #[tokio::test]
@@ -30,7 +28,7 @@ async fn an_answered_request_is_new_on_any_connection_and_node() {
     }
     let other = node(&site.cluster, &site.notes);
     assert_eq!(create(&other, &site, None).await, "N4");
-    let table = mailrook_store_api::table_ids::JMAP_ANSWERS;
+    let table = mailrook_shared_state::table_ids::JMAP_ANSWERS;
     let left = site.cluster.scan(table, Vec::new(), 10).await;
     assert!(left.unwrap().is_empty());
 }

@@ -2,7 +2,7 @@
 
 use base64::{Engine, engine::general_purpose::URL_SAFE_NO_PAD};
 use mailrook_auth::BrowserLogin;
-use mailrook_store_api::table_ids::PUSH;
+use mailrook_shared_state::table_ids::PUSH;
 use mailrook_test_dns::FakeResolver;
 use mailrook_types::{Feature, SystemFlags};
 use parking_lot::Mutex;

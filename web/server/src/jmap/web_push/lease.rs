@@ -9,11 +9,10 @@ use std::{
     time::Duration,
 };
 
-use mailrook_store_api::{
-    SharedTables, StoreError,
-    shared_state::{Codec, Expiry, Lease, LeaseFormat, LeaseHolder, LeaseRow, LeaseTerms, Table},
-    table_ids::PUSH,
+use mailrook_shared_state::{
+    Codec, Expiry, Lease, LeaseFormat, LeaseHolder, LeaseRow, LeaseTerms, Table, table_ids::PUSH,
 };
+use mailrook_store_api::{SharedTables, StoreError};
 use mailrook_types::Timestamp;
 use tokio::time::sleep;
 
@@ -43,7 +42,6 @@ pub(super) struct SenderLease {
 }
 
 /// Random ID of this process. A lease value is the holder's ID, then a big-endian count of writes.
-/// Release 0.2.0 writes 16 random bytes, which name another holder.
 struct SenderId([u8; 8]);
 
 /// Snapshot of the table entry that asks for a node to send push notifications. Each renewal writes

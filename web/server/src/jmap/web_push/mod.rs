@@ -4,7 +4,7 @@
 //! sent by one node of the cluster, the [`sender`], which watches accounts like an event stream
 //! does. Mail delivery knows nothing of it, and never waits for it.
 //!
-//! Keys in the table [`PUSH`](mailrook_store_api::table_ids::PUSH):
+//! Keys in the table [`PUSH`](mailrook_shared_state::table_ids::PUSH):
 //!
 //! | key | value |
 //! |---|---|

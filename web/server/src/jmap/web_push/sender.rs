@@ -7,11 +7,8 @@ use std::{
 };
 
 use futures::{StreamExt, stream};
-use mailrook_store_api::{
-    ClusterBroadcast, SharedTables, StoreError,
-    shared_state::{Codec, Table},
-    table_ids::PUSH,
-};
+use mailrook_shared_state::{ClusterBroadcast, Codec, Table, table_ids::PUSH};
+use mailrook_store_api::{SharedTables, StoreError};
 use mailrook_supervisor::supervise;
 use mailrook_types::{AccountId, Timestamp};
 use tokio::{

@@ -3,7 +3,8 @@
 use std::time::Duration;
 
 use mailrook_auth::{SESSION_IDLE_MAX, StoredLogin};
-use mailrook_store_api::{shard::SharedTableId, table_ids::PUSH};
+use mailrook_shared_state::table_ids::PUSH;
+use mailrook_store_api::shard::SharedTableId;
 use mailrook_types::{ModSeq, Timestamp};
 use serde::{Deserialize, Serialize};
 

@@ -9,11 +9,8 @@ use std::{convert::Infallible, sync::Arc, time::Duration};
 use futures::StreamExt;
 use mailrook_auth::RequestUser;
 use mailrook_pacing::Backoff;
-use mailrook_store_api::{
-    StoreError,
-    shared_state::{Codec, Table},
-    table_ids::PUSH,
-};
+use mailrook_shared_state::{Codec, Table, table_ids::PUSH};
+use mailrook_store_api::StoreError;
 use mailrook_types::{AccountId, Timestamp};
 use tokio::time::{Instant, sleep};
 

@@ -4,11 +4,8 @@
 use std::{collections::HashMap, time::Duration};
 
 use base64::{Engine, engine::general_purpose::URL_SAFE_NO_PAD};
-use mailrook_store_api::{
-    SharedTables, StoreError,
-    shared_state::{Codec, Swap, Table},
-    table_ids::PUSH,
-};
+use mailrook_shared_state::{Codec, Swap, Table, table_ids::PUSH};
+use mailrook_store_api::{SharedTables, StoreError};
 use mailrook_types::Timestamp;
 use parking_lot::Mutex;
 use ring::{

@@ -14,7 +14,8 @@ use axum::{
 };
 use base64::{Engine, engine::general_purpose::URL_SAFE_NO_PAD};
 use mailrook_auth::{RequestUser, StoredLogin};
-use mailrook_store_api::{StoreError, shard::SharedTableId, table_ids::WEBSOCKET_TICKETS};
+use mailrook_shared_state::table_ids::WEBSOCKET_TICKETS;
+use mailrook_store_api::{StoreError, shard::SharedTableId};
 use mailrook_types::{AccountId, Timestamp};
 use serde::{Deserialize, Serialize};
 use serde_json::json;

@@ -1,10 +1,8 @@
 //! Methods that a guest calls in a shared account.
 
 use mailrook_jmap::Id;
-use mailrook_store_api::{
-    meta::PolicyKey,
-    namespaces::{NamespaceLayout, NamespacePolicy},
-};
+use mailrook_namespaces::{NamespaceLayout, NamespacePolicy};
+use mailrook_store_api::meta::PolicyKey;
 
 use super::*;
 
@@ -259,11 +257,11 @@ async fn a_guests_emails_count_against_the_owners_quota() {
     let inbox = rig.grant_bob("INBOX", "lrswite").await;
     let archive = rig.grant_bob("Archive", "lrswite").await;
     let quota = MetaCommand::SetQuota {
-        address: Address::parse(ADDRESSES[0]).unwrap(),
+        address: address(ADDRESSES[0]),
         storage_bytes: None,
         messages: Some(1),
     };
-    rig.store.command(quota).await.unwrap();
+    rig.command(quota).await;
     let create = json!({"create": {"k": {"mailboxIds": [inbox], "subject": "new"}}});
     let first = rig.ask(BOB, "Email/set", create.clone()).await;
     assert_eq!(first["created"]["k"]["id"], "e1", "{first}");
@@ -279,10 +277,8 @@ async fn a_guests_emails_count_against_the_owners_quota() {
 async fn subscription_of_an_earlier_release_follows_a_rename() {
     let rig = Rig::with_users().await;
     let id = rig.grant_bob("Work", "lr").await;
-    let store = rig.mailstore();
-    let mut sequence = store.open_operation_sequence().await.unwrap();
     let by_name = account_operation::subscribe(name("Other Users/alice@a.test/Work"), true);
-    store.write_account(&mut sequence, BOB, by_name).await.unwrap().unwrap();
+    rig.operate_on(BOB, by_name.request).await;
     assert_eq!(rig.seen_by(BOB, &id).await["isSubscribed"], true);
     assert_eq!(rig.patch(ALICE, "Mailbox/set", &id, json!({"name": "Old"})).await, "ok");
     let successor = rig.grant_bob("Work", "lr").await;
@@ -304,7 +300,7 @@ async fn new_names_must_fit_the_owners_namespaces() {
         public: None,
     });
     let key = PolicyKey::of(PolicyKind::NAMESPACES, PolicySubject::Account(ALICE));
-    policies::change(&rig.store, vec![policies::put(key, &layout)]).await.unwrap().unwrap();
+    rig.change_policies(vec![policies::put(key, &layout)]).await;
     for (user, new) in [
         (ALICE, json!({"name": "shop.example"})),
         (BOB, json!({"name": "Kids", "parentId": inbox})),

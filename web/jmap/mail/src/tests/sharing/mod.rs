@@ -9,16 +9,19 @@ mod share_with;
 use std::sync::Arc;
 
 use mailrook_jmap_principals::account_principal_id;
-use mailrook_store_api::{
-    AccountDirectory, DirectoryCalls, Mailstore, MailstoreCalls, ShareAudience, SharingOwners,
+use mailrook_policies as policies;
+use mailrook_sharing::{
+    ShareAudience, SharingOwners,
     delegation::{Share, grant_key},
-    meta::{MetaCommand, NewAccount, PolicyKind, PolicySubject, meta_command},
-    policies,
+};
+use mailrook_store_api::{
+    meta::{MetaCommand, PolicyKind, PolicySubject},
     shard::{AccountOperation, AclGrantee, MailboxRef, NewMailbox, account_operation},
 };
 use mailrook_store_memory::MemoryCluster;
+use mailrook_test_jmap::{JmapRig, address};
 use mailrook_types::{
-    AccountId, Address, Domain, MailboxId, MailboxName, Rights, RightsUpdate, SystemFlags,
+    AccountId, Domain, MailboxId, MailboxName, Rights, RightsUpdate, SystemFlags,
 };
 use serde_json::{Value, json};
 
@@ -35,8 +38,7 @@ fn name(text: &str) -> MailboxName {
 }
 
 fn principal(account: AccountId) -> String {
-    let address = Address::parse(ADDRESSES[account.0 as usize - 1]).unwrap();
-    account_principal_id(account, &address).into()
+    account_principal_id(account, &address(ADDRESSES[account.0 as usize - 1])).into()
 }
 
 /// Names of the rights that are true, in alphabetical order.
@@ -51,27 +53,13 @@ fn granted(rights: &Value) -> String {
 impl Rig {
     /// Store whose accounts are also in the directory.
     async fn with_users() -> Rig {
-        let store = MemoryCluster::new();
-        for domain in ["a.test", "c.test"] {
-            let add = MetaCommand::AddDomain(Domain::parse(domain).unwrap());
-            store.command(add).await.unwrap();
-        }
+        let rig = Rig::over(MemoryCluster::new());
+        rig.add_domain("a.test").await;
+        rig.add_domain("c.test").await;
         for (id, address) in [ALICE, BOB, CAROL].into_iter().zip(ADDRESSES) {
-            let add = meta_command::add_account(NewAccount {
-                address: Address::parse(address).unwrap(),
-                credential: None,
-                quota_storage_bytes: None,
-                quota_messages: None,
-            });
-            let record = store.write(add).await.unwrap().unwrap();
-            assert_eq!(record.id, id);
-            store.create_account(&record).unwrap();
+            assert_eq!(rig.add_account(address, None).await, id);
         }
-        Rig::over(store)
-    }
-
-    fn mailstore(&self) -> &dyn Mailstore {
-        &self.store
+        rig
     }
 
     fn shared_accounts(&self) -> SharedMailAccounts {
@@ -79,14 +67,12 @@ impl Rig {
     }
 
     /// Calls a method as a user, by default on Alice's account. An error is returned as it is.
-    async fn ask(&self, user: AccountId, method: &str, mut arguments: Value) -> Value {
-        let object = arguments.as_object_mut().unwrap();
-        object.entry("accountId").or_insert(json!("a1"));
-        let using = [MAIL_CAPABILITY, MAIL_SHARE_CAPABILITY];
-        let calls = json!([[method, arguments, "c"]]);
-        let accounts = [user];
-        let responses = self.send_by(&accounts, &using, calls, self.next_request());
-        responses.await.remove(0).1
+    async fn ask(&self, user: AccountId, method: &str, arguments: Value) -> Value {
+        let mut guest = JmapRig::clone(self);
+        guest.account = user;
+        guest.secondary_accounts.clear();
+        guest.using = &[MAIL_CAPABILITY, MAIL_SHARE_CAPABILITY];
+        guest.send(json!([self.invocation(method, arguments)])).await.remove(0).1
     }
 
     /// Applies a patch as a user; returns the type of the error, or "ok".
@@ -108,19 +94,11 @@ impl Rig {
 
     /// Creates one of Alice's mailboxes unless it exists.
     async fn folder(&self, path: &str) -> MailboxId {
-        let known = self.mailstore().status(ALICE, MailboxRef::Name(name(path)));
-        if let Some(status) = known.await.unwrap() {
-            return status.id;
+        if self.status(path).await.is_none() {
+            let new = NewMailbox { name: name(path), special_use: None, subscribed: false };
+            self.operate(account_operation::create_mailbox(new).request).await;
         }
-        let create = account_operation::create_mailbox(NewMailbox {
-            name: name(path),
-            special_use: None,
-            subscribed: false,
-        });
-        let store = self.mailstore();
-        let mut sequence = store.open_operation_sequence().await.unwrap();
-        let created = store.write_account(&mut sequence, ALICE, create).await;
-        created.unwrap().unwrap()
+        self.status(path).await.unwrap().id
     }
 
     /// Sets rights to one of Alice's mailboxes as IMAP does; returns the mailbox's id.
@@ -129,7 +107,7 @@ impl Rig {
             AclGrantee::Account(user) => ShareAudience::Account(user),
             _ => ShareAudience::Domain(Domain::parse("a.test").unwrap()),
         };
-        let recorded = SharingOwners::record_owner(&self.store, &audience, ALICE);
+        let recorded = SharingOwners::record_owner(&self.cluster, &audience, ALICE);
         assert!(recorded.await.unwrap());
         let mailbox = self.folder(path).await;
         self.operate(AccountOperation::SetAcl {
@@ -154,8 +132,7 @@ impl Rig {
             "" => policies::delete(key),
             _ => policies::put(key, &Share::Account(Rights::parse(letters).unwrap())),
         };
-        let changed = policies::change(&self.store, vec![change]).await;
-        assert_eq!(changed.unwrap().unwrap(), [true]);
+        assert_eq!(self.change_policies(vec![change]).await, [true]);
     }
 
     /// Adds an unread message to one of Alice's mailboxes.

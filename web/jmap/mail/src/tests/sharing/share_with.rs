@@ -2,9 +2,10 @@
 
 use mailrook_jmap::SharedAccountSource;
 use mailrook_jmap_principals::group_principal_id;
+use mailrook_sharing::delegation::acl_group_key;
 use mailrook_store_api::{
-    delegation::acl_group_key,
-    meta::{DirectoryEdit, Transaction},
+    DirectoryCalls,
+    meta::{DirectoryEdit, Transaction, meta_command},
     shard::limits::ACCESS_ENTRIES_MAX,
 };
 
@@ -94,12 +95,12 @@ async fn sharing_follows_the_rules_of_setacl() {
 async fn sharing_is_absent_without_its_capability() {
     let rig = Rig::with_users().await;
     let inbox = rig.grant_bob("INBOX", "lr").await;
-    let got = rig.call("Mailbox/get", json!({"ids": [inbox]})).await;
+    let got = rig.try_call("Mailbox/get", json!({"ids": [inbox]})).await;
     let mailbox = got.unwrap()["list"][0].take();
     assert_eq!(mailbox.get("shareWith"), None);
     assert_eq!(mailbox["myRights"].get("mayShare"), None);
     let update = json!({"update": {&inbox: {"shareWith": null}}});
-    let set = rig.call("Mailbox/set", update).await.unwrap();
+    let set = rig.try_call("Mailbox/set", update).await.unwrap();
     assert_eq!(set["notUpdated"][&inbox]["type"], "invalidProperties");
     assert_eq!(acl(&rig).await, ["lr"]);
 }
@@ -108,9 +109,9 @@ async fn sharing_is_absent_without_its_capability() {
 async fn the_former_id_of_a_renamed_user_still_revokes() {
     let rig = Rig::with_users().await;
     rig.grant_bob("INBOX", "lr").await;
-    let [from, to] = ["bob@a.test", "robert@a.test"].map(|text| Address::parse(text).unwrap());
+    let [from, to] = ["bob@a.test", "robert@a.test"].map(address);
     let rename = MetaCommand::RenameAccount { from, to };
-    rig.store.command(rename).await.unwrap();
+    rig.command(rename).await;
     let inbox = rig.folder("INBOX").await.to_string();
     let shares = rig.seen_by(ALICE, &inbox).await["shareWith"].take();
     assert_eq!(shares.get(principal(BOB)), None);
@@ -139,26 +140,23 @@ async fn a_new_mailbox_reports_the_shares_that_it_inherits() {
 #[tokio::test]
 async fn a_groups_rights_follow_its_members_and_can_only_be_reduced() {
     let rig = Rig::with_users().await;
-    let [address, bob, carol] =
-        ["sales@a.test", ADDRESSES[1], ADDRESSES[2]].map(|text| Address::parse(text).unwrap());
-    let add = MetaCommand::AddAlias { address: address.clone(), targets: vec![bob.clone(), carol] };
-    rig.store.command(add).await.unwrap();
-    let key = acl_group_key(ALICE, &PolicySubject::Alias(address.clone()));
-    let put = vec![policies::put(key, &Share::AclGroup(7))];
-    policies::change(&rig.store, put).await.unwrap().unwrap();
+    let sales = address("sales@a.test");
+    rig.add_alias("sales@a.test", &ADDRESSES[1..]).await;
+    let key = acl_group_key(ALICE, &PolicySubject::Alias(sales.clone()));
+    rig.change_policies(vec![policies::put(key, &Share::AclGroup(7))]).await;
     let inbox = rig.grant("INBOX", AclGrantee::Group(7), "lrs").await;
     let rights = async |user| granted(&rig.seen_by(user, &inbox).await["myRights"]);
     assert_eq!(rights(BOB).await, "ReadItems SetSeen");
     assert_eq!(rig.shared_accounts().read(CAROL).await.len(), 1);
 
-    let group: String = group_principal_id(&address).into();
+    let group: String = group_principal_id(&sales).into();
     let more = format!("{group}/mayAddItems");
     assert_eq!(share(&rig, ALICE, &more, json!(true)).await, "forbidden");
     let less = format!("{group}/maySetSeen");
     assert_eq!(share(&rig, ALICE, &less, json!(false)).await, "ok");
 
-    let remove = MetaCommand::RemoveAlias { address, targets: vec![bob] };
-    rig.store.command(remove).await.unwrap();
+    let remove = MetaCommand::RemoveAlias { address: sales, targets: vec![address(ADDRESSES[1])] };
+    rig.command(remove).await;
     let refusal = rig.ask(BOB, "Mailbox/get", json!({})).await;
     assert_eq!(refusal["type"], "accountNotFound");
     assert_eq!(rights(CAROL).await, "ReadItems");
@@ -169,17 +167,14 @@ async fn a_groups_rights_follow_its_members_and_can_only_be_reduced() {
 #[tokio::test]
 async fn revoking_by_a_renamed_groups_former_id_is_refused() {
     let rig = Rig::with_users().await;
-    let [from, to, bob] =
-        ["sales@a.test", "trade@a.test", ADDRESSES[1]].map(|text| Address::parse(text).unwrap());
-    let add = MetaCommand::AddAlias { address: from.clone(), targets: vec![bob] };
-    rig.store.command(add).await.unwrap();
+    let [from, to] = ["sales@a.test", "trade@a.test"].map(address);
+    rig.add_alias("sales@a.test", &[ADDRESSES[1]]).await;
     let key = acl_group_key(ALICE, &PolicySubject::Alias(from.clone()));
-    let put = vec![policies::put(key, &Share::AclGroup(7))];
-    policies::change(&rig.store, put).await.unwrap().unwrap();
+    rig.change_policies(vec![policies::put(key, &Share::AclGroup(7))]).await;
     let inbox = rig.grant("INBOX", AclGrantee::Group(7), "lrs").await;
     let [former, current] = [&from, &to].map(|group| String::from(group_principal_id(group)));
     let rename = Transaction(vec![DirectoryEdit::RenameAlias { from, to }]);
-    let outcomes = rig.store.write(meta_command::transact(0, vec![rename])).await;
+    let outcomes = rig.cluster.write(meta_command::transact(0, vec![rename])).await;
     outcomes.unwrap().unwrap().remove(0).unwrap();
 
     assert_eq!(share(&rig, ALICE, &former, Value::Null).await, "invalidProperties");

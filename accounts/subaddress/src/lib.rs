@@ -1,0 +1,105 @@
+//! Finds the account or alias that a subaddress belongs to, in the order of the directory's resolution.
+//!
+//! *Architecture Invariant:* this crate only reads the directory, and knows no mailboxes.
+
+use std::collections::BTreeMap;
+
+use futures::future::try_join_all;
+use mailrook_store_api::{AccountDirectory, StoreError};
+use mailrook_types::{Address, RecipientDelimiters};
+
+/// Number of addresses that are looked up concurrently.
+const LOOKUPS_AT_ONCE: usize = 64;
+
+/// Returns the account or alias of which `address` is a subaddress, as `address` spells it. `None` if
+/// there is none, or if `address` exists itself.
+pub async fn subaddress_owner(
+    directory: &dyn AccountDirectory,
+    address: &Address,
+) -> Result<Option<Address>, StoreError> {
+    if !address.local.as_str().contains(|c: char| RecipientDelimiters::ALL.contains(c)) {
+        return Ok(None);
+    }
+    let delimiters = directory.recipient_delimiters().await?;
+    // Boxed, because most addresses never need this large future.
+    Box::pin(subaddress_owner_with(directory, address, delimiters)).await
+}
+
+/// Like [`subaddress_owner`], with the given delimiters instead of the site's.
+pub async fn subaddress_owner_with(
+    directory: &dyn AccountDirectory,
+    address: &Address,
+    delimiters: RecipientDelimiters,
+) -> Result<Option<Address>, StoreError> {
+    if delimiters.splits(address).is_empty() || address_exists(directory, address).await? {
+        return Ok(None);
+    }
+    let primary = directory.canonical_domain(&address.domain).await?;
+    let record = directory.domain_record(&primary).await?;
+    let has_backend = record.is_some_and(|record| record.backend.is_some());
+    for user in delimiters.in_domain(has_backend).users(address) {
+        if address_exists(directory, &user).await? {
+            return Ok(Some(user));
+        }
+    }
+    Ok(None)
+}
+
+/// Maps subaddresses to their owners, for callers that remove a `+detail` themselves. Empty if that
+/// is the site's only delimiter.
+pub async fn subaddress_owners(
+    directory: &dyn AccountDirectory,
+    mut addresses: Vec<Address>,
+) -> Result<BTreeMap<Address, Address>, StoreError> {
+    let mut owners = BTreeMap::new();
+    addresses.retain(|address| !RecipientDelimiters::ALL.splits(address).is_empty());
+    if addresses.is_empty() {
+        return Ok(owners);
+    }
+    let delimiters = directory.recipient_delimiters().await?;
+    if delimiters == RecipientDelimiters::default() {
+        return Ok(owners);
+    }
+    addresses.sort_unstable();
+    addresses.dedup();
+    for some in addresses.chunks(LOOKUPS_AT_ONCE) {
+        let mut reads = Vec::new();
+        for address in some {
+            reads.push(subaddress_owner_with(directory, address, delimiters));
+        }
+        let found = try_join_all(reads).await?;
+        for (address, owner) in some.iter().zip(found) {
+            owners.extend(owner.map(|owner| (address.clone(), owner)));
+        }
+    }
+    Ok(owners)
+}
+
+/// Returns the address under which access rules know a recipient: in its primary domain, and without
+/// a detail that their patterns, which know only `+`, would not remove.
+pub async fn canonical_recipient(
+    directory: &dyn AccountDirectory,
+    recipient: &Address,
+) -> Result<Address, StoreError> {
+    let canonical = directory.canonical_address(recipient).await?;
+    let owner = subaddress_owner(directory, &canonical).await?;
+    let known = RecipientDelimiters::default().users(&canonical);
+    let owner = owner.filter(|owner| !known.contains(owner));
+    let Address { local, domain } = owner.unwrap_or(canonical);
+    // A rename moves the rules to the new name before it moves the accounts.
+    let domain = directory.canonical_domain(&domain).await?;
+    Ok(Address { local, domain })
+}
+
+/// True if an account or alias has exactly this address.
+pub async fn address_exists(
+    directory: &dyn AccountDirectory,
+    address: &Address,
+) -> Result<bool, StoreError> {
+    let address = directory.canonical_address(address).await?.to_lowercase();
+    if directory.account_by_address(&address).await?.is_some() {
+        return Ok(true);
+    }
+    let aliases = directory.traversed_aliases(&address).await?;
+    Ok(aliases.first().is_some_and(|alias| alias.to_lowercase() == address))
+}
