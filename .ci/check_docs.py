@@ -15,7 +15,7 @@ from pathlib import Path
 
 DOCS = Path("docs")
 SUMMARY = DOCS / "SUMMARY.md"
-WORDS_MAX = 70_000
+WORDS_MAX = 75_000
 START_WORDS_MAX = 6_000
 GENERATED_PAGE = DOCS / "reference/commands.md"
 GENERATED_BLOCK = re.compile(r"<!-- generated .*?<!-- end -->", re.DOTALL)

@@ -12,12 +12,12 @@ from pathlib import Path
 
 REPOSITORY = Path(__file__).resolve().parent.parent
 COPIED = "mailrook-dev .ci/run Cargo.toml Cargo.lock tests/packages.txt store/rocksdb/Cargo.lock"
-REAL = """awk bash cat chmod cp cut date diff dirname find grep head ln mkdir mktemp mv realpath rm
-sed sha256sum sort touch xargs"""
+REAL = """awk bash cat chmod cp cut date diff dirname find grep head ln mkdir mktemp mv nproc
+realpath rm sed sha256sum sort touch xargs"""
 WITHOUT_EFFECT = "ar c++ clang curl git make npm openssl pkg-config python3 tar weed"
 # Prints its arguments, and the configuration that the real one would find.
 CARGO = """
-echo "cargo $* incremental=$CARGO_PROFILE_DEV_INCREMENTAL" >&2
+echo "cargo $* incremental=$CARGO_INCREMENTAL jobs=$CARGO_BUILD_JOBS." >&2
 [ ! -e .cargo/config.toml ] || echo "with config.toml" >&2
 [ "$1" != test ] || cat messages.json
 for target in "$CARGO_TARGET_DIR" "$MAILROOK_CACHE/released/target"; do
@@ -81,7 +81,7 @@ class Script(unittest.TestCase):
 
     def test_only_the_system_tier_and_packages_need_dpkg(self):
         self.assertIn("started dev --json", self.call("run", "--json"))
-        self.assertRegex(self.call("test"), "(?s)incremental=false.*tests ran")
+        self.assertIn("tests ran", self.call("test"))
         self.assertIn("cargo clippy", self.call("fix"))
         self.assertIn("Debian is needed", self.call("test", "--system", status=1))
         self.assertIn("Debian is needed", self.call("package", status=1))
@@ -100,6 +100,44 @@ class Script(unittest.TestCase):
         self.assertIn("-rpath", self.path(".cargo/config.toml").read_text())
         self.assertIn("with config.toml", self.call("run"))
         self.assertNotIn("with config.toml", self.call("build"))
+
+    def test_only_ci_and_packages_turn_incremental_compilation_off(self):
+        self.fake("in-ci", f'CI=true exec {self.clone}/mailrook-dev "$@"')
+        self.assertIn("incremental= ", self.call("run"))
+        self.assertIn("incremental= ", self.call("test"))
+        self.assertIn("incremental=0 ", self.call("test", program="in-ci"))
+        self.assertIn("incremental=0 ", self.call("build"))
+
+    def test_bench_measures_the_optimised_profile_unless_asked_for_the_release(self):
+        tool = '"$CARGO_TARGET_DIR/$profile/mailrook-bench"'
+        script = f"""for profile in optimised release; do
+            mkdir -p "$CARGO_TARGET_DIR/$profile"
+            echo 'echo "$MAILROOK_BIN" "$@"' >{tool} && chmod +x {tool}
+        done
+        echo "$* cflags=$EXTRA_CFLAGS incremental=$CARGO_INCREMENTAL." """
+        self.fake("bin/cargo", script)
+        output = self.call("bench", "--list")
+        self.assertIn("--profile optimised -p mailrook --bin mailrook cflags= incremental=.", output)
+        self.assertIn("/optimised/mailrook --list\n", output)
+        self.assertIn("-dist/release/mailrook --list\n", self.call("bench", "--release", "--list"))
+
+    def test_build_jobs_fit_the_memory_and_its_cgroup_limit(self):
+        for name in ["bin/cat", "bin/nproc"]:
+            self.path(name).unlink()
+        self.fake("bin/nproc", "echo 10")
+        for gib, limit, command, jobs in [
+            (64, "max", "build", ""),
+            (8, "max", "build", 2),
+            (8, 2**63 - 4096, "run", 4),
+            (64, 6 << 30, "build", 2),
+            (1, "max", "run", 1),
+        ]:
+            memory = f'echo "MemTotal: {gib << 20} kB"; echo {limit}; exit 1'
+            real = f'exec {shutil.which("cat")} "$@"'
+            self.fake("bin/cat", f'[ "$1" = /proc/meminfo ] || {real}\n{memory}')
+            self.assertIn(f"jobs={jobs}.", self.call(command))
+        self.fake("chosen", f'CARGO_BUILD_JOBS=7 exec {self.clone}/mailrook-dev "$@"')
+        self.assertIn("jobs=7.", self.call("build", program="chosen"))
 
     def test_arm64_release_runs_with_any_page_size(self):
         self.fake("bin/cargo", 'echo "page=$JEMALLOC_SYS_WITH_LG_PAGE."')
@@ -123,6 +161,25 @@ class Script(unittest.TestCase):
         output = self.call("test", "--long", "0_2_0")
         self.assertIn("Building the binary of 3f5eb1d", output)
         self.assertNotIn("Building the binary of fa0d0e2", output)
+
+    def test_part_builds_and_installs_only_what_it_needs(self):
+        self.fake("upgrade", "")
+        self.fake("bin/dpkg-query", "echo install ok installed")
+        self.fake("tests/side_by_side.py", 'echo ran "$@"')
+        self.fake("tests/long_parts.py", "echo dev; echo program; echo --test=upgrade")
+        output = self.call("test", "--long=upgrade")
+        self.assertIn("cargo build --profile dev ", output)
+        self.assertRegex(output, "cargo test --profile dev .*--test=upgrade -p mailrook ")
+        self.assertRegex(output, r"ran --tier long --part=upgrade \S+\n")
+        self.assertNotIn("clients", output)
+
+        self.fake("tests/long_parts.py", "echo dev; echo clients node; echo")
+        output = self.call("test", "--long=webmail")
+        self.assertRegex(output, "(?s)Preparing the clients.*ran .*--test-browser")
+        self.assertNotIn("cargo test", output)
+
+        self.fake("tests/long_parts.py", "exit 1")
+        self.assertNotIn("cargo", self.call("test", "--long=unknown", status=1))
 
     def test_ci_prints_the_times_of_its_stages_after_a_failure(self):
         self.path("mailrook-dev").rename(self.path("real"))

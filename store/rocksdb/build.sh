@@ -39,8 +39,10 @@ flags=(-std=c++20 -O2 -fPIC -ffunction-sections -fdata-sections -w -include cstd
 # CRC32C in hardware: every x86-64 server since 2011 has it.
 [ "$(uname -m)" = x86_64 ] && flags+=(-msse4.2 -mpclmul)
 
+# Cargo also accepts "default" and negative numbers.
+[[ ${CARGO_BUILD_JOBS:-} =~ ^[1-9][0-9]*$ ]] && jobs=$CARGO_BUILD_JOBS || jobs=$(nproc)
 find "$work" -name '*.cc' -print0 | sort -z |
-    xargs -0 -P "$(nproc)" -I{} sh -c 'file=$1; shift; clang++ "$@" -c "$file" -o "${file%.cc}.o"' sh {} "${flags[@]}"
+    xargs -0 -P "$jobs" -I{} sh -c 'file=$1; shift; clang++ "$@" -c "$file" -o "${file%.cc}.o"' sh {} "${flags[@]}"
 ar crs "$out/librocksdb.a.new" "$work"/*.o
 # Renamed into place, so that a build that was interrupted is never taken for a finished one.
 mv "$out/librocksdb.a.new" "$out/librocksdb.a"
