@@ -1,20 +1,19 @@
 //! Methods over the in-memory store, with the real delivery behind them.
 
-use std::time::Duration;
+use std::{ops::Deref, time::Duration};
 
 use mailrook_auth::LoginServices;
-use mailrook_jmap::{AccessibleAccount, CORE_CAPABILITY, Id, Limits, Request, execute};
+use mailrook_jmap::{CORE_CAPABILITY, Id};
 use mailrook_net::{BlockingPool, LoginThrottle, LoginThrottleSettings, SessionRegistry};
 use mailrook_sasl::{FakeSaltKey, PasswordCache};
 use mailrook_smtp_server::{OutgoingMailDependencies, SmtpServerDependencies, SmtpServerSettings};
 use mailrook_store_api::{
-    AppendRequest, DirectoryCalls, PreparedMessage,
     budget::{MemoryUse, ResourceOwner},
-    meta::{MetaCommand, NewAccount, meta_command},
-    shard::MailboxRef,
+    meta::MetaCommand,
 };
 use mailrook_store_memory::MemoryCluster;
-use mailrook_types::{Address, Domain, Flags, MailboxName, Timestamp};
+use mailrook_test_jmap::{JmapRig, address};
+use mailrook_types::{Domain, SystemFlags};
 use serde_json::Map;
 
 use super::*;
@@ -41,41 +40,26 @@ impl Methods for EchoedEmails {
 }
 
 struct Rig {
-    cluster: MemoryCluster,
+    jmap: JmapRig,
     methods: SubmissionMethods,
-    account: AccountId,
-    requests: std::cell::Cell<u8>,
 }
 
-fn address(text: &str) -> Address {
-    Address::parse(text).unwrap()
+impl Deref for Rig {
+    type Target = JmapRig;
+
+    fn deref(&self) -> &JmapRig {
+        &self.jmap
+    }
 }
 
 impl Rig {
     /// User `u@a.test` with the alias `sales@a.test`.
     async fn new() -> Rig {
-        let cluster = MemoryCluster::new();
-        let account = NewAccount {
-            address: address("u@a.test"),
-            credential: None,
-            quota_storage_bytes: Some(1_000_000),
-            quota_messages: None,
-        };
-        let alias = MetaCommand::AddAlias {
-            address: address("sales@a.test"),
-            targets: vec![address("u@a.test")],
-        };
-        for command in [
-            MetaCommand::AddDomain(Domain::parse("a.test").unwrap()),
-            MetaCommand::AddAccount(account),
-            alias,
-        ] {
-            cluster.write(meta_command::any(command)).await.unwrap().unwrap();
-        }
-        let record = cluster.account_by_address(&address("u@a.test")).await;
-        let record = record.unwrap().unwrap();
-        cluster.create_account(&record).unwrap();
-        let store = Arc::new(cluster.clone());
+        let mut jmap = JmapRig::new(MemoryCluster::new(), &[CORE_CAPABILITY]);
+        jmap.add_domain("a.test").await;
+        jmap.account = jmap.add_account("u@a.test", Some(1_000_000)).await;
+        jmap.add_alias("sales@a.test", &["u@a.test"]).await;
+        let store = Arc::new(jmap.cluster.clone());
         let smtp = SmtpServerDependencies {
             mailstore: Arc::clone(&store) as _,
             directory: Arc::clone(&store) as _,
@@ -114,51 +98,33 @@ impl Rig {
             emails: Arc::new(EchoedEmails),
             message_bytes_max: 1 << 20,
         };
-        Rig { cluster, methods, account: record.id, requests: std::cell::Cell::new(0) }
+        jmap.register("", Arc::new(methods.clone()));
+        Rig { jmap, methods }
     }
 
-    /// Calls a method in a request of its own, and returns the responses.
-    async fn call(&self, name: &str, mut arguments: Value) -> Value {
-        self.requests.set(self.requests.get() + 1);
-        arguments["accountId"] = json!(self.account.to_string());
-        let request = json!({"using": [CORE_CAPABILITY], "methodCalls": [[name, arguments, "c"]]});
-        let limits = Arc::new(Limits::default());
-        let request = request.to_string();
-        let request = Request::parse(request.as_bytes(), &limits, &[CORE_CAPABILITY]).unwrap();
-        let account = AccessibleAccount {
-            id: Id::parse(&self.account.to_string()).unwrap(),
-            account: self.account,
-        };
-        let mut context = CallContext::new(limits, vec![account]);
-        context.request_key = [self.requests.get(); 32];
-        let response = execute(request, &self.methods, context).await;
-        serde_json::to_value(response).unwrap()["methodResponses"].take()
+    /// Another node, which hands messages to `submitter`.
+    fn with_submitter(&self, submitter: Arc<dyn Submitter>) -> JmapRig {
+        let mut node = self.jmap.clone();
+        node.register("", Arc::new(SubmissionMethods { submitter, ..self.methods.clone() }));
+        node
     }
 
     async fn get(&self, name: &str) -> Vec<Value> {
         let answer = self.call(name, json!({"ids": null})).await;
-        answer[0][1]["list"].as_array().unwrap().clone()
+        answer["list"].as_array().unwrap().clone()
     }
 
     /// Adds a draft, and returns its id.
     async fn draft(&self, from: &str, to: &str) -> String {
-        let store: &dyn Mailstore = &self.cluster;
         let text = format!("From: {from}\r\nTo: {to}\r\nSubject: x\r\n\r\ntext\r\n");
-        let message = PreparedMessage::new(text.as_bytes()).unwrap();
-        let mut sequence = store.open_operation_sequence().await.unwrap();
-        let append = AppendRequest {
-            mailbox: MailboxRef::Name(MailboxName::parse("Drafts").unwrap()),
-            messages: vec![(Arc::new(message), Flags::default(), Timestamp(0))],
-        };
-        let appended = store.append(&mut sequence, self.account, append).await;
-        let appended = appended.unwrap().unwrap();
-        let entries = store.index(self.account, appended.mailbox, appended.uids, 1).await;
+        let appended = self.append("Drafts", &text, 0, SystemFlags::NONE).await;
+        let entries =
+            self.mailstore().index(self.account, appended.mailbox, appended.uids, 1).await;
         entries.unwrap().unwrap()[0].message.to_string()
     }
 
     async fn messages(&self) -> u64 {
-        let store: &dyn Mailstore = &self.cluster;
-        store.quota(self.account).await.unwrap().unwrap().messages
+        self.mailstore().quota(self.account).await.unwrap().unwrap().messages
     }
 }
 
@@ -183,7 +149,6 @@ async fn users_have_an_identity_for_each_address() {
         "destroy": [own],
     });
     let answer = rig.call("Identity/set", set).await;
-    let answer = &answer[0][1];
     assert_eq!(answer["updated"], json!({own: null}), "{answer}");
     assert_eq!(answer["notCreated"]["x"]["type"], "forbiddenFrom");
     assert_eq!(answer["notCreated"]["y"]["type"], "invalidProperties");
@@ -197,7 +162,7 @@ async fn users_have_an_identity_for_each_address() {
         (&json!("Ursula"), &json!("Night shift"))
     );
     let answer = rig.call("Identity/set", json!({"destroy": [added]})).await;
-    assert_eq!(answer[0][1]["destroyed"], json!([added]));
+    assert_eq!(answer["destroyed"], json!([added]));
     assert_eq!(rig.get("Identity/get").await.len(), 2);
 }
 
@@ -212,35 +177,29 @@ async fn an_email_is_sent_and_then_changed() {
         "create": {"s": create(&email), "t": create("e999")},
         "onSuccessUpdateEmail": {"#s": {"keywords/$draft": null}, "#t": {"x": 1}},
     });
-    let answer = rig.call("EmailSubmission/set", sent).await;
-    assert_eq!(answer[0][1]["created"]["s"]["undoStatus"], "final", "{answer}");
-    assert_eq!(answer[0][1]["notCreated"]["t"]["type"], "invalidProperties");
+    let answer = rig.send(json!([rig.invocation("EmailSubmission/set", sent)])).await;
+    assert_eq!(answer[0].1["created"]["s"]["undoStatus"], "final", "{answer:?}");
+    assert_eq!(answer[0].1["notCreated"]["t"]["type"], "invalidProperties");
     let change = json!({"accountId": rig.account.to_string(), "update": {&*email: {"keywords/$draft": null}}});
-    assert_eq!(answer[1], json!(["Email/set", change, "c"]));
+    assert_eq!(json!(answer[1]), json!(["Email/set", change, "c"]));
     assert_eq!(rig.messages().await, before + 1);
 
     let forged = rig.draft("ceo@a.test", "u@a.test").await;
-    let answer = rig.call("EmailSubmission/set", json!({"create": {"s": create(&forged)}})).await;
-    assert_eq!(answer[0][1]["notCreated"]["s"]["type"], "forbiddenFrom", "{answer}");
-    assert_eq!(answer.as_array().unwrap().len(), 1);
+    let set = rig.invocation("EmailSubmission/set", json!({"create": {"s": create(&forged)}}));
+    let answer = rig.send(json!([set])).await;
+    assert_eq!(answer[0].1["notCreated"]["s"]["type"], "forbiddenFrom", "{answer:?}");
+    assert_eq!(answer.len(), 1);
 }
 
 #[tokio::test]
 async fn refusal_names_a_full_recipient() {
     let rig = Rig::new().await;
-    let add = meta_command::add_account(NewAccount {
-        address: address("small@a.test"),
-        credential: None,
-        quota_storage_bytes: Some(1),
-        quota_messages: None,
-    });
-    let record = rig.cluster.write(add).await.unwrap().unwrap();
-    rig.cluster.create_account(&record).unwrap();
+    rig.add_account("small@a.test", Some(1)).await;
     let identity = rig.get("Identity/get").await[0]["id"].clone();
     let email = rig.draft("u@a.test", "small@a.test").await;
     let set = json!({"create": {"s": {"identityId": identity, "emailId": email}}});
     let answer = rig.call("EmailSubmission/set", set).await;
-    let error = &answer[0][1]["notCreated"]["s"];
+    let error = &answer["notCreated"]["s"];
     assert_eq!(error["reason"], "recipientFull", "{answer}");
     assert_eq!(error["address"], "small@a.test");
 }
@@ -257,7 +216,7 @@ async fn a_held_message_can_be_taken_back() {
     });
     let submission = json!({"identityId": identity, "emailId": email, "envelope": envelope});
     let answer = rig.call("EmailSubmission/set", json!({"create": {"s": submission}})).await;
-    let created = &answer[0][1]["created"]["s"];
+    let created = &answer["created"]["s"];
     assert_eq!(created["undoStatus"], "pending", "{answer}");
     let id = created["id"].as_str().unwrap();
     assert_eq!(rig.messages().await, before, "delivered too early");
@@ -266,7 +225,7 @@ async fn a_held_message_can_be_taken_back() {
     let find = async |filter: Value| {
         let arguments =
             json!({"filter": filter, "sort": [{"property": "sentAt", "isAscending": false}]});
-        rig.call("EmailSubmission/query", arguments).await[0][1].take()
+        rig.call("EmailSubmission/query", arguments).await
     };
     let (now, later) = ("2020-01-01T00:00:00Z", "2120-01-01T00:00:00Z");
     let pending =
@@ -279,14 +238,14 @@ async fn a_held_message_can_be_taken_back() {
     }
     let since = json!({"sinceQueryState": found["queryState"]});
     let same = rig.call("EmailSubmission/queryChanges", since.clone()).await;
-    assert_eq!((&same[0][1]["removed"], &same[0][1]["added"]), (&json!([]), &json!([])));
+    assert_eq!((&same["removed"], &same["added"]), (&json!([]), &json!([])));
 
     let cancel = json!({"update": {id: {"undoStatus": "canceled"}}});
     let answer = rig.call("EmailSubmission/set", cancel).await;
-    assert_eq!(answer[0][1]["updated"], json!({id: null}), "{answer}");
+    assert_eq!(answer["updated"], json!({id: null}), "{answer}");
     assert_eq!(rig.get("EmailSubmission/get").await[0]["undoStatus"], "canceled");
     let changed = rig.call("EmailSubmission/queryChanges", since).await;
-    assert_eq!(changed[0][1]["type"], "cannotCalculateChanges");
+    assert_eq!(changed["type"], "cannotCalculateChanges");
     let queue: &dyn MailQueue = &rig.cluster;
     for shard in queue.shards().await.unwrap() {
         assert_eq!(queue.summary(shard).await.unwrap().jobs, 0);
@@ -305,7 +264,7 @@ async fn quotas_are_those_of_the_account() {
     ] {
         let query = json!({"filter": filter, "sort": [{"property": "used"}]});
         let found = rig.call("Quota/query", query).await;
-        assert_eq!(found[0][1]["ids"].as_array().unwrap().len(), count, "{found}");
+        assert_eq!(found["ids"].as_array().unwrap().len(), count, "{found}");
     }
     let wanted: Map<String, Value> = quotas[0].as_object().unwrap().clone();
     assert_eq!(
@@ -328,13 +287,13 @@ async fn identities_have_signatures_and_copies() {
         "htmlSignature": "<div><b>Joe Bloggs</b></div><div>Master of Email</div>",
     });
     let answer = rig.call("Identity/set", json!({"create": {"k": joe}})).await;
-    let id = answer[0][1]["created"]["k"]["id"].clone();
+    let id = answer["created"]["k"]["id"].clone();
     let answer = rig.call("Identity/get", json!({"ids": [id, "none"]})).await;
     let mut expected = joe;
     expected["id"] = id;
     expected["mayDelete"] = json!(true);
-    assert_eq!(answer[0][1]["list"], json!([expected]));
-    assert_eq!(answer[0][1]["notFound"], json!(["none"]));
+    assert_eq!(answer["list"], json!([expected]));
+    assert_eq!(answer["notFound"], json!(["none"]));
 }
 
 #[tokio::test]
@@ -347,9 +306,9 @@ async fn submission_waits_for_staging_memory() {
     pool.set_staging(100);
     let held = pool.stage(MemoryUse::Jmap, ResourceOwner::Server, 400).await;
     let set = json!({"create": {"s": {"identityId": identity, "emailId": email}}});
-    let mut call = Box::pin(rig.call("EmailSubmission/set", set));
+    let mut call = rig.call("EmailSubmission/set", set);
     let early = tokio::time::timeout(Duration::from_millis(200), &mut call).await;
     assert!(early.is_err());
     drop(held);
-    assert_eq!(call.await[0][1]["created"]["s"]["undoStatus"], "final");
+    assert_eq!(call.await["created"]["s"]["undoStatus"], "final");
 }

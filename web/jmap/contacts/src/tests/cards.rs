@@ -101,10 +101,10 @@ async fn a_retry_after_a_lost_reply_creates_nothing_twice() {
     let rig = Rig::new().await;
     let create = json!({"create": {"a": {}, "b": {"uid": "b"}}});
     rig.cluster.set_loses_replies(true);
-    let lost = rig.send(1, "ContactCard/set", create.clone()).await;
+    let lost = rig.call_as(1, "ContactCard/set", create.clone()).await;
     assert_eq!(lost["type"], "serverUnavailable");
     rig.cluster.set_loses_replies(false);
-    let set = rig.send(1, "ContactCard/set", create).await;
+    let set = rig.call_as(1, "ContactCard/set", create).await;
     assert_eq!(set["newState"], set["oldState"]);
     let ids = json!([set["created"]["a"]["id"], set["created"]["b"]["id"]]);
     assert_eq!(rig.query(json!({})).await, ids);

@@ -51,7 +51,7 @@ async fn what_is_no_text_or_too_short_is_told() {
     rig.upload("Ut", b"hello world");
     let get = async |mut arguments: Value| {
         arguments["ids"] = json!(["Ub", "Ut", "Unone", "#none"]);
-        rig.call("Blob/get", arguments).await.unwrap()
+        rig.try_call("Blob/get", arguments).await.unwrap()
     };
     let answer = get(json!({})).await;
     let expected = json!([
@@ -71,7 +71,7 @@ async fn what_is_no_text_or_too_short_is_told() {
         (json!({"ids": [], "properties": ["digest:crc"]}), "invalidArguments"),
         (json!({"ids": [], "offset": -1}), "invalidArguments"),
     ] {
-        assert_eq!(rig.call("Blob/get", arguments).await, Err(error.to_owned()));
+        assert_eq!(rig.try_call("Blob/get", arguments).await, Err(error.to_owned()));
     }
 }
 
@@ -90,7 +90,7 @@ async fn wrong_pieces_are_refused() {
         (json!([{"data:asText": long}, {"data:asText": long}]), "tooLarge"),
     ] {
         let create = json!({"create": {"k": {"data": data}}});
-        let answer = rig.call("Blob/upload", create).await.unwrap();
+        let answer = rig.try_call("Blob/upload", create).await.unwrap();
         assert_eq!(answer["notCreated"]["k"]["type"], error, "{answer}");
         assert_eq!(answer["created"], json!(null));
     }
@@ -103,10 +103,10 @@ async fn objects_are_found_by_their_blobs() {
     rig.append("INBOX", "Subject: x\r\n\r\ntext\r\n", 1, SystemFlags::NONE).await;
     let email = rig.query(json!({})).await.remove(0);
     let arguments = json!({"ids": [email], "properties": ["threadId", "mailboxIds", "textBody"]});
-    let shown = rig.call("Email/get", arguments).await.unwrap()["list"][0].take();
+    let shown = rig.try_call("Email/get", arguments).await.unwrap()["list"][0].take();
     let part = &shown["textBody"][0]["blobId"];
     let lookup = json!({"typeNames": ["Mailbox", "Thread", "Email"], "ids": [part, "Ut", "e99"]});
-    let answer = rig.call("Blob/lookup", lookup).await.unwrap();
+    let answer = rig.try_call("Blob/lookup", lookup).await.unwrap();
     let mailboxes = shown["mailboxIds"].as_object().unwrap().keys();
     let none = json!({"Mailbox": [], "Thread": [], "Email": []});
     let expected = json!([
@@ -118,7 +118,7 @@ async fn objects_are_found_by_their_blobs() {
     ]);
     assert_eq!(answer["list"], expected);
     let wrong = json!({"typeNames": ["SearchSnippet"], "ids": []});
-    let answer = rig.call("Blob/lookup", wrong).await;
+    let answer = rig.try_call("Blob/lookup", wrong).await;
     assert_eq!(answer, Err("unknownDataType".to_owned()));
 }
 
@@ -127,13 +127,13 @@ async fn blobs_are_copied_to_other_accounts() {
     let rig = Rig::new().await;
     rig.upload("Ut", b"hello world");
     let copy = json!({"fromAccountId": "a1", "accountId": "a2", "blobIds": ["Ut", "Unone"]});
-    let answer = rig.call("Blob/copy", copy).await.unwrap();
+    let answer = rig.try_call("Blob/copy", copy).await.unwrap();
     assert_eq!(answer["notCopied"]["Unone"]["type"], "notFound");
     let get = json!({"accountId": "a2", "ids": [answer["copied"]["Ut"]]});
-    let copied = rig.call("Blob/get", get).await.unwrap();
+    let copied = rig.try_call("Blob/get", get).await.unwrap();
     assert_eq!(copied["list"][0]["data:asText"], "hello world");
     let foreign = json!({"fromAccountId": "a3", "accountId": "a1", "blobIds": []});
-    let answer = rig.call("Blob/copy", foreign).await;
+    let answer = rig.try_call("Blob/copy", foreign).await;
     assert_eq!(answer, Err("fromAccountNotFound".to_owned()));
 }
 
@@ -152,7 +152,7 @@ async fn blob_methods_wait_for_staging_memory() {
         ("Blob/copy", copy, "copied"),
     ] {
         let held = pool.stage(MemoryUse::Jmap, ResourceOwner::Server, 400).await;
-        let mut call = Box::pin(rig.call(method, arguments));
+        let mut call = Box::pin(rig.try_call(method, arguments));
         assert!(call.as_mut().now_or_never().is_none(), "{method}");
         drop(held);
         assert!(!call.await.unwrap()[result].is_null(), "{method}");

@@ -234,7 +234,7 @@ mod tests {
             MessageSet::from_ascending(some.iter().map(|one| one.row.message.0))
         };
         let scan = EmailScan {
-            store: &rig.store,
+            store: &rig.cluster,
             account: AccountId(1),
             filter: Arc::new(filter),
             is_incomplete: AtomicBool::new(false),
@@ -248,7 +248,7 @@ mod tests {
                 ..WordMatches::default()
             },
         };
-        let reads = || (rig.store.mail_queries(), rig.store.body_reads());
+        let reads = || (rig.cluster.mail_queries(), rig.cluster.body_reads());
         let before = reads();
         assert_eq!(scan.decide(&all[..2]).await.unwrap(), [true, false]);
         assert_eq!(reads(), before);

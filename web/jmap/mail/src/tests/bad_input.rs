@@ -56,7 +56,7 @@ async fn wrong_arguments_have_the_errors_of_the_rfc() {
         ("SearchSnippet/get", json!({"filter": null}), "invalidArguments"),
     ] {
         let shown = arguments.to_string();
-        let answer = rig.call(method, arguments).await;
+        let answer = rig.try_call(method, arguments).await;
         assert_eq!(answer, Err(error.to_owned()), "{method} {shown:.200}");
     }
     assert_eq!(rig.query(json!({"filter": deep})).await, [""; 0]);
@@ -96,7 +96,7 @@ async fn messages_that_break_every_rule_are_shown() {
             "htmlBody", "attachments", "bodyValues", "header:To:asGroupedAddresses:all", "references", "sender", "replyTo"],
         "bodyProperties": ["partId", "blobId", "size", "headers", "name", "type", "charset", "header:Content-Type"],
     });
-    let response = rig.call("Email/get", arguments).await.unwrap();
+    let response = rig.try_call("Email/get", arguments).await.unwrap();
     assert_eq!(response["list"].as_array().unwrap().len(), messages.len());
     for filter in
         [json!({"text": "zzz"}), json!({"hasAttachment": true}), json!({"from": "x", "body": "y"})]
@@ -113,13 +113,13 @@ async fn ids_of_other_accounts_are_unknown() {
     rig.append("INBOX", "Subject: x\r\n\r\n", 0, SystemFlags::NONE).await;
     let id = rig.query(json!({})).await.remove(0);
     let get = json!({"accountId": "a2", "ids": [id]});
-    let response = rig.call("Email/get", get).await.unwrap();
+    let response = rig.try_call("Email/get", get).await.unwrap();
     assert_eq!((&response["list"], &response["notFound"]), (&json!([]), &json!([id])));
     let response =
-        rig.call("Email/set", json!({"accountId": "a2", "destroy": [id]})).await.unwrap();
+        rig.try_call("Email/set", json!({"accountId": "a2", "destroy": [id]})).await.unwrap();
     assert_eq!(response["notDestroyed"][&id]["type"], "notFound");
     let copy = json!({"fromAccountId": "a3", "accountId": "a1", "create": {}});
-    assert_eq!(rig.call("Email/copy", copy).await, Err("fromAccountNotFound".to_owned()));
+    assert_eq!(rig.try_call("Email/copy", copy).await, Err("fromAccountNotFound".to_owned()));
     let blob = mailrook_jmap::Id::parse(&id).unwrap();
     let found = rig.methods.find_blob(mailrook_types::AccountId(2), &blob).await.unwrap();
     assert!(found.is_none());
@@ -128,20 +128,20 @@ async fn ids_of_other_accounts_are_unknown() {
 #[tokio::test]
 async fn a_store_that_does_not_answer_is_told_as_such() {
     let rig = Rig::new().await;
-    rig.store.set_level(Feature::Emails.level() - 1);
+    rig.cluster.set_level(Feature::Emails.level() - 1);
     assert_eq!(
-        rig.call("Email/get", json!({"ids": []})).await,
+        rig.try_call("Email/get", json!({"ids": []})).await,
         Err("serverUnavailable".to_owned())
     );
-    rig.store.set_level(u32::MAX);
-    rig.store.set_reachable(false);
+    rig.cluster.set_level(u32::MAX);
+    rig.cluster.set_reachable(false);
     for (method, arguments) in [
         ("Email/get", json!({"ids": []})),
         ("Email/query", json!({})),
         ("Mailbox/get", json!({})),
         ("Email/set", json!({"destroy": ["e1"]})),
     ] {
-        let answer: Result<Value, String> = rig.call(method, arguments).await;
+        let answer: Result<Value, String> = rig.try_call(method, arguments).await;
         assert_eq!(answer, Err("serverUnavailable".to_owned()), "{method}");
     }
 }
@@ -159,7 +159,7 @@ async fn content_counts_each_time_that_it_is_named() {
         "bodyValues": {"1": {"value": "x".repeat(500_000)}},
     });
     let set = json!({"create": {"files": files, "texts": texts}});
-    let refused = rig.call("Email/set", set).await.unwrap()["notCreated"].take();
+    let refused = rig.try_call("Email/set", set).await.unwrap()["notCreated"].take();
     let reason = |name: &str| refused[name]["description"].as_str().unwrap();
     assert!(reason("files").starts_with("the attachments exceed"), "{refused}");
     assert!(reason("texts").contains("bytes of text"), "{refused}");
@@ -172,7 +172,7 @@ async fn a_request_reads_a_bounded_amount_however_small_it_is() {
     let email = json!({"blobId": "Ufile", "mailboxIds": {rig.mailbox("Inbox").await: true}});
     let emails: serde_json::Map<_, _> =
         (100..600).map(|n| (format!("k{n}"), email.clone())).collect();
-    let import = rig.call("Email/import", json!({"emails": emails})).await;
+    let import = rig.try_call("Email/import", json!({"emails": emails})).await;
     let refused = import.unwrap()["notCreated"].take();
     assert_eq!(refused["k100"]["type"], "invalidEmail");
     assert_eq!(refused["k599"]["type"], "rateLimit");

@@ -131,7 +131,7 @@ impl User {
             }
             Step::SetMailboxes { emails, mailboxes } if mailboxes.is_empty() => {
                 let ids: Vec<String> = self.rig.query(json!({"limit": emails})).await;
-                self.rig.call("Email/set", json!({"destroy": ids})).await.unwrap();
+                self.rig.try_call("Email/set", json!({"destroy": ids})).await.unwrap();
             }
             Step::SetMailboxes { emails, mailboxes } => {
                 let ids =
@@ -146,14 +146,14 @@ impl User {
         let ids = self.rig.query(json!({"limit": emails})).await;
         let update: serde_json::Map<String, Value> =
             ids.into_iter().map(|id| (id, patch.clone())).collect();
-        let response = self.rig.call("Email/set", json!({"update": update})).await.unwrap();
+        let response = self.rig.try_call("Email/set", json!({"update": update})).await.unwrap();
         assert_eq!(response["notUpdated"], json!(null));
     }
 
     /// State and emails as a new client reads them.
     async fn read(&self) -> (String, Known) {
         let arguments = json!({"ids": null, "properties": ["mailboxIds", "keywords", "threadId"]});
-        let response = self.rig.call("Email/get", arguments).await.unwrap();
+        let response = self.rig.try_call("Email/get", arguments).await.unwrap();
         let emails = response["list"].as_array().unwrap().iter();
         let known = emails.map(|email| (email["id"].as_str().unwrap().to_owned(), email.clone()));
         (response["state"].as_str().unwrap().to_owned(), known.collect())
@@ -168,7 +168,7 @@ impl User {
     ) -> (String, Known) {
         loop {
             let arguments = json!({"sinceState": state, "maxChanges": max_changes});
-            let changes = self.rig.call("Email/changes", arguments).await.unwrap();
+            let changes = self.rig.try_call("Email/changes", arguments).await.unwrap();
             for id in strings(&changes["updated"]) {
                 assert!(known.contains_key(&id), "{id} is new to the client");
             }
@@ -179,7 +179,7 @@ impl User {
             assert!(changed.len() as u64 <= max_changes);
             let arguments =
                 json!({"ids": changed, "properties": ["mailboxIds", "keywords", "threadId"]});
-            let response = self.rig.call("Email/get", arguments).await.unwrap();
+            let response = self.rig.try_call("Email/get", arguments).await.unwrap();
             for email in response["list"].as_array().unwrap() {
                 known.insert(email["id"].as_str().unwrap().to_owned(), email.clone());
             }
@@ -206,7 +206,7 @@ proptest! {
             let mut states = Vec::new();
             for step in &steps {
                 let (state, known) = user.read().await;
-                states.push((state, known, user.rig.call("Email/query", query.clone()).await.unwrap()));
+                states.push((state, known, user.rig.try_call("Email/query", query.clone()).await.unwrap()));
                 user.take(step).await;
             }
             let present = user.read().await;
@@ -215,7 +215,7 @@ proptest! {
                 assert_eq!(user.catch_up(state, known, max_changes).await, present);
                 let mut changes = query.clone();
                 changes["sinceQueryState"] = before["queryState"].clone();
-                let changes = user.rig.call("Email/queryChanges", changes).await.unwrap();
+                let changes = user.rig.try_call("Email/queryChanges", changes).await.unwrap();
                 assert_eq!(splice(strings(&before["ids"]), &changes), result);
             }
         });
@@ -242,26 +242,26 @@ async fn changes_of_a_query_lead_to_the_new_result() {
     let inbox = rig.mailbox("Inbox").await;
     let all = rig.query(json!({})).await;
     let flag = json!({"update": {all[2].clone(): {"keywords/$flagged": true}}});
-    rig.call("Email/set", flag).await.unwrap();
+    rig.try_call("Email/set", flag).await.unwrap();
     let query = json!({"filter": {"inMailbox": inbox, "notKeyword": "$flagged"}});
-    let before = rig.call("Email/query", query.clone()).await.unwrap();
+    let before = rig.try_call("Email/query", query.clone()).await.unwrap();
     let update = json!({
         all[3].clone(): {"keywords/$flagged": true},
         all[2].clone(): {"keywords/$flagged": null},
         all[0].clone(): {"mailboxIds": {inbox.clone(): true}},
     });
-    rig.call("Email/set", json!({"update": update})).await.unwrap();
+    rig.try_call("Email/set", json!({"update": update})).await.unwrap();
     rig.append("INBOX", "Subject: new\r\n\r\n", 0, SystemFlags::NONE).await;
 
     let mut changes = query.clone();
     changes["sinceQueryState"] = before["queryState"].clone();
     changes["calculateTotal"] = json!(true);
-    let response = rig.call("Email/queryChanges", changes.clone()).await.unwrap();
+    let response = rig.try_call("Email/queryChanges", changes.clone()).await.unwrap();
     let result = rig.query(query).await;
     assert_eq!(splice(strings(&before["ids"]), &response), result);
     assert_eq!((&response["total"], result.len()), (&json!(3), 3));
     changes["maxChanges"] = json!(1);
-    let answer = rig.call("Email/queryChanges", changes).await;
+    let answer = rig.try_call("Email/queryChanges", changes).await;
     assert_eq!(answer, Err("tooManyChanges".to_owned()));
 }
 
@@ -269,25 +269,25 @@ async fn changes_of_a_query_lead_to_the_new_result() {
 async fn changes_tell_of_mailboxes() {
     let rig = Rig::new().await;
     let state =
-        async || rig.call("Mailbox/get", json!({"ids": []})).await.unwrap()["state"].clone();
+        async || rig.try_call("Mailbox/get", json!({"ids": []})).await.unwrap()["state"].clone();
     let before = state().await;
     let create = json!({"create": {"a": {"name": "A"}}});
-    let response = rig.call("Mailbox/set", create).await.unwrap();
+    let response = rig.try_call("Mailbox/set", create).await.unwrap();
     let created = &response["created"]["a"]["id"];
-    let changes = rig.call("Mailbox/changes", json!({"sinceState": before})).await.unwrap();
+    let changes = rig.try_call("Mailbox/changes", json!({"sinceState": before})).await.unwrap();
     assert_eq!(
         (&changes["created"], &changes["updatedProperties"]),
         (&json!([created]), &json!(null))
     );
     let before = state().await;
     rig.append("INBOX", "Subject: x\r\n\r\n", 0, SystemFlags::NONE).await;
-    let changes = rig.call("Mailbox/changes", json!({"sinceState": before})).await.unwrap();
+    let changes = rig.try_call("Mailbox/changes", json!({"sinceState": before})).await.unwrap();
     assert_eq!(changes["updated"], json!([rig.mailbox("Inbox").await]), "{changes}");
     assert_eq!(changes["updatedProperties"].as_array().unwrap().len(), 4);
 }
 
 async fn state(rig: &Rig) -> Value {
-    rig.call("Email/get", json!({"ids": []})).await.unwrap()["state"].take()
+    rig.try_call("Email/get", json!({"ids": []})).await.unwrap()["state"].take()
 }
 
 /// Created, updated and destroyed objects of a type since a state, over all pages.
@@ -295,7 +295,7 @@ async fn changes_since(rig: &Rig, kind: &str, since: &Value, max_changes: usize)
     let (mut since, mut all) = (since.clone(), [Vec::new(), Vec::new(), Vec::new()]);
     loop {
         let arguments = json!({"sinceState": since, "maxChanges": max_changes});
-        let mut page = rig.call(&format!("{kind}/changes"), arguments).await.unwrap();
+        let mut page = rig.try_call(&format!("{kind}/changes"), arguments).await.unwrap();
         let lists = ["created", "updated", "destroyed"].map(|list| strings(&page[list]));
         assert!(lists.concat().len() <= max_changes, "{page}");
         for (all, list) in all.iter_mut().zip(lists) {
@@ -370,8 +370,8 @@ async fn one_large_step_is_paged() {
 
     // An email of the first page changes again before the second.
     let first = json!({"sinceState": before, "maxChanges": 299});
-    let first = rig.call("Email/changes", first).await.unwrap();
-    rig.call("Email/set", json!({"destroy": ["e1"]})).await.unwrap();
+    let first = rig.try_call("Email/changes", first).await.unwrap();
+    rig.try_call("Email/set", json!({"destroy": ["e1"]})).await.unwrap();
     let rest = changes_since(&rig, "Email", &first["newState"], 299).await;
     assert_eq!(rest, json!([[], ["e300"], ["e1"]]));
 }
@@ -381,7 +381,7 @@ async fn account_without_mail_has_changes() {
     let rig = Rig::new().await;
     let before = state(&rig).await;
     let create = json!({"create": {"a": {"name": "A"}, "b": {"name": "B"}}});
-    rig.call("Mailbox/set", create).await.unwrap();
+    rig.try_call("Mailbox/set", create).await.unwrap();
     assert_eq!(changes_since(&rig, "Email", &before, 1).await, json!([[], [], []]));
     assert_eq!(changes_since(&rig, "Mailbox", &before, 1).await, json!([["m7", "m8"], [], []]));
 }
@@ -390,7 +390,7 @@ async fn account_without_mail_has_changes() {
 async fn deleting_a_parent_by_imap_updates_its_child() {
     let rig = Rig::new().await;
     let create = json!({"create": {"a": {"name": "A"}, "b": {"name": "B", "parentId": "#a"}}});
-    rig.call("Mailbox/set", create).await.unwrap();
+    rig.try_call("Mailbox/set", create).await.unwrap();
     let before = state(&rig).await;
     rig.operate(AccountOperation::DeleteMailbox(MailboxName::parse("A").unwrap())).await;
     assert_eq!(changes_since(&rig, "Mailbox", &before, 9).await, json!([[], ["m8"], ["m7"]]));
@@ -402,10 +402,10 @@ async fn email_that_is_newer_than_the_index_leaves_it_when_destroyed() {
     let rig = Rig::new().await;
     let before = state(&rig).await;
     rig.append("INBOX", "Subject: x\r\n\r\n", 0, SystemFlags::NONE).await;
-    let index = rig.methods.indexes.read(&rig.store, AccountId(1), None).await;
+    let index = rig.methods.indexes.read(&rig.cluster, AccountId(1), None).await;
     let modseq = ModSeq(before.as_str().unwrap().parse().unwrap());
     index.unwrap().unwrap().relabel(modseq);
-    rig.call("Email/set", json!({"destroy": ["e1"]})).await.unwrap();
+    rig.try_call("Email/set", json!({"destroy": ["e1"]})).await.unwrap();
     assert_eq!(rig.query(json!({})).await, [""; 0]);
     assert_eq!(changes_since(&rig, "Email", &before, 9).await, json!([[], [], ["e1"]]));
 }

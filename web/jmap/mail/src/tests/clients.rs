@@ -14,7 +14,7 @@ async fn aerc_gets_all_ids_without_a_limit() {
         "filter": {"inMailbox": rig.mailbox("Inbox").await},
         "sort": [{"property": "receivedAt", "isAscending": true}],
     });
-    let response = rig.call("Email/query", query).await.unwrap();
+    let response = rig.try_call("Email/query", query).await.unwrap();
     let ids = strings(&response["ids"]);
     assert_eq!((ids.len(), &*ids[ids.len() - 1]), (10_021, "e10021"));
     assert_eq!(response.get("limit"), None);
@@ -25,7 +25,7 @@ async fn aerc_gets_all_ids_without_a_limit() {
 async fn aerc_uses_a_mailbox_name_as_creation_id() {
     let rig = Rig::new().await;
     let create = json!({"create": {"My Dir": {"name": "My Dir"}}});
-    let response = rig.call("Mailbox/set", create).await.unwrap();
+    let response = rig.try_call("Mailbox/set", create).await.unwrap();
     assert_eq!(response["created"]["My Dir"]["id"], rig.mailbox("My Dir").await);
 }
 
@@ -42,7 +42,7 @@ async fn aerc_sorts_by_a_bare_keyword_and_lists_mailboxes() {
     }
     let archive = rig.mailbox("Archive").await;
     let update = json!({"update": {"e1": {"mailboxIds": [archive]}}});
-    rig.call("Email/set", update).await.unwrap();
+    rig.try_call("Email/set", update).await.unwrap();
     let filter = json!({"inMailbox": archive});
     assert_eq!(rig.query(json!({"filter": filter})).await, ["e1"]);
 }
@@ -55,10 +55,10 @@ async fn twake_mail_gets_the_properties_that_exist() {
     let header = "header:List-Unsubscribe:asText";
     let get =
         json!({"ids": ["e1"], "properties": [header, "colour"], "bodyProperties": ["colour"]});
-    let response = rig.call("Email/get", get).await.unwrap();
+    let response = rig.try_call("Email/get", get).await.unwrap();
     assert_eq!(response["list"], json!([{"id": "e1", header: "<mailto:off@x.test>"}]));
     let get = json!({"ids": ["m1"], "properties": ["name", "namespace", "rights"]});
-    let response = rig.call("Mailbox/get", get).await.unwrap();
+    let response = rig.try_call("Mailbox/get", get).await.unwrap();
     assert_eq!(response["list"], json!([{"id": "m1", "name": "Inbox"}]));
 }
 
@@ -69,7 +69,7 @@ async fn bulwark_clears_keywords_with_false_and_searches_with_a_wildcard() {
     let raw = "Subject: Invoices\r\n\r\n";
     rig.append("INBOX", raw, 0, SystemFlags::SEEN).await;
     let update = json!({"update": {"e1": {"keywords/$seen": false}}});
-    rig.call("Email/set", update).await.unwrap();
+    rig.try_call("Email/set", update).await.unwrap();
     let filter = json!({"notKeyword": "$seen", "text": "invoice*"});
     assert_eq!(rig.query(json!({"filter": filter})).await, ["e1"]);
 }
@@ -108,14 +108,14 @@ async fn saved_message_is_parsed_and_imported_without_its_file_prefix() {
         let file = format!("{prefix}{message}");
         rig.upload("Ux", file.as_bytes());
         let parse = json!({"blobIds": ["Ux", "Ux-1"], "properties": ["subject", "size"]});
-        let response = rig.call("Email/parse", parse).await.unwrap();
+        let response = rig.try_call("Email/parse", parse).await.unwrap();
         assert_eq!(response["parsed"]["Ux"]["subject"], "outer", "{prefix}");
         assert_eq!(response["parsed"]["Ux"]["size"], file.len());
         assert_eq!(response["parsed"]["Ux-1"]["subject"], "inner", "{prefix}");
 
         let inbox = rig.mailbox("Inbox").await;
         let import = json!({"emails": {"k": {"blobId": "Ux", "mailboxIds": {inbox: true}}}});
-        let response = rig.call("Email/import", import).await.unwrap();
+        let response = rig.try_call("Email/import", import).await.unwrap();
         let size = if is_kept { file.len() } else { message.len() };
         assert_eq!(response["created"]["k"]["size"], size, "{response}");
     }

@@ -13,11 +13,11 @@ async fn get(raw: &str, arguments: Value) -> (Value, u64) {
     let newest = Feature::DetailSummaries.level();
     for level in [newest - 1, newest] {
         let rig = Rig::new().await;
-        rig.store.set_level(level);
+        rig.cluster.set_level(level);
         rig.append("INBOX", raw, 0, SystemFlags::SEEN).await;
-        let before = rig.store.body_reads();
-        let mut response = rig.call("Email/get", arguments.clone()).await.unwrap();
-        reads = rig.store.body_reads() - before;
+        let before = rig.cluster.body_reads();
+        let mut response = rig.try_call("Email/get", arguments.clone()).await.unwrap();
+        reads = rig.cluster.body_reads() - before;
         response["list"][0]["id"] = Value::Null;
         emails.push(response["list"][0].take());
     }

@@ -7,7 +7,7 @@ use super::rig::{Rig, strings};
 
 async fn list(rig: &Rig, properties: Value) -> Vec<Value> {
     let arguments = json!({"properties": properties});
-    let mut response = rig.call("Mailbox/get", arguments).await.unwrap();
+    let mut response = rig.try_call("Mailbox/get", arguments).await.unwrap();
     response["list"].as_array_mut().unwrap().drain(..).collect()
 }
 
@@ -31,7 +31,7 @@ async fn a_new_account_has_mailboxes_with_roles() {
     });
     assert_eq!(*inbox, expected);
     let arguments = json!({"ids": [inbox["id"], "m99", "x"], "properties": ["name"]});
-    let response = rig.call("Mailbox/get", arguments).await.unwrap();
+    let response = rig.try_call("Mailbox/get", arguments).await.unwrap();
     assert_eq!(response["list"], json!([{"id": inbox["id"], "name": "Inbox"}]));
     assert_eq!(response["notFound"], json!(["m99", "x"]));
 }
@@ -89,7 +89,7 @@ async fn mailboxes_are_created_renamed_and_destroyed() {
         "unnamed": {"role": null},
         "wrong": {"name": "x", "colour": 5},
     });
-    let response = rig.call("Mailbox/set", json!({"create": create})).await.unwrap();
+    let response = rig.try_call("Mailbox/set", json!({"create": create})).await.unwrap();
     for (creation, property) in [
         ("slash", "name"),
         ("none", "parentId"),
@@ -126,7 +126,7 @@ async fn mailboxes_are_created_renamed_and_destroyed() {
         invoices.clone(): {"parentId": invoices},
         rig.mailbox("Inbox").await: {"name": "x"},
     });
-    let response = rig.call("Mailbox/set", json!({"update": update})).await.unwrap();
+    let response = rig.try_call("Mailbox/set", json!({"update": update})).await.unwrap();
     assert_eq!(response["updated"], json!({work.clone(): null}), "{response}");
     assert_eq!(response["notUpdated"][&invoices]["type"], "invalidProperties");
     assert_eq!(found(&work).await["name"], "Büro");
@@ -135,20 +135,20 @@ async fn mailboxes_are_created_renamed_and_destroyed() {
         (&json!(work), &json!(true))
     );
     let update = json!({invoices.clone(): {"parentId": null, "name": "Bills"}});
-    rig.call("Mailbox/set", json!({"update": update})).await.unwrap();
+    rig.try_call("Mailbox/set", json!({"update": update})).await.unwrap();
     assert_eq!(found(&invoices).await["name"], "Bills");
 
     rig.append("Bills", "Subject: x\r\n\r\n", 0, SystemFlags::NONE).await;
     let inbox = rig.mailbox("Inbox").await;
     let destroy = json!({"destroy": [work, invoices, inbox, "m99"]});
-    let response = rig.call("Mailbox/set", destroy).await.unwrap();
+    let response = rig.try_call("Mailbox/set", destroy).await.unwrap();
     assert_eq!(response["destroyed"], json!([work]));
     for (id, error) in [(&*invoices, "mailboxHasEmail"), (&inbox, "forbidden"), ("m99", "notFound")]
     {
         assert_eq!(response["notDestroyed"][id]["type"], error);
     }
     let destroy = json!({"destroy": [invoices], "onDestroyRemoveEmails": true});
-    let response = rig.call("Mailbox/set", destroy).await.unwrap();
+    let response = rig.try_call("Mailbox/set", destroy).await.unwrap();
     assert_eq!(response["destroyed"], json!([invoices]));
     assert_eq!(rig.query(json!({})).await, [""; 0]);
 }
@@ -157,12 +157,12 @@ async fn mailboxes_are_created_renamed_and_destroyed() {
 async fn parents_are_destroyed_after_their_children() {
     let rig = Rig::new().await;
     let create = json!({"a": {"name": "A"}, "b": {"name": "B", "parentId": "#a"}, "c": {"name": "C", "parentId": "#b"}});
-    let response = rig.call("Mailbox/set", json!({"create": create})).await.unwrap();
+    let response = rig.try_call("Mailbox/set", json!({"create": create})).await.unwrap();
     let id = |creation: &str| response["created"][creation]["id"].clone();
-    let alone = rig.call("Mailbox/set", json!({"destroy": [id("a")]})).await.unwrap();
+    let alone = rig.try_call("Mailbox/set", json!({"destroy": [id("a")]})).await.unwrap();
     assert_eq!(alone["notDestroyed"][id("a").as_str().unwrap()]["type"], "mailboxHasChild");
     let all = json!({"destroy": [id("a"), id("b"), id("c")]});
-    let response = rig.call("Mailbox/set", all).await.unwrap();
+    let response = rig.try_call("Mailbox/set", all).await.unwrap();
     assert_eq!(response["destroyed"], json!([id("c"), id("b"), id("a")]));
 }
 
@@ -170,10 +170,10 @@ async fn parents_are_destroyed_after_their_children() {
 async fn queries_filter_and_sort() {
     let rig = Rig::new().await;
     let create = json!({"a": {"name": "work"}, "b": {"name": "zoo", "parentId": "#a"}, "c": {"name": "Apes", "parentId": "#b"}});
-    rig.call("Mailbox/set", json!({"create": create})).await.unwrap();
+    rig.try_call("Mailbox/set", json!({"create": create})).await.unwrap();
     let names = list(&rig, json!(["name"])).await;
     let query = async |arguments: Value| -> Vec<String> {
-        let response = rig.call("Mailbox/query", arguments).await.unwrap();
+        let response = rig.try_call("Mailbox/query", arguments).await.unwrap();
         let name = |id: String| {
             let found = names.iter().find(|mailbox| mailbox["id"] == id).unwrap();
             found["name"].as_str().unwrap().to_owned()
@@ -199,7 +199,7 @@ async fn queries_filter_and_sort() {
         ["work"]
     );
     let unsupported = json!({"sort": [{"property": "size"}]});
-    assert_eq!(rig.call("Mailbox/query", unsupported).await, Err("unsupportedSort".to_owned()));
+    assert_eq!(rig.try_call("Mailbox/query", unsupported).await, Err("unsupportedSort".to_owned()));
 }
 
 #[tokio::test]
@@ -224,18 +224,18 @@ async fn changes_of_a_list_are_told() {
     let query = async || {
         let arguments =
             json!({"filter": {"hasAnyRole": false}, "sort": by_order, "sortAsTree": true});
-        rig.call("Mailbox/query", arguments).await.unwrap()
+        rig.try_call("Mailbox/query", arguments).await.unwrap()
     };
     let changes = async |since: &Value, max_changes: u64| {
         let arguments = json!({
             "filter": {"hasAnyRole": false}, "sort": by_order, "sortAsTree": true,
             "sinceQueryState": since, "maxChanges": max_changes, "calculateTotal": true,
         });
-        rig.call("Mailbox/queryChanges", arguments).await
+        rig.try_call("Mailbox/queryChanges", arguments).await
     };
     let create =
         json!({"a": {"name": "a"}, "b": {"name": "b"}, "c": {"name": "c", "parentId": "#b"}});
-    let created = rig.call("Mailbox/set", json!({"create": create})).await;
+    let created = rig.try_call("Mailbox/set", json!({"create": create})).await;
     let created = created.unwrap()["created"].take();
     let id = |creation: &str| created[creation]["id"].as_str().unwrap();
     let mut known = query().await;
@@ -251,7 +251,7 @@ async fn changes_of_a_list_are_told() {
         json!({"create": {"d": {"name": "0"}}}),
         json!({"destroy": [id("b")]}),
     ] {
-        rig.call("Mailbox/set", set).await.unwrap();
+        rig.try_call("Mailbox/set", set).await.unwrap();
         let news = changes(&known["queryState"], 50).await.unwrap();
         let removed = strings(&news["removed"]);
         let mut ids = strings(&known["ids"]);
@@ -274,14 +274,14 @@ async fn changes_of_a_list_are_told() {
 #[tokio::test]
 async fn creation_returns_defaults_and_the_old_state() {
     let rig = Rig::new().await;
-    let before = rig.call("Mailbox/get", json!({"ids": []})).await.unwrap();
+    let before = rig.try_call("Mailbox/get", json!({"ids": []})).await.unwrap();
     let create = json!({"a": {"name": "Projects", "id": "", "totalEmails": 0}});
-    let set = rig.call("Mailbox/set", json!({"create": create})).await;
+    let set = rig.try_call("Mailbox/set", json!({"create": create})).await;
     let mut set = set.unwrap();
     assert_eq!(set["oldState"], before["state"]);
     let mut created = set["created"]["a"].take();
     created["name"] = json!("Projects");
-    let stored = rig.call("Mailbox/get", json!({"ids": [created["id"]]}));
+    let stored = rig.try_call("Mailbox/get", json!({"ids": [created["id"]]}));
     assert_eq!(stored.await.unwrap()["list"], json!([created]));
 }
 
@@ -289,15 +289,15 @@ async fn creation_returns_defaults_and_the_old_state() {
 async fn roles_move_between_existing_mailboxes() {
     let rig = Rig::new().await;
     let create = json!({"create": {"a": {"name": "Sent Items"}}});
-    let created = rig.call("Mailbox/set", create).await.unwrap();
+    let created = rig.try_call("Mailbox/set", create).await.unwrap();
     let (old, new) = (rig.mailbox("Sent").await, rig.mailbox("Sent Items").await);
     let (inbox, archive) = (rig.mailbox("Inbox").await, rig.mailbox("Archive").await);
     let update = async |update: Value| {
-        let response = rig.call("Mailbox/set", json!({"update": update})).await;
+        let response = rig.try_call("Mailbox/set", json!({"update": update})).await;
         response.unwrap()["notUpdated"].take()
     };
     let role = async |id: &str| {
-        let response = rig.call("Mailbox/get", json!({"ids": [id]})).await;
+        let response = rig.try_call("Mailbox/get", json!({"ids": [id]})).await;
         response.unwrap()["list"][0]["role"].take()
     };
     for (id, role) in [(&new, json!("sent")), (&new, json!("inbox")), (&inbox, json!(null))] {
@@ -308,7 +308,7 @@ async fn roles_move_between_existing_mailboxes() {
     assert_eq!(moved, json!(null));
     assert_eq!((role(&new).await, role(&old).await), (json!("sent"), json!(null)));
     let changes = json!({"sinceState": created["newState"]});
-    let changes = rig.call("Mailbox/changes", changes).await.unwrap();
+    let changes = rig.try_call("Mailbox/changes", changes).await.unwrap();
     assert_eq!(changes["updated"], json!([old, new]));
     assert_eq!(changes["updatedProperties"], json!(null));
 
@@ -322,12 +322,12 @@ async fn reserved_names_are_refused() {
     for reserved in ["Other Users", ".", ".."] {
         let rig = Rig::new().await;
         let create = json!({"a": {"name": reserved}, "b": {"name": "B"}});
-        let response = rig.call("Mailbox/set", json!({"create": create})).await;
+        let response = rig.try_call("Mailbox/set", json!({"create": create})).await;
         let response = response.unwrap();
         assert_eq!(response["notCreated"]["a"]["properties"], json!(["name"]));
         let id = response["created"]["b"]["id"].as_str().unwrap();
         let rename = json!({"update": {id: {"name": reserved}}});
-        let response = rig.call("Mailbox/set", rename).await.unwrap();
+        let response = rig.try_call("Mailbox/set", rename).await.unwrap();
         assert_eq!(response["notUpdated"][id]["properties"], json!(["name"]));
     }
 }
@@ -339,11 +339,11 @@ async fn later_changes_of_a_call_see_its_renames() {
         json!({"a": {"name": "A"}, "b": {"name": "B", "parentId": "#a"}, "c": {"name": "C"}});
     let update = json!({"#a": {"name": "X"}, "#b": {"name": "Y"}, "#c": {"parentId": "#b"}});
     let set = json!({"create": create, "update": update, "destroy": ["#b", "#c"]});
-    let response = rig.call("Mailbox/set", set).await.unwrap();
+    let response = rig.try_call("Mailbox/set", set).await.unwrap();
     assert_eq!(response["notUpdated"], json!(null));
     assert_eq!(response["notDestroyed"], json!(null));
     assert_ne!(response["oldState"], json!(null));
-    let left = rig.call("Mailbox/query", json!({"filter": {"hasAnyRole": false}}));
+    let left = rig.try_call("Mailbox/query", json!({"filter": {"hasAnyRole": false}}));
     assert_eq!(left.await.unwrap()["ids"], json!([rig.mailbox("X").await]));
 }
 
@@ -358,12 +358,12 @@ async fn set_makes_as_many_queries_for_fifty_mailboxes_as_for_one() {
             update[format!("#k{number}")] = json!({"name": format!("new {number}")});
             destroy.push(format!("#k{number}"));
         }
-        let before = rig.store.mail_queries();
+        let before = rig.cluster.mail_queries();
         let set = json!({"create": create, "update": update, "destroy": destroy});
-        let response = rig.call("Mailbox/set", set).await.unwrap();
+        let response = rig.try_call("Mailbox/set", set).await.unwrap();
         assert_eq!(response["notUpdated"], json!(null));
         assert_eq!(response["destroyed"].as_array().unwrap().len(), count);
-        queries.push(rig.store.mail_queries() - before);
+        queries.push(rig.cluster.mail_queries() - before);
     }
     assert_eq!(queries[0], queries[1]);
 }
@@ -371,10 +371,10 @@ async fn set_makes_as_many_queries_for_fifty_mailboxes_as_for_one() {
 #[tokio::test]
 async fn patch_with_a_role_changes_nothing_before_level_13() {
     let rig = Rig::new().await;
-    rig.store.set_level(Feature::SpecialUse.level() - 1);
+    rig.cluster.set_level(Feature::SpecialUse.level() - 1);
     let sent = rig.mailbox("Sent").await;
     let update = json!({"update": {&sent: {"name": "Old", "role": null}}});
-    let response = rig.call("Mailbox/set", update).await.unwrap();
+    let response = rig.try_call("Mailbox/set", update).await.unwrap();
     let error = &response["notUpdated"][&sent];
     assert_eq!(error["properties"], json!(["role"]), "{response}");
     assert_eq!(rig.mailbox("Sent").await, sent);
@@ -383,14 +383,14 @@ async fn patch_with_a_role_changes_nothing_before_level_13() {
 #[tokio::test]
 async fn role_scheduled_needs_level_15() {
     let rig = Rig::new().await;
-    rig.store.set_level(Feature::ScheduledMailbox.level() - 1);
+    rig.cluster.set_level(Feature::ScheduledMailbox.level() - 1);
     let sent = rig.mailbox("Sent").await;
     let create = json!({"s": {"name": "Later", "role": "scheduled"}});
     let set = json!({"create": create, "update": {&sent: {"role": "scheduled"}}});
-    let response = rig.call("Mailbox/set", set).await.unwrap();
+    let response = rig.try_call("Mailbox/set", set).await.unwrap();
     assert_eq!(response["notCreated"]["s"]["properties"], json!(["role"]));
     assert_eq!(response["notUpdated"][&sent]["properties"], json!(["role"]));
-    rig.store.set_level(Feature::ScheduledMailbox.level());
-    let response = rig.call("Mailbox/set", json!({"create": create})).await;
+    rig.cluster.set_level(Feature::ScheduledMailbox.level());
+    let response = rig.try_call("Mailbox/set", json!({"create": create})).await;
     assert!(response.unwrap()["created"]["s"].is_object());
 }

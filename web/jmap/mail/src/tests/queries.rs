@@ -44,7 +44,7 @@ async fn find(rig: &Rig, arguments: Value) -> String {
 
 async fn subjects(rig: &Rig, ids: &[String]) -> String {
     let arguments = json!({"ids": ids, "properties": ["subject"]});
-    let response = rig.call("Email/get", arguments).await.unwrap();
+    let response = rig.try_call("Email/get", arguments).await.unwrap();
     let emails = response["list"].as_array().unwrap();
     let subject = |id: &String| {
         let email = emails.iter().find(|email| email["id"] == *id).unwrap();
@@ -167,7 +167,7 @@ async fn each_order() {
         (json!([{"property": "from", "collation": "i;x"}]), "unsupportedSort"),
         (json!([{"property": "hasKeyword"}]), "invalidArguments"),
     ] {
-        assert_eq!(rig.call("Email/query", json!({"sort": sort})).await, Err(error.to_owned()));
+        assert_eq!(rig.try_call("Email/query", json!({"sort": sort})).await, Err(error.to_owned()));
     }
 }
 
@@ -190,7 +190,7 @@ async fn windows() {
             let mut arguments = window.clone();
             arguments["filter"] = filter.clone();
             arguments["calculateTotal"] = json!(window.get("position").is_some());
-            let response = rig.call("Email/query", arguments).await.unwrap();
+            let response = rig.try_call("Email/query", arguments).await.unwrap();
             let found = subjects(&rig, &strings(&response["ids"])).await;
             assert_eq!((&*found, &response["position"]), (expected, &json!(position)), "{window}");
             if window.get("position").is_some() {
@@ -199,7 +199,7 @@ async fn windows() {
         }
     }
     let arguments = json!({"anchor": "e99"});
-    assert_eq!(rig.call("Email/query", arguments).await, Err("anchorNotFound".to_owned()));
+    assert_eq!(rig.try_call("Email/query", arguments).await, Err("anchorNotFound".to_owned()));
 }
 
 #[tokio::test]
@@ -208,7 +208,7 @@ async fn another_node_sees_every_change_at_once() {
     let other = rig.beside();
     assert_eq!(other.query(json!({})).await, rig.query(json!({})).await);
     let id = rig.query(json!({"filter": {"subject": "b"}})).await.remove(0);
-    rig.call("Email/set", json!({"destroy": [id]})).await.unwrap();
+    rig.try_call("Email/set", json!({"destroy": [id]})).await.unwrap();
     assert_eq!(find(&other, json!({})).await, "edca");
     rig.append("INBOX", "Subject: f\r\n\r\n", 9 * 86_400, SystemFlags::NONE).await;
     assert_eq!(find(&other, json!({})).await, "fedca");
@@ -219,7 +219,7 @@ async fn the_search_index_saves_reads_and_changes_no_result() {
     let rig = filled().await;
     rig.append_many("INBOX", 300).await;
     rig.append_many("Archive", 300).await;
-    let scan = Rig::over(rig.store.connect_with_search_index(SearchIndex::new(0)));
+    let scan = Rig::over(rig.cluster.connect_with_search_index(SearchIndex::new(0)));
     let either = |a: Value, b: Value| json!({"operator": "OR", "conditions": [a, b]});
     for filter in [
         json!({"header": ["From", "ert@y.test"], "text": "panic"}),
@@ -236,9 +236,9 @@ async fn the_search_index_saves_reads_and_changes_no_result() {
     let raw = "From: bert@y.test\r\n\r\n";
     rig.append("INBOX", raw, 9 * 86_400, SystemFlags::NONE).await;
     let queries = async |rig: &Rig| {
-        let before = rig.store.mail_queries();
+        let before = rig.cluster.mail_queries();
         assert_eq!(rig.query(json!({"filter": {"header": ["From", "bert"]}})).await.len(), 2);
-        rig.store.mail_queries() - before
+        rig.cluster.mail_queries() - before
     };
     assert!(queries(&rig).await < queries(&scan).await);
 }
@@ -282,9 +282,9 @@ async fn first_page_needs_no_index_and_equals_its_result() {
         let node = rig.beside();
         let (mut responses, mut reads) = (Vec::new(), Vec::new());
         for _ in 0..3 {
-            let before = node.store.mail_queries();
-            responses.push(node.call("Email/query", arguments.clone()).await.unwrap());
-            reads.push(node.store.mail_queries() - before);
+            let before = node.cluster.mail_queries();
+            responses.push(node.try_call("Email/query", arguments.clone()).await.unwrap());
+            reads.push(node.cluster.mail_queries() - before);
         }
         assert_eq!(responses[0], responses[2], "{arguments}");
         // The second query loads the index, unless the first one has.

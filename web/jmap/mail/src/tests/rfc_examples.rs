@@ -63,9 +63,9 @@ async fn an_inbox_is_shown_and_kept_up_to_date() {
     assert_eq!(found[0]["preview"], "text 2");
 
     let unread = json!({"update": {reveal: {"keywords/$seen": null}}});
-    let unread = rig.call("Email/set", unread).await.unwrap();
+    let unread = rig.try_call("Email/set", unread).await.unwrap();
     assert_eq!(unread["updated"], json!({reveal: null}));
-    rig.call("Email/set", json!({"destroy": [lunch[1]]})).await.unwrap();
+    rig.try_call("Email/set", json!({"destroy": [lunch[1]]})).await.unwrap();
     add(&rig, 4, "New", None).await;
     let calls = json!([
         ["Email/changes", {"accountId": "a1", "sinceState": answers[3].1["state"], "maxChanges": 50}, "3"],
@@ -112,7 +112,7 @@ async fn a_draft_is_replaced_and_moved_to_another_account() {
         |id: &str, kind: &str| json!({"partId": id, "type": kind, "header:Content-Language": "en"});
     let text = json!({"value": "I have the most brilliant plan.", "isTruncated": false});
     let first = draft(part("bd48", "text/plain"), json!({"bd48": text}));
-    let saved = rig.call("Email/set", json!({"create": {"k192": first}})).await.unwrap();
+    let saved = rig.try_call("Email/set", json!({"create": {"k192": first}})).await.unwrap();
     let first = &saved["created"]["k192"];
     for property in ["id", "blobId", "threadId", "size"] {
         assert!(!first[property].is_null(), "{property}: {saved}");
@@ -126,23 +126,23 @@ async fn a_draft_is_replaced_and_moved_to_another_account() {
         json!({"value": "<div>I have the most <b>brilliant</b> plan.</div>", "isTruncated": false});
     let second = draft(both, json!({"bd48": text, "a49d": html}));
     let replace = json!({"create": {"k1546": second}, "destroy": [first["id"]]});
-    let replaced = rig.call("Email/set", replace).await.unwrap();
+    let replaced = rig.try_call("Email/set", replace).await.unwrap();
     assert_eq!(replaced["oldState"], saved["newState"]);
     assert_eq!(replaced["destroyed"], json!([first["id"]]));
     let second = &replaced["created"]["k1546"]["id"];
     let get = json!({"ids": [second], "properties": ["bodyStructure"], "bodyProperties": ["type", "language"]});
-    let email = rig.call("Email/get", get).await.unwrap();
+    let email = rig.try_call("Email/get", get).await.unwrap();
     let parts = &email["list"][0]["bodyStructure"]["subParts"];
     assert_eq!(parts[0], json!({"type": "text/html", "language": ["en"]}));
 
     let elsewhere = json!({"accountId": "a2", "properties": ["role"]});
-    let elsewhere = rig.call("Mailbox/get", elsewhere).await.unwrap();
+    let elsewhere = rig.try_call("Mailbox/get", elsewhere).await.unwrap();
     let copy = json!({
         "fromAccountId": "a1", "accountId": "a2", "onSuccessDestroyOriginal": true,
         "create": {"k45": {"id": second, "mailboxIds": {elsewhere["list"][0]["id"].as_str().unwrap(): true}}},
     });
     let answers = rig.send(json!([["Email/copy", copy, "0"]])).await;
-    let [(copied, created), (set, destroyed)] = &answers[..] else {
+    let [(copied, created, _), (set, destroyed, _)] = &answers[..] else {
         panic!("{answers:?}");
     };
     assert_eq!((&**copied, &**set), ("Email/copy", "Email/set"));
@@ -160,10 +160,10 @@ async fn changed_mailboxes_are_read_at_once() {
     let rig = Rig::new().await;
     add(&rig, 1, "x", None).await;
     let (inbox, archive) = (rig.mailbox("Inbox").await, rig.mailbox("Archive").await);
-    let all = rig.call("Mailbox/get", json!({"ids": null})).await.unwrap();
+    let all = rig.try_call("Mailbox/get", json!({"ids": null})).await.unwrap();
     let email = rig.query(json!({})).await.remove(0);
     let unread = json!({"update": {email: {"keywords/$seen": null}}});
-    rig.call("Email/set", unread).await.unwrap();
+    rig.try_call("Email/set", unread).await.unwrap();
     let changed = |path| reference("0", "Mailbox/changes", path);
     let calls = json!([
         ["Mailbox/changes", {"accountId": "a1", "sinceState": all["state"]}, "0"],
@@ -180,7 +180,7 @@ async fn changed_mailboxes_are_read_at_once() {
         "update": {archive.clone(): {"name": "Maybe important mail"}},
         "destroy": [inbox],
     });
-    let set = rig.call("Mailbox/set", set).await.unwrap();
+    let set = rig.try_call("Mailbox/set", set).await.unwrap();
     assert_eq!(set["updated"], json!({archive: null}));
     assert_eq!(set["notDestroyed"][&inbox]["type"], "forbidden");
     // More than counts has changed, so that all properties are read.
@@ -202,14 +202,15 @@ async fn whole_objects_are_sent_back() {
         ("Mailbox", rig.mailbox("Archive").await, "name", json!("Attic"), "totalEmails"),
     ] {
         let (get, set) = (format!("{kind}/get"), format!("{kind}/set"));
-        let read = async || rig.call(&get, json!({"ids": [id]})).await.unwrap()["list"][0].take();
+        let read =
+            async || rig.try_call(&get, json!({"ids": [id]})).await.unwrap()["list"][0].take();
         let mut object = read().await;
         object[property] = value;
-        let answer = rig.call(&set, json!({"update": {id.clone(): object}})).await.unwrap();
+        let answer = rig.try_call(&set, json!({"update": {id.clone(): object}})).await.unwrap();
         assert_eq!(answer["updated"], json!({id.clone(): null}), "{answer}");
         assert_eq!(read().await, object);
         object[fixed] = json!(7);
-        let answer = rig.call(&set, json!({"update": {id.clone(): object}})).await.unwrap();
+        let answer = rig.try_call(&set, json!({"update": {id.clone(): object}})).await.unwrap();
         let error = &answer["notUpdated"][&id];
         assert_eq!(
             (&error["type"], &error["properties"]),

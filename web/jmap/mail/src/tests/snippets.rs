@@ -17,7 +17,7 @@ async fn words_are_marked_where_they_were_found() {
         {"text": "foo*"}, {"operator": "NOT", "conditions": [{"text": "competition"}]},
     ]});
     let arguments = json!({"filter": filter, "emailIds": [ids[0], ids[1], "e99"]});
-    let response = rig.call("SearchSnippet/get", arguments).await.unwrap();
+    let response = rig.try_call("SearchSnippet/get", arguments).await.unwrap();
     let expected = json!([
         {"emailId": ids[0], "subject": null, "preview": null},
         {
@@ -29,7 +29,7 @@ async fn words_are_marked_where_they_were_found() {
     assert_eq!(response["list"], expected);
     assert_eq!(response["notFound"], json!(["e99"]));
     let arguments = json!({"filter": {"text": "foo"}, "emailIds": [ids[0]]});
-    let response = rig.call("SearchSnippet/get", arguments).await.unwrap();
+    let response = rig.try_call("SearchSnippet/get", arguments).await.unwrap();
     assert_eq!(response["notFound"], json!(null));
 }
 
@@ -41,7 +41,7 @@ async fn snippet_names_the_matched_words_and_attachments() {
         --b\r\nContent-Type: message/rfc822\r\n\r\nSubject: x\r\n\r\nI invoiced it\r\n--b--\r\n";
     rig.append("INBOX", raw, 1, SystemFlags::NONE).await;
     let arguments = json!({"filter": {"text": "invoice"}, "emailIds": ["e1"], "withMatches": true});
-    let response = rig.call("SearchSnippet/get", arguments).await.unwrap();
+    let response = rig.try_call("SearchSnippet/get", arguments).await.unwrap();
     let expected = json!([{
         "emailId": "e1",
         "subject": "<mark>Invoices</mark>",

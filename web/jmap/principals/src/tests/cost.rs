@@ -3,7 +3,7 @@
 use std::{sync::atomic::Ordering, time::Duration};
 
 use futures::future::join_all;
-use mailrook_jmap::{Limits, MethodErrorType};
+use mailrook_jmap::Limits;
 use serde_json::json;
 
 use super::rig::Rig;
@@ -23,14 +23,14 @@ async fn searches_share_one_read_and_do_not_wait_for_the_next() {
     let texts = ["user1499", "user999", "alice"];
     let found = join_all(texts.map(|text| rig.search(text))).await;
     assert_eq!(found, texts.map(|text| [format!("{text}@a.test")]));
-    let all = rig.call("Principal/query", json!({"calculateTotal": true}));
+    let all = rig.try_call("Principal/query", json!({"calculateTotal": true}));
     let all = all.await.unwrap();
     let limit = Limits::default().max_objects_in_get;
     assert_eq!(all["total"], ACCOUNTS);
     assert_eq!(all["limit"], limit);
     assert_eq!(all["ids"].as_array().unwrap().len(), limit);
-    let whole = rig.call("Principal/get", json!({})).await;
-    assert_eq!(whole, Err(MethodErrorType::RequestTooLarge));
+    let whole = rig.try_call("Principal/get", json!({})).await;
+    assert_eq!(whole.unwrap_err(), "requestTooLarge");
     assert_eq!(pages(), PAGES);
 
     // The listing is due after two seconds.

@@ -1,10 +1,10 @@
 //! Searches in the user's own domain.
 
-use mailrook_jmap::MethodErrorType;
 use mailrook_store_api::meta::PolicySubject;
+use mailrook_test_jmap::address;
 use serde_json::json;
 
-use super::rig::{Rig, address};
+use super::rig::Rig;
 
 #[tokio::test]
 async fn search_ignores_case_accents_and_word_order() {
@@ -34,8 +34,8 @@ async fn best_matches_come_first() {
     let sort = json!([{"property": "email", "isAscending": false}]);
     let page = json!({"filter": {"text": "ann"}, "sort": sort, "position": 1, "limit": 2});
     assert_eq!(rig.query(page).await, ["Adam Hannes", "Anne Joy"]);
-    let by_type = rig.call("Principal/query", json!({"sort": [{"property": "type"}]}));
-    assert_eq!(by_type.await, Err(MethodErrorType::UnsupportedSort));
+    let by_type = rig.try_call("Principal/query", json!({"sort": [{"property": "type"}]}));
+    assert_eq!(by_type.await.unwrap_err(), "unsupportedSort");
 }
 
 #[tokio::test]
@@ -67,7 +67,7 @@ async fn expensive_filters_are_refused() {
         json!({"operator": "OR", "conditions": many}),
         json!({"accountIds": vec!["a1"; 1_001]}),
     ] {
-        let refused = rig.call("Principal/query", json!({"filter": filter})).await;
-        assert_eq!(refused, Err(MethodErrorType::UnsupportedFilter));
+        let refused = rig.try_call("Principal/query", json!({"filter": filter})).await;
+        assert_eq!(refused.unwrap_err(), "unsupportedFilter");
     }
 }

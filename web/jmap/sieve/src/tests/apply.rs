@@ -1,15 +1,7 @@
 //! `SieveScript/apply`.
 
-use std::sync::Arc;
-
-use mailrook_store_api::{
-    AppendRequest, Mailstore, PreparedMessage,
-    meta::MetaCommand,
-    shard::{AccountOperation, MailboxRef},
-};
-use mailrook_types::{
-    FlagUpdate, Flags, MailboxId, MailboxName, SystemFlags, Timestamp, Uid, UidSet,
-};
+use mailrook_store_api::{meta::MetaCommand, shard::AccountOperation};
+use mailrook_types::{FlagUpdate, Flags, MailboxId, SystemFlags, Uid, UidSet};
 use serde_json::{Value, json};
 
 use super::rig::Rig;
@@ -18,29 +10,16 @@ const REQUIRE: &str = r#"require ["fileinto", "copy", "imap4flags", "mailbox", "
     "body", "envelope", "subaddress", "reject", "vacation", "include", "date", "variables"];"#;
 
 impl Rig {
-    fn mailstore(&self) -> &dyn Mailstore {
-        &self.cluster
-    }
-
     async fn mailbox(&self, name: &str) -> MailboxId {
-        let name = MailboxRef::Name(MailboxName::parse(name).unwrap());
-        let status = self.mailstore().status(self.account, name).await;
-        status.unwrap().unwrap().id
+        self.status(name).await.unwrap().id
     }
 
     /// Appends a message that was received in 2001.
     async fn append_raw(&self, mailbox: &str, raw: &str) {
-        let message = Arc::new(PreparedMessage::new(raw.as_bytes()).unwrap());
-        let append = AppendRequest {
-            mailbox: MailboxRef::Name(MailboxName::parse(mailbox).unwrap()),
-            messages: vec![(message, Flags::default(), Timestamp::from_secs(1_000_000_000))],
-        };
-        let mut sequence = self.mailstore().open_operation_sequence().await.unwrap();
-        let appended = self.mailstore().append(&mut sequence, self.account, append);
-        appended.await.unwrap().unwrap();
+        self.append(mailbox, raw, 1_000_000_000, SystemFlags::NONE).await;
     }
 
-    async fn append(&self, subjects: &[&str]) {
+    async fn fill_inbox(&self, subjects: &[&str]) {
         for subject in subjects {
             self.append_raw("INBOX", &format!("Subject: {subject}\r\n\r\ntext\r\n")).await;
         }
@@ -82,7 +61,7 @@ fn counts(response: &Value) -> [u64; 5] {
 #[tokio::test]
 async fn files_flags_and_trashes_and_a_second_run_changes_nothing() {
     let rig = Rig::new().await;
-    rig.append(&["move", "copy", "flag", "discard", "none"]).await;
+    rig.fill_inbox(&["move", "copy", "flag", "discard", "none"]).await;
     let script = r#"
         if header :is "subject" "move" { fileinto :create :flags "\\Seen" "Lists/New"; }
         if header :is "subject" "copy" { fileinto :copy :specialuse "\\Archive" "Old"; }
@@ -114,7 +93,7 @@ async fn keep_means_this_mailbox_and_inbox_means_inbox() {
 #[tokio::test]
 async fn emails_that_would_be_redirected_or_rejected_stay() {
     let rig = Rig::new().await;
-    rig.append(&["one"]).await;
+    rig.fill_inbox(&["one"]).await;
     for script in [r#"redirect "other@a.test";"#, r#"reject "no";"#, r#"vacation "away";"#] {
         assert_eq!(counts(&rig.apply(script).await), [1, 0, 0, 0, 0], "{script}");
     }
@@ -126,7 +105,7 @@ async fn emails_that_would_be_redirected_or_rejected_stay() {
 #[tokio::test]
 async fn cursor_covers_each_email_once_and_none_that_arrives_later() {
     let rig = Rig::new().await;
-    rig.append(&["1", "2", "3", "4", "5"]).await;
+    rig.fill_inbox(&["1", "2", "3", "4", "5"]).await;
     let script = r#"if not header :is "subject" "2" { fileinto "Archive"; }"#;
     let (mut cursor, mut pages) = (Value::Null, Vec::new());
     for _ in 0..3 {
@@ -134,7 +113,7 @@ async fn cursor_covers_each_email_once_and_none_that_arrives_later() {
         let mut response = rig.apply_with("INBOX", script, page).await;
         pages.push(json!([response["examined"], response["filed"], response["remaining"]]));
         cursor = response["cursor"].take();
-        rig.append(&["late"]).await;
+        rig.fill_inbox(&["late"]).await;
     }
     assert_eq!(json!(pages), json!([[2, 1, 3], [2, 2, 1], [1, 1, 0]]));
     assert_eq!(cursor, Value::Null);
@@ -145,7 +124,7 @@ async fn cursor_covers_each_email_once_and_none_that_arrives_later() {
 async fn page_is_bounded_by_emails_and_by_new_mailboxes() {
     let rig = Rig::new().await;
     for number in 0..101 {
-        rig.append(&[&number.to_string()]).await;
+        rig.fill_inbox(&[&number.to_string()]).await;
     }
     let response = rig.apply_with("INBOX", "keep;", json!({"limit": 1_000})).await;
     assert_eq!((counts(&response)[0], &response["remaining"]), (100, &json!(1)));
@@ -157,7 +136,7 @@ async fn page_is_bounded_by_emails_and_by_new_mailboxes() {
 #[tokio::test]
 async fn failure_leaves_its_email_and_does_not_stop_the_others() {
     let rig = Rig::new().await;
-    rig.append(&["missing", "error", "good"]).await;
+    rig.fill_inbox(&["missing", "error", "good"]).await;
     let script = r#"
         fileinto "Archive";
         if header :is "subject" "missing" { fileinto "Nowhere"; }
@@ -174,7 +153,7 @@ async fn failure_leaves_its_email_and_does_not_stop_the_others() {
 #[tokio::test]
 async fn fileinto_creates_no_mailbox_in_the_shared_namespace() {
     let rig = Rig::new().await;
-    rig.append(&["team"]).await;
+    rig.fill_inbox(&["team"]).await;
     let script = r#"fileinto :create "Other Users/bob@example.org/INBOX";"#;
     let response = rig.apply(script).await;
     assert_eq!(counts(&response), [1, 0, 0, 0, 1]);
@@ -213,7 +192,7 @@ async fn script_sees_envelope_size_date_body_mailboxes_and_included_scripts() {
 #[tokio::test]
 async fn deleted_copy_is_skipped_as_a_source_and_undeleted_as_a_target() {
     let rig = Rig::new().await;
-    rig.append(&["one"]).await;
+    rig.fill_inbox(&["one"]).await;
     rig.apply(r#"fileinto :copy "Archive";"#).await;
     let delete = AccountOperation::StoreFlags {
         mailbox: rig.mailbox("Archive").await,
@@ -222,9 +201,7 @@ async fn deleted_copy_is_skipped_as_a_source_and_undeleted_as_a_target() {
         flags: Flags::system(SystemFlags::DELETED),
         unchanged_since: None,
     };
-    let mut sequence = rig.mailstore().open_operation_sequence().await.unwrap();
-    let deleted = rig.mailstore().execute_operation(&mut sequence, rig.account, delete);
-    deleted.await.unwrap().unwrap();
+    rig.operate(delete).await;
     assert_eq!(counts(&rig.apply_with("Archive", "discard;", json!({})).await), [1, 0, 0, 0, 0]);
 
     assert_eq!(counts(&rig.apply(r#"fileinto "Archive";"#).await), [1, 1, 0, 0, 0]);
@@ -235,7 +212,7 @@ async fn deleted_copy_is_skipped_as_a_source_and_undeleted_as_a_target() {
 #[tokio::test]
 async fn bad_arguments_are_refused() {
     let rig = Rig::new().await;
-    rig.append(&["one"]).await;
+    rig.fill_inbox(&["one"]).await;
     let (inbox, trash) = (rig.mailbox("INBOX").await, rig.mailbox("Trash").await);
     let good = json!({"blobId": rig.upload("discard;").await, "mailboxId": inbox.to_string()});
     for (name, value) in [
@@ -259,8 +236,7 @@ async fn bad_arguments_are_refused() {
 async fn detail_follows_the_sites_delimiter() {
     let rig = Rig::new().await;
     let (name, value) = ("recipient-delimiters".to_owned(), Some(b"-".to_vec()));
-    let command = MetaCommand::PutSetting { name, value };
-    mailrook_store_api::AccountDirectory::command(&rig.cluster, command).await.unwrap();
+    rig.command(MetaCommand::PutSetting { name, value }).await;
     let raw = "Received: by mx.a.test\r\n\tfor <u-shop@a.test>; date\r\nSubject: one\r\n\r\n";
     rig.append_raw("INBOX", raw).await;
     let script = r#"if envelope :detail "to" "shop" { addflag "shop"; }"#;

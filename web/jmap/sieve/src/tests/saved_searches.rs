@@ -12,9 +12,8 @@ async fn list(rig: &Rig) -> Value {
 async fn saved_search_is_created_once_renamed_and_destroyed() {
     let rig = Rig::new().await;
     let create = json!({"create": {"new": {"name": "Bills", "query": "invoice"}}});
-    let calls = [("SavedSearch/set", create)];
-    rig.send(1, &calls).await;
-    let retried = rig.send(1, &calls).await.remove(0);
+    rig.call_as(1, "SavedSearch/set", create.clone()).await;
+    let retried = rig.call_as(1, "SavedSearch/set", create).await;
     let id = retried["created"]["new"]["id"].as_str().unwrap();
 
     let rename = json!({"update": {id: {"name": "Unpaid"}}});

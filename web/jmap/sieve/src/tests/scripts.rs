@@ -46,8 +46,8 @@ async fn script_is_uploaded_created_and_activated_in_one_request() {
         "create": {"A": {"name": null, "blobId": "#A"}}, "onSuccessActivateScript": "#A",
     });
     let calls = [("Blob/upload", upload), ("SieveScript/set", set), ("SieveScript/get", json!({}))];
-    let responses = rig.send(1, &calls).await;
-    let (set, get) = (&responses[1], &responses[2]);
+    let responses = rig.send(json!(calls.map(|(method, with)| rig.invocation(method, with)))).await;
+    let (set, get) = (&responses[1].1, &responses[2].1);
     let created = &set["created"]["A"];
     assert_eq!(created["isActive"], true, "{set}");
     assert_eq!(get["list"], json!([created]));
@@ -117,7 +117,7 @@ async fn bad_scripts_are_refused_with_the_errors_of_the_rfc() {
     let mut config = SieveConfig { scripts_max: 1, ..SieveConfig::default() };
     config.script_size_max.0 = 1_024;
     let rig = Rig::with_config(config).await;
-    let limits = rig.methods().sieve_account_properties();
+    let limits = rig.methods.sieve_account_properties();
     assert_eq!((&limits["maxSizeScript"], &limits["maxNumberScripts"]), (&json!(1_024), &json!(1)));
     let id = rig.create("one", KEEP).await;
     let (good, broken) = (rig.upload(KEEP).await, rig.upload(BROKEN).await);
@@ -206,16 +206,16 @@ async fn retry_finds_its_own_scripts_and_still_activates() {
         "create": {"named": {"name": "one", "blobId": blob}, "unnamed": {"blobId": blob}},
         "onSuccessActivateScript": "#named",
     });
-    let calls = [("SieveScript/set", set)];
-    let first = rig.send(1, &calls).await.remove(0);
+    let send = |request| rig.call_as(request, "SieveScript/set", set.clone());
+    let first = send(1).await;
     // As if the first attempt had ended before the activation.
     rig.store.activate(rig.account, None, None).await.unwrap();
-    let retry = rig.send(1, &calls).await.remove(0);
+    let retry = send(1).await;
     assert_eq!(retry["created"], first["created"], "{retry}");
     assert_eq!(rig.active().await.as_deref(), Some("one"));
     assert_eq!(rig.store.list(rig.account).await.unwrap().scripts.len(), 2);
 
-    let new_request = rig.send(2, &calls).await.remove(0);
+    let new_request = send(2).await;
     assert_eq!(new_request["notCreated"]["named"]["type"], "alreadyExists");
 }
 

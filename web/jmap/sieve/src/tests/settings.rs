@@ -1,7 +1,7 @@
 //! `VacationResponse` (RFC 8621 §8) and `Forwarding`.
 
 use mailrook_sieve_store::SieveConfig;
-use mailrook_store_api::{AccountDirectory, meta::MetaCommand};
+use mailrook_store_api::meta::MetaCommand;
 use mailrook_types::{Address, Timestamp};
 use serde_json::{Value, json};
 
@@ -104,9 +104,9 @@ async fn forwarding_shows_a_renamed_or_removed_target() {
     let [from, to] = ["other@a.test", "new@a.test"].map(|text| Address::parse(text).unwrap());
     let remove = MetaCommand::RemoveAccount(to.clone());
     let rename = MetaCommand::RenameAccount { from, to };
-    rig.cluster.command(rename).await.unwrap();
+    rig.command(rename).await;
     assert_eq!(shown().await, json!([["new@a.test"], []]));
-    rig.cluster.command(remove).await.unwrap();
+    rig.command(remove).await;
     assert_eq!(shown().await, json!([[], ["other@a.test"]]));
     rig.update("Forwarding", json!({"keepCopy": true})).await;
     assert_eq!(shown().await, json!([[], []]));
@@ -116,7 +116,7 @@ async fn forwarding_shows_a_renamed_or_removed_target() {
 async fn site_can_forbid_remote_targets() {
     let config = SieveConfig { remote_forwarding: false, ..SieveConfig::default() };
     let rig = Rig::with_config(config).await;
-    assert_eq!(rig.methods().filters_account_properties()["mayForwardToRemote"], false);
+    assert_eq!(rig.methods.filters_account_properties()["mayForwardToRemote"], false);
     let response = rig.update("Forwarding", json!({"targets": ["bob@b.test"]})).await;
     assert_eq!(response["notUpdated"]["singleton"]["type"], "invalidProperties");
     let response = rig.update("Forwarding", json!({"targets": ["other@a.test"]})).await;

@@ -11,7 +11,7 @@ async fn submit(mut submission: Value) -> (Value, u64) {
     submission["emailId"] = json!(rig.draft("u@a.test", "u@a.test").await);
     let before = rig.messages().await;
     let create = json!({"create": {"s": submission}});
-    let response = rig.call("EmailSubmission/set", create).await[0][1].take();
+    let response = rig.call("EmailSubmission/set", create).await;
     (response, rig.messages().await - before)
 }
 
@@ -46,11 +46,11 @@ async fn identity_changes_are_listed_and_paged() {
     let own = rig.get("Identity/get").await[0]["id"].clone();
     let whole = json!({"id": "", "email": "u@a.test", "name": null, "mayDelete": true});
     let set = json!({"create": {"n": whole}, "update": {own.as_str().unwrap(): {"name": "U"}}});
-    let set = rig.call("Identity/set", set).await[0][1].take();
+    let set = rig.call("Identity/set", set).await;
     let new = &set["created"]["n"]["id"];
     let changes = async |since: &Value, max_changes: u64| {
         let arguments = json!({"sinceState": since, "maxChanges": max_changes});
-        rig.call("Identity/changes", arguments).await[0][1].take()
+        rig.call("Identity/changes", arguments).await
     };
     let all = changes(&set["oldState"], 2).await;
     assert_eq!(all["created"], json!([new]), "{set} {all}");

@@ -23,18 +23,10 @@ impl Submitter for StalledSubmitter {
 /// Sends the same request each time. Returns the type of the error, and the submission that was not completed.
 async fn attempt(rig: &Rig, set: &Value, refusal: SubmissionRefusal) -> (Value, DirectSubmission) {
     let submitter = Arc::new(StalledSubmitter { refusal, kept: Mutex::default() });
-    let node = Rig {
-        cluster: rig.cluster.clone(),
-        methods: SubmissionMethods {
-            submitter: Arc::clone(&submitter) as _,
-            ..rig.methods.clone()
-        },
-        account: rig.account,
-        requests: 100.into(),
-    };
-    let mut answer = node.call("EmailSubmission/set", set.clone()).await;
+    let node = rig.with_submitter(submitter.clone());
+    let mut answer = node.call_as(100, "EmailSubmission/set", set.clone()).await;
     let kept = submitter.kept.lock().unwrap().take().unwrap();
-    (answer[0][1]["notCreated"]["s"]["type"].take(), kept)
+    (answer["notCreated"]["s"]["type"].take(), kept)
 }
 
 /// Arguments of a submission to the user, and its first attempt, which has not reached the fence.
@@ -71,9 +63,8 @@ async fn a_retry_is_not_refused_while_another_attempt_may_have_sent_the_message(
     rig.methods.submitter.submit(stalled).await.unwrap();
     assert_eq!(attempt(&rig, &set, deferral()).await.0, "serverUnavailable");
 
-    rig.requests.set(100);
-    let answer = rig.call("EmailSubmission/set", set.clone()).await;
-    assert!(answer[0][1]["created"]["s"].is_object(), "{answer}");
+    let answer = rig.call_as(100, "EmailSubmission/set", set.clone()).await;
+    assert!(answer["created"]["s"].is_object(), "{answer}");
     assert_eq!(attempt(&rig, &set, deferral()).await.0, "alreadyExists");
     assert_eq!(rig.messages().await, before + 1);
 }

@@ -7,7 +7,7 @@ use mailrook_store_api::{
         NewMailbox, QuotaLimit, account_operation,
     },
 };
-use mailrook_types::{FlagUpdate, MailboxId, MessageId, SpecialUse, SystemFlags};
+use mailrook_types::{FlagUpdate, Flags, MailboxId, MailboxName, MessageId, SpecialUse, Timestamp};
 
 use super::{taking_back::queued, *};
 use crate::held_jobs::HeldJobs;
@@ -20,22 +20,15 @@ struct Letter {
     log_id: String,
 }
 
-fn name(text: &str) -> MailboxName {
-    MailboxName::parse(text).unwrap()
-}
-
 impl Letter {
     async fn draft() -> Letter {
         let rig = Rig::new().await;
         let create = account_operation::create_mailbox(NewMailbox {
-            name: name("Later"),
+            name: MailboxName::parse("Later").unwrap(),
             special_use: Some(SpecialUse::Scheduled),
             subscribed: true,
         });
-        let store: &dyn Mailstore = &rig.cluster;
-        let mut sequence = store.open_operation_sequence().await.unwrap();
-        let created = store.write_account(&mut sequence, rig.account, create);
-        created.await.unwrap().unwrap();
+        rig.operate(create.request).await;
         let email = rig.draft("u@a.test", "u@a.test").await;
         Letter { rig, email, id: String::new(), log_id: String::new() }
     }
@@ -59,16 +52,14 @@ impl Letter {
             "onSuccessUpdateEmail": {"#s": {path: true}},
         });
         let answer = self.rig.call("EmailSubmission/set", set).await;
-        let id = Id::parse(answer[0][1]["created"]["s"]["id"].as_str().unwrap()).unwrap();
+        let id = Id::parse(answer["created"]["s"]["id"].as_str().unwrap()).unwrap();
         let records = self.rig.methods.held_submissions(self.rig.account);
         self.log_id = records.get(&id).await.unwrap().unwrap().log_id;
         self.id = id.to_string();
     }
 
     async fn mailbox(&self, text: &str) -> MailboxId {
-        let store: &dyn Mailstore = &self.rig.cluster;
-        let status = store.status(self.rig.account, MailboxRef::Name(name(text)));
-        status.await.unwrap().unwrap().id
+        self.rig.status(text).await.unwrap().id
     }
 
     async fn move_to(&self, names: &[&str], flags: SystemFlags) {
@@ -81,7 +72,7 @@ impl Letter {
             flags: Some(vec![(FlagUpdate::Add, Flags::system(flags))]),
             mailboxes: Some(MailboxesUpdate::Set(mailboxes)),
         }]);
-        let store: &dyn Mailstore = &self.rig.cluster;
+        let store = self.rig.mailstore();
         let mut sequence = store.open_operation_sequence().await.unwrap();
         let updated = store.write_account(&mut sequence, self.rig.account, update);
         assert_eq!(updated.await.unwrap().unwrap().outcomes, [Ok(())]);
@@ -93,14 +84,14 @@ impl Letter {
             true => (SystemFlags::DRAFT, SystemFlags::DELETED),
             false => (SystemFlags::NONE, SystemFlags::DRAFT | SystemFlags::DELETED),
         };
-        let store: &dyn Mailstore = &self.rig.cluster;
+        let store = self.rig.mailstore();
         let uids = store.uids_by_flags(self.rig.account, self.mailbox(mailbox).await, None, flags);
         assert_eq!(uids.await.unwrap().unwrap().len(), 1, "{mailbox}");
         assert_eq!(self.rig.messages().await, 1 + self.notices().await);
     }
 
     async fn first_text_in(&self, mailbox: &str) -> String {
-        let store: &dyn Mailstore = &self.rig.cluster;
+        let store = self.rig.mailstore();
         let (account, mailbox) = (self.rig.account, self.mailbox(mailbox).await);
         let flags = (SystemFlags::NONE, SystemFlags::DELETED);
         let uids = store.uids_by_flags(account, mailbox, None, flags).await;
@@ -111,9 +102,7 @@ impl Letter {
     }
 
     async fn notices(&self) -> u64 {
-        let store: &dyn Mailstore = &self.rig.cluster;
-        let status = store.status(self.rig.account, MailboxRef::Name(MailboxName::inbox()));
-        status.await.unwrap().unwrap().messages
+        self.rig.status("INBOX").await.unwrap().messages
     }
 
     async fn release(&self) -> bool {
@@ -260,10 +249,7 @@ async fn full_account_gets_its_draft_and_the_notice() {
         storage_bytes: Some(1),
         messages: None,
     }));
-    let store: &dyn Mailstore = &letter.rig.cluster;
-    let mut sequence = store.open_operation_sequence().await.unwrap();
-    let shrunk = store.execute_operation(&mut sequence, letter.rig.account, shrink);
-    shrunk.await.unwrap().unwrap();
+    letter.rig.operate(shrink).await;
     letter.sweep().await;
     letter.assert_in("Drafts", true).await;
     assert_eq!(letter.notices().await, 1);

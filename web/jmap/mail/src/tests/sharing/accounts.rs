@@ -5,7 +5,7 @@ use std::{ops::Range, time::Duration};
 use futures::FutureExt;
 use mailrook_jmap::SharedAccountSource;
 use mailrook_store_api::{
-    SharedTables, StoreError, StoreFuture,
+    AccountDirectory, SharedTables, StoreError, StoreFuture,
     meta::{MetaAnswer, MetaQuery, MetaReply},
     shard::{SharedTableId, SharedTableOp, SharedTableReply, TablePage},
 };
@@ -64,9 +64,9 @@ impl SharedTables for SlowTables {
 #[tokio::test(start_paused = true)]
 async fn a_slow_read_neither_replaces_a_newer_list_nor_blocks_the_session() {
     let rig = Rig::with_users().await;
-    let store = Arc::new(rig.store.clone());
+    let store = Arc::new(rig.cluster.clone());
     let tables = Arc::new(SlowTables {
-        store: rig.store.clone(),
+        store: rig.cluster.clone(),
         delay: Mutex::new(Duration::from_secs(2)),
     });
     let uploads = Arc::new(Uploads::default());
@@ -151,7 +151,7 @@ async fn the_cached_list_follows_grants_without_waiting_for_the_store() {
     rig.grant_bob("INBOX", "lr").await;
     assert!((20..=33).contains(&seconds_until(1).await));
 
-    rig.store.set_reachable(false);
+    rig.cluster.set_reachable(false);
     assert_eq!(source.read(BOB).await.len(), 1);
     assert!(source.states(BOB, ALICE).await.is_err());
 }
@@ -182,11 +182,11 @@ async fn an_access_check_reads_only_the_rights() {
     let rig = Rig::with_users().await;
     rig.grant_bob("INBOX", "lr").await;
     let source = rig.shared_accounts();
-    let before = rig.store.mail_queries();
+    let before = rig.cluster.mail_queries();
     assert!(source.has_access(BOB, ALICE).await.unwrap());
-    assert_eq!(rig.store.mail_queries() - before, 1);
+    assert_eq!(rig.cluster.mail_queries() - before, 1);
     assert!(!source.has_access(CAROL, ALICE).await.unwrap());
-    rig.store.set_reachable(false);
+    rig.cluster.set_reachable(false);
     assert!(source.has_access(BOB, ALICE).await.is_err());
 }
 
@@ -217,11 +217,11 @@ async fn an_unavailable_owner_stays_listed_and_hides_no_other() {
     let rig = Rig::with_users().await;
     rig.grant_bob("INBOX", "lr").await;
     let audience = ShareAudience::Account(BOB);
-    let recorded = SharingOwners::record_owner(&rig.store, &audience, CAROL);
+    let recorded = SharingOwners::record_owner(&rig.cluster, &audience, CAROL);
     assert!(recorded.await.unwrap());
-    let store = Arc::new(rig.store.clone());
+    let store = Arc::new(rig.cluster.clone());
     let directory =
-        Arc::new(PartialDirectory { store: rig.store.clone(), unavailable: Mutex::new(CAROL) });
+        Arc::new(PartialDirectory { store: rig.cluster.clone(), unavailable: Mutex::new(CAROL) });
     let uploads = Arc::new(Uploads::default());
     let methods = MailMethods::new(Arc::clone(&store) as _, uploads, MESSAGE_BYTES_MAX);
     let methods = methods.with_sharing(Arc::clone(&directory) as _, store);
