@@ -20,7 +20,7 @@ pub enum PlacementAction {
         /// Node of the new replica.
         node: NodeId,
     },
-    /// Changes the voters using joint consensus. Removed voters remain as learners.
+    /// Changes the voters, using joint consensus if needed. Removed voters remain as learners.
     ChangeVoters {
         /// Group to change.
         shard: ShardId,

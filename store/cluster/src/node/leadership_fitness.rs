@@ -118,7 +118,7 @@ impl NodeInner {
     /// Transfers leadership to a willing voter. A transfer needs the group's Raft task and its log,
     /// which may be hung on a degraded node. That node then reports itself as failed, and the other
     /// voters elect a leader without it. Any leader does so if the successor hangs, because openraft
-    /// cannot abort a transfer, and the group accepts no commands meanwhile.
+    /// abandons a transfer only after an election timeout, and accepts no commands meanwhile.
     pub(super) async fn hand_over(&self, group: &RaftGroup, to: NodeId) -> Result<(), GroupError> {
         let begun = Instant::now();
         let is_overdue = || begun.elapsed() >= self.election_duration().max(2 * RESIGN_AFTER);

@@ -15,7 +15,6 @@ use tokio::time::{Instant, timeout_at};
 
 use super::{
     raft_group::in_flight_kib,
-    replica_client::last_log_id,
     types::{LogId, RaftTypes},
 };
 
@@ -98,7 +97,7 @@ impl<S: Stream<Item = Request> + Unpin> CommitPacer<S> {
             } else {
                 self.delayed = Some(Request {
                     vote: request.vote,
-                    prev_log_id: last_log_id(&request),
+                    prev_log_id: request.last_log_id(),
                     entries: Vec::new(),
                     leader_commit: request.leader_commit,
                 });

@@ -152,7 +152,7 @@ impl ConsensusGroup for RaftGroup {
             leader: newer_leader.or(metrics.current_leader),
             term: metrics.vote.leader_id.term,
             voters: members.voter_ids().collect(),
-            learners: members.learner_ids().collect(),
+            learners: members.non_write_voter_ids().collect(),
             led_for_ms: self.replica_state.led_for_ms().filter(|_| newer_leader.is_none()),
             changing,
             progress: progress.collect(),

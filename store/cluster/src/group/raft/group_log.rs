@@ -18,6 +18,7 @@ use parking_lot::Mutex;
 use tokio::sync::Notify;
 
 use super::{
+    apply_markers::ApplyMarkers,
     log_cache::LogTailCache,
     replica_state::ReplicaState,
     skip_ledger::SkipLedger,
@@ -52,6 +53,7 @@ struct LogTail {
     last: Option<LogId>,
     vote: Option<Vote>,
     cache: LogTailCache,
+    markers: ApplyMarkers,
     /// Sequence number of the last append.
     append_number: u64,
 }
@@ -134,6 +136,7 @@ impl GroupLog {
             last: last.max(purged),
             vote,
             cache: LogTailCache::new(cache_bytes_max),
+            markers: ApplyMarkers::default(),
             append_number: 0,
         };
         let skips = SkipLedger::load(
@@ -269,6 +272,14 @@ impl GroupLog {
     /// Queues a write without waiting for it.
     async fn write_in_background(&self, write: RaftLogWrite) {
         self.shared.write(write, None, Box::new(|_| {})).await;
+    }
+
+    /// Streams committed entries in batches, because the entire log is replayed after a crash.
+    pub(super) fn stream_committed(
+        &self,
+        range: Range<u64>,
+    ) -> impl Stream<Item = io::Result<Entry>> + Send + use<> {
+        stream_entries(self.clone(), range, |_| Ok::<(), io::Error>(()))
     }
 
     /// Like [`GroupLog::read_entries`], but reads from the disk on another thread.
@@ -485,16 +496,16 @@ impl RaftLogReader<RaftTypes> for GroupLog {
         end: u64,
     ) -> Result<Vec<Entry>, io::Error> {
         let read = self.fetch_entries(start..end, REPLICATION_BATCH_BYTES).await;
-        // openraft may still request purged entries for an unreachable replica to which it is
-        // already sending a snapshot. Return nothing, or it would send the remaining entries as if
-        // there were no gap before them.
+        // openraft should not request purged entries. If it does, return nothing, or it would send
+        // the remaining entries as if there were no gap before them.
         if self.is_purged(start) {
             return Ok(Vec::new());
         }
         read
     }
 
-    /// Streams the entries in batches, because the entire log is replayed after a crash.
+    /// Returns [markers](super::apply_markers), not entries. openraft calls this once for each
+    /// committed range, and passes the result only to the state machine.
     async fn entries_stream<RB>(
         &mut self,
         range: RB,
@@ -502,7 +513,8 @@ impl RaftLogReader<RaftTypes> for GroupLog {
     where
         RB: RangeBounds<u64> + Clone + Debug + OptionalSend,
     {
-        stream_entries(self.clone(), to_range(&range), |_| Ok::<(), io::Error>(()))
+        let markers = self.inner.lock().markers.take(to_range(&range));
+        stream::iter(markers.into_iter().map(Ok))
     }
 
     async fn leader_bounded_stream<RB>(
@@ -584,6 +596,9 @@ impl RaftLogStorage<RaftTypes> for GroupLog {
                     let members = StoredMembership::new(Some(entry.log_id), membership.clone());
                     self.replica_state.record_membership(Some(&members));
                 }
+                if self.replica_state.is_own_entry(&entry.log_id) {
+                    inner.markers.push_proposal(&entry);
+                }
                 encoded.push(encode_entry(&entry));
                 inner.last = Some(entry.log_id);
                 inner.cache.push(entry, append);
@@ -609,7 +624,9 @@ impl RaftLogStorage<RaftTypes> for GroupLog {
     /// overwritten, which is safe because the truncation was never acknowledged.
     async fn truncate_after(&mut self, last: Option<LogId>) -> Result<(), io::Error> {
         let mut inner = self.inner.lock();
-        inner.cache.drop_from(last.map_or(0, |last| last.index + 1));
+        let first_dropped = last.map_or(0, |last| last.index + 1);
+        inner.cache.drop_from(first_dropped);
+        inner.markers.drop_from(first_dropped);
         inner.last = last;
         self.replica_state.record_membership(None);
         Ok(())

@@ -1,14 +1,15 @@
 //! Early release of a follower's leader lease, during which it refuses to vote for any other node.
 //!
 //! An election whose requests reach only some voters can depose a leader without electing a new
-//! one. The remaining voters would then reject new candidates for up to six seconds. Reads do not
-//! rely on leases, so releasing a lease is always safe.
+//! one. The remaining voters would then reject new candidates for up to six seconds. So would
+//! restarted voters, because openraft starts them with a full lease. Reads do not rely on leases, so
+//! releasing a lease is always safe.
 
 use std::time::Duration;
 
 use mailrook_transport::{LinkState, TrafficClass};
 use mailrook_types::NodeId;
-use openraft::raft::TransferLeaderRequest;
+use openraft::{async_runtime::watch::WatchReceiver, raft::TransferLeaderRequest};
 use tokio::time::Instant;
 
 use super::{
@@ -35,15 +36,22 @@ impl RaftGroup {
         }
     }
 
-    /// Releases this replica's lease if it has also lost its leader. Called only for a pre-vote,
-    /// because openraft does not renew the lease within the term.
+    /// Releases this replica's lease if it has also lost its leader, or has not heard from it since
+    /// it started. Called only for a pre-vote, because openraft does not renew the lease within the
+    /// term.
     pub(super) async fn release_lost_leader(&self) {
         let own = self.network.node_id();
+        let unconfirmed = {
+            let metrics = self.raft.metrics();
+            let metrics = metrics.borrow_watched();
+            metrics.last_leader_contact.is_none().then_some(metrics.vote)
+        };
         let is_lost = |vote: &Vote| {
             let leader = NodeId(vote.leader_id.node_id);
-            vote.committed
-                && leader != own
-                && matches!(self.network.link_state(leader), LinkState::Silent | LinkState::Refused)
+            let is_unreachable = || {
+                matches!(self.network.link_state(leader), LinkState::Silent | LinkState::Refused)
+            };
+            vote.committed && leader != own && (unconfirmed == Some(*vote) || is_unreachable())
         };
         if let Some(vote) = self.last_vote().filter(is_lost) {
             // If openraft has stopped, the pre-vote fails anyway.

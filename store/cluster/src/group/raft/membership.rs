@@ -5,7 +5,7 @@ use std::{collections::BTreeSet, sync::Arc, time::Duration};
 use mailrook_transport::LinkState;
 use mailrook_types::NodeId;
 use openraft::{
-    ChangeMembers, ServerState,
+    ChangeMembers, RaftMetrics, ServerState,
     async_runtime::watch::WatchReceiver,
     error::{ClientWriteError, RaftError},
     impls::EmptyNode,
@@ -19,6 +19,9 @@ const TRANSFER_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Retry interval for a leadership transfer, because openraft tries only once.
 const TRANSFER_RETRY: Duration = Duration::from_millis(500);
+
+/// Time for which a membership change waits for a new leader's first commit.
+const FIRST_COMMIT_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// Timeout for compacting the log.
 const COMPACTION_TIMEOUT: Duration = Duration::from_secs(5);
@@ -59,8 +62,24 @@ impl RaftGroup {
     }
 
     async fn add_learner_unchecked(&self, node: NodeId) -> Result<(), GroupError> {
+        self.wait_for_first_commit().await;
         let added = self.raft.add_learner(node.0, EmptyNode {}, false).await;
         self.membership_result(added.map(drop))
+    }
+
+    /// Waits briefly if this is a new leader. openraft refuses membership changes until the leader
+    /// has committed an entry of its own, because single-step changes are unsafe before that.
+    async fn wait_for_first_commit(&self) {
+        let mut metrics = self.raft.metrics();
+        let is_new_leader = |metrics: &RaftMetrics<super::types::RaftTypes>| {
+            metrics.state == ServerState::Leader
+                && metrics.local_committed.is_none_or(|id| id.leader_id != metrics.vote.leader_id)
+        };
+        let committed = async {
+            while is_new_leader(&metrics.borrow_watched()) && metrics.changed().await.is_ok() {}
+        };
+        // After a timeout, the change fails with openraft's reason.
+        let _ = tokio::time::timeout(FIRST_COMMIT_TIMEOUT, committed).await;
     }
 
     /// Compacts the log up to the applied entries.
@@ -87,13 +106,14 @@ impl RaftGroup {
         Ok(())
     }
 
-    /// Replaces the set of voters with `voters`, using joint consensus. Removed voters become
-    /// learners.
+    /// Replaces the set of voters with `voters`, using joint consensus unless the old and new
+    /// majorities always intersect. Removed voters become learners.
     pub(crate) async fn change_voters(&self, voters: BTreeSet<NodeId>) -> Result<(), GroupError> {
         let _one = self.membership_change.lock().await;
         // The voter to be removed may have the only intact tables.
         self.check_not_log_only()?;
         let voters: BTreeSet<u64> = voters.into_iter().map(|node| node.0).collect();
+        self.wait_for_first_commit().await;
         let changed = self.raft.change_membership(voters, true).await;
         self.membership_result(changed.map(drop))
     }
@@ -119,6 +139,7 @@ impl RaftGroup {
         tracing::info!(shard = %self.shard(), "completing an interrupted membership change");
         // In a joint configuration, adding an empty set of voters triggers the second phase.
         let no_voters = ChangeMembers::AddVoterIds(BTreeSet::new());
+        self.wait_for_first_commit().await;
         if let Err(error) = self.raft.change_membership(no_voters, true).await {
             tracing::warn!(shard = %self.shard(), %error, "cannot complete the interrupted membership change yet");
         }
@@ -128,6 +149,7 @@ impl RaftGroup {
     pub(crate) async fn remove_learner(&self, node: NodeId) -> Result<(), GroupError> {
         self.check_not_log_only()?;
         let removal = ChangeMembers::RemoveNodes(BTreeSet::from([node.0]));
+        self.wait_for_first_commit().await;
         let changed = self.raft.change_membership(removal, false).await;
         self.membership_result(changed.map(drop))
     }

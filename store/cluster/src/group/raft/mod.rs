@@ -6,6 +6,7 @@
 //! module and the log codec.
 
 mod applied_leader;
+mod apply_markers;
 pub(crate) mod catch_up;
 mod commit_pacer;
 mod group_calls;
@@ -28,7 +29,6 @@ mod runtime;
 mod sender_check;
 mod skip_ledger;
 mod snapshot;
-mod snapshot_protocol;
 mod snapshot_receiver;
 mod snapshot_sender;
 mod state_machine;

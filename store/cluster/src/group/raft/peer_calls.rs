@@ -4,9 +4,7 @@
 use bytes::Bytes;
 use mailrook_transport::{ClusterNetwork, TrafficClass};
 use mailrook_types::{Call, NodeId, ShardId, calls};
-use openraft::raft::{
-    AppendEntriesRequest, AppendEntriesResponse, TransferLeaderRequest, VoteRequest, VoteResponse,
-};
+use openraft::raft::{AppendEntriesRequest, TransferLeaderRequest, VoteRequest, VoteResponse};
 use tokio::time::Instant;
 
 use super::{
@@ -35,30 +33,15 @@ calls! {
     pub(super) fn append_entries(
         shard: ShardId,
         request: &AppendEntriesRequest<RaftTypes>,
-    ) -> AppendEntriesResponse<RaftTypes> {
+    ) -> WireAppendResult {
         wire::encode_append(shard, request);
-        RaftResponse::Appended(WireAppendResult::WholeRequest) => AppendEntriesResponse::Success,
-        RaftResponse::Appended(WireAppendResult::UpTo(to)) =>
-            AppendEntriesResponse::PartialSuccess(to.map(LogId::from)),
-        RaftResponse::Appended(WireAppendResult::Conflict(_)) => AppendEntriesResponse::Conflict,
-        RaftResponse::Appended(WireAppendResult::HigherVote(vote)) =>
-            AppendEntriesResponse::HigherVote(vote.into()),
+        RaftResponse::Appended(result) => result,
     }
 
     /// Asks whether the replica is still in the term of the leader with this vote.
     pub(super) fn confirm_term(shard: ShardId, vote: &Vote) -> bool {
         wire::encode_request(shard, &RaftRequest::ConfirmTerm(vote.into()));
         RaftResponse::TermConfirmed(is_confirmed) => is_confirmed,
-        RaftResponse::StaleSender { .. } => false,
-    }
-
-    /// Like [`confirm_term`], for releases without that request. It waits for the peer's log.
-    pub(super) fn confirm_term_by_heartbeat(shard: ShardId, vote: &Vote) -> bool {
-        wire::encode_request(
-            shard,
-            &RaftRequest::Append { vote: vote.into(), before: None, committed: None, entries: 0 },
-        );
-        RaftResponse::Appended(result) => matches!(result, WireAppendResult::WholeRequest),
         RaftResponse::StaleSender { .. } => false,
     }
 

@@ -183,9 +183,10 @@ pub(super) fn config(shard: ShardId, elects: bool) -> Result<Arc<Config>, GroupE
         election_timeout_min: 4000,
         election_timeout_max: 6000,
         enable_pre_vote: Some(true),
-        // The commit index is not persisted: a restarted leader learns it by winning a new
-        // election.
+        // A restarted leader does not campaign at once: it may have been replaced, or be unfit.
         enable_leader_restore: Some(false),
+        // Fast failover overrides leases, so no read may rely on one.
+        enable_local_lease_read: Some(false),
         // Maintenance decides when the state is flushed, after which the log is compacted.
         snapshot_policy: SnapshotPolicy::Never,
         max_in_snapshot_log_to_keep: 0,
@@ -448,9 +449,9 @@ impl RaftGroup {
 
     /// Marks the replica as stopped if openraft terminates for any reason.
     async fn watch_engine(raft: Raft, replica_state: Arc<ReplicaState>) {
-        // Both channels close when openraft stops, but the full metrics change with every entry.
-        let mut server_metrics = raft.server_metrics();
-        while server_metrics.changed().await.is_ok() {}
+        // All channels close when openraft stops, but the metrics change with every request.
+        let mut votes = raft.watch_vote_progress();
+        while votes.changed().await.is_ok() {}
         let running_state = raft.metrics().borrow_watched().running_state.clone();
         match running_state {
             Err(fatal) => replica_state.stop(&fatal.to_string()),
@@ -537,7 +538,11 @@ impl RaftGroup {
 
     /// Turns the periodic heartbeats of a leader on or off.
     pub(crate) fn set_heartbeats(&self, enabled: bool) {
-        self.raft.runtime_config().heartbeat(enabled);
+        let config = self.raft.runtime_config();
+        // Setting it wakes openraft's task, even if nothing changes.
+        if config.is_heartbeat_enabled() != enabled {
+            config.heartbeat(enabled);
+        }
     }
 
     /// Stops openraft from starting elections by itself.

@@ -2,8 +2,7 @@
 //! (Ongaro's dissertation, §6.4).
 //!
 //! openraft supplies the read index, and [`TermCheck`] confirms the leadership. openraft's own
-//! ReadIndex is not safe with pipelined replication: it matches responses to requests by log ID, so
-//! it can count a response that was sent before the read began.
+//! ReadIndex would confirm it with heartbeats, which wait for each follower's Raft task.
 
 use std::{
     future::Future,

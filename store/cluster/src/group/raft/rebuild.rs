@@ -16,8 +16,7 @@ use tokio::{sync::MutexGuard, time::Instant};
 use super::{
     peer_calls,
     raft_group::RaftGroup,
-    snapshot::SnapshotSource,
-    snapshot_protocol::SnapshotOffer,
+    snapshot::{SnapshotOffer, SnapshotSource},
     types::{LogId, Vote},
     wire::{RaftResponse, WireVote},
 };
@@ -143,8 +142,8 @@ impl RaftGroup {
 
     /// Installs rebuilt tables, and returns this replica's vote.
     ///
-    /// They go through openraft only if the log cannot reach them. It panics if a snapshot purges
-    /// committed entries that it has yet to pass to the state machine (openraft issue 2116).
+    /// They go through openraft only if the log cannot reach them, so that no snapshot overtakes
+    /// committed entries that it has yet to pass to the state machine.
     pub(super) async fn install_rebuilt(
         &self,
         from: NodeId,

@@ -16,8 +16,8 @@ use openraft::{
     impls::EmptyNode,
     network::{Backoff, RPCOption},
     raft::{
-        AppendEntriesRequest, AppendEntriesResponse, SnapshotResponse, StreamAppendResult,
-        TransferLeaderRequest, TransferLeaderResponse, VoteRequest, VoteResponse,
+        AppendEntriesRequest, AppendResult, SnapshotResponse, TransferLeaderRequest,
+        TransferLeaderResponse, VoteRequest, VoteResponse,
     },
 };
 use tokio::{sync::mpsc, time::Instant};
@@ -90,8 +90,7 @@ fn network_error(what: impl ToString) -> RPCError<RaftTypes> {
 }
 
 /// Responses to a stream of append requests, in the order of the requests.
-type AppendResponseStream<'s> =
-    BoxStream<'s, Result<StreamAppendResult<RaftTypes>, RPCError<RaftTypes>>>;
+type AppendResponseStream<'s> = BoxStream<'s, Result<AppendResult<RaftTypes>, RPCError<RaftTypes>>>;
 
 impl ReplicaClient {
     async fn call<T>(
@@ -117,17 +116,6 @@ impl ReplicaClient {
             }
             response => Ok(response),
         }
-    }
-
-    /// Sends a single request as a call, which takes two frames; a stream takes five.
-    async fn append_once(
-        &mut self,
-        request: AppendEntriesRequest<RaftTypes>,
-        option: RPCOption,
-    ) -> Result<StreamAppendResult<RaftTypes>, RPCError<RaftTypes>> {
-        let (previous, last) = (request.prev_log_id, last_log_id(&request));
-        let response = RaftNetworkV2::append_entries(self, request, option).await?;
-        Ok(response.into_stream_result(previous, last))
     }
 
     /// Sends the requests of `input`, and returns the stream of their responses.
@@ -164,12 +152,6 @@ impl ReplicaClient {
     }
 }
 
-/// Last entry that a follower has once it has accepted `request`.
-pub(super) fn last_log_id(request: &AppendEntriesRequest<RaftTypes>) -> Option<LogId> {
-    let last = request.entries.last().map(|entry| entry.log_id);
-    last.or(request.prev_log_id)
-}
-
 /// Last log ID of an in-flight request, and its share of the peer's backlog.
 type SentRequest = (Option<LogId>, BacklogShare);
 
@@ -195,14 +177,14 @@ async fn forward_requests<S>(
         };
         let Some(request) = request else { return };
         let item = wire::encode_append(shard, &request);
-        let sent = (last_log_id(&request), backlog.add(item.len()));
+        let sent = (request.last_log_id(), backlog.add(item.len()));
         if sent_requests.send(sent).is_err() {
             return;
         }
         let is_sent = tokio::select! {
             biased;
             result = outgoing.send(item) => result.is_ok(),
-            // A pending `input` holds a lock that openraft needs for its next stream.
+            // A pending `input` can hold a lock that openraft needs for its next stream.
             () = sent_requests.closed() => false,
         };
         if !is_sent {
@@ -224,7 +206,7 @@ struct AppendResponses {
 impl AppendResponses {
     async fn next(
         mut self,
-    ) -> Option<(Result<StreamAppendResult<RaftTypes>, RPCError<RaftTypes>>, AppendResponses)> {
+    ) -> Option<(Result<AppendResult<RaftTypes>, RPCError<RaftTypes>>, AppendResponses)> {
         if self.broken {
             return None;
         }
@@ -249,7 +231,7 @@ impl AppendResponses {
     async fn receive_response(
         &mut self,
         timeout: Duration,
-    ) -> Result<StreamAppendResult<RaftTypes>, RPCError<RaftTypes>> {
+    ) -> Result<AppendResult<RaftTypes>, RPCError<RaftTypes>> {
         match tokio::time::timeout(timeout, self.incoming.recv()).await {
             Ok(Some(item)) => self.decode_response(&item),
             Ok(None) => Err(RPCError::Unreachable(Unreachable::new(&io::Error::other(
@@ -259,10 +241,7 @@ impl AppendResponses {
         }
     }
 
-    fn decode_response(
-        &self,
-        item: &[u8],
-    ) -> Result<StreamAppendResult<RaftTypes>, RPCError<RaftTypes>> {
+    fn decode_response(&self, item: &[u8]) -> Result<AppendResult<RaftTypes>, RPCError<RaftTypes>> {
         match wire::decode_response(item).map_err(network_error)? {
             WireAppendResult::StaleSender { recoveries } => {
                 Err(self.factory.stale_replica_error(self.from, recoveries))
@@ -275,14 +254,15 @@ impl AppendResponses {
 impl RaftNetworkV2<RaftTypes> for ReplicaClient {
     type SnapshotData = SnapshotSource;
 
-    /// Sends a heartbeat.
+    /// Sends a single request as a call, which takes two frames; a stream takes five.
     async fn append_entries(
         &mut self,
         request: AppendEntriesRequest<RaftTypes>,
         option: RPCOption,
-    ) -> Result<AppendEntriesResponse<RaftTypes>, RPCError<RaftTypes>> {
+    ) -> Result<AppendResult<RaftTypes>, RPCError<RaftTypes>> {
         let call = peer_calls::append_entries(self.factory.shard, &request);
-        self.call(call, option.hard_ttl()).await
+        let appended = self.call(call, option.hard_ttl()).await?;
+        wire::append_response_from_wire(appended, &request).map_err(network_error)
     }
 
     fn stream_append<'s, S>(
@@ -298,19 +278,12 @@ impl RaftNetworkV2<RaftTypes> for ReplicaClient {
             if input.size_hint() == (1, Some(1))
                 && let Some(request) = input.next().await
             {
-                let result = self.append_once(request, option).await?;
+                let result = RaftNetworkV2::append_entries(self, request, option).await?;
                 let responses: AppendResponseStream<'s> = stream::iter([Ok(result)]).boxed();
                 return Ok(responses);
             }
-            match self.stream_entries(input) {
-                Ok(responses) => Ok(responses as AppendResponseStream<'s>),
-                Err(error) => {
-                    // Back off here: openraft's own backoff is built into `input`, which was never
-                    // polled.
-                    tokio::time::sleep(RETRY_DELAY).await;
-                    Err(error)
-                }
-            }
+            let responses: AppendResponseStream<'s> = self.stream_entries(input)?;
+            Ok(responses)
         }
         .boxed()
     }

@@ -94,6 +94,16 @@ impl ReplicaState {
         own.is_some_and(|own| own.leader_id == vote.leader_id)
     }
 
+    /// The replica's latest vote, which may not be durable yet.
+    pub(super) fn vote(&self) -> Option<Vote> {
+        self.inner.lock().vote
+    }
+
+    /// True if this node created the entry, as leader.
+    pub(super) fn is_own_entry(&self, id: &LogId) -> bool {
+        id.leader_id.node_id == self.node_id
+    }
+
     /// Vote of the current leader, if one is known. This node counts only once it has caught up,
     /// because its vote may date from before a restart.
     pub(super) fn leader_vote(&self) -> Option<Vote> {

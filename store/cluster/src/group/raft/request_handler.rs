@@ -85,12 +85,14 @@ impl RaftGroup {
                 Ok(RaftResponse::TermConfirmed(self.replica_state.is_in_term(&Vote::from(vote))))
             }
             RaftRequest::Vote(request) => {
-                let response = self.raft.vote(wire::vote_request_from_wire(request)).await;
+                let request = wire::vote_request_from_wire(request, self.replica_state.vote());
+                let response = self.raft.vote(request).await;
                 Ok(wire::vote_response_to_wire(&response.map_err(NodeRequestError::unavailable)?))
             }
             RaftRequest::PreVote(request) => {
                 self.release_lost_leader().await;
-                let response = self.raft.pre_vote(wire::vote_request_from_wire(request)).await;
+                let request = wire::vote_request_from_wire(request, None);
+                let response = self.raft.pre_vote(request).await;
                 Ok(wire::vote_response_to_wire(&response.map_err(NodeRequestError::unavailable)?))
             }
             RaftRequest::CanLead | RaftRequest::TableCondition | RaftRequest::SendState => {
@@ -164,8 +166,6 @@ impl RaftGroup {
         let call = self.network.call(leader, TrafficClass::Consensus, request, deadline);
         let shard = self.shard;
         tokio::spawn(async move {
-            // Older versions do not support this request; they compact their log when it is half
-            // full.
             if let Err(error) = call.await {
                 tracing::debug!(%shard, leader = %NodeName(leader), %error, "this replica is out of disk space, and the leader did not compact its Raft log on request");
             }

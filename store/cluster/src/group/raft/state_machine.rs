@@ -140,6 +140,37 @@ impl From<io::Error> for ApplyFailure {
 }
 
 impl GroupStateMachine {
+    /// Reads the entries between the first and the last [marker](super::apply_markers) from the
+    /// log, and applies them in batches.
+    async fn apply_marked(&self, markers: Vec<Responder>) -> Result<(), io::Error> {
+        let (Some((first, _)), Some((last, _))) = (markers.first(), markers.last()) else {
+            return Ok(());
+        };
+        let range = first.log_id.index..last.log_id.index + 1;
+        let mut entries = std::pin::pin!(self.log.stream_committed(range.clone()));
+        let mut markers = markers.into_iter().peekable();
+        let mut batch: Vec<Responder> = Vec::new();
+        let mut bytes = 0;
+        for index in range {
+            let entry = entries.try_next().await.and_then(|entry| {
+                let entry = entry.filter(|entry| entry.log_id.index == index);
+                entry.ok_or_else(|| io::Error::other(format!("committed entry {index} is missing")))
+            });
+            let entry = entry.inspect_err(|error| self.replica_state.stop(&error.to_string()))?;
+            if let EntryPayload::Normal(command) = &entry.payload {
+                bytes += command.bytes.len();
+            }
+            let marker = markers.next_if(|(marker, _)| marker.log_id.index == index);
+            let awaited = self.state.is_awaited(index);
+            batch.push((entry, marker.and_then(|(_, responder)| responder)));
+            if batch.len() >= BATCH_COMMANDS_MAX || bytes >= BATCH_BYTES_MAX || awaited {
+                self.apply_batch(&mut batch).await?;
+                bytes = 0;
+            }
+        }
+        self.apply_batch(&mut batch).await
+    }
+
     /// Applies an entire batch, and responds to the proposers.
     ///
     /// A quorum of other nodes may commit the batch before it is durable locally, so this first
@@ -551,30 +582,12 @@ impl RaftStateMachine<RaftTypes> for GroupStateMachine {
         Ok((applied.log_id, applied.membership))
     }
 
-    async fn apply<Strm>(&mut self, mut entries: Strm) -> Result<(), io::Error>
+    async fn apply<Strm>(&mut self, markers: Strm) -> Result<(), io::Error>
     where
         Strm: Stream<Item = Result<Responder, io::Error>> + Unpin + OptionalSend,
     {
-        let mut batch: Vec<Responder> = Vec::new();
-        let mut bytes = 0;
-        loop {
-            let next = entries
-                .try_next()
-                .await
-                .inspect_err(|error| self.replica_state.stop(&error.to_string()))?;
-            let Some((entry, responder)) = next else {
-                return self.apply_batch(&mut batch).await;
-            };
-            if let EntryPayload::Normal(command) = &entry.payload {
-                bytes += command.bytes.len();
-            }
-            let awaited = self.state.is_awaited(entry.log_id.index);
-            batch.push((entry, responder));
-            if batch.len() >= BATCH_COMMANDS_MAX || bytes >= BATCH_BYTES_MAX || awaited {
-                self.apply_batch(&mut batch).await?;
-                bytes = 0;
-            }
-        }
+        let markers: Vec<Responder> = markers.try_collect().await?;
+        self.apply_marked(markers).await
     }
 
     async fn get_snapshot_builder(&mut self) -> FlushedSnapshotBuilder {

@@ -58,7 +58,7 @@ impl TermCheck {
     }
 
     /// Waits until a majority of each of `configs` has confirmed `vote`, this node's current one. A
-    /// joint configuration has two. Never returns without a quorum; `deadline` is for the requests.
+    /// joint configuration has several. Never returns without a quorum; `deadline` is for the requests.
     ///
     /// `heartbeat` is called if a voter is in another term, so that Raft updates whichever is behind.
     pub(super) async fn confirm<F: Future<Output = ()>>(
@@ -103,12 +103,7 @@ impl TermCheck {
         }
         loop {
             let call = peer_calls::confirm_term(self.shard, &vote);
-            let mut response = self.send(voter, call, deadline).await;
-            if response.is_none() {
-                let call = peer_calls::confirm_term_by_heartbeat(self.shard, &vote);
-                response = self.send(voter, call, deadline).await;
-            }
-            match response {
+            match self.send(voter, call, deadline).await {
                 Some(true) => return voter,
                 Some(false) => heartbeat().await,
                 None => {}
@@ -150,10 +145,8 @@ mod tests {
     use tokio::sync::broadcast;
 
     use super::*;
-    use crate::group::raft::wire::{self, RaftRequest, WireAppendResult};
+    use crate::group::raft::wire::{self, RaftRequest};
 
-    /// Voter that runs a release without [`RaftRequest::ConfirmTerm`].
-    const OLD_RELEASE: u64 = 7;
     /// Voter that is in a later term.
     const LATER_TERM: u64 = 8;
 
@@ -176,23 +169,15 @@ mod tests {
             _deadline: Instant,
         ) -> BoxFuture<'static, Result<Bytes, NodeCallError>> {
             let (_, body) = wire::split_shard(request).unwrap();
-            let response = match (wire::decode_request(&body).unwrap().0, to.0) {
-                (RaftRequest::ConfirmTerm(_), OLD_RELEASE) => Err(NodeCallError::Refused {
-                    to,
-                    cause: "malformed message from a peer".into(),
-                }),
-                (RaftRequest::ConfirmTerm(_), id) => {
-                    Ok(RaftResponse::TermConfirmed(id != LATER_TERM))
-                }
-                _ => Ok(RaftResponse::Appended(WireAppendResult::WholeRequest)),
-            };
+            assert!(matches!(wire::decode_request(&body).unwrap().0, RaftRequest::ConfirmTerm(_)));
+            let response = RaftResponse::TermConfirmed(to.0 != LATER_TERM);
             let frames = Arc::clone(&self.frames);
             let round_trip = self.unit * to.0 as u32;
             async move {
                 frames.fetch_add(1, Ordering::Relaxed);
                 tokio::time::sleep(round_trip).await;
                 frames.fetch_add(1, Ordering::Relaxed);
-                response.map(|response| wire::encode_response(&response))
+                Ok(wire::encode_response(&response))
             }
             .boxed()
         }
@@ -277,7 +262,6 @@ mod tests {
             (vec![[1, 2, 3]], Some(2)),
             (vec![[0, LATER_TERM, 9]], Some(9)),
             (vec![[0, LATER_TERM, 99]], None),
-            (vec![[0, OLD_RELEASE, 99]], Some(2 * OLD_RELEASE)),
         ] {
             let (check, _) = new_check();
             assert_eq!(seconds(&check, &configs).await, expected, "{configs:?}");

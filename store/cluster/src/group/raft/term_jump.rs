@@ -31,7 +31,8 @@ impl RaftGroup {
         let (own, node_id) = (self.network.node_id().0, 0);
         let vote = Vote { leader_id: LeaderId { term, node_id }, committed: false };
         let mut request = VoteRequest::new(vote, Some(log_id(term, node_id, 0)));
-        request.leadership_transfer = true;
+        // As a transfer from this leader, the request overrides its lease.
+        request.leadership_transfer_from = self.replica_state.vote();
         let voted = self.raft.vote(request).await;
         voted.map_err(|error| GroupError::Stopped { cause: error.to_string() })?;
         // As a transfer, the election does not wait for the followers' leases.

@@ -3,11 +3,11 @@
 use std::{path::Path, sync::Arc};
 
 use bytes::Bytes;
-use mailrook_kv::{ApplyError, ApplyResult, KeySpace, StateMachine, StateView, encode};
-use mailrook_transport::{NodeChannel, SingleNodeNetwork};
+use mailrook_kv::{ApplyError, ApplyResult, KeySpace, StateMachine, StateView};
+use mailrook_transport::SingleNodeNetwork;
 use mailrook_types::{NodeId, ShardId};
 use openraft::{EntryPayload, raft::AppendEntriesRequest};
-use tokio::sync::{broadcast, mpsc};
+use tokio::sync::broadcast;
 
 use super::{
     Entry, LogCommand, RaftGroup, RaftGroupOptions, ReplicaOrigin,
@@ -15,12 +15,11 @@ use super::{
     raft_group::config,
     replica_client::ReplicaClientFactory,
     replica_state::ReplicaState,
-    snapshot::SnapshotSource,
-    snapshot_protocol::{SnapshotOffer, SnapshotReply},
+    snapshot::{SnapshotOffer, SnapshotSource, snapshot_meta},
     snapshot_sender::SnapshotSender,
     state_machine::GroupStateMachine,
     types::{Raft, Snapshot, SnapshotMeta, StoredMembership, Vote},
-    wire::{self, WireLogId, WireVote},
+    wire::{WireLogId, WireVote},
 };
 use crate::{
     ConsensusGroup,
@@ -168,8 +167,8 @@ async fn leader(path: &Path) -> Arc<RaftGroup> {
 async fn snapshot_for(to: &Path) -> (Vote, SnapshotMeta, SnapshotSource) {
     let from = tempfile::tempdir().unwrap();
     let group = leader(from.path()).await;
-    let (meta, folder) =
-        SnapshotSource::CurrentState(Arc::clone(&group.state)).checkpoint("for-2").unwrap();
+    let folder = group.state.checkpoint_folder("for-2");
+    let meta = snapshot_meta(&group.state.checkpoint(&folder).unwrap());
     let arrived = to.join("groups/1/incoming");
     std::fs::rename(folder, &arrived).unwrap();
     let vote = openraft::Vote { leader_id: meta.last_log_id.unwrap().leader_id, committed: true };
@@ -197,7 +196,7 @@ async fn log_continues_after_an_installed_snapshot() {
         entries: vec![Entry { log_id: next, payload: EntryPayload::Normal(command) }],
         leader_commit: Some(next),
     };
-    raft.append_entries(append).await.unwrap();
+    raft.append_entries(append).await.unwrap().unwrap();
     raft.wait(None).applied_index(Some(next.index), "the next entry").await.unwrap();
     assert_eq!(copy.last(), Some(vec![51]));
     raft.shutdown().await.unwrap();
@@ -237,15 +236,9 @@ async fn invalid_snapshots_are_refused() {
             vote,
             last,
             membership: encode_membership(&StoredMembership::default()),
-            files: Vec::new(),
+            file_count: 0,
         };
-        let (outgoing, mut answers) = mpsc::channel(8);
-        let (_nothing, incoming) = mpsc::channel(1);
-        let stream = NodeChannel { outgoing, incoming };
-        group.receive_snapshot(NodeId(2), encode(&offer).into(), stream).await;
-        let answer = answers.recv().await.unwrap();
-        let answer: SnapshotReply = wire::decode_response(&answer).unwrap();
-        assert!(matches!(answer, SnapshotReply::Failed(_)), "{offer:?}: {answer:?}");
+        assert!(group.check_offer(NodeId(2), &offer).await.is_err(), "{offer:?}");
     }
     // The group continues.
     group.propose(Bytes::from_static(&[51])).await.unwrap();

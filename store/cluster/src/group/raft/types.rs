@@ -4,7 +4,7 @@ use std::{fmt, time::Duration};
 
 use bytes::Bytes;
 use openraft::{
-    EntryPayload, RaftTypeConfig,
+    ChangeMembers, EntryPayload, Membership, RaftTypeConfig,
     impls::{BoxedErrorSource, EmptyNode, InlineBatch},
     raft::responder::Responder,
     type_config::alias,
@@ -30,7 +30,9 @@ impl RaftTypeConfig for RaftTypes {
     type Term = u64;
     type LeaderId = LeaderId<u64, u64>;
     type Vote = openraft::Vote<Self::LeaderId>;
-    type Payload = EntryPayload<LogCommand, u64, EmptyNode>;
+    type Membership = Membership<u64, EmptyNode>;
+    type MembershipEdit = ChangeMembers<u64, EmptyNode>;
+    type Payload = EntryPayload<LogCommand, Self::Membership>;
     type Entry = openraft::Entry<<Self::LeaderId as RaftLeaderId>::Committed, Self::Payload>;
     type AsyncRuntime = super::runtime::RaftRuntime;
     type Responder<T>

@@ -17,8 +17,8 @@ use mailrook_kv::{decode, encode};
 use mailrook_transport::NodeRequestError;
 use mailrook_types::ShardId;
 use openraft::raft::{
-    AppendEntriesRequest, AppendEntriesResponse, StreamAppendError, TransferLeaderRequest,
-    VoteRequest, VoteResponse,
+    AppendEntriesRequest, AppendError, AppendResult, TransferLeaderRequest, VoteRequest,
+    VoteResponse,
 };
 use serde::{Deserialize, Serialize, de::DeserializeOwned};
 use thiserror::Error;
@@ -282,13 +282,18 @@ pub(crate) fn vote_request_to_wire(request: &VoteRequest<RaftTypes>) -> WireVote
     WireVoteRequest {
         vote: (&request.vote).into(),
         last: request.last_log_id.as_ref().map(WireLogId::from),
-        by_transfer: request.leadership_transfer,
+        by_transfer: request.leadership_transfer_from.is_some(),
     }
 }
 
-pub(crate) fn vote_request_from_wire(request: WireVoteRequest) -> VoteRequest<RaftTypes> {
+/// openraft lets a transfer override only the lease of the leader that the request names. Ours names
+/// none, and overrides any lease, so it is attributed to `own_vote`, the receiver's vote.
+pub(crate) fn vote_request_from_wire(
+    request: WireVoteRequest,
+    own_vote: Option<Vote>,
+) -> VoteRequest<RaftTypes> {
     let mut decoded = VoteRequest::new(request.vote.into(), request.last.map(LogId::from));
-    decoded.leadership_transfer = request.by_transfer;
+    decoded.leadership_transfer_from = own_vote.filter(|_| request.by_transfer);
     decoded
 }
 
@@ -308,38 +313,52 @@ pub(crate) fn transfer_to_wire(request: &TransferLeaderRequest<RaftTypes>) -> Ra
     }
 }
 
-pub(crate) fn append_response_to_wire(response: &AppendEntriesResponse<RaftTypes>) -> RaftResponse {
-    RaftResponse::Appended(match response {
-        AppendEntriesResponse::Success => WireAppendResult::WholeRequest,
-        AppendEntriesResponse::PartialSuccess(to) => {
-            WireAppendResult::UpTo(to.as_ref().map(WireLogId::from))
-        }
-        AppendEntriesResponse::Conflict => WireAppendResult::Conflict(None),
-        AppendEntriesResponse::HigherVote(vote) => WireAppendResult::HigherVote(vote.into()),
+/// Converts the result of a single request, which is appended entirely or not at all.
+pub(crate) fn append_response_to_wire(result: &AppendResult<RaftTypes>) -> RaftResponse {
+    RaftResponse::Appended(match result {
+        Ok(_) => WireAppendResult::WholeRequest,
+        Err(AppendError::Conflict { .. }) => WireAppendResult::Conflict(None),
+        Err(AppendError::HigherVote(vote)) => WireAppendResult::HigherVote(vote.into()),
     })
 }
 
-pub(crate) fn stream_result_to_wire(
-    result: &Result<Option<LogId>, StreamAppendError<RaftTypes>>,
-) -> WireAppendResult {
+/// Converts the response to a single request, which leaves out the IDs that the request has.
+pub(crate) fn append_response_from_wire(
+    appended: WireAppendResult,
+    request: &AppendEntriesRequest<RaftTypes>,
+) -> Result<AppendResult<RaftTypes>, WireError> {
+    let to_wire = |id: Option<LogId>| id.as_ref().map(WireLogId::from);
+    stream_result_from_wire(match appended {
+        WireAppendResult::WholeRequest => WireAppendResult::UpTo(to_wire(request.last_log_id())),
+        WireAppendResult::Conflict(_) => WireAppendResult::Conflict(to_wire(request.prev_log_id)),
+        other => other,
+    })
+}
+
+/// The format has no room for openraft's conflict hint, without which a leader bisects the log.
+pub(crate) fn stream_result_to_wire(result: &AppendResult<RaftTypes>) -> WireAppendResult {
     match result {
         Ok(to) => WireAppendResult::UpTo(to.as_ref().map(WireLogId::from)),
-        Err(StreamAppendError::Conflict(at)) => WireAppendResult::Conflict(Some(at.into())),
-        Err(StreamAppendError::HigherVote(vote)) => WireAppendResult::HigherVote(vote.into()),
+        Err(AppendError::Conflict { log_id: at, .. }) => {
+            WireAppendResult::Conflict(Some(at.into()))
+        }
+        Err(AppendError::HigherVote(vote)) => WireAppendResult::HigherVote(vote.into()),
     }
 }
 
 pub(crate) fn stream_result_from_wire(
     appended: WireAppendResult,
-) -> Result<Result<Option<LogId>, StreamAppendError<RaftTypes>>, WireError> {
+) -> Result<AppendResult<RaftTypes>, WireError> {
     Ok(match appended {
         WireAppendResult::UpTo(to) => Ok(to.map(LogId::from)),
-        WireAppendResult::Conflict(Some(at)) => Err(StreamAppendError::Conflict(at.into())),
-        WireAppendResult::HigherVote(vote) => Err(StreamAppendError::HigherVote(vote.into())),
+        WireAppendResult::Conflict(Some(at)) => {
+            Err(AppendError::Conflict { log_id: at.into(), hint: None })
+        }
+        WireAppendResult::HigherVote(vote) => Err(AppendError::HigherVote(vote.into())),
         WireAppendResult::WholeRequest
         | WireAppendResult::Conflict(None)
         | WireAppendResult::StaleSender { .. } => {
-            return Err(unreadable("invalid response on a replication stream"));
+            return Err(unreadable("invalid response to AppendEntries"));
         }
     })
 }
@@ -379,6 +398,37 @@ mod tests {
             }),
         };
         (10..).zip(bodies).map(entry).collect()
+    }
+
+    /// Compares the encoding with the bytes that earlier releases send and expect.
+    #[test]
+    fn votes_and_append_results_keep_their_encoding() {
+        let (leader, at) = (Vote::new_committed(2, 3), log_id(2, 3, 4));
+        let mut request: VoteRequest<RaftTypes> = VoteRequest::new(Vote::new(5, 6), Some(at));
+        request.leadership_transfer_from = Some(leader);
+        let sent = encode(&RaftRequest::Vote(vote_request_to_wire(&request)));
+        assert_eq!(sent, [1, 5, 6, 0, 1, 2, 3, 4, 1]);
+        assert_eq!(vote_request_from_wire(vote_request_to_wire(&request), Some(leader)), request);
+
+        let request = AppendEntriesRequest {
+            vote: leader,
+            prev_log_id: Some(at),
+            entries: Vec::new(),
+            leader_commit: None,
+        };
+        let conflict = AppendError::Conflict { log_id: at, hint: None };
+        let cases: [(AppendResult<RaftTypes>, &[u8], &[u8]); 3] = [
+            (Ok(Some(at)), &[0, 0], &[1, 1, 2, 3, 4]),
+            (Err(conflict), &[0, 2, 0], &[2, 1, 2, 3, 4]),
+            (Err(AppendError::HigherVote(leader)), &[0, 3, 2, 3, 1], &[3, 2, 3, 1]),
+        ];
+        for (result, single, streamed) in cases {
+            assert_eq!(encode(&append_response_to_wire(&result)), single);
+            assert_eq!(encode(&stream_result_to_wire(&result)), streamed);
+            let received = append_response_from_wire(decode(&single[1..]).unwrap(), &request);
+            assert_eq!(received.unwrap(), result);
+            assert_eq!(stream_result_from_wire(decode(streamed).unwrap()).unwrap(), result);
+        }
     }
 
     proptest! {

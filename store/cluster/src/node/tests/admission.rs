@@ -28,7 +28,7 @@ async fn requests_in_the_name_of_another_node_are_refused() {
     };
     let mut candidate = VoteRequest::new(vote(term + 1, leader, false), group.last_entry());
     // The lease does not prevent a leadership transfer.
-    candidate.leadership_transfer = true;
+    candidate.leadership_transfer_from = Some(vote(term, leader, true));
     let entries = |vote| {
         let request = AppendEntriesRequest {
             vote,

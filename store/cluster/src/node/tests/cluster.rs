@@ -218,9 +218,8 @@ async fn interrupted_voter_change_is_completed() {
     let cluster = Cluster::with_three_replicas(|_| {}).await;
     let leader = cluster.leader(ONE).await;
     let group = cluster.group(leader, ONE);
-    let mut remaining = cluster.ids();
-    let removed = remaining.iter().copied().find(|id| *id != leader).unwrap();
-    remaining.remove(&removed);
+    // Removing a single voter would need no joint configuration.
+    let remaining = BTreeSet::from([leader]);
     let started_at = async {
         while !group.status().changing {
             tokio::task::yield_now().await;

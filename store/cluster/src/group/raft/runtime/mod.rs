@@ -11,8 +11,7 @@ use crate::simulation::{self, SimulatedRng, run_blocking};
 use ordered_watch::OrderedWatch;
 
 /// Heartbeat and election timers of all groups are aligned to multiples of this interval. A node
-/// with 64 idle groups then wakes only a few times per second, and batches their messages. It
-/// equals openraft's own tick (`Config::tick_interval`).
+/// with 64 idle groups then wakes only a few times per second, and batches their messages.
 const WAKE_UP_INTERVAL: Duration = Duration::from_millis(300);
 
 /// Deadlines closer than this are not aligned.
@@ -70,7 +69,7 @@ impl AsyncRuntime for RaftRuntime {
 
     #[inline]
     fn sleep_until(deadline: Self::Instant) -> Self::Sleep {
-        TokioRuntime::sleep_until(align_deadline(deadline))
+        TokioRuntime::sleep_until(deadline)
     }
 
     #[inline]
@@ -81,12 +80,13 @@ impl AsyncRuntime for RaftRuntime {
         TokioRuntime::timeout(duration, future)
     }
 
+    /// openraft's heartbeat and election timers wait here.
     #[inline]
     fn timeout_at<R, F: Future<Output = R> + OptionalSend>(
         deadline: Self::Instant,
         future: F,
     ) -> Self::Timeout<R, F> {
-        TokioRuntime::timeout_at(deadline, future)
+        TokioRuntime::timeout_at(align_deadline(deadline), future)
     }
 
     fn is_panic(join_error: &Self::JoinError) -> bool {

@@ -173,6 +173,7 @@ mod tests {
         Suite::test_watch_wait_until_ge().await;
         Suite::test_watch_changed_marks_as_seen().await;
         Suite::test_watch_borrow_and_update_marks_seen().await;
+        Suite::test_watch_changed_reports_final_value_before_close().await;
         Suite::test_watch_multiple_receivers().await;
         Suite::test_watch_subscribe().await;
     }
