@@ -6,6 +6,7 @@ suite: the tests of one top-level module of one binary. A suite runs in its own 
 after another, so its tests can share a server.
 
 A test's tier is the reason of its `#[ignore]`: none, "needs --system" or "needs --long".
+The long tier can run in parts: see long_parts.py.
 
 A test that cannot run on this machine panics with "[skip: REASON]". It is counted as skipped
 here. It fails in the default tier, and under plain `cargo test`.
@@ -17,7 +18,6 @@ from __future__ import annotations
 
 import argparse
 import json
-import math
 import os
 import re
 import select
@@ -34,10 +34,16 @@ from contextlib import suppress
 from dataclasses import dataclass, field
 from pathlib import Path
 
+from long_parts import PARTS, part_of
+
 # Most tests wait for servers half of the time, so four keep two cores busy.
 JOBS = int(os.environ.get("MAILROOK_TEST_JOBS", "4"))
 # Suites that put a cluster under load. More of them at once would starve each other.
 HEAVY_JOBS = max(1, JOBS // 2)
+# Guesses in seconds, for a machine without recorded times. Tests in these paths start servers.
+SERVER_SOURCES = ("tests/tests/", "mailrook/tests/", "store/cluster/", "store/control/tests/")
+SERVER_TEST_SECONDS = 20
+WEBMAIL_SUITE_SECONDS = 60
 SLOWEST_SHOWN = 20
 # Characters of a failure's cause in the summary. CI services may keep only the end of the log.
 CAUSE_CHARS_MAX = 600
@@ -131,8 +137,8 @@ class RustSuite:
         return f"{self.source} {test}"
 
     def estimate(self, times: dict[str, float]) -> float:
-        starts_servers = self.source.startswith(("tests/tests/", "mailrook/tests/"))
-        return sum(times.get(self.label(test), 20 if starts_servers else 1) for test in self.tests)
+        guess = SERVER_TEST_SECONDS if self.source.startswith(SERVER_SOURCES) else 1
+        return sum(times.get(self.label(test), guess) for test in self.tests)
 
     def run(self, progress: Progress) -> Report:
         tests = [test for test in self.tests if not progress.has(self.label(test))]
@@ -209,8 +215,7 @@ class NodeSuite:
 
     def estimate(self, times: dict[str, float]) -> float:
         known = [seconds for label, seconds in times.items() if label.startswith(self.label(""))]
-        # Browser tests are among the longest suites, so they start early on a new machine, too.
-        return sum(known) if known else math.inf
+        return sum(known) if known else WEBMAIL_SUITE_SECONDS
 
     def label(self, test: str) -> str:
         return f"{self.command}: {test}"
@@ -418,14 +423,18 @@ def main() -> int:
     parser = argparse.ArgumentParser(description=__doc__)
     parser.add_argument("--node", action="append", default=[], help="command that runs Node tests")
     parser.add_argument("--tier", choices=TIERS.values(), default="default")
+    parser.add_argument("--part", choices=PARTS, help="run only the Rust tests of this part")
     parser.add_argument("times", type=Path, help="file that keeps each test's duration")
     parser.add_argument("arguments", nargs=argparse.REMAINDER, help="arguments of the Rust tests")
     options = parser.parse_args()
 
     suites, elsewhere = rust_suites(sys.stdin.readlines(), options.tier, options.arguments)
-    if not suites:
+    # Cargo may have built more: it selects the targets of all packages by the same names.
+    suites = [suite for suite in suites if options.part in (None, part_of(suite.source))]
+    if not suites and not options.node:
+        where = f"the part {options.part}" if options.part else f"the {options.tier} tier"
         others = "".join(f"; the {tier} tier has {count}" for tier, count in elsewhere.items())
-        print(f"no test of the {options.tier} tier matches{others}", file=sys.stderr)
+        print(f"no test of {where} matches{others}", file=sys.stderr)
         return 1
     try:
         times = json.loads(options.times.read_text())

@@ -2,6 +2,7 @@
 
 import json
 import os
+import re
 import signal
 import tempfile
 import time
@@ -9,6 +10,7 @@ import unittest
 from pathlib import Path
 from unittest.mock import patch
 
+import long_parts
 import side_by_side
 
 # Lifetime of the children below. A runner that waits for one fails its test after this time.
@@ -116,6 +118,22 @@ class Tiers(unittest.TestCase):
     def test_unknown_reason_is_an_error(self):
         with self.assertRaisesRegex(SystemExit, "needs --sytem"):
             select({"a": "needs --sytem"}, "default")
+
+
+class Parts(unittest.TestCase):
+    def test_first_matching_part_has_a_test_and_the_last_has_the_rest(self):
+        for source, part in [
+            ("tests/tests/upgrade.rs", "upgrade"),
+            ("tests/tests/upgrade/main.rs", "upgrade"),
+            ("tests/tests/new.rs", "black-box"),
+            ("new/src/lib.rs", "crates"),
+        ]:
+            self.assertEqual(long_parts.part_of(source), part)
+
+    def test_scheduled_workflow_runs_every_part(self):
+        workflow = Path(__file__).parent.parent / ".github/workflows/scheduled.yml"
+        listed = re.search(r"^ +part: \[(.*)\]$", workflow.read_text(), re.MULTILINE)
+        self.assertEqual(listed[1].split(", "), list(long_parts.PARTS))
 
 
 class Resuming(unittest.TestCase):

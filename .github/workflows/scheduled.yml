@@ -42,6 +42,11 @@ jobs:
       - run: cargo test --locked --workspace --no-fail-fast
 
   long:
+    strategy:
+      fail-fast: false
+      matrix:
+        # A test keeps this list equal to the table in tests/long_parts.py.
+        part: [upgrade, faults, black-box, program, webmail, simulation, failover, crates]
     runs-on: ubuntu-24.04
     # The limit of a hosted runner.
     timeout-minutes: 360
@@ -55,7 +60,7 @@ jobs:
       - uses: actions/checkout@v5
         with:
           persist-credentials: false
-          # The upgrade tests build each release from its commit.
+          # The upgrade tests build two releases from their commits.
           fetch-depth: 0
       - uses: actions/setup-node@v6
         with:
@@ -64,4 +69,4 @@ jobs:
         with:
           init-shell: none
       - run: git config --global --add safe.directory "$GITHUB_WORKSPACE"
-      - run: ./mailrook-dev test --long
+      - run: ./mailrook-dev test --long=${{ matrix.part }}
