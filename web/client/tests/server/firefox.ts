@@ -2,7 +2,7 @@
  * Debian's Firefox, driven over WebDriver BiDi: Playwright's own protocol needs a patched build.
  * Playwright 1.65 and 1.66 send `emulation.setMediaFeaturesOverride`, which Firefox ESR 153 lacks.
  */
-import { mkdtempSync, readdirSync, rmSync, statSync } from "node:fs";
+import { mkdirSync, mkdtempSync, readdirSync, rmSync, statSync } from "node:fs";
 import { tmpdir } from "node:os";
 import { join } from "node:path";
 import { type Browser, firefox } from "playwright-core";
@@ -43,16 +43,20 @@ async function nextFile(folder: string): Promise<string> {
 /** `FIREFOX` names another binary than Debian's. */
 export async function launchFirefox(): Promise<Firefox> {
   const executablePath = process.env.FIREFOX ?? "/usr/bin/firefox-esr";
-  const downloadsPath = mkdtempSync(join(tmpdir(), "mailrook-downloads-"));
+  // Firefox refuses to run as root if the home directory is another user's, as in a container on GitHub.
+  const home = mkdtempSync(join(tmpdir(), "mailrook-firefox-"));
+  const downloadsPath = join(home, "downloads");
+  mkdirSync(downloadsPath);
   const browser = await firefox.launch({
     channel: "moz-firefox",
     executablePath,
     downloadsPath,
+    env: { ...process.env, HOME: home },
     firefoxUserPrefs: QUIET,
   });
   return {
     browser,
     nextDownload: () => nextFile(downloadsPath),
-    close: () => browser.close().finally(() => rmSync(downloadsPath, { recursive: true, force: true })),
+    close: () => browser.close().finally(() => rmSync(home, { recursive: true, force: true })),
   };
 }
