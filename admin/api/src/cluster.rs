@@ -219,12 +219,14 @@ pub struct ClusterNodeStatus {
     /// Name of a node that can reach this node, if the node that reports the status cannot.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub reached_by: Option<String>,
+    /// True if the node is running, but is refused because its release is too old.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub outdated: bool,
     pub disk_full: bool,
     /// Cause for which the node is too slow to be relied on, such as `slow fsync`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub degraded: Option<String>,
-    /// Disk and network latency; `None` if the node is unreachable, has no replicas or runs an
-    /// older version.
+    /// Disk and network latency; `None` if the node is unreachable or has no replicas.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub latency: Option<NodeLatency>,
     /// Offset by which the node's clock is ahead of the majority of nodes, as last measured by the

@@ -9,7 +9,8 @@ use futures::future::{BoxFuture, FutureExt};
 use mailrook_admin_api::{
     ClientDrainStatus, ClusterStatus, LocalClusterView, Secret, ShardVerification,
 };
-use mailrook_admin_server::{AdminError, ClusterHost, fetch_auto_rebalance, find_node};
+use mailrook_admin_host::AdminError;
+use mailrook_admin_server::{ClusterHost, fetch_auto_rebalance, find_node};
 use mailrook_cluster::Node;
 use mailrook_control::{
     ClusterState, NodeCredentialStore, PeerAdmission, begin_ca_rotation, cluster_trust,
@@ -22,7 +23,7 @@ use mailrook_store_api::{
 };
 use mailrook_transport::{ClusterCertificate, ClusterNetwork, JoinToken, LinkRoute};
 use mailrook_types::{Feature, NodeId, Timestamp};
-use murder_proxy::ClientDrain;
+use murder_proxy_sessions::ClientDrain;
 
 use crate::{
     ClusterPeers, NodeFaults, ScrubService,
@@ -165,8 +166,10 @@ impl ClusterAdministration {
         let faults = fetch_faults(&view, &self.network, own).await;
         let mut status = status(&view, trust.as_ref(), &papers, preference, faults);
         status.auto_rebalance = auto_rebalance;
+        let outdated = self.neighbours.outdated();
         for node in &mut status.nodes {
             node.reached_by = self.reached_by(NodeId(node.id));
+            node.outdated = !node.reachable && outdated.contains(&node.name);
             node.clock_ahead_ms = self.introductions.clock_offset_ms(NodeId(node.id));
         }
         self.add_client_drains(&mut status).await?;

@@ -76,6 +76,19 @@ impl ClusterPeers {
         away.map(|node| node.in_words()).collect::<Vec<_>>().join("; ")
     }
 
+    /// Names of the running peers that are refused because their release is too old.
+    pub fn outdated(&self) -> Vec<String> {
+        self.book.outdated_peers().iter().map(|node| self.name(node.0)).collect()
+    }
+
+    /// True if this node was started in a running cluster of an outdated release, and needs its
+    /// nodes. `groups` are the local replicas.
+    pub fn depends_on_outdated(&self, groups: &[GroupStatus]) -> bool {
+        let is_sole_voter =
+            |group: &GroupStatus| group.shard == ShardId::META && group.voters == [self.own.0.0];
+        self.book.is_among_outdated_peers() && !groups.iter().any(is_sole_voter)
+    }
+
     /// True if there are other nodes, and none of them is connected.
     pub fn reaches_nobody(&self) -> bool {
         let others = self.others();

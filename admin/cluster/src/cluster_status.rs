@@ -222,6 +222,7 @@ fn node(
         client_drain: None,
         reachable: report.is_some(),
         reached_by: None,
+        outdated: false,
         disk_full: report.is_some_and(|report| report.disk_full),
         degraded: report.and_then(NodeReport::degraded),
         latency: (report.filter(|report| !report.groups.is_empty()))

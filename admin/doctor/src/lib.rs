@@ -47,6 +47,7 @@ mod verdict;
 
 use std::net::SocketAddr;
 
+use futures::future::BoxFuture;
 use mailrook_admin_api::{DnsRecord, Finding, ServerStatus, Severity};
 use mailrook_dns::DnsName;
 use mailrook_mailauth::DomainDkimKeys;
@@ -56,7 +57,7 @@ pub use certificate::renewed_before;
 pub use certificate_names::OrderedName;
 pub use dkim::{examine_key, is_key_published};
 pub use loss_forecast::stopped_mail;
-pub use node::{CLOCK_OFF_MS, SEEDS_ADVICE, clock_off, problems};
+pub use node::{CLOCK_OFF_MS, SEEDS_ADVICE, clock_off, outdated_release_advice, problems};
 pub use old_copies::old_copy_advice;
 pub use published_records::check_records;
 pub use rolling_update::{check_safe_to_stop, check_synced};
@@ -95,7 +96,15 @@ pub struct ServerDomainFacts {
 
 /// Checks this host and its addresses. `try_out` is a remote mail server for testing outbound
 /// connections.
-pub async fn examine_host(
+pub fn examine_host<'a>(
+    site: &'a SiteFacts,
+    running: Option<&'a RunningServerFacts<'_>>,
+    try_out: Option<&'a Domain>,
+) -> BoxFuture<'a, Vec<Finding>> {
+    Box::pin(examine_host_unboxed(site, running, try_out))
+}
+
+async fn examine_host_unboxed(
     site: &SiteFacts,
     running: Option<&RunningServerFacts<'_>>,
     try_out: Option<&Domain>,
@@ -136,7 +145,15 @@ pub async fn examine_host(
 }
 
 /// Checks the DNS records and policies that a domain publishes.
-pub async fn examine_domain(
+pub fn examine_domain<'a>(
+    site: &'a SiteFacts,
+    domain: &'a Domain,
+    registered: Option<&'a ServerDomainFacts>,
+) -> BoxFuture<'a, Vec<Finding>> {
+    Box::pin(examine_domain_unboxed(site, domain, registered))
+}
+
+async fn examine_domain_unboxed(
     site: &SiteFacts,
     domain: &Domain,
     registered: Option<&ServerDomainFacts>,

@@ -1,7 +1,6 @@
 //! Health check of migrations from external back ends.
 
-use mailrook_admin_api::{MigrationSummary, Severity, UpgradeStatus};
-use mailrook_types::Feature;
+use mailrook_admin_api::{MigrationSummary, Severity};
 
 use super::findings_builder::FindingsBuilder;
 
@@ -28,22 +27,6 @@ pub(super) fn judge(notes: &mut FindingsBuilder, summary: &MigrationSummary) {
     }
 }
 
-/// Reports that a node of 0.2.0, the last release below level 14, could take over the migrations.
-pub(super) fn judge_versions(
-    notes: &mut FindingsBuilder,
-    summary: &MigrationSummary,
-    upgrade: &UpgradeStatus,
-) {
-    let common_level = upgrade.feature_level_possible.unwrap_or(upgrade.feature_level);
-    if common_level < Feature::Custody.level() && summary.states.values().any(|count| *count > 0) {
-        notes.add(
-            Severity::Warning,
-            "A node still runs 0.2.0, which can delete the removed mail that migrations keep.",
-            "Upgrade that node now. On each node, `mailrook status` shows its version.",
-        );
-    }
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -53,25 +36,6 @@ mod tests {
         judge(&mut notes, summary);
         let findings = notes.into_findings().into_iter();
         findings.map(|finding| finding.found).collect()
-    }
-
-    #[test]
-    fn old_node_is_a_problem_during_a_migration() {
-        for (possible, running, problems) in [(None, 1, 1), (None, 0, 0), (Some(14), 1, 0)] {
-            let summary = MigrationSummary {
-                states: [(mailrook_admin_api::MigrationState::ACTIVE[0], running)].into(),
-                ..MigrationSummary::default()
-            };
-            let upgrade = UpgradeStatus {
-                feature_level: 13,
-                feature_level_possible: possible,
-                upgrade_after_ms: 0,
-                remaining_ms: None,
-            };
-            let mut notes = FindingsBuilder::new("node", &"mail.example.org");
-            judge_versions(&mut notes, &summary, &upgrade);
-            assert_eq!(notes.into_findings().len(), problems);
-        }
     }
 
     #[test]

@@ -7,7 +7,7 @@ use mailrook_admin_api::{
     BackupStatus, CertificateInfo, ClusterStatus, FailedOrderInfo, Finding, LocalClusterView,
     PeerNodeStatus, ServerStatus, Severity, Subsystem, list_shards,
 };
-use mailrook_types::{ShardId, link_errors};
+use mailrook_types::{ShardId, feature::PREVIOUS_RELEASE, link_errors};
 
 use super::{certificate::renewed_before, findings_builder::FindingsBuilder, loss_forecast, queue};
 
@@ -25,6 +25,14 @@ const ARCHIVE_LAG_SECONDS: u64 = 300;
 
 /// Advice for a node that cannot reach any peer.
 pub const SEEDS_ADVICE: &str = "If all nodes have new addresses, list them as `seeds` under [cluster] and restart: see docs/guides/cluster/renumbering.md.";
+
+/// Advice for a node that has no quorum because its peers run a release that is too old.
+pub fn outdated_release_advice() -> String {
+    format!(
+        "Either install {PREVIOUS_RELEASE} here and upgrade the other nodes to it first, or stop \
+         all nodes and upgrade them together: see docs/guides/operations/upgrades.md."
+    )
+}
 
 /// Findings that need an administrator; empty if all is well.
 pub fn problems(status: &ServerStatus) -> Vec<Finding> {
@@ -79,12 +87,7 @@ pub(super) fn judge(status: &ServerStatus) -> Vec<Finding> {
         notes.subsystem(Subsystem::Backup, |notes| judge_backup(notes, backup));
     }
     if let Some(summary) = &status.migrations {
-        notes.subsystem(Subsystem::Migration, |notes| {
-            super::migrations::judge(notes, summary);
-            if let Some(upgrade) = &status.upgrade {
-                super::migrations::judge_versions(notes, summary, upgrade);
-            }
-        });
+        notes.subsystem(Subsystem::Migration, |notes| super::migrations::judge(notes, summary));
     }
     if let Some(sync) = &status.account_sync {
         notes.subsystem(Subsystem::Ldap, |notes| super::account_sync::judge(notes, sync));
@@ -114,6 +117,11 @@ fn lacks_credentials(peer: &PeerNodeStatus) -> bool {
     cause.contains(link_errors::UNKNOWN_ISSUER)
 }
 
+/// True if this node rejects the peer because its release is too old.
+fn is_outdated(peer: &PeerNodeStatus) -> bool {
+    peer.trouble.as_deref().unwrap_or_default().contains(link_errors::RELEASE_TOO_OLD)
+}
+
 fn judge_cut_off(notes: &mut FindingsBuilder, view: &LocalClusterView) {
     if let Some(old) = &view.old_copies {
         let found = format!(
@@ -124,6 +132,12 @@ fn judge_cut_off(notes: &mut FindingsBuilder, view: &LocalClusterView) {
         // Refused links are down, so advice about the network would mislead.
         return;
     }
+    let outdated = view.nodes.iter().filter(|node| is_outdated(node));
+    let outdated = Vec::from_iter(outdated.map(|node| node.name.as_str())).join(", ");
+    if !outdated.is_empty() {
+        let found = format!("Nodes older than {PREVIOUS_RELEASE} are refused: {outdated}.");
+        notes.add(Severity::Broken, found, outdated_release_advice());
+    }
     notes.add(
         Severity::Broken,
         format!("This node has no quorum: {}.", view.error),
@@ -132,11 +146,12 @@ fn judge_cut_off(notes: &mut FindingsBuilder, view: &LocalClusterView) {
          For a permanent loss of quorum, follow \
          docs/guides/cluster/repair.md.",
     );
-    let is_absent = |node: &PeerNodeStatus| node.link != "up" && !lacks_credentials(node);
+    let is_down = |node: &PeerNodeStatus| node.link != "up" && !is_outdated(node);
+    let is_absent = |node: &PeerNodeStatus| is_down(node) && !lacks_credentials(node);
     if !view.nodes.is_empty() && view.nodes.iter().all(is_absent) {
         notes.add(Severity::Broken, "No other node can be reached.", SEEDS_ADVICE);
     }
-    for node in view.nodes.iter().filter(|node| node.link != "up") {
+    for node in view.nodes.iter().filter(|node| is_down(node)) {
         if lacks_credentials(node) {
             let PeerNodeStatus { name, address, .. } = node;
             notes.add(
@@ -321,7 +336,15 @@ fn days_or_hours(seconds: u64) -> String {
 fn judge_cluster(notes: &mut FindingsBuilder, cluster: &ClusterStatus) {
     for node in cluster.nodes.iter().filter(|node| node.state != "removed") {
         let name = &node.name;
-        if !node.reachable {
+        if node.outdated {
+            notes.add(
+                Severity::Warning,
+                format!(
+                    "The node {name} is refused: its release is older than {PREVIOUS_RELEASE}."
+                ),
+                "Stop it, install the release that this node runs, and start it again.",
+            );
+        } else if !node.reachable {
             let advice = match &node.reached_by {
                 Some(by) => format!(
                     "The node is running, and {by} can reach it: check the network between the nodes."

@@ -8,8 +8,12 @@ use thiserror::Error;
 /// Highest feature level that this version supports. New features get this level.
 pub const LEVEL_HIGHEST: u32 = 16;
 
-/// Highest feature level that has been released. Levels up to this one never gain or lose a feature.
+/// Highest feature level that has been released. Levels up to this one never gain a feature, and
+/// lose one only when nothing checks it any more. Peers that do not support it are refused.
 pub const LEVEL_FROZEN: u32 = 15;
+
+/// Release whose highest level is [`LEVEL_FROZEN`]: the oldest that can run beside this version.
+pub const PREVIOUS_RELEASE: &str = "0.4.0";
 
 macro_rules! features {
     ($($variant:ident = $level:literal, $description:literal;)*) => {
@@ -40,8 +44,7 @@ macro_rules! features {
     };
 }
 
-// The description is the subject of "... needs feature level N". `Relaying`, `HealthReports` and
-// `LeaderBackoff` depend on a node's own highest level, and all others on the cluster's.
+// The description is the subject of "... needs feature level N".
 features! {
     Base = 1, "the mail store";
     LostNodes = 2, "replacing a lost node";
@@ -83,7 +86,6 @@ features! {
     UndoCompletion = 13, "completing an interrupted undo send on the leader";
     TimeRewind = 13, "rewinding the Raft log's time";
     AddressExchange = 13, "asking peers for a node's address";
-    Relaying = 13, "relaying connections between peers";
     PreferredZone = 13, "a preferred zone for leaders";
     AutoRebalance = 13, "automatic rebalancing";
     SpecialUse = 13, "changing the special use of a mailbox";
@@ -107,7 +109,6 @@ features! {
     ConditionalSettings = 14, "changing a setting conditionally";
     TableIndex = 14, "indexing the shared tables by key";
     CoveredQueries = 14, "reusing a read barrier";
-    HealthReports = 14, "reporting a node's health to its peers";
     Custody = 14, "keeping undeliverable mail";
     BodyParts = 14, "storing bodies with zstd and shared attachments";
     UnicodeCasemap = 14, "the Sieve comparator i;unicode-casemap";
@@ -127,7 +128,6 @@ features! {
     TeamIdentities = 14, "a sending identity of a team mailbox";
     ExtendedLdapSync = 14, "syncing names, contacts and permitted senders from LDAP";
 
-    LeaderBackoff = 15, "reporting a node's leader backoff to its peers";
     Rollbacks = 15, "resuming backups after a rollback";
     LostBodies = 15, "passing over damaged mail in a move or catch-up";
     ContentDigests = 15, "comparing replicas by their decoded mail";
@@ -188,14 +188,14 @@ mod tests {
         11: RestoredUids ShortReads
         12: Emails UndoSend LateTransmissions AppPasswords
         13: Revocations SingleSignOn WebPush ReadLeases UndoCompletion TimeRewind AddressExchange
-            Relaying PreferredZone AutoRebalance SpecialUse Undelete KeywordReclaim KeywordSearch
+            PreferredZone AutoRebalance SpecialUse Undelete KeywordReclaim KeywordSearch
             TableRanges Sieve Adoption Contacts Backends ForeignPasswords DomainAliases
             Offboarding Policies Administrators Delegation Transactions
-        14: PolicyLog ConditionalSettings TableIndex CoveredQueries HealthReports Custody
+        14: PolicyLog ConditionalSettings TableIndex CoveredQueries Custody
             BodyParts UnicodeCasemap DisplayNames Disablement DomainLimits DomainSuspension
             DomainRoleQuotas EnforcedRules SubjectBindings SitePostmaster Namespaces NodeAddresses
             TokenOwners PasswordRenewal AccountAliases TeamIdentities ExtendedLdapSync
-        15: LeaderBackoff Rollbacks LostBodies ContentDigests JobEdits RecipientDelimiters
+        15: Rollbacks LostBodies ContentDigests JobEdits RecipientDelimiters
             LmtpSockets PostmasterAliases EmptyAliases AccountReplacement Readback DetailSummaries
             FollowerQueries BodyRanges JoinTokenRevocation WordLookups ScheduledMailbox
     ";

@@ -16,7 +16,7 @@ use mailrook_store_client::StoreClient;
 use mailrook_transport::{
     RequestHandlers, TlsNetwork, TlsNetworkOptions, WIRE_VERSIONS, set_node_names,
 };
-use mailrook_types::{Feature, Timestamp};
+use mailrook_types::Timestamp;
 use tokio::{net::TcpListener, task::JoinHandle};
 use tracing::info;
 
@@ -75,6 +75,7 @@ impl ClusterLinks {
             credential_files.create_with_new_ca(cluster, node).map_err(text)?;
         }
         let member_list = MemberList::open(folder.join("nodes"), node).map_err(text)?;
+        let member_list = member_list.with_level_max(levels.highest);
         let member_list = Arc::new(member_list.with_name_observer(set_node_names));
         member_list.check_level(levels.highest).map_err(|error| error.to_string())?;
         let recovered = Arc::new(QuorumRecoveredGroups::open(&folder).map_err(text)?);
@@ -97,9 +98,6 @@ impl ClusterLinks {
         let formation = secret_file.map(|file| FormationService::new(cluster, file));
         if let Some(formation) = &formation {
             tls.set_formation_handler(Arc::clone(formation) as _);
-        }
-        if levels.highest >= Feature::Relaying.level() {
-            tls.enable_relaying();
         }
         let credentials =
             NodeCredentialStore::new(credential_files, Arc::clone(&tls) as _).map_err(text)?;

@@ -34,7 +34,7 @@ use mailrook_store_client::{
     state_machine_factory,
 };
 use mailrook_transport::{ClusterNetwork, SingleNodeNetwork, TlsNetwork};
-use mailrook_types::{NodeRole, ShardId};
+use mailrook_types::{NodeRole, ShardId, feature::PREVIOUS_RELEASE};
 use tokio::{task::JoinHandle, time::timeout};
 use tracing::{info, warn};
 
@@ -235,6 +235,9 @@ impl StoreServices {
             match self.looking.query(MetaQuery::Shards).await {
                 Ok(_) => return Ok(()),
                 Err(StoreError::Unavailable(why)) => {
+                    if cluster.peers.depends_on_outdated(&self.node.status().groups) {
+                        return Err(self.refuse_outdated_cluster(cluster).await);
+                    }
                     let troubles = cluster.peers.troubles();
                     if told.elapsed() >= WAIT_TOLD_EVERY {
                         told = Instant::now();
@@ -245,6 +248,8 @@ impl StoreServices {
                         );
                         if let Some(old) = cluster.peers.old_copies(&self.node.status().groups) {
                             warn!("{}", mailrook_doctor::old_copy_advice(&old));
+                        } else if !cluster.peers.outdated().is_empty() {
+                            warn!("{}", mailrook_doctor::outdated_release_advice());
                         } else if cluster.peers.reaches_nobody() {
                             warn!("{}", mailrook_doctor::SEEDS_ADVICE);
                         }
@@ -259,6 +264,19 @@ impl StoreServices {
                 Err(error) => return Err(error.to_string()),
             }
         }
+    }
+
+    /// Closes the store, so that another release finds it stopped cleanly. Returns the reason.
+    async fn refuse_outdated_cluster(&self, cluster: &ClusterServices) -> String {
+        let names = cluster.peers.outdated().join(", ");
+        cluster.controller.abort();
+        self.close().await;
+        format!(
+            "Mailrook {} cannot run beside a release older than {PREVIOUS_RELEASE}, which runs on \
+             {names}. {}",
+            env!("CARGO_PKG_VERSION"),
+            mailrook_doctor::outdated_release_advice()
+        )
     }
 
     /// Refuses a standalone server's store if its feature level is too high, and starts a new one

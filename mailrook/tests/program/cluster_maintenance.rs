@@ -3,10 +3,12 @@
 
 use std::{fs, ops::Range, path::Path};
 
+use mailrook_test_wait::wait_until;
+use mailrook_types::feature::{LEVEL_FROZEN, LEVEL_HIGHEST};
 use serde_json::Value;
 
 use crate::{
-    by_hand::{Machines, Node, until},
+    by_hand::{Machines, Node, TIMEOUT},
     harness::Session,
 };
 
@@ -18,12 +20,13 @@ fn state_of(asked: &Node, name: &str) -> Result<String, String> {
 }
 
 fn until_unreachable(asked: &Node, name: &str) {
-    until("it is noticed that the node is gone", || {
+    wait_until(TIMEOUT, "it is noticed that the node is gone", || {
         let nodes = asked.json(&["node", "list", "--json"])?;
         let nodes = nodes.as_array().ok_or("no list")?;
         let gone = |node: &&Value| node["name"] == name && node["reachable"] == false;
         nodes.iter().find(gone).map(drop).ok_or(format!("{nodes:?}"))
-    });
+    })
+    .unwrap();
 }
 
 #[test]
@@ -50,13 +53,14 @@ fn lost_node_is_replaced_and_cannot_rejoin() {
     let before = fs::read_dir(&groups).unwrap().count();
     let nodes = &mut machines.nodes;
     nodes[2].serve();
-    until("the reason", || {
+    wait_until(TIMEOUT, "the reason", || {
         let log = nodes[2].log();
         match log.contains("was removed from the cluster and cannot rejoin") {
             true => Ok(()),
             false => Err(log),
         }
-    });
+    })
+    .unwrap();
     assert_eq!(fs::read_dir(&groups).unwrap().count(), before);
     nodes[0].until_copies(&["n1", "n2", "n4"]);
 }
@@ -79,24 +83,26 @@ fn cluster_ca_is_rotated_while_a_node_is_down() {
     nodes[0].done(&["cluster", "rotate-ca"]);
     let said = nodes[0].refused(&["cluster", "rotate-ca"]);
     assert!(said.contains("already"), "{said}");
-    until("only the stopped node is waited for", || {
+    wait_until(TIMEOUT, "only the stopped node is waited for", || {
         let text = nodes[0].done(&["status"]);
         match text.contains("step 1 of 2") && text.contains("waiting for n3\n") {
             true => Ok(()),
             false => Err(text),
         }
-    });
+    })
+    .unwrap();
     // The leader may change meanwhile.
     nodes[0].kill();
     nodes[0].serve();
     nodes[2].serve();
-    until("all have followed", || {
+    wait_until(TIMEOUT, "all have followed", || {
         let now = ca(&nodes[1])?;
         match now["rotation"] == Value::Null && now["fingerprint"] != old["fingerprint"] {
             true => Ok(()),
             false => Err(now.to_string()),
         }
-    });
+    })
+    .unwrap();
     // Without the old certificate, all nodes connect again, and another one can join.
     for node in &mut *nodes {
         node.kill();
@@ -109,20 +115,25 @@ fn cluster_ca_is_rotated_while_a_node_is_down() {
     let said = nodes[3].refused(&["node", "join", &old_token]);
     assert!(said.contains("token"), "{said}");
     machines.join(3, 1);
-    until("the new node takes part", || match state_of(&machines.nodes[0], "n4")?.as_str() {
-        "active" => Ok(()),
-        other => Err(other.to_owned()),
-    });
+    wait_until(TIMEOUT, "the new node takes part", || {
+        match state_of(&machines.nodes[0], "n4")?.as_str() {
+            "active" => Ok(()),
+            other => Err(other.to_owned()),
+        }
+    })
+    .unwrap();
 }
 
 #[test]
 fn feature_level_rises_once_all_nodes_support_it_and_blocks_downgrade() {
     const OLDER: (&str, &str) = ("MAILROOK_FEATURE_LEVEL_MAX", "1");
+    const NEWER: (&str, &str) = ("MAILROOK_FEATURE_LEVEL_MAX", "2");
     let mut machines = Machines::new(3);
     machines.nodes[0].environment.push(OLDER);
     machines.nodes[0].done(&["cluster", "init"]);
     machines.nodes[0].serve();
     for at in 1..3 {
+        machines.nodes[at].environment.push(NEWER);
         machines.join(at, 0);
     }
     let member_list = machines.data("n1").join("cluster/nodes");
@@ -141,32 +152,79 @@ fn feature_level_rises_once_all_nodes_support_it_and_blocks_downgrade() {
 
     // Upgrade the last node.
     nodes[0].stop();
-    nodes[0].environment = vec![("MAILROOK_FEATURE_LEVEL_MAX", "2")];
+    nodes[0].environment = vec![NEWER];
     nodes[0].serve();
-    until("the level is raised", || {
+    wait_until(TIMEOUT, "the level is raised", || {
         let (code, printed, said) = nodes[1].run(&["cluster", "upgrade"]);
         if code == 0 { Ok(()) } else { Err(printed + &said) }
-    });
+    })
+    .unwrap();
     assert_eq!(level(&nodes[1]).unwrap(), 2);
-    until("everybody knows", || match level(&nodes[0])? {
+    wait_until(TIMEOUT, "everybody knows", || match level(&nodes[0])? {
         2 => Ok(()),
         other => Err(other.to_string()),
-    });
+    })
+    .unwrap();
 
     // Downgrade one: it reports the reason itself if it can, and so do the others.
-    until("the level is saved", || {
+    wait_until(TIMEOUT, "the level is saved", || {
         let saved = fs::read(&member_list).map_err(|error| error.to_string())?;
         // The level is the record's last field.
         match saved.last() {
             Some(2) => Ok(()),
             other => Err(format!("{other:?}")),
         }
-    });
+    })
+    .unwrap();
     nodes[0].stop();
     let (code, _, said) = nodes[0].run_with(&["serve", "--keep-root"], &[OLDER]);
     assert_eq!(code, 1, "{said}");
     assert!(said.contains("the cluster is at feature level 2"), "{said}");
     nodes[1].done(&["domain", "add", "example.org"]);
+}
+
+#[test]
+fn node_does_not_run_beside_a_release_before_the_previous_one() {
+    let up_to = |level: u32| vec![("MAILROOK_FEATURE_LEVEL_MAX", &*level.to_string().leak())];
+    let mut machines = Machines::new(3);
+    for node in &mut machines.nodes {
+        node.environment = up_to(LEVEL_FROZEN - 1);
+    }
+    machines.start(3);
+    let nodes = &mut machines.nodes;
+    let upgrade = |node: &mut Node| {
+        node.stop();
+        node.environment = up_to(LEVEL_HIGHEST);
+        node.serve();
+    };
+
+    // A rolling upgrade ends at its first node, and the others go on.
+    upgrade(&mut nodes[0]);
+    assert_eq!(nodes[0].end(), Some(1));
+    let log = nodes[0].log();
+    assert!(log.contains("cannot run beside a release older than"), "{log}");
+    assert!(log.contains("or stop all nodes and upgrade them together"), "{log}");
+    nodes[1].until_ready();
+    nodes[1].done(&["domain", "add", "example.test"]);
+
+    // One old node does not keep the upgraded ones from starting, one after the other.
+    nodes[1].stop();
+    nodes[0].serve();
+    until_logged(&nodes[0], "n3 runs a release older than");
+    upgrade(&mut nodes[1]);
+    nodes[0].until_ready();
+    nodes[0].done(&["domain", "add", "example.org"]);
+    wait_until(TIMEOUT, "the refusal in the status", || match nodes[0].run(&["status"]).1 {
+        status if status.contains("The node n3 is refused: its release is older") => Ok(()),
+        status => Err(status),
+    })
+    .unwrap();
+    until_logged(&nodes[2], "n3 runs a release older than");
+
+    upgrade(&mut nodes[2]);
+    nodes[2].until_ready();
+    let domains = nodes[2].done(&["domain", "list"]);
+    assert!(domains.contains("example.test") && domains.contains("example.org"), "{domains}");
 }
 
 #[test]
@@ -179,7 +237,7 @@ fn slots_move_to_added_shards_once_the_feature_level_allows_it() {
     node.done(&["cluster", "init"]);
     node.serve();
     let led = |node: &Node, shards: usize| {
-        until("the shards are led", || {
+        wait_until(TIMEOUT, "the shards are led", || {
             let status = node.json(&["status", "--json"])?;
             let groups = status["cluster"]["groups"].as_array().ok_or("no groups")?;
             // The groups include the meta group.
@@ -187,7 +245,8 @@ fn slots_move_to_added_shards_once_the_feature_level_allows_it() {
                 true => Ok(()),
                 false => Err(status["cluster"].to_string()),
             }
-        });
+        })
+        .unwrap();
     };
     led(node, 2);
     node.done(&["cluster", "set", "--shards", "4"]);
@@ -213,13 +272,14 @@ fn slots_move_to_added_shards_once_the_feature_level_allows_it() {
     // Kill it in between, as a power failure would.
     node.kill();
     node.serve();
-    until("all have their share", || {
+    wait_until(TIMEOUT, "all have their share", || {
         let left = to_move(node)?;
         match left.is_empty() && node.log().contains(MOVED) {
             true => Ok(()),
             false => Err(left.join("; ")),
         }
-    });
+    })
+    .unwrap();
     node.done(&["cluster", "verify"]);
 }
 
@@ -279,19 +339,23 @@ fn cluster_recover_restores_lost_quorum_from_one_replica() {
 
     // Another node returns: its old replicas are quarantined, and it gets new ones.
     nodes[2].serve();
-    until("the old copies are put aside", || {
+    wait_until(TIMEOUT, "the old copies are put aside", || {
         let quarantine = fs::read_dir(machines.data("n3").join("store/quarantine"));
         match quarantine.unwrap().count() {
             0..3 => Err(machines.nodes[1].log() + &machines.nodes[2].log()),
             _ => Ok(()),
         }
-    });
+    })
+    .unwrap();
     let nodes = &mut machines.nodes;
     nodes[1].done(&["node", "replace", "n1"]);
     machines.join(3, 1);
     machines.nodes[1].until_copies(&["n2", "n3", "n4"]);
     let nodes = &mut machines.nodes;
-    until("equal copies", || nodes[1].json(&["cluster", "verify", "--json"]).map(drop));
+    wait_until(TIMEOUT, "equal copies", || {
+        nodes[1].json(&["cluster", "verify", "--json"]).map(drop)
+    })
+    .unwrap();
     nodes[2].until_started();
     let domains = nodes[2].done(&["domain", "list"]);
     assert!(domains.contains("after.test"), "{domains}");
@@ -330,17 +394,19 @@ fn quarantine(data: &Path) -> Vec<String> {
 }
 
 fn until_logged(node: &Node, words: &str) {
-    until(words, || match node.log() {
+    wait_until(TIMEOUT, words, || match node.log() {
         log if log.contains(words) => Ok(()),
         log => Err(log),
-    });
+    })
+    .unwrap();
 }
 
 fn until_copies_are_equal(asked: &Node) {
-    until("equal copies", || {
+    wait_until(TIMEOUT, "equal copies", || {
         let (code, printed, said) = asked.run(&["cluster", "verify"]);
         (code == 0).then_some(()).ok_or(format!("{printed}{said}"))
-    });
+    })
+    .unwrap();
 }
 
 #[test]

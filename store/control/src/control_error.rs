@@ -7,6 +7,8 @@ use mailrook_transport::{ClusterCertificateError, NodeRequestError};
 use mailrook_types::{NodeId, ShardId};
 use thiserror::Error;
 
+use crate::FeatureLevelError;
+
 /// Reason why this node does not carry out a control or join request.
 #[derive(Debug, Error)]
 pub(crate) enum ControlError {
@@ -33,6 +35,8 @@ pub(crate) enum ControlError {
     #[error("too many invalid join tokens from this address; try again in {retry_after_s} s")]
     TooManyJoinAttempts { retry_after_s: u64 },
     #[error(transparent)]
+    Release(#[from] FeatureLevelError),
+    #[error(transparent)]
     Refused(#[from] MetaRefusal),
     #[error(transparent)]
     Certificate(#[from] ClusterCertificateError),
@@ -53,6 +57,7 @@ impl From<ControlError> for NodeRequestError {
             | ControlError::StillAssigned(_)
             | ControlError::AlreadyRestored(_)
             | ControlError::NotMember(_)
+            | ControlError::Release(_)
             | ControlError::Refused(_)
             | ControlError::Group(GroupError::Refused { .. }) => NodeRequestError::refused(error),
             ControlError::Starting

@@ -1,7 +1,10 @@
 //! Range of feature levels that this node supports.
 
 use mailrook_meta::FeatureLevels;
-use mailrook_types::feature::LEVEL_HIGHEST;
+use mailrook_types::{
+    feature::{LEVEL_HIGHEST, PREVIOUS_RELEASE},
+    link_errors::RELEASE_TOO_OLD,
+};
 use thiserror::Error;
 
 /// Range of cluster feature levels that this version supports.
@@ -10,7 +13,7 @@ use thiserror::Error;
 pub const FEATURE_LEVELS: FeatureLevels = FeatureLevels { lowest: 1, highest: LEVEL_HIGHEST };
 
 /// Error for a feature level that a version does not support.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Error)]
+#[derive(Clone, Debug, PartialEq, Eq, Error)]
 pub enum FeatureLevelError {
     /// The level is outside [`FEATURE_LEVELS`].
     #[error(
@@ -30,9 +33,16 @@ pub enum FeatureLevelError {
         /// Highest level that the node supports.
         highest: u32,
     },
+    /// The named node's version is too old to run beside this one. Both nodes show this text.
+    #[error(
+        "{0} {RELEASE_TOO_OLD} {PREVIOUS_RELEASE}, which cannot run beside {version}: bring all \
+         nodes to {PREVIOUS_RELEASE} first, or stop the older nodes and upgrade them together",
+        version = env!("CARGO_PKG_VERSION")
+    )]
+    PeerOutdated(String),
 }
 
-/// Returns [`FEATURE_LEVELS`] capped at `max`, for testing mixed-version clusters.
+/// Returns [`FEATURE_LEVELS`] capped at `max`, for testing lower levels and upgrades.
 ///
 /// # Errors
 /// Fails if this version does not support `max`.

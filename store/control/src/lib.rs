@@ -36,6 +36,7 @@ mod move_metrics;
 mod node_config;
 mod node_report;
 mod old_copies;
+mod outdated_peers;
 mod peer_admission;
 mod peer_generations;
 mod peer_service;

@@ -2,7 +2,7 @@
 //! remains available while the directory is unreachable.
 //!
 //! A version that is too old for the cluster's feature level is refused here, before it can read
-//! data in a format that it does not support.
+//! data in a format that it does not support. So is a peer that is older than the previous release.
 //!
 //! Stored as a versioned record in the file `nodes` in the cluster directory. Nodes and the feature
 //! level from the directory take effect only once they are on disk, so that a rejected node is
@@ -31,6 +31,7 @@ use crate::{
     address_book::{ADDRESS_BOOK_FILE, AddressBook},
     files::{self, FileError, damaged},
     old_copies::OldCopies,
+    outdated_peers::{OutdatedPeers, is_outdated},
     peer_generations::{NodeStart, PeerGenerations},
 };
 
@@ -115,6 +116,9 @@ pub struct MemberList {
     generations: Arc<PeerGenerations>,
     old_copies: Mutex<OldCopies>,
     is_old_copy: AtomicBool,
+    outdated_peers: Mutex<OutdatedPeers>,
+    /// False in a test node that poses as an outdated release, and so must admit its like.
+    refuses_outdated_peers: bool,
     address_book: AddressBook,
     /// Called with the names of all nodes whenever they change.
     name_observer: fn(BTreeMap<NodeId, String>),
@@ -177,6 +181,8 @@ impl MemberList {
             saving: Mutex::new(()),
             generations,
             old_copies: Mutex::default(),
+            outdated_peers: Mutex::default(),
+            refuses_outdated_peers: true,
             name_observer: drop,
         })
     }
@@ -188,6 +194,12 @@ impl MemberList {
         let list = MemberList { name_observer, ..self };
         list.notify_names(&list.nodes.lock());
         list
+    }
+
+    /// Sets the highest feature level that this node supports, which only tests lower.
+    #[must_use]
+    pub fn with_level_max(self, highest: u32) -> MemberList {
+        MemberList { refuses_outdated_peers: !is_outdated(highest), ..self }
     }
 
     fn notify_names(&self, nodes: &MemberState) {
@@ -237,6 +249,39 @@ impl MemberList {
             return Ok(());
         }
         Err(FeatureLevelError::NodeTooOld { level, highest })
+    }
+
+    /// Checks that the node `name`, which supports levels up to `highest`, can run beside this one.
+    pub(crate) fn check_release(&self, name: &str, highest: u32) -> Result<(), FeatureLevelError> {
+        match self.refuses_outdated_peers && is_outdated(highest) {
+            true => Err(FeatureLevelError::PeerOutdated(name.to_owned())),
+            false => Ok(()),
+        }
+    }
+
+    /// Checks the highest level in a peer's hello against the cluster and this node.
+    pub(crate) fn check_peer_level(
+        &self,
+        peer: NodeId,
+        highest: u32,
+    ) -> Result<(), FeatureLevelError> {
+        let name = self.name(peer).unwrap_or_else(|| peer.to_string());
+        let release = self.check_release(&name, highest);
+        self.outdated_peers.lock().record_hello(peer, release.is_err());
+        // Once the level has risen, going through the previous release is no remedy.
+        self.check_level(highest).and(release)
+    }
+
+    /// Returns the running peers that are refused because their release is too old.
+    pub fn outdated_peers(&self) -> Vec<NodeId> {
+        self.outdated_peers.lock().running()
+    }
+
+    /// True if most of the other store nodes run an outdated release. A single one that comes back
+    /// to an upgraded cluster of three or more never does.
+    pub fn is_among_outdated_peers(&self) -> bool {
+        let (stores, outdated) = (self.peer_ids(), self.outdated_peers());
+        2 * stores.iter().filter(|peer| outdated.contains(peer)).count() > stores.len()
     }
 
     /// Name of a node, if it is known.

@@ -223,8 +223,7 @@ impl PeerAdmission {
         }
     }
 
-    /// Checks a peer's startup information. Older versions send none, and newer ones may use a
-    /// different format.
+    /// Checks a peer's startup information. Newer versions may use a different format.
     fn record_start(&self, from: NodeId, start: &[u8]) -> Result<(), PeerRejection> {
         match decode(start) {
             Ok(StartInfo::V1(start)) => self.member_list.record_start(from, start),
@@ -358,8 +357,8 @@ impl HandshakePolicy for PeerAdmission {
         }
     }
 
-    fn check_feature_level(&self, _from: NodeId, level: u32) -> Result<(), PeerRejection> {
-        let checked = self.member_list.check_level(level);
+    fn check_feature_level(&self, from: NodeId, level: u32) -> Result<(), PeerRejection> {
+        let checked = self.member_list.check_peer_level(from, level);
         checked.map_err(|error| error.to_string().into())
     }
 
@@ -384,7 +383,7 @@ mod tests {
     use mailrook_meta::{FeatureLevels, NodeRecord, NodeState, StorelessNodeRoles};
     use mailrook_store_client::state_machine_factory;
     use mailrook_transport::{HandshakePolicy, PeerRejection, PeerRejectionCode};
-    use mailrook_types::{Feature, NodeId, Timestamp};
+    use mailrook_types::{Feature, NodeId, Timestamp, feature::LEVEL_FROZEN};
 
     use super::{Introduction, PeerAdmission, encode};
     use crate::member_list::MemberList;
@@ -415,6 +414,33 @@ mod tests {
         admission.on_address(NodeId(2), "10.1.0.2:7424", &introduction);
         let address = member_list.address_book().address(NodeId(2));
         assert_eq!(address.as_deref(), Some("10.1.0.2:7424"));
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn running_peer_before_the_previous_release_is_refused() {
+        let dir = tempfile::tempdir().unwrap();
+        let list = Arc::new(MemberList::open(dir.path().join("nodes"), NodeId(1)).unwrap());
+        // The records are those of an outdated release, and count for nothing.
+        list.update_from_records(&[1, 2, 3].map(|id| record(id, NodeState::Active))).unwrap();
+        let admission = PeerAdmission::new(Arc::clone(&list));
+        let hello = |id, level| admission.check_feature_level(NodeId(id), level);
+        hello(2, LEVEL_FROZEN).unwrap();
+        assert_eq!(list.outdated_peers(), []);
+
+        let rejection = hello(3, LEVEL_FROZEN - 1).unwrap_err();
+        assert!(rejection.message.starts_with("node3 runs a release older than"), "{rejection}");
+        // Any other code would fence the peer for good.
+        assert_eq!(rejection.code, PeerRejectionCode::Unspecified);
+        assert_eq!(list.outdated_peers(), [NodeId(3)]);
+        assert!(!list.is_among_outdated_peers());
+        hello(2, LEVEL_FROZEN - 1).unwrap_err();
+        assert!(list.is_among_outdated_peers());
+
+        // One is upgraded, and the other stopped.
+        hello(2, LEVEL_FROZEN).unwrap();
+        assert_eq!(list.outdated_peers(), [NodeId(3)]);
+        tokio::time::advance(std::time::Duration::from_secs(5)).await;
+        assert_eq!(list.outdated_peers(), []);
     }
 
     #[tokio::test(flavor = "multi_thread")]

@@ -92,6 +92,7 @@ impl ControlService {
             return Err(MetaRefusal::NoSuchJoinToken.into());
         }
         let context = self.context()?;
+        context.member_list.check_release(&request.node.name, request.node.levels.highest)?;
         if request.front.is_some() {
             // Older versions cannot apply this command.
             let settings = cluster_state::cluster_settings(&*context.directory).await?;
@@ -215,7 +216,7 @@ mod tests {
     use mailrook_store_api::{AccountDirectory, StoreFuture};
     use mailrook_store_memory::MemoryCluster;
     use mailrook_transport::{ClusterCertificateError, NodePrivateKey, TlsCredentials};
-    use mailrook_types::Timestamp;
+    use mailrook_types::{Timestamp, feature::LEVEL_FROZEN};
 
     use super::*;
     use crate::{
@@ -263,7 +264,7 @@ mod tests {
             name: "mail2".to_owned(),
             address: "192.0.2.2:7424".to_owned(),
             zone: String::new(),
-            levels: FeatureLevels { lowest: 1, highest: 1 },
+            levels: crate::FEATURE_LEVELS,
         };
         JoinRequest { secret, public_key, node, front: None, restored: Vec::new() }
     }
@@ -303,7 +304,12 @@ mod tests {
         assert!(cause.to_string().contains("try again in"), "{cause}");
         let cause = service.admit_node(other, request([1; 16])).await.unwrap_err();
         assert_eq!(cause.to_string(), "this node is stopping");
-        // Commands that older programs do not know are not written.
+        // A node before the previous release is refused, and leaves the token unused.
+        let mut outdated = request([1; 16]);
+        outdated.node.levels = FeatureLevels { lowest: 1, highest: LEVEL_FROZEN - 1 };
+        let cause = service.admit_node(other, outdated).await.unwrap_err();
+        assert!(cause.to_string().starts_with("mail2 runs a release older than"), "{cause}");
+        // Commands above the cluster's level are not written.
         let front = Some(StorelessNodeRoles { front: true, proxy: true });
         let without_store = JoinRequest { front, ..request([1; 16]) };
         let cause = service.admit_node(other, without_store).await.unwrap_err();
