@@ -170,14 +170,14 @@ fn strikes_the_leader(fault: fn(usize) -> Fault, lasts: Duration) {
 }
 
 #[test]
-#[ignore = "needs --long"]
-fn cluster_survives_a_leader_whose_inbound_packets_are_dropped() {
+#[ignore = "needs --system"]
+fn cluster_survives_a_one_way_partition_in_which_the_leader_receives_nothing() {
     strikes_the_leader(Fault::Deafen, SILENT);
 }
 
 #[test]
 #[ignore = "needs --long"]
-fn cluster_survives_a_leader_whose_outbound_packets_are_dropped() {
+fn cluster_survives_a_one_way_partition_in_which_the_leader_reaches_nobody() {
     strikes_the_leader(Fault::Mute, SILENT);
 }
 
@@ -192,13 +192,16 @@ fn problems_at(cluster: &Cluster, node: usize) -> String {
 #[track_caller]
 fn assert_ready(cluster: &Cluster, node: usize) {
     use io::ErrorKind::{TimedOut, WouldBlock};
-    until(|| match cluster.member(node).check_readiness() {
-        Err(error) if matches!(error.kind(), TimedOut | WouldBlock) && !is_long() => false,
-        answer => {
-            assert_eq!(answer.unwrap(), None);
-            true
+    wait_until(TIMEOUT, "an answer to the readiness check", || {
+        match cluster.member(node).check_readiness() {
+            Err(error) if matches!(error.kind(), TimedOut | WouldBlock) && !is_long() => false,
+            answer => {
+                assert_eq!(answer.unwrap(), None);
+                true
+            }
         }
-    });
+    })
+    .unwrap();
 }
 
 #[test]
@@ -218,17 +221,21 @@ fn broken_link_is_bypassed_by_a_relay_and_reported_on_every_node() {
         for node in cluster.numbers() {
             // A status lacks the report of a node that stalls for two seconds.
             let mut problems = String::new();
-            until(|| {
+            wait_until(TIMEOUT, "the relayed link in the status", || {
                 problems = problems_at(cluster, node);
                 problems.contains(&named)
                     && problems.contains(&format!("Losing {relay} stops"))
                     && !unreached.iter().any(|text| problems.contains(text))
-            });
+            })
+            .unwrap();
             assert!(!problems.contains("node replace"), "{problems}");
             assert_ready(cluster, node);
         }
         cluster.heal().unwrap();
-        until(|| !problems_at(cluster, leader).contains("The link"));
+        wait_until(TIMEOUT, "the link to recover", || {
+            !problems_at(cluster, leader).contains("The link")
+        })
+        .unwrap();
     });
 }
 
@@ -249,10 +256,11 @@ fn five_node_cluster_accepts_mail_while_the_leader_reaches_only_one_peer() {
     let five_copies = ["cluster", "set", "--replicas", "5", "--yes"];
     cluster.anyone().unwrap().ask(&five_copies, "").unwrap();
     let mut whole = None;
-    until(|| {
+    wait_until(TIMEOUT, "all replicas", || {
         whole = cluster.view().ok().filter(|view| view.missing(5).is_none());
         whole.is_some()
-    });
+    })
+    .unwrap();
     let leader = cluster.leader_of_shard(&whole.unwrap(), 0).unwrap();
     let [bridge, far, other, alone] = [1, 2, 3, 4].map(|step| (leader + step) % 5);
     let cuts = [leader, bridge, far, other].map(|node| (node, alone));
@@ -263,7 +271,10 @@ fn five_node_cluster_accepts_mail_while_the_leader_reaches_only_one_peer() {
         takes_mail(&cluster, node);
         assert_ready(&cluster, node);
     }
-    until(|| cluster.member(alone).not_ready_because().is_some());
+    wait_until(TIMEOUT, "the isolated node to be unready", || {
+        cluster.member(alone).not_ready_because().is_some()
+    })
+    .unwrap();
     // Without a quorum, a single query of the directory would wait for 30 seconds.
     let begun = Instant::now();
     let doctor = cluster.member(alone).output(&["doctor"], "").unwrap();
@@ -286,25 +297,6 @@ fn restarted_node_serves_although_the_meta_leader_accepts_no_new_connections() {
     takes_mail(&cluster, restarted);
 }
 
-/// As during an upgrade from a release without relaying.
-#[test]
-#[ignore = "needs --long"]
-fn without_relays_a_node_that_cannot_reach_a_leader_is_not_ready() {
-    let _alone = Shared::get_none();
-    let older = ("MAILROOK_FEATURE_LEVEL_MAX".to_owned(), "12".to_owned());
-    let options =
-        ClusterOptions { accounts: 1, environment: [older].into(), ..ClusterOptions::default() };
-    let mut cluster = Cluster::start(options).unwrap();
-    let (leader, others) = leader_and_others(&cluster);
-    Fault::Cut(leader, others[0]).begin(&mut cluster).unwrap();
-    until(|| {
-        let reason = cluster.member(others[0]).not_ready_because();
-        reason.is_some_and(|reason| reason.contains("the leader of"))
-    });
-    takes_mail(&cluster, others[1]);
-    assert_ready(&cluster, others[1]);
-}
-
 #[test]
 #[ignore = "needs --long"]
 fn leader_with_a_slow_disk_loses_leadership() {
@@ -314,18 +306,25 @@ fn leader_with_a_slow_disk_loses_leadership() {
         let fault = Fault::SlowDisk(leader, 1_500);
         observed(cluster, &fault, others[0], Duration::from_secs(6));
         // The node itself knows its leader, however slow its disk is.
-        until(|| {
+        wait_until(TIMEOUT, "another leader", || {
             let said = cluster.leader_of_as_said_by(leader, OBSERVED);
             said.is_ok_and(|said| said != leader)
-        });
+        })
+        .unwrap();
     });
 }
 
 #[test]
-#[ignore = "needs --long"]
+#[ignore = "needs --system"]
 fn cluster_survives_a_one_day_clock_jump_on_the_leader() {
-    strikes_the_leader(|leader| Fault::Clock(leader, 86_400), Duration::from_secs(3));
-    strikes_the_leader(|leader| Fault::Clock(leader, -86_400), Duration::from_secs(3));
+    let mut shared = Shared::get();
+    under_load(shared.cluster(), |cluster| {
+        for seconds in [86_400, -86_400] {
+            let (leader, others) = leader_and_others(cluster);
+            observed(cluster, &Fault::Clock(leader, seconds), others[0], Duration::from_secs(3));
+            cluster.heal().unwrap();
+        }
+    });
 }
 
 #[test]
@@ -350,9 +349,9 @@ fn leader_with_a_full_disk_reports_it_and_recovers() {
             view.is_ok_and(|view| view.node(&name).is_some_and(|node| node.disk_full))
         };
         observed(cluster, &Fault::FullDisk(leader, 16), others[0], Duration::from_secs(6));
-        until(|| is_full(cluster));
+        wait_until(TIMEOUT, "a full disk", || is_full(cluster)).unwrap();
         cluster.heal().unwrap();
-        until(|| !is_full(cluster));
+        wait_until(TIMEOUT, "free disk space", || !is_full(cluster)).unwrap();
     });
 }
 
@@ -372,10 +371,11 @@ fn expunge_works_while_all_disks_are_full() {
         let fault = Fault::FullDisk(node, DISK_RESERVE_MEBIBYTES * 3 / 4);
         fault.begin(cluster).unwrap();
     }
-    until(|| {
+    wait_until(TIMEOUT, "all disks to be full", || {
         let view = cluster.view();
         view.is_ok_and(|view| view.nodes.iter().all(|node| node.disk_full))
-    });
+    })
+    .unwrap();
     let refused = imap.append("INBOX", "", MAIL).unwrap_err().to_string();
     assert!(refused.contains("out of space"), "{refused}");
     imap.ok("STORE 1:* +FLAGS.SILENT (\\Deleted)").unwrap();
@@ -383,10 +383,11 @@ fn expunge_works_while_all_disks_are_full() {
     assert_eq!(imap.ok("SELECT INBOX").unwrap().exists().unwrap(), 0);
     cluster.heal().unwrap();
     cluster.wait_until_whole().unwrap();
-    until(|| {
+    wait_until(TIMEOUT, "free space on all disks", || {
         let view = cluster.view();
         view.is_ok_and(|view| view.nodes.iter().all(|node| node.reachable && !node.disk_full))
-    });
+    })
+    .unwrap();
     assert!(imap.append("INBOX", "\\Deleted", MAIL).unwrap().is_ok());
     cluster.verify().unwrap();
     imap.ok("EXPUNGE").unwrap();
@@ -421,7 +422,7 @@ fn node_with_a_full_disk_recovers_once_mail_is_deleted() {
         let view = cluster.view();
         view.is_ok_and(|view| view.node(&name).is_some_and(|node| node.disk_full == expected))
     };
-    until(|| is_full(true));
+    wait_until(TIMEOUT, "a full disk", || is_full(true)).unwrap();
     append(10);
     imap.ok("SELECT INBOX").unwrap();
     imap.ok("STORE 1:50 +FLAGS.SILENT (\\Deleted)").unwrap();
@@ -472,11 +473,6 @@ fn incompressible_message(len: usize) -> Vec<u8> {
     text
 }
 
-#[track_caller]
-fn until(done: impl FnMut() -> bool) {
-    wait_until(TIMEOUT, "a condition", done).unwrap();
-}
-
 #[test]
 #[ignore = "needs --long"]
 fn catch_up_progress_of_a_new_replica_shows_in_every_status() {
@@ -496,7 +492,7 @@ fn catch_up_progress_of_a_new_replica_shows_in_every_status() {
     }
     let new = cluster.add_node().unwrap();
     let status = |node| cluster.member(node).ask(&["status"], "").unwrap();
-    until(|| {
+    wait_until(TIMEOUT, "the progress of the catch-up", || {
         let shown = &status(0)["catch_ups"];
         shown.as_array().into_iter().flatten().any(|catch_up| {
             catch_up["node"] == "node2"
@@ -504,9 +500,13 @@ fn catch_up_progress_of_a_new_replica_shows_in_every_status() {
                 && catch_up["percent"].as_u64() > Some(0)
                 && catch_up["remaining_seconds"].is_u64()
         })
-    });
-    until(|| status(new)["node"]["catch_up_received_bytes"].as_u64() > Some(5_000_000));
-    until(|| status(0)["catch_ups"].is_null());
+    })
+    .unwrap();
+    wait_until(TIMEOUT, "the received bytes in the status", || {
+        status(new)["node"]["catch_up_received_bytes"].as_u64() > Some(5_000_000)
+    })
+    .unwrap();
+    wait_until(TIMEOUT, "the end of the catch-up", || status(0)["catch_ups"].is_null()).unwrap();
     cluster.verify().unwrap();
     let verified = cluster.member(0).ask(&["cluster", "verify"], "").unwrap();
     assert!(verified.to_string().contains("node2"), "{verified}");
@@ -583,7 +583,8 @@ fn leader_killed_during_a_burst_loses_and_duplicates_no_mail() {
             let (burst, spaces) = (&burst, &spaces);
             scope.spawn(move || burst.send(sender, spaces));
         }
-        until(|| burst.acknowledged() > messages / 4);
+        wait_until(TIMEOUT, "a quarter of the burst", || burst.acknowledged() > messages / 4)
+            .unwrap();
         cluster.kill9(leader).unwrap();
     });
     assert_eq!(burst.acknowledged(), messages);

@@ -1,8 +1,7 @@
 //! The second cookie of a webmail session, which the page can destroy without the server.
 //!
 //! A guarded session's secret is a fixed mark followed by a hash of the guard. The secret does not
-//! reveal the guard, and names no session once its mark is edited. Version 0.3.0 sees an ordinary
-//! secret.
+//! reveal the guard, and names no session once its mark is edited.
 
 use base64::{Engine, engine::general_purpose::URL_SAFE_NO_PAD};
 use mailrook_store_api::StoreError;

@@ -7,8 +7,7 @@ use mailrook_store_api::StoreError;
 
 use crate::{BrowserLogins, RequestUser};
 
-/// Start of a temporary session's device name. Unlike a new field, the mark survives when a node of
-/// version 0.3.0 rewrites the row.
+/// Start of a temporary session's device name. It is part of the stored format.
 const TEMPORARY_MARK: &str = "Temporary: ";
 
 /// The user's choice of "Stay signed in".

@@ -11,9 +11,9 @@ use std::{
     time::Duration,
 };
 
-use futures::future::join_all;
+use futures::future::{BoxFuture, join_all};
 use mailrook_admin_api::{ErasureGap, ErasureReport};
-use mailrook_admin_server::AdminError;
+use mailrook_admin_host::AdminError;
 use mailrook_cluster::{ConsensusGroup, Node, simulation::run_blocking};
 use mailrook_control::{MOVED_ACCOUNT_RETENTION, PeerService, call_peer};
 use mailrook_kv::{KvError, ReadView};
@@ -111,7 +111,14 @@ impl ErasureService {
     ///
     /// # Errors
     /// Fails if the node is stopping, or a shard is unreachable.
-    pub async fn answer(self, request: ErasureRequest) -> Result<serde_json::Value, String> {
+    pub fn answer(
+        self,
+        request: ErasureRequest,
+    ) -> BoxFuture<'static, Result<serde_json::Value, String>> {
+        Box::pin(self.answer_unboxed(request))
+    }
+
+    async fn answer_unboxed(self, request: ErasureRequest) -> Result<serde_json::Value, String> {
         let node = self.node.upgrade().ok_or(NODE_STOPPING)?;
         let answer = match request {
             ErasureRequest::Expire => {
@@ -219,7 +226,15 @@ impl Survey {
 
 /// Erases all mail deleted so far, on all nodes of the cluster. `own_name` is this node's name.
 /// Unless `no_wait` is set, first waits for the bodies of recently deleted mail to expire.
-pub async fn erase_deleted(
+pub fn erase_deleted(
+    store: Option<LocalNode>,
+    own_name: String,
+    no_wait: bool,
+) -> BoxFuture<'static, Result<ErasureReport, AdminError>> {
+    Box::pin(erase_deleted_unboxed(store, own_name, no_wait))
+}
+
+async fn erase_deleted_unboxed(
     store: Option<LocalNode>,
     own_name: String,
     no_wait: bool,
@@ -339,7 +354,7 @@ fn unanswered(node: &str, cause: &str) -> ErasureGap {
     ErasureGap {
         node: Some(node.to_owned()),
         shards: Vec::new(),
-        reason: format!("the node is down, or runs an older version ({cause})"),
+        reason: format!("the node did not respond ({cause})"),
     }
 }
 

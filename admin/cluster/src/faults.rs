@@ -1,8 +1,7 @@
 //! Collects the broken links and damaged replicas of all nodes, to predict the impact of losing a
 //! node.
 //!
-//! Requests and responses are JSON, and fields may only be added. An older version refuses the
-//! request: it has no scrub, and does not relay.
+//! Requests and responses are JSON, and fields may only be added.
 
 use std::{sync::Arc, time::Duration};
 

@@ -48,7 +48,7 @@ struct AffectedMail {
     expires: Instant,
 }
 
-/// Sends scrub requests to peers as JSON. Older versions refuse them.
+/// Sends scrub requests to peers as JSON.
 struct NetworkScrubPeers(Arc<dyn ClusterNetwork>);
 
 impl ScrubPeers for NetworkScrubPeers {
@@ -77,12 +77,18 @@ impl ScrubService {
     }
 
     /// Scrubs until the server stops.
-    pub async fn run(self: Arc<Self>, store: LocalNode, mut shutdown: ShutdownSignal) {
-        tokio::select! {
-            () = shutdown.wait_for_request() => {}
-            _ = self.scrubber.run() => {}
-            _ = self.track_affected_mail(&store) => {}
-        }
+    pub fn run(
+        self: Arc<Self>,
+        store: LocalNode,
+        mut shutdown: ShutdownSignal,
+    ) -> BoxFuture<'static, ()> {
+        Box::pin(async move {
+            tokio::select! {
+                () = shutdown.wait_for_request() => {}
+                _ = self.scrubber.run() => {}
+                _ = self.track_affected_mail(&store) => {}
+            }
+        })
     }
 
     /// Handles a request from another node.
@@ -103,10 +109,9 @@ impl ScrubService {
         let missing: Vec<String> = join_all(calls).await.into_iter().flatten().collect();
         match missing.is_empty() {
             true => Ok(()),
-            false => Err(format!(
-                "the scrub has started, except on {}: unreachable, or running an older version",
-                missing.join(", ")
-            )),
+            false => {
+                Err(format!("the scrub has started, except on {}: unreachable", missing.join(", ")))
+            }
         }
     }
 

@@ -2,7 +2,7 @@
 
 use std::{collections::BTreeMap, time::Duration};
 
-use futures::future::join_all;
+use futures::future::{BoxFuture, join_all};
 use mailrook_admin_api::{Finding, NodeMemory, ReplicaCatchUp, ServerStatus, Severity, Subsystem};
 use mailrook_admin_cluster::LocalNode;
 use mailrook_config::Config;
@@ -81,18 +81,20 @@ impl HealthReport {
 
 /// Fetches the other nodes' health reports, with their names. Older versions send no report, and
 /// disconnected nodes already appear in the cluster status.
-pub async fn fetch_reports(store: Option<&LocalNode>) -> Vec<(String, HealthReport)> {
-    let Some(store) = store else {
-        return Vec::new();
-    };
-    let reports = request_reports(store).await;
-    let others = store.other_members();
-    let is_own = |name: &String| others.iter().all(|(_, other)| other != name);
-    if !(reports.iter()).any(|(_, report)| report.unreached.keys().any(is_own)) {
-        return reports;
-    }
-    tokio::time::sleep(REDIAL_GRACE).await;
-    request_reports(store).await
+pub fn fetch_reports(store: Option<&LocalNode>) -> BoxFuture<'_, Vec<(String, HealthReport)>> {
+    Box::pin(async move {
+        let Some(store) = store else {
+            return Vec::new();
+        };
+        let reports = request_reports(store).await;
+        let others = store.other_members();
+        let is_own = |name: &String| others.iter().all(|(_, other)| other != name);
+        if !(reports.iter()).any(|(_, report)| report.unreached.keys().any(is_own)) {
+            return reports;
+        }
+        tokio::time::sleep(REDIAL_GRACE).await;
+        request_reports(store).await
+    })
 }
 
 /// True if, for each of `services`, another node confirms that it takes new clients.
@@ -117,8 +119,8 @@ async fn request_reports(store: &LocalNode) -> Vec<(String, HealthReport)> {
 }
 
 /// Converts a peer's response to a report. A connected node without a readable report is itself a
-/// problem, because an unknown state must not look healthy. The exceptions are nodes that run an
-/// older version, are starting or stopping, or already appear as down in the cluster status.
+/// problem, because an unknown state must not look healthy. The exceptions are nodes that are
+/// starting or stopping, or already appear as down in the cluster status.
 fn read_report(
     name: &str,
     answer: Result<HealthReport, PeerCallError>,
@@ -126,13 +128,13 @@ fn read_report(
 ) -> Option<HealthReport> {
     let (cause, hint) = match answer {
         Ok(report) => return Some(report),
-        Err(PeerCallError::UnsupportedRequest | PeerCallError::NotReady(_)) => return None,
+        Err(PeerCallError::NotReady(_)) => return None,
         Err(PeerCallError::Unreachable(cause)) => (
             cause,
             "The node may be overloaded, or the link may drop large packets: check its MTU.",
         ),
-        Err(PeerCallError::Refused(cause)) => (
-            cause,
+        Err(error @ (PeerCallError::Refused(_) | PeerCallError::UnsupportedRequest)) => (
+            error.to_string(),
             "Its report was refused or unreadable: check that both nodes run the same version.",
         ),
     };
@@ -266,14 +268,8 @@ mod tests {
     }
 
     #[test]
-    fn an_older_starting_or_stopping_node_raises_no_alarm() {
-        let older = Err(PeerCallError::UnsupportedRequest);
-        assert!(read_report("n2", older, LinkState::Up).is_none());
-        for cause in [
-            mailrook_transport::NODE_STARTING,
-            "this node is just starting; try again",
-            mailrook_transport::NODE_STOPPING,
-        ] {
+    fn starting_or_stopping_node_raises_no_alarm() {
+        for cause in [mailrook_transport::NODE_STARTING, mailrook_transport::NODE_STOPPING] {
             for error in [PeerCallError::Unreachable, PeerCallError::Refused] {
                 let answer = Err(PeerCallError::decode(cause.to_owned(), error));
                 assert!(read_report("n2", answer, LinkState::Up).is_none());

@@ -3,23 +3,10 @@
 use mailrook_admin_api::{
     AdminReply, AdminRequest, AppPasswordInfo, AppPasswordUse, Secret, SessionsEnded,
 };
-use mailrook_auth::{APP_PASSWORD_REMOVED, AccountChangeError, is_app_password};
+use mailrook_auth::{APP_PASSWORD_REMOVED, is_app_password};
 use mailrook_net::SessionEndMessage;
 
 use super::request_handler::{AdminError, AdminResult, DONE, RequestHandler, meta_scope, scope};
-
-impl From<AccountChangeError> for AdminError {
-    fn from(error: AccountChangeError) -> AdminError {
-        match error {
-            AccountChangeError::Refused(text) => AdminError::Refused(text),
-            AccountChangeError::Credential(refusal) => AdminError::Refused(refusal.to_string()),
-            AccountChangeError::Invalid(text) => AdminError::Invalid(text),
-            error @ AccountChangeError::PasswordRequired => AdminError::Refused(error.to_string()),
-            AccountChangeError::Store(error) => error.into(),
-            AccountChangeError::Overloaded(error) => error.into(),
-        }
-    }
-}
 
 impl RequestHandler {
     pub(super) async fn handle_app_password(&self, request: AdminRequest) -> AdminResult {
@@ -57,8 +44,8 @@ impl RequestHandler {
                         false => SessionsEnded::default(),
                     };
                 mailrook_auth::remove_app_password(directory, &address, &name).await?;
-                // A client may have logged in again immediately on a node of an older version,
-                // which does not follow the revocation log.
+                // A client may have logged in again immediately, if the feature level is too low
+                // for the revocation log.
                 let late = end_sessions().await?;
                 ended.ended += late.ended;
                 ended.ids.extend(late.ids);

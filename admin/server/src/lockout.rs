@@ -57,7 +57,7 @@ impl RequestHandler {
                  command, then run `mailrook account enable {address}`: {error}"
             ))
         };
-        // Nodes of an older version do not follow the revocation log and must be notified directly.
+        // Below the feature level of the revocation log, nodes must be notified directly.
         let late = self.end_sessions_of(address.clone(), SessionEndMessage::default());
         lockout.sessions.unreached = late.await.map_err(interrupted)?.unreached;
         let replaced = self.replace_credentials(address, credential, &mut lockout);

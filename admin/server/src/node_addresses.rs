@@ -7,6 +7,7 @@ use std::{
     time::Duration,
 };
 
+use futures::future::BoxFuture;
 use mailrook_config::Config;
 use mailrook_namespaces::BindingWindow;
 use mailrook_policies::{self as policies, Policy};
@@ -90,7 +91,11 @@ impl RequestHandler {
     ///
     /// # Errors
     /// Fails if the directory is unavailable.
-    pub async fn publish_site_addresses(&self) -> Result<(), AdminError> {
+    pub fn publish_site_addresses(&self) -> BoxFuture<'_, Result<(), AdminError>> {
+        Box::pin(self.publish_site_addresses_unboxed())
+    }
+
+    async fn publish_site_addresses_unboxed(&self) -> Result<(), AdminError> {
         let holds = self.address_holds();
         holds.bind_masters().await?;
         // Every node does this, because the leader may be the last one to be upgraded.

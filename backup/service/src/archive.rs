@@ -317,8 +317,7 @@ async fn archive_from_replicas<F: Future<Output = Result<ArchivedLog, TaskError>
             result = archive(node, after).await;
             continue;
         };
-        // Earlier releases send no cause, but report a recovery only if `after` is absent.
-        match (log.gap, log.cause.or(after.and(Some(GapCause::Purged)))) {
+        match (log.gap, log.cause) {
             (Some((first, last)), Some(GapCause::Purged)) => {
                 if let Ok(other) = archive(node, Some(first.saturating_sub(1))).await {
                     let gap = other.gap.map(|(from, to)| (from, to.min(last)));
@@ -379,22 +378,9 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn other_replicas_fill_the_gap_of_an_earlier_release() {
-        let responses = [r#"{"index":30,"gap":[11,20]}"#, COMPLETE];
-        let nodes = vec![NodeId(0), NodeId(1)];
-        let log = archive_from_replicas(ShardId(1), nodes, Some(10), |node, _| {
-            let log: ArchivedLog = serde_json::from_str(responses[node.0 as usize]).unwrap();
-            std::future::ready(Ok(log))
-        });
-        assert_eq!(log.await.unwrap().gap, None);
-    }
-
-    #[tokio::test]
     async fn other_replicas_do_not_hide_a_recovery() {
         let recovered = r#"{"index":30,"gap":[40,40],"cause":"recovery"}"#;
         let kept = archive(&[recovered, COMPLETE]).await;
         assert_eq!(kept, (Some((40, 40)), vec![None, Some(0)]));
-        let without_cause = r#"{"index":30,"gap":[30,40]}"#;
-        assert_eq!(archive(&[without_cause, COMPLETE]).await.0, Some((30, 40)));
     }
 }

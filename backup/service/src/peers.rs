@@ -3,7 +3,7 @@
 use std::{sync::Arc, time::Duration};
 
 use mailrook_admin_api::{BackupRun, BackupStatus};
-use mailrook_control::{PeerCallError, PeerService, call_peer};
+use mailrook_control::{PeerService, call_peer};
 use mailrook_transport::ClusterNetwork;
 use mailrook_types::{Call, NodeId, ShardId, calls};
 use serde::{Deserialize, Serialize};
@@ -170,21 +170,9 @@ pub async fn send<T>(
     node: NodeId,
     call: Call<BackupRequest, BackupResponse, T>,
 ) -> Result<T, ServiceError> {
-    let response = send_if_supported(network, node, call).await?;
-    Ok(response.ok_or(PeerCallError::UnsupportedRequest)?)
-}
-
-/// Like [`send`], but returns `None` if the node's release does not know the request.
-pub async fn send_if_supported<T>(
-    network: &Arc<dyn ClusterNetwork>,
-    node: NodeId,
-    call: Call<BackupRequest, BackupResponse, T>,
-) -> Result<Option<T>, ServiceError> {
     let timeout = call.request.timeout();
-    match call_peer(network, node, PeerService::Backup, &call.request, timeout).await {
-        Err(PeerCallError::UnsupportedRequest) => Ok(None),
-        response => Ok(Some(call.decoder.decode(response?)?)),
-    }
+    let response = call_peer(network, node, PeerService::Backup, &call.request, timeout).await?;
+    Ok(call.decoder.decode(response)?)
 }
 
 #[cfg(test)]

@@ -190,9 +190,7 @@ impl<'a> RollbackGuard<'a> {
         if leader == node.node_id() {
             return compare_on_leader(node, shard, end).await;
         }
-        let compared = peers::send_if_supported(network, leader, peers::compare_log(shard, end));
-        // Backups must go on during a rolling upgrade. The generation is still checked.
-        Ok(compared.await?.unwrap_or(Continuity::Continuous))
+        Ok(peers::send(network, leader, peers::compare_log(shard, end)).await?)
     }
 
     async fn enforce(&self, continuity: Continuity) -> Result<(), TaskError> {

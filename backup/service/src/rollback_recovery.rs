@@ -98,7 +98,6 @@ impl RollbackRecovery {
             choose_skips(guard, &groups, since_ms).await?;
             return skip_numbers(guard, &groups).await;
         }
-        // A leader of an earlier release knows no steps.
         if let Err(error) = skip_without_renewal(guard, &groups, since_ms).await {
             warn!(%error, "cannot skip UIDs after a rollback; will retry");
         }

@@ -67,8 +67,7 @@ pub enum GroupProgress {
     /// The backup of the group failed.
     Failed {
         cause: String,
-        /// Manifest and omissions, if all but some bodies is stored. Coordinators of earlier
-        /// releases ignore this, and so never take the group for complete.
+        /// Manifest and omissions, if all but some bodies is stored.
         #[serde(default, skip_serializing_if = "Option::is_none")]
         partial: Option<(String, Omissions)>,
     },
@@ -83,7 +82,7 @@ pub struct ArchivedLog {
     /// snapshot.
     #[serde(default)]
     pub gap: Option<(u64, u64)>,
-    /// Cause of the gap; `None` from nodes of earlier releases.
+    /// Cause of the gap, if there is one.
     #[serde(default)]
     pub cause: Option<GapCause>,
 }

@@ -67,7 +67,7 @@ pub(super) fn start(
         |running| Box::pin(check_quarantine(running)),
     );
     jobs.spawn_periodic("undo-send", undo_schedule(running, client), client.clone(), |client| {
-        Box::pin(complete_interrupted_undos(client, client))
+        complete_interrupted_undos(client, client)
     });
     jobs.spawn_periodic(
         "scheduled-mail",
@@ -76,7 +76,7 @@ pub(super) fn start(
         |mailboxes| Box::pin(mailboxes.sweep()),
     );
     jobs.spawn_periodic("rule-expiry", on_leader(RULE_EXPIRY_TICK), admin.clone(), |admin| {
-        Box::pin(admin.remove_expired_rules())
+        admin.remove_expired_rules()
     });
     jobs.spawn_periodic(
         "undeliverable-expiry",
@@ -90,7 +90,7 @@ pub(super) fn start(
         (Arc::clone(running), client.clone()),
         |(running, client)| {
             let bytes_max = running.config.read().outgoing.quarantine_size_max.0;
-            Box::pin(measure_quarantine(client, client, bytes_max))
+            measure_quarantine(client, client, bytes_max)
         },
     );
     jobs.spawn_periodic(
@@ -99,23 +99,23 @@ pub(super) fn start(
         (Arc::clone(running), admin.clone()),
         |(running, admin)| {
             let bytes_max = running.config.read().outgoing.undeliverable_size_max.0;
-            Box::pin(admin.review_held_mail(confirmed_now(), bytes_max))
+            admin.review_held_mail(confirmed_now(), bytes_max)
         },
     );
     jobs.spawn_periodic(
         "report-collection",
         on_leader(REPORT_COLLECTION_TICK),
         admin.clone(),
-        |admin| Box::pin(admin.collect_reports()),
+        |admin| admin.collect_reports(),
     );
     jobs.spawn_periodic("dkim-rotation", on_leader(DKIM_ROTATION_TICK), admin.clone(), |admin| {
-        Box::pin(admin.rotate_dkim_keys())
+        admin.rotate_dkim_keys()
     });
     jobs.spawn_periodic(
         "forwarding-binding",
         on_leader(FORWARDING_SWEEP_TICK),
         admin.clone(),
-        |admin| Box::pin(admin.bind_forwardings()),
+        |admin| admin.bind_forwardings(),
     );
     jobs.spawn_periodic(
         "postmaster-upgrade",
@@ -127,7 +127,7 @@ pub(super) fn start(
         "node-addresses",
         Schedule::every(NODE_ADDRESSES_TICK),
         admin.clone(),
-        |admin| Box::pin(admin.publish_site_addresses()),
+        |admin| admin.publish_site_addresses(),
     );
     jobs.spawn_stateful(
         "subscription-binding",
@@ -139,7 +139,7 @@ pub(super) fn start(
         "quota-sweep",
         on_leader(QUOTA_SWEEP_TICK),
         admin.clone(),
-        |admin, sweeper: &mut QuotaSweeper| Box::pin(sweeper.tick(admin, Timestamp::now())),
+        |admin, sweeper: &mut QuotaSweeper| sweeper.tick(admin, Timestamp::now()),
     );
     jobs.spawn_stateful(
         "feature-level",
@@ -169,7 +169,7 @@ async fn bind_subscriptions(
     if *is_done {
         return None;
     }
-    *is_done = admin.bind_subscriptions().await.unwrap_or(false);
+    *is_done = admin.bind_subscriptions().await.is_ok();
     if !*is_done {
         sleep(RETRY).await;
     }

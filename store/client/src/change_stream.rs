@@ -4,21 +4,14 @@
 //! changes to those accounts. The cost on both sides therefore scales with the sessions, not with
 //! the number of front ends. The front end also checks periodically that the other node is still
 //! the leader, because silence may mean a network partition.
-//!
-//! Front ends of older versions open the stream with an empty request. They receive all changes,
-//! and a heartbeat every [`HEARTBEAT`]. Leaders of older versions ignore the request's content, and
-//! also send all changes and heartbeats.
 
-use std::{collections::HashSet, time::Duration};
+use std::collections::HashSet;
 
 use bytes::Bytes;
-use mailrook_cluster::{ConsensusGroup, GroupChange, GroupError, GroupWatch};
+use mailrook_cluster::{ConsensusGroup, GroupChange, GroupError};
 use mailrook_kv::{decode, encode};
 use mailrook_transport::NodeChannel;
 use serde::{Deserialize, Serialize};
-
-/// Heartbeat interval of an unfiltered change stream while nothing changes.
-pub(crate) const HEARTBEAT: Duration = Duration::from_secs(1);
 
 /// Maximum number of changed keys in one stream event. More changes are reported as
 /// [`ChangeEvent::Everything`].
@@ -72,53 +65,8 @@ pub(crate) async fn serve_changes(
     request: &Bytes,
     stream: NodeChannel,
 ) {
-    match decode(request) {
-        Ok(ChangeStreamRequest::WatchedAccounts) => serve_watched_accounts(group, stream).await,
-        // The request is from an older version, or from one that understands the older responses.
-        Err(_) => serve_all_changes(group, stream).await,
-    }
-}
-
-/// Sends all changes of the group, with regular heartbeats.
-async fn serve_all_changes(group: &dyn ConsensusGroup, stream: NodeChannel) {
-    let mut watch = group.watch();
-    // Changes between the request and the subscription are unknown.
-    let mut item = ChangeEvent::Everything;
-    loop {
-        if stream.outgoing.send(encode(&item).into()).await.is_err() {
-            return;
-        }
-        let next = tokio::select! {
-            next = next_change_event(group, &mut watch) => next,
-            // Without a quorum there may be nothing to send for a long time.
-            () = stream.outgoing.closed() => return,
-        };
-        match next {
-            Some(next) => item = next,
-            None => return,
-        }
-    }
-}
-
-/// Next item to send; `None` once the subscription has ended.
-async fn next_change_event(
-    group: &dyn ConsensusGroup,
-    watch: &mut GroupWatch,
-) -> Option<ChangeEvent> {
-    loop {
-        match tokio::time::timeout(HEARTBEAT, watch.next()).await {
-            Ok(Some(GroupChange::Keys(keys))) if keys.len() <= KEYS_MAX => {
-                return Some(ChangeEvent::Keys(keys.to_vec()));
-            }
-            Ok(Some(_)) => return Some(ChangeEvent::Everything),
-            Ok(None) => return None,
-            // Only a leader with a quorum may report that nothing has changed.
-            Err(_) => match group.read_barrier().await {
-                Ok(()) => return Some(ChangeEvent::Nothing),
-                Err(GroupError::Timeout) => {}
-                Err(_) => return None,
-            },
-        }
+    if let Ok(ChangeStreamRequest::WatchedAccounts) = decode(request) {
+        serve_watched_accounts(group, stream).await;
     }
 }
 
@@ -203,8 +151,10 @@ async fn serve_watched_accounts(group: &dyn ConsensusGroup, mut stream: NodeChan
 
 #[cfg(test)]
 mod tests {
+    use std::time::Duration;
+
     use futures::{FutureExt, future::BoxFuture};
-    use mailrook_cluster::GroupStatus;
+    use mailrook_cluster::{GroupStatus, GroupWatch};
     use mailrook_kv::ReadView;
     use mailrook_types::ShardId;
     use tokio::sync::{broadcast, mpsc};
@@ -296,21 +246,6 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_stream_for_older_front_ends_has_all_changes() {
-        let group = TestGroup::new(true);
-        let (mut front_end, stream) = FrontEnd::new();
-        let request = Bytes::new();
-        let serving = serve_changes(&group, &request, stream);
-        let listening = async {
-            assert_eq!(front_end.next().await, ChangeEvent::Everything);
-            group.change(&[(1, 2)]);
-            assert_eq!(front_end.next().await, ChangeEvent::Keys(vec![(1, 2)]));
-            drop(front_end);
-        };
-        tokio::join!(serving, listening);
-    }
-
-    #[tokio::test]
     async fn only_watched_accounts_are_reported() {
         let group = TestGroup::new(true);
         let (mut front_end, stream) = FrontEnd::new();
@@ -348,21 +283,20 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn without_a_quorum_a_stream_ends_with_its_listener() {
-        for request in [Bytes::new(), encode(&ChangeStreamRequest::WatchedAccounts).into()] {
-            let group = TestGroup::new(false);
-            let (mut front_end, stream) = FrontEnd::new();
-            let serving = serve_changes(&group, &request, stream);
-            let listening = async {
-                front_end.next().await;
-                front_end.send(FrontEndItem::ConfirmLeader).await;
-                tokio::time::sleep(3 * HEARTBEAT).await;
-                assert!(front_end.incoming.try_recv().is_err());
-                drop(front_end);
-            };
-            let both = async { tokio::join!(serving, listening) };
-            // Virtual time, which passes as soon as all tasks wait.
-            let ended = tokio::time::timeout(100 * HEARTBEAT, both).await;
-            assert!(ended.is_ok(), "it serves nobody");
-        }
+        let request = encode(&ChangeStreamRequest::WatchedAccounts).into();
+        let group = TestGroup::new(false);
+        let (mut front_end, stream) = FrontEnd::new();
+        let serving = serve_changes(&group, &request, stream);
+        let listening = async {
+            front_end.next().await;
+            front_end.send(FrontEndItem::ConfirmLeader).await;
+            tokio::time::sleep(Duration::from_secs(3)).await;
+            assert!(front_end.incoming.try_recv().is_err());
+            drop(front_end);
+        };
+        let both = async { tokio::join!(serving, listening) };
+        // Virtual time, which passes as soon as all tasks wait.
+        let ended = tokio::time::timeout(Duration::from_secs(100), both).await;
+        assert!(ended.is_ok(), "it serves nobody");
     }
 }

@@ -9,13 +9,16 @@ use mailrook_types::{NodeId, ShardId};
 use tokio::time::{Instant, MissedTickBehavior, interval, timeout};
 
 use crate::{
-    change_stream::{ACCOUNTS_PER_REQUEST_MAX, ChangeEvent, FrontEndItem, HEARTBEAT},
+    change_stream::{ACCOUNTS_PER_REQUEST_MAX, ChangeEvent, FrontEndItem},
     client::Inner,
     watches::AccountWatches,
 };
 
-/// Idle timeout of a stream of all changes, and response timeout of a leadership check.
-const SILENCE_MAX: Duration = Duration::from_secs(3 * HEARTBEAT.as_secs());
+/// Timeout for the first item of a stream, and for the response to a leadership check.
+const SILENCE_MAX: Duration = Duration::from_secs(3);
+
+/// Minimum interval between leadership checks of one shard.
+const CONFIRMATION_INTERVAL_MIN: Duration = Duration::from_secs(1);
 
 /// Interval between local checks of the link to the other node and of the known leader. They send
 /// no messages.
@@ -33,21 +36,15 @@ pub(crate) async fn follow_remote_changes(
     node: NodeId,
     mut stream: NodeChannel,
 ) {
-    while let Ok(Some(item)) = timeout(SILENCE_MAX, stream.incoming.recv()).await {
-        match decode(&item) {
-            Ok(ChangeEvent::NameAccounts) => {
-                let follower = RemoteFollower { shard, watches, stream };
-                follower.run(client, node).await;
-                watches.end_remote(shard);
-                return;
-            }
-            // An older version sends all changes.
-            Ok(event) => drop(apply_event(watches, shard, &event)),
-            Err(error) => {
-                tracing::warn!(%error, "cannot decode a change notification from another node");
-                return;
-            }
+    let Ok(Some(item)) = timeout(SILENCE_MAX, stream.incoming.recv()).await else {
+        return;
+    };
+    match decode(&item) {
+        Ok(ChangeEvent::NameAccounts) => {
+            RemoteFollower { shard, watches, stream }.run(client, node).await;
+            watches.end_remote(shard);
         }
+        first => tracing::warn!(?first, "a change stream from another node has an invalid start"),
     }
 }
 
@@ -136,7 +133,7 @@ impl RemoteFollower<'_> {
 /// with the number of shards.
 fn confirmation_interval(followed_shards: usize) -> Duration {
     let shards = u32::try_from(followed_shards).unwrap_or(u32::MAX);
-    (Duration::from_secs(shards.into()) / CONFIRMATIONS_PER_SECOND).max(HEARTBEAT)
+    (Duration::from_secs(shards.into()) / CONFIRMATIONS_PER_SECOND).max(CONFIRMATION_INTERVAL_MIN)
 }
 
 #[cfg(test)]
@@ -145,7 +142,7 @@ mod tests {
 
     #[test]
     fn questions_do_not_grow_with_the_shards() {
-        assert_eq!(confirmation_interval(1), HEARTBEAT);
+        assert_eq!(confirmation_interval(1), CONFIRMATION_INTERVAL_MIN);
         for shards in [4, 48, 20_000] {
             let per_second = shards as f64 / confirmation_interval(shards).as_secs_f64();
             assert_eq!(per_second, f64::from(CONFIRMATIONS_PER_SECOND));

@@ -24,7 +24,7 @@ const FAILED: u8 = 1;
 const OVERLOADED: &str = "the shard is overloaded";
 
 /// Body of a [`StoreRequestKind::Time`] request that asks instead whether the leader is busy, and
-/// the answer if it is. Older versions ignore the body and return the time, which counts as "no".
+/// the answer if it is. Any other answer counts as "no".
 pub(crate) const BUSY_PROBE: &[u8] = b"busy";
 
 // Answers of maximum size fit a message.

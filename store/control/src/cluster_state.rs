@@ -6,7 +6,7 @@ use std::{
     time::Duration,
 };
 
-use futures::future::join_all;
+use futures::future::{BoxFuture, join_all};
 use mailrook_cluster::{GroupStatus, Node, NodeHealth, RaftRole, ReplicaRepair};
 use mailrook_meta::{
     ClusterSettings, LIST_MAX, NodeRecord, NodeState, ShardPlacement, meta_list, meta_query,
@@ -17,14 +17,10 @@ use mailrook_placement::{
 };
 use mailrook_store_api::{AccountDirectory, DirectoryCalls, StoreError};
 use mailrook_transport::ClusterNetwork;
-use mailrook_types::{Feature, NodeId, SHARDS_MAX, ShardId};
+use mailrook_types::{NodeId, SHARDS_MAX, ShardId};
 use tokio::time::Instant;
 
-use crate::{
-    control_call::{self, ControlCallError},
-    member_list_digest::MemberListDigest,
-    node_report::NodeReport,
-};
+use crate::{control_call, member_list_digest::MemberListDigest, node_report::NodeReport};
 
 /// Timeout for a node's report. A healthy node responds much sooner.
 const REPORT_MAX: Duration = Duration::from_secs(2);
@@ -223,12 +219,12 @@ impl ClusterState {
 ///
 /// # Errors
 /// Fails if the meta group is unreachable.
-pub async fn fetch_cluster_state(
-    directory: &dyn AccountDirectory,
-    node: &Arc<Node>,
-    network: &Arc<dyn ClusterNetwork>,
-) -> Result<ClusterState, StoreError> {
-    collect_cluster_state(directory, node, network, false).await
+pub fn fetch_cluster_state<'a>(
+    directory: &'a dyn AccountDirectory,
+    node: &'a Arc<Node>,
+    network: &'a Arc<dyn ClusterNetwork>,
+) -> BoxFuture<'a, Result<ClusterState, StoreError>> {
+    Box::pin(collect_cluster_state(directory, node, network, false))
 }
 
 /// Like [`fetch_cluster_state`], but also announces the member list to all nodes. Used by the
@@ -297,36 +293,10 @@ async fn report(
         return Some((id, NodeReport::from_node(node)));
     }
     let deadline = Instant::now() + REPORT_MAX;
-    if record.levels.highest >= Feature::LeaderBackoff.level() {
-        let call = control_call::report_with_backoff(members);
-        match call.send(&**network, id, deadline).await {
-            Ok((mut report, health, repairs, is_in_leader_backoff)) => {
-                report.health = health.map(|health| NodeHealth { is_in_leader_backoff, ..health });
-                report.repairs = repairs;
-                return Some((id, report));
-            }
-            Err(ControlCallError::Unsupported(_)) => {}
-            Err(_) => return None,
-        }
-    }
-    if record.levels.highest >= Feature::HealthReports.level() {
-        let call = control_call::report_with_health(members);
-        match call.send(&**network, id, deadline).await {
-            Ok((report, health, repairs)) => {
-                return Some((id, NodeReport { health, repairs, ..report }));
-            }
-            // The node was downgraded, and has not registered again yet.
-            Err(ControlCallError::Unsupported(_)) => {}
-            Err(_) => return None,
-        }
-    }
-    let ask = |members| control_call::report(members).send(&**network, id, deadline);
-    let report = match ask(members).await {
-        // The node runs an older version that does not support member list announcements.
-        Err(ControlCallError::Unsupported(_)) => ask(None).await,
-        report => report,
-    };
-    Some((id, report.ok()?))
+    let reply = control_call::report(members).send(&**network, id, deadline).await;
+    let (report, health, repairs, is_in_leader_backoff) = reply.ok()?;
+    let health = health.map(|health| NodeHealth { is_in_leader_backoff, ..health });
+    Some((id, NodeReport { health, repairs, ..report }))
 }
 
 fn groups(
@@ -404,7 +374,8 @@ mod tests {
 
     /// Nodes 1 to 3 have a store, 1 leads shard 1 as its only voter, and two nodes have none.
     fn with_fronts() -> ClusterState {
-        let levels = FeatureLevels { lowest: 1, highest: Feature::StorelessNodes.level() };
+        let levels =
+            FeatureLevels { lowest: 1, highest: mailrook_types::Feature::StorelessNodes.level() };
         let roles = StorelessNodeRoles { front: true, proxy: true };
         let node = |id: u64| NodeRecord {
             id: NodeId(id),

@@ -31,29 +31,15 @@ pub(crate) struct ControlCall<T> {
 /// Error from a [`ControlCall`].
 #[derive(Debug, Error)]
 pub(crate) enum ControlCallError {
-    /// The node runs an older version that does not know the request.
     #[error(transparent)]
-    Unsupported(NodeCallError),
-    #[error(transparent)]
-    Failed(NodeCallError),
+    Failed(#[from] NodeCallError),
     #[error(transparent)]
     MalformedReply(#[from] RecordError),
 }
 
-/// Requests a node's report. The controller also announces its `members`.
-pub(crate) fn report(members: Option<MemberListDigest>) -> ControlCall<NodeReport> {
-    ControlCall::new(members.map_or(ControlRequest::Report, ControlRequest::ReportToController))
-}
-
-/// Like [`report`], but also requests the node's health and repairs.
-pub(crate) fn report_with_health(
-    members: Option<MemberListDigest>,
-) -> ControlCall<(NodeReport, Option<NodeHealth>, Vec<ReplicaRepair>)> {
-    ControlCall::new(ControlRequest::ReportWithHealth(members))
-}
-
-/// Like [`report_with_health`], but also asks whether the node is in leader backoff.
-pub(crate) fn report_with_backoff(
+/// Requests a node's report, health and repairs, and whether it is in leader backoff. The controller
+/// also announces its `members`.
+pub(crate) fn report(
     members: Option<MemberListDigest>,
 ) -> ControlCall<(NodeReport, Option<NodeHealth>, Vec<ReplicaRepair>, bool)> {
     ControlCall::new(ControlRequest::ReportWithBackoff(members))
@@ -105,12 +91,5 @@ pub(crate) async fn send_request(
     deadline: Instant,
 ) -> Result<Bytes, ControlCallError> {
     let request = wire::encode_message(request);
-    let reply = network.call(to, TrafficClass::Control, request, deadline);
-    reply.await.map_err(|error| match &error {
-        // Refusals carry no code on the wire, so released versions can only be recognized by text.
-        NodeCallError::Refused { cause, .. } if wire::is_unsupported_request_error(cause) => {
-            ControlCallError::Unsupported(error)
-        }
-        _ => ControlCallError::Failed(error),
-    })
+    Ok(network.call(to, TrafficClass::Control, request, deadline).await?)
 }

@@ -15,8 +15,8 @@ pub struct NodeReport {
     pub disk_free_bytes: u64,
     /// State of each replica.
     pub groups: Vec<GroupStatus>,
-    /// Latencies and health verdict; `None` from an older version, and from a node with a damaged
-    /// log. Sent after the report, whose encoding is frozen.
+    /// Latencies and health verdict; `None` from a node with a damaged log. Sent after the report,
+    /// whose encoding is frozen.
     #[serde(skip)]
     pub health: Option<NodeHealth>,
     /// Replicas whose tables have failed. Sent after the health.

@@ -34,7 +34,7 @@ impl OldCopies {
         self.rejected.remove(&peer);
     }
 
-    /// Records that a peer has rejected this node. Older versions send no list.
+    /// Records that a peer has rejected this node.
     pub(crate) fn record_rejection(&mut self, by: NodeId, message: &str) {
         let list = message.rsplit_once(LIST_PREFIX).map_or("", |(_, ids)| ids);
         let ids = list.split_whitespace().filter_map(|id| id.parse().ok());

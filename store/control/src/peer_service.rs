@@ -1,9 +1,7 @@
 //! Requests between nodes for services outside this crate, routed by service name.
 //!
 //! A request is a JSON object with the service name in its `service` field. Fields may only be
-//! added. Nodes up to feature level 12 neither send nor read that field, and distinguish backup
-//! from session requests by the `ask` field. Other services must therefore not reuse an `ask` value
-//! of the backup or session service.
+//! added.
 
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
@@ -94,12 +92,7 @@ impl PeerServices {
     }
 
     fn route(&self, request: &[u8]) -> Result<&Handler, PeerCallError> {
-        let header: Header = serde_json::from_slice(request).map_err(malformed)?;
-        let service = match (header.service, header.ask) {
-            (Some(service), _) => service,
-            (None, Some(ask)) if ask.starts_with("backup-") => PeerService::Backup,
-            (None, _) => PeerService::Sessions,
-        };
+        let Header { service } = serde_json::from_slice(request).map_err(malformed)?;
         self.handlers.get(&service).ok_or(PeerCallError::UnsupportedRequest)
     }
 }
@@ -112,20 +105,15 @@ struct Envelope<'a, Q> {
     request: &'a Q,
 }
 
-/// The fields that are used to route a request.
+/// The field that is used to route a request.
 #[derive(Deserialize)]
 struct Header {
-    service: Option<PeerService>,
-    ask: Option<String>,
+    service: PeerService,
 }
 
 /// Prefix of serde's error for an unknown service or request. Nodes of every version match on this
 /// text.
 const UNKNOWN_VARIANT: &str = "unknown variant";
-
-/// Prefix of the error that a node up to feature level 12 returns for a request without an `ask`
-/// field.
-const MISSING_ASK: &str = "missing field `ask`";
 
 fn malformed(error: serde_json::Error) -> PeerCallError {
     PeerCallError::Refused(error.to_string())
@@ -151,7 +139,6 @@ pub async fn call_peer<R: DeserializeOwned>(
 impl From<ControlCallError> for PeerCallError {
     fn from(error: ControlCallError) -> PeerCallError {
         match error {
-            ControlCallError::Unsupported(_) => PeerCallError::UnsupportedRequest,
             ControlCallError::Failed(
                 NodeCallError::Refused { cause, .. } | NodeCallError::Unreachable { cause, .. },
             ) => PeerCallError::decode(cause, PeerCallError::Unreachable),
@@ -165,7 +152,7 @@ impl From<ControlCallError> for PeerCallError {
 
 impl From<RemoteError> for PeerCallError {
     fn from(RemoteError(cause): RemoteError) -> PeerCallError {
-        match cause.starts_with(UNKNOWN_VARIANT) || cause.starts_with(MISSING_ASK) {
+        match cause.starts_with(UNKNOWN_VARIANT) {
             true => PeerCallError::UnsupportedRequest,
             false => PeerCallError::decode(cause, PeerCallError::Refused),
         }
@@ -221,19 +208,10 @@ mod tests {
         hub.start_node(NodeId(id), handlers);
     }
 
-    /// [`ControlRequest`] before `PeerService` was added.
-    #[derive(Debug, serde::Deserialize)]
-    enum Before {
-        #[allow(dead_code)]
-        Report,
-    }
-
-    /// Session requests as nodes of feature level 12 parse them.
     #[derive(Debug, Serialize, Deserialize)]
     #[serde(tag = "ask", rename_all = "kebab-case")]
     enum SessionRequest {
         Load,
-        Show { id: String },
     }
 
     fn payload(request: &[u8]) -> Vec<u8> {
@@ -241,12 +219,6 @@ mod tests {
             ControlRequest::PeerService(payload) => payload,
             other => panic!("{other:?}"),
         }
-    }
-
-    fn level_12_node(request: &[u8]) -> Result<Bytes, NodeRequestError> {
-        let reply = serde_json::from_slice::<SessionRequest>(&payload(request))
-            .and_then(|request| serde_json::to_vec(&format!("{request:?}")));
-        Ok(wire::encode_message(&reply.map_err(|error| error.to_string())))
     }
 
     fn services() -> PeerServices {
@@ -301,11 +273,7 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn released_texts_of_a_starting_or_stopping_node_decode_as_not_ready() {
-        let texts = [
-            "this node is still starting; try again",
-            "this node is just starting; try again",
-            "this node is stopping",
-        ];
+        let texts = ["this node is still starting; try again", "this node is stopping"];
         for text in texts {
             let refusal = PeerCallError::from(RemoteError(text.to_owned()));
             assert_eq!(refusal, PeerCallError::NotReady(text.to_owned()));
@@ -315,40 +283,16 @@ mod tests {
             PeerService::Health,
             json!({ "ask": "health" }),
         );
-        assert_eq!(failed.await, Err(PeerCallError::NotReady(texts[2].to_owned())));
-    }
-
-    #[tokio::test(start_paused = true)]
-    async fn older_nodes_understand_known_requests_and_report_others_as_unsupported() {
-        let session = |request| call(level_12_node, PeerService::Sessions, request);
-        assert_eq!(session(SessionRequest::Load).await.unwrap(), "Load");
-        let show = SessionRequest::Show { id: "7".to_owned() };
-        assert_eq!(session(show).await.unwrap(), r#"Show { id: "7" }"#);
-        let unsupported = Err(PeerCallError::UnsupportedRequest);
-        let health = call(level_12_node, PeerService::Health, json!({ "ask": "health" }));
-        assert_eq!(health.await, unsupported);
-        let scrub = call(level_12_node, PeerService::Scrub, json!({ "scrub": "start" }));
-        assert_eq!(scrub.await, unsupported);
-        let oldest = call(
-            |request| {
-                wire::decode_message::<Before>(request)
-                    .map(|_| Bytes::new())
-                    .map_err(NodeRequestError::invalid)
-            },
-            PeerService::Sessions,
-            SessionRequest::Load,
-        );
-        assert_eq!(oldest.await, unsupported);
+        assert_eq!(failed.await, Err(PeerCallError::NotReady(texts[1].to_owned())));
     }
 
     #[tokio::test]
-    async fn requests_of_older_and_newer_nodes_are_routed_or_refused() {
+    async fn unknown_request_of_a_newer_node_is_refused() {
         let services = services();
         let dispatch = async |request: &str| services.dispatch(request.into()).await.unwrap();
-        assert_eq!(dispatch(r#"{"ask":"load"}"#).await.unwrap(), br#""Load""#);
-        let run = dispatch(r#"{"ask":"backup-run","id":"1"}"#).await;
-        assert_eq!(run.unwrap(), br#""backup""#);
-        for unknown in [r#"{"ask":"new"}"#, r#"{"service":"new","ask":"load"}"#] {
+        for unknown in
+            [r#"{"service":"sessions","ask":"new"}"#, r#"{"service":"new","ask":"load"}"#]
+        {
             let RemoteError(refusal) = dispatch(unknown).await.unwrap_err();
             assert!(refusal.starts_with("unknown variant"), "{refusal}");
         }

@@ -40,8 +40,7 @@ pub(crate) enum ControlRequest {
     /// [`Feature::ReplicaRemoval`](mailrook_types::Feature::ReplicaRemoval).
     RemoveReplica(ShardId, CommitPosition),
     /// Opaque request for a [`PeerService`](crate::PeerService). The response is a
-    /// `Result<Vec<u8>, RemoteError>`, so a transport-level refusal can only come from a version
-    /// that lacks this variant.
+    /// `Result<Vec<u8>, RemoteError>`.
     PeerService(Vec<u8>),
     /// Like [`ControlRequest::Report`], but sent by the controller with the digest of the current
     /// member list.
@@ -50,10 +49,11 @@ pub(crate) enum ControlRequest {
     /// Requires [`Feature::AddressExchange`](mailrook_types::Feature::AddressExchange).
     Addresses(Vec<NodeId>),
     /// Requests a report followed by the node's health. The controller adds the digest of the member
-    /// list. Requires [`Feature::HealthReports`](mailrook_types::Feature::HealthReports).
+    /// list.
     ReportWithHealth(Option<MemberListDigest>),
     /// Like [`ControlRequest::ReportWithHealth`], followed by a flag for the node's leader backoff.
-    /// Requires [`Feature::LeaderBackoff`](mailrook_types::Feature::LeaderBackoff).
+    /// The only report request that this version sends. Release 0.4.0 sends the others to a node
+    /// whose record still shows the levels of an earlier release.
     ReportWithBackoff(Option<MemberListDigest>),
     /// Like [`ControlRequest::Digest`], but of decoded chunks. Requires
     /// [`Feature::ContentDigests`](mailrook_types::Feature::ContentDigests).
@@ -74,15 +74,6 @@ pub(crate) fn encode_message<T: Serialize>(value: &T) -> Bytes {
     encode(&Versioned::V1(value)).into()
 }
 
-/// Prefix of the error that every version returns for an unsupported request. It contains the path
-/// of [`Versioned`], which therefore must not be renamed or moved.
-const UNREADABLE_MESSAGE: &str = "a record of type mailrook_control::wire::Versioned<";
-
-/// True if `cause` means that the peer's version does not support the request.
-pub(crate) fn is_unsupported_request_error(cause: &str) -> bool {
-    cause.starts_with(UNREADABLE_MESSAGE) && cause.contains("cannot be read")
-}
-
 pub(crate) fn decode_message<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, RecordError> {
     let Versioned::V1(value) = decode(bytes)?;
     Ok(value)
@@ -91,14 +82,6 @@ pub(crate) fn decode_message<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, Rec
 #[cfg(test)]
 mod tests {
     use super::*;
-
-    #[test]
-    fn other_versions_recognise_the_refusal_of_an_unknown_request() {
-        // Version 1, and a request that no program knows.
-        let refusal = decode_message::<ControlRequest>(&[0, u8::MAX >> 1]).unwrap_err().to_string();
-        assert!(is_unsupported_request_error(&refusal), "{refusal}");
-        assert!(!is_unsupported_request_error("the group has no leader"));
-    }
 
     #[test]
     fn report_requests_keep_their_encoding() {

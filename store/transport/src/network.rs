@@ -141,14 +141,11 @@ pub const NODE_STARTING: &str = "this node is still starting; try again";
 /// Error text of a node that is stopping. Errors have no code on the wire, so it must not change.
 pub const NODE_STOPPING: &str = "this node is stopping";
 
-/// [`NODE_STARTING`] as older versions send it.
-const OLDER_NODE_STARTING: &str = "this node is just starting; try again";
-
 impl PeerCallError {
     /// Decodes an error text from another node, as [`NotReady`](Self::NotReady) or with `otherwise`.
     pub fn decode(cause: String, otherwise: fn(String) -> PeerCallError) -> PeerCallError {
         match cause.as_str() {
-            NODE_STARTING | OLDER_NODE_STARTING | NODE_STOPPING => PeerCallError::NotReady(cause),
+            NODE_STARTING | NODE_STOPPING => PeerCallError::NotReady(cause),
             _ => otherwise(cause),
         }
     }

@@ -2,8 +2,8 @@
 //!
 //! Steps are numbered from the Unix epoch, and grouped into blocks of [`BLOCK_STEPS`]. Each block
 //! is one entry that all nodes add to. Its key is `STEP_SECONDS/BLOCK_NUMBER`, and its value is a
-//! version byte followed by a [`Block`] in postcard, and then by its spam outcomes. Release 0.3.0
-//! ignores those trailing bytes, and drops them if it adds to the block.
+//! version byte followed by a [`Block`] in postcard, and then by its spam outcomes. Blocks of
+//! release 0.3.0 lack those.
 
 use std::{collections::BTreeMap, mem};
 

@@ -143,8 +143,6 @@ fn stored_format_is_stable() {
     let earlier = Block::decode(Some(&released)).unwrap();
     let point = earlier.point(Resolution::DAY, 50);
     assert_eq!((point.spam, point.spam_caught), (Some(6), None));
-    // Release 0.3.0 decodes a block in this way.
-    assert_eq!(postcard::from_bytes::<Block>(&stored[1..]).unwrap(), earlier);
     assert_eq!(Block::decode(Some(&stored)).unwrap(), block);
     assert_eq!(Resolution::DAY.key(50), b"300/2");
     assert_eq!(Resolution::MONTH.key(50), b"7200/2");

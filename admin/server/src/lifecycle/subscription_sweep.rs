@@ -2,6 +2,7 @@
 
 use std::{collections::HashSet, time::Duration};
 
+use futures::future::BoxFuture;
 use mailrook_admin_api::{AdminRequest, LifecycleRequest};
 use mailrook_namespaces::BindingWindow;
 use mailrook_shared_state::{Codec, Setting};
@@ -28,19 +29,21 @@ impl RequestHandler {
     ///
     /// # Errors
     /// Fails if an account could not be read; the next call then sweeps again.
-    pub async fn bind_subscriptions(&self) -> Result<(), AdminError> {
-        let done = IS_DONE.get(&*self.directory).await?;
-        if done == Some(true) {
-            return Ok(());
-        }
-        BindingWindow::open(&*self.directory, &*self.mailstore).await?;
-        let pages = self.address_holds().bind_all_names().await?;
-        BindingWindow::close(&*self.directory).await?;
-        let marker = (pages > 1).then_some(true);
-        if done != marker {
-            IS_DONE.put(&*self.directory, marker.as_ref()).await?;
-        }
-        Ok(())
+    pub fn bind_subscriptions(&self) -> BoxFuture<'_, Result<(), AdminError>> {
+        Box::pin(async move {
+            let done = IS_DONE.get(&*self.directory).await?;
+            if done == Some(true) {
+                return Ok(());
+            }
+            BindingWindow::open(&*self.directory, &*self.mailstore).await?;
+            let pages = self.address_holds().bind_all_names().await?;
+            BindingWindow::close(&*self.directory).await?;
+            let marker = (pages > 1).then_some(true);
+            if done != marker {
+                IS_DONE.put(&*self.directory, marker.as_ref()).await?;
+            }
+            Ok(())
+        })
     }
 
     /// Sweeps before a request that takes an account's address away, while names of release 0.3.0

@@ -1,8 +1,7 @@
 //! Limit on the uploads of an account whose expunged mail takes too much of a disk.
 //!
 //! The disks of this node and of the shard's leader are checked, before any chunk is sent. The
-//! request to the leader is the body of a [`StoreRequestKind::Time`], which needs no feature level:
-//! an older leader ignores the body, and its reply does not decode as a delay.
+//! request to the leader is the body of a [`StoreRequestKind::Time`].
 
 use std::{collections::BTreeMap, time::Duration};
 

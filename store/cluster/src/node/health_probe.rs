@@ -16,7 +16,7 @@ use crate::{
     health::{HealthSample, millis},
 };
 
-/// Reserved shard ID for probes. Older versions respond that they have no such replica.
+/// Reserved shard ID for probes.
 pub(super) const PROBE_SHARD: ShardId = ShardId(u32::MAX - 1);
 
 /// Timeout for a probe. Followers that are further away than this elect another leader anyway.
@@ -50,7 +50,7 @@ pub(super) fn probe(
                 let ProbeResponse::V1 { sample, connects_back } = decode(&response).ok()?;
                 (sample, connects_back)
             }
-            // An older version. Its disk is assumed to be fast: if not, it refuses leadership.
+            // A node that awaits repair refuses the probe, which still gives the round trip.
             Err(NodeCallError::Refused { .. }) => (HealthSample::default(), true),
             Err(_) => return None,
         };

@@ -75,7 +75,7 @@ pub enum RepairStage {
     Reopening,
     /// The leader, or a damaged leader's learner, is sending its state.
     Rebuilding,
-    /// There is no leader with intact tables, or it runs a release that cannot send them.
+    /// There is no leader with intact tables.
     NoSource,
     /// The disk has no room for a second copy of the replica.
     NoSpace,

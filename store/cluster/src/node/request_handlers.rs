@@ -107,7 +107,7 @@ impl NodeRequestHandler for SnapshotRequestHandler {
     ) -> BoxFuture<'static, Result<Bytes, NodeRequestError>> {
         let reply = match request == catch_up::PROBE {
             true => Ok(Bytes::from_static(&[catch_up::VERSION])),
-            false => Err(NodeRequestError::invalid(catch_up::PROBE_REFUSAL)),
+            false => Err(NodeRequestError::invalid("snapshots come as streams")),
         };
         async { reply }.boxed()
     }
@@ -120,16 +120,14 @@ impl NodeRequestHandler for SnapshotRequestHandler {
     ) -> BoxFuture<'static, ()> {
         let inner = self.0.upgrade();
         async move {
-            let (Some(inner), Ok((shard, offer))) = (inner, wire::split_shard(request)) else {
+            let (Some(inner), Ok((shard, _))) = (inner, wire::split_shard(request)) else {
                 return;
             };
             let group = inner.group(shard);
             // A transfer may take hours, and must not keep the node open.
             drop(inner);
-            match group {
-                Some(group) if offer.is_empty() => group.receive_differences(from, stream).await,
-                Some(group) => group.receive_snapshot(from, offer, stream).await,
-                None => {}
+            if let Some(group) = group {
+                group.receive_differences(from, stream).await;
             }
         }
         .boxed()

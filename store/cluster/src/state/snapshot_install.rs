@@ -18,7 +18,8 @@ use crate::{
     group::raft::LogId,
 };
 
-const COMPLETE_SNAPSHOT: &str = "incoming-whole";
+/// Start of the names of the directories in which earlier releases received whole files.
+const INCOMING_PREFIX: &str = "incoming";
 
 /// Store that was replaced by a snapshot.
 pub(super) struct ReplacedStore {
@@ -133,17 +134,6 @@ impl GroupStateStore {
         self.dir.join(format!("checkpoint-{name}"))
     }
 
-    /// Returns the directory for a partially received snapshot. It survives a restart, so that the
-    /// transfer can resume.
-    pub(crate) fn incoming_folder(&self) -> PathBuf {
-        self.dir.join("incoming")
-    }
-
-    /// Returns the directory for a complete snapshot, with the files under their real names.
-    pub(crate) fn complete_snapshot_folder(&self) -> PathBuf {
-        self.dir.join(COMPLETE_SNAPSHOT)
-    }
-
     /// Returns the directory of the current store.
     pub(crate) fn current_folder(&self) -> std::io::Result<PathBuf> {
         let current = fs::read_to_string(self.dir.join(CURRENT))?;
@@ -158,7 +148,7 @@ impl GroupStateStore {
             let entry = entry?;
             let name = entry.file_name().to_string_lossy().into_owned();
             let old_state = name.starts_with("state-") && name != current.trim_end();
-            if old_state || name == COMPLETE_SNAPSHOT || name.starts_with("checkpoint-") {
+            if old_state || name.starts_with(INCOMING_PREFIX) || name.starts_with("checkpoint-") {
                 tracing::info!(shard = %self.shard, folder = name, "removing files that a newer snapshot replaced");
                 fs::remove_dir_all(entry.path())?;
             }

@@ -101,10 +101,9 @@ impl GroupStateStore {
         unless_missing(fs::remove_dir_all(&unused))
     }
 
-    /// Deletes the staging store and the received files of a snapshot. No transfer may be running.
-    pub(crate) fn remove_transfer_folders(&self) -> io::Result<()> {
-        self.remove_store(&self.dir.join(STAGING))?;
-        unless_missing(fs::remove_dir_all(self.incoming_folder()))
+    /// Deletes the staging store. No transfer may be running.
+    pub(crate) fn remove_staging(&self) -> io::Result<()> {
+        self.remove_store(&self.dir.join(STAGING))
     }
 
     /// Deletes the staging store of a rebuild. No transfer may be running.

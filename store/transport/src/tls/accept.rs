@@ -114,7 +114,7 @@ async fn handle_connection(
             None => Err("it belongs to a cluster, but has no cluster.secret_file".into()),
         },
         (FrameKind::Hello, Some(certificate)) => check_hello(shared, &certificate, frame).await,
-        (FrameKind::Relay, Some(certificate)) if shared.is_relaying_enabled() => {
+        (FrameKind::Relay, Some(certificate)) => {
             let to = NodeId(frame.id);
             match check_hello(shared, &certificate, frame).await {
                 Ok(_) => {

@@ -29,7 +29,7 @@
 //!
 //! IDs increase with each request and stream on a connection. An unknown frame kind closes the
 //! connection, so a newer version sends new kinds only after the hellos have negotiated that
-//! version or, as for relaying, after the peer has announced support.
+//! version.
 
 use bytes::{BufMut, Bytes, BytesMut};
 use thiserror::Error;

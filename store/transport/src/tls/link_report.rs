@@ -6,9 +6,6 @@
 //! node    8   ┐ repeated for each such node
 //! state   1   ┘ 0 not reached, 1 relayed, 2 out of range
 //! ```
-//!
-//! Sending a report also indicates that the node can relay. Older versions send empty pongs, and
-//! ignore the body of pongs that they receive.
 
 use std::collections::BTreeMap;
 
@@ -43,7 +40,7 @@ impl LinkReport {
         bytes.into()
     }
 
-    /// Decodes a pong's body; `None` if its sender does not relay.
+    /// Decodes a pong's body; `None` if it is no report of this format.
     pub(crate) fn decode(mut body: Bytes) -> Option<LinkReport> {
         if body.try_get_u8().ok()? != FORMAT {
             return None;

@@ -6,7 +6,7 @@
 //! ```
 //!
 //! The relay copies bytes between two sockets. The origin and target authenticate each other end to
-//! end, so the relay can neither read nor forge requests, and the target needs no relay support. A
+//! end, so the relay can neither read nor forge requests. A
 //! relay accepts only members, connects only to members, and always connects directly, so there is
 //! at most one hop.
 
@@ -73,9 +73,6 @@ pub(crate) async fn connect_by_any_route(
 }
 
 async fn connect_through_any(shared: &NetworkState, to: NodeId) -> Option<SecureStream> {
-    if !shared.is_relaying_enabled() {
-        return None;
-    }
     let mut relays = shared.topology().relays_to(to);
     if relays.is_empty() {
         return None;

@@ -52,12 +52,10 @@ impl RequestServer {
         RequestServer { handler, handshake_policy, network, running: Mutex::default() }
     }
 
-    /// Returns the body for a pong: this node's link report, if relaying is enabled.
+    /// Returns the body for a pong: this node's link report.
     pub(crate) fn pong_body(&self) -> Bytes {
-        match self.network.upgrade() {
-            Some(network) if network.is_relaying_enabled() => network.topology().report.clone(),
-            _ => Bytes::new(),
-        }
+        let network = self.network.upgrade();
+        network.map_or_else(Bytes::new, |network| network.topology().report.clone())
     }
 
     /// Suppresses the reply to a request. Returns false if no request with this ID is running.

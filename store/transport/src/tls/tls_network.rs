@@ -4,10 +4,7 @@ use std::{
     collections::HashMap,
     fmt,
     net::IpAddr,
-    sync::{
-        Arc, OnceLock,
-        atomic::{AtomicBool, Ordering},
-    },
+    sync::{Arc, OnceLock},
 };
 
 use bytes::Bytes;
@@ -93,7 +90,7 @@ pub trait HandshakePolicy: Send + Sync + 'static {
     fn check_introduction(&self, from: NodeId, introduction: Bytes) -> Result<(), PeerRejection>;
 
     /// Returns opaque startup information for this process, sent only in hellos, at most
-    /// [`INTRODUCTION_BYTES_MAX`] bytes. Older versions ignore it and send none.
+    /// [`INTRODUCTION_BYTES_MAX`] bytes.
     fn start_info(&self) -> Bytes {
         Bytes::new()
     }
@@ -160,7 +157,6 @@ pub(crate) struct NetworkState {
     foreign_clusters: Mutex<HashMap<String, u128>>,
     pub(crate) join_permits: Semaphore,
     pub(crate) relay_permits: Semaphore,
-    relaying_enabled: AtomicBool,
     advertise: String,
     wire_versions: WireVersionRange,
     feature_level: u32,
@@ -260,10 +256,6 @@ impl NetworkState {
         *self.topology.lock() = None;
     }
 
-    pub(crate) fn is_relaying_enabled(&self) -> bool {
-        self.relaying_enabled.load(Ordering::Relaxed)
-    }
-
     /// Number of known nodes.
     pub(crate) fn peer_count(&self) -> usize {
         self.peers.read().len()
@@ -336,7 +328,6 @@ impl TlsNetwork {
             foreign_clusters: Mutex::default(),
             join_permits: Semaphore::new(JOIN_REQUESTS_MAX),
             relay_permits: Semaphore::new(RELAYED_CONNECTIONS_MAX),
-            relaying_enabled: AtomicBool::new(false),
             advertise,
             wire_versions: options.wire_versions,
             feature_level: options.feature_level,
@@ -350,12 +341,6 @@ impl TlsNetwork {
             stop: watch::Sender::new(false),
         };
         Ok(TlsNetwork { shared: Arc::new(shared), listening: Mutex::default() })
-    }
-
-    /// Enables relaying: this node relays connections for its peers, and uses their relays when a
-    /// direct path is down.
-    pub fn enable_relaying(&self) {
-        self.shared.relaying_enabled.store(true, Ordering::Relaxed);
     }
 
     /// Serves formation requests, which are otherwise refused. Only the first call has an effect.

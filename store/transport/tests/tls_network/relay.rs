@@ -1,29 +1,24 @@
 //! Tests of connections through a third node.
 
-use std::time::Duration;
-
 use bytes::Bytes;
+use mailrook_test_wait::eventually;
 use mailrook_transport::{ClusterCa, ClusterNetwork, LinkRoute, LinkState, TrafficClass};
-use tokio::time::{Instant, sleep, timeout};
+use tokio::time::timeout;
 
 use crate::{
     proxy::Proxy,
-    rig::{CLUSTER, Node, PATIENCE, credentials, options, soon},
+    rig::{CLUSTER, Node, PATIENCE, credentials, options},
 };
 
 /// Address at which nothing listens, as behind a firewall that rejects connections.
 const REJECTING: &str = "127.0.0.1:0";
 
-/// Nodes that do not know each other yet. Only those marked `true` relay, as an older program does not.
-async fn start<const N: usize>(relaying: [bool; N]) -> [Node; N] {
+/// Nodes that do not know each other yet.
+async fn start<const N: usize>() -> [Node; N] {
     let ca = ClusterCa::generate(CLUSTER).unwrap();
     let mut nodes = Vec::new();
-    for (id, relays) in (1..).zip(relaying) {
-        let node = Node::start(options(credentials(&ca, id, &[&ca]))).await;
-        if relays {
-            node.network.enable_relaying();
-        }
-        nodes.push(node);
+    for id in (1..).take(N) {
+        nodes.push(Node::start(options(credentials(&ca, id, &[&ca]))).await);
     }
     nodes.try_into().ok().unwrap()
 }
@@ -40,23 +35,14 @@ fn chain(nodes: &[Node]) {
     }
 }
 
-async fn until(what: &str, holds: impl Fn() -> bool) {
-    let deadline = soon();
-    while !holds() {
-        assert!(Instant::now() < deadline, "not in time: {what}");
-        sleep(Duration::from_millis(10)).await;
-    }
-}
-
 async fn until_route(from: &Node, to: &Node, route: LinkRoute) {
     let what = format!("{} to {}: {route:?}", from.id, to.id);
-    until(&what, || from.network.route(to.id) == route).await;
+    eventually(PATIENCE, &what, async || from.network.route(to.id) == route).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_silent_link_is_relayed_until_it_works_again() {
-    // The target needs no support for relaying.
-    let [one, two, three] = start([true, false, true]).await;
+    let [one, two, three] = start().await;
     let proxy = Proxy::start(two.address).await;
     let proxied = proxy.address.to_string();
     one.network.set_node_address(two.id, &proxied);
@@ -91,7 +77,7 @@ async fn a_silent_link_is_relayed_until_it_works_again() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn all_classes_leave_a_dead_route_with_the_consensus_connection() {
-    let [one, two, three] = start([true; 3]).await;
+    let [one, two, three] = start().await;
     let proxy = Proxy::start(two.address).await;
     let proxied = proxy.address.to_string();
     one.network.set_node_address(two.id, &proxied);
@@ -118,7 +104,7 @@ async fn all_classes_leave_a_dead_route_with_the_consensus_connection() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn relaying_goes_one_hop_and_ends_with_the_target() {
-    let nodes = start([true; 4]).await;
+    let nodes = start::<4>().await;
     chain(&nodes);
     let [one, two, three, four] = &nodes;
     until_route(one, three, LinkRoute::Relayed(two.id)).await;
@@ -126,7 +112,10 @@ async fn relaying_goes_one_hop_and_ends_with_the_target() {
     assert!(one.ask(four, TrafficClass::Store, "who").await.is_err());
     assert_eq!(one.network.out_of_range_count(one.id), Some(1));
     assert_eq!(one.network.out_of_range_count(two.id), Some(0));
-    until("the count is reported", || two.network.out_of_range_count(one.id) == Some(1)).await;
+    eventually(PATIENCE, "the count is reported", async || {
+        two.network.out_of_range_count(one.id) == Some(1)
+    })
+    .await;
 
     four.network.shutdown().await;
     until_route(two, four, LinkRoute::Unreached).await;
@@ -134,22 +123,8 @@ async fn relaying_goes_one_hop_and_ends_with_the_target() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn an_older_program_is_not_used_as_a_relay() {
-    let nodes = start([true, false, true]).await;
-    chain(&nodes);
-    let [one, two, three] = &nodes;
-    until_route(one, two, LinkRoute::Direct).await;
-    until_route(two, three, LinkRoute::Direct).await;
-    // Long enough for a pong and another attempt.
-    sleep(Duration::from_secs(2)).await;
-    assert_eq!(one.network.route(three.id), LinkRoute::Unreached);
-    two.network.enable_relaying();
-    until_route(one, three, LinkRoute::Relayed(two.id)).await;
-}
-
-#[tokio::test(flavor = "multi_thread")]
 async fn a_relay_connects_only_to_an_address_that_it_has_verified() {
-    let [one, two, three] = start([true; 3]).await;
+    let [one, two, three] = start().await;
     two.knows(&three);
     until_route(&two, &three, LinkRoute::Direct).await;
     // The live connection stays when its peer advertises another address.

@@ -162,10 +162,10 @@ export class MessageList implements Rows {
     await Promise.all(loads);
   }
 
-  /** Loads the snippets of these emails. Nodes of older releases refuse `withMatches`, unless it is null. */
-  async loadSnippets(emailIds: Id[], withMatches: true | null = true): Promise<undefined> {
+  /** Loads the snippets of these emails. */
+  async loadSnippets(emailIds: Id[]): Promise<undefined> {
     if (emailIds.length === 0) return;
-    const args = { emailIds, filter: this.query.filter, withMatches };
+    const args = { emailIds, filter: this.query.filter, withMatches: true };
     const { list } = await this.store.connection
       .separateBatch()
       .call<{ list: SearchSnippet[] }>("SearchSnippet/get", args).result;
@@ -271,7 +271,7 @@ export class MessageList implements Rows {
     const [threadList, memberList, snippetList] = await Promise.all([
       threads.result.catch(() => null),
       members.result.catch(() => null),
-      snippets?.result.catch(() => this.loadSnippets(found.ids, null)).catch(() => null),
+      snippets?.result.catch(() => null),
     ]);
     if (!isCurrent()) return;
     if (memberList && threadList) {

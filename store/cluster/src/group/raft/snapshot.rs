@@ -2,16 +2,18 @@
 //!
 //! A group's flushed state serves as its snapshot, so nothing is copied until a snapshot must be
 //! sent. The replica then receives the parts of a checkpoint that it is missing
-//! ([`catch_up`](super::catch_up)) or, if either node runs an older release, the checkpoint's files
-//! ([`snapshot_sender`](super::snapshot_sender), [`snapshot_receiver`](super::snapshot_receiver)).
-//! A received snapshot is a directory on the group's file system.
+//! ([`catch_up`](super::catch_up)). A received snapshot is a directory on the group's file system.
 
 use std::{io, path::PathBuf, sync::Arc};
 
 use openraft::RaftSnapshotBuilder;
 use parking_lot::Mutex;
+use serde::{Deserialize, Serialize};
 
-use super::types::{RaftTypes, Snapshot, SnapshotMeta};
+use super::{
+    types::{RaftTypes, Snapshot, SnapshotMeta},
+    wire::{WireLogId, WireVote},
+};
 use crate::{
     FaultInjection,
     simulation::run_blocking,
@@ -22,26 +24,21 @@ use crate::{
 #[derive(Clone)]
 pub(crate) enum SnapshotSource {
     /// The group's live state. It is checkpointed before sending, so the checkpoint may contain
-    /// later entries: see [`SnapshotSource::checkpoint`].
+    /// later entries.
     CurrentState(Arc<GroupStateStore>),
     /// Directory that contains a received checkpoint.
     Folder(PathBuf),
 }
 
-impl SnapshotSource {
-    /// Creates a checkpoint, and returns its metadata and directory. This call blocks.
-    pub(crate) fn checkpoint(&self, name: &str) -> io::Result<(SnapshotMeta, PathBuf)> {
-        match self {
-            SnapshotSource::CurrentState(state) => {
-                let folder = state.checkpoint_folder(name);
-                let applied = state.checkpoint(&folder).map_err(io::Error::other)?;
-                Ok((snapshot_meta(&applied), folder))
-            }
-            SnapshotSource::Folder(_) => {
-                Err(io::Error::other("a received snapshot can only be installed, not forwarded"))
-            }
-        }
-    }
+/// Log position of a state that a leader offers.
+#[derive(Debug, Serialize, Deserialize)]
+pub(super) struct SnapshotOffer {
+    pub(super) vote: WireVote,
+    pub(super) last: WireLogId,
+    /// Group membership, encoded as in the Raft log.
+    pub(super) membership: Vec<u8>,
+    /// Always 0: the length of a list of files, which release 0.4.0 still expects.
+    pub(super) file_count: u8,
 }
 
 /// Builds openraft's snapshot metadata from the last applied position.

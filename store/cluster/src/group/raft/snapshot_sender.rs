@@ -1,11 +1,9 @@
-//! Entry point for all outbound state transfers, and the sending side of a full-file transfer. See
-//! [`catch_up`] and [`snapshot_protocol`](super::snapshot_protocol).
+//! Entry point for all outbound state transfers, which it limits and spaces out. See [`catch_up`].
 
 use std::{
     collections::HashMap,
-    fs::{self, File},
-    io::{self, Read, Seek, SeekFrom},
-    path::{Path, PathBuf},
+    fs, io,
+    path::PathBuf,
     sync::{
         Arc,
         atomic::{AtomicBool, AtomicU64, Ordering},
@@ -13,10 +11,8 @@ use std::{
     time::Duration,
 };
 
-use bytes::Bytes;
-use mailrook_kv::encode;
 use mailrook_pacing::Backoff;
-use mailrook_transport::{NodeChannel, NodeName, TrafficClass};
+use mailrook_transport::NodeName;
 use mailrook_types::{NodeId, ShardId};
 use openraft::error::{NetworkError, StreamingError, Unreachable};
 use parking_lot::Mutex;
@@ -24,21 +20,14 @@ use thiserror::Error;
 use tokio::{sync::Semaphore, time::Instant};
 
 use super::{
-    catch_up::{self, CatchUpTraffic, LogPins, Urgency},
+    catch_up::{self, CatchUpTraffic, LogPins},
     replica_client::ReplicaClientFactory,
     replication_backlog::ReplicationBacklogs,
-    snapshot::SnapshotSource,
-    snapshot_protocol::{
-        CHUNK_BYTES, INSTALLED, MissingFile, SnapshotFile, SnapshotOffer, SnapshotReply,
-        encode_chunk,
-    },
+    snapshot::{SnapshotOffer, SnapshotSource},
     types::{RaftTypes, SnapshotMeta, Vote},
-    wire::{self, WireLogId},
+    wire::WireLogId,
 };
-use crate::{
-    log::encode_membership,
-    simulation::{self, run_blocking},
-};
+use crate::{log::encode_membership, simulation};
 
 /// Maximum number of shard snapshots that a node sends concurrently. Each holds a checkpoint and
 /// pins a log.
@@ -46,10 +35,6 @@ const SNAPSHOTS_SENDING_MAX: usize = 2;
 
 /// Maximum number of urgent transfers, which do not wait for the others.
 const URGENT_SENDING_MAX: usize = 4;
-
-/// Timeout for a response from the receiver, which may be looking for reusable files or writing a
-/// chunk.
-const RECEIVER_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// Sends snapshots for all groups on a node. Clones share the concurrency limit.
 #[derive(Clone)]
@@ -60,7 +45,7 @@ pub(crate) struct SnapshotSender {
     next_checkpoint: Arc<AtomicU64>,
     refusals: Arc<Mutex<Refusals>>,
     pub(crate) traffic: Arc<CatchUpTraffic>,
-    /// True once the feature level allows placeholders, which 0.3.0 would take for content.
+    /// True once the feature level allows placeholders for lost bodies.
     pub(crate) allows_lost_bodies: Arc<AtomicBool>,
     pub(crate) log_pins: LogPins,
     pub(super) backlogs: ReplicationBacklogs,
@@ -150,6 +135,10 @@ impl SnapshotSender {
         vote: Vote,
         source: SnapshotSource,
     ) -> Result<Vote, StreamingError<RaftTypes>> {
+        let SnapshotSource::CurrentState(state) = source else {
+            let cause = "a received snapshot can only be installed, not forwarded";
+            return Err(streaming_error(io::Error::other(cause)));
+        };
         let waited = || unreachable_error(&io::Error::other("the snapshot transfer was postponed"));
         let refused = self.refusals.lock().get(&(factory.shard, to)).copied();
         if let Some((retry_at, _)) = refused.filter(|(retry_at, _)| *retry_at > Instant::now()) {
@@ -157,7 +146,7 @@ impl SnapshotSender {
             return Err(waited());
         }
         let probed = catch_up::probe(&*factory.network, to).await;
-        let version = probed.map_err(|error| unreachable_error(&error))?;
+        probed.map_err(|error| unreachable_error(&error))?;
         let urgency = factory.commits.urgency(to);
         let is_urgent = urgency.is_urgent();
         let permits = match is_urgent {
@@ -176,36 +165,12 @@ impl SnapshotSender {
         };
         let pin = self.log_pins.pin(factory.shard);
         let number = self.next_checkpoint.fetch_add(1, Ordering::Relaxed);
-        let sent = match source {
-            SnapshotSource::CurrentState(state) if version > 0 => {
-                catch_up::send_differences(factory, to, version, vote, state, number).await
-            }
-            source => self.send_files(factory, to, vote, source, number).await,
-        };
+        let sent = catch_up::send_differences(factory, to, vote, state, number).await;
         self.note_refusal((factory.shard, to), sent.as_ref().err());
         let vote = sent.map_err(streaming_error)?;
         pin.hand_over();
         tracing::info!(shard = %factory.shard, to = %NodeName(to), "the peer installed the snapshot");
         Ok(vote)
-    }
-
-    async fn send_files(
-        &self,
-        factory: &ReplicaClientFactory,
-        to: NodeId,
-        vote: Vote,
-        source: SnapshotSource,
-        number: u64,
-    ) -> io::Result<Vote> {
-        let (checkpoint, meta, files) =
-            run_blocking(move || create_checkpoint(&source, number)).await??;
-        let offer = build_offer(vote, &meta, files.clone())?;
-        let opening = wire::encode_body(factory.shard, &encode(&offer));
-        let stream = factory.network.open_stream(to, TrafficClass::Bulk, opening);
-        let stream = stream.map_err(io::Error::other)?;
-        tracing::info!(shard = %factory.shard, to = %NodeName(to), files = files.len(), "sending a snapshot");
-        let urgency = factory.commits.urgency(to);
-        transfer_files(stream, &checkpoint.folder, &files, &self.traffic, urgency).await
     }
 
     /// True if a replica of the shard keeps refusing snapshots, for example for lack of space.
@@ -231,11 +196,7 @@ impl SnapshotSender {
     }
 }
 
-pub(super) fn build_offer(
-    vote: Vote,
-    meta: &SnapshotMeta,
-    files: Vec<SnapshotFile>,
-) -> io::Result<SnapshotOffer> {
+pub(super) fn build_offer(vote: Vote, meta: &SnapshotMeta) -> io::Result<SnapshotOffer> {
     let last = meta.last_log_id.as_ref();
     Ok(SnapshotOffer {
         vote: (&vote).into(),
@@ -243,95 +204,6 @@ pub(super) fn build_offer(
             .map(WireLogId::from)
             .ok_or_else(|| io::Error::other("no entry has been applied yet"))?,
         membership: encode_membership(&meta.last_membership),
-        files,
+        file_count: 0,
     })
-}
-
-fn create_checkpoint(
-    source: &SnapshotSource,
-    number: u64,
-) -> io::Result<(TemporaryCheckpoint, SnapshotMeta, Vec<SnapshotFile>)> {
-    let (meta, folder) = source.checkpoint(&number.to_string())?;
-    let checkpoint = TemporaryCheckpoint { folder };
-    let mut files = Vec::new();
-    for entry in fs::read_dir(&checkpoint.folder)? {
-        let entry = entry?;
-        let name = entry.file_name().to_string_lossy().into_owned();
-        // RocksDB's lock file and info log are specific to each database instance.
-        if name == "LOCK" || name.starts_with("LOG") {
-            continue;
-        }
-        let (len, digest) = digest_file(&entry.path())?;
-        files.push(SnapshotFile { name, len, digest });
-    }
-    Ok((checkpoint, meta, files))
-}
-
-/// Length and digest of a file.
-pub(super) fn digest_file(path: &Path) -> io::Result<(u64, [u8; 32])> {
-    let mut hasher = blake3::Hasher::new();
-    let len = io::copy(&mut File::open(path)?, &mut hasher)?;
-    Ok((len, *hasher.finalize().as_bytes()))
-}
-
-async fn transfer_files(
-    mut stream: NodeChannel,
-    folder: &Path,
-    files: &[SnapshotFile],
-    traffic: &CatchUpTraffic,
-    urgency: Urgency<'_>,
-) -> io::Result<Vote> {
-    let missing = match receive_reply(&mut stream).await? {
-        SnapshotReply::Missing(missing) => missing,
-        other => return installed_vote(other),
-    };
-    for MissingFile { file, offset } in missing {
-        let info = usize::try_from(file).ok().and_then(|at| files.get(at));
-        let info = info.ok_or_else(|| {
-            io::Error::other("the receiver requested a file that was not offered")
-        })?;
-        let path = folder.join(&info.name);
-        let mut reader = run_blocking(move || {
-            let mut reader = File::open(path)?;
-            reader.seek(SeekFrom::Start(offset))?;
-            Ok::<_, io::Error>(reader)
-        })
-        .await??;
-        let mut remaining = info.len.saturating_sub(offset);
-        while remaining > 0 {
-            let (bytes, back) = run_blocking(move || read_file_chunk(reader, remaining)).await??;
-            reader = back;
-            remaining = remaining.saturating_sub(bytes.len() as u64);
-            urgency.unless_urgent(traffic.pace(bytes.len(), 0)).await;
-            let sent = stream.outgoing.send(encode_chunk(file, &bytes));
-            if !matches!(tokio::time::timeout(RECEIVER_TIMEOUT, sent).await, Ok(Ok(()))) {
-                // Read the receiver's final message, which may contain the reason.
-                return installed_vote(receive_reply(&mut stream).await?);
-            }
-        }
-    }
-    installed_vote(receive_reply(&mut stream).await?)
-}
-
-fn read_file_chunk(mut reader: File, remaining: u64) -> io::Result<(Bytes, File)> {
-    // At most the length of a chunk.
-    let len = remaining.min(CHUNK_BYTES as u64) as usize;
-    let mut bytes = vec![0; len];
-    reader.read_exact(&mut bytes)?;
-    Ok((bytes.into(), reader))
-}
-
-async fn receive_reply(stream: &mut NodeChannel) -> io::Result<SnapshotReply> {
-    let item = tokio::time::timeout(RECEIVER_TIMEOUT, stream.incoming.recv())
-        .await
-        .map_err(|_| io::Error::other("timed out waiting for the receiver"))?
-        .ok_or_else(|| io::Error::other("connection lost"))?;
-    match wire::decode_response(&item).map_err(io::Error::other)? {
-        SnapshotReply::Failed(cause) => Err(io::Error::other(SnapshotRefused(cause))),
-        reply => Ok(reply),
-    }
-}
-
-fn installed_vote(reply: SnapshotReply) -> io::Result<Vote> {
-    INSTALLED.decode(reply).map(Vote::from).map_err(io::Error::other)
 }

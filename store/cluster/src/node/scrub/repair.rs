@@ -32,8 +32,7 @@ pub(super) const ENTRY_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// Client for the scrubbers on other nodes.
 pub trait ScrubPeers: Send + Sync + 'static {
-    /// Invokes [`Scrubber::answer`] on `node`. Returns `None` if there is no response, for example
-    /// from an older version.
+    /// Invokes [`Scrubber::answer`] on `node`. Returns `None` if there is no response.
     fn call(&self, node: NodeId, request: ScrubRequest) -> BoxFuture<'_, Option<ScrubResponse>>;
 }
 

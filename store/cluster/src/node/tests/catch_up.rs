@@ -11,6 +11,7 @@ use std::{
 };
 
 use mailrook_kv::{KeySpace, KvWriteBatch};
+use mailrook_test_wait::eventually;
 use mailrook_types::{NodeId, ShardId};
 
 use super::{
@@ -42,14 +43,6 @@ fn content(key: u64) -> Vec<u8> {
     let mut reader = hasher.update(&key.to_le_bytes()).finalize_xof();
     reader.fill(&mut content);
     content
-}
-
-async fn wait_until(what: &str, is_done: impl Fn() -> bool) {
-    let started_at = Instant::now();
-    while !is_done() {
-        assert!(started_at.elapsed() < TIMEOUT, "timeout: {what}");
-        tokio::time::sleep(Duration::from_millis(10)).await;
-    }
 }
 
 fn files(folder: &Path, extension: &str) -> Vec<PathBuf> {
@@ -86,7 +79,8 @@ impl Absence {
         }
         for id in cluster.ids() {
             let group = cluster.group(id, ONE);
-            wait_until("compaction", || group.status().purged_index > applied + 4).await;
+            eventually(TIMEOUT, "compaction", async || group.status().purged_index > applied + 4)
+                .await;
         }
         // Those of the replicas' first filling.
         (cluster.snapshots.forwarded_bytes).store(0, Ordering::Relaxed);
@@ -136,7 +130,7 @@ async fn returning_replica_receives_what_it_missed_and_keeps_its_files() {
     let folder = absence.state().current_folder().unwrap();
     assert_ne!(folder, absence.folder);
     assert!(!inodes(&folder).is_disjoint(&before), "all was rewritten");
-    wait_until("an empty status", || absence.status().is_none()).await;
+    eventually(TIMEOUT, "an empty status", async || absence.status().is_none()).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -146,7 +140,7 @@ async fn one_transfer_suffices_under_load_and_obeys_the_rate_limit() {
     let started_at = Instant::now();
     absence.cluster.start(absence.absent).await;
     let has_estimate = |status: CatchUpStatus| status.remaining_seconds.is_some();
-    wait_until("an estimate", || absence.status().is_some_and(has_estimate)).await;
+    eventually(TIMEOUT, "an estimate", async || absence.status().is_some_and(has_estimate)).await;
     // Five times the log's size. They come by the log, and not by a second transfer.
     for key in 49..89 {
         absence.cluster.put(ONE, key, &content(key)).await;
@@ -163,7 +157,7 @@ async fn transfer_resumes_after_a_restart_and_with_another_leader() {
     let (absent, leader) = (absence.absent, absence.leader);
     absence.cluster.start(absent).await;
     let is_half_done = |status: CatchUpStatus| status.received_bytes >= 40 * VALUE_BYTES;
-    wait_until("half", || absence.status().is_some_and(is_half_done)).await;
+    eventually(TIMEOUT, "half", async || absence.status().is_some_and(is_half_done)).await;
     absence.cluster.stop(absent).await;
     let other = absence.cluster.other_than(leader);
     let moved = absence.cluster.nodes[&leader].transfer_leader(ONE, other);
@@ -191,7 +185,8 @@ async fn replica_with_a_damaged_index_gets_everything() {
     assert!(damaged > 0);
     absence.cluster.start(absence.absent).await;
     let state = absence.state();
-    wait_until("a new state", || state.current_folder().unwrap() != absence.folder).await;
+    eventually(TIMEOUT, "a new state", async || state.current_folder().unwrap() != absence.folder)
+        .await;
     absence.wait_for_keys(0..32).await;
     absence.assert_cost(32);
 }
@@ -217,8 +212,9 @@ async fn leader_with_a_damaged_body_keeps_the_quorum_and_blocks_no_catch_up() {
     assert!(leader.is_running());
     absence.cluster.put(ONE, 25, &content(25)).await;
     let scrubbers = Scrubbers::start(absence.cluster.nodes.values());
-    wait_until("the repair", || !leader.state.damage.needs_repair()).await;
-    wait_until("the body", || scrubbers.report(absence.absent).damage.is_none()).await;
+    eventually(TIMEOUT, "the repair", async || !leader.state.damage.needs_repair()).await;
+    eventually(TIMEOUT, "the body", async || scrubbers.report(absence.absent).damage.is_none())
+        .await;
     absence.wait_for_keys(0..26).await;
     scrubbers.stop().await;
 }
@@ -244,7 +240,7 @@ async fn leader_with_a_damaged_table_keeps_its_vote_and_lets_another_send() {
         }
     }
     absence.cluster.start(absence.absent).await;
-    wait_until("the report", || leader.state.damage.needs_repair()).await;
+    eventually(TIMEOUT, "the report", async || leader.state.damage.needs_repair()).await;
     absence.wait_for_keys(0..25).await;
     assert!(leader.is_running() && !leader.is_leader());
 }
@@ -260,31 +256,12 @@ async fn repeated_failures_are_in_the_status_until_the_replica_has_caught_up() {
     absence.cluster.set_free_bytes(absence.absent, 500);
     absence.cluster.start(absence.absent).await;
     let fails = |status: CatchUpStatus| status.failures >= 3;
-    wait_until("failures", || absence.status().is_some_and(fails)).await;
+    eventually(TIMEOUT, "failures", async || absence.status().is_some_and(fails)).await;
     let error = absence.status().unwrap().last_error.unwrap();
     assert!(error.contains("disk"), "{error}");
     absence.cluster.set_free_bytes(absence.absent, u64::MAX);
     absence.wait_for_keys(0..25).await;
-    wait_until("an empty status", || absence.status().is_none()).await;
-}
-
-#[tokio::test(flavor = "multi_thread")]
-#[ignore = "needs --system"]
-async fn replica_of_an_older_release_gets_whole_files() {
-    let mut absence = Absence::new(short_log, 0..24, 24..48).await;
-    (absence.cluster.snapshots.refuses_probe).store(true, Ordering::Relaxed);
-    // A file is not sent if the replica has an identical one, which depends on the timing of the flushes.
-    for path in files(&absence.folder, "blob") {
-        let mut bytes = fs::read(&path).unwrap();
-        let middle = bytes.len() / 2;
-        bytes[middle] ^= 1;
-        fs::write(path, bytes).unwrap();
-    }
-    // The limit is less than the snapshot, which resumes with the files that have arrived.
-    (absence.cluster.snapshots.after_bytes).store(5 << 20, Ordering::Relaxed);
-    absence.cluster.start(absence.absent).await;
-    absence.wait_for_keys(0..48).await;
-    absence.assert_cost(48);
+    eventually(TIMEOUT, "an empty status", async || absence.status().is_none()).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -337,7 +314,7 @@ async fn staging_store_is_deleted_once_the_replica_follows_the_log() {
     cluster.start(follower).await;
     assert!(folder.exists(), "a restart keeps it");
     cluster.put(ONE, 2, b"after").await;
-    wait_until("its deletion", || !folder.exists()).await;
+    eventually(TIMEOUT, "its deletion", async || !folder.exists()).await;
     let kept = value(&*cluster.group(follower, ONE), 1);
     assert_eq!(kept.as_deref(), Some(&b"before"[..]));
 }
@@ -350,10 +327,10 @@ async fn replica_reports_changes_only_after_its_catch_up() {
     breaks.after_bytes.store(1, Ordering::Relaxed);
     absence.cluster.start(absence.absent).await;
     let replica = absence.cluster.group(absence.absent, ONE);
-    wait_until("the lag", || !replica.capabilities().reports_changes()).await;
+    eventually(TIMEOUT, "the lag", async || !replica.capabilities().reports_changes()).await;
     assert!(replica.capabilities().can_serve());
     breaks.after_bytes.store(u64::MAX, Ordering::Relaxed);
-    wait_until("its end", || replica.capabilities().reports_changes()).await;
+    eventually(TIMEOUT, "its end", async || replica.capabilities().reports_changes()).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -365,7 +342,7 @@ async fn log_only_replica_that_cannot_be_rebuilt_stops_at_the_log_limit() {
     cluster.wait_for_value(ONE, 0, &content(0)).await;
     let replica = cluster.nodes[&id].inner.group(ONE).unwrap();
     let flushed = replica.state().flush().unwrap().index();
-    wait_until("the purge", || {
+    eventually(TIMEOUT, "the purge", async || {
         replica.purge_log(replica.state().flushed());
         replica.log().purged_index() >= flushed
     })
@@ -379,10 +356,10 @@ async fn log_only_replica_that_cannot_be_rebuilt_stops_at_the_log_limit() {
     for key in 1..16 {
         cluster.put(ONE, key, &content(key)).await;
         let index = cluster.commit_position(ONE).await.index;
-        wait_until("the entry", || status().last_index >= index).await;
+        eventually(TIMEOUT, "the entry", async || status().last_index >= index).await;
     }
     let scrubbers = Scrubbers::start(cluster.nodes.values());
-    wait_until("the stop", || match status().role {
+    eventually(TIMEOUT, "the stop", async || match status().role {
         RaftRole::Stopped { cause } => cause.contains("store.log_max"),
         _ => false,
     })
@@ -410,14 +387,14 @@ async fn learner_refuses_a_copy_that_would_fill_its_disk() {
         cluster.put(ONE, key, &content(key)).await;
     }
     let group = cluster.group(leader, ONE);
-    wait_until("compaction", || group.status().purged_index > 4).await;
-    wait_until("a sample", || node.status().disk_free_bytes == 1 << 20).await;
+    eventually(TIMEOUT, "compaction", async || group.status().purged_index > 4).await;
+    eventually(TIMEOUT, "a sample", async || node.status().disk_free_bytes == 1 << 20).await;
     let position = cluster.commit_position(ONE).await;
     node.add_replica(ONE, position).await.unwrap();
     cluster.nodes[&leader].add_learner(ONE, id).await.unwrap();
     let error = || node.status().catch_ups.pop().and_then(|status| status.last_error);
     let is_refused = || error().is_some_and(|error| error.contains("would fill the disk"));
-    wait_until("the refusal", is_refused).await;
+    eventually(TIMEOUT, "the refusal", async || is_refused()).await;
     cluster.set_free_bytes(id, u64::MAX);
     cluster.wait_for_value(ONE, 24, &content(24)).await;
 }

@@ -75,16 +75,6 @@ async fn no_barrier_is_shorter_than_a_round_trip() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn barrier_passes_with_followers_of_an_older_release() {
-    let (cluster, leader) = settled_cluster().await;
-    let requests = &cluster.peer_requests;
-    requests.refuses_term_checks.store(true, Ordering::Relaxed);
-    leader.read_barrier().await.unwrap();
-    cluster.put(ONE, 4, b"after").await;
-    cluster.wait_for_value(ONE, 4, b"after").await;
-}
-
-#[tokio::test(flavor = "multi_thread")]
 async fn only_a_voter_in_the_same_term_replaces_the_term_check() {
     let (cluster, leader) = settled_cluster().await;
     let (id, term) = leader.leader_and_term().unwrap();

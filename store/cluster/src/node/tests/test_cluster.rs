@@ -14,6 +14,7 @@ use std::{
 use bytes::Bytes;
 use futures::{FutureExt, future::BoxFuture};
 use mailrook_test_network::MemoryNetworkHub;
+use mailrook_test_wait::eventually;
 use mailrook_transport::{NodeChannel, NodeRequestError, NodeRequestHandler, RequestHandlers};
 use mailrook_types::{NodeId, ShardId};
 use parking_lot::{Condvar, Mutex};
@@ -115,8 +116,6 @@ pub(super) struct SnapshotBreaks {
     pub(super) after_bytes: AtomicU64,
     pub(super) opened: AtomicU64,
     pub(super) forwarded_bytes: AtomicU64,
-    /// Makes the nodes answer as releases that only receive whole files.
-    pub(super) refuses_probe: AtomicBool,
 }
 
 impl Default for SnapshotBreaks {
@@ -125,7 +124,6 @@ impl Default for SnapshotBreaks {
             after_bytes: AtomicU64::new(u64::MAX),
             opened: AtomicU64::new(0),
             forwarded_bytes: AtomicU64::new(0),
-            refuses_probe: AtomicBool::new(false),
         }
     }
 }
@@ -152,9 +150,6 @@ impl NodeRequestHandler for BreakingSnapshotHandler {
         from: NodeId,
         request: Bytes,
     ) -> BoxFuture<'static, Result<Bytes, NodeRequestError>> {
-        if self.breaks.refuses_probe.load(Ordering::Relaxed) {
-            return async { Err(NodeRequestError::invalid("snapshots come as streams")) }.boxed();
-        }
         self.inner.handle_request(from, request)
     }
 
@@ -197,8 +192,6 @@ pub(super) struct PeerRequests {
     pub(super) term_checks: AtomicU64,
     /// Delay of the responses to those requests.
     pub(super) term_check_delay: Mutex<Option<Duration>>,
-    /// Refuses those requests, as older releases do.
-    pub(super) refuses_term_checks: AtomicBool,
 }
 
 impl NodeRequestHandler for CountingHandler {
@@ -219,9 +212,6 @@ impl NodeRequestHandler for CountingHandler {
             Ok((ONE, Ok((RaftRequest::ConfirmTerm(_), _)))) => {
                 let requests = &self.peer_requests;
                 requests.term_checks.fetch_add(1, Ordering::Relaxed);
-                if requests.refuses_term_checks.load(Ordering::Relaxed) {
-                    return RejectingHandler.handle_request(from, request);
-                }
                 if let Some(delay) = *requests.term_check_delay.lock() {
                     let response = self.inner.handle_request(from, request);
                     return tokio::time::sleep(delay).then(|()| response).boxed();
@@ -455,11 +445,9 @@ impl Cluster {
     /// Waits until every node returns the value.
     pub(super) async fn wait_for_value(&self, shard: ShardId, key: u64, expected: &[u8]) {
         for id in self.ids() {
-            let started_at = Instant::now();
-            while value(&*self.group(id, shard), key).as_deref() != Some(expected) {
-                assert!(started_at.elapsed() < TIMEOUT, "{id} does not show {key}");
-                tokio::time::sleep(Duration::from_millis(5)).await;
-            }
+            let is_shown =
+                async || value(&*self.group(id, shard), key).as_deref() == Some(expected);
+            eventually(TIMEOUT, &format!("{id} to show {key}"), is_shown).await;
         }
     }
 
@@ -474,9 +462,6 @@ impl Cluster {
 
 /// Waits until a node other than `old` leads.
 pub(super) async fn wait_for_new_leader(cluster: &Cluster, old: NodeId) {
-    let started_at = Instant::now();
-    while cluster.leader(ONE).await == old {
-        assert!(started_at.elapsed() < TIMEOUT, "{old} still leads");
-        tokio::time::sleep(Duration::from_millis(20)).await;
-    }
+    let has_changed = async || cluster.leader(ONE).await != old;
+    eventually(TIMEOUT, &format!("a leader other than {old}"), has_changed).await;
 }

@@ -1,4 +1,4 @@
-//! Catch-up protocol, version 1. It runs on a dedicated stream whose opening request contains only
+//! Catch-up protocol. It runs on a dedicated stream whose opening request contains only
 //! the shard.
 //!
 //! ```text
@@ -24,26 +24,16 @@ use serde::{Deserialize, Serialize};
 use serde_bytes::ByteBuf;
 
 use crate::{
-    group::raft::{snapshot_protocol::SnapshotOffer, wire::WireVote},
+    group::raft::{snapshot::SnapshotOffer, wire::WireVote},
     state::StateSize,
 };
 
-/// Request that tests whether a node supports this protocol. The response is the node's highest
+/// Request that tests whether a node is ready for this protocol. The response is the node's highest
 /// [`VERSION`].
 pub(crate) const PROBE: &[u8] = b"catch-up";
 
 /// Version of the protocol.
 pub(crate) const VERSION: u8 = 3;
-
-/// First version with [`LeaderMessage::Urgent`].
-pub(super) const URGENT_VERSION: u8 = 2;
-
-/// First version whose replicas accept [`LOST_BODY`] as the value of a body.
-pub(super) const LOST_BODY_VERSION: u8 = 3;
-
-/// Error text returned for the [`PROBE`] by releases that only support full-file snapshot
-/// transfers.
-pub(crate) const PROBE_REFUSAL: &str = "snapshots come as streams";
 
 /// Upper bound for all keys. The first byte of a key is a table tag, which is always lower.
 pub(super) const KEY_END: [u8; 16] = [0xff; 16];
@@ -121,7 +111,7 @@ calls! {
 /// Description of the leader's checkpoint.
 #[derive(Debug, Serialize, Deserialize)]
 pub(super) struct Offer {
-    /// The leader's vote and the log position, with an empty file list.
+    /// The leader's vote and the log position.
     pub(super) snapshot: SnapshotOffer,
     /// The store's record of the last applied entry.
     pub(super) record: Vec<u8>,

@@ -79,7 +79,7 @@ impl RaftGroup {
         *behind_at = None;
         self.catch_up.clear();
         let state = Arc::clone(&self.state);
-        if let Ok(Err(error)) = run_blocking(move || state.remove_transfer_folders()).await {
+        if let Ok(Err(error)) = run_blocking(move || state.remove_staging()).await {
             tracing::warn!(shard = %self.shard, %error, "cannot delete the files of an incomplete state transfer");
         }
     }
@@ -162,7 +162,7 @@ impl RaftGroup {
         self.leader_bytes_at_discard.store(leader_bytes, Ordering::Relaxed);
         *self.catch_up_ran_out_at.lock() = None;
         let state = Arc::clone(&self.state);
-        run_blocking(move || state.remove_transfer_folders()).await?
+        run_blocking(move || state.remove_staging()).await?
     }
 
     /// Reconciles the staging store with the leader's checkpoint, then closes it.

@@ -10,7 +10,7 @@ use tokio::time::Instant;
 
 use super::{
     channel::CatchUpChannel,
-    protocol::{LeaderMessage, Offer, PROBE, PROBE_REFUSAL, RecordHasher},
+    protocol::{LeaderMessage, Offer, PROBE, RecordHasher},
     source::Source,
 };
 use crate::{
@@ -28,21 +28,14 @@ use crate::{
 /// Timeout for the probe, which requires no work from the peer.
 const PROBE_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// Returns the highest protocol version that a node supports; 0 for releases that only support
-/// full-file transfers.
+/// Checks that a node responds, before a checkpoint is created for it.
 pub(in crate::group::raft) async fn probe(
     network: &dyn ClusterNetwork,
     to: NodeId,
-) -> Result<u8, NodeCallError> {
+) -> Result<(), NodeCallError> {
     let deadline = Instant::now() + PROBE_TIMEOUT;
     let call = network.call(to, TrafficClass::Bulk, Bytes::from_static(PROBE), deadline);
-    match call.await {
-        Ok(version) => Ok(version.first().copied().unwrap_or(0)),
-        // Other errors, such as from a node that is still starting, must not trigger a full
-        // transfer.
-        Err(NodeCallError::Refused { cause, .. }) if cause.contains(PROBE_REFUSAL) => Ok(0),
-        Err(error) => Err(error),
-    }
+    call.await.map(drop)
 }
 
 /// Sends a replica the parts of the current state that it is missing, and returns its vote once it
@@ -50,7 +43,6 @@ pub(in crate::group::raft) async fn probe(
 pub(in crate::group::raft) async fn send_differences(
     factory: &ReplicaClientFactory,
     to: NodeId,
-    version: u8,
     vote: Vote,
     state: Arc<GroupStateStore>,
     checkpoint_number: u64,
@@ -67,7 +59,7 @@ pub(in crate::group::raft) async fn send_differences(
         tracing::info!(shard = %factory.shard, to = %NodeName(to), "sending missing data to a lagging replica");
         channel.send(&LeaderMessage::Offer(offer)).await?;
         let (traffic, urgency) = (&factory.snapshots.traffic, factory.commits.urgency(to));
-        source.serve(&mut channel, version, traffic, urgency).await
+        source.serve(&mut channel, traffic, urgency).await
     };
     let served: io::Result<wire::WireVote> = tokio::select! {
         biased;
@@ -108,7 +100,7 @@ fn prepare(
     let mut hasher = RecordHasher([0; 32]);
     fill_random(&mut hasher.0)?;
     let offer = Offer {
-        snapshot: build_offer(vote, &snapshot_meta(&applied), Vec::new())?,
+        snapshot: build_offer(vote, &snapshot_meta(&applied))?,
         record: store.record().map_err(io::Error::other)?.unwrap_or_default(),
         size: state_size(&*store, &checkpoint.folder)?,
         hasher,

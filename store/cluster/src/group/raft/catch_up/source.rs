@@ -9,8 +9,8 @@ use tokio::time::Instant;
 use super::{
     channel::CatchUpChannel,
     protocol::{
-        BodyAnswer, LOST_BODY_VERSION, LeaderMessage, Patch, RangeDigest, RangeListing, RecordHash,
-        RecordHasher, RecordId, ReplicaMessage, URGENT_VERSION, WireSpace,
+        BodyAnswer, LeaderMessage, Patch, RangeDigest, RangeListing, RecordHash, RecordHasher,
+        RecordId, ReplicaMessage, WireSpace,
     },
     traffic::CatchUpTraffic,
     urgency::Urgency,
@@ -76,7 +76,6 @@ impl Source {
     pub(super) async fn serve(
         &self,
         channel: &mut CatchUpChannel,
-        replica_version: u8,
         traffic: &CatchUpTraffic,
         urgency: Urgency<'_>,
     ) -> io::Result<WireVote> {
@@ -97,8 +96,7 @@ impl Source {
                 }
                 ReplicaMessage::Bodies(keys) => loop {
                     let (source, keys) = (source.clone(), keys.clone());
-                    let answer =
-                        run_blocking(move || source.bodies(&keys, limit, replica_version)).await;
+                    let answer = run_blocking(move || source.bodies(&keys, limit)).await;
                     if !answer.as_ref().is_ok_and(has_lost_body) || pauses.next().is_none() {
                         break answer;
                     }
@@ -114,7 +112,7 @@ impl Source {
                 }
             };
             let (reply, read_bytes) = answer??;
-            if replica_version >= URGENT_VERSION && urgency.is_urgent() {
+            if urgency.is_urgent() {
                 channel.send(&LeaderMessage::Urgent).await?;
             }
             len = channel.send(&reply).await?;
@@ -209,18 +207,13 @@ impl Source {
         Ok((patch, read_bytes))
     }
 
-    fn bodies(
-        &self,
-        keys: &[(ByteBuf, Option<RecordHash>)],
-        limit: usize,
-        replica_version: u8,
-    ) -> Answer {
+    fn bodies(&self, keys: &[(ByteBuf, Option<RecordHash>)], limit: usize) -> Answer {
         let (mut answers, mut read_bytes) = (Vec::new(), 0);
         for (key, theirs) in keys {
             // Read through the block cache, because adjacent keys share blocks. Blobs are not
             // cached.
             let value = match read_body(&*self.store, key, None) {
-                Err(KvError::Damaged(cause)) if replica_version >= LOST_BODY_VERSION => {
+                Err(KvError::Damaged(cause)) => {
                     Ok(Some(self.repaired_body(key, cause).unwrap_or_else(|| LOST_BODY.to_vec())))
                 }
                 value => value,

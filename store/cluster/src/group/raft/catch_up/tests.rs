@@ -25,7 +25,7 @@ use serde_bytes::ByteBuf;
 use tokio::sync::mpsc;
 
 use super::{
-    CatchUpProgress, CatchUpTraffic, CommitMonitor, VERSION,
+    CatchUpProgress, CatchUpTraffic, CommitMonitor,
     channel::CatchUpChannel,
     protocol::{BodyAnswer, LeaderMessage, RangeDigest, RecordHasher, ReplicaMessage, WireSpace},
     reconciler::Reconciler,
@@ -183,7 +183,7 @@ async fn attempt(
     let urgency = commits.urgency(NodeId(1));
     let reconciled = tokio::select! {
         reconciled = reconciler.run() => reconciled,
-        served = source.serve(&mut at_leader, VERSION, &traffic, urgency) => panic!("the leader ended: {served:?}"),
+        served = source.serve(&mut at_leader, &traffic, urgency) => panic!("the leader ended: {served:?}"),
     };
     match reconciled {
         Ok(()) => Some(traffic.received_bytes()),

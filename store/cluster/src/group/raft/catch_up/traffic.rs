@@ -50,13 +50,7 @@ impl CatchUpTraffic {
         tokio::time::sleep_until(end).await;
     }
 
-    /// Counts received bytes and charges them to the rate limit.
-    pub(crate) async fn pace_received(&self, bytes: usize) {
-        self.count_received(bytes);
-        self.pace(bytes, 0).await;
-    }
-
-    /// Counts received bytes without charging them.
+    /// Counts received bytes, without charging them to the rate limit.
     pub(super) fn count_received(&self, bytes: usize) {
         self.received_bytes.fetch_add(bytes as u64, Ordering::Relaxed);
     }
@@ -85,9 +79,8 @@ mod tests {
         tokio::time::sleep(Duration::from_secs(60)).await;
         let begun = Instant::now();
         for _ in 0..5 {
-            tokio::join!(traffic.pace(500, 2_000), traffic.pace_received(1_000));
+            tokio::join!(traffic.pace(500, 2_000), traffic.pace(1_000, 0));
         }
         assert_eq!(begun.elapsed().as_secs(), 9);
-        assert_eq!(traffic.received_bytes(), 5_000);
     }
 }

@@ -20,7 +20,7 @@ pub(super) struct Relay {
 }
 
 impl SimNet {
-    /// Has nodes relay for each other, as those of older versions do not.
+    /// Sets whether nodes can relay for each other.
     pub fn set_relaying(&self, is_relaying: bool) {
         self.inner.lock().is_relaying = is_relaying;
     }
