@@ -38,6 +38,8 @@ const V0_2_0: Release = Release { commit: "3f5eb1d", feature_level: 13, written_
 
 const V0_3_0: Release = Release { commit: "c1f5e51", feature_level: 14, written_at: 1_798_761_900 };
 
+const V0_4_0: Release = Release { commit: "a346120", feature_level: 15, written_at: 1_798_959_000 };
+
 impl Release {
     fn file(&self, name: &str) -> PathBuf {
         let all = Path::new(env!("CARGO_MANIFEST_DIR")).join("data/released");
@@ -337,6 +339,20 @@ fn data_directory_of_release_0_3_0_opens_intact() {
 fn backup_of_release_0_3_0_restores_intact() {
     let server = Server::start(&V0_3_0, Source::Backup);
     assert_whole_across_upgrade(&server, &V0_3_0);
+    server.stop();
+}
+
+#[test]
+fn data_directory_of_release_0_4_0_opens_intact() {
+    let server = Server::start(&V0_4_0, Source::DataDirectory);
+    assert_whole_across_upgrade(&server, &V0_4_0);
+    server.stop();
+}
+
+#[test]
+fn backup_of_release_0_4_0_restores_intact() {
+    let server = Server::start(&V0_4_0, Source::Backup);
+    assert_whole_across_upgrade(&server, &V0_4_0);
     server.stop();
 }
 

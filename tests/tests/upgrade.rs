@@ -1,4 +1,4 @@
-//! Upgrades from released programs to this one, and downgrades back.
+//! Rolling upgrades from the previous release and downgrades to it, and upgrades from an older one.
 //!
 //! `./mailrook-dev test --long` builds the released programs and keeps them in the cache.
 //! `released.rs` shows that their data can be opened.
@@ -22,7 +22,10 @@ const PROGRAMS: &str = "MAILROOK_RELEASED_PROGRAMS";
 const LEVEL_HIGHEST: u64 = 16;
 
 /// Commit of the latest release, to which a site can go back.
-const PREVIOUS: &str = "c1f5e51";
+const PREVIOUS: &str = "a346120";
+
+/// Commit of the release before that, beside which this program does not run.
+const OUTDATED: &str = "c1f5e51";
 
 fn released_program(commit: &str) -> PathBuf {
     let program = std::env::var_os(PROGRAMS).map(|all| PathBuf::from(all).join(commit));
@@ -38,45 +41,21 @@ fn feature_level(cluster: &Cluster) -> u64 {
 
 #[test]
 #[ignore = "needs --long"]
-fn cluster_of_release_fa0d0e2_is_upgraded_under_load() {
-    upgrade_node_by_node("fa0d0e2");
-}
-
-#[test]
-#[ignore = "needs --long"]
-fn cluster_of_release_f856f89_is_upgraded_under_load() {
-    upgrade_node_by_node("f856f89");
-}
-
-#[test]
-#[ignore = "needs --long"]
-fn cluster_of_release_0_2_0_is_upgraded_under_load() {
-    upgrade_node_by_node("3f5eb1d");
-}
-
-#[test]
-#[ignore = "needs --long"]
-fn cluster_of_release_0_3_0_is_upgraded_and_downgraded_under_load() {
-    upgrade_node_by_node(PREVIOUS);
-}
-
-#[test]
-#[ignore = "needs --long"]
-fn single_server_goes_back_to_release_0_3_0_with_its_mail_and_backup() {
+fn single_server_goes_back_to_the_previous_release_with_its_mail_and_backup() {
     upgrade_and_go_back(1);
 }
 
 #[test]
 #[ignore = "needs --long"]
-fn three_nodes_go_back_to_release_0_3_0_with_their_mail_and_backup() {
+fn three_nodes_go_back_to_the_previous_release_with_their_mail_and_backup() {
     upgrade_and_go_back(3);
 }
 
 #[test]
 #[ignore = "needs --long"]
-fn level_of_release_0_3_0_rises_by_itself_after_ten_healthy_minutes() {
+fn level_of_the_previous_release_rises_by_itself_after_ten_healthy_minutes() {
     let rises = |nodes| {
-        let mut site = start_previous(nodes);
+        let mut site = start_release(PREVIOUS, nodes);
         let upgraded = Instant::now();
         site.restart_as(&mailrook_bin().unwrap()).unwrap();
         run(&site, &["cluster", "set", "--upgrade-after", "1m"]);
@@ -90,6 +69,54 @@ fn level_of_release_0_3_0_rises_by_itself_after_ten_healthy_minutes() {
         scope.spawn(|| rises(1));
         rises(3);
     });
+}
+
+#[test]
+#[ignore = "needs --long"]
+fn stopped_cluster_of_an_outdated_release_is_upgraded_directly() {
+    let mut site = start_release(OUTDATED, 3);
+    let mut bodies = deliver(&site, "before").to_vec();
+    site.restart_as(&mailrook_bin().unwrap()).unwrap();
+    assert_inbox(&site, &bodies);
+    bodies.extend(deliver(&site, "after"));
+    let is_possible = || upgrade_status(&site)["feature_level_possible"] == LEVEL_HIGHEST;
+    wait_until(Duration::from_secs(60), "the new level", is_possible).unwrap();
+    run(&site, &["cluster", "upgrade"]);
+    bodies.extend(deliver(&site, "raised"));
+    assert_inbox(&site, &bodies);
+}
+
+#[test]
+#[ignore = "needs --long"]
+fn node_beside_an_outdated_release_refuses_to_run_and_its_advice_works() {
+    let program = Some(released_program(OUTDATED));
+    let options = ClusterOptions { accounts: 1, program, ..ClusterOptions::default() };
+    let mut cluster = Cluster::start(options).unwrap();
+    let this = mailrook_bin().unwrap();
+    cluster.restart_as(0, &this).unwrap();
+    let has_refused =
+        || cluster.member(0).log_tail(20).contains("here and upgrade the other nodes");
+    wait_until(Duration::from_secs(60), "the refusal", has_refused).unwrap();
+    cluster.anyone().unwrap().ask(&["domain", "add", "during.test"], "").unwrap();
+
+    // The previous release opens the refused node's data, and runs beside the others.
+    cluster.upgrade_node(0, &released_program(PREVIOUS)).unwrap();
+    cluster.verify().unwrap();
+
+    // A node that has missed the upgrade is refused, and the others serve.
+    cluster.upgrade_node(1, &released_program(PREVIOUS)).unwrap();
+    for number in [0, 1] {
+        cluster.restart_as(number, &this).unwrap();
+        cluster.wait_until_ready(number).unwrap();
+    }
+    let is_reported = || {
+        let status = cluster.member(0).output(&["status"], "").unwrap().stdout;
+        String::from_utf8_lossy(&status).contains("is refused: its release is older than")
+    };
+    wait_until(Duration::from_secs(60), "the report", is_reported).unwrap();
+    cluster.member(0).ask(&["domain", "add", "after.test"], "").unwrap();
+    cluster.upgrade_node(2, &this).unwrap();
+    cluster.verify().unwrap();
 }
 
 #[test]
@@ -127,11 +154,11 @@ fn new_site_starts_at_the_highest_level() {
     assert_eq!(upgrade_status(&site)["feature_level"], LEVEL_HIGHEST);
 }
 
-fn start_previous(nodes: u16) -> Node {
+fn start_release(commit: &str, nodes: u16) -> Node {
     Node::start_with(NodeOptions {
         nodes,
         accounts: 1,
-        binary: Some(released_program(PREVIOUS)),
+        binary: Some(released_program(commit)),
         ..NodeOptions::default()
     })
     .unwrap()
@@ -181,7 +208,7 @@ fn upgrade_and_go_back(nodes: u16) {
     let folder = tempfile::tempdir().unwrap();
     let path = |name: &str| folder.path().join(name).to_str().unwrap().to_owned();
     let (repository, key) = (path("backup"), path("backup.key"));
-    let mut site = start_previous(nodes);
+    let mut site = start_release(PREVIOUS, nodes);
     let public = &site.json_at(0, &["backup", "key", &key]).unwrap()["public_key"];
     let backup = format!("[backup]\nto = {repository:?}\nrecipients = [{public}]\n");
     site.restart_with(&backup).unwrap();
@@ -225,8 +252,10 @@ fn upgrade_and_go_back(nodes: u16) {
     assert_inbox(&site, &bodies);
 }
 
-fn upgrade_node_by_node(commit: &str) {
-    let released = released_program(commit);
+#[test]
+#[ignore = "needs --long"]
+fn cluster_of_the_previous_release_is_upgraded_and_downgraded_under_load() {
+    let released = released_program(PREVIOUS);
     let mut cluster = Cluster::start(ClusterOptions {
         accounts: Clients::accounts_needed(),
         program: Some(released.clone()),
@@ -250,11 +279,7 @@ fn upgrade_node_by_node(commit: &str) {
         assert_eq!(clients.look(&spaces).unwrap(), []);
         cluster.verify().unwrap();
     };
-    let programs = match commit {
-        PREVIOUS => vec![&this, &released, &this],
-        _ => vec![&this],
-    };
-    for program in programs {
+    for program in [&this, &released, &this] {
         for number in cluster.numbers() {
             under_load(&mut cluster, &mut |cluster| {
                 cluster.upgrade_node(number, program).unwrap();

@@ -14,10 +14,11 @@ use super::Cli;
 const COMMANDS: &str = include_str!("../../tests/released/commands.txt");
 
 /// A key and its former name exclude each other, so one file cannot have both.
-const CONFIGURATIONS: [&str; 3] = [
+const CONFIGURATIONS: [&str; 4] = [
     include_str!("../../tests/released/configuration.toml"),
     include_str!("../../tests/released/configuration-0.2.0.toml"),
     include_str!("../../tests/released/configuration-0.3.0.toml"),
+    include_str!("../../tests/released/configuration-0.4.0.toml"),
 ];
 
 /// Finds a subcommand by its name or alias.

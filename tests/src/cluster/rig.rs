@@ -292,10 +292,15 @@ impl Cluster {
     }
 
     /// Stops a node gracefully and starts it with this program, on the same data.
-    pub fn upgrade_node(&mut self, number: usize, program: &Path) -> io::Result<()> {
+    pub fn restart_as(&mut self, number: usize, program: &Path) -> io::Result<()> {
         self.stop(number)?;
         program.clone_into(&mut self.members[number].program);
-        self.start_node(number)?;
+        self.start_node(number)
+    }
+
+    /// Like [`Cluster::restart_as`], and waits until the cluster is whole again.
+    pub fn upgrade_node(&mut self, number: usize, program: &Path) -> io::Result<()> {
+        self.restart_as(number, program)?;
         self.wait_until_whole()
     }
 
