@@ -9,10 +9,6 @@ use mailrook_store_api::{AccountDirectory, StoreError};
 use mailrook_types::{Domain, Timestamp};
 use serde::{Deserialize, Serialize};
 
-impl Policy for DomainLimits {
-    const KIND: PolicyKind = PolicyKind::DOMAIN_LIMITS;
-}
-
 /// Suspension of a domain: its accounts cannot log in or send, but still receive mail.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]

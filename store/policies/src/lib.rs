@@ -2,14 +2,14 @@
 //!
 //! Values are JSON. A new field needs `#[serde(default)]`, and existing fields keep their meaning.
 //!
-//! *Architecture Invariant:* this crate knows no kind of policy. Each is declared in the crate of its
-//! subject.
+//! *Architecture Invariant:* this crate defines no policy. Each is declared in the crate of its
+//! subject, except [`DomainLimits`], which the directory enforces itself.
 
 use std::sync::Arc;
 
 use mailrook_meta::{
-    MetaRefusal, PolicyChange, PolicyDelta, PolicyKey, PolicyKind, PolicyRecord, PolicySelection,
-    PolicySubject, meta_command, meta_list, meta_query,
+    DomainLimits, MetaRefusal, PolicyChange, PolicyDelta, PolicyKey, PolicyKind, PolicyRecord,
+    PolicySelection, PolicySubject, meta_command, meta_list, meta_query,
 };
 use mailrook_store_api::{AccountDirectory, DirectoryCalls, StoreError};
 use mailrook_types::Timestamp;
@@ -20,6 +20,10 @@ use serde::{Serialize, de::DeserializeOwned};
 pub trait Policy: Serialize + DeserializeOwned + Send + Sync + 'static {
     /// Kind under which the values are stored.
     const KIND: PolicyKind;
+}
+
+impl Policy for DomainLimits {
+    const KIND: PolicyKind = PolicyKind::DOMAIN_LIMITS;
 }
 
 /// Decoded policy record.
