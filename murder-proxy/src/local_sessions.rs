@@ -36,9 +36,7 @@ impl SessionHandler for InProcessSessionHandler {
             MailAccessProtocol::Pop3 | MailAccessProtocol::Pop3s => {
                 serve_pop3(client, Arc::clone(&self.mail))
             }
-            MailAccessProtocol::ManageSieve => {
-                Box::pin(serve_managesieve(client, Arc::clone(&self.sieve)))
-            }
+            MailAccessProtocol::ManageSieve => serve_managesieve(client, Arc::clone(&self.sieve)),
         }
     }
 }

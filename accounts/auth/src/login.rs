@@ -14,6 +14,7 @@ mod trial;
 
 use std::{fmt, net::IpAddr, sync::Arc, time::Instant};
 
+use futures::future::BoxFuture;
 use mailrook_config::LoginConfig;
 use mailrook_domains::domain_controls::is_suspended;
 use mailrook_net::{BlockingPool, LoginAttemptFacts, LoginNameHash, LoginThrottle, Stream};
@@ -320,7 +321,16 @@ impl LoginDriver {
         self.advance(step, logins, directory).await
     }
 
-    async fn advance(
+    fn advance<'a>(
+        &'a mut self,
+        step: SaslStep,
+        logins: &'a LoginServices,
+        directory: &'a dyn AccountDirectory,
+    ) -> BoxFuture<'a, LoginStep> {
+        Box::pin(self.advance_unboxed(step, logins, directory))
+    }
+
+    async fn advance_unboxed(
         &mut self,
         mut step: SaslStep,
         logins: &LoginServices,

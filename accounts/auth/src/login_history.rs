@@ -16,7 +16,7 @@ use std::{
     time::{Duration, Instant},
 };
 
-use futures::future::try_join_all;
+use futures::future::{BoxFuture, try_join_all};
 use mailrook_net::ShutdownSignal;
 use mailrook_pacing::LogLimiter;
 use mailrook_shared_state::{Change, Codec, Swap, Table, table_ids::LOGIN_HISTORY};
@@ -149,28 +149,30 @@ impl LoginHistory {
     }
 
     /// Writes logins to the table periodically, and a final time at shutdown.
-    pub async fn run(
+    pub fn run(
         self: Arc<LoginHistory>,
         tables: Arc<dyn SharedTables>,
         mut shutdown: ShutdownSignal,
-    ) {
-        let write_on = async {
-            loop {
-                self.noted.notified().await;
-                if let Err(error) = self.write(&*tables).await
-                    && let Some(untold) = WRITE_FAILURE_LOG.try_take(Instant::now())
-                {
-                    tracing::warn!(%error, untold, "cannot record logins for `account show`");
+    ) -> BoxFuture<'static, ()> {
+        Box::pin(async move {
+            let write_on = async {
+                loop {
+                    self.noted.notified().await;
+                    if let Err(error) = self.write(&*tables).await
+                        && let Some(untold) = WRITE_FAILURE_LOG.try_take(Instant::now())
+                    {
+                        tracing::warn!(%error, untold, "cannot record logins for `account show`");
+                    }
+                    sleep(WRITE_INTERVAL).await;
                 }
-                sleep(WRITE_INTERVAL).await;
+            };
+            tokio::select! {
+                () = write_on => {}
+                () = shutdown.wait_for_request() => {}
             }
-        };
-        tokio::select! {
-            () = write_on => {}
-            () = shutdown.wait_for_request() => {}
-        }
-        // Failed logins are also in the log, and a client's next login is recorded.
-        let _ = timeout(LAST_WRITE_TIMEOUT, self.write(&*tables)).await;
+            // Failed logins are also in the log, and a client's next login is recorded.
+            let _ = timeout(LAST_WRITE_TIMEOUT, self.write(&*tables)).await;
+        })
     }
 
     /// Writes the pending logins to the table.

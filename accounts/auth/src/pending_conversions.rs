@@ -6,6 +6,7 @@
 
 use std::{collections::BTreeMap, net::IpAddr, sync::Arc};
 
+use futures::future::BoxFuture;
 use mailrook_sasl::{Password, PasswordCache};
 use mailrook_store_api::{
     AccountDirectory,
@@ -79,10 +80,15 @@ impl PendingConversions {
 }
 
 /// Stores the native hashes of the passwords that logins have left unconverted. Never returns.
-pub async fn convert_passwords(logins: &LoginServices, directory: &dyn AccountDirectory) {
-    let conversions = &logins.foreign_passwords.conversions;
-    loop {
-        conversions.convert_all(logins, directory).await;
-        conversions.added.notified().await;
-    }
+pub fn convert_passwords<'a>(
+    logins: &'a LoginServices,
+    directory: &'a dyn AccountDirectory,
+) -> BoxFuture<'a, ()> {
+    Box::pin(async move {
+        let conversions = &logins.foreign_passwords.conversions;
+        loop {
+            conversions.convert_all(logins, directory).await;
+            conversions.added.notified().await;
+        }
+    })
 }

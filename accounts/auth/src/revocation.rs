@@ -18,7 +18,7 @@ use std::{
     time::Duration,
 };
 
-use futures::{StreamExt, stream};
+use futures::{StreamExt, future::BoxFuture, stream};
 use mailrook_domains::domain_controls::is_suspended;
 use mailrook_net::{SessionEndMessage, SessionEntry, SessionRegistry};
 use mailrook_store_api::{
@@ -79,16 +79,22 @@ struct Progress {
 
 impl RevocationWatcher {
     /// Terminates revoked sessions in `registry` and wakes event streams. Never returns.
-    pub async fn run(&self, directory: &dyn AccountDirectory, registry: &SessionRegistry) {
-        let mut progress = Progress::default();
-        loop {
-            match self.read_log(&mut progress, directory, registry).await {
-                Ok(()) => self.check_due(&mut progress.due, directory, registry).await,
-                Err(error) => tracing::debug!(%error, "cannot read the revocation log"),
+    pub fn run<'a>(
+        &'a self,
+        directory: &'a dyn AccountDirectory,
+        registry: &'a SessionRegistry,
+    ) -> BoxFuture<'a, ()> {
+        Box::pin(async move {
+            let mut progress = Progress::default();
+            loop {
+                match self.read_log(&mut progress, directory, registry).await {
+                    Ok(()) => self.check_due(&mut progress.due, directory, registry).await,
+                    Err(error) => tracing::debug!(%error, "cannot read the revocation log"),
+                }
+                self.streams.lock().retain(|_, wake| !wake.is_closed());
+                sleep(POLL_INTERVAL).await;
             }
-            self.streams.lock().retain(|_, wake| !wake.is_closed());
-            sleep(POLL_INTERVAL).await;
-        }
+        })
     }
 
     /// Returns a receiver that is notified whenever the account's sessions must be rechecked.

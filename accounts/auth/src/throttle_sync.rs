@@ -13,7 +13,7 @@
 
 use std::{net::IpAddr, sync::Arc, time::Duration};
 
-use futures::{StreamExt, TryStreamExt, stream};
+use futures::{StreamExt, TryStreamExt, future::BoxFuture, stream};
 use mailrook_net::{LoginNameHash, LoginThrottle, LoginThrottleUpdate};
 use mailrook_pacing::LogLimiter;
 use mailrook_shared_state::{Change, ClusterBroadcast, Codec, Table, table_ids::LOGIN_FAILURES};
@@ -78,7 +78,11 @@ impl LoginThrottleSync {
 
     /// Runs the throttle sync loop until it is cancelled. Failed writes are retried; logins never
     /// block on the sync.
-    pub async fn run(mut self) {
+    pub fn run(self) -> BoxFuture<'static, ()> {
+        Box::pin(self.run_unboxed())
+    }
+
+    async fn run_unboxed(mut self) {
         loop {
             self.throttle.wait_for_attempt().await;
             for _ in 0..SYNCS_AFTER_LOGIN {

@@ -2,6 +2,7 @@
 
 use std::{fmt, net::IpAddr, path::PathBuf, sync::Arc};
 
+use futures::future::BoxFuture;
 use mailrook_config::{OauthConfig, TokenVerificationConfig};
 use mailrook_types::Timestamp;
 use thiserror::Error;
@@ -110,13 +111,15 @@ impl TokenVerifier {
 
     /// Returns the reason why tokens cannot be verified or are all refused, if there is one. Fetches
     /// the issuer's keys if they are missing or old.
-    pub async fn probe(&self) -> Option<String> {
-        let failure = match &self.method {
-            VerificationMethod::Keys(source) => source.probe().await,
-            VerificationMethod::Introspection(introspection) => introspection.probe().await,
-        };
-        let failure = failure.or_else(|| self.refusals.problem());
-        failure.or_else(|| self.binding_refusals.problem())
+    pub fn probe(&self) -> BoxFuture<'_, Option<String>> {
+        Box::pin(async move {
+            let failure = match &self.method {
+                VerificationMethod::Keys(source) => source.probe().await,
+                VerificationMethod::Introspection(introspection) => introspection.probe().await,
+            };
+            let failure = failure.or_else(|| self.refusals.problem());
+            failure.or_else(|| self.binding_refusals.problem())
+        })
     }
 
     /// Records whether an account's binding has admitted the user of a verified token.
@@ -141,17 +144,19 @@ impl TokenVerifier {
 
     /// Verifies a token and returns its account. `from` is the client's network, used to limit
     /// concurrent requests to the issuer; `None` for a local client.
-    pub async fn verify_token(
-        &self,
-        token: &str,
+    pub fn verify_token<'a>(
+        &'a self,
+        token: &'a str,
         from: Option<IpAddr>,
-    ) -> Result<TokenIdentity, TokenVerificationError> {
-        match &self.method {
-            VerificationMethod::Introspection(introspection) => {
-                introspection.verify_token(token, from, &self.settings, &self.refusals).await
+    ) -> BoxFuture<'a, Result<TokenIdentity, TokenVerificationError>> {
+        Box::pin(async move {
+            match &self.method {
+                VerificationMethod::Introspection(introspection) => {
+                    introspection.verify_token(token, from, &self.settings, &self.refusals).await
+                }
+                VerificationMethod::Keys(source) => self.verify_jwt(token, source).await,
             }
-            VerificationMethod::Keys(source) => self.verify_jwt(token, source).await,
-        }
+        })
     }
 
     async fn verify_jwt(

@@ -14,6 +14,7 @@ mod tests;
 
 use std::{collections::VecDeque, sync::Arc, time::Duration};
 
+use futures::future::BoxFuture;
 use mailrook_admin_types::{AccountSyncOptions, AccountSyncReply, AccountSyncRun};
 use mailrook_auth::LoginServices;
 use mailrook_ldap::{SourceError, UserSource};
@@ -131,15 +132,17 @@ impl SyncService {
 
     /// Runs scheduled and requested syncs until the server stops. A sync in progress is then
     /// cancelled, and repeated by the next node that gets the lease.
-    pub async fn run(self: Arc<Self>, mut shutdown: ShutdownSignal) {
-        let mut jobs = self.receiver.lock().await;
-        tokio::select! {
-            () = Runner::new(&self).run(&mut jobs) => {}
-            () = shutdown.wait_for_request() => {}
-        }
-        // Waiting and later requests fail as interrupted.
-        jobs.close();
-        while jobs.try_recv().is_ok() {}
+    pub fn run(self: Arc<Self>, mut shutdown: ShutdownSignal) -> BoxFuture<'static, ()> {
+        Box::pin(async move {
+            let mut jobs = self.receiver.lock().await;
+            tokio::select! {
+                () = Runner::new(&self).run(&mut jobs) => {}
+                () = shutdown.wait_for_request() => {}
+            }
+            // Waiting and later requests fail as interrupted.
+            jobs.close();
+            while jobs.try_recv().is_ok() {}
+        })
     }
 
     /// Requests a sync, which continues even if the caller disconnects. Replies like

@@ -7,8 +7,9 @@ mod timer;
 
 use std::time::Duration;
 
+use futures::future::BoxFuture;
 use mailrook_admin_api::UpgradeStatus;
-use mailrook_admin_server::AdminError;
+use mailrook_admin_host::AdminError;
 use mailrook_cluster::RaftRole;
 use mailrook_control::{ClusterState, NodeReport, fetch_cluster_state, node_records};
 use mailrook_store_api::{
@@ -60,24 +61,29 @@ impl FeatureLevelUpgrade {
     }
 
     /// Raises the level if that is due. Runs on the meta group's leader.
-    pub async fn tick(&self, timer: &mut UpgradeTimer) -> Result<(), AdminError> {
-        // A run that fails leaves the timer reset, because the nodes' health is then unknown.
-        let mut running = std::mem::take(timer);
-        let directory = &self.local.client;
-        let (level, possible) = self.levels(directory).await?;
-        match possible {
-            Some(to) => {
-                let is_healthy = self.are_nodes_healthy().await?;
-                let due = running.advance(directory, to, is_healthy, Timestamp::now());
-                if due.await? {
-                    self.raise(to).await?;
+    pub fn tick<'a>(
+        &'a self,
+        timer: &'a mut UpgradeTimer,
+    ) -> BoxFuture<'a, Result<(), AdminError>> {
+        Box::pin(async move {
+            // A run that fails leaves the timer reset, because the nodes' health is then unknown.
+            let mut running = std::mem::take(timer);
+            let directory = &self.local.client;
+            let (level, possible) = self.levels(directory).await?;
+            match possible {
+                Some(to) => {
+                    let is_healthy = self.are_nodes_healthy().await?;
+                    let due = running.advance(directory, to, is_healthy, Timestamp::now());
+                    if due.await? {
+                        self.raise(to).await?;
+                    }
+                    *timer = running;
                 }
-                *timer = running;
+                None if level < self.level_max => timer::reset(directory).await?,
+                None => {}
             }
-            None if level < self.level_max => timer::reset(directory).await?,
-            None => {}
-        }
-        Ok(())
+            Ok(())
+        })
     }
 
     /// Returns the current level, and a higher one if all nodes support it.

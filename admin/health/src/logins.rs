@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use futures::future::BoxFuture;
 use mailrook_account_sync::service::has_synced_accounts;
 use mailrook_admin_api::{Finding, Severity, Subsystem};
 use mailrook_admin_server::{MasterBindings, account_of_ldap_master};
@@ -44,7 +45,15 @@ impl LoginSettings {
         })
     }
 
-    async fn problems(
+    fn problems<'a>(
+        &'a self,
+        directory: &'a dyn AccountDirectory,
+        tables: &'a dyn SharedTables,
+    ) -> BoxFuture<'a, Result<Vec<Finding>, StoreError>> {
+        Box::pin(self.problems_unboxed(directory, tables))
+    }
+
+    async fn problems_unboxed(
         &self,
         directory: &dyn AccountDirectory,
         tables: &dyn SharedTables,

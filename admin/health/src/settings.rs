@@ -22,7 +22,7 @@ pub struct SettingDigests {
 
 /// Computes digests of the shared settings that this node uses.
 pub fn digests(config: &Config) -> SettingDigests {
-    let root = serde_json::to_value(config).unwrap_or_default();
+    let root = config.to_json().unwrap_or_default();
     let mut by_key = BTreeMap::new();
     let mut add = |key: String, value: Value| {
         by_key.insert(key, blake3::hash(value.to_string().as_bytes()).to_string());

@@ -10,7 +10,7 @@ use std::{
     time::Duration,
 };
 
-use futures::{StreamExt, TryStreamExt, stream};
+use futures::{StreamExt, TryStreamExt, future::BoxFuture, stream};
 use mailrook_admin_api::{
     AutoRebalanceStatus, ClusterNodeStatus, ClusterStatus, ServerStatus, Subsystem,
 };
@@ -71,25 +71,30 @@ impl AutoRebalancer {
     ///
     /// # Errors
     /// The directory or a shard is unreachable. The next call retries.
-    pub async fn tick(&mut self, admin: &RequestHandler) -> Result<(), AdminError> {
-        let Some(known) = fetch_auto_rebalance(&*admin.directory).await? else {
-            *self = AutoRebalancer::default();
-            return Ok(());
-        };
-        if !self.is_due(known.bytes_per_second) {
-            return Ok(());
-        }
-        let status = admin.host.cached_status().await;
-        let result = self.step(admin, &status, known.bytes_per_second).await;
-        let activity = match &result {
-            Ok(activity) => activity.clone(),
-            Err(error) => format!("failed, will retry: {error}"),
-        };
-        if activity != known.activity {
-            let (name, value) = (SETTING_ACTIVITY.to_owned(), Some(activity.into_bytes()));
-            admin.change(MetaCommand::PutSetting { name, value }).await?;
-        }
-        result.map(drop)
+    pub fn tick<'a>(
+        &'a mut self,
+        admin: &'a RequestHandler,
+    ) -> BoxFuture<'a, Result<(), AdminError>> {
+        Box::pin(async move {
+            let Some(known) = fetch_auto_rebalance(&*admin.directory).await? else {
+                *self = AutoRebalancer::default();
+                return Ok(());
+            };
+            if !self.is_due(known.bytes_per_second) {
+                return Ok(());
+            }
+            let status = admin.host.cached_status().await;
+            let result = self.step(admin, &status, known.bytes_per_second).await;
+            let activity = match &result {
+                Ok(activity) => activity.clone(),
+                Err(error) => format!("failed, will retry: {error}"),
+            };
+            if activity != known.activity {
+                let (name, value) = (SETTING_ACTIVITY.to_owned(), Some(activity.into_bytes()));
+                admin.change(MetaCommand::PutSetting { name, value }).await?;
+            }
+            result.map(drop)
+        })
     }
 
     fn is_due(&self, bytes_per_second: u64) -> bool {

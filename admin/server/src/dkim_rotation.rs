@@ -2,6 +2,7 @@
 
 use std::{collections::BTreeMap, ops::RangeInclusive, sync::Arc, time::Duration};
 
+use futures::future::BoxFuture;
 use mailrook_admin_api::{
     AdminReply, DkimRotationReply, DkimRotationRequest, DkimRotationStep, Finding, Severity,
 };
@@ -30,23 +31,25 @@ impl RequestHandler {
     ///
     /// # Errors
     /// Returns the first failure.
-    pub async fn rotate_dkim_keys(&self) -> Result<(), AdminError> {
-        let schedules = policies::list::<DkimSchedule>(&*self.directory, None).await?;
-        if schedules.is_empty() {
-            return Ok(());
-        }
-        // This resolver is new, so it has no cached responses.
-        let examined = self.host.examined().await;
-        let dns = Arc::clone(&examined.map_err(AdminError::Unavailable)?.site.dns);
-        let mut result = Ok(());
-        for schedule in schedules {
-            if let PolicySubject::Domain(domain) = &schedule.key.owner {
-                let advanced = self.advance_rotation(domain, &*dns, Timestamp::now()).await;
-                let named = |error| AdminError::Unavailable(format!("{domain}: {error}"));
-                result = result.and(advanced.map_err(named));
+    pub fn rotate_dkim_keys(&self) -> BoxFuture<'_, Result<(), AdminError>> {
+        Box::pin(async move {
+            let schedules = policies::list::<DkimSchedule>(&*self.directory, None).await?;
+            if schedules.is_empty() {
+                return Ok(());
             }
-        }
-        result
+            // This resolver is new, so it has no cached responses.
+            let examined = self.host.examined().await;
+            let dns = Arc::clone(&examined.map_err(AdminError::Unavailable)?.site.dns);
+            let mut result = Ok(());
+            for schedule in schedules {
+                if let PolicySubject::Domain(domain) = &schedule.key.owner {
+                    let advanced = self.advance_rotation(domain, &*dns, Timestamp::now()).await;
+                    let named = |error| AdminError::Unavailable(format!("{domain}: {error}"));
+                    result = result.and(advanced.map_err(named));
+                }
+            }
+            result
+        })
     }
 
     pub(super) async fn handle_dkim_rotation(&self, request: DkimRotationRequest) -> AdminResult {

@@ -5,7 +5,7 @@ use std::{
     time::Duration,
 };
 
-use futures::future::join_all;
+use futures::future::{BoxFuture, join_all};
 use mailrook_admin_api::{AdminReply, JournalBacklog, JournalInfo, JournalReply, JournalRequest};
 use mailrook_policies::{self as policies, Policy};
 use mailrook_smtp_server::{Journal, JournalDestination, is_journal_report};
@@ -132,39 +132,41 @@ impl RequestHandler {
 
 /// Finds the journal addresses whose reports are deferred or on hold. It leaves out what cannot be
 /// read in time, because `status` reports an unreachable directory or shard separately.
-pub async fn journal_backlog(
-    directory: &dyn AccountDirectory,
-    queue: &dyn MailQueue,
-) -> Vec<JournalBacklog> {
-    let deadline = Instant::now() + BACKLOG_TIMEOUT;
-    let version = Journal::KIND.version_setting();
-    // The setting stays when the last journal is removed, and so may its reports.
-    let Ok(Ok(Some(_))) = timeout_at(deadline, directory.setting(&version)).await else {
-        return Vec::new();
-    };
-    let Ok(Ok(all)) = timeout_at(deadline, journals(directory, None)).await else {
-        return Vec::new();
-    };
-    let Ok(Ok(shards)) = timeout_at(deadline, queue.shards()).await else {
-        return Vec::new();
-    };
-    // Reports for an archive that was renamed or removed have another destination. They never
-    // expire, so they end up among the oldest jobs.
-    let domains = all.into_iter().map(|(_, info)| Some(info.to.domain));
-    let destinations: BTreeSet<Option<Domain>> = domains.chain([None]).collect();
-    let mut lists = Vec::new();
-    for destination in &destinations {
-        for shard in shards.iter().copied() {
-            let list = oldest_jobs(queue, shard, destination.clone(), deadline);
-            lists.push(async move { (shard, list.await) });
+pub fn journal_backlog<'a>(
+    directory: &'a dyn AccountDirectory,
+    queue: &'a dyn MailQueue,
+) -> BoxFuture<'a, Vec<JournalBacklog>> {
+    Box::pin(async move {
+        let deadline = Instant::now() + BACKLOG_TIMEOUT;
+        let version = Journal::KIND.version_setting();
+        // The setting stays when the last journal is removed, and so may its reports.
+        let Ok(Ok(Some(_))) = timeout_at(deadline, directory.setting(&version)).await else {
+            return Vec::new();
+        };
+        let Ok(Ok(all)) = timeout_at(deadline, journals(directory, None)).await else {
+            return Vec::new();
+        };
+        let Ok(Ok(shards)) = timeout_at(deadline, queue.shards()).await else {
+            return Vec::new();
+        };
+        // Reports for an archive that was renamed or removed have another destination. They never
+        // expire, so they end up among the oldest jobs.
+        let domains = all.into_iter().map(|(_, info)| Some(info.to.domain));
+        let destinations: BTreeSet<Option<Domain>> = domains.chain([None]).collect();
+        let mut lists = Vec::new();
+        for destination in &destinations {
+            for shard in shards.iter().copied() {
+                let list = oldest_jobs(queue, shard, destination.clone(), deadline);
+                lists.push(async move { (shard, list.await) });
+            }
         }
-    }
-    let mut reports = BTreeMap::new();
-    for (shard, jobs) in join_all(lists).await {
-        let found = jobs.into_iter().filter(is_journal_report);
-        reports.extend(found.map(|job| ((shard, job.id), job)));
-    }
-    count_backlog(reports.into_values())
+        let mut reports = BTreeMap::new();
+        for (shard, jobs) in join_all(lists).await {
+            let found = jobs.into_iter().filter(is_journal_report);
+            reports.extend(found.map(|job| ((shard, job.id), job)));
+        }
+        count_backlog(reports.into_values())
+    })
 }
 
 /// Reads a shard's oldest jobs, past those in a hook's quarantine, which await review.

@@ -76,7 +76,7 @@ impl RequestHandler {
                 Box::pin(self.lock_out(by, &address, &password)).await
             }
             AdminRequest::Sending(request) => Box::pin(self.handle_sending(by, request)).await,
-            request => Box::pin(self.handle(request)).await,
+            request => self.handle(request).await,
         }
     }
 }

@@ -3,6 +3,7 @@
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
 use base64::{Engine, engine::general_purpose::STANDARD};
+use futures::future::BoxFuture;
 use mailrook_admin_api::{
     AdminReply, ImportedReport, ReportDescription, ReportMailbox, ReportReply, ReportRequest,
 };
@@ -46,14 +47,16 @@ impl RequestHandler {
     ///
     /// # Errors
     /// Returns the first failure.
-    pub async fn collect_reports(&self) -> Result<(), AdminError> {
-        let (mut from, mut first_error) = (Some(0), None);
-        while let Some(position) = from {
-            let errors;
-            (from, errors) = self.read_report_mailboxes(position).await?;
-            first_error = first_error.or(errors.into_iter().next());
-        }
-        first_error.map_or(Ok(()), |error| Err(AdminError::Unavailable(error)))
+    pub fn collect_reports(&self) -> BoxFuture<'_, Result<(), AdminError>> {
+        Box::pin(async move {
+            let (mut from, mut first_error) = (Some(0), None);
+            while let Some(position) = from {
+                let errors;
+                (from, errors) = self.read_report_mailboxes(position).await?;
+                first_error = first_error.or(errors.into_iter().next());
+            }
+            first_error.map_or(Ok(()), |error| Err(AdminError::Unavailable(error)))
+        })
     }
 
     pub(super) async fn handle_report(&self, request: ReportRequest) -> AdminResult {

@@ -206,7 +206,11 @@ pub(super) const DONE: AdminReply = AdminReply::Done { done: true };
 
 impl RequestHandler {
     /// Handles one request.
-    pub async fn handle(&self, request: AdminRequest) -> AdminResult {
+    pub fn handle(&self, request: AdminRequest) -> BoxFuture<'_, AdminResult> {
+        Box::pin(self.handle_unboxed(request))
+    }
+
+    async fn handle_unboxed(&self, request: AdminRequest) -> AdminResult {
         crate::request_checks::check_request(&request).map_err(AdminError::Invalid)?;
         Box::pin(self.check_not_synced(&request)).await?;
         Box::pin(self.check_releases_no_mail(&request)).await?;

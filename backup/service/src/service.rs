@@ -16,7 +16,7 @@ use futures::future::{BoxFuture, FutureExt, TryFutureExt};
 use mailrook_admin_api::{
     BackupDestination, BackupOutcome, BackupPruned, BackupRun, BackupSnapshot,
 };
-use mailrook_admin_server::{AdminError, BackupHost};
+use mailrook_admin_host::{AdminError, BackupHost};
 use mailrook_cluster::RaftRole;
 use mailrook_config::{BackupConfig, Config};
 use mailrook_control::{PeerCallError, PeerService, PeerServices};
@@ -158,36 +158,40 @@ impl BackupService {
     }
 
     /// Runs scheduled backups until shutdown, and then cancels the reads in progress.
-    pub async fn run_schedule(self: Arc<Self>, mut shutdown: ShutdownSignal) {
-        tokio::select! {
-            _ = self.follow_schedule() => {}
-            () = shutdown.wait_for_request() => self.workers.own.stop(),
-        }
+    pub fn run_schedule(self: Arc<Self>, mut shutdown: ShutdownSignal) -> BoxFuture<'static, ()> {
+        Box::pin(async move {
+            tokio::select! {
+                _ = self.follow_schedule() => {}
+                () = shutdown.wait_for_request() => self.workers.own.stop(),
+            }
+        })
     }
 
     /// Archives the latest changes before shutdown, if backups are configured and this node is the
     /// coordinator.
-    pub async fn flush_archive(&self) {
-        let config = self.config.read().clone();
-        if config.to.is_none() || !self.leads_meta_group() {
-            return;
-        }
-        let flush = async {
-            match self.prepare(&config).await {
-                Ok(job) => self.archive_logs(&job).await,
-                Err(error) => return Some(error.to_string()),
+    pub fn flush_archive(&self) -> BoxFuture<'_, ()> {
+        Box::pin(async move {
+            let config = self.config.read().clone();
+            if config.to.is_none() || !self.leads_meta_group() {
+                return;
             }
-            (self.archive.lock().as_ref()).and_then(|archive| archive.problem.clone())
-        };
-        let problem = tokio::time::timeout(FLUSH_TIMEOUT, flush)
-            .await
-            .unwrap_or_else(|_| Some(format!("timeout after {}s", FLUSH_TIMEOUT.as_secs())));
-        if let Some(cause) = problem {
-            warn!(
-                cause,
-                "the latest changes are not in the backup; they will be archived after the next start"
-            );
-        }
+            let flush = async {
+                match self.prepare(&config).await {
+                    Ok(job) => self.archive_logs(&job).await,
+                    Err(error) => return Some(error.to_string()),
+                }
+                (self.archive.lock().as_ref()).and_then(|archive| archive.problem.clone())
+            };
+            let problem = tokio::time::timeout(FLUSH_TIMEOUT, flush)
+                .await
+                .unwrap_or_else(|_| Some(format!("timeout after {}s", FLUSH_TIMEOUT.as_secs())));
+            if let Some(cause) = problem {
+                warn!(
+                    cause,
+                    "the latest changes are not in the backup; they will be archived after the next start"
+                );
+            }
+        })
     }
 
     async fn follow_schedule(&self) -> Infallible {

@@ -342,6 +342,23 @@ impl Config {
         self.relay.clone_from(&new.relay);
     }
 
+    /// Writes all settings as TOML. Call this instead of `toml`, so that the large serializer is
+    /// compiled only here.
+    ///
+    /// # Errors
+    /// Fails if a path is not UTF-8.
+    pub fn to_toml(&self) -> Result<String, toml::ser::Error> {
+        toml::to_string(self)
+    }
+
+    /// Converts all settings to JSON, for the same reason as [`Config::to_toml`].
+    ///
+    /// # Errors
+    /// Fails if a path is not UTF-8.
+    pub fn to_json(&self) -> serde_json::Result<serde_json::Value> {
+        serde_json::to_value(self)
+    }
+
     /// True if the node has this role.
     pub fn has_role(&self, role: NodeRole) -> bool {
         self.roles.contains(&role)

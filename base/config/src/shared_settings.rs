@@ -45,6 +45,11 @@ impl SharedSettings {
         SharedSettings { tables, ..shared }
     }
 
+    /// Writes the settings in the form in which they are sent.
+    pub fn to_toml(&self) -> Option<String> {
+        toml::to_string(self).ok()
+    }
+
     /// Removes all that is not copied from the table at `path`.
     fn select(&mut self, table: &mut Table, path: &str, defaults: Option<&Value>, config: &Config) {
         for (key, mut value) in std::mem::take(table) {
@@ -81,7 +86,7 @@ impl SharedSettings {
 
 fn to_table(config: &Config) -> Table {
     const TESTED: &str = "the tests show every setting as TOML, and read it again";
-    toml::from_str(&toml::to_string(config).expect(TESTED)).expect(TESTED)
+    toml::from_str(&config.to_toml().expect(TESTED)).expect(TESTED)
 }
 
 /// True if the table or key with this dotted name is shared, at least in part.

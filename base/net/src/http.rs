@@ -1,7 +1,7 @@
 //! HTTP/1.1 client with one request per connection. It does not follow redirects. The caller
 //! applies the timeout.
 
-use std::sync::Arc;
+use std::{pin::Pin, sync::Arc};
 
 use bytes::Bytes;
 use http_body_util::{BodyExt, Full, Limited};
@@ -34,12 +34,33 @@ pub struct HttpResponse {
     _connection: JoinSet<Result<(), hyper::Error>>,
 }
 
+/// Stream whose type is erased, so that hyper's client is compiled once.
+trait ByteStream: AsyncRead + AsyncWrite + Unpin + Send {}
+
+impl<S: AsyncRead + AsyncWrite + Unpin + Send> ByteStream for S {}
+
 /// Sends a request over `stream`. The request must specify its host.
 ///
 /// # Errors
 /// Fails if no response is received. An HTTP error status is not an error.
 pub async fn send_http_request(
     stream: impl AsyncRead + AsyncWrite + Unpin + Send + 'static,
+    request: Builder,
+    body: Bytes,
+) -> Result<HttpResponse, HttpError> {
+    exchange(Box::new(stream), request, body).await
+}
+
+fn exchange(
+    stream: Box<dyn ByteStream>,
+    request: Builder,
+    body: Bytes,
+) -> Pin<Box<dyn Future<Output = Result<HttpResponse, HttpError>> + Send>> {
+    Box::pin(exchange_unboxed(stream, request, body))
+}
+
+async fn exchange_unboxed(
+    stream: Box<dyn ByteStream>,
     request: Builder,
     body: Bytes,
 ) -> Result<HttpResponse, HttpError> {

@@ -80,21 +80,39 @@ pub struct ClientConnection {
 }
 
 type SessionFuture = Pin<Box<dyn Future<Output = ()> + Send>>;
+type SessionStarter = Arc<dyn Fn(ClientConnection) -> SessionFuture + Send + Sync>;
 
 /// Serves a listener until shutdown is requested, then waits for sessions to finish and drops any
 /// that outlast the drain timeout. A panic in one session does not affect the others.
 pub async fn serve<F, S>(
     listener: Listener,
     settings: ListenerSettings,
-    mut shutdown: ShutdownSignal,
+    shutdown: ShutdownSignal,
     session: F,
 ) where
     F: Fn(ClientConnection) -> S + Send + Sync + 'static,
     S: Future<Output = ()> + Send + 'static,
 {
+    let start: SessionStarter = Arc::new(move |connection| Box::pin(session(connection)));
+    accept_loop(listener, settings, shutdown, start).await;
+}
+
+fn accept_loop(
+    listener: Listener,
+    settings: ListenerSettings,
+    shutdown: ShutdownSignal,
+    start: SessionStarter,
+) -> Pin<Box<dyn Future<Output = ()> + Send>> {
+    Box::pin(accept_loop_unboxed(listener, settings, shutdown, start))
+}
+
+async fn accept_loop_unboxed(
+    listener: Listener,
+    settings: ListenerSettings,
+    mut shutdown: ShutdownSignal,
+    start: SessionStarter,
+) {
     let settings = Arc::new(settings);
-    let start: Arc<dyn Fn(ClientConnection) -> SessionFuture + Send + Sync> =
-        Arc::new(move |connection| Box::pin(session(connection)));
     let mut sessions = JoinSet::new();
     let mut backoff = ACCEPT_BACKOFF;
     loop {
@@ -211,11 +229,7 @@ fn refuse(
 }
 
 impl PendingConnection {
-    async fn run(
-        self,
-        settings: Arc<ListenerSettings>,
-        start: Arc<dyn Fn(ClientConnection) -> SessionFuture + Send + Sync>,
-    ) {
+    async fn run(self, settings: Arc<ListenerSettings>, start: SessionStarter) {
         let login = self.permit.login_signal();
         let limiter = Arc::clone(&settings.limiter);
         let deadline = limiter.limits().login_timeout;
@@ -235,11 +249,7 @@ impl PendingConnection {
         session.await;
     }
 
-    async fn run_session(
-        self,
-        settings: Arc<ListenerSettings>,
-        start: Arc<dyn Fn(ClientConnection) -> SessionFuture + Send + Sync>,
-    ) {
+    async fn run_session(self, settings: Arc<ListenerSettings>, start: SessionStarter) {
         let id = SessionId::next();
         let Some(connection) = Box::pin(self.negotiate(&settings, id)).await else {
             return;

@@ -5,6 +5,7 @@
 
 use std::cmp::Reverse;
 
+use futures::future::BoxFuture;
 use mailrook_shared_state::Change;
 use mailrook_store_api::{Mailstore, StoreError};
 use mailrook_types::{
@@ -39,24 +40,26 @@ impl JunkClassifier {
     ///
     /// # Errors
     /// Fails like [`JunkClassifier::learn`].
-    pub async fn seed(
-        &self,
-        store: &dyn Mailstore,
+    pub fn seed<'a>(
+        &'a self,
+        store: &'a dyn Mailstore,
         account: AccountId,
-    ) -> Result<usize, StoreError> {
-        let spam = newest(store, account, TrainingLabel::Junk).await?;
-        if spam.is_empty() {
-            return Ok(0);
-        }
-        let site = self.stats(None).await?;
-        if site.junk.min(site.good) >= SITE_MESSAGES_MAX {
-            return Ok(0);
-        }
-        let mut ham = newest(store, account, TrainingLabel::Good).await?;
-        // More ham adds nothing, as with the labels that users' actions imply.
-        ham.truncate(2 * spam.len());
-        let trained = self.seed_label(store, account, TrainingLabel::Junk, &spam).await?;
-        Ok(trained + self.seed_label(store, account, TrainingLabel::Good, &ham).await?)
+    ) -> BoxFuture<'a, Result<usize, StoreError>> {
+        Box::pin(async move {
+            let spam = newest(store, account, TrainingLabel::Junk).await?;
+            if spam.is_empty() {
+                return Ok(0);
+            }
+            let site = self.stats(None).await?;
+            if site.junk.min(site.good) >= SITE_MESSAGES_MAX {
+                return Ok(0);
+            }
+            let mut ham = newest(store, account, TrainingLabel::Good).await?;
+            // More ham adds nothing, as with the labels that users' actions imply.
+            ham.truncate(2 * spam.len());
+            let trained = self.seed_label(store, account, TrainingLabel::Junk, &spam).await?;
+            Ok(trained + self.seed_label(store, account, TrainingLabel::Good, &ham).await?)
+        })
     }
 
     async fn seed_label(

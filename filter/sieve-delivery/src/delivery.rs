@@ -11,7 +11,7 @@ use std::{
     time::Duration,
 };
 
-use futures::future::join_all;
+use futures::future::{BoxFuture, join_all};
 use mailrook_cache::{Cache, EvictionPolicy};
 use mailrook_filter_api::count;
 use mailrook_namespaces::NamespaceCache;
@@ -214,7 +214,17 @@ impl SieveDelivery {
     /// The only [`SieveDeliveryRefusal`] among the outcomes is `Rejected`, for a recipient with
     /// [`IncomingRecipient::may_reject`]. A failing script never causes an error; any error defers
     /// the delivery.
-    pub async fn deliver(
+    pub fn deliver<'a>(
+        &'a self,
+        sequence: &'a mut OperationTracker,
+        request: DeliveryRequest,
+        mail: &'a IncomingMail<'_>,
+        recipients: &'a [IncomingRecipient<'_>],
+    ) -> BoxFuture<'a, Result<DeliveryOutcomes, StoreError>> {
+        Box::pin(self.deliver_unboxed(sequence, request, mail, recipients))
+    }
+
+    async fn deliver_unboxed(
         &self,
         sequence: &mut OperationTracker,
         mut request: DeliveryRequest,

@@ -7,6 +7,7 @@
 
 use std::collections::BTreeSet;
 
+use futures::future::BoxFuture;
 use mailrook_namespaces::{NamespacePolicy, PUBLIC_FOLDERS, ScriptNames};
 use mailrook_policies as policies;
 use mailrook_sharing::guest_access::GuestGrants;
@@ -44,36 +45,38 @@ impl SieveStore {
     }
 
     /// Adds the `written` names that reach public folders to `names`, as pinned or unpinned.
-    pub(crate) async fn pin_bare_names(
-        &self,
+    pub(crate) fn pin_bare_names<'a>(
+        &'a self,
         account: AccountId,
-        written: &BTreeSet<String>,
-        personal: &BTreeSet<String>,
-        names: &mut ScriptNames,
-    ) -> Result<(), SieveError> {
-        let found = self.namespaces.view_with_owner(&*self.directory, account).await?;
-        let Some((view, Some(holder))) = found else {
-            return Ok(());
-        };
-        let public = self.public_folders(account, holder).await?;
-        let texts = self.texts_of(&PolicySubject::Account(account)).await?;
-        for name in written {
-            if !view.is_bare_public(name)
-                || personal.contains(name)
-                || !may_reach(name, view.layout.separator, &public)
-            {
-                continue;
+        written: &'a BTreeSet<String>,
+        personal: &'a BTreeSet<String>,
+        names: &'a mut ScriptNames,
+    ) -> BoxFuture<'a, Result<(), SieveError>> {
+        Box::pin(async move {
+            let found = self.namespaces.view_with_owner(&*self.directory, account).await?;
+            let Some((view, Some(holder))) = found else {
+                return Ok(());
+            };
+            let public = self.public_folders(account, holder).await?;
+            let texts = self.texts_of(&PolicySubject::Account(account)).await?;
+            for name in written {
+                if !view.is_bare_public(name)
+                    || personal.contains(name)
+                    || !may_reach(name, view.layout.separator, &public)
+                {
+                    continue;
+                }
+                if name.contains("${")
+                    || personal.contains(&view.swap_separator(name))
+                    || texts.iter().any(|text| may_create(text, name))
+                {
+                    names.unpinned.insert(name.clone());
+                } else {
+                    names.names.insert(name.clone(), true);
+                }
             }
-            if name.contains("${")
-                || personal.contains(&view.swap_separator(name))
-                || texts.iter().any(|text| may_create(text, name))
-            {
-                names.unpinned.insert(name.clone());
-            } else {
-                names.names.insert(name.clone(), true);
-            }
-        }
-        Ok(())
+            Ok(())
+        })
     }
 
     /// Examines the site's and the domains' scripts that run under the layout of `scope`.

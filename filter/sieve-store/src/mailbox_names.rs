@@ -5,6 +5,7 @@ use std::{
     time::Duration,
 };
 
+use futures::future::BoxFuture;
 use mailrook_namespaces::{BindingWindow, ScriptNames};
 use mailrook_policies as policies;
 use mailrook_restored_accounts::bound_account;
@@ -29,6 +30,8 @@ const LEASE_TIME: Duration = Duration::from_hours(24);
 
 /// Entry of [`ScriptNames::leases`].
 type Lease = (u64, Timestamp);
+
+type LeaseAndWarnings = (Option<Lease>, Vec<Diagnostic>);
 
 impl SieveStore {
     /// Records the present meaning of the names in scripts that an earlier release saved.
@@ -111,7 +114,7 @@ impl SieveStore {
             return Ok((save.await?, Vec::new()));
         }
         for _ in 0..ATTEMPTS_MAX {
-            let recorded = Box::pin(self.try_record_names(owner.clone(), text)).await?;
+            let recorded = self.try_record_names(owner.clone(), text).await?;
             if let Some((lease, warnings)) = recorded {
                 let saved = save.await;
                 Box::pin(self.end_lease(owner, lease, saved.as_ref().err())).await;
@@ -157,11 +160,19 @@ impl SieveStore {
 
     /// Returns a lease if `text` has entries, and the warnings. `None` if the record changed
     /// meanwhile. The record is read before the scripts, so a concurrent save shows in one of them.
-    async fn try_record_names(
+    fn try_record_names<'a>(
+        &'a self,
+        owner: PolicySubject,
+        text: &'a [u8],
+    ) -> BoxFuture<'a, Result<Option<LeaseAndWarnings>, SieveError>> {
+        Box::pin(self.try_record_names_unboxed(owner, text))
+    }
+
+    async fn try_record_names_unboxed(
         &self,
         owner: PolicySubject,
         text: &[u8],
-    ) -> Result<Option<(Option<Lease>, Vec<Diagnostic>)>, SieveError> {
+    ) -> Result<Option<LeaseAndWarnings>, SieveError> {
         let directory = &*self.directory;
         let layout = self.namespaces.layout(directory, &owner).await?;
         let (recorded, version) = self.get_names(&owner).await?;
@@ -185,7 +196,7 @@ impl SieveStore {
             && before.has_bare_public
             && !(old.is_empty() && new.is_empty())
         {
-            Box::pin(self.pin_bare_names(*account, &old, &personal, &mut before)).await?;
+            self.pin_bare_names(*account, &old, &personal, &mut before).await?;
             needs_record = true;
         }
         let (mut after, mut warnings) = (ScriptNames::default(), Vec::new());

@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use futures::future::BoxFuture;
 use mailrook_config::{MailRouteConfig, MailRouteDomain, SieveConfig};
 use mailrook_namespaces::NamespaceCache;
 use mailrook_sieve::{CompileOptions, Diagnostic, Limits, Script};
@@ -261,32 +262,34 @@ impl SieveStore {
         self.change(account, change, if_in_state).await
     }
 
-    async fn store(
-        &self,
+    fn store<'a>(
+        &'a self,
         account: AccountId,
-        name: &str,
-        text: &[u8],
+        name: &'a str,
+        text: &'a [u8],
         may_replace: bool,
         if_in_state: Option<u64>,
-    ) -> Result<SavedScript, SieveError> {
-        check_script_name(name)?;
-        let stored = ScriptSelection::One(ScriptRef::Name(name.to_owned()));
-        let bad_target = match may_replace {
-            true => BadTarget::Warn,
-            false => BadTarget::Refuse,
-        };
-        let mut warnings = self.check_script(account, text, stored, bad_target).await?;
-        let change = SieveChange::Put {
-            name: name.to_owned(),
-            text: ScriptText::Inline(text.to_vec()),
-            may_replace,
-            scripts_max: u32::try_from(self.config.scripts_max).unwrap_or(u32::MAX),
-        };
-        let save = Box::pin(self.change(account, change, if_in_state));
-        let owner = PolicySubject::Account(account);
-        let (changed, name_warnings) = self.save_with_names(owner, text, save).await?;
-        warnings.extend(name_warnings);
-        saved(changed, warnings)
+    ) -> BoxFuture<'a, Result<SavedScript, SieveError>> {
+        Box::pin(async move {
+            check_script_name(name)?;
+            let stored = ScriptSelection::One(ScriptRef::Name(name.to_owned()));
+            let bad_target = match may_replace {
+                true => BadTarget::Warn,
+                false => BadTarget::Refuse,
+            };
+            let mut warnings = self.check_script(account, text, stored, bad_target).await?;
+            let change = SieveChange::Put {
+                name: name.to_owned(),
+                text: ScriptText::Inline(text.to_vec()),
+                may_replace,
+                scripts_max: u32::try_from(self.config.scripts_max).unwrap_or(u32::MAX),
+            };
+            let save = Box::pin(self.change(account, change, if_in_state));
+            let owner = PolicySubject::Account(account);
+            let (changed, name_warnings) = self.save_with_names(owner, text, save).await?;
+            warnings.extend(name_warnings);
+            saved(changed, warnings)
+        })
     }
 
     pub(crate) async fn change(

@@ -8,6 +8,7 @@ use std::{
 };
 
 use base64::{Engine, prelude::BASE64_URL_SAFE_NO_PAD};
+use futures::future::BoxFuture;
 use hyper::{Request, StatusCode, header};
 use mailrook_net::{HttpUrl, send_http_request};
 use mailrook_types::Timestamp;
@@ -122,25 +123,27 @@ impl TokenSource {
     }
 
     /// Returns a token for the user, from the cache unless it expires soon.
-    pub(crate) async fn token(&self, user: &str) -> Result<Secret> {
-        let (key, now) = (self.cache_key(user), Instant::now());
-        let cached = self.cache.lock().get(key).cloned();
-        if let Some((token, _)) = cached.filter(|(_, renew_at)| now < *renew_at) {
-            return Ok(token);
-        }
-        let (token, lifetime) = match self.grant {
-            Grant::Google { .. } => match self.request(user, GOOGLE_ADMIN_SCOPES).await {
-                // The domain may have delegated only the ordinary scope.
-                Err(ClientError::LoginRefused(_)) => self.request(user, GOOGLE_SCOPE).await?,
-                result => result?,
-            },
-            Grant::Microsoft { .. } => self.request(user, MICROSOFT_SCOPE).await?,
-        };
-        let renew_at = now + lifetime.saturating_sub(RENEWAL_MARGIN);
-        let mut cache = self.cache.lock();
-        cache.retain(|_, (_, renew_at)| now < *renew_at);
-        cache.insert(key.to_owned(), (token.clone(), renew_at));
-        Ok(token)
+    pub(crate) fn token<'a>(&'a self, user: &'a str) -> BoxFuture<'a, Result<Secret>> {
+        Box::pin(async move {
+            let (key, now) = (self.cache_key(user), Instant::now());
+            let cached = self.cache.lock().get(key).cloned();
+            if let Some((token, _)) = cached.filter(|(_, renew_at)| now < *renew_at) {
+                return Ok(token);
+            }
+            let (token, lifetime) = match self.grant {
+                Grant::Google { .. } => match self.request(user, GOOGLE_ADMIN_SCOPES).await {
+                    // The domain may have delegated only the ordinary scope.
+                    Err(ClientError::LoginRefused(_)) => self.request(user, GOOGLE_SCOPE).await?,
+                    result => result?,
+                },
+                Grant::Microsoft { .. } => self.request(user, MICROSOFT_SCOPE).await?,
+            };
+            let renew_at = now + lifetime.saturating_sub(RENEWAL_MARGIN);
+            let mut cache = self.cache.lock();
+            cache.retain(|_, (_, renew_at)| now < *renew_at);
+            cache.insert(key.to_owned(), (token.clone(), renew_at));
+            Ok(token)
+        })
     }
 
     /// Forgets the user's token. Returns false if there was none.

@@ -2,6 +2,7 @@
 
 use std::{fmt, io, sync::Arc, time::Duration};
 
+use futures::future::BoxFuture;
 use mailrook_auth::LoginServices;
 use mailrook_call_context::{StallObserver, with_stall_observer};
 use mailrook_imap_server::{
@@ -39,7 +40,14 @@ pub struct ManageSieveContext {
 }
 
 /// Runs one ManageSieve session to completion.
-pub async fn serve_managesieve(client: MailClientConnection, context: Arc<ManageSieveContext>) {
+pub fn serve_managesieve(
+    client: MailClientConnection,
+    context: Arc<ManageSieveContext>,
+) -> BoxFuture<'static, ()> {
+    Box::pin(serve_managesieve_unboxed(client, context))
+}
+
+async fn serve_managesieve_unboxed(client: MailClientConnection, context: Arc<ManageSieveContext>) {
     let (stream, client) = ClientInfo::from_connection(client, &context.settings);
     let observer = StallObserver::new(client.registration.stall_recorder());
     let overdue = client.end_signal.clone().wait_until_overdue();

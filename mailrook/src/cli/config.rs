@@ -52,8 +52,7 @@ pub fn run(command: &Command, context: &Context) -> Result<(), CliError> {
         }
         Command::Show => {
             let config = context.config()?;
-            let text =
-                toml::to_string(&config).map_err(|error| CliError::Refused(error.to_string()))?;
+            let text = config.to_toml().map_err(|error| CliError::Refused(error.to_string()))?;
             let lines: Vec<String> = notes.map(|note| format!("# {note}")).chain([text]).collect();
             let shown = with_origins(with_former_keys(&config), &origins);
             context.output.print(&shown, || lines.join("\n"));
@@ -72,7 +71,7 @@ fn with_origins(mut shown: Value, origins: &[(String, String)]) -> Value {
 
 /// Returns the configuration as JSON, with each renamed key under both names.
 fn with_former_keys(config: &Config) -> Value {
-    let mut shown = json!(config);
+    let mut shown = config.to_json().unwrap_or_default();
     for (table, name, former) in FORMER_KEYS {
         let tables = match shown.get_mut(table) {
             Some(Value::Array(tables)) => tables.as_mut_slice(),

@@ -13,7 +13,7 @@ use mailrook_migrate_sync::SyncStores;
 use mailrook_net::{SessionRegistry, ShutdownTrigger, TlsAcceptor};
 use mailrook_smtp_server::SmtpServerDependencies;
 use mailrook_supervisor::Supervisor;
-use murder_proxy::{ClientDrain, ClusterHints, LocalSessions, PeerNodes, StallLog};
+use murder_proxy_sessions::{ClientDrain, ClusterHints, LocalSessions, PeerNodes, StallLog};
 use parking_lot::RwLock;
 
 use super::{
@@ -104,7 +104,7 @@ pub(super) async fn running_server(
         let server = Arc::downgrade(&running);
         cluster.control_service.set_shared_settings(move || {
             let config = server.upgrade()?.config.read().clone();
-            toml::to_string(&SharedSettings::of(&config)).ok()
+            SharedSettings::of(&config).to_toml()
         });
     }
     Ok(running)
@@ -199,9 +199,9 @@ fn migration_service(
         tables: Arc::clone(&services.tables),
         sieve: services.sieve.clone(),
     };
-    let (name, backends) = (config.cluster.name.clone(), Arc::clone(&services.backends));
+    let (name, connectors) = (config.cluster.name.clone(), services.backends.connectors());
     let bayes = Arc::clone(&services.bayes);
-    MigrationService::new(name, stores, bayes, backends, Arc::clone(sessions) as _)
+    MigrationService::new(name, stores, bayes, connectors, Arc::clone(sessions) as _)
 }
 
 /// Links this node's sessions with those of other nodes, and sets up logging of stalled sessions.

@@ -19,7 +19,7 @@ pub(super) fn start(
     let registry = Arc::clone(running.acceptors.mail_access_server.registry());
     let context = (Arc::clone(&watcher), directory(), registry);
     jobs.spawn("session-revocation", context, |(watcher, directory, registry)| {
-        Box::pin(watcher.run(&**directory, registry))
+        watcher.run(&**directory, registry)
     });
     let context = (Arc::clone(&services.logins.foreign_passwords), directory());
     jobs.spawn("sasl-mechanisms", context, |(passwords, directory)| {
@@ -27,7 +27,7 @@ pub(super) fn start(
     });
     let context = (services.logins.clone(), directory());
     jobs.spawn("password-conversion", context, |(logins, directory)| {
-        Box::pin(mailrook_auth::convert_passwords(logins, &**directory))
+        mailrook_auth::convert_passwords(logins, &**directory)
     });
     let tables = Arc::clone(&services.tables);
     BrowserLogins::new(services.logins.clone(), directory(), tables, watcher)

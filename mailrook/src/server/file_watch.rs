@@ -90,7 +90,7 @@ fn poll(config: &Config, tls: Option<&TlsAcceptor>) -> Failures {
         warn!(%error, "cannot replace an expired certificate");
     }
     // A reload may have removed a file from the configuration.
-    let settings = serde_json::to_value(config).unwrap_or_default();
+    let settings = config.to_json().unwrap_or_default();
     for path in loaded_secret_files() {
         if mentions(&settings, &path)
             && !is_pipe(&path)

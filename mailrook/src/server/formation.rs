@@ -91,7 +91,7 @@ pub(super) fn start_jobs(jobs: &mut Supervisor, store: &StoreServices, scrub: &A
     };
     let (local, scrub) = (store.local(), Arc::clone(scrub));
     service.set_fault_source(Box::new(move |state| collect_faults(state, &local, &scrub)));
-    jobs.spawn("cluster-secret", Arc::clone(service), |service| Box::pin(service.watch_secret()));
+    jobs.spawn("cluster-secret", Arc::clone(service), |service| service.watch_secret());
 }
 
 /// Returns a callback that shows the reason for a wait in the status and the log.

@@ -242,7 +242,7 @@ impl UploadSource for WholeUploads {
     }
 
     fn write(&self, account: AccountId, file: Bytes) -> BoxFuture<'_, Result<Id, UploadError>> {
-        self.0.store(account, file).boxed()
+        self.0.store(account, file)
     }
 }
 

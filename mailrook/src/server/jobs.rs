@@ -9,7 +9,7 @@ use mailrook_health::{log_expiring_certificates, probe_shards};
 use mailrook_sendmail::SpoolPickup;
 use mailrook_supervisor::Supervisor;
 use mailrook_types::NodeRole;
-use murder_proxy::{follow_client_drain, share_ticket_keys};
+use murder_proxy_sessions::{follow_client_drain, share_ticket_keys};
 use tokio::time::sleep;
 
 use super::{
@@ -57,11 +57,11 @@ fn start_store_jobs(jobs: &mut Supervisor, running: &Arc<RunningServer>, service
         words.start_jobs(jobs);
     }
     jobs.spawn_graceful("backup-schedule", Arc::clone(&running.backups), |backups, shutdown| {
-        Box::pin(Arc::clone(backups).run_schedule(shutdown))
+        Arc::clone(backups).run_schedule(shutdown)
     });
     let context = (Arc::clone(&running.scrub), store.local());
     jobs.spawn_graceful("scrub", context, |(scrub, local), shutdown| {
-        Box::pin(Arc::clone(scrub).run(local.clone(), shutdown))
+        Arc::clone(scrub).run(local.clone(), shutdown)
     });
     let context = (store.local(), Arc::clone(&running.unreached_shard));
     jobs.spawn_graceful("shard-probe", context, |(local, failure), shutdown| {
@@ -104,10 +104,10 @@ fn start_login_jobs(jobs: &mut Supervisor, services: &Services) {
         Box::pin(Arc::clone(&logins.app_password_uses).run(Arc::clone(tables)))
     });
     jobs.spawn_graceful("login-history", context(), |(logins, tables), shutdown| {
-        Box::pin(Arc::clone(&logins.history).run(Arc::clone(tables), shutdown))
+        Arc::clone(&logins.history).run(Arc::clone(tables), shutdown)
     });
     jobs.spawn("failed-login-sync", context(), |(logins, tables)| {
-        Box::pin(LoginThrottleSync::new(Arc::clone(&logins.throttle), Arc::clone(tables)).run())
+        LoginThrottleSync::new(Arc::clone(&logins.throttle), Arc::clone(tables)).run()
     });
 }
 
@@ -122,7 +122,7 @@ fn start_spool_pickup(jobs: &mut Supervisor, running: &Arc<RunningServer>, servi
             Arc::clone(&running.spool_health),
             &shutdown,
         );
-        Box::pin(pickup.run())
+        pickup.run()
     });
 }
 
@@ -130,9 +130,9 @@ fn start_backend_jobs(jobs: &mut Supervisor, running: &Arc<RunningServer>, servi
     let hostname = running.config.read().hostname.clone();
     let context = (Arc::clone(&services.backends), Arc::clone(&services.directory), hostname);
     jobs.spawn("backend-probe", context, |(backends, directory, hostname)| {
-        Box::pin(backends.watch(&**directory, hostname))
+        backends.watch(&**directory, hostname)
     });
     jobs.spawn_graceful("migrations", Arc::clone(&running.migrations), |migrations, shutdown| {
-        Box::pin(Arc::clone(migrations).run(shutdown))
+        Arc::clone(migrations).run(shutdown)
     });
 }

@@ -84,11 +84,11 @@ impl Ldap {
         );
         let service = Arc::new(service.with_logins(services.logins.clone()));
         jobs.spawn_graceful("ldap-sync", Arc::clone(&service), |service, shutdown| {
-            Box::pin(Arc::clone(service).run(shutdown))
+            Arc::clone(service).run(shutdown)
         });
         let context = (Arc::clone(&service), Arc::clone(&self.client));
         jobs.spawn_graceful("ldap-probe", context, |(service, client), shutdown| {
-            Box::pin(Arc::clone(service).probe(Arc::clone(client), shutdown))
+            Arc::clone(service).probe(Arc::clone(client), shutdown)
         });
         service
     }

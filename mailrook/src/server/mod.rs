@@ -250,7 +250,7 @@ async fn start_acme(
     let orders = acme::start(running, &services.tables, &services.directory, dns).await?;
     if let Some(orders) = &orders {
         let _ = running.certificate_orders.set(Arc::clone(orders));
-        jobs.spawn("acme", Arc::clone(orders), |orders| Box::pin(orders.run()));
+        jobs.spawn("acme", Arc::clone(orders), |orders| orders.run());
     }
     Ok(acme::port_router(&running.config.read(), orders))
 }

@@ -118,7 +118,7 @@ fn differences(old: &Config, new: &Config) -> (Vec<String>, Vec<String>) {
 /// Flattens the configuration into names and values, as in `smtp.recipients_max`.
 fn flat(config: &Config) -> Vec<(String, Value)> {
     let mut all = Vec::new();
-    if let Ok(Value::Object(top)) = serde_json::to_value(config) {
+    if let Ok(Value::Object(top)) = config.to_json() {
         for (name, value) in top {
             match value {
                 Value::Object(table) => {

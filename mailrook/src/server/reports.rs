@@ -41,7 +41,7 @@ pub fn start(
         roots,
     );
     let reporter = reporter.map_err(|error| error.to_string())?;
-    jobs.spawn("aggregate-reports", reporter, |reporter| Box::pin(reporter.run()));
+    jobs.spawn("aggregate-reports", reporter, |reporter| reporter.run());
     if !wants_counts {
         return Ok(None);
     }

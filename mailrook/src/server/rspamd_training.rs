@@ -33,9 +33,7 @@ pub(super) fn start(
             continue;
         };
         classifier.add_sink(Arc::new(ControllerSink(Arc::clone(&controller))));
-        jobs.spawn("rspamd-training", Arc::clone(&controller), |controller| {
-            Box::pin(controller.run())
-        });
+        jobs.spawn("rspamd-training", Arc::clone(&controller), |controller| controller.run());
         controllers.push(controller);
     }
     Ok(controllers)

@@ -21,10 +21,8 @@ use mailrook_admin_cluster::{
     ClusterAdministration, ClusterSessions, FeatureLevelUpgrade, LocalNode, ScrubService,
     erase_deleted,
 };
-use mailrook_admin_server::{
-    AdminError, BackupHost, ClusterHost, ExaminationInput, MigrationHost, NodeAddresses,
-    PublicSite, ServerHost, SessionHost,
-};
+use mailrook_admin_host::{AdminError, BackupHost, MigrationHost, SessionHost};
+use mailrook_admin_server::{ClusterHost, ExaminationInput, NodeAddresses, PublicSite, ServerHost};
 use mailrook_backup_service::BackupService;
 use mailrook_budget::PoolUsage;
 use mailrook_cluster::{GroupStatus, NodeStatus, RaftRole};
@@ -46,7 +44,8 @@ use mailrook_smtp_server::DomainSigners;
 use mailrook_store_api::Mailstore as _;
 use mailrook_store_client::StoreClient;
 use mailrook_types::{AddressPattern, Domain, ShardId, Timestamp};
-use murder_proxy::{ClientDrain, MailAccessProtocol, StallLog};
+use murder_proxy::MailAccessProtocol;
+use murder_proxy_sessions::{ClientDrain, StallLog};
 use parking_lot::RwLock;
 use tracing::info;
 
@@ -517,7 +516,7 @@ impl ServerHost for RunningServer {
 
     fn erase_deleted(&self, no_wait: bool) -> BoxFuture<'_, Result<ErasureReport, AdminError>> {
         let name = self.config.read().cluster.name.clone();
-        erase_deleted(self.local_node(), name, no_wait).boxed()
+        erase_deleted(self.local_node(), name, no_wait)
     }
 
     fn start_scrub(&self) -> BoxFuture<'_, Result<(), AdminError>> {
@@ -544,7 +543,7 @@ impl ServerHost for RunningServer {
         self.account_sync.clone()
     }
 
-    fn folder_restore(&self) -> Option<Arc<dyn mailrook_admin_server::FolderRestoreHost>> {
+    fn folder_restore(&self) -> Option<Arc<dyn mailrook_admin_host::FolderRestoreHost>> {
         let restorer = mailrook_restore::FolderRestorer::new(&self.config.read())?;
         Some(Arc::new(restorer))
     }

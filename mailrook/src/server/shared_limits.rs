@@ -8,7 +8,7 @@ use mailrook_store_client::StoreClient;
 use mailrook_supervisor::Supervisor;
 use mailrook_transport::LinkState;
 use mailrook_types::NodeId;
-use murder_proxy::ConnectionCountExchange;
+use murder_proxy_sessions::ConnectionCountExchange;
 use tokio::time::sleep;
 use tracing::debug;
 
@@ -52,7 +52,7 @@ pub fn share(
             Arc::new(move |node| network.link_state(NodeId(node)) == LinkState::Up),
             Arc::new(store.client.clone()),
         );
-        Box::pin(counts.run(shutdown))
+        counts.run(shutdown)
     });
     if has_rates && ports.iter().any(|port| port.service == "smtp") {
         let context = (running.acceptors.front(), client.clone());

@@ -89,9 +89,9 @@ impl NodeWordIndex {
 
     pub(super) fn start_jobs(&self, jobs: &mut Supervisor) {
         jobs.spawn("word-index-changes", self.clone(), |words| Box::pin(words.follow_replicas()));
-        jobs.spawn("word-index", self.clone(), |words| Box::pin(words.index.run(Content::Words)));
+        jobs.spawn("word-index", self.clone(), |words| words.index.run(Content::Words));
         jobs.spawn("word-index-attachments", self.clone(), |words| {
-            Box::pin(words.index.run(Content::Attachments))
+            words.index.run(Content::Attachments)
         });
     }
 

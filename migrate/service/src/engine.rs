@@ -3,9 +3,9 @@
 use std::sync::Arc;
 
 use futures::{FutureExt, future::BoxFuture};
+use mailrook_auth::ProxiedProtocol;
 use mailrook_bayes::JunkClassifier;
 use mailrook_imap_client::{ClientError, ImapClient, Login, Pop3Client, SieveClient};
-use mailrook_imap_server::ProxiedProtocol;
 use mailrook_migrate_sync::{
     AccountSync, Connecting, Exceptions, NameSurvey, OldServer, OldServerEndpoints, RetainedMail,
     Survey, SyncError, SyncOptions, SyncReport, SyncStores,
@@ -15,7 +15,7 @@ use mailrook_store_api::{
     meta::{BackendRecord, BackendSecret, ExternalHome, MetaRefusal},
 };
 use mailrook_types::{AccountId, Address};
-use murder_proxy::ExternalBackends;
+use murder_proxy_connector::ConnectorCache;
 use tokio::sync::Mutex;
 
 /// Operation on an account; see the methods of [`AccountSync`].
@@ -128,8 +128,8 @@ pub(crate) trait AccountEngine: Send + Sync {
 pub(crate) struct SyncEngine {
     pub stores: SyncStores,
     pub bayes: Arc<JunkClassifier>,
-    /// Connector to the back ends, which caches TLS sessions and OAuth tokens across accounts.
-    pub backends: Arc<ExternalBackends>,
+    /// Connectors to the back ends, which cache TLS sessions and OAuth tokens across accounts.
+    pub connectors: Arc<ConnectorCache>,
 }
 
 impl SyncEngine {
@@ -139,7 +139,7 @@ impl SyncEngine {
         source: &Source,
         options: SyncOptions,
     ) -> Result<AccountSync, SyncError> {
-        let connector = self.backends.connector(&source.backend);
+        let connector = self.connectors.get(&source.backend);
         let connector = connector.map_err(SyncError::Refused)?;
         let login = match &source.password {
             Some(password) => Some(Login::password(&source.login, password.reveal())),
@@ -223,7 +223,7 @@ impl Engine for SyncEngine {
     }
 
     fn train_filter(&self, account: AccountId) -> StoreFuture<'_, usize> {
-        self.bayes.seed(&*self.stores.mailstore, account).boxed()
+        self.bayes.seed(&*self.stores.mailstore, account)
     }
 
     fn forget(&self, account: AccountId) -> BoxFuture<'_, Result<(), SyncError>> {

@@ -2,6 +2,7 @@
 
 use std::{sync::Arc, time::Duration};
 
+use futures::future::BoxFuture;
 use mailrook_admin_host::SessionHost;
 use mailrook_bayes::JunkClassifier;
 use mailrook_migrate_sync::{SyncError, SyncStores};
@@ -93,13 +94,15 @@ impl MigrationService {
     }
 
     /// Competes for the lease and runs the migrations, until the server stops.
-    pub async fn run(self: Arc<Self>, mut shutdown: ShutdownSignal) {
-        let mut runner = Runner::new(self);
-        tokio::select! {
-            () = runner.run() => {}
-            () = shutdown.wait_for_request() => {}
-        }
-        runner.hand_over().await;
+    pub fn run(self: Arc<Self>, mut shutdown: ShutdownSignal) -> BoxFuture<'static, ()> {
+        Box::pin(async move {
+            let mut runner = Runner::new(self);
+            tokio::select! {
+                () = runner.run() => {}
+                () = shutdown.wait_for_request() => {}
+            }
+            runner.hand_over().await;
+        })
     }
 
     pub(crate) fn now(&self) -> Timestamp {

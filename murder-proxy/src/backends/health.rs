@@ -4,16 +4,17 @@
 
 use std::{collections::BTreeMap, time::Duration};
 
-use futures::{StreamExt, stream};
+use futures::{StreamExt, future::BoxFuture, stream};
 use mailrook_admin_types::{BackendProbe, Finding, Severity, Subsystem};
-use mailrook_imap_server::ProxiedProtocol;
+use mailrook_auth::ProxiedProtocol;
 use mailrook_metrics::{MetricKind, MetricsPage};
 use mailrook_store_api::{AccountDirectory, meta::BackendRecord};
 use mailrook_types::{Address, Domain};
+use murder_proxy_connector::check_backend;
 use parking_lot::Mutex;
 use tokio::time::{Instant, sleep};
 
-use super::{ExternalBackends, check_backend, connector::name_of};
+use super::ExternalBackends;
 
 /// Interval between the probes of a healthy back end. Each leaves a line in the back end's log.
 const PROBE_INTERVAL: Duration = Duration::from_secs(30);
@@ -73,25 +74,31 @@ struct LoginCounts {
 
 impl ExternalBackends {
     /// Probes the back ends that are in use. `hostname` is this node's name. Never returns.
-    pub async fn watch(&self, directory: &dyn AccountDirectory, hostname: &Domain) {
-        loop {
-            match directory.backends().await {
-                Ok(records) => self.probe_due(records, hostname).await,
-                Err(error) => tracing::debug!(%error, "cannot list the back ends"),
+    pub fn watch<'a>(
+        &'a self,
+        directory: &'a dyn AccountDirectory,
+        hostname: &'a Domain,
+    ) -> BoxFuture<'a, ()> {
+        Box::pin(async move {
+            loop {
+                match directory.backends().await {
+                    Ok(records) => self.probe_due(records, hostname).await,
+                    Err(error) => tracing::debug!(%error, "cannot list the back ends"),
+                }
+                sleep(POLL_INTERVAL).await;
             }
-            sleep(POLL_INTERVAL).await;
-        }
+        })
     }
 
     pub(super) async fn probe_due(&self, mut records: Vec<BackendRecord>, hostname: &Domain) {
         // After a cutover, a back end still checks the passwords that Mailrook has not stored yet.
         records.retain(|record| record.is_in_use() || self.health.fails_logins(record));
         let is_used = |name: &String| records.iter().any(|record| record.backend.name == *name);
-        self.connectors.lock().retain(|name, _| is_used(name));
+        self.connectors.retain(is_used);
         self.health.0.lock().retain(|name, _| is_used(name));
         records.retain(|record| self.health.is_due(record));
         let probe = |record: BackendRecord| async move {
-            let probes = match self.connector(&record) {
+            let probes = match self.connectors.get(&record) {
                 Ok(connector) => check_backend(&connector, hostname).await,
                 Err(error) => vec![BackendProbe {
                     service: "settings".to_owned(),
@@ -130,7 +137,7 @@ impl ExternalBackends {
                 }
             }
             for (protocol, counts) in &state.logins {
-                let service = name_of(*protocol);
+                let service = protocol.name();
                 if let Some((FAILED_LOGINS_MIN.., at, error)) = &counts.streak
                     && at.elapsed() < FAILED_LOGINS_LIFETIME
                     && !is_down(&state.probes, service)
@@ -170,7 +177,7 @@ impl ExternalBackends {
                     ("rejected", counts.rejected),
                     ("unavailable", counts.unavailable),
                 ] {
-                    let mut labels = labels(name_of(*protocol));
+                    let mut labels = labels(protocol.name());
                     labels.push(("result", result.to_owned()));
                     logins.push((labels, count));
                 }

@@ -5,7 +5,7 @@ use std::{collections::BTreeSet, future::ready, sync::Arc};
 use bytes::Bytes;
 use futures::{
     FutureExt,
-    future::join_all,
+    future::{BoxFuture, join_all},
     stream::{self, StreamExt, TryStreamExt},
 };
 use mailrook_dns::{DnsName, Resolve, resolve::LookupError};
@@ -88,15 +88,17 @@ impl AggregateReportSender {
     }
 
     /// Checks for due reports every few minutes, until the future is dropped.
-    pub async fn run(&self) {
-        loop {
-            tokio::time::sleep(CHECK_INTERVAL).await;
-            match self.send_due_reports(Timestamp::now()).await {
-                Ok(0) => {}
-                Ok(reports) => info!(reports, "queued aggregate reports"),
-                Err(error) => debug!(%error, "cannot check for due reports"),
+    pub fn run(&self) -> BoxFuture<'_, ()> {
+        Box::pin(async move {
+            loop {
+                tokio::time::sleep(CHECK_INTERVAL).await;
+                match self.send_due_reports(Timestamp::now()).await {
+                    Ok(0) => {}
+                    Ok(reports) => info!(reports, "queued aggregate reports"),
+                    Err(error) => debug!(%error, "cannot check for due reports"),
+                }
             }
-        }
+        })
     }
 
     /// Sends all due reports that no other front end is working on. Returns how many were queued or posted.

@@ -5,7 +5,7 @@
 
 use std::time::Duration;
 
-use futures::future::join_all;
+use futures::future::{BoxFuture, join_all};
 use mailrook_shared_state::{Codec, Setting};
 use mailrook_store_api::{
     AccountDirectory, MailQueue, StoreError,
@@ -48,7 +48,15 @@ pub async fn is_quarantine_full_for_users(
 /// # Errors
 /// Part of the cluster was unreachable. The other shards can then show that the quarantine is full,
 /// but not that it has room.
-pub async fn measure_quarantine(
+pub fn measure_quarantine<'a>(
+    queue: &'a dyn MailQueue,
+    directory: &'a dyn AccountDirectory,
+    bytes_max: u64,
+) -> BoxFuture<'a, Result<(), StoreError>> {
+    Box::pin(measure_quarantine_unboxed(queue, directory, bytes_max))
+}
+
+async fn measure_quarantine_unboxed(
     queue: &dyn MailQueue,
     directory: &dyn AccountDirectory,
     bytes_max: u64,

@@ -20,7 +20,7 @@ use std::{
     time::{Duration, SystemTime},
 };
 
-use futures::{StreamExt, stream::FuturesUnordered};
+use futures::{StreamExt, future::BoxFuture, stream::FuturesUnordered};
 use mailrook_config::{Config, LocalMailConfig};
 use mailrook_net::{
     ClientConnection, ConnectionLimiter, ConnectionLimits, PeerAddress, SessionId, ShutdownSignal,
@@ -153,7 +153,11 @@ impl SpoolPickup {
     }
 
     /// Picks up mail until the server stops.
-    pub async fn run(self) {
+    pub fn run(self) -> BoxFuture<'static, ()> {
+        Box::pin(self.run_unboxed())
+    }
+
+    async fn run_unboxed(self) {
         let mut shutdown = self.shutdown.clone();
         tokio::select! {
             _ = self.keep_looking() => {}

@@ -11,6 +11,7 @@
 
 use std::{net::IpAddr, sync::Arc, time::Duration};
 
+use futures::future::BoxFuture;
 use mailrook_shared_state::{ClusterBroadcast, table_ids::BUSY_CLIENTS};
 use mailrook_store_api::{SharedTables, StoreError};
 use mailrook_types::{StoreClientId, Timestamp};
@@ -72,7 +73,11 @@ impl ClientUsageSync {
     }
 
     /// Runs the sync loop for as long as it is polled. Clients never wait for it.
-    pub async fn run(mut self) {
+    pub fn run(self) -> BoxFuture<'static, ()> {
+        Box::pin(self.run_unboxed())
+    }
+
+    async fn run_unboxed(mut self) {
         loop {
             self.rate.wait_for_activity().await;
             for _ in 0..SYNCS_AFTER_CLIENT {

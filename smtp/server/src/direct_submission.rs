@@ -7,6 +7,7 @@
 use std::{fmt, io, sync::Arc, time::Duration};
 
 use bytes::Bytes;
+use futures::future::BoxFuture;
 use mailrook_mime::encode_binary_parts;
 use mailrook_net::{
     ClientConnection, ConnectionLimiter, ConnectionLimits, PeerAddress, SessionId, ShutdownSignal,
@@ -109,7 +110,17 @@ impl SmtpServer {
     ///
     /// # Errors
     /// See [`SubmissionRefusal`].
-    pub async fn submit(&self, submission: DirectSubmission) -> Result<String, SubmissionRefusal> {
+    pub fn submit(
+        &self,
+        submission: DirectSubmission,
+    ) -> BoxFuture<'_, Result<String, SubmissionRefusal>> {
+        Box::pin(self.submit_unboxed(submission))
+    }
+
+    async fn submit_unboxed(
+        &self,
+        submission: DirectSubmission,
+    ) -> Result<String, SubmissionRefusal> {
         let (ours, theirs) = Stream::duplex(BUFFER_LEN);
         let limiter = ConnectionLimiter::new(ConnectionLimits {
             login_timeout: None,

@@ -1,5 +1,6 @@
 //! Removal of expired data on shards without traffic.
 
+use futures::future::BoxFuture;
 use mailrook_cluster::RaftRole;
 use mailrook_mailbox::{has_bodies_to_free, has_overdue_cleanup, shard_command};
 use mailrook_meta::meta_query;
@@ -18,10 +19,12 @@ impl StoreClient {
     ///
     /// # Errors
     /// A shard is unreachable. All other shards have still been processed.
-    pub async fn remove_expired(&self) -> Result<u32, StoreError> {
-        // Deliveries use the cached level, so that they never wait for the directory.
-        self.inner.groups.feature_level_for(LEVEL_HIGHEST).await?;
-        self.for_each_shard(|shard| self.remove_expired_of(shard)).await
+    pub fn remove_expired(&self) -> BoxFuture<'_, Result<u32, StoreError>> {
+        Box::pin(async move {
+            // Deliveries use the cached level, so that they never wait for the directory.
+            self.inner.groups.feature_level_for(LEVEL_HIGHEST).await?;
+            self.for_each_shard(|shard| self.remove_expired_of(shard)).await
+        })
     }
 
     /// Removes the bodies of deleted mail ahead of their expiry on all shards with a local replica,
@@ -40,8 +43,8 @@ impl StoreClient {
     ///
     /// # Errors
     /// A shard is unreachable. All other shards have still been processed.
-    pub async fn free_disk_space(&self) -> Result<u32, StoreError> {
-        self.for_each_shard(|shard| self.remove_unused_bodies_of(shard, false)).await
+    pub fn free_disk_space(&self) -> BoxFuture<'_, Result<u32, StoreError>> {
+        Box::pin(self.for_each_shard(|shard| self.remove_unused_bodies_of(shard, false)))
     }
 
     /// Runs `work` for every shard, and returns the sum of the results, or the last error.

@@ -6,6 +6,7 @@
 
 use std::collections::BTreeSet;
 
+use futures::future::BoxFuture;
 use mailrook_mailbox::{
     AccountMoveCommand, AccountMoveReply, AccountMoveStage, AccountMoveStep, MoveFencingToken,
     shard_command,
@@ -23,31 +24,33 @@ impl StoreClient {
     ///
     /// # Errors
     /// A shard is unreachable. The accounts on all other shards have been removed.
-    pub async fn complete_removals(&self) -> Result<u64, StoreError> {
-        let mut completed = 0;
-        let mut unreachable = BTreeSet::new();
-        let mut first_error = None;
-        let mut is_stalled = false;
-        let mut removals = self.list(meta_list::removals());
-        while let Some(removal) = removals.next_record().await? {
-            if unreachable.contains(&removal.shard) {
-                continue;
-            }
-            if let Err(error) = self.delete_on_shard(removal.account, removal.shard).await {
-                unreachable.insert(removal.shard);
-                first_error.get_or_insert(error);
-            } else if !is_stalled {
-                match self.close_removal(removal.account, removal.shard).await {
-                    Ok(()) => completed += 1,
-                    Err(error) => {
-                        // Another shard may be at fault, so this one still deletes its mail.
-                        is_stalled = true;
-                        first_error.get_or_insert(error);
+    pub fn complete_removals(&self) -> BoxFuture<'_, Result<u64, StoreError>> {
+        Box::pin(async move {
+            let mut completed = 0;
+            let mut unreachable = BTreeSet::new();
+            let mut first_error = None;
+            let mut is_stalled = false;
+            let mut removals = self.list(meta_list::removals());
+            while let Some(removal) = removals.next_record().await? {
+                if unreachable.contains(&removal.shard) {
+                    continue;
+                }
+                if let Err(error) = self.delete_on_shard(removal.account, removal.shard).await {
+                    unreachable.insert(removal.shard);
+                    first_error.get_or_insert(error);
+                } else if !is_stalled {
+                    match self.close_removal(removal.account, removal.shard).await {
+                        Ok(()) => completed += 1,
+                        Err(error) => {
+                            // Another shard may be at fault, so this one still deletes its mail.
+                            is_stalled = true;
+                            first_error.get_or_insert(error);
+                        }
                     }
                 }
             }
-        }
-        first_error.map_or(Ok(completed), Err)
+            first_error.map_or(Ok(completed), Err)
+        })
     }
 
     /// Waits until this process has left a removal incomplete; returns immediately if it already

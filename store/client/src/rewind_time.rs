@@ -1,5 +1,6 @@
 //! Rewinding of the log time after a clock ran ahead.
 
+use futures::future::BoxFuture;
 use mailrook_cluster::CLOCK_JUMP_MIN;
 use mailrook_mailbox::shard_command;
 use mailrook_meta::meta_command;
@@ -15,17 +16,20 @@ impl StoreClient {
     ///
     /// # Errors
     /// A group is unreachable or is still ahead. All other groups have been processed.
-    pub async fn rewind_time(&self) -> Result<u32, StoreError> {
-        let shards = self.for_each_shard(|shard| self.rewind_time_of(shard)).await;
-        let directory = self.rewind_time_of(ShardId::META).await;
-        // Announce after a failure too: a retry may no longer find any shard that is ahead.
-        let announced = if !matches!(shards, Ok(0)) && self.is_enabled(Feature::TimeRewind).await? {
-            self.for_each_shard(|shard| self.announce_rewind(shard)).await
-        } else {
-            Ok(0)
-        };
-        let rewound = shards? + directory?;
-        announced.map(|_| rewound)
+    pub fn rewind_time(&self) -> BoxFuture<'_, Result<u32, StoreError>> {
+        Box::pin(async move {
+            let shards = self.for_each_shard(|shard| self.rewind_time_of(shard)).await;
+            let directory = self.rewind_time_of(ShardId::META).await;
+            // Announce after a failure too: a retry may no longer find any shard that is ahead.
+            let announced =
+                if !matches!(shards, Ok(0)) && self.is_enabled(Feature::TimeRewind).await? {
+                    self.for_each_shard(|shard| self.announce_rewind(shard)).await
+                } else {
+                    Ok(0)
+                };
+            let rewound = shards? + directory?;
+            announced.map(|_| rewound)
+        })
     }
 
     /// Tells a shard to distrust future timestamps, which may arrive with accounts and table slots

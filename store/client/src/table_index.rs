@@ -1,5 +1,6 @@
 //! Backfill of the shards' table indexes.
 
+use futures::future::BoxFuture;
 use mailrook_cluster::RaftRole;
 use mailrook_mailbox::{has_table_index, shard_command};
 use mailrook_store_api::StoreError;
@@ -16,11 +17,13 @@ impl StoreClient {
     ///
     /// # Errors
     /// A shard is unreachable. All other shards have still been processed.
-    pub async fn index_tables(&self) -> Result<u32, StoreError> {
-        if !self.is_enabled(Feature::TableIndex).await? {
-            return Ok(0);
-        }
-        self.for_each_shard(|shard| self.index_tables_of(shard)).await
+    pub fn index_tables(&self) -> BoxFuture<'_, Result<u32, StoreError>> {
+        Box::pin(async move {
+            if !self.is_enabled(Feature::TableIndex).await? {
+                return Ok(0);
+            }
+            self.for_each_shard(|shard| self.index_tables_of(shard)).await
+        })
     }
 
     async fn index_tables_of(&self, shard: ShardId) -> Result<u32, StoreError> {

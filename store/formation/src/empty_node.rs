@@ -43,34 +43,37 @@ impl NodeSetup {
     ///
     /// # Errors
     /// Fails only if the data directory cannot be used.
-    pub async fn converge(
-        &self,
-        secret_file: &Path,
+    pub fn converge<'a>(
+        &'a self,
+        secret_file: &'a Path,
         listeners: Vec<TcpListener>,
-        on_wait: WaitObserver<'_>,
-    ) -> Result<(), FormationError> {
-        let mut founders = Vec::from_iter(self.founders.iter().map(|at| at.to_ascii_lowercase()));
-        founders.sort();
-        let state = EmptyState {
-            process: rand::random(),
-            name: self.member.name.clone(),
-            founders,
-            veto: self.veto(),
-            commitment: commitment::load(&self.cluster_dir)?,
-        };
-        let node = Arc::new(EmptyNode {
-            setup: self.clone(),
-            secret_file: secret_file.to_owned(),
-            state: Mutex::new(state),
-        });
-        let server = FormationServer::new(Arc::clone(&node) as _)
-            .map_err(|error| FormationError::Local(error.to_string()))?;
-        let serving = Vec::from_iter(listeners.into_iter().map(|port| server.serve(port)));
-        let converged = tokio::select! {
-            converged = node.run(on_wait) => Some(converged),
-            _ = join_all(serving) => None,
-        };
-        converged.ok_or_else(|| FormationError::Local("cluster.listen is empty".to_owned()))?
+        on_wait: WaitObserver<'a>,
+    ) -> BoxFuture<'a, Result<(), FormationError>> {
+        Box::pin(async move {
+            let mut founders =
+                Vec::from_iter(self.founders.iter().map(|at| at.to_ascii_lowercase()));
+            founders.sort();
+            let state = EmptyState {
+                process: rand::random(),
+                name: self.member.name.clone(),
+                founders,
+                veto: self.veto(),
+                commitment: commitment::load(&self.cluster_dir)?,
+            };
+            let node = Arc::new(EmptyNode {
+                setup: self.clone(),
+                secret_file: secret_file.to_owned(),
+                state: Mutex::new(state),
+            });
+            let server = FormationServer::new(Arc::clone(&node) as _)
+                .map_err(|error| FormationError::Local(error.to_string()))?;
+            let serving = Vec::from_iter(listeners.into_iter().map(|port| server.serve(port)));
+            let converged = tokio::select! {
+                converged = node.run(on_wait) => Some(converged),
+                _ = join_all(serving) => None,
+            };
+            converged.ok_or_else(|| FormationError::Local("cluster.listen is empty".to_owned()))?
+        })
     }
 
     fn veto(&self) -> Option<String> {

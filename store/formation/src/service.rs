@@ -98,7 +98,16 @@ impl FormationService {
     ///
     /// # Errors
     /// Fails if the founding cannot be recorded.
-    pub async fn start(
+    pub fn start<'a>(
+        &'a self,
+        member: RunningMember,
+        setup: &'a NodeSetup,
+        on_wait: WaitObserver<'a>,
+    ) -> BoxFuture<'a, Result<(), FormationError>> {
+        Box::pin(self.start_unboxed(member, setup, on_wait))
+    }
+
+    async fn start_unboxed(
         &self,
         member: RunningMember,
         setup: &NodeSetup,
@@ -127,17 +136,19 @@ impl FormationService {
 
     /// Follows the secret file, so that the next removal or CA rotation revokes its contents even if
     /// no node has joined with them. Never returns.
-    pub async fn watch_secret(&self) {
-        loop {
-            match self.check_secret_file().await {
-                // An unreachable directory is reported separately.
-                Err(FormationError::Unreachable(_)) => {}
-                checked => {
-                    *self.secret_problem.lock() = checked.err().map(|error| error.to_string());
+    pub fn watch_secret(&self) -> BoxFuture<'_, ()> {
+        Box::pin(async move {
+            loop {
+                match self.check_secret_file().await {
+                    // An unreachable directory is reported separately.
+                    Err(FormationError::Unreachable(_)) => {}
+                    checked => {
+                        *self.secret_problem.lock() = checked.err().map(|error| error.to_string());
+                    }
                 }
+                sleep(SECRET_CHECK_INTERVAL).await;
             }
-            sleep(SECRET_CHECK_INTERVAL).await;
-        }
+        })
     }
 
     /// Reason why no node can join with this member's secret, with a remedy.

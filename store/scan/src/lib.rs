@@ -15,7 +15,10 @@ mod text;
 
 use std::{collections::HashMap, ops::ControlFlow, sync::Arc};
 
-use futures::stream::{FuturesUnordered, StreamExt};
+use futures::{
+    future::BoxFuture,
+    stream::{FuturesUnordered, StreamExt},
+};
 use mailrook_search::{EnvelopeMatcher, MatchResult, MessageMatcher};
 use mailrook_shard::EmailDetail;
 use mailrook_store_api::{DetailSummary, Mailstore, ParsedMessageDetail, StoreError};
@@ -158,35 +161,37 @@ impl MessageScan<'_> {
     }
 
     /// Passes each verdict to `report`, until that returns a break or an error.
-    pub async fn run(
-        &self,
+    pub fn run<'a>(
+        &'a self,
         mut candidates: Vec<ScanCandidate>,
-        report: &mut Report<'_>,
-    ) -> Result<(), ScanError> {
-        let tests = candidates.first().map_or(0, |first| first.results.len());
-        if (0..tests).any(|test| self.query.text_test(test).is_some()) {
-            let mut undecided = Vec::with_capacity(candidates.len());
-            let mut rest = candidates.into_iter();
-            while rest.len() > 0 {
-                let mut page: Vec<_> =
-                    rest.by_ref().take(self.limits.signature_page as usize).collect();
-                self.test_signatures(&mut page).await?;
-                for candidate in page {
-                    match self.query.decide(candidate.at, &candidate.results) {
-                        None => undecided.push(candidate),
-                        Some(false) => {}
-                        Some(true) => {
-                            if report(candidate.verdict(Ok(true)))?.is_break() {
-                                return Ok(());
+        report: &'a mut Report<'_>,
+    ) -> BoxFuture<'a, Result<(), ScanError>> {
+        Box::pin(async move {
+            let tests = candidates.first().map_or(0, |first| first.results.len());
+            if (0..tests).any(|test| self.query.text_test(test).is_some()) {
+                let mut undecided = Vec::with_capacity(candidates.len());
+                let mut rest = candidates.into_iter();
+                while rest.len() > 0 {
+                    let mut page: Vec<_> =
+                        rest.by_ref().take(self.limits.signature_page as usize).collect();
+                    self.test_signatures(&mut page).await?;
+                    for candidate in page {
+                        match self.query.decide(candidate.at, &candidate.results) {
+                            None => undecided.push(candidate),
+                            Some(false) => {}
+                            Some(true) => {
+                                if report(candidate.verdict(Ok(true)))?.is_break() {
+                                    return Ok(());
+                                }
                             }
                         }
                     }
+                    yield_now().await;
                 }
-                yield_now().await;
+                candidates = undecided;
             }
-            candidates = undecided;
-        }
-        self.test_messages(candidates, report).await
+            self.test_messages(candidates, report).await
+        })
     }
 
     /// Runs the text tests on the signatures of a page, with one read per mailbox.

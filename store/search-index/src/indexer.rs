@@ -6,6 +6,7 @@ use std::{
     time::Duration,
 };
 
+use futures::future::BoxFuture;
 use mailrook_store_api::budget::{MemoryUse, Reservation, ResourceOwner};
 use tokio::time::{Instant, sleep};
 
@@ -30,25 +31,27 @@ const REPLICA_RETRY_DELAY: Duration = Duration::from_secs(60);
 
 impl WordIndex {
     /// Indexes one kind of content, one step for each account in turn. Never returns.
-    pub async fn run(&self, content: Content) {
-        let queue = &self.0.queues[content as usize];
-        // Searched accounts get every other turn.
-        for prefers_searched in [true, false].into_iter().cycle() {
-            let searched: Vec<AccountKey> = self.0.searched.lock().keys().copied().collect();
-            let preferred: &[AccountKey] = if prefers_searched { &searched } else { &[] };
-            let key = queue.next(preferred).await;
-            let (started, activity) = (Instant::now(), self.0.host.activity());
-            let result = self.background_step(key, content).await;
-            self.record_outcome(key, content, &result);
-            let ratio = match searched.contains(&key) {
-                true => SEARCHED_PAUSE_PER_WORK,
-                false => PAUSE_PER_WORK,
-            };
-            self.pause(activity, (started.elapsed() * ratio).min(PAUSE_MAX)).await;
-            if result.is_err() {
-                sleep(QUIET_TIME).await;
+    pub fn run(&self, content: Content) -> BoxFuture<'_, ()> {
+        Box::pin(async move {
+            let queue = &self.0.queues[content as usize];
+            // Searched accounts get every other turn.
+            for prefers_searched in [true, false].into_iter().cycle() {
+                let searched: Vec<AccountKey> = self.0.searched.lock().keys().copied().collect();
+                let preferred: &[AccountKey] = if prefers_searched { &searched } else { &[] };
+                let key = queue.next(preferred).await;
+                let (started, activity) = (Instant::now(), self.0.host.activity());
+                let result = self.background_step(key, content).await;
+                self.record_outcome(key, content, &result);
+                let ratio = match searched.contains(&key) {
+                    true => SEARCHED_PAUSE_PER_WORK,
+                    false => PAUSE_PER_WORK,
+                };
+                self.pause(activity, (started.elapsed() * ratio).min(PAUSE_MAX)).await;
+                if result.is_err() {
+                    sleep(QUIET_TIME).await;
+                }
             }
-        }
+        })
     }
 
     /// Returns true if there may be more to do.

@@ -218,41 +218,45 @@ impl CertificateManager {
     }
 
     /// Runs the renewal loop until the future is dropped.
-    pub async fn run(&self) {
-        loop {
-            let error = self.work().await.err();
-            if let Some(error) = &error {
-                debug!(%error, "cannot read the shared certificates");
+    pub fn run(&self) -> BoxFuture<'_, ()> {
+        Box::pin(async move {
+            loop {
+                let error = self.work().await.err();
+                if let Some(error) = &error {
+                    debug!(%error, "cannot read the shared certificates");
+                }
+                {
+                    let last = &mut self.known.lock().state_error;
+                    let since = last.as_ref().map_or_else(Instant::now, |(since, _)| *since);
+                    *last = error.map(|error| (since, error));
+                }
+                tokio::select! {
+                    () = tokio::time::sleep(self.settings.timing.poll) => {}
+                    () = self.wake.notified() => {}
+                }
             }
-            {
-                let last = &mut self.known.lock().state_error;
-                let since = last.as_ref().map_or_else(Instant::now, |(since, _)| *since);
-                *last = error.map(|error| (since, error));
-            }
-            tokio::select! {
-                () = tokio::time::sleep(self.settings.timing.poll) => {}
-                () = self.wake.notified() => {}
-            }
-        }
+        })
     }
 
     /// Retries failed operations immediately, unless the CA has requested a delay.
-    pub async fn retry_now(&self) -> Result<(), StateError> {
-        self.refresh().await?;
-        (self.renewal_queries.lock()).retain(|_, query| query.failure.is_none());
-        self.lookups.lock().clear();
-        self.known.lock().cleanup_errors.clear();
-        let failed: Vec<String> = {
-            let known = self.known.lock();
-            let failed = known.records.iter();
-            let failed = failed.filter(|(_, record)| record.failure.is_some());
-            failed.map(|(id, _)| id.clone()).collect()
-        };
-        for id in failed {
-            self.change_record(&id, CertificateRecord::clear_backoff).await?;
-        }
-        self.wake.notify_one();
-        Ok(())
+    pub fn retry_now(&self) -> BoxFuture<'_, Result<(), StateError>> {
+        Box::pin(async move {
+            self.refresh().await?;
+            (self.renewal_queries.lock()).retain(|_, query| query.failure.is_none());
+            self.lookups.lock().clear();
+            self.known.lock().cleanup_errors.clear();
+            let failed: Vec<String> = {
+                let known = self.known.lock();
+                let failed = known.records.iter();
+                let failed = failed.filter(|(_, record)| record.failure.is_some());
+                failed.map(|(id, _)| id.clone()).collect()
+            };
+            for id in failed {
+                self.change_record(&id, CertificateRecord::clear_backoff).await?;
+            }
+            self.wake.notify_one();
+            Ok(())
+        })
     }
 
     /// State of all certificates of the site.
@@ -292,7 +296,11 @@ impl CertificateManager {
     }
 
     /// Loads certificates that other nodes ordered, or that this node ordered before a restart.
-    pub async fn refresh(&self) -> Result<(), StateError> {
+    pub fn refresh(&self) -> BoxFuture<'_, Result<(), StateError>> {
+        Box::pin(self.refresh_unboxed())
+    }
+
+    async fn refresh_unboxed(&self) -> Result<(), StateError> {
         let revision = self.state.get(REVISION).await?;
         {
             let known = self.known.lock();

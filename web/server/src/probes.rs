@@ -68,7 +68,14 @@ pub trait HealthSource: Send + Sync + 'static {
 }
 
 /// Serves the probe requests of one connection.
-pub async fn serve_probes(connection: ClientConnection, health: Arc<dyn HealthSource>) {
+pub fn serve_probes(
+    connection: ClientConnection,
+    health: Arc<dyn HealthSource>,
+) -> BoxFuture<'static, ()> {
+    Box::pin(serve_probes_unboxed(connection, health))
+}
+
+async fn serve_probes_unboxed(connection: ClientConnection, health: Arc<dyn HealthSource>) {
     let service = service_fn(move |request: Request<Incoming>| {
         let health = Arc::clone(&health);
         async move {

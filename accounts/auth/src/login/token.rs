@@ -29,7 +29,7 @@ impl LoginDriver {
             .filter(|ip| !logins.throttle.is_trusted(*ip))
             .map(client_prefix_of);
         // Boxed, so that the state of an HTTP request does not enlarge every session's future.
-        match Box::pin(tokens.verify_token(token.as_str(), from)).await {
+        match tokens.verify_token(token.as_str(), from).await {
             Ok(identity) => {
                 let verdict = TokenVerdict::Valid(identity.account.clone());
                 Ok((verdict, Some(Box::new(identity))))

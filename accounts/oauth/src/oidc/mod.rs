@@ -13,6 +13,7 @@ use std::{
     time::Duration,
 };
 
+use futures::future::BoxFuture;
 use hyper::StatusCode;
 use mailrook_config::{JwksConfig, OauthConfig, TokenVerificationConfig, WebmailSignOnConfig};
 use mailrook_types::{Timestamp, percent_encode};
@@ -186,15 +187,17 @@ impl OidcClient {
     }
 
     /// Checks that the provider's endpoints and keys are available, for [`OidcClient::problem`].
-    pub async fn probe(&self) {
-        let failure = match self.discovery.current().await {
-            Ok(metadata) => {
-                let failure = self.keys.probe().await;
-                failure.or(self.probe_token_endpoint(&metadata).await)
-            }
-            Err(error) => Some(error),
-        };
-        *self.outage.lock() = failure;
+    pub fn probe(&self) -> BoxFuture<'_, ()> {
+        Box::pin(async move {
+            let failure = match self.discovery.current().await {
+                Ok(metadata) => {
+                    let failure = self.keys.probe().await;
+                    failure.or(self.probe_token_endpoint(&metadata).await)
+                }
+                Err(error) => Some(error),
+            };
+            *self.outage.lock() = failure;
+        })
     }
 
     /// Returns the reason why all sign-ins currently fail, if one is known.

@@ -2,6 +2,7 @@
 
 use std::{sync::Arc, time::Duration};
 
+use futures::future::BoxFuture;
 use mailrook_admin_types::{AccountSyncOutcome, AccountSyncStatus, Finding, Severity, Subsystem};
 use mailrook_ldap::LdapClient;
 use mailrook_metrics::{MetricKind, MetricsPage};
@@ -17,19 +18,25 @@ const PROBE_INTERVAL: Duration = Duration::from_secs(30);
 impl SyncService {
     /// Probes all servers periodically until shutdown. Without probes, failover would hide server
     /// failures until the last server fails.
-    pub async fn probe(self: Arc<Self>, client: Arc<LdapClient>, mut shutdown: ShutdownSignal) {
-        let interval = PROBE_INTERVAL.min(self.settings.interval);
-        while !shutdown.is_requested() {
-            let round = async {
-                let results = client.probe().await;
-                *self.probes.lock() = results;
-                let _ = timeout(interval, self.probe_now.notified()).await;
-            };
-            tokio::select! {
-                () = round => {}
-                () = shutdown.wait_for_request() => return,
+    pub fn probe(
+        self: Arc<Self>,
+        client: Arc<LdapClient>,
+        mut shutdown: ShutdownSignal,
+    ) -> BoxFuture<'static, ()> {
+        Box::pin(async move {
+            let interval = PROBE_INTERVAL.min(self.settings.interval);
+            while !shutdown.is_requested() {
+                let round = async {
+                    let results = client.probe().await;
+                    *self.probes.lock() = results;
+                    let _ = timeout(interval, self.probe_now.notified()).await;
+                };
+                tokio::select! {
+                    () = round => {}
+                    () = shutdown.wait_for_request() => return,
+                }
             }
-        }
+        })
     }
 
     /// Reports the servers whose last probe from this node failed.

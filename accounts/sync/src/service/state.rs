@@ -9,6 +9,7 @@
 
 use std::time::Duration;
 
+use futures::future::BoxFuture;
 use mailrook_admin_types::{AccountSyncRun, AccountSyncStatus};
 use mailrook_shared_state::{Codec, Table, table_ids::LDAP_SYNC};
 use mailrook_store_api::{
@@ -83,15 +84,17 @@ impl State {
 
 /// Reads the summary for `mailrook status`; `None` if this node has no `[ldap]` (`is_configured`)
 /// and the cluster has no synced account.
-pub async fn fetch_status(
-    directory: &dyn AccountDirectory,
-    tables: &dyn SharedTables,
+pub fn fetch_status<'a>(
+    directory: &'a dyn AccountDirectory,
+    tables: &'a dyn SharedTables,
     is_configured: bool,
-) -> Result<Option<AccountSyncStatus>, StoreError> {
-    match is_configured || has_synced_accounts(directory).await? {
-        true => read_status(tables).await.map(Some),
-        false => Ok(None),
-    }
+) -> BoxFuture<'a, Result<Option<AccountSyncStatus>, StoreError>> {
+    Box::pin(async move {
+        match is_configured || has_synced_accounts(directory).await? {
+            true => read_status(tables).await.map(Some),
+            false => Ok(None),
+        }
+    })
 }
 
 /// Reads the sync state, including the changes and problems of the last sync.

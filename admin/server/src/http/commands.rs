@@ -22,7 +22,7 @@ use crate::{AdminEntryPoint, AdminError, access::check_role, audit::AuditedReque
 type Reply = Result<JsonReply, HttpError>;
 
 /// Equivalent of `axum::Json` that does not compile the reply's serializer again.
-pub(super) struct JsonReply(AdminReply);
+pub(super) struct JsonReply(pub(super) AdminReply);
 
 impl IntoResponse for JsonReply {
     fn into_response(self) -> Response {

@@ -21,6 +21,7 @@ use super::{
     EntryPoint, body,
     browser::{SameOrigin, cookie, session_cookie, user_agent},
     caller::Authentication,
+    commands::JsonReply,
     connection::TcpClient,
     error::HttpError,
     single_sign_on::signed_out_cookie,
@@ -100,7 +101,7 @@ pub(super) async fn sign_out(
     }
     let removal = [(header::SET_COOKIE, session_cookie("", Duration::ZERO))];
     let signed_out = signed_out_cookie(&entry_point).map(|cookie| (header::SET_COOKIE, cookie));
-    Ok((removal, AppendHeaders(signed_out), Json(DONE)).into_response())
+    Ok((removal, AppendHeaders(signed_out), JsonReply(DONE)).into_response())
 }
 
 /// Starts a session if the user is an administrator, and returns it with its `Set-Cookie` value.

@@ -6,6 +6,7 @@
 
 use std::time::Duration;
 
+use futures::future::BoxFuture;
 use mailrook_shared_state::{Codec, Setting};
 use mailrook_sieve_store::SieveError;
 use mailrook_store_api::StoreError;
@@ -30,35 +31,37 @@ impl RequestHandler {
     ///
     /// # Errors
     /// Fails if an account could not be read or changed; the next call then sweeps again.
-    pub async fn bind_forwardings(&self) -> Result<(), AdminError> {
-        let directory = &*self.directory;
-        if !self.sieve.can_bind().await? {
-            return Ok(());
-        }
-        match STATE.get(directory).await?.as_deref() {
-            Some(DONE) => return Ok(()),
-            Some(_) => {}
-            None => STATE.put(directory, Some(&STARTED.to_vec())).await?,
-        }
-        let (mut after, mut failure) = (None, None);
-        loop {
-            let records = self.account_records(None, after, PAGE).await?;
-            let Some(last) = records.last() else { break };
-            after = Some(last.address.clone());
-            let mut tasks: Vec<ShardTask<'_, ()>> = Vec::new();
-            for record in &records {
-                tasks.push((record.shard, Box::pin(self.bind_forwarding(record.id))));
+    pub fn bind_forwardings(&self) -> BoxFuture<'_, Result<(), AdminError>> {
+        Box::pin(async move {
+            let directory = &*self.directory;
+            if !self.sieve.can_bind().await? {
+                return Ok(());
             }
-            let results = run_on_shards(tasks, READ_TIMEOUT).await;
-            failure = failure.or(results.into_iter().find_map(Result::err));
-        }
-        if let Some(error) = failure {
-            return Err(error);
-        }
-        // A conflict means that another sweep was requested meanwhile.
-        let (started, done) = (Some(STARTED.to_vec()), DONE.to_vec());
-        let swapped = STATE.compare_and_put(directory, started, Some(&done));
-        Ok(swapped.await.map(drop)?)
+            match STATE.get(directory).await?.as_deref() {
+                Some(DONE) => return Ok(()),
+                Some(_) => {}
+                None => STATE.put(directory, Some(&STARTED.to_vec())).await?,
+            }
+            let (mut after, mut failure) = (None, None);
+            loop {
+                let records = self.account_records(None, after, PAGE).await?;
+                let Some(last) = records.last() else { break };
+                after = Some(last.address.clone());
+                let mut tasks: Vec<ShardTask<'_, ()>> = Vec::new();
+                for record in &records {
+                    tasks.push((record.shard, Box::pin(self.bind_forwarding(record.id))));
+                }
+                let results = run_on_shards(tasks, READ_TIMEOUT).await;
+                failure = failure.or(results.into_iter().find_map(Result::err));
+            }
+            if let Some(error) = failure {
+                return Err(error);
+            }
+            // A conflict means that another sweep was requested meanwhile.
+            let (started, done) = (Some(STARTED.to_vec()), DONE.to_vec());
+            let swapped = STATE.compare_and_put(directory, started, Some(&done));
+            Ok(swapped.await.map(drop)?)
+        })
     }
 
     /// Makes a sweep due, because a restored account may be the target of a restored forwarding.

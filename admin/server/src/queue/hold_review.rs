@@ -7,6 +7,7 @@
 
 use std::{collections::BTreeSet, time::Duration};
 
+use futures::future::BoxFuture;
 use mailrook_admin_api::{Finding, Severity, Subsystem};
 use mailrook_sender::{UNDELIVERABLE_JOB_OVERHEAD, UNDELIVERABLE_RETENTION as RETENTION};
 use mailrook_shared_state::{Codec, Setting};
@@ -132,7 +133,15 @@ impl RequestHandler {
     ///
     /// # Errors
     /// The directory was unreachable, or the digest or an expiry failed.
-    pub async fn review_held_mail(
+    pub fn review_held_mail(
+        &self,
+        now: Timestamp,
+        undeliverable_bytes_max: u64,
+    ) -> BoxFuture<'_, Result<(), StoreError>> {
+        Box::pin(self.review_held_mail_unboxed(now, undeliverable_bytes_max))
+    }
+
+    async fn review_held_mail_unboxed(
         &self,
         now: Timestamp,
         undeliverable_bytes_max: u64,

@@ -3,7 +3,7 @@
 use std::{collections::BTreeMap, time::Duration};
 
 use futures::{
-    future::join_all,
+    future::{BoxFuture, join_all},
     stream::{self, StreamExt},
 };
 use mailrook_admin_api::{DestinationBacklog, QueueOverview, UnreachedShard};
@@ -96,20 +96,24 @@ pub(super) fn queue_overview(summaries: ShardQueueSummaries, now: Timestamp) -> 
 
 /// Overview for `status`. Once the oldest message is older than `late_after`, it includes the last
 /// delivery errors, which distinguish deferred mail from scheduled mail.
-pub async fn queue_status(queue: &dyn MailQueue, late_after: Duration) -> QueueOverview {
-    let summaries = ShardQueueSummaries::of_all(queue).await;
-    let now = Timestamp::now();
-    let is_late = |since: Timestamp| now.saturating_since(since) >= late_after;
-    let late_shards: Vec<ShardId> = (summaries.shards.iter())
-        .filter(|(_, summary)| summary.jobs > summary.held && summary.oldest.is_some_and(is_late))
-        .map(|(shard, _)| *shard)
-        .collect();
-    let mut overview = queue_overview(summaries, now);
-    overview.late_after_ms = Some(millis(late_after));
-    // `status` must respond even if a shard hangs; results read before the timeout are kept.
-    let failures = add_oldest_failures(&mut overview, queue, &late_shards, now);
-    let _ = timeout(SUMMARY_WITHIN, failures).await;
-    overview
+pub fn queue_status(queue: &dyn MailQueue, late_after: Duration) -> BoxFuture<'_, QueueOverview> {
+    Box::pin(async move {
+        let summaries = ShardQueueSummaries::of_all(queue).await;
+        let now = Timestamp::now();
+        let is_late = |since: Timestamp| now.saturating_since(since) >= late_after;
+        let late_shards: Vec<ShardId> = (summaries.shards.iter())
+            .filter(|(_, summary)| {
+                summary.jobs > summary.held && summary.oldest.is_some_and(is_late)
+            })
+            .map(|(shard, _)| *shard)
+            .collect();
+        let mut overview = queue_overview(summaries, now);
+        overview.late_after_ms = Some(millis(late_after));
+        // `status` must respond even if a shard hangs; results read before the timeout are kept.
+        let failures = add_oldest_failures(&mut overview, queue, &late_shards, now);
+        let _ = timeout(SUMMARY_WITHIN, failures).await;
+        overview
+    })
 }
 
 /// Adds the last delivery error of the oldest mail to each of the largest destinations.

@@ -1,5 +1,6 @@
 //! Reports mail that waits because a postmaster has no recipient.
 
+use futures::future::BoxFuture;
 use mailrook_admin_api::{Finding, Severity, Subsystem};
 use mailrook_domains::site_domain::{SiteDomain, SiteDomainOrigin};
 use mailrook_sender::awaits_postmaster;
@@ -15,18 +16,20 @@ use super::overview::{ShardQueueSummaries, with_timeout};
 const OLDEST_JOBS: u32 = 100;
 
 /// Returns a problem while such mail is queued. An unreachable store is reported separately.
-pub async fn postmaster_problem(
-    directory: &dyn AccountDirectory,
-    queue: &dyn MailQueue,
+pub fn postmaster_problem<'a>(
+    directory: &'a dyn AccountDirectory,
+    queue: &'a dyn MailQueue,
     hostname: Domain,
-) -> Option<Finding> {
-    let search = Box::pin(awaited_postmaster(directory, queue, &hostname));
-    let postmaster = with_timeout(search).await.ok()??;
-    let found = format!("Mail waits in the queue, because {postmaster} has no recipient.");
-    let advice =
-        format!("Run `mailrook alias add {postmaster} ADDRESS`, then `mailrook queue flush`.");
-    let finding = Finding::new(Severity::Warning, "queue", &postmaster, found);
-    Some(finding.with_advice(advice).in_subsystem(Subsystem::Queue))
+) -> BoxFuture<'a, Option<Finding>> {
+    Box::pin(async move {
+        let search = Box::pin(awaited_postmaster(directory, queue, &hostname));
+        let postmaster = with_timeout(search).await.ok()??;
+        let found = format!("Mail waits in the queue, because {postmaster} has no recipient.");
+        let advice =
+            format!("Run `mailrook alias add {postmaster} ADDRESS`, then `mailrook queue flush`.");
+        let finding = Finding::new(Severity::Warning, "queue", &postmaster, found);
+        Some(finding.with_advice(advice).in_subsystem(Subsystem::Queue))
+    })
 }
 
 async fn awaited_postmaster(

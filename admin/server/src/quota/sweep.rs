@@ -7,6 +7,7 @@
 
 use std::time::Duration;
 
+use futures::future::BoxFuture;
 use mailrook_admin_api::{Finding, RESTORE_STAGING_PREFIX, Severity};
 use mailrook_policies::PolicyCache;
 use mailrook_shared_state::{Codec, Table, table_ids::QUOTA_SWEEP};
@@ -119,26 +120,28 @@ impl Default for QuotaSweeper {
 impl QuotaSweeper {
     /// Visits the next page of accounts, if one is due. Returns the result of a pass when it ends,
     /// and any error that keeps the sweep from advancing.
-    pub async fn tick(
-        &mut self,
-        admin: &RequestHandler,
+    pub fn tick<'a>(
+        &'a mut self,
+        admin: &'a RequestHandler,
         now: Timestamp,
-    ) -> Option<Result<(), AdminError>> {
-        let pass = match self.advance(admin, now).await {
-            Ok(finished) => finished?,
-            Err(error) => return Some(Err(error)),
-        };
-        self.idle_since = Some(now);
-        let Some(first) = pass.first_failure else {
-            if pass.expires_mail {
-                self.expired_at = Some(now);
-            }
-            return Some(Ok(()));
-        };
-        Some(Err(AdminError::Unavailable(match pass.failed_accounts {
-            1 => first,
-            count => format!("{first} ({count} accounts failed)"),
-        })))
+    ) -> BoxFuture<'a, Option<Result<(), AdminError>>> {
+        Box::pin(async move {
+            let pass = match self.advance(admin, now).await {
+                Ok(finished) => finished?,
+                Err(error) => return Some(Err(error)),
+            };
+            self.idle_since = Some(now);
+            let Some(first) = pass.first_failure else {
+                if pass.expires_mail {
+                    self.expired_at = Some(now);
+                }
+                return Some(Ok(()));
+            };
+            Some(Err(AdminError::Unavailable(match pass.failed_accounts {
+                1 => first,
+                count => format!("{first} ({count} accounts failed)"),
+            })))
+        })
     }
 
     /// Visits the next page of accounts. Returns the completed pass if that page was the last.
@@ -280,7 +283,9 @@ impl QuotaSummary {
 
 /// Reads the result of the last pass; `None` if the store does not answer, which other checks
 /// report.
-pub async fn quota_summary(tables: &dyn SharedTables) -> Option<QuotaSummary> {
-    let read = timeout(SUMMARY_TIMEOUT, RECORD.get(tables, KEY)).await;
-    Some(read.ok()?.ok()?.unwrap_or_default().summary)
+pub fn quota_summary(tables: &dyn SharedTables) -> BoxFuture<'_, Option<QuotaSummary>> {
+    Box::pin(async move {
+        let read = timeout(SUMMARY_TIMEOUT, RECORD.get(tables, KEY)).await;
+        Some(read.ok()?.ok()?.unwrap_or_default().summary)
+    })
 }

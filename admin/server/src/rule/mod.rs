@@ -6,6 +6,7 @@ mod info;
 
 use std::{collections::HashSet, time::Duration};
 
+use futures::future::BoxFuture;
 use mailrook_admin_api::{
     AdminReply, NewRule, RuleChange, RuleInfo, RuleReply, RuleRequest, RuleScope,
 };
@@ -47,14 +48,16 @@ impl RequestHandler {
     }
 
     /// Deletes the rules that have expired.
-    pub async fn remove_expired_rules(&self) -> Result<(), AdminError> {
-        let mut rules = policies::list::<Rule>(&*self.directory, None).await?;
-        let now = Timestamp::now();
-        rules.retain(|rule| rule.value.has_expired(now));
-        for batch in rules.chunks(POLICY_CHANGES_MAX) {
-            self.delete_rules(batch).await?;
-        }
-        Ok(())
+    pub fn remove_expired_rules(&self) -> BoxFuture<'_, Result<(), AdminError>> {
+        Box::pin(async move {
+            let mut rules = policies::list::<Rule>(&*self.directory, None).await?;
+            let now = Timestamp::now();
+            rules.retain(|rule| rule.value.has_expired(now));
+            for batch in rules.chunks(POLICY_CHANGES_MAX) {
+                self.delete_rules(batch).await?;
+            }
+            Ok(())
+        })
     }
 
     async fn add_rule(&self, new: NewRule) -> Result<RuleReply, AdminError> {

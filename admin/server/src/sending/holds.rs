@@ -1,5 +1,6 @@
 //! Places, ends and reports holds on the outbound mail of accounts.
 
+use futures::future::BoxFuture;
 use mailrook_admin_api::{Finding, HoldInfo, SendingReply, Severity, Subsystem};
 use mailrook_policies as policies;
 use mailrook_sender::{HoldCause, HoldRecord, SendingHold};
@@ -17,26 +18,28 @@ const REPORTED_MAX: usize = 10;
 
 /// Reports each hold as a problem, for `status`. Returns nothing if the directory is unreachable,
 /// which is reported separately.
-pub async fn sending_problems(directory: &dyn AccountDirectory) -> Vec<Finding> {
-    let (holds, omitted) =
-        holds(directory, &DomainScope::SITE, REPORTED_MAX).await.unwrap_or_default();
-    let problem = |hold: &HoldInfo| {
-        let HoldInfo { user, reason, .. } = hold;
-        let found = format!("Outbound mail of {user} is on hold: {reason}.");
-        Finding::new(Severity::Warning, "sending", user, found).with_advice(format!(
-            "Review it with `mailrook queue list --account {user}`. If the password was stolen, run \
-             `mailrook account lockout {user}`. Then run `mailrook queue release --account {user} \
-             --ongoing`, with --delete to delete the mail."
-        ))
-    };
-    let more = (omitted > 0).then(|| {
-        let found = format!("More accounts are on hold: {omitted}.");
-        Finding::new(Severity::Warning, "sending", &"site", found)
-            .with_advice("`mailrook queue holds` lists them.")
-    });
-    (holds.iter().map(problem).chain(more))
-        .map(|finding| finding.in_subsystem(Subsystem::Sending))
-        .collect()
+pub fn sending_problems(directory: &dyn AccountDirectory) -> BoxFuture<'_, Vec<Finding>> {
+    Box::pin(async move {
+        let (holds, omitted) =
+            holds(directory, &DomainScope::SITE, REPORTED_MAX).await.unwrap_or_default();
+        let problem = |hold: &HoldInfo| {
+            let HoldInfo { user, reason, .. } = hold;
+            let found = format!("Outbound mail of {user} is on hold: {reason}.");
+            Finding::new(Severity::Warning, "sending", user, found).with_advice(format!(
+                "Review it with `mailrook queue list --account {user}`. If the password was stolen, run \
+                 `mailrook account lockout {user}`. Then run `mailrook queue release --account {user} \
+                 --ongoing`, with --delete to delete the mail."
+            ))
+        };
+        let more = (omitted > 0).then(|| {
+            let found = format!("More accounts are on hold: {omitted}.");
+            Finding::new(Severity::Warning, "sending", &"site", found)
+                .with_advice("`mailrook queue holds` lists them.")
+        });
+        (holds.iter().map(problem).chain(more))
+            .map(|finding| finding.in_subsystem(Subsystem::Sending))
+            .collect()
+    })
 }
 
 impl RequestHandler {

@@ -55,7 +55,7 @@ impl Site {
     async fn ask(&self, mut request: Value) -> Result<Value, AdminError> {
         request["domain"] = json!(self.domain);
         let request: AdminRequest = serde_json::from_value(request).unwrap();
-        let reply = Box::pin(self.handler().handle(request)).await?;
+        let reply = self.handler().handle(request).await?;
         Ok(serde_json::to_value(reply).unwrap())
     }
 

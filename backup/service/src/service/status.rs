@@ -2,6 +2,7 @@
 
 use std::collections::HashSet;
 
+use futures::future::BoxFuture;
 use mailrook_admin_api::BackupStatus;
 use mailrook_backup::exact_time;
 use mailrook_metrics::MetricsPage;
@@ -13,28 +14,30 @@ use crate::{archive, job, metrics, peers};
 impl BackupService {
     /// Status of backups; `None` if none are configured. The repository is probed first, unless
     /// `cached` is set.
-    pub async fn status(&self, cached: bool) -> Option<BackupStatus> {
-        let to = self.config.read().to.clone()?;
-        if !self.leads_meta_group()
-            && let Ok(leader) = self.meta_leader().await
-            && leader != self.workers.own_id
-        {
-            let call = peers::backup_status(cached);
-            let problem = match peers::send(&self.workers.network, leader, call).await {
-                Ok(Some(status)) => return Some(*status),
-                Ok(None) => {
-                    "the leader of the meta group has no [backup] section in its configuration: \
-                     use the same section on all nodes"
-                        .to_owned()
-                }
-                Err(cause) => format!("the backup coordinator is not responding: {cause}"),
-            };
-            let mut status = self.own_status(to);
-            status.node = None;
-            status.troubles.push(problem);
-            return Some(status);
-        }
-        self.leader_status(cached).await
+    pub fn status(&self, cached: bool) -> BoxFuture<'_, Option<BackupStatus>> {
+        Box::pin(async move {
+            let to = self.config.read().to.clone()?;
+            if !self.leads_meta_group()
+                && let Ok(leader) = self.meta_leader().await
+                && leader != self.workers.own_id
+            {
+                let call = peers::backup_status(cached);
+                let problem = match peers::send(&self.workers.network, leader, call).await {
+                    Ok(Some(status)) => return Some(*status),
+                    Ok(None) => {
+                        "the leader of the meta group has no [backup] section in its configuration: \
+                         use the same section on all nodes"
+                            .to_owned()
+                    }
+                    Err(cause) => format!("the backup coordinator is not responding: {cause}"),
+                };
+                let mut status = self.own_status(to);
+                status.node = None;
+                status.troubles.push(problem);
+                return Some(status);
+            }
+            self.leader_status(cached).await
+        })
     }
 
     /// Returns the backup status as the coordinator. Probes the repository first, unless `cached`.

@@ -2,7 +2,7 @@
 
 use std::{net::SocketAddr, time::Duration};
 
-use futures::FutureExt;
+use futures::{FutureExt, future::BoxFuture};
 use hickory_proto::{
     op::{DnsRequest, DnsRequestOptions, Query, ResponseCode},
     rr::{RData, Record, RecordType},
@@ -105,18 +105,20 @@ impl ZoneLookup {
     }
 
     /// Returns the TLSA records of `name`, if any, and the longest TTL in the answer.
-    pub async fn tlsa_records(
-        &self,
-        name: &DnsName,
-    ) -> Result<(Vec<TlsaRecord>, Duration), LookupError> {
-        let (mut found, mut ttl) = (Vec::new(), 0_u32);
-        for record in self.query(name, RecordType::TLSA).await? {
-            ttl = ttl.max(record.ttl);
-            if let Some(RecordData::Tlsa(tlsa)) = to_record_data(&record.data) {
-                found.push(tlsa);
+    pub fn tlsa_records<'a>(
+        &'a self,
+        name: &'a DnsName,
+    ) -> BoxFuture<'a, Result<(Vec<TlsaRecord>, Duration), LookupError>> {
+        Box::pin(async move {
+            let (mut found, mut ttl) = (Vec::new(), 0_u32);
+            for record in self.query(name, RecordType::TLSA).await? {
+                ttl = ttl.max(record.ttl);
+                if let Some(RecordData::Tlsa(tlsa)) = to_record_data(&record.data) {
+                    found.push(tlsa);
+                }
             }
-        }
-        Ok((found, Duration::from_secs(ttl.into())))
+            Ok((found, Duration::from_secs(ttl.into())))
+        })
     }
 
     /// Returns the answer section.

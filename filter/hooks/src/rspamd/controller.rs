@@ -6,6 +6,7 @@
 use std::{path::PathBuf, sync::Arc, time::Duration};
 
 use bytes::Bytes;
+use futures::future::BoxFuture;
 use hyper::{Request, header};
 use mailrook_config::{HookAddressConfig, HookConfig};
 use mailrook_net::{load_secret, read_secret, send_http_request};
@@ -120,17 +121,19 @@ impl RspamdController {
     }
 
     /// Sends the queued messages. Never returns.
-    pub async fn run(&self) {
-        let mut receiver = self.receiver.lock().await;
-        let mut current = self.current.lock().await;
-        loop {
-            if let Some((label, message, _)) = &*current {
-                self.send_with_retries(*label, message.clone()).await;
+    pub fn run(&self) -> BoxFuture<'_, ()> {
+        Box::pin(async move {
+            let mut receiver = self.receiver.lock().await;
+            let mut current = self.current.lock().await;
+            loop {
+                if let Some((label, message, _)) = &*current {
+                    self.send_with_retries(*label, message.clone()).await;
+                }
+                // Frees the message's room before the wait.
+                drop(current.take());
+                *current = receiver.recv().await;
             }
-            // Frees the message's room before the wait.
-            drop(current.take());
-            *current = receiver.recv().await;
-        }
+        })
     }
 
     async fn send_with_retries(&self, label: TrainingLabel, message: Bytes) {

@@ -7,6 +7,7 @@ mod write;
 
 use std::sync::Arc;
 
+use futures::future::BoxFuture;
 use mailrook_sharing::subscriptions::SharedSubscriptions;
 use mailrook_store_api::{
     AccountDirectory, Mailstore, MailstoreCalls, OperationTracker, SharedTables,
@@ -50,7 +51,11 @@ impl LocalAccount {
         self.change(adoption_change::claim(is_exclusive)).await
     }
 
-    pub(crate) async fn execute(&self, request: Request) -> Result<Response, MailError> {
+    pub(crate) fn execute(&self, request: Request) -> BoxFuture<'_, Result<Response, MailError>> {
+        Box::pin(self.execute_unboxed(request))
+    }
+
+    async fn execute_unboxed(&self, request: Request) -> Result<Response, MailError> {
         let change = match request {
             Request::Fence => return self.fence().await.map(Response::Fence),
             Request::Folders => return self.folders().await.map(Response::Folders),

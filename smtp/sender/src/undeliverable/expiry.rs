@@ -2,7 +2,7 @@
 
 use std::{sync::Arc, time::Duration};
 
-use futures::future::join_all;
+use futures::future::{BoxFuture, join_all};
 use mailrook_store_api::{
     AccountDirectory, MailQueue, StoreError,
     shard::{
@@ -61,29 +61,31 @@ impl UndeliverableExpiry {
     /// # Errors
     /// Part of the cluster was unreachable. The pass still covers the other shards, and counts only
     /// their mail against the limit.
-    pub async fn run(&self, now: Timestamp) -> Result<(), StoreError> {
-        if !self.queue.has_custody().await? {
-            return Ok(());
-        }
-        let shards = self.queue.shards().await?;
-        let passes = shards.iter().map(|shard| self.expire_old(*shard, now));
-        let (mut used, mut occupied, mut result) = (0, Vec::new(), Ok(()));
-        for (shard, totals) in shards.iter().zip(join_all(passes).await) {
-            match totals {
-                Ok(totals) if totals.jobs == 0 => {}
-                Ok(totals) => {
-                    used += totals.bytes + totals.jobs * UNDELIVERABLE_JOB_OVERHEAD;
-                    occupied.push(*shard);
-                }
-                Err(error) => result = Err(error),
+    pub fn run(&self, now: Timestamp) -> BoxFuture<'_, Result<(), StoreError>> {
+        Box::pin(async move {
+            if !self.queue.has_custody().await? {
+                return Ok(());
             }
-        }
-        let full = match used.saturating_sub(self.bytes_max) {
-            0 => None,
-            excess => self.make_room(&occupied, excess).await?,
-        };
-        FullStore::publish(&*self.directory, full).await?;
-        result
+            let shards = self.queue.shards().await?;
+            let passes = shards.iter().map(|shard| self.expire_old(*shard, now));
+            let (mut used, mut occupied, mut result) = (0, Vec::new(), Ok(()));
+            for (shard, totals) in shards.iter().zip(join_all(passes).await) {
+                match totals {
+                    Ok(totals) if totals.jobs == 0 => {}
+                    Ok(totals) => {
+                        used += totals.bytes + totals.jobs * UNDELIVERABLE_JOB_OVERHEAD;
+                        occupied.push(*shard);
+                    }
+                    Err(error) => result = Err(error),
+                }
+            }
+            let full = match used.saturating_sub(self.bytes_max) {
+                0 => None,
+                excess => self.make_room(&occupied, excess).await?,
+            };
+            FullStore::publish(&*self.directory, full).await?;
+            result
+        })
     }
 
     /// Expires the jobs whose retention has ended, and returns the totals of the others.

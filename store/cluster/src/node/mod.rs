@@ -42,6 +42,7 @@ use std::{
     time::Duration,
 };
 
+use futures::future::BoxFuture;
 use mailrook_kv::StateMachine;
 use mailrook_metrics::CacheStats;
 use mailrook_transport::ClusterNetwork;
@@ -178,12 +179,12 @@ impl Node {
     ///
     /// # Errors
     /// See [`NodeOpenError`].
-    pub async fn open_with_environment(
+    pub fn open_with_environment(
         options: NodeOptions,
         machines: StateMachineFactory,
         parts: NodeEnvironment,
-    ) -> Result<Node, NodeOpenError> {
-        opening::open(options, machines, parts).await
+    ) -> BoxFuture<'static, Result<Node, NodeOpenError>> {
+        Box::pin(opening::open(options, machines, parts))
     }
 
     /// Creates the data directory for the first node of a new cluster with `shards` shards, and
@@ -345,7 +346,11 @@ impl Node {
         self.close(true).await;
     }
 
-    async fn close(&self, purges_log: bool) {
+    fn close(&self, purges_log: bool) -> BoxFuture<'_, ()> {
+        Box::pin(self.close_unboxed(purges_log))
+    }
+
+    async fn close_unboxed(&self, purges_log: bool) {
         self.leader_failover.abort();
         self.health_monitor.abort();
         self.replica_repairs.abort();

@@ -2,6 +2,7 @@
 
 use std::time::{Duration, Instant};
 
+use futures::future::BoxFuture;
 use mailrook_types::{Domain, Timestamp};
 use tracing::{info, warn};
 
@@ -44,7 +45,15 @@ impl CertificateManager {
     ///
     /// # Errors
     /// Fails if the shared state is unreachable.
-    pub async fn renew(
+    pub fn renew<'a>(
+        &'a self,
+        name: Option<&'a Domain>,
+        new_key: bool,
+    ) -> BoxFuture<'a, Result<RenewalOutcome, StateError>> {
+        Box::pin(self.renew_unboxed(name, new_key))
+    }
+
+    async fn renew_unboxed(
         &self,
         name: Option<&Domain>,
         new_key: bool,

@@ -79,16 +79,18 @@ impl MailMethods {
     ///
     /// # Errors
     /// Fails if the store is unavailable.
-    pub async fn find_shared_blob(
-        &self,
+    pub fn find_shared_blob<'a>(
+        &'a self,
         user: AccountId,
         owner: AccountId,
-        id: &Id,
-    ) -> Result<Option<Blob>, StoreError> {
-        match self.open_shared(user, owner).await? {
-            Some(account) => account.find_charged_blob(id).await,
-            None => Ok(None),
-        }
+        id: &'a Id,
+    ) -> BoxFuture<'a, Result<Option<Blob>, StoreError>> {
+        Box::pin(async move {
+            match self.open_shared(user, owner).await? {
+                Some(account) => account.find_charged_blob(id).await,
+                None => Ok(None),
+            }
+        })
     }
 }
 

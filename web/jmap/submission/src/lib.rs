@@ -60,7 +60,7 @@ impl Submitter for SmtpServer {
         &self,
         submission: DirectSubmission,
     ) -> BoxFuture<'_, Result<String, SubmissionRefusal>> {
-        SmtpServer::submit(self, submission).boxed()
+        SmtpServer::submit(self, submission)
     }
 }
 

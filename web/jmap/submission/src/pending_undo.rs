@@ -6,6 +6,7 @@
 
 use std::time::Duration;
 
+use futures::future::BoxFuture;
 use mailrook_jmap::Id;
 use mailrook_shared_state::{Change, Codec, Table, table_ids::HELD_SUBMISSIONS};
 use mailrook_store_api::{MailQueue, SharedTables, StoreError};
@@ -36,20 +37,22 @@ const BATCH_MAX: u32 = 1_000;
 ///
 /// # Errors
 /// Returns the last failure. The other undos are still completed.
-pub async fn complete_interrupted_undos(
-    tables: &dyn SharedTables,
-    queue: &dyn MailQueue,
-) -> Result<(), StoreError> {
-    let notes = NOTES.scan(tables, KEY_PREFIX, BATCH_MAX);
-    let mut result = Ok(());
-    for (key, _) in notes.await?.rows {
-        let Some((account, id)) = parse_key(&key) else {
-            continue;
-        };
-        let records = HeldSubmissions { tables, queue, account };
-        result = records.complete_undo(&id).await.and(result);
-    }
-    result
+pub fn complete_interrupted_undos<'a>(
+    tables: &'a dyn SharedTables,
+    queue: &'a dyn MailQueue,
+) -> BoxFuture<'a, Result<(), StoreError>> {
+    Box::pin(async move {
+        let notes = NOTES.scan(tables, KEY_PREFIX, BATCH_MAX);
+        let mut result = Ok(());
+        for (key, _) in notes.await?.rows {
+            let Some((account, id)) = parse_key(&key) else {
+                continue;
+            };
+            let records = HeldSubmissions { tables, queue, account };
+            result = records.complete_undo(&id).await.and(result);
+        }
+        result
+    })
 }
 
 impl HeldSubmissions<'_> {

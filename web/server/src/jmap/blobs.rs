@@ -1,7 +1,7 @@
 //! Resolution of blob ids to their contents.
 
 use axum::body::Bytes;
-use futures::{FutureExt, stream, stream::BoxStream};
+use futures::{FutureExt, future::BoxFuture, stream, stream::BoxStream};
 use mailrook_jmap::Id;
 use mailrook_store_api::{StoreError, StoreFuture};
 use mailrook_types::{AccountId, UploadId};
@@ -39,11 +39,13 @@ impl UploadedBlobs {
     ///
     /// # Errors
     /// Fails if the file is too large, or the store refuses it.
-    pub async fn store(&self, account: AccountId, file: Bytes) -> Result<Id, UploadError> {
-        let size = Some(file.len() as u64);
-        let content = stream::iter([Ok::<Bytes, String>(file)]);
-        let stored = self.0.store(account, size, content).await?;
-        Ok(Id::parse(&upload_id_text(stored.id)).expect("hexadecimal digits form a valid id"))
+    pub fn store(&self, account: AccountId, file: Bytes) -> BoxFuture<'_, Result<Id, UploadError>> {
+        Box::pin(async move {
+            let size = Some(file.len() as u64);
+            let content = stream::iter([Ok::<Bytes, String>(file)]);
+            let stored = self.0.store(account, size, content).await?;
+            Ok(Id::parse(&upload_id_text(stored.id)).expect("hexadecimal digits form a valid id"))
+        })
     }
 }
 

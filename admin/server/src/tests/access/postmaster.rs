@@ -65,7 +65,7 @@ async fn upgrade_keeps_the_postmaster() {
     assert_eq!(site.postmaster(json!({})).await, "postmaster@bar.test");
     let choice = br#"{"domain": "zoo.test"}"#;
     let request = AdminRequest::from_operation("administrator/postmaster", choice).unwrap();
-    let refusal = Box::pin(site.handler.handle(request)).await.unwrap_err();
+    let refusal = site.handler.handle(request).await.unwrap_err();
     assert!(refusal.to_string().contains("level 14"), "{refusal}");
 
     site.set_level(Feature::SitePostmaster.level());

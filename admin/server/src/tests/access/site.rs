@@ -126,7 +126,7 @@ impl Site {
 
     pub(super) async fn try_run(&self, id: &str, body: Value) -> Result<Value, AdminError> {
         let request = AdminRequest::from_operation(id, body.to_string().as_bytes()).unwrap();
-        Ok(json!(Box::pin(self.handler.handle(request)).await?))
+        Ok(json!(self.handler.handle(request).await?))
     }
 
     pub(super) async fn token(&self, grant: &RoleGrant) -> String {

@@ -228,7 +228,7 @@ impl Simulation<'_> {
     fn request(&self, request: Value) -> Result<Value, AdminError> {
         let parsed = serde_json::from_value(request.clone());
         let parsed = parsed.unwrap_or_else(|error| panic!("{request}: {error}"));
-        let reply = self.runtime.block_on(Box::pin(self.node().admin.handle(parsed)))?;
+        let reply = self.runtime.block_on(self.node().admin.handle(parsed))?;
         Ok(serde_json::to_value(reply).unwrap())
     }
 

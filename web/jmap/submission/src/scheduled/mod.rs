@@ -8,7 +8,7 @@ mod notice;
 
 use std::time::Duration;
 
-use futures::future::join_all;
+use futures::future::{BoxFuture, join_all};
 use mailrook_jmap::Id;
 use mailrook_shared_state::{Codec, Swap, Table, table_ids::HELD_SUBMISSIONS};
 use mailrook_store_api::{
@@ -85,46 +85,54 @@ impl ScheduledMail<'_> {
     ///
     /// # Errors
     /// The store cannot tell. The caller defers the message.
-    pub async fn release(&self, account: AccountId, log_id: &str) -> Result<bool, StoreError> {
-        let key = row_key(account, log_id);
-        let Some(row) = ROWS.get(self.tables, &key).await? else {
-            return Ok(true);
-        };
-        let Some(row) = self.decide(row, true).await? else {
-            return Ok(true);
-        };
-        if row.state != State::Released {
-            let jobs = HeldJobs::find(self.queue, account, log_id).await?;
-            jobs.change(DeliveryJobAction::Hold).await?;
-            return Ok(false);
-        }
-        if let Err(error) = self.complete_release(&row).await {
-            tracing::debug!(%error, "cannot move a scheduled message to Sent: will retry");
-        }
-        Ok(true)
+    pub fn release<'a>(
+        &'a self,
+        account: AccountId,
+        log_id: &'a str,
+    ) -> BoxFuture<'a, Result<bool, StoreError>> {
+        Box::pin(async move {
+            let key = row_key(account, log_id);
+            let Some(row) = ROWS.get(self.tables, &key).await? else {
+                return Ok(true);
+            };
+            let Some(row) = self.decide(row, true).await? else {
+                return Ok(true);
+            };
+            if row.state != State::Released {
+                let jobs = HeldJobs::find(self.queue, account, log_id).await?;
+                jobs.change(DeliveryJobAction::Hold).await?;
+                return Ok(false);
+            }
+            if let Err(error) = self.complete_release(&row).await {
+                tracing::debug!(%error, "cannot move a scheduled message to Sent: will retry");
+            }
+            Ok(true)
+        })
     }
 
     /// Cancels the messages that have left their mailbox, and completes interrupted releases.
     ///
     /// # Errors
     /// Returns the last failure. The other messages are still checked.
-    pub async fn sweep(&self, now: Timestamp) -> Result<(), StoreError> {
-        let (mut unread_end, mut result) = (Some(KEY_END.to_vec()), Ok(()));
-        while let Some(end) = unread_end {
-            let page = ROWS.scan_descending(self.tables, KEY_PREFIX.to_vec()..end, PAGE_LEN);
-            let (page, rest) = page.await?;
-            unread_end = rest;
-            for rows in page.rows.chunks(IN_FLIGHT_MAX) {
-                let mut checks = Vec::new();
-                for (_, row) in rows {
-                    checks.push(self.check(row.clone(), now));
-                }
-                for checked in join_all(checks).await {
-                    result = checked.and(result);
+    pub fn sweep(&self, now: Timestamp) -> BoxFuture<'_, Result<(), StoreError>> {
+        Box::pin(async move {
+            let (mut unread_end, mut result) = (Some(KEY_END.to_vec()), Ok(()));
+            while let Some(end) = unread_end {
+                let page = ROWS.scan_descending(self.tables, KEY_PREFIX.to_vec()..end, PAGE_LEN);
+                let (page, rest) = page.await?;
+                unread_end = rest;
+                for rows in page.rows.chunks(IN_FLIGHT_MAX) {
+                    let mut checks = Vec::new();
+                    for (_, row) in rows {
+                        checks.push(self.check(row.clone(), now));
+                    }
+                    for checked in join_all(checks).await {
+                        result = checked.and(result);
+                    }
                 }
             }
-        }
-        result
+            result
+        })
     }
 
     /// Returns the row for a new submission, if it is delayed and `patch` adds its email to the
