@@ -158,3 +158,33 @@ pub async fn address_of(
         PolicySubject::Site | PolicySubject::Domain(_) => None,
     })
 }
+
+#[cfg(test)]
+mod tests {
+    use std::fmt::Debug;
+
+    use mailrook_kv::encode;
+    use mailrook_shard::QueuedMessageOrigin;
+
+    use super::*;
+
+    #[track_caller]
+    fn assert_stored_as<P: Policy + Debug + PartialEq>(value: P, golden: &str) {
+        assert_eq!(serde_json::to_string(&value).unwrap(), golden);
+        assert_eq!(serde_json::from_str::<P>(golden).unwrap(), value);
+    }
+
+    #[test]
+    fn grants_keep_their_format() {
+        assert_stored_as(SendAs {}, "{}");
+        let read = Rights::LOOKUP.union(Rights::READ);
+        assert_stored_as(Share::Account(read), r#"{"account":3}"#);
+        assert_stored_as(Share::AclGroup(7), r#"{"acl_group":7}"#);
+    }
+
+    #[test]
+    fn groups_and_journal_reports_keep_their_format_in_a_shard() {
+        assert_eq!(encode(&AclGrantee::Group(7)), [2, 7]);
+        assert_eq!(encode(&QueuedMessageOrigin::Journal), [8]);
+    }
+}

@@ -207,39 +207,3 @@ impl<P: Policy, T: Send + Sync + 'static> PolicyCache<P, T> {
         current.map(|cached| Arc::clone(&cached.index))
     }
 }
-
-#[cfg(test)]
-mod tests {
-    use std::fmt::Debug;
-
-    use mailrook_kv::encode;
-    use mailrook_quota::{DefaultQuota, UNLIMITED};
-    use mailrook_shard::{AclGrantee, QueuedMessageOrigin};
-    use mailrook_sharing::delegation::{SendAs, Share};
-    use mailrook_types::Rights;
-
-    use super::*;
-
-    #[track_caller]
-    fn assert_stored_as<P: Policy + Debug + PartialEq>(value: P, golden: &str) {
-        assert_eq!(serde_json::to_string(&value).unwrap(), golden);
-        assert_eq!(serde_json::from_str::<P>(golden).unwrap(), value);
-    }
-
-    #[test]
-    fn grants_and_default_quotas_keep_their_format() {
-        assert_stored_as(SendAs {}, "{}");
-        let read = Rights::LOOKUP.union(Rights::READ);
-        assert_stored_as(Share::Account(read), r#"{"account":3}"#);
-        assert_stored_as(Share::AclGroup(7), r#"{"acl_group":7}"#);
-        let quota = DefaultQuota { storage_bytes: Some(UNLIMITED), messages: None, assigned: None };
-        let golden = r#"{"storage_bytes":18446744073709551615,"messages":null}"#;
-        assert_stored_as(quota, golden);
-    }
-
-    #[test]
-    fn groups_and_journal_reports_keep_their_format_in_a_shard() {
-        assert_eq!(encode(&AclGrantee::Group(7)), [2, 7]);
-        assert_eq!(encode(&QueuedMessageOrigin::Journal), [8]);
-    }
-}

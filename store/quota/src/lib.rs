@@ -114,3 +114,16 @@ async fn read_one(
     let stored = policies::get::<DefaultQuota>(directory, key).await?;
     Ok(stored.map(|stored| stored.value).unwrap_or_default())
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn default_quotas_keep_their_format() {
+        let quota = DefaultQuota { storage_bytes: Some(UNLIMITED), messages: None, assigned: None };
+        let golden = r#"{"storage_bytes":18446744073709551615,"messages":null}"#;
+        assert_eq!(serde_json::to_string(&quota).unwrap(), golden);
+        assert_eq!(serde_json::from_str::<DefaultQuota>(golden).unwrap(), quota);
+    }
+}
