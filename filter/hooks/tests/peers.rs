@@ -20,6 +20,7 @@ use mailrook_hooks::{
     RcptTo, RecipientChange, RspamdController,
 };
 use mailrook_smtp_proto::NotifyParameter;
+use mailrook_test_wait::eventually;
 use mailrook_types::{Address, Domain, ReversePath, TrainingLabel};
 use rustix::process::{Pid, Signal, kill_process, kill_process_group};
 use tempfile::TempDir;
@@ -69,15 +70,15 @@ impl Peer {
             panic!("{program}: {error}; `apt-get install` the packages of tests/packages.txt")
         });
         let mut peer = Peer { process, dir };
-        let listens = async {
-            while UnixStream::connect(peer.socket()).await.is_err() {
-                let ended = peer.process.try_wait().unwrap();
-                assert!(ended.is_none(), "{program} ended: {}", peer.log());
-                sleep(Duration::from_millis(20)).await;
+        eventually(Duration::from_secs(60), &format!("{program} to listen"), async || {
+            if UnixStream::connect(peer.socket()).await.is_ok() {
+                return Ok(());
             }
-        };
-        let listens = timeout(Duration::from_secs(60), listens).await;
-        assert!(listens.is_ok(), "{program} does not listen: {}", peer.log());
+            let ended = peer.process.try_wait().unwrap();
+            assert!(ended.is_none(), "{program} ended: {}", peer.log());
+            Err(peer.log())
+        })
+        .await;
         peer
     }
 

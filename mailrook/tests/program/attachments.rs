@@ -11,10 +11,11 @@ use std::{
 };
 
 use base64::{Engine, engine::general_purpose::STANDARD};
+use mailrook_test_wait::wait_until;
 use serde_json::{Value, json};
 
 use crate::{
-    by_hand::until,
+    by_hand::TIMEOUT,
     harness::{Dev, Session, files_below, outcome},
 };
 
@@ -40,12 +41,13 @@ fn admin(dev: &Dev, arguments: &[&str]) -> String {
 fn stored_bytes(dev: &Dev) -> u64 {
     let mut bytes = 0;
     // The status leaves the number out if reading it takes more than a second.
-    until("the size of the attachments", || {
+    wait_until(TIMEOUT, "the size of the attachments", || {
         let status: Value = serde_json::from_str(&dev.admin(&["status", "--json"]).1).unwrap();
         let found = status["node"]["attachment_stored_bytes"].as_u64();
         bytes = found.ok_or_else(|| status.to_string())?;
         Ok(())
-    });
+    })
+    .unwrap();
     bytes
 }
 

@@ -10,11 +10,12 @@ use std::{
 };
 
 use chrono::Utc;
+use mailrook_test_wait::wait_until;
 use serde_json::Value;
 
 use crate::{
     backup_kills::{Client, PASSWORD, wait_for_archive},
-    by_hand::{Machines, Node, until},
+    by_hand::{Machines, Node, TIMEOUT},
     harness::files_below,
 };
 
@@ -89,12 +90,13 @@ impl Site {
     }
 
     fn wait_for_snapshot_after(&self, last: &Value) {
-        until("a new snapshot, and no trouble", || {
+        wait_until(TIMEOUT, "a new snapshot, and no trouble", || {
             let status = self.status();
             let is_done = status["last"] != *last && status["run"].is_null();
             let is_well = status["troubles"].as_array().is_some_and(Vec::is_empty);
             (is_done && is_well).then_some(()).ok_or(status.to_string())
-        });
+        })
+        .unwrap();
     }
 
     /// Gives each user two messages that compress to 50 kB, so that a pack has several encrypted chunks.
@@ -337,10 +339,11 @@ fn failed_backup_verification_shows_in_status_until_repaired() {
     }
     site.node().refused(&["backup", "verify"]);
     let mut status = Value::Null;
-    until("a status whose probe ends in time", || {
+    wait_until(TIMEOUT, "a status whose probe ends in time", || {
         status = site.status();
         (status["probed"] == true).then_some(()).ok_or(status.to_string())
-    });
+    })
+    .unwrap();
     let is_shown = status["troubles"].to_string().contains("verification found");
     assert!(is_shown || status["last"] != last, "{status}");
     site.wait_for_snapshot_after(&last);
@@ -349,10 +352,11 @@ fn failed_backup_verification_shows_in_status_until_repaired() {
     site.node().done(&["backup", "verify"]);
     // A new snapshot makes the server check the repository at once.
     site.node().done(&["backup", "create"]);
-    until("the successful verification in the status", || {
+    wait_until(TIMEOUT, "the successful verification in the status", || {
         let status = site.status();
         status["verified"].as_str().map(drop).ok_or(status.to_string())
-    });
+    })
+    .unwrap();
 }
 
 #[test]

@@ -17,8 +17,9 @@ use std::{
 };
 
 use chrono::{DateTime, SecondsFormat, SubsecRound, TimeDelta, Utc};
+use mailrook_test_wait::wait_until;
 
-use crate::by_hand::{Machines, Node, until};
+use crate::by_hand::{Machines, Node, TIMEOUT};
 
 pub const PASSWORD: &str = "correct horse";
 const USERS: [&str; 2] = ["a@example.test", "b@example.test"];
@@ -190,12 +191,13 @@ fn kill_when(mut command: Child, mut is_due: impl FnMut() -> bool) {
 /// Node that has backups in hand.
 fn node_in_hand(nodes: &[Node]) -> usize {
     let mut at = 0;
-    until("a node to have backups in hand", || {
+    wait_until(TIMEOUT, "a node to have backups in hand", || {
         let status = nodes[0].json(&["status", "--json"])?["backup"].clone();
         let name = status["node"].as_str().ok_or(status.to_string())?;
         at = name[1..].parse::<usize>().unwrap() - 1;
         Ok(())
-    });
+    })
+    .unwrap();
     at
 }
 
@@ -232,7 +234,7 @@ fn kill_at_each_step(nodes: &mut [Node], backup: &Path) {
 
 /// Waits until all up to a moment is archived.
 pub fn wait_for_archive(node: &Node, moment: DateTime<Utc>) {
-    until("the archive to pass the moment", || {
+    wait_until(TIMEOUT, "the archive to pass the moment", || {
         let status = node.json(&["status", "--json"])?["backup"].clone();
         let until = status["archived_until"].as_str();
         let until = until.and_then(|until| until.parse::<DateTime<Utc>>().ok());
@@ -240,7 +242,8 @@ pub fn wait_for_archive(node: &Node, moment: DateTime<Utc>) {
             true => Ok(()),
             false => Err(status.to_string()),
         }
-    });
+    })
+    .unwrap();
 }
 
 /// Restores an account whose server is killed when its first messages are there, and then once more.

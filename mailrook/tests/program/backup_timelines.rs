@@ -7,10 +7,11 @@ mod settings;
 use std::{collections::BTreeSet, env, fs, ops::Range};
 
 use chrono::{DateTime, SecondsFormat, Utc};
+use mailrook_test_wait::wait_until;
 
 use crate::{
     backup_kills::{Client, PASSWORD},
-    by_hand::{Machines, Node, until},
+    by_hand::{Machines, Node, TIMEOUT},
 };
 
 const USERS: [&str; 2] = ["a@example.test", "b@example.test"];
@@ -70,10 +71,11 @@ impl Site {
     }
 
     fn retry(&self, arguments: &[&str]) {
-        until(&arguments.join(" "), || match self.node().run(arguments) {
+        wait_until(TIMEOUT, &arguments.join(" "), || match self.node().run(arguments) {
             (0, ..) => Ok(()),
             (_, printed, said) => Err(printed + &said),
-        });
+        })
+        .unwrap();
     }
 
     /// Takes a snapshot of the current state. The first request may join one that is running.

@@ -5,35 +5,17 @@ use std::{
     io::Write,
     path::{Path, PathBuf},
     process::{Child, Stdio},
-    time::{Duration, Instant},
+    time::Duration,
 };
 
+use mailrook_test_wait::wait_until;
 use rustix::process::{Pid, Signal, kill_process};
 use serde_json::Value;
 
 use crate::harness::{HeldPorts, mailrook, outcome, try_http, wait};
 
 /// Timeout of a debug build on a busy machine.
-const PATIENCE: Duration = Duration::from_secs(120);
-/// Shortest pause between two checks.
-const PAUSE_MIN: Duration = Duration::from_millis(100);
-/// Longest pause between two checks.
-const PAUSE_MAX: Duration = Duration::from_secs(1);
-
-/// Repeats a check until it succeeds.
-pub fn until(what: &str, mut wanted: impl FnMut() -> Result<(), String>) {
-    let begun = Instant::now();
-    loop {
-        let asked = Instant::now();
-        let Err(seen) = wanted() else {
-            return;
-        };
-        assert!(begun.elapsed() < PATIENCE, "{what}: {seen}");
-        // A check that starts a process backs off, and lengthens a long wait by a fifth at most.
-        let backoff = (asked.elapsed() * 8).min(begun.elapsed() / 5);
-        std::thread::sleep(backoff.clamp(PAUSE_MIN, PAUSE_MAX));
-    }
-}
+pub const TIMEOUT: Duration = Duration::from_secs(120);
 
 /// Services of a node, each on its own port; the first one is for other nodes.
 const PORTS: [&str; 7] = ["cluster", "smtp", "submission", "imap", "pop3", "managesieve", "http"];
@@ -100,26 +82,29 @@ impl Node {
     /// Waits until startup is complete, whether or not the node is ready for clients. Its replicas
     /// take part in the cluster earlier, while it still turns away clients and commands.
     pub fn until_started(&self) {
-        until("the end of startup", || match self.log() {
+        wait_until(TIMEOUT, "the end of startup", || match self.log() {
             log if log.contains(" ready version") => Ok(()),
             log => Err(log),
-        });
+        })
+        .unwrap();
     }
 
     /// Waits until the node is ready.
     pub fn until_ready(&self) {
-        until("ready", || match self.readiness() {
+        wait_until(TIMEOUT, "ready", || match self.readiness() {
             Some((200, _)) => Ok(()),
             other => Err(format!("{other:?}")),
-        });
+        })
+        .unwrap();
     }
 
     /// Waits until the node reports that it is not ready, for this reason among others.
     pub fn until_not_ready(&self, why: &str) {
-        until(why, || match self.readiness() {
+        wait_until(TIMEOUT, why, || match self.readiness() {
             Some((503, said)) if said.contains(why) => Ok(()),
             other => Err(format!("{other:?}")),
-        });
+        })
+        .unwrap();
     }
 
     /// Waits until the process has ended; returns the exit status.
@@ -227,17 +212,18 @@ impl Node {
 
     pub fn token(&self) -> String {
         let mut token = String::new();
-        until("a token", || {
+        wait_until(TIMEOUT, "a token", || {
             let reply = self.json(&["node", "token", "--json"])?;
             token = reply["token"].as_str().unwrap().to_owned();
             Ok(())
-        });
+        })
+        .unwrap();
         token
     }
 
     /// Waits until each group has a replica on each of these nodes.
     pub fn until_copies(&self, names: &[&str]) {
-        until("copies", || {
+        wait_until(TIMEOUT, "copies", || {
             let status = self.json(&["status", "--json"])?;
             let groups = status["cluster"]["groups"].as_array().ok_or("no groups")?;
             let as_wanted = |group: &Value| {
@@ -251,7 +237,8 @@ impl Node {
                 true => Ok(()),
                 false => Err(status["cluster"].to_string()),
             }
-        });
+        })
+        .unwrap();
     }
 }
 

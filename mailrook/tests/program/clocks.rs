@@ -3,10 +3,11 @@
 use std::fs;
 
 use base64::{Engine, prelude::BASE64_STANDARD};
+use mailrook_test_wait::wait_until;
 use mailrook_types::Timestamp;
 
 use crate::{
-    by_hand::{Machines, Node, until},
+    by_hand::{Machines, Node, TIMEOUT},
     harness::Session,
 };
 
@@ -69,23 +70,25 @@ impl Site {
     }
 
     fn until_status(&self, is_wanted: impl Fn(&str) -> bool) {
-        until("the status", || {
+        wait_until(TIMEOUT, "the status", || {
             let (_, printed, _) = self.first().run(&["status"]);
             is_wanted(&printed).then_some(()).ok_or(printed)
-        });
+        })
+        .unwrap();
     }
 
     /// Waits until `count` nodes have certificates that were signed with a clock so far ahead.
     fn until_renewed(&self, days_ahead: i64, count: usize) {
         let date = |days: i64| Timestamp(Timestamp::now().0 + days * 86_400_000).rfc3339();
         let wanted = date(days_ahead + 364)..date(days_ahead + 366);
-        until("new certificates", || {
+        wait_until(TIMEOUT, "new certificates", || {
             let nodes = self.first().json(&["node", "list", "--json"])?;
             let all = nodes.as_array().into_iter().flatten();
             let expiries = all.filter_map(|node| node["certificate_expires"].as_str());
             let renewed = expiries.filter(|expires| wanted.contains(&(*expires).to_owned()));
             (renewed.count() == count).then_some(()).ok_or(nodes.to_string())
-        });
+        })
+        .unwrap();
     }
 
     fn rewind(&self) {
@@ -124,13 +127,14 @@ impl Site {
     /// Waits until the queued message has had more than `earlier` attempts, and returns their number.
     fn until_retried(&self, earlier: u64) -> u64 {
         let mut attempts = 0;
-        until("an attempt", || {
+        wait_until(TIMEOUT, "an attempt", || {
             let queue = self.first().json(&["queue", "list", "--json"])?;
             let mut jobs = queue["queued"].as_array().into_iter().flatten();
             let job = jobs.find(|job| job["destination"] == "far.test");
             attempts = job.and_then(|job| job["tries"].as_u64()).unwrap_or(0);
             (attempts > earlier).then_some(()).ok_or(queue.to_string())
-        });
+        })
+        .unwrap();
         attempts
     }
 }
@@ -179,11 +183,12 @@ fn nodes_connect_and_renew_expired_or_not_yet_valid_certificates() {
     site.restart(4_000, 2);
     site.machines.nodes[2].serve();
     site.until_renewed(4_000, 3);
-    until("the third node to trust the others' time", || {
+    wait_until(TIMEOUT, "the third node to trust the others' time", || {
         let (_, printed, _) = site.machines.nodes[2].run(&["status"]);
         let trusts = printed.contains("ready") && !printed.contains("last known time");
         trusts.then_some(()).ok_or(printed)
-    });
+    })
+    .unwrap();
     site.first().token();
 
     site.restart(0, 3);

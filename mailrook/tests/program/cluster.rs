@@ -7,11 +7,12 @@ use std::{
     time::{Duration, Instant},
 };
 
+use mailrook_test_wait::wait_until;
 use rustix::process::Signal;
 use serde_json::{Value, json};
 
 use crate::{
-    by_hand::{Machines, Node, until},
+    by_hand::{Machines, Node, TIMEOUT},
     harness::{Dev, Session},
 };
 
@@ -46,11 +47,12 @@ pub fn leader_of(dev: &Dev, user: &str) -> usize {
     };
     let shard = ask(&["mailbox", "where", user, "--json"])["shard"].clone();
     let mut leader = 0;
-    until("balanced leaders", || {
+    wait_until(TIMEOUT, "balanced leaders", || {
         let status = ask(&["status", "--json"]);
         leader = settled_leader(&status["cluster"], &shard).ok_or_else(|| status.to_string())?;
         Ok(())
-    });
+    })
+    .unwrap();
     leader
 }
 
@@ -114,20 +116,22 @@ fn cluster_keeps_serving_mail_after_the_leader_is_killed() {
     let stored = imap.tagged("d", "STORE 4 +FLAGS (\\Seen)");
     assert!(stored.contains("d OK"), "{stored}");
     // The other groups, including the meta group, may still be electing their leaders.
-    until("every group lacks a copy", || {
+    wait_until(TIMEOUT, "every group lacks a copy", || {
         let (code, printed, said) = dev.admin_of(others[0], &["status", "--json"]);
         assert_eq!(code, 0, "{said}");
         let status: Value = serde_json::from_str(&printed).unwrap();
         let missing = status["cluster"]["under_replicated"].as_array();
         (missing.map(Vec::len) == Some(9)).then_some(()).ok_or(printed)
-    });
+    })
+    .unwrap();
     let dead = format!("node{}", leader + 1);
     let why = "is unreachable, and no other node can take over its replica";
-    until("the dead node in the status", || {
+    wait_until(TIMEOUT, "the dead node in the status", || {
         let (_, text, _) = dev.admin_of(others[0], &["status"]);
         let is_shown = text.contains(&dead) && text.contains(", unreachable");
         (is_shown && text.contains(why)).then_some(()).ok_or(text)
-    });
+    })
+    .unwrap();
     assert_eq!(dev.end(Signal::TERM), Some(0));
 }
 
@@ -181,14 +185,15 @@ fn copy(from: &Path, to: &Path) {
 /// Waits until a node is in contact with all others. From then on, it refuses a copy of their data
 /// from before their last start.
 fn until_all_reached(asked: &Node) {
-    until("all are reached", || {
+    wait_until(TIMEOUT, "all are reached", || {
         let listed = asked.json(&["node", "list", "--json"])?;
         let all = listed.as_array().ok_or("no list")?;
         match all.iter().all(|node| node["reachable"] == true) {
             true => Ok(()),
             false => Err(listed.to_string()),
         }
-    });
+    })
+    .unwrap();
 }
 
 #[test]
@@ -205,10 +210,11 @@ fn node_with_rolled_back_data_directory_is_refused() {
     // Let the node make promises after the copy.
     for round in 0..3 {
         let domain = format!("d{round}.test");
-        until("a domain", || {
+        wait_until(TIMEOUT, "a domain", || {
             let (code, _, said) = nodes[2].run(&["domain", "add", &domain]);
             if code == 0 { Ok(()) } else { Err(said) }
-        });
+        })
+        .unwrap();
         std::thread::sleep(Duration::from_millis(1100));
     }
     nodes[..2].iter().for_each(until_all_reached);
@@ -216,14 +222,15 @@ fn node_with_rolled_back_data_directory_is_refused() {
     fs::rename(&data, &newer).unwrap();
     copy(&backup, &data);
     nodes[2].serve();
-    until("the others refuse it", || {
+    wait_until(TIMEOUT, "the others refuse it", || {
         let log = nodes[2].log();
         if log.contains("old copy") && log.contains("must not serve its data") {
             Ok(())
         } else {
             Err(log)
         }
-    });
+    })
+    .unwrap();
     let listed = nodes[0].json(&["node", "list", "--json"]).unwrap();
     let refused = listed.as_array().unwrap().iter().find(|node| node["name"] == "n3");
     assert_eq!(refused.unwrap()["reachable"], false);
@@ -235,13 +242,14 @@ fn node_with_rolled_back_data_directory_is_refused() {
     fs::remove_dir_all(&data).unwrap();
     fs::rename(&newer, &data).unwrap();
     nodes[2].serve();
-    until("it takes part again", || {
+    wait_until(TIMEOUT, "it takes part again", || {
         let listed = nodes[2].json(&["node", "list", "--json"])?;
         match listed.as_array().unwrap().iter().all(|node| node["reachable"] == true) {
             true => Ok(()),
             false => Err(listed.to_string()),
         }
-    });
+    })
+    .unwrap();
 }
 
 /// `end` stops all nodes soon after one was copied. The old copy is restored and started with the
@@ -253,14 +261,15 @@ fn an_old_copy_finds_no_majority(end: fn(&mut Node)) {
     let (backup, newer) = (machines.data("backup"), machines.data("newer"));
     let nodes = &mut machines.nodes;
     let meet = |nodes: &[Node]| {
-        until("all are there", || {
+        wait_until(TIMEOUT, "all are there", || {
             let listed = nodes[2].json(&["node", "list", "--json"])?;
             let all = listed.as_array().ok_or("no list")?;
             match all.iter().all(|node| node["reachable"] == true) {
                 true => Ok(()),
                 false => Err(listed.to_string()),
             }
-        });
+        })
+        .unwrap();
         // Others reach a node while it starts, and one that is stopped then reports a failure.
         for node in nodes {
             node.until_ready();
@@ -271,23 +280,25 @@ fn an_old_copy_finds_no_majority(end: fn(&mut Node)) {
     nodes[1].serve();
     meet(nodes);
     end(&mut nodes[2]);
-    until("a domain", || {
+    wait_until(TIMEOUT, "a domain", || {
         let (code, _, said) = nodes[0].run(&["domain", "add", "since.test"]);
         if code == 0 { Ok(()) } else { Err(said) }
-    });
+    })
+    .unwrap();
     end(&mut nodes[0]);
     end(&mut nodes[1]);
     fs::rename(&data, &newer).unwrap();
     copy(&backup, &data);
     nodes[1].serve();
     nodes[2].serve();
-    until("it stops serving", || {
+    wait_until(TIMEOUT, "it stops serving", || {
         let log = nodes[1].log();
         match log.contains("must not serve its data") {
             true => Ok(()),
             false => Err(log),
         }
-    });
+    })
+    .unwrap();
     assert_ne!(nodes[2].run(&["domain", "add", "late.test"]).0, 0);
     // With the latest data, both nodes have everything.
     nodes[1].kill();
@@ -295,13 +306,14 @@ fn an_old_copy_finds_no_majority(end: fn(&mut Node)) {
     fs::rename(&newer, &data).unwrap();
     nodes[1].serve();
     let has_domain = |node: &Node| {
-        until("the domain", || {
+        wait_until(TIMEOUT, "the domain", || {
             let (_, printed, said) = node.run(&["domain", "list"]);
             match printed.contains("since.test") {
                 true => Ok(()),
                 false => Err(printed + &said),
             }
-        });
+        })
+        .unwrap();
     };
     has_domain(&nodes[2]);
     // A node with its own data is accepted, even after all were down.
@@ -335,7 +347,7 @@ fn sole_voter_with_rolled_back_data_directory_refuses_to_serve() {
     let mut machines = Machines::new(2);
     machines.start(1);
     machines.join(1, 0);
-    until("the other one follows", || {
+    wait_until(TIMEOUT, "the other one follows", || {
         let status = machines.nodes[0].json(&["status", "--json"])?;
         let groups = status["cluster"]["groups"].as_array();
         let groups = groups.ok_or("no groups")?;
@@ -344,7 +356,8 @@ fn sole_voter_with_rolled_back_data_directory_refuses_to_serve() {
             true => Ok(()),
             false => Err(status.to_string()),
         }
-    });
+    })
+    .unwrap();
     let data = machines.data("n1");
     let (backup, newer) = (machines.data("backup"), machines.data("newer"));
     let nodes = &mut machines.nodes;
@@ -354,10 +367,11 @@ fn sole_voter_with_rolled_back_data_directory_refuses_to_serve() {
     // Let the node make promises after the copy, which needs no other node.
     for round in 0..3 {
         let domain = format!("d{round}.test");
-        until("a domain", || {
+        wait_until(TIMEOUT, "a domain", || {
             let (code, _, said) = nodes[0].run(&["domain", "add", &domain]);
             if code == 0 { Ok(()) } else { Err(said) }
-        });
+        })
+        .unwrap();
         std::thread::sleep(Duration::from_millis(1100));
     }
     until_all_reached(&nodes[1]);
@@ -365,13 +379,14 @@ fn sole_voter_with_rolled_back_data_directory_refuses_to_serve() {
     fs::rename(&data, &newer).unwrap();
     copy(&backup, &data);
     nodes[0].serve();
-    until("it stops serving", || {
+    wait_until(TIMEOUT, "it stops serving", || {
         let log = nodes[0].log();
         match log.contains("must not serve its data") {
             true => Ok(()),
             false => Err(log),
         }
-    });
+    })
+    .unwrap();
     assert_ne!(nodes[0].run(&["domain", "add", "late.test"]).0, 0);
     // As a last resort, the copy can be recovered, but only as a whole.
     nodes[0].kill();
@@ -383,10 +398,11 @@ fn sole_voter_with_rolled_back_data_directory_refuses_to_serve() {
     fs::remove_dir_all(&data).unwrap();
     fs::rename(&newer, &data).unwrap();
     nodes[0].serve();
-    until("a domain", || {
+    wait_until(TIMEOUT, "a domain", || {
         let (code, _, said) = nodes[0].run(&["domain", "add", "after.test"]);
         if code == 0 { Ok(()) } else { Err(said) }
-    });
+    })
+    .unwrap();
 }
 
 #[test]
@@ -415,7 +431,10 @@ fn nodes_join_are_drained_and_removed() {
     let (code, _, said) = nodes[3].run(&["node", "join", "mrj1.AAAA"]);
     assert_eq!(code, 2, "{said}");
     nodes[0].until_copies(&["n1", "n2", "n3"]);
-    until("equal copies", || nodes[1].json(&["cluster", "verify", "--json"]).map(drop));
+    wait_until(TIMEOUT, "equal copies", || {
+        nodes[1].json(&["cluster", "verify", "--json"]).map(drop)
+    })
+    .unwrap();
     // With three nodes, none can be drained: the error says so, and a fourth node permits it.
     let why = "no other node can take over its replica: add a node";
     let said = nodes[1].done(&["node", "drain", "n1"]);
@@ -432,10 +451,11 @@ fn nodes_join_are_drained_and_removed() {
     assert_eq!(code, 1, "{said}");
     nodes[3].serve();
     nodes[1].until_copies(&["n2", "n3", "n4"]);
-    until("nothing is left", || {
+    wait_until(TIMEOUT, "nothing is left", || {
         let (code, _, said) = nodes[1].run(&["node", "remove", "n1"]);
         if code == 0 { Ok(()) } else { Err(said) }
-    });
+    })
+    .unwrap();
     let listed = nodes[2].json(&["node", "list", "--json"]).unwrap();
     let removed = listed.as_array().unwrap().iter().find(|node| node["name"] == "n1");
     assert_eq!(removed.unwrap()["state"], "removed");

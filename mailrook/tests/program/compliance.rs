@@ -12,10 +12,11 @@ use std::{
     thread::spawn,
 };
 
+use mailrook_test_wait::wait_until;
 use serde_json::Value;
 
 use crate::{
-    by_hand::{Machines, Node, until},
+    by_hand::{Machines, Node, TIMEOUT},
     harness::{Session, failing_dns, files_below},
 };
 
@@ -77,7 +78,7 @@ fn phishing_is_journaled_found_exported_and_removed() {
     send(node, &[ANN, BOB], "password");
     send(node, &[ANN], "lunch");
     let in_archive = format!("message search --account {ARCHIVE}");
-    until("the reports", || shows(run(&in_archive), "Found 2 messages"));
+    wait_until(TIMEOUT, "the reports", || shows(run(&in_archive), "Found 2 messages")).unwrap();
     let said = done(&format!("{in_archive} --text {BOB}"));
     assert!(said.contains("Found 1 message "), "{said}");
 
@@ -130,7 +131,7 @@ fn phishing_is_journaled_found_exported_and_removed() {
     assert!(warned.contains("carl@a.test: its mail is at the back end old"), "{warned}");
 
     for command in ["journal-add", "message-search", "message-export", "message-remove"] {
-        until("the audit log", || shows(run("audit --json"), command));
+        wait_until(TIMEOUT, "the audit log", || shows(run("audit --json"), command)).unwrap();
     }
 }
 
@@ -179,14 +180,15 @@ fn rejected_journal_report_stays_queued_and_shows_in_status() {
     send(node, &[ANN], "minutes");
 
     let problem = "journal reports for in@archive.test";
-    until("the problem", || shows(run("status"), problem));
+    wait_until(TIMEOUT, "the problem", || shows(run("status"), problem)).unwrap();
     assert!(done("journal list").contains("550 5.1.1 contract expired"));
     let queued = done("queue list");
     assert!(queued.contains("in@archive.test") && !queued.contains("eve@"), "{queued}");
 
     is_open.store(true, Ordering::Relaxed);
     done("queue retry --all");
-    until("the delivery", || shows(run("queue summary"), "Nothing is queued"));
+    wait_until(TIMEOUT, "the delivery", || shows(run("queue summary"), "Nothing is queued"))
+        .unwrap();
     assert!(!run("status").1.contains(problem));
 }
 
@@ -198,9 +200,10 @@ fn queue_flush_delivers_deferred_mail_at_once() {
     let run = |line: &str| node.run(&words(line));
     node.done(&words("journal add in@archive.test --domain a.test"));
     send(node, &[ANN], "minutes");
-    until("the deferral", || shows(run("journal list"), "550 5.1.1"));
+    wait_until(TIMEOUT, "the deferral", || shows(run("journal list"), "550 5.1.1")).unwrap();
 
     is_open.store(true, Ordering::Relaxed);
     node.done(&words("queue flush"));
-    until("the delivery", || shows(run("queue summary"), "Nothing is queued"));
+    wait_until(TIMEOUT, "the delivery", || shows(run("queue summary"), "Nothing is queued"))
+        .unwrap();
 }

@@ -6,9 +6,10 @@ use std::{
     process::{Command, Stdio},
     sync::mpsc,
     thread,
-    time::{Duration, Instant},
+    time::Duration,
 };
 
+use mailrook_test_wait::wait_until;
 use rustix::process::{Pid, Signal, kill_process};
 
 use crate::harness::{Dev, HeldPorts, Session, hold, http, mailrook, outcome, wait};
@@ -169,21 +170,20 @@ fn dev_cluster_restarts_a_killed_node() {
 #[ignore = "needs --long"]
 fn dev_cluster_shutdown_also_stops_manually_started_nodes() {
     let dev = Dev::start(&["--nodes", "3"], &[]);
-    let begun = Instant::now();
-    let until = |done: &dyn Fn() -> bool| {
-        while !done() {
-            assert!(begun.elapsed() < Duration::from_secs(60), "{}", dev.log());
-            thread::sleep(Duration::from_millis(100));
-        }
+    let wait_for_command = |arguments: &[&str], succeeds: bool| {
+        wait_until(Duration::from_secs(60), &format!("{arguments:?} on the third node"), || {
+            ((dev.admin_of(2, arguments).0 == 0) == succeeds).then_some(()).ok_or_else(|| dev.log())
+        })
+        .unwrap();
     };
     dev.kill_node(2);
     // Its locks are free by then, and its ports are reserved for it.
-    until(&|| dev.admin_of(2, &["status"]).0 != 0);
+    wait_for_command(&["status"], false);
     assert!(hold(dev.port_of(2, "pop3s")).is_none(), "not reserved");
     let mut command = mailrook(&["--config", dev.config_of(2).to_str().unwrap()]);
     let serve = command.args(["serve", "--keep-root"]);
     let mut by_hand = serve.stderr(Stdio::null()).spawn().unwrap();
-    until(&|| dev.admin_of(2, &["domain", "list"]).0 == 0);
+    wait_for_command(&["domain", "list"], true);
     // These are the nodes that it started itself.
     dev.kill_node(0);
     dev.kill_node(1);

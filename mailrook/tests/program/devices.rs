@@ -10,6 +10,7 @@ use std::{
     time::{Duration, Instant, SystemTime},
 };
 
+use mailrook_test_wait::wait_until;
 use rustix::process::Signal;
 
 use crate::harness::{Dev, Session, mailrook, outcome};
@@ -41,28 +42,21 @@ pub fn inbox(dev: &Dev, account: usize, count: usize) -> String {
     );
     let (mut imap, _) = Session::open(dev.port("imap"));
     assert!(imap.tagged("a", &login).contains("a OK"));
-    let begun = Instant::now();
-    loop {
+    wait_until(Duration::from_secs(60), &format!("{count} messages"), || {
         let selected = imap.tagged("b", "SELECT INBOX");
-        if selected.contains(&format!("* {count} EXISTS")) {
-            return imap.tagged("c", "FETCH 1:* BODY.PEEK[]");
-        }
-        assert!(begun.elapsed() < Duration::from_secs(60), "{selected}\n{}", dev.log());
-        std::thread::sleep(Duration::from_millis(100));
-    }
+        selected.contains(&format!("* {count} EXISTS")).then_some(()).ok_or(selected)
+    })
+    .unwrap_or_else(|error| panic!("{error}\n{}", dev.log()));
+    imap.tagged("c", "FETCH 1:* BODY.PEEK[]")
 }
 
 /// Waits until the output of `mailq` is as expected, and returns it.
 fn wait_for_mailq(dev: &Dev, is_expected: impl Fn(&str) -> bool) -> String {
-    let begun = Instant::now();
-    loop {
+    wait_until(Duration::from_secs(60), "the output of mailq", || {
         let (code, listed, error) = sendmail(dev, &["-bp"], "");
-        if code == 0 && is_expected(&listed) {
-            return listed;
-        }
-        assert!(begun.elapsed() < Duration::from_secs(60), "{listed}{error}");
-        std::thread::sleep(Duration::from_millis(100));
-    }
+        if code == 0 && is_expected(&listed) { Ok(listed) } else { Err(listed + &error) }
+    })
+    .unwrap()
 }
 
 #[test]
@@ -201,19 +195,15 @@ fn sendmail_message_bounced_to_a_remote_address_is_kept_and_shown_in_status() {
     assert!(fs::read(&kept).unwrap().ends_with(b"order text\r\n"));
 
     let wait_for_problem = |is_expected: bool| {
-        let begun = Instant::now();
-        loop {
+        wait_until(Duration::from_secs(60), "the problems in the status", || {
             let (_, printed, _) = dev.admin(&["status", "--json"]);
             let status: serde_json::Value = serde_json::from_str(&printed).unwrap();
             let is_listed = status["problems"].as_array().unwrap().iter().any(|problem| {
                 problem["subsystem"] == "queue" && problem.to_string().contains("1 failed message")
             });
-            if is_listed == is_expected {
-                break;
-            }
-            assert!(begun.elapsed() < Duration::from_secs(60), "{printed}");
-            std::thread::sleep(Duration::from_millis(500));
-        }
+            (is_listed == is_expected).then_some(()).ok_or(printed)
+        })
+        .unwrap();
     };
     wait_for_problem(true);
     fs::remove_file(kept).unwrap();

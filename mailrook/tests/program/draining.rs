@@ -1,7 +1,9 @@
 //! Clients leave a node before it is serviced.
 
+use mailrook_test_wait::wait_until;
+
 use crate::{
-    by_hand::{Machines, Node, until},
+    by_hand::{Machines, Node, TIMEOUT},
     harness::{Session, http},
 };
 
@@ -46,11 +48,12 @@ fn sessions_of_a_drained_node_are_closed_after_the_grace_period() {
     // A restart changes nothing.
     nodes[1].stop();
     nodes[1].serve();
-    until("drained from its start on", || match nodes[1].readiness() {
+    wait_until(TIMEOUT, "drained from its start on", || match nodes[1].readiness() {
         Some((503, said)) if said.contains("draining") => Ok(()),
         Some((200, said)) => panic!("{said}"),
         other => Err(format!("{other:?}")),
-    });
+    })
+    .unwrap();
 
     let (mut imap, mut smtp) = connect(&nodes[1]);
     let drain = ["node", "drain", "n2", "--keep-replicas"];

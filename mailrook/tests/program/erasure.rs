@@ -3,9 +3,10 @@
 use std::fs;
 
 use base64::{Engine, engine::general_purpose::STANDARD};
+use mailrook_test_wait::wait_until;
 
 use crate::{
-    by_hand::{Machines, Node, until},
+    by_hand::{Machines, Node, TIMEOUT},
     harness::{Session, files_below, http},
 };
 
@@ -95,12 +96,13 @@ fn erased_mail_remains_in_no_file_on_any_node() {
     // The word index has words in lower case.
     let word = DELETED[2..].to_lowercase();
     for name in ["n1", "n2", "n3"] {
-        until("the word index", || {
+        wait_until(TIMEOUT, "the word index", || {
             let dir = format!("{name}/store/words");
             let is_indexed =
                 machines.data(&dir).exists() && has_markers(&machines, &dir, &[word.as_str()]);
             is_indexed.then_some(()).ok_or(name.to_owned())
-        });
+        })
+        .unwrap();
     }
     // This also moves all messages from the log into the same files.
     let (code, printed, said) = node.run(&["erase-deleted"]);
@@ -133,10 +135,11 @@ fn erased_mail_remains_in_no_file_on_any_node() {
     }
     machines.nodes.iter().for_each(Node::until_ready);
     let node = &machines.nodes[0];
-    until("a complete erasure", || {
+    wait_until(TIMEOUT, "a complete erasure", || {
         let (code, printed, said) = node.run(&["erase-deleted", "--no-wait"]);
         (code == 0).then_some(()).ok_or(printed + &said)
-    });
+    })
+    .unwrap();
     for name in ["n1", "n2", "n3"] {
         assert!(!has_markers(&machines, name, &[DELETED]), "{name}");
         assert!(!has_markers(&machines, name, &[word.as_str()]), "{name}");

@@ -11,9 +11,10 @@ use std::{
     time::Duration,
 };
 
+use mailrook_test_wait::wait_until;
 use rustix::process::{Pid, Signal, getpriority_process};
 
-use crate::by_hand::until;
+use crate::by_hand::TIMEOUT;
 
 const PROGRAM: &str = env!("CARGO_BIN_EXE_mailrook");
 
@@ -46,10 +47,11 @@ fn extraction_yields_to_the_server_and_ends_without_it() {
         .spawn()
         .unwrap();
     let read = |name: &str| fs::read_to_string(format!("/proc/{}/{name}", child.id())).unwrap();
-    until("the process can open no files", || {
+    wait_until(TIMEOUT, "the process can open no files", || {
         let limits = read("limits").replace(' ', "");
         limits.contains("Maxopenfiles00").then_some(()).ok_or(limits)
-    });
+    })
+    .unwrap();
     let limits = read("limits").replace(' ', "");
     assert!(!limits.contains("Maxaddressspaceunlimited"), "{limits}");
     assert_eq!(read("oom_score_adj"), "1000\n");

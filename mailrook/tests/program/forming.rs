@@ -5,8 +5,10 @@ use std::{
     os::unix::fs::{MetadataExt, chown},
 };
 
+use mailrook_test_wait::wait_until;
+
 use crate::{
-    by_hand::{Machines, Node, until},
+    by_hand::{Machines, Node, TIMEOUT},
     harness::Session,
 };
 
@@ -37,10 +39,11 @@ fn edit(node: &Node, from: &str, to: &str) {
 }
 
 fn until_status_says(node: &Node, words: &str) {
-    until(words, || {
+    wait_until(TIMEOUT, words, || {
         let (_, printed, _) = node.run(&["status", "--json"]);
         printed.contains(words).then_some(()).ok_or(printed)
-    });
+    })
+    .unwrap();
 }
 
 #[test]

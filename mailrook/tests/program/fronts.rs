@@ -2,11 +2,12 @@
 
 use std::fs;
 
+use mailrook_test_wait::wait_until;
 use rustix::process::Signal;
 use serde_json::Value;
 
 use crate::{
-    by_hand::{Machines, until},
+    by_hand::{Machines, TIMEOUT},
     cluster::{deliver, leader_of, messages},
     harness::{Dev, Session, http},
 };
@@ -72,16 +73,20 @@ fn front_end_node_keeps_serving_mail_when_a_store_node_dies() {
     deliver(dev.port_of(FRONT, "smtp"), user, "and through it");
     until_exists(&mut imap, 5);
     // Other shards may still be electing their leaders.
-    until("ready", || match http(dev.port_of(FRONT, "http"), "/readyz") {
+    wait_until(TIMEOUT, "ready", || match http(dev.port_of(FRONT, "http"), "/readyz") {
         (200, _) => Ok(()),
         (status, said) => Err(format!("{status} {said}")),
-    });
+    })
+    .unwrap();
     // Without a majority the node reports that it is not ready.
     dev.kill_node(left);
-    until("balancers hear of it", || match http(dev.port_of(FRONT, "http"), "/readyz") {
-        (503, said) if said.contains("directory has not responded") => Ok(()),
-        (status, said) => Err(format!("{status} {said}")),
-    });
+    wait_until(TIMEOUT, "balancers hear of it", || {
+        match http(dev.port_of(FRONT, "http"), "/readyz") {
+            (503, said) if said.contains("directory has not responded") => Ok(()),
+            (status, said) => Err(format!("{status} {said}")),
+        }
+    })
+    .unwrap();
 }
 
 #[test]
@@ -139,24 +144,27 @@ fn node_gains_and_drops_the_store_role_without_losing_mail() {
     assert_eq!(dev.end(Signal::TERM), Some(0));
 
     let dev = start("4", "0");
-    until("copies", || match shown(&dev, 0, "node4")? {
+    wait_until(TIMEOUT, "copies", || match shown(&dev, 0, "node4")? {
         (Value::Null, 1..) => Ok(()),
         other => Err(format!("{other:?}")),
-    });
+    })
+    .unwrap();
     let (code, _, said) = dev.admin_of(0, &["node", "drain", "node4"]);
     assert_eq!(code, 0, "{said}");
     // Another node also lists no replicas if this one's report is late.
-    until("no copies", || match shown(&dev, FRONT, "node4")? {
+    wait_until(TIMEOUT, "no copies", || match shown(&dev, FRONT, "node4")? {
         (Value::Null, 0) => Ok(()),
         other => Err(format!("{other:?}")),
-    });
+    })
+    .unwrap();
     assert_eq!(dev.end(Signal::TERM), Some(0));
 
     let dev = start("3", "1");
-    until("no store", || match shown(&dev, 0, "node4")? {
+    wait_until(TIMEOUT, "no store", || match shown(&dev, 0, "node4")? {
         (roles, 0) if roles == without => Ok(()),
         other => Err(format!("{other:?}")),
-    });
+    })
+    .unwrap();
     let status = messages(dev.port_of(FRONT, "imap"), &user, &password);
     assert!(status.contains("(MESSAGES 1)"), "{status}");
     assert_eq!(dev.end(Signal::TERM), Some(0));
@@ -189,20 +197,24 @@ fn front_end_node_holds_no_replicas_and_is_removed_immediately() {
     for (command, expected) in [("drain", (503, 404)), ("undrain", (200, 200))] {
         let (code, _, said) = dev.admin_of(0, &["node", command, "node4"]);
         assert_eq!(code, 0, "{said}");
-        until(command, || {
+        wait_until(TIMEOUT, command, || {
             let answers = [readiness(""), readiness("/imap")];
             match (answers[0].0, answers[1].0) == expected {
                 true => Ok(()),
                 false => Err(format!("{answers:?}")),
             }
-        });
+        })
+        .unwrap();
     }
     let (code, _, said) = dev.admin_of(0, &["node", "remove", "node4"]);
     assert_eq!(code, 0, "{said}");
-    until("balancers hear of it", || match http(dev.port_of(FRONT, "http"), "/readyz") {
-        (503, _) => Ok(()),
-        (status, said) => Err(format!("{status} {said}")),
-    });
+    wait_until(TIMEOUT, "balancers hear of it", || {
+        match http(dev.port_of(FRONT, "http"), "/readyz") {
+            (503, _) => Ok(()),
+            (status, said) => Err(format!("{status} {said}")),
+        }
+    })
+    .unwrap();
     let status = messages(dev.port_of(0, "imap"), user, password);
     assert!(status.contains("(MESSAGES 0)"), "{status}");
     assert_eq!(dev.end(Signal::TERM), Some(0));

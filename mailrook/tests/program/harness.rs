@@ -10,6 +10,7 @@ use std::{
 };
 
 use mailrook_test_dns::{SimulatedDnsFault, TestDnsServer};
+use mailrook_test_wait::wait_until;
 use rustix::process::{Pid, Signal, kill_process};
 use serde_json::Value;
 use socket2::{Domain, Socket, Type};
@@ -229,14 +230,7 @@ pub fn hold(port: u16) -> Option<Socket> {
 
 /// Waits for the end of a process.
 pub fn wait(child: &mut Child) -> Option<i32> {
-    let begin = Instant::now();
-    loop {
-        if let Some(status) = child.try_wait().unwrap() {
-            return status.code();
-        }
-        assert!(begin.elapsed() < PATIENCE, "it does not end");
-        std::thread::sleep(Duration::from_millis(10));
-    }
+    wait_until(PATIENCE, "the process to end", || child.try_wait().unwrap()).unwrap().code()
 }
 
 /// Session of a line-based protocol.

@@ -12,10 +12,11 @@ use std::{
 };
 
 use base64::{Engine, prelude::BASE64_STANDARD};
+use mailrook_test_wait::wait_until;
 use serde_json::{Value, json};
 
 use crate::{
-    by_hand::{Machines, Node, until},
+    by_hand::{Machines, Node, TIMEOUT},
     harness::{Session, failing_dns, http, outcome},
 };
 
@@ -130,7 +131,7 @@ impl Cluster {
     /// Waits until the groups have the wanted leaders; returns them with their terms.
     fn until_leaders(&self, is_wanted: fn(&[&str]) -> bool) -> String {
         let mut found = String::new();
-        until("the expected leaders", || {
+        wait_until(TIMEOUT, "the expected leaders", || {
             let status = self.observer().json(&["status", "--json"])?;
             let groups = status["cluster"]["groups"].as_array().ok_or("no groups")?;
             let leaders = groups.iter().map(|group| group["leader"].as_str());
@@ -138,16 +139,18 @@ impl Cluster {
             let terms: Vec<_> = groups.iter().map(|group| &group["term"]).collect();
             found = format!("{leaders:?} {terms:?}");
             is_wanted(&leaders).then_some(()).ok_or(found.clone())
-        });
+        })
+        .unwrap();
         found
     }
 
     fn expect_healthy(&self) {
-        until("all is well", || {
+        wait_until(TIMEOUT, "all is well", || {
             let (code, printed, _) = self.observer().run(&["status", "--check"]);
             let is_well = code == 0 && printed.contains("ready, all is well.");
             is_well.then_some(()).ok_or(printed)
-        });
+        })
+        .unwrap();
     }
 
     fn expect_problem(&self, Failure { subsystem, says, .. }: &Failure) {
@@ -158,32 +161,36 @@ impl Cluster {
                     && finding["found"].as_str().is_some_and(|found| found.contains(says))
             })
         };
-        until(&format!("{subsystem}: status --json"), || {
+        wait_until(TIMEOUT, &format!("{subsystem}: status --json"), || {
             let status = node.json(&["status", "--json"])?;
             lists_it(&status["problems"]).then_some(()).ok_or(status["problems"].to_string())
-        });
+        })
+        .unwrap();
         // Each command asks the other nodes again, and lists a late report as missing.
-        until(&format!("{subsystem}: status --check"), || {
+        wait_until(TIMEOUT, &format!("{subsystem}: status --check"), || {
             let (code, printed, _) = node.run(&["status", "--check"]);
             assert_eq!(code, 1, "{subsystem}: {printed}");
             assert!(!printed.contains("all is well"), "{subsystem}: {printed}");
             printed.contains(says).then_some(()).ok_or(printed)
-        });
+        })
+        .unwrap();
 
-        until(&format!("{subsystem}: doctor"), || {
+        wait_until(TIMEOUT, &format!("{subsystem}: doctor"), || {
             let (code, printed, said) = node.run(&["doctor", "--json"]);
             let diagnosis: Value = serde_json::from_str(&printed).expect(&said);
             assert_eq!(code, 1, "{subsystem}: {printed}");
             lists_it(&diagnosis["findings"]).then_some(()).ok_or(printed)
-        });
+        })
+        .unwrap();
 
         let series = format!("mailrook_problems{{subsystem=\"{subsystem}\",");
         let mut metrics = String::new();
-        until(&format!("{subsystem}: the metric"), || {
+        wait_until(TIMEOUT, &format!("{subsystem}: the metric"), || {
             metrics = http(node.port("http"), "/metrics").1;
             let is_raised = |line: &str| line.starts_with(&series) && !line.ends_with(" 0");
             metrics.lines().any(is_raised).then_some(()).ok_or(metrics.clone())
-        });
+        })
+        .unwrap();
         self.expect_alert(
             &metrics,
             &format!("alertname=\"MailrookProblem\", subsystem=\"{subsystem}\""),
@@ -280,7 +287,7 @@ fn unblock(cluster: &Cluster, name: &str) {
 }
 
 #[test]
-#[ignore = "needs --long"]
+#[ignore = "needs --system"]
 fn backup_failures_show_in_every_health_report() {
     let mut cluster = Cluster::start(|folder| {
         let key = mailrook_backup::Identity::generate().unwrap().recipient();
@@ -288,7 +295,7 @@ fn backup_failures_show_in_every_health_report() {
         format!("[backup]\nto = {to:?}\nrecipients = [\"{key}\"]\nverify_every = \"0s\"\n")
     });
     cluster.observer().done(&["backup", "create"]);
-    cluster.break_each(&[
+    let failures = [
         Failure {
             subsystem: "backup",
             says: "the last snapshot failed",
@@ -322,7 +329,9 @@ fn backup_failures_show_in_every_health_report() {
                 cluster.observer().done(&["backup", "prune"]);
             },
         },
-    ]);
+    ];
+    let is_long = std::env::var_os("MAILROOK_LONG").is_some();
+    cluster.break_each(if is_long { &failures } else { &failures[..1] });
 }
 
 #[test]
@@ -359,13 +368,14 @@ fn crash_loop_shows_in_every_health_report_and_keeps_leaders_away() {
             cluster.expect_alert(&metrics, "alertname=\"MailrookCrashLooping\"");
             // Without the backoff, the balancer would give each node one group.
             let mut last_led = Instant::now();
-            until("n3 leads no group", || {
+            wait_until(TIMEOUT, "n3 leads no group", || {
                 let leaders = cluster.until_leaders(|_| true);
                 if leaders.contains("n3") {
                     last_led = Instant::now();
                 }
                 (last_led.elapsed() > BALANCED_WITHIN).then_some(()).ok_or(leaders)
-            });
+            })
+            .unwrap();
         },
         repair: |cluster| {
             cluster.patient().stop();
@@ -406,14 +416,15 @@ fn overload_names_the_account_and_degrades_no_node() {
             sender
         });
         for node in &cluster.machines.nodes {
-            until("the overload at each node", || {
+            wait_until(TIMEOUT, "the overload at each node", || {
                 let printed = node.run(&["status"]).1;
                 for blame in ["degraded", "stalled", "0 of 3"] {
                     assert!(!printed.contains(blame), "{printed}");
                 }
                 assert_eq!(node.readiness().unwrap().0, 200);
                 printed.contains("Overload of shard").then_some(()).ok_or(printed)
-            });
+            })
+            .unwrap();
         }
         cluster.expect_problem(&Failure {
             subsystem: "load",
@@ -437,11 +448,12 @@ fn full_disk_is_not_also_reported_as_a_logged_error() {
     fs::write(node.config(), config.replace("1MiB", "100TiB")).unwrap();
     node.serve();
     let mut printed = String::new();
-    until("the full disk is reported", || {
+    wait_until(TIMEOUT, "the full disk is reported", || {
         printed = node.run(&["status"]).1;
         let is_reported = printed.contains("The disk is full") && printed.contains(": ready");
         is_reported.then_some(()).ok_or(printed.clone())
-    });
+    })
+    .unwrap();
     assert!(!printed.contains("An error was logged"), "{printed}");
 }
 
@@ -461,11 +473,11 @@ fn node_failures_show_in_every_health_report() {
             cause: |cluster| {
                 cluster.patient().kill();
                 let mut metrics = String::new();
-                until("the node is missed", || {
+                wait_until(TIMEOUT, "the node is missed", || {
                     metrics = http(cluster.observer().port("http"), "/metrics").1;
                     let is_down = metrics.contains("mailrook_cluster_node_up{node=\"n3\"} 0");
                     is_down.then_some(()).ok_or(metrics.clone())
-                });
+                }).unwrap();
                 cluster.expect_alert(&metrics, "alertname=\"MailrookNodeUnreachable\", node=\"n3\"");
             },
             repair: Cluster::restart_healthy,
@@ -587,10 +599,10 @@ fn filter_and_spool_failures_show_in_every_health_report() {
                     )
                 });
                 let node = cluster.patient();
-                until("the node is ready", || {
+                wait_until(TIMEOUT, "the node is ready", || {
                     let printed = node.run(&["status"]).1;
                     printed.contains(": ready").then_some(()).ok_or(printed)
-                });
+                }).unwrap();
                 let (mut smtp, _) = Session::open(node.port("submission"));
                 let login = BASE64_STANDARD.encode(format!("\0{USER}\0{PASSWORD}"));
                 smtp.ask("EHLO client.test");
@@ -614,10 +626,10 @@ fn filter_and_spool_failures_show_in_every_health_report() {
                 let file = cluster.path("spam.eml");
                 fs::write(&file, "From: a@b.test\r\nSubject: x\r\n\r\nx\r\n").unwrap();
                 let node = cluster.patient();
-                until("the message is trained", || {
+                wait_until(TIMEOUT, "the message is trained", || {
                     let ran = node.run(&["bayes", "train", "--spam", file.to_str().unwrap()]);
                     (ran.0 == 0).then_some(()).ok_or(ran.1)
-                });
+                }).unwrap();
             },
             repair: Cluster::restart_healthy,
         },

@@ -8,10 +8,11 @@ use std::{
 };
 
 use base64::{Engine, prelude::BASE64_STANDARD};
+use mailrook_test_wait::wait_until;
 use serde_json::{Value, json};
 
 use crate::{
-    by_hand::{Machines, Node, until},
+    by_hand::{Machines, Node, TIMEOUT},
     harness::{Session, failing_dns},
 };
 
@@ -39,11 +40,12 @@ impl Sink {
     }
 
     fn expect(&self, expected: &[&str]) {
-        until("the mail arrives", || {
+        wait_until(TIMEOUT, "the mail arrives", || {
             let mut seen = self.recipients.lock().unwrap().clone();
             seen.sort();
             (seen == expected).then_some(()).ok_or(format!("{seen:?}"))
-        });
+        })
+        .unwrap();
     }
 }
 
@@ -87,11 +89,12 @@ fn submit(smtp: &mut Session, recipients: &[&str]) {
 
 fn expect_json(node: &Node, command: &str, pointer: &str, expected: Value) {
     let arguments: Vec<&str> = command.split(' ').chain(["--json"]).collect();
-    until(command, || {
+    wait_until(TIMEOUT, command, || {
         let shown = node.json(&arguments)?;
         let is_expected = shown.pointer(pointer) == Some(&expected);
         is_expected.then_some(()).ok_or(shown.to_string())
-    });
+    })
+    .unwrap();
 }
 
 #[test]
@@ -108,11 +111,12 @@ fn status_reports_a_throttling_provider() {
     let added = node.run_typing(&["account", "add", USER, "--password-stdin"], PASSWORD);
     assert_eq!(added.0, 0, "{added:?}");
     submit(&mut log_in(node), &["throttled@x.test"]);
-    until("the status reports the pause", || {
+    wait_until(TIMEOUT, "the status reports the pause", || {
         let status = node.run(&["status"]).1;
         let is_reported = status.contains("is throttling mail") && status.contains("4.7.28");
         is_reported.then_some(()).ok_or(status)
-    });
+    })
+    .unwrap();
 }
 
 #[test]
@@ -224,11 +228,12 @@ fn status_reports_a_full_quarantine_until_its_advice_is_followed() {
     submit(&mut log_in(node), &Vec::from_iter(to.iter().map(String::as_str)));
     let step = "queue delete --reason rule";
     let expect_advice = |is_expected: bool| {
-        until("the quarantine is measured", || {
+        wait_until(TIMEOUT, "the quarantine is measured", || {
             let status = node.run(&["status"]).1;
             let words = Vec::from_iter(status.split_whitespace()).join(" ");
             (words.contains(step) == is_expected).then_some(()).ok_or(status)
-        });
+        })
+        .unwrap();
     };
     expect_advice(true);
     done(&format!("{step} --yes"));

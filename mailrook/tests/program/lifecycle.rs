@@ -1,7 +1,9 @@
 //! Alias domains, renames and offboarding, as mail clients and a restore see them.
 
+use mailrook_test_wait::wait_until;
+
 use crate::{
-    by_hand::{Machines, Node, until},
+    by_hand::{Machines, Node, TIMEOUT},
     harness::Session,
 };
 
@@ -41,11 +43,12 @@ fn submit(node: &Node, from: &str, to: &str) {
 }
 
 fn await_messages(node: &Node, user: &str, count: u64) {
-    until("the mail", || {
+    wait_until(TIMEOUT, "the mail", || {
         let shown = node.json(&["account", "show", user, "--json"])?;
         let has_arrived = shown["usage"]["messages"] == count;
         has_arrived.then_some(()).ok_or(shown.to_string())
-    });
+    })
+    .unwrap();
 }
 
 fn log_in(node: &Node, user: &str) -> Option<Session> {

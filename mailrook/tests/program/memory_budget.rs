@@ -2,7 +2,9 @@
 
 use std::fs;
 
-use crate::by_hand::{Machines, until};
+use mailrook_test_wait::wait_until;
+
+use crate::by_hand::{Machines, TIMEOUT};
 
 #[test]
 fn status_shows_the_budget_of_every_node() {
@@ -18,11 +20,12 @@ fn status_shows_the_budget_of_every_node() {
     machines.start(3);
     let (large, small) = (&machines.nodes[0], &machines.nodes[1]);
 
-    until("the small node reports its memory", || {
+    wait_until(TIMEOUT, "the small node reports its memory", || {
         let (_, text, _) = large.run(&["status"]);
         let is_shown = text.contains("memory of n2: ") && text.contains("(from the setting)");
         is_shown.then_some(()).ok_or(text)
-    });
+    })
+    .unwrap();
     let status = small.json(&["status", "--json"]).unwrap();
     assert_eq!(status["memory"][0]["budget_bytes"], 320 << 20);
     assert_eq!(status["memory"][0]["pool_bytes"], 176 << 20);

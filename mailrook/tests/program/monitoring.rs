@@ -1,10 +1,11 @@
 //! The overview, the metric history and the DNS check on three nodes.
 
 use mailrook_admin_api::AdminClient;
+use mailrook_test_wait::wait_until;
 use serde_json::{Value, json};
 
 use crate::{
-    by_hand::{Machines, Node, until},
+    by_hand::{Machines, Node, TIMEOUT},
     harness::{Session, failing_dns},
 };
 
@@ -18,11 +19,12 @@ fn call(node: &Node, request: Value) -> Result<Value, String> {
 }
 
 fn until_verdict(node: &Node, text: &str) {
-    until(text, || {
+    wait_until(TIMEOUT, text, || {
         let reply = call(node, json!({"command": "overview"})).unwrap();
         let verdict = reply["overview"]["verdict"].to_string();
         verdict.contains(text).then_some(()).ok_or(verdict)
-    });
+    })
+    .unwrap();
 }
 
 /// Sends a message with one accepted and one rejected recipient.
@@ -62,7 +64,7 @@ fn one_node_reports_the_traffic_and_failures_of_the_others() {
 
     call(n1, json!({"command": "account-add", "address": "user@example.test"})).unwrap();
     // The write at shutdown has a short timeout, which a loaded machine can exceed.
-    until("the traffic of a stopped node", || {
+    wait_until(TIMEOUT, "the traffic of a stopped node", || {
         send_mail(n3);
         n3.stop();
         let reply = call(n1, json!({"command": "metric-history"})).unwrap();
@@ -74,7 +76,8 @@ fn one_node_reports_the_traffic_and_failures_of_the_others() {
         n3.serve();
         n3.until_ready();
         Err(format!("{:?}", points.last()))
-    });
+    })
+    .unwrap();
     until_verdict(n1, "n3 is unreachable, the next node failure could stop it");
     n2.kill();
     until_verdict(n1, "it has no quorum");

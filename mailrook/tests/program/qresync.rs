@@ -11,10 +11,11 @@ use std::{
     time::Duration,
 };
 
+use mailrook_test_wait::wait_until;
 use serde_json::Value;
 
 use self::client::{Cache, QresyncClient, Random, TAG, seeds};
-use crate::{by_hand::until, harness::Dev};
+use crate::{by_hand::TIMEOUT, harness::Dev};
 
 /// Addresses and credentials of a cluster.
 struct Site {
@@ -81,12 +82,13 @@ impl Device {
     }
 
     fn synchronise(&mut self, site: &Site) {
-        until("a resynchronisation", || {
+        wait_until(TIMEOUT, "a resynchronisation", || {
             self.run("NOOP", usize::MAX)
                 .or_else(|| self.connect(site))
                 .and_then(|()| self.run(&self.client.fetch_new(), usize::MAX))
                 .ok_or_else(|| "the node is unavailable".to_owned())
-        });
+        })
+        .unwrap();
     }
 
     /// Reads the whole mailbox without a cache.
@@ -108,10 +110,11 @@ fn current_leader(dev: &Dev, user: &str) -> usize {
         leader.as_str()?.strip_prefix("node")?.parse::<usize>().ok()
     };
     let mut number = 0;
-    until("a leader", || {
+    wait_until(TIMEOUT, "a leader", || {
         number = find().ok_or("none is known")?;
         Ok(())
-    });
+    })
+    .unwrap();
     number - 1
 }
 

@@ -1,7 +1,9 @@
 //! A default quota reaches existing, new and renamed accounts, and a full one is warned.
 
+use mailrook_test_wait::wait_until;
+
 use crate::{
-    by_hand::{Machines, until},
+    by_hand::{Machines, TIMEOUT},
     harness::{Session, failing_dns, http},
 };
 
@@ -32,11 +34,12 @@ fn default_quota_is_enforced_shown_and_warned_of() {
     says("quota default 5G --messages 1", "1 account is over quota");
     assert_eq!(send("zoe@a.test"), "452");
     says("account show zoe@a.test", "1 (site default)");
-    until("the warning and the metric", || {
+    wait_until(TIMEOUT, "the warning and the metric", || {
         let (_, page) = http(node.port("http"), "/metrics");
         let is_counted = page.contains("mailrook_quota_accounts{state=\"full\"} 1");
         is_counted.then_some(()).ok_or(page)
-    });
+    })
+    .unwrap();
     says("account add bob@a.test --no-password", "can receive");
     let fullest = node.json(&["account", "list", "--fullest", "1", "--json"]);
     let fullest = fullest.unwrap();

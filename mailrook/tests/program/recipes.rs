@@ -5,10 +5,11 @@
 use std::{cell::Cell, collections::VecDeque, fs, process::Command};
 
 use base64::{Engine, prelude::BASE64_STANDARD};
+use mailrook_test_wait::wait_until;
 use mailrook_types::Timestamp;
 
 use crate::{
-    by_hand::{Machines, Node, until},
+    by_hand::{Machines, Node, TIMEOUT},
     harness::{Session, failing_dns, files_below, outcome},
 };
 
@@ -72,11 +73,12 @@ impl Site {
 
     /// Waits until the output of a command contains all of `expected`.
     fn await_output(&self, line: &str, expected: &[&str]) {
-        until(line, || {
+        wait_until(TIMEOUT, line, || {
             let output = self.run(line);
             let is_there = expected.iter().all(|text| output.contains(text));
             is_there.then_some(()).ok_or(output)
-        });
+        })
+        .unwrap();
     }
 
     /// Runs the page's next recipe, whose output must contain all of `expected`.

@@ -2,10 +2,11 @@
 
 use std::time::{Duration, Instant};
 
+use mailrook_test_wait::wait_until;
 use rustix::process::Signal;
 
 use crate::{
-    by_hand::until,
+    by_hand::TIMEOUT,
     harness::{Dev, Session, mailrook, outcome},
 };
 
@@ -127,11 +128,12 @@ fn changed_certificate_is_loaded_without_the_edited_configuration() {
     let key = made.signing_key.serialize_pem();
     std::fs::write(dev.config().with_file_name("server.pem"), made.cert.pem()).unwrap();
     std::fs::write(dev.config().with_file_name("server.key"), key).unwrap();
-    until("the new certificate is in use", || {
+    wait_until(TIMEOUT, "the new certificate is in use", || {
         let (_, status, _) = dev.admin(&["status", "--json"]);
         // Expiry of rcgen's certificates.
         status.contains("4096-01-01").then_some(()).ok_or(status)
-    });
+    })
+    .unwrap();
     assert!(accepts_size(&dev, 2_000_000));
 }
 
@@ -140,9 +142,10 @@ fn changed_certificate_is_loaded_without_the_edited_configuration() {
 fn key_file_that_stays_empty_is_reported() {
     let dev = Dev::start(&[], &[]);
     std::fs::write(dev.config().with_file_name("server.key"), "").unwrap();
-    until("the status names the file", || {
+    wait_until(TIMEOUT, "the status names the file", || {
         let (_, status, _) = dev.admin(&["status", "--json"]);
         let is_reported = status.contains("server.key contains no PEM private key");
         is_reported.then_some(()).ok_or(status)
-    });
+    })
+    .unwrap();
 }

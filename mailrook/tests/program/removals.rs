@@ -1,7 +1,9 @@
 //! Removals and renames name what depends on them, and a cleanup of the queue keeps the journal.
 
+use mailrook_test_wait::wait_until;
+
 use crate::{
-    by_hand::{Node, until},
+    by_hand::{Node, TIMEOUT},
     deliverability::start_server,
     harness::Session,
 };
@@ -53,9 +55,10 @@ fn queue_changes_spare_the_other_recipients_of_a_job() {
     let redirect = format!("queue redirect {id} alice@example.test");
     check(node, &redirect, 0, &["1 job redirected", "stays in quarantine"]).unwrap();
     check(node, "queue release --reason rule", 0, &["1 job released"]).unwrap();
-    until("the redirected mail is delivered", || {
+    wait_until(TIMEOUT, "the redirected mail is delivered", || {
         check(node, "queue summary", 0, &["Nothing is queued"])
-    });
+    })
+    .unwrap();
 }
 
 #[test]
@@ -99,9 +102,10 @@ fn remove_commands_list_dependent_rules_grants_and_forwards() {
         says(&format!("queue delete {filter} --yes"), &["left out 1 journal report"]);
     }
     says("queue delete --to in@archive.test --yes", &["1 job deleted"]);
-    until("the trace", || {
+    wait_until(TIMEOUT, "the trace", || {
         check(node, "trace bob@b.test", 0, &["by administrator ", "without a bounce"])
-    });
+    })
+    .unwrap();
 
     let settings = [
         "1 rule of bob@b.test",
@@ -134,15 +138,19 @@ fn postmaster_mail_never_passes_to_the_next_account() {
     let is_reported = || node.run(&["status", "--json"]).1.contains("Mail waits in the queue");
     assert!(!is_reported());
     send(node, "abuse@b.test");
-    until("the deferral", || check(node, "queue list --json", 0, &["has no recipient"]));
+    wait_until(TIMEOUT, "the deferral", || {
+        check(node, "queue list --json", 0, &["has no recipient"])
+    })
+    .unwrap();
     assert!(is_reported());
     says("alias add postmaster@example.test bob@b.test", &[]);
     says("queue flush", &[]);
     assert!(!is_reported());
-    until("the delivery", || {
+    wait_until(TIMEOUT, "the delivery", || {
         let shown = node.json(&["account", "show", "bob@b.test", "--json"])?;
         (shown["usage"]["messages"] == 1).then_some(()).ok_or(shown.to_string())
-    });
+    })
+    .unwrap();
 }
 
 #[test]
@@ -156,7 +164,7 @@ fn rename_lists_settings_left_on_the_old_address_and_old_names_stay_searchable()
     send(node, "bob@example.test");
     says("dkim rotate example.test --every 1y", &["365 days"]);
     says("domain rename example.test new.test --yes", &["dkim rotate new.test --every 365d"]);
-    until("the trace", || check(node, "trace bob@new.test", 0, &["hello"]));
+    wait_until(TIMEOUT, "the trace", || check(node, "trace bob@new.test", 0, &["hello"])).unwrap();
     says("audit bob@new.test", &["account-disable"]);
 
     let add = "rule add --recipient bob@new.test --action junk --json";
@@ -199,5 +207,6 @@ fn account_removal_lists_its_held_mail() {
         assert!(reply.starts_with(['2', '3']), "{line}: {reply}");
     }
     let texts = ["1 message of the account, with 1 job on hold", "queue delete"];
-    until("the hold", || check(node, "account remove ann@example.test", 2, &texts));
+    wait_until(TIMEOUT, "the hold", || check(node, "account remove ann@example.test", 2, &texts))
+        .unwrap();
 }

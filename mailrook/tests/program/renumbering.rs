@@ -2,8 +2,10 @@
 
 use std::fs;
 
+use mailrook_test_wait::wait_until;
+
 use crate::{
-    by_hand::{Machines, Node, until},
+    by_hand::{Machines, Node, TIMEOUT},
     cluster::{deliver, messages},
     harness::HeldPorts,
 };
@@ -35,7 +37,7 @@ fn add_user(node: &Node) {
 
 /// Waits until the directory has these ports for the first nodes, and all of them are reached.
 fn until_registered(asked: &Node, ports: &[u16]) {
-    until("the new addresses", || {
+    wait_until(TIMEOUT, "the new addresses", || {
         let listed = asked.json(&["node", "list", "--json"])?;
         let nodes = listed.as_array().ok_or("no list")?;
         let is_registered = |(number, port): (usize, &u16)| {
@@ -47,7 +49,8 @@ fn until_registered(asked: &Node, ports: &[u16]) {
         };
         let is_done = (1..).zip(ports).all(is_registered);
         is_done.then_some(()).ok_or_else(|| listed.to_string())
-    });
+    })
+    .unwrap();
 }
 
 /// Delivers at one node, and counts the messages at another one.
@@ -92,11 +95,12 @@ fn two_of_three_nodes_change_and_swap_addresses_without_seeds() {
 /// Waits until a node has another node's port on its disk.
 fn until_saved(machines: &Machines, name: &str, port: u16) {
     let path = machines.data(name).join("cluster/addresses");
-    until("the address is saved", || {
+    wait_until(TIMEOUT, "the address is saved", || {
         let saved = fs::read(&path).map_err(|error| error.to_string())?;
         let saved = String::from_utf8_lossy(&saved).into_owned();
         saved.contains(&address(port)).then_some(()).ok_or(saved)
-    });
+    })
+    .unwrap();
 }
 
 #[test]
@@ -116,11 +120,12 @@ fn cluster_reforms_from_one_seed_per_node_after_all_addresses_change() {
 
     renumber(&nodes[0], ports[0], &[]);
     nodes[0].serve();
-    until("the advice", || {
+    wait_until(TIMEOUT, "the advice", || {
         let (_, printed, said) = nodes[0].run(&["status"]);
         let is_advised = printed.contains("`seeds` under [cluster]");
         is_advised.then_some(()).ok_or(printed + &said)
-    });
+    })
+    .unwrap();
 
     // Two nodes meet that are no quorum, and still know of each other after a restart without seeds.
     renumber(&nodes[3], ports[3], &[ports[0]]);

@@ -10,10 +10,11 @@ use mailrook_admin_api::{AdminClient, MailboxShare};
 use mailrook_migrate_mailbox::{
     AccountMail, AddOutcome, ForeignMessage, ForeignNumbers, StoredUidl, UidChoice, Uidl,
 };
+use mailrook_test_wait::wait_until;
 use mailrook_types::{Address, Flags, MailboxName, ModSeq, Uid, UidValidity};
 
 use crate::{
-    by_hand::{Machines, Node, until},
+    by_hand::{Machines, Node, TIMEOUT},
     harness::{Session, outcome},
 };
 
@@ -313,7 +314,10 @@ fn restore_preserves_uids_and_uidls_so_clients_download_nothing_again() {
     assert_eq!(sieve(second), filters);
     assert_eq!(second.done(&["sieve", "get", "site"]), "keep;");
     append(&mut imap, "INBOX", "new");
-    until("a token for others", || second.json(&["node", "token", "--json"]).map(drop));
+    wait_until(TIMEOUT, "a token for others", || {
+        second.json(&["node", "token", "--json"]).map(drop)
+    })
+    .unwrap();
 }
 
 /// Imports messages with the UIDs 3, 5 and 8 and UIDLs in reverse order, and reads them back. The
@@ -574,10 +578,11 @@ fn empty_restore_suggests_the_deleted_since_option() {
     machines.nodes[0].configure(&format!("[backup]\nto = \"{backup}\"\nrecipients = [{public}]\n"));
     start_with_user(&mut machines.nodes[0]);
     let node = &machines.nodes[0];
-    until("the first snapshot", || {
+    wait_until(TIMEOUT, "the first snapshot", || {
         let list = node.json(&["backup", "list", "--json"])?;
         list["snapshots"].get(0).map(drop).ok_or(list.to_string())
-    });
+    })
+    .unwrap();
     let mut imap = login(node);
     // The last one stays, and does not stand for the first, which has the same bytes.
     for subject in ["alarm", "two", "three", "alarm"] {

@@ -3,9 +3,10 @@
 use std::{env, fs, path::Path, process::Command, thread};
 
 use base64::{Engine, engine::general_purpose::STANDARD};
+use mailrook_test_wait::wait_until;
 
 use crate::{
-    by_hand::{Machines, Node, until},
+    by_hand::{Machines, Node, TIMEOUT},
     harness::{Session, outcome},
 };
 
@@ -157,14 +158,15 @@ fn restore_onto_small_disks() {
     machines.join(3, 0);
 
     machines.nodes[..4].iter().for_each(Node::until_ready);
-    until("one replica of each group, and no plan for more", || {
+    wait_until(TIMEOUT, "one replica of each group, and no plan for more", || {
         let status = machines.nodes[0].json(&["status", "--json"])?;
         let is_empty = |list: &str| status["cluster"][list].as_array().is_some_and(Vec::is_empty);
         let is_settled = is_empty("under_replicated") && is_empty("healing");
         (is_settled && status["cluster"]["copies"] == 1)
             .then_some(())
             .ok_or_else(|| status.to_string())
-    });
+    })
+    .unwrap();
     for ((user, digest), node) in USERS.into_iter().zip(digests).zip(&machines.nodes) {
         let mut imap = login(node, user);
         assert_eq!(mail_digest(&mut imap), digest, "{user}");
@@ -191,10 +193,11 @@ fn replace_second_part(machines: &mut Machines) {
     let before = inbox_numbers(&machines.nodes[0], "UIDNEXT");
     machines.nodes[1].kill();
     let (first, replace) = (&machines.nodes[0], ["node", "replace", "n2", "--yes"]);
-    until("a warning about the only replica", || {
+    wait_until(TIMEOUT, "a warning about the only replica", || {
         let said = first.refused(&replace);
         said.contains("only replica").then_some(()).ok_or(said)
-    });
+    })
+    .unwrap();
     first.done(&[&replace[..], &["--force"]].concat());
     machines.join(4, 0);
     let new = &machines.nodes[4];

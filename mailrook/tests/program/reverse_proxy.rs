@@ -8,10 +8,11 @@ use std::{
 };
 
 use base64::{Engine, prelude::BASE64_STANDARD};
+use mailrook_test_wait::wait_until;
 use serde_json::json;
 
 use crate::{
-    by_hand::{Machines, Node, until},
+    by_hand::{Machines, Node, TIMEOUT},
     harness::{HeldPorts, Session, failing_dns, outcome},
 };
 
@@ -120,19 +121,21 @@ fn proxy_names_each_client_and_a_forwarder_is_reported() {
     assert!(sessions().contains("192.0.2.1"));
     assert!(forward(&mut proxy, "192.0.2.2", "wrong").starts_with("HTTP/1.1 401"));
     assert!(!sessions().contains("192.0.2."));
-    until("the log names the client", || {
+    wait_until(TIMEOUT, "the log names the client", || {
         let log = node.log();
         let is_named = log.contains("peer=192.0.2.2:0}: login failed client=192.0.2.2");
         (is_named && !log.contains("}:session{")).then_some(()).ok_or(log)
-    });
+    })
+    .unwrap();
     check_forwarder_warning(node);
 }
 
 /// Makes the webmail's requests through the proxy on `port`, from the address `client`.
 fn use_webmail(machines: &Machines, port: u16, client: &str) {
-    until("the proxy listens", || {
+    wait_until(TIMEOUT, "the proxy listens", || {
         TcpStream::connect(("127.0.0.1", port)).map(drop).map_err(|error| error.to_string())
-    });
+    })
+    .unwrap();
     let origin = format!("https://localhost:{port}");
     let request = |path: &str| {
         let mut curl = curl(client, &format!("{origin}{path}"));

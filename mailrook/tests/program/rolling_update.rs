@@ -1,21 +1,23 @@
 //! Nodes that join or restart: when they send mail, and when the next one may stop.
 
 use mailrook_test_dns::TestDnsServer;
+use mailrook_test_wait::wait_until;
 
 use crate::{
-    by_hand::{Machines, Node, until},
+    by_hand::{Machines, Node, TIMEOUT},
     harness::http,
 };
 
 /// Waits until `status` says, or no longer says, that SPF lacks the address.
 fn until_unlisted(node: &Node, address: &str, expected: bool) {
-    until("the SPF verdict", || {
+    wait_until(TIMEOUT, "the SPF verdict", || {
         let shown = node.done(&["status"]);
         match shown.contains(&format!("does not list {address}")) == expected {
             true => Ok(()),
             false => Err(shown),
         }
-    });
+    })
+    .unwrap();
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -52,10 +54,13 @@ async fn new_nodes_wait_for_spf_and_stay_synced_when_another_dies() {
     assert_eq!(nodes[0].run(&["status", "--safe-to-stop"]).0, 3);
     for node in &nodes[..2] {
         assert_eq!(http(node.port("http"), "/safe-to-stop").0, 503);
-        until("a synced survivor", || match http(node.port("http"), "/readyz/synced") {
-            (200, _) => Ok(()),
-            (_, why) => Err(why),
-        });
+        wait_until(TIMEOUT, "a synced survivor", || {
+            match http(node.port("http"), "/readyz/synced") {
+                (200, _) => Ok(()),
+                (_, why) => Err(why),
+            }
+        })
+        .unwrap();
         let log = node.log();
         assert!(!log.contains("ended before the shutdown"), "{log}");
     }

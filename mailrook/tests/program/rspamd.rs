@@ -8,10 +8,11 @@ use std::{
     process::{Child, Command, Stdio},
 };
 
+use mailrook_test_wait::wait_until;
 use rustix::process::{Pid, Signal, kill_process_group};
 
 use crate::{
-    by_hand::{Machines, until},
+    by_hand::{Machines, TIMEOUT},
     harness::{HeldPorts, Session, failing_dns},
 };
 
@@ -36,10 +37,11 @@ impl Rspamd {
         let log = fs::File::create(dir.join("log")).unwrap();
         command.stdin(Stdio::null()).stdout(log.try_clone().unwrap()).stderr(log);
         let rspamd = Rspamd(command.process_group(0).spawn().unwrap());
-        until("rspamd listens", || {
+        wait_until(TIMEOUT, "rspamd listens", || {
             let stream = TcpStream::connect(("127.0.0.1", port));
             stream.map(drop).map_err(|error| error.to_string())
-        });
+        })
+        .unwrap();
         rspamd
     }
 }
@@ -57,10 +59,11 @@ fn rspamd_learns_a_report_and_a_rescue_just_before_a_stop() {
     let (dir, ports) = (tempfile::tempdir().unwrap(), HeldPorts::take(1));
     let _rspamd = Rspamd::start(dir.path(), ports.base);
     let learnt = |text: &str| {
-        until(text, || {
+        wait_until(TIMEOUT, text, || {
             let log = fs::read_to_string(dir.path().join("log")).unwrap();
             log.contains(text).then_some(()).ok_or(log)
-        });
+        })
+        .unwrap();
     };
     let mut machines = Machines::new(1);
     let password = machines.data("password");

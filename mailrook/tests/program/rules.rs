@@ -1,9 +1,10 @@
 //! Access rules and alias restrictions, from the command line to the SMTP reply.
 
+use mailrook_test_wait::wait_until;
 use serde_json::Value;
 
 use crate::{
-    by_hand::until,
+    by_hand::TIMEOUT,
     harness::{Dev, Session},
 };
 
@@ -37,10 +38,11 @@ fn json(dev: &Dev, line: &str) -> Value {
 }
 
 fn until_output(dev: &Dev, line: &str, is_wanted: impl Fn(&Value) -> bool) {
-    until(line, || match json(dev, line) {
+    wait_until(TIMEOUT, line, || match json(dev, line) {
         output if is_wanted(&output) => Ok(()),
         output => Err(output.to_string()),
-    });
+    })
+    .unwrap();
 }
 
 #[test]

@@ -2,10 +2,11 @@
 
 use std::{fs, os::unix::fs::FileExt};
 
+use mailrook_test_wait::wait_until;
 use serde_json::Value;
 
 use crate::{
-    by_hand::{Machines, Node, until},
+    by_hand::{Machines, Node, TIMEOUT},
     cluster::deliver,
     harness::{Session, files_below, http},
 };
@@ -24,7 +25,10 @@ fn start_with_message(count: u16) -> Machines {
     let noise: Vec<String> = (0..100).map(|line| blake3::hash(&[line]).to_string()).collect();
     deliver(first.port("smtp"), USER, &noise.join("\r\n"));
     if count > 1 {
-        until("equal replicas", || first.json(&["cluster", "verify", "--json"]).map(drop));
+        wait_until(TIMEOUT, "equal replicas", || {
+            first.json(&["cluster", "verify", "--json"]).map(drop)
+        })
+        .unwrap();
     }
     machines
 }
@@ -49,17 +53,21 @@ fn start_with_damage(count: u16) -> Machines {
     let mut machines = start_with_message(count);
     damage_message(&mut machines, count);
     let last = machines.nodes.last().unwrap();
-    until("a scrub on all nodes", || last.json(&["cluster", "scrub", "--json"]).map(drop));
+    wait_until(TIMEOUT, "a scrub on all nodes", || {
+        last.json(&["cluster", "scrub", "--json"]).map(drop)
+    })
+    .unwrap();
     machines
 }
 
 /// Waits until `status` on the node has a line with these words, and returns all of it.
 fn until_status_says(node: &Node, words: &str) -> String {
     let mut printed = String::new();
-    until(words, || {
+    wait_until(TIMEOUT, words, || {
         printed = node.run(&["status"]).1;
         printed.contains(words).then_some(()).ok_or(printed.clone())
-    });
+    })
+    .unwrap();
     printed
 }
 
@@ -73,7 +81,10 @@ fn scrub_repairs_a_flipped_bit_from_other_replicas() {
     until_status_says(damaged, ", 1 chunk repaired");
     let metrics = http(damaged.port("http"), "/metrics").1;
     assert!(metrics.contains("\nmailrook_scrub_repaired_chunks_total 1\n"), "{metrics}");
-    until("equal replicas", || first.json(&["cluster", "verify", "--json"]).map(drop));
+    wait_until(TIMEOUT, "equal replicas", || {
+        first.json(&["cluster", "verify", "--json"]).map(drop)
+    })
+    .unwrap();
     assert!(!damaged.log().contains("replica was stopped"));
 }
 

@@ -14,6 +14,7 @@ use std::{
 };
 
 use mailrook_setup::{CertificateSubject, SelfSignedCertificateFiles};
+use mailrook_test_wait::wait_until;
 use rustix::process::{Pid, Signal, kill_process};
 
 use crate::harness::{HeldPorts, mailrook, outcome, wait};
@@ -42,21 +43,20 @@ fn serve(config: &Path) -> Command {
 }
 
 fn wait_until_it_answers(child: &mut Child, config: &Path) {
-    let begin = Instant::now();
-    loop {
+    wait_until(Duration::from_secs(60), "the server to answer", || {
         let (code, _, said) =
             outcome(&mailrook(&["session", "list", "--config"]).arg(config).output().unwrap());
         if code == 0 {
-            return;
+            return Ok(());
         }
         if let Some(status) = child.try_wait().unwrap() {
             let mut log = String::new();
             child.stderr.take().unwrap().read_to_string(&mut log).unwrap();
             panic!("it ended with {status}\n{log}");
         }
-        assert!(begin.elapsed() < Duration::from_secs(60), "{said}");
-        std::thread::sleep(Duration::from_millis(50));
-    }
+        Err(said)
+    })
+    .unwrap();
 }
 
 #[test]

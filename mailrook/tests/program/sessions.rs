@@ -2,11 +2,12 @@
 //! administrator ends sessions.
 
 use base64::{Engine, engine::general_purpose::STANDARD};
+use mailrook_test_wait::wait_until;
 use rustix::process::Signal;
 use serde_json::{Value, json};
 
 use crate::{
-    by_hand::until,
+    by_hand::TIMEOUT,
     cluster::leader_of,
     harness::{Dev, Session, http},
 };
@@ -27,11 +28,12 @@ fn ask(dev: &Dev, node: usize, arguments: &[&str]) -> Value {
 fn list_sessions(dev: &Dev, node: usize, options: &[&str], count: usize) -> Value {
     let arguments = [&["session", "list"][..], options].concat();
     let mut list = Value::Null;
-    until("the sessions", || {
+    wait_until(TIMEOUT, "the sessions", || {
         list = ask(dev, node, &arguments);
         let is_complete = list["sessions"].as_array().unwrap().len() >= count;
         is_complete.then_some(()).ok_or_else(|| list.to_string())
-    });
+    })
+    .unwrap();
     list
 }
 

@@ -10,10 +10,11 @@ use std::{
 };
 
 use mailrook_test_dns::TestDnsServer;
+use mailrook_test_wait::wait_until;
 use serde_json::Value;
 
 use crate::{
-    by_hand::until,
+    by_hand::TIMEOUT,
     cluster::deliver,
     harness::{HeldPorts, mailrook, outcome, try_http, wait},
 };
@@ -104,10 +105,11 @@ impl Machine {
     fn serve(&self) -> Server {
         let log = fs::File::create(self.folder.path().join("log")).unwrap();
         let server = self.command(&["serve"]).stderr(log).spawn().unwrap();
-        until("ready", || match try_http(self.port("http"), "/readyz") {
+        wait_until(TIMEOUT, "ready", || match try_http(self.port("http"), "/readyz") {
             Some((200, _)) => Ok(()),
             other => Err(format!("{other:?}")),
-        });
+        })
+        .unwrap();
         Server(server)
     }
 }
@@ -262,13 +264,14 @@ async fn setup_turns_a_single_server_into_a_cluster_that_a_second_node_joins() {
     let _first = first.serve();
     deliver(first.port("smtp"), ALICE, "before the others");
     let mut token = String::new();
-    until("a token", || {
+    wait_until(TIMEOUT, "a token", || {
         let output = first.command(&["node", "token", "--json"]).output();
         let (_, printed, said) = outcome(&output.unwrap());
         let reply: Value = serde_json::from_str(&printed).map_err(|_| said)?;
         token = reply["token"].as_str().unwrap().to_owned();
         Ok(())
-    });
+    })
+    .unwrap();
     let join = || {
         let own = ["--host-name", "mail2.example.test", "--join", "-", "--node-address"];
         let mut command = second.setup(&own);

@@ -2,10 +2,11 @@
 
 use std::fs;
 
+use mailrook_test_wait::wait_until;
 use serde_json::Value;
 
 use crate::{
-    by_hand::{Machines, Node, until},
+    by_hand::{Machines, Node, TIMEOUT},
     cluster::{deliver, messages},
 };
 
@@ -33,19 +34,21 @@ fn add_account(node: &Node, user: &str) {
 }
 
 fn until_all_led_by(node: &Node, leader: &str) {
-    until(leader, || {
+    wait_until(TIMEOUT, leader, || {
         let status = node.json(&["status", "--json"])?;
         let groups = status["cluster"]["groups"].as_array().ok_or("no groups")?;
         let is_so = groups.iter().all(|group| group["leader"] == leader);
         is_so.then_some(()).ok_or(status["cluster"].to_string())
-    });
+    })
+    .unwrap();
 }
 
 fn until_status_says(node: &Node, words: &str) {
-    until(words, || {
+    wait_until(TIMEOUT, words, || {
         let (_, printed, _) = node.run(&["status"]);
         printed.contains(words).then_some(()).ok_or(printed)
-    });
+    })
+    .unwrap();
 }
 
 #[test]
@@ -127,10 +130,11 @@ fn auto_rebalance_moves_accounts_unless_pinned() {
         "--auto-rebalance",
         "on",
     ]);
-    until("the move", || {
+    wait_until(TIMEOUT, "the move", || {
         let has_moved = shard_of(large) != crowded;
         has_moved.then_some(()).ok_or_else(|| node.run(&["status"]).1)
-    });
+    })
+    .unwrap();
     assert_eq!(shard_of(small), crowded);
     let inbox = messages(node.port("imap"), large, PASSWORD);
     assert!(inbox.contains("(MESSAGES 1)"), "{inbox}");

@@ -1,7 +1,9 @@
 //! A user's spam report, from the IMAP command to the next delivery.
 
+use mailrook_test_wait::wait_until;
+
 use crate::{
-    by_hand::{Machines, Node, until},
+    by_hand::{Machines, Node, TIMEOUT},
     harness::{Session, failing_dns},
 };
 
@@ -15,14 +17,15 @@ fn until_delivered_to(node: &Node, imap: &mut Session, mailbox: &str) {
     let (mut smtp, _) = Session::open(node.port("smtp"));
     smtp.ask("EHLO client.test");
     let mut count = 0;
-    until(mailbox, || {
+    wait_until(TIMEOUT, mailbox, || {
         count += 1;
         smtp.ask("MAIL FROM:<shop@b.test>");
         smtp.ask(&format!("RCPT TO:<{USER}>"));
         smtp.ask("DATA");
         let reply = smtp.ask(&format!("From: shop@b.test\r\n\r\n{before}{count}\r\n."));
         (imap.tagged("s", &status) != before).then_some(()).ok_or(reply)
-    });
+    })
+    .unwrap();
 }
 
 #[test]

@@ -2,8 +2,10 @@
 
 use std::{fs, path::Path};
 
+use mailrook_test_wait::wait_until;
+
 use crate::{
-    by_hand::{Machines, until},
+    by_hand::{Machines, TIMEOUT},
     cluster::{deliver, messages},
     harness::files_below,
 };
@@ -38,7 +40,7 @@ fn damaged_tables_on_two_nodes_are_refused_by_recover_and_repair_themselves() {
     assert_eq!(intact.run_typing(&add, PASSWORD).0, 0);
     deliver(intact.port("smtp"), USER, "before");
     let are_equal = || intact.json(&["cluster", "verify", "--json"]).map(drop);
-    until("equal replicas", are_equal);
+    wait_until(TIMEOUT, "equal replicas", are_equal).unwrap();
 
     for ((node, store), offset) in damaged.iter_mut().zip(&stores).zip([5, 9]) {
         node.stop();
@@ -51,7 +53,7 @@ fn damaged_tables_on_two_nodes_are_refused_by_recover_and_repair_themselves() {
     damaged.iter_mut().for_each(|node| node.serve());
     damaged.iter().for_each(|node| node.until_ready());
     deliver(intact.port("smtp"), USER, "after");
-    until("equal replicas", are_equal);
+    wait_until(TIMEOUT, "equal replicas", are_equal).unwrap();
     for (node, store) in damaged.iter().zip(&stores) {
         assert!(store.join("quarantine/group-0-1").is_dir());
         let status = messages(node.port("imap"), USER, PASSWORD);

@@ -6,23 +6,25 @@ use std::{
 };
 
 use base64::{Engine, engine::general_purpose::STANDARD};
+use mailrook_test_wait::wait_until;
 use serde_json::Value;
 
 use crate::{
-    by_hand::until,
+    by_hand::TIMEOUT,
     devices::inbox,
     harness::{Dev, Session},
 };
 
 /// Repeats a command at a node until its output has all these parts.
 fn until_shown(dev: &Dev, node: usize, arguments: &[&str], parts: &[&str]) {
-    until(&arguments.join(" "), || {
+    wait_until(TIMEOUT, &arguments.join(" "), || {
         let (_, shown, error) = dev.admin_of(node, arguments);
         match parts.iter().find(|part| !shown.contains(**part)) {
             Some(missing) => Err(format!("no {missing:?} in:\n{shown}{error}")),
             None => Ok(()),
         }
-    });
+    })
+    .unwrap();
 }
 
 fn converse(dev: &Dev, service: &str, lines: &[(&str, &str)]) {

@@ -7,10 +7,11 @@ use std::{
     time::{Duration, Instant},
 };
 
+use mailrook_test_wait::wait_until;
 use serde_json::Value;
 
 use crate::{
-    by_hand::{Machines, Node, until},
+    by_hand::{Machines, Node, TIMEOUT},
     harness::{Session, http},
 };
 
@@ -20,7 +21,7 @@ use crate::{
 /// wait for the same timeout, and a busy machine only delays it.
 fn overtaking_a_query<T>(node: &Node, what: &str, ask: impl Fn() -> T) -> T {
     let mut answer = None;
-    until(what, || {
+    wait_until(TIMEOUT, what, || {
         let mut query = node.begin(&["domain", "list"]);
         ask();
         answer = Some(ask());
@@ -31,7 +32,8 @@ fn overtaking_a_query<T>(node: &Node, what: &str, ask: impl Fn() -> T) -> T {
             None => Ok(()),
             Some(status) => Err(format!("the query of the directory ended first ({status})")),
         }
-    });
+    })
+    .unwrap();
     answer.unwrap()
 }
 
@@ -165,13 +167,14 @@ fn node_without_replicas_reports_an_unreachable_directory_as_not_ready() {
     nodes[0].done(&["node", "drain", "n4"]);
     nodes[0].until_copies(&["n1", "n2", "n3"]);
     nodes[3].until_not_ready(DRAINING);
-    until("no copies", || {
+    wait_until(TIMEOUT, "no copies", || {
         let status = nodes[3].json(&["status", "--json"])?;
         match status["node"]["groups"].as_array().map(Vec::len) {
             Some(0) => Ok(()),
             other => Err(format!("{other:?}")),
         }
-    });
+    })
+    .unwrap();
     nodes[0].kill();
     nodes[1].kill();
     nodes[3].until_not_ready("the cluster's directory has not responded for ");
@@ -193,7 +196,7 @@ fn stopping_node_fails_readiness_before_it_closes_listeners() {
     nodes[0].done(&["stop"]);
     nodes[0].until_not_ready("stopping");
     // Other nodes lead already, and new clients are served.
-    until("others lead", || {
+    wait_until(TIMEOUT, "others lead", || {
         let status = nodes[1].json(&["status", "--json"])?;
         let groups = status["cluster"]["groups"].as_array().ok_or("no groups")?;
         let leads = |group: &&Value| group["leader"] == "n1" || group["leader"] == Value::Null;
@@ -201,7 +204,8 @@ fn stopping_node_fails_readiness_before_it_closes_listeners() {
             None => Ok(()),
             Some(group) => Err(group.to_string()),
         }
-    });
+    })
+    .unwrap();
     assert!(greeting(&nodes[0], "smtp").starts_with("220 "));
 
     // The process ends once the pause is over.

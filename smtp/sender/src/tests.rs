@@ -18,13 +18,14 @@ use mailrook_store_api::{
     shard::{ClaimedJobBatch, DeliveryJobInfo, HoldReason},
 };
 use mailrook_supervisor::job_statuses;
+use mailrook_test_wait::eventually;
 use mailrook_types::{StoreClientId, Timestamp};
 use tokio::{
     sync::Semaphore,
     time::{Instant, sleep},
 };
 
-use self::rig::{RemoteBehaviour, Rig, SHARD, ScriptedTransport};
+use self::rig::{RemoteBehaviour, Rig, SHARD, ScriptedTransport, TIMEOUT};
 use crate::{
     QueueRunner, QueueRunnerSettings, RetrySchedule,
     testing::{FaultyQueue, QueueFault, settings},
@@ -59,7 +60,7 @@ async fn what_is_queued_here_goes_at_once() {
     let rig = Rig::new();
     let (runner, _) = rig.runner(100);
     let handle = runner.handle();
-    rig.until("the shard is known", async || {
+    eventually(TIMEOUT, "the shard is known", async || {
         handle.accept_jobs(SHARD, ClaimedJobBatch::default(), Instant::now())
     })
     .await;
@@ -147,12 +148,13 @@ async fn a_delay_is_told_once_for_all_destinations() {
     }
     rig.store.enqueue(mail, None, None).await.unwrap();
     let (_runner, _) = rig.runner(100);
-    rig.until("both were tried", async || {
+    eventually(TIMEOUT, "both were tried", async || {
         let (jobs, _) = rig.store.list_jobs(SHARD, None, None, 10).await.unwrap();
         jobs.iter().filter(|job| job.attempts == 1).count() == 2
     })
     .await;
-    rig.until("the report is delivered", async || !rig.remotes.delivered().is_empty()).await;
+    eventually(TIMEOUT, "the report is delivered", async || !rig.remotes.delivered().is_empty())
+        .await;
     sleep(Duration::from_millis(200)).await;
     let taken = rig.remotes.delivered.lock().clone();
     let [(_, report)] = &taken[..] else {
@@ -174,7 +176,7 @@ async fn older_mail_goes_once_its_destination_is_back() {
     let mut settings = settings();
     settings.unreachable_retry_delay = Duration::from_millis(100);
     let (_runner, _) = rig.runner_with(100, settings);
-    rig.until("it was tried", async || {
+    eventually(TIMEOUT, "it was tried", async || {
         let (jobs, _) = rig.store.list_jobs(SHARD, None, None, 10).await.unwrap();
         jobs.iter().any(|job| job.attempts == 1)
     })
@@ -192,7 +194,7 @@ async fn failed_bounce_is_not_reported_and_its_original_is_held() {
     rig.remotes.set_behaviour("example.test", RemoteBehaviour::Refuses);
     rig.queue(&["nobody@remote.test"]).await;
     let (runner, _) = rig.runner(100);
-    rig.until("the original is held", async || rig.summary().await.held == 1).await;
+    eventually(TIMEOUT, "the original is held", async || rig.summary().await.held == 1).await;
     let (jobs, _) = rig.store.list_jobs(SHARD, None, None, 10).await.unwrap();
     let [job] = &jobs[..] else {
         panic!("only the original: {jobs:?}");
@@ -230,7 +232,7 @@ async fn a_connection_that_was_refused_is_not_the_last() {
     let opened = async |count| {
         rig.queue(&["a@one.test"]).await;
         let opened = || rig.remotes.opened.load(Ordering::Relaxed);
-        rig.until("it is called", async || opened() >= count).await;
+        eventually(TIMEOUT, "it is called", async || opened() >= count).await;
     };
     rig.remotes.set_behaviour("one.test", slow.clone());
     opened(1).await;
@@ -250,17 +252,23 @@ async fn another_goes_on_when_one_dies() {
     rig.remotes.set_behaviour("one.test", RemoteBehaviour::Waits(Arc::clone(&gate)));
     let (dying, store) = rig.runner(100);
     rig.queue(&["a@one.test"]).await;
-    rig.until("it is under way", async || dying.handle().active_jobs() == 1).await;
+    eventually(TIMEOUT, "it is under way", async || dying.handle().active_jobs() == 1).await;
     let (_other, _) = rig.runner(200);
     sleep(Duration::from_secs(3)).await;
     assert_eq!(rig.remotes.opened.load(Ordering::Relaxed), 1, "it lives, and has it");
     // The store cannot be reached, but the remote can.
     store.set_reachable(false);
-    rig.until("the other has it", async || rig.remotes.opened.load(Ordering::Relaxed) == 2).await;
+    eventually(TIMEOUT, "the other has it", async || {
+        rig.remotes.opened.load(Ordering::Relaxed) == 2
+    })
+    .await;
     // Both could send now, but only the one with the lease does.
     gate.add_permits(2);
     rig.until_empty().await;
-    rig.until("the first has looked", async || rig.remotes.lost.load(Ordering::Relaxed) == 1).await;
+    eventually(TIMEOUT, "the first has looked", async || {
+        rig.remotes.lost.load(Ordering::Relaxed) == 1
+    })
+    .await;
     assert_eq!(rig.remotes.delivered(), ["a@one.test"]);
 }
 
@@ -271,11 +279,11 @@ async fn what_a_remote_took_is_reported_until_the_store_knows() {
     rig.remotes.set_behaviour("one.test", RemoteBehaviour::Waits(Arc::clone(&gate)));
     let (runner, store) = rig.runner(100);
     rig.queue(&["a@one.test"]).await;
-    rig.until("it is under way", async || runner.handle().active_jobs() == 1).await;
+    eventually(TIMEOUT, "it is under way", async || runner.handle().active_jobs() == 1).await;
     // Disconnected before the remote has it; the lease was checked while it was valid.
     rig.remotes.disconnected_after_delivery.lock().replace(store.clone());
     gate.add_permits(1);
-    rig.until("it is taken", async || !rig.remotes.delivered().is_empty()).await;
+    eventually(TIMEOUT, "it is taken", async || !rig.remotes.delivered().is_empty()).await;
     sleep(Duration::from_millis(700)).await;
     store.set_reachable(true);
     rig.until_empty().await;
@@ -291,8 +299,9 @@ async fn a_destination_out_of_reach_rests_with_all_its_mail() {
     }
     rig.queue(&["a@two.test"]).await;
     let (runner, _) = rig.runner(100);
-    rig.until("the other is served", async || rig.remotes.delivered() == ["a@two.test"]).await;
-    rig.until("it rests", async || {
+    eventually(TIMEOUT, "the other is served", async || rig.remotes.delivered() == ["a@two.test"])
+        .await;
+    eventually(TIMEOUT, "it rests", async || {
         let summary = rig.summary().await;
         let rests =
             summary.destinations.iter().all(|of| of.backoff_until.is_some() && of.claimed == 0);
@@ -321,7 +330,7 @@ async fn a_fault_of_the_transport_costs_one_attempt() {
         ..settings()
     };
     let (runner, _) = rig.runner_with(100, settings);
-    rig.until("it was tried", async || {
+    eventually(TIMEOUT, "it was tried", async || {
         let (jobs, _) = rig.store.list_jobs(SHARD, None, None, 1).await.unwrap();
         jobs[0].attempts == 1
     })
@@ -349,7 +358,7 @@ async fn shard_worker_that_panics_runs_again_and_delivers_its_mail() {
     let jobs = job_statuses();
     let worker = jobs.iter().find(|job| job.name == "queue-shard-worker");
     assert_eq!(worker.map(|job| job.crashes), Some(1));
-    rig.until("no job is active", async || runner.handle().active_jobs() == 0).await;
+    eventually(TIMEOUT, "no job is active", async || runner.handle().active_jobs() == 0).await;
 }
 
 #[tokio::test]
@@ -363,7 +372,7 @@ async fn a_runner_that_stops_gives_back_what_it_has() {
     let (runner, _) = rig.runner_with(100, settings);
     rig.queue(&["a@two.test"]).await;
     rig.queue(&["b@two.test"]).await;
-    rig.until("both are in hand", async || runner.handle().active_jobs() == 2).await;
+    eventually(TIMEOUT, "both are in hand", async || runner.handle().active_jobs() == 2).await;
     let stopping = tokio::spawn(runner.stop(Duration::from_secs(10)));
     sleep(Duration::from_millis(100)).await;
     gate.add_permits(1);
@@ -381,15 +390,15 @@ async fn what_comes_while_a_runner_stops_goes_back_too() {
     let (runner, _) = rig.runner(100);
     let handle = runner.handle();
     rig.queue(&["a@two.test"]).await;
-    rig.until("it is under way", async || handle.active_jobs() == 1).await;
+    eventually(TIMEOUT, "it is under way", async || handle.active_jobs() == 1).await;
     let (request, asked) = (handle.claim_request(), Instant::now());
     let stopping = tokio::spawn(runner.stop(Duration::from_secs(60)));
-    rig.until("it stops", async || handle.claim_request().is_none()).await;
+    eventually(TIMEOUT, "it stops", async || handle.claim_request().is_none()).await;
     // The answer to an earlier request.
     let queued = rig.store.enqueue(rig.mail(&["a@one.test"]), None, request);
     let claimed = queued.await.unwrap().claimed.unwrap();
     assert!(handle.accept_jobs(SHARD, claimed, asked));
-    rig.until("it is free at once", async || {
+    eventually(TIMEOUT, "it is free at once", async || {
         let summary = rig.summary().await;
         let mut destinations = summary.destinations.iter();
         destinations.any(|of| of.destination.as_str() == "one.test" && of.claimed == 0)
@@ -410,7 +419,7 @@ async fn a_stop_waits_for_final_replies_and_completes_no_other_message() {
     rig.queue(&["a@one.test"]).await;
     rig.queue(&["b@two.test"]).await;
     let (runner, _) = rig.runner(100);
-    rig.until("both are under way", async || {
+    eventually(TIMEOUT, "both are under way", async || {
         runner.handle().active_jobs() == 2 && remotes.delivered().len() == 1
     })
     .await;

@@ -8,6 +8,7 @@ mod shared;
 
 pub use binary::mailrook_bin;
 pub use cgroup::MemoryCgroups;
+pub use mailrook_test_wait::wait_until;
 pub use node::{Account, DevInfo, Guard, Node, NodeInfo, NodeOptions, Ports};
 pub use proc::{
     ProcessTree, ResidentMemory, Usage, cpu_ns, cpu_of_self_ms, pss_kib, raise_file_limit,
@@ -17,12 +18,10 @@ pub use shared::{Fixture, Shared, mail};
 use std::io::{self, Read, Write};
 use std::net::{Ipv4Addr, SocketAddr, TcpListener, TcpStream};
 use std::thread;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use socket2::{Domain, Socket, Type};
 
-/// Longest pause between two checks of [`wait_until`].
-const BACKOFF_MAX: Duration = Duration::from_secs(1);
 /// Timeout of a health check.
 const HEALTH_TIMEOUT: Duration = Duration::from_secs(2);
 
@@ -89,32 +88,6 @@ pub fn wait_for_port(port: u16, timeout: Duration) -> io::Result<()> {
     wait_until(timeout, &format!("port {port} to answer"), || {
         TcpStream::connect((Ipv4Addr::LOCALHOST, port)).is_ok()
     })
-}
-
-/// Waits until `done` returns true; the error names `what`.
-pub fn wait_until(timeout: Duration, what: &str, mut done: impl FnMut() -> bool) -> io::Result<()> {
-    let begin = Instant::now();
-    loop {
-        let asked = Instant::now();
-        if done() {
-            return Ok(());
-        }
-        if begin.elapsed() > timeout {
-            return Err(io::Error::new(
-                io::ErrorKind::TimedOut,
-                format!("waited {timeout:?} for {what}"),
-            ));
-        }
-        // A check that starts a process would otherwise take a core from what it waits for.
-        let (least, most) = (Duration::from_millis(10), Duration::from_millis(200));
-        let mut pause = asked.elapsed().clamp(least, most);
-        // It also backs off during a long wait, except in the benchmarks, which time their waits.
-        if cfg!(debug_assertions) {
-            let backoff = (asked.elapsed() * 8).min(begin.elapsed() / 5);
-            pause = pause.max(backoff.min(BACKOFF_MAX));
-        }
-        thread::sleep(pause);
-    }
 }
 
 /// Runs `work(index)` in this many threads; returns the results in order, or the first error.

@@ -10,7 +10,7 @@ use std::path::{Path, PathBuf};
 use std::process::{Child, Command, ExitStatus, Output, Stdio};
 use std::sync::mpsc;
 use std::thread;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use rustix::process::{Pid, Signal, kill_process, kill_process_group};
 use serde::Deserialize;
@@ -425,20 +425,9 @@ impl Node {
         if let Some(pid) = i32::try_from(self.child.id()).ok().and_then(Pid::from_raw) {
             kill_process(pid, Signal::TERM)?;
         }
-        let begin = Instant::now();
-        loop {
-            if let Some(status) = self.child.try_wait()? {
-                return Ok(status);
-            }
-            if begin.elapsed() > STOP_TIMEOUT {
-                self.kill9()?;
-                return Err(io::Error::new(
-                    io::ErrorKind::TimedOut,
-                    "did not stop within a minute of SIGTERM",
-                ));
-            }
-            thread::sleep(Duration::from_millis(10));
-        }
+        let exit = || self.child.try_wait().transpose();
+        wait_until(STOP_TIMEOUT, "the node to stop after SIGTERM", exit)
+            .or_else(|timeout| self.kill9().and(Err(timeout)))?
     }
 
     /// Starts the node again on the same data and ports. It must have ended before.

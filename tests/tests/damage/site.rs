@@ -21,8 +21,6 @@ use tempfile::TempDir;
 pub const PASSWORD: &str = "correct-horse-battery";
 /// Timeout of each step, for a debug build on a busy machine.
 const TIMEOUT: Duration = Duration::from_secs(90);
-const PAUSE_MIN: Duration = Duration::from_millis(100);
-const PAUSE_MAX: Duration = Duration::from_secs(2);
 const NODES_MAX: u16 = 4;
 const PORTS_PER_NODE: u16 = 4;
 const LOG_LINES_SHOWN: usize = 40;
@@ -196,25 +194,20 @@ impl Site {
         String::from_utf8_lossy(&bytes).into_owned()
     }
 
-    /// Repeats a step until it succeeds; panics with its last error.
+    /// Repeats a step until it succeeds, and notes each new error.
     #[track_caller]
     pub fn until<T>(&self, what: &str, mut step: impl FnMut() -> io::Result<T>) -> T {
         self.note(&format!("waiting for {what}"));
-        let (deadline, mut previous) = (Instant::now() + TIMEOUT, String::new());
-        loop {
-            let begun = Instant::now();
-            let error = match step() {
-                Ok(value) => return value,
-                Err(error) => error.to_string(),
-            };
-            assert!(Instant::now() < deadline, "waited for {what}: {error}");
-            if error != previous {
-                self.note(&format!("not yet: {:.400}", error.trim()));
-                previous = error;
-            }
-            // Steps that start a process must leave the cores to the servers.
-            thread::sleep((begun.elapsed() * 8).clamp(PAUSE_MIN, PAUSE_MAX));
-        }
+        let mut previous = String::new();
+        let noted_step = || {
+            step().map_err(|error| error.to_string()).inspect_err(|error| {
+                if *error != previous {
+                    self.note(&format!("not yet: {:.400}", error.trim()));
+                    previous.clone_from(error);
+                }
+            })
+        };
+        wait_until(TIMEOUT, what, noted_step).expect("the step succeeds")
     }
 
     /// Adds a line to the output of a failed test.

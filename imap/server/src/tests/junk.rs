@@ -3,24 +3,18 @@
 use std::{sync::Arc, time::Duration};
 
 use mailrook_bayes::{JunkClassifier, JunkTrainer};
-use tokio::time::{sleep, timeout};
+use mailrook_test_wait::eventually;
 
 use super::rig::{Rig, Wire};
 
 /// Waits until this number of junk and good messages was learnt from the user.
 async fn learnt(rig: &Rig, model: &JunkClassifier, junk: u32, good: u32) {
-    let reached = async {
-        loop {
-            let stats = model.stats(Some(rig.account)).await.unwrap();
-            if (stats.junk, stats.good) == (junk, good) {
-                return;
-            }
-            sleep(Duration::from_millis(5)).await;
-        }
-    };
-    let within = timeout(Duration::from_secs(60), reached).await;
-    let stats = model.stats(Some(rig.account)).await.unwrap();
-    within.unwrap_or_else(|_| panic!("{junk} and {good} expected, and it stays at {stats:?}"));
+    let what = format!("{junk} junk and {good} good messages");
+    eventually(Duration::from_secs(60), &what, async || {
+        let stats = model.stats(Some(rig.account)).await.unwrap();
+        ((stats.junk, stats.good) == (junk, good)).then_some(()).ok_or_else(|| format!("{stats:?}"))
+    })
+    .await;
 }
 
 async fn taught() -> (Rig, Arc<JunkClassifier>, Wire) {

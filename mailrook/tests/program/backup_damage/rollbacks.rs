@@ -2,20 +2,23 @@
 
 use std::fs;
 
+use mailrook_test_wait::wait_until;
+
 use super::{Site, USERS, copy};
 use crate::{
     backup_kills::Client,
-    by_hand::{Machines, Node, until},
+    by_hand::{Machines, Node, TIMEOUT},
 };
 
 /// Waits until `status --check` fails with this text, and returns its output.
 fn until_reported(node: &Node, text: &str) -> String {
     let mut output = String::new();
-    until(text, || {
+    wait_until(TIMEOUT, text, || {
         let (code, printed, _) = node.run(&["status", "--check"]);
         output = Vec::from_iter(printed.split_whitespace()).join(" ");
         (code == 1 && output.contains(text)).then_some(()).ok_or(printed)
-    });
+    })
+    .unwrap();
     output
 }
 
@@ -133,11 +136,12 @@ fn check_rollback(mut site: Site) {
     site.restore_abandoned_mail();
     assert_eq!(site.inboxes("MESSAGES"), [7, 6, 6, 6]);
     assert_eq!(site.inboxes("UIDVALIDITY"), renewed);
-    until("the end of the warning", || {
+    wait_until(TIMEOUT, "the end of the warning", || {
         let status = site.status();
         let has_ended = status["abandoned"].as_array().is_some_and(Vec::is_empty);
         has_ended.then_some(()).ok_or(status.to_string())
-    });
+    })
+    .unwrap();
 }
 
 #[test]
@@ -168,13 +172,14 @@ fn clone_is_reported_and_never_supersedes_the_original() {
     let config = fs::read_to_string(clone.config()).unwrap();
     fs::write(clone.config(), config.replace("/backup\"", "/new-backup\"")).unwrap();
     clone.done(&["reload"]);
-    until("backups in the new repository", || {
+    wait_until(TIMEOUT, "backups in the new repository", || {
         let status = clone.json(&["status", "--json"])?["backup"].take();
         let has_resumed = status["diverged"] == false && status["run"].is_null();
         (has_resumed && clone.run(&["backup", "verify"]).0 == 0)
             .then_some(())
             .ok_or(status.to_string())
-    });
+    })
+    .unwrap();
 }
 
 #[test]

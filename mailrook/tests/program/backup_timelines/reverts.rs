@@ -3,10 +3,11 @@
 use std::{fs, process::Command};
 
 use chrono::Utc;
+use mailrook_test_wait::wait_until;
 use serde_json::json;
 
 use super::{Site, name, settings::expect_settings};
-use crate::by_hand::until;
+use crate::by_hand::TIMEOUT;
 
 const GUIDE: &str = include_str!("../../../../docs/guides/operations/vm-snapshots.md");
 
@@ -41,13 +42,14 @@ impl Site {
         for at in &self.members {
             let node = &self.machines.nodes[*at];
             node.until_ready();
-            until("all nodes", || {
+            wait_until(TIMEOUT, "all nodes", || {
                 let list = node.json(&["node", "list", "--json"])?;
                 let all = list.as_array().ok_or("no list")?.iter();
                 let count =
                     all.filter(|peer| peer["reachable"] == true && peer["copies"] == 3).count();
                 (count == self.members.len()).then_some(()).ok_or(list.to_string())
-            });
+            })
+            .unwrap();
         }
     }
 
@@ -77,10 +79,11 @@ impl Site {
     /// Waits until a node's status contains `text`, and returns the status.
     fn until_status(&self, at: usize, text: &str) -> String {
         let mut status = String::new();
-        until(text, || {
+        wait_until(TIMEOUT, text, || {
             status = self.machines.nodes[at].run(&[documented("status")]).1;
             status.contains(text).then_some(()).ok_or(status.clone())
-        });
+        })
+        .unwrap();
         status
     }
 
@@ -126,7 +129,7 @@ impl Site {
         expect_settings(self.node(), &saved);
 
         let mut time = String::new();
-        until("backups on a new timeline", || {
+        wait_until(TIMEOUT, "backups on a new timeline", || {
             let backup = self.node().json(&["status", "--json"])?["backup"].take();
             let abandoned = backup["abandoned"][0].as_str();
             time = abandoned.ok_or(backup.to_string())?.to_owned();
@@ -134,7 +137,8 @@ impl Site {
                 && backup["troubles"] == json!([])
                 && backup["run"].is_null();
             has_resumed.then_some(()).ok_or(backup.to_string())
-        });
+        })
+        .unwrap();
         self.snapshot();
         self.unrestorable.push(reverted..Utc::now());
         let restore = documented("restore domain DOMAIN --key backup.key --at TIME");
@@ -142,10 +146,11 @@ impl Site {
         self.until_status(all[0], &restore);
         self.restore_lost(&restore, kept, reverted);
         self.retry(&words(documented("backup dismiss-rollback")));
-        until("the end of the warning", || {
+        wait_until(TIMEOUT, "the end of the warning", || {
             let backup = self.node().json(&["status", "--json"])?["backup"].take();
             backup["abandoned"][0].is_null().then_some(()).ok_or(backup.to_string())
-        });
+        })
+        .unwrap();
     }
 
     pub(super) fn revert_to_different_moments(&mut self) {

@@ -1,11 +1,12 @@
 //! Rights and settings, in the directory and on the shards, which must be restored like mail.
 
 use chrono::{SecondsFormat, Utc};
+use mailrook_test_wait::wait_until;
 
 use super::{Site, USERS};
 use crate::{
     backup_kills::Client,
-    by_hand::{Machines, Node, until},
+    by_hand::{Machines, Node, TIMEOUT},
 };
 
 fn read_settings(node: &Node) -> Result<String, String> {
@@ -22,10 +23,11 @@ fn read_settings(node: &Node) -> Result<String, String> {
 }
 
 pub(super) fn expect_settings(node: &Node, expected: &str) {
-    until(expected, || {
+    wait_until(TIMEOUT, expected, || {
         let found = read_settings(node)?;
         (found == expected).then_some(()).ok_or(found)
-    });
+    })
+    .unwrap();
 }
 
 impl Site {

@@ -2,9 +2,11 @@
 
 use std::{fs, net::TcpListener};
 
+use mailrook_test_wait::wait_until;
+
 use super::{assert_current, read};
 use crate::{
-    by_hand::{Machines, until},
+    by_hand::{Machines, TIMEOUT},
     harness::{failing_dns, http},
 };
 
@@ -83,10 +85,11 @@ fn tables_of_metrics_and_alerts_are_current() {
     node.until_ready();
 
     let mut metrics = String::new();
-    until("a complete scrape", || {
+    wait_until(TIMEOUT, "a complete scrape", || {
         metrics = metric_tables(&http(node.port("http"), "/metrics").1)?;
         Ok(())
-    });
+    })
+    .unwrap();
     assert_current(
         "docs/reference/metrics.md",
         &[("mailrook.rules.yml: alerts", alert_table()), ("/metrics: metrics", metrics)],

@@ -6,8 +6,9 @@ use std::sync::{
 };
 
 use mailrook_store_api::{MailQueue, StoreError, StoreFuture, shard::DeliveryJobAction};
+use mailrook_test_wait::eventually;
 
-use super::rig::{RemoteBehaviour, Rig, SHARD};
+use super::rig::{RemoteBehaviour, Rig, SHARD, TIMEOUT};
 use crate::{DeliveryAttempt, QueueJournal, QueueRunnerSettings, testing::settings};
 
 #[derive(Debug, Default)]
@@ -32,7 +33,7 @@ impl QueueJournal for CountingJournal {
 async fn deferral(rig: &Rig, attempts: u32) -> String {
     let jobs = async || rig.store.list_jobs(SHARD, None, None, 9).await.unwrap().0;
     let is_deferred = async || jobs().await[0].attempts == attempts;
-    rig.until("the job is deferred", is_deferred).await;
+    eventually(TIMEOUT, "the job is deferred", is_deferred).await;
     let mut job = jobs().await.remove(0);
     job.recipients.remove(0).last_diagnostic.unwrap()
 }
@@ -67,6 +68,6 @@ async fn job_waits_for_its_journal_report_and_is_journaled_once() {
     // Mail that was journaled at acceptance is not journaled again.
     rig.queue(&["b@two.test"]).await;
     let is_delivered = async || rig.remotes.delivered() == ["b@two.test"];
-    rig.until("the delivery", is_delivered).await;
+    eventually(TIMEOUT, "the delivery", is_delivered).await;
     assert_eq!(journal.recorded.load(Ordering::Relaxed), 1);
 }

@@ -15,12 +15,10 @@ use mailrook_store_api::{
     shard::{NewDeliveryJob, QueueSummary},
 };
 use mailrook_store_memory::MemoryCluster;
+use mailrook_test_wait::eventually;
 use mailrook_types::{Domain, ShardId, StoreClientId, Timestamp};
 use parking_lot::Mutex;
-use tokio::{
-    sync::Semaphore,
-    time::{sleep, timeout},
-};
+use tokio::sync::Semaphore;
 
 use crate::{
     AttemptResults, DeliveryAttempt, DeliveryDiagnostic, DeliveryResult, MailTransport, NextHop,
@@ -29,6 +27,7 @@ use crate::{
 };
 
 pub(crate) const SHARD: ShardId = ShardId(1);
+pub(crate) const TIMEOUT: Duration = Duration::from_secs(60);
 
 /// Behaviour of a destination.
 #[derive(Clone)]
@@ -215,17 +214,8 @@ impl Rig {
         self.store.summary(SHARD).await.unwrap()
     }
 
-    /// Waits until the condition `holds`.
-    pub(crate) async fn until(&self, what: &str, holds: impl AsyncFn() -> bool) {
-        let wait = async {
-            while !holds().await {
-                sleep(Duration::from_millis(10)).await;
-            }
-        };
-        timeout(Duration::from_secs(60), wait).await.unwrap_or_else(|_| panic!("never: {what}"));
-    }
-
     pub(crate) async fn until_empty(&self) {
-        self.until("the queue is empty", async || self.summary().await.messages == 0).await;
+        eventually(TIMEOUT, "the queue is empty", async || self.summary().await.messages == 0)
+            .await;
     }
 }

@@ -7,6 +7,7 @@ use mailrook_store_api::{
     MailQueue, Mailstore, StoreError, decompress_chunk,
     shard::{JobHold, QueuedDsnNotify, QueuedEnvelope, QueuedRecipient},
 };
+use mailrook_test_wait::eventually;
 use mailrook_types::{Domain, ShardId, StoreClientId};
 
 use super::rig::Rig;
@@ -100,17 +101,11 @@ impl Rig {
     /// Runs the queue until it has only deferred journal reports.
     pub(crate) async fn run_queue_up_to_reports(&self) {
         let _runner = self.start_queue();
-        let settled = async {
-            loop {
-                let (jobs, _) = self.twin.list_jobs(SHARD, None, None, 500).await.unwrap();
-                if (jobs.iter()).all(|job| crate::is_journal_report(job) && job.attempts > 0) {
-                    return;
-                }
-                tokio::time::sleep(Duration::from_millis(20)).await;
-            }
-        };
-        let settled = tokio::time::timeout(Duration::from_secs(60), settled).await;
-        settled.expect("the queue settles in time");
+        eventually(Duration::from_secs(60), "the queue to settle", async || {
+            let (jobs, _) = self.twin.list_jobs(SHARD, None, None, 500).await.unwrap();
+            jobs.iter().all(|job| crate::is_journal_report(job) && job.attempts > 0)
+        })
+        .await;
     }
 
     /// Delivers all jobs for local accounts.
@@ -126,16 +121,14 @@ impl Rig {
 
     /// Waits until `held` jobs are on hold, and no others are left.
     pub(crate) async fn wait_until_held(&self, held: u64) {
-        let emptied = async {
-            loop {
+        eventually(
+            Duration::from_secs(60),
+            &format!("{held} held jobs and no others"),
+            async || {
                 let summary = self.twin.summary(SHARD).await.unwrap();
-                if (summary.jobs, summary.held) == (held, held) {
-                    break;
-                }
-                tokio::time::sleep(Duration::from_millis(20)).await;
-            }
-        };
-        let emptied = tokio::time::timeout(Duration::from_secs(60), emptied).await;
-        emptied.expect("the queue is emptied in time");
+                (summary.jobs, summary.held) == (held, held)
+            },
+        )
+        .await;
     }
 }

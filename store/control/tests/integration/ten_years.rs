@@ -37,6 +37,7 @@ use mailrook_store_client::{
     StoreClient, StoreClientDependencies, StoreClientOptions, state_machine_factory,
 };
 use mailrook_test_network::MemoryNetworkHub;
+use mailrook_test_wait::eventually;
 use mailrook_transport::{
     ClusterCa, ClusterCertificateError, ClusterNetwork, NodePrivateKey, RequestHandlers,
     TlsCredentials,
@@ -187,7 +188,10 @@ impl Process {
         };
         let (task, signer) = (renewer.start(), credentials.status().trusted[0]);
         let now = UNIX_EPOCH + Timestamp::now().since_epoch();
-        until("a certificate", || !credentials.status().needs_renewal(signer, now)).await;
+        eventually(TIMEOUT, "a certificate", async || {
+            !credentials.status().needs_renewal(signer, now)
+        })
+        .await;
         task.abort();
         let _ = task.await;
         credentials.status().expires_s
@@ -256,14 +260,6 @@ fn message(number: u32) -> String {
     let line = |at: u32| format!("{}\r\n", blake3::hash(format!("{number} {at}").as_bytes()));
     let body: String = (0..32).map(line).collect();
     format!("Message-ID: <{number}@example.test>\r\nSubject: {number}\r\n\r\n{body}")
-}
-
-async fn until(what: &str, mut is_done: impl FnMut() -> bool) {
-    let begun = Instant::now();
-    while !is_done() {
-        assert!(begun.elapsed() < TIMEOUT, "timed out waiting for {what}");
-        tokio::time::sleep(Duration::from_millis(10)).await;
-    }
 }
 
 /// Numbers of blob files and of other files below a folder.
@@ -342,7 +338,10 @@ async fn ten_years_leave_bounded_files_and_keys_and_a_new_node_gets_everything()
     // Each start is granted a client id, of which the directory keeps the last 4,096.
     let grown = old.contents(ShardId::META).len() - directory_keys;
     assert!(grown <= 2 * kept + 8, "{grown} more keys in the directory");
-    until("blob files to be merged", || count_files(&store).0 <= BLOB_FILES_MAX).await;
+    eventually(TIMEOUT, "blob files to be merged", async || {
+        count_files(&store).0 <= BLOB_FILES_MAX
+    })
+    .await;
     let (blobs, others) = count_files(&store);
     assert!(blobs > 0 && others <= OTHER_FILES_MAX, "{blobs} blob files, {others} others");
 
@@ -352,7 +351,7 @@ async fn ten_years_leave_bounded_files_and_keys_and_a_new_node_gets_everything()
         new.node.add_replica(shard, CommitPosition::default()).await.unwrap();
         old.node.add_learner(shard, NodeId(2)).await.unwrap();
         let applied = |process: &Process| process.group(shard).status().applied_index;
-        until("the new replica", || applied(&new) == applied(&old)).await;
+        eventually(TIMEOUT, "the new replica", async || applied(&new) == applied(&old)).await;
         assert!(new.contents(shard) == old.contents(shard), "group {shard} differs");
     }
     let mailstore: &dyn Mailstore = &old.client;

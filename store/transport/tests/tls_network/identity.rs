@@ -1,10 +1,8 @@
 //! Tests of the peers' authentication.
 
-use std::{
-    sync::{Arc, atomic::Ordering},
-    time::Duration,
-};
+use std::sync::{Arc, atomic::Ordering};
 
+use mailrook_test_wait::eventually;
 use mailrook_transport::{
     ClusterCa, ClusterCertificateError, ClusterNetwork, LinkState, NODE_VALIDITY, NodePrivateKey,
     PeerRejectionCode, TlsCredentials, TlsNetwork, TrafficClass, WireVersionRange,
@@ -220,17 +218,8 @@ async fn rejected_node_gets_the_reason() {
 
 /// Waits until node 1 has rejected a node for its old data.
 async fn until_told(told: impl Fn() -> Vec<(NodeId, PeerRejectionCode)>) {
-    let heard = async {
-        loop {
-            let told = told();
-            if !told.is_empty() {
-                return told;
-            }
-            tokio::time::sleep(Duration::from_millis(5)).await;
-        }
-    };
-    let told = tokio::time::timeout(PATIENCE, heard).await.unwrap();
-    assert_eq!(told[0], (NodeId(1), PeerRejectionCode::StaleData { known_generation: 9 }));
+    let first = eventually(PATIENCE, "a rejection", async || told().into_iter().next()).await;
+    assert_eq!(first, (NodeId(1), PeerRejectionCode::StaleData { known_generation: 9 }));
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -104,15 +104,14 @@ impl Site {
     /// Waits until the LDAP problems that `status` lists, as one text, satisfy a condition.
     #[track_caller]
     pub fn await_problems(&self, node: usize, holds: impl Fn(&str) -> bool) {
-        let mut text = String::new();
-        let waited = wait_until(LONG, "the problems in `status`", || {
+        wait_until(LONG, "the problems in `status`", || {
             let status = self.json(node, "status");
             let problems = status["problems"].as_array().into_iter().flatten();
             let problems = problems.filter(|problem| problem["subsystem"] == "ldap");
-            text = problems.map(Value::to_string).collect();
-            holds(&text)
-        });
-        assert!(waited.is_ok(), "{waited:?}: {text}");
+            let text: String = problems.map(Value::to_string).collect();
+            holds(&text).then_some(()).ok_or(text)
+        })
+        .unwrap();
     }
 
     pub fn deliver(&self, node: usize, to: &str, subject: &str) -> io::Result<()> {

@@ -8,12 +8,14 @@ use mailrook_dns::{
     resolve::{NameServers, ZoneLookup},
 };
 use mailrook_net::{CertificatePem, Certificates};
+use mailrook_test_wait::eventually;
 use rcgen::{KeyPair, PublicKeyData};
 use sha2::{Digest, Sha256};
 use tempfile::TempDir;
 use tokio::process::{Child, Command};
 
 use super::{
+    PATIENCE,
     renewals::{HOST, HOUR, failure, pass, public_key},
     *,
 };
@@ -51,7 +53,7 @@ impl Site {
             .kill_on_drop(true)
             .spawn()
             .unwrap();
-        until("Knot has started", || {
+        eventually(PATIENCE, "Knot has started", async || {
             let log = fs::read_to_string(&log).unwrap();
             log.contains("control, binding") && log.contains("loaded, serial")
         })

@@ -9,6 +9,7 @@ mod shared_entries;
 use std::time::Duration;
 
 use mailrook_test_authority::TestAuthority;
+use mailrook_test_wait::eventually;
 use node::Node;
 use shared_entries::SharedEntries;
 
@@ -25,17 +26,6 @@ fn timing() -> AcmeTiming {
         retry_max: Duration::from_secs(600),
         ..AcmeTiming::default()
     }
-}
-
-/// Waits until a condition holds.
-async fn until(what: &str, condition: impl Fn() -> bool) {
-    let waiting = async {
-        while !condition() {
-            tokio::time::sleep(Duration::from_millis(20)).await;
-        }
-    };
-    let waited = tokio::time::timeout(PATIENCE, waiting).await;
-    waited.unwrap_or_else(|_| panic!("{what}: not within {PATIENCE:?}"));
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -55,11 +45,14 @@ async fn one_node_orders_all_serve_and_the_certificate_is_renewed() {
         let is_covered = |node: &Node| node.tls.covers("mail.example.org");
         nodes.iter().all(is_covered) && served(&nodes[0]) == served(&nodes[1])
     };
-    until("both nodes serve a certificate", all_serve).await;
+    eventually(PATIENCE, "both nodes serve a certificate", async || all_serve()).await;
     assert_eq!(entries.orders("mail.example.org"), 1);
 
     let first = served(&nodes[0]);
-    until("both nodes serve a new one", || served(&nodes[0]) != first && all_serve()).await;
+    eventually(PATIENCE, "both nodes serve a new one", async || {
+        served(&nodes[0]) != first && all_serve()
+    })
+    .await;
     assert_eq!(entries.orders("mail.example.org"), 2);
     let accounts = entries.written("account/");
     assert_eq!(accounts, 1, "one account for all orders");
@@ -73,13 +66,19 @@ async fn another_node_goes_on_with_the_order_of_one_that_died() {
     let dying = entries.stuck_at("http-01/");
     let first = Node::new(&authority, &dying, ChallengeKind::Http);
     let running = first.run();
-    until("the first node is about to answer a challenge", || dying.is_stuck()).await;
+    eventually(PATIENCE, "the first node is about to answer a challenge", async || {
+        dying.is_stuck()
+    })
+    .await;
     drop(running);
 
     let second = Node::new(&authority, &entries, ChallengeKind::Http);
     let _answers = second.answer_http(authority.http, |_| true);
     let _running = second.run();
-    until("the second node serves a certificate", || second.tls.covers("mail.example.org")).await;
+    eventually(PATIENCE, "the second node serves a certificate", async || {
+        second.tls.covers("mail.example.org")
+    })
+    .await;
     assert_eq!(entries.orders("mail.example.org"), 1);
 }
 
@@ -91,7 +90,10 @@ async fn a_handshake_answers_and_a_failure_is_told() {
     let by_handshake = Node::new(&authority, &entries, ChallengeKind::TlsAlpn);
     let _port = by_handshake.serve_tls(authority.tls);
     let running = by_handshake.run();
-    until("a handshake is enough", || by_handshake.tls.covers("mail.example.org")).await;
+    eventually(PATIENCE, "a handshake is enough", async || {
+        by_handshake.tls.covers("mail.example.org")
+    })
+    .await;
     drop(running);
 
     let node = Node::wanting(
@@ -110,7 +112,7 @@ async fn a_handshake_answers_and_a_failure_is_told() {
         let mut states = states.into_iter().filter(|state| state.id == "imap.example.org");
         states.next()?.failure
     };
-    until("the failure is told", || failure().is_some()).await;
+    eventually(PATIENCE, "the failure is told", async || failure().is_some()).await;
     let told = failure().unwrap();
     assert!(told.reason.starts_with("imap.example.org: "), "{told:?}");
     assert_eq!(told.attempts, 1);
@@ -118,6 +120,7 @@ async fn a_handshake_answers_and_a_failure_is_told() {
 
     is_open.store(true, std::sync::atomic::Ordering::SeqCst);
     node.manager.retry_now().await.unwrap();
-    until("a new attempt succeeds", || node.tls.covers("imap.example.org")).await;
-    until("nothing fails any more", || failure().is_none()).await;
+    eventually(PATIENCE, "a new attempt succeeds", async || node.tls.covers("imap.example.org"))
+        .await;
+    eventually(PATIENCE, "nothing fails any more", async || failure().is_none()).await;
 }

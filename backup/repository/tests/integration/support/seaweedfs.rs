@@ -5,10 +5,10 @@ use std::{
     net::TcpStream,
     path::PathBuf,
     process::{Child, Command, Stdio},
-    thread,
-    time::{Duration, Instant},
+    time::Duration,
 };
 
+use mailrook_test_wait::wait_until;
 use tokio::net::TcpSocket;
 
 /// Running server with a bucket "mail".
@@ -70,9 +70,8 @@ impl SeaweedFs {
     }
 
     fn make_bucket(&self, port: u16) {
-        let begun = Instant::now();
-        loop {
-            let made = TcpStream::connect(("127.0.0.1", port)).is_ok()
+        let make = || {
+            TcpStream::connect(("127.0.0.1", port)).is_ok()
                 && Command::new("curl")
                     .args(["--silent", "--fail", "--noproxy", "*", "--max-time", "10"])
                     .args(["--aws-sigv4", "aws:amz:us-east-1:s3", "--request", "PUT"])
@@ -80,13 +79,10 @@ impl SeaweedFs {
                     .arg(format!("{}/mail", self.endpoint))
                     .status()
                     .unwrap()
-                    .success();
-            if made {
-                return;
-            }
-            let log = || fs::read_to_string(self.folder.path().join("log")).unwrap();
-            assert!(begun.elapsed() < Duration::from_secs(60), "{}", log());
-            thread::sleep(Duration::from_millis(100));
+                    .success()
+        };
+        if let Err(error) = wait_until(Duration::from_secs(60), "the bucket", make) {
+            panic!("{error}: {}", fs::read_to_string(self.folder.path().join("log")).unwrap());
         }
     }
 }

@@ -3,12 +3,13 @@
 use std::time::Duration;
 
 use mailrook_store_api::MailQueue;
+use mailrook_test_wait::eventually;
 use mailrook_types::{StoreClientId, Timestamp};
 
 use super::*;
 use crate::{
     QueueRunner, SenderPolicies, TrafficShaper, retry_providers, testing,
-    tests::rig::{Rig, SHARD},
+    tests::rig::{Rig, SHARD, TIMEOUT},
 };
 
 fn says(says: &[(&'static str, &'static str)]) -> Manners {
@@ -34,7 +35,7 @@ async fn attempt(rig: &Rig, to: &[&str]) -> u64 {
         let listed = rig.store.list_jobs(SHARD, None, None, 100).await;
         listed.unwrap().0.iter().all(|job| job.attempts > 0)
     };
-    rig.until("each job has a result", is_settled).await;
+    eventually(TIMEOUT, "each job has a result", is_settled).await;
     rig.summary().await.jobs
 }
 

@@ -7,12 +7,12 @@ use std::{
 };
 
 use mailrook_kv::{KeySpace, KvError};
+use mailrook_test_wait::eventually;
 use mailrook_types::{NodeId, ShardId};
 
 use super::{
     data_dirs::{copy_dir, image_of},
     machine::{DELETE, READ_FIRST, command, count},
-    scrub::until,
     start,
     test_cluster::{Cluster, ONE, TIMEOUT},
     try_start,
@@ -187,7 +187,7 @@ async fn damaged_body_is_not_passed_over_below_its_feature_level() {
     leader.record_feature_level(15);
     leader.add_learner(ONE, other).await.unwrap();
     let replica = learner.inner.group(ONE).unwrap();
-    until("the refusal", || {
+    eventually(TIMEOUT, "the refusal", async || {
         let error = replica.catch_up_status().and_then(|status| status.last_error);
         error.is_some_and(|error| error.contains("feature level"))
     })
@@ -209,7 +209,7 @@ async fn second_replica_names_a_damaged_body_until_a_donor_has_it() {
     assert_eq!(damage().unwrap().chunk_keys, [1_u64.to_be_bytes()]);
     let donor = cluster.nodes[&lone].inner.group(ONE).unwrap();
     donor.state().rewrite_chunk(&1_u64.to_be_bytes(), Some(body(1)), None).unwrap();
-    until("the repair", || damage().is_none()).await;
+    eventually(TIMEOUT, "the repair", async || damage().is_none()).await;
     assert_eq!(read(&*cluster.group(other, ONE), 1).unwrap(), body(1));
     scrubbers.stop().await;
 }
@@ -337,7 +337,7 @@ async fn tables_that_do_not_open_are_rebuilt() {
         }
         cluster.start(id).await;
         cluster.put(ONE, 2, b"meanwhile").await;
-        until(missing, || cluster.nodes[&id].repairs().is_empty()).await;
+        eventually(TIMEOUT, missing, async || cluster.nodes[&id].repairs().is_empty()).await;
         cluster.wait_for_value(ONE, 1, b"before").await;
         cluster.wait_for_value(ONE, 2, b"meanwhile").await;
     }
@@ -372,11 +372,11 @@ async fn with_damaged_body() -> (tempfile::TempDir, Node, bytes::Bytes) {
 }
 
 async fn until_serving(node: &Node) {
-    until("the restart", || !node.group(ONE).unwrap().is_stopped()).await;
+    eventually(TIMEOUT, "the restart", async || !node.group(ONE).unwrap().is_stopped()).await;
 }
 
 async fn until_beyond_repair(node: &Node) {
-    until("the report", || {
+    eventually(TIMEOUT, "the report", async || {
         let repairs = node.repairs();
         (repairs.iter()).any(|repair| repair.shard == ONE && repair.stage == RepairStage::NoSource)
     })
@@ -489,7 +489,7 @@ async fn rebuild_from_learner(family: &str, in_footer: bool) {
     cluster.wait_for_value(ONE, 1, b"before").await;
     assert!(cluster.nodes[&voter].has_quarantined_files().unwrap());
     let applied = |id| cluster.group(id, ONE).read(count).unwrap().unwrap();
-    until("equal replicas", || applied(voter) == applied(learner)).await;
+    eventually(TIMEOUT, "equal replicas", async || applied(voter) == applied(learner)).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]

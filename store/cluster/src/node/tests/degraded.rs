@@ -1,25 +1,20 @@
 //! Tests of nodes that are running, but slower than their peers.
 
-use std::{
-    sync::atomic::Ordering,
-    time::{Duration, Instant},
-};
+use std::sync::atomic::Ordering;
 
+use mailrook_test_wait::eventually;
 use mailrook_types::{NodeId, ShardId};
 
 use super::test_cluster::{Cluster, ONE, TIMEOUT, wait_for_new_leader};
 use crate::{GroupError, SlowOperation};
 
 async fn wait_until_degraded(cluster: &Cluster, id: NodeId, cause: SlowOperation) {
-    let started_at = Instant::now();
-    loop {
+    eventually(TIMEOUT, &format!("{id} to be degraded"), async || {
         let health = cluster.nodes[&id].health();
-        if health.degraded.is_some_and(|found| found.cause == cause) {
-            return;
-        }
-        assert!(started_at.elapsed() < TIMEOUT, "{health:?}");
-        tokio::time::sleep(Duration::from_millis(20)).await;
-    }
+        let is_degraded = health.degraded.is_some_and(|found| found.cause == cause);
+        is_degraded.then_some(()).ok_or_else(|| format!("{health:?}"))
+    })
+    .await;
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -4,12 +4,14 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use mailrook_kv::{KeySpace, ReadView, ScanDirection};
+use mailrook_test_wait::eventually;
 use mailrook_types::ShardId;
 
 use super::{
     machine::{command, count},
     start,
     test_cluster::Cluster,
+    test_cluster::TIMEOUT,
 };
 use crate::{CommittedEntries, CommittedEntry, Node};
 
@@ -81,9 +83,7 @@ async fn the_log_goes_on_where_the_state_ends() {
 /// Waits until the log before `index` is purged.
 async fn wait_purged(node: &Node, index: u64) {
     let is_purged = || matches!(node.export_log(ONE, 0, 1), Ok(CommittedEntries::Purged { last_index }) if last_index >= index);
-    while !is_purged() {
-        tokio::time::sleep(Duration::from_millis(20)).await;
-    }
+    eventually(TIMEOUT, "the purge", async || is_purged()).await;
 }
 
 #[tokio::test]

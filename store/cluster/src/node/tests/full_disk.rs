@@ -5,6 +5,7 @@ use std::{
     time::{Duration, Instant},
 };
 
+use mailrook_test_wait::eventually;
 use mailrook_types::NodeId;
 
 use super::{
@@ -130,18 +131,10 @@ async fn staging_store_that_filled_the_disk_is_deleted_once_the_leader_has_shrun
     assert!(value(&*cluster.group(full, ONE), 0).is_none());
 }
 
-async fn until(what: &str, condition: impl Fn() -> bool) {
-    let started_at = Instant::now();
-    while !condition() {
-        assert!(started_at.elapsed() < 2 * TIMEOUT, "{what}");
-        tokio::time::sleep(Duration::from_millis(20)).await;
-    }
-}
-
 async fn set_free_bytes(cluster: &Cluster, id: NodeId, bytes: u64) {
     cluster.set_free_bytes(id, bytes);
     let is_sampled = || cluster.nodes[&id].status().disk_free_bytes == bytes;
-    until("the free space is sampled", is_sampled).await;
+    eventually(2 * TIMEOUT, "the free space is sampled", async || is_sampled()).await;
 }
 
 /// Cluster with 6 MiB of large values and 100 small ones, and a follower with `free_bytes` of `reserve` left.
@@ -187,11 +180,13 @@ async fn replica_without_space_to_catch_up_is_deleted_once_the_others_are_fit() 
     set_free_bytes(&cluster, third, 60 << 20).await;
     let scrubbers = Scrubbers::start(cluster.nodes.values());
     delete_large_values(&cluster).await;
-    until("the third node declines", || scrubbers.declines_of(third) >= 3).await;
+    eventually(2 * TIMEOUT, "the third node declines", async || scrubbers.declines_of(third) >= 3)
+        .await;
     assert!(!cluster.group(full, ONE).is_stopped());
 
     cluster.set_free_bytes(third, u64::MAX);
-    until("the replica stops", || cluster.group(full, ONE).is_stopped()).await;
+    eventually(2 * TIMEOUT, "the replica stops", async || cluster.group(full, ONE).is_stopped())
+        .await;
     scrubbers.stop().await;
     // As the controller does.
     let leader = &cluster.nodes[&cluster.leader(ONE).await];
@@ -211,7 +206,8 @@ async fn replica_without_space_for_a_step_is_given_up() {
         with_full_follower(|options| options.disk_reserve_bytes = 8 << 20, 1 << 20).await;
     let scrubbers = Scrubbers::start(cluster.nodes.values());
     delete_large_values(&cluster).await;
-    until("the replica stops", || cluster.group(full, ONE).is_stopped()).await;
+    eventually(2 * TIMEOUT, "the replica stops", async || cluster.group(full, ONE).is_stopped())
+        .await;
     scrubbers.stop().await;
 }
 
@@ -229,7 +225,7 @@ async fn staging_store_is_deleted_once_the_missed_mail_is() {
     for key in 24..28 {
         cluster.put(ONE, key, &[7; 256 << 10]).await;
     }
-    until("the staging store is deleted", || !staging.exists()).await;
+    eventually(2 * TIMEOUT, "the staging store is deleted", async || !staging.exists()).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]

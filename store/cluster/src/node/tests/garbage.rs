@@ -7,6 +7,8 @@ use std::{
     time::{Duration, Instant},
 };
 
+use mailrook_test_wait::eventually;
+
 use super::{
     machine::{DELETE, command, machines, value},
     opening, options, parts, start,
@@ -80,26 +82,20 @@ async fn store_and_delete_marker(node: &Node) {
 }
 
 async fn erase(node: &Node, id: u64, index: u64) -> ErasureFailures {
-    let started = Instant::now();
-    loop {
-        if let Some(failures) = node.poll_erasure(id, &BTreeMap::from([(ONE, index)])) {
-            return failures;
-        }
-        assert!(started.elapsed() < 3 * TIMEOUT, "{:?}", node.status());
-        tokio::time::sleep(Duration::from_millis(20)).await;
-    }
+    eventually(3 * TIMEOUT, "the erasure", async || {
+        let failures = node.poll_erasure(id, &BTreeMap::from([(ONE, index)]));
+        failures.ok_or_else(|| format!("{:?}", node.status()))
+    })
+    .await
 }
 
 async fn wait_for_garbage(node: &Node, is_reached: impl Fn(&ReplicaGarbage) -> bool) {
-    let started = Instant::now();
-    loop {
+    eventually(TIMEOUT, "the amount of garbage", async || {
         let replicas = node.status().garbage.replicas;
-        if replicas.iter().any(|replica| replica.shard == ONE && is_reached(replica)) {
-            return;
-        }
-        assert!(started.elapsed() < TIMEOUT, "{replicas:?}");
-        tokio::time::sleep(Duration::from_millis(20)).await;
-    }
+        let is_found = replicas.iter().any(|replica| replica.shard == ONE && is_reached(replica));
+        is_found.then_some(()).ok_or_else(|| format!("{replicas:?}"))
+    })
+    .await;
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -6,12 +6,13 @@ use std::{
 };
 
 use mailrook_kv::KvError;
+use mailrook_test_wait::eventually;
 use mailrook_types::{NodeId, ShardId};
 
 use super::{
     machine::{READ_FIRST, command, count, value},
-    scrub::{flip, until},
-    test_cluster::{Cluster, ONE},
+    scrub::flip,
+    test_cluster::{Cluster, ONE, TIMEOUT},
 };
 use crate::{
     ConsensusGroup, GroupError, RaftRole, RepairStage, group::raft::RaftGroup, log::log_id,
@@ -26,7 +27,7 @@ fn replica(cluster: &Cluster, id: NodeId, shard: ShardId) -> Arc<RaftGroup> {
 
 async fn purge(replica: &RaftGroup) {
     let flushed = replica.state().flush().unwrap().index();
-    until("the purge", || {
+    eventually(TIMEOUT, "the purge", async || {
         replica.purge_log(replica.state().flushed());
         replica.log().purged_index() >= flushed
     })
@@ -48,7 +49,7 @@ async fn purged_cluster(shard: ShardId) -> (Cluster, [NodeId; 3]) {
 }
 
 async fn until_stage(cluster: &Cluster, id: NodeId, stage: RepairStage) {
-    until(&stage.to_string(), || {
+    eventually(TIMEOUT, &stage.to_string(), async || {
         let repairs = cluster.nodes[&id].repairs();
         (repairs.iter()).any(|repair| repair.is_log_only && repair.stage == stage)
     })
@@ -64,7 +65,7 @@ async fn until_repaired(cluster: &Cluster, shard: ShardId) {
         assert!(!matches!(group.status().role, RaftRole::Stopped { .. }));
         group.read(count).ok().and_then(Result::ok)
     };
-    until("equal replicas", || {
+    eventually(TIMEOUT, "equal replicas", async || {
         let counts: Vec<_> = cluster.ids().into_iter().map(applied).collect();
         (counts.iter()).all(|count| count.is_some() && *count == counts[0])
     })
@@ -93,7 +94,7 @@ async fn two_damaged_replicas_keep_the_quorum_and_are_rebuilt_despite_a_crash() 
         assert!(read.is_err(), "a stale state is served");
     }
     let partial = replica(&cluster, follower, shard).state().rebuild_folder();
-    until("a partial rebuild", || partial.is_dir()).await;
+    eventually(TIMEOUT, "a partial rebuild", async || partial.is_dir()).await;
     cluster.crash(follower);
     cluster.put(shard, 2, b"needs a log-only replica").await;
     assert_eq!(cluster.leader(shard).await, intact);
@@ -124,7 +125,7 @@ async fn replicas_without_tables_pass_their_longer_log_to_an_intact_witness() {
         let mut replicas = [first, second].into_iter();
         replicas.find(|id| replica(&cluster, *id, ONE).is_leader())
     };
-    until("a log-only leader", || leading().is_some()).await;
+    eventually(TIMEOUT, "a log-only leader", async || leading().is_some()).await;
     for id in [first, second] {
         let group = cluster.group(id, ONE);
         assert!(group.read_barrier().await.is_err());
@@ -214,10 +215,11 @@ async fn stuck_flush_is_reported() {
         let body = vec![1; 256 << 10];
         group.propose(command(key, &body)).await.unwrap();
     }
-    until("the stall", || node.maintenance_stalled_for().as_millis() > 500).await;
+    eventually(TIMEOUT, "the stall", async || node.maintenance_stalled_for().as_millis() > 500)
+        .await;
     drop(release);
     holder.join().unwrap();
-    until("its end", || node.maintenance_stalled_for().is_zero()).await;
+    eventually(TIMEOUT, "its end", async || node.maintenance_stalled_for().is_zero()).await;
     node.shutdown().await;
 }
 

@@ -1,10 +1,8 @@
 //! Tests of replicas that have much of their log left to apply.
 
-use std::time::Duration;
-
 use futures::future::try_join_all;
+use mailrook_test_wait::eventually;
 use mailrook_types::NodeId;
-use tokio::time::{sleep, timeout};
 
 use super::{
     data_dirs::image_of,
@@ -17,15 +15,6 @@ fn kill(cluster: &mut Cluster, node: NodeId) -> tempfile::TempDir {
     let image = image_of(&cluster.path(node));
     cluster.crash(node);
     cluster.dirs.insert(node, image).unwrap()
-}
-
-async fn wait_until(condition: impl Fn() -> bool) {
-    let waiting = async {
-        while !condition() {
-            sleep(Duration::from_millis(10)).await;
-        }
-    };
-    timeout(TIMEOUT, waiting).await.unwrap();
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -41,7 +30,10 @@ async fn a_long_replay_is_flushed() {
     drop(group);
     let _closing = kill(&mut cluster, node);
     cluster.start(node).await;
-    wait_until(|| cluster.group(node, ONE).status().flushed_index >= 1100).await;
+    eventually(TIMEOUT, "the flush", async || {
+        cluster.group(node, ONE).status().flushed_index >= 1100
+    })
+    .await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -59,9 +51,12 @@ async fn a_replaying_replica_yields_the_election_to_an_equal_log() {
     let _closing = kill(&mut cluster, replaying);
     std::fs::write(&gate, "").unwrap();
     cluster.start(replaying).await;
-    wait_until(|| !cluster.group(replaying, ONE).capabilities().is_current).await;
+    eventually(TIMEOUT, "the replay", async || {
+        !cluster.group(replaying, ONE).capabilities().is_current
+    })
+    .await;
     cluster.crash(leader);
     let successor = || cluster.group(current, ONE).status().leader;
-    wait_until(|| successor().is_some_and(|id| id != leader.0)).await;
+    eventually(TIMEOUT, "a successor", async || successor().is_some_and(|id| id != leader.0)).await;
     assert_eq!(successor(), Some(current.0));
 }

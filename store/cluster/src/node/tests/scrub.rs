@@ -5,11 +5,12 @@ use std::{
     fs,
     path::{Path, PathBuf},
     sync::{Arc, atomic::Ordering},
-    time::{Duration, Instant},
+    time::Duration,
 };
 
 use futures::{FutureExt, future::BoxFuture};
 use mailrook_kv::{KeySpace, KvWriteBatch, ScanDirection};
+use mailrook_test_wait::eventually;
 use mailrook_types::NodeId;
 use parking_lot::Mutex;
 use tokio::task::JoinSet;
@@ -80,14 +81,6 @@ impl Scrubbers {
     }
 }
 
-pub(super) async fn until(what: &str, condition: impl Fn() -> bool) {
-    let started_at = Instant::now();
-    while !condition() {
-        assert!(started_at.elapsed() < TIMEOUT, "{what}");
-        tokio::time::sleep(Duration::from_millis(20)).await;
-    }
-}
-
 fn body(key: u8) -> Vec<u8> {
     vec![key; 2000]
 }
@@ -153,14 +146,15 @@ async fn three_replicas_with_different_damage_repair_each_other() {
         scrubbers.of(id).start_pass();
     }
     for id in ids {
-        until("two repairs", || scrubbers.of(id).report().repaired_chunks == 2).await;
+        eventually(TIMEOUT, "two repairs", async || scrubbers.of(id).report().repaired_chunks == 2)
+            .await;
     }
     for key in KEYS {
         cluster.wait_for_value(ONE, key.into(), &body(key)).await;
     }
     for id in ids {
         scrubbers.of(id).start_pass();
-        until("a second pass", || !scrubbers.report(id).is_pending).await;
+        eventually(TIMEOUT, "a second pass", async || !scrubbers.report(id).is_pending).await;
         assert!(scrubbers.report(id).damage.is_none());
         assert_eq!(scrubbers.of(id).report().repaired_chunks, 2);
     }
@@ -186,7 +180,8 @@ async fn missing_parts_are_fetched_from_another_replica() {
         assert!(view.get(KeySpace::Body, &5_u64.to_be_bytes()).is_err());
     });
     assert!(matches!(compared, Err(GroupError::Damaged { .. })), "{compared:?}");
-    until("three repairs", || scrubbers.of(id).report().repaired_chunks == 3).await;
+    eventually(TIMEOUT, "three repairs", async || scrubbers.of(id).report().repaired_chunks == 3)
+        .await;
     for key in lost {
         assert_eq!(value(&*cluster.group(id, ONE), key.into()), Some(body(key)));
     }
@@ -205,7 +200,7 @@ async fn late_report_of_a_repaired_chunk_is_not_counted_again() {
             key: 1u64.to_be_bytes().to_vec(),
             cause: "checksum mismatch".to_owned(),
         }));
-        until("the repair", || scrubbers.report(id).damage.is_none()).await;
+        eventually(TIMEOUT, "the repair", async || scrubbers.report(id).damage.is_none()).await;
         assert_eq!(scrubbers.of(id).report().repaired_chunks, 1);
     }
     scrubbers.stop().await;
@@ -222,7 +217,8 @@ async fn comparison_of_replicas_leaves_damage_to_the_scrub() {
         let _ = view.scan(KeySpace::Body, &[], &[0xff], ScanDirection::Forward, &mut visit);
     });
     assert!(matches!(compared, Err(GroupError::Damaged { .. })), "{compared:?}");
-    until("the repair", || scrubbers.of(id).report().repaired_chunks == 1).await;
+    eventually(TIMEOUT, "the repair", async || scrubbers.of(id).report().repaired_chunks == 1)
+        .await;
     assert_eq!(value(&*cluster.group(id, ONE), 4), Some(body(4)));
     scrubbers.stop().await;
 }
@@ -239,7 +235,8 @@ async fn reads_of_damage_on_all_replicas_stop_none_and_are_repaired() {
     cluster.put(ONE, 99, b"with all three damaged").await;
     let scrubbers = Scrubbers::start(cluster.nodes.values());
     for (id, key) in ids.into_iter().zip(KEYS) {
-        until("the repair", || scrubbers.of(id).report().repaired_chunks == 1).await;
+        eventually(TIMEOUT, "the repair", async || scrubbers.of(id).report().repaired_chunks == 1)
+            .await;
         assert_eq!(value(&*cluster.group(id, ONE), key.into()), Some(body(key)));
     }
     scrubbers.stop().await;
@@ -260,7 +257,7 @@ async fn compactions_that_meet_damage_keep_the_quorum_and_resume_after_the_repai
     }
     cluster.put(ONE, 99, b"refused by two stores at first").await;
     for id in [first, second] {
-        until("a reopened replica", || {
+        eventually(TIMEOUT, "a reopened replica", async || {
             let replica = replica(id);
             let role = replica.status().role;
             assert!(!matches!(role, RaftRole::Stopped { .. }), "{role:?}");
@@ -272,7 +269,8 @@ async fn compactions_that_meet_damage_keep_the_quorum_and_resume_after_the_repai
     cluster.wait_for_value(ONE, 99, b"after").await;
     let scrubbers = Scrubbers::start(cluster.nodes.values());
     for (id, key) in [(first, 1), (second, 2)] {
-        until("the repair", || scrubbers.of(id).report().repaired_chunks == 1).await;
+        eventually(TIMEOUT, "the repair", async || scrubbers.of(id).report().repaired_chunks == 1)
+            .await;
         rotate(id).unwrap();
         assert_eq!(value(&*replica(id), key.into()), Some(body(key)));
     }
@@ -285,11 +283,11 @@ async fn damaged_replica_is_kept_until_there_is_room_for_a_new_one() {
     let (cluster, [damaged, ..]) = filled_cluster().await;
     cluster.set_free_bytes(damaged, 10_000);
     let node = &cluster.nodes[&damaged];
-    until("a sample", || node.status().disk_free_bytes == 10_000).await;
+    eventually(TIMEOUT, "a sample", async || node.status().disk_free_bytes == 10_000).await;
     damage_table(node);
     let scrubbers = Scrubbers::start(cluster.nodes.values());
     scrubbers.of(damaged).start_pass();
-    until("the obstacle", || {
+    eventually(TIMEOUT, "the obstacle", async || {
         let damage = scrubbers.report(damaged).damage;
         damage.is_some_and(|damage| damage.obstacle.contains("not enough disk space"))
     })
@@ -301,7 +299,7 @@ async fn damaged_replica_is_kept_until_there_is_room_for_a_new_one() {
 }
 
 async fn until_rebuilt(node: &Node) {
-    until("the rebuild", || {
+    eventually(TIMEOUT, "the rebuild", async || {
         node.has_quarantined_files().unwrap() && !node.group(ONE).unwrap().is_stopped()
     })
     .await;
@@ -359,7 +357,7 @@ async fn single_node_reports_damage_across_restarts_until_it_is_overwritten() {
     scrubbers.of(id).start_pass();
     // The next replica is read after this one's record is saved.
     let is_done = || scrubbers.of(id).report().replicas.iter().all(|replica| !replica.is_pending);
-    until("a pass", is_done).await;
+    eventually(TIMEOUT, "a pass", async || is_done()).await;
     let last_pass = scrubbers.report(id).last_pass;
     scrubbers.stop().await;
     node.shutdown().await;
@@ -371,7 +369,7 @@ async fn single_node_reports_damage_across_restarts_until_it_is_overwritten() {
     assert!(last_pass.is_some() && report.last_pass == last_pass);
     assert_eq!(report.damage.unwrap().chunk_keys, [6_u64.to_be_bytes()]);
     node.group(ONE).unwrap().propose(command(6, b"new")).await.unwrap();
-    until("no damage", || scrubbers.report(id).damage.is_none()).await;
+    eventually(TIMEOUT, "no damage", async || scrubbers.report(id).damage.is_none()).await;
     assert_eq!(value(&*node.group(ONE).unwrap(), 6).unwrap(), b"new");
     scrubbers.stop().await;
     node.shutdown().await;
@@ -408,7 +406,8 @@ async fn learner_supplies_a_body_to_the_only_voter() {
     let read = group.read(|state| state.get(KeySpace::Body, &1_u64.to_be_bytes()));
     assert!(matches!(read, Err(GroupError::AwaitsRepair { .. })), "{read:?}");
     let scrubbers = Scrubbers::start(cluster.nodes.values());
-    until("the repair", || scrubbers.of(voter).report().repaired_chunks == 1).await;
+    eventually(TIMEOUT, "the repair", async || scrubbers.of(voter).report().repaired_chunks == 1)
+        .await;
     assert_eq!(value(&*group, 1), Some(body(1)));
     scrubbers.stop().await;
 }
@@ -460,12 +459,13 @@ async fn read_waits_for_a_repair_only_until_all_donors_have_declined() {
 
     let scrubbers = Scrubbers::start([&cluster.nodes[&reader], &cluster.nodes[&damaged]]);
     // Each attempt asks a donor twice.
-    until("the second attempt", || scrubbers.declines_of(damaged) > 2).await;
+    eventually(TIMEOUT, "the second attempt", async || scrubbers.declines_of(damaged) > 2).await;
     assert!(matches!(read(), Err(GroupError::AwaitsRepair { .. })));
     scrubbers.stop().await;
 
     let scrubbers = Scrubbers::start(cluster.nodes.values());
-    until("the failure", || matches!(read(), Err(GroupError::Damaged { .. }))).await;
+    eventually(TIMEOUT, "the failure", async || matches!(read(), Err(GroupError::Damaged { .. })))
+        .await;
     scrubbers.stop().await;
 }
 

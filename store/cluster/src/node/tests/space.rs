@@ -10,6 +10,7 @@ use std::{
 };
 
 use mailrook_kv::KeySpace;
+use mailrook_test_wait::eventually;
 use mailrook_types::ShardId;
 
 use super::{
@@ -20,14 +21,7 @@ use super::{
 use crate::{FreeSpaceSource, GroupError, Node};
 
 const ONE: ShardId = ShardId(1);
-
-async fn eventually(what: &str, condition: impl Fn() -> bool) {
-    let end = Instant::now() + Duration::from_secs(60);
-    while !condition() {
-        assert!(Instant::now() < end, "{what}");
-        tokio::time::sleep(Duration::from_millis(20)).await;
-    }
-}
+const TIMEOUT: Duration = Duration::from_secs(60);
 
 async fn write_mebibytes(node: &Node, mebibytes: u64) {
     let group = node.group(ONE).unwrap();
@@ -50,7 +44,7 @@ async fn idle_group_does_not_prevent_log_compaction() {
     write_mebibytes(&node, 64).await;
     let log_bytes = || node.status().log_bytes;
     // The limit is the log's size limit plus the file that is being written.
-    eventually("the log is cut", || log_bytes() <= 9 << 20).await;
+    eventually(TIMEOUT, "the log is cut", async || log_bytes() <= 9 << 20).await;
     assert!(idle.status().flushed_index > 0, "flushed because it was in the way");
     assert!(idle.status().purged_index > 0);
     // The node is dropped without a flush, and the rest of the log is replayed.
@@ -84,7 +78,7 @@ async fn commands_are_refused_while_the_disk_is_full() {
     let group = node.group(ONE).unwrap();
     group.propose(command(1, b"before")).await.unwrap();
     free.store(1000, Ordering::Relaxed);
-    eventually("the disk is seen to be full", || node.status().disk_full).await;
+    eventually(TIMEOUT, "the disk is seen to be full", async || node.status().disk_full).await;
     assert_eq!(node.status().disk_resume_bytes, 9 << 17);
     let refusal = GroupError::DiskFull { free_bytes: 1000, reserve_bytes: 1 << 20 };
     assert_eq!(group.propose(command(2, b"during")).await, Err(refusal.clone()));
@@ -93,13 +87,13 @@ async fn commands_are_refused_while_the_disk_is_full() {
     let removal = || group.propose(command(2, b""));
     assert!(matches!(removal().await, Err(GroupError::DiskFull { .. })));
     free.store(3 << 18, Ordering::Relaxed);
-    eventually("more is free", || node.status().disk_free_bytes > 1000).await;
+    eventually(TIMEOUT, "more is free", async || node.status().disk_free_bytes > 1000).await;
     assert!(matches!(group.propose(command(2, b"during")).await, Err(GroupError::DiskFull { .. })));
     removal().await.unwrap();
     group.read_barrier().await.unwrap();
     assert_eq!(value(&*group, 1).as_deref(), Some(&b"before"[..]), "reads go on");
     free.store(1 << 30, Ordering::Relaxed);
-    eventually("there is room again", || !node.status().disk_full).await;
+    eventually(TIMEOUT, "there is room again", async || !node.status().disk_full).await;
     group.propose(command(3, b"after")).await.unwrap();
 }
 
@@ -141,11 +135,11 @@ async fn free_space_is_sampled_while_a_flush_hangs() {
     tokio::time::sleep(Duration::from_secs(1)).await;
     assert!(state.unflushed_bytes() > budget / 2, "the flush hangs");
     free.store(1000, Ordering::Relaxed);
-    eventually("the disk is seen to be full", || node.status().disk_full).await;
+    eventually(TIMEOUT, "the disk is seen to be full", async || node.status().disk_full).await;
     free.store(1 << 30, Ordering::Relaxed);
-    eventually("there is room again", || !node.status().disk_full).await;
+    eventually(TIMEOUT, "there is room again", async || !node.status().disk_full).await;
     drop(held);
-    eventually("flushes go on", || state.unflushed_bytes() < budget / 2).await;
+    eventually(TIMEOUT, "flushes go on", async || state.unflushed_bytes() < budget / 2).await;
 }
 
 #[tokio::test]
@@ -178,7 +172,7 @@ async fn shutdown_does_not_wait_for_a_compaction() {
     let node = opening::open(options(dir.path()), machines(), parts).await.unwrap();
     let replica = node.inner.group(ONE).unwrap();
     let state = replica.state();
-    eventually("garbage is collected", || state.compactions() > 0).await;
+    eventually(TIMEOUT, "garbage is collected", async || state.compactions() > 0).await;
     tokio::time::sleep(Duration::from_millis(500)).await;
     assert!(state.compactions() > 0, "it takes long");
     let started = Instant::now();
@@ -354,7 +348,7 @@ mod no_room {
         is_full.store(true, Ordering::SeqCst);
         let waiting = Arc::clone(&group);
         let waiting = tokio::spawn(async move { waiting.propose(command(key, b"waits")).await });
-        eventually("no room is noticed", || node.status().disk_full).await;
+        eventually(TIMEOUT, "no room is noticed", async || node.status().disk_full).await;
         let refused = group.propose(command(key, b"refused")).await;
         assert!(matches!(refused, Err(GroupError::DiskFull { .. })), "{refused:?}");
         assert!(!waiting.is_finished(), "nobody is told what is not done");
@@ -362,7 +356,7 @@ mod no_room {
         is_full.store(false, Ordering::SeqCst);
         let done = tokio::time::timeout(Duration::from_secs(60), waiting).await;
         done.unwrap().unwrap().unwrap();
-        eventually("there is room", || !node.status().disk_full).await;
+        eventually(TIMEOUT, "there is room", async || !node.status().disk_full).await;
         group.propose(command(key + 1, b"after")).await.unwrap();
         assert_eq!(value(&*group, key).as_deref(), Some(&b"waits"[..]));
     }
@@ -401,7 +395,7 @@ mod no_room {
         }
         assert_eq!(group.status().role, RaftRole::Leader);
         full.flushes.store(false, Ordering::SeqCst);
-        eventually("there is room", || !node.status().disk_full).await;
+        eventually(TIMEOUT, "there is room", async || !node.status().disk_full).await;
         assert!(group.status().flushed_index > 0);
         group.propose(command(1, b"after")).await.unwrap();
         node.shutdown().await;
@@ -425,7 +419,7 @@ mod no_room {
         assert!(group.is_stopped() && !acknowledged.is_empty());
         drop(group);
         let serves = || !node.group(ONE).unwrap().is_stopped();
-        eventually("the group is started again", serves).await;
+        eventually(TIMEOUT, "the group is started again", async || serves()).await;
         let group = node.group(ONE).unwrap();
         group.read_barrier().await.unwrap();
         for key in acknowledged {
@@ -447,7 +441,7 @@ mod no_room {
             is_full.store(true, Ordering::SeqCst);
             let waiting = Arc::clone(&group);
             let waiting = tokio::spawn(async move { waiting.propose(command(2, b"x")).await });
-            eventually("no room is noticed", || node.status().disk_full).await;
+            eventually(TIMEOUT, "no room is noticed", async || node.status().disk_full).await;
             let stopped = tokio::time::timeout(Duration::from_secs(60), node.shutdown()).await;
             assert!(stopped.is_ok(), "it hangs");
             assert!(waiting.await.unwrap().is_err());

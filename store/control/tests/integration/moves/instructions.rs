@@ -7,7 +7,7 @@ use std::{
         Arc,
         atomic::{AtomicBool, Ordering},
     },
-    time::{Duration, Instant},
+    time::Duration,
 };
 
 use futures::FutureExt;
@@ -21,6 +21,7 @@ use mailrook_meta::{
 };
 use mailrook_store_api::{AccountDirectory, Mailstore, StoreError, StoreFuture};
 use mailrook_store_client::{ShardClient, StoreClient};
+use mailrook_test_wait::eventually;
 use mailrook_types::{AccountId, Feature, ShardId, Timestamp};
 use tokio::{
     sync::Notify,
@@ -134,11 +135,8 @@ impl Scene {
     /// Checks that the account is in service.
     async fn goes_on(&self) {
         let before = self.ledger.there.lock().len();
-        let begun = Instant::now();
-        while self.ledger.there.lock().len() < before + 4 {
-            assert!(begun.elapsed() < PATIENCE, "the account is not served");
-            tokio::time::sleep(Duration::from_millis(10)).await;
-        }
+        let is_served = async || self.ledger.there.lock().len() >= before + 4;
+        eventually(PATIENCE, "the account to be served", is_served).await;
     }
 
     fn gate(&self, at: At, forgets: bool) -> (AccountMover, Arc<Gate>) {

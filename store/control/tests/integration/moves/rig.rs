@@ -23,6 +23,7 @@ use mailrook_store_client::{
     ShardClient, StoreClient, StoreClientDependencies, StoreClientOptions, state_machine_factory,
 };
 use mailrook_test_network::MemoryNetworkHub;
+use mailrook_test_wait::eventually;
 use mailrook_transport::{NodeChannel, NodeRequestError, NodeRequestHandler, RequestHandlers};
 use mailrook_types::{NodeId, ShardId, Timestamp};
 use tokio::{sync::Notify, task::JoinHandle};
@@ -159,19 +160,14 @@ impl Cluster {
 
     /// Current leader of a group.
     pub async fn leader(&self, group: ShardId) -> NodeId {
-        let begun = Instant::now();
-        loop {
-            let leads = |member: &Member| {
-                let group = member.node.group(group);
-                group.is_some_and(|group| group.status().role == RaftRole::Leader)
-            };
-            let leader = self.members.iter().find(|(_, member)| leads(member));
-            if let Some((id, _)) = leader {
-                return *id;
-            }
-            assert!(begun.elapsed() < PATIENCE, "nobody leads {group}");
-            tokio::time::sleep(Duration::from_millis(10)).await;
-        }
+        let leads = |member: &Member| {
+            let group = member.node.group(group);
+            group.is_some_and(|group| group.status().role == RaftRole::Leader)
+        };
+        eventually(PATIENCE, &format!("a leader of {group}"), async || {
+            self.members.iter().find(|(_, member)| leads(member)).map(|(id, _)| *id)
+        })
+        .await
     }
 
     /// Adds replicas of a group on all other nodes.
