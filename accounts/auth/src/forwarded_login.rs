@@ -29,6 +29,31 @@ pub const SWITCH_WAIT_MAX: Duration = Duration::from_secs(30);
 /// under the node's lease.
 const SWITCH_POLL_INTERVAL: Duration = Duration::from_millis(50);
 
+/// Maximum number of proxy hops for a session, including this proxy; the same as in Dovecot.
+pub const PROXY_TTL: u8 = 5;
+
+/// Protocol of a proxied session.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord)]
+pub enum ProxiedProtocol {
+    /// IMAP.
+    Imap,
+    /// POP3.
+    Pop3,
+    /// ManageSieve.
+    ManageSieve,
+}
+
+impl ProxiedProtocol {
+    /// Name of the protocol in messages and metrics.
+    pub fn name(self) -> &'static str {
+        match self {
+            ProxiedProtocol::Imap => "imap",
+            ProxiedProtocol::Pop3 => "pop3",
+            ProxiedProtocol::ManageSieve => "managesieve",
+        }
+    }
+}
+
 /// Login that must be passed on to a back end. The session reports the back end's verdict with
 /// [`ForwardedLogin::confirm`] or [`ForwardedLogin::reject`].
 pub struct ForwardedLogin {

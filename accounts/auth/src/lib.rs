@@ -91,7 +91,7 @@ pub use console_sessions::{
 pub use credential_refusal::CredentialRefusal;
 pub use failed_logins::{ConnectionFailedLogins, FailedLoginAction, FailedLoginLimits};
 pub use foreign_passwords::ForeignPasswords;
-pub use forwarded_login::{ForwardedLogin, SWITCH_WAIT_MAX};
+pub use forwarded_login::{ForwardedLogin, PROXY_TTL, ProxiedProtocol, SWITCH_WAIT_MAX};
 pub use inherited_login::learn_password;
 pub use ldap_logins::{
     LdapLoginSettings, LdapLoginStats, LdapLogins, account_of_ldap_master, forget_ldap_passwords,

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use mailrook_admin_server::AdminError;
+use mailrook_admin_host::AdminError;
 use mailrook_control::ClusterState;
 use mailrook_placement::groups_unwritable_without;
 use mailrook_store_api::meta::NodeRecord;

@@ -17,7 +17,7 @@ use mailrook_store_api::{
     },
 };
 use mailrook_types::{Address, Domain, Feature};
-use murder_proxy::{BackendConnector, check_backend, check_backend_login};
+use murder_proxy_connector::{BackendConnector, check_backend, check_backend_login};
 
 use crate::request_handler::{AdminError, AdminResult, RequestHandler, no_handler};
 

@@ -10,7 +10,7 @@ use mailrook_auth::{
 };
 use mailrook_store_api::StoreError;
 use mailrook_types::{AccountId, Address};
-use murder_proxy::SessionFilter;
+use murder_proxy_sessions::SessionFilter;
 
 use crate::{AdminError, RequestHandler};
 

@@ -78,19 +78,15 @@ pub use admin_service::{AdminEntryPoint, StartupHost};
 pub use apply::unfinished_apply;
 pub use authenticator::{AdminAuthenticator, ConsoleSignOn};
 pub use auto_rebalance::{AUTO_REBALANCE_TICK, AutoRebalancer, fetch_auto_rebalance};
-pub use backup::BackupHost;
 pub use cluster::UPGRADE_AFTER_MS;
 pub use dkim_rotation::DKIM_ROTATION_TICK;
 pub use doctor::ExaminationInput;
-pub use folder_restore::{FolderRestoreHost, FolderRestoreTask, RestoreMonitor};
 pub use http::{CONSOLE_SIGN_ON_CALLBACK_PATH, admin_router, serve_admin_connection};
 pub use journal::journal_backlog;
 pub use lifecycle::{
     AddressHolds, FORWARDING_SWEEP_TICK, SUBSCRIPTION_SWEEP_TICK, unfinished_renames,
 };
 pub use mailrook_auth::{MasterBindings, account_of_ldap_master};
-pub use migration::MigrationHost;
-pub use namespaces::parse_namespace_layout;
 pub use node_addresses::{NODE_ADDRESSES_TICK, NodeAddresses};
 pub use node_name::find_node;
 pub use queue::{
@@ -101,7 +97,7 @@ pub use queue::{
 pub use quota::{QUOTA_SWEEP_TICK, QuotaSummary, QuotaSweeper, quota_summary};
 pub use records::{PublicSite, mx_hosts};
 pub use reports::REPORT_COLLECTION_TICK;
-pub use request_handler::{AdminError, ClusterHost, RequestHandler, ServerHost};
+use request_handler::AdminError;
+pub use request_handler::{ClusterHost, RequestHandler, ServerHost};
 pub use sending::sending_problems;
-pub use sessions::{AccountLoads, SessionHost};
 pub use staged_accounts::unfinished_restores;

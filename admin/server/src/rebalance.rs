@@ -9,6 +9,7 @@ use std::collections::{BTreeMap, BTreeSet, HashMap};
 
 use futures::{StreamExt, TryStreamExt, stream};
 use mailrook_admin_api::{AccountMoveRequest, AdminReply, ShardLoad};
+use mailrook_admin_host::AccountLoads;
 use mailrook_placement::{AccountUsage, PlannedAccountMove, plan_account_moves};
 use mailrook_store_api::{
     DirectoryCalls,
@@ -19,7 +20,6 @@ use mailrook_types::{AccountId, ShardId};
 use super::{
     account_pins::PlacedBy,
     request_handler::{AdminError, AdminResult, RequestHandler},
-    sessions::AccountLoads,
 };
 
 /// Maximum number of concurrent shard queries.

@@ -1,63 +1,17 @@
 //! Handlers for listing and closing sessions.
 
-use std::{collections::HashMap, time::Duration};
+use std::time::Duration;
 
-use futures::future::BoxFuture;
-use mailrook_admin_api::{
-    AdminReply, AdminRequest, SessionDetail, SessionPage, SessionsEnded, UnreachedNode,
-};
+use mailrook_admin_api::{AdminReply, AdminRequest, SessionPage, SessionsEnded, UnreachedNode};
 use mailrook_net::SessionEndMessage;
 use mailrook_store_api::meta::{MetaRefusal, RecipientResolution};
 use mailrook_types::{AccountId, Address};
-use murder_proxy::{SessionFilter, SessionTarget};
+use murder_proxy_sessions::{SessionFilter, SessionTarget};
 
 use super::{
     browser_sessions::account_of_browser_id,
     request_handler::{AdminError, AdminResult, RequestHandler, no_handler},
 };
-
-/// Sessions of all nodes. Responses list the nodes that did not respond.
-pub trait SessionHost: Send + Sync + 'static {
-    /// Lists at most [`murder_proxy::SESSION_PAGE`] sessions, starting after the session `after`.
-    fn list(
-        &self,
-        filter: SessionFilter,
-        node: Option<String>,
-        after: Option<String>,
-    ) -> BoxFuture<'_, Result<SessionPage, AdminError>>;
-
-    /// Shows one session.
-    fn show(&self, id: String) -> BoxFuture<'_, Result<SessionDetail, AdminError>>;
-
-    /// Closes sessions. Pass the user's `account` if it is known, because addresses can be renamed.
-    fn end(
-        &self,
-        whom: SessionTarget,
-        account: Option<AccountId>,
-        reason: SessionEndMessage,
-    ) -> BoxFuture<'_, Result<SessionsEnded, AdminError>>;
-
-    /// Closes an account's sessions that logged in with a given password.
-    fn end_of_password(
-        &self,
-        user: Address,
-        account: AccountId,
-        password: String,
-        reason: SessionEndMessage,
-    ) -> BoxFuture<'_, Result<SessionsEnded, AdminError>>;
-
-    /// Load of each account, by sessions and deliveries.
-    fn loads(&self) -> BoxFuture<'_, AccountLoads>;
-}
-
-/// Request load per account, as measured by the nodes.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct AccountLoads {
-    /// Requests per hour, summed over the nodes that responded.
-    pub by_account: HashMap<AccountId, u64>,
-    /// Nodes whose counts are missing.
-    pub unreached: Vec<UnreachedNode>,
-}
 
 /// Timeout for the directory lookup before falling back to user names; the same as for requests to
 /// another node.

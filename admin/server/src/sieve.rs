@@ -22,18 +22,6 @@ enum Scope<'a> {
     Shared(Option<&'a Domain>),
 }
 
-impl From<SieveError> for AdminError {
-    fn from(error: SieveError) -> AdminError {
-        match error {
-            SieveError::Store(error) => error.into(),
-            SieveError::InvalidScript(errors) | SieveError::RefusedRedirect(errors, _) => {
-                AdminError::Refused(format!("the script is invalid:\n{errors}"))
-            }
-            other => AdminError::Refused(other.to_string()),
-        }
-    }
-}
-
 impl RequestHandler {
     pub(super) async fn handle_sieve(&self, request: AdminRequest) -> AdminResult {
         match request {

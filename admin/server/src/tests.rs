@@ -30,6 +30,7 @@ use mailrook_admin_api::{
     ServerHealth, ServerStatus, SessionDetail, SessionInfo, SessionPage, SessionsEnded,
     ShareGrantee, UnreachedNode,
 };
+use mailrook_admin_host::{AccountLoads, SessionHost};
 use mailrook_net::{
     BlockingPool, ConnectionLimiter, ConnectionLimits, SessionEndMessage, ShutdownTrigger,
 };
@@ -37,12 +38,12 @@ use mailrook_sender::DsnGenerator;
 use mailrook_store_api::{AccountDirectory, Mailstore};
 use mailrook_store_memory::MemoryCluster;
 use mailrook_types::{AccountId, Address, Domain};
-use murder_proxy::{SessionFilter, SessionTarget};
+use murder_proxy_sessions::{SessionFilter, SessionTarget};
 use serde_json::{Value, json};
 
 use super::{
-    AccountLoads, AdminEntryPoint, AdminError, AdminListener, ExaminationInput, RequestHandler,
-    ServerHost, SessionHost, StartupHost, admin_router,
+    AdminEntryPoint, AdminError, AdminListener, ExaminationInput, RequestHandler, ServerHost,
+    StartupHost, admin_router,
 };
 
 mod quarantine;

@@ -4,7 +4,7 @@
 //! compares it with the live account, and uploads what is missing.
 
 use mailrook_admin_api::RestoredSubject;
-use mailrook_admin_server::RestoreMonitor;
+use mailrook_admin_host::RestoreMonitor;
 use mailrook_store_api::meta::{AccountRecord, PolicyKind, PolicySubject};
 use mailrook_types::{Address, Feature, MailboxName};
 

@@ -6,7 +6,7 @@ use mailrook_admin_api::{
     AdminCall, AdminClient, AdminClientError, AdminReply, AdminRequest, NamespaceRequest, Pages,
     ScriptOwner,
 };
-use mailrook_admin_server::parse_namespace_layout;
+use mailrook_namespaces::NamespaceLayout;
 use mailrook_types::{Address, Feature, MailboxName};
 use tokio::runtime::Builder;
 
@@ -87,8 +87,14 @@ impl AdminConnection {
         else {
             return Ok(());
         };
-        let checked =
-            parse_namespace_layout(setting).and_then(|layout| layout.check_new_parent(name));
+        let layout = NamespaceLayout::parse(
+            &setting.separator,
+            &setting.personal,
+            setting.other_users.as_deref(),
+            setting.explicit_inbox,
+            setting.public.as_deref(),
+        );
+        let checked = layout.and_then(|layout| layout.check_new_parent(name));
         checked.map_err(|why| RestoreError::Refused(format!("cannot restore into {name}: {why}")))
     }
 

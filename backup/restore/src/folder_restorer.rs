@@ -6,7 +6,7 @@
 use std::cmp::Reverse;
 
 use mailrook_admin_api::{AdminClient, FolderRestoreReport, RecoveryPoint, RestoredFolder};
-use mailrook_admin_server::{AdminError, FolderRestoreHost, FolderRestoreTask, RestoreMonitor};
+use mailrook_admin_host::{AdminError, FolderRestoreHost, FolderRestoreTask, RestoreMonitor};
 use mailrook_backup::{BackupCatalog, BackupReader, BackupTarget, Identity};
 use mailrook_backup_service::{SettingsError, cache_dir, configured_access};
 use mailrook_config::Config;

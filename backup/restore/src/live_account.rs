@@ -7,7 +7,7 @@ use mailrook_admin_api::{
     AdminCall, AdminRequest, MailboxInfo, MailboxShare, Pages, PasswordScope, QUOTA_UNLIMITED,
     RestoreStep, RestoredPassword, RestoredSecondFactor, Secret, restore_calls,
 };
-use mailrook_admin_server::RestoreMonitor;
+use mailrook_admin_host::RestoreMonitor;
 use mailrook_store_api::meta::{AccountRecord, CredentialScope, SecondFactor, meta_query};
 use mailrook_types::Address;
 

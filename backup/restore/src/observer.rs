@@ -1,6 +1,6 @@
 //! Events of a restore into a running cluster.
 
-use mailrook_admin_server::RestoreMonitor;
+use mailrook_admin_host::RestoreMonitor;
 use mailrook_types::Domain;
 
 use super::account_report::AccountReport;

@@ -3,7 +3,7 @@
 use std::{io, path::PathBuf};
 
 use mailrook_admin_api::list_shards;
-use mailrook_admin_server::AdminError;
+use mailrook_admin_host::AdminError;
 use mailrook_backup::{BackupError, KeyError};
 use mailrook_cluster::GroupError;
 use mailrook_control::PeerCallError;

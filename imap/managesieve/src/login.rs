@@ -5,9 +5,9 @@ use std::time::Duration;
 use base64::{Engine, engine::general_purpose::STANDARD};
 use mailrook_auth::{
     FailedLoginAction, FailedLoginLimits, LoginContext, LoginDriver, LoginFailure, LoginStep,
-    confirm_login, log_refused_login_as,
+    PROXY_TTL, ProxiedProtocol, confirm_login, log_refused_login_as,
 };
-use mailrook_imap_server::{ForwardingServices, PROXY_TTL, ProxiedProtocol};
+use mailrook_imap_server::ForwardingServices;
 use mailrook_store_api::meta::CredentialScope;
 
 use crate::{

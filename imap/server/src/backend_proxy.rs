@@ -3,25 +3,11 @@
 use std::{fmt, time::Duration};
 
 use futures::future::BoxFuture;
-use mailrook_auth::{ForwardedLogin, LoginFailure, LoginServices};
+use mailrook_auth::{ForwardedLogin, LoginFailure, LoginServices, ProxiedProtocol};
 use mailrook_net::{PeerAddress, SessionEndSignal, SessionId, Stream};
 use mailrook_store_api::AccountDirectory;
 
 use crate::{BufferedStream, ClientInfo};
-
-/// Maximum number of proxy hops for a session, including this proxy; the same as in Dovecot.
-pub const PROXY_TTL: u8 = 5;
-
-/// Protocol of a proxied session.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord)]
-pub enum ProxiedProtocol {
-    /// IMAP.
-    Imap,
-    /// POP3.
-    Pop3,
-    /// ManageSieve.
-    ManageSieve,
-}
 
 /// Logs in to external back ends on behalf of clients.
 pub trait BackendProxy: Send + Sync + 'static {

@@ -2,6 +2,7 @@
 
 use std::{sync::Arc, time::Duration};
 
+use mailrook_auth::PROXY_TTL;
 use mailrook_imap_proto::{
     command::{SecretBytes, SequenceSet, Tag},
     error::ParseError,
@@ -18,7 +19,7 @@ use mailrook_types::{
 };
 
 use crate::{
-    MailAccessContext, MailClientConnection, PROXY_TTL,
+    MailAccessContext, MailClientConnection,
     account::LoggedInAccount,
     buffered_stream::BufferedStream,
     client_info::ClientInfo,

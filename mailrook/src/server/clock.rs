@@ -4,7 +4,7 @@
 use std::{sync::Arc, time::Duration};
 
 use mailrook_admin_api::Finding;
-use mailrook_admin_server::AdminError;
+use mailrook_admin_host::AdminError;
 use mailrook_cluster::{CLOCK_JUMP_MIN, ClockStatus, EARLIEST_PLAUSIBLE_MS, NodeStatus, RaftRole};
 use mailrook_health::clock_problems;
 use mailrook_store_api::{StoreError, shard::ShardCommand};

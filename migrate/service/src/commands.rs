@@ -8,7 +8,7 @@ use mailrook_admin_api::{
     MIGRATION_PREVIEW_MAX, MigrationAccount, MigrationAction, MigrationExceptions, MigrationInfo,
     MigrationOutcome, MigrationPreview,
 };
-use mailrook_admin_server::{AdminError, MigrationHost};
+use mailrook_admin_host::{AdminError, MigrationHost};
 use mailrook_migrate_sync::{Exceptions, SyncError};
 use mailrook_store_api::{
     DirectoryCalls, StoreError,

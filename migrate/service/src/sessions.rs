@@ -3,11 +3,11 @@
 use std::{sync::Arc, time::Duration};
 
 use futures::{FutureExt, future::BoxFuture};
-use mailrook_admin_server::{AdminError, SessionHost};
+use mailrook_admin_host::{AdminError, SessionHost};
 use mailrook_auth::REVOCATION_DELAY_MAX;
 use mailrook_net::SessionEndMessage;
 use mailrook_store_api::meta::AccountRecord;
-use murder_proxy::{SessionFilter, SessionTarget};
+use murder_proxy_sessions::{SessionFilter, SessionTarget};
 use tokio::time::{Instant, sleep, sleep_until};
 
 /// Interval at which the nodes are asked for remaining sessions.

@@ -2,35 +2,28 @@
 //!
 //! A session authenticates as usual until the directory names a back end. [`ExternalBackends`] then
 //! logs in there, and `relay` copies bytes for the rest of the session. `health` checks the back
-//! ends in the background, with the probes of `probe`.
+//! ends in the background.
 
-mod connector;
 mod health;
 mod password_check;
-mod probe;
 mod relay;
 #[cfg(test)]
 mod tests;
 
-use std::{collections::HashMap, net::IpAddr, sync::Arc, time::Duration};
+use std::{collections::HashMap, net::IpAddr, sync::Arc};
 
 use futures::future::BoxFuture;
 use mailrook_auth::{ForwardedLogin, LoginFailure};
 use mailrook_imap_client::{ClientError, Login, Origin};
 use mailrook_imap_server::{BackendProxy, BackendSession, ProxiedClient};
 use mailrook_net::{PeerAddress, client_prefix_of};
-use mailrook_store_api::meta::BackendRecord;
 use mailrook_types::Address;
+use murder_proxy_connector::{ConnectorCache, LOGIN_TIMEOUT};
 use parking_lot::Mutex;
 use tokio::time::timeout;
 
-pub use connector::BackendConnector;
 use health::{BackendHealth, LoginOutcome};
-pub use probe::{check_backend, check_backend_login};
 use relay::Relay;
-
-/// Timeout for a login at a back end. Dovecot delays a refusal by up to 15 seconds.
-const LOGIN_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// Maximum number of pending back-end logins per user and client address. The limit breaks a loop of
 /// proxies that do not forward a TTL.
@@ -43,7 +36,7 @@ type LoginSource = (Address, Option<IpAddr>);
 #[derive(Debug, Default)]
 pub struct ExternalBackends {
     health: BackendHealth,
-    connectors: Mutex<HashMap<String, (u64, Arc<BackendConnector>)>>,
+    connectors: Arc<ConnectorCache>,
     pending_logins: Mutex<HashMap<LoginSource, usize>>,
 }
 
@@ -102,12 +95,17 @@ impl BackendProxy for ExternalBackends {
 }
 
 impl ExternalBackends {
+    /// Returns the connectors, for sharing their TLS sessions and tokens.
+    pub fn connectors(&self) -> Arc<ConnectorCache> {
+        Arc::clone(&self.connectors)
+    }
+
     async fn connect(
         &self,
         login: &ForwardedLogin,
         client: ProxiedClient,
     ) -> Result<Relay, ClientError> {
-        let connector = self.connector(&login.backend).map_err(outage)?;
+        let connector = self.connectors.get(&login.backend).map_err(outage)?;
         let credentials = match &login.password {
             Some(password) => {
                 let password = String::from_utf8_lossy(password.as_sent());
@@ -131,21 +129,6 @@ impl ExternalBackends {
         let logged_in = connector.log_in(client.protocol, &credentials, origin);
         let (connection, capabilities) = logged_in.await?;
         Ok(Relay::new(connection, &capabilities))
-    }
-
-    /// Returns the connector for the current settings of a back end. It is kept for its TLS sessions
-    /// and tokens.
-    pub fn connector(&self, record: &BackendRecord) -> Result<Arc<BackendConnector>, String> {
-        let name = &record.backend.name;
-        if let Some((epoch, connector)) = self.connectors.lock().get(name)
-            && *epoch == record.epoch
-        {
-            return Ok(Arc::clone(connector));
-        }
-        let connector = Arc::new(BackendConnector::new(record.backend.clone())?);
-        let entry = (record.epoch, Arc::clone(&connector));
-        self.connectors.lock().insert(name.clone(), entry);
-        Ok(connector)
     }
 }
 

@@ -6,16 +6,16 @@ use std::{
 };
 
 use futures::future::BoxFuture;
-use mailrook_auth::BackendPasswordChecker;
-use mailrook_imap_client::{ClientError, Login, Origin};
-use mailrook_imap_server::{
-    PROXY_TTL,
+use mailrook_auth::{
+    BackendPasswordChecker, PROXY_TTL,
     ProxiedProtocol::{Imap, ManageSieve, Pop3},
 };
+use mailrook_imap_client::{ClientError, Login, Origin};
 use mailrook_store_api::meta::BackendRecord;
+use murder_proxy_connector::UNKNOWN_PORT;
 use tokio::time::timeout;
 
-use super::{ExternalBackends, LoginOutcome, connector::UNKNOWN_PORT, outage};
+use super::{ExternalBackends, LoginOutcome, outage};
 
 /// Timeout for the login. It ends before the caller's, so that a back end that hangs is reported.
 const CHECK_TIMEOUT: Duration = Duration::from_secs(22);
@@ -29,7 +29,7 @@ impl BackendPasswordChecker for ExternalBackends {
         client: Option<IpAddr>,
     ) -> BoxFuture<'a, Result<bool, String>> {
         Box::pin(async move {
-            let connector = self.connector(record)?;
+            let connector = self.connectors.get(record)?;
             // POP3 comes last, because its login locks the maildrop.
             let mut protocols = [Imap, ManageSieve, Pop3].into_iter();
             let protocol = protocols.find(|protocol| connector.server(*protocol).is_some());

@@ -1,6 +1,6 @@
 //! Proxied sessions over TCP and TLS. The back end is a second server on a store in memory.
 
-use std::net::SocketAddr;
+use std::{net::SocketAddr, time::Duration};
 
 use base64::{Engine, engine::general_purpose::STANDARD};
 use mailrook_auth::{LoginServices, RevocationWatcher, add_app_password, hash_password};
@@ -22,6 +22,7 @@ use mailrook_store_api::{
 };
 use mailrook_store_memory::MemoryCluster;
 use mailrook_types::Domain;
+use murder_proxy_connector::check_backend;
 use tokio::{io::AsyncWriteExt, net::TcpStream};
 use tokio_rustls::client::TlsStream;
 
@@ -243,7 +244,7 @@ async fn a_back_end_that_leads_back_here_ends_with_the_ttl() {
     front.point_at(front.server.address, &front.pem).await;
     front.connect().await.expect(LOGIN, UNAVAILABLE).await;
     let sessions = front.server.door.sessions_started(MailAccessProtocol::Imaps);
-    assert_eq!(sessions, u64::from(mailrook_imap_server::PROXY_TTL));
+    assert_eq!(sessions, u64::from(mailrook_auth::PROXY_TTL));
     assert!(front.proxy.pending_logins.lock().is_empty());
     let problems = front.problems().await.concat();
     assert!(problems.starts_with("Back end old (imap) fails logins: "), "{problems}");
@@ -366,7 +367,7 @@ async fn probe_tells_a_certificate_error_from_a_refused_connection() {
     let probe = async |address, trusted: &CertificatePem| {
         front.point_at(address, trusted).await;
         let record = front.cluster.backend("old").await.unwrap().unwrap();
-        let connector = front.proxy.connector(&record).unwrap();
+        let connector = front.proxy.connectors.get(&record).unwrap();
         let probe = check_backend(&connector, &domain()).await.remove(0);
         (probe.error.is_some(), probe.certificate_error)
     };

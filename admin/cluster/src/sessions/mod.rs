@@ -10,11 +10,12 @@ use std::{sync::Arc, time::Duration};
 
 use futures::future::{BoxFuture, FutureExt, join_all};
 use mailrook_admin_api::{SessionDetail, SessionPage, SessionsEnded, UnreachedNode};
-use mailrook_admin_server::{AccountLoads, AdminError, SessionHost, find_node};
+use mailrook_admin_host::{AccountLoads, AdminError, SessionHost};
+use mailrook_admin_server::find_node;
 use mailrook_control::PeerCallError;
 use mailrook_net::{SessionEndMessage, SessionId};
 use mailrook_types::{AccountId, Address, Call, NodeId};
-use murder_proxy::{
+use murder_proxy_sessions::{
     LocalSessions, PeerAnswer, PeerNodes, PeerQuestion, SESSION_PAGE, SessionFilter, SessionTarget,
     peer_question,
 };

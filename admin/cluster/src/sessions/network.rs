@@ -7,7 +7,7 @@ use mailrook_control::{PeerCallError, PeerService, call_peer};
 use mailrook_store_client::StoreClient;
 use mailrook_transport::{ClusterNetwork, LinkState};
 use mailrook_types::{AccountId, NodeId, ShardId};
-use murder_proxy::{ClusterHints, PeerAnswer, PeerNodes, PeerQuestion};
+use murder_proxy_sessions::{ClusterHints, PeerAnswer, PeerNodes, PeerQuestion};
 
 use crate::ClusterPeers;
 

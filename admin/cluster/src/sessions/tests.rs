@@ -6,7 +6,7 @@ use mailrook_net::{
     SessionRegistry, ShutdownSignal, ShutdownTrigger, Stream, TicketKeys,
 };
 use mailrook_types::{AccountId, Address, ShardId};
-use murder_proxy::{ClusterHints, share_ticket_keys};
+use murder_proxy_sessions::{ClusterHints, share_ticket_keys};
 
 use super::*;
 

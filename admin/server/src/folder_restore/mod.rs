@@ -7,49 +7,17 @@ mod job;
 use std::sync::Arc;
 
 use mailrook_admin_api::{
-    AccountInfo, AdminReply, FolderRestoreJob, FolderRestoreReply, FolderRestoreReport,
-    FolderRestoreRequest, FolderRestoreState, FolderSelection, RecoveryPoint, Secret,
+    AdminReply, FolderRestoreJob, FolderRestoreReply, FolderRestoreRequest, FolderRestoreState,
+    FolderSelection, Secret,
 };
-use mailrook_types::{AccountId, MailboxName, Timestamp};
+use mailrook_admin_host::{FolderRestoreHost, FolderRestoreTask, RestoreMonitor};
+use mailrook_types::{MailboxName, Timestamp};
 use tokio::{sync::Semaphore, task::spawn_blocking};
 
-pub use self::job::RestoreMonitor;
 use super::request_handler::{AdminError, AdminResult, RequestHandler, account_info};
 
 /// Limits concurrent snapshot listings, so that a hanging repository blocks only a few threads.
 static LISTINGS: Semaphore = Semaphore::const_new(2);
-
-/// Reader of the configured backup repository.
-pub trait FolderRestoreHost: Send + Sync + 'static {
-    /// Name of this node.
-    fn node(&self) -> String;
-    /// Lists the snapshots, newest first. This call blocks.
-    fn snapshots(&self) -> Result<Vec<RecoveryPoint>, AdminError>;
-    /// Compares the backup with the account's mail, or restores from it. This call blocks.
-    fn run(
-        &self,
-        task: FolderRestoreTask,
-        monitor: &RestoreMonitor,
-    ) -> Result<FolderRestoreReport, AdminError>;
-}
-
-/// Validated request for a preview or restore.
-pub struct FolderRestoreTask {
-    /// Text of the secret key file.
-    pub key: Secret,
-    /// ID of the account.
-    pub account_id: AccountId,
-    /// The account as it is now.
-    pub account: AccountInfo,
-    /// Point in time to restore from.
-    pub at: Timestamp,
-    /// Folder to restore, with its subfolders; `None` for all.
-    pub folder: Option<MailboxName>,
-    /// Folder under which to restore a copy.
-    pub into_folder: Option<MailboxName>,
-    /// True to only count the missing messages, without restoring them.
-    pub dry_run: bool,
-}
 
 impl RequestHandler {
     pub(super) async fn handle_folder_restore(&self, request: FolderRestoreRequest) -> AdminResult {

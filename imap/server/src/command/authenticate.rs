@@ -4,6 +4,7 @@ use std::{sync::Arc, time::Duration};
 
 use mailrook_auth::{
     self as auth, FailedLoginAction, LoginContext, LoginDriver, LoginFailure, LoginStep,
+    ProxiedProtocol,
 };
 use mailrook_imap_proto::{
     command::{SecretBytes, Tag},
@@ -15,7 +16,7 @@ use mailrook_types::Feature;
 
 use super::capability::{capabilities, password_permitted};
 use crate::{
-    MailAccessContext, ProxiedProtocol,
+    MailAccessContext,
     account::LoggedInAccount,
     command_result::{CommandError, CommandResult, TaggedResponse},
     session::{ClientLine, ImapSession},

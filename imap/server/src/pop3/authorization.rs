@@ -3,7 +3,8 @@
 use std::time::Duration;
 
 use mailrook_auth::{
-    self as auth, FailedLoginAction, LoginContext, LoginDriver, LoginFailure, LoginStep,
+    self as auth, FailedLoginAction, LoginContext, LoginDriver, LoginFailure, LoginStep, PROXY_TTL,
+    ProxiedProtocol,
 };
 use mailrook_imap_proto::{
     command::SecretBytes,
@@ -12,7 +13,7 @@ use mailrook_imap_proto::{
 use mailrook_store_api::meta::{CredentialScope, LoginAccount};
 
 use super::{ErrorReply, Pop3Session, SessionEnd, TransactionState, maildrop::Maildrop};
-use crate::{MailAccessContext, PROXY_TTL, ProxiedProtocol, account::LoggedInAccount};
+use crate::{MailAccessContext, account::LoggedInAccount};
 
 /// Timeout for each client response in a SASL exchange. The overall login deadline also applies.
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(60);

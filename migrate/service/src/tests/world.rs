@@ -8,7 +8,7 @@ use mailrook_admin_api::{
     AdminCall, AdminReply, AdminRequest, MigrationAccount, MigrationAction, MigrationExceptions,
     MigrationInfo, MigrationOutcome, Secret,
 };
-use mailrook_admin_server::MigrationHost;
+use mailrook_admin_host::MigrationHost;
 use mailrook_migrate_sync::{
     Exceptions, NameSurvey, RetainedMail, Survey, SyncError, SyncItem, SyncOptions, SyncReport,
 };

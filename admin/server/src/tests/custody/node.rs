@@ -9,6 +9,7 @@ use std::{
 
 use futures::future::BoxFuture;
 use mailrook_admin_api::{ReloadResult, ServerHealth, ServerStatus};
+use mailrook_admin_host::SessionHost;
 use mailrook_auth::LoginServices;
 use mailrook_bayes::JunkClassifier;
 use mailrook_config::{
@@ -44,7 +45,7 @@ use super::{
     outside::{CLIENT_IP, ScriptedTransport, SharedHosts, sender_dns},
 };
 use crate::{
-    ClusterHost, ExaminationInput, PublicSite, RequestHandler, ServerHost, SessionHost,
+    ClusterHost, ExaminationInput, PublicSite, RequestHandler, ServerHost,
     tests::{StillHost, sieve_store},
 };
 

@@ -6,23 +6,24 @@ use std::{
     time::Duration,
 };
 
+use mailrook_auth::{PROXY_TTL, ProxiedProtocol};
 use mailrook_imap_client::{
     ClientError, Endpoint, Forwarding, ImapClient, Login, MasterForm, Origin, Pop3Client,
     RawConnection, Security, SieveClient, TokenSource, Trust,
 };
-use mailrook_imap_server::{PROXY_TTL, ProxiedProtocol};
 use mailrook_store_api::meta::{
     Backend, BackendCredentials, BackendEndpoint, BackendTls, ClientAddressForwarding,
     MasterLoginStyle,
 };
 
-use super::outage;
-
 /// Timeout for everything before the login: DNS, TCP, TLS and the greeting.
 pub(super) const CONNECT_TIMEOUT: Duration = Duration::from_secs(10);
 
+/// Timeout for a login at a back end. Dovecot delays a refusal by up to 15 seconds.
+pub const LOGIN_TIMEOUT: Duration = Duration::from_secs(30);
+
 /// Placeholder for a port that must be forwarded but is not known. Dovecot rejects port 0.
-pub(super) const UNKNOWN_PORT: u16 = 1;
+pub const UNKNOWN_PORT: u16 = 1;
 
 /// Settings of a back end, with its certificates and keys parsed.
 #[derive(Debug)]
@@ -109,7 +110,8 @@ impl BackendConnector {
         }
     }
 
-    pub(super) fn server(&self, protocol: ProxiedProtocol) -> Option<&BackendEndpoint> {
+    /// Returns the settings of the server for a protocol, if the back end has one.
+    pub fn server(&self, protocol: ProxiedProtocol) -> Option<&BackendEndpoint> {
         match protocol {
             ProxiedProtocol::Imap => self.backend.imap.as_ref(),
             ProxiedProtocol::Pop3 => self.backend.pop3.as_ref(),
@@ -118,13 +120,14 @@ impl BackendConnector {
     }
 
     /// Logs in, and returns the connection with the server's IMAP capabilities.
-    pub(super) async fn log_in(
+    pub async fn log_in(
         &self,
         protocol: ProxiedProtocol,
         login: &Login,
         origin: Option<Origin>,
     ) -> Result<(RawConnection, Vec<String>), ClientError> {
-        let missing = || outage(format!("the back end has no {} server", name_of(protocol)));
+        let missing =
+            || ClientError::Temporary(format!("the back end has no {} server", protocol.name()));
         let endpoint = self.endpoint(protocol, origin).ok_or_else(missing)?;
         Ok(match protocol {
             ProxiedProtocol::Imap => {
@@ -144,15 +147,6 @@ impl BackendConnector {
                 (client.into_raw(), Vec::new())
             }
         })
-    }
-}
-
-/// Name of a protocol in messages and metrics.
-pub(super) fn name_of(protocol: ProxiedProtocol) -> &'static str {
-    match protocol {
-        ProxiedProtocol::Imap => "imap",
-        ProxiedProtocol::Pop3 => "pop3",
-        ProxiedProtocol::ManageSieve => "managesieve",
     }
 }
 

@@ -6,7 +6,6 @@ use std::{fmt, sync::Arc, time::Duration};
 use base64::{Engine, prelude::BASE64_STANDARD};
 use futures::future::join_all;
 use mailrook_net::{ShutdownSignal, TicketKeys};
-use mailrook_transport::PeerCallError;
 use serde::{Deserialize, Serialize};
 
 use crate::{PeerNodes, peer_question};
@@ -93,8 +92,6 @@ async fn exchange(keys: &TicketKeys, nodes: &dyn PeerNodes, first: &mut usize) -
     for answer in join_all(asked).await {
         match answer.and_then(|answer| Ok(call.decoder.decode(answer)?)) {
             Ok(theirs) => has_answer |= theirs.import_into(keys).is_ok(),
-            // Clients do a full handshake on that node until it is upgraded.
-            Err(PeerCallError::UnsupportedRequest) => has_answer = true,
             Err(error) => tracing::debug!(%error, "cannot get TLS ticket keys from a node"),
         }
     }

@@ -15,10 +15,10 @@ use std::{
     time::{Duration, Instant},
 };
 
+use futures::future::BoxFuture;
 use mailrook_net::{ConnectionLimiter, ProcessReachability, ShutdownSignal, UserSessionLimiter};
-use mailrook_store_api::{
-    ClusterBroadcast, SharedTables, StoreError, table_ids::CONNECTION_COUNTS,
-};
+use mailrook_shared_state::{ClusterBroadcast, table_ids::CONNECTION_COUNTS};
+use mailrook_store_api::{SharedTables, StoreError};
 use mailrook_types::{AccountId, NodeId};
 use serde::{Deserialize, Serialize};
 use tokio::time::{sleep, timeout};
@@ -102,7 +102,11 @@ impl ConnectionCountExchange {
 
     /// Exchanges counts until the server stops, then withdraws this node's counts, because its
     /// clients move to the other nodes. Clients never wait for the exchange.
-    pub async fn run(mut self, mut shutdown: ShutdownSignal) {
+    pub fn run(self, shutdown: ShutdownSignal) -> BoxFuture<'static, ()> {
+        Box::pin(self.run_unboxed(shutdown))
+    }
+
+    async fn run_unboxed(mut self, mut shutdown: ShutdownSignal) {
         tokio::select! {
             () = self.exchange_regularly() => {}
             () = shutdown.wait_for_request() => {}

@@ -4,8 +4,8 @@ use std::time::Duration;
 
 use futures::future::join_all;
 use mailrook_admin_types::BackendProbe;
+use mailrook_auth::ProxiedProtocol;
 use mailrook_imap_client::{ClientError, ImapClient, Io, Pop3Client, SieveClient};
-use mailrook_imap_server::ProxiedProtocol;
 use mailrook_net::{connect_unix, proxy_protocol};
 use mailrook_store_api::meta::{
     BackendDelivery, BackendTls, ClientAddressForwarding, DeliveryProtocol,
@@ -18,9 +18,9 @@ use tokio::{
     time::timeout,
 };
 
-use super::{
+use crate::{
     BackendConnector, LOGIN_TIMEOUT,
-    connector::{CONNECT_TIMEOUT, name_of, own_origin},
+    connector::{CONNECT_TIMEOUT, own_origin},
 };
 
 /// Maximum length of an SMTP reply, with all its lines.
@@ -88,7 +88,7 @@ async fn probe_access(
     };
     let error = attempt.await.err();
     Some(BackendProbe {
-        service: name_of(protocol).to_owned(),
+        service: protocol.name().to_owned(),
         address: endpoint.to_string(),
         certificate_error: matches!(error, Some(ClientError::InvalidCertificate(_))),
         error: error.map(|error| error.to_string()),
