@@ -1,12 +1,19 @@
 //! Memory limits for nodes, with cgroup v1 or v2.
 //!
-//! Every cgroup is a child of this process's own, so the limits on this process still apply.
+//! Every cgroup is a child of the one in which the test run began, so the limits on the run still
+//! apply.
 
 use std::fs;
 use std::io;
 use std::os::unix::process::CommandExt;
 use std::path::{Path, PathBuf};
-use std::process::{self, Child, Command, Stdio};
+use std::process::{Child, Command, Stdio};
+
+/// Child cgroup for the processes that were in its parent: in v2, a cgroup with processes cannot
+/// limit its children. They stay there, because other test processes may rely on the controller.
+const LEAF: &str = "mailrook-test-run";
+/// Attempts to empty a cgroup, whose processes may fork meanwhile.
+const EVACUATIONS_MAX: usize = 100;
 
 /// Removes the cgroups in its arguments at the end of its input, once their processes have ended.
 const REMOVE: &str = r#"cat >/dev/null
@@ -18,12 +25,8 @@ done"#;
 /// this process ends.
 #[derive(Debug)]
 pub struct MemoryCgroups {
-    parent: PathBuf,
     groups: Vec<PathBuf>,
-    /// Child that holds this process meanwhile: in v2, a cgroup with processes cannot limit its
-    /// children.
-    own_leaf: Option<PathBuf>,
-    remover: Option<Child>,
+    remover: Child,
 }
 
 impl MemoryCgroups {
@@ -32,7 +35,8 @@ impl MemoryCgroups {
         Self::create(count, limit_bytes).map_err(|error| {
             io::Error::other(format!(
                 "cannot create a memory cgroup: {error}; run as root with a writable /sys/fs/cgroup, \
-                 and with cgroup v2 alone in a cgroup, as under `systemd-run --scope -p Delegate=yes`"
+                 and with cgroup v2 in a cgroup that has the memory controller, as under \
+                 `systemd-run --scope -p Delegate=yes`"
             ))
         })
     }
@@ -61,24 +65,14 @@ impl MemoryCgroups {
 
     fn create(count: usize, limit_bytes: u64) -> io::Result<Self> {
         let memberships = fs::read_to_string("/proc/self/cgroup")?;
-        let parent = own_cgroup(&memberships, &fs::read_to_string("/proc/self/mountinfo")?)
+        let own = own_cgroup(&memberships, &fs::read_to_string("/proc/self/mountinfo")?)
             .ok_or_else(|| io::Error::other("no memory controller is mounted"))?;
         let name = format!("mailrook-test-{:08x}", rand::random::<u32>());
-        let mut cgroups = Self {
-            groups: (0..count).map(|n| parent.join(format!("{name}-{n}"))).collect(),
-            parent,
-            own_leaf: None,
-            remover: None,
-        };
+        let parent = own.parent().filter(|_| own.ends_with(LEAF)).unwrap_or(&own);
+        let groups: Vec<_> = (0..count).map(|n| parent.join(format!("{name}-{n}"))).collect();
         let limit = limit_bytes.to_string();
-        let controllers = cgroups.parent.join("cgroup.subtree_control");
-        let (memory_file, swap_file, swap_limit) = if controllers.exists() {
-            if !fs::read_to_string(&controllers)?.contains("memory") {
-                let leaf = cgroups.own_leaf.insert(cgroups.parent.join(name));
-                fs::create_dir(leaf.as_path())?;
-                enter(leaf)?;
-                fs::write(controllers, "+memory")?;
-            }
+        let (memory_file, swap_file, swap_limit) = if parent.join("cgroup.controllers").exists() {
+            enable_memory_controller(parent)?;
             ("memory.max", "memory.swap.max", "0")
         } else {
             ("memory.limit_in_bytes", "memory.memsw.limit_in_bytes", limit.as_str())
@@ -86,13 +80,13 @@ impl MemoryCgroups {
         // Its own process group: an interrupt from the keyboard must not end it.
         let remover = Command::new("/bin/sh")
             .args(["-c", REMOVE, "remover"])
-            .args(&cgroups.groups)
+            .args(&groups)
             .process_group(0)
             .stdin(Stdio::piped())
             .stdout(Stdio::null())
             .stderr(Stdio::null())
             .spawn()?;
-        cgroups.remover = Some(remover);
+        let cgroups = Self { groups, remover };
         for group in &cgroups.groups {
             fs::create_dir(group)?;
             fs::write(group.join(memory_file), &limit)?;
@@ -107,20 +101,27 @@ impl MemoryCgroups {
 
 impl Drop for MemoryCgroups {
     fn drop(&mut self) {
-        if let Some(remover) = &mut self.remover {
-            // This closes its input first.
-            let _ = remover.wait();
-        }
-        if let Some(leaf) = &self.own_leaf {
-            let _ = fs::write(self.parent.join("cgroup.subtree_control"), "-memory");
-            let _ = enter(&self.parent);
-            let _ = fs::remove_dir(leaf);
-        }
+        // This closes its input first.
+        let _ = self.remover.wait();
     }
 }
 
-fn enter(cgroup: &Path) -> io::Result<()> {
-    fs::write(cgroup.join("cgroup.procs"), process::id().to_string())
+/// Enables the controller for the children of a v2 cgroup. If its processes prevent that, such as
+/// the test runner and its shell, they move to [`LEAF`].
+fn enable_memory_controller(cgroup: &Path) -> io::Result<()> {
+    let leaf = cgroup.join(LEAF);
+    for _ in 0..EVACUATIONS_MAX {
+        match fs::write(cgroup.join("cgroup.subtree_control"), "+memory") {
+            Err(error) if error.kind() == io::ErrorKind::ResourceBusy => {}
+            result => return result,
+        }
+        fs::create_dir_all(&leaf)?;
+        for pid in fs::read_to_string(cgroup.join("cgroup.procs"))?.lines() {
+            // The process may have ended. One that cannot be moved keeps the cgroup busy.
+            let _ = fs::write(leaf.join("cgroup.procs"), pid);
+        }
+    }
+    Err(io::Error::other(format!("cannot move the processes of {}", cgroup.display())))
 }
 
 /// Directory of a process's memory cgroup, from its `cgroup` and `mountinfo` files (proc(5)).
