@@ -7,8 +7,15 @@
 
 #![allow(clippy::unwrap_used, reason = "a test")]
 
-use mailrook_tests::harness::{Node, NodeOptions};
-use mailrook_tests::kill9::{Plan, run};
+use std::time::Duration;
+use std::{io, thread};
+
+use mailrook_tests::cluster::{Control, DiskFault, DiskOp, Shim};
+use mailrook_tests::harness::{Account, Node, NodeOptions, Ports, is_long};
+use mailrook_tests::kill9::{Plan, Victim, run};
+
+/// Time for which the log hangs before a kill, in which acknowledgements reach their clients.
+const HANG: Duration = Duration::from_secs(1);
 
 fn number_from_environment(name: &str) -> Option<u64> {
     std::env::var(name)
@@ -47,11 +54,45 @@ fn acknowledged_mail_is_neither_lost_nor_duplicated_by_kill_9() {
     );
 }
 
+/// A node whose log writes hang before each kill. An early acknowledgement is then always lost,
+/// also if a busy machine delays it. Long runs have the rounds to find one by chance.
+struct HangingLog<'a> {
+    node: &'a mut Node,
+    disk: &'a Control,
+}
+
+impl Victim for HangingLog<'_> {
+    fn ports(&self) -> Ports {
+        self.node.ports()
+    }
+
+    fn accounts(&self) -> Vec<Account> {
+        self.node.accounts()
+    }
+
+    fn kill9(&mut self) -> io::Result<()> {
+        if !is_long() {
+            self.disk.inject(DiskOp::LogWrite, DiskFault::Hang)?;
+            thread::sleep(HANG);
+        }
+        self.node.kill9()?;
+        self.disk.calm()
+    }
+
+    fn start_again(&mut self) -> io::Result<()> {
+        self.node.restart()
+    }
+}
+
 #[test]
-#[ignore = "needs --long"]
+#[ignore = "needs --system"]
 fn planted_bug_that_acknowledges_before_fsync_is_detected() {
     const NODES_MAX: u64 = 5;
+    let folder = tempfile::tempdir().unwrap();
+    let shim = Shim::build(folder.path()).unwrap();
+    let disk = shim.control(&folder.path().join("control")).unwrap();
     let mut options = NodeOptions { accounts: 30, ..NodeOptions::default() };
+    options.environment.extend(disk.environment().map(|(name, value)| (name.into(), value.into())));
     options.environment.insert("MAILROOK_PLANT".to_owned(), "ack-before-fsync".to_owned());
     // A loop ends at its first violation, which may be a lost flag or expunge. It takes a new node
     // to go on until a message is lost.
@@ -61,7 +102,7 @@ fn planted_bug_that_acknowledges_before_fsync_is_detected() {
         let mut plan = plan(20);
         plan.seed += offset;
         let seed = plan.seed;
-        match run(&mut node, &plan) {
+        match run(&mut HangingLog { node: &mut node, disk: &disk }, &plan) {
             Ok(report) if report.violations.iter().any(|v| v.what.contains("lost")) => return,
             Ok(report) if report.violations.is_empty() => {
                 panic!("seed {seed}: not caught: {report}")

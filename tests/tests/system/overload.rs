@@ -5,7 +5,7 @@
 
 use std::time::Duration;
 
-use mailrook_tests::harness::{MemoryCgroups, Node, NodeOptions, ResidentMemory};
+use mailrook_tests::harness::{MemoryCgroups, Node, NodeOptions, ResidentMemory, is_long};
 use mailrook_tests::overload::{
     Bulk, BulkCommand, Load, Mismatches, Site, Tally, Uploads, Users, quiet_user, watch,
 };
@@ -14,11 +14,6 @@ use mailrook_tests::overload::{
 const TIMEOUT: Duration = Duration::from_secs(240);
 /// Pause between a quiet user's commands.
 const PAUSE: Duration = Duration::from_millis(200);
-
-fn start_cluster(accounts: u32) -> Node {
-    let options = NodeOptions { nodes: 3, accounts, ..NodeOptions::default() };
-    Node::start_with(options).unwrap()
-}
 
 /// Sends one message per SMTP, IMAP and JMAP client at once, and reads all of them back.
 fn assert_uploads_arrive(node: &Node, clients: [usize; 3], size_bytes: usize, timeout: Duration) {
@@ -35,7 +30,8 @@ fn assert_uploads_arrive(node: &Node, clients: [usize; 3], size_bytes: usize, ti
 #[test]
 fn concurrent_copies_match_their_answers_and_fail_no_quiet_user() {
     // One account more than there are shards.
-    let cluster = start_cluster(9);
+    let options = NodeOptions { nodes: 3, accounts: 9, ..NodeOptions::default() };
+    let cluster = Node::start_with(options).unwrap();
     let site = Site::of(&cluster, TIMEOUT);
     let listed = cluster.json_at(0, &["account", "list"]).unwrap();
     let users = Users::by_shard(&cluster.info().accounts, &listed).unwrap();
@@ -60,11 +56,17 @@ fn concurrent_large_messages_of_all_protocols_arrive_on_a_small_node() {
 }
 
 #[test]
-#[ignore = "needs --long"]
-fn forty_senders_of_25_mb_kill_no_node_in_a_cgroup_of_512_mib() {
-    let cgroups = MemoryCgroups::new(3, 512 << 20);
+#[ignore = "needs --system"]
+fn senders_of_25_mb_kill_no_node_in_a_cgroup_of_512_mib() {
+    // An upload takes about twice its size, so even the smaller load exceeds the limit.
+    let (nodes, clients) = if is_long() { (3, [40, 4, 4]) } else { (1, [12, 1, 1]) };
+    let cgroups = MemoryCgroups::new(nodes.into(), 512 << 20);
     let cgroups = cgroups.unwrap_or_else(|error| panic!("[skip: needs a memory cgroup] {error}"));
-    let mut cluster = start_cluster(8);
+    // The usual temporary directory may be in memory, where files count against the limit.
+    let folder = tempfile::tempdir_in("/var/tmp").unwrap();
+    let data = Some(folder.path().to_owned());
+    let options = NodeOptions { nodes, accounts: 8, data, ..NodeOptions::default() };
+    let mut cluster = Node::start_with(options).unwrap();
     cluster.restart_in(cgroups).unwrap();
-    assert_uploads_arrive(&cluster, [40, 4, 4], 25_000_000, 5 * TIMEOUT);
+    assert_uploads_arrive(&cluster, clients, 25_000_000, 5 * TIMEOUT);
 }

@@ -20,6 +20,7 @@ mod invariants;
 mod ledger;
 mod network;
 mod partial_partitions;
+mod planted_bugs;
 mod probe;
 mod run;
 mod tables;
@@ -33,17 +34,13 @@ use std::{
 
 use failure::Failure;
 use front::Retry;
-use mailrook_cluster::FaultInjection;
 use run::{
     NodeTraffic, Scenario, measure_traffic, run, run_clock_jumps, run_follower_reads,
-    run_gray_failure, run_old_copy, run_recreated_replicas, run_slow_disks, run_stalled_successor,
+    run_gray_failure, run_old_copy, run_slow_disks, run_stalled_successor,
 };
 
 /// Default number of seeds: one for each size of cluster and number of shards. `test --long` raises it to 1,000.
 const SEEDS: u64 = 4;
-
-/// Number of seeds within which each injected bug must be found.
-const CAUGHT_WITHIN: u64 = 20;
 
 fn number(name: &str) -> Option<u64> {
     std::env::var(name).ok()?.parse().ok()
@@ -217,61 +214,4 @@ fn a_node_sends_no_more_in_a_larger_cluster() {
         }
         few = many;
     }
-}
-
-/// Tries seeds until one breaks `invariant`, as the injected bug must. `first_seed` only saves time: if a change has
-/// made it miss, the others are tried, and `--nocapture` shows which one to put in its place.
-fn caught(injected_fault: Option<FaultInjection>, retry: Retry, first_seed: u64, invariant: &str) {
-    let others = (1..=CAUGHT_WITHIN).filter(|seed| *seed != first_seed);
-    let broken = std::iter::once(first_seed).chain(others).find_map(|seed| {
-        let scenario = Scenario { seed, injected_fault, retry };
-        let broken = run(scenario).err()?;
-        println!("seed {seed}: {broken}");
-        broken.to_string().contains(invariant).then_some(seed)
-    });
-    assert!(
-        broken.is_some(),
-        "{injected_fault:?}, {retry:?}: {CAUGHT_WITHIN} seeds do not break {invariant}"
-    );
-}
-
-#[test]
-#[ignore = "needs --system"]
-fn acknowledging_before_a_quorum_is_caught() {
-    let injected_fault = Some(FaultInjection::AckBeforeQuorum);
-    caught(injected_fault, Retry::Never, 1, "no_acknowledged_command_is_lost");
-}
-
-#[test]
-#[ignore = "needs --long"]
-fn forgetting_the_operation_id_is_caught() {
-    caught(None, Retry::UnderANewId, 4, "each_operation_once");
-}
-
-#[test]
-#[ignore = "needs --system"]
-fn reading_without_a_barrier_is_caught() {
-    let injected_fault = Some(FaultInjection::ReadWithoutBarrier);
-    caught(injected_fault, Retry::Never, 1, "reads_are_linearizable");
-}
-
-#[test]
-#[ignore = "needs --long"]
-fn forgetting_a_vote_is_caught() {
-    run_recreated_replicas(sound(1)).unwrap_or_else(|broken| panic!("{broken}"));
-    let forgetful = Scenario { injected_fault: Some(FaultInjection::ForgetVote), ..sound(1) };
-    let broken = run_recreated_replicas(forgetful).unwrap_err().to_string();
-    assert!(broken.contains("votes_never_go_back"), "{broken}");
-}
-
-#[test]
-#[ignore = "needs --long"]
-fn cutting_the_log_too_early_is_caught() {
-    // The node's own check of its log finds it, before anything is started on it.
-    caught(
-        Some(FaultInjection::CutUnflushed),
-        Retry::Never,
-        1,
-        "the tables have lost entries that they had flushed",
-    );
 }

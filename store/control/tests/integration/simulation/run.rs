@@ -2,9 +2,11 @@
 //! checked.
 
 mod clock_jumps;
+mod compaction_crashes;
 mod follower_reads;
 mod gray_failure;
 mod growth;
+mod lost_reply;
 mod old_copy;
 mod partial_partition;
 mod recreated_replicas;
@@ -40,9 +42,11 @@ use crate::simulation::{
     world::{EPOCH_MS, FRONT, World},
 };
 pub use clock_jumps::run_clock_jumps;
+pub use compaction_crashes::run_compaction_crashes;
 pub use follower_reads::run_follower_reads;
 pub use gray_failure::run_gray_failure;
 pub use growth::{NodeTraffic, measure_traffic};
+pub use lost_reply::run_lost_reply;
 pub use old_copy::run_old_copy;
 pub use partial_partition::{Layout, run_partial_partition};
 pub use recreated_replicas::run_recreated_replicas;
