@@ -117,7 +117,8 @@ class Script(unittest.TestCase):
         echo "$* cflags=$EXTRA_CFLAGS incremental=$CARGO_INCREMENTAL." """
         self.fake("bin/cargo", script)
         output = self.call("bench", "--list")
-        self.assertIn("--profile optimised -p mailrook --bin mailrook cflags= incremental=.", output)
+        expected = "--profile optimised -p mailrook --bin mailrook cflags= incremental=."
+        self.assertIn(expected, output)
         self.assertIn("/optimised/mailrook --list\n", output)
         self.assertIn("-dist/release/mailrook --list\n", self.call("bench", "--release", "--list"))
 
@@ -151,16 +152,14 @@ class Script(unittest.TestCase):
         self.assertEqual(self.path(".cargo/config.toml").read_text(), "[alias]\n")
         self.assertIn("with config.toml", self.call("build"))
 
-    def test_long_tier_builds_only_the_releases_of_the_selected_tests(self):
+    def test_long_tier_builds_the_releases_only_for_the_upgrade_tests(self):
         self.fake("bin/dpkg-query", "echo install ok installed")
         self.fake("bin/apt-get", "")
         self.fake("bin/dpkg-deb", "")
         self.fake("upgrade", "")
         self.assertNotIn("Building the binary of", self.call("test", "--long", "imap"))
-        self.fake("upgrade", "echo cluster_of_release_0_2_0: test")
-        output = self.call("test", "--long", "0_2_0")
-        self.assertIn("Building the binary of 3f5eb1d", output)
-        self.assertNotIn("Building the binary of fa0d0e2", output)
+        self.fake("upgrade", "echo cluster_of_the_previous_release: test")
+        self.assertIn("Building the binary of", self.call("test", "--long", "previous_release"))
 
     def test_part_builds_and_installs_only_what_it_needs(self):
         self.fake("upgrade", "")
