@@ -1,4 +1,4 @@
-//! Tests of the test runner and of `mailrook-dev`. They are written in Python.
+//! Tests of the test runner, of `mailrook-dev` and of its checks. They are written in Python.
 
 use std::process::Command;
 
@@ -10,6 +10,11 @@ fn the_test_runner_passes_its_tests() {
 #[test]
 fn the_build_script_passes_its_tests() {
     run_python_tests("mailrook_dev_test.py");
+}
+
+#[test]
+fn the_area_check_fails_on_planted_imports() {
+    run_python_tests("check_areas_test.py");
 }
 
 fn run_python_tests(file: &str) {
