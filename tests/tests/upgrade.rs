@@ -131,7 +131,8 @@ fn single_server_keeps_its_level_and_delay_until_cluster_upgrade() {
     site.restart_with("").unwrap();
     run(&site, &["cluster", "set", "--upgrade-after", "7d"]);
     let is_counting = |site: &Node| {
-        run(site, &["status"]).contains("level: 13; a downgrade is possible for another 6d23h")
+        run(site, &["status"])
+            .contains("level: 13; a downgrade to 0.4.0 is possible for another 6d23h")
     };
     wait_until(Duration::from_secs(60), "the delay", || is_counting(&site)).unwrap();
     let new_feature = ["namespace", "set", "--site", "--separator", "."];

@@ -46,6 +46,9 @@ pub struct PeerNodeStatus {
     pub link: String,
     /// Reason why the link is not up, if known.
     pub trouble: Option<String>,
+    /// True if the node is running, but is refused because its release is too old.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub outdated: bool,
 }
 
 impl PeerNodeStatus {

@@ -65,6 +65,7 @@ impl ClusterPeers {
 
     /// IDs and names of the other nodes.
     pub fn members(&self) -> Vec<(NodeId, String)> {
+        let outdated = self.book.outdated_peers();
         let known = self.book.others().into_iter();
         let present = known.filter(|(_, known)| !known.removed);
         present.map(|(id, known)| (id, known.name)).collect()
@@ -107,6 +108,7 @@ impl ClusterPeers {
     /// Address and link state of each other node.
     pub fn others(&self) -> Vec<PeerNodeStatus> {
         let peers = self.tls.peers();
+        let outdated = self.book.outdated_peers();
         let known = self.book.others().into_iter();
         let present = known.filter(|(_, known)| !known.removed);
         present
@@ -118,6 +120,7 @@ impl ClusterPeers {
                     address: known.address,
                     link: link(peer).to_owned(),
                     trouble: peer.and_then(|peer| self.trouble(peer)),
+                    outdated: outdated.contains(&id),
                 }
             })
             .collect()

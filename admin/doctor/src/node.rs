@@ -117,11 +117,6 @@ fn lacks_credentials(peer: &PeerNodeStatus) -> bool {
     cause.contains(link_errors::UNKNOWN_ISSUER)
 }
 
-/// True if this node rejects the peer because its release is too old.
-fn is_outdated(peer: &PeerNodeStatus) -> bool {
-    peer.trouble.as_deref().unwrap_or_default().contains(link_errors::RELEASE_TOO_OLD)
-}
-
 fn judge_cut_off(notes: &mut FindingsBuilder, view: &LocalClusterView) {
     if let Some(old) = &view.old_copies {
         let found = format!(
@@ -132,7 +127,7 @@ fn judge_cut_off(notes: &mut FindingsBuilder, view: &LocalClusterView) {
         // Refused links are down, so advice about the network would mislead.
         return;
     }
-    let outdated = view.nodes.iter().filter(|node| is_outdated(node));
+    let outdated = view.nodes.iter().filter(|node| node.outdated);
     let outdated = Vec::from_iter(outdated.map(|node| node.name.as_str())).join(", ");
     if !outdated.is_empty() {
         let found = format!("Nodes older than {PREVIOUS_RELEASE} are refused: {outdated}.");
@@ -146,7 +141,7 @@ fn judge_cut_off(notes: &mut FindingsBuilder, view: &LocalClusterView) {
          For a permanent loss of quorum, follow \
          docs/guides/cluster/repair.md.",
     );
-    let is_down = |node: &PeerNodeStatus| node.link != "up" && !is_outdated(node);
+    let is_down = |node: &PeerNodeStatus| node.link != "up" && !node.outdated;
     let is_absent = |node: &PeerNodeStatus| is_down(node) && !lacks_credentials(node);
     if !view.nodes.is_empty() && view.nodes.iter().all(is_absent) {
         notes.add(Severity::Broken, "No other node can be reached.", SEEDS_ADVICE);

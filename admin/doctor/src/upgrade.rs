@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use mailrook_admin_api::{Severity, UpgradeStatus};
 use mailrook_config::TimeSpan;
+use mailrook_types::feature::PREVIOUS_RELEASE;
 
 use super::findings_builder::FindingsBuilder;
 
@@ -15,11 +16,12 @@ pub fn downgrade_window(upgrade: &UpgradeStatus) -> Option<String> {
     let to = upgrade.feature_level_possible?;
     Some(match upgrade.remaining_ms? / 60_000 {
         0 => format!(
-            "a downgrade is possible until the level rises to {to}, once all nodes have been \
-             healthy for ten minutes"
+            "a downgrade to {PREVIOUS_RELEASE} is possible until the level rises to {to}, once all \
+             nodes have been healthy for ten minutes"
         ),
         minutes => format!(
-            "a downgrade is possible for another {}, until the level rises to {to}",
+            "a downgrade to {PREVIOUS_RELEASE} is possible for another {}, until the level rises \
+             to {to}",
             TimeSpan(Duration::from_secs(minutes * 60))
         ),
     })

@@ -79,8 +79,8 @@ impl HealthReport {
     }
 }
 
-/// Fetches the other nodes' health reports, with their names. Older versions send no report, and
-/// disconnected nodes already appear in the cluster status.
+/// Fetches the other nodes' health reports, with their names. Disconnected nodes are left out,
+/// because they appear in the cluster status.
 pub fn fetch_reports(store: Option<&LocalNode>) -> BoxFuture<'_, Vec<(String, HealthReport)>> {
     Box::pin(async move {
         let Some(store) = store else {

@@ -98,7 +98,6 @@ impl RequestHandler {
     async fn publish_site_addresses_unboxed(&self) -> Result<(), AdminError> {
         let holds = self.address_holds();
         holds.bind_masters().await?;
-        // Every node does this, because the leader may be the last one to be upgraded.
         BindingWindow::open(&*self.directory, &*self.mailstore).await?;
         if !self.mailstore.has_known_feature(Feature::NodeAddresses).await? {
             return Ok(());

@@ -7,8 +7,5 @@ pub const REJECTED_BY_PEER: &str = "rejected by the peer";
 /// Follows the name of a node that is rejected as removed.
 pub const NODE_REMOVED: &str = "was removed from the cluster";
 
-/// Follows the name of a node that is rejected because its release is too old.
-pub const RELEASE_TOO_OLD: &str = "runs a release older than";
-
 /// Text of rustls for a certificate from another CA.
 pub const UNKNOWN_ISSUER: &str = "UnknownIssuer";

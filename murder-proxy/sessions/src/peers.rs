@@ -34,8 +34,7 @@ pub enum PeerQuestion {
         /// Account of the user, if known.
         #[serde(default, skip_serializing_if = "Option::is_none")]
         account: Option<AccountId>,
-        /// If set, closes only sessions that logged in with the named password. Older versions
-        /// close all of the user's sessions.
+        /// If set, closes only sessions that logged in with the named password.
         #[serde(default, skip_serializing_if = "Option::is_none")]
         password: Option<String>,
         /// Reason sent to the clients.

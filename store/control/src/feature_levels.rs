@@ -1,10 +1,7 @@
 //! Range of feature levels that this node supports.
 
 use mailrook_meta::FeatureLevels;
-use mailrook_types::{
-    feature::{LEVEL_HIGHEST, PREVIOUS_RELEASE},
-    link_errors::RELEASE_TOO_OLD,
-};
+use mailrook_types::feature::{LEVEL_HIGHEST, PREVIOUS_RELEASE};
 use thiserror::Error;
 
 /// Range of cluster feature levels that this version supports.
@@ -35,8 +32,9 @@ pub enum FeatureLevelError {
     },
     /// The named node's version is too old to run beside this one. Both nodes show this text.
     #[error(
-        "{0} {RELEASE_TOO_OLD} {PREVIOUS_RELEASE}, which cannot run beside {version}: bring all \
-         nodes to {PREVIOUS_RELEASE} first, or stop the older nodes and upgrade them together",
+        "{0} runs a release older than {PREVIOUS_RELEASE}, which cannot run beside {version}: \
+         bring all nodes to {PREVIOUS_RELEASE} first, or stop the older nodes and upgrade them \
+         together",
         version = env!("CARGO_PKG_VERSION")
     )]
     PeerOutdated(String),

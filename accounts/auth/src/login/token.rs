@@ -28,7 +28,6 @@ impl LoginDriver {
         let from = (self.attempt.map(|attempt| attempt.address))
             .filter(|ip| !logins.throttle.is_trusted(*ip))
             .map(client_prefix_of);
-        // Boxed, so that the state of an HTTP request does not enlarge every session's future.
         match tokens.verify_token(token.as_str(), from).await {
             Ok(identity) => {
                 let verdict = TokenVerdict::Valid(identity.account.clone());
