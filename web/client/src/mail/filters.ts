@@ -203,7 +203,7 @@ export class Filters {
     try {
       await this.saveRule(rule, null, position);
     } catch (error) {
-      // A node of release 0.2.0 sends no `line`, so its refusal names no rule.
+      // A refusal without a `line` names no rule.
       const refusal = error instanceof RuleRefused ? error.refusal : error;
       if (!(refusal instanceof MethodError && refusal.type === "invalidSieve")) throw error;
       await this.saveRule({ ...rule, isEnabled: false }, null, position);
