@@ -65,7 +65,6 @@ impl ClusterPeers {
 
     /// IDs and names of the other nodes.
     pub fn members(&self) -> Vec<(NodeId, String)> {
-        let outdated = self.book.outdated_peers();
         let known = self.book.others().into_iter();
         let present = known.filter(|(_, known)| !known.removed);
         present.map(|(id, known)| (id, known.name)).collect()

@@ -15,7 +15,7 @@ use serde_json::Value;
 
 use crate::{devices::sendmail, harness::Dev};
 
-/// Figures of the queue are a few seconds old.
+/// Figures of the queue and of garbage collection appear only after a while.
 const PATIENCE: Duration = Duration::from_secs(60);
 
 const ANSWERS: &str = include_str!("../released/answers.txt");
@@ -47,6 +47,16 @@ fn get(dev: &Dev, route: &str) -> String {
     stream.read_to_string(&mut answer).unwrap();
     assert!(answer.starts_with("HTTP/1.1 200 "), "{route}: {answer}");
     answer
+}
+
+/// True if the page has `metric`, which is a name followed by labels.
+fn has_metric(page: &str, metric: &str) -> bool {
+    let mut words = metric.split(' ');
+    let name = words.next().unwrap();
+    let labels: Vec<String> = words.map(|label| format!("{label}=\"")).collect();
+    let mut samples = page.lines().filter_map(|line| line.strip_prefix(name));
+    samples
+        .any(|rest| rest.starts_with([' ', '{']) && labels.iter().all(|label| rest.contains(label)))
 }
 
 #[test]
@@ -81,24 +91,14 @@ fn json_fields_metrics_and_routes_of_earlier_releases_still_exist() {
     let mail = "To: someone@elsewhere.test\nSubject: x\n\nx\n";
     assert_eq!(sendmail(&dev, &["-t"], mail).0, 0);
     let begin = Instant::now();
-    let page = loop {
+    loop {
         let page = get(&dev, "/metrics");
-        if page.contains("elsewhere.test") {
-            break page;
+        let missing = Vec::from_iter(METRICS.lines().filter(|metric| !has_metric(&page, metric)));
+        if missing.is_empty() {
+            break;
         }
-        assert!(begin.elapsed() < PATIENCE, "no mail is queued: {page}");
+        assert!(begin.elapsed() < PATIENCE, "{missing:?} are missing in {page}");
         sleep(Duration::from_millis(200));
-    };
-    for line in METRICS.lines() {
-        let mut words = line.split(' ');
-        let name = words.next().unwrap();
-        let labels: Vec<String> = words.map(|label| format!("{label}=\"")).collect();
-        let is_it = |line: &str| {
-            line.strip_prefix(name).is_some_and(|rest| {
-                rest.starts_with([' ', '{']) && labels.iter().all(|label| rest.contains(label))
-            })
-        };
-        assert!(page.lines().any(is_it), "{line} is missing");
     }
     for route in ["/livez", "/readyz"] {
         get(&dev, route);
