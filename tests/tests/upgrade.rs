@@ -103,15 +103,22 @@ fn node_beside_an_outdated_release_refuses_to_run_and_its_advice_works() {
     cluster.upgrade_node(0, &released_program(PREVIOUS)).unwrap();
     cluster.verify().unwrap();
 
-    // A node that has missed the upgrade is refused, and the others serve.
+    // One node is forgotten, and still works with the previous release.
     cluster.upgrade_node(1, &released_program(PREVIOUS)).unwrap();
-    for number in [0, 1] {
+    cluster.restart_as(0, &this).unwrap();
+    let has_exited = || cluster.member(0).log_tail(2).contains("which runs on");
+    wait_until(Duration::from_secs(60), "the refusal of three releases", has_exited).unwrap();
+
+    // Once it is the only node of another release, it is refused, and the others serve.
+    for number in [1, 0] {
         cluster.restart_as(number, &this).unwrap();
+    }
+    for number in [0, 1] {
         cluster.wait_until_ready(number).unwrap();
     }
     let is_reported = || {
         let status = cluster.member(0).output(&["status"], "").unwrap().stdout;
-        String::from_utf8_lossy(&status).contains("is refused: its release is older than")
+        String::from_utf8_lossy(&status).contains("is refused: its release is too old")
     };
     wait_until(Duration::from_secs(60), "the report", is_reported).unwrap();
     cluster.member(0).ask(&["domain", "add", "after.test"], "").unwrap();

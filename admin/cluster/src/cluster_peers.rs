@@ -81,12 +81,15 @@ impl ClusterPeers {
         self.book.outdated_peers().iter().map(|node| self.name(node.0)).collect()
     }
 
-    /// True if this node was started in a running cluster of an outdated release, and needs its
-    /// nodes. `groups` are the local replicas.
+    /// True if this node was started in a cluster in which an outdated release still takes part.
+    /// `groups` are the local replicas.
     pub fn depends_on_outdated(&self, groups: &[GroupStatus]) -> bool {
         let is_sole_voter =
             |group: &GroupStatus| group.shard == ShardId::META && group.voters == [self.own.0.0];
-        self.book.is_among_outdated_peers() && !groups.iter().any(is_sole_voter)
+        let connected =
+            Vec::from_iter(self.tls.peers().iter().filter_map(|peer| peer.feature_level));
+        (self.book.is_among_outdated_peers() || self.book.is_outdated_peer_admitted(&connected))
+            && !groups.iter().any(is_sole_voter)
     }
 
     /// True if there are other nodes, and none of them is connected.

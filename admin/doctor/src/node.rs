@@ -26,7 +26,7 @@ const ARCHIVE_LAG_SECONDS: u64 = 300;
 /// Advice for a node that cannot reach any peer.
 pub const SEEDS_ADVICE: &str = "If all nodes have new addresses, list them as `seeds` under [cluster] and restart: see docs/guides/cluster/renumbering.md.";
 
-/// Advice for a node that has no quorum because its peers run a release that is too old.
+/// Advice for a node that cannot start because its peers run a release that is too old.
 pub fn outdated_release_advice() -> String {
     format!(
         "Either install {PREVIOUS_RELEASE} here and upgrade the other nodes to it first, or stop \
@@ -130,8 +130,10 @@ fn judge_cut_off(notes: &mut FindingsBuilder, view: &LocalClusterView) {
     let outdated = view.nodes.iter().filter(|node| node.outdated);
     let outdated = Vec::from_iter(outdated.map(|node| node.name.as_str())).join(", ");
     if !outdated.is_empty() {
-        let found = format!("Nodes older than {PREVIOUS_RELEASE} are refused: {outdated}.");
-        notes.add(Severity::Broken, found, outdated_release_advice());
+        let found =
+            format!("These nodes are refused, because their release is too old: {outdated}.");
+        let fix = "Stop them, install the release that this node runs, and start them again.";
+        notes.add(Severity::Broken, found, fix);
     }
     notes.add(
         Severity::Broken,
@@ -334,9 +336,7 @@ fn judge_cluster(notes: &mut FindingsBuilder, cluster: &ClusterStatus) {
         if node.outdated {
             notes.add(
                 Severity::Warning,
-                format!(
-                    "The node {name} is refused: its release is older than {PREVIOUS_RELEASE}."
-                ),
+                format!("The node {name} is refused: its release is too old."),
                 "Stop it, install the release that this node runs, and start it again.",
             );
         } else if !node.reachable {

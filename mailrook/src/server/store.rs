@@ -232,12 +232,13 @@ impl StoreServices {
         let mut told = Instant::now();
         starting.waits_for(WAITING);
         loop {
-            match self.looking.query(MetaQuery::Shards).await {
+            let answer = self.looking.query(MetaQuery::Shards).await;
+            if cluster.peers.depends_on_outdated(&self.node.status().groups) {
+                return Err(self.refuse_outdated_cluster(cluster).await);
+            }
+            match answer {
                 Ok(_) => return Ok(()),
                 Err(StoreError::Unavailable(why)) => {
-                    if cluster.peers.depends_on_outdated(&self.node.status().groups) {
-                        return Err(self.refuse_outdated_cluster(cluster).await);
-                    }
                     let troubles = cluster.peers.troubles();
                     if told.elapsed() >= WAIT_TOLD_EVERY {
                         told = Instant::now();

@@ -215,7 +215,7 @@ fn node_does_not_run_beside_a_release_before_the_previous_one() {
     nodes[0].until_ready();
     nodes[0].done(&["domain", "add", "example.org"]);
     wait_until(TIMEOUT, "the refusal in the status", || match nodes[0].run(&["status"]).1 {
-        status if status.contains("The node n3 is refused: its release is older") => Ok(()),
+        status if status.contains("The node n3 is refused: its release is too old") => Ok(()),
         status => Err(status),
     })
     .unwrap();

@@ -33,8 +33,7 @@ pub enum FeatureLevelError {
     /// The named node's version is too old to run beside this one. Both nodes show this text.
     #[error(
         "{0} runs a release older than {PREVIOUS_RELEASE}, which cannot run beside {version}: \
-         bring all nodes to {PREVIOUS_RELEASE} first, or stop the older nodes and upgrade them \
-         together",
+         install {version} on it, or, for a rolling upgrade, {PREVIOUS_RELEASE} on all nodes first",
         version = env!("CARGO_PKG_VERSION")
     )]
     PeerOutdated(String),

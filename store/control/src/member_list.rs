@@ -22,7 +22,7 @@ use mailrook_kv::{decode, encode};
 use mailrook_meta::{NodeRecord, NodeState};
 use mailrook_store_client::KnownPeers;
 use mailrook_transport::{PeerRejection, PeerRejectionCode};
-use mailrook_types::{NodeId, link_errors};
+use mailrook_types::{NodeId, feature::LEVEL_FROZEN, link_errors};
 use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 
@@ -266,10 +266,10 @@ impl MemberList {
         highest: u32,
     ) -> Result<(), FeatureLevelError> {
         let name = self.name(peer).unwrap_or_else(|| peer.to_string());
-        let release = self.check_release(&name, highest);
-        self.outdated_peers.lock().record_hello(peer, release.is_err());
         // Once the level has risen, going through the previous release is no remedy.
-        self.check_level(highest).and(release)
+        let checked = self.check_level(highest).and(self.check_release(&name, highest));
+        self.outdated_peers.lock().record_hello(peer, checked.is_err());
+        checked
     }
 
     /// Returns the running peers that are refused because their release is too old.
@@ -282,6 +282,15 @@ impl MemberList {
     pub fn is_among_outdated_peers(&self) -> bool {
         let (stores, outdated) = (self.peer_ids(), self.outdated_peers());
         2 * stores.iter().filter(|peer| outdated.contains(peer)).count() > stores.len()
+    }
+
+    /// True if an outdated peer is running, and is still admitted by a peer of the previous release.
+    /// It could then lead groups that this node cannot reach. `connected` has the highest level of
+    /// each connected peer.
+    pub fn is_outdated_peer_admitted(&self, connected: &[u32]) -> bool {
+        is_outdated(self.feature_level())
+            && connected.contains(&LEVEL_FROZEN)
+            && !self.outdated_peers().is_empty()
     }
 
     /// Name of a node, if it is known.

@@ -1,4 +1,5 @@
-//! Peers that run a release before the previous one, which this node refuses.
+//! Peers that this node refuses, because their release is before the previous one or does not
+//! support the cluster's feature level.
 //!
 //! Only a peer's own hello counts. Its record in the directory may predate its upgrade.
 

@@ -433,6 +433,8 @@ mod tests {
         assert_eq!(rejection.code, PeerRejectionCode::Unspecified);
         assert_eq!(list.outdated_peers(), [NodeId(3)]);
         assert!(!list.is_among_outdated_peers());
+        assert!(list.is_outdated_peer_admitted(&[LEVEL_FROZEN]));
+        assert!(!list.is_outdated_peer_admitted(&[LEVEL_FROZEN + 1]));
         hello(2, LEVEL_FROZEN - 1).unwrap_err();
         assert!(list.is_among_outdated_peers());
 
@@ -441,6 +443,13 @@ mod tests {
         assert_eq!(list.outdated_peers(), [NodeId(3)]);
         tokio::time::advance(std::time::Duration::from_secs(5)).await;
         assert_eq!(list.outdated_peers(), []);
+        assert!(!list.is_outdated_peer_admitted(&[LEVEL_FROZEN]));
+
+        // The previous release returns after the level has risen.
+        list.save_feature_level(LEVEL_FROZEN + 1).unwrap();
+        hello(2, LEVEL_FROZEN).unwrap_err();
+        assert_eq!(list.outdated_peers(), [NodeId(2)]);
+        assert!(!list.is_outdated_peer_admitted(&[LEVEL_FROZEN]));
     }
 
     #[tokio::test(flavor = "multi_thread")]
