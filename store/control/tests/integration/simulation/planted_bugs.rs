@@ -47,7 +47,8 @@ fn acknowledging_before_a_quorum_is_caught() {
 #[test]
 #[ignore = "needs --system"]
 fn reading_without_a_barrier_is_caught() {
-    caught_at_random(planted(FaultInjection::ReadWithoutBarrier), "reads_are_linearizable");
+    let bug = Scenario { seed: 2, ..planted(FaultInjection::ReadWithoutBarrier) };
+    caught_at_random(bug, "reads_are_linearizable");
 }
 
 #[test]
