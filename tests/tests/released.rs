@@ -59,6 +59,10 @@ impl Release {
                 recipient.as_object_mut().unwrap().remove("last");
             }
         }
+        let folders = answers.imap.values_mut().flat_map(|user| user.folders.values_mut());
+        for (attributes, _) in folders.flat_map(|folder| &mut folder.messages) {
+            *attributes = without_recent(attributes);
+        }
         // Before 0.2.0, shared mail had the EMAILIDs of the user's own mail, which RFC 8474 §5.1
         // forbids. They begin with the owner's id.
         let folders = answers.imap.values_mut().flat_map(|user| &mut user.folders);
@@ -222,6 +226,11 @@ fn run(command: &mut Command) {
     assert!(status.success(), "{command:?}: {status}");
 }
 
+/// Removes `\Recent`, which belongs to the session.
+fn without_recent(attributes: &str) -> String {
+    attributes.replace("\\Recent ", "").replace(" \\Recent", "").replace("\\Recent", "")
+}
+
 /// All messages of a mailbox, in the form of `answers.json`.
 fn folder(imap: &mut Imap, name: &str) -> Folder {
     let name = name.trim_matches('"');
@@ -240,11 +249,7 @@ fn folder(imap: &mut Imap, name: &str) -> Folder {
                 let body = body.get("BODY[]").unwrap().bytes();
                 let digest = Sha256::digest(body);
                 let digest = digest.iter().map(|b| format!("{b:02x}")).collect();
-                // `\Recent` belongs to the session.
-                let stored = attributes
-                    .replace("\\Recent ", "")
-                    .replace(" \\Recent", "")
-                    .replace("\\Recent", "");
+                let stored = without_recent(attributes);
                 (stored.strip_suffix(')').unwrap().to_owned(), digest)
             })
             .collect()
@@ -369,9 +374,12 @@ fn assert_whole_across_upgrade(server: &Server, release: &Release) {
 fn assert_whole(server: &Server, answers: &Answers) {
     assert_says(&server.json(&["queue", "list"]), &answers.queue, "queue");
     assert_says(&server.json(&["domain", "list"]), &answers.domains, "domains");
-    // The upgrade adds the default aliases.
+    // The upgrade adds the default aliases, unless the release already had them.
+    let is_default = |alias: &Value| alias["is_default"] == true;
     let mut aliases = server.json(&["alias", "list"]);
-    (aliases.as_array_mut().unwrap()).retain(|alias| alias["is_default"] != true);
+    if !answers.aliases.as_array().unwrap().iter().any(is_default) {
+        aliases.as_array_mut().unwrap().retain(|alias| !is_default(alias));
+    }
     assert_says(&aliases, &answers.aliases, "aliases");
     for (arguments, expected) in &answers.listings {
         let arguments: Vec<&str> = arguments.iter().map(String::as_str).collect();
