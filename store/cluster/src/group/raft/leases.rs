@@ -5,7 +5,7 @@
 //! restarted voters, because openraft starts them with a full lease. Reads do not rely on leases, so
 //! releasing a lease is always safe.
 
-use std::time::Duration;
+use std::{sync::Weak, time::Duration};
 
 use mailrook_transport::{LinkState, TrafficClass};
 use mailrook_types::NodeId;
@@ -20,6 +20,9 @@ use super::{
 
 /// Timeout for sending a lease release, which is retried until there is a leader.
 const RELEASE_TIMEOUT: Duration = Duration::from_secs(1);
+
+/// Time after which a restarted replica gives up on its former leader: the shortest election timeout.
+const STARTUP_LEASE: Duration = Duration::from_secs(4);
 
 impl RaftGroup {
     /// Tells the other voters to release their leases after this replica was deposed. `led` is the
@@ -41,22 +44,37 @@ impl RaftGroup {
     /// term.
     pub(super) async fn release_lost_leader(&self) {
         let own = self.network.node_id();
-        let unconfirmed = {
-            let metrics = self.raft.metrics();
-            let metrics = metrics.borrow_watched();
-            metrics.last_leader_contact.is_none().then_some(metrics.vote)
-        };
+        let unconfirmed = self.unconfirmed_vote();
         let is_lost = |vote: &Vote| {
             let leader = NodeId(vote.leader_id.node_id);
             let is_unreachable = || {
                 matches!(self.network.link_state(leader), LinkState::Silent | LinkState::Refused)
             };
-            vote.committed && leader != own && (unconfirmed == Some(*vote) || is_unreachable())
+            unconfirmed == Some(*vote) || vote.committed && leader != own && is_unreachable()
         };
         if let Some(vote) = self.last_vote().filter(is_lost) {
             // If openraft has stopped, the pre-vote fails anyway.
             let _ = self.raft.handle_transfer_leader(release(vote)).await;
         }
+    }
+
+    /// Releases a restarted replica's lease if its leader stays silent. Its election timeout would
+    /// otherwise begin only after the lease.
+    pub(super) async fn expire_startup_lease(group: Weak<RaftGroup>) {
+        tokio::time::sleep(STARTUP_LEASE).await;
+        let Some(group) = group.upgrade() else { return };
+        if let Some(vote) = group.unconfirmed_vote() {
+            // An error means that openraft has stopped, which stops the replica.
+            let _ = group.raft.handle_transfer_leader(release(vote)).await;
+        }
+    }
+
+    /// Returns the vote for a leader that this replica has not heard from since it started.
+    fn unconfirmed_vote(&self) -> Option<Vote> {
+        let metrics = self.raft.metrics();
+        let metrics = metrics.borrow_watched();
+        let follows = metrics.vote.committed && metrics.vote.leader_id.node_id != metrics.id;
+        (follows && metrics.last_leader_contact.is_none()).then_some(metrics.vote)
     }
 }
 

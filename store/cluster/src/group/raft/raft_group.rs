@@ -267,13 +267,14 @@ impl RaftGroup {
 
     async fn start_unboxed(options: RaftGroupOptions) -> Result<Arc<RaftGroup>, GroupError> {
         let group = Arc::new(RaftGroup::build(&options).await?);
-        // Not supervised: each task waits for one event, the end of this replica.
+        // Not supervised: each task waits for one event, such as the end of this replica.
         let replica_state = Arc::clone(&group.replica_state);
         group.runtime.spawn(RaftGroup::watch_engine(group.raft.clone(), replica_state));
         let replica_state = Arc::clone(&group.replica_state);
         group
             .runtime
             .spawn(RaftGroup::hand_over_when_stopped(Arc::downgrade(&group), replica_state));
+        group.runtime.spawn(RaftGroup::expire_startup_lease(Arc::downgrade(&group)));
         if let Err(error) = group.start_leading(options.origin).await {
             // A command in the log cannot be applied. Only this replica stops.
             group.stop(&error.to_string());
