@@ -12,8 +12,8 @@ from pathlib import Path
 
 REPOSITORY = Path(__file__).resolve().parent.parent
 COPIED = "mailrook-dev .ci/run Cargo.toml Cargo.lock tests/packages.txt store/rocksdb/Cargo.lock"
-REAL = """awk bash cat chmod cp cut date diff dirname find grep head ln mkdir mktemp mv nproc
-realpath rm sed sha256sum sort touch xargs"""
+REAL = """awk bash cat chmod cp cut date diff dirname find flock grep head ln mkdir mktemp mv
+nproc realpath rm sed sha256sum sort touch xargs"""
 WITHOUT_EFFECT = "ar c++ clang curl git make npm openssl pkg-config python3 tar weed"
 # Prints its arguments, and the configuration that the real one would find.
 CARGO = """
