@@ -6,22 +6,22 @@ import type { CoreCapability, Id, RefusalDetails, Session, SetError, Upload } fr
 
 export const MAIL = "urn:ietf:params:jmap:mail";
 
-const USING = ["urn:ietf:params:jmap:core", MAIL, "urn:ietf:params:jmap:submission", "urn:ietf:params:jmap:quota"];
-
-/** Capabilities by data type. A request names them only if it needs them, because older nodes in a cluster lack them. */
+/** Capabilities by data type. */
 export const FILTER_CAPABILITIES = {
   VacationResponse: "urn:ietf:params:jmap:vacationresponse",
   SieveScript: "urn:ietf:params:jmap:sieve",
   Forwarding: "urn:mailrook:jmap:filters",
 };
 
-/** More capabilities that a request names only for these data types. */
-const OTHER_CAPABILITIES: Record<string, string> = {
-  SavedSearch: FILTER_CAPABILITIES.Forwarding,
-  Principal: "urn:ietf:params:jmap:principals",
-  AddressBook: "urn:ietf:params:jmap:contacts",
-  ContactCard: "urn:ietf:params:jmap:contacts",
-};
+/** Capabilities that every request names. Those for sharing cost the server work, so they are named only if needed. */
+const USING = [
+  "urn:ietf:params:jmap:core",
+  MAIL,
+  "urn:ietf:params:jmap:submission",
+  "urn:ietf:params:jmap:quota",
+  "urn:ietf:params:jmap:contacts",
+  ...Object.values(FILTER_CAPABILITIES),
+];
 
 /** Minimum limits suggested by RFC 8620 §5.1. */
 const LIMITS_SUGGESTED: CoreCapability = {
@@ -182,7 +182,7 @@ export class Connection {
     const needed = batch.calls.flatMap(({ invocation: [name, args] }) => {
       const type = name.split("/")[0] ?? "";
       if (type === "Mailbox" && JSON.stringify(args).includes('"shareWith')) return `${MAIL}:share`;
-      return type in FILTER_CAPABILITIES ? Object.values(FILTER_CAPABILITIES) : (OTHER_CAPABILITIES[type] ?? []);
+      return type === "Principal" ? "urn:ietf:params:jmap:principals" : [];
     });
     const using = [...new Set([...USING, ...needed])].filter((name) => name in this.session.capabilities);
     return JSON.stringify({ using, methodCalls: batch.calls.map((call) => call.invocation) });

@@ -12,7 +12,7 @@ export interface Session {
   capabilities: Record<string, unknown>;
   accounts: Record<Id, { name: string; isPersonal: boolean; isReadOnly: boolean; accountCapabilities: object }>;
   primaryAccounts: Record<string, Id>;
-  /** Missing if a node of version 0.3.0 has answered. */
+  /** Missing if the request had an `Authorization` header, and in an offline snapshot that version 0.3.0 stored. */
   mailrookBrowser?: BrowserFacts;
 }
 
@@ -180,8 +180,8 @@ export interface SieveScript {
 /** Mailrook's extension; see docs/reference/jmap.md. */
 export interface Forwarding {
   targets: string[];
-  /** Former addresses of target accounts that were removed. Nodes of older releases omit it. */
-  removedTargets?: string[];
+  /** Former addresses of target accounts that were removed. */
+  removedTargets: string[];
   keepCopy: boolean;
 }
 

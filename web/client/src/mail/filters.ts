@@ -203,7 +203,7 @@ export class Filters {
     try {
       await this.saveRule(rule, null, position);
     } catch (error) {
-      // A refusal without a `line` names no rule.
+      // A refusal names no rule if its line is one that the rules share.
       const refusal = error instanceof RuleRefused ? error.refusal : error;
       if (!(refusal instanceof MethodError && refusal.type === "invalidSieve")) throw error;
       await this.saveRule({ ...rule, isEnabled: false }, null, position);

@@ -238,7 +238,7 @@ function testOf({ field, header, operator, value }: Condition, foldsUnicode: boo
   const names = field === "body" ? [] : [field === "header" ? constant(header) : HEADERS[field]];
   const operands = [matchType, ...names, constant(key)].join(" ");
   if (!foldsUnicode || !/\P{ASCII}/u.test(value)) return `${not}${test} ${operands}`;
-  // During a rolling upgrade, a node may lack the comparator (RFC 5463 §4).
+  // Below feature level 14, the server lacks the comparator (RFC 5463 §4).
   required.add("ihave");
   const unicode = `${test} :comparator "${UNICODE_CASEMAP}" ${operands}`;
   return `${not}anyof (${test} ${operands}, allof (ihave "comparator-${UNICODE_CASEMAP}", ${unicode}))`;

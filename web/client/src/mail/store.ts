@@ -364,8 +364,6 @@ export class MailStore {
     const hasMoved = ({ mailboxIds }: EmailSummary) => Object.keys(mailboxIds).some((id) => id !== mailboxId);
     this.outbox.checkFirst(outboxId, async () => {
       const moved = (await this.readPlaces(ids)).filter(hasMoved);
-      // During an upgrade, an older node would refuse the argument.
-      for (const call of calls) call.destroyOnlyIn = undefined;
       spare(moved.map(({ id }) => id));
     });
   }

@@ -15,7 +15,7 @@ export class Vault implements EntryStorage {
 
   constructor(
     readonly accountId: Id,
-    /** Null if a node of version 0.3.0 has answered, which has no key. Its plain format is then used. */
+    /** Null if the session lacks `mailrookBrowser`, and thus a key. The plain format of version 0.3.0 is then used. */
     readonly cipher: Cipher | null,
   ) {
     this.prefix = cipher ? `${cipher.id}:` : "";

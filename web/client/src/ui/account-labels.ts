@@ -8,8 +8,7 @@ import type { MailStore } from "../mail/store.ts";
 /** Minimum time between two requests, because a bulk change or an import changes the state all the time. */
 const INTERVAL_MS = 2_000;
 
-/** A node of an older release omits the keywords. */
-type MailboxKeywords = { id: Id; emailKeywords?: string[] };
+type MailboxKeywords = { id: Id; emailKeywords: string[] };
 
 interface Labels {
   all: string[];
@@ -27,8 +26,8 @@ interface KeywordCache {
 const caches = new WeakMap<MailStore, KeywordCache>();
 
 function labelsIn(store: MailStore, list: MailboxKeywords[]): Labels {
-  const places = list[0]?.emailKeywords
-    ? list.map(({ id, emailKeywords = [] }) => ({
+  const places = list.length
+    ? list.map(({ id, emailKeywords }) => ({
         mailboxIds: { [id]: true },
         keywords: Object.fromEntries(emailKeywords.map((keyword) => [keyword, true as const])),
       }))

@@ -7,7 +7,7 @@ import { useBlockedForwardingText } from "./reminders.tsx";
 import { Checkbox, InvalidInput, SettingForm } from "./setting-form.tsx";
 import { Group } from "./settings-group.tsx";
 
-function fieldsOf({ targets, removedTargets = [], keepCopy }: Forwarding) {
+function fieldsOf({ targets, removedTargets, keepCopy }: Forwarding) {
   const isEnabled = targets.length + removedTargets.length > 0;
   // New forwarding keeps a copy by default, so that a mistyped address loses no mail.
   return { isEnabled, addresses: targets.join(", "), keepCopy: keepCopy || !isEnabled };
@@ -24,8 +24,7 @@ export function ForwardingForm() {
     if (invalid) throw new InvalidInput(t("invalidAddress", { address: invalid }));
     if (isEnabled && targets.length === 0) throw new InvalidInput(t("noRecipients"));
     if (targets.length > max) throw new InvalidInput(t("tooManyTargets", { max }));
-    const dropped = base.removedTargets?.length ? { removedTargets: [] } : {};
-    await filters.update("Forwarding", { targets, keepCopy, ...dropped }, base);
+    await filters.update("Forwarding", { targets, removedTargets: [], keepCopy }, base);
   }
 
   return (

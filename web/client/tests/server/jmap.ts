@@ -246,15 +246,7 @@ export class JmapServer {
       case "Core/echo":
         return [[name, args]];
       case "Mailbox/get":
-        return [
-          [
-            name,
-            this.get(
-              this.mailboxes.map((mailbox) => this.withCounts(mailbox)),
-              args,
-            ),
-          ],
-        ];
+        return [[name, this.getMailboxes(args)]];
       case "Mailbox/set":
         return [[name, this.setMailboxes(args)]];
       case "Identity/get":
@@ -330,6 +322,16 @@ export class JmapServer {
 
   private roleId(role: string): Id {
     return this.mailboxes.find((mailbox) => mailbox.role === role)?.id ?? "";
+  }
+
+  private getMailboxes(args: Arguments): Arguments {
+    const mailboxes = this.mailboxes.map((mailbox) => this.withCounts(mailbox));
+    if (!(args.properties as string[] | undefined)?.includes("emailKeywords")) return this.get(mailboxes, args);
+    const withKeywords = mailboxes.map(({ id }) => {
+      const emails = [...this.emails.values()].filter(({ mailboxIds }) => mailboxIds[id]);
+      return { id, emailKeywords: [...new Set(emails.flatMap(({ keywords }) => Object.keys(keywords)))] };
+    });
+    return this.get(withKeywords, args);
   }
 
   private withCounts(mailbox: JmapServer["mailboxes"][number]): Mailbox {

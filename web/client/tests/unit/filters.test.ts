@@ -13,11 +13,11 @@ import type { MailStore } from "../../src/mail/store.ts";
 class Server {
   state = 0;
   scripts: SieveScript[] = [];
-  forwarding: Forwarding = { targets: [], keepCopy: true };
+  forwarding: Forwarding = { targets: [], removedTargets: [], keepCopy: true };
   mailboxes = [{ id: "M1", name: "Bills", parentId: null, role: null }] as Mailbox[];
   readonly beforeDownload: (() => void)[] = [];
   mayForwardToRemote = true;
-  sendsLine = true;
+  refusesFirstLine = false;
   readonly using: string[][] = [];
 
   constructor() {
@@ -37,7 +37,7 @@ class Server {
   private refusal(text: string, stored = "") {
     const isNew = (line: string) => /^\s*redirect .*@remote/.test(line) && !stored.includes(line);
     const line = this.mayForwardToRemote ? 0 : text.split("\r\n").findIndex(isNew) + 1;
-    const details = this.sendsLine ? { line } : {};
+    const details = { line: this.refusesFirstLine ? 1 : line };
     return line ? { type: "invalidSieve", description: `line ${line}, column 1: not allowed`, ...details } : null;
   }
 
@@ -240,10 +240,10 @@ test("rules that forward to a blocked address are marked, and can still be chang
   await assert.rejects(tab.enableRules(["b"], true), { ruleName: "b", message: "line 8, column 1: not allowed" });
 });
 
-test("a refused rule is restored turned off if the server names no line", async () => {
+test("a refused rule is restored turned off if the refused line belongs to no rule", async () => {
   const server = new Server();
   server.mayForwardToRemote = false;
-  server.sendsLine = false;
+  server.refusesFirstLine = true;
   const tab = server.tab();
   await tab.saveRule(rule("a"), null);
   await tab.restoreRule({ ...rule("b"), actions: [{ type: "forward", address: "b@remote" }] }, 1);
@@ -275,11 +275,10 @@ test("applying rules sums the pages, and stops on request", async () => {
   assert.equal(seen.length, 4);
 });
 
-test("mail requests do not name the filter capabilities, which older nodes refuse", async () => {
+test("a request names the filter capabilities, and none that the session lacks", async () => {
   const server = new Server();
-  const { store, filters } = server.openTab();
-  await Promise.all([store.connection.call("Email/get", {}), filters.load()]);
-  assert.deepEqual(server.using, [[], Object.values(FILTER_CAPABILITIES)]);
+  await server.tab().load();
+  assert.deepEqual(server.using, [Object.values(FILTER_CAPABILITIES)]);
 });
 
 test("rules of format 1 are reported until they skip spam, and a choice for Junk is kept", async () => {

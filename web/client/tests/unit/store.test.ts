@@ -186,6 +186,25 @@ test("a pending deletion spares mail that has left the folder, and mail that is 
   );
 });
 
+test("a deletion spares mail that leaves the folder just after the client's check", async () => {
+  const { account, store, list, settled } = await openInbox();
+  const [moved = "", deleted = ""] = list.loadedIds;
+  const readPlaces = store.readPlaces.bind(store);
+  store.readPlaces = async (ids) => {
+    const places = await readPlaces(ids);
+    const update = { [moved]: { mailboxIds: { [store.mailboxByRole("drafts")?.id ?? ""]: true } } };
+    await store.connection.call("Email/set", { update });
+    return places;
+  };
+  store.destroy([moved, deleted], 60_000, "deletion", store.mailboxByRole("inbox")?.id);
+  await store.outbox.finish();
+  await settled();
+  assert.deepEqual(
+    [moved, deleted].filter((id) => account.server.email(id)),
+    [moved],
+  );
+});
+
 test("the deletion that a closing page sends spares mail that has left the folder", async () => {
   const { account, store, list } = await openInbox();
   const [moved = "", deleted = ""] = list.loadedIds;
