@@ -33,7 +33,7 @@ table_ids! {
     FORWARDED_SENDERS = SharedTableId(8);
     /// Cluster broadcasts about high-volume SMTP clients: `smtp/server`.
     BUSY_CLIENTS = SharedTableId(9);
-    /// Accounts that share mailboxes: [`mailrook_sharing::SharingOwners`].
+    /// Accounts that share mailboxes: `accounts/sharing`.
     SHARING_OWNERS = SharedTableId(10);
     /// Broadcasts about addresses and users with many connections: `mailrook`.
     CONNECTION_COUNTS = SharedTableId(11);
@@ -43,7 +43,7 @@ table_ids! {
     BROWSER_SESSIONS = SharedTableId::BROWSER_SESSIONS;
     /// Recently used or wrong second-factor codes: `auth`.
     SECOND_FACTOR_CODES = SharedTableId::SECOND_FACTOR_CODES;
-    /// Files that users have uploaded to compose mail: [`mailrook_uploads::UploadedFiles`].
+    /// Files that users have uploaded to compose mail: `web/uploads`.
     UPLOADED_FILES = SharedTableId(15);
     /// Responses to JMAP requests that clients may not have received: `web/server`.
     JMAP_ANSWERS = SharedTableId(16);
@@ -108,7 +108,7 @@ table_ids! {
     SENDER_HISTORY = SharedTableId(69);
     /// Times at which mailboxes became an account's Trash and Junk: `admin/server`.
     EXPIRY_STARTS = SharedTableId(74);
-    /// IDs of the shared mailboxes to which each account subscribes: `store/api`.
+    /// IDs of the shared mailboxes to which each account subscribes: `accounts/sharing`.
     SHARED_SUBSCRIPTIONS = SharedTableId(82);
     /// First UID with `\Recent` in each mailbox of an account: `imap/server`.
     RECENT_MARKS = SharedTableId(83);
