@@ -116,7 +116,7 @@ fn erased_mail_remains_in_no_file_on_any_node() {
     machines.nodes[2].stop();
     let (code, printed, _) = machines.nodes[0].run(&["erase-deleted", "--no-wait"]);
     assert_eq!(code, 1, "{printed}");
-    assert!(printed.contains("on n3: the node is down"), "{printed}");
+    assert!(printed.contains("on n3: the node did not respond"), "{printed}");
     assert!(printed.contains("deleted in the last five minutes"), "{printed}");
     for name in ["n1", "n2", "n3"] {
         let text = format!("\r\n{DELETED}\r\n");
