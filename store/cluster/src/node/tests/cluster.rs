@@ -69,6 +69,8 @@ async fn dead_leader_is_replaced_before_its_lease_ends() {
 async fn isolated_leader_acknowledges_nothing_and_is_replaced() {
     let cluster = Cluster::with_three_replicas(|_| {}).await;
     cluster.put(ONE, 1, b"before").await;
+    // A replica that is cut off during its first catch-up would wait for that transfer's timeout.
+    cluster.wait_for_value(ONE, 1, b"before").await;
     let old = cluster.leader(ONE).await;
     for other in cluster.ids().into_iter().filter(|id| *id != old) {
         cluster.hub.cut_link(old, other);
