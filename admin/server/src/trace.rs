@@ -9,9 +9,10 @@ use mailrook_admin_api::{
 };
 use mailrook_auth::account_logins;
 use mailrook_policies as policies;
+use mailrook_subaddress::subaddress_owners;
 use mailrook_trace::{
-    Actor, AuditEntry, AuditOutcome, RETENTION_DAYS_MAX, RecipientOutcome, TraceEvent, TraceQuery,
-    TraceSettings, read_audit, search_visible,
+    Actor, AuditEntry, AuditOutcome, RETENTION_DAYS_MAX, RecipientOutcome, SubaddressOwners,
+    TraceEvent, TraceQuery, TraceSettings, read_audit, search_visible,
 };
 use mailrook_types::{Address, Domain, Timestamp};
 use tokio::time::timeout;
@@ -124,7 +125,10 @@ impl RequestHandler {
         query: &TraceQuery,
     ) -> Result<TraceResult, AdminError> {
         let visible = |event| scope.visible_event(event);
-        let mut found = search_visible(&*self.tables, query, &visible).await?;
+        let directory = &*self.directory;
+        let owners: &SubaddressOwners<'_> =
+            &|addresses| Box::pin(subaddress_owners(directory, addresses));
+        let mut found = search_visible(&*self.tables, query, &visible, owners).await?;
         found.messages.retain_mut(|message| {
             scope.narrow_trace(&mut message.events);
             !message.events.is_empty()

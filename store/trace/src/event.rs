@@ -2,7 +2,7 @@
 
 use std::{borrow::Cow, fmt::Display, net::IpAddr};
 
-use mailrook_types::Timestamp;
+use mailrook_types::{Address, RecipientDelimiters, Timestamp};
 use serde::{Deserialize, Serialize};
 
 /// Maximum length of a step's text: a long reply, or all the rules that a spam message matches.
@@ -124,25 +124,56 @@ impl TraceEvent {
         for id in ids.map(String::as_str).chain([self.original_id()]) {
             visit(&lower_case(id));
         }
-        let client = self.client.as_ref();
-        if let Some(ip) = client.and_then(|client| client.ip) {
+        if let Some(ip) = self.client.as_ref().and_then(|client| client.ip) {
             visit(&ip.to_canonical().to_string());
         }
-        let user = client.map(|client| &client.user);
-        let recipients = self.steps.iter().map(|step| &step.address);
-        let addresses = [&self.sender, &self.author].into_iter().chain(user);
-        for address in addresses.chain(recipients).flatten() {
+        for address in self.addresses() {
             let address = lower_case(address);
-            let Some((local, domain)) = address.rsplit_once('@') else {
+            let Some((_, domain)) = address.rsplit_once('@') else {
                 continue;
             };
             visit(&address);
             visit(domain);
-            if let Some((user, _)) = local.split_once('+') {
-                visit(&format!("{user}@{domain}"));
+            if let Some(user) = without_plus_detail(&address) {
+                visit(&user);
             }
         }
     }
+
+    /// Returns the addresses that contain one of these delimiters, in lower case.
+    pub(crate) fn possible_subaddresses(
+        &self,
+        delimiters: RecipientDelimiters,
+    ) -> impl Iterator<Item = Address> {
+        self.addresses().filter_map(move |text| possible_subaddress(text, delimiters))
+    }
+
+    fn addresses(&self) -> impl Iterator<Item = &str> {
+        let user = self.client.as_ref().map(|client| &client.user);
+        let recipients = self.steps.iter().map(|step| &step.address);
+        let addresses = [&self.sender, &self.author].into_iter().chain(user);
+        addresses.chain(recipients).filter_map(Option::as_deref)
+    }
+}
+
+/// Returns `user@domain` in lower case for `user+detail@domain`.
+pub(crate) fn without_plus_detail(text: &str) -> Option<String> {
+    let plus = RecipientDelimiters::default();
+    plus.users(&possible_subaddress(text, plus)?).first().map(address_term)
+}
+
+/// Search term of an address.
+pub(crate) fn address_term(address: &Address) -> String {
+    address.to_string().to_lowercase()
+}
+
+/// Parses an address only if it contains a delimiter, which few do.
+fn possible_subaddress(text: &str, delimiters: RecipientDelimiters) -> Option<Address> {
+    let (local, _) = text.rsplit_once('@')?;
+    if !local.contains(|c: char| delimiters.contains(c)) {
+        return None;
+    }
+    Address::parse_lenient(text).ok().map(|address| address.to_lowercase())
 }
 
 /// Removes the suffix of a bounce or an automatic reply from a log id.

@@ -33,6 +33,8 @@ pub use event::{Client, TraceEvent, TraceStep};
 pub use notes::{note, note_for, take_notes};
 pub use outcome::{CopyState, RecipientOutcome, STORED_DSN_PREFIX};
 pub use recorder::Recorder;
-pub use search::{SearchResult, TraceQuery, TracedMessage, search, search_visible};
+pub use search::{
+    SearchResult, SubaddressOwners, TraceQuery, TracedMessage, search, search_visible,
+};
 pub use settings::{RETENTION_DAYS_MAX, TraceSettings};
 pub use tracer::{EventClass, Tracer, TracerCounts};

@@ -4,7 +4,7 @@
 
 use std::collections::HashMap;
 
-use crate::{TraceEvent, TraceStep, TracedMessage};
+use crate::{TraceEvent, TraceStep, TracedMessage, event::without_plus_detail};
 
 /// Suffix of the log id of a DSN.
 const DSN_SUFFIX: &str = "-r";
@@ -188,12 +188,12 @@ impl Outcomes {
             let account = is_of_account.then_some(&address)?;
             self.list.iter().position(|outcome| {
                 outcome.state == CopyState::Queued
-                    && without_subaddress(&outcome.recipient).as_ref() == Some(account)
+                    && without_plus_detail(&outcome.recipient).as_ref() == Some(account)
             })
         };
         // A redirect has no `queued` step, so the account's steps come first.
         let delivered_account = || {
-            let account = without_subaddress(&address).filter(|_| step.topic == "delivered")?;
+            let account = without_plus_detail(&address).filter(|_| step.topic == "delivered")?;
             self.index.get(&account).copied().filter(|at| {
                 use CopyState::*;
                 matches!(self.list[*at].state, Stored | Forwarded | Discarded)
@@ -202,13 +202,6 @@ impl Outcomes {
         let known = self.index.get(&address).copied();
         known.or_else(queued_subaddress).or_else(delivered_account)
     }
-}
-
-/// Returns `user@domain` in lower case for `user+mailbox@domain`.
-fn without_subaddress(address: &str) -> Option<String> {
-    let (local, domain) = address.rsplit_once('@')?;
-    let (user, _) = local.trim_start_matches('"').split_once('+')?;
-    Some(format!("{user}@{domain}").to_lowercase())
 }
 
 #[cfg(test)]

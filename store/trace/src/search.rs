@@ -6,12 +6,12 @@ use std::{
 };
 
 use futures::{StreamExt, TryStreamExt, future::try_join_all, stream};
-use mailrook_store_api::{SharedTables, StoreError};
-use mailrook_types::{Timestamp, millis};
+use mailrook_store_api::{SharedTables, StoreError, StoreFuture};
+use mailrook_types::{Address, RecipientDelimiters, Timestamp, millis};
 
 use crate::{
     RETENTION_DAYS_MAX, TraceEvent,
-    event::original_id,
+    event::{address_term, original_id},
     layout::{
         INDEX_ROWS, POSTINGS_ROWS, Pending, Postings, RECENT_ENTRIES_MAX, RECENT_PREFIX,
         SEGMENT_ROWS, SEGMENT_SPAN_MAX, Segment, SegmentId, TermHash, decode, parse_drops,
@@ -76,7 +76,12 @@ pub struct TracedMessage {
     pub events: Vec<(String, TraceEvent)>,
 }
 
-struct Search<'a> {
+/// Maps those of the addresses that are subaddresses to the accounts or aliases that they belong to.
+pub type SubaddressOwners<'a> =
+    dyn Fn(Vec<Address>) -> StoreFuture<'a, BTreeMap<Address, Address>> + Sync + 'a;
+
+struct Search<'a, 'o> {
+    owners: &'a SubaddressOwners<'o>,
     tables: &'a dyn SharedTables,
     visible: &'a (dyn Fn(TraceEvent) -> Option<TraceEvent> + Sync),
     pending: Vec<Pending>,
@@ -93,12 +98,12 @@ pub async fn search(
     tables: &dyn SharedTables,
     query: &TraceQuery,
 ) -> Result<SearchResult, StoreError> {
-    search_visible(tables, query, &Some).await
+    search_visible(tables, query, &Some, &|_| Box::pin(async { Ok(BTreeMap::new()) })).await
 }
 
 /// Like [`search()`], but matches only the part of each event that `visible` returns, so that
 /// hidden events neither select a message nor count toward the limit. The traces in the result are
-/// complete, not filtered.
+/// complete, not filtered. An address also finds the subaddresses that `owners` maps to it.
 ///
 /// # Errors
 /// Fails if any part of the tables is unavailable.
@@ -106,11 +111,13 @@ pub async fn search_visible(
     tables: &dyn SharedTables,
     query: &TraceQuery,
     visible: &(dyn Fn(TraceEvent) -> Option<TraceEvent> + Sync),
+    owners: &SubaddressOwners<'_>,
 ) -> Result<SearchResult, StoreError> {
     let now = Timestamp::now();
     let mut search = Search {
         tables,
         visible,
+        owners,
         pending: Vec::new(),
         oldest: before(now, Duration::from_secs(86_400) * RETENTION_DAYS_MAX + TIME_MARGIN),
         newest: now.saturating_add(TIME_MARGIN),
@@ -130,7 +137,7 @@ pub async fn search_visible(
     Ok(search.result)
 }
 
-impl Search<'_> {
+impl Search<'_, '_> {
     async fn read_recent(&mut self, since: Timestamp, until: Timestamp) -> Result<(), StoreError> {
         let found = INDEX_ROWS.scan(self.tables, &RECENT_PREFIX, RECENT_ENTRIES_MAX);
         let found = found.await?.rows;
@@ -178,12 +185,12 @@ impl Search<'_> {
             let mut events = self.read_segments(&oldest_first).await?;
             events.retain(|(_, event)| (since..=until).contains(&event.at));
             events.sort_by_key(|(_, event)| event.at);
-            for (_, event) in events.into_iter().rev() {
-                let Some(event) = (self.visible)(event) else {
-                    continue;
-                };
+            let events: Vec<TraceEvent> =
+                events.into_iter().filter_map(|(_, event)| (self.visible)(event)).collect();
+            let owned = self.owned_subaddresses(&events, &terms).await?;
+            for event in events.into_iter().rev() {
                 let mut matches = terms.is_empty();
-                event.visit_terms(|term| matches |= terms.contains(term));
+                event.visit_terms(|term| matches |= terms.contains(term) || owned.contains(term));
                 if !matches || !subject.matches(event.subject.as_deref()) {
                     continue;
                 }
@@ -200,6 +207,23 @@ impl Search<'_> {
         }
         self.result.is_incomplete |= is_cut;
         Ok(ids)
+    }
+
+    /// Returns the addresses in `events` that are subaddresses of one of the terms.
+    async fn owned_subaddresses(
+        &self,
+        events: &[TraceEvent],
+        terms: &BTreeSet<String>,
+    ) -> Result<BTreeSet<String>, StoreError> {
+        let is_wanted = |user: &Address| terms.contains(&address_term(user));
+        let (all, mut candidates) = (RecipientDelimiters::ALL, Vec::new());
+        for event in events {
+            candidates.extend(event.possible_subaddresses(all));
+        }
+        candidates.retain(|address| all.users(address).iter().any(is_wanted));
+        let owners = (self.owners)(candidates).await?;
+        let owned = owners.iter().filter(|(_, owner)| is_wanted(owner));
+        Ok(owned.map(|(address, _)| address_term(address)).collect())
     }
 
     /// Reads all events of these messages into the result.

@@ -360,3 +360,25 @@ async fn audit_pages_list_more_than_a_scan_returns_once_each() {
     read_audit(&*tables, None, None, 1, |_| true).await.unwrap();
     assert_eq!(tables.reads.load(Ordering::Relaxed), 1);
 }
+
+#[tokio::test(start_paused = true)]
+async fn address_finds_the_subaddresses_that_it_owns() {
+    use mailrook_store_api::{AccountDirectory, meta::MetaCommand};
+    let tables = tables();
+    let (name, value) = ("recipient-delimiters".to_owned(), Some(b"-".to_vec()));
+    let set = MetaCommand::PutSetting { name, value };
+    AccountDirectory::command(&tables.store, set).await.unwrap();
+    let recorder = start("one", &tables);
+    // In segments of their own, so that each is found only through its own terms.
+    for (id, to) in [("s.1", "Ann-News@a.test"), ("s.2", "ann-marie@a.test")] {
+        recorder.tracer().record(EventClass::Mail, received(id, to));
+        settle().await;
+    }
+    let owners: &SubaddressOwners<'_> = &|addresses| {
+        let owned = addresses.into_iter().filter(|one| one.local.as_str() == "ann-news");
+        let owners = owned.map(|one| (one, Address::parse("ann@a.test").unwrap())).collect();
+        Box::pin(async move { Ok(owners) })
+    };
+    let found = search_visible(&*tables, &query("ann@a.test"), &Some, owners).await.unwrap();
+    assert_eq!(Vec::from_iter(found.messages.iter().map(|found| &*found.id)), ["s.1"]);
+}

@@ -10,12 +10,13 @@ use std::{
 use mailrook_policies::PolicyCache;
 use mailrook_shared_state::{Change, Table};
 use mailrook_store_api::{AccountDirectory, SharedTables, StoreError};
-use mailrook_types::Timestamp;
+use mailrook_types::{RecipientDelimiters, Timestamp};
 use tokio::time::sleep;
 use tracing::{info, warn};
 
 use crate::{
     TraceEvent, TraceSettings, Tracer,
+    event::address_term,
     layout::{
         DROP_COUNTS, INDEX_ROWS, NodeHash, PENDING_ROWS, POSTINGS_ROWS, Pending, Postings,
         RECENT_ENTRIES_MAX, SEGMENT_ROWS, SEGMENT_SPAN_MAX, Segment, SegmentId, TermHash,
@@ -63,6 +64,7 @@ pub(crate) struct TraceWriter {
     tables: Arc<dyn SharedTables>,
     directory: Arc<dyn AccountDirectory>,
     settings: PolicyCache<TraceSettings, TraceSettings>,
+    delimiters: RecipientDelimiters,
     /// True once the pending segments of the node's previous process are known.
     has_adopted: bool,
     /// Time of the node's latest segment.
@@ -89,6 +91,7 @@ impl TraceWriter {
                 let record = records.first();
                 record.map_or_else(TraceSettings::default, |record| record.value)
             }),
+            delimiters: RecipientDelimiters::default(),
             has_adopted: false,
             latest: Timestamp(0),
             pending: Vec::new(),
@@ -125,6 +128,7 @@ impl TraceWriter {
             self.tracer.take_backlog();
             return Ok(());
         }
+        self.delimiters = self.directory.recipient_delimiters().await?;
         self.adopt_pending().await?;
         self.add_backlog(self.tracer.take_backlog(), settings.retention());
         self.write().await
@@ -196,6 +200,11 @@ impl TraceWriter {
         let mut terms = Vec::new();
         for event in &events {
             event.visit_terms(|term| terms.push(TermHash::of(term)));
+            // Every reading is indexed. A search asks the directory which one is right.
+            for address in event.possible_subaddresses(self.delimiters) {
+                let users = self.delimiters.users(&address);
+                terms.extend(users.iter().map(|user| TermHash::of(&address_term(user))));
+            }
             let words = event.subject.iter().flat_map(|text| index_terms(text));
             terms.extend(words.map(|term| TermHash::of(&term)));
         }
