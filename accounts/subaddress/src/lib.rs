@@ -1,12 +1,15 @@
 //! Finds the account or alias that a subaddress belongs to, in the order of the directory's resolution.
 //!
+//! [`RecipientDelimiters::splits`] is the one function that splits an address. The site's delimiters
+//! apply only in its own domains; elsewhere, and without the directory, only `+` does.
+//!
 //! *Architecture Invariant:* this crate only reads the directory, and knows no mailboxes.
 
 use std::collections::BTreeMap;
 
 use futures::future::try_join_all;
 use mailrook_store_api::{AccountDirectory, StoreError};
-use mailrook_types::{Address, RecipientDelimiters};
+use mailrook_types::{Address, Domain, RecipientDelimiters};
 
 /// Number of addresses that are looked up concurrently.
 const LOOKUPS_AT_ONCE: usize = 64;
@@ -34,15 +37,25 @@ pub async fn subaddress_owner_with(
     if delimiters.splits(address).is_empty() || address_exists(directory, address).await? {
         return Ok(None);
     }
-    let primary = directory.canonical_domain(&address.domain).await?;
-    let record = directory.domain_record(&primary).await?;
-    let has_backend = record.is_some_and(|record| record.backend.is_some());
-    for user in delimiters.in_domain(has_backend).users(address) {
+    for user in delimiters_in(directory, &address.domain, delimiters).await?.users(address) {
         if address_exists(directory, &user).await? {
             return Ok(Some(user));
         }
     }
     Ok(None)
+}
+
+/// Returns the delimiters that apply in a domain, given those of the `site`.
+pub async fn delimiters_in(
+    directory: &dyn AccountDirectory,
+    domain: &Domain,
+    site: RecipientDelimiters,
+) -> Result<RecipientDelimiters, StoreError> {
+    let primary = directory.canonical_domain(domain).await?;
+    Ok(match directory.domain_record(&primary).await? {
+        Some(record) => site.in_domain(record.backend.is_some()),
+        None => RecipientDelimiters::default(),
+    })
 }
 
 /// Maps subaddresses to their owners, for callers that remove a `+detail` themselves. Empty if that

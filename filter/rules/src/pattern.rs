@@ -5,12 +5,11 @@
 
 use std::{fmt, net::IpAddr};
 
-use mailrook_types::{Address, Domain, LocalPart};
+use mailrook_types::{Address, Domain, LocalPart, RecipientDelimiters};
 use serde::{Deserialize, Serialize};
 
 const NULL_SENDER: &str = "<>";
 const SUBDOMAINS: &str = "@*.";
-const SUBADDRESS_SEPARATOR: char = '+';
 
 /// Number of patterns that match a subaddress in a domain of three labels.
 const USUAL_PATTERNS: usize = 10;
@@ -53,11 +52,11 @@ impl MailboxPattern {
     /// All patterns that match `address`.
     pub fn matching(address: &Address) -> Vec<MailboxPattern> {
         let (local, domain) = (address.local.to_lowercase(), address.domain.as_str());
-        let user = local.split_subaddress(SUBADDRESS_SEPARATOR);
+        let user = RecipientDelimiters::default().users(address).pop();
         // This runs several times for each message, and `format!` would reallocate.
         let mut texts = Vec::with_capacity(USUAL_PATTERNS);
         texts.extend([["@", domain].concat(), domain.to_owned()]);
-        for local in user.map(|(user, _)| user).into_iter().chain([local]) {
+        for local in user.map(|user| user.local.to_lowercase()).into_iter().chain([local]) {
             let local = local.to_string();
             texts.extend([[&local, "@", domain].concat(), [&local, "@"].concat()]);
         }

@@ -11,7 +11,7 @@ use mailrook_store_api::{
     shard::{DeliveryJobId, DeliveryJobInfo, DeliveryJobState, limits::JOBS_LISTED_MAX},
 };
 use mailrook_subaddress::subaddress_owners;
-use mailrook_types::{AccountId, Address, LocalPart, ShardId, Timestamp};
+use mailrook_types::{AccountId, Address, RecipientDelimiters, ShardId, Timestamp};
 use tokio::time::Instant;
 
 use super::{
@@ -151,9 +151,7 @@ fn add(tallies: &mut BTreeMap<Sender, Tally>, jobs: Vec<DeliveryJobInfo>, now: T
 
 /// Removes the part of a sender that VERP varies for each recipient.
 fn without_subaddress(address: Address) -> Address {
-    let parts = address.local.as_str().split_once('+');
-    let base = parts.and_then(|(base, _)| LocalPart::parse(base).ok());
-    Address { local: base.unwrap_or(address.local), domain: address.domain }
+    RecipientDelimiters::default().users(&address).pop().unwrap_or(address)
 }
 
 async fn backlog(

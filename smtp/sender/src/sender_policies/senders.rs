@@ -5,7 +5,7 @@ use mailrook_store_api::{
     shard::{QueuedEnvelope, QueuedMessageOrigin},
 };
 use mailrook_subaddress::subaddress_owner;
-use mailrook_types::{AccountId, Address, ReversePath};
+use mailrook_types::{AccountId, Address, RecipientDelimiters, ReversePath};
 
 use super::{RelayIndex, RelayedSender, suspension::forwarder};
 use crate::{is_program_account, outbound_route::SenderMatch};
@@ -70,13 +70,13 @@ async fn names(
         return Ok((Vec::new(), Vec::new()));
     };
     let owner = subaddress_owner(directory, &address).await?;
+    // A remote sender has no owner here.
+    let user = owner.or_else(|| RecipientDelimiters::default().users(&address).pop());
+    let user = user.map(|user| user.local);
     let Address { local, domain } = address;
     let primary = directory.canonical_domain(&domain).await?;
     let mut domains = vec![domain, primary];
     domains.dedup();
-    // A remote sender has no owner here.
-    let user = local.split_subaddress('+').map(|(user, _)| user);
-    let user = owner.map(|owner| owner.local).or(user);
     let mut addresses = Vec::new();
     for local in [local].into_iter().chain(user) {
         for domain in &domains {

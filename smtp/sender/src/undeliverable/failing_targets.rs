@@ -5,7 +5,7 @@ use std::{cmp::Reverse, collections::BTreeMap, sync::Arc, time::Duration};
 use mailrook_shared_state::{Codec, Setting};
 use mailrook_store_api::{AccountDirectory, StoreError};
 use mailrook_subaddress::subaddress_owner;
-use mailrook_types::Address;
+use mailrook_types::{Address, RecipientDelimiters};
 use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 use tokio::time::{Instant, timeout};
@@ -26,9 +26,6 @@ pub(super) const REUSED_FOR: Duration = Duration::from_secs(5);
 
 /// Timeout for reading the list, so that a slow directory does not hold up RCPT.
 const READ_TIMEOUT: Duration = Duration::from_millis(500);
-
-/// Separator of a subaddress, as in `user+mailbox`.
-const SUBADDRESS_SEPARATOR: char = '+';
 
 type AddressDigest = [u8; 8];
 
@@ -141,8 +138,8 @@ impl FailingTargets {
 }
 
 fn digest(address: &Address) -> AddressDigest {
-    let user = address.local.split_subaddress(SUBADDRESS_SEPARATOR);
-    let local = user.as_ref().map_or(&address.local, |(user, _)| user);
+    let user = RecipientDelimiters::default().users(address).pop();
+    let local = &user.as_ref().unwrap_or(address).local;
     let text = format!("{}@{}", local.as_str(), address.domain).to_lowercase();
     let mut digest = AddressDigest::default();
     let mut hasher = blake3::Hasher::new_derive_key("mailrook failing target 1");

@@ -6,7 +6,7 @@
 use mailrook_smtp_proto::{EnhancedCode, ReplyCode, SmtpReply};
 use mailrook_store_api::AccountDirectory;
 use mailrook_subaddress::address_exists;
-use mailrook_types::{Address, ReversePath};
+use mailrook_types::{Address, RecipientDelimiters, ReversePath};
 
 use super::{store_unreachable, subaddress};
 
@@ -15,9 +15,6 @@ const LOOKUPS_MAX: usize = 4;
 
 /// Maximum number of different `user+detail` authors of one message. Each needs a lookup.
 const DETAILS_MAX: usize = 16;
-
-/// Separator of `user+detail` that users may send with, whatever the site's delimiters.
-const SUBADDRESS_SEPARATOR: char = '+';
 
 /// Checks the envelope sender of an authenticated session. `own` lists the user's addresses.
 pub(crate) fn check(reverse_path: &ReversePath, own: &[Address]) -> Result<(), SmtpReply> {
@@ -34,13 +31,12 @@ pub(crate) fn check(reverse_path: &ReversePath, own: &[Address]) -> Result<(), S
     }
 }
 
-/// True for one of the user's addresses, with or without a subaddress.
+/// True for one of the user's addresses, with or without a `+detail`, which users may send with
+/// whatever the site's delimiters.
 pub(crate) fn is_own(address: &Address, own: &[Address]) -> bool {
-    let base = address.local.split_subaddress(SUBADDRESS_SEPARATOR);
-    let without_detail = base.map(|(local, _)| Address { local, domain: address.domain.clone() });
     let is_known =
         |address: &Address| own.iter().any(|own| own.to_lowercase() == address.to_lowercase());
-    is_known(address) || without_detail.as_ref().is_some_and(is_known)
+    is_known(address) || RecipientDelimiters::default().users(address).iter().any(is_known)
 }
 
 /// Refuses a `user+detail` that [`is_own`] accepts, but that is another account or alias.
@@ -50,9 +46,7 @@ pub(crate) async fn check_subaddresses(
     own: &[Address],
 ) -> Result<(), SmtpReply> {
     named.retain(|address| {
-        address.local.as_str().contains(SUBADDRESS_SEPARATOR)
-            && is_own(address, own)
-            && own.iter().all(|own| own.to_lowercase() != address.to_lowercase())
+        is_own(address, own) && own.iter().all(|own| own.to_lowercase() != address.to_lowercase())
     });
     named.sort_unstable();
     named.dedup();

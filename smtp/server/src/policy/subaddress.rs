@@ -2,8 +2,8 @@
 //! those with an empty detail.
 
 use mailrook_store_api::{AccountDirectory, StoreError};
-use mailrook_subaddress::address_exists;
-use mailrook_types::{Address, Domain, LocalPart, RecipientDelimiters};
+use mailrook_subaddress::{address_exists, delimiters_in};
+use mailrook_types::{Address, LocalPart, RecipientDelimiters};
 
 use super::is_own_address;
 
@@ -20,7 +20,8 @@ pub(super) async fn belongs_to(
     {
         return Ok(false);
     }
-    let delimiters = delimiters_in(directory, &address.domain).await?;
+    let site = directory.recipient_delimiters().await?;
+    let delimiters = delimiters_in(directory, &address.domain, site).await?;
     for user in delimiters.users(address) {
         if is_own_address(&user, own) {
             return Ok(true);
@@ -37,7 +38,8 @@ pub(super) async fn remove_empty_detail(
     directory: &dyn AccountDirectory,
     address: &mut Address,
 ) -> Result<(), StoreError> {
-    let delimiters = delimiters_in(directory, &address.domain).await?;
+    let site = directory.recipient_delimiters().await?;
+    let delimiters = delimiters_in(directory, &address.domain, site).await?;
     let Some(user) = without_final_delimiter(address, delimiters) else {
         return Ok(());
     };
@@ -55,14 +57,4 @@ pub(super) fn may_have_empty_detail(address: &Address) -> bool {
 fn without_final_delimiter(address: &Address, delimiters: RecipientDelimiters) -> Option<Address> {
     let user = address.local.as_str().strip_suffix(|c: char| delimiters.contains(c))?;
     Some(Address { local: LocalPart::parse(user).ok()?, domain: address.domain.clone() })
-}
-
-async fn delimiters_in(
-    directory: &dyn AccountDirectory,
-    domain: &Domain,
-) -> Result<RecipientDelimiters, StoreError> {
-    let primary = directory.canonical_domain(domain).await?;
-    let record = directory.domain_record(&primary).await?;
-    let has_backend = record.is_some_and(|record| record.backend.is_some());
-    Ok(directory.recipient_delimiters().await?.in_domain(has_backend))
 }
