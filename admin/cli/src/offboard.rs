@@ -100,8 +100,7 @@ fn report(done: &Offboarding, dependents: &Dependents, dry_run: bool, forwards: 
     }
     if forwards && !dependents.aliases.is_empty() {
         lines.push(format!(
-            "Mail for these aliases is forwarded too, so a member can get it twice. To stop that: \
-             mailrook alias remove ALIAS {}",
+            "Mail for these aliases is forwarded too. To stop that: mailrook alias remove ALIAS {}",
             done.user
         ));
     }

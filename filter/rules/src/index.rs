@@ -38,6 +38,10 @@ pub struct RuleIndex {
     prefix_lens: Counts<u8>,
     /// Expiry times of the allow rules for inbound mail, by their client pattern.
     allowed_until: CowMap<Option<ClientPattern>, Counts<Timestamp>>,
+    /// Number of enforced rules for each recipient pattern.
+    pub(crate) enforced_recipients: CowMap<MailboxPattern, usize>,
+    /// Enforced rules that keep a message and can match on its header, by their recipient pattern.
+    pub(crate) enforced_on_header: CowMap<Option<MailboxPattern>, Vec<Arc<Rule>>>,
     /// Number of rules that depend on the canonical address of a recipient.
     canonical_uses: usize,
 }
@@ -55,6 +59,8 @@ impl RuleIndex {
             headers: Arc::new(HeaderSearch::new(Vec::new())),
             prefix_lens: Counts::new(),
             allowed_until: CowMap::default(),
+            enforced_recipients: CowMap::default(),
+            enforced_on_header: CowMap::default(),
             canonical_uses: 0,
         };
         let added = records.into_iter().map(|new| (new.key, Some(new.value)));
@@ -75,6 +81,11 @@ impl RuleIndex {
     /// so that the caller need not look it up.
     pub fn uses_canonical_address(&self) -> bool {
         self.canonical_uses > 0
+    }
+
+    /// True if any rule depends on a sender.
+    pub fn uses_senders(&self) -> bool {
+        !self.by_sender.is_empty()
     }
 
     /// True if any rule depends on the client's address.
@@ -137,13 +148,25 @@ impl RuleIndex {
         if conditions.recipient.is_some() || matches!(scope, PolicySubject::Domain(_)) {
             self.canonical_uses = self.canonical_uses.saturating_add_signed(by);
         }
-        let edit = |by_scope: &mut RulesByScope| {
-            let rules = by_scope.entry(scope.clone()).or_default();
+        let edit_list = |rules: &mut Vec<Arc<Rule>>| {
             match by > 0 {
                 true => rules.push(Arc::clone(rule)),
                 false => rules.retain(|other| !Arc::ptr_eq(other, rule)),
             }
-            if rules.is_empty() {
+            !rules.is_empty()
+        };
+        if let Some(recipient) = conditions.recipient.as_ref().filter(|_| rule.enforced) {
+            self.enforced_recipients.edit(recipient, |rules| {
+                *rules = rules.saturating_add_signed(by);
+                *rules > 0
+            });
+        }
+        let reads_header = conditions.sender.is_some() || conditions.header.is_some();
+        if rule.enforced && rule.action <= Action::Hold && reads_header {
+            self.enforced_on_header.edit(&conditions.recipient, edit_list);
+        }
+        let edit = |by_scope: &mut RulesByScope| {
+            if !edit_list(by_scope.entry(scope.clone()).or_default()) {
                 by_scope.remove(scope);
             }
             !by_scope.is_empty()

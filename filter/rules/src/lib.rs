@@ -7,6 +7,7 @@
 //! *Architecture Invariant:* this crate decides and counts. It knows no SMTP session, verifies
 //! neither SPF nor DKIM, and delivers nothing.
 
+mod alias_paths;
 mod alias_senders;
 mod cow_map;
 mod header;
@@ -18,6 +19,7 @@ mod rule;
 #[cfg(test)]
 mod tests;
 
+pub use alias_paths::AliasPaths;
 pub use alias_senders::{AliasAccess, AliasRestrictions, AliasSender, AliasSenders, NestedSenders};
 pub use header::HeaderPattern;
 pub use hits::{HitCounter, Hits, forget_hits, read_hits};

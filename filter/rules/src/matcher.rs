@@ -46,6 +46,8 @@ pub struct Destination<'a> {
     pub domain: &'a Domain,
     /// The account, if there is one.
     pub account: Option<AccountId>,
+    /// Aliases on the way, which only enforced rules match. See [`AliasPaths`](crate::AliasPaths).
+    pub via: &'a [Address],
 }
 
 /// Sender addresses of a message that are authenticated by SPF, DKIM or a login.
@@ -158,7 +160,8 @@ impl<'a> RuleMatcher<'a> {
         self
     }
 
-    /// Adds the candidate rules for the header of `message`. `authors` are its `From` addresses.
+    /// Adds the candidate rules for the header of `message`. `authors` are its `From` addresses,
+    /// and the local addresses of which they are subaddresses.
     #[must_use]
     pub fn with_header(mut self, message: &[u8], authors: &[Address]) -> RuleMatcher<'a> {
         let index = self.index;
@@ -180,12 +183,21 @@ impl<'a> RuleMatcher<'a> {
 
     /// Returns the rule that rejects a destination based on the envelope alone. Returns `None` if a
     /// higher-precedence rule matches the envelope but depends on sender authentication or the
-    /// header.
+    /// header, or if an ordinary rule could still lose to an enforced one that keeps the message.
     pub fn early_rejection(&self, to: Destination<'_>) -> Option<&'a Rule> {
         let mut rules = self.matches(to).into_iter().map(|one| one.rule);
         let first =
             rules.find(|rule| rule.action != Action::Reject || rule.conditions.header.is_none());
-        first.filter(|rule| rule.action == Action::Reject)
+        let rejection = first.filter(|rule| rule.action == Action::Reject);
+        rejection.filter(|rule| rule.enforced || !self.awaits_enforced_rule(to))
+    }
+
+    /// True if some header would make an enforced rule keep the message for this destination.
+    fn awaits_enforced_rule(&self, to: Destination<'_>) -> bool {
+        let recipients = RecipientPatterns::of(to);
+        let keys = recipients.own.into_iter().chain(recipients.via).map(Some).chain([None]);
+        let lists = keys.filter_map(|key| self.index.enforced_on_header.get(&key));
+        lists.flatten().any(|rule| self.applies_to_session(rule))
     }
 
     /// True if the envelope alone shows that the copy for a destination will be held.
@@ -201,11 +213,9 @@ impl<'a> RuleMatcher<'a> {
         if self.candidates.is_empty() && index.by_recipient.is_empty() {
             return Vec::new();
         }
-        let mut names = vec![to.recipient, to.canonical, to.address];
-        names.dedup();
-        let recipients = names.into_iter().flat_map(MailboxPattern::matching);
-        let recipients: BTreeSet<MailboxPattern> = recipients.collect();
-        let by_recipient = (recipients.iter()).filter_map(|one| index.by_recipient.get(one));
+        let recipients = RecipientPatterns::of(to);
+        let patterns = recipients.own.union(&recipients.via);
+        let by_recipient = patterns.filter_map(|one| index.by_recipient.get(one));
         let mut scopes = vec![
             PolicySubject::Site,
             PolicySubject::Domain(to.canonical.domain.clone()),
@@ -228,24 +238,51 @@ impl<'a> RuleMatcher<'a> {
         &self,
         rule: &'a Rule,
         scope: &'a PolicySubject,
-        recipients: &BTreeSet<MailboxPattern>,
+        recipients: &RecipientPatterns,
     ) -> Option<RuleMatch<'a>> {
         let of = &rule.conditions;
         let sender = of.sender.as_ref();
         let by_envelope = sender.is_some_and(|one| self.senders.contains(one));
         let by_author = sender.is_some_and(|one| self.authors.contains(one));
-        let has_client =
-            |network: ClientPattern| self.client.is_some_and(|client| network.contains(client));
+        let has_recipient = |one: &MailboxPattern| {
+            recipients.own.contains(one) || (rule.enforced && recipients.via.contains(one))
+        };
         let has_header = |pattern: &HeaderPattern| {
             (self.headers.as_ref()).is_none_or(|found| found.contains(pattern))
         };
-        let is_match = !rule.has_expired(self.now)
-            && (of.origin == self.origin || [of.origin, self.origin].contains(&Origin::Any))
+        let is_match = self.applies_to_session(rule)
             && (sender.is_none() || by_envelope || by_author)
-            && of.client.is_none_or(has_client)
-            && (of.recipient.as_ref()).is_none_or(|one| recipients.contains(one))
+            && of.recipient.as_ref().is_none_or(has_recipient)
             && of.header.as_ref().is_none_or(has_header);
         is_match.then_some(RuleMatch { rule, scope, by_envelope, by_author })
+    }
+
+    /// True if the rule is in force, and its origin and client match.
+    fn applies_to_session(&self, rule: &Rule) -> bool {
+        let of = &rule.conditions;
+        let has_client =
+            |network: ClientPattern| self.client.is_some_and(|client| network.contains(client));
+        !rule.has_expired(self.now)
+            && (of.origin == self.origin || [of.origin, self.origin].contains(&Origin::Any))
+            && of.client.is_none_or(has_client)
+    }
+}
+
+/// Patterns that match a destination.
+struct RecipientPatterns {
+    own: BTreeSet<MailboxPattern>,
+    /// Patterns of [`Destination::via`].
+    via: BTreeSet<MailboxPattern>,
+}
+
+impl RecipientPatterns {
+    fn of(to: Destination<'_>) -> RecipientPatterns {
+        let mut names = vec![to.recipient, to.canonical, to.address];
+        names.dedup();
+        RecipientPatterns {
+            own: names.into_iter().flat_map(MailboxPattern::matching).collect(),
+            via: to.via.iter().flat_map(MailboxPattern::matching).collect(),
+        }
     }
 }
 
@@ -266,6 +303,7 @@ impl RuleIndex {
             address: target,
             domain: &target.domain,
             account: None,
+            via: &[],
         };
         let mut matcher = RuleMatcher::new(self, envelope);
         if !envelope.is_submitted {

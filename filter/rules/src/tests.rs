@@ -91,6 +91,7 @@ fn for_ann<T>(check: impl FnOnce(Destination<'_>) -> T) -> T {
         address: &ann,
         domain: &ann.domain,
         account: Some(ANN),
+        via: &[],
     })
 }
 
@@ -225,6 +226,28 @@ fn rejection_waits_for_an_exception_that_matches_the_envelope() {
     assert!(is_early("a site reject; sender far.test; header To:"));
     assert!(!is_early("a site allow; sender eve@mail.far.test"));
     assert!(!is_early("a site junk; sender far.test; header To:"));
+}
+
+#[test]
+fn ordinary_rejection_waits_only_for_an_enforced_rule_that_could_keep_the_message() {
+    for (conditions, could_match) in [
+        ("header List-Id:", true),
+        ("sender boss@author.test", true),
+        ("sender boss@author.test; recipient team@; client 192.0.2.7", true),
+        ("sender boss@author.test; recipient @c.test", false),
+        ("sender boss@author.test; client 192.0.2.8", false),
+        ("header List-Id:; origin submitted", false),
+        ("header List-Id:; expires 1000", false),
+    ] {
+        for action in ["allow", "junk", "hold", "reject"] {
+            let enforced = format!("e site {action} enforced; {conditions}");
+            let index = index(&["r b.test reject; sender far.test", &enforced]);
+            let early = for_ann(|to| envelope_matcher(&index).early_rejection(to));
+            let late = for_ann(|to| matcher(&index).decide(to, SenderProof::ALL)).unwrap();
+            assert_eq!(late.rule.enforced, could_match, "{enforced}");
+            assert_eq!(early.is_some(), late.rule.action == Action::Reject, "{enforced}");
+        }
+    }
 }
 
 #[test]

@@ -121,6 +121,8 @@ pub(crate) struct Attempt<'a> {
     pub(crate) mail: &'a IncomingMail<'a>,
     pub(crate) recipient: &'a IncomingRecipient<'a>,
     pub(crate) copy: &'a MailboxRecipient,
+    /// All recipients of the delivery, including this one.
+    pub(crate) all_recipients: &'a [IncomingRecipient<'a>],
     pub(crate) text: &'a Arc<MessageText>,
     pub(crate) now: Timestamp,
     /// Version of the site and domain scripts.
@@ -238,8 +240,16 @@ impl SieveDelivery {
         let now = Timestamp::now();
         let mut all = Vec::with_capacity(copies.len());
         for (copy, recipient) in copies.iter().zip(recipients) {
-            let attempt =
-                Attempt { service: self, mail, recipient, copy, text: &text, now, version };
+            let attempt = Attempt {
+                service: self,
+                mail,
+                recipient,
+                copy,
+                all_recipients: recipients,
+                text: &text,
+                now,
+                version,
+            };
             let knowledge =
                 Knowledge { scripts: self.scripts.cached(copy.account), ..Knowledge::default() };
             all.push((attempt, knowledge));

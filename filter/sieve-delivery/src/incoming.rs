@@ -47,6 +47,8 @@ pub struct IncomingRecipient<'a> {
     pub notify: Option<QueuedDsnNotify>,
     /// True if the filter sends this account's copy to Junk.
     pub is_junk: bool,
+    /// True if an enforced rule sends it there. Only the site's scripts may then file it elsewhere.
+    pub is_junk_enforced: bool,
     /// True if the pending reply to the sender covers only this account, so that `reject` can
     /// refuse the message in the SMTP session.
     pub may_reject: bool,
@@ -80,7 +82,13 @@ impl<'a> IncomingRecipient<'a> {
             original: None,
             notify: None,
             is_junk: false,
+            is_junk_enforced: false,
             may_reject: false,
         }
+    }
+
+    /// All envelope recipients that resolve to the account.
+    pub(crate) fn envelope_recipients(&self) -> impl Iterator<Item = &'a Address> {
+        [self.envelope_to].into_iter().chain(self.other_envelope_to)
     }
 }

@@ -1,6 +1,7 @@
 //! Translation of a run's actions into the store's command.
 
 mod automatic;
+mod colleagues;
 mod edited_header;
 mod enforced_rules;
 mod event;
@@ -12,7 +13,7 @@ mod targets;
 use std::{iter::successors, sync::Arc};
 
 use bytes::Bytes;
-use mailrook_sharing::guest_access::is_reserved_name;
+use mailrook_namespaces::check_new_name;
 use mailrook_sieve::{Action, ActionKind, Outcome, Store};
 use mailrook_sieve_mail::{reject_reply_text, split_delivery_fields};
 use mailrook_store_api::{
@@ -263,7 +264,9 @@ impl Planner<'_> {
     }
 
     async fn store(&mut self, action: &Action, store: &Store) -> Result<(), StoreError> {
-        let mut keeps = store.keep;
+        let stays_in_junk =
+            self.attempt.recipient.is_junk_enforced && !self.chain.is_sites(action.chain_index);
+        let mut keeps = store.keep || stays_in_junk;
         let mut mailbox = store.mailbox.clone();
         if !keeps {
             let index = Some(action.chain_index);
@@ -303,15 +306,17 @@ impl Planner<'_> {
             let asked = &store.mailbox;
             match MailboxName::parse(&mailbox) {
                 Ok(name) if self.knowledge.missing_mailboxes.contains(&name) => {
-                    let problem = match store.create {
-                        true => "cannot be created".to_owned(),
-                        false => Box::pin(self.attempt.explain_missing(asked)).await?,
+                    let problem = match (store.create, check_new_name(&name, None)) {
+                        (true, Ok(())) => "cannot be created".to_owned(),
+                        (true, Err(why)) => format!("cannot be created: {why}"),
+                        (false, _) => Box::pin(self.attempt.explain_missing(asked)).await?,
                     };
                     self.fail(action, &format!("the mailbox {asked:?} {problem}"));
                 }
                 Ok(name) => {
                     event = Event::Filed(name.clone());
-                    filing.create = store.create && !is_reserved_name(&name);
+                    // The name is already adjusted to the layout.
+                    filing.create = store.create && check_new_name(&name, None).is_ok();
                     filing.mailbox = Some(name);
                     filing.special_use = store.special_use.as_deref().and_then(SpecialUse::parse);
                 }

@@ -22,15 +22,18 @@ pub fn delivery_prefix(
     sender: &ReversePath,
     original_to: &Address,
     account: &Address,
-    fields: &[u8],
+    fields: &[&[u8]],
 ) -> Vec<u8> {
-    let mut prefix = Vec::with_capacity(FIELDS_CAPACITY + fields.len());
+    let len: usize = fields.iter().map(|part| part.len()).sum();
+    let mut prefix = Vec::with_capacity(FIELDS_CAPACITY + len);
     // Writing to a vector does not fail.
     let _ = write!(
         prefix,
         "Return-Path: {sender}\r\nX-Original-To: {original_to}\r\n{MARK_FIELD}: {account}\r\n"
     );
-    prefix.extend_from_slice(fields);
+    for part in fields {
+        prefix.extend_from_slice(part);
+    }
     prefix
 }
 

@@ -27,12 +27,13 @@ use mailrook_store_api::{
 };
 use mailrook_trace::note_for;
 use mailrook_types::{
-    AccountId, Address, Domain, Flags, MailboxName, SpecialUse, message_memory::message_peak,
+    AccountId, Address, Domain, Flags, MailboxName, RecipientDelimiters, SpecialUse,
+    message_memory::message_peak,
 };
 
 use self::{
     delivery_fields::{final_prefix, internal_date},
-    resolution::{AddressTargets, SUBADDRESS_SEPARATOR},
+    resolution::AddressTargets,
     results::{
         deferred_result, missing_result, no_backends_result, requeued_result, result_priority,
         store_error_result, to_delivery_result, to_forward_result,
@@ -312,6 +313,7 @@ impl LocalTransport {
                         original: original.map(|(kind, address)| (&**kind, &**address)),
                         notify: recipient.notify,
                         is_junk: mail.provenance.is_junk,
+                        is_junk_enforced: false,
                         // A rejected journal report stays queued, and a forward returns to its owner.
                         may_reject: envelope.origin == QueuedMessageOrigin::Journal
                             || (is_forward && recipient.target.is_some()),
@@ -442,8 +444,8 @@ fn targets<'a>(
 /// Traces the targets of a queued address that is an alias, or whose account has been renamed. Their
 /// outcomes appear under their own addresses.
 fn trace_expansion(queued: &Address, found: &AddressTargets) {
-    let user = queued.local.split_subaddress(SUBADDRESS_SEPARATOR);
-    let user = user.as_ref().map_or(&queued.local, |(user, _)| user);
+    let user = RecipientDelimiters::default().users(queued).pop();
+    let user = &user.as_ref().unwrap_or(queued).local;
     let is_queued = |to: &Address| {
         let is_same = |local: &str| to.local.as_str().eq_ignore_ascii_case(local);
         to.domain == queued.domain && (is_same(user.as_str()) || is_same(queued.local.as_str()))

@@ -8,8 +8,8 @@ use std::{collections::HashMap, net::IpAddr, sync::Arc, time::Duration};
 use mailrook_config::ClientPreset;
 use mailrook_policies::PolicyCache;
 use mailrook_rules::{
-    AliasAccess, AliasRestrictions, AliasSender, Destination, Envelope, HitCounter, Rule,
-    RuleIndex, RuleMatcher,
+    AliasAccess, AliasPaths, AliasRestrictions, AliasSender, Destination, Envelope, HitCounter,
+    Rule, RuleIndex, RuleMatcher,
 };
 use mailrook_sieve_delivery::SieveDelivery;
 use mailrook_smtp_proto::{EnhancedCode, MailCommand, ReplyCode, SmtpReply};
@@ -49,6 +49,8 @@ pub(crate) struct TransactionRules {
     pub(crate) index: Option<Arc<RuleIndex>>,
     /// Maps each recipient in an alias domain to its canonical address.
     canonical: HashMap<Address, Address>,
+    /// Aliases between each recipient and its destinations.
+    paths: HashMap<Address, AliasPaths>,
     /// Primary domain of each destination account, which differs during a rename.
     domains: HashMap<Domain, Domain>,
     /// Recipients that require an authenticated envelope sender, each with the alias that requires
@@ -98,12 +100,14 @@ impl TransactionRules {
     pub(crate) fn destinations<'a>(&'a self, route: &'a RecipientRoute) -> Vec<Destination<'a>> {
         let recipient = &route.address;
         let canonical = self.canonical.get(recipient).unwrap_or(recipient);
+        let paths = self.paths.get(recipient);
         let destination = |(address, account): (&'a Address, Option<AccountId>)| Destination {
             recipient,
             canonical,
             address,
             domain: self.domains.get(&address.domain).unwrap_or(&address.domain),
             account,
+            via: paths.map_or(&[], |paths| paths.to(address, account)),
         };
         route.destinations().map(destination).collect()
     }
@@ -178,6 +182,8 @@ pub(crate) async fn check_recipient(
         if canonical != route.address {
             state.canonical.insert(route.address.clone(), canonical);
         }
+        let paths = AliasPaths::find(&index, directory, &route.address).await;
+        state.paths.insert(route.address.clone(), paths.map_err(defer)?);
         let destinations = Vec::from_iter(route.destinations());
         for (address, account) in destinations {
             if account.is_some() && !state.domains.contains_key(&address.domain) {

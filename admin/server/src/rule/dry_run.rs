@@ -5,12 +5,12 @@ use std::collections::HashMap;
 use mailrook_admin_api::{RuleReply, RuleTestDestination, RuleTestMatch, RuleTestMessage};
 use mailrook_policies as policies;
 use mailrook_rules::{
-    AliasAccess, AliasRestrictions, AliasSender, Destination, Envelope, RuleIndex, RuleMatch,
-    RuleMatcher, SenderProof,
+    AliasAccess, AliasPaths, AliasRestrictions, AliasSender, Destination, Envelope, RuleIndex,
+    RuleMatch, RuleMatcher, SenderProof,
 };
 use mailrook_smtp_server::header_authors;
 use mailrook_store_api::meta::RecipientResolution;
-use mailrook_subaddress::{canonical_recipient, subaddress_owner};
+use mailrook_subaddress::{canonical_recipient, subaddress_owner, subaddress_owners};
 use mailrook_types::{AccountId, Address, ReversePath, Timestamp};
 
 use super::info::{ScopeNames, rule_info};
@@ -61,6 +61,7 @@ impl RequestHandler {
         for (name, primary) in &mut domains {
             *primary = directory.canonical_domain(name).await?;
         }
+        let paths = AliasPaths::find(&index, directory, recipient).await?;
         let mut all = Vec::with_capacity(targets.len());
         for (address, account) in &targets {
             all.push(Destination {
@@ -69,6 +70,7 @@ impl RequestHandler {
                 address,
                 domain: &domains[&address.domain],
                 account: *account,
+                via: paths.to(address, *account),
             });
         }
         let owner = match &test.sender {
@@ -78,7 +80,9 @@ impl RequestHandler {
         let mut matcher = RuleMatcher::new(&index, envelope).with_sender_owner(owner.as_ref());
         let rejected_at_rcpt = all.iter().all(|to| matcher.early_rejection(*to).is_some());
         if !rejected_at_rcpt {
-            let (header, authors) = test_header(&test)?;
+            let (header, mut authors) = test_header(&test)?;
+            let owners = subaddress_owners(directory, authors.clone()).await?;
+            authors.extend(owners.into_values());
             matcher = matcher.with_header(header.as_bytes(), &authors);
         }
         let proof = SenderProof {

@@ -79,6 +79,7 @@ impl RequestHandler {
                 .to_owned()
         });
         let warnings = lapse.into_iter().chain(self.rule_warning(&rule).await?);
+        let warnings = warnings.chain(self.alias_warning(&rule).await?);
         let of = &rule.conditions;
         let needs_checks = of.origin != Origin::Submitted
             && (of.client.is_some() || (rule.action == Action::Allow && of.sender.is_some()));
@@ -106,6 +107,21 @@ impl RequestHandler {
         let text = "mail from filter.trusted has no authenticated sender or original client to \
                     match; give a gateway or MTA an [[smtp_client]] entry instead";
         self.host.has_trusted_hosts().then(|| text.to_owned())
+    }
+
+    /// Warns that an enforced rule against an alias leaves its targets reachable.
+    async fn alias_warning(&self, rule: &Rule) -> Result<Option<String>, AdminError> {
+        let named = rule.conditions.recipient.as_ref().and_then(|one| one.address());
+        let Some(address) = named.filter(|_| rule.enforced && rule.action != Action::Allow) else {
+            return Ok(None);
+        };
+        let is_alias = !self.directory.traversed_aliases(&address).await?.is_empty();
+        Ok(is_alias.then(|| {
+            format!(
+                "{address} leads to other addresses, whose own mail this rule does not cover; to \
+                 cover all mail for an account, name the account"
+            )
+        }))
     }
 
     /// Warns of a rule that probably does not match the mail that it was meant for.

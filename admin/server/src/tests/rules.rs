@@ -47,6 +47,7 @@ async fn only_expired_rules_are_cleaned_up() {
         queue: Arc::new(twin.clone()),
         display_names: Arc::default(),
         dkim_lock: Arc::default(),
+        drafts: Arc::default(),
         hashing: BlockingPool::new(1, 1),
         bayes: mailrook_bayes::JunkClassifier::new(Arc::new(twin.clone())),
         host: Arc::new(StillHost),
@@ -107,5 +108,29 @@ async fn what_needs_authentication_warns_of_trusted_networks() {
     ] {
         let reply = server.ask(request).await.to_string();
         assert_eq!(reply.contains("filter.trusted"), warns, "{reply}");
+    }
+}
+
+#[tokio::test]
+async fn enforced_rule_on_an_alias_warns_and_is_tested_through_other_aliases() {
+    let server = start();
+    for request in [
+        json!({"command": "domain-add", "domain": "a.test", "without_keys": true}),
+        json!({"command": "account-add", "address": "ann@a.test"}),
+        json!({"command": "alias-add", "address": "team@a.test", "targets": ["ann@a.test"]}),
+        json!({"command": "alias-add", "address": "all@a.test", "targets": ["team@a.test"]}),
+    ] {
+        server.ask(request).await;
+    }
+    let conditions = json!({"recipient": "team@a.test"});
+    let rule = json!({"conditions": conditions, "action": "reject", "enforced": true});
+    let added = server.ask(json!({"command": "rule", "operation": "add", "rule": rule})).await;
+    let warning = added["rule_reply"]["warning"].as_str().unwrap();
+    assert!(warning.contains("name the account"), "{warning}");
+    for (recipient, is_rejected) in [("all@a.test", true), ("ann@a.test", false)] {
+        let message = json!({"recipient": recipient});
+        let request = json!({"command": "rule", "operation": "test", "message": message});
+        let reply = server.ask(request).await;
+        assert_eq!(reply["rule_reply"]["rejected_at_rcpt"], is_rejected, "{reply}");
     }
 }

@@ -65,6 +65,7 @@ impl SieveDelivery {
             mail: &delivery.mail,
             recipient: &delivery.recipient,
             copy: &delivery.copy,
+            all_recipients: &[],
             text: &text,
             now: Timestamp::now(),
             version: 0,

@@ -15,7 +15,7 @@ pub(crate) enum Event {
     Discarded,
     Redirected(Address),
     NotRedirected(String, String),
-    /// The account has already redirected this message to the address.
+    /// The address has this message already, from an earlier redirect or through the same alias.
     RedirectedBefore(Address),
     /// Rejected in the SMTP dialogue, or after acceptance; the note describes the notification to
     /// the sender.

@@ -108,6 +108,10 @@ impl Planner<'_> {
                         continue;
                     }
                     is_complete &= !redirect.includes_owner;
+                    if self.remove_served(&mut redirect).await? {
+                        self.plan.events.push(Event::RedirectedBefore(redirect.target));
+                        continue;
+                    }
                     let mut known = groups.iter();
                     let is_alike = |other: &Action| {
                         other.header == action.header
@@ -128,6 +132,21 @@ impl Planner<'_> {
             is_complete &= self.redirect_group(group, &original).await?;
         }
         Ok(is_complete)
+    }
+
+    /// Removes the local targets that get the message through the same alias. Returns true if that
+    /// leaves no target.
+    async fn remove_served(&self, redirect: &mut Redirect<'_>) -> Result<bool, StoreError> {
+        let action = redirect.action;
+        if redirect.local.is_empty() || action.header.is_some() || !self.is_users(action) {
+            return Ok(false);
+        }
+        for target in std::mem::take(&mut redirect.local) {
+            if !self.attempt.is_served_by_alias(&target).await? {
+                redirect.local.push(target);
+            }
+        }
+        Ok(redirect.local.is_empty() && redirect.remote.is_empty())
     }
 
     /// Removes the remote targets that enforced rules block, and returns the reason for one.

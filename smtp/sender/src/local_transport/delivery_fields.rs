@@ -61,7 +61,7 @@ pub(super) fn final_prefix(
     account: &Address,
 ) -> Bytes {
     let sender = &envelope.reverse_path;
-    let mut prefix = delivery_prefix(sender, original_to, account, &envelope.prefix);
+    let mut prefix = delivery_prefix(sender, original_to, account, &[&envelope.prefix]);
     // Spam that a script files into a shared mailbox is flagged already.
     if provenance(envelope).is_junk && !prefix.ends_with(SPAM_FLAG) {
         prefix.extend_from_slice(SPAM_FLAG);

@@ -11,7 +11,9 @@ use mailrook_store_api::{
     meta::{AccountHome, AccountRecord, ExternalRecipient, LocalRecipient, RecipientResolution},
     shard::{ClaimedDeliveryJob, LocalTarget, QueuedMessageOrigin},
 };
-use mailrook_types::{AccountId, Address, MailboxName, ReversePath, Timestamp};
+use mailrook_types::{
+    AccountId, Address, MailboxName, RecipientDelimiters, ReversePath, Timestamp,
+};
 use tokio::time::{Instant, sleep};
 
 use super::{
@@ -29,9 +31,6 @@ const SWITCH_WAIT_MAX: Duration = Duration::from_secs(5);
 
 /// Interval at which a recipient is resolved again during a migration cutover.
 const SWITCH_POLL_INTERVAL: Duration = Duration::from_millis(100);
-
-/// Separator of a subaddress, as in `user+mailbox`.
-pub(super) const SUBADDRESS_SEPARATOR: char = '+';
 
 /// Targets that a recipient resolves to: at least one account, remote address or external user.
 #[derive(Default)]
@@ -205,7 +204,7 @@ async fn resolve_account(
     let splits = delimiters.map_err(|error| store_error_result(&error))?.splits(address);
     let own = splits.iter().find(|(user, _)| user.local == record.address.local);
     // A copy is queued with `+` if the site has no delimiter, or if the directory was unavailable.
-    let with_plus = address.local.split_subaddress(SUBADDRESS_SEPARATOR).map(|(_, name)| name);
+    let with_plus = RecipientDelimiters::default().splits(address).pop().map(|(_, name)| name);
     let subaddress =
         (own.map(|split| split.1).or(with_plus)).or(splits.first().map(|split| split.1));
     let subaddress = subaddress.filter(|_| address.local != record.address.local);

@@ -40,13 +40,11 @@ impl DeliveryPlan {
         for rcpt in rcpts {
             // A copy names only its own recipient, so that others stay hidden.
             let to = &rcpt.resolved.address;
-            let mut added = trace.received_field(Some(to)).into_bytes();
-            let received_len = added.len();
+            let received = trace.received_field(Some(to));
             let mut targets = Vec::with_capacity(rcpt.resolved.targets.len());
             for target in &rcpt.resolved.targets {
                 targets.push(*known.entry(target.account).or_insert_with(|| {
-                    added.truncate(received_len);
-                    added.extend_from_slice(prepared.fields_for(target.account));
+                    let added = [received.as_bytes(), prepared.fields_for(target.account)];
                     plan.recipients.push(MailboxRecipient {
                         account: target.account,
                         mailbox: target.mailbox.clone(),

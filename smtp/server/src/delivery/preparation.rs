@@ -1,6 +1,11 @@
 //! Steps before a delivery: the filter's verdict, its changes, the checks of a submitted message, and the signatures.
 
-use std::{collections::BTreeMap, mem, net::IpAddr, sync::Arc};
+use std::{
+    collections::{BTreeMap, HashSet},
+    mem,
+    net::IpAddr,
+    sync::Arc,
+};
 
 use bytes::Bytes;
 use mailrook_filter_api::{
@@ -22,7 +27,7 @@ use super::{
     held::{HeldDestinations, hook_hold},
     homes, outgoing,
     restrictions::CopyRestrictions,
-    rules::{AllowRules, MessageRules},
+    rules::{AllowRules, MessageRules, RuleEffects},
     sender_account, sieve, suspension,
 };
 use crate::{
@@ -47,6 +52,7 @@ pub(super) struct JudgedMessage {
     pub(super) looping: Vec<(usize, SmtpReply)>,
     /// Destinations that access rules put on hold.
     pub(super) held: HeldDestinations,
+    enforced_junk: HashSet<AccountId>,
     rule_index: Option<Arc<RuleIndex>>,
     client: Option<IpAddr>,
     instructions: DeliveryInstructions,
@@ -65,6 +71,8 @@ pub(super) struct PreparedDelivery {
     account_fields: BTreeMap<AccountId, Vec<u8>>,
     pub(super) reverse_paths: ForwardReversePaths,
     pub(super) junk_accounts: Vec<AccountId>,
+    /// Those of `junk_accounts` whose scripts may not file the copy elsewhere.
+    pub(super) enforced_junk: HashSet<AccountId>,
     /// True if the message is treated as spam for users on external back ends.
     pub(super) is_junk_for_all: bool,
     pub(super) authentication: SenderAuthentication,
@@ -123,7 +131,7 @@ pub(super) async fn judge(
     let mut looping = outgoing::exclude_looping(&octets, &mut rcpts, trace.service)?;
     let rule_index = rules.index.clone();
     let client = filter.original_client(trace.ip, &octets);
-    let rules = MessageRules::new(context, client, &rules, &mail.reverse_path, &octets);
+    let rules = MessageRules::new(context, client, &rules, &mail.reverse_path, &octets).await;
     let allow_rules = rules.as_ref().map(|rules| AllowRules { rules, rcpts: &rcpts });
     let recipients = rcpts.iter().map(AcceptedRecipient::to_recipient_info);
     let received = ReceivedMessage {
@@ -142,6 +150,8 @@ pub(super) async fn judge(
             let fixed = fix_header(context, &octets, None);
             let current = fixed.as_ref().unwrap_or(&octets);
             Box::pin(message_preparation::check_authors(context, current)).await?;
+            let is_outgoing = has_remote_recipients(&rcpts);
+            suspension::check(context, &mail.reverse_path, current, is_outgoing).await?;
             for rcpt in &rcpts {
                 discards.add_recipient(rcpt, &filter);
             }
@@ -154,13 +164,23 @@ pub(super) async fn judge(
     } else if context.is_first_hop() {
         instructions.authentication = SenderAuthentication::NotChecked;
     }
-    let held = match &rules {
+    let RuleEffects { held, enforced_junk } = match &rules {
         Some(rules) => {
             rules.apply(context, &mut rcpts, &mut instructions, &mut looping, discards)?
         }
-        None => HeldDestinations::new(),
+        None => RuleEffects::default(),
     };
-    Ok(Some(JudgedMessage { mail, rcpts, octets, looping, held, rule_index, client, instructions }))
+    Ok(Some(JudgedMessage {
+        mail,
+        rcpts,
+        octets,
+        looping,
+        held,
+        enforced_junk,
+        rule_index,
+        client,
+        instructions,
+    }))
 }
 
 /// Applies the filter's changes, then checks and prepares the message. An error applies to all
@@ -178,6 +198,7 @@ pub(super) async fn prepare(
         octets,
         looping: _,
         held: _,
+        enforced_junk,
         rule_index,
         client,
         mut instructions,
@@ -272,6 +293,7 @@ pub(super) async fn prepare(
         account_fields: instructions.account_fields,
         reverse_paths,
         junk_accounts: instructions.junk_accounts,
+        enforced_junk,
         is_junk_for_all: instructions.is_junk_for_all,
         report_header,
         memory: Some(memory),

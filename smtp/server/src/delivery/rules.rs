@@ -17,9 +17,11 @@ use mailrook_store_api::{
     meta::PolicySubject,
     shard::{HoldOwner, HoldReason, JobHold},
 };
+use mailrook_subaddress::subaddress_owners;
 use mailrook_types::{AccountId, Address, ReversePath, Timestamp};
+use tokio::time::timeout;
 
-use super::{DeliveryContext, Discards, held::HeldDestinations};
+use super::{DeliveryContext, Discards, held::HeldDestinations, homes::LOOKUP_TIMEOUT};
 use crate::{
     access_rules::{RuleClient, TransactionRules, header_authors, rejection, rule_rejection},
     policy::{has_dns_failure, recipient::RemoteDelivery, sender_proof},
@@ -38,6 +40,14 @@ pub(super) struct MessageRules<'a> {
 pub(super) struct AllowRules<'a> {
     pub(super) rules: &'a MessageRules<'a>,
     pub(super) rcpts: &'a [AcceptedRecipient],
+}
+
+/// Effects of the rules on the copies of an accepted message.
+#[derive(Default)]
+pub(super) struct RuleEffects {
+    pub(super) held: HeldDestinations,
+    /// Accounts whose copy an enforced rule sends to Junk.
+    pub(super) enforced_junk: HashSet<AccountId>,
 }
 
 /// Verdict for one account or remote address.
@@ -59,7 +69,7 @@ enum Cause<'a> {
 
 impl<'a> MessageRules<'a> {
     /// Prepares the access rules for a message; `None` if no rule or alias restriction can apply.
-    pub(super) fn new(
+    pub(super) async fn new(
         context: &DeliveryContext<'_>,
         ip: Option<IpAddr>,
         state: &'a TransactionRules,
@@ -71,16 +81,24 @@ impl<'a> MessageRules<'a> {
         }
         let client = RuleClient { user: context.user, is_device: context.permission.is_some(), ip };
         let authors = header_authors(message);
+        let mut names = authors.clone();
+        if state.index.as_deref().is_some_and(|index| index.uses_senders()) {
+            // An unavailable directory must not hold up mail whose recipients were accepted.
+            let owners = subaddress_owners(&*context.shared.dependencies.directory, names.clone());
+            if let Ok(Ok(owners)) = Box::pin(timeout(LOOKUP_TIMEOUT, owners)).await {
+                names.extend(owners.into_values());
+            }
+        }
         let matcher = state.index.as_deref().map(|index| {
             RuleMatcher::new(index, client.envelope(sender))
                 .with_sender_owner(state.sender_owner.as_ref())
-                .with_header(message, &authors)
+                .with_header(message, &names)
         });
         Some(MessageRules { state, sender: sender.clone(), authors, matcher })
     }
 
-    /// Removes the destinations that do not get the message, and returns those to hold. A recipient
-    /// with a reply of its own is added to `refused`; an error applies to all recipients.
+    /// Removes the destinations that do not get the message. A recipient with a reply of its own is
+    /// added to `refused`; an error applies to all recipients.
     pub(super) fn apply(
         &self,
         context: &DeliveryContext<'_>,
@@ -88,7 +106,7 @@ impl<'a> MessageRules<'a> {
         instructions: &mut DeliveryInstructions,
         refused: &mut Vec<(usize, SmtpReply)>,
         discards: &mut Discards,
-    ) -> Result<HeldDestinations, SmtpReply> {
+    ) -> Result<RuleEffects, SmtpReply> {
         let (mut proof, is_inconclusive) = self.proof(context, &instructions.authentication);
         proof.envelope |= instructions.is_sender_vouched;
         let of_all = |proof: SenderProof| -> Vec<Vec<Verdict<'a>>> {
@@ -126,7 +144,8 @@ impl<'a> MessageRules<'a> {
             }
         }
         (instructions.junk_accounts).extend(plan.junk.difference(&plan.delivered));
-        Ok(plan.held)
+        let enforced_junk = plan.enforced_junk.difference(&plan.delivered).copied().collect();
+        Ok(RuleEffects { held: plan.held, enforced_junk })
     }
 
     fn verdicts(&self, rcpt: &AcceptedRecipient, proof: SenderProof) -> Vec<Verdict<'a>> {
@@ -259,6 +278,7 @@ impl fmt::Display for Cause<'_> {
 struct RulePlan {
     held: HeldDestinations,
     junk: HashSet<AccountId>,
+    enforced_junk: HashSet<AccountId>,
     /// Accounts that some recipient reaches without a restriction. This overrides `junk`.
     delivered: HashSet<AccountId>,
 }
@@ -278,14 +298,14 @@ impl RulePlan {
             let is_by_rule = matches!(verdict.cause, Some(Cause::Rule(_)));
             match verdict.action().zip(verdict.cause) {
                 None | Some((Action::Allow, _)) => self.delivered.extend(verdict.mailbox),
-                Some((Action::Junk, _)) if !verdict.is_forward => self.junk.extend(verdict.mailbox),
+                Some((Action::Junk, _)) if !verdict.is_forward => self.add_junk(verdict),
                 Some((Action::Discard, cause)) => {
                     discards.add(address, cause.to_string());
                     discarded.insert(address);
                 }
                 Some((Action::Reject, _)) if is_by_rule && verdict.mailbox.is_some() => {
                     note_accepted_for_others(address, "goes to Junk");
-                    self.junk.extend(verdict.mailbox);
+                    self.add_junk(verdict);
                 }
                 Some((action @ (Action::Junk | Action::Hold | Action::Reject), cause)) => {
                     if action == Action::Reject {
@@ -298,6 +318,13 @@ impl RulePlan {
         }
         if !discarded.is_empty() {
             rcpt.split_off(|address| discarded.contains(address));
+        }
+    }
+
+    fn add_junk(&mut self, verdict: &Verdict<'_>) {
+        self.junk.extend(verdict.mailbox);
+        if matches!(verdict.cause, Some(Cause::Rule(of)) if of.rule.enforced) {
+            self.enforced_junk.extend(verdict.mailbox);
         }
     }
 }

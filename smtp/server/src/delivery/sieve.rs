@@ -134,6 +134,7 @@ pub(super) fn incoming_recipients<'a>(
                     delay: notify.delay,
                 }),
                 is_junk: plan.recipients[*copy].instead_of.is_some(),
+                is_junk_enforced: prepared.enforced_junk.contains(&target.account),
                 may_reject,
             });
         }

@@ -4,6 +4,7 @@ use std::{sync::Arc, time::Duration};
 
 use bytes::Bytes;
 use futures::future::BoxFuture;
+use mailrook_domains::domain_controls::DomainSuspension;
 use mailrook_filter_api::{
     FilterSession, MessageVerdict, ReceivedMessage, SmtpConnectionInfo, SmtpFilter,
 };
@@ -283,6 +284,21 @@ async fn forged_author_is_refused_even_if_a_filter_discards_the_mail() {
         assert!(reply.starts_with(code), "{author}: {reply}");
         assert_eq!(reports(&rig).await.len(), journaled);
     }
+}
+
+#[tokio::test]
+async fn mail_of_a_suspended_domain_is_deferred_even_if_a_filter_discards_it() {
+    let rig = Rig::open_with_filter(Arc::new(Discarding)).await;
+    add_journal(&rig, PolicySubject::Site, ARCHIVE).await;
+    let [alias, target] = ["boss@other.test", USER].map(|text| Address::parse(text).unwrap());
+    let change = policies::put(DomainSuspension::key(&alias.domain), &DomainSuspension::default());
+    let add = MetaCommand::AddAlias { address: alias, targets: vec![target] };
+    rig.twin.command(add).await.unwrap();
+    policies::change(&rig.twin, vec![change]).await.unwrap().unwrap();
+    let mut client = user(&rig).await;
+    send(&mut client, &["x@one.test"], "From: boss@other.test\r\nC:\ntext").await;
+    assert_eq!(client.reply().await, "450 4.7.1 the domain other.test is suspended");
+    assert_eq!(reports(&rig).await.len(), 0);
 }
 
 /// Sends a message unchanged, and returns the reply.

@@ -57,6 +57,20 @@ pub(super) async fn add(rig: &Rig, account: Option<&str>, action: Action, condit
 }
 
 async fn add_in(rig: &Rig, scope: PolicySubject, action: Action, conditions: Conditions) {
+    put(rig, scope, action, conditions, false).await;
+}
+
+async fn enforce(rig: &Rig, action: Action, conditions: Conditions) {
+    put(rig, PolicySubject::Site, action, conditions, true).await;
+}
+
+async fn put(
+    rig: &Rig,
+    scope: PolicySubject,
+    action: Action,
+    conditions: Conditions,
+    enforced: bool,
+) {
     let rule = Rule {
         id: action.to_string(),
         conditions,
@@ -65,7 +79,7 @@ async fn add_in(rig: &Rig, scope: PolicySubject, action: Action, conditions: Con
         comment: None,
         message: None,
         created: Timestamp::now(),
-        enforced: false,
+        enforced,
     };
     let changes = vec![policies::put(rule.key(scope), &rule)];
     policies::change(&rig.twin, changes).await.unwrap().unwrap();
@@ -498,4 +512,48 @@ async fn sender_rule_covers_subaddresses_with_the_sites_delimiter() {
     let mut mx = client(&rig, SmtpServiceKind::Mx).await;
     rcpt(&mut mx, "user2-x@example.test", USER1, "550").await;
     rcpt(&mut mx, "user2.x@example.test", USER1, "250").await;
+    add(&rig, None, Action::Reject, sender("eve@far.test")).await;
+    for (author, reply) in [("user2-x@example.test", "550"), ("eve-x@far.test", "250")] {
+        mx.message(USER1, &format!("From: {author}\nC:\ntext"), reply).await;
+    }
+}
+
+#[tokio::test]
+async fn script_files_junk_elsewhere_unless_the_rule_is_enforced() {
+    let rig = Rig::open().await;
+    script(&rig, USER1, r#"fileinto "INBOX";"#).await;
+    let mut mx = client(&rig, SmtpServiceKind::Mx).await;
+    add(&rig, None, Action::Junk, subject()).await;
+    mx.message(USER1, "Subject: offer 1", "250").await;
+    assert_eq!(counts(&rig, USER1).await, (1, 0));
+    enforce(&rig, Action::Junk, subject()).await;
+    mx.message(USER1, "Subject: offer 2", "250").await;
+    assert_eq!(counts(&rig, USER1).await, (1, 1));
+    // A rejection for only some recipients also ends in Junk.
+    let recipient = Some(MailboxPattern::parse(USER1).unwrap());
+    enforce(&rig, Action::Reject, Conditions { recipient, ..Conditions::default() }).await;
+    mx.message(BOTH, "Subject: other", "250").await;
+    assert_eq!(counts(&rig, USER1).await, (1, 2));
+}
+
+#[tokio::test]
+async fn enforced_rule_on_an_alias_covers_the_addresses_that_lead_to_it() {
+    let rig = Rig::open().await;
+    let [outer, mixed] = ["outer@example.test", "mixed@example.test"];
+    for (alias, targets) in [(outer, &[AWAY][..]), (mixed, &[outer, USER2])] {
+        let targets = targets.iter().map(|to| address(to)).collect();
+        let add = MetaCommand::AddAlias { address: address(alias), targets };
+        rig.twin.command(add).await.unwrap();
+    }
+    let recipient = Some(MailboxPattern::parse(AWAY).unwrap());
+    let to_alias = Conditions { recipient, ..Conditions::default() };
+    let mut mx = client(&rig, SmtpServiceKind::Mx).await;
+    add(&rig, None, Action::Reject, to_alias.clone()).await;
+    rcpt(&mut mx, "a@client.test", outer, "250").await;
+    enforce(&rig, Action::Reject, to_alias).await;
+    rcpt(&mut mx, "a@client.test", outer, "550").await;
+    rcpt(&mut mx, "a@client.test", USER1, "250").await;
+    offer(&mut mx, "a@client.test", &[mixed], "250").await;
+    assert_eq!([counts(&rig, USER1).await, counts(&rig, USER2).await], [(0, 1), (1, 0)]);
+    assert_eq!(held(&rig).await, 1);
 }

@@ -251,3 +251,28 @@ async fn script_sees_the_header_of_the_stored_copy() {
     assert!(prefix.starts_with("Return-Path: ") && prefix.contains("\nReceived: "));
     assert!(prefix.contains("Delivered-To"), "{prefix}");
 }
+
+#[tokio::test]
+async fn disabled_member_forwards_no_second_copy_of_mail_for_the_alias() {
+    const BOTH: &str = "both@example.test";
+    for (disabled, to, target, queued) in [
+        (&[USER1][..], &[BOTH][..], USER2, 0),
+        (&[USER1], &[USER2, BOTH], USER2, 0),
+        (&[USER1], &[BOTH, USER1], USER2, 1),
+        (&[USER1], &[BOTH], "user2+old@example.test", 1),
+        (&[USER1], &[BOTH], "small@example.test", 1),
+        (&[USER1, USER2], &[BOTH], USER2, 1),
+        (&[], &[BOTH], USER2, 1),
+    ] {
+        let rig = Rig::open().await;
+        script(&rig, USER1, &format!("redirect \"{target}\";")).await;
+        for user in disabled {
+            let address = Address::parse(user).unwrap();
+            rig.twin.command(MetaCommand::SetEnabled { address, enabled: false }).await.unwrap();
+        }
+        let mut mx = client(&rig, Mx).await;
+        send(&mut mx, "a@client.test", to, "Subject: x", &["250"]).await;
+        let found = (rig.count(USER1).await, rig.count(USER2).await, rig.jobs().await);
+        assert_eq!(found, (0, 1, queued), "{disabled:?} {to:?} {target}");
+    }
+}
