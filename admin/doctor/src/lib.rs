@@ -9,6 +9,7 @@
 //! DNS, the web servers of MTA-STS policies, this site's own ports, and a host that the operator
 //! specifies.
 
+mod access_settings;
 mod account_sync;
 mod block_lists;
 mod certificate;
@@ -134,6 +135,7 @@ async fn examine_host_unboxed(
     let mut filter = spam_filter::judge(&site.hostname, site.spam_filter.as_ref(), training);
     filter.extend_from_slice(&site.hook_findings);
     filter.extend_from_slice(&site.client_findings);
+    filter.extend_from_slice(&site.access_findings);
     let (own, out, names, ordered, lists) = futures::join!(
         own,
         out,

@@ -128,6 +128,13 @@ pub fn without_store_creation(text: &str) -> Option<String> {
     (!is_set).then(|| with_setting(text, "[store]", setting))
 }
 
+/// Empties `filter.trusted` in the text of a new configuration file.
+pub fn without_trusted_networks(text: &str) -> String {
+    let setting = "# Filter mail from loopback too, where a proxy or tunnel may deliver it.\n\
+                   trusted = []\n";
+    with_setting(text, "[filter]", setting)
+}
+
 /// Adds lines to the table with this header, creating the table if it is missing.
 pub fn with_setting(text: &str, header: &str, setting: &str) -> String {
     let mut at = 0;
@@ -301,6 +308,20 @@ mod tests {
         }
         let explicit = format!("{text}[store]\ncreate = true\n");
         assert_eq!(without_store_creation(&explicit), None);
+    }
+
+    #[test]
+    fn joining_node_trusts_loopback_only_if_the_cluster_does() {
+        let host = Domain::parse("mail.example.org").unwrap();
+        let plain = settings(&host, &[]).text();
+        for (member, is_trusted) in
+            [(without_trusted_networks(&plain), false), (plain.clone(), true)]
+        {
+            let shared = mailrook_config::SharedSettings::of(&parsed(&member));
+            let mut joining = plain.clone();
+            crate::shared_settings::add(&mut joining, Path::new("/m.toml"), shared);
+            assert_eq!(!parsed(&joining).filter.trusted.is_empty(), is_trusted, "{joining}");
+        }
     }
 
     #[test]

@@ -574,7 +574,11 @@ impl Setup<'_> {
             dns_servers: &arguments.dns_server,
             cluster_listen: cluster_listen.as_deref(),
         };
-        let text = settings.text();
+        let text = match self.token {
+            // A joining node has the cluster's choice.
+            Some(_) => settings.text(),
+            None => configuration::without_trusted_networks(&settings.text()),
+        };
         let config = configuration::parse(&text, &self.path)
             .map_err(|error| CliError::Usage(error.to_string()))?;
         Ok(PlannedConfiguration {

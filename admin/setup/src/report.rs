@@ -144,29 +144,28 @@ impl SetupReport {
 
     /// Formats example commands that send and read a test message.
     fn trial(&self, account: &Address, config: &Config) -> String {
-        let (Some((smtp, smtp_port)), Some((imap, imap_port))) =
-            (place(config, "smtp"), place(config, "imaps"))
+        let connection = |service: &str, scheme: &str, usual_port: u16| {
+            let (address, port) = place(config, service)?;
+            let (trust, host) = match &self.self_signed {
+                Some(own) => (format!("--cacert {}", for_shell(&own.ca)), &address),
+                None => {
+                    let host = &self.host_name;
+                    (format!("--resolve {host}:{port}:{}", numeric(&address)), host)
+                }
+            };
+            let port = if port == usual_port { String::new() } else { format!(":{port}") };
+            Some(format!("curl {trust} --user {account} '{scheme}://{host}{port}"))
+        };
+        // On port 25, the spam filter would take a test message for a forgery.
+        let (Some(send), Some(read)) =
+            (connection("submissions", "smtps", 465), connection("imaps", "imaps", 993))
         else {
             return String::new();
         };
-        let trust = match &self.self_signed {
-            Some(own) => format!("--cacert {}", for_shell(&own.ca)),
-            None => format!("--resolve {}:{imap_port}:{}", self.host_name, numeric(&imap)),
-        };
-        let host = match self.self_signed {
-            Some(_) => &imap,
-            None => &self.host_name,
-        };
-        let at = |port: u16, usual: u16| match port == usual {
-            true => String::new(),
-            false => format!(":{port}"),
-        };
         format!(
-            "\nTo send and read a test message on this machine:\n  swaks --server {smtp}{} --from \
-             you@example.net --to {account} --header 'Subject: hello'\n  curl {trust} --user \
-             {account} 'imaps://{host}{}/INBOX;MAILINDEX=1'\n",
-            at(smtp_port, 25),
-            at(imap_port, 993)
+            "\nTo send and read a test message on this machine:\n  {send}' --mail-from {account} \
+             --mail-rcpt {account} -H 'From: {account}' -H 'Subject: hello' -F =hello\n  \
+             {read}/INBOX;MAILINDEX=1'\n"
         )
     }
 
@@ -267,7 +266,7 @@ mod tests {
             "fingerprint is:\n  AB:CD\n",
             "  [acme]\n  accept_terms = true\n",
             "  mailrook serve\n",
-            "--server localhost --from",
+            "'smtps://localhost' --mail-from alice@example.org",
             "curl --cacert /etc/mailrook/tls/ca.pem --user alice@example.org 'imaps://localhost/INBOX;MAILINDEX=1'",
         ] {
             assert!(text.contains(line), "{line}\n{text}");
@@ -280,8 +279,9 @@ mod tests {
 
     #[test]
     fn a_trusted_certificate_and_other_ports_are_used() {
-        let text = report().text(&config("smtp = [\"127.0.0.1:2525\"]\nimaps = [\"*:9993\"]\n"));
-        assert!(text.contains("--server 127.0.0.1:2525 "), "{text}");
+        let text =
+            report().text(&config("submissions = [\"127.0.0.1:2465\"]\nimaps = [\"*:9993\"]\n"));
+        assert!(text.contains("--resolve mail.example.org:2465:127.0.0.1 "), "{text}");
         assert!(
             text.contains("curl --resolve mail.example.org:9993:127.0.0.1 --user alice@example.org 'imaps://mail.example.org:9993/INBOX"),
             "{text}"

@@ -104,7 +104,9 @@ impl Machine {
     /// Starts the server as the setup's report says.
     fn serve(&self) -> Server {
         let log = fs::File::create(self.folder.path().join("log")).unwrap();
-        let server = self.command(&["serve"]).stderr(log).spawn().unwrap();
+        let mut command = self.command(&["serve"]);
+        // The test messages come from loopback, and would not pass the filter.
+        let server = command.env("MAILROOK__FILTER__ENABLED", "false").stderr(log).spawn().unwrap();
         wait_until(TIMEOUT, "ready", || match try_http(self.port("http"), "/readyz") {
             Some((200, _)) => Ok(()),
             other => Err(format!("{other:?}")),
@@ -209,7 +211,7 @@ async fn setup_yields_a_working_server_and_is_idempotent() {
 
     // Without its disk, neither the server nor setup creates another store.
     let config = mailrook_config::Config::load(&machine.config()).unwrap();
-    assert!(!config.store.create, "{amended}");
+    assert!(!config.store.create && config.filter.trusted.is_empty(), "{amended}");
     fs::rename(&config.data_dir, machine.folder.path().join("unmounted")).unwrap();
     let node_address = format!("127.0.0.1:{}", machine.port("cluster"));
     let convert = ["setup", "--cluster", "--node-address", node_address.as_str()];

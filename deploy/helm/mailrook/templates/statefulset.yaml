@@ -82,6 +82,10 @@ spec:
             # Not through the image's link, so that the server can restore the mode after fsGroup has changed it.
             - { name: MAILROOK__LOCAL__SPOOL, value: /var/lib/mailrook/spool }
             - { name: MAILROOK__LISTEN__HTTP, value: "*:8025" }
+            {{- if not (regexMatch "(?m)^[^#\\n]*trusted *=|MAILROOK__FILTER__TRUSTED" (cat (toJson .Values.extraEnv) "\n" .Values.config)) }}
+            # A sidecar proxy delivers all mail from loopback.
+            - { name: MAILROOK__FILTER__TRUSTED, value: "[]" }
+            {{- end }}
             {{- range $service, $port := include "mailrook.ports" . | fromYaml }}
             - { name: MAILROOK__LISTEN__{{ upper $service }}, value: "*:{{ $port }}" }
             {{- end }}

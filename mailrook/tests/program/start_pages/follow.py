@@ -51,7 +51,7 @@ COPIED = {
 # Part of a command: a pattern that its output must match.
 EXPECTED = {
     "MAILINDEX=1": "Subject: hello",
-    "mailrook trace": "you@example.net",
+    "mailrook trace": "outcome for alice@example.org: stored",
     "status --check": r"(?s)expires \S+ mail3\.example\.org.*no data loss, no outage",
     "SUBJECT%20failover": r"SEARCH \d",
 }
