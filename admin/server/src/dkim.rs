@@ -156,6 +156,7 @@ impl RequestHandler {
 
     /// Removes a domain and its DKIM keys.
     pub(super) async fn remove_domain(&self, domain: Domain) -> AdminResult {
+        Box::pin(self.release_site_domain(&domain)).await?;
         let _turn = self.dkim_lock.lock().await;
         let had_scripts = !self.sieve.shared_scripts(Some(&domain)).await?.is_empty();
         let removed = self.change(MetaCommand::RemoveDomain(domain.clone())).await?;

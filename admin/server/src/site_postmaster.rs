@@ -41,6 +41,35 @@ impl RequestHandler {
         Ok(())
     }
 
+    /// Prepares the removal of a domain. Fails if it is the site domain and another one, perhaps a
+    /// customer's, would take over.
+    pub(crate) async fn release_site_domain(&self, domain: &Domain) -> Result<(), AdminError> {
+        // Below this level, no other domain can be chosen.
+        if !self.mailstore.has_feature(Feature::SitePostmaster).await? {
+            return Ok(());
+        }
+        let directory = &*self.directory;
+        let mut is_site_domain = false;
+        for node in self.addresses_of_nodes().await? {
+            let site = SiteDomain::find(directory, &node.hostname).await?;
+            is_site_domain |= site.is_some_and(|site| site.domain == *domain);
+        }
+        if !is_site_domain {
+            return Ok(());
+        }
+        // An alias domain is the site domain if it contains a hostname. Its mail stays where it goes.
+        let primary = directory.canonical_domain(domain).await?;
+        if primary != *domain {
+            SiteDomain::choose(directory, &primary).await??;
+        } else if self.has_other_domain(domain).await? {
+            return Err(AdminError::Refused(format!(
+                "{domain} gets the mail for the site's postmaster and root: choose another domain \
+                 first, with `mailrook admin postmaster DOMAIN`"
+            )));
+        }
+        Ok(())
+    }
+
     /// Returns the site's postmaster, after making it that of `domain` if one is given.
     pub(crate) async fn site_postmaster(
         &self,
@@ -79,9 +108,7 @@ impl RequestHandler {
         if site.origin != SiteDomainOrigin::Default {
             return Ok(None);
         }
-        let domains = directory.list(meta_list::domains()).all().await?;
-        let is_shared = (domains.iter()).any(|of| of.alias_of.is_none() && of.domain != *domain);
-        Ok(is_shared.then(|| {
+        Ok(self.has_other_domain(domain).await?.then(|| {
             let text = format!(
                 "Mail for the site's postmaster goes to {postmaster}. Nobody chose that domain, and \
                  no local domain contains the hostname, so mail for other domains without a \
@@ -90,6 +117,13 @@ impl RequestHandler {
             warning(text)
                 .with_advice("Name the site's own domain: `mailrook admin postmaster DOMAIN`.")
         }))
+    }
+
+    /// True if the site has a primary domain besides this one.
+    async fn has_other_domain(&self, domain: &Domain) -> Result<bool, AdminError> {
+        let directory = &*self.directory;
+        let domains = directory.list(meta_list::domains()).all().await?;
+        Ok(domains.iter().any(|of| of.alias_of.is_none() && of.domain != *domain))
     }
 
     /// Describes what becomes of the mail of the site's postmaster, if that needs attention.

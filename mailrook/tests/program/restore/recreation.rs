@@ -183,6 +183,7 @@ fn interrupted_restores_end_as_one_whole_restore_does() {
          domain dkim rotate example.test --every 180d
          domain dkim rotate alias.test --every 90d
          domain add other.test
+         admin postmaster other.test
          account add bob@example.test --no-password
          account add cy@other.test --no-password
          alias add team@example.test alice@example.test bob@example.test
@@ -353,6 +354,7 @@ fn references_follow_in_an_emptied_cluster_but_not_in_another() {
     let (back_up, from) = start(&mut machines);
     let lines = format!(
         "domain add other.test
+         admin postmaster other.test
          account add cy@other.test --no-password
          account forward set cy@other.test {USER}
          account remove {USER} --yes

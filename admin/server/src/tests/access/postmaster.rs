@@ -101,9 +101,24 @@ async fn postmaster_follows_a_rename_but_not_a_reused_name() {
     site.add_domains(&["old.test"]).await;
     assert_eq!(site.postmaster(json!({})).await, "postmaster@new.test");
 
-    site.run("domain-remove", json!({"domain": "new.test"})).await;
+    let removal = json!({"domain": "new.test"});
+    let refusal = site.try_run("domain-remove", removal.clone()).await.unwrap_err();
+    assert!(refusal.to_string().contains("admin postmaster DOMAIN"), "{refusal}");
+    site.postmaster(json!({"domain": "acme.test"})).await;
+    site.run("domain-remove", removal).await;
     site.add_domains(&["new.test"]).await;
-    assert_eq!(site.postmaster(json!({})).await, "postmaster@zoo.test");
+    assert_eq!(site.postmaster(json!({})).await, "postmaster@acme.test");
+}
+
+#[tokio::test]
+async fn site_mail_stays_when_the_alias_domain_of_the_hostname_is_removed() {
+    let site = Site::without_domains();
+    site.add_domains(&["acme.test", "own.test"]).await;
+    let (alias, primary) = (Domain::parse("m.test").unwrap(), Domain::parse("own.test").unwrap());
+    let add = mailrook_store_api::meta::MetaCommand::AddDomainAlias { alias, primary };
+    site.handler.change(add).await.unwrap();
+    site.run("lifecycle/domain-alias-remove", json!({"alias": "m.test"})).await;
+    assert_eq!(site.postmaster(json!({})).await, "postmaster@own.test");
 }
 
 #[tokio::test(start_paused = true)]

@@ -25,6 +25,7 @@ async fn grant_follows_renames_and_never_widens() {
         let merge = node.try_root("lifecycle/domain-rename", json!({"from": from, "to": to}));
         assert!(merge.await.is_err(), "{from}");
     }
+    node.admin("postmaster", json!({"domain": "a.test"})).await;
     for id in ["domain-remove", "domain-add"] {
         node.root(id, json!({"domain": "b.test"})).await;
     }
