@@ -11,6 +11,8 @@
 //! ID tokens and access tokens are bound separately unless `oauth.subject_claim` is set, because
 //! `sub` may differ between clients (OpenID Connect Core §8).
 
+use std::collections::{BTreeMap, BTreeSet};
+
 use mailrook_config::OauthConfig;
 use mailrook_policies::{self as policies, Policy, Stored};
 use mailrook_store_api::{
@@ -39,8 +41,8 @@ pub struct SubjectBinding {
     pub id_token: Option<String>,
     /// Subject of access tokens, for mail clients.
     pub access_token: Option<String>,
-    /// Subjects that an administrator has chosen. If there are any, only they can bind, and their
-    /// tombstones are ignored.
+    /// Subjects that an administrator has chosen. If there are any, only they can bind, despite
+    /// their tombstones, unless another account is bound to them.
     pub admitted: Vec<String>,
 }
 
@@ -82,6 +84,8 @@ pub(crate) enum BindingRefusal {
     OtherSubject(String),
     #[error("subject {0:?} has been bound before")]
     UsedSubject(String),
+    #[error("subject {0:?} is bound to another account")]
+    TakenSubject(String),
     #[error("account is bound to a subject, and the token has none")]
     NoSubject,
 }
@@ -92,6 +96,8 @@ struct NewBinding<'a> {
     subject: &'a str,
     /// True if the subject must not have a tombstone.
     must_be_unused: bool,
+    /// True if the account is not bound to the subject by the other kind of token.
+    is_first: bool,
 }
 
 impl SubjectProvider {
@@ -117,6 +123,26 @@ impl SubjectBinding {
         // A tombstone decodes as a binding without a provider.
         let all = policies::list::<SubjectBinding>(directory, None).await?;
         Ok(all.iter().filter(|of| of.value.is_stale(oauth)).count())
+    }
+
+    /// Lists the accounts that each subject opens. This reads all bindings.
+    ///
+    /// # Errors
+    /// Fails if the directory is unavailable.
+    pub async fn accounts_by_subject(
+        directory: &dyn AccountDirectory,
+    ) -> Result<BTreeMap<String, BTreeSet<AccountId>>, StoreError> {
+        let mut accounts: BTreeMap<String, BTreeSet<AccountId>> = BTreeMap::new();
+        for stored in policies::list::<SubjectBinding>(directory, None).await? {
+            let PolicySubject::Account(account) = stored.key.owner else {
+                continue;
+            };
+            for subject in [stored.value.id_token, stored.value.access_token].into_iter().flatten()
+            {
+                accounts.entry(subject).or_default().insert(account);
+            }
+        }
+        Ok(accounts)
     }
 
     /// Deletes all bindings and tombstones, and returns the number of accounts. After a failure,
@@ -178,7 +204,9 @@ impl SubjectBinding {
             issuer: oauth.issuer.as_str().to_owned(),
             claim: oauth.subject_claim_name().to_owned(),
         });
-        Ok(Some(NewBinding { binding: self, subject, must_be_unused: !is_known && !is_admitted }))
+        let is_first = !is_known;
+        let must_be_unused = is_first && !is_admitted;
+        Ok(Some(NewBinding { binding: self, subject, must_be_unused, is_first }))
     }
 }
 
@@ -206,18 +234,22 @@ pub(crate) async fn check_subject(
             return Ok(Ok(()));
         }
         let tombstone = tombstone_key(new.subject, oauth);
-        if new.must_be_unused {
-            let found = policies::get::<Tombstone>(directory, tombstone.clone()).await?;
-            has_seen_tombstone = found.is_some();
+        has_seen_tombstone =
+            policies::get::<Tombstone>(directory, tombstone.clone()).await?.is_some();
+        if has_seen_tombstone && new.must_be_unused {
             // Read the binding again: a concurrent login of the same user may have written both.
-            if has_seen_tombstone {
-                continue;
+            continue;
+        }
+        if has_seen_tombstone && new.is_first {
+            let bound = SubjectBinding::accounts_by_subject(directory).await?;
+            if bound.get(new.subject).into_iter().flatten().any(|other| *other != account) {
+                return Ok(Err(BindingRefusal::TakenSubject(new.subject.to_owned())));
             }
         }
         let changes = vec![
             PolicyChange { version_before: Some(version), ..policies::put(key, &new.binding) },
             PolicyChange {
-                version_before: new.must_be_unused.then_some(0),
+                version_before: (!has_seen_tombstone).then_some(0),
                 ..policies::put(tombstone, &Tombstone {})
             },
         ];

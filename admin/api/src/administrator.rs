@@ -151,6 +151,9 @@ pub struct AdministratorInfo {
     pub has_second_factor: bool,
     /// Reason why the administrator cannot sign in with a password, and the remedy.
     pub sign_in_problem: Option<String>,
+    /// Passwords that a lesser role may have set before the account got its role, and the remedy.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub password_warning: Option<String>,
 }
 
 /// API token, without its secret.

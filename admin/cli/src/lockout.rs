@@ -3,7 +3,7 @@
 use clap::Args;
 use mailrook_admin_api::{AccountLockout, AdminRequest};
 use mailrook_types::Address;
-use serde_json::json;
+use serde_json::{Value, json};
 
 use super::{
     CliError, Context,
@@ -31,17 +31,33 @@ pub struct LockoutArguments {
 pub fn run(arguments: LockoutArguments, context: &Context) -> Result<(), CliError> {
     let LockoutArguments { address, password_stdin, yes } = arguments;
     if !yes {
-        confirm(&format!(
-            "Replace the password of {address}, remove its other passwords, its second factor and its API tokens, and turn off its forwarding, Sieve script and vacation reply?"
-        ))?;
+        confirm_lockout(&address)?;
     }
+    lock_out(address, password_stdin, json!({}), "", context)
+}
+
+pub(super) fn confirm_lockout(address: &Address) -> Result<(), CliError> {
+    confirm(&format!(
+        "Replace the password of {address}, remove its other passwords, its second factor and its API tokens, and turn off its forwarding, Sieve script and vacation reply?"
+    ))
+}
+
+/// Runs the lockout, and prints its result after the `value` or `text` of earlier steps.
+pub(super) fn lock_out(
+    address: Address,
+    password_stdin: bool,
+    mut value: Value,
+    text: &str,
+    context: &Context,
+) -> Result<(), CliError> {
     let source = PasswordSource { password_stdin, generate: !password_stdin };
     let chosen = source.obtain(&address, context)?;
     let password = chosen.secret.clone();
     let lockout = context.send(AdminRequest::account_lockout(address, password))?;
     let generated = chosen.generated().filter(|_| is_password_set(&lockout));
-    let value = json!({"lockout": lockout, "password": generated});
-    context.output.print(&value, || report(&lockout, generated.as_deref()));
+    value["lockout"] = json!(lockout);
+    value["password"] = json!(generated);
+    context.output.print(&value, || text.to_owned() + &report(&lockout, generated.as_deref()));
     let mut failures = lockout.failures;
     failures.extend(undone(&lockout.sessions));
     match failures.is_empty() {

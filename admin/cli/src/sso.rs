@@ -5,7 +5,7 @@ use mailrook_admin_api::{AdminRequest, SsoBindingInfo};
 use mailrook_types::Address;
 use serde_json::json;
 
-use super::{CliError, Context, confirm::confirm};
+use super::{CliError, Context, confirm::confirm, lockout};
 
 /// Subcommands of `mailrook account sso`.
 #[derive(Debug, Subcommand)]
@@ -25,10 +25,14 @@ pub enum Command {
         /// clients get different subjects
         #[arg(long, value_name = "SUBJECT", allow_hyphen_values = true)]
         subject: Vec<String>,
+        /// Also lock the previous user out: replace the passwords and turn off forwarding, as
+        /// `account lockout` does
+        #[arg(long)]
+        hand_over: bool,
         /// Forget all subjects, after a change of identity provider; sessions continue
-        #[arg(long, conflicts_with_all = ["address", "subject"])]
+        #[arg(long, conflicts_with_all = ["address", "subject", "hand_over"])]
         all: bool,
-        /// Do not ask for confirmation of --all
+        /// Do not ask for confirmation of --hand-over or --all
         #[arg(long)]
         yes: bool,
     },
@@ -36,11 +40,22 @@ pub enum Command {
 
 /// Runs the command.
 pub fn run(command: Command, context: &Context) -> Result<(), CliError> {
-    let Command::Rebind { address, subject, yes, .. } = command;
-    match address {
-        Some(address) => rebind(&address, subject, context),
-        None => rebind_all(yes, context),
+    let Command::Rebind { address, subject, hand_over, yes, .. } = command;
+    let Some(address) = address else {
+        return rebind_all(yes, context);
+    };
+    if hand_over && !yes {
+        lockout::confirm_lockout(&address)?;
     }
+    let (previous, mut text) = rebind(&address, subject, context)?;
+    let value = json!({"previous": previous});
+    if hand_over {
+        // In this order, so that the previous subject cannot add an app password afterwards.
+        return lockout::lock_out(address, false, value, &(text + "\n"), context);
+    }
+    text += "\nAny passwords keep working. If the account changes hands, repeat with --hand-over.";
+    context.output.print(&value, || text);
+    Ok(())
 }
 
 /// Reads an account's binding for `account show`, which goes on without it after a failure.
@@ -66,7 +81,12 @@ pub(super) fn rows(binding: &SsoBindingInfo) -> Vec<(&'static str, String)> {
     rows.chain(admitted).collect()
 }
 
-fn rebind(address: &Address, subjects: Vec<String>, context: &Context) -> Result<(), CliError> {
+/// Returns the previous binding, and a description of the change.
+fn rebind(
+    address: &Address,
+    subjects: Vec<String>,
+    context: &Context,
+) -> Result<(SsoBindingInfo, String), CliError> {
     let mut text = match subjects.is_empty() {
         true => format!("{address} will be bound to the next new subject that logs in."),
         false => format!("{address} admits only the given subjects."),
@@ -80,8 +100,7 @@ fn rebind(address: &Address, subjects: Vec<String>, context: &Context) -> Result
     for subject in barred {
         text += &format!("\nThe subject {subject:?} is refused, unless you pass it to --subject.");
     }
-    context.output.print(&json!({"previous": previous}), || text);
-    Ok(())
+    Ok((previous, text))
 }
 
 fn rebind_all(yes: bool, context: &Context) -> Result<(), CliError> {

@@ -111,6 +111,8 @@ impl RequestHandler {
                     findings.extend(self.local_mail(hostname, examined.local_mail_to).await?);
                     findings.extend(self.examine_postmaster(hostname).await?);
                     findings.extend(self.examine_scram(hostname).await?);
+                    findings.extend(Box::pin(self.examine_subjects()).await?);
+                    findings.extend(Box::pin(self.examine_administrators()).await?);
                     // An unavailable shard has a finding of its own.
                     let scripts = Box::pin(self.examine_script_names()).await;
                     findings.extend(scripts.unwrap_or_default());

@@ -1,6 +1,6 @@
 //! Handlers for the binding of accounts to the identity provider's subjects.
 
-use mailrook_admin_api::{AdminReply, AdminRequest, SsoBindingInfo};
+use mailrook_admin_api::{AdminReply, AdminRequest, Finding, Severity, SsoBindingInfo};
 use mailrook_auth::{SubjectBinding, revoke_sessions};
 use mailrook_oauth::SUBJECT_BYTES_MAX;
 use mailrook_policies as policies;
@@ -29,6 +29,51 @@ impl RequestHandler {
         }
     }
 
+    /// Reports the subjects that open several accounts, as a restore or an earlier release allowed.
+    pub(crate) async fn examine_subjects(&self) -> Result<Vec<Finding>, AdminError> {
+        let mut findings = Vec::new();
+        if !self.mailstore.has_feature(Feature::SubjectBindings).await? {
+            return Ok(findings);
+        }
+        let bound = SubjectBinding::accounts_by_subject(&*self.directory).await?;
+        for (subject, accounts) in bound.into_iter().filter(|(_, accounts)| accounts.len() > 1) {
+            let mut addresses = Vec::new();
+            for account in accounts {
+                let record = self.directory.account_by_id(account).await?;
+                addresses.extend(record.map(|record| record.address.to_string()));
+            }
+            let found = format!("The subject {subject:?} opens {}.", addresses.join(" and "));
+            let advice = "Run `mailrook account sso rebind ADDRESS` for all but one of them.";
+            let finding = Finding::new(Severity::Warning, "access", &"single sign-on", found);
+            findings.push(finding.with_advice(advice));
+        }
+        Ok(findings)
+    }
+
+    /// Refuses subjects that open another account, since their logins to this one would fail.
+    async fn check_not_bound_elsewhere(
+        &self,
+        account: AccountId,
+        subjects: &[String],
+    ) -> Result<(), AdminError> {
+        if subjects.is_empty() {
+            return Ok(());
+        }
+        let bound = SubjectBinding::accounts_by_subject(&*self.directory).await?;
+        let accounts = subjects.iter().filter_map(|subject| bound.get(subject));
+        let others = Vec::from_iter(accounts.flatten().copied().filter(|other| *other != account));
+        for other in others {
+            if let Some(record) = self.directory.account_by_id(other).await? {
+                let address = record.address;
+                return Err(AdminError::Refused(format!(
+                    "the subject is bound to {address}: run `mailrook account sso rebind \
+                     {address}` first"
+                )));
+            }
+        }
+        Ok(())
+    }
+
     async fn sso_binding(&self, account: AccountId) -> AdminResult {
         let key = SubjectBinding::key(account);
         let stored = policies::get::<SubjectBinding>(&*self.directory, key).await?;
@@ -54,6 +99,7 @@ impl RequestHandler {
         }
         self.mailstore.require(Feature::SubjectBindings).await??;
         let account = self.known_account(address).await?.id;
+        self.check_not_bound_elsewhere(account, &admitted).await?;
         let previous = self.sso_binding(account).await?;
         let key = SubjectBinding::key(account);
         let binding = SubjectBinding { admitted, ..SubjectBinding::default() };

@@ -174,4 +174,9 @@ fn oauth_token_of_another_subject_needs_a_rebind() {
     let said = node.done(&["account", "sso", "rebind", "--all", "--yes"]);
     assert!(said.contains("unbound: 1"), "{said}");
     assert!(logs_in("first"));
+
+    node.done(&["account", "password", "add", USER, "phone", "--app"]);
+    let said = node.done(&["account", "sso", "rebind", USER, "--hand-over", "--yes"]);
+    assert!(said.contains("\"first\" is refused"), "{said}");
+    assert!(!node.done(&["account", "password", "list", USER, "--app"]).contains("phone"));
 }

@@ -192,6 +192,23 @@ async fn admitted_subject_binds_despite_its_tombstone_and_excludes_others() {
 }
 
 #[tokio::test]
+async fn admitted_subject_does_not_bind_while_it_opens_another_account() {
+    let rig = Rig::new().await;
+    let store = &rig.front.cluster;
+    let binding = SubjectBinding { admitted: vec!["s".to_owned()], ..SubjectBinding::default() };
+    let admit = policies::put(SubjectBinding::key(rig.id_of(GUEST).await), &binding);
+    policies::change(store, vec![admit]).await.unwrap().unwrap();
+    assert_eq!(rig.sign_in_as(USER, "s").await, None);
+    assert_eq!(rig.sign_in_as(GUEST, "s").await, REFUSED);
+    assert!(!rig.token_opens(GUEST, Some("s")).await);
+
+    let unbind = policies::delete(SubjectBinding::key(rig.id_of(USER).await));
+    policies::change(store, vec![unbind]).await.unwrap().unwrap();
+    assert_eq!(rig.sign_in_as(GUEST, "s").await, None);
+    assert_eq!(rig.sign_in_as(USER, "s").await, REFUSED);
+}
+
+#[tokio::test]
 async fn disabled_account_binds_nothing() {
     let rig = Rig::new().await;
     rig.set_enabled(GUEST, false).await;

@@ -184,11 +184,9 @@ fn postmaster_text(reply: &AdministratorReply) -> String {
 }
 
 fn sign_in_problems(reply: &AdministratorReply) -> String {
-    let line = |info: &AdministratorInfo| {
-        let problem = info.sign_in_problem.as_ref()?;
-        Some(format!("\n{problem}"))
-    };
-    reply.administrators.iter().filter_map(line).collect()
+    let infos = reply.administrators.iter();
+    let problems = infos.flat_map(|info| [&info.password_warning, &info.sign_in_problem]);
+    problems.flatten().flat_map(|problem| ["\n", problem.as_str()]).collect()
 }
 
 fn second_factor_text(reply: &AdministratorReply) -> String {

@@ -12,7 +12,7 @@ use mailrook_store_api::{
     AccountDirectory, StoreError,
     meta::{MetaRefusal, POLICY_CHANGES_MAX, PolicyChange, PolicyKey, PolicyKind, PolicySubject},
 };
-use mailrook_types::Domain;
+use mailrook_types::{Domain, Timestamp};
 use serde::{Deserialize, Serialize, de::DeserializeOwned};
 
 use crate::AdminError;
@@ -51,6 +51,8 @@ pub(crate) struct StoredGrant<H> {
     pub(crate) key: PolicyKey,
     pub(crate) grant: RoleGrant,
     pub(crate) holder: H,
+    /// Log time at which the grant was made or last changed.
+    pub(crate) modified: Timestamp,
     version: u64,
 }
 
@@ -70,6 +72,7 @@ pub(crate) fn assemble<H>(records: Vec<Stored<GrantRecord<H>>>) -> Vec<StoredGra
             key: record.key,
             grant: RoleGrant { role: head.role, domains: (!head.is_site_wide).then_some(domains) },
             holder: head.holder,
+            modified: record.modified,
             version: record.version,
         })
     };

@@ -1,5 +1,6 @@
 //! Administrators: accounts that hold a role.
 
+mod earlier_passwords;
 pub(crate) mod grants;
 pub(crate) mod tokens;
 
@@ -15,7 +16,10 @@ use mailrook_store_api::{
 use mailrook_types::{AccountId, Address, Domain, Feature};
 use serde::{Deserialize, Serialize};
 
-use self::grants::{GRANT_DOMAINS_MAX, Holder, StoredGrant};
+use self::{
+    earlier_passwords::PasswordSetters,
+    grants::{GRANT_DOMAINS_MAX, Holder, StoredGrant},
+};
 use crate::{
     operator::Operator,
     request_handler::{AdminError, AdminResult, RequestHandler},
@@ -117,12 +121,15 @@ impl RequestHandler {
     }
 
     async fn list_administrators(&self) -> Result<AdministratorReply, AdminError> {
+        let setters = PasswordSetters::read(&*self.directory).await?;
         let mut administrators = Vec::new();
         for role in grants::list::<Assignment>(&*self.directory, None).await? {
             if let PolicySubject::Account(id) = role.key.owner
                 && let Some(record) = self.directory.account_by_id(id).await?
             {
-                administrators.push(self.administrator_info(&record, role.grant).await?);
+                let password_warning = setters.warning(&record, &role.grant, role.modified);
+                let info = self.administrator_info(&record, role.grant).await?;
+                administrators.push(AdministratorInfo { password_warning, ..info });
             }
         }
         administrators.sort_by_cached_key(|info| info.address.to_string());
@@ -151,7 +158,11 @@ impl RequestHandler {
             let key = PolicyKey::of(Assignment::KIND, PolicySubject::Account(record.id));
             grants::put(&*self.directory, key, old.as_ref(), &grant, Assignment { id }).await?;
         }
-        let info = self.administrator_info(&record, grant).await?;
+        let mut info = self.administrator_info(&record, grant).await?;
+        if let Some(role) = role_of(&*self.directory, record.id).await? {
+            let setters = PasswordSetters::read(&*self.directory).await?;
+            info.password_warning = setters.warning(&record, &role.grant, role.modified);
+        }
         Ok(AdministratorReply {
             tokens: self.list_tokens(Some(record.id)).await?.tokens,
             revoked_tokens,
@@ -269,6 +280,7 @@ fn describe(
         enabled: record.enabled,
         has_second_factor,
         sign_in_problem,
+        password_warning: None,
     }
 }
 

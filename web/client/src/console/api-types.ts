@@ -25,6 +25,8 @@ export interface Operations {
   "dkim-remove": { request: { domain: Domain; selector: string }; reply: { done: boolean }; read_only: false };
   "account-add": { request: { address: Address; password?: Secret | null; quota_bytes?: number | null; quota_messages?: number | null }; reply: { account: AccountInfo; sieve?: AccountSieveInfo | null; usage: AccountUsage | null }; read_only: false };
   "account-import": { request: { accounts: Array<ImportedAccount>; dry_run?: boolean }; reply: { imported_accounts: Array<ImportOutcome> }; read_only: false };
+  "draft-open": { request: Record<string, never>; reply: { draft: string }; read_only: true };
+  "draft-try": { request: { draft: string; request: Secret }; reply: { done: boolean; note: string } | { imported_accounts: Array<ImportOutcome> } | { done: boolean }; read_only: false };
   "apply-plan": { request: { declarations?: Array<Declaration> }; reply: { apply_plan: ApplyPlan }; read_only: true };
   "apply-mark": { request: { domains?: Array<Domain>; unfinished?: boolean }; reply: { done: boolean }; read_only: false };
   "account-list": { request: { after?: Address | null; domain?: Domain | null; limit?: number | null; prefix?: string | null }; reply: { accounts: Array<AccountInfo> }; read_only: true };
@@ -213,6 +215,7 @@ export const READ_OPERATIONS: readonly string[] = [
   "domain-dns",
   "domain-dns-check",
   "dkim-list",
+  "draft-open",
   "apply-plan",
   "account-list",
   "account-search",
@@ -311,7 +314,7 @@ export type AccountUsage = { bytes: number; messages: number };
 export type AccountWithUsage = { aliases?: Array<Address>; created: string; disabled_by?: DisablingAuthority | null; domain_suspended?: boolean; effective_quota?: EffectiveQuota | null; enabled: boolean; groups?: Array<Address>; home?: AccountHomeInfo | null; id: string; imported_password?: string | null; ldap_id?: string | null; name?: string | null; passwords: number; quota_bytes: number | null; quota_messages: number | null; second_factor: boolean; shard: number; team?: boolean; usage: AccountUsage | null; usage_error?: string | null; used_percent: number | null; user: Address };
 export type Address = string;
 export type AdminTokenInfo = { created: string; expired: boolean; expires: string | null; grant: RoleGrant; name: string; original_grant?: RoleGrant | null; owner?: Address | null; owner_has_no_role?: boolean; suspended?: boolean };
-export type AdministratorInfo = { address: Address; enabled: boolean; grant: RoleGrant; has_second_factor: boolean; sign_in_problem: string | null };
+export type AdministratorInfo = { address: Address; enabled: boolean; grant: RoleGrant; has_second_factor: boolean; password_warning?: string | null; sign_in_problem: string | null };
 export type AdministratorReply = { administrators: Array<AdministratorInfo>; changed: boolean; postmaster?: Address | null; revoked_tokens?: Array<string>; second_factor: NewSecondFactor | null; token: Secret | null; tokens: Array<AdminTokenInfo> };
 export type AliasInfo = { alias: Address; is_default?: boolean; senders?: Array<string> | null; targets: Array<Address> };
 export type AppPasswordInfo = { created: string; last_use: AppPasswordUse | null; name: string; scopes: Array<PasswordScope> };

@@ -1,10 +1,12 @@
 //! Calls every operation with every role, through the HTTP router and with real tokens.
 
 mod cases;
+mod drafts;
 mod holds;
 pub(super) mod host;
 mod hosting;
 mod postmaster;
+mod promotion;
 mod reach;
 mod requests;
 mod reuse;
@@ -19,7 +21,8 @@ use self::{requests::bodies, site::Site};
 use crate::access::permitted_operations;
 
 /// Operations that cannot succeed, because the test site lacks a cluster, DNS or such an object.
-const UNAVAILABLE: [&str; 11] = [
+const UNAVAILABLE: [&str; 12] = [
+    "draft-try",
     "message/remove",
     "backend-show",
     "backup-run",
@@ -34,7 +37,8 @@ const UNAVAILABLE: [&str; 11] = [
 ];
 
 /// Delegated operations whose replies name no domain on the test site.
-const ANONYMOUS: [&str; 11] = [
+const ANONYMOUS: [&str; 12] = [
+    "draft-open",
     "delimiter-show",
     "message/search",
     "sso-show",
