@@ -10,7 +10,7 @@ use crate::{AdminReply, AdminRequest};
 impl AdminRequest {
     /// Encodes the request as compact JSON.
     #[inline(never)]
-    pub(crate) fn to_json(&self) -> Result<Vec<u8>> {
+    pub fn to_json(&self) -> Result<Vec<u8>> {
         serde_json::to_vec(self)
     }
 }
