@@ -11,7 +11,8 @@ import unittest
 from pathlib import Path
 
 REPOSITORY = Path(__file__).resolve().parent.parent
-COPIED = "mailrook-dev .ci/run Cargo.toml Cargo.lock tests/packages.txt store/rocksdb/Cargo.lock"
+COPIED = """mailrook-dev .ci/run .ci/lint-and-compile Cargo.toml Cargo.lock tests/packages.txt
+store/rocksdb/Cargo.lock"""
 REAL = """awk bash cat chmod cp cut date diff dirname find flock grep head ln mkdir mktemp mv
 nproc realpath rm sed sha256sum sort touch xargs"""
 WITHOUT_EFFECT = "ar c++ clang curl git make npm openssl pkg-config python3 tar weed"
@@ -180,14 +181,35 @@ class Script(unittest.TestCase):
         self.fake("tests/long_parts.py", "exit 1")
         self.assertNotIn("cargo", self.call("test", "--long=unknown", status=1))
 
-    def test_ci_prints_the_times_of_its_stages_after_a_failure(self):
+    def test_ci_lints_every_target_while_it_builds_the_tests(self):
         self.path("mailrook-dev").rename(self.path("real"))
-        self.fake("mailrook-dev", '[ "$1" != test ] || exec ./real "$@"')
+        self.fake("mailrook-dev", '[ "$*" != test ] || exec ./real "$@"')
+        self.fake("bin/cargo", 'echo "cargo $* with $RUSTC_WORKSPACE_WRAPPER" >&2')
+        wrapper, output = ".ci/lint-and-compile", self.call(program=".ci/run")
+        self.assertRegex(output, rf"--workspace --no-run \S+ with \S+{wrapper}")
+
+        self.fake("bin/rustc", 'echo rustc "$@"')
+        self.fake("bin/clippy-driver", 'echo clippy "$@"')
+        self.fake("in-crate", f'CARGO_MANIFEST_DIR={self.home} exec {self.clone}/{wrapper} "$@"')
+        for manifest, arguments, compiler in [
+            ("", "--crate-name mailrook_kv lib.rs --crate-type lib", "rustc"),
+            ("", "--crate-name mailrook main.rs --crate-type bin", "rustc"),
+            ("", "--crate-name mailrook_kv lib.rs --test", "clippy"),
+            ("", "--crate-name echo echo.rs --crate-type bin", "clippy"),
+            ("test = false", "--crate-name mailrook_kv lib.rs --crate-type lib", "clippy"),
+        ]:
+            (self.home / "Cargo.toml").write_text(manifest)
+            output = self.call("rustc", *arguments.split(), program="in-crate")
+            self.assertRegex(output, rf"^{compiler} .* -D warnings\n$")
+
+    def test_ci_runs_both_tiers_and_prints_their_times_after_a_failure(self):
+        self.path("mailrook-dev").rename(self.path("real"))
+        self.fake("mailrook-dev", '[ "$*" != test ] || exec ./real "$@"')
         self.fake("tests/side_by_side.py", "exit 3")
         output = self.call(program=".ci/run", status=3)
-        for stage in ["check", r"test \(failed\)", "Building the tests", "Running the tests"]:
+        stages = ["Building the tests", "Running the tests"]
+        for stage in ["check", r"test \(failed\)", *stages, "test --system"]:
             self.assertRegex(output, rf"\d:\d\d +{stage}\n")
-        self.assertNotIn("--system", output)
 
 
 if __name__ == "__main__":
