@@ -169,7 +169,7 @@ impl ClusterAdministration {
         let outdated = self.neighbours.outdated();
         for node in &mut status.nodes {
             node.reached_by = self.reached_by(NodeId(node.id));
-            node.outdated = !node.reachable && outdated.contains(&node.name);
+            node.outdated = !node.reachable && outdated.contains(&NodeId(node.id));
             node.clock_ahead_ms = self.introductions.clock_offset_ms(NodeId(node.id));
         }
         self.add_client_drains(&mut status).await?;

@@ -1,13 +1,14 @@
 //! This node's view of its peers, built from its member list, connections and local replicas. It is
 //! available even when the account directory is not.
 
-use std::{collections::BTreeSet, sync::Arc};
+use std::{collections::BTreeSet, sync::Arc, time::Duration};
 
 use mailrook_admin_api::{LocalClusterView, LocalReplicaStatus, OldCopyStatus, PeerNodeStatus};
 use mailrook_cluster::{GroupStatus, NodeStatus, RaftRole};
 use mailrook_control::MemberList;
 use mailrook_transport::{LinkState, PeerStatus, TlsNetwork};
 use mailrook_types::{NodeId, ShardId};
+use tokio::time::{Instant, sleep};
 
 /// This node's view of its peers.
 pub struct ClusterPeers {
@@ -76,9 +77,19 @@ impl ClusterPeers {
         away.map(|node| node.in_words()).collect::<Vec<_>>().join("; ")
     }
 
-    /// Names of the running peers that are refused because their release is too old.
-    pub fn outdated(&self) -> Vec<String> {
-        self.book.outdated_peers().iter().map(|node| self.name(node.0)).collect()
+    /// Running peers that are refused because their release is too old.
+    pub fn outdated(&self) -> Vec<NodeId> {
+        self.book.outdated_peers()
+    }
+
+    /// Waits until each peer has sent its hello, which names its release, or could not be reached.
+    pub async fn wait_for_first_dials(&self) {
+        let is_dialling =
+            |peer: &PeerStatus| peer.feature_level.is_none() && peer.unreachable_cause.is_none();
+        let deadline = Instant::now() + FIRST_DIALS_TIMEOUT;
+        while self.tls.peers().iter().any(is_dialling) && Instant::now() < deadline {
+            sleep(FIRST_DIALS_POLL_INTERVAL).await;
+        }
     }
 
     /// True if this node was started in a cluster in which an outdated release still takes part.
@@ -175,6 +186,10 @@ impl ClusterPeers {
         }
     }
 }
+
+/// The transport reports a peer that does not respond well within this time.
+const FIRST_DIALS_TIMEOUT: Duration = Duration::from_secs(1);
+const FIRST_DIALS_POLL_INTERVAL: Duration = Duration::from_millis(10);
 
 const UP: &str = "up";
 const REFUSED: &str = "refused";

@@ -233,6 +233,7 @@ impl StoreServices {
         starting.waits_for(WAITING);
         loop {
             let answer = self.looking.query(MetaQuery::Shards).await;
+            cluster.peers.wait_for_first_dials().await;
             if cluster.peers.depends_on_outdated(&self.node.status().groups) {
                 return Err(self.refuse_outdated_cluster(cluster).await);
             }
@@ -269,7 +270,8 @@ impl StoreServices {
 
     /// Closes the store, so that another release finds it stopped cleanly. Returns the reason.
     async fn refuse_outdated_cluster(&self, cluster: &ClusterServices) -> String {
-        let names = cluster.peers.outdated().join(", ");
+        let outdated = cluster.peers.outdated();
+        let names = Vec::from_iter(outdated.iter().map(|id| cluster.peers.name(id.0))).join(", ");
         cluster.controller.abort();
         self.close().await;
         format!(
