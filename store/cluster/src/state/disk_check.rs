@@ -543,7 +543,19 @@ mod tests {
         assert_eq!(slice.unwrap().chunks, [DamagedChunk::lost(vec![7])]);
         let rewrite = |value| state.rewrite_chunk(&[7], value, Some(body_keys)).unwrap();
         assert_eq!(rewrite(None), ChunkRewrite::Unreadable);
-        assert_eq!(rewrite(Some(vec![9])), ChunkRewrite::Rewritten);
-        assert_eq!(state.intact_body(&[7]), Some(vec![9]));
+        assert_eq!(rewrite(Some(vec![0, 9])), ChunkRewrite::Rewritten);
+        assert_eq!(state.intact_body(&[7]), Some(vec![0, 9]));
+    }
+
+    #[test]
+    fn placeholders_of_a_transfer_and_a_restore_are_no_intact_bodies() {
+        let dir = tempfile::tempdir().unwrap();
+        let state = fresh(dir.path());
+        for placeholder in [LOST_BODY, &[0]] {
+            let mut batch = KvWriteBatch::default();
+            batch.put(KeySpace::Body, vec![7], placeholder.to_vec());
+            state.commit(batch, AppliedState::default()).unwrap();
+            assert_eq!(state.intact_body(&[7]), None, "{placeholder:?}");
+        }
     }
 }

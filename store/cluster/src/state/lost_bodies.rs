@@ -53,14 +53,15 @@ impl DamagedChunk {
 }
 
 impl GroupStateStore {
-    /// Reads a body for a transfer, even if the store is suspended or does not open.
+    /// Reads a body for a transfer, even if the store is suspended or does not open. A placeholder
+    /// is no body.
     pub(crate) fn intact_body(&self, key: &[u8]) -> Option<Vec<u8>> {
         let tables = self.store.read().clone();
         let body = match tables {
             Some(tables) => tables.get(KeySpace::Body, key).ok()?,
             None => salvage_chunk(&self.dir, key),
         };
-        body.filter(|body| body.as_slice() != LOST_BODY)
+        body.filter(|body| has_content(body))
     }
 
     /// Lists a body as lost in the staging store. The installation syncs the list.

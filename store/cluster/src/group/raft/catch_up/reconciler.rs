@@ -242,9 +242,7 @@ impl Reconciler<'_> {
                 Err(error) => return Err(error),
             };
             if let Some(replica) = replica {
-                if let Some(body) = replica.intact_body(&key)
-                    && is_kept(&body)
-                {
+                if let Some(body) = replica.intact_body(&key) {
                     return Ok(Some((key, Some(body))));
                 }
                 replica.list_lost_body(&key);
