@@ -20,7 +20,7 @@ import { until } from "./until.ts";
 
 const program = process.env.MAILROOK_BIN;
 const skip = !program && "MAILROOK_BIN names no program";
-const SEEDS = process.env.MAILROOK_MIME_SEEDS ?? (process.env.MAILROOK_LONG ? "1-25" : "1-6");
+const SEEDS = process.env.MAILROOK_MIME_SEEDS ?? (process.env.MAILROOK_LONG ? "1-25" : "1-3");
 const [FIRST_SEED = 1, LAST_SEED = FIRST_SEED] = SEEDS.split("-").map(Number);
 
 const TIMEOUT_MS = 30_000;

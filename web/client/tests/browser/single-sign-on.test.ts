@@ -6,12 +6,12 @@ import assert from "node:assert/strict";
 import { writeFileSync } from "node:fs";
 import { join } from "node:path";
 import { after, before, test } from "node:test";
-import axe from "axe-core";
 import type { Browser, Page } from "playwright-core";
 import { sleep } from "../../src/jmap/http.ts";
 import { launchChromium } from "../server/chromium.ts";
 import { type Account, Cluster } from "../server/cluster.ts";
 import { Glewlwyd } from "../server/glewlwyd.ts";
+import { expectAccessible } from "./accessibility.ts";
 import { fillSignIn } from "./everyday-tasks.ts";
 
 const program = process.env.MAILROOK_BIN;
@@ -168,9 +168,7 @@ test("single sign-on: a disabled account is told so, and the failure is recorded
   await page.getByRole("alert").getByText("You have no active mail account here").waitFor();
   assert.equal(page.url(), cluster.address);
   await button(page, "Sign in with Example ID").waitFor();
-  await page.evaluate(axe.source);
-  const found = await page.evaluate("axe.run().then(({ violations }) => violations.map(({ id }) => id))");
-  assert.deepEqual(found, []);
+  await expectAccessible(page);
   await expectOutput(["account", "show", ben.user], /account disabled/);
   cluster.command("account", "enable", ben.user);
 });

@@ -2,12 +2,12 @@
 
 import assert from "node:assert/strict";
 import { after, afterEach, before, beforeEach, test } from "node:test";
-import axe from "axe-core";
 import type { Browser, Page } from "playwright-core";
 import type { Mailbox } from "../../src/jmap/types.ts";
 import { launchChromium } from "../server/chromium.ts";
 import { WebServer } from "../server/http.ts";
 import { JmapServer } from "../server/jmap.ts";
+import { expectAccessibleInBothThemes } from "./accessibility.ts";
 import { allTricks, hostileHtml } from "./hostile-html.ts";
 import { typeSequence } from "./key-sequence.ts";
 import { storedTexts } from "./stored-texts.ts";
@@ -384,44 +384,33 @@ test("a quoted message covers nothing beside the text that is written", async ()
 });
 
 test("screen readers and keyboards find their way in every view, light and dark", async () => {
-  const serious = async (view: string) => {
-    await page.evaluate(axe.source);
-    const found = await page.evaluate(async () => {
-      const { violations } = await (window as unknown as { axe: typeof axe }).axe.run({ exclude: [["iframe"]] });
-      return violations.map(({ id, nodes }) => `${id}: ${nodes[0]?.html}`);
-    });
-    assert.deepEqual(found, [], view);
-  };
-  for (const colorScheme of ["light", "dark"] as const) {
-    await page.emulateMedia({ colorScheme });
-    await serious(`list, ${colorScheme}`);
-    await page.keyboard.press("j");
-    await page.locator(".answers").waitFor();
-    await serious(`conversation, ${colorScheme}`);
-    await page.keyboard.press("c");
-    await page.locator(".editor").waitFor();
-    await serious(`composer, ${colorScheme}`);
-    await page.keyboard.press("Escape");
-    await button("Settings").click();
-    await page.getByRole("heading", { name: "Active sessions" }).waitFor();
-    await serious(`settings, ${colorScheme}`);
-    await page.getByRole("link", { name: "Inbox" }).click();
-    await page.locator(".row time").first().waitFor();
-    await page.keyboard.press("?");
-    await page.locator(".help").waitFor();
-    await serious(`keys, ${colorScheme}`);
-    await page.keyboard.press("Escape");
-    await page.locator(".help").waitFor({ state: "detached" });
-  }
+  await expectAccessibleInBothThemes(page);
+  await page.keyboard.press("j");
+  await page.locator(".answers").waitFor();
+  await expectAccessibleInBothThemes(page);
+  await page.keyboard.press("c");
+  await page.locator(".editor").waitFor();
+  await expectAccessibleInBothThemes(page);
+  await page.keyboard.press("Escape");
+  await button("Settings").click();
+  await page.getByRole("heading", { name: "Active sessions" }).waitFor();
+  await expectAccessibleInBothThemes(page);
+  await page.getByRole("link", { name: "Inbox" }).click();
+  await page.locator(".row time").first().waitFor();
+  await page.keyboard.press("?");
+  await page.locator(".help").waitFor();
+  await expectAccessibleInBothThemes(page);
+  await page.keyboard.press("Escape");
+  await page.locator(".help").waitFor({ state: "detached" });
   await page.setViewportSize({ width: 360, height: 700 });
-  await serious("list on a phone");
+  await expectAccessibleInBothThemes(page);
   await page.locator(".row-subject").first().click();
   await page.locator(".answers").waitFor();
-  await serious("conversation on a phone");
+  await expectAccessibleInBothThemes(page);
   await page.context().clearCookies();
   await page.reload();
   await page.getByLabel("Password").waitFor();
-  await serious("signing in");
+  await expectAccessibleInBothThemes(page);
 });
 
 test("an app password and a second factor are requested with the current password", async () => {

@@ -8,7 +8,7 @@ import type { AddressInfo } from "node:net";
 import { text } from "node:stream/consumers";
 import type { Locator, Page } from "playwright-core";
 import type { OperationId, Reply, Request } from "../../src/console/kit/api.ts";
-import { expectAccessible } from "../browser/accessibility.ts";
+import { expectAccessibleInBothThemes } from "../browser/accessibility.ts";
 import { launchChromium } from "./chromium.ts";
 import { Cluster } from "./cluster.ts";
 import { serveConsoleInFront } from "./front.ts";
@@ -133,9 +133,6 @@ export class ConsoleFixture {
 
   /** Runs axe-core on what is shown, in dark and in light mode. */
   async checkAccessibility(): Promise<void> {
-    for (const colorScheme of ["dark", "light"] as const) {
-      await this.page.emulateMedia({ colorScheme });
-      await expectAccessible(this.page);
-    }
+    await expectAccessibleInBothThemes(this.page);
   }
 }
