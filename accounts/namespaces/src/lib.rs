@@ -7,7 +7,7 @@
 //! *Architecture Invariant:* this crate translates and checks names. It reads no mail.
 
 mod binding_window;
-pub mod mailbox_levels;
+mod new_names;
 mod parse;
 mod script_names;
 mod usable_names;
@@ -24,6 +24,7 @@ use serde::{Deserialize, Serialize};
 use self::script_names::ScriptNameIndex;
 pub use self::{
     binding_window::BindingWindow,
+    new_names::{NewNameError, check_new_name, check_new_parent},
     script_names::ScriptNames,
     view::{NamespaceView, PUBLIC_FOLDERS},
 };

@@ -6,7 +6,7 @@ use mailrook_types::MailboxName;
 use super::{NamespaceLayout, view::INBOX};
 
 impl NamespaceLayout {
-    /// Checks the internal name of a new or renamed mailbox in its owner's account.
+    /// Makes the part of [`check_new_name`](crate::check_new_name) that depends on the layout.
     ///
     /// # Errors
     /// IMAP clients could not use the name. The text proposes another one.

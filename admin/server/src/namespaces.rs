@@ -3,9 +3,10 @@
 use mailrook_admin_api::{
     AdminReply, Finding, NamespaceInfo, NamespaceReply, NamespaceRequest, ScriptOwner, Severity,
 };
-use mailrook_namespaces::{NamespaceCache, NamespaceIndex, NamespaceLayout, NamespacePolicy};
+use mailrook_namespaces::{
+    NamespaceCache, NamespaceIndex, NamespaceLayout, NamespacePolicy, check_new_parent,
+};
 use mailrook_policies as policies;
-use mailrook_sharing::guest_access::{RESERVED_NAME_TEXT, is_reserved_name};
 use mailrook_store_api::meta::{PolicyChange, PolicyKey, PolicyKind, PolicySubject};
 use mailrook_types::{AccountId, Feature, MailboxName};
 
@@ -43,12 +44,9 @@ impl RequestHandler {
         account: AccountId,
         name: &MailboxName,
     ) -> Result<(), AdminError> {
-        if is_reserved_name(name) {
-            return Err(AdminError::Invalid(RESERVED_NAME_TEXT.to_owned()));
-        }
         let (cache, owner) = (NamespaceCache::default(), PolicySubject::Account(account));
         let layout = cache.layout(&*self.directory, &owner).await?;
-        layout.map_or(Ok(()), |layout| layout.check_new_parent(name)).map_err(AdminError::Invalid)
+        check_new_parent(name, layout.as_ref()).map_err(|why| AdminError::Invalid(why.to_string()))
     }
 
     /// Warns of the scripts that may have filed into a public folder in release 0.3.0, and no longer do.

@@ -6,13 +6,11 @@ mod guest;
 use std::{sync::Arc, time::Duration};
 
 use mailrook_imap_proto::response::ImapResponseCode;
-use mailrook_namespaces::mailbox_levels::check_new_levels;
+use mailrook_namespaces::{NewNameError, check_new_name};
 pub(crate) use mailrook_sharing::guest_access::{
     OTHER_USERS, permitted_flags, permitted_system_flags,
 };
-use mailrook_sharing::guest_access::{
-    RESERVED_NAME_TEXT, SharedByOwner, is_reserved_name, parse_shared_name,
-};
+use mailrook_sharing::guest_access::{SharedByOwner, parse_shared_name};
 use mailrook_store_api::{
     Mailstore, StoreError,
     meta::{AccountRecord, PolicySubject},
@@ -158,26 +156,19 @@ impl ImapSession {
         name: &str,
     ) -> Result<MailboxTarget, CommandError> {
         let target = self.resolve_target(name).await?;
-        if let Err(text) = check_new_levels(&target.name) {
-            let reply = TaggedResponse::no(text);
-            return Err(reply.with_code(ImapResponseCode::Cannot).into());
-        }
-        if self.has_sharing && is_reserved_name(&target.name) {
-            let reply = TaggedResponse::no(RESERVED_NAME_TEXT);
-            return Err(reply.with_code(ImapResponseCode::Cannot).into());
-        }
         let (context, owner) = (Arc::clone(&self.context), PolicySubject::Account(target.owner));
         let read = Box::pin(context.namespaces.layout(&*context.directory, &owner));
         let layout = match timeout(LAYOUT_TIMEOUT, read).await {
             Ok(Ok(layout)) => layout,
             _ => self.namespaces().map(|view| view.layout.clone()),
         };
-        if let Some(layout) = layout
-            && let Err(text) = layout.check_new_name(&target.name)
-        {
-            return Err(TaggedResponse::no(text).with_code(ImapResponseCode::Cannot).into());
+        match check_new_name(&target.name, layout.as_ref()) {
+            Ok(()) => Ok(target),
+            Err(NewNameError::Reserved) if !self.has_sharing => Ok(target),
+            Err(why) => {
+                Err(TaggedResponse::no(why.to_string()).with_code(ImapResponseCode::Cannot).into())
+            }
         }
-        Ok(target)
     }
 
     /// Resolves a mailbox name to the owner and the name within the owner's account.

@@ -2,7 +2,7 @@
 
 use clap::Args;
 use mailrook_admin_cli::{CliError, Context};
-use mailrook_sharing::guest_access::{RESERVED_NAME_TEXT, is_reserved_name};
+use mailrook_namespaces::check_new_parent;
 use mailrook_types::{Address, MailboxName, Timestamp};
 
 use super::{
@@ -38,10 +38,8 @@ pub struct AccountArguments {
 /// Parses the name of a mailbox that the restore creates.
 fn parse_new_mailbox(text: &str) -> Result<MailboxName, String> {
     let name = MailboxName::parse(text).map_err(|error| error.to_string())?;
-    match is_reserved_name(&name) {
-        true => Err(RESERVED_NAME_TEXT.to_owned()),
-        false => Ok(name),
-    }
+    check_new_parent(&name, None).map_err(|why| why.to_string())?;
+    Ok(name)
 }
 
 /// Runs `mailrook restore account`.
@@ -91,6 +89,8 @@ pub(super) fn run(arguments: &AccountArguments, context: &Context) -> Result<(),
 
 #[cfg(test)]
 mod tests {
+    use mailrook_sharing::guest_access::RESERVED_NAME_TEXT;
+
     use super::*;
 
     #[test]
@@ -98,5 +98,6 @@ mod tests {
         assert!(parse_new_mailbox("Restored/Other Users").is_ok());
         let refused = parse_new_mailbox("Other Users/bob@example.org");
         assert_eq!(refused, Err(RESERVED_NAME_TEXT.to_owned()));
+        assert!(parse_new_mailbox("Restored/..").is_err());
     }
 }

@@ -176,6 +176,22 @@ async fn unreachable_shared_mailbox_keeps_the_message_and_is_not_shadowed() {
 }
 
 #[tokio::test]
+async fn mailbox_with_a_dot_level_is_not_created_but_an_existing_one_gets_mail() {
+    for (mailbox, exists) in [("..", false), ("a/./b", false), ("..", true)] {
+        let rig = Rig::new().await;
+        if exists {
+            let new = NewMailbox { name: name(mailbox), special_use: None, subscribed: false };
+            rig.write(A, account_operation::create_mailbox(new)).await;
+        }
+        rig.script(A, &format!(r#"fileinto :create "{mailbox}";"#)).await;
+        rig.deliver(&rig.node(), &mail(1)).await;
+        // A message that is kept comes with a notice.
+        let counts = (rig.count(A, mailbox).await, rig.inbox().await.len());
+        assert_eq!(counts, if exists { (1, 0) } else { (0, 2) }, "{mailbox}");
+    }
+}
+
+#[tokio::test]
 async fn existing_personal_mailbox_takes_precedence_over_a_shared_one() {
     let rig = Rig::new().await;
     rig.share("lri").await;

@@ -12,8 +12,8 @@ use mailrook_jmap::{
     Arguments, CallContext, Id, IdReference, Invocation, MethodError, SetArguments, SetError,
     SetErrorType, SetResponse, sort_creations,
 };
-use mailrook_namespaces::{NamespaceLayout, mailbox_levels::check_new_levels};
-use mailrook_sharing::guest_access::{RESERVED_NAME_TEXT, is_reserved_name, owner_prefix};
+use mailrook_namespaces::{NamespaceLayout, check_new_name};
+use mailrook_sharing::guest_access::owner_prefix;
 use mailrook_special_use::SpecialUseChange;
 use mailrook_store_api::{
     MailstoreCalls, OperationTracker,
@@ -202,14 +202,8 @@ impl MailboxSetter<'_> {
             }
         };
         let full = MailboxName::parse(&full).map_err(|error| wrong(&error))?;
-        check_new_levels(&full).map_err(|text| wrong(&text))?;
-        if let Some(layout) = &self.layout {
-            layout.check_new_name(&full).map_err(|text| wrong(&text))?;
-        }
-        match is_reserved_name(&full) {
-            true => Err(wrong(&RESERVED_NAME_TEXT)),
-            false => Ok(full),
-        }
+        check_new_name(&full, self.layout.as_ref()).map_err(|why| wrong(&why))?;
+        Ok(full)
     }
 
     async fn set_sort_order(&mut self, mailbox: MailboxId, order: Option<u32>) -> Outcome<()> {

@@ -3,7 +3,7 @@
 use std::collections::{BTreeSet, HashMap};
 
 use mailrook_jmap::RefusalReason;
-use mailrook_namespaces::NamespaceView;
+use mailrook_namespaces::{NamespaceView, check_new_name};
 use mailrook_sharing::guest_access::is_reserved_name;
 use mailrook_sieve::Store;
 use mailrook_store_api::{
@@ -198,9 +198,8 @@ impl<'a> Filer<'a> {
             Ok(_) => return Ok(Err(missing(""))),
             Err(error) => return Ok(Err(missing(&format!(": {error}")))),
         };
-        if let Some(view) = &self.mailboxes.view
-            && let Err(why) = view.layout.check_new_name(&name)
-        {
+        let layout = self.mailboxes.view.as_ref().map(|view| &view.layout);
+        if let Err(why) = check_new_name(&name, layout) {
             return Ok(Err(missing(&format!(" and cannot be created: {why}"))));
         }
         self.creations += 1;

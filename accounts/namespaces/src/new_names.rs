@@ -1,0 +1,57 @@
+//! The check of a new mailbox's name. The store accepts more, so that existing mailboxes stay usable,
+//! and migration, import and restore lose no mail.
+
+use std::fmt;
+
+use mailrook_sharing::guest_access::{RESERVED_NAME_TEXT, is_reserved_name};
+use mailrook_types::MailboxName;
+
+use crate::NamespaceLayout;
+
+/// Reason why a new mailbox cannot have a name.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum NewNameError {
+    /// A level is `.` or `..`, which stops clients that map mailboxes to directories, such as mbsync.
+    DotLevel,
+    /// The mailbox would hide other users' mailboxes.
+    Reserved,
+    /// IMAP clients could not use the name with the account's namespaces, for this reason.
+    Layout(String),
+}
+
+/// Checks the internal name of a new or renamed mailbox, under the layout of its owner.
+pub fn check_new_name(
+    name: &MailboxName,
+    layout: Option<&NamespaceLayout>,
+) -> Result<(), NewNameError> {
+    if name.as_str().split(MailboxName::SEPARATOR).any(|level| matches!(level, "." | "..")) {
+        return Err(NewNameError::DotLevel);
+    }
+    if is_reserved_name(name) {
+        return Err(NewNameError::Reserved);
+    }
+    layout.map_or(Ok(()), |layout| layout.check_new_name(name)).map_err(NewNameError::Layout)
+}
+
+/// Like [`check_new_name`], for a mailbox below which others are to be created.
+pub fn check_new_parent(
+    name: &MailboxName,
+    layout: Option<&NamespaceLayout>,
+) -> Result<(), NewNameError> {
+    check_new_name(name, None)?;
+    layout.map_or(Ok(()), |layout| layout.check_new_parent(name)).map_err(NewNameError::Layout)
+}
+
+impl fmt::Display for NewNameError {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(match self {
+            NewNameError::DotLevel => {
+                "a mailbox or its parent cannot be named \".\" or \"..\"; choose another name"
+            }
+            NewNameError::Reserved => RESERVED_NAME_TEXT,
+            NewNameError::Layout(text) => text,
+        })
+    }
+}
+
+impl std::error::Error for NewNameError {}
