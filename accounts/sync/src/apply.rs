@@ -25,7 +25,8 @@ const CONCURRENCY: usize = 16;
 /// Applies the steps of a sync plan to the directory.
 pub(crate) struct Applier<'a> {
     pub(crate) directory: &'a dyn AccountDirectory,
-    pub(crate) tables: &'a dyn SharedTables,
+    /// Tables with the cached password hashes; `None` in a dry run.
+    pub(crate) tables: Option<&'a dyn SharedTables>,
     pub(crate) progress: &'a Progress,
     pub(crate) report: &'a mut SyncReport,
     /// Expected sync epoch of the directory. A mismatch means that another sync has written since.
@@ -114,7 +115,9 @@ impl Applier<'_> {
                 }
             }
         }
-        forget_passwords(self.tables, locked_out).await;
+        if let Some(tables) = self.tables {
+            forget_passwords(tables, locked_out).await;
+        }
         Ok(())
     }
 }

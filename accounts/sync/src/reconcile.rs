@@ -1,16 +1,17 @@
 //! One run of the sync: read, plan, apply.
 
-use std::collections::HashSet;
+use std::collections::{HashMap, HashSet};
 
 use mailrook_auth::store_ldap_login_names;
+use mailrook_draft::{DraftDirectory, read_contents};
 use mailrook_ldap::{EntryId, Snapshot, UserSource};
 use mailrook_store_api::{AccountDirectory, SharedTables};
-use mailrook_types::Feature;
+use mailrook_types::{AccountId, Feature};
 
 use crate::{
     Outcome, Problem, Progress, RenameServices, SyncOptions, SyncReport,
     apply::Applier,
-    plan::{Objection, Plan, plan},
+    plan::{Objection, Plan, Step, plan},
     reuse,
     state::{Account, DirectoryState, read_epoch},
 };
@@ -35,9 +36,8 @@ pub async fn reconcile(
             report.add_problem(problem);
         }
         if options.dry_run {
-            for step in plan.accounts.into_iter().chain(plan.groups) {
-                report.add_changes(step.changes);
-            }
+            let steps = [plan.accounts, plan.groups];
+            apply_to_draft(directory, steps, plan.account_ids, &mut report).await?;
             return stop_for(plan.objection, &mut report);
         }
         let vacates = !plan.vacated.is_empty();
@@ -47,7 +47,7 @@ pub async fn reconcile(
         progress.begin(plan.accounts.len() + plan.groups.len());
         let mut applier = Applier {
             directory,
-            tables,
+            tables: Some(tables),
             progress,
             report: &mut report,
             epoch,
@@ -77,6 +77,33 @@ pub async fn reconcile(
     }
     .await;
     report.ended(result)
+}
+
+/// Applies the steps for accounts, and then those for groups, to a copy of the directory.
+async fn apply_to_draft(
+    directory: &dyn AccountDirectory,
+    steps: [Vec<Step>; 2],
+    account_ids: HashMap<String, AccountId>,
+    report: &mut SyncReport,
+) -> Result<(), Outcome> {
+    if steps.iter().all(Vec::is_empty) {
+        return Ok(());
+    }
+    let draft = DraftDirectory::new(read_contents(directory).await?, None).await?;
+    let epoch = read_epoch(&draft).await?;
+    let mut applier = Applier {
+        directory: &draft,
+        tables: None,
+        progress: &Progress::default(),
+        report,
+        epoch,
+        account_ids,
+        hang_after_first_write: false,
+    };
+    for steps in steps {
+        applier.apply(steps).await?;
+    }
+    Ok(())
 }
 
 /// Ends a run as stopped if its plan has an objection.

@@ -45,7 +45,7 @@ pub async fn unlink(
         let progress = Progress::default();
         let mut applier = Applier {
             directory,
-            tables,
+            tables: Some(tables),
             progress: &progress,
             report: &mut report,
             epoch,

@@ -394,6 +394,35 @@ operations! {
                 .then_some((Permission::Site, "importing accounts of a back end"));
         }
 
+        /// Copies the directory into a draft for a dry run. The draft is in this node's memory,
+        /// replaces the caller's previous one, and expires after two idle minutes.
+        DraftOpen => {
+            operation: read "draft-open" in Accounts;
+            call: draft_open -> String;
+            reply: Draft { draft } => draft;
+            permission: Manage;
+            targets: [];
+            audit: false;
+            subject: None;
+        }
+
+        /// Executes a request on a draft, and changes nothing else. Takes the requests of an account
+        /// import. Fails as unavailable if this node does not have the draft.
+        DraftTry {
+            draft: String,
+            /// Body for `POST /v1/command`.
+            request: Secret,
+        } => {
+            operation: write "draft-try" in Accounts;
+            call: draft_try -> ();
+            reply: AccountsImported { .. } => (), Done { .. } => (), Noted { .. } => ();
+            permission: Manage;
+            // The server checks the targets of the inner request.
+            targets: [];
+            audit: false;
+            subject: None;
+        }
+
         /// Checks declarations against the site, and lists the requests that would make it match
         /// them. Changes nothing.
         ApplyPlan {
@@ -1944,6 +1973,8 @@ pub enum AdminReply {
     ApplyPlan { apply_plan: ApplyPlan },
     /// Results of an import, one per account.
     AccountsImported { imported_accounts: Vec<ImportOutcome> },
+    /// ID of a new draft.
+    Draft { draft: String },
     /// Domains.
     Domains { domains: Vec<DomainInfo> },
     /// External back ends.

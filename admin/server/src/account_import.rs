@@ -61,6 +61,13 @@ impl RequestHandler {
                 concurrency = 1;
             }
         }
+        // Only a draft can tell what fits under a limit. Copying the directory for each request is
+        // too slow for other imports: a client that wants all checks uses `draft-try`.
+        let draft = match dry_run && concurrency == 1 {
+            true => Some((self.drafts.single_request.lock().await, Box::pin(self.copy()).await?)),
+            false => None,
+        };
+        let (handler, dry_run) = draft.as_ref().map_or((self, dry_run), |(_, copy)| (copy, false));
         // One search for references serves all rows, and a dry run too.
         let claims = Vec::from_iter(accounts.iter().map(|of| AddressClaim::new(&of.address, &[])));
         let held = self.address_holds().holds(claims).await?;
@@ -69,7 +76,7 @@ impl RequestHandler {
             if let Some(reason) = held.get(&account.address.to_lowercase()) {
                 return ImportOutcome::noted(ImportResult::Failed, reason.clone());
             }
-            let outcome = self.import_account(by, account, dry_run).await;
+            let outcome = handler.import_account(by, account, dry_run).await;
             outcome
                 .unwrap_or_else(|why| ImportOutcome::noted(ImportResult::Failed, why.to_string()))
         };
@@ -122,7 +129,7 @@ impl RequestHandler {
                 address.domain
             )));
         }
-        // The directory refuses this too, but a dry run sends it no command.
+        // The directory refuses this too, but a dry run without a draft sends it no command.
         let domain = self.directory.domain_record(&address.domain).await?;
         if let Some(primary) = domain.and_then(|record| record.alias_of) {
             let alias = address.domain;

@@ -30,6 +30,7 @@ mod dkim;
 mod dkim_rotation;
 mod dkim_schedule;
 mod doctor;
+mod drafts;
 mod folder_restore;
 mod hosting;
 mod http;
@@ -81,6 +82,7 @@ pub use auto_rebalance::{AUTO_REBALANCE_TICK, AutoRebalancer, fetch_auto_rebalan
 pub use cluster::UPGRADE_AFTER_MS;
 pub use dkim_rotation::DKIM_ROTATION_TICK;
 pub use doctor::ExaminationInput;
+pub use drafts::Drafts;
 pub use http::{CONSOLE_SIGN_ON_CALLBACK_PATH, admin_router, serve_admin_connection};
 pub use journal::journal_backlog;
 pub use lifecycle::{

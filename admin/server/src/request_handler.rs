@@ -32,6 +32,7 @@ use tokio::sync::Mutex;
 use super::{
     account_names::named_account_info,
     doctor::ExaminationInput,
+    drafts::Drafts,
     listing::{AddressRange, page_size},
     node_addresses::NodeAddresses,
     operator::Operator,
@@ -196,6 +197,8 @@ pub struct RequestHandler {
     /// Serializes the read-modify-write of DKIM keys on this node. `replace_keys` detects a change
     /// by another node; below feature level 14, it misses one within the round trip of its write.
     pub dkim_lock: Arc<Mutex<()>>,
+    /// Copies of the directory for the dry runs in progress.
+    pub drafts: Arc<Drafts>,
     /// The server process.
     pub host: Arc<dyn ServerHost>,
 }

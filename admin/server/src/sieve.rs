@@ -50,12 +50,7 @@ impl RequestHandler {
                 self.sieve_reply(account, changed).await
             }
             AdminRequest::ForwardSet { address, targets, keep_copy, suspend } => {
-                let record = self.known_account(&address).await?;
-                self.check_may_forward(&record, &targets).await?;
-                let account = record.id;
-                if suspend && !record.enabled {
-                    Box::pin(self.suspend_forwarding(account, &targets)).await?;
-                }
+                let account = self.prepare_forwarding(&address, &targets, suspend).await?;
                 let keep_copy = keep_copy && !targets.is_empty();
                 let was_off = self.sieve.list(account).await?.forwarding.targets.is_empty();
                 let is_off = targets.is_empty();
@@ -67,6 +62,36 @@ impl RequestHandler {
             }
             other => Err(no_handler(&other)),
         }
+    }
+
+    /// Does all for `forward-set` but write to the account's shard.
+    pub(super) async fn check_forward_set(&self, request: &AdminRequest) -> AdminResult {
+        let AdminRequest::ForwardSet { address, targets, suspend, .. } = request else {
+            return Err(no_handler(request));
+        };
+        let account = self.prepare_forwarding(address, targets, *suspend).await?;
+        let stored = match self.sieve.list(account).await {
+            // The account exists only in a draft.
+            Err(SieveError::NoSuchAccount) => Vec::new(),
+            listed => self.sieve.current_forwarding(&listed?.forwarding).await?.targets,
+        };
+        self.sieve.check_forwarding(account, targets.clone(), &stored).await?;
+        Ok(DONE)
+    }
+
+    /// Checks that an account may send to the targets, and suspends them if asked to.
+    async fn prepare_forwarding(
+        &self,
+        address: &Address,
+        targets: &[Address],
+        suspend: bool,
+    ) -> Result<AccountId, AdminError> {
+        let record = self.known_account(address).await?;
+        self.check_may_forward(&record, targets).await?;
+        if suspend && !record.enabled {
+            Box::pin(self.suspend_forwarding(record.id, targets)).await?;
+        }
+        Ok(record.id)
     }
 
     /// Turns off an account's forwarding, Sieve script and vacation reply. Adds a description of

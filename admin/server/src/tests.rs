@@ -291,6 +291,7 @@ fn start_with(limits: ConnectionLimits) -> Server {
         queue: Arc::new(twin.clone()),
         display_names: Arc::default(),
         dkim_lock: Arc::default(),
+        drafts: Arc::default(),
         hashing: BlockingPool::new(2, 10),
         bayes: mailrook_bayes::JunkClassifier::new(Arc::new(twin.clone())),
         host: Arc::new(StillHost),

@@ -89,6 +89,12 @@ impl SieveStore {
         self
     }
 
+    /// Returns a service that reads another directory, with caches of its own.
+    #[must_use]
+    pub fn with_directory(&self, directory: Arc<dyn AccountDirectory>) -> SieveStore {
+        SieveStore { directory, namespaces: Arc::default(), ..self.clone() }
+    }
+
     /// Table `[sieve]` of the configuration.
     pub fn config(&self) -> &SieveConfig {
         &self.config

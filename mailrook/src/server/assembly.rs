@@ -121,6 +121,7 @@ pub(super) fn admin_handler(running: &Arc<RunningServer>, services: &Services) -
         queue: Arc::new(client.clone()),
         display_names: Arc::default(),
         dkim_lock: Arc::default(),
+        drafts: Arc::default(),
         hashing: services.logins.hashing.clone(),
         bayes: Arc::clone(&services.bayes),
         sieve: services.sieve.clone(),

@@ -134,7 +134,7 @@ fn account_with_allow_nets_is_disabled_and_its_forwarding_suspended() {
     assert_eq!(dev.end(Signal::TERM), Some(0));
 }
 
-/// The command has its own copy of the limits on aliases, because it does not depend on the store.
+/// Only the server knows the limits, the sender restrictions, and what earlier requests have added.
 #[test]
 fn a_dry_run_predicts_the_import_at_each_limit() {
     let dev = Dev::start(&[], &[]);
@@ -143,6 +143,22 @@ fn a_dry_run_predicts_the_import_at_each_limit() {
     for options in [&["--dry-run"][..], &[]] {
         let (_, report) = import(&dev, "ann@a.test\nbob@a.test\n", options);
         assert_eq!(results(&report), "added failed", "{report}");
+    }
+
+    // The storage limit is reached in the second request.
+    json_of(&dev, &["domain", "add", "b.test"]);
+    json_of(&dev, &["domain", "limit", "b.test", "--storage", "55000B"]);
+    json_of(&dev, &["alias", "add", "board@a.test", "chair@remote.test"]);
+    json_of(&dev, &["alias", "senders", "board@a.test", "chair@remote.test"]);
+    let users = String::from_iter((0..60).map(|n| format!("u{n}@b.test,1000B\n")));
+    for (table, failures) in [
+        (format!("address,quota\n{users}"), 5),
+        ("address,goto\nann@a.test,board@a.test\n".to_owned(), 1),
+    ] {
+        let (_, predicted) = import(&dev, &table, &["--dry-run"]);
+        let (_, report) = import(&dev, &table, &[]);
+        assert_eq!(predicted["items"], report["items"]);
+        assert_eq!(report["counts"]["failed"], failures, "{report}");
     }
 
     let remote = |name: &str, count: usize| {

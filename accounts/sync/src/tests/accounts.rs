@@ -9,8 +9,34 @@ use mailrook_store_api::{
     meta::{DomainLimits, PolicyKey, PolicyKind, PolicySubject, Revocations},
 };
 use mailrook_types::Feature;
+use rand::{Rng, SeedableRng, rngs::StdRng};
 
 use super::*;
+
+#[tokio::test]
+async fn dry_run_meets_the_limits_of_a_domain() {
+    let (rig, mut random) = (Rig::new().await, StdRng::seed_from_u64(1));
+    let key = PolicyKey::of(PolicyKind::DOMAIN_LIMITS, PolicySubject::Domain(domain("x.test")));
+    let limits = DomainLimits { accounts: Some(5), storage_bytes: Some(1_000) };
+    rig.change(MetaCommand::ChangePolicies(vec![policies::put(key, &limits)])).await;
+    let mut refusals = String::new();
+    for round in 0..15 {
+        let mut users = Vec::new();
+        for id in 0..8 {
+            let address = format!("{}{id}", ["a", "b"][random.random_range(0..2)]);
+            let quota_bytes = Some(random.random_range(1..400));
+            let user = User { quota_bytes, ..person(&id.to_string(), &address) };
+            users.extend(random.random_bool(0.8).then_some(user));
+        }
+        rig.list(users, vec![team("g", "all", &["0", "3", "7"])]);
+        let commands = rig.commands.load(Ordering::SeqCst);
+        let preview = rig.run(&SyncOptions { dry_run: true, ..forced() }).await;
+        assert_eq!(rig.commands.load(Ordering::SeqCst), commands);
+        assert_eq!(preview, rig.run(&forced()).await, "round {round}");
+        refusals += &problems(&preview).concat();
+    }
+    assert!(refusals.contains("its limit is 5") && refusals.contains("storage limit"));
+}
 
 #[tokio::test]
 async fn a_dry_run_reports_what_the_run_then_does() {

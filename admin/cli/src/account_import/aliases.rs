@@ -12,6 +12,7 @@ use mailrook_types::Address;
 
 use super::{
     Entry, Row,
+    destination::Destination,
     directory::{Change, Decision, Directory, DomainState, Omissions},
     failed, order, report,
 };
@@ -62,7 +63,7 @@ pub(super) fn fetch_directory(
 pub(super) fn import(
     rows: &mut [Row],
     mut directory: Directory,
-    dry_run: bool,
+    destination: &Destination,
     context: &Context,
 ) -> Result<(), CliError> {
     context.ask_all(|client| async move {
@@ -74,7 +75,7 @@ pub(super) fn import(
             let decisions =
                 Vec::from_iter(batch.iter().map(|at| directory.decide(&rows[*at].entry)));
             let mut outcomes = stream::iter(decisions)
-                .map(|decision| carry_out(decision, dry_run, &client))
+                .map(|decision| carry_out(decision, destination, &client))
                 .buffered(CONCURRENCY);
             for at in batch {
                 rows[at].outcome = outcomes.try_next().await?;
@@ -85,7 +86,7 @@ pub(super) fn import(
 
 async fn carry_out(
     decision: Decision,
-    dry_run: bool,
+    destination: &Destination,
     client: &AdminClient,
 ) -> Result<ImportOutcome, CliError> {
     let Decision { change, outcome } = decision;
@@ -96,12 +97,9 @@ async fn carry_out(
         let is_incomplete = kept.result == Unchanged && outcome.result == Failed;
         return Ok(if is_incomplete { outcome } else { kept });
     }
-    if dry_run {
-        return Ok(outcome);
-    }
     let request = match change {
         Change::Alias { address, targets } => {
-            return add_alias(&address, &targets, outcome, client).await;
+            return add_alias(&address, &targets, outcome, destination, client).await;
         }
         Change::Domain { domain, alias_of } => match alias_of {
             Some(primary) => LifecycleRequest::domain_alias_add(domain, primary).request,
@@ -117,8 +115,8 @@ async fn carry_out(
             DelegationRequest::send_as_add(grantee, address).request
         }
     };
-    match client.call(&request).await {
-        Ok(AdminReply::Noted { note, .. }) => Ok(ImportOutcome::noted(outcome.result, note)),
+    match destination.send(client, &request).await {
+        Ok(Some(AdminReply::Noted { note, .. })) => Ok(ImportOutcome::noted(outcome.result, note)),
         Ok(_) => Ok(outcome),
         Err(error) => refusal(error).map(failed),
     }
@@ -143,26 +141,30 @@ async fn existing_forwarding(
     Ok((!present.targets.is_empty()).then(|| ImportOutcome::noted(Skipped, note)))
 }
 
+/// Adds the targets that the server accepts. One refused target must not cost a list its other
+/// members, so a refused request is repeated in halves.
 async fn add_alias(
     address: &Address,
     targets: &[Address],
-    outcome: ImportOutcome,
+    mut outcome: ImportOutcome,
+    destination: &Destination,
     client: &AdminClient,
 ) -> Result<ImportOutcome, CliError> {
-    let add =
-        |targets: Vec<Address>| client.send(AdminRequest::alias_add(address.clone(), targets));
-    match add(targets.to_vec()).await {
-        // A note says that the next sync from LDAP undoes the change.
-        Ok(note) => return Ok(note.map_or(outcome, failed)),
-        Err(AdminClientError::Refused(_)) => {}
-        Err(error) => return Err(error.into()),
-    }
-    // The server knows more than the model, such as the domains outside the caller's role. One
-    // refused target must not cost a list its other members.
-    let mut omissions = Omissions::default();
-    for target in targets {
-        if let Err(error) = add(vec![target.clone()]).await {
-            omissions.add(target, refusal(error)?);
+    let (mut pending, mut omissions) = (vec![targets], Omissions::default());
+    while let Some(part) = pending.pop() {
+        let call = AdminRequest::alias_add(address.clone(), part.to_vec());
+        match destination.send(client, &call.request).await {
+            // A note says that the next sync from LDAP undoes the change.
+            Ok(Some(AdminReply::Noted { note, .. })) => outcome = failed(note),
+            Ok(_) => {}
+            Err(error) => match (refusal(error)?, part) {
+                (reason, [target]) => omissions.add(target, reason),
+                (reason, []) => outcome = failed(reason),
+                _ => {
+                    let (first, second) = part.split_at(part.len() / 2);
+                    pending.extend([second, first]);
+                }
+            },
         }
     }
     Ok(omissions.report(outcome))

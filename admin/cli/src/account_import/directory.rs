@@ -1,6 +1,7 @@
 //! Model of the server's directory, which decides what each row of an import changes.
 //!
-//! A dry run and a real import make the same decisions: a dry run only leaves out the requests.
+//! It orders the rows and translates them into requests. Limits and rights are left to the server,
+//! also in a dry run.
 
 use std::collections::{BTreeMap, HashMap, HashSet, VecDeque};
 
@@ -11,11 +12,6 @@ use mailrook_admin_api::{
 use mailrook_types::{Address, Domain, RecipientDelimiters};
 
 use super::{Entry, failed};
-
-// The directory's limits. A test in `mailrook/tests/program/account_import.rs` compares them.
-const ALIAS_TARGETS_MAX: usize = 500;
-const ALIAS_DEPTH_MAX: usize = 16;
-const ALIAS_EXPANSION_MAX: usize = 1000;
 
 const UNKNOWN: &str = "no such account or alias";
 
@@ -67,7 +63,6 @@ pub(super) struct Omissions(BTreeMap<String, Vec<String>>);
 struct Expansion {
     visited: HashSet<Address>,
     recipients: HashSet<Address>,
-    depth: usize,
 }
 
 impl Directory {
@@ -151,8 +146,7 @@ impl Directory {
         }
         let mut all = self.aliases.get(&key).cloned().unwrap_or_default();
         let result = if all.is_empty() { Added } else { Updated };
-        let room = ALIAS_EXPANSION_MAX.saturating_sub(self.expand(&key).visited.len());
-        let (mut targets, mut reached) = (Vec::new(), HashSet::<Address>::new());
+        let mut targets = Vec::new();
         let mut omissions = Omissions::default();
         for target in wanted {
             if all.contains(&target.to_lowercase()) {
@@ -164,14 +158,7 @@ impl Directory {
                 "the aliases would form a loop".to_owned()
             } else if below.recipients.is_empty() {
                 UNKNOWN.to_owned()
-            } else if all.len() >= ALIAS_TARGETS_MAX {
-                format!("an alias has at most {ALIAS_TARGETS_MAX} targets, so nest several aliases")
-            } else if below.depth >= ALIAS_DEPTH_MAX {
-                format!("aliases nest at most {ALIAS_DEPTH_MAX} levels deep")
-            } else if reached.len() + below.visited.difference(&reached).count() > room {
-                format!("an alias expands to at most {ALIAS_EXPANSION_MAX} addresses")
             } else {
-                reached.extend(below.visited);
                 all.push(target.to_lowercase());
                 targets.push(target.clone());
                 continue;
@@ -295,8 +282,8 @@ impl Directory {
 
     fn expand(&self, address: &Address) -> Expansion {
         let mut found = Expansion::default();
-        let mut pending = VecDeque::from([(address, 0)]);
-        while let Some((address, depth)) = pending.pop_front() {
+        let mut pending = VecDeque::from([address]);
+        while let Some(address) = pending.pop_front() {
             let [exact, user] = self.lookup_keys(address);
             if !found.visited.insert(exact) {
                 continue;
@@ -313,8 +300,7 @@ impl Directory {
                     continue;
                 }
             };
-            found.depth = depth + 1;
-            pending.extend(targets.iter().map(|target| (target, depth + 1)));
+            pending.extend(targets);
         }
         found
     }

@@ -6,6 +6,7 @@
 mod aliases;
 mod csv_file;
 pub(crate) mod csv_record;
+mod destination;
 mod directory;
 #[cfg(test)]
 pub(crate) mod generated;
@@ -30,12 +31,12 @@ use std::{
 
 use clap::Args;
 use mailrook_admin_api::{
-    AdminRequest, HostingRequest, IMPORTED_ACCOUNTS_MAX, ImportOutcome, ImportResult,
-    ImportedAccount, ImportedSecret,
+    AdminRequest, IMPORTED_ACCOUNTS_MAX, ImportOutcome, ImportResult, ImportedAccount,
+    ImportedSecret,
 };
 use mailrook_types::{Address, Domain};
 
-use self::{options::FormatOptions, text::Text};
+use self::{destination::Destination, options::FormatOptions, text::Text};
 use super::{CliError, Context, alias, counted};
 
 /// Maximum size of an import file: enough for a million accounts.
@@ -135,7 +136,11 @@ pub fn run(arguments: &ImportArguments, context: &Context) -> Result<(), CliErro
         context.output.warn(warning);
     }
     let mut file = parse(&text, &arguments.defaults).map_err(refused)?;
-    let stopped = import(&mut file.rows, arguments.dry_run, context);
+    let destination = Destination::open(arguments.dry_run, context)?;
+    let stopped = import(&mut file.rows, &destination, context);
+    if stopped.is_ok() {
+        destination.warn_if_unchecked(context);
+    }
     for row in &mut file.rows {
         if let (Entry::Account(_), Some(outcome)) = (&row.entry, &mut row.outcome)
             && outcome.result != ImportResult::Failed
@@ -315,7 +320,7 @@ fn merge_targets(rows: &mut [Row]) {
 }
 
 /// Imports each row and records its outcome. Stops if the server becomes unavailable.
-fn import(rows: &mut [Row], dry_run: bool, context: &Context) -> Result<(), CliError> {
+fn import(rows: &mut [Row], destination: &Destination, context: &Context) -> Result<(), CliError> {
     let aliases = alias::chosen(context)?;
     let taken: HashSet<Address> = aliases.iter().map(|known| known.alias.to_lowercase()).collect();
     let mut pending = Vec::new();
@@ -329,48 +334,24 @@ fn import(rows: &mut [Row], dry_run: bool, context: &Context) -> Result<(), CliE
         }
     }
     for batch in pending.chunks_mut(IMPORTED_ACCOUNTS_MAX) {
-        let accounts = batch.iter().map(|(account, _)| account.clone()).collect();
-        let outcomes = context.send(AdminRequest::account_import(accounts, dry_run))?;
+        let accounts = Vec::from_iter(batch.iter().map(|(account, _)| account.clone()));
+        let call = AdminRequest::account_import(accounts.clone(), false);
+        let outcomes = context.ask_all(|client| async move {
+            Ok(match destination.send(&client, &call.request).await? {
+                Some(reply) => call.decoder.decode(reply)?,
+                None => client.send(AdminRequest::account_import(accounts, true)).await?,
+            })
+        })?;
         for ((_, slot), outcome) in batch.iter_mut().zip(outcomes) {
             **slot = Some(outcome);
         }
-    }
-    if dry_run {
-        apply_account_limits(rows, context)?;
     }
     fail_orphaned_aliases(rows);
     if rows.iter().all(|row| row.outcome.is_some()) {
         return Ok(());
     }
     let directory = aliases::fetch_directory(rows, aliases, context)?;
-    aliases::import(rows, directory, dry_run, context)
-}
-
-/// Fails the new accounts that exceed their domain's limit. In a dry run, the server cannot do that,
-/// because it sees one batch at a time.
-fn apply_account_limits(rows: &mut [Row], context: &Context) -> Result<(), CliError> {
-    let mut added: HashMap<Domain, Vec<&mut Row>> = HashMap::new();
-    for row in rows {
-        if let (Entry::Account(account), ImportResult::Added) = (&row.entry, report::result(row)) {
-            let domain = account.address.domain.clone();
-            added.entry(domain).or_default().push(row);
-        }
-    }
-    for (domain, rows) in added {
-        let usage = match context.send(HostingRequest::usage(domain.clone())) {
-            // An older server has neither limits nor this request.
-            Err(CliError::Refused(_)) => continue,
-            usage => usage?,
-        };
-        let max = usage.limits.accounts.unwrap_or(u64::MAX);
-        for (count, row) in (usage.accounts..).zip(rows) {
-            if count >= max {
-                let reason = format!("limit reached: {domain} may have {max} accounts");
-                row.outcome = Some(failed(reason));
-            }
-        }
-    }
-    Ok(())
+    aliases::import(rows, directory, destination, context)
 }
 
 fn failed(reason: impl Into<String>) -> ImportOutcome {

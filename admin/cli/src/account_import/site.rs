@@ -4,7 +4,8 @@ use mailrook_admin_api::{DelegationRequest, ImportResult};
 use mailrook_migrate_config::{Note, Site};
 
 use super::{
-    AccountFile, Entry, NO_LINE, Row, aliases, directory::Directory, failed, finish, report,
+    AccountFile, Entry, NO_LINE, Row, aliases, destination::Destination, directory::Directory,
+    failed, finish, report,
 };
 use crate::{CliError, Context, alias};
 
@@ -16,7 +17,9 @@ pub(crate) fn import(site: &Site, dry_run: bool, context: &Context) -> Result<()
         directory.send_as.insert(pair);
     }
     let mut file = rows(site, &directory);
-    let stopped = aliases::import(&mut file.rows, directory, dry_run, context);
+    let destination = Destination::open(dry_run, context)?;
+    let stopped = aliases::import(&mut file.rows, directory, &destination, context);
+    destination.warn_if_unchecked(context);
     // The rows that need attention come last, where they stay on the screen.
     file.rows.sort_by_key(|row| {
         [ImportResult::Failed, ImportResult::Skipped].map(|bad| report::result(row) == bad)

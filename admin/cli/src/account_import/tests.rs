@@ -309,10 +309,7 @@ fn microsoft_exports_give_blocked_users_and_proxy_addresses() {
 
 #[test]
 fn aliases_keep_their_valid_targets_and_name_the_others() {
-    let many = Vec::from_iter((1..=502).map(|n| format!("u{n}@b.test"))).join(" ");
-    let text = format!(
-        "address,goto\nall@a.test,one gone\none@a.test,two\ntwo@a.test,one ann\nbig@a.test,{many}\n"
-    );
+    let text = "address,goto\nall@a.test,one gone\none@a.test,two\ntwo@a.test,one ann\n";
     let mut rows = file(text.as_bytes(), &plaintext()).unwrap().rows;
     let ann = Address::parse("ann@a.test").unwrap();
     let mut directory = directory::Directory::default();
@@ -326,7 +323,6 @@ fn aliases_keep_their_valid_targets_and_name_the_others() {
         rows[at].outcome = Some(decision.outcome);
     }
     let expected = [
-        "left out u501@b.test, u502@b.test: an alias has at most 500 targets, so nest several aliases",
         "left out one@a.test: no such account or alias",
         "left out gone@a.test: no such account or alias",
     ];

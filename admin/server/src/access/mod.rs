@@ -66,6 +66,46 @@ impl RequestHandler {
         grant: &RoleGrant,
         request: AdminRequest,
     ) -> AdminResult {
+        match &request {
+            AdminRequest::DraftOpen => {
+                check_role(grant, &request)?;
+                Box::pin(self.open_draft(name)).await
+            }
+            AdminRequest::DraftTry { draft, request: inner } => {
+                check_role(grant, &request)?;
+                Box::pin(self.try_on_draft(name, grant, draft, inner.reveal())).await
+            }
+            _ => self.handle_granted(name, account, grant, request).await,
+        }
+    }
+
+    /// Authorizes a request, and runs `action` in place of its handler.
+    pub(crate) async fn check_as(
+        &self,
+        name: Option<&str>,
+        grant: &RoleGrant,
+        request: &AdminRequest,
+        action: impl Future<Output = AdminResult>,
+    ) -> AdminResult {
+        if grant.is_site() {
+            return action.await;
+        }
+        check_role(grant, request)?;
+        let scoped = self.authorize(name, grant, request).await?;
+        match grant.scope() {
+            None => action.await,
+            Some(_) => scoped.narrow(action.await).await,
+        }
+    }
+
+    /// Like [`Self::handle_for`], for any request but those about drafts.
+    pub(crate) async fn handle_granted(
+        &self,
+        name: Option<&str>,
+        account: Option<mailrook_types::AccountId>,
+        grant: &RoleGrant,
+        request: AdminRequest,
+    ) -> AdminResult {
         let scope = Operator::SITE.scope;
         match grant.is_site() {
             true => Box::pin(self.handle_by(Operator { name, account, scope }, request)).await,
@@ -84,19 +124,7 @@ impl RequestHandler {
             let queued_subjects = Vec::new();
             return Ok(AdminReply::QueuedSubjects { queued_subjects });
         }
-        let (permission, _) = request.permission();
-        let scoped = ScopedHandler {
-            handler: self,
-            name,
-            scope: DomainScope::read(&*self.directory, grant).await?,
-            cache: reach::ReachCache::default(),
-        };
-        for target in request.targets() {
-            scoped.check(target, permission.is_change()).await?;
-        }
-        Box::pin(scoped.check_site_controls(&request)).await?;
-        Box::pin(scoped.check_site_disable(&request)).await?;
-        Box::pin(scoped.check_routes(&request)).await?;
+        let scoped = self.authorize(name, grant, &request).await?;
         let result = match request {
             AdminRequest::AccountLockout { address, password } => {
                 Box::pin(scoped.lock_out(address, password)).await
@@ -112,6 +140,29 @@ impl RequestHandler {
             remove_subjects(&mut reply);
         }
         Ok(reply)
+    }
+
+    /// Checks all that a request names or reaches against a grant whose role permits it.
+    async fn authorize<'a>(
+        &'a self,
+        name: Option<&'a str>,
+        grant: &RoleGrant,
+        request: &AdminRequest,
+    ) -> Result<ScopedHandler<'a>, AdminError> {
+        let (permission, _) = request.permission();
+        let scoped = ScopedHandler {
+            handler: self,
+            name,
+            scope: DomainScope::read(&*self.directory, grant).await?,
+            cache: reach::ReachCache::default(),
+        };
+        for target in request.targets() {
+            scoped.check(target, permission.is_change()).await?;
+        }
+        Box::pin(scoped.check_site_controls(request)).await?;
+        Box::pin(scoped.check_site_disable(request)).await?;
+        Box::pin(scoped.check_routes(request)).await?;
+        Ok(scoped)
     }
 }
 

@@ -8,7 +8,7 @@ use mailrook_display_name::DisplayName;
 use mailrook_store_api::meta::{
     AccountRecord, MetaCommand, MetaRefusal, NewAccount, PolicySubject,
 };
-use mailrook_types::{Address, Feature};
+use mailrook_types::Address;
 
 use super::planner::{Planner, Refusal};
 
@@ -102,7 +102,6 @@ impl Planner {
             return Ok(());
         }
         self.refuse_synced(owner, |link| link.name.is_some())?;
-        Feature::DisplayNames.require(self.feature_level)?;
         self.change_policy(DisplayName::change(record.id, wanted.as_ref()))?;
         let call = AdminRequest::account_name(address.clone(), text.to_owned());
         self.add_step(format!("set the name of {address} to {text:?}"), &call.request)

@@ -1,8 +1,8 @@
 //! Plans of `mailrook apply`.
 //!
-//! Each change is tried on a draft of the directory, so the state machine's own checks find every
-//! refusal before anything changes. The steps of a plan are ordinary requests, which the caller
-//! sends: each is authorized, audited and checked again.
+//! The planner finds an order of changes that the state machine accepts. The steps are ordinary
+//! requests, and run through their handlers on a draft, which finds every refusal before anything
+//! changes. The caller then sends them: each is authorized, audited and checked again.
 
 mod accounts;
 mod aliases;
@@ -10,35 +10,20 @@ mod domains;
 mod planner;
 mod rules;
 
-use std::collections::HashSet;
+use std::collections::{BTreeMap, HashSet};
 
 use futures::{StreamExt, TryStreamExt, stream};
-use mailrook_admin_api::{AdminReply, Declaration, Finding, Severity, Subsystem};
-use mailrook_policies as policies;
-use mailrook_sender::{mark_domains, unfinished_domains};
-use mailrook_store_api::{
-    AccountDirectory, DirectoryCalls,
-    meta::{
-        DirectoryContents, PolicyKind, PolicySelection, PolicySubject, SETTING_ABUSE,
-        SETTING_POSTMASTER, meta_list, meta_query,
-    },
+use mailrook_admin_api::{
+    AdminReply, AdminRequest, ApplyProblem, ApplyStep, Declaration, Finding, RoleGrant, Severity,
+    Subsystem,
 };
-use mailrook_types::{Domain, RecipientDelimiters};
+use mailrook_draft::read_contents;
+use mailrook_sender::{mark_domains, unfinished_domains};
+use mailrook_store_api::{AccountDirectory, meta::DirectoryContents};
+use mailrook_types::Domain;
 
 use self::planner::Planner;
 use crate::request_handler::{AdminError, AdminResult, DONE, RequestHandler};
-
-/// Kinds of policy records that a plan changes, or that can forbid a change.
-const POLICY_KINDS: [PolicyKind; 8] = [
-    PolicyKind::RULE,
-    PolicyKind::DISPLAY_NAME,
-    PolicyKind::DEFAULT_QUOTA,
-    PolicyKind::DOMAIN_LIMITS,
-    PolicyKind::LDAP_LINK,
-    PolicyKind::DEFAULT_ALIAS,
-    PolicyKind::SITE_POSTMASTER,
-    PolicyKind::MASTER,
-];
 
 /// Number of concurrent directory lookups; concurrent reads share a read barrier.
 const LOOKUPS_AT_ONCE: usize = 64;
@@ -60,21 +45,11 @@ pub async fn unfinished_apply(directory: &dyn AccountDirectory) -> Option<Findin
 
 impl RequestHandler {
     pub(super) async fn plan_apply(&self, declarations: Vec<Declaration>) -> AdminResult {
-        let mut contents = self.directory_contents().await?;
+        let contents = read_contents(&*self.directory).await?;
         let mut domains = Vec::new();
         for declaration in &declarations {
-            let Declaration::Domain(domain) = declaration else {
-                continue;
-            };
-            domains.push(domain.name.clone());
-            // Any policy record keeps a primary domain from becoming an alias domain.
-            let is_converted = domain.alias_of.is_some()
-                && (contents.domains.iter())
-                    .any(|of| of.domain == domain.name && of.alias_of.is_none());
-            if is_converted {
-                let own = PolicySelection::Referring(PolicySubject::Domain(domain.name.clone()));
-                let records = policies::records(&*self.directory, own).await?;
-                contents.policies.extend(records);
+            if let Declaration::Domain(domain) = declaration {
+                domains.push(domain.name.clone());
             }
         }
         let marked = unfinished_domains(&*self.directory).await?;
@@ -85,14 +60,18 @@ impl RequestHandler {
         let lookups = stream::iter(domains).map(|domain| self.if_without_keys(domain));
         let found: Vec<_> = lookups.buffered(LOOKUPS_AT_ONCE).try_collect().await?;
         let without_keys: HashSet<Domain> = found.into_iter().flatten().collect();
-        let held = Box::pin(self.held_declarations(&declarations)).await?;
+        let mut refused = Box::pin(self.held_declarations(&declarations)).await?;
+        let original = contents.clone();
         let plan =
             move || Planner::new(contents, without_keys).map(|planner| planner.plan(&declarations));
         let planned = tokio::task::spawn_blocking(plan).await;
         let mut apply_plan = planned.map_err(|error| AdminError::Internal(error.to_string()))??;
-        if !held.is_empty() {
+        if refused.is_empty() && !apply_plan.steps.is_empty() {
+            refused = self.rehearse_steps(original, &apply_plan.steps).await?;
+        }
+        if !refused.is_empty() {
             apply_plan.steps.clear();
-            apply_plan.problems.extend(held);
+            apply_plan.problems.extend(refused);
         }
         apply_plan.unfinished_domains = unfinished;
         Ok(AdminReply::ApplyPlan { apply_plan })
@@ -103,29 +82,33 @@ impl RequestHandler {
         Ok(DONE)
     }
 
-    /// Reads records before those that they refer to, so that concurrent additions leave no
-    /// reference dangling.
-    async fn directory_contents(&self) -> Result<DirectoryContents, AdminError> {
-        let directory = &*self.directory;
-        let mut contents = DirectoryContents::default();
-        for kind in POLICY_KINDS {
-            // Nodes of an older version cannot be asked for policy records.
-            if directory.setting(&kind.version_setting()).await?.is_some() {
-                let records = policies::records(directory, PolicySelection::Kind(kind)).await?;
-                contents.policies.extend(records);
+    /// Runs the steps through their handlers on a draft, and returns the refusals. Like the real
+    /// run, it skips the steps that follow a refused one of the same declaration.
+    async fn rehearse_steps(
+        &self,
+        contents: DirectoryContents,
+        steps: &[ApplyStep],
+    ) -> Result<Vec<ApplyProblem>, AdminError> {
+        let draft = self.with_draft(contents).await?;
+        let mut problems = BTreeMap::new();
+        for step in steps {
+            let (declaration, request) = (step.declaration, step.request.as_bytes());
+            let request = AdminRequest::from_command(request);
+            let request = request.map_err(|error| AdminError::Internal(error.to_string()))?;
+            // Only the caller has the password.
+            let has_password = matches!(request, AdminRequest::PasswordAdd { .. });
+            if has_password || problems.contains_key(&declaration) {
+                continue;
+            }
+            match draft.rehearse(None, &RoleGrant::SITE, request).await {
+                Ok(_) => {}
+                Err(AdminError::Refused(message) | AdminError::Invalid(message)) => {
+                    problems.insert(declaration, ApplyProblem { declaration, key: None, message });
+                }
+                Err(error) => return Err(error),
             }
         }
-        for name in [SETTING_POSTMASTER, SETTING_ABUSE, RecipientDelimiters::SETTING] {
-            if let Some(value) = directory.setting(name).await? {
-                contents.settings.push((name, value));
-            }
-        }
-        contents.aliases = directory.list(meta_list::aliases(None)).all().await?;
-        contents.accounts = directory.list(meta_list::accounts(None)).all().await?;
-        contents.domains = directory.list(meta_list::domains()).all().await?;
-        let cluster = directory.read(meta_query::cluster_settings()).await?;
-        contents.feature_level = cluster.feature_level;
-        Ok(contents)
+        Ok(problems.into_values().collect())
     }
 
     async fn if_without_keys(&self, domain: Domain) -> Result<Option<Domain>, AdminError> {

@@ -20,7 +20,7 @@ use crate::AdminError;
 /// Draft of the directory, and the steps that led to it.
 pub(super) struct Planner {
     pub(super) draft: DirectoryDraft,
-    pub(super) feature_level: u32,
+    feature_level: u32,
     /// Declared domains that have no DKIM keys.
     pub(super) without_keys: HashSet<Domain>,
     /// Key that is being planned, at which a refusal is reported.

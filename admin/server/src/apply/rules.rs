@@ -4,7 +4,7 @@ use mailrook_admin_api::{NewRule, RuleRequest, RuleScope};
 use mailrook_policies as policies;
 use mailrook_rules::{ClientPattern, HeaderPattern, MailboxPattern, Rule};
 use mailrook_store_api::meta::{MetaRefusal, PolicySubject};
-use mailrook_types::{Address, Domain, Feature};
+use mailrook_types::{Address, Domain};
 
 use super::planner::{Planner, Refusal};
 use crate::rule::checked_rule;
@@ -27,9 +27,6 @@ impl Planner {
             Some(_) => "change",
             None => "add",
         };
-        if rule.enforced {
-            Feature::EnforcedRules.require(self.feature_level)?;
-        }
         self.change_policy(policies::put(key, &rule))?;
         let call = RuleRequest::add(Box::new(new.clone()));
         self.add_step(format!("{verb} {name}: {}", rule.action), &call.request)

@@ -190,7 +190,12 @@ async fn run_audited(
 
 async fn run_read(entry_point: &AdminEntryPoint, caller: &Caller, request: AdminRequest) -> Reply {
     let (name, about, actor) = (request.name(), request.subject(), &caller.peer);
-    let outcome = run(entry_point, caller, None, request).await;
+    // A draft belongs to its caller. Other reads do without the name, whose lookup can be slow.
+    let person = match request {
+        AdminRequest::DraftOpen | AdminRequest::DraftTry { .. } => Some(caller.peer.person().await),
+        _ => None,
+    };
+    let outcome = run(entry_point, caller, person.as_deref(), request).await;
     if let Err(AdminError::Forbidden(why)) = outcome {
         return Err(forbid(entry_point, caller, name, about, why).await);
     }

@@ -4,7 +4,7 @@ use mailrook_account_sync::Link;
 use mailrook_admin_api::{AdminRequest, ApplyPlan, ApplyStep};
 use mailrook_policies as policies;
 use mailrook_store_api::meta::PolicySubject;
-use mailrook_types::Address;
+use mailrook_types::{Address, Feature};
 use rand::{Rng, SeedableRng, rngs::StdRng, seq::SliceRandom};
 use serde_json::{Value, json};
 
@@ -138,6 +138,42 @@ async fn conflict_with_the_site_yields_no_steps() {
         assert_eq!(Vec::from_iter(found), [(1, Some(key))], "{declaration}");
         assert!(plan.steps.is_empty());
     }
+}
+
+#[tokio::test]
+async fn plan_refuses_exactly_what_its_requests_would() {
+    let (server, mut random) = (site().await, StdRng::seed_from_u64(2));
+    let mut refusals = 0;
+    for round in 0..40 {
+        // Only the handlers ask the mail store for its level.
+        let level = Feature::EnforcedRules.level() - u32::from(random.random_bool(0.5));
+        server.twin.set_level(level);
+        let (local, bytes) = (format!("u{round}"), random.random_range(1..40_u64));
+        let address = format!("{local}@a.test");
+        let targets = json!([format!("u{}@a.test", random.random_range(0..=round))]);
+        let conditions = json!({"sender": format!("{local}.test")});
+        let enforced = json!({"conditions": conditions, "action": "reject", "enforced": true});
+        let (declaration, request) = match random.random_range(0..3) {
+            0 => (
+                account(&local, bytes),
+                json!({"command": "account-add", "address": address, "quota_bytes": bytes}),
+            ),
+            1 => (
+                alias(&local, targets.clone()),
+                json!({"command": "alias-add", "address": address, "targets": targets}),
+            ),
+            _ => (
+                json!({"rule": enforced}),
+                json!({"command": "rule", "operation": "add", "rule": enforced}),
+            ),
+        };
+        let problems = plan(&server, &[declaration]).await.problems;
+        let parsed = AdminRequest::from_command(request.to_string().as_bytes()).unwrap();
+        let result = server.client.call(&parsed).await;
+        assert_eq!(problems.is_empty(), result.is_ok(), "{request}: {problems:?} {result:?}");
+        refusals += problems.len();
+    }
+    assert!((5..35).contains(&refusals), "{refusals}");
 }
 
 #[tokio::test]

@@ -27,6 +27,7 @@ async fn uneven_cluster() -> (RequestHandler, Vec<AccountId>) {
         queue: Arc::new(twin.clone()),
         display_names: Arc::default(),
         dkim_lock: Arc::default(),
+        drafts: Arc::default(),
         hashing: BlockingPool::new(2, 10),
         bayes: mailrook_bayes::JunkClassifier::new(Arc::new(twin)),
         host: Arc::new(StillHost),

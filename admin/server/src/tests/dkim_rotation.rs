@@ -46,6 +46,7 @@ impl Site {
             queue: Arc::new(self.cluster.clone()),
             display_names: Arc::default(),
             dkim_lock: Arc::default(),
+            drafts: Arc::default(),
             hashing: BlockingPool::new(2, 10),
             bayes: mailrook_bayes::JunkClassifier::new(Arc::new(self.cluster.clone())),
             host: Arc::new(StillHost),

@@ -186,6 +186,7 @@ async fn accounts_on_an_unreachable_shard_are_named() {
         queue: Arc::new(store.clone()),
         display_names: Arc::default(),
         dkim_lock: Arc::default(),
+        drafts: Arc::default(),
         hashing: BlockingPool::new(1, 1),
         bayes: mailrook_bayes::JunkClassifier::new(Arc::new(store)),
         host: Arc::new(StillHost),

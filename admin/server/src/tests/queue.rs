@@ -247,6 +247,7 @@ async fn a_shard_that_does_not_answer_is_named_and_the_others_are_shown() {
         queue: Arc::new(Half(twin.clone())),
         display_names: Arc::default(),
         dkim_lock: Arc::default(),
+        drafts: Arc::default(),
         hashing: BlockingPool::new(1, 1),
         bayes: mailrook_bayes::JunkClassifier::new(Arc::new(twin)),
         host,

@@ -42,6 +42,7 @@ impl Site {
             queue: Arc::new(store.clone()),
             display_names: Arc::default(),
             dkim_lock: Arc::default(),
+            drafts: Arc::default(),
             hashing: BlockingPool::new(1, 1),
             bayes: mailrook_bayes::JunkClassifier::new(Arc::new(store.clone())),
             host: Arc::new(StillHost),

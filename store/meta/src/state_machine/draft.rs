@@ -5,13 +5,17 @@ use mailrook_types::{Address, Domain, ShardId, Timestamp};
 
 use super::CommandHandler;
 use crate::{
-    AccountRecord, AliasRecord, ClusterSettings, DomainRecord, MetaCommand, MetaRefusal, MetaReply,
-    PolicyChange, PolicyKey, PolicyRecord, key,
+    AccountRecord, AliasRecord, BackendRecord, ClusterSettings, DomainRecord, MetaAnswer,
+    MetaCommand, MetaQuery, MetaRefusal, MetaReply, PolicyKey, PolicyRecord, answer_query, key,
     tables::{DomainRow, Tables, put},
 };
 
+/// Distance of the draft's new account ids from the existing ones. The shards may still know a
+/// removed account by one of the next ids.
+const ACCOUNT_ID_GAP: u64 = 1 << 40;
+
 /// Records to copy into a draft. They need not be from one instant.
-#[derive(Default)]
+#[derive(Clone, Default)]
 pub struct DirectoryContents {
     /// Feature level of the cluster.
     pub feature_level: u32,
@@ -23,7 +27,9 @@ pub struct DirectoryContents {
     pub accounts: Vec<AccountRecord>,
     /// All aliases.
     pub aliases: Vec<AliasRecord>,
-    /// Policy records that the commands depend on.
+    /// All back ends.
+    pub backends: Vec<BackendRecord>,
+    /// All policy records.
     pub policies: Vec<PolicyRecord>,
 }
 
@@ -35,17 +41,26 @@ impl DirectoryDraft {
     /// Creates a draft with the given records, without checking them.
     pub fn new(contents: DirectoryContents) -> Result<DirectoryDraft, KvError> {
         let mut draft = DirectoryDraft(MemoryStore::new());
-        draft.write(|handler| handler.load_draft(contents))?;
+        draft.write(Timestamp(0), |handler| handler.load_draft(contents))?;
         Ok(draft)
     }
 
     /// Applies a command, or returns the refusal.
     pub fn execute(&mut self, command: MetaCommand) -> Result<Result<(), MetaRefusal>, KvError> {
-        let (reply, _) = self.write(|handler| handler.apply_command(command))?;
-        Ok(match reply {
+        Ok(match self.apply(Timestamp(0), command)? {
             MetaReply::Refused(refusal) => Err(refusal),
             _ => Ok(()),
         })
+    }
+
+    /// Applies a command, and returns its reply.
+    pub fn apply(&mut self, now: Timestamp, command: MetaCommand) -> Result<MetaReply, KvError> {
+        Ok(self.write(now, |handler| handler.apply_command(command))?.0)
+    }
+
+    /// Answers a query from the draft's records.
+    pub fn answer(&self, now: Timestamp, query: &MetaQuery) -> Result<MetaAnswer, KvError> {
+        answer_query(&self.0.snapshot(), now.0, query)
     }
 
     /// Looks up a domain.
@@ -74,6 +89,7 @@ impl DirectoryDraft {
 
     fn write<T>(
         &mut self,
+        now: Timestamp,
         edit: impl FnOnce(&mut CommandHandler<'_, '_>) -> Result<T, KvError>,
     ) -> Result<T, KvError> {
         // The store copies all its records at a write unless the snapshot is dropped first.
@@ -81,7 +97,7 @@ impl DirectoryDraft {
             let snapshot = self.0.snapshot();
             let base: &dyn ReadView = &snapshot;
             let mut view = WriteOverlay::new(base);
-            let result = edit(&mut CommandHandler { view: &mut view, now: Timestamp(0) })?;
+            let result = edit(&mut CommandHandler { view: &mut view, now })?;
             (result, view.into_batch())
         };
         self.0.write(batch)?;
@@ -98,13 +114,16 @@ impl CommandHandler<'_, '_> {
         for (name, value) in contents.settings {
             put(self.view, key::setting(name), &value);
         }
+        for record in contents.backends {
+            put(self.view, key::backend(&record.backend.name), &record);
+        }
         for record in contents.domains {
             let target = record.catch_all.clone();
             let mut row = DomainRow { record, accounts: 0, aliases: 0 };
             self.put_catch_all(&mut row, target);
         }
         let last_id = contents.accounts.iter().map(|record| record.id.0).max();
-        put(self.view, key::counter(key::NEXT_ACCOUNT), &last_id.unwrap_or(0));
+        put(self.view, key::counter(key::NEXT_ACCOUNT), &(last_id.unwrap_or(0) + ACCOUNT_ID_GAP));
         for record in contents.accounts {
             if let Some(mut row) = self.tables().domain(&record.address.domain)? {
                 row.accounts += 1;
@@ -120,11 +139,6 @@ impl CommandHandler<'_, '_> {
                 self.insert_alias(&record);
             }
         }
-        let changes = contents.policies.into_iter().map(|record| PolicyChange {
-            key: record.key,
-            version_before: None,
-            value: Some(record.value),
-        });
-        self.write_policies(changes.collect()).map(drop)
+        contents.policies.into_iter().try_for_each(|record| self.insert_policy(record))
     }
 }

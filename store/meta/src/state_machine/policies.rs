@@ -153,7 +153,7 @@ impl CommandHandler<'_, '_> {
         Ok(())
     }
 
-    fn insert_policy(&mut self, record: PolicyRecord) -> Result<(), KvError> {
+    pub(super) fn insert_policy(&mut self, record: PolicyRecord) -> Result<(), KvError> {
         for subject in record.key.subjects() {
             let reference = key::policy_reference(subject, &record.key);
             put(self.view, reference, &record.key);

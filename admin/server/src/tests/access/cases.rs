@@ -287,5 +287,6 @@ async fn anonymous_replies_about_another_domain_are_denied() {
         }
     }
     let untried = &BTreeSet::from(ANONYMOUS) - &tried;
-    assert_eq!(untried, ["delimiter-show", "queue-find", "queue-read", "trace/retention"].into());
+    let expected = ["delimiter-show", "draft-open", "queue-find", "queue-read", "trace/retention"];
+    assert_eq!(untried, expected.into());
 }

@@ -62,6 +62,7 @@ impl Site {
             queue: Arc::new(store.clone()),
             display_names: Arc::default(),
             dkim_lock: Arc::default(),
+            drafts: Arc::default(),
             hashing: BlockingPool::new(2, 10),
             bayes: mailrook_bayes::JunkClassifier::new(Arc::new(store.clone())),
             host: Arc::new(host.clone()),

@@ -329,6 +329,7 @@ fn admin_handler(cluster: &MemoryCluster, tracer: &Tracer) -> RequestHandler {
         queue: store.clone(),
         display_names: Arc::default(),
         dkim_lock: Arc::default(),
+        drafts: Arc::default(),
         hashing: BlockingPool::new(1, 1),
         bayes: JunkClassifier::new(store),
         sieve: sieve_store(cluster),

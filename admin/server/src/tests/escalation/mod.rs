@@ -34,7 +34,8 @@ const PREVIOUS_LEVEL_SEED: u64 = 2;
 const SUCCESS_PERCENT_MIN: usize = 40;
 
 /// Operations that are not generated, and the reason.
-const EXCLUDED: [(&str, &[&str]); 3] = [
+const EXCLUDED: [(&str, &[&str]); 4] = [
+    ("changes only a draft", &["draft-open", "draft-try"]),
     ("needs DNS", &["domain-dns-check"]),
     (
         "reads a back end, a backup run or a migration, which the site does not have",

@@ -125,6 +125,7 @@ impl Site {
             queue: store.clone(),
             display_names: Arc::default(),
             dkim_lock: Arc::default(),
+            drafts: Arc::default(),
             hashing: BlockingPool::new(1, 1),
             bayes: mailrook_bayes::JunkClassifier::new(store.clone()),
             host: Arc::new(host.clone()),

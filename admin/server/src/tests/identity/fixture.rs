@@ -130,6 +130,7 @@ impl Node {
             queue: shared.clone(),
             display_names: Arc::default(),
             dkim_lock: Arc::default(),
+            drafts: Arc::default(),
             hashing: BlockingPool::new(2, 10),
             bayes: mailrook_bayes::JunkClassifier::new(shared),
             host: Arc::new(StillHost),

@@ -152,6 +152,7 @@ async fn missing_body_is_reported_unless_its_message_was_expunged() {
             queue: Arc::new(twin.clone()),
             display_names: Arc::default(),
             dkim_lock: Arc::default(),
+            drafts: Arc::default(),
             hashing: BlockingPool::new(1, 1),
             bayes: mailrook_bayes::JunkClassifier::new(Arc::new(twin.clone())),
             host: Arc::new(StillHost),

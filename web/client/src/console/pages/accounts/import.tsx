@@ -1,5 +1,5 @@
 /** Import of accounts from a CSV file, which is read in the browser. */
-import type { ImportOutcome } from "../../api-types.ts";
+import type { ImportedAccount, ImportOutcome } from "../../api-types.ts";
 import {
   type Action,
   ApiError,
@@ -59,21 +59,40 @@ export function importAccounts(): Action {
       return plan({
         effect: `Adds or updates the accounts of ${plural(file.rows.length, "row")}. An import can be repeated.`,
         command: ["account", "import", "accounts.csv", passwords === "plaintext" && ["--scheme", "PLAIN"]],
-        dryRun: async () => <Report file={file} rows={await importRows(file.rows, true)} isPreview />,
+        dryRun: async () => <Report file={file} {...(await importRows(file.rows, true))} isPreview />,
         run: () => importRows(file.rows, false),
-        result: (rows) => <Report file={file} rows={rows} />,
+        result: (outcome) => <Report file={file} {...outcome} />,
       });
     },
   };
 }
 
+interface ImportOutcome {
+  rows: ReportRow[];
+  /** True if a dry run had to do without its draft, and so without some checks. */
+  isUnchecked: boolean;
+}
+
 /** Returns the outcome of every row. After an outage, the rows that are left fail with its reason. */
-async function importRows(rows: ImportRow[], dry_run: boolean): Promise<ReportRow[]> {
+async function importRows(rows: ImportRow[], dry_run: boolean): Promise<ImportOutcome> {
   const report = rows.map((row): ReportRow => ({ ...row, result: "failed", notes: row.failure ? [row.failure] : [] }));
+  // On a draft, each batch of a dry run sees the accounts of those before it. An older node has none.
+  let opened = dry_run ? await call("draft-open", {}).catch(() => null) : null;
+  const post = async (accounts: ImportedAccount[]) => {
+    try {
+      const request = JSON.stringify({ command: "account-import", accounts });
+      const reply = opened && (await call("draft-try", { draft: opened.draft, request }));
+      if (reply && "imported_accounts" in reply) return reply;
+    } catch (error) {
+      if (!(error instanceof ApiError && error.status === 503)) throw error;
+      opened = null;
+    }
+    return call("account-import", { accounts, dry_run });
+  };
   const send = async (batch: ReportRow[]) => {
     const accounts = batch.flatMap(({ account }) => account ?? []);
     try {
-      const { imported_accounts } = await call("account-import", { accounts, dry_run });
+      const { imported_accounts } = await post(accounts);
       for (const [at, row] of batch.entries()) Object.assign(row, imported_accounts[at]);
     } catch (error) {
       if (!(error instanceof ApiError && [400, 403].includes(error.status))) throw error;
@@ -92,7 +111,7 @@ async function importRows(rows: ImportRow[], dry_run: boolean): Promise<ReportRo
     const unanswered = pending.filter(({ result, notes }) => result === "failed" && notes.length === 0);
     for (const row of unanswered) row.notes = [`the import stopped: ${messageOf(error)}`];
   }
-  return report;
+  return { rows: report, isUnchecked: dry_run && !opened };
 }
 
 function details({ account, notes, result, isRestricted }: ReportRow): string {
@@ -105,7 +124,7 @@ function details({ account, notes, result, isRestricted }: ReportRow): string {
 }
 
 /** Shows the failed rows first. */
-function Report({ file, rows, isPreview }: { file: ImportFile; rows: ReportRow[]; isPreview?: boolean }) {
+function Report({ file, rows, isUnchecked, isPreview }: ImportOutcome & { file: ImportFile; isPreview?: boolean }) {
   const groups = RESULTS.map((wanted) => rows.filter(({ result }) => result === wanted));
   const counts = groups.flatMap((group) => (group[0] ? `${formatCount(group.length)} ${group[0].result}` : []));
   return (
@@ -114,7 +133,12 @@ function Report({ file, rows, isPreview }: { file: ImportFile; rows: ReportRow[]
         {isPreview && "Nothing is imported yet. Expected result: "}
         {counts.join(", ")}.
       </p>
-      <Warnings lines={[file.ignored.length > 0 && `Ignored columns: ${file.ignored.join(", ")}.`]} />
+      <Warnings
+        lines={[
+          file.ignored.length > 0 && `Ignored columns: ${file.ignored.join(", ")}.`,
+          isUnchecked && "The import may refuse more than this preview, which could not make all checks.",
+        ]}
+      />
       <Table label="Rows of the file" csv="account-import" columns={COLUMNS} rows={groups.flat()} />
     </>
   );
