@@ -16,6 +16,7 @@
 
 mod account_mail;
 mod date;
+mod draft;
 mod error;
 mod flags;
 mod folder;
@@ -31,6 +32,7 @@ mod tests;
 
 pub use account_mail::{AccountMail, BATCH_BYTES, BATCH_MESSAGES};
 pub use date::internal_date;
+pub use draft::AccountDraft;
 pub use error::MailError;
 pub use flags::{MappedFlags, map_flags};
 pub use folder::{Folder, FolderList, Grantee, OpenedFolder};

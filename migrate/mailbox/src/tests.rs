@@ -1,11 +1,12 @@
 //! Tests of [`AccountMail`] on the in-memory store.
 
-use std::sync::Arc;
+use std::{collections::HashMap, sync::Arc};
 
 use mailrook_sharing::{ShareAudience, SharingOwners};
 use mailrook_store_api::{
     DirectoryCalls,
     meta::{NewAccount, meta_command},
+    shard::limits::{ACCESS_ENTRIES_MAX, MAILBOXES_MAX},
 };
 use mailrook_store_memory::MemoryCluster;
 use mailrook_types::{
@@ -291,4 +292,30 @@ async fn identity_leads_to_no_successor_and_means_nothing_at_another_site() {
     cluster.write(remove).await.unwrap().unwrap();
     add_account(&cluster, "bob").await;
     assert_eq!(locate(&identity).await, Some(None));
+}
+
+#[tokio::test]
+async fn draft_has_room_only_for_the_folders_and_shares_that_its_account_lacks() {
+    let (_, stores, account) = start().await;
+    let list = AccountMail::open(stores, account).folders().await.unwrap();
+    let shares = HashMap::from([("Sent".to_owned(), ACCESS_ENTRIES_MAX)]);
+    let draft = AccountDraft::new(&address("alice"), &list, &shares).await.unwrap();
+    let mail = draft.mail();
+
+    draft.add_user(&address("bob")).await.unwrap();
+    let bob = (Grantee::User(address("bob")), Rights::ALL);
+    for (name, skipped) in [("Sent", 1), ("INBOX", 0)] {
+        let name = MailboxName::parse(name).unwrap();
+        let folder = mail.open_folder(&name, None, None).await.unwrap().folder;
+        let acl = [mail.acl(&folder).await.unwrap(), vec![bob.clone()]].concat();
+        assert_eq!(mail.set_acl(&folder, acl).await.unwrap().len(), skipped, "{name}");
+    }
+
+    // Each name makes 100 folders, so the last does not fit beside the default ones.
+    let count = MAILBOXES_MAX as usize / MailboxName::DEPTH_MAX;
+    for number in 1..=count {
+        let name = format!("{number}{}", "/a".repeat(MailboxName::DEPTH_MAX - 1));
+        let opened = mail.open_folder(&MailboxName::parse(&name).unwrap(), None, None).await;
+        assert_eq!(matches!(opened, Err(MailError::Refused(_))), number == count, "{number}");
+    }
 }

@@ -3,8 +3,8 @@
 //!
 //! Tests can make it unreachable or make it drop replies, without RocksDB and Raft.
 //!
-//! *Architecture Invariant:* this crate knows no Raft, no disk and no sockets, and the server does
-//! not link it.
+//! *Architecture Invariant:* this crate knows no Raft, no disk and no sockets, and the server keeps
+//! no data in it. Outside tests, only the dry run of `mailrook import` uses it.
 
 mod queue;
 #[cfg(test)]

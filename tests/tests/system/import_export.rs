@@ -7,7 +7,7 @@ use std::io::Write;
 use std::path::Path;
 use std::process::{Command, Stdio};
 
-use mailrook_tests::client::{Imap, Pop3, Smtp, dot_stuffed, quoted};
+use mailrook_tests::client::{Imap, Pop3, quoted};
 use mailrook_tests::harness::{Account, Node, mailrook_bin};
 use mailrook_tests::old_server::{OldServer, OldServerOptions, Software};
 use rand::rngs::StdRng;
@@ -280,6 +280,29 @@ fn import_of_several_batches_keeps_order_and_uids_as_its_dry_run_predicts() {
 }
 
 #[test]
+fn dry_run_predicts_the_keywords_that_do_not_fit() {
+    let (node, directory) = (Node::start(1).unwrap(), tempfile::tempdir().unwrap());
+    let (account, file) = (node.account(0), directory.path().join("mbox"));
+    let source = format!("mbox:{}", file.display());
+    let import = ["import", &account.user, "--from", &source, "--no-training"];
+    // A folder has room for 512 keywords, of which the first import takes most.
+    for (numbers, dropped) in [(0..500, 0), (490..520, 8)] {
+        let message = |number| {
+            format!(
+                "From a Tue Mar  3 09:00:00 2015\nX-IMAPbase: 7 1\nX-Keywords: k{number}\n\
+                 Subject: {number}\n\ntext\n\n"
+            )
+        };
+        fs::write(&file, String::from_iter(numbers.map(message))).unwrap();
+        let mut predicted = succeed(&node, &[&import[..], &["--dry-run"]].concat());
+        let report = succeed(&node, &import);
+        assert_eq!(report["warnings"].to_string().matches("too many keywords").count(), dropped);
+        predicted["dry_run"] = json!(false);
+        assert_eq!(predicted, report);
+    }
+}
+
+#[test]
 fn import_trains_the_spam_filter_once_unless_told_not_to() {
     let (node, directory) = (Node::start(1).unwrap(), tempfile::tempdir().unwrap());
     for name in ["Inbox", "Spam"] {
@@ -305,15 +328,12 @@ fn import_trains_the_spam_filter_once_unless_told_not_to() {
 /// Mailbox name that would lead out of an export's directory.
 const ESCAPING_NAME: &str = "../../up";
 
-/// Creates that mailbox by a delivery, because IMAP refuses the name.
+/// Creates that mailbox by an import, because IMAP and Sieve refuse the name.
 fn create_escaping_mailbox(node: &Node, user: &str) {
-    let script = format!(r#"require ["fileinto", "mailbox"]; fileinto :create "{ESCAPING_NAME}";"#);
-    let (status, _, errors) = run(node, &["sieve", "put", user, "up", "--activate"], &script);
-    assert_eq!(status, 0, "{errors}");
-    let mut lmtp = Smtp::connect_lmtp(node.ports().lmtp).unwrap();
-    let message = dot_stuffed(b"Subject: up\r\n\r\ntext\r\n");
-    let replies = lmtp.lmtp_stuffed("a@example.org", &[user], &message);
-    assert!(replies.unwrap()[0].is_positive());
+    let file = tempfile::NamedTempFile::new().unwrap();
+    fs::write(&file, "From a Tue Mar  3 09:00:00 2015\nSubject: up\n\ntext\n").unwrap();
+    let source = format!("mbox:{}", file.path().display());
+    succeed(node, &["import", user, "--from", &source, "--into-mailbox", ESCAPING_NAME]);
 }
 
 /// Fills an account with random mail, with gaps between its UIDs.

@@ -11,7 +11,7 @@ use mailrook_migrate_mailbox::{
     AddOutcome, AddedMessages, Folder, ForeignMessage, ForeignNumbers, MailError, MappedFolder,
     OpenedFolder, PipelinePosition, StoredUidl, UidChoice, Uidl, map_flags,
 };
-use mailrook_types::{MailboxName, ModSeq, Uid};
+use mailrook_types::{Keyword, MailboxName, ModSeq, Uid};
 use tokio::{sync::mpsc, task::JoinSet};
 
 use super::{
@@ -155,8 +155,16 @@ impl FolderImport<'_, '_> {
             return Ok(opened.clone());
         }
         let acl = import.source_acl(name, &metadata.acl);
+        import.draft_grantees(&acl).await?;
         let is_new = import.create_shared(name, &acl).await?;
+        let numbers = metadata.uid_validity.map(|uid_validity| ForeignNumbers {
+            uid_validity,
+            uid_next: metadata.uid_next.unwrap_or(Uid::MIN),
+            highest_modseq: ModSeq::ZERO,
+        });
+        let written = import.writer().open_folder(name, target.special_use, numbers).await?;
         let opened = if import.arguments.dry_run {
+            // The draft has no mail, and so no used UIDs.
             let existing = import.before.folders.iter().find(|folder| folder.name == *name);
             existing.map(|folder| OpenedFolder {
                 keeps_uids: folder.uid_next == Uid::MIN
@@ -164,17 +172,11 @@ impl FolderImport<'_, '_> {
                 folder: folder.clone(),
             })
         } else {
-            let numbers = metadata.uid_validity.map(|uid_validity| ForeignNumbers {
-                uid_validity,
-                uid_next: metadata.uid_next.unwrap_or(Uid::MIN),
-                highest_modseq: ModSeq::ZERO,
-            });
-            let opened = import.mail.open_folder(name, target.special_use, numbers).await?;
-            if self.subscribes && opened.folder.uid_next == Uid::MIN {
-                import.mail.subscribe(name, true).await?;
-            }
-            Some(opened)
+            Some(written.clone())
         };
+        if self.subscribes && opened.as_ref().is_none_or(|of| of.folder.uid_next == Uid::MIN) {
+            import.writer().subscribe(name, true).await?;
+        }
         if metadata.uid_validity.is_some()
             && opened.as_ref().is_some_and(|opened| !opened.keeps_uids)
         {
@@ -182,7 +184,7 @@ impl FolderImport<'_, '_> {
             import.report.warn(Problem::new(name, reason));
         }
         let folder = opened.as_ref().map(|opened| &opened.folder);
-        let readers = import.import_acl(name, folder, acl, is_new).await?;
+        let readers = import.import_acl(name, folder, &written.folder, acl, is_new).await?;
         if !readers.is_empty() && !import.arguments.allow_shared {
             self.overshared.insert(name.clone(), readers);
         }
@@ -249,9 +251,11 @@ impl FolderImport<'_, '_> {
         let folder = match opened.map(|opened| opened.folder) {
             Some(folder) if !self.import.arguments.dry_run && readers.is_none() => folder,
             existing => {
-                let present = dry_run::count_present(&self.import.mail, existing, &foreign).await?;
+                let existing = existing.as_ref();
+                let missing = dry_run::find_missing(&self.import.mail, existing, &foreign).await?;
+                let present = (foreign.len() - missing.len()) as u64;
                 let counts = self.import.report.folder(name);
-                if let Some(readers) = readers.filter(|_| present < foreign.len() as u64) {
+                if let Some(readers) = readers.filter(|_| !missing.is_empty()) {
                     counts.confirm(0, present);
                     return Err(MailError::Refused(format!(
                         "the folder is shared with {}, but its source is not: name a new folder \
@@ -259,7 +263,9 @@ impl FolderImport<'_, '_> {
                         readers.join(", ")
                     )));
                 }
-                counts.confirm(foreign.len() as u64 - present, present);
+                counts.confirm(missing.len() as u64, present);
+                let dropped = self.import.draft_keywords(name, existing, missing).await?;
+                self.warn_dropped(name, dropped);
                 return Ok(());
             }
         };
@@ -319,11 +325,7 @@ impl FolderImport<'_, '_> {
             return Err(MailError::Refused("internal error while sending messages".to_owned()));
         };
         let (added, name) = (reply?, &sent.folder.name);
-        for keyword in added.dropped_keywords {
-            let reason =
-                format!("the keyword {keyword} was left out: the folder has too many keywords");
-            self.import.report.warn(Problem::new(name, reason));
-        }
+        self.warn_dropped(name, added.dropped_keywords);
         let (mut outcomes, mut uidls) = (added.outcomes.into_iter(), Vec::new());
         for message in sent.messages {
             let unanswered =
@@ -344,6 +346,14 @@ impl FolderImport<'_, '_> {
             self.import.mail.set_uidls(&sent.folder, uidls).await?;
         }
         Ok(())
+    }
+
+    fn warn_dropped(&mut self, name: &MailboxName, keywords: Vec<Keyword>) {
+        for keyword in keywords {
+            let reason =
+                format!("the keyword {keyword} was left out: the folder has too many keywords");
+            self.import.report.warn(Problem::new(name, reason));
+        }
     }
 
     /// Returns the UIDL of a message in INBOX, if it is valid and unique.

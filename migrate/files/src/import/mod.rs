@@ -13,7 +13,7 @@ use clap::Args;
 use mailrook_admin_api::{AdminClient, AdminRequest};
 use mailrook_admin_cli::{CliError, Context, ambiguous_from_parser};
 use mailrook_migrate_formats::{Problem, Source, mbox::AmbiguousFrom};
-use mailrook_migrate_mailbox::{AccountMail, FolderList, MailError};
+use mailrook_migrate_mailbox::{AccountDraft, AccountMail, FolderList, MailError};
 use mailrook_types::{Address, MailboxName, Uid};
 
 use self::{folder::FolderImport, names::Names, shares::Grantees};
@@ -60,6 +60,8 @@ struct Import<'a> {
     arguments: &'a ImportArguments,
     client: AdminClient,
     mail: AccountMail,
+    /// Account that a dry run writes to instead.
+    draft: Option<AccountDraft>,
     /// The account's folders and subscriptions before the import.
     before: FolderList,
     names: Names,
@@ -105,7 +107,11 @@ async fn import(
     let targets = names.map_folders(&source, report);
     let subscriptions = names.map_subscriptions(&source, &targets);
     let grantees = Grantees::load(&mail, &source.accounts).await?;
-    let mut import = Import { arguments, client, mail, before, names, grantees, report };
+    let draft = match arguments.dry_run {
+        true => Some(Box::pin(dry_run::draft(&client, &arguments.address, &before)).await?),
+        false => None,
+    };
+    let mut import = Import { arguments, client, mail, draft, before, names, grantees, report };
     source.problems.into_iter().for_each(|problem| import.report.fail(problem));
 
     let mut folders: Vec<_> = source.folders.into_iter().zip(targets).collect();
@@ -121,10 +127,8 @@ async fn import(
         import.train_filter().await;
     }
     match subscriptions {
-        Some(names) if !arguments.dry_run => {
-            import.subscribe(&names, source.is_export && arguments.into.is_none()).await
-        }
-        _ => Ok(()),
+        Some(names) => import.subscribe(&names, source.is_export && arguments.into.is_none()).await,
+        None => Ok(()),
     }
 }
 
@@ -149,7 +153,7 @@ impl Import<'_> {
         names: &[MailboxName],
         is_complete: bool,
     ) -> Result<(), MailError> {
-        let current = self.mail.folders().await?.subscriptions;
+        let current = self.writer().folders().await?.subscriptions;
         let missing = names.iter().filter(|name| current.binary_search(name).is_err());
         let unused =
             self.before.folders.iter().filter(|folder| is_complete && folder.uid_next == Uid::MIN);
@@ -159,7 +163,7 @@ impl Import<'_> {
         for (name, is_subscribed) in
             missing.map(|name| (name, true)).chain(extra.map(|name| (name, false)))
         {
-            match self.mail.subscribe(name, is_subscribed).await {
+            match self.writer().subscribe(name, is_subscribed).await {
                 Err(MailError::Refused(why)) => {
                     self.report
                         .warn(Problem::new(name, format!("cannot change the subscription: {why}")));

@@ -10,7 +10,7 @@ use mailrook_migrate_formats::{AclEntry, ExportedAccounts, Problem};
 use mailrook_migrate_mailbox::{AccountMail, Folder, FolderShares, Grantee, MailError};
 use mailrook_types::{Address, MailboxName, Rights, Uid};
 
-use super::{Import, dry_run};
+use super::Import;
 use crate::report::Share;
 
 type Acl = Vec<(Grantee, Rights)>;
@@ -75,19 +75,20 @@ impl Import<'_> {
         name: &MailboxName,
         source: &Acl,
     ) -> Result<bool, MailError> {
-        if source.is_empty() || self.arguments.dry_run || self.existing(name).is_some() {
+        if source.is_empty() || self.existing(name).is_some() {
             return Ok(false);
         }
-        self.mail.recreate_folder(name, source.clone()).await
+        self.writer().recreate_folder(name, source.clone()).await
     }
 
     /// Applies the source's ACL where that is allowed, and reports each entry. Returns the grantees
     /// that can read the folder but not its source. `folder` is `None` in a dry run, if it does not
-    /// exist. `is_new` is the result of [`Import::create_shared`].
+    /// exist; `written` is that of [`Import::writer`]. `is_new` is the result of [`Import::create_shared`].
     pub(super) async fn import_acl(
         &mut self,
         name: &MailboxName,
         folder: Option<&Folder>,
+        written: &Folder,
         source: Acl,
         is_new: bool,
     ) -> Result<Vec<String>, MailError> {
@@ -104,10 +105,8 @@ impl Import<'_> {
             let why = "an existing folder keeps its rights; use `mailrook share add --mailbox`";
             let missing = source.iter().filter(|entry| !shares.grants(entry));
             missing.map(|entry| (entry.0.clone(), why.to_owned())).collect()
-        } else if let Some(folder) = folder.filter(|_| !self.arguments.dry_run) {
-            self.mail.set_acl(folder, source.clone()).await?
         } else {
-            dry_run::unknown_grantees(&self.client, source.clone()).await?
+            self.writer().set_acl(written, source.clone()).await?
         };
         // Shares that are in place are listed too: an interrupted run may have printed nothing.
         for (grantee, rights) in source {
