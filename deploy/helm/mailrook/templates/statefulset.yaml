@@ -82,7 +82,9 @@ spec:
             # Not through the image's link, so that the server can restore the mode after fsGroup has changed it.
             - { name: MAILROOK__LOCAL__SPOOL, value: /var/lib/mailrook/spool }
             - { name: MAILROOK__LISTEN__HTTP, value: "*:8025" }
-            {{- if not (regexMatch "(?m)^[^#\\n]*trusted *=|MAILROOK__FILTER__TRUSTED" (cat (toJson .Values.extraEnv) "\n" .Values.config)) }}
+            {{- /* The key in the table [filter], as a dotted key, in an inline table, or as a variable. */}}
+            {{- $setsTrusted := `(?m)^ *\[filter\].*\n(?: *(?:[^ \[\n].*)?\n)* *trusted *=|^ *filter(?:\.| *=.*)trusted *=|MAILROOK__FILTER__TRUSTED` }}
+            {{- if not (regexMatch $setsTrusted (cat (toJson .Values.extraEnv) "\n" .Values.config)) }}
             # A sidecar proxy delivers all mail from loopback.
             - { name: MAILROOK__FILTER__TRUSTED, value: "[]" }
             {{- end }}
