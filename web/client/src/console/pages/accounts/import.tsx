@@ -67,14 +67,14 @@ export function importAccounts(): Action {
   };
 }
 
-interface ImportOutcome {
+interface ImportReport {
   rows: ReportRow[];
   /** True if a dry run had to do without its draft, and so without some checks. */
   isUnchecked: boolean;
 }
 
 /** Returns the outcome of every row. After an outage, the rows that are left fail with its reason. */
-async function importRows(rows: ImportRow[], dry_run: boolean): Promise<ImportOutcome> {
+async function importRows(rows: ImportRow[], dry_run: boolean): Promise<ImportReport> {
   const report = rows.map((row): ReportRow => ({ ...row, result: "failed", notes: row.failure ? [row.failure] : [] }));
   // On a draft, each batch of a dry run sees the accounts of those before it. An older node has none.
   let opened = dry_run ? await call("draft-open", {}).catch(() => null) : null;
@@ -124,7 +124,7 @@ function details({ account, notes, result, isRestricted }: ReportRow): string {
 }
 
 /** Shows the failed rows first. */
-function Report({ file, rows, isUnchecked, isPreview }: ImportOutcome & { file: ImportFile; isPreview?: boolean }) {
+function Report({ file, rows, isUnchecked, isPreview }: ImportReport & { file: ImportFile; isPreview?: boolean }) {
   const groups = RESULTS.map((wanted) => rows.filter(({ result }) => result === wanted));
   const counts = groups.flatMap((group) => (group[0] ? `${formatCount(group.length)} ${group[0].result}` : []));
   return (
