@@ -196,7 +196,7 @@ impl RequestHandler {
                 true => DkimKeyState::Next,
                 false => DkimKeyState::Active,
             };
-            // Generating an RSA key takes half a second.
+            // Generating an RSA key takes about 0.2 s.
             let make = move || {
                 let made = keys.create(&selector, algorithm, state, now);
                 made.map(|()| keys)

@@ -10,10 +10,11 @@ use base64::{
     Engine,
     prelude::{BASE64_STANDARD, BASE64_URL_SAFE_NO_PAD},
 };
+use getrandom_rng::SysRng;
 use mailrook_types::Timestamp;
 use parking_lot::Mutex;
 use ring::signature::{RSA_PKCS1_2048_8192_SHA256, RsaKeyPair, UnparsedPublicKey};
-use rsa::{RsaPrivateKey, pkcs8::EncodePrivateKey, rand_core::OsRng};
+use rsa::pkcs8::EncodePrivateKey;
 use serde_json::{Value, json};
 
 use super::{CLIENT_ID, CLIENT_SECRET, Provider, State};
@@ -25,7 +26,7 @@ const ADMIN_SCOPE: &str = "https://www.googleapis.com/auth/gmail.imap_admin";
 
 /// The service account's key, in PKCS #8.
 static KEY: LazyLock<Vec<u8>> = LazyLock::new(|| {
-    let key = RsaPrivateKey::new(&mut OsRng, 2048).expect("2,048 bits are a valid size");
+    let key = rsa::PrivateKey::new(&mut SysRng, 2048).expect("2,048 bits are a valid size");
     let document = key.to_pkcs8_der().expect("the key is valid");
     document.as_bytes().to_vec()
 });

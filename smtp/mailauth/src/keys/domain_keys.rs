@@ -132,7 +132,7 @@ impl DomainDkimKeys {
         &self.keys
     }
 
-    /// Generates a key. An RSA key takes half a second of CPU time.
+    /// Generates a key. An RSA key takes about 0.2 s of CPU time.
     pub fn create(
         &mut self,
         selector: &str,

@@ -4,7 +4,6 @@
 use base64::{Engine, engine::general_purpose::STANDARD_NO_PAD};
 use ring::signature::{Ed25519KeyPair, RsaKeyPair};
 use rsa::{
-    RsaPrivateKey,
     pkcs1::DecodeRsaPrivateKey,
     pkcs8::{DecodePrivateKey, EncodePrivateKey},
     traits::PublicKeyParts,
@@ -20,7 +19,8 @@ const ED25519_SEED_LEN: usize = 32;
 /// Maximum length of a decoded key, which bounds the work of checking it: RSA with 8,192 bits.
 const KEY_LEN_MAX: usize = 5_000;
 
-const NO_KEY: &str = "expected an RSA or Ed25519 private key, in PEM, DER or Base64";
+const NO_KEY: &str =
+    "expected an RSA or Ed25519 private key, in PEM, DER or Base64; RSA needs 2048 to 4096 bits";
 
 /// Returns the key's algorithm and its PKCS #8 encoding. An error never quotes the text.
 pub(super) fn parse(text: &str) -> Result<(DkimAlgorithm, Zeroizing<Vec<u8>>), String> {
@@ -34,14 +34,14 @@ pub(super) fn parse(text: &str) -> Result<(DkimAlgorithm, Zeroizing<Vec<u8>>), S
     {
         return Ok((DkimAlgorithm::Ed25519, Zeroizing::new([ED25519_PREFIX, seed].concat())));
     }
-    let key = RsaPrivateKey::from_pkcs8_der(&octets).ok();
-    let key = key.or_else(|| RsaPrivateKey::from_pkcs1_der(&octets).ok()).ok_or(NO_KEY)?;
+    let key = rsa::PrivateKey::from_pkcs8_der(&octets).ok();
+    let key = key.or_else(|| rsa::PrivateKey::from_pkcs1_der(&octets).ok()).ok_or(NO_KEY)?;
     let encoded = key.to_pkcs8_der().map_err(|_| NO_KEY)?;
     if RsaKeyPair::from_pkcs8(encoded.as_bytes()).is_err() {
         return Err(format!(
             "this RSA key has {} bits, and signing needs 2048, 3072 or 4096 bits and an exponent of \
              at least 65537; publish the keys that `mailrook domain dns` shows instead",
-            key.n().bits()
+            key.n().bit_width()
         ));
     }
     Ok((DkimAlgorithm::Rsa, Zeroizing::new(encoded.as_bytes().to_vec())))
@@ -71,7 +71,8 @@ fn decode(text: &str) -> Result<Zeroizing<Vec<u8>>, &'static str> {
 #[cfg(test)]
 mod tests {
     use base64::engine::general_purpose::STANDARD;
-    use rsa::{pkcs1::EncodeRsaPrivateKey, rand_core::OsRng};
+    use getrandom_rng::SysRng;
+    use rsa::pkcs1::EncodeRsaPrivateKey;
 
     use super::*;
 
@@ -82,7 +83,7 @@ mod tests {
 
     #[test]
     fn key_files_are_read_however_they_were_saved() {
-        let key = RsaPrivateKey::new(&mut OsRng, 2048).unwrap();
+        let key = rsa::PrivateKey::new(&mut SysRng, 2048).unwrap();
         let (pkcs1, pkcs8) = (key.to_pkcs1_der().unwrap(), key.to_pkcs8_der().unwrap());
         // From `rspamadm dkim_keygen -t ed25519`.
         let rspamd = "7Oq8eS66SZtGTmthP7FDblYtL4MdrTV6eh4LX9WVCMeSzdfg0BQuTZtW4V4Nvl0IP83G1wz9wijO/YpPYKZJFg==";
@@ -103,7 +104,7 @@ mod tests {
 
     #[test]
     fn unusable_key_files_are_refused_with_the_reason() {
-        let short = RsaPrivateKey::new(&mut OsRng, 1024).unwrap();
+        let short = rsa::PrivateKey::new(&mut SysRng, 1024).unwrap();
         let short = pem("PRIVATE KEY", short.to_pkcs8_der().unwrap().as_bytes());
         for (text, reason) in [
             (short.repeat(2), "several"),

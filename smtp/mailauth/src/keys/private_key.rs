@@ -9,7 +9,6 @@ use ring::{
     signature::{Ed25519KeyPair, KeyPair, RSA_PKCS1_SHA256, RsaKeyPair},
 };
 use rsa::{
-    RsaPrivateKey, RsaPublicKey,
     pkcs1::DecodeRsaPublicKey,
     pkcs8::{EncodePrivateKey, EncodePublicKey},
 };
@@ -33,12 +32,12 @@ pub(crate) enum SigningKey {
 }
 
 impl PrivateKey {
-    /// Generates a key. An RSA key takes half a second of CPU time.
+    /// Generates a key. An RSA key takes about 0.2 s of CPU time.
     pub(crate) fn generate(algorithm: DkimAlgorithm) -> Result<PrivateKey, DkimKeyError> {
         let failed = |_| DkimKeyError::Generation;
         let octets = match algorithm {
             DkimAlgorithm::Rsa => {
-                let key = RsaPrivateKey::new(&mut rsa::rand_core::OsRng, RSA_BITS);
+                let key = rsa::PrivateKey::new(&mut getrandom_rng::SysRng, RSA_BITS);
                 let key = key.map_err(|_| DkimKeyError::Generation)?;
                 let encoded = key.to_pkcs8_der().map_err(|_| DkimKeyError::Generation)?;
                 encoded.as_bytes().to_vec()
@@ -78,7 +77,7 @@ impl SigningKey {
     pub(crate) fn public(&self) -> Result<String, DkimKeyError> {
         let octets = match self {
             SigningKey::Rsa(pair) => {
-                let key = RsaPublicKey::from_pkcs1_der(pair.public_key().as_ref());
+                let key = rsa::PublicKey::from_pkcs1_der(pair.public_key().as_ref());
                 let key = key.map_err(|_| DkimKeyError::Unreadable)?;
                 let encoded = key.to_public_key_der().map_err(|_| DkimKeyError::Unreadable)?;
                 encoded.into_vec()
@@ -123,5 +122,22 @@ impl Serialize for PrivateKey {
 impl<'de> Deserialize<'de> for PrivateKey {
     fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<PrivateKey, D::Error> {
         Ok(PrivateKey(Zeroizing::new(Vec::deserialize(deserializer)?)))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// One library generates the keys, and another one, with its own rules for them, signs.
+    #[test]
+    fn generated_rsa_keys_can_sign_and_survive_an_import_unchanged() {
+        for _ in 0..if std::env::var_os("MAILROOK_LONG").is_some() { 200 } else { 4 } {
+            let key = PrivateKey::generate(DkimAlgorithm::Rsa).unwrap();
+            let signing_key = key.to_signing_key(DkimAlgorithm::Rsa).unwrap();
+            assert!(signing_key.sign(b"header").is_some());
+            assert!(signing_key.public().unwrap().starts_with("MIIBIjANBgkqhkiG9w0BAQEFAAOCAQ8A"));
+            assert!(PrivateKey::parse(&STANDARD.encode(&*key.0)).unwrap().1 == key);
+        }
     }
 }
