@@ -354,7 +354,8 @@ async fn bound_master_survives_a_rename_and_a_restore_but_has_no_successor() {
     };
     let (from, to) = (address("u@a.test"), address("w@a.test"));
     let id = id_of("u@a.test").await;
-    let bindings = crate::MasterBindings::read(cluster).await.unwrap();
+    let bindings =
+        crate::AccountBindings::read(crate::BoundSetting::Masters, cluster).await.unwrap();
     assert!(bindings.replace(&from, Some(id), cluster).await.unwrap());
     let stored = cluster.text_setting("master-bindings").await.unwrap();
     assert_eq!(stored, Some(format!("{{\"u@a.test\":{}}}", id.0)));

@@ -23,6 +23,7 @@
 //! a [`LoginFailure`] to the client. The failure reveals neither whether the user exists nor which
 //! part of the credentials was wrong.
 
+mod account_bindings;
 mod accountless_sessions;
 mod app_password_uses;
 mod app_passwords;
@@ -40,7 +41,6 @@ mod ldap_logins;
 mod login;
 mod login_confirmation;
 mod login_history;
-mod master_bindings;
 mod master_login;
 mod oidc;
 mod oidc_grant;
@@ -72,6 +72,7 @@ mod revocation_tests;
 #[cfg(test)]
 mod tests;
 
+pub use account_bindings::{AccountBindings, BoundSetting};
 pub use app_password_uses::{AppPasswordUse, AppPasswordUses, is_app_password};
 pub use app_passwords::{
     APP_PASSWORD_REMOVED, APP_PASSWORD_SCOPES, AccountChangeError, AppPasswordInfo,
@@ -103,7 +104,6 @@ pub use login::{
 };
 pub use login_confirmation::confirm_login;
 pub use login_history::{AccountLogins, LoginHistory, LoginRecord, account_logins};
-pub use master_bindings::MasterBindings;
 pub use master_login::MasterGrant;
 pub use oidc::{SIGN_ON_TIMEOUT, SignOnFailure, SignOnReturn, SignOnSession, SingleSignOn};
 pub use pending_conversions::convert_passwords;

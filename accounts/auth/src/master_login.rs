@@ -14,8 +14,8 @@ use mailrook_store_api::{
 use mailrook_types::{AccountId, Address};
 
 use crate::{
-    LoggedInUser, LoginFailure, LoginServices, LoginStep, MasterBindings, account_of_ldap_master,
-    log_refused_login_as,
+    AccountBindings, BoundSetting, LoggedInUser, LoginFailure, LoginServices, LoginStep,
+    account_of_ldap_master, log_refused_login_as,
     login::{account_of_ldap_name, log_unavailable},
 };
 
@@ -80,12 +80,12 @@ async fn is_master(
     logins: &LoginServices,
     directory: &dyn AccountDirectory,
 ) -> Result<bool, StoreError> {
-    let bindings = MasterBindings::read(directory).await?;
+    let bindings = AccountBindings::read(BoundSetting::Masters, directory).await?;
+    let own = bindings.entries_of(master.id, directory).await?;
     let mut unbound = Vec::new();
     for listed in &logins.config.masters {
         let is_match = if bindings.contains(listed) {
-            let bound = bindings.account(listed, directory).await?;
-            bound.is_some_and(|record| record.id == master.id)
+            own.contains(&listed.to_lowercase())
         } else {
             unbound.push(listed);
             let listed = directory.canonical_address(listed).await?;

@@ -8,14 +8,15 @@
 use std::collections::BTreeMap;
 
 use futures::future::try_join_all;
-use mailrook_store_api::{AccountDirectory, StoreError};
+use mailrook_policies::{self as policies, Policy};
+use mailrook_store_api::{AccountDirectory, StoreError, meta::FormerOwner};
 use mailrook_types::{Address, Domain, RecipientDelimiters};
 
 /// Number of addresses that are looked up concurrently.
 const LOOKUPS_AT_ONCE: usize = 64;
 
 /// Returns the account or alias of which `address` is a subaddress, as `address` spells it. `None` if
-/// there is none, or if `address` exists itself.
+/// there is none, or if `address` exists itself or [is freed](is_freed).
 pub async fn subaddress_owner(
     directory: &dyn AccountDirectory,
     address: &Address,
@@ -37,12 +38,39 @@ pub async fn subaddress_owner_with(
     if delimiters.splits(address).is_empty() || address_exists(directory, address).await? {
         return Ok(None);
     }
-    for user in delimiters_in(directory, &address.domain, delimiters).await?.users(address) {
+    let delimiters = delimiters_in(directory, &address.domain, delimiters).await?;
+    for user in delimiters.users(address) {
         if address_exists(directory, &user).await? {
-            return Ok(Some(user));
+            let is_freed = Box::pin(is_freed(directory, address, &user, delimiters)).await?;
+            return Ok((!is_freed).then_some(user));
         }
     }
     Ok(None)
+}
+
+/// True if `address` is no subaddress of `user`, because somebody else had it, or a longer user of it.
+pub async fn is_freed(
+    directory: &dyn AccountDirectory,
+    address: &Address,
+    user: &Address,
+    delimiters: RecipientDelimiters,
+) -> Result<bool, StoreError> {
+    if directory.setting(&FormerOwner::KIND.version_setting()).await?.is_none() {
+        return Ok(false);
+    }
+    let primary = directory.canonical_domain(&address.domain).await?;
+    let Some(domain) = directory.domain_record(&primary).await? else {
+        return Ok(false);
+    };
+    let keys = FormerOwner::keys_before(address, user, delimiters, &domain);
+    let reads = keys.into_iter().map(|key| policies::get::<FormerOwner>(directory, key));
+    let records = Vec::from_iter(try_join_all(Vec::from_iter(reads)).await?.into_iter().flatten());
+    if records.is_empty() {
+        return Ok(false);
+    }
+    let user = directory.canonical_address(user).await?;
+    let account = directory.account_by_address(&user).await?.map(|record| record.id);
+    Ok(records.iter().any(|former| former.value.excludes(account)))
 }
 
 /// Returns the delimiters that apply in a domain, given those of the `site`.

@@ -15,7 +15,7 @@ use super::{
     account_list::{self, ListArguments},
     account_sync::{self, SyncArguments, UnlinkArguments},
     confirm::confirm,
-    dependents::{Dependents, Postmasters, address_settings, settings_removal},
+    dependents::{Dependents, Postmasters, address_settings, catch_all_note, settings_removal},
     forward,
     if_missing::{IfMissing, found},
     lockout::{self, LockoutArguments},
@@ -329,7 +329,10 @@ fn remove(
     let removed = [&address].into_iter().chain(&dependents.sole_target_of);
     let settings = address_settings(removed.cloned().collect(), true, context)?;
     let routes = match alias_to.is_empty() {
-        true => dependents.account_removal(),
+        true => {
+            dependents.account_removal()
+                + &catch_all_note(&address, &[], &dependents.catch_alls, context)
+        }
         false => dependents.account_replacement(),
     };
     let mut effects = routes

@@ -7,7 +7,7 @@ use serde_json::json;
 
 use super::{
     CliError, Context,
-    dependents::{Dependents, address_settings, settings_removal},
+    dependents::{Dependents, address_settings, catch_all_note, settings_removal},
     domain,
     if_missing::IfMissing,
     new_address,
@@ -208,7 +208,9 @@ fn remove(alias: &Address, targets: Vec<Address>, context: &Context) -> Result<(
         ),
         true => {
             let dependents = Dependents::fetch(alias, context)?;
-            let effects = dependents.alias_removal() + &settings_removal(&settings);
+            let effects = dependents.alias_removal()
+                + &catch_all_note(alias, &removed, &dependents.catch_alls, context)
+                + &settings_removal(&settings);
             (
                 dependents,
                 format!(

@@ -226,6 +226,42 @@ fn fetch_settings(
     }
 }
 
+/// Names the catch-all that gets the mail for an address once it is freed; empty if there is none.
+/// `heirs` are its former recipients that remain, and `broken` the domains whose catch-all ends.
+pub fn catch_all_note(
+    address: &Address,
+    heirs: &[Address],
+    broken: &[Domain],
+    context: &Context,
+) -> String {
+    let note = describe_catch_all(address, broken, &domain::all(context).unwrap_or_default());
+    // An account keeps a former address that is its own subaddress.
+    if let ([heir], false) = (heirs, note.is_empty())
+        && let Ok(delimiters) = context.ask_all(crate::delimiter::fetch)
+        && delimiters.users(&address.to_lowercase()).contains(&heir.to_lowercase())
+        && is_account(heir, context).unwrap_or(false)
+    {
+        return String::new();
+    }
+    note
+}
+
+fn describe_catch_all(address: &Address, broken: &[Domain], domains: &[DomainInfo]) -> String {
+    let find = |name: &Domain| domains.iter().find(|info| info.domain == *name);
+    let primary =
+        find(&address.domain).and_then(|info| info.alias_of.as_ref().map_or(Some(info), find));
+    // These have recipients of their own (RFC 2142).
+    let is_role = ["postmaster", "abuse"].contains(&address.local.to_lowercase().as_str());
+    match primary {
+        Some(DomainInfo { domain, catch_all: Some(target), backend: None, .. })
+            if !is_role && !broken.contains(domain) =>
+        {
+            format!("\nNew mail for {address} goes to the catch-all of {domain}: {target}.")
+        }
+        _ => String::new(),
+    }
+}
+
 /// Describes how removing an address or domain affects the dependent settings, one per line.
 pub fn settings_removal(settings: &DependentSettings) -> String {
     let block = |label: &str, items: &[String]| match items.is_empty() {
@@ -279,6 +315,25 @@ mod tests {
     use serde_json::{from_value, json};
 
     use super::*;
+
+    #[test]
+    fn removal_names_the_catch_all_that_gets_the_mail() {
+        let domains: Vec<DomainInfo> = from_value(json!([
+            {"domain": "a.test", "catch_all": "ann@a.test", "created": ""},
+            {"domain": "b.test", "alias_of": "a.test", "created": ""},
+            {"domain": "c.test", "created": ""},
+        ]))
+        .unwrap();
+        let note = |text, broken: &[Domain]| {
+            describe_catch_all(&Address::parse(text).unwrap(), broken, &domains)
+        };
+        assert_eq!(
+            note("bob@b.test", &[]),
+            "\nNew mail for bob@b.test goes to the catch-all of a.test: ann@a.test."
+        );
+        assert_eq!(note("ann@a.test", std::slice::from_ref(&domains[0].domain)), "");
+        assert_eq!(note("bob@c.test", &[]) + &note("Abuse@a.test", &[]), "");
+    }
 
     #[test]
     fn removal_names_aliases_and_catch_alls() {

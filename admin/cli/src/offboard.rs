@@ -9,7 +9,7 @@ use serde_json::json;
 
 use super::{
     CliError, Context, confirm, delegation,
-    dependents::{Dependents, Postmasters, address_settings},
+    dependents::{Dependents, Postmasters, address_settings, catch_all_note},
     output::{counted, table},
     session::undone,
 };
@@ -127,15 +127,21 @@ pub fn rename(
         json!({"account": &account, "old_address_kept": kept, "mentions": settings.mentions});
     context.output.print(&result, || {
         let old = match (is_other_address, kept) {
-            (false, _) => "",
-            (true, true) => " The old address stays as an alias; logins need the new one.",
-            (true, false) => " The old address no longer exists.",
+            (false, _) => String::new(),
+            (true, true) => {
+                " The old address stays as an alias; logins need the new one.".to_owned()
+            }
+            (true, false) => {
+                " The old address no longer exists.".to_owned()
+                    + &catch_all_note(from, std::slice::from_ref(&account.user), &[], context)
+            }
         };
         format!("Renamed {from} to {}.{old}", account.user)
     });
     if is_other_address && !settings.mentions.is_empty() {
         context.output.warn(&format!(
-            "these settings still refer to {from}, and were not updated by the rename:\n  {}",
+            "these settings still refer to {from}; only rules on it as a recipient and relay hosts \
+             follow the account within its domain, and the rights of logins stay with it:\n  {}",
             settings.mentions.join("\n  ")
         ));
     }

@@ -5,7 +5,7 @@ use std::time::Duration;
 use futures::future::BoxFuture;
 use mailrook_account_sync::service::has_synced_accounts;
 use mailrook_admin_api::{Finding, Severity, Subsystem};
-use mailrook_admin_server::{MasterBindings, account_of_ldap_master};
+use mailrook_admin_server::{AccountBindings, BoundSetting, account_of_ldap_master};
 use mailrook_config::{AgreementScope, Config};
 use mailrook_domains::domain_controls::is_suspended;
 use mailrook_store_api::{
@@ -72,7 +72,7 @@ impl LoginSettings {
                           `mailrook account unlink --all`, and set the accounts' passwords.";
             add(Subsystem::Ldap, found, advice.to_owned());
         }
-        let bindings = MasterBindings::read(directory).await?;
+        let bindings = AccountBindings::read(BoundSetting::Masters, directory).await?;
         for master in &self.masters {
             if let Some((found, advice)) =
                 self.outdated(master, &bindings, directory, tables).await?
@@ -106,7 +106,7 @@ impl LoginSettings {
     async fn outdated(
         &self,
         entry: &Address,
-        bindings: &MasterBindings,
+        bindings: &AccountBindings,
         directory: &dyn AccountDirectory,
         tables: &dyn SharedTables,
     ) -> Result<Option<(String, String)>, StoreError> {
@@ -349,7 +349,7 @@ mod tests {
         change(&cluster, MetaCommand::AddDomain(user().domain)).await;
         change(&cluster, add_user(Some(Credential::ldap("id")))).await;
         let record = cluster.account_by_address(&user()).await.unwrap().unwrap();
-        let bindings = MasterBindings::read(&cluster).await.unwrap();
+        let bindings = AccountBindings::read(BoundSetting::Masters, &cluster).await.unwrap();
         assert!(bindings.replace(&user(), Some(record.id), &cluster).await.unwrap());
         assert_eq!(found(&cluster, masters).await, "");
 

@@ -88,7 +88,7 @@ pub use journal::journal_backlog;
 pub use lifecycle::{
     AddressHolds, FORWARDING_SWEEP_TICK, SUBSCRIPTION_SWEEP_TICK, unfinished_renames,
 };
-pub use mailrook_auth::{MasterBindings, account_of_ldap_master};
+pub use mailrook_auth::{AccountBindings, BoundSetting, account_of_ldap_master};
 pub use node_addresses::{NODE_ADDRESSES_TICK, NodeAddresses};
 pub use node_name::find_node;
 pub use queue::{

@@ -2,12 +2,12 @@
 
 mod address_changes;
 mod address_holds;
+mod bindings;
 mod disabled_forwardings;
 mod domain_rename;
 mod former_addresses;
 mod forwarding_sweep;
 mod forwardings;
-mod masters;
 mod named_addresses;
 mod offboarding;
 mod queued_mail;
@@ -20,6 +20,7 @@ use mailrook_store_api::{
     AccountDirectory, StoreError,
     meta::{DomainRecord, MetaCommand, MetaRefusal},
 };
+use mailrook_subaddress::subaddress_owner;
 use mailrook_types::{Address, Domain, Feature};
 
 #[cfg(test)]
@@ -60,20 +61,29 @@ impl RequestHandler {
             }
             LifecycleRequest::AddressRelease { address } => {
                 self.address_holds().release(&address).await?;
-                let note = format!(
+                let mut note = format!(
                     "{address} may get a new owner, to whom its rules and redirects will apply."
                 );
+                if let Some(user) = subaddress_owner(&*self.directory, &address).await? {
+                    note += &format!(" Until then it is a subaddress of {user}.");
+                }
                 return Ok(AdminReply::Noted { done: true, note });
             }
             LifecycleRequest::MasterBind { address } => {
                 let holds = self.address_holds();
-                return holds.rebind_master(&address).await;
+                return holds.rebind(&address).await;
             }
             LifecycleRequest::AddressSettings { addresses, forwardings } => {
-                LifecycleReply::Settings(self.address_settings(&addresses, forwardings).await?)
+                let found = self.address_settings(&addresses, forwardings).await?;
+                LifecycleReply::Settings(
+                    by.scope.visible_dependents(&*self.directory, found).await?,
+                )
             }
             LifecycleRequest::DomainSettings { domain } => {
-                LifecycleReply::Settings(self.domain_settings(&domain).await?)
+                let found = self.domain_settings(&domain).await?;
+                LifecycleReply::Settings(
+                    by.scope.visible_dependents(&*self.directory, found).await?,
+                )
             }
         };
         let lifecycle_reply = Box::new(reply);

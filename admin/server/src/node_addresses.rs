@@ -1,4 +1,4 @@
-//! Privileged addresses in the configuration files of the nodes.
+//! Addresses in the configuration files of the nodes.
 //!
 //! Any node may handle an admin request, so each publishes its own in the directory.
 
@@ -8,12 +8,15 @@ use std::{
 };
 
 use futures::future::BoxFuture;
+use mailrook_auth::BoundSetting;
 use mailrook_config::Config;
 use mailrook_namespaces::BindingWindow;
 use mailrook_policies::{self as policies, Policy};
 use mailrook_store_api::{
     AccountDirectory, DirectoryCalls, StoreError,
-    meta::{NodeState, POLICY_BYTES_MAX, PolicyKey, PolicyKind, PolicySubject, meta_list},
+    meta::{
+        NodeState, POLICY_BYTES_MAX, PolicyKey, PolicyKind, PolicySubject, meta_list, meta_query,
+    },
 };
 use mailrook_types::{Address, AddressPattern, Domain, Feature, RewriteTarget};
 use serde::{Deserialize, Serialize};
@@ -24,7 +27,10 @@ use crate::request_handler::{AdminError, RequestHandler};
 /// of the directory.
 pub const NODE_ADDRESSES_TICK: Duration = Duration::from_secs(10);
 
-/// Settings of one node that give privileges to addresses.
+/// Feature level from which all named addresses are published, and SMTP logins are bound.
+const ALL_SETTINGS_LEVEL: u32 = 16;
+
+/// Settings of one node that name addresses.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct NodeAddresses {
     /// Name of the node, in lower case as in the directory.
@@ -38,6 +44,9 @@ pub struct NodeAddresses {
     /// Addresses that `[[rewrite]]` rules name.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub rewritten: Vec<Address>,
+    /// Addresses in all settings, each after its setting's name. Published from feature level 16.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub named: Vec<(String, Address)>,
 }
 
 impl Policy for NodeAddresses {
@@ -62,7 +71,21 @@ impl NodeAddresses {
             masters: config.login.masters.clone(),
             local_mail_to: config.local.mail_to.clone(),
             rewritten: Vec::from_iter(rewritten),
+            named: config.named_addresses(),
         }
+    }
+
+    /// Lists all addresses in lower case, each after its setting's name.
+    pub(crate) fn into_named(self) -> impl Iterator<Item = (String, Address)> {
+        let mut all = self.named;
+        // Below feature level 16, or in a large configuration, `named` lacks these.
+        let known = HashSet::<Address>::from_iter(all.iter().map(|(_, of)| of.clone()));
+        let masters = self.masters.into_iter().map(|of| (BoundSetting::Masters.name(), of));
+        let root = self.local_mail_to.map(|of| ("local.mail_to", of));
+        let rewritten = self.rewritten.into_iter().map(|of| ("rewrite", of));
+        let others = masters.chain(root).chain(rewritten).filter(|(_, of)| !known.contains(of));
+        all.extend(others.map(|(name, of)| (name.to_owned(), of)));
+        all.into_iter().map(|(name, address)| (name, address.to_lowercase()))
     }
 
     /// Lists these addresses, and those that the other nodes have published.
@@ -87,7 +110,7 @@ impl NodeAddresses {
 }
 
 impl RequestHandler {
-    /// Binds new masters, publishes this node's addresses, and deletes those of former nodes.
+    /// Binds new entries, publishes this node's addresses, and deletes those of former nodes.
     ///
     /// # Errors
     /// Fails if the directory is unavailable.
@@ -97,7 +120,7 @@ impl RequestHandler {
 
     async fn publish_site_addresses_unboxed(&self) -> Result<(), AdminError> {
         let holds = self.address_holds();
-        holds.bind_masters().await?;
+        holds.bind_entries().await?;
         BindingWindow::open(&*self.directory, &*self.mailstore).await?;
         if !self.mailstore.has_known_feature(Feature::NodeAddresses).await? {
             return Ok(());
@@ -109,6 +132,14 @@ impl RequestHandler {
             bytes += address.to_string().len();
             bytes <= POLICY_BYTES_MAX / 2
         });
+        if !own.named.is_empty() && !may_store_all_settings(directory).await? {
+            own.named.clear();
+        }
+        // The logins come first, because other nodes unbind those that are not published.
+        own.named.sort_by_key(|of| (of.0 != BoundSetting::SmtpLogins.name(), of.clone()));
+        own.named.dedup();
+        let mut fits = within_budget();
+        own.named.retain(|(name, address)| fits(name, address));
         // Read first, so that the node of every record is in the list unless it has left.
         let published = policies::list::<NodeAddresses>(directory, None).await?;
         let mut nodes = directory.list(meta_list::nodes()).all().await?;
@@ -131,7 +162,7 @@ impl RequestHandler {
         if !changes.is_empty() {
             policies::change(directory, changes).await??;
         } else if have_all_published {
-            holds.unbind_unlisted_masters().await?;
+            holds.unbind_unlisted_entries().await?;
         }
         Ok(())
     }
@@ -140,5 +171,24 @@ impl RequestHandler {
     pub(crate) async fn addresses_of_nodes(&self) -> Result<Vec<NodeAddresses>, StoreError> {
         let own = self.host.site_addresses();
         own.with_published(&*self.directory).await
+    }
+}
+
+/// True if the cluster has reached [`ALL_SETTINGS_LEVEL`].
+pub(crate) async fn may_store_all_settings(
+    directory: &dyn AccountDirectory,
+) -> Result<bool, StoreError> {
+    Ok(directory.read(meta_query::cluster_settings()).await?.feature_level >= ALL_SETTINGS_LEVEL)
+}
+
+/// Returns a function that adds up the lengths of entries, and is true while they take at most a
+/// third of a stored value.
+pub(crate) fn within_budget() -> impl FnMut(&str, &Address) -> bool {
+    // Punctuation of JSON.
+    const OVERHEAD: usize = 8;
+    let mut bytes = 0;
+    move |name, address| {
+        bytes += name.len() + address.to_string().len() + OVERHEAD;
+        bytes <= POLICY_BYTES_MAX / 3
     }
 }

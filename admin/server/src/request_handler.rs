@@ -112,6 +112,7 @@ pub trait ServerHost: Send + Sync + 'static {
             masters: Vec::new(),
             local_mail_to: None,
             rewritten: Vec::new(),
+            named: Vec::new(),
         }
     }
     /// True if this node offers SCRAM to clients.

@@ -86,6 +86,7 @@ impl RequestHandler {
                 self.share(user, &mailbox, &with, &rights).await
             }
             RestoredSetting::Alias { alias } => {
+                Box::pin(self.guard_restore(&alias, user)).await?;
                 let (address, targets) = (alias, vec![user.clone()]);
                 self.execute(MetaCommand::AddAlias { address, targets }).await
             }

@@ -5,7 +5,7 @@
 
 use std::{collections::BTreeMap, time::Duration};
 
-use mailrook_admin_api::{RestoreReply, RestoredAccount, ShareGrantee};
+use mailrook_admin_api::{RestoreReply, RestoredAccount, ShareGrantee, restore_origin};
 use mailrook_restored_accounts as restored_accounts;
 use mailrook_sharing::{ShareAudience, SharingOwners};
 use mailrook_store_api::{
@@ -24,7 +24,6 @@ use super::{
 const ACCOUNT_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// Name of the directory setting that holds the origin (ID and creation time) of a removed account.
-/// After a rollback, a backup can have another account with the same ID.
 fn last_owner_setting(id: AccountId) -> String {
     format!("removed-{id}")
 }
@@ -35,14 +34,18 @@ impl RequestHandler {
         removed: &AccountRecord,
     ) -> Result<(), AdminError> {
         let name = last_owner_setting(removed.id);
-        let value = Some(format!("{}-{}", removed.id, removed.created.0).into_bytes());
+        let value = Some(restore_origin(removed.id, removed.created).into_bytes());
         self.change(MetaCommand::PutSetting { name, value }).await?;
         Ok(())
     }
 
     /// True if an ID is unused, and `user` was restored from its recorded last owner. In another
     /// cluster, that ID was someone else's.
-    async fn is_last_owner(&self, removed: AccountId, user: AccountId) -> Result<bool, AdminError> {
+    pub(super) async fn is_last_owner(
+        &self,
+        removed: AccountId,
+        user: AccountId,
+    ) -> Result<bool, AdminError> {
         let Some(origin) = self.directory.setting(&last_owner_setting(removed)).await? else {
             return Ok(false);
         };

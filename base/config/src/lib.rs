@@ -31,6 +31,7 @@ mod listen;
 mod log;
 mod mail_access;
 mod memory;
+mod named_addresses;
 mod oauth;
 mod outgoing;
 mod reader;

@@ -2,9 +2,11 @@
 
 use std::net::IpAddr;
 
+use mailrook_auth::{AccountBindings, BoundSetting};
 use mailrook_config::SmtpClientConfig;
 use mailrook_filter_api::ClientFiltering;
-use mailrook_types::Address;
+use mailrook_store_api::{AccountDirectory, StoreError, meta::AccountRecord};
+use mailrook_types::AddressPattern;
 
 use crate::SmtpServerSettings;
 
@@ -32,11 +34,25 @@ impl SmtpServerSettings {
         entry.is_some_and(SmtpClientConfig::is_mail_server)
     }
 
-    pub(crate) fn client_by_login(&self, account: &Address) -> Option<&SmtpClientConfig> {
-        self.clients.iter().find(|entry| {
-            let mut logins = entry.logins.iter();
-            logins.any(|login| login.named().is_none_or(|login| login.matches(account)))
-        })
+    /// Finds the entry of an account. A listed address stands for the account that it is bound to.
+    pub(crate) async fn client_by_login(
+        &self,
+        account: &AccountRecord,
+        directory: &dyn AccountDirectory,
+    ) -> Result<Option<&SmtpClientConfig>, StoreError> {
+        if self.clients.iter().all(|entry| entry.logins.is_empty()) {
+            return Ok(None);
+        }
+        let bindings = AccountBindings::read(BoundSetting::SmtpLogins, directory).await?;
+        let own = bindings.entries_of(account.id, directory).await?;
+        Ok(self.clients.iter().find(|entry| {
+            entry.logins.iter().any(|login| match login.named() {
+                Some(AddressPattern::Address(listed)) if bindings.contains(listed) => {
+                    own.contains(&listed.to_lowercase())
+                }
+                pattern => pattern.is_none_or(|pattern| pattern.matches(&account.address)),
+            })
+        }))
     }
 
     pub(crate) fn client_by_user(&self, uid: u32, name: Option<&str>) -> Option<&SmtpClientConfig> {

@@ -204,7 +204,7 @@ fn account_aliases(
 
 /// True if the account is the only recipient of the alias.
 fn is_own_alias(tables: Tables<'_>, alias: &Address, id: AccountId) -> Result<bool, KvError> {
-    let rules = FallbackRules { catch_all: true, settings: true };
+    let rules = FallbackRules { catch_all: true, settings: true, freed: false };
     match reaches_only(tables, alias, rules, id) {
         Ok(is_only) => Ok(is_only),
         // With too many recipients to count, the account is not the only one.

@@ -14,6 +14,7 @@ mod domain_alias;
 mod domain_limits;
 mod encoding;
 mod foreign_password;
+mod former_owner;
 mod home;
 mod key;
 mod log_entry;
@@ -57,6 +58,7 @@ pub use domain_alias::{
 };
 pub use domain_limits::DomainLimits;
 pub use foreign_password::{ForeignPassword, inherited_verifier};
+pub use former_owner::FormerOwner;
 pub use home::{AccountHome, ExternalHome, ExternalRecipient};
 pub use log_entry::decode_log_command;
 pub use node::{FeatureLevels, NodeDescription, NodeRecord, NodeState, StorelessNodeRoles};

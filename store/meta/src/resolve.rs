@@ -2,8 +2,8 @@
 //!
 //! An address in an alias domain maps to the same local part in the primary domain. Then the first
 //! match wins: an account or alias with exactly this address; the longest existing `user` for
-//! `user+mailbox`, with any of the site's recipient delimiters; the
-//! domain's back end; `postmaster` and `abuse`, which exist in every domain (RFC 5321 §4.5.1,
+//! `user+mailbox`, with any of the site's recipient delimiters, unless somebody else had that address
+//! ([`FormerOwner`]); the domain's back end; `postmaster` and `abuse`, which exist in every domain (RFC 5321 §4.5.1,
 //! RFC 2142); the domain's catch-all. Mail for a `postmaster` that is neither account nor alias
 //! goes to the address in the setting [`SETTING_POSTMASTER`], else to the postmaster of the site
 //! domain, if an administrator or the hostname names one. Without a recipient, it resolves to itself
@@ -20,8 +20,8 @@ use mailrook_kv::KvError;
 use mailrook_types::{AccountId, Address, Domain, Feature, LocalPart, MailboxName};
 
 use crate::{
-    AccountHome, AccountRecord, AliasRecord, DomainRecord, ExternalRecipient, LocalRecipient,
-    RecipientResolution, key,
+    AccountHome, AccountRecord, AliasRecord, DomainRecord, ExternalRecipient, FormerOwner,
+    LocalRecipient, PolicyKey, RecipientResolution, key,
     tables::{Tables, in_domain, postmaster_of},
 };
 
@@ -62,6 +62,9 @@ enum AddressMeaning {
 pub(crate) struct FallbackRules {
     pub(crate) catch_all: bool,
     pub(crate) settings: bool,
+    /// True if a freed address is no subaddress. Commands must not set it, because replicas of
+    /// release 0.4.0 would apply them differently.
+    pub(crate) freed: bool,
 }
 
 /// Result of fully expanding an address.
@@ -112,7 +115,7 @@ pub(crate) fn domain_backend_of(
     tables: Tables<'_>,
     address: &Address,
 ) -> Result<Option<String>, KvError> {
-    let rules = FallbackRules { catch_all: false, settings: false };
+    let rules = FallbackRules { catch_all: false, settings: false, freed: false };
     let Some(domain) = tables.primary_domain(&address.domain)? else {
         return Ok(None);
     };
@@ -156,7 +159,7 @@ fn expand_for_delivery(
     address: &Address,
 ) -> Result<ExpandedAddresses, ExpansionError> {
     let from = std::slice::from_ref(address);
-    let mut rules = FallbackRules { catch_all: true, settings: true };
+    let mut rules = FallbackRules { catch_all: true, settings: true, freed: true };
     let found = expand(tables, from, rules)?;
     if !found.is_empty() || reserved_setting(&address.local).is_none() {
         return Ok(found);
@@ -380,9 +383,15 @@ fn address_meaning(
         let mailbox = MailboxName::parse(detail).ok();
         let mailbox = mailbox.filter(|name| !name.has_wildcards());
         user = base;
-        if let Some(step) = exact(tables, &domain, &user, mailbox)? {
+        let Some(step) = exact(tables, &domain, &user, mailbox)? else {
+            continue;
+        };
+        let keys = || FormerOwner::keys_before(address, &user, delimiters, &domain);
+        if !rules.freed || !is_freed(tables, &keys(), &step)? {
             return Ok(step);
         }
+        user = address.clone();
+        break;
     }
     if let Some(backend) = domain.backend {
         return Ok(match address.local.as_str().contains(ROUTING_OPERATORS) {
@@ -397,6 +406,27 @@ fn address_meaning(
         Some(target) if rules.catch_all => AddressMeaning::Fallback(target),
         _ => AddressMeaning::Unknown,
     })
+}
+
+/// True if one of these records keeps a subaddress from its user.
+fn is_freed(
+    tables: Tables<'_>,
+    keys: &[PolicyKey],
+    user: &AddressMeaning,
+) -> Result<bool, KvError> {
+    let account = match user {
+        AddressMeaning::Account(record, _) => Some(record.id),
+        _ => None,
+    };
+    for key in keys {
+        if let Some(record) = tables.policy(key)?
+            && serde_json::from_slice::<FormerOwner>(&record.value)
+                .is_ok_and(|former| former.excludes(account))
+        {
+            return Ok(true);
+        }
+    }
+    Ok(false)
 }
 
 /// Appends a mailbox name as a subaddress, if the result is a valid address that routes nowhere else.

@@ -26,6 +26,10 @@ impl Policy for DomainLimits {
     const KIND: PolicyKind = PolicyKind::DOMAIN_LIMITS;
 }
 
+impl Policy for mailrook_meta::FormerOwner {
+    const KIND: PolicyKind = PolicyKind::FORMER_OWNER;
+}
+
 /// Decoded policy record.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Stored<P> {

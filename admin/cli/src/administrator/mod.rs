@@ -63,10 +63,10 @@ pub enum Command {
         #[arg(value_parser = parse_domain)]
         domain: Option<Domain>,
     },
-    /// Pass an entry of login.masters to the account that now has its address
+    /// Pass an entry of login.masters or smtp_client.logins to its address's account
     #[command(after_help = "Example:\n  mailrook admin master migration@example.org")]
     Master {
-        /// Address as listed in login.masters
+        /// Address as listed in the setting
         #[arg(value_parser = parse_address)]
         address: Address,
     },

@@ -3,7 +3,7 @@
 use std::{collections::HashMap, fmt};
 
 use futures::future::try_join_all;
-use mailrook_auth::{MasterBindings, account_of_ldap_master};
+use mailrook_auth::{AccountBindings, BoundSetting, account_of_ldap_master};
 use mailrook_domains::site_domain::SiteDomain;
 use mailrook_policies as policies;
 use mailrook_smtp_server::{Journal, JournalDestination};
@@ -127,7 +127,8 @@ impl ScopedHandler<'_> {
     /// Lists the masters, and the addresses of the site's own mail, of all nodes.
     async fn configured_holders(&self) -> Result<Vec<(Address, Privilege)>, AdminError> {
         let mut found = Vec::new();
-        let bindings = MasterBindings::read(&*self.handler.directory).await?;
+        let bindings =
+            AccountBindings::read(BoundSetting::Masters, &*self.handler.directory).await?;
         for node in self.handler.addresses_of_nodes().await? {
             for listed in &node.masters {
                 let bound = bindings.account(listed, &*self.handler.directory).await?;

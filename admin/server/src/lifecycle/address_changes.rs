@@ -1,9 +1,10 @@
 //! Applies [`AddressHolds`] to the admin requests that give out or take away addresses.
 
-use std::{slice, sync::Arc};
+use std::{collections::BTreeSet, slice, sync::Arc};
 
 use mailrook_account_sync::{AddressClaim, AddressGuard};
 use mailrook_admin_api::{ApplyProblem, Declaration, RESTORE_STAGING_PREFIX};
+use mailrook_restored_accounts::linked_ids;
 use mailrook_store_api::{
     DirectoryCalls,
     meta::{MetaCommand, meta_list, meta_query},
@@ -35,15 +36,18 @@ impl RequestHandler {
             MetaCommand::AddAlias { address, targets } => {
                 return self.refuse_held(vec![AddressClaim::new(address, targets)]).await;
             }
+            MetaCommand::SetCatchAll { target: Some(target), .. } => {
+                let (holds, claimed) = (self.address_holds(), BTreeSet::new());
+                let reason = holds.freed_target(slice::from_ref(target), &claimed).await?;
+                return reason.map_or(Ok(()), |reason| Err(AdminError::Refused(reason)));
+            }
             MetaCommand::AddDomainAlias { alias, primary } => {
                 return self.refuse_held(self.domain_claims(primary, alias).await?).await;
             }
-            // A restore brings back the former owner.
-            MetaCommand::RenameAccount { from, .. } | MetaCommand::RemoveAccount(from)
-                if from.local.as_str().starts_with(RESTORE_STAGING_PREFIX) =>
-            {
-                return Ok(());
+            MetaCommand::RenameAccount { from, to } if is_staged(from) => {
+                return self.guard_restore(to, from).await;
             }
+            MetaCommand::RemoveAccount(address) if is_staged(address) => return Ok(()),
             MetaCommand::RenameAccount { from, to }
             | MetaCommand::RenameAccountWithAlias { from, to, .. } => {
                 self.refuse_held(vec![AddressClaim::new(to, slice::from_ref(from))]).await?;
@@ -65,7 +69,32 @@ impl RequestHandler {
         Ok(())
     }
 
-    /// Reports the declarations of `mailrook apply` whose address is held back.
+    /// Refuses to restore an address for `target` if the configuration names it, and somebody else
+    /// had it last. Other references, such as the restored scripts, do not hold up a restore.
+    pub(crate) async fn guard_restore(
+        &self,
+        address: &Address,
+        target: &Address,
+    ) -> Result<(), AdminError> {
+        if self.naming_settings(slice::from_ref(address)).await?.is_empty() {
+            return Ok(());
+        }
+        let (holds, targets) = (self.address_holds(), slice::from_ref(target));
+        let former = holds.former_owner(address).await?.unwrap_or_default();
+        for restored in holds.recipients(targets).await?.accounts {
+            for id in &former.accounts {
+                for earlier in linked_ids(&*self.directory, *id).await? {
+                    if self.is_last_owner(earlier, restored).await? {
+                        return Ok(());
+                    }
+                }
+            }
+        }
+        self.refuse_held(vec![AddressClaim::new(address, targets)]).await
+    }
+
+    /// Reports the declarations of `mailrook apply` whose address is held back, or whose target is
+    /// freed.
     pub(crate) async fn held_declarations(
         &self,
         declarations: &[Declaration],
@@ -86,11 +115,22 @@ impl RequestHandler {
             origins.extend(made.iter().map(|claim| (at, claim.address.to_lowercase())));
             claims.extend(made);
         }
-        let mut held = self.address_holds().holds(claims).await?;
+        let (holds, mut problems) = (self.address_holds(), Vec::new());
+        let claimed = BTreeSet::from_iter(origins.iter().map(|(_, address)| address.clone()));
+        for (declaration, declared) in declarations.iter().enumerate() {
+            if let Declaration::Domain(domain) = declared
+                && let Some(message) =
+                    holds.freed_target(domain.catch_all.as_slice(), &claimed).await?
+            {
+                problems.push(ApplyProblem { declaration, key: None, message });
+            }
+        }
+        let mut held = holds.holds(claims).await?;
         let problem = |(declaration, address): (usize, Address)| {
             Some(ApplyProblem { declaration, key: None, message: held.remove(&address)? })
         };
-        Ok(origins.into_iter().filter_map(problem).collect())
+        problems.extend(origins.into_iter().filter_map(problem));
+        Ok(problems)
     }
 
     /// Lists the claims that a new name `to` of the domain `from` makes.
@@ -146,6 +186,10 @@ impl RequestHandler {
         let accounts = accounts.into_iter().map(|record| record.address);
         Ok(accounts.chain(aliases.into_iter().map(|record| record.address)).collect())
     }
+}
+
+fn is_staged(address: &Address) -> bool {
+    address.local.as_str().starts_with(RESTORE_STAGING_PREFIX)
 }
 
 fn in_domain(address: &Address, domain: &Domain) -> Address {

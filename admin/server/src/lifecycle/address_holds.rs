@@ -1,8 +1,8 @@
 //! Holds back the reuse of an address while something still names it.
 //!
 //! Before an address is given up, its recipients are recorded. Only a claim by others then causes
-//! the search for references, which reads every account. Records hold digests in place of addresses,
-//! because they outlive the erasure of an account.
+//! the search for references, which reads every account. The same record keeps the address from
+//! being read as somebody else's subaddress.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -18,12 +18,12 @@ use mailrook_sieve_store::SieveStore;
 use mailrook_store_api::{
     AccountDirectory, Mailstore, SharedTables, StoreError, StoreFuture,
     meta::{
-        PolicyChange, PolicyKey, PolicyKind, PolicySelection, PolicySubject, RecipientResolution,
-        SETTING_ABUSE, SETTING_POSTMASTER,
+        FormerOwner, PolicyChange, PolicySelection, RecipientResolution, SETTING_ABUSE,
+        SETTING_POSTMASTER,
     },
 };
-use mailrook_types::{AccountId, Address, Domain, Feature};
-use serde::{Deserialize, Serialize};
+use mailrook_subaddress::{delimiters_in, is_freed};
+use mailrook_types::{Address, Domain, Feature, RecipientDelimiters};
 
 use super::address_in_all_domains;
 use crate::NodeAddresses;
@@ -51,20 +51,6 @@ pub struct AddressHolds {
     pub login_domain: Option<Domain>,
 }
 
-/// Recipients of an address.
-#[derive(Debug, Default, Serialize, Deserialize)]
-struct Owner {
-    accounts: BTreeSet<AccountId>,
-    /// Digests of the recipients without an account.
-    others: BTreeSet<String>,
-    /// True if the address may be taken from its present owner.
-    is_released: bool,
-}
-
-impl Policy for Owner {
-    const KIND: PolicyKind = PolicyKind::FORMER_OWNER;
-}
-
 impl AddressGuard for AddressHolds {
     fn holds(&self, claims: Vec<AddressClaim>) -> StoreFuture<'_, BTreeMap<Address, String>> {
         Box::pin(self.find_holds(claims))
@@ -83,7 +69,7 @@ impl AddressGuard for AddressHolds {
 
     fn record_owners(&self, addresses: Vec<Address>) -> StoreFuture<'_, ()> {
         Box::pin(async move {
-            self.bind_masters().await?;
+            self.bind_entries().await?;
             let distinct = BTreeSet::from_iter(addresses.iter().map(Address::to_lowercase));
             let distinct = Vec::from_iter(distinct);
             for batch in distinct.chunks(BATCH) {
@@ -111,11 +97,11 @@ impl AddressHolds {
     /// Lets the next owner have an address, whatever names it.
     pub(super) async fn release(&self, address: &Address) -> Result<(), StoreError> {
         let is_taken = self.is_taken(address).await?;
-        let released = Owner { is_released: true, ..Owner::default() };
+        let released = FormerOwner { is_released: true, ..FormerOwner::default() };
         let names = address_in_all_domains(&*self.directory, address).await?;
         let mut changes = self.former_deletions(&names).await?;
         for name in names {
-            changes.push(policies::delete(key(&name)));
+            changes.push(policies::delete(FormerOwner::key(&name)));
         }
         if is_taken && let Some(primary) = changes.pop() {
             changes.push(policies::put(primary.key, &released));
@@ -127,7 +113,7 @@ impl AddressHolds {
         &self,
         mut claims: Vec<AddressClaim>,
     ) -> Result<BTreeMap<Address, String>, StoreError> {
-        let version = self.directory.setting(&Owner::KIND.version_setting()).await?;
+        let version = self.directory.setting(&FormerOwner::KIND.version_setting()).await?;
         claims.retain(|claim| claim.takes_over || version.is_some());
         let mut reused = Vec::new();
         for batch in claims.chunks(BATCH) {
@@ -144,7 +130,42 @@ impl AddressHolds {
                  account release {address}` (in the console: Accounts, Release address)"
             );
         }
+        let claimed = BTreeSet::from_iter(claims.iter().map(|of| of.address.to_lowercase()));
+        for claim in &claims {
+            if let Some(reason) = Box::pin(self.freed_target(&claim.targets, &claimed)).await? {
+                holds.entry(claim.address.to_lowercase()).or_insert(reason);
+            }
+        }
         Ok(holds)
+    }
+
+    /// Describes a target that the directory would accept as a subaddress, although its mail is not
+    /// delivered as one. `claimed` are the lower-case addresses that are about to exist.
+    pub(super) async fn freed_target(
+        &self,
+        targets: &[Address],
+        claimed: &BTreeSet<Address>,
+    ) -> Result<Option<String>, StoreError> {
+        let directory = &*self.directory;
+        for target in targets.iter().filter(|to| !RecipientDelimiters::ALL.users(to).is_empty()) {
+            let site = directory.recipient_delimiters().await?;
+            let delimiters = delimiters_in(directory, &target.domain, site).await?;
+            for user in [target.clone()].into_iter().chain(delimiters.users(target)) {
+                if self.is_taken(&user).await? {
+                    if user != *target && is_freed(directory, target, &user, delimiters).await? {
+                        return Ok(Some(format!(
+                            "the target {target} no longer exists; to make it a subaddress of \
+                             {user}, run `mailrook account release` for the removed address"
+                        )));
+                    }
+                    break;
+                }
+                if claimed.contains(&user.to_lowercase()) {
+                    break;
+                }
+            }
+        }
+        Ok(None)
     }
 
     /// True if the address has had an owner, and the claim has no recipient in common with it.
@@ -175,10 +196,15 @@ impl AddressHolds {
     }
 
     /// Reads the record of an address, which may be under a former name of its domain.
-    async fn former_owner(&self, address: &Address) -> Result<Option<Owner>, StoreError> {
+    pub(super) async fn former_owner(
+        &self,
+        address: &Address,
+    ) -> Result<Option<FormerOwner>, StoreError> {
         let mut names = address_in_all_domains(&*self.directory, address).await?;
         while let Some(name) = names.pop() {
-            if let Some(stored) = policies::get::<Owner>(&*self.directory, key(&name)).await? {
+            if let Some(stored) =
+                policies::get::<FormerOwner>(&*self.directory, FormerOwner::key(&name)).await?
+            {
                 return Ok(Some(stored.value));
             }
         }
@@ -191,12 +217,12 @@ impl AddressHolds {
             return Ok(None);
         }
         let all = self.recipients(std::slice::from_ref(address)).await?;
-        let owner = Owner {
+        let owner = FormerOwner {
             accounts: all.accounts.into_iter().take(RECIPIENTS_MAX).collect(),
             others: all.others.into_iter().take(RECIPIENTS_MAX).collect(),
             is_released: false,
         };
-        Ok(Some(policies::put(key(address), &owner)))
+        Ok(Some(policies::put(FormerOwner::key(address), &owner)))
     }
 
     pub(super) async fn is_taken(&self, address: &Address) -> Result<bool, StoreError> {
@@ -208,7 +234,10 @@ impl AddressHolds {
         Ok(aliases.iter().any(|alias| alias.to_lowercase() == address))
     }
 
-    async fn recipients(&self, addresses: &[Address]) -> Result<Owner, StoreError> {
+    pub(super) async fn recipients(
+        &self,
+        addresses: &[Address],
+    ) -> Result<FormerOwner, StoreError> {
         let (mut ids, mut others) = (BTreeSet::new(), Vec::new());
         for address in addresses {
             match self.directory.resolve(address).await? {
@@ -224,7 +253,11 @@ impl AddressHolds {
                 RecipientResolution::NoSuchUser | RecipientResolution::TooManyTargets => {}
             }
         }
-        Ok(Owner { accounts: ids, others: others.iter().map(digest).collect(), is_released: false })
+        Ok(FormerOwner {
+            accounts: ids,
+            others: others.iter().map(FormerOwner::digest).collect(),
+            is_released: false,
+        })
     }
 
     /// Changes records. If the directory has no room for more, the oldest ones go.
@@ -236,7 +269,8 @@ impl AddressHolds {
         {
             return Ok(());
         }
-        let mut oldest = policies::records(directory, PolicySelection::Kind(Owner::KIND)).await?;
+        let mut oldest =
+            policies::records(directory, PolicySelection::Kind(FormerOwner::KIND)).await?;
         oldest.sort_by_key(|record| record.version);
         oldest.truncate(EVICTED);
         let evictions = Vec::from_iter(oldest.into_iter().map(|of| policies::delete(of.key)));
@@ -248,24 +282,19 @@ impl AddressHolds {
     }
 }
 
-fn key(address: &Address) -> PolicyKey {
-    PolicyKey { name: digest(address), ..PolicyKey::of(Owner::KIND, PolicySubject::Site) }
-}
-
-pub(super) fn digest(address: &Address) -> String {
-    let hash = blake3::hash(address.to_lowercase().to_string().as_bytes());
-    hex::encode(&hash.as_bytes()[..16])
-}
-
 #[cfg(test)]
 mod tests {
+    use mailrook_store_api::meta::PolicyKind;
+
     use super::*;
 
     #[test]
     fn former_owner_keeps_its_format() {
         let golden = r#"{"accounts":[7],"others":["0a"],"is_released":false}"#;
-        assert_eq!(Owner::KIND, PolicyKind(35));
-        let owner: Owner = serde_json::from_str(golden).unwrap();
+        assert_eq!(FormerOwner::KIND, PolicyKind(35));
+        let owner: FormerOwner = serde_json::from_str(golden).unwrap();
         assert_eq!(serde_json::to_string(&owner).unwrap(), golden);
+        let name = hex::encode(&blake3::hash(b"bob@a.test").as_bytes()[..16]);
+        assert_eq!(FormerOwner::key(&Address::parse("Bob@a.test").unwrap()).name, name);
     }
 }

@@ -176,7 +176,7 @@ impl Planner<'_> {
     async fn check_grants(&mut self) -> Result<(), AdminError> {
         let (handler, from) = (self.handler, self.from);
         for key in handler.grants_widened_by_rename(from, self.to).await? {
-            let grant = handler.describe_policy(&key).await?;
+            let grant = handler.describe_policy(&key).await?.text;
             self.plan.conflicts.push(format!(
                 "{grant}, and would gain the accounts of {from}: remove that role, or extend it to {from}"
             ));

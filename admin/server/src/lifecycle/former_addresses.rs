@@ -1,26 +1,11 @@
-//! Addresses from which accounts were renamed, and at which they may still get password resets.
-//!
-//! A record belongs to its account and is erased with it, so it can hold the address itself.
+//! Records and releases the addresses from which accounts were renamed.
 
+use mailrook_former_addresses::FormerAddress;
 use mailrook_policies::{self as policies, Policy, Stored};
-use mailrook_store_api::{
-    StoreError,
-    meta::{PolicyChange, PolicyKey, PolicyKind, PolicySubject},
-};
+use mailrook_store_api::{StoreError, meta::PolicyChange};
 use mailrook_types::{Address, Feature};
-use serde::{Deserialize, Serialize};
 
-use super::{AddressHolds, address_holds::digest};
-
-/// Former main address of the record's owner, in lower case.
-#[derive(Serialize, Deserialize)]
-pub(crate) struct FormerAddress {
-    pub(crate) address: Address,
-}
-
-impl Policy for FormerAddress {
-    const KIND: PolicyKind = PolicyKind::FORMER_ADDRESS;
-}
+use super::AddressHolds;
 
 impl AddressHolds {
     /// Lists the former addresses of all accounts.
@@ -34,22 +19,24 @@ impl AddressHolds {
 
     /// Records those of these lower-case addresses that an account is about to give up.
     pub(super) async fn record_former(&self, addresses: &[Address]) -> Result<(), StoreError> {
-        let mut changes = Vec::new();
+        let (mut stale, mut changes) = (Vec::new(), Vec::new());
         for address in addresses {
             if let Some(record) = self.directory.account_by_address(address).await? {
-                let key = PolicyKey {
-                    name: digest(address),
-                    ..PolicyKey::of(FormerAddress::KIND, PolicySubject::Account(record.id))
-                };
+                let key = FormerAddress::key(record.id, address);
+                // A record that is stored again unchanged would keep the time of an earlier rename.
+                let before = policies::get::<FormerAddress>(&*self.directory, key.clone()).await?;
+                stale.extend(before.map(|before| policies::delete(before.key)));
                 let address = address.clone();
                 changes.push(policies::put(key, &FormerAddress { address }));
             }
         }
-        if !changes.is_empty()
-            && self.mailstore.has_feature(Feature::Policies).await?
-            && let Err(refusal) = policies::change(&*self.directory, changes).await?
-        {
-            tracing::warn!(%refusal, "cannot record the former address of an account");
+        for batch in [stale, changes] {
+            if !batch.is_empty()
+                && self.mailstore.has_feature(Feature::Policies).await?
+                && let Err(refusal) = policies::change(&*self.directory, batch).await?
+            {
+                tracing::warn!(%refusal, "cannot record the former address of an account");
+            }
         }
         Ok(())
     }

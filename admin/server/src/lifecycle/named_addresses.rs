@@ -1,6 +1,6 @@
 //! Search for the references that would apply to the next owner of an address.
 
-use std::collections::{BTreeMap, HashMap};
+use std::collections::{BTreeMap, BTreeSet, HashMap};
 
 use mailrook_namespaces::{NamespacePolicy, NamespaceView};
 use mailrook_policies as policies;
@@ -84,18 +84,18 @@ impl AddressHolds {
                 found.push((address, "a relay host setting".to_owned()));
             }
         }
-        for node in self.node.with_published(directory).await? {
-            found.extend(node.local_mail_to.map(|to| (to, "local.mail_to".to_owned())));
-        }
-        // This node's own record counts too: the LDAP sync does not see a reloaded configuration.
-        let mut rewritten = self.node.rewritten.clone();
-        for record in policies::list::<NodeAddresses>(directory, None).await? {
-            rewritten.extend(record.value.rewritten);
-        }
-        for address in rewritten {
-            found.push((address, "a [[rewrite]] rule".to_owned()));
+        for (name, address) in self.in_configuration().await? {
+            found.push((address, format!("the setting {name}")));
         }
         Ok(found)
+    }
+
+    /// Lists the addresses in the configuration files in lower case, each after its setting's name.
+    pub(super) async fn in_configuration(&self) -> Result<BTreeSet<(String, Address)>, StoreError> {
+        // This node's own record counts too: the LDAP sync does not see a reloaded configuration.
+        let published = policies::list::<NodeAddresses>(&*self.directory, None).await?;
+        let nodes = published.into_iter().map(|record| record.value).chain([self.node.clone()]);
+        Ok(nodes.flat_map(NodeAddresses::into_named).collect())
     }
 
     /// Adds the targets of aliases and catch-alls that the removal of an alias has left behind.

@@ -20,6 +20,7 @@ use mailrook_types::{Address, Feature, Rights};
 
 use super::references::is_acl_group;
 use crate::{
+    access::{Reference, ReferenceKind::Setting},
     operator::Operator,
     request_handler::{AdminError, RequestHandler},
 };
@@ -90,7 +91,7 @@ impl RequestHandler {
             user: record.address.clone(),
             steps: steps.map(|(name, result)| run.step(name, result)).collect(),
             sessions,
-            references,
+            references: by.scope.visible_references(&*self.directory, references).await?,
         })
     }
 }
@@ -319,7 +320,7 @@ impl Offboarder<'_> {
     }
 
     /// Describes the grants, shares and settings that name the account.
-    async fn find_references(&self, found: &mut Vec<String>) -> Result<(), AdminError> {
+    async fn find_references(&self, found: &mut Vec<Reference>) -> Result<(), AdminError> {
         let (handler, id, user) = (self.handler, self.record.id, &self.record.address);
         let selection = PolicySelection::Referring(PolicySubject::Account(id));
         for record in policies::records(&*handler.directory, selection).await? {
@@ -330,17 +331,17 @@ impl Offboarder<'_> {
         let settings = handler.mentions(std::slice::from_ref(user), true).await?;
         found.extend(settings.mentions);
         if let Some(home) = self.record.home.external() {
-            found.push(format!(
+            found.push(Setting.with(format!(
                 "back end {} has the mail, the password and any forwarding of {user}",
                 home.backend
-            ));
+            )));
             return Ok(());
         }
         let shares = handler.shares(user, None).await?;
         // Shares of the whole account were described with the other policy records.
         for share in shares.into_iter().filter(|share| !share.is_whole_account()) {
             let (mailbox, with, rights) = (share.mailbox, share.with, share.rights);
-            found.push(format!("{with} has the rights {rights} to {mailbox:?}"));
+            found.push(Setting.with(format!("{with} has the rights {rights} to {mailbox:?}")));
         }
         let owners = SharingOwners::read(&*handler.tables, &ShareAudience::Account(id)).await?;
         for owner in Vec::from_iter(owners.owners()) {
@@ -349,7 +350,8 @@ impl Offboarder<'_> {
             if shared.is_some_and(|shared| !shared.is_empty())
                 && let Some(owner) = handler.directory.account_by_id(owner).await?
             {
-                found.push(format!("{} shares mailboxes with {user}", owner.address));
+                let text = format!("{} shares mailboxes with {user}", owner.address);
+                found.push(Setting.with(text));
             }
         }
         Ok(())

@@ -2,7 +2,6 @@
 
 use std::collections::HashSet;
 
-use mailrook_admin_api::DependentSettings;
 use mailrook_policies as policies;
 use mailrook_restored_accounts::linked_ids;
 use mailrook_rules::{AliasSenders, MailboxPattern, Rule};
@@ -15,7 +14,13 @@ use mailrook_store_api::{
 use mailrook_types::{Address, Domain, Feature, RecipientDelimiters};
 
 use super::forwardings::Forwardings;
-use crate::request_handler::{AdminError, RequestHandler};
+use crate::{
+    access::{
+        Dependents, Reference,
+        ReferenceKind::{self, Forwarding, Journal, Other, QueuedMail, Setting},
+    },
+    request_handler::{AdminError, RequestHandler},
+};
 
 /// Maximum number of records of each kind that are described individually.
 const DESCRIBED_MAX: usize = 100;
@@ -25,7 +30,7 @@ impl RequestHandler {
         &self,
         addresses: &[Address],
         with_forwardings: bool,
-    ) -> Result<DependentSettings, AdminError> {
+    ) -> Result<Dependents, AdminError> {
         let keeps_aliases = self.mailstore.has_feature(Feature::EmptyAliases).await?;
         let (mut attached, mut kept, mut has_account) = (Vec::new(), Vec::new(), false);
         for address in addresses {
@@ -39,7 +44,7 @@ impl RequestHandler {
                 false => attached.extend(settings),
             }
         }
-        attached.sort();
+        attached.sort_by(|a, b| a.text.cmp(&b.text));
         attached.dedup();
         let mut found = self.mentions(addresses, with_forwardings).await?;
         kept.retain(|setting| !attached.contains(setting));
@@ -51,21 +56,18 @@ impl RequestHandler {
         Ok(found)
     }
 
-    pub(super) async fn domain_settings(
-        &self,
-        domain: &Domain,
-    ) -> Result<DependentSettings, AdminError> {
+    pub(super) async fn domain_settings(&self, domain: &Domain) -> Result<Dependents, AdminError> {
         let subject = PolicySubject::Domain(domain.clone());
         let is_in_domain = |target: &Address| target.domain == *domain;
-        let mut found = DependentSettings {
+        let mut found = Dependents {
             attached: self.attached_settings(subject).await?,
-            ..DependentSettings::default()
+            ..Dependents::default()
         };
         self.add_forwardings(&is_in_domain, &mut found).await?;
         let queued = self.find_queued_mail(Some(domain), &|_| true).await;
         let described = queued.describe(domain.as_str(), &|_| true);
-        found.mentions.extend(described);
-        found.mentions.extend(queued.warning());
+        let lines = described.into_iter().chain(queued.warning());
+        found.mentions.extend(lines.map(|text| QueuedMail.with(text)));
         Ok(found)
     }
 
@@ -75,7 +77,7 @@ impl RequestHandler {
         &self,
         addresses: &[Address],
         with_forwardings: bool,
-    ) -> Result<DependentSettings, AdminError> {
+    ) -> Result<Dependents, AdminError> {
         let mut names = HashSet::new();
         for address in addresses {
             names.extend(self.address_in_all_domains(address).await?);
@@ -87,46 +89,66 @@ impl RequestHandler {
             let (id, conditions) = (&rule.value.id, &rule.value.conditions);
             let patterns = conditions.sender.iter().chain(&conditions.recipient);
             if patterns.filter_map(MailboxPattern::address).any(|address| is_named(&address)) {
-                found.push(format!("rule {id}: {conditions}"));
+                found.push(ReferenceKind::Rule.with(format!("rule {id}: {conditions}")));
             }
         }
         for relay in policies::list::<SenderRelay>(&*self.directory, None).await? {
             if let Some(RelayedSender::Address(address)) = RelayedSender::from_key(&relay.key)
                 && is_named(&address)
             {
-                found.push(format!("the relay host of the sender {address}"));
+                found.push(Setting.with(format!("the relay host of the sender {address}")));
             }
         }
         shorten(&mut found);
-        let mut found = DependentSettings { mentions: found, ..DependentSettings::default() };
+        let settings = self.naming_settings(addresses).await?;
+        found.extend(settings.into_iter().map(|text| Other.with(text)));
+        let mut found = Dependents { mentions: found, ..Dependents::default() };
         if with_forwardings {
             self.add_forwardings(&is_named, &mut found).await?;
         }
         Ok(found)
     }
 
+    /// Describes the settings in the configuration files that name one of these addresses.
+    pub(super) async fn naming_settings(
+        &self,
+        addresses: &[Address],
+    ) -> Result<Vec<String>, AdminError> {
+        let mut names = HashSet::new();
+        for address in addresses {
+            names.extend(self.address_in_all_domains(address).await?);
+        }
+        let delimiters = self.directory.recipient_delimiters().await?;
+        let mut named = self.address_holds().in_configuration().await?;
+        named.retain(|(_, address)| is_among(&names, address, delimiters));
+        let mut found = Vec::from_iter(named.iter().map(|(name, _)| format!("the setting {name}")));
+        found.dedup();
+        Ok(found)
+    }
+
     async fn add_forwardings(
         &self,
         selects: &(dyn Fn(&Address) -> bool + Sync),
-        found: &mut DependentSettings,
+        found: &mut Dependents,
     ) -> Result<(), AdminError> {
         let search = Forwardings::find(&*self.directory, &self.sieve, selects).await?;
         let (mut by_address, mut by_id) = (Vec::new(), Vec::new());
         for (record, onward) in &search.found {
             for target in onward.forwarding.targets.iter().filter(|to| selects(to)) {
-                let line = format!("{} forwards to {target}", record.address);
+                let line = Forwarding.with(format!("{} forwards to {target}", record.address));
                 match onward.unbound.contains(target) {
                     true => by_address.push(line),
                     false => by_id.push(line),
                 }
             }
-            by_address.extend(onward.describe_redirects(&record.address, selects));
+            let redirects = onward.describe_redirects(&record.address, selects);
+            by_address.extend(redirects.into_iter().map(|text| Forwarding.with(text)));
         }
         shorten(&mut by_address);
         shorten(&mut by_id);
         found.following.extend(by_id.clone());
-        let lines = &mut found.mentions;
-        lines.extend(by_id.into_iter().chain(by_address).chain(search.failure));
+        let failure = search.failure.map(|text| Forwarding.with(text));
+        found.mentions.extend(by_id.into_iter().chain(by_address).chain(failure));
         Ok(())
     }
 
@@ -134,7 +156,7 @@ impl RequestHandler {
     async fn add_queued_mail(
         &self,
         addresses: &[Address],
-        found: &mut DependentSettings,
+        found: &mut Dependents,
     ) -> Result<(), AdminError> {
         let (mut names, mut accounts) = (HashSet::new(), Vec::new());
         for address in addresses {
@@ -154,18 +176,22 @@ impl RequestHandler {
         let queued = self.find_queued_mail(None, &selects).await;
         for (ids, address) in &accounts {
             let is_own = |to: &QueuedRecipient| account_of(to).is_some_and(|id| ids.contains(&id));
-            let line = queued.describe(&address.to_string(), &is_own);
+            let line =
+                queued.describe(&address.to_string(), &is_own).map(|text| QueuedMail.with(text));
             found.following.extend(line.clone());
             found.mentions.extend(line);
         }
         let by_address = queued.describe("the address", &|to| to.target.is_none());
-        found.mentions.extend(by_address);
-        found.mentions.extend(queued.warning());
+        let lines = by_address.into_iter().chain(queued.warning());
+        found.mentions.extend(lines.map(|text| QueuedMail.with(text)));
         Ok(())
     }
 
     /// Describes the records that are deleted together with `subject`.
-    async fn attached_settings(&self, subject: PolicySubject) -> Result<Vec<String>, AdminError> {
+    async fn attached_settings(
+        &self,
+        subject: PolicySubject,
+    ) -> Result<Vec<Reference>, AdminError> {
         let name = self.subject_name(&subject).await?;
         let selection = PolicySelection::Referring(subject.clone());
         let records = policies::records(&*self.directory, selection).await?;
@@ -180,19 +206,19 @@ impl RequestHandler {
         let mut found = Vec::new();
         match rules.len() {
             0 => {}
-            1 => found.push(format!("1 rule of {name}")),
-            count => found.push(format!("{count} rules of {name}")),
+            1 => found.push(Setting.with(format!("1 rule of {name}"))),
+            count => found.push(Setting.with(format!("{count} rules of {name}"))),
         }
         for key in others.iter().take(DESCRIBED_MAX) {
-            let mut text = self.describe_policy(key).await?;
+            let mut reference = self.describe_policy(key).await?;
             if key.target.as_ref() == Some(&subject) && self.is_only_sender(key).await? {
-                text += ", as its only permitted sender";
+                reference.text += ", as its only permitted sender";
             }
-            found.push(text);
+            found.push(reference);
         }
         if others.len() > DESCRIBED_MAX {
             let more = others.len() - DESCRIBED_MAX;
-            found.push(format!("{more} more of {name}"));
+            found.push(Setting.with(format!("{more} more of {name}")));
         }
         Ok(found)
     }
@@ -211,15 +237,17 @@ impl RequestHandler {
     }
 
     /// Describes one record, without its value.
-    pub(super) async fn describe_policy(&self, key: &PolicyKey) -> Result<String, AdminError> {
+    pub(super) async fn describe_policy(&self, key: &PolicyKey) -> Result<Reference, AdminError> {
         let owner = self.subject_name(&key.owner).await?;
         let Some(target) = &key.target else {
             let setting = match key.kind {
                 PolicyKind::JOURNAL => {
-                    return Ok(format!("{} receives the journal of {owner}", key.name));
+                    return Ok(
+                        Journal.with(format!("{} receives the journal of {owner}", key.name))
+                    );
                 }
                 PolicyKind::REPORT_MAILBOX => {
-                    return Ok(format!("{owner} receives DMARC and TLS reports"));
+                    return Ok(Setting.with(format!("{owner} receives DMARC and TLS reports")));
                 }
                 PolicyKind::ALIAS_SENDERS => "the restriction on the senders",
                 PolicyKind::SENDER_RELAY => "a relay host",
@@ -235,22 +263,25 @@ impl RequestHandler {
                 PolicyKind::DISPLAY_NAME => "the display name",
                 PolicyKind::SSO_SUBJECT => "the single sign-on binding",
                 PolicyKind::ADMIN_ROLE => "the administrator role",
-                _ => "a setting",
+                _ => return Ok(Other.with(format!("a setting of {owner}"))),
             };
-            return Ok(format!("{setting} of {owner}"));
+            return Ok(Setting.with(format!("{setting} of {owner}")));
         };
         let target = self.subject_name(target).await?;
-        Ok(match key.kind {
+        let text = match key.kind {
             PolicyKind::ADMIN_ROLE => format!("{owner} has an administrator role for {target}"),
             PolicyKind::ADMIN_TOKEN => format!("the token {} has a role for {target}", key.name),
             PolicyKind::NAMESPACES => format!("{target} holds the public folders of {owner}"),
             PolicyKind::SEND_AS => format!("{target} may send as {owner}"),
             _ if is_acl_group(key) => format!("the shares of {owner} with the group {target}"),
             PolicyKind::ACCOUNT_SHARE => format!("{target} has access to all mailboxes of {owner}"),
-            PolicyKind::JOURNAL => format!("{target} receives the journal of {owner}"),
+            PolicyKind::JOURNAL => {
+                return Ok(Journal.with(format!("{target} receives the journal of {owner}")));
+            }
             PolicyKind::ALIAS_SENDERS => format!("{target} may send mail to {owner}"),
-            _ => format!("a setting of {owner} refers to {target}"),
-        })
+            _ => return Ok(Other.with(format!("a setting of {owner} refers to {target}"))),
+        };
+        Ok(Setting.with(text))
     }
 
     async fn subject_name(&self, subject: &PolicySubject) -> Result<String, AdminError> {
@@ -276,9 +307,9 @@ fn is_among(names: &HashSet<Address>, address: &Address, delimiters: RecipientDe
     names.contains(&address) || delimiters.users(&address).iter().any(|user| names.contains(user))
 }
 
-fn shorten(lines: &mut Vec<String>) {
+fn shorten(lines: &mut Vec<Reference>) {
     if lines.len() > DESCRIBED_MAX {
         let more = lines.split_off(DESCRIBED_MAX).len();
-        lines.push(format!("and {more} more"));
+        lines.push(Other.with(format!("and {more} more")));
     }
 }

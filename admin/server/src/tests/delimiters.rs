@@ -80,3 +80,52 @@ async fn other_delimiters_need_the_feature_level() {
     let refusal = set(&server, "-").await.to_string();
     assert!(refusal.contains("feature level 15"), "{refusal}");
 }
+
+#[tokio::test]
+async fn freed_address_is_no_subaddress_of_somebody_else() {
+    let lena = at("ann-lena");
+    let account = json!({"command": "account-add", "address": lena});
+    let alias = json!({"command": "alias-add", "address": lena, "targets": [at("ann-marie")]});
+    for (add, free) in [
+        (&account, json!({"command": "account-remove", "address": lena})),
+        (&account, json!({"command": "account-rename", "from": lena, "to": at("lena")})),
+        (&alias, json!({"command": "alias-remove", "address": lena, "targets": []})),
+    ] {
+        let server = site().await;
+        server.ask(add.clone()).await;
+        server.ask(free.clone()).await;
+        for (local, expected) in [("Ann-Lena", ""), ("ann-lena-x", ""), ("ann-len", "ann/len")] {
+            assert_eq!(reached(&server, local).await, expected, "{free}");
+        }
+        for request in [
+            json!({"command": "alias-add", "address": at("team"), "targets": [at("ann-lena-x")]}),
+            json!({"command": "domain-catch-all", "domain": "a.test", "target": lena}),
+        ] {
+            let refusal = server.ask(request).await.to_string();
+            assert!(refusal.contains("no longer exists"), "{refusal}");
+        }
+        let catch_all =
+            json!({"command": "domain-catch-all", "domain": "a.test", "target": at("ann-marie")});
+        server.ask(catch_all).await;
+        assert_eq!(reached(&server, "ann-lena").await, "ann-marie");
+        assert_eq!(canonical_recipient(&*server.handler.directory, &lena).await.unwrap(), lena);
+        server.ask(account.clone()).await;
+        assert_eq!(reached(&server, "ann-lena-x").await, "ann-lena/x");
+    }
+}
+
+#[tokio::test]
+async fn freed_address_is_a_subaddress_of_its_own_account_or_after_a_release() {
+    let server = site().await;
+    for (local, target, expected) in [("ann-shop", "ann", "ann/shop"), ("team-eu", "ann", "")] {
+        server
+            .ask(json!({"command": "alias-add", "address": at(local), "targets": [at(target)]}))
+            .await;
+        server.ask(json!({"command": "alias-remove", "address": at(local), "targets": []})).await;
+        assert_eq!(reached(&server, local).await, expected);
+    }
+    let release = mailrook_admin_api::LifecycleRequest::AddressRelease { address: at("team-eu") };
+    let reply = server.handler.handle(mailrook_admin_api::AdminRequest::Lifecycle(release)).await;
+    assert!(format!("{reply:?}").contains("a subaddress of team@a.test"), "{reply:?}");
+    assert_eq!(reached(&server, "team-eu").await, "ann-marie/y ann/x");
+}

@@ -32,7 +32,10 @@ impl SessionDriver {
             self.shared.forwarders.record(ip, hello);
         }
         self.refresh_user().await?;
-        self.reset_rights();
+        if let Err(reply) = self.reset_rights().await {
+            self.session.reject(reply);
+            return Ok(());
+        }
         if let (Some(outgoing), Some(user)) = (&self.shared.outgoing, &self.user) {
             outgoing.account_limits.refresh().await;
             Box::pin(outgoing.sending_counters.refresh(user.record.id)).await;

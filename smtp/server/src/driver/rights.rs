@@ -23,14 +23,17 @@ impl SessionDriver {
     }
 
     /// Gives the client its full rights for a new transaction.
-    pub(super) fn reset_rights(&mut self) {
+    pub(super) async fn reset_rights(&mut self) -> Result<(), SmtpReply> {
         if let Some(permission) = &self.client_permission {
             self.user = Some(Box::new(permission.pseudo_account()));
             self.relay_permission = Some(Arc::clone(permission));
         } else if let Some(user) = &self.user {
-            let entry = self.shared.settings.client_by_login(&user.record.address);
+            let directory = &*self.shared.dependencies.directory;
+            let entry = Box::pin(self.shared.settings.client_by_login(&user.record, directory));
+            let entry = entry.await.map_err(|error| policy::store_unreachable(&error))?;
             self.login_rights = entry.map(|entry| Box::new(ClientRights::new(entry)));
         }
+        Ok(())
     }
 
     /// True for a program that runs `sendmail`.

@@ -5,7 +5,7 @@
 
 use mailrook_smtp_proto::{EnhancedCode, ReplyCode, SmtpReply};
 use mailrook_store_api::AccountDirectory;
-use mailrook_subaddress::address_exists;
+use mailrook_subaddress::{address_exists, is_freed};
 use mailrook_types::{Address, RecipientDelimiters, ReversePath};
 
 use super::{store_unreachable, subaddress};
@@ -39,7 +39,7 @@ pub(crate) fn is_own(address: &Address, own: &[Address]) -> bool {
     is_known(address) || RecipientDelimiters::default().users(address).iter().any(is_known)
 }
 
-/// Refuses a `user+detail` that [`is_own`] accepts, but that is another account or alias.
+/// Refuses a `user+detail` that [`is_own`] accepts, but that is or was another account or alias.
 pub(crate) async fn check_subaddresses(
     directory: &dyn AccountDirectory,
     mut named: Vec<Address>,
@@ -62,6 +62,15 @@ pub(crate) async fn check_subaddresses(
             return Err(refusal(format!(
                 "{address} is a separate account or alias, not one of your addresses"
             )));
+        }
+        let plus = RecipientDelimiters::default();
+        for user in plus.users(&address) {
+            let is_freed = Box::pin(is_freed(directory, &address, &user, plus)).await;
+            if is_freed.map_err(|error| store_unreachable(&error))? {
+                return Err(refusal(format!(
+                    "{address} was a separate account or alias, not one of your addresses"
+                )));
+            }
         }
     }
     Ok(())

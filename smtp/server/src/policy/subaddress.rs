@@ -2,12 +2,13 @@
 //! those with an empty detail.
 
 use mailrook_store_api::{AccountDirectory, StoreError};
-use mailrook_subaddress::{address_exists, delimiters_in};
+use mailrook_subaddress::{address_exists, delimiters_in, is_freed};
 use mailrook_types::{Address, LocalPart, RecipientDelimiters};
 
 use super::is_own_address;
 
-/// True if `address` is a subaddress of one of `own`, and of no account or alias with a longer name.
+/// True if `address` is a subaddress of one of `own`, and of no present or former account or alias
+/// with a longer name.
 pub(super) async fn belongs_to(
     directory: &dyn AccountDirectory,
     address: &Address,
@@ -24,7 +25,7 @@ pub(super) async fn belongs_to(
     let delimiters = delimiters_in(directory, &address.domain, site).await?;
     for user in delimiters.users(address) {
         if is_own_address(&user, own) {
-            return Ok(true);
+            return Ok(!Box::pin(is_freed(directory, address, &user, delimiters)).await?);
         }
         if address_exists(directory, &user).await? {
             break;
@@ -43,7 +44,10 @@ pub(super) async fn remove_empty_detail(
     let Some(user) = without_final_delimiter(address, delimiters) else {
         return Ok(());
     };
-    if address_exists(directory, &user).await? && !address_exists(directory, address).await? {
+    if address_exists(directory, &user).await?
+        && !address_exists(directory, address).await?
+        && !is_freed(directory, address, &user, delimiters).await?
+    {
         *address = user;
     }
     Ok(())

@@ -2,12 +2,17 @@
 
 use std::sync::Arc;
 
+use mailrook_auth::{AccountBindings, BoundSetting};
 use mailrook_config::{AuthorPolicyConfig, SmtpClientConfig};
 use mailrook_domains::domain_controls::DomainSuspension;
 use mailrook_filter_api::{FilterSession, SmtpConnectionInfo, SmtpFilter};
 use mailrook_policies as policies;
 use mailrook_smtp_proto::SmtpServiceKind::{self, Mx, Submission};
-use mailrook_store_api::{AccountDirectory, meta::MetaCommand, shard::SenderTrust};
+use mailrook_store_api::{
+    AccountDirectory,
+    meta::{FormerOwner, MetaCommand},
+    shard::SenderTrust,
+};
 use mailrook_types::{Address, AddressPattern, Domain, ReversePath};
 use parking_lot::Mutex;
 
@@ -305,5 +310,43 @@ async fn gateway_is_exempt_from_the_rates_of_one_client() {
         accept(&mut client, VISITOR, VISITOR, USER1).await;
         let reply = send(&mut client, VISITOR, VISITOR, USER2).await;
         assert!(reply.starts_with(code), "{reply}");
+    }
+}
+
+#[tokio::test]
+async fn listed_login_is_the_account_that_it_is_bound_to() {
+    // A former address of the user, and the user's address while it is bound to its former owner.
+    for (listed, owner, code) in [(SHOP, USER1, '2'), (USER1, USER2, '5')] {
+        let keys = format!("logins = ['{listed}']\nsenders = ['@example.test']");
+        let rig = server(entry("application", &keys)).await;
+        let [listed, owner] = [listed, owner].map(|of| Address::parse(of).unwrap());
+        let owner = rig.twin.account_by_address(&owner).await.unwrap().unwrap();
+        let bindings = AccountBindings::read(BoundSetting::SmtpLogins, &rig.twin).await.unwrap();
+        assert!(bindings.replace(&listed, Some(owner.id), &rig.twin).await.unwrap());
+        let reply = send(&mut user(&rig).await, USER2, USER2, REMOTE).await;
+        assert!(reply.starts_with(code), "{listed}: {reply}");
+    }
+}
+
+#[tokio::test]
+async fn freed_address_neither_receives_nor_sends_as_a_subaddress() {
+    let rig = server(Vec::new()).await;
+    let (name, value) = ("recipient-delimiters".to_owned(), Some(b"+-".to_vec()));
+    AccountDirectory::command(&rig.twin, MetaCommand::PutSetting { name, value }).await.unwrap();
+    let former = FormerOwner { others: ["0a".to_owned()].into(), ..FormerOwner::default() };
+    let freed = ["user1-lena@example.test", "user1+eu@example.test"]
+        .map(|address| policies::put(FormerOwner::key(&Address::parse(address).unwrap()), &former));
+    policies::change(&rig.twin, freed.into()).await.unwrap().unwrap();
+    let (mut stranger, mut owner) = (connect(&rig).await, user(&rig).await);
+    for (detail, code) in [("-lena", '5'), ("-lena-x", '5'), ("+eu", '5'), ("-x", '2'), ("+x", '2')]
+    {
+        let address = &format!("user1{detail}@example.test");
+        for reply in [
+            send(&mut stranger, VISITOR, VISITOR, address).await,
+            send(&mut owner, address, USER1, REMOTE).await,
+            send(&mut owner, USER1, address, REMOTE).await,
+        ] {
+            assert!(reply.starts_with(code), "{address}: {reply}");
+        }
     }
 }

@@ -23,7 +23,8 @@ pub const ALIAS_EXPANSION_MAX: usize = 1000;
 /// Maximum number of addresses examined for one command, which takes some 100 ms, so that it does not delay the log.
 const CHECK_WORK_MAX: usize = 50_000;
 
-const ALL_FALLBACKS: FallbackRules = FallbackRules { catch_all: true, settings: true };
+const ALL_FALLBACKS: FallbackRules =
+    FallbackRules { catch_all: true, settings: true, freed: false };
 
 impl CommandHandler<'_, '_> {
     pub(super) fn add_alias(&mut self, address: Address, targets: Vec<Address>) -> HandlerResult {

@@ -91,7 +91,7 @@ impl CommandHandler<'_, '_> {
                 return Err(MetaRefusal::CatchAllWithBackend(domain).into());
             }
             // The target must be reachable without catch-alls, as it could depend on this one.
-            let rules = FallbackRules { catch_all: false, settings: true };
+            let rules = FallbackRules { catch_all: false, settings: true, freed: false };
             if !reaches_anyone(self.tables(), target, rules)? {
                 return Err(MetaRefusal::NoSuchAccount(target.clone()).into());
             }

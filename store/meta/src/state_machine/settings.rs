@@ -49,7 +49,7 @@ impl CommandHandler<'_, '_> {
             let Some(address) = setting_address(&value) else {
                 return Err(limit(format!("the setting {name} is a mail address")));
             };
-            let rules = FallbackRules { catch_all: true, settings: false };
+            let rules = FallbackRules { catch_all: true, settings: false, freed: false };
             if !reaches_anyone(self.tables(), &address, rules)? {
                 return Err(MetaRefusal::NoSuchAccount(address).into());
             }

@@ -170,6 +170,9 @@ impl Site {
     }
 
     pub fn add_person(&mut self, address: &str) -> PersonId {
+        if address == MASTER_ADDRESS {
+            self.ok(&format!("account release {address}"));
+        }
         let password = self.new_name("plum-harbour-violin-");
         run(&self.node, &format!("account add {address} --password-stdin"), &password).unwrap();
         self.model.people.push(Person {

@@ -9,12 +9,14 @@ use super::super::*;
 const USERS: [&str; 5] =
     ["user@own.test", "canary@other.test", "user@other.test", "admin@own.test", "peer@other.test"];
 
-/// Open sessions, the tracer of a test that records, and `login.masters`.
+/// Open sessions, the tracer of a test that records, `login.masters`, and a configuration
+/// that overrides it.
 #[derive(Clone)]
 pub(in crate::tests) struct Host(
     pub(in crate::tests) Arc<Mutex<Vec<SessionInfo>>>,
     pub(in crate::tests) Arc<OnceLock<Tracer>>,
     pub(in crate::tests) Arc<Mutex<Vec<Address>>>,
+    pub(in crate::tests) Arc<Mutex<Option<crate::NodeAddresses>>>,
 );
 
 impl Host {
@@ -25,7 +27,7 @@ impl Host {
             ..one_session()
         });
         let sessions = Arc::new(Mutex::new(sessions.collect()));
-        Host(sessions, Arc::default(), Arc::default())
+        Host(sessions, Arc::default(), Arc::default(), Arc::default())
     }
 
     fn find(&self, selects: impl Fn(&&SessionInfo) -> bool) -> Option<SessionInfo> {
@@ -39,11 +41,11 @@ impl ServerHost for Host {
     }
 
     fn site_addresses(&self) -> crate::NodeAddresses {
-        crate::NodeAddresses {
+        self.3.lock().unwrap().clone().unwrap_or_else(|| crate::NodeAddresses {
             node: "m1".to_owned(),
             masters: self.2.lock().unwrap().clone(),
             ..StillHost.site_addresses()
-        }
+        })
     }
 
     fn tracer(&self) -> Tracer {

@@ -2,12 +2,14 @@
 
 mod cases;
 mod drafts;
+mod former_addresses;
 mod holds;
 pub(super) mod host;
 mod hosting;
 mod postmaster;
 mod promotion;
 mod reach;
+mod references;
 mod requests;
 mod reuse;
 mod site;

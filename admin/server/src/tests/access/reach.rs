@@ -48,6 +48,7 @@ impl Site {
             masters: masters.iter().copied().map(address).collect(),
             local_mail_to: mail_to.map(address),
             rewritten: Vec::new(),
+            named: Vec::new(),
         };
         let put = policies::put(NodeAddresses::key(node), &published);
         let changed = policies::change(&*self.handler.directory, vec![put]).await;

@@ -4,7 +4,7 @@ use std::{sync::Arc, time::Duration};
 
 use base64::{Engine, engine::general_purpose::STANDARD};
 use mailrook_account_sync::{Progress, RenameServices, SyncOptions, SyncReport, reconcile};
-use mailrook_auth::MasterBindings;
+use mailrook_auth::{AccountBindings, BoundSetting};
 use mailrook_policies as policies;
 use mailrook_store_api::{
     AccountDirectory, StoreFuture,
@@ -19,7 +19,7 @@ const ANN: &str = "ann@a.test";
 const BOB: &str = "bob@a.test";
 const ROB: &str = "rob@a.test";
 
-async fn site_with(accounts: &[&str]) -> Site {
+pub(super) async fn site_with(accounts: &[&str]) -> Site {
     let site = Site::without_domains();
     site.run("domain-add", json!({"domain": "a.test", "without_keys": true})).await;
     for address in accounts {
@@ -36,20 +36,20 @@ async fn redirect(site: &Site, owner: &str, to: &str) {
     }
 }
 
-async fn is_held(site: &Site, id: &str, body: Value) -> bool {
+pub(super) async fn is_held(site: &Site, id: &str, body: Value) -> bool {
     format!("{:?}", site.try_run(id, body).await).contains("is held back")
 }
 
 /// Returns the address of the account that an entry of `login.masters` is bound to.
 async fn master(site: &Site, entry: &str) -> Option<String> {
     let (directory, entry) = (&*site.handler.directory, Address::parse(entry).unwrap());
-    let bindings = MasterBindings::read(directory).await.unwrap();
+    let bindings = AccountBindings::read(BoundSetting::Masters, directory).await.unwrap();
     let record = bindings.account(&entry, directory).await.unwrap();
     record.map(|record| record.address.to_string())
 }
 
 /// Syncs the entries with these addresses, whose IDs are their positions.
-async fn sync(site: &Site, addresses: &[&str]) -> SyncReport {
+pub(super) async fn sync(site: &Site, addresses: &[&str]) -> SyncReport {
     let (handler, source) = (&site.handler, MemorySource::new());
     let users = addresses.iter().enumerate();
     let users = Vec::from_iter(users.map(|(id, address)| user(&id.to_string(), address)));
@@ -133,6 +133,7 @@ async fn renamed_master_stays_bound_and_protected_until_the_site_rebinds_it() {
     site.set_masters(&[old]);
     site.run("account-add", json!({"address": old})).await;
     site.run("account-rename", json!({"from": old, "to": new})).await;
+    site.run("lifecycle/address-release", json!({"address": old})).await;
     site.run("account-add", json!({"address": old})).await;
     site.handler.publish_site_addresses().await.unwrap();
     assert_eq!(master(site, old).await.as_deref(), Some(new));
@@ -250,7 +251,7 @@ async fn master_listed_before_its_account_stays_with_the_first_owner() {
     let site = site_with(&[ANN]).await;
     site.set_masters(&[BOB]);
     site.handler.publish_site_addresses().await.unwrap();
-    for id in ["account-add", "account-remove", "account-add"] {
+    for id in ["account-add", "account-remove", "lifecycle/address-release", "account-add"] {
         site.run(id, json!({"address": BOB})).await;
     }
     site.handler.publish_site_addresses().await.unwrap();

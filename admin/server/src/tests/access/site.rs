@@ -103,6 +103,16 @@ impl Site {
         *self.host.2.lock().unwrap() = masters.collect();
     }
 
+    /// Gives this node a configuration with these tables.
+    pub(super) fn configure(&self, tables: &str) {
+        let text = format!(
+            "hostname = 'm.test'\n{tables}\n[cluster]\nname = 'm1'\n\
+             [[tls.certificate]]\nchain = 'a'\nkey = 'b'\n"
+        );
+        let config = mailrook_config::Config::parse(&text, "/m.toml".as_ref()).unwrap();
+        *self.host.3.lock().unwrap() = Some(crate::NodeAddresses::of(&config));
+    }
+
     /// Records the trace and the audit log until the recorder is stopped.
     pub(super) fn record(&self) -> Recorder {
         let handler = self.handler.clone();

@@ -104,6 +104,7 @@ impl Site {
                 masters: MASTERS.map(address).into(),
                 local_mail_to: None,
                 rewritten: Vec::new(),
+                named: Vec::new(),
             };
             let change = policies::put(NodeAddresses::key("m2"), &node);
             let changed = policies::change(&*site.store, vec![change]).await;
