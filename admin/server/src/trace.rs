@@ -8,8 +8,9 @@ use mailrook_admin_api::{
     TraceEventInfo, TraceReply, TraceRequest, TraceResult, TraceRetention, TraceStepInfo,
 };
 use mailrook_auth::account_logins;
+use mailrook_former_addresses::FormerIndex;
 use mailrook_policies as policies;
-use mailrook_subaddress::subaddress_owners;
+use mailrook_subaddress::{subaddress_owner, subaddress_owners};
 use mailrook_trace::{
     Actor, AuditEntry, AuditOutcome, RETENTION_DAYS_MAX, RecipientOutcome, SubaddressOwners,
     TraceEvent, TraceQuery, TraceSettings, read_audit, search_visible,
@@ -52,7 +53,7 @@ impl RequestHandler {
                 let query = TraceQuery {
                     terms: match query.trim().is_empty() && !subject.is_empty() {
                         true => Vec::new(),
-                        false => self.search_terms(&query).await?,
+                        false => self.search_terms(scope, &query).await?,
                     },
                     subject,
                     since: since_ms.map(Timestamp),
@@ -69,11 +70,15 @@ impl RequestHandler {
                 let text = text.unwrap_or_default().trim().to_lowercase();
                 let (since, until) = (since_ms.map(Timestamp), until_ms.map(Timestamp));
                 let mut texts = self.in_all_domains(&text).await;
+                let former = timeout(ALIASES_TIMEOUT, self.former_names(scope, &text)).await;
+                let former = former.ok().and_then(Result::ok).unwrap_or_default();
                 texts.push(text);
                 let visible = |entry: &AuditEntry| scope.visible_entry(audit_entry_info(entry));
                 let select = |entry: &AuditEntry| {
-                    visible(entry)
-                        .is_some_and(|entry| texts.iter().any(|text| contains(&entry, text)))
+                    visible(entry).is_some_and(|entry| {
+                        texts.iter().any(|text| contains(&entry, text))
+                            || names_any(&entry, &former)
+                    })
                 };
                 let page = read_audit(&*self.tables, since, until, AUDIT_PAGE, select).await?;
                 TraceReply::Audit {
@@ -87,10 +92,15 @@ impl RequestHandler {
     }
 
     /// Returns the search terms for each possible interpretation of a query.
-    async fn search_terms(&self, query: &str) -> Result<Vec<String>, AdminError> {
+    async fn search_terms(
+        &self,
+        scope: &DomainScope,
+        query: &str,
+    ) -> Result<Vec<String>, AdminError> {
         let mut terms = spellings(query)?;
         let others = self.in_all_domains(&terms[terms.len() - 1]).await;
-        terms.extend(others);
+        let former = self.former_names(scope, &terms[terms.len() - 1]).await?;
+        terms.extend(others.into_iter().chain(former));
         let id = match QueueEntryName::parse(&terms[0].to_lowercase()) {
             Ok(QueueEntryName::Message(message)) => message,
             Ok(QueueEntryName::Job(job)) => job.message(),
@@ -117,6 +127,29 @@ impl RequestHandler {
             Ok(Ok(all)) => all.iter().map(Address::to_string).collect(),
             _ => Vec::new(),
         }
+    }
+
+    /// Returns the former addresses of the account at this address, under each name of its domain.
+    /// Returns nothing outside the scope, where a match would reveal another domain's renames.
+    async fn former_names(
+        &self,
+        scope: &DomainScope,
+        text: &str,
+    ) -> Result<Vec<String>, AdminError> {
+        let (directory, mut names) = (&*self.directory, Vec::new());
+        let Some(address) = Address::parse(text).ok().filter(|of| scope.contains(&of.domain))
+        else {
+            return Ok(names);
+        };
+        // A search for one subaddress does not find the rest of the account's mail.
+        if subaddress_owner(directory, &address).await?.is_some() {
+            return Ok(names);
+        }
+        let index = FormerIndex::cache().get(directory).await?;
+        for name in &Box::pin(index.of_address(directory, &address)).await? {
+            names.extend(self.address_in_all_domains(name).await?.iter().map(Address::to_string));
+        }
+        Ok(names)
     }
 
     async fn search_trace(
@@ -300,6 +333,14 @@ fn contains(entry: &AuditEntryInfo, text: &str) -> bool {
         .into_iter()
         .chain(optional.into_iter().flatten())
         .any(|field| field.to_lowercase().contains(text))
+}
+
+/// True if the entry has one of these lower-case addresses as a whole, not as a part of another.
+fn names_any(entry: &AuditEntryInfo, addresses: &[String]) -> bool {
+    let is_separator = |c: char| c.is_whitespace() || "\"`<>()[],;:".contains(c);
+    let fields = [&entry.subject, &entry.error].into_iter().flatten().chain([&entry.actor]);
+    let mut words = fields.flat_map(|field| field.split(is_separator));
+    !addresses.is_empty() && words.any(|word| addresses.contains(&word.to_lowercase()))
 }
 
 #[cfg(test)]

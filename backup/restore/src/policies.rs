@@ -8,6 +8,7 @@ use std::collections::{HashMap, HashSet};
 use mailrook_admin_api::{
     PolicyState, RestoredPolicy, RestoredSetting, RestoredSubject, Secret, restore_calls,
 };
+use mailrook_former_addresses::FormerAddress;
 use mailrook_store_api::meta::{
     PolicyKey, PolicyKind, PolicyRecord, PolicySelection, PolicySubject, meta_list, meta_query,
 };
@@ -306,7 +307,8 @@ fn item_name(key: &PolicyKey) -> String {
 /// Describes a policy record, such as `send-as grant of info@example.org for ann@example.org`.
 fn describe(kind: PolicyKind, name: &str, value: &[u8], subjects: &[&str]) -> String {
     // The record of a former address is named by a digest.
-    let address = (kind == PolicyKind::FORMER_ADDRESS).then(|| former_address(value));
+    let former = (kind == PolicyKind::FORMER_ADDRESS).then(|| serde_json::from_slice(value).ok());
+    let address = former.flatten().map(|former: FormerAddress| former.address.to_string());
     let name = address.as_deref().unwrap_or(name);
     let kind = match kind {
         PolicyKind::RULE => "rule",
@@ -338,13 +340,6 @@ fn describe(kind: PolicyKind, name: &str, value: &[u8], subjects: &[&str]) -> St
     };
     let gap = if name.is_empty() { "" } else { " " };
     format!("{kind}{gap}{name} of {}", subjects.join(" for "))
-}
-
-/// Reads the address in a record's value; empty if that is unreadable.
-fn former_address(value: &[u8]) -> String {
-    let value: serde_json::Value = serde_json::from_slice(value).unwrap_or_default();
-    let address = serde_json::from_value::<Address>(value["address"].clone());
-    address.map(|it| it.to_string()).unwrap_or_default()
 }
 
 #[cfg(test)]

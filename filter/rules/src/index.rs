@@ -40,6 +40,8 @@ pub struct RuleIndex {
     allowed_until: CowMap<Option<ClientPattern>, Counts<Timestamp>>,
     /// Number of enforced rules for each recipient pattern.
     pub(crate) enforced_recipients: CowMap<MailboxPattern, usize>,
+    /// Number of rules for each recipient pattern that is a single address.
+    pub(crate) named_recipients: CowMap<MailboxPattern, usize>,
     /// Enforced rules that keep a message and can match on its header, by their recipient pattern.
     pub(crate) enforced_on_header: CowMap<Option<MailboxPattern>, Vec<Arc<Rule>>>,
     /// Number of rules that depend on the canonical address of a recipient.
@@ -60,6 +62,7 @@ impl RuleIndex {
             prefix_lens: Counts::new(),
             allowed_until: CowMap::default(),
             enforced_recipients: CowMap::default(),
+            named_recipients: CowMap::default(),
             enforced_on_header: CowMap::default(),
             canonical_uses: 0,
         };
@@ -155,11 +158,15 @@ impl RuleIndex {
             }
             !rules.is_empty()
         };
+        let edit_count = |rules: &mut usize| {
+            *rules = rules.saturating_add_signed(by);
+            *rules > 0
+        };
         if let Some(recipient) = conditions.recipient.as_ref().filter(|_| rule.enforced) {
-            self.enforced_recipients.edit(recipient, |rules| {
-                *rules = rules.saturating_add_signed(by);
-                *rules > 0
-            });
+            self.enforced_recipients.edit(recipient, edit_count);
+        }
+        if let Some(recipient) = conditions.recipient.as_ref().filter(|to| to.address().is_some()) {
+            self.named_recipients.edit(recipient, edit_count);
         }
         let reads_header = conditions.sender.is_some() || conditions.header.is_some();
         if rule.enforced && rule.action <= Action::Hold && reads_header {

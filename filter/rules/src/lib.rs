@@ -10,6 +10,7 @@
 mod alias_paths;
 mod alias_senders;
 mod cow_map;
+mod former_recipients;
 mod header;
 mod hits;
 mod index;
@@ -21,6 +22,7 @@ mod tests;
 
 pub use alias_paths::AliasPaths;
 pub use alias_senders::{AliasAccess, AliasRestrictions, AliasSender, AliasSenders, NestedSenders};
+pub use former_recipients::FormerRecipients;
 pub use header::HeaderPattern;
 pub use hits::{HitCounter, Hits, forget_hits, read_hits};
 pub use index::RuleIndex;

@@ -6,10 +6,11 @@
 
 use std::{
     cmp::Reverse,
-    collections::{BTreeSet, HashSet},
+    collections::{BTreeMap, BTreeSet, HashSet},
     net::IpAddr,
 };
 
+use mailrook_former_addresses::FormerName;
 use mailrook_store_api::meta::PolicySubject;
 use mailrook_types::{AccountId, Address, Domain, ReversePath, Timestamp};
 
@@ -48,6 +49,8 @@ pub struct Destination<'a> {
     pub account: Option<AccountId>,
     /// Aliases on the way, which only enforced rules match. See [`AliasPaths`](crate::AliasPaths).
     pub via: &'a [Address],
+    /// Former addresses of the account. See [`FormerRecipients`](crate::FormerRecipients).
+    pub former: &'a [FormerName],
 }
 
 /// Sender addresses of a message that are authenticated by SPF, DKIM or a login.
@@ -75,6 +78,8 @@ pub struct RuleMatch<'a> {
     pub by_envelope: bool,
     /// True if the rule's sender pattern matches an address in `From`.
     pub by_author: bool,
+    /// True if the rule's recipient pattern matches only a former address of the account.
+    pub by_former_address: bool,
 }
 
 impl RuleMatch<'_> {
@@ -195,9 +200,12 @@ impl<'a> RuleMatcher<'a> {
     /// True if some header would make an enforced rule keep the message for this destination.
     fn awaits_enforced_rule(&self, to: Destination<'_>) -> bool {
         let recipients = RecipientPatterns::of(to);
-        let keys = recipients.own.into_iter().chain(recipients.via).map(Some).chain([None]);
+        let keys = recipients.all().cloned().map(Some).chain([None]);
         let lists = keys.filter_map(|key| self.index.enforced_on_header.get(&key));
-        lists.flatten().any(|rule| self.applies_to_session(rule))
+        lists.flatten().any(|rule| {
+            self.applies_to_session(rule)
+                && (recipients.is_present(rule) || recipients.is_former(rule))
+        })
     }
 
     /// True if the envelope alone shows that the copy for a destination will be held.
@@ -214,8 +222,7 @@ impl<'a> RuleMatcher<'a> {
             return Vec::new();
         }
         let recipients = RecipientPatterns::of(to);
-        let patterns = recipients.own.union(&recipients.via);
-        let by_recipient = patterns.filter_map(|one| index.by_recipient.get(one));
+        let by_recipient = recipients.all().filter_map(|one| index.by_recipient.get(one));
         let mut scopes = vec![
             PolicySubject::Site,
             PolicySubject::Domain(to.canonical.domain.clone()),
@@ -244,17 +251,15 @@ impl<'a> RuleMatcher<'a> {
         let sender = of.sender.as_ref();
         let by_envelope = sender.is_some_and(|one| self.senders.contains(one));
         let by_author = sender.is_some_and(|one| self.authors.contains(one));
-        let has_recipient = |one: &MailboxPattern| {
-            recipients.own.contains(one) || (rule.enforced && recipients.via.contains(one))
-        };
+        let by_former_address = !recipients.is_present(rule);
         let has_header = |pattern: &HeaderPattern| {
             (self.headers.as_ref()).is_none_or(|found| found.contains(pattern))
         };
         let is_match = self.applies_to_session(rule)
             && (sender.is_none() || by_envelope || by_author)
-            && of.recipient.as_ref().is_none_or(has_recipient)
+            && (!by_former_address || recipients.is_former(rule))
             && of.header.as_ref().is_none_or(has_header);
-        is_match.then_some(RuleMatch { rule, scope, by_envelope, by_author })
+        is_match.then_some(RuleMatch { rule, scope, by_envelope, by_author, by_former_address })
     }
 
     /// True if the rule is in force, and its origin and client match.
@@ -273,16 +278,40 @@ struct RecipientPatterns {
     own: BTreeSet<MailboxPattern>,
     /// Patterns of [`Destination::via`].
     via: BTreeSet<MailboxPattern>,
+    /// Patterns of [`Destination::former`], each with the time of the rename.
+    former: BTreeMap<MailboxPattern, Timestamp>,
 }
 
 impl RecipientPatterns {
     fn of(to: Destination<'_>) -> RecipientPatterns {
         let mut names = vec![to.recipient, to.canonical, to.address];
         names.dedup();
+        let former = |name: &FormerName| (MailboxPattern::exactly(&name.address), name.until);
         RecipientPatterns {
             own: names.into_iter().flat_map(MailboxPattern::matching).collect(),
             via: to.via.iter().flat_map(MailboxPattern::matching).collect(),
+            former: to.former.iter().map(former).collect(),
         }
+    }
+
+    /// Lists each pattern once.
+    fn all(&self) -> impl Iterator<Item = &MailboxPattern> {
+        let is_new = |one: &&MailboxPattern| !self.own.contains(*one) && !self.via.contains(*one);
+        self.own.union(&self.via).chain(self.former.keys().filter(is_new))
+    }
+
+    /// True if the rule has no recipient, or one that matches without a former address.
+    fn is_present(&self, rule: &Rule) -> bool {
+        let recipient = rule.conditions.recipient.as_ref();
+        recipient
+            .is_none_or(|one| self.own.contains(one) || (rule.enforced && self.via.contains(one)))
+    }
+
+    /// True if the rule named the account before a rename. A later rule, such as one that discards
+    /// mail for the old address, is not meant for the new one.
+    fn is_former(&self, rule: &Rule) -> bool {
+        let until = rule.conditions.recipient.as_ref().and_then(|one| self.former.get(one));
+        until.is_some_and(|until| rule.created <= *until)
     }
 }
 
@@ -304,6 +333,7 @@ impl RuleIndex {
             domain: &target.domain,
             account: None,
             via: &[],
+            former: &[],
         };
         let mut matcher = RuleMatcher::new(self, envelope);
         if !envelope.is_submitted {
@@ -336,6 +366,10 @@ fn precedence(of: RuleMatch<'_>) -> (u8, usize, [usize; 4], Action, &str) {
         _ => 0,
     };
     let (rule, conditions) = (of.rule, &of.rule.conditions);
-    let (count, specificity) = (conditions.count(), conditions.specificity());
+    let (count, mut specificity) = (conditions.count(), conditions.specificity());
+    if of.by_former_address {
+        // Below the present address, and still above any domain.
+        specificity[0] /= 2;
+    }
     (scope, count, specificity, rule.action, &rule.id)
 }

@@ -14,6 +14,9 @@ const SUBDOMAINS: &str = "@*.";
 /// Number of patterns that match a subaddress in a domain of three labels.
 const USUAL_PATTERNS: usize = 10;
 
+/// Specificity of a full address: more than twice that of any domain, which has at most 127 labels.
+const ADDRESS_SPECIFICITY: usize = 1000;
+
 /// Set of addresses, without regard to letter case.
 ///
 /// | text | addresses |
@@ -49,6 +52,11 @@ impl MailboxPattern {
         MailboxPattern(NULL_SENDER.to_owned())
     }
 
+    /// Pattern that names this address.
+    pub(crate) fn exactly(address: &Address) -> MailboxPattern {
+        MailboxPattern(address.to_lowercase().to_string())
+    }
+
     /// All patterns that match `address`.
     pub fn matching(address: &Address) -> Vec<MailboxPattern> {
         let (local, domain) = (address.local.to_lowercase(), address.domain.as_str());
@@ -81,8 +89,6 @@ impl MailboxPattern {
 
     /// Specificity among the patterns that match an address: the narrowest ranks highest. Never 0.
     pub(crate) fn specificity(&self) -> usize {
-        /// Specificity of a full address: above that of any domain, which has at most 127 labels.
-        const ADDRESS: usize = 1000;
         let of_domain = |domain: &str, extra| 3 * domain.split('.').count() + extra;
         match self.0.rsplit_once('@') {
             None => of_domain(&self.0, 0),
@@ -91,7 +97,7 @@ impl MailboxPattern {
                 Some(parent) => of_domain(parent, 1),
                 None => of_domain(domain, 2),
             },
-            Some((local, _)) => ADDRESS + local.len(),
+            Some((local, _)) => ADDRESS_SPECIFICITY + local.len(),
         }
     }
 }

@@ -92,6 +92,7 @@ fn for_ann<T>(check: impl FnOnce(Destination<'_>) -> T) -> T {
         domain: &ann.domain,
         account: Some(ANN),
         via: &[],
+        former: &[],
     })
 }
 
@@ -379,4 +380,18 @@ fn nested_senders_keep_their_format() {
     let key = PolicyKey::of(PolicyKind(31), PolicySubject::Alias(address("all@a.test")));
     let golden = br#"{"local":true,"members":false,"patterns":[]}"#;
     assert_eq!(policies::put(key, &senders).value.unwrap(), golden);
+}
+
+#[tokio::test]
+async fn former_addresses_are_read_only_if_a_rule_names_a_recipient() {
+    let store = MemoryCluster::new();
+    store.set_reachable(false);
+    let (ann, cache) = (address("ann@b.test"), mailrook_former_addresses::FormerIndex::cache());
+    for (pattern, is_read) in [("@b.test", false), ("ann@", false), ("anna@b.test", true)] {
+        let mut rule = stored("a site junk");
+        rule.value.conditions.recipient = MailboxPattern::parse(pattern).ok();
+        let (index, to) = (RuleIndex::new(vec![rule]), [(&ann, Some(ANN))]);
+        let found = FormerRecipients::find(&index, &cache, &store, &ann, &to).await;
+        assert_eq!(found.is_err(), is_read, "{pattern}");
+    }
 }

@@ -6,10 +6,11 @@
 use std::{collections::HashMap, net::IpAddr, sync::Arc, time::Duration};
 
 use mailrook_config::ClientPreset;
+use mailrook_former_addresses::{FormerAddress, FormerIndex};
 use mailrook_policies::PolicyCache;
 use mailrook_rules::{
-    AliasAccess, AliasPaths, AliasRestrictions, AliasSender, Destination, Envelope, HitCounter,
-    Rule, RuleIndex, RuleMatcher,
+    AliasAccess, AliasPaths, AliasRestrictions, AliasSender, Destination, Envelope,
+    FormerRecipients, HitCounter, Rule, RuleIndex, RuleMatcher,
 };
 use mailrook_sieve_delivery::SieveDelivery;
 use mailrook_smtp_proto::{EnhancedCode, MailCommand, ReplyCode, SmtpReply};
@@ -37,6 +38,7 @@ const AUTHORS_MAX: usize = 32;
 pub(crate) struct AccessRules {
     rules: Arc<PolicyCache<Rule, RuleIndex>>,
     aliases: AliasRestrictions,
+    former: PolicyCache<FormerAddress, FormerIndex>,
     hits: Option<Arc<HitCounter>>,
 }
 
@@ -51,6 +53,8 @@ pub(crate) struct TransactionRules {
     canonical: HashMap<Address, Address>,
     /// Aliases between each recipient and its destinations.
     paths: HashMap<Address, AliasPaths>,
+    /// Former addresses of the accounts that each recipient resolves to.
+    former: HashMap<Address, FormerRecipients>,
     /// Primary domain of each destination account, which differs during a rename.
     domains: HashMap<Domain, Domain>,
     /// Recipients that require an authenticated envelope sender, each with the alias that requires
@@ -76,6 +80,7 @@ impl AccessRules {
         Arc::new(AccessRules {
             rules: sieve.map_or_else(|| Arc::new(RuleIndex::cache()), SieveDelivery::rule_cache),
             aliases: AliasRestrictions::default(),
+            former: FormerIndex::cache(),
             hits: outgoing.map(|outgoing| HitCounter::new(Arc::clone(&outgoing.tables))),
         })
     }
@@ -100,7 +105,7 @@ impl TransactionRules {
     pub(crate) fn destinations<'a>(&'a self, route: &'a RecipientRoute) -> Vec<Destination<'a>> {
         let recipient = &route.address;
         let canonical = self.canonical.get(recipient).unwrap_or(recipient);
-        let paths = self.paths.get(recipient);
+        let (paths, former) = (self.paths.get(recipient), self.former.get(recipient));
         let destination = |(address, account): (&'a Address, Option<AccountId>)| Destination {
             recipient,
             canonical,
@@ -108,6 +113,7 @@ impl TransactionRules {
             domain: self.domains.get(&address.domain).unwrap_or(&address.domain),
             account,
             via: paths.map_or(&[], |paths| paths.to(address, account)),
+            former: former.map_or(&[], |former| former.of(account)),
         };
         route.destinations().map(destination).collect()
     }
@@ -185,6 +191,9 @@ pub(crate) async fn check_recipient(
         let paths = AliasPaths::find(&index, directory, &route.address).await;
         state.paths.insert(route.address.clone(), paths.map_err(defer)?);
         let destinations = Vec::from_iter(route.destinations());
+        let cache = &shared.rules.former;
+        let find = FormerRecipients::find(&index, cache, directory, &route.address, &destinations);
+        state.former.insert(route.address.clone(), Box::pin(find).await.map_err(defer)?);
         for (address, account) in destinations {
             if account.is_some() && !state.domains.contains_key(&address.domain) {
                 let primary = directory.canonical_domain(&address.domain).await;

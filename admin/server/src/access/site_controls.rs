@@ -9,6 +9,7 @@ use mailrook_admin_api::{
 };
 use mailrook_disablement::{DisabledBy, Disablement};
 use mailrook_domains::domain_controls::{domain_limits, is_suspended};
+use mailrook_former_addresses::FormerIndex;
 use mailrook_policies as policies;
 use mailrook_quota::{QuotaDefaults, UNLIMITED};
 use mailrook_rules::{MailboxPattern, Rule};
@@ -35,6 +36,9 @@ impl ScopedHandler<'_> {
             | AdminRequest::Lifecycle(LifecycleRequest::AccountRename { from, to, .. }) => {
                 (from, Some(to), "renaming")
             }
+            AdminRequest::Lifecycle(LifecycleRequest::AddressRelease { address }) => {
+                return self.check_release(address).await;
+            }
             _ => return Ok(()),
         };
         let directory = &*self.handler.directory;
@@ -51,6 +55,10 @@ impl ScopedHandler<'_> {
         if to.is_some_and(|to| to.domain != domain) {
             is_controlled |= is_suspended(directory, &domain).await?;
             is_controlled |= self.has_journal(PolicySubject::Domain(domain)).await?;
+            let index = FormerIndex::cache().get(directory).await?;
+            for former in index.of_address(directory, &canonical).await? {
+                is_controlled |= self.changes_enforced_rules(&former, &canonical).await?;
+            }
         }
         if let Some(to) = to {
             is_controlled |= self.changes_enforced_rules(&canonical, to).await?;
@@ -117,6 +125,22 @@ impl ScopedHandler<'_> {
         let [bytes, messages] = [0, 1].map(|at| assigned[at].or(site[at]).unwrap_or(UNLIMITED));
         let limits = domain_limits(directory, &domain).await?;
         Ok([limits.storage_bytes.map_or(bytes, |_| UNLIMITED), messages])
+    }
+
+    /// Refuses to release a former address through which an enforced rule may cover an account.
+    async fn check_release(&self, address: &Address) -> CheckResult {
+        let names = self.handler.address_in_all_domains(address).await?;
+        for record in self.handler.address_holds().former_addresses().await? {
+            if let PolicySubject::Account(id) = record.key.owner
+                && names.contains(&record.value.address)
+                && let Some(account) = self.handler.directory.account_by_id(id).await?
+                && names.iter().any(|name| name.domain == account.address.domain)
+                && self.changes_enforced_rules(address, &account.address).await?
+            {
+                return Err(denial(Permission::Site, &format!("releasing {address}")));
+            }
+        }
+        Ok(())
     }
 
     /// True if an enforced rule matches only one of two addresses. Gaining a rule counts too,

@@ -3,10 +3,11 @@
 use std::collections::HashMap;
 
 use mailrook_admin_api::{RuleReply, RuleTestDestination, RuleTestMatch, RuleTestMessage};
+use mailrook_former_addresses::FormerIndex;
 use mailrook_policies as policies;
 use mailrook_rules::{
-    AliasAccess, AliasPaths, AliasRestrictions, AliasSender, Destination, Envelope, RuleIndex,
-    RuleMatch, RuleMatcher, SenderProof,
+    AliasAccess, AliasPaths, AliasRestrictions, AliasSender, Destination, Envelope,
+    FormerRecipients, RuleIndex, RuleMatch, RuleMatcher, SenderProof,
 };
 use mailrook_smtp_server::header_authors;
 use mailrook_store_api::meta::RecipientResolution;
@@ -62,6 +63,10 @@ impl RequestHandler {
             *primary = directory.canonical_domain(name).await?;
         }
         let paths = AliasPaths::find(&index, directory, recipient).await?;
+        let cache = FormerIndex::cache();
+        let resolved = Vec::from_iter(targets.iter().map(|(address, id)| (address, *id)));
+        let former = FormerRecipients::find(&index, &cache, directory, recipient, &resolved);
+        let former = Box::pin(former).await?;
         let mut all = Vec::with_capacity(targets.len());
         for (address, account) in &targets {
             all.push(Destination {
@@ -71,6 +76,7 @@ impl RequestHandler {
                 domain: &domains[&address.domain],
                 account: *account,
                 via: paths.to(address, *account),
+                former: former.of(*account),
             });
         }
         let owner = match &test.sender {
@@ -147,6 +153,7 @@ impl RequestHandler {
                 Some(winner) if deciding != Some(at) => {
                     format!("rule {} {}", winner.rule.id, winner.advantage_over(one))
                 }
+                _ if one.by_former_address => "matches a former address of the account".to_owned(),
                 _ if one.by_envelope => "matches the envelope sender".to_owned(),
                 _ if one.by_author => "matches the From header".to_owned(),
                 _ => "matches".to_owned(),

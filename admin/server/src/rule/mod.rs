@@ -70,7 +70,10 @@ impl RequestHandler {
         let before = policies::get::<Rule>(directory, key.clone()).await?;
         if let Some(before) = &before {
             rule.id.clone_from(&before.value.id);
-            rule.created = before.value.created;
+            // Only a rule from before a rename follows the account, and a new action is a new decision.
+            if before.value.action == rule.action && !before.value.has_expired(rule.created) {
+                rule.created = before.value.created;
+            }
         }
         let was_enforced = before.as_ref().is_some_and(|of| of.value.enforced);
         let lapse = (was_enforced && !rule.enforced).then(|| {

@@ -19,6 +19,7 @@ use std::{
     },
 };
 
+use mailrook_former_addresses::{FormerAddress, FormerIndex};
 use mailrook_policies::PolicyCache;
 use mailrook_store_api::{
     AccountDirectory, MailQueue, SharedTables, StoreError, StoreFuture,
@@ -49,6 +50,7 @@ pub struct SenderPolicies {
     holds: SendingHolds,
     limits: PolicyCache<LimitOverrides, LimitIndex>,
     relays: PolicyCache<SenderRelay, RelayIndex>,
+    former: PolicyCache<FormerAddress, FormerIndex>,
     /// True if any sender had a relay host at the last lookup.
     has_relays: AtomicBool,
     counters: Arc<HourlyCounters>,
@@ -91,6 +93,7 @@ impl SenderPolicies {
             queue,
             limits: PolicyCache::new(LimitIndex::new),
             relays: PolicyCache::new(RelayIndex::new),
+            former: FormerIndex::cache(),
             has_relays: AtomicBool::new(false),
             counters: HourlyCounters::new(tables),
             unchecked: Mutex::default(),
@@ -137,7 +140,10 @@ impl SenderPolicies {
                 self.has_relays.store(!relays.is_empty(), Ordering::Relaxed);
                 let senders = match relays.is_empty() && !routes.depends_on_sender() {
                     true => Vec::new(),
-                    false => senders::find(&*self.directory, &relays, &job.envelope).await?,
+                    false => {
+                        let former = self.former.get(&*self.directory).await?;
+                        senders::find(&*self.directory, &relays, &former, &job.envelope).await?
+                    }
                 };
                 let allows_relay =
                     !senders.is_empty() && transport.allows_sender_relay(&job.destination);

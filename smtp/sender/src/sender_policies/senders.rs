@@ -1,5 +1,6 @@
 //! Names under which the sender of a message may have a route or a relay host.
 
+use mailrook_former_addresses::FormerIndex;
 use mailrook_store_api::{
     AccountDirectory, StoreError,
     shard::{QueuedEnvelope, QueuedMessageOrigin},
@@ -24,6 +25,7 @@ pub(crate) fn causing_account(envelope: &QueuedEnvelope) -> Option<AccountId> {
 pub(super) async fn find(
     directory: &dyn AccountDirectory,
     relays: &RelayIndex,
+    former: &FormerIndex,
     envelope: &QueuedEnvelope,
 ) -> Result<Vec<SenderMatch>, StoreError> {
     let sender = match &envelope.reverse_path {
@@ -37,8 +39,12 @@ pub(super) async fn find(
         None => None,
     };
     let owner = record.map(|record| record.address).or_else(|| forwarder(envelope));
-    let (addresses, domains) = names(directory, sender).await?;
-    let (own_addresses, own_domains) = names(directory, owner).await?;
+    let (mut addresses, domains) = names(directory, former, sender).await?;
+    let (own_addresses, own_domains) = names(directory, former, owner).await?;
+    // An account that still sends from a former address also has the names before that one.
+    if let Some(at) = own_addresses.iter().position(|own| addresses.contains(own)) {
+        addresses.extend_from_slice(&own_addresses[at + 1..]);
+    }
     let mut senders = Vec::new();
     let mut add = |names: Vec<RelayedSender>, with_relay: bool| {
         for name in names {
@@ -60,10 +66,12 @@ pub(super) async fn find(
     Ok(senders)
 }
 
-/// Lists an address with and without its detail, and then its domains. An address in an alias
-/// domain, such as the old name of a renamed one, also has the names of the primary domain.
+/// Lists an address with and without its detail, the former addresses of its account, and then its
+/// domains. An address in an alias domain, such as the old name of a renamed one, also has the names
+/// of the primary domain.
 async fn names(
     directory: &dyn AccountDirectory,
+    former: &FormerIndex,
     address: Option<Address>,
 ) -> Result<(Vec<RelayedSender>, Vec<RelayedSender>), StoreError> {
     let Some(address) = address.map(|address| address.to_lowercase()) else {
@@ -73,12 +81,13 @@ async fn names(
     // A remote sender has no owner here.
     let user = owner.or_else(|| RecipientDelimiters::default().users(&address).pop());
     let user = user.map(|user| user.local);
+    let former = Box::pin(former.of_address(directory, &address)).await?;
     let Address { local, domain } = address;
     let primary = directory.canonical_domain(&domain).await?;
     let mut domains = vec![domain, primary];
     domains.dedup();
     let mut addresses = Vec::new();
-    for local in [local].into_iter().chain(user) {
+    for local in [local].into_iter().chain(user).chain(former.into_iter().map(|name| name.local)) {
         for domain in &domains {
             let (local, domain) = (local.clone(), domain.clone());
             addresses.push(RelayedSender::Address(Address { local, domain }));

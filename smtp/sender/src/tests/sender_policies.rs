@@ -3,6 +3,7 @@
 use std::{sync::Arc, time::Duration};
 
 use mailrook_domains::domain_controls::DomainSuspension;
+use mailrook_former_addresses::FormerAddress;
 use mailrook_policies as policies;
 use mailrook_store_api::{
     AccountDirectory, DirectoryCalls, MailQueue, OutgoingMessage, StoreFuture,
@@ -395,6 +396,39 @@ async fn a_failing_route_does_not_delay_the_others() {
     site.enqueue(site.mail(site.bob, "bob@example.test", &["b@one.test"])).await;
     let is_sent = async || site.delivered() == ["b@one.test as bob"];
     eventually(TIMEOUT, "the other login works", is_sent).await;
+}
+
+#[tokio::test]
+async fn relay_host_follows_renames_until_the_address_is_reassigned() {
+    let site = Site::new().await;
+    let at = |local: &str| address(&format!("{local}@example.test"));
+    let rename = async |account, from, to| {
+        let (key, address) = (FormerAddress::key(account, &at(from)), at(from));
+        site.change(policies::put(key, &FormerAddress { address })).await;
+        let command = MetaCommand::RenameAccount { from: at(from), to: at(to) };
+        AccountDirectory::command(&site.rig.store, command).await.unwrap();
+    };
+    let relay_of = async |local: &str| {
+        let (sender, to) = (at(local).to_string(), format!("{local}@one.test"));
+        site.enqueue(site.mail(site.ann, &sender, &[&to])).await;
+        site.rig.until_empty().await;
+        site.rig.remotes.delivered().pop().unwrap().replace(&to, "")
+    };
+    site.set_relay(RelayedSender::Domain(domain("example.test")), "domain").await;
+    site.set_relay(RelayedSender::Address(at("ann")), "ann").await;
+    site.set_relay(RelayedSender::Address(at("ann+shop")), "shop").await;
+    let _runner = site.runner(1);
+    rename(site.ann, "ann", "anna").await;
+    rename(site.ann, "anna", "anne").await;
+    for local in ["anne", "anne+other", "anna"] {
+        assert_eq!(relay_of(local).await, " as ann", "{local}");
+    }
+    assert_eq!(relay_of("anne+shop").await, " as shop");
+    assert_eq!(relay_of("bob").await, " as domain");
+    site.set_relay(RelayedSender::Address(at("anna")), "anna").await;
+    assert_eq!(relay_of("anne").await, " as anna");
+    rename(site.bob, "bob", "anna").await;
+    assert_eq!(relay_of("anne").await, " as ann");
 }
 
 #[tokio::test]

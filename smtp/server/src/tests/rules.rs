@@ -1,5 +1,6 @@
 //! Access rules, and restrictions on the senders of aliases.
 
+use mailrook_former_addresses::FormerAddress;
 use mailrook_policies as policies;
 use mailrook_rules::{
     Action, AliasSenders, Conditions, HeaderPattern, MailboxPattern, Origin, Rule,
@@ -136,6 +137,30 @@ async fn an_accounts_rule_rejects_only_its_own_mail() {
     assert_eq!(counts(&rig, USER1).await, (0, 1));
     assert_eq!(counts(&rig, USER2).await, (1, 0));
     assert_eq!(rig.jobs().await, 0, "no bounce");
+}
+
+#[tokio::test]
+async fn recipient_rule_follows_a_rename_and_defers_if_it_cannot_tell() {
+    let rig = Rig::open().await;
+    let (new, recipient) = ("one@example.test", MailboxPattern::parse(USER1).ok());
+    add(&rig, None, Action::Reject, Conditions { recipient, ..sender("client.test") }).await;
+    let id = rig.twin.account_by_address(&address(USER1)).await.unwrap().unwrap().id;
+    let key = FormerAddress::key(id, &address(USER1));
+    let mut record = policies::put(key, &FormerAddress { address: address(USER1) });
+    policies::change(&rig.twin, vec![record.clone()]).await.unwrap().unwrap();
+    let rename = MetaCommand::RenameAccount { from: address(USER1), to: address(new) };
+    rig.twin.command(rename).await.unwrap();
+
+    let mut mx = client(&rig, SmtpServiceKind::Mx).await;
+    for to in [new, "One+x@example.test", "sales@example.test"] {
+        rcpt(&mut mx, "a@client.test", to, "550 5.7.1").await;
+    }
+    offer(&mut mx, "a@client.test", &[BOTH], "250").await;
+    assert_eq!([counts(&rig, new).await, counts(&rig, USER2).await], [(0, 1), (1, 0)]);
+
+    record.value = Some(b"unreadable".to_vec());
+    policies::change(&rig.twin, vec![record]).await.unwrap().unwrap();
+    rcpt(&mut mx, "a@client.test", new, "451").await;
 }
 
 #[tokio::test]

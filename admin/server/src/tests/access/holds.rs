@@ -105,6 +105,17 @@ async fn held_mail_is_filtered_by_reason_and_shows_its_expiry() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn kind_of_a_hold_is_hidden_with_its_detail() {
+    for (grant, kind) in [(RoleGrant::SITE, "hook"), (own(Role::Domain), "ordinary")] {
+        let caller = Caller::new(&grant).await;
+        let placed = JobHold { detail: "hook scanner".to_owned(), ..hold(HoldReason::Rule, None) };
+        let mail = caller.site.receive("user@own.test", Some(placed)).await;
+        let shown = caller.get("queue-show", mail.named()).await;
+        assert_eq!(shown["queued_message"]["jobs"][0]["hold"]["kind"], kind);
+    }
+}
+
+#[tokio::test(start_paused = true)]
 async fn subjects_are_decoded_for_the_roles_that_may_see_them() {
     for (role, subject) in
         [(Role::Domain, json!("New bank détails")), (Role::HelpDesk, Value::Null)]
@@ -396,7 +407,7 @@ async fn history_and_held_mail_follow_a_rename_but_not_a_reused_name() {
 
 impl Caller {
     /// Counts the traced messages and the audit entries that the caller sees of an address.
-    async fn history_counts(&self, address: &str) -> [usize; 2] {
+    pub(super) async fn history_counts(&self, address: &str) -> [usize; 2] {
         let search = json!({"query": address, "limit": 5});
         let trace = self.get("trace/search", search).await;
         let audit = self.get("trace/audit", json!({"text": address})).await;
