@@ -5,6 +5,9 @@
 
 #![allow(clippy::unwrap_used, reason = "a test")]
 
+use std::collections::BTreeMap;
+use std::io::{BufRead, BufReader, Read, Write};
+use std::net::{SocketAddr, TcpListener};
 use std::path::PathBuf;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread;
@@ -13,7 +16,7 @@ use std::time::{Duration, Instant};
 use mailrook_tests::client::{Imap, Smtp, dot_stuffed};
 use mailrook_tests::cluster::{Clients, Cluster, ClusterOptions};
 use mailrook_tests::harness::{Node, NodeOptions, mailrook_bin, wait_until};
-use serde_json::Value;
+use serde_json::{Value, json};
 
 /// Environment variable with the folder of released programs, each named by its commit.
 const PROGRAMS: &str = "MAILROOK_RELEASED_PROGRAMS";
@@ -300,4 +303,112 @@ fn cluster_of_the_previous_release_is_upgraded_and_downgraded_under_load() {
         node.ask(&["cluster", "upgrade"], "").unwrap();
     });
     assert_eq!(feature_level(&cluster), LEVEL_HIGHEST);
+}
+
+#[test]
+#[ignore = "needs --long"]
+fn held_and_quarantined_mail_keeps_its_state_through_an_upgrade_and_back() {
+    let (previous, this) = (released_program(PREVIOUS), mailrook_bin().unwrap());
+    let options =
+        NodeOptions { accounts: 2, binary: Some(previous.clone()), ..NodeOptions::default() };
+    let mut site = Node::start_with(options).unwrap();
+    for domain in ["@rule.test", "@kept-rule.test"] {
+        let rule = ["rule", "add", "--origin", "submitted", "--action", "hold", "--recipient"];
+        run(&site, &[&rule[..], &[domain]].concat());
+    }
+    let hook = format!(
+        "[[hook]]\nkind = \"rspamd\"\naddress = \"{}\"\napplies_to = [\"submission\"]\n\
+         on_failure = \"defer\"\n",
+        start_scanner()
+    );
+    site.restart_with(&hook).unwrap();
+    let placed = place_holds(&site, 0);
+
+    site.restart_as(&this).unwrap();
+    assert_eq!(holds(&site, 0), placed);
+    // Both releases store the same holds.
+    assert_eq!(place_holds(&site, 1), placed);
+
+    // Each release ends the holds of the other.
+    site.restart_as(&previous).unwrap();
+    assert_eq!([&holds(&site, 0), &holds(&site, 1)], [&placed; 2]);
+    assert_bulk_releases_spare_other_holds(&site, 1);
+    site.restart_as(&this).unwrap();
+    assert_bulk_releases_spare_other_holds(&site, 0);
+}
+
+/// Starts a stand-in for rspamd that quarantines the mail for `hook.test` and `kept-hook.test`.
+fn start_scanner() -> SocketAddr {
+    let listener = TcpListener::bind("127.0.0.1:0").unwrap();
+    let address = listener.local_addr().unwrap();
+    let serve = |stream: std::net::TcpStream| {
+        let (mut reader, mut head) = (BufReader::new(&stream), String::new());
+        while reader.read_line(&mut head)? > "\r\n".len() {}
+        let head = head.to_lowercase();
+        let length = head.lines().find_map(|line| line.strip_prefix("content-length: "));
+        reader.read_exact(&mut vec![0; length.map_or(0, |length| length.parse().unwrap())])?;
+        let action = if head.contains("hook.test") { "quarantine" } else { "no action" };
+        let body = json!({"action": action, "messages": {"smtp_message": "Eicar"}}).to_string();
+        write!(&stream, "HTTP/1.1 200 OK\r\nContent-Length: {}\r\n\r\n{body}", body.len())
+    };
+    // A server that is stopping may drop its connection.
+    thread::spawn(move || listener.incoming().flatten().for_each(|stream| drop(serve(stream))));
+    address
+}
+
+fn queued_jobs(site: &Node, account: usize) -> Vec<Value> {
+    let list = site.json_at(0, &["queue", "list", "--account", &site.account(account).user]);
+    serde_json::from_value(list.unwrap()["queued"].take()).unwrap()
+}
+
+/// Returns the reason and detail of each hold on an account's mail, and if it expires, by
+/// destination.
+fn holds(site: &Node, account: usize) -> BTreeMap<String, Value> {
+    let held = queued_jobs(site, account).into_iter().filter(|job| job["state"] == "held");
+    let entry = |job: Value| {
+        let hold = &job["hold"];
+        let state = json!([hold["reason"], hold["detail"], hold["expires"].is_string()]);
+        (job["destination"].as_str().unwrap().to_owned(), state)
+    };
+    held.map(entry).collect()
+}
+
+/// Submits a message for each kind of hold, to a domain that is named after it.
+fn place_holds(site: &Node, account: usize) -> BTreeMap<String, Value> {
+    let (user, password) = (&site.account(account).user, &site.account(account).password);
+    let mut smtp = Smtp::login(site.ports().submission, user, password).unwrap();
+    let mut submit = |domain: &str| {
+        let message = format!("From: {user}\r\nSubject: {domain}\r\n\r\ntext\r\n");
+        let to = format!("a@{domain}");
+        smtp.send_stuffed(user, &[&to], &dot_stuffed(message.as_bytes())).unwrap();
+    };
+    let hold = |domain: &str| {
+        let job = queued_jobs(site, account).into_iter().find(|job| job["destination"] == domain);
+        run(site, &["queue", "hold", job.unwrap()["id"].as_str().unwrap()]);
+    };
+    submit("individual.test");
+    hold("individual.test");
+    submit("account.test");
+    run(site, &["queue", "hold", "--account", user, "--ongoing"]);
+    for domain in ["hook.test", "kept-hook.test", "rule.test", "kept-rule.test"] {
+        submit(domain);
+    }
+    hold("kept-hook.test");
+    hold("kept-rule.test");
+
+    let placed = holds(site, account);
+    assert_eq!(placed.len(), 6, "{placed:?}");
+    let expiring = placed.iter().filter(|(_, state)| state[2] == true).map(|(domain, _)| domain);
+    assert_eq!(Vec::from_iter(expiring), ["hook.test", "rule.test"], "{placed:?}");
+    placed
+}
+
+fn assert_bulk_releases_spare_other_holds(site: &Node, account: usize) {
+    let release = ["queue", "release", "--yes", "--account", &site.account(account).user];
+    let held_after = |options: &[&str]| {
+        run(site, &[&release[..], options].concat());
+        Vec::from_iter(holds(site, account).into_keys()).join(" ").replace(".test", "")
+    };
+    assert_eq!(held_after(&["--ongoing"]), "hook individual kept-hook kept-rule rule");
+    assert_eq!(held_after(&["--reason", "rule"]), "hook individual kept-hook");
 }

@@ -92,12 +92,12 @@ pub use backup::{
 };
 pub use bayes::{BayesClassification, BayesStatistics, BayesTrainingMessage};
 pub use catch_up::ReplicaCatchUp;
-pub use client::{AdminClient, AdminClientError};
+pub use client::{AdminClient, AdminClientError, ServerRefusal, Unsupported};
 pub use cluster::{
     AutoRebalanceStatus, BlockedReplicaMoves, ClientDrainStatus, ClusterCaStatus,
-    ClusterNodeStatus, ClusterStatus, LocalClusterView, LocalReplicaStatus, MissingReplicas,
-    NodeLatency, NodeLossImpact, OldCopyStatus, PeerNodeStatus, RaftGroupStatus, ReplicaDigest,
-    ShardVerification, VerificationVerdict, ZoneLossImpact,
+    ClusterNodeStatus, ClusterStatus, LinkFault, LocalClusterView, LocalReplicaStatus,
+    MissingReplicas, NodeLatency, NodeLossImpact, OldCopyStatus, PeerNodeStatus, RaftGroupStatus,
+    ReplicaDigest, ShardVerification, VerificationVerdict, ZoneLossImpact,
 };
 pub use console_session::{
     CONSOLE_COOKIE, ConsoleSession, SignInOptions, SignInRefusal, SignInRequest,
@@ -124,15 +124,15 @@ pub use pages::Pages;
 pub use queue::{
     CHANGED_MAX, DeliveryState, DestinationBacklog, HoldReason, InvalidQueueName, QueueAction,
     QueueAddressFilter, QueueCursor, QueueEntryName, QueueFilter, QueueOrLogName, QueueOverview,
-    QueuePage, QueueSenders, QueuedHeaderField, QueuedHoldInfo, QueuedJobInfo, QueuedJobName,
-    QueuedMessageInfo, QueuedMessageName, QueuedPreview, QueuedRecipientInfo, QueuedSubject,
-    SUBJECTS_MAX, SenderBacklog, UndeliverableBacklog, UnreachedShard,
+    QueuePage, QueueSenders, QueuedHeaderField, QueuedHoldInfo, QueuedHoldKind, QueuedJobInfo,
+    QueuedJobName, QueuedMessageInfo, QueuedMessageName, QueuedPreview, QueuedRecipientInfo,
+    QueuedSubject, SUBJECTS_MAX, SenderBacklog, UndeliverableBacklog, UnreachedShard,
 };
 pub use remote::{AdminUrl, RemoteServer};
 pub use restore::{
     PolicyState, RESTORE_BYTES_MAX, RestoreBatch, RestoreReply, RestoreStep, RestoredAccount,
     RestoredCard, RestoredPassword, RestoredPolicy, RestoredSecondFactor, RestoredSetting,
-    RestoredSubject, RestoredUidl, StoredMessageInfo,
+    RestoredSubject, RestoredUidl, StoredMessageInfo, restore_origin,
 };
 pub use role::{InvalidRoleGrant, Role, RoleGrant};
 pub use scrub::{DamagedMessage, ReplicaDamage, ScrubStatus};

@@ -1,7 +1,7 @@
 //! The administrator on whose behalf a request runs, as holds and the trace record it.
 
 use mailrook_admin_api::{AdminRequest, LifecycleRequest};
-use mailrook_store_api::shard::{HoldOwner, HoldReason, JobHold};
+use mailrook_store_api::shard::{HoldKind, HoldOwner, JobHold};
 use mailrook_types::{AccountId, Timestamp};
 
 use crate::{
@@ -9,9 +9,6 @@ use crate::{
     request_checks::check_request,
     request_handler::{AdminError, AdminResult, RequestHandler},
 };
-
-/// Start of the trace text of an administrator's action; the name follows.
-pub(crate) const BY_ADMINISTRATOR: &str = "by administrator ";
 
 /// Caller of a request.
 #[derive(Clone, Copy)]
@@ -28,28 +25,16 @@ impl Operator<'_> {
     pub(crate) const SITE: Operator<'static> =
         Operator { name: None, account: None, scope: &DomainScope::SITE };
 
-    /// Returns "by administrator NAME", for the trace.
-    pub(crate) fn attribution(&self) -> String {
-        match self.name {
-            Some(name) => format!("{BY_ADMINISTRATOR}{name}"),
-            None => "by an administrator".to_owned(),
-        }
-    }
-
     /// Returns a hold in this caller's name.
-    pub(crate) fn hold(&self, owner: HoldOwner) -> JobHold {
-        JobHold {
-            reason: HoldReason::Administrator,
-            owner,
-            detail: self.name.unwrap_or_default().to_owned(),
-            since: Timestamp::now(),
-        }
+    pub(crate) fn hold(&self, kind: HoldKind, owner: HoldOwner) -> JobHold {
+        JobHold::new(kind, self.name.unwrap_or_default(), owner, Timestamp::now())
     }
 }
 
 impl RequestHandler {
     /// Handles a request that is already authorized. Requests that place or end holds, or that
-    /// disable or enable accounts or create tokens, record the caller.
+    /// disable or enable accounts or create tokens, record the caller. Those that describe
+    /// settings keep to the caller's scope.
     pub(crate) async fn handle_by(&self, by: Operator<'_>, request: AdminRequest) -> AdminResult {
         check_request(&request).map_err(AdminError::Invalid)?;
         match request {
@@ -63,9 +48,11 @@ impl RequestHandler {
             AdminRequest::AccountImport { accounts, dry_run } => {
                 Box::pin(self.import_accounts(by, accounts, dry_run)).await
             }
-            AdminRequest::Lifecycle(offboard @ LifecycleRequest::AccountOffboard(_)) => {
-                Box::pin(self.handle_lifecycle(by, offboard)).await
-            }
+            AdminRequest::Lifecycle(
+                request @ (LifecycleRequest::AccountOffboard(_)
+                | LifecycleRequest::AddressSettings { .. }
+                | LifecycleRequest::DomainSettings { .. }),
+            ) => Box::pin(self.handle_lifecycle(by, request)).await,
             AdminRequest::Administrator(request) => {
                 Box::pin(self.handle_administrator(by, request)).await
             }

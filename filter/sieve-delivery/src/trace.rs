@@ -1,12 +1,12 @@
 //! Trace steps for a recipient: the actions of its scripts, and what became of its copy.
 
-use std::collections::BTreeSet;
+use std::{collections::BTreeSet, fmt::Display};
 
 use mailrook_store_api::{
     StoreError,
     shard::{DeliveryOutcome, QueuedMessageOrigin},
 };
-use mailrook_trace::{STORED_DSN_PREFIX, note_for};
+use mailrook_trace::{StepCause, note_for};
 
 use crate::{
     delivery::Attempt,
@@ -46,7 +46,7 @@ impl Attempt<'_> {
 
     /// Notes where the scripts stored and sent the message, or which of them dropped it.
     fn trace_copies(&self, plan: &Plan) {
-        let (owner, what) = (self.recipient.owner, self.stored_prefix());
+        let owner = self.recipient.owner;
         let filings = &plan.actions.filings;
         if filings.iter().any(|filing| filing.mailbox.is_none()) {
             self.trace_kept_copy();
@@ -54,11 +54,11 @@ impl Attempt<'_> {
         for filing in filings {
             match (&filing.mailbox, filing.special_use) {
                 (None, _) => {}
-                (Some(name), None) => note_for("stored", owner, format_args!("{what}in {name}")),
+                (Some(name), None) => self.note_stored(format_args!("in {name}")),
                 (Some(name), Some(special_use)) => {
                     let preferred = special_use.attribute();
-                    let text = format_args!("{what}in the {preferred} mailbox, or else in {name}");
-                    note_for("stored", owner, text);
+                    let text = format_args!("in the {preferred} mailbox, or else in {name}");
+                    self.note_stored(text);
                 }
             }
         }
@@ -85,23 +85,24 @@ impl Attempt<'_> {
     }
 
     /// Marks the steps of a DSN, because a session also stores the DSN for its own message.
-    fn stored_prefix(&self) -> &'static str {
+    fn note_stored(&self, place: impl Display) {
         match self.mail.log_id.ends_with("-r") {
-            true => STORED_DSN_PREFIX,
-            false => "",
+            true => {
+                note_for("stored", self.recipient.owner, StepCause::Dsn.encode(&place.to_string()))
+            }
+            false => note_for("stored", self.recipient.owner, place),
         }
     }
 
     fn trace_kept_copy(&self) {
-        let (owner, what) = (self.recipient.owner, self.stored_prefix());
         match self.copy.mailbox.as_ref().filter(|name| !name.is_inbox()) {
-            None => note_for("stored", owner, format_args!("{what}in INBOX")),
+            None => self.note_stored("in INBOX"),
             Some(junk) if self.recipient.is_junk => {
-                note_for("stored", owner, format_args!("{what}in {junk}"));
+                self.note_stored(format_args!("in {junk}"));
             }
             Some(name) => {
                 let otherwise = "or in INBOX if there is no such mailbox";
-                note_for("stored", owner, format_args!("{what}in {name}, {otherwise}"));
+                self.note_stored(format_args!("in {name}, {otherwise}"));
             }
         }
     }

@@ -15,14 +15,16 @@ use tokio::sync::mpsc;
 use crate::{
     AttemptResults, DeliveryAttempt, DeliveryDiagnostic, DeliveryResult,
     attempt_evaluation::{DsnAction, DsnRecipient, PendingDsn, evaluate_attempt},
-    attempt_log, delay_report,
+    attempt_log,
+    deferral_kind::DeferralKind,
+    delay_report,
     failure_rule::{FailureAction, LastResort},
     fairness::SenderKey,
     last_resort::FailedJob,
     message_jobs::MessageJobs,
     metrics::add,
     runner::RunnerState,
-    shaping::{POSTPONED_STATUS, Postponement, Turn, replies},
+    shaping::{Postponement, Turn, replies},
     shard_worker::FinishedJob,
 };
 
@@ -96,8 +98,7 @@ impl ActiveJob {
         let tries = schedule.tries_within(job.attempts.saturating_add(1), age);
         let scheduled = scheduled.min(now.saturating_add(schedule.retry_delay(job.id, tries)));
         let was_postponed = (job.recipients.iter())
-            .filter_map(|(_, to)| to.last_diagnostic.as_deref())
-            .any(|text| DeliveryDiagnostic::parse(text).status == POSTPONED_STATUS);
+            .any(|(_, to)| DeferralKind::of(to) == Some(DeferralKind::Postponed));
         if !was_postponed && replies::find_throttling(results).is_none() {
             return scheduled;
         }

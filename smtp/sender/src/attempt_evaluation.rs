@@ -11,8 +11,8 @@ use mailrook_types::{Address, Timestamp};
 
 use crate::{
     AttemptResults, DeliveryDiagnostic, DeliveryResult, QueueRunnerSettings,
+    deferral_kind::{DeferralKind, awaits_postmaster},
     failure_rule::{FailureAction, LastResort, dsn_address, failure_action},
-    vacant_postmaster::{awaits_postmaster, is_vacancy},
 };
 
 /// Time after which an explicitly requested delay DSN is sent, if delay DSNs are disabled by
@@ -132,7 +132,7 @@ fn status_past_expiry(recipient: &QueuedRecipient, outcome: &DeliveryResult) -> 
     let DeliveryResult::Deferred(status) = outcome else {
         return None;
     };
-    if is_vacancy(status) {
+    if let Some(DeferralKind::VacantPostmaster(_)) = status.kind() {
         return Some(status_text_for_store(&status.to_string()));
     }
     // RFC 3463 §3.4: an outage of the mail system says nothing new about the address.
@@ -419,7 +419,7 @@ mod tests {
 
     #[test]
     fn mail_for_a_vacant_postmaster_does_not_expire() {
-        let vacancy = crate::vacant_postmaster::vacancy(&address("postmaster@a.test"));
+        let vacancy = DeliveryDiagnostic::vacant_postmaster(&address("postmaster@a.test"));
         let results = vec![DeliveryResult::Deferred(vacancy), deferred()];
         let mut report = tried(&[None, None], results, 999).report;
         assert_eq!(report.failed, [1]);

@@ -69,13 +69,18 @@ impl DeliveryDiagnostic {
         status
     }
 
-    /// Parses the status of an earlier attempt from the text that the store keeps.
+    /// Parses the status of an earlier attempt from the text that the store keeps. A local reason
+    /// about a host can quote that host, so nothing after its colon counts as a reply.
     pub(crate) fn parse(text: &str) -> DeliveryDiagnostic {
         if let Some((remote, reply)) = text.split_once(" said: ")
-            && let Some(class @ ("4" | "5")) = reply.get(..1)
+            && !remote.contains(": ")
+            && reply.starts_with(|c: char| c.is_ascii_digit())
         {
+            let class = if reply.starts_with('5') { "5" } else { "4" };
             let enhanced = reply.split(' ').nth(1);
-            let enhanced = enhanced.filter(|code| is_status(code)).map(str::to_owned);
+            let enhanced = enhanced
+                .filter(|code| is_status(code) && code.starts_with(['4', '5']))
+                .map(str::to_owned);
             let status = enhanced.unwrap_or_else(|| format!("{class}.0.0"));
             return DeliveryDiagnostic::from_remote(remote, &status, reply);
         }

@@ -23,6 +23,7 @@ mod attempt_log;
 mod backend_transport;
 mod body;
 mod commit;
+mod deferral_kind;
 mod delay_report;
 mod delivery_confirmation;
 mod delivery_result;
@@ -72,10 +73,10 @@ mod tests;
 mod transport;
 mod undeliverable;
 mod unfinished_domains;
-mod vacant_postmaster;
 
 pub use backend_transport::{BackendTransport, RelayDenial, VerifiedResolution, was_routed_to};
 pub use body::{BodyReadError, QueuedBodyReader};
+pub use deferral_kind::awaits_postmaster;
 pub use delivery_result::{AttemptResults, DeliveryDiagnostic, DeliveryResult};
 pub use dsn_generator::DsnGenerator;
 pub use dsn_message::{DsnMessage, DsnStatus, ReturnedContent, bounded_header};
@@ -117,4 +118,3 @@ pub use undeliverable::{
     UNDELIVERABLE_RETENTION, UndeliverableExpiry,
 };
 pub use unfinished_domains::{mark_domains, unfinished_domains};
-pub use vacant_postmaster::awaits_postmaster;

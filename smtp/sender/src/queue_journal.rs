@@ -9,14 +9,10 @@ use mailrook_supervisor::catch_panic;
 
 use crate::{
     AttemptResults, DeliveryAttempt, DeliveryDiagnostic, DeliveryResult, active_job::ActiveJob,
-    admission, dispatcher::Dispatcher, runner::RunnerState,
+    admission, deferral_kind::DeferralKind, dispatcher::Dispatcher, runner::RunnerState,
 };
 
 const JOB_NAME: &str = "queue-journal";
-
-/// Diagnostic of a job that still needs its reports. A DSN may quote it, so it does not reveal the
-/// journal.
-const DEFERRAL: &str = "temporary failure while preparing the delivery";
 
 /// Writer of the journal reports for queued messages.
 pub trait QueueJournal: Debug + Send + Sync + 'static {
@@ -51,9 +47,9 @@ pub(crate) fn admit_claimed(
 /// Any other result of an attempt proves that the reports were queued. Their deduplication key
 /// cannot tell, because a held job outlives it.
 fn needs_reports(job: &ClaimedDeliveryJob) -> bool {
-    let mut diagnostics = (job.recipients.iter()).filter_map(|(_, to)| to.last_diagnostic.as_ref());
+    let mut kinds = job.recipients.iter().filter_map(|(_, to)| DeferralKind::of(to));
     job.envelope.custody.is_journal_due
-        && (job.attempts == 0 || diagnostics.any(|text| text.contains(DEFERRAL)))
+        && (job.attempts == 0 || kinds.any(|kind| kind == DeferralKind::JournalPending))
 }
 
 /// Journals the message that `jobs` belong to, and admits or defers them.
@@ -72,8 +68,7 @@ async fn record_and_admit(
     };
     tracing::warn!(%error, id, "cannot queue a journal report: the message is deferred");
     tracer.note(id, "journal", format!("cannot queue a report: {error}"));
-    // RFC 3463 §3.4: other mail system status.
-    let deferred = DeliveryResult::Deferred(DeliveryDiagnostic::local("4.3.0", DEFERRAL));
+    let deferred = DeliveryResult::Deferred(DeliveryDiagnostic::journal_pending());
     for job in jobs {
         let results = AttemptResults::all(job.attempt.job.recipients.len(), &deferred);
         job.finish(&shared, &results, None).await;

@@ -23,8 +23,7 @@ use tokio::{
 };
 
 use crate::{
-    AttemptResults, DeliveryDiagnostic, DeliveryResult, RetrySchedule, runner::RunnerState,
-    shaping::POSTPONED_STATUS,
+    AttemptResults, DeliveryResult, RetrySchedule, deferral_kind::DeferralKind, runner::RunnerState,
 };
 
 /// Minimum time without a successful delivery for the next success to count as a recovery.
@@ -106,28 +105,12 @@ impl DestinationRecovery {
         let tried = job.due.0.saturating_sub(millis(wait));
         let all = self.reachable.lock();
         let is_back = |place: &str| all.get(place).is_some_and(|reached| reached.since.0 > tried);
-        job.recipients.iter().any(|recipient| {
-            let status =
-                recipient.last_diagnostic.as_ref().map(|last| DeliveryDiagnostic::parse(last));
-            let host = status.as_ref().and_then(unreachable_host);
-            host.is_some_and(|host| is_back(host) || is_back(job.destination.as_str()))
+        job.recipients.iter().any(|recipient| match DeferralKind::of(recipient) {
+            Some(DeferralKind::Unreachable(host)) => {
+                is_back(&host) || is_back(job.destination.as_str())
+            }
+            _ => false,
         })
-    }
-}
-
-/// Returns the host that was unreachable or refused the connection, or an empty string if no host
-/// was found. Returns `None` for other results.
-fn unreachable_host(status: &DeliveryDiagnostic) -> Option<&str> {
-    match (&status.reply, &status.reason) {
-        // RFC 5321 §3.8: the service is closing, whatever the command was.
-        (Some(reply), _) if reply.starts_with("421") => status.remote.as_deref(),
-        (None, Some(reason)) if status.status != POSTPONED_STATUS => {
-            // RFC 3463 §3.5: network and routing; §3.8, X.7.5: TLS failed.
-            let is_about_host = status.status.starts_with("4.4.") || status.status == "4.7.5";
-            let host = reason.split_once(": ").map_or("", |(host, _)| host);
-            is_about_host.then_some(host)
-        }
-        _ => None,
     }
 }
 

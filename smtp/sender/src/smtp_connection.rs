@@ -425,24 +425,19 @@ pub(crate) fn disconnect_status(remote: &str, ended: &DisconnectReason) -> Deliv
             DeliveryDiagnostic { status: "4.7.8".to_owned(), ..by(reply) }
         }
         DisconnectReason::TlsUnavailable(_) | DisconnectReason::LoginUnavailable => {
-            local_status(remote, "4.7.10", ended)
+            DeliveryDiagnostic::about_host(remote, "4.7.10", ended)
         }
         // RFC 3463 §3.5: bad connection; §3.6: invalid protocol exchange.
         DisconnectReason::ConnectionLost
         | DisconnectReason::TimedOut(_)
         | DisconnectReason::Quit
-        | DisconnectReason::Abandoned => local_status(remote, "4.4.2", ended),
+        | DisconnectReason::Abandoned => DeliveryDiagnostic::about_host(remote, "4.4.2", ended),
         DisconnectReason::BadReply(_)
         | DisconnectReason::UnexpectedReply(_)
         | DisconnectReason::PlaintextAfterStartTls
-        | DisconnectReason::LoginProtocolError => local_status(remote, "4.5.0", ended),
-    }
-}
-
-fn local_status(remote: &str, status: &str, ended: &DisconnectReason) -> DeliveryDiagnostic {
-    DeliveryDiagnostic {
-        remote: Some(remote.to_owned()),
-        ..DeliveryDiagnostic::local(status, format!("{remote}: {ended}"))
+        | DisconnectReason::LoginProtocolError => {
+            DeliveryDiagnostic::about_host(remote, "4.5.0", ended)
+        }
     }
 }
 

@@ -5,7 +5,7 @@ use std::fmt::Display;
 use mailrook_mime::{decode_header, parse_address_list, parse_header_fields};
 use mailrook_smtp_proto::SmtpReply;
 use mailrook_store_api::shard::JobHold;
-use mailrook_trace::{EventClass, TraceEvent, TraceStep, Tracer, note_for, take_notes};
+use mailrook_trace::{EventClass, StepCause, TraceEvent, TraceStep, Tracer, note_for, take_notes};
 use mailrook_types::{Address, ReversePath, Timestamp};
 
 use crate::{
@@ -129,11 +129,12 @@ pub(crate) fn note_queued(
     hold: Option<&JobHold>,
 ) {
     let until = match release_at {
-        Some(at) if hold.is_none() => format!(", held until {}", at.rfc3339()),
+        Some(at) if hold.is_none() => format!("held until {}", at.rfc3339()),
         _ => String::new(),
     };
-    let note = |to: &Address, how: &dyn Display| {
-        note_for("queued", to, format_args!("{how}{until}"));
+    let comma = if until.is_empty() { "" } else { ", " };
+    let note = |to: &Address, text: &dyn Display| {
+        note_for("queued", to, text);
         if let Some(hold) = hold {
             note_for("held", to, format_args!("by {}", hold.detail));
         }
@@ -143,18 +144,19 @@ pub(crate) fn note_queued(
         let named = &route.address;
         match &route.remote {
             RemoteDelivery::NoRemote => {}
-            RemoteDelivery::Relayed => note(named, &"for remote delivery"),
+            RemoteDelivery::Relayed => note(named, &StepCause::Remote.encode(&until)),
             RemoteDelivery::Forwarded(targets) => {
+                let text = StepCause::Forward(&named.to_string()).encode(&until);
                 for to in targets {
-                    note(to, &format_args!("forwarded by {named}"));
+                    note(to, &text);
                 }
             }
         }
         for to in &route.external {
-            note(&to.address, &format_args!("for back end {}", to.backend));
+            note(&to.address, &format_args!("for back end {}{comma}{until}", to.backend));
         }
         for copy in &recipient.deferred_copies {
-            note(&copy.address, &"for later local delivery");
+            note(&copy.address, &format_args!("for later local delivery{comma}{until}"));
         }
     }
 }

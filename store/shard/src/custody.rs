@@ -12,9 +12,6 @@ use crate::{
     limits::LAST_TEXT_MAX,
 };
 
-/// End of the detail of a quarantine that does not expire. No other detail has a NUL.
-const KEPT_SUFFIX: &str = "\0kept";
-
 /// Facts that decide what happens to a queued message if it cannot be delivered.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Custody {
@@ -87,7 +84,7 @@ pub struct JobHold {
     /// Role that may review and release the job.
     pub owner: HoldOwner,
     /// The rule, the administrator's name, the limit or the last error. The shard stores at most
-    /// [`LAST_TEXT_MAX`] bytes of it.
+    /// [`LAST_TEXT_MAX`] bytes of it. It also encodes the [`HoldKind`](crate::HoldKind).
     pub detail: String,
     /// Start of the hold.
     pub since: Timestamp,
@@ -130,25 +127,6 @@ impl JobHold {
             (_, HoldReason::Administrator) if earlier.reason == HoldReason::Undeliverable => true,
             _ => earlier.owner != HoldOwner::Site,
         }
-    }
-
-    /// True for the hold of a rule or hook, unless the site has [kept](JobHold::keep) it.
-    pub fn is_expiring_quarantine(&self) -> bool {
-        self.reason == HoldReason::Rule && !self.detail.ends_with(KEPT_SUFFIX)
-    }
-
-    /// Makes a quarantine the site's, and stops its expiry. Its reason stays, so that no bulk
-    /// release of other holds ends it.
-    pub fn keep(&mut self) {
-        let text = self.description();
-        let len = text.floor_char_boundary(LAST_TEXT_MAX - KEPT_SUFFIX.len());
-        self.detail = [&text[..len], KEPT_SUFFIX].concat();
-        self.owner = HoldOwner::Site;
-    }
-
-    /// Returns the detail as shown to an administrator.
-    pub fn description(&self) -> &str {
-        self.detail.trim_end_matches(KEPT_SUFFIX)
     }
 
     /// Returns the hold with its detail truncated to [`LAST_TEXT_MAX`] bytes.

@@ -16,6 +16,7 @@ mod contacts;
 mod custody;
 mod delivery;
 mod email;
+mod hold_kind;
 mod job_edit;
 pub mod limits;
 mod mailbox_version;
@@ -71,6 +72,7 @@ pub use email::{
     EmailChanges, EmailDetail, EmailLocation, EmailRecord, EmailUpdate, EmailsUpdated,
     MailboxListChanges, MailboxesUpdate,
 };
+pub use hold_kind::HoldKind;
 pub use job_edit::{JobEdit, JobEditOutcome, JobSelection, Redirection};
 pub use mailbox_version::MailboxVersion;
 pub use maildrop_lock::{

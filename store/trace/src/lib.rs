@@ -9,7 +9,7 @@
 //! are written one by one, and retried until they are stored.
 //!
 //! *Architecture Invariant:* this crate knows no mail protocol and no admin command. Its callers
-//! describe what happened, in text.
+//! describe what happened, in text; decisions rest only on a step's topic and its [`StepCause`].
 
 mod audit;
 mod event;
@@ -19,6 +19,7 @@ mod outcome;
 mod recorder;
 mod search;
 mod settings;
+mod step_cause;
 mod subject;
 #[cfg(test)]
 mod tests;
@@ -31,10 +32,11 @@ pub use audit::{
 };
 pub use event::{Client, TraceEvent, TraceStep};
 pub use notes::{note, note_for, take_notes};
-pub use outcome::{CopyState, RecipientOutcome, STORED_DSN_PREFIX};
+pub use outcome::{CopyState, RecipientOutcome};
 pub use recorder::Recorder;
 pub use search::{
     SearchResult, SubaddressOwners, TraceQuery, TracedMessage, search, search_visible,
 };
 pub use settings::{RETENTION_DAYS_MAX, TraceSettings};
+pub use step_cause::StepCause;
 pub use tracer::{EventClass, Tracer, TracerCounts};

@@ -4,13 +4,10 @@
 
 use std::collections::HashMap;
 
-use crate::{TraceEvent, TraceStep, TracedMessage, event::without_plus_detail};
+use crate::{StepCause, TraceEvent, TraceStep, TracedMessage, event::without_plus_detail};
 
 /// Suffix of the log id of a DSN.
 const DSN_SUFFIX: &str = "-r";
-
-/// Start of the text of a `stored` step for a DSN, which may be among the steps of its message.
-pub const STORED_DSN_PREFIX: &str = "the DSN, ";
 
 /// Latest known state of one recipient's copy.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -131,7 +128,7 @@ impl Outcomes {
         let is_session =
             event.client.is_some() || (event.sender.is_some() && event.queue_id.is_none());
         for step in &event.steps {
-            let is_of_dsn = step.topic == "stored" && step.text.starts_with(STORED_DSN_PREFIX);
+            let is_of_dsn = matches!(step.cause(), Some((StepCause::Dsn, _)));
             let Some(address) = step.address.as_ref().filter(|_| !is_of_dsn) else {
                 continue;
             };
@@ -277,7 +274,7 @@ mod tests {
 
     #[test]
     fn success_dsn_gives_the_sender_no_outcome() {
-        let dsn = TraceStep::for_address("stored", "s@x", format!("{STORED_DSN_PREFIX}in INBOX"));
+        let dsn = TraceStep::for_address("stored", "s@x", StepCause::Dsn.encode("in INBOX"));
         assert_eq!(session_states(vec![dsn]), []);
     }
 

@@ -22,11 +22,27 @@ pub enum HoldReason {
     Undeliverable,
 }
 
+/// Kind of a hold, where its reason covers several.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
+#[serde(rename_all = "kebab-case")]
+pub enum QueuedHoldKind {
+    /// Quarantine by a hook.
+    Hook,
+    /// An administrator's hold that outlasts the release of the account's ongoing hold or lockout.
+    Individual,
+    /// Any other hold, or one whose detail the role may not see.
+    Ordinary,
+}
+
 /// Owner and reason of a hold.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(test, derive(schemars::JsonSchema))]
 pub struct QueuedHoldInfo {
     pub reason: HoldReason,
+    /// Absent in replies of 0.4.0.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub kind: Option<QueuedHoldKind>,
     /// Domain whose role may review and release the job; `None` for a hold of the site. A role that
     /// is limited to domains also gets `None` for another domain's hold.
     pub domain: Option<Domain>,
@@ -39,9 +55,16 @@ pub struct QueuedHoldInfo {
 }
 
 impl QueuedHoldInfo {
-    /// End of the detail of an administrator's hold that is not part of an account's ongoing hold or
-    /// lockout, and outlasts its release.
-    pub const INDIVIDUAL_SUFFIX: &str = " (individual hold)";
+    /// Returns the kind. For a reply of 0.4.0, this decodes it from the detail.
+    pub fn kind(&self) -> QueuedHoldKind {
+        self.kind.unwrap_or_else(|| match self.reason {
+            HoldReason::Rule if self.detail.starts_with("hook ") => QueuedHoldKind::Hook,
+            HoldReason::Administrator if self.detail.ends_with(" (individual hold)") => {
+                QueuedHoldKind::Individual
+            }
+            _ => QueuedHoldKind::Ordinary,
+        })
+    }
 }
 
 impl fmt::Display for HoldReason {

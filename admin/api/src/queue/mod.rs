@@ -11,7 +11,7 @@ use serde::{Deserialize, Serialize};
 
 pub use content::{QueuedHeaderField, QueuedPreview, QueuedSubject, SUBJECTS_MAX};
 pub use filter::{DeliveryState, QueueAddressFilter, QueueFilter};
-pub use hold::{HoldReason, QueuedHoldInfo};
+pub use hold::{HoldReason, QueuedHoldInfo, QueuedHoldKind};
 pub use name::{
     InvalidQueueName, QueueEntryName, QueueOrLogName, QueuedJobName, QueuedMessageName,
 };

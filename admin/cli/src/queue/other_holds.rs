@@ -2,16 +2,13 @@
 
 use std::collections::BTreeMap;
 
-use mailrook_admin_api::{HoldReason, QueueFilter, QueuedHoldInfo};
+use mailrook_admin_api::{HoldReason, QueueFilter, QueuedHoldInfo, QueuedHoldKind};
 use serde::Serialize;
 
 use crate::output::counted;
 
-/// Start of the detail of a hook's hold, which shares its reason with access rules.
-const HOOK_PREFIX: &str = "hook ";
-
 pub(super) fn is_hook_hold(hold: &QueuedHoldInfo) -> bool {
-    hold.reason == HoldReason::Rule && hold.detail.starts_with(HOOK_PREFIX)
+    hold.kind() == QueuedHoldKind::Hook
 }
 
 /// Holds that a change leaves in place.
@@ -42,9 +39,7 @@ impl SparedHolds {
             SparedHolds::Hooks => is_hook_hold(hold),
             SparedHolds::Quarantine => hold.reason == HoldReason::Rule,
             SparedHolds::NotOngoing => match hold.reason {
-                HoldReason::Administrator => {
-                    hold.detail.ends_with(QueuedHoldInfo::INDIVIDUAL_SUFFIX)
-                }
+                HoldReason::Administrator => hold.kind() == QueuedHoldKind::Individual,
                 reason => reason != HoldReason::SendingLimit,
             },
         }
@@ -84,6 +79,15 @@ mod tests {
 
     use super::*;
 
+    #[test]
+    fn kind_of_a_hold_counts_whatever_its_detail_says() {
+        for (kind, detail) in [("hook", "reworded"), ("ordinary", "hook clamav")] {
+            let hold = json!({"reason": "rule", "kind": kind, "detail": detail, "since": ""});
+            assert_eq!(is_hook_hold(&serde_json::from_value(hold).unwrap()), kind == "hook");
+        }
+    }
+
+    /// The holds have no `kind`, as in replies of 0.4.0.
     #[test]
     fn release_spares_the_holds_that_it_does_not_mean() {
         let holds = [

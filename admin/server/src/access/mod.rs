@@ -18,6 +18,7 @@ mod privileged_mail;
 mod privileges;
 mod queue;
 mod reach;
+mod references;
 mod replies;
 mod routes;
 mod scope;
@@ -30,7 +31,11 @@ use mailrook_admin_api::{
 };
 
 pub use self::permission::permitted_operations;
-pub(crate) use self::{permission::check_role, scope::DomainScope};
+pub(crate) use self::{
+    permission::check_role,
+    references::{Dependents, Reference, ReferenceKind},
+    scope::DomainScope,
+};
 use crate::{
     operator::Operator,
     request_handler::{AdminError, AdminResult, RequestHandler},

@@ -11,8 +11,8 @@ use std::{
 
 use mailrook_admin_api::{
     AdminReply, AdminRequest, DeliveryState, DestinationBacklog, HoldReason, QueueCursor,
-    QueueFilter, QueueOverview, QueuePage, QueueSenders, QueuedJobInfo, QueuedJobName,
-    QueuedMessageName, Target, UnreachedShard,
+    QueueFilter, QueueOverview, QueuePage, QueueSenders, QueuedHoldKind, QueuedJobInfo,
+    QueuedJobName, QueuedMessageName, Target, UnreachedShard,
 };
 use mailrook_store_api::shard::{
     QueuedMessageOrigin,
@@ -169,6 +169,7 @@ impl ScopedHandler<'_> {
         let is_private = matches!(hold.reason, HoldReason::Rule | HoldReason::Administrator);
         if hold.domain.is_none() && is_private {
             hold.detail.clear();
+            hold.kind = Some(QueuedHoldKind::Ordinary);
         }
     }
 

@@ -1,17 +1,14 @@
 //! Removes other domains' records from replies and errors.
 //!
-//! A domain's own settings are shown whole, even if one names an address elsewhere.
+//! A domain's own settings are shown whole, even if one names an address elsewhere. Descriptions of
+//! dependent settings are narrowed by their kinds, in `references`.
 
 use mailrook_admin_api::{
-    AdminReply, DmarcSummary, LifecycleReply, QuotaReply, ReportReply, RuleReply, TlsSummary,
-    TraceReply,
+    AdminReply, DmarcSummary, QuotaReply, ReportReply, RuleReply, TlsSummary, TraceReply,
 };
 
 use super::ScopedHandler;
 use crate::request_handler::{AdminError, AdminResult};
-
-/// Replacement for descriptions that name something outside the scope.
-const HIDDEN: &str = "other settings may be involved; a site administrator can see them";
 
 impl ScopedHandler<'_> {
     pub(super) async fn narrow(&self, result: AdminResult) -> AdminResult {
@@ -34,18 +31,6 @@ impl ScopedHandler<'_> {
             AdminReply::Quota { quota_reply } => self.narrow_quota(quota_reply),
             AdminReply::Rule { rule_reply } => self.narrow_rule_test(rule_reply).await?,
             AdminReply::Report { report_reply } => remove_unreadable(report_reply),
-            AdminReply::Lifecycle { lifecycle_reply } => match &mut **lifecycle_reply {
-                LifecycleReply::Offboarding(done) => {
-                    self.narrow_lines(&mut done.references).await?
-                }
-                LifecycleReply::Settings(settings) => {
-                    self.narrow_lines(&mut settings.attached).await?;
-                    self.narrow_lines(&mut settings.mentions).await?;
-                    let visible = &settings.mentions;
-                    settings.following.retain(|line| visible.contains(line));
-                }
-                _ => {}
-            },
             AdminReply::Trace { trace_reply } => {
                 if let TraceReply::Audit { entries, .. } = &mut **trace_reply {
                     self.scope.retain_own_entries(&*self.handler.directory, entries).await?;
@@ -79,23 +64,6 @@ impl ScopedHandler<'_> {
             && self.mentions_foreign(text).await?
         {
             "an alias in another domain restricts its senders".clone_into(text);
-        }
-        Ok(())
-    }
-
-    /// Replaces the descriptions of settings outside the scope with a single line that notes their
-    /// existence.
-    async fn narrow_lines(&self, lines: &mut Vec<String>) -> Result<(), AdminError> {
-        let count = lines.len();
-        for line in std::mem::take(lines) {
-            // The description of a rule does not name its owner, and journals are the site's.
-            let is_private = line.starts_with("rule ") || line.contains(" the journal of ");
-            if !is_private && !self.mentions_foreign(&line).await? {
-                lines.push(line);
-            }
-        }
-        if lines.len() < count {
-            lines.push(HIDDEN.to_owned());
         }
         Ok(())
     }

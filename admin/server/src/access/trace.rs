@@ -6,10 +6,9 @@
 
 use std::collections::HashSet;
 
-use mailrook_trace::{TraceEvent, TraceStep};
+use mailrook_trace::{StepCause, TraceEvent, TraceStep};
 
 use super::DomainScope;
-use crate::operator::BY_ADMINISTRATOR;
 
 /// Topics of the trace steps that record SMTP replies to a client.
 const REPLY_TOPICS: [&str; 4] = ["accepted", "deferred", "rejected", "aborted"];
@@ -66,12 +65,12 @@ impl DomainScope {
 
     /// Removes the address of an administrator outside the scope, as the audit log does.
     fn hide_foreign_administrator(&self, step: &mut TraceStep) {
-        let Some(rest) = step.text.strip_prefix(BY_ADMINISTRATOR) else {
-            return;
-        };
-        let (name, how) = rest.split_at(rest.find(", ").unwrap_or(rest.len()));
-        if name.contains('@') && !self.contains_address(name) {
-            step.text = format!("by another administrator{how}");
+        if let Some((StepCause::Administrator(Some(name)), note)) = step.cause()
+            && name.contains('@')
+            && !self.contains_address(name)
+        {
+            let comma = if note.is_empty() { "" } else { ", " };
+            step.text = format!("by another administrator{comma}{note}");
         }
     }
 
@@ -81,16 +80,15 @@ impl DomainScope {
     }
 
     /// Finds the remote recipients that the scope's users wrote to, or its aliases forwarded to.
-    /// Only the text of the `queued` step distinguishes them from the targets of other domains'
-    /// aliases.
+    /// A step with an unknown cause gives no access.
     fn remote_recipients(&self, events: &[(String, TraceEvent)]) -> HashSet<String> {
         let mut found = HashSet::new();
         for (_, event) in events {
-            for step in event.steps.iter().filter(|step| step.topic == "queued") {
-                let is_own = match step.text.strip_prefix("forwarded by ") {
-                    Some(rest) => (rest.split([' ', ',']).next())
-                        .is_some_and(|alias| self.contains_address(alias)),
-                    None => step.text.starts_with("for remote") && self.is_submitter(event),
+            for step in &event.steps {
+                let is_own = match step.cause() {
+                    Some((StepCause::Forward(alias), _)) => self.contains_address(alias),
+                    Some((StepCause::Remote, _)) => self.is_submitter(event),
+                    _ => false,
                 };
                 found.extend(step.address.clone().filter(|_| is_own));
             }

@@ -249,7 +249,9 @@ impl RequestHandler {
                 PolicyKind::REPORT_MAILBOX => {
                     return Ok(Setting.with(format!("{owner} receives DMARC and TLS reports")));
                 }
-                PolicyKind::ALIAS_SENDERS => "the restriction on the senders",
+                PolicyKind::ALIAS_SENDERS | PolicyKind::NESTED_SENDERS => {
+                    "the restriction on the senders"
+                }
                 PolicyKind::SENDER_RELAY => "a relay host",
                 PolicyKind::DEFAULT_QUOTA => "the default quota",
                 PolicyKind::DOMAIN_LIMITS => "the limits",

@@ -7,19 +7,18 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use mailrook_admin_api::{
-    AdminReply, CHANGED_MAX, QueueAction, QueueAddressFilter, QueuedHoldInfo, QueuedJobName,
-    UnreachedShard,
+    AdminReply, CHANGED_MAX, QueueAction, QueueAddressFilter, QueuedJobName, UnreachedShard,
 };
 use mailrook_sender::{GiveUpResult, give_up_jobs};
 use mailrook_smtp_server::is_journal_report;
 use mailrook_store_api::{
     StoreError,
     shard::{
-        DeliveryJobAction, DeliveryJobState, HoldOwner, HoldReason, JobEdit, JobEditOutcome,
-        JobHold, limits::JOBS_CHANGED_MAX,
+        DeliveryJobAction, DeliveryJobState, HoldKind, HoldOwner, HoldReason, JobEdit,
+        JobEditOutcome, JobHold, limits::JOBS_CHANGED_MAX,
     },
 };
-use mailrook_trace::{EventClass, TraceEvent, TraceStep};
+use mailrook_trace::{EventClass, StepCause, TraceEvent, TraceStep};
 use mailrook_types::{Address, Domain, Feature, FeatureDisabled, ShardId};
 
 use super::{
@@ -259,11 +258,13 @@ impl RequestHandler {
         }
         for ((owner, rule, is_individual), mut jobs) in by_hold {
             let owner = owner.map_or(HoldOwner::Site, HoldOwner::Domain);
-            let mut hold = change.by.hold(owner);
+            let kind = match is_individual {
+                true => HoldKind::Individual,
+                false => HoldKind::Ordinary(HoldReason::Administrator),
+            };
+            let mut hold = change.by.hold(kind, owner);
             if let Some(rule) = rule {
                 (hold.reason, hold.detail) = (HoldReason::Rule, rule);
-            } else if is_individual {
-                hold.detail += QueuedHoldInfo::INDIVIDUAL_SUFFIX;
             }
             let counts = self.apply_change(change, shard, &mut jobs, &hold).await?;
             tally.counts.removed += counts.removed;
@@ -441,12 +442,12 @@ impl Change<'_> {
         let (topic, how) = match self.action {
             QueueAction::Hold => ("held", ""),
             QueueAction::Release => ("released", ""),
-            QueueAction::Delete => ("deleted", ", without a bounce"),
-            QueueAction::Bounce => ("deleted", ", with a bounce if the sender may get one"),
-            QueueAction::Redirect => ("forwarded", ", who redirected it"),
+            QueueAction::Delete => ("deleted", "without a bounce"),
+            QueueAction::Bounce => ("deleted", "with a bounce if the sender may get one"),
+            QueueAction::Redirect => ("forwarded", "who redirected it"),
             QueueAction::Retry => return None,
         };
-        let text = self.by.attribution() + how;
+        let text = StepCause::Administrator(self.by.name).encode(how);
         let step = |to| TraceStep::for_address(topic, to, &text);
         let queued = |to: &RedirectTarget| TraceStep::for_address("queued", &to.address, &text);
         let stays = (job.info.hold.as_ref()).is_some_and(|hold| hold.reason == HoldReason::Rule);

@@ -2,11 +2,10 @@
 
 use std::{collections::BTreeSet, sync::Arc};
 
-use mailrook_admin_api::QueuedHoldInfo;
 use mailrook_sender::{SendingHolds, retain_outbound};
 use mailrook_store_api::{
     StoreError,
-    shard::{DeliveryJobId, HoldReason},
+    shard::{DeliveryJobId, HoldKind, HoldReason},
 };
 
 use super::{NamedJob, overview::with_timeout};
@@ -25,7 +24,7 @@ impl RequestHandler {
             covered = with_timeout(self.under_ongoing_hold(jobs)).await.unwrap_or_default();
         }
         let is_individual = |job: &&NamedJob| match &job.info.hold {
-            Some(hold) if hold.detail.ends_with(QueuedHoldInfo::INDIVIDUAL_SUFFIX) => true,
+            Some(hold) if hold.kind() == HoldKind::Individual => true,
             Some(hold) if hold.reason == HoldReason::Undeliverable => !is_lockout,
             _ => !is_lockout && !covered.contains(&job.info.id),
         };

@@ -10,17 +10,16 @@ use mailrook_policies::Policy;
 use mailrook_smtp_server::{Journal, is_journal_report};
 use mailrook_store_api::{
     StoreError,
-    shard::{DeliveryJobInfo, HoldReason, JobHold, limits::JOBS_LISTED_MAX},
+    shard::{DeliveryJobInfo, HoldKind, JobHold, limits::JOBS_LISTED_MAX},
 };
 use mailrook_types::{ShardId, Timestamp};
 
 use super::NamedJob;
 use crate::request_handler::RequestHandler;
 
-/// Returns the job's hold if a hook placed it. Only its detail tells it from that of a rule.
+/// Returns the job's hold if a hook placed it.
 pub(crate) fn hook_hold(job: &DeliveryJobInfo) -> Option<&JobHold> {
-    (job.hold.as_ref())
-        .filter(|hold| hold.reason == HoldReason::Rule && hold.detail.starts_with("hook "))
+    job.hold.as_ref().filter(|hold| hold.kind() == HoldKind::Hook)
 }
 
 /// Identity that the copies and reports of a quarantined message share.

@@ -1,12 +1,12 @@
 //! Describes queued mail for replies.
 
 use mailrook_admin_api::{
-    DeliveryState, HoldReason, QueuedHoldInfo, QueuedJobInfo, QueuedJobName, QueuedMessageInfo,
-    QueuedMessageName, QueuedRecipientInfo,
+    DeliveryState, HoldReason, QueuedHoldInfo, QueuedHoldKind, QueuedJobInfo, QueuedJobName,
+    QueuedMessageInfo, QueuedMessageName, QueuedRecipientInfo,
 };
 use mailrook_store_api::shard::{
-    DeliveryJobInfo, DeliveryJobState, HoldOwner, HoldReason as StoredHoldReason, JobHold,
-    QueuedMessageInfo as StoredMessageInfo, QueuedMessageOrigin, QueuedRecipient,
+    DeliveryJobInfo, DeliveryJobState, HoldKind, HoldOwner, HoldReason as StoredHoldReason,
+    JobHold, QueuedMessageInfo as StoredMessageInfo, QueuedMessageOrigin, QueuedRecipient,
     TransportRequirements,
 };
 use mailrook_types::{Address, ReversePath, ShardId, Timestamp};
@@ -69,6 +69,11 @@ fn hold_info(hold: JobHold, grace: Grace) -> QueuedHoldInfo {
     let detail = hold.description().to_owned();
     QueuedHoldInfo {
         reason,
+        kind: Some(match hold.kind() {
+            HoldKind::Hook => QueuedHoldKind::Hook,
+            HoldKind::Individual => QueuedHoldKind::Individual,
+            HoldKind::Ordinary(_) => QueuedHoldKind::Ordinary,
+        }),
         domain: match hold.owner {
             HoldOwner::Site => None,
             HoldOwner::Domain(domain) => Some(domain),

@@ -206,11 +206,7 @@ impl DeliveryServer {
     }
 
     fn failure(&self, status: &str, why: &str) -> DeliveryDiagnostic {
-        let host = &self.delivery.endpoint.host;
-        DeliveryDiagnostic {
-            remote: Some(host.clone()),
-            ..DeliveryDiagnostic::local(status, format!("{host}: {why}"))
-        }
+        DeliveryDiagnostic::about_host(&self.delivery.endpoint.host, status, why)
     }
 }
 

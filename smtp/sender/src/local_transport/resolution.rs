@@ -21,8 +21,8 @@ use super::{
     results::{deferred_result, refused_result, store_error_result},
 };
 use crate::{
-    DeliveryResult, is_program_account, is_system_user, resolve_system_mail_reader,
-    unfinished_domains, vacant_postmaster::vacancy,
+    DeliveryDiagnostic, DeliveryResult, is_program_account, is_system_user,
+    resolve_system_mail_reader, unfinished_domains,
 };
 
 /// Time for which an attempt waits while a recipient migrates to or from an external back end. A
@@ -159,7 +159,7 @@ impl LocalTransport {
             && (directory.has_domain(&only.domain).await)
                 .map_err(|error| store_error_result(&error))?
         {
-            return Err(DeliveryResult::Deferred(vacancy(only)));
+            return Err(DeliveryResult::Deferred(DeliveryDiagnostic::vacant_postmaster(only)));
         }
         match resolution {
             Ok(RecipientResolution::Local { accounts, elsewhere, external })

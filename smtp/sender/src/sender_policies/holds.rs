@@ -15,8 +15,8 @@ use mailrook_store_api::{
     AccountDirectory, MailQueue, StoreError,
     meta::{PolicyChange, PolicyKey, PolicyKind, PolicySubject},
     shard::{
-        DeliveryJobAction, DeliveryJobId, DeliveryJobInfo, DeliveryJobState, HoldOwner, HoldReason,
-        JobHold, QueuedMessageOrigin, limits::JOBS_LISTED_MAX,
+        DeliveryJobAction, DeliveryJobId, DeliveryJobInfo, DeliveryJobState, HoldKind, HoldOwner,
+        HoldReason, JobHold, QueuedMessageOrigin, limits::JOBS_LISTED_MAX,
     },
 };
 use mailrook_trace::Tracer;
@@ -63,18 +63,16 @@ pub struct SendingHold {
 impl SendingHold {
     /// Returns the hold that this places on one of the account's jobs, from now on.
     pub fn job_hold(&self) -> JobHold {
-        JobHold {
-            reason: match self.cause {
-                HoldCause::Spike | HoldCause::Bounces => HoldReason::SendingLimit,
-                HoldCause::Manual => HoldReason::Administrator,
-            },
-            owner: self.domain.clone().map_or(HoldOwner::Site, HoldOwner::Domain),
-            detail: match &self.administrator {
-                Some(name) => format!("{name}: {}", self.reason),
-                None => self.reason.clone(),
-            },
-            since: Timestamp::now(),
-        }
+        let reason = match self.cause {
+            HoldCause::Spike | HoldCause::Bounces => HoldReason::SendingLimit,
+            HoldCause::Manual => HoldReason::Administrator,
+        };
+        let owner = self.domain.clone().map_or(HoldOwner::Site, HoldOwner::Domain);
+        let subject = match &self.administrator {
+            Some(name) => format!("{name}: {}", self.reason),
+            None => self.reason.clone(),
+        };
+        JobHold::new(HoldKind::Ordinary(reason), &subject, owner, Timestamp::now())
     }
 }
 

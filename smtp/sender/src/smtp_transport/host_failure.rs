@@ -60,9 +60,8 @@ pub(super) struct HostFailures {
 
 impl HostFailure {
     fn status(&self, host: &str) -> DeliveryDiagnostic {
-        let here = |status: &str, why: &dyn std::fmt::Display| DeliveryDiagnostic {
-            remote: Some(host.to_owned()),
-            ..DeliveryDiagnostic::local(status, format!("{host}: {why}"))
+        let here = |status: &str, why: &dyn std::fmt::Display| {
+            DeliveryDiagnostic::about_host(host, status, why)
         };
         match self {
             // RFC 3463 §3.5: directory server failure; no answer from host; routing loop.

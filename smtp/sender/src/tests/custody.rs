@@ -179,7 +179,7 @@ async fn mail_that_awaits_a_postmaster_stays_here_after_its_domain_is_removed() 
     let (site, to) = (Site::new().await, "postmaster@removed.test");
     let mut mail = site.mail(SENDER, &[to]);
     mail.envelope.reverse_path = ReversePath::Null;
-    let vacancy = crate::vacant_postmaster::vacancy(&address(to));
+    let vacancy = crate::DeliveryDiagnostic::vacant_postmaster(&address(to));
     mail.jobs[0].recipients[0].last_diagnostic = Some(vacancy.to_string());
     site.enqueue(mail).await;
     assert_undeliverable(&site.run().await, to);

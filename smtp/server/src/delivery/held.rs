@@ -7,7 +7,7 @@ use std::{
 
 use mailrook_sender::{is_quarantine_full, is_quarantine_full_for_users};
 use mailrook_smtp_proto::{EnhancedCode, ReplyCode, SmtpReply, SmtpServiceKind};
-use mailrook_store_api::shard::{HoldOwner, HoldReason, JobHold};
+use mailrook_store_api::shard::{HoldKind, HoldOwner, JobHold};
 use mailrook_types::Address;
 
 use super::{
@@ -19,17 +19,11 @@ use crate::{outgoing::Enqueued, server::SmtpServerState, transaction::AcceptedRe
 /// Holds of accounts and remote addresses, each keyed with the index of its recipient.
 pub(super) type HeldDestinations = HashMap<(usize, Address), JobHold>;
 
-/// Logs the verdict of hooks that quarantined the message, and builds its hold. The stored reasons
-/// have none for hooks, so admin clients recognise this hold by the first word of its detail.
+/// Logs the verdict of hooks that quarantined the message, and builds its hold.
 pub(super) fn hook_hold(context: &DeliveryContext<'_>, hooks: &str) -> JobHold {
     tracing::info!(mail = context.trace.id, hooks, "quarantined by a hook");
     mailrook_trace::note("filter", format_args!("quarantined by hook {hooks}"));
-    JobHold {
-        reason: HoldReason::Rule,
-        owner: HoldOwner::Site,
-        detail: format!("hook {hooks}"),
-        since: context.trace.at,
-    }
+    JobHold::new(HoldKind::Hook, hooks, HoldOwner::Site, context.trace.at)
 }
 
 /// Places one hold on every destination.

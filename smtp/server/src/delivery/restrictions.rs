@@ -6,7 +6,7 @@ use std::{collections::HashSet, net::IpAddr};
 use mailrook_filter_api::DeliveryInstructions;
 use mailrook_rules::{Action, Envelope, Rule, RuleIndex};
 use mailrook_smtp_proto::{SmtpReply, SmtpServiceKind};
-use mailrook_store_api::shard::{HoldOwner, HoldReason, JobHold};
+use mailrook_store_api::shard::{HoldKind, HoldOwner, HoldReason, JobHold};
 use mailrook_types::{Address, ReversePath};
 
 use super::{DeliveryContext, Discards, held::HeldDestinations};
@@ -57,7 +57,8 @@ impl<'a> CopyRestrictions<'a> {
                 let key = (at, target.clone());
                 if let Some(rule) = self.blocking_rule(forwarder, target) {
                     let cause = format!("rule {} ({})", rule.id, rule.conditions);
-                    if held.get(&key).is_none_or(|hold| hold.detail != cause) {
+                    let hold = self.hold(&cause);
+                    if held.get(&key).is_none_or(|earlier| earlier.detail != hold.detail) {
                         applied.push(rule);
                     }
                     refusals.extend((rule.action == Action::Reject).then(|| rule_rejection(rule)));
@@ -65,12 +66,12 @@ impl<'a> CopyRestrictions<'a> {
                         discards.add(target, cause);
                         discarded.insert(key.1);
                     } else {
-                        held.insert(key, self.hold(cause));
+                        held.insert(key, hold);
                     }
                 } else if let Some(reply) = spam {
                     has_spam = true;
                     refusals.push(reply.clone());
-                    held.insert(key, self.hold("spam filter (not forwarded)".to_owned()));
+                    held.insert(key, self.hold("spam filter (not forwarded)"));
                 }
             }
             if !discarded.is_empty() {
@@ -105,7 +106,7 @@ impl<'a> CopyRestrictions<'a> {
             let members: Vec<_> = rcpt.resolved.destinations().collect();
             for (member, _) in members {
                 if outgoing.failing_targets.contains(member).await {
-                    let hold = self.hold("failing target (too much undeliverable mail)".to_owned());
+                    let hold = self.hold("failing target (too much undeliverable mail)");
                     held.entry((at, member.clone())).or_insert(hold);
                 }
             }
@@ -130,12 +131,8 @@ impl<'a> CopyRestrictions<'a> {
     }
 
     /// Builds a hold of the site, whose reputation and storage are at stake.
-    fn hold(&self, detail: String) -> JobHold {
-        JobHold {
-            reason: HoldReason::Rule,
-            owner: HoldOwner::Site,
-            detail,
-            since: self.context.trace.at,
-        }
+    fn hold(&self, cause: &str) -> JobHold {
+        let kind = HoldKind::Ordinary(HoldReason::Rule);
+        JobHold::new(kind, cause, HoldOwner::Site, self.context.trace.at)
     }
 }

@@ -15,7 +15,7 @@ use mailrook_rules::{Action, Destination, RuleMatch, RuleMatcher, SenderProof};
 use mailrook_smtp_proto::{EnhancedCode, ReplyCode, SmtpReply, SmtpServiceKind};
 use mailrook_store_api::{
     meta::PolicySubject,
-    shard::{HoldOwner, HoldReason, JobHold},
+    shard::{HoldKind, HoldOwner, HoldReason, JobHold},
 };
 use mailrook_subaddress::subaddress_owners;
 use mailrook_types::{AccountId, Address, ReversePath, Timestamp};
@@ -258,7 +258,7 @@ impl Cause<'_> {
             },
             Cause::Unproven(alias) => HoldOwner::Domain(alias.domain.clone()),
         };
-        JobHold { reason: HoldReason::Rule, owner, detail: self.to_string(), since }
+        JobHold::new(HoldKind::Ordinary(HoldReason::Rule), &self.to_string(), owner, since)
     }
 }
 

@@ -1,21 +1,20 @@
 import assert from "node:assert/strict";
 import { test } from "node:test";
-import type { HoldReason } from "../../src/console/api-types.ts";
+import type { HoldReason, QueuedHoldKind } from "../../src/console/api-types.ts";
 import { otherHoldsText, outlastsAccountHold, staysQuarantined } from "../../src/console/pages/queue/other-holds.ts";
 
-const held = (reason: HoldReason, detail = "") => ({
-  hold: { reason, detail, domain: null, since: "", expires: null },
+const held = (reason: HoldReason, kind: QueuedHoldKind | null = "ordinary") => ({
+  hold: { reason, kind, detail: "", domain: null, since: "", expires: null },
 });
-const jobs = [
-  held("rule", "hook clamav (Eicar)"),
-  held("rule"),
-  held("restore"),
-  held("administrator"),
-  held("sending-limit"),
-];
+const jobs = [held("rule", "hook"), held("rule"), held("restore"), held("administrator"), held("sending-limit")];
 
 test("an account's release leaves other holds, and names them", () => {
   assert.match(otherHoldsText(jobs.filter(outlastsAccountHold)) ?? "", /^3 jobs stay held .*\(rule, restore\)/);
+});
+
+test("a hold of unknown kind stays", () => {
+  assert.ok(outlastsAccountHold(held("administrator", null)));
+  assert.ok(staysQuarantined(held("rule", null), {}));
 });
 
 test("a release by filter never ends a hook's quarantine", () => {

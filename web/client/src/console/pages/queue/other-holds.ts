@@ -5,18 +5,18 @@ type Job = Pick<QueuedJobInfo, "hold">;
 
 /** True if the job has a hold that an account's ongoing hold or lockout does not place. */
 export function outlastsAccountHold({ hold }: Job): boolean {
-  if (hold?.reason === "administrator") return hold.detail.endsWith(" (individual hold)");
+  if (hold?.reason === "administrator") return hold.kind !== "ordinary";
   return !!hold && hold.reason !== "sending-limit";
 }
 
-/** True if a hook quarantined the job. Only its detail tells a hook's hold from a rule's. */
+/** True if a hook quarantined the job. */
 export function isHeldByHook({ hold }: Job): boolean {
-  return hold?.reason === "rule" && hold.detail.startsWith("hook ");
+  return hold?.kind === "hook";
 }
 
-/** True if a release by this filter leaves the job in quarantine. */
-export function staysQuarantined(job: Job, filter: QueueFilter): boolean {
-  return isHeldByHook(job) || (!filter.reason && !!filter.user && job.hold?.reason === "rule");
+/** True if a release by this filter leaves the job in quarantine, as it does if the hold's kind is unknown. */
+export function staysQuarantined({ hold }: Job, filter: QueueFilter): boolean {
+  return hold?.reason === "rule" && (hold.kind !== "ordinary" || (!filter.reason && !!filter.user));
 }
 
 /** Describes the jobs that stay held, if any. */
