@@ -170,9 +170,11 @@ impl NodeWordIndex {
 }
 
 impl IndexHost for Host {
-    fn visit(&self, shard: ShardId, visit: &mut dyn FnMut(&dyn ReadView)) -> Result<(), String> {
-        let group = self.node.group(shard).ok_or("this node has no replica of the shard")?;
-        group.read(visit).map_err(|error| error.to_string())
+    fn visit(&self, shard: ShardId, visit: &mut dyn FnMut(&dyn ReadView)) -> io::Result<()> {
+        let group = self.node.group(shard);
+        let group =
+            group.ok_or_else(|| io::Error::other("this node has no replica of the shard"))?;
+        group.read(visit).map_err(io::Error::other)
     }
 
     fn spare_bytes(&self) -> u64 {

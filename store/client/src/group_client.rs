@@ -345,7 +345,7 @@ impl GroupClient {
             // Damage that persists after waiting for a repair is reported as damage, not as an
             // outage. The last attempt may not show it, because it may be redirected or time out.
             if let AttemptError::Group(failure) = &failed
-                && let Some(cause) = failure.unrepaired_damage()
+                && let Some(wire::StopReason::AwaitsRepair(cause)) = failure.stop_reason()
                 && shard != ShardId::META
                 && Instant::now() + TRY_MAX >= deadline.at()
                 && begun.elapsed() >= TRY_MAX

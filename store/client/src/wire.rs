@@ -21,7 +21,10 @@ const VERSION: u8 = 1;
 const HEAD_BYTES: usize = 6;
 const ANSWERED: u8 = 0;
 const FAILED: u8 = 1;
+
+// Wording of each `StopReason`. Nodes of every version match on it, so it must not change.
 const OVERLOADED: &str = "the shard is overloaded";
+const AWAITS_REPAIR: &str = "the replica on this node is damaged and awaiting repair: ";
 
 /// Body of a [`StoreRequestKind::Time`] request that asks instead whether the leader is busy, and
 /// the answer if it is. Any other answer counts as "no".
@@ -177,20 +180,39 @@ pub(crate) fn decode_reply(mut bytes: Bytes) -> Result<Bytes, GroupFailure> {
     }
 }
 
+/// Error that is sent as the text of [`GroupFailure::Stopped`], because all versions retry that.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum StopReason<'a> {
+    /// [`GroupError::Overloaded`].
+    Overloaded,
+    /// [`GroupError::AwaitsRepair`], with its cause.
+    AwaitsRepair(&'a str),
+}
+
+impl From<StopReason<'_>> for GroupFailure {
+    fn from(reason: StopReason<'_>) -> GroupFailure {
+        let cause = match reason {
+            StopReason::Overloaded => OVERLOADED.to_owned(),
+            StopReason::AwaitsRepair(cause) => format!("{AWAITS_REPAIR}{cause}"),
+        };
+        GroupFailure::Stopped { cause }
+    }
+}
+
 impl GroupFailure {
-    /// True for a [`GroupError::Overloaded`], which is sent as the text of [`GroupFailure::Stopped`].
-    pub(crate) fn is_overload(&self) -> bool {
-        matches!(self, GroupFailure::Stopped { cause } if cause == OVERLOADED)
+    /// Decodes the error that a [`GroupFailure::Stopped`] stands for, if any.
+    pub(crate) fn stop_reason(&self) -> Option<StopReason<'_>> {
+        match self {
+            GroupFailure::Stopped { cause } if cause == OVERLOADED => Some(StopReason::Overloaded),
+            GroupFailure::Stopped { cause } => {
+                cause.strip_prefix(AWAITS_REPAIR).map(StopReason::AwaitsRepair)
+            }
+            _ => None,
+        }
     }
 
-    /// Error text for a [`GroupError::AwaitsRepair`], which is sent as the text of
-    /// [`GroupFailure::Stopped`].
-    pub(crate) fn unrepaired_damage(&self) -> Option<&str> {
-        let GroupFailure::Stopped { cause } = self else {
-            return None;
-        };
-        let without_cause = GroupError::AwaitsRepair { cause: String::new() };
-        cause.strip_prefix(without_cause.to_string().as_str())
+    pub(crate) fn is_overload(&self) -> bool {
+        self.stop_reason() == Some(StopReason::Overloaded)
     }
 }
 
@@ -230,11 +252,8 @@ impl From<GroupError> for GroupFailure {
             GroupError::Timeout => GroupFailure::Timeout,
             GroupError::OutcomeUnknown => GroupFailure::OutcomeUnknown,
             GroupError::Stopped { cause } => GroupFailure::Stopped { cause },
-            // All versions retry a call that fails with this variant.
-            error @ GroupError::AwaitsRepair { .. } => {
-                GroupFailure::Stopped { cause: error.to_string() }
-            }
-            GroupError::Overloaded => GroupFailure::Stopped { cause: OVERLOADED.to_owned() },
+            GroupError::AwaitsRepair { cause } => StopReason::AwaitsRepair(&cause).into(),
+            GroupError::Overloaded => StopReason::Overloaded.into(),
             GroupError::Refused { cause } => GroupFailure::Refused { cause },
             GroupError::Damaged { cause } => GroupFailure::Damaged { cause },
         }
@@ -277,6 +296,24 @@ mod tests {
         assert!(decode_request(Bytes::from_static(b"\x01\0\0\0\0\xff")).is_err());
         for bytes in [&b""[..], b"\x01", b"\x02\0", b"\x01\x07", b"\x01\x01\xff"] {
             assert!(decode_reply(Bytes::copy_from_slice(bytes)).is_err());
+        }
+    }
+
+    #[test]
+    fn stop_reasons_keep_their_wording() {
+        let cause = || "CRC".to_owned();
+        for (error, golden, reason) in [
+            (GroupError::Overloaded, "the shard is overloaded", Some(StopReason::Overloaded)),
+            (
+                GroupError::AwaitsRepair { cause: cause() },
+                "the replica on this node is damaged and awaiting repair: CRC",
+                Some(StopReason::AwaitsRepair("CRC")),
+            ),
+            (GroupError::Stopped { cause: cause() }, "CRC", None),
+        ] {
+            let sent = GroupFailure::Stopped { cause: golden.to_owned() };
+            assert_eq!(GroupFailure::from(error), sent);
+            assert_eq!(sent.stop_reason(), reason);
         }
     }
 }

@@ -5,14 +5,14 @@ use bytes::Bytes;
 use mailrook_transport::{JoinRequestError, JoinToken, request_join};
 use thiserror::Error;
 
-use crate::wire;
+use crate::wire::{self, RemoteError};
 
 /// First byte of the request, before the token's secret. Older versions refuse it as an unknown
 /// version of the join request, so it needs no feature level.
 const REQUEST_TAG: u8 = 127;
 
 /// The settings, or the reason why the token was not accepted.
-pub(crate) type SettingsResponse = Result<String, String>;
+pub(crate) type SettingsResponse = Result<String, RemoteError>;
 
 /// Failure to fetch the shared settings.
 #[derive(Debug, Error)]
@@ -37,7 +37,7 @@ pub async fn fetch_shared_settings(token: &JoinToken) -> Result<String, SharedSe
         match request_join(address, token.ca_fingerprint(), request.clone()).await {
             Ok(reply) => match wire::decode_message::<SettingsResponse>(&reply) {
                 Ok(Ok(settings)) => responses.push(settings),
-                Ok(Err(cause)) => failures.push(format!("{address} refused: {cause}")),
+                Ok(Err(RemoteError(cause))) => failures.push(format!("{address} refused: {cause}")),
                 Err(error) => failures.push(error.to_string()),
             },
             Err(error @ JoinRequestError::Refused { .. }) => refusal = Some(error.to_string()),

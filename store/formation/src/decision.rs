@@ -11,6 +11,7 @@
 
 use mailrook_placement::{PlacementGroup, PlacementInput};
 use serde::{Deserialize, Serialize};
+use thiserror::Error;
 
 /// Fewest voters with which every acknowledged write is on two machines.
 const REDUNDANT_VOTERS: usize = 3;
@@ -44,7 +45,25 @@ pub(crate) struct EmptyState {
 #[derive(Clone, Debug)]
 pub(crate) struct Observation {
     pub(crate) address: String,
-    pub(crate) state: Result<MachineState, String>,
+    pub(crate) state: Result<MachineState, Obstacle>,
+}
+
+/// Reason why a machine prevents a founding.
+#[derive(Clone, Debug, PartialEq, Eq, Error)]
+pub(crate) enum Obstacle {
+    /// The request for its state has failed.
+    #[error("{0}")]
+    Unobserved(String),
+    #[error("it already belongs to a cluster")]
+    Member,
+    #[error("{0}")]
+    Veto(String),
+    #[error("it has cluster.founders = {0:?}, but all founders need the same list")]
+    OtherFounders(Vec<String>),
+    #[error(
+        "another founder is also named {0}: list each node once, and give each its own cluster.name"
+    )]
+    SameName(String),
 }
 
 /// Next action of an empty node.
@@ -75,7 +94,7 @@ pub(crate) fn decide(
         }
     }
     let Some((first, cluster)) = members.first() else {
-        return founding_step(own, founders, fresh).unwrap_or_else(Step::Wait);
+        return founding_step(own, founders, fresh);
     };
     if let Some((second, other)) = members.iter().find(|(_, other)| other != cluster) {
         return Step::Wait(format!(
@@ -106,45 +125,34 @@ fn may_rely_on(coordinator: &Observation, own: &EmptyState) -> bool {
     }
 }
 
-/// Decides the next step while no member is known. The error is a reason to wait.
-fn founding_step(
-    own: &EmptyState,
-    founders: &[Observation],
-    fresh: FoundingId,
-) -> Result<Step, String> {
-    let states = agreeing_founders(own, founders)?;
-    let Some(position) = states.iter().position(|state| state.process == own.process) else {
-        return Err("no member responds, and this node is not in cluster.founders".to_owned());
-    };
-    let proposed = states[0].commitment;
-    let is_unanimous = states.iter().all(|state| state.commitment == proposed);
-    match (position, proposed) {
-        (0, None) => Ok(Step::Commit(Some(fresh))),
-        (0, Some(_)) if is_unanimous => Ok(Step::Found),
-        (1.., Some(_)) if own.commitment != proposed => Ok(Step::Commit(proposed)),
-        _ => Err(format!(
-            "the founders agree, and {} creates the cluster once all have committed",
-            states[0].name
-        )),
-    }
-}
-
-/// Returns the states of all founders, or else everything that prevents a founding.
-fn agreeing_founders<'a>(
-    own: &EmptyState,
-    founders: &'a [Observation],
-) -> Result<Vec<&'a EmptyState>, String> {
+/// Decides the next step while no member is known.
+fn founding_step(own: &EmptyState, founders: &[Observation], fresh: FoundingId) -> Step {
     let (mut states, mut obstacles) = (Vec::new(), Vec::new());
     for seen in founders {
         match check_founder(own, seen, &states) {
             Ok(state) => states.push(state),
-            Err(cause) => obstacles.push((seen.address.clone(), cause)),
+            Err(obstacle) => obstacles.push((seen.address.clone(), obstacle.to_string())),
         }
     }
     if !obstacles.is_empty() {
-        return Err(list_causes("founder", obstacles));
+        return Step::Wait(list_causes("founder", obstacles));
     }
-    Ok(states)
+    let Some(position) = states.iter().position(|state| state.process == own.process) else {
+        return Step::Wait(
+            "no member responds, and this node is not in cluster.founders".to_owned(),
+        );
+    };
+    let proposed = states[0].commitment;
+    let is_unanimous = states.iter().all(|state| state.commitment == proposed);
+    match (position, proposed) {
+        (0, None) => Step::Commit(Some(fresh)),
+        (0, Some(_)) if is_unanimous => Step::Found,
+        (1.., Some(_)) if own.commitment != proposed => Step::Commit(proposed),
+        _ => Step::Wait(format!(
+            "the founders agree, and {} creates the cluster once all have committed",
+            states[0].name
+        )),
+    }
 }
 
 /// Formats pairs of an address and a cause, with each cause once: `members a, b: cause`.
@@ -167,25 +175,18 @@ fn check_founder<'a>(
     own: &EmptyState,
     seen: &'a Observation,
     earlier: &[&EmptyState],
-) -> Result<&'a EmptyState, String> {
-    let MachineState::Empty(state) = seen.state.as_ref().map_err(String::clone)? else {
-        return Err("it already belongs to a cluster".to_owned());
+) -> Result<&'a EmptyState, Obstacle> {
+    let MachineState::Empty(state) = seen.state.as_ref().map_err(Obstacle::clone)? else {
+        return Err(Obstacle::Member);
     };
     if let Some(veto) = &state.veto {
-        return Err(veto.clone());
+        return Err(Obstacle::Veto(veto.clone()));
     }
     if state.founders != own.founders {
-        return Err(format!(
-            "it has cluster.founders = {:?}, but all founders need the same list",
-            state.founders
-        ));
+        return Err(Obstacle::OtherFounders(state.founders.clone()));
     }
     if earlier.iter().any(|other| other.name.eq_ignore_ascii_case(&state.name)) {
-        return Err(format!(
-            "another founder is also named {}: list each node once, and give each its own \
-             cluster.name",
-            state.name
-        ));
+        return Err(Obstacle::SameName(state.name.clone()));
     }
     Ok(state)
 }

@@ -23,7 +23,9 @@ use tokio::{
 
 use crate::{
     FormationError, NodeSetup, WaitObserver, commitment,
-    decision::{EmptyState, FoundingId, MachineState, Observation, Step, decide, list_causes},
+    decision::{
+        EmptyState, FoundingId, MachineState, Observation, Obstacle, Step, decide, list_causes,
+    },
     protocol::{Request, Response, VerifiedRequest, call, failed},
     secret::ClusterSecret,
 };
@@ -206,8 +208,8 @@ impl FormationHandler for EmptyNode {
 pub(crate) async fn observe(secret: &ClusterSecret, address: &str) -> Observation {
     let state = match call(secret, address, &Request::State).await {
         Ok(Response::State(state)) => Ok(state),
-        Ok(Response::Token(_)) => Err("protocol error".to_owned()),
-        Err(error) => Err(error.to_string()),
+        Ok(Response::Token(_)) => Err(Obstacle::Unobserved("protocol error".to_owned())),
+        Err(error) => Err(Obstacle::Unobserved(error.to_string())),
     };
     let address = address.to_owned();
     Observation { address, state }
@@ -218,7 +220,7 @@ pub(crate) async fn observe(secret: &ClusterSecret, address: &str) -> Observatio
 async fn observe_seed(address: &str) -> Observation {
     let state = match claimed_cluster(address).await {
         Ok(cluster) => Ok(MachineState::Member { cluster }),
-        Err(error) => Err(error.to_string()),
+        Err(error) => Err(Obstacle::Unobserved(error.to_string())),
     };
     let address = address.to_owned();
     Observation { address, state }

@@ -14,7 +14,7 @@ pub(crate) const REPLICA_ERROR: io::ErrorKind = io::ErrorKind::NotConnected;
 /// Services that the index needs from its node.
 pub trait IndexHost: Send + Sync + 'static {
     /// Calls `visit` once with a snapshot of the local replica. May block.
-    fn visit(&self, shard: ShardId, visit: &mut dyn FnMut(&dyn ReadView)) -> Result<(), String>;
+    fn visit(&self, shard: ShardId, visit: &mut dyn FnMut(&dyn ReadView)) -> io::Result<()>;
 
     /// Free disk space above the reserve.
     fn spare_bytes(&self) -> u64;

@@ -12,7 +12,7 @@ use mailrook_transport::NodeName;
 use mailrook_types::{NodeId, SHARDS_MAX, ShardId};
 use serde::{Deserialize, Serialize};
 
-use super::{Node, NodeInner, garbage::is_given_up};
+use super::{Node, NodeInner};
 use crate::{
     ConsensusGroup, FaultInjection, GroupError, GroupStatus, RaftRole,
     data_dir::{LogPosition, SavedVote},
@@ -240,7 +240,7 @@ impl NodeInner {
         let is_spare = reached.is_some_and(|reached| {
             let replica = group.as_ref();
             replica.is_some_and(|group| {
-                (group.capabilities().can_supply_tables() || is_given_up(group))
+                (group.capabilities().can_supply_tables() || group.is_given_up())
                     && group.is_same_recovery(reached.term)
             })
         });

@@ -16,7 +16,36 @@ use super::{DAMAGED_CHUNKS_MAX, GroupStateStore, OpenMode, suspension::Suspensio
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct DamagedChunk {
     pub(crate) key: Vec<u8>,
-    pub(crate) cause: String,
+    pub(crate) cause: ChunkFault,
+}
+
+/// Reason why a chunk cannot be read. `scrub.json` and [`KvError::Damaged`] hold it as text, so the
+/// wording is a format.
+#[derive(Clone, Debug, PartialEq, Eq, Error, Serialize, Deserialize)]
+#[serde(from = "String", into = "String")]
+pub(crate) enum ChunkFault {
+    /// A transfer has passed over the body.
+    #[error("a message was already damaged when it was copied to this replica")]
+    Lost,
+    /// The body is absent although its record exists.
+    #[error("a part of an attachment is missing")]
+    Missing,
+    /// The storage engine cannot read the body.
+    #[error("{0}")]
+    Corrupt(String),
+}
+
+impl From<ChunkFault> for String {
+    fn from(fault: ChunkFault) -> String {
+        fault.to_string()
+    }
+}
+
+impl From<String> for ChunkFault {
+    fn from(text: String) -> ChunkFault {
+        let mut known = [ChunkFault::Lost, ChunkFault::Missing].into_iter();
+        known.find(|fault| fault.to_string() == text).unwrap_or(ChunkFault::Corrupt(text))
+    }
 }
 
 /// Damage, classified by the repair that it needs.
@@ -46,7 +75,9 @@ impl Damage {
         };
         let cause = cause.clone();
         Some(match (space, key) {
-            (KeySpace::Body, Some(key)) => Damage::Chunk(DamagedChunk { key: key.to_vec(), cause }),
+            (KeySpace::Body, Some(key)) => {
+                Damage::Chunk(DamagedChunk { key: key.to_vec(), cause: cause.into() })
+            }
             (KeySpace::Body, None) => Damage::Unlocated(cause),
             (KeySpace::Index | KeySpace::Detail, _) => Damage::Table(cause),
         })
@@ -182,5 +213,19 @@ mod tests {
         assert_eq!(tracker.take_reports(), [damage]);
         tracker.set_scrub_result(false);
         assert!(!tracker.needs_repair());
+    }
+
+    #[test]
+    fn chunk_faults_keep_their_stored_wording() {
+        for (text, cause) in [
+            ("a message was already damaged when it was copied to this replica", ChunkFault::Lost),
+            ("a part of an attachment is missing", ChunkFault::Missing),
+            ("Corruption: CRC", ChunkFault::Corrupt("Corruption: CRC".to_owned())),
+        ] {
+            let golden = format!(r#"{{"key":[7],"cause":"{text}"}}"#);
+            let chunk = DamagedChunk { key: vec![7], cause };
+            assert_eq!(serde_json::to_string(&chunk).unwrap(), golden);
+            assert_eq!(serde_json::from_str::<DamagedChunk>(&golden).unwrap(), chunk);
+        }
     }
 }

@@ -18,8 +18,7 @@ use rocksdb::{
 use serde::{Deserialize, Serialize};
 
 use super::{
-    Damage, DamagedChunk, GroupStateStore,
-    lost_bodies::LOST,
+    ChunkFault, Damage, DamagedChunk, GroupStateStore,
     rocksdb_engine::{METADATA_FAMILY, column_family_name},
     rocksdb_store::{RocksDbStore, kv_error},
 };
@@ -29,9 +28,6 @@ pub(crate) const DAMAGED_CHUNKS_MAX: usize = 100;
 
 /// Maximum key length when searching for an unreadable key. Chunk keys have up to 45 bytes.
 const KEY_BYTES_MAX: usize = 64;
-
-/// Cause of damage for a body that is absent although its record exists.
-pub(super) const MISSING: &str = "a part of an attachment is missing";
 
 /// Callback that receives the size of each record read. It may sleep, or end the slice.
 pub(crate) type ReadObserver<'a> = &'a mut dyn FnMut(usize) -> ControlFlow<()>;
@@ -151,7 +147,7 @@ pub(crate) fn read_body(
 ) -> Result<Option<Vec<u8>>, KvError> {
     let body = view.get(KeySpace::Body, key)?;
     if body.as_deref() == Some(LOST_BODY) {
-        return Err(KvError::Damaged(LOST.to_owned()));
+        return Err(KvError::Damaged(ChunkFault::Lost.into()));
     }
     // Saves a lookup for tables without bodies, which the decoder recognises by the key alone.
     let owns_nothing = |decode: BodyKeyDecoder| decode(key, &[]).is_ok_and(|keys| keys.is_empty());
@@ -160,7 +156,7 @@ pub(crate) fn read_body(
     }
     match view.get(KeySpace::Index, key)? {
         Some(record) if has_own_body(body_keys, key, &record) => {
-            Err(KvError::Damaged(MISSING.to_owned()))
+            Err(KvError::Damaged(ChunkFault::Missing.into()))
         }
         _ => Ok(None),
     }
@@ -233,7 +229,7 @@ fn read_slice(
                 let is_finished = key.is_none();
                 if let Some(key) = key {
                     position.key = successor(&key);
-                    slice.chunks.push(DamagedChunk { key, cause });
+                    slice.chunks.push(DamagedChunk { key, cause: ChunkFault::Corrupt(cause) });
                 }
                 is_finished
             }
@@ -300,7 +296,7 @@ impl<'a> UncachedFamily<'a> {
                 return Ok(ControlFlow::Continue(()));
             };
             if record.is_some() && has_own_body(body_keys, key, bytes) {
-                missing.push(DamagedChunk { key: key.to_vec(), cause: MISSING.to_owned() });
+                missing.push(DamagedChunk { key: key.to_vec(), cause: ChunkFault::Missing });
             }
             if body_keys.is_some() && record.is_none() && bytes == LOST_BODY {
                 missing.push(DamagedChunk::lost(key.to_vec()));

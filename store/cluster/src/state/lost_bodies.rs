@@ -13,12 +13,9 @@ use std::{
 
 use mailrook_kv::{KeySpace, LOST_BODY};
 
-use super::{DamagedChunk, GroupStateStore, disk_check::MISSING, salvage_chunk};
+use super::{ChunkFault, DamagedChunk, GroupStateStore, salvage_chunk};
 
 const LIST: &str = "lost-bodies";
-
-/// Cause of damage for a body that was passed over.
-pub(super) const LOST: &str = "a message was already damaged when it was copied to this replica";
 
 /// Maximum number of lost chunks that the scrub keeps retrying. Its next pass finds the others.
 pub(crate) const LOST_CHUNKS_MAX: usize = 2_000;
@@ -42,13 +39,12 @@ pub(crate) fn has_content(value: &[u8]) -> bool {
 
 impl DamagedChunk {
     pub(crate) fn lost(key: Vec<u8>) -> DamagedChunk {
-        let cause = LOST.to_owned();
-        DamagedChunk { key, cause }
+        DamagedChunk { key, cause: ChunkFault::Lost }
     }
 
     /// True if the value is absent from intact files, so that a rebuild would gain nothing.
     pub(crate) fn is_lost(&self) -> bool {
-        self.cause == LOST || self.cause == MISSING
+        matches!(self.cause, ChunkFault::Lost | ChunkFault::Missing)
     }
 }
 

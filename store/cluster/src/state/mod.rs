@@ -54,7 +54,7 @@ use parking_lot::{Mutex, MutexGuard, RwLock};
 use tokio::time::Instant;
 
 pub(crate) use applied_state::AppliedState;
-pub(crate) use damage::{Damage, DamageTracker, DamagedChunk};
+pub(crate) use damage::{ChunkFault, Damage, DamageTracker, DamagedChunk};
 pub(crate) use disk_check::{
     ChunkRewrite, DAMAGED_CHUNKS_MAX, ScrubPosition, ScrubSlice, read_body,
 };

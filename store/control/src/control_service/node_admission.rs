@@ -43,7 +43,8 @@ impl JoinRequestHandler for JoinService {
         async move {
             if let Some(secret) = shared_settings::read_request(&request) {
                 let settings = service.settings_for(peer.ip(), &secret).await;
-                let response: SettingsResponse = settings.map_err(|error| error.to_string());
+                let response: SettingsResponse =
+                    settings.map_err(|error| wire::RemoteError(error.to_string()));
                 let response = wire::encode_message(&response);
                 if response.len() > JOIN_BYTES_MAX {
                     return Err(NodeRequestError::invalid("the settings are too large"));

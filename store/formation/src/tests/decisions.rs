@@ -3,7 +3,7 @@
 use super::empty;
 use crate::{
     commitment,
-    decision::{EmptyState, FoundingId, MachineState, Observation, Step, decide},
+    decision::{EmptyState, FoundingId, MachineState, Observation, Obstacle, Step, decide},
 };
 
 const FOUNDING: Option<FoundingId> = Some(FoundingId(7));
@@ -24,7 +24,7 @@ fn member(cluster: u128) -> Option<MachineState> {
 fn step(own: &EmptyState, states: &[Option<MachineState>]) -> Step {
     let all = Vec::from_iter(states.iter().enumerate().map(|(at, state)| Observation {
         address: at.to_string(),
-        state: state.clone().ok_or_else(|| "no response".to_owned()),
+        state: state.clone().ok_or_else(|| Obstacle::Unobserved("no response".to_owned())),
     }));
     decide(own, &all[..3], &all[3..], FoundingId(9))
 }

@@ -42,7 +42,7 @@ async fn client_proof_needs_the_secret_and_holds_for_one_session() {
     let address = serve(FormationService::new(u128::MAX, file.path().to_owned())).await;
     let member = MachineState::Member { cluster: u128::MAX };
     assert_eq!(observe(&secret, &address).await.state, Ok(member));
-    let refusal = observe(&new_secret().1, &address).await.state.unwrap_err();
+    let refusal = observe(&new_secret().1, &address).await.state.unwrap_err().to_string();
     assert!(refusal.contains("secret differs"), "{refusal}");
 
     let first = FormationConnection::open(&address).await.unwrap();
@@ -68,7 +68,7 @@ impl FormationHandler for Echo {
 #[tokio::test]
 async fn server_without_the_secret_is_not_believed() {
     let address = serve(Arc::new(Echo)).await;
-    let refusal = observe(&new_secret().1, &address).await.state.unwrap_err();
+    let refusal = observe(&new_secret().1, &address).await.state.unwrap_err().to_string();
     assert!(refusal.contains("did not prove"), "{refusal}");
     assert!(claimed_cluster(&address).await.is_err());
 }

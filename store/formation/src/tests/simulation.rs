@@ -15,7 +15,7 @@ use rand::{Rng, SeedableRng, rngs::StdRng};
 
 use super::empty;
 use crate::decision::{
-    EmptyState, FoundingId, MachineState, Observation, Step, decide, unreplicated_groups,
+    EmptyState, FoundingId, MachineState, Observation, Obstacle, Step, decide, unreplicated_groups,
 };
 
 const FAULTY_EVENTS: usize = 600;
@@ -135,7 +135,7 @@ impl World {
         let other =
             (machine.process.unwrap() as usize % count + machine.observations.len()) % count;
         let state = match self.machines[other].disk.identity {
-            _ if !self.reaches(at, other) => Err("no response".to_owned()),
+            _ if !self.reaches(at, other) => Err(Obstacle::Unobserved("no response".to_owned())),
             Some((cluster, _)) => Ok(MachineState::Member { cluster: cluster as u128 }),
             None => Ok(MachineState::Empty(self.empty_state(other))),
         };

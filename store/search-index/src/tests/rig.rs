@@ -50,7 +50,7 @@ pub(super) struct TestHost {
 }
 
 impl IndexHost for TestHost {
-    fn visit(&self, shard: ShardId, visit: &mut dyn FnMut(&dyn ReadView)) -> Result<(), String> {
+    fn visit(&self, shard: ShardId, visit: &mut dyn FnMut(&dyn ReadView)) -> io::Result<()> {
         self.visits.fetch_add(1, Relaxed);
         let snapshot: MemorySnapshot = match shard.0 == self.shard.load(Relaxed) {
             true => self.store.lock().snapshot(),

@@ -12,6 +12,7 @@ use std::{
 };
 
 use parking_lot::Mutex;
+use thiserror::Error;
 use tokio::{
     sync::watch,
     time::{Instant, timeout},
@@ -42,7 +43,7 @@ pub struct AddressCache(Mutex<HashMap<String, Arc<Mutex<CachedName>>>>);
 struct CachedName {
     addresses: Vec<SocketAddr>,
     /// Start and result of the latest lookup, whose task holds the sender until it ends.
-    lookup: Option<(Instant, watch::Receiver<Result<(), String>>)>,
+    lookup: Option<(Instant, watch::Receiver<Result<(), LookupFailure>>)>,
 }
 
 /// Addresses of a name.
@@ -50,7 +51,23 @@ struct CachedName {
 pub(crate) struct Resolution {
     pub(crate) addresses: Vec<SocketAddr>,
     /// Failure of the current lookup, if the addresses are from an earlier one.
-    pub(crate) stale_because: Option<String>,
+    pub(crate) stale_because: Option<ResolveError>,
+}
+
+/// Failure to resolve a name.
+#[derive(Debug, PartialEq, Eq, Error)]
+#[error("looking up {name}: {cause}")]
+pub(crate) struct ResolveError {
+    name: String,
+    cause: LookupFailure,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq, Error)]
+enum LookupFailure {
+    #[error("no response from DNS")]
+    Timeout,
+    #[error("{0}")]
+    Resolver(String),
 }
 
 impl AddressCache {
@@ -80,7 +97,7 @@ impl AddressCache {
         &self,
         name: &str,
         lookup: impl Future<Output = io::Result<Vec<SocketAddr>>> + Send + 'static,
-    ) -> Result<Resolution, String> {
+    ) -> Result<Resolution, ResolveError> {
         if let Ok(address) = name.parse::<SocketAddr>() {
             return Ok(Resolution { addresses: vec![address], stale_because: None });
         }
@@ -92,7 +109,7 @@ impl AddressCache {
         let _ = timeout(limit, result.changed()).await;
         let failure = result.borrow().clone().err();
         let addresses = entry.lock().addresses.clone();
-        match failure.map(|cause| format!("looking up {name}: {cause}")) {
+        match failure.map(|cause| ResolveError { name: name.to_owned(), cause }) {
             Some(cause) if addresses.is_empty() => Err(cause),
             stale_because => Ok(Resolution { addresses, stale_because }),
         }
@@ -110,7 +127,7 @@ impl AddressCache {
 fn start_lookup(
     entry: &Arc<Mutex<CachedName>>,
     lookup: impl Future<Output = io::Result<Vec<SocketAddr>>> + Send + 'static,
-) -> watch::Receiver<Result<(), String>> {
+) -> watch::Receiver<Result<(), LookupFailure>> {
     let mut cached = entry.lock();
     if let Some((started, running)) = &cached.lookup
         && started.elapsed() < RETRY_AFTER
@@ -118,7 +135,7 @@ fn start_lookup(
     {
         return running.clone();
     }
-    let (sender, result) = watch::channel(Err("no response from DNS".to_owned()));
+    let (sender, result) = watch::channel(Err(LookupFailure::Timeout));
     cached.lookup = Some((Instant::now(), result.clone()));
     let entry = Arc::clone(entry);
     tokio::spawn(async move {
@@ -128,7 +145,7 @@ fn start_lookup(
                 entry.lock().addresses = addresses;
                 Ok(())
             }
-            Err(error) => Err(error.to_string()),
+            Err(error) => Err(LookupFailure::Resolver(error.to_string())),
         };
         // Nobody may be waiting any more.
         let _ = sender.send(outcome);

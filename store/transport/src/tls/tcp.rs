@@ -31,7 +31,7 @@ pub(crate) async fn connect(
     on_resolved: impl FnOnce(&[SocketAddr]),
 ) -> Result<TcpStream, ConnectError> {
     let resolved = AddressCache::global().resolve(address, look_up(address.to_owned())).await;
-    let resolved = resolved.map_err(ConnectError::Other)?;
+    let resolved = resolved.map_err(ConnectError::other)?;
     on_resolved(&resolved.addresses);
     let mut last_error = None;
     let mut refused = true;

@@ -44,6 +44,7 @@ pub(crate) use log_clock::{ClockCorrection, WallClock, wall_clock_ms};
 pub(crate) use peer_contact_gate::PeerContactGate;
 pub(crate) use raft_group::{RaftGroup, RaftGroupOptions, ReplicaOrigin};
 pub(crate) use rebuild::TableCondition;
+pub(crate) use replica_state::StopCause;
 pub(crate) use sender_check::recovery_term;
 pub(crate) use snapshot_sender::SnapshotSender;
 pub(crate) use types::{

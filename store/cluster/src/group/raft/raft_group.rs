@@ -27,7 +27,7 @@ use super::{
     peer_contact_gate::PeerContactGate,
     read_barrier::ReadBarrier,
     replica_client::ReplicaClientFactory,
-    replica_state::ReplicaState,
+    replica_state::{ReplicaState, StopCause},
     snapshot_sender::SnapshotSender,
     state_machine::GroupStateMachine,
     state_verification::StateVerification,
@@ -611,10 +611,18 @@ impl RaftGroup {
         self.replica_state.stop(cause);
     }
 
-    /// Stops the replica without a restart, so that the controller replaces it.
-    pub(crate) fn stop_for_replacement(&self, cause: &str) {
-        tracing::error!(shard = %self.shard, cause, "a replica was stopped, and will be replaced");
-        self.replica_state.stop_stale(cause);
+    /// Stops the replica so that the controller replaces it. A log-only replica is stopped
+    /// permanently, because its suspended tables would otherwise make it restart.
+    pub(crate) fn stop_for_replacement(&self, cause: StopCause) {
+        tracing::error!(shard = %self.shard, %cause, "a replica was stopped, and will be replaced");
+        let is_log_only = cause != StopCause::DiskFull;
+        self.replica_state.stop_with(cause, is_log_only);
+    }
+
+    /// True if the replica stopped in order to be replaced. Other replicas have its data, so it is
+    /// not quarantined.
+    pub(crate) fn is_given_up(&self) -> bool {
+        self.replica_state.awaits_deletion() && !self.is_restarting()
     }
 
     /// Purges the log, including entries that were flushed before startup. openraft treats those as

@@ -4,6 +4,7 @@
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
 use parking_lot::Mutex;
+use thiserror::Error;
 use tokio::sync::Notify;
 
 use super::{
@@ -11,6 +12,26 @@ use super::{
     types::{LogId, StoredMembership, Vote},
 };
 use crate::GroupError;
+
+/// Reason why a replica has stopped.
+#[derive(Clone, Debug, PartialEq, Eq, Error)]
+pub(crate) enum StopCause {
+    /// Any cause but a planned replacement.
+    #[error("{0}")]
+    Other(String),
+    #[error(
+        "the disk is too full to reclaim the space of deleted mail, so the replica will be deleted and rebuilt"
+    )]
+    DiskFull,
+    #[error(
+        "the tables cannot be rebuilt and the Raft log has reached store.log_max, so the replica will be deleted and created again"
+    )]
+    LogFull,
+    #[error(
+        "the tables cannot be rebuilt and the Raft log has reached store.log_max, so the replica will be quarantined and created again"
+    )]
+    LogFullWithQuarantine,
+}
 
 #[derive(Default)]
 struct ReplicaStateInner {
@@ -30,7 +51,7 @@ struct ReplicaStateInner {
     /// True once an entry from this node's current term as leader has been applied, and with it all
     /// previously committed entries.
     is_caught_up: bool,
-    stop_cause: Option<String>,
+    stop_cause: Option<StopCause>,
     stopped_at: Option<tokio::time::Instant>,
     /// True if the replica must be replaced instead of restarted.
     is_stale: bool,
@@ -121,7 +142,13 @@ impl ReplicaState {
 
     /// Reason why the replica is stopped, if it is.
     pub(super) fn stop_cause(&self) -> Option<String> {
-        self.inner.lock().stop_cause.clone()
+        self.inner.lock().stop_cause.as_ref().map(ToString::to_string)
+    }
+
+    /// True if the replica stopped so that its tables are deleted. This follows from the first stop
+    /// cause, so it never holds for a replica that had stopped for damage.
+    pub(super) fn awaits_deletion(&self) -> bool {
+        matches!(self.inner.lock().stop_cause, Some(StopCause::DiskFull | StopCause::LogFull))
     }
 
     /// Fails if the replica is stopped.
@@ -134,16 +161,21 @@ impl ReplicaState {
 
     /// Stops the replica. Only the first cause is kept.
     pub(super) fn stop(&self, cause: &str) {
+        self.stop_with(StopCause::Other(cause.to_owned()), false);
+    }
+
+    /// Stops the replica, and permanently so if it `is_stale`.
+    pub(super) fn stop_with(&self, cause: StopCause, is_stale: bool) {
         self.update(|inner| {
-            inner.stop_cause.get_or_insert_with(|| cause.to_owned());
+            inner.is_stale |= is_stale;
+            inner.stop_cause.get_or_insert(cause);
             inner.stopped_at.get_or_insert_with(tokio::time::Instant::now);
         });
     }
 
     /// Stops the replica permanently, as when the group was recovered from another replica.
     pub(super) fn stop_stale(&self, cause: &str) {
-        self.inner.lock().is_stale = true;
-        self.stop(cause);
+        self.stop_with(StopCause::Other(cause.to_owned()), true);
     }
 
     /// True if the replica is stopped permanently, and must not serve requests again.
@@ -360,5 +392,21 @@ mod tests {
         assert_eq!(state.newer_leader(), Some(3));
         state.record_durable_vote(&vote(4, 1));
         assert!(state.check_no_newer_leader().is_ok(), "this node leads");
+    }
+
+    #[tokio::test]
+    async fn only_the_first_stop_cause_permits_deletion() {
+        let same_words = StopCause::Other(StopCause::DiskFull.to_string());
+        for (first, expected) in [
+            (StopCause::DiskFull, true),
+            (StopCause::LogFull, true),
+            (StopCause::LogFullWithQuarantine, false),
+            (same_words, false),
+        ] {
+            let state = ReplicaState::new(1);
+            state.stop_with(first.clone(), false);
+            state.stop_with(StopCause::LogFull, true);
+            assert_eq!(state.awaits_deletion(), expected, "{first:?}");
+        }
     }
 }

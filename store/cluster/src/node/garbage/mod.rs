@@ -20,7 +20,7 @@ use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 
 pub(super) use collector::GarbageCollector;
-pub(super) use replacement::{give_up_log_only_replica, give_up_replica, is_given_up};
+pub(super) use replacement::{give_up_log_only_replica, give_up_replica};
 
 use super::{Node, NodeOptions};
 use crate::group::raft::catch_up::SpaceShortage;

@@ -18,22 +18,10 @@ use mailrook_types::{NodeId, ShardId};
 use tokio::time::Instant;
 
 use crate::{
-    ConsensusGroup, GroupStatus, RaftRole, RepairStage, ScrubPeers,
-    group::raft::{RaftGroup, catch_up::SpaceShortage},
+    ConsensusGroup, GroupStatus, RepairStage, ScrubPeers,
+    group::raft::{RaftGroup, StopCause, catch_up::SpaceShortage},
     node::{NodeInner, scrub::peer_calls},
 };
-
-/// Stop cause that marks a replica for replacement.
-///
-/// It is compared as a whole: a replica keeps only its first stop cause, so a separate flag could
-/// mark a replica that had stopped for damage.
-const CAUSE: &str = "the disk is too full to reclaim the space of deleted mail, so the replica will be deleted and rebuilt";
-
-/// Like [`CAUSE`], for a log-only replica.
-const LOG_CAUSE: &str = "the tables cannot be rebuilt and the Raft log has reached store.log_max, so the replica will be deleted and created again";
-
-/// Stop cause of a log-only replica whose tables are kept.
-const LOG_CAUSE_WITH_QUARANTINE: &str = "the tables cannot be rebuilt and the Raft log has reached store.log_max, so the replica will be quarantined and created again";
 
 /// Consecutive transfers without progress after which a rebuild counts as blocked.
 const FAILED_REBUILDS_MAX: u32 = 3;
@@ -55,17 +43,11 @@ pub(super) fn is_worthwhile(shortage: &SpaceShortage) -> bool {
     shortage.freeable_bytes >= FREEABLE_BYTES_MIN.max(shortage.bytes / 100 * FREEABLE_PERCENT_MIN)
 }
 
-/// True if the replica stopped in order to be replaced. Other replicas have its data, so it is not
-/// quarantined.
-pub(in crate::node) fn is_given_up(group: &RaftGroup) -> bool {
-    matches!(group.status().role, RaftRole::Stopped { cause } if cause == CAUSE || cause == LOG_CAUSE)
-}
-
 /// Stops the first candidate replica that its group does not depend on. Replicas are replaced one
 /// at a time, because the space freed by one may be enough for the rest.
 pub(in crate::node) async fn give_up_replica(inner: Arc<NodeInner>, peers: &dyn ScrubPeers) {
     let candidates = std::mem::take(&mut *inner.garbage.to_replace.lock());
-    if candidates.is_empty() || inner.groups().iter().any(|group| is_given_up(group)) {
+    if candidates.is_empty() || inner.groups().iter().any(|group| group.is_given_up()) {
         return;
     }
     let (own, node) = (inner.network.node_id(), Arc::downgrade(&inner));
@@ -79,7 +61,7 @@ pub(in crate::node) async fn give_up_replica(inner: Arc<NodeInner>, peers: &dyn 
             && let Some(inner) = node.upgrade().filter(|inner| inner.reserve.is_full())
             && let Some(group) = inner.group(shard)
         {
-            return group.stop(CAUSE);
+            return group.stop_for_replacement(StopCause::DiskFull);
         }
     }
 }
@@ -126,14 +108,14 @@ fn log_only_terms(
     is_learner: bool,
     stage: RepairStage,
     blocked_for: Duration,
-) -> Option<(&'static str, Duration)> {
+) -> Option<(StopCause, Duration)> {
     match other_voters {
         OTHER_VOTERS_MIN.. if stage == RepairStage::NoSpace => {
-            Some((LOG_CAUSE, blocked_for.min(SCRUB_AGE_MAX)))
+            Some((StopCause::LogFull, blocked_for.min(SCRUB_AGE_MAX)))
         }
         0 => None,
         1 if !is_learner => None,
-        _ => Some((LOG_CAUSE_WITH_QUARANTINE, SCRUB_AGE_MAX)),
+        _ => Some((StopCause::LogFullWithQuarantine, SCRUB_AGE_MAX)),
     }
 }
 
@@ -182,10 +164,10 @@ mod tests {
     #[test]
     fn failed_tables_are_deleted_only_for_space_and_after_a_new_scrub() {
         let minute = Duration::from_secs(60);
-        let kept = Some((LOG_CAUSE_WITH_QUARANTINE, SCRUB_AGE_MAX));
+        let kept = Some((StopCause::LogFullWithQuarantine, SCRUB_AGE_MAX));
         for (others, is_learner, stage, expected) in [
-            (2, false, RepairStage::NoSpace, Some((LOG_CAUSE, minute))),
-            (2, false, RepairStage::Rebuilding, kept),
+            (2, false, RepairStage::NoSpace, Some((StopCause::LogFull, minute))),
+            (2, false, RepairStage::Rebuilding, kept.clone()),
             (1, true, RepairStage::NoSpace, kept),
             (1, false, RepairStage::NoSpace, None),
             (0, false, RepairStage::NoSpace, None),

@@ -203,7 +203,7 @@ impl Scrubber {
                 unverified_for: record.unverified_for(now),
                 is_pending: progress.is_pending(self.options.every, now),
                 damage: record.damage().map(|cause| ScrubDamage {
-                    cause: cause.clone(),
+                    cause,
                     obstacle: self.obstacle(&group.status(), &progress),
                     chunk_keys: record.chunks.iter().map(|chunk| chunk.key.clone()).collect(),
                 }),
@@ -280,8 +280,8 @@ impl Scrubber {
         match read {
             Ok((slice, read_bytes)) => {
                 self.read_bytes.fetch_add(read_bytes, Ordering::Relaxed);
-                let chunk = slice.chunks.first().map(|chunk| &chunk.cause);
-                if let Some(cause) = slice.file_damage.as_ref().or(chunk) {
+                let chunk = slice.chunks.first().map(|chunk| chunk.cause.to_string());
+                if let Some(cause) = slice.file_damage.clone().or(chunk) {
                     tracing::error!(target: CHECKED_ELSEWHERE, %shard, %cause, "the scrub found damage");
                 }
                 replica.progress.lock().end_slice(slice);

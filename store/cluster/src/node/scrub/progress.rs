@@ -74,9 +74,8 @@ impl ScrubRecord {
     }
 
     /// Cause of the worst unrepaired damage.
-    pub(super) fn damage(&self) -> Option<&String> {
-        let chunk = self.chunks.first().map(|chunk| &chunk.cause);
-        self.file_damage.as_ref().or(chunk)
+    pub(super) fn damage(&self) -> Option<String> {
+        self.file_damage.clone().or_else(|| Some(self.chunks.first()?.cause.to_string()))
     }
 
     /// Time since the replica was last read in full.
@@ -364,7 +363,7 @@ mod tests {
         assert_eq!(progress.record.chunks.len(), LOST_CHUNKS_MAX);
         assert_eq!(progress.record.file_damage, None);
         for chunk in &mut progress.record.chunks {
-            chunk.cause = "CRC".to_owned();
+            chunk.cause = "CRC".to_owned().into();
         }
         progress.limit_chunks();
         assert!(progress.record.file_damage.is_some());

@@ -160,7 +160,7 @@ impl Scrubber {
         with_state(group, |state| state.flush().map(drop)).await?;
         if repaired > 0 {
             // Log at error level, so that `status` shows it until an administrator has seen it.
-            tracing::error!(shard = %group.shard(), chunks = repaired, cause = first.cause, "the scrub repaired damaged mail; check the disk");
+            tracing::error!(shard = %group.shard(), chunks = repaired, cause = %first.cause, "the scrub repaired damaged mail; check the disk");
             self.repaired_chunks.fetch_add(repaired, Ordering::Relaxed);
         }
         *replica.last_repaired.lock() = resolved.iter().map(|chunk| chunk.key.clone()).collect();

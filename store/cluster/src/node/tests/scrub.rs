@@ -198,7 +198,7 @@ async fn late_report_of_a_repaired_chunk_is_not_counted_again() {
     for _ in 0..2 {
         group.state().report_damage(Damage::Chunk(DamagedChunk {
             key: 1u64.to_be_bytes().to_vec(),
-            cause: "checksum mismatch".to_owned(),
+            cause: "checksum mismatch".to_owned().into(),
         }));
         eventually(TIMEOUT, "the repair", async || scrubbers.report(id).damage.is_none()).await;
         assert_eq!(scrubbers.of(id).report().repaired_chunks, 1);

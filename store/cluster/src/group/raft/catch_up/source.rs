@@ -242,7 +242,7 @@ impl Source {
         let body = live.intact_body(key);
         if body.is_none() {
             let key = key.to_vec();
-            live.report_damage(Damage::Chunk(DamagedChunk { key, cause }));
+            live.report_damage(Damage::Chunk(DamagedChunk { key, cause: cause.into() }));
         }
         body
     }
