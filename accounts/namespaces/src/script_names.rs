@@ -42,6 +42,23 @@ impl Policy for ScriptNames {
 }
 
 impl ScriptNames {
+    /// Returns the text before the first variable of a written name; `None` if it has no variable.
+    pub fn before_variable(written: &str) -> Option<&str> {
+        written.split_once(VARIABLE).map(|(head, _)| head)
+    }
+
+    /// Copies the entries and leases that this record lacks, except inherited prefixes, which would
+    /// make any computed name shared.
+    pub fn add_missing(&mut self, source: &ScriptNames) {
+        for (name, is_shared) in source.names.iter().filter(|it| !it.0.ends_with(VARIABLE)) {
+            self.names.entry(name.clone()).or_insert(*is_shared);
+        }
+        for (name, owner) in &source.owners {
+            self.owners.entry(name.clone()).or_insert(*owner);
+        }
+        self.leases.extend(&source.leases);
+    }
+
     /// True if the name means a shared mailbox.
     pub fn is_shared(&self, name: &str) -> bool {
         look_up(&self.names, name) == Some(true)
@@ -59,7 +76,7 @@ fn look_up<T: Copy>(entries: &BTreeMap<String, T>, name: &str) -> Option<T> {
         return Some(*value);
     }
     let matching = entries.iter().filter_map(|(written, value)| {
-        let (head, _) = written.split_once(VARIABLE)?;
+        let head = ScriptNames::before_variable(written)?;
         let matches = name.get(..head.len())?.eq_ignore_ascii_case(head);
         matches.then_some((head.len(), *value))
     });
@@ -136,5 +153,16 @@ mod tests {
         assert_eq!(serde_json::to_string(&names).unwrap(), golden);
         let shared = ["Public.News", "Public.Mine", "Shared.bob"].map(|name| names.is_shared(name));
         assert_eq!(shared, [true, false, false]);
+    }
+
+    #[test]
+    fn leases_keep_their_format_and_are_merged_without_inherited_prefixes() {
+        let golden = r#"{"names":{"Public.${":true,"Public.${list}":true},"leases":[[4,5000]]}"#;
+        let names: ScriptNames = serde_json::from_str(golden).unwrap();
+        assert_eq!(serde_json::to_string(&names).unwrap(), golden);
+        let mut merged = ScriptNames::default();
+        merged.add_missing(&names);
+        assert_eq!(merged.leases, BTreeSet::from([(4, Timestamp(5_000))]));
+        assert_eq!(Vec::from_iter(merged.names.keys()), ["Public.${list}"]);
     }
 }

@@ -66,7 +66,7 @@ impl SieveStore {
                 {
                     continue;
                 }
-                if name.contains("${")
+                if ScriptNames::before_variable(name).is_some()
                     || personal.contains(&view.swap_separator(name))
                     || texts.iter().any(|text| may_create(text, name))
                 {
@@ -146,8 +146,8 @@ impl SieveStore {
 fn may_reach(name: &str, separator: char, folders: &[String]) -> bool {
     folders.iter().any(|folder| {
         let folder = folder.replace(MailboxName::SEPARATOR, &separator.to_string());
-        match name.split_once("${") {
-            Some((head, _)) => folder.starts_with(head),
+        match ScriptNames::before_variable(name) {
+            Some(head) => folder.starts_with(head),
             None => folder == name,
         }
     })

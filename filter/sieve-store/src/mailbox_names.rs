@@ -135,16 +135,22 @@ impl SieveStore {
         let Some(lease) = lease.filter(|_| !matches!(error, Some(SieveError::Store(_)))) else {
             return;
         };
+        if let Err(error) = self.remove_lease(&owner, lease).await {
+            tracing::warn!(?owner, %error, "cannot end the lease of a Sieve save; it will expire");
+        }
+    }
+
+    async fn remove_lease(&self, owner: &PolicySubject, lease: Lease) -> Result<(), SieveError> {
         for _ in 0..ATTEMPTS_MAX {
-            let Ok((Some(mut names), version)) = self.get_names(&owner).await else {
-                return;
+            let (Some(mut names), version) = self.get_names(owner).await? else {
+                return Ok(());
             };
             names.leases.remove(&lease);
-            let stored = self.put_names(owner.clone(), &names, version).await;
-            if !matches!(stored, Ok(false)) {
-                return;
+            if self.put_names(owner.clone(), &names, version).await? {
+                return Ok(());
             }
         }
+        Err(contended())
     }
 
     async fn or_inherited(
@@ -247,7 +253,7 @@ impl SieveStore {
             }
         }
         if let Some(recorded) = recorded.as_ref().filter(|it| !it.leases.is_empty()) {
-            add_missing(&mut after, recorded);
+            after.add_missing(recorded);
         }
         let mut entries = after.names.keys().chain(after.owners.keys());
         let lease = (entries.any(|name| new.contains(name))).then(|| (version, Timestamp::now()));
@@ -358,25 +364,13 @@ impl SieveStore {
     }
 }
 
-/// Copies the entries and leases that `target` lacks, except inherited prefixes, which would
-/// make any computed name shared.
-fn add_missing(target: &mut ScriptNames, source: &ScriptNames) {
-    for (name, is_shared) in source.names.iter().filter(|it| !it.0.ends_with("${")) {
-        target.names.entry(name.clone()).or_insert(*is_shared);
-    }
-    for (name, owner) in &source.owners {
-        target.owners.entry(name.clone()).or_insert(*owner);
-    }
-    target.leases.extend(&source.leases);
-}
-
 fn contended() -> SieveError {
     StoreError::Unavailable("other sessions are changing these scripts".to_owned()).into()
 }
 
 /// True if the address is computed, and so means whoever has it at delivery.
 fn has_variable(address: &Address) -> bool {
-    address.local.as_str().contains("${")
+    ScriptNames::before_variable(address.local.as_str()).is_some()
 }
 
 /// Parses scripts on a blocking thread.

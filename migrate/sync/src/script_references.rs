@@ -1,5 +1,6 @@
 //! Check that the folders and scripts that a migrated Sieve script names will exist.
 
+use mailrook_namespaces::ScriptNames;
 use mailrook_sharing::guest_access::parse_shared_name;
 use mailrook_sieve::{CompileOptions, compile, filing_targets};
 use mailrook_store_api::StoreError;
@@ -34,7 +35,7 @@ pub(crate) async fn check_script(
             continue;
         } else if !plan.is_personal(&source) && plan.naming.shared_name(&asked).is_none() {
             "is shared or public, and is not copied; see `mailrook namespace set --public`"
-        } else if asked.contains("${") {
+        } else if ScriptNames::before_variable(&asked).is_some() {
             if folders.rewrite(&source).is_some() {
                 "is renamed, but the values of its variables are not"
             } else if may_compute_another_folder(plan, &folders, &asked) {
@@ -91,7 +92,8 @@ fn may_compute_another_folder(plan: &Plan, folders: &ScriptFolders<'_>, name: &s
     let sample = plan.naming.old.as_ref().map(|old| old.to_client("a/b"));
     let mut listed = plan.naming.listed.iter();
     // Here, a prefix that comes from a variable never selects a shared folder.
-    let may_be_shared = name.starts_with("${") && listed.any(|it| !plan.is_personal(it.as_bytes()));
+    let may_be_shared = ScriptNames::before_variable(name) == Some("")
+        && listed.any(|it| !plan.is_personal(it.as_bytes()));
     may_be_shared
         || !plan.renamed.is_empty()
         || sample.is_some_and(|sample| folders.rewrite(sample.as_bytes()).is_some())
