@@ -1,6 +1,6 @@
 //! Status of a cluster, its nodes and its replicas.
 
-use mailrook_types::{NodeRole, ShardId};
+use mailrook_types::{NodeRole, ShardId, link_errors};
 use serde::{Deserialize, Serialize};
 
 use crate::shards;
@@ -51,7 +51,26 @@ pub struct PeerNodeStatus {
     pub outdated: bool,
 }
 
+/// Cause of a broken link that calls for advice of its own.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum LinkFault {
+    /// The peer rejects this node as removed from the cluster.
+    Removed,
+    /// The peer's certificate is not from the cluster's CA, like that of an empty node.
+    UnknownCa,
+}
+
 impl PeerNodeStatus {
+    /// Decodes `trouble`, which nodes compose of the [`link_errors`].
+    pub fn fault(&self) -> Option<LinkFault> {
+        let text = self.trouble.as_deref()?;
+        if text.contains(link_errors::REJECTED_BY_PEER) && text.contains(link_errors::NODE_REMOVED)
+        {
+            return Some(LinkFault::Removed);
+        }
+        text.contains(link_errors::UNKNOWN_ISSUER).then_some(LinkFault::UnknownCa)
+    }
+
     /// Formats the state, such as `n2 (10.0.0.2:7424): refused: …`.
     pub fn in_words(&self) -> String {
         let PeerNodeStatus { name, address, link, trouble, .. } = self;
@@ -166,8 +185,13 @@ pub struct MissingReplicas {
 }
 
 impl MissingReplicas {
-    /// Reason given for shards that await their part of a cluster restore.
+    /// Reason given for shards that await their part of a cluster restore. It must not change.
     pub const NOT_RESTORED: &str = "not restored yet";
+
+    /// True if the shards await their part of a cluster restore.
+    pub fn awaits_restore(&self) -> bool {
+        self.why == MissingReplicas::NOT_RESTORED
+    }
 }
 
 /// Replicas that cannot be moved off a node.

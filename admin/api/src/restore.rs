@@ -1,10 +1,16 @@
 //! Restoring an account's mail from a backup. The client reads the backup with its secret key and
 //! sends the server the messages that the account is missing.
 
-use mailrook_types::{Address, Domain, Uid};
+use mailrook_types::{AccountId, Address, Domain, Timestamp, Uid};
 use serde::{Deserialize, Serialize};
 
 use crate::{ForwardingInfo, PasswordScope, Secret, ShareGrantee};
+
+/// Formats the origin of a restored account, under which the directory records the restore. An ID
+/// alone is not enough: after a rollback, a backup can have another account with the same ID.
+pub fn restore_origin(id: AccountId, created: Timestamp) -> String {
+    format!("{id}-{}", created.0)
+}
 
 /// Maximum size of a batch, and thus of a message: the store's limit plus 1 MiB for metadata.
 pub const RESTORE_BYTES_MAX: usize = (1 << 30) + (1 << 20);

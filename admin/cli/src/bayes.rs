@@ -10,6 +10,7 @@ use base64::{Engine, engine::general_purpose::STANDARD};
 use clap::{Args, Subcommand};
 use mailrook_admin_api::{
     AdminClient, AdminRequest, BayesClassification, BayesStatistics, BayesTrainingMessage, Pages,
+    Unsupported,
 };
 use mailrook_filter_tokens::MessageTokens;
 use mailrook_migrate_formats::mbox::AmbiguousFrom;
@@ -318,7 +319,7 @@ async fn send(
     let call = |messages| AdminRequest::bayes_learn(user.clone(), label, messages);
     let (learnt, read, _) = match client.send(call(messages.clone())).await {
         // Version 0.3.0 takes only tokens.
-        Err(error) if error.to_string().contains("unknown field") => {
+        Err(error) if error.is_unsupported(Unsupported::Field) => {
             messages.iter_mut().for_each(|one| one.content = None);
             client.send(call(messages)).await?
         }

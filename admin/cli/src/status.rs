@@ -12,7 +12,7 @@ use mailrook_admin_api::{
     RaftGroupStatus, ScrubStatus, ServerStatus,
 };
 use mailrook_config::TimeSpan;
-use mailrook_doctor::{UPGRADE_ADVICE, downgrade_window, problems};
+use mailrook_doctor::{UPGRADE_ADVICE, advice_beyond_status, downgrade_window, problems};
 use mailrook_types::ShardId;
 use serde::Serialize;
 
@@ -160,8 +160,7 @@ fn headline(status: &ServerStatus) -> String {
 fn trouble(finding: &Finding) -> String {
     let mut text = format!("  {}\n", one_line(&finding.found, FOUND_CHARS_MAX));
     // Omit advice that only points to `mailrook status`: its output follows below.
-    let advice = finding.advice.as_ref();
-    if let Some(advice) = advice.filter(|advice| !advice.starts_with("`mailrook status`")) {
+    if let Some(advice) = advice_beyond_status(finding) {
         text += &format!("    -> {}\n", one_line(advice, FOUND_CHARS_MAX));
     }
     text

@@ -58,7 +58,9 @@ pub use certificate::renewed_before;
 pub use certificate_names::OrderedName;
 pub use dkim::{examine_key, is_key_published};
 pub use loss_forecast::stopped_mail;
-pub use node::{CLOCK_OFF_MS, SEEDS_ADVICE, clock_off, outdated_release_advice, problems};
+pub use node::{
+    CLOCK_OFF_MS, SEEDS_ADVICE, advice_beyond_status, clock_off, outdated_release_advice, problems,
+};
 pub use old_copies::old_copy_advice;
 pub use published_records::check_records;
 pub use rolling_update::{check_safe_to_stop, check_synced};

@@ -4,10 +4,10 @@
 use std::{collections::BTreeMap, time::Duration};
 
 use mailrook_admin_api::{
-    BackupStatus, CertificateInfo, ClusterStatus, FailedOrderInfo, Finding, LocalClusterView,
-    PeerNodeStatus, ServerStatus, Severity, Subsystem, list_shards,
+    BackupStatus, CertificateInfo, ClusterStatus, FailedOrderInfo, Finding, LinkFault,
+    LocalClusterView, PeerNodeStatus, ServerStatus, Severity, Subsystem, list_shards,
 };
-use mailrook_types::{ShardId, feature::PREVIOUS_RELEASE, link_errors};
+use mailrook_types::{ShardId, feature::PREVIOUS_RELEASE};
 
 use super::{certificate::renewed_before, findings_builder::FindingsBuilder, loss_forecast, queue};
 
@@ -25,6 +25,15 @@ const ARCHIVE_LAG_SECONDS: u64 = 300;
 
 /// Advice for a node that cannot reach any peer.
 pub const SEEDS_ADVICE: &str = "If all nodes have new addresses, list them as `seeds` under [cluster] and restart: see docs/guides/cluster/renumbering.md.";
+
+/// Advice that only points to `mailrook status`. Nodes send it to each other, so it must not change.
+pub(super) const STATUS_ADVICE: &str =
+    "`mailrook status` shows the state of the nodes and their replicas.";
+
+/// Returns the advice of a finding, unless it only points to `mailrook status`.
+pub fn advice_beyond_status(finding: &Finding) -> Option<&str> {
+    finding.advice.as_deref().filter(|advice| *advice != STATUS_ADVICE)
+}
 
 /// Advice for a node that cannot start because its peers run a release that is too old.
 pub fn outdated_release_advice() -> String {
@@ -45,7 +54,7 @@ pub fn problems(status: &ServerStatus) -> Vec<Finding> {
 pub(super) fn judge(status: &ServerStatus) -> Vec<Finding> {
     let mut notes = FindingsBuilder::new("node", &status.hostname);
     let mut peers = status.cluster_unreached.iter().flat_map(|view| &view.nodes);
-    if peers.any(reports_removal) {
+    if peers.any(|peer| peer.fault() == Some(LinkFault::Removed)) {
         notes.subsystem(Subsystem::Replica, |notes| {
             notes.add(
                 Severity::Broken,
@@ -58,11 +67,7 @@ pub(super) fn judge(status: &ServerStatus) -> Vec<Finding> {
     }
     notes.subsystem(Subsystem::Server, |notes| {
         for why in &status.not_ready_because {
-            notes.add(
-                Severity::Broken,
-                format!("The server is not ready: {why}."),
-                "`mailrook status` shows the state of the nodes and their replicas.",
-            );
+            notes.add(Severity::Broken, format!("The server is not ready: {why}."), STATUS_ADVICE);
         }
     });
     notes.subsystem(Subsystem::Disk, |notes| judge_disk(notes, status));
@@ -104,19 +109,6 @@ pub(super) fn judge(status: &ServerStatus) -> Vec<Finding> {
     [notes.into_findings(), status.reported_problems.clone()].concat()
 }
 
-/// True if the peer rejects this node as removed.
-fn reports_removal(peer: &PeerNodeStatus) -> bool {
-    let cause = peer.trouble.as_deref().unwrap_or_default();
-    cause.contains(link_errors::REJECTED_BY_PEER) && cause.contains(link_errors::NODE_REMOVED)
-}
-
-/// True if the peer responds with a certificate that is not from the cluster's CA, as an empty node
-/// does.
-fn lacks_credentials(peer: &PeerNodeStatus) -> bool {
-    let cause = peer.trouble.as_deref().unwrap_or_default();
-    cause.contains(link_errors::UNKNOWN_ISSUER)
-}
-
 fn judge_cut_off(notes: &mut FindingsBuilder, view: &LocalClusterView) {
     if let Some(old) = &view.old_copies {
         let found = format!(
@@ -144,6 +136,7 @@ fn judge_cut_off(notes: &mut FindingsBuilder, view: &LocalClusterView) {
          docs/guides/cluster/repair.md.",
     );
     let is_down = |node: &PeerNodeStatus| node.link != "up" && !node.outdated;
+    let lacks_credentials = |node: &PeerNodeStatus| node.fault() == Some(LinkFault::UnknownCa);
     let is_absent = |node: &PeerNodeStatus| is_down(node) && !lacks_credentials(node);
     if !view.nodes.is_empty() && view.nodes.iter().all(is_absent) {
         notes.add(Severity::Broken, "No other node can be reached.", SEEDS_ADVICE);
@@ -612,5 +605,32 @@ mod tests {
         let found = problems_with_link("rejected by the peer: n1 was removed from the cluster");
         assert_eq!(found.len(), 1);
         assert!(found[0].found.starts_with("This node was removed"));
+    }
+
+    #[test]
+    fn status_of_released_servers_is_decoded() {
+        for (trouble, fault) in [
+            (
+                "rejected by the peer: n1 was removed from the cluster and cannot rejoin",
+                Some(LinkFault::Removed),
+            ),
+            ("TLS: invalid peer certificate: UnknownIssuer", Some(LinkFault::UnknownCa)),
+            // This node rejects the peer.
+            ("n2 was removed from the cluster and cannot rejoin", None),
+        ] {
+            let peer =
+                json!({"id": 2, "name": "n2", "address": "", "link": "down", "trouble": trouble});
+            assert_eq!(serde_json::from_value::<PeerNodeStatus>(peer).unwrap().fault(), fault);
+        }
+
+        let few = json!({"shards": [1], "have": 0, "want": 1, "why": "not restored yet"});
+        let few: mailrook_admin_api::MissingReplicas = serde_json::from_value(few).unwrap();
+        assert!(few.awaits_restore());
+
+        let finding =
+            |advice: &str| Finding::new(Severity::Broken, "node", &"n1", "").with_advice(advice);
+        let golden = "`mailrook status` shows the state of the nodes and their replicas.";
+        assert_eq!(advice_beyond_status(&finding(golden)), None);
+        assert_eq!(advice_beyond_status(&finding("Restart it.")), Some("Restart it."));
     }
 }

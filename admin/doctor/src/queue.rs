@@ -9,7 +9,7 @@ use mailrook_admin_api::{
 use mailrook_config::TimeSpan;
 use mailrook_types::ShardId;
 
-use super::findings_builder::FindingsBuilder;
+use super::{findings_builder::FindingsBuilder, node::STATUS_ADVICE};
 
 /// Number of jobs for unreachable destinations that triggers a warning regardless of their age. A
 /// few are routine, because users mistype domains. This many suggest that a relay host or a large
@@ -39,7 +39,7 @@ pub(super) fn judge(notes: &mut FindingsBuilder, queue: &QueueOverview, reported
         notes.add(
             Severity::Warning,
             format!("{part} cannot be read: {}.", first.why),
-            "`mailrook status` shows the state of the nodes and their replicas.",
+            STATUS_ADVICE,
         );
     }
     for backlog in &queue.journal {

@@ -292,8 +292,7 @@ impl ClusterSettingsChange {
 
 /// Refuses more replicas during a restore in parts, because they would fill the first machines.
 fn check_restored(now: &ClusterStatus) -> Result<(), AdminError> {
-    let mut missing = now.few_copies.iter();
-    if missing.any(|few| few.why == MissingReplicas::NOT_RESTORED) {
+    if now.few_copies.iter().any(MissingReplicas::awaits_restore) {
         let text = "some shards are not restored yet: first join the machines that restore them";
         return Err(AdminError::Refused(text.to_owned()));
     }

@@ -82,6 +82,6 @@ pub use snapshot::{
     GroupManifest, GroupPosition, GroupSummary, SnapshotFacts, SnapshotId, SnapshotSummary,
 };
 pub use target::{BackupTarget, BucketTarget};
-pub use timeline::{first_term, follows_rollback, recovery_count, timeline_of};
+pub use timeline::{first_term, follows_rollback, lacks_recovery, recovery_count, timeline_of};
 pub use verify::{Verified, VerifyDepth};
 pub use writer::BackupWriter;

@@ -38,6 +38,11 @@ pub fn recovery_count(timeline: u64) -> u64 {
     timeline >> ROLLBACK_BITS
 }
 
+/// True if `other` follows a quorum recovery that `timeline` does not.
+pub fn lacks_recovery(timeline: u64, other: u64) -> bool {
+    recovery_count(other) > recovery_count(timeline)
+}
+
 /// True if a rollback has started the timeline.
 pub fn follows_rollback(timeline: u64) -> bool {
     timeline.trailing_zeros() < ROLLBACK_BITS

@@ -4,7 +4,7 @@ use std::sync::OnceLock;
 
 use mailrook_admin_api::{
     AdminCall, AdminClient, AdminClientError, AdminReply, AdminRequest, NamespaceRequest, Pages,
-    ScriptOwner,
+    ScriptOwner, Unsupported,
 };
 use mailrook_namespaces::NamespaceLayout;
 use mailrook_types::{Address, Feature, MailboxName};
@@ -33,11 +33,12 @@ impl AdminConnection {
         &self,
         call: AdminCall<T>,
     ) -> Result<Option<T>, RestoreError> {
-        match self.send(call) {
-            // Released servers have no code for this, only serde's text.
-            Err(RestoreError::Refused(why)) if why.contains("unknown variant") => Ok(None),
-            result => result.map(Some),
-        }
+        block_on(async {
+            match self.client.send(call).await {
+                Err(error) if error.is_unsupported(Unsupported::Variant) => Ok(None),
+                result => result.map(Some),
+            }
+        })
     }
 
     /// Fetches the next page of a list; `None` after the last page.

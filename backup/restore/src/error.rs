@@ -63,7 +63,7 @@ impl From<BackupError> for RestoreError {
 impl From<AdminClientError> for RestoreError {
     fn from(error: AdminClientError) -> RestoreError {
         match error {
-            AdminClientError::Refused(text) => RestoreError::Refused(text),
+            AdminClientError::Refused(refusal) => RestoreError::Refused(refusal.text),
             AdminClientError::Unreachable { .. } | AdminClientError::Unavailable(_) => {
                 RestoreError::Unavailable(error.to_string())
             }

@@ -2,7 +2,9 @@
 
 use std::collections::{HashMap, HashSet};
 
-use mailrook_admin_api::{AccountInfo, AdminRequest, RESTORE_STAGING_PREFIX, restore_calls};
+use mailrook_admin_api::{
+    AccountInfo, AdminRequest, RESTORE_STAGING_PREFIX, restore_calls, restore_origin,
+};
 use mailrook_store_api::meta::AccountRecord;
 use mailrook_types::{Address, Domain, LocalPart};
 
@@ -151,7 +153,7 @@ pub(super) fn is_same_account(live: &AccountInfo, past: &AccountRecord) -> bool 
 
 /// Key under which the server records that an account was restored.
 pub(super) fn origin(record: &AccountRecord) -> String {
-    format!("{}-{}", record.id, record.created.0)
+    restore_origin(record.id, record.created)
 }
 
 /// Temporary address under which a removed account is restored, so that no new mail arrives before

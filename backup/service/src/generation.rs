@@ -3,7 +3,7 @@
 
 use std::{cmp::Ordering, collections::BTreeMap};
 
-use mailrook_backup::{Generation, recovery_count};
+use mailrook_backup::{Generation, lacks_recovery};
 use mailrook_shared_state::{Codec, Setting};
 use mailrook_store_api::{AccountDirectory, StoreError};
 
@@ -31,9 +31,10 @@ impl GenerationCounter<'_> {
     pub async fn compare(&self, stored: Generation) -> Result<Continuity, ServiceError> {
         let numbers = NUMBERS.get(self.directory).await?.unwrap_or_default();
         let number = numbers.get(&self.repository).copied().unwrap_or(0);
-        let lacks_recovery = recovery_count(stored.timeline) > recovery_count(self.timeline);
         Ok(match stored.timeline.cmp(&self.timeline) {
-            Ordering::Greater if lacks_recovery => Continuity::Superseded,
+            Ordering::Greater if lacks_recovery(self.timeline, stored.timeline) => {
+                Continuity::Superseded
+            }
             Ordering::Equal | Ordering::Greater if stored.number > number => Continuity::Diverged,
             _ => Continuity::Continuous,
         })

@@ -5,7 +5,7 @@
 
 use std::{cmp::Ordering, sync::Arc};
 
-use mailrook_backup::{GroupPosition, recovery_count, timeline_of};
+use mailrook_backup::{GroupPosition, lacks_recovery, timeline_of};
 use mailrook_cluster::{CommittedEntries, Node};
 use mailrook_types::ShardId;
 use serde::{Deserialize, Serialize};
@@ -86,13 +86,14 @@ impl<F: Fn(u64) -> Result<CommittedEntries, TaskError>> LeaderLog<F> {
         let Some(position) = position.filter(|position| position.index > 0) else {
             return Ok(Continuity::Continuous);
         };
-        let lacks_recovery = recovery_count(position.timeline()) > recovery_count(self.timeline);
+        let is_superseded =
+            lacks_recovery(self.timeline, position.timeline()) && !self.is_only_replica;
         Ok(match position.timeline().cmp(&self.timeline) {
             // Restores can tell timelines apart.
             Ordering::Less => Continuity::Continuous,
             Ordering::Equal if self.may_contain(position, time_ms)? => Continuity::Continuous,
             // Nodes that were given up as lost can return, and form their old quorum.
-            Ordering::Greater if lacks_recovery && !self.is_only_replica => Continuity::Superseded,
+            Ordering::Greater if is_superseded => Continuity::Superseded,
             Ordering::Equal | Ordering::Greater => Continuity::Diverged,
         })
     }

@@ -21,7 +21,7 @@ use std::path::Path;
 
 pub use homes::{HomeFiles, Homes};
 pub use site::{SendAs, Site};
-pub use translation::{Note, Translation};
+pub use translation::{Note, NoteKind, Translation};
 
 use crate::{
     config_dir::ConfigDir,

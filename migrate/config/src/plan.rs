@@ -12,7 +12,7 @@ use mailrook_config::{Config, DEFAULT_PATH};
 use mailrook_types::{Domain, RecipientDelimiters};
 use toml::{Table, Value};
 
-use crate::{Note, Site, Translation, alias_commands, config_dir::Setting};
+use crate::{Note, NoteKind, Site, Translation, alias_commands, config_dir::Setting};
 
 /// Advice for Dovecot's LDAP databases and Postfix's LDAP tables.
 pub(crate) const USE_LDAP: &str = "configure [ldap], which syncs accounts, aliases and groups, and checks passwords: see docs/guides/accounts/ldap.md";
@@ -181,7 +181,12 @@ impl Plan {
     }
 
     pub(crate) fn note(&mut self, about: &Setting, reason: impl Into<String>) {
+        self.note_as(NoteKind::Other, about, reason);
+    }
+
+    pub(crate) fn note_as(&mut self, kind: NoteKind, about: &Setting, reason: impl Into<String>) {
         self.notes.push(Note {
+            kind,
             location: about.location.clone(),
             name: about.name.clone(),
             reason: reason.into(),
@@ -190,7 +195,16 @@ impl Plan {
 
     /// Notes an entry whose mail may bounce, or miss a recipient.
     pub(crate) fn leave_out(&mut self, entry: &Setting, reason: impl Into<String>) {
-        self.note(entry, reason);
+        self.leave_out_as(NoteKind::Other, entry, reason);
+    }
+
+    pub(crate) fn leave_out_as(
+        &mut self,
+        kind: NoteKind,
+        entry: &Setting,
+        reason: impl Into<String>,
+    ) {
+        self.note_as(kind, entry, reason);
         self.site.left_out.extend(self.notes.last().cloned());
     }
 
@@ -235,6 +249,7 @@ impl Plan {
         for reason in parse(&self.settings).map_or_else(|errors| errors, |config| config.warnings())
         {
             self.notes.push(Note {
+                kind: NoteKind::Generated,
                 location: DEFAULT_PATH.to_owned(),
                 name: "to complete".to_owned(),
                 reason,

@@ -37,6 +37,22 @@ pub struct Note {
     pub name: String,
     /// Reason why the setting was not fully translated, or advice on what to do.
     pub reason: String,
+    /// Subject of the note.
+    #[serde(skip)]
+    pub kind: NoteKind,
+}
+
+/// Subject of a [`Note`], by which `migrate check` sorts it.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum NoteKind {
+    /// A send-as right that is not granted.
+    SendAs,
+    /// A Sieve script of the site, which must be installed by hand.
+    SiteScript,
+    /// A gap or conflict in the generated settings.
+    Generated,
+    /// Any other setting or table entry of the old server.
+    Other,
 }
 
 impl Translation {

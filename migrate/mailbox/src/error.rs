@@ -57,7 +57,7 @@ impl From<CommandRefusal> for MailError {
 impl From<AdminClientError> for MailError {
     fn from(error: AdminClientError) -> MailError {
         match error {
-            AdminClientError::Refused(text) => MailError::Refused(text),
+            AdminClientError::Refused(refusal) => MailError::Refused(refusal.text),
             other => MailError::Unavailable(other.to_string()),
         }
     }

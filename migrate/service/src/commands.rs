@@ -9,7 +9,7 @@ use mailrook_admin_api::{
     MigrationOutcome, MigrationPreview,
 };
 use mailrook_admin_host::{AdminError, MigrationHost};
-use mailrook_migrate_sync::{Exceptions, SyncError};
+use mailrook_migrate_sync::{Exceptions, Finding, StoredNote, SyncError};
 use mailrook_store_api::{
     DirectoryCalls, StoreError,
     meta::{AccountHome, AccountRecord, BackendSecret, ExternalHome, MetaRefusal, meta_command},
@@ -23,7 +23,6 @@ use crate::{
     purge::PurgePlan,
     record::{Findings, Migration, Phase, Request},
     service::{SETTING_CHANGES, SETTING_RATE},
-    switch::SEPARATED,
 };
 
 /// Number of accounts that a command handles concurrently.
@@ -219,21 +218,21 @@ impl MigrationService {
 
     /// Reduces a note about separated colleagues to those who are still separated, if any.
     async fn refresh_note(&self, note: String, phase: Phase) -> Result<Option<String>, StoreError> {
-        let Some((item, names)) = note.split_once(SEPARATED) else {
+        let StoredNote::Separation(names) = StoredNote::decode(&note) else {
             return Ok(Some(note));
         };
         let mut left = Vec::new();
-        for name in names.split(", ") {
+        for name in names {
             // A long list is truncated, so an unknown name may stand for further accounts.
             let account = match Address::parse(name) {
                 Ok(user) => self.directory.account_by_address(&user).await?,
                 Err(_) => None,
             };
             if phase.lives_here() && account.is_none_or(|account| !account.home.is_here()) {
-                left.push(name);
+                left.push(name.to_owned());
             }
         }
-        Ok((!left.is_empty()).then(|| format!("{item}{SEPARATED}{}", left.join(", "))))
+        Ok((!left.is_empty()).then(|| Finding::separation(&left).to_string()))
     }
 
     /// Starts a migration. If it is already running, replaces its password, adds the exceptions,

@@ -9,7 +9,7 @@
 use std::{sync::Arc, time::Duration};
 
 use mailrook_migrate_sync::{
-    Exceptions, Progress, ProgressHandle, SyncError, SyncItem, SyncOptions, SyncReport,
+    Exceptions, Progress, ProgressHandle, StoredNote, SyncError, SyncItem, SyncOptions, SyncReport,
 };
 use mailrook_store_api::{
     DirectoryCalls, StoreError,
@@ -422,8 +422,8 @@ impl Job {
         }
         let before = self.service.table.findings(&self.record).await?;
         // Shares are replaced by each pass that lists them, and take no room from other notes.
-        let (mut shares, notes): (Vec<String>, Vec<String>) =
-            (before.notes.iter().cloned()).partition(|note| SyncReport::is_share(note));
+        let (mut shares, notes): (Vec<String>, Vec<String>) = (before.notes.iter().cloned())
+            .partition(|note| StoredNote::decode(note) == StoredNote::Share);
         if let Some(current) = &report.shares {
             shares = current.iter().map(ToString::to_string).collect();
         }
@@ -431,8 +431,7 @@ impl Job {
             Findings { failures: report.failures.iter().map(ToString::to_string).collect(), notes };
         // The note on UIDLs has a count, which would add a note with every change.
         if report.notes.iter().any(|note| note.item == SyncItem::Uidls) {
-            let item = SyncItem::Uidls.to_string();
-            findings.notes.retain(|note| !note.starts_with(&item));
+            findings.notes.retain(|note| StoredNote::decode(note) != StoredNote::Uidls);
         }
         report.merge_notes_into(&mut findings.notes);
         findings.notes.extend(shares);

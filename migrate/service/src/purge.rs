@@ -2,7 +2,7 @@
 //! stays in the account unless the administrator has accepted it. `--force` is no such consent.
 
 use mailrook_admin_api::MigrationPreview;
-use mailrook_migrate_sync::{RETAINED, RetainedMail, SyncError, SyncItem};
+use mailrook_migrate_sync::{RETAINED, RetainedMail, StoredNote, SyncError, SyncItem};
 
 use crate::{
     MigrationService,
@@ -60,7 +60,7 @@ impl Job {
         };
         let item = SyncItem::Folder(RETAINED.to_owned()).to_string();
         let mut findings = service.table.findings(record).await?;
-        findings.notes.retain(|note| !note.contains(RETAINED));
+        findings.notes.retain(|note| StoredNote::decode(note) != StoredNote::Retained);
         findings.notes.push(format!("{item}: deleted {deleted}, kept {kept}{why}"));
         service.table.put_findings(record, &findings).await?;
         self.save(|record| record.has_findings = true).await

@@ -14,7 +14,7 @@
 
 use std::time::Duration;
 
-use mailrook_migrate_sync::{SyncItem, SyncReport};
+use mailrook_migrate_sync::{Finding, SyncReport};
 use mailrook_store_api::meta::AccountHome;
 use tokio::time::{Instant, timeout};
 use tracing::info;
@@ -36,10 +36,6 @@ pub(crate) const ROLLBACK_TIMEOUT: Duration = Duration::from_secs(600);
 
 /// Number of interruptions after which a switch is aborted. Each attempt disconnects the user.
 pub(crate) const ATTEMPTS_MAX: u32 = 5;
-
-/// Start of the stored note that lists the colleagues who stay at a back end.
-pub(crate) const SEPARATED: &str =
-    "shared folders are missing or stale until these accounts are cut over too: ";
 
 impl Job {
     pub async fn cut_over(
@@ -168,8 +164,7 @@ impl Job {
             }
         }
         if !left.is_empty() {
-            let reason = format!("{SEPARATED}{}", left.join(", "));
-            report.note(SyncItem::FolderList, reason);
+            report.add_note(Finding::separation(&left));
         }
         Ok(())
     }

@@ -218,6 +218,7 @@ impl Worker {
             entry: claim.entry,
             report: SyncReport::with_exceptions(&self.options.exceptions),
             failed_diversion: None,
+            diversions: Vec::new(),
         })
     }
 }

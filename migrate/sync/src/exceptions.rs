@@ -109,3 +109,20 @@ pub(crate) fn is_within(folder: &str, top: &str, delimiter: Option<u8>) -> bool 
 fn item_key(item: &str) -> String {
     item.replace('"', "")
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn stored_exceptions_keep_their_wording() {
+        let golden = ["UID 7 in INBOX", "loss of 12", "sharing"].map(str::to_owned);
+        let stored = Exceptions { accepted: golden.into(), ..Exceptions::default() };
+        assert_eq!((stored.accepted_loss(), stored.accepts_separation()), (12, true));
+        assert!(stored.is_accepted(&SyncItem::Message { folder: "INBOX".to_owned(), uid: 7 }));
+
+        let mut written = stored.clone();
+        written.limit_removal(12);
+        assert_eq!(written, stored);
+    }
+}

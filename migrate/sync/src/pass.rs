@@ -14,7 +14,7 @@ use mailrook_pacing::BytePacer;
 use mailrook_types::{AccountId, Flags, Keyword, Uid, UidSet};
 
 use crate::{
-    ProgressHandle, SyncError, SyncItem, SyncReport, SyncStores,
+    Finding, ProgressHandle, SyncError, SyncItem, SyncReport, SyncStores,
     checkpoint::{Checkpoint, CheckpointEntry, Stage},
     error::Fault,
     plan::{folder_item, readable},
@@ -126,6 +126,8 @@ pub(crate) struct Pass<'a> {
     pub report: SyncReport,
     /// Reason why a straggler has no private folder. The report may omit it.
     pub failed_diversion: Option<String>,
+    /// Notes about the stragglers that went to a private folder.
+    pub diversions: Vec<Finding>,
 }
 
 impl Pass<'_> {

@@ -5,7 +5,7 @@ use std::{collections::BTreeSet, fmt};
 use mailrook_types::Address;
 use serde::{Deserialize, Serialize};
 
-use crate::Exceptions;
+use crate::{Exceptions, StoredNote, stored_note::acl_surplus};
 
 /// Maximum number of failures, and of notes, that a report lists. Further failures are only
 /// counted; a later pass lists them once the first ones are resolved.
@@ -16,9 +16,6 @@ const ACL_NOTES_MAX: usize = 5_000;
 
 /// Maximum length of a finding's text, which may quote the old server.
 const REASON_BYTES_MAX: usize = 400;
-
-/// Start of the text of each finding in [`SyncReport::shares`].
-const SHARED_WITH: &str = "shared with ";
 
 /// Outcome of an operation that ran to completion.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -96,43 +93,41 @@ impl SyncReport {
             FINDINGS_MAX => "; `mailrook share list --mailboxes` shows any further shares",
             _ => return,
         };
-        let reason = format!("{SHARED_WITH}{grantees}{rest}");
-        shares.push(Finding::new(SyncItem::Acl(folder), &reason));
-    }
-
-    /// True for the text of a finding in [`SyncReport::shares`].
-    pub fn is_share(text: &str) -> bool {
-        text.starts_with("ACL of ") && text.contains(&format!("\": {SHARED_WITH}"))
+        shares.push(Finding::share(folder, &format!("{grantees}{rest}")));
     }
 
     /// Adds the notes to those of earlier passes. Notes about ACLs have room of their own, and the
     /// surplus is counted.
     pub fn merge_notes_into(&self, notes: &mut Vec<String>) {
-        const SURPLUS: &str = "further notes about ACLs, which may have lost entries: ";
-        let is_acl = |note: &str| note.starts_with("ACL of ");
+        let is_acl = |note: &str| StoredNote::decode(note) == StoredNote::Acl;
+        let count = |about_acl| notes.iter().filter(|it| is_acl(it) == about_acl).count();
+        let mut counts = [false, true].map(count);
         let mut surplus = 0_usize;
         for note in self.notes.iter().map(ToString::to_string) {
             if notes.contains(&note) {
                 continue;
             }
-            let similar = notes.iter().filter(|it| is_acl(it) == is_acl(&note));
-            if similar.count() < FINDINGS_MAX {
+            let is_about_acl = is_acl(&note);
+            if counts[usize::from(is_about_acl)] < FINDINGS_MAX {
+                counts[usize::from(is_about_acl)] += 1;
                 notes.push(note);
             } else {
-                surplus += usize::from(is_acl(&note));
+                surplus += usize::from(is_about_acl);
             }
         }
         if surplus > 0 {
-            notes.retain(|note| !note.starts_with(SURPLUS));
-            notes.push(format!(
-                "{SURPLUS}{surplus}; compare `mailrook share list --mailboxes` with the old server"
-            ));
+            notes.retain(|note| StoredNote::decode(note) != StoredNote::AclSurplus);
+            notes.push(acl_surplus(surplus));
         }
     }
 
     /// Records a note, unless the report has it already.
     pub fn note(&mut self, item: SyncItem, reason: impl fmt::Display) {
-        let note = Finding::new(item, &reason);
+        self.add_note(Finding::new(item, &reason));
+    }
+
+    /// Like [`SyncReport::note`], for a finding.
+    pub fn add_note(&mut self, note: Finding) {
         let is_acl = |note: &Finding| matches!(note.item, SyncItem::Acl(_));
         let has_room = match is_acl(&note) {
             true => self.notes.len() < ACL_NOTES_MAX,
@@ -154,7 +149,7 @@ pub struct Finding {
 }
 
 impl Finding {
-    fn new(item: SyncItem, reason: &dyn fmt::Display) -> Finding {
+    pub(crate) fn new(item: SyncItem, reason: &dyn fmt::Display) -> Finding {
         let mut reason = reason.to_string().replace(char::is_control, " ");
         reason.truncate(reason.floor_char_boundary(REASON_BYTES_MAX));
         Finding { item, reason }

@@ -13,7 +13,7 @@ use mailrook_sieve_store::ScriptRef;
 use mailrook_types::{AccountId, Flags, MailboxId, MailboxName, Timestamp, Uid, UidSet};
 
 use crate::{
-    Exceptions, SyncError, SyncItem, SyncStores,
+    Exceptions, Finding, SyncError, SyncItem, SyncStores,
     error::Fault,
     exceptions::is_within,
     pass::Pass,
@@ -184,8 +184,7 @@ impl Pass<'_> {
                 None => return Err(cannot_retain("the store reported no outcome")),
             }
         }
-        let reason = format!("it is missing on the old server; its text is kept in {RETAINED:?}");
-        self.report.note(SyncItem::Script(name.to_owned()), reason);
+        self.report.add_note(Finding::retained_script(name));
         Ok(())
     }
 

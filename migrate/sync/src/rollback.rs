@@ -28,7 +28,6 @@ use crate::{
     remote::{Access, Attempts, Listing, imap, validity_changed},
     rollback_rescue::Digests,
     rollback_views::{is_view, is_virtual},
-    stragglers::LATE_MAIL,
     uid_ranges::{WINDOW, below, take_first},
 };
 
@@ -55,7 +54,7 @@ impl Pass<'_> {
             return Err(SyncError::Refused(reason));
         }
         let mut notes = std::mem::take(&mut self.report.notes);
-        notes.retain(|note| note.reason.contains(LATE_MAIL));
+        notes.retain(|note| self.diversions.contains(note));
         self.report = SyncReport { notes, ..SyncReport::default() };
         // A resumed rollback must not take its own expunges for a loss.
         for marks in self.checkpoint.links.iter_mut().filter_map(|link| link.marks.as_mut()) {

@@ -11,7 +11,7 @@ use mailrook_types::{MailboxName, Uid, UidSet};
 use tokio::sync::mpsc;
 
 use crate::{
-    SyncError,
+    Finding, SyncError,
     checkpoint::Link,
     download::{Batch, download},
     error::Fault,
@@ -27,7 +27,7 @@ use crate::{
 const DETAILS_PAGE: u32 = 1_000;
 
 /// Top-level folder for stragglers whose own folder has more readers here than on the old server.
-pub(crate) const LATE_MAIL: &str = "Late mail";
+const LATE_MAIL: &str = "Late mail";
 
 impl Pass<'_> {
     /// Lists the old server's folders, and fetches the mail that reached them after the cutover.
@@ -184,6 +184,7 @@ impl Pass<'_> {
         let downloading = download(self.remote, uids, &self.rate, sender);
         let (entry, checkpoint, tables) =
             (&mut self.entry, &mut self.checkpoint, &*self.stores.tables);
+        let diversions = &mut self.diversions;
         let writing = async move {
             let mut receiver = receiver;
             while let Some(mut batch) = receiver.recv().await {
@@ -193,7 +194,9 @@ impl Pass<'_> {
                     && let Some((name, reason)) = diversion.take()
                 {
                     folder = mail.open_folder(&name, None, None).await?.folder;
-                    report.note(folder_item(source), reason);
+                    let note = Finding::new(folder_item(source), &reason);
+                    diversions.push(note.clone());
+                    report.add_note(note);
                 }
                 let mut writer =
                     Writer { mail, folder: &folder, source, report: &mut *report, progress };

@@ -405,7 +405,7 @@ impl SpoolPickup {
         trace: &str,
     ) -> Result<PickupOutcome, String> {
         let why = match self.send(permit, mail, trace).await? {
-            PickupOutcome::Refused(why) if why.contains(Right::Authors.hint()) => why,
+            PickupOutcome::Refused(why) if Right::Authors.is_missing_in(&why) => why,
             outcome => return Ok(outcome),
         };
         let local = Arc::new(permit.without_relaying());

@@ -50,6 +50,11 @@ impl Right {
         }
     }
 
+    /// True if an SMTP reply is a refusal for lack of this right.
+    pub fn is_missing_in(self, reply: &str) -> bool {
+        reply.contains(self.hint())
+    }
+
     /// Names the right and the client's entry in a permanent refusal.
     pub(crate) fn explain(self, rights: &ClientRights, mut reply: SmtpReply) -> SmtpReply {
         if !reply.code.is_temporary() {

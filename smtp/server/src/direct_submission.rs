@@ -249,8 +249,7 @@ fn refusal(reply: String, permanent: fn(String) -> SubmissionRefusal) -> Submiss
 
 fn temporary_refusal(reply: String) -> SubmissionRefusal {
     // 421 means that this server is stopping; another one will handle the retry.
-    // The session speaks SMTP, so only the reply's text identifies an unreachable store.
-    match reply.starts_with("421") || reply.ends_with(policy::STORE_UNREACHABLE) {
+    match reply.starts_with("421") || policy::is_store_unreachable(&reply) {
         true => SubmissionRefusal::Unavailable(reply),
         false => SubmissionRefusal::Deferred(reply),
     }

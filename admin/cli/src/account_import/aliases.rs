@@ -173,7 +173,7 @@ async fn add_alias(
 /// Returns the reason for a refusal. Any other error stops the import.
 fn refusal(error: AdminClientError) -> Result<String, CliError> {
     match error {
-        AdminClientError::Refused(reason) => Ok(reason),
+        AdminClientError::Refused(refusal) => Ok(refusal.text),
         error => Err(error.into()),
     }
 }

@@ -39,7 +39,7 @@ impl Destination {
         if !exists.get() {
             return Ok(None);
         }
-        let body = request.to_json().map_err(|why| AdminClientError::Refused(why.to_string()))?;
+        let body = request.to_json().map_err(|why| AdminClientError::refused(why.to_string()))?;
         let body = Secret::new(String::from_utf8_lossy(&body).into_owned());
         match client.call(&AdminRequest::draft_try(id.clone(), body).request).await {
             // A load balancer may have chosen another node.

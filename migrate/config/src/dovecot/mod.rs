@@ -5,6 +5,7 @@ mod namespaces;
 mod parser;
 
 use crate::{
+    NoteKind,
     config_dir::{ConfigDir, Setting},
     plan::Plan,
 };
@@ -40,6 +41,10 @@ const BUILT_IN_VALUES: [(&str, &str); 5] = [
     ("mail_plugins", "acl imap_acl quota imap_quota sieve zlib fts"),
 ];
 
+/// Prefixes of the settings that name the site's Sieve scripts in 2.3.
+const SITE_SCRIPTS: [&str; 4] =
+    ["plugin/sieve_before", "plugin/sieve_after", "plugin/sieve_default", "plugin/sieve_global"];
+
 const INSTALL_SCRIPT: &str = "install the script with `mailrook sieve put`";
 
 /// Advice for settings that have no direct translation.
@@ -53,10 +58,6 @@ const ADVICE: &[(&str, &str)] = &[
         "set the quota with `mailrook quota set --site`",
     ),
     ("*/autoexpunge", "set the age for Trash and Junk with `mailrook autoexpunge set`"),
-    (
-        "plugin/sieve_before* plugin/sieve_after* plugin/sieve_default plugin/sieve_global*",
-        INSTALL_SCRIPT,
-    ),
     (
         "*mail_max_userip_connections",
         "see connections.per_user_max, which counts all addresses together",
@@ -136,6 +137,9 @@ pub(crate) fn translate(dir: &ConfigDir, plan: &mut Plan) -> Result<(), String> 
             Some(items) if items.is_empty() => plan.not_needed(setting),
             Some(items) => plan.note(setting, format!("no equivalent of {}", items.join(" "))),
             None if key(setting) == "special_use" => special_use(setting, plan),
+            None if SITE_SCRIPTS.iter().any(|prefix| setting.name.starts_with(prefix)) => {
+                plan.note_as(NoteKind::SiteScript, setting, INSTALL_SCRIPT);
+            }
             None => plan.classify(setting, NOT_NEEDED, ADVICE),
         }
     }
@@ -251,7 +255,7 @@ fn sieve_scripts(settings: &mut Settings, plan: &mut Plan) {
         let prefix = format!("{section}/");
         for setting in (settings.0).extract_if(.., |one| one.name.starts_with(&prefix)) {
             match key(&setting) == "type" && setting.value != "personal" {
-                true => plan.note(&setting, INSTALL_SCRIPT),
+                true => plan.note_as(NoteKind::SiteScript, &setting, INSTALL_SCRIPT),
                 false => plan.not_needed(&setting),
             }
         }

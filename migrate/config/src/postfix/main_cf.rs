@@ -3,7 +3,7 @@
 use std::{collections::HashMap, path::Path};
 
 use crate::{
-    Note,
+    Note, NoteKind,
     config_dir::{ConfigDir, NOT_UTF8, Setting, read_text},
     plan::Plan,
 };
@@ -182,6 +182,7 @@ impl<'a> MainCf<'a> {
         let mut entries = self.lines(list, path, plan);
         if let Some(sign) = staleness(&self.dir.locate(path), kind, entries.is_empty()) {
             plan.site.suspect_tables.push(Note {
+                kind: NoteKind::Other,
                 location: list.location.clone(),
                 name: format!("{kind}:{path}"),
                 reason: format!("{sign}; compare it with `postmap -s` on the old server"),

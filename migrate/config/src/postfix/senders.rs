@@ -3,7 +3,7 @@
 use mailrook_types::{Address, Domain};
 
 use super::{main_cf::MainCf, master_cf};
-use crate::{SendAs, config_dir::Setting, plan::Plan};
+use crate::{NoteKind, SendAs, config_dir::Setting, plan::Plan};
 
 const LOGIN_MAPS: &str = "smtpd_sender_login_maps";
 
@@ -41,7 +41,11 @@ pub(super) fn translate(main: &mut MainCf<'_>, user_domain: Option<&Domain>, pla
         for login in entry.items().filter(|login| !login.starts_with('@')) {
             match grant(&entry, login, user_domain, plan) {
                 Ok(grant) => plan.site.send_as.extend(grant),
-                Err(reason) => plan.leave_out(&entry, format!("send-as for {login}: {reason}")),
+                Err(reason) => plan.leave_out_as(
+                    NoteKind::SendAs,
+                    &entry,
+                    format!("send-as for {login}: {reason}"),
+                ),
             }
         }
     }

@@ -123,6 +123,28 @@ fn parameters_become_settings_or_notes() {
 }
 
 #[test]
+fn notes_have_the_kind_of_their_subject() {
+    let main_cf = "smtpd_sender_login_maps = hash:/etc/postfix/logins\n\
+                   smtpd_sender_restrictions = reject_sender_login_mismatch\nfrobnicate = yes\n";
+    let notes = translate_files(&[
+        ("main.cf", main_cf),
+        ("master.cf", "smtp inet n - y - - smtpd\n"),
+        ("logins", "info@a.test not..an..@..address\n"),
+        ("dovecot.conf", "plugin {\n  sieve_global = /var/sieve\n}\n"),
+    ])
+    .not_translated;
+    for (name, kind) in [
+        ("info@a.test", NoteKind::SendAs),
+        ("plugin/sieve_global", NoteKind::SiteScript),
+        ("to complete", NoteKind::Generated),
+        ("frobnicate", NoteKind::Other),
+    ] {
+        let note = notes.iter().find(|note| note.name == name);
+        assert_eq!(note.map(|note| note.kind), Some(kind), "{name}: {notes:#?}");
+    }
+}
+
+#[test]
 fn untranslated_parameters_name_their_replacement() {
     for (line, advice) in [
         ("header_checks = pcre:/headers", "mailrook rule add"),

@@ -227,7 +227,7 @@ async fn migration_lists_its_shares_and_grants_none_to_a_successor() {
     client.set_acl(b"INBOX", COLLEAGUE, "lr").await.unwrap();
     let share = complete(rig.worker().sync().await).shares.unwrap()[0].to_string();
     assert_eq!(share, format!("ACL of \"INBOX\": shared with {COLLEAGUE} (lr)"));
-    assert!(crate::SyncReport::is_share(&share));
+    assert_eq!(crate::StoredNote::decode(&share), crate::StoredNote::Share);
 
     let address = mailrook_types::Address::parse(COLLEAGUE).unwrap();
     let remove = meta_command::remove_account(address.clone());

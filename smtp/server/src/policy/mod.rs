@@ -37,12 +37,16 @@ use mailrook_smtp_proto::{EnhancedCode, ReplyCode, SmtpReply};
 use mailrook_store_api::StoreError;
 
 /// Text of [`store_unreachable`].
-pub(crate) const STORE_UNREACHABLE: &str =
-    "the mail store is temporarily unavailable, try again later";
+const STORE_UNREACHABLE: &str = "the mail store is temporarily unavailable, try again later";
 
 /// Defers a request because the store is unavailable. A failed lookup never causes a permanent
 /// rejection.
 pub(crate) fn store_unreachable(error: &StoreError) -> SmtpReply {
     tracing::warn!(%error, "cannot reach the mail store");
     SmtpReply::new(ReplyCode::LocalError451, EnhancedCode::SYSTEM, STORE_UNREACHABLE)
+}
+
+/// True for the reply of [`store_unreachable`], which SMTP identifies only by its text.
+pub(crate) fn is_store_unreachable(reply: &str) -> bool {
+    reply.ends_with(STORE_UNREACHABLE)
 }

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use mailrook_migrate_config::{SendAs, Site};
+use mailrook_migrate_config::{NoteKind, SendAs, Site};
 use mailrook_types::{Address, Domain};
 
 use super::{
@@ -125,8 +125,7 @@ fn report_untranslated(old: &Site, here: &Directory, findings: &mut Findings) {
         candidates.any(|address| here.has(&here.canonical(&address)))
     };
     for note in &old.left_out {
-        let topic = if note.reason.starts_with("send-as") || note.name == "smtpd_sender_login_maps"
-        {
+        let topic = if note.kind == NoteKind::SendAs || note.name == "smtpd_sender_login_maps" {
             Topic::Senders
         } else if exists(&note.name) {
             Topic::Recipients

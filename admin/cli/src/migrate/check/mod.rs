@@ -15,7 +15,7 @@ use mailrook_admin_api::{
     AdminClient, AdminRequest, MIGRATION_PREVIEW_MAX, MigrationAccount, MigrationExceptions,
     ScriptOwner,
 };
-use mailrook_migrate_config::{HomeFiles, Translation, translate};
+use mailrook_migrate_config::{HomeFiles, NoteKind, Translation, translate};
 
 use self::{
     directory::Directory,
@@ -131,11 +131,10 @@ async fn check_settings(
                 findings.add(Topic::Folders, &note.name, text);
             }
             None if old.site.left_out.contains(note) || old.site.skipped.contains(note) => {}
-            None if scripts.is_empty() && note.reason.contains("sieve put") => {
+            None if scripts.is_empty() && note.kind == NoteKind::SiteScript => {
                 findings.add(Topic::Folders, &note.name, &note.reason);
             }
-            // Such a note concerns the generated settings, not the old ones.
-            None if note.location == mailrook_config::DEFAULT_PATH => {}
+            None if note.kind == NoteKind::Generated => {}
             None => {
                 let text = "not translated; `mailrook migrate config` says why";
                 findings.add(Topic::NotChecked, &note.name, text);

@@ -1,7 +1,7 @@
 //! Reports for a small site that has been brought over, with one thing missing at a time.
 
 use mailrook_admin_api::MigrationCheck;
-use mailrook_migrate_config::{Note, SendAs, Site};
+use mailrook_migrate_config::{Note, NoteKind, SendAs, Site};
 use mailrook_types::{Address, Domain};
 
 use super::{
@@ -23,7 +23,12 @@ fn entry(name: &str, targets: &[&str]) -> (Address, Vec<Address>) {
 }
 
 fn pipe(name: &str) -> Note {
-    Note { location: "aliases:1".to_owned(), name: name.to_owned(), reason: "a command".to_owned() }
+    Note {
+        location: "aliases:1".to_owned(),
+        name: name.to_owned(),
+        reason: "a command".to_owned(),
+        kind: NoteKind::Other,
+    }
 }
 
 /// Returns an old site, and a directory that is equivalent to it.
