@@ -1525,6 +1525,9 @@ operations! {
             /// New recipient, for `redirect`.
             #[serde(default, skip_serializing_if = "Option::is_none")]
             to: Option<Address>,
+            /// With `hold`: makes the hold outlast an ongoing hold on the job's account.
+            #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+            individual: bool,
         } => {
             operation: write "queue-change" in Queue;
             call: queue_change -> QueueChanges;

@@ -252,6 +252,9 @@ pub struct RuleTestDestination {
     pub address: Address,
     /// Action of the deciding rule; `None` if no rule applies.
     pub action: Option<RuleAction>,
+    /// ID of the deciding rule, even if the caller's role may not see that rule.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub rule_id: Option<String>,
     /// Matching rules, in order of precedence.
     pub matches: Vec<RuleTestMatch>,
 }

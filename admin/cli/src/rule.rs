@@ -287,6 +287,10 @@ fn test_text(is_at_rcpt: bool, destinations: &[RuleTestDestination], omitted: us
     for to in destinations {
         let action = to.action.map_or("no rule applies", RuleAction::name);
         lines.push(format!("{}: {action}", to.address));
+        if let Some(id) = to.rule_id.as_ref().filter(|_| !to.matches.iter().any(|one| one.decides))
+        {
+            lines.push(format!("  decides  rule {id}, which your role cannot list"));
+        }
         for one in &to.matches {
             let role = if one.decides { "decides" } else { "skipped" };
             lines.push(format!("  {role}  {}; {}", summary(&one.rule), one.reason));

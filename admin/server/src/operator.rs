@@ -18,12 +18,13 @@ pub(crate) struct Operator<'a> {
     /// Account of a site administrator, or the owner of a site-wide token.
     pub account: Option<AccountId>,
     pub scope: &'a DomainScope,
+    pub has_site_role: bool,
 }
 
 impl Operator<'_> {
     /// Unnamed caller with the site role.
     pub(crate) const SITE: Operator<'static> =
-        Operator { name: None, account: None, scope: &DomainScope::SITE };
+        Operator { name: None, account: None, scope: &DomainScope::SITE, has_site_role: true };
 
     /// Returns a hold in this caller's name.
     pub(crate) fn hold(&self, kind: HoldKind, owner: HoldOwner) -> JobHold {
@@ -38,8 +39,8 @@ impl RequestHandler {
     pub(crate) async fn handle_by(&self, by: Operator<'_>, request: AdminRequest) -> AdminResult {
         check_request(&request).map_err(AdminError::Invalid)?;
         match request {
-            AdminRequest::QueueChange { jobs, change, recipient, to } => {
-                Box::pin(self.change_queued(by, &jobs, change, recipient, to)).await
+            AdminRequest::QueueChange { jobs, change, recipient, to, individual } => {
+                Box::pin(self.change_queued(by, &jobs, change, recipient, to, individual)).await
             }
             AdminRequest::AccountEnable { ref address, enabled } => {
                 Box::pin(self.check_not_synced(&request)).await?;

@@ -181,6 +181,16 @@ fn outbound_spike_is_held_and_per_sender_limits_and_relay_hosts_apply() {
     sent.push("g@partner.test");
     default.expect(&sent);
 
+    // A hold on one job outlasts the account's, even if it comes later.
+    done("sending hold ann@a.test");
+    submit(&mut smtp, &["suspect@x.test"]);
+    let held = node.json(&["queue", "list", "--state", "held", "--json"]).unwrap();
+    let id = held["queued"][0]["id"].as_str().unwrap();
+    done(&format!("queue hold {id}"));
+    let said = done(&format!("queue release --account {USER} --ongoing"));
+    assert!(said.contains("1 job stays held"), "{said}");
+    done(&format!("queue delete {id} --yes"));
+
     // Quarantined mail outlasts an account's hold, whichever came first.
     done("rule add --origin submitted --recipient @q.test --action hold");
     submit(&mut smtp, &["before@q.test"]);

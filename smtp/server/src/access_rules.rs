@@ -90,8 +90,8 @@ impl AccessRules {
         rules.sort_by(|a, b| a.id.cmp(&b.id));
         rules.dedup_by(|a, b| a.id == b.id);
         for rule in rules {
-            let (id, action, conditions) = (&rule.id, rule.action, &rule.conditions);
-            mailrook_trace::note("rule", format_args!("rule {id} ({conditions}): {action}"));
+            let (id, cited) = (&rule.id, mailrook_trace::cite_rule(&rule.id, &rule.conditions));
+            mailrook_trace::note("rule", format_args!("{cited}: {}", rule.action));
             if let Some(hits) = &self.hits {
                 hits.count(id, Timestamp::now());
             }

@@ -38,5 +38,5 @@ pub use search::{
     SearchResult, SubaddressOwners, TraceQuery, TracedMessage, search, search_visible,
 };
 pub use settings::{RETENTION_DAYS_MAX, TraceSettings};
-pub use step_cause::StepCause;
+pub use step_cause::{StepCause, cite_rule};
 pub use tracer::{EventClass, Tracer, TracerCounts};

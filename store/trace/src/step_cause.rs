@@ -4,6 +4,8 @@
 //! format that older releases read too: only this file may write or read it, and it must not be
 //! reworded. The note is only shown.
 
+use std::fmt::Display;
+
 use crate::TraceStep;
 
 const REMOTE: &str = "for remote delivery";
@@ -11,6 +13,7 @@ const FORWARD: &str = "forwarded by ";
 const ADMINISTRATOR: &str = "by administrator ";
 const UNNAMED_ADMINISTRATOR: &str = "by an administrator";
 const DSN: &str = "the DSN";
+const RULE: &str = "rule ";
 const NOTE_SEPARATOR: &str = ", ";
 
 /// Cause of a step.
@@ -40,7 +43,30 @@ impl StepCause<'_> {
     }
 }
 
+/// Cites an access rule. A `rule` step is this text, a colon and the action. A `held` or `discarded`
+/// step is "by" and this text.
+pub fn cite_rule(id: impl Display, conditions: impl Display) -> String {
+    format!("{RULE}{id} ({conditions})")
+}
+
 impl TraceStep {
+    /// Removes the conditions of the rule that the step [cites](cite_rule), if any.
+    pub fn hide_rule_conditions(&mut self) {
+        let (cited, action) = match &*self.topic {
+            "rule" => (Some(&*self.text), self.text.rsplit_once("): ").map(|(_, action)| action)),
+            "held" | "discarded" => (self.text.strip_prefix("by "), None),
+            _ => return,
+        };
+        if let Some(start) = self.text.find(" (")
+            && cited.is_some_and(|text| text.starts_with(RULE))
+        {
+            // Truncated text ends within the conditions.
+            let action = action.filter(|word| word.bytes().all(|byte| byte.is_ascii_lowercase()));
+            let action = action.map(|word| format!(": {word}")).unwrap_or_default();
+            self.text = format!("{}{action}", &self.text[..start]);
+        }
+    }
+
     /// Decodes the cause and its note. Returns `None` for any other step.
     pub fn cause(&self) -> Option<(StepCause<'_>, &str)> {
         let (head, note) = split_note(&self.text);
@@ -100,6 +126,28 @@ mod tests {
             ("rejected", "forwarded by list@a.test"),
         ] {
             assert_eq!(TraceStep::new(topic, stored).cause(), None, "{stored}");
+        }
+    }
+
+    #[test]
+    fn conditions_of_a_rule_are_hidden_whatever_they_contain() {
+        assert_eq!(cite_rule("r1", "sender a.test"), "rule r1 (sender a.test)");
+        for (conditions, shown) in [
+            ("sender a.test".to_owned(), "rule r1: hold"),
+            ("header \"subject: (a): secret\"".to_owned(), "rule r1: hold"),
+            (format!("header \"subject: ): {}\"", "secret".repeat(200)), "rule r1"),
+        ] {
+            let cited = cite_rule("r1", conditions);
+            for (topic, text, shown) in [
+                ("rule", format!("{cited}: hold"), shown),
+                ("held", format!("by {cited}"), "by rule r1"),
+                ("discarded", format!("by {cited}"), "by rule r1"),
+                ("held", "by hook clamav (Eicar)".to_owned(), "by hook clamav (Eicar)"),
+            ] {
+                let mut step = TraceStep::new(topic, text);
+                step.hide_rule_conditions();
+                assert_eq!(step.text, shown);
+            }
         }
     }
 

@@ -44,6 +44,9 @@ struct SelectedJobs {
     recipient: Option<QueueAddressFilter>,
     /// True if a rule or hook holds a job that was selected by ID.
     has_quarantine: bool,
+    /// True if a job that was selected by ID may be under its account's hold. A server of 0.4.0,
+    /// which reports no kinds, cannot make that hold individual.
+    has_account_hold: bool,
     /// New recipient, for a redirect.
     to: Option<Address>,
     /// Unreachable shards, which may have more matching jobs.
@@ -282,6 +285,9 @@ async fn choose(
             let reason = job.hold.as_ref().map(|hold| hold.reason);
             chosen.has_quarantine |=
                 reason == Some(HoldReason::Rule) && chosen.jobs.contains_key(&job.id);
+            chosen.has_account_hold |= (job.hold.as_ref())
+                .is_some_and(|hold| hold.kind.is_some() && !SparedHolds::NotOngoing.includes(hold))
+                && chosen.jobs.contains_key(&job.id);
         }
         if chosen.jobs.len() == before && !message.jobs.iter().any(|job| meant(&job.id)) {
             let left: Vec<String> = message.jobs.iter().map(|job| job.id.to_string()).collect();
@@ -352,6 +358,7 @@ async fn carry_out(
             change,
             chosen.recipient.clone(),
             chosen.to.clone(),
+            change == QueueAction::Hold && chosen.has_account_hold,
         );
         let QueueChanges { changed_jobs, reported_jobs, under_way_jobs, denied_jobs, unreached } =
             client.send(request).await?;

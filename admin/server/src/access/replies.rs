@@ -4,7 +4,8 @@
 //! dependent settings are narrowed by their kinds, in `references`.
 
 use mailrook_admin_api::{
-    AdminReply, DmarcSummary, QuotaReply, ReportReply, RuleReply, TlsSummary, TraceReply,
+    AdminReply, DmarcSummary, HoldInfo, QuotaReply, ReportReply, RuleReply, SendingReply,
+    TlsSummary, TraceReply,
 };
 
 use super::ScopedHandler;
@@ -31,6 +32,13 @@ impl ScopedHandler<'_> {
             AdminReply::Quota { quota_reply } => self.narrow_quota(quota_reply),
             AdminReply::Rule { rule_reply } => self.narrow_rule_test(rule_reply).await?,
             AdminReply::Report { report_reply } => remove_unreadable(report_reply),
+            AdminReply::Sending { sending_reply } => match &mut **sending_reply {
+                SendingReply::Limits { hold, .. } | SendingReply::Hold { hold, .. } => {
+                    hold.iter_mut().for_each(hide_site_reason);
+                }
+                SendingReply::HoldList { holds, .. } => holds.iter_mut().for_each(hide_site_reason),
+                _ => {}
+            },
             AdminReply::Trace { trace_reply } => {
                 if let TraceReply::Audit { entries, .. } = &mut **trace_reply {
                     self.scope.retain_own_entries(&*self.handler.directory, entries).await?;
@@ -70,6 +78,13 @@ impl ScopedHandler<'_> {
 
     async fn mentions_foreign(&self, text: &str) -> Result<bool, AdminError> {
         Ok(self.scope.mentions_foreign(&*self.handler.directory, text).await?)
+    }
+}
+
+/// Removes the reason that an administrator of the site gave for a hold, as the queue does.
+fn hide_site_reason(hold: &mut HoldInfo) {
+    if hold.domain.is_none() && !matches!(&*hold.cause, "spike" | "bounces") {
+        "held by a site administrator".clone_into(&mut hold.reason);
     }
 }
 

@@ -55,6 +55,8 @@ impl DomainScope {
             });
             for step in &mut event.steps {
                 self.hide_foreign_administrator(step);
+                // A step does not say whose rule it cites.
+                step.hide_rule_conditions();
             }
             // The login and IP address of another domain's user.
             event.client.take_if(|client| client.user.is_some() && !is_submitter);

@@ -59,6 +59,8 @@ struct Change<'a> {
     targets: &'a [RedirectTarget],
     /// True if the cluster has [`Feature::JobEdits`].
     can_edit: bool,
+    /// True if a new hold is to outlast an ongoing hold on the job's account.
+    is_individual: bool,
 }
 
 impl RequestHandler {
@@ -71,6 +73,7 @@ impl RequestHandler {
         action: QueueAction,
         recipient: Option<QueueAddressFilter>,
         to: Option<Address>,
+        individual: bool,
     ) -> AdminResult {
         if jobs.len() > CHANGED_MAX {
             return Err(AdminError::Invalid(format!(
@@ -93,6 +96,7 @@ impl RequestHandler {
             submitted_in: None,
             recipient: recipient.as_ref(),
             targets: &targets,
+            is_individual: individual,
             can_edit: self.can_edit_jobs().await,
         };
         if to.is_some() || (recipient.is_some() && !change.can_edit) {
@@ -136,6 +140,7 @@ impl RequestHandler {
             submitted_in: Some(domain),
             recipient: None,
             targets: &[],
+            is_individual: false,
             can_edit: self.can_edit_jobs().await,
         };
         self.change_all(change, jobs).await
@@ -237,13 +242,17 @@ impl RequestHandler {
         &self,
         change: Change<'_>,
         shard: ShardId,
-        jobs: Vec<NamedJob>,
+        mut jobs: Vec<NamedJob>,
         tally: &mut ChangeTally,
     ) -> Result<(), StoreError> {
         // Without owners on record, a domain could not even delete the mail that it holds itself.
         let knows_owners = self.queue.has_custody().await?;
         let mut individual = BTreeSet::new();
-        if change.action == QueueAction::Hold {
+        if change.action == QueueAction::Hold && change.is_individual {
+            Box::pin(self.unmark_account_holds(change.by.scope, shard, &mut jobs)).await?;
+            let of_accounts = jobs.iter().filter(|job| job.info.account.is_some());
+            individual.extend(of_accounts.map(|job| job.info.id));
+        } else if change.action == QueueAction::Hold {
             let is_lockout = change.submitted_in.is_some();
             individual = Box::pin(self.individually_held(&jobs, is_lockout)).await;
         }

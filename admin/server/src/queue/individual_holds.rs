@@ -5,11 +5,12 @@ use std::{collections::BTreeSet, sync::Arc};
 use mailrook_sender::{SendingHolds, retain_outbound};
 use mailrook_store_api::{
     StoreError,
-    shard::{DeliveryJobId, HoldKind, HoldReason},
+    shard::{DeliveryJobId, DeliveryJobState, HoldKind, HoldReason, JobEdit},
 };
+use mailrook_types::ShardId;
 
-use super::{NamedJob, overview::with_timeout};
-use crate::request_handler::RequestHandler;
+use super::{NamedJob, accounts::hold_domain, overview::with_timeout};
+use crate::{access::DomainScope, request_handler::RequestHandler};
 
 impl RequestHandler {
     /// Selects those of a shard's jobs whose new hold must outlast the release of their account. In
@@ -30,6 +31,39 @@ impl RequestHandler {
         };
         let of_accounts = jobs.iter().filter(|job| job.info.account.is_some());
         of_accounts.filter(is_individual).map(|job| job.info.id).collect()
+    }
+
+    /// Makes room for individual holds, which the shard does not let replace a hold of the same
+    /// owner. The jobs cannot be sent meanwhile, because their account stays on hold.
+    pub(super) async fn unmark_account_holds(
+        &self,
+        scope: &DomainScope,
+        shard: ShardId,
+        jobs: &mut [NamedJob],
+    ) -> Result<(), StoreError> {
+        use HoldReason::{Administrator, SendingLimit};
+        let covered = self.under_ongoing_hold(jobs).await?;
+        let is_marked = |job: &&mut NamedJob| {
+            let kind = job.info.hold.as_ref().map(|hold| hold.kind());
+            let is_own = match hold_domain(&job.info) {
+                Some(domain) => !scope.is_site() && scope.contains(domain),
+                None => scope.is_site(),
+            };
+            matches!(kind, Some(HoldKind::Ordinary(Administrator | SendingLimit)))
+                && is_own
+                && covered.contains(&job.info.id)
+                && !job.is_partial
+        };
+        let marked = Vec::from_iter(jobs.iter_mut().filter(is_marked));
+        if marked.is_empty() || !self.can_edit_jobs().await {
+            return Ok(());
+        }
+        let selections = marked.iter().map(|job| job.selection()).collect();
+        self.queue.edit_jobs(shard, selections, JobEdit::Release).await?;
+        for job in marked {
+            (job.info.state, job.info.hold) = (DeliveryJobState::Waiting, None);
+        }
+        Ok(())
     }
 
     async fn under_ongoing_hold(

@@ -83,8 +83,16 @@ impl RequestHandler {
             AdminRequest::QueueRead { id, piece } => self.read_queued(id, piece).await,
             AdminRequest::QueueSubjects { ids } => Box::pin(self.queued_subjects(ids)).await,
             AdminRequest::QueuePreview { id } => Box::pin(self.preview_queued(id)).await,
-            AdminRequest::QueueChange { jobs, change, recipient, to } => {
-                Box::pin(self.change_queued(Operator::SITE, &jobs, change, recipient, to)).await
+            AdminRequest::QueueChange { jobs, change, recipient, to, individual } => {
+                Box::pin(self.change_queued(
+                    Operator::SITE,
+                    &jobs,
+                    change,
+                    recipient,
+                    to,
+                    individual,
+                ))
+                .await
             }
             AdminRequest::QueueSummary { limit } => {
                 let (queue, now) = (&*self.queue, Timestamp::now());

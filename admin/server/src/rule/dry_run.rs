@@ -168,6 +168,7 @@ impl RequestHandler {
         Ok(RuleTestDestination {
             address: address.clone(),
             action: deciding.map(|at| matches[at].rule.action),
+            rule_id: deciding.map(|at| found[at].rule.id.to_string()),
             matches,
         })
     }

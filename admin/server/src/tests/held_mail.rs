@@ -230,6 +230,12 @@ async fn hold_is_individual_unless_the_account_is_on_hold() {
         }
         let placed = queued(&server).await.pop().unwrap().hold.unwrap();
         assert_eq!(placed.detail.ends_with("(individual hold)"), is_individual);
+        // A hold on the job itself makes the account's hold individual.
+        let hold =
+            json!({"command": "queue-change", "jobs": [job], "change": "hold", "individual": true});
+        assert_eq!(done(&server, hold).await["changed_jobs"], u64::from(!is_individual));
+        let placed = queued(&server).await.pop().unwrap().hold.unwrap();
+        assert!(placed.detail.ends_with("(individual hold)"));
     }
 }
 

@@ -264,8 +264,15 @@ async fn a_shard_that_does_not_answer_is_named_and_the_others_are_shown() {
     let mut jobs = vec![format!("{message}.0").try_into().unwrap()];
     jobs.push("2-1.0".to_owned().try_into().unwrap());
     let change = mailrook_admin_api::QueueAction::Hold;
-    let changed =
-        admin.handle(AdminRequest::QueueChange { jobs, change, recipient: None, to: None }).await;
+    let changed = admin
+        .handle(AdminRequest::QueueChange {
+            jobs,
+            change,
+            recipient: None,
+            to: None,
+            individual: false,
+        })
+        .await;
     let Ok(AdminReply::QueueChanged { changed_jobs: 1, unreached, .. }) = changed else {
         panic!("{changed:?}");
     };

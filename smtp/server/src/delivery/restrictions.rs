@@ -56,7 +56,7 @@ impl<'a> CopyRestrictions<'a> {
             for target in targets {
                 let key = (at, target.clone());
                 if let Some(rule) = self.blocking_rule(forwarder, target) {
-                    let cause = format!("rule {} ({})", rule.id, rule.conditions);
+                    let cause = mailrook_trace::cite_rule(&rule.id, &rule.conditions);
                     let hold = self.hold(&cause);
                     if held.get(&key).is_none_or(|earlier| earlier.detail != hold.detail) {
                         applied.push(rule);

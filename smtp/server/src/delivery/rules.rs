@@ -265,7 +265,9 @@ impl Cause<'_> {
 impl fmt::Display for Cause<'_> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            Cause::Rule(of) => write!(f, "rule {} ({})", of.rule.id, of.rule.conditions),
+            Cause::Rule(of) => {
+                f.write_str(&mailrook_trace::cite_rule(&of.rule.id, &of.rule.conditions))
+            }
             Cause::Unproven(alias) => {
                 write!(f, "restricted alias {alias} (unauthenticated sender)")
             }

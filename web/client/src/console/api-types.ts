@@ -97,7 +97,7 @@ export interface Operations {
   "queue-subjects": { request: { ids: Array<QueuedMessageName> }; reply: { queued_subjects: Array<QueuedSubject> }; read_only: true };
   "queue-preview": { request: { id: QueuedMessageName }; reply: { queued_preview: QueuedPreview }; read_only: true };
   "queue-read": { request: { id: QueuedMessageName; piece: number }; reply: { ends: boolean; octets: string }; read_only: true };
-  "queue-change": { request: { change: QueueAction; jobs: Array<QueuedJobName>; recipient?: QueueAddressFilter | null; to?: Address | null }; reply: { changed_jobs: number; denied_jobs: number; reported_jobs: number; under_way_jobs: number; unreached: Array<UnreachedShard> }; read_only: false };
+  "queue-change": { request: { change: QueueAction; individual?: boolean; jobs: Array<QueuedJobName>; recipient?: QueueAddressFilter | null; to?: Address | null }; reply: { changed_jobs: number; denied_jobs: number; reported_jobs: number; under_way_jobs: number; unreached: Array<UnreachedShard> }; read_only: false };
   "queue-summary": { request: { limit?: number | null }; reply: QueueOverview; read_only: true };
   "doctor": { request: { domain?: Domain | null; try_out?: Domain | null }; reply: { findings: Array<Finding> }; read_only: true };
   "backup-create": { request: { destination?: BackupDestination | null; init?: boolean }; reply: { backup_run: BackupRun }; read_only: false };
@@ -541,7 +541,7 @@ export type RuleOrigin = "inbound" | "submitted" | "any";
 export type RuleReply = { change: RuleChange; rule: RuleInfo; warning: string | null } | { rules: Array<RuleInfo> } | { removed: Array<RuleInfo> } | { alias_refusal: string | null; destinations: Array<RuleTestDestination>; omitted: number; rejected_at_rcpt: boolean } | { alias: Address; changed: boolean; senders: Array<string>; warning?: string | null };
 export type RuleScope = { account: Address | null; domain: Domain | null };
 export type RuleScopeInput = { account?: Address | null; domain?: Domain | null };
-export type RuleTestDestination = { action: RuleAction | null; address: Address; matches: Array<RuleTestMatch> };
+export type RuleTestDestination = { action: RuleAction | null; address: Address; matches: Array<RuleTestMatch>; rule_id?: string | null };
 export type RuleTestMatch = { decides: boolean; reason: string; rule: RuleInfo };
 export type RuleTestMessage = { client?: string | null; headers?: Array<string>; login?: Address | null; proven?: boolean; recipient: Address; sender?: Address | null };
 export type S3Access = { access_key?: string | null; ca_file?: string | null; endpoint?: string | null; instance_role?: boolean; region?: string | null; secret_key?: Secret | null; virtual_hosted?: boolean };

@@ -116,6 +116,19 @@ async fn kind_of_a_hold_is_hidden_with_its_detail() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn domain_role_does_not_see_the_sites_reason_for_an_ongoing_hold() {
+    let caller = Caller::new(&own(Role::Domain)).await;
+    let account = json!({"address": "user@own.test"});
+    caller.site.run("sending/release", account.clone()).await;
+    caller.site.run("sending/hold", json!({"address": "user@own.test", "reason": "secret"})).await;
+    for (id, body) in [("sending/hold-show", account), ("sending/hold-list", json!({}))] {
+        assert!(caller.site.run(id, body.clone()).await.to_string().contains("secret"));
+        let shown = caller.get(id, body).await.to_string();
+        assert!(shown.contains("held by a site administrator") && !shown.contains("secret"));
+    }
+}
+
+#[tokio::test(start_paused = true)]
 async fn subjects_are_decoded_for_the_roles_that_may_see_them() {
     for (role, subject) in
         [(Role::Domain, json!("New bank détails")), (Role::HelpDesk, Value::Null)]

@@ -426,10 +426,14 @@ async fn domain_role_cannot_override_an_enforced_rule() {
     let mut rule = enforced_rule(&json!({}));
     for (enforced, action) in [(false, "junk"), (true, "reject")] {
         rule["rule"]["enforced"] = json!(enforced);
-        caller.site.run("rule/add", rule.clone()).await;
+        let added = caller.site.run("rule/add", rule.clone()).await;
         let message = json!({"sender": "eve@spam.test", "recipient": "peer@own.test"});
         let tested = caller.get("rule/test", json!({"message": message})).await;
         assert_eq!(tested["rule_reply"]["destinations"][0]["action"], action);
+        if enforced {
+            let id = &tested["rule_reply"]["destinations"][0]["rule_id"];
+            assert_eq!(id.as_str().unwrap(), added["rule_reply"]["rule"]["id"]);
+        }
     }
 }
 

@@ -336,8 +336,11 @@ impl Site {
             step("queued", "a@remote.test", "for remote delivery"),
             step("queued", "canary@remote.test", "forwarded by list@other.test"),
         ];
-        let received =
-            vec![step("stored", "user@own.test", "in INBOX"), TraceStep::new("rule", "canary")];
+        let received = vec![
+            step("held", "user@own.test", "by rule r1 (sender canary.test)"),
+            step("stored", "user@own.test", "in INBOX"),
+            TraceStep::new("rule", "canary"),
+        ];
         for (id, user, subject, mut steps) in [
             ("s.1", Some("user@own.test"), "confidential", submitted),
             ("s.2", None, "confidential", received),
