@@ -348,6 +348,13 @@ fn remove(
     }
     let postmasters = Postmasters::fetch(context);
     let account = context.send(AdminRequest::account_remove(address, alias_to))?;
+    for alias in &dependents.sole_target_of {
+        let note = catch_all_note(alias, &[], &dependents.catch_alls, context);
+        // An alias with settings stays, and rejects its mail.
+        if !note.is_empty() && matches!(super::alias::find(alias, context), Ok(None)) {
+            effects += &note;
+        }
+    }
     let result = json!({"account": &account, "dependents": dependents, "settings": settings});
     context.output.print(&result, || format!("Removed {}.{effects}", account.user));
     if let Some(postmasters) = postmasters {

@@ -254,7 +254,7 @@ fn targets_of(alias: &Address, context: &Context) -> Result<Vec<Address>, CliErr
     Ok(find(alias, context)?.map_or_else(Vec::new, |found| found.targets))
 }
 
-fn find(alias: &Address, context: &Context) -> Result<Option<AliasInfo>, CliError> {
+pub(crate) fn find(alias: &Address, context: &Context) -> Result<Option<AliasInfo>, CliError> {
     let wanted = alias.to_lowercase();
     let (domain, after) = (Some(wanted.domain.clone()), address_before(&wanted));
     let mut pages = Pages::new(AdminRequest::alias_list(domain, after, None, None));

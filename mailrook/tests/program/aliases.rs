@@ -55,6 +55,14 @@ fn alias_and_account_commands_report_their_actual_effects() {
         }
     }
 
+    done("domain catch-all a.test ann@a.test");
+    done("account add cy@a.test --no-password");
+    done("account rename cy@a.test di@a.test");
+    let said = done("account remove di@a.test --yes");
+    for freed in ["cy@a.test", "di@a.test"] {
+        assert!(said.contains(&format!("{freed} goes to the catch-all of a.test")), "{said}");
+    }
+
     let text = fs::read_to_string(node.config()).unwrap();
     fs::write(node.config(), text.replace("n1.example.test", "localhost")).unwrap();
     assert!(run("config check").2.contains("hostname = \"localhost\""));

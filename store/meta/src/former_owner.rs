@@ -54,7 +54,7 @@ impl FormerOwner {
     /// True if the address was somebody else's, and so is no subaddress of this account or, with
     /// `None`, of an alias.
     pub fn excludes(&self, account: Option<AccountId>) -> bool {
-        let was_own = self.others.is_empty() && self.accounts.iter().eq(account.as_ref());
-        !self.is_released && !(was_own && account.is_some())
+        let was_own = account.is_some_and(|id| self.accounts.iter().eq([&id]));
+        !(self.is_released || was_own && self.others.is_empty())
     }
 }

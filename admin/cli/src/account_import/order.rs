@@ -32,7 +32,10 @@ pub(super) fn next_batch(rows: &[Row], directory: &Directory) -> Vec<usize> {
         let [exact, user] = directory.lookup_keys(target);
         let catch_all = catch_alls.get(&exact.domain);
         let catch_all = catch_all.filter(|_| !directory.has_recipient(target));
-        let alias = aliases.get(&exact).or(aliases.get(&user));
+        // A row may add a longer user than the one that exists now.
+        let mut users = directory.delimiters.users(&exact);
+        users.retain(|other| other.local.as_str().len() >= user.local.as_str().len());
+        let alias = [&exact].into_iter().chain(&users).find_map(|name| aliases.get(name));
         alias.or(catch_all).copied()
     };
     let dependency = |at: usize| {

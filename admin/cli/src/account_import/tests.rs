@@ -329,6 +329,18 @@ fn aliases_keep_their_valid_targets_and_name_the_others() {
     assert_eq!(notes, expected);
 }
 
+#[test]
+fn subaddress_target_waits_for_the_row_that_adds_its_user() {
+    let text = "address,goto\nt@a.test,ann-eu-x\nann-eu@a.test,ann\n";
+    let rows = file(text.as_bytes(), &plaintext()).unwrap().rows;
+    let ann = Address::parse("ann@a.test").unwrap();
+    let delimiters = mailrook_types::RecipientDelimiters::parse("-").unwrap();
+    let mut directory = directory::Directory { delimiters, ..Default::default() };
+    directory.domains.entry(ann.domain.clone()).or_default();
+    directory.accounts.insert(ann);
+    assert_eq!(order::next_batch(&rows, &directory), [1]);
+}
+
 /// Parses the options of a command line.
 fn with_options(words: &str) -> Defaults {
     let command = ImportArguments::augment_args(clap::Command::new("import"));

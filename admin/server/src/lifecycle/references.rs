@@ -2,6 +2,7 @@
 
 use std::collections::HashSet;
 
+use mailrook_auth::{AccountBindings, BoundSetting};
 use mailrook_policies as policies;
 use mailrook_restored_accounts::linked_ids;
 use mailrook_rules::{AliasSenders, MailboxPattern, Rule};
@@ -109,7 +110,8 @@ impl RequestHandler {
         Ok(found)
     }
 
-    /// Describes the settings in the configuration files that name one of these addresses.
+    /// Describes the settings in the configuration files that name one of these addresses, or are
+    /// bound to its account.
     pub(super) async fn naming_settings(
         &self,
         addresses: &[Address],
@@ -121,6 +123,18 @@ impl RequestHandler {
         let delimiters = self.directory.recipient_delimiters().await?;
         let mut named = self.address_holds().in_configuration().await?;
         named.retain(|(_, address)| is_among(&names, address, delimiters));
+        let directory = &*self.directory;
+        for name in &names {
+            let Some(record) = directory.account_by_address(name).await? else {
+                continue;
+            };
+            // These name the account by an earlier address.
+            for setting in BoundSetting::ALL {
+                let bindings = AccountBindings::read(setting, directory).await?;
+                let entries = bindings.entries_of(record.id, directory).await?;
+                named.extend(entries.into_iter().map(|entry| (setting.name().to_owned(), entry)));
+            }
+        }
         let mut found = Vec::from_iter(named.iter().map(|(name, _)| format!("the setting {name}")));
         found.dedup();
         Ok(found)
@@ -202,6 +216,7 @@ impl RequestHandler {
             .filter(|key| key.kind != PolicyKind::DISABLEMENT)
             .filter(|key| key.kind != PolicyKind::DEFAULT_ALIAS)
             .filter(|key| key.kind != PolicyKind::FORMER_ADDRESS)
+            .filter(|key| key.kind != PolicyKind::PASSWORD_SETTERS)
             .partition(|key| key.kind == PolicyKind::RULE);
         let mut found = Vec::new();
         match rules.len() {

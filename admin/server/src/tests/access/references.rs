@@ -261,6 +261,13 @@ async fn smtp_login_passes_on_only_by_command_or_a_new_entry() {
     for is_by_command in [true, false] {
         let site = site_naming_bob(logins).await;
         site.run("account-rename", json!({"from": BOB, "to": RENAMED})).await;
+        let found = site
+            .run(
+                "lifecycle/address-settings",
+                json!({"addresses": [RENAMED], "forwardings": false}),
+            )
+            .await;
+        assert!(found.to_string().contains(&logins.description()), "{found}");
         reuse(&site, "logins").await;
         if is_by_command {
             site.run("lifecycle/master-bind", json!({"address": BOB})).await;
