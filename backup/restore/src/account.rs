@@ -25,7 +25,7 @@ use super::{
     recreated::{Object, Recreated},
     references::{References, restore_references},
     repository::RepositorySource,
-    routes::{Route, RouteOutcome, by_account, removed_aliases},
+    routes::{Route, RouteOutcome, RouteSource, by_account, removed_aliases},
     selection::Selection,
     shares::PastShares,
     sieve::SieveTransfer,
@@ -36,8 +36,9 @@ const POSTMASTER_NOTE: &str =
     "If it received postmaster@ without an alias, add that address with `mailrook alias add`.";
 
 /// Policies that an account gets before it can log in or forward mail, and before its scripts.
-const RESTRICTIONS: [PolicyKind; 6] = [
+const RESTRICTIONS: [PolicyKind; 7] = [
     PolicyKind::DISABLEMENT,
+    PolicyKind::PASSWORD_SETTERS,
     PolicyKind::RULE,
     PolicyKind::SCRIPT_NAMES,
     PolicyKind::SENDING_HOLD,
@@ -86,7 +87,10 @@ impl AccountRestore<'_> {
             if destination.is_none() || self.recreated.contains(Object::Account(&record)) {
                 subjects.extend(removed_aliases(&routes, self)?);
             }
-            let policies = restore_policies(self, &record.address, &subjects, |_| true)?;
+            // That record belongs to the passwords, and returns only with them.
+            let policies = restore_policies(self, &record.address, &subjects, |key| {
+                key.kind != PolicyKind::PASSWORD_SETTERS
+            })?;
             report.notes.extend(policies.notes);
             report.losses.extend(policies.losses);
             if let Some(references) = report.references.take() {
@@ -319,11 +323,21 @@ impl AccountRestore<'_> {
             return Ok(());
         }
         let existed = destination.is_some() && !self.recreated.contains(Object::Account(record));
-        for route in routes.iter().filter(|route| !route.exists(self.live)) {
+        let mut missing = routes.iter().filter(|route| !route.exists(self.live)).peekable();
+        if missing.peek().is_none() {
+            return Ok(());
+        }
+        let counterparts = Counterparts::load(self)?;
+        for route in missing {
             if existed || route.is_superseded(self.live) {
                 report
                     .notes
                     .push(format!("Changed since the backup, and left unchanged: {route}."));
+            } else if let RouteSource::Alias(alias) = &route.from
+                && counterparts.is_reassigned(alias)?
+            {
+                let note = format!("Not restored, because {alias} has a new owner: {route}.");
+                report.notes.push(note);
             } else if self.dry_run {
                 report.notes.push(format!("Missing: {route}."));
             } else {

@@ -143,6 +143,21 @@ impl<'a> Counterparts<'a> {
         Ok(true)
     }
 
+    /// True if an address that had no account in the backup has one now, or is an alias with none of
+    /// its members of that time.
+    pub(super) fn is_reassigned(&self, address: &Address) -> Result<bool, RestoreError> {
+        let (live, address) = (self.restore.live, self.normalized(address));
+        if live.account(&address).is_some() {
+            return Ok(self.past_account(address)?.is_none());
+        }
+        let members = live.alias(&address).unwrap_or_default();
+        if members.is_empty() || live.is_default_alias(&address) {
+            return Ok(false);
+        }
+        let new = self.new_members(&address)?.unwrap_or_default();
+        Ok(members.iter().all(|member| new.contains(&member.to_lowercase())))
+    }
+
     /// Existing alias that an address names, with or without a subaddress.
     pub(super) fn live_alias(&self, address: &Address) -> Option<Address> {
         self.live_name(address).filter(|name| self.restore.live.alias(name).is_some())

@@ -10,7 +10,8 @@ use mailrook_admin_api::{
 };
 use mailrook_former_addresses::FormerAddress;
 use mailrook_store_api::meta::{
-    PolicyKey, PolicyKind, PolicyRecord, PolicySelection, PolicySubject, meta_list, meta_query,
+    FormerOwner, PolicyKey, PolicyKind, PolicyRecord, PolicySelection, PolicySubject, meta_list,
+    meta_query,
 };
 use mailrook_types::{AccountId, Address, Domain};
 
@@ -205,6 +206,10 @@ impl PolicyTransfer<'_> {
         is_recreated &= key.kind != PolicyKind::JOURNAL || parties[0].was_absent;
         let names: Vec<&str> = parties.iter().map(|party| party.name.as_str()).collect();
         let what = describe(key.kind, &key.name, &record.value, &names);
+        if is_recreated && let Some(why) = self.lost_address(user, &key, &record.value)? {
+            self.report.notes.push(format!("Not restored, because {why}: {what}."));
+            return Ok(());
+        }
         if is_recreated && self.restore.dry_run {
             self.report.notes.push(format!("Missing: {what}."));
             return Ok(());
@@ -241,6 +246,57 @@ impl PolicyTransfer<'_> {
             restore.server.send(restore_calls::policy(user.clone(), policy, false))
         };
         self.report.record_state(&what, state)
+    }
+
+    /// Explains why a record's alias or former address is no longer that of the backup.
+    fn lost_address(
+        &mut self,
+        user: &Address,
+        key: &PolicyKey,
+        value: &[u8],
+    ) -> Result<Option<String>, RestoreError> {
+        let owner = self.names.subject(&key.owner);
+        let was_absent = self.locate(&owner)?.was_absent;
+        let address = match (owner, former_address(key.kind, value)) {
+            (PolicySubject::Account(id), Some(former)) => {
+                if !self.has_same_last_owner(user, id, &former)? {
+                    return Ok(Some(format!("{former} may have been released or reassigned")));
+                }
+                former
+            }
+            (PolicySubject::Alias(alias), _) if !was_absent => alias,
+            _ => return Ok(None),
+        };
+        let is_reassigned = self.counterparts.is_reassigned(&address)?;
+        Ok(is_reassigned.then(|| format!("{address} has a new owner")))
+    }
+
+    /// True if the cluster's [`FormerOwner`] of an address is the backup's, or is `account`. A
+    /// release deletes that record, and a later owner replaces it.
+    fn has_same_last_owner(
+        &self,
+        user: &Address,
+        account: AccountId,
+        address: &Address,
+    ) -> Result<bool, RestoreError> {
+        let key = FormerOwner::key(address);
+        let past = meta_list::policies(PolicySelection::Key(key.clone()));
+        let past = self.restore.directory.list(past)?.into_iter().map(|record| record.value);
+        let own = FormerOwner { accounts: [account].into(), ..FormerOwner::default() };
+        for value in past.chain(serde_json::to_vec(&own).ok()) {
+            let policy = Box::new(RestoredPolicy {
+                kind: key.kind.0,
+                owner: RestoredSubject::Site,
+                target: None,
+                name: key.name.clone(),
+                value: Secret::new(String::from_utf8_lossy(&value).into_owned()),
+            });
+            let comparison = restore_calls::policy(user.clone(), policy, false);
+            if self.restore.server.send(comparison)? == PolicyState::Unchanged {
+                return Ok(true);
+            }
+        }
+        Ok(false)
     }
 
     fn locate(&mut self, subject: &PolicySubject) -> Result<Located, RestoreError> {
@@ -304,11 +360,16 @@ fn item_name(key: &PolicyKey) -> String {
     format!("{key:?}")
 }
 
+/// Returns the address in a [`FormerAddress`] record; `None` for other records.
+fn former_address(kind: PolicyKind, value: &[u8]) -> Option<Address> {
+    let former = (kind == PolicyKind::FORMER_ADDRESS).then(|| serde_json::from_slice(value))?;
+    former.ok().map(|former: FormerAddress| former.address)
+}
+
 /// Describes a policy record, such as `send-as grant of info@example.org for ann@example.org`.
 fn describe(kind: PolicyKind, name: &str, value: &[u8], subjects: &[&str]) -> String {
     // The record of a former address is named by a digest.
-    let former = (kind == PolicyKind::FORMER_ADDRESS).then(|| serde_json::from_slice(value).ok());
-    let address = former.flatten().map(|former: FormerAddress| former.address.to_string());
+    let address = former_address(kind, value).map(|address| address.to_string());
     let name = address.as_deref().unwrap_or(name);
     let kind = match kind {
         PolicyKind::RULE => "rule",

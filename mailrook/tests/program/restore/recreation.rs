@@ -349,6 +349,62 @@ fn repeated_restore_gives_nothing_to_successors_or_revoked_grantees() {
 }
 
 #[test]
+fn restored_account_gets_no_address_that_was_released_or_reassigned() {
+    let mut machines = Machines::new(1);
+    let (back_up, from) = start(&mut machines);
+    let node = &machines.nodes[0];
+    let lines = format!(
+        "account add bob@example.test --no-password
+         account add zoe@example.test --no-password
+         account add kept@example.test --no-password
+         account rename kept@example.test released@example.test
+         account rename released@example.test given@example.test --drop-old-address
+         account rename given@example.test taken@example.test
+         account rename taken@example.test kim@example.test --drop-old-address
+         alias add desk@example.test kim@example.test
+         alias add box@example.test kim@example.test
+         alias add shop@example.test bob@example.test
+         alias add team@example.test kim@example.test bob@example.test
+         account send-as add kim@example.test shop@example.test
+         {back_up}
+         account remove kim@example.test --yes
+         alias remove shop@example.test
+         account release released@example.test
+         account release given@example.test
+         alias add given@example.test zoe@example.test
+         alias add taken@example.test zoe@example.test
+         alias add desk@example.test zoe@example.test
+         alias add shop@example.test zoe@example.test
+         alias add team@example.test zoe@example.test
+         account add box@example.test --no-password
+         account rename bob@example.test rob@example.test --drop-old-address"
+    );
+    run(node, &lines);
+    for (option, verb) in [("--dry-run", "Missing"), ("", "Restored")] {
+        let said = run(node, &format!("restore account kim@example.test {from} {option}"));
+        let said = said.replace("@example.test", "");
+        for note in [
+            &format!("{verb}: alias team to kim."),
+            &format!("{verb}: alias kept to kim."),
+            &format!("{verb}: former address kept of kim."),
+            "Not restored, because given has a new owner: alias given to kim.",
+            "Not restored, because desk has a new owner: alias desk to kim.",
+            "Not restored, because box has a new owner: alias box to kim.",
+            "Not restored, because shop has a new owner: send-as grant of shop for kim.",
+            "Not restored, because taken has a new owner: former address taken of kim.",
+            "released or reassigned: former address given of kim.",
+            "released or reassigned: former address released of kim.",
+        ] {
+            assert!(said.contains(note), "no {note:?} in: {said}");
+        }
+    }
+    let aliases = run(node, "alias list");
+    let own = aliases.lines().filter(|line| line.contains("kim@"));
+    assert!(own.filter_map(|line| line.split('@').next()).eq(["kept", "team"]), "{aliases}");
+    assert!(!run(node, "account send-as list").contains("shop@"));
+}
+
+#[test]
 fn references_follow_in_an_emptied_cluster_but_not_in_another() {
     let mut machines = Machines::new(2);
     let (back_up, from) = start(&mut machines);
