@@ -3,6 +3,7 @@
 
 use std::fmt;
 
+use mailrook_dot_levels::{DOT_LEVEL_TEXT, has_dot_level};
 use mailrook_sharing::guest_access::{RESERVED_NAME_TEXT, is_reserved_name};
 use mailrook_types::MailboxName;
 
@@ -11,7 +12,7 @@ use crate::NamespaceLayout;
 /// Reason why a new mailbox cannot have a name.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum NewNameError {
-    /// A level is `.` or `..`, which stops clients that map mailboxes to directories, such as mbsync.
+    /// A level is `.` or `..`.
     DotLevel,
     /// The mailbox would hide other users' mailboxes.
     Reserved,
@@ -24,7 +25,7 @@ pub fn check_new_name(
     name: &MailboxName,
     layout: Option<&NamespaceLayout>,
 ) -> Result<(), NewNameError> {
-    if name.as_str().split(MailboxName::SEPARATOR).any(|level| matches!(level, "." | "..")) {
+    if has_dot_level(name) {
         return Err(NewNameError::DotLevel);
     }
     if is_reserved_name(name) {
@@ -45,9 +46,7 @@ pub fn check_new_parent(
 impl fmt::Display for NewNameError {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(match self {
-            NewNameError::DotLevel => {
-                "a mailbox or its parent cannot be named \".\" or \"..\"; choose another name"
-            }
+            NewNameError::DotLevel => DOT_LEVEL_TEXT,
             NewNameError::Reserved => RESERVED_NAME_TEXT,
             NewNameError::Layout(text) => text,
         })

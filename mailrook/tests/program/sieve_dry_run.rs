@@ -104,6 +104,8 @@ fn dry_run_picks_the_same_mailbox_as_delivery() {
         ("fileinto \"A\"", "--mailbox A/B", "A"),
         ("fileinto \"A\"", "--mailbox B", "INBOX"),
         ("fileinto :create \"A\"", "--mailbox B", "A"),
+        ("fileinto :create \"A/..\"", "", "INBOX"),
+        ("fileinto :create \"A/..\"", "--mailbox A/..", "A/.."),
         ("fileinto \"A//B\"", "", "INBOX"),
         ("fileinto :specialuse \"\\\\Junk\" \"Spam\"", "", "Junk"),
         ("keep", "--mailbox A --original-to alice+a@example.org", "A"),

@@ -1,5 +1,6 @@
 //! The account that a dry run simulates: a new account, plus the mailboxes given with `--mailbox`.
 
+use mailrook_dot_levels::{DOT_LEVEL_TEXT, has_dot_level};
 use mailrook_sieve::{Question, Store};
 use mailrook_types::{Address, MailboxName, RecipientDelimiters, SpecialUse};
 
@@ -68,6 +69,7 @@ impl<'a> AssumedAccount<'a> {
         match MailboxName::parse(&store.mailbox) {
             Err(error) => fallback(error.to_string()),
             Ok(name) if self.has(&name) => existing(name.as_str(), None),
+            Ok(name) if store.create && has_dot_level(&name) => fallback(DOT_LEVEL_TEXT.to_owned()),
             Ok(name) if store.create => Target {
                 is_created: true,
                 ..existing(name.as_str(), Some("created if it is missing".to_owned()))
