@@ -606,6 +606,23 @@ async fn only_a_listed_master_acts_as_another_user_and_only_to_read_mail() {
     assert_eq!(plain(&site, Imap, "ann\0u\0secret").await, Err(Credentials));
 }
 
+#[tokio::test]
+async fn master_is_refused_while_a_lesser_role_may_know_its_password() {
+    use mailrook_store_api::meta::{PolicyChange, PolicyKey, PolicyKind, PolicySubject};
+
+    let site = Site::with_ann(Some(main_password("own")), AccountHome::Here).await;
+    let directory = site.context(Imap).directory;
+    let master = directory.account_by_address(&address("u@a.test")).await.unwrap().unwrap();
+    let key = PolicyKey::of(PolicyKind::PASSWORD_SETTERS, PolicySubject::Account(master.id));
+    for (value, expected) in [(Some(b"{}".to_vec()), Err(Credentials)), (None, Ok(address(ANN)))] {
+        let change = PolicyChange { key: key.clone(), version_before: None, value };
+        mailrook_policies::change(directory, vec![change]).await.unwrap().unwrap();
+        let message = b"ann@a.test\0u@a.test\0secret";
+        let start = LoginDriver::start("PLAIN", Some(message), site.context(Imap));
+        assert_eq!(outcome(start.await.1).map(|user| user.account.record.address), expected);
+    }
+}
+
 #[tokio::test(start_paused = true)]
 async fn a_change_of_the_masters_password_ends_its_sessions() {
     let site = Site::with_ann(Some(main_password("own")), AccountHome::Here).await;

@@ -9,7 +9,7 @@ use std::net::IpAddr;
 
 use mailrook_store_api::{
     AccountDirectory, StoreError,
-    meta::{AccountRecord, CredentialScope},
+    meta::{AccountRecord, CredentialScope, PolicyKind, PolicySelection, PolicySubject},
 };
 use mailrook_types::{AccountId, Address};
 
@@ -108,6 +108,17 @@ async fn is_master(
     Ok(false)
 }
 
+/// True if a lesser role has set a password of the account, and the site has not locked it out since.
+async fn has_lesser_password(
+    account: AccountId,
+    directory: &dyn AccountDirectory,
+) -> Result<bool, StoreError> {
+    let kind = PolicyKind::PASSWORD_SETTERS;
+    let selection = PolicySelection::Owned(kind, PolicySubject::Account(account));
+    Ok(directory.setting(&kind.version_setting()).await?.is_some()
+        && !mailrook_policies::records(directory, selection).await?.is_empty())
+}
+
 /// Converts an authenticated master's login into a login as `user`, and logs it.
 pub(crate) async fn act_as(
     master: &AccountRecord,
@@ -125,6 +136,15 @@ pub(crate) async fn act_as(
     match is_master(master, logins, directory).await {
         Ok(true) => {}
         Ok(false) => return refuse("master login by an account that is not listed"),
+        Err(error) => return LoginStep::Failed(log_unavailable(&error)),
+    }
+    match has_lesser_password(master.id, directory).await {
+        Ok(false) => {}
+        Ok(true) => {
+            return refuse(
+                "a lesser role has set a password of the master: run `mailrook account lockout`",
+            );
+        }
         Err(error) => return LoginStep::Failed(log_unavailable(&error)),
     }
     let mut found = directory.login_account(user).await;

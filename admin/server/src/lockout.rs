@@ -62,6 +62,11 @@ impl RequestHandler {
         lockout.sessions.unreached = late.await.map_err(interrupted)?.unreached;
         let replaced = self.replace_credentials(address, credential, &mut lockout);
         replaced.await.map_err(interrupted)?;
+        if by.has_site_role
+            && let Err(error) = self.forget_password_setters(record.id).await
+        {
+            lockout.failures.push(format!("a promotion may still be refused: {error}"));
+        }
         // The new password is now in effect, so the caller must get the result even if later steps
         // fail.
         let reopens = record.enabled && record.ldap_id().is_none();

@@ -9,7 +9,7 @@ use std::{
 
 use futures::future::BoxFuture;
 use mailrook_auth::BoundSetting;
-use mailrook_config::Config;
+use mailrook_config::{Config, SmtpClientConfig};
 use mailrook_namespaces::BindingWindow;
 use mailrook_policies::{self as policies, Policy};
 use mailrook_store_api::{
@@ -26,9 +26,6 @@ use crate::request_handler::{AdminError, RequestHandler};
 /// Interval at which a node compares its addresses with the published ones. That takes a few reads
 /// of the directory.
 pub const NODE_ADDRESSES_TICK: Duration = Duration::from_secs(10);
-
-/// Feature level from which all named addresses are published, and SMTP logins are bound.
-const ALL_SETTINGS_LEVEL: u32 = 16;
 
 /// Settings of one node that name addresses.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -47,6 +44,9 @@ pub struct NodeAddresses {
     /// Addresses in all settings, each after its setting's name. Published from feature level 16.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub named: Vec<(String, Address)>,
+    /// `[[smtp_client]]`, which is not published.
+    #[serde(skip)]
+    pub smtp_clients: Vec<SmtpClientConfig>,
 }
 
 impl Policy for NodeAddresses {
@@ -72,6 +72,7 @@ impl NodeAddresses {
             local_mail_to: config.local.mail_to.clone(),
             rewritten: Vec::from_iter(rewritten),
             named: config.named_addresses(),
+            smtp_clients: config.smtp_client.clone(),
         }
     }
 
@@ -126,6 +127,7 @@ impl RequestHandler {
             return Ok(());
         }
         let (directory, mut own) = (&*self.directory, self.host.site_addresses());
+        own.smtp_clients.clear();
         // An oversized record would leave the masters unpublished.
         let mut bytes = 0;
         own.rewritten.retain(|address| {
@@ -174,11 +176,12 @@ impl RequestHandler {
     }
 }
 
-/// True if the cluster has reached [`ALL_SETTINGS_LEVEL`].
+/// True if all named addresses may be published, and SMTP logins bound.
 pub(crate) async fn may_store_all_settings(
     directory: &dyn AccountDirectory,
 ) -> Result<bool, StoreError> {
-    Ok(directory.read(meta_query::cluster_settings()).await?.feature_level >= ALL_SETTINGS_LEVEL)
+    let level = directory.read(meta_query::cluster_settings()).await?.feature_level;
+    Ok(level >= Feature::AddressSettings.level())
 }
 
 /// Returns a function that adds up the lengths of entries, and is true while they take at most a

@@ -113,6 +113,7 @@ pub trait ServerHost: Send + Sync + 'static {
             local_mail_to: None,
             rewritten: Vec::new(),
             named: Vec::new(),
+            smtp_clients: Vec::new(),
         }
     }
     /// True if this node offers SCRAM to clients.

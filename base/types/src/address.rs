@@ -180,12 +180,6 @@ impl LocalPart {
         &self.0
     }
 
-    /// Splits `user+detail` at the first `separator`. Neither half may be empty.
-    pub fn split_subaddress(&self, separator: char) -> Option<(LocalPart, &str)> {
-        let (user, detail) = self.0.split_once(separator)?;
-        (!user.is_empty() && !detail.is_empty()).then(|| (LocalPart(user.into()), detail))
-    }
-
     /// Splits around the ASCII character at this offset. Neither half may be empty.
     pub(crate) fn split_around(&self, at: usize) -> Option<(LocalPart, &str)> {
         let (user, detail) = (self.0.get(..at)?, self.0.get(at + 1..)?);

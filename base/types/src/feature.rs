@@ -144,6 +144,10 @@ features! {
     JoinTokenRevocation = 15, "revoking join tokens in a CA rotation";
     WordLookups = 15, "searching the word index of another node";
     ScheduledMailbox = 15, "a mailbox for scheduled mail";
+
+    AddressSettings = 16, "publishing every address in a node's configuration";
+    QueuedJunk = 16, "keeping queued mail in Junk by an enforced rule";
+    PasswordSetters = 16, "recording that a lesser role has set a password";
 }
 
 impl Feature {

@@ -25,6 +25,7 @@ impl<'a> DisclosedRecipient<'a> {
             QueuedMessageOrigin::Forward
                 | QueuedMessageOrigin::Inbound(_)
                 | QueuedMessageOrigin::Deferred(..)
+                | QueuedMessageOrigin::EnforcedJunk(..)
                 | QueuedMessageOrigin::LocalRedirect(_)
         );
         let original = recipient.original_recipient.as_ref().filter(|_| leads_on);

@@ -313,7 +313,10 @@ impl LocalTransport {
                         original: original.map(|(kind, address)| (&**kind, &**address)),
                         notify: recipient.notify,
                         is_junk: mail.provenance.is_junk,
-                        is_junk_enforced: false,
+                        is_junk_enforced: matches!(
+                            envelope.origin,
+                            QueuedMessageOrigin::EnforcedJunk(..)
+                        ),
                         // A rejected journal report stays queued, and a forward returns to its owner.
                         may_reject: envelope.origin == QueuedMessageOrigin::Journal
                             || (is_forward && recipient.target.is_some()),

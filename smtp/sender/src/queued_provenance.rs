@@ -27,6 +27,7 @@ pub(crate) fn provenance(envelope: &QueuedEnvelope) -> MessageProvenance {
     };
     match envelope.origin {
         QueuedMessageOrigin::Deferred(_, provenance)
+        | QueuedMessageOrigin::EnforcedJunk(_, provenance)
         | QueuedMessageOrigin::LocalRedirect(provenance) => provenance,
         QueuedMessageOrigin::Inbound(_) if envelope.account.is_some() => {
             ours(SenderStatus::Submitted)

@@ -83,6 +83,8 @@ impl PolicyKind {
     pub const FORMER_OWNER: PolicyKind = PolicyKind(35);
     /// Address from which an account was renamed.
     pub const FORMER_ADDRESS: PolicyKind = PolicyKind(36);
+    /// Rights of the lesser roles that have set a password of an account. Since feature level 16.
+    pub const PASSWORD_SETTERS: PolicyKind = PolicyKind(41);
 
     /// Name of the setting that changes whenever a record of this kind does. It is unset before
     /// the first record.

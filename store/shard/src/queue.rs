@@ -227,6 +227,9 @@ pub enum QueuedMessageOrigin {
     Automatic,
     /// Journal report, which stays queued until it is delivered. Since feature level 13.
     Journal,
+    /// Like `Deferred`, for copies that an enforced rule sends to Junk. Since
+    /// [`Feature::QueuedJunk`](mailrook_types::Feature::QueuedJunk).
+    EnforcedJunk(DeduplicationKey, MessageProvenance),
 }
 
 impl QueuedMessageOrigin {
@@ -234,7 +237,9 @@ impl QueuedMessageOrigin {
     /// message.
     pub fn transmission_key(self) -> Option<DeduplicationKey> {
         match self {
-            QueuedMessageOrigin::Inbound(key) | QueuedMessageOrigin::Deferred(key, _) => Some(key),
+            QueuedMessageOrigin::Inbound(key)
+            | QueuedMessageOrigin::Deferred(key, _)
+            | QueuedMessageOrigin::EnforcedJunk(key, _) => Some(key),
             _ => None,
         }
     }

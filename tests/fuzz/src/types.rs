@@ -4,7 +4,8 @@ use std::collections::BTreeSet;
 
 use mailrook_imap_proto::utf7;
 use mailrook_types::{
-    Address, Domain, Flags, Keyword, LocalPart, MailboxName, SystemFlags, Uid, UidSet,
+    Address, Domain, Flags, Keyword, LocalPart, MailboxName, RecipientDelimiters, SystemFlags, Uid,
+    UidSet,
 };
 
 use crate::{Target, choices::Choices};
@@ -98,8 +99,8 @@ pub fn address(input: &[u8]) {
         let lower = address.to_lowercase();
         assert_eq!(lower, lower.to_lowercase());
         assert_same_local_part(&address.local);
-        if let Some((user, _)) = address.local.split_subaddress('+') {
-            assert_same_local_part(&user);
+        for (user, _) in RecipientDelimiters::ALL.splits(&address) {
+            assert_same_local_part(&user.local);
         }
     }
     if let Ok(domain) = Domain::parse(&text) {

@@ -11,7 +11,10 @@ impl ScopedHandler<'_> {
     pub(super) async fn lock_out(&self, address: Address, password: Secret) -> AdminResult {
         let reach = match self.protection(&address).await {
             Ok(Some(reach)) => reach,
-            Ok(None) => return self.pass_on_lockout(address, password).await,
+            Ok(None) => {
+                self.record_password(vec![address.clone()]).await?;
+                return self.pass_on_lockout(address, password).await;
+            }
             // The outage of another account's shard must not leave the intruder in.
             Err(_) => Reach::Unreadable,
         };

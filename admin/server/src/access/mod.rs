@@ -26,9 +26,10 @@ mod site_controls;
 mod trace;
 
 use mailrook_admin_api::{
-    AdminCall, AdminReply, AdminRequest, MessageRequest, QuotaRequest, Role, RoleGrant,
-    RuleRequest, RuleScope, TraceReply, TraceRequest,
+    AdminCall, AdminReply, AdminRequest, ImportResult, MessageRequest, QuotaRequest, Role,
+    RoleGrant, RuleRequest, RuleScope, TraceReply, TraceRequest,
 };
+use mailrook_types::Address;
 
 pub use self::permission::permitted_operations;
 pub(crate) use self::{
@@ -46,6 +47,7 @@ struct ScopedHandler<'a> {
     handler: &'a RequestHandler,
     /// Name of the person or token.
     name: Option<&'a str>,
+    grant: &'a RoleGrant,
     scope: DomainScope,
     cache: reach::ReachCache,
 }
@@ -111,9 +113,9 @@ impl RequestHandler {
         grant: &RoleGrant,
         request: AdminRequest,
     ) -> AdminResult {
-        let scope = Operator::SITE.scope;
+        let by = Operator { name, account, ..Operator::SITE };
         match grant.is_site() {
-            true => Box::pin(self.handle_by(Operator { name, account, scope }, request)).await,
+            true => Box::pin(self.handle_by(by, request)).await,
             false => Box::pin(self.handle_restricted(name, grant, request)).await,
         }
     }
@@ -151,13 +153,14 @@ impl RequestHandler {
     async fn authorize<'a>(
         &'a self,
         name: Option<&'a str>,
-        grant: &RoleGrant,
+        grant: &'a RoleGrant,
         request: &AdminRequest,
     ) -> Result<ScopedHandler<'a>, AdminError> {
         let (permission, _) = request.permission();
         let scoped = ScopedHandler {
             handler: self,
             name,
+            grant,
             scope: DomainScope::read(&*self.directory, grant).await?,
             cache: reach::ReachCache::default(),
         };
@@ -243,8 +246,38 @@ impl ScopedHandler<'_> {
     /// sending keep to the scope themselves.
     async fn pass_on(&self, request: AdminRequest) -> AdminResult {
         let (name, scope) = (self.name, &self.scope);
-        let by = Operator { name, scope, ..Operator::SITE };
-        Box::pin(self.handler.handle_by(by, request)).await
+        let by = Operator { name, scope, account: None, has_site_role: false };
+        let mut new = Vec::new();
+        match &request {
+            AdminRequest::PasswordAdd { address, .. }
+            | AdminRequest::PasswordSet { address, .. }
+            | AdminRequest::AppPasswordAdd { address, .. } => {
+                self.record_password(vec![address.clone()]).await?;
+            }
+            AdminRequest::AccountAdd { address, password: Some(_), .. } => {
+                new.push(Some(address.clone()));
+            }
+            AdminRequest::AccountImport { accounts, dry_run: false } => {
+                new.extend(
+                    accounts.iter().map(|of| of.password.as_ref().map(|_| of.address.clone())),
+                );
+            }
+            _ => {}
+        }
+        let reply = Box::pin(self.handler.handle_by(by, request)).await?;
+        if let AdminReply::AccountsImported { imported_accounts } = &reply {
+            for (address, outcome) in new.iter_mut().zip(imported_accounts) {
+                let is_set = matches!(outcome.result, ImportResult::Added | ImportResult::Updated);
+                address.take_if(|_| !is_set);
+            }
+        }
+        self.record_password(new.into_iter().flatten().collect()).await?;
+        Ok(reply)
+    }
+
+    /// Records that the caller knows a password of these accounts.
+    async fn record_password(&self, addresses: Vec<Address>) -> Result<(), AdminError> {
+        Box::pin(self.handler.record_password_setter(self.grant, addresses)).await
     }
 }
 

@@ -4,11 +4,12 @@ use std::{collections::HashMap, fmt};
 
 use futures::future::try_join_all;
 use mailrook_auth::{AccountBindings, BoundSetting, account_of_ldap_master};
+use mailrook_config::{ClientPattern, SigningDomain, SmtpClientConfig};
 use mailrook_domains::site_domain::SiteDomain;
 use mailrook_policies as policies;
 use mailrook_smtp_server::{Journal, JournalDestination};
 use mailrook_store_api::meta::{PolicyKind, PolicySelection, PolicySubject};
-use mailrook_types::{AccountId, Address, LocalPart};
+use mailrook_types::{AccountId, Address, AddressPattern, LocalPart};
 
 use super::ScopedHandler;
 use crate::{
@@ -27,6 +28,8 @@ pub(super) enum Privilege {
     Root,
     /// Target of a `redirect` in a script of the site, which runs for every account.
     SiteScript,
+    /// Holder of `smtp_client.logins` rights that go beyond the scope.
+    SmtpLogin,
 }
 
 impl Privilege {
@@ -46,6 +49,7 @@ impl fmt::Display for Privilege {
             Privilege::Postmaster => "the site's postmaster",
             Privilege::Root => "the site's root user",
             Privilege::SiteScript => "a site-wide Sieve redirect",
+            Privilege::SmtpLogin => "an SMTP client of the site",
         })
     }
 }
@@ -115,6 +119,7 @@ impl ScopedHandler<'_> {
     async fn read_holders(&self) -> Result<Holders, AdminError> {
         let mut found = self.configured_holders().await?;
         found.extend(self.stored_holders().await?);
+        found.extend(self.smtp_logins().await?.into_iter().map(|of| (of, Privilege::SmtpLogin)));
         found.sort_by_key(|(_, privilege)| *privilege);
         let mut holders = Holders::new();
         for (address, privilege) in found {
@@ -150,6 +155,44 @@ impl ScopedHandler<'_> {
             }
         }
         Ok(found)
+    }
+
+    /// Lists the addresses in `smtp_client.logins`, and the accounts that are bound to them, if their
+    /// rights exceed the scope. Other nodes publish no rights, so those are assumed to.
+    async fn smtp_logins(&self) -> Result<Vec<Address>, AdminError> {
+        let (directory, setting) = (&*self.handler.directory, BoundSetting::SmtpLogins);
+        let clients = self.handler.host.site_addresses().smtp_clients;
+        let mut named = self.handler.address_holds().in_configuration().await?;
+        named.retain(|(name, _)| name == setting.name());
+        let bindings = AccountBindings::read(setting, directory).await?;
+        let mut found = Vec::new();
+        for (_, listed) in named {
+            let is_listed =
+                |login: &ClientPattern| login.named().is_some_and(|of| of.matches(&listed));
+            let own = Vec::from_iter(clients.iter().filter(|of| of.logins.iter().any(is_listed)));
+            if own.is_empty() || own.iter().any(|client| self.exceeds_scope(client)) {
+                found.extend(bindings.account(&listed, directory).await?.map(|of| of.address));
+                found.push(listed);
+            }
+        }
+        Ok(found)
+    }
+
+    /// True if an SMTP client may send, or sign, for a domain outside the scope.
+    fn exceeds_scope(&self, client: &SmtpClientConfig) -> bool {
+        let mut patterns = client.senders().into_iter().chain(client.authors());
+        let is_own = |signing: &SigningDomain| {
+            let mut own = self.scope.records().map(|of| AddressPattern::Domain(of.domain.clone()));
+            self.scope.is_site() || own.any(|own| SigningDomain::of(&own) == *signing)
+        };
+        !client.signing_domains().iter().all(is_own)
+            || patterns.any(|pattern| match pattern.named() {
+                Some(
+                    AddressPattern::Address(Address { domain, .. })
+                    | AddressPattern::Domain(domain),
+                ) => !self.scope.contains(domain),
+                Some(AddressPattern::Subdomains(_)) | None => true,
+            })
     }
 
     /// Lists the accounts that an entry of `login.masters` may name by an LDAP login name. Nodes do

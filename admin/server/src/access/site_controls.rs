@@ -127,9 +127,16 @@ impl ScopedHandler<'_> {
         Ok([limits.storage_bytes.map_or(bytes, |_| UNLIMITED), messages])
     }
 
-    /// Refuses to release a former address through which an enforced rule may cover an account.
+    /// Refuses to release an address that a node's configuration names, or a former address through
+    /// which an enforced rule may cover an account.
     async fn check_release(&self, address: &Address) -> CheckResult {
         let names = self.handler.address_in_all_domains(address).await?;
+        let delimiters = self.handler.directory.recipient_delimiters().await?;
+        for (_, named) in self.handler.address_holds().in_configuration().await? {
+            if delimiters.users(&named).iter().chain([&named]).any(|of| names.contains(of)) {
+                return Err(denial(Permission::Site, &format!("releasing {address}")));
+            }
+        }
         for record in self.handler.address_holds().former_addresses().await? {
             if let PolicySubject::Account(id) = record.key.owner
                 && names.contains(&record.value.address)

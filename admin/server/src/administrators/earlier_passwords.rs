@@ -1,6 +1,7 @@
 //! Passwords that an administrator had before the role, and that a lesser role may have set.
 //!
-//! The directory records when a password was set, but not by whom, so these are only reported.
+//! Below feature level 16 the directory did not record who set a password, so these are only
+//! reported. See `lesser_passwords` for the later ones.
 
 use mailrook_admin_api::{Finding, Permission, RoleGrant, Severity};
 use mailrook_store_api::{AccountDirectory, StoreError, meta::AccountRecord};

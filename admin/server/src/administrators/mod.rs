@@ -2,6 +2,7 @@
 
 mod earlier_passwords;
 pub(crate) mod grants;
+pub(crate) mod lesser_passwords;
 pub(crate) mod tokens;
 
 use mailrook_admin_api::{
@@ -145,6 +146,9 @@ impl RequestHandler {
         let record = self.known_account(address).await?;
         let old = role_of(&*self.directory, record.id).await?;
         let changed = old.as_ref().is_none_or(|old| old.grant != grant);
+        if old.as_ref().is_none_or(|old| grant.intersection(&old.grant) != grant) {
+            lesser_passwords::check_promotion(&*self.directory, &record, &grant).await?;
+        }
         // A new role must not revive tokens that outlasted an earlier one.
         let revoked_tokens = match old {
             None => self.revoke_tokens(record.id, false).await?,

@@ -3,7 +3,7 @@
 
 use std::collections::BTreeSet;
 
-use mailrook_admin_api::AdminReply;
+use mailrook_admin_api::{AdminReply, RoleGrant};
 use mailrook_auth::{AccountBindings, BoundSetting, account_of_ldap_master, revoke_sessions};
 use mailrook_store_api::{
     StoreError,
@@ -14,6 +14,7 @@ use tokio::time::timeout;
 
 use super::{AddressHolds, forwardings::READ_TIMEOUT};
 use crate::{
+    administrators::lesser_passwords::check_promotion,
     node_addresses::{may_store_all_settings, within_budget},
     request_handler::{AdminError, AdminResult},
 };
@@ -82,6 +83,9 @@ impl AddressHolds {
         let directory = &*self.directory;
         let record = self.account_named(setting, entry).await?;
         let record = record.ok_or_else(|| MetaRefusal::NoSuchAccount(entry.clone()))?;
+        if setting == BoundSetting::Masters {
+            check_promotion(directory, &record, &RoleGrant::SITE).await?;
+        }
         let bindings = AccountBindings::read(setting, directory).await?;
         let former = bindings.account(entry, directory).await?;
         if !bindings.replace(entry, Some(record.id), directory).await? {

@@ -91,7 +91,7 @@ impl AddressHolds {
     }
 
     /// Lists the addresses in the configuration files in lower case, each after its setting's name.
-    pub(super) async fn in_configuration(&self) -> Result<BTreeSet<(String, Address)>, StoreError> {
+    pub(crate) async fn in_configuration(&self) -> Result<BTreeSet<(String, Address)>, StoreError> {
         // This node's own record counts too: the LDAP sync does not see a reloaded configuration.
         let published = policies::list::<NodeAddresses>(&*self.directory, None).await?;
         let nodes = published.into_iter().map(|record| record.value).chain([self.node.clone()]);

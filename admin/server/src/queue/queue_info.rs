@@ -27,7 +27,9 @@ pub(super) fn sender(path: ReversePath) -> Option<Address> {
 fn origin(origin: QueuedMessageOrigin) -> &'static str {
     match origin {
         QueuedMessageOrigin::Submission => "submission",
-        QueuedMessageOrigin::Inbound(_) | QueuedMessageOrigin::Deferred(..) => "inbound",
+        QueuedMessageOrigin::Inbound(_)
+        | QueuedMessageOrigin::Deferred(..)
+        | QueuedMessageOrigin::EnforcedJunk(..) => "inbound",
         QueuedMessageOrigin::Forward | QueuedMessageOrigin::LocalRedirect(_) => "forward",
         QueuedMessageOrigin::Dsn | QueuedMessageOrigin::Automatic => "notice",
         QueuedMessageOrigin::Report => "report",

@@ -127,6 +127,10 @@ pub(super) async fn enqueue(
     let is_external = |part: &QueuedPart| !prepared.rcpts[part.rcpt].resolved.external.is_empty();
     let defers = (queued.iter()).any(|part| !part.deferred_copies.is_empty() || is_external(part));
     let keeps_provenance = defers && can_keep_provenance(context, prepared).await?;
+    let level = context.shared.dependencies.mailstore.has_feature(Feature::QueuedJunk);
+    let keeps_enforcement = keeps_provenance
+        && !prepared.enforced_junk.is_empty()
+        && matches!(timeout(LEVEL_TIMEOUT, level).await, Ok(Ok(true)));
     let enqueuer = MessageEnqueuer {
         outgoing,
         builder: OutgoingMessageBuilder {
@@ -154,6 +158,8 @@ pub(super) async fn enqueue(
                 account: copy.account,
                 address: account_address(account, copy, &rcpt.resolved.address),
                 is_junk: copy.instead_of.is_some(),
+                is_junk_enforced: keeps_enforcement
+                    && prepared.enforced_junk.contains(&copy.account),
                 fields: prepared.fields_for(copy.account),
             })
         });

@@ -34,6 +34,8 @@ pub(crate) struct DeferredCopy<'a> {
     /// Address of the account. Its subaddress names the mailbox.
     pub(crate) address: Address,
     pub(crate) is_junk: bool,
+    /// True if an enforced rule sends it to Junk, and all nodes can store that.
+    pub(crate) is_junk_enforced: bool,
     /// Header fields added to this copy.
     pub(crate) fields: &'a [u8],
 }
@@ -72,7 +74,7 @@ impl MessageEnqueuer<'_> {
         let signatures = &self.builder.message.signatures;
         let abroad = [signatures.dkim.as_slice(), self.fields].concat();
         let mut sent = GroupBuilder::default();
-        let mut held = BTreeMap::<(bool, &[u8]), GroupBuilder>::new();
+        let mut held = BTreeMap::<(bool, bool, &[u8]), GroupBuilder>::new();
         let mut external = GroupBuilder::default();
         let mut messages = Vec::new();
         // A target that several addresses resolve to gets one copy.
@@ -80,7 +82,8 @@ impl MessageEnqueuer<'_> {
         for OutgoingRecipient { rcpt, deferred_copies } in outgoing_recipients {
             let route = &rcpt.resolved;
             for copy in deferred_copies {
-                let group = held.entry((copy.is_junk, copy.fields)).or_default();
+                let group =
+                    held.entry((copy.is_junk, copy.is_junk_enforced, copy.fields)).or_default();
                 group.add(rcpt, &copy.address, Some(copy.account), &mut known);
             }
             for to in &route.external {
@@ -105,17 +108,14 @@ impl MessageEnqueuer<'_> {
         }
         let sent = sent.into_group(QueuedMessageOrigin::Submission, sender.clone(), abroad.clone());
         messages.extend(self.builder.build(sent));
-        let held =
-            held.into_iter().map(|((is_junk, fields), group)| (is_junk, group, fields.to_vec()));
-        let external = (self.is_junk_for_all, external, abroad);
-        for (is_junk, held, fields) in held.chain([external]) {
-            let origin = match self.provenance {
-                Some(found) => {
-                    QueuedMessageOrigin::Deferred(key, MessageProvenance { is_junk, ..found })
-                }
+        let external = ((self.is_junk_for_all, false, abroad.as_slice()), external);
+        for ((is_junk, is_enforced, fields), held) in held.into_iter().chain([external]) {
+            let origin = match self.provenance.map(|found| MessageProvenance { is_junk, ..found }) {
+                Some(found) if is_enforced => QueuedMessageOrigin::EnforcedJunk(key, found),
+                Some(found) => QueuedMessageOrigin::Deferred(key, found),
                 None => QueuedMessageOrigin::Inbound(key),
             };
-            let held = held.into_group(origin, sender.clone(), fields);
+            let held = held.into_group(origin, sender.clone(), fields.to_vec());
             messages.extend(self.builder.build(held));
         }
         messages

@@ -562,6 +562,33 @@ async fn script_files_junk_elsewhere_unless_the_rule_is_enforced() {
 }
 
 #[tokio::test]
+async fn enforced_rule_keeps_a_queued_copy_in_junk_from_level_16() {
+    for (level, is_enforced, expected) in
+        [(16, true, (0, 1)), (16, false, (1, 0)), (15, true, (1, 0))]
+    {
+        let (rig, small) = (Rig::open().await, "small@example.test");
+        rig.twin.set_level(level);
+        script(&rig, small, r#"fileinto "INBOX";"#).await;
+        match is_enforced {
+            true => enforce(&rig, Action::Junk, subject()).await,
+            false => add(&rig, None, Action::Junk, subject()).await,
+        }
+        let header = format!("Subject: offer {}", "x".repeat(900));
+        let mut mx = client(&rig, SmtpServiceKind::Mx).await;
+        mx.message("staff@example.test", &header, "250").await;
+        assert_eq!(rig.queued().await[0].to().len(), 1);
+        let unlimited = MetaCommand::SetQuota {
+            address: Address::parse(small).unwrap(),
+            storage_bytes: None,
+            messages: None,
+        };
+        rig.twin.command(unlimited).await.unwrap();
+        rig.run_queue().await;
+        assert_eq!(counts(&rig, small).await, expected, "{level}, {is_enforced}");
+    }
+}
+
+#[tokio::test]
 async fn enforced_rule_on_an_alias_covers_the_addresses_that_lead_to_it() {
     let rig = Rig::open().await;
     let [outer, mixed] = ["outer@example.test", "mixed@example.test"];

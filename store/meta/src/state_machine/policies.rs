@@ -125,7 +125,9 @@ impl CommandHandler<'_, '_> {
         }
         for (kind, added) in added {
             // These grow with the number of accounts, and front ends read them one at a time.
-            if !matches!(kind, PolicyKind::LDAP_LINK | PolicyKind::SSO_SUBJECT)
+            let per_account =
+                [PolicyKind::LDAP_LINK, PolicyKind::SSO_SUBJECT, PolicyKind::PASSWORD_SETTERS];
+            if !per_account.contains(&kind)
                 && self.tables().counter(&key::policy_count(kind))? + added > POLICIES_MAX
             {
                 return Err(limit(format!(

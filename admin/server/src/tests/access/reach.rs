@@ -49,6 +49,7 @@ impl Site {
             local_mail_to: mail_to.map(address),
             rewritten: Vec::new(),
             named: Vec::new(),
+            smtp_clients: Vec::new(),
         };
         let put = policies::put(NodeAddresses::key(node), &published);
         let changed = policies::change(&*self.handler.directory, vec![put]).await;

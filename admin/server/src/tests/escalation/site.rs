@@ -105,6 +105,7 @@ impl Site {
                 local_mail_to: None,
                 rewritten: Vec::new(),
                 named: Vec::new(),
+                smtp_clients: Vec::new(),
             };
             let change = policies::put(NodeAddresses::key("m2"), &node);
             let changed = policies::change(&*site.store, vec![change]).await;
