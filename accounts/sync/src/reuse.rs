@@ -36,6 +36,8 @@ pub struct AddressClaim {
     pub targets: Vec<Address>,
     /// True if the same change takes the address from its present owner.
     pub takes_over: bool,
+    /// Present address of the account that would be renamed to this one.
+    pub renames: Option<Address>,
 }
 
 impl AddressClaim {
@@ -46,6 +48,7 @@ impl AddressClaim {
             accounts: Vec::new(),
             targets: targets.to_vec(),
             takes_over: false,
+            renames: None,
         }
     }
 }
@@ -59,9 +62,11 @@ pub(crate) fn claims(plan: &Plan, state: &DirectoryState) -> Vec<AddressClaim> {
                 DirectoryEdit::AddAccount { account, .. } => {
                     AddressClaim::new(&account.address, &[])
                 }
-                DirectoryEdit::RenameAccount { account, to } => {
-                    AddressClaim { accounts: vec![*account], ..AddressClaim::new(to, &[]) }
-                }
+                DirectoryEdit::RenameAccount { account, to } => AddressClaim {
+                    accounts: vec![*account],
+                    renames: state.accounts.get(account).map(|of| of.record.address.clone()),
+                    ..AddressClaim::new(to, &[])
+                },
                 DirectoryEdit::RenameAlias { from, to } => {
                     AddressClaim::new(to, std::slice::from_ref(from))
                 }

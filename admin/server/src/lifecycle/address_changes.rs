@@ -50,7 +50,9 @@ impl RequestHandler {
             MetaCommand::RemoveAccount(address) if is_staged(address) => return Ok(()),
             MetaCommand::RenameAccount { from, to }
             | MetaCommand::RenameAccountWithAlias { from, to, .. } => {
-                self.refuse_held(vec![AddressClaim::new(to, slice::from_ref(from))]).await?;
+                let claim = AddressClaim::new(to, slice::from_ref(from));
+                self.refuse_held(vec![AddressClaim { renames: Some(from.clone()), ..claim }])
+                    .await?;
                 vec![from.clone()]
             }
             MetaCommand::ReplaceAccount { address, targets } => {

@@ -6,6 +6,7 @@
 
 use std::{
     collections::{BTreeMap, BTreeSet},
+    slice,
     sync::Arc,
 };
 
@@ -16,10 +17,10 @@ use mailrook_policies::{self as policies, Policy};
 use mailrook_restored_accounts::current_account;
 use mailrook_sieve_store::SieveStore;
 use mailrook_store_api::{
-    AccountDirectory, Mailstore, SharedTables, StoreError, StoreFuture,
+    AccountDirectory, DirectoryCalls, Mailstore, SharedTables, StoreError, StoreFuture,
     meta::{
         FormerOwner, PolicyChange, PolicySelection, RecipientResolution, SETTING_ABUSE,
-        SETTING_POSTMASTER,
+        SETTING_POSTMASTER, meta_list,
     },
 };
 use mailrook_subaddress::{delimiters_in, is_freed};
@@ -136,7 +137,51 @@ impl AddressHolds {
                 holds.entry(claim.address.to_lowercase()).or_insert(reason);
             }
         }
+        for (address, reason) in Box::pin(self.renames_of_freed_targets(&claims, &claimed)).await? {
+            holds.entry(address).or_insert(reason);
+        }
         Ok(holds)
+    }
+
+    /// Lists the renames in which the directory would rewrite a freed target as a subaddress of the
+    /// account, which would then get its mail.
+    async fn renames_of_freed_targets(
+        &self,
+        claims: &[AddressClaim],
+        claimed: &BTreeSet<Address>,
+    ) -> Result<Vec<(Address, String)>, StoreError> {
+        let renames = BTreeMap::from_iter(claims.iter().filter_map(|claim| {
+            Some((claim.renames.as_ref()?.to_lowercase(), claim.address.to_lowercase()))
+        }));
+        let (directory, mut found) = (&*self.directory, Vec::new());
+        if renames.is_empty() {
+            return Ok(found);
+        }
+        let aliases = directory.list(meta_list::aliases(None)).all().await?;
+        let domains = directory.list(meta_list::domains()).all().await?;
+        let aliases = aliases.into_iter().map(|of| (format!("alias {}", of.address), of.targets));
+        let catch_alls = (domains.into_iter())
+            .map(|of| (format!("catch-all of {}", of.domain), Vec::from_iter(of.catch_all)));
+        let locals = BTreeSet::from_iter(renames.keys().map(|from| from.local.as_str()));
+        for (referrer, targets) in aliases.chain(catch_alls) {
+            for target in &targets {
+                let mut users = RecipientDelimiters::ALL.users(&target.to_lowercase());
+                users.retain(|user| locals.contains(user.local.as_str()));
+                for user in users {
+                    let user = directory.canonical_address(&user).await?.to_lowercase();
+                    if let Some(to) = renames.get(&user)
+                        && self.freed_target(slice::from_ref(target), claimed).await?.is_some()
+                    {
+                        let reason = format!(
+                            "the {referrer} has the target {target}, which no longer exists, and \
+                             would reach {to} after the rename; remove that target first"
+                        );
+                        found.push((to.clone(), reason));
+                    }
+                }
+            }
+        }
+        Ok(found)
     }
 
     /// Describes a target that the directory would accept as a subaddress, although its mail is not
@@ -177,7 +222,7 @@ impl AddressHolds {
         }
         let former = match self.former_owner(address).await? {
             Some(former) if former.is_released => return Ok(false),
-            _ if claim.takes_over => self.recipients(std::slice::from_ref(address)).await?,
+            _ if claim.takes_over => self.recipients(slice::from_ref(address)).await?,
             Some(former) => former,
             None => return Ok(false),
         };
@@ -216,7 +261,7 @@ impl AddressHolds {
         if !self.is_taken(address).await? {
             return Ok(None);
         }
-        let all = self.recipients(std::slice::from_ref(address)).await?;
+        let all = self.recipients(slice::from_ref(address)).await?;
         let owner = FormerOwner {
             accounts: all.accounts.into_iter().take(RECIPIENTS_MAX).collect(),
             others: all.others.into_iter().take(RECIPIENTS_MAX).collect(),

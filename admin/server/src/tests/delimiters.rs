@@ -115,6 +115,25 @@ async fn freed_address_is_no_subaddress_of_somebody_else() {
 }
 
 #[tokio::test]
+async fn rename_is_refused_if_it_would_turn_a_freed_target_into_a_subaddress() {
+    let (server, shop) = (site().await, at("ann-shop"));
+    let rename = json!({"command": "account-rename", "from": at("ann"), "to": at("anna")});
+    for request in [
+        json!({"command": "alias-add", "address": shop, "targets": [at("ann-marie")]}),
+        json!({"command": "alias-add", "address": at("team"), "targets": [shop]}),
+        json!({"command": "alias-remove", "address": shop, "targets": []}),
+    ] {
+        server.ask(request).await;
+    }
+    let refusal = server.ask(rename.clone()).await.to_string();
+    assert!(refusal.contains("alias team@a.test has the target ann-shop@a.test"), "{refusal}");
+
+    server.ask(json!({"command": "alias-remove", "address": at("team"), "targets": [shop]})).await;
+    server.ask(rename).await;
+    assert_eq!(reached(&server, "team").await, "ann-marie/y anna/x");
+}
+
+#[tokio::test]
 async fn freed_address_is_a_subaddress_of_its_own_account_or_after_a_release() {
     let server = site().await;
     for (local, target, expected) in [("ann-shop", "ann", "ann/shop"), ("team-eu", "ann", "")] {
