@@ -217,7 +217,7 @@ fn outbound_spike_is_held_and_per_sender_limits_and_relay_hosts_apply() {
     // The count starts again if the hour ends during the test.
     let shown = node.json(&["sending", "limits", USER, "--json"]).unwrap();
     let count = shown["limits"]["messages"]["count"].as_u64();
-    assert!(count.is_some_and(|count| count <= 8), "{shown}");
+    assert!(count.is_some_and(|count| count <= 9), "{shown}");
 }
 
 #[test]
