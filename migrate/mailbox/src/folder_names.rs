@@ -7,7 +7,7 @@
 use std::{collections::HashSet, fmt};
 
 use mailrook_imap_proto::utf7;
-use mailrook_namespaces::NamespaceLayout;
+use mailrook_namespaces::{NamespaceLayout, NewNameError, check_new_name};
 use mailrook_types::{MailboxName, SpecialUse};
 use unicode_normalization::UnicodeNormalization;
 
@@ -55,6 +55,8 @@ pub enum RenameReason {
     Normalization,
     /// A level is empty, or contains `/` or a control character.
     Character,
+    /// A level is `.` or `..`.
+    DotLevel,
     /// The name is too long or has too many levels.
     Length,
     /// The first level is the name of the namespace for other users' folders.
@@ -71,6 +73,7 @@ impl fmt::Display for RenameReason {
             RenameReason::Encoding => "the name is not correctly encoded",
             RenameReason::Normalization => "the name is not in Unicode normalization form C",
             RenameReason::Character => "a level is empty, or contains '/' or a control character",
+            RenameReason::DotLevel => "a level is \".\" or \"..\"",
             RenameReason::Length => "the name is too long",
             RenameReason::Namespaces => "IMAP clients could not use the name with these namespaces",
             RenameReason::Reserved => "the name is reserved for other users' folders",
@@ -92,8 +95,8 @@ pub fn split_name(name: &[u8], prefix: &[u8], delimiter: Option<u8>) -> Vec<Vec<
     }
 }
 
-/// Maps all folders of an account. The result is in the order of `folders`. Names are made to fit the
-/// account's `layout`, except those of `existing` folders.
+/// Maps all folders of an account. The result is in the order of `folders`. Names are made to pass
+/// [`check_new_name`] under the account's `layout`, except those of `existing` folders.
 pub fn map_folders(
     folders: &[ForeignFolder],
     encoding: NameEncoding,
@@ -103,6 +106,12 @@ pub fn map_folders(
     let map = |folder: &ForeignFolder| map_name(&folder.levels, encoding);
     let mut mapped: Vec<MappedFolder> = folders.iter().map(map).collect();
     for folder in &mut mapped {
+        if check_new_name(&folder.name, None) == Err(NewNameError::DotLevel)
+            && !existing.contains(&folder.name)
+        {
+            folder.name = without_dot_levels(&folder.name);
+            folder.renamed = Some(RenameReason::DotLevel);
+        }
         if let Some(layout) = layout
             && layout.check_new_name(&folder.name).is_err()
             && !existing.contains(&folder.name)
@@ -217,6 +226,16 @@ fn map_level(level: &[u8], encoding: NameEncoding, renamed: &mut Option<RenameRe
     }
 }
 
+fn without_dot_levels(name: &MailboxName) -> MailboxName {
+    let levels = name.as_str().split(MailboxName::SEPARATOR).map(|level| match level {
+        "." => "_",
+        ".." => "__",
+        other => other,
+    });
+    MailboxName::parse(&Vec::from_iter(levels).join("/"))
+        .expect("'_' is valid wherever '.' is, and as long")
+}
+
 /// Cuts a name so that a suffix fits.
 fn shorten(name: &str) -> &str {
     let end = name.floor_char_boundary(MailboxName::LEN_MAX - SUFFIX_LEN_MAX);
@@ -313,6 +332,21 @@ mod tests {
         let names: Vec<_> =
             mapped.iter().map(|of| (of.name.as_str(), of.renamed.is_some())).collect();
         assert_eq!(names, [("Inbox_", true), ("v1_2", true), ("v1.1", false)]);
+    }
+
+    #[test]
+    fn dot_levels_are_replaced_unless_the_folder_exists() {
+        let folders = ["a/../b", "./...", "../old", "..", "__"].map(|name| ForeignFolder {
+            levels: split_name(name.as_bytes(), b"", Some(b'/')),
+            special_use: None,
+        });
+        let existing = [MailboxName::parse("../old").unwrap()];
+        let mapped = map_folders(&folders, NameEncoding::Utf8, None, &existing);
+        let names = Vec::from_iter(mapped.iter().map(|of| (of.name.as_str(), of.renamed)));
+        let dots = Some(RenameReason::DotLevel);
+        assert_eq!(names[..3], [("a/__/b", dots), ("_/...", dots), ("../old", None)]);
+        assert!(names[3].0.starts_with("__ (") && names[3].1.is_some(), "{names:?}");
+        assert_eq!(names[4], ("__", None));
     }
 
     #[test]

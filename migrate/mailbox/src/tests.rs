@@ -1,18 +1,22 @@
 //! Tests of [`AccountMail`] on the in-memory store.
 
-use std::{collections::HashMap, sync::Arc};
+use std::{
+    collections::{BTreeSet, HashMap},
+    sync::Arc,
+};
 
 use mailrook_sharing::{ShareAudience, SharingOwners};
 use mailrook_store_api::{
     DirectoryCalls,
     meta::{NewAccount, meta_command},
-    shard::limits::{ACCESS_ENTRIES_MAX, MAILBOXES_MAX},
+    shard::limits::{ACCESS_ENTRIES_MAX, KEYWORDS_MAX, MAILBOXES_MAX},
 };
 use mailrook_store_memory::MemoryCluster;
 use mailrook_types::{
     AccountId, Address, Domain, Feature, Flags, MailboxName, ModSeq, Rights, SystemFlags,
     Timestamp, Uid, UidSet, UidValidity,
 };
+use rand::{Rng, SeedableRng, rngs::StdRng};
 
 use crate::{
     request::{Request, WireRequest},
@@ -317,5 +321,98 @@ async fn draft_has_room_only_for_the_folders_and_shares_that_its_account_lacks()
         let name = format!("{number}{}", "/a".repeat(MailboxName::DEPTH_MAX - 1));
         let opened = mail.open_folder(&MailboxName::parse(&name).unwrap(), None, None).await;
         assert_eq!(matches!(opened, Err(MailError::Refused(_))), number == count, "{number}");
+    }
+}
+
+/// Generates a folder name, often at the limit of levels.
+fn any_name(rng: &mut StdRng) -> MailboxName {
+    let depth =
+        if rng.random_ratio(1, 8) { 0 } else { MailboxName::DEPTH_MAX - rng.random_range(1..4) };
+    let name = format!("{}{}", rng.random_range(0..1_000), "/a".repeat(depth));
+    MailboxName::parse(&name).unwrap()
+}
+
+fn keywords(numbers: impl Iterator<Item = usize>) -> Flags {
+    map_flags(numbers.map(|number| format!("k{number}"))).flags
+}
+
+fn user(number: usize) -> Address {
+    address(&format!("u{number}"))
+}
+
+/// Adds users to a folder's ACL, and returns those that were left out.
+async fn share(
+    mail: &AccountMail,
+    name: &MailboxName,
+    users: &[Address],
+) -> Vec<(Grantee, String)> {
+    let folder = mail.open_folder(name, None, None).await.unwrap().folder;
+    let mut acl = mail.acl(&folder).await.unwrap();
+    acl.extend(users.iter().map(|user| (Grantee::User(user.clone()), Rights::ALL)));
+    mail.set_acl(&folder, acl).await.unwrap()
+}
+
+#[tokio::test]
+async fn draft_refuses_what_its_account_refuses_on_seeded_input() {
+    let seeds = if std::env::var_os("MAILROOK_LONG").is_some() { 5 } else { 1 };
+    for seed in 0..seeds {
+        let rng = &mut StdRng::seed_from_u64(seed);
+        let (cluster, stores, account) = start().await;
+        let (real, inbox) = (AccountMail::open(stores, account), MailboxName::inbox());
+        for _ in 0..rng.random_range(1..4) {
+            real.open_folder(&any_name(rng), None, None).await.unwrap();
+        }
+        let users = Vec::from_iter((0..ACCESS_ENTRIES_MAX + 4).map(user));
+        for user in &users {
+            add_account(&cluster, user.local.as_str()).await;
+        }
+        let (sharers, others) = users.split_at(ACCESS_ENTRIES_MAX - rng.random_range(1..4));
+        assert!(share(&real, &inbox, sharers).await.is_empty());
+        let (folder, mut uids) = (open_inbox(&real).await.unwrap(), 1..);
+        let mut add = async |flags: Flags| {
+            let message = ForeignMessage { flags, ..message(uids.next().unwrap(), 8) };
+            real.add_messages(&folder, vec![message]).await.unwrap().dropped_keywords
+        };
+        let used = Vec::from_iter(0..KEYWORDS_MAX - rng.random_range(1..9));
+        let used = Vec::from_iter(used.chunks(16).map(|some| keywords(some.iter().copied())));
+        for flags in &used {
+            assert!(add(flags.clone()).await.is_empty());
+        }
+
+        let shares = HashMap::from([(inbox.to_string(), sharers.len())]);
+        let list = real.folders().await.unwrap();
+        let mut draft = AccountDraft::new(&address("alice"), &list, &shares).await.unwrap();
+        draft.add_keywords(&inbox, used).await.unwrap();
+
+        // An import warns of each dropped keyword once.
+        let (mut predicted, mut dropped) = (BTreeSet::new(), BTreeSet::new());
+        for _ in 0..12 {
+            let flags = keywords((0..3).map(|_| KEYWORDS_MAX - 12 + rng.random_range(0..32)));
+            let left_out = draft.add_keywords(&inbox, vec![flags.clone()]).await.unwrap();
+            predicted.extend(left_out.iter().map(ToString::to_string));
+            dropped.extend(add(flags).await.iter().map(ToString::to_string));
+            assert_eq!(predicted, dropped, "seed {seed}");
+        }
+        assert!(!dropped.is_empty(), "seed {seed}");
+
+        let mut grantees = others.to_vec();
+        grantees.insert(rng.random_range(0..others.len()), address("nobody"));
+        for user in others {
+            draft.add_user(user).await.unwrap();
+        }
+        let skipped = share(&real, &inbox, &grantees).await;
+        assert_eq!(share(draft.mail(), &inbox, &grantees).await, skipped, "seed {seed}");
+        assert_eq!(skipped.len(), 5, "seed {seed}");
+
+        let mut refusals = 0;
+        while refusals < 5 {
+            let name = any_name(rng);
+            let open = async |mail: &AccountMail| {
+                mail.open_folder(&name, None, None).await.err().map(|error| error.to_string())
+            };
+            let refusal = open(&real).await;
+            assert_eq!(open(draft.mail()).await, refusal, "seed {seed}: {name}");
+            refusals += usize::from(refusal.is_some());
+        }
     }
 }

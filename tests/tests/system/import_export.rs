@@ -325,15 +325,21 @@ fn import_trains_the_spam_filter_once_unless_told_not_to() {
     }
 }
 
-/// Mailbox name that would lead out of an export's directory.
-const ESCAPING_NAME: &str = "../../up";
-
-/// Creates that mailbox by an import, because IMAP and Sieve refuse the name.
-fn create_escaping_mailbox(node: &Node, user: &str) {
-    let file = tempfile::NamedTempFile::new().unwrap();
-    fs::write(&file, "From a Tue Mar  3 09:00:00 2015\nSubject: up\n\ntext\n").unwrap();
-    let source = format!("mbox:{}", file.path().display());
-    succeed(node, &["import", user, "--from", &source, "--into-mailbox", ESCAPING_NAME]);
+#[test]
+fn import_renames_a_folder_with_a_dot_level() {
+    let (node, directory) = (Node::start(1).unwrap(), tempfile::tempdir().unwrap());
+    let (account, folder) = (node.account(0), directory.path().join(r".\2e\2e.up"));
+    for root in [directory.path(), &folder] {
+        fs::create_dir_all(root.join("cur")).unwrap();
+    }
+    fs::write(folder.join("cur/1.a:2,S"), "Subject: up\n\ntext\n").unwrap();
+    let source = format!("maildir:{}", directory.path().display());
+    for copied in [1, 0] {
+        let report = succeed(&node, &["import", &account.user, "--from", &source]);
+        assert_eq!(total(&report, "copied"), copied);
+        assert!(report["warnings"].to_string().contains("imported as __/up"), "{report}");
+    }
+    assert_eq!(folders(&mut login(&node, account))["__/up"].messages.len(), 1);
 }
 
 /// Fills an account with random mail, with gaps between its UIDs.
@@ -343,7 +349,7 @@ fn fill(imap: &mut Imap, seed: u64, names: &[&str], keywords: usize, pieces: &[&
     let flags: Vec<String> =
         system.into_iter().chain((0..keywords).map(|n| format!("k{n}"))).collect();
     for name in names {
-        if !["INBOX", ESCAPING_NAME].contains(name) {
+        if *name != "INBOX" {
             imap.ok(&format!("CREATE {}", quoted(name))).unwrap();
         }
         if rng.random() {
@@ -404,8 +410,7 @@ fn export_then_import_changes_nothing() {
         ] {
             imap.ok(command).unwrap();
         }
-        create_escaping_mailbox(&node, &original.user);
-        let names = ["INBOX", "INBOX/a.b", ESCAPING_NAME, "&AOk-/cur", "Spam"];
+        let names = ["INBOX", "INBOX/a.b", ".../..up", "&AOk-/cur", "Spam"];
         fill(&mut imap, seed, &names, 40, &[&PIECES[..], &["\n", "\r", "end"]].concat());
         let state = |account: &Account| {
             let mut imap = login(&node, account);

@@ -4,8 +4,8 @@ use std::collections::HashMap;
 
 use mailrook_migrate_formats::{Label, Levels, Problem, Source};
 use mailrook_migrate_mailbox::{
-    FolderList, ForeignFolder, MappedFolder, NameEncoding, NamespaceLayout, map_folders,
-    parse_shared_name,
+    FolderList, ForeignFolder, MappedFolder, NameEncoding, NamespaceLayout, check_new_parent,
+    map_folders, parse_shared_name,
 };
 use mailrook_types::{MailboxName, SpecialUse};
 
@@ -107,6 +107,13 @@ impl Names {
     }
 }
 
+/// Parses the name of the folder below which the import creates others.
+pub(super) fn parse_parent(text: &str) -> Result<MailboxName, String> {
+    let name = MailboxName::parse(text).map_err(|error| error.to_string())?;
+    check_new_parent(&name, None).map_err(|why| why.to_string())?;
+    Ok(name)
+}
+
 /// Returns the name of another user's folder, which the import neither creates nor renames.
 fn shared_name(levels: &Levels) -> Option<MailboxName> {
     let name = String::from_utf8(levels.join(&b'/')).ok()?;
@@ -116,7 +123,21 @@ fn shared_name(levels: &Levels) -> Option<MailboxName> {
 
 #[cfg(test)]
 mod tests {
+    use clap::{Args, Command};
+
     use super::*;
+    use crate::import::ImportArguments;
+
+    #[test]
+    fn into_mailbox_takes_only_names_that_a_new_folder_may_have() {
+        for (name, is_valid) in
+            [("a/..b", true), ("..", false), ("a/../b", false), ("Other Users", false)]
+        {
+            let line = ["import", "a@x.test", "--from", "mbox:f", "--into-mailbox", name];
+            let command = ImportArguments::augment_args(Command::new("import"));
+            assert_eq!(command.try_get_matches_from(line).is_ok(), is_valid, "{name}");
+        }
+    }
 
     #[test]
     fn subscription_to_a_shared_folder_keeps_its_name() {
