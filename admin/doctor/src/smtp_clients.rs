@@ -39,7 +39,10 @@ pub(super) fn judge(config: &Config) -> Vec<Finding> {
                 "`filter.trusted` lets mail from {} skip all hooks and sender authentication.",
                 entry.name()
             ),
-            format!("For a gateway, replace it with {}.", describe(&entry)),
+            match entry.networks.iter().find(|network| network.has_strangers()) {
+                Some(wide) => format!("List only your own networks, not {}.", wide.0),
+                None => format!("For a gateway, replace it with {}.", describe(&entry)),
+            },
         );
     }
     if config.submission.authors == AuthorPolicyConfig::Any {
@@ -133,6 +136,12 @@ mod tests {
             let table = Vec::from_iter(advice.split('`').skip(1).step_by(2)).join("\n");
             assert_eq!(SmtpClientConfig::parse_all(&table).unwrap().len(), 1);
         }
+    }
+
+    #[test]
+    fn network_with_strangers_is_not_proposed_as_a_gateway() {
+        let found = findings("[filter]\ntrusted = ['192.0.2.1', '0.0.0.0/0']");
+        assert_eq!(found[0].advice.as_deref(), Some("List only your own networks, not 0.0.0.0/0."));
     }
 
     #[test]

@@ -135,7 +135,7 @@ pub fn account(text: &str, domain: &Domain) -> Result<Address, InvalidAnswer> {
 /// Extracts the domain from an account's address, for use when no domain was given.
 pub fn domain_of_account(text: &str) -> Option<Domain> {
     let (_, domain) = text.trim().rsplit_once('@')?;
-    mail_domain(domain).ok()
+    mail_domain(&domain.to_lowercase()).ok()
 }
 
 /// Refuses passwords that are easy to guess.
@@ -263,7 +263,10 @@ mod tests {
         let other = account("alice@example.net", &domain).unwrap_err();
         assert_eq!(other.meant.as_deref(), Some("alice@example.org"));
         assert!(why(account("a b", &domain)).contains("is not a valid mail address"));
-        assert_eq!(domain_of_account("alice@example.org"), Some(domain));
+        for text in ["alice@example.org", "alice@Example.ORG"] {
+            assert_eq!(domain_of_account(text).as_ref(), Some(&domain));
+            assert_eq!(account(text, &domain).unwrap().to_string(), "alice@example.org");
+        }
         assert_eq!(domain_of_account("alice"), None);
     }
 
