@@ -247,8 +247,12 @@ impl RequestHandler {
     ) -> Result<(), StoreError> {
         // Without owners on record, a domain could not even delete the mail that it holds itself.
         let knows_owners = self.queue.has_custody().await?;
-        let mut individual = BTreeSet::new();
+        let (mut individual, mut owners) = (BTreeSet::new(), BTreeMap::new());
         if change.action == QueueAction::Hold && change.is_individual {
+            // A domain may own a job only through the hold that is about to be replaced.
+            for job in &jobs {
+                owners.extend(change.by.scope.owner_of(job).map(|of| (job.info.id, of.clone())));
+            }
             Box::pin(self.unmark_account_holds(change.by.scope, shard, &mut jobs)).await?;
             let of_accounts = jobs.iter().filter(|job| job.info.account.is_some());
             individual.extend(of_accounts.map(|job| job.info.id));
@@ -259,7 +263,9 @@ impl RequestHandler {
         // A command names one hold, so each owner and rule needs its own.
         let mut by_hold: BTreeMap<_, Vec<NamedJob>> = BTreeMap::new();
         for job in jobs {
-            if let Some(owner) = change.admit(&job, knows_owners, &mut tally.denied) {
+            let submitted_in = change.submitted_in.or(owners.get(&job.info.id));
+            let of_job = Change { submitted_in, ..change };
+            if let Some(owner) = of_job.admit(&job, knows_owners, &mut tally.denied) {
                 let rule = change.kept_rule(&job);
                 let key = (owner, rule, individual.contains(&job.info.id));
                 by_hold.entry(key).or_default().push(job);
