@@ -4,7 +4,7 @@ use std::collections::HashMap;
 
 use mailrook_admin_api::{AdminRequest, LifecycleRequest};
 use mailrook_store_api::meta::{
-    AccountRecord, DomainRecord, PolicyKey, PolicySubject, SharedScript,
+    AccountRecord, DomainRecord, PolicyKey, PolicyKind, PolicySubject, SharedScript,
 };
 use mailrook_types::{Address, Domain};
 
@@ -100,7 +100,9 @@ pub(super) fn restore_domain(
     let routes = accounts.retarget(restore, gone, losses)?;
     let routes = without_changed_groups(restore, routes, by_address, losses)?;
     restore_routes(restore, routes, domain, losses)?;
-    restore_domain_policies(restore, domain, &subjects, |_| true, losses)?;
+    // That record belongs to the passwords, and returns only with them.
+    let is_restored = |key: &PolicyKey| key.kind != PolicyKind::PASSWORD_SETTERS;
+    restore_domain_policies(restore, domain, &subjects, is_restored, losses)?;
     let live = &LiveDirectory::load(restore.server)?;
     let restore = &AccountRestore { live, ..*restore };
     restore_deferred_scripts(restore, domain, scripts, losses)?;

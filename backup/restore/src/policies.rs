@@ -397,6 +397,7 @@ fn describe(kind: PolicyKind, name: &str, value: &[u8], subjects: &[&str]) -> St
         PolicyKind::SSO_SUBJECT => "single sign-on binding",
         PolicyKind::ADMIN_ROLE => "administrator role",
         PolicyKind::ADMIN_TOKEN => "API token",
+        PolicyKind::PASSWORD_SETTERS => "lockout requirement",
         _ => "setting",
     };
     let gap = if name.is_empty() { "" } else { " " };
