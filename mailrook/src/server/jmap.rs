@@ -199,7 +199,7 @@ fn sieve_capabilities(methods: Arc<SieveMethods>) -> [JmapCapability; 3] {
             uri: FILTERS_CAPABILITY,
             properties: json!({}),
             account_properties: methods.filters_account_properties(),
-            data_types: &["Forwarding", "SavedSearch"],
+            data_types: &["Forwarding", "SavedSearch", "Label"],
             polled_types: &["Forwarding"],
             methods,
         },

@@ -1,5 +1,6 @@
 //! JMAP for Sieve scripts (RFC 9661) and the vacation response (RFC 8621 §8), and Mailrook's own
-//! capability for forwarding, saved searches and applying a script to a mailbox (`docs/reference/jmap.md`).
+//! capability for forwarding, saved searches, labels and applying a script to a mailbox
+//! (`docs/reference/jmap.md`).
 //!
 //! [`SieveMethods`] implements the methods over [`SieveStore`], which validates and stores
 //! everything. [`ScriptBlobs`] makes the scripts' texts readable as blobs.
@@ -11,7 +12,7 @@ mod blobs;
 mod error;
 mod forwarding;
 mod properties;
-mod saved_search;
+mod records;
 mod script;
 mod script_set;
 mod singleton;
@@ -36,12 +37,13 @@ use serde_json::{Value, json};
 use tokio::sync::Semaphore;
 
 pub use blobs::ScriptBlobs;
+use records::{LABEL, SAVED_SEARCH};
 
 /// Capability of `SieveScript` (RFC 9661 §1.2.1).
 pub const SIEVE_CAPABILITY: &str = "urn:ietf:params:jmap:sieve";
 /// Capability of `VacationResponse` (RFC 8621 §1.3.3).
 pub const VACATION_CAPABILITY: &str = "urn:ietf:params:jmap:vacationresponse";
-/// Capability of `Forwarding`, `SavedSearch` and `SieveScript/apply`.
+/// Capability of `Forwarding`, `SavedSearch`, `Label` and `SieveScript/apply`.
 pub const FILTERS_CAPABILITY: &str = "urn:mailrook:jmap:filters";
 
 /// Dependencies of [`SieveMethods`].
@@ -58,7 +60,7 @@ pub struct SieveServices {
     pub blobs: Arc<MailMethods>,
 }
 
-/// Methods of `SieveScript`, `VacationResponse`, `Forwarding` and `SavedSearch`.
+/// Methods of `SieveScript`, `VacationResponse`, `Forwarding`, `SavedSearch` and `Label`.
 pub struct SieveMethods {
     services: SieveServices,
     namespaces: NamespaceCache,
@@ -129,8 +131,14 @@ impl Methods for SieveMethods {
                 }
                 "Forwarding/get" => singleton::get::<Forwarding>(sieve, arguments, context).await,
                 "Forwarding/set" => singleton::set::<Forwarding>(sieve, arguments, context).await,
-                "SavedSearch/get" => saved_search::get(services, arguments, context).await,
-                "SavedSearch/set" => saved_search::set(services, arguments, context).await,
+                "SavedSearch/get" => {
+                    records::get(&SAVED_SEARCH, services, arguments, context).await
+                }
+                "SavedSearch/set" => {
+                    records::set(&SAVED_SEARCH, services, arguments, context).await
+                }
+                "Label/get" => records::get(&LABEL, services, arguments, context).await,
+                "Label/set" => records::set(&LABEL, services, arguments, context).await,
                 _ => return Err(MethodErrorType::UnknownMethod.into()),
             };
             Ok(vec![Invocation::reply(&call.name, &response?)])

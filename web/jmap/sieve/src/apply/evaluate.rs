@@ -80,7 +80,6 @@ impl Evaluator {
         let record = record.map_err(store_error)?;
         let record = record.ok_or(MethodErrorType::AccountNotFound)?;
         let delimiters = methods.services.directory.recipient_delimiters().await;
-        let configured = sieve.run_limits();
         Ok(Evaluator {
             script: Arc::new(script),
             texts,
@@ -89,7 +88,7 @@ impl Evaluator {
             mailboxes,
             address: record.address.to_string(),
             delimiters: delimiters.map_err(store_error)?.chars().collect(),
-            limits: Limits { redirects_max: configured.actions_max, ..configured },
+            limits: sieve.run_limits(),
             zone: sieve.config().time_zone,
             steps: 0,
         })

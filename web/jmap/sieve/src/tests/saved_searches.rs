@@ -1,4 +1,4 @@
-//! `SavedSearch`.
+//! `SavedSearch` and `Label`.
 
 use serde_json::{Map, Value, json};
 
@@ -35,4 +35,19 @@ async fn saved_searches_are_validated_and_limited() {
     assert_eq!(response["notCreated"]["blank"]["type"], "invalidProperties");
     assert_eq!(response["notCreated"]["n200"]["reason"], "limitReached");
     assert_eq!(list(&rig).await.as_array().unwrap().len(), 100);
+}
+
+#[tokio::test]
+async fn keyword_has_one_label_apart_from_saved_searches() {
+    let rig = Rig::new().await;
+    let create = |name| json!({"create": {"new": {"keyword": "hr", "name": name, "color": "red"}}});
+    rig.call_as(1, "Label/set", create("HR")).await;
+    let replaced = rig.call_as(2, "Label/set", create("Staff")).await;
+    let id = replaced["created"]["new"]["id"].as_str().unwrap();
+
+    let refused = rig.call("Label/set", json!({"update": {id: {"keyword": "staff"}}})).await;
+    assert_eq!(refused["notUpdated"][id]["properties"], json!(["keyword"]));
+    let expected = json!([{"id": id, "keyword": "hr", "name": "Staff", "color": "red"}]);
+    assert_eq!(rig.call("Label/get", json!({})).await["list"], expected);
+    assert_eq!(list(&rig).await, json!([]));
 }

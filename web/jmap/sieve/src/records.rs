@@ -1,7 +1,7 @@
-//! `SavedSearch`: a Mailrook-specific JMAP data type for the webmail's named queries.
+//! `SavedSearch` and `Label`: Mailrook-specific JMAP data types whose properties are all text.
 //!
-//! Each search is an account annotation (RFC 5464) that holds JSON. It is therefore moved, backed
-//! up and erased with the mail, and concurrent changes to different searches cannot conflict.
+//! Each record is an account annotation (RFC 5464) that holds JSON. It is therefore moved, backed
+//! up and erased with the mail, and concurrent changes to different records cannot conflict.
 
 use std::collections::BTreeMap;
 
@@ -20,19 +20,46 @@ use serde_json::{Map, Value, json};
 
 use crate::{SieveServices, error::Failure, own_account, properties::Properties};
 
-/// Start of an annotation's name, which ends with the id.
-const ENTRY_PREFIX: &str = "/private/vendor/mailrook/searches/";
+/// Definition of a data type.
+pub(crate) struct RecordType {
+    /// Start of an annotation's name, which ends with the id.
+    entry_prefix: &'static str,
+    /// Plural for error messages.
+    plural: &'static str,
+    properties: &'static [&'static str],
+    /// Property that determines the id, so that no two records have the same value.
+    key: Option<&'static str>,
+    /// Maximum records per account.
+    records_max: usize,
+    /// Maximum size of a property.
+    text_bytes_max: usize,
+}
 
-/// Maximum searches per account. They then take less than half of its space for annotations.
-const SEARCHES_MAX: usize = 100;
+/// The webmail's named queries. They take less than half of an account's space for annotations.
+pub(crate) const SAVED_SEARCH: RecordType = RecordType {
+    entry_prefix: "/private/vendor/mailrook/searches/",
+    plural: "saved searches",
+    properties: &["name", "query"],
+    key: None,
+    records_max: 100,
+    text_bytes_max: 4 << 10,
+};
 
-/// Maximum size of a name or a query.
-const TEXT_BYTES_MAX: usize = 4 << 10;
+/// Display names and colours of keywords. They take less than a quarter of that space.
+pub(crate) const LABEL: RecordType = RecordType {
+    entry_prefix: "/private/vendor/mailrook/labels/",
+    plural: "labels",
+    properties: &["keyword", "name", "color"],
+    key: Some("keyword"),
+    records_max: 500,
+    text_bytes_max: 255,
+};
 
 type Object = Map<String, Value>;
 
-/// Runs `SavedSearch/get`.
+/// Runs the type's `/get` method.
 pub(crate) async fn get(
+    kind: &RecordType,
     services: &SieveServices,
     mut arguments: Arguments,
     context: &CallContext,
@@ -40,13 +67,14 @@ pub(crate) async fn get(
     let get = GetArguments::take(&mut arguments, &context.limits)?;
     arguments.finish()?;
     let account = own_account(context, &get.account_id)?;
-    let searches = SavedSearches::read(services, account).await?;
-    let response = get_response(get, searches.objects());
+    let records = Records::read(kind, services, account).await?;
+    let response = get_response(get, records.objects());
     Ok(json!(response))
 }
 
-/// Runs `SavedSearch/set`.
+/// Runs the type's `/set` method.
 pub(crate) async fn set(
+    kind: &RecordType,
     services: &SieveServices,
     mut arguments: Arguments,
     context: &mut CallContext,
@@ -54,15 +82,15 @@ pub(crate) async fn set(
     let set = SetArguments::take(&mut arguments, &context.limits)?;
     arguments.finish()?;
     let account = own_account(context, &set.account_id)?;
-    let mut searches = SavedSearches::read(services, account).await?;
-    let state = digest_state(&searches.objects());
+    let mut records = Records::read(kind, services, account).await?;
+    let state = digest_state(&records.objects());
     set.check_state(&state)?;
     let mut response = SetResponse::new(set.account_id, Some(state.clone()), state);
     for (creation, object) in set.create {
         // A retry gets the same id, and so overwrites its first attempt.
-        let key = blake3::Hash::from(context.creation_key(&creation)).to_hex();
-        let id = Id::parse(&format!("q{}", &key[..16])).expect("hex digits are valid in an id");
-        match searches.save(&id, object).await {
+        let id = kind.keyed_id(&object);
+        let id = id.unwrap_or_else(|| id_of(context.creation_key(&creation).into()));
+        match records.save(&id, object).await {
             Ok(()) => {
                 let created = Object::from_iter([("id".to_owned(), json!(id))]);
                 response.created.insert(creation.clone(), created);
@@ -75,7 +103,7 @@ pub(crate) async fn set(
     }
     for (reference, patch) in set.update {
         let id = context.resolve(&reference);
-        match searches.update(id, patch).await {
+        match records.update(id, patch).await {
             Ok(id) => {
                 response.updated.insert(id, None);
             }
@@ -86,41 +114,43 @@ pub(crate) async fn set(
     }
     for reference in set.destroy {
         let id = context.resolve(&reference);
-        match searches.destroy(id).await {
+        match records.destroy(id).await {
             Ok(id) => response.destroyed.push(id),
             Err(failure) => {
                 response.not_destroyed.insert(reference, failure.into_set_error()?);
             }
         }
     }
-    response.new_state = digest_state(&searches.objects());
+    response.new_state = digest_state(&records.objects());
     Ok(json!(response))
 }
 
-/// Saved searches of one account.
-struct SavedSearches<'a> {
+/// One account's records of one type.
+struct Records<'a> {
+    kind: &'a RecordType,
     services: &'a SieveServices,
     account: AccountId,
     all: BTreeMap<Id, Object>,
 }
 
-impl<'a> SavedSearches<'a> {
+impl<'a> Records<'a> {
     async fn read(
+        kind: &'a RecordType,
         services: &'a SieveServices,
         account: AccountId,
-    ) -> Result<SavedSearches<'a>, MethodError> {
+    ) -> Result<Records<'a>, MethodError> {
         let annotations = services.mailstore.annotations(account, Some(SERVER_MAILBOX_ID), true);
         let annotations = annotations.await.map_err(store_error)?;
         let annotations = annotations.ok_or(MethodErrorType::AccountNotFound)?;
         // An IMAP client may have written anything here.
         let valid = annotations.iter().filter_map(|annotation| {
-            let id = Id::parse(annotation.entry.strip_prefix(ENTRY_PREFIX)?).ok()?;
+            let id = Id::parse(annotation.entry.strip_prefix(kind.entry_prefix)?).ok()?;
             let object: Object = serde_json::from_slice(&annotation.value).ok()?;
-            let object = validate(&id, object).ok()?;
+            let object = kind.validate(&id, object).ok()?;
             Some((id, object))
         });
         let all = valid.collect();
-        Ok(SavedSearches { services, account, all })
+        Ok(Records { kind, services, account, all })
     }
 
     fn objects(&self) -> Vec<(Id, Value)> {
@@ -128,9 +158,10 @@ impl<'a> SavedSearches<'a> {
     }
 
     async fn save(&mut self, id: &Id, object: Object) -> Result<(), Failure> {
-        let object = validate(id, object)?;
-        if self.all.len() >= SEARCHES_MAX && !self.all.contains_key(id) {
-            let text = format!("an account can have {SEARCHES_MAX} saved searches");
+        let object = self.kind.validate(id, object)?;
+        if self.all.len() >= self.kind.records_max && !self.all.contains_key(id) {
+            let text =
+                format!("an account can have {} {}", self.kind.records_max, self.kind.plural);
             return Err(limit_error(text).into());
         }
         let value = json!(object).to_string().into_bytes();
@@ -156,7 +187,7 @@ impl<'a> SavedSearches<'a> {
     }
 
     async fn write(&self, id: &Id, value: Option<Vec<u8>>) -> Result<(), Failure> {
-        let entry = format!("{ENTRY_PREFIX}{}", id.as_str());
+        let entry = format!("{}{}", self.kind.entry_prefix, id.as_str());
         let updates = vec![AnnotationUpdate { entry, value }];
         let annotate = account_operation::annotate(SERVER_MAILBOX_ID, updates);
         let store = &self.services.mailstore;
@@ -170,19 +201,34 @@ impl<'a> SavedSearches<'a> {
     }
 }
 
-/// Checks the properties of a search, and returns them with its id.
-fn validate(id: &Id, object: Object) -> Result<Object, SetError> {
-    let mut properties = Properties(object);
-    properties.take_unchanged("id", &json!(id))?;
-    let mut valid = Object::from_iter([("id".to_owned(), json!(id))]);
-    for name in ["name", "query"] {
-        let text = properties.take::<String>(name)?.unwrap_or_default();
-        if text.trim().is_empty() || text.len() > TEXT_BYTES_MAX {
-            let problem = format!("\"{name}\" must have 1 to {TEXT_BYTES_MAX} bytes of text");
-            return Err(SetError::invalid_properties([name], problem));
-        }
-        valid.insert(name.to_owned(), Value::String(text));
+impl RecordType {
+    fn keyed_id(&self, object: &Object) -> Option<Id> {
+        let key = object.get(self.key?)?.as_str()?;
+        Some(id_of(blake3::hash(key.to_ascii_lowercase().as_bytes())))
     }
-    properties.finish()?;
-    Ok(valid)
+
+    /// Checks the properties of a record, and returns them with its id.
+    fn validate(&self, id: &Id, object: Object) -> Result<Object, SetError> {
+        if self.keyed_id(&object).is_some_and(|keyed| keyed != *id) {
+            return Err(SetError::invalid_properties(self.key, "this property cannot be changed"));
+        }
+        let mut properties = Properties(object);
+        properties.take_unchanged("id", &json!(id))?;
+        let mut valid = Object::from_iter([("id".to_owned(), json!(id))]);
+        for &name in self.properties {
+            let text = properties.take::<String>(name)?.unwrap_or_default();
+            if text.trim().is_empty() || text.len() > self.text_bytes_max {
+                let max = self.text_bytes_max;
+                let problem = format!("\"{name}\" must have 1 to {max} bytes of text");
+                return Err(SetError::invalid_properties([name], problem));
+            }
+            valid.insert(name.to_owned(), Value::String(text));
+        }
+        properties.finish()?;
+        Ok(valid)
+    }
+}
+
+fn id_of(hash: blake3::Hash) -> Id {
+    Id::parse(&format!("q{}", &hash.to_hex()[..16])).expect("hex digits are valid in an id")
 }
