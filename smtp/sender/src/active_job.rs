@@ -24,7 +24,7 @@ use crate::{
     message_jobs::MessageJobs,
     metrics::add,
     runner::RunnerState,
-    shaping::{Postponement, Turn, replies},
+    shaping::{MailTraits, Postponement, Turn, replies},
     shard_worker::FinishedJob,
 };
 
@@ -36,6 +36,11 @@ pub(crate) struct ActiveJob {
     pub(crate) attempt: DeliveryAttempt,
     /// Permission to send despite a rate limit or pause.
     pub(crate) turn: Option<Turn>,
+    pub(crate) traits: MailTraits,
+    /// Number of times that a relay host has refused the connection at this job.
+    pub(crate) refused_connections: u32,
+    /// Latest time of the next attempt.
+    pub(crate) retry_by: Option<Timestamp>,
     /// Time of the next attempt, in place of the retry schedule.
     postponed_until: Option<Timestamp>,
     claim: JobClaimId,
@@ -54,8 +59,11 @@ impl ActiveJob {
         message_jobs: Arc<MessageJobs>,
     ) -> ActiveJob {
         ActiveJob {
+            traits: MailTraits::of(&attempt.job),
             attempt,
             turn: None,
+            refused_connections: 0,
+            retry_by: None,
             postponed_until: None,
             claim,
             finished: Some(finished),
@@ -93,13 +101,14 @@ impl ActiveJob {
         if let Some(until) = self.postponed_until {
             return until.min(job.envelope.expires.max(scheduled));
         }
+        let scheduled = scheduled.min(self.retry_by.unwrap_or(scheduled));
         let schedule = &shared.settings.retry_schedule;
         let age = shared.settings.time_waited(&job.envelope, now);
         let tries = schedule.tries_within(job.attempts.saturating_add(1), age);
         let scheduled = scheduled.min(now.saturating_add(schedule.retry_delay(job.id, tries)));
         let was_postponed = (job.recipients.iter())
             .any(|(_, to)| DeferralKind::of(to) == Some(DeferralKind::Postponed));
-        if !was_postponed && replies::find_throttling(results).is_none() {
+        if !was_postponed && !replies::has_limit(results) {
             return scheduled;
         }
         let first = schedule.retry_delay(job.id, 1);

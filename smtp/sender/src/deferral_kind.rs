@@ -8,7 +8,10 @@ use std::fmt::Display;
 use mailrook_store_api::shard::QueuedRecipient;
 use mailrook_types::Address;
 
-use crate::{DeliveryDiagnostic, shaping::POSTPONED_STATUS};
+use crate::{
+    DeliveryDiagnostic,
+    shaping::{POSTPONED_STATUS, replies},
+};
 
 /// Kind of a deferral.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -34,6 +37,14 @@ impl DeferralKind {
 /// True if the last attempt for this recipient found no postmaster.
 pub fn awaits_postmaster(recipient: &QueuedRecipient) -> bool {
     matches!(DeferralKind::of(recipient), Some(DeferralKind::VacantPostmaster(_)))
+}
+
+/// True if this recipient was last deferred by a provider's limit, or postponed for a pause or rate.
+pub fn is_throttled(recipient: &QueuedRecipient) -> bool {
+    let last = recipient.last_diagnostic.as_deref().map(DeliveryDiagnostic::parse);
+    last.is_some_and(|last| {
+        last.kind() == Some(DeferralKind::Postponed) || replies::is_limit(&last)
+    })
 }
 
 impl DeliveryDiagnostic {

@@ -2,14 +2,16 @@
 //! connection sends them sequentially. Each route has its own connections.
 
 mod limits;
+mod relay;
 
 use std::{
     collections::HashMap,
     panic::AssertUnwindSafe,
     sync::{Arc, atomic::Ordering},
+    time::Duration,
 };
 
-use futures::FutureExt;
+use futures::{FutureExt, StreamExt, stream::FuturesUnordered};
 use mailrook_types::{Domain, Timestamp};
 use parking_lot::Mutex;
 use tokio::{
@@ -18,7 +20,7 @@ use tokio::{
 };
 
 use crate::{
-    AttemptResults, DeliveryDiagnostic, DeliveryResult, NextHop, OutboundRoute, QueueRunnerMetrics,
+    AttemptResults, DeliveryDiagnostic, DeliveryResult, OutboundRoute, QueueRunnerMetrics,
     TransportConnection, UnreachableDestination,
     active_job::ActiveJob,
     admission,
@@ -27,12 +29,15 @@ use crate::{
     runner::RunnerState,
     sender_policies::Disposition,
     settings::IDLE_CONNECTION_TIMEOUT,
-    shaping::{Clearance, ConnectionLimit, Lane, replies},
+    shaping::{Lane, PauseScope, Slot, replies},
     transport::has_local_target,
 };
 
-/// Number of messages after which a connection yields its route's slot to another domain.
+/// Number of messages after which a connection yields a shared slot to another domain.
 const MESSAGES_BEFORE_YIELD: usize = 20;
+
+/// Time after which it does so even if it has sent fewer.
+const TIME_BEFORE_YIELD: Duration = Duration::from_secs(10);
 
 /// Recipient domain, with its route unless that is the default one.
 #[derive(Clone, PartialEq, Eq, Hash)]
@@ -154,6 +159,8 @@ impl Dispatcher {
             destination: destination.clone(),
             permit: Some(permit),
             route_slot: None,
+            relay_slot: None,
+            must_rest: false,
             lane: None,
             next_hop: String::new(),
         };
@@ -192,12 +199,8 @@ impl Dispatcher {
     }
 
     /// Waits for the destination's next job. Returns `None` after the idle timeout, or if the
-    /// runner is stopping, or if another connection waits for a slot of `limit`.
-    async fn next_job(
-        &self,
-        destination: &Destination,
-        limit: Option<&ConnectionLimit>,
-    ) -> Option<ActiveJob> {
+    /// runner is stopping, or if another connection waits for one of the `slots`.
+    async fn next_job(&self, destination: &Destination, slots: &[&Slot]) -> Option<ActiveJob> {
         if *self.shared.stopping.borrow() {
             return None;
         }
@@ -218,14 +221,12 @@ impl Dispatcher {
                 more.notified().await;
             }
         });
-        let contended = async {
-            match limit {
-                Some(limit) => limit.wait_until_contended().await,
-                None => std::future::pending().await,
-            }
-        };
+        let mut contended = FuturesUnordered::new();
+        for slot in slots {
+            contended.push(slot.wait_until_contended());
+        }
         let active_job = tokio::select! {
-            () = contended => None,
+            Some(()) = contended.next() => None,
             active_job = wait => active_job.ok(),
             () = self.shared.wait_until_stopping() => None,
         };
@@ -244,7 +245,11 @@ struct DestinationConnection {
     destination: Destination,
     permit: Option<OwnedSemaphorePermit>,
     /// Slot of the route's own connection limit.
-    route_slot: Option<OwnedSemaphorePermit>,
+    route_slot: Option<Slot>,
+    /// Slot of the relay host's connection limit.
+    relay_slot: Option<Slot>,
+    /// True if the last slot for the relay host must stay unused for a while.
+    must_rest: bool,
     /// Limits of a remote destination.
     lane: Option<Arc<Lane>>,
     /// [`Provider::next_hop`](crate::Provider::next_hop) of a remote destination.
@@ -255,43 +260,53 @@ impl DestinationConnection {
     async fn run(mut self) {
         let shared = Arc::clone(&self.dispatcher.shared);
         let connecting = ConnectingGuard(Arc::clone(&self.dispatcher), self.destination.clone());
-        let Some(clearance) = self.apply_limits(&shared).await else {
+        if !self.apply_limits(&shared).await {
             return;
-        };
-        let Destination { domain, route, .. } = &self.destination;
+        }
+        let (Destination { domain, route, .. }, began) = (&self.destination, Instant::now());
         let opened = match route {
             Some(route) => shared.transport.open_route(domain, route).await,
             None if self.destination.is_local => shared.transport.open_local(domain).await,
             None => shared.transport.open(domain).await,
         };
         drop(connecting);
+        self.record_login(opened.as_ref().err()).await;
         match opened {
             Ok(connection) => {
                 let _open = OpenConnectionGuard::new(&shared.metrics);
                 self.serve(&shared, connection).await;
             }
-            Err(unreachable) => self.defer_waiting(&shared, &unreachable, clearance).await,
+            Err(unreachable) => {
+                if !self.absorb_failure_to_connect(&unreachable, began).await {
+                    self.defer_waiting(&shared, &unreachable).await;
+                }
+            }
         }
+        self.keep_relay_slot_unused().await;
     }
 
-    async fn serve(&self, shared: &Arc<RunnerState>, mut connection: Box<dyn TransportConnection>) {
-        let limit = self.lane.as_ref().and_then(|lane| lane.connections.as_deref());
+    async fn serve(
+        &mut self,
+        shared: &Arc<RunnerState>,
+        mut connection: Box<dyn TransportConnection>,
+    ) {
+        let (lane, opened) = (self.lane.clone(), Instant::now());
         let mut messages = 0;
         while connection.is_open() {
-            let Some(mut active_job) = self.dispatcher.next_job(&self.destination, limit).await
-            else {
+            let next = self.dispatcher.next_job(&self.destination, &self.slots()).await;
+            let Some(mut active_job) = next else {
                 break;
             };
-            let mut clearance = Clearance::default();
-            let mut window_slot = None;
-            if let Some(lane) = &self.lane {
+            let (mut window_slot, mut epoch, mut withheld) = (None, None, Vec::new());
+            if let Some(lane) = &lane {
                 let initial = self.dispatcher.connections_max(&self.destination);
                 window_slot = lane.enter_window(initial).await;
-                clearance = lane.clearance().await;
-                if !clearance.admits(active_job.turn.as_ref()) {
+                let (clearance, mail) = (lane.clearance().await, &active_job.traits);
+                if !clearance.admits(mail, active_job.turn.as_ref()) {
                     self.pace(lane, active_job);
                     continue;
                 }
+                (epoch, withheld) = (clearance.epoch(mail), lane.withheld(&clearance, mail));
             }
             active_job.turn = None;
             // This connection works and is now busy, so more may be opened.
@@ -303,51 +318,32 @@ impl DestinationConnection {
                 admission::admit_again(shared, &self.dispatcher, active_job);
                 continue;
             }
-            let (tracer, attempt) = (&shared.settings.tracer, &active_job.attempt);
-            let sent = AssertUnwindSafe(
-                tracer.record_notes(&attempt.job.envelope.log_id, connection.send(attempt)),
-            )
-            .catch_unwind()
-            .await;
-            let Ok(results) = sent else {
+            let Some(results) = send(shared, &mut *connection, &mut active_job, withheld).await
+            else {
                 // Releasing the job unchanged would repeat the same failure in a tight loop. The
                 // state of the connection is unknown.
-                let fault = DeliveryDiagnostic::local(
-                    "4.3.0",
-                    "delivery failed because of an internal error",
-                );
-                let recipients = active_job.attempt.job.recipients.len();
-                let results = AttemptResults::all(recipients, &DeliveryResult::Deferred(fault));
-                return active_job.finish(shared, &results, None).await;
+                let reason = "delivery failed because of an internal error";
+                return active_job.defer(shared, DeliveryDiagnostic::local("4.3.0", reason)).await;
             };
-            let is_throttled = self.record_attempt(shared, clearance, &results).await;
+            if self.absorb_refused_transaction(&mut active_job, &results).await {
+                self.dispatcher.accept(active_job, self.destination.route.clone());
+                break;
+            }
+            let is_throttled = self.record_attempt(shared, epoch, &mut active_job, &results).await;
             drop(window_slot);
             active_job.finish(shared, &results, None).await;
             messages += 1;
-            let is_awaited = limit.is_some_and(ConnectionLimit::is_contended);
-            if is_throttled || (is_awaited && messages >= MESSAGES_BEFORE_YIELD) {
+            let is_due = messages >= MESSAGES_BEFORE_YIELD || opened.elapsed() >= TIME_BEFORE_YIELD;
+            let must_yield = is_due && self.slots().into_iter().any(Slot::is_contended);
+            if self.yield_to_other_node() || is_throttled || must_yield {
                 break;
             }
         }
         connection.close().await;
     }
 
-    /// Records what an attempt says about the next hop. Returns true if it was throttled.
-    async fn record_attempt(
-        &self,
-        shared: &RunnerState,
-        clearance: Clearance,
-        results: &AttemptResults,
-    ) -> bool {
-        let Destination { domain, route, .. } = &self.destination;
-        match route.as_ref().map(|route| &route.next_hop) {
-            Some(NextHop::Relay(relay)) => shared.recovery.record_attempt(&relay.host, results),
-            _ => shared.recovery.record_attempt(domain, results),
-        }
-        match &self.lane {
-            Some(lane) => lane.record(clearance, results).await,
-            None => false,
-        }
+    fn slots(&self) -> Vec<&Slot> {
+        self.route_slot.iter().chain(&self.relay_slot).collect()
     }
 
     /// True if the job may still use this connection. False if its sender has been put on hold or
@@ -372,12 +368,7 @@ impl DestinationConnection {
     }
 
     /// Defers the jobs that wait for the destination, unless it has another open connection.
-    async fn defer_waiting(
-        &self,
-        shared: &Arc<RunnerState>,
-        unreachable: &UnreachableDestination,
-        clearance: Clearance,
-    ) {
+    async fn defer_waiting(&self, shared: &Arc<RunnerState>, unreachable: &UnreachableDestination) {
         add(&shared.metrics.unreachable);
         let (outcome, rest) = match unreachable {
             UnreachableDestination::Temporary(status) => {
@@ -405,10 +396,12 @@ impl DestinationConnection {
             }
         };
         if let (Some(lane), DeliveryResult::Deferred(status)) = (&self.lane, &outcome)
-            && !waiting.is_empty()
+            && let Some(first) = waiting.first()
         {
-            if replies::is_throttling(status) {
-                lane.pause(clearance, status).await;
+            if replies::is_limit(status) {
+                // The host has seen no message yet, so it can only mean this client.
+                let epoch = waiting.iter().filter_map(|job| job.turn.as_ref()?.epoch).max();
+                lane.pause(epoch, PauseScope::default(), &first.traits, status).await;
                 for active_job in waiting {
                     self.pace(lane, active_job);
                 }
@@ -423,6 +416,31 @@ impl DestinationConnection {
             active_job.finish(shared, &results, rest).await;
         }
     }
+}
+
+/// Sends a job to all but the `withheld` recipients, which get their status as a deferral. Returns
+/// `None` after a panic.
+async fn send(
+    shared: &RunnerState,
+    connection: &mut dyn TransportConnection,
+    job: &mut ActiveJob,
+    withheld: Vec<(usize, DeliveryDiagnostic)>,
+) -> Option<AttemptResults> {
+    let attempt = &mut job.attempt;
+    let mut removed = Vec::new();
+    for (at, status) in withheld.into_iter().rev() {
+        removed.push((at, attempt.job.recipients.remove(at), status));
+    }
+    let id = &attempt.job.envelope.log_id;
+    let sent = shared.settings.tracer.record_notes(id, connection.send(attempt));
+    let mut results = AssertUnwindSafe(sent).catch_unwind().await.ok();
+    for (at, recipient, status) in removed.into_iter().rev() {
+        attempt.job.recipients.insert(at, recipient);
+        if let Some(results) = &mut results {
+            results.results.insert(at, DeliveryResult::Deferred(status));
+        }
+    }
+    results
 }
 
 /// Guard that counts an open connection in the metrics.
@@ -468,6 +486,7 @@ impl Drop for DestinationConnection {
             }
         }
         drop(self.route_slot.take());
+        drop(self.relay_slot.take());
         drop(self.permit.take());
         if !*self.dispatcher.shared.stopping.borrow() {
             self.dispatcher.assign_free_connections();

@@ -97,6 +97,10 @@ impl<T> SenderQueue<T> {
         item
     }
 
+    pub(crate) fn senders(&self) -> Vec<SenderKey> {
+        self.order.iter().copied().collect()
+    }
+
     pub(crate) fn take_all(&mut self) -> Vec<T> {
         std::iter::from_fn(|| self.pop()).collect()
     }

@@ -7,7 +7,7 @@
 //! [`attempt_evaluation`] decides, without I/O, what a result means for the recipients and the sender.
 //! [`failure_rule`] decides where the copy of a failed recipient goes, so that it is never lost.
 //! [`SenderPolicies`] hold an account's outbound mail, and choose its [`OutboundRoute`].
-//! The [`TrafficShaper`] applies rates, and pauses providers that throttle.
+//! The [`TrafficShaper`] applies rates, and pauses the mail that providers throttle.
 //!
 //! All state here may be lost at any time: the queue in the store is authoritative, and another front end takes over
 //! the claims once their leases have expired.
@@ -76,7 +76,7 @@ mod unfinished_domains;
 
 pub use backend_transport::{BackendTransport, RelayDenial, VerifiedResolution, was_routed_to};
 pub use body::{BodyReadError, QueuedBodyReader};
-pub use deferral_kind::awaits_postmaster;
+pub use deferral_kind::{awaits_postmaster, is_throttled};
 pub use delivery_result::{AttemptResults, DeliveryDiagnostic, DeliveryResult};
 pub use dsn_generator::DsnGenerator;
 pub use dsn_message::{DsnMessage, DsnStatus, ReturnedContent, bounded_header};
@@ -102,7 +102,7 @@ pub use sender_policies::{
     is_sent_for, retain_outbound, retain_redirected,
 };
 pub use settings::QueueRunnerSettings;
-pub use shaping::{PausedProvider, Provider, TrafficShaper, retry_providers};
+pub use shaping::{PauseScope, PausedProvider, Provider, TrafficShaper, retry_providers};
 pub use smtp_connection::{ByteStream, SmtpConnection, TlsHandshake};
 pub use smtp_transport::{
     MtaStsPolicyTable, RouteLogin, SmtpRoute, SmtpTransport, SmtpTransportDependencies,

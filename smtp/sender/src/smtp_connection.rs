@@ -411,6 +411,9 @@ fn suggests_session_limit(outcome: &Spoken) -> bool {
     }
 }
 
+/// Status of any refused login (RFC 4954 §6).
+pub(crate) const LOGIN_REFUSED_STATUS: &str = "4.7.8";
+
 /// Builds the delivery status that explains why the connection ended.
 pub(crate) fn disconnect_status(remote: &str, ended: &DisconnectReason) -> DeliveryDiagnostic {
     let by = |reply: &RemoteReply| {
@@ -422,7 +425,7 @@ pub(crate) fn disconnect_status(remote: &str, ended: &DisconnectReason) -> Deliv
         | DisconnectReason::MessageRefusedEarly(reply) => by(reply),
         // RFC 3463 §3.8, X.7.1 and X.7.8: delivery not authorised, credentials.
         DisconnectReason::LoginRefused(reply) => {
-            DeliveryDiagnostic { status: "4.7.8".to_owned(), ..by(reply) }
+            DeliveryDiagnostic { status: LOGIN_REFUSED_STATUS.to_owned(), ..by(reply) }
         }
         DisconnectReason::TlsUnavailable(_) | DisconnectReason::LoginUnavailable => {
             DeliveryDiagnostic::about_host(remote, "4.7.10", ended)

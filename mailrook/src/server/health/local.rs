@@ -26,7 +26,7 @@ use crate::{
 /// Time for which the status reports a dropped log line.
 const DROPPED_LINES_REPORTED_FOR: Duration = Duration::from_secs(3_600);
 
-/// Maximum number of paused providers in a node's status.
+/// Maximum number of pauses, and of refused logins, in a node's status.
 const PAUSES_REPORTED_MAX: usize = 20;
 
 impl RunningServer {
@@ -98,9 +98,13 @@ impl RunningServer {
         let denials = denials.filter(|denial| self.acceptors.backends.is_watched(&denial.backend));
         problems.extend(denials.map(|denial| relay_denied(host, &denial)));
         let paused = self.traffic_shaper.iter().flat_map(|shaper| shaper.paused());
+        // One busy mailbox or one message is no problem of the server.
+        let paused = paused.filter(|pause| !pause.scope.is_individual());
         problems
             .extend(paused.take(PAUSES_REPORTED_MAX).map(|provider| throttled(host, &provider)));
-        if self.traffic_shaper.is_some() {
+        if let Some(shaper) = &self.traffic_shaper {
+            let refusals = shaper.refused_logins().into_iter().take(PAUSES_REPORTED_MAX);
+            problems.extend(refusals.map(|(relay, reply)| refused_login(host, &relay, &reply)));
             let config = self.config.read();
             problems.extend(mailrook_doctor::missing_source_addresses(host, &config.outgoing));
         }
@@ -187,14 +191,25 @@ fn failing_filter(host: &Domain, status: &HookStatus) -> Option<Finding> {
 }
 
 fn throttled(host: &Domain, provider: &PausedProvider) -> Finding {
-    let PausedProvider { name, reply, .. } = provider;
+    let PausedProvider { name, scope, reply, .. } = provider;
     let source = provider.source.map_or_else(|| host.to_string(), |ip| ip.to_string());
-    let found = format!("{name} is throttling mail from {source}, so delivery is paused: {reply}");
+    let found = match scope.is_wide() {
+        true => format!("{name} is throttling mail from {source}, so delivery is paused: {reply}"),
+        false => format!("{name} is throttling {scope}, so only that is paused: {reply}"),
+    };
     let advice = format!(
         "One message probes it after {}, and delivery then resumes slowly. If this recurs, set a \
          rate in [[outgoing.route]], and look for bulk senders with `mailrook queue summary`.",
         provider.probe_at.rfc3339()
     );
+    let finding = Finding::new(Severity::Warning, "node", host, found);
+    finding.with_advice(advice).in_subsystem(Subsystem::Queue)
+}
+
+fn refused_login(host: &Domain, relay: &str, reply: &str) -> Finding {
+    let found = format!("The relay host {relay} refuses the login: {reply}");
+    let advice = "Its mail is deferred. Correct the route's user or password_file, or repeat \
+                  `mailrook sending relay set`. Then run `mailrook queue retry`.";
     let finding = Finding::new(Severity::Warning, "node", host, found);
     finding.with_advice(advice).in_subsystem(Subsystem::Queue)
 }

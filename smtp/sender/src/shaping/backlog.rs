@@ -15,10 +15,12 @@ const SPREAD_MAX: Duration = Duration::from_secs(3_600);
 /// Maximum number of due times that are remembered: about a megabyte.
 const JOBS_MAX: usize = 25_000;
 
-/// Current limits of a lane.
+/// Current limits on a job.
 #[derive(Clone, Copy, Default)]
 pub(super) struct Schedule {
     pub(super) epoch: Epoch,
+    /// Identifies the pauses that apply, since only jobs under the same ones form a backlog.
+    pub(super) group: u64,
     /// Earliest time of the next message.
     pub(super) next: Timestamp,
     /// Level of the resumption, if the provider has throttled.
@@ -33,7 +35,7 @@ impl Schedule {
     }
 }
 
-/// Jobs of one sender in one lane, as far as this node knows them.
+/// Jobs of one sender and group in one lane, as far as this node knows them.
 #[derive(Default)]
 pub(super) struct Backlog {
     /// Number of jobs that wait in memory.

@@ -1,26 +1,39 @@
 //! Traffic shaping: rate limits, connection limits, and pauses for providers that throttle.
 //!
-//! - `replies`: recognises throttling.
+//! - `rules`, `replies`: recognise a limit, and what it names.
+//! - `scope`: the mail that a pause applies to.
+//! - `feedback`: pauses and resumes that mail, at the provider that replied.
 //! - `provider`: a provider's state for one source address, without I/O.
 //! - `shared_row`: a node's view of such state in a cluster-wide table.
 //! - `pacer`: gives a job its turn, or postpones it.
 //! - `backlog`: due times for postponed jobs.
-//! - `connection_limit`: connections per route and provider.
-//! - `window`: concurrent transmissions per provider, if the route has no such limit.
+//! - `connection_limit`: connections per route and provider, and per relay host.
+//! - `window`: concurrent transmissions per provider, if there is no such limit.
 //!
 //! Delivery to a healthy provider without a rate limit writes nothing, and reads one row per second.
 
 mod backlog;
 mod connection_limit;
+mod feedback;
+#[cfg(test)]
+mod model;
 mod pacer;
 mod provider;
 pub(crate) mod replies;
+mod rules;
+mod scope;
 mod shared_row;
 #[cfg(test)]
 mod tests;
 mod window;
 
-use std::{collections::HashMap, fmt, net::IpAddr, sync::Arc, time::Duration};
+use std::{
+    collections::{BTreeMap, HashMap},
+    fmt,
+    net::IpAddr,
+    sync::Arc,
+    time::Duration,
+};
 
 use futures::future::join_all;
 use mailrook_shared_state::{Codec, Edit, Table, table_ids};
@@ -28,9 +41,12 @@ use mailrook_store_api::{SharedTables, StoreError};
 use mailrook_types::Timestamp;
 use parking_lot::Mutex;
 
-pub(crate) use connection_limit::ConnectionLimit;
-pub(crate) use pacer::{Clearance, Lane, POSTPONED_STATUS, Postponement, Turn};
+pub(crate) use connection_limit::{ConnectionLimit, Slot};
+pub(crate) use pacer::{Lane, POSTPONED_STATUS, Postponement, Turn};
+pub(crate) use provider::Epoch;
 use provider::ProviderState;
+pub(crate) use scope::MailTraits;
+pub use scope::PauseScope;
 use shared_row::{RowValue, SharedRow};
 
 use crate::OutboundRoute;
@@ -54,21 +70,27 @@ type Clock = Arc<dyn Fn() -> Timestamp + Send + Sync>;
 /// Hosts that share their limits, as seen from one source address.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Provider {
-    /// Registered domain of the preferred MX host, or the relay host.
+    /// Operator of the preferred MX host, or the relay host.
     pub name: String,
     /// Source address; `None` if the system chooses.
     pub source: Option<IpAddr>,
     /// Identifies the hosts and credentials within the provider that are unreachable together.
     pub next_hop: String,
+    /// True if the name is that of an MX host's operator, so that another's host may reply.
+    pub is_by_mx: bool,
+    /// Relay host, which all routes and logins share.
+    pub relay: Option<String>,
 }
 
-/// Provider that is paused because it throttles.
+/// Provider that throttles, so that all or some of its mail is paused.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct PausedProvider {
     /// [`Provider::name`].
     pub name: String,
     /// [`Provider::source`].
     pub source: Option<IpAddr>,
+    /// Mail that is paused.
+    pub scope: PauseScope,
     /// Reply that caused the pause.
     pub reply: String,
     /// Earliest time of the next probe.
@@ -80,9 +102,14 @@ pub struct TrafficShaper {
     tables: Arc<dyn SharedTables>,
     clock: Clock,
     first_pause: Duration,
-    providers: Registry<ProviderRow>,
+    providers: Arc<ProviderRows>,
     lanes: Registry<Lane>,
     connection_limits: Registry<ConnectionLimit>,
+}
+
+struct ProviderRows {
+    tables: Arc<dyn SharedTables>,
+    rows: Registry<ProviderRow>,
 }
 
 struct ProviderRow {
@@ -91,84 +118,111 @@ struct ProviderRow {
     row: SharedRow<ProviderState>,
 }
 
+impl ProviderRows {
+    fn get(&self, name: &str, source: Option<IpAddr>) -> Arc<ProviderRow> {
+        let address = source.map(|address| address.to_string()).unwrap_or_default();
+        let key = format!("{PROVIDER_PREFIX}{name} {address}");
+        let row = || SharedRow::new(&self.tables, PROVIDERS, &key);
+        self.rows.get(&key, || ProviderRow { name: name.to_owned(), source, row: row() })
+    }
+
+    fn all(&self) -> Vec<Arc<ProviderRow>> {
+        self.rows.0.lock().values().cloned().collect()
+    }
+}
+
 impl TrafficShaper {
     /// Creates a shaper. `first_pause` also bounds the backoff for an unreachable next hop.
     pub fn new(tables: Arc<dyn SharedTables>, first_pause: Duration) -> TrafficShaper {
+        let providers =
+            ProviderRows { tables: Arc::clone(&tables), rows: Registry(Mutex::default()) };
         TrafficShaper {
             tables,
             clock: Arc::new(Timestamp::now),
             first_pause,
-            providers: Registry(Mutex::default()),
+            providers: Arc::new(providers),
             lanes: Registry(Mutex::default()),
             connection_limits: Registry(Mutex::default()),
         }
     }
 
-    /// Lists the paused providers that this node has had mail for, as it last saw them.
+    /// Lists the pauses at the providers that this node has had mail for, as it last saw them. The
+    /// widest come first.
     pub fn paused(&self) -> Vec<PausedProvider> {
-        let mut paused: Vec<_> = self.paused_rows().into_iter().map(|(_, one)| one).collect();
-        paused.sort_by(|a, b| (&a.name, a.source).cmp(&(&b.name, b.source)));
+        let (mut paused, now) = (Vec::new(), (self.clock)());
+        for provider in self.providers.all() {
+            let state = provider.row.cached();
+            paused.extend(state.live(now).filter(|one| one.is_paused()).map(|one| {
+                PausedProvider {
+                    name: provider.name.clone(),
+                    source: provider.source,
+                    scope: one.scope.clone(),
+                    reply: one.reply.clone(),
+                    probe_at: one.next,
+                }
+            }));
+        }
+        paused.sort_by_cached_key(|PausedProvider { scope, name, source, .. }| {
+            (!scope.is_wide(), scope.is_individual(), name.clone(), *source)
+        });
         paused
+    }
+
+    /// Lists the relay hosts that refuse the login, each with its reply.
+    pub fn refused_logins(&self) -> BTreeMap<String, String> {
+        let refusal = |provider: Arc<ProviderRow>| {
+            let reply = provider.row.cached().login_refusal((self.clock)())?.to_owned();
+            Some((provider.name.clone(), reply))
+        };
+        self.providers.all().into_iter().filter_map(refusal).collect()
     }
 
     /// Counts the next hops in backoff that this node has had mail for, as it last saw them.
     pub(crate) fn next_hops_in_backoff(&self) -> usize {
-        let (providers, now) = (self.providers.0.lock(), (self.clock)());
-        providers.values().map(|provider| provider.row.cached().backoff_count(now)).sum()
+        let (providers, now) = (self.providers.all(), (self.clock)());
+        providers.iter().map(|provider| provider.row.cached().backoff_count(now)).sum()
     }
 
-    /// Rereads the paused providers, which another node may have resumed.
+    /// Rereads the providers with a pause or a refused login, which another node may have ended.
     pub async fn refresh_paused(&self) {
-        let paused = self.paused_rows();
+        let (providers, now) = (self.providers.all(), (self.clock)());
         let mut reads = Vec::new();
-        for (provider, _) in &paused {
-            reads.push(provider.row.get());
+        for provider in &providers {
+            let state = provider.row.cached();
+            if state.login_refusal(now).is_some() || state.live(now).any(|one| one.is_paused()) {
+                reads.push(provider.row.get());
+            }
         }
         join_all(reads).await;
     }
 
-    fn paused_rows(&self) -> Vec<(Arc<ProviderRow>, PausedProvider)> {
-        let now = (self.clock)();
-        let describe = |provider: &Arc<ProviderRow>| {
-            let state = provider.row.cached();
-            let throttle = state.throttle(now).filter(|throttle| throttle.is_paused())?;
-            let paused = PausedProvider {
-                name: provider.name.clone(),
-                source: provider.source,
-                reply: throttle.reply.clone(),
-                probe_at: throttle.next,
-            };
-            Some((Arc::clone(provider), paused))
+    /// Returns the limits for a route's mail to a provider. `connections` is the number that the
+    /// route allows, by its own setting or by default.
+    pub(crate) fn lane(
+        &self,
+        provider: &Provider,
+        route: &OutboundRoute,
+        connections: usize,
+    ) -> Arc<Lane> {
+        let Provider { name, source, relay, .. } = provider;
+        let key = format!("{name} {source:?} {relay:?} {:?} {:?}", route.rate, route.connections);
+        let limit = |key: String| {
+            let limit = self.connection_limits.get(&key, ConnectionLimit::new);
+            limit.allow(connections);
+            limit
         };
-        self.providers.0.lock().values().filter_map(describe).collect()
-    }
-
-    /// Returns the limits for a route's mail to a provider.
-    pub(crate) fn lane(&self, provider: &Provider, route: &OutboundRoute) -> Arc<Lane> {
-        let Provider { name, source, .. } = provider;
-        let address = source.map(|address| address.to_string()).unwrap_or_default();
-        let key = format!("{PROVIDER_PREFIX}{name} {address}");
-        let lane_key = format!("{key} {:?} {:?}", route.rate, route.connections);
-        self.lanes.get(&lane_key, || {
-            let provider = self.providers.get(&key, || ProviderRow {
-                name: name.clone(),
-                source: *source,
-                row: SharedRow::new(&self.tables, PROVIDERS, &key),
-            });
+        self.lanes.get(&key, || {
             let rate = route.rate.as_ref().map(|(rate, route)| {
                 let key = format!("rate {name} {rate} {route}");
                 (*rate, SharedRow::new(&self.tables, RATES, &key))
             });
-            let connections = route.connections.as_ref().map(|(limit, route)| {
-                let key = format!("{name} {route}");
-                self.connection_limits.get(&key, || ConnectionLimit::new(*limit as usize))
-            });
-            Lane::new(self, provider, rate, connections)
+            let own = route.connections.as_ref().map(|(_, route)| limit(format!("{name} {route}")));
+            Lane::new(self, provider, rate, own, relay.clone().map(limit))
         })
     }
 }
 
-/// Ends the backoff of all next hops, and lets each paused provider be probed now.
+/// Ends the backoff of all next hops, and makes a probe due for each pause.
 ///
 /// # Errors
 /// Fails if a shard is unavailable.

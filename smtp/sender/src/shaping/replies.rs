@@ -1,173 +1,138 @@
-//! Recognises the replies with which providers throttle a client. No standard code means that, so
-//! the rules follow the wording of large providers and common MTAs; the tests have samples.
+//! Applies the [rules](super::rules) to replies.
 
+use std::net::IpAddr;
+
+use mailrook_types::Domain;
+
+use super::{
+    rules::{Cause, Meaning, RULES},
+    scope::{MailTraits, PauseScope, Subject},
+};
 use crate::{AttemptResults, DeliveryDiagnostic, DeliveryResult};
 
-/// Phrases about one session, which a new connection cures.
-const SESSION_LIMITS: &[&str] = &[
-    "per connection",
-    "per session",
-    "this connection",
-    "this session",
-    "one connection",
-    "one session",
-    "single connection",
-    "single session",
-];
-
-/// Phrases about one mailbox, message or domain.
-const NARROW_CAUSES: &[&str] = &[
-    "greylist",
-    "graylist",
-    "grey list",
-    "gray list",
-    "postgrey",
-    "mailbox",
-    "over quota",
-    "user you are trying",
-    "is receiving mail",
-    "this recipient",
-    "this user",
-    "per recipient",
-    "recipient thread",
-    "this message is",
-    "rcpt domain",
-    "too many errors",
-    "tls",
-];
-
-const THROTTLING: &[&str] = &[
-    "rate limit",
-    "ratelimit",
-    "rate exceeded",
-    "sending rate",
-    "message rate",
-    "unusual rate",
-    "throttl",
-    "slow down",
-    "too fast",
-    "too quickly",
-    "too much mail",
-    "too many messages",
-    "too many mails",
-    "too many emails",
-    "too many connections",
-    "too many concurrent",
-    "too many sessions",
-    "concurrent connections",
-    "number of connections",
-    "connection limit",
-    "sending limit",
-    "sending quota",
-    "hourly limit",
-    "daily limit",
-    "this hour",
-    "unexpected volume",
-    "excessive volume",
-    "user complaints",
-    "server busy",
-    "trop de connexions",
-    "[ts0",
-    "[tss0",
-    "[ipts0",
-    "[hcm",
-    "rp 00",
-    "rl0000",
-];
-
-/// Returns the first reply of an attempt that means throttling.
-pub(crate) fn find_throttling(results: &AttemptResults) -> Option<&DeliveryDiagnostic> {
-    results.results.iter().find_map(|result| match result {
-        DeliveryResult::Deferred(status) | DeliveryResult::Refused(status) => {
-            is_throttling(status).then_some(status)
-        }
-        DeliveryResult::Delivered { .. } | DeliveryResult::NotAttempted => None,
-    })
+/// True if a reply to the attempt is a limit.
+pub(crate) fn has_limit(results: &AttemptResults) -> bool {
+    results.results.iter().filter_map(failure).any(is_limit)
 }
 
-/// True if the reply asks this client to send less, whatever the recipient.
-pub(crate) fn is_throttling(status: &DeliveryDiagnostic) -> bool {
-    let Some(text) = status.reply.as_deref().map(words) else {
-        return false;
-    };
-    let code = status.status.as_str();
-    // Gmail and QQ also reject for good. A pause keeps the remaining mail from bouncing.
-    if matches!(code, "4.7.28" | "5.7.28") || text.contains("frequency limited") {
-        return true;
-    }
-    if !text.starts_with('4') || has_any(&text, SESSION_LIMITS) || has_any(&text, NARROW_CAUSES) {
-        return false;
-    }
-    match code.strip_prefix("4.7.").and_then(|detail| detail.parse::<u16>().ok()) {
-        // A login, or the authentication of one message (RFC 4954 §6, RFC 7372 §3, and Gmail).
-        Some(8 | 20..=40) => false,
-        // Microsoft's limits by IP address.
-        Some(500..=899) => true,
-        Some(_) if text.starts_with("421") => true,
-        // RFC 3463 §3.3: mailbox status; §3.5: congestion.
-        _ => !code.starts_with("4.2.") && (code == "4.4.5" || has_any(&text, THROTTLING)),
-    }
+/// True if the reply asks for less mail of some kind.
+pub(crate) fn is_limit(status: &DeliveryDiagnostic) -> bool {
+    cause(status, None).is_some()
+}
+
+/// True if the reply says that this client has too many connections.
+pub(crate) fn is_connection_limit(status: &DeliveryDiagnostic) -> bool {
+    cause(status, None) == Some(Cause::Connections)
 }
 
 /// True if the reply says that the session has carried too many messages.
 pub(crate) fn is_session_limit(reply: &str) -> bool {
-    has_any(&words(reply), SESSION_LIMITS)
+    meanings(&normalise(reply, "", None)).any(|meaning| meaning == Meaning::SessionLimit)
 }
 
-/// Normalises a reply, and drops the addresses in it, which a sender can choose.
-fn words(reply: &str) -> String {
-    let words: Vec<&str> = reply.split_whitespace().filter(|word| !word.contains('@')).collect();
-    words.join(" ").to_lowercase().replace('-', " ")
+/// Lists the scopes that the replies to an attempt limit, each once, with its reply.
+pub(super) fn limited_scopes<'a>(
+    results: &'a AttemptResults,
+    mail: &MailTraits,
+) -> Vec<(PauseScope, &'a DeliveryDiagnostic)> {
+    let mut scopes: Vec<(PauseScope, _)> = Vec::new();
+    for (result, mailbox) in results.results.iter().zip(&mail.mailboxes) {
+        let Some(status) = failure(result) else { continue };
+        let Some(cause) = cause(status, Some(mail)) else { continue };
+        let reply = status.reply.as_deref().unwrap_or_default();
+        let subject = match cause {
+            Cause::Client | Cause::Connections | Cause::RecipientDomain => Some(Subject::All),
+            Cause::SenderDomain => named_domain(reply, mail).cloned().map(Subject::SenderDomain),
+            Cause::Message => mail.origin.clone().map(|origin| Subject::Message(origin.message)),
+            Cause::Mailbox => {
+                // A 421, or a reply to the data, is the result of every recipient.
+                let is_own = results.results.iter().filter(|other| *other == result).count() == 1;
+                let is_named = is_own || words(reply).any(|word| word == *mailbox);
+                is_named.then(|| Subject::Mailbox(mailbox.clone()))
+            }
+        };
+        let destination = (cause == Cause::RecipientDomain).then(|| mail.destination.clone());
+        if let Some(scope) = subject.map(|subject| PauseScope { subject, destination })
+            && scopes.iter().all(|(known, _)| *known != scope)
+        {
+            scopes.push((scope, status));
+        }
+    }
+    scopes
 }
 
-fn has_any(text: &str, phrases: &[&str]) -> bool {
-    phrases.iter().any(|phrase| text.contains(phrase))
+pub(super) fn failure(result: &DeliveryResult) -> Option<&DeliveryDiagnostic> {
+    match result {
+        DeliveryResult::Deferred(status) | DeliveryResult::Refused(status) => Some(status),
+        DeliveryResult::Delivered { .. } | DeliveryResult::NotAttempted => None,
+    }
+}
+
+/// Returns the subject of a limit; `None` for any other reply.
+fn cause(status: &DeliveryDiagnostic, mail: Option<&MailTraits>) -> Option<Cause> {
+    let text = normalise(status.reply.as_deref()?, &status.status, mail);
+    let verdict = meanings(&text).find(|meaning| !matches!(meaning, Meaning::Names(_)))?;
+    let named = meanings(&text).find_map(|meaning| match meaning {
+        Meaning::LimitOn(cause) | Meaning::Names(cause) => Some(cause),
+        _ => None,
+    });
+    matches!(verdict, Meaning::Limit | Meaning::LimitOn(_)).then(|| named.unwrap_or(Cause::Client))
+}
+
+fn meanings(text: &str) -> impl Iterator<Item = Meaning> {
+    let has_phrase = move |phrase: &&str| {
+        phrase.split('*').try_fold(text, |rest, part| Some(rest.split_once(part)?.1)).is_some()
+    };
+    RULES.iter().filter(move |(_, phrases)| phrases.iter().any(has_phrase)).map(|row| row.0)
+}
+
+/// Chooses between the author's and the envelope's domain, which differ in forwarded mail.
+fn named_domain<'a>(reply: &str, mail: &'a MailTraits) -> Option<&'a Domain> {
+    let named = mail.sender_domains().find(|own| words(reply).any(|word| names(&word, own)));
+    let by_spf = mail.envelope_domain.as_ref().filter(|_| words(reply).any(|word| word == "spf"));
+    by_spf.or(named).or(mail.sender_domains().next())
+}
+
+/// True if the word is the domain, a parent of it, or an address in it.
+fn names(word: &str, domain: &Domain) -> bool {
+    let name = word.rsplit('@').next().unwrap_or(word);
+    let rest = domain.as_str().strip_suffix(name).filter(|_| name.contains('.'));
+    rest.is_some_and(|rest| rest.is_empty() || rest.ends_with('.'))
+}
+
+/// Brings a reply into the form of the rules, without the addresses, which a sender can choose.
+fn normalise(reply: &str, status: &str, mail: Option<&MailTraits>) -> String {
+    let detail = status.strip_prefix("4.7.").and_then(|detail| detail.parse().ok());
+    let class = if matches!(detail, Some(500..=899_u16)) { "4.7.5xx" } else { status };
+    let is_sender = |word: &str| {
+        mail.is_some_and(|mail| mail.sender_domains().any(|domain| names(word, domain)))
+    };
+    let mut text = "^".to_owned();
+    // Each line of a long reply repeats the status.
+    for (at, word) in words(reply).filter(|word| word != status).enumerate() {
+        let plain = word.replace(|c: char| !c.is_alphanumeric() && c != '.', " ");
+        text += match word {
+            _ if mail.is_some_and(|mail| mail.mailboxes.contains(&word)) => "<recipient>",
+            _ if is_sender(&word) => "<sender>",
+            _ if word.contains('@') => "<address>",
+            _ if word.parse::<IpAddr>().is_ok() => "<ip>",
+            // Of a URL, only the fragment counts: Comcast's code is there.
+            _ if word.contains("://") => word.split_once('#').map_or("", |(_, code)| code),
+            _ => &plain,
+        };
+        text.push(' ');
+        if at == 0 && !class.is_empty() {
+            text.extend([class, " "]);
+        }
+    }
+    text
+}
+
+fn words(reply: &str) -> impl Iterator<Item = String> {
+    let words = reply.split(|c: char| c.is_whitespace() || "<>[](),;".contains(c));
+    let words = words.map(|word| word.trim_matches(|c: char| ".:!?'\"".contains(c)));
+    words.filter(|word| !word.is_empty()).map(str::to_lowercase)
 }
 
 #[cfg(test)]
-mod tests {
-    use super::*;
-
-    fn throttles(reply: &str) -> bool {
-        is_throttling(&DeliveryDiagnostic::parse(&format!("mx.test said: {reply}")))
-    }
-
-    #[test]
-    fn limits_on_the_client_are_throttling() {
-        for reply in [
-            "421 4.7.28 Our system has detected an unusual rate of unsolicited mail",
-            "421 4.7.0 Try again later, closing connection.",
-            "421 4.4.5 Server busy, try again later.",
-            "451 4.7.650 The mail server [192.0.2.1] has been temporarily rate limited",
-            "451 4.7.500 Server busy. Please try again later",
-            "421 [IPTS04] Messages from 192.0.2.1 temporarily deferred",
-            "421 [HCM1] Your mail from 192.0.2.1 was deferred.",
-            "450 4.7.1 Error: too much mail from 192.0.2.1",
-            "452 Too many recipients received this hour",
-            "454 Throttling failure: Maximum sending rate exceeded",
-            "550 Ip frequency limited",
-        ] {
-            assert!(throttles(reply), "{reply}");
-        }
-    }
-
-    #[test]
-    fn limits_on_a_mailbox_message_or_session_are_not_throttling() {
-        for reply in [
-            "452 4.2.2 The email account that you tried to reach is over quota.",
-            "450 4.2.1 The user you are trying to contact is receiving mail too quickly.",
-            "452 Too many messages in mailbox",
-            "421 4.7.1 Greylisted, you retried too fast",
-            "451 4.7.1 Try again later",
-            "450 4.1.1 <throttle@remote.test>: unverified address",
-            "452 4.5.3 Too many recipients",
-            "421 4.7.26 This mail has been rate limited because it is unauthenticated",
-            "421 4.7.0 Our system has detected that this message is suspicious",
-            "421 Max message per connection reached, closing transmission channel",
-            "451 Too many messages for this session",
-            "421 4.3.2 Shutting down",
-        ] {
-            assert!(!throttles(reply), "{reply}");
-        }
-    }
-}
+mod tests;

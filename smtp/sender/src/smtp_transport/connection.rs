@@ -81,7 +81,7 @@ impl SmtpTransportConnection {
         };
         let is_last = next >= self.destination.lookup.hosts.len();
         // A provider's hosts share its limits.
-        let is_throttled = replies::find_throttling(&sent.results).is_some();
+        let is_throttled = replies::has_limit(&sent.results);
         if !sent.can_try_other_host || is_last || is_throttled {
             self.session = Some(session);
             return sent.results;

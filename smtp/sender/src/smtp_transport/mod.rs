@@ -51,6 +51,7 @@ use connection::SmtpTransportConnection;
 pub(crate) use connection::message_tls;
 use destination::ResolvedDestination;
 use dial::dial_hosts;
+pub(crate) use provider::host_operator;
 
 /// SMTP transport to remote hosts. Clones share all state.
 #[derive(Clone)]

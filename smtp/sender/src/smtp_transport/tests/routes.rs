@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use mailrook_smtp_proto::client::SmtpCredentials;
 use mailrook_store_api::MailQueue;
 use mailrook_test_wait::eventually;
 use mailrook_types::{StoreClientId, Timestamp};
@@ -52,6 +53,65 @@ async fn throttling_pauses_all_domains_of_a_provider_but_a_full_mailbox_does_not
     assert_eq!(shaper.paused()[0].name, "remote.test");
     assert_eq!(attempt(&rig, &["b@remote.test", "c@hosted.test", "d@else.test"]).await, 4);
     assert_eq!(world.heard(&["."]), ["1 .", "2 ."]);
+}
+
+#[tokio::test]
+async fn throttling_greeting_of_a_backup_mx_spares_the_provider_of_the_first() {
+    let (mut world, rig) = (World::new().await, Rig::new());
+    world.dns.add_records(
+        "detour.test MX 10 mx3.remote.test
+         detour.test MX 20 mx.backup.test
+         mx.backup.test A 127.0.0.4",
+    );
+    world.host(1, Manners::default()).await;
+    world.host(4, says(&[("hello", "421 4.7.0 Try again later")])).await;
+    let (_runner, shaper) = start(&world, &rig, &[]);
+    assert_eq!(attempt(&rig, &["a@detour.test"]).await, 1);
+    let paused = shaper.paused().into_iter().map(|one| format!("{}: {}", one.name, one.scope));
+    let expected = ["backup.test: delivery", "remote.test: delivery for detour.test"];
+    assert_eq!(paused.collect::<Vec<_>>(), expected);
+    assert_eq!(attempt(&rig, &["b@detour.test", "c@remote.test"]).await, 2);
+    assert_eq!(world.heard(&["hello"]), ["4 hello", "1 hello"]);
+}
+
+/// Sends all mail through a relay host that requires a login.
+async fn add_relay_host(world: &mut World, replies: &[(&'static str, &'static str)]) {
+    let certificate = Some(world.certificate("smart.test"));
+    world.host(7, Manners { certificate, offers: &["AUTH PLAIN"], ..says(replies) }).await;
+    world.dns.add_records("smart.test A 127.0.0.7");
+    let route = MailRoute {
+        target: MailRouteTarget::Host(DnsName::parse("smart.test").unwrap()),
+        port: world.port,
+        tls: MailRouteTls::Verified { names: Vec::new() },
+    };
+    let login = SmtpCredentials { user: "us".to_owned(), password: "s3cret".to_owned().into() };
+    let login = Some(login.into());
+    world.settings.routes.default = Some(SmtpRoute { route, implicit_tls: false, login });
+}
+
+#[tokio::test]
+async fn refused_login_is_reported_until_one_is_accepted() {
+    let (mut world, rig) = (World::new().await, Rig::new());
+    add_relay_host(&mut world, &[("AUTH", "535 5.7.8 wrong password")]).await;
+    let (_runner, shaper) = start(&world, &rig, &[]);
+    assert_eq!(attempt(&rig, &["a@one.test"]).await, 1);
+    let (relay, reply) = shaper.refused_logins().pop_first().unwrap();
+    assert!(relay.starts_with("smart.test:") && reply == "535 5.7.8 wrong password");
+    attempt(&rig, &["b@two.test"]).await;
+    assert!(shaper.refused_logins().is_empty());
+}
+
+#[tokio::test]
+async fn connections_that_a_relay_host_refuses_cost_no_attempt() {
+    let (mut world, rig) = (World::new().await, Rig::new());
+    let too_many = "432 4.3.2 Concurrent connections limit exceeded";
+    let replies = [("hello", "421 4.7.0 Try again later"), ("AUTH", too_many), ("MAIL", too_many)];
+    add_relay_host(&mut world, &replies).await;
+    let (_runner, shaper) = start(&world, &rig, &[]);
+    let to = ["a@1.test", "a@2.test", "a@3.test", "a@4.test", "a@5.test", "a@6.test"];
+    assert_eq!(attempt(&rig, &to).await, 0);
+    assert!(shaper.paused().is_empty() && shaper.refused_logins().is_empty());
+    assert_eq!(world.heard(&["."]).len(), to.len());
 }
 
 #[tokio::test]
