@@ -135,6 +135,13 @@ pub fn without_trusted_networks(text: &str) -> String {
     with_setting(text, "[filter]", setting)
 }
 
+/// Turns on `imap.search_visible_text` in the text of a new configuration file.
+pub fn with_visible_text_search(text: &str) -> String {
+    let setting = "# Let mail clients search attached documents, and skip markup.\n\
+                   search_visible_text = true\n";
+    with_setting(text, "[imap]", setting)
+}
+
 /// Adds lines to the table with this header, creating the table if it is missing.
 pub fn with_setting(text: &str, header: &str, setting: &str) -> String {
     let mut at = 0;
@@ -321,6 +328,18 @@ mod tests {
             let mut joining = plain.clone();
             crate::shared_settings::add(&mut joining, Path::new("/m.toml"), shared);
             assert_eq!(!parsed(&joining).filter.trusted.is_empty(), is_trusted, "{joining}");
+        }
+    }
+
+    #[test]
+    fn joining_node_searches_visible_text_only_if_the_cluster_does() {
+        let host = Domain::parse("mail.example.org").unwrap();
+        let plain = settings(&host, &[]).text();
+        for (member, is_on) in [(with_visible_text_search(&plain), true), (plain.clone(), false)] {
+            let shared = mailrook_config::SharedSettings::of(&parsed(&member));
+            let mut joining = plain.clone();
+            crate::shared_settings::add(&mut joining, Path::new("/m.toml"), shared);
+            assert_eq!(parsed(&joining).imap.search_visible_text, is_on, "{joining}");
         }
     }
 

@@ -574,13 +574,22 @@ impl Setup<'_> {
             dns_servers: &arguments.dns_server,
             cluster_listen: cluster_listen.as_deref(),
         };
-        let text = match self.token {
-            // A joining node has the cluster's choice.
-            Some(_) => settings.text(),
-            None => configuration::without_trusted_networks(&settings.text()),
+        let parse = |text: &str| {
+            configuration::parse(text, &self.path)
+                .map_err(|error| CliError::Usage(error.to_string()))
         };
-        let config = configuration::parse(&text, &self.path)
-            .map_err(|error| CliError::Usage(error.to_string()))?;
+        let mut text = settings.text();
+        // A joining node has the cluster's choice.
+        if self.token.is_none() {
+            text = configuration::without_trusted_networks(&text);
+            // A site that only gets a new file keeps its search results, unless it had chosen.
+            let identity = mailrook_cluster::Node::read_identity(&parse(&text)?.store_dir());
+            let had_chosen = Config::load(&self.path).is_ok_and(|old| old.imap.search_visible_text);
+            if had_chosen || !matches!(identity, Ok(Some(_))) {
+                text = configuration::with_visible_text_search(&text);
+            }
+        }
+        let config = parse(&text)?;
         Ok(PlannedConfiguration {
             config,
             text,

@@ -169,7 +169,7 @@ impl MailAccessContext {
         })
     }
 
-    /// Applies the reloadable settings of `[imap]` to new sessions.
+    /// Applies the reloadable settings of `[imap]` to new sessions and searches.
     pub fn reload(&self, imap: &ImapConfig) {
         self.reloaded.lock().clone_from(imap);
     }
@@ -244,7 +244,8 @@ impl MailAccessContext {
         ip: Option<IpAddr>,
         bindings: ChannelBindings,
     ) -> LoginContext<'_> {
-        LoginContext { logins: &self.logins, directory: &*self.directory, scope, ip, bindings }
+        let (logins, directory) = (&self.logins, &*self.directory);
+        LoginContext { logins, directory, scope, ip, originating_ip: None, bindings }
     }
 
     /// Passes the client's next response to an authentication exchange.

@@ -1,5 +1,6 @@
 //! Tests of whole sessions on the in-memory store.
 
+mod added_fields;
 mod adopted;
 mod rig;
 
@@ -9,6 +10,7 @@ mod catenate;
 mod ended;
 mod fetch;
 mod flaky;
+mod front_ends;
 mod hostile;
 mod in_doubt;
 mod junk;
@@ -43,4 +45,5 @@ mod transport;
 mod uid_only;
 mod unauthenticate;
 mod utf8;
+mod visible_text;
 mod workarounds;

@@ -162,7 +162,7 @@ mod tests {
     fn only_what_is_live_comes_into_force() {
         let old = config("");
         let mut new = config(
-            "[imap]\nhidden_capabilities = ['IDLE']\n\
+            "[imap]\nhidden_capabilities = ['IDLE']\nsearch_visible_text = true\nshare_with_groups = true\n\
              [listen]\npop3 = []\n[smtp]\nhidden_extensions = ['DSN']\nmessage_size_max = \"1MB\"\nrecipients_max = 500\n\
              messages_per_connection_max = 5\nbare_newlines = \"normalise\"\nmemory_max = \"64MB\"\n[submission]\nauthors = \"any\"\n\
              messages_per_hour = 5\nrecipients_per_hour = 5\n[[rewrite]]\nfrom = \"@a.test\"\nto = \"@b.test\"\n\
@@ -233,6 +233,8 @@ mod tests {
                 table = name.trim_matches(|c| c == '[' || c == ']').to_owned();
                 table_restarts = comment.contains("(restart)");
                 comment.clear();
+            } else if line.starts_with("# #") {
+                after_key = true;
             } else if line.starts_with("# ") {
                 // Consecutive keys share the comment before them.
                 if std::mem::take(&mut after_key) {

@@ -209,6 +209,17 @@ async fn setup_yields_a_working_server_and_is_idempotent() {
     let amended = fs::read_to_string(machine.config()).unwrap();
     assert!(amended.starts_with(&written) && amended.contains(&address));
 
+    // A new site searches visible text. An existing one keeps its choice in a new file.
+    let setting = "search_visible_text = true";
+    assert!(written.contains(setting), "{written}");
+    for old in [amended.replace(setting, ""), amended.clone()] {
+        fs::write(machine.config(), &old).unwrap();
+        let mut again = machine.setup(&["--host-name", "mail.example.test", "--account", ALICE]);
+        again.args(["--overwrite", "--dry-run"]);
+        let (code, printed, said) = typed(again, "");
+        assert_eq!((code, printed.contains(setting)), (0, old.contains(setting)), "{said}");
+    }
+
     // Without its disk, neither the server nor setup creates another store.
     let config = mailrook_config::Config::load(&machine.config()).unwrap();
     assert!(!config.store.create && config.filter.trusted.is_empty(), "{amended}");

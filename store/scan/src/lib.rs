@@ -6,11 +6,12 @@
 //!
 //! The caller chooses the candidates, with a [`CandidateFilter`](mailrook_store_api::CandidateFilter) if the
 //! account is searched often. The scan holds one page of signatures or details, and the texts for
-//! which it has acquired memory.
+//! which it has acquired memory. Searches for words read a message with [`with_searched_text`].
 //!
 //! *Architecture Invariant:* this crate knows no query language. Each caller implements
 //! [`ScanQuery`].
 
+mod searched_text;
 mod text;
 
 use std::{collections::HashMap, ops::ControlFlow, sync::Arc};
@@ -26,7 +27,7 @@ use mailrook_types::{AccountId, Envelope, MailboxId, MessageId, Uid};
 use thiserror::Error;
 use tokio::task::yield_now;
 
-pub use self::text::reserve_search_memory;
+pub use self::{searched_text::with_searched_text, text::reserve_search_memory};
 
 /// Number of bytes of details to search before yielding to other tasks: under a millisecond.
 const BYTES_PER_TURN: usize = 256 << 10;
@@ -37,7 +38,7 @@ pub trait ScanQuery: Send + Sync + 'static {
     fn text_test(&self, test: usize) -> Option<&MessageMatcher>;
 
     /// Runs a test that is not for a text, and whose result the candidate did not include.
-    fn test_detail(&self, test: usize, prefix: &[u8], detail: &ParsedMessageDetail) -> bool;
+    fn test_detail(&self, test: usize, detail: &ParsedMessageDetail) -> bool;
 
     /// Returns whether the candidate at `at` matches; `None` if the results are inconclusive.
     fn decide(&self, at: usize, results: &[MatchResult]) -> Option<bool>;
@@ -92,8 +93,8 @@ pub struct Verdict {
     pub at: usize,
     /// True if the message matches; an error if it cannot be searched.
     pub is_match: Result<bool, ScanError>,
-    /// Header fields added at delivery, and the envelope, if the scan has decoded them.
-    pub headers: Option<(Vec<u8>, Envelope)>,
+    /// Envelope, if the scan has decoded it.
+    pub envelope: Option<Envelope>,
 }
 
 /// Failure of a scan, or of one of its messages.
@@ -326,7 +327,7 @@ impl MessageScan<'_> {
         if let Some(is_match) = query.decide(candidate.at, &candidate.results) {
             return DetailOutcome::Decided(candidate.verdict(Ok(is_match)));
         }
-        let detail = match ParsedMessageDetail::decode(&stored.detail) {
+        let detail = match ParsedMessageDetail::decode_copy(&stored.prefix, &stored.detail) {
             Ok(detail) => detail,
             Err(error) => {
                 let text = format!("cannot read the details of message {}: {error}", candidate.uid);
@@ -349,7 +350,7 @@ impl MessageScan<'_> {
                 Some(matcher) => matcher.test_envelope(&mut fields).or_else(|| {
                     matcher.test_header(summary.header_with(&[matcher.field_name()?])?)
                 }),
-                None => Some(query.test_detail(test, &stored.prefix, &detail)),
+                None => Some(query.test_detail(test, &detail)),
             };
             *result = holds.map_or(MatchResult::Unknown, MatchResult::from);
             if fields.should_yield(BYTES_PER_TURN) {
@@ -360,7 +361,7 @@ impl MessageScan<'_> {
             Some(is_match) => DetailOutcome::Decided(Verdict {
                 at: candidate.at,
                 is_match: Ok(is_match),
-                headers: Some((stored.prefix, detail.envelope)),
+                envelope: Some(detail.envelope),
             }),
             None => DetailOutcome::NeedsText(candidate, stored, detail),
         }
@@ -369,6 +370,6 @@ impl MessageScan<'_> {
 
 impl ScanCandidate {
     fn verdict(&self, is_match: Result<bool, ScanError>) -> Verdict {
-        Verdict { at: self.at, is_match, headers: None }
+        Verdict { at: self.at, is_match, envelope: None }
     }
 }

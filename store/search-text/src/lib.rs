@@ -5,7 +5,7 @@
 //! - [`KeywordMatcher`] decides whether a [`Keyword`] matches that text. Its [`TermPattern`]s give the same result from
 //!   an index, except that a phrase has to be verified.
 //!
-//! IMAP SEARCH matches substrings instead, with `mailrook-search`. See docs/design/search-text.md.
+//! Substrings are matched by `mailrook-search`. See docs/design/search-text.md.
 //!
 //! *Architecture Invariant:* pure functions of values in memory. This crate knows no protocol, no storage and no index
 //! format.
@@ -36,3 +36,4 @@ pub use parts::{binary_parts, file_name};
 pub use pattern::TermPattern;
 pub use searched_text::{PART_TEXT_BYTES_MAX, Passage, SearchedText};
 pub use term::TERMS_VERSION;
+pub use visible_text::text_without_markup;

@@ -1,13 +1,14 @@
 //! Reduces a text part to what its reader sees.
 
 use mailrook_mime::{
-    HtmlTag, HtmlToken, HtmlTokenizer, decode_charset, decode_transfer, read_part_text, render_html,
+    HtmlTag, HtmlToken, HtmlTokenizer, body_range, decode_charset, decode_part_text,
+    decode_transfer, limits::RENDERED_HTML_BYTES_MAX, read_part_text, render_html,
 };
 use mailrook_types::BodyPart;
 
 use crate::{
     PART_TEXT_BYTES_MAX,
-    parts::{ListedPart, TextFormat, parameter},
+    parts::{ListedPart, TextFormat, parameter, text_format},
 };
 
 /// Bytes at the start of a part that show whether it is text.
@@ -25,6 +26,17 @@ const VOID_ELEMENTS: &[&str] = &[
 /// Properties of an event that a calendar shows (RFC 5545 §3.8).
 const CALENDAR_PROPERTIES: &[&str] =
     &["SUMMARY", "DESCRIPTION", "LOCATION", "COMMENT", "ORGANIZER", "ATTENDEE"];
+
+/// Returns the text of an HTML or calendar part without its markup; `None` for any other part, and
+/// for one that is too long to render.
+pub fn text_without_markup(raw: &[u8], part: &BodyPart) -> Option<String> {
+    let markup = || decode_part_text(raw, part, usize::MAX).replace("\r\n", "\n");
+    match text_format(part).filter(|_| body_range(part).len() <= RENDERED_HTML_BYTES_MAX)? {
+        TextFormat::Html => Some(render_html(&remove_hidden_elements(&markup()))),
+        TextFormat::Calendar => Some(calendar_text(&markup())),
+        TextFormat::Plain | TextFormat::Message => None,
+    }
+}
 
 /// Returns the visible text of a part; `None` for a mislabelled binary file.
 pub(crate) fn visible_text(

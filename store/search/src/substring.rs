@@ -6,7 +6,8 @@ use mailrook_mime::{
     SearchScope, TextSink, decode_header, limits::SEARCHED_HEADER_BYTES_MAX, parse_header_fields,
     read_bodies, read_headers, truncate_to_lines,
 };
-use mailrook_types::BodyPart;
+use mailrook_search_text::text_without_markup;
+use mailrook_types::{BodyPart, PartContent};
 use memchr::memmem::Finder;
 
 use crate::{
@@ -52,10 +53,28 @@ impl TextMatcher {
 
     /// Search key `TEXT`.
     pub fn matches_text(&self, raw: &[u8], root: &BodyPart) -> bool {
-        let mut search = self.search();
-        self.needle_is_empty()
-            || read_headers(raw, root, &mut search).is_break()
-            || read_bodies(raw, root, &mut search).is_break()
+        self.matches_headers(raw, root) || self.matches_body(raw, root)
+    }
+
+    /// True if any header field of the message or of its parts has the text.
+    pub(crate) fn matches_headers(&self, raw: &[u8], root: &BodyPart) -> bool {
+        self.needle_is_empty() || read_headers(raw, root, &mut self.search()).is_break()
+    }
+
+    /// Like [`matches_body`](Self::matches_body), except for matches in markup. It finds a subset,
+    /// so that the signatures hold for it too.
+    pub(crate) fn matches_outside_markup(&self, raw: &[u8], part: &BodyPart) -> bool {
+        match &part.content {
+            _ if self.needle_is_empty() => true,
+            PartContent::Multipart(multipart) => {
+                multipart.parts.iter().any(|part| self.matches_outside_markup(raw, part))
+            }
+            PartContent::Message { body, .. } => self.matches_outside_markup(raw, body),
+            PartContent::Text(_) | PartContent::Basic => {
+                self.matches_body(raw, part)
+                    && text_without_markup(raw, part).is_none_or(|text| self.matches_str(&text))
+            }
+        }
     }
 
     /// True if `text` contains the search text.

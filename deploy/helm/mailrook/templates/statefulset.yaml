@@ -88,6 +88,13 @@ spec:
             # A sidecar proxy delivers all mail from loopback.
             - { name: MAILROOK__FILTER__TRUSTED, value: "[]" }
             {{- end }}
+            {{- /* A new site turns this on, and an upgrade keeps what the running pods have. */}}
+            {{- $searchVariable := "MAILROOK__IMAP__SEARCH_VISIBLE_TEXT" }}
+            {{- $setsSearch := or (contains $searchVariable (toJson .Values.extraEnv)) (regexMatch `(?m)^[^#\n]*search_visible_text *=` .Values.config) }}
+            {{- $hasSearch := contains (printf `"name":%q,"value":"true"` $searchVariable) (toJson (dig "spec" dict $running)) }}
+            {{- if and (not $setsSearch) (or .Release.IsInstall $hasSearch) }}
+            - { name: {{ $searchVariable }}, value: "true" }
+            {{- end }}
             {{- range $service, $port := include "mailrook.ports" . | fromYaml }}
             - { name: MAILROOK__LISTEN__{{ upper $service }}, value: "*:{{ $port }}" }
             {{- end }}

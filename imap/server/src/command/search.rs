@@ -4,9 +4,10 @@
 //! `program` compiles the search keys into tests, ordered by cost. `bounds` narrows the candidates
 //! by flags, keywords and dates without reading the other messages. `scan` narrows them by the search
 //! index, reads their index entries in pages, and passes those that remain undecided to the store's
-//! `message_scan`.
+//! `message_scan`. `phrases` adds the matches of the word index.
 
 mod bounds;
+mod phrases;
 mod program;
 mod resources;
 mod scan;
@@ -27,6 +28,7 @@ pub(crate) use self::{
 };
 use self::{
     bounds::SearchBounds,
+    phrases::PhraseHits,
     program::SearchProgram,
     scan::{INDEX_PAGE, MailboxScan},
     thread_ids::{localize_ids, resolve_threads},
@@ -74,11 +76,13 @@ impl PreparedSearch {
         wanted: ResultLimit,
     ) -> Result<PreparedSearch, CommandError> {
         let store = Arc::clone(&session.context.store);
+        let searches_visible_text = session.context.reloaded.lock().search_visible_text;
         let selected = session.selected()?;
         let (account, mailbox) = (selected.account, selected.id);
         let key = localize_ids(key, selected.other_owner());
         let key = resolve_threads(&*store, account, &key).await?;
-        let (bounds, program) = SearchProgram::new(&key, selected, Timestamp::now());
+        let (bounds, program) =
+            SearchProgram::new(&key, selected, Timestamp::now(), searches_visible_text);
         let wants_mod_seq = key.uses_mod_seq();
         if wants_mod_seq {
             session.enable_condstore();
@@ -89,6 +93,7 @@ impl PreparedSearch {
             account,
             mailbox,
             program: Arc::new(program),
+            phrase_hits: PhraseHits::default(),
             has_applied_flags: false,
             wants_mod_seq,
             wanted,
@@ -108,6 +113,9 @@ impl PreparedSearch {
         let store = &*session.context.store;
         self.scan.has_applied_flags = self.bounds.apply_flags(store, selected).await?;
         self.bounds.apply_keyword(store, selected).await?;
+        let lookup = Box::pin(self.scan.program.phrases.look_up(store, selected));
+        let hits = self.scan.progress.report_while(&mut session.stream, tag, lookup).await??;
+        self.scan.phrase_hits = hits;
         let work = self.scan.run(selected, &self.bounds);
         let progress = &self.scan.progress;
         let found = progress.report_while(&mut session.stream, tag, work).await??;

@@ -8,10 +8,12 @@ use std::sync::{
 };
 
 use bytes::Bytes;
-use futures::{FutureExt, TryFutureExt};
+use futures::{FutureExt, TryFutureExt, future::BoxFuture};
+use mailrook_search_text::Keyword;
 use mailrook_store_api::{
-    AccountWatch, AppendRequest, DeliveryRequest, MaildropLockOutcome, Mailstore, MessageLocation,
-    OperationTracker, Readback, RestoreRequest, SearchIndex, StoreError, StoreFuture,
+    AccountWatch, AppendRequest, AttachmentTexts, DeliveryRequest, MaildropLockOutcome, Mailstore,
+    MessageLocation, OperationTracker, Readback, RestoreRequest, SearchIndex, StoreError,
+    StoreFuture, WordMatches,
     budget::MemoryPool,
     shard::{
         AccountOperation, AccountOperationReply, AppendResult, CommandRefusal,
@@ -21,13 +23,15 @@ use mailrook_store_api::{
 };
 use mailrook_store_memory::MemoryCluster;
 use mailrook_types::{
-    AccountId, BlobHash, Feature, FlagUpdate, Flags, MailboxName, SystemFlags, Uid, UidSet,
+    AccountId, BlobHash, Feature, FlagUpdate, Flags, MailboxName, MessageId, SystemFlags, Uid,
+    UidSet,
 };
 use parking_lot::Mutex;
 
 use super::{
     qresync::writer::ConcurrentWriter,
     rig::{Door, Rig, Wire},
+    visible_text::SampleIndex,
 };
 use crate::MailAccessContext;
 
@@ -43,6 +47,7 @@ struct Flaky {
     body_len_max: u32,
     /// Writer that handles all queries and changes of flags.
     writer: Option<Arc<ConcurrentWriter>>,
+    words: Option<Arc<SampleIndex>>,
 }
 
 type Between = Arc<Mutex<Option<AccountOperation>>>;
@@ -224,6 +229,24 @@ impl Mailstore for Flaky {
         self.twin.search_index()
     }
 
+    fn find_words(
+        &self,
+        _: AccountId,
+        _: MessageId,
+        keywords: Vec<Keyword>,
+    ) -> BoxFuture<'_, WordMatches> {
+        let found = self.words.as_ref().map(|words| words.find(&keywords));
+        async { found.unwrap_or_default() }.boxed()
+    }
+
+    fn attachment_texts(
+        &self,
+        _: AccountId,
+        message: MessageId,
+    ) -> BoxFuture<'_, Option<AttachmentTexts>> {
+        async move { self.words.as_ref().map(|words| words.documents(message)) }.boxed()
+    }
+
     fn watch_account(&self, account: AccountId) -> StoreFuture<'_, AccountWatch> {
         match self.writer.as_ref().and_then(|writer| writer.lagging_watch()) {
             Some(watch) => futures::future::ok(watch).boxed(),
@@ -264,6 +287,7 @@ fn rig_with(rig: Rig, items: Arc<AtomicUsize>) -> (Rig, Arc<AtomicI64>, Between)
         items,
         body_len_max: u32::MAX,
         writer: None,
+        words: None,
     };
     (with_store(rig, store), left, between)
 }
@@ -277,6 +301,21 @@ pub(super) fn with_writer(rig: Rig, writer: Arc<ConcurrentWriter>) -> Rig {
         items: Arc::default(),
         body_len_max: u32::MAX,
         writer: Some(writer),
+        words: None,
+    };
+    with_store(rig, store)
+}
+
+/// Sessions on a store that has a word index.
+pub(super) fn with_word_index(rig: Rig, words: Arc<SampleIndex>) -> Rig {
+    let store = Flaky {
+        twin: rig.twin.clone(),
+        left: Arc::new(AtomicI64::new(-1)),
+        between: Between::default(),
+        items: Arc::default(),
+        body_len_max: u32::MAX,
+        writer: None,
+        words: Some(words),
     };
     with_store(rig, store)
 }
@@ -611,6 +650,7 @@ async fn search_fails_if_it_must_read_a_truncated_body() {
         items: Arc::default(),
         body_len_max: 30,
         writer: None,
+        words: None,
     };
     let rig = with_store(rig, store);
     rig.add_mail(&[

@@ -47,6 +47,13 @@ pub struct MessageMatcher {
     matcher: TextMatcher,
 }
 
+/// Treatment of the markup in HTML and calendar parts.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Markup {
+    Searched,
+    Skipped,
+}
+
 /// Part of a message in which a text is searched.
 #[derive(Clone, Debug)]
 enum TextScope {
@@ -59,9 +66,9 @@ enum TextScope {
     },
     /// Addresses in the header fields of one name. The search text is empty and unused.
     Addresses(EnvelopeField, Box<AddressMatcher>),
-    Body,
+    Body(Markup),
     /// Headers and bodies.
-    Text,
+    Text(Markup),
     /// Headers and bodies, as far as a reader sees them, with the unfolded search text.
     VisibleText(String),
 }
@@ -76,7 +83,7 @@ impl MessageMatcher {
             scope: TextScope::Field {
                 name: field.name().to_owned(),
                 envelope: by_envelope.then_some(field),
-                in_prefix: false,
+                in_prefix: !is_author_field(field.name()),
             },
             matcher: TextMatcher::new(needle),
         }
@@ -104,12 +111,26 @@ impl MessageMatcher {
 
     /// Search key `BODY`.
     pub fn for_body(needle: &str) -> MessageMatcher {
-        MessageMatcher { scope: TextScope::Body, matcher: TextMatcher::new(needle) }
+        MessageMatcher {
+            scope: TextScope::Body(Markup::Searched),
+            matcher: TextMatcher::new(needle),
+        }
     }
 
     /// Search key `TEXT`.
     pub fn for_text(needle: &str) -> MessageMatcher {
-        MessageMatcher { scope: TextScope::Text, matcher: TextMatcher::new(needle) }
+        MessageMatcher {
+            scope: TextScope::Text(Markup::Searched),
+            matcher: TextMatcher::new(needle),
+        }
+    }
+
+    /// Makes a matcher for `BODY` or `TEXT` skip the markup of bodies.
+    pub fn without_markup(mut self) -> MessageMatcher {
+        if let TextScope::Body(markup) | TextScope::Text(markup) = &mut self.scope {
+            *markup = Markup::Skipped;
+        }
+        self
     }
 
     /// Like `TEXT`, but the match must also be in the [`SearchedText`], not in markup or hidden fields.
@@ -157,16 +178,17 @@ impl MessageMatcher {
     pub(crate) fn search_scope(&self) -> SearchScope {
         match self.scope {
             TextScope::Field { .. } | TextScope::Addresses(..) => SearchScope::Header,
-            TextScope::Body => SearchScope::Body,
-            TextScope::Text | TextScope::VisibleText(_) => SearchScope::Text,
+            TextScope::Body(_) => SearchScope::Body,
+            TextScope::Text(_) | TextScope::VisibleText(_) => SearchScope::Text,
         }
     }
 
     pub(crate) fn may_be_in_prefix(&self) -> bool {
         match self.scope {
             TextScope::Field { in_prefix, .. } => in_prefix,
-            TextScope::Addresses(..) | TextScope::Body | TextScope::VisibleText(_) => false,
-            TextScope::Text => true,
+            TextScope::Addresses(field, _) => field == EnvelopeField::From,
+            TextScope::Body(_) | TextScope::VisibleText(_) => false,
+            TextScope::Text(_) => true,
         }
     }
 
@@ -187,8 +209,11 @@ impl MessageMatcher {
         match &self.scope {
             _ if prefix.is_empty() => false,
             TextScope::Field { name, .. } => self.matcher.matches_header_field(prefix, name),
-            TextScope::Addresses(..) | TextScope::Body | TextScope::VisibleText(_) => false,
-            TextScope::Text => self.matcher.matches_text(prefix, &prefix_structure(prefix)),
+            TextScope::Addresses(field, address) => {
+                address.matches_header_field(prefix, field.name())
+            }
+            TextScope::Body(_) | TextScope::VisibleText(_) => false,
+            TextScope::Text(_) => self.matcher.matches_text(prefix, &prefix_structure(prefix)),
         }
     }
 
@@ -212,7 +237,7 @@ impl MessageMatcher {
             TextScope::Addresses(field, address) => {
                 Some(address.matches_header_field(raw_header, field.name()))
             }
-            TextScope::Body | TextScope::Text | TextScope::VisibleText(_) => None,
+            TextScope::Body(_) | TextScope::Text(_) | TextScope::VisibleText(_) => None,
         }
     }
 
@@ -221,8 +246,13 @@ impl MessageMatcher {
         match &self.scope {
             TextScope::Field { name, .. } => self.matcher.matches_header_field(raw, name),
             TextScope::Addresses(field, address) => address.matches_header_field(raw, field.name()),
-            TextScope::Body => self.matcher.matches_body(raw, structure),
-            TextScope::Text => self.matcher.matches_text(raw, structure),
+            TextScope::Body(Markup::Searched) => self.matcher.matches_body(raw, structure),
+            TextScope::Text(Markup::Searched) => self.matcher.matches_text(raw, structure),
+            TextScope::Body(Markup::Skipped) => self.matcher.matches_outside_markup(raw, structure),
+            TextScope::Text(Markup::Skipped) => {
+                self.matcher.matches_headers(raw, structure)
+                    || self.matcher.matches_outside_markup(raw, structure)
+            }
             TextScope::VisibleText(needle) => {
                 self.matcher.matches_text(raw, structure)
                     && SearchedText::from_message(raw, structure).contains_literal(needle)
@@ -234,15 +264,12 @@ impl MessageMatcher {
 /// True if the field is one of RFC 5322 §3.6 that no server adds to a copy, so that a negative search signature is
 /// sufficient.
 fn is_author_field(name: &str) -> bool {
-    const NAMES: [&str; 13] = [
-        "Date",
-        "From",
+    const NAMES: [&str; 10] = [
         "Sender",
         "Reply-To",
         "To",
         "Cc",
         "Bcc",
-        "Message-ID",
         "In-Reply-To",
         "References",
         "Subject",

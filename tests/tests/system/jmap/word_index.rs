@@ -68,9 +68,40 @@ fn await_index(site: &Node, node: usize) {
     .unwrap();
 }
 
+/// Checks that IMAP's `BODY` and `TEXT` have the results of JMAP's quoted search, in the commands of
+/// iOS Mail, Thunderbird and Roundcube.
+fn assert_imap_agrees_with_jmap(site: &Node, node: usize) {
+    let Account { user, password } = site.account(0);
+    let mut imap = Imap::login(site.info().nodes[node].ports.imap, user, password).unwrap();
+    imap.ok("EXAMINE INBOX").unwrap();
+    for (text, count) in [
+        ("invoices", 1),
+        ("invoice", 0),
+        ("päyable monthly", 1),
+        ("monthly payable", 0),
+        ("ten-towels", 1),
+    ] {
+        let text = format!("\"{text}\"");
+        assert_eq!(search(site, node, &text), Some((count, true)), "{text}");
+        for (keys, expected) in [
+            (format!("1:* OR FROM {text} OR SUBJECT {text} BODY {text} NOT DELETED"), count),
+            (format!("UNDELETED BODY {text}"), count),
+            (format!("ALL UNDELETED TEXT {text}"), count),
+            (format!("NOT BODY {text}"), 1 - count),
+        ] {
+            let reply = imap.ok(&format!("UID SEARCH CHARSET UTF-8 {keys}")).unwrap();
+            assert_eq!(reply.search().len(), expected, "{keys} at node {node}");
+        }
+    }
+}
+
 #[test]
 fn new_attachment_is_found_at_a_front_end() {
-    assert_attachment_is_found(&start(1, None), 1);
+    let site = start(1, None);
+    assert_attachment_is_found(&site, 1);
+    for node in [1, 0] {
+        assert_imap_agrees_with_jmap(&site, node);
+    }
 }
 
 #[test]
@@ -98,6 +129,7 @@ fn failover_needs_no_indexing() {
     assert_attachment_is_found(&site, 3);
     for node in (0..3).filter(|node| *node != leader) {
         assert_attachment_is_found(&site, node);
+        assert_imap_agrees_with_jmap(&site, node);
         await_index(&site, node);
     }
 }

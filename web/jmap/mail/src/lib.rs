@@ -19,7 +19,6 @@ mod ids;
 mod index;
 mod mailbox;
 mod query;
-mod searched_text;
 mod sharing;
 mod snippet;
 mod stored_body;

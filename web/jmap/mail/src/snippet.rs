@@ -4,12 +4,12 @@ mod marking;
 
 use std::{collections::HashSet, ops::Range, sync::Arc};
 
-use crate::searched_text::with_searched_text;
 use futures::{StreamExt, TryStreamExt, stream};
 use mailrook_jmap::{
     Arguments, CallContext, Filter, FilterOperator, Id, Invocation, MethodError, MethodErrorType,
     QueryArguments,
 };
+use mailrook_message_scan::with_searched_text;
 use mailrook_search_text::{Field, Fields, Keyword, KeywordMatcher, SearchedText};
 use mailrook_store_api::{StoreError, shard::EmailRecord};
 use mailrook_types::{AccountId, BodyPart, MessageId};

@@ -7,10 +7,14 @@
 use mailrook_imap_proto::command::{Date, SearchKey, SequenceSet};
 use mailrook_message_scan::ScanQuery;
 use mailrook_search::{EnvelopeField, MatchResult, MessageMatcher, TextQuery};
+use mailrook_search_text::Fields;
 use mailrook_store_api::{ParsedMessageDetail, shard::MessageIndexEntry};
 use mailrook_types::{Keyword, ModSeq, SystemFlags, Timestamp, UidSet};
 
-use super::bounds::SearchBounds;
+use super::{
+    bounds::SearchBounds,
+    phrases::{PhraseHits, Phrases},
+};
 use crate::session::SelectedMailbox;
 
 /// Maximum number of sequence sets in the top-level AND that are intersected with the mailbox
@@ -33,6 +37,8 @@ pub(super) struct SearchProgram {
     saved: UidSet,
     /// Recent messages of the session.
     recent: UidSet,
+    /// Strings to look up in the word index.
+    pub(super) phrases: Phrases,
 }
 
 enum SearchNode {
@@ -50,6 +56,8 @@ pub(super) enum SearchTest {
     /// Compares the day of the Date field, in the sender's time zone.
     Sent(DayTest),
     Text(Box<MessageMatcher>),
+    /// Number of one of the [`Phrases`]. It is always an alternative to a text test.
+    Phrase(usize),
 }
 
 /// Test that can be evaluated from an index entry.
@@ -95,8 +103,10 @@ impl SearchProgram {
         key: &SearchKey,
         selected: &SelectedMailbox,
         now: Timestamp,
+        searches_visible_text: bool,
     ) -> (SearchBounds, SearchProgram) {
-        let mut compiler = Compiler { selected, now, tests: Vec::new() };
+        let (tests, phrases) = Default::default();
+        let mut compiler = Compiler { selected, now, searches_visible_text, tests, phrases };
         let mut bounds = SearchBounds::default();
         let mut flags = Vec::new();
         let outermost = outermost_keys(key);
@@ -132,6 +142,7 @@ impl SearchProgram {
             flags,
             saved: selected.saved_search.clone(),
             recent: selected.recent.uids.clone(),
+            phrases: compiler.phrases,
         };
         (bounds, program)
     }
@@ -140,7 +151,8 @@ impl SearchProgram {
         self.tests.iter().enumerate()
     }
 
-    /// Query for the search index; `None` if the index cannot exclude any message.
+    /// Query for the search index; `None` if the index cannot exclude any message. It does not hold
+    /// for the [`PhraseHits`].
     pub(super) fn text_query(&self) -> Option<TextQuery<'_>> {
         text_query(&self.root, &self.tests)
     }
@@ -160,18 +172,32 @@ impl SearchProgram {
         decide(&self.root, results)
     }
 
-    /// Runs the tests that need only the index entry.
+    /// Runs the tests that need only the index entry, and the reply of the word index.
     pub(super) fn run_index_tests(
         &self,
         entry: &MessageIndexEntry,
         number: u32,
+        phrase_hits: &PhraseHits,
         results: &mut [TestResult],
     ) {
         for (test, result) in self.tests.iter().zip(results) {
-            if let SearchTest::Index(test) = test {
-                *result = test.holds(entry, number, self).into();
+            match test {
+                SearchTest::Index(test) => *result = test.holds(entry, number, self).into(),
+                SearchTest::Phrase(phrase) => *result = phrase_hits.test(*phrase, entry.message),
+                SearchTest::Sent(_) | SearchTest::Text(_) => {}
             }
         }
+    }
+
+    /// Returns the undecided phrase tests of a message: the number of each phrase, and its result.
+    pub(super) fn open_phrases<'r>(
+        &self,
+        results: &'r mut [TestResult],
+    ) -> impl Iterator<Item = (usize, &'r mut TestResult)> {
+        self.tests.iter().zip(results).filter_map(|(test, result)| match test {
+            SearchTest::Phrase(phrase) if *result == TestResult::Unknown => Some((*phrase, result)),
+            _ => None,
+        })
     }
 }
 
@@ -179,15 +205,15 @@ impl ScanQuery for SearchProgram {
     fn text_test(&self, test: usize) -> Option<&MessageMatcher> {
         match &self.tests[test] {
             SearchTest::Text(matcher) => Some(matcher),
-            SearchTest::Index(_) | SearchTest::Sent(_) => None,
+            SearchTest::Index(_) | SearchTest::Sent(_) | SearchTest::Phrase(_) => None,
         }
     }
 
-    fn test_detail(&self, test: usize, _: &[u8], detail: &ParsedMessageDetail) -> bool {
+    fn test_detail(&self, test: usize, detail: &ParsedMessageDetail) -> bool {
         match &self.tests[test] {
             SearchTest::Sent(test) => detail.sent.is_some_and(|sent| test.holds(sent.local_day())),
-            // The index tests have results already, and the scan runs the text tests.
-            SearchTest::Index(_) | SearchTest::Text(_) => false,
+            // The scan runs the text tests, and the others have results already.
+            SearchTest::Index(_) | SearchTest::Text(_) | SearchTest::Phrase(_) => false,
         }
     }
 
@@ -241,6 +267,8 @@ fn text_query<'t>(node: &SearchNode, tests: &'t [SearchTest]) -> Option<TextQuer
     match node {
         SearchNode::Test(test) => match &tests[*test] {
             SearchTest::Text(matcher) => TextQuery::text(matcher),
+            // A disjunction of nothing excludes every message. The caller keeps the phrase's hits.
+            SearchTest::Phrase(_) => TextQuery::any(std::iter::empty()),
             SearchTest::Index(_) | SearchTest::Sent(_) => None,
         },
         SearchNode::All(nodes) => TextQuery::all(nodes.iter().map(part)),
@@ -295,7 +323,10 @@ fn evaluate(node: &SearchNode, results: &[TestResult], ask: &mut dyn FnMut(usize
 struct Compiler<'s> {
     selected: &'s SelectedMailbox,
     now: Timestamp,
+    /// Setting `imap.search_visible_text`.
+    searches_visible_text: bool,
     tests: Vec<SearchTest>,
+    phrases: Phrases,
 }
 
 impl Compiler<'_> {
@@ -341,11 +372,24 @@ impl Compiler<'_> {
             SearchKey::SentBefore(date) => self.sent(DayTest::Before, *date),
             SearchKey::SentOn(date) => self.sent(DayTest::On, *date),
             SearchKey::SentSince(date) => self.sent(DayTest::Since, *date),
+            SearchKey::Body(text) if self.searches_visible_text => {
+                self.visible_text(MessageMatcher::for_body(text), text, Fields::BODY)
+            }
+            SearchKey::Text(text) if self.searches_visible_text => {
+                self.visible_text(MessageMatcher::for_text(text), text, Fields::ALL)
+            }
             _ => match message_matcher(key) {
                 Some(test) => self.test(SearchTest::Text(Box::new(test))),
                 None => self.simple(key),
             },
         }
+    }
+
+    /// Compiles `BODY` or `TEXT` as a phrase of the word index, or else a substring outside markup.
+    fn visible_text(&mut self, matcher: MessageMatcher, text: &str, fields: Fields) -> SearchNode {
+        let phrase = self.phrases.add(text, fields).map(SearchTest::Phrase);
+        let substring = SearchTest::Text(Box::new(matcher.without_markup()));
+        SearchNode::Any(phrase.into_iter().chain([substring]).map(|test| self.test(test)).collect())
     }
 
     /// Compiles a key that can be evaluated from index entries.
@@ -404,7 +448,7 @@ impl Compiler<'_> {
         match node {
             SearchNode::Constant(_) => 0,
             SearchNode::Test(test) => match &self.tests[*test] {
-                SearchTest::Index(_) => 0,
+                SearchTest::Index(_) | SearchTest::Phrase(_) => 0,
                 SearchTest::Sent(_) => 1,
                 SearchTest::Text(test) if test.is_for_header() => 2,
                 SearchTest::Text(_) => 3,

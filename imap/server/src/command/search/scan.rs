@@ -14,6 +14,7 @@ use mailrook_types::{AccountId, MailboxId, ModSeq, UidSet};
 
 use super::{
     bounds::SearchBounds,
+    phrases::{PhraseHits, PhraseTests, VERIFIED_PAGE},
     program::{SearchProgram, SearchTest, TestResult},
 };
 use crate::{
@@ -49,6 +50,7 @@ pub(super) struct MailboxScan {
     pub(super) account: AccountId,
     pub(super) mailbox: MailboxId,
     pub(super) program: Arc<SearchProgram>,
+    pub(super) phrase_hits: PhraseHits,
     /// True if the candidates were preselected by the flags in the search.
     pub(super) has_applied_flags: bool,
     /// True if the response contains the highest MODSEQ.
@@ -103,12 +105,18 @@ impl MailboxScan {
         }
         let query = self.program.text_query();
         let filter = query.map(|query| CandidateFilter::new(self.store(), self.account, query));
-        let mut matches = match filter {
-            Some(filter) if !self.has_entry_tests() => {
-                // Boxed, to keep its bitmaps out of every session's future.
-                Box::pin(self.scan_segments(selected, bounds, filter)).await?
+        let located = match filter.is_some() && !self.has_entry_tests() {
+            true => {
+                Box::pin(self.phrase_hits.locate(self.store(), self.account, self.mailbox)).await?
             }
-            filter => self.scan_pages(selected, bounds, filter).await?,
+            false => None,
+        };
+        let mut matches = match (filter, located) {
+            (Some(filter), Some(located)) => {
+                // Boxed, to keep its bitmaps out of every session's future.
+                Box::pin(self.scan_segments(selected, bounds, filter, located)).await?
+            }
+            (filter, _) => self.scan_pages(selected, bounds, filter).await?,
         };
         matches.pages.sort_unstable_by_key(UidSet::first);
         let ranges = matches.pages.iter().flat_map(UidSet::ranges);
@@ -126,15 +134,17 @@ impl MailboxScan {
         })
     }
 
-    /// Reads only the messages that the search index does not exclude.
+    /// Reads only the messages that the search index does not exclude, and the hits of the word index.
     async fn scan_segments(
         &self,
         selected: &SelectedMailbox,
         bounds: &SearchBounds,
         mut filter: CandidateFilter<'_>,
+        phrase_hits: UidSet,
     ) -> Result<Matches, CommandError> {
         let restricted = bounds.uids.as_ref().map(SequenceMap::new);
         let map = restricted.as_ref().unwrap_or(&selected.sequence_map);
+        let phrase_hits = map.intersection(&phrase_hits);
         let (mut matches, mut scanned) = (Matches::default(), 0);
         let mut batch = Vec::new();
         let mut starts = self.in_scan_order(map.segment_starts()).peekable();
@@ -143,6 +153,9 @@ impl MailboxScan {
             let mut uids = map.segment_at(start);
             scanned += u64::from(uids.count());
             filter.narrow(self.mailbox, &mut uids).await?;
+            for hits in phrase_hits.ranges() {
+                uids.insert_range(hits.start().get()..=hits.end().get());
+            }
             batch.extend(uids.iter());
             // Candidates of several segments share their round trips, unless they may be enough.
             let is_due = batch.len() >= INDEX_PAGE as usize
@@ -200,8 +213,14 @@ impl MailboxScan {
         let (mut hits, mut pending) = self.run_index_tests(&selected.sequence_map, &entries).await;
         if let Some(filter) = filter {
             let location = |message: &ScanCandidate| (self.mailbox, message.uid);
+            let is_hit =
+                |message: &ScanCandidate| self.phrase_hits.contains(entries[message.at].message);
+            let phrase_hits: Vec<_> = pending.extract_if(.., |message| is_hit(message)).collect();
             Box::pin(filter.retain(&mut pending, location)).await?;
+            pending.extend(phrase_hits);
+            pending.sort_by_key(|message| message.at);
         }
+        Box::pin(self.verify_phrases(&entries, &mut pending)).await?;
         if !pending.is_empty() {
             let scan = MessageScan {
                 store: self.store(),
@@ -222,6 +241,36 @@ impl MailboxScan {
         }
         matches.count += uids.len();
         matches.pages.push(uids);
+        Ok(())
+    }
+
+    /// Decides the phrase tests of the messages that have all the words of a phrase.
+    async fn verify_phrases(
+        &self,
+        entries: &[MessageIndexEntry],
+        pending: &mut [ScanCandidate],
+    ) -> Result<(), CommandError> {
+        let id = |message: &ScanCandidate| entries[message.at].message;
+        let mut hits: Vec<_> =
+            pending.iter_mut().filter(|one| self.phrase_hits.contains(id(one))).collect();
+        for page in hits.chunks_mut(VERIFIED_PAGE) {
+            let mut open = PhraseTests::new();
+            for one in page.iter_mut() {
+                let message = id(one);
+                open.extend(
+                    self.program
+                        .open_phrases(&mut one.results)
+                        .map(|(phrase, _)| (message, phrase)),
+                );
+            }
+            let found = self.program.phrases.verify(self.store(), self.account, &open).await?;
+            for one in page {
+                let message = id(one);
+                for (phrase, result) in self.program.open_phrases(&mut one.results) {
+                    *result = found.contains(&(message, phrase)).into();
+                }
+            }
+        }
         Ok(())
     }
 
@@ -273,7 +322,7 @@ impl MailboxScan {
                 tokio::task::yield_now().await;
             }
             let number = view.sequence_number(entry.uid).unwrap_or_default();
-            self.program.run_index_tests(entry, number, &mut results);
+            self.program.run_index_tests(entry, number, &self.phrase_hits, &mut results);
             match self.program.decide(&results) {
                 Some(hit) => hits[at] = hit,
                 None => pending.push(ScanCandidate {

@@ -10,9 +10,10 @@ use std::{
     },
 };
 
-use crate::searched_text::with_searched_text;
 use futures::{StreamExt, TryStreamExt, stream};
-use mailrook_message_scan::{MessageScan, ScanCandidate, ScanLimits, ScanQuery, ScanSource};
+use mailrook_message_scan::{
+    MessageScan, ScanCandidate, ScanLimits, ScanQuery, ScanSource, with_searched_text,
+};
 use mailrook_search::{MatchResult, MessageMatcher};
 use mailrook_search_text::SearchedText;
 use mailrook_store_api::{
@@ -175,7 +176,7 @@ impl ScanQuery for PageQuery {
         }
     }
 
-    fn test_detail(&self, test: usize, _: &[u8], detail: &ParsedMessageDetail) -> bool {
+    fn test_detail(&self, test: usize, detail: &ParsedMessageDetail) -> bool {
         match &self.filter.message_tests[test] {
             MessageTest::HasAttachment(wanted) => has_attachment(&detail.structure) == *wanted,
             // The scan runs the header tests, and full-text tests are decided before it.

@@ -2,13 +2,14 @@
 
 use std::ops::Range;
 
-use mailrook_message_scan::reserve_search_memory;
 use mailrook_mime::slice_range;
 use mailrook_read_ahead::BodyReadAhead;
 use mailrook_search_text::{PART_TEXT_BYTES_MAX, SearchedText, binary_parts};
-use mailrook_store_api::shard::EmailRecord;
+use mailrook_shard::EmailRecord;
 use mailrook_store_api::{Mailstore, ParsedMessageDetail, StoreError};
 use mailrook_types::{AccountId, BlobHash, BodyPart};
+
+use crate::reserve_search_memory;
 
 /// Copies of a text that are in memory at once: encoded, decoded and rendered.
 const TEXT_COPIES: usize = 3;
@@ -23,7 +24,7 @@ const GAP_MAX: u32 = 1 << 10;
 ///
 /// # Errors
 /// [`StoreError::Internal`] if the email is damaged.
-pub(crate) async fn with_searched_text<T: Send + 'static>(
+pub async fn with_searched_text<T: Send + 'static>(
     store: &dyn Mailstore,
     account: AccountId,
     email: EmailRecord,
@@ -69,6 +70,7 @@ pub(crate) async fn with_searched_text<T: Send + 'static>(
     let search = move || {
         let _memory = memory;
         let mut text = SearchedText::read(&structure, &bytes);
+        text.add_header(&stored.prefix);
         for (part, document) in documents.unwrap_or_default() {
             text.add_attachment(part, document);
         }
