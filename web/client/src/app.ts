@@ -7,7 +7,7 @@ import { failureReason } from "./failure-reason.ts";
 import { type Connection, MethodError } from "./jmap/connection.ts";
 import { isSignedOut, SignedOut } from "./jmap/http.ts";
 import { Canceled, type Outbox } from "./jmap/outbox.ts";
-import { NO_STORAGE } from "./jmap/storage.ts";
+import { NO_STORAGE, readStored } from "./jmap/storage.ts";
 import type {
   Email,
   EmailSummary,
@@ -20,6 +20,7 @@ import type {
 } from "./jmap/types.ts";
 import type { EmailChange } from "./mail/changes.ts";
 import { Filters } from "./mail/filters.ts";
+import { definitions, definitionsKey } from "./mail/labels.ts";
 import { MergedList } from "./mail/merged-list.ts";
 import { MessageList, type Rows } from "./mail/message-list.ts";
 import type { Rule } from "./mail/rule-script.ts";
@@ -181,6 +182,7 @@ export class App {
       store.onChanged = () => this.sync();
       return store;
     };
+    definitions.value = readStored(vault, definitionsKey(connection.accountId), []);
     this.store = open(connection);
     this.shared = new SharedAccounts(connection.session, open, (revoked) => {
       void this.loadIdentities();
@@ -427,8 +429,9 @@ export class App {
     const open = emailId && !list.query.isByThread ? this.shown.email(emailId) : undefined;
     if (open) return [open];
     const row = list.rowOfThread(threadId);
-    const id = list.idAt(row) ?? (list.query.search && emailId);
-    return id ? list.rowEmails(id) : this.shown.threadEmails(threadId);
+    // The conversation may have no row: a list of unread mail drops it once it is open.
+    const id = list.idAt(row) ?? emailId ?? this.shown.threadEmails(threadId).at(-1)?.id;
+    return id ? list.rowEmails(id) : [];
   }
 
   changeEmails(emails: EmailSummary[], change: EmailChange, text: string | null = null): void {

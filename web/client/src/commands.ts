@@ -13,7 +13,7 @@ import { type EmailChange, type EmailChanges, type NameChanges, removalFrom } fr
 import type { MailStore } from "./mail/store.ts";
 import type { Route } from "./route.ts";
 import type { BulkTargets } from "./selection.ts";
-import { formatCount, t } from "./texts/index.ts";
+import { t } from "./texts/index.ts";
 import { isNarrow } from "./ui/layout.ts";
 import { lazyChunk, requireLazyChunk } from "./ui/lazy-loader.ts";
 import { BURST_MS, UndoBurst } from "./undo-burst.ts";
@@ -32,10 +32,31 @@ interface Targets {
 }
 
 export class Commands {
-  readonly burst: UndoBurst;
+  constructor(
+    private readonly app: App,
+    readonly burst = new UndoBurst(app),
+    private readonly single?: EmailSummary,
+  ) {}
 
-  constructor(private readonly app: App) {
-    this.burst = new UndoBurst(app);
+  /** Commands for one message of the open conversation, which may be in another folder than the list's. */
+  forMessage(email: EmailSummary): Commands {
+    return new Commands(this.app, this.burst, email);
+  }
+
+  /** The folder that mail is moved out of; null means all of its folders. */
+  private get source(): Id | null {
+    const listed = this.app.list.peek()?.sourceId ?? null;
+    const places = Object.keys(this.single?.mailboxIds ?? {});
+    if (!this.single || (listed && places.includes(listed))) return listed;
+    return places.length > 1 ? null : (places[0] ?? null);
+  }
+
+  /** The trash, if deleting is permanent. Only its list destroys mail: in any other, a deleted row may stay, and be deleted again. */
+  get finalTrash(): Mailbox | undefined {
+    const trash = this.app.shown.mailboxByRole("trash");
+    const query = this.app.list.peek()?.query;
+    const isListed = trash && (trash.id === query?.mailboxId || query?.search?.isConfinedTo(trash.id));
+    return isListed && (!this.single || trash.id in this.single.mailboxIds) ? trash : undefined;
   }
 
   /** False if the owner of a shared account does not allow it. */
@@ -43,7 +64,7 @@ export class Commands {
     if (!shown.isShared) return true;
     const targets = emails ?? this.app.targets;
     if (need === "maySetSeen" || need === "maySetKeywords") return shown.may(need, targets);
-    const source = this.app.list.peek()?.query.mailboxId;
+    const { source } = this;
     const mayRemove = source ? shown.mayIn("mayRemoveItems", source) : shown.may("mayRemoveItems", targets);
     return mayRemove && (need === "mayRemoveItems" || shown.mayIn("mayAddItems", shown.mailboxByRole(need)?.id ?? ""));
   }
@@ -52,7 +73,7 @@ export class Commands {
   accepts(store: MailStore, { id, role }: Mailbox, emails?: EmailSummary[]): boolean {
     if (role === "drafts" || role === "scheduled" || !store.mayIn("mayAddItems", id)) return false;
     if (store !== this.app.shown) return true;
-    return id !== this.app.list.peek()?.query.mailboxId && this.may("mayRemoveItems", emails);
+    return id !== this.source && this.may("mayRemoveItems", emails);
   }
 
   /** Moves mail to a folder of any account. Mail that may not be removed is copied. */
@@ -74,8 +95,8 @@ export class Commands {
     const { app } = this;
     if (this.refuses(typeof destination === "string" ? destination : "mayRemoveItems", emails)) return;
     const targets = this.targets(emails);
-    const source = app.list.peek()?.query.mailboxId;
-    const isEmptied = targets.bulk && source && app.selection.isAll && !app.unreadOnly.peek();
+    const { source } = this;
+    const isEmptied = source && !app.route.peek().search && app.selection.isAll && !app.unreadOnly.peek();
     const moveTo = ({ id, role }: Mailbox) => {
       if (id === source) return;
       targets.emails = this.withoutOwnReplies(targets.emails, role === "trash");
@@ -100,11 +121,8 @@ export class Commands {
     const { emails, bulk } = this.targets(given);
     const moved = { emails: this.withoutOwnReplies(emails, true), bulk };
     if (!store.isShared) lazyChunk.peek()?.offerToCancel(app, moved.emails);
-    const trash = store.mailboxByRole("trash");
-    const query = app.list.peek()?.query;
-    // Only a list of the trash destroys mail. In any other, a deleted row may stay, and be deleted again.
-    const isTrashList = trash && (trash.id === query?.mailboxId || query?.search?.isConfinedTo(trash.id));
-    if (!trash || !isTrashList) {
+    const trash = this.finalTrash;
+    if (!trash) {
       if (this.may("trash", given)) this.move("trash", t("deleted"), given);
       else this.withOwnMailbox("trash", (own) => this.transfer(app.store, own, true, t("deletedToOwn"), moved));
       return;
@@ -112,9 +130,9 @@ export class Commands {
     const isGarbage = ({ mailboxIds }: EmailState) => trash.id in mailboxIds;
     if (bulk) {
       const includes = (email: EmailState) => bulk.includes(email) && isGarbage(email);
-      const isEmptied = !query?.search && app.selection.isAll && !app.unreadOnly.peek();
+      const isEmptied = !app.list.peek()?.query.search && app.selection.isAll && !app.unreadOnly.peek();
       void this.destroyMany(trash, { ids: bulk.ids, includes }, t("deleteSelectedConfirm"), isEmptied);
-    } else if (app.selection.isEmpty) this.destroy(emails.filter(isGarbage), trash);
+    } else if (this.single || app.selection.isEmpty) this.destroy(emails.filter(isGarbage), trash);
     else {
       // Selected rows may be out of view, and another client may have moved their mail out of the trash.
       store.readPlaces(emails.map((email) => email.id)).then(
@@ -160,12 +178,11 @@ export class Commands {
     this.setKeyword({ emails, bulk: { ids, includes: () => true } }, "$seen", true, false, t("markedRead"));
   }
 
-  /** Permanently deletes all mail in the open folder. */
-  emptyMailbox(mailbox: Mailbox): void {
+  /** Permanently deletes all mail in a folder of the shown account. */
+  emptyMailbox(mailbox: Mailbox, question = t("emptyConfirm", { count: mailbox.totalEmails })): void {
     const state = this.app.list.peek()?.state;
     if (!state) return;
     const ids = queryExisting(this.app.shown, { inMailbox: mailbox.id }, state);
-    const question = t("emptyConfirm", { count: formatCount(mailbox.totalEmails) });
     void this.destroyMany(mailbox, { ids, includes: ({ mailboxIds }) => mailbox.id in mailboxIds }, question, true);
   }
 
@@ -202,8 +219,7 @@ export class Commands {
     const { app } = this;
     const ids = emails.map((email) => email.id);
     if (ids.length === 0 && !bulk) return;
-    const sourceId = app.list.peek()?.query.mailboxId ?? null;
-    const transfer = { from: app.shown, sourceId, to, mailboxId: id, isMove, text };
+    const transfer = { from: app.shown, sourceId: this.source, to, mailboxId: id, isMove, text };
     const targets = bulk ?? { ids: Promise.resolve(ids), includes: () => true };
     this.leaveMoved(!isMove ? null : bulk ? "" : this.nextAfter(ids));
     void requireLazyChunk().then(({ startTransfer }) => startTransfer(app, transfer, targets));
@@ -308,6 +324,9 @@ export class Commands {
     const { threadId } = this.app.route.peek();
     const gone = new Set(ids.map((id) => store.email(id)?.threadId));
     if (!list || !threadId || !gone.has(threadId)) return null;
+    const other = this.otherMessage(threadId);
+    // A search is open at its match, and would follow that into the trash.
+    if (other) return this.app.route.peek().emailId === this.single?.id ? other.id : null;
     const row = list.rowOfThread(threadId);
     for (const step of [1, -1]) {
       for (let other = row + step; other >= 0; other += step) {
@@ -317,6 +336,14 @@ export class Commands {
       }
     }
     return "";
+  }
+
+  /** A message that keeps the conversation open after a command on a single other one. */
+  private otherMessage(threadId: Id): EmailSummary | undefined {
+    const { app, single } = this;
+    if (!single || app.singleEmailId) return undefined;
+    const shown = app.route.peek().search ? app.shown.threadEmails(threadId) : app.openEmails;
+    return shown.findLast((email) => email.id !== single.id && app.isInConversation(email));
   }
 
   private leaveMoved(next: Id | null): void {

@@ -103,6 +103,7 @@ export class Selection {
     this.loading.value = abort;
     try {
       const ids = list.loadedRange(ends) ?? (await loadRows(list.store, list.query, ends, abort.signal));
+      if (list.query.search) await list.loadFiledMatches(ids);
       if (!abort.signal.aborted) this.set([...this.rows.peek().keys(), ...ids], null);
     } catch (error) {
       if (abort.signal.aborted) return;

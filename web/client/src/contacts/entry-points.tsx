@@ -4,13 +4,13 @@ import { useEffect, useMemo } from "preact/hooks";
 import type { App } from "../app.ts";
 import { whenUnanswered } from "../jmap/http.ts";
 import type { EmailAddress } from "../jmap/types.ts";
-import { findColleagues, loadContacts, mergeSuggestions, type Suggestion } from "../mail/contacts.ts";
+import { findColleagues, findRecipients, loadContacts, mergeSuggestions, type Suggestion } from "../mail/contacts.ts";
 import { findSenders } from "../mail/recent-senders.ts";
 import { t } from "../texts/index.ts";
 import { useApp } from "../ui/context.ts";
 import { useLoaded } from "../ui/loaded.ts";
 
-/** Colleagues and senders are looked up once typing has paused for this long. */
+/** Colleagues, earlier recipients and senders are looked up once typing has paused for this long. */
 const LOOKUP_DELAY_MS = 120;
 
 const LOOKUP_CHARS_MIN = 2;
@@ -61,6 +61,11 @@ export function useSuggestions(): Suggestion[] {
 export function useColleagues(typed: string): EmailAddress[] {
   const { connection } = useApp();
   return useLookup(typed, async (text) => (connection.supports("principals") ? findColleagues(connection, text) : []));
+}
+
+export function useEarlierRecipients(typed: string): EmailAddress[] {
+  const { store } = useApp();
+  return useLookup(typed, (text) => findRecipients(store, text));
 }
 
 export function useSenders(typed: string): EmailAddress[] {

@@ -12,6 +12,7 @@ import type { Email, GetResponse, Id, Identity } from "../jmap/types.ts";
 import { attachmentBytesMax } from "./account-limits.ts";
 import { parseAddresses, withoutDuplicates } from "./addresses.ts";
 import { patchOf } from "./changes.ts";
+import { addRecipients } from "./contacts.ts";
 import { type Attachment, type Draft, emailOf, fileOf, type Picture, type SentText, withQuote } from "./drafts.ts";
 import type { LocalDrafts } from "./local-drafts.ts";
 import { cancelScheduled, loadScheduled, waitingMailbox } from "./scheduled.ts";
@@ -341,14 +342,17 @@ export class Composition {
     return this.saving;
   }
 
-  /** Resolves to false if the user has written on meanwhile. Saves wait, as they delete the blobs that this uses. */
-  async saveAsTemplate(): Promise<boolean> {
+  /**
+   * Saves what `prepare` makes of the message. Resolves to false if the user has written on meanwhile. Saves wait, as they
+   * delete the blobs that this uses.
+   */
+  async saveAsTemplate(prepare: (draft: Draft, text: SentText) => [Draft, SentText]): Promise<boolean> {
     this.commitTyped();
     // Only a save uploads missing pictures, and makes the draft independent of an edited template.
     this.change({});
     const saved = this.save().then(async () => {
       const draft = this.current;
-      const templateId = await saveTemplate(this.store, draft, this.editorText);
+      const templateId = await saveTemplate(this.store, ...prepare(draft, this.editorText));
       const isCurrent = draft === this.current && !this.hasLocalInput;
       if (draft.templateId) this.draft.value = { ...this.current, templateId };
       return isCurrent;
@@ -463,11 +467,26 @@ export class Composition {
     await this.persist();
   }
 
+  private checkRoom(files: { name: string; size: number }[]): void {
+    const bytesMax = attachmentBytesMax(this.store.connection);
+    const bytes = [...this.shownAttachments, ...this.uploads.value, ...files].reduce((sum, { size }) => sum + size, 0);
+    if (bytes > bytesMax) throw new FileTooLarge(files.map(({ name }) => name).join(", "), bytesMax);
+  }
+
+  /** Attaches files that the server has. One with the name and size of an attachment is not added again. */
+  attachStored(files: Attachment[]): void {
+    const { attachments } = this.current;
+    const added = files.filter(
+      ({ name, size }) => !attachments.some((own) => !own.cid && own.name === name && own.size === size),
+    );
+    if (added.length === 0) return;
+    this.checkRoom(added);
+    this.change({ attachments: [...attachments, ...added] });
+  }
+
   /** Uploads a file; with a `cid`, it is shown inline. */
   async attach(file: File, cid: string | null = null): Promise<void> {
-    const bytesMax = attachmentBytesMax(this.store.connection);
-    const bytes = [...this.shownAttachments, ...this.uploads.value, file].reduce((sum, { size }) => sum + size, 0);
-    if (bytes > bytesMax) throw new FileTooLarge(file.name, bytesMax);
+    this.checkRoom([file]);
     const upload: FileUpload = {
       id: newId(),
       cid,
@@ -578,6 +597,7 @@ export class Composition {
   private async fileSent(order: SendOrder): Promise<void> {
     const { store, host, current, emailId } = this;
     if (!emailId) return;
+    this.undoSteps.push(addRecipients(store, [...current.to, ...current.cc, ...current.bcc]));
     this.undoSteps.push(() => removeTeamCopy(store, host.shared, emailId));
     await Promise.allSettled([
       ...[store, ...host.shared].map(async (account) => this.undoSteps.push(await markOriginal(account, current))),

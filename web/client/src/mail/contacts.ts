@@ -1,10 +1,14 @@
 /** Suggestions for recipients: people that the user has written to, contacts, groups and colleagues. */
 import type { Connection } from "../jmap/connection.ts";
-import type { EmailAddress, EmailSummary, GetResponse, QueryResponse } from "../jmap/types.ts";
+import type { Email, EmailAddress, Filter, GetResponse, QueryResponse } from "../jmap/types.ts";
 import { foldText, withoutDuplicates } from "./addresses.ts";
 import type { MailStore } from "./store.ts";
 
 const SENT_READ = 300;
+
+const MATCHES_READ = 100;
+
+const SEARCHED_WORDS_MAX = 6;
 
 const COLLEAGUES_READ = 20;
 
@@ -76,27 +80,46 @@ export async function findColleagues(connection: Connection, text: string): Prom
 /** Cached per store, because another user may sign in on the same page. */
 const loaded = new WeakMap<MailStore, Promise<EmailAddress[]>>();
 
-/** Loads the people written to, the most frequent first, once; a failed load is retried on the next call. */
+/** Loads the people written to lately, the most frequent first, once; a failed load is retried on the next call. */
 export function loadContacts(store: MailStore): Promise<EmailAddress[]> {
-  const contacts = loaded.get(store) ?? readContacts(store);
+  return keep(store, loaded.get(store) ?? readRecipients(store, [], SENT_READ));
+}
+
+function keep(store: MailStore, contacts: Promise<EmailAddress[]>): Promise<EmailAddress[]> {
   loaded.set(store, contacts);
   contacts.catch(() => loaded.delete(store));
   return contacts;
 }
 
-async function readContacts(store: MailStore): Promise<EmailAddress[]> {
+/** Adds the recipients of a message that was just sent or scheduled. Returns a function that undoes this. */
+export function addRecipients(store: MailStore, recipients: EmailAddress[]): () => Promise<unknown> {
+  const added = loaded.get(store)?.then((known) => withoutDuplicates([...known, ...recipients]));
+  if (added) void keep(store, added);
+  return async () => loaded.delete(store);
+}
+
+/** Searches all of Sent for the people who match `text`, and reads only the latest messages to them. */
+export function findRecipients(store: MailStore, text: string): Promise<EmailAddress[]> {
+  // The server would take an unfinished address for a whole one. In an address field, it finds the starts of words.
+  const words = text.match(/[\p{L}\p{M}\p{N}]{2,}/gu)?.slice(0, SEARCHED_WORDS_MAX) ?? [];
+  const inField = (field: string) => ({ [field]: words.join(" ") });
+  const anyField: Filter = { operator: "OR", conditions: ["to", "cc", "bcc"].map(inField) };
+  return words.length > 0 ? readRecipients(store, [anyField], MATCHES_READ) : Promise.resolve([]);
+}
+
+async function readRecipients(store: MailStore, conditions: Filter[], limit: number): Promise<EmailAddress[]> {
   const sent = store.mailboxByRole("sent");
   if (!sent) return [];
-  const batch = store.connection.batch(2);
+  const batch = store.connection.separateBatch();
   const query = batch.call<QueryResponse>("Email/query", {
-    filter: { inMailbox: sent.id },
+    filter: { operator: "AND", conditions: [{ inMailbox: sent.id }, ...conditions] },
     sort: [{ property: "receivedAt", isAscending: false }],
-    limit: SENT_READ,
+    limit,
   });
-  const emails = batch.call<GetResponse<EmailSummary>>("Email/get", {
+  const emails = batch.call<GetResponse<Email>>("Email/get", {
     "#ids": query.at("/ids"),
-    properties: ["to", "cc"],
+    properties: ["to", "cc", "bcc"],
   });
   const { list } = await emails.result;
-  return rankAddresses(list.flatMap((email) => [...(email.to ?? []), ...(email.cc ?? [])]));
+  return rankAddresses(list.flatMap(({ to, cc, bcc }) => [to, cc, bcc].flatMap((field) => field ?? [])));
 }

@@ -1,6 +1,7 @@
 /** Drafts of new messages, replies and forwards, and their JMAP representation. */
 import type { BodyPart, Email, EmailAddress, Id, Identity } from "../jmap/types.ts";
 import { formatAddress, isRecipient, isSameAddress, withoutDuplicates } from "./addresses.ts";
+import { mentionsAttachment } from "./attachment-phrases.ts";
 import { fileName } from "./file-names.ts";
 import { toFlowed } from "./flowed-writer.ts";
 
@@ -337,16 +338,6 @@ export function emailOf(draft: Draft, sent: SentText, mailboxId: Id, date = new 
   };
 }
 
-const ATTACHMENT_WORDS = [
-  "attach(ed|ments?|ing)?|enclosed",
-  "anhang|anhängen?|angehängt(e[mnrs]?)?|anbei|beigefügt(e[mnrs]?)?|in der anlage",
-  "ci-joint(e?s?)|pièces? jointes?|en pj|je (vous |te )?joins",
-  "adjunt(o|a|os|as|ad[oa]s?|amos|é)",
-];
-
-/** `\b` knows only ASCII letters. */
-const MENTIONS_ATTACHMENT = new RegExp(`(?<!\\p{L})(${ATTACHMENT_WORDS.join("|")})(?!\\p{L})`, "iu");
-
 /** The line above forwarded text, in any language. */
 const FORWARD_HEADING = /^-{5,} .* -{5,}$/m;
 
@@ -356,7 +347,7 @@ export function isAttachmentForgotten(draft: Draft, text: string, signature = ""
   const own = written.replace(/^>.*$/gm, "").replace(signature.trim(), "");
   // The subject of a reply or a forward is someone else's.
   const subject = draft.origin || draft.references?.length ? "" : draft.subject;
-  return draft.attachments.length === 0 && MENTIONS_ATTACHMENT.test(`${subject}\n${own}`);
+  return draft.attachments.length === 0 && mentionsAttachment(`${subject}\n${own}`);
 }
 
 /** True if the message has no subject, no file, and no text but the signature. */

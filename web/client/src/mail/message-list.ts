@@ -3,7 +3,7 @@ import { type ReadonlySignal, signal } from "@preact/signals";
 import type { EmailSummary, Filter, GetResponse, Id, QueryResponse, SearchSnippet, Thread } from "../jmap/types.ts";
 import type { Query } from "../search/query.ts";
 import { compareEmails, type SortOrder, sortOf } from "./sort-order.ts";
-import { type MailStore, SUMMARY_PROPERTIES } from "./store.ts";
+import { inParts, type MailStore, SUMMARY_PROPERTIES } from "./store.ts";
 
 const PAGE_ROWS = 40;
 
@@ -15,6 +15,9 @@ const LARGE_ACCOUNT_EMAILS = 10_000;
 
 /** Time for the browser to draw the first rows before they are counted. */
 const COUNT_DELAY_MS = 250;
+
+/** Emails per query for matches. Each is a condition, and Mailrook's limit of 250 includes the user's own. */
+const MATCHES_ASKED = 100;
 
 /** Properties of a conversation's other emails that its row needs. */
 export const MEMBER_PROPERTIES = ["id", "threadId", "mailboxIds", "keywords", "from", "to", "subject", "receivedAt"];
@@ -54,6 +57,8 @@ export class MessageList implements Rows {
   /** Email state string from the latest response. */
   state = "";
   private ids: (Id | undefined)[] = [];
+  /** Filed emails that match the search, besides those that represent the rows. */
+  private readonly filedMatches = new Set<Id>();
   private readonly freshPages = new Set<number>();
   private withdrawn: { row: number; id: Id }[][] = [];
   private firstRow = 0;
@@ -133,7 +138,41 @@ export class MessageList implements Rows {
       : this.rowEmails(id);
   }
 
-  /** Emails that a command on a row applies to: the conversation's emails in this mailbox, or only the row's own. */
+  /** The mailbox that mail leaves when it is moved; null if it leaves all. */
+  get sourceId(): Id | null {
+    const { mailboxId, search } = this.query;
+    return mailboxId ?? search?.separateMailboxIds.find((id) => search.isConfinedTo(id)) ?? null;
+  }
+
+  /** True for mail that is kept anywhere but in the inbox, Junk and Trash. */
+  private isFiled({ mailboxIds }: EmailSummary): boolean {
+    return Object.keys(mailboxIds).some((id) => !/^(inbox|junk|trash)$/.test(this.store.mailbox(id)?.role ?? ""));
+  }
+
+  /** Finds out which filed emails of these rows' conversations match the search. Until then, commands leave them alone. */
+  async loadFiledMatches(rows: Id[]): Promise<void> {
+    const { store, query } = this;
+    if (!query.search || !query.isByThread) return;
+    const members = rows.flatMap((row) => store.threadEmails(store.email(row)?.threadId ?? ""));
+    const shown = new Set(rows);
+    const filed = members.filter((member) => !shown.has(member.id) && this.isFiled(member));
+    for (const part of inParts(filed, MATCHES_ASKED)) {
+      // A filter cannot name emails, but it can name the seconds in which they arrived.
+      const utc = (ms: number) => `${new Date(ms).toISOString().slice(0, 19)}Z`;
+      const times = part.map(({ receivedAt }) => Date.parse(receivedAt));
+      const conditions = times.map((ms) => ({ after: utc(ms), before: utc(ms + 1_000) }));
+      const filter = { operator: "AND", conditions: [{ operator: "OR", conditions }, query.filter] };
+      const { ids } = await store.connection.separateBatch().call<QueryResponse>("Email/query", { filter }).result;
+      for (const { id } of part) this.filedMatches.delete(id);
+      for (const id of ids) this.filedMatches.add(id);
+      store.revision.value += 1;
+    }
+  }
+
+  /**
+   * Emails that a command on a row applies to: the conversation's emails in this mailbox, or only the row's own. A search
+   * result leaves out filed mail that does not match.
+   */
   rowEmails(id: Id): EmailSummary[] {
     const email = this.store.email(id);
     if (!email) return [];
@@ -143,7 +182,9 @@ export class MessageList implements Rows {
     const isInResult = (member: EmailSummary) =>
       member === email ||
       (this.store.isInConversation(member, null) && !this.store.isEditable(member) && !this.store.isScheduled(member));
-    const members = this.store.threadEmails(email.threadId);
+    const isSpared = (member: EmailSummary) =>
+      this.query.search && member !== email && !this.filedMatches.has(member.id) && this.isFiled(member);
+    const members = this.store.threadEmails(email.threadId).filter((member) => !isSpared(member));
     const own = members.filter((member) => (mailboxId ? mailboxId in member.mailboxIds : isInResult(member)));
     return own.length > 0 ? own : [email];
   }
@@ -287,6 +328,7 @@ export class MessageList implements Rows {
     if (isCounted) this.hasMore = false;
     this.takeRows(page * PAGE_ROWS, found);
     if (!isCounted && !isSearch) setTimeout(() => void this.refresh(), COUNT_DELAY_MS);
+    this.loadFiledMatches(found.ids).catch(() => {});
   }
 
   private takeRows(position: number, found: QueryResponse): void {

@@ -1,4 +1,5 @@
 /** Splits a plain-text message into text, quotes, signature and links, for display. */
+import { outlookQuoteStart } from "./outlook-quote.ts";
 
 export type TextBlock = { kind: "text" | "quote" | "signature"; text: string; isFolded: boolean };
 
@@ -36,6 +37,12 @@ export function textBlocks(text: string, mayFold = true): TextBlock[] {
   // The limit on links applies to each block, so many blocks would multiply it.
   const isCrowded = blocks.length > BLOCKS_MAX || 2 * (body.match(LINK)?.length ?? 0) > SPANS_MAX;
   if (isCrowded) return [{ kind: "text", text: body, isFolded: false }];
+  const all = body.split("\n");
+  const start = mayFold ? outlookQuoteStart(all) : -1;
+  if (start > 0) {
+    const quote: TextBlock = { kind: "quote", text: all.slice(start).join("\n"), isFolded: true };
+    return [...textBlocks(all.slice(0, start).join("\n"), false), quote];
+  }
   const result = blocks.flatMap((block, index): TextBlock[] => {
     // Only a trailing quote is folded: inline replies need their context.
     const isFolded = mayFold && block.kind === "quote" && index === blocks.length - 1 && index > 0;

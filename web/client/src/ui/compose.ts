@@ -8,6 +8,7 @@ import { continued, type Draft, emptyDraft, forward, replyTo, textToHtml } from 
 import { layOut } from "../mail/message-parts.ts";
 import { quotedContent, withWholeText } from "../mail/quoted-content.ts";
 import type { MailStore } from "../mail/store.ts";
+import { withCurrentSignature } from "../mail/template-signature.ts";
 import { UNTHREADED } from "../mail/templates.ts";
 import { t } from "../texts/index.ts";
 import { composersOf } from "./composers.ts";
@@ -65,7 +66,7 @@ export async function editDraft(app: App, id: Id): Promise<boolean> {
   return composers.find(id) ? editDraft(app, id) : write(app, draft, id);
 }
 
-async function draftOf({ connection }: App, email: Email, identities: Identity[]): Promise<Draft> {
+export async function draftOf({ connection }: App, email: Email, identities: Identity[]): Promise<Draft> {
   const whole = await withWholeText(connection, email);
   const content = await quotedContent(connection, whole, true);
   const attachments = await uploadUnpacked(connection, content.attachments);
@@ -75,7 +76,10 @@ async function draftOf({ connection }: App, email: Email, identities: Identity[]
 
 /** Opens a copy of a template. With `isEdit`, saving that as a template replaces the original. */
 export async function openTemplate(app: App, email: Email, isEdit: boolean): Promise<boolean> {
-  const draft = await draftOf(app, email, await app.requireIdentities());
+  const identities = await app.requireIdentities();
+  const saved = await draftOf(app, email, identities);
+  const identity = identities.find(({ id }) => id === saved.identityId);
+  const draft = withCurrentSignature(saved, identity);
   return write(app, { ...draft, ...UNTHREADED, ...(isEdit && { templateId: email.id }) }, null, true);
 }
 

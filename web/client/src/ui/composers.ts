@@ -8,6 +8,7 @@ import { Composition, type CompositionHost, type StoredDraft } from "../mail/com
 import { notedKeys, writeNote } from "../mail/draft-notes.ts";
 import { emptyDraft, textToHtml } from "../mail/drafts.ts";
 import { LocalDrafts } from "../mail/local-drafts.ts";
+import { forTemplate } from "../mail/template-signature.ts";
 import { vault } from "../session/vault.ts";
 import { mediumDate, t } from "../texts/index.ts";
 import { keyBuffer } from "./drafts.ts";
@@ -167,7 +168,9 @@ class Composers implements CompositionHost {
   /** The window of an edited template closes. Any other message stays, and can still be sent. */
   async saveAsTemplate(composition: Composition): Promise<void> {
     try {
-      const isCurrent = await composition.saveAsTemplate();
+      const isCurrent = await composition.saveAsTemplate((draft, text) =>
+        forTemplate(draft, text, composition.identity),
+      );
       this.app.notify(t("templateSaved"));
       if (!isCurrent || !composition.current.templateId || !composition.isOpen) return;
       this.remove(composition);

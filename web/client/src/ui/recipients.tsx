@@ -1,7 +1,7 @@
 /** Recipient field: each address becomes a chip, and known people and groups are suggested. */
 import { useSignal } from "@preact/signals";
 import { useLayoutEffect, useRef } from "preact/hooks";
-import { useColleagues, useSenders } from "../contacts/entry-points.tsx";
+import { useColleagues, useEarlierRecipients, useSenders } from "../contacts/entry-points.tsx";
 import type { EmailAddress } from "../jmap/types.ts";
 import {
   displayName,
@@ -19,6 +19,8 @@ import { useApp } from "./context.ts";
 const OFFERS_MAX = 6;
 
 const COLLEAGUE_OFFERS_MAX = 3;
+
+const EARLIER_OFFERS_MAX = 3;
 
 const SENDER_OFFERS_MAX = 3;
 
@@ -56,9 +58,16 @@ export function Recipients({ label, name, addresses, contacts, onChange, onText 
   // Colleagues arrive late, and follow the contacts so that the default offer stays in its place.
   const offers = matchingAddresses(contacts, typed.value, addresses).slice(0, OFFERS_MAX);
   offers.push(...matchingAddresses(colleagues, typed.value, [...addresses, ...offers]).slice(0, COLLEAGUE_OFFERS_MAX));
+  const earlier = useEarlierRecipients(typed.value);
+  offers.push(...matchingAddresses(earlier, typed.value, [...addresses, ...offers]).slice(0, EARLIER_OFFERS_MAX));
   // Anyone can become a sender, so a hasty Enter or Tab never takes one.
   const preset = offers.length > 0 ? defaultOffer(offers, typed.value) : -1;
-  const senders = senderOffers(useSenders(typed.value), typed.value, [...addresses, ...contacts, ...colleagues]);
+  const senders = senderOffers(useSenders(typed.value), typed.value, [
+    ...addresses,
+    ...contacts,
+    ...colleagues,
+    ...earlier,
+  ]);
   offers.push(...senders.slice(0, SENDER_OFFERS_MAX));
   const pick = picked.value;
   const chosen = pick

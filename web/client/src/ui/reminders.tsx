@@ -70,6 +70,7 @@ function FilterReminders() {
   }
   return (
     <div class="reminders" aria-live="polite">
+      {lazyChunk.value && <lazyChunk.value.QuotaWarning />}
       {vacation?.status === "on" && (
         <p class="reminder">
           <span>{vacation.text}</span>

@@ -1,13 +1,10 @@
 /** Settings page: browser settings, account settings, and signed-in browsers. */
 
 import { useSignal } from "@preact/signals";
-import { Fragment } from "preact";
-import { useEffect } from "preact/hooks";
-import type { GetResponse, Quota } from "../jmap/types.ts";
 import { changeSettings, type Settings, settings } from "../mail/settings.ts";
 import { canHandleMailto, offerToHandleMailto } from "../mailto-handler.ts";
 import { turnOffWebPush } from "../offline/web-push.ts";
-import { formatSize, t } from "../texts/index.ts";
+import { t } from "../texts/index.ts";
 import { LANGUAGES, languageName } from "../texts/languages.ts";
 import { CompactSetting } from "./compact-setting.tsx";
 import { useApp } from "./context.ts";
@@ -15,7 +12,9 @@ import { DisplayNameForm } from "./display-name-form.tsx";
 import { FormatsSetting } from "./formats.tsx";
 import { IconButton } from "./icons.tsx";
 import { IdentityForm } from "./identity-form.tsx";
+import { LabelSettings } from "./label-settings.tsx";
 import { Logins } from "./logins.tsx";
+import { QuotaUse } from "./quota.tsx";
 import { ImageSenders } from "./remote-images-line.tsx";
 import { Group } from "./settings-group.tsx";
 import { mayChangeLasting } from "./stay-signed-in.ts";
@@ -117,31 +116,6 @@ function Notifications() {
   );
 }
 
-function QuotaUse() {
-  const app = useApp();
-  const quotas = useSignal<Quota[]>([]);
-  useEffect(() => {
-    if (!app.connection.supports("quota")) return;
-    app.connection.call<GetResponse<Quota>>("Quota/get", { ids: null }).then(
-      ({ list }) => {
-        quotas.value = list.filter((quota) => quota.resourceType === "octets");
-      },
-      () => {},
-    );
-  }, []);
-  if (quotas.value.length === 0) return null;
-  return (
-    <Group title={t("quota")}>
-      {quotas.value.map(({ id, used, hardLimit }) => (
-        <Fragment key={id}>
-          <p>{t("quotaUsed", { used: formatSize(used), limit: formatSize(hardLimit) })}</p>
-          <progress value={used} max={hardLimit} aria-label={t("quota")} />
-        </Fragment>
-      ))}
-    </Group>
-  );
-}
-
 export function SettingsView() {
   const app = useApp();
   return (
@@ -151,6 +125,7 @@ export function SettingsView() {
         <h1>{t("settings")}</h1>
       </header>
       <Appearance />
+      <LabelSettings />
       <ImageSenders />
       <DisplayNameForm />
       {app.identities.value.length > 0 && (

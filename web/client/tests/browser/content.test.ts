@@ -304,7 +304,16 @@ test("only the old text of a reply is folded", async () => {
   const gmail = (inner: string) => `See below<div class="gmail_quote">${inner}</div>`;
   const cite = (inner: string) => `<blockquote type="cite">${inner}</blockquote>`;
   const old = "<div>Ben wrote:</div><blockquote>Old</blockquote>";
+  const outlook = (own: string, from: string, text: string) =>
+    `<div class=WordSection1><p>${own}</p><p>&nbsp;</p><div><div style="border:none;border-top:solid #E1E1E1 1.0pt">
+    <p><b>${from}:</b> Ben<br><b>Sent:</b> Monday<br><b>Subject:</b> Plan</p></div></div><p>${text}</p><p>Old</p></div>`;
+  const web = '<hr><div id="divRplyFwdMsg"><b>Von:</b> Ben</div><div>Old</div><div>Old</div>';
   const cases: [prefix: string, html: string, isFolded: boolean][] = [
+    ["RE", outlook("New", "Feladó", `Old${cite("Old")}`), true],
+    ["AW", `<div>New</div>${web}`, true],
+    ["RE", "New<br>-----Original Message-----<br>From: Ben<br><br>Old", true],
+    ["RE", outlook("", "From", "New"), false],
+    ["RE", outlook("Thanks", "From", "Old <b><i>[Anna]</i></b> New"), false],
     ["Re", gmail(old), true],
     ["AW", `Yes${cite("Old")}Clara`, true],
     ["Re", gmail(`${old}<div>New</div><blockquote>Old</blockquote>`), false],
@@ -318,6 +327,8 @@ test("only the old text of a reply is folded", async () => {
   for (const [index, [prefix, html, isFolded]] of cases.entries()) {
     await open(`${prefix}: Quote ${index}`, html);
     assert.equal(await page.frameLocator("iframe").locator("details").count(), Number(isFolded), html);
+    const shown = await page.frameLocator("iframe").locator("body").innerText();
+    assert.ok(shown.includes("New") === html.includes("New") && !(isFolded && /Old|Ben/.test(shown)), shown);
   }
   await open("Fwd: Plain", `Look\n${"> New\n".repeat(5)}`, "text/plain");
   assert.equal(await page.locator(".quote-fold").count(), 0);

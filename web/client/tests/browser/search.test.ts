@@ -206,6 +206,38 @@ test("search: filing a result spares Sent and Trash, and selecting all takes onl
   await expectSoon(roles, ["trash", "sent", "trash", "archive"]);
 });
 
+test("search: deleting a result leaves filed mail that did not match", { skip }, async () => {
+  await add("archive", "Tender", "The contract.");
+  await add("archive", "Re: Tender", "A narwhal.");
+  await add("inbox", "Re: Tender", "That narwhal again.");
+  const answered = page.waitForResponse((response) => response.request().postData()?.includes('"before"') ?? false);
+  await search("narwhal", ["Re: Tender"]);
+  await (await answered).finished();
+  await page.locator(".row").getByRole("checkbox").click();
+  await page.locator(".selection-bar").getByRole("button", { name: "Delete" }).click();
+  await expectRows([]);
+  await search("in:archive tender", ["Tender"]);
+});
+
+test("search: the start of an address finds it in Sent", { skip }, async () => {
+  const field = page.getByRole("combobox", { name: "To", exact: true });
+  /** Replaces the last lookup's results with none. */
+  const missOnce = async () => {
+    const answered = page.waitForResponse((response) => response.request().postData()?.includes('"bcc":"zz"') ?? false);
+    await field.fill("zz");
+    await (await answered).finished();
+  };
+  await page.keyboard.press("c");
+  await missOnce();
+  await add("sent", "Order", "Two.", { bcc: [{ name: "Jörg Quast", email: "sales.north@old-firm.example" }] });
+  for (const typed of ["sal", "sales.nor", "sales.north@old-f", "sales.north@old-firm.exa", "jorg qu"]) {
+    await field.fill(typed);
+    await page.getByRole("option", { name: "Jörg Quast" }).waitFor();
+    await missOnce();
+  }
+  await page.locator(".composer").getByRole("button", { name: "Discard" }).click();
+});
+
 /** Clicks the only row's Delete button, and returns the notices of permanent deletions once the page is drawn. */
 async function deleteRow(): Promise<number> {
   await page.locator(".row").getByRole("button", { name: "Delete", includeHidden: true }).dispatchEvent("click");

@@ -219,6 +219,56 @@ test("a template keeps its file and its picture when it is edited and used, and 
   await row("Greeting").waitFor({ state: "detached" });
 });
 
+test("a template is used with the current signature, and keeps what was typed below the old one", async () => {
+  const earlier = "<div>Dear all</div><div><br></div><div data-signature><div>Tel 111</div><div>P.S. Soon</div></div>";
+  await write("Welcome");
+  await editor().press("Control+Home");
+  await page.keyboard.type("Hello");
+  await page.keyboard.press("Control+End");
+  await page.keyboard.type("\nSee you");
+  await button("Save as template").click();
+  await page.getByText("Saved to Templates").waitFor();
+  await page.locator(".composer").getByRole("button", { name: "Discard" }).click();
+  const templates = server.jmap.mailboxes.find(({ name }) => name === "Templates")?.id ?? "";
+  const old = server.jmap.email(server.jmap.deliver("Earlier", earlier, "text/html"));
+  Object.assign(old ?? {}, { from: server.jmap.identities, mailboxIds: { [templates]: true } });
+  Object.assign(server.jmap.identities[0] ?? {}, { textSignature: "Tel 222" });
+  await page.getByRole("link", { name: "Templates" }).click();
+  await page.reload();
+  for (const [subject, text] of [
+    ["Welcome", "Hello\n\nTel 222\nSee you\n"],
+    ["Earlier", "Dear all\n\nTel 222\nP.S. Soon\n"],
+  ] as const) {
+    await page.locator(".row a", { hasText: subject }).click();
+    await page.getByRole("heading", { name: subject }).waitFor();
+    await button("Use template").click();
+    await recipients().fill("clara@example.org");
+    await button("Send").click();
+    assert.equal((await sentEmail()).bodyValues.text?.value.replaceAll("\r", ""), text);
+    server.jmap.sent.length = 0;
+  }
+});
+
+test("a full account shows its usage until Trash is emptied, and a refused send says so", async () => {
+  const banner = page.locator(".quota-warning");
+  const trash = server.jmap.mailboxes.find(({ role }) => role === "trash")?.id ?? "";
+  const kept = [...server.jmap.emails.values()].filter(({ mailboxIds }) => !mailboxIds[trash]).map(({ id }) => id);
+  server.jmap.isFull = true;
+  server.jmap.quota.used = server.jmap.quota.hardLimit;
+  Object.assign(server.jmap.email(server.jmap.deliver("Large", "")) ?? {}, { mailboxIds: { [trash]: true } });
+  await banner.getByText("Your mailbox is full: 10 GB of 10 GB used.").waitFor();
+  await write("Urgent");
+  await button("Send").click();
+  await page.locator(".composer").getByText("then empty Trash").waitFor();
+  await expectAccessible(page, ".reminders");
+  await button("Empty Trash").click();
+  server.jmap.quota.used = 0;
+  await page.getByRole("dialog").getByText("all messages in Trash").waitFor();
+  await page.getByRole("dialog").getByRole("button", { name: "Delete permanently" }).click();
+  await banner.waitFor({ state: "detached" });
+  assert.deepEqual([...server.jmap.emails.keys()], kept);
+});
+
 test("deleting a scheduled message that waits in Sent offers to cancel it", async () => {
   server.jmap.hasScheduledRole = false;
   await write("Regret");

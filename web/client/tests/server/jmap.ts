@@ -51,6 +51,7 @@ export class JmapServer {
   readonly listeners = new Set<(states: Record<string, string>) => void>();
   /** There is no room for new emails. */
   isFull = false;
+  readonly quota = { id: "q1", resourceType: "octets", used: 3_210_000_000, hardLimit: 10_000_000_000 };
   /** False below feature level 15. */
   hasScheduledRole = true;
   readonly mailboxes: Omit<Mailbox, "totalEmails" | "unreadEmails" | "totalThreads" | "unreadThreads">[] = [];
@@ -257,15 +258,7 @@ export class JmapServer {
         );
         return [[name, { oldState: null, newState: this.state, updated: args.update }]];
       case "Quota/get":
-        return [
-          [
-            name,
-            this.get(
-              [{ id: "q1", resourceType: "octets", used: 3_210_000_000, hardLimit: 10_000_000_000, scope: "account" }],
-              args,
-            ),
-          ],
-        ];
+        return [[name, this.get([this.quota], args)]];
       case "Thread/get":
         return [[name, this.getThreads(args.ids as Id[])]];
       case "Email/get":
@@ -432,6 +425,8 @@ export class JmapServer {
     const fields: Record<string, () => string> = {
       from: () => text(email.from),
       to: () => text(email.to),
+      cc: () => text(email.cc),
+      bcc: () => text(email.bcc),
       subject: () => email.subject ?? "",
       attachmentName: () => email.attachments.map((part) => part.name ?? "").join(" "),
       body: () => Object.values(email.bodyValues).reduce((all, { value }) => `${all} ${value}`, ""),
@@ -439,7 +434,8 @@ export class JmapServer {
     };
     return Object.entries(filter).every(([name, value]) => {
       const phrase = String(value).replace(/^"(.*)"$/, "$1");
-      if (name in fields) return fields[name]?.().toLowerCase().includes(phrase.toLowerCase());
+      const words = phrase === value ? phrase.split(" ") : [phrase];
+      if (name in fields) return words.every((word) => fields[name]?.().toLowerCase().includes(word.toLowerCase()));
       if (name === "inMailbox") return value in email.mailboxIds;
       if (name === "inMailboxOtherThan") return Object.keys(email.mailboxIds).some((id) => !value.includes(id));
       if (name === "header") return value[1] === `<${email.messageId?.[0]}>`;
