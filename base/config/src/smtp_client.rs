@@ -72,6 +72,11 @@ settings! {
         /// Authenticates inbound mail by the original client, which this one names in the header.
         gateway: Option<bool>, boolean, reloadable, agree(Front), example(true),
             default_is("`true` for a gateway");
+        /// Networks of a gateway's inner hops, which are skipped in `Received` like `networks` and
+        /// loopback. They get no rights.
+        #[serde(skip_serializing_if = "Vec::is_empty")]
+        inner_hops: Vec<NetworkSetting>, string_list(network),
+            reloadable, agree(Front), example(["10.1.0.0/24"]);
         /// Treats all of the client's senders as authenticated. Only for a server that passes on no
         /// mail from outside.
         senders_authenticated: Option<bool>, boolean, reloadable, agree(Front), example(true),
@@ -271,6 +276,9 @@ fn check_unused_keys(client: &SmtpClientConfig, entry: &TableReader<'_, '_>) {
     } else if !client.local_users.is_empty() {
         let keys = ["spam_filter", "gateway", "senders_authenticated", "spam_header"];
         refuse(&keys, "it does not apply to local users");
+    }
+    if !client.gateway() {
+        refuse(&["inner_hops"], "it needs preset = \"gateway\", or gateway = true");
     }
     if entry.line_of("spam_header").is_none() {
         refuse(&["spam_value"], "it needs spam_header");

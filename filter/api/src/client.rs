@@ -18,8 +18,8 @@ pub struct ClientFiltering {
     pub spam_header: Option<String>,
     /// Beginning of that field's value for spam, in any case.
     pub spam_value: String,
-    /// Networks of the client's entry.
-    pub networks: Vec<IpNetwork>,
+    /// Networks of a gateway's own hosts, whose hops are skipped in `Received`.
+    pub own_hops: Vec<IpNetwork>,
 }
 
 impl Default for ClientFiltering {
@@ -31,7 +31,7 @@ impl Default for ClientFiltering {
             senders_authenticated: false,
             spam_header: None,
             spam_value: String::new(),
-            networks: Vec::new(),
+            own_hops: Vec::new(),
         }
     }
 }

@@ -4,7 +4,7 @@
 //! above names another host of the gateway. The sender may have written all the rest, and also the
 //! HELO name within a field.
 
-use std::net::IpAddr;
+use std::{borrow::Cow, net::IpAddr};
 
 use mailrook_mime::parse_header_fields;
 use mailrook_net::IpNetwork;
@@ -19,62 +19,78 @@ pub(crate) struct OriginalClient {
     pub(crate) helo: String,
 }
 
-/// Reason why the header names no client.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum UnknownClient {
-    /// The gateway wrote no address.
-    Missing,
-    /// Its field has several readings, which the sender's own text can cause.
-    Ambiguous,
+/// True if the topmost field records no connection, as for the gateway's own mail. No sender can
+/// cause that: its text only lengthens this field, though it may have written the lower ones.
+pub(crate) fn gateway_names_no_client(message: &[u8]) -> bool {
+    let topmost = received_fields(message).next().flatten();
+    topmost.is_some_and(|text| match from_clause(&text)[..] {
+        [] => true,
+        [name] => parse_address(name).is_none(),
+        _ => false,
+    })
+}
+
+/// Returns the text of each `Received` field, or `None` for one that is too long.
+fn received_fields(message: &[u8]) -> impl Iterator<Item = Option<Cow<'_, str>>> {
+    let fields = parse_header_fields(message).filter(|field| field.has_name("Received"));
+    fields.map(|field| {
+        (field.value.len() <= FIELD_BYTES_MAX).then(|| String::from_utf8_lossy(field.value))
+    })
+}
+
+/// Returns the words between an opening "from" and the last "by".
+fn from_clause(field: &str) -> Vec<&str> {
+    let mut words = field.split_ascii_whitespace();
+    if !words.next().is_some_and(|word| word.eq_ignore_ascii_case("from")) {
+        return Vec::new();
+    }
+    let mut words: Vec<&str> = words.collect();
+    words.truncate(words.iter().rposition(is_by).unwrap_or(0));
+    words
+}
+
+fn is_by(word: &&str) -> bool {
+    word.eq_ignore_ascii_case("by")
 }
 
 impl OriginalClient {
-    /// Like [`OriginalClient::search`], without the reason for a failure.
-    pub(crate) fn find(message: &[u8], gateway: &[IpNetwork]) -> Option<OriginalClient> {
-        OriginalClient::search(message, gateway).ok()
+    /// Returns the client in the topmost field.
+    pub(crate) fn latest(message: &[u8]) -> Option<OriginalClient> {
+        OriginalClient::parse(&received_fields(message).next()??)
     }
 
-    /// Returns the latest client outside the networks of `gateway`.
-    pub(crate) fn search(
-        message: &[u8],
-        gateway: &[IpNetwork],
-    ) -> Result<OriginalClient, UnknownClient> {
-        for field in parse_header_fields(message).filter(|field| field.has_name("Received")) {
-            let client = OriginalClient::parse(field.value)?;
-            if !gateway.iter().any(|own| own.contains(client.address)) {
-                return Ok(client);
-            }
-        }
-        Err(UnknownClient::Missing)
-    }
-
-    fn parse(value: &[u8]) -> Result<OriginalClient, UnknownClient> {
-        if value.len() > FIELD_BYTES_MAX {
-            return Err(UnknownClient::Ambiguous);
-        }
-        let text = String::from_utf8_lossy(value);
-        let words: Vec<&str> = text.split_ascii_whitespace().collect();
-        let is_by = |word: &&str| word.eq_ignore_ascii_case("by");
-        let end = words.iter().rposition(is_by).unwrap_or(0);
-        let [from, name, comments @ ..] = &words[..end] else {
-            return Err(UnknownClient::Missing);
+    /// Returns the latest client outside loopback and `own_hops`. The search ends at a field that
+    /// has no address, or several readings.
+    pub(crate) fn find(message: &[u8], own_hops: &[IpNetwork]) -> Option<OriginalClient> {
+        let is_own = |address: IpAddr| {
+            address.is_loopback() || own_hops.iter().any(|own| own.contains(address))
         };
-        if !from.eq_ignore_ascii_case("from") {
-            return Err(UnknownClient::Missing);
-        }
+        let mut clients =
+            received_fields(message).map_while(|field| OriginalClient::parse(&field?));
+        clients.find(|client| !is_own(client.address))
+    }
+
+    fn parse(field: &str) -> Option<OriginalClient> {
+        let clause = from_clause(field);
+        let (name, comments) = clause.split_first()?;
         // The sender can put a second "by" into the HELO name, a certificate or an envelope address.
         let first_by = comments.iter().position(is_by);
         let (certain, doubtful) = comments.split_at(first_by.unwrap_or(comments.len()));
         let has_address = |word: &&str| parse_address(word.trim_matches(['(', ')'])).is_some();
-        match OriginalClient::from_clause(name, certain) {
-            Some(client) if !doubtful.iter().any(has_address) => Ok(client),
-            _ if comments.iter().any(has_address) => Err(UnknownClient::Ambiguous),
-            _ => Err(UnknownClient::Missing),
+        if doubtful.iter().any(has_address) {
+            return None;
         }
+        // Exim writes only the address if the client has no host name, and greeted with its address.
+        let before_envelope = field.split('<').next().unwrap_or_default();
+        if certain.is_empty() && before_envelope.contains("(Exim ") {
+            let address = parse_address(name).filter(|_| name.starts_with('['))?;
+            return Some(OriginalClient { address, helo: (*name).to_owned() });
+        }
+        OriginalClient::from_words(name, certain)
     }
 
     /// Parses the words between "from" and "by"; `None` unless they have exactly one address.
-    fn from_clause(name: &str, comments: &[&str]) -> Option<OriginalClient> {
+    fn from_words(name: &str, comments: &[&str]) -> Option<OriginalClient> {
         let (mut helo, mut addresses) = (name, Vec::new());
         // For a client without a host name, Exim puts the address where others put the HELO name.
         let is_exim = |word: &&str| {
@@ -152,6 +168,30 @@ mod tests {
     fn second_by_without_an_address_does_not_hide_the_client() {
         let field = "from a.test (mx.test [192.0.2.7]) by gw (envelope-from <\"a by b\"@a.test>)";
         assert_eq!(find(field).unwrap(), "a.test 192.0.2.7");
+    }
+
+    #[test]
+    fn loopback_hops_are_skipped() {
+        for hop in
+            ["gw (localhost [127.0.0.1])", "pps.filterd (gw [IPv6:::1])", "[127.0.0.2] (helo=gw)"]
+        {
+            let fields = format!("from {hop} by gw\r\nReceived: from a.test ([192.0.2.7]) by gw");
+            assert_eq!(find(&fields).unwrap(), "a.test 192.0.2.7", "{hop}");
+        }
+    }
+
+    #[test]
+    fn lone_literal_is_the_client_only_for_exim() {
+        let exim =
+            "from [192.0.2.7]\r\n\tby gw with esmtp (Exim 4.96)\r\n\t(envelope-from <a@a.test>)";
+        assert_eq!(find(exim).unwrap(), "[192.0.2.7] 192.0.2.7");
+        for field in [
+            "from [192.0.2.7] by gw for <\"(Exim 4.96)\"@a.test>",
+            "from [192.0.2.7] by gw (Exim 4.96) (unknown [198.51.100.7]) by gw",
+            "from 192.0.2.7 by gw with local (Exim 4.96)",
+        ] {
+            assert_eq!(find(field), None, "{field}");
+        }
     }
 
     #[test]

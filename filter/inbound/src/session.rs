@@ -19,7 +19,7 @@ use crate::{
     hook_adapter::{self, HelloDetails, HookAdapter},
     inbound::{InboundConnection, is_for_abuse_contact},
     metrics::count,
-    original_client::{OriginalClient, UnknownClient},
+    original_client::{OriginalClient, gateway_names_no_client},
     upstream,
 };
 
@@ -78,11 +78,10 @@ impl SpamFilterSession {
             let client = (self.client.ip).map(|address| OriginalClient { address, helo });
             return Ok(upstream::authenticate(state, client.as_ref(), false, message).await);
         }
-        let client = OriginalClient::search(&message.octets, &filtering.networks);
+        let client = OriginalClient::find(&message.octets, &filtering.own_hops);
         // Without the original client, genuine mail that relies on SPF fails DMARC too. But a sender
         // must gain nothing by obscuring its address.
-        let enforces_dmarc = !matches!(client, Err(UnknownClient::Missing));
-        let client = client.ok();
+        let enforces_dmarc = !gateway_names_no_client(&message.octets);
         let mut assessment = match &client {
             Some(client) if filtering.spam_filter && state.settings.enabled => {
                 let mut inbound = InboundConnection::new(state, client.address);
@@ -261,7 +260,7 @@ impl mail_filter::FilterSession for SpamFilterSession {
     fn original_client(&self, peer: Option<IpAddr>, message: &[u8]) -> Option<IpAddr> {
         let filtering = &self.client.filtering;
         match filtering.is_gateway {
-            true => OriginalClient::find(message, &filtering.networks).map(|client| client.address),
+            true => OriginalClient::find(message, &filtering.own_hops).map(|client| client.address),
             false => peer,
         }
     }

@@ -72,6 +72,6 @@ pub(crate) fn filtering(entry: &SmtpClientConfig) -> ClientFiltering {
         senders_authenticated: entry.senders_authenticated(),
         spam_header: entry.spam_header.clone(),
         spam_value: entry.spam_value().to_owned(),
-        networks: entry.networks.iter().map(|network| network.0).collect(),
+        own_hops: entry.networks.iter().chain(&entry.inner_hops).map(|network| network.0).collect(),
     }
 }

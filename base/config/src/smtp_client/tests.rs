@@ -17,6 +17,7 @@ fn unsafe_and_ineffective_entries_are_refused() {
         ("preset = 'device'; networks = ['::1']", "senders is missing"),
         ("preset = 'gateway'; networks = ['::1']; relay = true", "never relays"),
         ("preset = 'gateway'; networks = ['::1']; senders = ['*']", "remove senders"),
+        ("preset = 'mta'; networks = ['::1']; inner_hops = ['10.0.0.0/8']", "remove inner_hops"),
     ] {
         let found = parse(&format!("[[smtp_client]]\n{}", keys.replace("; ", "\n")));
         assert!(found.unwrap_err().contains(error), "{keys}");

@@ -206,6 +206,12 @@ async fn sender_who_obscures_the_client_does_not_evade_dmarc() {
         ("x by y (z [198.51.100.7])", "Junk"),
         ("x (x [192.0.2.7]) (z [198.51.100.7])", "Junk"),
         ("x (HELO (198.51.100.7)", "Junk"),
+        ("[198.51.100.7]", "Junk"),
+        ("x (ident@198.51.100.7)", "Junk"),
+        // The sender may have written what follows a skipped hop, or left it out.
+        ("gw ([127.0.0.1])", "Junk"),
+        ("gw ([127.0.0.1]) by gw\nReceived: from x", "Junk"),
+        ("gw ([10.0.0.1]) by gw\nReceived:", "Junk"),
         ("x", "INBOX"),
     ] {
         let rig = rig("").await;
@@ -213,5 +219,26 @@ async fn sender_who_obscures_the_client_does_not_evade_dmarc() {
         let text = message(&format!("Received: from {clause} by gw\n"), "a@bank.test");
         let reply = front.send(GATEWAY, "a@bank.test", &text).await;
         assert_eq!(front.mail(mailbox).await.len(), 1, "{clause}: {reply}");
+    }
+}
+
+#[tokio::test]
+async fn inner_hops_are_skipped_and_get_no_rights() {
+    let rig = rig("inner_hops = ['10.9.0.0/16']").await;
+    add(&rig, Action::Reject, "good.test").await;
+    add(&rig, Action::Allow, SENDER).await;
+    let front = rig.front();
+    let loopback = "Received: from gw (localhost [127.0.0.1]) by gw\n";
+    let inner = "Received: from edge (10.9.0.5) by hub (10.9.0.6)\n";
+    let unlisted = "Received: from edge (10.8.0.5) by hub (10.9.0.6)\n";
+    for (peer, hops, code) in [
+        (GATEWAY, loopback.to_owned(), "250"),
+        (GATEWAY, format!("{loopback}{inner}"), "250"),
+        (GATEWAY, unlisted.to_owned(), "550"),
+        // Like any stranger, and unlike a gateway, it is greylisted.
+        ("10.9.0.5:1234", String::new(), "451"),
+    ] {
+        let reply = front.send(peer, SENDER, &message(&format!("{hops}{GENUINE}"), SENDER)).await;
+        assert!(reply.starts_with(code), "{peer} {hops}: {reply}");
     }
 }
