@@ -237,7 +237,8 @@ impl PastMessage {
 
     /// Sender and subject, formatted for display.
     pub(super) fn sender_and_subject(&self) -> (String, String) {
-        let Ok(parsed) = ParsedMessageDetail::decode(&self.detail.detail) else {
+        let Ok(parsed) = ParsedMessageDetail::decode_copy(&self.detail.prefix, &self.detail.detail)
+        else {
             return Default::default();
         };
         let from = parsed.envelope.from.first().map(address_text);
@@ -263,7 +264,8 @@ impl PastMessage {
         if words.is_empty() {
             return true;
         }
-        let Ok(parsed) = ParsedMessageDetail::decode(&self.detail.detail) else {
+        let Ok(parsed) = ParsedMessageDetail::decode_copy(&self.detail.prefix, &self.detail.detail)
+        else {
             return false;
         };
         let envelope = parsed.envelope;

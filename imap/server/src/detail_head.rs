@@ -67,6 +67,12 @@ impl<'a> DetailHead<'a> {
         let (_header_start, body_start): (u32, u32) = take(&mut bytes)?;
         Ok(DetailHead { date, subject, addresses, in_reply_to, message_id, body_start })
     }
+
+    /// True if `Date`, `From` or `Message-ID` is missing, which delivery may have added.
+    pub(crate) fn may_lack_added_field(&self) -> bool {
+        let [from, ..] = &self.addresses;
+        self.date.is_none() || from.0.is_empty() || self.message_id.is_none()
+    }
 }
 
 impl<'a> Iterator for StoredAddresses<'a> {

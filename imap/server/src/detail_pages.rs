@@ -69,7 +69,7 @@ impl DetailPages {
 
 /// Decodes the stored details of a message.
 pub(crate) fn decode_detail(stored: &MessageDetail) -> Result<ParsedMessageDetail, StoreError> {
-    ParsedMessageDetail::decode(&stored.detail).map_err(|error| {
+    ParsedMessageDetail::decode_copy(&stored.prefix, &stored.detail).map_err(|error| {
         let uid = stored.uid;
         StoreError::Internal(format!("cannot read the details of message {uid}: {error}"))
     })

@@ -4,7 +4,7 @@
 use std::borrow::Cow;
 
 use mailrook_kv::RecordError;
-use mailrook_mime::{SentDate, count_bare_lfs, to_crlf};
+use mailrook_mime::{SentDate, count_bare_lfs, parse_date, parse_structure, to_crlf};
 use mailrook_shard::{BodyChunk, BodySource, NewMessageBody, read_thread_keys};
 use mailrook_types::{BlobHash, BodyPart, Envelope};
 use serde::{Deserialize, Serialize};
@@ -277,6 +277,33 @@ impl ParsedMessageDetail {
         let mut detail = ParsedMessageDetail::decode(bytes)?;
         detail.thread_keys = None;
         Ok(detail.encode())
+    }
+
+    /// Decodes the details of a recipient's copy, as readers see it: a missing `Date`, `From` or
+    /// `Message-ID` is taken from `prefix`, the header fields added at delivery.
+    ///
+    /// # Errors
+    /// Fails if the bytes are not valid encoded message details.
+    pub fn decode_copy(prefix: &[u8], bytes: &[u8]) -> Result<ParsedMessageDetail, RecordError> {
+        let mut detail = ParsedMessageDetail::decode(bytes)?;
+        let own = &mut detail.envelope;
+        if own.date.is_some() && !own.from.is_empty() && own.message_id.is_some() {
+            return Ok(detail);
+        }
+        let (added, _) = parse_structure(prefix);
+        if own.date.is_none() {
+            detail.sent = added.date.as_deref().and_then(parse_date);
+            own.date = added.date;
+        }
+        if own.from.is_empty() {
+            for list in [&mut own.from, &mut own.sender, &mut own.reply_to] {
+                if list.is_empty() {
+                    list.clone_from(&added.from);
+                }
+            }
+        }
+        own.message_id = own.message_id.take().or(added.message_id);
+        Ok(detail)
     }
 
     /// Decodes the stored form.

@@ -308,7 +308,7 @@ impl AccountIndex {
     }
 
     fn read_text(&self, id: u64) -> io::Result<Option<(Entry, SearchedText, Reservation)>> {
-        let Some((hash, structure)) = self.replica.message(self.account, id)? else {
+        let Some((hash, structure, prefix)) = self.replica.message(self.account, id)? else {
             return Ok(None);
         };
         let ranges = SearchedText::ranges(&structure);
@@ -322,7 +322,9 @@ impl AccountIndex {
             has_binary_parts: !binary_parts(&structure).is_empty(),
             text_offset: None,
         };
-        Ok(Some((entry, SearchedText::read(&structure, &bytes), memory)))
+        let mut text = SearchedText::read(&structure, &bytes);
+        text.add_header(&prefix);
+        Ok(Some((entry, text, memory)))
     }
 
     pub(crate) fn check_space(&self) -> io::Result<()> {

@@ -113,7 +113,8 @@ impl WordIndex {
         id: u64,
     ) -> io::Result<Extracted> {
         let replica = self.replica(shard);
-        let Some((hash, structure)) = blocking(move || replica.message(account, id)).await? else {
+        let Some((hash, structure, _)) = blocking(move || replica.message(account, id)).await?
+        else {
             return Ok(None);
         };
         let mut texts = AttachmentTexts::new();

@@ -53,17 +53,18 @@ impl Replica {
         result.ok_or(REPLICA_ERROR)?.map_err(replica_error)
     }
 
-    /// Returns the body hash and the structure of a message, unless it has been purged.
+    /// Returns the body hash, the structure and the header fields added at delivery of a message,
+    /// unless it has been purged.
     pub(crate) fn message(
         &self,
         account: AccountId,
         id: u64,
-    ) -> io::Result<Option<(BlobHash, BodyPart)>> {
+    ) -> io::Result<Option<(BlobHash, BodyPart, Vec<u8>)>> {
         let Some(stored) = self.read(|view| stored_messages::detail(view, account, id))? else {
             return Ok(None);
         };
         let detail = ParsedMessageDetail::decode(&stored.detail).map_err(replica_error)?;
-        Ok(Some((stored.hash, detail.structure)))
+        Ok(Some((stored.hash, detail.structure, stored.prefix)))
     }
 
     /// Reads ranges of a body. Consecutive ranges in one chunk share its read.

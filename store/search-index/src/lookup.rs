@@ -4,7 +4,7 @@ use std::{cell::Cell, io, time::Duration};
 
 use futures::future::BoxFuture;
 use mailrook_mailbox::stored_messages;
-use mailrook_search_text::{Keyword, KeywordMatcher, TermPattern};
+use mailrook_search_text::{Field, Keyword, KeywordMatcher, TermPattern};
 use mailrook_store_api::{
     AttachmentTexts, KeywordMatches, LocalWordIndex, MessageSet, WordMatches, WordReply,
     WordRequest,
@@ -119,10 +119,14 @@ fn find(
     let mut matches = Vec::new();
     for keyword in keywords {
         let matcher = KeywordMatcher::new(keyword);
-        matches.push(KeywordMatches {
-            certain: find_all(index, matcher.sufficient())?,
-            possible: find_all(index, matcher.necessary())?,
-        });
+        let certain = message_set(&find_all(index, matcher.sufficient())?);
+        let mut possible = find_all(index, matcher.necessary())?;
+        // Entries that release 0.4.0 wrote lack a `From` that was added at delivery.
+        if keyword.fields == Field::From.into() {
+            let with_author = find_all(index, &[TermPattern::any_address(keyword.fields)])?;
+            possible |= index.covered(Content::Words) - with_author;
+        }
+        matches.push(KeywordMatches { certain, possible: message_set(&possible) });
     }
     Ok(WordMatches {
         indexed: message_set(&index.covered(Content::Words)),
@@ -134,7 +138,7 @@ fn find(
 }
 
 /// Returns the messages that have a term for each pattern; none if there are no patterns.
-fn find_all(index: &AccountIndex, patterns: &[TermPattern]) -> io::Result<MessageSet> {
+fn find_all(index: &AccountIndex, patterns: &[TermPattern]) -> io::Result<RoaringTreemap> {
     let mut common: Option<RoaringTreemap> = None;
     for pattern in patterns {
         // The reads of all segments start first, so that they overlap on a cold page cache.
@@ -153,7 +157,7 @@ fn find_all(index: &AccountIndex, patterns: &[TermPattern]) -> io::Result<Messag
         }
         common = Some(found);
     }
-    Ok(message_set(&common.unwrap_or_default()))
+    Ok(common.unwrap_or_default())
 }
 
 /// Converts a bitmap run by run.

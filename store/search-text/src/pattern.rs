@@ -70,6 +70,11 @@ impl TermPattern {
         })
     }
 
+    /// Matches the domain of every address in these fields.
+    pub fn any_address(fields: Fields) -> TermPattern {
+        TermPattern::prefix(fields, TermKind::Address, "@")
+    }
+
     pub(crate) fn exact(fields: Fields, kind: TermKind, text: &str) -> TermPattern {
         TermPattern { fields, rules: vec![(kind, Rule::exact(kind, text))] }
     }

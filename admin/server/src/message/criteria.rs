@@ -5,7 +5,7 @@ use std::ops::Range;
 
 use mailrook_admin_api::MessageSearch;
 use mailrook_message_scan::ScanQuery;
-use mailrook_mime::{fold_case, parse_header_fields, parse_message_ids};
+use mailrook_mime::{fold_case, parse_message_ids};
 use mailrook_search::{AddressMatcher, EnvelopeField, MatchResult, MessageMatcher};
 use mailrook_store_api::ParsedMessageDetail;
 use mailrook_types::{Domain, Envelope, MailboxName, Timestamp};
@@ -92,8 +92,8 @@ impl ScanQuery for Criteria {
     }
 
     /// Tests the `Message-ID`. The test runs even without one, so that every match has an envelope.
-    fn test_detail(&self, _: usize, prefix: &[u8], detail: &ParsedMessageDetail) -> bool {
-        self.message_id.is_none() || self.message_id == message_id(prefix, &detail.envelope)
+    fn test_detail(&self, _: usize, detail: &ParsedMessageDetail) -> bool {
+        self.message_id.is_none() || self.message_id == message_id(&detail.envelope)
     }
 
     fn decide(&self, _: usize, results: &[MatchResult]) -> Option<bool> {
@@ -125,12 +125,8 @@ impl ScanQuery for Criteria {
 }
 
 /// Returns the `Message-ID` that a message arrived with, or else the one that this server added.
-pub(super) fn message_id(prefix: &[u8], envelope: &Envelope) -> Option<String> {
-    let added = || {
-        let field = parse_header_fields(prefix).find(|field| field.has_name("Message-ID"));
-        field.map(|field| bare_id(field.value))
-    };
-    envelope.message_id.as_deref().map(bare_id).or_else(added)
+pub(super) fn message_id(envelope: &Envelope) -> Option<String> {
+    envelope.message_id.as_deref().map(bare_id)
 }
 
 fn bare_id(value: &[u8]) -> String {

@@ -212,9 +212,9 @@ impl<'a> Scan<'a> {
         match verdict.is_match {
             Ok(false) => {}
             Ok(true) => {
-                let (prefix, envelope) =
-                    verdict.headers.expect("the criteria decode the details of every match");
-                self.page.messages.push(found(location, entry, &prefix, &envelope));
+                let envelope =
+                    verdict.envelope.expect("the criteria decode the details of every match");
+                self.page.messages.push(found(location, entry, &envelope));
             }
             Err(ScanError::Store(error @ (StoreError::Damaged(_) | StoreError::Internal(_)))) => {
                 self.page.unsearched.push(UnsearchedMail {
@@ -231,7 +231,6 @@ impl<'a> Scan<'a> {
 fn found(
     location: &MailboxLocation,
     entry: &MessageIndexEntry,
-    prefix: &[u8],
     envelope: &Envelope,
 ) -> FoundMessage {
     let shorten = |text: String| -> String { text.chars().take(TEXT_CHARS_MAX).collect() };
@@ -246,7 +245,7 @@ fn found(
         date: entry.internal_date.rfc3339(),
         from: shorten(from.unwrap_or_default()),
         subject: shorten(subject.unwrap_or_default()),
-        message_id: message_id(prefix, envelope),
+        message_id: message_id(envelope),
         read: entry.flags.system.contains(SystemFlags::SEEN),
         bytes: entry.size,
     }

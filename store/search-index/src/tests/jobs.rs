@@ -3,6 +3,7 @@
 use std::{fs, sync::atomic::Ordering::Relaxed, time::Duration};
 
 use mailrook_mailbox::{AccountAdminOperation, AccountOperation};
+use mailrook_search_text::Field;
 use mailrook_store_api::budget::{MemoryUse, ResourceOwner};
 use mailrook_types::{AccountId, ShardId, Uid, UidSet};
 use tokio::time::{Instant, sleep};
@@ -220,4 +221,16 @@ async fn accounts_take_turns_after_the_searched_ones() {
     assert_eq!(queue.next(&[]).await, first);
     queue.schedule(first, Duration::ZERO);
     assert_eq!(queue.next(&[]).await, second);
+}
+
+#[tokio::test(start_paused = true)]
+async fn added_author_is_indexed_and_an_entry_without_one_is_left_to_the_scan() {
+    let mut rig = Rig::new().await;
+    let ids = [
+        rig.deliver("From: <scanner@x.test>\r\n", "Subject: scan\r\n\r\n"),
+        rig.append("Subject: scan\r\n\r\n"),
+        rig.append(&message("scanner", None)),
+    ];
+    let matches = rig.find_in(Field::From.into(), "scanner", true).await;
+    assert_eq!(ids.map(|id| matches.decide(0, id)), [Some(true), None, Some(false)]);
 }

@@ -101,7 +101,7 @@ fn deliver(rig: &mut Rig, model: &mut Model, random: &mut StdRng) {
     }
     let raw = message(&text, document.as_deref());
     let id = rig.append(&raw).0;
-    let (_, structure) = rig.index.replica(rig.key().0).message(ACCOUNT, id).unwrap().unwrap();
+    let (_, structure, _) = rig.index.replica(rig.key().0).message(ACCOUNT, id).unwrap().unwrap();
     let mut searched = SearchedText::from_message(raw.as_bytes(), &structure);
     if let Some(document) = &document {
         searched.add_attachment(vec![2], document.clone());

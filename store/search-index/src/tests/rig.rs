@@ -165,12 +165,16 @@ impl Rig {
     }
 
     pub(super) fn append(&mut self, raw: &str) -> MessageId {
+        self.deliver("", raw)
+    }
+
+    pub(super) fn deliver(&mut self, prefix: &str, raw: &str) -> MessageId {
         let prepared = PreparedMessage::new(raw.as_bytes()).unwrap();
         self.change(AccountOperation::Append(AppendBatch {
             mailbox: MailboxRef::Id(INBOX),
             messages: vec![NewMessage {
                 body: prepared.to_new_body(BodySource::Inline(prepared.chunks().to_vec())),
-                prefix: Vec::new(),
+                prefix: prefix.into(),
                 internal_date: Timestamp(5),
                 flags: Flags::default(),
             }],
@@ -185,8 +189,17 @@ impl Rig {
     }
 
     pub(super) async fn find(&self, query: &str, catches_up: bool) -> WordMatches {
+        self.find_in(Fields::ALL, query, catches_up).await
+    }
+
+    pub(super) async fn find_in(
+        &self,
+        fields: Fields,
+        query: &str,
+        catches_up: bool,
+    ) -> WordMatches {
         let request = WordRequest::Find {
-            keywords: Keyword::parse_all(query, Fields::ALL),
+            keywords: Keyword::parse_all(query, fields),
             newest: MessageId(0),
             catches_up,
         };

@@ -204,7 +204,7 @@ impl<'s> FetchedMessage<'s> {
         if let Some(detail) = self.detail.get() {
             return Ok(detail);
         }
-        let detail = ParsedMessageDetail::decode(self.stored_detail)
+        let detail = ParsedMessageDetail::decode_copy(self.prefix, self.stored_detail)
             .map_err(|error| StoreError::Internal(error.to_string()))?;
         Ok(self.detail.get_or_init(|| Box::new(detail)))
     }

@@ -120,6 +120,10 @@ impl ItemPrinter<'_> {
 
     fn envelope(&mut self) -> Result<(), CommandError> {
         let head = self.message.head()?;
+        if head.may_lack_added_field() {
+            self.fetch.envelope(&self.message.detail()?.envelope);
+            return Ok(());
+        }
         self.fetch.envelope_fields(EnvelopeFields {
             date: head.date,
             subject: head.subject,

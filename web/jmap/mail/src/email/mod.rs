@@ -52,7 +52,7 @@ pub(crate) fn enclosing_part(structure: &BodyPart, section: &[u32]) -> (String, 
 
 /// Decodes the stored details of a message.
 pub(crate) fn decode_detail(stored: &EmailDetail) -> Result<ParsedMessageDetail, StoreError> {
-    ParsedMessageDetail::decode(&stored.detail).map_err(|error| {
+    ParsedMessageDetail::decode_copy(&stored.prefix, &stored.detail).map_err(|error| {
         let hash = stored.hash;
         StoreError::Internal(format!("the details of message {hash} cannot be read: {error}"))
     })

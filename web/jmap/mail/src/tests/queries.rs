@@ -1,7 +1,10 @@
 //! Queries for emails: filters, orders, windows, and their changes.
 
-use mailrook_store_api::SearchIndex;
-use mailrook_types::SystemFlags;
+use mailrook_store_api::{
+    PreparedMessage, SearchIndex,
+    shard::{AccountOperation, AppendBatch, BodySource, MailboxRef, NewMessage},
+};
+use mailrook_types::{Flags, MailboxName, SystemFlags, Timestamp};
 use serde_json::{Value, json};
 
 use super::rig::{Rig, strings};
@@ -290,4 +293,39 @@ async fn first_page_needs_no_index_and_equals_its_result() {
         // The second query loads the index, unless the first one has.
         assert_eq!(reads[1] == reads[2], needs_index, "{arguments}");
     }
+}
+
+#[tokio::test]
+async fn fields_added_at_delivery_count_like_the_authors_own() {
+    let rig = filled().await;
+    let body = PreparedMessage::new(b"Subject: f\r\n\r\nscan\r\n").unwrap();
+    let added = "Date: 1 Jan 2024 12:00:00 +0000\r\nFrom: <aaa@z.test>\r\nMessage-ID: <f@z>\r\n";
+    let messages = vec![NewMessage {
+        body: body.to_new_body(BodySource::Inline(body.chunks().to_vec())),
+        prefix: added.into(),
+        internal_date: Timestamp(0),
+        flags: Flags::default(),
+    }];
+    let mailbox = MailboxRef::Name(MailboxName::parse("INBOX").unwrap());
+    rig.operate(AccountOperation::Append(AppendBatch { mailbox, messages })).await;
+    for query in [
+        json!({"filter": {"from": "aaa@z.test"}}),
+        json!({"filter": {"text": "aaa"}}),
+        json!({"filter": {"header": ["Message-ID", "<f@z>"]}}),
+        json!({"sort": [{"property": "sentAt", "isAscending": false}], "limit": 1}),
+    ] {
+        assert_eq!(find(&rig, query.clone()).await, "f", "{query}");
+    }
+    let ids = rig.query(json!({"filter": {"subject": "f"}})).await;
+    let properties = ["from", "sender", "replyTo", "sentAt", "messageId"];
+    let response = rig.call("Email/get", json!({"ids": ids, "properties": properties})).await;
+    let expected = json!({
+        "id": ids[0],
+        "from": [{"name": null, "email": "aaa@z.test"}],
+        "sender": null,
+        "replyTo": null,
+        "sentAt": "2024-01-01T12:00:00Z",
+        "messageId": ["f@z"],
+    });
+    assert_eq!(response["list"][0], expected);
 }
