@@ -446,6 +446,7 @@ impl BrowserLogins {
             directory: &*self.directory,
             scope,
             ip,
+            originating_ip: None,
             bindings: ChannelBindings::default(),
         }
     }

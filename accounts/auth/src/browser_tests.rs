@@ -127,6 +127,7 @@ impl Front {
             directory: &self.cluster,
             scope,
             ip: Some(CLIENT),
+            originating_ip: None,
             bindings: ChannelBindings::default(),
         };
         match LoginDriver::with_password(b"u@a.test", password.as_bytes(), context).await {

@@ -17,8 +17,8 @@ use mailrook_types::{AccountId, Address};
 use tokio::time::{Instant, sleep};
 
 use crate::{
-    LoggedInUser, LoginFailure, LoginServices, LoginStep, confirm_login, learn_password,
-    log_refused_login_as, login::log_unavailable,
+    LoggedInUser, LoginClient, LoginFailure, LoginServices, LoginStep, confirm_login,
+    learn_password, log_refused_login_as, login::log_unavailable,
 };
 
 /// Maximum time that a login waits for its account's cutover to finish. Clients wait a minute or
@@ -155,12 +155,12 @@ impl ForwardedLogin {
         if let Some(attempt) = self.attempt {
             logins.throttle.record_failure(attempt);
         }
-        let ip = self.attempt.map(|attempt| attempt.address);
+        let client = LoginClient::of(self.attempt);
         let user = self.address.to_string();
-        log_refused_login_as(self.protocol, ip, Some(&user), "wrong password");
+        log_refused_login_as(self.protocol, client, Some(&user), "wrong password");
         if let Some(user) = &self.user {
             let cause = "wrong password, according to the back end";
-            (logins.history).record_failure(user.account.record.id, self.protocol, ip, cause);
+            (logins.history).record_failure(user.account.record.id, self.protocol, client, cause);
         }
         LoginFailure::Credentials
     }
@@ -186,11 +186,16 @@ impl ForwardedLogin {
             return confirmed.await.inspect_err(|_| registration.clear_user());
         };
         if let Some(password) = &self.password {
-            let ip = self.attempt.map(|attempt| attempt.address);
+            let client = LoginClient::of(self.attempt);
             let credential = || format!("password at back end {backend}");
-            (logins.history).record_login(user.account.record.id, self.protocol, ip, credential);
+            (logins.history).record_login(
+                user.account.record.id,
+                self.protocol,
+                client,
+                credential,
+            );
             let renewed =
-                learn_password(&user.account.record, password, ip, logins, directory).await;
+                learn_password(&user.account.record, password, client.ip, logins, directory).await;
             if let Some(record) = renewed {
                 user.account.record = *record;
             }

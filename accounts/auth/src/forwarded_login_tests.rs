@@ -64,6 +64,7 @@ impl Site {
             directory: &self.cluster,
             scope,
             ip: None,
+            originating_ip: None,
             bindings: ChannelBindings::default(),
         };
         LoginDriver::with_password(b"u@a.test", password.as_bytes(), context).await

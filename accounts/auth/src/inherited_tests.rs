@@ -169,6 +169,7 @@ impl Site {
             directory: &self.cluster,
             scope,
             ip: None,
+            originating_ip: None,
             bindings: ChannelBindings::default(),
         }
     }
@@ -604,6 +605,24 @@ async fn only_a_listed_master_acts_as_another_user_and_only_to_read_mail() {
     assert_eq!(plain(&site, Imap, "\0ann*u\0secret").await, ann);
     Arc::make_mut(&mut site.services.config).masters.clear();
     assert_eq!(plain(&site, Imap, "ann\0u\0secret").await, Err(Credentials));
+}
+
+#[tokio::test]
+async fn right_to_submit_stays_with_the_masters_account() {
+    let mut site = Site::with_ann(Some(main_password("own")), AccountHome::Here).await;
+    let (master, heir) = (address("u@a.test"), address(ANN));
+    let config = Arc::make_mut(&mut site.services.config);
+    (config.masters, config.smtp_masters) =
+        (vec![master.clone(), heir.clone()], vec![heir.clone()]);
+    let submits = async |name, password| outcome(site.step(Smtp, name, password).await).is_ok();
+    assert!(submits("u@a.test*ann@a.test", "own").await);
+    assert!(!submits("ann@a.test*u@a.test", "secret").await);
+    // As if the entry had first named the other account.
+    let first = site.cluster.account_by_address(&master).await.unwrap().unwrap().id;
+    let bindings = crate::AccountBindings::read(crate::BoundSetting::Masters, &site.cluster).await;
+    assert!(bindings.unwrap().replace(&heir, Some(first), &site.cluster).await.unwrap());
+    assert!(submits("ann@a.test*u@a.test", "secret").await);
+    assert!(!submits("u@a.test*ann@a.test", "own").await);
 }
 
 #[tokio::test]

@@ -36,6 +36,7 @@ mod directory_reads;
 mod failed_logins;
 mod foreign_passwords;
 mod forwarded_login;
+mod front_ends;
 mod inherited_login;
 mod ldap_logins;
 mod login;
@@ -93,6 +94,7 @@ pub use credential_refusal::CredentialRefusal;
 pub use failed_logins::{ConnectionFailedLogins, FailedLoginAction, FailedLoginLimits};
 pub use foreign_passwords::ForeignPasswords;
 pub use forwarded_login::{ForwardedLogin, PROXY_TTL, ProxiedProtocol, SWITCH_WAIT_MAX};
+pub use front_ends::{FrontEndLogin, LoginClient};
 pub use inherited_login::learn_password;
 pub use ldap_logins::{
     LdapLoginSettings, LdapLoginStats, LdapLogins, account_of_ldap_master, forget_ldap_passwords,

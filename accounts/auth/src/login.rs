@@ -36,7 +36,8 @@ use mailrook_types::{Address, Domain};
 pub(crate) use self::ldap::account_of_ldap_name;
 pub use self::trial::{TrialLogin, TrialOutcome};
 use crate::{
-    AppPasswordUses, ForeignPasswords, ForwardedLogin, LOG_INTERVAL, LoginHistory, MasterGrant,
+    AppPasswordUses, ForeignPasswords, ForwardedLogin, LOG_INTERVAL, LoginClient, LoginHistory,
+    MasterGrant,
     forwarded_login::settled_target,
     inherited_login::{InheritedLogin, inherited_password},
     is_app_password, master_login,
@@ -165,6 +166,8 @@ pub struct LoginContext<'a> {
     pub scope: CredentialScope,
     /// Client IP address; `None` on a unix socket.
     pub ip: Option<IpAddr>,
+    /// Address that a front end has named as that of its client.
+    pub originating_ip: Option<IpAddr>,
     /// Channel bindings of the connection.
     pub bindings: ChannelBindings,
 }
@@ -259,7 +262,8 @@ impl LoginDriver {
             offered.any(|known| known == *mechanism)
         });
         let Some(mechanism) = offered else {
-            log_refused_login_as(protocol, place.ip, None, "mechanism not offered");
+            let client = LoginClient { ip: place.ip, originating_ip: place.originating_ip };
+            log_refused_login_as(protocol, client, None, "mechanism not offered");
             return (None, LoginStep::Failed(LoginFailure::NotOffered));
         };
         let (logins, directory) = (place.logins, place.directory);
@@ -300,7 +304,10 @@ impl LoginDriver {
             acts_as: None,
             has_plaintext: false,
             looked_up_at: None,
-            attempt: place.ip.map(LoginAttemptFacts::at),
+            attempt: place.ip.map(|ip| LoginAttemptFacts {
+                originating_ip: place.originating_ip,
+                ..LoginAttemptFacts::at(ip)
+            }),
             waiting_since: None,
             is_counted: false,
             trial: None,
@@ -458,8 +465,8 @@ impl LoginDriver {
             self.forward = ForwardedLogin::prepare(&target, self.protocol, directory).await?;
         }
         if self.forward.is_some() && !self.is_proxied() {
-            let ip = self.attempt.map(|attempt| attempt.address);
-            log_refused_login_as(self.protocol, ip, Some(name), "lives at a back end");
+            let client = LoginClient::of(self.attempt);
+            log_refused_login_as(self.protocol, client, Some(name), "lives at a back end");
             return Err(LoginFailure::HomeElsewhere);
         }
         Ok(match target {
@@ -556,9 +563,13 @@ impl LoginDriver {
     ) -> LoginStep {
         match (step, self.acts_as.take()) {
             (LoginStep::Done(master), Some(user)) => {
-                let ip = self.attempt.map(|attempt| attempt.address);
-                let master = &master.account.record;
-                master_login::act_as(master, &user, self.protocol, ip, logins, directory).await
+                let login = master_login::MasterLogin {
+                    master: &master.account.record,
+                    scope: self.scope,
+                    protocol: self.protocol,
+                    client: LoginClient::of(self.attempt),
+                };
+                login.act_as(&user, logins, directory).await
             }
             (step, _) => step,
         }
@@ -733,10 +744,10 @@ impl LoginDriver {
             SaslFailure::Credentials => self.credentials_failure_reason(),
         };
         if !std::mem::replace(&mut self.is_logged, true) {
-            let ip = self.attempt.map(|attempt| attempt.address);
-            log_refused_login_as(self.protocol, ip, self.user.as_deref(), reason);
+            let client = LoginClient::of(self.attempt);
+            log_refused_login_as(self.protocol, client, self.user.as_deref(), reason);
             if let Some(account) = &self.account {
-                (logins.history).record_failure(account.record.id, self.protocol, ip, reason);
+                (logins.history).record_failure(account.record.id, self.protocol, client, reason);
             }
         }
     }
@@ -774,16 +785,16 @@ impl LoginDriver {
         };
         let index = verifier.and_then(|verifier| self.known_passwords.get(verifier));
         let password = index.and_then(|index| account.record.credentials.get(*index).cloned());
-        let ip = self.attempt.map(|attempt| attempt.address);
+        let client = LoginClient::of(self.attempt);
         if password.as_ref().is_some_and(|password| !password.opens(self.scope)) {
             let reason = "needs an app password";
-            log_refused_login_as(self.protocol, ip, self.user.as_deref(), reason);
-            (logins.history).record_failure(account.record.id, self.protocol, ip, reason);
+            log_refused_login_as(self.protocol, client, self.user.as_deref(), reason);
+            (logins.history).record_failure(account.record.id, self.protocol, client, reason);
             return LoginStep::Failed(LoginFailure::AppPasswordNeeded);
         }
         if let Some(password) = &password {
             let uses = &logins.app_password_uses;
-            uses.record(account.record.id, password, self.scope, ip);
+            uses.record(account.record.id, password, self.scope, client.ip);
         }
         // With a second factor, the password alone does not authenticate the user.
         let awaits_code = password.as_ref().is_some_and(needs_second_factor);
@@ -793,11 +804,8 @@ impl LoginDriver {
             logins.throttle.record_success(attempt);
         }
         if !awaits_code {
-            let credential = || match &password {
-                Some(password) => format!("password {:?}", password.name),
-                None => "token".to_owned(),
-            };
-            (logins.history).record_login(account.record.id, self.protocol, ip, credential);
+            let credential = || describe_credential(password.as_ref());
+            (logins.history).record_login(account.record.id, self.protocol, client, credential);
         }
         LoginStep::Done(Box::new(LoggedInUser { account: *account, password, master: None }))
     }
@@ -824,6 +832,11 @@ pub(crate) fn login_name_hash(name: &str) -> LoginNameHash {
         Ok(address) => LoginNameHash::from_name(&address.to_lowercase().to_string()),
         Err(_) => LoginNameHash::from_name(name),
     }
+}
+
+/// Describes the password of a login, or else its token, for the account's history.
+pub(crate) fn describe_credential(password: Option<&Credential>) -> String {
+    password.map_or_else(|| "token".to_owned(), |password| format!("password {:?}", password.name))
 }
 
 fn token_requirements(tokens: &TokenVerifier) -> TokenRequirements {

@@ -29,7 +29,7 @@ use tokio::{
     time::{sleep, timeout},
 };
 
-use crate::LOG_INTERVAL;
+use crate::{LOG_INTERVAL, LoginClient};
 
 /// Protocol names under which logins are recorded.
 const PROTOCOLS: [&str; 6] = ["imap", "pop3", "smtp", "jmap", "web", "managesieve"];
@@ -70,7 +70,8 @@ pub struct LoginRecord {
     pub protocol: String,
     /// Client address; `None` on a unix socket.
     pub client: Option<IpAddr>,
-    /// Credential that was used, or the cause of the failure.
+    /// Credential that was used, or the cause of the failure. It ends in the address that a front
+    /// end has named, if any, so that every release can read and show the row.
     pub detail: String,
     /// Number of failures; 1 for a successful login.
     pub count: u64,
@@ -95,7 +96,7 @@ pub struct LoginHistory {
 #[derive(Debug, Default)]
 struct State {
     /// Recently recorded logins, which are not recorded again within `RECORD_INTERVAL`.
-    recorded: HashMap<(AccountId, &'static str), (Option<IpAddr>, Instant)>,
+    recorded: HashMap<(AccountId, &'static str), (LoginClient, Instant)>,
     logins: HashMap<(AccountId, &'static str), LoginRecord>,
     failures: HashMap<AccountId, Vec<LoginRecord>>,
 }
@@ -106,13 +107,15 @@ impl LoginHistory {
         &self,
         account: AccountId,
         protocol: &'static str,
-        client: Option<IpAddr>,
+        client: impl Into<LoginClient>,
         credential: impl FnOnce() -> String,
     ) {
-        let (key, now) = ((account, protocol), Instant::now());
+        let (key, client, now) = ((account, protocol), client.into(), Instant::now());
+        // A front end may be about to name the same client again.
+        let is_same = |known: LoginClient| known == client || client == LoginClient::from(known.ip);
         let mut state = self.state.lock();
         let is_repeated = (state.recorded.get(&key))
-            .is_some_and(|(known, at)| *known == client && now - *at < RECORD_INTERVAL);
+            .is_some_and(|(known, at)| is_same(*known) && now - *at < RECORD_INTERVAL);
         if is_repeated || state.logins.len() >= ENTRIES_MAX {
             return;
         }
@@ -135,7 +138,7 @@ impl LoginHistory {
         &self,
         account: AccountId,
         protocol: &'static str,
-        client: Option<IpAddr>,
+        client: impl Into<LoginClient>,
         cause: &str,
     ) {
         let mut state = self.state.lock();
@@ -205,11 +208,13 @@ impl LoginHistory {
 }
 
 impl LoginRecord {
-    fn new(protocol: &str, client: Option<IpAddr>, detail: String) -> LoginRecord {
+    fn new(protocol: &str, client: impl Into<LoginClient>, mut detail: String) -> LoginRecord {
+        let client = client.into();
+        detail.extend(client.originating_ip.map(|named| format!(", for client {named}")));
         LoginRecord {
             at: Timestamp::now(),
             protocol: protocol.to_owned(),
-            client: client.map(|ip| ip.to_canonical()),
+            client: client.ip.map(|ip| ip.to_canonical()),
             detail,
             count: 1,
         }

@@ -118,6 +118,7 @@ impl Scene {
             directory: &self.node.cluster,
             scope: CredentialScope::Imap,
             ip: None,
+            originating_ip: None,
             bindings: ChannelBindings::default(),
         };
         let step = LoginDriver::with_password(b"u@a.test", password.as_bytes(), context).await;
@@ -234,6 +235,7 @@ async fn domain_suspension_ends_sessions_and_a_login_in_progress() {
             directory: cluster,
             scope: CredentialScope::Imap,
             ip: None,
+            originating_ip: None,
             bindings: ChannelBindings::default(),
         };
         LoginDriver::with_password(b"u@a.test", b"secret", context)

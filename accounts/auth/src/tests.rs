@@ -123,6 +123,7 @@ fn place<'a>(
         directory,
         scope,
         ip: Some(CLIENT),
+        originating_ip: None,
         bindings: ChannelBindings::default(),
     }
 }
@@ -246,6 +247,19 @@ async fn the_operator_learns_who_failed_and_why() {
     start("CRAM-MD5", b"").await;
     start("PLAIN", b"sercet").await;
 
+    let masters = vec![Address::parse("u@a.test").unwrap()];
+    let config = Arc::new(LoginConfig { masters, ..LoginConfig::default() });
+    let logins = LoginServices { config, ..logins() };
+    let front_end = |scope| LoginContext {
+        ip,
+        originating_ip: Some(IpAddr::from([203, 0, 113, 9])),
+        ..place(&logins, &open, scope)
+    };
+    let submission = LoginContext { originating_ip: None, ..front_end(CredentialScope::Smtp) };
+    let step = LoginDriver::with_password(b"v@a.test*u@a.test", b"secret", submission).await;
+    assert_failed(step, LoginFailure::Credentials);
+    LoginDriver::with_password(b"u@a.test", b"sercet", front_end(CredentialScope::Imap)).await;
+
     let text = String::from_utf8(log.0.lock().clone()).unwrap();
     let failures: Vec<&str> = text
         .lines()
@@ -263,6 +277,8 @@ async fn the_operator_learns_who_failed_and_why() {
             r#"protocol="smtp" reason="token refused" user="-""#,
             r#"protocol="smtp" reason="mechanism not offered" user="-""#,
             r#"protocol="smtp" reason="malformed response" user="-""#,
+            r#"protocol="smtp" reason="master is not in login.smtp_masters" user="v@a.test*u@a.test""#,
+            r#"protocol="imap" reason="wrong password" originating_ip=203.0.113.9 user="u@a.test""#,
         ]
     );
     assert!(!text.contains("sercet") && !text.contains(&forged));

@@ -33,6 +33,7 @@ pub(crate) async fn wait_for_throttle(
         {
             tracing::warn!(
                 address = %attempt.address,
+                originating_ip = attempt.originating_ip.map(tracing::field::display),
                 ?delay,
                 untold,
                 "throttling logins from this IP address after repeated failures; if many users \

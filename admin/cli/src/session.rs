@@ -117,7 +117,7 @@ fn row(session: &SessionInfo) -> Vec<String> {
         session.id.clone(),
         session.user.clone().unwrap_or("-".to_owned()),
         session.service.clone(),
-        session.peer.clone(),
+        client(session),
         if session.tls { "yes" } else { "no" }.to_owned(),
         session.since.clone(),
         session.doing(),
@@ -125,6 +125,13 @@ fn row(session: &SessionInfo) -> Vec<String> {
         session.leader.clone().unwrap_or("-".to_owned()),
         session.resumed.to_string(),
     ]
+}
+
+fn client(session: &SessionInfo) -> String {
+    match &session.originating_ip {
+        Some(named) => format!("{} for {named}", session.peer),
+        None => session.peer.clone(),
+    }
 }
 
 fn browser_row(session: &BrowserSessionInfo) -> Vec<String> {
@@ -165,7 +172,7 @@ fn text(detail: &SessionDetail) -> String {
         ("Session", session.id.clone()),
         ("User", session.user.clone().unwrap_or("-".to_owned())),
         ("Service", session.service.clone()),
-        ("Client", session.peer.clone()),
+        ("Client", client(session)),
         ("TLS", if session.tls { "yes" } else { "no" }.to_owned()),
         ("Since", session.since.clone()),
         ("Activity", escaped(&session.doing())),
@@ -240,6 +247,7 @@ mod tests {
             node: "mail1".to_owned(),
             service: "imaps".to_owned(),
             peer: "192.0.2.7:52144".to_owned(),
+            originating_ip: None,
             tls: true,
             user: Some("alice@example.org".to_owned()),
             since: "2026-03-01T08:00:00Z".to_owned(),

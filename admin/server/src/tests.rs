@@ -172,6 +172,7 @@ fn one_session() -> SessionInfo {
         node: "m1".to_owned(),
         service: "imaps".to_owned(),
         peer: "192.0.2.7:1".to_owned(),
+        originating_ip: None,
         tls: true,
         user: Some("one@example.test".to_owned()),
         since: "2026-03-01T08:00:00Z".to_owned(),

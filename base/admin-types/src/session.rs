@@ -72,6 +72,9 @@ pub struct SessionInfo {
     /// Service name, such as `imaps`.
     pub service: String,
     pub peer: String,
+    /// Address that the peer, a front end, has named as that of its client.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub originating_ip: Option<String>,
     pub tls: bool,
     /// Authenticated user.
     pub user: Option<String>,

@@ -71,6 +71,7 @@ fn trusted_strangers(config: &Config) -> Vec<String> {
         ("smtp_client.networks", &clients, "act as a gateway"),
         ("filter.trusted", &config.filter.trusted, "bypass the spam filter"),
         ("login.trusted", &config.login.trusted, "guess passwords without delay"),
+        ("login.front_ends", &config.login.front_ends, "log false client addresses"),
         ("connections.proxies", &config.connections.proxies, "claim any client address"),
         ("connections.http_proxies", &config.connections.http_proxies, "claim any client address"),
     ] {
@@ -184,6 +185,17 @@ pub fn plaintext(config: &Config, login: &TableReader<'_, '_>) {
                  {open}, which other hosts can reach"
             );
             login.reader.report(login.line_of("plaintext"), text);
+        }
+    }
+}
+
+/// Checks that each SMTP master is an entry of `login.masters`, which binds it to its account.
+pub fn smtp_masters(config: &Config, login: &TableReader<'_, '_>) {
+    for entry in &config.login.smtp_masters {
+        let mut masters = config.login.masters.iter();
+        if !masters.any(|master| master.to_lowercase() == entry.to_lowercase()) {
+            let text = format!("login.smtp_masters has {entry}: list it in login.masters too");
+            login.reader.report(login.line_of("smtp_masters"), text);
         }
     }
 }

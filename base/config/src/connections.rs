@@ -109,6 +109,10 @@ settings! {
         trusted: Vec<NetworkSetting>, networks, reloadable, agree(Clients),
             default_is("`connections.exempt`"), shown(["127.0.0.0/8", "::1/128"])
             => |_| connections.exempt.clone();
+        /// Networks of [front ends](../guides/accounts/logins.md#front-ends) that may name their
+        /// client in IMAP's `ID` command. That address is logged and may add a delay, but grants
+        /// nothing.
+        front_ends: Vec<NetworkSetting> = [], networks, agree(Clients);
         /// Domain appended to login names that have none: with `"example.org"`, `alice` logs in as
         /// `alice@example.org`. Without it, such logins fail.
         #[serde(skip_serializing_if = "Option::is_none")]
@@ -118,6 +122,9 @@ settings! {
         /// by IMAP, POP3 and ManageSieve, with their own password. For tools such as imapsync;
         /// every such login is logged.
         masters: Vec<Address> = [], string_list(ascii_address), agree(Clients);
+        /// Entries of `masters` that may also submit mail as any user, under that user's rights,
+        /// holds and limits.
+        smtp_masters: Vec<Address> = [], string_list(ascii_address), agree(Clients);
         /// Offers [SCRAM](../guides/accounts/logins.md#scram-problems) to clients.
         #[serde(skip_serializing_if = "Option::is_none")]
         scram: Option<bool>, boolean, agree(Clients), example(false),

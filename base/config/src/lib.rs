@@ -490,6 +490,7 @@ fn read(root: &TableReader<'_, '_>) -> Option<Config> {
     checks::tls(&config, &listen);
     checks::web(&config, &listen);
     checks::plaintext(&config, &login);
+    checks::smtp_masters(&config, &login);
     checks::admin(&config, &admin);
     checks::addresses(&config, &listen, &admin, &cluster);
     checks::cluster(&config, &cluster);

@@ -393,6 +393,10 @@ fn mistakes_are_named_with_line_and_remedy() {
             "[admin]\nlisten = [\"*:8026\"]",
             "F:2: admin.listen accepts only loopback addresses, such as \"127.0.0.1:8026\", not *:8026",
         ),
+        (
+            "[login]\nmasters = [\"A@a.test\"]\nsmtp_masters = [\"a@a.test\", \"b@a.test\"]",
+            "F:3: login.smtp_masters has b@a.test: list it in login.masters too",
+        ),
         ("smtp = 5", "F:1: smtp is a table: write [smtp]"),
         (
             "[login]\nplaintext = true",

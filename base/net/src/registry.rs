@@ -7,6 +7,7 @@ mod stall_history;
 use std::{
     collections::HashMap,
     fmt,
+    net::IpAddr,
     sync::{Arc, OnceLock},
     time::Duration,
 };
@@ -165,6 +166,16 @@ impl SessionRegistration {
     /// Address of the client.
     pub fn peer(&self) -> PeerAddress {
         self.record.peer()
+    }
+
+    /// Address that a front end has named as that of its client.
+    pub fn originating_ip(&self) -> Option<IpAddr> {
+        self.record.originating_ip()
+    }
+
+    /// Records the address that a front end has named. Limits still apply to the peer.
+    pub fn set_originating_ip(&self, address: Option<IpAddr>) {
+        self.record.set_originating_ip(address);
     }
 
     /// Records the client for which a reverse proxy now uses the connection, and clears the user.

@@ -13,6 +13,9 @@
 //! address. In [trusted](LoginThrottleSettings::trusted) networks, which many users share (a
 //! webmail server, for example), only the targeted user is delayed.
 //!
+//! If a front end names its client, the attempt counts a second time, as one from that address, and
+//! the longer delay applies. The named address therefore never shortens a delay.
+//!
 //! All state is in memory, so checks need no I/O. Each process exports its failures as a
 //! [`LoginThrottleUpdate`] and applies the updates of the others, so that the whole cluster shares
 //! the counts. The session applies the delay before it verifies the credentials.
@@ -89,6 +92,8 @@ pub type SecretDigest = [u8; 16];
 pub struct LoginAttemptFacts {
     /// Address of the client.
     pub address: IpAddr,
+    /// Address that the client, a front end, has named as that of its own client.
+    pub originating_ip: Option<IpAddr>,
     /// User named in the attempt; `None` while only a token is known.
     pub account: Option<LoginNameHash>,
     /// Password or token; `None` if it is not sent, as with SCRAM.
@@ -135,7 +140,7 @@ struct State {
 impl LoginAttemptFacts {
     /// Creates an attempt for which only the address is known.
     pub fn at(address: IpAddr) -> LoginAttemptFacts {
-        LoginAttemptFacts { address, account: None, secret: None }
+        LoginAttemptFacts { address, originating_ip: None, account: None, secret: None }
     }
 
     /// Adds the user.
@@ -148,6 +153,18 @@ impl LoginAttemptFacts {
     #[must_use]
     pub fn with_secret(self, secret: SecretDigest) -> LoginAttemptFacts {
         LoginAttemptFacts { secret: Some(secret), ..self }
+    }
+
+    /// Returns this attempt, followed by its counterpart from the originating address. That has
+    /// another key for the user, so that its success is no credit to direct logins from there.
+    fn with_originating(self) -> impl Iterator<Item = LoginAttemptFacts> {
+        let is_other = |named: &IpAddr| client_prefix_of(*named) != client_prefix_of(self.address);
+        let named = self.originating_ip.filter(is_other).map(|address| LoginAttemptFacts {
+            account: self.account.map(LoginNameHash::behind_front_end),
+            secret: self.secret,
+            ..LoginAttemptFacts::at(address)
+        });
+        std::iter::once(self).chain(named)
     }
 
     /// Returns the key for this user at this address, using a fixed placeholder if no user is
@@ -209,18 +226,21 @@ impl LoginThrottle {
     fn record_failure_at(&self, attempt: LoginAttemptFacts, now: Instant) {
         let mut state = self.state.lock();
         state.totals.failures += 1;
-        if let Some(guess) = attempt.guessed_secret()
-            && state.guesses.add(guess, 1, now) > 1
-        {
-            return;
+        for attempt in attempt.with_originating() {
+            if attempt.guessed_secret().is_none_or(|guess| state.guesses.add(guess, 1, now) == 1) {
+                state.record_failures(attempt, 1, now);
+            }
         }
-        state.record_failures(attempt, 1, now);
     }
 
     /// Records a successful login. Clears only this address's failures for the same user; otherwise
     /// an attacker with a valid account could reset the delay while guessing other users'
     /// passwords.
     pub fn record_success(&self, attempt: LoginAttemptFacts) {
+        attempt.with_originating().for_each(|attempt| self.record_one_success(attempt));
+    }
+
+    fn record_one_success(&self, attempt: LoginAttemptFacts) {
         let Some(account) = attempt.account else {
             return;
         };
@@ -242,7 +262,8 @@ impl LoginThrottle {
     /// [lookup](LoginThrottle::take_location_queries) is queued; call again when [the known
     /// networks change](LoginThrottle::locations_changed).
     pub fn delay(&self, attempt: LoginAttemptFacts) -> Duration {
-        self.delay_at(attempt, Instant::now())
+        let delays = attempt.with_originating().map(|each| self.delay_at(each, Instant::now()));
+        delays.max().unwrap_or_default()
     }
 
     fn delay_at(&self, attempt: LoginAttemptFacts, now: Instant) -> Duration {

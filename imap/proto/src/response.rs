@@ -129,6 +129,8 @@ pub enum StatusValue {
     MailboxId(ObjectId<mailrook_types::MailboxId>),
     /// `DELETED-STORAGE`
     DeletedStorage(u64),
+    /// `X-GUID`, which is made of the owner's account and the ID within it.
+    Guid(mailrook_types::AccountId, mailrook_types::MailboxId),
 }
 
 /// ESEARCH response (RFC 9051 §7.3.4, RFC 4731). Fields that are `None` are omitted.

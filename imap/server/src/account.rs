@@ -1,5 +1,6 @@
 //! The account that a session is logged in to, and the operations on it.
 
+use mailrook_auth::FrontEndLogin;
 use mailrook_store_api::{
     AppendRequest, Mailstore, MessageLocation, OperationTracker, Readback, StoreError,
     meta::AccountRecord,
@@ -21,6 +22,8 @@ use crate::{
 pub(crate) struct LoggedInAccount {
     pub(crate) id: AccountId,
     domain: Domain,
+    /// Login of a front end that may still name its client.
+    pub(crate) front_end_login: Option<Box<FrontEndLogin>>,
     /// Operation sequence for this session's writes. Opened lazily, because most sessions never
     /// modify anything.
     operation_sequence: Option<OperationTracker>,
@@ -44,6 +47,7 @@ impl LoggedInAccount {
         LoggedInAccount {
             id: record.id,
             domain: record.address.domain.clone(),
+            front_end_login: None,
             operation_sequence: None,
             unfinished_move: None,
             unfinished_replacement: None,

@@ -99,7 +99,8 @@ impl ClientInfo {
         let confirmed = login.confirm(services.logins, &self.registration, services.directory);
         confirmed.await?;
         self.connection_permit.mark_logged_in();
-        tracing::info!(user, backend, "logged in");
+        let originating_ip = self.registration.originating_ip().map(tracing::field::display);
+        tracing::info!(user, originating_ip, backend, "logged in");
         Ok(session)
     }
 

@@ -2,7 +2,7 @@
 
 use std::{io, net::IpAddr, time::Duration};
 
-use mailrook_auth::ConnectionFailedLogins;
+use mailrook_auth::{ConnectionFailedLogins, LoginClient};
 use mailrook_net::{
     ConnectionPermit, SessionEndReason, SessionEndSignal, SessionRegistration, TlsAcceptor,
 };
@@ -60,9 +60,15 @@ impl ClientInfo {
         (BufferedStream::new(connection.stream, settings.write_timeout), client_info)
     }
 
+    /// Returns the client's address, with the one that it has named as a front end.
+    pub(crate) fn addresses(&self) -> LoginClient {
+        LoginClient { ip: self.ip, originating_ip: self.registration.originating_ip() }
+    }
+
     /// Clears the user, and restarts the time limit for the next login.
     pub fn log_out(&mut self, login_timeout: Duration) {
         self.registration.clear_user();
+        self.registration.set_originating_ip(None);
         self.login_deadline = Instant::now() + login_timeout;
     }
 

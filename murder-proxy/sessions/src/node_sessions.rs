@@ -156,6 +156,7 @@ impl LocalSessions {
             node: self.node.clone(),
             service: entry.protocol.to_owned(),
             peer: entry.peer.to_string(),
+            originating_ip: entry.originating_ip.map(|ip| ip.to_string()),
             tls: entry.tls,
             user: entry.user,
             since: Timestamp(i64::try_from(since_ms).unwrap_or(i64::MAX)).rfc3339(),

@@ -14,6 +14,7 @@ mod hostile;
 mod journal;
 mod listeners;
 mod mail_filter;
+mod masters;
 mod memory;
 mod outgoing;
 mod outgoing_content;

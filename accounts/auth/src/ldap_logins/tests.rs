@@ -107,6 +107,7 @@ impl Node {
             directory: &self.cluster,
             scope,
             ip: Some(IpAddr::from(ip)),
+            originating_ip: None,
             bindings: ChannelBindings::default(),
         };
         LoginDriver::with_password(user.as_bytes(), text.as_bytes(), context).await

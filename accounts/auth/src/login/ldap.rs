@@ -12,6 +12,7 @@ use tokio::time::sleep_until;
 
 use super::{LoginDriver, LoginFailure, LoginServices, log_unavailable, needs_second_factor};
 use crate::{
+    LoginClient,
     forwarded_login::settled_target,
     ldap_logins::{CheckKey, LdapCheck, LdapVerdict},
     log_refused_login_as,
@@ -184,10 +185,10 @@ impl LoginDriver {
             }
             LdapVerdict::LdapDown => ("LDAP is unavailable", "LDAP is unavailable".to_owned()),
         };
-        let ip = self.attempt.map(|attempt| attempt.address);
-        log_refused_login_as(self.protocol, ip, self.user.as_deref(), reason);
+        let client = LoginClient::of(self.attempt);
+        log_refused_login_as(self.protocol, client, self.user.as_deref(), reason);
         if let Some(account) = &self.account {
-            (logins.history).record_failure(account.record.id, self.protocol, ip, &cause);
+            (logins.history).record_failure(account.record.id, self.protocol, client, &cause);
         }
         // The last good password would have succeeded, so even a temporary failure tells the client
         // that its guess was wrong.

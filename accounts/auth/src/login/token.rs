@@ -12,6 +12,7 @@ use super::{
     LoginDriver, LoginFailure, LoginServices, ldap::target_of_typed_name, log_unavailable,
 };
 use crate::{
+    LoginClient,
     refused_login_log::log_refused_login_as,
     subject_binding::{BindingRefusal, TokenSubject, check_subject},
 };
@@ -93,9 +94,9 @@ impl LoginDriver {
         let Err(refusal) = verdict else {
             return found;
         };
-        let (ip, reason) = (self.attempt.map(|of| of.address), refusal.to_string());
-        log_refused_login_as(self.protocol, ip, self.user.as_deref(), &reason);
-        (logins.history).record_failure(account, self.protocol, ip, &reason);
+        let (client, reason) = (LoginClient::of(self.attempt), refusal.to_string());
+        log_refused_login_as(self.protocol, client, self.user.as_deref(), &reason);
+        (logins.history).record_failure(account, self.protocol, client, &reason);
         self.is_logged = true;
         Ok(None)
     }

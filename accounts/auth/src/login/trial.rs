@@ -109,6 +109,7 @@ impl TrialLogin<'_> {
             directory: self.directory,
             scope: CredentialScope::Imap,
             ip: None,
+            originating_ip: None,
             bindings: ChannelBindings::default(),
         };
         LoginDriver::begin(context, |sasl| {

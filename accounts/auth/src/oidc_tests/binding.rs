@@ -58,6 +58,7 @@ impl Rig {
             directory: &self.front.cluster,
             scope: CredentialScope::Imap,
             ip: None,
+            originating_ip: None,
             bindings: Default::default(),
         };
         let message = format!("user={email}\x01auth=Bearer {token}\x01\x01");

@@ -299,6 +299,7 @@ impl Access {
             directory: &self.cluster,
             scope,
             ip: None,
+            originating_ip: None,
             bindings: ChannelBindings::default(),
         };
         let password = self.app_password.as_bytes();

@@ -1,6 +1,7 @@
 //! Record of one session, written by the session and read by listings.
 
 use std::{
+    net::IpAddr,
     sync::{Arc, OnceLock},
     time::{Duration, SystemTime},
 };
@@ -28,6 +29,7 @@ pub(crate) struct SessionRecord {
 
 struct State {
     peer: PeerAddress,
+    originating_ip: Option<IpAddr>,
     tls: bool,
     user: Option<Box<str>>,
     account: Option<AccountId>,
@@ -62,6 +64,8 @@ pub struct SessionEntry {
     pub protocol: &'static str,
     /// Address of the client.
     pub peer: PeerAddress,
+    /// Address that the client, a front end, has named as that of its own client.
+    pub originating_ip: Option<IpAddr>,
     /// True if TLS is active.
     pub tls: bool,
     /// Time at which the session began.
@@ -102,6 +106,7 @@ impl SessionRecord {
         let ClientConnection { stream, peer, id, .. } = connection;
         let state = State {
             peer: *peer,
+            originating_ip: None,
             tls: stream.is_tls(),
             user: None,
             account: None,
@@ -140,6 +145,14 @@ impl SessionRecord {
 
     pub(super) fn set_peer(&self, peer: PeerAddress) {
         self.state.lock().peer = peer;
+    }
+
+    pub(super) fn originating_ip(&self) -> Option<IpAddr> {
+        self.state.lock().originating_ip
+    }
+
+    pub(super) fn set_originating_ip(&self, address: Option<IpAddr>) {
+        self.state.lock().originating_ip = address;
     }
 
     pub(super) fn set_user_permit(&self, permit: Option<UserSessionPermit>) {
@@ -250,6 +263,7 @@ impl SessionRecord {
             id: self.id,
             protocol: self.protocol,
             peer: state.peer,
+            originating_ip: state.originating_ip,
             tls: state.tls,
             started_at: self.since,
             user: state.user.as_deref().map(str::to_owned),

@@ -191,3 +191,58 @@ fn says_who_is_slowed_down() {
     let figures = LoginThrottleStats { failures: 19, delays: 2, delayed_addresses: 2 };
     assert_eq!(throttle.stats(), figures);
 }
+
+/// Attempt by a user at the front end `ip(1)`, which names a client.
+fn named(name: &str, client: IpAddr) -> LoginAttemptFacts {
+    LoginAttemptFacts { originating_ip: Some(client), ..at(ip(1)).with_account(user(name)) }
+}
+
+#[test]
+fn trusted_front_end_delays_only_the_named_client() {
+    let throttle = LoginThrottle::new(LoginThrottleSettings::default());
+    throttle.set_trusted_networks(vec![ip(1).to_string().parse().unwrap()]);
+    let (home, elsewhere) = (ip(0x1_0000), ip(0x2_0000));
+    throttle.record_success(named("partner", home));
+    for _ in 0..9 {
+        throttle.record_failure(named("typist", home));
+    }
+    assert_eq!(seconds(&throttle, named("typist", home)), 8);
+    assert_eq!(seconds(&throttle, named("next victim", home)), 8);
+    assert_eq!(seconds(&throttle, named("colleague", elsewhere)), 0);
+    assert_eq!(seconds(&throttle, named("partner", home)), 0);
+    // The login through the front end has not made the network known for direct ones.
+    assert_eq!(seconds(&throttle, at(home).with_account(user("partner"))), 8);
+    assert_eq!(throttle.stats().failures, 9);
+}
+
+#[test]
+fn named_address_never_shortens_a_delay() {
+    let clients = [1, 2, 0x1_0000, 0x2_0000, 0x3_0000].map(ip);
+    for seed in 1..=40_u64 {
+        let mut state = seed;
+        let mut below = |bound: usize| {
+            state = state.wrapping_mul(6_364_136_223_846_793_005).wrapping_add(1);
+            usize::try_from(state >> 40).unwrap() % bound
+        };
+        let [naming, silent] =
+            [(); 2].map(|()| LoginThrottle::new(LoginThrottleSettings::default()));
+        let trusted = clients[below(clients.len())].to_string();
+        for throttle in [&naming, &silent] {
+            throttle.set_trusted_networks(vec![trusted.parse().unwrap()]);
+        }
+        for _ in 0..200 {
+            let name = ["a", "b", "c"][below(3)];
+            let plain = at(clients[below(3)]).with_account(user(name));
+            let plain = plain.with_secret([u8::try_from(below(30)).unwrap(); 16]);
+            let originating_ip = clients.get(below(8)).copied();
+            let attempt = LoginAttemptFacts { originating_ip, ..plain };
+            assert!(naming.delay(attempt) >= silent.delay(plain), "seed {seed}");
+            let record = match below(8) {
+                0 => LoginThrottle::record_success,
+                _ => LoginThrottle::record_failure,
+            };
+            record(&naming, attempt);
+            record(&silent, plain);
+        }
+    }
+}

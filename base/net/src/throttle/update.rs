@@ -28,6 +28,11 @@ impl LoginNameHash {
         LoginNameHash::digest(&[self.0, site.octets()].concat())
     }
 
+    /// Derives the key under which the user is counted at addresses that front ends name.
+    pub(super) fn behind_front_end(self) -> LoginNameHash {
+        LoginNameHash::digest(&[&self.0, b"front end".as_slice()].concat())
+    }
+
     fn digest(text: &[u8]) -> LoginNameHash {
         let digest = Sha256::digest(text);
         let mut key = [0; 16];

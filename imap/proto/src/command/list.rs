@@ -73,11 +73,13 @@ pub enum StatusItem {
     MailboxId,
     /// `DELETED-STORAGE` (RFC 9208)
     DeletedStorage,
+    /// `X-GUID`, Dovecot's mailbox ID
+    Guid,
 }
 
 impl StatusItem {
     /// All items with their names on the wire.
-    pub const ALL: [(StatusItem, &'static str); 11] = [
+    pub const ALL: [(StatusItem, &'static str); 12] = [
         (StatusItem::Messages, "MESSAGES"),
         (StatusItem::Recent, "RECENT"),
         (StatusItem::UidNext, "UIDNEXT"),
@@ -89,6 +91,7 @@ impl StatusItem {
         (StatusItem::AppendLimit, "APPENDLIMIT"),
         (StatusItem::MailboxId, "MAILBOXID"),
         (StatusItem::DeletedStorage, "DELETED-STORAGE"),
+        (StatusItem::Guid, "X-GUID"),
     ];
 
     /// Parses an item name, ignoring case.

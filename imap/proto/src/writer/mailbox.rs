@@ -225,6 +225,11 @@ impl ImapResponseWriter<'_> {
             StatusValue::AppendLimit(None) => {
                 return self.out.extend_from_slice(b"APPENDLIMIT NIL");
             }
+            // As in Dovecot, 32 hexadecimal digits. SOGo would keep quotes as part of the value.
+            StatusValue::Guid(account, id) => {
+                let item = format!("X-GUID {:016x}{:016x}", account.0, id.0);
+                return self.out.extend_from_slice(item.as_bytes());
+            }
             StatusValue::MailboxId(id) => {
                 return self.out.extend_from_slice(format!("MAILBOXID ({id})").as_bytes());
             }

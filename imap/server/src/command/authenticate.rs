@@ -3,15 +3,15 @@
 use std::{sync::Arc, time::Duration};
 
 use mailrook_auth::{
-    self as auth, FailedLoginAction, LoginContext, LoginDriver, LoginFailure, LoginStep,
-    ProxiedProtocol,
+    self as auth, FailedLoginAction, FrontEndLogin, LoggedInUser, LoginClient, LoginContext,
+    LoginDriver, LoginFailure, LoginStep, ProxiedProtocol,
 };
 use mailrook_imap_proto::{
     command::{SecretBytes, Tag},
     error::ParseError,
     response::ImapResponseCode,
 };
-use mailrook_store_api::meta::{CredentialScope, LoginAccount};
+use mailrook_store_api::meta::CredentialScope;
 use mailrook_types::Feature;
 
 use super::capability::{capabilities, password_permitted};
@@ -81,11 +81,9 @@ pub(crate) async fn authenticate(
 }
 
 fn login_context<'c>(session: &ImapSession, context: &'c MailAccessContext) -> LoginContext<'c> {
-    context.login_context(
-        CredentialScope::Imap,
-        session.client_info.ip,
-        session.stream.channel_bindings(),
-    )
+    let LoginClient { ip, originating_ip } = session.client_info.addresses();
+    let bindings = session.stream.channel_bindings();
+    LoginContext { originating_ip, ..context.login_context(CredentialScope::Imap, ip, bindings) }
 }
 
 async fn response(session: &mut ImapSession) -> Result<ClientLine, CommandError> {
@@ -102,7 +100,8 @@ fn require_permission(session: &ImapSession, user: Option<&str>) -> Result<(), T
         return Err(TaggedResponse::bad("already logged in"));
     }
     if !password_permitted(session) {
-        auth::log_refused_login(CredentialScope::Imap, session.client_info.ip, user, "needs TLS");
+        let client = session.client_info.addresses();
+        auth::log_refused_login(CredentialScope::Imap, client, user, "needs TLS");
         // RFC 9051 §6.2.3, RFC 5530
         return Err(TaggedResponse::no("authentication requires TLS")
             .with_code(ImapResponseCode::PrivacyRequired));
@@ -136,11 +135,9 @@ async fn finish_login(session: &mut ImapSession, tag: &Tag, mut step: LoginStep)
     let directory = Arc::clone(&session.context.directory);
     match auth::confirm_login(step, &session.client_info.registration, &*directory).await {
         LoginStep::Done(user) => {
-            let account = &user.account;
-            let address = account.record.address.to_string();
             let has_sharing = session.context.store.has_feature(Feature::Sharing).await;
             session.has_sharing = has_sharing.unwrap_or(false);
-            enter(session, account, &address);
+            enter(session, &user);
             let code = ImapResponseCode::Capability(capabilities(session));
             Ok(TaggedResponse::ok("logged in").with_code(code))
         }
@@ -185,11 +182,24 @@ async fn finish_login(session: &mut ImapSession, tag: &Tag, mut step: LoginStep)
     }
 }
 
-fn enter(session: &mut ImapSession, account: &LoginAccount, address: &str) {
-    session.account = Some(LoggedInAccount::new(&account.record));
+fn enter(session: &mut ImapSession, user: &LoggedInUser) {
+    let (client, logins) = (session.client_info.addresses(), &session.context.logins);
+    let mut account = LoggedInAccount::new(&user.account.record);
+    if client.originating_ip.is_some() {
+        // A master's login has been recorded only for the master.
+        FrontEndLogin::of(user).record(client, logins);
+    } else if logins.is_front_end(client.ip) {
+        account.front_end_login = Some(Box::new(FrontEndLogin::of(user)));
+    }
+    session.account = Some(account);
     session.framer.set_authenticated(true);
     session.client_info.connection_permit.mark_logged_in();
-    tracing::info!(user = address, client_name = session.profile.name(), "logged in");
+    tracing::info!(
+        user = user.account.record.address.to_string(),
+        originating_ip = client.originating_ip.map(tracing::field::display),
+        client_name = session.profile.name(),
+        "logged in"
+    );
 }
 
 async fn count_failure(session: &mut ImapSession) -> Result<(), CommandError> {

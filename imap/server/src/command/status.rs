@@ -89,6 +89,7 @@ pub(super) async fn send_status(
                 let owner = (account != session.account()?.id).then_some(account);
                 StatusValue::MailboxId(ObjectId { owner, id: status.id })
             }
+            StatusItem::Guid => StatusValue::Guid(account, status.id),
             StatusItem::DeletedStorage => {
                 StatusValue::DeletedStorage(deleted_bytes(&*store, account, status).await?)
             }

@@ -18,6 +18,7 @@ use std::{
 };
 
 use mailrook_auth::LoginServices;
+use mailrook_config::LoginConfig;
 use mailrook_net::{
     BlockingPool, CertificatePem, Certificates, ClientConnection, ConnectionLimiter,
     ConnectionLimits, LoginThrottle, LoginThrottleSettings, PeerAddress, SessionId,
@@ -94,25 +95,32 @@ impl Rig {
         Rig::build(at_once, Some(Arc::new(tokens))).await
     }
 
+    /// Creates a context with this table `[login]`.
+    pub(crate) async fn with_login(config: LoginConfig) -> Rig {
+        let twin = MemoryCluster::new();
+        let account = fill(&twin).await;
+        Rig::over(twin, account, |_| {}, None, config)
+    }
+
     async fn build(
         adjust: impl FnOnce(&mut MailAccessSettings),
         tokens: Option<Arc<TokenVerifier>>,
     ) -> Rig {
         let twin = MemoryCluster::new();
         let account = fill(&twin).await;
-        Rig::over(twin, account, adjust, tokens)
+        Rig::over(twin, account, adjust, tokens, LoginConfig::default())
     }
 
     /// Creates another front end on the same store, as in another process.
     pub(crate) fn beside(&self, adjust: impl FnOnce(&mut MailAccessSettings)) -> Rig {
-        Rig::over(self.twin.connect_process(), self.account, adjust, None)
+        Rig::over(self.twin.connect_process(), self.account, adjust, None, LoginConfig::default())
     }
 
     /// Creates another front end, whose search index has this capacity in bytes.
     pub(crate) fn with_search_index(&self, capacity: usize) -> Rig {
         let index = SearchIndex::new(capacity);
         let twin = self.twin.connect_with_search_index(index);
-        Rig::over(twin, self.account, |_| {}, None)
+        Rig::over(twin, self.account, |_| {}, None, LoginConfig::default())
     }
 
     fn over(
@@ -120,6 +128,7 @@ impl Rig {
         account: AccountId,
         adjust: impl FnOnce(&mut MailAccessSettings),
         tokens: Option<Arc<TokenVerifier>>,
+        config: LoginConfig,
     ) -> Rig {
         let throttle =
             LoginThrottleSettings { delay_max: Duration::ZERO, ..LoginThrottleSettings::default() };
@@ -129,7 +138,7 @@ impl Rig {
             throttle: Arc::new(LoginThrottle::new(throttle)),
             hashing: BlockingPool::new(2, 100),
             tokens,
-            config: Arc::default(),
+            config: Arc::new(config),
             app_password_uses: Arc::default(),
             history: Arc::default(),
             foreign_passwords: Arc::default(),

@@ -67,7 +67,7 @@ const ADVICE: &[(&str, &str)] = &[
         "users log in with their address; for names without a domain, see login.default_domain",
     ),
     ("service*/port", "add this port to [listen] if it is needed"),
-    ("login_trusted_networks", "see login.trusted"),
+    ("login_trusted_networks", "see login.trusted and login.front_ends"),
     ("ssl_min_protocol ssl_cipher_*", "not configurable: TLS 1.2 and 1.3 with modern ciphers"),
 ];
 

@@ -32,6 +32,7 @@ impl SessionDriver {
             directory: &*services.directory,
             scope: CredentialScope::Smtp,
             ip: self.ip(),
+            originating_ip: None,
             bindings: mailrook_auth::channel_bindings(stream),
         };
         let (login, step) = Box::pin(LoginDriver::start(mechanism, initial, place)).await;

@@ -7,6 +7,7 @@ use std::{
 };
 
 use mailrook_auth::LoginServices;
+use mailrook_config::LoginConfig;
 use mailrook_filter_api::{self as mail_filter, FilterSession, SmtpFilter};
 use mailrook_net::{
     BlockingPool, CertificatePem, Certificates, ClientConnection, ConnectionLimiter,
@@ -68,6 +69,7 @@ struct Parts {
     filter: Option<Arc<dyn SmtpFilter>>,
     outgoing: Option<Adjust>,
     is_traced: bool,
+    login: LoginConfig,
 }
 
 /// Filter that trusts all clients.
@@ -169,6 +171,15 @@ impl Rig {
         Rig::build(|_| {}, parts).await
     }
 
+    /// Server with outgoing mail and this table `[login]`.
+    pub(crate) async fn with_login(
+        login: LoginConfig,
+        adjust: impl FnOnce(&mut SmtpServerSettings),
+    ) -> Rig {
+        let parts = Parts { login, outgoing: Some(Box::new(|_| {})), ..Parts::default() };
+        Rig::build(adjust, parts).await
+    }
+
     /// Server with a filter.
     pub(crate) async fn with_filter(
         filter: Arc<dyn SmtpFilter>,
@@ -222,7 +233,7 @@ impl Rig {
                 throttle: Arc::new(LoginThrottle::new(throttle)),
                 hashing: BlockingPool::new(2, 100),
                 tokens: parts.tokens,
-                config: Arc::default(),
+                config: Arc::new(parts.login),
                 app_password_uses: Arc::default(),
                 history: Arc::default(),
                 foreign_passwords: Arc::default(),

@@ -249,6 +249,7 @@ async fn token_logs_in_under_each_login_name_of_its_account() {
             directory: &node.cluster,
             scope: Imap,
             ip: None,
+            originating_ip: None,
             bindings: ChannelBindings::default(),
         };
         let message = format!("user={name}\x01auth=Bearer {token}\x01\x01");

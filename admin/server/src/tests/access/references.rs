@@ -59,6 +59,7 @@ const ROWS: &[(Reference, Reach)] = &[
     (Reference::Setting("local.mail_to", "[local]\nmail_to = BOB"), Reach::Address),
     (Reference::Setting("local.senders", "[local]\nsenders = ['@a.test', BOB]"), Reach::Address),
     (Reference::Setting("login.masters", "[login]\nmasters = [BOB]"), Reach::Account),
+    (Reference::Setting("login.smtp_masters", "[login]\nmasters = [BOB]\nsmtp_masters = [BOB]"), Reach::Account),
     (Reference::Setting("outgoing.route.sender", "[[outgoing.route]]\nsender = BOB\nhost = 'h.test'"), Reach::FormerAddress),
     (Reference::Setting("relay.senders", "[[relay]]\nnetworks = ['192.0.2.1']\nsenders = [BOB]"), Reach::Address),
     (Reference::Setting("reports.from", "[reports]\nfrom = BOB"), Reach::Address),
@@ -117,6 +118,8 @@ impl Reference {
             }
             Reference::Setting(name, _) => {
                 let id = account(site, address).await.id;
+                // An SMTP master shares the binding of its entry in `login.masters`.
+                let name = name.replace("smtp_masters", "masters");
                 for setting in BoundSetting::ALL.into_iter().filter(|of| of.name() == name) {
                     let bindings = AccountBindings::read(setting, directory).await.unwrap();
                     if bindings.contains(&at(BOB)) {

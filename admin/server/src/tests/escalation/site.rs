@@ -175,6 +175,7 @@ impl Site {
             directory: &*self.store,
             scope: CredentialScope::Imap,
             ip: None,
+            originating_ip: None,
             bindings: ChannelBindings::default(),
         };
         let login = LoginDriver::with_password(name.as_bytes(), PASSWORD.as_bytes(), context);

@@ -228,7 +228,7 @@ fn status_item(item: &StatusItem) -> Option<StatusDataItemName> {
         StatusItem::Size => StatusDataItemName::Size,
         StatusItem::HighestModSeq => StatusDataItemName::HighestModSeq,
         StatusItem::DeletedStorage => StatusDataItemName::DeletedStorage,
-        StatusItem::AppendLimit | StatusItem::MailboxId => return None,
+        StatusItem::AppendLimit | StatusItem::MailboxId | StatusItem::Guid => return None,
     })
 }
 

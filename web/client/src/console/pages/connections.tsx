@@ -41,7 +41,10 @@ type Connection = SessionInfo | BrowserSessionInfo;
 const COLUMNS: Column<Connection>[] = [
   accountColumn((row) => row.user),
   { title: "Service", value: (row) => ("device" in row ? "browser" : row.service + (row.tls ? "" : ", no TLS")) },
-  { title: "Client", value: (row) => row.peer },
+  {
+    title: "Client",
+    value: (row) => ("device" in row || !row.originating_ip ? row.peer : `${row.peer} for ${row.originating_ip}`),
+  },
   { title: "Node", value: (row) => ("device" in row ? "any" : row.node) },
   { title: "Detail", value: (row) => ("device" in row ? row.device : activity(row)) },
   timeColumn("Since", (row) => row.since),
