@@ -18,6 +18,8 @@ export interface Job extends BulkTargets {
   refusedText?: (count: string) => string;
   /** Reverts the part of the command that was applied to the loaded rows. Null if there is no undo. */
   undoLoaded: (() => void) | null;
+  /** Called if every email was dealt with. */
+  onComplete?: () => void;
   /** Set if the job takes all mail out of a folder. */
   emptied?: EmptiedFolder | undefined;
 }
@@ -83,6 +85,7 @@ export class BulkJobs {
     this.progress.value = null;
     this.emptied.value = this.emptied.peek().filter((folder) => folder !== job.emptied);
     if (app.isStopped) return;
+    if (!request && !outcome.error && outcome.refused === 0) job.onComplete?.();
     app.sync().catch(() => {});
     const undo = job.undoLoaded && (() => this.undo(job, outcome));
     const isAllRefused = job.step && outcome.refused === total;

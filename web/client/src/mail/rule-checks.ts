@@ -1,6 +1,6 @@
 /** Checks for rules that would be stored, but could not work. */
 import { isAddress } from "./addresses.ts";
-import type { Condition, Rule } from "./rule-script.ts";
+import type { Action, Condition, Rule } from "./rule-script.ts";
 
 /** The address in `Anna Berg <anna@example.org>`; any other text is only trimmed. */
 export function bareAddress(text: string): string {
@@ -45,4 +45,15 @@ export function rulesOverRedirectLimit(rules: Rule[], max: number, always: strin
     const earlier = forwarding.slice(0, index).filter(({ stop }) => !stop);
     return new Set([...always, ...forwardTargets(...earlier, rule)]).size > max;
   });
+}
+
+const isLabel = (action: Action, keyword: string) => action.type === "label" && action.keyword === keyword;
+
+export const addsLabel = (rule: Rule, keyword: string) => rule.actions.some((action) => isLabel(action, keyword));
+
+/** The rule after a label's deletion. A rule needs an action, so one that has no other is turned off instead. */
+export function withoutLabel(rule: Rule, keyword: string): Rule {
+  const actions = rule.actions.filter((action) => !isLabel(action, keyword));
+  if (actions.length === rule.actions.length) return rule;
+  return actions.length > 0 ? { ...rule, actions } : { ...rule, isEnabled: false };
 }

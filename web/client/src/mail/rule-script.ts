@@ -4,7 +4,7 @@
  * Each rule is written twice: as JSON in a comment, and as Sieve. A script belongs to the webmail only if generating it
  * again from its comments gives the same bytes. So the output for existing rules must never change: a new format needs
  * a new header, and must still read the earlier ones. Format 2 adds {@link Rule.neverJunk}; a rule without that property
- * is written as in format 1.
+ * is written as in format 1. Format 3 adds the action "label".
  *
  * `fileinto` stores the flags that are set when it runs (RFC 5232 §5). So a matching rule only notes its number in a
  * variable (RFC 5229), and the message is filed at the end of the script, with the flags of all rules.
@@ -26,7 +26,7 @@ export interface Condition {
   value: string;
 }
 
-export const ACTION_TYPES = ["move", "copy", "markRead", "star", "forward"] as const;
+export const ACTION_TYPES = ["move", "copy", "markRead", "star", "label", "forward"] as const;
 
 /** Sieve addresses a folder by its path. Delivery reads the id from the rule's comment, and so follows a rename. */
 export interface FolderAction {
@@ -37,7 +37,11 @@ export interface FolderAction {
   isBound?: boolean;
 }
 
-export type Action = FolderAction | { type: "markRead" | "star" } | { type: "forward"; address: string };
+export type Action =
+  | FolderAction
+  | { type: "markRead" | "star" }
+  | { type: "label"; keyword: string }
+  | { type: "forward"; address: string };
 
 export interface Rule {
   id: string;
@@ -136,7 +140,8 @@ function sectionsOf({ include, rules }: RuleSet): Section[] {
   const filed = [...filing.copy, ...filing.move];
   if (filed.length > 0) sections.push({ lines: ["", "# Folders of the matching rules"] }, ...filed);
   const require = required.size > 0 ? [`require [${[...required].sort().map(quote).join(", ")}];`] : [];
-  const format = rules.some((rule) => rule.neverJunk !== undefined) ? 2 : 1;
+  const hasLabels = rules.some((rule) => rule.actions.some(({ type }) => type === "label"));
+  const format = hasLabels ? 3 : rules.some((rule) => rule.neverJunk !== undefined) ? 2 : 1;
   return [{ lines: [headerOf(format), ...require] }, ...sections];
 }
 
@@ -199,6 +204,8 @@ function canonicalAction(action: Action): Action {
       return { type: action.type, mailboxId: String(action.mailboxId), path: String(action.path) };
     case "forward":
       return { type: action.type, address: String(action.address) };
+    case "label":
+      return { type: action.type, keyword: String(action.keyword) };
     default:
       return { type: oneOf(["markRead", "star"], action.type) };
   }
@@ -263,6 +270,9 @@ function commandOf(action: Action, required: Set<string>): string {
     case "forward":
       required.add("copy");
       return `redirect :copy ${constant(action.address)}`;
+    case "label":
+      required.add("imap4flags");
+      return `addflag ${constant(action.keyword)}`;
     default:
       required.add("imap4flags");
       return `addflag ${quote(action.type === "star" ? "\\Flagged" : "\\Seen")}`;

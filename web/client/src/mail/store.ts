@@ -25,6 +25,7 @@ import type {
 } from "../jmap/types.ts";
 import { applyChange, type EmailChange, type EmailChanges, inverseOf, patchOf } from "./changes.ts";
 import { nameAttachedMessages } from "./file-names.ts";
+import { definitionsKey } from "./labels.ts";
 import { isTemplates } from "./special-folders.ts";
 
 export const SUMMARY_PROPERTIES = [
@@ -261,6 +262,7 @@ export class MailStore {
 
   forget(): void {
     writeStored(this.storage, this.storageKey, null);
+    writeStored(this.storage, definitionsKey(this.connection.accountId), null);
   }
 
   /** All cached data, for offline use. */

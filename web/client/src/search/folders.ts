@@ -2,8 +2,7 @@
 import type { Mailbox } from "../jmap/types.ts";
 import { foldText } from "../mail/addresses.ts";
 import { mailboxName } from "../mail/mailbox-name.ts";
-import { canonicalOperator } from "./operators.ts";
-import { isClosing, tokenize } from "./tokens.ts";
+import { replaceTerms } from "./replace-terms.ts";
 
 /** The value of `in:` that names this folder in any language. */
 export function folderTerm(mailbox: Mailbox, mailboxes: Mailbox[]): string {
@@ -44,19 +43,10 @@ export function findMailbox(mailboxes: Mailbox[], path: string, isQuoted: boolea
 
 /** Rewrites the terms that name another folder, or none, after a rename or move. Terms for a folder of `kept` stay. */
 export function withRenamedFolders(query: string, before: Mailbox[], after: Mailbox[], kept: Mailbox[] = []): string {
-  const groups: string[] = [];
-  let [rewritten, end] = ["", 0];
-  for (const { source, index, isNegated, operator, bracket, value, isExact } of tokenize(query)) {
-    const name = operator ?? groups.at(-1) ?? "";
-    if (bracket) groups.push(name);
-    else if (isClosing(source)) groups.pop();
-    else if (canonicalOperator(name) === "in" && !findMailbox(kept, value, isExact)) {
-      const meant = findMailbox(before, value, isExact);
-      const mailbox = after.find(({ id }) => id === meant?.id);
-      if (!mailbox || mailbox === findMailbox(after, value, isExact)) continue;
-      rewritten += `${query.slice(end, index)}${isNegated ? "-" : ""}in:${folderTerm(mailbox, after)}`;
-      end = index + source.length;
-    }
-  }
-  return rewritten + query.slice(end);
+  return replaceTerms(query, (operator, { value, isExact }) => {
+    if (operator !== "in" || findMailbox(kept, value, isExact)) return null;
+    const meant = findMailbox(before, value, isExact);
+    const mailbox = after.find(({ id }) => id === meant?.id);
+    return mailbox && mailbox !== findMailbox(after, value, isExact) ? `in:${folderTerm(mailbox, after)}` : null;
+  });
 }

@@ -9,7 +9,7 @@ import { t } from "../texts/index.ts";
 import { useApp } from "../ui/context.ts";
 import { Dialog } from "../ui/dialog.tsx";
 import { folderLabel } from "../ui/folder-select.tsx";
-import { folderRows } from "../ui/folders.tsx";
+import { folderRows } from "../ui/folder-tree.ts";
 import { TypedDate } from "../ui/formats.tsx";
 import { findMailbox, folderTerm } from "./folders.ts";
 import { type FormValues, formValuesOf, queryOf } from "./form-values.ts";

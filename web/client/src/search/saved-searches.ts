@@ -2,6 +2,7 @@
 import { signal } from "@preact/signals";
 import { type Arguments, type Connection, FILTER_CAPABILITIES, MethodError } from "../jmap/connection.ts";
 import type { GetResponse, Id, Mailbox, SetResponse } from "../jmap/types.ts";
+import { compareNames } from "../texts/index.ts";
 import { withRenamedFolders } from "./folders.ts";
 
 export interface SavedSearch {
@@ -29,7 +30,7 @@ export class SavedSearches {
     if (!(FILTER_CAPABILITIES.Forwarding in this.connection.session.capabilities)) return;
     const load = ++this.loads;
     const { list } = await this.call<GetResponse<SavedSearch>>("get", { ids: null });
-    if (load === this.loads) this.all.value = list.sort((a, b) => a.name.localeCompare(b.name));
+    if (load === this.loads) this.all.value = list.sort((a, b) => compareNames(a.name, b.name));
   }
 
   create(name: string, query: string): Promise<void> {
@@ -41,10 +42,14 @@ export class SavedSearches {
   }
 
   /** Keeps the queries on their folders, as {@link withRenamedFolders} does. */
-  async followRename(before: Mailbox[], after: Mailbox[], kept: Mailbox[]): Promise<void> {
+  followRename(before: Mailbox[], after: Mailbox[], kept: Mailbox[]): Promise<void> {
+    return this.rewrite((query) => withRenamedFolders(query, before, after, kept));
+  }
+
+  async rewrite(edit: (query: string) => string): Promise<void> {
     const update: Record<Id, { query: string }> = {};
     for (const search of this.all.peek() ?? []) {
-      const query = withRenamedFolders(search.query, before, after, kept);
+      const query = edit(search.query);
       if (query !== search.query) update[search.id] = { query };
     }
     if (Object.keys(update).length > 0) await this.set({ update });

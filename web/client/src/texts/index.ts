@@ -66,6 +66,9 @@ export function formatPeriod(start: Date, end: Date | null, isAllDay: boolean): 
   return isolated(last && last > start ? format.formatRange(start, last) : format.format(start));
 }
 
+/** Natural order, in which "2 Phase" comes before "10 Phase". */
+export const compareNames = new Intl.Collator(undefined, { numeric: true }).compare;
+
 export function formatCount(count: number): string {
   return count.toLocaleString(locale.value);
 }

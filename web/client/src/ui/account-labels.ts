@@ -2,8 +2,10 @@
 import { type Signal, signal } from "@preact/signals";
 import { useEffect } from "preact/hooks";
 import type { GetResponse, Id } from "../jmap/types.ts";
-import { labelsOf } from "../mail/labels.ts";
+import { applyChange } from "../mail/changes.ts";
+import { definitions, labelName, labelsOf } from "../mail/labels.ts";
 import type { MailStore } from "../mail/store.ts";
+import { compareNames } from "../texts/index.ts";
 
 /** Minimum time between two requests, because a bulk change or an import changes the state all the time. */
 const INTERVAL_MS = 2_000;
@@ -11,9 +13,10 @@ const INTERVAL_MS = 2_000;
 type MailboxKeywords = { id: Id; emailKeywords: string[] };
 
 interface Labels {
+  /** Keywords of the labels that are in use or defined, sorted by name. */
   all: string[];
-  /** Those that a search finds, which leaves out Junk and Trash. */
-  searched: string[];
+  /** Those that are only in Junk and Trash, which a search leaves out. */
+  unsearched: string[];
 }
 
 interface KeywordCache {
@@ -34,9 +37,12 @@ function labelsIn(store: MailStore, list: MailboxKeywords[]): Labels {
     : store.loadedEmails;
   const isSearched = (id: Id) => id !== store.mailboxByRole("junk")?.id && id !== store.mailboxByRole("trash")?.id;
   const labelled = places.filter((place) => labelsOf([place]).length > 0);
+  const used = labelsOf(labelled);
+  const searched = labelsOf(labelled.filter(({ mailboxIds }) => Object.keys(mailboxIds).some(isSearched)));
+  const all = new Set([...used, ...definitions.value.map(({ keyword }) => keyword)]);
   return {
-    all: labelsOf(labelled),
-    searched: labelsOf(labelled.filter(({ mailboxIds }) => Object.keys(mailboxIds).some(isSearched))),
+    all: [...all].sort((a, b) => compareNames(labelName(a), labelName(b))),
+    unsearched: used.filter((keyword) => !searched.includes(keyword)),
   };
 }
 
@@ -51,6 +57,17 @@ async function load(store: MailStore, cache: KeywordCache): Promise<void> {
   if (cache.state !== state) return;
   if (response) cache.mailboxes.value = response.list;
   else cache.state = "";
+}
+
+/** Drops a keyword that no email has any more, also from loaded emails that no list refreshes. */
+export function forgetKeyword(store: MailStore, keyword: string): void {
+  const { mailboxes } = caches.get(store) ?? {};
+  const without = ({ id, emailKeywords }: MailboxKeywords) => ({
+    id,
+    emailKeywords: emailKeywords.filter((other) => other !== keyword),
+  });
+  if (mailboxes) mailboxes.value = mailboxes.value.map(without);
+  store.receiveEmails(store.loadedEmails.map((email) => applyChange(email, { keywords: { [keyword]: false } })));
 }
 
 /** Until the server has listed them, as when offline, the labels are those of the loaded mail. */

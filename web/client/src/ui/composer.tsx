@@ -26,11 +26,12 @@ import { Files } from "./composer-files.tsx";
 import { type ComposerWindow, composersOf } from "./composers.ts";
 import { useApp } from "./context.ts";
 import { keyBuffer } from "./drafts.ts";
-import { Editor } from "./editor.tsx";
+import { Editor, type InsertRef } from "./editor.tsx";
 import { Icon, IconButton } from "./icons.tsx";
 import { PlainEditor, toggleFormat } from "./plain-editor.tsx";
 import { SendLater } from "./send-later.tsx";
 import { sendFailure } from "./sending.ts";
+import { TemplatePicker } from "./template-picker.tsx";
 
 const SAVE_TEXTS = { clean: null, changed: null, saving: "saving", saved: "saved" } as const;
 
@@ -109,6 +110,8 @@ function Composer({ window, row }: { window: ComposerWindow; row: number }) {
   const alert = composition.identity ? warning.value : t("senderLost", { address: draft.from?.email ?? "" });
   const isDropping = useSignal(false);
   const isScheduling = useSignal(false);
+  const isPickingTemplate = useSignal(false);
+  const insert: InsertRef = useRef(null);
   /** Set while sending waits for uploads. */
   const waiting = useSignal<{ sendAt: Date | null } | null>(null);
   const picker = useRef<HTMLInputElement>(null);
@@ -257,6 +260,7 @@ function Composer({ window, row }: { window: ComposerWindow; row: number }) {
           revision={revision.value}
           foldedHtml={draft.quote?.html}
           hasOmissions={draft.hasOmissions}
+          insert={insert}
           onStart={(sent) => {
             composition.editorText = sent;
           }}
@@ -283,7 +287,12 @@ function Composer({ window, row }: { window: ComposerWindow; row: number }) {
           )}
         </Editor>
       ) : (
-        <PlainEditor text={draft.text} onChange={(text) => composition.change({ text })} onFiles={attach} />
+        <PlainEditor
+          text={draft.text}
+          insert={insert}
+          onChange={(text) => composition.change({ text })}
+          onFiles={attach}
+        />
       )}
       {draft.pendingQuote && <progress class="quote-note" aria-label={t("quote")} />}
       <Files composition={composition} />
@@ -318,8 +327,9 @@ function Composer({ window, row }: { window: ComposerWindow; row: number }) {
             event.currentTarget.value = "";
           }}
         />
+        <IconButton icon="document" label={t("insertTemplate")} onClick={() => (isPickingTemplate.value = true)} />
         <IconButton
-          icon="file"
+          icon="filePlus"
           label={t("saveAsTemplate")}
           disabled={isUploading}
           onClick={() => void composers.saveAsTemplate(composition)}
@@ -337,6 +347,13 @@ function Composer({ window, row }: { window: ComposerWindow; row: number }) {
         </button>
         <IconButton icon="trash" label={t("discard")} onClick={() => composers.discard(composition)} />
       </footer>
+      {isPickingTemplate.value && (
+        <TemplatePicker
+          composition={composition}
+          onInsert={(content) => insert.current?.(content)}
+          onClose={() => (isPickingTemplate.value = false)}
+        />
+      )}
       {isScheduling.value && (
         <SendLater delayMsMax={delayMsMax(app.connection)} onPick={send} onClose={() => (isScheduling.value = false)} />
       )}

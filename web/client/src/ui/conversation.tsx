@@ -13,7 +13,7 @@ import { continueDraft, writeFrom } from "./drafts.ts";
 import { Icon, type IconName } from "./icons.tsx";
 import { Initials } from "./initials.tsx";
 import { LabelLinks } from "./labels.tsx";
-import { OpenMessage } from "./open-message.tsx";
+import { MessageMarks, OpenMessage } from "./open-message.tsx";
 import { useOwnDrafts } from "./own-drafts.ts";
 
 interface FoldedMessageProps {
@@ -37,6 +37,7 @@ function FoldedMessage({ email, excerpt, onOpen }: FoldedMessageProps) {
         <span class="muted" dir="auto">
           {excerpt ? <Marked text={excerpt} /> : email.preview}
         </span>
+        <MessageMarks email={email} />
         <time dateTime={email.receivedAt}>{shortDate(email.receivedAt)}</time>
       </button>
     </article>
@@ -99,7 +100,9 @@ export function Conversation({ threadId, emailId, matchId }: ConversationProps) 
   const toggled = useRef<Id | null>(null);
   store.revision.value;
   const single = emailId ? store.email(emailId) : undefined;
-  const emails = single ? [single] : store.threadEmails(threadId).filter((email) => app.isInConversation(email));
+  // A message whose permanent deletion can still be undone is in no folder.
+  const isShown = (email: EmailSummary) => Object.keys(email.mailboxIds).length > 0 && app.isInConversation(email);
+  const emails = single ? [single] : store.threadEmails(threadId).filter(isShown);
   const last = emails.findLast((email) => !email.keywords.$draft) ?? emails.at(-1);
   const expanded = useExpanded(emails, last, [store, threadId, emailId]);
   useBodies(emails);

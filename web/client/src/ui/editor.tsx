@@ -30,6 +30,8 @@ function selectFocusedPicture(editor: Squire, { target }: KeyboardEvent): void {
   editor.setSelection(range);
 }
 
+export type InsertRef = { current: ((content: string) => void) | null };
+
 interface EditorProps {
   label: string;
   html: string;
@@ -43,6 +45,8 @@ interface EditorProps {
   hasOmissions?: boolean;
   /** Shown below the text. */
   children?: ComponentChildren;
+  /** Receives a function that inserts HTML at the caret, as a paste would. */
+  insert?: InsertRef;
   onStart?: (sent: SentText) => void;
   onChange: (html: string, sent: SentText) => void;
   /** Resolves to the attributes of the `<img>` to insert, or to null if the picture is refused. */
@@ -61,6 +65,7 @@ export function Editor({
   foldedHtml = "",
   hasOmissions,
   children,
+  insert,
   onStart,
   onChange,
   onImage,
@@ -96,6 +101,7 @@ export function Editor({
     pastes.watch(root.current);
     const editor = new Squire(root.current, { sanitizeToDOMFragment: pastes.toFragment });
     squire.current = editor;
+    if (insert) insert.current = (inserted) => editor.focus().insertHTML(inserted, true);
     const read = () => {
       followEdit(editor);
       const edited = editor.getHTML();

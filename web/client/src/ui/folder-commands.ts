@@ -10,7 +10,7 @@ import type { MailStore } from "../mail/store.ts";
 import { SavedSearches } from "../search/saved-searches.ts";
 import { t } from "../texts/index.ts";
 import { folderLabel } from "./folder-select.tsx";
-import { folderRows } from "./folders.tsx";
+import { folderRows, setExpanded } from "./folder-tree.ts";
 
 /** Returns the server's refusal, if any. */
 async function setMailbox(store: MailStore, args: Record<string, unknown>): Promise<SetError | undefined> {
@@ -62,6 +62,7 @@ async function checkRules(app: App, store: MailStore, mailbox: Mailbox, title: s
 }
 
 export function createFolder(app: App, store: MailStore, parent: Mailbox | null): Promise<void> {
+  if (parent) setExpanded(store, parent.id, true);
   return nameFolder(app, store, t("newFolder"), parent?.id ?? null);
 }
 

@@ -2,7 +2,7 @@ import type { Id, Mailbox } from "../jmap/types.ts";
 import { mailboxName } from "../mail/mailbox-name.ts";
 import { t } from "../texts/index.ts";
 import { useApp } from "./context.ts";
-import { folderRows } from "./folders.tsx";
+import { folderRows } from "./folder-tree.ts";
 
 /** A folder's path with translated names. */
 export function folderLabel(mailbox: Mailbox, mailboxes: Mailbox[]): string {

@@ -1,31 +1,26 @@
-/** Folder list with message counts. */
+/** The side bar's folder tree, with message counts. */
 import { useComputed, useSignal } from "@preact/signals";
 import { Fragment } from "preact";
-import type { Id, Mailbox, MailboxRole } from "../jmap/types.ts";
+import type { Id, Mailbox } from "../jmap/types.ts";
 import { mailboxName } from "../mail/mailbox-name.ts";
 import { isTemplates } from "../mail/special-folders.ts";
 import type { MailStore } from "../mail/store.ts";
 import { hashOf, STARRED, START } from "../route.ts";
 import { formatCount, t } from "../texts/index.ts";
 import { useApp } from "./context.ts";
+import { useFolderKeys } from "./folder-keys.ts";
+import {
+  expansions,
+  folderRows,
+  setExpanded,
+  type TreeRow,
+  unreadOf,
+  visibleRows,
+  WHOLE_ACCOUNT,
+} from "./folder-tree.ts";
 import { Icon, type IconName } from "./icons.tsx";
 import { lazyChunk, requireLazyChunk } from "./lazy-loader.ts";
 import { drop, mayDrop } from "./row-drag.ts";
-
-const ROLE_ORDER: (MailboxRole | "templates" | null)[] = [
-  "inbox",
-  "flagged",
-  "important",
-  "drafts",
-  "templates",
-  "scheduled",
-  "sent",
-  "archive",
-  "all",
-  "junk",
-  "trash",
-  null,
-];
 
 /** With more shared accounts than this, they start collapsed. */
 const EXPANDED_ACCOUNTS_MAX = 3;
@@ -41,34 +36,8 @@ export function mailboxIcon(mailbox: Mailbox): IconName {
   return mailbox.role === "scheduled" ? "clock" : (mailbox.role ?? "folder");
 }
 
-export interface FolderRow {
-  mailbox: Mailbox;
-  depth: number;
-}
-
-/** Folders in display order: those with a role first, then the rest by name, with parents before their children. */
-export function folderRows(mailboxes: Mailbox[]): FolderRow[] {
-  const rank = (mailbox: Mailbox) => ROLE_ORDER.indexOf(isTemplates(mailbox) ? "templates" : mailbox.role);
-  const ids = new Set(mailboxes.map((mailbox) => mailbox.id));
-  const within = new Map<Id | null, Mailbox[]>();
-  for (const mailbox of mailboxes) {
-    const parentId = mailbox.parentId && ids.has(mailbox.parentId) ? mailbox.parentId : null;
-    const siblings = within.get(parentId);
-    if (siblings) siblings.push(mailbox);
-    else within.set(parentId, [mailbox]);
-  }
-  const rowsIn = (parentId: Id | null, depth: number): FolderRow[] =>
-    (within.get(parentId) ?? [])
-      .sort((a, b) => rank(a) - rank(b) || a.sortOrder - b.sortOrder || a.name.localeCompare(b.name))
-      .flatMap((mailbox) => [{ mailbox, depth }, ...rowsIn(mailbox.id, depth + 1)]);
-  return rowsIn(null, 0);
-}
-
-function Count({ mailbox }: { mailbox: Mailbox }) {
-  // These show the total, because all of their mail is still to be sent.
-  const count = mailbox.role === "drafts" || mailbox.role === "scheduled" ? mailbox.totalEmails : mailbox.unreadEmails;
-  const isQuiet = mailbox.role === "trash" || mailbox.role === "sent" || mailbox.role === "archive";
-  if (count === 0 || isQuiet) return null;
+function Count({ count }: { count: number }) {
+  if (count === 0) return null;
   return (
     <span class="count" title={t("unreadCount", { count: formatCount(count) })}>
       {formatCount(count)}
@@ -76,17 +45,26 @@ function Count({ mailbox }: { mailbox: Mailbox }) {
   );
 }
 
+/** The open folder, if it is one of this account. */
+function useOpenId(store: MailStore): Id | undefined {
+  const app = useApp();
+  return useComputed(() => {
+    const { search, view } = app.route.value;
+    return !search && view === "mail" && app.shown === store ? app.mailbox.value?.id : undefined;
+  }).value;
+}
+
 interface AccountProps {
   store: MailStore;
   onPick: () => void;
 }
 
-function FolderLink({ store, mailbox, depth, onPick }: FolderRow & AccountProps) {
+function FolderItem({ store, mailbox, depth, isExpanded, hiddenUnread, onPick }: TreeRow & AccountProps) {
   const app = useApp();
-  const isCurrent = useComputed(() => {
-    const { search, view } = app.route.value;
-    return !search && view === "mail" && app.shown === store && app.mailbox.value?.id === mailbox.id;
-  }).value;
+  const isCurrent = useOpenId(store) === mailbox.id;
+  const name = mailboxName(mailbox, store.mailboxes.value);
+  // These show the total, because all of their mail is still to be sent.
+  const count = mailbox.role === "drafts" || mailbox.role === "scheduled" ? mailbox.totalEmails : unreadOf(mailbox);
   const account = store.isShared ? store.connection.accountId : null;
   const isDropTarget = useSignal(false);
   const allowDrop = (event: DragEvent) => {
@@ -94,39 +72,56 @@ function FolderLink({ store, mailbox, depth, onPick }: FolderRow & AccountProps)
     if (isDropTarget.value) event.preventDefault();
   };
   return (
-    <a
-      href={hashOf({ ...START, account, mailbox: mailbox.role ?? mailbox.id })}
-      aria-current={isCurrent ? "page" : undefined}
-      class={`${mailbox.unreadEmails > 0 ? "has-unread" : ""} ${isDropTarget.value ? "drop-target" : ""}`}
-      style={{ paddingInlineStart: `${0.75 + depth}rem` }}
-      onClick={(event) => {
-        event.preventDefault();
-        // A click shows the newest mail; going back returns to the old place.
-        app.scrolledRows.delete(mailbox.id);
-        if (isCurrent) document.querySelector(".list-scroller")?.scrollTo(0, 0);
-        app.openMailbox(mailbox.role ?? mailbox.id, account);
-        onPick();
-      }}
-      onDragEnter={allowDrop}
-      onDragOver={allowDrop}
-      onDragLeave={() => (isDropTarget.value = false)}
-      onDrop={(event) => {
-        event.preventDefault();
-        isDropTarget.value = false;
-        drop(app, store, mailbox, destinationName(store, mailbox, app.shown));
-      }}
-    >
-      <Icon name={mailboxIcon(mailbox)} />
-      <span class="folder-name" dir="auto">
-        {mailboxName(mailbox, store.mailboxes.value)}
-      </span>
-      {Object.keys(store.grants.value.get(mailbox.id) ?? {}).length > 0 && (
-        <span class="shared-mark" role="img" aria-label={t("sharedFolder")} title={t("sharedFolder")}>
-          <Icon name="shared" />
+    // biome-ignore lint/a11y/useAriaPropsSupportedByRole: WAI-ARIA 1.2 supports it on a list item
+    <li aria-level={depth + 1}>
+      <a
+        aria-expanded={isExpanded}
+        href={hashOf({ ...START, account, mailbox: mailbox.role ?? mailbox.id })}
+        aria-current={isCurrent ? "page" : undefined}
+        class={`${mailbox.unreadEmails + hiddenUnread > 0 ? "has-unread" : ""} ${isDropTarget.value ? "drop-target" : ""}`}
+        style={{ paddingInlineStart: `${0.75 + depth}rem` }}
+        onClick={(event) => {
+          event.preventDefault();
+          // A click shows the newest mail; going back returns to the old place.
+          app.scrolledRows.delete(mailbox.id);
+          if (isCurrent) document.querySelector(".list-scroller")?.scrollTo(0, 0);
+          app.openMailbox(mailbox.role ?? mailbox.id, account);
+          onPick();
+        }}
+        onDragEnter={allowDrop}
+        onDragOver={allowDrop}
+        onDragLeave={() => (isDropTarget.value = false)}
+        onDrop={(event) => {
+          event.preventDefault();
+          isDropTarget.value = false;
+          drop(app, store, mailbox, destinationName(store, mailbox, app.shown));
+        }}
+      >
+        <Icon name={mailboxIcon(mailbox)} />
+        <span class="folder-name" dir="auto">
+          {name}
         </span>
+        {Object.keys(store.grants.value.get(mailbox.id) ?? {}).length > 0 && (
+          <span class="shared-mark" role="img" aria-label={t("sharedFolder")} title={t("sharedFolder")}>
+            <Icon name="shared" />
+          </span>
+        )}
+        <Count count={count + hiddenUnread} />
+      </a>
+      {isExpanded !== undefined && (
+        <button
+          type="button"
+          class="icon-button"
+          tabIndex={-1}
+          aria-label={t("subfolders", { name })}
+          aria-expanded={isExpanded}
+          onClick={() => setExpanded(store, mailbox.id, !isExpanded)}
+          onDragEnter={() => setExpanded(store, mailbox.id, true)}
+        >
+          <Icon name={isExpanded ? "down" : "next"} />
+        </button>
       )}
-      <Count mailbox={mailbox} />
-    </a>
+    </li>
   );
 }
 
@@ -149,45 +144,55 @@ function StarredLink({ onPick }: { onPick: () => void }) {
   );
 }
 
+function useRows(store: MailStore): TreeRow[] {
+  const expanded = expansions(store);
+  return visibleRows(folderRows(store.mailboxes.value), (id) => expanded[id] ?? true, useOpenId(store));
+}
+
 function SharedFolders({ store, onPick }: AccountProps) {
   const app = useApp();
-  const isOpen = useSignal(app.shared.stores.value.length <= EXPANDED_ACCOUNTS_MAX || app.shown === store);
-  const rows = folderRows(store.mailboxes.value);
+  const rows = useRows(store);
+  const openId = useOpenId(store);
+  const isExpanded = expansions(store)[WHOLE_ACCOUNT] ?? app.shared.stores.value.length <= EXPANDED_ACCOUNTS_MAX;
   const name = store.connection.accountName;
-  if (!rows[0]) return null;
+  if (rows.length === 0) return null;
+  const open = store.mailbox(openId ?? "");
+  const unread = store.mailboxes.value.reduce((sum, mailbox) => sum + (mailbox === open ? 0 : unreadOf(mailbox)), 0);
+  const shown = isExpanded ? rows : open ? [{ mailbox: open, depth: 0, hiddenUnread: 0 }] : [];
   return (
-    <details class="shared" open={isOpen.value} onToggle={(event) => (isOpen.value = event.currentTarget.open)}>
-      <summary title={name}>
-        <Icon name={isOpen.value ? "down" : "next"} />
+    <div class="shared">
+      <button
+        type="button"
+        class="quiet"
+        title={name}
+        aria-expanded={isExpanded}
+        onClick={() => setExpanded(store, WHOLE_ACCOUNT, !isExpanded)}
+      >
+        <Icon name={isExpanded ? "down" : "next"} />
         <span class="folder-name">{name}</span>
-        {!isOpen.value && <Count mailbox={rows[0].mailbox} />}
-      </summary>
+        {!isExpanded && <Count count={unread} />}
+      </button>
       <ul aria-label={name}>
-        {isOpen.value &&
-          rows.map((folder) => (
-            <li key={folder.mailbox.id}>
-              <FolderLink {...folder} store={store} onPick={onPick} />
-            </li>
-          ))}
+        {shown.map((folder) => (
+          <FolderItem key={folder.mailbox.id} {...folder} store={store} onPick={onPick} />
+        ))}
       </ul>
-    </details>
+    </div>
   );
 }
 
 export function Folders({ onPick }: { onPick: () => void }) {
   const app = useApp();
-  const rows = folderRows(app.store.mailboxes.value);
+  const rows = useRows(app.store);
   // "Starred" follows the inbox and its subfolders.
   const second = rows.findIndex(({ depth }, row) => row > 0 && depth === 0);
   const beforeStarred = (second < 0 ? rows.length : second) - 1;
   return (
-    <nav class="folders" aria-label={t("folders")}>
+    <nav class="folders" aria-label={t("folders")} {...useFolderKeys()}>
       <ul>
         {rows.map((folder, row) => (
           <Fragment key={folder.mailbox.id}>
-            <li>
-              <FolderLink {...folder} store={app.store} onPick={onPick} />
-            </li>
+            <FolderItem {...folder} store={app.store} onPick={onPick} />
             {row === beforeStarred && (
               <li>
                 <StarredLink onPick={onPick} />
@@ -210,9 +215,11 @@ export function Folders({ onPick }: { onPick: () => void }) {
       </button>
       {lazyChunk.value && <lazyChunk.value.SidebarLabels onPick={onPick} />}
       {lazyChunk.value && <lazyChunk.value.SavedSearchLinks onPick={onPick} />}
-      {app.shared.stores.value.map((store) => (
-        <SharedFolders key={store} store={store} onPick={onPick} />
-      ))}
+      <div>
+        {app.shared.stores.value.map((store) => (
+          <SharedFolders key={store} store={store} onPick={onPick} />
+        ))}
+      </div>
     </nav>
   );
 }

@@ -33,6 +33,12 @@ export function Help() {
         </div>
         <div>
           <dt>
+            <kbd>↑ ↓ ← →</kbd>
+          </dt>
+          <dd>{t("key.folders")}</dd>
+        </div>
+        <div>
+          <dt>
             <kbd>g</kbd> <kbd>i s t d</kbd>
           </dt>
           <dd>{t("key.goTo")}</dd>

@@ -1,46 +1,55 @@
 /** Shows and changes the labels of mail. */
 import { useSignal } from "@preact/signals";
+import { useEffect } from "preact/hooks";
 import type { EmailSummary } from "../jmap/types.ts";
 import type { NameChanges } from "../mail/changes.ts";
-import { keywordOfLabel, labelName, labelsOf } from "../mail/labels.ts";
+import { keywordFor, loadDefinitions } from "../mail/label-definitions.ts";
+import { definitionOf, labelName, labelsOf } from "../mail/labels.ts";
+import { labelTerm } from "../search/label-terms.ts";
 import { SearchLink } from "../search/search-link.tsx";
 import { t } from "../texts/index.ts";
 import { useLabels } from "./account-labels.ts";
 import { useApp } from "./context.ts";
 import { Dialog } from "./dialog.tsx";
 import { Icon } from "./icons.tsx";
+import { createLabel } from "./label-commands.ts";
 
 /** Some programs invent a keyword for each message. */
 const SIDEBAR_LABELS_MAX = 20;
 
-function queryOf(keyword: string): string {
-  const name = labelName(keyword);
-  // Another client's keyword may not follow our encoding, and a phrase cannot contain a quote.
-  return keywordOfLabel(name) === keyword && !name.includes('"') ? `label:"${name}"` : `keyword:${keyword}`;
+export function LabelIcon({ colour = "none" }: { colour: string | undefined }) {
+  return (
+    <span class="label-icon" data-colour={colour}>
+      <Icon name="label" isFilled={colour !== "none"} />
+    </span>
+  );
 }
-
-const byName = (a: string, b: string) => labelName(a).localeCompare(labelName(b));
 
 /** The labels of the user's own account. */
 export function SidebarLabels({ onPick }: { onPick: () => void }) {
-  const { all, searched } = useLabels(useApp().store);
+  const { store } = useApp();
+  const { all, unsearched } = useLabels(store);
+  // Changes are not pushed, but a user who has made one in another browser has left this window.
+  useEffect(() => {
+    const load = () => void loadDefinitions(store).catch(() => {});
+    load();
+    addEventListener("focus", load);
+    return () => removeEventListener("focus", load);
+  }, [store]);
   const limit = useSignal(SIDEBAR_LABELS_MAX);
   if (all.length === 0) return null;
   return (
     <ul class="side-labels" aria-label={t("labels")}>
-      {all
-        .sort(byName)
-        .slice(0, limit.value)
-        .map((keyword) => (
-          <li key={keyword}>
-            <SearchLink query={queryOf(keyword) + (searched.includes(keyword) ? "" : " in:anywhere")} onPick={onPick}>
-              <Icon name="label" />
-              <span class="folder-name" dir="auto">
-                {labelName(keyword)}
-              </span>
-            </SearchLink>
-          </li>
-        ))}
+      {all.slice(0, limit.value).map((keyword) => (
+        <li key={keyword}>
+          <SearchLink query={labelTerm(keyword) + (unsearched.includes(keyword) ? " in:anywhere" : "")} onPick={onPick}>
+            <LabelIcon colour={definitionOf(keyword)?.color} />
+            <span class="folder-name" dir="auto">
+              {labelName(keyword)}
+            </span>
+          </SearchLink>
+        </li>
+      ))}
       {all.length > limit.value && (
         <li>
           <button type="button" class="quiet folder-new" onClick={() => (limit.value = Number.POSITIVE_INFINITY)}>
@@ -61,7 +70,14 @@ export function LabelLinks({ emails }: { emails: EmailSummary[] }) {
   return (
     <p class="label-links">
       {labels.map((keyword) => (
-        <button key={keyword} type="button" class="label" dir="auto" onClick={() => app.search(queryOf(keyword))}>
+        <button
+          key={keyword}
+          type="button"
+          class="label"
+          dir="auto"
+          data-colour={definitionOf(keyword)?.color}
+          onClick={() => app.search(labelTerm(keyword))}
+        >
           {labelName(keyword)}
         </button>
       ))}
@@ -75,8 +91,8 @@ export function LabelDialog({ emails, onClose }: { emails: EmailSummary[] | unde
   const name = useSignal("");
   const targets = emails ?? app.targets;
   // The server may not have listed a label yet that was just added.
-  const labels = new Set([...useLabels(app.shown).all, ...labelsOf(app.shown.loadedEmails)]);
-  const added = keywordOfLabel(name.value);
+  const labels = [...new Set([...useLabels(app.shown).all, ...labelsOf(app.shown.loadedEmails)])];
+  const added = keywordFor(name.value, labels);
   const isInvalid = !added && name.value.trim() !== "";
   return (
     <Dialog title={t("labels")} onClose={onClose}>
@@ -86,11 +102,12 @@ export function LabelDialog({ emails, onClose }: { emails: EmailSummary[] | unde
           event.preventDefault();
           if (isInvalid) return;
           onClose();
+          if (added) createLabel(app, added, name.value);
           app.commands.label({ ...changes.value, ...(added && { [added]: true }) }, emails);
         }}
       >
         <div>
-          {[...labels].sort(byName).map((keyword) => {
+          {labels.map((keyword) => {
             const count = targets.filter((email) => keyword in email.keywords).length;
             return (
               <label key={keyword} class="checkbox">
@@ -100,6 +117,7 @@ export function LabelDialog({ emails, onClose }: { emails: EmailSummary[] | unde
                   indeterminate={!(keyword in changes.value) && count > 0 && count < targets.length}
                   onChange={(event) => (changes.value = { ...changes.value, [keyword]: event.currentTarget.checked })}
                 />
+                <LabelIcon colour={definitionOf(keyword)?.color} />
                 <bdi>{labelName(keyword)}</bdi>
               </label>
             );

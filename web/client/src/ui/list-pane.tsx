@@ -123,7 +123,10 @@ function ListHead({ title }: { title: string }) {
         </div>
         {!isSelecting && lazyChunk.value && <lazyChunk.value.SortMenu />}
         {search && search !== STARRED && !isSelecting && lazyChunk.value && (
-          <lazyChunk.value.SavedSearchCommands query={search} />
+          <>
+            <lazyChunk.value.SavedSearchCommands query={search} />
+            <lazyChunk.value.LabelMenu query={search} />
+          </>
         )}
         {mailbox && !isSelecting && (
           <>
@@ -147,7 +150,7 @@ export function ListPane({ onMenu }: { onMenu: () => void }) {
   const app = useApp();
   const { search } = app.route.value;
   const mailbox = app.mailbox.value;
-  const label = /^label:"([^"]+)"$/.exec(search)?.[1];
+  const label = /^label:"([^"]+)"( in:anywhere)?$/.exec(search)?.[1];
   const searchTitle = search === STARRED ? t("flagged") : (label ?? t("searchResults", { query: search }));
   const title = search ? searchTitle : mailbox ? mailboxName(mailbox, app.shown.mailboxes.value) : "";
   // A background tab shows only the first few characters of the title.

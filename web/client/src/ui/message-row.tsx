@@ -2,7 +2,7 @@
 
 import type { EmailAddress, EmailSummary, SearchSnippet } from "../jmap/types.ts";
 import { displayName, shortName, withoutDuplicates } from "../mail/addresses.ts";
-import { labelName, labelsOf } from "../mail/labels.ts";
+import { definitionOf, labelName, labelsOf } from "../mail/labels.ts";
 import { mailboxName } from "../mail/mailbox-name.ts";
 import type { SortOrder } from "../mail/sort-order.ts";
 import type { MailStore } from "../mail/store.ts";
@@ -162,7 +162,7 @@ export const MessageRow = memo((props: RowProps) => {
         </span>
         <span class="row-subject" dir="auto">
           {labelsOf(emails).map((keyword) => (
-            <bdi key={keyword} class="label">
+            <bdi key={keyword} class="label" data-colour={definitionOf(keyword)?.color}>
               {labelName(keyword)}
             </bdi>
           ))}

@@ -1,21 +1,25 @@
 /** Folder picker for moving mail, and for copying it to another account, filtered by typing. */
 import { useSignal } from "@preact/signals";
 import { useEffect, useRef } from "preact/hooks";
+import type { EmailSummary } from "../jmap/types.ts";
 import { mailboxName } from "../mail/mailbox-name.ts";
 import { t } from "../texts/index.ts";
 import { useApp } from "./context.ts";
 import { takeFocus } from "./focus.ts";
-import { destinationName, folderRows, mailboxIcon } from "./folders.tsx";
+import { folderRows } from "./folder-tree.ts";
+import { destinationName, mailboxIcon } from "./folders.tsx";
 import { Icon } from "./icons.tsx";
 
-export function MoveMenu() {
+/** Without `single`, it moves the selection or the open conversation. */
+export function MoveMenu({ single, onClose }: { single?: EmailSummary; onClose?: () => void }) {
   const app = useApp();
   const typed = useSignal("");
   const chosen = useSignal(0);
   const menu = useRef<HTMLDivElement>(null);
   const keepsOriginal = useSignal(false);
-  const { shown, commands } = app;
-  const emails = () => (app.moving.peek() === "conversation" ? app.openEmails : undefined);
+  const { shown } = app;
+  const commands = single ? app.commands.forMessage(single) : app.commands;
+  const emails = () => (single ? [single] : app.moving.peek() === "conversation" ? app.openEmails : undefined);
   const mayMove = commands.may("mayRemoveItems", emails());
   const isCopy = keepsOriginal.value || !mayMove;
   const label = t(isCopy ? "copyTo" : "moveTo");
@@ -37,6 +41,7 @@ export function MoveMenu() {
 
   function close() {
     app.moving.value = null;
+    onClose?.();
   }
 
   function pick(row: number) {

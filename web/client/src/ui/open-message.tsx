@@ -1,7 +1,7 @@
 /** An expanded message of a conversation: its header, what the reader should know about it, and its body. */
 import { useSignal } from "@preact/signals";
 import { useMemo } from "preact/hooks";
-import type { Email } from "../jmap/types.ts";
+import type { Email, EmailSummary } from "../jmap/types.ts";
 import { displayName } from "../mail/addresses.ts";
 import { senderVerdict } from "../mail/header-fields.ts";
 import { plainTexts } from "../mail/message-parts.ts";
@@ -19,6 +19,20 @@ import { MessageMenu } from "./message-menu.tsx";
 import { ScheduledNote } from "./scheduled.tsx";
 import { SpamNotes } from "./spam-notes.tsx";
 import { Unsubscribe } from "./unsubscribe.tsx";
+
+/** Shows that a message is unread or starred. */
+export function MessageMarks({ email: { keywords } }: { email: EmailSummary }) {
+  return (
+    <span class="message-marks">
+      {!keywords.$seen && <span class="unread-mark" role="img" aria-label={t("unread")} title={t("unread")} />}
+      {keywords.$flagged && (
+        <span role="img" aria-label={t("flagged")} title={t("flagged")}>
+          <Icon name="star" isFilled />
+        </span>
+      )}
+    </span>
+  );
+}
 
 export function OpenMessage({ email, onFold }: { email: Email; onFold: () => void }) {
   const app = useApp();
@@ -53,6 +67,7 @@ export function OpenMessage({ email, onFold }: { email: Email; onFold: () => voi
           <span class="narrow">{shortDate(email.receivedAt)}</span>
         </time>
         <div class="message-commands">
+          <MessageMarks email={email} />
           {app.shown.isTemplate(email) ? (
             <button type="button" class="primary" onClick={() => writeFromTemplate(app, email)}>
               {t("useTemplate")}

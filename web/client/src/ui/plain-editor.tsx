@@ -5,11 +5,12 @@ import type { Composition } from "../mail/composition.ts";
 import { type Draft, isLogo, type SentText, textToHtml } from "../mail/drafts.ts";
 import { sentTextOfHtml } from "../outgoing/sent-text.ts";
 import { t } from "../texts/index.ts";
+import type { InsertRef } from "./editor.tsx";
 
 const PREFERENCE_KEY = "mailrook.writesPlainText";
 
 /** Pictures become files, so that none is dropped unseen. A signature's logo is left out. */
-function asPlain(draft: Draft, { text, pictures }: SentText): Draft {
+export function asPlain(draft: Draft, { text, pictures }: SentText): Draft {
   const attachments = draft.attachments.flatMap((file) => {
     if (!file.cid) return file;
     const isKept = !isLogo(file.cid) && pictures.some(({ cid }) => cid === file.cid);
@@ -53,12 +54,19 @@ export function toggleFormat(composition: Composition): void {
 
 interface PlainEditorProps {
   text: string;
+  /** Receives a function that inserts text at the caret. */
+  insert: InsertRef;
   onChange: (text: string) => void;
   onFiles: (files: File[]) => void;
 }
 
-export function PlainEditor({ text, onChange, onFiles }: PlainEditorProps) {
+export function PlainEditor({ text, insert, onChange, onFiles }: PlainEditorProps) {
   const field = useRef<HTMLTextAreaElement>(null);
+  insert.current = (inserted) => {
+    field.current?.focus();
+    // Unlike setting the value, this can be undone.
+    document.execCommand("insertText", false, inserted);
+  };
   useLayoutEffect(() => {
     const area = field.current;
     if (!area || area.value === text) return;

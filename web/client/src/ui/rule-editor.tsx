@@ -23,6 +23,7 @@ import { useApp } from "./context.ts";
 import { Dialog } from "./dialog.tsx";
 import { FolderSelect } from "./folder-select.tsx";
 import { Icon, IconButton } from "./icons.tsx";
+import { LabelSelect } from "./label-settings.tsx";
 import { Checkbox, InvalidInput, saveFailure } from "./setting-form.tsx";
 
 const NEW_CONDITION: Condition = { field: "from", header: "", operator: "contains", value: "" };
@@ -52,6 +53,7 @@ export async function filterLike(app: App, email: EmailSummary): Promise<void> {
 
 function newAction(type: Action["type"]): Action {
   if (type === "move" || type === "copy") return { type, mailboxId: "", path: "" };
+  if (type === "label") return { type, keyword: "" };
   return type === "forward" ? { type, address: "" } : { type };
 }
 
@@ -144,6 +146,9 @@ function ActionFields({ action, onChange }: { action: Action; onChange: (edited:
           value={action.mailboxId}
           onChange={(mailboxId) => onChange({ ...action, mailboxId, path: filters.paths.value.get(mailboxId) ?? "" })}
         />
+      )}
+      {action.type === "label" && (
+        <LabelSelect value={action.keyword} onChange={(keyword) => onChange({ ...action, keyword })} />
       )}
       {action.type === "forward" && (
         <input

@@ -4,6 +4,7 @@ import { useRef } from "preact/hooks";
 import type { Mailbox } from "../jmap/types.ts";
 import { isBlockRule } from "../mail/blocked-senders.ts";
 import type { Scripts } from "../mail/filters.ts";
+import { labelName } from "../mail/labels.ts";
 import { forwardTargets } from "../mail/rule-checks.ts";
 import { missingFolders } from "../mail/rule-folders.ts";
 import { type Action, type Condition, lacksSpamGuard, type Rule } from "../mail/rule-script.ts";
@@ -25,6 +26,7 @@ function conditionText({ field, header, operator, value }: Condition): string {
 function actionText(action: Action, mailboxes: Mailbox[]): string {
   const verb = t(`action.${action.type}`);
   if (action.type === "forward") return `${verb} ${action.address}`;
+  if (action.type === "label") return `${verb} ${labelName(action.keyword)}`;
   if (!("path" in action)) return verb;
   const mailbox = mailboxes.find(({ id }) => id === action.mailboxId);
   return `${verb} ${mailbox ? folderLabel(mailbox, mailboxes) : action.path}`;

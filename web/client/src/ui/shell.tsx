@@ -78,6 +78,10 @@ function Account() {
   );
 }
 
+function focusList(): void {
+  (document.querySelector<HTMLElement>(".row.open a") ?? document.querySelector<HTMLElement>(".row a"))?.focus();
+}
+
 export function Shell() {
   const app = useApp();
   const isMenuOpen = useSignal(false);
@@ -100,6 +104,11 @@ export function Shell() {
       style={{ "--side-width": side && `${side}px`, "--list-width": list && `${list}px` }}
     >
       <aside class="side">
+        {view === "mail" && (
+          <button type="button" class="skip" onClick={focusList}>
+            {t("skipToList")}
+          </button>
+        )}
         <button type="button" class="primary compose" title="c" onClick={write}>
           <Icon name="drafts" />
           {t("compose")}

@@ -74,12 +74,12 @@ test("the manifest is valid, and its mailto handler opens a message after the si
   assert.doesNotMatch(page.url(), /mailto/);
 });
 
-test("the first download is under 75 KB", async () => {
+test("the first download is under 78 KB", async () => {
   await openPage("en-GB");
   const download = async (path: string) => (await page.request.get(address + path)).text();
   const html = await download("");
   const scripts = await Promise.all((html.match(/(?<=type="module" src=")[^"]+/g) ?? []).map(download));
   assert.ok(scripts.length > 0);
   const bytes = [html, ...scripts].reduce((sum, text) => sum + gzipSync(text).length, 0);
-  assert.ok(bytes < 75_000, `${bytes} bytes`);
+  assert.ok(bytes < 78_000, `${bytes} bytes`);
 });

@@ -217,10 +217,10 @@ test("a label is set on a conversation and on a whole folder, finds its mail, an
   await page.getByRole("alert").getByText("reserved").waitFor();
   await page.getByLabel("New label").fill("Büro 2");
   await page.keyboard.press("Enter");
-  await row(1).getByText("büro 2").waitFor();
+  await row(1).getByText("Büro 2", { exact: true }).waitFor();
   await until(() => labelled("b=c3=bcro=202") === 1, TIMEOUT_MS);
   await expectAccessible(page);
-  await button("büro 2").click();
+  await button("Büro 2").click();
   await row(2).waitFor({ state: "detached" });
   await row(1).getByText("Rent").waitFor();
 

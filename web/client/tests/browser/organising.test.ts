@@ -1,4 +1,4 @@
-/** Sorting, labels, moved folders and suggested senders, against the real server. */
+/** Sorting, labels, folders, single messages, templates and suggested senders, against the real server. */
 import assert from "node:assert/strict";
 import { once } from "node:events";
 import type { Server } from "node:http";
@@ -192,6 +192,149 @@ test("a folder is moved by keyboard, and rules and saved searches follow its sub
   await create("EmailSubmission", { identityId: list[0]?.id, emailId: id }, ben);
   await link("Holiday").click();
   await expectRow(1, "Hotel");
+});
+
+test("a folder is collapsed by keyboard, stays so, and still shows its unread mail", { skip }, async () => {
+  const parentId = await create("Mailbox", { name: "Projects" });
+  await create("Email", { mailboxIds: { [await create("Mailbox", { name: "10 Phase", parentId })]: true } });
+  await create("Mailbox", { name: "2 Phase", parentId });
+  const focused = () => page.locator(":focus").textContent();
+  await link("2 Phase").waitFor();
+  await button("Skip to messages").press("Enter");
+  await page.locator(".row a:focus").waitFor();
+  await button("Compose").press("Tab");
+  await page.keyboard.press("Tab");
+  assert.equal(await focused(), "New folder");
+  await link("Projects").press("ArrowDown");
+  assert.equal(await focused(), "2 Phase");
+  for (const key of ["Enter", "ArrowLeft", "ArrowLeft"]) await page.keyboard.press(key);
+  await page.reload();
+  const texts = () => page.locator(".folders a", { hasText: /Projects|Phase/ }).allTextContents();
+  await expectSoon(texts, ["Projects1", "2 Phase"]);
+  await button("Subfolders of Projects").click();
+  await expectSoon(texts, ["Projects", "2 Phase", "10 Phase1"]);
+});
+
+test("one message of a conversation is starred, marked unread, moved and deleted", { skip }, async () => {
+  for (const [number, role] of ["inbox", "sent", "inbox"].entries()) {
+    const thread = { subject: "Re: Offer", references: ["offer@a.example"], keywords: { $seen: true } };
+    await create("Email", {
+      ...note(400 + number),
+      ...thread,
+      mailboxIds: inRole(role),
+      to: [{ email: `${number}@a.example` }],
+    });
+  }
+  const details = ({ to, keywords }: Email) => [to?.[0]?.email[0] ?? "", ...Object.keys(keywords).sort()];
+  const state = async () =>
+    (await mailOf(cluster, anna, { subject: "Offer", details })).join().replaceAll(" Re: Offer", "");
+  const run = async (position: number, command: string) => {
+    const message = page.locator(".message").nth(position);
+    if (await message.locator("[data-folds][aria-expanded=false]").count()) await message.click();
+    await message.getByRole("button", { name: "Actions for this message" }).click();
+    await message.getByRole("button", { name: command, exact: true }).click();
+  };
+  await link("Inbox").click();
+  await page.locator(".row a", { hasText: "Offer" }).click();
+  await page.locator(".answers").waitFor();
+  await run(0, "Star");
+  await run(1, "Move to…");
+  await page.getByRole("option", { name: "Inbox" }).click();
+  await run(1, "Mark as unread");
+  await run(2, "Delete this message");
+  await expectSoon(state, "Inbox: 0 $flagged $seen,Inbox: 1,Trash: 2 $seen");
+  assert.equal(await page.locator(".message").count(), 2);
+  await button("Undo").click();
+  await expectSoon(state, "Inbox: 0 $flagged $seen,Inbox: 1,Inbox: 2 $seen");
+});
+
+test("a template is inserted at the caret of a reply, with its files and without its signature", { skip }, async () => {
+  const picture = "data:image/gif;base64,R0lGODlhAQABAIAAAAAAAP///yH5BAEAAAAALAAAAAABAAEAAAIBRAA7";
+  const { blobId } = await cluster.upload(anna, "Prices");
+  await create("Email", {
+    mailboxIds: { [await create("Mailbox", { name: "Templates" })]: true },
+    subject: "Price list",
+    to: [{ email: "other@a.example" }],
+    htmlBody: [{ partId: "1", type: "text/html" }],
+    bodyValues: { 1: { value: `<div>our prices<img src="${picture}"></div><div data-signature>Old signature</div>` } },
+    attachments: [{ blobId, name: "prices.txt", type: "text/plain", disposition: "attachment" }],
+  });
+  const insert = async () => {
+    await button("Insert template").click();
+    await page.getByRole("dialog").getByRole("button", { name: "Price list" }).click();
+    await page.getByRole("dialog").waitFor({ state: "detached" });
+  };
+  await page.locator(".answers").getByText("Reply", { exact: true }).click();
+  await button("Show quoted text").waitFor();
+  await page.keyboard.type("[]");
+  await page.keyboard.press("ArrowLeft");
+  await insert();
+  const details = ({ to, attachments, preview }: Email) => [
+    `${to?.[0]?.email} ${attachments.map(({ name }) => name).sort()}`,
+    preview.slice(0, 11),
+  ];
+  const drafts = async () =>
+    (await mailOf(cluster, anna, { subject: "Offer", details })).filter((line) => line.startsWith("Drafts"));
+  assert.match(await page.locator(".editor").innerText(), /^\[our prices\]\s*$/);
+  await page.keyboard.press("Escape");
+  await expectSoon(drafts, ["Drafts: Re: Offer w402@a.example image.gif,prices.txt [our prices"]);
+
+  await button("Compose").click();
+  await button("Plain text").click();
+  await page.locator("textarea.editor").fill("[]");
+  await page.keyboard.press("ArrowLeft");
+  await insert();
+  assert.match(await page.locator("textarea.editor").inputValue(), /^\[our prices[^\n]*\]$/);
+  assert.equal(await page.locator(".composer .attachments .file").count(), 2);
+  await button("Plain text").click();
+  await button("Discard").click();
+});
+
+test("a rule's label is renamed without changing mail, and deleted with what uses it", { skip }, async () => {
+  await button("Rules & out of office").click();
+  await button("New rule").click();
+  await page.getByLabel("Value").fill(ben.user);
+  await page.getByLabel("Action", { exact: true }).selectOption("Add label");
+  await button("New label").click();
+  await page.getByLabel("Name", { exact: true }).fill("Old");
+  await button("Create").click();
+  await page.getByRole("dialog").getByRole("button", { name: "Save", exact: true }).click();
+  await page.getByText("Add label Old").waitFor();
+  const { list } = await cluster.call<{ list: Identity[] }>(ben, "Identity/get", { ids: null });
+  const { id } = await cluster.importMessage(ben, `From: ${ben.user}\nTo: ${anna.user}\nSubject: Leave\n\nMonday.\n`);
+  await create("EmailSubmission", { identityId: list[0]?.id, emailId: id }, ben);
+  await create("SavedSearch", { name: "Only", query: "label:old" });
+  await create("SavedSearch", { name: "Mixed", query: "label:old Monday" });
+  await page.reload();
+  await link("Mixed").waitFor();
+  await link("Old").click();
+  await expectRow(1, "Leave");
+
+  await button("More").click();
+  await button("Edit label").click();
+  await page.getByLabel("Name").fill("HR");
+  await page.getByRole("radio", { name: "Red" }).check();
+  await expectAccessible(page, "dialog[open]");
+  await button("Save").click();
+  await row(1).locator("[data-colour=red]", { hasText: "HR" }).waitFor();
+  await expectSoon(() => link("Mixed").getAttribute("title"), 'label:"HR" Monday');
+  const leave = async () => (await mailOf(cluster, anna, { subject: "Leave" })).map((line) => line.split(": ")[1]);
+  assert.deepEqual(await leave(), ["Leave =6fld"]);
+  const names = async (type: string) =>
+    (await cluster.call<{ list: { name: string }[] }>(anna, `${type}/get`, { ids: null })).list
+      .map(({ name }) => name)
+      .sort();
+  assert.deepEqual(await names("Label"), ["HR"]);
+
+  await button("More").click();
+  await button("Delete label").click();
+  await page.getByText(/rules will stop.*removed with it: Only\..*results change: Mixed\./).waitFor();
+  await button("Delete label").click();
+  await expectSoon(() => names("Label"), []);
+  assert.deepEqual([await leave(), await names("SavedSearch")], [["Leave"], ["Holiday", "Mixed"]]);
+  assert.deepEqual(await page.locator(".side-labels a").allTextContents(), ["tax"]);
+  await button("Rules & out of office").click();
+  assert.equal(await page.getByLabel(`Enable ${ben.user}`).isChecked(), false);
 });
 
 test("only authenticated people outside Junk are suggested, last and without their names", { skip }, async () => {

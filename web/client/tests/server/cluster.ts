@@ -26,7 +26,7 @@ interface Node {
 const START_MS_MAX = 60_000;
 
 /** Capabilities that calls use, if the server has them. */
-const USED = /:jmap:(core|mail|mail:share|submission|vacationresponse|sieve|contacts|principals)$/;
+const USED = /:jmap:(core|mail|mail:share|submission|vacationresponse|sieve|contacts|principals|filters)$/;
 
 /** Nodes with copies, and nodes that only serve clients. */
 export interface ClusterSize {
