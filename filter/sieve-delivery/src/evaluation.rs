@@ -123,11 +123,7 @@ impl Attempt<'_> {
     }
 
     fn job(&self, chain: &Arc<Chain>) -> Job {
-        let mut limits = self.service.dependencies.store.run_limits();
-        // A limit of zero applies only to users' scripts, not the site's, so `plan` enforces it.
-        if limits.redirects_max == 0 {
-            limits.redirects_max = Limits::default().redirects_max;
-        }
+        let limits = self.service.dependencies.store.run_limits();
         Job {
             chain: Arc::clone(chain),
             text: Arc::clone(self.text),

@@ -13,11 +13,14 @@ use crate::{ScriptSelection, SettingProblem, SieveError, SieveSnapshot, SieveSto
 /// all of them anyway.
 const REDIRECT_LOOKUPS_MAX: usize = 100;
 
-/// Handling of a new `redirect` whose target is allowed but undeliverable.
+/// New `redirect` commands for which a script is refused. Other faulty ones cause a warning.
 #[derive(Clone, Copy, PartialEq, Eq)]
-pub(crate) enum BadTarget {
-    Warn,
-    Refuse,
+pub(crate) enum Refuse {
+    Nothing,
+    /// Those whose target the site forbids.
+    Forbidden,
+    /// Also those that are allowed, but would not be carried out.
+    Undeliverable,
 }
 
 impl SieveStore {
@@ -123,28 +126,36 @@ impl SieveStore {
         Ok((!is_complete).then(|| SettingProblem::IncompleteDomain(target.clone())))
     }
 
-    /// Returns warnings about a script's literal redirects, or refuses the first new one that the
-    /// site forbids or that `bad_target` rules out. A target that occurs in the `stored` scripts
-    /// does not count as new.
+    /// Returns warnings about a script's literal redirects, or refuses the first new one that
+    /// `refuse` rules out. A target that occurs in the `stored` scripts does not count as new.
     pub(crate) async fn check_redirects(
         &self,
         account: AccountId,
         script: &Script,
         stored: ScriptSelection,
-        bad_target: BadTarget,
+        refuse: Refuse,
     ) -> Result<Vec<Diagnostic>, SieveError> {
         let mut seen = HashSet::new();
         let distinct: Vec<(u32, Address)> = targets(script)
             .filter(|(_, target)| seen.insert(target.to_lowercase()))
             .take(REDIRECT_LOOKUPS_MAX)
             .collect();
+        let max = self.config().redirects_max;
+        let excess = script.excess_redirect(max as usize);
+        let excess = excess.and_then(|target| Address::parse_lenient(&target).ok());
         let (mut warnings, mut refusals) = (Vec::new(), Vec::new());
         for (line, target) in distinct {
-            let Some(problem) = self.target_problem(account, &target).await? else {
-                continue;
+            let problem = match self.target_problem(account, &target).await? {
+                Some(problem) => problem,
+                None if excess.as_ref() == Some(&target) => SettingProblem::Limit(format!(
+                    "this site forwards a message to at most {max} targets, so {target} is left out"
+                )),
+                None => continue,
             };
             let warning = Diagnostic { line, column: 1, message: problem.to_string() };
-            if bad_target == BadTarget::Refuse || self.forwarding_refusal(&target).await?.is_some()
+            if refuse == Refuse::Undeliverable
+                || (refuse == Refuse::Forbidden
+                    && self.forwarding_refusal(&target).await?.is_some())
             {
                 refusals.push((target.to_lowercase(), warning.clone(), problem));
             }

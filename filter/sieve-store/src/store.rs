@@ -19,7 +19,7 @@ use tokio::sync::Semaphore;
 
 use crate::{
     AccountSieve, ScriptId, ScriptInfo, ScriptRef, ScriptSelection, SieveChanged, SieveError,
-    SieveSnapshot, check_script_name, redirects::BadTarget,
+    SieveSnapshot, check_script_name, redirects::Refuse,
 };
 
 /// Maximum concurrent compilations, so that uploads of large scripts cannot occupy all cores.
@@ -102,11 +102,7 @@ impl SieveStore {
 
     /// Configured limits for running a script.
     pub fn run_limits(&self) -> Limits {
-        Limits {
-            actions_max: self.config.actions_max as usize,
-            redirects_max: self.config.redirects_max as usize,
-            ..Limits::default()
-        }
+        Limits { actions_max: self.config.actions_max as usize, ..Limits::default() }
     }
 
     /// Reads the script list, vacation and forwarding, with their state numbers.
@@ -155,7 +151,7 @@ impl SieveStore {
         account: AccountId,
         text: &[u8],
     ) -> Result<Vec<Diagnostic>, SieveError> {
-        self.check_script(account, text, ScriptSelection::All, BadTarget::Warn).await
+        self.check_script(account, text, ScriptSelection::All, Refuse::Forbidden).await
     }
 
     /// Checks that a script of `size` bytes could be stored under `name` (RFC 5804 §2.5).
@@ -190,7 +186,19 @@ impl SieveStore {
         text: &[u8],
         if_in_state: Option<u64>,
     ) -> Result<SavedScript, SieveError> {
-        self.store(account, name, text, true, if_in_state).await
+        self.store(account, name, text, Refuse::Forbidden, if_in_state).await
+    }
+
+    /// Like [`SieveStore::put`], for a client that saves a script by deleting and uploading it, as
+    /// SOGo does. A refusal would leave the user without filters, so a `redirect` that the site
+    /// forbids is only a warning. Delivery does not carry it out.
+    pub async fn put_after_delete(
+        &self,
+        account: AccountId,
+        name: &str,
+        text: &[u8],
+    ) -> Result<SavedScript, SieveError> {
+        self.store(account, name, text, Refuse::Nothing, None).await
     }
 
     /// Like [`SieveStore::put`], but fails with [`SieveError::AlreadyExists`] instead of replacing.
@@ -202,7 +210,7 @@ impl SieveStore {
         text: &[u8],
         if_in_state: Option<u64>,
     ) -> Result<SavedScript, SieveError> {
-        self.store(account, name, text, false, if_in_state).await
+        self.store(account, name, text, Refuse::Undeliverable, if_in_state).await
     }
 
     /// Atomically changes the name or the text of a script, or both. A `redirect` to an unknown
@@ -226,7 +234,7 @@ impl SieveStore {
         let Some(text) = text else {
             return saved(save.await?, Vec::new());
         };
-        let mut warnings = self.check_script(account, text, stored, BadTarget::Refuse).await?;
+        let mut warnings = self.check_script(account, text, stored, Refuse::Undeliverable).await?;
         let owner = PolicySubject::Account(account);
         let (changed, name_warnings) = self.save_with_names(owner, text, save).await?;
         warnings.extend(name_warnings);
@@ -273,21 +281,18 @@ impl SieveStore {
         account: AccountId,
         name: &'a str,
         text: &'a [u8],
-        may_replace: bool,
+        refuse: Refuse,
         if_in_state: Option<u64>,
     ) -> BoxFuture<'a, Result<SavedScript, SieveError>> {
         Box::pin(async move {
             check_script_name(name)?;
             let stored = ScriptSelection::One(ScriptRef::Name(name.to_owned()));
-            let bad_target = match may_replace {
-                true => BadTarget::Warn,
-                false => BadTarget::Refuse,
-            };
-            let mut warnings = self.check_script(account, text, stored, bad_target).await?;
+            let mut warnings = self.check_script(account, text, stored, refuse).await?;
             let change = SieveChange::Put {
                 name: name.to_owned(),
                 text: ScriptText::Inline(text.to_vec()),
-                may_replace,
+                // Only `create` is that strict.
+                may_replace: refuse != Refuse::Undeliverable,
                 scripts_max: u32::try_from(self.config.scripts_max).unwrap_or(u32::MAX),
             };
             let save = Box::pin(self.change(account, change, if_in_state));
@@ -338,11 +343,11 @@ impl SieveStore {
         account: AccountId,
         text: &[u8],
         stored: ScriptSelection,
-        bad_target: BadTarget,
+        refuse: Refuse,
     ) -> Result<Vec<Diagnostic>, SieveError> {
         self.check_size(text.len() as u64)?;
         let script = self.compile_unrestricted(text).await?;
-        let mut warnings = self.check_redirects(account, &script, stored, bad_target).await?;
+        let mut warnings = self.check_redirects(account, &script, stored, refuse).await?;
         warnings.extend(self.check_includes(Some(account), &script).await?);
         warnings.extend_from_slice(script.warnings());
         warnings.sort_by_key(|warning| warning.line);

@@ -321,6 +321,30 @@ async fn unreachable_redirects_warn_on_put_and_are_refused_elsewhere_if_new() {
 }
 
 #[tokio::test]
+async fn a_redirect_that_is_certain_to_exceed_the_limit_is_reported() {
+    let (_, store, ann) = start(SieveConfig { redirects_max: 2, ..SieveConfig::default() }).await;
+    for (shape, is_excess) in [
+        ("1 2 3", true),
+        ("1 if size :over 1K { 2 3 }", true),
+        ("1 2 if false { 4 } 3", true),
+        ("1 2 1", false),
+        ("1 if size :over 1K { 2 } else { 3 }", false),
+        ("if size :over 1K { 1 2 } 3", false),
+    ] {
+        let expand = |word: &str| match word.parse::<u8>() {
+            Ok(number) => format!("redirect \"{number}@b.test\";\n"),
+            Err(_) => format!("{word} "),
+        };
+        let text = shape.split(' ').map(expand).collect::<String>().into_bytes();
+        let created = store.create(ann, shape, &text, None).await;
+        assert_eq!(created.is_err(), is_excess, "{shape}");
+        let warnings = store.put(ann, shape, &text, None).await.unwrap().warnings;
+        let is_named = |warning: &Diagnostic| warning.message.ends_with("3@b.test is left out");
+        assert_eq!(warnings.iter().any(is_named), is_excess, "{shape}");
+    }
+}
+
+#[tokio::test]
 async fn a_target_domain_needs_a_dot_unless_it_is_local_or_routed() {
     let (cluster, mut store, ann) = start(SieveConfig::default()).await;
     store.routed_domains = Arc::new(["fax".to_owned()]);

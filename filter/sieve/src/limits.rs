@@ -6,8 +6,6 @@
 pub struct Limits {
     /// Maximum actions; 32 by default.
     pub actions_max: usize,
-    /// Maximum `redirect` actions; 4 by default.
-    pub redirects_max: usize,
     /// Maximum `notify` actions; 4 by default.
     pub notifications_max: usize,
     /// Maximum work. A step is about the cost of comparing one byte.
@@ -16,7 +14,7 @@ pub struct Limits {
 
 impl Default for Limits {
     fn default() -> Self {
-        Self { actions_max: 32, redirects_max: 4, notifications_max: 4, steps_max: 500_000_000 }
+        Self { actions_max: 32, notifications_max: 4, steps_max: 500_000_000 }
     }
 }
 

@@ -1,7 +1,8 @@
 //! Compiled script.
 
+use crate::address::parse_outgoing;
 use crate::limits::SCRIPT_BYTES_MAX;
-use crate::program::Block;
+use crate::program::{ActionCommand, Block, CommandKind};
 use crate::{Diagnostic, ScriptRef};
 
 /// Options of [`compile`](crate::compile).
@@ -59,6 +60,11 @@ impl Script {
         &self.redirects
     }
 
+    /// Returns the target of the first `redirect` that can run only after `max` others have.
+    pub fn excess_redirect(&self, max: usize) -> Option<String> {
+        excess_redirect(&self.commands, &mut Vec::new(), max)
+    }
+
     /// Returns the targets of all `redirect` and `notify` commands; `None` if one has a variable.
     pub fn targets(&self) -> Option<Vec<&str>> {
         let redirected = self.redirects.iter().map(|(_, to)| to);
@@ -80,4 +86,27 @@ impl Script {
     pub fn memory_bytes(&self) -> usize {
         self.memory_bytes
     }
+}
+
+/// `taken` has the targets of the earlier redirects in the enclosing blocks.
+fn excess_redirect(block: &Block, taken: &mut Vec<String>, max: usize) -> Option<String> {
+    let outer = taken.len();
+    let excess = block.iter().find_map(|command| match &command.kind {
+        CommandKind::If(branches) => (branches.iter())
+            .filter(|(test, _)| test.constant() != Some(false))
+            .find_map(|(_, block)| excess_redirect(block, taken, max)),
+        CommandKind::Action(action) => {
+            let ActionCommand::Redirect { address, .. } = &**action else {
+                return None;
+            };
+            let target = parse_outgoing(address.literal()?).ok()?;
+            if !taken.contains(&target) {
+                taken.push(target);
+            }
+            taken.get(max).cloned()
+        }
+        _ => None,
+    });
+    taken.truncate(outer);
+    excess
 }

@@ -70,6 +70,7 @@ impl Session {
             // Clients have one password for IMAP and ManageSieve.
             scope: CredentialScope::Imap,
             ip: self.client.ip,
+            originating_ip: None,
             bindings: self.stream.channel_bindings(),
         };
         let (mut login, mut step) =
@@ -88,7 +89,7 @@ impl Session {
                     (user.account.record.id, user.account.record.address.clone());
                 self.client.connection_permit.mark_logged_in();
                 tracing::info!(user = address.to_string(), "logged in");
-                self.owner = Some(Owner { account, address });
+                self.owner = Some(Owner { account, address, deleted: None });
                 Ok(Response::ok("logged in"))
             }
             LoginStep::Forward(login) => {

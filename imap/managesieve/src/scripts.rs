@@ -2,27 +2,31 @@
 
 use mailrook_sieve_store::{Diagnostic, ScriptRef, SieveError, SieveStore};
 use mailrook_store_api::StoreError;
-use mailrook_types::AccountId;
 
 use crate::{
     command::ScriptCommand,
     response::{QUOTED_BYTES_MAX, Response, TRY_LATER, write_literal, write_string},
+    session::Owner,
 };
 
 /// Executes a command. Writes the data that precedes the response to `output`.
 pub(crate) async fn execute(
     command: ScriptCommand,
     store: &SieveStore,
-    account: AccountId,
+    owner: &mut Owner,
     output: &mut Vec<u8>,
 ) -> Result<Response, SieveError> {
+    let account = owner.account;
     Ok(match command {
         ScriptCommand::HaveSpace(name, size) => {
             store.have_space(account, &name, size as u64).await?;
             Response::ok("the script would fit")
         }
         ScriptCommand::Put(name, text) => {
-            let saved = store.put(account, &name, &text, None).await?;
+            let saved = match owner.deleted.take_if(|deleted| *deleted == name) {
+                Some(_) => store.put_after_delete(account, &name, &text).await?,
+                None => store.put(account, &name, &text, None).await?,
+            };
             accepted("script stored", &saved.warnings)
         }
         ScriptCommand::Check(text) => {
@@ -55,6 +59,7 @@ pub(crate) async fn execute(
             Response::ok(text)
         }
         ScriptCommand::Delete(name) => {
+            owner.deleted = Some(name.clone());
             store.delete(account, ScriptRef::Name(name), None).await?;
             Response::ok("script deleted")
         }

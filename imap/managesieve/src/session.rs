@@ -96,6 +96,8 @@ pub(crate) struct Session {
 pub(crate) struct Owner {
     pub(crate) account: AccountId,
     pub(crate) address: Address,
+    /// Script that the client last asked to delete, whether or not it existed.
+    pub(crate) deleted: Option<String>,
 }
 
 /// Reason why a session ends.
@@ -168,8 +170,7 @@ impl Session {
 
     async fn execute(&mut self, command: Command) -> Result<Response, SessionEnd> {
         tracing::trace!(command = command.name(), "command");
-        let account = self.owner.as_ref().map(|owner| owner.account);
-        let response = match (command, account) {
+        let response = match (command, self.owner.as_mut()) {
             (Command::Logout, _) => return Err(Response::ok("logged out").into()),
             (Command::Capability, _) => self.capabilities("capabilities listed"),
             (Command::Noop(None), _) => Response::ok("done"),
@@ -182,9 +183,9 @@ impl Session {
                 return self.bad_command(Response::no("already logged in"));
             }
             (Command::Unauthenticate, Some(_)) => self.unauthenticate(),
-            (Command::Script(command), Some(account)) => {
+            (Command::Script(command), Some(owner)) => {
                 let store = &self.context.scripts;
-                let done = scripts::execute(command, store, account, self.stream.output()).await;
+                let done = scripts::execute(command, store, owner, self.stream.output()).await;
                 done.unwrap_or_else(|error| scripts::refusal(&error))
             }
             (Command::Unauthenticate | Command::Script(_), None) => {

@@ -41,7 +41,8 @@ struct Server {
 
 impl Server {
     /// Creates the accounts `ann`, `bob`, `imap` and `smtp`, whose password is `secret`. The last
-    /// two have it for that scope only. Each may keep two scripts of 1 KiB.
+    /// two have it for that scope only. Each may keep two scripts of 1 KiB, and none may
+    /// forward to remote addresses.
     async fn new() -> Server {
         let cluster = MemoryCluster::new();
         let domain = Domain::parse("example.test").unwrap();
@@ -71,7 +72,7 @@ impl Server {
         }
         let throttle =
             LoginThrottleSettings { delay_max: Duration::ZERO, ..LoginThrottleSettings::default() };
-        let mut config = SieveConfig::default();
+        let mut config = SieveConfig { remote_forwarding: false, ..SieveConfig::default() };
         (config.scripts_max, config.script_size_max.0) = (2, 1024);
         let context = ManageSieveContext {
             proxy: None,
@@ -260,6 +261,27 @@ async fn an_invalid_script_is_refused_with_its_line_and_replaces_nothing() {
         C: GETSCRIPT "a"
         S: {5}
         S: keep;
+        S: OK ..."#;
+    server.logged_in().await.play(conversation).await;
+}
+
+#[tokio::test]
+async fn a_forbidden_redirect_only_warns_after_the_script_was_deleted() {
+    let server = Server::new().await;
+    let conversation = r#"C: DELETESCRIPT "sogo"
+        S: NO (NONEXISTENT) ...
+        C: PUTSCRIPT "sogo" "redirect \"x@remote.test\";"
+        S: OK (WARNINGS) "line 1: this site does not allow forwarding to remote ...
+        C: DELETESCRIPT "sogo"
+        S: OK ...
+        C: PUTSCRIPT "other" "redirect \"x@remote.test\";"
+        S: NO "line 1: this site does not allow ...
+        C: PUTSCRIPT "sogo" "redirect \"x@remote.test\";"
+        S: OK (WARNINGS) ...
+        C: PUTSCRIPT "sogo" "redirect \"y@remote.test\";"
+        S: NO "line 1: this site does not allow ...
+        C: LISTSCRIPTS
+        S: "sogo"
         S: OK ..."#;
     server.logged_in().await.play(conversation).await;
 }

@@ -3,6 +3,8 @@
 //! Each redirect adds `Delivered-To` with the account's address, as aliases do. A message is
 //! redirected neither from nor to an address that it has passed through.
 
+use std::collections::HashMap;
+
 use bytes::Bytes;
 use mailrook_filter_api::SenderAuthentication;
 use mailrook_mime::{HeaderField, parse_header_fields};
@@ -12,6 +14,7 @@ use mailrook_sieve_mail::{
     MARK_FIELD, Setting, is_redirect_loop, parse_mailbox, split_delivery_fields,
     without_spam_status,
 };
+use mailrook_sieve_store::SieveConfig;
 use mailrook_store_api::{
     StoreError,
     meta::RecipientResolution,
@@ -74,15 +77,22 @@ impl Planner<'_> {
         let original = self.original_header().await?;
         let mut is_complete = true;
         let mut groups: Vec<Vec<Redirect<'_>>> = Vec::new();
-        // The engine limits only each script, not the chain. `site_refusal` explains a limit of
-        // zero.
-        let max = self.attempt.service.dependencies.store.run_limits().redirects_max;
-        let mut own_count = 0;
+        // A redirect beyond the limit is left out, and the script's other actions stand: RFC 5228
+        // §4.2 lets a policy ignore a redirect if the message is kept. `site_refusal` explains a
+        // limit of zero, which applies only to users.
+        let max = match self.attempt.service.dependencies.store.config().redirects_max {
+            0 => SieveConfig::default().redirects_max,
+            max => max,
+        };
+        // Counts by script of the site or domain; the user's forwarding and script count together.
+        let mut counts = HashMap::new();
         for (action, address) in asked {
-            own_count += usize::from(self.is_users(action));
+            let script = (!self.is_users(action)).then_some(action.chain_index);
+            let count = counts.entry(script).or_insert(0);
+            *count += 1;
             let checked = match self.check(action, address, &original).await? {
-                Ok(_) if self.is_users(action) && own_count > max => Err(Refusal::Fault(format!(
-                    "forwarding and the mail filter may redirect to at most {max} targets in total"
+                Ok(_) if *count > max => Err(Refusal::Fault(format!(
+                    "a message may be forwarded to at most {max} targets in total"
                 ))),
                 checked => checked,
             };

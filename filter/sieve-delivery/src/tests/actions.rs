@@ -243,6 +243,25 @@ async fn forwarding_and_script_share_the_limit_of_redirects() {
 }
 
 #[tokio::test]
+async fn redirect_beyond_the_limit_spares_the_other_actions() {
+    let targets = [1, 2, 3, 4, 5].map(|number| format!("{number}@remote.test"));
+    let redirects = targets.each_ref().map(|target| format!(r#"redirect "{target}";"#)).concat();
+    let script = format!(r#"{redirects} fileinto "Archive";"#);
+    for is_users in [true, false] {
+        let rig = Rig::new().await;
+        match is_users {
+            true => rig.script(A, &script).await,
+            false => rig.site_script("before", &script).await,
+        }
+        rig.deliver(&rig.node(), &mail(1)).await;
+        assert_eq!(rig.queued().await, targets[..4]);
+        assert_eq!(rig.count(A, "Archive").await, 1);
+        let has_notice = rig.inbox().await.concat().contains("at most 4 targets");
+        assert_eq!(has_notice, is_users);
+    }
+}
+
+#[tokio::test]
 async fn hourly_limit_keeps_mail_and_spares_local_targets_and_site_scripts() {
     let rig = Rig::new().await;
     let node = rig.node_with(SieveConfig { recipients_per_hour: 3, ..SieveConfig::default() });

@@ -135,15 +135,10 @@ impl Interpreter<'_, '_> {
         if self.actions.len() >= limits.actions_max {
             return Err(format!("more than {} actions", limits.actions_max));
         }
-        let max = match kind {
-            ActionKind::Redirect { .. } => limits.redirects_max,
-            ActionKind::Notify(_) => limits.notifications_max,
-            _ => return Ok(()),
-        };
-        let name = name(kind);
-        if self.actions.iter().filter(|other| self::name(&other.action.kind) == name).count() >= max
-        {
-            return Err(format!("more than {max} '{name}' actions"));
+        let is_notify = |kind: &ActionKind| matches!(kind, ActionKind::Notify(_));
+        let notifications = self.actions.iter().filter(|other| is_notify(&other.action.kind));
+        if is_notify(kind) && notifications.count() >= limits.notifications_max {
+            return Err(format!("more than {} 'notify' actions", limits.notifications_max));
         }
         Ok(())
     }
