@@ -5,14 +5,18 @@
 //! and its target is the grantee. A group is an alias, and the directory resolves its members on
 //! every read.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, HashSet};
 
-use mailrook_meta::{PolicyKey, PolicyKind, PolicySelection, PolicySubject};
+use mailrook_meta::{
+    MetaRefusal, PolicyChange, PolicyKey, PolicyKind, PolicySelection, PolicySubject,
+};
 use mailrook_policies::{self as policies, Policy, Stored};
 use mailrook_shard::{AclEntry, AclGrantee, effective_rights};
 use mailrook_store_api::{AccountDirectory, StoreError};
 use mailrook_types::{AccountId, Address, Rights};
 use serde::{Deserialize, Serialize};
+
+use crate::SHARING_OWNERS_MAX;
 
 /// Permission to send from an address. The directory adds the address to the grantee's
 /// [`senders`](mailrook_meta::LoginAccount::senders).
@@ -49,6 +53,49 @@ pub fn acl_group_key(owner: AccountId, group: &PolicySubject) -> PolicyKey {
         name: "acl".to_owned(),
         ..grant_key(Share::KIND, &PolicySubject::Account(owner), group)
     }
+}
+
+/// True if `grantee` has grants of this kind from fewer than `limit` owners, or from `owner`.
+pub async fn has_grant_room(
+    directory: &dyn AccountDirectory,
+    kind: PolicyKind,
+    owner: &PolicySubject,
+    grantee: &PolicySubject,
+    limit: usize,
+) -> Result<bool, StoreError> {
+    let selection = PolicySelection::GrantedTo(kind, grantee.clone());
+    let held = policies::records(directory, selection).await?;
+    let owners: HashSet<&PolicySubject> = held.iter().map(|held| &held.key.owner).collect();
+    Ok(owners.len() < limit || owners.contains(owner))
+}
+
+/// Returns the grantee that stands for an alias in the owner's ACLs, and creates it if there is
+/// none. `group` is spelled as in the directory.
+pub async fn record_acl_group(
+    directory: &dyn AccountDirectory,
+    owner: AccountId,
+    group: &Address,
+) -> Result<Result<AclGrantee, MetaRefusal>, StoreError> {
+    let subject = PolicySubject::Alias(group.clone());
+    let key = acl_group_key(owner, &subject);
+    if !has_grant_room(directory, key.kind, &key.owner, &subject, SHARING_OWNERS_MAX).await? {
+        return Ok(Err(MetaRefusal::Limit(format!(
+            "{SHARING_OWNERS_MAX} accounts already share mailboxes with {group}"
+        ))));
+    }
+    let id = getrandom::u64().map_err(|error| StoreError::Internal(error.to_string()))?;
+    let create = PolicyChange {
+        version_before: Some(0),
+        ..policies::put(key.clone(), &Share::AclGroup(id))
+    };
+    match policies::change(directory, vec![create]).await? {
+        Ok(_) | Err(MetaRefusal::EpochChanged { .. }) => {}
+        Err(refusal) => return Ok(Err(refusal)),
+    }
+    Ok(match policies::get::<Share>(directory, key).await?.map(|stored| stored.value) {
+        Some(Share::AclGroup(id)) => Ok(AclGrantee::Group(id)),
+        _ => Err(MetaRefusal::NoSuchAlias(group.clone())),
+    })
 }
 
 /// Access of one user to one account, from all grants to the user and to the user's groups.

@@ -7,14 +7,13 @@ use mailrook_admin_api::{AdminReply, DelegationReply, DelegationRequest, Grant, 
 use mailrook_policies::{self as policies, Stored};
 use mailrook_sharing::{
     SHARING_OWNERS_MAX,
-    delegation::{SendAs, Share, acl_group_key, address_of, grant_key},
+    delegation::{SendAs, Share, address_of, grant_key, has_grant_room, record_acl_group},
 };
 use mailrook_store_api::{
     DirectoryCalls,
     meta::{
-        AccountRecord, MetaCommand, MetaRefusal, NewAccount, POLICY_CHANGES_MAX, PolicyChange,
-        PolicyKey, PolicyKind, PolicyRecord, PolicySelection, PolicySubject, SENDERS_MAX,
-        meta_list,
+        AccountRecord, MetaCommand, NewAccount, POLICY_CHANGES_MAX, PolicyChange, PolicyKey,
+        PolicyKind, PolicyRecord, PolicySelection, PolicySubject, SENDERS_MAX, meta_list,
     },
     shard::AclGrantee,
 };
@@ -109,22 +108,7 @@ impl RequestHandler {
         group: &Party,
     ) -> Result<AclGrantee, AdminError> {
         self.mailstore.require(Feature::Delegation).await??;
-        let key = acl_group_key(owner, &group.subject);
-        self.require_grant_room(&key, group).await?;
-        let id = getrandom::u64().map_err(|error| AdminError::Internal(error.to_string()))?;
-        let create = PolicyChange {
-            version_before: Some(0),
-            ..policies::put(key.clone(), &Share::AclGroup(id))
-        };
-        match policies::change(&*self.directory, vec![create]).await? {
-            Ok(_) | Err(MetaRefusal::EpochChanged { .. }) => {}
-            Err(refusal) => return Err(refusal.into()),
-        }
-        let stored = policies::get::<Share>(&*self.directory, key).await?;
-        match stored.map(|stored| stored.value) {
-            Some(Share::AclGroup(id)) => Ok(AclGrantee::Group(id)),
-            _ => Err(MetaRefusal::NoSuchAlias(group.address.clone()).into()),
-        }
+        Ok(record_acl_group(&*self.directory, owner, &group.address).await??)
     }
 
     /// Finds the account or alias with this address.
@@ -421,14 +405,11 @@ impl RequestHandler {
     /// Refuses a grant from an additional owner if the grantee is at the limit for this kind of
     /// grant.
     async fn require_grant_room(&self, new: &PolicyKey, grantee: &Party) -> Result<(), AdminError> {
-        let selection = PolicySelection::GrantedTo(new.kind, grantee.subject.clone());
-        let held = policies::records(&*self.directory, selection).await?;
-        let owners: HashSet<&PolicySubject> = held.iter().map(|held| &held.key.owner).collect();
         let (limit, what) = match new.kind == SEND_AS {
             true => (SENDERS_MAX, "addresses to send from"),
             false => (SHARING_OWNERS_MAX, "shared accounts"),
         };
-        if owners.len() < limit || owners.contains(&new.owner) {
+        if has_grant_room(&*self.directory, new.kind, &new.owner, &grantee.subject, limit).await? {
             return Ok(());
         }
         Err(AdminError::Refused(format!(

@@ -1,8 +1,8 @@
 //! SETACL, DELETEACL, GETACL, LISTRIGHTS and MYRIGHTS (RFC 4314 §3).
 //!
-//! The owner always has all rights. `anyone` means all users in the owner's domain. As in Dovecot,
-//! only the administrator can grant rights to `anyone`; otherwise one user could add mailboxes to
-//! everyone's list. The same holds for groups, whose identifier is the address of their alias.
+//! The owner always has all rights. `anyone` means all users in the owner's domain, and a group is
+//! named by the address of its alias. A grant to either adds mailboxes to many users' lists, so, as
+//! in Dovecot, users may make one only if the site allows it, and then only within their domain.
 //!
 //! A share of the whole account appears in the ACL of every mailbox, as rights that the grantee
 //! always has.
@@ -12,13 +12,13 @@ use std::sync::Arc;
 use mailrook_imap_proto::response::ImapResponseCode;
 use mailrook_sharing::{
     ShareAudience, SharingOwners,
-    delegation::{AccountShares, address_of},
+    delegation::{AccountShares, address_of, record_acl_group},
 };
 use mailrook_store_api::{
     meta::PolicySubject,
     shard::{AccountOperation, AclGrantee, MailboxRef},
 };
-use mailrook_types::{Address, Rights, RightsUpdate};
+use mailrook_types::{Address, Domain, Feature, Rights, RightsUpdate};
 
 use crate::{
     command_result::{CommandError, CommandResult, TaggedResponse},
@@ -29,8 +29,10 @@ use crate::{
 /// Identifiers that mean all users: `anyone` from RFC 4314 §2, and Dovecot's `authenticated`.
 const ANYONE: [&str; 2] = ["anyone", "authenticated"];
 
+/// Marks a group's identifier in Dovecot, and by default in SOGo.
+const GROUP_PREFIX: &str = "$";
+
 /// User or group that an ACL identifier refers to.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum AclIdentifier {
     Owner,
     Other {
@@ -38,7 +40,15 @@ enum AclIdentifier {
         grantee: Option<AclGrantee>,
         /// Rights from a share of the whole account.
         always: Rights,
+        /// `None` if only the administrator can grant it rights.
+        grantable: Option<Grantable>,
     },
+}
+
+/// Those to whom the user may grant rights.
+enum Grantable {
+    Users(ShareAudience),
+    Group(Address),
 }
 
 pub(crate) async fn set(
@@ -49,13 +59,13 @@ pub(crate) async fn set(
     rights: Rights,
 ) -> CommandResult {
     let target = find_administered_mailbox(session, mailbox).await?;
-    let subject = match resolve_identifier(session, &target, identifier).await? {
+    let (mut subject, grantable) = match resolve_identifier(session, &target, identifier).await? {
         AclIdentifier::Other { always, .. }
             if !always.with_update(update, rights).contains(always) =>
         {
             return Err(granted_for_the_account(always).into());
         }
-        AclIdentifier::Other { grantee, .. } => grantee,
+        AclIdentifier::Other { grantee, grantable, .. } => (grantee, grantable),
         // RFC 4314 §3.4: rights that a user always has are implied in every change.
         AclIdentifier::Owner if Rights::ALL.with_update(update, rights) == Rights::ALL => {
             return Ok(TaggedResponse::ok("SETACL completed"));
@@ -65,30 +75,25 @@ pub(crate) async fn set(
             return Err(reply.with_code(ImapResponseCode::Cannot).into());
         }
     };
-    let gives = update != RightsUpdate::Remove && !rights.is_empty();
-    match subject {
-        Some(AclGrantee::Anyone) if gives => {
-            let reply =
-                TaggedResponse::no("only the administrator can share a mailbox with all users");
-            return Err(reply.with_code(ImapResponseCode::NoPerm).into());
-        }
-        Some(AclGrantee::Group(_)) | None if gives => {
-            let reply =
-                TaggedResponse::no("only the administrator can share a mailbox with a group");
-            return Err(reply.with_code(ImapResponseCode::NoPerm).into());
-        }
-        Some(AclGrantee::Account(user)) if gives => {
-            let context = Arc::clone(&session.context);
+    let context = Arc::clone(&session.context);
+    match grantable {
+        _ if update == RightsUpdate::Remove || rights.is_empty() => {}
+        None => return Err(administrator_only().into()),
+        Some(Grantable::Users(audience)) => {
             let tables = context.shared_tables().ok_or_else(sharing_unavailable)?;
-            if !SharingOwners::record_owner(tables, &ShareAudience::Account(user), target.owner)
-                .await?
-            {
-                let reply =
-                    TaggedResponse::no("too many accounts already share mailboxes with this user");
+            if !SharingOwners::record_owner(tables, &audience, target.owner).await? {
+                let reply = TaggedResponse::no(format!(
+                    "too many accounts already share mailboxes with {}",
+                    if subject == Some(AclGrantee::Anyone) { "all users" } else { "this user" }
+                ));
                 return Err(reply.with_code(ImapResponseCode::Limit).into());
             }
         }
-        _ => {}
+        Some(Grantable::Group(_)) if subject.is_some() => {}
+        Some(Grantable::Group(group)) => {
+            let recorded = record_acl_group(&*context.directory, target.owner, &group).await?;
+            subject = Some(recorded.map_err(|refusal| TaggedResponse::no(refusal.to_string()))?);
+        }
     }
     if let Some(subject) = subject {
         change(session, target, subject, update, rights).await?;
@@ -145,7 +150,11 @@ pub(crate) async fn get(session: &mut ImapSession, mailbox: &str) -> CommandResu
     }
     for (subject, rights) in granted {
         let address = address_of(&*context.directory, &subject).await?;
-        entries.extend(address.map(|address| (address.to_string(), rights)));
+        // SOGo does not find a group's rights without the prefix, and clears them at the next save.
+        let is_prefixed =
+            matches!(subject, PolicySubject::Alias(_)) && context.reloaded.lock().share_with_groups;
+        let prefix = if is_prefixed { GROUP_PREFIX } else { "" };
+        entries.extend(address.map(|address| (format!("{prefix}{address}"), rights)));
     }
     entries.extend(anyone);
     let shown = target.internal_name()?;
@@ -162,10 +171,9 @@ pub(crate) async fn list_rights(
     let target = find_administered_mailbox(session, mailbox).await?;
     let (required, optional) = match resolve_identifier(session, &target, identifier).await? {
         AclIdentifier::Owner => (Rights::ALL, Rights::NONE),
-        AclIdentifier::Other { grantee: Some(AclGrantee::Account(_)), always } => {
+        AclIdentifier::Other { grantable: Some(_), always, .. } => {
             (always, Rights::ALL.with_update(RightsUpdate::Remove, always))
         }
-        // Only the administrator can grant rights to `anyone` and to groups.
         AclIdentifier::Other { always, .. } => (always, Rights::NONE),
     };
     let shown = target.internal_name()?;
@@ -227,17 +235,20 @@ async fn change(
     Ok(())
 }
 
-/// Resolves an ACL identifier: a full address, or a local part in the user's own domain. Only groups
-/// with which the account has been shared are known, so that users cannot probe for aliases.
+/// Resolves an ACL identifier: a full address, or a local part in the user's own domain. Unless the
+/// user may share with a group, it is known only if the account has been shared with it, so that
+/// users cannot probe for aliases.
 async fn resolve_identifier(
     session: &mut ImapSession,
     target: &MailboxTarget,
     identifier: &str,
 ) -> Result<AclIdentifier, CommandError> {
+    let open_domain = open_domain(session, target).await?;
     if ANYONE.iter().any(|name| name.eq_ignore_ascii_case(identifier)) {
         return Ok(AclIdentifier::Other {
             grantee: Some(AclGrantee::Anyone),
             always: Rights::NONE,
+            grantable: open_domain.map(ShareAudience::Domain).map(Grantable::Users),
         });
     }
     if identifier.starts_with('-') {
@@ -247,18 +258,18 @@ async fn resolve_identifier(
         );
         return Err(reply.with_code(ImapResponseCode::Cannot).into());
     }
-    let address = match identifier.contains('@') {
-        true => Address::parse(identifier),
-        false => {
-            let user = session.own_record().await?;
-            Address::parse(&format!("{identifier}@{}", user.address.domain))
-        }
-    };
     let directory = Arc::clone(&session.context.directory);
-    let address = address.map_err(|_| no_such_user())?.to_lowercase();
-    let address = directory.canonical_address(&address).await?;
+    // For a group that is already listed, SOGo 5.8 leaves its own mark behind the prefix.
+    let unmarked = identifier.strip_prefix("$@").map(|name| format!("{GROUP_PREFIX}{name}"));
+    let identifier = unmarked.as_deref().unwrap_or(identifier);
+    let mut address = parse_identifier(session, identifier).await?;
     let account = directory.account_by_address(&address).await?;
     let account = account.map(|account| account.id);
+    // An account's address can begin with the prefix too.
+    let group_name = identifier.strip_prefix(GROUP_PREFIX).filter(|_| account.is_none());
+    if let Some(name) = group_name {
+        address = parse_identifier(session, name).await?;
+    }
     if account == Some(target.owner) {
         return Ok(AclIdentifier::Owner);
     }
@@ -274,12 +285,54 @@ async fn resolve_identifier(
     let group = shares.groups.iter().find_map(|(id, group)| {
         (group.to_lowercase() == address).then_some(AclGrantee::Group(*id))
     });
-    match (account.map(AclGrantee::Account).or(group), always) {
-        (None, None) => Err(no_such_user().into()),
-        (grantee, always) => {
-            Ok(AclIdentifier::Other { grantee, always: always.unwrap_or_default() })
+    let is_open = open_domain.as_ref() == Some(&address.domain);
+    let grantable = match account {
+        Some(user) => Some(Grantable::Users(ShareAudience::Account(user))),
+        None if is_open => {
+            let mut aliases = directory.traversed_aliases(&address).await?.into_iter();
+            aliases.find(|alias| alias.to_lowercase() == address).map(Grantable::Group)
+        }
+        None => None,
+    };
+    match (account.map(AclGrantee::Account).or(group), always, grantable) {
+        (None, None, None) if group_name.is_some() && !is_open => Err(administrator_only().into()),
+        (None, None, None) => Err(no_such_user().into()),
+        (grantee, always, grantable) => {
+            Ok(AclIdentifier::Other { grantee, always: always.unwrap_or_default(), grantable })
         }
     }
+}
+
+/// Returns the canonical address, in lower case.
+async fn parse_identifier(session: &mut ImapSession, name: &str) -> Result<Address, CommandError> {
+    let address = match name.contains('@') {
+        true => Address::parse(name),
+        false => Address::parse(&format!("{name}@{}", session.own_record().await?.address.domain)),
+    };
+    let address = address.map_err(|_| no_such_user())?.to_lowercase();
+    let directory = Arc::clone(&session.context.directory);
+    Ok(directory.canonical_address(&address).await?)
+}
+
+/// Returns the domain with whose groups, and all of whose users, the user may share the mailbox.
+/// It is both the user's and the owner's.
+async fn open_domain(
+    session: &mut ImapSession,
+    target: &MailboxTarget,
+) -> Result<Option<Domain>, CommandError> {
+    let context = Arc::clone(&session.context);
+    let is_enabled = context.reloaded.lock().share_with_groups;
+    if !is_enabled || !context.store.has_feature(Feature::Delegation).await? {
+        return Ok(None);
+    }
+    let user = session.own_record().await?;
+    let owner = context.directory.account_by_id(target.owner).await?;
+    Ok(owner.map(|owner| owner.address.domain).filter(|domain| *domain == user.address.domain))
+}
+
+fn administrator_only() -> TaggedResponse {
+    TaggedResponse::no("only the administrator can share a mailbox with a group or with all users")
+        .with_code(ImapResponseCode::NoPerm)
 }
 
 fn no_such_user() -> TaggedResponse {

@@ -1,5 +1,6 @@
 //! Shares of whole accounts, and groups in ACLs. Client 1 is the owner, client 2 the grantee.
 
+use mailrook_config::ImapConfig;
 use mailrook_policies as policies;
 use mailrook_sharing::delegation::{Share, acl_group_key, grant_key};
 use mailrook_store_api::meta::{MetaReply, PolicyKey, PolicyKind, PolicySubject};
@@ -160,6 +161,62 @@ async fn a_group_in_an_acl_ends_with_its_alias() {
            C1: a4 GETACL INBOX
            S1: * ACL INBOX user1@example.test lrswipkxteacd
            S1: a4 OK ..."#,
+    )
+    .await;
+}
+
+#[tokio::test]
+async fn users_share_with_groups_of_their_domain_if_the_site_allows_it() {
+    let rig = Rig::new().await;
+    let foreign = address("team@tenant.test");
+    rig.twin.command(MetaCommand::AddDomain(foreign.domain.clone())).await.unwrap();
+    add_to(&rig, "team@tenant.test", BOB).await;
+    add_to(&rig, SALES, BOB).await;
+    let (mut owner, mut bob) = (rig.logged_in().await, rig.logged_in_as(BOB).await);
+    owner
+        .play(
+            r#"C: a1 SETACL INBOX $sales lr
+               S: a1 NO [NOPERM] ...
+               C: a2 SETACL INBOX $nobody lr
+               S: a2 NO [NOPERM] ...
+               C: a3 SETACL INBOX sales lr
+               S: a3 NO [NONEXISTENT] ..."#,
+        )
+        .await;
+    rig.context.reload(&ImapConfig { share_with_groups: true, ..ImapConfig::default() });
+    play(
+        &mut [&mut owner, &mut bob],
+        r#"C1: b1 SETACL INBOX $Sales lr
+           S1: b1 OK ...
+           C1: b2 SETACL INBOX sales@example.test +s
+           S1: b2 OK ...
+           C2: c1 MYRIGHTS "Other Users/user1@example.test/INBOX"
+           S2: * MYRIGHTS "Other Users/user1@example.test/INBOX" lrs
+           S2: c1 OK ...
+           C1: b3 GETACL INBOX
+           S1: * ACL INBOX user1@example.test lrswipkxteacd $sales@example.test lrs
+           S1: b3 OK ...
+           C1: b4 SETACL INBOX $team@tenant.test lr
+           S1: b4 NO [NOPERM] ...
+           C1: b5 SETACL INBOX team@tenant.test lr
+           S1: b5 NO [NONEXISTENT] ...
+           C1: b6 SETACL INBOX $user2 lr
+           S1: b6 NO [NONEXISTENT] ...
+           C1: b7 DELETEACL INBOX $@sales@example.test
+           S1: b7 OK ...
+           C1: b8 SETACL INBOX anyone lr
+           S1: b8 OK ...
+           C1: b9 LISTRIGHTS INBOX anyone
+           S1: * LISTRIGHTS INBOX anyone "" l r s w i p k x t e a c d
+           S1: b9 OK ..."#,
+    )
+    .await;
+    let mut bob = rig.logged_in_as(BOB).await;
+    bob.play(
+        r#"C: d1 LIST "" "Other Users/%/%" RETURN (MYRIGHTS)
+           S: * LIST ... "/" "Other Users/user1@example.test/INBOX"
+           S: * MYRIGHTS "Other Users/user1@example.test/INBOX" lr
+           S: d1 OK ..."#,
     )
     .await;
 }
