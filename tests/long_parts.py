@@ -19,7 +19,7 @@ class Part(NamedTuple):
     """Tests whose binary's source path begins with one of `paths`, unless an earlier part has them.
 
     `needs` lists what `mailrook-dev` prepares: the `program`, the tools for `namespaces`, the
-    `clients` and servers of the system tier, and the `extras` that only long tests use.
+    `clients` and servers of the system tier, the `extras` that only long tests use, and `sogo`.
     """
 
     paths: tuple[str, ...]
@@ -30,6 +30,7 @@ class Part(NamedTuple):
 PARTS = {
     "upgrade": Part(("tests/tests/upgrade",), "dev", "program namespaces"),
     "faults": Part(("tests/tests/faults", "tests/tests/damage"), "long", "program namespaces"),
+    "sogo": Part(("tests/tests/sogo",), "dev", "program sogo"),
     "black-box": Part(("tests/",), "long", "program clients extras"),
     "program": Part(("mailrook/",), "long", "program clients extras"),
     "webmail": Part((WEBMAIL,), "dev", "program clients"),
