@@ -10,7 +10,7 @@ settings! {
     pub struct SearchConfig for Plain("search") {
         /// Keeps an index of words on disk. Without it, searches read the messages.
         index: bool = true, boolean;
-        /// Adds the text of PDF, Office and OpenDocument attachments to the index.
+        /// Adds the text of attached documents and archives to the index.
         attachments: bool = true, boolean;
     }
 }

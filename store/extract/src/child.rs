@@ -1,4 +1,4 @@
-//! The child process: `mailrook extract-text DOCUMENT_BYTES MEMORY_BYTES CPU_SECONDS`.
+//! The child process: `mailrook extract-text DOCUMENT_BYTES MEMORY_BYTES CPU_SECONDS [SKIPPED_STEPS]`.
 //!
 //! It limits itself, reads the document from its standard input, and prints [`READY`] and the text.
 //! The systemd unit allows `prlimit64` and `setpriority`, but not `setrlimit` or `nice`.
@@ -28,7 +28,7 @@ pub fn run_if_child() -> Option<ExitCode> {
     let mut arguments = env::args_os().skip(1);
     arguments.next().filter(|first| first == SUBCOMMAND)?;
     let mut number = || arguments.next()?.to_str()?.parse::<u64>().ok();
-    match run(number()?, number()?, number()?) {
+    match run(number()?, number()?, number()?, number().unwrap_or(0)) {
         Ok(()) => Some(ExitCode::SUCCESS),
         Err(error) => {
             let _ = writeln!(io::stderr(), "{error}");
@@ -37,7 +37,12 @@ pub fn run_if_child() -> Option<ExitCode> {
     }
 }
 
-fn run(document_bytes: u64, memory_bytes: u64, cpu_seconds: u64) -> io::Result<()> {
+fn run(
+    document_bytes: u64,
+    memory_bytes: u64,
+    cpu_seconds: u64,
+    skipped_steps: u64,
+) -> io::Result<()> {
     yield_to_server();
     close_inherited_files()?;
     limit_self(memory_bytes, cpu_seconds)
@@ -46,7 +51,8 @@ fn run(document_bytes: u64, memory_bytes: u64, cpu_seconds: u64) -> io::Result<(
     io::stdin().read_exact(&mut document)?;
     let mut stdout = io::stdout().lock();
     stdout.write_all(READY)?;
-    format::read(document, &mut stdout).map_err(|error| io::Error::other(error.reason()))
+    format::read(document, skipped_steps, &mut stdout)
+        .map_err(|error| io::Error::other(error.reason()))
 }
 
 /// Failures are ignored: the priority may be lower already, and /proc may be read-only.

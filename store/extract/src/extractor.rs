@@ -14,11 +14,13 @@ use tokio::{
     io::{AsyncRead, AsyncReadExt, AsyncWriteExt},
     process::{Child, Command},
     sync::Mutex,
+    time::Instant,
 };
 
 use crate::{
     DOCUMENT_BYTES_MAX, Extraction, TEXT_BYTES_MAX,
     child::{READY, SUBCOMMAND},
+    output::STEP_MARK,
 };
 
 /// The running program, even after an upgrade has replaced its file.
@@ -27,6 +29,13 @@ const CPU_SECONDS_MAX: u64 = 20;
 /// Ends a child that is stopped or starved. A slow document reaches the CPU limit instead.
 const TIMEOUT: Duration = Duration::from_secs(120);
 const STDERR_BYTES_MAX: usize = 1024;
+/// Number of members of one container that may kill a child before the rest is given up.
+const RESUMPTIONS_MAX: usize = 3;
+/// CPU time for the remaining members if one has used up the container's.
+const RESUMED_CPU_SECONDS_MIN: u64 = 2;
+
+/// Result of one child and, if it died in a step, the number of that step, from 1.
+type Outcome = (Extraction, Option<usize>);
 
 /// Runner of child processes. An extractor and its clones run one child at a time.
 #[derive(Clone, Debug, Default)]
@@ -52,20 +61,45 @@ impl Extractor {
         if document.len() > DOCUMENT_BYTES_MAX {
             return Ok(Extraction::Unreadable("too large".to_owned()));
         }
-        let mut command = Command::new(PROGRAM);
-        command.arg0("mailrook").arg(SUBCOMMAND).args([
-            document.len().to_string(),
-            mailrook_sizing::extraction_bytes().to_string(),
-            CPU_SECONDS_MAX.to_string(),
-        ]);
-        self.run(command, document).await
+        let command = |cpu_seconds: u64, skipped_steps: usize| {
+            let mut command = Command::new(PROGRAM);
+            command.arg0("mailrook").arg(SUBCOMMAND).args([
+                document.len().to_string(),
+                mailrook_sizing::extraction_bytes().to_string(),
+                cpu_seconds.to_string(),
+                skipped_steps.to_string(),
+            ]);
+            command
+        };
+        self.run_and_resume(command, document).await
     }
 
-    async fn run(
+    /// Runs a child. If a member of a container kills it, another one reads the remaining members.
+    async fn run_and_resume(
         &self,
-        mut command: Command,
+        command: impl Fn(u64, usize) -> Command,
         document: &[u8],
     ) -> Result<Extraction, ExtractorError> {
+        let start = Instant::now();
+        let (mut all, mut fatal_step) = self.run(command(CPU_SECONDS_MAX, 0), document).await?;
+        for _ in 0..RESUMPTIONS_MAX {
+            let Some(skipped_steps) = fatal_step else { break };
+            let seconds_left = CPU_SECONDS_MAX.saturating_sub(start.elapsed().as_secs());
+            let command = command(seconds_left.max(RESUMED_CPU_SECONDS_MIN), skipped_steps);
+            let more;
+            (more, fatal_step) = self.run(command, document).await?;
+            match (&mut all, more) {
+                (Extraction::Text(text), Extraction::Text(more)) => {
+                    text.push_str(&more[..more.floor_char_boundary(TEXT_BYTES_MAX - text.len())]);
+                }
+                (Extraction::Unreadable(_), more) => all = more,
+                (Extraction::Text(_), Extraction::Unreadable(_)) => {}
+            }
+        }
+        Ok(all)
+    }
+
+    async fn run(&self, mut command: Command, document: &[u8]) -> Result<Outcome, ExtractorError> {
         let _turn = self.turn.lock().await;
         let mut child = command
             .env_clear()
@@ -114,7 +148,7 @@ async fn read_and_close(pipe: Option<impl AsyncRead + Unpin>, limit: usize) -> i
     Ok(bytes)
 }
 
-fn classify(Output { status, stdout, stderr }: &Output) -> Result<Extraction, ExtractorError> {
+fn classify(Output { status, stdout, stderr }: &Output) -> Result<Outcome, ExtractorError> {
     let stderr = String::from_utf8_lossy(stderr);
     // The first line of a panic has its location; later ones may quote the document.
     let complaint = stderr.trim().lines().next().unwrap_or("no error message");
@@ -126,13 +160,12 @@ fn classify(Output { status, stdout, stderr }: &Output) -> Result<Extraction, Ex
         Some(Some(Signal::ABORT | Signal::SEGV)) => Some("memory limit exceeded"),
         Some(_) => return Err(failed()),
     };
-    Ok(Extraction::new(text, failure))
+    let steps = memchr::memchr_iter(STEP_MARK, text).count();
+    Ok((Extraction::new(text, failure), failure.and((steps > 0).then_some(steps))))
 }
 
 #[cfg(test)]
 mod tests {
-    use tokio::time::Instant;
-
     use super::*;
 
     fn shell(script: &str) -> Command {
@@ -161,11 +194,28 @@ mod tests {
             ("exit 0", None),
         ] {
             let result = extractor.run(shell(script), b"document").await;
-            assert!(result.ok() == expected, "{script}");
+            assert!(result.ok().map(|outcome| outcome.0) == expected, "{script}");
         }
         assert!(extractor.run(Command::new("/"), b"").await.is_err());
         let large = extractor.extract(&vec![0; DOCUMENT_BYTES_MAX + 1]).await;
         assert_eq!(large.ok(), unreadable("too large"));
+    }
+
+    #[tokio::test]
+    async fn member_that_kills_the_child_is_skipped() {
+        let command = |_, skipped_steps| match skipped_steps {
+            0 => shell(r"printf 'ready\n\0first\n\0'; kill -ABRT $$"),
+            2 => shell(r"printf 'ready\n\0\0\0'; kill -XCPU $$"),
+            3 => shell(r"printf 'ready\n\0\0\0\0last\n'"),
+            _ => shell("exit 1"),
+        };
+        let extractor = Extractor::new();
+        let result = extractor.run_and_resume(command, b"").await.unwrap();
+        assert_eq!(result, Extraction::Text("first\nlast\n".to_owned()));
+
+        let always_dying = |_, _| shell(r"printf 'ready\n\0a\n'; exit 101");
+        let result = extractor.run_and_resume(always_dying, b"").await.unwrap();
+        assert_eq!(result, Extraction::Text("a\n".repeat(1 + RESUMPTIONS_MAX)));
     }
 
     #[tokio::test(start_paused = true)]

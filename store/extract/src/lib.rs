@@ -1,12 +1,14 @@
-//! Text of PDF, Office, OpenDocument and RTF files, for search. See docs/design/extraction.md.
+//! Text of PDF, Office, OpenDocument and RTF files, and of the files in ZIP archives, `winmail.dat`
+//! and `.msg`, for search. See docs/design/extraction.md.
 //!
 //! [`Extractor`] passes each document to a new process of the same program, whose `main` must begin
 //! with [`run_if_child`].
 //!
-//! *Architecture Invariant:* this crate knows no mail, store or configuration. In the server's
+//! *Architecture Invariant:* this crate knows no mailbox, store or configuration. In the server's
 //! process, it parses nothing but a document's signature.
 
 mod child;
+mod container;
 mod extractor;
 mod format;
 mod legacy;
@@ -42,9 +44,10 @@ impl Extraction {
     fn new(text: &[u8], failure: Option<&str>) -> Extraction {
         // A child may die in the middle of a character.
         let text = text.utf8_chunks().next().map_or("", |chunk| chunk.valid());
+        let text = text.replace(char::from(output::STEP_MARK), "");
         match failure {
             Some(reason) if text.is_empty() => Extraction::Unreadable(reason.to_owned()),
-            _ => Extraction::Text(text.to_owned()),
+            _ => Extraction::Text(text),
         }
     }
 }
@@ -52,6 +55,6 @@ impl Extraction {
 /// Extracts text without limits on time and memory, for tests and fuzzing.
 pub fn extract_in_process(document: &[u8]) -> Extraction {
     let mut text = Vec::new();
-    let failure = format::read(document.to_vec(), &mut text).err();
+    let failure = format::read(document.to_vec(), 0, &mut text).err();
     Extraction::new(&text, failure.map(output::ReadError::reason))
 }

@@ -4,6 +4,9 @@ use std::io::Write;
 
 use crate::TEXT_BYTES_MAX;
 
+/// Byte that precedes the output of each [step](TextOutput::step). No text has it.
+pub(crate) const STEP_MARK: u8 = 0;
+
 pub(crate) type ReadResult<T = ()> = Result<T, ReadError>;
 
 /// Reason why a reader stopped early.
@@ -30,11 +33,38 @@ impl ReadError {
 pub(crate) struct TextOutput<'w> {
     writer: &'w mut dyn Write,
     bytes_left: usize,
+    skipped_steps: u64,
+    is_in_step: bool,
 }
 
 impl<'w> TextOutput<'w> {
-    pub(crate) fn new(writer: &'w mut dyn Write) -> Self {
-        TextOutput { writer, bytes_left: TEXT_BYTES_MAX }
+    pub(crate) fn new(writer: &'w mut dyn Write, skipped_steps: u64) -> Self {
+        TextOutput { writer, bytes_left: TEXT_BYTES_MAX, skipped_steps, is_in_step: false }
+    }
+
+    /// Reads one member of a container, ignoring its failure. Unless it is the last, it may fill only
+    /// half of the remaining output. If it kills the process, the marks tell the server how many
+    /// steps the next process must skip. Steps inside a step are part of it.
+    pub(crate) fn step(&mut self, is_last: bool, read: impl FnOnce(&mut Self) -> ReadResult) {
+        if self.is_in_step {
+            let _ = read(self);
+        } else if self.bytes_left > 0 {
+            self.bytes_left -= 1;
+            let _ = self.writer.write_all(&[STEP_MARK]).and_then(|()| self.writer.flush());
+            if self.skipped_steps > 0 {
+                self.skipped_steps -= 1;
+                return;
+            }
+            let reserved = if is_last { 0 } else { self.bytes_left / 2 };
+            (self.bytes_left, self.is_in_step) = (self.bytes_left - reserved, true);
+            let _ = read(self);
+            (self.bytes_left, self.is_in_step) = (self.bytes_left + reserved, false);
+        }
+    }
+
+    /// True while a member of a container is read.
+    pub(crate) fn is_in_step(&self) -> bool {
+        self.is_in_step
     }
 
     /// Writes `text` as one line, without soft hyphens, control characters or repeated spaces.

@@ -6,6 +6,7 @@ use flate2::bufread::DeflateDecoder;
 use rawzip::{CompressionMethod, ZipArchive};
 
 use crate::{
+    container::zip,
     output::{ReadError, ReadResult, TextOutput},
     xml::{self, Dialect},
 };
@@ -35,13 +36,20 @@ const PARTS: [(&str, Dialect); 17] = [
     ("/xl/worksheets/", Dialect::Office),
 ];
 
-/// Reads all parts with text. A damaged part does not hide the others.
+/// Folders of the main parts of Office files.
+const OFFICE_ROOTS: [&str; 3] = ["/word/", "/xl/", "/ppt/"];
+
+/// Reads all parts with text. A damaged part does not hide the others. Any other ZIP file is
+/// read as an archive.
 pub(crate) fn read(document: &[u8], output: &mut TextOutput<'_>) -> ReadResult {
     let archive = ZipArchive::from_slice(document).map_err(|_| ReadError::Damaged)?;
-    let mut parts = Vec::new();
+    let (mut parts, mut is_office, mut has_manifest) = (Vec::new(), false, false);
     for header in archive.entries().map_while(Result::ok) {
         let name = format!("/{}", String::from_utf8_lossy(header.file_path().as_ref()));
         let name = name.to_ascii_lowercase().replace('\\', "/");
+        is_office |= name == "/[content_types].xml"
+            || OFFICE_ROOTS.iter().any(|root| name.starts_with(root) && name.ends_with(".xml"));
+        has_manifest |= name == "/meta-inf/manifest.xml" || name == "/mimetype";
         if let Some((rank, dialect)) = rank_and_dialect(&name)
             && let Ok(entry) = archive.get_entry(header.wayfinder())
         {
@@ -49,7 +57,10 @@ pub(crate) fn read(document: &[u8], output: &mut TextOutput<'_>) -> ReadResult {
             parts.push(((rank, name.len(), name), dialect, header.compression_method(), entry));
         }
     }
-    if parts.is_empty() {
+    let is_open_document = has_manifest && parts.iter().any(|part| part.0.2 == "/content.xml");
+    if !is_office && !is_open_document {
+        return zip::read(&archive, output);
+    } else if parts.is_empty() {
         return Err(ReadError::Unsupported);
     }
     parts.sort_by(|a, b| a.0.cmp(&b.0));

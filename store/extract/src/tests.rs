@@ -17,14 +17,14 @@ const LETTERS: &str = "letter.pdf restricted.pdf letter.odt letter.docx letter.d
 const SHEETS: &str = "sheet.ods sheet.xlsx sheet.xls";
 const SLIDES: &str = "slides.odp slides.pptx slides.ppt.gz";
 
-fn fixture(name: &str) -> Vec<u8> {
+pub(crate) fn fixture(name: &str) -> Vec<u8> {
     let file = fs::read(format!("tests/documents/{name}")).unwrap();
     let mut unpacked = Vec::new();
     let is_packed = GzDecoder::new(&file[..]).read_to_end(&mut unpacked).is_ok();
     if is_packed { unpacked } else { file }
 }
 
-fn text(document: &[u8]) -> String {
+pub(crate) fn text(document: &[u8]) -> String {
     assert!(may_be_document(document));
     match extract_in_process(document) {
         Extraction::Text(text) => text.trim_end().replace('\n', " "),
@@ -46,14 +46,14 @@ fn assert_found(names: &str, phrases: &[&str]) {
     }
 }
 
-fn zip(parts: &[(&str, &str)]) -> Vec<u8> {
+pub(crate) fn zip(parts: &[(&str, impl AsRef<[u8]>)]) -> Vec<u8> {
     let mut output = Vec::new();
     let mut archive = rawzip::ZipArchiveWriter::new(&mut output);
-    for &(name, content) in parts {
-        let file = archive.new_file(name).compression_method(rawzip::CompressionMethod::DEFLATE);
+    for (name, content) in parts {
+        let file = archive.new_file(*name).compression_method(rawzip::CompressionMethod::DEFLATE);
         let (mut entry, config) = file.start().unwrap();
         let mut writer = config.wrap(DeflateEncoder::new(&mut entry, Compression::fast()));
-        writer.write_all(content.as_bytes()).unwrap();
+        writer.write_all(content.as_ref()).unwrap();
         let (encoder, descriptor) = writer.finish().unwrap();
         encoder.finish().unwrap();
         entry.finish(descriptor).unwrap();
@@ -145,7 +145,7 @@ fn deleted_text_and_metadata_are_left_out() {
 #[test]
 fn unreadable_documents_have_a_reason() {
     assert_eq!(text(&fixture("locked.pdf")), "[encrypted]");
-    assert_eq!(text(&zip(&[("a.txt", "a")])), "[unsupported format]");
+    assert_eq!(text(&zip(&[("[Content_Types].xml", "a")])), "[unsupported format]");
     assert_eq!(text(&fixture("letter.docx")[..3000]), "[damaged]");
     assert!(!may_be_document(b"\x89PNG\r\n") && !may_be_document(b""));
 }

@@ -14,6 +14,12 @@ const PDF: &[u8] = b"%PDF-1.4\n1 0 obj <</Type/Catalog/Pages 2 0 R>> endobj\n\
     /G 9 Tf /Span<</ActualText(b)>>BDC <00010002>Tj EMC ET Q\nendstream endobj\n\
     trailer <</Root 1 0 R>>";
 
+/// A subject, an attachment, and a property list with a compressed RTF body.
+const TNEF: &[u8] = b"\x78\x9f\x3e\x22\0\0\x01\x04\x80\x01\0\x02\0\0\0a\0\0\0\
+    \x02\x0f\x80\x06\0\x07\0\0\0<html>b\0\0\
+    \x01\x03\x90\x06\0\x20\0\0\0\x01\0\0\0\x02\x01\x09\x10\x01\0\0\0\x10\0\0\0\
+    \x0c\0\0\0\0\0\0\0LZFu\0\0\0\0\0\0";
+
 pub(crate) const DOCUMENT: Target = Target {
     name: "document",
     run: document,
@@ -21,6 +27,7 @@ pub(crate) const DOCUMENT: Target = Target {
         vec![
             PDF.to_vec(),
             b"<office:document><p>a<s/>&amp;<note><p>b</p></note></p></office:document>".to_vec(),
+            TNEF.to_vec(),
             include_bytes!("../../../store/extract/tests/documents/letter.doc").to_vec(),
             include_bytes!("../../../store/extract/tests/documents/letter.docx").to_vec(),
             include_bytes!("../../../store/extract/tests/documents/letter.rtf").to_vec(),

@@ -47,6 +47,16 @@ fn hits(node: &Node, text: &str) -> usize {
     responses[0]["ids"].as_array().unwrap().len()
 }
 
+/// A `winmail.dat` with these attachments (MS-OXTNEF §2.1.3.2).
+fn winmail(files: &[&[u8]]) -> Vec<u8> {
+    let mut stream = b"\x78\x9f\x3e\x22\0\0".to_vec();
+    for file in files {
+        let length = u32::try_from(file.len()).unwrap().to_le_bytes();
+        stream.extend([b"\x02\x0f\x80\x06\0", &length[..], file, b"\0\0"].concat());
+    }
+    stream
+}
+
 fn assert_bad_files_cost_only_their_own_text(node: &Node) {
     append(
         node,
@@ -56,9 +66,10 @@ fn assert_bad_files_cost_only_their_own_text(node: &Node) {
             fixture("letter.docx")[..3000].to_vec(),
             format!("%PDF-1.4\n1 0 obj {}", "[".repeat(1 << 20)).into_bytes(),
             fixture("letter.pdf"),
+            winmail(&[&fixture("bomb.pdf"), "survivor ".repeat(100).as_bytes()]),
         ],
     );
-    assert_eq!(hits(node, "prologue договор"), 1);
+    assert_eq!(hits(node, "prologue договор survivor"), 1);
     assert_eq!(hits(node, "epilogue"), 0);
 }
 

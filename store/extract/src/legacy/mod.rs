@@ -8,9 +8,12 @@ use std::io::{self, Cursor, Read};
 
 use encoding_rs::{UTF_16LE, WINDOWS_1252};
 
-use crate::output::{ReadError, ReadResult, TextOutput};
+use crate::{
+    container::msg,
+    output::{ReadError, ReadResult, TextOutput},
+};
 
-type CompoundFile<'d> = cfb::CompoundFile<Cursor<&'d [u8]>>;
+pub(crate) type CompoundFile<'d> = cfb::CompoundFile<Cursor<&'d [u8]>>;
 
 pub(crate) fn read(document: &[u8], output: &mut TextOutput<'_>) -> ReadResult {
     let mut file = CompoundFile::open(Cursor::new(document))?;
@@ -22,6 +25,8 @@ pub(crate) fn read(document: &[u8], output: &mut TextOutput<'_>) -> ReadResult {
         excel::read(&mut stream, output)
     } else if let Ok(mut stream) = file.open_stream("PowerPoint Document") {
         powerpoint::read(&mut stream, output)
+    } else if file.exists(msg::PROPERTY_STREAM) {
+        msg::read(&mut file, output)
     } else {
         Err(ReadError::Unsupported)
     }
@@ -35,7 +40,7 @@ impl From<io::Error> for ReadError {
 }
 
 /// Reads up to `length` bytes, without trusting the length for an allocation.
-fn read_bytes(stream: &mut dyn Read, length: u32) -> ReadResult<Vec<u8>> {
+pub(crate) fn read_bytes(stream: &mut dyn Read, length: u32) -> ReadResult<Vec<u8>> {
     let mut bytes = Vec::new();
     stream.take(length.into()).read_to_end(&mut bytes)?;
     Ok(bytes)
@@ -50,7 +55,7 @@ fn u16_at(bytes: &[u8], offset: usize) -> ReadResult<u16> {
     array_at(bytes, offset).map(u16::from_le_bytes)
 }
 
-fn u32_at(bytes: &[u8], offset: usize) -> ReadResult<u32> {
+pub(crate) fn u32_at(bytes: &[u8], offset: usize) -> ReadResult<u32> {
     array_at(bytes, offset).map(u32::from_le_bytes)
 }
 
