@@ -215,7 +215,7 @@ pub const THREAD_MESSAGES_MAX: usize = 100;
 /// thread may contain.
 pub const THREAD_KEYS_KEPT_MAX: usize = 200;
 
-/// Maximum thread keys per email. Proposers send at most 6.
+/// Maximum thread keys per email.
 pub const THREAD_KEYS_MAX: usize = 8;
 
 /// Maximum older messages that one command indexes or threads, so that it does not delay other
