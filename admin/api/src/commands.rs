@@ -288,7 +288,7 @@ operations! {
             selector: String,
             /// RSA or Ed25519 key, in PEM or Base64.
             private_key: Secret,
-            /// Imports the key without looking at DNS.
+            /// Imports the key even if DNS has no record for it. A conflicting record is still refused.
             #[serde(default)]
             unseen: bool,
         } => {

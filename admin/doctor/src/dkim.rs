@@ -10,6 +10,8 @@ use mailrook_types::Domain;
 
 use super::{SiteFacts, findings_builder::FindingsBuilder};
 
+const OTHER_KEY: &str = "does not match the DKIM signing key";
+
 /// A DKIM key stored in the cluster.
 struct LocalKey {
     /// DNS name of the key's TXT record.
@@ -88,6 +90,20 @@ pub async fn is_key_published(
     }
 }
 
+/// Describes a published record that would make the key's signatures fail: one with another key,
+/// or with tags that rule this one out. `None` if none is visible.
+pub async fn find_conflicting_record(
+    dns: &dyn Resolve,
+    domain: &Domain,
+    key: &DkimSelectorKey,
+) -> Option<String> {
+    let key = LocalKey::read(domain, key)?;
+    let answer = dns.lookup(&key.name, QueryType::Txt).await.ok()?;
+    // A wildcard may answer with unrelated text.
+    let mut keys = answer.txt_records().filter(|text| tag_value(text, b"p").is_some());
+    keys.find(|text| !key.matches(text)).map(|text| key.describe_mismatch(text))
+}
+
 /// Returns the active and next keys, omitting retired ones.
 fn in_use(domain: &Domain, keys: &DomainDkimKeys) -> Vec<LocalKey> {
     let keys = keys.keys().iter();
@@ -107,15 +123,40 @@ impl LocalKey {
     fn matches(&self, published: &[u8]) -> bool {
         is_same_key(self.record.as_bytes(), published)
     }
+
+    fn describe_mismatch(&self, published: &[u8]) -> String {
+        let fault = record_fault(self.record.as_bytes(), published);
+        format!("The record at {} {}.", self.name, fault.unwrap_or(OTHER_KEY))
+    }
 }
 
-/// True if two records have the same key and key type, which is RSA by default.
+/// True if verifiers would accept the expected record's key from the published one.
 pub(super) fn is_same_key(expected: &[u8], published: &[u8]) -> bool {
-    let key = |record| {
-        let kind = tag_value(record, b"k").unwrap_or_else(|| b"rsa".to_vec());
-        (kind.to_ascii_lowercase(), tag_value(record, b"p"))
+    record_fault(expected, published).is_none()
+}
+
+/// Returns the reason why verifiers would not (RFC 6376 §3.6.1).
+pub(super) fn record_fault(expected: &[u8], published: &[u8]) -> Option<&'static str> {
+    let kind = |record| tag_value(record, b"k").unwrap_or_else(|| b"rsa".to_vec());
+    let allows = |tag: &[u8], wanted: &[u8]| {
+        tag_value(published, tag).is_none_or(|list| {
+            list.split(|byte| *byte == b':').any(|item| item.eq_ignore_ascii_case(wanted))
+        })
     };
-    key(published) == key(expected)
+    let is_version_first = published.trim_ascii_start().starts_with(b"v");
+    if tag_value(published, b"p") != tag_value(expected, b"p") {
+        Some(OTHER_KEY)
+    } else if !kind(published).eq_ignore_ascii_case(&kind(expected)) {
+        Some("has the wrong key type in k=")
+    } else if tag_value(published, b"v").is_some_and(|of| of != b"DKIM1" || !is_version_first) {
+        Some("must begin with v=DKIM1")
+    } else if !allows(b"h", b"sha256") {
+        Some("has an h= tag that excludes sha256")
+    } else if !allows(b"s", b"email") && !allows(b"s", b"*") {
+        Some("has an s= tag that excludes email")
+    } else {
+        None
+    }
 }
 
 fn judge(notes: &mut FindingsBuilder, key: &LocalKey, said: &LookupResult) {
@@ -126,11 +167,10 @@ fn judge(notes: &mut FindingsBuilder, key: &LocalKey, said: &LookupResult) {
         Ok(answer) if answer.txt_records().any(|text| key.matches(text)) => {
             notes.good(format!("The key at {name} is published."));
         }
-        Ok(_) => notes.add(
-            severity,
-            format!("The record at {name} does not match the DKIM signing key."),
-            advice,
-        ),
+        Ok(answer) => {
+            let published = answer.txt_records().next().unwrap_or_default();
+            notes.add(severity, key.describe_mismatch(published), advice);
+        }
         Err(error) if error.is_not_found() => {
             notes.add(severity, format!("The key {name} is not published."), advice)
         }
@@ -152,6 +192,36 @@ mod tests {
     use mailrook_types::Timestamp;
 
     use super::{super::testing::*, *};
+
+    #[tokio::test]
+    async fn tags_that_rule_out_the_key_are_named() {
+        let (domain, test) = (Domain::parse("example.test").unwrap(), Test::new());
+        let mut keys = DomainDkimKeys::from_stored(&domain, None).unwrap();
+        keys.create("s1", DkimAlgorithm::Ed25519, DkimKeyState::Active, Timestamp(0)).unwrap();
+        let (name, key) = ("s1._domainkey.example.test", &keys.keys()[0]);
+        let record = key.record().unwrap();
+        let (_, public) = record.split_once("; p=").unwrap();
+        for (tags, fault) in [
+            ("k=ed25519", None),
+            (" v = DKIM1; h=sha1 : sha256; s=other:email; k=ed25519; t=y", None),
+            ("k=ed25519; s=*", None),
+            ("v=DKIM1; h=sha1; k=ed25519", Some("h=")),
+            ("h=; k=ed25519", Some("h=")),
+            ("s=tlsrpt; k=ed25519", Some("s=")),
+            ("v=DKIM1", Some("k=")),
+            ("v=DKIM2; k=ed25519", Some("v=")),
+            ("k=ed25519; v=DKIM1", Some("v=")),
+        ] {
+            test.dns.clear(name, QueryType::Txt).add(name, txt(&format!("{tags}; p={public}")));
+            let is_published = is_key_published(&*test.site.dns, &domain, key).await;
+            assert_eq!(is_published, Some(fault.is_none()), "{tags}");
+            let conflict = find_conflicting_record(&*test.site.dns, &domain, key).await;
+            for found in [conflict, examine_key(&test.site, &keys, "s1").await] {
+                assert_eq!(found.is_some(), fault.is_some(), "{tags}");
+                assert!(found.unwrap_or_default().contains(fault.unwrap_or_default()), "{tags}");
+            }
+        }
+    }
 
     #[tokio::test]
     async fn what_signs_is_published() {

@@ -56,7 +56,7 @@ use mailrook_types::{Domain, Timestamp};
 
 pub use certificate::renewed_before;
 pub use certificate_names::OrderedName;
-pub use dkim::{examine_key, is_key_published};
+pub use dkim::{examine_key, find_conflicting_record, is_key_published};
 pub use loss_forecast::stopped_mail;
 pub use node::{
     CLOCK_OFF_MS, SEEDS_ADVICE, advice_beyond_status, clock_off, outdated_release_advice, problems,

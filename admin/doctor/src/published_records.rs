@@ -12,7 +12,10 @@ use mailrook_dns::{
 use mailrook_types::Domain;
 
 use super::{
-    ServerDomainFacts, SiteFacts, dkim::is_same_key, examine_domain, site::ResolvedAddresses,
+    ServerDomainFacts, SiteFacts,
+    dkim::{is_same_key, record_fault},
+    examine_domain,
+    site::ResolvedAddresses,
 };
 
 const SPF_VERSION: &str = "v=spf1";
@@ -103,7 +106,7 @@ fn check_of(record: &DnsRecord, domain: &Domain) -> Option<&'static str> {
     (version != SPF_VERSION || record.name == domain.as_str()).then_some(check)
 }
 
-/// Compares DNS record values, ignoring priorities, weights, and DKIM tags other than the key.
+/// Compares DNS record values, ignoring priorities, weights, and harmless DKIM tags.
 fn is_same(expected: &DnsRecord, published: &str) -> bool {
     let value = &expected.value;
     let ends_alike = |words| value.rsplit(' ').take(words).eq(published.rsplit(' ').take(words));
@@ -134,7 +137,8 @@ fn judge(
         Some(Severity::Unknown) => DnsVerdict::Unknown,
         Some(Severity::Advice | Severity::Good) => DnsVerdict::Differs,
         None if expected.value.starts_with(DKIM_VERSION) => {
-            return explained(DnsVerdict::Wrong, "The record does not contain this DKIM key.");
+            let fault = record_fault(expected.value.as_bytes(), published[0].as_bytes());
+            return (DnsVerdict::Wrong, fault.map(|fault| format!("The record {fault}.")));
         }
         None => {
             return explained(

@@ -4,7 +4,7 @@
 
 use mailrook_admin_api::{AdminReply, AdminRequest, DkimKey, DkimKeyKind, DnsRecord};
 use mailrook_dns::Resolve;
-use mailrook_doctor::{examine_key, is_key_published};
+use mailrook_doctor::{examine_key, find_conflicting_record, is_key_published};
 use mailrook_mailauth::{
     DkimAlgorithm, DkimKeyError, DkimKeyState, DkimSelectorKey, DomainDkimKeys,
 };
@@ -44,6 +44,22 @@ fn algorithm_of(kind: DkimKeyKind) -> DkimAlgorithm {
         DkimKeyKind::Rsa => DkimAlgorithm::Rsa,
         DkimKeyKind::Ed25519 => DkimAlgorithm::Ed25519,
     }
+}
+
+/// Refuses a key whose signatures a visible record would make fail, even with `--unseen`.
+pub(super) async fn refuse_conflict(
+    dns: &dyn Resolve,
+    keys: &DomainDkimKeys,
+    selector: &str,
+) -> Result<(), AdminError> {
+    if let Some(key) = keys.keys().iter().find(|key| key.selector.eq_ignore_ascii_case(selector))
+        && let Some(conflict) = find_conflicting_record(dns, keys.domain(), key).await
+    {
+        return Err(AdminError::Refused(format!(
+            "{conflict} Check the selector and the key, or correct the record and wait for its TTL"
+        )));
+    }
+    Ok(())
 }
 
 /// Requires the DNS to have the imported key, and retires the active keys that it lacks.
@@ -94,6 +110,10 @@ impl RequestHandler {
                 Ok(AdminReply::DkimKeys { dkim_keys })
             }
             AdminRequest::DkimActivate { domain, selector, unseen } => {
+                if let Ok(examined) = self.host.examined().await {
+                    let keys = self.keys(&domain).await?;
+                    Box::pin(refuse_conflict(&*examined.site.dns, &keys, &selector)).await?;
+                }
                 if !unseen {
                     self.must_be_published(&domain, &selector).await?;
                 }
@@ -220,8 +240,12 @@ impl RequestHandler {
         let (before, now) = (self.keys(domain).await?, Timestamp::now());
         let mut keys = before.clone();
         keys.import(selector, text, now)?;
+        let examined = self.host.examined().await;
+        if let Ok(examined) = &examined {
+            refuse_conflict(&*examined.site.dns, &keys, selector).await?;
+        }
         if !unseen {
-            let examined = self.host.examined().await.map_err(AdminError::Unavailable)?;
+            let examined = examined.map_err(AdminError::Unavailable)?;
             confirm_import(&*examined.site.dns, domain, &mut keys, selector, now).await?;
         }
         let _turn = self.dkim_lock.lock().await;

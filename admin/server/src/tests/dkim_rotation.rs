@@ -242,4 +242,19 @@ async fn imported_key_must_be_the_only_one_in_its_record() {
                 .await;
         assert_eq!(confirmed.is_ok(), records == [own], "{records:?}");
     }
+    // This check also applies with `--unseen`.
+    let sha1 = own.replace("k=", "h=sha1; k=");
+    for (records, is_accepted) in [
+        (vec![], true),
+        (vec![own], true),
+        (vec!["v=spf1 -all"], true),
+        (vec![&*other], false),
+        (vec![own, &*other], false),
+        (vec!["v=DKIM1; p="], false),
+        (vec![&*sha1], false),
+    ] {
+        site.set_records(&keys.keys()[1], &records);
+        let result = crate::dkim::refuse_conflict(&site.dns, &keys, "Old").await;
+        assert_eq!(result.is_ok(), is_accepted, "{records:?}");
+    }
 }
