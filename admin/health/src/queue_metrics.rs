@@ -77,7 +77,10 @@ impl QueueMetrics {
             .filter(|group| matches!(group.role, RaftRole::Leader) && group.shard != ShardId::META);
         let shards: Vec<ShardId> = led.map(|group| group.shard).collect();
         let (summaries, undeliverable) = tokio::join!(
-            ShardQueueSummaries::of(&store.looking, shards.clone()),
+            async {
+                let summaries = ShardQueueSummaries::of(&store.looking, shards.clone()).await;
+                summaries.separate_scheduled(&store.looking, false).await
+            },
             undeliverable_totals(&store.looking, &shards),
         );
         let heard = Arc::new(LedShards { summaries, undeliverable });
@@ -106,7 +109,7 @@ fn add_summaries(
     add("queue_bytes", "Size of the messages in the outbound queue.", &|summary| summary.bytes);
     add(
         "queue_oldest_age_seconds",
-        "Age of the oldest message in the outbound queue.",
+        "Age of the oldest message in the outbound queue that is not scheduled for later.",
         &|summary| summary.oldest.map_or(0, |oldest| now.saturating_since(oldest).as_secs()),
     );
     let (jobs, resting) = by_destination(shards, now);

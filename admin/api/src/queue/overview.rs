@@ -13,8 +13,12 @@ pub struct QueueOverview {
     /// Number of jobs, one per message and destination.
     pub jobs: u64,
     pub held: u64,
+    /// Number of jobs that their senders scheduled for later. In a long queue, only those among the
+    /// oldest jobs are counted.
+    #[serde(default)]
+    pub scheduled: u64,
     pub bytes: u64,
-    /// Arrival time of the oldest message (RFC 3339).
+    /// Arrival time of the oldest message that is not scheduled for later (RFC 3339).
     pub oldest: Option<String>,
     pub oldest_age_ms: Option<u64>,
     /// Destinations with the most jobs, including those in backoff.

@@ -59,7 +59,11 @@ pub struct QueuedJobInfo {
     pub bytes: u64,
     /// Arrival time. All times in this struct are RFC 3339.
     pub received: String,
+    /// Time since the arrival; 0 while the job is scheduled for later.
     pub age_ms: u64,
+    /// Time for which the sender scheduled a waiting job, until it has come. A retry skips the job.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub scheduled_for: Option<String>,
     /// Time at which delivery attempts stop. It does not apply while the job is held.
     pub expires: String,
     pub state: DeliveryState,

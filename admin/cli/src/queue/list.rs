@@ -206,7 +206,7 @@ fn row(job: &QueuedJobInfo, subject: Option<&String>) -> Vec<String> {
     vec![
         job.id.to_string(),
         job.log_id.clone().unwrap_or_default(),
-        format_duration_ms(job.age_ms),
+        if job.scheduled_for.is_some() { "-".to_owned() } else { format_duration_ms(job.age_ms) },
         human_bytes(job.bytes),
         job.sender.as_ref().map_or("<>".to_owned(), ToString::to_string),
         to,
@@ -234,8 +234,11 @@ pub(super) fn hold_text(hold: &QueuedHoldInfo, detail_chars_max: usize) -> Strin
     }
 }
 
-/// Formats the next delivery attempt: `in 12m`, `now`, `held` or `sending`.
+/// Formats the next delivery attempt: `in 12m`, `now`, `held`, `sending` or `scheduled for …`.
 pub(super) fn next_try(job: &QueuedJobInfo) -> String {
+    if let Some(time) = &job.scheduled_for {
+        return format!("scheduled for {time}");
+    }
     match (job.state, job.next_try_in_ms) {
         (DeliveryState::Held, _) => "held".to_owned(),
         (DeliveryState::Sending, _) => "sending".to_owned(),
@@ -270,6 +273,7 @@ pub(super) mod tests {
             bytes: 4_100,
             received: "2026-03-01T08:00:00Z".to_owned(),
             age_ms,
+            scheduled_for: None,
             expires: "2026-03-06T08:00:00Z".to_owned(),
             state: DeliveryState::Waiting,
             hold: None,
@@ -295,6 +299,14 @@ pub(super) mod tests {
         );
         found.cut(SortOrder::Age, 10);
         found
+    }
+
+    #[test]
+    fn scheduled_job_shows_its_time_and_no_age() {
+        let mut job = job("12-9.0", 0, &["dan@else.test"], None);
+        job.scheduled_for = Some("2026-03-02T08:00:00Z".to_owned());
+        let row = row(&job, None);
+        assert_eq!((&*row[2], &*row[7]), ("-", "scheduled for 2026-03-02T08:00:00Z"));
     }
 
     #[test]

@@ -91,6 +91,9 @@ pub(crate) fn one_line_overview(overview: &QueueOverview) -> String {
     if overview.held > 0 {
         parts.push(format!("{} held", overview.held));
     }
+    if overview.scheduled > 0 {
+        parts.push(format!("{} scheduled", overview.scheduled));
+    }
     let oldest = overview.oldest_age_ms.map(|ms| format!(", oldest {}", format_duration_ms(ms)));
     format!("{messages} queued ({}){}", parts.join(", "), oldest.unwrap_or_default())
 }
@@ -116,6 +119,7 @@ mod tests {
             queued_messages: 11,
             jobs: 12,
             held: 1,
+            scheduled: 2,
             bytes: 4_100,
             oldest: Some("2026-03-01T05:00:00Z".to_owned()),
             oldest_age_ms: Some(10_800_000),
@@ -128,7 +132,7 @@ mod tests {
         };
         assert_eq!(
             text(&overview),
-            "11 messages queued (4.1 KB, 12 jobs, 1 held), oldest 3h\n\n\
+            "11 messages queued (4.1 KB, 12 jobs, 1 held, 2 scheduled), oldest 3h\n\n\
              DESTINATION  JOBS  SENDING  OLDEST  BACKOFF  LAST RESPONSE\n\
              remote.test    12        0      3h       5m  no connection to mx.remote.test\n"
         );

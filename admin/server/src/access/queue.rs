@@ -272,13 +272,16 @@ fn summarize(page: QueuePage, senders: QueueSenders) -> QueueOverview {
     }));
     jobs.sort_by_key(|job| Reverse(job.age_ms));
     let sizes = BTreeMap::from_iter(jobs.iter().map(|job| (job.id.message(), job.bytes)));
+    let (scheduled, due): (Vec<_>, Vec<_>) =
+        jobs.iter().partition(|job| job.scheduled_for.is_some());
     QueueOverview {
         queued_messages: sizes.len() as u64,
         jobs: jobs.len() as u64,
         held: jobs.iter().filter(|job| job.state == DeliveryState::Held).count() as u64,
+        scheduled: scheduled.len() as u64,
         bytes: sizes.values().sum(),
-        oldest: jobs.first().map(|job| job.received.clone()),
-        oldest_age_ms: jobs.first().map(|job| job.age_ms),
+        oldest: due.first().map(|job| job.received.clone()),
+        oldest_age_ms: due.first().map(|job| job.age_ms),
         destinations: by_destination(&jobs),
         senders: Some(senders),
         unreached,
@@ -297,7 +300,7 @@ fn by_destination(oldest_first: &[QueuedJobInfo]) -> Vec<DestinationBacklog> {
             sending: 0,
             rests_until: None,
             rests_ms: None,
-            oldest_age_ms: Some(job.age_ms),
+            oldest_age_ms: job.scheduled_for.is_none().then_some(job.age_ms),
             last: None,
         });
         row.jobs += 1;

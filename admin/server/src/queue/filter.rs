@@ -6,7 +6,7 @@ use mailrook_admin_api::{QueueAddressFilter, QueueFilter};
 use mailrook_store_api::shard::DeliveryJobInfo;
 use mailrook_types::{AccountId, Domain, ReversePath, Timestamp};
 
-use super::queue_info::{reason_of, state_of};
+use super::queue_info::{age_of, reason_of, state_of};
 
 /// A queue filter with its user resolved to an account.
 #[derive(Debug)]
@@ -64,8 +64,7 @@ impl Selection {
             ReversePath::Null => *wanted == QueueAddressFilter::Nobody,
             ReversePath::Address(sender) => wanted.is(sender),
         };
-        let is_old =
-            |ms: &u64| self.now.saturating_since(job.received) >= Duration::from_millis(*ms);
+        let is_old = |ms: &u64| age_of(job, self.now) >= Duration::from_millis(*ms);
         let held_for = job.hold.as_ref().map(|hold| reason_of(hold.reason));
         reason.is_none_or(|wanted| held_for == Some(wanted))
             && from.as_ref().is_none_or(from_party)

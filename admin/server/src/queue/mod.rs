@@ -97,6 +97,8 @@ impl RequestHandler {
             AdminRequest::QueueSummary { limit } => {
                 let (queue, now) = (&*self.queue, Timestamp::now());
                 let summaries = ShardQueueSummaries::of_all(queue).await;
+                let summaries =
+                    Box::pin(summaries.separate_scheduled(queue, limit.is_none())).await;
                 let shards: Vec<ShardId> =
                     summaries.shards.iter().map(|(shard, _)| *shard).collect();
                 let mut overview = queue_overview(summaries, now);

@@ -9,15 +9,20 @@ use futures::{
 use mailrook_admin_api::{DestinationBacklog, QueueOverview, UnreachedShard};
 use mailrook_store_api::{
     MailQueue, StoreError,
-    shard::{DestinationSummary, QueueSummary, limits::SUMMARY_DESTINATIONS_MAX},
+    shard::{
+        DeliveryJobInfo, DeliveryJobState, DestinationSummary, QueueSummary,
+        limits::{JOBS_LISTED_MAX, SUMMARY_DESTINATIONS_MAX},
+    },
 };
 use mailrook_types::{Domain, ShardId, Timestamp};
-use tokio::time::timeout;
+use tokio::time::{Instant, timeout, timeout_at};
 
-use super::queue_info::millis;
+use super::queue_info::{is_scheduled, millis};
 
 /// Timeout for a shard's summary, the same as for requests to another node.
 const SUMMARY_WITHIN: Duration = Duration::from_secs(2);
+/// Time for counting a shard's scheduled jobs, which delays `status` and metrics if the shard hangs.
+const SCHEDULED_WITHIN: Duration = Duration::from_secs(1);
 
 /// Number of destinations whose last delivery error is looked up: one screenful.
 const LOOKED_INTO_MAX: usize = 25;
@@ -25,7 +30,7 @@ const LOOKED_INTO_MAX: usize = 25;
 const LOOKED_AT_ONCE: usize = 8;
 /// Number of oldest jobs read per destination to find its last error. The oldest may not have been
 /// attempted yet, but one of the first ten has.
-const OLDEST_JOBS: u32 = 10;
+const OLDEST_JOBS: u64 = 10;
 
 /// Queue summaries collected from the shards.
 #[derive(Debug, Default)]
@@ -34,6 +39,8 @@ pub struct ShardQueueSummaries {
     pub shards: Vec<(ShardId, QueueSummary)>,
     /// Shards that did not respond.
     pub unreached: Vec<UnreachedShard>,
+    /// Number of jobs that [`separate_scheduled`](Self::separate_scheduled) found.
+    pub scheduled: u64,
 }
 
 impl ShardQueueSummaries {
@@ -42,8 +49,8 @@ impl ShardQueueSummaries {
         match with_timeout(queue.shards()).await {
             Ok(shards) => ShardQueueSummaries::of(queue, shards).await,
             Err(why) => ShardQueueSummaries {
-                shards: Vec::new(),
                 unreached: vec![UnreachedShard { shard: None, why }],
+                ..ShardQueueSummaries::default()
             },
         }
     }
@@ -60,6 +67,45 @@ impl ShardQueueSummaries {
         }
         all
     }
+
+    /// Counts the jobs that are scheduled for later, and leaves them out of each shard's `oldest`.
+    ///
+    /// Shards have no counter for them, so this reads the oldest jobs: up to the first page with
+    /// other mail or, if `reads_all`, as many as time allows.
+    pub async fn separate_scheduled(mut self, queue: &dyn MailQueue, reads_all: bool) -> Self {
+        let waiting = self.shards.iter_mut().filter(|(_, summary)| summary.jobs > summary.held);
+        let counts =
+            waiting.map(|(shard, summary)| count_scheduled(queue, *shard, summary, reads_all));
+        self.scheduled = join_all(counts).await.into_iter().sum();
+        self
+    }
+}
+
+/// Counts a shard's scheduled jobs, and corrects the summary's `oldest`.
+async fn count_scheduled(
+    queue: &dyn MailQueue,
+    shard: ShardId,
+    summary: &mut QueueSummary,
+    reads_all: bool,
+) -> u64 {
+    let (mut scheduled, mut oldest, mut after) = (0, None, None);
+    let (now, deadline) = (Timestamp::now(), Instant::now() + SCHEDULED_WITHIN);
+    while Instant::now() < deadline
+        && let Ok(Ok((jobs, next))) =
+            timeout_at(deadline, queue.list_jobs(shard, after, None, JOBS_LISTED_MAX)).await
+    {
+        let (later, due): (Vec<_>, Vec<_>) = jobs.iter().partition(|job| is_scheduled(job, now));
+        scheduled += later.len() as u64;
+        oldest = due.iter().map(|job| job.received).chain(oldest).min();
+        after = next;
+        if next.is_none() || (oldest.is_some() && !reads_all) {
+            break;
+        }
+    }
+    if scheduled > 0 {
+        summary.oldest = oldest;
+    }
+    scheduled
 }
 
 /// Returns the response, or a description of the error or timeout.
@@ -74,7 +120,7 @@ pub(super) async fn with_timeout<T>(
 
 /// Combines the shards' summaries.
 pub(super) fn queue_overview(summaries: ShardQueueSummaries, now: Timestamp) -> QueueOverview {
-    let ShardQueueSummaries { shards, unreached } = summaries;
+    let ShardQueueSummaries { shards, unreached, scheduled } = summaries;
     let sum =
         |value: fn(&QueueSummary) -> u64| shards.iter().map(|(_, summary)| value(summary)).sum();
     let oldest = shards.iter().filter_map(|(_, summary)| summary.oldest).min();
@@ -82,6 +128,7 @@ pub(super) fn queue_overview(summaries: ShardQueueSummaries, now: Timestamp) -> 
         queued_messages: sum(|summary| summary.messages),
         jobs: sum(|summary| summary.jobs),
         held: sum(|summary| summary.held),
+        scheduled,
         bytes: sum(|summary| summary.bytes),
         oldest: oldest.map(Timestamp::rfc3339),
         oldest_age_ms: oldest.map(|oldest| millis(now.saturating_since(oldest))),
@@ -95,10 +142,11 @@ pub(super) fn queue_overview(summaries: ShardQueueSummaries, now: Timestamp) -> 
 }
 
 /// Overview for `status`. Once the oldest message is older than `late_after`, it includes the last
-/// delivery errors, which distinguish deferred mail from scheduled mail.
+/// delivery errors.
 pub fn queue_status(queue: &dyn MailQueue, late_after: Duration) -> BoxFuture<'_, QueueOverview> {
     Box::pin(async move {
         let summaries = ShardQueueSummaries::of_all(queue).await;
+        let summaries = summaries.separate_scheduled(queue, false).await;
         let now = Timestamp::now();
         let is_late = |since: Timestamp| now.saturating_since(since) >= late_after;
         let late_shards: Vec<ShardId> = (summaries.shards.iter())
@@ -123,19 +171,32 @@ pub(super) async fn add_oldest_failures(
     shards: &[ShardId],
     now: Timestamp,
 ) {
+    let limit = (overview.scheduled + OLDEST_JOBS).min(JOBS_LISTED_MAX.into()) as u32;
     for told in overview.destinations.iter_mut().take(LOOKED_INTO_MAX) {
         let destination = &told.destination;
         let first = |shard: &ShardId| {
-            let list = queue.list_jobs(*shard, None, Some(destination.clone()), OLDEST_JOBS);
+            let list = queue.list_jobs(*shard, None, Some(destination.clone()), limit);
             async move { with_timeout(list).await.unwrap_or_default().0 }
         };
         let looks = stream::iter(shards.iter().map(first)).buffered(LOOKED_AT_ONCE);
         let mut jobs = looks.concat().await;
+        jobs.retain(|job| !is_scheduled(job, now));
         jobs.sort_by_key(|job| job.received);
         told.oldest_age_ms = jobs.first().map(|job| millis(now.saturating_since(job.received)));
+        if let Some(until) = paused_until(&jobs, now).filter(|_| told.rests_until.is_none()) {
+            told.rests_until = Some(until.rfc3339());
+            told.rests_ms = Some(millis(until.saturating_since(now)));
+        }
         let recipients = jobs.into_iter().flat_map(|job| job.recipients);
         told.last = recipients.filter_map(|recipient| recipient.last_diagnostic).next();
     }
+}
+
+/// Returns the next attempt of a destination's oldest jobs, if they all wait for a pause or a rate.
+fn paused_until(jobs: &[DeliveryJobInfo], now: Timestamp) -> Option<Timestamp> {
+    let waiting = || jobs.iter().filter(|job| job.state == DeliveryJobState::Waiting);
+    let is_paused = waiting().flat_map(|job| &job.recipients).all(mailrook_sender::is_throttled);
+    waiting().map(|job| job.due).min().filter(|due| is_paused && *due > now)
 }
 
 /// Merges the destinations of all shards, largest first.
@@ -170,6 +231,9 @@ fn destinations(shards: &[(ShardId, QueueSummary)], now: Timestamp) -> Vec<Desti
 
 #[cfg(test)]
 mod tests {
+    use mailrook_store_api::shard::QueuedRecipient;
+    use mailrook_types::{Address, DeliveryJobId, QueuedMessageId, ReversePath};
+
     use super::*;
 
     fn summary(jobs: u64, oldest: i64, rests: Option<i64>) -> QueueSummary {
@@ -189,6 +253,36 @@ mod tests {
     }
 
     #[test]
+    fn destination_is_in_backoff_while_its_jobs_wait_for_a_pause() {
+        let job = |due, last: &str| DeliveryJobInfo {
+            id: DeliveryJobId { message: QueuedMessageId(1), number: 0 },
+            destination: Domain::parse("remote.test").unwrap(),
+            reverse_path: ReversePath::Null,
+            account: None,
+            recipients: vec![QueuedRecipient {
+                address: Address::parse("a@remote.test").unwrap(),
+                original_recipient: None,
+                notify: None,
+                last_diagnostic: Some(last.to_owned()),
+                target: None,
+            }],
+            size: 0,
+            received: Timestamp(0),
+            expires: Timestamp(0),
+            due: Timestamp(due),
+            attempts: 1,
+            state: DeliveryJobState::Waiting,
+            hold: None,
+        };
+        let probe = job(70, "mx.test said: 421 4.7.28 slow down");
+        let paused = job(60, "mx.test is throttling delivery: 421 4.7.28 slow down (4.4.5)");
+        let jobs = [probe, paused, job(80, "mx.test said: 452 4.2.2 over quota")];
+        assert_eq!(paused_until(&jobs[..2], Timestamp(0)), Some(Timestamp(60)));
+        assert_eq!(paused_until(&jobs[..2], Timestamp(60)), None);
+        assert_eq!(paused_until(&jobs, Timestamp(0)), None);
+    }
+
+    #[test]
     fn shards_are_added_up() {
         let now = Timestamp::from_secs(1_000);
         let overview = queue_overview(
@@ -197,7 +291,7 @@ mod tests {
                     (ShardId(1), summary(2, 900, Some(1_060))),
                     (ShardId(2), summary(3, 700, Some(999))),
                 ],
-                unreached: Vec::new(),
+                ..ShardQueueSummaries::default()
             },
             now,
         );

@@ -1,5 +1,7 @@
 //! Describes queued mail for replies.
 
+use std::time::Duration;
+
 use mailrook_admin_api::{
     DeliveryState, HoldReason, QueuedHoldInfo, QueuedHoldKind, QueuedJobInfo, QueuedJobName,
     QueuedMessageInfo, QueuedMessageName, QueuedRecipientInfo,
@@ -13,7 +15,7 @@ use mailrook_types::{Address, ReversePath, ShardId, Timestamp};
 
 use super::hold_review::{Grace, hold_expiry};
 
-pub(super) fn millis(span: std::time::Duration) -> u64 {
+pub(super) fn millis(span: Duration) -> u64 {
     u64::try_from(span.as_millis()).unwrap_or(u64::MAX)
 }
 
@@ -53,6 +55,16 @@ pub(super) fn state_of(standing: DeliveryJobState) -> DeliveryState {
         DeliveryJobState::Held => DeliveryState::Held,
         DeliveryJobState::Claimed(_) => DeliveryState::Sending,
     }
+}
+
+/// True if the job waits for the time that its sender chose. The shard does not retry such a job.
+pub(super) fn is_scheduled(job: &DeliveryJobInfo, now: Timestamp) -> bool {
+    job.state == DeliveryJobState::Waiting && job.attempts == 0 && job.due > now
+}
+
+/// Time since the job arrived; zero while it is scheduled for later.
+pub(super) fn age_of(job: &DeliveryJobInfo, now: Timestamp) -> Duration {
+    if is_scheduled(job, now) { Duration::ZERO } else { now.saturating_since(job.received) }
 }
 
 pub(super) fn reason_of(reason: StoredHoldReason) -> HoldReason {
@@ -96,6 +108,8 @@ pub(super) fn queued_job(
     let state = state_of(job.state);
     let waits = state == DeliveryState::Waiting;
     let left = millis(job.due.saturating_since(now));
+    let age_ms = millis(age_of(&job, now));
+    let scheduled_for = is_scheduled(&job, now).then(|| job.due.rfc3339());
     let to = |recipient: QueuedRecipient| QueuedRecipientInfo {
         address: recipient.address,
         last: recipient.last_diagnostic,
@@ -108,7 +122,8 @@ pub(super) fn queued_job(
         recipients: job.recipients.into_iter().map(to).collect(),
         bytes: job.size.into(),
         received: job.received.rfc3339(),
-        age_ms: millis(now.saturating_since(job.received)),
+        age_ms,
+        scheduled_for,
         expires: job.expires.rfc3339(),
         state,
         hold: job.hold.map(|hold| hold_info(hold, grace)),
@@ -129,6 +144,7 @@ pub(super) fn queued_message(
 ) -> QueuedMessageInfo {
     let envelope = shown.envelope;
     let last_expiry = shown.jobs.iter().map(|job| job.expires).max();
+    let age = shown.jobs.iter().map(|job| age_of(job, now)).max();
     let log_id = envelope.log_id.clone();
     let job = |job| QueuedJobInfo {
         log_id: Some(log_id.clone()),
@@ -146,7 +162,7 @@ pub(super) fn queued_message(
         needs: needs(envelope.requirements),
         bytes: shown.size.into(),
         received: envelope.received.rfc3339(),
-        age_ms: millis(now.saturating_since(envelope.received)),
+        age_ms: millis(age.unwrap_or_default()),
         expires: last_expiry.unwrap_or(envelope.expires).rfc3339(),
         jobs,
     }

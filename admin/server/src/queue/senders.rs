@@ -16,7 +16,7 @@ use tokio::time::Instant;
 
 use super::{
     overview::with_timeout,
-    queue_info::{millis, sender},
+    queue_info::{age_of, millis, sender},
 };
 
 /// Maximum number of pages read from all shards together: 50,000 jobs.
@@ -132,6 +132,7 @@ async fn rank(
 
 fn add(tallies: &mut BTreeMap<Sender, Tally>, jobs: Vec<DeliveryJobInfo>, now: Timestamp) {
     for job in jobs {
+        let age = age_of(&job, now);
         let address = sender(job.reverse_path).map(|address| address.to_lowercase());
         let account = (job.account).filter(|id| !mailrook_sender::is_program_account(*id));
         let base = address.clone().map(without_subaddress);
@@ -145,7 +146,7 @@ fn add(tallies: &mut BTreeMap<Sender, Tally>, jobs: Vec<DeliveryJobInfo>, now: T
         tally.jobs += 1;
         tally.recipients += job.recipients.len() as u64;
         tally.held += u64::from(job.state == DeliveryJobState::Held);
-        tally.oldest_age = tally.oldest_age.max(now.saturating_since(job.received));
+        tally.oldest_age = tally.oldest_age.max(age);
     }
 }
 

@@ -26,6 +26,18 @@ pub(super) async fn enqueue(
     age: u64,
     body: &[u8],
 ) -> QueuedMessageName {
+    enqueue_for(queue, sender, to, age, body, None).await
+}
+
+/// Like [`enqueue`], with the time for which the sender scheduled the message.
+async fn enqueue_for(
+    queue: &dyn MailQueue,
+    sender: &str,
+    to: &[&str],
+    age: u64,
+    body: &[u8],
+    due: Option<Timestamp>,
+) -> QueuedMessageName {
     let reverse_path = match sender {
         "<>" => ReversePath::Null,
         address => ReversePath::Address(Address::parse(address).unwrap()),
@@ -43,7 +55,7 @@ pub(super) async fn enqueue(
                 last_diagnostic: last,
                 target: None,
             }],
-            due: None,
+            due,
             hold: None,
         }
     };
@@ -164,6 +176,31 @@ async fn what_is_queued_is_held_released_tried_and_deleted() {
     let gone = server.ask(json!({"command": "queue-show", "id": message})).await;
     let said = gone["refused"].as_str().unwrap_or_default();
     assert!(said.contains("is not in the queue"), "{gone}");
+}
+
+#[tokio::test]
+async fn scheduled_mail_is_counted_separately_and_does_not_age() {
+    let server = start();
+    let due = Timestamp::now().saturating_add(Duration::from_secs(3_600));
+    let to = ["a@x.test", "b@y.test"];
+    let message = enqueue_for(&server.twin, "s@else.test", &to, 90_000, b"x", Some(due)).await;
+    let listed = server.ask(json!({"command": "queue-list", "filter": {}})).await;
+    let job = &listed["queued"][0];
+    assert_eq!((&job["scheduled_for"], &job["age_ms"]), (&json!(due.rfc3339()), &json!(0)));
+    assert_eq!(job["state"], "waiting");
+    assert!(ids(&server, json!({"older_than_ms": 1_000})).await.is_empty());
+    let shown = server.ask(json!({"command": "queue-show", "id": message})).await;
+    assert_eq!(shown["queued_message"]["age_ms"], 0);
+    let status = crate::queue_status(&server.twin, Duration::from_secs(1)).await;
+    assert_eq!((status.jobs, status.scheduled, status.oldest), (2, 2, None));
+
+    enqueue(&server.twin, "s@else.test", &["c@x.test"], 600, b"y").await;
+    let summary = server.ask(json!({"command": "queue-summary"})).await;
+    assert_eq!((&summary["jobs"], &summary["scheduled"]), (&json!(3), &json!(2)));
+    for of in [&summary, &summary["destinations"][0], &summary["senders"]["top"][0]] {
+        assert!((600_000..900_000).contains(&of["oldest_age_ms"].as_u64().unwrap()), "{of}");
+    }
+    assert!(summary["destinations"][1]["oldest_age_ms"].is_null(), "{summary}");
 }
 
 #[tokio::test]

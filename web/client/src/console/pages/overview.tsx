@@ -139,7 +139,11 @@ function Figures({ cluster, queue, listeners }: ServerStatus) {
   const shards = cluster?.groups.filter(({ shard }) => shard > 0).map((group) => shardState(cluster, group)) ?? [];
   const available = shards.filter(({ tone }) => tone !== "bad").length;
   const connections = listeners.reduce((sum, listener) => sum + listener.connections, 0);
-  const oldest = queue?.oldest_age_ms ? `oldest: ${formatDuration(queue.oldest_age_ms / 1000)}` : "outgoing mail";
+  const queueDetails = [
+    queue?.oldest_age_ms && `oldest: ${formatDuration(queue.oldest_age_ms / 1000)}`,
+    queue?.scheduled && `${plural(queue.scheduled, "job")} scheduled`,
+  ];
+  const queueDetail = queueDetails.filter(Boolean).join(", ") || "outgoing mail";
   return (
     <div class="figures">
       {cluster && (
@@ -163,7 +167,7 @@ function Figures({ cluster, queue, listeners }: ServerStatus) {
           page="queue"
           label="Queued messages"
           value={formatCount(queue.queued_messages)}
-          detail={queue.unreached?.length ? "some shards are not counted" : oldest}
+          detail={queue.unreached?.length ? "some shards are not counted" : queueDetail}
         />
       )}
       {queue && queue.held > 0 && (

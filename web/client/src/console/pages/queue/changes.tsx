@@ -7,6 +7,7 @@ import { hasRole } from "../parts/scope.ts";
 import { QUEUE_FILTERS, queueFilter, queueOptions } from "./filter.ts";
 import { mayReview } from "./jobs.ts";
 import { isHeldByHook, otherHoldsText, staysQuarantined } from "./other-holds.ts";
+import { canRetry } from "./retry.ts";
 
 /** Most jobs that `queue-change` accepts at once. */
 const JOBS_PER_REQUEST = 1000;
@@ -18,7 +19,7 @@ const CHANGES = {
   retry: {
     label: "Retry",
     done: "Retrying",
-    effect: "Attempts delivery now, even to a destination in backoff. Held mail is skipped.",
+    effect: "Attempts delivery now, even to a destination in backoff. Held and scheduled mail is skipped.",
   },
   hold: {
     label: "Hold",
@@ -98,7 +99,7 @@ type Chosen = { jobs: QueuedJobInfo[]; recipient?: string } | { query: URLSearch
 export function QueueButtons(target: Target) {
   const state = "job" in target ? target.job.state : queryText(target.query, "state");
   const isOffered: [QueueAction, boolean][] = [
-    ["retry", state !== "held"],
+    ["retry", "job" in target ? canRetry(target.job) : state !== "held"],
     [
       "hold",
       state === "held" ? "job" in target && !!target.job.hold?.expires && hasRole("site") : hasRole("site", "domain"),
@@ -164,7 +165,7 @@ export function queueAction(verb: QueueAction, target: Chosen, after?: () => voi
           (async () => {
             const { jobs: matching, unreached } = await selectJobs(filter);
             const stays = (job: QueuedJobInfo) => verb === "release" && staysQuarantined(job, filter);
-            const jobs = matching.filter((job) => !stays(job));
+            const jobs = matching.filter((job) => !stays(job) && (verb !== "retry" || canRetry(job)));
             // Journal reports look like unwanted bounces, and nobody would learn of their loss.
             const sparesReports = verb === "delete" && !/.@/.test(filter.to ?? "");
             // The server keeps a quarantined report as long as its message.

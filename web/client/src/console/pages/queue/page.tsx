@@ -62,10 +62,13 @@ const JOB_COLUMNS: Column<QueuedJobInfo>[] = [
       </a>
     ),
   },
-  badgeColumn("State", (row) => row.state, { held: "warn", sending: "good" }),
+  badgeColumn("State", (row) => (row.scheduled_for ? `scheduled for ${formatTime(row.scheduled_for)}` : row.state), {
+    held: "warn",
+    sending: "good",
+  }),
   { title: "Sender", value: (row) => row.sender ?? "<>" },
   { title: "Recipients", value: recipientsOf },
-  countColumn("Age", (row) => row.age_ms, formatAge),
+  countColumn("Age", (row) => (row.scheduled_for ? null : row.age_ms), formatAge),
   { title: "Last response", value: (row) => [...new Set(row.recipients.flatMap(({ last }) => last ?? []))].join("; ") },
 ];
 
@@ -121,14 +124,14 @@ function QuickSummary() {
 /** Shows the quick summary until the full one arrives, which is too costly to poll. */
 function Summary({ quick }: { quick: QueueOverview }) {
   const full = useLoad(() => call("queue-summary", {}), []);
-  const { queued_messages, jobs, held, bytes, destinations, senders, unreached } = full.data ?? quick;
+  const { queued_messages, jobs, held, scheduled, bytes, destinations, senders, unreached } = full.data ?? quick;
   const unlisted = jobs - destinations.reduce((sum, row) => sum + row.jobs, 0);
   return (
     <>
       <div class="row">
         <p class="space">
           <strong>{plural(queued_messages, "message")}</strong> ({formatSize(bytes)}) in {plural(jobs, "job")},{" "}
-          {formatCount(held)} held.
+          {formatCount(held)} held{scheduled ? `, ${formatCount(scheduled)} scheduled` : ""}.
         </p>
         <button type="button" disabled={full.loading} onClick={full.reload}>
           Refresh
