@@ -72,14 +72,18 @@ impl ActionBatch<'_> {
             model.publish(Some(account), verdicts, RETRY_DELAYS).await?;
             retry(RETRY_DELAYS, || model.learn_from_user(account, &samples)).await?;
         }
-        retry(RETRY_DELAYS, || self.state.kept_mail.add(account, &plan.kept)).await
+        // The next scan makes up for a failed one.
+        let scanned = self.state.scan_inbox(account, &self.actions).await;
+        retry(RETRY_DELAYS, || self.state.kept_mail.add(account, &plan.kept)).await.and(scanned)
     }
 
     async fn plan(&self) -> Result<BatchPlan, StoreError> {
         const JUNK: Option<TrainingLabel> = Some(TrainingLabel::Junk);
         let (model, account) = (&self.state.model, self.account);
-        let intents = self.intents().await?;
+        let roles = self.roles().await?;
+        let (intents, in_junk) = self.intents(&roles).await?;
         let mut found = self.find(intents).await?;
+        self.find_moves_from_junk(&mut found, &in_junk).await?;
         let messages = Vec::from_iter(found.iter_mut().map(|(_, _, message)| message));
         reuploads::identify(&*model.shared, account, messages).await?;
         let hashes = Vec::from_iter(found.iter().map(|(_, _, message)| message.hash));
@@ -106,7 +110,11 @@ impl ActionBatch<'_> {
                     plan.kept.insert(hash, location);
                     continue;
                 }
-                Intent::Dispute | Intent::Withdraw | Intent::Reupload | Intent::Keep => continue,
+                Intent::Dispute
+                | Intent::Withdraw
+                | Intent::Reupload
+                | Intent::Discard
+                | Intent::Keep => continue,
             };
             // The model may have been reset since the previous verdict.
             let is_repeat = previous == label
@@ -122,35 +130,63 @@ impl ActionBatch<'_> {
         Ok(plan)
     }
 
-    async fn intents(&self) -> Result<Vec<(Intent, Location)>, StoreError> {
-        let roles = self.roles().await?;
+    /// Returns the actions' meanings and, if there are uploads, the newest messages in Junk.
+    async fn intents(
+        &self,
+        roles: &MailboxRoles,
+    ) -> Result<(Vec<(Intent, Location)>, Vec<Location>), StoreError> {
         let mut intents = Vec::new();
         for action in &self.actions {
-            let intent = action.kind.intent(action.location.0, &roles);
+            let intent = action.kind.intent(action.location.0, roles);
             intents.extend(intent.map(|intent| (intent, action.location)));
         }
         let has_guesses = intents.iter().any(|(intent, _)| *intent == Intent::Keep);
         if has_guesses && !self.state.model.wants_guesses(self.account).await {
             intents.retain(|(intent, _)| *intent != Intent::Keep);
         }
-        let may_skip_uploads = intents.iter().any(|(intent, _)| *intent == Intent::Reupload)
-            && intents.iter().all(|(intent, _)| *intent != Intent::Report);
+        let has_uploads = intents.iter().any(|(intent, _)| *intent == Intent::Reupload);
+        let in_junk = match has_uploads {
+            true => reuploads::newest_in_junk(&*self.state.store, self.account, roles).await?,
+            false => Vec::new(),
+        };
+        let may_skip_uploads = has_uploads
+            && in_junk.is_empty()
+            && intents
+                .iter()
+                .all(|(intent, _)| !matches!(intent, Intent::Report | Intent::Discard));
         if may_skip_uploads
             && !reuploads::has_verdicts(&*self.state.model.shared, self.account).await?
         {
             intents.retain(|(intent, _)| *intent != Intent::Reupload);
         }
-        Ok(intents)
+        Ok((intents, in_junk))
+    }
+
+    /// Turns uploads into rescues if their originals are in Junk, or have just been deleted there.
+    async fn find_moves_from_junk(
+        &self,
+        found: &mut [(Intent, Location, StoredMessage)],
+        in_junk: &[Location],
+    ) -> Result<(), StoreError> {
+        let (tables, account) = (&*self.state.model.shared, self.account);
+        let discarded = found.iter().filter(|(intent, ..)| *intent == Intent::Discard);
+        let discarded = Vec::from_iter(discarded.map(|(_, _, message)| message));
+        reuploads::remember_discarded(tables, account, discarded).await?;
+        let in_junk = find_messages(&*self.state.store, account, in_junk).await?;
+        for (intent, _, upload) in found {
+            if *intent == Intent::Reupload
+                && reuploads::match_junk(tables, account, &in_junk, upload).await?
+            {
+                *intent = Intent::Rescue;
+            }
+        }
+        Ok(())
     }
 
     async fn roles(&self) -> Result<Arc<MailboxRoles>, StoreError> {
         let cached = self.state.roles.get(&self.account).filter(|roles| {
             self.actions.iter().all(|action| {
-                let source = match action.kind {
-                    ActionKind::Copied { from, .. } => from,
-                    _ => action.location,
-                };
-                roles.contains_key(&source.0) && roles.contains_key(&action.location.0)
+                roles.contains_key(&action.origin().0) && roles.contains_key(&action.location.0)
             })
         });
         if let Some(roles) = cached {

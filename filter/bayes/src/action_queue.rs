@@ -49,9 +49,21 @@ pub(crate) struct QueuedAction {
     pub(crate) urgency: Urgency,
 }
 
+impl QueuedAction {
+    /// Location before the action.
+    pub(crate) fn origin(&self) -> Location {
+        match self.kind {
+            ActionKind::Copied { from, .. } => from,
+            _ => self.location,
+        }
+    }
+}
+
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum ActionKind {
     Appended,
+    /// The message got `\Deleted`.
+    Deleted,
     Copied {
         from: Location,
         /// True if the user moved too many messages at once to have looked at this one.
@@ -67,6 +79,7 @@ impl ActionKind {
         match self {
             ActionKind::Appended if role == MailboxRole::Ordinary => Some(Intent::Reupload),
             ActionKind::Appended => (role == MailboxRole::Junk).then_some(Intent::Report),
+            ActionKind::Deleted => (role == MailboxRole::Junk).then_some(Intent::Discard),
             ActionKind::Marked(intent) => intent.in_mailbox(role),
             ActionKind::Copied { from, is_bulk } => {
                 // The source may have been deleted once it was empty.
@@ -83,6 +96,10 @@ impl ActionKind {
         match self {
             ActionKind::Marked(Intent::Keep) => Urgency::Routine,
             ActionKind::Marked(_) => Urgency::Urgent,
+            ActionKind::Deleted => match role(mailbox) {
+                Some(Junk) | None => Urgency::Urgent,
+                Some(_) => Urgency::Routine,
+            },
             ActionKind::Appended => match role(mailbox) {
                 Some(Junk) => Urgency::Urgent,
                 Some(Ordinary) | None => Urgency::Upload,
@@ -101,7 +118,10 @@ impl ActionKind {
 
     /// True for actions that get only half of the queue. Verdicts need moves to find their messages.
     fn is_expendable(self) -> bool {
-        matches!(self, ActionKind::Appended | ActionKind::Marked(Intent::Keep))
+        matches!(
+            self,
+            ActionKind::Appended | ActionKind::Deleted | ActionKind::Marked(Intent::Keep)
+        )
     }
 }
 

@@ -127,7 +127,8 @@ impl JunkClassifier {
                 calls.push(retry(retry_delays, move || sink.apply(account, batch)));
             }
         }
-        let results = join_all(calls).await;
+        let mut results = join_all(calls).await;
+        results.push(retry(retry_delays, || self.judge_senders(account, all)).await);
         let applied: Result<(), StoreError> = results.into_iter().collect();
         if retry_delays.is_empty() {
             applied?;

@@ -15,7 +15,7 @@ use std::{
 
 use futures::future::{join_all, try_join_all};
 use mailrook_shared_state::{Change, Codec, Table, table_ids};
-use mailrook_store_api::{Mailstore, StoreError};
+use mailrook_store_api::{Mailstore, SharedTables, StoreError};
 use mailrook_supervisor::record_result;
 use mailrook_types::{AccountId, BlobHash, FlagUpdate, SystemFlags, Timestamp, TrainingLabel};
 use serde::{Deserialize, Serialize};
@@ -28,7 +28,8 @@ use crate::{
     JunkClassifier, MessageTokens, TrainingSample,
     dispatch::message_key,
     mailbox_role::{MailboxRole, read_roles},
-    stored_message::{Location, by_mailbox, find_messages, has_field},
+    rows::expiry,
+    stored_message::{Location, by_mailbox, find_messages, is_automatic_reply},
     user_action::Intent,
 };
 
@@ -126,10 +127,7 @@ impl KeptMail {
             return Ok(());
         }
         let (now, wait) = (Timestamp::now(), self.first_wait().await?);
-        let tables = &*self.model.shared;
-        let day = now.since_epoch().as_secs() / DAY.as_secs();
-        let counter = [account.0.to_be_bytes(), day.to_be_bytes()].concat();
-        let room = CANDIDATES_PER_DAY_MAX - DAILY_COUNTS.get(tables, &counter).await?.unwrap_or(0);
+        let room = self.daily_room(account).await?;
         let hashes = Vec::from_iter(messages.keys().copied());
         let known = self.candidates(account, &hashes).await?;
         let mut labels = Vec::new();
@@ -159,15 +157,27 @@ impl KeptMail {
                 _ => {}
             }
         }
-        if added > 0 {
-            let count = DAILY_COUNTS.add(&counter, added, Some(now.saturating_add(DAY)));
-            changes.push(count.ignore_result());
-        }
         self.write(changes).await?;
+        self.charge_daily_room(account, added).await?;
         if added > 0 && wait <= IDLE_POLL {
             self.scheduled.notify_one();
         }
         Ok(())
+    }
+
+    /// Number of messages that the account may still add today.
+    pub(crate) async fn daily_room(&self, account: AccountId) -> Result<i64, StoreError> {
+        let used = DAILY_COUNTS.get(&*self.model.shared, &daily_key(account)).await?;
+        Ok(CANDIDATES_PER_DAY_MAX - used.unwrap_or(0))
+    }
+
+    pub(crate) async fn charge_daily_room(
+        &self,
+        account: AccountId,
+        added: i64,
+    ) -> Result<(), StoreError> {
+        let count = DAILY_COUNTS.add(&daily_key(account), added, expiry(DAY)).ignore_result();
+        self.write(Vec::from_iter((added > 0).then_some(count))).await
     }
 
     /// Runs the checks as they become due. Never returns.
@@ -238,7 +248,7 @@ impl KeptMail {
             let is_kept = kept.contains(&candidate.location);
             changes.push(match is_kept && verdict.is_none() && now < candidate.until {
                 true => candidate.schedule(account, message, candidate.next_check(now)),
-                false => CANDIDATES.delete(&message_key(Some(account), message)),
+                false => cancel_candidate(account, message),
             });
             changes.push(CHECKS.delete(&key));
             match (verdict, is_kept, candidate.learnt.as_deref()) {
@@ -251,7 +261,7 @@ impl KeptMail {
             }
         }
         self.learn(account, unlearnt, now).await?;
-        self.unlearn(account, deleted).await?;
+        self.model.withdraw_guesses(account, deleted).await?;
         self.write(changes).await
     }
 
@@ -266,7 +276,7 @@ impl KeptMail {
         }
         let locations = Vec::from_iter(candidates.iter().map(|(_, one)| one.location));
         let found = find_messages(&*self.store, account, &locations).await?;
-        let (mut samples, mut changes) = (Vec::new(), Vec::new());
+        let (mut samples, mut private, mut changes) = (Vec::new(), Vec::new(), Vec::new());
         for (message, mut candidate) in candidates {
             // A restore can put another message at the location.
             let stored = found.get(&candidate.location);
@@ -276,47 +286,25 @@ impl KeptMail {
             let Some((content, tokens)) = stored.read(&*self.store, account).await? else {
                 continue;
             };
-            // RFC 3834 §5. Automatic replies and bounces often quote spam.
-            if has_field(&content, "auto-submitted:", "auto-replied") {
+            let sender = self.model.sender_of(&stored.prefix, &content);
+            let reporters = self.model.reporters(sender).await?;
+            if is_automatic_reply(&content) || reporters.contains(&account) {
                 continue;
             }
             if now < candidate.until {
                 candidate.learnt = Some(tokens.training_text());
                 changes.push(candidate.put(account, message));
             }
-            samples.push(sample(message, tokens, Some(TrainingLabel::Good)));
-        }
-        self.model.learn_from_user(account, &samples).await?;
-        self.write(changes).await
-    }
-
-    async fn unlearn(
-        &self,
-        account: AccountId,
-        deleted: Vec<TrainingSample>,
-    ) -> Result<(), StoreError> {
-        let mut samples = Vec::new();
-        for sample in deleted {
-            let label = self.model.learnt_label(account, sample.message).await?;
-            if label == Some(TrainingLabel::Good) {
-                samples.push(sample);
+            // A reported sender teaches the site no ham, but this user may want its mail.
+            let guess = sample(message, tokens, Some(TrainingLabel::Good));
+            match reporters.is_empty() {
+                true => samples.push((sender, guess)),
+                false => private.push(guess),
             }
         }
-        if samples.is_empty() {
-            return Ok(());
-        }
-        self.model.learn_from_user(account, &samples).await?;
-        // A move to Junk looks like a deletion until its verdict is recorded. If that has happened
-        // meanwhile, its label may just have been removed.
-        let messages = Vec::from_iter(samples.iter().map(|sample| sample.message));
-        let verdicts = self.model.recorded_verdicts(Some(account), &messages);
-        let verdicts = verdicts.await?;
-        for (sample, verdict) in samples.iter_mut().zip(verdicts) {
-            sample.label = verdict.and_then(|verdict| verdict.label);
-        }
-        samples.retain(|sample| sample.label.is_some());
-        self.model.learn_from_user(account, &samples).await?;
-        Ok(())
+        self.model.learn_privately(account, &private).await?;
+        self.model.learn_guesses(account, samples).await?;
+        self.write(changes).await
     }
 
     /// Time from an action to the first check.
@@ -364,24 +352,76 @@ impl KeptMail {
         try_join_all(reads).await
     }
 
-    async fn write(&self, mut changes: Vec<Change<()>>) -> Result<(), StoreError> {
-        let mut writes = Vec::new();
-        while !changes.is_empty() {
-            let some = changes.split_off(changes.len().saturating_sub(CHANGES_PER_WRITE));
-            writes.push(Change::apply_all(&*self.model.shared, some));
-        }
-        let results = join_all(writes).await;
-        results.into_iter().try_for_each(|result| result.map(drop))
+    async fn write(&self, changes: Vec<Change<()>>) -> Result<(), StoreError> {
+        write_in_parts(&*self.model.shared, changes).await
     }
 }
 
+impl JunkClassifier {
+    /// Unlearns guesses, given as samples without a label. Explicit labels stay.
+    pub(crate) async fn withdraw_guesses(
+        &self,
+        account: AccountId,
+        withdrawals: Vec<TrainingSample>,
+    ) -> Result<(), StoreError> {
+        let messages = Vec::from_iter(withdrawals.iter().map(|sample| sample.message));
+        let verdicts = self.recorded_verdicts(Some(account), &messages).await?;
+        let mut samples = Vec::new();
+        for (sample, verdict) in withdrawals.into_iter().zip(verdicts) {
+            // The site may have learnt a guess that the user's model did not need.
+            let label = self.learnt_label(account, sample.message).await?;
+            if verdict.is_none() && label != Some(TrainingLabel::Junk) {
+                samples.push(sample);
+            }
+        }
+        if samples.is_empty() {
+            return Ok(());
+        }
+        self.learn_from_user(account, &samples).await?;
+        // A move to Junk looks like a deletion until its verdict is recorded. If that has happened
+        // meanwhile, its label may just have been removed.
+        let messages = Vec::from_iter(samples.iter().map(|sample| sample.message));
+        let verdicts = self.recorded_verdicts(Some(account), &messages).await?;
+        for (sample, verdict) in samples.iter_mut().zip(verdicts) {
+            sample.label = verdict.and_then(|verdict| verdict.label);
+        }
+        samples.retain(|sample| sample.label.is_some());
+        self.learn_from_user(account, &samples).await?;
+        Ok(())
+    }
+}
+
+/// Builds the change that ends a message's waiting period without effect.
+pub(crate) fn cancel_candidate(account: AccountId, message: BlobHash) -> Change<()> {
+    CANDIDATES.delete(&message_key(Some(account), message))
+}
+
+/// Applies changes whose rows may hold tokens.
+pub(crate) async fn write_in_parts(
+    tables: &dyn SharedTables,
+    mut changes: Vec<Change<()>>,
+) -> Result<(), StoreError> {
+    let mut writes = Vec::new();
+    while !changes.is_empty() {
+        let some = changes.split_off(changes.len().saturating_sub(CHANGES_PER_WRITE));
+        writes.push(Change::apply_all(tables, some));
+    }
+    let results = join_all(writes).await;
+    results.into_iter().try_for_each(|result| result.map(drop))
+}
+
 /// Builds a guess, or its withdrawal.
-fn sample(
+pub(crate) fn sample(
     message: BlobHash,
     tokens: MessageTokens,
     label: Option<TrainingLabel>,
 ) -> TrainingSample {
     TrainingSample { message, tokens, label, is_guess: label.is_some() }
+}
+
+fn daily_key(account: AccountId) -> Vec<u8> {
+    let day = Timestamp::now().since_epoch().as_secs() / DAY.as_secs();
+    [account.0.to_be_bytes(), day.to_be_bytes()].concat()
 }
 
 fn time_key(time: Timestamp) -> Vec<u8> {

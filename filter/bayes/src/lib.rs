@@ -19,7 +19,7 @@
 //! - `classification` computes a score, with `fisher` for training that exists only as counts.
 //! - [`JunkTrainer`] trains in the background on users' mailbox actions, and `seeding` on
 //!   migrated or imported mail. `dispatch` passes every verdict to the [`VerdictSink`]s, and
-//!   `kept_mail` infers ham.
+//!   `kept_mail` and `sender_ham` infer ham.
 //!
 //! *Architecture Invariant:* this crate knows no sessions and no filters. It never rejects mail,
 //! and never delays it by more than [`REFRESH_TIMEOUT`]. If the store does not respond, the cached
@@ -35,6 +35,7 @@ mod fisher;
 mod fitting;
 #[doc(hidden)]
 pub mod fuzzing;
+mod inbox_scan;
 mod kept_mail;
 mod mailbox_role;
 mod model;
@@ -45,6 +46,7 @@ mod rows;
 mod samples;
 mod scope;
 mod seeding;
+mod sender_ham;
 mod stored_message;
 mod trainer;
 mod training;
@@ -62,6 +64,7 @@ pub use classification::{
 pub use mailrook_filter_tokens::{MessageTokens, TokenHash, TokenVersionError, limits};
 pub use model::{JunkClassifier, ModelStats};
 pub use model_copy::{REFRESH_INTERVAL, REFRESH_TIMEOUT};
+pub use sender_ham::SenderIdentifier;
 pub use trainer::JunkTrainer;
 pub use training::TrainingSample;
 pub use user_action::{UserMailAction, is_junk_keyword};

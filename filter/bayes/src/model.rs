@@ -1,6 +1,6 @@
 //! Classifier that combines the site model and the user models.
 
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 
 use mailrook_cache::Cache;
 use mailrook_filter_tokens::MessageTokens;
@@ -13,6 +13,7 @@ use crate::{
     classification::{ClassificationError, JunkClassification, ModelView, classify},
     model_copy::{ModelCopy, PROMPT_REFRESH_INTERVAL, REFRESH_INTERVAL, REFRESH_TIMEOUT},
     scope::ModelScope,
+    sender_ham::SenderIdentifier,
     training::TrainingSample,
 };
 
@@ -23,6 +24,7 @@ const USER_BYTES_MIN: usize = 512;
 pub struct JunkClassifier {
     pub(crate) shared: Arc<dyn SharedTables>,
     pub(crate) sinks: crate::dispatch::Sinks,
+    pub(crate) sender_identifier: OnceLock<SenderIdentifier>,
     site: Arc<ModelCopy>,
     users: Cache<AccountId, Arc<ModelCopy>>,
 }
@@ -51,6 +53,7 @@ impl JunkClassifier {
             site: ModelCopy::new(ModelScope::Site, Arc::clone(&shared)),
             shared,
             sinks: Default::default(),
+            sender_identifier: OnceLock::new(),
             users: Cache::builder()
                 .weigher(weight)
                 .max_capacity(MemoryShare::BayesModels.bytes().max(PERSONAL_MODELS_BYTES_MIN))
@@ -130,11 +133,20 @@ impl JunkClassifier {
         account: AccountId,
         samples: &[TrainingSample],
     ) -> Result<usize, StoreError> {
+        let by_site = self.site.learn_from_user(account, &self.user_copy(account), samples).await?;
+        Ok(self.learn_privately(account, samples).await?.max(by_site))
+    }
+
+    /// Trains only a user's model.
+    pub(crate) async fn learn_privately(
+        &self,
+        account: AccountId,
+        samples: &[TrainingSample],
+    ) -> Result<usize, StoreError> {
         let own = self.user_copy(account);
-        let by_site = self.site.learn_from_user(account, &own, samples).await?;
         let learnt = own.learn(samples).await?;
         self.update_cache_weight(account, &own);
-        Ok(learnt.max(by_site))
+        Ok(learnt)
     }
 
     /// Label of a message in a user's model, if it was trained.

@@ -50,7 +50,7 @@ pub(crate) const SNAPSHOT_AGE_MAX: Duration = Duration::from_secs(200 * 24 * 360
 
 /// Time for which a trained message is remembered, so that it can be relabelled and is not counted
 /// twice.
-const RECORD_RETENTION: Duration = Duration::from_secs(90 * 24 * 3600);
+pub(crate) const RECORD_RETENTION: Duration = Duration::from_secs(90 * 24 * 3600);
 
 /// Time for which a compacted journal entry remains as a tombstone, so that a lagging process does
 /// not mistake its number for a free one.

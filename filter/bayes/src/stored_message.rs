@@ -27,13 +27,19 @@ pub(crate) struct StoredMessage {
     body: BlobHash,
     /// Number of bytes that training reads.
     pub(crate) read_size: u32,
-    prefix: Vec<u8>,
+    /// Header fields that delivery added.
+    pub(crate) prefix: Vec<u8>,
 }
 
 impl StoredMessage {
     /// True if the message was appended or imported, not delivered.
     pub(crate) fn is_upload(&self) -> bool {
         self.prefix.is_empty()
+    }
+
+    /// True if this site checked the message's authentication.
+    pub(crate) fn has_results(&self) -> bool {
+        has_field(&self.prefix, "authentication-results:", "")
     }
 
     /// True if the message was delivered as spam, into whichever mailbox.
@@ -134,9 +140,14 @@ pub(crate) async fn tokenize(content: Arc<[u8]>) -> Result<MessageTokens, StoreE
     tokens.map_err(|error| StoreError::Internal(error.to_string()))
 }
 
+/// True for automatic replies and bounces (RFC 3834 §5), which often quote spam.
+pub(crate) fn is_automatic_reply(message: &[u8]) -> bool {
+    has_field(message, "auto-submitted:", "auto-replied")
+}
+
 /// True if a header field's value starts with `value`. Both arguments are in lower case, and
 /// `name` includes the colon.
-pub(crate) fn has_field(message: &[u8], name: &str, value: &str) -> bool {
+fn has_field(message: &[u8], name: &str, value: &str) -> bool {
     let lines = message.split(|byte| *byte == b'\n');
     let mut header = lines.take_while(|line| !line.trim_ascii().is_empty());
     header.any(|line| {

@@ -6,7 +6,7 @@ use futures::FutureExt;
 use mailrook_cache::Cache;
 use mailrook_store_api::Mailstore;
 use mailrook_supervisor::{catch_panic, record_result, supervise};
-use mailrook_types::{AccountId, MailboxId, UidSet};
+use mailrook_types::{AccountId, FlagUpdate, MailboxId, SystemFlags, Uid, UidSet};
 use parking_lot::Mutex;
 use tokio::{
     sync::Notify,
@@ -17,7 +17,8 @@ use tokio::{
 use crate::{
     JunkClassifier,
     action_batch::ActionBatch,
-    action_queue::{ActionKind, ActionQueue, QueuedAction},
+    action_queue::{ActionKind, ActionQueue, QueuedAction, Urgency},
+    inbox_scan::ScanProgress,
     kept_mail::KeptMail,
     mailbox_role::MailboxRoles,
     user_action::{Intent, UserMailAction},
@@ -34,6 +35,13 @@ const MESSAGES_PER_ACTION_MAX: usize = 10_000;
 
 /// Maximum guesses per move. A user who files more at once is cleaning up.
 const GUESSES_PER_ACTION_MAX: usize = 1_000;
+
+/// Maximum deletions noted per action. A user who deletes more at once is cleaning up.
+const DELETIONS_PER_ACTION_MAX: usize = 100;
+
+/// Time for which the progress of an account's INBOX scans is cached, and the cache's capacity.
+const SCANS_TTL: Duration = Duration::from_secs(600);
+const SCANS_MAX: u64 = 5_000;
 
 /// Time for which the roles of an account's mailboxes are cached, so that a series of commands
 /// reads them once.
@@ -57,6 +65,7 @@ const EXPUNGE_WAIT_MAX: Duration = Duration::from_secs(3);
 /// | moves it from Junk to an ordinary mailbox, or sets `$NotJunk` on spam | ham |
 /// | removes `$Junk`, or takes reported mail out of Trash | the report is withdrawn |
 /// | reads, answers or files it, and keeps it | ham for the model alone, unless already labelled |
+/// | reads any mail | the same for the mail in INBOX from senders that recur, and that nobody reports |
 ///
 /// Only an expunge waits for training. Queued actions are lost in a crash.
 #[derive(Clone)]
@@ -71,6 +80,7 @@ pub(crate) struct TrainerState {
     pub(crate) store: Arc<dyn Mailstore>,
     pub(crate) kept_mail: KeptMail,
     pub(crate) roles: Cache<AccountId, Arc<MailboxRoles>>,
+    pub(crate) scans: Cache<AccountId, ScanProgress>,
     pub(crate) queue: Mutex<ActionQueue>,
     /// Signals that an account waits for a turn, or that a deadline needs a timer.
     waiting: Notify,
@@ -99,6 +109,7 @@ impl JunkTrainer {
             model,
             store,
             roles: Cache::builder().max_capacity(ROLES_MAX).time_to_live(ROLES_TTL).build(),
+            scans: Cache::builder().max_capacity(SCANS_MAX).time_to_live(SCANS_TTL).build(),
             queue: Mutex::default(),
             waiting: Notify::new(),
             turn_ended: Notify::new(),
@@ -125,10 +136,19 @@ impl JunkTrainer {
         action: UserMailAction<'_>,
     ) {
         let kind = match action {
-            UserMailAction::Appended => ActionKind::Appended,
+            UserMailAction::Appended => {
+                self.skip_scan_of_uploads(account, mailbox, uids);
+                ActionKind::Appended
+            }
             UserMailAction::Read => ActionKind::Marked(Intent::Keep),
             UserMailAction::Flagged { update, flags } => match Intent::of_flags(update, flags) {
                 Some(intent) => ActionKind::Marked(intent),
+                None if update != FlagUpdate::Remove
+                    && flags.system.contains(SystemFlags::DELETED) =>
+                {
+                    let kinds = std::iter::repeat_n(ActionKind::Deleted, DELETIONS_PER_ACTION_MAX);
+                    return self.enqueue(account, mailbox, uids, kinds);
+                }
                 None => return,
             },
             UserMailAction::Copied { from, uids: old } => {
@@ -180,6 +200,16 @@ impl JunkTrainer {
         self.state.queue.lock().is_idle()
     }
 
+    /// Spares a client that uploads and expunges the wait for a scan.
+    fn skip_scan_of_uploads(&self, account: AccountId, mailbox: MailboxId, uids: &UidSet) {
+        if let Some(ScanProgress::Before((inbox, next))) = self.state.scans.get(&account)
+            && let Some(after) = uids.last().and_then(Uid::next)
+            && inbox == mailbox
+        {
+            self.state.scans.insert(account, ScanProgress::Before((inbox, next.max(after))));
+        }
+    }
+
     fn enqueue(
         &self,
         account: AccountId,
@@ -188,14 +218,23 @@ impl JunkTrainer {
         kinds: impl Iterator<Item = ActionKind>,
     ) {
         let roles = self.state.roles.get(&account);
+        let scans =
+            self.state.model.sender_identifier.get().map(|_| self.state.scans.get(&account));
         let mut queue = self.state.queue.lock();
         let deadline = queue.next_deadline();
         for (uid, kind) in uids.iter().zip(kinds).take(MESSAGES_PER_ACTION_MAX) {
-            let action = QueuedAction {
+            let mut action = QueuedAction {
                 location: (mailbox, uid),
                 kind,
                 urgency: kind.urgency(mailbox, roles.as_deref()),
             };
+            let needs_scan =
+                scans.is_some_and(|known| known.is_none_or(|at| at.lags_behind(&action)));
+            if needs_scan && kind != ActionKind::Appended {
+                action.urgency = Urgency::Urgent;
+            } else if kind == ActionKind::Deleted && action.urgency == Urgency::Routine {
+                continue;
+            }
             if !queue.push(account, action) {
                 tracing::debug!(%account, "the training queue is full; skipping a user action");
                 break;

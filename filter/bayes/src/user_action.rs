@@ -59,8 +59,10 @@ pub(crate) enum Intent {
     Dispute,
     /// An earlier report no longer holds.
     Withdraw,
-    /// The message is ham if it was reported: a client has moved it by APPEND.
+    /// The message is ham if it was reported, or in Junk: a client has moved it by APPEND.
     Reupload,
+    /// The message is leaving Junk, and an APPEND may complete the move.
+    Discard,
     /// The message is probably ham, if it stays.
     Keep,
 }

@@ -17,6 +17,8 @@ pub(crate) struct MessageAssessment {
     pub(crate) forbid_forwarding: bool,
     /// Domain and network whose reputation the verdict updates.
     pub(crate) reputation_subjects: Vec<ReputationSubject>,
+    /// True if nothing but the classifier can have made the message spam.
+    pub(crate) is_ham_by_rules: bool,
     pub(crate) personal: PersonalFindings,
 }
 
@@ -42,6 +44,7 @@ impl MessageAssessment {
             is_forwarded: message.recipients.iter().any(|rcpt| rcpt.is_forwarded),
             forbid_forwarding: false,
             reputation_subjects: Vec::new(),
+            is_ham_by_rules: false,
             personal: PersonalFindings::default(),
         }
     }
@@ -51,6 +54,7 @@ impl MessageAssessment {
         self.instructions.junk_accounts.clone_from(&self.accounts);
         self.instructions.is_junk_for_all = true;
         self.forbid_forwarding = true;
+        self.is_ham_by_rules = false;
     }
 
     pub(crate) fn reject(self, judgement: MessageVerdict, why: &'static str) -> RejectedMessage {

@@ -69,6 +69,7 @@ mod tests {
                 is_forwarded: has_other_forwards,
                 forbid_forwarding: false,
                 reputation_subjects: Vec::new(),
+                is_ham_by_rules: false,
                 personal: Default::default(),
             };
             let exemption = SpamExemption {

@@ -239,10 +239,8 @@ impl InboundConnection {
         let evidence = self.gather_evidence(state, message, &assessment).await;
         let verdict = &evidence.verdict;
         trace_authentication(state, verdict);
-        let domain =
-            rule::authentication::responsible_domain(verdict).map(ReputationSubject::Domain);
-        let network = ReputationSubject::network_of(self.address);
-        assessment.reputation_subjects = domain.into_iter().chain([network]).collect();
+        let domain = rule::authentication::responsible_domain(verdict);
+        assessment.reputation_subjects = ReputationSubject::all_of(domain, Some(self.address));
         let lookup = evidence.client_lookup.as_ref();
         let exempt = message.exemptions.map(|of| of.exemption(verdict));
         let exempt = exempt.unwrap_or_default();
@@ -287,6 +285,10 @@ impl InboundConnection {
         let is_refused = is_refused_by_score(state, message, assessment.report.score())
             || evidence.is_client_refused();
         let is_wanted = assessment.personal.trusting_accounts() > 0;
+        let is_ham_by_rules = score_of_rules < state.spam_threshold()
+            && !is_refused_by_score(state, message, score_of_rules)
+            && !is_disowned
+            && !evidence.is_client_refused();
         if exempt.is_for_any {
             exemption::apply(&exempt, Findings { is_refused, is_disowned }, &mut assessment);
         } else if is_refused && (self.is_behind_gateway || is_wanted) {
@@ -294,13 +296,14 @@ impl InboundConnection {
         } else if is_refused {
             record_dmarc_result();
             count(&state.metrics.refused_by_score);
-            if !exempt.awaits_proof {
+            if !exempt.awaits_proof && !is_ham_by_rules {
                 let subjects = assessment.reputation_subjects.clone();
                 state.reputation.record_message(subjects, true);
             }
             let refusal = exemption::refusal(&exempt, junk_refusal());
             return Err(assessment.reject(refusal, "score too high"));
         }
+        assessment.is_ham_by_rules = is_ham_by_rules;
         assessment.apply_standings();
         let is_expected = exempt.is_for_all || assessment.is_trusted_by_all();
         let report = &mut assessment.report;
@@ -338,8 +341,11 @@ impl InboundConnection {
         let of_client = lookup.iter().flat_map(|lookup| &lookup.lists);
         let lists: Vec<DnsListResult> = of_client.chain(&evidence.lists).cloned().collect();
         rule::dns_lists::score_dns_lists(&lists, report);
-        let network = lookup.as_ref().and_then(|lookup| lookup.reputation);
-        rule::reputation::score_reputation(evidence.record, network, report);
+        let domain = rule::authentication::responsible_domain(verdict);
+        if !ReputationSubject::all_of(domain, Some(self.address)).is_empty() {
+            let network = lookup.as_ref().and_then(|lookup| lookup.reputation);
+            rule::reputation::score_reputation(evidence.record, network, report);
+        }
         let settings = &state.settings;
         let recipients = message.recipients.iter();
         let domains = recipients.map(|recipient| &recipient.address.domain);
@@ -388,8 +394,8 @@ impl InboundConnection {
             let verdict = authenticator.verify_within(time_limit, &message.octets, spf);
             let verdict = verdict.await;
             let domains = rule::authentication::named_domains(&verdict);
-            let responsible =
-                rule::authentication::responsible_domain(&verdict).map(ReputationSubject::Domain);
+            let responsible = rule::authentication::responsible_domain(&verdict);
+            let responsible = ReputationSubject::all_of(responsible, None).pop();
             let (lists, record) = futures::join!(
                 query_dns_lists(
                     &state.settings,
@@ -497,9 +503,13 @@ impl InboundConnection {
             assessment.is_forwarded && assessment.instructions.forwarding_refusal.is_some();
         let is_quarantined = assessment.instructions.quarantine.is_some();
         let counts_as_junk = is_junk || is_refused || is_quarantined;
+        // The classifier's mistakes would otherwise reinforce themselves.
+        let is_by_classifier = counts_as_junk && assessment.is_ham_by_rules && !is_quarantined;
         let MessageAssessment { report, mut instructions, reputation_subjects: origins, .. } =
             assessment;
-        state.reputation.record_message(origins, counts_as_junk);
+        if !is_by_classifier {
+            state.reputation.record_message(origins, counts_as_junk);
+        }
         count(match counts_as_junk {
             true => &state.metrics.junk,
             false => &state.metrics.accepted,

@@ -54,7 +54,7 @@ pub use metrics::SpamFilterMetrics;
 pub use reputation::{ReputationRecord, ReputationStore};
 pub use reputation_subject::ReputationSubject;
 pub use spam_score::SpamScore;
-pub use standing::{StandingSink, forget_reports, remove_sender_history};
+pub use standing::{StandingSink, authenticated_sender, forget_reports, remove_sender_history};
 
 /// Entry points for `mailrook-fuzz`: the `Received` fields of a gateway, and recorded results.
 #[doc(hidden)]

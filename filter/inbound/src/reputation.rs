@@ -1,7 +1,7 @@
 //! Reputation of domains and networks, from the verdicts on their earlier mail.
 //!
-//! Each filtered message counts as ham or spam for its [`ReputationSubject`]s. The counts are kept
-//! in the table [`REPUTATION`], one entry per subject
+//! Each filtered message counts as ham or spam for its [`ReputationSubject`]s, unless only the
+//! classifier found it to be spam. The counts are kept in the table [`REPUTATION`], one entry per subject
 //! and week, and decay: the last three weeks have weights 4, 2 and 1. Each entry packs both counts
 //! into one counter, so that front ends can increment it without reading it.
 //!

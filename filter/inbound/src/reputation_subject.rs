@@ -4,6 +4,8 @@ use std::net::IpAddr;
 
 use mailrook_dns::DnsName;
 
+use crate::rule::content::is_free_provider;
+
 /// Domain or network whose reputation is tracked.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub enum ReputationSubject {
@@ -14,6 +16,19 @@ pub enum ReputationSubject {
 }
 
 impl ReputationSubject {
+    /// Returns the subjects of a message from its responsible domain and client. A free provider's
+    /// mail has none, because its users have nothing in common.
+    pub(crate) fn all_of(
+        domain: Option<DnsName>,
+        client: Option<IpAddr>,
+    ) -> Vec<ReputationSubject> {
+        if domain.as_ref().is_some_and(|domain| is_free_provider(domain.as_str())) {
+            return Vec::new();
+        }
+        let network = client.map(ReputationSubject::network_of);
+        domain.map(ReputationSubject::Domain).into_iter().chain(network).collect()
+    }
+
     /// Returns the network of an address: the /24 for IPv4, the /64 for IPv6. Retries often come
     /// from another host of the same pool.
     pub fn network_of(address: IpAddr) -> ReputationSubject {

@@ -8,6 +8,7 @@ mod failures;
 mod forwards;
 mod gateways;
 mod greylist;
+mod ham;
 mod hooks;
 pub(crate) mod rig;
 mod standing;

@@ -77,6 +77,7 @@ pub(crate) fn apply_spam_header(
         return;
     }
     assessment.report.add_note("upstream", "spam");
+    assessment.is_ham_by_rules = false;
     let instructions = &mut assessment.instructions;
     let exempt = match (message.exemptions, &instructions.authentication) {
         (Some(rules), SenderAuthentication::Checked(results)) => rules.exemption(results),

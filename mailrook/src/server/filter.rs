@@ -46,7 +46,8 @@ pub fn filter(
     Ok(Some(Arc::new(filter)))
 }
 
-/// Lets users' verdicts change senders' standing, also on a node that accepts no mail.
+/// Lets users' verdicts change senders' standing, and unreported senders teach ham, also on a node
+/// that accepts no mail.
 pub(super) fn add_standing_sink(services: &Services, filter: Option<&SpamFilter>) {
     let reputation = match filter {
         Some(filter) => Arc::clone(filter.reputation()),
@@ -54,6 +55,7 @@ pub(super) fn add_standing_sink(services: &Services, filter: Option<&SpamFilter>
     };
     let sink = StandingSink::new(Arc::clone(&services.tables), reputation);
     services.bayes.add_sink(Arc::new(sink));
+    services.bayes.identify_senders_with(mailrook_filter::authenticated_sender);
 }
 
 /// Adds the filter's metrics.

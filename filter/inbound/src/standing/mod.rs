@@ -28,7 +28,7 @@ pub(crate) use self::{
     store::{HistoryCache, RecipientHistories},
 };
 pub use self::{
-    results::RecordedResults,
+    results::{RecordedResults, authenticated_sender},
     sink::StandingSink,
     store::{forget_reports, remove_sender_history},
 };

@@ -7,6 +7,24 @@ use mailrook_mime::parse_header_fields;
 use serde::{Deserialize, Serialize};
 
 use super::author::Author;
+use crate::rule::content::is_free_provider;
+
+/// Returns the organisational domain of an authenticated `From`, or at a free provider the address.
+/// This is the classifier's [`SenderIdentifier`](mailrook_bayes::SenderIdentifier).
+pub fn authenticated_sender(prefix: &[u8], content: &[u8]) -> Option<String> {
+    let results = match prefix.is_empty() {
+        true => RecordedResults::of_upload(content),
+        false => RecordedResults::parse(prefix),
+    };
+    let author = Author::of(content);
+    let is_proven = results.proof_of(&author) == AuthorProof::Passed;
+    let address = author.address.filter(|_| is_proven)?;
+    let domain = organisational_domain(&DnsName::parse(address.domain.as_str()).ok()?);
+    Some(match is_free_provider(domain.as_str()) {
+        true => address.to_string(),
+        false => domain.as_str().to_owned(),
+    })
+}
 
 /// Evidence that a message is from its author's domain, weakest first. The order is stored.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
@@ -88,6 +106,21 @@ fn parse_result(text: &str) -> Option<(String, DnsName)> {
 #[cfg(test)]
 mod tests {
     use super::{AuthorProof::*, *};
+
+    #[test]
+    fn sender_is_a_proven_organisation_or_an_address_at_a_free_provider() {
+        for (from, signer, sender) in [
+            ("a@news.bank.test", "bank.test", Some("bank.test")),
+            ("a@bank.test", "other.test", None),
+            ("A@gmail.com", "gmail.com", Some("a@gmail.com")),
+        ] {
+            let prefix =
+                format!("Authentication-Results: mx.test; dkim=pass header.d={signer}\r\n");
+            let found =
+                authenticated_sender(prefix.as_bytes(), format!("From: {from}\r\n\r\n").as_bytes());
+            assert_eq!(found.as_deref(), sender, "{from}");
+        }
+    }
 
     #[test]
     fn only_an_aligned_pass_proves_the_author() {

@@ -83,10 +83,9 @@ fn to_stored(
     let mut words = status.split_ascii_whitespace();
     let client = match words.find_map(|word| word.strip_prefix("client=")) {
         Some(address) => address.parse().ok(),
-        None => OriginalClient::find(&verdict.prefix, &[]).map(|client| client.address),
+        None => OriginalClient::latest(&verdict.prefix).map(|client| client.address),
     };
-    let mut subjects = Vec::from_iter(results.responsible_domain().map(ReputationSubject::Domain));
-    subjects.extend(client.map(ReputationSubject::network_of));
+    let mut subjects = ReputationSubject::all_of(results.responsible_domain(), client);
     touched.extend_from_slice(&subjects);
 
     let is_report = verdict.label? == TrainingLabel::Junk;
